@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/clientid"
 	"qdrouter/router/internal/gate"
 	"qdrouter/router/internal/incident"
 )
@@ -22,7 +23,7 @@ type Visitor struct {
 
 	container  string
 	disallowed *Disallowed
-	clientID   *clientID // set if the peer has a unique client id
+	clientID   *clientid.Claim // set if the peer has a unique client id
 
 	// These do not change once management can see the connection.
 	interceptors interceptors
@@ -73,7 +74,7 @@ func (v *Visitor) Refused() error {
 
 // Leave records the end of the connection.
 func (v *Visitor) Leave() {
-	v.clientID.release()
+	v.r.releaseClientID(v.clientID)
 	v.interceptors.stop()
 	if v.conn != nil {
 		v.unregister()

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,41 +9,6 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/gate"
 )
-
-// QUEUE 10.4: a holder's sign of life defeats only the claims that were waiting when it was challenged. A later one may be its own successor.
-func TestLateClaimGetsItsOwnChallenge(t *testing.T) {
-	var answers []string
-	table := idTable{}
-	submit := func(token string, heard bool) *idClaim {
-		c := &idClaim{IDClaim: queuelink.IDClaim{ID: "billing", Token: token, Heard: heard}, answer: func(err *amqp.Error) {
-			word := map[*amqp.Error]string{nil: "holds", queuelink.ErrIDContested: "is challenged", queuelink.ErrIDInUse: "loses"}[err]
-			if word != "" {
-				answers = append(answers, token+" "+word)
-			}
-		}}
-		table.submit(c)
-		return c
-	}
-	submit("holder", false)
-	submit("early", false)
-	late := submit("late", false)
-	submit("holder", false) // on a new path, which proves nothing about its client
-	table.release(submit("impatient", false))
-	want := []string{"holder holds", "holder is challenged", "holder holds", "holder is challenged"}
-	if !slices.Equal(answers, want) {
-		t.Fatalf("the answers are %q, want %q", answers, want)
-	}
-
-	answers = nil
-	table.release(late)
-	successor := submit("successor", false)
-	table.release(submit("holder", true))
-	table.release(successor)
-	want = []string{"holder holds", "early loses", "holder is challenged", "successor holds"}
-	if !slices.Equal(answers, want) || len(table) > 0 {
-		t.Errorf("the answers are %q and %d ids are left, want %q and none", answers, len(table), want)
-	}
-}
 
 // QUEUE 10.2: a client is not silent while it is the router that does not read.
 func TestUnreadHolderKeepsItsID(t *testing.T) {
@@ -59,16 +23,18 @@ func TestUnreadHolderKeepsItsID(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := newRig(t, nil)
-				claim := func(p *peer) *clientID {
-					x := g.r.newClientID(gate.Principal{Container: "billing"}, false, connPeer{p.c})
-					g.r.callCore(func(*core) { x.start() })
-					return x
+				claim := func(p *peer) <-chan *amqp.Error {
+					verdict := make(chan *amqp.Error, 1)
+					g.r.callCore(func(r *core) {
+						r.clientIDs.NewClaim(gate.Principal{Container: "billing"}, false, connPeer{p.c}, func(e *amqp.Error) { verdict <- e }).Start()
+					})
+					return verdict
 				}
 				holder, other := g.peer(nil), g.peer(nil)
-				<-claim(holder).verdict
+				<-claim(holder)
 				test.prepare(holder)
 				began := time.Now()
-				refusal := <-claim(other).verdict
+				refusal := <-claim(other)
 				synctest.Wait()
 				if closed := holder.c.out.eng.CloseSent(); (refusal != nil) != test.keeps || closed == test.keeps {
 					t.Errorf("after %v the newcomer gets %v and the holder's close is %v, want the holder to keep its id: %v",

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/clientid"
 	"qdrouter/router/internal/outbox"
 )
 
@@ -33,10 +34,10 @@ type connReader struct {
 	lastTurn       *attachTurn
 	congestedBytes int // added to congested connections since the last wait
 
-	tracing     *Tracing    // snapshot for the current read; nil = tracing is off
-	disallowed  *Disallowed // policy has ended the connection
-	leavePolicy func()      // removes the connection from the policy's counts
-	clientID    *clientID   // set while the connection has a unique client id
+	tracing     *Tracing        // snapshot for the current read; nil = tracing is off
+	disallowed  *Disallowed     // policy has ended the connection
+	leavePolicy func()          // removes the connection from the policy's counts
+	clientID    *clientid.Claim // set while the connection has a unique client id
 }
 
 // Begin prepares the connection for a burst of Input calls: it records the time of the read and applies changed trace settings. End

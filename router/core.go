@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/router/internal/gate"
@@ -309,4 +310,21 @@ func (r *core) unbindLink(l *link, how string, said *amqp.Error) {
 		r.logf("ROUTER_CORE", level, "[C%d][L%d] %s: del=%d presett=%d psdrop=%d acc=%d rej=%d rel=%d mod=%d delay1=%d delay10=%d blocked=%s%s",
 			c.o.ID, l.id, how, k.Deliveries, k.Presettled, k.DroppedPresettled, k.Accepted, k.Rejected, k.Released, k.Modified, k.Delayed1Sec, k.Delayed10Sec, yes, why)
 	}
+}
+
+// coreHost is the part that the hosts of the internal packages share: the core's clock, queue and log.
+type coreHost struct{ r *core }
+
+func (h coreHost) Now() time.Duration { return time.Duration(h.r.now()) }
+func (h coreHost) NewName() string    { return RandomName() }
+func (h coreHost) Post(f func())      { h.r.postCall(func(*core) { f() }) }
+
+func (h coreHost) After(d time.Duration, f func()) (stop func()) { return h.r.after(d, f).Stop }
+
+func (h coreHost) Warnf(format string, args ...any) {
+	h.r.logf("ROUTER_CORE", Warning, format, args...)
+}
+
+func (h coreHost) Noticef(format string, args ...any) {
+	h.r.logf("ROUTER_CORE", Notice, format, args...)
 }

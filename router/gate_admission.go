@@ -188,7 +188,7 @@ func (c *lockedConn) applyLimits(a *Admission) {
 // releaseAdmission gives up the client id, and tells policy, once, that the connection no longer counts towards its limits. The denial
 // counts in the log line are those of the whole vhost (SEC 6.1).
 func (e frameHandler) releaseAdmission() {
-	e.in.clientID.release()
+	e.r.releaseClientID(e.in.clientID)
 	e.in.clientID = nil
 	if e.in.leavePolicy == nil {
 		return

@@ -56,7 +56,6 @@ func (d *queueDirectory) init(r *core) {
 	d.r = r
 	d.names = directory.New(directory.Config{Router: r.opts.ID, Now: d.now, InUse: d.keysInUse, HasOlderNeighbour: d.hasOlderNeighbour})
 	d.recordSet.init()
-	r.clientIDs = clientIDs{table: idTable{}, own: map[*clientID]struct{}{}}
 	d.requested, d.restricted = map[string]struct{}{}, map[*Conn]*waypointNeeds{}
 	d.waiting, d.nextHops = map[string][]func(){}, map[*addressEntry]struct{}{}
 	d.hosted, d.standings = map[string]*hostedBroker{}, map[hostedName]directory.Standing{}
@@ -102,7 +101,7 @@ func (d *queueDirectory) reconcile() {
 	d.changed, d.changedAll, d.reconcileDue = map[string]struct{}{}, false, false
 	if all || len(names) > 0 {
 		d.updateMerges()
-		d.r.chooseRegistrar()
+		d.r.clientIDs.ChooseRegistrar(d.names)
 	}
 	if all {
 		for name := range d.inferences {

@@ -8,6 +8,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/clientid"
 	"qdrouter/router/internal/gate"
 )
 
@@ -81,7 +82,7 @@ func (b *queueBinding) setStolen(stolen bool) {
 // outlastsTakeover reports whether a subscriber waits for the link that has taken it over to end. That may be the link of a duplicate, which
 // an outage has admitted and which is about to be closed (QUEUE 10.5).
 func (b *queueBinding) outlastsTakeover() bool {
-	return b.client.conn.remote.Load().instance != "" && time.Since(b.refusedSince) < idRecovery
+	return b.client.conn.remote.Load().instance != "" && time.Since(b.refusedSince) < clientid.Recovery
 }
 
 // isLinkLimit reports whether an interior router has refused a link because this edge router has too many.

@@ -13,6 +13,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
+	"qdrouter/router/internal/clientid"
 	"qdrouter/router/linkstate"
 )
 
@@ -120,7 +121,7 @@ type core struct {
 	queueBindings  bindingTable
 	calls          map[*brokerCall]queuelink.Host // those that fail when their host becomes unreachable
 	stopsBrokers   bool                           // the router and its brokers are about to stop
-	clientIDs      clientIDs
+	clientIDs      *clientid.Registry
 	join           joinState
 
 	exchanges      Roster[*exchange]
@@ -155,6 +156,7 @@ func New(o Options) *Router {
 	r.core.open.init()
 	r.core.queueBindings, r.core.calls = newBindingTable(&r.core), map[*brokerCall]queuelink.Host{}
 	r.core.queues.init(&r.core)
+	r.core.clientIDs = clientid.New(o.ID, idHost{coreHost{&r.core}})
 	r.queue.wake = make(chan struct{}, 1)
 	r.shards = newShards(r)
 	r.timers.init(r)

@@ -1,4 +1,4 @@
-package router
+package clientid
 
 import (
 	"slices"
@@ -7,14 +7,14 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// An idTable decides which connection has each client id (QUEUE 10.4). It has the claims of the router's own clients and, at the
+// A table decides which connection has each client id (QUEUE 10.4). It has the claims of the router's own clients and, at the
 // registrar, those of all other routers. It has no clock: a holder that is challenged is either submitted again or released.
-type idTable map[idKey]*idEntry
+type table map[key]*entry
 
-type idKey struct{ tenant, id string }
+type key struct{ tenant, id string }
 
-// An idClaim is a claim in an idTable.
-type idClaim struct {
+// A tableClaim is a claim in a table.
+type tableClaim struct {
 	queuelink.IDClaim
 
 	// answer gets nil when the claim holds the id. queuelink.ErrIDContested and ErrIDWanted challenge it. After any other error, and after a challenge
@@ -24,26 +24,26 @@ type idClaim struct {
 	challenger bool // it was waiting when the holder was challenged
 }
 
-func (c *idClaim) key() idKey { return idKey{c.Tenant, c.ID} }
+func (c *tableClaim) key() key { return key{c.Tenant, c.ID} }
 
-type idEntry struct {
-	holder     *idClaim
-	waiting    []*idClaim // in order of arrival
-	challenged bool       // the holder has yet to answer
+type entry struct {
+	holder     *tableClaim
+	waiting    []*tableClaim // in order of arrival
+	challenged bool          // the holder has yet to answer
 }
 
 // submit adds a claim. One with the holder's token takes its place and, if its client was heard, defeats the challengers.
-func (t idTable) submit(c *idClaim) {
+func (t table) submit(c *tableClaim) {
 	e := t[c.key()]
 	switch {
 	case e == nil:
-		t[c.key()] = &idEntry{holder: c}
+		t[c.key()] = &entry{holder: c}
 		c.answer(nil)
 		return
 	case e.holder.Token != c.Token:
 		e.waiting = append(e.waiting, c)
 	default:
-		e.replaceHolder(c, errLinkLost)
+		e.replaceHolder(c, queuelink.ErrLinkLost)
 		for c.Heard && len(e.waiting) > 0 && e.waiting[0].challenger && !e.waiting[0].Outranks(&c.IDClaim) {
 			e.next().answer(queuelink.ErrIDInUse)
 		}
@@ -52,11 +52,11 @@ func (t idTable) submit(c *idClaim) {
 }
 
 // release removes a claim, if it is in the table, and passes its id on.
-func (t idTable) release(c *idClaim) {
+func (t table) release(c *tableClaim) {
 	switch e := t[c.key()]; {
 	case e == nil:
 	case e.holder != c:
-		e.waiting = slices.DeleteFunc(e.waiting, func(x *idClaim) bool { return x == c })
+		e.waiting = slices.DeleteFunc(e.waiting, func(x *tableClaim) bool { return x == c })
 	case len(e.waiting) == 0:
 		delete(t, c.key())
 	default:
@@ -67,7 +67,7 @@ func (t idTable) release(c *idClaim) {
 }
 
 // refuseAlike refuses the new connections of c's user that were waiting for it at a time in Unix milliseconds. They would lose as it has.
-func (t idTable) refuseAlike(c *idClaim, at int64) {
+func (t table) refuseAlike(c *tableClaim, at int64) {
 	if e := t[c.key()]; e != nil {
 		for _, x := range slices.Clone(e.waiting) {
 			if x.Opening && x.User == c.User && x.Since <= at {
@@ -79,13 +79,13 @@ func (t idTable) refuseAlike(c *idClaim, at int64) {
 }
 
 // next removes the first waiting claim and returns it.
-func (e *idEntry) next() *idClaim {
+func (e *entry) next() *tableClaim {
 	c := e.waiting[0]
 	e.waiting[0], e.waiting = nil, e.waiting[1:]
 	return c
 }
 
-func (e *idEntry) replaceHolder(c *idClaim, reason *amqp.Error) {
+func (e *entry) replaceHolder(c *tableClaim, reason *amqp.Error) {
 	former := e.holder
 	if former.Token == c.Token && former.User == c.User { // a relay renews the time of a restricted edge router's claim
 		c.Since = min(c.Since, former.Since)
@@ -99,11 +99,11 @@ func (e *idEntry) replaceHolder(c *idClaim, reason *amqp.Error) {
 
 // advance answers the waiting claims until one depends on whether the holder is alive. No claim wins against another unless its own
 // client has been heard, because it may be that of a connection that the other client has lost.
-func (e *idEntry) advance() {
+func (e *entry) advance() {
 	for len(e.waiting) > 0 && !e.challenged {
 		switch c := e.waiting[0]; {
 		case c.Token == e.holder.Token:
-			e.replaceHolder(e.next(), errLinkLost)
+			e.replaceHolder(e.next(), queuelink.ErrLinkLost)
 		case !c.Outranks(&e.holder.IDClaim):
 			challenge := queuelink.ErrIDContested
 			if c.User != e.holder.User {

@@ -1,0 +1,288 @@
+package router
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/clientrule"
+	"qdrouter/internal/queuelink"
+	"qdrouter/internal/ratelimit"
+	"qdrouter/internal/timing"
+	"qdrouter/router/internal/clientid"
+	"qdrouter/router/internal/gate"
+)
+
+// This file connects package clientid, which decides which connection has an id, to clients' connections and to other routers.
+
+// idHost implements [clientid.Host].
+type idHost struct{ coreHost }
+
+func (idHost) UnixMilli() int64 { return time.Now().UnixMilli() }
+
+func (h idHost) Forward(to queuelink.Host, claim *queuelink.IDClaim, answer func(*amqp.Error)) (detach func()) {
+	return h.r.attachIDUplink(to, claim, nil, answer)
+}
+
+var errNoTopics = &amqp.Error{Description: "the network has no topics"} // not sent to the peer
+
+// asksForUniqueID reports whether a client wants to be the only one with its id, and may be. A client whose policy lacks the id is
+// admitted without it, because Qpid JMS also asks for the ids that it generates.
+func (r *Router) asksForUniqueID(o *amqp.Open, listener *ConnOptions, who gate.Principal) bool {
+	return listener.UniqueClientIDs && r.core.queues.inUse.Load() && clientid.IsDesired(o) && who.MayHoldClientID(o.ContainerID)
+}
+
+// claimClientID waits until the client may use its id, or ending returns true, and states the result in ours. It returns the id, which the
+// caller must release, or the refusal, or neither if the id is not kept unique. No lock may be held.
+func (r *Router) claimClientID(who gate.Principal, properties amqp.Map, peer clientid.Peer, ours *amqp.ConnConfig, ending func() bool) (*clientid.Claim, *amqp.Error) {
+	if len(who.Tenant)+len(who.Container) > clientid.MaxLength {
+		return nil, nil
+	}
+	closeExisting, invalid := clientid.ParsePolicy(properties)
+	verdict := make(chan *amqp.Error, 1)
+	x := r.core.clientIDs.NewClaim(who, closeExisting, peer, func(refusal *amqp.Error) { verdict <- refusal })
+	r.postCall(func(r *core) {
+		switch {
+		case len(r.queues.names.TopicHosts()) == 0 && !r.queues.names.AwaitsTopic():
+			verdict <- errNoTopics
+		case invalid != nil:
+			verdict <- invalid
+		default:
+			x.Start()
+		}
+	})
+	poll := time.NewTicker(clientid.PollInterval)
+	defer poll.Stop()
+	for {
+		select {
+		case refusal := <-verdict:
+			if refusal == errNoTopics {
+				return nil, nil
+			}
+			clientid.StateInOpen(ours, closeExisting, refusal != nil)
+			if refusal != nil {
+				return nil, refusal
+			}
+			return x, nil
+		case <-poll.C:
+			if ending() {
+				return x, nil
+			}
+		}
+	}
+}
+
+// releaseClientID gives up the id of a connection that has ended. It may be called from any goroutine, and x may be nil.
+func (r *Router) releaseClientID(x *clientid.Claim) {
+	if x != nil {
+		r.postCall(func(*core) { x.Release() })
+	}
+}
+
+// refusedByListener returns the reason for the operator why a client's request for a unique id was refused.
+func refusedByListener(refusal *amqp.Error, id string) *Disallowed {
+	return &Disallowed{refusal, "uniqueClientIds of the listener", id}
+}
+
+// admitClientID claims the client's id if it asks for that, and reports whether the router's open is still to be sent. It releases the
+// connection's lock while it waits. The reader handles no later frame meanwhile, so a client that is refused has had no effect.
+func (e frameHandler) admitClientID(o *amqp.Open, peer *remotePeer) (ok bool) {
+	c := e.Conn
+	who := c.principalOf(peer)
+	if !c.r.asksForUniqueID(o, &c.o, who) {
+		return true
+	}
+	ours := c.out.eng.Config()
+	var refusal *amqp.Error
+	e.Unlock()
+	c.in.pause(func() {
+		c.in.clientID, refusal = c.r.claimClientID(who, peer.properties, connPeer{c}, &ours, c.isEnding)
+	})
+	e.Lock()
+	if c.out.eng.CloseSent() {
+		return false
+	}
+	c.out.eng.SetConfig(ours)
+	if c.in.clientID != nil {
+		peer.instance = RandomName() // not the token, with which a broker could take the id
+	}
+	if refusal != nil {
+		e.refuseOpen(refusedByListener(refusal, peer.container))
+	}
+	return refusal == nil
+}
+
+// connPeer is the clientid.Peer of a connection that the router serves.
+type connPeer struct{ c *Conn }
+
+func (p connPeer) Silence() time.Duration {
+	switch c := p.c; {
+	case c.isEnding():
+		return math.MaxInt64
+	case c.paused.Load() || c.wire.Unread():
+		return 0
+	default:
+		return time.Duration(c.r.now() - c.lastRead.Load())
+	}
+}
+
+func (p connPeer) Close(e *amqp.Error, silent bool) {
+	p.c.r.core.withConnLocked(p.c, func(s *lockedConn, _ *batch) {
+		if !s.dead && !s.eng.CloseSent() {
+			if !silent {
+				s.cause = clientrule.CutOff
+			}
+			s.closeAndLinger(e, timing.CloseLinger)
+		}
+	})
+}
+
+// Establish waits for the turn of the client's user, checks its token, and claims its id if it asks for that. This may take several seconds.
+// It is called after Open has admitted the client, without the broker's lock. If it returns an error, the broker sends its open and then a
+// close with that error.
+func (v *Visitor) Establish(c brokerconn.Conn, o *amqp.Open, ours *amqp.ConnConfig, ending func() bool) (refusal *amqp.Error) {
+	ratelimit.Sleep(v.admission.Delay, ending)
+	if v.disallowed = v.o.offerRenewal(ours, v.container); v.disallowed != nil {
+		return v.disallowed.Told
+	}
+	if v.r.asksForUniqueID(o, &v.o, v.principal()) {
+		v.clientID, refusal = v.r.claimClientID(v.principal(), v.properties, visitorPeer{c, v}, ours, ending)
+	}
+	if refusal != nil {
+		v.disallowed = refusedByListener(refusal, v.container)
+		return refusal
+	}
+	v.o.Opened(o, func() string { return "" })
+	return nil
+}
+
+// visitorPeer is the clientid.Peer of a connection that a broker serves.
+type visitorPeer struct {
+	brokerconn.Conn
+	v *Visitor
+}
+
+func (p visitorPeer) Close(e *amqp.Error, silent bool) {
+	if !silent {
+		p.Quiesce()
+	}
+	p.v.r.NoteFailure(p.v.event(ConnectionFailed, e.Error()))
+	p.Conn.Close(e)
+}
+
+// A claim for a client id travels to the registrar as a chain of links without credit (QUEUE 10.3). The answer to the attach grants it, and
+// a detach ends it.
+
+var clientIDsCapability = amqp.Raw(amqp.AppendSymbol(nil, queuelink.ClientIDs))
+
+// isIDLink reports whether a peer's attach is that of a claim.
+func (c *Conn) isIDLink(a *amqp.Attach) bool {
+	return c.o.Role.OfRouters() && a.Role == amqp.RoleSender && a.DesiredCapabilities.HasSymbol(queuelink.ClientIDs)
+}
+
+// An idUplink is the link on which the router takes a claim one hop towards the registrar. The core owns it.
+type idUplink struct {
+	link   *Link
+	answer func(*amqp.Error) // nil = granted; after an error, the owner must call detach
+}
+
+// attachIDUplink attaches the link of a claim. It returns nil if there is no route to the host, if that leads back to the connection from,
+// or if the next router is of an earlier release.
+func (r *core) attachIDUplink(host queuelink.Host, claim *queuelink.IDClaim, from *Conn, answer func(*amqp.Error)) (detach func()) {
+	to := r.queues.route(host)
+	if to == nil || to == from || !to.remote.Load().takesIDClaims {
+		return nil
+	}
+	x := &idUplink{answer: answer}
+	var err error
+	x.link, err = (&Core{r}).Attach(to, ClientSession, &amqp.Attach{
+		Name: brokerLinkPrefix + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{},
+		DesiredCapabilities: clientIDsCapability, Properties: claim.Properties(host),
+	}, x)
+	if err != nil {
+		return nil
+	}
+	return func() { x.link.Detach(true, nil) }
+}
+
+// Attached implements LinkOwner.
+func (x *idUplink) Attached(a *amqp.Attach) {
+	if !x.link.isRefusal(a) {
+		x.link.showAsUp()
+		x.answer(nil)
+	}
+}
+
+// showAsUp makes management show the link of a granted claim as up, and not as blocked for its lack of credit.
+func (l *Link) showAsUp() {
+	l.conn.lock()
+	defer l.conn.unlock()
+	l.up, l.noCreditSince = !l.closed, 0
+}
+
+// Detached implements LinkOwner.
+func (x *idUplink) Detached(_ bool, err *amqp.Error) { x.answer(cmp.Or(err, errLinkLost)) }
+
+// Lost implements LinkOwner.
+func (x *idUplink) Lost(bool) { x.answer(errLinkLost) }
+
+// An idDownlink implements [clientid.Link]. The core owns it.
+type idDownlink struct {
+	r        *core
+	link     *Link
+	claim    *clientid.Remote
+	answered bool
+}
+
+// acceptIDLink gives another router's claim to the registry. A refusal is not recorded as a failure,
+// because the client's router knows whether it is one.
+func (r *core) acceptIDLink(l *link, a *amqp.Attach) {
+	vouched := l.conn.vouchFor(a, address.Name{})
+	x := &idDownlink{r: r}
+	x.link = &Link{r: r, owner: x, link: l}
+	l.own = x.link
+	r.endTurn(&l.turn)
+	l.conn.lock()
+	l.l.KeepCopies(routedCopies)
+	l.conn.unlock()
+	x.claim = r.clientIDs.Accept(x, a.Properties, vouched)
+}
+
+func (x *idDownlink) Forward(to queuelink.Host, claim *queuelink.IDClaim, answer func(*amqp.Error)) (detach func()) {
+	return x.r.attachIDUplink(to, claim, x.link.conn, answer)
+}
+
+func (x *idDownlink) Grant() {
+	x.reply(&amqp.Target{})
+	x.link.showAsUp()
+}
+
+func (x *idDownlink) End(err *amqp.Error) {
+	x.reply(nil)
+	x.link.Detach(true, err)
+}
+
+// reply answers the attach, once. A nil target refuses it.
+func (x *idDownlink) reply(target *amqp.Target) {
+	if x.answered {
+		return
+	}
+	x.answered = true
+	x.r.withConnLocked(x.link.conn, func(s *lockedConn, _ *batch) {
+		if l := x.link.l; !s.dead && !l.Session.Ended() {
+			l.Attach(x.r.attachReply(&amqp.Attach{Source: &amqp.Source{}, Target: target}))
+		}
+	})
+}
+
+// Attached implements LinkOwner. It is not called, because the peer has attached the link.
+func (x *idDownlink) Attached(*amqp.Attach) {}
+
+// Detached implements LinkOwner.
+func (x *idDownlink) Detached(bool, *amqp.Error) { x.Lost(false) }
+
+// Lost implements LinkOwner.
+func (x *idDownlink) Lost(bool) { x.claim.Release() }

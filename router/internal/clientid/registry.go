@@ -1,0 +1,111 @@
+// Package clientid decides which connection has a client id (QUEUE 10).
+//
+// One router with topics, the registrar, decides for the network. A client's router first enters the [Claim] in its own table, and then
+// takes it to the registrar as a chain of links. A claim therefore ends with its path, and nothing is stored. A client is admitted if the
+// registrar cannot be reached, so two connections may have one id until [Recovery] after an outage.
+//
+// A newcomer may be the holder itself, whose former connection has failed unnoticed. So the holder is challenged before the newcomer is
+// refused, and loses the id if it stays silent.
+package clientid
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
+)
+
+const (
+	// grace is how long the last frames of a client, or its router's detach, may take after it has connected again.
+	grace = 250 * time.Millisecond
+	// Recovery is how long two connections may have one id after an outage: both claim it again, and each may be challenged.
+	Recovery = timing.IDPatience + 2*timing.IDDefence
+
+	// MaxLength is the longest id with its tenant, in bytes. A claim must fit into a frame.
+	MaxLength = 4096
+
+	// PollInterval is how often a connection is inspected during a contest.
+	PollInterval = 50 * time.Millisecond
+	maxBackoff   = 30 * time.Second
+	// claimsPerTurn is how many claims move to a new registrar before other events get a turn.
+	claimsPerTurn = 200
+)
+
+// A Host is the router. It calls the package, and runs the package's functions, from one goroutine at a time.
+type Host interface {
+	Forwarder
+	// Now returns the time on a clock that does not jump.
+	Now() time.Duration
+	// UnixMilli returns the time by which routers compare claims.
+	UnixMilli() int64
+	After(d time.Duration, f func()) (stop func())
+	Post(f func())
+	NewName() string
+}
+
+// A Forwarder takes claims one hop towards the registrar.
+type Forwarder interface {
+	// Forward attaches the link of a claim, or returns nil if there is no path. answer later gets nil if the claim is granted, and an error
+	// when the link ends. The caller must call detach in any case, and gets no answer after that.
+	Forward(to queuelink.Host, claim *queuelink.IDClaim, answer func(*amqp.Error)) (detach func())
+}
+
+// A Directory says which brokers have topics. The methods are those of package directory.
+type Directory interface {
+	TopicHosts() []queuelink.Host
+	IsSponsored(queuelink.Host) bool
+	IsRestricted() bool
+}
+
+// A Registry is one router's state of unique client ids.
+type Registry struct {
+	host      Host
+	router    string
+	table     table
+	own       map[*Claim]struct{} // of the router's clients
+	registrar queuelink.Host      // the router of this host decides for the network; "" = none is online
+}
+
+// New returns the registry of the router with an id.
+func New(router string, h Host) *Registry {
+	return &Registry{host: h, router: router, table: table{}, own: map[*Claim]struct{}{}}
+}
+
+// ChooseRegistrar chooses the lowest of the online hosts with topics, except those of restricted edge routers. If that is another one
+// than before, the claims move.
+func (r *Registry) ChooseRegistrar(names Directory) {
+	var lowest queuelink.Host
+	for _, host := range names.TopicHosts() {
+		restricted := names.IsSponsored(host) || (names.IsRestricted() && r.isOwnHost(host))
+		if !restricted && (lowest == "" || host < lowest) {
+			lowest = host
+		}
+	}
+	if lowest != r.registrar {
+		r.registrar = lowest
+		r.moveClaims(slices.Collect(maps.Keys(r.own)))
+	}
+}
+
+func (r *Registry) isOwnHost(host queuelink.Host) bool {
+	router, _ := host.Names()
+	return router == r.router
+}
+
+// moveClaims takes claims to the present registrar, claimsPerTurn at a time.
+func (r *Registry) moveClaims(all []*Claim) {
+	n := min(len(all), claimsPerTurn)
+	for _, x := range all[:n] {
+		if x.detach == nil || x.linkedTo != r.registrar {
+			x.unregister()
+			x.backoff = 0
+			x.register(false)
+		}
+	}
+	if n < len(all) {
+		r.host.Post(func() { r.moveClaims(all[n:]) })
+	}
+}
