@@ -40,9 +40,8 @@ type queueDirectory struct {
 	waypointUses
 	survey        topicSurvey
 	exchanges     map[*Conn]*listExchange
-	merges        map[directory.Merge]*merge
-	confirmations map[string]chan<- directory.Confirmation // by wave
-	inferences    map[string]*inference                    // by queue name
+	confirmations map[string]func(directory.Confirmation) // by wave
+	inferences    map[string]*inference                   // by queue name
 
 	changedAt map[queuelink.Host]int64 // when hosts went offline or came online, on the router's clock
 
@@ -59,8 +58,8 @@ func (d *queueDirectory) init(r *core) {
 	d.requested, d.restricted = map[string]struct{}{}, map[*Conn]*waypointNeeds{}
 	d.waiting, d.nextHops = map[string][]func(){}, map[*addressEntry]struct{}{}
 	d.hosted, d.standings = map[string]*hostedBroker{}, map[hostedName]directory.Standing{}
-	d.exchanges, d.confirmations = map[*Conn]*listExchange{}, map[string]chan<- directory.Confirmation{}
-	d.inferences, d.merges = map[string]*inference{}, map[directory.Merge]*merge{}
+	d.exchanges, d.confirmations = map[*Conn]*listExchange{}, map[string]func(directory.Confirmation){}
+	d.inferences = map[string]*inference{}
 	d.changedAt, d.changed = map[queuelink.Host]int64{}, map[string]struct{}{}
 }
 
@@ -100,7 +99,9 @@ func (d *queueDirectory) reconcile() {
 	names, all := d.changed, d.changedAll
 	d.changed, d.changedAll, d.reconcileDue = map[string]struct{}{}, false, false
 	if all || len(names) > 0 {
-		d.updateMerges()
+		if d.r.opts.Subscriptions != nil {
+			d.r.merges.Update()
+		}
 		d.r.clientIDs.ChooseRegistrar(d.names)
 	}
 	if all {

@@ -407,3 +407,28 @@ func (r *Router) editName(broker string, key directory.Key, edit func(e *directo
 		d.listNames(b, map[directory.Key]*directory.Entry{key: next})
 	})
 }
+
+// announceClaim updates the record of a local broker's claim to a topic's publishes.
+func (d *queueDirectory) announceClaim(b *hostedBroker, key directory.Key) {
+	_, announced := b.claims[key]
+	claims := b.states && d.names.Claims(b.ID, key)
+	if claims == announced {
+		return
+	}
+	if b.claims[key] = struct{}{}; !claims {
+		delete(b.claims, key)
+	}
+	d.setOrigin(directory.ClaimRecord(b.Host, key), recordOrigin{}, claims)
+}
+
+// announceClaims calls announceClaim for all names of a broker.
+func (d *queueDirectory) announceClaims(b *hostedBroker) {
+	for key := range b.claims {
+		d.announceClaim(b, key)
+	}
+	for key, e := range b.names {
+		if e.Topic {
+			d.announceClaim(b, key)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package router
 
 import (
 	"cmp"
+	"iter"
 	"time"
 
 	"qdrouter/address"
@@ -170,24 +171,56 @@ func (r *Router) HasNeighbours() (has bool) {
 // ConfirmNames returns a channel that gets a value once all reachable routers can use the present names of one of this router's brokers. It
 // gets none if that takes longer than limit. The channel is nil if no other router is connected.
 func (r *Router) ConfirmNames(broker string, limit time.Duration) <-chan directory.Confirmation {
-	var done <-chan directory.Confirmation
+	var done chan directory.Confirmation
 	r.callCore(func(r *core) {
 		d := &r.queues
 		if b := d.hosted[broker]; b != nil && b.states && len(r.open.routers) > 0 {
-			var wave string
-			wave, done = d.newWave(limit)
+			done = make(chan directory.Confirmation, 1)
+			wave := d.newWave(limit, func(c directory.Confirmation) { done <- c })
 			d.startWave(wave, b.ID)
 		}
 	})
 	return done
 }
 
-// newWave returns the id for a wave, and the channel that gets its result unless it takes longer than limit.
-func (d *queueDirectory) newWave(limit time.Duration) (wave string, done <-chan directory.Confirmation) {
-	wave, result := RandomName(), make(chan directory.Confirmation, 1)
-	d.confirmations[wave] = result
+// newWave returns the id for a wave. done gets its result unless it takes longer than limit, and must not change the catalog.
+func (d *queueDirectory) newWave(limit time.Duration, done func(directory.Confirmation)) string {
+	wave := RandomName()
+	d.confirmations[wave] = done
 	d.r.after(limit, func() { delete(d.confirmations, wave) })
-	return wave, result
+	return wave
+}
+
+// Merges returns the claims that can end now, each with the name of its broker.
+func (d *queueDirectory) Merges() iter.Seq2[string, directory.Merge] {
+	return func(yield func(string, directory.Merge) bool) {
+		for name, b := range d.hosted {
+			if !b.states {
+				continue
+			}
+			for m := range d.names.Merges(b.ID) {
+				if !yield(name, m) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// IsDue reports whether a merge is still among Merges.
+func (d *queueDirectory) IsDue(m directory.Merge) bool { return d.names.IsDue(m) }
+
+// ConfirmMerge calls done once all routers can reach a merge's winner, unless that takes longer than limit.
+func (d *queueDirectory) ConfirmMerge(m directory.Merge, limit time.Duration, done func()) {
+	wave := d.newWave(limit, func(directory.Confirmation) { done() })
+	d.names.ConfirmMerge(wave, m)
+	d.scheduleReconcile()
+}
+
+// Yield ends the claim of a merge whose subscriptions have been copied.
+func (d *queueDirectory) Yield(m directory.Merge) {
+	d.change(func() { d.names.Yield(m) })
+	d.changed[m.Name] = struct{}{} // so that the next merge starts, whatever the directory has done
 }
 
 // startWave starts a wave. An edge router first waits until its interior router has its records, from which that may write the list.
@@ -203,6 +236,6 @@ func (d *queueDirectory) startWave(wave string, list directory.ID) {
 func (d *queueDirectory) confirmed(c directory.Confirmation) {
 	if done := d.confirmations[c.Wave]; done != nil {
 		delete(d.confirmations, c.Wave)
-		done <- c
+		done(c)
 	}
 }

@@ -156,3 +156,13 @@ func (r *Router) SaveDirectory() (s directory.Snapshot, ok bool) {
 	r.callCore(func(r *core) { s, ok = r.queues.names.Save(), true })
 	return s, ok
 }
+
+// describeMerge explains why the publishers of a name wait for a rival. Only the rival's router knows why a merge fails.
+func (d *queueDirectory) describeMerge(name string, q *directory.Name, rival *directory.Holder) *Blocked {
+	if why := d.r.merges.Failure(q.Key); why != "" {
+		return &Blocked{Code: blockedMergeFailed, Text: fmt.Sprintf("Publishers of the topic %s wait, because %s", name, why)}
+	}
+	router, _ := rival.Host.Names()
+	return &Blocked{Code: blockedMerging, Router: router, Text: fmt.Sprintf(
+		"Publishers of the topic %s wait until %v has copied its subscriptions to %v", name, rival.Host, q.Holders[0].Host)}
+}

@@ -14,6 +14,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
 	"qdrouter/router/internal/clientid"
+	"qdrouter/router/internal/merge"
 	"qdrouter/router/linkstate"
 )
 
@@ -122,6 +123,7 @@ type core struct {
 	calls          map[*brokerCall]queuelink.Host // those that fail when their host becomes unreachable
 	stopsBrokers   bool                           // the router and its brokers are about to stop
 	clientIDs      *clientid.Registry
+	merges         *merge.Set
 	join           joinState
 
 	exchanges      Roster[*exchange]
@@ -157,6 +159,7 @@ func New(o Options) *Router {
 	r.core.queueBindings, r.core.calls = newBindingTable(&r.core), map[*brokerCall]queuelink.Host{}
 	r.core.queues.init(&r.core)
 	r.core.clientIDs = clientid.New(o.ID, idHost{coreHost{&r.core}})
+	r.core.merges = merge.New(mergeHost{coreHost{&r.core}}, &r.core.queues)
 	r.queue.wake = make(chan struct{}, 1)
 	r.shards = newShards(r)
 	r.timers.init(r)

@@ -3,7 +3,6 @@ package router
 import (
 	"slices"
 
-	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 )
@@ -21,8 +20,8 @@ func (d *queueDirectory) hasTopicOf(name string) bool {
 	return ok && len(d.lookupTopic(topic).Holders) > 0
 }
 
-// isListedAt reports whether a host has a queue or topic of that very name.
-func (d *queueDirectory) isListedAt(name string, host queuelink.Host) bool {
+// IsListedAt reports whether a host has a queue or topic of that very name.
+func (d *queueDirectory) IsListedAt(name string, host queuelink.Host) bool {
 	q := d.names.Resolve(name)
 	return q != nil && !q.Template && slices.ContainsFunc(q.Holders, func(h directory.Holder) bool { return h.IsAt(host) })
 }
@@ -35,7 +34,7 @@ func (r *Router) PrimaryWithout(broker, subscription string) (primary queuelink.
 		q, own := r.queues.lookupTopic(topic), queuelink.NewHost(r.opts.ID, broker)
 		isOwn := func(h directory.Holder) bool { return h.IsAt(own) }
 		for _, h := range q.Used(true) {
-			if !isOwn(*h) && slices.ContainsFunc(q.Holders, isOwn) && !r.queues.isListedAt(subscription, h.Host) {
+			if !isOwn(*h) && slices.ContainsFunc(q.Holders, isOwn) && !r.queues.IsListedAt(subscription, h.Host) {
 				primary = h.Host
 			}
 		}
@@ -58,19 +57,6 @@ func (r *Router) BypassedWithout(broker, subscription string) (other queuelink.H
 		}
 	})
 	return other
-}
-
-// answerDeclared stands in for the answer of a merge's other broker about a declared subscription, which only an operator can create there.
-func (m *merge) answerDeclared(r *core, s *queuelink.Subscription, action queuelink.Action) brokerAnswer {
-	if action != queuelink.Find {
-		return brokerAnswer{}
-	}
-	if !r.queues.isListedAt(s.Client.Name, m.To) {
-		return brokerAnswer{err: &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: "it is a declared one. Declare it there too, after an upgrade if that broker runs an earlier release, or delete it"}}
-	}
-	found := s.Source()
-	found.Address = amqp.Some(s.Topic)
-	return brokerAnswer{found: found}
 }
 
 // isDeclaredBeyond reports whether a name is a declared subscription at a broker that is not the peer's own.

@@ -1,0 +1,158 @@
+// Package merge copies the durable subscriptions of a local broker to the broker that is about to get their topic's publishes, and decides
+// when the local broker may give up its claim to those (QUEUE 7.1).
+//
+// A topic at several brokers has one primary, because a publish to all of them would need a distributed transaction. Ranking alone cannot
+// keep every subscription there, since brokers may have run apart. So each list says who has its subscriptions, and publishers wait while
+// the lists disagree. The copies are made over ordinary broker links, which brokers of earlier releases accept.
+package merge
+
+import (
+	"iter"
+	"sync"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
+)
+
+const (
+	// maxMerges limits the merges that run at a time and have not failed, and batchSize the links of each.
+	maxMerges = 32
+	batchSize = 64
+	// patience is how long a merge waits for all routers to reach the other broker.
+	patience = 3 * time.Second
+)
+
+// A Host is the router. It calls the package, and runs the package's functions, from one goroutine at a time.
+type Host interface {
+	After(d time.Duration, f func()) (stop func())
+	Post(f func())
+	Warnf(format string, args ...any)
+	// Subscriptions lists the durable subscriptions of a local broker; ok is false if that cannot tell now. Both the listing and read may
+	// take long, so they run on another goroutine. done runs afterwards, like a posted function.
+	Subscriptions(broker string, key directory.Key, read func(all []queuelink.Subscription, ok bool), done func())
+	// Dial returns the other broker of a new merge.
+	Dial(queuelink.Host) Broker
+}
+
+// A Broker is the broker that gets the copies of one merge.
+type Broker interface {
+	// Ask sends an action for a subscription. Without an action, it subscribes. It calls done once, which may be before it returns.
+	Ask(s *queuelink.Subscription, action queuelink.Action, done func(Answer))
+}
+
+// An Answer is a broker's answer to an action.
+type Answer struct {
+	Err     *amqp.Error
+	Differs bool // a search has found a subscription of that name that gets other messages, or has other consumers
+}
+
+// A Catalog says which merges are due. The methods are those of package catalog.
+type Catalog interface {
+	Merges() iter.Seq2[string, directory.Merge]
+	IsDue(directory.Merge) bool
+	ConfirmMerge(m directory.Merge, limit time.Duration, done func())
+	Yield(directory.Merge)
+	IsListedAt(name string, host queuelink.Host) bool
+}
+
+// A Set has the merges of one router's brokers.
+type Set struct {
+	host    Host
+	catalog Catalog
+	running map[directory.Merge]*merge
+}
+
+// A merge runs until the claim has ended or no longer gives way to the same broker. It has one step in progress at a time.
+type merge struct {
+	directory.Merge
+	set    *Set
+	broker string
+	other  Broker
+	copied map[queuelink.Subscription]struct{}
+
+	before  int // len(copied) at the start of this try
+	backoff time.Duration
+	failure string // of the last try
+}
+
+// New returns an empty set.
+func New(h Host, c Catalog) *Set {
+	return &Set{host: h, catalog: c, running: map[directory.Merge]*merge{}}
+}
+
+// Update starts and stops merges to match the catalog.
+func (s *Set) Update() {
+	free := maxMerges
+	for key, m := range s.running {
+		if !s.catalog.IsDue(key) {
+			delete(s.running, key)
+		} else if m.failure == "" {
+			free--
+		}
+	}
+	for broker, key := range s.catalog.Merges() {
+		if free <= 0 {
+			return
+		}
+		if s.running[key] == nil {
+			free--
+			s.start(broker, key)
+		}
+	}
+}
+
+// Failure returns why the last try to merge a topic or template has failed, or "".
+func (s *Set) Failure(key directory.Key) string {
+	for _, m := range s.running {
+		if m.Key == key && m.failure != "" {
+			return m.failure
+		}
+	}
+	return ""
+}
+
+// start makes the first try once all routers can reach the other broker, so that subscribers attach there before publishers do.
+func (s *Set) start(broker string, key directory.Merge) {
+	m := &merge{Merge: key, set: s, broker: broker, other: s.host.Dial(key.To), copied: map[queuelink.Subscription]struct{}{}}
+	s.running[key] = m
+	begin := sync.OnceFunc(func() { s.host.Post(m.step(m.try)) })
+	s.catalog.ConfirmMerge(key, patience, begin)
+	s.host.After(patience, begin)
+}
+
+// step returns a function that calls f unless the merge has stopped.
+func (m *merge) step(f func()) func() {
+	return func() {
+		if m.set.running[m.Merge] == m {
+			f()
+		}
+	}
+}
+
+func (m *merge) try() {
+	m.before = len(m.copied)
+	m.compare()
+}
+
+// finish gives up the claim.
+func (m *merge) finish() {
+	delete(m.set.running, m.Merge)
+	m.set.catalog.Yield(m.Merge)
+}
+
+// fail schedules the next try, and reports the failure if it is a new one.
+func (m *merge) fail(err error) {
+	if len(m.copied) > m.before { // a policy may allow only a few links at a time
+		m.backoff = 0
+	}
+	m.backoff = timing.BrokerRetry.Next(m.backoff)
+	m.set.host.After(m.backoff, m.step(m.try))
+	if m.failure != err.Error() {
+		m.failure = err.Error()
+		m.set.host.Warnf("Publishers of %q wait, because %s", m.Name, m.failure)
+		m.set.Update()
+	}
+}
