@@ -83,7 +83,7 @@ func (b *batch) reset() {
 // operation goes into memoryBatch, unless the queue is replicated or has a pending store batch: operations must be applied in the
 // order in which they were proposed. See also mayReplaceStored.
 func (k *core) batchFor(n *node, durable bool) *batch {
-	if k.store == nil || (!(durable && n.q.Definition.Durable) && n.pendingBatches == 0 && !k.replicates(n.q) && !n.mayReplaceStored()) {
+	if k.store == nil || (!(durable && n.q.Definition.Durable) && n.pendingBatches == 0 && !k.replication.covers(n.q) && !n.mayReplaceStored()) {
 		return k.memoryBatch
 	}
 	k.joinStoreBatch(n)
@@ -107,7 +107,7 @@ func (b *batch) releaseNodes(k *core) {
 	}
 	for _, n := range b.nodes {
 		n.pendingBatches--
-		n.finishReturns(b)
+		n.returns.finish(n, b)
 		if n.lastBatch == b { // the batch will be reused
 			n.lastBatch = nil
 		}
@@ -144,7 +144,7 @@ func (k *core) recycleBatch(b *batch) {
 // batchForMove is batchFor for an atomic change to two queues.
 func (k *core) batchForMove(a, b *node, durable bool) *batch {
 	durable = durable || b.mayReplaceStored()
-	if k.store == nil || (!(durable && (a.q.Definition.Durable || b.q.Definition.Durable)) && a.pendingBatches == 0 && b.pendingBatches == 0 && !k.replicates(a.q) && !k.replicates(b.q)) {
+	if k.store == nil || (!(durable && (a.q.Definition.Durable || b.q.Definition.Durable)) && a.pendingBatches == 0 && b.pendingBatches == 0 && !k.replication.covers(a.q) && !k.replication.covers(b.q)) {
 		return k.memoryBatch
 	}
 	k.joinStoreBatch(a)

@@ -18,10 +18,10 @@ func (k *core) submitBatches() bool {
 	if slow {
 		if k.storeBatch.needsSync() {
 			k.storeBatch.offerNewMessages()
-			k.extendReaches()
-			k.writeLedger()
+			k.resume.extendReaches(k)
+			k.ledger.write(k)
 		}
-		k.recordEvents(k.storeBatch)
+		k.replication.recordEvents(k, k.storeBatch)
 		b := k.storeBatch
 		k.storeBatch = k.newBatch()
 		k.progress.pending++
@@ -33,7 +33,7 @@ func (k *core) submitBatches() bool {
 	}
 	if b := k.memoryBatch; !b.empty() {
 		if k.store == nil {
-			k.recordEvents(b)
+			k.replication.recordEvents(k, b)
 		}
 		k.memoryBatch = k.newBatch()
 		k.applyBatch(neverYield, b)
@@ -184,14 +184,14 @@ func (k *core) failStore(err error) {
 	k.storeErr = err
 	if k.opts.Store != nil { // in a cluster, another member takes over the queues
 		for c := range k.conns {
-			k.closeConn(c, &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "the queues of the broker have moved: " + err.Error()})
+			c.close(k, &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "the queues of the broker have moved: " + err.Error()})
 		}
 		return
 	}
 	k.opts.Logf("broker %s: its store failed, so its durable queues no longer accept or deliver messages: %v", k.opts.Name, err)
 	for _, n := range k.nodes {
 		if n.storeFailed(k) {
-			n.unpark(k)
+			n.parked.unpark(k, n)
 			n.detachLinks(k, k.errStoreFailed())
 		}
 	}

@@ -70,8 +70,9 @@ func New(o Options) (*Broker, error) {
 	k.Broker, k.nodes, k.conns = b, map[string]*node{}, map[*conn]struct{}{}
 	k.aliases, k.clients.byKey = map[string]*node{}, map[string]*txnClient{}
 	k.records = map[string]*node{}
-	k.resumption.init()
-	k.configured, k.inherited, k.volatile = map[string]*Template{}, map[string]*Template{}, map[string]bool{}
+	k.resume.init()
+	k.ledger = ledger{filling: map[entryKind]*ledgerPage{}}
+	k.templates.init()
 	k.memoryBatch, k.storeBatch = &batch{}, &batch{}
 	k.startTime = time.Now()
 	k.workQuantum = tuning.WorkQuantum
@@ -85,7 +86,7 @@ func New(o Options) (*Broker, error) {
 	k.readClock()
 	k.quotas = quotas{limits: initialLimits, exempt: map[*node]queue.Seq{}, usedBy: map[*node]string{}}
 	k.updateMemoryLimit()
-	k.startMillis, k.runID = k.now, rand.Uint32()
+	k.startMillis, k.replication.runID = k.now, rand.Uint32()
 	s := o.Store
 	if s == nil && o.Dir != "" {
 		own, err := store.Open(o.Dir, store.Options{
@@ -112,7 +113,7 @@ func Elsewhere(name string, where func() (host string, port uint16, why error)) 
 	b.core.Broker, b.core.closed, b.core.nodes, b.core.conns = b, true, map[string]*node{}, map[*conn]struct{}{}
 	b.core.memoryBatch, b.core.storeBatch = &batch{}, &batch{}
 	b.core.workQuantum = tuning.WorkQuantum
-	b.core.configured = map[string]*Template{}
+	b.core.templates.init()
 	return b
 }
 
@@ -200,7 +201,7 @@ func (b *Broker) Close() (err error) {
 		k := b.lock()
 		k.closed = true
 		for c := range k.conns {
-			k.closeConn(c, errStopped)
+			c.close(k, errStopped)
 		}
 		for _, n := range k.nodes {
 			n.signalGone()

@@ -160,14 +160,14 @@ func (c *conn) processFrames(b []byte) (n int, err error) {
 	return n, err
 }
 
-// closeConn sends a close frame with e, and sets a deadline so that the connection ends even if the peer does not answer.
-func (k *core) closeConn(c *conn, e *amqp.Error) {
+// close sends a close frame with e, and sets a deadline so that the connection ends even if the peer does not answer.
+func (c *conn) close(k *core, e *amqp.Error) {
 	if !c.ended {
 		c.closeWith(k, c.e.Close, e)
 	}
 }
 
-// closeWith is closeConn with the engine's Close or Dismiss.
+// closeWith is conn.close with the engine's Close or Dismiss.
 func (c *conn) closeWith(k *core, send func(*amqp.Error), e *amqp.Error) {
 	if !c.e.CloseSent() {
 		c.markDirty(k)
@@ -180,10 +180,10 @@ func (c *conn) closeWith(k *core, send func(*amqp.Error), e *amqp.Error) {
 func (c *conn) abort() { c.wire.nc.SetDeadline(time.Now()) }
 
 // keepAlive closes a connection that has exceeded its idle timeout, and sends a heartbeat if the peer needs one.
-func (k *core) keepAlive(c *conn) {
+func (c *conn) keepAlive(k *core) {
 	if c.idleTimeout > 0 && c.e.OpenSent() && !c.e.CloseSent() && time.Duration(k.ticks-c.lastReadTick)*tickInterval > c.idleTimeout {
 		c.timedOut = true
-		k.closeConn(c, errIdleTimeout)
+		c.close(k, errIdleTimeout)
 	}
 	if c.peerIdleTimeout > 0 && (k.ticks-c.lastWriteTick+2)*tickInterval.Milliseconds() >= c.peerIdleTimeout/2 {
 		c.markDirty(k)

@@ -28,7 +28,7 @@ func (e frameHandler) core() *core { return &e.b.core }
 // connection is registered with its supervisor. The router's connection becomes the broker's uplink, and the bridges are polled.
 func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	if e.b.elsewhere != nil {
-		e.core().closeConn(e.conn, e.b.redirectError(o.Hostname.V))
+		e.conn.close(e.core(), e.b.redirectError(o.Hostname.V))
 		return nil
 	}
 	e.e.Remote = o.Clone()
@@ -64,8 +64,8 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	}
 	if e.uplink {
 		e.core().uplink = e.conn
-		e.core().routerConnected()
-		for _, b := range e.core().bridges {
+		e.core().resume.routerConnected(e.core())
+		for _, b := range e.core().replication.bridges {
 			b.poll(e.core())
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"qdrouter/broker/queue"
-	"qdrouter/broker/replica"
 	"qdrouter/internal/queuelink"
 )
 
@@ -24,10 +23,6 @@ type core struct {
 	nodes           map[string]*node // by name; with records, exactly the queues of state that are not deleted
 	records         map[string]*node // by name; see isRecord
 	appliedInMemory string           // see Broker.SetAppliedSections
-	replicationLogs []*node          // the queues of replicationSources
-	handovers       []*node          // queues that are being handed over to their replicas
-	recorder        replica.Recorder
-	bridges         []*bridge
 	uplink          *conn            // the connection to the hosting router; nil = none
 	aliases         map[string]*node // queues by address.Plain(name), where that differs from the name
 	index           nodeIndex
@@ -35,21 +30,19 @@ type core struct {
 	lastTag         uint64 // the last delivery tag used
 	openTxns        int    // the transactions of conns and clients that are not being discharged
 	startMillis     int64  // Unix milliseconds; makes generated names differ from those of earlier processes
-	runID           uint32 // random; distinguishes this process's replication events from those of earlier ones
 	nameCounter     uint64 // counter for the names of dynamic queues and bridge links
 	conns           map[*conn]struct{}
 	quotas          quotas
 	topics          topicIndex
 	turns           turns
 
-	templateSet
-	resumption
-	discardReads     discardReads
+	templates        templateSet
+	resume           resumption
+	ledger           ledger
+	replication      replication
+	discards         discardTotals
 	presettledLosses presettledLosses
 	scanReads        scanReads
-
-	heldDescriptions int   // bytes in the causes of all heldMessages
-	keptLoggedAt     int64 // elapsed when logKept last logged; 0 = never
 
 	startTime       time.Time
 	now             int64   // Unix milliseconds when the lock was taken; can jump, so it is used only for timestamps and expiry

@@ -163,12 +163,12 @@ func (d *delivery) applyOutcome(k *core, outcome amqp.Raw, answer *pendingSettle
 	n.schedule(k)
 }
 
-// discard passes the message to node.discard, which dead-letters or drops it, and returns the batch that does so. Even for a
+// discard passes the message to discardState.discard, which dead-letters or drops it, and returns the batch that does so. Even for a
 // transient message, that is the store's batch if the dead-letter queue stores it.
 func (d *delivery) discard(k *core, c *cause) *batch {
 	n := d.l.n
 	if m, ok := n.q.Get(d.seq); ok {
-		n.discard(k, d.seq, &m, c)
+		n.discards.discard(k, n, d.seq, &m, c)
 	}
 	return k.batchFor(n, d.durable)
 }

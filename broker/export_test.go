@@ -175,7 +175,7 @@ func (b *Broker) WaitingJobs() (count int) {
 func (b *Broker) HasFullDiscardReads() bool {
 	k := b.lock()
 	defer k.unlock()
-	return k.discardReads.inFlight >= maxDiscardReads && len(k.discardReads.waiting) > 0
+	return k.discards.reads.inFlight >= maxDiscardReads && len(k.discards.reads.waiting) > 0
 }
 
 // WaitingScans returns the number of last-value queues that wait to read their payloads.

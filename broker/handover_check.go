@@ -35,7 +35,7 @@ func (b *Broker) CheckHandover() error {
 	}
 	var first, obstacle string // the lowest name, so that the error does not vary
 	for name, n := range k.nodes {
-		if why := n.handoverObstacle(k); why != "" && (first == "" || name < first) {
+		if why := handoverObstacle(k, n); why != "" && (first == "" || name < first) {
 			first, obstacle = name, why
 		}
 	}
@@ -45,7 +45,7 @@ func (b *Broker) CheckHandover() error {
 	return nil
 }
 
-func (n *node) handoverObstacle(k *core) string {
+func handoverObstacle(k *core, n *node) string {
 	switch {
 	case n.bridge != nil || n.role == queue.Log: // replication resumes by itself
 		return ""

@@ -17,10 +17,9 @@ type progress struct {
 	finished bool // the store has finished a batch since the last tick
 }
 
-// noteProgress updates the times that Stalled checks, at each tick. Waiting for disk space is not a stall. Neither is waiting for a
+// note updates the times that Stalled checks, at each tick. Waiting for disk space is not a stall. Neither is waiting for a
 // cluster's quorum, which the member handles by stepping down as leader.
-func (k *core) noteProgress() {
-	p := &k.progress
+func (p *progress) note(k *core) {
 	p.locked.Store(k.elapsed)
 	if p.pending == 0 || p.finished || k.diskFull || k.opts.Store != nil {
 		p.stored.Store(k.elapsed)

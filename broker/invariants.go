@@ -84,7 +84,7 @@ func (a *audit) addAccount(c *quota.Account) { a.addUsage(c.User(), quota.Usage{
 func (a *audit) checkResumption() {
 	k := a.k
 	a.waiting = map[*node]waitingBindings{}
-	for b := range k.waiting {
+	for b := range k.resume.waiting {
 		a.require(b.link == nil || b.awaited, "the binding %q waits for nothing", b.id)
 		a.addAccount(&b.account)
 		counts := a.waiting[b.n]
@@ -96,17 +96,17 @@ func (a *audit) checkResumption() {
 		}
 		a.waiting[b.n] = counts
 	}
-	for id, b := range k.bindings {
-		_, waits := k.waiting[b]
+	for id, b := range k.resume.bindings {
+		_, waits := k.resume.waiting[b]
 		a.require(waits || b.link != nil, "the binding %q has neither a link nor a time limit", id)
 	}
-	for key, r := range k.byRouter {
+	for key, r := range k.resume.byRouter {
 		for b := range r.bindings {
-			_, waits := k.waiting[b]
+			_, waits := k.resume.waiting[b]
 			a.require(waits || b.link != nil, "the binding %q has ended, and is listed for the router %q", b.id, key.id)
 		}
 	}
-	for id, r := range k.senders {
+	for id, r := range k.resume.senders {
 		a.addAccount(&r.account)
 		a.require((r.link == nil) == (r.forgetAt != 0), "the sender record %v must have either a link or a time limit", id)
 	}
@@ -284,7 +284,7 @@ func (a *audit) checkNodeTotals(name string, n *node) {
 	}
 	a.require(n.q.AnnotationSize() >= 0 && n.q.Stored() >= 0, "the queue %q counts %d bytes of annotations and %d stored", name, n.q.AnnotationSize(), n.q.Stored())
 	a.require(n.suspended == 0, "the queue %q is suspended without an operation in progress", name)
-	a.require(n.firstReturning == 0 || len(n.pendingReturns) > 0, "the queue %q holds messages back although none is being requeued", name)
+	a.require(n.returns.first == 0 || len(n.returns.pending) > 0, "the queue %q holds messages back although none is being requeued", name)
 	inUse := links > 0 || n.transactions > 0 || n.pendingBatches > 0 || n.discards.reading || n.discards.publishing > 0 || n.discards.held != nil
 	running := n.role == queue.Live && a.k.storeErr == nil && !a.k.closed
 	if acquired := n.q.Stats().Acquired; running && !inUse {
@@ -318,7 +318,7 @@ func (a *audit) checkTopic(name string, t *topic) {
 	a.require(!t.proposing || a.k.interrupted > 0, "the topic %q is left with a part of a publish", name)
 	if n := t.node; n != nil {
 		a.require(!n.postponed || len(a.k.turns.jobs) > 0, "the topic %q waits to be serviced by a job, and none runs", name)
-		a.require(n.awaitedSubscription() == nil || n.timed || n.postponed, "the topic %q waits for memory, and is not polled", name)
+		a.require(n.parked.awaitedSubscription() == nil || n.timed || n.postponed, "the topic %q waits for memory, and is not polled", name)
 		for i := 1; i < len(n.parked.messages); i++ {
 			p := &n.parked.messages[i]
 			a.require(p.match == nil && p.awaits == nil, "the topic %q has started to publish a message before an older one", name)

@@ -22,7 +22,7 @@ func TestCheckInvariantsReportsEveryViolation(t *testing.T) {
 	n.absent++
 	n.transactions++
 	n.suspended++
-	n.addUncommitted("u", 7)
+	n.uncommitted.add("u", 7)
 	k.openTxns++
 	k.quotas.Add("u", quota.Usage{Memory: 9, Queues: 1})
 	k.unlock()

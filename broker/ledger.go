@@ -80,13 +80,12 @@ func (g *ledger) touch(p *ledgerPage) {
 	}
 }
 
-// writeLedger adds the changed pages to the store batch.
-func (k *core) writeLedger() {
-	g := &k.ledger
+// write adds the changed pages to the store batch.
+func (g *ledger) write(k *core) {
 	for _, p := range g.dirty {
 		p.dirty = false
 		if k.hasLedger() && (p.seq != 0 || len(p.entries) > 0) {
-			k.writePage(p)
+			g.writePage(k, p)
 		}
 	}
 	clear(g.dirty)
@@ -94,8 +93,7 @@ func (k *core) writeLedger() {
 	k.storeBatch.callbacks, g.waiters = append(k.storeBatch.callbacks, g.waiters...), nil
 }
 
-func (k *core) writePage(p *ledgerPage) {
-	g := &k.ledger
+func (g *ledger) writePage(k *core, p *ledgerPage) {
 	if p.seq != 0 {
 		k.records[ledgerName].removeMessage(k, p.seq, true, queue.Taken)
 		p.seq = 0
@@ -119,12 +117,12 @@ func (k *core) confirmLeadership() {
 	}
 }
 
-// readLedger returns the contents of the stored entries by kind, and has their pages removed with the next write. The caller puts the
+// read returns the contents of the stored entries by kind, and has their pages removed with the next write. The caller puts the
 // entries that are still needed.
-func (k *core) readLedger() (map[entryKind][][]byte, error) {
+func (g *ledger) read(k *core) (map[entryKind][][]byte, error) {
 	entries := map[entryKind][][]byte{}
 	err := k.readRecord(ledgerName, func(seq queue.Seq, page []byte) {
-		k.ledger.touch(&ledgerPage{seq: seq})
+		g.touch(&ledgerPage{seq: seq})
 		for len(page) > 0 {
 			kind := entryKind(page[0])
 			var content []byte

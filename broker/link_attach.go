@@ -29,7 +29,7 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 		delayed := a.Clone()
 		e.limiter.DelayAttach(el, func() {
 			s.checkAndAnswer(k, el, delayed)
-			k.applyEarlyFlow(el)
+			applyEarlyFlow(k, el)
 		})
 	}
 	return e.chargeLinks()
@@ -46,7 +46,7 @@ func (s *session) checkAndAnswer(k *core, el *amqp.Link, a *amqp.Attach) {
 }
 
 // applyEarlyFlow lets a consumer use the credit that it gave while its attach was waiting for the answer.
-func (k *core) applyEarlyFlow(el *amqp.Link) {
+func applyEarlyFlow(k *core, el *amqp.Link) {
 	if l, ok := el.Owner.(*outLink); ok && !l.detached {
 		l.newCredit = true
 		l.markReady(k)
@@ -149,7 +149,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			break
 		}
 		if l.claimant = to.Claimant; l.claimant != "" {
-			if _, err := k.findClaimant(l.claimant); err != nil {
+			if _, err := k.resume.findClaimant(l.claimant); err != nil {
 				return err
 			}
 			break
@@ -160,7 +160,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			break
 		}
 		if err == nil {
-			err = n.checkKind(a, forClient)
+			err = checkKind(n, a, forClient)
 		}
 		if err == nil {
 			l.logPeer, err = s.c.admitToLog(n, a, forClient)
@@ -187,8 +187,8 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	}
 	l.sender.Refusable = l.n == nil
 	l.binding = bound.bind(k, l, l.n, l.createdQueue)
-	if bound.resumes && k.offerResumption(el, r, nil) {
-		l.record = k.newSenderRecord(bound.LinkID)
+	if bound.resumes && offerResumption(k, el, r, nil) {
+		l.record = k.resume.newSenderRecord(k, bound.LinkID)
 		l.record.link, l.record.volatile = l, l.n != nil && (l.n.topic != nil || l.n.isVolatile())
 		if l.n != nil && l.n.q.Definition.Durable {
 			l.record.durableQueue = l.n.q.ID
@@ -233,11 +233,11 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	client := s.c.topicClient(k, a)
 	if forClient {
 		asker, _ := queuelink.ParseBinding(a.Properties)
-		if queuelink.IsDurable(a.Source) && !k.passFence(asker) {
+		if queuelink.IsDurable(a.Source) && !k.resume.passFence(k, asker) {
 			return queuelink.ErrOvertaken
 		}
-		k.markAsLeaving(asker)
-		k.endFormerSubscriber(asker, k.findDurable(client, a.Source), from.Queue)
+		k.resume.markAsLeaving(asker)
+		k.resume.endFormerSubscriber(k, asker, k.topics.findDurable(client, a.Source), from.Queue)
 	}
 	if client.Action == queuelink.Find || client.Action == queuelink.Unsubscribe || client.Action == queuelink.Withdraw {
 		return s.answerSubscriptionRequest(k, el, a, r, client, from.Queue)
@@ -267,7 +267,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if bound.Leaving {
 		l.n, err = s.c.findForLeaving(k, a, &bound, from.Queue)
 	} else if l.n, err = s.c.resolveTerminus(k, &l.linkAccount, a, "", &bound); err == nil && !src.Dynamic {
-		err = cmp.Or(l.n.checkKind(a, forClient), s.c.checkOwner(k, l.n, a, forClient), s.c.checkDeclared(l.n, a))
+		err = cmp.Or(checkKind(l.n, a, forClient), s.c.checkOwner(k, l.n, a, forClient), s.c.checkDeclared(l.n, a))
 	}
 	if err != nil {
 		return err
@@ -291,7 +291,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		who := s.c.claimantOf(k, el, a)
 		who.resumes, who.router = bound.Generation > 0, routerProcess{bound.Router, bound.Process}
 		l.since, l.sponsor, l.instance = cmp.Or(who.since, time.Now().UnixNano()), who.sponsor, who.instance
-		if l.n, err = topic.subscribe(k, s.c, a, who, &l.linkAccount, bound.keptNode()); err != nil {
+		if l.n, err = topic.topic.subscribe(k, topic, s.c, a, who, &l.linkAccount, bound.keptNode()); err != nil {
 			return err
 		}
 		if l.n.subscription.storing {
@@ -308,7 +308,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if l.waypoint {
 		l.n.waypoints.consumers++
 	}
-	bound.resumes = bound.resumes && !l.consumer.Browse && k.offerResumption(el, r, l.n)
+	bound.resumes = bound.resumes && !l.consumer.Browse && offerResumption(k, el, r, l.n)
 	l.noteClient(a)
 	el.Owner = l
 	el.Attach(r)
@@ -318,7 +318,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	l.n.q.Attach(&l.consumer)
 	l.resume(k, &bound)
 	if !l.consumer.Browse {
-		l.reach = k.reachOf(l.n)
+		l.reach = k.resume.reachOf(k, l.n)
 	}
 	if l.reach != nil {
 		l.consumer.Reach = &l.reach.allowed
@@ -389,7 +389,7 @@ func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	consumed = consumed && !consumer.detached
 	if consumed {
 		consumer.cause, consumer.end = clientrule.OfPeer(d.Error == nil), e.endOf(d.Error)
-		if b := consumer.binding; consumer.end == clientLost && b != nil && k.isReturning(b.router) { // the relay has given up too early
+		if b := consumer.binding; consumer.end == clientLost && b != nil && k.resume.isReturning(b.router) { // the relay has given up too early
 			consumer.end = pathLost
 		}
 	}

@@ -15,7 +15,7 @@ var limitOutcomes = [...]amqp.Raw{queue.Release: amqp.StateReleased, queue.Modif
 // refuseByPolicy refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
 func (l *inLink) refuseByPolicy(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
 	if settled && n != nil {
-		k.logPresettledLoss(n, e)
+		k.presettledLosses.add(k, n, e)
 	}
 	if l.detached {
 		return
@@ -33,13 +33,12 @@ type presettledLosses struct {
 	nextLog int64 // on core.elapsed
 }
 
-// logPresettledLoss counts such a message, and logs at most one a minute.
-func (k *core) logPresettledLoss(n *node, why *amqp.Error) {
-	lost := &k.presettledLosses
-	lost.count++
-	if k.elapsed >= lost.nextLog {
-		lost.nextLog = k.elapsed + 60_000
-		k.opts.Logf("queue %q: a presettled message is lost: %s (%d lost so far at this broker)", n.q.Definition.Name, why.Description, lost.count)
+// add counts such a message, and logs at most one a minute.
+func (p *presettledLosses) add(k *core, n *node, why *amqp.Error) {
+	p.count++
+	if k.elapsed >= p.nextLog {
+		p.nextLog = k.elapsed + 60_000
+		k.opts.Logf("queue %q: a presettled message is lost: %s (%d lost so far at this broker)", n.q.Definition.Name, why.Description, p.count)
 	}
 }
 
@@ -55,7 +54,7 @@ func (l *inLink) refuseUnroutable(k *core, id amqp.Serial, m queuelink.Anonymous
 }
 
 // isReply reports whether a message is addressed to a dynamic or temporary node.
-func (k *core) isReply(payload []byte) bool {
+func isReply(k *core, payload []byte) bool {
 	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 	if err != nil {
 		return false

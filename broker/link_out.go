@@ -116,7 +116,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 		return deliverLater
 	}
 	if l.n.awaited > 0 && !l.consumer.Browse {
-		if k.promoted[l.n] != nil { // usually no consumer has claims, and a drain would report an empty queue without cause
+		if k.resume.promoted[l.n] != nil { // usually no consumer has claims, and a drain would report an empty queue without cause
 			return deliverLater
 		}
 		return l.completeDrain(k)
@@ -144,7 +144,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 			return deliverSent
 		}
 	default:
-		l.n.discard(k, seq, &m, causeExpired)
+		l.n.discards.discard(k, l.n, seq, &m, causeExpired)
 		if l.n.discards.backlogged(k) {
 			return deliverLater
 		}

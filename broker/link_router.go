@@ -80,7 +80,7 @@ func (k *core) isAdvertised(name address.Name) bool {
 }
 
 // checkKind returns why the link that a attaches cannot use n, or nil. A router whose directory is behind may take it for the other kind.
-func (n *node) checkKind(a *amqp.Attach, forClient bool) *amqp.Error {
+func checkKind(n *node, a *amqp.Attach, forClient bool) *amqp.Error {
 	name := n.q.Definition.Name
 	if topic, stated := queuelink.ParseExpectedKind(a.Properties); forClient && stated && topic != (n.topic != nil) {
 		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%q has changed between a queue and a topic", name)}

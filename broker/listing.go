@@ -36,10 +36,10 @@ func (b *Broker) ListHeader() (h directory.Header) {
 	if k.store != nil {
 		h.Store = k.storeID()
 	}
-	for _, n := range k.replicationLogs {
+	for _, n := range k.replication.logs {
 		h.Logs = append(h.Logs, n.q.Definition.Feed.Origin, n.q.Definition.Name)
 	}
-	for _, g := range k.bridges {
+	for _, g := range k.replication.bridges {
 		h.Follows = append(h.Follows, g.settings().Source)
 	}
 	slices.Sort(h.Logs)
@@ -84,7 +84,7 @@ func (b *Broker) ListingOf(name string) (l Listing) {
 	}
 	l.Since = cmp.Or(k.records[n.removedTemplate(k)], n).since()
 	if t := n.creatingTemplate(k); t != nil {
-		l.Since = cmp.Or(k.templateSince(t), l.Since)
+		l.Since = cmp.Or(k.templates.since(k, t), l.Since)
 	}
 	return l
 }
@@ -101,7 +101,7 @@ func (n *node) reportFirstSubscription(k *core) {
 	if n.q.Definition.Waypoint || n.isShadowed() || n.isListedByName(k) {
 		k.opts.Moved(n.q.Definition.Name)
 	}
-	if t := n.creatingTemplate(k); t != nil && k.noteSubscribed(t) {
+	if t := n.creatingTemplate(k); t != nil && k.templates.noteSubscribed(t) {
 		k.opts.Moved(AnchorName(t.key()))
 	}
 }

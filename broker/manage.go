@@ -203,7 +203,7 @@ func (b *Broker) update(d queue.Definition, recharge func(*core, *node) *amqp.Er
 		if e := k.requireFormatOf(&d); e != nil {
 			return false, e
 		}
-		if err := cmp.Or(n.checkWildcardUpdate(k, &d), n.checkJoin(k, &d), n.checkSyncUpdate(k, &d)); err != nil {
+		if err := cmp.Or(n.topic.checkWildcardUpdate(k, n, &d), n.checkJoin(k, &d), n.checkSyncUpdate(k, &d)); err != nil {
 			return false, err
 		}
 		restore := n.definitionRestorer(k)
@@ -230,7 +230,7 @@ func (n *node) redefine(k *core, d queue.Definition) (done bool, err error) {
 	if done, err = n.update(k, d); !done || err != nil || n.topic == nil {
 		return done, err
 	}
-	return n.updateSubscriptions(k, &d)
+	return n.topic.updateSubscriptions(k, &d)
 }
 
 // definitionRestorer returns a function that gives the node its present definition and metering again, and reports whether it
@@ -284,7 +284,7 @@ func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
 		n.bridge.retryLater(k, "")
 	}
 	if n.log != nil {
-		n.expelUnauthorized(k)
+		n.log.expelUnauthorized(k)
 	}
 	n.announceEvents(k, was.Events)
 	return done, err
@@ -373,7 +373,7 @@ func (b *Broker) RetireTopic(name string) error {
 // stop threshold stops them again.
 func (b *Broker) ResumeFlow(name string) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
-		if n.pausesForMemory() {
+		if n.subscription.pausesForMemory() {
 			return fmt.Errorf("the subscription %q is near %s: consume from it, or raise the limit", name, k.quotas.NearestLimit(&n.onDemand.QueueAccount))
 		}
 		if n.atCommonLimit {

@@ -79,7 +79,7 @@ func (n *node) publicInfo(k *core) (i QueueInfo, ok bool) {
 
 // info returns the queue's definition and statistics. Waypoint links do not count as producers or consumers.
 func (n *node) info(k *core) QueueInfo {
-	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: len(n.senders), Undeliverable: n.undeliverable}
+	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: len(n.senders), Undeliverable: n.discards.undeliverable}
 	i.Replica, i.ActiveConsumer = k.replicaState(n.q), n.activeConsumer(k)
 	if n.onDemand != nil {
 		i.ChargedTo = n.onDemand.User()
@@ -88,7 +88,7 @@ func (n *node) info(k *core) QueueInfo {
 	i.Consumers -= int(n.waypoints.consumers)
 	if i.FlowStopped || n.atCommonLimit {
 		i.FlowStopped, i.StoppedSince = true, n.flowChangedAt
-	} else if n.pausesForMemory() {
+	} else if n.subscription.pausesForMemory() {
 		i.FlowStopped, i.StoppedSince = true, n.subscription.topic.node.flowChangedAt
 	}
 	return i

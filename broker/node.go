@@ -35,7 +35,7 @@ type node struct {
 
 	waypoints struct{ producers, consumers int32 } // the router's own links, which do not count as clients
 
-	uncommitted map[string]int64 // bytes that open transactions have sent to it, by user
+	uncommitted uncommittedBytes
 
 	onDemand *onDemand   // nil unless a client has created the queue
 	share    quota.Share // see countDeclared
@@ -53,8 +53,7 @@ type node struct {
 	flowChangedAt int64                     // Unix milliseconds at which flowStopped last changed
 	withheld      []pendingAccept           // accepts delayed by flow control, for senders that credit cannot stop
 
-	discards      discardState
-	undeliverable uint64 // messages lost because the dead-letter or expiry queue refused them
+	discards discardState
 
 	receivers map[*outLink]struct{} // exactly the attached links that receive; without any, only a transaction or the store holds acquired messages
 	ready     *readyConsumers       // nil without receivers, and until one needs it
@@ -62,8 +61,7 @@ type node struct {
 
 	wake *wakeTimer // nil until a message is delayed
 
-	pendingReturns []pendingReturn // one for each pending store batch that requeues messages
-	firstReturning queue.Seq       // the first message, in delivery order, that is being requeued; 0 = none
+	returns returningMessages
 
 	handoverDeadline int64           // core.elapsed by which the queue is handed over to its replica; 0 = no handover
 	log              *replicationLog // nil unless the role is queue.Log
@@ -83,7 +81,7 @@ func (n *node) schedule(k *core) {
 // a job.
 func (n *node) service(k *core) {
 	if n.handoverDeadline != 0 {
-		k.tryCompleteHandovers()
+		k.replication.tryCompleteHandovers(k)
 	}
 	if n.role != n.q.Definition.Role {
 		n.applyRoleChange(k)
@@ -98,39 +96,39 @@ func (n *node) service(k *core) {
 		k.opts.Moved(n.q.Definition.Name)
 	}
 	if n.isAnchor && !n.q.Gone() {
-		n.serviceAnchor(k)
+		serviceAnchor(k, n)
 	}
-	if n.mustWaitForWildcards(k) {
+	if n.topic.mustWaitForWildcards(k, n) {
 		n.postponeService(k)
 		return
 	}
 	k.topics.inService = n
-	n.unpark(k)
-	n.refuseIfFull(k)
+	n.parked.unpark(k, n)
+	n.topic.refuseIfFull(k, n)
 	n.applyCommonLimit(k)
 	n.updateFlow(k)
 	if n.log != nil {
-		n.continueSync(k)
+		n.log.continueSync(k)
 	}
 	if n.subscription != nil {
-		n.reportMiss(k)
+		n.subscription.reportMiss(k)
 	}
-	n.retryHeld(k)
-	n.expire(k)
+	n.discards.retryHeld(k, n)
+	n.discards.expire(k, n)
 	n.balanceCredit(k)
 	if n.log != nil {
-		n.dispatchEvents(k)
+		n.log.dispatch(k)
 	} else {
 		n.dispatch(k)
 	}
-	n.readDiscards(k)
+	n.discards.startReads(k, n)
 	n.retractOffers(k)
 	n.updateCharge(k)
 	n.applyLifetimePolicy(k)
 	if n.subscription != nil {
-		n.serviceSubscription(k)
+		n.subscription.service(k)
 	} else if n.topic != nil {
-		n.awaitWildcard(k)
+		n.topic.awaitWildcard(k, n)
 	}
 	k.topics.inService = nil
 	if !n.timed && n.needsTicks() {
@@ -148,7 +146,7 @@ func (n *node) needsTicks() bool {
 // other queues may release, for the destination of a dead letter, or to report a missed message.
 func (n *node) needsPolling() bool {
 	s := n.subscription
-	return n.handoverDeadline != 0 || n.atCommonLimit || n.budget.Waits() || n.awaitedSubscription() != nil || n.discards.held != nil ||
+	return n.handoverDeadline != 0 || n.atCommonLimit || n.budget.Waits() || n.parked.awaitedSubscription() != nil || n.discards.held != nil ||
 		(s != nil && (s.short || (s.missed != nil && len(n.receivers) > 0)))
 }
 

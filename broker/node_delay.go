@@ -22,7 +22,7 @@ func (n *node) wakeDelayed(k *core) bool {
 			n.deferService(k)
 			return false
 		}
-		n.expire(k)
+		n.discards.expire(k, n)
 		next = n.q.NextWake()
 	}
 	if next != 0 && (n.wake == nil || n.wake.due == 0 || next < n.wake.due) {

@@ -13,17 +13,25 @@ import (
 
 // discardState is the progress of discarding in one queue.
 type discardState struct {
-	unread     []unreadMessage // acquired, and waiting for their payloads
-	held       *heldMessages   // nil unless some wait for their destination
-	publishing int32           // jobs that publish one to a topic
-	expiring   int16           // batches of expired messages that the store has not committed yet
-	reading    bool            // the queue is in discardReads.waiting, or one of its reads is in flight
+	unread        []unreadMessage // acquired, and waiting for their payloads
+	held          *heldMessages   // nil unless some wait for their destination
+	undeliverable uint64          // messages lost because the dead-letter or expiry queue refused them
+	publishing    int32           // jobs that publish one to a topic
+	expiring      int16           // batches of expired messages that the store has not committed yet
+	reading       bool            // the queue is in discardReads.waiting, or one of its reads is in flight
 }
 
 // An unreadMessage must move to another queue, but its payload is only on disk.
 type unreadMessage struct {
 	seq   queue.Seq
 	cause *cause
+}
+
+// discardTotals is the part of core that bounds the discarding of all queues.
+type discardTotals struct {
+	reads            discardReads
+	heldDescriptions int   // bytes in the causes of all heldMessages
+	keptLoggedAt     int64 // elapsed when logKept last logged; 0 = never
 }
 
 // discardReads schedules the reads of all queues.
@@ -54,12 +62,12 @@ func (b *Broker) MarkConfigured() {
 // isStarting reports whether it is too early to move the queue's expired messages. Their destination may not be configured yet. Until
 // the router has connected, another site may also turn out to have the live queue (QUEUE 2.7).
 func (n *node) isStarting(k *core) bool {
-	return k.opts.AwaitsConfiguration && (!k.hasConfiguration || (k.uplink == nil && k.replicates(n.q)))
+	return k.opts.AwaitsConfiguration && (!k.hasConfiguration || (k.uplink == nil && k.replication.covers(n.q)))
 }
 
 // expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is used up. A replica expires
 // nothing: its source site does. While the queue waits for a consumer, suspect messages do not expire.
-func (n *node) expire(k *core) {
+func (d *discardState) expire(k *core, n *node) {
 	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
 		return
 	}
@@ -70,50 +78,49 @@ func (n *node) expire(k *core) {
 	if n.awaited > 0 {
 		expired = n.q.ExpiredUnlessSuspect
 	}
-	for !n.discards.backlogged(k) && !n.holdsExpiry() {
+	for !d.backlogged(k) && !d.holdsExpiry() {
 		seq, ok := expired(k.now)
 		if !ok {
 			return
 		}
 		if k.work >= k.workQuantum {
-			n.expireLater(k)
+			d.expireLater(k, n)
 			return
 		}
 		if m, ok := n.q.Acquire(seq); ok {
-			n.discard(k, seq, &m, causeExpired)
+			d.discard(k, n, seq, &m, causeExpired)
 		}
 	}
 }
 
 // expireLater defers the rest of the expiry. If the queue has joined storeBatch, that batch counts in discards.expiring until the
 // store has finished it.
-func (n *node) expireLater(k *core) {
+func (d *discardState) expireLater(k *core, n *node) {
 	n.deferService(k)
 	if n.lastBatch == k.storeBatch {
-		n.discards.expiring++
-		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { n.discards.expiring-- })
+		d.expiring++
+		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { d.expiring-- })
 	}
 }
 
-// readDiscards adds the queue to the waiting list if it has unread messages. It then starts reads for the waiting queues, oldest
+// startReads adds the queue to the waiting list if it has unread messages. It then starts reads for the waiting queues, oldest
 // first, up to maxDiscardReads.
-func (n *node) readDiscards(k *core) {
-	all := &k.discardReads
-	if len(n.discards.unread) > 0 && !n.discards.reading {
-		n.discards.reading = true
+func (d *discardState) startReads(k *core, n *node) {
+	all := &k.discards.reads
+	if len(d.unread) > 0 && !d.reading {
+		d.reading = true
 		all.waiting = append(all.waiting, n)
 	}
 	for len(all.waiting) > 0 && all.inFlight < maxDiscardReads {
 		next := all.waiting[0]
 		all.waiting[0], all.waiting = nil, all.waiting[1:]
-		next.startDiscardRead(k)
+		next.discards.startRead(k, next)
 	}
 }
 
-// startDiscardRead reads the payloads of a chunk of the oldest unread messages in the background, and then discards those messages.
+// startRead reads the payloads of a chunk of the oldest unread messages in the background, and then discards those messages.
 // If the queue is deleted, the store has failed or the broker is closed, it only clears the list.
-func (n *node) startDiscardRead(k *core) {
-	d := &n.discards
+func (d *discardState) startRead(k *core, n *node) {
 	if n.q.Gone() || n.storeFailed(k) || k.closed {
 		d.unread, d.reading = nil, false
 		return
@@ -131,18 +138,18 @@ func (n *node) startDiscardRead(k *core) {
 		d.unread = nil
 	}
 	slices.Sort(seqs)
-	k.discardReads.inFlight += size
+	k.discards.reads.inFlight += size
 	n.readPayloads(k, seqs, func(k *core, seq queue.Seq, payload []byte) {
 		if m, ok := n.q.Get(seq); payload == nil {
 			n.restorePayload(k, seq, nil)
 		} else if ok {
 			m.Payload = payload
-			n.discard(k, seq, &m, causes[seq])
+			d.discard(k, n, seq, &m, causes[seq])
 		}
 	}, func() {
 		b := k.batchFor(n, true)
 		b.callbacks = append(b.callbacks, func(error) {
-			k.discardReads.inFlight -= size
+			k.discards.reads.inFlight -= size
 			d.reading = false
 		})
 	})
@@ -150,9 +157,9 @@ func (n *node) startDiscardRead(k *core) {
 
 // discard removes an acquired message from the queue. Depending on the cause, it moves the message to the dead-letter or expiry
 // address, if the queue has one. The move is deferred if the payload is only on disk, or the target is not live here yet; see hold.
-// failDiscard handles a move that is refused. A queue that is live at another site releases the message instead, and so does one that
+// fail handles a move that is refused. A queue that is live at another site releases the message instead, and so does one that
 // may lack its target during its handover.
-func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
+func (d *discardState) discard(k *core, n *node, seq queue.Seq, m *queue.Message, c *cause) {
 	k.work++
 	if n.role.Elsewhere() { // the site that has the live queue decides what happens to the message
 		n.q.Release(seq, nil, false)
@@ -160,7 +167,7 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	}
 	to := n.discardAddress(c)
 	if to == "" && c.ifRefused != nil { // the address was removed after releases had counted
-		n.keepRefused(k, c, errNoDeadLetterAddress)
+		keepRefused(k, n, c, errNoDeadLetterAddress)
 		return
 	}
 	if to == "" {
@@ -168,17 +175,17 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		return
 	}
 	name := address.NameOf(to)
-	if awaited := n.awaitedDestination(k, name); awaited != nil {
-		n.hold(k, heldMessage{seq, c, to, awaited})
+	if awaited := awaitedDestination(k, n, name); awaited != nil {
+		d.hold(k, n, heldMessage{seq, c, to, awaited})
 		return
 	}
 	if m.Payload == nil && m.Size > 0 {
-		n.discards.unread = append(n.discards.unread, unreadMessage{seq, c})
+		d.unread = append(d.unread, unreadMessage{seq, c})
 		n.schedule(k)
 		return
 	}
-	if n.wouldMultiply(k, m, to) {
-		n.failDiscard(k, seq, m.Durable, c, to, errRepeat)
+	if n.subscription.wouldMultiply(k, m, to) {
+		d.fail(k, n, seq, m.Durable, c, to, errRepeat)
 		return
 	}
 	var target *node
@@ -191,8 +198,8 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	} else if err == nil && target.log != nil { // it takes requests from bridges, but holds only events
 		err = errNotAllowed("%q is a replicationSource, not a queue", to)
 	} else if err == nil {
-		if awaited := target.arrivingWildcard(k); awaited != nil {
-			n.hold(k, heldMessage{seq, c, to, awaited})
+		if awaited := target.topic.arrivingWildcard(k, target); awaited != nil {
+			d.hold(k, n, heldMessage{seq, c, to, awaited})
 			target.schedule(k) // a template may have created it
 			return
 		}
@@ -203,7 +210,7 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		return
 	}
 	if err == nil && target.topic != nil {
-		n.discardToTopic(k, target, seq, m, c)
+		d.sendToTopic(k, n, target, seq, m, c)
 		target.schedule(k) // a template may have created it
 		return
 	}
@@ -217,17 +224,17 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 		err = n.moveMessage(k, target, seq, m, c.reason)
 	}
 	if err != nil {
-		n.failDiscard(k, seq, m.Durable, c, to, err)
+		d.fail(k, n, seq, m.Durable, c, to, err)
 	}
 }
 
-// failDiscard handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless its cause keeps it.
-func (n *node) failDiscard(k *core, seq queue.Seq, durable bool, c *cause, to string, why *amqp.Error) {
+// fail handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless its cause keeps it.
+func (d *discardState) fail(k *core, n *node, seq queue.Seq, durable bool, c *cause, to string, why *amqp.Error) {
 	if c.ifRefused != nil {
-		n.keepRefused(k, c, why)
+		keepRefused(k, n, c, why)
 		return
 	}
-	n.countUndeliverable(k, to, why)
+	d.countUndeliverable(k, n, to, why)
 	n.removeMessage(k, seq, durable, c.reason)
 }
 
@@ -260,10 +267,10 @@ func (k *core) expiresEndlessly(d *queue.Definition) bool {
 
 // countUndeliverable counts a message that is lost because its dead-letter or expiry queue refused it. It logs at most one such
 // loss a minute.
-func (n *node) countUndeliverable(k *core, to string, why *amqp.Error) {
-	n.undeliverable++
+func (d *discardState) countUndeliverable(k *core, n *node, to string, why *amqp.Error) {
+	d.undeliverable++
 	if n.mayLogLoss(k) {
-		k.opts.Logf("queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, n.undeliverable)
+		k.opts.Logf("queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, d.undeliverable)
 	}
 }
 
@@ -279,16 +286,16 @@ func (n *node) mayLogLoss(k *core) bool {
 var errNoDeadLetterAddress = &amqp.Error{Description: "the queue has no dead-letter address"}
 
 // keepRefused returns a message to its queue because its dead-letter address has not taken it. Its next failure tries the move again.
-func (n *node) keepRefused(k *core, c *cause, why *amqp.Error) {
-	n.logKept(k, why)
+func keepRefused(k *core, n *node, c *cause, why *amqp.Error) {
+	k.discards.logKept(k, n, why)
 	c.ifRefused.apply(k)
 	n.schedule(k)
 }
 
 // logKept logs, at most once a minute, that a released message stays in its queue beyond the delivery limit.
-func (n *node) logKept(k *core, why *amqp.Error) {
-	if k.keptLoggedAt == 0 || k.elapsed-k.keptLoggedAt >= 60_000 {
-		k.keptLoggedAt = max(k.elapsed, 1)
+func (x *discardTotals) logKept(k *core, n *node, why *amqp.Error) {
+	if x.keptLoggedAt == 0 || k.elapsed-x.keptLoggedAt >= 60_000 {
+		x.keptLoggedAt = max(k.elapsed, 1)
 		k.opts.Logf("queue %q: a released message stays in the queue despite maxDeliveryAttempts, and can block its consumer: %s. "+
 			"Set a deadLetterAddress that can take it, or countReleases: always to drop it", n.q.Definition.Name, why.Description)
 	}

@@ -25,7 +25,7 @@ type heldMessages struct {
 	prunedAt int64 // core.ticks when those that the queue has lost were last removed
 }
 
-// maxHeldDescriptions bounds core.heldDescriptions, which no quota counts.
+// maxHeldDescriptions bounds core.discards.heldDescriptions, which no quota counts.
 const maxHeldDescriptions = 4 << 20
 
 var (
@@ -35,31 +35,31 @@ var (
 
 // waitsFor reports whether the dead letters of n wait for a destination. A queue that cannot follow it to its site waits only for a promotion
 // that has begun, because it would otherwise fill up.
-func (n *node) waitsFor(k *core, destination *node) bool {
+func waitsFor(k *core, n, destination *node) bool {
 	return destination.q.Definition.Role.Elsewhere() && (n.q.Definition.Events == queue.AllEvents || destination.isArriving(k))
 }
 
 // awaitedDestination returns the node of a name, or else the anchor of its template, if the dead letters of n wait for it. Both sites
 // might otherwise create the queue, which stops their bridges.
-func (n *node) awaitedDestination(k *core, name address.Name) *node {
+func awaitedDestination(k *core, n *node, name address.Name) *node {
 	destination := k.lookup(name)
 	if destination == nil {
 		if t, ok := k.templates.Match(name.String()); ok {
 			destination = k.anchorOf(t)
 		}
 	}
-	if destination != nil && n.waitsFor(k, destination) {
+	if destination != nil && waitsFor(k, n, destination) {
 		return destination
 	}
 	return nil
 }
 
-// arrivingWildcard returns a wildcard that is being promoted and matches n, or nil.
-func (n *node) arrivingWildcard(k *core) *node {
-	if n.topic == nil {
+// arrivingWildcard returns a wildcard that is being promoted and matches n, or nil. t may be nil.
+func (t *topic) arrivingWildcard(k *core, n *node) *node {
+	if t == nil {
 		return nil
 	}
-	for _, a := range n.audiences(k) {
+	for _, a := range t.audiences(k, n) {
 		if wildcard := a.owner.node; wildcard != nil && wildcard.isArriving(k) {
 			return wildcard
 		}
@@ -68,67 +68,67 @@ func (n *node) arrivingWildcard(k *core) *node {
 }
 
 // hold adds an acquired message to those that retryHeld discards. During the handover of n, it releases the message instead.
-func (n *node) hold(k *core, h heldMessage) {
+func (d *discardState) hold(k *core, n *node, h heldMessage) {
 	if n.handoverDeadline != 0 {
 		n.q.Release(h.seq, nil, false)
 		return
 	}
-	if n.discards.held == nil {
-		n.discards.held = &heldMessages{}
+	if d.held == nil {
+		d.held = &heldMessages{}
 		k.opts.Logf("queue %q: messages for %q wait until %q is live at this site: promote it, or change the address", n.q.Definition.Name, h.to, h.awaited.q.Definition.Name)
 	}
-	if h.cause.name == causeRejected.name && k.heldDescriptions+len(h.cause.description) > maxHeldDescriptions {
+	if h.cause.name == causeRejected.name && k.discards.heldDescriptions+len(h.cause.description) > maxHeldDescriptions {
 		h.cause = causeRejectedUntold
 	}
-	k.heldDescriptions += len(h.cause.description)
-	n.discards.held.all = append(n.discards.held.all, h)
+	k.discards.heldDescriptions += len(h.cause.description)
+	d.held.all = append(d.held.all, h)
 	n.q.SetAside(h.seq)
 	n.schedule(k)
 }
 
 // endHold ends the wait of a held message, and reports whether it still exists. If not, it counts as undeliverable.
-func (n *node) endHold(k *core, h heldMessage) (exists bool) {
-	k.heldDescriptions -= len(h.cause.description)
-	if n.lacks(h) {
-		n.countUndeliverable(k, h.to, errRemovedWhileHeld)
+func (d *discardState) endHold(k *core, n *node, h heldMessage) (exists bool) {
+	k.discards.heldDescriptions -= len(h.cause.description)
+	if h.hasLeft(n) {
+		d.countUndeliverable(k, n, h.to, errRemovedWhileHeld)
 	}
-	return !n.lacks(h)
+	return !h.hasLeft(n)
 }
 
-func (n *node) lacks(h heldMessage) bool { return n.q.Gone() || n.q.Leaving(h.seq) }
+func (h heldMessage) hasLeft(n *node) bool { return n.q.Gone() || n.q.Leaving(h.seq) }
 
 // holdsExpiry reports whether the last held message is an expired one. The others need then not be acquired yet.
-func (n *node) holdsExpiry() bool {
-	held := n.discards.held
+func (d *discardState) holdsExpiry() bool {
+	held := d.held
 	return held != nil && len(held.all) > 0 && held.all[len(held.all)-1].cause.reason == queue.Expired
 }
 
 // retryHeld discards the held messages that need wait no longer, oldest first, and at the pace of expiry. They keep waiting for a replica
 // that has become stale, because an operator can still promote it.
-func (n *node) retryHeld(k *core) {
-	held := n.discards.held
+func (d *discardState) retryHeld(k *core, n *node) {
+	held := d.held
 	if held == nil || n.storeFailed(k) {
 		return
 	}
 	if n.q.Gone() || (held.prunedAt != k.ticks && n.q.CountAside() < len(held.all)) {
 		held.prunedAt = k.ticks
-		held.all = slices.DeleteFunc(held.all, func(h heldMessage) bool { return n.lacks(h) && !n.endHold(k, h) })
+		held.all = slices.DeleteFunc(held.all, func(h heldMessage) bool { return h.hasLeft(n) && !d.endHold(k, n, h) })
 	}
 	for len(held.all) > 0 {
 		h := held.all[0]
 		awaited := h.awaited.q
 		waits := awaited.Definition.Role.Elsewhere() && !awaited.Gone() && h.to == n.discardAddress(h.cause) && n.handoverDeadline == 0
-		if waits || n.discards.backlogged(k) {
+		if waits || d.backlogged(k) {
 			return
 		}
 		if k.work >= k.workQuantum {
-			n.expireLater(k)
+			d.expireLater(k, n)
 			return
 		}
-		if held.all = held.all[1:]; n.endHold(k, h) {
+		if held.all = held.all[1:]; d.endHold(k, n, h) {
 			m, _ := n.q.Get(h.seq)
-			n.discard(k, h.seq, &m, h.cause)
+			d.discard(k, n, h.seq, &m, h.cause)
 		}
 	}
-	n.discards.held = nil
+	d.held = nil
 }

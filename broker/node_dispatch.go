@@ -42,7 +42,7 @@ func (n *node) dispatch(k *core) {
 	for len(r.waiting) > 0 {
 		r.wake(r.waiting[len(r.waiting)-1])
 	}
-	if !n.serveAwake(k, r) {
+	if !r.serveAwake(k, n) {
 		n.deferService(k)
 	}
 	if r.endIfUnused(); len(n.receivers) == 0 {
@@ -52,11 +52,11 @@ func (n *node) dispatch(k *core) {
 
 // serveAwake gives turns to the consumers until none is awake. It reports false if the work budget is used up first. The watch takes a step
 // after each turn with a message, so that sleepers get their share.
-func (n *node) serveAwake(k *core, r *readyConsumers) (done bool) {
+func (r *readyConsumers) serveAwake(k *core, n *node) (done bool) {
 	run, turns := 1, 0 // turns counts down the current round
 	for watches := true; ; {
 		if watches || len(r.awake) == 0 {
-			more := n.watchNext(k, r)
+			more := r.watchNext(k, n)
 			if len(r.awake) == 0 && (!more || k.work >= k.maxDispatchWork() || k.state.Tired()) {
 				return !more
 			}

@@ -5,7 +5,7 @@ import "slices"
 // mustStopSenders reports whether senders have to wait: the queue is above its flow threshold, memory is short, a replication log is
 // backlogged, or a handover is in progress. A topic follows its subscriptions.
 func (n *node) mustStopSenders(k *core) bool {
-	return n.q.Stopped() || n.atCommonLimit || k.blockedByReplication(n) || n.handoverDeadline != 0 || n.isStoppedBySubscription(k)
+	return n.q.Stopped() || n.atCommonLimit || k.replication.blocks(n) || n.handoverDeadline != 0 || n.topic.isStoppedBySubscription(k, n)
 }
 
 // updateFlow stops or resumes the senders.
@@ -17,7 +17,7 @@ func (n *node) updateFlow(k *core) {
 			n.sendWithheld(k)
 		}
 		if n.log != nil {
-			k.scheduleReplicatedQueues()
+			k.replication.scheduleQueues(k)
 		}
 	}
 }
@@ -30,7 +30,7 @@ func (n *node) balanceCredit(k *core) {
 	room := n.room(k) - int64(len(n.parked.messages))
 	credit := min(room, n.roomInMemory(k))
 	if n.topic != nil {
-		credit = min(room, n.roomToWait(k))
+		credit = min(room, n.topic.roomToWait(k, n))
 	}
 	k.creditChanges = n.budget.Balance(k.creditChanges[:0], credit, stopped, k.elapsed)
 	n.setAtHardLimit(k, n.budget.HardLimit && room <= 0)

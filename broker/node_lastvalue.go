@@ -22,7 +22,7 @@ func (n *node) scanValues(k *core) bool {
 	case missing:
 		if !n.loading {
 			n.loading, k.scanReads.waiting = true, append(k.scanReads.waiting, n)
-			k.startScanReads()
+			k.scanReads.start(k)
 		}
 	default:
 		n.deferService(k)
@@ -38,9 +38,9 @@ type scanReads struct {
 
 const maxScanReads = 4
 
-// startScanReads starts reads for the waiting queues, oldest first.
-func (k *core) startScanReads() {
-	for r := &k.scanReads; len(r.waiting) > 0 && r.inFlight < maxScanReads && !k.closed; {
+// start starts reads for the waiting queues, oldest first.
+func (r *scanReads) start(k *core) {
+	for len(r.waiting) > 0 && r.inFlight < maxScanReads && !k.closed {
 		n := r.waiting[0]
 		r.waiting[0], r.waiting = nil, r.waiting[1:]
 		var seqs []queue.Seq
@@ -56,7 +56,7 @@ func (k *core) startScanReads() {
 		n.readPayloads(k, seqs, n.restorePayload, func() {
 			n.loading = false
 			r.inFlight--
-			k.startScanReads()
+			r.start(k)
 		})
 	}
 }
@@ -71,13 +71,13 @@ func (n *node) replacesLarger(m *queue.Message) bool {
 }
 
 // errNoSpaceForValue returns why a subscription that keeps last values has no space for a message, or nil. A queue finds that out when the
-// message is proposed, but a topic must know it before it proposes any copy.
-func (n *node) errNoSpaceForValue(m *queue.Message) *amqp.Error {
-	if n.subscription == nil {
+// message is proposed, but a topic must know it before it proposes any copy. s may be nil.
+func (s *subscription) errNoSpaceForValue(m *queue.Message) *amqp.Error {
+	if s == nil {
 		return nil
 	}
-	if v := n.q.FitsValue(m); v != queue.OK {
-		return errFull(n, v)
+	if v := s.n.q.FitsValue(m); v != queue.OK {
+		return errFull(s.n, v)
 	}
 	return nil
 }

@@ -127,7 +127,7 @@ func (n *node) updateCharge(k *core) {
 // nil if m fits, and for any other queue.
 func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
 	if n.q.KeepsLastValues() {
-		if e := n.errNoSpaceForValue(m); e != nil || n.onDemand == nil || n.replacesLarger(m) {
+		if e := n.subscription.errNoSpaceForValue(m); e != nil || n.onDemand == nil || n.replacesLarger(m) {
 			return e
 		}
 	}

@@ -120,15 +120,14 @@ func (l *inLink) setRefusable(k *core, refusable bool) {
 	if !refusable || !n.hasHardLimit() {
 		return
 	}
-	n.unpark(k)
+	n.parked.unpark(k, n)
 	if n.isKnownToBeFull(k) {
-		n.refuseParked(k, func(a *incomingMessage) bool { return a.l == l })
+		n.parked.refuse(k, n, func(a *incomingMessage) bool { return a.l == l })
 	}
 }
 
-// refuseParked gives some of the parked messages of a full queue the outcome of its limit policy.
-func (n *node) refuseParked(k *core, selects func(*incomingMessage) bool) {
-	p := &n.parked
+// refuse gives some of the parked messages of a full queue the outcome of its limit policy.
+func (p *parkedMessages) refuse(k *core, n *node, selects func(*incomingMessage) bool) {
 	p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {
 		if !selects(&a) {
 			return false
@@ -142,11 +141,11 @@ func (n *node) refuseParked(k *core, selects func(*incomingMessage) bool) {
 // mustPark reports whether a message within credit has to wait for space, or behind other parked messages.
 func (n *node) mustPark(k *core) bool { return len(n.parked.messages) > 0 || n.room(k) == 0 }
 
-// park keeps a copy of a until the queue has space, charges its memory to the sender's user, and schedules the node. It returns an
+// add keeps a copy of a until the queue has space, charges its memory to the sender's user, and schedules the node. It returns an
 // error, and parks nothing, if a memory limit would be exceeded.
-func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
+func (p *parkedMessages) add(k *core, n *node, a *incomingMessage) *amqp.Error {
 	size := int64(a.m.Size) + parkOverhead
-	own := k.quotas.PartOf(a.l.ownAccount.User(), n.parked.size)
+	own := k.quotas.PartOf(a.l.ownAccount.User(), p.size)
 	h := quota.QueueHeadroom
 	if n.q.Definition.Topic.Drop { // the user's own subscriptions may have used that up, and the message waits for none of them
 		h = quota.ClientHeadroom
@@ -154,10 +153,10 @@ func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 	if e := k.checkMemoryWith(h, own, size); e != nil {
 		return e
 	}
-	n.parked.charge(k, a, size)
-	n.parked.messages = append(n.parked.messages, *a)
+	p.charge(k, a, size)
+	p.messages = append(p.messages, *a)
 	if n.topic != nil {
-		n.leaveRestToRouters(k, own)
+		p.leaveRestToRouters(k, n, own)
 	}
 	n.schedule(k)
 	return nil
@@ -165,36 +164,35 @@ func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 
 // unpark enqueues, or for a topic publishes, as many parked messages as there is space for. A full disk or a replication backlog
 // also stops it. It refuses all of them when the queue no longer takes messages.
-func (n *node) unpark(k *core) {
-	if len(n.parked.messages) == 0 {
+func (p *parkedMessages) unpark(k *core, n *node) {
+	if len(p.messages) == 0 {
 		return
 	}
-	if e := n.closedToSenders(k); e != nil && n.parked.presettled() > 0 {
+	if e := n.closedToSenders(k); e != nil && p.presettled() > 0 {
 		k.opts.Logf("%q drops the presettled messages that wait for space or for their turn (count: %d): %s",
-			n.q.Definition.Name, n.parked.presettled(), e.Description)
+			n.q.Definition.Name, p.presettled(), e.Description)
 	}
-	for done := true; done && len(n.parked.messages) > 0; {
-		if n.topic != nil && n.isPaused(k) && n.closedToSenders(k) == nil {
+	for done := true; done && len(p.messages) > 0; {
+		if n.topic != nil && n.topic.isPaused(k, n) && n.closedToSenders(k) == nil {
 			return
 		}
 		var wait *amqp.Error
-		if done, wait = n.unparkOldest(k); wait == errAwaitsTurn {
-			n.awaitTurn(k)
+		if done, wait = p.unparkOldest(k, n); wait == errAwaitsTurn {
+			n.topic.awaitTurn(k, n)
 		}
 	}
 }
 
 // unparkOldest enqueues, refuses or drops the oldest parked message. If that must wait, done is false, and wait is the result of
-// node.publish, if any.
-func (n *node) unparkOldest(k *core) (done bool, wait *amqp.Error) {
-	p := &n.parked
+// topic.publish, if any.
+func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.Error) {
 	a := &p.messages[0]
 	refusal := n.closedToSenders(k)
 	enqueues := refusal == nil && !a.isWithdrawn()
-	if enqueues && ((k.diskFull && n.q.Definition.Durable) || k.blockedByReplication(n)) {
+	if enqueues && ((k.diskFull && n.q.Definition.Durable) || k.replication.blocks(n)) {
 		return false, nil
 	}
-	if enqueues && a.mayWait && (n.room(k) == 0 || n.audienceAwaitingSubscriber(k, &a.m) != nil) {
+	if enqueues && a.mayWait && (n.room(k) == 0 || n.topic.audienceAwaitingSubscriber(k, n, &a.m) != nil) {
 		return false, nil
 	}
 	size := int64(a.m.Size) + parkOverhead

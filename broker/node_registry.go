@@ -31,18 +31,18 @@ func (k *core) addNode(q *queue.Queue) *node {
 		k.aliases[plain] = n
 	}
 	if n.isAnchor = isAnchor(q.Definition); n.isAnchor {
-		n.inheritTemplate(k)
+		inheritTemplate(k, n)
 	}
 	if n.role == queue.Copy {
 		n.reportSubscribedReplica(k)
 	}
 	switch n.role {
 	case queue.Log:
-		n.log = &replicationLog{lostScans: n.hasScans()}
-		k.replicationLogs = append(k.replicationLogs, n)
+		n.log = newReplicationLog(n)
+		k.replication.logs = append(k.replication.logs, n)
 	case queue.Bridging:
 		n.bridge = newBridge(k, n)
-		k.bridges = append(k.bridges, n.bridge)
+		k.replication.bridges = append(k.replication.bridges, n.bridge)
 	}
 	k.index.add(n)
 	return n
@@ -51,7 +51,7 @@ func (k *core) addNode(q *queue.Queue) *node {
 // removeNode unregisters the node of a deleted queue, stops its metering and detaches its bridge, if it has one.
 func (k *core) removeNode(n *node) {
 	n.stopMetering(k)
-	k.forgetReach(n)
+	k.resume.forgetReach(k, n)
 	k.topics.remove(k, n)
 	if name := n.q.Definition.Name; k.nodes[name] == n {
 		delete(k.nodes, name)
@@ -62,14 +62,14 @@ func (k *core) removeNode(n *node) {
 		delete(k.aliases, plain)
 	}
 	if n.isAnchor {
-		n.inheritTemplate(k)
+		inheritTemplate(k, n)
 	}
-	if i := slices.Index(k.replicationLogs, n); i >= 0 {
-		k.replicationLogs = slices.Delete(k.replicationLogs, i, i+1)
-		k.scheduleReplicatedQueues()
+	if i := slices.Index(k.replication.logs, n); i >= 0 {
+		k.replication.logs = slices.Delete(k.replication.logs, i, i+1)
+		k.replication.scheduleQueues(k)
 	}
 	if b := n.bridge; b != nil {
-		k.bridges = slices.DeleteFunc(k.bridges, func(o *bridge) bool { return o == b })
+		k.replication.bridges = slices.DeleteFunc(k.replication.bridges, func(o *bridge) bool { return o == b })
 		b.detach(k)
 		for _, q := range b.fedQueues(k) { // they are stale now; see isArriving
 			if fed := k.nodes[q.Definition.Name]; fed != nil {
@@ -165,7 +165,7 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 	n.unclassified = false
 	k.proposeOps(n, d.Durable, func(b []queue.Op) []queue.Op { return append(b, ops...) })
 	if n.log != nil {
-		n.announceQueues(k, false)
+		n.log.announceQueues(k, false)
 	}
 	return n, nil
 }
@@ -173,7 +173,7 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 // delete deletes the queue, or the topic with its subscriptions, and detaches its links.
 func (n *node) delete(k *core) {
 	if n.topic != nil {
-		n.deleteSubscriptions(k)
+		n.topic.deleteSubscriptions(k)
 	}
 	if n.isListedByName(k) || n.q.Definition.Subscription.Declared {
 		k.opts.Moved(n.q.Definition.Name)
@@ -186,7 +186,7 @@ func (n *node) delete(k *core) {
 // notifyDeleted releases everything that waits on a deleted queue, and detaches its links.
 func (n *node) notifyDeleted(k *core) {
 	n.signalGone()
-	n.unpark(k)
+	n.parked.unpark(k, n)
 	n.sendWithheld(k)
 	kind := "queue"
 	if n.topic != nil {
@@ -238,7 +238,7 @@ func (n *node) applyLifetimePolicy(k *core) {
 	links := len(n.senders) + len(n.receivers) + int(n.absent)
 	if n.topic != nil {
 		links += n.topic.count() + len(n.parked.messages)
-		if n.flowStopped && n.isStoppedBySubscription(k) { // it withholds the outcomes of an anonymous sender
+		if n.flowStopped && n.topic.isStoppedBySubscription(k, n) { // it withholds the outcomes of an anonymous sender
 			links++
 		}
 	}

@@ -103,7 +103,7 @@ func (w *watch) endIfUnused() {
 }
 
 // watchNext wakes the consumers that may want the next new message, in about a work quantum at most. It reports whether there is more to do.
-func (n *node) watchNext(k *core, r *readyConsumers) (more bool) {
+func (r *readyConsumers) watchNext(k *core, n *node) (more bool) {
 	if r.sleepers == 0 {
 		return false
 	}

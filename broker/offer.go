@@ -80,7 +80,7 @@ func (n *node) retractOffers(k *core) {
 		if _, ok := n.q.Acquire(seq); ok {
 			b := k.batchFor(n, true)
 			b.ops, _ = n.q.Modify(b.ops, seq, false, nil)
-			n.returnWith(k, b, returnedMessage{n: n, seq: seq})
+			n.returns.add(k, b, returnedMessage{n: n, seq: seq})
 			k.work++
 		}
 	}

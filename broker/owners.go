@@ -75,7 +75,7 @@ func (n *node) storeExemption(k *core, kind byte) {
 // declareForOperator is declare for an operator's definition. Without a waypoint or an entry, it would pass for a template's after a restart.
 func (k *core) declareForOperator(d *queue.Definition) (*node, *amqp.Error) {
 	n, e := k.declare(d)
-	if e == nil && n.role == queue.Live && n.lacksWaypoint() && k.templates.Len()+len(k.removed) > 0 {
+	if e == nil && n.role == queue.Live && n.lacksWaypoint() && k.templates.Len()+len(k.templates.removed) > 0 {
 		n.storeExemption(k, ownerIsOperator)
 	}
 	return n, e

@@ -32,7 +32,7 @@ func (t *txn) applyDiskQuotas(k *core) *amqp.Error {
 	}
 	r := diskReservation{users: map[string]int64{}, values: valueGrowth{}}
 	defer r.release(k)
-	optional := func(p *txnMessage) bool { return p.isCopy() && p.n.isSkippedWhenFull() }
+	optional := func(p *txnMessage) bool { return p.isCopy() && p.n.subscription.isSkippedWhenFull() }
 	for _, p := range t.messages {
 		if !optional(p) && !r.add(k, p.n, &p.m, false) {
 			return p.n.errDiskQuota(k, p.n.q.StoredFootprint(&p.m))
@@ -79,8 +79,7 @@ func (r *diskReservation) release(k *core) {
 	}
 }
 
-// isSkippedWhenFull reports whether n is a subscription of a topic that drops messages.
-func (n *node) isSkippedWhenFull() bool {
-	s := n.subscription
+// isSkippedWhenFull reports whether s is a subscription of a topic that drops messages. s may be nil.
+func (s *subscription) isSkippedWhenFull() bool {
 	return s != nil && s.topic.node != nil && s.topic.node.q.Definition.Topic.Drop
 }

@@ -55,7 +55,7 @@ func (d *delivery) failsByRelease(k *core, outcome amqp.Raw) bool {
 	case clientrule.CountedIfRecorded:
 		return d.canRecordRelease(k)
 	case clientrule.KeptBeyondLimit:
-		l.n.logKept(k, errNoDeadLetterAddress)
+		k.discards.logKept(k, l.n, errNoDeadLetterAddress)
 	}
 	return false
 }

@@ -74,14 +74,14 @@ func (p *logPeer) authorizeHandover(k *core, n *node) *amqp.Error {
 }
 
 // expelUnauthorized detaches the links that a source's new settings do not admit.
-func (n *node) expelUnauthorized(k *core) {
-	for _, l := range n.senders {
-		if e := l.logPeer.authorize(n); e != nil {
+func (g *replicationLog) expelUnauthorized(k *core) {
+	for _, l := range g.n.senders {
+		if e := l.logPeer.authorize(g.n); e != nil {
 			l.detachWithError(k, e)
 		}
 	}
-	for l := range n.receivers {
-		if e := l.logPeer.authorize(n); e != nil {
+	for l := range g.n.receivers {
+		if e := l.logPeer.authorize(g.n); e != nil {
 			l.detachWithError(k, e)
 		}
 	}

@@ -128,7 +128,7 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 		if err != nil {
 			return err
 		}
-		for _, b := range k.bridges {
+		for _, b := range k.replication.bridges {
 			defer b.sendRequest(k) // one request covers all the replicas
 		}
 		held := map[*node]bool{}

@@ -60,11 +60,11 @@ func newBridge(k *core, n *node) *bridge {
 	b.follower = replica.Follower{State: &k.state, Bridge: n.q, Families: families{k, n.q.Definition.Name},
 		Touch: func(q *queue.Queue) { k.joinReplicationBatch(q) },
 		Ours: func(origin string) bool {
-			return slices.ContainsFunc(k.replicationLogs, func(l *node) bool { return l.q.Definition.Feed.Origin == origin })
+			return slices.ContainsFunc(k.replication.logs, func(l *node) bool { return l.q.Definition.Feed.Origin == origin })
 		},
 		Told: func() bool {
-			return !slices.ContainsFunc(k.replicationLogs, func(l *node) bool {
-				return l.hasScans() || (l.q.Stats().Count > 0 && (l.q.Definition.Ring || !b.hasForcedPromotion(k)))
+			return !slices.ContainsFunc(k.replication.logs, func(l *node) bool {
+				return l.log.hasScans() || (l.q.Stats().Count > 0 && (l.q.Definition.Ring || !b.hasForcedPromotion(k)))
 			})
 		}}
 	return b

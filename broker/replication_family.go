@@ -20,7 +20,7 @@ func (k *core) parentOf(d *queue.Definition) *node {
 	if n := k.nodes[d.Subscription.Topic]; n != nil && n.topic != nil {
 		return n
 	}
-	if len(k.inherited) == 0 {
+	if len(k.templates.inherited) == 0 {
 		return nil
 	}
 	if t, ok := k.templates.Match(address.Plain(cmp.Or(d.Subscription.Topic, d.Name))); ok {
@@ -149,7 +149,7 @@ func (f families) IsAnchor(d *queue.Definition) bool  { return isAnchor(d) }
 
 // Yields prefers the anchor that was promoted later or, failing that, was created first. A site that cannot be followed always yields.
 func (f families) Yields(ours *queue.Queue, theirs queue.Seq, origin string) bool {
-	logs := f.k.replicationLogs
+	logs := f.k.replication.logs
 	return len(logs) == 0 || cmp.Or(cmp.Compare(ours.Next()/queue.EpochLength, theirs/queue.EpochLength), cmp.Compare(theirs, ours.Next()),
 		cmp.Compare(origin, logs[0].q.Definition.Feed.Origin)) < 0
 }

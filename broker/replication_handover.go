@@ -8,16 +8,16 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// serveHandovers starts the handovers that the bridge of the log n has asked for. While the contents of a member of their families are still
+// serveHandovers starts the handovers that the bridge of the log has asked for. While the contents of a member of their families are still
 // to be sent, they all wait and serve their clients, so that they are not divided between the sites. A queue that is promoted already cannot wait.
-func (n *node) serveHandovers(k *core) {
-	r := &n.log.handovers
+func (g *replicationLog) serveHandovers(k *core) {
+	r := &g.handovers
 	if len(r.Take) == 0 {
 		return
 	}
 	syncing := map[*node]bool{}
-	for _, s := range n.log.scans {
-		if member := k.nodes[s.name]; member != nil && member.role == queue.Live && k.replicates(member.q) {
+	for _, s := range g.scans {
+		if member := k.nodes[s.name]; member != nil && member.role == queue.Live && k.replication.covers(member.q) {
 			syncing[member.root(k)] = true
 		}
 	}
@@ -33,7 +33,7 @@ func (n *node) serveHandovers(k *core) {
 		case wait && uint32(next/queue.EpochLength) <= t.q.Epoch():
 			r.addHandover(name, next)
 		default:
-			t.startHandover(k, n.log.requester)
+			t.startHandover(k, g.requester)
 		}
 	}
 }
@@ -57,7 +57,7 @@ func (n *node) startHandover(k *core, requester string) {
 		if m.handoverDeadline == 0 {
 			k.opts.Logf("queue %q: handing it over to another site, at the request of %s", m.q.Definition.Name, requester)
 			m.handoverDeadline = k.elapsed + handoverTimeout
-			k.handovers = append(k.handovers, m)
+			k.replication.handovers = append(k.replication.handovers, m)
 			m.schedule(k)
 		}
 	}
@@ -68,31 +68,31 @@ const handoverTimeout = 5000
 
 // tryCompleteHandovers completes the handovers once no deliveries are in flight, or their deadlines have passed. They all complete
 // together, because one queue may be the dead-letter queue of another.
-func (k *core) tryCompleteHandovers() {
+func (x *replication) tryCompleteHandovers(k *core) {
 	busy := func(n *node) bool {
 		inFlight := n.q.Stats().Acquired > 0 || n.pendingBatches > 0 || n.budget.Reserved() > 0 ||
-			(n.topic != nil && (n.topic.hasJob || n.hasEarlierMessages()))
-		return (inFlight && k.elapsed < n.handoverDeadline) || len(n.pendingReturns) > 0 // see queue.Queue.RecordSuspects
+			(n.topic != nil && (n.topic.hasJob || n.topic.hasEarlierMessages(n)))
+		return (inFlight && k.elapsed < n.handoverDeadline) || len(n.returns.pending) > 0 // see queue.Queue.RecordSuspects
 	}
-	if i := slices.IndexFunc(k.handovers, busy); i >= 0 {
-		k.handovers[0], k.handovers[i] = k.handovers[i], k.handovers[0] // so that the next call finds it at once
+	if i := slices.IndexFunc(x.handovers, busy); i >= 0 {
+		x.handovers[0], x.handovers[i] = x.handovers[i], x.handovers[0] // so that the next call finds it at once
 		return
 	}
-	before := len(k.handovers)
-	for _, n := range k.handovers[:before] { // a dead letter may have created a member since the start
+	before := len(x.handovers)
+	for _, n := range x.handovers[:before] { // a dead letter may have created a member since the start
 		for _, c := range n.children(k) {
 			c.startHandover(k, "its topic or template")
 		}
 	}
-	if len(k.handovers) > before {
+	if len(x.handovers) > before {
 		return
 	}
-	for _, n := range k.handovers {
+	for _, n := range x.handovers {
 		if !n.storeFailed(k) && !n.q.Gone() {
 			n.completeHandover(k)
 		}
 	}
-	k.handovers = nil
+	x.handovers = nil
 }
 
 // completeHandover sends the outcomes that flow control has delayed, and proposes the role Former for the queue. The replica gets
@@ -127,7 +127,7 @@ func (n *node) applyRoleChange(k *core) {
 			l.detachWithError(k, asTemporary(e, l.forClient))
 		}
 	}
-	n.detachSubscribers(k)
+	n.topic.detachSubscribers(k, n)
 	for _, c := range n.children(k) {
 		c.followParent(k)
 		if c.role != c.q.Definition.Role { // before the topic takes a message

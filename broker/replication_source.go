@@ -13,9 +13,19 @@ import (
 	"qdrouter/broker/replica"
 )
 
+// replication is the part of core that replicates queues between sites.
+type replication struct {
+	logs      []*node // the queues of replicationSources
+	handovers []*node // queues that are being handed over to their replicas
+	recorder  replica.Recorder
+	bridges   []*bridge
+	runID     uint32 // random; distinguishes this process's replication events from those of earlier ones
+}
+
 // A replicationLog is the extra state of a node whose queue holds the events of a replicationSource. It tracks the scans that copy
 // the contents of queues into the log when a bridge asks for a sync.
 type replicationLog struct {
+	n          *node
 	scans      []syncScan
 	loading    bool        // payloads are being read for the first scan
 	scanEvents []queue.Seq // events written by scans that the bridge has not settled
@@ -26,22 +36,28 @@ type replicationLog struct {
 	requester string        // describes the peer that has asked for them
 }
 
+func newReplicationLog(n *node) *replicationLog {
+	g := &replicationLog{n: n}
+	g.lostScans = g.hasScans()
+	return g
+}
+
 // eventLinger is how long events are collected after the bridge has caught up. Sent one by one, each would cost a socket write, a
 // commit at the other site, a disposition and a commit here, which is more than its messages cost. A single event after a pause is
 // sent at once, and so is a backlog.
 const eventLinger = 5 * time.Millisecond
 
-// dispatchEvents is dispatch for a replication log. Once it has sent events and no backlog remains, it pauses dispatch for
+// dispatch is node.dispatch for a replication log. Once it has sent events and no backlog remains, it pauses dispatch for
 // eventLinger and sets a timer that schedules the node. A running scan, or a log at a sixteenth of its maxSize, overrides the
 // pause.
-func (n *node) dispatchEvents(k *core) {
-	g, before := n.log, n.q.Stats()
-	if most := n.q.Definition.MaxSize; g.lingering && len(g.scans) == 0 && (most == 0 || before.Size < most/16) {
+func (g *replicationLog) dispatch(k *core) {
+	before := g.n.q.Stats()
+	if most := g.n.q.Definition.MaxSize; g.lingering && len(g.scans) == 0 && (most == 0 || before.Size < most/16) {
 		return
 	}
-	n.dispatch(k)
-	backlog := n.ready == nil || n.ready.count == 0 || n.loading || n.deferred
-	if g.lingering || backlog || n.q.Stats().Acquires == before.Acquires {
+	g.n.dispatch(k)
+	backlog := g.n.ready == nil || g.n.ready.count == 0 || g.n.loading || g.n.deferred
+	if g.lingering || backlog || g.n.q.Stats().Acquires == before.Acquires {
 		return
 	}
 	g.lingering = true
@@ -51,36 +67,36 @@ func (n *node) dispatchEvents(k *core) {
 		defer k.unlock()
 		g.lingering = false
 		if !k.closed {
-			n.schedule(k)
+			g.n.schedule(k)
 		}
 	})
 }
 
-// replicates reports whether changes to the queue are written to the replication logs.
-func (k *core) replicates(q *queue.Queue) bool {
+// covers reports whether changes to the queue are written to the replication logs.
+func (x *replication) covers(q *queue.Queue) bool {
 	d := q.Definition
-	return len(k.replicationLogs) > 0 && d.Events != queue.NoEvents && (d.Role == queue.Live || d.Role == queue.Former)
+	return len(x.logs) > 0 && d.Events != queue.NoEvents && (d.Role == queue.Live || d.Role == queue.Former)
 }
 
 // recordEvents adds the events for a batch's changes to replicated queues to that same batch.
-func (k *core) recordEvents(b *batch) {
-	if len(k.replicationLogs) > 0 {
-		k.recorder.Record(&k.state, b.ops)
-		k.writeEvents(b)
+func (x *replication) recordEvents(k *core, b *batch) {
+	if len(x.logs) > 0 {
+		x.recorder.Record(&k.state, b.ops)
+		x.writeEvents(k, b)
 	}
 }
 
 // writeEvents enqueues the recorder's pending events in all replication logs.
-func (k *core) writeEvents(b *batch) { k.writeEventsTo(b, k.replicationLogs) }
+func (x *replication) writeEvents(k *core, b *batch) { x.writeEventsTo(k, b, x.logs) }
 
 // writeEventsTo takes the recorder's pending events, adds operations to b that enqueue them in each of logs, and schedules those
 // nodes. An event is enqueued even if the log is full.
-func (k *core) writeEventsTo(b *batch, logs []*node) {
-	parts := k.recorder.Take()
+func (x *replication) writeEventsTo(k *core, b *batch, logs []*node) {
+	parts := x.recorder.Take()
 	for i, records := range parts {
 		for _, n := range logs {
 			q := n.q
-			e := replica.Event{Seq: q.Next(), Made: k.now, Origin: q.Definition.Feed.Origin, Run: k.runID, More: i < len(parts)-1, Records: records}
+			e := replica.Event{Seq: q.Next(), Made: k.now, Origin: q.Definition.Feed.Origin, Run: x.runID, More: i < len(parts)-1, Records: records}
 			m := b.newMessage()
 			*m = queue.Message{Payload: eventMessage(&e), Priority: 4, Durable: true, Arrived: k.now}
 			m.Size = uint32(len(m.Payload))
@@ -118,12 +134,12 @@ func (k *core) replicationBatch() *batch {
 	return k.memoryBatch
 }
 
-// blockedByReplication reports whether the senders of a queue have to wait for a bridge that is too far behind.
-func (k *core) blockedByReplication(n *node) bool {
-	if !k.replicates(n.q) {
+// blocks reports whether the senders of a queue have to wait for a bridge that is too far behind.
+func (x *replication) blocks(n *node) bool {
+	if !x.covers(n.q) {
 		return false
 	}
-	for _, l := range k.replicationLogs {
+	for _, l := range x.logs {
 		if l.flowStopped {
 			return true
 		}
@@ -133,19 +149,19 @@ func (k *core) blockedByReplication(n *node) bool {
 
 // errBacklog returns an error if the queue is replicated and a replication log is full. It also refuses senders that got their
 // credit before the queue was blocked.
-func (k *core) errBacklog(n *node) *amqp.Error {
-	for _, l := range k.replicationLogs {
-		if d := l.q.Definition; l.q.Full(1) && k.replicates(n.q) {
+func (x *replication) errBacklog(n *node) *amqp.Error {
+	for _, l := range x.logs {
+		if d := l.q.Definition; l.q.Full(1) && x.covers(n.q) {
 			return errLimit(n, "backlog", fmt.Sprintf("the other site is too far behind: the replicationSource %q has reached its limit of %d bytes", d.Name, d.MaxSize))
 		}
 	}
 	return nil
 }
 
-// scheduleReplicatedQueues schedules all replicated queues, after a log has started or stopped blocking their senders.
-func (k *core) scheduleReplicatedQueues() {
+// scheduleQueues schedules all replicated queues, after a log has started or stopped blocking their senders.
+func (x *replication) scheduleQueues(k *core) {
 	for _, n := range k.nodes {
-		if k.replicates(n.q) {
+		if x.covers(n.q) {
 			n.schedule(k)
 		}
 	}
@@ -187,17 +203,17 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 		n.log.scans = slices.DeleteFunc(n.log.scans, func(s syncScan) bool { return s.events <= 3*maxScanEvents })
 	}
 	if r.Define || r.Sync {
-		n.announceQueues(k, r.Sync)
+		n.log.announceQueues(k, r.Sync)
 	}
-	n.recordScans(k)
-	n.reportUnreplicated(k, r.Replicas)
+	n.log.recordScans(k)
+	n.log.reportUnreplicated(k, r.Replicas)
 	if r.Hello { // a bridge that attaches repeats all its handovers
 		n.log.handovers = bridgeRequest{}
 	}
 	if len(r.Take) > 0 {
 		n.log.requester = fmt.Sprintf("%v, through replicationSource %s", peer.Origin, n.q.Definition.Name)
 		n.log.handovers.merge(&bridgeRequest{Take: r.Take, Next: r.Next})
-		if n.serveHandovers(k); len(n.log.handovers.Take) > 0 {
+		if n.log.serveHandovers(k); len(n.log.handovers.Take) > 0 {
 			k.opts.Logf("queue %q: its handover waits until the other site has been sent all messages that move with it", n.log.handovers.Take[0])
 		}
 	}
@@ -212,26 +228,26 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 }
 
 // announceQueues writes the definitions of the replicated queues to all logs. With contents, it also starts to copy their messages.
-func (n *node) announceQueues(k *core, contents bool) {
+func (g *replicationLog) announceQueues(k *core, contents bool) {
 	for _, q := range k.state.All() {
-		if k.replicates(q) {
-			k.recorder.Define(q, contents)
+		if k.replication.covers(q) {
+			k.replication.recorder.Define(q, contents)
 			if contents {
-				n.log.scans = append(n.log.scans, syncScan{name: q.Definition.Name})
+				g.scans = append(g.scans, syncScan{name: q.Definition.Name})
 			}
 		}
 	}
-	k.writeEvents(k.replicationBatch())
+	k.replication.writeEvents(k, k.replicationBatch())
 }
 
 // reportUnreplicated tells a log's bridge which of its replicas are no longer updated.
-func (n *node) reportUnreplicated(k *core, replicas []string) {
+func (g *replicationLog) reportUnreplicated(k *core, replicas []string) {
 	for _, name := range replicas {
 		if t := k.nodes[name]; name != "" && name[0] != 0 && (t == nil || t.q.Definition.Events == queue.NoEvents) {
-			k.recorder.NotReplicated(name)
+			k.replication.recorder.NotReplicated(name)
 		}
 	}
-	k.writeEventsTo(k.replicationBatch(), []*node{n})
+	k.replication.writeEventsTo(k, k.replicationBatch(), []*node{g.n})
 }
 
 // announceEvents tells the other sites that an update has turned a queue's replication on or off. was is the previous setting.
@@ -241,17 +257,17 @@ func (n *node) announceEvents(k *core, was queue.Events) {
 		k.opts.Moved(n.q.Definition.Name) // its listing tells a replica from a shard; see lineage
 	}
 	switch d := n.q.Definition; {
-	case len(k.replicationLogs) == 0 || d.Events == was:
+	case len(k.replication.logs) == 0 || d.Events == was:
 	case d.Events == queue.AllEvents:
-		if first := k.replicationLogs[0]; k.replicates(n.q) { // all logs get these events
-			k.recorder.Introduce(n.q)
-			k.writeEvents(k.replicationBatch())
+		if first := k.replication.logs[0]; k.replication.covers(n.q) { // all logs get these events
+			k.replication.recorder.Introduce(n.q)
+			k.replication.writeEvents(k, k.replicationBatch())
 			first.log.scans = append(first.log.scans, syncScan{name: d.Name})
-			first.recordScans(k)
+			first.log.recordScans(k)
 		}
 	case d.Events == queue.NoEvents && was == queue.AllEvents && d.Role == queue.Live:
 		k.opts.Logf("queue %q is no longer replicated: its replicas become stale", d.Name)
-		k.recorder.Define(n.q, false)
-		k.writeEvents(k.replicationBatch())
+		k.replication.recorder.Define(n.q, false)
+		k.replication.writeEvents(k, k.replicationBatch())
 	}
 }

@@ -21,25 +21,26 @@ const (
 	scanEventBytes = 64 << 10 // bytes of messages in one event
 )
 
-// recordScans stores whether the log n has scans, because a restart ends them; see [queue.Definition.Until].
-func (n *node) recordScans(k *core) {
-	switch has := len(n.log.scans) > 0 || n.log.lostScans; {
-	case has == n.hasScans() || n.q.Gone():
+// recordScans stores whether the log has scans, because a restart ends them; see [queue.Definition.Until].
+func (g *replicationLog) recordScans(k *core) {
+	switch has := len(g.scans) > 0 || g.lostScans; {
+	case has == g.hasScans() || g.n.q.Gone():
 	case has:
-		k.redefine(n.q, func(d *queue.Definition) { d.Until = 1 })
+		k.redefine(g.n.q, func(d *queue.Definition) { d.Until = 1 })
 	default:
-		k.redefine(n.q, func(d *queue.Definition) { d.Until = 0 })
+		k.redefine(g.n.q, func(d *queue.Definition) { d.Until = 0 })
 	}
 }
 
-// hasScans reports whether contents are yet to be written to the log n.
-func (n *node) hasScans() bool { return n.q.Definition.Until != 0 }
+// hasScans reports whether contents are yet to be written to the log.
+func (g *replicationLog) hasScans() bool { return g.n.q.Definition.Until != 0 }
 
 // checkSyncUpdate returns an error if the definition d would change the replication of a queue whose successor may still lack messages:
 // during its handover, or a sync that has outlasted that.
 func (n *node) checkSyncUpdate(k *core, d *queue.Definition) error {
 	was := n.q.Definition
-	if d.Events != was.Events && (n.handoverDeadline != 0 || (was.Role == queue.Former && slices.ContainsFunc(k.replicationLogs, (*node).hasScans))) {
+	syncing := was.Role == queue.Former && slices.ContainsFunc(k.replication.logs, func(l *node) bool { return l.log.hasScans() })
+	if d.Events != was.Events && (n.handoverDeadline != 0 || syncing) {
 		return fmt.Errorf("cannot change generateQueueEvents of %q until its messages have been sent to the site where it was promoted", d.Name)
 	}
 	return nil
@@ -48,7 +49,7 @@ func (n *node) checkSyncUpdate(k *core, d *queue.Definition) error {
 // advanceScans lets the scans of all logs write more events than their bridges have settled, while b may be waiting for their end. After
 // a forced promotion, those bridges may be waiting for b.
 func (b *bridge) advanceScans(k *core) {
-	for _, n := range k.replicationLogs {
+	for _, n := range k.replication.logs {
 		if b.stats.State == BridgeWaiting && len(n.log.scans) > 0 && b.hasForcedPromotion(k) {
 			n.log.scanEvents = nil
 			n.schedule(k)
@@ -58,28 +59,28 @@ func (b *bridge) advanceScans(k *core) {
 
 // continueSync copies more queue contents into the log, as long as the bridge keeps up. It pauses while the log is over a quarter
 // full, to leave space for live events.
-func (n *node) continueSync(k *core) {
-	if len(n.log.scans) == 0 {
+func (g *replicationLog) continueSync(k *core) {
+	if len(g.scans) == 0 {
 		return
 	}
-	defer n.recordScans(k)
+	defer g.recordScans(k)
 	part, room := scanEventBytes, int64(math.MaxInt64)
-	if most := n.q.Definition.MaxSize; most > 0 {
+	if most := g.n.q.Definition.MaxSize; most > 0 {
 		part, room = int(min(scanEventBytes, most/16)), most/4
 	}
-	for g := n.log; len(g.scans) > 0 && !g.loading; {
-		g.scanEvents = slices.DeleteFunc(g.scanEvents, n.q.Leaving)
+	for len(g.scans) > 0 && !g.loading {
+		g.scanEvents = slices.DeleteFunc(g.scanEvents, g.n.q.Leaving)
 		waiting := 0 // bytes
 		for _, seq := range g.scanEvents {
-			m, _ := n.q.Get(seq)
+			m, _ := g.n.q.Get(seq)
 			waiting += int(m.Size)
 		}
-		if len(g.scanEvents) >= maxScanEvents || waiting > maxScanEvents*scanEventBytes || n.q.Stats().Size > room {
+		if len(g.scanEvents) >= maxScanEvents || waiting > maxScanEvents*scanEventBytes || g.n.q.Stats().Size > room {
 			return
 		}
 		s := &g.scans[0]
 		of := k.nodes[s.name]
-		if of == nil || !k.replicates(of.q) {
+		if of == nil || !k.replication.covers(of.q) {
 			g.scans = g.scans[1:]
 			continue
 		}
@@ -103,12 +104,12 @@ func (n *node) continueSync(k *core) {
 		}
 		if len(missing) > 0 {
 			g.loading = true
-			of.readPayloads(k, missing, of.restorePayload, func() { g.loading = false; n.schedule(k) })
+			of.readPayloads(k, missing, of.restorePayload, func() { g.loading = false; g.n.schedule(k) })
 			return
 		}
-		k.recorder.Contents(q, s.next, to, seqs, messages)
-		k.writeEvents(k.replicationBatch())
-		g.scanEvents = append(g.scanEvents, n.q.Last())
+		k.replication.recorder.Contents(q, s.next, to, seqs, messages)
+		k.replication.writeEvents(k, k.replicationBatch())
+		g.scanEvents = append(g.scanEvents, g.n.q.Last())
 		for _, seq := range seqs {
 			q.Ease(seq)
 		}

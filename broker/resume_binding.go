@@ -29,7 +29,7 @@ type binding struct {
 	link    fencedLink    // nil while it is absent
 	account quota.Account // charged while it is absent
 
-	// These apply while it is in core.waiting. The times are in ticks, and 0 until the router has connected.
+	// These apply while it is in core.resume.waiting. The times are in ticks, and 0 until the router has connected.
 	awaited    bool  // counted in n.awaited
 	awaitUntil int64 // with a link, it also bounds the time for the claims; see expectsOutcomes
 	keepUntil  int64
@@ -63,7 +63,6 @@ func (e linkEnd) isLoss() bool { return e == pathLost || e == clientLost }
 
 // resumption is the part of core that lets routers resume their links.
 type resumption struct {
-	ledger       ledger
 	bindings     map[string]*binding
 	waiting      map[*binding]struct{} // absent, or awaited
 	byRouter     map[routerAtNode]*routerConsumers
@@ -78,7 +77,7 @@ type resumption struct {
 }
 
 func (r *resumption) init() {
-	r.ledger.filling, r.promoted = map[entryKind]*ledgerPage{}, map[*node]*binding{}
+	r.promoted = map[*node]*binding{}
 	r.bursts, r.fences = map[routerProcess]returnBurst{}, map[string]attachFence{}
 	r.bindings, r.waiting, r.byRouter = map[string]*binding{}, map[*binding]struct{}{}, map[routerAtNode]*routerConsumers{}
 	r.senders, r.parkedLosses, r.reaches = map[queuelink.LinkID]*senderRecord{}, map[*node]struct{}{}, map[*node]*reach{}
@@ -118,7 +117,7 @@ func (c *conn) requestedBinding(k *core, a *amqp.Attach) (r bindingRequest, refu
 		return r, nil
 	}
 	r.resumes = a.DesiredCapabilities.HasSymbol(queuelink.Resume) && k.nodes[ledgerName] == nil
-	switch b := k.bindings[r.LinkID.Binding]; {
+	switch b := k.resume.bindings[r.LinkID.Binding]; {
 	case b == nil:
 	case b.generation > r.Generation, b.leaving && !r.Leaving,
 		b.consumes != (a.Role == amqp.RoleReceiver), b.creates && c.topicClient(k, a).Action != queuelink.Create:
@@ -127,7 +126,7 @@ func (c *conn) requestedBinding(k *core, a *amqp.Attach) (r bindingRequest, refu
 		r.absent = b
 	case b.generation < r.Generation:
 		b.link.fence(k)
-		r.absent = k.bindings[b.id]
+		r.absent = k.resume.bindings[b.id]
 	}
 	return r, nil
 }
@@ -153,13 +152,13 @@ func (r *bindingRequest) bind(k *core, l fencedLink, n *node, creates bool) *bin
 		if b != nil {
 			b.end(k)
 		}
-		b = k.newBinding(r.LinkID.Binding, routerProcess{r.Router, r.Process}, n)
+		b = k.resume.newBinding(r.LinkID.Binding, routerProcess{r.Router, r.Process}, n)
 		_, b.consumes = l.(*outLink)
 		b.joinRouter(k)
 	}
 	b.link, b.generation, b.creates, b.leaving, b.recovered = l, r.Generation, creates, r.Leaving, false
 	if r.Generation > 0 {
-		k.noteReturn(b.router)
+		k.resume.noteReturn(k, b.router)
 	}
 	b.awaitUntil = k.ticks + ticksIn(claimPatience)
 	if !b.awaited || !r.Claims {
@@ -171,10 +170,10 @@ func (r *bindingRequest) bind(k *core, l fencedLink, n *node, creates bool) *bin
 	return b
 }
 
-func (k *core) newBinding(id string, router routerProcess, n *node) *binding {
+func (x *resumption) newBinding(id string, router routerProcess, n *node) *binding {
 	b := &binding{id: id, router: router, n: n}
 	b.entry = ledgerEntry{kind: entryBinding, value: b}
-	k.bindings[id] = b
+	x.bindings[id] = b
 	return b
 }
 
@@ -188,7 +187,7 @@ func (b *binding) keepsNode() bool {
 // consumer may claim some.
 func (b *binding) linkEnded(k *core, why linkEnd, user string, hasMessages bool) (stays bool) {
 	b.link = nil
-	stays = k.bindings[b.id] == b && (why == pathLost || (why == clientLost && b.keepsNode()))
+	stays = k.resume.bindings[b.id] == b && (why == pathLost || (why == clientLost && b.keepsNode()))
 	b.account = quota.NewAccount(user)
 	b.setAbsent(k, true)
 	switch {
@@ -219,7 +218,7 @@ func (b *binding) setAbsent(k *core, absent bool) {
 	}
 	b.n.absent++
 	k.quotas.Charge(&b.account, linkOverhead)
-	k.waiting[b] = struct{}{}
+	k.resume.waiting[b] = struct{}{}
 	b.awaitUntil, b.keepUntil = 0, 0
 	if k.uplink != nil && !k.uplink.ended && !k.uplink.e.CloseSent() {
 		b.startTimers(k)
@@ -251,7 +250,7 @@ func (b *binding) stopAwaiting(k *core) {
 		b.n.schedule(k)
 	}
 	if b.link != nil {
-		delete(k.waiting, b)
+		delete(k.resume.waiting, b)
 	}
 }
 
@@ -278,12 +277,12 @@ func (b *binding) setExclusive(k *core, exclusive bool) {
 func (b *binding) end(k *core) {
 	b.stopAwaiting(k)
 	b.setAbsent(k, false)
-	delete(k.waiting, b)
-	if k.bindings[b.id] == b {
-		delete(k.bindings, b.id)
+	delete(k.resume.waiting, b)
+	if k.resume.bindings[b.id] == b {
+		delete(k.resume.bindings, b.id)
 	}
-	if k.promoted[b.n] == b {
-		delete(k.promoted, b.n)
+	if k.resume.promoted[b.n] == b {
+		delete(k.resume.promoted, b.n)
 	}
 	b.leaveRouter(k)
 	k.ledger.remove(&b.entry)
@@ -292,26 +291,30 @@ func (b *binding) end(k *core) {
 
 // awaitClaims holds back the deliveries of a queue that was promoted, whose consumers at the former site it does not know.
 func (n *node) awaitClaims(k *core) {
-	if k.uplink != nil && n.q.Stats().Count > 0 && k.promoted[n] == nil {
+	if k.uplink != nil && n.q.Stats().Count > 0 && k.resume.promoted[n] == nil {
 		b := &binding{n: n}
-		k.promoted[n] = b
+		k.resume.promoted[n] = b
 		b.setAbsent(k, true)
 		b.await()
 	}
 }
 
-// isAbandoned reports whether n is a non-durable subscription that only waits for a lost link. It does not stop publishers.
-func (n *node) isAbandoned() bool {
-	return n.absent > 0 && n.awaited == 0 && len(n.receivers) == 0 && n.subscription != nil && !n.q.Definition.Subscription.Durable
+// isAbandoned reports whether s is a non-durable subscription that only waits for a lost link. It does not stop publishers. s may be nil.
+func (s *subscription) isAbandoned() bool {
+	if s == nil {
+		return false
+	}
+	n := s.n
+	return n.absent > 0 && n.awaited == 0 && len(n.receivers) == 0 && !n.q.Definition.Subscription.Durable
 }
 
 // audienceAwaitingSubscriber returns an audience of the topic n with a non-durable subscription that is too full for m and waits for its
-// consumer, or nil. That consumer may never return, so the message must not be refused yet.
-func (n *node) audienceAwaitingSubscriber(k *core, m *queue.Message) *audience {
-	if n.topic == nil {
+// consumer, or nil. That consumer may never return, so the message must not be refused yet. t may be nil.
+func (t *topic) audienceAwaitingSubscriber(k *core, n *node, m *queue.Message) *audience {
+	if t == nil {
 		return nil
 	}
-	for _, a := range n.audiencesToCheck(k) {
+	for _, a := range t.audiencesToCheck(k, n) {
 		if a.awaited > 0 && !a.drops() && slices.ContainsFunc(a.subscriptions, func(s *node) bool {
 			return s.awaited > 0 && s.isVolatile() && int64(m.Size) <= s.q.Definition.MaxSize && s.q.Fits(1, int64(m.Size), m.Size) != queue.OK
 		}) {
@@ -321,20 +324,20 @@ func (n *node) audienceAwaitingSubscriber(k *core, m *queue.Message) *audience {
 	return nil
 }
 
-// mayMiss reports whether the full subscription n misses a message instead of refusing it. An abandoned one warns once for each absence.
-func (n *node) mayMiss(k *core) bool {
-	if n.subscription.audience.drops() {
+// mayMiss reports whether the full subscription misses a message instead of refusing it. An abandoned one warns once for each absence.
+func (s *subscription) mayMiss(k *core) bool {
+	if s.audience.drops() {
 		return true
 	}
-	if s := n.subscription; n.isAbandoned() && !s.hasMissed {
+	if s.isAbandoned() && !s.hasMissed {
 		s.hasMissed = true
 		k.opts.Logf("a non-durable subscription to %q is full and misses messages while its client's router is away", s.topic.name)
 	}
-	return n.isAbandoned()
+	return s.isAbandoned()
 }
 
 // offerResumption adds to the answer to a link that it can be resumed, and reports whether that fits. n is a consumer's queue, or nil.
-func (k *core) offerResumption(el *amqp.Link, reply *amqp.Attach, n *node) bool {
+func offerResumption(k *core, el *amqp.Link, reply *amqp.Attach, n *node) bool {
 	store, plain := queuelink.Store{ID: k.storeID()}, reply.Properties
 	if n != nil {
 		store.Lineages = n.lineageNames(k)

@@ -65,7 +65,7 @@ func (l *outLink) awaitsLedger(k *core) bool {
 	case l.reach != nil:
 		l.reach.extendFor(k, l, seq)
 	default:
-		k.writeLedger()
+		k.ledger.write(k)
 	}
 	return seq > 0
 }
@@ -78,7 +78,7 @@ func (c *conn) findForLeaving(k *core, a *amqp.Attach, r *bindingRequest, name s
 	}
 	if n != nil && n.topic != nil {
 		topic := n.topic
-		if n = cmp.Or(r.keptNode(), k.findDurable(c.topicClient(k, a), a.Source)); n != nil && n.subscription != nil && n.subscription.topic == topic {
+		if n = cmp.Or(r.keptNode(), k.topics.findDurable(c.topicClient(k, a), a.Source)); n != nil && n.subscription != nil && n.subscription.topic == topic {
 			return n, nil
 		}
 	} else if n != nil && !n.isClientSubscription() && !n.isAnchor && !n.storeFailed(k) {
@@ -147,13 +147,13 @@ func (d *delivery) returnAsSuspect(k *core) {
 	if r := d.l.reach; r != nil {
 		r.suspects = max(r.suspects, d.seq)
 	}
-	n.returnWith(k, k.memoryBatch, returnedMessage{n: n, seq: d.seq, from: &d.l.consumer})
+	n.returns.add(k, k.memoryBatch, returnedMessage{n: n, seq: d.seq, from: &d.l.consumer})
 	n.schedule(k)
 }
 
 // findClaimant returns the consumer of a binding, if that expects claims.
-func (k *core) findClaimant(id string) (*outLink, *amqp.Error) {
-	if b := k.bindings[id]; b != nil {
+func (x *resumption) findClaimant(id string) (*outLink, *amqp.Error) {
+	if b := x.bindings[id]; b != nil {
 		if l, _ := b.link.(*outLink); l != nil && l.expectsClaims && len(l.claims) == 0 {
 			return l, nil
 		}
@@ -164,7 +164,7 @@ func (k *core) findClaimant(id string) (*outLink, *amqp.Error) {
 // handleClaims takes the message of a claim link, and gives its claims to the consumer that expects them. own is as for payload.Parse.
 func (l *inLink) handleClaims(k *core, id amqp.Serial, settled bool, payload []byte, own bool) {
 	claims, malformed := queuelink.ParseClaims(payload)
-	consumer, refusal := k.findClaimant(l.claimant)
+	consumer, refusal := k.resume.findClaimant(l.claimant)
 	if refusal = cmp.Or(malformed, refusal); refusal == nil {
 		refusal = k.checkMemory(&consumer.claimsAccount, int64(len(claims)))
 	}
@@ -256,7 +256,7 @@ func (n *node) lineageNames(k *core) (names []string) {
 		names = append(names, fmt.Sprint(d.Feed.Origin, "/", d.Feed.Queue))
 	}
 	if d.Events == queue.AllEvents {
-		for _, log := range k.replicationLogs {
+		for _, log := range k.replication.logs {
 			names = append(names, fmt.Sprint(log.q.Definition.Feed.Origin, "/", n.q.ID))
 		}
 	}

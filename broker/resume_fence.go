@@ -22,16 +22,16 @@ const (
 )
 
 // passFence records the count of an attach. It reports false if the router's latest process has stated a higher one before.
-func (k *core) passFence(asker queuelink.Binding) bool {
-	fence, known := k.fences[asker.Router]
+func (x *resumption) passFence(k *core, asker queuelink.Binding) bool {
+	fence, known := x.fences[asker.Router]
 	if asker.Binding == "" || asker.Process < fence.process {
 		return true
 	}
 	if asker.Process > fence.process {
 		fence = attachFence{}
 	}
-	if asker.Abandoned > fence.abandoned && (known || len(k.fences) < maxFences) {
-		k.fences[asker.Router] = attachFence{asker.Process, asker.Abandoned, k.ticks + ticksIn(fenceLifetime)}
+	if asker.Abandoned > fence.abandoned && (known || len(x.fences) < maxFences) {
+		x.fences[asker.Router] = attachFence{asker.Process, asker.Abandoned, k.ticks + ticksIn(fenceLifetime)}
 	}
 	return asker.Abandoned >= fence.abandoned
 }

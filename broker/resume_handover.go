@@ -35,7 +35,7 @@ func (b *Broker) commitHandover(began time.Time) error {
 	size := 0
 	err := b.execute(func(k *core) error {
 		k.retractAllOffers()
-		size = k.storeVolatile()
+		size = k.resume.storeVolatile(k)
 		return nil
 	})
 	if size == 0 {
@@ -80,25 +80,25 @@ func (b *Broker) awaitPendingBatches() (complete bool) {
 // DiscardVolatile undoes [Broker.StoreVolatile], so that a later leader does not restore messages that have been consumed since.
 func (b *Broker) DiscardVolatile() error {
 	return b.execute(func(k *core) error {
-		k.resumeJobs()
+		k.turns.resumeJobs(k)
 		k.deleteRecord(handoverName)
 		return nil
 	})
 }
 
 // storeVolatile proposes the record of the handover, and returns about its size in bytes, or 0 if no node needs it.
-func (k *core) storeVolatile() (size int) {
+func (x *resumption) storeVolatile(k *core) (size int) {
 	if !k.hasLedger() || k.diskFull || k.nodes[handoverName] != nil {
 		return 0
 	}
 	k.deleteRecord(handoverName)
 	kept := map[*node]bool{}
-	for _, b := range k.bindings {
+	for _, b := range x.bindings {
 		if n := b.n; b.entry.page != nil && b.keepsNode() && n.isVolatile() && !n.q.Gone() && !kept[n] {
 			if kept[n] = true; k.records[handoverName] == nil { // it shows that a node without messages has lost none
 				k.declareRecord(queue.Definition{Name: handoverName, Durable: true})
 			}
-			key := n.handoverKey()
+			key := handoverKey(n)
 			size += len(key)
 			for seq, m := range n.q.Waiting(0) {
 				content := appendHandedOver(nil, key, seq, &m)
@@ -107,17 +107,17 @@ func (k *core) storeVolatile() (size int) {
 			}
 		}
 	}
-	for _, r := range k.senders {
+	for _, r := range x.senders {
 		if r.volatile {
 			r.markAllStored(k)
 		}
 	}
-	k.writeLedger()
+	k.ledger.write(k)
 	return size
 }
 
 // handoverKey stands for the node in each of its messages, because a name can be much longer than a message.
-func (n *node) handoverKey() string {
+func handoverKey(n *node) string {
 	sum := sha256.Sum256([]byte(n.q.Definition.Name))
 	return string(sum[:16])
 }
@@ -178,7 +178,7 @@ func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 	nodes := map[string]*node{}
 	for _, n := range k.nodes {
 		if n.isVolatile() && n.topic == nil {
-			nodes[n.handoverKey()] = n
+			nodes[handoverKey(n)] = n
 		}
 	}
 	return k.readRecord(handoverName, func(_ queue.Seq, content []byte) {

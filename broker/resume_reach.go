@@ -29,15 +29,15 @@ const (
 )
 
 // reachOf returns the reach of a queue, which it creates if necessary. It returns nil if the queue needs none.
-func (k *core) reachOf(n *node) *reach {
+func (x *resumption) reachOf(k *core, n *node) *reach {
 	if k.opts.Store != nil || !k.hasLedger() || !n.q.Definition.Durable || n.role != queue.Live {
 		return nil
 	}
-	r := k.reaches[n]
+	r := x.reaches[n]
 	if r == nil {
 		r = &reach{n: n}
 		r.entry = ledgerEntry{kind: entryReach, value: r}
-		k.reaches[n] = r
+		x.reaches[n] = r
 	}
 	return r
 }
@@ -90,9 +90,9 @@ func (r *reach) propose(k *core, seq queue.Seq) {
 }
 
 // extendReaches covers the new messages of the store batch as far as consumers have credit for them, which saves a commit.
-func (k *core) extendReaches() {
+func (x *resumption) extendReaches(k *core) {
 	for _, n := range k.storeBatch.nodes {
-		r := k.reaches[n]
+		r := x.reaches[n]
 		if r == nil || r.proposed >= n.q.Last() {
 			continue
 		}
@@ -157,23 +157,23 @@ func (n *node) markSuspect(k *core, limit queue.Seq) bool {
 
 // keepSuspects has the next process mark the messages up to last.
 func (n *node) keepSuspects(k *core, last queue.Seq) {
-	if r := k.reachOf(n); r != nil {
+	if r := k.resume.reachOf(k, n); r != nil {
 		r.allowed, r.proposed, r.suspects = max(r.allowed, last), max(r.proposed, last), max(r.suspects, last)
 		k.ledger.put(&r.entry)
 	}
 }
 
 // forgetReach removes the reach of a deleted queue, if it has one.
-func (k *core) forgetReach(n *node) {
-	if r := k.reaches[n]; r != nil {
+func (x *resumption) forgetReach(k *core, n *node) {
+	if r := x.reaches[n]; r != nil {
 		k.ledger.remove(&r.entry)
-		delete(k.reaches, n)
+		delete(x.reaches, n)
 	}
 }
 
 // trimReaches lowers each reach to the messages that are suspect. No consumer may be attached.
-func (k *core) trimReaches() {
-	for _, r := range k.reaches {
+func (x *resumption) trimReaches(k *core) {
+	for _, r := range x.reaches {
 		if r.proposed = min(r.proposed, r.suspects); r.proposed == 0 {
 			k.ledger.remove(&r.entry)
 		} else {

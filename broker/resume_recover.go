@@ -51,12 +51,12 @@ func (b *binding) appendEntry(content []byte) []byte {
 
 // recoverLedger restores what the ledger says. suspects has the queues with messages that may have been delivered.
 func (k *core) recoverLedger(suspects map[queue.ID]bool) error {
-	entries, err := k.readLedger()
+	entries, err := k.ledger.read(k)
 	if err != nil {
 		return err
 	}
 	for _, content := range entries[entrySender] {
-		k.recoverSender(content)
+		k.resume.recoverSender(k, content)
 	}
 	for _, content := range entries[entryReach] {
 		k.recoverReach(content, suspects)
@@ -65,7 +65,7 @@ func (k *core) recoverLedger(suspects map[queue.ID]bool) error {
 	nodes := len(k.nodes)
 	for _, content := range entries[entryBinding] {
 		var s storedBinding
-		if json.Unmarshal(content, &s) == nil && !k.hasOutlived(&s) && k.bindings[s.ID] == nil {
+		if json.Unmarshal(content, &s) == nil && !k.hasOutlived(&s) && k.resume.bindings[s.ID] == nil {
 			k.recoverNode(&s)
 			stored = append(stored, s)
 		}
@@ -100,10 +100,10 @@ func (k *core) recoverNode(s *storedBinding) {
 
 func (k *core) recoverBinding(s *storedBinding, suspects map[queue.ID]bool) {
 	n := k.nodes[s.Node]
-	if n == nil || k.bindings[s.ID] != nil {
+	if n == nil || k.resume.bindings[s.ID] != nil {
 		return
 	}
-	b := k.newBinding(s.ID, routerProcess{s.Router, s.Process}, n)
+	b := k.resume.newBinding(s.ID, routerProcess{s.Router, s.Process}, n)
 	b.generation, b.consumes, b.exclusive, b.creates, b.leaving = s.Generation, s.Consumes, s.Exclusive, s.Creates, s.Leaving
 	if b.recovered = true; n.isVolatile() && b.keepsNode() {
 		b.handedOver = n.q.Last()

@@ -32,13 +32,13 @@ type senderRecord struct {
 // senderRecordSize is the memory that the record of a lost link is charged besides its numbers, in bytes.
 const senderRecordSize = 256
 
-func (k *core) newSenderRecord(id queuelink.LinkID) *senderRecord {
+func (x *resumption) newSenderRecord(k *core, id queuelink.LinkID) *senderRecord {
 	r := &senderRecord{id: id}
 	r.entry = ledgerEntry{kind: entrySender, value: r}
-	if old := k.senders[id]; old != nil { // a router has reused the id
+	if old := x.senders[id]; old != nil { // a router has reused the id
 		old.forget(k)
 	}
-	k.senders[id] = r
+	x.senders[id] = r
 	return r
 }
 
@@ -67,7 +67,7 @@ func (r *senderRecord) linkEnded(k *core) {
 	l := r.link
 	r.link = nil
 	if l.end != endedByRouter && l.n != nil && len(l.n.parked.messages) > 0 {
-		k.parkedLosses[l.n] = struct{}{}
+		k.resume.parkedLosses[l.n] = struct{}{}
 	}
 	if l.end == endedByRouter || r.enqueued.IsEmpty() {
 		l.record = nil
@@ -75,9 +75,9 @@ func (r *senderRecord) linkEnded(k *core) {
 		return
 	}
 	if n := l.n; n != nil && n.isVolatile() && l.end == endedHere && r.enqueued.Size() <= senderRecordSize {
-		r.keepIn(k, &k.endedSenders)
-		if len(k.endedSenders) > maxEndedSenders {
-			k.endedSenders.forgetOldest(k)
+		r.keepIn(k, &k.resume.endedSenders)
+		if len(k.resume.endedSenders) > maxEndedSenders {
+			k.resume.endedSenders.forgetOldest(k)
 		}
 		return
 	}
@@ -92,7 +92,7 @@ const maxEndedSenders = 4096
 // retain keeps the record of a lost link.
 func (r *senderRecord) retain(k *core) {
 	k.quotas.Charge(&r.account, int64(senderRecordSize+len(r.id.Binding)+r.enqueued.Size()+r.stored.Size()))
-	r.keepIn(k, &k.lostSenders)
+	r.keepIn(k, &k.resume.lostSenders)
 }
 
 // A senderList has records without links, oldest first. It may include forgotten ones.
@@ -116,8 +116,8 @@ func (s *senderList) expire(k *core) {
 }
 
 func (r *senderRecord) forget(k *core) {
-	if k.senders[r.id] == r {
-		delete(k.senders, r.id)
+	if k.resume.senders[r.id] == r {
+		delete(k.resume.senders, r.id)
 	}
 	if r.link != nil {
 		r.link.record, r.link = nil, nil
@@ -127,10 +127,10 @@ func (r *senderRecord) forget(k *core) {
 }
 
 // expireSenders forgets the records that no router can ask for any more, and frees the parked messages of lost links.
-func (k *core) expireSenders() {
-	k.lostSenders.expire(k)
-	k.endedSenders.expire(k)
-	for n := range k.parkedLosses {
+func (x *resumption) expireSenders(k *core) {
+	x.lostSenders.expire(k)
+	x.endedSenders.expire(k)
+	for n := range x.parkedLosses {
 		p := &n.parked
 		p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {
 			if a.isWithdrawn() {
@@ -140,7 +140,7 @@ func (k *core) expireSenders() {
 		})
 		n.schedule(k)
 	}
-	clear(k.parkedLosses)
+	clear(x.parkedLosses)
 }
 
 // isWithdrawn reports whether a parked message must not be enqueued, because an inquiry may have found that it is not.
@@ -153,10 +153,10 @@ func (r *senderRecord) appendEntry(b []byte) []byte {
 }
 
 // recoverSender restores the record of a link that an earlier process or leader has had.
-func (k *core) recoverSender(content []byte) {
+func (x *resumption) recoverSender(k *core, content []byte) {
 	binding, content := cutSized(content)
 	serial, content := cutUvarint(content)
-	r := k.newSenderRecord(queuelink.LinkID{Binding: string(binding), Serial: serial})
+	r := x.newSenderRecord(k, queuelink.LinkID{Binding: string(binding), Serial: serial})
 	r.stored = queuelink.ParseNumbers(content)
 	r.enqueued = r.stored.Clone()
 	r.retain(k)
@@ -165,7 +165,7 @@ func (k *core) recoverSender(content []byte) {
 
 // answerInquiry ends the link that a router asks about, and answers with reply once the messages that it has brought are committed.
 func (s *session) answerInquiry(k *core, el *amqp.Link, reply *amqp.Attach, asked queuelink.Inquiry) {
-	w, record := &waitingAttach{s: s}, k.senders[asked.LinkID]
+	w, record := &waitingAttach{s: s}, k.resume.senders[asked.LinkID]
 	el.Owner = w
 	if record != nil && record.link != nil {
 		record.link.fence(k)

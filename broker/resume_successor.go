@@ -34,10 +34,10 @@ func (b *binding) joinRouter(k *core) {
 		return
 	}
 	key := routerAtNode{b.router.id, b.n}
-	r := k.byRouter[key]
+	r := k.resume.byRouter[key]
 	if r == nil {
 		r = &routerConsumers{process: b.router.process, bindings: map[*binding]struct{}{}}
-		k.byRouter[key] = r
+		k.resume.byRouter[key] = r
 	}
 	r.bindings[b] = struct{}{}
 	if b.router.process <= r.process {
@@ -58,20 +58,20 @@ func (b *binding) joinRouter(k *core) {
 // leaveRouter undoes joinRouter.
 func (b *binding) leaveRouter(k *core) {
 	key := routerAtNode{b.router.id, b.n}
-	if r := k.byRouter[key]; r != nil {
+	if r := k.resume.byRouter[key]; r != nil {
 		if delete(r.bindings, b); len(r.bindings) == 0 {
-			delete(k.byRouter, key)
+			delete(k.resume.byRouter, key)
 		}
 	}
 }
 
 // endFormerSubscriber frees the unshared durable subscription n that a broker link asks for, if an earlier process of the same router still
 // has it over a path that has not timed out yet, or is expected to return to it. n may be nil.
-func (k *core) endFormerSubscriber(asker queuelink.Binding, n *node, topic string) {
+func (x *resumption) endFormerSubscriber(k *core, asker queuelink.Binding, n *node, topic string) {
 	if n == nil || n.q.Definition.Subscription.Shared || address.Plain(n.subscription.topic.name) != topic {
 		return
 	}
-	consumers := k.byRouter[routerAtNode{asker.Router, n}]
+	consumers := x.byRouter[routerAtNode{asker.Router, n}]
 	if consumers == nil {
 		return
 	}
@@ -89,9 +89,9 @@ func (k *core) endFormerSubscriber(asker queuelink.Binding, n *node, topic strin
 
 // markAsLeaving notes that the consumers which asker follows have closed their links, although their detaches have not arrived. Such a link
 // gets no more messages, and does not keep its subscription in use.
-func (k *core) markAsLeaving(asker queuelink.Binding) {
+func (x *resumption) markAsLeaving(asker queuelink.Binding) {
 	for _, id := range asker.Follows {
-		if b := k.bindings[id]; b != nil && b.router == (routerProcess{asker.Router, asker.Process}) {
+		if b := x.bindings[id]; b != nil && b.router == (routerProcess{asker.Router, asker.Process}) {
 			if l, _ := b.link.(*outLink); l != nil {
 				l.leaving = true
 			}
@@ -102,7 +102,7 @@ func (k *core) markAsLeaving(asker queuelink.Binding) {
 // awaitsPredecessor reports whether a link that the consumer follows is still attached to its queue.
 func (l *outLink) awaitsPredecessor(k *core) bool {
 	l.follows = slices.DeleteFunc(l.follows, func(id string) bool {
-		b := k.bindings[id]
+		b := k.resume.bindings[id]
 		return b == nil || b.link == nil || b.n != l.n
 	})
 	return len(l.follows) > 0

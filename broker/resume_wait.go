@@ -10,18 +10,18 @@ import (
 // This file decides how long the broker waits for absent bindings (QUEUE 9.2, 9.6).
 
 // routerConnected starts the time in which absent bindings must return.
-func (k *core) routerConnected() {
-	for b := range k.waiting {
+func (x *resumption) routerConnected(k *core) {
+	for b := range x.waiting {
 		if b.awaitUntil == 0 {
 			b.startTimers(k)
 		}
 	}
-	k.expireBindings() // some routers may be known to be gone
+	x.expireBindings(k) // some routers may be known to be gone
 }
 
 // isOverdue reports whether the binding's time to return, or to make its claims, is over.
 func (b *binding) isOverdue(k *core) bool {
-	if k.isReturning(b.router) && k.ticks < b.awaitUntil+ticksIn(timing.MaxReconnectGrace-timing.ConsumerGrace) {
+	if k.resume.isReturning(b.router) && k.ticks < b.awaitUntil+ticksIn(timing.MaxReconnectGrace-timing.ConsumerGrace) {
 		return false
 	}
 	if !b.recovered || k.opts.Reconnecting == nil {
@@ -33,17 +33,17 @@ func (b *binding) isOverdue(k *core) bool {
 }
 
 // expireBindings ends the waits whose time is over.
-func (k *core) expireBindings() {
-	maps.DeleteFunc(k.bursts, func(_ routerProcess, b returnBurst) bool { return k.ticks >= b.endsAt })
-	maps.DeleteFunc(k.fences, func(_ string, f attachFence) bool { return k.ticks >= f.keepUntil })
+func (x *resumption) expireBindings(k *core) {
+	maps.DeleteFunc(x.bursts, func(_ routerProcess, b returnBurst) bool { return k.ticks >= b.endsAt })
+	maps.DeleteFunc(x.fences, func(_ string, f attachFence) bool { return k.ticks >= f.keepUntil })
 	ended := 0
-	for b := range k.waiting {
+	for b := range x.waiting {
 		switch {
-		case b.link == nil && (b.n.q.Gone() || b.n.isLeftByTopic()):
+		case b.link == nil && (b.n.q.Gone() || b.n.subscription.isLeftByTopic()):
 			b.end(k)
 		case b.awaitUntil == 0:
 		case b.link == nil && k.ticks >= b.keepUntil:
-			if b.creates || (b.n.isAbandoned() && b.n.absent == 1) {
+			if b.creates || (b.n.subscription.isAbandoned() && b.n.absent == 1) {
 				ended++
 			}
 			b.end(k)
@@ -66,16 +66,16 @@ type returnBurst struct {
 // largeBurst is the number of links from which a router may need longer than that for the rest.
 const largeBurst = 100
 
-func (k *core) noteReturn(r routerProcess) {
-	k.bursts[r] = returnBurst{k.bursts[r].links + 1, k.ticks + ticksIn(timing.ConsumerGrace)}
+func (x *resumption) noteReturn(k *core, r routerProcess) {
+	x.bursts[r] = returnBurst{x.bursts[r].links + 1, k.ticks + ticksIn(timing.ConsumerGrace)}
 }
 
 // isReturning reports whether a router is still attaching its many links again.
-func (k *core) isReturning(r routerProcess) bool { return k.bursts[r].links >= largeBurst }
+func (x *resumption) isReturning(r routerProcess) bool { return x.bursts[r].links >= largeBurst }
 
 // expectsConsumer reports whether the subscription n has a consumer whose link is lost, and who still has time to return. It is in use
 // meanwhile. The consumers of a former site are unknown, and so cannot be told from others.
-func (n *node) expectsConsumer(k *core) bool { return n.absent > 0 && k.promoted[n] == nil }
+func (n *node) expectsConsumer(k *core) bool { return n.absent > 0 && k.resume.promoted[n] == nil }
 
 // expectsOutcomes reports whether a consumer of n has returned, and still has time to bring the outcomes that it gave in the outage.
 func (n *node) expectsOutcomes(k *core) bool {
@@ -92,7 +92,7 @@ func (b *Broker) AbsentConsumers(name string) (count int) {
 	k := b.lock()
 	defer k.unlock()
 	n := k.nodes[name]
-	for w := range k.waiting {
+	for w := range k.resume.waiting {
 		if w.n == n && w.consumes && w.link == nil {
 			count++
 		}

@@ -67,12 +67,12 @@ func (b *Broker) serve(ctx context.Context, nc net.Conn, guard Guard, uplink boo
 	k.conns[c] = struct{}{}
 	c.lastReadTick = k.ticks
 	if k.closed && b.elsewhere == nil { // a placeholder answers the peer's open with a redirect
-		k.closeConn(c, errStopped)
+		c.close(k, errStopped)
 	}
 	k.unlock()
 	defer context.AfterFunc(ctx, func() {
 		k := b.lock()
-		k.closeConn(c, errStopped)
+		c.close(k, errStopped)
 		k.unlock()
 	})()
 	return c.run()

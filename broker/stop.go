@@ -58,13 +58,13 @@ func (b *Broker) storeForRestart(w *stopWriter) {
 	}
 	w.addSubscriptions(k, y, subscriptions)
 	w.write(k, y)
-	for _, r := range k.senders {
+	for _, r := range k.resume.senders {
 		if r.durableQueue != 0 && w.unconfirmed(r.durableQueue) == 0 {
 			r.markAllStored(k)
 		}
 	}
-	k.trimReaches()
-	k.storeVolatile()
+	k.resume.trimReaches(k)
+	k.resume.storeVolatile(k)
 	k.saveJournal()
 }
 

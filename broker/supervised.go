@@ -190,7 +190,7 @@ func (s supervisedConn) Close(e *amqp.Error) {
 	case s.c.quiesced && e.Condition == amqp.ErrCondConnectionForced:
 		s.c.closeWith(k, s.c.e.Dismiss, e)
 	default:
-		k.closeConn(s.c, e)
+		s.c.close(k, e)
 	}
 }
 

@@ -39,14 +39,19 @@ const (
 
 // templateSet is a broker's templates.
 type templateSet struct {
-	templates  queuelink.Templates[*Template] // the configured ones, and the inherited ones for other prefixes
-	configured map[string]*Template           // by normal form of the prefix
-	inherited  map[string]*Template           // the same, from anchors
+	queuelink.Templates[*Template] // the configured ones, and the inherited ones for other prefixes
+
+	configured map[string]*Template // by normal form of the prefix
+	inherited  map[string]*Template // the same, from anchors
 
 	removed        map[bool]*queuelink.Templates[string] // the names of the records of templates that are gone, by whether they made topics
 	subscribed     map[string]bool                       // by the name of its record, whether a template's topics have had a subscription
 	volatile       map[string]bool                       // by prefix, whether a template may have created topics in memory
 	discardTargets map[string]bool                       // the dead-letter and expiry addresses, while there are such templates
+}
+
+func (x *templateSet) init() {
+	x.configured, x.inherited, x.volatile = map[string]*Template{}, map[string]*Template{}, map[string]bool{}
 }
 
 func isAnchor(d *queue.Definition) bool {
@@ -84,17 +89,17 @@ func (k *core) anchorOf(t *Template) *node {
 func (b *Broker) SetTemplates(t []Template) {
 	k := b.lock()
 	defer k.unlock()
-	was := k.configured
-	k.configured = map[string]*Template{}
+	was := k.templates.configured
+	k.templates.configured = map[string]*Template{}
 	for _, template := range slices.Backward(t) { // of equal prefixes, the first one wins
-		k.configured[template.key()] = &template
-		k.selectTemplate(template.key())
+		k.templates.configured[template.key()] = &template
+		k.templates.putInForce(k, template.key())
 	}
 	for key := range was {
-		k.selectTemplate(key)
+		k.templates.putInForce(k, key)
 	}
 	if len(was) > 0 { // their queues stay reachable until ReviewTemplates
-		k.findRemovedTemplates()
+		k.templates.findRemoved(k)
 	}
 }
 
@@ -102,35 +107,35 @@ func (b *Broker) SetTemplates(t []Template) {
 func (b *Broker) AddTemplate(t Template) {
 	k := b.lock()
 	defer k.unlock()
-	k.configured[t.key()] = &t
-	k.selectTemplate(t.key())
+	k.templates.configured[t.key()] = &t
+	k.templates.putInForce(k, t.key())
 }
 
-// selectTemplate puts the template of a prefix in force, or removes it.
-func (k *core) selectTemplate(key string) {
+// putInForce puts the template of a prefix in force, or removes it.
+func (x *templateSet) putInForce(k *core, key string) {
 	k.quotas.stale = true
 	k.topics.wildcards.forget()
-	if t := k.configured[key]; t != nil {
-		k.templates.Set(key, t)
+	if t := x.configured[key]; t != nil {
+		x.Set(key, t)
 		if n := k.nodes[anchorPrefix+key]; n != nil && n.q.Definition.Role == queue.Copy && t.Definition.Events != queue.AllEvents {
 			k.opts.Logf("the template %q is replicated from another site, but is live here too, so its clients may wait: "+
 				"set its generateQueueEvents to 2 here, or remove its section", t.Prefix)
 		}
-	} else if t := k.inherited[key]; t != nil {
-		k.templates.Set(key, t)
+	} else if t := x.inherited[key]; t != nil {
+		x.Set(key, t)
 	} else {
-		k.templates.Remove(key)
+		x.Remove(key)
 	}
 }
 
 // inheritTemplate reads the template of an anchor that is new, changed or deleted, and has the router list it.
-func (n *node) inheritTemplate(k *core) {
+func inheritTemplate(k *core, n *node) {
 	d := n.q.Definition
 	key, t := strings.TrimPrefix(d.Name, anchorPrefix), new(Template)
-	was := k.inherited[key]
+	was := k.templates.inherited[key]
 	switch err := json.Unmarshal([]byte(d.Bridge.Source), t); {
 	case k.nodes[d.Name] != n:
-		delete(k.inherited, key)
+		delete(k.templates.inherited, key)
 	case err != nil || t.key() != key:
 		return
 	default:
@@ -138,18 +143,18 @@ func (n *node) inheritTemplate(k *core) {
 		if was != nil && *was == *t {
 			return
 		}
-		k.inherited[key] = t
+		k.templates.inherited[key] = t
 	}
-	k.selectTemplate(key)
+	k.templates.putInForce(k, key)
 	k.opts.Moved(d.Name)
 }
 
 // serviceAnchor follows the changes of an anchor. It deletes the replica of one that its site has deleted.
-func (n *node) serviceAnchor(k *core) {
+func serviceAnchor(k *core, n *node) {
 	if k.replicaState(n.q) == ReplicaOrphaned {
 		n.delete(k)
 	} else {
-		n.inheritTemplate(k)
+		inheritTemplate(k, n)
 	}
 }
 
@@ -167,31 +172,31 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 	if k.closed {
 		return nil, nil
 	}
-	for key := range k.inherited {
-		k.dropAnchorIfUnwanted(key)
+	for key := range k.templates.inherited {
+		k.templates.dropAnchorIfUnwanted(k, key)
 	}
-	k.noteVolatileTopics()
-	k.reportBypassedSubscriptions()
-	k.reportMissingTopics()
+	k.templates.noteVolatileTopics(k)
+	k.topics.reportBypassedSubscriptions(k)
+	k.topics.reportMissingTopics(k)
 	templates = map[directory.Key]directory.Entry{}
-	for _, from := range []map[string]*Template{k.inherited, k.configured} {
+	for _, from := range []map[string]*Template{k.templates.inherited, k.templates.configured} {
 		for key := range from {
 			if t, _ := k.templates.Get(key); !t.Unlisted {
-				templates[directory.Key{Name: key, Template: true}] = k.storeTemplate(t)
+				templates[directory.Key{Name: key, Template: true}] = k.templates.store(k, t)
 			}
 		}
 	}
-	k.findRemovedTemplates()
-	if k.templates.Len() == 0 && k.removed == nil {
+	k.templates.findRemoved(k)
+	if k.templates.Len() == 0 && k.templates.removed == nil {
 		return templates, nil
 	}
 	needed := map[string]bool{}
 	for _, n := range k.nodes {
-		n.warnIfSeparated(k)
+		n.topic.warnIfSeparated(k, n)
 		record := n.removedTemplate(k)
 		needed[record] = true
 		if t := n.creatingTemplate(k); t != nil && n.use() != directory.Unused {
-			k.noteSubscribed(t)
+			k.templates.noteSubscribed(t)
 		}
 		if n.checkShadow(k); n.isListedByName(k) {
 			byName = append(byName, *n.q.Definition)
@@ -201,15 +206,15 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 		}
 	}
 	for name, n := range k.records {
-		if _, _, gone := k.parseRemovedRecord(name); gone && !needed[name] {
+		if _, _, gone := k.templates.parseRemovedRecord(name); gone && !needed[name] {
 			k.proposeOps(n, n.q.Definition.Durable, func(ops []queue.Op) []queue.Op { return k.state.Delete(ops, n.q) })
 			delete(k.records, name)
-			delete(k.subscribed, name)
+			delete(k.templates.subscribed, name)
 		}
 	}
-	k.findRemovedTemplates()
+	k.templates.findRemoved(k)
 	for key, e := range templates {
-		if e.Topic && k.subscribed[topicRecordPrefix+key.Name] {
+		if e.Topic && k.templates.subscribed[topicRecordPrefix+key.Name] {
 			e.Use = directory.Subscribed
 			templates[key] = e
 		}
@@ -218,42 +223,42 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 }
 
 // noteVolatileTopics marks the templates that cover a topic in memory, which another template may have created.
-func (k *core) noteVolatileTopics() {
+func (x *templateSet) noteVolatileTopics(k *core) {
 	for _, topic := range k.topics.byName {
 		if n := topic.node; n != nil && !n.q.Definition.Durable {
 			if t := n.creatingTemplate(k); t != nil {
-				k.volatile[t.key()] = true
+				x.volatile[t.key()] = true
 			}
 		}
 	}
 }
 
 // noteSubscribed notes that a topic of the template has a subscription, and reports whether it is the first.
-func (k *core) noteSubscribed(t *Template) (first bool) {
-	if k.subscribed == nil {
-		k.subscribed = map[string]bool{}
+func (x *templateSet) noteSubscribed(t *Template) (first bool) {
+	if x.subscribed == nil {
+		x.subscribed = map[string]bool{}
 	}
-	first = !k.subscribed[t.recordName()]
-	k.subscribed[t.recordName()] = true
+	first = !x.subscribed[t.recordName()]
+	x.subscribed[t.recordName()] = true
 	return first
 }
 
 // dropAnchorIfUnwanted deletes a live anchor whose template this broker's configuration no longer replicates.
-func (k *core) dropAnchorIfUnwanted(key string) {
-	n, t := k.nodes[anchorPrefix+key], k.configured[key]
+func (x *templateSet) dropAnchorIfUnwanted(k *core, key string) {
+	n, t := k.nodes[anchorPrefix+key], x.configured[key]
 	if n.role != queue.Live || n.storeFailed(k) {
 		return
 	}
-	record := k.records[k.inherited[key].recordName()]
+	record := k.records[x.inherited[key].recordName()]
 	if (t != nil && k.anchorOf(t) == nil) || (t == nil && record != nil && record.q.Definition.Feed.Origin == fromSection) {
 		n.delete(k)
 	}
 }
 
-// storeTemplate creates or updates the record and the anchor of a listed template, and returns its entry in the directory.
-func (k *core) storeTemplate(t *Template) directory.Entry {
+// store creates or updates the record and the anchor of a listed template, and returns its entry in the directory.
+func (x *templateSet) store(k *core, t *Template) directory.Entry {
 	d, origin := &t.Definition, ""
-	if k.configured[t.key()] == t {
+	if x.configured[t.key()] == t {
 		origin = fromSection
 	}
 	if n := k.records[t.recordName()]; n == nil { // it fails only with the store, which is reported already
@@ -261,7 +266,7 @@ func (k *core) storeTemplate(t *Template) directory.Entry {
 	} else if n.q.Definition.Feed.Origin != origin && !n.storeFailed(k) {
 		k.redefine(n.q, func(d *queue.Definition) { d.Feed.Origin = origin })
 	}
-	if origin == fromSection && d.Events == queue.AllEvents && len(k.replicationLogs)+len(k.bridges) > 0 {
+	if origin == fromSection && d.Events == queue.AllEvents && len(k.replication.logs)+len(k.replication.bridges) > 0 {
 		text, _ := json.Marshal(t) // strings and numbers only
 		if n := k.anchorOf(t); n == nil {
 			k.declare(&queue.Definition{Name: anchorPrefix + t.key(), Durable: k.store != nil, Events: queue.AllEvents, Bridge: queue.Bridge{Source: string(text)}})
@@ -269,7 +274,7 @@ func (k *core) storeTemplate(t *Template) directory.Entry {
 			k.redefine(n.q, func(d *queue.Definition) { d.Bridge.Source = string(text) })
 		}
 	}
-	e := directory.Entry{Topic: d.Topic.Enabled, Durable: d.Durable, Exclusive: d.SingleActiveConsumer, Since: k.templateSince(t)}
+	e := directory.Entry{Topic: d.Topic.Enabled, Durable: d.Durable, Exclusive: d.SingleActiveConsumer, Since: x.since(k, t)}
 	if n := k.anchorOf(t); n != nil {
 		e.Lineage = n.lineage()
 		if n.q.Definition.Role != queue.Live {
@@ -279,54 +284,54 @@ func (k *core) storeTemplate(t *Template) directory.Entry {
 	return e
 }
 
-// templateSince returns [directory.Entry.Since] for a listed template. If some of its topics may end with the broker, it is another one
+// since returns [directory.Entry.Since] for a listed template. If some of its topics may end with the broker, it is another one
 // after a restart or failover, although its record is stored.
-func (k *core) templateSince(t *Template) int64 {
+func (x *templateSet) since(k *core, t *Template) int64 {
 	n := cmp.Or(k.anchorOf(t), k.records[t.recordName()])
 	if n == nil {
 		return 0
 	}
 	if d := &t.Definition; d.Topic.Enabled && !d.Durable {
-		k.volatile[t.key()] = true
+		x.volatile[t.key()] = true
 	}
-	if k.volatile[t.key()] {
+	if x.volatile[t.key()] {
 		return max(n.since(), directory.SinceOf(k.startTime.UnixMilli())) + 1
 	}
 	return n.since()
 }
 
 // parseRemovedRecord reads the name of a record. gone is true if it is that of a template that is no longer listed.
-func (k *core) parseRemovedRecord(name string) (key string, topics, gone bool) {
+func (x *templateSet) parseRemovedRecord(name string) (key string, topics, gone bool) {
 	key, topics = strings.CutPrefix(name, topicRecordPrefix)
 	if !topics {
 		if key, gone = strings.CutPrefix(name, queueRecordPrefix); !gone {
 			return "", false, false
 		}
 	}
-	t, exists := k.templates.Get(key)
+	t, exists := x.Get(key)
 	return key, topics, !exists || t.Unlisted || t.Definition.Topic.Enabled != topics
 }
 
-// findRemovedTemplates computes k.removed and k.discardTargets.
-func (k *core) findRemovedTemplates() {
-	k.removed, k.discardTargets = nil, nil
+// findRemoved computes removed and discardTargets.
+func (x *templateSet) findRemoved(k *core) {
+	x.removed, x.discardTargets = nil, nil
 	for name := range k.records {
-		key, topics, gone := k.parseRemovedRecord(name)
+		key, topics, gone := x.parseRemovedRecord(name)
 		if !gone {
 			continue
 		}
-		if k.removed == nil {
-			k.removed = map[bool]*queuelink.Templates[string]{false: {}, true: {}}
+		if x.removed == nil {
+			x.removed = map[bool]*queuelink.Templates[string]{false: {}, true: {}}
 		}
-		k.removed[topics].Set(key, name)
+		x.removed[topics].Set(key, name)
 	}
-	if k.removed == nil {
+	if x.removed == nil {
 		return
 	}
-	k.discardTargets = map[string]bool{}
+	x.discardTargets = map[string]bool{}
 	for _, n := range k.nodes {
 		d := n.q.Definition
-		k.discardTargets[address.Plain(d.DeadLetterAddress)], k.discardTargets[address.Plain(d.ExpiryAddress)] = true, true
+		x.discardTargets[address.Plain(d.DeadLetterAddress)], x.discardTargets[address.Plain(d.ExpiryAddress)] = true, true
 	}
 }
 
@@ -375,10 +380,10 @@ func (n *node) creatingTemplate(k *core) *Template {
 
 // removedTemplate returns the name of the record of the removed template whose leftover the queue or topic is, or "".
 func (n *node) removedTemplate(k *core) string {
-	if k.removed == nil || !n.belongsToTemplate(k) || n.coveringTemplate(k) != nil {
+	if k.templates.removed == nil || !n.belongsToTemplate(k) || n.coveringTemplate(k) != nil {
 		return ""
 	}
-	record, _ := k.removed[n.topic != nil].Match(address.Plain(n.q.Definition.Name))
+	record, _ := k.templates.removed[n.topic != nil].Match(address.Plain(n.q.Definition.Name))
 	return record
 }
 
@@ -436,10 +441,10 @@ func (n *node) shadowByContent() listingState {
 // isLeftover reports whether the queue or topic is deleted once it is empty and unused, because its template is gone. One that an
 // operator has defined since stays. So does a promoted topic that a wildcard matches, because its entry fences the former site's.
 func (n *node) isLeftover(k *core) bool {
-	if !n.mayBeOfTemplate() || n.removedTemplate(k) == "" || k.discardTargets[address.Plain(n.q.Definition.Name)] {
+	if !n.mayBeOfTemplate() || n.removedTemplate(k) == "" || k.templates.discardTargets[address.Plain(n.q.Definition.Name)] {
 		return false
 	}
-	return n.topic == nil || n.q.Definition.Feed.Bridge == "" || len(n.audiences(k)) == 1
+	return n.topic == nil || n.q.Definition.Feed.Bridge == "" || len(n.topic.audiences(k, n)) == 1
 }
 
 // checkTemplateSite returns why a template creates no queue for a client here, or nil.

@@ -17,26 +17,26 @@ func (b *Broker) runTicker() {
 		}
 		k, y := b.lockYielding()
 		k.ticks++
-		k.noteProgress()
+		k.progress.note(k)
 		for c := range k.conns {
-			k.keepAlive(c)
+			c.keepAlive(k)
 		}
 		k.updateMemoryLimit()
 		k.classifyQueues()
 		k.checkDiskSpace(y)
 		k.checkTimedNodes(y)
-		k.expireTransactions()
-		k.expireBindings()
-		k.expireSenders()
+		k.clients.expire(k)
+		k.resume.expireBindings(k)
+		k.resume.expireSenders(k)
 		if (!k.diskFull || len(k.ledger.waiters) > 0) && !k.closed {
-			k.writeLedger()
+			k.ledger.write(k)
 		}
-		for _, n := range k.replicationLogs {
+		for _, n := range k.replication.logs {
 			if len(n.receivers) > 0 { // otherwise the bridge may have been deleted since it asked
-				n.serveHandovers(k)
+				n.log.serveHandovers(k)
 			}
 		}
-		for _, b := range k.bridges {
+		for _, b := range k.replication.bridges {
 			b.poll(k)
 		}
 		k.unlock()

@@ -13,12 +13,12 @@ import (
 // A topic is a node that holds no messages. Each subscription is an ordinary queue, whose definition names the topic (QUEUE 7).
 
 // A topic is the set of subscriptions to one name. It can exist without its node, because a store or a bridge brings queues in any
-// order.
+// order. A deleted node keeps its topic, which may have another node by then, so methods take the node n whose topic this is.
 type topic struct {
 	name            string
 	node            *node // nil = none
 	own             audience
-	onlyOwn         [1]*audience // see node.audiences
+	onlyOwn         [1]*audience // see topic.audiences
 	wildcards       []*audience
 	limiter         *audience     // see awaitWildcard; nil = none
 	place           *list.Element // in the limiter's line
@@ -39,8 +39,7 @@ type topic struct {
 
 // A subscription is the extra state of a node whose queue is a subscription.
 type subscription struct {
-	backlog quota.Backlog
-
+	n            *node
 	topic        *topic
 	audience     *audience
 	index        int                // in audience.subscriptions; -1 once it is removed
@@ -51,6 +50,7 @@ type subscription struct {
 	selectorText string
 	stopped      bool        // counted in audience.stopped
 	storing      bool        // its declaration is not committed yet
+	short        bool        // see isShortOfMemory
 	hasMissed    bool        // see mayMiss
 	idleSince    int64       // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has or expects one
 	keepUntil    int64       // core.elapsed before which it does not expire, because a client was told to try again
@@ -58,7 +58,7 @@ type subscription struct {
 	createdBy    string      // the Attempt of the attach that created it, until another link attaches; it is not stored
 	expiry       *time.Timer // nil unless it is idle and can expire
 
-	short          bool        // see isShortOfMemory
+	backlog        quota.Backlog
 	payer          string      // the user whose budget its selector uses
 	missed         *amqp.Error // why it has missed a message, until a consumer is notified; it is not stored
 	nextMissReport int64       // core.elapsed from which a consumer is notified again
@@ -83,7 +83,7 @@ type topicIndex struct {
 	bypassed   map[*node]bool // see reportBypassedSubscriptions
 	lastSerial uint64         // see subscription.serial
 	lastShared uint64         // the last queue.Message.Shared
-	matched    []*node        // reusable buffer for the result of node.matchQuickly
+	matched    []*node        // reusable buffer for the result of topic.matchQuickly
 	inService  *node          // the node that is being serviced, whose credit must follow all its audiences; nil = none
 }
 
@@ -112,7 +112,7 @@ func (x *topicIndex) add(n *node) {
 	if s := &d.Subscription; s.Topic != "" {
 		t := x.ensure(s.Topic)
 		x.lastSerial++
-		n.subscription = &subscription{topic: t, room: n.q.Room(), serial: x.lastSerial, payer: unknownPayer(s)}
+		n.subscription = &subscription{n: n, topic: t, room: n.q.Room(), serial: x.lastSerial, payer: unknownPayer(s)}
 		x.wildcards.audienceFor(t, s).add(n)
 		t.subscribed = true
 		if s.Name != "" && !s.Declared {
@@ -156,10 +156,10 @@ func (s *subscription) stopExpiry() {
 	}
 }
 
-// serviceSubscription passes a subscription's flow state on to its topic, and starts or stops its expiry timer. It deletes the
+// service passes a subscription's flow state on to its topic, and starts or stops its expiry timer. It deletes the
 // subscription if it is an orphaned replica, or has had no consumer for the topic's ExpirySeconds.
-func (n *node) serviceSubscription(k *core) {
-	s := n.subscription
+func (s *subscription) service(k *core) {
+	n := s.n
 	if s.index < 0 {
 		return
 	}
@@ -168,24 +168,24 @@ func (n *node) serviceSubscription(k *core) {
 		return
 	}
 	if n.q.Definition.Subscription.Selector != s.selectorText {
-		n.indexSelector()
+		s.indexSelector()
 		n.updateCharge(k)
 	}
 	t := s.topic.node
-	if s.short = n.isShortOfMemory(k, quota.Usage{}); s.short {
-		n.logShortage(k)
+	if s.short = s.isShortOfMemory(k, quota.Usage{}); s.short {
+		s.logShortage(k)
 	}
-	if t != nil && t.awaitedSubscription() == n {
+	if t != nil && t.parked.awaitedSubscription() == n {
 		s.topic.retryAt = 0
 	}
 	arriving := s.audience.wildcard != nil && n.isArriving(k) // a topic that it matches may be live here first
-	stopped := ((n.q.Stopped() || s.short || n.atCommonLimit) && n.role == queue.Live && !n.isAbandoned()) || arriving
-	if n.updateRoom(); t != nil && (stopped != s.stopped || s.audience.hasCountLimit() || len(t.parked.messages) > 0) {
+	stopped := ((n.q.Stopped() || s.short || n.atCommonLimit) && n.role == queue.Live && !s.isAbandoned()) || arriving
+	if s.updateRoom(); t != nil && (stopped != s.stopped || s.audience.hasCountLimit() || len(t.parked.messages) > 0) {
 		t.schedule(k)
 	}
 	s.setStopped(stopped)
 	s.audience.wakeTopics(k)
-	inUse := len(n.receivers) > 0 || (n.expectsConsumer(k) && !n.isAbandoned())
+	inUse := len(n.receivers) > 0 || (n.expectsConsumer(k) && !s.isAbandoned())
 	if inUse || s.storing || n.role != queue.Live { // while it is stored, its consumer waits to attach
 		s.idleSince, s.hasMissed = 0, false
 		s.stopExpiry()
@@ -200,7 +200,7 @@ func (n *node) serviceSubscription(k *core) {
 	const century = 100 * 365 * 24 * 3600 // seconds; a longer time would overflow
 	seconds := min(t.q.Definition.Topic.ExpirySeconds, century)
 	if left := max(s.idleSince-1+1000*seconds, s.keepUntil) - k.elapsed; left > 0 {
-		n.serviceAfter(k, time.Duration(left)*time.Millisecond)
+		s.serviceAfter(k, time.Duration(left)*time.Millisecond)
 	} else if n.transactions == 0 && n.suspended == 0 {
 		k.opts.Logf("the subscription %q has had no consumer for %d seconds, and is deleted with its %d messages (subscriptionExpirySeconds)",
 			n.q.Definition.Name, seconds, n.q.Stats().Count)
@@ -209,29 +209,29 @@ func (n *node) serviceSubscription(k *core) {
 }
 
 // serviceAfter sets a subscription's expiry timer, which schedules the node after delay.
-func (n *node) serviceAfter(k *core, delay time.Duration) {
+func (s *subscription) serviceAfter(k *core, delay time.Duration) {
 	b := k.Broker
-	n.subscription.expiry = time.AfterFunc(delay, func() {
+	s.expiry = time.AfterFunc(delay, func() {
 		k := b.lock()
 		defer k.unlock()
-		n.subscription.stopExpiry()
+		s.stopExpiry()
 		if !k.closed {
-			n.schedule(k)
+			s.n.schedule(k)
 		}
 	})
 }
 
 // deleteSubscriptions deletes the subscriptions of a topic that is being deleted.
-func (n *node) deleteSubscriptions(k *core) {
-	for _, s := range n.topic.all() {
+func (t *topic) deleteSubscriptions(k *core) {
+	for _, s := range t.all() {
 		s.delete(k)
 	}
 }
 
 // updateSubscriptions gives a topic's subscriptions the settings of its new definition d, and restarts their expiry timers. It
 // stops at the first update that fails or is not done. Unless it fails, call it again until it is done.
-func (n *node) updateSubscriptions(k *core, d *queue.Definition) (done bool, err error) {
-	for _, s := range n.topic.all() {
+func (t *topic) updateSubscriptions(k *core, d *queue.Definition) (done bool, err error) {
+	for _, s := range t.all() {
 		s.subscription.stopExpiry()
 		s.schedule(k)
 		was := s.q.Definition
@@ -245,12 +245,13 @@ func (n *node) updateSubscriptions(k *core, d *queue.Definition) (done bool, err
 }
 
 // detachSubscribers ends the non-durable subscriptions of a topic that has moved to another site. The durable ones move with it.
-func (n *node) detachSubscribers(k *core) {
+// t may be nil.
+func (t *topic) detachSubscribers(k *core, n *node) {
 	e := n.checkRole(amqp.RoleReceiver, false)
-	if n.topic == nil || e == nil {
+	if t == nil || e == nil {
 		return
 	}
-	for _, s := range n.topic.all() {
+	for _, s := range t.all() {
 		if s.q.Definition.Subscription.Durable {
 			continue
 		}
@@ -260,9 +261,8 @@ func (n *node) detachSubscribers(k *core) {
 	}
 }
 
-// isLeftByTopic reports whether n is a subscription whose topic has moved to another site, to which its consumers return.
-func (n *node) isLeftByTopic() bool {
-	s := n.subscription
+// isLeftByTopic reports whether s is a subscription whose topic has moved to another site, to which its consumers return. s may be nil.
+func (s *subscription) isLeftByTopic() bool {
 	return s != nil && s.topic.node != nil && s.topic.node.role.Elsewhere()
 }
 

@@ -24,7 +24,7 @@ func (a *audience) add(n *node) {
 	s := n.subscription
 	s.audience = a
 	heap.Push(&a.subscriptions, n)
-	n.indexSelector()
+	s.indexSelector()
 }
 
 // remove undoes add.
@@ -34,16 +34,16 @@ func (a *audience) remove(s *subscription) {
 	s.setStopped(false)
 }
 
-// indexSelector enters the subscription n in its audience's index, with the selector that its definition has now.
-func (n *node) indexSelector() {
-	s, d := n.subscription, &n.q.Definition.Subscription
+// indexSelector enters the subscription in its audience's index, with the selector that its definition has now.
+func (s *subscription) indexSelector() {
+	d := &s.n.q.Definition.Subscription
 	if s.unindex != nil {
 		s.unindex()
 	}
 	if s.selector, s.selectorText = nil, d.Selector; d.Selector != "" {
 		s.selector, _ = selector.Parse(d.Selector) // it was checked when the subscription was created
 	}
-	s.unindex = s.audience.index.Add(n, s.selector)
+	s.unindex = s.audience.index.Add(s.n, s.selector)
 }
 
 // drops reports whether a full subscription misses messages.
@@ -77,10 +77,10 @@ func (t *topic) count() int {
 	return count
 }
 
-// isStoppedBySubscription reports whether n is a topic whose publishers must wait for a subscription.
-func (n *node) isStoppedBySubscription(k *core) bool {
-	if n.topic == nil || n.q.Gone() {
+// isStoppedBySubscription reports whether n is a topic whose publishers must wait for a subscription. t may be nil.
+func (t *topic) isStoppedBySubscription(k *core, n *node) bool {
+	if t == nil || n.q.Gone() {
 		return false
 	}
-	return n.awaitedSubscription() != nil || slices.ContainsFunc(n.audiences(k), n.topic.isStoppedBy)
+	return n.parked.awaitedSubscription() != nil || slices.ContainsFunc(t.audiences(k, n), t.isStoppedBy)
 }

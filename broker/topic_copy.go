@@ -27,7 +27,7 @@ type markedPayload struct {
 }
 
 // newPublication prepares the copies of m for some of the given subscriptions. It makes m durable if a wildcard subscription requires that.
-func (n *node) newPublication(k *core, m *queue.Message, takers []*node) publication {
+func newPublication(k *core, n *node, m *queue.Message, takers []*node) publication {
 	if k.topics.wildcards.count > 0 && !m.Durable {
 		m.Durable = slices.ContainsFunc(takers, func(s *node) bool { return s.subscription.audience.wildcard != nil && k.forcesDurable(s) })
 	}

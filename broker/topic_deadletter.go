@@ -16,10 +16,10 @@ var (
 	errRepublished = &amqp.Error{Description: "it is a dead letter already, and a subscription publishes none again, because they could multiply"}
 )
 
-// discardToTopic removes an acquired message from n, and publishes its dead letter. If the match is costly, a job does that.
-func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Message, c *cause) {
+// sendToTopic removes an acquired message from n, and publishes its dead letter. If the match is costly, a job does that.
+func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *queue.Message, c *cause) {
 	if n.subscription != nil && payload.OriginOf(m.Payload) != "" {
-		n.failDiscard(k, seq, m.Durable, c, topic.q.Definition.Name, errRepublished)
+		d.fail(k, n, seq, m.Durable, c, topic.q.Definition.Name, errRepublished)
 		return
 	}
 	letter := *m
@@ -27,11 +27,11 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 	k.work += int(letter.Size >> 14) // for copying the payload
 	letter.Arrived, letter.Duplicate = k.now, 0
 	if e := topic.prepareMessage(k, &letter); e != nil {
-		n.failDiscard(k, seq, m.Durable, c, topic.q.Definition.Name, e)
+		d.fail(k, n, seq, m.Durable, c, topic.q.Definition.Name, e)
 		return
 	}
-	if matched, ok := topic.matchQuickly(k, &letter, ""); ok && n.discards.publishing == 0 {
-		n.publishDeadLetter(k, topic, seq, m.Payload, &letter, c, matched)
+	if matched, ok := topic.topic.matchQuickly(k, topic, &letter, ""); ok && d.publishing == 0 {
+		d.publish(k, n, topic, seq, m.Payload, &letter, c, matched)
 		clear(matched)
 		return
 	}
@@ -39,32 +39,32 @@ func (n *node) discardToTopic(k *core, topic *node, seq queue.Seq, m *queue.Mess
 	if n.onDemand != nil {
 		user = n.onDemand.User()
 	}
-	n.discards.publishing++
-	x, original, size := topic.newMatch(k, &letter, ""), m.Payload, int(letter.Size)+len(m.Payload)
-	k.discardReads.inFlight += size // the job holds both, which no quota counts
-	k.addJob(user, func(k *core, y yielder) {
+	d.publishing++
+	x, original, size := topic.topic.newMatch(k, topic, &letter, ""), m.Payload, int(letter.Size)+len(m.Payload)
+	k.discards.reads.inFlight += size // the job holds both, which no quota counts
+	k.turns.addJob(k, user, func(k *core, y yielder) {
 		complete := x.run(k, y)
-		n.discards.publishing--
+		d.publishing--
 		switch _, exists := n.q.Get(seq); {
 		case n.q.Gone() || !exists || n.storeFailed(k):
 		case !complete || n.role != queue.Live || topic.role != queue.Live || n.handoverDeadline != 0:
 			n.q.Release(seq, nil, false)
 		default:
-			k.recordMisses(x.missed)
-			n.publishDeadLetter(k, topic, seq, original, &x.m, c, slices.DeleteFunc(x.matched, func(s *node) bool { return !s.isOffered("") }))
+			recordMisses(k, x.missed)
+			d.publish(k, n, topic, seq, original, &x.m, c, slices.DeleteFunc(x.matched, func(s *node) bool { return !s.subscription.isOffered("") }))
 		}
-		k.discardReads.inFlight -= size
-		n.readDiscards(k)
+		k.discards.reads.inFlight -= size
+		d.startReads(k, n)
 		n.schedule(k)
 	})
 }
 
-// publishDeadLetter removes a message from n and proposes its dead letter to the subscriptions that want it, in one batch. The message
+// publish removes a message from n and proposes its dead letter to the subscriptions that want it, in one batch. The message
 // counts as undeliverable unless they all get it. original is the payload that it has in n.
-func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original []byte, letter *queue.Message, c *cause, matched []*node) {
+func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original []byte, letter *queue.Message, c *cause, matched []*node) {
 	matched = slices.DeleteFunc(matched, func(s *node) bool { return s == n })
 	topic.enterTopic(k, letter, matched)
-	copies := topic.newPublication(k, letter, matched)
+	copies := newPublication(k, topic, letter, matched)
 	b := k.batchForAll(append(matched[:len(matched):len(matched)], n), letter.Durable)
 	var failure *amqp.Error
 	if len(matched) == 0 {
@@ -79,8 +79,8 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 		if s.onDemand != nil && n.lacksTenant(k) && n.onDemand.creatorUnknown { // a promotion has kept the tenant only of the subscription
 			n.adopt(k, s.onDemand.User())
 		}
-		e := s.errNoSpaceForDeadLetter(k, &m)
-		if spaceIsFree && n.passesQuotaTo(k, s, &source) && n.stores(&source) == s.stores(&m) && s.hasSpaceFor(&m) {
+		e := s.subscription.errNoSpaceForDeadLetter(k, &m)
+		if spaceIsFree && n.passesQuotaTo(k, s, &source) && n.stores(&source) == s.stores(&m) && s.subscription.hasSpaceFor(&m) {
 			if spaceIsFree = false; e != nil {
 				e = n.shrinkDeadLetter(k, &copies, s, &m, original, e)
 			}
@@ -94,15 +94,15 @@ func (n *node) publishDeadLetter(k *core, topic *node, seq queue.Seq, original [
 			m.Expires = 0
 		}
 		s.precharge(k, &m)
-		s.proposeCopy(k, b, m)
+		s.subscription.proposeCopy(k, b, m)
 		taken = true
 	}
 	if !taken && c.ifRefused != nil {
-		n.keepRefused(k, c, failure)
+		keepRefused(k, n, c, failure)
 		return
 	}
 	if failure != nil {
-		n.countUndeliverable(k, topic.q.Definition.Name, failure)
+		d.countUndeliverable(k, n, topic.q.Definition.Name, failure)
 	}
 	topic.topic.published++
 	b.ops = n.q.Remove(b.ops, seq, c.reason)
@@ -132,18 +132,18 @@ func (n *node) shrinkDeadLetter(k *core, copies *publication, s *node, m *queue.
 	return nil
 }
 
-// hasSpaceFor reports whether a message is within the limits of the subscription n, apart from quotas.
-func (n *node) hasSpaceFor(m *queue.Message) bool {
-	return n.q.Fits(1, int64(m.Size), m.Size) == queue.OK && (!n.q.KeepsLastValues() || n.q.FitsValue(m) == queue.OK)
+// hasSpaceFor reports whether a message is within the limits of the subscription, apart from quotas.
+func (s *subscription) hasSpaceFor(m *queue.Message) bool {
+	return s.n.q.Fits(1, int64(m.Size), m.Size) == queue.OK && (!s.n.q.KeepsLastValues() || s.n.q.FitsValue(m) == queue.OK)
 }
 
 // errNoSpaceForDeadLetter is errNoSpace for a dead letter, which may take the subscription's user beyond a quota.
-func (n *node) errNoSpaceForDeadLetter(k *core, m *queue.Message) *amqp.Error {
-	if d := n.onDemand; d != nil && n.hasSpaceFor(m) {
-		n.updateCharge(k)
-		if k.quotas.FitsDeadLetter(&d.QueueAccount, n.footprint(m)) {
+func (s *subscription) errNoSpaceForDeadLetter(k *core, m *queue.Message) *amqp.Error {
+	if d := s.n.onDemand; d != nil && s.hasSpaceFor(m) {
+		s.n.updateCharge(k)
+		if k.quotas.FitsDeadLetter(&d.QueueAccount, s.n.footprint(m)) {
 			return nil
 		}
 	}
-	return n.errNoSpace(k, m, 1, int64(m.Size))
+	return s.errNoSpace(k, m, 1, int64(m.Size))
 }

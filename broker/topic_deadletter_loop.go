@@ -22,9 +22,9 @@ func (n *node) enterTopic(k *core, letter *queue.Message, matched []*node) {
 	payload.EnterTopic(letter, n.q.Definition.Name, matched, func(s *node) string { return s.q.Definition.Name })
 }
 
-// wouldMultiply reports whether a message of n is a repeat, and an address could pass it on.
-func (n *node) wouldMultiply(k *core, m *queue.Message, to string) bool {
-	if n.subscription == nil || !payload.IsRepeat(m.Payload, n.q.Definition.Name) {
+// wouldMultiply reports whether a message of s is a repeat, and an address could pass it on. s may be nil.
+func (s *subscription) wouldMultiply(k *core, m *queue.Message, to string) bool {
+	if s == nil || !payload.IsRepeat(m.Payload, s.n.q.Definition.Name) {
 		return false
 	}
 	d := k.definitionAt(to)

@@ -25,7 +25,7 @@ const declarer = "the topics of declared subscriptions"
 func (b *Broker) Subscribe(space, name string, s queue.Subscription) error {
 	return b.executeCreation(func(k *core) (*node, error) {
 		if n := k.lookupConfigured(name); n != nil {
-			return nil, n.changeSelector(k, s.Selector)
+			return nil, changeSelector(k, n, s.Selector)
 		}
 		return creationResult(k.declareSubscription(space, name, s))
 	})
@@ -39,37 +39,37 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription) (*n
 	if e := k.requireFormat(4, "declared subscriptions"); e != nil {
 		return nil, e
 	}
-	topic, e := k.findOrCreate(address.NameOf(s.Topic), creator)
+	n, e := k.findOrCreate(address.NameOf(s.Topic), creator)
 	switch {
 	case e != nil && e.Condition != amqp.ErrCondNotFound:
 		return nil, e
-	case e != nil || topic.topic == nil || topic.isPrivateTopic():
+	case e != nil || n.topic == nil || n.isPrivateTopic():
 		return nil, errNotAllowed("the broker has no topic %q", s.Topic)
-	case topic.role != queue.Live || topic.handoverDeadline != 0:
+	case n.role != queue.Live || n.handoverDeadline != 0:
 		return nil, errNotAllowed("the topic %q is live at another site: declare the subscription there", s.Topic)
 	}
-	topic.schedule(k)
-	s.Topic, s.Tenant = topic.q.Definition.Name, space
+	n.schedule(k)
+	s.Topic, s.Tenant = n.q.Definition.Name, space
 	if err := queuelink.CheckDeclaredWildcard(s.Topic, space); err != nil {
 		return nil, errNotAllowed("%v", err)
 	}
-	if e := topic.setWildcard(k, &s, queuelink.Grant(len(space))); e != nil {
+	if e := n.setWildcard(k, &s, queuelink.Grant(len(space))); e != nil {
 		return nil, e
 	}
-	if e := topic.errBeyondReach(k, &s, false); e != nil {
+	if e := n.topic.errBeyondReach(k, n, &s, false); e != nil {
 		return nil, e
 	}
-	d := topic.q.Definition.ForSubscription(name, s)
+	d := n.q.Definition.ForSubscription(name, s)
 	if space == "" {
 		creator = nil
 	} else if e := k.admitSelector(*creator, "", s.Selector); e != nil {
 		return nil, e
 	}
-	return topic.addSubscription(k, &d, creator)
+	return n.topic.addSubscription(k, n, &d, creator)
 }
 
 // changeSelector gives the declared subscription n another selector for later messages.
-func (n *node) changeSelector(k *core, text string) error {
+func changeSelector(k *core, n *node, text string) error {
 	d := *n.q.Definition
 	switch {
 	case !d.Subscription.Declared:
@@ -116,7 +116,7 @@ func (c *conn) checkDeclared(n *node, a *amqp.Attach) *amqp.Error {
 
 // errUndeclared refuses a receiver that asks for a queue of the form TOPIC::NAME, if that is only a template's topic n. For other receivers it
 // is a topic like any other name under the template.
-func (n *node) errUndeclared(k *core, src *amqp.Source) *amqp.Error {
+func errUndeclared(k *core, n *node, src *amqp.Source) *amqp.Error {
 	name := n.q.Definition.Name
 	if !queuelink.WantsDeclared(name, src) || !n.belongsToTemplate(k) {
 		return nil
@@ -126,18 +126,18 @@ func (n *node) errUndeclared(k *core, src *amqp.Source) *amqp.Error {
 
 // reportBypassedSubscriptions tells the operator and the consumers about declared subscriptions that have begun to miss their topic's publishes.
 // It only notes the wildcards that may do so; see beyondTemplate.
-func (k *core) reportBypassedSubscriptions() {
+func (x *topicIndex) reportBypassedSubscriptions(k *core) {
 	if k.opts.BypassedSubscriptions == nil {
 		return
 	}
-	reported := k.topics.bypassed
-	k.topics.bypassed = map[*node]bool{}
+	reported := x.bypassed
+	x.bypassed = map[*node]bool{}
 	for _, key := range k.opts.BypassedSubscriptions() {
 		n := k.lookupConfigured(key.Name)
 		if n == nil || (n.topic == nil && !n.q.Definition.Subscription.Declared) || n.role != queue.Live {
 			continue
 		}
-		if k.topics.bypassed[n] = true; reported[n] || n.topic != nil {
+		if x.bypassed[n] = true; reported[n] || n.topic != nil {
 			continue
 		}
 		why := fmt.Sprintf("the publishes of the topic %q go to a broker that lacks the subscription: declare it there too, after an upgrade "+

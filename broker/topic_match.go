@@ -30,8 +30,8 @@ type match struct {
 	missed     []miss
 
 	copies   publication // once it is admitted
-	inJob    bool        // it is complete, and the caller of node.publish will call proposeCopies
-	admitted bool        // node.publish has taken the message for the subscriptions in matched
+	inJob    bool        // it is complete, and the caller of topic.publish will call proposeCopies
+	admitted bool        // topic.publish has taken the message for the subscriptions in matched
 }
 
 // A miss is a subscription whose selector has not had enough steps for a message.
@@ -40,21 +40,21 @@ type miss struct {
 	why *amqp.Error
 }
 
-// isOffered reports whether the subscription n may get a message from the given container, if its selector agrees.
-func (n *node) isOffered(publisher string) bool {
-	d := n.q.Definition // n.role lags behind a promotion
-	return d.Role == queue.Live && !n.q.Gone() && !(d.Subscription.NoLocal && d.Subscription.Client == publisher)
+// isOffered reports whether the subscription may get a message from the given container, if its selector agrees.
+func (s *subscription) isOffered(publisher string) bool {
+	d := s.n.q.Definition // n.role lags behind a promotion
+	return d.Role == queue.Live && !s.n.q.Gone() && !(d.Subscription.NoLocal && d.Subscription.Client == publisher)
 }
 
 // matchQuickly returns the topic's subscriptions that want a message. The result is valid until the next call. ok is false if that
 // takes more than a work quantum, or if the lock's holder has done its share of work: the message must then wait for a turn.
-func (n *node) matchQuickly(k *core, m *queue.Message, publisher string) (matched []*node, ok bool) {
-	if k.work >= k.maxDispatchWork() || n.mustWaitForWildcards(k) {
+func (t *topic) matchQuickly(k *core, n *node, m *queue.Message, publisher string) (matched []*node, ok bool) {
+	if k.work >= k.maxDispatchWork() || t.mustWaitForWildcards(k, n) {
 		return nil, false
 	}
 	matched, left := k.topics.matched[:0], k.workQuantum*stepsPerMessage
 	tests := k.workQuantum
-	for _, a := range n.audiences(k) {
+	for _, a := range t.audiences(k, n) {
 		read := new(selector.Message)
 		count, ok := a.index.Read(read, m.Payload, m.DeliveryCount, a.expiryOf(m), left)
 		k.work += read.Cost() / stepsPerMessage
@@ -66,7 +66,7 @@ func (n *node) matchQuickly(k *core, m *queue.Message, publisher string) (matche
 		k.topics.matched, matched = candidates, candidates[:len(matched)]
 		for _, s := range candidates[len(matched):] {
 			k.work++
-			wanted := s.isOffered(publisher)
+			wanted := s.subscription.isOffered(publisher)
 			if selector := s.subscription.selector; wanted && selector != nil {
 				wanted = selector.MatchRead(read, left)
 				steps, budget := selector.Cost()
@@ -86,8 +86,8 @@ func (n *node) matchQuickly(k *core, m *queue.Message, publisher string) (matche
 }
 
 // newMatch starts to find the present subscriptions that want a message to the topic n.
-func (n *node) newMatch(k *core, m *queue.Message, publisher string) *match {
-	return &match{m: *m, publisher: publisher, audiences: n.audiences(k), lastSerial: k.topics.lastSerial}
+func (t *topic) newMatch(k *core, n *node, m *queue.Message, publisher string) *match {
+	return &match{m: *m, publisher: publisher, audiences: t.audiences(k, n), lastSerial: k.topics.lastSerial}
 }
 
 // run tests the subscriptions, and reports false if the broker has stopped its jobs first. Several goroutines may run the same match.
@@ -101,7 +101,7 @@ func (x *match) run(k *core, y yielder) (complete bool) {
 		} else {
 			s := x.untested[0]
 			x.untested = x.untested[1:]
-			if s.subscription.serial <= x.lastSerial && s.isOffered(x.publisher) && (s.subscription.selector == nil || x.selects(k, s)) {
+			if s.subscription.serial <= x.lastSerial && s.subscription.isOffered(x.publisher) && (s.subscription.selector == nil || x.selects(k, s)) {
 				x.matched = append(x.matched, s)
 			}
 		}
@@ -156,7 +156,7 @@ func unknownPayer(s *queue.Subscription) string {
 
 // recordMisses counts a published message as refused by the subscriptions that have missed it, and has their consumers notified. The log
 // gets one miss a minute for each topic.
-func (k *core) recordMisses(misses []miss) {
+func recordMisses(k *core, misses []miss) {
 	for _, m := range misses {
 		s := m.n.subscription
 		m.n.q.CountRefusal()
@@ -174,13 +174,12 @@ const missReportInterval = 10_000 // milliseconds
 
 // reportMiss detaches the consumers of a subscription that has missed a message. A link without credit stays, because a client attaches
 // one to unsubscribe.
-func (n *node) reportMiss(k *core) {
-	s := n.subscription
+func (s *subscription) reportMiss(k *core) {
 	if s.missed == nil || k.elapsed < s.nextMissReport {
 		return
 	}
 	why := s.missed
-	for l := range n.receivers {
+	for l := range s.n.receivers {
 		if l.e.Credit() > 0 && !l.leaving {
 			s.missed, s.nextMissReport = nil, k.elapsed+missReportInterval
 			l.detachWithError(k, &amqp.Error{Condition: why.Condition, Description: "the subscription has missed a message, because " + why.Description})

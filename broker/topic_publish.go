@@ -15,40 +15,40 @@ import (
 // refused and none gets it, unless Topic.Drop is set: then only that subscription is skipped. If the message is costly, or a
 // subscription is short of memory, it changes nothing and returns a result for which isWait is true. For a message with a
 // match, it leaves the copies to proposeCopies.
-func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
-	matched, ok := n.takersOf(k, in)
+func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
+	matched, ok := t.takersOf(k, n, in)
 	if !ok {
 		return errAwaitsTurn
 	}
 	defer clear(matched)
-	copies := n.newPublication(k, &in.m, matched)
+	copies := newPublication(k, n, &in.m, matched)
 	takers, mayWait := matched[:0], in.mayWait
 	for i, s := range matched {
-		if in.mayWait && n.waitsForWildcard(k, s, &copies) {
+		if in.mayWait && t.waitsForWildcard(k, s, &copies) {
 			k.updateCharges(takers)
-			return n.awaitMemory(k, in, s)
+			return t.awaitMemory(k, n, in, s)
 		}
-		if mayWait && s.lacksMemory(k, in) {
-			if mayWait = s.mayGetMemory(k, in, slices.Concat(takers, matched[i:])); mayWait {
+		if mayWait && s.subscription.lacksMemory(k, in) {
+			if mayWait = s.subscription.mayGetMemory(k, in, slices.Concat(takers, matched[i:])); mayWait {
 				k.updateCharges(takers)
-				s.logShortage(k)
-				return n.awaitMemory(k, in, s)
+				s.subscription.logShortage(k)
+				return t.awaitMemory(k, n, in, s)
 			}
 		}
 		m := copies.copyFor(k, s)
-		e := s.errNoSpace(k, &m, 1, int64(m.Size))
+		e := s.subscription.errNoSpace(k, &m, 1, int64(m.Size))
 		if e == nil {
 			takers = append(takers, s)
 			s.precharge(k, &m)
 			continue
 		}
 		s.q.CountRefusal()
-		if !s.mayMiss(k) {
+		if !s.subscription.mayMiss(k) {
 			k.updateCharges(takers)
 			return e
 		}
 	}
-	if e := n.errFanOut(k, in, takers); e != nil {
+	if e := errFanOut(k, n, in, takers); e != nil {
 		k.updateCharges(takers)
 		return e
 	}
@@ -57,14 +57,14 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 	if in.resent && !stored {
 		copies.m.Suspect = 1
 	}
-	n.topic.published++
+	t.published++
 	in.noteEnqueued(k, b == k.storeBatch && stored)
 	if x := in.match; x != nil {
 		x.m, x.copies, x.matched, x.admitted = in.m, copies, slices.Clone(takers), true
 		return nil
 	}
 	for _, s := range takers {
-		s.proposeCopy(k, b, copies.copyFor(k, s))
+		s.subscription.proposeCopy(k, b, copies.copyFor(k, s))
 	}
 	n.schedule(k)
 	b.addAccept(in.accept(n))
@@ -72,38 +72,38 @@ func (n *node) publish(k *core, in *incomingMessage) *amqp.Error {
 }
 
 // takersOf returns the subscriptions that want a message, or false if it must wait for a turn. The result is valid until the next call.
-func (n *node) takersOf(k *core, in *incomingMessage) (_ []*node, ok bool) {
+func (t *topic) takersOf(k *core, n *node, in *incomingMessage) (_ []*node, ok bool) {
 	x := in.match
 	if x == nil {
-		return n.matchQuickly(k, &in.m, in.l.container)
+		return t.matchQuickly(k, n, &in.m, in.l.container)
 	}
 	if !x.inJob {
 		return nil, false
 	}
-	x.matched = slices.DeleteFunc(x.matched, func(s *node) bool { return !s.isOffered(x.publisher) })
+	x.matched = slices.DeleteFunc(x.matched, func(s *node) bool { return !s.subscription.isOffered(x.publisher) })
 	k.work += len(x.matched)
 	k.topics.matched = append(k.topics.matched[:0], x.matched...)
 	return k.topics.matched, true
 }
 
-// proposeCopy proposes a copy of a message that the subscription n has admitted.
-func (n *node) proposeCopy(k *core, b *batch, message queue.Message) {
+// proposeCopy proposes a copy of a message that the subscription has admitted.
+func (s *subscription) proposeCopy(k *core, b *batch, message queue.Message) {
 	m := b.newMessage()
 	*m = message
 	var v queue.Verdict
-	if b.ops, v = n.q.Propose(b.ops, m); v == queue.FullCount || v == queue.FullSize { // it has lost the space during a yield
-		b.ops = n.q.Place(b.ops, n.q.Next(), m)
+	if b.ops, v = s.n.q.Propose(b.ops, m); v == queue.FullCount || v == queue.FullSize { // it has lost the space during a yield
+		b.ops = s.n.q.Place(b.ops, s.n.q.Next(), m)
 	}
-	n.updateRoom()
-	n.schedule(k)
+	s.updateRoom()
+	s.n.schedule(k)
 }
 
 // proposeCopies completes the publish of a message that a job has had admitted. It yields as commitLarge does: the store batch is not
 // submitted until it has all the copies.
-func (n *node) proposeCopies(k *core, y yielder, x *match, accept pendingAccept) {
-	n.topic.proposing = true
-	defer func() { n.topic.proposing = false }()
-	if len(k.replicationLogs) > 0 { // see discharge
+func (t *topic) proposeCopies(k *core, y yielder, n *node, x *match, accept pendingAccept) {
+	t.proposing = true
+	defer func() { t.proposing = false }()
+	if len(k.replication.logs) > 0 { // see discharge
 		y = neverYield
 	}
 	if k.batchForAll(x.matched, x.m.Durable) == k.storeBatch {
@@ -115,17 +115,17 @@ func (n *node) proposeCopies(k *core, y yielder, x *match, accept pendingAccept)
 		k.work++
 		y.yieldIfDue()
 		if !s.q.Gone() {
-			s.proposeCopy(k, k.batchFor(s, x.m.Durable), x.copies.copyFor(k, s))
+			s.subscription.proposeCopy(k, k.batchFor(s, x.m.Durable), x.copies.copyFor(k, s))
 		}
 	}
-	k.recordMisses(x.missed)
+	recordMisses(k, x.missed)
 	n.schedule(k)
 	k.batchForAll(x.matched, x.m.Durable).addAccept(accept)
 }
 
 // errFanOut returns why the disk cannot take the copies of a message for the given subscriptions, or why there is no memory for
 // their replication events, which repeat the payload for each copy. Otherwise it returns nil.
-func (n *node) errFanOut(k *core, in *incomingMessage, subscriptions []*node) *amqp.Error {
+func errFanOut(k *core, n *node, in *incomingMessage, subscriptions []*node) *amqp.Error {
 	if len(subscriptions) < 2 {
 		return nil
 	}
@@ -134,7 +134,7 @@ func (n *node) errFanOut(k *core, in *incomingMessage, subscriptions []*node) *a
 		if in.m.Durable && s.q.Definition.Durable {
 			stored++
 		}
-		if k.replicates(s.q) {
+		if k.replication.covers(s.q) {
 			events += int64(in.m.Size)
 		}
 	}
@@ -166,19 +166,19 @@ func (k *core) updateCharges(subscriptions []*node) {
 }
 
 // errNoSpace returns why a subscription cannot take count messages of size bytes in all, of which m is the last, or nil.
-func (n *node) errNoSpace(k *core, m *queue.Message, count, size int64) *amqp.Error {
-	if m.Duplicate != 0 && n.q.Remembers(m.Duplicate) {
+func (s *subscription) errNoSpace(k *core, m *queue.Message, count, size int64) *amqp.Error {
+	if m.Duplicate != 0 && s.n.q.Remembers(m.Duplicate) {
 		return nil
 	}
-	if v := n.q.Fits(count, size, m.Size); v != queue.OK {
-		return errFull(n, v)
+	if v := s.n.q.Fits(count, size, m.Size); v != queue.OK {
+		return errFull(s.n, v)
 	}
-	if n.subscription.audience.wildcard != nil { // the publisher's topic may have another durability
-		if e := k.errStorage(n, m); e != nil {
+	if s.audience.wildcard != nil { // the publisher's topic may have another durability
+		if e := k.errStorage(s.n, m); e != nil {
 			return e
 		}
 	}
-	return n.admitMessage(k, m)
+	return s.n.admitMessage(k, m)
 }
 
 // batchForAll is batchFor for an atomic change to several queues.
@@ -225,7 +225,7 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 			continue
 		}
 		y.yieldIfDue()
-		x := p.n.newMatch(k, &p.m, p.from.container)
+		x := p.n.topic.newMatch(k, p.n, &p.m, p.from.container)
 		if x.lastSerial = lastSerial; !x.run(k, y) {
 			return &amqp.Error{Condition: queuelink.Rollback, Description: errStopped.Description}
 		}
@@ -235,7 +235,7 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 		var size int64
 		for _, added := range t.messages[before:] {
 			size += copyOverhead
-			if k.replicates(added.n.q) { // its event repeats the payload
+			if k.replication.covers(added.n.q) { // its event repeats the payload
 				size += int64(p.m.Size)
 			}
 		}
@@ -259,7 +259,7 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 	if p.n.q.Gone() {
 		return &amqp.Error{Description: fmt.Sprintf("the topic %q was deleted", p.n.q.Definition.Name)}
 	}
-	copies := p.n.newPublication(k, &p.m, matched)
+	copies := newPublication(k, p.n, &p.m, matched)
 	for _, n := range matched {
 		k.work++
 		y.yieldIfDue()
@@ -271,12 +271,12 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 		if s := t.queues[n]; s != nil {
 			count, size = count+s.count, size+s.size
 		}
-		if e := n.errNoSpace(k, &m, count, size); e != nil {
+		if e := n.subscription.errNoSpace(k, &m, count, size); e != nil {
 			n.q.CountRefusal()
-			if n.mayMiss(k) {
+			if n.subscription.mayMiss(k) {
 				continue
 			}
-			p.n.endPasses(k) // so that the publisher's next attempt waits
+			p.n.topic.endPasses(k, p.n) // so that the publisher's next attempt waits
 			return e
 		}
 		if d := n.onDemand; d != nil {
@@ -306,7 +306,7 @@ func (t *txn) dropLostCopies(k *core) {
 		if n.subscription == nil || sentTo[n] || s.count == 0 || n.q.Fits(s.count, s.size, s.longest) == queue.OK {
 			continue
 		}
-		if own := n.subscription; (own.topic.node != nil || own.audience.wildcard != nil) && (n.q.Gone() || n.mayMiss(k)) {
+		if own := n.subscription; (own.topic.node != nil || own.audience.wildcard != nil) && (n.q.Gone() || n.subscription.mayMiss(k)) {
 			for range s.count {
 				n.q.CountRefusal()
 			}
@@ -320,7 +320,7 @@ func (t *txn) dropLostCopies(k *core) {
 
 // countPublished counts the messages of a committed transaction in their topics, and in the subscriptions that have missed them.
 func (t *txn) countPublished(k *core) {
-	k.recordMisses(t.missed)
+	recordMisses(k, t.missed)
 	for _, p := range t.published {
 		if p.n.topic != nil {
 			p.n.topic.published++

@@ -33,21 +33,21 @@ func (n *node) room(k *core) int64 {
 		return n.q.Room()
 	}
 	room := int64(math.MaxInt64)
-	for _, a := range n.audiencesToCheck(k) {
+	for _, a := range n.topic.audiencesToCheck(k, n) {
 		room = min(room, a.room())
 	}
 	return room
 }
 
-// updateRoom moves n, if it is a subscription, to its place in its audience's heap. Code that adds messages calls it at once, because the next
-// publish may come before n is serviced.
-func (n *node) updateRoom() {
-	s, room := n.subscription, int64(math.MaxInt64)
+// updateRoom moves the subscription to its place in its audience's heap. Code that adds messages calls it at once, because the next
+// publish may come before s is serviced. s may be nil.
+func (s *subscription) updateRoom() {
+	room := int64(math.MaxInt64)
 	if s == nil || s.index < 0 {
 		return
 	}
-	if n.role == queue.Live && !n.isAbandoned() {
-		room = n.q.Room()
+	if s.n.role == queue.Live && !s.isAbandoned() {
+		room = s.n.q.Room()
 	}
 	if room != s.room {
 		s.room = room

@@ -59,18 +59,18 @@ func requestedSubscription(client queuelink.TopicClient, src *amqp.Source) queue
 }
 
 // findDurable returns the durable subscription that a client's source names, or nil.
-func (k *core) findDurable(client queuelink.TopicClient, src *amqp.Source) *node {
+func (x *topicIndex) findDurable(client queuelink.TopicClient, src *amqp.Source) *node {
 	s := requestedSubscription(client, src)
 	if !s.Durable {
 		return nil
 	}
-	return k.topics.named[keyOf(&s)]
+	return x.named[keyOf(&s)]
 }
 
-// durableSource returns the source that describes the durable subscription n to a client. written is the address to put in it.
-func (n *node) durableSource(written string) *amqp.Source {
-	s := &n.q.Definition.Subscription
-	src := queuelink.DurableSource(s.Selector, s.NoLocal, s.Shared, s.Shared && s.Client == "")
+// durableSource returns the source that describes the durable subscription to a client. written is the address to put in it.
+func (s *subscription) durableSource(written string) *amqp.Source {
+	own := &s.n.q.Definition.Subscription
+	src := queuelink.DurableSource(own.Selector, own.NoLocal, own.Shared, own.Shared && own.Client == "")
 	src.Address = amqp.Some(written)
 	return src
 }
@@ -78,7 +78,7 @@ func (n *node) durableSource(written string) *amqp.Source {
 // subscribe returns the subscription to the topic n that a receiver asks for, and creates it if necessary. An existing subscription
 // with the same name but other settings is deleted with its messages and replaced, unless the request is refused. kept is the node that
 // the link's binding has kept alive, or nil.
-func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator *quota.Account, kept *node) (*node, *amqp.Error) {
+func (t *topic) subscribe(k *core, n *node, c *conn, a *amqp.Attach, who claimant, creator *quota.Account, kept *node) (*node, *amqp.Error) {
 	client := c.topicClient(k, a)
 	s := requestedSubscription(client, a.Source)
 	s.Topic = n.q.Definition.Name
@@ -87,65 +87,65 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the topic %q is moving to another site", s.Topic)}
 	case (s.Durable || s.Shared) && s.Name == "":
 		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "a durable or shared subscription needs a link name"}
-	case kept != nil && !s.Durable && kept.isRequested(&s):
+	case kept != nil && kept.subscription != nil && !s.Durable && kept.subscription.isRequested(&s):
 		return kept, nil
 	case s.Shared && s.NoLocal:
 		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "a shared subscription cannot have the no-local filter"}
 	}
 	old, grant := k.topics.named[keyOf(&s)], c.grantFor(k, a, s.Topic)
 	stated := queuelink.ParseSubscriber(a.Properties)
-	if stated.Stolen && (old == nil || !old.isRequested(&s)) {
+	if stated.Stolen && (old == nil || !old.subscription.isRequested(&s)) {
 		return nil, queuelink.ErrTakenOver
 	}
-	if old != nil && old.subscription.topic == n.topic {
-		if e := old.checkGrant(grant); e != nil {
+	if old != nil && old.subscription.topic == t {
+		if e := old.subscription.checkGrant(grant); e != nil {
 			return nil, e
 		}
 	}
 	if old != nil {
-		if joins := old.isRequested(&s) && (s.Shared || old == kept); !joins && old.expectsConsumer(k) {
+		if joins := old.subscription.isRequested(&s) && (s.Shared || old == kept); !joins && old.expectsConsumer(k) {
 			old.subscription.keepUntil = k.elapsed + timing.RetryPatience.Milliseconds()
 			return nil, queuelink.ConsumerExpected(s.Name)
 		}
-		if old.yieldsTo(&s, who) {
-			if c.uplink && (old.awaitsContest(k, who) || old.expectsOutcomes(k)) { // only a router tries again
+		if old.subscription.yieldsTo(&s, who) {
+			if c.uplink && (old.subscription.awaitsContest(k, who) || old.expectsOutcomes(k)) { // only a router tries again
 				return nil, queuelink.ConsumerExpected(s.Name)
 			}
-			old.evictConsumer(k, who)
-		} else if old.wasTakenFrom(&s, who) {
+			old.subscription.evictConsumer(k, who)
+		} else if old.subscription.wasTakenFrom(&s, who) {
 			return nil, queuelink.ErrTakenOver
 		}
-		if old.takesConsumerOf(&s) {
+		if old.subscription.takesConsumerOf(&s) {
 			if old.subscription.createdBy != client.Attempt {
 				old.subscription.createdBy = ""
 			}
 			return old, nil
 		}
-		if e := old.checkReplacement(&s); e != nil {
+		if e := old.subscription.checkReplacement(&s); e != nil {
 			return nil, e
 		}
-		if old.subscription.topic == n.topic && stated.Resumes && !old.mayBeOutdated() {
+		if old.subscription.topic == t && stated.Resumes && !old.subscription.mayBeOutdated() {
 			return nil, queuelink.ErrTakenOver
 		}
 	}
-	if e := cmp.Or(n.errUndeclared(k, a.Source), n.setWildcard(k, &s, grant)); e != nil {
+	if e := cmp.Or(errUndeclared(k, n, a.Source), n.setWildcard(k, &s, grant)); e != nil {
 		return nil, e
 	}
-	if e := n.errBeyondReach(k, &s, stated.Copy); e != nil {
+	if e := t.errBeyondReach(k, n, &s, stated.Copy); e != nil {
 		return nil, e
 	}
 	d := n.q.Definition.ForSubscription(k.subscriptionQueueName(&s, old), s)
 	if old != nil {
-		if e := old.admitSuccessor(k, &d, creator.User()); e != nil {
+		if e := old.subscription.admitSuccessor(k, &d, creator.User()); e != nil {
 			return nil, e
 		}
 		// This check is the last, because a router takes its refusal to mean that the attach is valid otherwise (QUEUE 7.6).
-		if was := old.subscription.topic.name; s.Durable && was != s.Topic && (!c.mayReceive(a, was) || old.checkGrant(c.grantFor(k, a, was)) != nil) {
+		if was := old.subscription.topic.name; s.Durable && was != s.Topic && (!c.mayReceive(a, was) || old.subscription.checkGrant(c.grantFor(k, a, was)) != nil) {
 			return nil, queuelink.DenyReplacement(s.Name)
 		}
 		old.delete(k)
 	}
-	made, e := n.addSubscription(k, &d, creator)
+	made, e := t.addSubscription(k, n, &d, creator)
 	if e != nil {
 		return nil, e
 	}
@@ -158,8 +158,8 @@ func (n *node) subscribe(k *core, c *conn, a *amqp.Attach, who claimant, creator
 }
 
 // addSubscription creates a subscription to the topic n. creator is nil for the operator, whose queues count against no quota.
-func (n *node) addSubscription(k *core, d *queue.Definition, creator *quota.Account) (made *node, e *amqp.Error) {
-	first := !n.topic.subscribed
+func (t *topic) addSubscription(k *core, n *node, d *queue.Definition, creator *quota.Account) (made *node, e *amqp.Error) {
+	first := !t.subscribed
 	if creator == nil {
 		made, e = k.declare(d)
 	} else if made, e = k.createOnDemand(d, nil, creator); e == nil {
@@ -172,45 +172,45 @@ func (n *node) addSubscription(k *core, d *queue.Definition, creator *quota.Acco
 	return made, e
 }
 
-// isRequested reports whether the subscription n is what a client asks for with s. The client does not say whether it is a wildcard.
-func (n *node) isRequested(s *queue.Subscription) bool {
-	own := n.q.Definition.Subscription
-	own.Wildcard, own.Within = s.Wildcard, s.Within
-	return own == *s
+// isRequested reports whether s is the subscription that a client asks for. The client does not say whether it is a wildcard.
+func (s *subscription) isRequested(asked *queue.Subscription) bool {
+	own := s.n.q.Definition.Subscription
+	own.Wildcard, own.Within = asked.Wildcard, asked.Within
+	return own == *asked
 }
 
-// takesConsumerOf reports whether the subscription n is s, and can take another consumer.
-func (n *node) takesConsumerOf(s *queue.Subscription) bool {
-	return n.isRequested(s) && n.role == queue.Live && (s.Shared || !n.hasConsumer())
+// takesConsumerOf reports whether s is the subscription that a client asks for, and can take another consumer.
+func (s *subscription) takesConsumerOf(asked *queue.Subscription) bool {
+	return s.isRequested(asked) && s.n.role == queue.Live && (asked.Shared || !s.n.hasConsumer())
 }
 
-// checkReplacement returns why the subscription n cannot give way to s, which has the same name, or nil (Jakarta Messaging §8.3).
-func (n *node) checkReplacement(s *queue.Subscription) *amqp.Error {
-	old := &n.q.Definition.Subscription
+// checkReplacement returns why the subscription cannot give way to asked, which has the same name, or nil (Jakarta Messaging §8.3).
+func (s *subscription) checkReplacement(asked *queue.Subscription) *amqp.Error {
+	old := &s.n.q.Definition.Subscription
 	switch {
-	case n.role != queue.Live:
-		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the subscription %q is at another site", s.Name)}
-	case n.hasConsumer() || n.subscription.storing: // the attach that has created it waits for the store
-		e := errSubscriptionInUse(s.Name)
+	case s.n.role != queue.Live:
+		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the subscription %q is at another site", asked.Name)}
+	case s.n.hasConsumer() || s.storing: // the attach that has created it waits for the store
+		e := errSubscriptionInUse(asked.Name)
 		switch {
-		case !old.Shared || !s.Shared:
-		case old.Topic != s.Topic:
+		case !old.Shared || !asked.Shared:
+		case old.Topic != asked.Topic:
 			e.Description += " on another topic: use another subscription name"
-		case old.Selector != s.Selector:
+		case old.Selector != asked.Selector:
 			e.Description += " with a different selector: use the same selector, or another subscription name"
 		}
 		return e
 	case !old.Durable:
-	case old.Shared != s.Shared:
-		return errNotAllowed("a shared and an unshared durable subscription cannot both have the name %q: unsubscribe first", s.Name)
+	case old.Shared != asked.Shared:
+		return errNotAllowed("a shared and an unshared durable subscription cannot both have the name %q: unsubscribe first", asked.Name)
 	}
 	return nil
 }
 
-// admitSuccessor returns why createOnDemand would refuse the queue d even after the subscription n is deleted, or nil.
-func (n *node) admitSuccessor(k *core, d *queue.Definition, user string) *amqp.Error {
+// admitSuccessor returns why createOnDemand would refuse the queue d even after the subscription is deleted, or nil.
+func (s *subscription) admitSuccessor(k *core, d *queue.Definition, user string) *amqp.Error {
 	k.classifyQueues()
-	if own := n.onDemand; own != nil {
+	if own := s.n.onDemand; own != nil {
 		k.quotas.Add(own.User(), own.Usage().Negated())
 		defer k.quotas.Add(own.User(), own.Usage())
 	}
@@ -245,11 +245,11 @@ func (c *conn) resumeSubscription(k *core, el *amqp.Link, a *amqp.Attach) *amqp.
 	}
 	resumed := *a
 	resumed.Source = queuelink.ResumingSource(a)
-	n := k.findDurable(c.topicClient(k, &resumed), resumed.Source)
+	n := k.topics.findDurable(c.topicClient(k, &resumed), resumed.Source)
 	if n == nil {
 		return a
 	}
-	resumed.Source = n.durableSource(strings.TrimPrefix(n.subscription.topic.name, string(c.tenant)))
+	resumed.Source = n.subscription.durableSource(strings.TrimPrefix(n.subscription.topic.name, string(c.tenant)))
 	n.subscription.resumedBy = el
 	return &resumed
 }
@@ -271,7 +271,7 @@ func errNoSubscription(name string) *amqp.Error {
 // For Unsubscribe, it deletes the subscription, and answers once that is stored. For Withdraw, it does the same if the client's attach
 // has created the subscription and no other link has attached to it. An error refuses the link.
 func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.Attach, client queuelink.TopicClient, topic string) *amqp.Error {
-	n := k.findDurable(client, a.Source)
+	n := k.topics.findDurable(client, a.Source)
 	answerWhenStored := func(n *node) *amqp.Error {
 		s.answerAfterCommit(k, el, a, n, func(a *amqp.Attach) { // a subscription that has the name by then is a later one, and stays
 			s.answerAttach(k, el, a, k.errSubscriptionGone(client.Name))
@@ -291,17 +291,17 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 		return errNoSubscription(client.Name)
 	case client.Action == queuelink.Find:
 		if topic != queuelink.AnyTopic && !a.Source.Capabilities.HasSymbol(queuelink.Inspect) {
-			if e := n.checkSuccessor(k, client, a.Source, topic, s.c.claimantOf(k, el, a)); e != nil {
+			if e := n.subscription.checkSuccessor(k, client, a.Source, topic, s.c.claimantOf(k, el, a)); e != nil {
 				return e
 			}
 		}
-		r.Source = n.durableSource(address.Plain(n.subscription.topic.name))
+		r.Source = n.subscription.durableSource(address.Plain(n.subscription.topic.name))
 		el.Attach(r)
 		return nil
 	case n.storeFailed(k):
 		return k.errStoreFailed()
 	}
-	switch denied := n.checkGrant(queuelink.ParseSubscriber(a.Properties).Grant); {
+	switch denied := n.subscription.checkGrant(queuelink.ParseSubscriber(a.Properties).Grant); {
 	case denied != nil:
 		return denied
 	case n.hasConsumer():
@@ -309,40 +309,40 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 	case n.expectsConsumer(k):
 		return queuelink.ConsumerExpected(client.Name)
 	}
-	n.endSubscription(k)
+	n.subscription.end(k)
 	return answerWhenStored(n)
 }
 
-// endSubscription deletes a durable subscription. Until that is stored, no answer says that it does not exist.
-func (n *node) endSubscription(k *core) {
-	key := keyOf(&n.q.Definition.Subscription)
-	n.delete(k)
-	k.topics.ending[key] = n
-	b := k.batchFor(n, true)
+// end deletes a durable subscription. Until that is stored, no answer says that it does not exist.
+func (s *subscription) end(k *core) {
+	key := keyOf(&s.n.q.Definition.Subscription)
+	s.n.delete(k)
+	k.topics.ending[key] = s.n
+	b := k.batchFor(s.n, true)
 	b.callbacks = append(b.callbacks, func(error) {
-		if k.topics.ending[key] == n {
+		if k.topics.ending[key] == s.n {
 			delete(k.topics.ending, key)
 		}
 	})
 }
 
-// checkSuccessor returns why the durable subscription n cannot give way to the one that a client's source asks for at topic. It returns
+// checkSuccessor returns why the durable subscription cannot give way to the one that a client's source asks for at topic. It returns
 // nil if it can, or is that subscription and can take a consumer. The quotas of another topic are checked when the router attaches to it.
-func (n *node) checkSuccessor(k *core, client queuelink.TopicClient, src *amqp.Source, topic string, who claimant) *amqp.Error {
-	asked, own := requestedSubscription(client, src), n.subscription.topic
+func (s *subscription) checkSuccessor(k *core, client queuelink.TopicClient, src *amqp.Source, topic string, who claimant) *amqp.Error {
+	asked, own := requestedSubscription(client, src), s.topic
 	asked.Topic = topic
 	if topic == address.Plain(own.name) {
 		asked.Topic = own.name
 	}
-	if n.takesConsumerOf(&asked) || n.yieldsTo(&asked, who) {
+	if s.takesConsumerOf(&asked) || s.yieldsTo(&asked, who) {
 		return nil
 	}
 	_, invalid := newFilter(&k.state, src.Filter)
-	if e := cmp.Or(invalid, n.checkReplacement(&asked)); e != nil || asked.Topic != own.name || own.node == nil {
+	if e := cmp.Or(invalid, s.checkReplacement(&asked)); e != nil || asked.Topic != own.name || own.node == nil {
 		return e
 	}
-	d := own.node.q.Definition.ForSubscription(n.q.Definition.Name, asked)
-	return n.admitSuccessor(k, &d, who.user)
+	d := own.node.q.Definition.ForSubscription(s.n.q.Definition.Name, asked)
+	return s.admitSuccessor(k, &d, who.user)
 }
 
 // unsubscribe answers a consumer's closing detach, and first deletes its durable subscription and stores that. If other consumers use
@@ -356,7 +356,7 @@ func (l *outLink) unsubscribe(k *core) {
 	case n.storeFailed(k):
 		failure = k.errStoreFailed()
 	case !n.hasConsumer() && !n.expectsConsumer(k):
-		n.endSubscription(k)
+		n.subscription.end(k)
 		l.s.afterCommit(k, n, func(err error) {
 			if err != nil {
 				failure = k.errStoreFailed()
@@ -404,7 +404,7 @@ func (s *session) answerAfterCommit(k *core, el *amqp.Link, a *amqp.Attach, n *n
 		}
 		el.Owner = nil
 		answer(a)
-		k.applyEarlyFlow(el)
+		applyEarlyFlow(k, el)
 	})
 }
 

@@ -33,18 +33,18 @@ func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
 		if a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find { // see grantFor
 			who.since = s.Since
 		}
-	} else if n := k.findDurable(c.topicClient(k, a), a.Source); !c.uplink && (n == nil || n.subscription.resumedBy != el) {
+	} else if n := k.topics.findDurable(c.topicClient(k, a), a.Source); !c.uplink && (n == nil || n.subscription.resumedBy != el) {
 		who.since = time.Now().UnixNano()
 	}
 	return who
 }
 
-// yieldsTo reports whether the subscription n is s, and its only consumer is an earlier link of the same client.
-func (n *node) yieldsTo(s *queue.Subscription, who claimant) bool {
-	if !s.Durable || s.Shared || who.since == 0 || !n.isRequested(s) || n.role != queue.Live {
+// yieldsTo reports whether s is the subscription that a client asks for, and its only consumer is an earlier link of the same client.
+func (s *subscription) yieldsTo(asked *queue.Subscription, who claimant) bool {
+	if !asked.Durable || asked.Shared || who.since == 0 || !s.isRequested(asked) || s.n.role != queue.Live {
 		return false
 	}
-	for l := range n.receivers {
+	for l := range s.n.receivers {
 		if !l.leaving && (l.since > who.since || !who.isUserOf(l)) {
 			return false
 		}
@@ -58,9 +58,9 @@ type contest struct {
 	since    int64 // core.elapsed
 }
 
-// awaitsContest reports whether a takeover of the subscription n has to wait, because the client may be a duplicate that is about to be closed.
-func (n *node) awaitsContest(k *core, who claimant) bool {
-	for l := range n.receivers {
+// awaitsContest reports whether a takeover of the subscription has to wait, because the client may be a duplicate that is about to be closed.
+func (s *subscription) awaitsContest(k *core, who claimant) bool {
+	for l := range s.n.receivers {
 		if l.leaving || l.instance == "" || who.instance == "" || l.instance == who.instance {
 			continue
 		}
@@ -72,12 +72,12 @@ func (n *node) awaitsContest(k *core, who claimant) bool {
 	return false
 }
 
-// wasTakenFrom reports whether a later link of a client has taken the subscription n over while the router of its earlier one was cut off.
-func (n *node) wasTakenFrom(s *queue.Subscription, who claimant) bool {
-	if !who.resumes || who.since == 0 || !n.isRequested(s) {
+// wasTakenFrom reports whether a later link of a client has taken the subscription over while the router of its earlier one was cut off.
+func (s *subscription) wasTakenFrom(asked *queue.Subscription, who claimant) bool {
+	if !who.resumes || who.since == 0 || !s.isRequested(asked) {
 		return false
 	}
-	for l := range n.receivers {
+	for l := range s.n.receivers {
 		if !l.leaving && l.since > who.since && who.isUserOf(l) {
 			return true
 		}
@@ -85,20 +85,20 @@ func (n *node) wasTakenFrom(s *queue.Subscription, who claimant) bool {
 	return false
 }
 
-// mayBeOutdated reports whether the subscription n was promoted without a handover, so that its replacement may not have reached this site.
+// mayBeOutdated reports whether the subscription was promoted without a handover, so that its replacement may not have reached this site.
 // Otherwise a link that resumes another subscription of its name is the outdated one.
-func (n *node) mayBeOutdated() bool {
-	return n.q.Definition.Feed.Bridge != "" && !n.q.Definition.Claims
+func (s *subscription) mayBeOutdated() bool {
+	return s.n.q.Definition.Feed.Bridge != "" && !s.n.q.Definition.Claims
 }
 
 func (who claimant) isUserOf(l *outLink) bool {
 	return l.sponsor == who.sponsor && queuelink.PersonOf(l.linkAccount.User()) == queuelink.PersonOf(who.user)
 }
 
-// evictConsumer ends the link that the subscription n has yielded. Its client may have processed the unsettled messages, so they return as
+// evictConsumer ends the link that the subscription has yielded. Its client may have processed the unsettled messages, so they return as
 // after a loss. Its open transactions would hold others until its dead connection times out.
-func (n *node) evictConsumer(k *core, who claimant) {
-	for l := range n.receivers {
+func (s *subscription) evictConsumer(k *core, who claimant) {
+	for l := range s.n.receivers {
 		if !l.leaving {
 			l.end = clientLost
 			if l.binding == nil || l.binding.router == who.router { // otherwise its router may have failed

@@ -84,28 +84,28 @@ func (x *wildcardIndex) dropIfEmpty(a *audience) {
 }
 
 // audiences returns those that get the publishes of the topic n, starting with its own. The caller must not modify the result.
-func (n *node) audiences(k *core) []*audience {
+func (t *topic) audiences(k *core, n *node) []*audience {
 	if k.topics.wildcards.count == 0 {
-		return n.topic.onlyOwn[:]
+		return t.onlyOwn[:]
 	}
-	return n.findAudiences(k).all
+	return t.findAudiences(k, n).all
 }
 
-func (n *node) findAudiences(k *core) foundAudiences {
+func (t *topic) findAudiences(k *core, n *node) foundAudiences {
 	x := &k.topics.wildcards
 	f := x.found[n]
 	if k.work += len(f.all) / stepsPerMessage; f.definition == n.q.Definition {
 		return f
 	}
-	f = foundAudiences{definition: n.q.Definition, all: n.topic.onlyOwn[:]}
+	f = foundAudiences{definition: n.q.Definition, all: t.onlyOwn[:]}
 	name := address.Plain(f.definition.Name)
 	switch words := address.Pattern(name).Tokens(); {
 	case n.isPrivateTopic():
 	case len(words) <= queuelink.MaxWildcardWords:
-		f.all = append(f.all, k.match(&x.patterns, name, name)...)
+		f.all = append(f.all, matchAudiences(k, &x.patterns, name, name)...)
 	default:
 		head := strings.Join(words[:queuelink.MaxWildcardWords], ".")
-		f.tooLong = x.heads.Count(head) > k.workQuantum || len(k.match(&x.heads, head, name)) > 0 // the search does not wait for a turn
+		f.tooLong = x.heads.Count(head) > k.workQuantum || len(matchAudiences(k, &x.heads, head, name)) > 0 // the search does not wait for a turn
 	}
 	if x.size += len(f.all); x.found == nil || x.size > maxFoundAudiences {
 		x.found, x.size = map[*node]foundAudiences{}, len(f.all)
@@ -116,9 +116,9 @@ func (n *node) findAudiences(k *core) foundAudiences {
 	return f
 }
 
-// match returns the audiences in an index that match the words of a topic's name, and may get its publishes. A topic that routers do not
+// matchAudiences returns the audiences in an index that match the words of a topic's name, and may get its publishes. A topic that routers do not
 // offer goes only to wildcards of which that is true too.
-func (k *core) match(index *wildcard.Index[*audience], words, name string) []*audience {
+func matchAudiences(k *core, index *wildcard.Index[*audience], words, name string) []*audience {
 	found, tested := index.Find(nil, words)
 	k.work += tested / 8
 	offered := k.isAdvertised(address.NameOf(name))
@@ -141,11 +141,12 @@ func (n *node) hasLongName() bool {
 }
 
 // errUnmatchable refuses a message to a topic whose name is too long to compare it with the wildcards. It returns nil for any other node.
-func (n *node) errUnmatchable(k *core) *amqp.Error {
-	if n.topic == nil || k.topics.wildcards.count == 0 {
+// t may be nil.
+func (t *topic) errUnmatchable(k *core, n *node) *amqp.Error {
+	if t == nil || k.topics.wildcards.count == 0 {
 		return nil
 	}
-	if !n.hasLongName() || !n.findAudiences(k).tooLong { // the search for a shorter name may be costly
+	if !n.hasLongName() || !t.findAudiences(k, n).tooLong { // the search for a shorter name may be costly
 		return nil
 	}
 	return errNotAllowed("a wildcard subscription may cover this topic, so its name may have at most %d words", queuelink.MaxWildcardWords)
@@ -197,15 +198,15 @@ func (n *node) setWildcard(k *core, s *queue.Subscription, grant queuelink.Grant
 	return k.requireFormat(4, "wildcard subscriptions")
 }
 
-// checkGrant returns why a client with a grant may not receive from the existing subscription n, or nil.
-func (n *node) checkGrant(grant queuelink.Grant) *amqp.Error {
-	s := &n.q.Definition.Subscription
-	if !s.Wildcard {
+// checkGrant returns why a client with a grant may not receive from the existing subscription, or nil.
+func (s *subscription) checkGrant(grant queuelink.Grant) *amqp.Error {
+	own := &s.n.q.Definition.Subscription
+	if !own.Wildcard {
 		return nil
 	}
-	if e := errGrant(grant, s.Topic); e != nil || grant.ExactBytes(s.Topic) <= s.Within {
+	if e := errGrant(grant, own.Topic); e != nil || grant.ExactBytes(own.Topic) <= own.Within {
 		return e
 	}
 	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf("link disallowed by local policy: the subscription %q "+
-		"was created under a policy that allows more topics than this user's sources; use another name, or have it deleted", s.Name)}
+		"was created under a policy that allows more topics than this user's sources; use another name, or have it deleted", own.Name)}
 }

@@ -30,11 +30,11 @@ const maxKeysAtAttach = 1024
 
 // errBeyondReach returns why the new subscription s to the topic n would miss publishes, or nil. The copy of an existing one is only reported,
 // because a refusal would keep its consumer from its messages, or publishers waiting for a merge.
-func (n *node) errBeyondReach(k *core, s *queue.Subscription, isCopy bool) *amqp.Error {
-	if !s.Wildcard || n.followsAnotherTemplate(k) {
+func (t *topic) errBeyondReach(k *core, n *node, s *queue.Subscription, isCopy bool) *amqp.Error {
+	if !s.Wildcard || followsAnotherTemplate(k, n) {
 		return nil
 	}
-	b := n.beyondTemplate(k)
+	b := beyondTemplate(k, n)
 	if b == nil {
 		return nil
 	}
@@ -46,22 +46,22 @@ func (n *node) errBeyondReach(k *core, s *queue.Subscription, isCopy bool) *amqp
 	k.work += len(first.since) / 8
 	e := first.missedBy(s.Topic, s.Topic[:s.Within], nil)
 	if e == nil && len(first.since) < len(b.since) {
-		for _, a := range n.topic.wildcards {
+		for _, a := range t.wildcards {
 			a.wildcard.compared = nil
 		}
-		k.reportMissingTopics()
+		k.topics.reportMissingTopics(k)
 	}
 	return e
 }
 
 // followsAnotherTemplate reports whether the wildcard n is listed by name, and the broker that takes it over checks its reach.
-func (n *node) followsAnotherTemplate(k *core) bool {
+func followsAnotherTemplate(k *core, n *node) bool {
 	return n.isListedByName(k) && !k.topics.bypassed[n]
 }
 
 // beyondTemplate returns the topics beyond the template of the wildcard n, or nil if there are none. If n has lost its template and no other
 // takes it over, those are all topics of other brokers.
-func (n *node) beyondTemplate(k *core) *topicsBeyond {
+func beyondTemplate(k *core, n *node) *topicsBeyond {
 	t, x := n.coveringTemplate(k), &k.topics.wildcards
 	var prefix string
 	switch {
@@ -129,15 +129,15 @@ const reachChecker = "the check of wildcards"
 
 // reportMissingTopics tells the operator and the consumers about wildcard subscriptions to which another broker has since added a topic.
 // Clients can choose many names that are costly to compare, so a job does that without the lock.
-func (k *core) reportMissingTopics() {
-	x := &k.topics.wildcards
-	maps.DeleteFunc(x.beyond, func(prefix string, _ *topicsBeyond) bool { return len(k.opts.TopicsBeyond(prefix)) == 0 })
-	if x.checkDue || k.closed || (x.count == 0 && len(x.beyond) == 0) { // the first subscription may be on its way
+func (x *topicIndex) reportMissingTopics(k *core) {
+	w := &x.wildcards
+	maps.DeleteFunc(w.beyond, func(prefix string, _ *topicsBeyond) bool { return len(k.opts.TopicsBeyond(prefix)) == 0 })
+	if w.checkDue || k.closed || (w.count == 0 && len(w.beyond) == 0) { // the first subscription may be on its way
 		return
 	}
-	x.checkDue = true
-	k.addJob(reachChecker, func(k *core, y yielder) {
-		x.checkDue = false
+	w.checkDue = true
+	k.turns.addJob(k, reachChecker, func(k *core, y yielder) {
+		w.checkDue = false
 		for _, t := range slices.Collect(maps.Values(k.topics.byName)) {
 			for _, a := range slices.Clone(t.wildcards) {
 				a.checkReach(k, y)
@@ -153,8 +153,8 @@ func (a *audience) checkReach(k *core, y yielder) {
 		w.compared = nil
 		return
 	}
-	b, earlier := n.beyondTemplate(k), w.compared
-	if w.compared = b; b == nil || b == earlier || n.followsAnotherTemplate(k) {
+	b, earlier := beyondTemplate(k, n), w.compared
+	if w.compared = b; b == nil || b == earlier || followsAnotherTemplate(k, n) {
 		return
 	}
 	var why *amqp.Error

@@ -6,11 +6,11 @@ import "qdrouter/address"
 // (see turns.go), both for the topic's messages and for its flow control.
 
 // mustWaitForWildcards reports whether the lock's holder must leave the audiences of the topic n to a job. More wildcards than a work
-// quantum need a turn. More than an eighth of that wait once the holder has done its share of work.
-func (n *node) mustWaitForWildcards(k *core) bool {
+// quantum need a turn. More than an eighth of that wait once the holder has done its share of work. t may be nil.
+func (t *topic) mustWaitForWildcards(k *core, n *node) bool {
 	most := k.workQuantum
 	switch {
-	case n.topic == nil || k.turns.stopped:
+	case t == nil || k.turns.stopped:
 		return false
 	case k.work >= k.maxDispatchWork():
 		most /= 8
@@ -20,7 +20,7 @@ func (n *node) mustWaitForWildcards(k *core) bool {
 	return k.topics.wildcards.count > most && n.countWildcards(k) > most
 }
 
-// countWildcards returns how many wildcards node.audiences has to return or to test. Its own cost does not depend on their number.
+// countWildcards returns how many wildcards topic.audiences has to return or to test. Its own cost does not depend on their number.
 func (n *node) countWildcards(k *core) int {
 	x := &k.topics.wildcards
 	if f := x.found[n]; f.definition == n.q.Definition {
@@ -34,11 +34,11 @@ func (n *node) countWildcards(k *core) int {
 
 // audiencesToCheck returns the audiences of the topic n that decide whether a message waits for space. It omits the wildcards if the
 // message has to wait for a turn anyway, in which they are checked.
-func (n *node) audiencesToCheck(k *core) []*audience {
-	if !k.turns.active && k.topics.inService != n && n.mustWaitForWildcards(k) {
-		return n.topic.onlyOwn[:]
+func (t *topic) audiencesToCheck(k *core, n *node) []*audience {
+	if !k.turns.active && k.topics.inService != n && t.mustWaitForWildcards(k, n) {
+		return t.onlyOwn[:]
 	}
-	return n.audiences(k)
+	return t.audiences(k, n)
 }
 
 // isKnownToBeFull reports whether messages that may not wait must be refused now. If only a job can tell, refuseIfFull does so later.
@@ -46,20 +46,20 @@ func (n *node) isKnownToBeFull(k *core) bool {
 	if n.room(k) == 0 {
 		return true
 	}
-	if n.mustWaitForWildcards(k) {
+	if n.topic.mustWaitForWildcards(k, n) {
 		n.topic.owesRefusals = true
 		n.schedule(k)
 	}
 	return false
 }
 
-// refuseIfFull completes isKnownToBeFull while n is serviced. Otherwise those messages would wait behind the oldest one.
-func (n *node) refuseIfFull(k *core) {
-	if n.topic == nil || !n.topic.owesRefusals {
+// refuseIfFull completes isKnownToBeFull while n is serviced. Otherwise those messages would wait behind the oldest one. t may be nil.
+func (t *topic) refuseIfFull(k *core, n *node) {
+	if t == nil || !t.owesRefusals {
 		return
 	}
-	if n.topic.owesRefusals = false; n.room(k) == 0 {
-		n.refuseParked(k, func(a *incomingMessage) bool { return !a.mayWait || (a.l.sender.Refusable && n.hasHardLimit()) })
+	if t.owesRefusals = false; n.room(k) == 0 {
+		n.parked.refuse(k, n, func(a *incomingMessage) bool { return !a.mayWait || (a.l.sender.Refusable && n.hasHardLimit()) })
 	}
 }
 
@@ -76,7 +76,7 @@ func (n *node) postponeService(k *core) {
 	} else if n.onDemand != nil {
 		user = n.onDemand.User()
 	}
-	k.addJob(user, func(k *core, _ yielder) {
+	k.turns.addJob(k, user, func(k *core, _ yielder) {
 		n.postponed = false
 		n.service(k) // the turn is new, so it is not postponed again
 	})

@@ -13,17 +13,16 @@ import (
 // therefore gets a pass: until it has published, the first one's flow threshold does not apply to it.
 
 // awaitWildcard follows each service of the topic n. It has n serviced again when the wildcard subscriptions that limit its publishers change.
-func (n *node) awaitWildcard(k *core) {
-	t := n.topic
+func (t *topic) awaitWildcard(k *core, n *node) {
 	a, published := t.wokenBy, t.published != t.publishedBefore
 	if a != nil && t.hasJob && !published { // its turn lasts until the job has tried
 		return
 	}
 	if t.wokenBy, t.publishedBefore = nil, t.published; published {
-		n.endPasses(k)
+		t.endPasses(k, n)
 	}
 	if t.node == n { // otherwise n is deleted
-		switch limiter := n.limitingWildcard(k); {
+		switch limiter := t.limitingWildcard(k, n); {
 		case limiter != t.limiter:
 			if a != nil && limiter != nil && !published && !slices.Contains(t.passes, a) {
 				t.passes = append(t.passes, a)
@@ -39,11 +38,11 @@ func (n *node) awaitWildcard(k *core) {
 }
 
 // limitingWildcard returns the audience of wildcard subscriptions for which the publishers of the topic n wait, or nil.
-func (n *node) limitingWildcard(k *core) *audience {
+func (t *topic) limitingWildcard(k *core, n *node) *audience {
 	if k.topics.wildcards.count == 0 || n.q.Gone() || !(n.flowStopped || n.atHardLimit || n.budget.Waits() || len(n.parked.messages) > 0) {
 		return nil
 	}
-	if a := n.tightestAudience(k); a.wildcard != nil {
+	if a := t.tightestAudience(k, n); a.wildcard != nil {
 		return a
 	}
 	return nil
@@ -61,54 +60,54 @@ func (t *topic) joinLine(a *audience) {
 
 // isStoppedBy reports whether the topic's publishers must wait for an audience.
 func (t *topic) isStoppedBy(a *audience) bool {
-	return a.stopped > 0 && (!slices.Contains(t.passes, a) || slices.ContainsFunc(a.subscriptions, (*node).refusesPasses))
+	return a.stopped > 0 && (!slices.Contains(t.passes, a) || slices.ContainsFunc(a.subscriptions, func(s *node) bool { return s.subscription.refusesPasses() }))
 }
 
-// refusesPasses reports whether the subscription n stops even the topics with a pass. They may use half of the space above its flow
+// refusesPasses reports whether the subscription stops even the topics with a pass. They may use half of the space above its flow
 // thresholds, because a commit cannot wait for space.
-func (n *node) refusesPasses() bool {
-	d, s := n.q.Definition, n.q.Stats()
+func (s *subscription) refusesPasses() bool {
+	d, stats := s.n.q.Definition, s.n.q.Stats()
 	pastHalf := func(value, stop, limit int64) bool { return limit > 0 && stop > 0 && value >= stop+(limit-stop)/2 }
-	arriving := n.role == queue.Copy && n.subscription.stopped
-	return arriving || n.subscription.short || n.atCommonLimit || pastHalf(s.Count, d.FlowStopCount, d.MaxCount) || pastHalf(s.Size, d.FlowStopSize, d.MaxSize)
+	arriving := s.n.role == queue.Copy && s.stopped
+	return arriving || s.short || s.n.atCommonLimit || pastHalf(stats.Count, d.FlowStopCount, d.MaxCount) || pastHalf(stats.Size, d.FlowStopSize, d.MaxSize)
 }
 
 // endPasses has the topic n stopped again by the wildcards for which it has a pass.
-func (n *node) endPasses(k *core) {
-	if len(n.topic.passes) > 0 {
-		n.topic.passes = nil
+func (t *topic) endPasses(k *core, n *node) {
+	if len(t.passes) > 0 {
+		t.passes = nil
 		n.schedule(k)
 	}
 }
 
-// waitsForWildcard reports whether a copy of a message to the topic n must wait for s, if that is a wildcard subscription. The idle
+// waitsForWildcard reports whether a copy of a message to the topic must wait for s, if that is a wildcard subscription. The idle
 // publishers of its many topics keep their credit while it is stopped, and could together exceed its limit.
-func (n *node) waitsForWildcard(k *core, s *node, copies *publication) bool {
+func (t *topic) waitsForWildcard(k *core, s *node, copies *publication) bool {
 	switch a := s.subscription.audience; {
 	case a.wildcard == nil:
 		return false
-	case k.blockedByReplication(s):
+	case k.replication.blocks(s):
 		return true
-	case !s.q.Stopped() || s.isAbandoned():
+	case !s.q.Stopped() || s.subscription.isAbandoned():
 		return false
-	case !slices.Contains(n.topic.passes, a) || s.refusesPasses():
+	case !slices.Contains(t.passes, a) || s.subscription.refusesPasses():
 		return true
 	}
 	m := copies.copyFor(k, s)
-	return s.errNoSpace(k, &m, 1, int64(m.Size)) != nil
+	return s.subscription.errNoSpace(k, &m, 1, int64(m.Size)) != nil
 }
 
 // tightestAudience returns an audience of the topic n that must change before its publishers can go faster.
-func (n *node) tightestAudience(k *core) *audience {
-	if s := n.awaitedSubscription(); s != nil {
+func (t *topic) tightestAudience(k *core, n *node) *audience {
+	if s := n.parked.awaitedSubscription(); s != nil {
 		return s.subscription.audience
 	}
-	all := n.audiences(k)
-	if i := slices.IndexFunc(all, n.topic.isStoppedBy); i >= 0 {
+	all := t.audiences(k, n)
+	if i := slices.IndexFunc(all, t.isStoppedBy); i >= 0 {
 		return all[i]
 	}
 	if len(n.parked.messages) > 0 {
-		if a := n.audienceAwaitingSubscriber(k, &n.parked.messages[0].m); a != nil {
+		if a := t.audienceAwaitingSubscriber(k, n, &n.parked.messages[0].m); a != nil {
 			return a
 		}
 	}

@@ -32,8 +32,7 @@ const (
 )
 
 // addJob has j run after the user's earlier jobs.
-func (k *core) addJob(user string, j job) {
-	t := &k.turns
+func (t *turns) addJob(k *core, user string, j job) {
 	if len(t.jobs) == 0 {
 		t.jobs, t.idle = map[string][]job{}, make(chan struct{})
 	}
@@ -85,11 +84,11 @@ func (k *core) unlockInTurn() {
 const maxStoredCopies = 1 << 13
 
 // awaitStore lets the store catch up with the jobs, for at most diskTimeout. Its backlog would delay the commits of all users.
-func (k *core) awaitStore(y yielder) {
-	if k.turns.stored < maxStoredCopies || k.turns.stopped {
+func (t *turns) awaitStore(k *core, y yielder) {
+	if t.stored < maxStoredCopies || t.stopped {
 		return
 	}
-	k.turns.stored = 0
+	t.stored = 0
 	caughtUp, s := make(chan struct{}), k.store
 	k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) {
 		if own, ok := s.(*store.Store); ok {
@@ -146,11 +145,11 @@ func (b *Broker) stopJobs() {
 }
 
 // resumeJobs undoes stopJobs.
-func (k *core) resumeJobs() {
-	k.turns.stopped = false
-	for _, t := range k.topics.byName {
-		if t.node != nil && len(t.node.parked.messages) > 0 {
-			t.node.schedule(k)
+func (t *turns) resumeJobs(k *core) {
+	t.stopped = false
+	for _, topic := range k.topics.byName {
+		if topic.node != nil && len(topic.node.parked.messages) > 0 {
+			topic.node.schedule(k)
 		}
 	}
 }

@@ -81,7 +81,7 @@ type txnAck struct {
 const txnOverhead = 512
 
 // newTxn returns a new transaction, counts it as open, and charges its overhead to payer.
-func (k *core) newTxn(id string, payer *quota.Account) *txn {
+func newTxn(k *core, id string, payer *quota.Account) *txn {
 	t := &txn{id: id, payer: payer, acks: map[deliveryKey]txnAck{}, queues: map[*node]*txnQueue{}}
 	t.charge(k, txnOverhead)
 	k.openTxns++
@@ -106,7 +106,7 @@ func (t *txn) fail(k *core, cause *amqp.Error) {
 func (t *txn) releaseSpace() {
 	for n, s := range t.queues {
 		if s.size > 0 {
-			n.addUncommitted(t.payer.User(), -s.size)
+			n.uncommitted.add(t.payer.User(), -s.size)
 		}
 	}
 }
@@ -181,8 +181,8 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 		t.dropLostCopies(k)
 	}
 	for n, s := range t.queues {
-		n.unpark(k) // parked messages arrived first
-		if e := k.errBacklog(n); !fail && s.count > 0 && e != nil {
+		n.parked.unpark(k, n) // parked messages arrived first
+		if e := k.replication.errBacklog(n); !fail && s.count > 0 && e != nil {
 			fail, err, e.Condition = true, e, queuelink.Rollback
 		}
 		if !fail && n.storeFailed(k) {
@@ -199,7 +199,7 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 	}
 	switch {
 	case fail:
-	case t.isLarge(k, len(acks)) && len(k.replicationLogs) == 0 && t.fits(): // with replication there is no yielding: a bridge's request must not come between the operations and their events
+	case t.isLarge(k, len(acks)) && len(k.replication.logs) == 0 && t.fits(): // with replication there is no yielding: a bridge's request must not come between the operations and their events
 		b = t.commitLarge(k, y, acks, room)
 		t.addJournalEntry(k, b)
 		t.countPublished(k)
@@ -257,14 +257,14 @@ func (t *txn) proposeMessages(k *core, b *batch) *amqp.Error {
 	start := len(b.ops)
 	for _, p := range t.messages {
 		var v queue.Verdict
-		if b.ops, v = p.n.q.Propose(b.ops, &p.m); v != queue.OK && v != queue.Duplicate && !(p.isCopy() && p.n.mayMiss(k)) {
+		if b.ops, v = p.n.q.Propose(b.ops, &p.m); v != queue.OK && v != queue.Duplicate && !(p.isCopy() && p.n.subscription.mayMiss(k)) {
 			k.state.Withdraw(b.ops[start:])
 			b.ops = b.ops[:start]
 			err := errFull(p.n, v)
 			err.Condition = queuelink.Rollback
 			return err
 		}
-		p.n.updateRoom()
+		p.n.subscription.updateRoom()
 		p.n.schedule(k)
 	}
 	return nil
@@ -284,7 +284,7 @@ func (t *txn) commitLarge(k *core, y yielder, acks []txnAck, room []queue.Op) *b
 		s.reserved = !n.q.Definition.Ring
 		if s.reserved {
 			n.q.Reserve(s.count, s.size)
-			n.updateRoom()
+			n.subscription.updateRoom()
 		}
 	}
 	for _, p := range t.messages {

@@ -48,12 +48,12 @@ const (
 	abortedGeneration = 4096
 )
 
-// clientFor returns the client with that key, and creates it if it is new.
-func (k *core) clientFor(key string) *txnClient {
-	c := k.clients.byKey[key]
+// ensure returns the client with that key, and creates it if it is new.
+func (x *txnClients) ensure(k *core, key string) *txnClient {
+	c := x.byKey[key]
 	if c == nil {
 		c = &txnClient{key: key, txns: map[string]*txn{}, expires: k.elapsed + workTimeout}
-		k.clients.byKey[key] = c
+		x.byKey[key] = c
 	}
 	return c
 }
@@ -92,20 +92,20 @@ func (s *txnClients) wasAborted(id string) bool {
 	return recent || older
 }
 
-// clientTransaction returns a transaction that a router has declared, and starts it if it is new. The result is nil for any other
+// transaction returns a transaction that a router has declared, and starts it if it is new. The result is nil for any other
 // id, for a transaction that has rolled back, and for a new one if the client has too many.
-func (k *core) clientTransaction(id string) *txn {
+func (x *txnClients) transaction(k *core, id string) *txn {
 	key, ok := queuelink.ClientOf(id)
-	if !ok || k.clients.wasAborted(id) {
+	if !ok || x.wasAborted(id) {
 		return nil
 	}
-	c := k.clientFor(key)
+	c := x.ensure(k, key)
 	t := c.txns[id]
 	if t == nil && len(c.txns) < 2*queuelink.MaxTransactions { // the router's limit, and aborts that are in flight
-		t = k.newTxn(id, &c.account)
+		t = newTxn(k, id, &c.account)
 		t.client, c.txns[id] = c, t
 		if c.control == nil {
-			k.clients.watch(c)
+			x.watch(c)
 		}
 	}
 	return t
@@ -118,10 +118,10 @@ func (l *inLink) attachControl(k *core, key string) *amqp.Error {
 	if err := k.openJournal(); err != nil {
 		return asTemporary(err, true)
 	}
-	if old := k.clientFor(key).control; old != nil {
+	if old := k.clients.ensure(k, key).control; old != nil {
 		old.detachWithError(k, &amqp.Error{Condition: amqp.ErrCondStolen, Description: "the client has a new control link"})
 	}
-	l.control, l.client = true, k.clientFor(key)
+	l.control, l.client = true, k.clients.ensure(k, key)
 	l.client.control = l
 	return nil
 }
@@ -156,7 +156,7 @@ func (l *inLink) handleClientCommand(k *core, y yielder, id amqp.Serial, payload
 	case t != nil && (t.discharging || t.pendingCommit != nil):
 		l.settleUnaccepted(k, id, false, amqp.StateReleased)
 	case command.Op == queuelink.Commit || command.Op == queuelink.Prepare:
-		if t = k.clientTransaction(command.ID); t == nil {
+		if t = k.clients.transaction(k, command.ID); t == nil {
 			l.reject(k, id, false, &amqp.Error{Condition: queuelink.Rollback, Description: "the broker lost contact with the client and rolled the transaction back"})
 			return
 		}
@@ -203,11 +203,11 @@ func (t *txn) tryCommit(k *core, y yielder) {
 	})
 }
 
-// expireTransactions rolls back the transactions whose work or control link has not arrived in time. It does not yield, because
+// expire rolls back the transactions whose work or control link has not arrived in time. It does not yield, because
 // the reader of their connection would then change their deliveries in the middle of the rollback.
-func (k *core) expireTransactions() {
-	for _, c := range slices.Collect(maps.Keys(k.clients.waiting)) {
-		delete(k.clients.waiting, c)
+func (x *txnClients) expire(k *core) {
+	for _, c := range slices.Collect(maps.Keys(x.waiting)) {
+		delete(x.waiting, c)
 		if c.control == nil && k.elapsed >= c.expires {
 			c.loseControlLink(k, neverYield)
 		}
@@ -218,7 +218,7 @@ func (k *core) expireTransactions() {
 					"%d of the transaction's %d messages and acknowledgements did not reach the broker: a queue is full, or a link was lost", p.work-t.work, p.work)})
 				t.tryCommit(k, neverYield)
 			case p != nil || c.control == nil:
-				k.clients.watch(c)
+				x.watch(c)
 			}
 		}
 	}

@@ -86,7 +86,7 @@ func (l *inLink) declareTxn(k *core, id amqp.Serial) *amqp.Error {
 	if e := k.checkMemory(l.payer(), txnOverhead); e != nil {
 		return e
 	}
-	t := k.newTxn("txn-"+rand.Text(), l.payer()) // random, as the clients of a router share a connection
+	t := newTxn(k, "txn-"+rand.Text(), l.payer()) // random, as the clients of a router share a connection
 	t.l = l
 	if c.txns == nil {
 		c.txns = map[string]*txn{}

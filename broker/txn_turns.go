@@ -22,7 +22,7 @@ func (t *txn) commit(k *core, y yielder, answer func(*batch, *amqp.Error)) {
 	t.payer, t.discharging, t.inTurns = own, true, true
 	k.openTxns--
 	k.interrupted++
-	k.addJob(own.User(), func(k *core, y yielder) {
+	k.turns.addJob(k, own.User(), func(k *core, y yielder) {
 		t.awaitEarlierMessages(k, y)
 		k.interrupted--
 		k.openTxns++
@@ -31,7 +31,7 @@ func (t *txn) commit(k *core, y yielder, answer func(*batch, *amqp.Error)) {
 		k.deferSubscriptions()
 		if b == k.storeBatch {
 			k.turns.stored += len(t.messages)
-			k.awaitStore(y)
+			k.turns.awaitStore(k, y)
 		}
 	})
 }
@@ -48,9 +48,9 @@ func (t *txn) needsTurns(k *core) bool {
 		if p.n.topic == nil {
 			continue
 		}
-		matched, ok := p.n.matchQuickly(k, &p.m, p.from.container)
+		matched, ok := p.n.topic.matchQuickly(k, p.n, &p.m, p.from.container)
 		clear(matched)
-		if k.work++; !ok || p.n.hasEarlierMessages() {
+		if k.work++; !ok || p.n.topic.hasEarlierMessages(p.n) {
 			return true
 		}
 	}
@@ -77,10 +77,10 @@ func (t *txn) awaitEarlierMessages(k *core, y yielder) {
 			continue
 		}
 		earlier := len(n.parked.messages)
-		for ; earlier > 0 && n.publishOldest(k, y); earlier-- {
+		for ; earlier > 0 && n.topic.publishOldest(k, y, n); earlier-- {
 			y.yieldIfDue()
 		}
-		n.awaitProposal(y)
+		n.topic.awaitProposal(y)
 		left := n.parked.messages[:min(earlier, len(n.parked.messages))]
 		if t.failure == nil && slices.ContainsFunc(left, func(a incomingMessage) bool { return links[a.l] }) {
 			t.releaseSpace()

@@ -27,7 +27,7 @@ func (c *conn) transactionOf(k *core, state amqp.Raw) (*txn, *amqp.Error) {
 func (c *conn) openTransaction(k *core, id string) *txn {
 	t := c.txns[id]
 	if t == nil && c.uplink {
-		t = k.clientTransaction(id)
+		t = k.clients.transaction(k, id)
 	}
 	if t == nil || t.discharging {
 		return nil
@@ -112,7 +112,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	if n.q.Room() == 0 && !from.mayWait(n) { // otherwise there may be space by the commit
 		return errFull(n, queue.FullCount)
 	}
-	if e := n.errUncommitted(t.payer.User(), m.Size); e != nil {
+	if e := n.uncommitted.check(n, t.payer.User(), m.Size); e != nil {
 		return e
 	}
 	if e := n.admitMessage(k, &m); e != nil {
@@ -121,7 +121,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	if e := k.checkMemory(t.payer, int64(m.Size)+txnOverhead); e != nil {
 		return e
 	}
-	n.addUncommitted(t.payer.User(), int64(m.Size))
+	n.uncommitted.add(t.payer.User(), int64(m.Size))
 	t.charge(k, int64(m.Size)+txnOverhead)
 	t.messages = append(t.messages, &txnMessage{n, m, from})
 	s := t.useQueue(n, m.Durable)
@@ -129,10 +129,10 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	return nil
 }
 
-// errUncommitted returns why a user's transaction cannot send a message of that size to the queue, or nil. Only the user's own
+// check returns why a user's transaction cannot send a message of that size to the queue, or nil. Only the user's own
 // uncommitted messages count against maxSize, so a transaction that never ends takes no space from other users.
-func (n *node) errUncommitted(user string, size uint32) *amqp.Error {
-	d, uncommitted := n.q.Definition, n.uncommitted[user]
+func (u *uncommittedBytes) check(n *node, user string, size uint32) *amqp.Error {
+	d, uncommitted := n.q.Definition, (*u)[user]
 	if d.MaxSize == 0 || d.Ring {
 		return nil
 	}
@@ -149,13 +149,16 @@ func (n *node) errUncommitted(user string, size uint32) *amqp.Error {
 	return errLimit(n, "maxsize", fmt.Sprintf("the queue %q is full (maxSize: %d bytes), counting the user's %d uncommitted bytes; commit more often", d.Name, d.MaxSize, uncommitted))
 }
 
-func (n *node) addUncommitted(user string, size int64) {
-	if n.uncommitted == nil {
-		n.uncommitted = map[string]int64{}
+// uncommittedBytes has the bytes that open transactions have sent to a queue, by user.
+type uncommittedBytes map[string]int64
+
+func (u *uncommittedBytes) add(user string, size int64) {
+	if *u == nil {
+		*u = uncommittedBytes{}
 	}
-	n.uncommitted[user] += size
-	if n.uncommitted[user] == 0 {
-		delete(n.uncommitted, user)
+	(*u)[user] += size
+	if (*u)[user] == 0 {
+		delete(*u, user)
 	}
 }
 
