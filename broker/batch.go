@@ -103,7 +103,7 @@ func (k *core) joinStoreBatch(n *node) {
 // schedules the nodes.
 func (b *batch) releaseNodes(k *core) {
 	for _, c := range b.confirmations {
-		c.l.storedOutcomes, c.l.confirming = c.outcomes, false
+		c.confirm()
 	}
 	for _, n := range b.nodes {
 		n.pendingBatches--

@@ -68,7 +68,8 @@ func New(o Options) (*Broker, error) {
 	b := &Broker{opts: o, stop: make(chan struct{}), wakeDeferred: make(chan struct{}, 1), turn: make(chan struct{}, 1)}
 	k := &b.core
 	k.Broker, k.nodes, k.conns = b, map[string]*node{}, map[*conn]struct{}{}
-	k.aliases, k.clients.byKey = map[string]*node{}, map[string]*txnClient{}
+	k.aliases = map[string]*node{}
+	k.clients = txnClients{byKey: map[string]*txnClient{}}
 	k.records = map[string]*node{}
 	k.resume.init()
 	k.ledger = ledger{filling: map[entryKind]*ledgerPage{}}
@@ -86,7 +87,8 @@ func New(o Options) (*Broker, error) {
 	k.readClock()
 	k.quotas = quotas{limits: initialLimits, exempt: map[*node]queue.Seq{}, usedBy: map[*node]string{}}
 	k.updateMemoryLimit()
-	k.startMillis, k.replication.runID = k.now, rand.Uint32()
+	k.startMillis = k.now
+	k.replication = replication{runID: rand.Uint32()}
 	s := o.Store
 	if s == nil && o.Dir != "" {
 		own, err := store.Open(o.Dir, store.Options{

@@ -29,11 +29,12 @@ type outLink struct {
 	pauseLogged     bool          // see mustSettle
 	detached        bool
 	cause           clientrule.Cause // final once it is detached
-	createdQueue    bool             // the link created its dynamic queue
-	logPeer         *logPeer         // nil unless the link comes from a replicationSource
-	forClient       bool             // a router attached it for one of its clients
-	waypoint        bool             // the router's own link for message-routed traffic
-	resumeQueue     func()           // after the link has ended, ends the suspension of n; nil = there is none
+	end             linkEnd
+	createdQueue    bool     // the link created its dynamic queue
+	logPeer         *logPeer // nil unless the link comes from a replicationSource
+	forClient       bool     // a router attached it for one of its clients
+	waypoint        bool     // the router's own link for message-routed traffic
+	resumeQueue     func()   // after the link has ended, ends the suspension of n; nil = there is none
 
 	releases clientrule.Releases
 	acks     ackClock

@@ -236,19 +236,13 @@ func (n *node) redefine(k *core, d queue.Definition) (done bool, err error) {
 // definitionRestorer returns a function that gives the node its present definition and metering again, and reports whether it
 // could.
 func (n *node) definitionRestorer(k *core) func(*core) bool {
-	was, metered, updater := *n.q.Definition, n.onDemand, k.quotas.usedBy[n]
+	was, restoreMetering := *n.q.Definition, n.meteringRestorer(k)
 	return func(k *core) bool {
 		var err error
 		for done := false; !done && err == nil; {
 			done, err = n.redefine(k, was)
 		}
-		if metered != nil && !n.q.Gone() {
-			n.stopMetering(k)
-			n.meter(k, metered.User(), metered)
-		}
-		if delete(k.quotas.usedBy, n); updater != "" && !n.q.Gone() {
-			k.quotas.usedBy[n] = updater
-		}
+		restoreMetering(k)
 		return err == nil
 	}
 }

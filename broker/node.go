@@ -89,12 +89,7 @@ func (n *node) service(k *core) {
 	if n.role == queue.Copy && !n.q.Gone() {
 		n.followParent(k)
 	}
-	if orphaned := k.replicaState(n.q) == ReplicaOrphaned; orphaned != (n.listing == orphanedReplica) && n.q.Definition.Waypoint {
-		if n.listing = usualListing; orphaned {
-			n.listing = orphanedReplica
-		}
-		k.opts.Moved(n.q.Definition.Name)
-	}
+	n.reportOrphaned(k)
 	if n.isAnchor && !n.q.Gone() {
 		serviceAnchor(k, n)
 	}

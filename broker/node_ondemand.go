@@ -151,6 +151,9 @@ func (n *node) hasSpareMemory(k *core, size int64) bool {
 	return k.quotas.HasSpareMemory(d.Memory(), size)
 }
 
+// classifyLater notes that a template or the role of a queue has changed.
+func (q *quotas) classifyLater() { q.stale = true }
+
 // classifyQueues counts the queues of each template again after the templates have changed. A recovered or promoted queue without
 // a stored owner is charged to the template that covers it, unless it has a waypoint or an operator has defined it since. Such a
 // subscription is charged to its topic, within its tenant's quotas.

@@ -24,8 +24,7 @@ type incomingMessage struct {
 	resent  bool   // an earlier process or leader may have delivered it from memory
 	number  uint64 // given by the client's router; 0 = none
 	m       queue.Message
-	awaits  *node  // the subscription that has last had no memory for it; nil = none
-	match   *match // nil unless a job has started to publish it
+	pendingPublish
 }
 
 // parkedMessages holds the parked messages of a queue, oldest first. They outlive their links, as enqueued messages do.
@@ -223,4 +222,14 @@ func (n *node) closedToSenders(k *core) *amqp.Error {
 		return k.errStoreFailed()
 	}
 	return n.checkRole(amqp.RoleSender, false)
+}
+
+// dropWithdrawn frees the messages that their routers will send again.
+func (p *parkedMessages) dropWithdrawn(k *core) {
+	p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {
+		if a.isWithdrawn() {
+			p.charge(k, &a, -int64(a.m.Size)-parkOverhead)
+		}
+		return a.isWithdrawn()
+	})
 }

@@ -3,7 +3,6 @@ package broker
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"qdrouter/address"
@@ -36,14 +35,7 @@ func (k *core) addNode(q *queue.Queue) *node {
 	if n.role == queue.Copy {
 		n.reportSubscribedReplica(k)
 	}
-	switch n.role {
-	case queue.Log:
-		n.log = newReplicationLog(n)
-		k.replication.logs = append(k.replication.logs, n)
-	case queue.Bridging:
-		n.bridge = newBridge(k, n)
-		k.replication.bridges = append(k.replication.bridges, n.bridge)
-	}
+	k.replication.add(k, n)
 	k.index.add(n)
 	return n
 }
@@ -64,19 +56,7 @@ func (k *core) removeNode(n *node) {
 	if n.isAnchor {
 		inheritTemplate(k, n)
 	}
-	if i := slices.Index(k.replication.logs, n); i >= 0 {
-		k.replication.logs = slices.Delete(k.replication.logs, i, i+1)
-		k.replication.scheduleQueues(k)
-	}
-	if b := n.bridge; b != nil {
-		k.replication.bridges = slices.DeleteFunc(k.replication.bridges, func(o *bridge) bool { return o == b })
-		b.detach(k)
-		for _, q := range b.fedQueues(k) { // they are stale now; see isArriving
-			if fed := k.nodes[q.Definition.Name]; fed != nil {
-				fed.schedule(k)
-			}
-		}
-	}
+	k.replication.remove(k, n)
 }
 
 // lookup returns the queue or topic with a name, or nil. Its definition may spell the name in another way, such as "/orders".

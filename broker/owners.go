@@ -103,7 +103,7 @@ func (k *core) recoverOwners() error {
 		}
 		n.meter(k, string(entry[1+ownerKeySize:]), &onDemand{dynamic: entry[0] != ownerOfTemplateQueue, entry: seq})
 		if n.subscription != nil {
-			n.subscription.payer = n.onDemand.User()
+			n.subscription.chargeSelectorTo(n.onDemand.User())
 		}
 	})
 	for _, seq := range obsolete {

@@ -103,3 +103,17 @@ func (n *node) keepInTenant(k *core, space string) *amqp.Error {
 	}
 	return nil
 }
+
+// meteringRestorer returns a function that charges the queue to its present user again.
+func (n *node) meteringRestorer(k *core) func(*core) {
+	metered, updater := n.onDemand, k.quotas.usedBy[n]
+	return func(k *core) {
+		if metered != nil && !n.q.Gone() {
+			n.stopMetering(k)
+			n.meter(k, metered.User(), metered)
+		}
+		if delete(k.quotas.usedBy, n); updater != "" && !n.q.Gone() {
+			k.quotas.usedBy[n] = updater
+		}
+	}
+}

@@ -113,7 +113,9 @@ func (n *node) applyRoleChange(k *core) {
 			n.markSuspect(k, n.q.Last())
 		}
 	}
-	k.quotas.stale = k.quotas.stale || n.unclassified
+	if n.unclassified {
+		k.quotas.classifyLater()
+	}
 	for _, l := range n.senders {
 		if e := n.checkRole(amqp.RoleSender, false); e != nil {
 			l.detachWithError(k, asTemporary(e, l.forClient))

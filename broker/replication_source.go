@@ -22,6 +22,35 @@ type replication struct {
 	runID     uint32 // random; distinguishes this process's replication events from those of earlier ones
 }
 
+// add sets up the log or bridge of a new node, if it has that role.
+func (x *replication) add(k *core, n *node) {
+	switch n.role {
+	case queue.Log:
+		n.log = newReplicationLog(n)
+		x.logs = append(x.logs, n)
+	case queue.Bridging:
+		n.bridge = newBridge(k, n)
+		x.bridges = append(x.bridges, n.bridge)
+	}
+}
+
+// remove undoes add, and detaches a bridge.
+func (x *replication) remove(k *core, n *node) {
+	if i := slices.Index(x.logs, n); i >= 0 {
+		x.logs = slices.Delete(x.logs, i, i+1)
+		x.scheduleQueues(k)
+	}
+	if b := n.bridge; b != nil {
+		x.bridges = slices.DeleteFunc(x.bridges, func(o *bridge) bool { return o == b })
+		b.detach(k)
+		for _, q := range b.fedQueues(k) { // they are stale now; see isArriving
+			if fed := k.nodes[q.Definition.Name]; fed != nil {
+				fed.schedule(k)
+			}
+		}
+	}
+}
+
 // A replicationLog is the extra state of a node whose queue holds the events of a replicationSource. It tracks the scans that copy
 // the contents of queues into the log when a bridge asks for a sync.
 type replicationLog struct {

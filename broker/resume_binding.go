@@ -231,7 +231,7 @@ func (b *binding) startTimers(k *core) {
 
 func (n *node) countAwaited(change int32) {
 	if n.awaited += change; n.subscription != nil {
-		n.subscription.audience.awaited += change
+		n.subscription.audience.countAwaited(change)
 	}
 }
 

@@ -18,7 +18,6 @@ type consumerResumption struct {
 	leaving  bool     // see queuelink.Binding.Leaving
 	follows  []string // see queuelink.Binding.Follows
 	inLedger bool
-	end      linkEnd
 
 	expectsClaims bool             // it gets no other deliveries until it has answered them
 	claims        queuelink.Claims // those that have arrived and are not answered yet
@@ -35,6 +34,8 @@ type pendingConfirmation struct {
 	l        *outLink
 	outcomes uint32
 }
+
+func (c pendingConfirmation) confirm() { c.l.storedOutcomes, c.l.confirming = c.outcomes, false }
 
 // resume applies the binding of a consumer's broker link, which has attached to its queue.
 func (l *outLink) resume(k *core, r *bindingRequest) {

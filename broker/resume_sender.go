@@ -2,7 +2,6 @@ package broker
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/quota"
@@ -131,13 +130,7 @@ func (x *resumption) expireSenders(k *core) {
 	x.lostSenders.expire(k)
 	x.endedSenders.expire(k)
 	for n := range x.parkedLosses {
-		p := &n.parked
-		p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {
-			if a.isWithdrawn() {
-				p.charge(k, &a, -int64(a.m.Size)-parkOverhead)
-			}
-			return a.isWithdrawn()
-		})
+		n.parked.dropWithdrawn(k)
 		n.schedule(k)
 	}
 	clear(x.parkedLosses)

@@ -113,7 +113,7 @@ func (b *Broker) AddTemplate(t Template) {
 
 // putInForce puts the template of a prefix in force, or removes it.
 func (x *templateSet) putInForce(k *core, key string) {
-	k.quotas.stale = true
+	k.quotas.classifyLater()
 	k.topics.wildcards.forget()
 	if t := x.configured[key]; t != nil {
 		x.Set(key, t)

@@ -46,6 +46,8 @@ func (s *subscription) indexSelector() {
 	s.unindex = s.audience.index.Add(s.n, s.selector)
 }
 
+func (a *audience) countAwaited(change int32) { a.awaited += change }
+
 // drops reports whether a full subscription misses messages.
 func (a *audience) drops() bool { return a.owner.node != nil && a.owner.node.q.Definition.Topic.Drop }
 

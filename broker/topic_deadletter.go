@@ -104,7 +104,7 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 	if failure != nil {
 		d.countUndeliverable(k, n, topic.q.Definition.Name, failure)
 	}
-	topic.topic.published++
+	topic.topic.countPublish()
 	b.ops = n.q.Remove(b.ops, seq, c.reason)
 	n.schedule(k)
 }

@@ -186,3 +186,6 @@ func (s *subscription) reportMiss(k *core) {
 		}
 	}
 }
+
+// chargeSelectorTo has the subscription's selector use the budget of its creator.
+func (s *subscription) chargeSelectorTo(user string) { s.payer = user }

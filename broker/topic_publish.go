@@ -57,7 +57,7 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 	if in.resent && !stored {
 		copies.m.Suspect = 1
 	}
-	t.published++
+	t.countPublish()
 	in.noteEnqueued(k, b == k.storeBatch && stored)
 	if x := in.match; x != nil {
 		x.m, x.copies, x.matched, x.admitted = in.m, copies, slices.Clone(takers), true
@@ -70,6 +70,8 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 	b.addAccept(in.accept(n))
 	return nil
 }
+
+func (t *topic) countPublish() { t.published++ }
 
 // takersOf returns the subscriptions that want a message, or false if it must wait for a turn. The result is valid until the next call.
 func (t *topic) takersOf(k *core, n *node, in *incomingMessage) (_ []*node, ok bool) {
@@ -323,7 +325,7 @@ func (t *txn) countPublished(k *core) {
 	recordMisses(k, t.missed)
 	for _, p := range t.published {
 		if p.n.topic != nil {
-			p.n.topic.published++
+			p.n.topic.countPublish()
 		}
 	}
 }

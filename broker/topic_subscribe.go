@@ -163,7 +163,7 @@ func (t *topic) addSubscription(k *core, n *node, d *queue.Definition, creator *
 	if creator == nil {
 		made, e = k.declare(d)
 	} else if made, e = k.createOnDemand(d, nil, creator); e == nil {
-		made.subscription.payer = creator.User()
+		made.subscription.chargeSelectorTo(creator.User())
 	}
 	if first && e == nil {
 		n.reportFirstSubscription(k)

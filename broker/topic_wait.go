@@ -10,6 +10,12 @@ import (
 
 // A message to a topic is parked while it waits for a turn or for memory. It is published like any other parked message, oldest first.
 
+// A pendingPublish is the progress of a parked message to a topic.
+type pendingPublish struct {
+	awaits *node  // the subscription that has last had no memory for it; nil = none
+	match  *match // nil unless a job has started to publish it
+}
+
 // The results of topic.publish for a message that must wait. They are never sent.
 var (
 	errAwaitsTurn   = &amqp.Error{Description: "the message waits for its turn"}
