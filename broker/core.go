@@ -77,19 +77,6 @@ func (b *Broker) lock() *core {
 	return &b.core
 }
 
-// deferService has the node serviced again after other goroutines have had a chance to take the lock.
-func (n *node) deferService(k *core) {
-	if n.deferred {
-		return
-	}
-	n.deferred = true
-	k.deferredNodes = append(k.deferredNodes, n)
-	select {
-	case k.wakeDeferred <- struct{}{}:
-	default:
-	}
-}
-
 // runDeferred services the deferred nodes until the broker closes.
 func (b *Broker) runDeferred() {
 	for {
@@ -163,3 +150,11 @@ type pendingWrite struct {
 	conn *conn
 	data []byte
 }
+
+// maxDispatchWork is the amount of work after which dispatch is deferred until the lock has been yielded. It is more than one read
+// from a socket can cause, so the messages of one read are normally delivered at once.
+func (k *core) maxDispatchWork() int { return 8 * k.workQuantum }
+
+// chunkMessages is how many messages a bulk operation handles before it releases the lock. A management request waits for each
+// chunk to be stored before it starts the next.
+func (k *core) chunkMessages() int { return 4 * k.workQuantum }

@@ -20,6 +20,44 @@
 // yielder. Such a function first takes the data that it iterates over out of the shared structures, or looks it up again after each
 // yield.
 //
+// A yield frees the lock but not the reader, and all clients of a router share one reader. Costly work therefore leaves it: a costly
+// publish is parked, and it or a costly commit becomes a job of its user (turns.go). Tests set tuning.WorkQuantum to 2, so that
+// operations yield at almost every opportunity, and then call [Broker.CheckInvariants].
+//
+// # Rooms
+//
+// Rules that need no lock are packages: internal/payload reads and rewrites messages, internal/quota applies the limits, and
+// clientrule decides whether a return counts as an attempt. The features below stay here, because each must be atomic with the
+// others, in one batch under one lock. Each is a room: a group of files with its own state, which other rooms read but do not assign.
+//
+//	files                  state in core     state in node
+//	topic*, subscription   topics            topic, subscription
+//	discard*               discards          discards
+//	node_park              -                 parked
+//	quota_*                quotas            onDemand, share
+//	template, listing      templates         listing
+//	txn*                   clients           uncommitted
+//	resume_*, ledger       resume, ledger    absent, awaited
+//	replication_*          replication       log, bridge
+//
+// Connections, links and batches are common to all rooms, and node.service calls the rooms in order. State that every queue has takes
+// its node as an argument, because an idle queue may use only 2 KB.
+//
+// # Storage
+//
+// A commit to the store is one write and one fdatasync, shared by all the operations that arrived during the previous commit. A dequeue
+// whose consumer does not wait for confirmation needs no sync of its own (batch.go).
+//
+// Whatever else must be stored is a queue too, which every release can store and replicate: the broker's records (records.go), a
+// replicated template (template.go), and each subscription. A topic is a node without messages. A publish enqueues its copies in one
+// batch, so it is atomic, and the store keeps their payload once. Handover, fencing and resumption therefore need no second mechanism.
+//
+// # Dispatch
+//
+// A consumer that has found nothing sleeps in a pool with those that can take the same messages, and one watch for each queue wakes the
+// pools (consumer_pool.go). Look-ahead has no limit of distance, because a busy message group would then block the others. Instead, the
+// queue keeps a small label of each skipped message, and a search yields the lock.
+//
 // # Replication between sites
 //
 // A replication log is the queue behind a replicationSource: it holds the changes to replicated queues, as events. A bridge at the

@@ -46,11 +46,6 @@ type ledger struct {
 	scratch []byte
 }
 
-// hasLedger reports whether entries are stored. An earlier release may have stored a user's queue under the ledger's name.
-func (k *core) hasLedger() bool {
-	return k.store != nil && k.storeErr == nil && k.nodes[ledgerName] == nil
-}
-
 // put adds an entry, or notes that its value has changed.
 func (g *ledger) put(e *ledgerEntry) {
 	if e.page == nil {
@@ -107,14 +102,6 @@ func (g *ledger) writePage(k *core, p *ledgerPage) {
 		page = appendSized(append(page, byte(e.kind)), g.scratch)
 	}
 	p.seq = k.appendToRecord(ledgerName, page)
-}
-
-// confirmLeadership makes the store batch one that a deposed leader cannot commit.
-func (k *core) confirmLeadership() {
-	if k.opts.Store != nil && k.hasLedger() && len(k.storeBatch.ops) == 0 {
-		seq := k.appendToRecord(ledgerName, nil)
-		k.records[ledgerName].removeMessage(k, seq, true, queue.Taken)
-	}
 }
 
 // read returns the contents of the stored entries by kind, and has their pages removed with the next write. The caller puts the

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 	"time"
 
@@ -363,12 +362,6 @@ func (c *conn) resolveTerminus(k *core, creator *quota.Account, a *amqp.Attach, 
 	}
 	d.Name = c.tenant.Full(k.uniqueName(d.Name))
 	return k.createOnDemand(&d, nil, creator)
-}
-
-// uniqueName generates a name that starts with prefix and that no other queue has.
-func (k *core) uniqueName(prefix string) string {
-	k.nameCounter++
-	return fmt.Sprintf("%s%x-%d", prefix, k.startMillis, k.nameCounter)
 }
 
 // RemoteDetach releases a link that the peer has detached, and answers the detach. A consumer's closing detach without an error

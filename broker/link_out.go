@@ -81,10 +81,6 @@ const (
 	deliverDeferred                // the work budget is used up; try again after yielding the lock
 )
 
-// maxDispatchWork is the amount of work after which dispatch is deferred until the lock has been yielded. It is more than one read
-// from a socket can cause, so the messages of one read are normally delivered at once.
-func (k *core) maxDispatchWork() int { return 8 * k.workQuantum }
-
 // deliver sends the consumer's next message, or as much of it as the output has space for. It also returns deliverSent after it has
 // discarded an expired message instead. If no message is available, it starts a prefetch or completes a drain.
 func (l *outLink) deliver(k *core) deliverResult {

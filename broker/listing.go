@@ -234,3 +234,115 @@ func (n *node) feeder(k *core) *node {
 	}
 	return n
 }
+
+// lacksWaypoint reports whether n is a queue or topic that routers do not list for its own sake.
+func (n *node) lacksWaypoint() bool {
+	d := n.q.Definition
+	return !d.Waypoint && n.subscription == nil && !n.isAnchor && (d.Role == queue.Live || d.Role.Elsewhere())
+}
+
+// mayBeOfTemplate reports whether a template may have created the queue or topic, and no operator has defined it since. A store does not
+// record the former.
+func (n *node) mayBeOfTemplate() bool {
+	return n.lacksWaypoint() && (n.unclassified || (n.onDemand != nil && !n.onDemand.dynamic))
+}
+
+// belongsToTemplate is mayBeOfTemplate, but includes those that an operator has updated, and the other topics that clients reach through a
+// template. Who has defined one last decides who is charged for it, and must not change where its messages go.
+func (n *node) belongsToTemplate(k *core) bool {
+	switch {
+	case !n.lacksWaypoint():
+		return false
+	case n.updatedFromTemplate || n.mayBeOfTemplate():
+		return true
+	case n.topic == nil || n.isPrivateTopic():
+		return false
+	}
+	t, ok := k.templates.Match(address.Plain(n.q.Definition.Name))
+	return ok && t.Definition.Topic.Enabled
+}
+
+// coveringTemplate returns the listed template by which routers reach the queue or topic, or nil.
+func (n *node) coveringTemplate(k *core) *Template {
+	if t, ok := k.templates.Match(address.Plain(n.q.Definition.Name)); ok && !t.Unlisted && t.Definition.Topic.Enabled == (n.topic != nil) {
+		return t
+	}
+	return nil
+}
+
+// creatingTemplate is coveringTemplate for a queue or topic that belongs to the template. It returns nil for any other.
+func (n *node) creatingTemplate(k *core) *Template {
+	if !n.belongsToTemplate(k) {
+		return nil
+	}
+	return n.coveringTemplate(k)
+}
+
+// removedTemplate returns the name of the record of the removed template whose leftover the queue or topic is, or "".
+func (n *node) removedTemplate(k *core) string {
+	if k.templates.removed == nil || !n.belongsToTemplate(k) || n.coveringTemplate(k) != nil {
+		return ""
+	}
+	record, _ := k.templates.removed[n.topic != nil].Match(address.Plain(n.q.Definition.Name))
+	return record
+}
+
+// isListedByName reports whether a template's queue is live here, although no template leads clients to it here: the template is gone, is
+// shadowed, or was not promoted with it. In the first two cases, a subscribed topic is listed at all its sites, so that its publishers
+// wait during a switchover.
+func (n *node) isListedByName(k *core) bool {
+	d := n.q.Definition
+	if !n.belongsToTemplate(k) {
+		return false
+	}
+	if d.Role != queue.Live {
+		return n.topic != nil && n.topic.count() > 0 && (n.isShadowed() || n.removedTemplate(k) != "")
+	}
+	t := n.coveringTemplate(k)
+	if t == nil {
+		return n.removedTemplate(k) != ""
+	}
+	if n.listing == shadowedWithContent {
+		return true
+	}
+	anchor := k.anchorOf(t)
+	if anchor != nil && anchor.q.Definition.Role != queue.Live {
+		return true
+	}
+	return d.Feed.Bridge != "" && (anchor == nil || anchor.q.Definition.Feed.Bridge == "")
+}
+
+// checkShadow asks the router whether other brokers' names hide a template's queue or topic. It is then listed by name while it has content:
+// a queue's messages, or a topic's subscriptions.
+func (n *node) checkShadow(k *core) {
+	if n.isShadowed() {
+		n.listing = usualListing
+	}
+	if t := n.creatingTemplate(k); t != nil && k.opts.Shadowed != nil && k.opts.Shadowed(address.Plain(n.q.Definition.Name), t.key()) {
+		n.listing = n.shadowByContent()
+	}
+}
+
+// followContent has the router list or withdraw a shadowed queue or topic that has got its first content or lost its last.
+func (n *node) followContent(k *core) {
+	if n.isShadowed() && n.listing != n.shadowByContent() {
+		n.listing = n.shadowByContent()
+		k.opts.Moved(n.q.Definition.Name)
+	}
+}
+
+func (n *node) shadowByContent() listingState {
+	if (n.topic != nil && n.topic.count() > 0) || n.q.Stats().Count > 0 {
+		return shadowedWithContent
+	}
+	return shadowedAndEmpty
+}
+
+// isLeftover reports whether the queue or topic is deleted once it is empty and unused, because its template is gone. One that an
+// operator has defined since stays. So does a promoted topic that a wildcard matches, because its entry fences the former site's.
+func (n *node) isLeftover(k *core) bool {
+	if !n.mayBeOfTemplate() || n.removedTemplate(k) == "" || k.templates.discardTargets[address.Plain(n.q.Definition.Name)] {
+		return false
+	}
+	return n.topic == nil || n.q.Definition.Feed.Bridge == "" || len(n.topic.audiences(k, n)) == 1
+}

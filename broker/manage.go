@@ -284,10 +284,6 @@ func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
 	return done, err
 }
 
-// chunkMessages is how many messages a bulk operation handles before it releases the lock. A management request waits for each
-// chunk to be stored before it starts the next.
-func (k *core) chunkMessages() int { return 4 * k.workQuantum }
-
 // executeInChunks is executeOnQueue for a long operation: it calls f until f is done or fails.
 func (b *Broker) executeInChunks(name string, f func(*core, *node) (done bool, err error)) error {
 	for {

@@ -1,8 +1,17 @@
 package broker
 
 import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/base/ordered"
+	"qdrouter/internal/queuelink"
 )
 
 // QueueInfo is the definition and statistics of a queue, for management.
@@ -107,4 +116,231 @@ func (b *Broker) Gone(name string) <-chan struct{} {
 		n.gone = make(chan struct{})
 	}
 	return n.gone
+}
+
+// ConsumerInfo identifies a consumer to an operator. A field is empty if the broker does not know it.
+type ConsumerInfo struct {
+	Router          string // where the client is connected
+	Connection      uint64 // the identity of its connection at that router
+	Container, Link string
+	User            string // as for quotas, with its tenant
+	Waypoint        bool   // it stands for all clients of the queue's waypoint
+}
+
+// String names the consumer in the log.
+func (c ConsumerInfo) String() string {
+	return fmt.Sprintf("link %q of container %q, connection %d of router %q, %s", c.Link, c.Container, c.Connection, c.Router, c.User)
+}
+
+// noteClient keeps what the router says about the client of a link that it attaches.
+func (l *outLink) noteClient(a *amqp.Attach) {
+	if l.forClient {
+		l.client = queuelink.ParseClient(a.Properties)
+	} else if l.s.c.uplink && !l.waypoint {
+		o, _ := queuelink.CutOrigin(a.Properties)
+		if o.Relayed {
+			o = queuelink.Origin{}
+		}
+		l.client = queuelink.Client{Router: o.Router, Connection: o.Connection, Link: a.Name}.Shortened()
+	}
+}
+
+func (l *outLink) describe(k *core) ConsumerInfo {
+	c := l.client
+	if conn := l.s.c; !conn.uplink {
+		c = queuelink.Client{Router: k.opts.Router, Connection: conn.id, Container: conn.e.Remote.ContainerID, Link: l.e.Name}.Shortened()
+	}
+	return ConsumerInfo{c.Router, c.Connection, c.Container, c.Link, l.linkAccount.User(), l.waypoint}
+}
+
+// activeConsumer returns the queue's single active consumer, or nil if it has none.
+func (n *node) activeConsumer(k *core) *ConsumerInfo {
+	c := n.q.Active()
+	if c == nil {
+		return nil
+	}
+	info := c.Owner.(*outLink).describe(k)
+	return &info
+}
+
+// Kinds is a set of the kinds of nodes that management lists. Bridges and internal queues have no kind.
+type Kinds uint8
+
+// The kinds of nodes.
+const (
+	KindQueue Kinds = 1 << iota // one that is none of the others
+	KindTopic
+	KindSubscription
+	KindSource // a replication log
+
+	AllKinds = KindQueue | KindTopic | KindSubscription | KindSource
+)
+
+func (n *node) kind() Kinds {
+	switch {
+	case n.bridge != nil:
+		return 0
+	case n.topic != nil:
+		return KindTopic
+	case n.subscription != nil:
+		return KindSubscription
+	case n.role == queue.Log:
+		return KindSource
+	}
+	return KindQueue
+}
+
+// A nodeIndex has the nodes of core.nodes in order, so that a list needs no sorting, and a tenant's list no scan of the others.
+type nodeIndex struct {
+	byName  ordered.Set[indexedNode]
+	spelled ordered.Set[spelledNode] // those whose name differs from their address
+}
+
+// An indexedNode has the kind beside the node, so that a scan need not read the node.
+type indexedNode struct {
+	node *node
+	kind Kinds
+}
+
+// Key implements ordered.Item.
+func (e indexedNode) Key() string { return e.node.q.Definition.Name }
+
+// A spelledNode is sorted by its address.
+type spelledNode indexedNode
+
+// Key implements ordered.Item.
+func (e spelledNode) Key() string { return spelledKey(e.node.q.Definition.Name) }
+
+func spelledKey(name string) string { return address.Plain(name) + "\x00" + name }
+
+func (x *nodeIndex) add(n *node) {
+	name, entry := n.q.Definition.Name, indexedNode{n, n.kind()}
+	x.byName.Add(entry)
+	if address.Plain(name) != name {
+		x.spelled.Add(spelledNode(entry))
+	}
+}
+
+func (x *nodeIndex) remove(name string) {
+	x.byName.Delete(name)
+	x.spelled.Delete(spelledKey(name))
+}
+
+// A List is a selection of a broker's nodes, sorted by name. Its members are fixed, and their statistics are read on request. A node that
+// has been deleted meanwhile has no messages.
+type List struct {
+	broker *Broker
+	nodes  []*node
+}
+
+// List returns the nodes of some kinds whose name or address starts with prefix.
+func (b *Broker) List(kinds Kinds, prefix string) List {
+	l := List{broker: b}
+	k := b.lock()
+	defer k.unlock()
+	for e := range k.index.byName.WithPrefix(prefix) {
+		if e.kind&kinds != 0 {
+			l.nodes = append(l.nodes, e.node)
+		}
+	}
+	if prefix == "" {
+		return l
+	}
+	sorted := len(l.nodes)
+	for e := range k.index.spelled.WithPrefix(prefix) {
+		if e.kind&kinds != 0 && !strings.HasPrefix(e.node.q.Definition.Name, prefix) {
+			l.nodes = append(l.nodes, e.node)
+		}
+	}
+	if len(l.nodes) > sorted {
+		slices.SortFunc(l.nodes, func(a, b *node) int { return strings.Compare(a.q.Definition.Name, b.q.Definition.Name) })
+	}
+	return l
+}
+
+// ListOne returns a list of the node with exactly that name. It is empty unless the node exists and has one of the kinds.
+func (b *Broker) ListOne(kinds Kinds, name string) List {
+	k := b.lock()
+	defer k.unlock()
+	if n := k.nodes[name]; n != nil && n.kind()&kinds != 0 {
+		return List{b, []*node{n}}
+	}
+	return List{broker: b}
+}
+
+// Len returns the number of nodes.
+func (l List) Len() int { return len(l.nodes) }
+
+// Slice returns the nodes from index from up to, and without, index to.
+func (l List) Slice(from, to int) List { return List{l.broker, l.nodes[from:to]} }
+
+// Queues reads the nodes as queues.
+func (l List) Queues() []QueueInfo {
+	list := make([]QueueInfo, 0, len(l.nodes))
+	l.each(func(k *core, n *node) { list = append(list, n.info(k)) })
+	return list
+}
+
+// each calls f for the nodes in order. It holds the broker's lock, and yields it at intervals between calls.
+func (l List) each(f func(*core, *node)) {
+	k, y := l.broker.lockYielding()
+	defer k.unlock()
+	for _, n := range l.nodes {
+		f(k, n)
+		k.work++
+		y.yieldIfDue()
+	}
+}
+
+// TopicInfo is the definition and statistics of a topic, for management. Count and Size are the sums over its subscriptions.
+type TopicInfo struct {
+	QueueInfo
+	Subscriptions int
+	Published     uint64 // messages
+}
+
+// SubscriptionInfo is the definition and statistics of a subscription, for management.
+type SubscriptionInfo struct {
+	QueueInfo
+	Idle time.Duration // how long it has had no consumer, at most since the broker started
+}
+
+// Topics returns all topics, sorted by name.
+func (b *Broker) Topics() []TopicInfo { return b.List(KindTopic, "").Topics() }
+
+// Topics reads those of the nodes that are topics.
+func (l List) Topics() (list []TopicInfo) {
+	l.each(func(k *core, n *node) {
+		if n.topic == nil {
+			return
+		}
+		i := TopicInfo{QueueInfo: n.info(k), Subscriptions: n.topic.count(), Published: n.topic.published}
+		i.FlowStopped = n.flowStopped
+		for _, s := range n.topic.all() {
+			stats := s.q.Stats()
+			i.Count, i.Size = i.Count+stats.Count, i.Size+stats.Size
+		}
+		list = append(list, i)
+	})
+	return list
+}
+
+// Subscriptions returns all subscriptions, sorted by the names of their queues.
+func (b *Broker) Subscriptions() []SubscriptionInfo {
+	return b.List(KindSubscription, "").Subscriptions()
+}
+
+// Subscriptions reads those of the nodes that are subscriptions.
+func (l List) Subscriptions() (list []SubscriptionInfo) {
+	l.each(func(k *core, n *node) {
+		if n.subscription == nil {
+			return
+		}
+		i := SubscriptionInfo{QueueInfo: n.info(k)}
+		if since := n.subscription.idleSince; since != 0 {
+			i.Idle = time.Duration(k.elapsed+1-since) * time.Millisecond
+		}
+		list = append(list, i)
+	})
+	return list
 }

@@ -153,3 +153,26 @@ func (n *node) removeMessage(k *core, seq queue.Seq, durable bool, r queue.Reaso
 	n.schedule(k)
 	return b
 }
+
+// deferService has the node serviced again after other goroutines have had a chance to take the lock.
+func (n *node) deferService(k *core) {
+	if n.deferred {
+		return
+	}
+	n.deferred = true
+	k.deferredNodes = append(k.deferredNodes, n)
+	select {
+	case k.wakeDeferred <- struct{}{}:
+	default:
+	}
+}
+
+// storeFailed reports whether the queue is durable and the store has failed, so that its contents are unknown.
+func (n *node) storeFailed(k *core) bool { return k.storeErr != nil && n.q.Definition.Durable }
+
+func (n *node) isEmpty() bool { return n.q.Stats().Count == 0 }
+
+// isClientSubscription reports whether n is a subscription that clients reach through its topic.
+func (n *node) isClientSubscription() bool {
+	return n.subscription != nil && !n.q.Definition.Subscription.Declared
+}

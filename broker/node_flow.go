@@ -1,6 +1,11 @@
 package broker
 
-import "slices"
+import (
+	"math"
+	"slices"
+
+	"qdrouter/internal/queuelink"
+)
 
 // mustStopSenders reports whether senders have to wait: the queue is above its flow threshold, memory is short, a replication log is
 // backlogged, or a handover is in progress. A topic follows its subscriptions.
@@ -61,5 +66,101 @@ func (n *node) sendWithheld(k *core) {
 	}
 	for _, l := range n.senders {
 		l.sendWithheld(k)
+	}
+}
+
+// hasHardLimit reports whether the queue has a maxCount and is set never to pause its senders by count.
+func (n *node) hasHardLimit() bool {
+	d := n.q.Definition
+	return d.MaxCount > 0 && d.FlowStopCount == 0
+}
+
+// mayWait reports whether the link's latest message may wait for space in n, instead of getting the outcome of its limit policy.
+func (l *inLink) mayWait(n *node) bool {
+	return l.inCredit && !(l.sender.Refusable && n.hasHardLimit())
+}
+
+// watchLimit has the broker link of an anonymous sender notified when its queue is at the hard limit, now or later, and once more
+// when the queue has space again. Other links are not notified, so idle senders add no cost to a message (QUEUE 3.5).
+func (l *inLink) watchLimit(k *core) {
+	if l.reportsFull && l.watcherPosition == 0 {
+		l.n.limitWatchers = append(l.n.limitWatchers, l)
+		l.watcherPosition = len(l.n.limitWatchers)
+		l.reportFull(k)
+	}
+}
+
+// unwatchLimit undoes watchLimit. The last of the queue's limitWatchers takes the link's position.
+func (l *inLink) unwatchLimit() {
+	if l.watcherPosition == 0 {
+		return
+	}
+	watchers := l.n.limitWatchers
+	last := len(watchers) - 1
+	watchers[l.watcherPosition-1] = watchers[last]
+	watchers[last].watcherPosition = l.watcherPosition
+	l.n.limitWatchers = slices.Delete(watchers, last, last+1)
+	l.watcherPosition = 0
+}
+
+// setAtHardLimit reports a change to the limitWatchers. A link without credit stays among them, because no message can renew its watch.
+func (n *node) setAtHardLimit(k *core, full bool) {
+	if full == n.atHardLimit {
+		return
+	}
+	n.atHardLimit = full
+	for _, l := range slices.Backward(n.limitWatchers) {
+		l.reportFull(k)
+		if !full && l.sender.Credit() > 0 {
+			l.unwatchLimit()
+		}
+	}
+}
+
+// reportFull tells the router of an anonymous sender whether the link's queue is at its hard limit.
+func (l *inLink) reportFull(k *core) {
+	changed := queuelink.SetFull(l.e, l.n.atHardLimit)
+	if changed {
+		l.s.c.markDirty(k)
+	}
+}
+
+// setRefusable records whether every other shard is full. At a hard limit, the link's parked messages then get the outcome of the
+// limit policy.
+func (l *inLink) setRefusable(k *core, refusable bool) {
+	n := l.n
+	if refusable && !l.sender.Refusable { // messages may wait at the other shards until this one is known to be full
+		l.watchLimit(k)
+	}
+	l.sender.Refusable = refusable
+	if !refusable || !n.hasHardLimit() {
+		return
+	}
+	n.parked.unpark(k, n)
+	if n.isKnownToBeFull(k) {
+		n.parked.refuse(k, n, func(a *incomingMessage) bool { return a.l == l })
+	}
+}
+
+// room returns how many more messages the node takes. For a topic, that is the space in its fullest subscription; see audiencesToCheck.
+func (n *node) room(k *core) int64 {
+	if n.topic == nil {
+		return n.q.Room()
+	}
+	room := int64(math.MaxInt64)
+	for _, a := range n.topic.audiencesToCheck(k, n) {
+		room = min(room, a.room())
+	}
+	return room
+}
+
+// revokeFromRouters revokes the credit of the senders' broker links, although messages may be in flight.
+func (n *node) revokeFromRouters(k *core) {
+	k.work += len(n.senders) / 64
+	for _, l := range n.senders {
+		if l.s.c.uplink && n.budget.Revoke(&l.sender, k.elapsed) {
+			l.sendCredit(k, true)
+			l.sendWithheld(k)
+		}
 	}
 }

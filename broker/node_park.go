@@ -6,7 +6,6 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
-	"qdrouter/internal/queuelink"
 )
 
 // A queue's senders may together hold more credit than the queue has space for, so that idle senders block no other. A
@@ -52,79 +51,6 @@ func (p *parkedMessages) presettled() (count int) {
 	return count
 }
 
-// hasHardLimit reports whether the queue has a maxCount and is set never to pause its senders by count.
-func (n *node) hasHardLimit() bool {
-	d := n.q.Definition
-	return d.MaxCount > 0 && d.FlowStopCount == 0
-}
-
-// mayWait reports whether the link's latest message may wait for space in n, instead of getting the outcome of its limit policy.
-func (l *inLink) mayWait(n *node) bool {
-	return l.inCredit && !(l.sender.Refusable && n.hasHardLimit())
-}
-
-// watchLimit has the broker link of an anonymous sender notified when its queue is at the hard limit, now or later, and once more
-// when the queue has space again. Other links are not notified, so idle senders add no cost to a message (QUEUE 3.5).
-func (l *inLink) watchLimit(k *core) {
-	if l.reportsFull && l.watcherPosition == 0 {
-		l.n.limitWatchers = append(l.n.limitWatchers, l)
-		l.watcherPosition = len(l.n.limitWatchers)
-		l.reportFull(k)
-	}
-}
-
-// unwatchLimit undoes watchLimit. The last of the queue's limitWatchers takes the link's position.
-func (l *inLink) unwatchLimit() {
-	if l.watcherPosition == 0 {
-		return
-	}
-	watchers := l.n.limitWatchers
-	last := len(watchers) - 1
-	watchers[l.watcherPosition-1] = watchers[last]
-	watchers[last].watcherPosition = l.watcherPosition
-	l.n.limitWatchers = slices.Delete(watchers, last, last+1)
-	l.watcherPosition = 0
-}
-
-// setAtHardLimit reports a change to the limitWatchers. A link without credit stays among them, because no message can renew its watch.
-func (n *node) setAtHardLimit(k *core, full bool) {
-	if full == n.atHardLimit {
-		return
-	}
-	n.atHardLimit = full
-	for _, l := range slices.Backward(n.limitWatchers) {
-		l.reportFull(k)
-		if !full && l.sender.Credit() > 0 {
-			l.unwatchLimit()
-		}
-	}
-}
-
-// reportFull tells the router of an anonymous sender whether the link's queue is at its hard limit.
-func (l *inLink) reportFull(k *core) {
-	changed := queuelink.SetFull(l.e, l.n.atHardLimit)
-	if changed {
-		l.s.c.markDirty(k)
-	}
-}
-
-// setRefusable records whether every other shard is full. At a hard limit, the link's parked messages then get the outcome of the
-// limit policy.
-func (l *inLink) setRefusable(k *core, refusable bool) {
-	n := l.n
-	if refusable && !l.sender.Refusable { // messages may wait at the other shards until this one is known to be full
-		l.watchLimit(k)
-	}
-	l.sender.Refusable = refusable
-	if !refusable || !n.hasHardLimit() {
-		return
-	}
-	n.parked.unpark(k, n)
-	if n.isKnownToBeFull(k) {
-		n.parked.refuse(k, n, func(a *incomingMessage) bool { return a.l == l })
-	}
-}
-
 // refuse gives some of the parked messages of a full queue the outcome of its limit policy.
 func (p *parkedMessages) refuse(k *core, n *node, selects func(*incomingMessage) bool) {
 	p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {
@@ -136,9 +62,6 @@ func (p *parkedMessages) refuse(k *core, n *node, selects func(*incomingMessage)
 		return true
 	})
 }
-
-// mustPark reports whether a message within credit has to wait for space, or behind other parked messages.
-func (n *node) mustPark(k *core) bool { return len(n.parked.messages) > 0 || n.room(k) == 0 }
 
 // add keeps a copy of a until the queue has space, charges its memory to the sender's user, and schedules the node. It returns an
 // error, and parks nothing, if a memory limit would be exceeded.
@@ -213,17 +136,6 @@ func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.E
 	return true, nil
 }
 
-// closedToSenders returns why the queue takes no messages however much space it has, or nil.
-func (n *node) closedToSenders(k *core) *amqp.Error {
-	switch {
-	case n.q.Gone():
-		return errFull(n, queue.Gone)
-	case n.storeFailed(k):
-		return k.errStoreFailed()
-	}
-	return n.checkRole(amqp.RoleSender, false)
-}
-
 // dropWithdrawn frees the messages that their routers will send again.
 func (p *parkedMessages) dropWithdrawn(k *core) {
 	p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {
@@ -232,4 +144,24 @@ func (p *parkedMessages) dropWithdrawn(k *core) {
 		}
 		return a.isWithdrawn()
 	})
+}
+
+// awaitedSubscription returns the subscription for whose memory the topic's oldest parked message waits, or nil.
+func (p *parkedMessages) awaitedSubscription() *node {
+	if len(p.messages) == 0 {
+		return nil
+	}
+	return p.messages[0].awaits
+}
+
+// leaveRestToRouters revokes the credit of the publishers' broker links once the topic's waiting messages have more than roomToWait has
+// planned, because they are larger than the earlier ones. It also does so once a paused topic's publisher is near a limit, as when many
+// topics are paused. The routers then keep the messages that are in flight. A client could not do that.
+func (p *parkedMessages) leaveRestToRouters(k *core, n *node, publisher quota.Account) {
+	q := &k.quotas
+	nearLimit := p.awaitedSubscription() != nil && q.IsNearLimit(publisher)
+	if !n.budget.HasIssued() || (p.size <= q.Smallest()/10 && !nearLimit) {
+		return
+	}
+	n.revokeFromRouters(k)
 }

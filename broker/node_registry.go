@@ -64,17 +64,6 @@ func (k *core) lookup(name address.Name) *node {
 	return cmp.Or(k.nodes[name.String()], k.aliases[name.String()])
 }
 
-// logShadowed names the queues that no client can reach, because an earlier release has stored another spelling of the same address too.
-func (k *core) logShadowed() {
-	for _, q := range k.state.All() {
-		name := q.Definition.Name
-		if n, reached := k.nodes[name], k.lookup(address.NameOf(name)); n != nil && n.subscription == nil && reached != n {
-			k.opts.Logf("no client can reach %q, because its address leads to %q: move its messages or those of its subscriptions, and delete it",
-				name, reached.q.Definition.Name)
-		}
-	}
-}
-
 // lookupConfigured is lookup for the text of a definition or a management request. Stored queues can differ only in their spelling, so
 // the exact text comes first.
 func (k *core) lookupConfigured(text string) *node {
@@ -234,4 +223,54 @@ func (n *node) applyLifetimePolicy(k *core) {
 	if over || (links == 0 && n.isLeftover(k) && n.isKnownEmpty(k) && n.pendingBatches == 0) {
 		n.delete(k)
 	}
+}
+
+// uniqueName generates a name that starts with prefix and that no other queue has.
+func (k *core) uniqueName(prefix string) string {
+	k.nameCounter++
+	return fmt.Sprintf("%s%x-%d", prefix, k.startMillis, k.nameCounter)
+}
+
+// createTemporary creates a temporary queue or topic under the name that the client's router has chosen, unless the link's binding has
+// kept it (QUEUE 8).
+func (k *core) createTemporary(chosen address.Name, creator *quota.Account, r *bindingRequest) (*node, *amqp.Error) {
+	name := chosen.String()
+	_, topic, ok := queuelink.ParseTemporaryName(name)
+	if !ok {
+		return nil, errNotAllowed("%q is not the name of a temporary queue or topic", name)
+	}
+	if n := k.lookup(chosen); n != nil && n == r.keptNode() && r.absent.creates {
+		return n, nil
+	} else if r.Leaving {
+		return nil, errNothingLeft(name)
+	} else if n != nil { // the creator's earlier link has not ended yet
+		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%q already exists", name)}
+	}
+	d := k.opts.Dynamic
+	d.Name, d.Durable, d.Lifetime, d.Topic.Enabled = name, false, queue.WithLink, topic
+	return k.createOnDemand(&d, nil, creator)
+}
+
+// lifetimePolicies has the descriptors of the lifetimes of dynamic nodes (AMQP 1.0 part 3 §3.5.10 to §3.5.13).
+var lifetimePolicies = map[queue.Lifetime]uint64{
+	queue.WithLink:               amqp.CodeDeleteOnClose,
+	queue.WithoutLinks:           amqp.CodeDeleteOnNoLinks,
+	queue.WithoutMessages:        amqp.CodeDeleteOnNoMessages,
+	queue.WithoutLinksOrMessages: amqp.CodeDeleteOnNoLinksOrMessages,
+}
+
+// parseLifetime reads the lifetime-policy of dynamic-node-properties. A missing or unknown policy gives WithLink.
+func parseLifetime(properties amqp.Raw) queue.Lifetime {
+	code, _ := amqp.StateCode(queuelink.Lookup(properties, "lifetime-policy"))
+	for lifetime, descriptor := range lifetimePolicies {
+		if code == descriptor {
+			return lifetime
+		}
+	}
+	return queue.WithLink
+}
+
+// dynamicProperties returns the dynamic-node-properties with which the broker answers those that the creator of n has asked for.
+func (n *node) dynamicProperties(asked amqp.Raw) amqp.Raw {
+	return queuelink.NodeProperties(asked, lifetimePolicies[n.q.Definition.Lifetime])
 }

@@ -88,3 +88,16 @@ func (k *core) deleteRecord(name string) {
 		delete(k.records, name)
 	}
 }
+
+// hasLedger reports whether entries are stored. An earlier release may have stored a user's queue under the ledger's name.
+func (k *core) hasLedger() bool {
+	return k.store != nil && k.storeErr == nil && k.nodes[ledgerName] == nil
+}
+
+// confirmLeadership makes the store batch one that a deposed leader cannot commit.
+func (k *core) confirmLeadership() {
+	if k.opts.Store != nil && k.hasLedger() && len(k.storeBatch.ops) == 0 {
+		seq := k.appendToRecord(ledgerName, nil)
+		k.records[ledgerName].removeMessage(k, seq, true, queue.Taken)
+	}
+}

@@ -67,16 +67,3 @@ func (d *delivery) canRecordRelease(k *core) bool {
 	m, _ := n.q.Get(d.seq)
 	return m.Annotations != nil || n.q.AnnotationSize() < minAnnotationAllowance || n.annotationLimit(k, nil, payload.WithRelease(&m)) == ""
 }
-
-// causeOfLimit returns the cause for a delivery that has used its message's last attempt. back is how the outcome would return it.
-func (d *delivery) causeOfLimit(back returnedMessage) *cause {
-	def := d.l.n.q.Definition
-	m, _ := d.l.n.q.Get(d.seq)
-	failures := int64(m.DeliveryCount) + 1 - payload.ReleaseCount(&m)
-	if releasePolicyOf(def).MayDrop(failures, d.repeatedReleases) {
-		return causeDeliveryLimit
-	}
-	c := *causeDeliveryLimit
-	c.ifRefused = &postponement{back, d.durable, d.repeatedReleases == 0, max(def.MaxDeliveryAttempts, uint32(d.repeatedReleases))}
-	return &c
-}

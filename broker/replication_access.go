@@ -95,27 +95,3 @@ func errNotTheBridge(n *node, peer string) *amqp.Error {
 func errNotAllowed(format string, args ...any) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(format, args...)}
 }
-
-// checkRole returns why the queue's replication role does not allow a link on which the peer has the given role, or nil. Browsing
-// is allowed on every queue except internal ones.
-func (n *node) checkRole(role amqp.Role, browse bool) *amqp.Error {
-	d := n.q.Definition
-	switch {
-	case d.Role == queue.Live:
-		return nil
-	case d.Role == queue.Bridging:
-		return errNotAllowed("%q is a bridge to another site: clients cannot use it", d.Name)
-	case d.Role == queue.Log && role == amqp.RoleSender, browse:
-		return nil
-	case d.Role == queue.Log:
-		for l := range n.receivers {
-			if !l.consumer.Browse {
-				return &amqp.Error{Condition: amqp.ErrCondResourceLocked, Description: fmt.Sprintf("the replicationSource %q serves one bridge, which is already attached", d.Name)}
-			}
-		}
-		return nil
-	case d.Role == queue.Former:
-		return errNotAllowed("the queue %q has moved to another site, where its replica was promoted", d.Name)
-	}
-	return errNotAllowed("the queue %q is a replica of a queue at another site: clients can use it once it is promoted", d.Name)
-}

@@ -238,3 +238,36 @@ type BridgeStats struct {
 	Last       queue.Seq // the source's sequence number of the last applied event
 	Lag        int64     // milliseconds from that event's creation until it was applied here
 }
+
+// checkSyncUpdate returns an error if the definition d would change the replication of a queue whose successor may still lack messages:
+// during its handover, or a sync that has outlasted that.
+func (n *node) checkSyncUpdate(k *core, d *queue.Definition) error {
+	was := n.q.Definition
+	syncing := was.Role == queue.Former && slices.ContainsFunc(k.replication.logs, func(l *node) bool { return l.log.hasScans() })
+	if d.Events != was.Events && (n.handoverDeadline != 0 || syncing) {
+		return fmt.Errorf("cannot change generateQueueEvents of %q until its messages have been sent to the site where it was promoted", d.Name)
+	}
+	return nil
+}
+
+// announceEvents tells the other sites that an update has turned a queue's replication on or off. was is the previous setting.
+// Turning it on also starts a sync of the queue's messages.
+func (n *node) announceEvents(k *core, was queue.Events) {
+	if n.q.Definition.Events != was && (n.q.Definition.Waypoint || n.isListedByName(k)) {
+		k.opts.Moved(n.q.Definition.Name) // its listing tells a replica from a shard; see lineage
+	}
+	switch d := n.q.Definition; {
+	case len(k.replication.logs) == 0 || d.Events == was:
+	case d.Events == queue.AllEvents:
+		if first := k.replication.logs[0]; k.replication.covers(n.q) { // all logs get these events
+			k.replication.recorder.Introduce(n.q)
+			k.replication.writeEvents(k, k.replicationBatch())
+			first.log.scans = append(first.log.scans, syncScan{name: d.Name})
+			first.log.recordScans(k)
+		}
+	case d.Events == queue.NoEvents && was == queue.AllEvents && d.Role == queue.Live:
+		k.opts.Logf("queue %q is no longer replicated: its replicas become stale", d.Name)
+		k.replication.recorder.Define(n.q, false)
+		k.replication.writeEvents(k, k.replicationBatch())
+	}
+}

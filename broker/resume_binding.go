@@ -1,7 +1,7 @@
 package broker
 
 import (
-	"slices"
+	"maps"
 	"time"
 
 	"qdrouter/amqp"
@@ -229,12 +229,6 @@ func (b *binding) startTimers(k *core) {
 	b.awaitUntil, b.keepUntil = k.ticks+ticksIn(timing.ConsumerGrace), k.ticks+ticksIn(timing.NodeGrace)
 }
 
-func (n *node) countAwaited(change int32) {
-	if n.awaited += change; n.subscription != nil {
-		n.subscription.audience.countAwaited(change)
-	}
-}
-
 // await holds back the deliveries of the binding's queue until stopAwaiting.
 func (b *binding) await() {
 	if !b.awaited {
@@ -289,53 +283,6 @@ func (b *binding) end(k *core) {
 	b.n.deleteWithCreator(k, b.creates)
 }
 
-// awaitClaims holds back the deliveries of a queue that was promoted, whose consumers at the former site it does not know.
-func (n *node) awaitClaims(k *core) {
-	if k.uplink != nil && n.q.Stats().Count > 0 && k.resume.promoted[n] == nil {
-		b := &binding{n: n}
-		k.resume.promoted[n] = b
-		b.setAbsent(k, true)
-		b.await()
-	}
-}
-
-// isAbandoned reports whether s is a non-durable subscription that only waits for a lost link. It does not stop publishers. s may be nil.
-func (s *subscription) isAbandoned() bool {
-	if s == nil {
-		return false
-	}
-	n := s.n
-	return n.absent > 0 && n.awaited == 0 && len(n.receivers) == 0 && !n.q.Definition.Subscription.Durable
-}
-
-// audienceAwaitingSubscriber returns an audience of the topic n with a non-durable subscription that is too full for m and waits for its
-// consumer, or nil. That consumer may never return, so the message must not be refused yet. t may be nil.
-func (t *topic) audienceAwaitingSubscriber(k *core, n *node, m *queue.Message) *audience {
-	if t == nil {
-		return nil
-	}
-	for _, a := range t.audiencesToCheck(k, n) {
-		if a.awaited > 0 && !a.drops() && slices.ContainsFunc(a.subscriptions, func(s *node) bool {
-			return s.awaited > 0 && s.isVolatile() && int64(m.Size) <= s.q.Definition.MaxSize && s.q.Fits(1, int64(m.Size), m.Size) != queue.OK
-		}) {
-			return a
-		}
-	}
-	return nil
-}
-
-// mayMiss reports whether the full subscription misses a message instead of refusing it. An abandoned one warns once for each absence.
-func (s *subscription) mayMiss(k *core) bool {
-	if s.audience.drops() {
-		return true
-	}
-	if s.isAbandoned() && !s.hasMissed {
-		s.hasMissed = true
-		k.opts.Logf("a non-durable subscription to %q is full and misses messages while its client's router is away", s.topic.name)
-	}
-	return s.isAbandoned()
-}
-
 // offerResumption adds to the answer to a link that it can be resumed, and reports whether that fits. n is a consumer's queue, or nil.
 func offerResumption(k *core, el *amqp.Link, reply *amqp.Attach, n *node) bool {
 	store, plain := queuelink.Store{ID: k.storeID()}, reply.Properties
@@ -348,3 +295,69 @@ func offerResumption(k *core, el *amqp.Link, reply *amqp.Attach, n *node) bool {
 	}
 	return true
 }
+
+// The rest of this file decides how long the broker waits for absent bindings (QUEUE 9.2, 9.6).
+
+// routerConnected starts the time in which absent bindings must return.
+func (x *resumption) routerConnected(k *core) {
+	for b := range x.waiting {
+		if b.awaitUntil == 0 {
+			b.startTimers(k)
+		}
+	}
+	x.expireBindings(k) // some routers may be known to be gone
+}
+
+// isOverdue reports whether the binding's time to return, or to make its claims, is over.
+func (b *binding) isOverdue(k *core) bool {
+	if k.resume.isReturning(b.router) && k.ticks < b.awaitUntil+ticksIn(timing.MaxReconnectGrace-timing.ConsumerGrace) {
+		return false
+	}
+	if !b.recovered || k.opts.Reconnecting == nil {
+		return k.ticks >= b.awaitUntil
+	}
+	waited := timing.ConsumerGrace + time.Duration(k.ticks-b.awaitUntil)*tickInterval
+	b.recovered = k.opts.Reconnecting(b.router.id, b.router.process, waited)
+	return !b.recovered
+}
+
+// expireBindings ends the waits whose time is over.
+func (x *resumption) expireBindings(k *core) {
+	maps.DeleteFunc(x.bursts, func(_ routerProcess, b returnBurst) bool { return k.ticks >= b.endsAt })
+	maps.DeleteFunc(x.fences, func(_ string, f attachFence) bool { return k.ticks >= f.keepUntil })
+	ended := 0
+	for b := range x.waiting {
+		switch {
+		case b.link == nil && (b.n.q.Gone() || b.n.subscription.isLeftByTopic()):
+			b.end(k)
+		case b.awaitUntil == 0:
+		case b.link == nil && k.ticks >= b.keepUntil:
+			if b.creates || (b.n.subscription.isAbandoned() && b.n.absent == 1) {
+				ended++
+			}
+			b.end(k)
+		case b.isOverdue(k):
+			b.giveUpWaiting(k)
+		}
+	}
+	if ended > 0 {
+		k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions are deleted with their messages (count: %d): "+
+			"their clients' routers have been away for %v", ended, timing.NodeGrace)
+	}
+}
+
+// A returnBurst counts the links that a router has attached again without a pause of timing.ConsumerGrace.
+type returnBurst struct {
+	links  int
+	endsAt int64 // in ticks
+}
+
+// largeBurst is the number of links from which a router may need longer than that for the rest.
+const largeBurst = 100
+
+func (x *resumption) noteReturn(k *core, r routerProcess) {
+	x.bursts[r] = returnBurst{x.bursts[r].links + 1, k.ticks + ticksIn(timing.ConsumerGrace)}
+}
+
+// isReturning reports whether a router is still attaching its many links again.
+func (x *resumption) isReturning(r routerProcess) bool { return x.bursts[r].links >= largeBurst }

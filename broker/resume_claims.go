@@ -92,16 +92,6 @@ func errNothingLeft(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("the link has nothing left at %q", name)}
 }
 
-// hasConsumer reports whether a client receives from n.
-func (n *node) hasConsumer() bool {
-	for l := range n.receivers {
-		if !l.leaving {
-			return true
-		}
-	}
-	return false
-}
-
 // markTag returns the delivery tag of a message on a link that can be resumed. It is valid until the next call.
 func (l *outLink) markTag(k *core, seq queue.Seq, m *queue.Message) []byte {
 	mark := queuelink.NewMark(uint64(seq), m.Arrived, m.Suspect)
@@ -248,18 +238,4 @@ func (l *outLink) endClaims(k *core) {
 	if l.binding != nil && !l.leaving { // a leaving link is about to return messages, which must stay the first
 		l.binding.stopAwaiting(k)
 	}
-}
-
-// lineageNames returns the names that a replicated queue shares with its source and its replicas.
-func (n *node) lineageNames(k *core) (names []string) {
-	d := n.q.Definition
-	if d.Feed.Origin != "" {
-		names = append(names, fmt.Sprint(d.Feed.Origin, "/", d.Feed.Queue))
-	}
-	if d.Events == queue.AllEvents {
-		for _, log := range k.replication.logs {
-			names = append(names, fmt.Sprint(log.q.Definition.Feed.Origin, "/", n.q.ID))
-		}
-	}
-	return names
 }

@@ -3,6 +3,7 @@ package broker
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -162,47 +163,65 @@ func parseHandedOver(b []byte) (key string, seq queue.Seq, m *queue.Message) {
 	return string(text), queue.Seq(v[0]), m
 }
 
-// recoverHandover puts the stored messages into the nodes that were created again, and deletes the record. It adds the queues with suspect
-// messages to suspects. created is the number of those nodes.
-func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
-	defer k.deleteRecord(handoverName)
-	record := k.records[handoverName]
-	// A leader of an earlier release leaves the record alone, and the clients have gone on without its messages.
-	if record == nil || (k.opts.Store != nil && record.q.Stats().Count > 0 && k.now-record.q.Stats().Oldest > timing.NodeGrace.Milliseconds()) {
-		if created > 0 {
-			k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions start again empty (count: %d): "+
-				"the previous leader or process has not handed their messages over", created)
-		}
-		return nil
+// presettledMemory is how long a presettled message counts as a sign of more, in milliseconds. Its sender may use a link for each.
+const presettledMemory = 10 * 60 * 1000
+
+const cannotResume = "that cannot be resumed, such as a waypoint, a routed link or one behind an older router"
+
+// CheckHandover returns an error if a planned change of leader could lose or repeat messages, or end a client's link.
+func (b *Broker) CheckHandover() error {
+	k := b.lock()
+	defer k.unlock()
+	switch {
+	case len(k.conns) > 1: // one is the router's
+		return errors.New("the clients of a listener with role broker would lose their connections")
+	case k.elapsed < k.presettledUntil:
+		return errors.New("a sender has sent presettled messages lately, and the next ones could be lost")
+	case k.diskFull:
+		return errors.New("a disk is full")
 	}
-	nodes := map[string]*node{}
-	for _, n := range k.nodes {
-		if n.isVolatile() && n.topic == nil {
-			nodes[handoverKey(n)] = n
+	for c := range k.conns {
+		routed := false
+		c.eachLink(func(l *inLink) {
+			routed = routed || (l.n == nil && l.record == nil && !l.control && l.claimant == "")
+		}, func(*outLink) {})
+		if routed {
+			return errors.New("it has a sender " + cannotResume)
 		}
 	}
-	return k.readRecord(handoverName, func(_ queue.Seq, content []byte) {
-		key, seq, m := parseHandedOver(content)
-		if n := nodes[key]; n != nil && seq != 0 {
-			k.proposeOps(n, false, func(ops []queue.Op) []queue.Op { return n.q.Place(ops, seq, m) })
-			suspects[n.q.ID] = suspects[n.q.ID] || m.Suspect > 0
+	var first, obstacle string // the lowest name, so that the error does not vary
+	for name, n := range k.nodes {
+		if why := handoverObstacle(k, n); why != "" && (first == "" || name < first) {
+			first, obstacle = name, why
 		}
-	})
+	}
+	if first != "" {
+		return fmt.Errorf("%q %s", first, obstacle)
+	}
+	return nil
 }
 
-// checkHandover drops the messages that were handed over for the binding's node if its client has gone on at a broker of an earlier
-// release, which leaves the record alone. The client may have processed them, and no longer claims them.
-func (b *binding) checkHandover(k *core, lapsed bool) {
-	dropped := 0
-	for seq := range b.n.q.Waiting(0) {
-		if !lapsed || seq > b.handedOver {
-			break
+func handoverObstacle(k *core, n *node) string {
+	switch {
+	case n.bridge != nil || n.role == queue.Log: // replication resumes by itself
+		return ""
+	case !n.outlastsLeader():
+		return "is not durable, and would lose its messages"
+	case n.flowStopped || n.mustPark(k):
+		return "is full, and presettled messages that wait for it would be lost"
+	}
+	for _, l := range n.senders {
+		if l.counts.Presettled > 0 {
+			return "has a sender of presettled messages, which could be lost"
 		}
-		b.n.removeMessage(k, seq, false, queue.Purged)
-		dropped++
+		if l.record == nil {
+			return "has a sender " + cannotResume
+		}
 	}
-	if b.handedOver = 0; dropped > 0 {
-		k.opts.Logf("a temporary queue or non-durable subscription drops the messages of a handover (count: %d): "+
-			"an earlier release has served its client since", dropped)
+	for l := range n.receivers {
+		if !l.resumes {
+			return "has a consumer " + cannotResume
+		}
 	}
+	return ""
 }

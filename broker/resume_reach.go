@@ -2,7 +2,6 @@ package broker
 
 import (
 	"encoding/binary"
-	"math"
 
 	"qdrouter/broker/queue"
 )
@@ -104,63 +103,8 @@ func (x *resumption) extendReaches(k *core) {
 	}
 }
 
-// reachCredit returns how many of the queue's messages the ready consumers could pass. It stops counting at the queue's depth.
-func (n *node) reachCredit() (credit int64) {
-	const all = math.MaxInt32 // a consumer with a selector may skip any number of messages
-	if n.ready != nil && n.ready.selecting > 0 {
-		return all
-	}
-	for l := range n.ready.withoutSleepingSelectors() {
-		switch {
-		case l.reach == nil || l.consumer.Standby():
-		case l.filter != nil:
-			return all
-		default:
-			if credit += int64(l.e.Credit()); credit > n.q.Available() {
-				return credit
-			}
-		}
-	}
-	return credit
-}
-
 func (r *reach) appendEntry(b []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(r.n.q.ID)), uint64(r.proposed))
-}
-
-// recoverReach marks the messages that an earlier process may have delivered, and adds their queue to suspects if there are any.
-func (k *core) recoverReach(content []byte, suspects map[queue.ID]bool) {
-	id, content := cutUvarint(content)
-	limit, _ := cutUvarint(content)
-	q := k.state.ByID(queue.ID(id))
-	if q != nil && k.nodes[q.Definition.Name] != nil && k.nodes[q.Definition.Name].markSuspect(k, queue.Seq(limit)) {
-		suspects[q.ID] = true
-	}
-}
-
-// markSuspect marks the messages up to limit, and reports whether there are any.
-func (n *node) markSuspect(k *core, limit queue.Seq) bool {
-	var last queue.Seq
-	for seq := range n.q.Waiting(0) {
-		if seq > limit {
-			break
-		}
-		n.q.AddSuspect(seq)
-		last = seq
-	}
-	if last == 0 {
-		return false
-	}
-	n.keepSuspects(k, last)
-	return true
-}
-
-// keepSuspects has the next process mark the messages up to last.
-func (n *node) keepSuspects(k *core, last queue.Seq) {
-	if r := k.resume.reachOf(k, n); r != nil {
-		r.allowed, r.proposed, r.suspects = max(r.allowed, last), max(r.proposed, last), max(r.suspects, last)
-		k.ledger.put(&r.entry)
-	}
 }
 
 // forgetReach removes the reach of a deleted queue, if it has one.

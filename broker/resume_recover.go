@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
 )
 
 // This file stores bindings, and restores them and their temporary nodes in a new leader or a restarted broker (QUEUE 9.6).
@@ -23,16 +23,6 @@ type storedBinding struct {
 	Definition *queue.Definition `json:",omitempty"` // of a node that is not stored, and ends with its links
 	User       string            `json:",omitempty"` // who is charged for that node
 }
-
-// isVolatile reports whether n is a temporary node or a non-durable subscription.
-func (n *node) isVolatile() bool {
-	d := n.q.Definition
-	_, _, temporary := queuelink.ParseTemporaryName(d.Name)
-	return !d.Durable && (temporary || (n.subscription != nil && !d.Subscription.Durable))
-}
-
-// outlastsLeader reports whether the messages of n survive a planned change of leader.
-func (n *node) outlastsLeader() bool { return n.q.Definition.Durable || n.isVolatile() }
 
 func (b *binding) appendEntry(content []byte) []byte {
 	s := storedBinding{
@@ -114,4 +104,42 @@ func (k *core) recoverBinding(s *storedBinding, suspects map[queue.ID]bool) {
 		b.await()
 	}
 	k.ledger.put(&b.entry)
+}
+
+// recoverReach marks the messages that an earlier process may have delivered, and adds their queue to suspects if there are any.
+func (k *core) recoverReach(content []byte, suspects map[queue.ID]bool) {
+	id, content := cutUvarint(content)
+	limit, _ := cutUvarint(content)
+	q := k.state.ByID(queue.ID(id))
+	if q != nil && k.nodes[q.Definition.Name] != nil && k.nodes[q.Definition.Name].markSuspect(k, queue.Seq(limit)) {
+		suspects[q.ID] = true
+	}
+}
+
+// recoverHandover puts the stored messages into the nodes that were created again, and deletes the record. It adds the queues with suspect
+// messages to suspects. created is the number of those nodes.
+func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
+	defer k.deleteRecord(handoverName)
+	record := k.records[handoverName]
+	// A leader of an earlier release leaves the record alone, and the clients have gone on without its messages.
+	if record == nil || (k.opts.Store != nil && record.q.Stats().Count > 0 && k.now-record.q.Stats().Oldest > timing.NodeGrace.Milliseconds()) {
+		if created > 0 {
+			k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions start again empty (count: %d): "+
+				"the previous leader or process has not handed their messages over", created)
+		}
+		return nil
+	}
+	nodes := map[string]*node{}
+	for _, n := range k.nodes {
+		if n.isVolatile() && n.topic == nil {
+			nodes[handoverKey(n)] = n
+		}
+	}
+	return k.readRecord(handoverName, func(_ queue.Seq, content []byte) {
+		key, seq, m := parseHandedOver(content)
+		if n := nodes[key]; n != nil && seq != 0 {
+			k.proposeOps(n, false, func(ops []queue.Op) []queue.Op { return n.q.Place(ops, seq, m) })
+			suspects[n.q.ID] = suspects[n.q.ID] || m.Suspect > 0
+		}
+	})
 }

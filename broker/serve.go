@@ -2,11 +2,15 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/amqp/sasl"
+	"qdrouter/internal/base/socket"
 	"qdrouter/internal/brokerconn"
 )
 
@@ -76,4 +80,112 @@ func (b *Broker) serve(ctx context.Context, nc net.Conn, guard Guard, uplink boo
 		k.unlock()
 	})()
 	return c.run()
+}
+
+// A wire is the socket of a connection.
+type wire struct {
+	nc     net.Conn
+	polled socket.Socket // nil unless nc is a pipe or an operating system socket
+	writer tryWriter     // nil if every write may block
+
+	// blockingReads selects socket.ReadBlocking even for a polled socket. It is set for guarded clients, because the
+	// broker ends a connection through its deadline, and a polled loop misses that while the peer keeps sending.
+	blockingReads bool
+}
+
+// A tryWriter can write without blocking.
+type tryWriter interface {
+	TryWrite([]byte) (int, error)
+}
+
+func newWire(nc net.Conn) wire {
+	w := wire{nc: nc, polled: socket.NewPolled(nc)}
+	if own, ok := nc.(tryWriter); ok {
+		w.writer = own
+	} else if w.polled != nil {
+		w.writer = w.polled
+	}
+	return w
+}
+
+// tryWrite writes as much of p as possible without blocking, which may be nothing.
+func (w *wire) tryWrite(p []byte) (n int, err error) {
+	if w.writer == nil {
+		return 0, nil
+	}
+	return w.writer.TryWrite(p)
+}
+
+// read passes incoming bytes to input until a read or input fails.
+func (w *wire) read(input socket.InputFunc) error {
+	if w.polled == nil || w.blockingReads {
+		return socket.ReadBlocking(w.nc, input)
+	}
+	return socket.ReadPolled(w.polled, input)
+}
+
+// exchangeHeaders runs the handshake up to the AMQP protocol header, with SASL if the peer starts it (AMQP 1.0 part 2 §2.2).
+func exchangeHeaders(nc net.Conn) error {
+	h, err := readHeader(nc)
+	if err != nil {
+		return err
+	}
+	if h == amqp.HeaderSASL {
+		if err := acceptAnonymous(nc); err != nil {
+			return err
+		}
+		if h, err = readHeader(nc); err != nil {
+			return err
+		}
+	}
+	if _, err := nc.Write(amqp.HeaderAMQP[:]); err != nil {
+		return err
+	}
+	if h != amqp.HeaderAMQP {
+		return errors.New("the peer did not send the AMQP 1.0 protocol header")
+	}
+	return nil
+}
+
+func readHeader(nc net.Conn) (h amqp.ProtocolHeader, err error) {
+	_, err = io.ReadFull(nc, h[:])
+	return h, err
+}
+
+// acceptAnonymous runs a SASL exchange that offers only ANONYMOUS. Any authentication is done by the listener, before the
+// connection reaches the broker.
+func acceptAnonymous(nc net.Conn) error {
+	server := sasl.NewServer(sasl.Offer{sasl.OfferAnonymous()})
+	out := server.Start(amqp.HeaderSASL[:])
+	for done := false; ; {
+		if _, err := nc.Write(out); err != nil || done {
+			return err
+		}
+		body, err := readSASLFrame(nc)
+		if err != nil {
+			return err
+		}
+		if out, done, err = server.Frame(body, nil); err != nil {
+			nc.Write(out)
+			return err
+		}
+	}
+}
+
+// readSASLFrame returns the body of the next frame. It does not read beyond the frame's end.
+func readSASLFrame(nc net.Conn) ([]byte, error) {
+	var head [amqp.FrameHeaderSize]byte
+	if _, err := io.ReadFull(nc, head[:]); err != nil {
+		return nil, err
+	}
+	h, _, err := amqp.ParseFrameHeader(head[:], amqp.MinMaxFrameSize)
+	if err != nil {
+		return nil, err
+	}
+	if h.Type != amqp.FrameSASL {
+		return nil, errors.New("expected a SASL frame")
+	}
+	rest := make([]byte, h.Size-amqp.FrameHeaderSize)
+	_, err = io.ReadFull(nc, rest)
+	return rest[4*int(h.DataOffset)-amqp.FrameHeaderSize:], err
 }

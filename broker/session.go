@@ -74,3 +74,47 @@ func (s *session) cleanUp(k *core, y yielder, orderly bool) {
 		y.yieldIfDue()
 	}
 }
+
+// afterCommit calls answer with the store's result when the pending operations on n are applied, unless the connection ends first.
+func (s *session) afterCommit(k *core, n *node, answer func(error)) {
+	b := k.batchFor(n, true)
+	b.callbacks = append(b.callbacks, s.whileOpen(k, answer))
+}
+
+// whileOpen returns a batch's callback that calls answer if the session's connection can still send.
+func (s *session) whileOpen(k *core, answer func(error)) func(error) {
+	return func(err error) {
+		if s.c.ended || s.c.e.CloseSent() || (err != nil && k.opts.Store != nil) { // a cluster member closes its connections
+			return
+		}
+		s.c.markDirty(k)
+		answer(err)
+	}
+}
+
+// A waitingAttach is the owner of a link whose attach is answered once a subscription's creation or deletion is stored.
+type waitingAttach struct {
+	s     *session
+	ended bool
+}
+
+// answerAfterCommit calls answer with a copy of the attach a when the pending operations on n are applied, unless the link ends first.
+func (s *session) answerAfterCommit(k *core, el *amqp.Link, a *amqp.Attach, n *node, answer func(*amqp.Attach)) {
+	w, a := &waitingAttach{s: s}, a.Clone()
+	el.Owner = w
+	s.afterCommit(k, n, func(error) {
+		if w.ended {
+			return
+		}
+		el.Owner = nil
+		answer(a)
+		applyEarlyFlow(k, el)
+	})
+}
+
+func (w *waitingAttach) cleanUp(*core, yielder) {
+	if !w.ended {
+		w.ended = true
+		w.s.c.notifyGuardDetach(amqp.RoleReceiver)
+	}
+}

@@ -1,11 +1,12 @@
 package broker
 
 import (
+	"container/heap"
 	"container/list"
-	"time"
+	"math"
+	"slices"
 
 	"qdrouter/amqp"
-	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
 )
@@ -35,43 +36,6 @@ type topic struct {
 	retryAt         int64         // in ticks; before then, a message that waits for memory is not tried again
 
 	nextMissLog, nextShortageLog int64 // core.elapsed from which these are logged again
-}
-
-// A subscription is the extra state of a node whose queue is a subscription.
-type subscription struct {
-	n            *node
-	topic        *topic
-	audience     *audience
-	index        int                // in audience.subscriptions; -1 once it is removed
-	room         int64              // orders audience.subscriptions; see updateRoom
-	serial       uint64             // a later subscription has a higher one
-	unindex      func()             // removes it from audience.index
-	selector     *selector.Selector // nil = every message matches
-	selectorText string
-	stopped      bool        // counted in audience.stopped
-	storing      bool        // its declaration is not committed yet
-	short        bool        // see isShortOfMemory
-	hasMissed    bool        // see mayMiss
-	idleSince    int64       // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has or expects one
-	keepUntil    int64       // core.elapsed before which it does not expire, because a client was told to try again
-	resumedBy    *amqp.Link  // the latest direct link that attached without a source, until the subscription is idle
-	createdBy    string      // the Attempt of the attach that created it, until another link attaches; it is not stored
-	expiry       *time.Timer // nil unless it is idle and can expire
-
-	backlog        quota.Backlog
-	payer          string      // the user whose budget its selector uses
-	missed         *amqp.Error // why it has missed a message, until a consumer is notified; it is not stored
-	nextMissReport int64       // core.elapsed from which a consumer is notified again
-}
-
-// A subscriptionKey identifies a durable or shared subscription, whatever its topic.
-type subscriptionKey struct {
-	tenant, client, name string
-	durable              bool
-}
-
-func keyOf(s *queue.Subscription) subscriptionKey {
-	return subscriptionKey{s.Tenant, s.Client, s.Name, s.Durable}
 }
 
 // topicIndex finds a broker's topics and subscriptions.
@@ -149,78 +113,6 @@ func (x *topicIndex) remove(k *core, n *node) {
 	}
 }
 
-func (s *subscription) stopExpiry() {
-	if s.expiry != nil {
-		s.expiry.Stop()
-		s.expiry = nil
-	}
-}
-
-// service passes a subscription's flow state on to its topic, and starts or stops its expiry timer. It deletes the
-// subscription if it is an orphaned replica, or has had no consumer for the topic's ExpirySeconds.
-func (s *subscription) service(k *core) {
-	n := s.n
-	if s.index < 0 {
-		return
-	}
-	if k.replicaState(n.q) == ReplicaOrphaned { // a promotion must not bring back a subscription that its client has ended
-		n.delete(k)
-		return
-	}
-	if n.q.Definition.Subscription.Selector != s.selectorText {
-		s.indexSelector()
-		n.updateCharge(k)
-	}
-	t := s.topic.node
-	if s.short = s.isShortOfMemory(k, quota.Usage{}); s.short {
-		s.logShortage(k)
-	}
-	if t != nil && t.parked.awaitedSubscription() == n {
-		s.topic.retryAt = 0
-	}
-	arriving := s.audience.wildcard != nil && n.isArriving(k) // a topic that it matches may be live here first
-	stopped := ((n.q.Stopped() || s.short || n.atCommonLimit) && n.role == queue.Live && !s.isAbandoned()) || arriving
-	if s.updateRoom(); t != nil && (stopped != s.stopped || s.audience.hasCountLimit() || len(t.parked.messages) > 0) {
-		t.schedule(k)
-	}
-	s.setStopped(stopped)
-	s.audience.wakeTopics(k)
-	inUse := len(n.receivers) > 0 || (n.expectsConsumer(k) && !s.isAbandoned())
-	if inUse || s.storing || n.role != queue.Live { // while it is stored, its consumer waits to attach
-		s.idleSince, s.hasMissed = 0, false
-		s.stopExpiry()
-		return
-	}
-	if s.idleSince == 0 {
-		s.idleSince, s.resumedBy = k.elapsed+1, nil
-	}
-	if t == nil || t.q.Definition.Topic.ExpirySeconds == 0 || !n.isClientSubscription() || s.expiry != nil || n.expectsConsumer(k) || k.closed || n.storeFailed(k) {
-		return
-	}
-	const century = 100 * 365 * 24 * 3600 // seconds; a longer time would overflow
-	seconds := min(t.q.Definition.Topic.ExpirySeconds, century)
-	if left := max(s.idleSince-1+1000*seconds, s.keepUntil) - k.elapsed; left > 0 {
-		s.serviceAfter(k, time.Duration(left)*time.Millisecond)
-	} else if n.transactions == 0 && n.suspended == 0 {
-		k.opts.Logf("the subscription %q has had no consumer for %d seconds, and is deleted with its %d messages (subscriptionExpirySeconds)",
-			n.q.Definition.Name, seconds, n.q.Stats().Count)
-		n.delete(k)
-	}
-}
-
-// serviceAfter sets a subscription's expiry timer, which schedules the node after delay.
-func (s *subscription) serviceAfter(k *core, delay time.Duration) {
-	b := k.Broker
-	s.expiry = time.AfterFunc(delay, func() {
-		k := b.lock()
-		defer k.unlock()
-		s.stopExpiry()
-		if !k.closed {
-			s.n.schedule(k)
-		}
-	})
-}
-
 // deleteSubscriptions deletes the subscriptions of a topic that is being deleted.
 func (t *topic) deleteSubscriptions(k *core) {
 	for _, s := range t.all() {
@@ -261,60 +153,143 @@ func (t *topic) detachSubscribers(k *core, n *node) {
 	}
 }
 
-// isLeftByTopic reports whether s is a subscription whose topic has moved to another site, to which its consumers return. s may be nil.
-func (s *subscription) isLeftByTopic() bool {
-	return s != nil && s.topic.node != nil && s.topic.node.role.Elsewhere()
+// An audience is those subscriptions of one topic that get the publishes of the same topics. Each topic has one for its own publishes.
+// A topic whose name is a wildcard has another for each grant under which clients have subscribed (QUEUE 7.11).
+type audience struct {
+	owner         *topic // has the settings of the subscriptions
+	subscriptions roomHeap
+	index         selector.Index[*node] // of the subscriptions
+	stopped       int                   // subscriptions whose flow control has stopped publishers
+	awaited       int32                 // the sum of node.awaited over the subscriptions
+
+	wildcard *wildcardState // nil for a topic's own audience
 }
 
-// TopicInfo is the definition and statistics of a topic, for management. Count and Size are the sums over its subscriptions.
-type TopicInfo struct {
-	QueueInfo
-	Subscriptions int
-	Published     uint64 // messages
+// add registers a subscription.
+func (a *audience) add(n *node) {
+	s := n.subscription
+	s.audience = a
+	heap.Push(&a.subscriptions, n)
+	s.indexSelector()
 }
 
-// SubscriptionInfo is the definition and statistics of a subscription, for management.
-type SubscriptionInfo struct {
-	QueueInfo
-	Idle time.Duration // how long it has had no consumer, at most since the broker started
+// remove undoes add.
+func (a *audience) remove(s *subscription) {
+	heap.Remove(&a.subscriptions, s.index)
+	s.unindex()
+	s.setStopped(false)
 }
 
-// Topics returns all topics, sorted by name.
-func (b *Broker) Topics() []TopicInfo { return b.List(KindTopic, "").Topics() }
-
-// Topics reads those of the nodes that are topics.
-func (l List) Topics() (list []TopicInfo) {
-	l.each(func(k *core, n *node) {
-		if n.topic == nil {
-			return
-		}
-		i := TopicInfo{QueueInfo: n.info(k), Subscriptions: n.topic.count(), Published: n.topic.published}
-		i.FlowStopped = n.flowStopped
-		for _, s := range n.topic.all() {
-			stats := s.q.Stats()
-			i.Count, i.Size = i.Count+stats.Count, i.Size+stats.Size
-		}
-		list = append(list, i)
-	})
-	return list
+// indexSelector enters the subscription in its audience's index, with the selector that its definition has now.
+func (s *subscription) indexSelector() {
+	d := &s.n.q.Definition.Subscription
+	if s.unindex != nil {
+		s.unindex()
+	}
+	if s.selector, s.selectorText = nil, d.Selector; d.Selector != "" {
+		s.selector, _ = selector.Parse(d.Selector) // it was checked when the subscription was created
+	}
+	s.unindex = s.audience.index.Add(s.n, s.selector)
 }
 
-// Subscriptions returns all subscriptions, sorted by the names of their queues.
-func (b *Broker) Subscriptions() []SubscriptionInfo {
-	return b.List(KindSubscription, "").Subscriptions()
+func (a *audience) countAwaited(change int32) { a.awaited += change }
+
+// drops reports whether a full subscription misses messages.
+func (a *audience) drops() bool { return a.owner.node != nil && a.owner.node.q.Definition.Topic.Drop }
+
+// setStopped records whether the subscription stops publishers, and updates its audience's count of such subscriptions.
+func (s *subscription) setStopped(stopped bool) {
+	if stopped && !s.stopped {
+		s.audience.stopped++
+	} else if !stopped && s.stopped {
+		s.audience.stopped--
+	}
+	s.stopped = stopped
 }
 
-// Subscriptions reads those of the nodes that are subscriptions.
-func (l List) Subscriptions() (list []SubscriptionInfo) {
-	l.each(func(k *core, n *node) {
-		if n.subscription == nil {
-			return
-		}
-		i := SubscriptionInfo{QueueInfo: n.info(k)}
-		if since := n.subscription.idleSince; since != 0 {
-			i.Idle = time.Duration(k.elapsed+1-since) * time.Millisecond
-		}
-		list = append(list, i)
-	})
-	return list
+// all returns a new slice with the topic's subscriptions.
+func (t *topic) all() []*node {
+	all := slices.Clone(t.own.subscriptions)
+	for _, a := range t.wildcards {
+		all = append(all, a.subscriptions...)
+	}
+	return all
+}
+
+// count returns the number of the topic's subscriptions.
+func (t *topic) count() int {
+	count := len(t.own.subscriptions)
+	for _, a := range t.wildcards {
+		count += len(a.subscriptions)
+	}
+	return count
+}
+
+// isStoppedBySubscription reports whether n is a topic whose publishers must wait for a subscription. t may be nil.
+func (t *topic) isStoppedBySubscription(k *core, n *node) bool {
+	if t == nil || n.q.Gone() {
+		return false
+	}
+	return n.parked.awaitedSubscription() != nil || slices.ContainsFunc(t.audiences(k, n), t.isStoppedBy)
+}
+
+// hasCountLimit reports whether publishers must wait while one of the subscriptions is at maxCount.
+func (a *audience) hasCountLimit() bool {
+	if a.owner.node == nil {
+		return false
+	}
+	d := a.owner.node.q.Definition
+	return d.MaxCount > 0 && !d.Ring && !d.Topic.Drop
+}
+
+// room returns how many more messages the fullest subscription takes.
+func (a *audience) room() int64 {
+	switch {
+	case !a.hasCountLimit():
+		return math.MaxInt64
+	case len(a.subscriptions) == 0:
+		return a.owner.node.q.Room()
+	}
+	return min(a.owner.node.q.Room(), a.subscriptions[0].subscription.room)
+}
+
+// updateRoom moves the subscription to its place in its audience's heap. Code that adds messages calls it at once, because the next
+// publish may come before s is serviced. s may be nil.
+func (s *subscription) updateRoom() {
+	room := int64(math.MaxInt64)
+	if s == nil || s.index < 0 {
+		return
+	}
+	if s.n.role == queue.Live && !s.isAbandoned() {
+		room = s.n.q.Room()
+	}
+	if room != s.room {
+		s.room = room
+		heap.Fix(&s.audience.subscriptions, s.index)
+	}
+}
+
+// A roomHeap is a [heap.Interface] of subscriptions, with the fullest first. Their order changes whenever one is serviced.
+type roomHeap []*node
+
+func (h *roomHeap) Len() int { return len(*h) }
+
+func (h *roomHeap) Less(i, j int) bool { return (*h)[i].subscription.room < (*h)[j].subscription.room }
+
+func (h *roomHeap) Swap(i, j int) {
+	a := *h
+	a[i], a[j] = a[j], a[i]
+	a[i].subscription.index, a[j].subscription.index = i, j
+}
+
+func (h *roomHeap) Push(x any) {
+	n, _ := x.(*node)
+	n.subscription.index, *h = len(*h), append(*h, n)
+}
+
+func (h *roomHeap) Pop() any {
+	last := len(*h) - 1
+	(*h)[last].subscription.index = -1
+	(*h)[last], *h = nil, (*h)[:last]
+	return nil
 }

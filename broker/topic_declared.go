@@ -7,16 +7,10 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
-	"qdrouter/broker/selector"
 	"qdrouter/internal/queuelink"
 )
 
 // A declared subscription is a listed queue named TOPIC::NAME that its topic feeds. Clients use it as they use any queue (QUEUE 7.13).
-
-// isClientSubscription reports whether n is a subscription that clients reach through its topic.
-func (n *node) isClientSubscription() bool {
-	return n.subscription != nil && !n.q.Definition.Subscription.Declared
-}
 
 // declarer is the pseudo-user that is charged for a template's topic which the operator's subscription has created.
 const declarer = "the topics of declared subscriptions"
@@ -88,22 +82,6 @@ func changeSelector(k *core, n *node, text string) error {
 	_, err := n.update(k, d)
 	n.schedule(k)
 	return err
-}
-
-// admitSelector returns the refusal if an account has no memory for the selector text in place of former.
-func (k *core) admitSelector(a quota.Account, former, text string) *amqp.Error {
-	if growth := selectorSize(text) - selectorSize(former); growth > 0 {
-		return k.checkMemoryWith(quota.NoHeadroom, a, growth)
-	}
-	return nil
-}
-
-// selectorSize returns the bytes of memory that a subscription is charged for a selector.
-func selectorSize(text string) int64 {
-	if s, _ := selector.Parse(text); s != nil && text != "" {
-		return int64(s.Size())
-	}
-	return 0
 }
 
 // checkDeclared returns why policy refuses a direct client's receiver at n, if that is a declared subscription.

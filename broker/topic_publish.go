@@ -1,14 +1,17 @@
 package broker
 
 import (
-	"fmt"
+	"crypto/sha256"
+	"encoding/binary"
 	"slices"
+	"strings"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
-	"qdrouter/internal/queuelink"
 )
 
 // publish proposes a message to all the topic's matching subscriptions in one batch. If one of them has no space, the message is
@@ -151,22 +154,6 @@ func errFanOut(k *core, n *node, in *incomingMessage, subscriptions []*node) *am
 	return k.errDisk(n, store.FanOutSize(len(in.m.Payload), stored)+events)
 }
 
-// precharge charges a subscription for a message that it is about to get, so that the memory checks for the message's other copies
-// include this one. The next updateCharge replaces that amount by the real one.
-func (n *node) precharge(k *core, m *queue.Message) {
-	if d := n.onDemand; d != nil {
-		used := d.Usage()
-		k.quotas.ResizeQueue(&d.QueueAccount, used.Memory+n.q.Footprint(m), used.Disk)
-	}
-}
-
-// updateCharges undoes precharge for a message that is refused after all.
-func (k *core) updateCharges(subscriptions []*node) {
-	for _, s := range subscriptions {
-		s.updateCharge(k)
-	}
-}
-
 // errNoSpace returns why a subscription cannot take count messages of size bytes in all, of which m is the last, or nil.
 func (s *subscription) errNoSpace(k *core, m *queue.Message, count, size int64) *amqp.Error {
 	if m.Duplicate != 0 && s.n.q.Remembers(m.Duplicate) {
@@ -183,149 +170,69 @@ func (s *subscription) errNoSpace(k *core, m *queue.Message, count, size int64) 
 	return s.n.admitMessage(k, m)
 }
 
-// batchForAll is batchFor for an atomic change to several queues.
-func (k *core) batchForAll(nodes []*node, durable bool) *batch {
-	for _, n := range nodes {
-		if k.batchFor(n, durable) == k.storeBatch {
-			for _, n := range nodes {
-				k.joinStoreBatch(n)
-			}
-			return k.storeBatch
-		}
-	}
-	return k.memoryBatch
+// A publication gives each subscription its copy of a published message.
+type publication struct {
+	topic  *node
+	m      queue.Message
+	shared bool            // several subscriptions get it
+	marked []markedPayload // for wildcard subscriptions
 }
 
-// copyOverhead is the memory that one subscription's copy of a message takes during a commit, in bytes.
-const copyOverhead = 256
-
-// fanOut replaces each of the transaction's messages to a topic by its copies, so the subscriptions that exist at the commit get
-// them. After an error the transaction must roll back.
-func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
-	publishes := false
-	for n, s := range t.queues {
-		if n.topic != nil && s.count > 0 {
-			publishes, s.count, s.size = true, 0, 0
-		}
-	}
-	if !publishes {
-		return nil
-	}
-	sent, charged, values := t.messages, int64(0), valueGrowth{}
-	t.messages = make([]*txnMessage, 0, len(sent))
-	precharged := map[string]int64{}  // bytes by user; a yield would undo precharge
-	lastSerial := k.topics.lastSerial // a subscription that is created during a yield must not get a part of the messages
-	defer func() {
-		k.quotas.Charge(t.payer, -charged)
-		for user, size := range precharged {
-			k.quotas.Add(user, quota.Usage{Memory: -size})
-		}
-	}()
-	for _, p := range sent {
-		if p.n.topic == nil {
-			t.messages = append(t.messages, p)
-			continue
-		}
-		y.yieldIfDue()
-		x := p.n.topic.newMatch(k, p.n, &p.m, p.from.container)
-		if x.lastSerial = lastSerial; !x.run(k, y) {
-			return &amqp.Error{Condition: queuelink.Rollback, Description: errStopped.Description}
-		}
-		t.missed = append(t.missed, x.missed...)
-		before := len(t.messages)
-		e := t.addCopies(k, y, p, x.matched, precharged, values)
-		var size int64
-		for _, added := range t.messages[before:] {
-			size += copyOverhead
-			if k.replication.covers(added.n.q) { // its event repeats the payload
-				size += int64(p.m.Size)
-			}
-		}
-		if e == nil {
-			e = k.checkMemory(t.payer, size)
-		}
-		if e != nil {
-			return &amqp.Error{Condition: queuelink.Rollback, Description: e.Description, Info: e.Info}
-		}
-		k.quotas.Charge(t.payer, size)
-		charged += size
-	}
-	t.published = sent
-	return nil
+// A markedPayload names its topic as the clients of one tenant do.
+type markedPayload struct {
+	tenant  string
+	payload []byte
+	shared  uint64 // see queue.Message.Shared
 }
 
-// addCopies adds one copy of a published message to the transaction for each matching subscription. It fails if the topic was
-// deleted, or if a subscription has no space and Topic.Drop is not set. It charges each copy to the subscription's user, and adds
-// that amount to precharged.
-func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, precharged map[string]int64, values valueGrowth) *amqp.Error {
-	if p.n.q.Gone() {
-		return &amqp.Error{Description: fmt.Sprintf("the topic %q was deleted", p.n.q.Definition.Name)}
+// newPublication prepares the copies of m for some of the given subscriptions. It makes m durable if a wildcard subscription requires that.
+func newPublication(k *core, n *node, m *queue.Message, takers []*node) publication {
+	if k.topics.wildcards.count > 0 && !m.Durable {
+		m.Durable = slices.ContainsFunc(takers, func(s *node) bool { return s.subscription.audience.wildcard != nil && k.forcesDurable(s) })
 	}
-	copies := newPublication(k, p.n, &p.m, matched)
-	for _, n := range matched {
-		k.work++
-		y.yieldIfDue()
-		if n.q.Gone() {
-			continue
-		}
-		m := copies.copyFor(k, n)
-		count, size := int64(1), int64(m.Size)
-		if s := t.queues[n]; s != nil {
-			count, size = count+s.count, size+s.size
-		}
-		if e := n.subscription.errNoSpace(k, &m, count, size); e != nil {
-			n.q.CountRefusal()
-			if n.subscription.mayMiss(k) {
-				continue
-			}
-			p.n.topic.endPasses(k, p.n) // so that the publisher's next attempt waits
-			return e
-		}
-		if d := n.onDemand; d != nil {
-			footprint := values.growth(n, &m, n.q.Footprint)
-			values.add(n, &m, footprint)
-			k.quotas.Add(d.User(), quota.Usage{Memory: footprint})
-			precharged[d.User()] += footprint
-		}
-		s := t.useQueue(n, m.Durable)
-		s.count, s.size, s.longest = count, size, max(s.longest, m.Size)
-		t.messages = append(t.messages, &txnMessage{n: n, m: m})
-	}
-	return nil
+	p := publication{topic: n, m: *m, shared: len(takers) > 1}
+	p.m.Shared = p.newShared(k)
+	return p
 }
 
-// isCopy reports whether addCopies has added the message.
-func (p *txnMessage) isCopy() bool { return p.from == nil }
-
-// dropLostCopies removes the copies for the subscriptions that were deleted during a yield, or have filled up and may miss messages.
-// They must not fail the commit.
-func (t *txn) dropLostCopies(k *core) {
-	lost, sentTo := map[*node]bool{}, map[*node]bool{}
-	for _, p := range t.published {
-		sentTo[p.n] = true // a message to a declared subscription is no copy
+// newShared lets the store keep a payload once for all its copies.
+func (p *publication) newShared(k *core) uint64 {
+	if !p.shared {
+		return 0
 	}
-	for n, s := range t.queues {
-		if n.subscription == nil || sentTo[n] || s.count == 0 || n.q.Fits(s.count, s.size, s.longest) == queue.OK {
-			continue
-		}
-		if own := n.subscription; (own.topic.node != nil || own.audience.wildcard != nil) && (n.q.Gone() || n.subscription.mayMiss(k)) {
-			for range s.count {
-				n.q.CountRefusal()
-			}
-			lost[n], s.count, s.size = true, 0, 0
-		}
-	}
-	if len(lost) > 0 {
-		t.messages = slices.DeleteFunc(t.messages, func(p *txnMessage) bool { return lost[p.n] })
-	}
+	k.topics.lastShared++
+	return k.topics.lastShared
 }
 
-// countPublished counts the messages of a committed transaction in their topics, and in the subscriptions that have missed them.
-func (t *txn) countPublished(k *core) {
-	recordMisses(k, t.missed)
-	for _, p := range t.published {
-		if p.n.topic != nil {
-			p.n.topic.countPublish()
-		}
+// copyFor returns the message for the subscription s, with its TTL. A wildcard subscription has the settings of another topic than the
+// publisher's.
+func (p *publication) copyFor(k *core, s *node) queue.Message {
+	m, d := p.m, s.q.Definition
+	if d.LimitTTL(&m); !d.Subscription.Wildcard {
+		return m
 	}
+	tenant, name := d.Subscription.Tenant, address.Plain(p.topic.q.Definition.Name)
+	i := slices.IndexFunc(p.marked, func(x markedPayload) bool { return x.tenant == tenant })
+	if i < 0 {
+		i = len(p.marked)
+		p.marked = append(p.marked, markedPayload{tenant, payload.WithTopic(m.Payload, strings.TrimPrefix(name, tenant)), p.newShared(k)})
+		k.work += int(m.Size >> 14)
+	}
+	m.Payload, m.Size, m.Shared = p.marked[i].payload, uint32(len(p.marked[i].payload)), p.marked[i].shared
+	if m.Duplicate != 0 { // the same id in another topic is no duplicate; a publisher must not be able to choose a topic for which it is one
+		sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, m.Duplicate), name...))
+		m.Duplicate = max(1, binary.BigEndian.Uint64(sum[:]))
+	}
+	return m
+}
+
+// expiryOf returns when the audience's copies of a published message expire, for their selectors.
+func (a *audience) expiryOf(m *queue.Message) int64 {
+	n := a.owner.node
+	if n == nil || !n.q.Definition.SetsTTL() {
+		return m.Expires
+	}
+	limited := *m
+	n.q.Definition.LimitTTL(&limited)
+	return limited.Expires
 }

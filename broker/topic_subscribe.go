@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 )
@@ -371,66 +373,102 @@ func (l *outLink) unsubscribe(k *core) {
 	l.e.Detach(true, failure)
 }
 
-// afterCommit calls answer with the store's result when the pending operations on n are applied, unless the connection ends first.
-func (s *session) afterCommit(k *core, n *node, answer func(error)) {
-	b := k.batchFor(n, true)
-	b.callbacks = append(b.callbacks, s.whileOpen(k, answer))
+// A durable subscriber that reconnects may find its subscription in use by its own dead connection. The later link then takes it over
+// (AMQP 1.0 part 2 §2.6.1, QUEUE 7.12).
+
+// A claimant is the client of a link, as far as that decides who gets a subscription.
+type claimant struct {
+	user     string
+	sponsor  string        // see queuelink.Subscriber
+	instance string        // see queuelink.Subscriber
+	since    int64         // see queuelink.Subscriber
+	router   routerProcess // zero for a direct client
+	resumes  bool          // its router has had a link for it before
 }
 
-// whileOpen returns a batch's callback that calls answer if the session's connection can still send.
-func (s *session) whileOpen(k *core, answer func(error)) func(error) {
-	return func(err error) {
-		if s.c.ended || s.c.e.CloseSent() || (err != nil && k.opts.Store != nil) { // a cluster member closes its connections
-			return
+// claimantOf returns the client of the link el, which a attaches. One that names no source only wants to unsubscribe, and takes nothing over.
+// Nor does the client of a link route, whose user is unknown.
+func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
+	who := claimant{user: c.userOf(k, a), instance: c.instance}
+	if _, forClient := c.brokerAddress(k, a); forClient {
+		s := queuelink.ParseSubscriber(a.Properties)
+		who.sponsor, who.instance = s.Sponsor, s.Instance
+		if a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find { // see grantFor
+			who.since = s.Since
 		}
-		s.c.markDirty(k)
-		answer(err)
+	} else if n := k.topics.findDurable(c.topicClient(k, a), a.Source); !c.uplink && (n == nil || n.subscription.resumedBy != el) {
+		who.since = time.Now().UnixNano()
 	}
+	return who
 }
 
-// A waitingAttach is the owner of a link whose attach is answered once a subscription's creation or deletion is stored.
-type waitingAttach struct {
-	s     *session
-	ended bool
-}
-
-// answerAfterCommit calls answer with a copy of the attach a when the pending operations on n are applied, unless the link ends first.
-func (s *session) answerAfterCommit(k *core, el *amqp.Link, a *amqp.Attach, n *node, answer func(*amqp.Attach)) {
-	w, a := &waitingAttach{s: s}, a.Clone()
-	el.Owner = w
-	s.afterCommit(k, n, func(error) {
-		if w.ended {
-			return
+// yieldsTo reports whether s is the subscription that a client asks for, and its only consumer is an earlier link of the same client.
+func (s *subscription) yieldsTo(asked *queue.Subscription, who claimant) bool {
+	if !asked.Durable || asked.Shared || who.since == 0 || !s.isRequested(asked) || s.n.role != queue.Live {
+		return false
+	}
+	for l := range s.n.receivers {
+		if !l.leaving && (l.since > who.since || !who.isUserOf(l)) {
+			return false
 		}
-		el.Owner = nil
-		answer(a)
-		applyEarlyFlow(k, el)
-	})
+	}
+	return true
 }
 
-func (w *waitingAttach) cleanUp(*core, yielder) {
-	if !w.ended {
-		w.ended = true
-		w.s.c.notifyGuardDetach(amqp.RoleReceiver)
-	}
+// A contest records since when another connection with the same unique id has wanted a consumer's subscription.
+type contest struct {
+	instance string
+	since    int64 // core.elapsed
 }
 
-// createTemporary creates a temporary queue or topic under the name that the client's router has chosen, unless the link's binding has
-// kept it (QUEUE 8).
-func (k *core) createTemporary(chosen address.Name, creator *quota.Account, r *bindingRequest) (*node, *amqp.Error) {
-	name := chosen.String()
-	_, topic, ok := queuelink.ParseTemporaryName(name)
-	if !ok {
-		return nil, errNotAllowed("%q is not the name of a temporary queue or topic", name)
+// awaitsContest reports whether a takeover of the subscription has to wait, because the client may be a duplicate that is about to be closed.
+func (s *subscription) awaitsContest(k *core, who claimant) bool {
+	for l := range s.n.receivers {
+		if l.leaving || l.instance == "" || who.instance == "" || l.instance == who.instance {
+			continue
+		}
+		if l.contest == nil || l.contest.instance != who.instance {
+			l.contest = &contest{who.instance, k.elapsed}
+		}
+		return k.elapsed-l.contest.since < timing.IDContest.Milliseconds()
 	}
-	if n := k.lookup(chosen); n != nil && n == r.keptNode() && r.absent.creates {
-		return n, nil
-	} else if r.Leaving {
-		return nil, errNothingLeft(name)
-	} else if n != nil { // the creator's earlier link has not ended yet
-		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%q already exists", name)}
+	return false
+}
+
+// wasTakenFrom reports whether a later link of a client has taken the subscription over while the router of its earlier one was cut off.
+func (s *subscription) wasTakenFrom(asked *queue.Subscription, who claimant) bool {
+	if !who.resumes || who.since == 0 || !s.isRequested(asked) {
+		return false
 	}
-	d := k.opts.Dynamic
-	d.Name, d.Durable, d.Lifetime, d.Topic.Enabled = name, false, queue.WithLink, topic
-	return k.createOnDemand(&d, nil, creator)
+	for l := range s.n.receivers {
+		if !l.leaving && l.since > who.since && who.isUserOf(l) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayBeOutdated reports whether the subscription was promoted without a handover, so that its replacement may not have reached this site.
+// Otherwise a link that resumes another subscription of its name is the outdated one.
+func (s *subscription) mayBeOutdated() bool {
+	return s.n.q.Definition.Feed.Bridge != "" && !s.n.q.Definition.Claims
+}
+
+func (who claimant) isUserOf(l *outLink) bool {
+	return l.sponsor == who.sponsor && queuelink.PersonOf(l.linkAccount.User()) == queuelink.PersonOf(who.user)
+}
+
+// evictConsumer ends the link that the subscription has yielded. Its client may have processed the unsettled messages, so they return as
+// after a loss. Its open transactions would hold others until its dead connection times out.
+func (s *subscription) evictConsumer(k *core, who claimant) {
+	for l := range s.n.receivers {
+		if !l.leaving {
+			l.end = clientLost
+			if l.binding == nil || l.binding.router == who.router { // otherwise its router may have failed
+				l.cause = clientrule.TakenOver
+			}
+			txns, acks := l.enlistedAcks(k)
+			l.detachAndRollBack(k, queuelink.ErrTakenOver, txns, acks)
+		}
+	}
 }

@@ -3,9 +3,10 @@ package broker
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"qdrouter/amqp"
-	"qdrouter/broker/internal/quota"
+	"qdrouter/broker/queue"
 )
 
 // A message to a topic is parked while it waits for a turn or for memory. It is published like any other parked message, oldest first.
@@ -28,14 +29,6 @@ func isWait(e *amqp.Error) bool { return e == errAwaitsTurn || e == errAwaitsMem
 // isPaused reports whether unpark must leave the topic's messages alone: a job is at work, or there is no reason yet to expect memory.
 func (t *topic) isPaused(k *core, n *node) bool {
 	return t.hasJob || t.proposing || (n.parked.awaitedSubscription() != nil && k.ticks < t.retryAt)
-}
-
-// awaitedSubscription returns the subscription for whose memory the topic's oldest parked message waits, or nil.
-func (p *parkedMessages) awaitedSubscription() *node {
-	if len(p.messages) == 0 {
-		return nil
-	}
-	return p.messages[0].awaits
 }
 
 // awaitMemory records that a message to the topic waits for memory or space in the subscription s. It is tried again when s changes, and at each tick.
@@ -127,25 +120,159 @@ func (t *topic) roomToWait(k *core, n *node) int64 {
 	return room
 }
 
-// leaveRestToRouters revokes the credit of the publishers' broker links once the topic's waiting messages have more than roomToWait has
-// planned, because they are larger than the earlier ones. It also does so once a paused topic's publisher is near a limit, as when many
-// topics are paused. The routers then keep the messages that are in flight. A client could not do that.
-func (p *parkedMessages) leaveRestToRouters(k *core, n *node, publisher quota.Account) {
-	q := &k.quotas
-	nearLimit := p.awaitedSubscription() != nil && q.IsNearLimit(publisher)
-	if !n.budget.HasIssued() || (p.size <= q.Smallest()/10 && !nearLimit) {
-		return
+// audienceAwaitingSubscriber returns an audience of the topic n with a non-durable subscription that is too full for m and waits for its
+// consumer, or nil. That consumer may never return, so the message must not be refused yet. t may be nil.
+func (t *topic) audienceAwaitingSubscriber(k *core, n *node, m *queue.Message) *audience {
+	if t == nil {
+		return nil
 	}
-	n.revokeFromRouters(k)
+	for _, a := range t.audiencesToCheck(k, n) {
+		if a.awaited > 0 && !a.drops() && slices.ContainsFunc(a.subscriptions, func(s *node) bool {
+			return s.awaited > 0 && s.isVolatile() && int64(m.Size) <= s.q.Definition.MaxSize && s.q.Fits(1, int64(m.Size), m.Size) != queue.OK
+		}) {
+			return a
+		}
+	}
+	return nil
 }
 
-// revokeFromRouters revokes the credit of the senders' broker links, although messages may be in flight.
-func (n *node) revokeFromRouters(k *core) {
-	k.work += len(n.senders) / 64
-	for _, l := range n.senders {
-		if l.s.c.uplink && n.budget.Revoke(&l.sender, k.elapsed) {
-			l.sendCredit(k, true)
-			l.sendWithheld(k)
+// A wildcard subscription does not know its topics, so those whose publishers it limits wait in a line. They are woken one after the other
+// while it has room, so that a message's cost does not depend on their number.
+//
+// Two busy wildcards of one topic may never have room at the same moment. A topic that cannot use its turn at one because of the other
+// therefore gets a pass: until it has published, the first one's flow threshold does not apply to it.
+
+// awaitWildcard follows each service of the topic n. It has n serviced again when the wildcard subscriptions that limit its publishers change.
+func (t *topic) awaitWildcard(k *core, n *node) {
+	a, published := t.wokenBy, t.published != t.publishedBefore
+	if a != nil && t.hasJob && !published { // its turn lasts until the job has tried
+		return
+	}
+	if t.wokenBy, t.publishedBefore = nil, t.published; published {
+		t.endPasses(k, n)
+	}
+	if t.node == n { // otherwise n is deleted
+		switch limiter := t.limitingWildcard(k, n); {
+		case limiter != t.limiter:
+			if a != nil && limiter != nil && !published && !slices.Contains(t.passes, a) {
+				t.passes = append(t.passes, a)
+			}
+			t.joinLine(limiter)
+		case a != nil && limiter == a && (published || a.hasRoom()): // otherwise it has not had its turn
+			a.wildcard.waiting.MoveToBack(t.place)
 		}
+	}
+	if a != nil {
+		a.wakeNext(k)
+	}
+}
+
+// limitingWildcard returns the audience of wildcard subscriptions for which the publishers of the topic n wait, or nil.
+func (t *topic) limitingWildcard(k *core, n *node) *audience {
+	if k.topics.wildcards.count == 0 || n.q.Gone() || !(n.flowStopped || n.atHardLimit || n.budget.Waits() || len(n.parked.messages) > 0) {
+		return nil
+	}
+	if a := t.tightestAudience(k, n); a.wildcard != nil {
+		return a
+	}
+	return nil
+}
+
+// joinLine moves the topic to the end of an audience's line or, with nil, out of its line.
+func (t *topic) joinLine(a *audience) {
+	if t.limiter != nil {
+		t.limiter.wildcard.waiting.Remove(t.place)
+	}
+	if t.limiter, t.place = a, nil; a != nil {
+		t.place = a.wildcard.waiting.PushBack(t.node)
+	}
+}
+
+// isStoppedBy reports whether the topic's publishers must wait for an audience.
+func (t *topic) isStoppedBy(a *audience) bool {
+	return a.stopped > 0 && (!slices.Contains(t.passes, a) || slices.ContainsFunc(a.subscriptions, func(s *node) bool { return s.subscription.refusesPasses() }))
+}
+
+// refusesPasses reports whether the subscription stops even the topics with a pass. They may use half of the space above its flow
+// thresholds, because a commit cannot wait for space.
+func (s *subscription) refusesPasses() bool {
+	d, stats := s.n.q.Definition, s.n.q.Stats()
+	pastHalf := func(value, stop, limit int64) bool { return limit > 0 && stop > 0 && value >= stop+(limit-stop)/2 }
+	arriving := s.n.role == queue.Copy && s.stopped
+	return arriving || s.short || s.n.atCommonLimit || pastHalf(stats.Count, d.FlowStopCount, d.MaxCount) || pastHalf(stats.Size, d.FlowStopSize, d.MaxSize)
+}
+
+// endPasses has the topic n stopped again by the wildcards for which it has a pass.
+func (t *topic) endPasses(k *core, n *node) {
+	if len(t.passes) > 0 {
+		t.passes = nil
+		n.schedule(k)
+	}
+}
+
+// waitsForWildcard reports whether a copy of a message to the topic must wait for s, if that is a wildcard subscription. The idle
+// publishers of its many topics keep their credit while it is stopped, and could together exceed its limit.
+func (t *topic) waitsForWildcard(k *core, s *node, copies *publication) bool {
+	switch a := s.subscription.audience; {
+	case a.wildcard == nil:
+		return false
+	case k.replication.blocks(s):
+		return true
+	case !s.q.Stopped() || s.subscription.isAbandoned():
+		return false
+	case !slices.Contains(t.passes, a) || s.subscription.refusesPasses():
+		return true
+	}
+	m := copies.copyFor(k, s)
+	return s.subscription.errNoSpace(k, &m, 1, int64(m.Size)) != nil
+}
+
+// tightestAudience returns an audience of the topic n that must change before its publishers can go faster.
+func (t *topic) tightestAudience(k *core, n *node) *audience {
+	if s := n.parked.awaitedSubscription(); s != nil {
+		return s.subscription.audience
+	}
+	all := t.audiences(k, n)
+	if i := slices.IndexFunc(all, t.isStoppedBy); i >= 0 {
+		return all[i]
+	}
+	if len(n.parked.messages) > 0 {
+		if a := t.audienceAwaitingSubscriber(k, n, &n.parked.messages[0].m); a != nil {
+			return a
+		}
+	}
+	tightest := all[0]
+	for _, a := range all[1:] {
+		if a.room() < tightest.room() {
+			tightest = a
+		}
+	}
+	return tightest
+}
+
+// wakeTopics starts to wake the topics that wait for a wildcard's subscriptions.
+func (a *audience) wakeTopics(k *core) {
+	if w := a.wildcard; w != nil {
+		w.due = w.waiting.Len()
+		a.wakeNext(k)
+	}
+}
+
+// hasRoom reports whether no subscription stops publishers or is full.
+func (a *audience) hasRoom() bool {
+	return a.stopped == 0 && (len(a.subscriptions) == 0 || a.room() > 0)
+}
+
+// wakeNext schedules the first topic in the line, if there is room. Its service wakes the next one.
+func (a *audience) wakeNext(k *core) {
+	w := a.wildcard
+	if w.due == 0 || w.waiting.Len() == 0 || !a.hasRoom() {
+		return
+	}
+	n, _ := w.waiting.Front().Value.(*node)
+	if t := n.topic; t.wokenBy == nil {
+		w.due--
+		t.wokenBy, t.retryAt = a, 0
+		n.schedule(k)
 	}
 }

@@ -10,6 +10,28 @@ import (
 	"qdrouter/broker/queue"
 )
 
+// This file has what only earlier releases need: as members of the same cluster during a rolling upgrade, or as former users of the store.
+// Release 0.1.0 reads the stored formats up to version 2, release 0.2.0 up to 3, and release 0.3.0 up to 4.
+
+// A versionedStore is shared with cluster members that may run an older release.
+type versionedStore interface {
+	RequireVersion(version int, feature string) error
+	RequiredVersion() int // the lowest that a member may have
+}
+
+// requireFormat returns an error that names the feature if a cluster member does not support that version of the stored formats.
+// Without a cluster it returns nil. Call it before using a feature that needs the version.
+func (k *core) requireFormat(version int, feature string) *amqp.Error {
+	s, ok := k.store.(versionedStore)
+	if !ok {
+		return nil
+	}
+	if err := s.RequireVersion(version, feature); err != nil {
+		return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: err.Error()}
+	}
+	return nil
+}
+
 // requireFormatOf returns an error if a durable queue, topic or template has a setting that a cluster member does not support; see
 // requireFormat.
 func (k *core) requireFormatOf(d *queue.Definition) *amqp.Error {
@@ -95,4 +117,32 @@ func (b *Broker) CheckSettings(d *queue.Definition) error {
 		return errors.New(e.Description)
 	}
 	return nil
+}
+
+// checkHandover drops the messages that were handed over for the binding's node if its client has gone on at a broker of an earlier
+// release, which leaves the record alone. The client may have processed them, and no longer claims them.
+func (b *binding) checkHandover(k *core, lapsed bool) {
+	dropped := 0
+	for seq := range b.n.q.Waiting(0) {
+		if !lapsed || seq > b.handedOver {
+			break
+		}
+		b.n.removeMessage(k, seq, false, queue.Purged)
+		dropped++
+	}
+	if b.handedOver = 0; dropped > 0 {
+		k.opts.Logf("a temporary queue or non-durable subscription drops the messages of a handover (count: %d): "+
+			"an earlier release has served its client since", dropped)
+	}
+}
+
+// logShadowed names the queues that no client can reach, because an earlier release has stored another spelling of the same address too.
+func (k *core) logShadowed() {
+	for _, q := range k.state.All() {
+		name := q.Definition.Name
+		if n, reached := k.nodes[name], k.lookup(address.NameOf(name)); n != nil && n.subscription == nil && reached != n {
+			k.opts.Logf("no client can reach %q, because its address leads to %q: move its messages or those of its subscriptions, and delete it",
+				name, reached.q.Definition.Name)
+		}
+	}
 }

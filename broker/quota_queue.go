@@ -2,11 +2,13 @@ package broker
 
 import (
 	"fmt"
+	"math"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
+	"qdrouter/broker/selector"
 	"qdrouter/internal/queuelink"
 )
 
@@ -185,4 +187,120 @@ func (k *core) classifyQueues() {
 			n.meterForTemplate(k, t)
 		}
 	}
+}
+
+// errDiskQuota returns why the on-demand queue n cannot store size more bytes, or nil.
+func (n *node) errDiskQuota(k *core, size int64) *amqp.Error {
+	holder, e := k.quotas.CheckDisk(n.onDemand.User(), size)
+	if e == nil || k.store == nil {
+		return nil
+	}
+	k.countRefusal(n.onDemand.User(), e)
+	return errLimit(n, "disk", fmt.Sprintf("the queue %q counts against the %s that created it: %s", n.q.Definition.Name, holder, e.Description))
+}
+
+// hasSpareDisk reports whether the queue is declared, or can store size more bytes within half of its disk quotas.
+func (n *node) hasSpareDisk(k *core, size int64) bool {
+	return n.onDemand == nil || k.store == nil || k.quotas.HasSpareDisk(n.onDemand.User(), size)
+}
+
+// countDeclared brings the queue's share of the common memory up to date. A queue that cannot pause has none, or it would pause the others forever.
+func (n *node) countDeclared(k *core) {
+	var size int64
+	if n.onDemand == nil && k.nodes[n.q.Definition.Name] == n && n.followsCommonLimit() {
+		size = n.q.Resident()
+	}
+	if s := n.subscription; s != nil {
+		size = k.quotas.ResizeBacklog(&s.backlog, n.q, size)
+	}
+	k.quotas.ResizeShare(&n.share, size)
+}
+
+// followsCommonLimit reports whether n may pause senders for memory. A queue that drops or replaces messages instead may never shrink.
+func (n *node) followsCommonLimit() bool {
+	if s := n.subscription; s != nil && (s.topic.node == nil || s.topic.node.q.Definition.Topic.Drop) {
+		return false
+	}
+	return n.role == queue.Live && n.topic == nil && n.holdsClientMessages() && !n.q.Definition.Ring && !n.q.KeepsLastValues() && !n.q.Gone()
+}
+
+// applyCommonLimit updates n.atCommonLimit. Credit does not bound bytes, so near the limit it also leaves the messages in flight to the routers.
+func (n *node) applyCommonLimit(k *core) {
+	n.countDeclared(k)
+	c := k.commonMemory()
+	if !c.IsScarce() || !n.followsCommonLimit() || k.nodes[n.q.Definition.Name] != n {
+		n.atCommonLimit = false
+		return
+	}
+	s := n.q.Stats()
+	inTransaction := len(n.uncommitted) > 0
+	if inTransaction {
+		c = c.WithoutClients()
+	}
+	midWork := inTransaction || s.Acquired > 0
+	n.atCommonLimit = s.Count > 0 && c.Pauses(n.q.Resident(), n.atCommonLimit, midWork)
+	if !n.atCommonLimit {
+		return
+	}
+	if c.IsCritical() && !inTransaction && n.budget.HasIssued() && !n.q.Definition.ByOutcome {
+		n.revokeFromRouters(k)
+	}
+	if k.elapsed >= k.quotas.nextPauseLog {
+		k.quotas.nextPauseLog = k.elapsed + 60_000
+		k.opts.Logf("the senders to %q are paused: broker %s uses %d bytes of memory (maxMemory: %d bytes); consume messages or raise the limit",
+			n.q.Definition.Name, k.opts.Name, c.Used(), c.Limit())
+	}
+}
+
+// roomInMemory limits the credit of a queue's senders while memory is scarce, to about a quarter of what is free.
+func (n *node) roomInMemory(k *core) int64 {
+	c := k.commonMemory()
+	if !c.IsScarce() || !n.followsCommonLimit() {
+		return math.MaxInt64
+	}
+	size := int64(assumedSize)
+	if s := n.q.Stats(); s.Enqueued > 0 {
+		size = int64(s.EnqueuedSize/s.Enqueued) + parkOverhead
+	}
+	return c.Room(size)
+}
+
+// chargeFor is footprint, without disk space if the broker has no store.
+func (n *node) chargeFor(k *core, m *queue.Message) quota.Usage {
+	if k.store == nil {
+		return quota.Usage{Memory: n.q.Footprint(m)}
+	}
+	return n.footprint(m)
+}
+
+// precharge charges a subscription for a message that it is about to get, so that the memory checks for the message's other copies
+// include this one. The next updateCharge replaces that amount by the real one.
+func (n *node) precharge(k *core, m *queue.Message) {
+	if d := n.onDemand; d != nil {
+		used := d.Usage()
+		k.quotas.ResizeQueue(&d.QueueAccount, used.Memory+n.q.Footprint(m), used.Disk)
+	}
+}
+
+// updateCharges undoes precharge for a message that is refused after all.
+func (k *core) updateCharges(subscriptions []*node) {
+	for _, s := range subscriptions {
+		s.updateCharge(k)
+	}
+}
+
+// admitSelector returns the refusal if an account has no memory for the selector text in place of former.
+func (k *core) admitSelector(a quota.Account, former, text string) *amqp.Error {
+	if growth := selectorSize(text) - selectorSize(former); growth > 0 {
+		return k.checkMemoryWith(quota.NoHeadroom, a, growth)
+	}
+	return nil
+}
+
+// selectorSize returns the bytes of memory that a subscription is charged for a selector.
+func selectorSize(text string) int64 {
+	if s, _ := selector.Parse(text); s != nil && text != "" {
+		return int64(s.Size())
+	}
+	return 0
 }

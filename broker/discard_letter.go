@@ -1,0 +1,311 @@
+package broker
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/base/safetext"
+)
+
+// The message annotations of a message that was moved to a dead-letter or expiry queue: x-opt-dead-letter-queue and so on.
+const (
+	DeadLetterQueue       = payload.DeadLetterQueue       // name of the queue that it came from
+	DeadLetterReason      = payload.DeadLetterReason      // rejected, delivery-limit or expired
+	DeadLetterDescription = payload.DeadLetterDescription // the consumer's error, or the broker's explanation
+	DeadLetterTime        = payload.DeadLetterTime        // timestamp
+	DeadLetterAttempts    = payload.DeadLetterAttempts    // deliveries that failed or were rejected
+)
+
+// A cause is why a message is discarded.
+type cause struct {
+	reason      queue.Reason
+	name        string // see DeadLetterReason
+	description string
+	ifRefused   *postponement // applies if the dead-letter address does not take the message; nil = it is then lost
+}
+
+var (
+	causeExpired       = &cause{reason: queue.Expired, name: "expired", description: "the TTL has passed"}
+	causeDeliveryLimit = &cause{reason: queue.DeadLettered, name: "delivery-limit", description: "maxDeliveryAttempts was reached"}
+	causeRejected      = &cause{reason: queue.DeadLettered, name: "rejected", description: "the consumer gave no error"}
+)
+
+// maxDescription bounds the part of a consumer's error that a dead letter keeps, in bytes.
+const maxDescription = 1024
+
+// causeOfRejection returns the cause for the outcome rejected.
+func causeOfRejection(outcome amqp.Raw) *cause {
+	e, err := amqp.DecodeRejected(outcome)
+	if err != nil || e == nil {
+		return causeRejected
+	}
+	text := safetext.Truncate(string(e.Condition), maxDescription)
+	if e.Description != "" {
+		text += ": " + safetext.Truncate(e.Description, maxDescription)
+	}
+	c := *causeRejected
+	c.description = strings.Clone(safetext.Truncate(safetext.Valid(text), maxDescription))
+	return &c
+}
+
+// prepareDeadLetter turns a message of n into its dead letter for target. It leaves out the annotations that consumers have added if
+// they are beyond a limit.
+func (n *node) prepareDeadLetter(k *core, target *node, m *queue.Message, c *cause) {
+	plain := *m
+	n.markDeadLetter(k, m, c)
+	delay, added := queue.SplitDelay(plain.Annotations)
+	if added = payload.WithoutReleaseCount(added); added == nil {
+		return
+	}
+	letter := target.asMoved(k, m)
+	if limit := target.deadLetterLimit(k, &letter, len(added)); limit != "" {
+		n.countDroppedAnnotations(k, limit)
+		*m = plain
+		m.Annotations = delay.Annotate(nil)
+		n.markDeadLetter(k, m, c)
+	}
+}
+
+// markDeadLetter turns a message of n into its dead letter.
+func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
+	attempts := int64(m.DeliveryCount)
+	if c.reason == queue.DeadLettered {
+		attempts++ // the last one is not in the delivery count
+	}
+	payload.MarkDeadLetter(m, payload.DeadLetter{From: n.q.Definition, Reason: c.name, Description: c.description, Time: k.now, Attempts: attempts})
+}
+
+// A dead-letter or expiry address may be a topic. No publisher can wait, so each subscription that has space gets its copy (QUEUE 7.14).
+
+var (
+	errNoTaker     = &amqp.Error{Description: "no subscription of that topic wants it"}
+	errRepublished = &amqp.Error{Description: "it is a dead letter already, and a subscription publishes none again, because they could multiply"}
+)
+
+// sendToTopic removes an acquired message from n, and publishes its dead letter. If the match is costly, a job does that.
+func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *queue.Message, c *cause) {
+	if n.subscription != nil && payload.OriginOf(m.Payload) != "" {
+		d.fail(k, n, seq, m.Durable, c, topic.q.Definition.Name, errRepublished)
+		return
+	}
+	letter := *m
+	n.prepareDeadLetter(k, topic, &letter, c)
+	k.work += int(letter.Size >> 14) // for copying the payload
+	letter.Arrived, letter.Duplicate = k.now, 0
+	if e := topic.prepareMessage(k, &letter); e != nil {
+		d.fail(k, n, seq, m.Durable, c, topic.q.Definition.Name, e)
+		return
+	}
+	if matched, ok := topic.topic.matchQuickly(k, topic, &letter, ""); ok && d.publishing == 0 {
+		d.publish(k, n, topic, seq, m.Payload, &letter, c, matched)
+		clear(matched)
+		return
+	}
+	user := routedUser
+	if n.onDemand != nil {
+		user = n.onDemand.User()
+	}
+	d.publishing++
+	x, original, size := topic.topic.newMatch(k, topic, &letter, ""), m.Payload, int(letter.Size)+len(m.Payload)
+	k.discards.reads.inFlight += size // the job holds both, which no quota counts
+	k.turns.addJob(k, user, func(k *core, y yielder) {
+		complete := x.run(k, y)
+		d.publishing--
+		switch _, exists := n.q.Get(seq); {
+		case n.q.Gone() || !exists || n.storeFailed(k):
+		case !complete || n.role != queue.Live || topic.role != queue.Live || n.handoverDeadline != 0:
+			n.q.Release(seq, nil, false)
+		default:
+			recordMisses(k, x.missed)
+			d.publish(k, n, topic, seq, original, &x.m, c, slices.DeleteFunc(x.matched, func(s *node) bool { return !s.subscription.isOffered("") }))
+		}
+		k.discards.reads.inFlight -= size
+		d.startReads(k, n)
+		n.schedule(k)
+	})
+}
+
+// publish removes a message from n and proposes its dead letter to the subscriptions that want it, in one batch. The message
+// counts as undeliverable unless they all get it. original is the payload that it has in n.
+func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original []byte, letter *queue.Message, c *cause, matched []*node) {
+	matched = slices.DeleteFunc(matched, func(s *node) bool { return s == n })
+	topic.enterTopic(k, letter, matched)
+	copies := newPublication(k, topic, letter, matched)
+	b := k.batchForAll(append(matched[:len(matched):len(matched)], n), letter.Durable)
+	var failure *amqp.Error
+	if len(matched) == 0 {
+		failure = errNoTaker
+	}
+	source, _ := n.q.Get(seq)
+	taken := false
+	spaceIsFree := true // no copy has had the chance to take the place of source in its quota
+	for _, s := range matched {
+		k.work++
+		m := copies.copyFor(k, s)
+		if s.onDemand != nil && n.lacksTenant(k) && n.onDemand.creatorUnknown { // a promotion has kept the tenant only of the subscription
+			n.adopt(k, s.onDemand.User())
+		}
+		e := s.subscription.errNoSpaceForDeadLetter(k, &m)
+		if spaceIsFree && n.passesQuotaTo(k, s, &source) && n.stores(&source) == s.stores(&m) && s.subscription.hasSpaceFor(&m) {
+			if spaceIsFree = false; e != nil {
+				e = n.shrinkDeadLetter(k, &copies, s, &m, original, e)
+			}
+		}
+		if e != nil {
+			s.q.CountRefusal()
+			failure = cmp.Or(failure, e)
+			continue
+		}
+		if c.reason == queue.Expired && k.expiresEndlessly(s.q.Definition) {
+			m.Expires = 0
+		}
+		s.precharge(k, &m)
+		s.subscription.proposeCopy(k, b, m)
+		taken = true
+	}
+	if !taken && c.ifRefused != nil {
+		keepRefused(k, n, c, failure)
+		return
+	}
+	if failure != nil {
+		d.countUndeliverable(k, n, topic.q.Definition.Name, failure)
+	}
+	topic.topic.countPublish()
+	b.ops = n.q.Remove(b.ops, seq, c.reason)
+	n.schedule(k)
+}
+
+// passesQuotaTo reports whether the subscription s may have the space that m frees in n.
+func (n *node) passesQuotaTo(k *core, s *node, m *queue.Message) bool {
+	return n.sharesQuotaWith(k, s, m) && k.quotas.MayPassDisk(&n.onDemand.QueueAccount, &s.onDemand.QueueAccount, n.q.StoredFootprint(m))
+}
+
+// shrinkDeadLetter lets m, the copy for the subscription s, pass a quota if it adds little to the original, as admitDeadLetter does. It drops
+// the annotations for that if necessary. Otherwise it returns refusal.
+func (n *node) shrinkDeadLetter(k *core, copies *publication, s *node, m *queue.Message, original []byte, refusal *amqp.Error) *amqp.Error {
+	bare := publication{topic: copies.topic, m: copies.m}
+	bare.m.Payload, bare.m.Shared = original, 0
+	payload.UnmarkDeadLetter(&bare.m)
+	k.work += int(bare.m.Size >> 14)
+	most := int64(bare.m.Size) * 9 / 8
+	if int64(m.Size) <= most {
+		return nil
+	}
+	if *m = bare.copyFor(k, s); int64(m.Size) > most { // a wildcard's copy names its topic
+		return refusal
+	}
+	n.countUnannotated(k, refusal)
+	return nil
+}
+
+// hasSpaceFor reports whether a message is within the limits of the subscription, apart from quotas.
+func (s *subscription) hasSpaceFor(m *queue.Message) bool {
+	return s.n.q.Fits(1, int64(m.Size), m.Size) == queue.OK && (!s.n.q.KeepsLastValues() || s.n.q.FitsValue(m) == queue.OK)
+}
+
+// errNoSpaceForDeadLetter is errNoSpace for a dead letter, which may take the subscription's user beyond a quota.
+func (s *subscription) errNoSpaceForDeadLetter(k *core, m *queue.Message) *amqp.Error {
+	if d := s.n.onDemand; d != nil && s.hasSpaceFor(m) {
+		s.n.updateCharge(k)
+		if k.quotas.FitsDeadLetter(&d.QueueAccount, s.n.footprint(m)) {
+			return nil
+		}
+	}
+	return s.errNoSpace(k, m, 1, int64(m.Size))
+}
+
+var errRepeat = &amqp.Error{Description: "it repeats a dead letter that goes round a loop through another subscription"}
+
+func passesOn(d *queue.Definition) bool { return d.DeadLetterAddress != "" || d.ExpiryAddress != "" }
+
+// enterTopic adds the topic n to the path of a dead letter that the matched subscriptions want.
+func (n *node) enterTopic(k *core, letter *queue.Message, matched []*node) {
+	if !slices.ContainsFunc(matched, func(s *node) bool { return passesOn(s.q.Definition) }) {
+		return
+	}
+	k.work += len(matched) + int(letter.Size>>14)
+	payload.EnterTopic(letter, n.q.Definition.Name, matched, func(s *node) string { return s.q.Definition.Name })
+}
+
+// wouldMultiply reports whether a message of s is a repeat, and an address could pass it on. s may be nil.
+func (s *subscription) wouldMultiply(k *core, m *queue.Message, to string) bool {
+	if s == nil || !payload.IsRepeat(m.Payload, s.n.q.Definition.Name) {
+		return false
+	}
+	d := k.definitionAt(to)
+	return d != nil && passesOn(d)
+}
+
+// definitionAt returns the definition of the queue or topic at an address, or else that of its template, or nil.
+func (k *core) definitionAt(name string) *queue.Definition {
+	if name == "" {
+		return nil
+	}
+	if n := k.lookupConfigured(name); n != nil {
+		return n.q.Definition
+	}
+	if t, ok := k.templates.Match(address.Plain(name)); ok {
+		return &t.Definition
+	}
+	return nil
+}
+
+// discardAddress returns where the messages go that are discarded for a cause, or "".
+func (n *node) discardAddress(c *cause) string {
+	if c.reason == queue.Expired {
+		return n.q.Definition.ExpiryAddress
+	}
+	return n.q.Definition.DeadLetterAddress
+}
+
+// expiresEndlessly reports whether a message in the queue d would expire from one queue to the next without end, because each gives
+// it a new TTL. Templates can form such a loop, which no check of a single definition finds. So can any subscriptions of a topic.
+func (k *core) expiresEndlessly(d *queue.Definition) bool {
+	name, ofTopic := d.Name, d.Subscription.Topic != ""
+	for range queue.MaxDiscardHops {
+		if d.Topic.Enabled {
+			return ofTopic
+		}
+		if !d.SetsTTL() || d.ExpiryAddress == "" || sameAddress(d.ExpiryAddress, name) {
+			return false
+		}
+		name = d.ExpiryAddress
+		if d = k.definitionAt(name); d == nil {
+			return false
+		}
+	}
+	return true
+}
+
+// isStarting reports whether it is too early to move the queue's expired messages. Their destination may not be configured yet. Until
+// the router has connected, another site may also turn out to have the live queue (QUEUE 2.7).
+func (n *node) isStarting(k *core) bool {
+	return k.opts.AwaitsConfiguration && (!k.hasConfiguration || (k.uplink == nil && k.replication.covers(n.q)))
+}
+
+// mayLogLoss reports true at most once a minute.
+func (n *node) mayLogLoss(k *core) bool {
+	if k.elapsed/1000 < int64(n.nextLossLog) {
+		return false
+	}
+	n.nextLossLog = int32(k.elapsed/1000) + 60
+	return true
+}
+
+// causeOfLimit returns the cause for a delivery that has used its message's last attempt. back is how the outcome would return it.
+func (d *delivery) causeOfLimit(back returnedMessage) *cause {
+	def := d.l.n.q.Definition
+	m, _ := d.l.n.q.Get(d.seq)
+	failures := int64(m.DeliveryCount) + 1 - payload.ReleaseCount(&m)
+	if releasePolicyOf(def).MayDrop(failures, d.repeatedReleases) {
+		return causeDeliveryLimit
+	}
+	c := *causeDeliveryLimit
+	c.ifRefused = &postponement{back, d.durable, d.repeatedReleases == 0, max(def.MaxDeliveryAttempts, uint32(d.repeatedReleases))}
+	return &c
+}

@@ -1,0 +1,133 @@
+package broker
+
+import (
+	"fmt"
+	"math"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// This file has what lost and returning links mean for their node.
+
+// isVolatile reports whether n is a temporary node or a non-durable subscription.
+func (n *node) isVolatile() bool {
+	d := n.q.Definition
+	_, _, temporary := queuelink.ParseTemporaryName(d.Name)
+	return !d.Durable && (temporary || (n.subscription != nil && !d.Subscription.Durable))
+}
+
+// outlastsLeader reports whether the messages of n survive a planned change of leader.
+func (n *node) outlastsLeader() bool { return n.q.Definition.Durable || n.isVolatile() }
+
+func (n *node) countAwaited(change int32) {
+	if n.awaited += change; n.subscription != nil {
+		n.subscription.audience.countAwaited(change)
+	}
+}
+
+// awaitClaims holds back the deliveries of a queue that was promoted, whose consumers at the former site it does not know.
+func (n *node) awaitClaims(k *core) {
+	if k.uplink != nil && n.q.Stats().Count > 0 && k.resume.promoted[n] == nil {
+		b := &binding{n: n}
+		k.resume.promoted[n] = b
+		b.setAbsent(k, true)
+		b.await()
+	}
+}
+
+// expectsConsumer reports whether the subscription n has a consumer whose link is lost, and who still has time to return. It is in use
+// meanwhile. The consumers of a former site are unknown, and so cannot be told from others.
+func (n *node) expectsConsumer(k *core) bool { return n.absent > 0 && k.resume.promoted[n] == nil }
+
+// expectsOutcomes reports whether a consumer of n has returned, and still has time to bring the outcomes that it gave in the outage.
+func (n *node) expectsOutcomes(k *core) bool {
+	for l := range n.receivers {
+		if l.binding != nil && k.ticks < l.binding.awaitUntil && (l.expectsClaims || l.outcomes < l.claimedOutcomes) {
+			return true
+		}
+	}
+	return false
+}
+
+// AbsentConsumers returns how many consumers of a queue have lost their links in an outage, and still have time to return.
+func (b *Broker) AbsentConsumers(name string) (count int) {
+	k := b.lock()
+	defer k.unlock()
+	n := k.nodes[name]
+	for w := range k.resume.waiting {
+		if w.n == n && w.consumes && w.link == nil {
+			count++
+		}
+	}
+	return count
+}
+
+// hasConsumer reports whether a client receives from n.
+func (n *node) hasConsumer() bool {
+	for l := range n.receivers {
+		if !l.leaving {
+			return true
+		}
+	}
+	return false
+}
+
+// lineageNames returns the names that a replicated queue shares with its source and its replicas.
+func (n *node) lineageNames(k *core) (names []string) {
+	d := n.q.Definition
+	if d.Feed.Origin != "" {
+		names = append(names, fmt.Sprint(d.Feed.Origin, "/", d.Feed.Queue))
+	}
+	if d.Events == queue.AllEvents {
+		for _, log := range k.replication.logs {
+			names = append(names, fmt.Sprint(log.q.Definition.Feed.Origin, "/", n.q.ID))
+		}
+	}
+	return names
+}
+
+// reachCredit returns how many of the queue's messages the ready consumers could pass. It stops counting at the queue's depth.
+func (n *node) reachCredit() (credit int64) {
+	const all = math.MaxInt32 // a consumer with a selector may skip any number of messages
+	if n.ready != nil && n.ready.selecting > 0 {
+		return all
+	}
+	for l := range n.ready.withoutSleepingSelectors() {
+		switch {
+		case l.reach == nil || l.consumer.Standby():
+		case l.filter != nil:
+			return all
+		default:
+			if credit += int64(l.e.Credit()); credit > n.q.Available() {
+				return credit
+			}
+		}
+	}
+	return credit
+}
+
+// markSuspect marks the messages up to limit, and reports whether there are any.
+func (n *node) markSuspect(k *core, limit queue.Seq) bool {
+	var last queue.Seq
+	for seq := range n.q.Waiting(0) {
+		if seq > limit {
+			break
+		}
+		n.q.AddSuspect(seq)
+		last = seq
+	}
+	if last == 0 {
+		return false
+	}
+	n.keepSuspects(k, last)
+	return true
+}
+
+// keepSuspects has the next process mark the messages up to last.
+func (n *node) keepSuspects(k *core, last queue.Seq) {
+	if r := k.resume.reachOf(k, n); r != nil {
+		r.allowed, r.proposed, r.suspects = max(r.allowed, last), max(r.proposed, last), max(r.suspects, last)
+		k.ledger.put(&r.entry)
+	}
+}

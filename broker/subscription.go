@@ -1,0 +1,203 @@
+package broker
+
+import (
+	"cmp"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/internal/quota"
+	"qdrouter/broker/queue"
+	"qdrouter/broker/selector"
+)
+
+// A subscription is the extra state of a node whose queue is a subscription.
+type subscription struct {
+	n            *node
+	topic        *topic
+	audience     *audience
+	index        int                // in audience.subscriptions; -1 once it is removed
+	room         int64              // orders audience.subscriptions; see updateRoom
+	serial       uint64             // a later subscription has a higher one
+	unindex      func()             // removes it from audience.index
+	selector     *selector.Selector // nil = every message matches
+	selectorText string
+	stopped      bool        // counted in audience.stopped
+	storing      bool        // its declaration is not committed yet
+	short        bool        // see isShortOfMemory
+	hasMissed    bool        // see mayMiss
+	idleSince    int64       // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has or expects one
+	keepUntil    int64       // core.elapsed before which it does not expire, because a client was told to try again
+	resumedBy    *amqp.Link  // the latest direct link that attached without a source, until the subscription is idle
+	createdBy    string      // the Attempt of the attach that created it, until another link attaches; it is not stored
+	expiry       *time.Timer // nil unless it is idle and can expire
+
+	backlog        quota.Backlog
+	payer          string      // the user whose budget its selector uses
+	missed         *amqp.Error // why it has missed a message, until a consumer is notified; it is not stored
+	nextMissReport int64       // core.elapsed from which a consumer is notified again
+}
+
+// A subscriptionKey identifies a durable or shared subscription, whatever its topic.
+type subscriptionKey struct {
+	tenant, client, name string
+	durable              bool
+}
+
+func keyOf(s *queue.Subscription) subscriptionKey {
+	return subscriptionKey{s.Tenant, s.Client, s.Name, s.Durable}
+}
+
+func (s *subscription) stopExpiry() {
+	if s.expiry != nil {
+		s.expiry.Stop()
+		s.expiry = nil
+	}
+}
+
+// service passes a subscription's flow state on to its topic, and starts or stops its expiry timer. It deletes the
+// subscription if it is an orphaned replica, or has had no consumer for the topic's ExpirySeconds.
+func (s *subscription) service(k *core) {
+	n := s.n
+	if s.index < 0 {
+		return
+	}
+	if k.replicaState(n.q) == ReplicaOrphaned { // a promotion must not bring back a subscription that its client has ended
+		n.delete(k)
+		return
+	}
+	if n.q.Definition.Subscription.Selector != s.selectorText {
+		s.indexSelector()
+		n.updateCharge(k)
+	}
+	t := s.topic.node
+	if s.short = s.isShortOfMemory(k, quota.Usage{}); s.short {
+		s.logShortage(k)
+	}
+	if t != nil && t.parked.awaitedSubscription() == n {
+		s.topic.retryAt = 0
+	}
+	arriving := s.audience.wildcard != nil && n.isArriving(k) // a topic that it matches may be live here first
+	stopped := ((n.q.Stopped() || s.short || n.atCommonLimit) && n.role == queue.Live && !s.isAbandoned()) || arriving
+	if s.updateRoom(); t != nil && (stopped != s.stopped || s.audience.hasCountLimit() || len(t.parked.messages) > 0) {
+		t.schedule(k)
+	}
+	s.setStopped(stopped)
+	s.audience.wakeTopics(k)
+	inUse := len(n.receivers) > 0 || (n.expectsConsumer(k) && !s.isAbandoned())
+	if inUse || s.storing || n.role != queue.Live { // while it is stored, its consumer waits to attach
+		s.idleSince, s.hasMissed = 0, false
+		s.stopExpiry()
+		return
+	}
+	if s.idleSince == 0 {
+		s.idleSince, s.resumedBy = k.elapsed+1, nil
+	}
+	if t == nil || t.q.Definition.Topic.ExpirySeconds == 0 || !n.isClientSubscription() || s.expiry != nil || n.expectsConsumer(k) || k.closed || n.storeFailed(k) {
+		return
+	}
+	const century = 100 * 365 * 24 * 3600 // seconds; a longer time would overflow
+	seconds := min(t.q.Definition.Topic.ExpirySeconds, century)
+	if left := max(s.idleSince-1+1000*seconds, s.keepUntil) - k.elapsed; left > 0 {
+		s.serviceAfter(k, time.Duration(left)*time.Millisecond)
+	} else if n.transactions == 0 && n.suspended == 0 {
+		k.opts.Logf("the subscription %q has had no consumer for %d seconds, and is deleted with its %d messages (subscriptionExpirySeconds)",
+			n.q.Definition.Name, seconds, n.q.Stats().Count)
+		n.delete(k)
+	}
+}
+
+// serviceAfter sets a subscription's expiry timer, which schedules the node after delay.
+func (s *subscription) serviceAfter(k *core, delay time.Duration) {
+	b := k.Broker
+	s.expiry = time.AfterFunc(delay, func() {
+		k := b.lock()
+		defer k.unlock()
+		s.stopExpiry()
+		if !k.closed {
+			s.n.schedule(k)
+		}
+	})
+}
+
+// isLeftByTopic reports whether s is a subscription whose topic has moved to another site, to which its consumers return. s may be nil.
+func (s *subscription) isLeftByTopic() bool {
+	return s != nil && s.topic.node != nil && s.topic.node.role.Elsewhere()
+}
+
+// isAbandoned reports whether s is a non-durable subscription that only waits for a lost link. It does not stop publishers. s may be nil.
+func (s *subscription) isAbandoned() bool {
+	if s == nil {
+		return false
+	}
+	n := s.n
+	return n.absent > 0 && n.awaited == 0 && len(n.receivers) == 0 && !n.q.Definition.Subscription.Durable
+}
+
+// mayMiss reports whether the full subscription misses a message instead of refusing it. An abandoned one warns once for each absence.
+func (s *subscription) mayMiss(k *core) bool {
+	if s.audience.drops() {
+		return true
+	}
+	if s.isAbandoned() && !s.hasMissed {
+		s.hasMissed = true
+		k.opts.Logf("a non-durable subscription to %q is full and misses messages while its client's router is away", s.topic.name)
+	}
+	return s.isAbandoned()
+}
+
+// isSkippedWhenFull reports whether s is a subscription of a topic that drops messages. s may be nil.
+func (s *subscription) isSkippedWhenFull() bool {
+	return s != nil && s.topic.node != nil && s.topic.node.q.Definition.Topic.Drop
+}
+
+// mayPauseForMemory reports whether a memory limit of the subscription pauses its topic.
+func (s *subscription) mayPauseForMemory() bool {
+	t := s.topic.node
+	return s.n.onDemand != nil && t != nil && !t.q.Definition.Topic.Drop && s.n.role == queue.Live && !s.isAbandoned()
+}
+
+// pausesForMemory reports whether s is a subscription that has paused its topic for lack of memory. s may be nil.
+func (s *subscription) pausesForMemory() bool {
+	return s != nil && s.mayPauseForMemory() && (s.short || (s.topic.node.parked.awaitedSubscription() == s.n && !s.n.q.Stopped()))
+}
+
+// isShortOfMemory reports whether the subscription would reach into the reserve with more usage. An empty
+// one never does, so consuming always helps.
+func (s *subscription) isShortOfMemory(k *core, more quota.Usage) bool {
+	if !s.mayPauseForMemory() || s.n.q.Resident() == 0 {
+		return false
+	}
+	return k.quotas.IsShort(&s.n.onDemand.QueueAccount, more, s.short) && !s.n.isEmpty()
+}
+
+// mayGetMemory reports whether a message should wait, although the subscription has no memory to spare for it. takers are all the
+// subscriptions that want it.
+func (s *subscription) mayGetMemory(k *core, in *incomingMessage, takers []*node) bool {
+	p := quota.Publish{Publisher: in.l.ownAccount.User(), Copy: s.n.chargeFor(k, &in.m)}
+	for _, taker := range takers {
+		if taker.onDemand != nil && taker.onDemand.User() == s.n.onDemand.User() {
+			p.Copies += taker.q.Footprint(&in.m)
+			p.Backlog = p.Backlog || !taker.isEmpty()
+		}
+	}
+	return k.quotas.MayWait(&s.n.onDemand.QueueAccount, p)
+}
+
+// lacksMemory reports whether a message must wait for the subscription. It updates the subscription's charge.
+func (s *subscription) lacksMemory(k *core, in *incomingMessage) bool {
+	if !s.mayPauseForMemory() {
+		return false
+	}
+	s.n.updateCharge(k)
+	more := s.n.chargeFor(k, &in.m)
+	return s.isShortOfMemory(k, more) || !k.quotas.Fits(&s.n.onDemand.QueueAccount, more)
+}
+
+// logShortage names a subscription that has paused its topic for lack of memory or disk quota, once a minute for each topic.
+func (s *subscription) logShortage(k *core) {
+	if t := s.topic; k.elapsed >= t.nextShortageLog {
+		t.nextShortageLog = k.elapsed + 60_000
+		k.opts.Logf("the publishers of %q are paused: the subscription %q of %s is near %s; consume from it, delete it, or raise the limit",
+			t.name, s.n.q.Definition.Name, cmp.Or(s.n.onDemand.User(), "a client"), k.quotas.NearestLimit(&s.n.onDemand.QueueAccount))
+	}
+}
