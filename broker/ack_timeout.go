@@ -52,7 +52,8 @@ func (n *node) checkAcks(k *core) {
 	limit, walked := int64(n.q.Definition.AckTimeout), 0
 	defer func() { k.work += walked / 16 }()
 	for l := range n.receivers { // in a random order, so a link that is skipped gets its turn
-		if k.work++; l.waypoint || l.consumer.Browse || l.leaving || l.expectsClaims {
+		k.work++
+		if l.waypoint || l.consumer.Browse || l.leaving || l.expectsClaims {
 			continue
 		}
 		c := &l.acks
@@ -83,15 +84,18 @@ func (l *outLink) ackPosition(walked *int) ackPosition {
 		if !ok {
 			break
 		}
-		if next = id + 1; d.l != l {
+		next = id + 1
+		if d.l != l {
 			continue
 		}
-		if seen++; seen == 1 {
+		seen++
+		if seen == 1 {
 			l.oldestUnsettled = id
 		}
 		if d.txn == nil {
 			at.seq, at.id = d.seq, id
-			if at.ahead = l.s.progress(id); l.s.overdue.valid && l.s.overdue.next == id { // it needs its own time before it can fail
+			at.ahead = l.s.progress(id)
+			if l.s.overdue.valid && l.s.overdue.next == id { // it needs its own time before it can fail
 				at.ahead = id
 			}
 			break
@@ -116,7 +120,8 @@ func (s *session) oldest(recent amqp.Serial) (id amqp.Serial, ok bool) {
 // progress returns the session's oldest delivery as if there had been no repeated time-outs, given one that is unsettled.
 func (s *session) progress(unsettled amqp.Serial) amqp.Serial {
 	id, _ := s.oldest(unsettled)
-	if s.overdue.valid = s.overdue.valid && id == s.overdue.next; s.overdue.valid {
+	s.overdue.valid = s.overdue.valid && id == s.overdue.next
+	if s.overdue.valid {
 		return s.overdue.was
 	}
 	return id

@@ -243,7 +243,8 @@ func (k *core) applyBatch(y yielder, b *batch) {
 		}
 	}
 	worked := func(n int) {
-		if k.work += n; long {
+		k.work += n
+		if long {
 			y.yieldIfDue()
 		}
 	}

@@ -130,7 +130,8 @@ func (b *binding) checkHandover(k *core, lapsed bool) {
 		b.n.removeMessage(k, seq, false, queue.Purged)
 		dropped++
 	}
-	if b.handedOver = 0; dropped > 0 {
+	b.handedOver = 0
+	if dropped > 0 {
 		k.opts.Logf("a temporary queue or non-durable subscription drops the messages of a handover (count: %d): "+
 			"an earlier release has served its client since", dropped)
 	}

@@ -63,7 +63,8 @@ func (c *conn) write(out []byte) {
 			return
 		}
 		var ok bool
-		if out, ok = c.finishWrite(out, err); !ok {
+		out, ok = c.finishWrite(out, err)
+		if !ok {
 			return
 		}
 	}

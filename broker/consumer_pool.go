@@ -70,7 +70,8 @@ func (r *readyConsumers) move(l *outLink, to *turnHeap) {
 		r.count--
 	}
 	r.setWatched(l, false)
-	if l.place = to; to != nil {
+	l.place = to
+	if to != nil {
 		heap.Push(to, l)
 		r.count++
 	}
@@ -113,7 +114,8 @@ func (r *readyConsumers) remove(l *outLink) {
 // leavePool ends a link's part in answering for its pool, and wakes the next consumer for that.
 func (r *readyConsumers) leavePool(l *outLink) {
 	if p := l.pool; p != nil {
-		if l.pool = nil; p.sentinel == l {
+		l.pool = nil
+		if p.sentinel == l {
 			p.sentinel = nil
 		}
 		r.wakeFirst(p)
@@ -177,7 +179,8 @@ func (r *readyConsumers) followScout(l *outLink) {
 
 // forget removes a link that has detached.
 func (r *readyConsumers) forget(l *outLink) {
-	if r.remove(l); !l.consumer.Browse && r.poolBySelector(l).scout == &l.consumer {
+	r.remove(l)
+	if !l.consumer.Browse && r.poolBySelector(l).scout == &l.consumer {
 		r.poolBySelector(l).scout = nil
 	}
 }
@@ -253,7 +256,8 @@ func (w *watch) join(f *filter, hasMasks bool) {
 		w.selectors = &selectorPools{byText: map[string]*selectorPool{}}
 	}
 	x := w.selectors
-	if f.pool = x.byText[f.text]; f.pool == nil {
+	f.pool = x.byText[f.text]
+	if f.pool == nil {
 		f.pool = &selectorPool{selector: f.selector}
 		f.pool.unindex, x.byText[f.text] = x.index.Add(f.pool, f.selector), f.pool
 	}
@@ -263,7 +267,8 @@ func (w *watch) join(f *filter, hasMasks bool) {
 
 // leave undoes join.
 func (w *watch) leave(f *filter) {
-	if f.pool.members--; f.pool.members == 0 {
+	f.pool.members--
+	if f.pool.members == 0 {
 		f.pool.unindex()
 		delete(w.selectors.byText, f.text)
 	}
@@ -275,7 +280,8 @@ func (w *watch) setWatched(l *outLink, watched bool) {
 		return
 	}
 	change := -1
-	if l.watched = watched; watched {
+	l.watched = watched
+	if watched {
 		change = 1
 	}
 	w.sleepers += change
@@ -322,7 +328,8 @@ func (r *readyConsumers) watchNext(k *core, n *node) (more bool) {
 		if owner != nil || r.selecting == 0 {
 			return true
 		}
-		if x.seen++; x.seen == laggardInterval {
+		x.seen++
+		if x.seen == laggardInterval {
 			x.seen = 0
 			r.wakeLaggards()
 		}
@@ -344,7 +351,8 @@ func (r *readyConsumers) testCandidates(k *core) {
 		last := len(x.untested) - 1
 		p := x.untested[last]
 		x.untested[last], x.untested = nil, x.untested[:last]
-		if spent += stepsPerCandidate; len(p.asleep) == 0 {
+		spent += stepsPerCandidate
+		if len(p.asleep) == 0 {
 			continue
 		}
 		wanted := p.selector.MatchRead(&x.message, simpleSelectorSteps)

@@ -92,7 +92,8 @@ func (b *Broker) runDeferred() {
 			n.deferred = false
 			n.schedule(k)
 			k.serviceScheduled()
-			if k.work++; k.state.Tired() {
+			k.work++
+			if k.state.Tired() {
 				k.work += k.workQuantum
 			}
 			y.yieldIfDue()

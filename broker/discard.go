@@ -376,7 +376,8 @@ func (d *discardState) retryHeld(k *core, n *node) {
 			d.expireLater(k, n)
 			return
 		}
-		if held.all = held.all[1:]; d.endHold(k, n, h) {
+		held.all = held.all[1:]
+		if d.endHold(k, n, h) {
 			m, _ := n.q.Get(h.seq)
 			d.discard(k, n, h.seq, &m, h.cause)
 		}

@@ -59,7 +59,8 @@ func (n *node) prepareDeadLetter(k *core, target *node, m *queue.Message, c *cau
 	plain := *m
 	n.markDeadLetter(k, m, c)
 	delay, added := queue.SplitDelay(plain.Annotations)
-	if added = payload.WithoutReleaseCount(added); added == nil {
+	added = payload.WithoutReleaseCount(added)
+	if added == nil {
 		return
 	}
 	letter := target.asMoved(k, m)
@@ -152,7 +153,8 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 		}
 		e := s.subscription.errNoSpaceForDeadLetter(k, &m)
 		if spaceIsFree && n.passesQuotaTo(k, s, &source) && n.stores(&source) == s.stores(&m) && s.subscription.hasSpaceFor(&m) {
-			if spaceIsFree = false; e != nil {
+			spaceIsFree = false
+			if e != nil {
 				e = n.shrinkDeadLetter(k, &copies, s, &m, original, e)
 			}
 		}
@@ -196,7 +198,8 @@ func (n *node) shrinkDeadLetter(k *core, copies *publication, s *node, m *queue.
 	if int64(m.Size) <= most {
 		return nil
 	}
-	if *m = bare.copyFor(k, s); int64(m.Size) > most { // a wildcard's copy names its topic
+	*m = bare.copyFor(k, s)
+	if int64(m.Size) > most { // a wildcard's copy names its topic
 		return refusal
 	}
 	n.countUnannotated(k, refusal)
@@ -275,7 +278,8 @@ func (k *core) expiresEndlessly(d *queue.Definition) bool {
 			return false
 		}
 		name = d.ExpiryAddress
-		if d = k.definitionAt(name); d == nil {
+		d = k.definitionAt(name)
+		if d == nil {
 			return false
 		}
 	}

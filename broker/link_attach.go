@@ -147,7 +147,8 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			r.Properties = queuelink.Properties(k.host(), k.journal().position())
 			break
 		}
-		if l.claimant = to.Claimant; l.claimant != "" {
+		l.claimant = to.Claimant
+		if l.claimant != "" {
 			if _, err := k.resume.findClaimant(l.claimant); err != nil {
 				return err
 			}
@@ -187,11 +188,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	l.sender.Refusable = l.n == nil
 	l.binding = bound.bind(k, l, l.n, l.createdQueue)
 	if bound.resumes && offerResumption(k, el, r, nil) {
-		l.record = k.resume.newSenderRecord(k, bound.LinkID)
-		l.record.link, l.record.volatile = l, l.n != nil && (l.n.topic != nil || l.n.isVolatile())
-		if l.n != nil && l.n.q.Definition.Durable {
-			l.record.durableQueue = l.n.q.ID
-		}
+		l.startRecord(k, bound.LinkID)
 	}
 	el.Owner = l
 	el.Attach(r)
@@ -311,7 +308,8 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	l.noteClient(a)
 	el.Owner = l
 	el.Attach(r)
-	if l.consumer.Owner = l; l.filter != nil {
+	l.consumer.Owner = l
+	if l.filter != nil {
 		l.filter.attach(l.n, &l.consumer)
 	}
 	l.n.q.Attach(&l.consumer)

@@ -86,7 +86,8 @@ func (l *inLink) sendCredit(k *core, echo bool) {
 		credit-- // the budget counts a message when it is complete, the peer when it starts
 	}
 	if c := l.s.c; c.quiesced && !l.control {
-		if credit = min(credit, l.e.CreditOut()); !l.keepsCredit(k) {
+		credit = min(credit, l.e.CreditOut())
+		if !l.keepsCredit(k) {
 			credit = 0
 		}
 		if credit == 0 {

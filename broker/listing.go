@@ -71,7 +71,8 @@ func (n *node) isShadowed() bool { return n.listing >= shadowedAndEmpty }
 // reportOrphaned has the router withdraw a replica whose source is deleted, or list it again.
 func (n *node) reportOrphaned(k *core) {
 	if orphaned := k.replicaState(n.q) == ReplicaOrphaned; orphaned != (n.listing == orphanedReplica) && n.q.Definition.Waypoint {
-		if n.listing = usualListing; orphaned {
+		n.listing = usualListing
+		if orphaned {
 			n.listing = orphanedReplica
 		}
 		k.opts.Moved(n.q.Definition.Name)

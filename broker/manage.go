@@ -269,7 +269,8 @@ func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
 		return true, nil
 	}
 	k.proposeOps(n, d.Durable, func(ops []queue.Op) []queue.Op {
-		if ops, done = n.q.Trim(ops, &d, k.chunkMessages()); done {
+		ops, done = n.q.Trim(ops, &d, k.chunkMessages())
+		if done {
 			ops, err = n.q.Set(ops, &d)
 		}
 		return ops

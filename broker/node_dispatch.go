@@ -49,7 +49,8 @@ func (n *node) dispatch(k *core) {
 	if !r.serveAwake(k, n) {
 		n.deferService(k)
 	}
-	if r.endIfUnused(); len(n.receivers) == 0 {
+	r.endIfUnused()
+	if len(n.receivers) == 0 {
 		n.ready = nil
 	}
 }
@@ -75,12 +76,14 @@ func (r *readyConsumers) serveAwake(k *core, n *node) (done bool) {
 		r.followScout(l)
 		result := l.deliver(k)
 		for result == deliverSent {
-			if sent++; sent == run || l.consumer.HasGroups() { // a run would give it the next groups too
+			sent++
+			if sent == run || l.consumer.HasGroups() { // a run would give it the next groups too
 				break
 			}
 			result = l.deliver(k)
 		}
-		if watches = sent > 0; watches {
+		watches = sent > 0
+		if watches {
 			turns--
 		}
 		if l.detached {

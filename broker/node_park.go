@@ -99,7 +99,8 @@ func (p *parkedMessages) unpark(k *core, n *node) {
 			return
 		}
 		var wait *amqp.Error
-		if done, wait = p.unparkOldest(k, n); wait == errAwaitsTurn {
+		done, wait = p.unparkOldest(k, n)
+		if wait == errAwaitsTurn {
 			n.topic.awaitTurn(k, n)
 		}
 	}
@@ -130,7 +131,8 @@ func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.E
 		a.l.refuseByPolicy(k, n, a.id, a.settled, refusal)
 	}
 	*a = incomingMessage{}
-	if p.messages = p.messages[1:]; len(p.messages) == 0 {
+	p.messages = p.messages[1:]
+	if len(p.messages) == 0 {
 		p.messages = nil
 	}
 	return true, nil

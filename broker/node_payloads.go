@@ -95,7 +95,8 @@ func (n *node) limitReadAhead(seqs []queue.Seq) []queue.Seq {
 	size := 0
 	for i, seq := range seqs {
 		m, _ := n.q.Get(seq)
-		if size += int(m.Size); i > 0 && size > readAheadBytes {
+		size += int(m.Size)
+		if i > 0 && size > readAheadBytes {
 			return seqs[:i]
 		}
 	}

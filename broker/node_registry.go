@@ -29,7 +29,8 @@ func (k *core) addNode(q *queue.Queue) *node {
 	if plain := address.Plain(q.Definition.Name); plain != q.Definition.Name {
 		k.aliases[plain] = n
 	}
-	if n.isAnchor = isAnchor(q.Definition); n.isAnchor {
+	n.isAnchor = isAnchor(q.Definition)
+	if n.isAnchor {
 		inheritTemplate(k, n)
 	}
 	if n.role == queue.Copy {
@@ -201,7 +202,8 @@ func (n *node) applyLifetimePolicy(k *core) {
 	if n.q.Gone() || n.storeFailed(k) {
 		return
 	}
-	if n.followContent(k); n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
+	n.followContent(k)
+	if n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
 		return
 	}
 	links := len(n.senders) + len(n.receivers) + int(n.absent)

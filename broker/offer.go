@@ -6,7 +6,8 @@ import "qdrouter/broker/queue"
 func (n *node) offerCredit(most int) (sum int) {
 	for l := range n.ready.withoutSleepingSelectors() {
 		if !l.consumer.Browse && l.consumer.Match == nil && !l.consumer.Standby() {
-			if sum += l.offerCredit(); sum >= most {
+			sum += l.offerCredit()
+			if sum >= most {
 				break
 			}
 		}
@@ -31,7 +32,8 @@ func (l *outLink) proposeOffers(k *core) bool {
 			count = l.n.offerCredit(l.n.mostOffers())
 		}
 		before := len(k.storeBatch.ops)
-		if k.storeBatch.ops = l.consumer.Offer(k.storeBatch.ops, count); len(k.storeBatch.ops) > before {
+		k.storeBatch.ops = l.consumer.Offer(k.storeBatch.ops, count)
+		if len(k.storeBatch.ops) > before {
 			k.joinStoreBatch(l.n)
 		}
 		k.work += len(k.storeBatch.ops) - before

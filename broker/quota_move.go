@@ -58,7 +58,8 @@ func (n *node) admitDeadLetterQueue(k *core, name address.Name) *amqp.Error {
 // admitDeadLetter returns why target cannot take the dead letter m from n, or nil. The message is then lost, so one that adds little to
 // its tenant's usage is always admitted. Near a limit, m is replaced by the original message to keep it that way.
 func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original queue.Message) *amqp.Error {
-	if target.adoptFrom(k, n); target.onDemand == nil {
+	target.adoptFrom(k, n)
+	if target.onDemand == nil {
 		return nil
 	}
 	n.updateCharge(k)

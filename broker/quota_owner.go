@@ -115,7 +115,8 @@ func (n *node) meteringRestorer(k *core) func(*core) {
 			n.stopMetering(k)
 			n.meter(k, metered.User(), metered)
 		}
-		if delete(k.quotas.usedBy, n); updater != "" && !n.q.Gone() {
+		delete(k.quotas.usedBy, n)
+		if updater != "" && !n.q.Gone() {
 			k.quotas.usedBy[n] = updater
 		}
 	}
@@ -171,7 +172,8 @@ func (n *node) passToOperator(k *core) {
 	if n.mayBeOfTemplate() && (n.onDemand != nil || n.coveringTemplate(k) != nil || n.removedTemplate(k) != "") {
 		n.updatedFromTemplate, kind = true, ownerHasUpdated
 	}
-	if n.stopMetering(k); n.role != queue.Live || declared {
+	n.stopMetering(k)
+	if n.role != queue.Live || declared {
 		return
 	}
 	n.storeExemption(k, kind)
@@ -209,7 +211,8 @@ func (k *core) recoverOwners() error {
 			obsolete = append(obsolete, seq)
 			return
 		}
-		if n.unclassified, k.quotas.stale = false, true; entry[0] == ownerIsOperator || entry[0] == ownerHasUpdated {
+		n.unclassified, k.quotas.stale = false, true
+		if entry[0] == ownerIsOperator || entry[0] == ownerHasUpdated {
 			k.quotas.exempt[n], n.updatedFromTemplate = seq, entry[0] == ownerHasUpdated
 			return
 		}

@@ -255,7 +255,8 @@ func (n *node) completeHandover(k *core) {
 // applyRoleChange adopts the role in the queue's definition after a handover or promotion, and detaches the links that the new role
 // does not allow.
 func (n *node) applyRoleChange(k *core) {
-	if n.role = n.q.Definition.Role; n.role == queue.Live {
+	n.role = n.q.Definition.Role
+	if n.role == queue.Live {
 		n.awaitClaims(k)
 		if !n.q.Definition.Claims { // without a handover, the other site may have delivered any message
 			n.markSuspect(k, n.q.Last())

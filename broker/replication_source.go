@@ -220,7 +220,8 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 	if r.Hello && r.Origin != "" && (r.Origin != n.q.Definition.Feed.Origin || (r.Had < n.q.Last() && n.q.Stats().Count == 0)) {
 		r.Define = true // one of the sites was restored; the bridge detects the gap only when it gets an event
 	}
-	if r.Sync = r.Sync || n.log.lostScans; r.Sync { // drop the scans that have barely started, since the new ones repeat them
+	r.Sync = r.Sync || n.log.lostScans
+	if r.Sync { // drop the scans that have barely started, since the new ones repeat them
 		n.log.lostScans = false
 		n.log.scans = slices.DeleteFunc(n.log.scans, func(s syncScan) bool { return s.events <= 3*maxScanEvents })
 	}
@@ -235,7 +236,8 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 	if len(r.Take) > 0 {
 		n.log.requester = fmt.Sprintf("%v, through replicationSource %s", peer.Origin, n.q.Definition.Name)
 		n.log.handovers.merge(&bridgeRequest{Take: r.Take, Next: r.Next})
-		if n.log.serveHandovers(k); len(n.log.handovers.Take) > 0 {
+		n.log.serveHandovers(k)
+		if len(n.log.handovers.Take) > 0 {
 			k.opts.Logf("queue %q: its handover waits until the other site has been sent all messages that move with it", n.log.handovers.Take[0])
 		}
 	}

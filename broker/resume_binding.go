@@ -289,7 +289,8 @@ func offerResumption(k *core, el *amqp.Link, reply *amqp.Attach, n *node) bool {
 	if n != nil {
 		store.Lineages = n.lineageNames(k)
 	}
-	if reply.Properties = store.AddTo(plain); !el.TakesAnswer(reply) {
+	reply.Properties = store.AddTo(plain)
+	if !el.TakesAnswer(reply) {
 		reply.Properties = plain
 		return false
 	}

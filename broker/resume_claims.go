@@ -47,7 +47,8 @@ func (l *outLink) resume(k *core, r *bindingRequest) {
 	if l.binding != nil && l.binding.exclusive {
 		l.consumer.ClaimActiveRole()
 	}
-	if l.inLedger = l.binding != nil && l.binding.entry.page != nil; l.inLedger && l.n.q.Offers() {
+	l.inLedger = l.binding != nil && l.binding.entry.page != nil
+	if l.inLedger && l.n.q.Offers() {
 		l.consumer.Reach = new(queue.Seq) // it gets no message until a new leader would wait for it
 		k.ledger.waiters = append(k.ledger.waiters, func(err error) {
 			if err == nil {
@@ -79,7 +80,8 @@ func (c *conn) findForLeaving(k *core, a *amqp.Attach, r *bindingRequest, name s
 	}
 	if n != nil && n.topic != nil {
 		topic := n.topic
-		if n = cmp.Or(r.keptNode(), k.topics.findDurable(c.topicClient(k, a), a.Source)); n != nil && n.subscription != nil && n.subscription.topic == topic {
+		n = cmp.Or(r.keptNode(), k.topics.findDurable(c.topicClient(k, a), a.Source))
+		if n != nil && n.subscription != nil && n.subscription.topic == topic {
 			return n, nil
 		}
 	} else if n != nil && !n.isClientSubscription() && !n.isAnchor && !n.storeFailed(k) {

@@ -96,7 +96,8 @@ func (x *resumption) storeVolatile(k *core) (size int) {
 	kept := map[*node]bool{}
 	for _, b := range x.bindings {
 		if n := b.n; b.entry.page != nil && b.keepsNode() && n.isVolatile() && !n.q.Gone() && !kept[n] {
-			if kept[n] = true; k.records[handoverName] == nil { // it shows that a node without messages has lost none
+			kept[n] = true
+			if k.records[handoverName] == nil { // it shows that a node without messages has lost none
 				k.declareRecord(queue.Definition{Name: handoverName, Durable: true})
 			}
 			key := handoverKey(n)
@@ -156,7 +157,8 @@ func parseHandedOver(b []byte) (key string, seq queue.Seq, m *queue.Message) {
 		Durable: v[1]&handedDurable != 0, Returned: v[1]&handedReturned != 0, Suspect: uint8(v[7]),
 		DeliveryCount: uint32(v[2]), Priority: uint8(v[3]), Format: uint32(v[4]), Expires: int64(v[5]), Arrived: int64(v[6]),
 	}
-	if m.Annotations, m.Payload = cutSized(b); len(m.Annotations) == 0 {
+	m.Annotations, m.Payload = cutSized(b)
+	if len(m.Annotations) == 0 {
 		m.Annotations = nil
 	}
 	m.Size = uint32(len(m.Payload))

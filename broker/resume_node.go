@@ -21,7 +21,8 @@ func (n *node) isVolatile() bool {
 func (n *node) outlastsLeader() bool { return n.q.Definition.Durable || n.isVolatile() }
 
 func (n *node) countAwaited(change int32) {
-	if n.awaited += change; n.subscription != nil {
+	n.awaited += change
+	if n.subscription != nil {
 		n.subscription.audience.countAwaited(change)
 	}
 }
@@ -99,7 +100,8 @@ func (n *node) reachCredit() (credit int64) {
 		case l.filter != nil:
 			return all
 		default:
-			if credit += int64(l.e.Credit()); credit > n.q.Available() {
+			credit += int64(l.e.Credit())
+			if credit > n.q.Available() {
 				return credit
 			}
 		}

@@ -118,7 +118,8 @@ func (x *resumption) forgetReach(k *core, n *node) {
 // trimReaches lowers each reach to the messages that are suspect. No consumer may be attached.
 func (x *resumption) trimReaches(k *core) {
 	for _, r := range x.reaches {
-		if r.proposed = min(r.proposed, r.suspects); r.proposed == 0 {
+		r.proposed = min(r.proposed, r.suspects)
+		if r.proposed == 0 {
 			k.ledger.remove(&r.entry)
 		} else {
 			k.ledger.put(&r.entry)

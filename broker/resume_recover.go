@@ -95,7 +95,8 @@ func (k *core) recoverBinding(s *storedBinding, suspects map[queue.ID]bool) {
 	}
 	b := k.resume.newBinding(s.ID, routerProcess{s.Router, s.Process}, n)
 	b.generation, b.consumes, b.exclusive, b.creates, b.leaving = s.Generation, s.Consumes, s.Exclusive, s.Creates, s.Leaving
-	if b.recovered = true; n.isVolatile() && b.keepsNode() {
+	b.recovered = true
+	if n.isVolatile() && b.keepsNode() {
 		b.handedOver = n.q.Last()
 	}
 	b.joinRouter(k)

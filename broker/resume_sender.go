@@ -41,6 +41,15 @@ func (x *resumption) newSenderRecord(k *core, id queuelink.LinkID) *senderRecord
 	return r
 }
 
+// startRecord gives a link that can be resumed its record.
+func (l *inLink) startRecord(k *core, id queuelink.LinkID) {
+	l.record = k.resume.newSenderRecord(k, id)
+	l.record.link, l.record.volatile = l, l.n != nil && (l.n.topic != nil || l.n.isVolatile())
+	if l.n != nil && l.n.q.Definition.Durable {
+		l.record.durableQueue = l.n.q.ID
+	}
+}
+
 // noteEnqueued records that a message is proposed. stored says that the store batch has it.
 func (in *incomingMessage) noteEnqueued(k *core, stored bool) {
 	r := in.l.record
@@ -175,7 +184,8 @@ func (s *session) answerInquiry(k *core, el *amqp.Link, reply *amqp.Attach, aske
 			numbers = &record.enqueued
 		}
 		if properties := reply.Properties; storeid.Related(asked.Store, k.storeID()) { // the router chooses whom to ask (QUEUE 2.14)
-			if reply.Properties = queuelink.WithEnqueued(properties, numbers); !el.TakesAnswer(reply) {
+			reply.Properties = queuelink.WithEnqueued(properties, numbers)
+			if !el.TakesAnswer(reply) {
 				reply.Properties = queuelink.WithEnqueued(nil, &queuelink.UnknownNumbers)
 			}
 		}

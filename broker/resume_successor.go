@@ -60,7 +60,8 @@ func (b *binding) joinRouter(k *core) {
 func (b *binding) leaveRouter(k *core) {
 	key := routerAtNode{b.router.id, b.n}
 	if r := k.resume.byRouter[key]; r != nil {
-		if delete(r.bindings, b); len(r.bindings) == 0 {
+		delete(r.bindings, b)
+		if len(r.bindings) == 0 {
 			delete(k.resume.byRouter, key)
 		}
 	}

@@ -109,7 +109,8 @@ func (w *stopWriter) addSubscriptions(k *core, y yielder, subscriptions []*node)
 				continue
 			}
 			size := at.n.storedSize(m)
-			if m.Shared = shared; added {
+			m.Shared = shared
+			if added {
 				size = min(size, maxReferenceSize)
 			}
 			added = w.add(k, at.n, at.seq, m, size) || added

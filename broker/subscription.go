@@ -70,7 +70,8 @@ func (s *subscription) service(k *core) {
 		n.updateCharge(k)
 	}
 	t := s.topic.node
-	if s.short = s.isShortOfMemory(k, quota.Usage{}); s.short {
+	s.short = s.isShortOfMemory(k, quota.Usage{})
+	if s.short {
 		s.logShortage(k)
 	}
 	if t != nil && t.parked.awaitedSubscription() == n {
@@ -78,7 +79,8 @@ func (s *subscription) service(k *core) {
 	}
 	arriving := s.audience.wildcard != nil && n.isArriving(k) // a topic that it matches may be live here first
 	stopped := ((n.q.Stopped() || s.short || n.atCommonLimit) && n.role == queue.Live && !s.isAbandoned()) || arriving
-	if s.updateRoom(); t != nil && (stopped != s.stopped || s.audience.hasCountLimit() || len(t.parked.messages) > 0) {
+	s.updateRoom()
+	if t != nil && (stopped != s.stopped || s.audience.hasCountLimit() || len(t.parked.messages) > 0) {
 		t.schedule(k)
 	}
 	s.setStopped(stopped)

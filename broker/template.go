@@ -198,7 +198,8 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 		if t := n.creatingTemplate(k); t != nil && n.use() != directory.Unused {
 			k.templates.noteSubscribed(t)
 		}
-		if n.checkShadow(k); n.isListedByName(k) {
+		n.checkShadow(k)
+		if n.isListedByName(k) {
 			byName = append(byName, *n.q.Definition)
 		}
 		if record != "" || n.blocksTemplate(k) {
@@ -304,7 +305,8 @@ func (x *templateSet) since(k *core, t *Template) int64 {
 func (x *templateSet) parseRemovedRecord(name string) (key string, topics, gone bool) {
 	key, topics = strings.CutPrefix(name, topicRecordPrefix)
 	if !topics {
-		if key, gone = strings.CutPrefix(name, queueRecordPrefix); !gone {
+		key, gone = strings.CutPrefix(name, queueRecordPrefix)
+		if !gone {
 			return "", false, false
 		}
 	}

@@ -186,7 +186,8 @@ func (s *subscription) indexSelector() {
 	if s.unindex != nil {
 		s.unindex()
 	}
-	if s.selector, s.selectorText = nil, d.Selector; d.Selector != "" {
+	s.selector, s.selectorText = nil, d.Selector
+	if d.Selector != "" {
 		s.selector, _ = selector.Parse(d.Selector) // it was checked when the subscription was created
 	}
 	s.unindex = s.audience.index.Add(s.n, s.selector)

@@ -115,7 +115,8 @@ func (x *topicIndex) reportBypassedSubscriptions(k *core) {
 		if n == nil || (n.topic == nil && !n.q.Definition.Subscription.Declared) || n.role != queue.Live {
 			continue
 		}
-		if x.bypassed[n] = true; reported[n] || n.topic != nil {
+		x.bypassed[n] = true
+		if reported[n] || n.topic != nil {
 			continue
 		}
 		why := fmt.Sprintf("the publishes of the topic %q go to a broker that lacks the subscription: declare it there too, after an upgrade "+

@@ -58,7 +58,8 @@ func (t *topic) matchQuickly(k *core, n *node, m *queue.Message, publisher strin
 		read := new(selector.Message)
 		count, ok := a.index.Read(read, m.Payload, m.DeliveryCount, a.expiryOf(m), left)
 		k.work += read.Cost() / stepsPerMessage
-		if left, tests = left-read.Cost(), tests-count; !ok || tests < 0 {
+		left, tests = left-read.Cost(), tests-count
+		if !ok || tests < 0 {
 			clear(matched)
 			return nil, false
 		}
@@ -71,7 +72,8 @@ func (t *topic) matchQuickly(k *core, n *node, m *queue.Message, publisher strin
 				wanted = selector.MatchRead(read, left)
 				steps, budget := selector.Cost()
 				k.work += steps / stepsPerMessage
-				if left -= steps; steps > budget {
+				left -= steps
+				if steps > budget {
 					clear(candidates)
 					return nil, false
 				}
@@ -89,6 +91,9 @@ func (t *topic) matchQuickly(k *core, n *node, m *queue.Message, publisher strin
 func (t *topic) newMatch(k *core, n *node, m *queue.Message, publisher string) *match {
 	return &match{m: *m, publisher: publisher, audiences: t.audiences(k, n), lastSerial: k.topics.lastSerial}
 }
+
+// omitAfter leaves out the subscriptions that were created after the one with that serial.
+func (x *match) omitAfter(serial uint64) { x.lastSerial = serial }
 
 // run tests the subscriptions, and reports false if the broker has stopped its jobs first. Several goroutines may run the same match.
 // A subscription that it has matched may be deleted during a yield.

@@ -32,7 +32,8 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 			return t.awaitMemory(k, n, in, s)
 		}
 		if mayWait && s.subscription.lacksMemory(k, in) {
-			if mayWait = s.subscription.mayGetMemory(k, in, slices.Concat(takers, matched[i:])); mayWait {
+			mayWait = s.subscription.mayGetMemory(k, in, slices.Concat(takers, matched[i:]))
+			if mayWait {
 				k.updateCharges(takers)
 				s.subscription.logShortage(k)
 				return t.awaitMemory(k, n, in, s)
@@ -96,7 +97,8 @@ func (s *subscription) proposeCopy(k *core, b *batch, message queue.Message) {
 	m := b.newMessage()
 	*m = message
 	var v queue.Verdict
-	if b.ops, v = s.n.q.Propose(b.ops, m); v == queue.FullCount || v == queue.FullSize { // it has lost the space during a yield
+	b.ops, v = s.n.q.Propose(b.ops, m)
+	if v == queue.FullCount || v == queue.FullSize { // it has lost the space during a yield
 		b.ops = s.n.q.Place(b.ops, s.n.q.Next(), m)
 	}
 	s.updateRoom()
@@ -208,7 +210,8 @@ func (p *publication) newShared(k *core) uint64 {
 // publisher's.
 func (p *publication) copyFor(k *core, s *node) queue.Message {
 	m, d := p.m, s.q.Definition
-	if d.LimitTTL(&m); !d.Subscription.Wildcard {
+	d.LimitTTL(&m)
+	if !d.Subscription.Wildcard {
 		return m
 	}
 	tenant, name := d.Subscription.Tenant, address.Plain(p.topic.q.Definition.Name)

@@ -148,7 +148,8 @@ func (t *topic) awaitWildcard(k *core, n *node) {
 	if a != nil && t.hasJob && !published { // its turn lasts until the job has tried
 		return
 	}
-	if t.wokenBy, t.publishedBefore = nil, t.published; published {
+	t.wokenBy, t.publishedBefore = nil, t.published
+	if published {
 		t.endPasses(k, n)
 	}
 	if t.node == n { // otherwise n is deleted
@@ -183,7 +184,8 @@ func (t *topic) joinLine(a *audience) {
 	if t.limiter != nil {
 		t.limiter.wildcard.waiting.Remove(t.place)
 	}
-	if t.limiter, t.place = a, nil; a != nil {
+	t.limiter, t.place = a, nil
+	if a != nil {
 		t.place = a.wildcard.waiting.PushBack(t.node)
 	}
 }

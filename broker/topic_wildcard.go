@@ -94,7 +94,8 @@ func (t *topic) audiences(k *core, n *node) []*audience {
 func (t *topic) findAudiences(k *core, n *node) foundAudiences {
 	x := &k.topics.wildcards
 	f := x.found[n]
-	if k.work += len(f.all) / stepsPerMessage; f.definition == n.q.Definition {
+	k.work += len(f.all) / stepsPerMessage
+	if f.definition == n.q.Definition {
 		return f
 	}
 	f = foundAudiences{definition: n.q.Definition, all: t.onlyOwn[:]}
@@ -107,7 +108,8 @@ func (t *topic) findAudiences(k *core, n *node) foundAudiences {
 		head := strings.Join(words[:queuelink.MaxWildcardWords], ".")
 		f.tooLong = x.heads.Count(head) > k.workQuantum || len(matchAudiences(k, &x.heads, head, name)) > 0 // the search does not wait for a turn
 	}
-	if x.size += len(f.all); x.found == nil || x.size > maxFoundAudiences {
+	x.size += len(f.all)
+	if x.found == nil || x.size > maxFoundAudiences {
 		x.found, x.size = map[*node]foundAudiences{}, len(f.all)
 	}
 	if !n.q.Gone() {
@@ -267,7 +269,8 @@ func (t *topic) refuseIfFull(k *core, n *node) {
 	if t == nil || !t.owesRefusals {
 		return
 	}
-	if t.owesRefusals = false; n.room(k) == 0 {
+	t.owesRefusals = false
+	if n.room(k) == 0 {
 		n.parked.refuse(k, n, func(a *incomingMessage) bool { return !a.mayWait || (a.l.sender.Refusable && n.hasHardLimit()) })
 	}
 }

@@ -154,11 +154,13 @@ func (a *audience) checkReach(k *core, y yielder) {
 		return
 	}
 	b, earlier := beyondTemplate(k, n), w.compared
-	if w.compared = b; b == nil || b == earlier || followsAnotherTemplate(k, n) {
+	w.compared = b
+	if b == nil || b == earlier || followsAnotherTemplate(k, n) {
 		return
 	}
 	var why *amqp.Error
-	if y.unlocked(func() { why = b.missedBy(a.owner.name, w.within, earlier) }); why == nil || k.closed {
+	y.unlocked(func() { why = b.missedBy(a.owner.name, w.within, earlier) })
+	if why == nil || k.closed {
 		return
 	}
 	k.opts.Logf("subscriptions miss messages, because %s", why.Description)

@@ -50,8 +50,10 @@ func (b *Broker) runJobs(user string) {
 		j := t.jobs[user][0]
 		t.jobs[user][0], t.jobs[user] = nil, t.jobs[user][1:]
 		j(k, y)
-		if more = len(t.jobs[user]) > 0; !more {
-			if delete(t.jobs, user); len(t.jobs) == 0 {
+		more = len(t.jobs[user]) > 0
+		if !more {
+			delete(t.jobs, user)
+			if len(t.jobs) == 0 {
 				close(t.idle)
 			}
 		}

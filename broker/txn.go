@@ -257,7 +257,8 @@ func (t *txn) proposeMessages(k *core, b *batch) *amqp.Error {
 	start := len(b.ops)
 	for _, p := range t.messages {
 		var v queue.Verdict
-		if b.ops, v = p.n.q.Propose(b.ops, &p.m); v != queue.OK && v != queue.Duplicate && !(p.isCopy() && p.n.subscription.mayMiss(k)) {
+		b.ops, v = p.n.q.Propose(b.ops, &p.m)
+		if v != queue.OK && v != queue.Duplicate && !(p.isCopy() && p.n.subscription.mayMiss(k)) {
 			k.state.Withdraw(b.ops[start:])
 			b.ops = b.ops[:start]
 			err := errFull(p.n, v)

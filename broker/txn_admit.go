@@ -44,7 +44,8 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 		}
 		y.yieldIfDue()
 		x := p.n.topic.newMatch(k, p.n, &p.m, p.from.container)
-		if x.lastSerial = lastSerial; !x.run(k, y) {
+		x.omitAfter(lastSerial)
+		if !x.run(k, y) {
 			return &amqp.Error{Condition: queuelink.Rollback, Description: errStopped.Description}
 		}
 		t.missed = append(t.missed, x.missed...)

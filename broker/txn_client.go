@@ -156,7 +156,8 @@ func (l *inLink) handleClientCommand(k *core, y yielder, id amqp.Serial, payload
 	case t != nil && (t.discharging || t.pendingCommit != nil):
 		l.settleUnaccepted(k, id, false, amqp.StateReleased)
 	case command.Op == queuelink.Commit || command.Op == queuelink.Prepare:
-		if t = k.clients.transaction(k, command.ID); t == nil {
+		t = k.clients.transaction(k, command.ID)
+		if t == nil {
 			l.reject(k, id, false, &amqp.Error{Condition: queuelink.Rollback, Description: "the broker lost contact with the client and rolled the transaction back"})
 			return
 		}

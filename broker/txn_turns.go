@@ -50,7 +50,8 @@ func (t *txn) needsTurns(k *core) bool {
 		}
 		matched, ok := p.n.topic.matchQuickly(k, p.n, &p.m, p.from.container)
 		clear(matched)
-		if k.work++; !ok || p.n.topic.hasEarlierMessages(p.n) {
+		k.work++
+		if !ok || p.n.topic.hasEarlierMessages(p.n) {
 			return true
 		}
 	}
