@@ -84,7 +84,7 @@ func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 		cfg.ID = r.NextIdentity()
 		kept.ID = cfg.ID
 		r.configs.Add(kept.ID, kept.Name, &kept)
-		r.queues.configChanged(&kept, 1)
+		r.configChanged(&kept, 1)
 	})
 	return cfg, err
 }
@@ -99,7 +99,7 @@ func (r *Router) DeleteAddressConfig(id uint64) error {
 		if cfg, ok := r.configs.Remove(id); ok {
 			pattern, _ := address.ParsePattern(cfg.Prefix, cfg.Pattern)
 			r.patterns.Remove(pattern)
-			r.queues.configChanged(cfg, -1)
+			r.configChanged(cfg, -1)
 			err = nil
 		}
 	})

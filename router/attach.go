@@ -59,7 +59,7 @@ func (r *core) handleAttach(l *link, a *amqp.Attach, p gate.Permit) {
 		return
 	}
 	if l.conn.isListLink(a) {
-		r.queues.acceptListLink(l, a)
+		r.lists.accept(l, a)
 		return
 	}
 	if l.conn.isIDLink(a) {
@@ -73,7 +73,7 @@ func (r *core) handleAttach(l *link, a *amqp.Attach, p gate.Permit) {
 	switch {
 	case refusal != nil:
 		r.refuseAttach(l, a, refusal, "")
-	case p.IsTooLong() && !isBrokerLink && (t.Dynamic || r.queues.lookup(p.Name().String()) == nil):
+	case p.IsTooLong() && !isBrokerLink && (t.Dynamic || r.catalog.Lookup(p.Name().String()) == nil):
 		r.refuseAttach(l, a, gate.InvalidAddress(address.ErrTooLong), "")
 	case !l.conn.vouchFor(a, p.Name()):
 		r.refuseAttach(l, a, gate.ErrForeignIdentity, "")
@@ -124,7 +124,7 @@ func (c *Conn) attachPeer() attachPeer {
 // attachEndpoint handles the attach of a link that is neither routed nor between routers.
 func (r *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 	peer := l.conn.attachPeer()
-	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && r.queues.inUse.Load() {
+	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && r.catalog.InUse() {
 		r.attachCoordinator(l, a)
 		return
 	}
@@ -138,7 +138,7 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 	v := r.resolver.resolve(a, p.Name(), &peer)
 	l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a)
 	if l.adoptable {
-		if r.queues.inUse.Load() && r.queues.lookup(p.Name().String()) != nil {
+		if r.catalog.InUse() && r.catalog.Lookup(p.Name().String()) != nil {
 			if err := r.checkStrictTopic(a, p.Name().String()); err != nil {
 				r.refuseAttach(l, a, err, "")
 				return

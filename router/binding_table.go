@@ -48,7 +48,7 @@ func (t *bindingTable) reconcileNames(names []string, bindings ...*queueBinding)
 
 // adoptLinks binds the links that attached to a name before it was known as a queue, and returns their number.
 func (t *bindingTable) adoptLinks(name string) (count int) {
-	q := t.r.queues.lookup(name)
+	q := t.r.catalog.Lookup(name)
 	if q == nil {
 		return 0
 	}
@@ -64,10 +64,10 @@ func (t *bindingTable) adoptLinks(name string) (count int) {
 		}
 	}
 	if q.IsTopic() {
-		t.r.queues.reportBypass(name, links)
+		t.r.reportBypass(name, links)
 	}
 	for _, l := range links {
-		denied := l.lacksDeclared && t.r.queues.isDeclaredBeyond(l.conn, name) // reconcile detaches it
+		denied := l.lacksDeclared && t.r.catalog.IsDeclaredBeyond(catalogConn{l.conn}, name) // reconcile detaches it
 		if !(l.adoptable || denied) || l.binding != nil {
 			continue
 		}

@@ -47,7 +47,7 @@ func (c *brokerCall) limit(err *amqp.Error) {
 
 func (r *core) failUnreachableCalls() {
 	for c, host := range r.calls {
-		if r.queues.route(host) == nil {
+		if !r.catalog.IsOnline(host) {
 			c.fail(errLinkLost)
 		}
 	}

@@ -32,7 +32,7 @@ var errNoTopics = &amqp.Error{Description: "the network has no topics"} // not s
 // asksForUniqueID reports whether a client wants to be the only one with its id, and may be. A client whose policy lacks the id is
 // admitted without it, because Qpid JMS also asks for the ids that it generates.
 func (r *Router) asksForUniqueID(o *amqp.Open, listener *ConnOptions, who gate.Principal) bool {
-	return listener.UniqueClientIDs && r.core.queues.inUse.Load() && clientid.IsDesired(o) && who.MayHoldClientID(o.ContainerID)
+	return listener.UniqueClientIDs && r.core.catalog.InUse() && clientid.IsDesired(o) && who.MayHoldClientID(o.ContainerID)
 }
 
 // claimClientID waits until the client may use its id, or ending returns true, and states the result in ours. It returns the id, which the
@@ -46,7 +46,7 @@ func (r *Router) claimClientID(who gate.Principal, properties amqp.Map, peer cli
 	x := r.core.clientIDs.NewClaim(who, closeExisting, peer, func(refusal *amqp.Error) { verdict <- refusal })
 	r.postCall(func(r *core) {
 		switch {
-		case len(r.queues.names.TopicHosts()) == 0 && !r.queues.names.AwaitsTopic():
+		case len(r.catalog.Lists().TopicHosts()) == 0 && !r.catalog.Lists().AwaitsTopic():
 			verdict <- errNoTopics
 		case invalid != nil:
 			verdict <- invalid
@@ -192,7 +192,7 @@ type idUplink struct {
 // attachIDUplink attaches the link of a claim. It returns nil if there is no route to the host, if that leads back to the connection from,
 // or if the next router is of an earlier release.
 func (r *core) attachIDUplink(host queuelink.Host, claim *queuelink.IDClaim, from *Conn, answer func(*amqp.Error)) (detach func()) {
-	to := r.queues.route(host)
+	to := r.routeTo(host)
 	if to == nil || to == from || !to.remote.Load().takesIDClaims {
 		return nil
 	}

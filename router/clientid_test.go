@@ -53,8 +53,9 @@ func TestClaimsGoOnlyToRoutersThatTakeThem(t *testing.T) {
 			o.Role, cfg.OfferedCapabilities = RoleEdge, amqp.AppendValue(nil, offered)
 		})
 		g.r.callCore(func(r *core) {
-			host := queuelink.NewHost("E", "broker")
-			r.queues.setOrigin(queuelink.Record{Kind: queuelink.Online, Host: host}, recordOrigin{kind: originEdge, conn: next.c}, true)
+			host := queuelink.NewHost(next.c.ContainerID(), "broker")
+			online := queuelink.Record{Kind: queuelink.Online, Host: host}
+			r.catalog.ApplyEdgeUpdate(amqp.List{amqp.List{online.String()}}, catalogConn{next.c})
 			link := r.attachIDUplink(host, &queuelink.IDClaim{Token: "t"}, nil, func(*amqp.Error) {})
 			if want := len(offered) == 2; (link != nil) != want {
 				t.Errorf("with the capabilities %v, a link is attached: %v, want %v", offered, link != nil, want)

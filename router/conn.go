@@ -181,7 +181,7 @@ func (r *Router) openProperties(o *ConnOptions) amqp.Raw {
 		if size := r.directorySize(); size != 0 {
 			m = append(m, amqp.MapEntry{Key: propDirectorySize, Value: size})
 		}
-		if r.core.queues.hasLists.Load() {
+		if r.core.catalog.HasLists() {
 			m = append(m, amqp.MapEntry{Key: capLists, Value: true})
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"qdrouter/internal/directory"
 )
 
 // Core gives package linkroute access to the state that the core owns. Its methods, and those of the values that they return, may
@@ -175,10 +177,13 @@ func (r *core) connOpened(c *Conn) {
 		r.edge.addUplink(c)
 	}
 	if c.o.Broker != "" {
-		r.queues.brokerChanged(c, true)
+		r.catalog.BrokerChanged(c.o.Broker, catalogConn{c}, true)
 	}
 	if c.o.Role.OfRouters() {
-		r.queues.neighbourOpened(c)
+		r.catalog.NeighbourOpened(catalogConn{c})
+		if c.o.Role == RoleInterRouter && r.linkState != nil {
+			r.lists.begin(c, directory.Interior)
+		}
 		r.joinNeighbour(c)
 	}
 	for _, w := range r.open.watchesFor(c) {
@@ -196,14 +201,15 @@ func (r *core) connClosed(c *Conn) {
 	delete(r.open.routers, c)
 	removeFromSet(r.open.connsByLabel, c.Label(), c.o.ID)
 	removeFromSet(r.open.connsByContainer, c.ContainerID(), c.o.ID)
-	r.queues.endExchange(c)
+	if c.o.Role.OfRouters() {
+		r.lists.end(c)
+		r.catalog.NeighbourClosed(catalogConn{c})
+	}
 	if r.edge != nil {
 		r.edge.removeUplink(c)
-	} else if c.o.Role == RoleEdge {
-		r.queues.edgeLost(c)
 	}
 	if c.o.Broker != "" {
-		r.queues.brokerChanged(c, false)
+		r.catalog.BrokerChanged(c.o.Broker, catalogConn{c}, false)
 	}
 	for _, w := range r.open.watchesFor(c) {
 		if _, told := w.notified[c]; told && w.active {

@@ -212,8 +212,8 @@ func (q *diagnosis) noun(a *addressEntry) string { return cmp.Or(q.describe(a).n
 func (q *diagnosis) describe(a *addressEntry) nameStatus {
 	name := a.key.Text()
 	status, ok := q.names[name]
-	if d := &q.r.core.queues; !ok && d.inUse.Load() && d.mayServe(name) {
-		q.r.callCore(func(r *core) { status = r.queues.statusOf(name) })
+	if d := q.r.core.catalog; !ok && d.InUse() && d.MayServe(name) {
+		q.r.callCore(func(r *core) { status = r.statusOf(name) })
 		q.names[name] = status
 	}
 	return status

@@ -115,7 +115,7 @@ func (e *edge) activate() {
 	if e.active().ContainerID() == e.stale.lostRouter { // the same router: it either never died or has restarted, so it has no stale state
 		clear(e.stale.addresses)
 	}
-	r.queues.beginExchange(e.active(), directory.Uplink)
+	r.lists.begin(e.active(), directory.Uplink)
 	e.activatedAt = r.now()
 	e.missingLinks = 0
 	e.relay = e.attachService(ClientSession, amqp.RoleSender, "", "", func(p *serviceLink, a *amqp.Attach) {
@@ -185,7 +185,7 @@ func (e *edge) deactivate() {
 		e.heartbeatTimer.Stop()
 	}
 	e.relay, e.heartbeatLink, e.heartbeatTimer, e.directory = nil, nil, nil, nil
-	e.r.queues.uplinkLost()
+	e.r.catalog.UplinkLost()
 	for a, p := range e.proxies {
 		p.reset()
 		delete(e.proxies, a)

@@ -55,7 +55,7 @@ func (s addressSide) clients() iter.Seq[*link] {
 // needsConfirmation reports whether s has clients, and an address that the interior router decides about.
 func (e *edge) needsConfirmation(s addressSide) bool {
 	text := s.a.key.Text()
-	if e.r.routing == nil || strings.HasPrefix(text, "_") || strings.HasPrefix(text, address.Temporary) || e.r.queues.lookup(text) != nil {
+	if e.r.routing == nil || strings.HasPrefix(text, "_") || strings.HasPrefix(text, address.Temporary) || e.r.catalog.Lookup(text) != nil {
 		return false
 	}
 	for range s.clients() {

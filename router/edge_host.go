@@ -8,6 +8,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/catalog"
 )
 
 // This file has the services that an interior router provides to its edge routers (IR 6). In other respects an edge router is
@@ -89,8 +90,8 @@ type edgeTracker struct {
 	out     *outLink // the tracking link; nil until it is attached
 	pending []*trackedAddress
 
-	records pendingRecords // nil unless the edge router has asked for the queue directory
-	routes  *routeFeed     // nil unless it gets the link routes
+	records catalog.Pending // nil unless the edge router has asked for the queue directory
+	routes  *routeFeed      // nil unless it gets the link routes
 }
 
 // startTracking starts to report the reachability of a, if in is a sender of an edge router.
@@ -245,7 +246,7 @@ func (r *core) handleLookup(q *Request) {
 	c := r.open.all[q.Connection]
 	hasDirectory := c != nil && c.reportedToEdge.records != nil
 	name := address.NameOf(x.address).String()
-	if r.routing != nil && address.CheckSize(name) == nil && !(hasDirectory && r.queues.onlyTemplateRoute(x.sends, name)) {
+	if r.routing != nil && address.CheckSize(name) == nil && !(hasDirectory && r.onlyTemplateRoute(x.sends, name)) {
 		known, served = r.routing.Serves(x.sends, name, r.reachableRouter) // EDGE 2.10
 	}
 	r.answer(q, x.replyTo, x.encodeReply(known, served))

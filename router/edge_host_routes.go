@@ -4,6 +4,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/edgeproto"
 )
 
@@ -78,7 +79,7 @@ func (r *core) sendRoutesToEdge(t *edgeTracker, free int, b *batch) int {
 		for key := range f.pending {
 			delete(f.pending, key)
 			report.states[key] = r.routeState(key)
-			if size += len(key); size > updateSize {
+			if size += len(key); size > catalog.UpdateSize {
 				break
 			}
 		}
@@ -94,7 +95,7 @@ func (r *core) routeState(key address.Key) edgeproto.RouteState {
 	if _, exists := r.routeKeys[key]; !exists {
 		return edgeproto.RouteRemoved
 	}
-	if r.queues.isTemplateRoute(key) {
+	if r.catalog.IsTemplateRoute(key) {
 		return edgeproto.RouteOfTemplate
 	}
 	return edgeproto.RouteExists

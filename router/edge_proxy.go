@@ -143,7 +143,7 @@ func (l *proxyLink) perform(s edgeproto.Action) {
 
 // leavesSeenMessages reports whether the proxy's link has unsettled deliveries that consumers took along when they moved to a queue.
 func (p *addressProxy) leavesSeenMessages(l *Link) bool {
-	if l.in == nil || p.e.directory == nil || p.e.r.queues.lookup(p.a.key.Text()) == nil {
+	if l.in == nil || p.e.directory == nil || p.e.r.catalog.Lookup(p.a.key.Text()) == nil {
 		return false
 	}
 	defer l.conn.lock().unlock()

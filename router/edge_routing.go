@@ -57,8 +57,8 @@ func (x edgeRouting) Matches(sends bool, name string) (address.Key, bool) {
 // judge returns the verdict of the learned routes, except where this router knows better.
 func (e *edge) judge(q edgeproto.Question) edgeproto.Verdict {
 	v, key := e.learned.Judge(q)
-	switch d := &e.r.queues; {
-	case key != "" && d.isTemplateRoute(key) && (queuelink.IsRouterName(q.Address) || d.lookup(q.Address) != nil):
+	switch d := e.r.catalog; {
+	case key != "" && d.IsTemplateRoute(key) && (queuelink.IsRouterName(q.Address) || d.Lookup(q.Address) != nil):
 		return edgeproto.Plain
 	case v == edgeproto.Routed && e.routes[key] != nil: // it may be this router's own proxy, which is being deleted
 		return edgeproto.WasRouted
@@ -69,7 +69,7 @@ func (e *edge) judge(q edgeproto.Question) edgeproto.Verdict {
 // refusesUnanswered reports whether an attach with the verdict v is refused when no lookup decides it. Transactions on embedded
 // queues need no uplink, so their coordinator stays available.
 func (e *edge) refusesUnanswered(v edgeproto.Verdict, a *amqp.Attach) bool {
-	return v != edgeproto.Unknown && v != edgeproto.Plain && v != edgeproto.WasPlain && (a.Coordinator == nil || !e.r.queues.inUse.Load())
+	return v != edgeproto.Unknown && v != edgeproto.Plain && v != edgeproto.WasPlain && (a.Coordinator == nil || !e.r.catalog.InUse())
 }
 
 // staleRoutePeriod is how long the routes of an earlier uplink are kept. An interior router that has restarted needs time to learn

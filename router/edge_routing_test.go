@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/edgeproto"
 )
 
@@ -38,7 +39,7 @@ func TestRoutesReachOnlyEdgesThatAsk(t *testing.T) {
 // TestEdgeLearnsManyRoutes: a list may need several reports (EDGE 2.11).
 func TestEdgeLearnsManyRoutes(t *testing.T) {
 	s := newSite(t, 1)
-	names := make([]string, updateSize/5)
+	names := make([]string, catalog.UpdateSize/5)
 	s.interiors[0].r.InCore(func(k *Core) {
 		for i := range names {
 			names[i] = RandomName()

@@ -134,7 +134,7 @@ func (r *Router) entryAt(name address.Name) *addressEntry {
 // drops it if there is none.
 func (r *Router) sendVia(to string, name address.Name, msg []byte, only *Conn) {
 	a := r.entryAt(name)
-	mayWait := a == nil || !a.reachable() || r.core.queues.waitingBytes.Load() > 0
+	mayWait := a == nil || !a.reachable() || r.core.waypoints.waitingBytes.Load() > 0
 	if only == nil && mayWait && r.awaitWaypoint(to, name, msg) {
 		return
 	}

@@ -102,8 +102,7 @@ func (r *core) acquireHop(written string, phase int) (*hop, bool) {
 	h := &hop{addr: r.configuredEntry(key), to: []byte(written), phase: byte(phase)}
 	h.addr.refs++
 	h.addr.hops++
-	r.queues.nextHops[h.addr] = struct{}{}
-	r.queues.entryUsed(h.addr)
+	r.waypoints.addNextHop(h.addr)
 	r.updateEdgeProxies(h.addr)
 	return h, true
 }
@@ -112,8 +111,9 @@ func (r *core) acquireHop(written string, phase int) (*hop, bool) {
 func (r *core) releaseHop(h *hop) {
 	if h != nil {
 		h.addr.refs--
-		if h.addr.hops--; h.addr.hops == 0 {
-			delete(r.queues.nextHops, h.addr)
+		h.addr.hops--
+		if h.addr.hops == 0 {
+			r.waypoints.removeNextHop(h.addr)
 		}
 		r.updateEdgeProxies(h.addr)
 		r.dropIfUnused(h.addr)

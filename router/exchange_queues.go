@@ -3,23 +3,11 @@ package router
 import (
 	"sync"
 
-	"qdrouter/address"
 	"qdrouter/amqp"
 )
 
 // A sender takes "accepted" to mean that a queue has stored its message. So the copies that an exchange sends to embedded queues are
 // unsettled, and the sender waits for their outcomes (RT X5a).
-
-// queueAt reports whether an address belongs to an embedded queue or template, and whether it is a queue that should be taking
-// messages now. Any goroutine may call it.
-func (d *queueDirectory) queueAt(key address.Key) (embedded, live bool) {
-	if !d.inUse.Load() || key.Class() != address.Mobile {
-		return false, false
-	}
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	return d.names.Covers(key.Text())
-}
 
 // addQueueLegs appends the destinations of m at a to p.queueLegs, if a is an embedded queue and the sender waits for an outcome.
 // isQueue reports whether both are true, and sent whether a destination was found. It sets p.queueDown if a live queue has none.
@@ -27,7 +15,7 @@ func (p *exchangeWalk) addQueueLegs(m *message, a *addressEntry, f *forwarding) 
 	if p.d == nil {
 		return false, false
 	}
-	isQueue, live := p.r.core.queues.queueAt(a.key)
+	isQueue, live := p.r.core.catalog.QueueAt(a.key)
 	if !isQueue {
 		return false, false
 	}

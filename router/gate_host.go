@@ -107,7 +107,7 @@ func (r *Router) logDeniedLink(o *ConnOptions, vhost string, denials *Denials, p
 
 // checkDeclared returns and logs the denial of a link to a name, or returns nil.
 func (r *core) checkDeclared(l *link, name string) *gate.Denial {
-	if !l.lacksDeclared || !r.queues.isDeclaredBeyond(l.conn, name) {
+	if !l.lacksDeclared || !r.catalog.IsDeclaredBeyond(catalogConn{l.conn}, name) {
 		return nil
 	}
 	d := gate.DenyDeclared(name)

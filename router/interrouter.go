@@ -198,16 +198,16 @@ func (r *core) performAction(a linkstate.Action) {
 		}
 		r.postCall((*core).checkPaths)
 	case linkstate.RemoteAdded:
-		if n := r.nodes[a.Router]; n != nil && !r.queues.learnAddress(address.Key(a.Key), n, true) {
+		if n := r.nodes[a.Router]; n != nil && !r.catalog.LearnAddress(address.Key(a.Key), n, true) {
 			r.mapAddress(address.Key(a.Key), n, a.Hint)
 		}
 	case linkstate.RemoteRemoved:
-		if n := r.nodes[a.Router]; n != nil && !r.queues.learnAddress(address.Key(a.Key), n, false) {
+		if n := r.nodes[a.Router]; n != nil && !r.catalog.LearnAddress(address.Key(a.Key), n, false) {
 			r.unmapAddress(address.Key(a.Key), n)
 		}
 	case linkstate.RemotesFlushed:
 		if n := r.nodes[a.Router]; n != nil {
-			r.queues.originLost(recordOrigin{kind: originNode, node: n})
+			r.catalog.NodeLost(n)
 			for key := range n.mapped {
 				r.unmapAddress(key, n)
 			}

@@ -90,7 +90,7 @@ func (k *invariantCheck) inTable(a *addressEntry) bool { return a != nil && k.ta
 func (k *invariantCheck) checkAddresses() {
 	for key, a := range k.table {
 		k.require(a.key == key && !a.removed.Load(), a, "a table entry must have its key and not be marked as removed")
-		k.require(a.inUse() || k.queues.keepsCounters(a) || k.queues.reconcileDue, a, "an unused entry must leave the table")
+		k.require(a.inUse() || k.waypoints.keepsCounters(a) || !k.catalog.IsSettled(), a, "an unused entry must leave the table")
 		k.require(0 <= a.hops && a.hops <= a.refs, a, "the references must include those of exchanges")
 		if f := a.fallback; f != nil {
 			k.require(k.inTable(f) && f.fallbackFor == a, a, "its fallback must be in the table and refer back to it")

@@ -59,7 +59,7 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 		j := &r.join
 		j.active, j.hasBroker, j.required, j.dialling = true, hasBroker, wait > 0, map[string]bool{}
 		j.isolated = len(connectors) > 0
-		j.remembers, _ = r.queues.names.KnowsOtherBroker()
+		j.remembers, _ = r.catalog.Lists().KnowsOtherBroker()
 		j.ignorant, j.patient = !j.remembers, wait > 0
 		for _, c := range connectors {
 			j.dialling[c] = true
@@ -110,7 +110,7 @@ func (r *Router) AwaitJoin() {
 // directorySize returns the value of propDirectorySize for this router's open.
 func (r *Router) directorySize() int32 {
 	pending := r.core.join.pendingSize.Load()
-	return cmp.Or(max(r.core.queues.size.Load(), pending), pending)
+	return cmp.Or(max(r.core.catalog.Size(), pending), pending)
 }
 
 // joinNeighbour takes what the open of another router says about its directory.
@@ -129,7 +129,7 @@ func (r *core) joinNeighbour(c *Conn) {
 		j.expected, j.remembers = max(j.expected, size), false
 		j.upgraded = j.upgraded || (size > 0 && c.o.Incoming)
 	}
-	if size == sizeAwaited && !r.queues.inUse.Load() && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
+	if size == sizeAwaited && !r.catalog.InUse() && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
 		j.required = true
 	}
 	r.updateJoin()
@@ -144,7 +144,7 @@ func (r *core) updateJoin() {
 	catchingUp := j.ignorant && j.patient && j.upgraded // an older router does not know what lies behind this one
 	informed := false                                   // by a neighbour that would remember the network's names
 	for c := range r.open.routers {
-		x := r.queues.exchanges[c]
+		x := r.lists.byConn[c]
 		informed = informed || (x != nil && c.sponsor() == "")
 		switch _, hasLists := c.remote.Load().properties.Get(capLists); {
 		case c.sponsor() != "" || (c.o.Role == RoleEdge && x == nil): // a restricted edge router and a standby uplink send no lists
@@ -156,7 +156,7 @@ func (r *core) updateJoin() {
 		}
 	}
 	if j.remembers || j.required {
-		if _, online := r.queues.names.KnowsOtherBroker(); online {
+		if _, online := r.catalog.Lists().KnowsOtherBroker(); online {
 			j.remembers, j.required = false, false
 		}
 	}
@@ -166,7 +166,7 @@ func (r *core) updateJoin() {
 	pending := int32(0)
 	if j.expected > j.reached {
 		pending = j.expected
-	} else if catchingUp || j.required || j.remembers || r.queues.awaitsWaypoint() {
+	} else if catchingUp || j.required || j.remembers || r.waypoints.awaitsNextHop() {
 		pending = sizeAwaited
 	}
 	r.setPending(pending)
@@ -183,10 +183,7 @@ func (r *core) setPending(size int32) {
 
 // updateEagerness speeds up the exchange of addresses while new clients wait for the directory, or a broker for its replicas.
 func (r *core) updateEagerness() {
-	eager := r.join.pendingSize.Load() != 0
-	for _, b := range r.queues.hosted {
-		eager = eager || (b.wait != nil && b.wait.awaited != "")
-	}
+	eager := r.join.pendingSize.Load() != 0 || r.catalog.AwaitsReplicas()
 	if r.linkState != nil {
 		r.linkState.SetEager(eager)
 	}
@@ -196,8 +193,8 @@ func (r *core) updateEagerness() {
 // that this router's brokers had before the restart, and may not have any more. A router with a broker therefore settles for the
 // addresses of the routers that it can reach, unless it is configured to wait.
 func (r *core) hasExpectedDirectory() bool {
-	j, d := &r.join, &r.queues
-	return (d.size.Load() >= j.expected || (j.hasBroker && !j.required)) && r.hasHeardFromAll()
+	j, d := &r.join, r.catalog
+	return (d.Size() >= j.expected || (j.hasBroker && !j.required)) && r.hasHeardFromAll()
 }
 
 // hasHeardFromAll reports whether the addresses of all reachable routers have arrived. For an edge router, they come from its
@@ -218,7 +215,7 @@ func (r *core) hasHeardFromAll() bool {
 func (r *core) abandonJoin(limit time.Duration) {
 	j := &r.join
 	missing := ""
-	switch size := r.queues.size.Load(); {
+	switch size := r.catalog.Size(); {
 	case j.expected > j.reached && size < j.expected:
 		missing = fmt.Sprintf("this router knows %d of the network's %d queues and topics", size, j.expected)
 	case j.required:

@@ -55,10 +55,13 @@ func (r *core) stopHoldingSubscribers() {
 // releaseSubscribers handles the attaches that need not be held any longer.
 func (r *core) releaseSubscribers() {
 	for b := range r.join.held {
-		if r.join.holdsSubscribers && r.queues.lookup(b.name) == nil {
+		if r.join.holdsSubscribers && r.catalog.Lookup(b.name) == nil {
 			continue
 		}
 		delete(r.join.held, b)
 		b.attachAgain()
 	}
 }
+
+// noteStateFile records whether the router has loaded a state file.
+func (j *joinState) noteStateFile(loaded bool) { j.hasFile = loaded }

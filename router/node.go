@@ -103,7 +103,7 @@ func (r *core) setNodeRoute(n *node, rt *nodeRoute) {
 		n.reachedAt = r.now()
 	}
 	r.noteReachability(n)
-	r.queues.reachabilityChanged(n)
+	r.catalog.ReachabilityChanged(n)
 	r.publishAddress(n.addr)
 	for _, a := range r.floodAddresses {
 		r.publishAddress(a)
@@ -137,7 +137,7 @@ func (r *core) removeNode(id string) {
 		return
 	}
 	delete(r.nodes, id)
-	r.queues.originLost(recordOrigin{kind: originNode, node: n})
+	r.catalog.NodeLost(n)
 	r.publishNodes()
 	n.route.Store(noRoute)
 	for _, a := range append(r.floodAddresses[:len(r.floodAddresses):len(r.floodAddresses)], n.addr) {

@@ -140,7 +140,7 @@ func (s *outboxSink) Settle(k *outbox.Message, outcome amqp.Raw) {
 // useShards tells a sender's buffer the shards of q, which serves its name.
 func (b *queueBinding) useShards(q *directory.Name) {
 	if b.kept != nil {
-		shards := b.r.queues.names.Shards(q)
+		shards := b.r.catalog.Lists().Shards(q)
 		defer b.client.conn.lock().unlock()
 		b.kept.UseShards(shards)
 	}

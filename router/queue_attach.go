@@ -195,7 +195,7 @@ func (r *core) checkStrictTopic(a *amqp.Attach, name string) *amqp.Error {
 	if !r.opts.StrictTopics || a.Role != amqp.RoleReceiver || a.Source == nil || !queuelink.NamesTopic(a.Source) {
 		return nil
 	}
-	if _, _, declared := queuelink.SplitDeclared(name); declared || queuelink.IsRouterName(name) || r.queues.lookup(name).IsTopic() {
+	if _, _, declared := queuelink.SplitDeclared(name); declared || queuelink.IsRouterName(name) || r.catalog.Lookup(name).IsTopic() {
 		return nil
 	}
 	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(

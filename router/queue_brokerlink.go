@@ -13,6 +13,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/gate"
 )
 
@@ -98,13 +99,13 @@ func (l *link) isBrokerLink() bool {
 // passed to linkFailed.
 func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	r := b.r
-	to, cost := r.queues.routeAndCost(host, b.name)
+	to, cost := r.routeAndCost(host, b.name)
 	if to == nil {
 		b.linkFailed(errNoRoute)
 		return
 	}
 	x := &brokerLink{host: host, queue: b.name, cost: cost, entry: b.entry, binding: b}
-	x.creates = to.o.Broker != "" && isTemporaryNode(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
+	x.creates = to.o.Broker != "" && catalog.IsTemporary(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
 	if b.Kind != bindstate.Relay {
 		b.nameInAttach(x, a)
 	}
@@ -179,7 +180,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	x.up, b.backoff = true, 0
 	b.refusedSince = time.Time{}
 	b.setStolen(false)
-	x.store, x.list = queuelink.ParseStore(a.Properties), b.r.queues.names.ListAt(x.host)
+	x.store, x.list = queuelink.ParseStore(a.Properties), b.r.catalog.Lists().ListAt(x.host)
 	b.wasResumable, b.lapsed = x.store.ID != "", x.store.ID == ""
 	b.hadSeveral = b.hadSeveral || slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up && y != x })
 	x.canResume.Store(b.wasResumable)

@@ -70,11 +70,11 @@ func (b *queueBinding) passFull() {
 // has space. links are the binding's shardLinks.
 func (x *brokerLink) passOthersFull(links []*brokerLink) {
 	b := x.binding
-	q := b.r.queues.lookup(b.name)
-	if q == nil || b.r.queues.isShared(q) { // the binding is about to close
+	q := b.r.catalog.Lookup(b.name)
+	if q == nil || b.r.catalog.IsShared(q) { // the binding is about to close
 		return
 	}
-	hosts := b.r.queues.onlineHosts(q, b.name, true)
+	hosts := b.r.catalog.OnlineHosts(q, b.name, true)
 	i := slices.IndexFunc(hosts, func(host queuelink.Host) bool {
 		return host != x.host && !slices.ContainsFunc(links, func(y *brokerLink) bool { return y.host == host && y.full.Load() })
 	})

@@ -8,6 +8,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/outbox"
 )
 
@@ -52,15 +53,15 @@ func (b *queueBinding) startFlushing() bool {
 
 // continueFlushing keeps a broker link to each online host. resend ends the binding after the last message.
 func (b *queueBinding) continueFlushing() {
-	d := &b.r.queues
+	d := b.r.catalog
 	q, _ := b.observe()
-	if q == nil || (len(q.Holders) > 0 && (d.isShared(q) || q.OtherKind() != nil)) {
+	if q == nil || (len(q.Holders) > 0 && (d.IsShared(q) || q.OtherKind() != nil)) {
 		b.finishClose()
 		return
 	}
 	var hosts []queuelink.Host
 	if len(q.Holders) > 0 {
-		b.Topic, b.Template, hosts = q.IsTopic(), q.Template, d.onlineHosts(q, b.name, true)
+		b.Topic, b.Template, hosts = q.IsTopic(), q.Template, d.OnlineHosts(q, b.name, true)
 		b.useShards(q)
 	}
 	if b.endLinksExcept(hosts); b.flushing {
@@ -176,21 +177,21 @@ func (b *queueBinding) continueLeaving() {
 		b.continueFlushing()
 		return
 	}
-	d := &b.r.queues
-	q := d.lookup(b.name)
+	d := b.r.catalog
+	q := d.Lookup(b.name)
 	var hosts []queuelink.Host
 	if b.Kind == bindstate.Creator {
-		hosts = d.hostsInPlaceOf(b.host)
+		hosts = d.HostsInPlaceOf(b.host)
 	} else if q != nil {
-		hosts = d.onlineHosts(q, b.name, false)
+		hosts = d.OnlineHosts(q, b.name, false)
 	}
 	for _, k := range slices.Clone(b.unconfirmed) {
-		if err := d.failureOfHost(k.x.host, hosts); err != nil {
+		if err := d.FailureOfHost(k.x.host, hosts); err != nil {
 			k.end(err)
 		}
 	}
 	for _, x := range slices.Clone(b.links) {
-		if err := d.failureOfHost(x.host, hosts); err != nil {
+		if err := d.FailureOfHost(x.host, hosts); err != nil {
 			x.abandon(err)
 		}
 	}
@@ -212,7 +213,7 @@ func (b *queueBinding) continueLeaving() {
 		return
 	}
 	// Outcomes wait for as long as their broker is offline. Such bindings do not accumulate, because it delivers nothing meanwhile.
-	b.limitLeaving(isTemporaryNode(b.name) || q.Offline(false) == nil)
+	b.limitLeaving(catalog.IsTemporary(b.name) || q.Offline(false) == nil)
 	b.attachTo(unvisited)
 }
 

@@ -60,7 +60,7 @@ func (b *queueBinding) awaitsHost() bool {
 
 // hasBrokerBesides reports whether the binding uses a broker that is not online at one of the selected hosts.
 func (b *queueBinding) hasBrokerBesides(selected func(queuelink.Host) bool) bool {
-	q := b.r.queues.lookup(b.name)
+	q := b.r.catalog.Lookup(b.name)
 	return q != nil && !directory.AllOnlineAt(q.AsKind(b.Topic).Used(b.isSender()), selected)
 }
 

@@ -54,11 +54,11 @@ func (b *queueBinding) reconcile() {
 // observe returns what serves the binding's name, which may be nil, and the facts for a decision. If the name has two kinds, a binding
 // that knows its own gets only the brokers of that one.
 func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
-	d := &b.r.queues
+	d := b.r.catalog
 	if b.Kind == bindstate.Relay {
-		return nil, bindstate.Facts{Unreachable: d.route(b.host) == nil}
+		return nil, bindstate.Facts{Unreachable: !d.IsOnline(b.host)}
 	}
-	if q = d.lookup(b.name); b.fed && q != nil && q.Template {
+	if q = d.Lookup(b.name); b.fed && q != nil && q.Template {
 		q = nil // the template would replace a deleted subscription by a topic without publishers
 	}
 	switch {
@@ -77,9 +77,9 @@ func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 		f.Listing = bindstate.Queue
 	}
 	if q != nil && !q.Template {
-		b.fed = b.fed || (!q.IsTopic() && d.hasTopicOf(b.name))
+		b.fed = b.fed || (!q.IsTopic() && d.HasTopicOf(b.name))
 	}
-	f.Shared = q != nil && len(q.Holders) > 0 && d.isShared(q)
+	f.Shared = q != nil && len(q.Holders) > 0 && d.IsShared(q)
 	if q == nil || f.Shared {
 		v, ordinary := b.ordinaryAddress()
 		f.Unbalanced, f.Selective = ordinary && v.dist != Balanced, b.isSelective()
@@ -132,7 +132,7 @@ func (b *queueBinding) useHosts(q *directory.Name) {
 		b.reconcileSubscriber(q)
 	} else {
 		b.useShards(q)
-		b.useBrokerLinks(b.r.queues.onlineHosts(q, b.name, b.isSender()))
+		b.useBrokerLinks(b.r.catalog.OnlineHosts(q, b.name, b.isSender()))
 	}
 }
 
@@ -157,24 +157,12 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 // endLinksExcept ends the broker links to all other hosts: at once if the host is gone, and otherwise when they are idle.
 func (b *queueBinding) endLinksExcept(hosts []queuelink.Host) {
 	for _, x := range slices.Clone(b.links) {
-		if err := b.r.queues.failureOfHost(x.host, hosts); err != nil {
+		if err := b.r.catalog.FailureOfHost(x.host, hosts); err != nil {
 			x.abandon(err)
 		} else if !slices.Contains(hosts, x.host) {
 			x.retire()
 		}
 	}
-}
-
-// failureOfHost returns why a link to host will get no more answers, or nil. online has the hosts that serve its name now.
-func (d *queueDirectory) failureOfHost(host queuelink.Host, online []queuelink.Host) *amqp.Error {
-	switch {
-	case d.route(host) == nil:
-		return &amqp.Error{Condition: errLinkLost.Condition, Description: host.String() + " is unreachable"}
-	case slices.Contains(online, host):
-	case slices.ContainsFunc(d.names.FellowMembers(host), func(h queuelink.Host) bool { return slices.Contains(online, h) }):
-		return &amqp.Error{Condition: errLinkLost.Condition, Description: host.String() + " is no longer the leader"}
-	}
-	return nil
 }
 
 // attachTo attaches a broker link to each of the hosts that has none, unless a retry is pending. A host that has come online ends that

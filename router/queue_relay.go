@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/gate"
 )
 
@@ -14,7 +15,7 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queuelin
 	b := r.newBinding(bindstate.Relay, l, p.Name())
 	to.Queue = b.name
 	l.binding, b.host, b.pendingAttach = b, to.Host, a.Clone()
-	if next, _ := r.queues.routeAndCost(to.Host, to.Queue); next == nil || next == l.conn {
+	if next, _ := r.routeAndCost(to.Host, to.Queue); next == nil || next == l.conn {
 		b.fail(errNoRoute)
 		return
 	}
@@ -22,7 +23,7 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queuelin
 		b.fail(queuelink.NotOwner(to.Queue))
 		return
 	}
-	b.relaysCreator = l.in != nil && isTemporaryNode(to.Queue) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
+	b.relaysCreator = l.in != nil && catalog.IsTemporary(to.Queue) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
 	if l.in != nil {
 		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
 		if to.Claimant != "" {                          // claims are no client's message; the broker's memory limits them
@@ -34,7 +35,7 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queuelin
 	} else {
 		b.requested = queueSourceOptions(b.pendingAttach.Source)
 	}
-	if q := r.queues.lookup(to.Queue); q != nil {
+	if q := r.catalog.Lookup(to.Queue); q != nil {
 		b.Template = q.Template
 	}
 	b.leaveWaypoint()

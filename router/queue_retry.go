@@ -8,6 +8,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/clientid"
 	"qdrouter/router/internal/gate"
 )
@@ -49,7 +50,7 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 func (b *queueBinding) survives(err *amqp.Error) bool {
 	switch err.Condition {
 	case amqp.ErrCondResourceDeleted:
-		if isTemporaryNode(b.name) {
+		if catalog.IsTemporary(b.name) {
 			return b.awaitsLocalCreator()
 		}
 		return !b.Template && !b.isSubscriber() // another attach would create the queue again
@@ -58,7 +59,7 @@ func (b *queueBinding) survives(err *amqp.Error) bool {
 	case amqp.ErrCondStolen:
 		return !queuelink.IsTakenOver(err) || b.outlastsTakeover()
 	case amqp.ErrCondNotFound: // after an outage, the creator of a temporary node needs time to create it again
-		return isTemporaryNode(b.name) && time.Since(b.refusedSince) < timing.RetryPatience && (b.hadOutage || b.hasLocalCreator())
+		return catalog.IsTemporary(b.name) && time.Since(b.refusedSince) < timing.RetryPatience && (b.hadOutage || b.hasLocalCreator())
 	}
 	return queuelink.IsOutage(err)
 }

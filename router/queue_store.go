@@ -7,7 +7,7 @@ func (x *brokerLink) hasStoreOf(lost *brokerLink) bool {
 	if x.host == lost.host {
 		return storeid.Related(x.store.ID, lost.store.ID)
 	}
-	return x.store.ID != "" && x.store.ID == lost.store.ID && !x.binding.r.queues.names.AreCopies(x.list, lost.list)
+	return x.store.ID != "" && x.store.ID == lost.store.ID && !x.binding.r.catalog.Lists().AreCopies(x.list, lost.list)
 }
 
 // hasMessagesOf reports whether x's queue has the messages of a lost link under the same numbers: it is the same queue, or a replica.

@@ -13,7 +13,7 @@ import (
 // more, and the address is available.
 func (b *queueBinding) ordinaryAddress() (v attachDecision, ok bool) {
 	r := b.r
-	if b.Kind == bindstate.Relay || b.Template || r.queues.mayServe(b.name) {
+	if b.Kind == bindstate.Relay || b.Template || r.catalog.MayServe(b.name) {
 		return v, false
 	}
 	cfg := r.configFor(b.name)
@@ -54,20 +54,6 @@ func (b *queueBinding) releaseEntry() {
 		b.entry = nil
 		a.refs--
 		b.r.dropIfUnused(a)
-	}
-}
-
-// keepsCounters reports whether an unused entry stays in the table, because it has counted the clients' messages of a listed queue or topic.
-func (d *queueDirectory) keepsCounters(a *addressEntry) bool {
-	return (a.Ingress.Load() > 0 || a.Egress.Load() > 0) && d.isNamed(a)
-}
-
-// dropCounters removes the entries that keepsCounters no longer keeps.
-func (d *queueDirectory) dropCounters(name string) {
-	for phase := byte('0'); phase <= '9'; phase++ {
-		if a := d.r.table[address.MobileKey(phase, name)]; a != nil {
-			d.r.dropIfUnused(a)
-		}
 	}
 }
 

@@ -203,7 +203,7 @@ func (t *routedTarget) open(r *core, to *Conn, a *amqp.Attach) *amqp.Error {
 // isMessageRouted reports whether anonymous messages to a name stay in the address table although a link route may match it.
 func (r *core) isMessageRouted(name address.Name) bool {
 	key, ok := r.home.KeyOf(name, '0')
-	return !ok || isDynamic(key) || r.isWaypoint(key.Text()) || r.queues.lookup(name.String()) != nil
+	return !ok || isDynamic(key) || r.isWaypoint(key.Text()) || r.catalog.Lookup(name.String()) != nil
 }
 
 // closeRoutedTargets closes the targets of a link that has ended.

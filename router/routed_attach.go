@@ -94,7 +94,7 @@ func (r *core) queryRoute(c *Conn, a *amqp.Attach, name address.Name, said Said)
 	near := q.Attach
 	q.Attach, q.Uplink = nil, nil
 	if d != nil && d.Conn != nil && !d.Conn.principal().MayServeRoute(a, name) {
-		r.queues.noteEdgeFailure(d.Conn, LinkRefused, "the edge router's link route is ignored for an address that its policy does not allow", name.String())
+		catalogConn{d.Conn}.NoteFailure(LinkRefused, "the edge router's link route is ignored for an address that its policy does not allow", name.String())
 		return nil, a
 	}
 	return d, near
@@ -138,21 +138,6 @@ func refusalOfAttach(err error) *amqp.Error {
 
 func (x *linkChain) farSession(s *lockedConn) (*session, error) {
 	return s.routedSession(x.near.link.sess)
-}
-
-// skipsTemplateRoute reports whether the link route that matches an attach is a template's, and is not for that link. Such a route serves
-// only the clients of routers without a directory.
-func (r *core) skipsTemplateRoute(l *link, a *amqp.Attach, p gate.Permit) bool {
-	name := p.Name().String()
-	switch {
-	case !r.queues.names.HasTemplateRoutes():
-		return false
-	case a.Coordinator != nil:
-		return l.conn.servesClients() && r.queues.matchesTemplateRoute(true, l.conn.remote.Load().tenant.Full(queuelink.Coordinator))
-	case p.NotFound() != nil, queuelink.IsRouterName(name):
-		return r.queues.matchesTemplateRoute(l.in != nil, name)
-	}
-	return (isQueueClient(l, a) || l.isEdgeProxy()) && r.queues.onlyTemplateRoute(l.in != nil, name)
 }
 
 // routedCopies is the memory that a routed link needs in addition to its near half, counted in links: the far half, and the

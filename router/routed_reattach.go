@@ -168,7 +168,7 @@ func (r *core) movesToQueue(l *link) bool {
 	} else {
 		a = l.out.addr
 	}
-	return a != nil && (l.adoptable || l.conn.reportedToEdge.records != nil) && r.queues.onlyTemplateRoute(l.in != nil, a.key.Text())
+	return a != nil && (l.adoptable || l.conn.reportedToEdge.records != nil) && r.onlyTemplateRoute(l.in != nil, a.key.Text())
 }
 
 // detachStrayLinks detaches client links that have no counterpart, after the interior router has found that a link route now covers

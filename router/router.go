@@ -13,6 +13,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
+	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/clientid"
 	"qdrouter/router/internal/merge"
 	"qdrouter/router/linkstate"
@@ -35,7 +36,6 @@ type Router struct {
 	autoLinks        atomic.Uint64 // number of autolinks, except those of queues
 	hadCoordinator   atomic.Bool   // the network has had a link route to an external coordinator
 	hadLinkRoute     atomic.Bool   // a link route has had a destination
-	queueAutoLinks   atomic.Int64  // number of the autolinks of queues, derived or not
 	consumerOutcomes consumerOutcomes
 	traceAll         atomic.Bool
 	limitedLinks     atomic.Int32            // open links with rateLimited
@@ -45,6 +45,8 @@ type Router struct {
 
 	tableMu sync.RWMutex // guards table; the core alone writes
 	table   map[address.Key]*addressEntry
+
+	catalogMu sync.RWMutex // see catalog.Config.Lock
 
 	configMu sync.RWMutex // guards configs and patterns; the core alone writes
 	configs  Roster[*AddressConfig]
@@ -117,8 +119,10 @@ type core struct {
 	routeKeys      map[address.Key]struct{} // the link routes that an interior router reports to its edge routers
 	query          LinkQuery
 	strays         strayScan
-	edge           *edge // nil unless this is an edge router
-	queues         queueDirectory
+	edge           *edge            // nil unless this is an edge router
+	catalog        *catalog.Catalog // set once; other goroutines may call the methods that say so
+	lists          listExchanges
+	waypoints      waypoints
 	queueBindings  bindingTable
 	calls          map[*brokerCall]queuelink.Host // those that fail when their host becomes unreachable
 	stopsBrokers   bool                           // the router and its brokers are about to stop
@@ -157,9 +161,11 @@ func New(o Options) *Router {
 	r.core.resolver = attachResolver{home: r.home, defaultDist: o.DefaultDistribution, config: r.configFor, newName: RandomName}
 	r.core.open.init()
 	r.core.queueBindings, r.core.calls = newBindingTable(&r.core), map[*brokerCall]queuelink.Host{}
-	r.core.queues.init(&r.core)
+	r.core.catalog = newCatalog(&r.core)
+	r.core.lists = listExchanges{r: &r.core, byConn: map[*Conn]*listExchange{}}
+	r.core.waypoints = newWaypoints(&r.core)
 	r.core.clientIDs = clientid.New(o.ID, idHost{coreHost{&r.core}})
-	r.core.merges = merge.New(mergeHost{coreHost{&r.core}}, &r.core.queues)
+	r.core.merges = merge.New(mergeHost{coreHost{&r.core}}, r.core.catalog)
 	r.queue.wake = make(chan struct{}, 1)
 	r.shards = newShards(r)
 	r.timers.init(r)

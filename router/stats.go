@@ -124,7 +124,7 @@ func (r *Router) Stats() RouterStats {
 		l.conn.unlock()
 	}
 	s.LinkCount = uint64(len(links))
-	s.AutoLinkCount = r.autoLinks.Load() + uint64(r.queueAutoLinks.Load())
+	s.AutoLinkCount = r.autoLinks.Load() + uint64(r.core.catalog.AutoLinks())
 	r.consumerOutcomes.addTo(&s)
 	r.tableMu.RLock()
 	s.AddrCount = uint64(len(r.table))

@@ -146,7 +146,7 @@ func (a *addressEntry) inUse() bool {
 
 // dropIfUnused removes an entry that nothing refers to any more, and then its fallback entry if that is unused too (RT F7).
 func (r *core) dropIfUnused(a *addressEntry) {
-	if a.inUse() || a.removed.Load() || r.queues.keepsCounters(a) {
+	if a.inUse() || a.removed.Load() || r.waypoints.keepsCounters(a) {
 		return
 	}
 	a.removed.Store(true)
@@ -184,7 +184,7 @@ func (r *core) storeForwarding(a *addressEntry) {
 		}
 	}
 	a.fwd.Store(f)
-	r.queues.destinationsChanged(a)
+	r.waypoints.destinationsChanged(a)
 }
 
 // publishAddress calls storeForwarding and updates the edge routers that track a. If a has become reachable, it resumes its senders
@@ -211,7 +211,7 @@ func (r *core) resumeIfReachable(a *addressEntry, was bool) {
 	if was || !a.reachable() {
 		return
 	}
-	if r.queues.delaysWaypoint(a) {
+	if r.waypoints.delays(a) {
 		r.after(joinDelay, func() { r.resumeSenders(a) })
 		return
 	}
@@ -227,7 +227,7 @@ func (r *core) resumeSenders(a *addressEntry) {
 	if !a.deliverable() { // no longer deliverable
 		return
 	}
-	if _, changed := r.queues.changed[a.key.Text()]; changed { // the senders may be about to move to a queue, and would lose the credit again
+	if r.catalog.IsTouched(a.key.Text()) { // the senders may be about to move to a queue, and would lose the credit again
 		r.postCall(func(r *core) { r.resumeSenders(a) })
 		return
 	}
@@ -251,8 +251,8 @@ func (r *core) bindProducer(s *lockedConn, in *inLink, a *addressEntry) {
 	in.up, in.bound = true, true
 	in.addr.Store(a)
 	r.addProducer(a, in)
-	r.queues.linkBound(&in.link, a)
-	awaitsWaypoint := in.fallback && r.queues.isNamed(a) // the fallback does not take its messages meanwhile
+	r.waypoints.linkBound(&in.link, a)
+	awaitsWaypoint := in.fallback && r.catalog.IsNamed(a.key) // the fallback does not take its messages meanwhile
 	if (a.deliverable() && !awaitsWaypoint) || a.exchange != nil || !a.waitIfUnreachable(in) {
 		s.returnCredit(in, in.capacity)
 	} else {
@@ -282,7 +282,7 @@ func (r *core) bindConsumer(s *lockedConn, out *outLink, a *addressEntry) {
 		s.answerDrain(out, r.now())
 	}
 	s.unlock()
-	r.queues.linkBound(&out.link, a)
+	r.waypoints.linkBound(&out.link, a)
 	if a.tracking.senders != nil {
 		r.updateTracking(a)
 	}

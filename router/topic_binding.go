@@ -2,7 +2,6 @@ package router
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/gate"
 )
 
@@ -56,13 +56,13 @@ func (b *queueBinding) isDurableSubscriber() bool {
 // hasSubscribedAt reports whether the link has had its subscription at a host, or at the one whose place that has taken. Any other is of a
 // broker that has joined the topic since.
 func (b *queueBinding) hasSubscribedAt(host queuelink.Host) bool {
-	return b.subscribed && (slices.Contains(b.subscribedAt, host) || len(b.r.queues.lookupTopic(b.name).Used(false)) == 1)
+	return b.subscribed && (slices.Contains(b.subscribedAt, host) || len(b.r.catalog.LookupTopic(b.name).Used(false)) == 1)
 }
 
 // reconcileSubscriber binds a receiver to the online hosts of its topic. Its attach waits for the broker that gets the publishes. For a
 // durable subscriber, findExisting runs first.
 func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
-	hosts := b.r.queues.onlineHosts(q, b.name, false)
+	hosts := b.r.catalog.OnlineHosts(q, b.name, false)
 	if q.Hidden != nil { // it is about to list the topic, and a non-durable subscription would end with its link
 		hosts = append(hosts, slices.DeleteFunc(slices.Clone(q.Hidden.Online), func(h queuelink.Host) bool {
 			return !b.hasLinkTo(h) || slices.Contains(hosts, h)
@@ -85,28 +85,20 @@ func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
 	}
 }
 
-// lookupTopic returns the brokers at which a name is a topic, which may be none.
-func (d *queueDirectory) lookupTopic(name string) *directory.Name {
-	if q := d.lookup(name); q != nil {
-		return q.AsKind(true)
-	}
-	return &directory.Name{}
-}
-
 // lacksBroker reports whether a subscriber's attach must wait for a broker to which it has no link: the one that gets the publishes or,
 // for a new durable subscription, any broker of the topic (QUEUE 7.3).
 func (b *queueBinding) lacksBroker() bool {
 	needsAll := b.subscribing != nil && !b.subscribing.existed
-	return b.pendingAttach != nil && !directory.AllOnlineAt(b.r.queues.lookupTopic(b.name).Used(!needsAll), b.hasLinkTo)
+	return b.pendingAttach != nil && !directory.AllOnlineAt(b.r.catalog.LookupTopic(b.name).Used(!needsAll), b.hasLinkTo)
 }
 
 // hasPrimaryBesides reports whether the link is a subscriber of a declared topic whose publishes go to another host. It then outlasts the
 // deletion of the topic at this one.
 func (b *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
-	if !b.isSubscriber() || b.Template || isTemporaryNode(b.name) {
+	if !b.isSubscriber() || b.Template || catalog.IsTemporary(b.name) {
 		return false
 	}
-	primary := b.r.queues.lookupTopic(b.name).Used(true)
+	primary := b.r.catalog.LookupTopic(b.name).Used(true)
 	return len(primary) > 0 && primary[0].Host != host && !slices.Contains(primary[0].Online, host)
 }
 
@@ -119,7 +111,7 @@ func (b *queueBinding) revealsForbiddenTopic(answer *amqp.Attach) bool {
 
 // resumesSubscription reports whether an attach asks for a durable subscription by its name alone.
 func (c *Conn) resumesSubscription(a *amqp.Attach) bool {
-	return a.Role == amqp.RoleReceiver && a.Source == nil && c.servesClients() && c.r.core.queues.inUse.Load()
+	return a.Role == amqp.RoleReceiver && a.Source == nil && c.servesClients() && c.r.core.catalog.InUse()
 }
 
 var errNoSubscription = &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the link has no source, and no durable subscription has its name"}
@@ -131,10 +123,10 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach, p gate.Permit) {
 	b := r.newClientBinding(bindstate.Resumer, l, a, gate.Permit{})
 	b.Topic, b.foundAt = true, map[queuelink.Host]string{}
 	b.requested = queuelink.ResumingSource(a)
-	names := r.queues.names
+	names := r.catalog.Lists()
 	moves := names.Moves()
 	b.searchBrokers(names.TopicHosts(), queuelink.AnyTopic, func(answers brokerAnswers, _ []queuelink.Host) {
-		found, err := answers.source(&r.queues), answers.failure()
+		found, err := answers.source(r.catalog), answers.failure()
 		if found == nil && err == nil && (slices.ContainsFunc(names.TopicHosts(), answers.lacks) || names.AwaitsTopic() || names.Moves() != moves) {
 			err = errSubscriptionUnavailable
 		}
@@ -147,7 +139,7 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach, p gate.Permit) {
 		case !l.conn.principal().MayReceiveFrom(found):
 			b.fail(gate.ErrUnauthorized)
 		default:
-			if err := answers.checkResume(&r.queues, found); err != nil {
+			if err := answers.checkResume(r.catalog, found); err != nil {
 				b.fail(err)
 				return
 			}
@@ -184,14 +176,14 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 	if b == nil || b.isClosed() || b.pendingAttach != nil || !b.isDurableSubscriber() {
 		return false
 	}
-	topics := sameTopic(r.queues.lookupTopic(b.name).Hosts(false), b.name)
+	topics := sameTopic(r.catalog.LookupTopic(b.name).Hosts(false), b.name)
 	for _, x := range b.links { // the topic's template may be gone
 		topics[x.host] = b.name
 	}
-	incomplete := r.queues.mayUndoUnsubscribe(b.name)
+	incomplete := r.catalog.MayUndoUnsubscribe(b.name)
 	for host, name := range b.foundAt { // it may have moved from another topic while that was offline
 		if name != b.name {
-			topics[host], incomplete = name, incomplete || r.queues.mayUndoUnsubscribe(name)
+			topics[host], incomplete = name, incomplete || r.catalog.MayUndoUnsubscribe(name)
 		}
 	}
 	r.unbindLink(l, "Link detached", nil)
@@ -212,34 +204,5 @@ func (r *core) unsubscribeOnClose(l *link) bool {
 	return true
 }
 
-// hidesSubscriptions reports whether a topic may have subscriptions that no request can reach now.
-func (d *queueDirectory) hidesSubscriptions(topic string) bool {
-	return d.lookupTopic(topic).IsIncomplete() || d.names.IsSwitchingOver(topic)
-}
-
-// mayUndoUnsubscribe reports whether a subscription to a topic could return if it were ended now.
-func (d *queueDirectory) mayUndoUnsubscribe(topic string) bool {
-	return d.hidesSubscriptions(topic) || d.names.IsMergingPromotedSite(d.lookupTopic(topic))
-}
-
 var errNeverConnected = &amqp.Error{Condition: queuelink.Unavailable, Description: "no subscription was ended: " +
 	"this router has not connected to its network yet, and does not know whether the address is a topic"}
-
-// reportBypass logs and records the messages that links received from an ordinary address before it was known as a topic (QUEUE 2.11).
-func (d *queueDirectory) reportBypass(name string, links []*link) {
-	var delivered uint64
-	for _, l := range links {
-		if l.out != nil && l.adoptable && l.binding == nil {
-			l.conn.lock()
-			delivered += l.out.counts.Deliveries
-			l.conn.unlock()
-		}
-	}
-	if delivered == 0 {
-		return
-	}
-	reason := fmt.Sprintf("this router delivered messages directly before it knew the topic (count: %d), so the other subscriptions lack them. "+
-		"Unless the topic is new, give this router a stateDir, or an address section with brokered: yes", delivered)
-	d.r.logf("ROUTER_CORE", Warning, "Topic %q bypassed: %s", name, reason)
-	d.r.NoteFailure(Failure{What: TopicBypassed, Address: name, Reason: reason})
-}

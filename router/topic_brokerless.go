@@ -36,7 +36,7 @@ func ignoredRequests(s *amqp.Source) (list []string) {
 // refusalWithoutTopic returns why a source that needs a topic cannot attach to an ordinary address, or nil (QUEUE 7.9). A network
 // without brokers refuses none.
 func (r *core) refusalWithoutTopic(s *amqp.Source, key address.Key) *amqp.Error {
-	if !r.queues.inUse.Load() {
+	if !r.catalog.InUse() {
 		return nil
 	}
 	if queuelink.WantsDeclared(key.Text(), s) && r.namesSubscription(key.Text()) {
@@ -66,7 +66,7 @@ func (r *core) refusalWithoutTopic(s *amqp.Source, key address.Key) *amqp.Error 
 
 // mayHaveUnknownTopic reports whether an address is a waypoint at a router that has yet to connect to its network for the first time.
 func (r *core) mayHaveUnknownTopic(at *addressEntry) bool {
-	if !r.join.isolated || r.queues.inUse.Load() || at.key.Class() != address.Mobile {
+	if !r.join.isolated || r.catalog.InUse() || at.key.Class() != address.Mobile {
 		return false
 	}
 	cfg := r.configFor(at.key.Text())
@@ -76,7 +76,7 @@ func (r *core) mayHaveUnknownTopic(at *addressEntry) bool {
 // keepsNoTerminus reports whether the answer to a client's attach at an ordinary address must state no durability. Where no broker
 // can be meant, the request is echoed as by 1.19.
 func (r *core) keepsNoTerminus(l *link, at *addressEntry) bool {
-	return at.dist == Multicast || at.exchange != nil || (l.out != nil && (r.queues.inUse.Load() || r.mayHaveUnknownTopic(at)))
+	return at.dist == Multicast || at.exchange != nil || (l.out != nil && (r.catalog.InUse() || r.mayHaveUnknownTopic(at)))
 }
 
 // noteBrokerless records the ignored requests of a client's link at an address, and states the properties of a dynamic node in the reply.
@@ -135,7 +135,7 @@ var brokerCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{
 // for them. It reports whether the client may now expect delayed delivery.
 func (c *lockedConn) offerBrokerCapabilities(o *amqp.Open) (delays bool) {
 	delays = o.DesiredCapabilities.HasSymbol(queuelink.DelayedDelivery)
-	if c.o.Role != RoleNormal || !c.r.core.queues.inUse.Load() || !(delays || o.DesiredCapabilities.HasSymbol(queuelink.SharedSubscriptions)) {
+	if c.o.Role != RoleNormal || !c.r.core.catalog.InUse() || !(delays || o.DesiredCapabilities.HasSymbol(queuelink.SharedSubscriptions)) {
 		return false
 	}
 	cfg := c.eng.Config()
@@ -162,3 +162,27 @@ func asksForDelay(annotations amqp.Raw) bool {
 }
 
 var rejectDelayed = rejection(amqp.ErrCondNotImplemented, "delayed delivery needs an embedded queue or topic, and the message's address is neither")
+
+// namesSubscription reports whether an address has the form TOPIC::NAME for a known topic, and is not configured as anything else.
+func (r *core) namesSubscription(name string) bool {
+	return r.catalog.HasTopicOf(name) && r.configFor(name) == nil
+}
+
+// reportBypass logs and records the messages that links received from an ordinary address before it was known as a topic (QUEUE 2.11).
+func (r *core) reportBypass(name string, links []*link) {
+	var delivered uint64
+	for _, l := range links {
+		if l.out != nil && l.adoptable && l.binding == nil {
+			l.conn.lock()
+			delivered += l.out.counts.Deliveries
+			l.conn.unlock()
+		}
+	}
+	if delivered == 0 {
+		return
+	}
+	reason := fmt.Sprintf("this router delivered messages directly before it knew the topic (count: %d), so the other subscriptions lack them. "+
+		"Unless the topic is new, give this router a stateDir, or an address section with brokered: yes", delivered)
+	r.logf("ROUTER_CORE", Warning, "Topic %q bypassed: %s", name, reason)
+	r.NoteFailure(Failure{What: TopicBypassed, Address: name, Reason: reason})
+}

@@ -51,7 +51,7 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 		return
 	}
 	b.searchStale = false
-	b.searchBrokers(append(b.r.queues.names.TopicHosts(), hosts...), b.name, func(answers brokerAnswers, outsiders []queuelink.Host) {
+	b.searchBrokers(append(b.r.catalog.Lists().TopicHosts(), hosts...), b.name, func(answers brokerAnswers, outsiders []queuelink.Host) {
 		b.planSubscription(&pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}, outsiders: outsiders}, hosts, answers)
 	})
 }
@@ -60,7 +60,7 @@ func (b *queueBinding) findExisting(hosts []queuelink.Host) {
 // not receive from a topic that was found, or if a copy of that subscription would outlast its end. Any other failure is only logged, so
 // that an outage of one broker does not keep subscribers from the others.
 func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelink.Host, answers brokerAnswers) {
-	d, err := &b.r.queues, answers.failure()
+	d, err := b.r.catalog, answers.failure()
 	if refusesReplacement(err) {
 		b.fail(err)
 		return
@@ -92,7 +92,7 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 			p.replaced[host] = topicOf(answer.found)
 		}
 	}
-	topic := d.lookupTopic(b.name)
+	topic := d.LookupTopic(b.name)
 	p.existed = slices.ContainsFunc(p.present, func(host queuelink.Host) bool {
 		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
 	})
@@ -113,11 +113,11 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 // keeps a host from that search, it asks again for any topic of that host at which others have found one. outsiders are the restricted edge
 // routers' hosts that may not have topic.
 func (b *queueBinding) searchBrokers(hosts []queuelink.Host, topic string, done func(answers brokerAnswers, outsiders []queuelink.Host)) {
-	d, find := &b.r.queues, b.client.topicClient(b.requested, queuelink.Find)
+	d, find := b.r.catalog, b.client.topicClient(b.requested, queuelink.Find)
 	b.askAndWait(find, sameTopic(hosts, topic), func(answers brokerAnswers) {
 		var outsiders []queuelink.Host
 		for host, answer := range answers {
-			if topic != queuelink.AnyTopic && answer.failedWith(errNoRoute) && d.isOutsider(host, topic) {
+			if topic != queuelink.AnyTopic && answer.failedWith(errNoRoute) && d.IsOutsider(host, topic) {
 				outsiders = append(outsiders, host)
 				delete(answers, host)
 			}
@@ -127,7 +127,7 @@ func (b *queueBinding) searchBrokers(hosts []queuelink.Host, topic string, done 
 			if answer.found == nil || topicOf(answer.found) == topic {
 				continue
 			}
-			for _, host := range d.lookupTopic(topicOf(answer.found)).Hosts(false) {
+			for _, host := range d.LookupTopic(topicOf(answer.found)).Hosts(false) {
 				if slices.Contains(outsiders, host) || answers[host].failedWith(gate.ErrUnauthorized) {
 					again[host] = topicOf(answer.found)
 				}
@@ -243,7 +243,7 @@ func (b *queueBinding) warnOfRemainder(err *amqp.Error) {
 func (b *queueBinding) endReplaced(p *pendingSubscription) {
 	next := maps.Clone(p.replaced)
 	maps.DeleteFunc(next, func(host queuelink.Host, topic string) bool {
-		return slices.ContainsFunc(b.r.queues.lookupTopic(topic).Used(true), func(h *directory.Holder) bool { return h.IsAt(host) })
+		return slices.ContainsFunc(b.r.catalog.LookupTopic(topic).Used(true), func(h *directory.Holder) bool { return h.IsAt(host) })
 	})
 	if len(next) == 0 {
 		maps.Copy(next, p.replaced)
@@ -285,7 +285,7 @@ func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
 			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at one of the topic's hosts: %s",
 				b.client.conn.o.ID, b.subscriptionName(), b.name, left.Description)
 		}
-		if answers.source(&b.r.queues) != nil {
+		if answers.source(b.r.catalog) != nil {
 			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at a broker of an earlier "+
 				"release: unsubscribe it if no client uses it", b.client.conn.o.ID, b.subscriptionName(), b.name)
 		}

@@ -12,6 +12,7 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/catalog"
 )
 
 // This file asks brokers about a durable subscription, and evaluates their answers (QUEUE 7.4).
@@ -51,15 +52,15 @@ func topicOf(found *amqp.Source) string { return address.Plain(found.Address.V) 
 
 // source returns a source that one of the brokers has found, or nil. It prefers that of a primary, which has decided what the subscription
 // gets, and of those one that is not at a restricted edge router.
-func (answers brokerAnswers) source(d *queueDirectory) (found *amqp.Source) {
+func (answers brokerAnswers) source(d *catalog.Catalog) (found *amqp.Source) {
 	best := -1
 	for _, host := range slices.Sorted(maps.Keys(answers)) {
 		s, rank := answers[host].found, 0
 		if s == nil {
 			continue
 		}
-		if primary := d.lookupTopic(topicOf(s)).Used(true); len(primary) > 0 && slices.Contains(primary[0].Online, host) {
-			if rank = 2; d.names.IsSponsored(host) {
+		if primary := d.LookupTopic(topicOf(s)).Used(true); len(primary) > 0 && slices.Contains(primary[0].Online, host) {
+			if rank = 2; d.Lists().IsSponsored(host) {
 				rank = 1
 			}
 		}
@@ -72,8 +73,8 @@ func (answers brokerAnswers) source(d *queueDirectory) (found *amqp.Source) {
 
 // checkResume returns why an attach with a source that was found could replace a better subscription of its name, or nil. The primary
 // of its topic must have answered. If that lacks the subscription, all the other brokers must have answered alike.
-func (answers brokerAnswers) checkResume(d *queueDirectory, found *amqp.Source) *amqp.Error {
-	for _, primary := range d.lookupTopic(topicOf(found)).Used(true) {
+func (answers brokerAnswers) checkResume(d *catalog.Catalog, found *amqp.Source) *amqp.Error {
+	for _, primary := range d.LookupTopic(topicOf(found)).Used(true) {
 		if !answers.cover([]*directory.Holder{primary}) {
 			return errSubscriptionUnavailable
 		}
@@ -107,8 +108,8 @@ func (answers brokerAnswers) cover(brokers []*directory.Holder) bool {
 }
 
 // coverTopic is cover for all brokers that may have subscriptions to a topic.
-func (answers brokerAnswers) coverTopic(d *queueDirectory, topic string) bool {
-	return !d.hidesSubscriptions(topic) && answers.cover(d.lookupTopic(topic).Used(false))
+func (answers brokerAnswers) coverTopic(d *catalog.Catalog, topic string) bool {
+	return !d.HidesSubscriptions(topic) && answers.cover(d.LookupTopic(topic).Used(false))
 }
 
 // failure returns one of the errors, or nil. A refusal takes precedence over an outage. A host that cannot be reached is
@@ -169,7 +170,7 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(client.conn.quotaUser())}
 		x.attach.Properties = client.withSubscriber(x.attach.Properties, topic, x.host)
 		x.done = func(s *amqp.Source, err *amqp.Error) {
-			hidden := s != nil && r.queues.isOutsider(host, topicOf(s))
+			hidden := s != nil && r.catalog.IsOutsider(host, topicOf(s))
 			if (err != nil && err.Condition == amqp.ErrCondNotFound) || hidden {
 				s, err = nil, nil
 			}
@@ -187,18 +188,10 @@ func markAsInspection(s *amqp.Source) {
 	s.Capabilities = amqp.AppendValue(nil, append(s.Capabilities.Symbols(), queuelink.Inspect))
 }
 
-// isOutsider reports whether a host is at a restricted edge router, and is not one of a topic's brokers. It has no say in the subscriptions
-// to that topic.
-func (d *queueDirectory) isOutsider(host queuelink.Host, topic string) bool {
-	return d.names.IsSponsored(host) && !slices.ContainsFunc(d.lookupTopic(topic).Holders, func(h directory.Holder) bool {
-		return h.IsAt(host)
-	})
-}
-
 // send attaches the request's link to the broker and starts the timeout. If there is no route or the attach fails, it calls x.done
 // at once.
 func (x *brokerRequest) send() {
-	to, _ := x.r.queues.routeAndCost(x.host, x.topic)
+	to, _ := x.r.routeAndCost(x.host, x.topic)
 	if x.binding != "" {
 		named := x.r.nameBinding(x.binding)
 		named.Follows = x.r.queueBindings.closingAt(queuelink.Address{Host: x.host, Queue: x.topic})

@@ -23,15 +23,12 @@ func (h *creatorWait) restart() {
 	h.expired, h.timeout = false, nil
 }
 
-// expectsHost reports whether a broker that creates temporary nodes is worth waiting for. Another router's broker shows only while it is
-// online whether it creates them.
+// expectsHost reports whether a broker that creates temporary nodes is worth waiting for.
 func (t *bindingTable) expectsHost() bool {
 	if t.creators.expired {
 		return false
 	}
-	online, offline := t.r.queues.names.CountRemoteBrokers()
-	remote := !t.r.queues.waypointsOnly && (offline > 0 || (online == 0 && t.r.queues.brokered.Load() > 0))
-	return t.creators.hadHost || len(t.r.queues.hosted) > 0 || remote
+	return t.creators.hadHost || t.r.catalog.ExpectsTemporaryHost()
 }
 
 // holdCreator leaves an attach unanswered if a host is expected, and reports whether it has.
@@ -49,7 +46,7 @@ func (t *bindingTable) holdCreator(l *link, a *amqp.Attach, p gate.Permit) bool 
 // reviewCreators releases the links if a host is online or none is expected, and otherwise limits their wait.
 func (t *bindingTable) reviewCreators() {
 	switch h := &t.creators; {
-	case t.r.queues.nearestHost() != "":
+	case t.r.catalog.NearestHost() != "":
 		h.hadHost = true
 		h.restart()
 		t.releaseCreators()

@@ -27,7 +27,7 @@ func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.
 // refusalOfWildcard returns why a subscriber's pending attach must not create a subscription, or nil. A broker of an earlier release would
 // take a wildcard for the name of one topic.
 func (b *queueBinding) refusalOfWildcard() *amqp.Error {
-	if b.pendingAttach == nil || !b.Template || !queuelink.IsWildcard(b.name) || !b.r.queues.lookupTopic(b.name).HasOlderBroker() {
+	if b.pendingAttach == nil || !b.Template || !queuelink.IsWildcard(b.name) || !b.r.catalog.LookupTopic(b.name).HasOlderBroker() {
 		return nil
 	}
 	return queuelink.WildcardNeedsUpgrade(b.name)

@@ -100,8 +100,8 @@ func (t *transaction) Warnf(format string, args ...any) {
 
 func (t *transaction) HostsOf(queue string) []queuelink.Host {
 	r := t.coordinator.r
-	if q := r.queues.lookup(queue); q != nil {
-		return r.queues.onlineHosts(q, queue, false)
+	if q := r.catalog.Lookup(queue); q != nil {
+		return r.catalog.OnlineHosts(q, queue, false)
 	}
 	return nil
 }
@@ -110,7 +110,7 @@ func (t *transaction) Dial(at queuelink.Address, control *txn.Control) txn.Link 
 	r := t.coordinator.r
 	call := &brokerCall{attached: control.Attached, settled: control.Answer, failed: control.Fail}
 	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(at.String())}}
-	if call.start(r, r.queues.route(at.Host), t.coordinator.link.sess, a) != nil {
+	if call.start(r, r.routeTo(at.Host), t.coordinator.link.sess, a) != nil {
 		return nil
 	}
 	call.watch(at.Host)

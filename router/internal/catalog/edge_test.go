@@ -1,4 +1,4 @@
-package router
+package catalog
 
 import (
 	"testing"
@@ -11,7 +11,7 @@ func TestAHostCreatesTemporaryNodesBeforeItIsOnline(t *testing.T) {
 	host := queuelink.NewHost("R", "store")
 	temporaries, online := queuelink.Record{Kind: queuelink.Temporaries, Host: host}, queuelink.Record{Kind: queuelink.Online, Host: host}
 	for range 100 { // the order of a map is random
-		due := pendingRecords{online: {}, temporaries: {}}
+		due := Pending{online: {}, temporaries: {}}
 		if taken, _ := due.takeUpdate(func(queuelink.Record) bool { return true }); len(taken) != 2 || taken[0] != temporaries {
 			t.Fatalf("the records are sent as %v", taken)
 		}

@@ -1,4 +1,4 @@
-package router
+package catalog
 
 import (
 	"maps"
@@ -15,7 +15,7 @@ import (
 // [directory.Directory.BypassedSubscriptions] under bypassedKey.
 type topicSurvey struct {
 	latest  map[string][]directory.Key
-	settled map[string][]directory.Key // those of the latest two surveys; protected by queueDirectory.mu
+	settled map[string][]directory.Key // those of the latest two surveys; protected by Catalog.mu
 	due     bool
 }
 
@@ -25,13 +25,13 @@ const bypassedKey = "" // no template has this prefix
 const surveyInterval = time.Second
 
 // scheduleSurvey has the survey repeated, and the brokers notified if its result has changed.
-func (d *queueDirectory) scheduleSurvey() {
-	w := &d.survey
-	if w.due || len(d.hosted) == 0 {
+func (c *Catalog) scheduleSurvey() {
+	w := &c.survey
+	if w.due || len(c.hosted) == 0 {
 		return
 	}
 	w.due = true
-	d.r.after(surveyInterval, func() {
+	c.host.After(surveyInterval, func() {
 		latest, settled := map[string][]directory.Key{}, map[string][]directory.Key{}
 		note := func(subject string, found []directory.Key) {
 			before := map[directory.Key]bool{}
@@ -39,37 +39,38 @@ func (d *queueDirectory) scheduleSurvey() {
 				before[key] = true
 			}
 			for _, key := range found {
-				if latest[subject] = append(latest[subject], key); before[key] {
+				latest[subject] = append(latest[subject], key)
+				if before[key] {
 					settled[subject] = append(settled[subject], key)
 				}
 			}
 		}
-		for prefix, keys := range d.names.TopicsBeyond() {
+		for prefix, keys := range c.names.TopicsBeyond() {
 			note(prefix, keys)
 		}
-		note(bypassedKey, d.names.BypassedSubscriptions())
+		note(bypassedKey, c.names.BypassedSubscriptions())
 		if !maps.EqualFunc(settled, w.settled, slices.Equal) {
-			d.mu.Lock()
+			c.mu.Lock()
 			w.settled = settled
-			d.mu.Unlock()
-			for broker := range d.hosted {
-				d.notifyStanding(broker, directory.Key{Template: true})
+			c.mu.Unlock()
+			for broker := range c.hosted {
+				c.host.StandingChanged(broker, directory.Key{Template: true})
 			}
 		}
-		if w.latest, w.due = latest, false; !maps.EqualFunc(settled, latest, slices.Equal) {
-			d.scheduleSurvey()
+		w.latest, w.due = latest, false
+		if !maps.EqualFunc(settled, latest, slices.Equal) {
+			c.scheduleSurvey()
 		}
 	})
 }
 
 // TopicsBeyond returns the topics and topic templates under the template with a prefix whose publishes have been going to another broker
-// than its own for some seconds. It does not wait for the core. The caller must not modify the result.
-func (r *Router) TopicsBeyond(prefix string) []directory.Key {
-	d := &r.core.queues
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	return d.survey.settled[prefix]
+// than its own for some seconds. Any goroutine may call it. The caller must not modify the result.
+func (c *Catalog) TopicsBeyond(prefix string) []directory.Key {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.survey.settled[prefix]
 }
 
-// BypassedSubscriptions is [Router.TopicsBeyond] for the declared subscriptions whose topic's publishes go to a broker that lacks them.
-func (r *Router) BypassedSubscriptions() []directory.Key { return r.TopicsBeyond(bypassedKey) }
+// BypassedSubscriptions is [Catalog.TopicsBeyond] for the declared subscriptions whose topic's publishes go to a broker that lacks them.
+func (c *Catalog) BypassedSubscriptions() []directory.Key { return c.TopicsBeyond(bypassedKey) }

@@ -1,0 +1,152 @@
+package router
+
+import (
+	"cmp"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/directory"
+	"qdrouter/router/internal/gate"
+)
+
+// Neighbouring routers exchange the brokers' lists of names on one link in each direction (QUEUE 2.4). A router attaches its sender when it
+// first has something to say, so a network without brokers has no such links.
+
+// capLists is offered in the open of a router that exchanges lists, and desired by its link. As a property of the open, it says that the
+// router has lists.
+const capLists amqp.Symbol = "qd.queue-lists"
+
+// listCredit is the credit window of such a link. It is small, so that a long list does not delay the routing protocol on a slow network.
+const listCredit = 8
+
+// maxListMessage bounds a message on the link from a peer under a policy, in bytes.
+const maxListMessage = 1 << 20
+
+// A listExchange is the exchange of lists on one connection. The core owns it.
+type listExchange struct {
+	r        *core
+	conn     *Conn
+	peer     *directory.Peer
+	out      *Link // nil until this router has something to say
+	up       bool  // the peer has attached out
+	receives bool  // the peer has attached its sender
+}
+
+func (c *Conn) exchangesLists() bool { return c.remote.Load().lists }
+
+// isListLink reports whether a peer's attach is that of its sender of lists.
+func (c *Conn) isListLink(a *amqp.Attach) bool {
+	return c.o.Role.OfRouters() && a.Role == amqp.RoleSender && a.DesiredCapabilities.HasSymbol(capLists)
+}
+
+// listExchanges has the exchanges by connection. That with another interior router begins at its open, and that with an edge router when
+// its connection becomes active.
+type listExchanges struct {
+	r      *core
+	byConn map[*Conn]*listExchange
+}
+
+func (all *listExchanges) begin(c *Conn, relation directory.Relation) {
+	if r := all.r; c.exchangesLists() && all.byConn[c] == nil && r.open.all[c.o.ID] != nil {
+		all.byConn[c] = &listExchange{r: r, conn: c, peer: r.catalog.BeginExchange(catalogConn{c}, relation)}
+	}
+}
+
+func (all *listExchanges) send() {
+	for _, x := range all.byConn {
+		x.send()
+	}
+}
+
+func (all *listExchanges) end(c *Conn) {
+	if x := all.byConn[c]; x != nil {
+		delete(all.byConn, c)
+		all.r.catalog.EndExchange(x.peer)
+	}
+}
+
+// accept answers the attach of a peer's sender of lists.
+func (all *listExchanges) accept(l *link, a *amqp.Attach) {
+	r, x := all.r, all.byConn[l.conn]
+	if x == nil || x.receives {
+		r.answerAttach(l, a, nil, gate.ErrForbidden)
+		return
+	}
+	x.receives, l.carriesLists, l.in.capacity = true, true, listCredit
+	if l.in.rights != nil { // the policy's limit is for clients' messages
+		l.in.sizeLimit = maxListMessage
+	}
+	// As a multicast address, the inbox takes messages even when memory is short. The reader waits for the core, which bounds them.
+	inbox := &addressEntry{key: address.NewKey(address.Local, string(capLists)), dist: Multicast, priority: -1, pinned: true}
+	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) { r.callCore(func(*core) { x.receive(q.Message) }) }}}
+	r.storeForwarding(inbox)
+	r.answerAttach(l, a, inbox, nil)
+}
+
+func (x *listExchange) receive(msg []byte) {
+	if x.r.lists.byConn[x.conn] != x {
+		return
+	}
+	m, err := amqp.DecodeMessage(msg)
+	if err == nil {
+		body, _ := m.Body.([]byte)
+		err = x.r.catalog.Receive(x.peer, body)
+	}
+	if err != nil {
+		x.fail("its lists of queues cannot be read: " + err.Error())
+	}
+}
+
+// send sends what the peer must be told, as far as there is credit. It first attaches the link, if necessary.
+func (x *listExchange) send() {
+	r := x.r
+	if x.out == nil && x.peer.Speaks() && (r.edge == nil || r.edge.directory != nil) {
+		x.out, _ = (&Core{r}).Attach(x.conn, CoreSession, &amqp.Attach{ // it fails only on a connection that is closing
+			Name: "qdlists." + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{},
+			DesiredCapabilities: amqp.AppendSymbol(nil, capLists),
+		}, x)
+		if x.out != nil {
+			x.out.carriesLists = true
+		}
+	}
+	for x.up && x.peer.HasNext() && r.freeCredit(x.out.out) > 0 {
+		r.sendOwn(x.out.out, (&amqp.Message{BodyKind: amqp.BodyValue, Body: x.peer.Next()}).Append(nil))
+	}
+}
+
+// Attached implements LinkOwner.
+func (x *listExchange) Attached(a *amqp.Attach) {
+	if x.out.isRefusal(a) {
+		return
+	}
+	s := x.conn.lock()
+	x.out.up = !x.out.closed
+	x.out.out.onCredit = func(*core) { x.r.catalog.ScheduleReconcile() }
+	s.unlock()
+	x.up = true
+	x.r.catalog.ScheduleReconcile()
+}
+
+// Detached implements LinkOwner.
+func (x *listExchange) Detached(closed bool, err *amqp.Error) {
+	x.out.Detach(closed, nil)
+	x.fail("it has detached the link for the lists of queues: " + cmp.Or(err, errLinkLost).Description)
+}
+
+// Lost implements LinkOwner.
+func (x *listExchange) Lost(connection bool) {
+	x.up = false
+	if !connection {
+		x.fail("it has ended the session for the lists of queues")
+	}
+}
+
+// fail closes the connection, so that a new one starts the exchange again.
+func (x *listExchange) fail(why string) {
+	c := x.conn
+	x.up = false
+	x.r.lists.end(c)
+	x.r.logf("ROUTER_CORE", Error, "[C%d] Closing the connection to router %s, because %s", c.o.ID, c.ContainerID(), why)
+	c.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "the exchange of the lists of queues has failed"})
+	x.r.after(closeWait, c.wire.Cut)
+}

@@ -1,0 +1,49 @@
+package router
+
+import (
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/gate"
+)
+
+// Routers without a directory (release 7557758 and Qpid Dispatch) reach the queues of a template through link routes. This file keeps the
+// links of other routers from taking those routes.
+
+// A TemplateRouting is a [LinkRouting] that can say which link route an address matches. The link routes of a queue
+// template serve only routers without a directory, and the core needs to tell them from configured ones.
+type TemplateRouting interface {
+	// Matches returns the key of the best link route for the address.
+	Matches(sends bool, address string) (key address.Key, ok bool)
+}
+
+// onlyTemplateRoute reports whether the best link route for a name is that of a queue template, and the directory knows the name or
+// no template covers it. sends says whether the peer is the sender.
+func (r *core) onlyTemplateRoute(sends bool, name string) bool {
+	return r.matchesTemplateRoute(sends, name) && (queuelink.IsRouterName(name) || r.catalog.Lookup(name) != nil)
+}
+
+// matchesTemplateRoute reports whether the best link route for a name is that of a template.
+func (r *core) matchesTemplateRoute(sends bool, name string) bool {
+	routing, ok := r.routing.(TemplateRouting)
+	if !ok || !r.catalog.Lists().HasTemplateRoutes() {
+		return false
+	}
+	key, ok := routing.Matches(sends, name)
+	return ok && r.catalog.IsTemplateRoute(key)
+}
+
+// skipsTemplateRoute reports whether the link route that matches an attach is a template's, and is not for that link. Such a route serves
+// only the clients of routers without a directory.
+func (r *core) skipsTemplateRoute(l *link, a *amqp.Attach, p gate.Permit) bool {
+	name := p.Name().String()
+	switch {
+	case !r.catalog.Lists().HasTemplateRoutes():
+		return false
+	case a.Coordinator != nil:
+		return l.conn.servesClients() && r.matchesTemplateRoute(true, l.conn.remote.Load().tenant.Full(queuelink.Coordinator))
+	case p.NotFound() != nil, queuelink.IsRouterName(name):
+		return r.matchesTemplateRoute(l.in != nil, name)
+	}
+	return (isQueueClient(l, a) || l.isEdgeProxy()) && r.onlyTemplateRoute(l.in != nil, name)
+}

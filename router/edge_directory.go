@@ -1,0 +1,151 @@
+package router
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/catalog"
+)
+
+// An edge router gets the directory's records from its interior router, and reports those of its own brokers (QUEUE 2.3). Both directions
+// use links that every edge router has: changes come down on the address tracking link and go up as requests on the lookup link.
+
+// capDirectory is the link capability with which an edge router asks for the directory, and an interior router offers it.
+const capDirectory amqp.Symbol = "qd.queue-directory"
+
+var directoryCapability = amqp.Raw(amqp.AppendSymbol(nil, capDirectory))
+
+// directoryOpcode marks a request on the lookup link that carries records.
+const directoryOpcode = 2
+
+// offerDirectory marks all directory records as pending for an edge router that has asked for them, and so subscribes it to
+// changes. It sends nothing itself.
+func (r *core) offerDirectory(c *Conn) {
+	c.reportedToEdge.records = r.catalog.RecordsFor(catalogConn{c})
+	r.lists.begin(c, directory.Edge)
+}
+
+// notifyEdgesOfRecord schedules a record to be sent to the edge routers of this interior router.
+func (r *core) notifyEdgesOfRecord(rec queuelink.Record) {
+	if r.edge != nil {
+		return
+	}
+	for c := range r.open.routers {
+		if t := &c.reportedToEdge; t.records != nil && catalog.NeedsRecord(catalogConn{c}, rec) {
+			t.records[rec] = struct{}{}
+			if len(t.records) == 1 {
+				r.postCall(func(r *core) { r.sendTrackingUpdates(t) })
+			}
+		}
+	}
+}
+
+// sendRecordsToEdge sends an edge router its pending records, in at most free messages, and returns how many more messages may be
+// sent.
+func (r *core) sendRecordsToEdge(t *edgeTracker, free int, b *batch) int {
+	for ; free > 0 && len(t.records) > 0; free-- {
+		body := r.catalog.UpdateForEdge(catalogConn{t.out.conn}, t.records)
+		b.sendOwn(t.out, (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil))
+		if len(t.records) == 0 {
+			t.records = catalog.Pending{} // a map keeps the space of its largest size
+		}
+	}
+	return free
+}
+
+// receiveRecords handles a request on the lookup link if it carries an edge router's records, and reports whether it did.
+func (r *core) receiveRecords(q *Request) bool {
+	m, err := amqp.DecodeMessage(q.Message)
+	if err != nil || m.Properties == nil || intProperty(m, "opcode") != directoryOpcode {
+		return false
+	}
+	if c := r.open.all[q.Connection]; c != nil {
+		r.catalog.ApplyEdgeUpdate(m.Body, catalogConn{c})
+	}
+	reply := lookupRequest{replyTo: m.Properties.ReplyTo.V, id: m.Properties.CorrelationID}
+	r.answer(q, reply.replyTo, reply.encodeReply(true, true))
+	return true
+}
+
+// edgeDirectory is an edge router's state for reporting its records on its active connection.
+type edgeDirectory struct {
+	pending  catalog.Pending // nil when the interior router has no directory
+	sending  bool
+	whenSent []func() // called when no record is pending or in flight
+	received bool     // an update has arrived from the interior router
+
+	searchRefused bool // see maySearchAllTopics
+}
+
+// startDirectory handles the interior router's answer on the tracking link. If it offers the directory, this router's advertised
+// records are scheduled to be sent.
+func (e *edge) startDirectory(a *amqp.Attach) {
+	due := e.r.catalog.UplinkAnswered(a.OfferedCapabilities.HasSymbol(capDirectory))
+	if due == nil {
+		return
+	}
+	e.directory = &edgeDirectory{pending: catalog.Pending{}}
+	for rec := range due {
+		e.recordChanged(rec)
+	}
+}
+
+// receiveUpdate applies directory changes from the active interior router.
+func (e *edge) receiveUpdate(body any) {
+	e.r.catalog.ApplyUplinkUpdate(body)
+	if e.directory != nil {
+		e.directory.received = true
+	}
+}
+
+// recordChanged schedules one of this router's records to be sent to the interior router.
+func (e *edge) recordChanged(rec queuelink.Record) {
+	x := e.directory
+	if x == nil {
+		return
+	}
+	x.pending[rec] = struct{}{}
+	if !x.sending {
+		x.sending = true
+		e.r.postCall(func(*core) { e.sendRecords(x) })
+	}
+}
+
+// sendRecords sends the pending records, one request at a time so that they take effect in order. The records of a request that
+// gets no reply are sent again. It stops once x is no longer the current directory.
+func (e *edge) sendRecords(x *edgeDirectory) {
+	x.sending = e.directory == x && len(x.pending) > 0
+	if !x.sending {
+		waiting := x.whenSent
+		x.whenSent = nil
+		for _, f := range waiting {
+			f()
+		}
+		return
+	}
+	taken, body := e.r.catalog.UpdateForUplink(x.pending)
+	e.lookups.call(&rpcCall{timeout: routeRequestTimeout, encode: func(replyTo, id string) []byte {
+		m := amqp.Message{
+			Properties:            &amqp.Properties{ReplyTo: amqp.Some(replyTo), CorrelationID: id},
+			ApplicationProperties: amqp.Map{{Key: "version", Value: uint32(lookupVersion)}, {Key: "opcode", Value: uint32(directoryOpcode)}},
+			BodyKind:              amqp.BodyValue, Body: body,
+		}
+		return m.Append(nil)
+	}, onReply: func(m *amqp.Message) {
+		if m == nil {
+			for _, rec := range taken {
+				x.pending[rec] = struct{}{}
+			}
+		}
+		e.sendRecords(x)
+	}})
+}
+
+// afterRecords calls f once the interior router has this router's records, from which it may write a list. e may be nil.
+func (e *edge) afterRecords(f func()) {
+	if e != nil && e.directory != nil && e.directory.sending {
+		e.directory.whenSent = append(e.directory.whenSent, func() { e.afterRecords(f) })
+		return
+	}
+	f()
+}

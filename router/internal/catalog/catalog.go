@@ -1,0 +1,302 @@
+package catalog
+
+import (
+	"iter"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+)
+
+// A Host is the router. It calls the catalog, and runs its functions, from one goroutine at a time, except where a method says otherwise.
+type Host interface {
+	Runtime
+	Surroundings
+
+	// Advertise tells the other interior routers, or an edge router's interior router, that this router has or no longer has a record.
+	Advertise(rec queuelink.Record, has bool)
+	// RecordChanged reports a record that may have changed for this router's edge routers.
+	RecordChanged(queuelink.Record)
+	// ListsChanged reports that the state file is out of date.
+	ListsChanged()
+	// StandingChanged tells a local broker to review a name. A key without a name stands for all names, or for all templates.
+	StandingChanged(broker string, key directory.Key)
+	// ReplicaWaitChanged reports that the result of [Catalog.AwaitsReplicas] may have changed.
+	ReplicaWaitChanged()
+	// Changed applies the result of a reconciliation to the router's links.
+	Changed(Change)
+}
+
+// A Runtime is the host's clock, queue and log.
+type Runtime interface {
+	// Now returns the time since the router's start, on a clock that does not jump.
+	Now() time.Duration
+	After(wait time.Duration, f func()) (stop func())
+	Post(f func())
+	NewName() string
+	Warnf(format string, args ...any)
+	Noticef(format string, args ...any)
+}
+
+// Surroundings are the catalog's questions to the host. They change nothing.
+type Surroundings interface {
+	// Node returns the interior router with an id, or nil.
+	Node(id string) Node
+	// Uplink returns an edge router's active connection, or nil.
+	Uplink() Conn
+	// Configured returns what the address configuration says about a name. Any goroutine may call it.
+	Configured(name string) (brokered, unavailable bool)
+	// BoundNames returns the names that have clients at this router.
+	BoundNames() iter.Seq[string]
+	// Destinations returns the destinations of a queue's ingress address.
+	Destinations(name string) Destinations
+	// UsesWaypoint reports whether something at this router reaches a queue through the address table.
+	UsesWaypoint(name string) bool
+}
+
+// A Change says which names may be served differently.
+type Change struct {
+	Names map[string]struct{} // belongs to the host
+	All   bool                // so may any name that has a binding, and any host may have become unreachable
+	// MayCover, unless nil, selects the ordinary addresses that may now belong to a broker, although they are not in Names.
+	MayCover func(name string) bool
+}
+
+// Config describes the router.
+type Config struct {
+	Home     address.Home
+	Interior bool
+	Started  time.Time
+	// IsService reports whether the router itself serves a name, whatever a template says.
+	IsService func(name string) bool
+	// Lock is read-locked by the methods that any goroutine may call, and locked while their data changes. The host must not hold it.
+	Lock *sync.RWMutex
+}
+
+// A stopFunc cancels a timer.
+type stopFunc = func()
+
+// A Catalog is one router's knowledge of the network's queues and topics.
+type Catalog struct {
+	host      Host
+	home      address.Home
+	interior  bool
+	isService func(string) bool
+	started   int64 // in Unix milliseconds
+
+	mu    *sync.RWMutex
+	names *directory.Directory
+	stop  stopFunc // of the timer that calls Reconcile at dueAt
+	dueAt int64
+
+	version  atomic.Uint32
+	inUse    atomic.Bool
+	hasLists atomic.Bool
+	brokered atomic.Int32 // the number of address configurations with Brokered
+
+	// waypointsOnly is set at an edge router whose interior router has no directory, and so offers only the queues' waypoints.
+	waypointsOnly bool
+	// mayHaveUnbound is set while links to the catalog's names may be attached to ordinary addresses, although no name has changed.
+	mayHaveUnbound bool
+
+	recordSet
+	hostedBrokers
+	survey        topicSurvey
+	neighbours    map[string]map[Conn]struct{}            // the connections to other routers, by router id
+	confirmations map[string]func(directory.Confirmation) // by wave
+	inferences    map[string]*inference                   // by queue name
+	requested     map[string]struct{}                     // the queues whose waypoints this router asks for
+	restricted    map[Conn]*waypointNeeds                 // those that restricted edge routers ask for
+	changedAt     map[queuelink.Host]time.Duration        // when hosts went offline or came online
+
+	// Pending work for the next call of Reconcile.
+	changed      map[string]struct{}
+	changedAll   bool
+	reconcileDue bool
+}
+
+// New returns an empty catalog.
+func New(h Host, cfg Config) *Catalog {
+	c := &Catalog{
+		host: h, home: cfg.Home, interior: cfg.Interior, started: cfg.Started.UnixMilli(), isService: cfg.IsService, mu: cfg.Lock,
+		recordSet:     newRecordSet(),
+		hostedBrokers: hostedBrokers{hosted: map[string]*hostedBroker{}, standings: map[hostedName]directory.Standing{}},
+		neighbours:    map[string]map[Conn]struct{}{},
+		confirmations: map[string]func(directory.Confirmation){},
+		inferences:    map[string]*inference{},
+		requested:     map[string]struct{}{},
+		restricted:    map[Conn]*waypointNeeds{},
+		changedAt:     map[queuelink.Host]time.Duration{},
+		changed:       map[string]struct{}{},
+	}
+	c.names = directory.New(directory.Config{Router: c.home.ID, Now: c.now, InUse: c.keysInUse, HasOlderNeighbour: c.hasOlderNeighbour})
+	return c
+}
+
+// now returns the time in Unix milliseconds, on a clock that does not jump.
+func (c *Catalog) now() int64 { return c.started + c.host.Now().Milliseconds() }
+
+func (c *Catalog) keysInUse() map[directory.Key]bool {
+	keys := map[directory.Key]bool{}
+	for name := range c.host.BoundNames() {
+		if q := c.names.Resolve(name); q != nil {
+			keys[q.Key] = true
+		}
+	}
+	return keys
+}
+
+// change calls f, which may change the entries of names, and schedules the consequences.
+func (c *Catalog) change(f func()) {
+	c.mu.Lock()
+	f()
+	c.mu.Unlock()
+	c.ScheduleReconcile()
+}
+
+// ScheduleReconcile posts a call of [Catalog.Reconcile], unless one is pending.
+func (c *Catalog) ScheduleReconcile() {
+	if !c.reconcileDue {
+		c.reconcileDue = true
+		c.host.Post(func() { c.Reconcile() })
+	}
+}
+
+// Touch has a name reconciled, because something that the [Surroundings] say about it has changed.
+func (c *Catalog) Touch(name string) {
+	c.changed[name] = struct{}{}
+	c.ScheduleReconcile()
+}
+
+// IsTouched reports whether a name waits for the next reconciliation.
+func (c *Catalog) IsTouched(name string) bool {
+	_, touched := c.changed[name]
+	return touched
+}
+
+// IsSettled reports whether no reconciliation is pending.
+func (c *Catalog) IsSettled() bool { return !c.reconcileDue }
+
+// Reconcile draws the conclusions from all inputs so far, and reports them to the host.
+func (c *Catalog) Reconcile() {
+	c.update()
+	result := Change{Names: c.changed, All: c.changedAll}
+	c.changed, c.changedAll, c.reconcileDue = map[string]struct{}{}, false, false
+	if result.All {
+		for name := range c.inferences {
+			result.Names[name] = struct{}{}
+		}
+		if unbound := c.mayHaveUnbound; unbound || c.names.HasTemplates() {
+			result.MayCover = func(name string) bool { return unbound || !c.names.Lists(directory.Key{Name: name}) }
+		}
+		c.mayHaveUnbound = c.waypointsOnly
+	}
+	for name := range result.Names {
+		c.checkExternal(name)
+		c.checkWaypointUse(name)
+	}
+	c.checkOlderNeighbours()
+	c.host.Changed(result)
+}
+
+// update calls [directory.Directory.Update] until the records that announce lists agree with it, and adds the affected names to c.changed.
+func (c *Catalog) update() {
+	for again := true; again; {
+		for host := range c.changedHosts {
+			c.noteReachable(host, c.IsOnline(host))
+			c.names.SetReachable(host, c.IsOnline(host))
+			c.names.SetStarting(host, c.isStarting(host))
+		}
+		clear(c.changedHosts)
+		c.mu.Lock()
+		changes := c.names.Update()
+		c.mu.Unlock()
+		maps.Copy(c.changed, changes.Names)
+		c.changedAll = c.changedAll || changes.All
+		if changes.AffectNames() {
+			c.version.Add(1)
+			c.updateStandings(&changes)
+			c.scheduleSurvey()
+		}
+		for _, done := range changes.Confirmed {
+			c.confirmed(done)
+		}
+		if changes.Forgotten {
+			c.purgeUnsupported()
+		}
+		if changes.Lists {
+			c.listsChanged()
+		}
+		for _, b := range c.hosted {
+			c.updateReplicaWait(b)
+		}
+		again = changes.Lists || len(c.changedHosts) > 0
+	}
+	if at := c.names.Due(); at != c.dueAt {
+		if c.stop != nil {
+			c.stop()
+		}
+		c.dueAt, c.stop = at, nil
+		if at != 0 {
+			c.stop = c.host.After(time.Duration(at-c.now())*time.Millisecond, func() {
+				c.dueAt = 0
+				c.ScheduleReconcile()
+			})
+		}
+	}
+}
+
+func (c *Catalog) listsChanged() {
+	c.announceHosted()
+	c.announceSponsored()
+	c.hasLists.Store(!c.names.IsEmpty())
+	c.updateInUse()
+	if c.interior {
+		c.setOrigin(capableRecord(c.home.ID), origin{}, c.names.KnowsBroker())
+	}
+	c.host.ListsChanged()
+}
+
+func (c *Catalog) updateInUse() {
+	c.inUse.Store(len(c.hostsOfRouter) > 0 || c.brokered.Load() > 0 || c.names.KnowsBroker())
+}
+
+// CountBrokered handles an address configuration with Brokered that was added, with n 1, or removed, with n -1.
+func (c *Catalog) CountBrokered(n int32) {
+	c.brokered.Add(n)
+	c.updateInUse()
+	c.version.Add(1)
+	c.changedAll, c.mayHaveUnbound = true, true
+	c.ScheduleReconcile()
+}
+
+// Load adds the content of the state file. It must be called before any broker is described.
+func (c *Catalog) Load(file []byte) (err error) {
+	c.change(func() { err = c.names.Load(file) })
+	if !c.home.Edge { // the file may be from when it was one
+		c.names.SetRelayed(false)
+	}
+	return err
+}
+
+// Forget is [directory.Directory.Forget].
+func (c *Catalog) Forget(id directory.ID) (err error) {
+	c.change(func() { err = c.names.Forget(id) })
+	return err
+}
+
+// BrokerName returns the name by which management selects a broker of the network: ROUTER:BROKER.
+func BrokerName(h queuelink.Host) string {
+	router, broker := h.Names()
+	return router + ":" + broker
+}
+
+// ForgetCommand returns the command that forgets a broker.
+func ForgetCommand(h queuelink.Host) string {
+	return safetext.NewCommand("qdmanage", "forget").Option("--name", BrokerName(h)).String()
+}

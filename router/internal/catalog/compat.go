@@ -1,0 +1,158 @@
+package catalog
+
+import (
+	"slices"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+)
+
+// This file has what only older routers need: those of release 86b279d, which have records but exchange no lists, and those of release
+// 7557758 and of Qpid Dispatch, which have no directory.
+
+// hasOlderNeighbour reports whether a router that exchanges no lists is connected.
+func (c *Catalog) hasOlderNeighbour() bool {
+	for _, all := range c.neighbours {
+		for conn := range all {
+			if !conn.ExchangesLists() {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// checkOlderNeighbours asks for all waypoints while a neighbour exchanges no lists: it cannot say which ones it and the routers behind it need.
+func (c *Catalog) checkOlderNeighbours() {
+	c.setOrigin(waypointRecord(""), origin{}, c.inUse.Load() && c.hasOlderNeighbour())
+}
+
+// capableRecord returns the record by which an interior router says that it exchanges lists.
+func capableRecord(router string) queuelink.Record {
+	return queuelink.Record{Kind: queuelink.Capable, Host: queuelink.NewHost(router, "")}
+}
+
+// decidesSharing reports whether an External record from an origin counts as it is. An older router may have inferred it from a stray
+// consumer, so checkExternal weighs it like one.
+func (c *Catalog) decidesSharing(o origin) bool {
+	switch o.kind {
+	case originNode:
+		return c.records[capableRecord(o.node.ID())] != nil
+	case originEdge:
+		return o.conn.ExchangesLists()
+	}
+	return true
+}
+
+// IsTemplateRoute reports whether the link route with a key is that of a template.
+func (c *Catalog) IsTemplateRoute(key address.Key) bool {
+	_, pattern, _ := key.Route()
+	prefix, ok := queuelink.PrefixOf(pattern)
+	return ok && c.names.IsTemplateRoute(prefix)
+}
+
+// SetOlderMembers names the routers without a directory that are members of a local broker's cluster.
+func (c *Catalog) SetOlderMembers(broker string, routers []string) {
+	b := c.hostedBroker(broker)
+	b.olderMembers = routers
+	for key := range b.names {
+		c.changed[key.Name] = struct{}{}
+	}
+	c.ScheduleReconcile()
+}
+
+// isOlderMember reports whether SetOlderMembers has named a router for a broker that has the queue.
+func (c *Catalog) isOlderMember(router, queue string) bool {
+	for _, b := range c.hosted {
+		if _, has := b.names[directory.Key{Name: queue}]; has && slices.Contains(b.olderMembers, router) {
+			return true
+		}
+	}
+	return false
+}
+
+// olderElectionTime is how long a host that has come online counts as newly elected.
+const olderElectionTime = 10 * time.Second
+
+// MayBeOlderLeader reports whether an online host may have just become a cluster's leader. Members of earlier releases do not say to which
+// cluster they belong.
+func (c *Catalog) MayBeOlderLeader(host queuelink.Host) bool {
+	return c.names.IsOfEarlierRelease(host) && c.host.Now()-c.changedAt[host] < olderElectionTime
+}
+
+// Size returns the number of names that have live records, for which an older neighbour waits at its start. Any goroutine may call it.
+func (c *Catalog) Size() int32 { return c.size.Load() }
+
+func (s *recordSet) countLiveName(key directory.Key, live bool) {
+	if live {
+		s.liveNames[key]++
+	} else {
+		s.liveNames[key]--
+	}
+	if s.liveNames[key] == 0 {
+		delete(s.liveNames, key)
+	}
+	s.size.Store(int32(len(s.liveNames)))
+}
+
+const (
+	// staleGrace is the time that a host has to advertise its queues again after it comes back online.
+	staleGrace = 5 * time.Second
+	// staleSweepInterval is how often stale records are compared with the lists.
+	staleSweepInterval = time.Minute
+)
+
+// watchStale purges a host's stale records once it has been reachable for staleGrace without a break.
+func (c *Catalog) watchStale(host queuelink.Host) {
+	stop, hasStale := c.stale[host]
+	switch reachable := c.IsOnline(host); {
+	case hasStale && reachable && stop == nil:
+		c.stale[host] = c.host.After(staleGrace, func() {
+			delete(c.stale, host)
+			c.purge(func(rec queuelink.Record) bool { return rec.Host == host })
+		})
+	case !reachable && stop != nil:
+		stop()
+		c.stale[host] = nil
+	}
+}
+
+// purge removes the stale records that a function selects, and returns the hosts of the others.
+func (c *Catalog) purge(selected func(queuelink.Record) bool) (left map[queuelink.Host]bool) {
+	left = map[queuelink.Host]bool{}
+	for rec, s := range c.records {
+		switch {
+		case !slices.Contains(s.origins, origin{kind: originStale}):
+		case selected(rec):
+			c.setOrigin(rec, origin{kind: originStale}, false)
+		default:
+			left[rec.Host] = true
+		}
+	}
+	return left
+}
+
+// purgeUnsupported removes the stale records about names that no list has any more.
+func (c *Catalog) purgeUnsupported() {
+	if len(c.stale) == 0 {
+		return
+	}
+	left := c.purge(func(rec queuelink.Record) bool { return !c.names.Supports(rec) })
+	for host, stop := range c.stale {
+		if stop == nil && !left[host] {
+			delete(c.stale, host)
+		}
+	}
+}
+
+func (c *Catalog) scheduleStaleSweep() {
+	if c.staleSweep == nil && len(c.stale) > 0 {
+		c.staleSweep = c.host.After(staleSweepInterval, func() {
+			c.staleSweep = nil
+			c.purgeUnsupported()
+			c.scheduleStaleSweep()
+		})
+	}
+}

@@ -1,0 +1,406 @@
+package catalog
+
+import (
+	"iter"
+	"maps"
+	"reflect"
+	"slices"
+	"sync/atomic"
+
+	"qdrouter/address"
+	"qdrouter/internal/base/ordered"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+)
+
+// hostedBrokers holds what this router's own brokers tell the network (QUEUE 2.2).
+type hostedBrokers struct {
+	hosted    map[string]*hostedBroker          // by name
+	standings map[hostedName]directory.Standing // those that are not zero
+	holds     int                               // see HoldRemovals
+	autoLinks atomic.Int64
+}
+
+type hostedName struct {
+	broker string
+	key    directory.Key
+}
+
+// A hostedBroker is the names of one of this router's brokers. The network learns of them once it has a header.
+type hostedBroker struct {
+	directory.Header
+	broker    string // its name
+	described bool
+	states    bool // it states its list; a cluster's follower only advertises records
+	names     map[directory.Key]directory.Entry
+	sorted    ordered.Set[ordered.Pair]                // the names that are not templates, by address.SortKey
+	removals  map[directory.Key]struct{}               // the names that stay until the last hold ends
+	claims    map[directory.Key]struct{}               // the names that have a record of their claim
+	deleted   map[directory.Key]directory.WaypointRows // see DeleteWaypointRow
+	announced queuelink.Record
+	wait      *replicaWait // nil = none
+
+	olderMembers []string // see SetOlderMembers
+}
+
+func (c *Catalog) hostedBroker(name string) *hostedBroker {
+	b := c.hosted[name]
+	if b == nil {
+		b = &hostedBroker{names: map[directory.Key]directory.Entry{}, removals: map[directory.Key]struct{}{}, claims: map[directory.Key]struct{}{}}
+		b.deleted = map[directory.Key]directory.WaypointRows{}
+		b.broker, b.Host = name, queuelink.NewHost(c.home.ID, name)
+		c.hosted[name] = b
+	}
+	return b
+}
+
+// IsDescribed reports whether a local broker has a header.
+func (c *Catalog) IsDescribed(broker string) bool {
+	return c.hosted[broker] != nil && c.hosted[broker].described
+}
+
+// Describe sets the header of a local broker, and advertises all its names in one step. With states false, it is a cluster's follower.
+func (c *Catalog) Describe(broker string, h directory.Header, states bool) {
+	b := c.hostedBroker(broker)
+	h.Host = b.Host
+	if b.described && b.states == states && reflect.DeepEqual(h, b.Header) {
+		return
+	}
+	c.change(func() {
+		if b.states && (!states || h.ID != b.ID) {
+			c.names.Release(b.ID)
+		}
+		if states {
+			c.names.State(h, b.names)
+		}
+	})
+	b.Header, b.states = h, states
+	c.announceClaims(b)
+	if !b.described {
+		b.described = true
+		for key, e := range b.names {
+			c.replaceRecords(b.Host, key, nil, &e)
+		}
+	}
+	c.announceHosted()
+	c.updateInUse()
+}
+
+// announceHosted updates the records that name the lists of this router's brokers.
+func (c *Catalog) announceHosted() {
+	for _, b := range c.hosted {
+		a := directory.Announcement{ID: b.ID}
+		if b.states {
+			a, _ = c.names.Announcement(b.ID)
+		}
+		b.announced = c.announce(b.announced, a, b.Host, origin{})
+	}
+}
+
+// ListName enters a queue, topic or template of one of this router's brokers in the directory, or withdraws it if e is nil.
+func (c *Catalog) ListName(broker string, key directory.Key, e *directory.Entry) {
+	if e != nil || c.hosted[broker] != nil {
+		c.listNames(c.hostedBroker(broker), map[directory.Key]*directory.Entry{key: e})
+	}
+}
+
+// KeepNames withdraws the names of one of this router's brokers that are not in keys.
+func (c *Catalog) KeepNames(broker string, keys map[directory.Key]bool) {
+	b, gone := c.hostedBroker(broker), map[directory.Key]*directory.Entry{}
+	for key := range b.names {
+		if !keys[key] {
+			gone[key] = nil
+		}
+	}
+	c.listNames(b, gone)
+}
+
+// EditName has edit change a name's entry, which starts as a standby if it is not listed. The name is withdrawn unless edit returns true.
+func (c *Catalog) EditName(broker string, key directory.Key, edit func(e *directory.Entry, listed bool) (keep bool)) {
+	b := c.hostedBroker(broker)
+	e, listed := b.names[key]
+	if !listed {
+		e.Role = directory.Standby
+	}
+	next := &e
+	if !edit(next, listed) {
+		next = nil
+	}
+	c.listNames(b, map[directory.Key]*directory.Entry{key: next})
+}
+
+// listNames applies changes to a broker's names in one step. nil withdraws a name.
+func (c *Catalog) listNames(b *hostedBroker, changes map[directory.Key]*directory.Entry) {
+	c.ScheduleReconcile() // first, so that the records of claims are sent with the others
+	for key, e := range changes {
+		delete(b.removals, key)
+		var was *directory.Entry
+		if old, listed := b.names[key]; listed {
+			was = &old
+		}
+		switch {
+		case e != nil:
+			b.names[key] = *e
+			if was == nil && !key.Template {
+				b.sorted.Add(ordered.Pair{SortKey: address.SortKey(key.Name), Value: key.Name})
+			}
+		case c.holds > 0:
+			b.removals[key] = struct{}{}
+			delete(changes, key)
+			continue
+		default:
+			delete(b.names, key)
+			delete(b.deleted, key)
+			if was != nil && !key.Template {
+				b.sorted.Delete(address.SortKey(key.Name))
+			}
+		}
+		standing := c.standings[hostedName{b.broker, key}]
+		c.autoLinks.Add(countAutoLinks(key, e, standing) - countAutoLinks(key, was, standing))
+		if b.described {
+			c.replaceRecords(b.Host, key, was, e)
+		}
+	}
+	if b.states {
+		c.change(func() { c.names.Change(b.ID, changes) })
+	}
+}
+
+// replaceRecords changes the records of a local host from those of one entry to those of another. Either may be nil.
+func (c *Catalog) replaceRecords(host queuelink.Host, key directory.Key, was, is *directory.Entry) {
+	var next []queuelink.Record
+	if is != nil {
+		next = directory.Records(host, key, is)
+	}
+	for _, rec := range next {
+		c.setOrigin(rec, origin{}, true)
+	}
+	if was == nil {
+		return
+	}
+	for _, rec := range slices.Backward(directory.Records(host, key, was)) {
+		c.setOrigin(rec, origin{}, slices.Contains(next, rec))
+	}
+}
+
+// HoldRemovals delays the withdrawal of this router's names until each call has had its [Catalog.ReleaseRemovals].
+func (c *Catalog) HoldRemovals() { c.holds++ }
+
+// ReleaseRemovals ends one hold.
+func (c *Catalog) ReleaseRemovals() {
+	c.holds--
+	for _, b := range c.hosted {
+		gone := map[directory.Key]*directory.Entry{}
+		for key := range b.removals {
+			gone[key] = nil
+		}
+		c.listNames(b, gone)
+	}
+}
+
+// RemoveBroker makes the network forget a broker that was removed from this router.
+func (c *Catalog) RemoveBroker(broker string) {
+	b := c.hostedBroker(broker)
+	delete(c.hosted, broker)
+	for key, e := range b.names {
+		c.replaceRecords(b.Host, key, &e, nil)
+		c.autoLinks.Add(-countAutoLinks(key, &e, c.standings[hostedName{broker, key}]))
+	}
+	maps.DeleteFunc(c.standings, func(n hostedName, _ directory.Standing) bool { return n.broker == broker })
+	for key := range b.claims {
+		c.setOrigin(directory.ClaimRecord(b.Host, key), origin{}, false)
+	}
+	c.announce(b.announced, directory.Announcement{}, b.Host, origin{})
+	if b.states {
+		c.change(func() { c.names.Withdraw(b.ID) })
+	}
+}
+
+// BrokersLoaded reports that the brokers of the configuration have been described. The router forgets its other in-memory brokers, and
+// warns about durable ones that it had before.
+func (c *Catalog) BrokersLoaded() {
+	c.change(c.names.Start)
+	c.Reconcile()
+	for _, known := range c.names.Brokers() {
+		owner, name := known.Host.Names()
+		b := c.hosted[name]
+		gone := b == nil || (b.states && b.ID != known.ID)
+		if owner == c.home.ID && known.Awaited > 0 && gone {
+			c.host.Warnf("The broker %q had another store, or is no longer configured. Clients of %d of its queues and topics wait for "+
+				"it. Check dataDir, or if that store is gone permanently, run: %s", name, known.Awaited, ForgetCommand(known.Host))
+		}
+	}
+}
+
+// AnnounceStop tells the network that this router's in-memory brokers are about to lose their contents, so that no client waits for one
+// while another broker has its topic.
+func (c *Catalog) AnnounceStop() {
+	for _, b := range c.hosted {
+		if h := b.Header; b.states && h.Store == "" {
+			h.Dispensable = true
+			c.Describe(b.broker, h, true)
+		}
+	}
+	c.Reconcile()
+}
+
+// BrokerOf returns one of this router's brokers that has a name, or "".
+func (c *Catalog) BrokerOf(name string) string {
+	for broker, b := range c.hosted {
+		if _, has := b.names[directory.Key{Name: name}]; has {
+			return broker
+		}
+	}
+	return ""
+}
+
+// HostedNames returns at least the queues and topics of this router's brokers that are in an address space.
+func (c *Catalog) HostedNames(space string) (names []string) {
+	for _, b := range c.hosted {
+		for item := range b.sorted.WithPrefix(address.Pattern(space).KeyPrefix()) {
+			names = append(names, item.Value)
+		}
+	}
+	return names
+}
+
+// StandingOf returns what other brokers' lists mean for a name of one of this router's brokers.
+func (c *Catalog) StandingOf(broker string, key directory.Key) (s directory.Standing) {
+	return c.standings[hostedName{broker, key}]
+}
+
+// Shadows is [directory.Directory.Shadows]. Any goroutine may call it.
+func (c *Catalog) Shadows(name, prefix string) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.names.Shadows(name, prefix)
+}
+
+// Shadowing is [directory.Directory.Shadowing] for one of this router's brokers.
+func (c *Catalog) Shadowing(broker string) (keys []directory.Key) {
+	if b := c.hosted[broker]; b != nil && b.states {
+		keys = c.names.Shadowing(b.ID)
+	}
+	return keys
+}
+
+// AddReceipts is [directory.Directory.AddReceipts] for one of this router's brokers.
+func (c *Catalog) AddReceipts(broker string, keys []directory.Key) {
+	if b := c.hosted[broker]; b != nil && b.states {
+		c.change(func() { c.names.AddReceipts(b.ID, keys) })
+	}
+}
+
+// OwnEpoch is [directory.Directory.OwnEpoch]. Any goroutine may call it.
+func (c *Catalog) OwnEpoch(name string) uint32 {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.names.OwnEpoch(name)
+}
+
+// updateStandings updates the records of claims. It calls [Host.StandingChanged] for this router's names whose standing has changed,
+// and for the names that may have begun or ceased to shadow what a template has created. A template without a name stands for all of those.
+func (c *Catalog) updateStandings(changes *directory.Changes) {
+	for broker, b := range c.hosted {
+		check := func(key directory.Key) {
+			var s directory.Standing
+			if b.states {
+				s = c.names.StandingOf(b.ID, key)
+			}
+			name := hostedName{broker, key}
+			if s == c.standings[name] {
+				return
+			}
+			if e, listed := b.names[key]; listed {
+				c.autoLinks.Add(countAutoLinks(key, &e, s) - countAutoLinks(key, &e, c.standings[name]))
+			}
+			c.standings[name] = s
+			if s == (directory.Standing{}) {
+				delete(c.standings, name)
+			}
+			c.host.StandingChanged(broker, key)
+		}
+		templates := changes.Templates
+		for name := range changes.Names {
+			templates = templates || (b.states && c.names.NeedsReceipt(b.ID, directory.Key{Name: name}))
+			check(directory.Key{Name: name})
+			c.announceClaim(b, directory.Key{Name: name})
+			if b.states && c.names.MayShadow(name, b.ID) {
+				c.host.StandingChanged(broker, directory.Key{Name: name})
+			}
+		}
+		if b.states && templates {
+			c.announceClaims(b)
+			c.host.StandingChanged(broker, directory.Key{Template: true})
+		}
+		if !changes.All {
+			continue
+		}
+		if changes.Templates {
+			for key, e := range b.names {
+				if e.Topic {
+					check(key)
+				}
+			}
+		}
+		for key := range c.names.Contested() {
+			check(key)
+		}
+		for name := range c.standings {
+			if name.broker == broker {
+				check(name.key)
+			}
+		}
+	}
+}
+
+// announceClaim updates the record of a local broker's claim to a topic's publishes.
+func (c *Catalog) announceClaim(b *hostedBroker, key directory.Key) {
+	_, announced := b.claims[key]
+	claims := b.states && c.names.Claims(b.ID, key)
+	if claims == announced {
+		return
+	}
+	b.claims[key] = struct{}{}
+	if !claims {
+		delete(b.claims, key)
+	}
+	c.setOrigin(directory.ClaimRecord(b.Host, key), origin{}, claims)
+}
+
+// announceClaims calls announceClaim for all names of a broker.
+func (c *Catalog) announceClaims(b *hostedBroker) {
+	for key := range b.claims {
+		c.announceClaim(b, key)
+	}
+	for key, e := range b.names {
+		if e.Topic {
+			c.announceClaim(b, key)
+		}
+	}
+}
+
+// Merges returns the claims that can end now, each with the name of its broker.
+func (c *Catalog) Merges() iter.Seq2[string, directory.Merge] {
+	return func(yield func(string, directory.Merge) bool) {
+		for name, b := range c.hosted {
+			if !b.states {
+				continue
+			}
+			for m := range c.names.Merges(b.ID) {
+				if !yield(name, m) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// IsDue reports whether a merge is still among Merges.
+func (c *Catalog) IsDue(m directory.Merge) bool { return c.names.IsDue(m) }
+
+// Yield ends the claim of a merge whose subscriptions have been copied.
+func (c *Catalog) Yield(m directory.Merge) {
+	c.change(func() { c.names.Yield(m) })
+	c.changed[m.Name] = struct{}{} // so that the next merge starts, whatever the directory has done
+}

@@ -1,0 +1,305 @@
+package catalog
+
+import (
+	"slices"
+	"sync/atomic"
+
+	"qdrouter/address"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+)
+
+// A recordSet has the records of the queue directory (QUEUE 2.3). Interior routers flood them as mobile addresses, and copy them to and
+// from their edge routers (edge.go). They give the routes to the hosts. Those about names are for routers that exchange no lists.
+type recordSet struct {
+	records map[queuelink.Record]*recordState
+
+	hostsOfRouter    map[string]map[queuelink.Host]struct{} // the hosts of the records of kind Online, by router id
+	temporaryHosts   map[queuelink.Host]struct{}            // the hosts that create temporary nodes
+	movedTemporaries map[string]map[queuelink.Host]struct{} // the hosts of the temporary nodes that were created again elsewhere
+	lastHosts        map[string]*lastHost                   // of those nodes, shortly after their records have gone
+	liveNames        map[directory.Key]int32                // the number of records about each name that are not stale
+	size             atomic.Int32                           // len(liveNames)
+
+	sponsored    map[sponsoredHost]queuelink.Record // the record that announces each one's list
+	namesakes    map[Conn]*namesake
+	stale        map[queuelink.Host]stopFunc // the hosts with stale records; the timer runs while the host is reachable
+	staleSweep   stopFunc
+	changedHosts map[queuelink.Host]struct{} // their reachability may have changed
+}
+
+func newRecordSet() recordSet {
+	return recordSet{
+		records:          map[queuelink.Record]*recordState{},
+		hostsOfRouter:    map[string]map[queuelink.Host]struct{}{},
+		temporaryHosts:   map[queuelink.Host]struct{}{},
+		movedTemporaries: map[string]map[queuelink.Host]struct{}{},
+		lastHosts:        map[string]*lastHost{},
+		liveNames:        map[directory.Key]int32{},
+		sponsored:        map[sponsoredHost]queuelink.Record{},
+		namesakes:        map[Conn]*namesake{},
+		stale:            map[queuelink.Host]stopFunc{},
+		changedHosts:     map[queuelink.Host]struct{}{},
+	}
+}
+
+// A recordState holds the origins from which the directory has a record.
+type recordState struct {
+	origins    []origin
+	advertised bool // to the other interior routers
+}
+
+// An origin is one source of a record.
+type origin struct {
+	kind originKind
+	node Node
+	conn Conn // to the edge router, or to the local broker that is online
+}
+
+// unreachable reports whether the origin is a router to which there is no route.
+func (o origin) unreachable() bool { return o.node != nil && !isReachable(o.node) }
+
+type originKind uint8
+
+const (
+	originLocal    originKind = iota
+	originInferred            // inferred from older routers' advertisements; the other routers infer the same
+	originNode
+	originEdge
+	originUplink
+	// originStale replaces an origin that was lost rather than withdrawn. The record is still passed on, because an older router takes
+	// its removal for the deletion of the queue.
+	originStale
+)
+
+func isLive(o origin) bool { return o.kind != originStale }
+
+func (o origin) sponsor() string {
+	if o.kind != originEdge {
+		return ""
+	}
+	return sponsorOf(o.conn)
+}
+
+// BrokerChanged advertises or withdraws a local broker whose connection has opened or closed.
+func (c *Catalog) BrokerChanged(broker string, conn Conn, open bool) {
+	for _, kind := range []queuelink.Kind{queuelink.Temporaries, queuelink.Online} {
+		c.setOrigin(queuelink.Record{Kind: kind, Host: queuelink.NewHost(c.home.ID, broker)}, origin{conn: conn}, open)
+	}
+}
+
+// NodeLost handles the loss of another interior router's records.
+func (c *Catalog) NodeLost(n Node) { c.originLost(origin{kind: originNode, node: n}) }
+
+// LearnAddress handles an address that another router advertises or withdraws, and reports whether it belongs to the directory.
+// Such an address stays out of the address table.
+func (c *Catalog) LearnAddress(key address.Key, n Node, has bool) bool {
+	if key.Class().LinkRoute() {
+		return queuelink.Reserved(key.Text()) // for routers without a directory
+	}
+	if key.Class() != address.Mobile || !queuelink.IsRecord(key.Text()) {
+		return false
+	}
+	if rec, ok := queuelink.ParseRecord(key.Text()); ok {
+		c.setOrigin(rec, origin{kind: originNode, node: n}, has)
+	}
+	return true
+}
+
+// setOrigin adds one origin of a record if has is set, and withdraws it otherwise.
+func (c *Catalog) setOrigin(rec queuelink.Record, from origin, has bool) {
+	p := directory.Present
+	if !has {
+		p = directory.Withdrawn
+		if owner, _ := rec.Host.Names(); from.kind == originUplink || (from.kind == originNode && from.node.ID() != owner) {
+			p = directory.Removed
+		}
+	}
+	c.changeOrigin(rec, from, p)
+}
+
+// changeOrigin adds or removes one origin of a record. A record exists as long as it has an origin, and a new origin may replace a stale
+// one. A change is advertised, and the affected links are scheduled for reconciliation.
+func (c *Catalog) changeOrigin(rec queuelink.Record, from origin, p directory.Presence) {
+	s, has := c.records[rec], p == directory.Present
+	if known := s != nil && slices.Contains(s.origins, from); known == has {
+		return
+	}
+	if s == nil {
+		s = &recordState{}
+		c.records[rec] = s
+		c.indexRecord(rec, true)
+	}
+	wasLive := slices.ContainsFunc(s.origins, isLive)
+	s.origins = slices.DeleteFunc(s.origins, func(o origin) bool {
+		return o == from || (has && o.kind == originStale && (!s.advertised || from.kind == originEdge))
+	})
+	if has {
+		s.origins = append(s.origins, from)
+	}
+	if len(s.origins) == 0 {
+		delete(c.records, rec)
+		c.indexRecord(rec, false)
+	}
+	key, named := directory.KeyOf(rec)
+	named = named && !IsTemporary(rec.Name)
+	if live := slices.ContainsFunc(s.origins, isLive); named && live != wasLive {
+		c.countLiveName(key, live)
+	}
+	if sponsor := from.sponsor(); isLive(from) && (named || (sponsor != "" && rec.Kind == queuelink.Online)) {
+		if slices.ContainsFunc(s.origins, func(o origin) bool { return isLive(o) && o.sponsor() == sponsor }) {
+			p = directory.Present
+		}
+		c.names.Hear(directory.Source{Host: rec.Host, Sponsor: sponsor}, rec, p)
+	}
+	c.advertise(rec, s)
+	c.recordChanged(rec)
+}
+
+// indexRecord updates the indexes for a record that has appeared, if exists is set, or disappeared.
+func (c *Catalog) indexRecord(rec queuelink.Record, exists bool) {
+	switch {
+	case rec.Kind == queuelink.Online:
+		if router, _ := rec.Host.Names(); exists {
+			addToSet(c.hostsOfRouter, router, rec.Host)
+		} else {
+			removeFromSet(c.hostsOfRouter, router, rec.Host)
+		}
+		c.updateInUse()
+	case (rec.Kind == queuelink.NeedsWaypoint || rec.Kind == queuelink.External) && exists:
+		c.noteWaypointUse(rec.Name)
+	case rec.Kind == queuelink.Serves:
+		c.names.SetAnnounced(rec, exists)
+	case rec.Kind == queuelink.Temporaries && exists:
+		c.temporaryHosts[rec.Host] = struct{}{}
+	case rec.Kind == queuelink.Temporaries:
+		delete(c.temporaryHosts, rec.Host)
+	case rec.Kind != queuelink.Live || !IsTemporary(rec.Name):
+	case exists:
+		addToSet(c.movedTemporaries, rec.Name, rec.Host)
+	default:
+		removeFromSet(c.movedTemporaries, rec.Name, rec.Host)
+		c.noteLastHost(rec.Name, rec.Host)
+	}
+}
+
+// originLost handles the loss of an origin. Its hosts go offline. At an interior router, their records about names become stale.
+func (c *Catalog) originLost(from origin) {
+	for rec, s := range c.records {
+		if !slices.Contains(s.origins, from) {
+			continue
+		}
+		_, named := directory.KeyOf(rec)
+		passedOn := (named && !IsTemporary(rec.Name)) || (rec.Kind == queuelink.Serves && from.kind == originEdge)
+		if passedOn && !c.home.Edge && (len(s.origins) == 1 || from.kind == originEdge) {
+			c.setOrigin(rec, origin{kind: originStale}, true)
+			if _, known := c.stale[rec.Host]; !known {
+				c.stale[rec.Host] = nil
+			}
+		}
+		c.changeOrigin(rec, from, directory.Lost)
+	}
+	for host := range c.stale {
+		c.watchStale(host)
+	}
+	c.scheduleStaleSweep()
+}
+
+// ReachabilityChanged reviews the hosts that n advertises as online or starting, after n has become reachable or unreachable.
+func (c *Catalog) ReachabilityChanged(n Node) {
+	if isReachable(n) {
+		for conn := range c.neighbours[n.ID()] {
+			c.checkNamesake(conn)
+		}
+	}
+	for rec, s := range c.records {
+		if rec.Kind.NeedsRoute() && slices.Contains(s.origins, origin{kind: originNode, node: n}) {
+			c.recordChanged(rec)
+		}
+	}
+}
+
+// announce replaces the record old, by which an origin announces a host's list, and returns the new one. Either is zero for none.
+func (c *Catalog) announce(old queuelink.Record, a directory.Announcement, host queuelink.Host, from origin) (rec queuelink.Record) {
+	if a.ID != "" {
+		rec = a.Record(host)
+		c.setOrigin(rec, from, true)
+	}
+	if old != rec && old.Kind != 0 {
+		c.setOrigin(old, from, false)
+	}
+	return rec
+}
+
+// advertise floods a record of this router or of one of its edge routers, or withdraws it.
+func (c *Catalog) advertise(rec queuelink.Record, s *recordState) {
+	own := slices.ContainsFunc(s.origins, func(o origin) bool {
+		return o.kind == originLocal || (o.kind == originStale && s.advertised) ||
+			(o.kind == originEdge && (rec.Kind != queuelink.External || c.decidesSharing(o)))
+	})
+	if own == s.advertised {
+		return
+	}
+	s.advertised = own
+	c.host.Advertise(rec, own)
+}
+
+// recordChanged notifies the edge routers of a changed record and schedules the reconciliation of the affected links.
+func (c *Catalog) recordChanged(rec queuelink.Record) {
+	c.host.RecordChanged(rec)
+	switch {
+	case rec.Kind == queuelink.Online:
+		if len(c.sponsored) > 0 { // later, because a record that announces its list may follow
+			c.host.Post(func() { c.checkSponsorsOf(rec) })
+		}
+		c.watchStale(rec.Host)
+		c.changedHosts[rec.Host] = struct{}{}
+		c.changedAll = true
+	case rec.Kind == queuelink.Starting:
+		c.changedHosts[rec.Host] = struct{}{}
+	case rec.Kind == queuelink.Temporaries:
+		c.changedAll = true
+	case rec.Kind == queuelink.Capable:
+		for name := range c.inferences {
+			c.changed[name] = struct{}{}
+			c.host.RecordChanged(queuelink.Record{Kind: queuelink.External, Name: name})
+		}
+	case rec.Kind == queuelink.External, IsTemporary(rec.Name):
+		c.version.Add(1)
+		c.changed[rec.Name] = struct{}{}
+	}
+	c.ScheduleReconcile()
+}
+
+// AnnouncersOf returns how many of the hosts are at this router's edge routers, and the other interior routers that lead to one. An edge
+// router has neither, as it has no entries for the consumers of other routers.
+func (c *Catalog) AnnouncersOf(hosts []queuelink.Host) (edges uint32, routers []string) {
+	for _, host := range hosts {
+		s := c.records[queuelink.Record{Kind: queuelink.Online, Host: host}]
+		if s == nil {
+			continue
+		}
+		for _, o := range s.origins {
+			if o.kind == originEdge {
+				edges++
+			} else if o.kind == originNode && !o.unreachable() {
+				routers = append(routers, o.node.ID())
+			}
+		}
+	}
+	return edges, routers
+}
+
+func addToSet[E comparable](sets map[string]map[E]struct{}, key string, e E) {
+	if sets[key] == nil {
+		sets[key] = map[E]struct{}{}
+	}
+	sets[key][e] = struct{}{}
+}
+
+func removeFromSet[E comparable](sets map[string]map[E]struct{}, key string, e E) {
+	delete(sets[key], e)
+	if len(sets[key]) == 0 {
+		delete(sets, key)
+	}
+}

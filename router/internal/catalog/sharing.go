@@ -1,0 +1,105 @@
+package catalog
+
+import (
+	"slices"
+	"time"
+
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+)
+
+// A queue's name may also lead to a destination that has no broker links: autolinks to an external broker, an exchange, or a shard
+// at a router without a directory. Clients of such a name use the waypoint, which reaches all of them (QUEUE 4).
+
+// Destinations are the consumers of a queue's ingress address, besides its waypoint here and the clients that are about to move to the queue.
+type Destinations struct {
+	Configured bool // an autolink or exchange, or a configuration that gives each consumer every message
+	Clients    bool // with the waypoint capability
+	Edges      []Conn
+	Routers    []Node
+}
+
+// externalGrace is how long an unexplained consumer of a queue's ingress address must stay before it counts as external. Clients
+// that attached before the queue existed look the same until their routers have moved them.
+const externalGrace = 2 * time.Second
+
+// IsShared reports whether something other than embedded queues serves the name too. A topic's waypoint cannot keep subscriptions, so a
+// topic never counts as shared.
+func (c *Catalog) IsShared(q *directory.Name) bool {
+	s := c.records[queuelink.Record{Kind: queuelink.External, Name: q.Name}]
+	return s != nil && !q.Template && !q.IsTopic() && len(q.Holders) > 0 && slices.ContainsFunc(s.origins, c.decidesSharing)
+}
+
+// An inference is the state of a queue whose ingress address has a destination that nothing explains.
+type inference struct {
+	stop   stopFunc // runs for externalGrace while the queue may become shared
+	proven bool     // it has expired
+}
+
+// checkExternal adds or withdraws this router's External record of a queue, according to whether its ingress address has destinations
+// other than its shards (QUEUE 4.2).
+func (c *Catalog) checkExternal(name string) {
+	var certain, local, remote bool
+	q := c.names.Resolve(name)
+	if q != nil && !q.Template && !q.IsTopic() {
+		certain, local, remote = c.otherDestinations(q)
+		if q.IsExclusive() {
+			local, remote = false, false
+		}
+	}
+	x := c.inferences[name]
+	if x == nil && (local || remote) {
+		x = &inference{}
+		c.inferences[name] = x
+	}
+	switch {
+	case x == nil:
+	case !local && !remote:
+		x.reset()
+		delete(c.inferences, name)
+	case !x.proven && len(q.Hosts(false)) == 0: // a router that has just started cannot know the queue then
+		x.reset()
+	case x.stop == nil:
+		x.stop = c.host.After(externalGrace, func() {
+			x.proven = true
+			c.checkExternal(name)
+		})
+	}
+	proven := x != nil && x.proven
+	rec := queuelink.Record{Kind: queuelink.External, Name: name}
+	c.setOrigin(rec, origin{}, certain || (local && proven))
+	c.setOrigin(rec, origin{kind: originInferred}, remote && proven)
+}
+
+func (x *inference) reset() {
+	if x.stop != nil {
+		x.stop()
+	}
+	*x = inference{}
+}
+
+// otherDestinations looks for destinations of a queue's ingress address that are not its embedded shards: configured ones, which are
+// certain, and unexplained ones here and at older routers. A router of this release moves its clients to the queue, and states its other
+// destinations itself.
+func (c *Catalog) otherDestinations(q *directory.Name) (certain, local, remote bool) {
+	if s := c.records[queuelink.Record{Kind: queuelink.External, Name: q.Name}]; s != nil {
+		remote = slices.ContainsFunc(s.origins, func(o origin) bool { return !c.decidesSharing(o) })
+	}
+	isUnexplained := func(from origin) bool {
+		return !c.decidesSharing(from) && !slices.ContainsFunc(q.Holders, func(h directory.Holder) bool {
+			s := c.records[queuelink.Record{Kind: queuelink.Online, Host: h.Host}]
+			return s != nil && slices.Contains(s.origins, from)
+		})
+	}
+	all := c.host.Destinations(q.Name)
+	certain = all.Configured
+	local = all.Clients || slices.ContainsFunc(all.Edges, func(conn Conn) bool {
+		return !c.home.Edge && sponsorOf(conn) == "" && isUnexplained(origin{kind: originEdge, conn: conn})
+	})
+	for _, n := range all.Routers {
+		if isReachable(n) && isUnexplained(origin{kind: originNode, node: n}) {
+			certain, remote = certain || c.isOlderMember(n.ID(), q.Name), true
+		}
+	}
+	return certain, local, remote
+}

@@ -1,0 +1,112 @@
+package catalog
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
+)
+
+// A temporary queue or topic is in no list. Its name states its first host, and it has a record only after it has moved (QUEUE 8).
+
+// IsTemporary reports whether a name is that of a temporary node.
+func IsTemporary(name string) bool {
+	_, _, ok := queuelink.ParseTemporaryName(name)
+	return ok
+}
+
+// temporaryNode returns the hosts of a temporary node, or nil for any other name.
+func (c *Catalog) temporaryNode(name string) *directory.Name {
+	first, topic, ok := queuelink.ParseTemporaryName(name)
+	if !ok {
+		return nil
+	}
+	hosts := slices.Collect(maps.Keys(c.movedTemporaries[name]))
+	if last := c.lastHosts[name]; len(hosts) == 0 && last != nil && !c.names.IsOfEarlierRelease(first) {
+		hosts = c.HostsInPlaceOf(last.host)
+	} else if len(hosts) == 0 {
+		hosts = c.HostsInPlaceOf(first)
+	}
+	return directory.Temporary(name, topic, slices.DeleteFunc(hosts, func(h queuelink.Host) bool { return !c.IsOnline(h) }))
+}
+
+// A lastHost is where a temporary node that has moved was last seen.
+type lastHost struct {
+	host queuelink.Host
+	stop stopFunc
+}
+
+// noteLastHost keeps the links of a temporary node with a host that may only be restarting, for as long as the creator would wait. The
+// node's first host may still have an earlier instance, which nobody reads. A host of an earlier release has none, and does not advertise
+// a node that returns to it.
+func (c *Catalog) noteLastHost(name string, host queuelink.Host) {
+	if earlier := c.lastHosts[name]; earlier != nil {
+		earlier.stop()
+	}
+	c.lastHosts[name] = &lastHost{host, c.host.After(timing.HostPatience+timing.RetryPatience, func() {
+		delete(c.lastHosts, name)
+		c.Touch(name)
+	})}
+}
+
+// HasMoved reports whether a temporary node has a record, or has just had one.
+func (c *Catalog) HasMoved(name string) bool {
+	return len(c.movedTemporaries[name]) > 0 || c.lastHosts[name] != nil
+}
+
+// NearestHost returns the closest online host that creates temporary nodes, or "".
+func (c *Catalog) NearestHost() (best queuelink.Host) {
+	var least int32
+	for host := range c.temporaryHosts {
+		if conn, cost := c.Route(host, ""); conn != nil && (best == "" || cmp.Or(cmp.Compare(cost, least), cmp.Compare(host, best)) < 0) {
+			best, least = host, cost
+		}
+	}
+	return best
+}
+
+// HostsInPlaceOf returns host if it is online, and otherwise the leader of its cluster, if there is one.
+func (c *Catalog) HostsInPlaceOf(host queuelink.Host) []queuelink.Host {
+	if c.IsOnline(host) {
+		return []queuelink.Host{host}
+	}
+	return slices.DeleteFunc(c.names.FellowMembers(host), func(h queuelink.Host) bool { return !c.IsOnline(h) })
+}
+
+// noteReachable records when a host goes offline or comes online. It must precede [directory.Directory.SetReachable].
+func (c *Catalog) noteReachable(host queuelink.Host, reachable bool) {
+	now := c.host.Now()
+	if reachable != c.names.IsReachable(host) {
+		maps.DeleteFunc(c.changedAt, func(_ queuelink.Host, at time.Duration) bool { return now-at > timing.NodeGrace })
+		c.changedAt[host] = now
+	}
+}
+
+// OfflineFor returns for how long a host and its cluster have been offline, or a time above timing.NodeGrace.
+func (c *Catalog) OfflineFor(host queuelink.Host) time.Duration {
+	var since time.Duration
+	for _, member := range append([]queuelink.Host{host}, c.names.FellowMembers(host)...) {
+		if c.names.IsReachable(member) && !c.IsOnline(member) { // noteReachable has yet to record that
+			return 0
+		}
+		since = max(since, c.changedAt[member])
+	}
+	return c.host.Now() - since
+}
+
+// SetMoved advertises or withdraws a temporary node that a local host has created again.
+func (c *Catalog) SetMoved(name string, host queuelink.Host, has bool) {
+	c.setOrigin(queuelink.Record{Kind: queuelink.Live, Host: host, Name: name}, origin{}, has)
+}
+
+// ExpectsTemporaryHost reports whether a broker that creates temporary nodes may yet come online. Another router's broker shows only while
+// it is online whether it creates them.
+func (c *Catalog) ExpectsTemporaryHost() bool {
+	online, offline := c.names.CountRemoteBrokers()
+	remote := offline > 0 || (online == 0 && c.brokered.Load() > 0)
+	return len(c.hosted) > 0 || (remote && !c.waypointsOnly)
+}

@@ -1,0 +1,236 @@
+package router
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"qdrouter/address"
+)
+
+// A queue's waypoint is its pair of entries in the address table, for whatever cannot use broker links (QUEUE 4). The catalog decides which
+// queues need one. This file tells it what uses those entries, and makes this router's own messages wait for them.
+
+// waypoints is this router's own use of waypoints. The core owns it, except for waitingBytes.
+type waypoints struct {
+	r            *core
+	nextHops     map[*addressEntry]struct{} // of this router's exchanges
+	waiting      map[string][]func()        // by queue name, in order: each sends one of this router's own messages
+	waitingBytes atomic.Int64               // of those messages
+}
+
+func newWaypoints(r *core) waypoints {
+	return waypoints{r: r, nextHops: map[*addressEntry]struct{}{}, waiting: map[string][]func(){}}
+}
+
+// addNextHop notes that an exchange forwards to an address, until removeNextHop.
+func (w *waypoints) addNextHop(a *addressEntry) {
+	w.nextHops[a] = struct{}{}
+	w.entryUsed(a)
+}
+
+func (w *waypoints) removeNextHop(a *addressEntry) { delete(w.nextHops, a) }
+
+// waypointPhases returns the phases of a queue's waypoint as ASCII digits: those of its address configuration if they differ, or
+// else '0' and '1'.
+func (r *core) waypointPhases(name string) (ingress, egress byte) {
+	if cfg := r.configFor(name); cfg != nil && cfg.IngressPhase != cfg.EgressPhase {
+		return '0' + byte(cfg.IngressPhase), '0' + byte(cfg.EgressPhase)
+	}
+	return '0', '1'
+}
+
+// A router counts as joining for joiningFor, and may need joinDelay to learn the directory and move its clients.
+const (
+	joiningFor = int64(5 * time.Second)
+	joinDelay  = 2 * time.Second
+)
+
+// delays reports whether a queue's waypoint must wait before it feeds an egress address that has just gained its first
+// consumer. A router that is joining may offer a browser there, or a consumer with a selector, which it is about to move to the
+// queue. The waypoint would consume messages for them.
+func (w *waypoints) delays(a *addressEntry) bool {
+	if !w.r.catalog.IsNamed(a.key) {
+		return false
+	}
+	if _, egress := w.r.waypointPhases(a.key.Text()); a.key[1] != egress || w.r.catalog.IsShared(w.r.catalog.Lists().Resolve(a.key.Text())) {
+		return false
+	}
+	since := w.r.now() - joiningFor
+	return slices.ContainsFunc(a.remotes, func(n *node) bool { return n.reachedAt > since }) ||
+		slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return out.conn.o.Role == RoleEdge && out.conn.createdAt > since })
+}
+
+// destinationsChanged marks a queue as changed and schedules a reconciliation, if a is the queue's ingress address.
+func (w *waypoints) destinationsChanged(a *addressEntry) {
+	if !w.r.catalog.IsNamed(a.key) {
+		return
+	}
+	if ingress, _ := w.r.waypointPhases(a.key.Text()); a.key[1] == ingress {
+		w.r.catalog.Touch(a.key.Text())
+	}
+}
+
+// keepsCounters reports whether an unused entry stays in the table, because it has counted the clients' messages of a listed queue or topic.
+func (w *waypoints) keepsCounters(a *addressEntry) bool {
+	return (a.Ingress.Load() > 0 || a.Egress.Load() > 0) && w.r.catalog.IsNamed(a.key)
+}
+
+// dropCounters removes the entries that keepsCounters no longer keeps.
+func (w *waypoints) dropCounters(name string) {
+	for phase := byte('0'); phase <= '9'; phase++ {
+		if a := w.r.table[address.MobileKey(phase, name)]; a != nil {
+			w.r.dropIfUnused(a)
+		}
+	}
+}
+
+// A message of the router itself waits for a waypoint within these limits.
+const (
+	waypointPatience     = 10 * time.Second
+	waypointPollInterval = 100 * time.Millisecond
+	maxWaitingBytes      = 32 << 20
+)
+
+// usesWaypoint reports whether a link that is bound to a queue's address stays there. The links of another router stand for its own users,
+// for which that router asks itself.
+func (l *link) usesWaypoint() bool {
+	return !l.adoptable && !l.waypoint && l.binding == nil && !l.conn.o.Role.OfRouters()
+}
+
+// linkBound handles a link that was bound to an address.
+func (w *waypoints) linkBound(l *link, a *addressEntry) {
+	if l.usesWaypoint() {
+		w.entryUsed(a)
+	}
+}
+
+// entryUsed schedules a request for the waypoint, if the address is a queue's.
+func (w *waypoints) entryUsed(a *addressEntry) {
+	if w.r.catalog.IsNamed(a.key) && !w.r.catalog.AsksForWaypoint(a.key.Text()) {
+		w.r.catalog.Touch(a.key.Text())
+	}
+}
+
+// PrepareNextHops treats the next hops of bindings as in use until release is called, so that the queues among them get their waypoints
+// before the bindings exist. reached reports whether those that are online can be reached.
+func (r *Router) PrepareNextHops(bindings []Binding) (reached func() bool, release func()) {
+	var hops []*hop
+	r.callCore(func(r *core) {
+		for _, b := range bindings {
+			if !address.IsPhase(b.NextHopPhase) || !r.catalog.IsListed(address.Plain(b.NextHop)) {
+				continue
+			}
+			if h, ok := r.acquireHop(b.NextHop, b.NextHopPhase); ok {
+				hops = append(hops, h)
+			}
+		}
+	})
+	reached = func() (all bool) {
+		r.callCore(func(r *core) {
+			all = !slices.ContainsFunc(hops, func(h *hop) bool { return r.waypoints.isMissing(h.addr) })
+		})
+		return all
+	}
+	return reached, func() {
+		r.callCore(func(r *core) {
+			for _, h := range hops {
+				r.releaseHop(h)
+			}
+		})
+	}
+}
+
+// awaitsNextHop reports whether an exchange of this router forwards to an online queue that it cannot reach yet.
+func (w *waypoints) awaitsNextHop() bool {
+	for a := range w.nextHops {
+		if !a.reachable() && w.r.catalog.IsNamed(a.key) && w.r.catalog.AsksForWaypoint(a.key.Text()) && w.isMissing(a) {
+			return true
+		}
+	}
+	return false
+}
+
+// isMissing reports whether an address is that of an online queue, and has no destination although the waypoint may give it one.
+func (w *waypoints) isMissing(a *addressEntry) bool {
+	if _, egress := w.r.waypointPhases(a.key.Text()); a.reachable() || a.key[1] == egress {
+		return false
+	}
+	q := w.r.catalog.Lists().Resolve(a.key.Text())
+	return q != nil && len(q.Hosts(true)) > 0
+}
+
+// changesRouting reports whether a configuration does more than an ordinary address, or may have the pattern of a waypoint's own.
+func (cfg *AddressConfig) changesRouting() bool {
+	return cfg.Distribution != Balanced || cfg.IngressPhase != 0 || cfg.EgressPhase != 0 || cfg.Fallback || cfg.Pattern != ""
+}
+
+// RequestWaypointsUnder asks for the waypoints of this router's queues that an address configuration will match, and returns the names
+// of those that had not been asked for, by broker. A waypoint that exists first keeps its own configuration.
+func (r *Router) RequestWaypointsUnder(cfg AddressConfig) map[string][]string {
+	pattern, err := address.ParsePattern(cfg.Prefix, cfg.Pattern)
+	if err != nil || !cfg.changesRouting() {
+		return nil
+	}
+	names := map[string][]string{}
+	r.callCore(func(r *core) { names = r.catalog.RequestWaypointsUnder(pattern) })
+	return names
+}
+
+func (w *waypoints) hasUser(name string) bool {
+	if cfg := w.r.configFor(name); (cfg != nil && cfg.changesRouting()) || (cfg == nil && w.r.opts.DefaultDistribution != Balanced) {
+		return true // its settings apply to the entries of the waypoint
+	}
+	for phase := byte('0'); phase <= '9'; phase++ {
+		a := w.r.table[address.MobileKey(phase, name)]
+		if a == nil {
+			continue
+		}
+		if a.hops > 0 || slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return out.usesWaypoint() }) {
+			return true
+		}
+		for in := range a.ins {
+			if in.usesWaypoint() {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// awaitWaypoint takes over a message of the router itself, such as a management reply, if its address is a queue's. It sends the message
+// behind the earlier ones, once the queue has a waypoint. It reports false if it has not taken the message.
+func (r *Router) awaitWaypoint(to string, name address.Name, msg []byte) bool {
+	w, size := &r.core.waypoints, int64(len(msg)+queuedOverhead)
+	if _, live := w.r.catalog.QueueAt(address.MobileKey('0', name.String())); !live {
+		return false
+	}
+	if w.waitingBytes.Add(size) > maxWaitingBytes {
+		w.waitingBytes.Add(-size)
+		return false
+	}
+	r.postCall(func(*core) {
+		w.waiting[name.String()] = append(w.waiting[name.String()], func() {
+			r.sendToEntry(r.entryAt(name), to, msg, nil)
+			w.waitingBytes.Add(-size)
+		})
+		if len(w.waiting[name.String()]) == 1 {
+			w.r.catalog.RequestWaypoint(name.String())
+			w.sendWaiting(name, r.now()+int64(waypointPatience))
+		}
+	})
+	return true
+}
+
+// sendWaiting sends the messages that wait for a queue as soon as it can be reached, or at the deadline.
+func (w *waypoints) sendWaiting(name address.Name, deadline int64) {
+	if a := w.r.entryAt(name); (a == nil || !a.reachable()) && w.r.now() < deadline {
+		w.r.after(waypointPollInterval, func() { w.sendWaiting(name, deadline) })
+		return
+	}
+	waiting := w.waiting[name.String()]
+	delete(w.waiting, name.String())
+	for _, send := range waiting {
+		send()
+	}
+}

@@ -1,0 +1,126 @@
+package router
+
+import (
+	"slices"
+
+	"qdrouter/address"
+	"qdrouter/internal/directory"
+)
+
+// Management shows a waypoint for every queue, although few queues have one. This file derives it from the directory (QUEUE 4.4).
+
+// namesPerTurn is the number of names that one call of the core describes, so that other events pass between the calls.
+const namesPerTurn = 500
+
+// HostedWaypoints describes the waypoints of this router's queues and topics with the given names. Without names, it describes at least
+// those in an address space, which may be "".
+func (r *Router) HostedWaypoints(space string, names ...string) (all []directory.Waypoint) {
+	if len(names) == 0 {
+		r.callCore(func(r *core) { names = r.catalog.HostedNames(space) })
+	}
+	all = make([]directory.Waypoint, 0, len(names))
+	r.forEachName(names, func(w *waypoints, name string) { all = append(all, w.hosted(name)...) })
+	return all
+}
+
+// AddressesWithWaypoints returns what [Router.Addresses] would if every queue and topic in an address space had its waypoint.
+func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressInfo {
+	var names []string
+	for _, key := range only {
+		if len(key) > len("M0") && address.Key(key).Class() == address.Mobile {
+			names = append(names, address.Key(key).Text())
+		}
+	}
+	if len(only) == 0 {
+		r.callCore(func(r *core) {
+			names = append(r.catalog.Lists().NamesWithPrefix(space), r.catalog.HostedNames(space)...)
+		})
+	}
+	list := r.Addresses(only...)
+	if len(names) == 0 {
+		return list
+	}
+	derived := make([]AddressInfo, 0, len(names))
+	none := new(AddressCounts)
+	r.forEachName(names, func(w *waypoints, name string) { derived = w.appendAddresses(derived, name, none) })
+	index := make(map[string]int, len(list))
+	for i := range list {
+		index[list[i].Key] = i
+	}
+	list = slices.Grow(list, len(derived))
+	for _, a := range derived {
+		if i, exists := index[a.Key]; exists {
+			list[i].Subscribers = max(list[i].Subscribers, a.Subscribers) // the waypoint may exist
+			list[i].addRemotes(a.RemoteHostRouters...)
+		} else if len(only) == 0 || slices.Contains(only, a.Key) {
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+func (i *AddressInfo) addRemotes(routers ...string) {
+	for _, id := range routers {
+		if !slices.Contains(i.RemoteHostRouters, id) {
+			i.RemoteHostRouters = append(i.RemoteHostRouters, id)
+			i.Remotes++
+		}
+	}
+}
+
+// forEachName calls f in the core for each distinct name, in sorted order.
+func (r *Router) forEachName(names []string, f func(w *waypoints, name string)) {
+	for turn := range slices.Chunk(slices.Compact(slices.Sorted(slices.Values(names))), namesPerTurn) {
+		r.callCore(func(r *core) {
+			for _, name := range turn {
+				f(&r.waypoints, name)
+			}
+		})
+	}
+}
+
+// appendAddresses appends the entries that the waypoints of a name would create in the address table, without deliveries.
+func (w *waypoints) appendAddresses(list []AddressInfo, name string, none *AddressCounts) []AddressInfo {
+	ingress := AddressInfo{Distribution: Balanced, Priority: -1, AddressCounts: none}
+	egress := ingress
+	var hasIngress, hasEgress bool
+	for _, at := range w.hosted(name) {
+		hasIngress, hasEgress = hasIngress || at.Out, hasEgress || at.In
+		if at.Out && at.Active {
+			ingress.Subscribers++
+		}
+	}
+	if q := w.r.catalog.Lists().Resolve(name); q != nil {
+		for _, h := range q.Used(false) {
+			out, in := h.AutoLinks(q.Key, w.r.catalog.Lists().IsSecondary(h, q.Key))
+			edges, routers := w.r.catalog.AnnouncersOf(h.Online)
+			hasEgress = hasEgress || (in && edges > 0)
+			if out {
+				ingress.Subscribers += edges
+				ingress.addRemotes(routers...)
+			}
+		}
+	}
+	ingressPhase, egressPhase := w.r.waypointPhases(name)
+	if hasIngress || ingress.Subscribers+ingress.Remotes > 0 {
+		ingress.Key = string(address.MobileKey(ingressPhase, name))
+		list = append(list, ingress)
+	}
+	if hasEgress {
+		egress.Key = string(address.MobileKey(egressPhase, name))
+		list = append(list, egress)
+	}
+	return list
+}
+
+// hosted describes the waypoint of a name at each of this router's brokers that serves it.
+func (w *waypoints) hosted(name string) []directory.Waypoint {
+	all := w.r.catalog.HostedWaypoints(name)
+	for i := range all {
+		cfg := w.r.configFor(name)
+		ingress, egress := w.r.waypointPhases(name)
+		all[i].Configured = cfg != nil && cfg.IngressPhase != cfg.EgressPhase
+		all[i].Ingress, all[i].Egress = int(ingress-'0'), int(egress-'0')
+	}
+	return all
+}
