@@ -2,19 +2,17 @@ package management
 
 import (
 	"fmt"
-	"maps"
+	"iter"
 	"slices"
-	"strings"
 
-	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
+	"qdrouter/management/internal/sections"
 )
 
-// Queues, replication sources and bridges are defined both in the file and in their broker's store. This file decides
-// between the two, as docs/reference/details/configuration-rules.md describes: a section is applied when its broker starts and when it is edited.
-// A change of the Raft leader is neither.
+// Queues, replication sources and bridges are defined both in the file and in their broker's store. Package sections decides between the
+// two, and this file runs its steps.
 
 // definitionOf returns what a queue, replicationSource or replicationBridge section asks its broker to store.
 func (a *Agent) definitionOf(e *config.Entity) (*queue.Definition, error) {
@@ -30,273 +28,133 @@ func (a *Agent) definitionOf(e *config.Entity) (*queue.Definition, error) {
 	return config.QueueDefinition(e, owner)
 }
 
-// sectionType returns the type of the section that defines d.
-func sectionType(d *queue.Definition) string {
-	switch d.Role {
-	case queue.Log:
-		return "replicationSource"
-	case queue.Bridging:
-		return "replicationBridge"
-	}
-	if d.Topic.Enabled {
-		return "topic"
-	}
-	if d.Subscription.Declared {
-		return "subscription"
-	}
-	return "queue"
-}
-
-func isQueueOrTopic(typeName string) bool { return typeName == "queue" || typeName == "topic" }
-
-// isListedType reports whether the entities of a type are names in the queue directory.
-func isListedType(typeName string) bool {
-	return isQueueOrTopic(typeName) || typeName == "subscription"
-}
-
-// listedSections returns the sections of those types, each after the ones that it needs.
-func listedSections(file *config.Config) []*config.Entity {
-	return slices.Concat(file.Of("queue"), file.Of("topic"), file.Of("subscription"))
-}
-
 // sectionsOf returns the sections of the running configuration that the broker of that name stores.
 func (a *Agent) sectionsOf(name string) []*config.Entity {
-	return slices.DeleteFunc(slices.Concat(a.currentConfig.Of("replicationSource"), a.currentConfig.Of("replicationBridge"), listedSections(a.currentConfig)),
+	return slices.DeleteFunc(slices.Concat(a.currentConfig.Of("replicationSource"), a.currentConfig.Of("replicationBridge"), sections.Listed(a.currentConfig)),
 		func(e *config.Entity) bool { return e.Str("broker") != name })
 }
 
-// storedQueues returns a broker's queues, sources and bridges by name. A topic gets the highest count and size of its subscriptions, which
-// have its limits.
-func storedQueues(b *broker.Broker) map[string]*broker.QueueInfo {
-	queues := b.Queues()
-	stored := make(map[string]*broker.QueueInfo, len(queues))
-	for i := range queues {
-		stored[queues[i].Definition.Name] = &queues[i]
-	}
-	for i := range queues {
-		if s, topic := &queues[i], stored[queues[i].Definition.Subscription.Topic]; topic != nil {
-			topic.Count, topic.Size = max(topic.Count, s.Count), max(topic.Size, s.Size)
-		}
-	}
-	for _, i := range b.Bridges() {
-		stored[i.Definition.Name] = &broker.QueueInfo{Definition: i.Definition}
-	}
-	return stored
+// planFor starts a plan for the broker of that name.
+func (a *Agent) planFor(name string) *sections.Plan {
+	s := sections.Store{Broker: name, Clustered: a.server.Cluster(name) != nil, Record: a.server.Broker(name).AppliedSections()}
+	return sections.NewPlan(sectionHost{a}, s, a.entities.fileReadAt)
 }
 
-// definitionValue returns a definition's value of an attribute.
-func definitionValue(d *queue.Definition, attribute string) any {
-	row := &queueRow{QueueInfo: broker.QueueInfo{Definition: *d}}
-	switch d.Role {
-	case queue.Log:
-		return sourceColumns[attribute](row)
-	case queue.Bridging:
-		return bridgeColumns[attribute](&bridgeRow{BridgeInfo: broker.BridgeInfo{Definition: *d}})
+// storeRecord stores a plan's record of the applied sections.
+func (a *Agent) storeRecord(name, record string) {
+	b := a.server.Broker(name)
+	if record == b.AppliedSections() {
+		return
 	}
-	if d.Topic.Enabled {
-		return topicColumns[attribute](&topicRow{queueRow: *row})
+	if err := b.SetAppliedSections(record); err != nil {
+		a.errorf("Broker %s cannot record which sections were applied: %s", name, oneLine(err))
 	}
-	if d.Subscription.Declared {
-		return subscriptionColumns[attribute](&subscriptionRow{queueRow: *row})
-	}
-	return queueColumns[attribute](row)
 }
 
-// describeDifference lists the settings in which a stored definition differs from the file's, or returns "". It leaves out durable,
-// which cannot be changed.
-func describeDifference(stored, file *queue.Definition) string {
-	if *stored == *file {
-		return ""
-	}
-	if sectionType(stored) != sectionType(file) {
-		return "it is a " + sectionType(stored) + " in the store"
-	}
-	var names []string
-	for _, attribute := range config.TypeByName(sectionType(file)).Attributes {
-		if attribute.Create && attribute.Name != "durable" {
-			names = append(names, attribute.Name)
-		}
-	}
-	return describeAttributes(names, stored, file)
+// sectionSteps has the steps that apply something, by the section in the file.
+type sectionSteps map[*config.Entity]*sections.Step
+
+func (a *Agent) idOf(e *config.Entity) sectionID {
+	return sectionID{a.kindOf(e.Type.Name), sectionKey(e)}
 }
 
-// describeAttributes lists those of the named attributes in which a stored definition differs from the file's.
-func describeAttributes(names []string, stored, file *queue.Definition) string {
-	text := func(v any) any {
-		if v == nil {
-			return "not set"
-		}
-		return v
-	}
-	var list []string
-	for _, name := range names {
-		if was, is := definitionValue(stored, name), definitionValue(file, name); was != is {
-			list = append(list, fmt.Sprintf("%s is %v in the store and %v in the file", name, text(was), text(is)))
-		}
-	}
-	return strings.Join(list, ", ")
+// retryAtReload has the next reload apply a section, even without an edit.
+func (a *Agent) retryAtReload(e *config.Entity) {
+	a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
 }
 
-// applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads. A
-// standalone broker gets each section, as checkSection returns it. In a cluster, the stored
-// definitions win, except over sections edited since they were last applied. applyFile deletes nothing, warns about differences,
-// and updates the store's record of applied sections. It returns the names that matched the store and have been applied.
+// applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads; see
+// [sections.Plan.Start]. It returns the names that matched the store and have been applied.
 func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
-	b, sections := a.server.Broker(name), a.sectionsOf(name)
+	b, file := a.server.Broker(name), a.sectionsOf(name)
 	if b.Where() != nil {
-		a.applySections(sections, nil) // only their addresses are needed here
+		a.applySections(file, nil) // only their addresses are needed here
 		for _, d := range b.UnavailableQueues() {
 			d.Waypoint = true // so that it is listed by name, whatever has created it
 			a.advertiseQueue(name, &d)
 		}
 		return nil
 	}
-	clustered, stored := a.server.Cluster(name) != nil, storedQueues(b)
-	if clustered { // a member has no queues yet when it creates its templates
+	if a.server.Cluster(name) != nil { // a member has no queues yet when it creates its templates
 		a.warnOfKeptSettings(name, nil)
 	}
-	record := appliedSectionsOf(b)
-	recorded, newer := record.found, a.entities.fileReadAt > record.ReadAt
-	startsHistory := clustered && record.Since == 0 && len(record.Settings) == 0
-	if startsHistory {
-		record.Since = a.now().UnixMilli()
-	}
-	mayHaveEdits := !clustered || (newer && a.entities.fileReadAt > record.Since)
-	digests, unchanged := map[string]string{}, map[string]bool{}
-	failures, retried := maps.Clone(record.Failed), map[string]string{} // the second has digests
-	var wanted []*config.Entity
-	checked, supersededBefore := checkedSections{}, map[string]bool{}
-	for _, e := range sections {
-		d, err := a.definitionOf(e)
-		if err != nil {
-			a.logSkipped(e, err)
-			continue
-		}
-		q, digest := stored[d.Name], digestOf(*d)
-		failed, superseded := record.failureOf(b, d, q)
-		supersededBefore[d.Name] = superseded
-		edited := record.Digests[d.Name] != digest && !superseded
-		if !edited && (q == nil || q.Definition.Durable == d.Durable) { // another leader may have applied what has failed here
-			delete(a.entities.unapplied, sectionID{a.kindOf(e.Type.Name), sectionKey(e)})
-		}
-		kept := "" // why the section is not applied
-		switch {
-		case failed && !superseded, q == nil && !(d.Durable && clustered && recorded):
-		case clustered && !(recorded && edited && newer):
-			kept = "a change of leader applies only edited sections"
-		}
-		if kept != "" && superseded && record.Digests[d.Name] == "" && (q == nil || sectionType(&q.Definition) == e.Type.Name) {
-			kept = "its queue may have changed since the section failed: reload to apply it"
-			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
-		}
-		earlier := record.Digests[d.Name]
-		if startsHistory && earlier != "" && earlier != digest {
-			record.Earlier[d.Name] = earlier
-		}
-		if kept != "" {
-			record.noteKept(e, earlier == digest || (q != nil && describeDifference(&q.Definition, d) == ""))
-		}
-		if kept == "" {
-			checked[e] = a.checkSection(record, e, q, func(*lossySetting) bool { return mayHaveEdits })
-			wanted = append(wanted, e)
-			unchanged[d.Name] = q != nil && q.Definition == *d
-		} else {
-			a.warnAboutKeeping(e, d, q, kept)
-		}
-		if kept == "" && failed {
-			retried[d.Name] = digest
-		}
-		if kept == "" && (failed || (edited && newer)) {
-			delete(failures, d.Name)
-		}
-		digests[d.Name] = digest
-		if kept != "" && recorded {
-			digests[d.Name] = record.Digests[d.Name]
-		}
-	}
-	record.noteAllRemovedExcept(sections)
-	if len(wanted) > 0 {
-		a.storeHistory(name, record)
-	}
-	skipped := a.applySections(wanted, checked)
-	for _, e := range wanted {
-		section := e.Str("name")
-		if !skipped[e] {
-			record.noteApplied(e)
-			a.warnAboutApplied(checked[e])
-			continue
-		}
-		if supersededBefore[section] { // only the first failure shows that a request has changed the queue since
-			failures[section] = record.Failed[section]
-		} else if d, err := a.definitionOf(e); err == nil {
-			failures[section] = attemptOf(b, d)
-		}
-		digests[section] = record.Digests[section]
-		delete(retried, section)
-		delete(unchanged, section)
-	}
-	for _, missing := range slices.Backward(slices.Sorted(maps.Keys(stored))) { // subscriptions before their topics
-		if _, inFile := digests[missing]; inFile {
-			continue
-		}
-		digest, wasInFile := record.Digests[missing]
-		if wasInFile {
-			digests[missing] = digest
-		}
-		if t := sectionType(&stored[missing].Definition); wasInFile || !isListedType(t) {
-			a.warningf("The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run %s",
-				t, name, missing, safetext.NewCommand("qdmanage", "delete", "--type", t).Option("--identity", name+"/"+missing))
-		}
-		if d := &stored[missing].Definition; d.Role == queue.Log {
+	plan := a.planFor(name)
+	steps := plan.Start(file, a.now().UnixMilli())
+	failed := a.runSteps(name, plan, steps)
+	leftovers, store := plan.FinishStart(steps, failed)
+	for _, d := range leftovers {
+		t := sections.TypeOf(d)
+		a.warningf("The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run %s",
+			t, name, d.Name, safetext.NewCommand("qdmanage", "delete", "--type", t).Option("--identity", name+"/"+d.Name))
+		if d.Role == queue.Log {
 			a.warnIfOpen(d)
 		}
 	}
-	maps.DeleteFunc(digests, func(section, digest string) bool { // an empty digest would mean that it has failed
-		_, known := record.Digests[section]
-		return digest == "" && !known && failures[section] == ""
-	})
-	if clustered && !newer { // keep the record of sections that the newer file has deleted
-		maps.Copy(digests, record.Digests)
-		maps.Copy(digests, retried)
+	if store {
+		a.storeRecord(name, plan.Record())
 	}
-	if !maps.Equal(digests, record.Digests) || !maps.Equal(failures, record.Failed) {
-		record.Digests, record.Failed = digests, failures
-		if recorded && newer {
-			record.ReadAt = a.entities.fileReadAt
-		}
-		a.storeAppliedSections(name, record)
-	} else if recorded { // its settings may have changed
-		a.storeAppliedSections(name, record)
+	unchanged = map[string]bool{}
+	for _, s := range steps {
+		unchanged[s.Section.Str("name")] = s.Unchanged && !failed[s.Section]
 	}
 	return unchanged
 }
 
-// warnAboutApplied warns if a section has changed a stored queue.
-func (a *Agent) warnAboutApplied(c checkedSection) {
-	e, q := c.safe, c.stored
-	d, err := a.definitionOf(e)
-	if err != nil || q == nil {
-		return
+// runSteps runs the steps of a start or retry, and returns the sections that failed.
+func (a *Agent) runSteps(name string, plan *sections.Plan, steps []*sections.Step) (failed map[*config.Entity]bool) {
+	var wanted []*config.Entity
+	bySection := sectionSteps{}
+	for _, s := range steps {
+		if s.Resolved {
+			delete(a.entities.unapplied, a.idOf(s.Section))
+		}
+		switch {
+		case s.Err != nil:
+			a.logSkipped(s.Section, s.Err)
+		case s.AwaitsReload:
+			a.retryAtReload(s.Section)
+		case s.Apply != nil:
+			wanted = append(wanted, s.Section)
+			bySection[s.Section] = s
+		}
 	}
-	decision := "The file is applied"
-	if loss := lossOf(d, q); loss != "" {
-		decision += ", which " + loss
+	if len(wanted) > 0 {
+		a.storeRecord(name, plan.History())
 	}
-	a.warnAboutDifference(e, describeDifference(&q.Definition, d), decision)
+	return a.applySections(wanted, bySection)
 }
 
-// warnAboutKeeping warns if a section that is not applied differs from the stored queue q, which is nil if there is none.
-func (a *Agent) warnAboutKeeping(e *config.Entity, d *queue.Definition, q *broker.QueueInfo, reason string) {
-	difference := "it is in the file and was deleted from the store"
-	if q != nil {
-		difference = describeDifference(&q.Definition, d)
-	}
-	a.warnAboutDifference(e, difference, "The store is kept, because "+reason)
+// RetrySections applies the sections of a broker that have failed, as some do until the last member of its cluster is upgraded.
+func (a *Agent) RetrySections(name string) {
+	a.followBrokers(func() {
+		if b := a.server.Broker(name); b == nil || b.Where() != nil {
+			return
+		}
+		plan := a.planFor(name)
+		steps := plan.Retry(slices.DeleteFunc(a.queuesInFile(name), func(e *config.Entity) bool { return !a.entities.unapplied[a.idOf(e)] }))
+		if len(steps) == 0 {
+			return
+		}
+		for _, s := range steps {
+			delete(a.entities.unapplied, a.idOf(s.Section))
+		}
+		failed := a.runSteps(name, plan, steps)
+		for _, s := range steps {
+			if e := s.Section; !failed[e] {
+				a.infof("The %s at %s:%d is applied, now that all members are upgraded", e.Type.Name, e.File, e.Line)
+				plan.NoteApplied(e)
+			}
+		}
+		a.storeRecord(name, plan.Record())
+	})
 }
 
-func (a *Agent) warnAboutDifference(e *config.Entity, difference, decision string) {
-	if difference != "" {
-		a.warningf("The %s %s/%s differs from %s:%d: %s. %s", e.Type.Name, e.Str("broker"), e.Str("name"), e.File, e.Line, difference, decision)
+// noteMissingSections ends the history of the sections that the running configuration lacks, at a broker that a reload or request has opened.
+func (a *Agent) noteMissingSections(name string) {
+	plan := a.planFor(name)
+	hadHistory := plan.ForgetAllExcept(a.sectionsOf(name))
+	if hadHistory {
+		a.storeRecord(name, plan.History())
 	}
 }
 
@@ -305,10 +163,10 @@ func (a *Agent) logSkipped(e *config.Entity, err error) {
 }
 
 // applySections calls applyInOrder, and returns the sections that failed. It logs each section that failed or was applied only
-// in part, and passes it to retryLater.
-func (a *Agent) applySections(sections []*config.Entity, checked checkedSections) (failed map[*config.Entity]bool) {
+// in part, and passes it to retryAtReload.
+func (a *Agent) applySections(wanted []*config.Entity, steps sectionSteps) (failed map[*config.Entity]bool) {
 	failed = map[*config.Entity]bool{}
-	for e, result := range a.applyInOrder(sections, checked) {
+	for e, result := range a.applyInOrder(wanted, steps) {
 		notApplied, err := result.notApplied, result.err
 		if err != nil {
 			a.logSkipped(e, err)
@@ -317,15 +175,74 @@ func (a *Agent) applySections(sections []*config.Entity, checked checkedSections
 			a.warningf("The %s", notApplied)
 		}
 		if err != nil || notApplied != "" {
-			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
+			a.retryAtReload(e)
 		}
 	}
 	return failed
 }
 
+// A sectionResult is what [Agent.applySection] returns.
+type sectionResult struct {
+	notApplied string
+	err        error
+}
+
+// applyInOrder applies sections, and yields the result of each. A section without a step only gets its address, even if this router has
+// become the leader since: applyFile follows then.
+func (a *Agent) applyInOrder(wanted []*config.Entity, steps sectionSteps) iter.Seq2[*config.Entity, sectionResult] {
+	return func(yield func(*config.Entity, sectionResult) bool) {
+		a.declareNewQueues(wanted, steps)
+		var missing sections.Missing
+		for _, e := range sections.Order(wanted) {
+			var r sectionResult
+			if steps[e] == nil {
+				r.err = a.followSection(e)
+			} else if err := missing.Check(sectionHost{a}, e); err != nil {
+				r.err = err
+			} else {
+				r.notApplied, r.err = a.applySection(steps[e].Apply)
+			}
+			if r.err != nil {
+				missing.NoteFailed(sectionHost{a}, e)
+			}
+			if !yield(e, r) {
+				return
+			}
+		}
+	}
+}
+
+func (a *Agent) isStored(e *config.Entity) bool {
+	_, ok := a.server.Broker(e.Str("broker")).Queue(e.Str("name"))
+	return ok
+}
+
+// declareNewQueues creates the queues that their brokers do not have yet, with one disk write per broker. A topic thus
+// starts with its subscriptions. applySection creates any queue that it skips, and reports the errors.
+func (a *Agent) declareNewQueues(entities []*config.Entity, steps sectionSteps) {
+	missing := map[string][]queue.Definition{}
+	for _, e := range entities {
+		name := e.Str("broker")
+		if !sections.IsListed(e.Type.Name) || steps[e] == nil || a.server.Broker(name).Where() != nil || a.isStored(e) {
+			continue
+		}
+		if e.Type.Name == "subscription" && a.directory.PrimaryWithout(name, e.Str("name")) != "" {
+			continue
+		}
+		if d, err := a.definitionOf(e); err == nil {
+			missing[name] = append(missing[name], *d)
+		}
+	}
+	for name, definitions := range missing {
+		if err := a.server.Broker(name).Declare(definitions...); err != nil {
+			a.errorf("Cannot create the queues of broker %s in one batch, so they are created one by one: %s", name, oneLine(err))
+		}
+	}
+}
+
 // followSection adds the address of a section that the cluster's leader applies.
 func (a *Agent) followSection(e *config.Entity) error {
-	if !isListedType(e.Type.Name) {
+	if !sections.IsListed(e.Type.Name) {
 		return nil
 	}
 	d, err := a.definitionOf(e)
@@ -337,7 +254,7 @@ func (a *Agent) followSection(e *config.Entity) error {
 
 // applySection applies one section. notApplied describes a setting that the stored queue cannot take.
 func (a *Agent) applySection(e *config.Entity) (notApplied string, err error) {
-	if isQueueOrTopic(e.Type.Name) {
+	if sections.IsQueueOrTopic(e.Type.Name) {
 		return a.applyQueue(e)
 	}
 	if e.Type.Name == "subscription" {
@@ -417,23 +334,13 @@ func (a *Agent) applyQueue(e *config.Entity) (notApplied string, err error) {
 	}
 	q := &queueRow{broker: name, QueueInfo: info}
 	if q.Definition.Topic.Enabled != d.Topic.Enabled || q.Definition.Subscription.Declared {
-		return "", badRequest("a %s has that name; delete it first", sectionType(&q.Definition))
+		return "", badRequest("a %s has that name; delete it first", sections.TypeOf(&q.Definition))
 	}
 	if is := q.Definition.Durable; is != d.Durable {
 		notApplied = fmt.Sprintf("%s %s keeps durable=%t, and has the other settings of its section: "+
 			"to change durable, delete the %[1]s when it is empty, then reload", e.Type.Name, q.identity(), is)
-		e = withAttribute(e, "durable", is)
+		e = sections.WithAttribute(e, "durable", is)
 	}
 	q.Definition.Lifetime = queue.Manual // the file takes over the queue, which cancels any drain
 	return notApplied, a.changeQueue(b, q, e, a.entity("broker/"+name).config, "")
-}
-
-// withAttribute returns a copy of a section with that value of an attribute, or without the attribute if value is nil.
-func withAttribute(e *config.Entity, name string, value any) *config.Entity {
-	changed := *e
-	changed.Attrs = maps.Clone(e.Attrs)
-	if changed.Attrs[name] = value; value == nil {
-		delete(changed.Attrs, name)
-	}
-	return &changed
 }

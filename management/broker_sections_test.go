@@ -10,22 +10,10 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
-	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	brokerstore "qdrouter/broker/store"
+	"qdrouter/management/internal/sections"
 )
-
-// A store keeps the digests of the sections that were applied. If an upgrade changed them, every section would count as edited.
-func TestDigestsOfSectionsAreThoseOfEarlierReleases(t *testing.T) {
-	d := queue.Definition{
-		Name: "q", Durable: true, MaxCount: 1, Ring: true, PersistAll: true, SingleActiveConsumer: true, MaxDeliveryAttempts: 2,
-		Topic: queue.Topic{Enabled: true, Drop: true, ExpirySeconds: 3}, DefaultTTL: 4, MaxTTL: 5, Backoff: queue.Backoff{Delay: 6, Multiplier: 7, Max: 8},
-		Waypoint: true, Role: queue.Bridging, Events: queue.AllEvents, Bridge: queue.Bridge{Source: "s", Sync: true}, Access: queue.Access{User: "u"},
-	}
-	if got, want := digestOf(d), "f9af020c9fc71358"; got != want {
-		t.Errorf("got the digest %s, want %s", got, want)
-	}
-}
 
 // mixedStore is the store of a cluster that has a member of version 3 until upgraded is set.
 type mixedStore struct {
@@ -86,58 +74,9 @@ func TestSkippedSectionsAreAppliedWhenTheLastMemberIsUpgraded(t *testing.T) {
 	expect("after a request has deleted them", false)
 }
 
-func TestOnlyARequestEndsTheRetriesOfASection(t *testing.T) {
-	wanted := queue.Definition{Name: "q", Waypoint: true, AckTimeout: 5}
-	declared := &queue.Definition{Name: "q", Waypoint: true}
-	for name, tt := range map[string]struct {
-		before, after *queue.Definition
-		superseded    bool
-	}{
-		"nothing changes":                       {declared, declared, false},
-		"a request changes the queue":           {declared, &queue.Definition{Name: "q", Waypoint: true, MaxCount: 1}, true},
-		"a request deletes the queue":           {declared, nil, true},
-		"a request creates the queue":           {nil, declared, true},
-		"a template creates the queue":          {nil, &queue.Definition{Name: "q"}, false},
-		"the queue deletes itself":              {&queue.Definition{Name: "q", Lifetime: queue.WithoutLinksOrMessages}, nil, false},
-		"a request deletes a topic of its name": {&queue.Definition{Name: "q", Waypoint: true, Topic: queue.Topic{Enabled: true}}, nil, false},
-	} {
-		brokerWith := func(d *queue.Definition) *broker.Broker {
-			b, err := broker.New(broker.Options{Name: "b"})
-			if err == nil && d != nil {
-				err = b.Create(*d)
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { _ = b.Close() })
-			return b
-		}
-		first := brokerWith(tt.before)
-		record := appliedSectionsOf(first)
-		record.noteFailure(first, &wanted)
-		next := brokerWith(tt.after)
-		if failed, superseded := record.failureOf(next, &wanted, storedQueues(next)["q"]); !failed || superseded != tt.superseded {
-			t.Errorf("%s: failed %v, superseded %v", name, failed, superseded)
-		}
-		clear(record.Failed) // as a leader of release 0.2.0 does
-		if failed, _ := record.failureOf(brokerWith(nil), &wanted, nil); !failed {
-			t.Errorf("%s: the missing queue is not retried after an older leader", name)
-		}
-	}
-}
-
-func TestRetryOfANewSectionDropsNoMessagesOfATemplatesQueue(t *testing.T) {
-	for _, d := range []queue.Definition{{Ring: true, MaxCount: 2}, {LastValueKey: "k"}} {
-		record := appliedSections{Failed: map[string]string{d.Name: digestOf(d)}}
-		if _, superseded := record.failureOf(nil, &d, &broker.QueueInfo{}); !superseded {
-			t.Errorf("%+v is retried", d)
-		}
-	}
-}
-
 func TestUpgradeCreatesASkippedSectionWhoseRecordAnOlderLeaderHasDropped(t *testing.T) {
 	f, mixed, _ := newMixedFixture(t, "queue {\n name: prices\n lastValueKey: k\n}\n")
-	f.storeAppliedSections("b", &appliedSections{Digests: map[string]string{}})
+	f.storeRecord("b", `{"digests":{}}`)
 	mixed.upgraded.Store(true)
 	f.RetrySections("b")
 	if _, ok := f.server.Broker("b").Queue("prices"); !ok {
@@ -154,14 +93,27 @@ func TestReloadRemovesASectionThatWasSkipped(t *testing.T) {
 	}
 }
 
+// A oneQueueHost has the same queue under every name.
+type oneQueueHost struct {
+	sectionHost
+	stored *queue.Definition
+}
+
+func (h oneQueueHost) Lookup(string, string) *queue.Definition { return h.stored }
+
 func TestSettingsOfEverySectionTypeHaveADigest(t *testing.T) {
 	for _, d := range []queue.Definition{{}, {Topic: queue.Topic{Enabled: true}}, {Subscription: queue.Subscription{Topic: "t", Declared: true}},
 		{Role: queue.Log}, {Role: queue.Bridging}} {
 		d.Name = "a"
+		settingsDigest := func(stored *queue.Definition) string {
+			plan := sections.NewPlan(oneQueueHost{stored: stored}, sections.Store{}, 0)
+			plan.NoteFailed(&d)
+			return plan.Record()
+		}
 		same, other := d, d
 		other.MaxSize, other.Subscription.Selector, other.Bridge.Source = 1, "a = 1", "s"
 		if got := settingsDigest(&d); got != settingsDigest(&same) || got == settingsDigest(&other) {
-			t.Errorf("the digest of a %s does not follow its settings", sectionType(&d))
+			t.Errorf("the digest of a %s does not follow its settings", sections.TypeOf(&d))
 		}
 	}
 }
@@ -203,8 +155,11 @@ func TestUpgradeTellsAnEditOfTheBrokersDefaultsFromOneOfASection(t *testing.T) {
 		}
 		startWith(limits.before)
 		b := f.server.Broker("b")
-		record := appliedSectionsOf(b)
-		record.Settings = nil
+		var record map[string]json.RawMessage
+		if err := json.Unmarshal([]byte(b.AppliedSections()), &record); err != nil {
+			t.Fatal(err)
+		}
+		delete(record, "settings")
 		earlier, _ := json.Marshal(record)
 		if err := b.SetAppliedSections(string(earlier)); err != nil {
 			t.Fatal(err)

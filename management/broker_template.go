@@ -9,6 +9,7 @@ import (
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/management/internal/sections"
 )
 
 // addTemplateRoutes creates a template's link routes, which serve the clients of routers that have no queue directory. It keeps those of
@@ -122,7 +123,7 @@ func (a *Agent) warnOfKeptSettings(name string, created *config.Entity) {
 			continue
 		}
 		d.Name, d.Waypoint = topic, false
-		if difference := describeDifference(&q.Definition, d); difference != "" {
+		if difference := sections.Difference(sectionHost{a}, &q.Definition, d); difference != "" {
 			a.warningf("The topic %s/%s and its subscriptions keep other settings than the topicTemplate %s: %s. To change them, run %s with the new settings",
 				name, topic, template.Str("prefix"), difference, safetext.NewCommand("qdmanage", "update", "--type", "topic").Option("--name", topic))
 		}

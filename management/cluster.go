@@ -12,6 +12,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/cluster"
 	"qdrouter/config"
+	"qdrouter/management/internal/sections"
 )
 
 // refreshCluster adds the status of this router's cluster member to attrs, the attributes of the brokerCluster e.
@@ -199,7 +200,7 @@ func (a *Agent) BrokerOpened(name string) {
 	a.followBrokers(func() {
 		a.stepSince.Store(nil) // this work grows with the broker's data
 		a.listOf(name).followed = followedStore{}
-		a.forgetRemovals(name, func(e *config.Entity) bool { return isListedType(e.Type.Name) }) // another leader may have reused the names
+		a.forgetRemovals(name, func(e *config.Entity) bool { return sections.IsListed(e.Type.Name) }) // another leader may have reused the names
 		if err := a.reconfigureBroker(name); err != nil {
 			a.errorf("Cannot apply the queueTemplates of broker %s: %s", name, oneLine(err))
 		}
@@ -210,5 +211,5 @@ func (a *Agent) BrokerOpened(name string) {
 
 // queuesInFile returns the broker's queue, topic and subscription sections in the configuration that was loaded last.
 func (a *Agent) queuesInFile(broker string) []*config.Entity {
-	return slices.DeleteFunc(listedSections(a.currentConfig), func(e *config.Entity) bool { return e.Str("broker") != broker })
+	return slices.DeleteFunc(sections.Listed(a.currentConfig), func(e *config.Entity) bool { return e.Str("broker") != broker })
 }

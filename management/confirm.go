@@ -10,6 +10,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/directory"
+	"qdrouter/management/internal/sections"
 )
 
 // The reply to the CREATE of a queue, topic or template waits until the other routers can use the name (QUEUE 2.8). The agent serves
@@ -53,8 +54,8 @@ func (a *Agent) holdReply(req *Request, resp *Response, memory *requestMemory) b
 		typeName, _ := body.Get("type")
 		broker, _ := body.Get("broker")
 		switch t := config.TypeByName(cmp.Or(scalarText(typeName), req.text("type"))); {
-		case t == nil || !isListedType(strings.TrimSuffix(t.Name, "Template")):
-		case !isListedType(t.Name) && a.isFollower(scalarText(broker)):
+		case t == nil || !sections.IsListed(strings.TrimSuffix(t.Name, "Template")):
+		case !sections.IsListed(t.Name) && a.isFollower(scalarText(broker)):
 			resp.Body = withWarning(body, followerWarning)
 		case a.directory.HasNeighbours():
 			r.broker, r.topic = scalarText(broker), strings.HasPrefix(t.Name, "topic")

@@ -9,6 +9,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
+	"qdrouter/management/internal/sections"
 )
 
 // This file keeps the names and waypoints of a cluster's follower in step with its store, so that this router's clients can reach the queues.
@@ -55,12 +56,12 @@ func (a *Agent) BrokerFollows(name string, queues []queue.Definition) {
 func (a *Agent) followCluster(name string, queues []queue.Definition) {
 	a.noteLostLeadership(name)
 	a.describeBroker(name) // the cluster's id may be new
-	f, applied := &a.listOf(name).followed, parseAppliedSections(broker.AppliedSectionsIn(queues))
+	f, applied := &a.listOf(name).followed, sections.Applied(broker.AppliedSectionsIn(queues))
 	f.file, f.awaited, f.spellings = a.currentConfig, map[string]bool{}, map[string]string{}
 	needed := map[string]bool{}
 	for _, e := range a.queuesInFile(name) { // a durable queue that was applied and is not in the store was deleted by a request
 		d, err := a.definitionOf(e)
-		needed[e.Str("name")] = err == nil && d.Waypoint && !(d.Durable && applied.Digests[d.Name] == digestOf(*d))
+		needed[e.Str("name")] = err == nil && d.Waypoint && !(d.Durable && applied(d))
 		if needed[e.Str("name")] {
 			f.awaited[e.Str("name")] = true
 		}

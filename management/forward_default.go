@@ -13,6 +13,7 @@ import (
 	"qdrouter/internal/access"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/management/internal/sections"
 )
 
 // This file places a new queue or topic whose request says nothing about storage, at a router without a store (MG 9.2). Messages move only
@@ -67,7 +68,7 @@ func (a *Agent) defaultRouter(req *Request, attrs map[string]any) (*destination,
 // relativesOf returns the relatives of a new queue or topic that exist.
 func (a *Agent) relativesOf(req *Request, name string, attrs map[string]any) []relative {
 	all := []relative{{"its template", a.locateFor(req, name)}}
-	for _, attribute := range targetAttributes {
+	for _, attribute := range sections.TargetAttributes {
 		target := address.Plain(scalarText(attrs[attribute]))
 		if at := a.locateFor(req, target); len(at) > 0 {
 			all = append(all, relative{"its " + attribute, at})
@@ -141,7 +142,7 @@ func (f *forwardedRequests) sourceOf(target string) string {
 func (a *Agent) noteTargets(req *Request) {
 	_, ofIdentity, _ := strings.Cut(req.text("identity"), "/")
 	source := address.Plain(cmp.Or(req.text("name"), attributeText(req, "name"), ofIdentity))
-	for _, attribute := range targetAttributes {
+	for _, attribute := range sections.TargetAttributes {
 		s := sentTarget{source, address.Plain(attributeText(req, attribute))}
 		if mayKnow(req, s.source) && mayKnow(req, s.target) {
 			a.forwarded.addTarget(s)
@@ -174,11 +175,11 @@ func (a *Agent) isTargetHere(name string) bool {
 }
 
 // absentTargets returns the dead-letter and expiry addresses of e for which its broker has neither a queue, a topic nor a template.
-func (a *Agent) absentTargets(e *config.Entity) []brokerName {
-	return slices.DeleteFunc(namedTargets(e), func(target brokerName) bool {
-		_, here := a.server.Broker(target.broker).QueueAt(target.name)
+func (a *Agent) absentTargets(e *config.Entity) []sections.Address {
+	return slices.DeleteFunc(sections.NamedTargets(e), func(target sections.Address) bool {
+		_, here := a.server.Broker(target.Broker).QueueAt(target.Name)
 		if !here {
-			_, here = a.templatesOf(target.broker).Match(target.name)
+			_, here = a.templatesOf(target.Broker).Match(target.Name)
 		}
 		return here
 	})
@@ -191,10 +192,10 @@ func (a *Agent) checkTargetsAreHere(req *Request, e *config.Entity) error {
 		return nil
 	}
 	for _, target := range a.absentTargets(e) {
-		for _, at := range a.locator.LocateName(target.name) {
-			if at.Stores && !slices.Contains(a.storedTargetsOf(e), target) {
+		for _, at := range a.locator.LocateName(target.Name) {
+			if at.Stores && !slices.Contains(sections.StoredTargets(sectionHost{a}, e), target) {
 				return badRequest("The dead-letter or expiry address '%s' is at %v, and messages move only within one broker, so they would be lost: "+
-					"create both at router %s, or both with durable=no", target.name, at.Host, routerOf(at))
+					"create both at router %s, or both with durable=no", target.Name, at.Host, routerOf(at))
 			}
 		}
 	}
@@ -209,7 +210,7 @@ func (a *Agent) warnOfAbsentTargets(e *config.Entity, reply any) any {
 	}
 	for _, target := range slices.Compact(a.absentTargets(e)) {
 		reply = withWarning(reply.(amqp.Map), fmt.Sprintf("its messages for '%s' are lost until that exists at the same broker: "+
-			"create it at router %s, with broker=%s", target.name, a.routerID, target.broker))
+			"create it at router %s, with broker=%s", target.Name, a.routerID, target.Broker))
 	}
 	return reply
 }

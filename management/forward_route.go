@@ -14,6 +14,7 @@ import (
 	"qdrouter/internal/access"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/management/internal/sections"
 )
 
 // This file decides which router answers a request about a queue, topic or subscription (MG 9.1).
@@ -46,7 +47,7 @@ func (a *Agent) queueOperation(req *Request) (op string, k *entityKind) {
 	if op == opCreate {
 		k, _ = a.createdKind(req)
 	}
-	if k == nil || k.coreOps[op] == nil || !isListedType(k.Name) {
+	if k == nil || k.coreOps[op] == nil || !sections.IsListed(k.Name) {
 		return op, nil
 	}
 	return op, k
@@ -241,7 +242,7 @@ type fileIndex struct {
 func (a *Agent) isInFile(broker, name string) bool {
 	if file := a.currentConfig; a.fileIndex.of != file {
 		a.fileIndex = fileIndex{file, map[[2]string]bool{}}
-		for _, e := range listedSections(file) {
+		for _, e := range sections.Listed(file) {
 			a.fileIndex.names[[2]string{e.Str("broker"), e.Str("name")}] = true
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
+	"qdrouter/management/internal/sections"
 )
 
 var longQueue = config.LongName("queue")
@@ -246,7 +247,7 @@ func (a *Agent) requestedEntity(k *entityKind, req *Request) (*config.Entity, er
 	}
 	attrs["name"] = name
 	delete(attrs, "type")
-	if isListedType(k.Name) {
+	if sections.IsListed(k.Name) {
 		if err := takeForce(req, attrs); err != nil {
 			return nil, err
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"qdrouter/config"
+	"qdrouter/management/internal/sections"
 )
 
 // A Reload is the result of reloading the configuration.
@@ -80,7 +81,7 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 			vhosts = append(vhosts, a.diffSections(file, k, a.entities.unapplied)...)
 		case k.Name == "broker":
 			brokers = a.diffSections(file, k, a.entities.unapplied)
-		case isListedType(k.Name), k.Name == "replicationSource", k.Name == "replicationBridge":
+		case sections.IsListed(k.Name), k.Name == "replicationSource", k.Name == "replicationBridge":
 			stored = append(stored, a.diffSections(file, k, a.entities.unapplied)...)
 		case !k.hasObjects() && k.isReloadable():
 			entities = append(entities, a.diffSections(file, k, a.entities.unapplied)...)
@@ -145,7 +146,7 @@ func removalsFirst(changes []change) []change {
 // isReloadable reports whether the sections of a type can change while the router runs.
 func (k *entityKind) isReloadable() bool {
 	switch {
-	case k.Name == "log", k.Name == "policy", isListedType(k.Name), k.Name == "replicationSource", k.Name == "replicationBridge":
+	case k.Name == "log", k.Name == "policy", sections.IsListed(k.Name), k.Name == "replicationSource", k.Name == "replicationBridge":
 		return true
 	case isStored(k.EntityType):
 		return k.Allows(opCreate) && k.Allows(opDelete)

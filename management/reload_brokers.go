@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
+	"qdrouter/management/internal/sections"
 )
 
 // withNeededBrokers adds the brokers of the file that a request has deleted, if changed sections need them again.
@@ -29,7 +31,7 @@ func (a *Agent) withNeededBrokers(file *config.Config, brokers, others []change)
 // checkQueueChanges returns an error for each change to a queue, source or bridge that its running broker would refuse.
 func (a *Agent) checkQueueChanges(changes []change) error {
 	var errs []error
-	brokers := map[string]map[string]*broker.QueueInfo{}
+	brokers := map[string]map[string]*sections.Queue{}
 	for _, c := range changes {
 		owner, name := c.section().Str("broker"), c.section().Str("name")
 		b := a.server.Broker(owner)
@@ -47,12 +49,12 @@ func (a *Agent) checkQueueChanges(changes []change) error {
 		}
 		switch q := brokers[owner][name]; {
 		case q == nil:
-		case c.after == nil && sectionType(&q.Definition) != c.kind.Name: // the section was skipped
+		case c.after == nil && sections.TypeOf(q.Definition) != c.kind.Name: // the section was skipped
 		case c.after == nil && q.Count > 0 && c.kind.Name == "queue": // it keeps its name while it drains
 		case c.after == nil:
 			delete(brokers[owner], name)
-		case sectionType(&q.Definition) != c.kind.Name:
-			errs = append(errs, fmt.Errorf("%s %s: a %s has that name; delete it first", c.kind.Name, c.key, sectionType(&q.Definition)))
+		case sections.TypeOf(q.Definition) != c.kind.Name:
+			errs = append(errs, fmt.Errorf("%s %s: a %s has that name; delete it first", c.kind.Name, c.key, sections.TypeOf(q.Definition)))
 		}
 	}
 	return errors.Join(errs...)
@@ -175,7 +177,7 @@ func (a *Agent) removeBrokers(r *Reload, changes []change) {
 // keptSection returns a queue, topic or subscription section of a broker that the current reload has failed to remove, or nil.
 func (a *Agent) keptSection(broker string) *config.Entity {
 	for _, c := range a.entities.unremoved {
-		if isListedType(c.kind.Name) && c.before.Str("broker") == broker {
+		if sections.IsListed(c.kind.Name) && c.before.Str("broker") == broker {
 			return c.before
 		}
 	}
@@ -184,9 +186,9 @@ func (a *Agent) keptSection(broker string) *config.Entity {
 
 // reloadQueues applies the changes to queues, sources and bridges. Removals come first, except that of a target which an edit replaces.
 func (a *Agent) reloadQueues(r *Reload, changes []change) {
-	var removals, applied []change
-	var wanted, failed []*config.Entity
-	edits, names := map[*config.Entity]change{}, map[brokerName]bool{}
+	var removed, edited, failed []*config.Entity
+	var done []change
+	changeOf := map[*config.Entity]change{}
 	for _, c := range changes {
 		b := a.server.Broker(c.section().Str("broker"))
 		if b == nil { // a request has deleted the broker, and the file now drops the section
@@ -195,101 +197,95 @@ func (a *Agent) reloadQueues(r *Reload, changes []change) {
 		if b.Where() != nil {
 			r.Pending = append(r.Pending, fmt.Sprintf("%s %s is stored by the cluster's leader, so reload that router too", c.kind.Name, c.key))
 		}
+		changeOf[cmp.Or(c.after, c.before)] = c
 		if c.after != nil {
-			wanted, edits[c.after], names[nameAt(c.after, c.after.Str("name"))] = append(wanted, c.after), c, true
+			edited = append(edited, c.after)
 		} else if b.Where() == nil {
-			removals = append(removals, c)
+			removed = append(removed, c.before)
 		}
 	}
-	kept := a.keptTargets(removals, names)
-	remove := func(c change) {
-		if user := kept[c.before]; user != nil {
-			a.reportFailure(r, c, fmt.Errorf("it is kept, because the %s '%s' has it from its template and still sends messages to it: "+
-				"update or delete that, then reload", sectionType(user), user.Name))
-		} else if err := a.removeQueueSection(r, a.server.Broker(c.before.Str("broker")), c); err != nil {
-			a.reportFailure(r, c, err)
-		} else {
-			applied = append(applied, c)
+	removals := sections.PlanRemovals(sectionHost{a}, a.currentConfig, removed, edited)
+	remove := func(postponed bool) {
+		for _, removal := range removals {
+			if removal.Postponed != postponed {
+				continue
+			}
+			c, err := changeOf[removal.Section], removal.Refusal
+			if err == nil {
+				err = a.removeQueueSection(r, a.server.Broker(c.before.Str("broker")), c)
+			}
+			if err != nil {
+				a.reportFailure(r, c, err)
+			} else {
+				done = append(done, c)
+			}
 		}
 	}
-	var postponed []change
-	former, freed := a.formerTargets(wanted), map[brokerName]bool{} // the second has the names that pass to another section
-	for _, c := range removals {
-		name := nameAt(c.before, c.before.Str("name"))
-		freed[name] = names[name]
-	}
-	for _, c := range removals {
-		e := c.before
-		if userOf(former, e) != nil && !freed[nameAt(e, e.Str("name"))] && !freed[nameAt(e, e.Str("topic"))] {
-			postponed = append(postponed, c)
-		} else {
-			remove(c)
-		}
-	}
-	records := map[string]*appliedSections{}
-	checked := a.checkEdits(records, changes)
-	for e, result := range a.applyInOrder(wanted, checked) {
-		switch c := edits[e]; {
+	remove(false)
+	plans, steps := a.planEdits(changes)
+	for e, result := range a.applyInOrder(edited, steps) {
+		switch c := changeOf[e]; {
 		case result.err != nil:
 			a.reportFailure(r, c, result.err)
 			failed = append(failed, e)
-		case checked[e].safe != nil && a.server.Broker(e.Str("broker")).Where() == nil:
-			if !a.isOrdinaryEdit(c.before, checked[e]) {
-				a.warnAboutApplied(checked[e])
-			}
-			applied = append(applied, c)
+		case steps[e] != nil && a.server.Broker(e.Str("broker")).Where() == nil:
+			plans.of(a, e).WarnOfChange(steps[e], c.before)
+			done = append(done, c)
 			a.reportApplied(r, c, result.notApplied)
 		}
 	}
-	former = a.formerTargets(failed)
-	for _, c := range postponed {
-		if user := userOf(former, c.before); user != nil {
-			a.reportFailure(r, c, fmt.Errorf("it is kept, because the %s '%s' still sends messages to it", user.Type.Name, user.Str("name")))
-		} else {
-			remove(c)
-		}
-	}
-	a.recordChanges(records, applied, failed)
+	sections.KeepForFailed(sectionHost{a}, removals, failed)
+	remove(true)
+	a.recordChanges(plans, done, failed)
 }
 
-// checkEdits calls checkSection for each section that a reload applies to a broker of this router. It ends the history of a section that the
-// new file or the previous one lacks.
-func (a *Agent) checkEdits(records map[string]*appliedSections, changes []change) checkedSections {
-	checked, stored := checkedSections{}, map[*broker.Broker]map[string]*broker.QueueInfo{}
+// reloadPlans has the plans of one reload, by broker.
+type reloadPlans map[string]*sections.Plan
+
+// of returns the plan for a section's broker, and starts it if necessary.
+func (p reloadPlans) of(a *Agent, e *config.Entity) *sections.Plan {
+	name := e.Str("broker")
+	if p[name] == nil {
+		p[name] = a.planFor(name)
+	}
+	return p[name]
+}
+
+// planEdits returns the steps for the sections that a reload applies to the brokers of this router, and stores their history.
+func (a *Agent) planEdits(changes []change) (reloadPlans, sectionSteps) {
+	plans, steps := reloadPlans{}, sectionSteps{}
 	for _, c := range changes {
-		e := c.section()
-		b := a.server.Broker(e.Str("broker"))
-		if b == nil || b.Where() != nil {
-			continue
+		switch b := a.server.Broker(c.section().Str("broker")); {
+		case b == nil || b.Where() != nil:
+		case c.after == nil:
+			plans.of(a, c.before).Forget(c.before)
+		default:
+			steps[c.after] = plans.of(a, c.after).Edit(c.before, c.after)
 		}
-		r := a.recordOf(records, e)
-		if c.before == nil || c.after == nil {
-			r.noteRemoved(historyKey(e))
-		}
-		if c.after == nil {
-			continue
-		}
-		if stored[b] == nil {
-			stored[b] = storedQueues(b)
-		}
-		checked[e] = a.checkSection(r, e, stored[b][e.Str("name")], func(s *lossySetting) bool {
-			return c.before != nil && s.inSection(c.before) != s.inSection(e)
-		})
 	}
-	for name, r := range records {
-		a.storeHistory(name, r)
+	for name, plan := range plans {
+		a.storeRecord(name, plan.History())
 	}
-	return checked
+	return plans, steps
 }
 
-// isOrdinaryEdit reports whether a section that replaces before, which may be nil, neither drops messages nor undoes a request.
-func (a *Agent) isOrdinaryEdit(before *config.Entity, c checkedSection) bool {
-	if before == nil || c.stored == nil {
-		return false
+// recordChanges stores which sections a reload has applied or removed, and which it could not apply.
+func (a *Agent) recordChanges(plans reloadPlans, done []change, failed []*config.Entity) {
+	for _, c := range done {
+		if c.after == nil {
+			plans.of(a, c.before).NoteRemoved(c.before)
+		} else {
+			plans.of(a, c.after).NoteApplied(c.after)
+		}
 	}
-	was, errBefore := a.definitionOf(before)
-	is, err := a.definitionOf(c.safe)
-	return errBefore == nil && err == nil && describeDifference(&c.stored.Definition, was) == "" && lossOf(is, c.stored) == ""
+	for _, e := range failed {
+		if d, err := a.definitionOf(e); err == nil && a.server.Broker(e.Str("broker")).Where() == nil {
+			plans.of(a, e).NoteFailed(d)
+		}
+	}
+	for name, plan := range plans {
+		a.storeRecord(name, plan.Record())
+	}
 }
 
 // reportApplied records a change that was applied, except for the setting that notApplied may describe.
@@ -314,14 +310,14 @@ func (a *Agent) followFile() {
 }
 
 func differsExceptDurable(before, after *config.Entity) bool {
-	return before == nil || !sameSettings(withAttribute(before, "durable", true), withAttribute(after, "durable", true))
+	return before == nil || !sameSettings(sections.WithAttribute(before, "durable", true), sections.WithAttribute(after, "durable", true))
 }
 
 // removeQueueSection deletes the source, bridge, queue or topic of a section that the file no longer has. A queue with messages
 // drains first. A topic with a durable subscription, or one that has messages, is kept, which is an error.
 func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error {
 	name := c.before.Str("name")
-	if !isListedType(c.kind.Name) {
+	if !sections.IsListed(c.kind.Name) {
 		if !a.hasReplication(c.before) {
 			return nil
 		}
@@ -335,7 +331,7 @@ func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error 
 		return nil
 	}
 	info, ok := b.Queue(name)
-	if !ok || sectionType(&info.Definition) != c.kind.Name { // a section that was skipped has not created what has its name
+	if !ok || sections.TypeOf(&info.Definition) != c.kind.Name { // a section that was skipped has not created what has its name
 		return nil
 	}
 	q := &queueRow{broker: c.before.Str("broker"), QueueInfo: info}

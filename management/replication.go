@@ -180,7 +180,7 @@ func (a *Agent) storeReplication(broker string, d *queue.Definition, put func(qu
 func (a *Agent) restoreRoutes(broker, name string) {
 	a.deleteRoutes(broker + "/" + name)
 	if q := storedQueues(a.server.Broker(broker))[name]; q != nil {
-		if err := a.routeDefinition(broker, &q.Definition); err != nil {
+		if err := a.routeDefinition(broker, q.Definition); err != nil {
 			a.errorf("Cannot restore the link routes of %s/%s: %s", broker, name, oneLine(err))
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/management/internal/sections"
 )
 
 // This file bounds the names and patterns that requests have the router keep (docs/reference/details/limits.md).
@@ -27,7 +28,7 @@ var selectingAttributes = []string{"name", "identity", "to", "topic"}
 func checkNameSizes(req *Request) *Error {
 	op := strings.ToUpper(req.text("operation"))
 	namesQueue := op == opCreate && slices.ContainsFunc([]string{req.text("type"), req.text("entityType"), attributeText(req, "type")}, func(kind string) bool {
-		return isQueueOrTopic(shortTypeName(kind)) || shortTypeName(kind) == "subscription"
+		return sections.IsQueueOrTopic(shortTypeName(kind)) || shortTypeName(kind) == "subscription"
 	})
 	check := func(attribute string, value any) *Error {
 		text := scalarText(value)

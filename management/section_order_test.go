@@ -1,47 +1,9 @@
 package management
 
 import (
-	"slices"
 	"strings"
 	"testing"
 )
-
-func TestSectionsFollowTheirTargets(t *testing.T) {
-	file := parseFile(t, `
-broker {
- name: b
-}
-queue {
- name: orders
- deadLetterAddress: dead
- expiryAddress: late::kept
-}
-queue {
- name: parked
-}
-topic {
- name: dead
- deadLetterAddress: parked
- expiryAddress: dead::audit
-}
-topicTemplate {
- prefix: late
-}
-subscription {
- name: dead::audit
-}
-subscription {
- name: late::kept
-}
-`)
-	var got []string
-	for _, e := range targetsFirst(listedSections(file)) {
-		got = append(got, e.Str("name"))
-	}
-	if want := []string{"parked", "dead", "dead::audit", "late::kept", "orders"}; !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
-	}
-}
 
 func TestQueueKeepsItsTargetUntilTheNewOneCanBeCreated(t *testing.T) {
 	for name, target := range map[string]string{

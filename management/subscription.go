@@ -11,6 +11,7 @@ import (
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/queuelink"
+	"qdrouter/management/internal/sections"
 )
 
 // This file creates, changes and deletes subscriptions. A declared one is a listed queue, so it has a waypoint as any other (QUEUE 7.13).
@@ -28,7 +29,7 @@ func createSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	if q, exists := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); exists {
-		return nil, badRequest("The %s '%s' already exists", sectionType(&q.Definition), q.Definition.Name)
+		return nil, badRequest("The %s '%s' already exists", sections.TypeOf(&q.Definition), q.Definition.Name)
 	}
 	if err := a.checkMeaning(req, e); err != nil {
 		return nil, err

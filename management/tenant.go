@@ -11,6 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/access"
+	"qdrouter/management/internal/sections"
 )
 
 // This file confines a tenant to its own address space (MG 9). A type or operation that is not listed here is refused,
@@ -106,14 +107,14 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 		return coreFailure(op, notFound("There is no %s '%s' in the address space %s", k.Name, req.text(key), req.requester.Space))
 	case op == opRead:
 		return successResponse(StatusOK, columnMap(k, rows, row))
-	case (op == opDelete || op == opUpdate) && (isQueueOrTopic(k.Name) || k.Name == "subscription") && a.touchesFileSubscription(op, rows.Value(row, "name")):
+	case (op == opDelete || op == opUpdate) && (sections.IsQueueOrTopic(k.Name) || k.Name == "subscription") && a.touchesFileSubscription(op, rows.Value(row, "name")):
 		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may change or delete a subscription of the configuration file"})
-	case op == opUpdate && isQueueOrTopic(k.Name) && rows.Value(row, "waypoint") != true && setsWaypoint(req):
+	case op == opUpdate && sections.IsQueueOrTopic(k.Name) && rows.Value(row, "waypoint") != true && setsWaypoint(req):
 		// Every router would then keep the name, as after a CREATE.
 		if e := a.checkTenantRoom(k, req, own, 0); e != nil {
 			return a.refuse(op, req, e)
 		}
-	case op == opDelete && isQueueOrTopic(k.Name) && a.hasOperatorSettings(rows, row): // recreating it would drop them
+	case op == opDelete && sections.IsQueueOrTopic(k.Name) && a.hasOperatorSettings(rows, row): // recreating it would drop them
 		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may delete a " + k.Name + " that has one of these settings: " +
 			strings.Join(sharedQueueSettings, ", ")})
 	}

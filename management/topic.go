@@ -10,6 +10,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/config"
+	"qdrouter/management/internal/sections"
 )
 
 // A broker keeps a topic as a queue without messages, so topics share the code that declares, stores and advertises queues.
@@ -107,7 +108,7 @@ func createTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	if q, exists := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); exists {
-		return nil, badRequest("The %s '%s' already exists", sectionType(&q.Definition), q.Definition.Name)
+		return nil, badRequest("The %s '%s' already exists", sections.TypeOf(&q.Definition), q.Definition.Name)
 	}
 	if err := cmp.Or(a.checkDiscardLoops(e), a.checkTargetsAreHere(req, e), a.checkMeaning(req, e)); err != nil {
 		return nil, err

@@ -1,4 +1,4 @@
-package management
+package sections
 
 import (
 	"fmt"
@@ -6,7 +6,7 @@ import (
 )
 
 func TestHistoryOfSectionsKeepsTheLatestValues(t *testing.T) {
-	r := appliedSections{Settings: map[string]*sectionHistory{}}
+	r := record{Settings: map[string]*sectionHistory{}}
 	var h settingHistory
 	for i := 2 * maxRemovedSections; i > 0; i-- {
 		r.Settings[fmt.Sprint(i)] = &sectionHistory{Values: map[string]settingHistory{"maxCount": {Applied: "maxCount=2"}}}

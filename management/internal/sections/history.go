@@ -1,4 +1,4 @@
-package management
+package sections
 
 import (
 	"maps"
@@ -54,7 +54,8 @@ func (h *settingHistory) setApplied(value string) {
 // change calls f with the history of a setting, and keeps the result unless it is empty.
 func (h *sectionHistory) change(s *lossySetting, f func(*settingHistory)) {
 	values := h.Values[s.key()]
-	if f(&values); values.Applied == "" && len(values.Former) == 0 {
+	f(&values)
+	if values.Applied == "" && len(values.Former) == 0 {
 		return
 	}
 	if h.Values == nil {
@@ -63,11 +64,11 @@ func (h *sectionHistory) change(s *lossySetting, f func(*settingHistory)) {
 	h.Values[s.key()] = values
 }
 
-// historyKey returns the key of a section in appliedSections.Settings.
+// historyKey returns the key of a section in record.Settings.
 func historyKey(e *config.Entity) string { return e.Type.Name + " " + e.Str("name") }
 
 // historyOf returns the history of a section, and starts one if necessary.
-func (r *appliedSections) historyOf(e *config.Entity) *sectionHistory {
+func (r *record) historyOf(e *config.Entity) *sectionHistory {
 	key := historyKey(e)
 	if h := r.Settings[key]; h != nil {
 		return h
@@ -83,9 +84,10 @@ func (r *appliedSections) historyOf(e *config.Entity) *sectionHistory {
 
 // noteRemoved records that the file has no section with that historyKey, so a later one is new. Its values become former ones, because the
 // outdated file of a member may still have them.
-func (r *appliedSections) noteRemoved(key string) {
+func (r *record) noteRemoved(key string) {
 	h := r.Settings[key]
-	if delete(r.Settings, key); h == nil || len(h.Values) == 0 {
+	delete(r.Settings, key)
+	if h == nil || len(h.Values) == 0 {
 		return
 	}
 	for _, s := range lossySettings {
@@ -95,7 +97,7 @@ func (r *appliedSections) noteRemoved(key string) {
 }
 
 // noteAllRemovedExcept calls noteRemoved for each section that is not among these.
-func (r *appliedSections) noteAllRemovedExcept(sections []*config.Entity) {
+func (r *record) noteAllRemovedExcept(sections []*config.Entity) {
 	missing := maps.Clone(r.Settings)
 	for _, e := range sections {
 		delete(missing, historyKey(e))
@@ -105,29 +107,22 @@ func (r *appliedSections) noteAllRemovedExcept(sections []*config.Entity) {
 	}
 }
 
-// noteMissingSections ends the history of the sections that the running configuration lacks, at a broker that a reload or request has opened.
-func (a *Agent) noteMissingSections(name string) {
-	if r := appliedSectionsOf(a.server.Broker(name)); len(r.Settings) > 0 {
-		r.noteAllRemovedExcept(a.sectionsOf(name))
-		a.storeHistory(name, r)
-	}
-}
-
 // isFormer reports whether the section e, which defines d, has a value of a setting that the store has seen before, other than the one that
 // is applied.
-func (r *appliedSections) isFormer(e *config.Entity, d *queue.Definition, s *lossySetting) bool {
+func (r *record) isFormer(e *config.Entity, d *queue.Definition, s *lossySetting) bool {
 	earlier, differed := r.Earlier[d.Name]
 	return (differed && earlier == digestOf(*d)) || slices.Contains(r.historyOf(e).Values[s.key()].Former, s.inSection(e))
 }
 
 // noteAttempt records an attempt to apply a setting of a section, and reports whether it is an edit. mayBeEdit is false if the caller knows
 // that it is none.
-func (r *appliedSections) noteAttempt(e *config.Entity, s *lossySetting, mayBeEdit bool) (edited bool) {
+func (r *record) noteAttempt(e *config.Entity, s *lossySetting, mayBeEdit bool) (edited bool) {
 	h, value := r.historyOf(e), s.inSection(e)
 	h.change(s, func(values *settingHistory) {
 		retried := value != "" && value == values.Tried
 		edited = mayBeEdit && !h.New && value != values.Applied && !retried
-		if values.Tried = ""; value != values.Applied {
+		values.Tried = ""
+		if value != values.Applied {
 			values.Tried = value
 			values.addFormer(value)
 		}
@@ -137,7 +132,7 @@ func (r *appliedSections) noteAttempt(e *config.Entity, s *lossySetting, mayBeEd
 }
 
 // noteKept records the values of a section that a leader does not apply. wasApplied says whether a new one was applied before its history began.
-func (r *appliedSections) noteKept(e *config.Entity, wasApplied bool) {
+func (r *record) noteKept(e *config.Entity, wasApplied bool) {
 	if wasApplied && r.historyOf(e).New {
 		r.noteApplied(e)
 		return
@@ -148,7 +143,7 @@ func (r *appliedSections) noteKept(e *config.Entity, wasApplied bool) {
 }
 
 // noteApplied records that a section has been applied.
-func (r *appliedSections) noteApplied(e *config.Entity) {
+func (r *record) noteApplied(e *config.Entity) {
 	h := r.historyOf(e)
 	h.New = false
 	for _, s := range lossySettings {

@@ -1,0 +1,28 @@
+package sections
+
+// A leader of release 0.2.0 keeps only the Digests and ReadAt of a record. This file makes up for the failures and the history that it drops.
+
+// markIfNew gives a section that has failed an empty digest, unless it has been applied before.
+func (r *record) markIfNew(name string) {
+	if _, known := r.Digests[name]; !known {
+		r.Digests[name] = ""
+	}
+}
+
+// isMarked reports whether a section has the digest of markIfNew.
+func (r *record) isMarked(name string) bool {
+	digest, known := r.Digests[name]
+	return known && digest == ""
+}
+
+// mayHaveLostFailure reports whether a section has neither been applied nor got a queue, so that even its mark may have been dropped.
+func (r *record) mayHaveLostFailure(s *Step) bool {
+	return r.Digests[s.wanted.Name] == "" && s.stored == nil
+}
+
+// noteEarlier keeps the digest that a section has had before its history starts, if the leader's file has another.
+func (r *record) noteEarlier(name, digest string) {
+	if earlier := r.Digests[name]; earlier != "" && earlier != digest {
+		r.Earlier[name] = earlier
+	}
+}

@@ -1,0 +1,13 @@
+// Package sections decides between the configuration file and a broker's store. Both define queues, topics, subscriptions, replication
+// sources and bridges, and a request may have changed the store since the file was written. The rules are those of
+// docs/reference/details/configuration-rules.md:
+//
+//   - A section is applied when its broker starts ([Plan.Start]) and when it is edited ([Plan.Edit]). A change of the Raft leader is
+//     neither, so a new leader applies only the sections that were edited since the last one.
+//   - A setting that drops messages is applied only if that setting was edited (loss.go, history.go).
+//   - A section that has failed is tried again, until a request changes its queue ([Plan.Retry]).
+//   - No step leaves a queue without its dead-letter or expiry address ([Order], [PlanRemovals]).
+//
+// The store keeps a record of the applied sections, which is all that a later process or leader knows of them. A [Plan] reads that
+// record, and returns steps. The agent stores [Plan.History], runs the steps, reports their results, and stores [Plan.Record].
+package sections

@@ -1,0 +1,159 @@
+package sections
+
+import (
+	"qdrouter/broker/queue"
+	"qdrouter/config"
+)
+
+// A Store is the broker that a plan is for. It is a single broker or its cluster's leader.
+type Store struct {
+	Broker    string
+	Clustered bool
+	Record    string // the last result of [Plan.History] or [Plan.Record] that it has stored; "" = none
+}
+
+// A Plan is one start, reload or retry at one broker.
+type Plan struct {
+	host      Host
+	broker    string
+	clustered bool
+	readAt    int64 // of the file
+	record    *record
+	queues    map[string]*Queue // nil until stored needs them
+}
+
+// NewPlan returns a plan for a file that was read at readAt, in Unix milliseconds.
+func NewPlan(h Host, s Store, readAt int64) *Plan {
+	return &Plan{host: h, broker: s.Broker, clustered: s.Clustered, readAt: readAt, record: parseRecord(s.Record)}
+}
+
+// stored returns the broker's queues as they were before the first step.
+func (p *Plan) stored() map[string]*Queue {
+	if p.queues == nil {
+		p.queues = ByName(p.host.Queues(p.broker))
+	}
+	return p.queues
+}
+
+// A Step says what to do with one section of the file.
+type Step struct {
+	Section *config.Entity
+	Apply   *config.Entity // what to apply in its place; nil = the store is kept
+	Err     error          // why it defines nothing
+
+	// These are set only by [Plan.Start].
+	Unchanged    bool // applying it changes nothing in the store
+	Resolved     bool // a failure at this router is out of date, because another leader may have applied the section
+	AwaitsReload bool // the next reload must apply it, even without an edit
+
+	wanted             *queue.Definition
+	stored             *Queue // nil = none
+	digest             string // of wanted
+	failed, superseded bool   // see failureOf
+}
+
+// newStep compares a section with the store and the record.
+func (p *Plan) newStep(e *config.Entity) *Step {
+	s := &Step{Section: e, stored: p.stored()[e.Str("name")]}
+	s.wanted, s.Err = p.host.Define(e)
+	if s.Err == nil {
+		s.digest = digestOf(*s.wanted)
+		s.failed, s.superseded = p.failureOf(s.wanted, s.stored)
+	}
+	return s
+}
+
+// History returns the record to store before steps are run, so that a crash cannot make their values count as edits again.
+func (p *Plan) History() string {
+	r := p.record
+	if r.hasEdits {
+		r.Since = max(r.Since, p.readAt)
+	}
+	stored := *r
+	if !r.found {
+		stored.Digests = nil // which still tells the next start or leader that no section has been applied
+	}
+	return stored.encode()
+}
+
+// Record returns the record to store once the results of all steps are noted.
+func (p *Plan) Record() string { return p.record.encode() }
+
+// Edit returns the step for a section that a reload has changed. before is nil if the section is new.
+func (p *Plan) Edit(before, after *config.Entity) *Step {
+	if before == nil {
+		p.Forget(after)
+	}
+	s := p.newStep(after)
+	s.Apply = after // the attempt reports an error
+	if s.Err == nil {
+		s.Apply = p.withoutLosses(s, func(setting *lossySetting) bool {
+			return before != nil && setting.inSection(before) != setting.inSection(after)
+		})
+	}
+	return s
+}
+
+// Forget ends the history of a section that has left the file.
+func (p *Plan) Forget(e *config.Entity) { p.record.noteRemoved(historyKey(e)) }
+
+// ForgetAllExcept calls [Plan.Forget] for the sections that a file lacks. It reports whether the store has had any history.
+func (p *Plan) ForgetAllExcept(file []*config.Entity) bool {
+	had := len(p.record.Settings) > 0
+	p.record.noteAllRemovedExcept(file)
+	return had
+}
+
+// NoteApplied records that a reload or retry has applied a section.
+func (p *Plan) NoteApplied(e *config.Entity) {
+	p.noteSuccess(e)
+	if d, err := p.host.Define(e); err == nil {
+		p.record.Digests[d.Name] = digestOf(*d)
+		p.record.noteApplied(e)
+	}
+}
+
+// NoteRemoved records that a reload has removed a section.
+func (p *Plan) NoteRemoved(e *config.Entity) {
+	p.noteSuccess(e)
+	delete(p.record.Digests, e.Str("name"))
+}
+
+func (p *Plan) noteSuccess(e *config.Entity) {
+	p.record.ReadAt = max(p.record.ReadAt, p.readAt)
+	delete(p.record.Failed, e.Str("name"))
+}
+
+// NoteFailed records that a reload could not apply the section with that definition.
+func (p *Plan) NoteFailed(d *queue.Definition) {
+	p.record.Failed[d.Name] = p.attemptOf(d)
+	p.record.markIfNew(d.Name)
+}
+
+// WarnOfChange warns if a step that has been run has changed a stored queue. before is the section that it replaces in a reload, or nil.
+// Such an edit is worth a warning only if it drops messages or undoes a request.
+func (p *Plan) WarnOfChange(s *Step, before *config.Entity) {
+	d, err := p.host.Define(s.Apply)
+	if err != nil || s.stored == nil {
+		return
+	}
+	decision := "The file is applied"
+	if loss := lossOf(p.host, d, s.stored); loss != "" {
+		decision += ", which " + loss
+	} else if before != nil && p.matches(before, s.stored) {
+		return
+	}
+	p.warnOfDifference(s.Apply, Difference(p.host, s.stored.Definition, d), decision)
+}
+
+// matches reports whether a queue has the settings of a section.
+func (p *Plan) matches(e *config.Entity, q *Queue) bool {
+	d, err := p.host.Define(e)
+	return err == nil && Difference(p.host, q.Definition, d) == ""
+}
+
+func (p *Plan) warnOfDifference(e *config.Entity, difference, decision string) {
+	if difference != "" {
+		p.host.Warnf("The %s %s/%s differs from %s:%d: %s. %s", e.Type.Name, e.Str("broker"), e.Str("name"), e.File, e.Line, difference, decision)
+	}
+}

@@ -1,0 +1,73 @@
+package sections
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+
+	"qdrouter/broker/queue"
+)
+
+// A record is a store's record of the sections that were applied to it. A new leader uses it to tell an edited
+// section from a stored definition that a request has changed.
+type record struct {
+	Digests map[string]string `json:"digests"` // by name
+	// Failed has the result of attemptOf for the sections that could not be applied. The next start or leader that has such a section tries
+	// again, unless a request has changed its queue since.
+	Failed map[string]string `json:"failed,omitempty"`
+	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
+	// that do not apply them.
+	ReadAt int64 `json:"readAt,omitempty"`
+
+	// These tell an edit of a setting that drops messages from other edits. A leader of release 0.2.0 drops them.
+	Settings map[string]*sectionHistory `json:"settings,omitempty"` // by historyKey
+	Removed  []removedSection           `json:"removed,omitempty"`  // oldest first
+	// Since is like ReadAt, for the start of Settings and for each attempt to apply an edit of them. A file that was read earlier has no edits.
+	Since int64 `json:"since,omitempty"`
+	// Earlier has the Digests from before the start of Settings that differed from the leader's sections. Their values are unknown.
+	Earlier map[string]string `json:"earlier,omitempty"`
+
+	found    bool // false for a new store and for one of release 0.1.0
+	hasEdits bool // noteAttempt has found one
+}
+
+// parseRecord decodes a record. Any other text gives an empty one.
+func parseRecord(text string) *record {
+	var r record
+	if json.Unmarshal([]byte(text), &r) != nil {
+		r = record{}
+	}
+	r.found = r.Digests != nil
+	if !r.found {
+		r.Digests = map[string]string{}
+	}
+	if r.Settings == nil {
+		r.Settings = map[string]*sectionHistory{}
+	}
+	if r.Earlier == nil {
+		r.Earlier = map[string]string{}
+	}
+	if r.Failed == nil {
+		r.Failed = map[string]string{}
+	}
+	return &r
+}
+
+// digestOf returns a short hash of a definition without its Feed, to detect that a section was edited.
+func digestOf(d queue.Definition) string {
+	d.Feed = queue.Feed{} // a source's origin is random
+	text, _ := d.MarshalJSON()
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:8])
+}
+
+func (r *record) encode() string {
+	text, _ := json.Marshal(r) // strings and numbers only
+	return string(text)
+}
+
+// Applied returns a function that reports whether the text of a record has a section with that definition as applied.
+func Applied(text string) func(*queue.Definition) bool {
+	digests := parseRecord(text).Digests
+	return func(d *queue.Definition) bool { return digests[d.Name] == digestOf(*d) }
+}
