@@ -160,7 +160,7 @@ func New(o Options) (*Agent, error) {
 		a.core.Subscribe("$management", true, a.receive),
 	}
 	a.goroutines.Go(a.run)
-	a.goroutines.Go(a.sendHeldReplies)
+	a.goroutines.Go(func() { a.held.run(a) })
 	a.goroutines.Go(a.followRoleChanges)
 	return a, nil
 }
@@ -381,7 +381,7 @@ func (a *Agent) answer(p *pendingRequest, executed func()) {
 		}
 		return
 	}
-	if !a.holdReply(&req, &resp, memory) {
+	if !a.held.hold(a, &req, &resp, memory) {
 		a.reply(&req, &resp, memory)
 	}
 }

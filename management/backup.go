@@ -110,7 +110,7 @@ func startBackup(a *Agent, req *Request) (any, error) {
 // readBackup answers BACKUP-READ with the next chunk, which is empty if none is ready within backupPoll. The reply that says done,
 // or that reports the backup's failure, ends the session.
 func readBackup(a *Agent, req *Request) (any, error) {
-	id, s, err := a.backupOf(req, opBackupRead)
+	id, s, err := a.backups.find(a, req, opBackupRead)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func readBackup(a *Agent, req *Request) (any, error) {
 }
 
 func cancelBackup(a *Agent, req *Request) (any, error) {
-	id, s, err := a.backupOf(req, opBackupCancel)
+	id, s, err := a.backups.find(a, req, opBackupCancel)
 	if err != nil {
 		return nil, err
 	}
@@ -143,16 +143,16 @@ func cancelBackup(a *Agent, req *Request) (any, error) {
 	return amqp.Map{}, nil
 }
 
-// backupOf returns the session that a request names. Only the connection that started it may use it.
-func (a *Agent) backupOf(req *Request, op string) (string, *backupSession, error) {
+// find returns the session that a request names. Only the connection that started it may use it.
+func (b *backupSessions) find(a *Agent, req *Request, op string) (string, *backupSession, error) {
 	args, err := parseArguments(a.kindOf("broker"), op, req)
 	if err != nil {
 		return "", nil, err
 	}
 	id, _ := args["backupId"].(string)
-	a.backups.mu.Lock()
-	defer a.backups.mu.Unlock()
-	s := a.backups.byID[id]
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	s := b.byID[id]
 	if s == nil || s.connection != req.From.Connection {
 		return "", nil, notFound("This connection has no backup with that backupId; a backup is cancelled after %v without a request", backupIdle)
 	}

@@ -23,7 +23,7 @@ func browseQueue(a *Agent, r messageRequest) (any, error) {
 	count := min(cmp.Or(countArgument(r.args), 10), maxBrowseCount)
 	list, size := amqp.List{}, int64(0)
 	err := r.broker.BrowseSelected(r.queue, r.selection, func(m *broker.Browsed) bool {
-		shown := a.describeMessage(m)
+		shown := describeMessage(a, m)
 		n, _ := amqp.DecodedSize((&amqp.Message{Body: shown}).Append(nil))
 		if size += n; size > maxBrowseReply {
 			return false
@@ -45,7 +45,7 @@ func browseQueue(a *Agent, r messageRequest) (any, error) {
 
 // describeMessage returns a readable summary of a message. Absent fields are omitted. A message that cannot be decoded gets an
 // "error" entry.
-func (a *Agent) describeMessage(m *broker.Browsed) amqp.Map {
+func describeMessage(a *Agent, m *broker.Browsed) amqp.Map {
 	shown := amqp.Map{
 		{Key: "position", Value: int64(m.Seq)},
 		{Key: "fingerprint", Value: m.Fingerprint()},

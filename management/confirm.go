@@ -47,8 +47,8 @@ type heldReplies struct {
 	byConnection map[uint64]int
 }
 
-// holdReply takes over a reply that must wait, and reports whether it did.
-func (a *Agent) holdReply(req *Request, resp *Response, memory *requestMemory) bool {
+// hold takes over a reply that must wait, and reports whether it did.
+func (h *heldReplies) hold(a *Agent, req *Request, resp *Response, memory *requestMemory) bool {
 	r := heldReply{req: req, resp: resp, since: a.now()}
 	if body, ok := resp.Body.(amqp.Map); ok && resp.Status == StatusCreated {
 		typeName, _ := body.Get("type")
@@ -61,7 +61,6 @@ func (a *Agent) holdReply(req *Request, resp *Response, memory *requestMemory) b
 			r.broker, r.topic = scalarText(broker), strings.HasPrefix(t.Name, "topic")
 		}
 	}
-	h := &a.held
 	h.mu.Lock()
 	waits := r.broker != "" || h.byConnection[req.From.Connection] > 0
 	if waits {
@@ -80,15 +79,8 @@ func (a *Agent) holdReply(req *Request, resp *Response, memory *requestMemory) b
 	return true
 }
 
-// isFollower reports whether one of this router's brokers belongs to a cluster that it does not lead.
-func (a *Agent) isFollower(broker string) bool {
-	b := a.server.Broker(broker)
-	return b != nil && b.Where() != nil && a.server.Cluster(broker) != nil
-}
-
-// sendHeldReplies sends the waiting replies until the agent stops. One confirmation serves all the replies that wait for a broker.
-func (a *Agent) sendHeldReplies() {
-	h := &a.held
+// run sends the waiting replies until the agent stops. One confirmation serves all the replies that wait for a broker.
+func (h *heldReplies) run(a *Agent) {
 	for {
 		var batch []heldReply
 		select {
@@ -100,7 +92,7 @@ func (a *Agent) sendHeldReplies() {
 		for range len(h.queue) {
 			batch = append(batch, <-h.queue)
 		}
-		confirmed := a.awaitConfirmations(batch)
+		confirmed := awaitConfirmations(a, batch)
 		for _, r := range batch {
 			if body, _ := r.resp.Body.(amqp.Map); r.broker != "" && !confirmed[r.broker] {
 				name, _ := body.Get("identity")
@@ -118,7 +110,7 @@ func (a *Agent) sendHeldReplies() {
 }
 
 // awaitConfirmations waits until the network has the names of the replies' brokers, and returns those for which that happened in time.
-func (a *Agent) awaitConfirmations(batch []heldReply) (confirmed map[string]bool) {
+func awaitConfirmations(a *Agent, batch []heldReply) (confirmed map[string]bool) {
 	limit := max(confirmLimit-a.now().Sub(batch[0].since), confirmLimit/3)
 	waves := map[string]<-chan directory.Confirmation{}
 	for _, r := range batch {

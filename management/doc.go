@@ -33,6 +33,15 @@
 //     order and with the AMQP type that the schema gives. Each column has a
 //     function that returns its value: see linkColumns.
 //
+// # Brokers
+//
+// The agent applies the file's queues to the embedded brokers (broker_sections.go,
+// as internal/sections decides), and enters each in the router's queue directory
+// (directory.go). A queue gets a waypoint only once an older router, an exchange
+// or an autolink needs it (waypoint.go). A request about another router's queue is
+// forwarded with the requester's rights (forward*.go), and a tenant is confined by
+// an allowlist of types and operations (tenant.go).
+//
 // # Goroutines
 //
 // New starts one goroutine and Close waits for it and for the encoders it

@@ -49,7 +49,7 @@ func createReconnect(a *Agent, k *entityKind, req *Request) (any, error) {
 		Name: e.Str("name"), Listener: e.Str("listener"), User: e.Str("user"), Vhost: e.Str("vhost"),
 		PerSecond: int(min(e.Int("perSecond"), 1<<20)), Reason: e.Str("reason"),
 	}
-	if x.Listener != "" && !a.hasListener(x.Listener) {
+	if x.Listener != "" && !hasListener(a, x.Listener) {
 		return nil, badRequest("There is no listener '%s'", x.Listener)
 	}
 	made, err := a.core.AddReconnect(x, req.From.Connection)
@@ -60,7 +60,7 @@ func createReconnect(a *Agent, k *entityKind, req *Request) (any, error) {
 }
 
 // hasListener reports whether there is a listener of that name, or with that host and port.
-func (a *Agent) hasListener(text string) bool {
+func hasListener(a *Agent, text string) bool {
 	for e := range a.entities.list.All() {
 		if e.kind.Name == "listener" && (e.name == text || e.config.Str("host")+":"+e.config.Str("port") == text) {
 			return true

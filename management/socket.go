@@ -9,10 +9,10 @@ import (
 // createListener opens a listener's socket. A port that cannot be bound is not an error, because the server keeps retrying (MG
 // 7.1).
 func createListener(a *Agent, e *entity) error {
-	if plugin := e.config.Str("saslPlugin"); plugin != "" && !a.hasPlugin(plugin) {
+	if plugin := e.config.Str("saslPlugin"); plugin != "" && !hasPlugin(a, plugin) {
 		return internalError("Cannot find sasl plugin %s", plugin)
 	}
-	if err := a.checkReference(e, "tokenIssuer"); err != nil {
+	if err := checkReference(a, e, "tokenIssuer"); err != nil {
 		return err
 	}
 	return a.server.CreateListener(e.config)
@@ -30,7 +30,7 @@ func deleteAuthService(a *Agent, e *entity) error {
 }
 
 // hasPlugin reports whether an authServicePlugin of that name exists.
-func (a *Agent) hasPlugin(name string) bool {
+func hasPlugin(a *Agent, name string) bool {
 	e := a.entities.byName[name]
 	return e != nil && e.kind.Name == "authServicePlugin"
 }

@@ -20,7 +20,7 @@ func setTokenIssuer(a *Agent, e *entity) error {
 	if !ok {
 		return internalError("this router does not support tokens")
 	}
-	if err := a.checkReference(e, "sslProfile"); err != nil {
+	if err := checkReference(a, e, "sslProfile"); err != nil {
 		return err
 	}
 	s.SetTokenIssuer(e.config)
@@ -39,7 +39,7 @@ func updateTokenIssuer(a *Agent, e *entity) error {
 
 // checkReference refuses a request whose attribute names an entity that does not exist. The attribute has the name of that type. The
 // references in a file have been checked with the whole file.
-func (a *Agent) checkReference(e *entity, attribute string) error {
+func checkReference(a *Agent, e *entity, attribute string) error {
 	if name := e.config.Str(attribute); name != "" && !a.reloading && a.entity(attribute+"/"+name) == nil {
 		return internalError("Cannot find %s '%s'", attribute, name)
 	}

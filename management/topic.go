@@ -2,6 +2,7 @@ package management
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -10,6 +11,8 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/config"
+	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/queuelink"
 	"qdrouter/management/internal/sections"
 )
 
@@ -192,4 +195,160 @@ func deleteTopic(a *Agent, b *broker.Broker, t *topicRow, args map[string]any) (
 // promoteTopic promotes the replicas of a topic and of its durable subscriptions.
 func promoteTopic(a *Agent, b *broker.Broker, t *topicRow, args map[string]any) (any, error) {
 	return promoteQueue(a, b, &t.queueRow, args)
+}
+
+// This file creates, changes and deletes subscriptions. A declared one is a listed queue, so it has a waypoint as any other (QUEUE 7.13).
+
+// createSubscription answers CREATE.
+func createSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
+	e, err := a.requestedEntity(k, req)
+	if err != nil {
+		return nil, err
+	}
+	if len(a.brokers()) == 0 {
+		return nil, badRequest("This router has no broker: send the request to the router that has the topic '%s'", e.Str("topic"))
+	}
+	if _, err := a.assignBroker(e); err != nil {
+		return nil, err
+	}
+	if q, exists := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); exists {
+		return nil, badRequest("The %s '%s' already exists", sections.TypeOf(&q.Definition), q.Definition.Name)
+	}
+	if err := a.checkMeaning(req, e); err != nil {
+		return nil, err
+	}
+	a.mu.unwatch()
+	if err := a.applySubscription(e, tenantSpace(req)); err != nil {
+		return nil, err
+	}
+	return readSubscription(a, k, e.Str("broker")+"/"+e.Str("name"))
+}
+
+func readSubscription(a *Agent, k *entityKind, identity string) (any, error) {
+	return subscriptionType.readOne(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: identity}}})
+}
+
+// updateSubscription answers UPDATE, which changes the selector of a declared subscription.
+func updateSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
+	changes, err := req.bodyMap(true)
+	if err != nil {
+		return nil, err
+	}
+	s, err := subscriptionType.findOne(a, k, req)
+	if err != nil {
+		return nil, err
+	}
+	d := &s.Definition
+	if !d.Subscription.Declared {
+		return nil, badRequest("The subscription '%s' belongs to a client, which changes it by subscribing again", d.Name)
+	}
+	delete(changes, "type")
+	delete(changes, "identity")
+	attrs := map[string]any{"name": d.Name, "broker": s.broker, "selector": d.Subscription.Selector}
+	was, err := a.normalize(k.EntityType, maps.Clone(attrs))
+	if err != nil {
+		return nil, err
+	}
+	if err := config.CheckUpdate(was, changes); err != nil {
+		return nil, badRequest("%s", oneLine(err))
+	}
+	maps.Copy(attrs, changes)
+	e, err := a.normalize(k.EntityType, attrs)
+	if err != nil {
+		return nil, err
+	}
+	a.mu.unwatch()
+	if err := a.applySubscription(e, tenantSpace(req)); err != nil {
+		return nil, err
+	}
+	return readSubscription(a, k, s.identity())
+}
+
+// applySubscription creates the subscription that an entity describes, or updates its selector. space is as for declareQueue.
+func (a *Agent) applySubscription(e *config.Entity, space string) error {
+	name := e.Str("broker")
+	b, d := a.server.Broker(name), config.SubscriptionDefinition(e, a.entity("broker/"+name).config)
+	if b.Where() != nil { // the leader creates it; its address is needed here too
+		return a.addWaypoint(name, d)
+	}
+	if _, exists := b.Queue(d.Name); !exists {
+		if primary := a.directory.PrimaryWithout(name, d.Name); primary != "" {
+			return badRequest("The publishes of the topic '%s' go to %v, so the subscription would get none: declare it there first", d.Subscription.Topic, primary)
+		}
+	}
+	err := b.Subscribe(space, d.Name, d.Subscription)
+	if a.followBroker(name, d.Name); err != nil {
+		return cmp.Or(quotaRefusal(err), error(badRequest("%s", oneLine(err))))
+	}
+	return nil
+}
+
+// deleteSubscription answers DELETE.
+func deleteSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
+	args, err := parseArguments(k, opDelete, req)
+	if err != nil {
+		return nil, err
+	}
+	s, err := subscriptionType.findOne(a, k, req)
+	if err != nil {
+		return nil, err
+	}
+	a.mu.unwatch()
+	err = a.server.Broker(s.broker).Delete(s.Definition.Name, args["ifEmpty"] == true, args["ifUnused"] == true)
+	if s.Definition.Subscription.Declared && !a.followBroker(s.broker, s.Definition.Name) {
+		a.forgetRemoval(s.identity())
+	}
+	if err != nil {
+		return nil, badRequest("%s", oneLine(err))
+	}
+	return nil, nil
+}
+
+// removeSubscriptionSection deletes the subscription of a section that the file no longer has. One with messages is kept, which is an error.
+// So is one that takes the publishes for another broker's.
+func (a *Agent) removeSubscriptionSection(b *broker.Broker, q *queueRow) error {
+	if other := a.directory.BypassedWithout(q.broker, q.Definition.Name); other != "" {
+		return fmt.Errorf("it is kept, because %v declares it too and its topic's publishes go to this broker: "+
+			"remove it there first, or reload once they have moved or the topic is deleted here", other)
+	}
+	err := b.Delete(q.Definition.Name, true, false)
+	if kept := a.followBroker(q.broker, q.Definition.Name); err != nil && kept {
+		return fmt.Errorf("it has messages, so it is kept and continues to collect them: to remove it, run %s",
+			safetext.NewCommand("qdmanage", "delete", "--type", "subscription").Option("--identity", q.identity()))
+	}
+	return err
+}
+
+// checkTenantSubscription is the tenantCheck for the CREATE of a subscription, whose topic must be in the tenant's space.
+func checkTenantSubscription(_ *entityKind, req *Request) *Error {
+	return checkOwnAddress(req, "topic", subscribedTopic(req))
+}
+
+// subscribedTopic returns the topic that the CREATE of a subscription names.
+func subscribedTopic(req *Request) string {
+	attrs, _ := req.bodyMap(false)
+	inName, _, _ := queuelink.SplitDeclared(cmp.Or(req.text("name"), scalarText(attrs["name"])))
+	return cmp.Or(address.Plain(scalarText(attrs["topic"])), inName)
+}
+
+// topicRequest returns a READ of the topic for the CREATE of a subscription, which must go to the same router.
+func topicRequest(req *Request) *Request {
+	attrs, _ := req.bodyMap(false)
+	read, key := *req, amqp.MapEntry{Key: "name", Value: subscribedTopic(req)}
+	if broker := scalarText(attrs["broker"]); broker != "" {
+		key = amqp.MapEntry{Key: "identity", Value: broker + "/" + subscribedTopic(req)}
+	}
+	read.Properties = amqp.Map{{Key: "operation", Value: opRead}, key}
+	return &read
+}
+
+// exceptSubscriptions wraps op so that it refuses the queue of a subscription, and runs for any other queue.
+func exceptSubscriptions(op coreOp) coreOp {
+	return func(a *Agent, k *entityKind, req *Request) (any, error) {
+		if q, _, err := a.findQueue(req); err == nil && q.Definition.Subscription.Topic != "" {
+			return nil, badRequest("The queue '%s' is a subscription, and has the settings of its topic: update the topic '%s'",
+				q.Definition.Name, q.Definition.Subscription.Topic)
+		}
+		return op(a, k, req)
+	}
 }

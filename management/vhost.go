@@ -46,7 +46,7 @@ func mapAttribute[V any](values map[string]V) map[string]any {
 
 // changeVhosts validates the removal and addition of vhosts. Nothing changes until the caller calls commit, which applies all of it
 // at once.
-func (a *Agent) changeVhosts(removed, added []*config.Entity) (commit func(), err error) {
+func changeVhosts(a *Agent, removed, added []*config.Entity) (commit func(), err error) {
 	if commit, err = a.policy.Change(nil, removed, added); err != nil {
 		return nil, policyError(err)
 	}
@@ -62,24 +62,24 @@ func policyError(err error) error {
 	return err
 }
 
-func createVhost(a *Agent, e *entity) error { return a.changeVhost(nil, e.config) }
+func createVhost(a *Agent, e *entity) error { return changeVhost(a, nil, e.config) }
 
 func updateVhost(a *Agent, e *entity) error {
-	return a.changeVhost(a.entity(e.identity).config, e.config)
+	return changeVhost(a, a.entity(e.identity).config, e.config)
 }
 
-func deleteVhost(a *Agent, e *entity) error { return a.changeVhost(e.config, nil) }
+func deleteVhost(a *Agent, e *entity) error { return changeVhost(a, e.config, nil) }
 
 // changeVhost replaces the first vhost with the second in the policy. The first is nil for a creation, and the second for a
 // deletion.
-func (a *Agent) changeVhost(was, is *config.Entity) error {
+func changeVhost(a *Agent, was, is *config.Entity) error {
 	list := func(e *config.Entity) (l []*config.Entity) {
 		if e != nil {
 			l = append(l, e)
 		}
 		return l
 	}
-	commit, err := a.changeVhosts(list(was), list(is))
+	commit, err := changeVhosts(a, list(was), list(is))
 	if err == nil {
 		commit()
 	}
