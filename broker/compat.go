@@ -11,7 +11,7 @@ import (
 )
 
 // This file has what only earlier releases need: as members of the same cluster during a rolling upgrade, or as former users of the store.
-// Release 0.1.0 reads the stored formats up to version 2, release 0.2.0 up to 3, and release 0.3.0 up to 4.
+// Release 0.2.0 reads the stored formats up to version 3, and release 0.3.0 up to 4.
 
 // A versionedStore is shared with cluster members that may run an older release.
 type versionedStore interface {
@@ -119,8 +119,8 @@ func (b *Broker) CheckSettings(d *queue.Definition) error {
 	return nil
 }
 
-// checkHandover drops the messages that were handed over for the binding's node if its client has gone on at a broker of an earlier
-// release, which leaves the record alone. The client may have processed them, and no longer claims them.
+// checkHandover drops the messages that were handed over for the binding's node if its client has gone on at a broker of release
+// 0.2.0 or earlier, which leaves the record alone. The client may have processed them, and no longer claims them.
 func (b *binding) checkHandover(k *core, lapsed bool) {
 	dropped := 0
 	for seq := range b.n.q.Waiting(0) {
@@ -137,7 +137,7 @@ func (b *binding) checkHandover(k *core, lapsed bool) {
 	}
 }
 
-// logShadowed names the queues that no client can reach, because an earlier release has stored another spelling of the same address too.
+// logShadowed names the queues that no client can reach, because a release up to 0.2.0 has stored another spelling of the same address too.
 func (k *core) logShadowed() {
 	for _, q := range k.state.All() {
 		name := q.Definition.Name

@@ -13,9 +13,6 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// Version is the newest version of the cluster protocol that release 0.2.0 speaks. [Member.Status] has that of this program.
-const Version = 3
-
 // oldestVersion is the oldest protocol version that this program can share a cluster with.
 const oldestVersion = 1
 

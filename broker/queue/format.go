@@ -6,9 +6,6 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// FormatVersion is the highest version of the stored formats that release 0.2.0 reads. This release reads that and later ones.
-const FormatVersion = 3
-
 // definitionFields is a Definition without its JSON methods.
 type definitionFields Definition
 

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
-	"unicode/utf8"
 )
 
 // A State holds all queues of one broker. [State.Apply] changes it. The methods that propose operations, here and on a [Queue],
@@ -66,21 +64,6 @@ func (s *State) All() []*Queue {
 		slices.SortFunc(s.sorted, func(a, b *Queue) int { return cmp.Compare(a.Definition.Name, b.Definition.Name) })
 	}
 	return s.sorted
-}
-
-// RenameHidden appends "~" and the ID to the name of each loaded queue that another queue of the same name hides, and returns those queues.
-// Earlier releases accepted names that are not UTF-8, and stored U+FFFD for each invalid byte.
-func (s *State) RenameHidden() (renamed []*Queue) {
-	for id, q := range s.queues {
-		if d := *q.Definition; !q.gone && s.names[d.Name] != q && strings.ContainsRune(d.Name, utf8.RuneError) {
-			for s.names[d.Name] != nil {
-				d.Name += fmt.Sprintf("~%d", id)
-			}
-			q.Definition, s.names[d.Name], s.sorted = &d, q, nil
-			renamed = append(renamed, q)
-		}
-	}
-	return renamed
 }
 
 // Declare proposes a new queue: it appends the operation to b and returns the queue, which keeps d. It fails if the name is in use.

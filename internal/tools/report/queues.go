@@ -2,13 +2,11 @@ package report
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"qdrouter/config"
-	"qdrouter/management/client"
 )
 
 // printQueues implements --queues.
@@ -71,23 +69,6 @@ func flagColumn(head, attribute string) column {
 		}
 		return "no"
 	}}
-}
-
-// printIfSupported prints the entities of a type that older routers lack. For those it prints a note, so that --all-routers
-// continues.
-func (p *routerView) printIfSupported(frame bool, title, entityType string, shown []column) error {
-	found, err := p.query(entityType, nil, p.opts.Limit)
-	if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Status != client.StatusForbidden && refused.Status != client.StatusInternalServerError {
-		if err := p.printFrame(frame); err != nil {
-			return err
-		}
-		fmt.Fprintf(p.out, "%s\nThis router is an older version that has no topics\n", title)
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return p.printBrokerTable(frame, title, found, append(shown, p.rateColumns(entityType)...))
 }
 
 // printBrokerTable prints this router's entities and those of the other routers, after a line for each broker that does not serve normally.

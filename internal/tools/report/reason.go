@@ -162,26 +162,6 @@ func (s *routerState) parseReason(blockedReason any) (reason, bool) {
 	return why, true
 }
 
-// inferReason derives a reason from the link counters of an older router, which has no blockedReason. One sample cannot tell a busy
-// link from a stuck one, so --doctor does not report it.
-func (e clientLink) inferReason() (reason, bool) {
-	r := e.reason("", "")
-	r.severity = severityNormal
-	switch {
-	case e.dir == "in":
-		return r, false
-	case e.undelivered > 0 && e.credit == 0 && e.unsettled == 0:
-		r.code, r.text = "no-credit", fmt.Sprintf("Consumer %s grants no credit; %d messages are waiting for it", e.peer, e.undelivered)
-	case e.undelivered > 0 || e.unsettled >= 250:
-		r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %d messages; %d more are waiting", e.peer, e.unsettled, e.undelivered)
-	case e.stuck > 0:
-		r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %d messages for more than ten seconds", e.peer, e.stuck)
-	default:
-		return r, false
-	}
-	return r, true
-}
-
 // reason returns a reason for which the link's peer is responsible.
 func (e clientLink) reason(code, text string) reason {
 	return reason{code: code, text: text, router: e.router, connection: e.connection, option: e.option, relay: e.peer.router, keepOpen: e.peer.broker}

@@ -16,6 +16,11 @@ import (
 	"qdrouter/broker/store"
 )
 
+// Version is the newest version of the cluster protocol that release 0.2.0 speaks. [Member.Status] has that of this program.
+const Version = 3
+
+// The rest of this file converts the Raft log of release 0.1.0.
+
 // A boltLog reads version 1 of the Raft log: a bbolt file with MessagePack entries, whose Extensions are a checksum.
 type boltLog struct{ db *bbolt.DB }
 
