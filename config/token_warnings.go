@@ -1,16 +1,13 @@
 package config
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 )
 
 // tokenWarnings returns the ways in which tokens probably give other rights than the author intended.
 func (c *Config) tokenWarnings() (problems []*Problem) {
-	note := func(e *Entity, attr, format string, args ...any) {
-		problems = append(problems, e.Problem(attr, "", fmt.Sprintf(format, args...)))
-	}
+	note := warningsTo(&problems)
 	problems = append(c.tokenListenerWarnings(), c.tokenConnectorWarnings()...)
 	for _, e := range c.Of("tokenIssuer") {
 		if strings.Contains(e.Str("issuer"), "//cognito-idp.") && !e.IsGiven("tokenType") && !e.IsGiven("audienceClaim") {

@@ -9,12 +9,17 @@ import (
 	"qdrouter/address"
 )
 
+// warningsTo returns a function that appends a warning about an attribute to problems.
+func warningsTo(problems *[]*Problem) func(e *Entity, attr, format string, args ...any) {
+	return func(e *Entity, attr, format string, args ...any) {
+		*problems = append(*problems, e.Problem(attr, "", fmt.Sprintf(format, args...)))
+	}
+}
+
 // Unadmitted returns warnings about vhost policy that probably admits or refuses other clients than its author intended. They are
 // not errors, because a vhost may be created later.
 func (c *Config) Unadmitted() (problems []*Problem) {
-	note := func(e *Entity, attr, format string, args ...any) {
-		problems = append(problems, e.Problem(attr, "", fmt.Sprintf(format, args...)))
-	}
+	note := warningsTo(&problems)
 	problems = c.tokenWarnings()
 	policy, all, claims := c.Policy(), c.Of("vhost"), len(c.groupIssuers()) > 0
 	if !policy.Bool("enableVhostPolicy") {

@@ -273,7 +273,8 @@ func (a *Agent) followCluster(name string, queues []queue.Definition) {
 		}
 	}
 	for _, d := range queues {
-		if needed[d.Name] = servesAddress(&d); needed[d.Name] {
+		needed[d.Name] = servesAddress(&d)
+		if needed[d.Name] {
 			a.addFollowedQueue(name, &d)
 		}
 	}

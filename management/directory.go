@@ -180,7 +180,8 @@ func (a *Agent) updateList(name string, b *broker.Broker, l *brokerList) {
 		shadowing = a.directory.Shadowing(name) // first, so that the review covers them
 		templates, byName = b.ReviewTemplates()
 	}
-	if a.noteLostLeadership(name); l.opened == nil {
+	a.noteLostLeadership(name)
+	if l.opened == nil {
 		templates, byName = a.configuredTemplates(name), nil
 	}
 	was := l.fromTemplate
@@ -363,7 +364,8 @@ func readNameStatus(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	s := nameStatusRow{name: req.text(key), broker: a.directory.BrokerOf(req.text(key))}
-	if s.noun, s.blocked = a.directory.NameStatus(s.name); s.noun == "" {
+	s.noun, s.blocked = a.directory.NameStatus(s.name)
+	if s.noun == "" {
 		return nil, notFound("This router knows no queue, topic or template for '%s'", s.name)
 	}
 	return columnMap(k, &snapshot[nameStatusRow]{[]nameStatusRow{s}, nameStatusColumns}, 0), nil

@@ -176,7 +176,8 @@ func (a *Agent) forward(req *Request, agent string, e *envelope, settle func(amq
 		switch {
 		case reply != nil:
 			defer reply.Settle(amqp.StateAccepted)
-			if resp = relayedResponse(reply.Message, e.router); destroys {
+			resp = relayedResponse(reply.Message, e.router)
+			if destroys {
 				resp.nameRouter(e.router)
 			}
 		case changes:
@@ -265,7 +266,8 @@ func (f *forwardedRequests) remove(id, user string, size int) {
 	answer := f.answers[id]
 	delete(f.answers, id)
 	own := f.byUser[user]
-	if f.byUser[user], f.bytes = (forwardedLoad{own.requests - 1, own.bytes - size}), f.bytes-size; own.requests == 1 {
+	f.byUser[user], f.bytes = (forwardedLoad{own.requests - 1, own.bytes - size}), f.bytes-size
+	if own.requests == 1 {
 		delete(f.byUser, user)
 	}
 	f.mu.Unlock()

@@ -50,9 +50,14 @@ func (n nodeType[T]) findOne(a *Agent, k *entityKind, req *Request) (*T, error) 
 		return nil, err
 	}
 	found := n.find(a, req.viewer(), key, req.text(key))
+	return n.onlyOne(found, k.Name, req.text(key))
+}
+
+// onlyOne returns the entity that find has found for a text, or an error if there are none or several.
+func (n nodeType[T]) onlyOne(found []T, typeName, text string) (*T, error) {
 	switch len(found) {
 	case 0:
-		return nil, notFound("There is no %s '%s'", k.Name, req.text(key))
+		return nil, notFound("There is no %s '%s'", typeName, text)
 	case 1:
 		return &found[0], nil
 	}
@@ -60,7 +65,7 @@ func (n nodeType[T]) findOne(a *Agent, k *entityKind, req *Request) (*T, error) 
 	for i := range found {
 		identities[i] = scalarText(n.columns["identity"](&found[i]))
 	}
-	return nil, errSeveralBrokers(k.Name, req.text(key), identities)
+	return nil, errSeveralBrokers(typeName, text, identities)
 }
 
 // readOne answers READ.

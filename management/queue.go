@@ -140,22 +140,18 @@ func (a *Agent) findQueue(req *Request) (*queueRow, *broker.Broker, error) {
 		return nil, nil, err
 	}
 	found := queueType.find(a, req.viewer(), key, req.text(key))
-	switch len(found) {
-	case 0:
+	if len(found) == 0 {
 		for _, e := range a.brokers() {
 			if b := a.server.Broker(e.Str("name")); b != nil && b.Where() != nil && a.server.Cluster(e.Str("name")) == nil {
 				return nil, nil, notFound("There is no available queue '%s': %s", req.text(key), oneLine(b.Where()))
 			}
 		}
-		return nil, nil, notFound("There is no queue '%s'", req.text(key))
-	case 1:
-		return &found[0], a.server.Broker(found[0].broker), nil
 	}
-	names := make([]string, len(found))
-	for i := range found {
-		names[i] = found[i].identity()
+	q, err := queueType.onlyOne(found, "queue", req.text(key))
+	if err != nil {
+		return nil, nil, err
 	}
-	return nil, nil, errSeveralBrokers("queue", req.text(key), names)
+	return q, a.server.Broker(q.broker), nil
 }
 
 // queueOp builds an operation on a queue. It calls do with the queue that the request selects and with the parsed arguments.

@@ -360,7 +360,8 @@ func keyedSections(file *config.Config, k *entityKind) []section {
 	times := map[string]int{}
 	for _, e := range file.Of(k.Name) {
 		key := sectionKey(e)
-		if times[key]++; times[key] > 1 {
+		times[key]++
+		if times[key] > 1 {
 			key += fmt.Sprintf(" (%d)", times[key])
 		}
 		list = append(list, section{key, e})

@@ -28,7 +28,7 @@ var selectingAttributes = []string{"name", "identity", "to", "topic"}
 func checkNameSizes(req *Request) *Error {
 	op := strings.ToUpper(req.text("operation"))
 	namesQueue := op == opCreate && slices.ContainsFunc([]string{req.text("type"), req.text("entityType"), attributeText(req, "type")}, func(kind string) bool {
-		return sections.IsQueueOrTopic(shortTypeName(kind)) || shortTypeName(kind) == "subscription"
+		return sections.IsListed(shortTypeName(kind))
 	})
 	check := func(attribute string, value any) *Error {
 		text := scalarText(value)

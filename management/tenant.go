@@ -107,7 +107,7 @@ func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 		return coreFailure(op, notFound("There is no %s '%s' in the address space %s", k.Name, req.text(key), req.requester.Space))
 	case op == opRead:
 		return successResponse(StatusOK, columnMap(k, rows, row))
-	case (op == opDelete || op == opUpdate) && (sections.IsQueueOrTopic(k.Name) || k.Name == "subscription") && a.touchesFileSubscription(op, rows.Value(row, "name")):
+	case (op == opDelete || op == opUpdate) && sections.IsListed(k.Name) && a.touchesFileSubscription(op, rows.Value(row, "name")):
 		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may change or delete a subscription of the configuration file"})
 	case op == opUpdate && sections.IsQueueOrTopic(k.Name) && rows.Value(row, "waypoint") != true && setsWaypoint(req):
 		// Every router would then keep the name, as after a CREATE.

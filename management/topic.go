@@ -277,7 +277,8 @@ func (a *Agent) applySubscription(e *config.Entity, space string) error {
 		}
 	}
 	err := b.Subscribe(space, d.Name, d.Subscription)
-	if a.followBroker(name, d.Name); err != nil {
+	a.followBroker(name, d.Name)
+	if err != nil {
 		return cmp.Or(quotaRefusal(err), error(badRequest("%s", oneLine(err))))
 	}
 	return nil

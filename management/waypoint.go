@@ -212,7 +212,8 @@ func (a *Agent) restoreWaypoints(name string, current map[string]bool) {
 		if !q.Definition.Waypoint {
 			continue
 		}
-		if keys[nameKey(q.Definition.Name)] = true; !current[q.Definition.Name] {
+		keys[nameKey(q.Definition.Name)] = true
+		if !current[q.Definition.Name] {
 			a.syncWaypoint(name, &q.Definition)
 		}
 	}

@@ -51,32 +51,36 @@ func (s *Server) newConsole(e *config.Entity, settings security.ListenerSettings
 	})
 }
 
-// consoleIdentity implements console.Options.Identity.
-func (s *Server) consoleIdentity(container string) (user string, expires time.Time, ok bool) {
+// connectionOf returns the first connection with a container id.
+func (s *Server) connectionOf(container string) (_ router.ConnectionInfo, ok bool) {
 	for _, c := range s.router.Connections() {
 		if c.Container == container {
-			return c.User, c.TokenExpires, true
+			return c, true
 		}
 	}
-	return "", time.Time{}, false
+	return router.ConnectionInfo{}, false
+}
+
+// consoleIdentity implements console.Options.Identity.
+func (s *Server) consoleIdentity(container string) (user string, expires time.Time, ok bool) {
+	c, ok := s.connectionOf(container)
+	return c.User, c.TokenExpires, ok
 }
 
 // consolePermissions returns the management rights of the first connection with a container id, or no rights if there is none. The
 // console polls other routers on the user's behalf, so the scope is the network only if the user's targets include their agents.
 func (s *Server) consolePermissions(container string) access.Permissions {
-	for _, c := range s.router.Connections() {
-		if c.Container != container {
-			continue
-		}
-		rights := s.router.RightsOf(c.ID)
-		may := rights.Permissions(address.Space(c.Tenant))
-		anyRouter := "_topo/0/" + router.RandomName() + "/" + access.Agent
-		if may.Scope == access.Network && rights != nil && !rights.Targets.Has(anyRouter, c.User) && !rights.Targets.Has("amqp:/"+anyRouter, c.User) {
-			may.Scope = access.Router
-		}
-		return may
+	c, ok := s.connectionOf(container)
+	if !ok {
+		return access.Permissions{}
 	}
-	return access.Permissions{}
+	rights := s.router.RightsOf(c.ID)
+	may := rights.Permissions(address.Space(c.Tenant))
+	anyRouter := "_topo/0/" + router.RandomName() + "/" + access.Agent
+	if may.Scope == access.Network && rights != nil && !rights.Targets.Has(anyRouter, c.User) && !rights.Targets.Has("amqp:/"+anyRouter, c.User) {
+		may.Scope = access.Router
+	}
+	return may
 }
 
 // A browserConn is the in-process AMQP connection of a console user. It takes its remote address and TLS state from the browser's

@@ -380,19 +380,20 @@ func (q *Queue) Transient() iter.Seq2[Seq, Message] {
 // Expired returns an available message whose TTL has passed at now, in Unix milliseconds, for the caller to remove. It returns
 // false if there is none.
 func (q *Queue) Expired(now int64) (Seq, bool) {
-	if q.index.root == nil || q.gone {
-		return 0, false
-	}
-	return q.index.root.findExpired(now, false)
+	return q.findExpired(now, false)
 }
 
 // ExpiredUnlessSuspect is [Queue.Expired] for the messages that are not suspect. A suspect one that it passes over is hidden from both for
 // a tenth of a second.
 func (q *Queue) ExpiredUnlessSuspect(now int64) (Seq, bool) {
+	return q.findExpired(now, true)
+}
+
+func (q *Queue) findExpired(now int64, unlessSuspect bool) (Seq, bool) {
 	if q.index.root == nil || q.gone {
 		return 0, false
 	}
-	return q.index.root.findExpired(now, true)
+	return q.index.root.findExpired(now, unlessSuspect)
 }
 
 // NextExpiry returns when to call Expired next, in Unix milliseconds: no available message expires earlier. It returns 0 if none of
