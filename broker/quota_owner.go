@@ -10,6 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
+// This file decides who is charged for a queue, and stores that.
+
 // tenantUser returns the pseudo-user that is charged for the queues of a tenant that none of its users has created through a link. space
 // is the prefix of the tenant's addresses.
 func tenantUser(space string) string { return queuelink.InTenant("the queues", space) }

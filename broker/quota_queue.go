@@ -12,6 +12,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
+// This file charges a queue and its messages: an on-demand one to its user, and a declared one to the common memory.
+
 // onDemand is the accounting of a queue that a client has created, as a dynamic node, as a subscription, through a template, or
 // as a tenant through management. The queue and its messages are charged to the user who created it.
 type onDemand struct {

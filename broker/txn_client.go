@@ -58,7 +58,7 @@ func (x *txnClients) ensure(k *core, key string) *txnClient {
 	return c
 }
 
-// watch has expireTransactions check the client's timeouts.
+// watch has expire check the client's timeouts.
 func (s *txnClients) watch(c *txnClient) {
 	if s.waiting == nil {
 		s.waiting = map[*txnClient]struct{}{}

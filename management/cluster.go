@@ -218,7 +218,7 @@ func (a *Agent) queuesInFile(broker string) []*config.Entity {
 	return slices.DeleteFunc(sections.Listed(a.currentConfig), func(e *config.Entity) bool { return e.Str("broker") != broker })
 }
 
-// This file keeps the names and waypoints of a cluster's follower in step with its store, so that this router's clients can reach the queues.
+// The rest of this file keeps the names and waypoints of a cluster's follower in step with its store, so that this router's clients can reach the queues.
 
 // A followedStore is what the last pass over all of a follower's queues has found. With it, a change concerns only its own queue.
 type followedStore struct {

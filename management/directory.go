@@ -243,7 +243,7 @@ func (a *Agent) StandingChanged(name string, key directory.Key) {
 	}
 }
 
-// This file has the entities that show the network's queue directory: knownBroker, nameConflict and nameStatus.
+// The rest of this file has the entities that show the network's queue directory: knownBroker, nameConflict and nameStatus.
 
 var (
 	longKnownBroker  = config.LongName("knownBroker")

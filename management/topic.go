@@ -197,7 +197,8 @@ func promoteTopic(a *Agent, b *broker.Broker, t *topicRow, args map[string]any) 
 	return promoteQueue(a, b, &t.queueRow, args)
 }
 
-// This file creates, changes and deletes subscriptions. A declared one is a listed queue, so it has a waypoint as any other (QUEUE 7.13).
+// The rest of this file creates, changes and deletes subscriptions.
+// A declared one is a listed queue, so it has a waypoint as any other (QUEUE 7.13).
 
 // createSubscription answers CREATE.
 func createSubscription(a *Agent, k *entityKind, req *Request) (any, error) {

@@ -25,9 +25,8 @@ const (
 )
 
 // CheckMemory returns why an account cannot have n more bytes, or nil. It has the headroom h while it is small.
-// Each step of headroom adds 1/8 to
-// the quotas of the user and its tenant, and 1/16 of the limit to the 3/4 that large accounts may fill. The last 1/8 is for users that
-// use little, unless their tenant uses much.
+// Each step of headroom adds 1/8 to the quotas of the user and its tenant, and 1/16 of the limit to the 3/4 that large accounts may
+// fill. The last 1/8 is for users that use little, unless their tenant uses much.
 func (b *Book) CheckMemory(h Headroom, a Account, n int64) *amqp.Error {
 	switch limit := b.limits.Memory; b.exceeded(h, a, n, 0) {
 	case userQuota:

@@ -113,8 +113,9 @@ func addTargets(users map[Address]*queue.Definition, targets []Address, user *qu
 	}
 }
 
-// findFormerTargets adds to users the targets that a broker's templates have given their queues and topics, and no longer have or are about to lose. It ignores
-// the unused ones that end with their template or with a removed section, and the targets that a queue template would create again.
+// findFormerTargets adds to users the targets that a broker's templates have given their queues and topics, and no longer have
+// or are about to lose. It ignores the unused ones that end with their template or with a removed section, and the targets that a
+// queue template would create again.
 func findFormerTargets(h Host, running *config.Config, name string, removed map[Address]bool, users map[Address]*queue.Definition) {
 	templates, queues, created := h.Templates(name), h.Queues(name), map[string]*queue.Definition{}
 	for i := range queues {
