@@ -83,7 +83,7 @@ func (r *core) handleAttach(l *link, a *amqp.Attach, p gate.Permit) {
 		r.relayToBroker(l, a, p, toBroker)
 	case p.NotFound() == nil && l.conn.resumesSubscription(a):
 		r.resumeSubscription(l, a, p)
-	case !r.routeLink(l, a, p, SaidNothing): // RT F4
+	case !r.routed.attach(l, a, p, SaidNothing): // RT F4
 		r.attachEndpoint(l, a, p)
 	}
 }
@@ -147,11 +147,11 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 			return
 		}
 		if l.out != nil {
-			if r.holdSubscriber(l, a, p) {
+			if r.join.holdSubscriber(l, a, p) {
 				return
 			}
 			l.out.requestedSource = queueSourceOptions(a.Source)
-			v.refusal = cmp.Or(v.refusal, r.refusalWithoutTopic(a.Source, v.key), r.checkAtWaypoint(l.out, a.Source, v.key))
+			v.refusal = cmp.Or(v.refusal, r.refusalWithoutTopic(a.Source, v.key), r.waypoints.checkSource(l.out, a.Source, v.key))
 		}
 	}
 	var at *addressEntry
@@ -199,7 +199,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 		s.noteBrokerless(l, at, reply, r.keepsNoTerminus(l, at))
 	}
 	if at != nil && at.endpoint != nil && at.key.Text() == edgeTracking && a.DesiredCapabilities.HasSymbol(capDirectory) {
-		reply.OfferedCapabilities = r.acceptTracking(s, a)
+		reply.OfferedCapabilities = r.edges.acceptTracking(s, a)
 	}
 	l.l.Attach(reply)
 	s.recordTermini(l, a)
@@ -227,7 +227,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 		}
 		r.bindProducer(s, l.in, at)
 		s.unlock()
-		r.startTracking(l.in, at)
+		r.edges.startTracking(l.in, at)
 		r.updateEdgeProxies(at)
 	default:
 		s.startAnonymous(l.in)
@@ -264,7 +264,7 @@ func (c *lockedConn) startAnonymous(in *inLink) {
 		c.grantCredit(in, in.conn.routerCapacity)
 		return
 	}
-	in.depth, in.beyond, in.toQueues = amqp.DepthProperties, c.r.uplinkAddress, c.servesClients()
+	in.depth, in.beyond, in.toQueues = amqp.DepthProperties, c.r.uplink.address, c.servesClients()
 	if !in.conn.r.budget.Tight() {
 		c.grantCredit(in, in.capacity)
 		return

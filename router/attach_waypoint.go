@@ -8,17 +8,17 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// refusalAtWaypoint returns why a client cannot receive with the source s from an address that no embedded broker has, or nil (RT A24).
+// refusalOfSource returns why a client cannot receive with the source s from an address that no embedded broker has, or nil (RT A24).
 // The receivers of a waypoint share one link to the broker, so a selector would take the others' messages, and a browser would delete
 // what it reads.
-func (r *core) refusalAtWaypoint(s *amqp.Source, key address.Key) *amqp.Error {
+func (w *waypoints) refusalOfSource(s *amqp.Source, key address.Key) *amqp.Error {
 	_, selector, _, _ := queuelink.TopicFilters(s.Filter)
 	browses := s.DistributionMode == "copy" && !queuelink.SuggestsTopic(s) // a JMS subscriber asks for copies too
 	if selector == "" && !browses {
 		return nil
 	}
 	var request string
-	switch cfg := r.configFor(key.Text()); {
+	switch cfg := w.r.configFor(key.Text()); {
 	case !cfg.changesPhase():
 		return nil
 	case selector != "":
@@ -33,18 +33,18 @@ func (r *core) refusalAtWaypoint(s *amqp.Source, key address.Key) *amqp.Error {
 		request, key.Text())}
 }
 
-// checkAtWaypoint returns refusalAtWaypoint, unless the address may yet turn out to be an embedded queue or topic, which would adopt the link:
+// checkSource returns refusalOfSource, unless the address may yet turn out to be an embedded queue or topic, which would adopt the link:
 // the router has no neighbour, and no autolink for the address. The refusal then waits for the link's first message.
-func (r *core) checkAtWaypoint(out *outLink, s *amqp.Source, key address.Key) *amqp.Error {
-	refusal := r.refusalAtWaypoint(s, key)
-	if a := r.table[key]; r.opts.Mode == Standalone || len(r.open.routers) > 0 || (a != nil && a.refs > 0) {
+func (w *waypoints) checkSource(out *outLink, s *amqp.Source, key address.Key) *amqp.Error {
+	refusal := w.refusalOfSource(s, key)
+	if a := w.r.table[key]; w.r.opts.Mode == Standalone || len(w.r.open.routers) > 0 || (a != nil && a.refs > 0) {
 		return refusal
 	}
 	out.lateRefusal = refusal
 	return nil
 }
 
-// refuseLate ends a link that checkAtWaypoint has let through, unless a queue has adopted it.
+// refuseLate ends a link that checkSource has let through, unless a queue has adopted it.
 func (c *lockedConn) refuseLate(out *outLink, b *batch) {
 	if out.direct == nil && !out.closed {
 		c.closeOut(out, b)

@@ -431,12 +431,9 @@ func (b *batch) run() {
 			}
 		}
 		for _, sess := range s.resumes {
-			if sess.windowClosed.CompareAndSwap(true, false) && !sess.s.Ended() {
-				sess.s.Hold = false
-				sess.s.FlowDue()
-			}
+			sess.reopenWindow()
 		}
-		if len(snd.readyCommits)+len(snd.lanes) > 0 {
+		if len(snd.readyCommits)+len(snd.routes.lanes) > 0 {
 			snd.advanceLanes(b)
 		}
 		snd.flushSoonAndUnlock(b)

@@ -43,7 +43,7 @@ func (h catalogHost) Changed(change catalog.Change) {
 	r.queueBindings.reviewCreators()
 	r.queueBindings.reconcileNames(names)
 	r.lists.send()
-	r.updateJoin()
+	r.join.update()
 }
 
 // affectedBy returns the names whose links must be reconciled.
@@ -83,9 +83,9 @@ func (h catalogHost) Advertise(rec queuelink.Record, has bool) {
 	}
 }
 
-func (h catalogHost) RecordChanged(rec queuelink.Record) { h.r.notifyEdgesOfRecord(rec) }
+func (h catalogHost) RecordChanged(rec queuelink.Record) { h.r.edges.reportRecord(rec) }
 
-func (h catalogHost) ReplicaWaitChanged() { h.r.updateEagerness() }
+func (h catalogHost) ReplicaWaitChanged() { h.r.join.updateEagerness() }
 
 func (h catalogHost) ListsChanged() {
 	if notify := h.r.opts.DirectoryChanged; notify != nil {
@@ -126,7 +126,7 @@ func (h catalogHost) BoundNames() iter.Seq[string] { return maps.Keys(h.r.queueB
 func (h catalogHost) UsesWaypoint(name string) bool { return h.r.waypoints.hasUser(name) }
 
 func (h catalogHost) Destinations(name string) (all catalog.Destinations) {
-	ingress, _ := h.r.waypointPhases(name)
+	ingress, _ := h.r.waypoints.phases(name)
 	a := h.r.table[address.MobileKey(ingress, name)]
 	if a == nil {
 		return all

@@ -44,7 +44,7 @@ func TestOlderNeighbourDoesNotEndTheFirstWait(t *testing.T) {
 		g.run()
 		g.r.callCore(func(r *core) { // the neighbour's names have arrived
 			r.join.reached, r.join.required = r.join.expected, false
-			r.updateJoin()
+			r.join.update()
 		})
 		if got := g.r.AwaitsDirectory(); got != want {
 			t.Errorf("with a wait of %v, clients wait: %v", wait, got)

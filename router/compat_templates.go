@@ -19,31 +19,31 @@ type TemplateRouting interface {
 
 // onlyTemplateRoute reports whether the best link route for a name is that of a queue template, and the directory knows the name or
 // no template covers it. sends says whether the peer is the sender.
-func (r *core) onlyTemplateRoute(sends bool, name string) bool {
-	return r.matchesTemplateRoute(sends, name) && (queuelink.IsRouterName(name) || r.catalog.Lookup(name) != nil)
+func (rl *routedLinks) onlyTemplateRoute(sends bool, name string) bool {
+	return rl.matchesTemplateRoute(sends, name) && (queuelink.IsRouterName(name) || rl.r.catalog.Lookup(name) != nil)
 }
 
 // matchesTemplateRoute reports whether the best link route for a name is that of a template.
-func (r *core) matchesTemplateRoute(sends bool, name string) bool {
-	routing, ok := r.routing.(TemplateRouting)
-	if !ok || !r.catalog.Lists().HasTemplateRoutes() {
+func (rl *routedLinks) matchesTemplateRoute(sends bool, name string) bool {
+	routing, ok := rl.routing.(TemplateRouting)
+	if !ok || !rl.r.catalog.Lists().HasTemplateRoutes() {
 		return false
 	}
 	key, ok := routing.Matches(sends, name)
-	return ok && r.catalog.IsTemplateRoute(key)
+	return ok && rl.r.catalog.IsTemplateRoute(key)
 }
 
 // skipsTemplateRoute reports whether the link route that matches an attach is a template's, and is not for that link. Such a route serves
 // only the clients of routers without a directory.
-func (r *core) skipsTemplateRoute(l *link, a *amqp.Attach, p gate.Permit) bool {
+func (rl *routedLinks) skipsTemplateRoute(l *link, a *amqp.Attach, p gate.Permit) bool {
 	name := p.Name().String()
 	switch {
-	case !r.catalog.Lists().HasTemplateRoutes():
+	case !rl.r.catalog.Lists().HasTemplateRoutes():
 		return false
 	case a.Coordinator != nil:
-		return l.conn.servesClients() && r.matchesTemplateRoute(true, l.conn.remote.Load().tenant.Full(queuelink.Coordinator))
+		return l.conn.servesClients() && rl.matchesTemplateRoute(true, l.conn.remote.Load().tenant.Full(queuelink.Coordinator))
 	case p.NotFound() != nil, queuelink.IsRouterName(name):
-		return r.matchesTemplateRoute(l.in != nil, name)
+		return rl.matchesTemplateRoute(l.in != nil, name)
 	}
-	return (isQueueClient(l, a) || l.isEdgeProxy()) && r.onlyTemplateRoute(l.in != nil, name)
+	return (isQueueClient(l, a) || l.isEdgeProxy()) && rl.onlyTemplateRoute(l.in != nil, name)
 }

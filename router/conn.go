@@ -49,7 +49,6 @@ type Conn struct {
 	paused             atomic.Bool  // the reader waits for its turn; see connReader.pause
 	closedForReconnect atomic.Bool  // closed so that the client reconnects
 	slowCheckDue       atomic.Int64 // when checkSlowConsumers must run next; 0 = never
-	laneDue            atomic.Int64 // when expireLaneWaits must run next; 0 = never
 
 	remote atomic.Pointer[remotePeer] // peerBeforeOpen until the peer's open is accepted
 
@@ -64,15 +63,10 @@ type Conn struct {
 	neighbour      *neighbour  // of an inter-router connection; owned by the core
 	reportedToEdge edgeTracker // the addresses reported to an edge router; owned by the core
 
-	anonymous      anonymousBindings     // owned by the core
-	openTargets    int                   // the routedTargets of its senders that have not ended; owned by the core
-	closingTargets int                   // the closing routedTargets that lead to it; owned by the core
-	subscribers    map[string]*linkChain // the routed durable subscribers that lead to this connection, by name; owned by the core
-	trials         addressTrials         // owned by the core
+	anonymous anonymousBindings // owned by the core
+	routed    routedConn
 
-	commitsOvertake   atomic.Bool // the peer is a client of this edge router, and its commits may overtake messages that lack credit
-	coordinates       atomic.Bool // the router has attached a link to the peer's coordinator
-	routesCoordinator atomic.Bool // the peer has attached a routed link to a coordinator, whose transactions the router does not know
+	commitsOvertake atomic.Bool // the peer is a client of this edge router, and its commits may overtake messages that lack credit
 
 	timer timerEntry // owned by Router.timers
 
@@ -266,7 +260,9 @@ func (c *Conn) Done() {
 	snd.eng.Out, snd.spare = nil, nil
 	snd.chargeOutput()
 	snd.linkAccount.Charge(-int(snd.linkAccount.Used.Load()))
-	snd.blockedLinks, snd.blockedSpare, snd.lanes, snd.readyCommits, snd.stallWatch, snd.unresponsiveWatch, snd.freeDeliveries = nil, nil, nil, nil, nil, nil, nil
+	snd.blockedLinks, snd.blockedSpare, snd.readyCommits, snd.freeDeliveries = nil, nil, nil, nil
+	snd.routes.dropLanes()
+	snd.slow.stop()
 	snd.unlock()
 	c.r.timers.remove(c) // a dead connection sets no further timers
 	c.in.runBatch()

@@ -8,7 +8,7 @@ import (
 
 // nextTick returns the connection's earliest deadline in nanoseconds on the router's clock, or 0 if it has none.
 func (r *Router) nextTick(c *Conn) int64 {
-	at := earlierDeadline(c.slowCheckDue.Load(), c.laneDue.Load())
+	at := earlierDeadline(c.slowCheckDue.Load(), c.routed.laneDue.Load())
 	if c.o.IdleTimeout > 0 {
 		awake := r.resumedAt.Load()
 		at = earlierDeadline(at, max(c.lastRead.Load(), awake)+int64(c.o.IdleTimeout))

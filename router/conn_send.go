@@ -31,10 +31,10 @@ type lockedConn struct {
 	cutAfterFlush     bool      // cut the socket once all output is written
 	lastTag           uint64    // the last delivery tag generated
 	freeDeliveries    []*delivery
-	spans             map[*delivery]*Span           // trace spans of unsettled incoming deliveries
-	blockedLinks      []*outLink                    // links whose queue waits for output space or session window
-	blockedSpare      []*outLink                    // an empty slice, swapped with blockedLinks to avoid allocation
-	lanes             []*session                    // sessions whose lane has waiting entries
+	spans             map[*delivery]*Span // trace spans of unsettled incoming deliveries
+	blockedLinks      []*outLink          // links whose queue waits for output space or session window
+	blockedSpare      []*outLink          // an empty slice, swapped with blockedLinks to avoid allocation
+	routes            routedOutput
 	enlisted          map[enlistmentKey]*enlistment // see mustDeferCommit
 	lostWork          map[*Conn]*lostWork           // by client
 	readyCommits      []*outLink                    // links to coordinators whose commit no longer has to wait
@@ -45,13 +45,10 @@ type lockedConn struct {
 	leaving           bool                          // the peer's senders get no more credit
 	peerStopped       bool                          // the peer is a router, and has closed the connection because it shuts down
 	rejectsDrain      bool                          // the peer ended a session when asked to drain a link
-	stallWatch        []*outLink                    // links to check for a stall
-	unresponsiveWatch []*outLink                    // links to check for an unresponsive consumer
-	unackedBytes      int                           // bytes in the socket that the peer's host had not accepted at the last check
-	socketProgressAt  int64                         // when unackedBytes was last seen to change
-	cause             clientrule.Cause              // CutOff once a live client has lost its id to another connection
-	edgeSettlesFirst  bool                          // the peer is an edge router that follows EDGE 3.10
-	writeDone         chan struct{}                 // see endOfWrite
+	slow              slowWatch
+	cause             clientrule.Cause // CutOff once a live client has lost its id to another connection
+	edgeSettlesFirst  bool             // the peer is an edge router that follows EDGE 3.10
+	writeDone         chan struct{}    // see endOfWrite
 
 	interceptors interceptors
 
@@ -62,8 +59,7 @@ type lockedConn struct {
 	brokerSessions map[*session]*session // keyed by the client session that each serves
 	backlogs       map[string]*backlog   // by owner
 	outboxes       outbox.Client
-	routedTargets  map[targetKey]*routedTarget // of the peer's anonymous links
-	transactions   *connTransactions           // nil until the peer uses one
+	transactions   *connTransactions // nil until the peer uses one
 }
 
 // lock locks the connection and returns the guarded state. A goroutine holds at most one connection's lock at a time.
@@ -134,7 +130,7 @@ func (c *lockedConn) flushAndUnlock(b *batch) {
 			c.eng.OutWritten()
 		}
 		c.reuseBuffer(out)
-		if len(c.blockedLinks)+len(c.readyCommits)+len(c.lanes) > 0 {
+		if len(c.blockedLinks)+len(c.readyCommits)+len(c.routes.lanes) > 0 {
 			c.resumeBlockedLinks(b)
 		}
 	}

@@ -153,10 +153,10 @@ func TestHeartbeatOnSlowNetwork(t *testing.T) {
 		p := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.IdleTimeout = tt.role, tt.idle })
 		p.sender(edgeHeartbeat)
 		now := g.r.now()
-		if g.r.checkHeartbeats(now + int64(tt.limit) - 1e9); p.w.cut {
+		if g.r.heartbeats.check(now + int64(tt.limit) - 1e9); p.w.cut {
 			t.Errorf("%v with an idle time-out of %v was disconnected too early", tt.role, tt.idle)
 		}
-		if g.r.checkHeartbeats(now + int64(tt.limit) + 1e9); !p.w.cut {
+		if g.r.heartbeats.check(now + int64(tt.limit) + 1e9); !p.w.cut {
 			t.Errorf("%v with an idle time-out of %v was not disconnected", tt.role, tt.idle)
 		}
 	}
@@ -185,11 +185,11 @@ func TestHeartbeatBehindMessages(t *testing.T) {
 		p.c.lastNonEmptyRead.Store(ago)
 		tt.brings(p, s) // first, because the router may check at any time
 		g.run()
-		g.r.heartbeatMu.Lock()
-		g.r.heartbeats[p.c.o.ID] = heartbeatState{ago, p.c.heartbeatTimeout()}
-		g.r.heartbeatMu.Unlock()
+		g.r.heartbeats.mu.Lock()
+		g.r.heartbeats.byConn[p.c.o.ID] = heartbeatState{ago, p.c.heartbeatTimeout()}
+		g.r.heartbeats.mu.Unlock()
 		g.r.resumedAt.Store(ago)
-		g.r.checkHeartbeats(g.r.now())
+		g.r.heartbeats.check(g.r.now())
 		eventually(t, tt.name, func() bool { _, cut := p.w.take(); return cut != tt.lives })
 	}
 }
@@ -216,20 +216,20 @@ func TestHeartbeatEndpoint(t *testing.T) {
 	}
 	wantDispositions(t, []*sent{x}, "released settled")
 	now := g.r.now()
-	if next := g.r.checkHeartbeats(now); next == 0 || a.w.cut {
+	if next := g.r.heartbeats.check(now); next == 0 || a.w.cut {
 		t.Errorf("next %d, cut %v", next, a.w.cut)
 	}
-	g.r.checkHeartbeats(now + int64(minHeartbeatTimeout) + 1e9)
+	g.r.heartbeats.check(now + int64(minHeartbeatTimeout) + 1e9)
 	g.run()
 	if !a.done || a.closed != nil {
 		t.Errorf("silent peer: connection ended: %v, close frame %v", a.done, a.closed)
 	}
-	if next := g.r.checkHeartbeats(now + 100e9); next != 0 {
+	if next := g.r.heartbeats.check(now + 100e9); next != 0 {
 		t.Errorf("the next heartbeat check is at %d, want none", next)
 	}
 	b := g.peer(nil)
 	b.sender(edgeHeartbeat).close()
-	g.r.checkHeartbeats(now + 200e9)
+	g.r.heartbeats.check(now + 200e9)
 	g.run()
 	if b.done {
 		t.Error("the connection was closed although its heartbeat link had been detached")

@@ -277,7 +277,7 @@ func (r *core) unbindLink(l *link, how string, said *amqp.Error) {
 	for _, b := range c.anonymous.byLink[l] {
 		b.close()
 	}
-	r.closeRoutedTargets(l)
+	r.routed.closeTargetsOf(l)
 	if e := l.endpointOf(); e != nil {
 		e.detached(r, l)
 	}
@@ -328,3 +328,6 @@ func (h coreHost) Warnf(format string, args ...any) {
 func (h coreHost) Noticef(format string, args ...any) {
 	h.r.logf("ROUTER_CORE", Notice, format, args...)
 }
+
+// linksPerTurn is how many links or addresses a long task handles before it yields the core. There may be a hundred thousand.
+const linksPerTurn = 200

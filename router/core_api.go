@@ -184,7 +184,7 @@ func (r *core) connOpened(c *Conn) {
 		if c.o.Role == RoleInterRouter && r.linkState != nil {
 			r.lists.begin(c, directory.Interior)
 		}
-		r.joinNeighbour(c)
+		r.join.noteNeighbour(c)
 	}
 	for _, w := range r.open.watchesFor(c) {
 		w.notifyOpened([]*Conn{c})

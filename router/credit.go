@@ -254,7 +254,8 @@ func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		} else if k.noCreditSince == 0 {
 			k.noCreditSince = e.in.b.now
 		}
-		k.drainAnswered, k.confirmedCount, k.sess.lastResponseAt = false, amqp.Serial(f.DeliveryCount.V), e.in.b.now
+		k.drainAnswered = false
+		k.noteResponse(f, e.in.b.now)
 		if k.pair != nil {
 			e.out.passAcquisition(k, f, e.in.b)
 			e.out.passCredit(k, e.in.b)

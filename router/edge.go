@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"qdrouter/address"
@@ -16,6 +17,10 @@ import (
 // An edge router takes no part in the routing protocol. One of its connections to interior routers is active (the uplink), and the
 // others stand by. On the uplink the edge router behaves much like a client: it has a link for each address that its own clients
 // use, and several service links for itself (IR 6, EDGE 1).
+
+// The files edge*.go keep at the interior router a link for each address and a route for each broker that the edge router needs. Each is an
+// edgeproto.Reconciler, which compares the desired state with the last answer. To the data plane, such a link is an ordinary one. The
+// interior router's side is in edge_server.go. It reports the network's link routes, so an attach needs no round trip (edge_routing.go).
 
 // edge is the state that only an edge router has. The core owns it.
 type edge struct {
@@ -46,12 +51,20 @@ type edge struct {
 	directory *edgeDirectory // nil unless the active interior router has a queue directory
 }
 
+// uplinkStatus is the part of that state which any goroutine may read.
+type uplinkStatus struct {
+	conn    atomic.Pointer[Conn]   // the active connection to an interior router
+	joined  atomic.Bool            // the uplink has all required links
+	cutOff  atomic.Pointer[string] // why the uplink is unusable; nil if no link was refused
+	address *addressEntry          // the address that stands for all destinations beyond this router; set once
+}
+
 // startEdge creates the state of an edge router.
 func (r *core) startEdge() {
 	r.edge = &edge{r: r, proxies: make(map[*addressEntry]*addressProxy), routes: make(map[address.Key]*routeProxy), refusals: uplinkRefusals{reasons: make(map[string]string)}}
 	r.edge.checks = make(map[addressSide]*rpcCall)
-	r.uplinkAddress = r.ensureAddress(address.Beyond, Closest, -1)
-	r.uplinkAddress.pinned = true
+	r.uplink.address = r.ensureAddress(address.Beyond, Closest, -1)
+	r.uplink.address.pinned = true
 	r.maxHops.Store(unknownRadius)
 }
 
@@ -111,7 +124,7 @@ func (e *edge) removeUplink(c *Conn) {
 // 1.6).
 func (e *edge) activate() {
 	r := e.r
-	r.uplink.Store(e.active())
+	r.uplink.conn.Store(e.active())
 	if e.active().ContainerID() == e.stale.lostRouter { // the same router: it either never died or has restarted, so it has no stale state
 		clear(e.stale.addresses)
 	}
@@ -119,7 +132,7 @@ func (e *edge) activate() {
 	e.activatedAt = r.now()
 	e.missingLinks = 0
 	e.relay = e.attachService(ClientSession, amqp.RoleSender, "", "", func(p *serviceLink, a *amqp.Attach) {
-		p.link.bindEntry(r.uplinkAddress, "", a, false)
+		p.link.bindEntry(r.uplink.address, "", a, false)
 	})
 	e.require(e.relay)
 	down := amqp.Raw(amqp.AppendSymbol(nil, capDownlink))
@@ -177,10 +190,10 @@ func (e *edge) require(p *serviceLink) {
 
 // deactivate discards the state of an uplink that has ended. Client attaches that wait for a lookup are resolved now (EDGE 2.4).
 func (e *edge) deactivate() {
-	e.r.uplink.Store(nil)
+	e.r.uplink.conn.Store(nil)
 	e.learned.UplinkLost()
-	e.r.joined.Store(false)
-	e.r.cutOff.Store(nil)
+	e.r.uplink.joined.Store(false)
+	e.r.uplink.cutOff.Store(nil)
 	if e.heartbeatTimer != nil {
 		e.heartbeatTimer.Stop()
 	}
@@ -269,7 +282,7 @@ func (p *serviceLink) Attached(a *amqp.Attach) {
 	p.onAttached(p, a)
 	if p.required {
 		p.e.missingLinks--
-		p.e.r.joined.Store(p.e.missingLinks == 0)
+		p.e.r.uplink.joined.Store(p.e.missingLinks == 0)
 	}
 }
 

@@ -55,7 +55,7 @@ func (s addressSide) clients() iter.Seq[*link] {
 // needsConfirmation reports whether s has clients, and an address that the interior router decides about.
 func (e *edge) needsConfirmation(s addressSide) bool {
 	text := s.a.key.Text()
-	if e.r.routing == nil || strings.HasPrefix(text, "_") || strings.HasPrefix(text, address.Temporary) || e.r.catalog.Lookup(text) != nil {
+	if e.r.routed.routing == nil || strings.HasPrefix(text, "_") || strings.HasPrefix(text, address.Temporary) || e.r.catalog.Lookup(text) != nil {
 		return false
 	}
 	for range s.clients() {
@@ -138,7 +138,7 @@ func (e *edge) detachInTurns(s addressSide, links []*link) {
 			e.r.postCall(func(*core) { e.detachInTurns(s, links[i:]) })
 			return
 		}
-		e.r.tellToReattach(l, func() bool { return !l.removed && !l.l.Session.Ended() })
+		e.r.routed.tellToReattach(l, func() bool { return !l.removed && !l.l.Session.Ended() })
 	}
 	e.endCheck(s)
 }

@@ -20,31 +20,31 @@ const directoryOpcode = 2
 
 // offerDirectory marks all directory records as pending for an edge router that has asked for them, and so subscribes it to
 // changes. It sends nothing itself.
-func (r *core) offerDirectory(c *Conn) {
-	c.reportedToEdge.records = r.catalog.RecordsFor(catalogConn{c})
-	r.lists.begin(c, directory.Edge)
+func (srv *edgeServer) offerDirectory(c *Conn) {
+	c.reportedToEdge.records = srv.r.catalog.RecordsFor(catalogConn{c})
+	srv.r.lists.begin(c, directory.Edge)
 }
 
-// notifyEdgesOfRecord schedules a record to be sent to the edge routers of this interior router.
-func (r *core) notifyEdgesOfRecord(rec queuelink.Record) {
-	if r.edge != nil {
+// reportRecord schedules a record to be sent to the edge routers of this interior router.
+func (srv *edgeServer) reportRecord(rec queuelink.Record) {
+	if srv.r.edge != nil {
 		return
 	}
-	for c := range r.open.routers {
+	for c := range srv.r.open.routers {
 		if t := &c.reportedToEdge; t.records != nil && catalog.NeedsRecord(catalogConn{c}, rec) {
 			t.records[rec] = struct{}{}
 			if len(t.records) == 1 {
-				r.postCall(func(r *core) { r.sendTrackingUpdates(t) })
+				srv.r.postCall(func(*core) { srv.sendTrackingUpdates(t) })
 			}
 		}
 	}
 }
 
-// sendRecordsToEdge sends an edge router its pending records, in at most free messages, and returns how many more messages may be
+// sendRecords sends an edge router its pending records, in at most free messages, and returns how many more messages may be
 // sent.
-func (r *core) sendRecordsToEdge(t *edgeTracker, free int, b *batch) int {
+func (srv *edgeServer) sendRecords(t *edgeTracker, free int, b *batch) int {
 	for ; free > 0 && len(t.records) > 0; free-- {
-		body := r.catalog.UpdateForEdge(catalogConn{t.out.conn}, t.records)
+		body := srv.r.catalog.UpdateForEdge(catalogConn{t.out.conn}, t.records)
 		b.sendOwn(t.out, (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil))
 		if len(t.records) == 0 {
 			t.records = catalog.Pending{} // a map keeps the space of its largest size
@@ -54,16 +54,16 @@ func (r *core) sendRecordsToEdge(t *edgeTracker, free int, b *batch) int {
 }
 
 // receiveRecords handles a request on the lookup link if it carries an edge router's records, and reports whether it did.
-func (r *core) receiveRecords(q *Request) bool {
+func (srv *edgeServer) receiveRecords(q *Request) bool {
 	m, err := amqp.DecodeMessage(q.Message)
 	if err != nil || m.Properties == nil || intProperty(m, "opcode") != directoryOpcode {
 		return false
 	}
-	if c := r.open.all[q.Connection]; c != nil {
-		r.catalog.ApplyEdgeUpdate(m.Body, catalogConn{c})
+	if c := srv.r.open.all[q.Connection]; c != nil {
+		srv.r.catalog.ApplyEdgeUpdate(m.Body, catalogConn{c})
 	}
 	reply := lookupRequest{replyTo: m.Properties.ReplyTo.V, id: m.Properties.CorrelationID}
-	r.answer(q, reply.replyTo, reply.encodeReply(true, true))
+	srv.r.answer(q, reply.replyTo, reply.encodeReply(true, true))
 	return true
 }
 
@@ -148,4 +148,16 @@ func (e *edge) afterRecords(f func()) {
 		return
 	}
 	f()
+}
+
+// maySearchAllTopics reports false at an edge router whose interior router has refused [queuelink.AnyTopic]. It would log each further try.
+func (e *edge) maySearchAllTopics() bool {
+	return e == nil || e.directory == nil || !e.directory.searchRefused
+}
+
+// noteSearchRefused records that the interior router's policy has refused such a search. e may be nil.
+func (e *edge) noteSearchRefused() {
+	if e != nil && e.directory != nil {
+		e.directory.searchRefused = true
+	}
 }

@@ -21,10 +21,10 @@ type uplinkRefusals struct {
 // possible. It does nothing unless c is the active uplink and this is its first refusal. Policy is fixed when a connection opens
 // (CFG P4), so a retry on the same connection would fail too.
 func (e *edge) handleRefusal(c *Conn, why string) {
-	if c != e.active() || e.r.cutOff.Load() != nil {
+	if c != e.active() || e.r.uplink.cutOff.Load() != nil {
 		return
 	}
-	e.r.cutOff.Store(&why)
+	e.r.uplink.cutOff.Store(&why)
 	e.refusals.reasons[c.configuredHostPort()] = why
 	e.r.NoteFailure(Failure{What: ConnectorFailed, Reason: why, Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID()})
 	e.failOverIfRefused()
@@ -35,7 +35,7 @@ func (e *edge) handleRefusal(c *Conn, why string) {
 // would be tried in turn forever, and all links would be reattached each time.
 func (e *edge) failOverIfRefused() {
 	c := e.active()
-	if e.r.cutOff.Load() == nil || e.refusals.closing == c || !slices.ContainsFunc(e.uplinks, e.usable) {
+	if e.r.uplink.cutOff.Load() == nil || e.refusals.closing == c || !slices.ContainsFunc(e.uplinks, e.usable) {
 		return
 	}
 	e.refusals.closing = c
@@ -61,7 +61,7 @@ const attachTimeout = 20 * time.Second
 // it.
 func (e *edge) watchRequiredLinks(c *Conn) {
 	e.r.after(attachTimeout, func() {
-		if c != e.active() || e.missingLinks == 0 || e.r.cutOff.Load() != nil {
+		if c != e.active() || e.missingLinks == 0 || e.r.uplink.cutOff.Load() != nil {
 			return
 		}
 		if !slices.ContainsFunc(e.uplinks, func(x *Conn) bool { return x != c && e.usable(x) }) {
@@ -95,10 +95,10 @@ func (e *edge) sortUsableFirst() {
 // CutOff returns why an edge router's clients cannot reach the network, or "" if they can. An open connection to an interior router
 // is not enough: that router may close it at once or refuse a required link (EDGE 5.6).
 func (r *Router) CutOff() string {
-	if why := r.cutOff.Load(); why != nil {
+	if why := r.uplink.cutOff.Load(); why != nil {
 		return *why
 	}
-	if !r.joined.Load() {
+	if !r.uplink.joined.Load() {
 		return "no interior router has attached the edge router's links yet"
 	}
 	return ""

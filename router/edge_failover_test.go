@@ -12,7 +12,7 @@ import (
 
 // activeInterior returns the index of the interior router on the active uplink, or -1.
 func (s *site) activeInterior() int {
-	c := s.edge.r.uplink.Load()
+	c := s.edge.r.uplink.conn.Load()
 	for i := range s.interiors {
 		if c != nil && c.ContainerID() == string(rune('A'+i)) {
 			return i
@@ -122,7 +122,7 @@ func TestEdgeFailsOverWithoutLinks(t *testing.T) {
 	}
 	pass(attachTimeout)
 	s.edge.run()
-	if idle.c.Error() != nil || r.uplink.Load() != idle.c {
+	if idle.c.Error() != nil || r.uplink.conn.Load() != idle.c {
 		t.Fatal("the edge router closed its only uplink")
 	}
 	s.connect(0)

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"sync"
 	"time"
 
 	"qdrouter/amqp"
@@ -29,16 +30,23 @@ func (r *core) addHeartbeatEndpoint() {
 			}
 			return l.in != nil
 		},
-		attached: func(r *core, l *link) { r.watchHeartbeats(l.conn, true); say(l, "attached to") },
-		detached: func(r *core, l *link) { r.watchHeartbeats(l.conn, false); say(l, "detached from") },
+		attached: func(r *core, l *link) { r.heartbeats.watch(l.conn, true); say(l, "attached to") },
+		detached: func(r *core, l *link) { r.heartbeats.watch(l.conn, false); say(l, "detached from") },
 	}, func(q *Request) {
-		r.heartbeatMu.Lock()
-		if b, ok := r.heartbeats[q.Connection]; ok {
-			r.heartbeats[q.Connection] = heartbeatState{r.now(), b.timeout}
+		r.heartbeats.mu.Lock()
+		if b, ok := r.heartbeats.byConn[q.Connection]; ok {
+			r.heartbeats.byConn[q.Connection] = heartbeatState{r.now(), b.timeout}
 		}
-		r.heartbeatMu.Unlock()
+		r.heartbeats.mu.Unlock()
 		q.Settle(amqp.StateAccepted)
 	})
+}
+
+// A heartbeatWatch has the connections that must send heartbeats.
+type heartbeatWatch struct {
+	r      *Router
+	mu     sync.Mutex // guards byConn
+	byConn map[uint64]heartbeatState
 }
 
 // heartbeatState is the time of a connection's last heartbeat and the timeout for the next, in nanoseconds.
@@ -53,44 +61,44 @@ func (c *Conn) heartbeatTimeout() int64 {
 	return int64(minHeartbeatTimeout)
 }
 
-// watchHeartbeats starts, restarts or stops the heartbeat timeout of a connection.
-func (r *Router) watchHeartbeats(c *Conn, on bool) {
-	r.heartbeatMu.Lock()
+// watch starts, restarts or stops the heartbeat timeout of a connection.
+func (w *heartbeatWatch) watch(c *Conn, on bool) {
+	w.mu.Lock()
 	if on {
-		r.heartbeats[c.o.ID] = heartbeatState{r.now(), c.heartbeatTimeout()}
-		r.timers.wakeLoop()
+		w.byConn[c.o.ID] = heartbeatState{w.r.now(), c.heartbeatTimeout()}
+		w.r.timers.wakeLoop()
 	} else {
-		delete(r.heartbeats, c.o.ID)
+		delete(w.byConn, c.o.ID)
 	}
-	r.heartbeatMu.Unlock()
+	w.mu.Unlock()
 }
 
-// checkHeartbeats cuts the connections whose heartbeat has timed out, but restarts the timeout if a heartbeat may still be unread
+// check cuts the connections whose heartbeat has timed out, but restarts the timeout if a heartbeat may still be unread
 // or in transit. It returns the time of the next check, or 0 if none is needed. Times are nanoseconds on the router's clock.
-func (r *Router) checkHeartbeats(now int64) (next int64) {
+func (w *heartbeatWatch) check(now int64) (next int64) {
 	var silent []uint64
-	awake := r.resumedAt.Load()
-	r.heartbeatMu.Lock()
-	for id, b := range r.heartbeats {
+	awake := w.r.resumedAt.Load()
+	w.mu.Lock()
+	for id, b := range w.byConn {
 		if now-max(b.at, awake) > b.timeout {
 			silent = append(silent, id)
-			delete(r.heartbeats, id)
+			delete(w.byConn, id)
 		}
 	}
-	if len(r.heartbeats) > 0 {
+	if len(w.byConn) > 0 {
 		next = now + int64(heartbeatCheckInterval)
 	}
-	r.heartbeatMu.Unlock()
+	w.mu.Unlock()
 	for _, id := range silent {
-		r.connMu.Lock()
-		c := r.conns[id]
-		r.connMu.Unlock()
+		w.r.connMu.Lock()
+		c := w.r.conns[id]
+		w.r.connMu.Unlock()
 		switch {
 		case c == nil:
 		case c.wire.Unread(), c.o.Role == RoleEdge && now-c.lastNonEmptyRead.Load() <= c.heartbeatTimeout():
-			r.watchHeartbeats(c, true) // the heartbeat may be unread, or queued behind a large message on a slow network
+			w.watch(c, true) // the heartbeat may be unread, or queued behind a large message on a slow network
 		default:
-			r.logf("ROUTER_CORE", Info, "[C%d] Lost heartbeat from container %s, closing connection", id, c.ContainerID())
+			w.r.logf("ROUTER_CORE", Info, "[C%d] Lost heartbeat from container %s, closing connection", id, c.ContainerID())
 			c.wire.Cut()
 		}
 	}

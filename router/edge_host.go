@@ -14,6 +14,13 @@ import (
 // This file has the services that an interior router provides to its edge routers (IR 6). In other respects an edge router is
 // treated as a client: it has a link for each address that its own clients use.
 
+// An edgeServer provides those services. The core owns it. Its state for each edge router is in Conn.reportedToEdge, and that for each
+// address in addressEntry.tracking.
+type edgeServer struct {
+	r         *core
+	routeKeys map[address.Key]struct{} // the link routes that it reports
+}
+
 // capDownlink marks the link on which an edge router receives messages that are addressed to the edge router itself (IR 6.2).
 const capDownlink amqp.Symbol = "qd.router-edge-downlink"
 
@@ -26,32 +33,32 @@ const (
 // lookupCredit is the credit window of the tracking link and of the lookup link (IR 6.2).
 const lookupCredit = 32
 
-// startEdgeServices registers the endpoints for address tracking and address lookup.
-func (r *core) startEdgeServices() {
-	r.routeKeys = map[address.Key]struct{}{}
-	r.addEndpoint(edgeTracking, &endpoint{
+// start registers the endpoints for address tracking and address lookup.
+func (srv *edgeServer) start() {
+	srv.routeKeys = map[address.Key]struct{}{}
+	srv.r.addEndpoint(edgeTracking, &endpoint{
 		admits: func(l *link) bool { return l.out != nil && l.conn.o.Role == RoleEdge },
-		attached: func(r *core, l *link) {
+		attached: func(_ *core, l *link) {
 			t := &l.conn.reportedToEdge
 			t.out = l.out
 			s := l.conn.lock()
-			l.out.onCredit = func(r *core) { r.sendTrackingUpdates(t) }
+			l.out.onCredit = func(*core) { srv.sendTrackingUpdates(t) }
 			s.unlock()
-			r.sendTrackingUpdates(t)
+			srv.sendTrackingUpdates(t)
 		},
-		detached: func(r *core, l *link) {
+		detached: func(_ *core, l *link) {
 			if t := &l.conn.reportedToEdge; t.out == l.out {
 				t.out = nil
 			}
 		},
 	}, nil)
 	nothing := func(*core, *link) {}
-	r.addEndpoint(edgeLookup, &endpoint{
+	srv.r.addEndpoint(edgeLookup, &endpoint{
 		credit:   lookupCredit,
 		admits:   func(l *link) bool { return l.in != nil && l.conn.o.Role == RoleEdge },
 		attached: nothing, detached: nothing,
 	}, func(q *Request) {
-		if !r.postCall(func(r *core) { r.handleLookup(q) }) {
+		if !srv.r.postCall(func(*core) { srv.handleLookup(q) }) {
 			q.Settle(amqp.StateReleased)
 		}
 	})
@@ -95,26 +102,26 @@ type edgeTracker struct {
 }
 
 // startTracking starts to report the reachability of a, if in is a sender of an edge router.
-func (r *core) startTracking(in *inLink, a *addressEntry) {
+func (srv *edgeServer) startTracking(in *inLink, a *addressEntry) {
 	c := in.conn
-	if c.o.Role != RoleEdge || r.edge != nil || a.key.Class() != address.Mobile || len(a.subs) > 0 || a.endpoint != nil { // EDGE 3.3
+	if c.o.Role != RoleEdge || srv.r.edge != nil || a.key.Class() != address.Mobile || len(a.subs) > 0 || a.endpoint != nil { // EDGE 3.3
 		return
 	}
 	f := a.tracking.senders[c]
 	if f == nil {
 		if a.tracking.senders == nil {
 			a.tracking.senders = make(map[*Conn]*trackedAddress)
-			r.updateTracking(a)
+			srv.updateTracking(a)
 		}
 		f = &trackedAddress{a: a}
 		a.tracking.senders[c] = f
-		r.queueTrackingUpdate(c, f)
+		srv.queueTrackingUpdate(c, f)
 	}
 	f.senders++
 }
 
 // stopTracking undoes startTracking when the link has ended.
-func (r *core) stopTracking(in *inLink, a *addressEntry) {
+func (srv *edgeServer) stopTracking(in *inLink, a *addressEntry) {
 	f := a.tracking.senders[in.conn]
 	if f == nil {
 		return
@@ -129,9 +136,9 @@ func (r *core) stopTracking(in *inLink, a *addressEntry) {
 	}
 }
 
-// countEdgeReceivers adds n to the number of receivers of a that the edge router at out has.
-func (r *core) countEdgeReceivers(out *outLink, a *addressEntry, n int) {
-	if r.edge != nil {
+// countReceivers adds n to the number of receivers of a that the edge router at out has.
+func (srv *edgeServer) countReceivers(out *outLink, a *addressEntry, n int) {
+	if srv.r.edge != nil {
 		return // this router is the edge router
 	}
 	c := out.conn
@@ -145,7 +152,7 @@ func (r *core) countEdgeReceivers(out *outLink, a *addressEntry, n int) {
 }
 
 // updateTracking recomputes the reachability of a, and queues an update for each edge router that is affected.
-func (r *core) updateTracking(a *addressEntry) {
+func (srv *edgeServer) updateTracking(a *addressEntry) {
 	t := &a.tracking
 	f := a.fwd.Load()
 	alone := (*Conn)(nil)
@@ -161,12 +168,12 @@ func (r *core) updateTracking(a *addressEntry) {
 	t.hasDestination, t.soleEdge = any, alone
 	if changed {
 		for c, x := range t.senders {
-			r.queueTrackingUpdate(c, x)
+			srv.queueTrackingUpdate(c, x)
 		}
 	} else if was != alone {
 		for _, c := range [...]*Conn{was, alone} {
 			if x := t.senders[c]; x != nil {
-				r.queueTrackingUpdate(c, x)
+				srv.queueTrackingUpdate(c, x)
 			}
 		}
 	}
@@ -174,23 +181,23 @@ func (r *core) updateTracking(a *addressEntry) {
 
 // queueTrackingUpdate recomputes f.reachable for the edge router at c. If an update is needed, it queues one and sends as far as
 // there is credit.
-func (r *core) queueTrackingUpdate(c *Conn, f *trackedAddress) {
+func (srv *edgeServer) queueTrackingUpdate(c *Conn, f *trackedAddress) {
 	f.reachable = f.a.tracking.hasDestination && f.a.tracking.soleEdge != c
 	if f.needsUpdate() && !f.queued {
 		f.queued = true
 		c.reportedToEdge.pending = append(c.reportedToEdge.pending, f)
-		r.sendTrackingUpdates(&c.reportedToEdge)
+		srv.sendTrackingUpdates(&c.reportedToEdge)
 	}
 }
 
 // sendTrackingUpdates sends the pending link routes, queue directory records and updates, as far as there is credit.
-func (r *core) sendTrackingUpdates(t *edgeTracker) {
+func (srv *edgeServer) sendTrackingUpdates(t *edgeTracker) {
 	if t.out == nil || (len(t.pending)+len(t.records) == 0 && !t.routes.due()) {
 		return
 	}
-	b := r.newBatch()
-	free := r.sendRoutesToEdge(t, r.freeCredit(t.out), b)
-	free = r.sendRecordsToEdge(t, free, b) // before the updates, so that a queue is known before its waypoint
+	b := srv.r.newBatch()
+	free := srv.sendRoutes(t, srv.r.freeCredit(t.out), b)
+	free = srv.sendRecords(t, free, b) // before the updates, so that a queue is known before its waypoint
 	n := 0
 	for ; n < len(t.pending) && free > 0; n++ {
 		f := t.pending[n]
@@ -212,18 +219,18 @@ func (r *core) sendTrackingUpdates(t *edgeTracker) {
 // appears in two places until its former interior router notices the loss.
 const duplicateEdgeDelay = 30 * time.Second
 
-// checkDuplicateEdge schedules a check, after duplicateEdgeDelay, that records a failure if the edge router address a has several
+// checkDuplicate schedules a check, after duplicateEdgeDelay, that records a failure if the edge router address a has several
 // destinations. Two edge routers then have the same id, as happens when a site's configuration is copied, and replies to the
 // clients of one may go to the other. If again is set, the duplicate must be confirmed by a second check.
-func (r *core) checkDuplicateEdge(a *addressEntry, again bool) {
-	r.after(duplicateEdgeDelay, func() {
+func (srv *edgeServer) checkDuplicate(a *addressEntry, again bool) {
+	srv.r.after(duplicateEdgeDelay, func() {
 		f := a.fwd.Load()
 		switch id := a.key.Text(); {
-		case r.table[a.key] != a || f.outs.len()+len(f.remotes) < 2:
+		case srv.r.table[a.key] != a || f.outs.len()+len(f.remotes) < 2:
 		case again:
-			r.checkDuplicateEdge(a, false)
+			srv.checkDuplicate(a, false)
 		default:
-			r.NoteFailure(Failure{What: DuplicateRouter, Container: id,
+			srv.r.NoteFailure(Failure{What: DuplicateRouter, Container: id,
 				Reason: fmt.Sprintf("two edge routers have the id %s: replies for the clients of one may go to the other; give each a unique id", id)})
 		}
 	})
@@ -233,9 +240,9 @@ func (r *core) checkDuplicateEdge(a *addressEntry, again bool) {
 
 // handleLookup replies to a lookup request and settles it. It also receives queue directory records, which arrive at the same
 // address, and rejects any other message.
-func (r *core) handleLookup(q *Request) {
+func (srv *edgeServer) handleLookup(q *Request) {
 	x, ok := decodeLookupRequest(q.Message)
-	if !ok && r.receiveRecords(q) {
+	if !ok && srv.receiveRecords(q) {
 		return
 	}
 	if !ok { // EDGE 2.9
@@ -243,13 +250,13 @@ func (r *core) handleLookup(q *Request) {
 		return
 	}
 	known, served := false, false
-	c := r.open.all[q.Connection]
+	c := srv.r.open.all[q.Connection]
 	hasDirectory := c != nil && c.reportedToEdge.records != nil
 	name := address.NameOf(x.address).String()
-	if r.routing != nil && address.CheckSize(name) == nil && !(hasDirectory && r.onlyTemplateRoute(x.sends, name)) {
-		known, served = r.routing.Serves(x.sends, name, r.reachableRouter) // EDGE 2.10
+	if srv.r.routed.routing != nil && address.CheckSize(name) == nil && !(hasDirectory && srv.r.routed.onlyTemplateRoute(x.sends, name)) {
+		known, served = srv.r.routed.routing.Serves(x.sends, name, srv.r.reachableRouter) // EDGE 2.10
 	}
-	r.answer(q, x.replyTo, x.encodeReply(known, served))
+	srv.r.answer(q, x.replyTo, x.encodeReply(known, served))
 }
 
 var rejectLookup = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: "the message is not a valid address lookup request"}))

@@ -23,16 +23,16 @@ type routeFeed struct {
 }
 
 // acceptTracking subscribes the edge router at c to what the attach of its tracking link asks for. It returns the capabilities to offer.
-func (r *core) acceptTracking(c *lockedConn, a *amqp.Attach) amqp.Raw {
+func (srv *edgeServer) acceptTracking(c *lockedConn, a *amqp.Attach) amqp.Raw {
 	c.edgeSettlesFirst = a.OfferedCapabilities.HasSymbol(capSettlesFirst)
-	r.offerDirectory(c.Conn)
+	srv.offerDirectory(c.Conn)
 	peer := c.remote.Load()
 	if !a.DesiredCapabilities.HasSymbol(capLinkRoutes) || peer.tenant != "" {
 		return directoryCapability
 	}
 	f := &routeFeed{pending: map[address.Key]struct{}{}, complete: c.principal().UsesAll()}
 	c.reportedToEdge.routes = f
-	for key := range r.routeKeys {
+	for key := range srv.routeKeys {
 		if f.includes(c.Conn, key) {
 			f.pending[key] = struct{}{}
 		}
@@ -46,24 +46,24 @@ func (f *routeFeed) includes(c *Conn, key address.Key) bool {
 }
 
 // reportRoute schedules a report to the edge routers if the link route with the address a has appeared or disappeared.
-func (r *core) reportRoute(a *addressEntry) {
-	_, existed := r.routeKeys[a.key]
+func (srv *edgeServer) reportRoute(a *addressEntry) {
+	_, existed := srv.routeKeys[a.key]
 	switch exists := a.refs > 0 || len(a.remotes) > 0; {
-	case r.opts.Mode != Interior || exists == existed || queuelink.Reserved(a.key.Text()):
+	case srv.r.opts.Mode != Interior || exists == existed || queuelink.Reserved(a.key.Text()):
 		return
 	case exists:
-		r.routeKeys[a.key] = struct{}{}
+		srv.routeKeys[a.key] = struct{}{}
 	default:
-		delete(r.routeKeys, a.key)
+		delete(srv.routeKeys, a.key)
 	}
-	for c := range r.open.routers {
+	for c := range srv.r.open.routers {
 		t := &c.reportedToEdge
-		if t.routes == nil || !c.reportedToEdge.routes.includes(c, a.key) {
+		if t.routes == nil || !t.routes.includes(c, a.key) {
 			continue
 		}
 		if t.routes.pending == nil {
 			t.routes.pending = map[address.Key]struct{}{}
-			r.postCall(func(r *core) { r.sendTrackingUpdates(t) })
+			srv.r.postCall(func(*core) { srv.sendTrackingUpdates(t) })
 		}
 		t.routes.pending[a.key] = struct{}{}
 	}
@@ -72,13 +72,13 @@ func (r *core) reportRoute(a *addressEntry) {
 // due reports whether a report waits to be sent. f may be nil.
 func (f *routeFeed) due() bool { return f != nil && f.pending != nil }
 
-// sendRoutesToEdge sends the pending routes in at most free messages, and returns how many more messages may be sent.
-func (r *core) sendRoutesToEdge(t *edgeTracker, free int, b *batch) int {
+// sendRoutes sends the pending routes in at most free messages, and returns how many more messages may be sent.
+func (srv *edgeServer) sendRoutes(t *edgeTracker, free int, b *batch) int {
 	for f := t.routes; free > 0 && f.due(); free-- {
 		report, size := routeReport{states: map[address.Key]edgeproto.RouteState{}, complete: f.complete}, 0
 		for key := range f.pending {
 			delete(f.pending, key)
-			report.states[key] = r.routeState(key)
+			report.states[key] = srv.routeState(key)
 			if size += len(key); size > catalog.UpdateSize {
 				break
 			}
@@ -91,11 +91,11 @@ func (r *core) sendRoutesToEdge(t *edgeTracker, free int, b *batch) int {
 	return free
 }
 
-func (r *core) routeState(key address.Key) edgeproto.RouteState {
-	if _, exists := r.routeKeys[key]; !exists {
+func (srv *edgeServer) routeState(key address.Key) edgeproto.RouteState {
+	if _, exists := srv.routeKeys[key]; !exists {
 		return edgeproto.RouteRemoved
 	}
-	if r.catalog.IsTemplateRoute(key) {
+	if srv.r.catalog.IsTemplateRoute(key) {
 		return edgeproto.RouteOfTemplate
 	}
 	return edgeproto.RouteExists

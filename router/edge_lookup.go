@@ -55,7 +55,7 @@ func (e *edge) newLookup(q edgeproto.Question, timeout time.Duration, onReply fu
 		if m != nil {
 			known, _ := decodeLookupReply(m)
 			if e.learned.Answered(q, known); known {
-				e.r.hadLinkRoute.Store(true)
+				e.r.linkRoutes.noteDestination()
 			}
 		}
 		onReply(m)
@@ -83,7 +83,7 @@ func (x *pendingAttach) resume(m *amqp.Message) {
 		r.refuseAttach(l, x.attach, errRouteCutOff, "")
 	case known && !served:
 		r.refuseAttach(l, x.attach, errNoRoute, "")
-	case !r.routeLink(l, x.attach, x.permit, said):
+	case !r.routed.attach(l, x.attach, x.permit, said):
 		if m != nil {
 			r.edge.answeredPlain = x.question
 		}

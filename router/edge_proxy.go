@@ -82,7 +82,7 @@ func (p *addressProxy) awaitBacklog() bool {
 	}
 	s := p.sender.link.conn.lock()
 	out := p.sender.link.out
-	queued := out.queue.len() > 0 || (out.first != nil && p.e.r.hadCoordinator.Load()) // a commit may need their outcomes
+	queued := out.queue.len() > 0 || (out.first != nil && p.e.r.linkRoutes.hadCoordinator.Load()) // a commit may need their outcomes
 	s.unlock()
 	if queued && !p.flushing {
 		p.flushing = true
@@ -223,7 +223,7 @@ func (l *proxyLink) Detached(closed bool, err *amqp.Error) {
 	link.Detach(closed, nil)
 	l.perform(l.Refused())
 	if a := l.p.a; err != nil && err.Condition == amqp.ErrCondDetachForced && !(l == &l.p.sender && a.deliverable()) { // RT L37
-		l.p.e.r.postCall(func(r *core) { r.detachStrayLinks(a.strayCandidates()) })
+		l.p.e.r.postCall(func(r *core) { r.routed.detachStrayLinks(a.strayCandidates()) })
 	}
 }
 

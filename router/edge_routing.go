@@ -98,7 +98,7 @@ func (e *edge) learnRoutes(report routeReport) {
 	returned := false
 	for key, state := range report.states {
 		if returned = e.learned.Set(key, state) || returned; state == edgeproto.RouteExists {
-			e.r.hadLinkRoute.Store(true)
+			e.r.linkRoutes.noteDestination()
 		}
 	}
 	first := !report.more && !e.learned.Current()

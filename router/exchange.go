@@ -56,6 +56,15 @@ var (
 	ErrSameNextHop     = error(wireText("Next hop for key already exists"))
 )
 
+// An exchangeTable has the router's exchanges. The core owns it.
+type exchangeTable struct {
+	r         *core
+	all       Roster[*exchange]
+	byAddress map[string]*exchange // as configured
+	bindings  Roster[*binding]     // of all exchanges; names are unique only within an exchange
+	warned    bool                 // that exchanges are experimental
+}
+
 // exchange is the runtime state of an Exchange. The core owns all fields except the counters.
 type exchange struct {
 	cfg       Exchange
@@ -86,53 +95,38 @@ type bindingRoute struct {
 
 func (c *Binding) route() bindingRoute { return bindingRoute{c.Key, c.NextHop, c.NextHopPhase} }
 
-// publishExchange publishes a new view of x to the readers.
-func (r *core) publishExchange(x *exchange) {
+// publish publishes a new view of x to the readers.
+func (t *exchangeTable) publish(x *exchange) {
 	x.view = &exchangeView{x: x, bindings: x.bindings, alternate: x.alternate}
-	r.publishAddress(x.addr)
+	t.r.publishAddress(x.addr)
 }
 
 // acquireHop returns the next hop for an address as written in the configuration, or false if the address is invalid. It creates
 // the table entry if necessary, keeps it until releaseHop, and updates the edge proxies.
-func (r *core) acquireHop(written string, phase int) (*hop, bool) {
-	key, ok := r.home.Key(written, '0'+byte(phase))
+func (t *exchangeTable) acquireHop(written string, phase int) (*hop, bool) {
+	key, ok := t.r.home.Key(written, '0'+byte(phase))
 	if !ok {
 		return nil, false
 	}
-	h := &hop{addr: r.configuredEntry(key), to: []byte(written), phase: byte(phase)}
+	h := &hop{addr: t.r.configuredEntry(key), to: []byte(written), phase: byte(phase)}
 	h.addr.refs++
 	h.addr.hops++
-	r.waypoints.addNextHop(h.addr)
-	r.updateEdgeProxies(h.addr)
+	t.r.waypoints.addNextHop(h.addr)
+	t.r.updateEdgeProxies(h.addr)
 	return h, true
 }
 
 // releaseHop undoes acquireHop, and drops the address if it is then unused. h may be nil.
-func (r *core) releaseHop(h *hop) {
+func (t *exchangeTable) releaseHop(h *hop) {
 	if h != nil {
 		h.addr.refs--
 		h.addr.hops--
 		if h.addr.hops == 0 {
-			r.waypoints.removeNextHop(h.addr)
+			t.r.waypoints.removeNextHop(h.addr)
 		}
-		r.updateEdgeProxies(h.addr)
-		r.dropIfUnused(h.addr)
+		t.r.updateEdgeProxies(h.addr)
+		t.r.dropIfUnused(h.addr)
 	}
-}
-
-// configuredEntry returns the table entry for an address that the configuration refers to, and creates it if necessary. An address
-// that would be unavailable becomes balanced (RT A2).
-func (r *core) configuredEntry(key address.Key) *addressEntry {
-	dist, priority := r.opts.DefaultDistribution, int32(-1)
-	if key.Class() == address.Mobile {
-		if cfg := r.configFor(key.Text()); cfg != nil {
-			dist, priority = cfg.Distribution, int32(cfg.Priority)
-		}
-	}
-	if dist == Unavailable {
-		dist = Balanced
-	}
-	return r.ensureAddress(key, dist, priority)
 }
 
 // AddExchange checks and adds an exchange (RT 5.1). Its address is announced to the network (RT
@@ -147,11 +141,11 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 	}
 	err := ErrForbidden // the router is closing
 	r.callCore(func(r *core) {
-		if r.exchangeAt[cfg.Address] != nil {
+		if r.exchanges.byAddress[cfg.Address] != nil {
 			err = ErrSameAddress
 			return
 		}
-		if r.exchanges.Has(cfg.Name) {
+		if r.exchanges.all.Has(cfg.Name) {
 			err = ErrSameExchange
 			return
 		}
@@ -167,19 +161,16 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 		cfg.ID = r.NextIdentity()
 		x := &exchange{cfg: cfg, addr: a, names: map[string]struct{}{}, routes: map[bindingRoute]struct{}{}}
 		if cfg.Alternate != "" {
-			x.alternate, _ = r.acquireHop(cfg.Alternate, cfg.AlternatePhase)
+			x.alternate, _ = r.exchanges.acquireHop(cfg.Alternate, cfg.AlternatePhase)
 		}
 		a.exchange = x
-		r.exchanges.Add(cfg.ID, cfg.Name, x)
-		if r.exchangeAt == nil {
-			r.exchangeAt = make(map[string]*exchange)
-		}
-		r.exchangeAt[cfg.Address] = x
-		r.publishExchange(x)
+		r.exchanges.all.Add(cfg.ID, cfg.Name, x)
+		r.exchanges.byAddress[cfg.Address] = x
+		r.exchanges.publish(x)
 		r.setLocalDestination(a, true)
 		r.updateEdgeProxies(a)
-		if !r.warnedExchange {
-			r.warnedExchange = true
+		if !r.exchanges.warned {
+			r.exchanges.warned = true
 			r.logf("AGENT", Warning, "Exchanges and bindings are EXPERIMENTAL: what they do may change in a later version") // RT X8
 		}
 		err = nil
@@ -191,23 +182,23 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 func (r *Router) DeleteExchange(id uint64) error {
 	err := ErrNotFound
 	r.callCore(func(r *core) {
-		x, ok := r.exchanges.Remove(id)
+		x, ok := r.exchanges.all.Remove(id)
 		if !ok {
 			return
 		}
 		err = nil
-		delete(r.exchangeAt, x.cfg.Address)
+		delete(r.exchanges.byAddress, x.cfg.Address)
 		x.addr.exchange = nil
 		r.publishAddress(x.addr)
 		r.setLocalDestination(x.addr, x.addr.outs.len() > 0)
 		r.updateEdgeProxies(x.addr)
 		for _, y := range x.bindings {
 			if !y.deleted.Load() {
-				r.bindings.Remove(y.cfg.ID)
-				r.releaseHop(y.hop)
+				r.exchanges.bindings.Remove(y.cfg.ID)
+				r.exchanges.releaseHop(y.hop)
 			}
 		}
-		r.releaseHop(x.alternate)
+		r.exchanges.releaseHop(x.alternate)
 		r.dropIfUnused(x.addr)
 	})
 	return err
@@ -216,7 +207,7 @@ func (r *Router) DeleteExchange(id uint64) error {
 // Exchanges returns the exchanges in order of creation, or only those with the given identities.
 func (r *Router) Exchanges(only ...uint64) (list []Exchange) {
 	r.callCore(func(r *core) {
-		for x := range r.exchanges.Those(only) {
+		for x := range r.exchanges.all.Those(only) {
 			e := x.cfg
 			e.Bindings = uint32(len(x.bindings) - x.deleted)
 			e.Received, e.Dropped = x.received.Load(), x.dropped.Load()
@@ -237,15 +228,15 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 	}
 	err := ErrForbidden // the router is closing
 	r.callCore(func(r *core) {
-		x, ok := r.exchanges.Named(cfg.Exchange)
+		x, ok := r.exchanges.all.Named(cfg.Exchange)
 		if !ok {
 			err = ErrUnknownExchange
 			return
 		}
-		if err = r.validateBinding(x, &cfg); err != nil {
+		if err = x.validateBinding(&cfg); err != nil {
 			return
 		}
-		h, ok := r.acquireHop(cfg.NextHop, cfg.NextHopPhase)
+		h, ok := r.exchanges.acquireHop(cfg.NextHop, cfg.NextHopPhase)
 		if !ok {
 			err = ErrNoNextHop
 			return
@@ -257,14 +248,14 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 			x.names[cfg.Name] = struct{}{}
 		}
 		x.routes[cfg.route()] = struct{}{}
-		r.bindings.Add(cfg.ID, "", y)
-		r.publishExchange(x)
+		r.exchanges.bindings.Add(cfg.ID, "", y)
+		r.exchanges.publish(x)
 	})
 	return cfg, err
 }
 
 // validateBinding returns the reason why cfg cannot be added to x, or nil.
-func (r *core) validateBinding(x *exchange, cfg *Binding) error {
+func (x *exchange) validateBinding(cfg *Binding) error {
 	switch {
 	case cfg.NextHop == "":
 		return ErrNoNextHop
@@ -286,7 +277,7 @@ func (r *core) validateBinding(x *exchange, cfg *Binding) error {
 func (r *Router) DeleteBinding(id uint64) error {
 	err := ErrNotFound
 	r.callCore(func(r *core) {
-		y, ok := r.bindings.Remove(id)
+		y, ok := r.exchanges.bindings.Remove(id)
 		if !ok {
 			return
 		}
@@ -305,8 +296,8 @@ func (r *Router) DeleteBinding(id uint64) error {
 			}
 			x.bindings, x.deleted = left, 0
 		}
-		r.publishExchange(x)
-		r.releaseHop(y.hop)
+		r.exchanges.publish(x)
+		r.exchanges.releaseHop(y.hop)
 	})
 	return err
 }
@@ -320,12 +311,12 @@ func (r *Router) Bindings(only ...uint64) (list []Binding) {
 	}
 	r.callCore(func(r *core) {
 		if len(only) > 0 {
-			for y := range r.bindings.Those(only) {
+			for y := range r.exchanges.bindings.Those(only) {
 				add(y)
 			}
 			return
 		}
-		for x := range r.exchanges.All() {
+		for x := range r.exchanges.all.All() {
 			for _, y := range x.bindings {
 				if !y.deleted.Load() {
 					add(y)

@@ -319,9 +319,9 @@ func TestManyConsumers(t *testing.T) {
 		}
 	}
 	for _, out := range all {
-		out.slow.Store(uint32(slowconsumer.Stalled))
+		out.stall.state.Store(uint32(slowconsumer.Stalled))
 	}
-	all[9].resume(true)
+	all[9].stall.resume(true)
 	for i := 0; choose() != all[9]; i++ {
 		if i == n/maxSearchedLinks {
 			t.Fatal("the only consumer with free capacity was never chosen")

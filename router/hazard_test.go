@@ -49,8 +49,8 @@ func TestLinkClosesAfterBeingChosen(t *testing.T) {
 				}
 			}
 			s.wantCredit(t, 250, false)
-			if n := out.load.Load(); n != 0 || s.in().sess.streamBacklog.Load() != 0 {
-				t.Errorf("%d bytes: load %d, held %d", length, n, s.in().sess.streamBacklog.Load())
+			if n := out.load.Load(); n != 0 || s.in().sess.streams.backlog.Load() != 0 {
+				t.Errorf("%d bytes: load %d, held %d", length, n, s.in().sess.streams.backlog.Load())
 			}
 			if len(r.got) != 0 {
 				t.Errorf("a closed link got the delivery: %+v", r.got)
@@ -320,26 +320,26 @@ func TestWindowReopensAfterBacklogRace(t *testing.T) {
 	c.Begin()
 	defer c.End()
 	c.in.b.links = append(c.in.b.links, in)
-	sess.streamBacklog.Store(minStreamBacklog + 1)
+	sess.streams.backlog.Store(minStreamBacklog + 1)
 	c.lock() // as a goroutine that sends on a link of this connection does
 	done := make(chan struct{})
 	go func() { c.in.renewWindows(); close(done) }()
 	pause()
-	sess.streamBacklog.Store(0)
+	sess.streams.backlog.Store(0)
 	b := g.r.newBatch()
-	if sess.windowClosed.Load() { // as in releaseStreamBytes
+	if sess.streams.closed.Load() { // as in releaseStreamBytes
 		b.resumeSession(sess)
 	}
 	if len(b.pending) > 0 { // and batch.run, which got the lock first
-		if sess.windowClosed.CompareAndSwap(true, false) {
+		if sess.streams.closed.CompareAndSwap(true, false) {
 			sess.s.Hold = false
 			sess.s.FlowDue()
 		}
 	}
 	c.unlock()
 	<-done
-	if sess.windowClosed.Load() || sess.s.Hold {
-		t.Errorf("the backlog is empty, but windowClosed is %v and Hold is %v; want both false", sess.windowClosed.Load(), sess.s.Hold)
+	if sess.streams.closed.Load() || sess.s.Hold {
+		t.Errorf("the backlog is empty, but windowClosed is %v and Hold is %v; want both false", sess.streams.closed.Load(), sess.s.Hold)
 	}
 }
 

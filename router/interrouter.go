@@ -27,7 +27,7 @@ func (r *core) startRouting() {
 	if r.opts.Mode != Interior {
 		return
 	}
-	r.startEdgeServices()
+	r.edges.start()
 	cfg := r.opts.Net
 	// The instance number is the next full second (IR 2.3), and no HELLO is sent before it. If the router starts twice within one
 	// second, only the later process is therefore ever known by that number (IR 2.11).
@@ -165,7 +165,7 @@ func (r *core) stepLinkState(ev linkstate.Event) {
 		r.performAction(a)
 	}
 	if r.joining() {
-		r.updateJoin()
+		r.join.update()
 	}
 	r.scheduleLinkState()
 }
@@ -193,8 +193,8 @@ func (r *core) performAction(a linkstate.Action) {
 			r.applyRoute(&a.Routes[i])
 		}
 		r.maxHops.Store(int32(a.Radius))
-		if r.routing != nil {
-			r.routing.CostsChanged()
+		if r.routed.routing != nil {
+			r.routed.routing.CostsChanged()
 		}
 		r.postCall((*core).checkPaths)
 	case linkstate.RemoteAdded:

@@ -28,6 +28,8 @@ const (
 
 // joinState decides whether new clients must wait for the queue directory. The core owns it, except for the atomic fields.
 type joinState struct {
+	r *core
+
 	active    bool            // from StartJoin until the time limit
 	dialling  map[string]bool // the connectors to other routers, by host and port, whose first attempt has not ended
 	hasBroker bool            // the router has an embedded broker
@@ -66,17 +68,17 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 		}
 		r.after(timing.JoinLimit, func() {
 			j.ignorant = false
-			r.updateJoin()
+			r.join.update()
 		})
 		r.after(firstAttemptLimit, func() {
 			clear(j.dialling)
-			r.updateJoin()
+			r.join.update()
 		})
 		if wait <= 0 {
 			wait = timing.JoinLimit
 		}
-		r.after(wait, func() { r.abandonJoin(wait) })
-		r.updateJoin()
+		r.after(wait, func() { r.join.abandon(wait) })
+		r.join.update()
 	})
 }
 
@@ -85,7 +87,7 @@ func (r *Router) ConnectorAttemptEnded(connector string) {
 	if r.joining() {
 		r.postCall(func(r *core) {
 			delete(r.join.dialling, connector)
-			r.updateJoin()
+			r.join.update()
 		})
 	}
 }
@@ -113,9 +115,8 @@ func (r *Router) directorySize() int32 {
 	return cmp.Or(max(r.core.catalog.Size(), pending), pending)
 }
 
-// joinNeighbour takes what the open of another router says about its directory.
-func (r *core) joinNeighbour(c *Conn) {
-	j := &r.join
+// noteNeighbour takes what the open of another router says about its directory.
+func (j *joinState) noteNeighbour(c *Conn) {
 	j.isolated = false
 	if !j.active {
 		return
@@ -129,22 +130,21 @@ func (r *core) joinNeighbour(c *Conn) {
 		j.expected, j.remembers = max(j.expected, size), false
 		j.upgraded = j.upgraded || (size > 0 && c.o.Incoming)
 	}
-	if size == sizeAwaited && !r.catalog.InUse() && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
+	if size == sizeAwaited && !j.r.catalog.InUse() && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
 		j.required = true
 	}
-	r.updateJoin()
+	j.update()
 }
 
-// updateJoin makes new clients wait or lets them continue, after a change of the connections, the routes or the directory.
-func (r *core) updateJoin() {
-	j := &r.join
+// update makes new clients wait or lets them continue, after a change of the connections, the routes or the directory.
+func (j *joinState) update() {
 	if !j.active {
 		return
 	}
 	catchingUp := j.ignorant && j.patient && j.upgraded // an older router does not know what lies behind this one
 	informed := false                                   // by a neighbour that would remember the network's names
-	for c := range r.open.routers {
-		x := r.lists.byConn[c]
+	for c := range j.r.open.routers {
+		x := j.r.lists.byConn[c]
 		informed = informed || (x != nil && c.sponsor() == "")
 		switch _, hasLists := c.remote.Load().properties.Get(capLists); {
 		case c.sponsor() != "" || (c.o.Role == RoleEdge && x == nil): // a restricted edge router and a standby uplink send no lists
@@ -156,66 +156,65 @@ func (r *core) updateJoin() {
 		}
 	}
 	if j.remembers || j.required {
-		if _, online := r.catalog.Lists().KnowsOtherBroker(); online {
+		if _, online := j.r.catalog.Lists().KnowsOtherBroker(); online {
 			j.remembers, j.required = false, false
 		}
 	}
-	if j.expected > j.reached && r.hasExpectedDirectory() {
+	if j.expected > j.reached && j.hasExpectedDirectory() {
 		j.reached, j.required = j.expected, false
 	}
 	pending := int32(0)
 	if j.expected > j.reached {
 		pending = j.expected
-	} else if catchingUp || j.required || j.remembers || r.waypoints.awaitsNextHop() {
+	} else if catchingUp || j.required || j.remembers || j.r.waypoints.awaitsNextHop() {
 		pending = sizeAwaited
 	}
-	r.setPending(pending)
+	j.setPending(pending)
 	j.setGate(len(j.dialling) > 0 || pending != 0)
 	j.holdsSubscribers = j.holdsSubscribers && !(informed && pending == 0)
-	r.releaseSubscribers()
+	j.releaseSubscribers()
 }
 
 // setPending sets joinState.pendingSize.
-func (r *core) setPending(size int32) {
-	r.join.pendingSize.Store(size)
-	r.updateEagerness()
+func (j *joinState) setPending(size int32) {
+	j.pendingSize.Store(size)
+	j.updateEagerness()
 }
 
 // updateEagerness speeds up the exchange of addresses while new clients wait for the directory, or a broker for its replicas.
-func (r *core) updateEagerness() {
-	eager := r.join.pendingSize.Load() != 0 || r.catalog.AwaitsReplicas()
-	if r.linkState != nil {
-		r.linkState.SetEager(eager)
+func (j *joinState) updateEagerness() {
+	eager := j.pendingSize.Load() != 0 || j.r.catalog.AwaitsReplicas()
+	if j.r.linkState != nil {
+		j.r.linkState.SetEager(eager)
 	}
 }
 
 // hasExpectedDirectory reports whether the directory is as complete as that of the older neighbours. A neighbour's count may include names
 // that this router's brokers had before the restart, and may not have any more. A router with a broker therefore settles for the
 // addresses of the routers that it can reach, unless it is configured to wait.
-func (r *core) hasExpectedDirectory() bool {
-	j, d := &r.join, r.catalog
-	return (d.Size() >= j.expected || (j.hasBroker && !j.required)) && r.hasHeardFromAll()
+func (j *joinState) hasExpectedDirectory() bool {
+	d := j.r.catalog
+	return (d.Size() >= j.expected || (j.hasBroker && !j.required)) && j.hasHeardFromAll()
 }
 
 // hasHeardFromAll reports whether the addresses of all reachable routers have arrived. For an edge router, they come from its
 // interior router.
-func (r *core) hasHeardFromAll() bool {
-	if r.edge != nil {
-		return r.edge.directory != nil && r.edge.directory.received
+func (j *joinState) hasHeardFromAll() bool {
+	if j.r.edge != nil {
+		return j.r.edge.directory != nil && j.r.edge.directory.received
 	}
-	for c := range r.open.routers {
+	for c := range j.r.open.routers {
 		if c.o.Role == RoleInterRouter && (c.neighbour == nil || c.neighbour.id.Load() == nil) {
 			return false
 		}
 	}
-	return r.linkState == nil || r.linkState.Synchronized()
+	return j.r.linkState == nil || j.r.linkState.Synchronized()
 }
 
-// abandonJoin ends the period of waiting, and warns if clients were still waiting after limit.
-func (r *core) abandonJoin(limit time.Duration) {
-	j := &r.join
+// abandon ends the period of waiting, and warns if clients were still waiting after limit.
+func (j *joinState) abandon(limit time.Duration) {
 	missing := ""
-	switch size := r.catalog.Size(); {
+	switch size := j.r.catalog.Size(); {
 	case j.expected > j.reached && size < j.expected:
 		missing = fmt.Sprintf("this router knows %d of the network's %d queues and topics", size, j.expected)
 	case j.required:
@@ -224,13 +223,13 @@ func (r *core) abandonJoin(limit time.Duration) {
 		missing = "no other router has connected, so this one knows only the queues and topics from before its start"
 	}
 	if missing != "" {
-		r.logf("ROUTER_CORE", Warning, "Admitting clients after %v, although %s. Messages to an unknown queue or topic go straight to its "+
+		j.r.logf("ROUTER_CORE", Warning, "Admitting clients after %v, although %s. Messages to an unknown queue or topic go straight to its "+
 			"consumers at this router. Check that the routers that host them are up and connected", limit, missing)
 	}
 	j.active = false
-	r.setPending(0)
+	j.setPending(0)
 	j.setGate(false)
-	r.stopHoldingSubscribers()
+	j.stopHoldingSubscribers()
 }
 
 // setGate makes new clients wait, or releases those that are waiting.

@@ -19,27 +19,27 @@ func (r *Router) ExpectNeighbours() {
 		j.holdsSubscribers, j.held = !j.hasFile, map[*queueBinding]struct{}{}
 		r.after(timing.RedialLimit, func() {
 			if !j.upgraded {
-				r.stopHoldingSubscribers()
+				r.join.stopHoldingSubscribers()
 			}
 		})
-		r.after(timing.JoinLimit, r.stopHoldingSubscribers)
+		r.after(timing.JoinLimit, r.join.stopHoldingSubscribers)
 	})
 }
 
 // holdSubscriber leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.
-func (r *core) holdSubscriber(l *link, a *amqp.Attach, p gate.Permit) bool {
-	if !r.join.holdsSubscribers || !queuelink.SuggestsTopic(a.Source) || r.configFor(p.Name().String()) != nil || r.opts.DefaultDistribution != Balanced {
+func (j *joinState) holdSubscriber(l *link, a *amqp.Attach, p gate.Permit) bool {
+	if !j.holdsSubscribers || !queuelink.SuggestsTopic(a.Source) || j.r.configFor(p.Name().String()) != nil || j.r.opts.DefaultDistribution != Balanced {
 		return false
 	}
-	b := r.newClientBinding(bindstate.Receiver, l, a, p)
+	b := j.r.newClientBinding(bindstate.Receiver, l, a, p)
 	b.hold(p)
-	r.join.held[b] = struct{}{}
+	j.held[b] = struct{}{}
 	return true
 }
 
 // isHolding reports whether a subscriber of a name is held.
-func (r *core) isHolding(name string) bool {
-	for b := range r.queueBindings.byName[name] {
+func (j *joinState) isHolding(name string) bool {
+	for b := range j.r.queueBindings.byName[name] {
 		if b.State == bindstate.Held {
 			return true
 		}
@@ -47,21 +47,24 @@ func (r *core) isHolding(name string) bool {
 	return false
 }
 
-func (r *core) stopHoldingSubscribers() {
-	r.join.holdsSubscribers = false
-	r.releaseSubscribers()
+func (j *joinState) stopHoldingSubscribers() {
+	j.holdsSubscribers = false
+	j.releaseSubscribers()
 }
 
 // releaseSubscribers handles the attaches that need not be held any longer.
-func (r *core) releaseSubscribers() {
-	for b := range r.join.held {
-		if r.join.holdsSubscribers && r.catalog.Lookup(b.name) == nil {
+func (j *joinState) releaseSubscribers() {
+	for b := range j.held {
+		if j.holdsSubscribers && j.r.catalog.Lookup(b.name) == nil {
 			continue
 		}
-		delete(r.join.held, b)
+		delete(j.held, b)
 		b.attachAgain()
 	}
 }
 
 // noteStateFile records whether the router has loaded a state file.
 func (j *joinState) noteStateFile(loaded bool) { j.hasFile = loaded }
+
+// forget drops a binding that has closed.
+func (j *joinState) forget(b *queueBinding) { delete(j.held, b) }

@@ -73,11 +73,13 @@ type RoutedLink struct {
 
 // SetLinkRouting enables link routing. It must be called before the first connection.
 func (r *Router) SetLinkRouting(l LinkRouting) {
-	r.callCore(func(r *core) { r.routing, r.query.Reachable = r.edge.withLearnedRoutes(l), r.reachableRouter })
+	r.callCore(func(r *core) {
+		r.routed.routing, r.routed.query.Reachable = r.edge.withLearnedRoutes(l), r.reachableRouter
+	})
 }
 
 // SetLinkRouteCount sets the number of configured link routes that the statistics report.
-func (k *Core) SetLinkRouteCount(n int) { k.r.linkRoutes.Store(int64(n)) }
+func (k *Core) SetLinkRouteCount(n int) { k.r.linkRoutes.configured.Store(int64(n)) }
 
 // IsOpen reports whether the connection with the id number is open.
 func (k *Core) IsOpen(number uint64) bool { return k.r.open.all[number] != nil }
@@ -92,7 +94,7 @@ type RouteHold struct {
 func (k *Core) HoldRoute(key address.Key) *RouteHold {
 	h := &RouteHold{r: k.r, addr: k.r.ensureAddress(key, LinkBalanced, -1)}
 	h.addr.refs++
-	k.r.reportRoute(h.addr)
+	k.r.edges.reportRoute(h.addr)
 	return h
 }
 
@@ -103,7 +105,7 @@ func (h *RouteHold) Serve(connections int) {
 	if (was > 0) != (connections > 0) {
 		h.r.setLocalDestination(h.addr, connections > 0)
 		if connections > 0 {
-			h.r.routeAppeared()
+			h.r.routed.routeAppeared()
 		}
 	}
 }
@@ -112,30 +114,14 @@ func (h *RouteHold) Serve(connections int) {
 func (h *RouteHold) Release() {
 	h.Serve(0)
 	h.addr.refs--
-	h.r.reportRoute(h.addr)
+	h.r.edges.reportRoute(h.addr)
 	h.r.dropIfUnused(h.addr)
 }
 
-// reachableRouter reports whether there is a route to the router id.
-func (r *core) reachableRouter(id string) bool {
-	n := r.nodes[id]
-	return n != nil && !n.unreachable()
-}
-
-// nextHop returns the connection that leads to a router, nil when there is none.
-func (r *core) nextHop(id string) *Conn {
-	if n := r.nodes[id]; n != nil {
-		if via := n.route.Load().via; via != nil {
-			return via.c
-		}
-	}
-	return nil
-}
-
 // notifyLinkRouting tells link routing that router n has started or stopped serving a, if a is a link route's address.
-func (r *core) notifyLinkRouting(a *addressEntry, n *node, serves bool) {
-	if a.key.Class().LinkRoute() && r.routing != nil {
-		r.routing.Learned(a.key, n.id, n.index, serves)
-		r.reportRoute(a)
+func (rl *routedLinks) notifyLinkRouting(a *addressEntry, n *node, serves bool) {
+	if a.key.Class().LinkRoute() && rl.routing != nil {
+		rl.routing.Learned(a.key, n.id, n.index, serves)
+		rl.r.edges.reportRoute(a)
 	}
 }

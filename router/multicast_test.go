@@ -220,7 +220,7 @@ func TestMulticastLarge(t *testing.T) {
 	}
 	wantDispositions(t, list, "accepted settled")
 	s.wantCredit(t, 250, false)
-	if n := s.in().sess.streamBacklog.Load(); n != 0 {
+	if n := s.in().sess.streams.backlog.Load(); n != 0 {
 		t.Errorf("%d bytes are held", n)
 	}
 }

@@ -203,7 +203,7 @@ func (r *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	a.remotes = append(a.remotes[:len(a.remotes):len(a.remotes)], n)
 	n.mapped[key] = struct{}{}
 	r.publishAddress(a)
-	r.notifyLinkRouting(a, n, true)
+	r.routed.notifyLinkRouting(a, n, true)
 }
 
 // unmapAddress records that router n no longer has consumers of an address, notifies link routing, and drops the entry if it is now
@@ -214,7 +214,23 @@ func (r *core) unmapAddress(key address.Key, n *node) {
 	if a == nil || !r.removeRemote(a, n) {
 		return
 	}
-	r.notifyLinkRouting(a, n, false)
+	r.routed.notifyLinkRouting(a, n, false)
 	r.publishAddress(a)
 	r.dropIfUnused(a)
+}
+
+// reachableRouter reports whether there is a route to the router id.
+func (r *core) reachableRouter(id string) bool {
+	n := r.nodes[id]
+	return n != nil && !n.unreachable()
+}
+
+// nextHop returns the connection that leads to a router, nil when there is none.
+func (r *core) nextHop(id string) *Conn {
+	if n := r.nodes[id]; n != nil {
+		if via := n.route.Load().via; via != nil {
+			return via.c
+		}
+	}
+	return nil
 }

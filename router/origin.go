@@ -13,7 +13,7 @@ import (
 // The first router writes the origin into the link's properties, replacing any origin that the peer wrote there. Between routers,
 // only the links of bridges carry one. An older router would pass on a client's forgery, but it also appends "@" to the name of
 // every link that it takes from a client. So an origin counts only on a link whose name has no "@".
-func (r *core) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
+func (rl *routedLinks) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 	next := d.Attach
 	origin, rest := queuelink.CutOrigin(next.Properties)
 	next.Properties = rest
@@ -24,7 +24,7 @@ func (r *core) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 	name := a.Name
 	switch {
 	case !c.o.Role.OfRouters():
-		origin, name = r.clientOrigin(&c.o), strings.ReplaceAll(next.Name, "@", "|")
+		origin, name = rl.r.clientOrigin(&c.o), strings.ReplaceAll(next.Name, "@", "|")
 	case strings.Contains(name, "@") || origin.Router == "":
 		origin = queuelink.Origin{Router: c.ContainerID(), Relayed: true}
 	}

@@ -177,7 +177,7 @@ func (c *lockedConn) finishSend(out *outLink, st *deliveryCopy, settled bool, cr
 		out.counts.countOutcome(amqp.CodeAccepted, 1, b.second)
 		out.counts.countDelay(b.second - at)
 		b.reportOutcome(st, amqp.StateAccepted, true)
-	case st != nil && out.suspectSince == 0 && !c.o.Role.OfRouters():
+	case st != nil && out.response.suspectSince == 0 && !c.o.Role.OfRouters():
 		c.watchUnresponsive(out, st, b.now)
 	}
 }
@@ -229,7 +229,7 @@ func (c *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 			limit = max(limit, overloadFromRouters)
 		}
 		if it.creditTo != nil {
-			if !out.watched {
+			if !out.stall.watched {
 				c.watchForStall(out, b.now+stallAfter)
 			}
 		} else if c.isOverloaded(out, limit) && (out.isStalled() || c.isOverloadedWithoutCredit(out, limit)) {
@@ -272,20 +272,10 @@ func (c *lockedConn) popQueue(out *outLink) {
 	it := out.queue.at(0)
 	c.releaseQueued(out, it)
 	c.delist(out, it.enlisted)
-	out.undroppable, out.scannedBytes = max(0, out.undroppable-1), min(out.scannedBytes, out.queuedBytes)
+	out.stall.noteDequeued(out.queuedBytes)
 	out.queue.pop()
 	out.counts.Undelivered--
 	c.markIfIdle(out)
-}
-
-// markIfIdle makes a streaming link available for reuse if it has nothing arriving, queued or unsettled.
-func (c *lockedConn) markIfIdle(out *outLink) {
-	if out.kind != linkStream || out.streaming || out.idle || out.closed || out.queue.n > 0 || out.counts.Unsettled > 0 {
-		return
-	}
-	out.idle = true
-	l := &out.conn.out.streams
-	l.idle = append(l.idle, out)
 }
 
 // dropOverload drops the queued deliveries that hold no credit, except the one at the head. Multicast copies that were settled on the
@@ -352,7 +342,7 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 	credit := out.l.Credit()
 	open := c.canTransfer(out.sess)
 	if open || out.sess.s.NextOutgoingID() != first {
-		out.resume((open && credit > 0) || out.sess.s.NextOutgoingID() != first)
+		out.stall.resume((open && credit > 0) || out.sess.s.NextOutgoingID() != first)
 	}
 	out.credit.Store(int32(min(credit, 1<<30)))
 	complete := !out.passesCredit() // no further message can arrive to use the remaining credit
@@ -388,29 +378,15 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 			return // wait for more of the message
 		}
 		if out.pair == nil {
-			if out.blockedAt == 0 {
-				out.blockedAt = b.now
-			}
-			if !out.watched {
-				c.watchForStall(out, b.now+slowPollInterval)
-			}
+			c.noteBlocked(out, b.now)
 		}
 	}
 	if out.pair != nil {
-		out.blocksLane = true
-		out.sess.lane.blockers++
+		c.blockLane(out)
 	}
 	if !out.waitingToSend {
 		out.waitingToSend = true
 		c.blockedLinks = append(c.blockedLinks, out)
-	}
-}
-
-// unblockLane records that the link no longer blocks its session's lane.
-func (c *lockedConn) unblockLane(out *outLink) {
-	if out.blocksLane {
-		out.blocksLane = false
-		out.sess.lane.blockers--
 	}
 }
 

@@ -127,7 +127,7 @@ func TestOverloadAtTheStall(t *testing.T) {
 		}
 		b.stall()
 		r.grant(1000)
-		if b.c.slowCheckDue.Load() != 0 || len(b.c.out.stallWatch) != 0 {
+		if b.c.slowCheckDue.Load() != 0 || len(b.c.out.slow.stalls) != 0 {
 			t.Error("a stall check is still pending for the connection")
 		}
 

@@ -47,7 +47,7 @@ func isSizeRefusal(outcome amqp.Raw) bool {
 
 // lacksCoordinator reports whether a state names a transaction that the link's external broker cannot have declared.
 func (l *link) lacksCoordinator(state amqp.Raw) bool {
-	if !l.external || l.conn.coordinates.Load() || !l.conn.r.hadCoordinator.Load() || !isTransactional(state) {
+	if !l.external || l.conn.routed.coordinates.Load() || !l.conn.r.linkRoutes.hadCoordinator.Load() || !isTransactional(state) {
 		return false
 	}
 	id, _ := queuelink.ParseState(state)
@@ -97,14 +97,14 @@ func (out *outLink) reportDrop(outcome amqp.Raw) {
 		why = cmp.Or(out.peerError, errLinkLost)
 	}
 	if why != nil {
-		out.conn.r.postCall(func(r *core) { r.detachSender(out.pair.in, why) })
+		out.conn.r.postCall(func(r *core) { r.routed.detachSender(out.pair.in, why) })
 	}
 }
 
 // detachSender detaches a routed or anonymous sender with an error, unless the link has ended.
-func (r *core) detachSender(in *inLink, err *amqp.Error) {
+func (rl *routedLinks) detachSender(in *inLink, err *amqp.Error) {
 	if in.own == nil {
-		r.withConnLocked(in.conn, func(*lockedConn, *batch) { in.l.BeginDetach(err) })
+		rl.r.withConnLocked(in.conn, func(*lockedConn, *batch) { in.l.BeginDetach(err) })
 	} else if h, routed := in.own.owner.(*chainHalf); routed && !h.detachSent {
 		h.sendDetach(true, err)
 	}

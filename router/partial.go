@@ -273,9 +273,7 @@ func (c *connReader) routePartial(p *partialDelivery, m *message) {
 		m.d.arriving.receiverSettled, m.d.arriving.state = true, amqp.StateAccepted
 		c.unlock()
 	}
-	if in.sess.streamBacklog.Load() == 0 {
-		in.sess.longestStream.Store(0)
-	}
+	in.sess.streams.noteStart()
 	c.sendCopies(m, legs, p)
 }
 
@@ -316,9 +314,7 @@ func (c *connReader) continueStream(in *inLink, p *partialDelivery, t *amqp.Tran
 		c.forgetAborted(in, p)
 		return
 	}
-	if n := int64(p.size); in.sess.longestStream.Load() < n {
-		in.sess.longestStream.Store(n)
-	}
+	in.sess.streams.noteLength(p.size)
 	if p.kept != nil {
 		c.lock().keepFrame(p.kept, payload, !t.More)
 		c.unlock()

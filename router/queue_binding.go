@@ -184,7 +184,7 @@ func (b *queueBinding) close() {
 	r, l := b.r, b.client
 	b.flushing = b.startFlushing()
 	b.State = bindstate.Leaving
-	delete(r.join.held, b)
+	r.join.forget(b)
 	if b.Kind == bindstate.Creator {
 		delete(r.queueBindings.created, b.name)
 	}

@@ -26,7 +26,7 @@ func (b *queueBinding) entryKey() address.Key {
 	if v, ok := b.ordinaryAddress(); ok {
 		return v.key
 	}
-	phase, egress := b.r.waypointPhases(b.name)
+	phase, egress := b.r.waypoints.phases(b.name)
 	if !b.isSender() && !b.Template {
 		phase = egress
 	}

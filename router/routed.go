@@ -11,6 +11,45 @@ import (
 // A routed link is two links on two connections, paired for life. Transfers that arrive on one leave on the other, and dispositions
 // and credit travel back (RT 3.7). The router issues no credit of its own on such a link, and reads no further into a message than
 // its header.
+//
+// The core asks package linkroute about each attach, attaches the other half, and replies when the far end has replied (routed_attach.go).
+// From then on the two readers relay everything but detaches. What a peer does on the routed links of one session is forwarded in order
+// (routed_order.go), so a commit follows the acknowledgements that belong to it.
+
+// routedLinks attaches and detaches routed links. The core owns it.
+type routedLinks struct {
+	r       *core
+	routing LinkRouting // nil without link routes
+	query   LinkQuery
+	strays  strayScan
+}
+
+// linkRouteStatus is what any goroutine may know about link routes.
+type linkRouteStatus struct {
+	configured     atomic.Int64 // their number at this router
+	hadDestination atomic.Bool  // one of them has had a destination
+	hadCoordinator atomic.Bool  // the network has had one to an external coordinator
+}
+
+func (s *linkRouteStatus) noteDestination() { s.hadDestination.Store(true) }
+
+// routedConn is the part of a connection that concerns routed links. The core owns it, except for the atomic fields.
+type routedConn struct {
+	openTargets    int                   // the routedTargets of its senders that have not ended
+	closingTargets int                   // the closing routedTargets that lead to it
+	subscribers    map[string]*linkChain // the routed durable subscribers that lead to this connection, by name
+	trials         addressTrials
+
+	coordinates       atomic.Bool  // the router has attached a link to the peer's coordinator
+	routesCoordinator atomic.Bool  // the peer has attached a routed link to a coordinator, whose transactions the router does not know
+	laneDue           atomic.Int64 // when expireLaneWaits must run next; 0 = never
+}
+
+// routedOutput is the part that the connection's lock guards.
+type routedOutput struct {
+	lanes   []*session                  // sessions whose lane has waiting entries
+	targets map[targetKey]*routedTarget // of the peer's anonymous links
+}
 
 // linkPair is the data-plane state that the two halves of a routed link share.
 type linkPair struct {
@@ -136,9 +175,7 @@ func (c *lockedConn) addRoutedBacklog(out *outLink, n int, b *batch) {
 	excess := max(0, out.pair.backlog-routedHighWater)
 	if d := excess - out.pair.excess; d != 0 {
 		out.pair.excess = excess
-		if s := in.sess; s.streamBacklog.Add(int64(d)) <= routedSessionLimit/2 && d < 0 && s.windowClosed.Load() {
-			b.resumeSession(s)
-		}
+		in.sess.addRoutedExcess(d, b)
 	}
 }
 

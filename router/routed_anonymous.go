@@ -43,7 +43,7 @@ var errTooManyTargets = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded
 func (m *message) mayTakeLinkRoute() bool {
 	r := m.in.conn.r
 	return m.in.toQueues && m.route == nil && (m.refusal == nil || sameRaw(m.refusal, rejectUnavailable)) &&
-		(m.to == nil || !m.to.deliverable()) && (r.hadLinkRoute.Load() || r.linkRoutes.Load() > 0)
+		(m.to == nil || !m.to.deliverable()) && (r.linkRoutes.hadDestination.Load() || r.linkRoutes.configured.Load() > 0)
 }
 
 // routeAnonymous sets m.routed or m.refusal if a link route matches the message's address. It may wait for the core, and for a lookup.
@@ -53,13 +53,13 @@ func (c *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 	if in.notRoutedAt != c.b.second || len(in.notRouted) >= maxAnonymous {
 		in.notRouted, in.notRoutedAt = nil, c.b.second
 	}
-	enlisted := isTransactional(m.state) && c.routesCoordinator.Load()
+	enlisted := isTransactional(m.state) && c.routed.routesCoordinator.Load()
 	question := maphash.Bytes(hashSeed, to) + uint64(oneIf(enlisted))
 	if in.notRouted[question] || isDynamicAddress(to) {
 		return
 	}
 	key := targetKey{in, string(to), destinationKind(m.sections.Value(m.payload))}
-	t := c.lock().routedTargets[key]
+	t := c.lock().routes.targets[key]
 	if t != nil {
 		t.usedIn = c.round
 	}
@@ -95,7 +95,7 @@ func destinationKind(annotations amqp.Raw) amqp.Symbol {
 func (c *connReader) openRoutedTarget(key targetKey, enlisted bool) (t *routedTarget, refusal *amqp.Error) {
 	var reply chan *amqp.Message
 	c.r.callCore(func(r *core) {
-		t, refusal = r.attachRoutedTarget(key, c.round, func(q edgeproto.Question) bool {
+		t, refusal = r.routed.attachTarget(key, c.round, func(q edgeproto.Question) bool {
 			e, answer := r.edge, make(chan *amqp.Message, 1)
 			known := e.judge(q) == edgeproto.WasRouted
 			if known || enlisted { // the answer also corrects what is known
@@ -120,13 +120,13 @@ func (c *connReader) openRoutedTarget(key targetKey, enlisted bool) (t *routedTa
 	}
 	known, _ := decodeLookupReply(m)
 	c.r.callCore(func(r *core) {
-		t, refusal = r.attachRoutedTarget(key, c.round, func(edgeproto.Question) bool { return known })
+		t, refusal = r.routed.attachTarget(key, c.round, func(edgeproto.Question) bool { return known })
 	})
 	return t, refusal
 }
 
-// attachRoutedTarget is the core's part of openRoutedTarget, whose reader is in the given round. isRouted stands in for a lookup.
-func (r *core) attachRoutedTarget(key targetKey, round uint32, isRouted func(edgeproto.Question) bool) (*routedTarget, *amqp.Error) {
+// attachTarget is the core's part of openRoutedTarget, whose reader is in the given round. isRouted stands in for a lookup.
+func (rl *routedLinks) attachTarget(key targetKey, round uint32, isRouted func(edgeproto.Question) bool) (*routedTarget, *amqp.Error) {
 	in, c := key.in, key.in.conn
 	a := &amqp.Attach{Name: "anonymous." + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(key.to)}}
 	if key.kind != "" {
@@ -134,28 +134,28 @@ func (r *core) attachRoutedTarget(key targetKey, round uint32, isRouted func(edg
 	}
 	who := c.principal()
 	p := who.CheckAttach(a, 0)
-	if r.routing == nil || in.removed || p.Denied() != nil || who.CheckReserved(gateHost{c}, a, p.Name()) != nil || r.isMessageRouted(p.Name()) ||
-		r.skipsTemplateRoute(&in.link, a, p) {
+	if rl.routing == nil || in.removed || p.Denied() != nil || who.CheckReserved(gateHost{c}, a, p.Name()) != nil || rl.isMessageRouted(p.Name()) ||
+		rl.skipsTemplateRoute(&in.link, a, p) {
 		return nil, nil
 	}
-	d, a := r.queryRoute(c, a, p.Name(), SaidNothing)
+	d, a := rl.queryRoute(c, a, p.Name(), SaidNothing)
 	if d != nil && d.Ask != "" && isRouted(edgeproto.Question{Address: d.Ask, Sends: true}) {
-		d, a = r.queryRoute(c, a, p.Name(), SaidRouted)
+		d, a = rl.queryRoute(c, a, p.Name(), SaidRouted)
 	}
 	if d == nil || d.Ask != "" {
 		return nil, nil
 	}
-	to, refusal := r.destinationOf(d)
+	to, refusal := rl.destinationOf(d)
 	if p.DeniedIfRouted() != nil {
 		refusal = p.DeniedIfRouted().Err
 	}
 	if refusal != nil {
 		return nil, refusal
 	}
-	r.markOrigin(c, a, d)
+	rl.markOrigin(c, a, d)
 	passTerms(to, d.Attach, a)
 	t := &routedTarget{key: key, usedIn: round}
-	if refusal := t.open(r, to, d.Attach); refusal != nil {
+	if refusal := t.open(rl.r, to, d.Attach); refusal != nil {
 		return nil, refusal
 	}
 	return t, nil
@@ -164,10 +164,10 @@ func (r *core) attachRoutedTarget(key targetKey, round uint32, isRouted func(edg
 // open creates the target's link, on which messages wait until the broker has answered a.
 func (t *routedTarget) open(r *core, to *Conn, a *amqp.Attach) *amqp.Error {
 	in, c := t.key.in, t.key.in.conn
-	if c.openTargets >= keptRoutedTargets { // the messages of this round are not in any load yet
-		r.closeTargets(c, func(o *routedTarget) bool { return o.usedIn != t.usedIn && o.link.out.load.Load() == 0 })
+	if c.routed.openTargets >= keptRoutedTargets { // the messages of this round are not in any load yet
+		r.routed.closeTargets(c, func(o *routedTarget) bool { return o.usedIn != t.usedIn && o.link.out.load.Load() == 0 })
 	}
-	if c.openTargets >= maxRoutedTargets {
+	if c.routed.openTargets >= maxRoutedTargets {
 		return errTooManyTargets
 	}
 	l, err := r.prepareLink(to.lock(), func(s *lockedConn) (*session, error) { return s.routedSession(in.sess) }, a, t)
@@ -175,16 +175,16 @@ func (t *routedTarget) open(r *core, to *Conn, a *amqp.Attach) *amqp.Error {
 		return refusalOfAttach(err)
 	}
 	t.link = l
-	c.openTargets++
+	c.routed.openTargets++
 	in.sess.routed.Store(true)
-	r.pairLink(l, &linkPair{in: in, out: l.out, anonymous: true, owningAddr: string(address.MobileKey('0', t.key.to))}, true)
+	r.routed.pairLink(l, &linkPair{in: in, out: l.out, anonymous: true, owningAddr: string(address.MobileKey('0', t.key.to))}, true)
 	s := c.lock()
-	if s.routedTargets == nil {
-		s.routedTargets = map[targetKey]*routedTarget{}
+	if s.routes.targets == nil {
+		s.routes.targets = map[targetKey]*routedTarget{}
 	}
-	s.routedTargets[t.key] = t
+	s.routes.targets[t.key] = t
 	s.unlock()
-	r.tryAddress(to, a, func() bool { return t.ended }, func(refusal *amqp.Error) {
+	r.routed.tryAddress(to, a, func() bool { return t.ended }, func(refusal *amqp.Error) {
 		r.withConnLocked(to, func(s *lockedConn, _ *batch) {
 			if s.dead || l.sess.s.Ended() || l.closed {
 				refusal = cmp.Or(refusal, errLinkLost)
@@ -201,32 +201,32 @@ func (t *routedTarget) open(r *core, to *Conn, a *amqp.Attach) *amqp.Error {
 }
 
 // isMessageRouted reports whether anonymous messages to a name stay in the address table although a link route may match it.
-func (r *core) isMessageRouted(name address.Name) bool {
-	key, ok := r.home.KeyOf(name, '0')
-	return !ok || isDynamic(key) || r.isWaypoint(key.Text()) || r.catalog.Lookup(name.String()) != nil
+func (rl *routedLinks) isMessageRouted(name address.Name) bool {
+	key, ok := rl.r.home.KeyOf(name, '0')
+	return !ok || isDynamic(key) || rl.r.isWaypoint(key.Text()) || rl.r.catalog.Lookup(name.String()) != nil
 }
 
-// closeRoutedTargets closes the targets of a link that has ended.
-func (r *core) closeRoutedTargets(l *link) {
+// closeTargetsOf closes the targets of a link that has ended.
+func (rl *routedLinks) closeTargetsOf(l *link) {
 	if l.in != nil && l.in.toQueues {
-		r.closeTargets(l.conn, func(t *routedTarget) bool { return t.key.in == l.in })
+		rl.closeTargets(l.conn, func(t *routedTarget) bool { return t.key.in == l.in })
 	}
 }
 
 // closeTargets detaches the selected targets of a connection's senders, after their waiting messages.
-func (r *core) closeTargets(c *Conn, selected func(*routedTarget) bool) {
+func (rl *routedLinks) closeTargets(c *Conn, selected func(*routedTarget) bool) {
 	var closing []*routedTarget
 	s := c.lock()
-	for key, t := range s.routedTargets {
+	for key, t := range s.routes.targets {
 		if selected(t) {
 			closing = append(closing, t)
-			delete(s.routedTargets, key)
+			delete(s.routes.targets, key)
 		}
 	}
 	s.unlock()
 	for _, t := range closing {
 		to := t.link.conn
-		if t.closing, to.closingTargets = true, to.closingTargets+1; to.closingTargets > maxClosingTargets {
+		if t.closing, to.routed.closingTargets = true, to.routed.closingTargets+1; to.routed.closingTargets > maxClosingTargets {
 			t.Detached(true, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "too many closed senders wait for the broker's credit"})
 		} else {
 			t.link.detachAfterQueue(true, nil)
@@ -259,10 +259,10 @@ func (t *routedTarget) end(err *amqp.Error) {
 		return
 	}
 	t.ended = true
-	in.conn.openTargets--
-	out.conn.closingTargets -= oneIf(t.closing)
-	if s := in.conn.lock(); s.routedTargets[t.key] == t {
-		delete(s.routedTargets, t.key)
+	in.conn.routed.openTargets--
+	out.conn.routed.closingTargets -= oneIf(t.closing)
+	if s := in.conn.lock(); s.routes.targets[t.key] == t {
+		delete(s.routes.targets, t.key)
 	}
 	in.conn.unlock()
 	out.conn.lock()
@@ -273,6 +273,6 @@ func (t *routedTarget) end(err *amqp.Error) {
 	out.conn.unlock()
 	if dropped > 0 {
 		r.NoteFailure(Failure{What: MessagesDropped, Address: t.key.to, Count: dropped, Reason: why.Error()})
-		r.detachSender(in, why)
+		r.routed.detachSender(in, why)
 	}
 }

@@ -39,30 +39,30 @@ var errAnswerTooLong = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Des
 
 var errLinkLost = queuelink.ErrLinkLost
 
-// routeLink handles an attach that matches a link route: it attaches the far half, refuses the link, or starts a lookup at the
+// attach handles an attach that matches a link route: it attaches the far half, refuses the link, or starts a lookup at the
 // interior router. It returns false if the link is not routed, which the caller must then handle. said is the interior router's
 // answer to a lookup.
-func (r *core) routeLink(l *link, a *amqp.Attach, p gate.Permit, said Said) (done bool) {
+func (rl *routedLinks) attach(l *link, a *amqp.Attach, p gate.Permit, said Said) (done bool) {
 	c := l.conn
-	if r.routing == nil || !p.IsRoutable() || r.skipsTemplateRoute(l, a, p) {
+	if rl.routing == nil || !p.IsRoutable() || rl.skipsTemplateRoute(l, a, p) {
 		return false
 	}
-	d, near := r.queryRoute(c, a, p.Name(), said)
+	d, near := rl.queryRoute(c, a, p.Name(), said)
 	switch {
 	case d == nil:
 		return false
 	case d.Ask != "":
-		r.edge.startLookup(l, near, p, d.Ask)
+		rl.r.edge.startLookup(l, near, p, d.Ask)
 		return true
 	case p.DeniedIfRouted() != nil:
 		c.logDenial(a.Role, p.DeniedIfRouted())
-		r.refuseAttach(l, a, p.DeniedIfRouted().Err, p.DeniedIfRouted().Setting)
+		rl.r.refuseAttach(l, a, p.DeniedIfRouted().Err, p.DeniedIfRouted().Setting)
 		return true
 	}
-	x := &linkChain{r: r, attach: near, answer: d.Answer, survives: d.Survives || namesSubscription(near)}
-	x.near = chainHalf{chain: x, link: &Link{r: r, owner: &x.near, link: l}}
+	x := &linkChain{r: rl.r, attach: near, answer: d.Answer, survives: d.Survives || namesSubscription(near)}
+	x.near = chainHalf{chain: x, link: &Link{r: rl.r, owner: &x.near, link: l}}
 	x.far = chainHalf{chain: x, lost: true}
-	to, refusal := r.destinationOf(d)
+	to, refusal := rl.destinationOf(d)
 	if refusal == nil {
 		refusal = to.checkFilters(near)
 	}
@@ -71,10 +71,10 @@ func (r *core) routeLink(l *link, a *amqp.Attach, p gate.Permit, said Said) (don
 		return true
 	}
 	l.own = x.near.link
-	r.markOrigin(c, near, d)
+	rl.markOrigin(c, near, d)
 	passTerms(to, d.Attach, near)
 	x.nameSubscription(to, d, func() {
-		x.trial = r.tryAddress(to, d.Attach, x.hasPeerLeft, func(refusal *amqp.Error) {
+		x.trial = rl.tryAddress(to, d.Attach, x.hasPeerLeft, func(refusal *amqp.Error) {
 			if refusal != nil || x.hasPeerLeft() {
 				x.giveUp(refusal)
 			} else {
@@ -86,11 +86,11 @@ func (r *core) routeLink(l *link, a *amqp.Attach, p gate.Permit, said Said) (don
 }
 
 // queryRoute returns the decision about an attach on c, and an attach that the caller may keep if it is routed.
-func (r *core) queryRoute(c *Conn, a *amqp.Attach, name address.Name, said Said) (*RoutedLink, *amqp.Attach) {
-	q := &r.query // reused, so that attaches that are not routed allocate nothing
+func (rl *routedLinks) queryRoute(c *Conn, a *amqp.Attach, name address.Name, said Said) (*RoutedLink, *amqp.Attach) {
+	q := &rl.query // reused, so that attaches that are not routed allocate nothing
 	q.Attach, q.Name, q.Container, q.Tenant, q.InterRouter = a, name, c.ContainerID(), c.remote.Load().tenant, c.o.Role == RoleInterRouter
-	q.Uplink, q.Said, q.FromRouter, q.Broker = r.edge.lookupUplink(c), said, c.o.Role.OfRouters(), c.o.Broker
-	d := r.routing.Route(q)
+	q.Uplink, q.Said, q.FromRouter, q.Broker = rl.r.edge.lookupUplink(c), said, c.o.Role.OfRouters(), c.o.Broker
+	d := rl.routing.Route(q)
 	near := q.Attach
 	q.Attach, q.Uplink = nil, nil
 	if d != nil && d.Conn != nil && !d.Conn.principal().MayServeRoute(a, name) {
@@ -101,11 +101,11 @@ func (r *core) queryRoute(c *Conn, a *amqp.Attach, name address.Name, said Said)
 }
 
 // destinationOf returns the connection on which a routed link goes on, or else its refusal.
-func (r *core) destinationOf(d *RoutedLink) (*Conn, *amqp.Error) {
+func (rl *routedLinks) destinationOf(d *RoutedLink) (*Conn, *amqp.Error) {
 	if d.Refusal != nil || d.Conn != nil {
 		return d.Conn, d.Refusal
 	}
-	if to := r.nextHop(d.Router); to != nil {
+	if to := rl.r.nextHop(d.Router); to != nil {
 		return to, nil
 	}
 	return nil, errNoRoute
@@ -150,7 +150,7 @@ func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 	sess := near.sess
 	near.conn.lock()
 	if sess.s.LinkCount() == 1 { // this is the session's only link, so its earlier far sessions no longer matter
-		sess.shares = nil
+		sess.pairing.shares = nil
 	}
 	near.l.KeepCopies(routedCopies) // the peer's next attach or begin checks the total
 	near.conn.unlock()
@@ -162,9 +162,9 @@ func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 	x.far.link, x.far.lost = far, false
 	p := &linkPair{in: near.in, out: far.out, toCoordinator: x.attach.Coordinator != nil}
 	if p.toCoordinator {
-		near.conn.routesCoordinator.Store(true)
-		to.coordinates.Store(true)
-		x.r.hadCoordinator.Store(true) // it may be a tenant's
+		near.conn.routed.routesCoordinator.Store(true)
+		to.routed.coordinates.Store(true)
+		x.r.linkRoutes.hadCoordinator.Store(true) // it may be a tenant's
 	}
 	written := targetAddress(x.attach)
 	if near.out != nil {
@@ -175,18 +175,18 @@ func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 		p.owningAddr = string(address.MobileKey('0', written))
 	}
 	if near.in != nil { // pair the in-link first, because pairing the out-link passes credit to it
-		x.r.pairLink(near, p, false)
-		x.r.pairLink(far, p, true)
+		x.r.routed.pairLink(near, p, false)
+		x.r.routed.pairLink(far, p, true)
 	} else {
-		x.r.pairLink(far, p, true)
-		x.r.pairLink(near, p, false)
+		x.r.routed.pairLink(far, p, true)
+		x.r.routed.pairLink(near, p, false)
 	}
 }
 
 // pairLink makes l one half of p, and passes on any credit that its peer has already given (RT L13). far is true for the half that
 // this router attached.
-func (r *core) pairLink(l *Link, p *linkPair, far bool) {
-	b := r.newBatch()
+func (rl *routedLinks) pairLink(l *Link, p *linkPair, far bool) {
+	b := rl.r.newBatch()
 	c := l.conn
 	s := c.lock()
 	l.sess.s.Ordered = true
@@ -353,7 +353,7 @@ func (h *chainHalf) Lost(bool) {
 func (l *Link) noteLoss(answered bool) *amqp.Error {
 	defer l.conn.lock().unlock()
 	if !answered && l.sess.endError != nil {
-		l.conn.trials.endsSessions, l.conn.trials.accepted = true, nil
+		l.conn.routed.trials.endsSessions, l.conn.routed.trials.accepted = true, nil
 	}
 	return l.sess.reasonOfLoss(answered)
 }
@@ -362,7 +362,7 @@ func (l *Link) noteLoss(answered bool) *amqp.Error {
 // error of a shared session may be about another client, and stays hidden. The connection must be locked.
 func (s *session) reasonOfLoss(answered bool) *amqp.Error {
 	switch {
-	case s.endError == nil || s.servesSeveral:
+	case s.endError == nil || s.pairing.servesSeveral:
 		return errLinkLost
 	case answered:
 		return &amqp.Error{Condition: errLinkLost.Condition, Description: errLinkLost.Description + ": " + s.endError.Error()}

@@ -18,7 +18,7 @@ type lane struct {
 	bypassable int   // entries that need no window
 	bypassing  bool  // such entries bypass the lane until transfers move again
 	running    bool  // an entry is being run, and must not be queued again
-	listed     bool  // in lockedConn.lanes
+	listed     bool  // in routedOutput.lanes
 	progressAt int64 // time of the last progress, in nanoseconds on the router's clock
 }
 
@@ -35,6 +35,23 @@ const (
 	laneMax  = 4096
 )
 
+// blockLane records that the link's next transfer waits for window or output space.
+func (c *lockedConn) blockLane(out *outLink) {
+	out.blocksLane = true
+	out.sess.lane.blockers++
+}
+
+// unblockLane records that the link no longer blocks its session's lane.
+func (c *lockedConn) unblockLane(out *outLink) {
+	if out.blocksLane {
+		out.blocksLane = false
+		out.sess.lane.blockers--
+	}
+}
+
+// dropLanes frees the lanes of a connection that has ended.
+func (o *routedOutput) dropLanes() { o.lanes = nil }
+
 // mustWaitInLane reports whether the session's next frame has to wait in the lane. passes is true for a frame that needs no window.
 func (c *lockedConn) mustWaitInLane(s *session, passes bool) bool {
 	l := &s.lane
@@ -47,8 +64,8 @@ func (c *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
 	l := &s.lane
 	if !l.listed {
 		l.listed, l.progressAt = true, b.now
-		c.lanes = append(c.lanes, s)
-		if c.laneDue.CompareAndSwap(0, b.now+laneWait) {
+		c.routes.lanes = append(c.routes.lanes, s)
+		if c.routed.laneDue.CompareAndSwap(0, b.now+laneWait) {
 			c.r.timers.wakeBy(c.Conn, b.now+laneWait)
 		}
 	}
@@ -148,20 +165,20 @@ func (c *lockedConn) bypassLane(s *session, b *batch) {
 // expireLaneWaits calls bypassLane for each lane that has made no progress for laneWait, and flushes the output. The caller must
 // hold no connection's lock.
 func (c *Conn) expireLaneWaits(now int64) {
-	if due := c.laneDue.Load(); due == 0 || now < due {
+	if due := c.routed.laneDue.Load(); due == 0 || now < due {
 		return
 	}
 	b := c.r.newBatch()
 	snd := c.lock()
 	snd.ensureOutputBuffer()
-	c.laneDue.Store(0)
-	for _, s := range snd.lanes {
+	c.routed.laneDue.Store(0)
+	for _, s := range snd.routes.lanes {
 		switch l := &s.lane; {
 		case l.bypassing:
 		case now-l.progressAt >= laneWait:
 			snd.bypassLane(s, b)
 		default:
-			c.laneDue.Store(now + laneWait)
+			c.routed.laneDue.Store(now + laneWait)
 		}
 	}
 	b.scheduleFlush(c)
@@ -172,13 +189,13 @@ func (c *Conn) expireLaneWaits(now int64) {
 // advanceLanes sends the commits that no longer have to wait, then runs the entries of each lane in order until the lane blocks
 // again.
 func (c *lockedConn) advanceLanes(b *batch) {
-	if c.sendReadyCommits(b); len(c.lanes) == 0 {
+	if c.sendReadyCommits(b); len(c.routes.lanes) == 0 {
 		return
 	}
 	defer c.sendReadyCommits(b) // they may have waited for the entries
-	lanes := c.lanes
-	c.lanes = nil
-	c.laneDue.Store(0)
+	lanes := c.routes.lanes
+	c.routes.lanes = nil
+	c.routed.laneDue.Store(0)
 	for _, s := range lanes {
 		l := &s.lane
 		l.running = true
@@ -203,9 +220,9 @@ func (c *lockedConn) advanceLanes(b *batch) {
 			l.entries, l.listed = nil, false
 			continue
 		}
-		c.lanes = append(c.lanes, s)
-		if due := c.laneDue.Load(); !l.bypassing && (due == 0 || l.progressAt+laneWait < due) {
-			c.laneDue.Store(l.progressAt + laneWait)
+		c.routes.lanes = append(c.routes.lanes, s)
+		if due := c.routed.laneDue.Load(); !l.bypassing && (due == 0 || l.progressAt+laneWait < due) {
+			c.routed.laneDue.Store(l.progressAt + laneWait)
 		}
 	}
 }

@@ -29,74 +29,71 @@ type strayScan struct {
 }
 
 // routeAppeared schedules a full scan, because a link route has gained its first destination.
-func (r *core) routeAppeared() {
-	r.hadLinkRoute.Store(true)
-	r.postCall(func(r *core) { // when link routing knows the route too
-		if r.routing != nil && r.routeServes(true, queuelink.Coordinator) {
-			r.hadCoordinator.Store(true)
+func (rl *routedLinks) routeAppeared() {
+	rl.r.linkRoutes.noteDestination()
+	rl.r.postCall(func(*core) { // when link routing knows the route too
+		if rl.routing != nil && rl.routeServes(true, queuelink.Coordinator) {
+			rl.r.linkRoutes.hadCoordinator.Store(true)
 		}
 	})
-	r.strays.all = true
-	r.scheduleStrayScan()
+	rl.strays.all = true
+	rl.scheduleStrayScan()
 }
 
 // consumersGone schedules a scan of an address that has senders and has lost its last consumer.
-func (r *core) consumersGone(a *addressEntry) {
-	if r.routing == nil || len(a.ins) == 0 || a.key.Class() != address.Mobile {
+func (rl *routedLinks) consumersGone(a *addressEntry) {
+	if rl.routing == nil || len(a.ins) == 0 || a.key.Class() != address.Mobile {
 		return
 	}
-	if r.strays.addresses == nil {
-		r.strays.addresses = make(map[*addressEntry]struct{})
+	if rl.strays.addresses == nil {
+		rl.strays.addresses = make(map[*addressEntry]struct{})
 	}
-	r.strays.addresses[a] = struct{}{}
-	r.scheduleStrayScan()
+	rl.strays.addresses[a] = struct{}{}
+	rl.scheduleStrayScan()
 }
 
-func (r *core) scheduleStrayScan() {
-	if r.routing != nil && r.strays.timer == nil {
-		r.strays.timer = r.after(strayDelay, r.scanForStrays)
+func (rl *routedLinks) scheduleStrayScan() {
+	if rl.routing != nil && rl.strays.timer == nil {
+		rl.strays.timer = rl.r.after(strayDelay, rl.scanForStrays)
 	}
 }
 
-// scanForStrays starts to detach the strays of the addresses in r.strays, and resets it.
-func (r *core) scanForStrays() {
-	look := r.strays
-	r.strays = strayScan{}
+// scanForStrays starts to detach the strays of the addresses in rl.strays, and resets it.
+func (rl *routedLinks) scanForStrays() {
+	look := rl.strays
+	rl.strays = strayScan{}
 	if look.all {
-		r.detachStraysOf(slices.Collect(maps.Values(r.table)), nil)
+		rl.detachStraysOf(slices.Collect(maps.Values(rl.r.table)), nil)
 	} else {
-		r.detachStraysOf(slices.Collect(maps.Keys(look.addresses)), nil)
+		rl.detachStraysOf(slices.Collect(maps.Keys(look.addresses)), nil)
 	}
 }
-
-// linksPerTurn is how many links or addresses a long task handles before it yields the core. There may be a hundred thousand.
-const linksPerTurn = 200
 
 // detachStraysOf detaches the strays of the addresses in list. After linksPerTurn steps it posts the rest to the core and returns.
 // links are the remaining links of list[0], or nil if that address has not been started.
-func (r *core) detachStraysOf(list []*addressEntry, links []*link) {
+func (rl *routedLinks) detachStraysOf(list []*addressEntry, links []*link) {
 	for range linksPerTurn {
 		if len(list) == 0 {
 			return
 		}
-		if a := list[0]; !r.hasStrays(a) {
+		if a := list[0]; !rl.hasStrays(a) {
 			links = nil
 		} else {
 			if links == nil {
 				links = a.strayCandidates()
 			}
-			r.detachStray(links[0])
+			rl.detachStray(links[0])
 			links = links[1:]
 		}
 		if len(links) == 0 {
 			list, links = list[1:], nil
 		}
 	}
-	r.postCall(func(r *core) { r.detachStraysOf(list, links) })
+	rl.r.postCall(func(*core) { rl.detachStraysOf(list, links) })
 }
 
 // hasStrays reports whether a has senders but no consumer, or consumers but no sender, and such links would now be link-routed.
-func (r *core) hasStrays(a *addressEntry) bool {
+func (rl *routedLinks) hasStrays(a *addressEntry) bool {
 	if a.key.Class() != address.Mobile || a.exchange != nil {
 		return false
 	}
@@ -105,14 +102,14 @@ func (r *core) hasStrays(a *addressEntry) bool {
 	case strings.HasPrefix(text, address.Temporary):
 		return false
 	case len(a.ins) > 0:
-		return !a.deliverable() && r.routeServes(true, text)
+		return !a.deliverable() && rl.routeServes(true, text)
 	}
-	return a.outs.len() > 0 && r.routeServes(false, text)
+	return a.outs.len() > 0 && rl.routeServes(false, text)
 }
 
 // routeServes reports whether a link to the address text would now be routed to a destination. sends is true for a client's sender.
-func (r *core) routeServes(sends bool, text string) bool {
-	_, now := r.routing.Serves(sends, text, r.reachableRouter)
+func (rl *routedLinks) routeServes(sends bool, text string) bool {
+	_, now := rl.routing.Serves(sends, text, rl.r.reachableRouter)
 	return now
 }
 
@@ -132,15 +129,15 @@ func (a *addressEntry) strayCandidates() []*link {
 
 // detachStray detaches l with errStray. It spares a link that the router attached, a link that is about to move to a queue, a
 // fallback receiver, and a receiver that has had deliveries.
-func (r *core) detachStray(l *link) {
-	r.tellToReattach(l, func() bool {
-		return !r.movesToQueue(l) && l.own == nil && !l.closed && (l.in != nil || (!l.fallback && l.counts.Deliveries == 0))
+func (rl *routedLinks) detachStray(l *link) {
+	rl.tellToReattach(l, func() bool {
+		return !rl.movesToQueue(l) && l.own == nil && !l.closed && (l.in != nil || (!l.fallback && l.counts.Deliveries == 0))
 	})
 }
 
 // tellToReattach detaches l with errStray if applies says so. It calls that with the link's connection locked.
-func (r *core) tellToReattach(l *link, applies func() bool) {
-	b := r.newBatch()
+func (rl *routedLinks) tellToReattach(l *link, applies func() bool) {
+	b := rl.r.newBatch()
 	s := l.conn.lock()
 	stray := !s.dead && applies()
 	if stray {
@@ -153,31 +150,31 @@ func (r *core) tellToReattach(l *link, applies func() bool) {
 	}
 	s.unlock()
 	if stray {
-		r.unbindLink(l, "Link detached", errStray)
-		r.scheduleFlush(l.conn)
+		rl.r.unbindLink(l, "Link detached", errStray)
+		rl.r.scheduleFlush(l.conn)
 	}
 	b.finish()
 }
 
 // movesToQueue reports whether a link waits at an address that has a queue, to which this router or its edge router is
 // about to move it.
-func (r *core) movesToQueue(l *link) bool {
+func (rl *routedLinks) movesToQueue(l *link) bool {
 	var a *addressEntry
 	if l.in != nil {
 		a = l.in.addr.Load()
 	} else {
 		a = l.out.addr
 	}
-	return a != nil && (l.adoptable || l.conn.reportedToEdge.records != nil) && r.onlyTemplateRoute(l.in != nil, a.key.Text())
+	return a != nil && (l.adoptable || l.conn.reportedToEdge.records != nil) && rl.onlyTemplateRoute(l.in != nil, a.key.Text())
 }
 
 // detachStrayLinks detaches client links that have no counterpart, after the interior router has found that a link route now covers
 // their address. It yields the core after every linksPerTurn links.
-func (r *core) detachStrayLinks(links []*link) {
+func (rl *routedLinks) detachStrayLinks(links []*link) {
 	for _, l := range links[:min(len(links), linksPerTurn)] {
-		r.detachStray(l)
+		rl.detachStray(l)
 	}
 	if len(links) > linksPerTurn {
-		r.postCall(func(r *core) { r.detachStrayLinks(links[linksPerTurn:]) })
+		rl.r.postCall(func(*core) { rl.detachStrayLinks(links[linksPerTurn:]) })
 	}
 }

@@ -45,8 +45,8 @@ func TestManyStrays(t *testing.T) {
 				}
 				turn := func(more bool) {
 					g.r.callCore(func(r *core) {
-						r.strays.all, routing.all = true, true
-						r.scanForStrays()
+						r.routed.strays.all, routing.all = true, true
+						r.routed.scanForStrays()
 						routing.all = more
 					})
 				}
@@ -74,8 +74,8 @@ func TestStrayHalfSent(t *testing.T) {
 	in := s.in()
 	r.close()
 	g.r.callCore(func(r *core) {
-		r.strays.all, routing.all = true, true
-		r.scanForStrays()
+		r.routed.strays.all, routing.all = true, true
+		r.routed.scanForStrays()
 	})
 	if in.partial == nil {
 		t.Error("the core discarded the partial message, which the reader owns")

@@ -28,7 +28,7 @@ func namesSubscription(a *amqp.Attach) bool {
 	return s.ExpiryPolicy == amqp.ExpiryNever || s.Capabilities.HasSymbol("topic")
 }
 
-// A subscriptionHold is a chain's entry in Conn.subscribers.
+// A subscriptionHold is a chain's entry in routedConn.subscribers.
 type subscriptionHold struct {
 	to        *Conn
 	name      string
@@ -71,12 +71,12 @@ func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
 
 // holdSubscription calls next when the chain is the only one with a name on a connection, or refuses the link.
 func (x *linkChain) holdSubscription(to *Conn, name string, next func()) {
-	holder := to.subscribers[name]
+	holder := to.routed.subscribers[name]
 	if holder == nil {
-		if to.subscribers == nil {
-			to.subscribers = map[string]*linkChain{}
+		if to.routed.subscribers == nil {
+			to.routed.subscribers = map[string]*linkChain{}
 		}
-		to.subscribers[name], x.subscription = x, &subscriptionHold{to: to, name: name}
+		to.routed.subscribers[name], x.subscription = x, &subscriptionHold{to: to, name: name}
 		next()
 	} else if h := holder.subscription; holder.hasPeerLeft() && (h.successor == nil || h.successor.hasPeerLeft()) {
 		h.successor, h.resume = x, func() { x.holdSubscription(to, name, next) }
@@ -88,7 +88,7 @@ func (x *linkChain) holdSubscription(to *Conn, name string, next func()) {
 func (x *linkChain) releaseSubscription() {
 	if h := x.subscription; h != nil {
 		x.subscription = nil
-		if delete(h.to.subscribers, h.name); h.resume != nil {
+		if delete(h.to.routed.subscribers, h.name); h.resume != nil {
 			h.resume()
 		}
 	}

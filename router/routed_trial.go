@@ -44,10 +44,10 @@ func trialKey(a *amqp.Attach) uint64 {
 	return maphash.String(hashSeed, fmt.Sprint(a.Role, a.SndSettleMode, a.RcvSettleMode, []byte(filter), gate.TerminusOf(a).Address))
 }
 
-func (r *core) needsTrial(c *Conn, a *amqp.Attach) bool {
-	all := &c.trials
+func (rl *routedLinks) needsTrial(c *Conn, a *amqp.Attach) bool {
+	all := &c.routed.trials
 	if !c.servesClients() || !(all.endsSessions || c.brokerTraits().refusesBySession) || gate.TerminusOf(a).Address == "" ||
-		(r.now() < all.expiresAt && all.accepted[trialKey(a)]) {
+		(rl.r.now() < all.expiresAt && all.accepted[trialKey(a)]) {
 		return false
 	}
 	defer c.unlock()
@@ -56,13 +56,13 @@ func (r *core) needsTrial(c *Conn, a *amqp.Attach) bool {
 
 // tryAddress calls decide once, with the broker's refusal or nil. The caller ends the returned trial when a receiver's own link has been
 // answered, because the broker may delete a queue whose last consumer leaves.
-func (r *core) tryAddress(to *Conn, a *amqp.Attach, abandoned func() bool, decide func(*amqp.Error)) *trial {
-	if !r.needsTrial(to, a) {
+func (rl *routedLinks) tryAddress(to *Conn, a *amqp.Attach, abandoned func() bool, decide func(*amqp.Error)) *trial {
+	if !rl.needsTrial(to, a) {
 		decide(nil)
 		return nil
 	}
-	t := &trial{r: r, to: to, attach: *a, abandoned: abandoned, decide: decide}
-	if to.trials.waiting = append(to.trials.waiting, t); len(to.trials.waiting) == 1 {
+	t := &trial{r: rl.r, to: to, attach: *a, abandoned: abandoned, decide: decide}
+	if to.routed.trials.waiting = append(to.routed.trials.waiting, t); len(to.routed.trials.waiting) == 1 {
 		t.start()
 	}
 	return t
@@ -75,7 +75,7 @@ func (t *trial) start() {
 			t.decide(refusal)
 		}
 	}}
-	if t.abandoned() || !t.r.needsTrial(t.to, &t.attach) {
+	if t.abandoned() || !t.r.routed.needsTrial(t.to, &t.attach) {
 		t.probe.done(nil, nil)
 		return
 	}
@@ -84,7 +84,7 @@ func (t *trial) start() {
 }
 
 func (t *trial) pass() {
-	all := &t.to.trials
+	all := &t.to.routed.trials
 	if now := t.r.now(); all.accepted == nil || now >= all.expiresAt {
 		all.accepted, all.expiresAt = map[uint64]bool{}, now+int64(trialValidity)
 	}
@@ -103,7 +103,7 @@ func (t *trial) end() {
 
 // yield lets the next trial start, unless t has done so before.
 func (t *trial) yield() {
-	all := &t.to.trials
+	all := &t.to.routed.trials
 	if len(all.waiting) == 0 || all.waiting[0] != t {
 		return
 	}

@@ -34,8 +34,6 @@ type Router struct {
 	droppedLate      atomic.Uint64 // presettled deliveries dropped at an out-link
 	slowSettlements  atomic.Uint64 // deliveries that the router settled on behalf of a slow consumer
 	autoLinks        atomic.Uint64 // number of autolinks, except those of queues
-	hadCoordinator   atomic.Bool   // the network has had a link route to an external coordinator
-	hadLinkRoute     atomic.Bool   // a link route has had a destination
 	consumerOutcomes consumerOutcomes
 	traceAll         atomic.Bool
 	limitedLinks     atomic.Int32            // open links with rateLimited
@@ -62,8 +60,7 @@ type Router struct {
 	links    linkRegistry
 	visitors visitorSet
 
-	heartbeatMu sync.Mutex                // guards heartbeats
-	heartbeats  map[uint64]heartbeatState // by connection identity
+	heartbeats heartbeatWatch
 
 	incidents  incidents
 	budget     budget.Budget // memory for messages
@@ -81,16 +78,12 @@ type Router struct {
 	writers  sync.WaitGroup
 	timers   timers
 
-	linkRoutes atomic.Int64 // number of configured link routes
+	linkRoutes linkRouteStatus
 
 	nodesView atomic.Pointer[knownNodes]
 	maxHops   atomic.Int32 // the topology radius
 
-	// Set on edge routers only.
-	uplink        atomic.Pointer[Conn]   // the active connection to an interior router
-	joined        atomic.Bool            // the uplink has all required links
-	cutOff        atomic.Pointer[string] // why the uplink is unusable; nil if no link was refused
-	uplinkAddress *addressEntry          // the address that stands for all destinations beyond this router; set once
+	uplink uplinkStatus // set on edge routers only
 
 	neighbours atomic.Int32 // connections with a control link, which are the consumers of qdhello
 
@@ -114,11 +107,9 @@ type core struct {
 	reply           attachReplyBuffer
 	// entrySeq numbers the address entries in order of creation.
 	entrySeq       uint64
-	droppedEntries int                      // entries removed since the table's map was allocated
-	routing        LinkRouting              // nil without link routes
-	routeKeys      map[address.Key]struct{} // the link routes that an interior router reports to its edge routers
-	query          LinkQuery
-	strays         strayScan
+	droppedEntries int // entries removed since the table's map was allocated
+	routed         routedLinks
+	edges          edgeServer
 	edge           *edge            // nil unless this is an edge router
 	catalog        *catalog.Catalog // set once; other goroutines may call the methods that say so
 	lists          listExchanges
@@ -130,11 +121,8 @@ type core struct {
 	merges         *merge.Set
 	join           joinState
 
-	exchanges      Roster[*exchange]
-	exchangeAt     map[string]*exchange // by address, as configured
-	bindings       Roster[*binding]     // of all exchanges; names are unique only within an exchange
-	reconnects     Roster[*reconnect]
-	warnedExchange bool
+	exchanges  exchangeTable
+	reconnects Roster[*reconnect]
 }
 
 // New starts a router without connections.
@@ -143,15 +131,14 @@ func New(o Options) *Router {
 		o.Area = "0"
 	}
 	r := &Router{
-		opts:       o,
-		node:       o.Area + "/" + o.ID,
-		home:       address.Home{ID: o.ID, Area: o.Area, Edge: o.Mode == Edge},
-		start:      time.Now(),
-		table:      make(map[address.Key]*addressEntry),
-		conns:      make(map[uint64]*Conn),
-		heartbeats: make(map[uint64]heartbeatState),
-		empty:      make(chan struct{}),
-		coreDone:   make(chan struct{}),
+		opts:     o,
+		node:     o.Area + "/" + o.ID,
+		home:     address.Home{ID: o.ID, Area: o.Area, Edge: o.Mode == Edge},
+		start:    time.Now(),
+		table:    make(map[address.Key]*addressEntry),
+		conns:    make(map[uint64]*Conn),
+		empty:    make(chan struct{}),
+		coreDone: make(chan struct{}),
 	}
 	if o.Mode == Edge {
 		r.node = ""
@@ -166,6 +153,11 @@ func New(o Options) *Router {
 	r.core.waypoints = newWaypoints(&r.core)
 	r.core.clientIDs = clientid.New(o.ID, idHost{coreHost{&r.core}})
 	r.core.merges = merge.New(mergeHost{coreHost{&r.core}}, r.core.catalog)
+	r.core.exchanges = exchangeTable{r: &r.core, byAddress: map[string]*exchange{}}
+	r.core.join.r = &r.core
+	r.core.edges.r = &r.core
+	r.heartbeats = heartbeatWatch{r: r, byConn: map[uint64]heartbeatState{}}
+	r.core.routed.r = &r.core
 	r.queue.wake = make(chan struct{}, 1)
 	r.shards = newShards(r)
 	r.timers.init(r)

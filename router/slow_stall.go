@@ -31,36 +31,48 @@ const (
 	scanCostPerDelivery = int64(20 * time.Microsecond)
 )
 
-// slowTracker is the part of an outgoing link that tracks a slow consumer.
-type slowTracker struct {
-	slow        atomic.Uint32 // a slowconsumer.State; written with the connection's mutex held
-	rateLimited atomic.Bool   // the link lacks credit only because of a rate limit, and so does not stall
-
-	// Guarded by the connection's mutex.
-	atCeiling     bool     // the latest flow had propRateLimited
-	othersFlowing bool     // another consumer of the address was receiving at the last scan
-	watched       bool     // the link is in the connection's list of links to check
-	blockedAt     int64    // when the session window or the socket began to block the queue; 0 = neither does
-	nextQueueScan int64    // the queue is not scanned again before this time
-	nextSlowEvent int64    // no SlowConsumer event is recorded before this time
-	undroppable   int      // number of deliveries at the head of the queue that an overload could not drop
-	scannedBytes  int      // the least queuedBytes since that overload
-	queuedBytes   int      // memory charged for the queue
-	backlog       *backlog // includes queuedBytes; nil unless this is a sender's broker link
+// slowWatch is the part of a connection that watches for slow consumers. The connection's mutex guards it.
+type slowWatch struct {
+	stalls           []*outLink // links to check for a stall
+	suspects         []*outLink // links to check for an unresponsive consumer
+	unackedBytes     int        // bytes in the socket that the peer's host had not accepted at the last check
+	socketProgressAt int64      // when unackedBytes was last seen to change
 }
 
-func (s *slowTracker) slowState() slowconsumer.State { return slowconsumer.State(s.slow.Load()) }
+// stop forgets the links of a connection that has ended.
+func (w *slowWatch) stop() { w.stalls, w.suspects = nil, nil }
+
+// stallTracker is the part of an outgoing link that tracks a slow consumer.
+type stallTracker struct {
+	state atomic.Uint32 // a slowconsumer.State; written with the connection's mutex held
+
+	// Guarded by the connection's mutex.
+	othersFlowing bool  // another consumer of the address was receiving at the last scan
+	watched       bool  // the link is in the connection's list of links to check
+	blockedAt     int64 // when the session window or the socket began to block the queue; 0 = neither does
+	nextQueueScan int64 // the queue is not scanned again before this time
+	nextSlowEvent int64 // no SlowConsumer event is recorded before this time
+	undroppable   int   // number of deliveries at the head of the queue that an overload could not drop
+	scannedBytes  int   // the least queuedBytes since that overload
+}
+
+func (out *outLink) slowState() slowconsumer.State { return slowconsumer.State(out.stall.state.Load()) }
 
 // isStalled reports whether distribution should avoid the link. It needs no lock.
-func (s *slowTracker) isStalled() bool { return s.slowState() != slowconsumer.Flowing }
+func (out *outLink) isStalled() bool { return out.slowState() != slowconsumer.Flowing }
 
 // resume records that the session window and the socket accept data again. If canSend is set, because the link also has or had
 // credit, the link is flowing again. Otherwise a slow link remains stalled.
-func (s *slowTracker) resume(canSend bool) {
+func (s *stallTracker) resume(canSend bool) {
 	s.blockedAt = 0
-	if state := s.slowState(); state != slowconsumer.Flowing {
-		s.slow.Store(uint32(state.Resume(canSend)))
+	if state := slowconsumer.State(s.state.Load()); state != slowconsumer.Flowing {
+		s.state.Store(uint32(state.Resume(canSend)))
 	}
+}
+
+// noteDequeued records that the head of the queue has left, and how many bytes remain.
+func (s *stallTracker) noteDequeued(queuedBytes int) {
+	s.undroppable, s.scannedBytes = max(0, s.undroppable-1), min(s.scannedBytes, queuedBytes)
 }
 
 // Limits on the queued presettled deliveries that hold no publisher's credit, in addition to the link's capacity (RT F93). More may
@@ -74,7 +86,7 @@ const (
 // overloadByteLimit returns how many bytes of presettled deliveries may be queued. A link that is still flowing gets more, because
 // it will catch up with a burst. So does the only consumer of an address during a short pause, unless memory is tight.
 func (c *lockedConn) overloadByteLimit(out *outLink) int {
-	pauses := out.slowState() == slowconsumer.Unwritable && !out.othersFlowing && !c.r.budget.Tight()
+	pauses := out.slowState() == slowconsumer.Unwritable && !out.stall.othersFlowing && !c.r.budget.Tight()
 	if out.isStalled() && !pauses {
 		return overloadBytes
 	}
@@ -83,11 +95,11 @@ func (c *lockedConn) overloadByteLimit(out *outLink) int {
 
 // observe describes a link whose queue is not empty.
 func (c *lockedConn) observe(out *outLink) slowconsumer.Observation {
-	o := slowconsumer.Observation{NextScan: out.nextQueueScan, ToRouter: out.neighbour != nil}
+	o := slowconsumer.Observation{NextScan: out.stall.nextQueueScan, ToRouter: out.neighbour != nil}
 	if !out.queue.at(0).started && !out.rateLimited.Load() {
 		o.NoCreditSince = out.noCreditSince
 	}
-	if out.blockedAt != 0 {
+	if out.stall.blockedAt != 0 {
 		o.BlockedSince = c.blockedSince(out)
 	}
 	return o
@@ -95,13 +107,25 @@ func (c *lockedConn) observe(out *outLink) slowconsumer.Observation {
 
 // blockedSince returns when the peer last accepted data for the link. Socket space is freed in steps of a megabyte, so the kernel's
 // count of unacknowledged bytes is used as well.
-func (c *lockedConn) blockedSince(out *outLink) int64 { return max(out.blockedAt, c.socketProgressAt) }
+func (c *lockedConn) blockedSince(out *outLink) int64 {
+	return max(out.stall.blockedAt, c.slow.socketProgressAt)
+}
+
+// noteBlocked records that the session window or the socket blocks the link's queue.
+func (c *lockedConn) noteBlocked(out *outLink, now int64) {
+	if out.stall.blockedAt == 0 {
+		out.stall.blockedAt = now
+	}
+	if !out.stall.watched {
+		c.watchForStall(out, now+slowPollInterval)
+	}
+}
 
 // watchForStall schedules a check of the link at that time or earlier.
 func (c *lockedConn) watchForStall(out *outLink, at int64) {
-	if !out.watched {
-		out.watched = true
-		c.stallWatch = append(c.stallWatch, out)
+	if !out.stall.watched {
+		out.stall.watched = true
+		c.slow.stalls = append(c.slow.stalls, out)
 	}
 	c.scheduleSlowCheck(at)
 }
@@ -122,21 +146,21 @@ func (c *Conn) checkSlowConsumers(now int64) {
 	b := c.r.newBatch()
 	s := c.lock()
 	if s.writing {
-		if n := s.wire.Untaken(); n != s.unackedBytes {
-			s.unackedBytes, s.socketProgressAt = n, now
+		if n := s.wire.Untaken(); n != s.slow.unackedBytes {
+			s.slow.unackedBytes, s.slow.socketProgressAt = n, now
 		}
 	}
-	kept, next := s.stallWatch[:0], s.checkSuspects(now, b)
-	for _, out := range s.stallWatch {
+	kept, next := s.slow.stalls[:0], s.checkSuspects(now, b)
+	for _, out := range s.slow.stalls {
 		at := s.checkStall(out, now, b)
-		out.watched = at != 0
-		if !out.watched {
+		out.stall.watched = at != 0
+		if !out.stall.watched {
 			continue
 		}
 		kept, next = append(kept, out), earlierDeadline(next, at)
 	}
-	clear(s.stallWatch[len(kept):])
-	s.stallWatch = kept
+	clear(s.slow.stalls[len(kept):])
+	s.slow.stalls = kept
 	c.slowCheckDue.Store(next)
 	s.unlock()
 	b.finish()
@@ -152,9 +176,9 @@ func (c *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) 
 	}
 	before, observed := out.slowState(), c.observe(out)
 	decision := before.Step(now, observed)
-	out.slow.Store(uint32(decision.State))
+	out.stall.state.Store(uint32(decision.State))
 	if decision.ScanQueue && !observed.ToRouter {
-		out.othersFlowing = out.addr != nil && out.addr.fwd.Load().hasFlowingConsumer()
+		out.stall.othersFlowing = out.addr != nil && out.addr.fwd.Load().hasFlowingConsumer()
 	}
 	if before == slowconsumer.Flowing && decision.State != before {
 		c.enterStalled(out, b)
@@ -164,24 +188,24 @@ func (c *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) 
 	}
 	if !observed.ToRouter {
 		if decision.State == slowconsumer.Abandoned && before != slowconsumer.Abandoned {
-			out.undroppable = 0 // skipped copies can be dropped from now on
+			out.stall.undroppable = 0 // skipped copies can be dropped from now on
 		}
 		c.unblockPublishers(out, b)
 	}
-	out.nextQueueScan = now + scanCostPerDelivery*int64(out.queue.n)
-	if now-observed.BlockedSince >= abandonAfter || out.othersFlowing {
+	out.stall.nextQueueScan = now + scanCostPerDelivery*int64(out.queue.n)
+	if now-observed.BlockedSince >= abandonAfter || out.stall.othersFlowing {
 		if n := c.releaseUnsent(out, now, b); n > 0 {
 			c.noteSlowSettlements(out, n, b.now)
-			return out.nextQueueScan + releaseInterval
+			return out.stall.nextQueueScan + releaseInterval
 		}
 	}
-	return roundUpToPoll(out.nextQueueScan)
+	return roundUpToPoll(out.stall.nextQueueScan)
 }
 
 // enterStalled returns the credit of the queued presettled deliveries of a link that has just stalled, and drops those that exceed the
 // limits.
 func (c *lockedConn) enterStalled(out *outLink, b *batch) {
-	out.undroppable = 0
+	out.stall.undroppable = 0
 	for it := range out.queue.all() {
 		if it.settled && it.creditTo != nil {
 			b.returnCredit(it.creditTo, false)
@@ -209,10 +233,10 @@ const slowDropReason = "the consumer does not keep up, so the router drops prese
 
 // noteSlowConsumer records a SlowConsumer event, unless the link has a recent one.
 func (c *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
-	if now < out.nextSlowEvent {
+	if now < out.stall.nextSlowEvent {
 		return
 	}
-	out.nextSlowEvent = now + slowEventInterval
+	out.stall.nextSlowEvent = now + slowEventInterval
 	f := c.peerEvent(SlowConsumer, reason)
 	f.Link, f.Direction, f.Address = out.l.Name, "out", out.source
 	c.r.NoteEvent(f)
@@ -223,7 +247,7 @@ func (c *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
 // the copy, so that a short pause loses nothing.
 func (c *lockedConn) canSkipCopy(out *outLink) bool {
 	state := out.slowState()
-	return state >= slowconsumer.Unwritable && out.othersFlowing && !out.leadsToBroker() && (state == slowconsumer.Abandoned || c.canQueueMore(out))
+	return state >= slowconsumer.Unwritable && out.stall.othersFlowing && !out.leadsToBroker() && (state == slowconsumer.Abandoned || c.canQueueMore(out))
 }
 
 // canQueueMore reports whether the link can queue deliveries beyond its publishers' credit without dropping any.
@@ -286,7 +310,7 @@ func (c *lockedConn) exceedsStreamLimit(out *outLink, n int) bool {
 // overloadBytes before the next, which keeps the cost per delivery low.
 func (c *lockedConn) isOverloaded(out *outLink, most int) bool {
 	n := out.queue.len()
-	if n-out.undroppable < max(1, out.undroppable/4) && out.queuedBytes-out.scannedBytes < overloadBytes/2 {
+	if n-out.stall.undroppable < max(1, out.stall.undroppable/4) && out.queuedBytes-out.stall.scannedBytes < overloadBytes/2 {
 		return false
 	}
 	if n >= most {
@@ -308,9 +332,9 @@ func (c *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
 		case !it.copy.isUnicast() && (stood < abandonAfter || out.leadsToBroker()): // a released copy of a multicast is not sent again
 			return false
 		case in.conn.o.Role.OfRouters():
-			return out.othersFlowing || !it.copy.isUnicast() || stood >= 2*abandonAfter
+			return out.stall.othersFlowing || !it.copy.isUnicast() || stood >= 2*abandonAfter
 		}
-		return in.l.CreditOut() == 0 || in.sess.windowClosed.Load()
+		return in.l.CreditOut() == 0 || in.sess.streams.closed.Load()
 	})
 }
 
@@ -334,5 +358,5 @@ func (c *lockedConn) isOverloadedWithoutCredit(out *outLink, most int) bool {
 
 // postponeOverloadScan records that a scan has found nothing more to drop.
 func (out *outLink) postponeOverloadScan() {
-	out.undroppable, out.scannedBytes = out.queue.len(), out.queuedBytes
+	out.stall.undroppable, out.stall.scannedBytes = out.queue.len(), out.queuedBytes
 }

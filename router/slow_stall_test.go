@@ -228,7 +228,7 @@ func TestStalledConsumerDoesNotBlockMulticast(t *testing.T) {
 				for _, p := range slow {
 					p.later(unwritableAfter)
 				}
-				if held.windowClosed.Load() {
+				if held.streams.closed.Load() {
 					t.Fatal("stalled consumers keep the sender's session window closed")
 				}
 				for _, p := range slow {
@@ -236,7 +236,7 @@ func TestStalledConsumerDoesNotBlockMulticast(t *testing.T) {
 				}
 				for range 50 {
 					send()
-					if held.windowClosed.Load() {
+					if held.streams.closed.Load() {
 						t.Fatalf("the sender's session window closed again after %d messages", n)
 					}
 				}
@@ -263,7 +263,7 @@ func TestStalledConsumerDoesNotBlockMulticast(t *testing.T) {
 						t.Errorf("the consumer got %d messages after it resumed, want 1 complete message", len(e.got)-was)
 					}
 				}
-				if k := held.streamBacklog.Load(); k != 0 {
+				if k := held.streams.backlog.Load(); k != 0 {
 					t.Errorf("%d bytes are still held", k)
 				}
 			})
@@ -299,7 +299,7 @@ func TestGrowingMulticastIsAbortedForStalledConsumer(t *testing.T) {
 				}
 				slow.later(missAfter(settled))
 				for done+piece < len(m) {
-					if held.windowClosed.Load() {
+					if held.streams.closed.Load() {
 						t.Fatalf("the sender's session window closed after %d bytes", done)
 					}
 					next()
@@ -323,8 +323,8 @@ func TestGrowingMulticastIsAbortedForStalledConsumer(t *testing.T) {
 					wantDispositions(t, []*sent{x.sent}, "accepted settled")
 				}
 				r.sendDisposition(1, 1, amqp.StateAccepted, true)
-				if n := r.out().load.Load(); n != 0 || held.streamBacklog.Load() != 0 {
-					t.Errorf("load %d, %d bytes held", n, held.streamBacklog.Load())
+				if n := r.out().load.Load(); n != 0 || held.streams.backlog.Load() != 0 {
+					t.Errorf("load %d, %d bytes held", n, held.streams.backlog.Load())
 				}
 			})
 		}

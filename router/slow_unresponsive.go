@@ -25,6 +25,12 @@ type responsiveness struct {
 	confirmedCount amqp.Serial // the delivery-count in the peer's latest flow
 }
 
+// noteResponse records a flow of the link's consumer.
+func (out *outLink) noteResponse(f *amqp.Flow, now int64) {
+	out.response.confirmedCount = amqp.Serial(f.DeliveryCount.V)
+	out.sess.lastResponseAt = now
+}
+
 // A copyResponse says whether the router still expects a timely outcome for one copy of a delivery.
 type copyResponse uint8
 
@@ -71,11 +77,11 @@ func (c *lockedConn) watchUnresponsive(out *outLink, st *deliveryCopy, now int64
 
 // addSuspect schedules a responsiveness check of the link no later than due.
 func (c *lockedConn) addSuspect(out *outLink, now, due int64) {
-	if out.suspectSince == 0 {
-		out.suspectSince = now
-		c.unresponsiveWatch = append(c.unresponsiveWatch, out)
+	if out.response.suspectSince == 0 {
+		out.response.suspectSince = now
+		c.slow.suspects = append(c.slow.suspects, out)
 	}
-	out.nextCheck = earlierDeadline(out.nextCheck, due)
+	out.response.nextCheck = earlierDeadline(out.response.nextCheck, due)
 	c.scheduleSlowCheck(due)
 }
 
@@ -85,7 +91,7 @@ func roundUpToPoll(at int64) int64 { return at + slowPollInterval - at%slowPollI
 // noteRemoteUnresponsive handles another router's notice that the consumer of a copy is unresponsive.
 func (c *lockedConn) noteRemoteUnresponsive(st *deliveryCopy, now int64) {
 	if st.markUnresponsive() {
-		st.out.bypassedAt = now
+		st.out.response.bypassedAt = now
 		c.addSuspect(st.out, now, now+minBypassInterval)
 	}
 }
@@ -115,46 +121,46 @@ func (st *deliveryCopy) clearUnresponsive() {
 
 // checkSuspects checks the suspect links that are due, and returns the time of the next check, or 0 if there is none.
 func (c *lockedConn) checkSuspects(now int64, b *batch) (next int64) {
-	kept := c.unresponsiveWatch[:0]
-	for _, out := range c.unresponsiveWatch {
-		if now >= out.nextCheck {
-			out.nextCheck = c.checkResponsiveness(out, now, b)
+	kept := c.slow.suspects[:0]
+	for _, out := range c.slow.suspects {
+		if now >= out.response.nextCheck {
+			out.response.nextCheck = c.checkResponsiveness(out, now, b)
 		}
-		if out.nextCheck == 0 {
-			out.suspectSince = 0
+		if out.response.nextCheck == 0 {
+			out.response.suspectSince = 0
 			continue
 		}
-		kept, next = append(kept, out), earlierDeadline(next, out.nextCheck)
+		kept, next = append(kept, out), earlierDeadline(next, out.response.nextCheck)
 	}
-	clear(c.unresponsiveWatch[len(kept):])
-	c.unresponsiveWatch = kept
+	clear(c.slow.suspects[len(kept):])
+	c.slow.suspects = kept
 	return next
 }
 
 // checkResponsiveness checks one link and returns the time of its next check, or 0 if it is no longer a suspect. The link is
 // checked more often while publishers are bypassing it.
 func (c *lockedConn) checkResponsiveness(out *outLink, now int64, b *batch) (next int64) {
-	since, passed := max(out.suspectSince, out.sess.lastResponseAt), false
+	since, passed := max(out.response.suspectSince, out.sess.lastResponseAt), false
 	switch {
-	case out.closed, out.first == nil && out.queue.n == 0 && now-out.bypassedAt > unwritableAfter:
+	case out.closed, out.first == nil && out.queue.n == 0 && now-out.response.bypassedAt > unwritableAfter:
 		return 0
 	case c.o.Role.OfRouters():
-		passed = c.bypassUnresponsive(out, now-out.suspectSince, b)
-	case out.confirmedCount == out.l.DeliveryCount():
+		passed = c.bypassUnresponsive(out, now-out.response.suspectSince, b)
+	case out.response.confirmedCount == out.l.DeliveryCount():
 		return 0
 	case now-since < unwritableAfter:
 		return roundUpToPoll(since + unwritableAfter)
 	case out.l.Credit() > 0:
 		passed = c.bypassUnresponsive(out, now-since, b)
-	case out.bypassedAt > since: // its credit ran out while it was unresponsive
+	case out.response.bypassedAt > since: // its credit ran out while it was unresponsive
 		passed = c.bypassUnresponsive(out, now-since, b)
 		passed = c.bypassQueued(out, b) || passed
 	}
 	if passed {
-		out.bypassedAt = now
+		out.response.bypassedAt = now
 	}
 	next = now + bypassCostPerDelivery*int64(out.counts.Unsettled+out.counts.Undelivered)
-	if idle := now - out.bypassedAt; idle < unwritableAfter {
+	if idle := now - out.response.bypassedAt; idle < unwritableAfter {
 		return next + max(idle, minBypassInterval)
 	}
 	return roundUpToPoll(next + unwritableAfter)

@@ -139,7 +139,7 @@ func (r *Router) Stats() RouterStats {
 	}
 	s.RedirectedToFallback = r.redirected.Load()
 	s.SlowConsumerSettlements = r.SlowConsumerSettlements()
-	s.LinkRouteCount = uint64(r.linkRoutes.Load())
+	s.LinkRouteCount = uint64(r.linkRoutes.configured.Load())
 	s.UptimeSeconds = uint32(r.now() / 1e9)
 	s.MemoryUsage, s.ResidentMemory = memoryUsage()
 	s.MessageMemoryUsed, s.MessageMemoryLimit = uint64(r.budget.Used.Load()), uint64(r.budget.Limit.Load())
@@ -219,7 +219,7 @@ func (r *Router) Connections(only ...uint64) []ConnectionInfo {
 		list = append(list, ConnectionInfo{
 			ID: c.o.ID, Host: c.o.Host, Role: c.o.Role, Incoming: c.o.Incoming, Container: p.container,
 			Security: c.o.Security, Properties: p.properties, Tenant: string(p.tenant), Opened: true,
-			Active: r.opts.Mode != Edge || c.o.Role != RoleEdge || c == r.uplink.Load(), // EDGE 1.5
+			Active: r.opts.Mode != Edge || c.o.Role != RoleEdge || c == r.uplink.conn.Load(), // EDGE 1.5
 
 			Closing: c.killed.Load(), Trace: c.trace.Load(), SlowedBy: slowedBy, TokenExpires: expires,
 			UptimeSeconds: uint32((now - c.createdAt) / 1e9), ConnectionCounts: counts, Now: now,

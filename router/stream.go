@@ -82,13 +82,6 @@ func (c *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	}
 }
 
-// reduceBacklog subtracts n bytes from the session's stream backlog, and reopens its window at half the limit.
-func (s *session) reduceBacklog(n int, b *batch) {
-	if n > 0 && s.streamBacklog.Add(int64(-n)) <= s.backlogLimit()/2 && s.windowClosed.Load() {
-		b.resumeSession(s)
-	}
-}
-
 // dropChunks discards the buffered payload of a stream.
 func (c *lockedConn) dropChunks(s *stream, b *batch) {
 	c.releaseStreamBytes(s, s.buffered, b)
@@ -103,7 +96,7 @@ func (c *lockedConn) dropChunks(s *stream, b *batch) {
 func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	out, s := o.out, o.stream
 	if o.last || o.aborted {
-		out.streaming = false
+		out.pooled.streaming = false
 		defer c.markIfIdle(out)
 	}
 	if s.dead {
@@ -176,7 +169,7 @@ func (c *lockedConn) countStreamBytes(s *stream, n int, b *batch) {
 		return
 	}
 	s.counted += n
-	s.source.streamBacklog.Add(int64(n))
+	s.source.streams.backlog.Add(int64(n))
 }
 
 // awaitsChunks reports whether nothing of the stream can be sent until more of it arrives.

@@ -15,6 +15,12 @@ type streamLinks struct {
 	own    *outLink // never idle; see ownStreamLink
 }
 
+// pooledLink is the state of a link in that pool.
+type pooledLink struct {
+	streaming bool // a streaming link whose current message is still arriving
+	idle      bool // in streamLinks.idle
+}
+
 // remove removes a link from the idle list.
 func (l *streamLinks) remove(out *outLink) {
 	if i := slices.Index(l.idle, out); i >= 0 {
@@ -70,7 +76,7 @@ func (c *lockedConn) reserveStreamLink(near *neighbour) *outLink {
 		}
 		out = c.attachRouterLink(near, sess, amqp.RoleSender, linkStream)
 	}
-	out.streaming, out.idle = true, false
+	out.pooled.streaming, out.pooled.idle = true, false
 	return out
 }
 
@@ -118,4 +124,14 @@ func (r *core) closeIdleStreamLinks() {
 		b.scheduleFlush(c)
 		b.finish()
 	}
+}
+
+// markIfIdle makes a streaming link available for reuse if it has nothing arriving, queued or unsettled.
+func (c *lockedConn) markIfIdle(out *outLink) {
+	if out.kind != linkStream || out.pooled.streaming || out.pooled.idle || out.closed || out.queue.n > 0 || out.counts.Unsettled > 0 {
+		return
+	}
+	out.pooled.idle = true
+	l := &out.conn.out.streams
+	l.idle = append(l.idle, out)
 }

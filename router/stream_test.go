@@ -183,7 +183,7 @@ func TestStreamBackPressure(t *testing.T) {
 	}
 	for step() {
 		g.run()
-		most = max(most, sess.streamBacklog.Load())
+		most = max(most, sess.streams.backlog.Load())
 	}
 	if fed == len(m) {
 		t.Fatal("the sender was never stopped")
@@ -191,8 +191,8 @@ func TestStreamBackPressure(t *testing.T) {
 	if bound := int64(maxStreamBacklog + windowBytes + 1<<20); most > bound || most < maxStreamBacklog {
 		t.Errorf("%d bytes waited, bound %d", most, bound)
 	}
-	if !sess.windowClosed.Load() || !sess.s.Hold {
-		t.Errorf("holding %v, Hold %v", sess.windowClosed.Load(), sess.s.Hold)
+	if !sess.streams.closed.Load() || !sess.s.Hold {
+		t.Errorf("holding %v, Hold %v", sess.streams.closed.Load(), sess.s.Hold)
 	}
 	for range 10000 {
 		b.s.FlowDue() // takes one more frame
@@ -205,10 +205,10 @@ func TestStreamBackPressure(t *testing.T) {
 		}
 	}
 	if d := r.got[0]; !d.whole || !bytes.Equal(d.payload, m) {
-		t.Fatalf("%d of %d bytes arrived, %d were fed; backlog %d", len(d.payload), len(m), fed, sess.streamBacklog.Load())
+		t.Fatalf("%d of %d bytes arrived, %d were fed; backlog %d", len(d.payload), len(m), fed, sess.streams.backlog.Load())
 	}
-	if sess.streamBacklog.Load() != 0 || sess.windowClosed.Load() || sess.s.Hold {
-		t.Errorf("at the end: backlog %d, windowClosed %v, Hold %v; want 0, false, false", sess.streamBacklog.Load(), sess.windowClosed.Load(), sess.s.Hold)
+	if sess.streams.backlog.Load() != 0 || sess.streams.closed.Load() || sess.s.Hold {
+		t.Errorf("at the end: backlog %d, windowClosed %v, Hold %v; want 0, false, false", sess.streams.backlog.Load(), sess.streams.closed.Load(), sess.s.Hold)
 	}
 	r.sendDisposition(0, 0, amqp.StateAccepted, true)
 	wantDispositions(t, []*sent{x.sent}, "accepted settled")
@@ -323,7 +323,7 @@ func TestStreamWithoutConsumer(t *testing.T) {
 		if i := s.info(); i.Deliveries != 1 || settled && i.DroppedPresettled != 1 || !settled && i.Released != 1 || i.Unsettled != 0 {
 			t.Errorf("counts %+v", i)
 		}
-		if n := s.in().sess.streamBacklog.Load(); n != 0 {
+		if n := s.in().sess.streams.backlog.Load(); n != 0 {
 			t.Errorf("%d bytes are held", n)
 		}
 		y := s.start(&amqp.OutDelivery{Settled: settled}) // to be aborted
@@ -370,7 +370,7 @@ func TestStreamReceiverGone(t *testing.T) {
 				if !settled {
 					wantDispositions(t, []*sent{x.sent}, "released", "released settled")
 				}
-				if n := s.in().sess.streamBacklog.Load(); n != 0 || out.load.Load() != 0 {
+				if n := s.in().sess.streams.backlog.Load(); n != 0 || out.load.Load() != 0 {
 					t.Errorf("%d bytes are held, load %d", n, out.load.Load())
 				}
 				r = g.peer(nil).receiver("q", 10)
@@ -569,7 +569,7 @@ func TestManyStreams(t *testing.T) {
 	}
 	for _, x := range all {
 		wantDispositions(t, []*sent{x.sent}, "accepted settled")
-		if n := x.e.in().sess.streamBacklog.Load(); n != 0 {
+		if n := x.e.in().sess.streams.backlog.Load(); n != 0 {
 			t.Errorf("%d bytes are held", n)
 		}
 	}
@@ -600,7 +600,7 @@ func TestStreamToBrokenSocket(t *testing.T) {
 		if n := out.load.Load(); n != 0 {
 			t.Errorf("settled %v: load %d is left", settled, n)
 		}
-		if n := s.in().sess.streamBacklog.Load(); n != 0 {
+		if n := s.in().sess.streams.backlog.Load(); n != 0 {
 			t.Errorf("%d bytes are held", n)
 		}
 		g.peer(nil).receiver("q", 10)
@@ -694,7 +694,7 @@ func TestStalledStreamAlone(t *testing.T) {
 		}
 		x.last(nil)
 	}
-	if held := sess.streamBacklog.Load(); a.s.OutWindow() != 0 || held > 8<<20+2*windowBytes {
+	if held := sess.streams.backlog.Load(); a.s.OutWindow() != 0 || held > 8<<20+2*windowBytes {
 		t.Errorf("the backlog is %d bytes and the window %d; want a bounded backlog and a closed window", held, a.s.OutWindow())
 	}
 }

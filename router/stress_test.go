@@ -726,8 +726,8 @@ func (w *world) check(stay []*client) {
 		snd := c.lock()
 		snd.eng.Sessions(func(s *amqp.Session) {
 			sess := s.Owner.(*session)
-			if sess.streamBacklog.Load() != 0 || s.Hold || sess.windowClosed.Load() || sess.in.Len() != 0 || sess.out.Len() != 0 {
-				t.Errorf("session: %d held, Hold %v, %d in, %d out", sess.streamBacklog.Load(), s.Hold, sess.in.Len(), sess.out.Len())
+			if sess.streams.backlog.Load() != 0 || s.Hold || sess.streams.closed.Load() || sess.in.Len() != 0 || sess.out.Len() != 0 {
+				t.Errorf("session: %d held, Hold %v, %d in, %d out", sess.streams.backlog.Load(), s.Hold, sess.in.Len(), sess.out.Len())
 			}
 		})
 		snd.unlock()

@@ -194,13 +194,13 @@ func (r *core) publishAddress(a *addressEntry) {
 	r.storeForwarding(a)
 	r.resumeIfReachable(a, was)
 	if a.tracking.senders != nil {
-		r.updateTracking(a)
+		r.edges.updateTracking(a)
 	}
 	switch now := a.reachable(); {
 	case was && !now:
-		r.consumersGone(a)
+		r.routed.consumersGone(a)
 	case now && !was && a.key.Class().LinkRoute():
-		r.routeAppeared()
+		r.routed.routeAppeared()
 	}
 }
 
@@ -267,9 +267,9 @@ func (r *core) bindConsumer(s *lockedConn, out *outLink, a *addressEntry) {
 	was := a.reachable()
 	a.outs = a.outs.with(out)
 	if out.conn.o.Role == RoleEdge {
-		r.countEdgeReceivers(out, a, 1)
+		r.edges.countReceivers(out, a, 1)
 		if a.key.Class() == address.Edge {
-			r.checkDuplicateEdge(a, true)
+			r.edges.checkDuplicate(a, true)
 		}
 	}
 	r.storeForwarding(a) // before the peer can see the router's attach
@@ -284,7 +284,7 @@ func (r *core) bindConsumer(s *lockedConn, out *outLink, a *addressEntry) {
 	s.unlock()
 	r.waypoints.linkBound(&out.link, a)
 	if a.tracking.senders != nil {
-		r.updateTracking(a)
+		r.edges.updateTracking(a)
 	}
 	r.resumeIfReachable(a, was)
 	if a.outs.len() == 1 {
@@ -304,7 +304,7 @@ func (r *core) addProducer(a *addressEntry, in *inLink) {
 func (r *core) removeProducer(a *addressEntry, in *inLink) {
 	delete(a.ins, in)
 	a.waiting.remove(in)
-	r.stopTracking(in, a)
+	r.edges.stopTracking(in, a)
 	r.updateEdgeProxies(a)
 	r.dropIfUnused(a)
 }
@@ -314,7 +314,7 @@ func (r *core) removeProducer(a *addressEntry, in *inLink) {
 func (r *core) removeConsumer(a *addressEntry, out *outLink) {
 	a.outs = a.outs.without(out)
 	if out.conn.o.Role == RoleEdge {
-		r.countEdgeReceivers(out, a, -1)
+		r.edges.countReceivers(out, a, -1)
 	}
 	r.publishAddress(a)
 	if a.outs.len() == 0 {
@@ -355,4 +355,19 @@ func (r *core) updateEdgeProxies(a *addressEntry) {
 	if a.fallback != nil {
 		r.edge.reconcileAddress(a.fallback)
 	}
+}
+
+// configuredEntry returns the table entry for an address that the configuration refers to, and creates it if necessary. An address
+// that would be unavailable becomes balanced (RT A2).
+func (r *core) configuredEntry(key address.Key) *addressEntry {
+	dist, priority := r.opts.DefaultDistribution, int32(-1)
+	if key.Class() == address.Mobile {
+		if cfg := r.configFor(key.Text()); cfg != nil {
+			dist, priority = cfg.Distribution, int32(cfg.Priority)
+		}
+	}
+	if dist == Unavailable {
+		dist = Balanced
+	}
+	return r.ensureAddress(key, dist, priority)
 }

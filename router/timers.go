@@ -159,7 +159,7 @@ func (t *timers) duties() []duty {
 		every(trimInterval, t.r.trimHeap),
 		func(now int64) int64 {
 			if now >= nextBeat {
-				nextBeat = t.r.checkHeartbeats(now)
+				nextBeat = t.r.heartbeats.check(now)
 			}
 			return nextBeat
 		},

@@ -161,7 +161,7 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 	case p != nil && len(p.replaced) > 0:
 		b.endReplaced(p)
 	case b.lacksBroker():
-	case p != nil && len(p.outsiders) > 0 && b.r.maySearchAllTopics():
+	case p != nil && len(p.outsiders) > 0 && b.r.edge.maySearchAllTopics():
 		b.endAtOutsiders(p)
 	case p != nil && p.awaited > 0:
 	default:
@@ -174,11 +174,6 @@ func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
 			}
 		}
 	}
-}
-
-// maySearchAllTopics reports false at an edge router whose interior router has refused [queuelink.AnyTopic]. It would log each further try.
-func (r *core) maySearchAllTopics() bool {
-	return r.edge == nil || r.edge.directory == nil || !r.edge.directory.searchRefused
 }
 
 // outsiderPatience is how long a restricted edge router can delay a subscription to a topic that it may not have.
@@ -206,8 +201,8 @@ func (b *queueBinding) endAtOutsiders(p *pendingSubscription) {
 		ask(queuelink.Find, queuelink.AnyTopic, func(answers brokerAnswers) {
 			switch found := answers[host].found; {
 			case found == nil:
-				if e := b.r.edge; e != nil && e.directory != nil && answers[host].failedWith(gate.ErrUnauthorized) {
-					e.directory.searchRefused = true
+				if answers[host].failedWith(gate.ErrUnauthorized) {
+					b.r.edge.noteSearchRefused()
 				}
 				b.warnOfFailedSearch(answers.failure())
 				finish(nil)

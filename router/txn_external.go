@@ -132,7 +132,7 @@ func (c *lockedConn) refusesAcknowledgement(st *deliveryCopy, state amqp.Raw, b 
 // trackExternalWork fails the external transaction, if any, of a message without a destination, and otherwise watches for its outcome.
 // A multicast needs no subscriber.
 func (c *connReader) trackExternalWork(m *message, legs []leg) {
-	if !c.routesCoordinator.Load() || m.via != nil {
+	if !c.routed.routesCoordinator.Load() || m.via != nil {
 		return
 	}
 	if m.routedLink() == nil && m.refusal == nil && m.isVolatile() && !isDynamicAddress([]byte(m.address())) && !m.leadsToBroker() {

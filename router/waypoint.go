@@ -31,10 +31,10 @@ func (w *waypoints) addNextHop(a *addressEntry) {
 
 func (w *waypoints) removeNextHop(a *addressEntry) { delete(w.nextHops, a) }
 
-// waypointPhases returns the phases of a queue's waypoint as ASCII digits: those of its address configuration if they differ, or
+// phases returns the phases of a queue's waypoint as ASCII digits: those of its address configuration if they differ, or
 // else '0' and '1'.
-func (r *core) waypointPhases(name string) (ingress, egress byte) {
-	if cfg := r.configFor(name); cfg != nil && cfg.IngressPhase != cfg.EgressPhase {
+func (w *waypoints) phases(name string) (ingress, egress byte) {
+	if cfg := w.r.configFor(name); cfg != nil && cfg.IngressPhase != cfg.EgressPhase {
 		return '0' + byte(cfg.IngressPhase), '0' + byte(cfg.EgressPhase)
 	}
 	return '0', '1'
@@ -53,7 +53,7 @@ func (w *waypoints) delays(a *addressEntry) bool {
 	if !w.r.catalog.IsNamed(a.key) {
 		return false
 	}
-	if _, egress := w.r.waypointPhases(a.key.Text()); a.key[1] != egress || w.r.catalog.IsShared(w.r.catalog.Lists().Resolve(a.key.Text())) {
+	if _, egress := w.phases(a.key.Text()); a.key[1] != egress || w.r.catalog.IsShared(w.r.catalog.Lists().Resolve(a.key.Text())) {
 		return false
 	}
 	since := w.r.now() - joiningFor
@@ -66,7 +66,7 @@ func (w *waypoints) destinationsChanged(a *addressEntry) {
 	if !w.r.catalog.IsNamed(a.key) {
 		return
 	}
-	if ingress, _ := w.r.waypointPhases(a.key.Text()); a.key[1] == ingress {
+	if ingress, _ := w.phases(a.key.Text()); a.key[1] == ingress {
 		w.r.catalog.Touch(a.key.Text())
 	}
 }
@@ -121,7 +121,7 @@ func (r *Router) PrepareNextHops(bindings []Binding) (reached func() bool, relea
 			if !address.IsPhase(b.NextHopPhase) || !r.catalog.IsListed(address.Plain(b.NextHop)) {
 				continue
 			}
-			if h, ok := r.acquireHop(b.NextHop, b.NextHopPhase); ok {
+			if h, ok := r.exchanges.acquireHop(b.NextHop, b.NextHopPhase); ok {
 				hops = append(hops, h)
 			}
 		}
@@ -135,7 +135,7 @@ func (r *Router) PrepareNextHops(bindings []Binding) (reached func() bool, relea
 	return reached, func() {
 		r.callCore(func(r *core) {
 			for _, h := range hops {
-				r.releaseHop(h)
+				r.exchanges.releaseHop(h)
 			}
 		})
 	}
@@ -153,7 +153,7 @@ func (w *waypoints) awaitsNextHop() bool {
 
 // isMissing reports whether an address is that of an online queue, and has no destination although the waypoint may give it one.
 func (w *waypoints) isMissing(a *addressEntry) bool {
-	if _, egress := w.r.waypointPhases(a.key.Text()); a.reachable() || a.key[1] == egress {
+	if _, egress := w.phases(a.key.Text()); a.reachable() || a.key[1] == egress {
 		return false
 	}
 	q := w.r.catalog.Lists().Resolve(a.key.Text())

@@ -101,7 +101,7 @@ func (w *waypoints) appendAddresses(list []AddressInfo, name string, none *Addre
 			}
 		}
 	}
-	ingressPhase, egressPhase := w.r.waypointPhases(name)
+	ingressPhase, egressPhase := w.phases(name)
 	if hasIngress || ingress.Subscribers+ingress.Remotes > 0 {
 		ingress.Key = string(address.MobileKey(ingressPhase, name))
 		list = append(list, ingress)
@@ -118,7 +118,7 @@ func (w *waypoints) hosted(name string) []directory.Waypoint {
 	all := w.r.catalog.HostedWaypoints(name)
 	for i := range all {
 		cfg := w.r.configFor(name)
-		ingress, egress := w.r.waypointPhases(name)
+		ingress, egress := w.phases(name)
 		all[i].Configured = cfg != nil && cfg.IngressPhase != cfg.EgressPhase
 		all[i].Ingress, all[i].Egress = int(ingress-'0'), int(egress-'0')
 	}

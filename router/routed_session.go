@@ -1,0 +1,88 @@
+package router
+
+import (
+	"slices"
+)
+
+// sessionPairing relates the sessions of the near and far halves of routed links.
+type sessionPairing struct {
+	// For the far halves.
+	serves        sessionKey // the session of the near halves to which this session is dedicated
+	servesSeveral bool       // it has had routed links of several near sessions since it was last empty
+
+	// For the near halves: the sessions that their far halves share with other links. Owned by the core.
+	shares []sessionKey
+}
+
+// sessionKey identifies a session within the router.
+type sessionKey struct {
+	conn    uint64
+	channel uint16
+}
+
+func (s *session) key() sessionKey { return sessionKey{s.conn.o.ID, s.s.Channel()} }
+
+// A connection has at most routedSessions sessions for routed links, and leaves spareChannels channels for other sessions.
+const (
+	routedSessions = 64
+	spareChannels  = 8
+)
+
+// routedSession returns a session for the far half of a routed link whose near half is in the session near. Links of the same near
+// session share a far session, which transactions may require. Links of different near sessions are kept apart: a receiver that
+// does not read a large message eventually blocks the session that delivers it, and should block only its own links. Far sessions
+// are shared when there would be too many. 1.19 uses a single session (RT E12).
+func (c *lockedConn) routedSession(near *session) (*session, error) {
+	list := slices.DeleteFunc(c.ownSessions[RoutedSession], func(s *session) bool { return s.s.Ended() })
+	c.ownSessions[RoutedSession] = list
+	key := near.key()
+	var shared, free, least *session
+	for _, s := range list {
+		switch {
+		case !s.s.Room():
+		case s.pairing.serves == key:
+			return s, nil
+		case slices.Contains(near.pairing.shares, s.key()):
+			shared = s
+		case s.s.LinkCount() == 0:
+			free = s
+		case least == nil || s.s.LinkCount() < least.s.LinkCount():
+			least = s
+		}
+	}
+	if shared != nil {
+		shared.pairing.servesSeveral = true
+		return shared, nil
+	}
+	if free == nil && len(list) < routedSessions && (least == nil || c.eng.FreeChannels() > spareChannels) {
+		if sess, err := c.beginSession(); err == nil {
+			c.ownSessions[RoutedSession] = append(list, sess)
+			free = sess
+		}
+	}
+	switch {
+	case free != nil:
+		free.pairing.serves, free.pairing.servesSeveral = key, false
+		return free, nil
+	case least != nil:
+		if len(near.pairing.shares) >= 16 { // most of these belong to connections that have ended
+			near.pairing.shares = near.pairing.shares[:0]
+		}
+		near.pairing.shares, least.pairing.servesSeveral = append(near.pairing.shares, least.key()), true
+		return least, nil
+	}
+	return c.classSession(RoutedSession)
+}
+
+// sharesRoutedSessions reports whether some routed links of different near sessions share a session, or the next would.
+func (c *lockedConn) sharesRoutedSessions() bool {
+	used := 0
+	for _, s := range c.ownSessions[RoutedSession] {
+		if !s.s.Ended() && s.s.LinkCount() > 0 {
+			if used++; s.pairing.servesSeveral {
+				return true
+			}
+		}
+	}
+	return used >= routedSessions || (used > 0 && c.eng.FreeChannels() <= spareChannels)
+}

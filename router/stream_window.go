@@ -1,0 +1,144 @@
+package router
+
+import (
+	"sync/atomic"
+
+	"qdrouter/amqp"
+)
+
+// streamWindow is the part of a session that slows the sender of streams whose receivers do not keep up (RT F63).
+type streamWindow struct {
+	// backlog is the number of bytes of this session's incoming streams that are buffered in outgoing links. Above
+	// backlogLimit the incoming window is closed; at half of that it reopens.
+	backlog atomic.Int64
+	longest atomic.Int64 // bytes received of the longest stream since the backlog was last empty
+	closed  atomic.Bool  // written with the mutex held, together with s.Hold
+}
+
+// noteStart records that a stream begins to arrive.
+func (w *streamWindow) noteStart() {
+	if w.backlog.Load() == 0 {
+		w.longest.Store(0)
+	}
+}
+
+// noteLength records how many bytes of a stream have arrived.
+func (w *streamWindow) noteLength(size int) {
+	if n := int64(size); w.longest.Load() < n {
+		w.longest.Store(n)
+	}
+}
+
+// backlogLimit returns the stream backlog, in bytes, above which the session's window is closed. It grows with the longest stream,
+// so that a sender is paused a few times per message rather than per megabyte, and one blocked message does not stop the session's
+// other links.
+func (s *session) backlogLimit() int64 {
+	switch {
+	case s.routed.Load():
+		return routedSessionLimit
+	case s.conn.r.budget.Tight():
+		return minStreamBacklog
+	case s.shared.Load():
+		return sharedStreamBacklog
+	}
+	return min(max(minStreamBacklog, s.streams.longest.Load()), maxStreamBacklog)
+}
+
+// reduceBacklog subtracts n bytes from the session's stream backlog, and reopens its window at half the limit.
+func (s *session) reduceBacklog(n int, b *batch) {
+	if n > 0 && s.streams.backlog.Add(int64(-n)) <= s.backlogLimit()/2 && s.streams.closed.Load() {
+		b.resumeSession(s)
+	}
+}
+
+// addRoutedExcess adds n bytes of a routed link, which may be negative, to the backlog.
+func (s *session) addRoutedExcess(n int, b *batch) {
+	left := s.streams.backlog.Add(int64(n))
+	if n < 0 && left <= routedSessionLimit/2 && s.streams.closed.Load() {
+		b.resumeSession(s)
+	}
+}
+
+// reopenWindow opens the window if it is closed. The session's connection must be locked.
+func (s *session) reopenWindow() {
+	wasClosed := s.streams.closed.CompareAndSwap(true, false)
+	if wasClosed && !s.s.Ended() {
+		s.s.Hold = false
+		s.s.FlowDue()
+	}
+}
+
+// renewWindows checks the sessions of the links in c.b.links. It sends a flow for each whose window is half used, and closes the
+// window of those with too large a stream backlog (RT F63). It also returns credit to other routers. It then empties the list and
+// runs the batch.
+func (c *connReader) renewWindows() {
+	for i, in := range c.b.links {
+		s := in.sess
+		switch held := s.streams.backlog.Load(); {
+		case s.streams.closed.Load():
+			c.enforceClosedWindow(s, held)
+		case held > 0 && held > s.backlogLimit():
+			c.lock()
+			s.streams.closed.Store(true)
+			s.s.Hold = true
+			s.s.HoldWindow = uint32(min(max(windowBytes/max(s.frameSize, 1), minWindowFrames), maxWindowFrames))
+			s.s.FlowDue()
+			c.unlock()
+			c.b.scheduleFlush(c.Conn)
+			if s.streams.backlog.Load() <= s.backlogLimit()/2 { // the backlog shrank meanwhile, and no other goroutine will reopen the window
+				c.b.resumeSession(s)
+			}
+		case s.s.WindowLow():
+			c.lock()
+			if !c.fixedWindow && !s.unlimitedWindow {
+				s.s.WindowTarget = uint32(max(windowBytes/max(s.frameSize, 1), minWindowFrames))
+			}
+			s.s.FlowDue()
+			c.unlock()
+			c.b.scheduleFlush(c.Conn)
+		}
+		if in.owedCredit > 0 {
+			c.replenishRouterCredit(in)
+		}
+		in.listed = false
+		c.b.links[i] = nil
+	}
+	c.b.links = c.b.links[:0]
+	c.runBatch()
+}
+
+// liftWindow gives an unlimited window to a session that carries a long message.
+//
+// A window of a few megabytes keeps in-flight data in the CPU caches: 1 MB messages cost a third more without it. But Proton
+// clients move the whole unsent rest of a message each time the window opens. So the first window fits most messages, though no
+// more, because a burst has to be buffered. A session that has sent a long message is no longer limited.
+func (c *connReader) liftWindow(s *session) {
+	s.unlimitedWindow = true
+	if c.fixedWindow {
+		return
+	}
+	c.lock()
+	s.s.WindowTarget = amqp.UnlimitedWindow
+	s.s.FlowDue()
+	c.unlock()
+	c.b.scheduleFlush(c.Conn)
+}
+
+// enforceClosedWindow handles transfers on a session whose window is closed. They were either in flight already or come from a peer
+// that ignores the window. The session is ended if held, its stream backlog in bytes, is excessive and memory is exhausted.
+// Otherwise a peer that has passed the window gets another flow.
+func (c *connReader) enforceClosedWindow(s *session, held int64) {
+	c.lock()
+	if held > maxStreamBacklog && c.r.budget.Full() && !s.s.Ended() {
+		c.r.logf("ROUTER_CORE", Warning, "[C%d] Session ended: memory is exhausted and %d bytes from the session are waiting for slow receivers", c.o.ID, held)
+		frameHandler{c.Conn}.endSession(s.s, errClosedWindow)
+	} else if s.s.HoldPassed() {
+		s.s.FlowDue()
+		c.b.scheduleFlush(c.Conn)
+	}
+	c.unlock()
+}
+
+// errClosedWindow ends a session whose peer kept sending after its window was closed.
+var errClosedWindow = &amqp.Error{Condition: amqp.ErrCondWindowViolation,
+	Description: "the peer kept sending after the session window was closed, and the router has no memory for the data"}
