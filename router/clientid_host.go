@@ -216,13 +216,6 @@ func (x *idUplink) Attached(a *amqp.Attach) {
 	}
 }
 
-// showAsUp makes management show the link of a granted claim as up, and not as blocked for its lack of credit.
-func (l *Link) showAsUp() {
-	l.conn.lock()
-	defer l.conn.unlock()
-	l.up, l.noCreditSince = !l.closed, 0
-}
-
 // Detached implements LinkOwner.
 func (x *idUplink) Detached(_ bool, err *amqp.Error) { x.answer(cmp.Or(err, errLinkLost)) }
 

@@ -2,7 +2,6 @@ package router
 
 import (
 	"qdrouter/amqp"
-	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/catalog"
 )
@@ -17,55 +16,6 @@ var directoryCapability = amqp.Raw(amqp.AppendSymbol(nil, capDirectory))
 
 // directoryOpcode marks a request on the lookup link that carries records.
 const directoryOpcode = 2
-
-// offerDirectory marks all directory records as pending for an edge router that has asked for them, and so subscribes it to
-// changes. It sends nothing itself.
-func (srv *edgeServer) offerDirectory(c *Conn) {
-	c.reportedToEdge.records = srv.r.catalog.RecordsFor(catalogConn{c})
-	srv.r.lists.begin(c, directory.Edge)
-}
-
-// reportRecord schedules a record to be sent to the edge routers of this interior router.
-func (srv *edgeServer) reportRecord(rec queuelink.Record) {
-	if srv.r.edge != nil {
-		return
-	}
-	for c := range srv.r.open.routers {
-		if t := &c.reportedToEdge; t.records != nil && catalog.NeedsRecord(catalogConn{c}, rec) {
-			t.records[rec] = struct{}{}
-			if len(t.records) == 1 {
-				srv.r.postCall(func(*core) { srv.sendTrackingUpdates(t) })
-			}
-		}
-	}
-}
-
-// sendRecords sends an edge router its pending records, in at most free messages, and returns how many more messages may be
-// sent.
-func (srv *edgeServer) sendRecords(t *edgeTracker, free int, b *batch) int {
-	for ; free > 0 && len(t.records) > 0; free-- {
-		body := srv.r.catalog.UpdateForEdge(catalogConn{t.out.conn}, t.records)
-		b.sendOwn(t.out, (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil))
-		if len(t.records) == 0 {
-			t.records = catalog.Pending{} // a map keeps the space of its largest size
-		}
-	}
-	return free
-}
-
-// receiveRecords handles a request on the lookup link if it carries an edge router's records, and reports whether it did.
-func (srv *edgeServer) receiveRecords(q *Request) bool {
-	m, err := amqp.DecodeMessage(q.Message)
-	if err != nil || m.Properties == nil || intProperty(m, "opcode") != directoryOpcode {
-		return false
-	}
-	if c := srv.r.open.all[q.Connection]; c != nil {
-		srv.r.catalog.ApplyEdgeUpdate(m.Body, catalogConn{c})
-	}
-	reply := lookupRequest{replyTo: m.Properties.ReplyTo.V, id: m.Properties.CorrelationID}
-	srv.r.answer(q, reply.replyTo, reply.encodeReply(true, true))
-	return true
-}
 
 // edgeDirectory is an edge router's state for reporting its records on its active connection.
 type edgeDirectory struct {

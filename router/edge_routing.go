@@ -1,12 +1,16 @@
 package router
 
 import (
+	"iter"
+	"slices"
+	"strings"
 	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/edgeproto"
+	"qdrouter/router/internal/gate"
 )
 
 // edgeRouting adds the link routes that an edge router has learned to its own (EDGE 2.12).
@@ -107,4 +111,238 @@ func (e *edge) learnRoutes(report routeReport) {
 		e.expireStaleRoutes()
 	}
 	e.reviewClients(first || returned)
+}
+
+// A link of a local client may match a link route elsewhere in the network. If the learned routes do not decide that, the edge
+// router asks the interior router before it answers the attach (IR 6.6).
+
+// Timeouts for address lookups and for link route management requests. A lookup also gets a multiple of the round-trip time.
+const (
+	lookupTimeout       = 3 * time.Second
+	routeRequestTimeout = 10 * time.Second
+)
+
+// A pendingAttach is a client's link that waits for the interior router to say whether it is link-routed. Frames that the client
+// sends in the meantime are kept (EDGE 2.2).
+type pendingAttach struct {
+	r         *core
+	l         *link
+	attach    *amqp.Attach
+	permit    gate.Permit
+	question  edgeproto.Question
+	cancelled bool
+}
+
+// lookupUplink returns the connection on which the interior router is asked about the links of c, or nil if it is not asked (EDGE
+// 2.1).
+func (e *edge) lookupUplink(c *Conn) *Conn {
+	if e == nil || c.o.Role == RoleEdge || !e.lookups.ready() {
+		return nil
+	}
+	return e.active()
+}
+
+// startLookup asks the interior router whether a link to address is link-routed. The attach is answered when the reply arrives.
+func (e *edge) startLookup(l *link, a *amqp.Attach, p gate.Permit, address string) {
+	x := &pendingAttach{r: e.r, l: l, attach: a.Clone(), permit: p, question: edgeproto.Question{Address: address, Sends: l.in != nil}}
+	l.own = &Link{r: e.r, owner: x, link: l}
+	e.lookups.call(e.newLookup(x.question, e.lookupPatience(), x.resume))
+}
+
+func (e *edge) lookupPatience() time.Duration { return max(lookupTimeout, e.lookups.stallTimeout) }
+
+// newLookup returns the request that asks q. Its answer is remembered.
+func (e *edge) newLookup(q edgeproto.Question, timeout time.Duration, onReply func(*amqp.Message)) *rpcCall {
+	return &rpcCall{timeout: timeout, encode: func(replyTo, id string) []byte {
+		request := lookupRequest{replyTo: replyTo, id: id, address: q.Address, sends: q.Sends}
+		return request.encode()
+	}, onReply: func(m *amqp.Message) {
+		if m != nil {
+			known, _ := decodeLookupReply(m)
+			if e.learned.Answered(q, known); known {
+				e.r.linkRoutes.noteDestination()
+			}
+		}
+		onReply(m)
+	}}
+}
+
+// resume continues the attach with m, the reply to the lookup. It refuses the link if a link route matches but has no destination.
+// If m is nil, the link is handled as if there were no uplink.
+func (x *pendingAttach) resume(m *amqp.Message) {
+	if x.cancelled {
+		return
+	}
+	known, served := false, false
+	if m != nil {
+		known, served = decodeLookupReply(m)
+	}
+	r, l := x.r, x.l
+	l.own = nil
+	said := SaidPlain
+	if served {
+		said = SaidRouted
+	}
+	switch {
+	case (m == nil || r.edge.learned.Doubts(x.question)) && r.edge.refusesUnanswered(r.edge.judge(x.question), x.attach):
+		r.refuseAttach(l, x.attach, errRouteCutOff, "")
+	case known && !served:
+		r.refuseAttach(l, x.attach, errNoRoute, "")
+	case !r.routed.attach(l, x.attach, x.permit, said):
+		if m != nil {
+			r.edge.answeredPlain = x.question
+		}
+		r.attachEndpoint(l, x.attach, x.permit)
+		r.edge.answeredPlain = edgeproto.Question{}
+	}
+	r.scheduleFlush(l.conn)
+}
+
+// Attached implements LinkOwner.
+func (x *pendingAttach) Attached(*amqp.Attach) {}
+
+// Detached implements LinkOwner. The client has given up, and its attach must be answered before its detach.
+func (x *pendingAttach) Detached(bool, *amqp.Error) {
+	x.cancelled = true
+	s := x.l.conn.lock()
+	if !s.dead && !x.l.l.Session.Ended() {
+		x.r.sendRefusal(s, x.l, x.attach, nil)
+	}
+	s.unlock()
+	x.r.scheduleFlush(x.l.conn)
+}
+
+// Lost implements LinkOwner.
+func (x *pendingAttach) Lost(bool) { x.cancelled = true }
+
+// Local clients do not wait for an interior router that is absent or silent, so their links may be bound to an address that is
+// link-routed. They get a proxy link only once the address is confirmed as plain, and are detached otherwise (EDGE 2.13). The interior
+// router would link-route the proxy link, without the clients' selectors and subscriptions.
+
+// An addressSide stands for the clients that send to an address, or for those that receive from it.
+type addressSide struct {
+	a     *addressEntry
+	sends bool
+}
+
+func (s addressSide) question() edgeproto.Question {
+	return edgeproto.Question{Address: s.a.key.Text(), Sends: s.sends}
+}
+
+func (s addressSide) confirmed() *bool {
+	if s.sends {
+		return &s.a.tracking.sendersConfirmed
+	}
+	return &s.a.tracking.receiversConfirmed
+}
+
+// clients yields the links of the side that a link route could have taken.
+func (s addressSide) clients() iter.Seq[*link] {
+	return func(yield func(*link) bool) {
+		visit := func(l *link) bool { return l.own != nil || !l.conn.servesClients() || yield(l) }
+		if !s.sends {
+			for i := range s.a.outs.len() {
+				if !visit(&s.a.outs.at(i).link) {
+					return
+				}
+			}
+			return
+		}
+		for in := range s.a.ins {
+			if !visit(&in.link) {
+				return
+			}
+		}
+	}
+}
+
+// needsConfirmation reports whether s has clients, and an address that the interior router decides about.
+func (e *edge) needsConfirmation(s addressSide) bool {
+	text := s.a.key.Text()
+	if e.r.routed.routing == nil || strings.HasPrefix(text, "_") || strings.HasPrefix(text, address.Temporary) || e.r.catalog.Lookup(text) != nil {
+		return false
+	}
+	for range s.clients() {
+		return true
+	}
+	return false
+}
+
+// confirmTimeout is when a lookup for attached clients is repeated. It is long, because a late answer is still needed.
+const confirmTimeout = time.Minute
+
+// confirm reports whether s may have a proxy link. If not, a check is in progress, which ends by reconciling the address.
+func (e *edge) confirm(s addressSide) bool {
+	if *s.confirmed() || !e.needsConfirmation(s) {
+		return true
+	}
+	if _, busy := e.checks[s]; busy {
+		return false
+	}
+	q := s.question()
+	switch {
+	case q == e.answeredPlain || e.judge(q) == edgeproto.Plain:
+		*s.confirmed() = true
+		return true
+	case e.lookups.refused:
+		return true
+	}
+	e.checks[s] = e.newLookup(q, confirmTimeout, func(m *amqp.Message) {
+		if m != nil {
+			if known, _ := decodeLookupReply(m); known {
+				e.detachMisrouted(s)
+				return
+			}
+			*s.confirmed() = true
+		}
+		e.endCheck(s)
+	})
+	e.lookups.call(e.checks[s])
+	return false
+}
+
+// endCheck has the address reconciled in a later turn, because the uplink may be in the middle of a failover.
+func (e *edge) endCheck(s addressSide) {
+	delete(e.checks, s)
+	e.r.postCall(func(r *core) { r.updateEdgeProxies(s.a) })
+}
+
+// reviewClients applies newly learned routes to the attached clients. A proxy link that the interior router had attached before it
+// reported a route is an ordinary link, and RT L37 applies to it. all overrides that, for a route that has returned with its
+// broker, and for the first report on an uplink, which says nothing about that order.
+func (e *edge) reviewClients(all bool) {
+	for s, lookup := range e.checks {
+		if lookup != nil && e.judge(s.question()) == edgeproto.Plain {
+			lookup.finish(nil)
+		}
+	}
+	for a, p := range e.proxies {
+		for _, l := range [...]*proxyLink{&p.receiver, &p.sender} {
+			s := addressSide{a, l == &p.sender}
+			if _, busy := e.checks[s]; !busy && (all || !l.Present()) && e.judge(s.question()) == edgeproto.Routed {
+				e.detachMisrouted(s)
+			}
+		}
+	}
+}
+
+// detachMisrouted detaches the clients of s, whose address is link-routed.
+func (e *edge) detachMisrouted(s addressSide) {
+	var links []*link
+	if e.needsConfirmation(s) {
+		links = slices.Collect(s.clients())
+	}
+	*s.confirmed(), e.checks[s] = false, nil
+	e.detachInTurns(s, links)
+}
+
+func (e *edge) detachInTurns(s addressSide, links []*link) {
+	for i, l := range links {
+		if i == linksPerTurn {
+			e.r.postCall(func(*core) { e.detachInTurns(s, links[i:]) })
+			return
+		}
+		e.r.routed.tellToReattach(l, func() bool { return !l.removed && !l.l.Session.Ended() })
+	}
+	e.endCheck(s)
 }

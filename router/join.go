@@ -7,7 +7,10 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
+	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/gate"
 )
 
 // A router that has just started knows only the queues and topics in its state file. It would treat newer ones as ordinary addresses, and
@@ -189,28 +192,6 @@ func (j *joinState) updateEagerness() {
 	}
 }
 
-// hasExpectedDirectory reports whether the directory is as complete as that of the older neighbours. A neighbour's count may include names
-// that this router's brokers had before the restart, and may not have any more. A router with a broker therefore settles for the
-// addresses of the routers that it can reach, unless it is configured to wait.
-func (j *joinState) hasExpectedDirectory() bool {
-	d := j.r.catalog
-	return (d.Size() >= j.expected || (j.hasBroker && !j.required)) && j.hasHeardFromAll()
-}
-
-// hasHeardFromAll reports whether the addresses of all reachable routers have arrived. For an edge router, they come from its
-// interior router.
-func (j *joinState) hasHeardFromAll() bool {
-	if j.r.edge != nil {
-		return j.r.edge.directory != nil && j.r.edge.directory.received
-	}
-	for c := range j.r.open.routers {
-		if c.o.Role == RoleInterRouter && (c.neighbour == nil || c.neighbour.id.Load() == nil) {
-			return false
-		}
-	}
-	return j.r.linkState == nil || j.r.linkState.Synchronized()
-}
-
 // abandon ends the period of waiting, and warns if clients were still waiting after limit.
 func (j *joinState) abandon(limit time.Duration) {
 	missing := ""
@@ -242,3 +223,64 @@ func (j *joinState) setGate(wait bool) {
 		close(*gate)
 	}
 }
+
+// A router without a state file cannot know whether its network has topics, as at its first start after an upgrade. It must not delay all
+// clients for that, because the network may have no broker. It delays only the receivers that look like subscribers, which would
+// otherwise take a topic's messages as the consumers of an ordinary address (QUEUE 2.11).
+
+// ExpectNeighbours tells the router that it has a listener for other routers. It must follow [Router.StartJoin].
+func (r *Router) ExpectNeighbours() {
+	r.callCore(func(r *core) {
+		j := &r.join
+		j.holdsSubscribers, j.held = !j.hasFile, map[*queueBinding]struct{}{}
+		r.after(timing.RedialLimit, func() {
+			if !j.upgraded {
+				r.join.stopHoldingSubscribers()
+			}
+		})
+		r.after(timing.JoinLimit, r.join.stopHoldingSubscribers)
+	})
+}
+
+// holdSubscriber leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.
+func (j *joinState) holdSubscriber(l *link, a *amqp.Attach, p gate.Permit) bool {
+	if !j.holdsSubscribers || !queuelink.SuggestsTopic(a.Source) || j.r.configFor(p.Name().String()) != nil || j.r.opts.DefaultDistribution != Balanced {
+		return false
+	}
+	b := j.r.newClientBinding(bindstate.Receiver, l, a, p)
+	b.hold(p)
+	j.held[b] = struct{}{}
+	return true
+}
+
+// isHolding reports whether a subscriber of a name is held.
+func (j *joinState) isHolding(name string) bool {
+	for b := range j.r.queueBindings.byName[name] {
+		if b.State == bindstate.Held {
+			return true
+		}
+	}
+	return false
+}
+
+func (j *joinState) stopHoldingSubscribers() {
+	j.holdsSubscribers = false
+	j.releaseSubscribers()
+}
+
+// releaseSubscribers handles the attaches that need not be held any longer.
+func (j *joinState) releaseSubscribers() {
+	for b := range j.held {
+		if j.holdsSubscribers && j.r.catalog.Lookup(b.name) == nil {
+			continue
+		}
+		delete(j.held, b)
+		b.attachAgain()
+	}
+}
+
+// noteStateFile records whether the router has loaded a state file.
+func (j *joinState) noteStateFile(loaded bool) { j.hasFile = loaded }
+
+// forget drops a binding that has closed.
+func (j *joinState) forget(b *queueBinding) { delete(j.held, b) }

@@ -2,6 +2,7 @@ package router
 
 import (
 	"errors"
+	"slices"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -231,4 +232,131 @@ func (l *link) sessionEnded() bool {
 func attachedEvent(own *Link, a *amqp.Attach) event {
 	a = a.Clone()
 	return event{kind: eventCall, call: func(*core) { own.notifyOwner(func(o LinkOwner) { o.Attached(a) }) }}
+}
+
+// A SessionClass selects the session for a link that the router attaches. Each class has one session on a connection. It is begun
+// with the first link, and again if the peer ends it (RT E12, L35). A class gets further sessions when the peer's handle-max is
+// reached. A link of LoneSession has a session to itself. For routed links, see routedSession.
+type SessionClass uint8
+
+// The session classes.
+const (
+	ClientSession SessionClass = iota // autolinks and an edge router's proxy links
+	RoutedSession                     // routed links (RT L7)
+	CoreSession                       // an edge router's tracking, lookup, management and heartbeat links (IR 6.2)
+	sessionClasses
+
+	// LoneSession is for a link whose attach may cause the peer to end the whole session.
+	LoneSession SessionClass = 255
+)
+
+// hasOwnLink reports whether one of the router's own sessions has a link with this name and role, including one that is still
+// detaching.
+func (c *lockedConn) hasOwnLink(name string, role amqp.Role) bool {
+	has := func(s *session) bool { return !s.s.Ended() && s.s.HasLink(name, role) }
+	for _, list := range c.ownSessions {
+		if slices.ContainsFunc(list, has) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(c.dedicatedSessions, has)
+}
+
+// classSession returns a session of the class that has a free handle, and begins one if necessary. If lone sessions have used up
+// the peer's channels, it returns one of those. It fails if none of them has a free handle either.
+func (c *lockedConn) classSession(class SessionClass) (*session, error) {
+	if class == LoneSession {
+		return c.loneSession()
+	}
+	c.ownSessions[class] = slices.DeleteFunc(c.ownSessions[class], func(s *session) bool { return s.s.Ended() })
+	for _, s := range c.ownSessions[class] {
+		if s.s.Room() {
+			return s, nil
+		}
+	}
+	sess, err := c.beginSession()
+	if err == nil {
+		c.ownSessions[class] = append(c.ownSessions[class], sess)
+		return sess, nil
+	}
+	for _, s := range c.dedicatedSessions {
+		if !s.s.Ended() && s.s.Room() {
+			return s, nil
+		}
+	}
+	return nil, err
+}
+
+// loneSession returns a session without links: an earlier lone session whose link has ended, or a new one. If the only free
+// channels are those reserved for the session classes, it returns the shared client session.
+func (c *lockedConn) loneSession() (*session, error) {
+	c.dedicatedSessions = slices.DeleteFunc(c.dedicatedSessions, func(s *session) bool { return s.s.Ended() })
+	for _, s := range c.dedicatedSessions {
+		used := false
+		s.s.Links(func(*amqp.Link) { used = true })
+		if !used {
+			return s, nil
+		}
+	}
+	kept := 0
+	for class, list := range c.ownSessions {
+		if SessionClass(class) == CoreSession && c.o.Role != RoleEdge {
+			continue
+		}
+		if !slices.ContainsFunc(list, func(s *session) bool { return !s.s.Ended() }) {
+			kept++
+		}
+	}
+	if c.eng.FreeChannels() <= kept {
+		return c.classSession(ClientSession)
+	}
+	sess, err := c.beginSession()
+	if err != nil {
+		return nil, err
+	}
+	c.dedicatedSessions = append(c.dedicatedSessions, sess)
+	return sess, nil
+}
+
+// beginSession begins a session for links that the router attaches.
+func (c *lockedConn) beginSession() (*session, error) {
+	s, err := c.eng.Begin()
+	if err != nil {
+		return nil, err
+	}
+	return c.newSession(s), nil
+}
+
+func (c *Conn) hasOwnReceiver(name string) bool {
+	defer c.unlock()
+	return c.lock().hasOwnLink(name, amqp.RoleReceiver)
+}
+
+// isRefusal reports whether the peer's attach lacks the terminus that was requested, which refuses the link (RT E18).
+func (l *Link) isRefusal(a *amqp.Attach) bool {
+	return (l.out != nil && a.Target == nil) || (l.in != nil && a.Source == nil)
+}
+
+// putInService marks the link as up and sends the transfers that are already queued.
+func (l *Link) putInService() {
+	b := l.r.newBatch()
+	c := l.conn
+	s := c.lock()
+	if l.in != nil {
+		l.in.up = !l.in.closed
+	} else if !l.out.closed {
+		l.out.up = true
+		s.ensureOutputBuffer()
+		s.sendQueued(l.out, b)
+	}
+	s.unlock()
+	b.finish()
+	l.r.scheduleFlush(c)
+}
+
+// showAsUp makes management show the link of a granted claim as up, and not as blocked for its lack of credit.
+func (l *Link) showAsUp() {
+	l.conn.lock()
+	defer l.conn.unlock()
+	l.up, l.noCreditSince = !l.closed, 0
 }

@@ -121,11 +121,6 @@ func (x *linkChain) findSubscription(to *Conn, onward *amqp.Attach, names []stri
 	p.start(x.r, to, x.farSession, amqp.Attach{Name: names[0], Role: amqp.RoleReceiver, Target: &amqp.Target{}})
 }
 
-func (c *Conn) hasOwnReceiver(name string) bool {
-	defer c.unlock()
-	return c.lock().hasOwnLink(name, amqp.RoleReceiver)
-}
-
 func selectorOf(s *amqp.Source) string {
 	_, text, _, _ := queuelink.TopicFilters(s.Filter)
 	return text

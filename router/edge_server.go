@@ -7,8 +7,10 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/catalog"
+	"qdrouter/router/internal/edgeproto"
 )
 
 // This file has the services that an interior router provides to its edge routers (IR 6). In other respects an edge router is
@@ -263,3 +265,145 @@ var rejectLookup = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp
 
 // isEdgeService reports whether an address belongs to a service that interior routers provide to edge routers.
 func isEdgeService(text string) bool { return strings.HasPrefix(text, queuelink.EdgeServicePrefix) }
+
+// offerDirectory marks all directory records as pending for an edge router that has asked for them, and so subscribes it to
+// changes. It sends nothing itself.
+func (srv *edgeServer) offerDirectory(c *Conn) {
+	c.reportedToEdge.records = srv.r.catalog.RecordsFor(catalogConn{c})
+	srv.r.lists.begin(c, directory.Edge)
+}
+
+// reportRecord schedules a record to be sent to the edge routers of this interior router.
+func (srv *edgeServer) reportRecord(rec queuelink.Record) {
+	if srv.r.edge != nil {
+		return
+	}
+	for c := range srv.r.open.routers {
+		if t := &c.reportedToEdge; t.records != nil && catalog.NeedsRecord(catalogConn{c}, rec) {
+			t.records[rec] = struct{}{}
+			if len(t.records) == 1 {
+				srv.r.postCall(func(*core) { srv.sendTrackingUpdates(t) })
+			}
+		}
+	}
+}
+
+// sendRecords sends an edge router its pending records, in at most free messages, and returns how many more messages may be
+// sent.
+func (srv *edgeServer) sendRecords(t *edgeTracker, free int, b *batch) int {
+	for ; free > 0 && len(t.records) > 0; free-- {
+		body := srv.r.catalog.UpdateForEdge(catalogConn{t.out.conn}, t.records)
+		b.sendOwn(t.out, (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil))
+		if len(t.records) == 0 {
+			t.records = catalog.Pending{} // a map keeps the space of its largest size
+		}
+	}
+	return free
+}
+
+// receiveRecords handles a request on the lookup link if it carries an edge router's records, and reports whether it did.
+func (srv *edgeServer) receiveRecords(q *Request) bool {
+	m, err := amqp.DecodeMessage(q.Message)
+	if err != nil || m.Properties == nil || intProperty(m, "opcode") != directoryOpcode {
+		return false
+	}
+	if c := srv.r.open.all[q.Connection]; c != nil {
+		srv.r.catalog.ApplyEdgeUpdate(m.Body, catalogConn{c})
+	}
+	reply := lookupRequest{replyTo: m.Properties.ReplyTo.V, id: m.Properties.CorrelationID}
+	srv.r.answer(q, reply.replyTo, reply.encodeReply(true, true))
+	return true
+}
+
+// An interior router reports the link routes that it knows to its edge routers, on their tracking links (EDGE 2.11).
+
+// Capabilities of the tracking link.
+const (
+	capLinkRoutes   amqp.Symbol = "qd.link-routes"           // the edge router asks for the link routes, or the interior router offers them
+	capSettlesFirst amqp.Symbol = "qd.settles-before-detach" // the edge router follows EDGE 3.10
+)
+
+// A routeFeed is the state of the reports to one edge router.
+type routeFeed struct {
+	pending  map[address.Key]struct{} // the routes whose state it has not been sent; nil if no report is due
+	complete bool                     // it may use every address, so no route is withheld
+}
+
+// acceptTracking subscribes the edge router at c to what the attach of its tracking link asks for. It returns the capabilities to offer.
+func (srv *edgeServer) acceptTracking(c *lockedConn, a *amqp.Attach) amqp.Raw {
+	c.edgeSettlesFirst = a.OfferedCapabilities.HasSymbol(capSettlesFirst)
+	srv.offerDirectory(c.Conn)
+	peer := c.remote.Load()
+	if !a.DesiredCapabilities.HasSymbol(capLinkRoutes) || peer.tenant != "" {
+		return directoryCapability
+	}
+	f := &routeFeed{pending: map[address.Key]struct{}{}, complete: c.principal().UsesAll()}
+	c.reportedToEdge.routes = f
+	for key := range srv.routeKeys {
+		if f.includes(c.Conn, key) {
+			f.pending[key] = struct{}{}
+		}
+	}
+	return trackingCapabilities
+}
+
+// includes reports whether the edge router at c may learn of a link route.
+func (f *routeFeed) includes(c *Conn, key address.Key) bool {
+	return f.complete || c.principal().MayLearnRoute(key)
+}
+
+// reportRoute schedules a report to the edge routers if the link route with the address a has appeared or disappeared.
+func (srv *edgeServer) reportRoute(a *addressEntry) {
+	_, existed := srv.routeKeys[a.key]
+	switch exists := a.refs > 0 || len(a.remotes) > 0; {
+	case srv.r.opts.Mode != Interior || exists == existed || queuelink.Reserved(a.key.Text()):
+		return
+	case exists:
+		srv.routeKeys[a.key] = struct{}{}
+	default:
+		delete(srv.routeKeys, a.key)
+	}
+	for c := range srv.r.open.routers {
+		t := &c.reportedToEdge
+		if t.routes == nil || !t.routes.includes(c, a.key) {
+			continue
+		}
+		if t.routes.pending == nil {
+			t.routes.pending = map[address.Key]struct{}{}
+			srv.r.postCall(func(*core) { srv.sendTrackingUpdates(t) })
+		}
+		t.routes.pending[a.key] = struct{}{}
+	}
+}
+
+// due reports whether a report waits to be sent. f may be nil.
+func (f *routeFeed) due() bool { return f != nil && f.pending != nil }
+
+// sendRoutes sends the pending routes in at most free messages, and returns how many more messages may be sent.
+func (srv *edgeServer) sendRoutes(t *edgeTracker, free int, b *batch) int {
+	for f := t.routes; free > 0 && f.due(); free-- {
+		report, size := routeReport{states: map[address.Key]edgeproto.RouteState{}, complete: f.complete}, 0
+		for key := range f.pending {
+			delete(f.pending, key)
+			report.states[key] = srv.routeState(key)
+			if size += len(key); size > catalog.UpdateSize {
+				break
+			}
+		}
+		if report.more = len(f.pending) > 0; !report.more {
+			f.pending = nil
+		}
+		b.sendOwn(t.out, report.encode())
+	}
+	return free
+}
+
+func (srv *edgeServer) routeState(key address.Key) edgeproto.RouteState {
+	if _, exists := srv.routeKeys[key]; !exists {
+		return edgeproto.RouteRemoved
+	}
+	if srv.r.catalog.IsTemplateRoute(key) {
+		return edgeproto.RouteOfTemplate
+	}
+	return edgeproto.RouteExists
+}

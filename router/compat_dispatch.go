@@ -8,7 +8,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// On a routed link, a router of 1.19 aborts if the answer to a drain crosses new credit, and forgets messages for which it once lacked
+// On a routed link, Qpid Dispatch 1.19 aborts if the answer to a drain crosses new credit, and forgets messages for which it once lacked
 // credit. So its credit only grows, and its neighbour answers a drain when the link has been quiet (IR 9.10).
 
 // A drain is answered after drainQuiet plus twice the round trip to the sender, which counts up to maxDrainTrip.
