@@ -93,7 +93,7 @@ func (l *inLink) dropIfRolledBack(k *core, n *node, id amqp.Serial, settled bool
 	return true
 }
 
-// addMessage checks a message against the limits, and keeps it for the commit. If own is set, it may keep and modify payload.
+// addMessage checks a message against the limits, and keeps it for the commit. If own is set, it may keep and modify encoded.
 func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own bool) *amqp.Error {
 	var m queue.Message
 	if err := payload.Parse(&m, encoded, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
