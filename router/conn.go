@@ -441,3 +441,6 @@ func keepVhostAtFailover(ours *amqp.ConnConfig, o *ConnOptions, policyVhost, hos
 	ours.Properties = amqp.AppendValue(nil, properties)
 	return true
 }
+
+// servesClients reports whether queues and transactions treat the peer as a client: it is neither a router nor an embedded broker.
+func (c *Conn) servesClients() bool { return !c.o.Role.OfRouters() && c.o.Broker == "" }

@@ -331,3 +331,18 @@ func (h coreHost) Noticef(format string, args ...any) {
 
 // linksPerTurn is how many links or addresses a long task handles before it yields the core. There may be a hundred thousand.
 const linksPerTurn = 200
+
+// withConnLocked calls f with a connection locked, then runs the work that f added to the batch, and posts its events.
+func (r *core) withConnLocked(c *Conn, f func(*lockedConn, *batch)) {
+	b := r.newBatch()
+	s := c.lock()
+	s.ensureOutputBuffer()
+	f(s, b)
+	s.unlock()
+	r.scheduleFlush(c)
+	for _, ev := range b.events {
+		r.postCall(func(r *core) { r.handleEvent(&ev) })
+	}
+	b.events = nil
+	b.finish()
+}

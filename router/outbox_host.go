@@ -172,7 +172,7 @@ func (x *brokerLink) takeBackUnsent() {
 	if len(unsent) == 0 {
 		return
 	}
-	if b.State == bindstate.Closed && b.mayFlush() && mayPass(x.failure) && b.r.budget.HalfOfReserveFree() {
+	if b.State == bindstate.Closed && b.mayFlush() && bindstate.MayPass(x.failure) && b.r.budget.HalfOfReserveFree() {
 		b = b.successor()
 		defer b.reconcile()
 	}
@@ -196,4 +196,18 @@ func (x *brokerLink) takeBackUnsent() {
 	if dropped > 0 {
 		b.noteFailure(MessagesDropped, dropped, notSent)
 	}
+}
+
+func (b *queueBinding) closeOutbox() {
+	defer b.client.conn.lock().unlock()
+	b.kept.Close()
+}
+
+// startFlushing reports whether a sender whose link has ended has left messages that can still be sent.
+func (b *queueBinding) startFlushing() bool {
+	if !b.mayFlush() || !b.usesBrokerLinks() {
+		return false
+	}
+	defer b.client.conn.lock().unlock()
+	return b.kept.Outlast()
 }

@@ -154,7 +154,7 @@ func (b *queueBinding) closeIfIdle(unused func(*anonymousRoute) bool) {
 	idle := unused(route) && b.kept.Len() == 0
 	b.client.conn.unlock()
 	for _, x := range b.links {
-		idle = idle && x.idle()
+		idle = idle && x.far().idle()
 	}
 	if idle {
 		b.close()

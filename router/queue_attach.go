@@ -129,13 +129,7 @@ func (b *queueBinding) attachReply(far *amqp.Attach) *amqp.Attach {
 
 // replyFits reports whether the client can take the reply to its pending attach, if there is one.
 func (b *queueBinding) replyFits() bool {
-	if b.pendingAttach == nil {
-		return true
-	}
-	reply := b.attachReply(nil)
-	s := b.client.conn.lock()
-	defer s.unlock()
-	return b.client.l.TakesAnswer(reply)
+	return b.pendingAttach == nil || b.near().takesAnswer(b.attachReply(nil))
 }
 
 // replyToAttach sends attachReply if an attach is pending, and fails the link if the reply is too large.
@@ -144,24 +138,10 @@ func (b *queueBinding) replyToAttach(far *amqp.Attach) {
 	if a == nil {
 		return
 	}
-	reply := b.attachReply(far)
-	fits := true
-	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {
-		if s.dead || l.l.Session.Ended() || l.closed {
-			return // the event for the link's end follows
-		}
-		if fits = l.l.TakesAnswer(reply); !fits {
-			return
-		}
-		b.pendingAttach = nil
-		l.l.Attach(reply)
-		s.recordTermini(l, a)
-		l.up = true
-		s.refreshDirect(l, work)
-	})
-	if !fits {
+	if sent, fits := b.near().answer(a, b.attachReply(far)); !fits {
 		b.fail(errReplyTooLarge)
-	} else if b.pendingAttach == nil {
+	} else if sent {
+		b.pendingAttach = nil
 		r.noteAttached(l, a)
 	}
 }

@@ -6,7 +6,6 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
-	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
 	"qdrouter/router/internal/gate"
@@ -31,12 +30,10 @@ type queueBinding struct {
 	permit        *gate.Permit // of that attach, in the state Held
 	requested     *amqp.Source // see queueSourceOptions; may be nil
 
-	links        []*brokerLink
-	retry        *Timer
-	backoff      time.Duration // the most recent retry delay
-	fed          bool          // its name has been that of a declared subscription
-	hadOutage    bool          // it has been without a host or a broker link
-	refusedSince time.Time     // since when every broker link ends as not found or taken over, without an outage; zero = not so
+	links    []*brokerLink
+	retry    *Timer
+	attempts bindstate.Attempts
+	fed      bool // its name has been that of a declared subscription
 
 	id           string // see queuelink.Binding
 	serial       uint64
@@ -65,9 +62,6 @@ type queueBinding struct {
 func (b *queueBinding) isClosed() bool {
 	return b.State == bindstate.Closed || b.State == bindstate.Leaving
 }
-
-// servesClients reports whether queues and transactions treat the peer as a client: it is neither a router nor an embedded broker.
-func (c *Conn) servesClients() bool { return !c.o.Role.OfRouters() && c.o.Broker == "" }
 
 // isQueueClient reports whether a link may be bound to a queue; it does not check that the queue exists. Links of routers and
 // embedded brokers may not, nor may anonymous and dynamic links. A client that asks for a waypoint phase or for the fallback acts
@@ -101,18 +95,10 @@ func (l *link) plainKind() bindstate.Kind {
 func (r *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p gate.Permit) *queueBinding {
 	b := r.newBinding(kind, l, p.Name())
 	l.binding, b.pendingAttach = b, a.Clone()
-	l.conn.lock()
-	l.l.KeepCopies(routedCopies) // for the broker link and the attach
-	l.conn.unlock()
-	if l.out != nil {
-		if a.Source != nil {
-			b.requested, b.attachedAt = queueSourceOptions(a.Source), time.Now().UnixNano()
-		}
-	} else if l.conn.remote.Load().tenant != "" { // RT E43
-		l.in.targetAddress = []byte(b.name)
-	} else {
-		l.in.targetAddress = []byte(a.Target.Address.V)
+	if l.out != nil && a.Source != nil {
+		b.requested, b.attachedAt = queueSourceOptions(a.Source), time.Now().UnixNano()
 	}
+	b.near().prepare(a, b.name)
 	return b
 }
 
@@ -145,32 +131,16 @@ func (b *queueBinding) fail(err *amqp.Error) {
 		b.withdrawSubscription(err)
 		return
 	}
-	if b.setRefusal(err); b.Kind == bindstate.Anonymous { // the next message tries again
+	b.setRefusal(err)
+	if b.Kind == bindstate.Anonymous { // the next message tries again
 		b.close()
 		return
 	}
 	r, l, a := b.r, b.client, b.pendingAttach
 	b.pendingAttach = nil
-	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {
-		switch {
-		case s.dead || l.l.Session.Ended():
-		case a != nil:
-			r.sendRefusal(s, l, a, err)
-		case l.in != nil:
-			l.l.TellAnswer = true // the reader then ends a message that is in progress
-			l.l.Detach(true, err)
-		default:
-			if d := l.direct; d != nil {
-				d.cause = clientrule.CutOff
-				if err.Condition == queuelink.AckTimeout {
-					d.cause, d.overdue = clientrule.TimedOut, l.out.first
-				}
-			}
-			s.closeOut(l.out, work)
-			l.l.Detach(true, err)
-		}
-	})
-	if r.endTurn(&l.turn); a != nil && b.Kind != bindstate.Relay {
+	b.near().fail(a, err)
+	r.endTurn(&l.turn)
+	if a != nil && b.Kind != bindstate.Relay {
 		r.noteRefused(l, a, err, "")
 	}
 	r.unbindLink(l, "Link detached", nil)
@@ -201,14 +171,10 @@ func (b *queueBinding) close() {
 		b.anonymous.closed.Store(true)
 		l.conn.anonymous.remove(b)
 	} else {
-		r.withConnLocked(l.conn, func(s *lockedConn, _ *batch) {
-			s.clearDirect(l)
-			if b.pendingAttach != nil && !s.dead && !l.l.Session.Ended() { // our detach must follow an attach
-				r.sendRefusal(s, l, b.pendingAttach, nil)
-			}
-		})
+		b.near().release(b.pendingAttach)
 	}
-	if b.pendingAttach = nil; stays {
+	b.pendingAttach = nil
+	if stays {
 		b.limitLeaving(true)
 		b.reconcile()
 	} else {
@@ -237,9 +203,7 @@ func (b *queueBinding) finishClose() {
 		b.stopSending()
 	}
 	if b.kept != nil {
-		b.client.conn.lock()
-		b.kept.Close()
-		b.client.conn.unlock()
+		b.closeOutbox()
 	}
 	removeFromSet(b.r.queueBindings.byName, b.name, b)
 	for _, t := range []*Timer{b.retry, b.recheck, b.departure} {
@@ -257,19 +221,4 @@ func (b *queueBinding) finishClose() {
 		b.releaseAllOutcomes()
 	}
 	b.releaseEntry()
-}
-
-// withConnLocked calls f with a connection locked, then runs the work that f added to the batch, and posts its events.
-func (r *core) withConnLocked(c *Conn, f func(*lockedConn, *batch)) {
-	b := r.newBatch()
-	s := c.lock()
-	s.ensureOutputBuffer()
-	f(s, b)
-	s.unlock()
-	r.scheduleFlush(c)
-	for _, ev := range b.events {
-		r.postCall(func(r *core) { r.handleEvent(&ev) })
-	}
-	b.events = nil
-	b.finish()
 }

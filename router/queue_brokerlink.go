@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
@@ -17,47 +17,11 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// A brokerLink is the link that a router attaches towards an embedded broker for one client link. Messages pass from in
-// to out; one of the two is the client's link.
+// A brokerLink is the link that a router attaches towards an embedded broker for one client link. The core owns its life cycle, which
+// is all but the brokerFlow.
 type brokerLink struct {
-	host  queuelink.Host
-	queue string
-	cost  int32         // of the route to the host
-	entry *addressEntry // counts the deliveries; nil for a relayed control link
-	in    *inLink
-	out   *outLink
+	brokerFlow
 
-	// Both ends count deliveries from zero. offer holds the count up to which out has credit, and the offerDrain flag.
-	offer   atomic.Uint64
-	paused  atomic.Bool // a consumer is offered no credit; see PauseQueues
-	arrived uint32      // deliveries that have reached out; guarded by out's connection
-	routed  uint32      // deliveries that in has routed here; guarded by in's connection
-
-	// For chooseLink, guarded by in's connection.
-	inBatch  int32 // deliveries that the current read or resend has routed here, which out.credit does not show yet
-	hadAmple bool  // out has had more than scarceCredit
-
-	carriesClaims bool // its attach has announced claims, of this router or of one whose link it relays
-
-	// Guarded by out's connection.
-	mostOffered uint32          // the highest count in offer so far
-	unsent      []unsentMessage // from the end of out until the core takes them
-
-	// The flow property qd.full, as the readers have last seen it.
-	full       atomic.Bool // from the broker
-	othersFull atomic.Bool // from the client's router, at a relay
-
-	// At the client's router, guarded by the client's connection.
-	feedsClient bool   // it leads to a consumer; set before any credit
-	numbered    uint64 // the number of a sender's latest message
-	consumerRecord
-
-	outClosed   atomic.Bool // of a client's sender: out has ended, which the core may not know yet
-	canResume   atomic.Bool // store has an id
-	hasReported atomic.Bool // a flow has had the property
-	hasSiblings atomic.Bool // the binding has or had other broker links, so the core needs each change of full
-
-	// Owned by the core.
 	binding *queueBinding
 	link    *Link
 	up      bool            // the broker has answered
@@ -69,7 +33,7 @@ type brokerLink struct {
 	spaceAt queuelink.Host  // another shard that has space for an anonymous sender's messages; "" = none
 	grace   *Timer          // runs while spaceAt is offline; see shardGrace
 
-	// Also owned by the core, for resumption.
+	// For resumption.
 	serial       uint64          // see queuelink.LinkID
 	store        queuelink.Store // the id is "" unless the link can be resumed; constant once the link is up
 	list         directory.ID    // of the host when the link came up
@@ -104,7 +68,7 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 		b.linkFailed(errNoRoute)
 		return
 	}
-	x := &brokerLink{host: host, queue: b.name, cost: cost, entry: b.entry, binding: b}
+	x := &brokerLink{brokerFlow: brokerFlow{host: host, queue: b.name, cost: cost, entry: b.entry}, binding: b}
 	x.creates = to.o.Broker != "" && catalog.IsTemporary(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
 	if b.Kind != bindstate.Relay {
 		b.nameInAttach(x, a)
@@ -118,21 +82,7 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	}
 	x.link, x.in, x.out = link, cmp.Or(b.client.in, link.in), cmp.Or(b.client.out, link.out)
 	b.links = append(b.links, x)
-	r.withConnLocked(to, func(c *lockedConn, _ *batch) {
-		link.brokerLink = x
-		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.Kind == bindstate.Relay, anonymous: b.Kind == bindstate.Anonymous}
-		if link.in != nil {
-			link.in.depth, link.in.rights, link.in.fromQueue, link.l.Revocable = amqp.DepthHeader, nil, true, true
-			link.in.keepsTags, link.in.prefersWhole = a.DesiredCapabilities.HasSymbol(queuelink.Resume), x.feedsClient
-			return
-		}
-		if b.kept != nil {
-			link.out.onLoss = returnOnLoss
-		}
-		if !link.out.closed {
-			c.joinBacklog(link.out, backlogOwner(a))
-		}
-	})
+	x.far().start(a)
 	b.publishLinks()
 }
 
@@ -144,17 +94,7 @@ func (b *queueBinding) publishLinks() {
 			usable = append(usable, x)
 		}
 	}
-	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
-		if b.kept != nil {
-			b.kept.HoldForRetired()
-		}
-		if b.Kind == bindstate.Anonymous {
-			b.anonymous.links = usable
-		} else if d := b.client.direct; d != nil {
-			d.links, d.attaching = usable, len(usable) < len(b.links)
-			s.refreshDirect(b.client, work)
-		}
-	})
+	b.near().useLinks(b.kept, b.anonymous, usable, len(usable) < len(b.links))
 	b.passFull()
 }
 
@@ -177,33 +117,28 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		b.fail(errTooManyOrphans)
 		return
 	}
-	x.up, b.backoff = true, 0
-	b.refusedSince = time.Time{}
-	b.setStolen(false)
+	if b.attempts.Stolen() {
+		b.near().setCause(clientrule.Failed)
+	}
+	b.attempts.Up()
+	x.up = true
 	x.store, x.list = queuelink.ParseStore(a.Properties), b.r.catalog.Lists().ListAt(x.host)
 	b.wasResumable, b.lapsed = x.store.ID != "", x.store.ID == ""
 	b.hadSeveral = b.hadSeveral || slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up && y != x })
 	x.canResume.Store(b.wasResumable)
 	if b.Kind == bindstate.Relay && x.store.ID != "" {
-		b.r.withConnLocked(x.out.conn, func(*lockedConn, *batch) {
-			if !x.out.closed {
-				x.out.onLoss = ignoreOnLoss
-			}
-		})
+		x.far().leaveLossToEnds()
 	}
 	if x.creates && b.isSender() {
 		x.inlet = b.r.openInlet(x)
 	}
-	b.r.withConnLocked(x.link.conn, func(s *lockedConn, work *batch) {
-		x.link.up = !x.link.closed
-		s.recordTermini(x.link.link, a)
-		s.refreshDirect(x.link.link, work)
-	})
+	x.far().open(a)
 	if x.retired {
 		b.r.resumeCommits(b.client.conn)
 		return
 	}
-	if x.answer = a; x.announced && x.store.ID != "" {
+	x.answer = a
+	if x.announced && x.store.ID != "" {
 		x.startClaims()
 	} else {
 		x.enterService()
@@ -254,7 +189,7 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 	x.detach()
 	switch {
 	case retired:
-	case x.leaving && !mayPass(err): // other shards may still need their claims
+	case x.leaving && !bindstate.MayPass(err): // other shards may still need their claims
 		b.visited = append(b.visited, x.host)
 		b.reconcile()
 	case b.isClosed():
@@ -283,11 +218,12 @@ func (x *brokerLink) stopNewDeliveries() {
 	b := x.binding
 	x.retired = true
 	b.links = slices.DeleteFunc(b.links, func(y *brokerLink) bool { return y == x })
-	if b.publishLinks(); x.up && !b.isClosed() && !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up }) {
+	b.publishLinks()
+	if x.up && !b.isClosed() && !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up }) {
 		b.noteAvailability(false)
 	}
 	if !b.isSender() {
-		b.r.withConnLocked(x.out.conn, func(_ *lockedConn, work *batch) { x.publishOffer(x.arrived, false, work) })
+		x.far().withdrawCredit()
 	}
 }
 
@@ -307,32 +243,15 @@ func (x *brokerLink) retire() {
 // doubles each time up to a second. A shard that has attached and has not reported a hard limit by then is taken to have none.
 func (x *brokerLink) detachWhenIdle(pause time.Duration) {
 	needsReports := func(y *brokerLink) bool {
-		return !y.ended && (!y.up || pause < time.Second || y.hasReported.Load()) && !y.idle()
+		return !y.ended && (!y.up || pause < time.Second || y.hasReported.Load()) && !y.far().idle()
 	}
 	switch {
 	case x.ended:
-	case x.idle() && !slices.ContainsFunc(x.binding.leftLinks, needsReports):
+	case x.far().idle() && !slices.ContainsFunc(x.binding.leftLinks, needsReports):
 		x.detach()
 	default:
 		x.binding.r.after(pause, func() { x.detachWhenIdle(timing.Backoff{Max: time.Second}.Next(pause)) })
 	}
-}
-
-// idle reports whether the link can be detached without losing a delivery or an outcome.
-func (x *brokerLink) idle() bool {
-	clientGone := x.binding.client.removed
-	if clientGone && !x.binding.isSender() {
-		return true
-	}
-	x.in.conn.lock()
-	routed, unsettled := x.routed, x.in.counts.Unsettled
-	x.in.conn.unlock()
-	x.out.conn.lock()
-	defer x.out.conn.unlock()
-	if !x.binding.isSender() {
-		return unsettled == 0
-	}
-	return x.arrived == routed && x.out.queue.n+len(x.unsent) == 0 && (clientGone || x.out.first == nil)
 }
 
 // detach sends the router's detach, closes the link's inlet and releases its session, unless it has ended already. Unless it reports
@@ -359,12 +278,7 @@ func (x *brokerLink) detach() {
 		delete(r.queueBindings.graces, x)
 	}
 	orderly := x.failure == nil && x.farewell == nil
-	l.conn.lock()
-	if l.peerDetached { // an answer needs no reason
-		x.farewell = nil
-	}
-	l.conn.unlock()
-	l.Detach(true, x.farewell)
+	x.far().sendDetach(x.farewell)
 	x.takeBackUnsent()
 	if !orderly || !x.awaitConfirmation() {
 		r.releaseSession(l.sess)

@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
 )
 
 // A claimLink brings a consumer's claims to the broker (QUEUE 9.4). It carries one message. The core owns it.
@@ -27,31 +28,8 @@ func (x *brokerLink) startClaims() {
 			k.lost = append(k.lost, lost)
 		}
 	}
-	var claims queuelink.Claims
-	r.withConnLocked(b.client.conn, func(_ *lockedConn, work *batch) {
-		for _, lost := range k.lost {
-			for group, arrived := range lost.groups {
-				x.noteGroup(group, arrived)
-			}
-			x.claimed = append(x.claimed, lost.claims...)
-		}
-		for group, arrived := range x.groups {
-			mark := queuelink.NewMark(0, arrived, 0)
-			mark.Group = group
-			claims = claims.Add(mark)
-		}
-		for _, c := range x.claimed {
-			mark := c.mark
-			if consumes(c.state) {
-				mark.Stamp |= queuelink.Consumed
-			} else if c.txn != nil {
-				mark.Stamp |= queuelink.Enlisted
-			}
-			claims = claims.Add(mark)
-		}
-		k.answered = len(x.claimed) == 0
-		x.publishOffer(uint32(len(x.claimed)), false, work)
-	})
+	claims, messages := b.near().collectClaims(x, k.lost)
+	k.answered = messages == 0
 	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: x.host, Claimant: b.id}.String())}
 	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target, Properties: queuelink.UserProperties(b.client.conn.quotaUser())}
 	k.call = brokerCall{settled: k.settled, failed: k.fail}
@@ -86,7 +64,7 @@ func (k *claimLink) close() {
 
 // fail replaces the consumer's link. Unless err may pass, the next one claims nothing.
 func (k *claimLink) fail(err *amqp.Error) {
-	if !mayPass(err) {
+	if !bindstate.MayPass(err) {
 		for _, lost := range k.lost {
 			lost.dropClaims(err.Description)
 		}
@@ -110,17 +88,7 @@ func (k *claimLink) complete() {
 		return
 	}
 	k.close()
-	missing := 0
-	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
-		for _, c := range x.claimed {
-			if c.answer == nil {
-				missing += s.dropClaim(x.out, c, work)
-			} else {
-				s.resumeClaim(x, c, work)
-			}
-		}
-		x.claimed, x.answered = nil, 0
-	})
+	missing := b.near().resumeClaims(x)
 	x.claiming = nil
 	for _, lost := range k.lost {
 		b.forgetLoss(lost)
@@ -129,71 +97,10 @@ func (k *claimLink) complete() {
 	x.enterService()
 }
 
-// resumeClaim replaces the delivery of a claim by the one that has granted it on x.
-func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
-	out, st, state := x.out, k.answer, k.state
-	k.binding.releaseOutcome(state)
-	var old *deliveryCopy
-	if !k.settled {
-		old = out.sess.out.Get(k.id)
-		state = old.state
-	}
-	if t := k.txn; t != nil && !c.addAwaitedWork(t.Transaction, x, b) && isTransactional(state) {
-		if !t.RollingBack() {
-			t.Excuse()
-		}
-		if state = nil; k.settled && t.Interrupted() {
-			state = st.suspectOutcome()
-		} else if k.settled {
-			state = stateModifiedFailed // as after a rollback
-		}
-	}
-	if k.settled {
-		x.noteOutcome(k.mark, state)
-		b.reportOutcome(st, state, true)
-		return
-	}
-	out.removeUnsettled(old)
-	st.state, st.terminal = state, old.terminal
-	out.addUnsettled(k.id, st)
-	out.putReceipt(st, k.mark)
-	out.sess.resume.reordered = true
-	if out.queue.n > 0 && out.queue.at(0).copy == old {
-		out.queue.at(0).copy = st
-	}
-	if state != nil {
-		b.reportOutcome(st, state, false)
-	}
-}
-
-// dropClaim orphans the delivery of a claim that will not be granted, and fails the transaction that has acknowledged it. The result is 1
-// if the broker has not had its outcome and the client has not returned it, and otherwise 0.
-func (c *lockedConn) dropClaim(out *outLink, k *claim, b *batch) int {
-	k.binding.releaseOutcome(k.state)
-	if t := k.txn; t != nil {
-		t.Excuse()
-		c.r.postCall(func(*core) { t.FailAwaited(queuelink.AbandonedReason) })
-	}
-	if !k.settled {
-		out.sess.resume.receipts.Take(k.id)
-		if st := out.sess.out.Get(k.id); st.terminal {
-			c.applySenderDisposition(&senderDisposition{copy: st, orphan: true}, b)
-		} else {
-			st.setOrphaned() // a client gives no outcome for a settled delivery, and reportProgress needs that
-		}
-	}
-	return oneIf(k.isOpen && (!k.settled || k.txn != nil || consumes(k.state)))
-}
-
 // dropClaims gives up the claims of the lost link x.
 func (x *brokerLink) dropClaims(why string) {
-	b, missing := x.binding, 0
-	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
-		for _, c := range x.claims {
-			missing += s.dropClaim(x.out, c, work)
-		}
-		x.claims = nil
-	})
+	b := x.binding
+	missing := b.near().dropClaims(x)
 	b.forgetLoss(x)
 	b.warnOfMissing(missing, why)
 }

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -46,6 +47,46 @@ type directEnd struct {
 	rationed    bool        // it has less, so no new offer may follow when it has used that
 }
 
+// A brokerFlow is the part of a brokerLink that readers use. Messages pass from in to out; one of the two is the client's link.
+type brokerFlow struct {
+	host  queuelink.Host
+	queue string
+	cost  int32         // of the route to the host
+	entry *addressEntry // counts the deliveries; nil for a relayed control link
+	in    *inLink
+	out   *outLink
+
+	// Both ends count deliveries from zero. offer holds the count up to which out has credit, and the offerDrain flag.
+	offer   atomic.Uint64
+	paused  atomic.Bool // a consumer is offered no credit; see PauseQueues
+	arrived uint32      // deliveries that have reached out; guarded by out's connection
+	routed  uint32      // deliveries that in has routed here; guarded by in's connection
+
+	// For chooseLink, guarded by in's connection.
+	inBatch  int32 // deliveries that the current read or resend has routed here, which out.credit does not show yet
+	hadAmple bool  // out has had more than scarceCredit
+
+	carriesClaims bool // its attach has announced claims, of this router or of one whose link it relays
+
+	// Guarded by out's connection.
+	mostOffered uint32          // the highest count in offer so far
+	unsent      []unsentMessage // from the end of out until the core takes them
+
+	// The flow property qd.full, as the readers have last seen it.
+	full       atomic.Bool // from the broker
+	othersFull atomic.Bool // from the client's router, at a relay
+
+	// At the client's router, guarded by the client's connection.
+	feedsClient bool   // it leads to a consumer; set before any credit
+	numbered    uint64 // the number of a sender's latest message
+	consumerRecord
+
+	outClosed   atomic.Bool // of a client's sender: out has ended, which the core may not know yet
+	canResume   atomic.Bool // store has an id
+	hasReported atomic.Bool // a flow has had the property
+	hasSiblings atomic.Bool // the binding has or had other broker links, so the core needs each change of full
+}
+
 const (
 	offerDrain = 1 << 32
 	maxOffer   = 1 << 30
@@ -58,7 +99,7 @@ const (
 )
 
 // publishOffer sets the limit and the drain flag, and notifies the incoming link if they changed.
-func (x *brokerLink) publishOffer(limit uint32, drain bool, b *batch) {
+func (x *brokerFlow) publishOffer(limit uint32, drain bool, b *batch) {
 	if amqp.Serial(x.mostOffered).Before(amqp.Serial(limit)) {
 		x.mostOffered = limit
 	}
@@ -72,7 +113,7 @@ func (x *brokerLink) publishOffer(limit uint32, drain bool, b *batch) {
 }
 
 // availableCredit returns the offered credit that the incoming link has not used yet.
-func (x *brokerLink) availableCredit() uint32 {
+func (x *brokerFlow) availableCredit() uint32 {
 	return uint32(max(int32(uint32(x.offer.Load())-x.routed), 0))
 }
 
@@ -338,7 +379,7 @@ func (m *message) strippedParts(b *batch) [3][]byte {
 }
 
 // countDelivery counts a message for the address of the link's queue: as ingress at its sender's router, and as egress at its consumer's.
-func (x *brokerLink) countDelivery(b *batch) {
+func (x *brokerFlow) countDelivery(b *batch) {
 	if x.entry == nil {
 		return
 	}

@@ -105,23 +105,3 @@ func (x *brokerLink) setSpaceAt(host queuelink.Host) {
 		x.grace = nil
 	}
 }
-
-// queuesPresettled reports whether a presettled message waits in the link's queue.
-func (out *outLink) queuesPresettled() bool {
-	s := out.conn.lock()
-	defer s.unlock()
-	for it := range out.queue.all() {
-		if it.settled {
-			return true
-		}
-	}
-	return false
-}
-
-func (r *core) setFull(l *link, full bool) {
-	r.withConnLocked(l.conn, func(s *lockedConn, _ *batch) {
-		if !s.dead && !l.closed {
-			queuelink.SetFull(l.l, full)
-		}
-	})
-}

@@ -42,15 +42,6 @@ func (b *queueBinding) mayFlush() bool {
 	return b.kept != nil && b.Kind != bindstate.Creator && b.client.removed && !b.r.stopping.Load()
 }
 
-// startFlushing reports whether a sender whose link has ended has left messages that can still be sent.
-func (b *queueBinding) startFlushing() bool {
-	if !b.mayFlush() || !b.usesBrokerLinks() {
-		return false
-	}
-	defer b.client.conn.lock().unlock()
-	return b.kept.Outlast()
-}
-
 // continueFlushing keeps a broker link to each online host. resend ends the binding after the last message.
 func (b *queueBinding) continueFlushing() {
 	d := b.r.catalog
@@ -64,7 +55,8 @@ func (b *queueBinding) continueFlushing() {
 		b.Topic, b.Template, hosts = q.IsTopic(), q.Template, d.OnlineHosts(q, b.name, true)
 		b.useShards(q)
 	}
-	if b.endLinksExcept(hosts); b.flushing {
+	b.endLinksExcept(hosts)
+	if b.flushing {
 		b.attachTo(hosts)
 		b.resend()
 	}
@@ -121,7 +113,7 @@ func (x *brokerLink) awaitConfirmation() bool {
 	}
 	k := &closingLink{x: x}
 	if b.Kind != bindstate.Relay {
-		b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) { s.cutOff(x, work) })
+		b.near().cutOff(x)
 		switch {
 		case b.State == bindstate.Closed, !b.isClosed() && len(x.claims) == 0:
 			return false
@@ -150,7 +142,7 @@ func (k *closingLink) end(err *amqp.Error) {
 	x, b := k.x, k.x.binding
 	k.call.Close()
 	if b.Kind == bindstate.Relay {
-		b.r.withConnLocked(b.client.conn, func(*lockedConn, *batch) { b.client.l.Detach(true, err) })
+		b.near().answerDetach(err)
 		return
 	}
 	isThis := func(other *closingLink) bool { return other == k }

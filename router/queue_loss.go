@@ -73,7 +73,7 @@ func (b *queueBinding) noteLoss(x *brokerLink) {
 		return
 	}
 	if !b.isSender() {
-		b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) { s.cutOff(x, work) })
+		b.near().cutOff(x)
 	}
 	if x.claiming == nil { // otherwise it has had nothing of its own
 		b.lost = append(b.lost, x)
@@ -131,11 +131,10 @@ func (r *core) checkPaths() {
 // timing.ConsumerGrace, so that the broker keeps its messages, groups and role for the successor.
 func (x *brokerLink) endRelay() {
 	r, near := x.binding.r, x.binding.client
-	s := near.conn.lock()
-	detached, err := near.peerDetached, near.peerError
-	edgeGone := near.conn.o.Role == RoleEdge && r.opts.Mode == Interior && (s.dead || s.peerStopped) && !s.leaving && !r.stopping.Load()
-	brokerStops := s.leaving && r.stopsBrokers && x.link.conn.o.Broker != ""
-	s.unlock()
+	end := x.binding.near().describeEnd()
+	detached, err := end.detached, end.err
+	edgeGone := near.conn.o.Role == RoleEdge && r.opts.Mode == Interior && end.peerGone && !r.stopping.Load()
+	brokerStops := end.leaving && r.stopsBrokers && x.link.conn.o.Broker != ""
 	switch {
 	case !x.mayResume() || (detached && !queuelink.IsLoss(err)):
 		x.retire()
@@ -166,7 +165,8 @@ func (x *brokerLink) checkGrace() {
 }
 
 func (x *brokerLink) endGrace() {
-	if x.farewell = errClientLost; x.binding.r.stopping.Load() { // it is this router that goes away
+	x.farewell = errClientLost
+	if x.binding.r.stopping.Load() { // it is this router that goes away
 		x.farewell = errPathLost
 	}
 	x.detach()

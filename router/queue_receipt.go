@@ -272,3 +272,105 @@ func (k *claim) awaitIn(t *transaction) {
 	k.txn = t
 	t.Await()
 }
+
+// resumeClaim replaces the delivery of a claim by the one that has granted it on x.
+func (c *lockedConn) resumeClaim(x *brokerLink, k *claim, b *batch) {
+	out, st, state := x.out, k.answer, k.state
+	k.binding.releaseOutcome(state)
+	var old *deliveryCopy
+	if !k.settled {
+		old = out.sess.out.Get(k.id)
+		state = old.state
+	}
+	if t := k.txn; t != nil && !c.addAwaitedWork(t.Transaction, x, b) && isTransactional(state) {
+		if !t.RollingBack() {
+			t.Excuse()
+		}
+		state = nil
+		if k.settled && t.Interrupted() {
+			state = st.suspectOutcome()
+		} else if k.settled {
+			state = stateModifiedFailed // as after a rollback
+		}
+	}
+	if k.settled {
+		x.noteOutcome(k.mark, state)
+		b.reportOutcome(st, state, true)
+		return
+	}
+	out.removeUnsettled(old)
+	st.state, st.terminal = state, old.terminal
+	out.addUnsettled(k.id, st)
+	out.putReceipt(st, k.mark)
+	out.sess.resume.reordered = true
+	if out.queue.n > 0 && out.queue.at(0).copy == old {
+		out.queue.at(0).copy = st
+	}
+	if state != nil {
+		b.reportOutcome(st, state, false)
+	}
+}
+
+// dropClaim orphans the delivery of a claim that will not be granted, and fails the transaction that has acknowledged it. The result is 1
+// if the broker has not had its outcome and the client has not returned it, and otherwise 0.
+func (c *lockedConn) dropClaim(out *outLink, k *claim, b *batch) int {
+	k.binding.releaseOutcome(k.state)
+	if t := k.txn; t != nil {
+		t.Excuse()
+		c.r.postCall(func(*core) { t.FailAwaited(queuelink.AbandonedReason) })
+	}
+	if !k.settled {
+		out.sess.resume.receipts.Take(k.id)
+		if st := out.sess.out.Get(k.id); st.terminal {
+			c.applySenderDisposition(&senderDisposition{copy: st, orphan: true}, b)
+		} else {
+			st.setOrphaned() // a client gives no outcome for a settled delivery, and reportProgress needs that
+		}
+	}
+	return oneIf(k.isOpen && (!k.settled || k.txn != nil || consumes(k.state)))
+}
+
+// maxShortOutcome is the size in bytes up to which a remembered outcome is not charged.
+const maxShortOutcome = queuelink.MaxShortState
+
+// outcomeMemory is what a consumer's long outcomes take of messageMemory while the router remembers them. The lock of the client's
+// connection guards it.
+type outcomeMemory struct {
+	charged int
+	closed  bool // nothing is charged any more
+}
+
+// keepOutcome returns the state to remember for an outcome, which must later be passed to releaseOutcome. Without memory, a long one is
+// shortened. The outcomes of idle consumers stay, so they must not bring the budget near the level at which senders are slowed down.
+func (b *queueBinding) keepOutcome(state amqp.Raw) amqp.Raw {
+	if len(state) <= maxShortOutcome {
+		return state
+	}
+	budget, n := &b.r.budget, int64(len(state))
+	if b.client.conn.account.Used.Load()+n > budget.Share() || budget.Used.Load()+n > budget.Limit.Load()/8 {
+		return queuelink.Shortened(state)
+	}
+	b.chargeOutcomes(len(state))
+	return state
+}
+
+func (b *queueBinding) releaseOutcome(state amqp.Raw) {
+	if len(state) > maxShortOutcome {
+		b.chargeOutcomes(-len(state))
+	}
+}
+
+func (b *queueBinding) chargeOutcomes(n int) {
+	if !b.outcomes.closed {
+		b.outcomes.charged += n
+		b.client.conn.account.Charge(n)
+	}
+}
+
+// releaseAllOutcomes ends the charges of a binding that has closed. It takes the lock.
+func (b *queueBinding) releaseAllOutcomes() {
+	b.client.conn.lock()
+	defer b.client.conn.unlock()
+	b.chargeOutcomes(-b.outcomes.charged)
+	b.outcomes.closed = true
+}

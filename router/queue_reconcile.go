@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/clientid"
 )
 
 // reconcile updates the binding to match the directory. Package bindstate decides how.
@@ -142,11 +144,12 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 		b.leaveWaypoint()
 	}
 	if len(hosts) == 0 {
-		b.refusedSince, b.hadOutage = time.Time{}, true
+		b.attempts.Outage()
 		b.noteAvailability(false)
 	}
 	b.setRefusal(nil)
-	if b.endLinksExcept(hosts); !b.isClosed() {
+	b.endLinksExcept(hosts)
+	if !b.isClosed() {
 		b.attachTo(hosts)
 	}
 	b.passFull() // the hosts can change while the links do not
@@ -170,7 +173,8 @@ func (b *queueBinding) endLinksExcept(hosts []queuelink.Host) {
 func (b *queueBinding) attachTo(hosts []queuelink.Host) {
 	if b.retry != nil && slices.ContainsFunc(hosts, func(h queuelink.Host) bool { return !slices.Contains(b.hosts, h) }) {
 		b.retry.Stop()
-		b.retry, b.backoff = nil, 0
+		b.retry = nil
+		b.attempts.NewHost()
 	}
 	b.hosts = hosts
 	for state := b.State; len(hosts) > 0; hosts = hosts[1:] {
@@ -183,4 +187,34 @@ func (b *queueBinding) attachTo(hosts []queuelink.Host) {
 
 func (b *queueBinding) hasLinkTo(host queuelink.Host) bool {
 	return slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == host })
+}
+
+// linkFailed handles the end of a broker link that the binding did not ask for.
+func (b *queueBinding) linkFailed(err *amqp.Error) {
+	end := bindstate.End{
+		Err: err, Now: time.Now(), Temporary: queuelink.IsTemporary(b.name), LocalCreator: b.hasLocalCreator(), CreatorDown: b.awaitsLocalCreator(),
+		Subscriber: b.isSubscriber(), Exclusive: b.subscribed && (b.requested == nil || !queuelink.IsShared(b.requested)),
+	}
+	if b.client.conn.remote.Load().instance != "" {
+		end.Contest = clientid.Recovery
+	}
+	reaction := b.attempts.Ended(b.Machine, end)
+	if queuelink.IsTakenOver(err) {
+		b.near().setCause(clientrule.CutOff)
+	}
+	switch reaction {
+	case bindstate.GiveUp:
+		b.setRefusal(err)
+		b.finishClose()
+	case bindstate.PassOn:
+		b.fail(err)
+	case bindstate.Retry:
+		if b.retry == nil {
+			b.retry = b.r.after(b.attempts.NextDelay(), func() {
+				b.retry = nil
+				b.reconcile()
+			})
+		}
+		b.replyIfUnavailable()
+	}
 }

@@ -1,8 +1,6 @@
 package router
 
 import (
-	"math"
-
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
@@ -25,13 +23,7 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queuelin
 	}
 	b.relaysCreator = l.in != nil && catalog.IsTemporary(to.Queue) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
 	if l.in != nil {
-		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
-		if to.Claimant != "" {                          // claims are no client's message; the broker's memory limits them
-			l.conn.lock()
-			l.in.sizeLimit = math.MaxInt
-			l.conn.unlock()
-		}
-		l.in.keepsTags = a.DesiredCapabilities.HasSymbol(queuelink.Resume)
+		b.near().prepareRelay(a, to)
 	} else {
 		b.requested = queueSourceOptions(b.pendingAttach.Source)
 	}

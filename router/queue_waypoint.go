@@ -59,7 +59,6 @@ func (b *queueBinding) releaseEntry() {
 
 // leaveWaypoint removes the link from the address table, so that its credit comes from broker links.
 func (b *queueBinding) leaveWaypoint() {
-	r, l := b.r, b.client
 	var a *addressEntry // the address that management shows for the link
 	if b.name != "" {
 		if held := b.holdEntry(); b.Kind != bindstate.Relay {
@@ -70,36 +69,11 @@ func (b *queueBinding) leaveWaypoint() {
 	if b.Kind == bindstate.Anonymous {
 		return
 	}
-	end := &directEnd{relay: b.Kind == bindstate.Relay, consumer: l.out != nil, entry: a, kept: b.kept}
+	end := &directEnd{relay: b.Kind == bindstate.Relay, consumer: !b.isSender(), entry: a, kept: b.kept}
 	if b.requested != nil {
 		end.defaultOutcome, end.browses = b.requested.DefaultOutcome, b.requested.DistributionMode == "copy" && !b.Topic
 	}
-	var was *addressEntry
-	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {
-		l.direct = end
-		if in := l.in; in != nil {
-			was = in.addr.Swap(a)
-			if !s.leaving {
-				in.withheld, in.l.Draining = false, false
-			}
-			in.pendingCredit, in.l.Revocable = 0, true
-			s.updateCredit(in)
-		} else {
-			was, l.out.addr, l.out.ignored = l.out.addr, a, nil
-		}
-	})
-	if a != nil && l.out != nil {
-		a.directConsumers.Add(1)
-	}
-	if !l.bound {
-		return
-	}
-	l.bound = false
-	if l.in != nil {
-		r.removeProducer(was, l.in)
-	} else {
-		r.removeConsumer(was, l.out)
-	}
+	b.near().useQueue(end)
 }
 
 // useWaypoint binds the link to the address table, on its side of the queue's waypoint.
@@ -110,8 +84,7 @@ func (b *queueBinding) useWaypoint() {
 	for _, x := range slices.Clone(b.links) {
 		x.retire()
 	}
-	r, l := b.r, b.client
-	if l.bound { // it may be at the wrong phase
+	if b.client.bound { // it may be at the wrong phase
 		b.leaveWaypoint()
 	}
 	b.replyToAttach(nil)
@@ -120,28 +93,5 @@ func (b *queueBinding) useWaypoint() {
 	}
 	a := b.holdEntry()
 	b.State = bindstate.Waypoint
-	s := l.conn.lock()
-	s.clearDirect(l)
-	switch in := l.in; {
-	case l.closed || s.leaving:
-		s.unlock()
-	case in != nil:
-		in.l.Allow(0, false)
-		in.advancedCredit = 0
-		r.bindProducer(s, in, a)
-		in.advancedCredit = uint32(in.counts.Unsettled) // their credit is part of the new window
-		s.unlock()
-		r.updateEdgeProxies(a)
-	default:
-		r.bindConsumer(s, l.out, a)
-	}
-	r.scheduleFlush(l.conn)
-}
-
-// clearDirect removes the state that a client's link has while it uses broker links.
-func (c *lockedConn) clearDirect(l *link) {
-	if d := l.direct; d != nil && d.consumer && d.entry != nil {
-		d.entry.directConsumers.Add(-1)
-	}
-	l.direct = nil
+	b.near().useTable(a)
 }

@@ -9,7 +9,6 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/gate"
@@ -23,16 +22,11 @@ type subscriberState struct {
 	attachedAt   int64                     // see queuelink.Subscriber
 	searchStale  bool                      // the directory has changed since the search began, or a host of the topic has not answered it
 	subscribed   bool                      // all online hosts have had the subscription
-	stolen       bool                      // no broker link has come up since a takeover
 	subscribedAt []queuelink.Host          // every host that has had it
 	requests     int                       // counts the calls of askAndWait
 	subscribing  *pendingSubscription      // of a durable subscriber, from the search until it is subscribed
 	foundAt      map[queuelink.Host]string // for an attach without a source: the topic of each host's subscription of its name
 }
-
-// lockedPatience is the retry delay up to which a subscription that is in use is tried again. The detach of its last consumer may
-// still be on its way to the broker.
-const lockedPatience = 8 * timing.FirstBrokerRetry
 
 // topicClient returns the identity with which a client's link asks the broker for action. src is nil for a sender.
 func (l *link) topicClient(src *amqp.Source, action queuelink.Action) queuelink.TopicClient {
@@ -160,13 +154,7 @@ func (r *core) resumeSubscription(l *link, a *amqp.Attach, p gate.Permit) {
 // unsubscribeOnClose handles a client's closing detach if that ends a durable subscription, and reports whether it did. The detach
 // is answered when the brokers have stored the deletion.
 func (r *core) unsubscribeOnClose(l *link) bool {
-	answer := func(err *amqp.Error) {
-		r.withConnLocked(l.conn, func(s *lockedConn, _ *batch) {
-			if !s.dead && !l.l.Session.Ended() {
-				l.l.Detach(true, err)
-			}
-		})
-	}
+	answer := clientEnd{r, l}.answerDetach
 	b := l.binding
 	if out := l.out; b == nil && l.bound && out != nil && out.requestedSource != nil && queuelink.IsDurable(out.requestedSource) && r.mayHaveUnknownTopic(out.addr) {
 		r.unbindLink(l, "Link detached", nil)

@@ -28,7 +28,7 @@ type brokerRequest struct {
 	search   amqp.Raw // the properties for fence, if the request may end a subscription
 	call     brokerCall
 	backoff  time.Duration
-	patience time.Duration // see lockedPatience
+	patience time.Duration // see bindstate.LockedPatience
 	done     func(*amqp.Source, *amqp.Error)
 }
 
@@ -150,7 +150,7 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 	if len(topics) == 0 {
 		done(answers)
 	}
-	patience := lockedPatience
+	patience := bindstate.LockedPatience
 	if asker.Action != queuelink.Find { // each consumer that closes a shared subscription in use waits for this
 		patience /= 2
 	}

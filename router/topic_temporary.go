@@ -83,8 +83,7 @@ func (b *queueBinding) hasLocalCreator() bool {
 	return b.r.queueBindings.created[b.name] != nil && b.Kind != bindstate.Creator
 }
 
-// awaitsLocalCreator reports whether that link is about to create the node again. The end of its former broker link deletes the node,
-// even if other links have attached to it since.
+// awaitsLocalCreator reports whether that link is about to create the node again.
 func (b *queueBinding) awaitsLocalCreator() bool {
 	return b.hasLocalCreator() && !slices.ContainsFunc(b.r.queueBindings.created[b.name].links, func(x *brokerLink) bool { return x.up })
 }

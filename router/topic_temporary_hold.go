@@ -38,7 +38,6 @@ func (t *bindingTable) holdCreator(l *link, a *amqp.Attach, p gate.Permit) bool 
 	}
 	b := t.r.newClientBinding(bindstate.Sender, l, a, gate.Permit{})
 	b.hold(p)
-	l.in.targetAddress = nil
 	t.reviewCreators()
 	return true
 }

@@ -11,7 +11,7 @@ import (
 func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.Host) amqp.Raw {
 	s := queuelink.Subscriber{Grant: queuelink.NoGrant}
 	if b := l.binding; b != nil && !b.isClosed() && b.isDurableSubscriber() {
-		if s.Resumes, s.Stolen = b.hasSubscribedAt(host), b.stolen; !queuelink.IsShared(b.requested) {
+		if s.Resumes, s.Stolen = b.hasSubscribedAt(host), b.attempts.Stolen(); !queuelink.IsShared(b.requested) {
 			s.Since, s.Instance = b.attachedAt, l.conn.remote.Load().instance
 		}
 	}

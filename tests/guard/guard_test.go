@@ -40,7 +40,6 @@ var rules = []rule{
 	{folder: "router/internal/control", imports: []string{"amqp", "router/internal/annotation", "router/linkstate"}, pure: true},
 	{folder: "router/internal/edgeproto", imports: []string{"address"}, pure: true},
 	{folder: "router/internal/frametext", imports: []string{"amqp"}, pure: true},
-	{folder: "router/internal/bindstate", pure: true},
 	{folder: "router/internal/slowconsumer", pure: true},
 	// The packages that decide for their parents.
 	{folder: "router/internal", imports: []string{"router/internal/budget", "internal/base/bufpool", "address", "amqp", "internal/access", "internal/clientrule", "internal/directory", "internal/queuelink"}, pure: true},
