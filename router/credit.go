@@ -279,12 +279,11 @@ func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		}
 		if drained > 0 {
 			k.skipped.Add(drained)
-			if k.direct != nil {
-				e.out.senderDrained(k, drained, e.in.b)
-				e.in.b.scheduleFlush(e.Conn)
-			} else if k.pair != nil {
-				out := k.pair.out
-				e.in.b.addLinkEvent(out.conn, routedLinkEvent{kind: linkEventDrained, out: out, n: drained})
+			if k.direct != nil || k.pair != nil {
+				e.out.passDrained(k, drained, e.in.b)
+				if k.direct != nil {
+					e.in.b.scheduleFlush(e.Conn)
+				}
 			} else if k.withheld {
 				k.pendingCredit += drained
 				k.noteZeroCredit(k.l.CreditOut(), e.in.b.now)
@@ -305,3 +304,15 @@ func (c *lockedConn) answerDrain(out *outLink, now int64) {
 	out.credit.Store(0)
 	out.noteZeroCredit(0, now)
 }
+
+// passDrained tells the receiver behind a broker link or a routed link that the sender has drained n credit.
+func (c *lockedConn) passDrained(in *inLink, n uint32, b *batch) {
+	if in.direct != nil {
+		c.senderDrained(in, n, b)
+		return
+	}
+	b.addLinkEvent(in.pair.out.conn, routedLinkEvent{kind: linkEventDrained, out: in.pair.out, n: n})
+}
+
+// publishCredit updates the copy of the link's credit that balancing reads.
+func (out *outLink) publishCredit(credit uint32) { out.credit.Store(int32(min(credit, 1<<30))) }

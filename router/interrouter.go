@@ -467,7 +467,7 @@ func (r *core) activateRouterOutLink(out *outLink) {
 	closed := out.closed
 	if !closed {
 		out.up = true
-		out.credit.Store(int32(min(out.l.Credit(), 1<<30)))
+		out.publishCredit(out.l.Credit())
 	}
 	s.unlock()
 	if closed {

@@ -95,8 +95,7 @@ func (c *lockedConn) dropUnsent(st *deliveryCopy, b *batch) {
 		return
 	}
 	if s := it.stream; s != nil {
-		s.dead = true
-		c.dropChunks(s, b)
+		c.discardStream(s, b)
 	}
 	c.releaseQueued(out, it)
 	out.queue.remove(it)

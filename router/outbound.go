@@ -331,7 +331,7 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 	first := out.sess.s.NextOutgoingID()
 	for out.queue.n > 0 {
 		if out.pair != nil && c.mustDeferCommit(out, out.queue.at(0).command) {
-			out.credit.Store(int32(min(out.l.Credit(), 1<<30)))
+			out.publishCredit(out.l.Credit())
 			return
 		}
 		if !c.sendHead(out, out.queue.at(0), b) {
@@ -344,7 +344,7 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 	if open || out.sess.s.NextOutgoingID() != first {
 		out.stall.resume((open && credit > 0) || out.sess.s.NextOutgoingID() != first)
 	}
-	out.credit.Store(int32(min(credit, 1<<30)))
+	out.publishCredit(credit)
 	complete := !out.passesCredit() // no further message can arrive to use the remaining credit
 	if out.direct != nil {
 		c.offerCredit(out, b)

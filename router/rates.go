@@ -56,11 +56,8 @@ func (in *inLink) EndDrain() {
 	}
 	r, rest := in.conn.r, in.l.CreditOut()
 	b := r.newBatch()
-	if in.l.SetLimit(in.l.Received()); in.pair != nil {
-		b.addLinkEvent(in.pair.out.conn, routedLinkEvent{kind: linkEventDrained, out: in.pair.out, n: rest})
-	} else {
-		in.conn.out.senderDrained(in, rest, b)
-	}
+	in.l.SetLimit(in.l.Received())
+	in.conn.out.passDrained(in, rest, b)
 	r.postCall(func(*core) { b.finish() }) // it locks other connections
 }
 

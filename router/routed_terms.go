@@ -66,8 +66,7 @@ func (c *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) bool
 		return false
 	}
 	if s := it.stream; s != nil {
-		s.dead = true
-		c.dropChunks(s, b)
+		c.discardStream(s, b)
 	}
 	if it.started {
 		out.abortStarted(it)

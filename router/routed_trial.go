@@ -134,8 +134,7 @@ func (p *probe) start(r *core, to *Conn, session func(*lockedConn) (*session, er
 
 // Attached implements LinkOwner.
 func (p *probe) Attached(a *amqp.Attach) {
-	l := p.link
-	if (l.in != nil && a.Source == nil) || (l.out != nil && a.Target == nil) {
+	if p.link.isRefusal(a) {
 		return // the broker's detach follows
 	}
 	if p.answer = a; p.attached != nil {

@@ -82,6 +82,12 @@ func (c *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	}
 }
 
+// discardStream frees what a stream has buffered, and makes it ignore the rest of its message.
+func (c *lockedConn) discardStream(s *stream, b *batch) {
+	s.dead = true
+	c.dropChunks(s, b)
+}
+
 // dropChunks discards the buffered payload of a stream.
 func (c *lockedConn) dropChunks(s *stream, b *batch) {
 	c.releaseStreamBytes(s, s.buffered, b)

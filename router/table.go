@@ -274,7 +274,7 @@ func (r *core) bindConsumer(s *lockedConn, out *outLink, a *addressEntry) {
 	}
 	r.storeForwarding(a) // before the peer can see the router's attach
 	credit := out.l.Credit()
-	out.credit.Store(int32(min(credit, 1<<30)))
+	out.publishCredit(credit)
 	if credit > 0 {
 		out.noCreditSince = 0
 	}
