@@ -77,11 +77,6 @@ func (d *Directory) IsReachable(name queuelink.Host) bool {
 	return h != nil && h.reachable
 }
 
-// IsOfEarlierRelease reports whether a host is reachable and announces no list.
-func (d *Directory) IsOfEarlierRelease(name queuelink.Host) bool {
-	return d.IsReachable(name) && d.ListAt(name) == ""
-}
-
 // maxMembers bounds the hosts that a cluster's list remembers.
 const maxMembers = 16
 

@@ -29,10 +29,6 @@ const sponsoredPrefix = "edge-"
 
 func (id ID) isSponsored() bool { return strings.HasPrefix(string(id), sponsoredPrefix) }
 
-// observedEdgeID returns the ID of the list that is observed while a host announces a sponsored list. The host may have taken the id of an
-// older router, so its records must not change the list that was observed before.
-func observedEdgeID(h queuelink.Host) ID { return ID("records-of-edge@" + h) }
-
 // listOf returns the header of the list that a source's records change now.
 func (d *Directory) listOf(s Source) Header {
 	header := Header{ID: s.ID(), Host: s.Host, Author: ByObserver, Dispensable: true}
@@ -302,18 +298,4 @@ func (d *Directory) write(s *source, entries map[Key]*Entry) {
 	if changed {
 		d.raise(l)
 	}
-}
-
-// Supports reports whether a record agrees with an entry of any list.
-func (d *Directory) Supports(rec queuelink.Record) bool {
-	if a, ok := parseAnnouncement(rec); rec.Kind == queuelink.Serves {
-		return ok && d.lists[a.ID] != nil && !d.lists[a.ID].forgotten
-	}
-	key, _ := KeyOf(rec)
-	for _, l := range d.holders[key] {
-		if e := l.entries[key]; e.Role != deleted && (e.Topic || kindsOfRecords[rec.Kind]&ofTopics == 0) {
-			return true
-		}
-	}
-	return false
 }

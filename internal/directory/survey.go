@@ -149,8 +149,3 @@ func (d *Directory) isBypassed(subscription Key) bool {
 		return (!listed || e.Role == deleted) && (h.older || len(n.Rivals()) == 0) // an older broker's router does not wait for a merge
 	})
 }
-
-// HasOlderBroker reports whether a broker of an earlier release serves the topic.
-func (n *Name) HasOlderBroker() bool {
-	return slices.ContainsFunc(n.Holders, func(h Holder) bool { return h.older })
-}

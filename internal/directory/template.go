@@ -15,15 +15,6 @@ func (d *Directory) HasTemplates() bool { return d.templates.Len() > 0 }
 // routeGrace is how long a removed template's link routes may remain, because the routing protocol is slower than the lists.
 const routeGrace = 30_000
 
-// HasTemplateRoutes reports whether [Directory.IsTemplateRoute] may be true for any prefix.
-func (d *Directory) HasTemplateRoutes() bool { return d.HasTemplates() || len(d.removedAt) > 0 }
-
-// IsTemplateRoute reports whether a link route with a prefix is taken for that of a template.
-func (d *Directory) IsTemplateRoute(prefix string) bool {
-	at, removed := d.removedAt[prefix]
-	return d.Lists(Key{Name: prefix, Template: true}) || (removed && d.Now()-at < routeGrace)
-}
-
 func (d *Directory) matchTemplate(name string) (Key, bool) {
 	if d.templates.Len() == 0 {
 		return Key{}, false

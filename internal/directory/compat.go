@@ -1,0 +1,47 @@
+package directory
+
+import (
+	"slices"
+
+	"qdrouter/internal/queuelink"
+)
+
+// This file has the questions that arise only with older routers: those of release 86b279d, which have records but no lists, and those of
+// release 7557758 and of Qpid Dispatch, which have no directory. records.go writes the lists for their brokers, as for restricted edge routers.
+
+// IsOfEarlierRelease reports whether a host is reachable and announces no list.
+func (d *Directory) IsOfEarlierRelease(name queuelink.Host) bool {
+	return d.IsReachable(name) && d.ListAt(name) == ""
+}
+
+// HasOlderBroker reports whether a broker of an earlier release serves the topic.
+func (n *Name) HasOlderBroker() bool {
+	return slices.ContainsFunc(n.Holders, func(h Holder) bool { return h.older })
+}
+
+// observedEdgeID returns the ID of the list that is observed while a host announces a sponsored list. The host may have taken the id of an
+// older router, so its records must not change the list that was observed before.
+func observedEdgeID(h queuelink.Host) ID { return ID("records-of-edge@" + h) }
+
+// Supports reports whether a record agrees with an entry of any list.
+func (d *Directory) Supports(rec queuelink.Record) bool {
+	if a, ok := parseAnnouncement(rec); rec.Kind == queuelink.Serves {
+		return ok && d.lists[a.ID] != nil && !d.lists[a.ID].forgotten
+	}
+	key, _ := KeyOf(rec)
+	for _, l := range d.holders[key] {
+		if e := l.entries[key]; e.Role != deleted && (e.Topic || kindsOfRecords[rec.Kind]&ofTopics == 0) {
+			return true
+		}
+	}
+	return false
+}
+
+// HasTemplateRoutes reports whether [Directory.IsTemplateRoute] may be true for any prefix.
+func (d *Directory) HasTemplateRoutes() bool { return d.HasTemplates() || len(d.removedAt) > 0 }
+
+// IsTemplateRoute reports whether a link route with a prefix is taken for that of a template.
+func (d *Directory) IsTemplateRoute(prefix string) bool {
+	at, removed := d.removedAt[prefix]
+	return d.Lists(Key{Name: prefix, Template: true}) || (removed && d.Now()-at < routeGrace)
+}
