@@ -35,7 +35,8 @@ func (all patternCosts) release(owner string, p address.Pattern) {
 	if o == nil || o.uses[p] == 0 {
 		return
 	}
-	if o.uses[p]--; o.uses[p] == 0 {
+	o.uses[p]--
+	if o.uses[p] == 0 {
 		o.sum -= p.Cost()
 		delete(o.uses, p)
 	}

@@ -133,7 +133,8 @@ func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error)
 		lr.watch = &router.Watch{
 			Number: connection,
 			Opened: func(c *router.Conn) {
-				if lr.ContainerID = c.ContainerID(); c.MayRoute(lr.target.key) {
+				lr.ContainerID = c.ContainerID()
+				if c.MayRoute(lr.target.key) {
 					lr.opened(c)
 				} else {
 					err = errNotHosted

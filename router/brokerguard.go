@@ -58,7 +58,8 @@ func (v *Visitor) Open(o *amqp.Open, ours *amqp.ConnConfig) *amqp.Error {
 	v.vhost = cmp.Or(v.admission.Vhost, v.o.PolicyVhost, o.Hostname.V)
 	if v.o.MultiTenant {
 		var err error
-		if v.tenant, err = address.NewSpace(v.vhost); err != nil {
+		v.tenant, err = address.NewSpace(v.vhost)
+		if err != nil {
 			return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 		}
 	}

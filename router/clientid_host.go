@@ -145,7 +145,8 @@ func (p connPeer) Close(e *amqp.Error, silent bool) {
 // close with that error.
 func (v *Visitor) Establish(c brokerconn.Conn, o *amqp.Open, ours *amqp.ConnConfig, ending func() bool) (refusal *amqp.Error) {
 	ratelimit.Sleep(v.admission.Delay, ending)
-	if v.disallowed = v.o.offerRenewal(ours, v.container); v.disallowed != nil {
+	v.disallowed = v.o.offerRenewal(ours, v.container)
+	if v.disallowed != nil {
 		return v.disallowed.Told
 	}
 	if v.r.asksForUniqueID(o, &v.o, v.principal()) {

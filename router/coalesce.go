@@ -92,7 +92,8 @@ func (f *flusher) run(r *Router) {
 		}
 		for {
 			runtime.Gosched() // the readers that are ready add to the outputs first
-			if conns = f.take(conns); len(conns) == 0 {
+			conns = f.take(conns)
+			if len(conns) == 0 {
 				break
 			}
 			b := r.newBatch()

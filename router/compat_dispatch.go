@@ -64,7 +64,8 @@ func (c *lockedConn) isQuiet(out *outLink) bool {
 	c.r.postCall(func(r *core) {
 		r.after(wait, func() {
 			r.withConnLocked(out.conn, func(c *lockedConn, b *batch) {
-				if q.elapsed = true; !out.closed {
+				q.elapsed = true
+				if !out.closed {
 					c.sendQueued(out, b)
 				}
 			})

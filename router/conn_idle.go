@@ -35,7 +35,8 @@ func (c *Conn) tick(now int64) (next int64) {
 		if c.wire.Unread() {
 			return now + int64(lateReaderGrace)
 		}
-		if why = c.idleTimeoutReason(now); why != "" {
+		why = c.idleTimeoutReason(now)
+		if why != "" {
 			return c.closeTimedOut(why, now)
 		}
 	}

@@ -290,7 +290,8 @@ func (c *connReader) routeBuffered() {
 		m := &b.messages[i]
 		m.lookUpForwarding()
 		m.in.inRead++
-		if s.recordArrival(m, b); m.via != nil {
+		s.recordArrival(m, b)
+		if m.via != nil {
 			m.via.inBatch++
 			direct = true
 		}
@@ -338,7 +339,8 @@ func (c *connReader) routeBuffered() {
 func (c *lockedConn) recordArrival(m *message, b *batch) {
 	in := m.in
 	c.counts.LastDelivery = b.now
-	if in.counts.Deliveries++; c.commitsOvertake.Load() {
+	in.counts.Deliveries++
+	if c.commitsOvertake.Load() {
 		c.noteShortage(in, b.now)
 	}
 	var buffer *outbox.Buffer

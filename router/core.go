@@ -113,7 +113,8 @@ func (r *core) handleQueued() (some, closed bool) {
 		r.handleEvent(&events[i])
 	}
 	some = len(events) > 0
-	if clear(events); cap(events) <= 4096 {
+	clear(events)
+	if cap(events) <= 4096 {
 		r.spareEvents = events
 	}
 	return some, closed

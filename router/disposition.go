@@ -48,7 +48,8 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 				} else if code == amqp.CodeTransactionalState && e.out.refusesAcknowledgement(st, state, e.in.b) {
 					state, code = amqp.StateReleased, amqp.CodeReleased
 				} else if ack != nil {
-					if state = e.out.enlistAcknowledgement(ack, st, e.in.b); state == nil && !d.Settled {
+					state = e.out.enlistAcknowledgement(ack, st, e.in.b)
+					if state == nil && !d.Settled {
 						continue
 					}
 					code, _ = amqp.StateCode(state)

@@ -88,7 +88,8 @@ func (p *addressProxy) awaitBacklog() bool {
 	if queued && !p.flushing {
 		p.flushing = true
 		p.e.r.after(backlogPollInterval, func() {
-			if p.flushing = false; p.e.proxies[p.a] == p {
+			p.flushing = false
+			if p.e.proxies[p.a] == p {
 				p.e.r.updateEdgeProxies(p.a)
 			}
 		})

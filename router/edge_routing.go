@@ -101,7 +101,8 @@ func (e *edge) expireStaleRoutes() {
 func (e *edge) learnRoutes(report routeReport) {
 	returned := false
 	for key, state := range report.states {
-		if returned = e.learned.Set(key, state) || returned; state == edgeproto.RouteExists {
+		returned = e.learned.Set(key, state) || returned
+		if state == edgeproto.RouteExists {
 			e.r.linkRoutes.noteDestination()
 		}
 	}
@@ -159,7 +160,8 @@ func (e *edge) newLookup(q edgeproto.Question, timeout time.Duration, onReply fu
 	}, onReply: func(m *amqp.Message) {
 		if m != nil {
 			known, _ := decodeLookupReply(m)
-			if e.learned.Answered(q, known); known {
+			e.learned.Answered(q, known)
+			if known {
 				e.r.linkRoutes.noteDestination()
 			}
 		}

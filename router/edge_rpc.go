@@ -52,7 +52,8 @@ func (x *rpcClient) start(e *edge, to string) {
 
 // handleRefusal fails the lookups that wait, because they would never be answered.
 func (x *rpcClient) handleRefusal() {
-	if x.refused = true; x.to == edgeLookup {
+	x.refused = true
+	if x.to == edgeLookup {
 		x.failWaiting()
 	}
 }

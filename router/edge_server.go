@@ -386,11 +386,13 @@ func (srv *edgeServer) sendRoutes(t *edgeTracker, free int, b *batch) int {
 		for key := range f.pending {
 			delete(f.pending, key)
 			report.states[key] = srv.routeState(key)
-			if size += len(key); size > catalog.UpdateSize {
+			size += len(key)
+			if size > catalog.UpdateSize {
 				break
 			}
 		}
-		if report.more = len(f.pending) > 0; !report.more {
+		report.more = len(f.pending) > 0
+		if !report.more {
 			f.pending = nil
 		}
 		b.sendOwn(t.out, report.encode())

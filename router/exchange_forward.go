@@ -151,7 +151,8 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 	if !sent && v.alternate != nil {
 		down := p.queueDown
 		p.queueDown = wasDown // the alternate stands in for a queue that is down
-		if sent = p.sendToHop(m, v.alternate); !sent {
+		sent = p.sendToHop(m, v.alternate)
+		if !sent {
 			p.queueDown = p.queueDown || down
 		} else if !p.queueDown {
 			x.diverted.Add(1)

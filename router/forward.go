@@ -77,7 +77,8 @@ func (c *connReader) planLegs(m *message, legs []leg) []leg {
 			return legs
 		}
 		m.redirectTo(h)
-		if legs = c.r.distribute(m, h.addr, h.addr.fwd.Load(), legs); len(legs) == 0 {
+		legs = c.r.distribute(m, h.addr, h.addr.fwd.Load(), legs)
+		if len(legs) == 0 {
 			return legs
 		}
 		a.RedirectedToFallback.Add(1)

@@ -20,7 +20,8 @@ func (m *message) nextLocalConsumer(a *addressEntry, f *forwarding) (out *outLin
 		case out == nil:
 			out = next
 		}
-		if looked++; looked == 8 {
+		looked++
+		if looked == 8 {
 			return out
 		}
 	}

@@ -69,7 +69,8 @@ func (r *Router) applyProtocolTrace(c *Conn) {
 // UnknownMessageComponents returns the words of a messageLoggingComponents value that name no component.
 func UnknownMessageComponents(components string) (unknown []string) {
 	for word := range strings.SplitSeq(components, ",") {
-		if word = strings.TrimSpace(word); word != "" && word != "none" && frametext.ParseMessageFields(word) == 0 {
+		word = strings.TrimSpace(word)
+		if word != "" && word != "none" && frametext.ParseMessageFields(word) == 0 {
 			unknown = append(unknown, word)
 		}
 	}

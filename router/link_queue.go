@@ -164,7 +164,8 @@ func (q *linkQueue) pop() {
 		q.gaps--
 		q.advanceHead()
 	}
-	switch q.shrinks = q.shrinks || len(q.ring) > 1024; { // no limit counts the free slots
+	q.shrinks = q.shrinks || len(q.ring) > 1024
+	switch { // no limit counts the free slots
 	case !q.shrinks:
 	case q.n == 0:
 		q.ring, q.head, q.shrinks = nil, 0, false

@@ -249,7 +249,8 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	if n > 0 {
 		r.logf("ROUTER_CORE", Warning, "[C%d] Returned %d unsent messages (%d MiB) to their senders: %s", c.o.ID, n, kept>>20, noMemory)
 	}
-	if kept = c.account.Used.Load() - spared; kept > r.budget.Share() && c.o.Broker == "" {
+	kept = c.account.Used.Load() - spared
+	if kept > r.budget.Share() && c.o.Broker == "" {
 		r.timers.set(c, c.closeTimedOut(fmt.Sprintf("this connection holds %d MiB of unsent or incomplete messages, and %s", kept>>20, noMemory), now))
 	}
 }

@@ -176,7 +176,8 @@ func (c *connReader) parseSections(m *message, complete bool) bool {
 			}
 		}
 		byProperty := m.notes.To == nil
-		if c.resolveAnonymous(m, &s); byProperty && m.mayTakeLinkRoute() {
+		c.resolveAnonymous(m, &s)
+		if byProperty && m.mayTakeLinkRoute() {
 			c.routeAnonymous(m, &s)
 		}
 		if m.refusal != nil {
@@ -300,7 +301,8 @@ func isDynamicAddress(to []byte) bool {
 // because their sends have returned.
 func (c *connReader) failAnonymous(in *inLink, t *amqp.Transfer) {
 	err := in.routingError
-	if in.routingError = nil; t.Aborted {
+	in.routingError = nil
+	if t.Aborted {
 		return
 	}
 	c.routeBuffered()

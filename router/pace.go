@@ -140,7 +140,8 @@ func (all *attachWindows) windowOf(user string, now int64) *userWindow {
 	if len(all.byUser) >= all.sweepAt {
 		inUse := map[string]*userWindow{}
 		for name, w := range all.byUser {
-			if w.advance(now); w.readers > 0 || w.cost != [2]int{} {
+			w.advance(now)
+			if w.readers > 0 || w.cost != [2]int{} {
 				inUse[name] = w
 			}
 		}
@@ -212,7 +213,8 @@ func (c *lockedConn) isCongested() bool {
 // noteCongestion attributes to a batch the output that was added since the last call, if the connection is congested.
 func (c *lockedConn) noteCongestion(b *batch) {
 	added := c.eng.Pending() - c.pendingSeen
-	if c.pendingSeen += added; added > 0 && c.isCongested() {
+	c.pendingSeen += added
+	if added > 0 && c.isCongested() {
 		b.congestion = congestion{c.Conn, b.congestion.bytes + added}
 	}
 }
@@ -228,7 +230,8 @@ func (c *Conn) isTrusted() bool {
 func (c *connReader) awaitCongested() {
 	to := c.b.congestion.to
 	c.congestedBytes += c.b.congestion.bytes
-	if c.b.congestion = (congestion{}); to == nil || c.congestedBytes < congestionQuantum {
+	c.b.congestion = (congestion{})
+	if to == nil || c.congestedBytes < congestionQuantum {
 		return
 	}
 	c.congestedBytes = 0

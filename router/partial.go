@@ -253,7 +253,8 @@ func (c *connReader) routePartial(p *partialDelivery, m *message) {
 		m.span.recordLegs(m, legs)
 		defer m.span.unref()
 	}
-	if p.kept = m.kept; m.held {
+	p.kept = m.kept
+	if m.held {
 		p.copies, p.enlisted = []*stream{}, nil // it is not work of its transaction yet
 		return
 	}

@@ -127,7 +127,8 @@ func (c *connReader) growLarge(p *partialDelivery, n int) (stays bool) {
 		return true
 	}
 	size := max(need, len(p.buf)*3/2)
-	if stays = int64(size) <= c.r.budget.IncompleteLimit() && c.r.budget.HalfFree(size-p.charged); !stays {
+	stays = int64(size) <= c.r.budget.IncompleteLimit() && c.r.budget.HalfFree(size-p.charged)
+	if !stays {
 		size = need
 	}
 	buf := appendPieces(make([]byte, 0, size), p.buf)

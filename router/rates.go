@@ -77,7 +77,8 @@ func (e frameHandler) postAttach(ev event) {
 	delayed, awaited := ev, 2 // its turn, and the earlier events of this read
 	delayed.attach = ev.attach.Clone()
 	arrive := func(r *core) {
-		if awaited--; awaited == 0 {
+		awaited--
+		if awaited == 0 {
 			r.handleEvent(&delayed)
 		}
 	}

@@ -171,7 +171,8 @@ func (t *routedTarget) open(r *core, to *Conn, a *amqp.Attach) *amqp.Error {
 		return errTooManyTargets
 	}
 	l, err := r.prepareLink(to.lock(), func(s *lockedConn) (*session, error) { return s.routedSession(in.sess) }, a, t)
-	if to.unlock(); err != nil {
+	to.unlock()
+	if err != nil {
 		return refusalOfAttach(err)
 	}
 	t.link = l
@@ -189,7 +190,8 @@ func (t *routedTarget) open(r *core, to *Conn, a *amqp.Attach) *amqp.Error {
 			if s.dead || l.sess.s.Ended() || l.closed {
 				refusal = cmp.Or(refusal, errLinkLost)
 			}
-			if l.peerError = refusal; refusal == nil {
+			l.peerError = refusal
+			if refusal == nil {
 				l.l.Attach(a)
 			}
 		})
@@ -226,7 +228,9 @@ func (rl *routedLinks) closeTargets(c *Conn, selected func(*routedTarget) bool) 
 	s.unlock()
 	for _, t := range closing {
 		to := t.link.conn
-		if t.closing, to.routed.closingTargets = true, to.routed.closingTargets+1; to.routed.closingTargets > maxClosingTargets {
+		t.closing = true
+		to.routed.closingTargets++
+		if to.routed.closingTargets > maxClosingTargets {
 			t.Detached(true, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "too many closed senders wait for the broker's credit"})
 		} else {
 			t.link.detachAfterQueue(true, nil)

@@ -189,7 +189,8 @@ func (c *Conn) expireLaneWaits(now int64) {
 // advanceLanes sends the commits that no longer have to wait, then runs the entries of each lane in order until the lane blocks
 // again.
 func (c *lockedConn) advanceLanes(b *batch) {
-	if c.sendReadyCommits(b); len(c.routes.lanes) == 0 {
+	c.sendReadyCommits(b)
+	if len(c.routes.lanes) == 0 {
 		return
 	}
 	defer c.sendReadyCommits(b) // they may have waited for the entries

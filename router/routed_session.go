@@ -79,7 +79,8 @@ func (c *lockedConn) sharesRoutedSessions() bool {
 	used := 0
 	for _, s := range c.ownSessions[RoutedSession] {
 		if !s.s.Ended() && s.s.LinkCount() > 0 {
-			if used++; s.pairing.servesSeveral {
+			used++
+			if s.pairing.servesSeveral {
 				return true
 			}
 		}

@@ -40,7 +40,8 @@ type subscriptionHold struct {
 func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
 	onward, fromClient := d.Attach, !x.near.link.conn.o.Role.OfRouters()
 	parts, rest := queuelink.CutNameParts(onward.Properties)
-	if onward.Properties = rest; !namesSubscription(x.attach) {
+	onward.Properties = rest
+	if !namesSubscription(x.attach) {
 		next()
 		return
 	}
@@ -88,7 +89,8 @@ func (x *linkChain) holdSubscription(to *Conn, name string, next func()) {
 func (x *linkChain) releaseSubscription() {
 	if h := x.subscription; h != nil {
 		x.subscription = nil
-		if delete(h.to.routed.subscribers, h.name); h.resume != nil {
+		delete(h.to.routed.subscribers, h.name)
+		if h.resume != nil {
 			h.resume()
 		}
 	}

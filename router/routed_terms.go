@@ -116,7 +116,8 @@ func passTerms(to *Conn, onward, a *amqp.Attach) {
 		onward.SndSettleMode.V = amqp.SndSettleModeMixed
 	}
 	onward.RcvSettleMode = amqp.Some(a.RcvSettleMode.Or(amqp.RcvSettleModeFirst))
-	if onward.MaxMessageSize = amqp.Some(a.MaxMessageSize.V); to.brokerTraits().refusesBySession {
+	onward.MaxMessageSize = amqp.Some(a.MaxMessageSize.V)
+	if to.brokerTraits().refusesBySession {
 		onward.MaxMessageSize.V = 0 // a longer message would end the session
 	}
 }

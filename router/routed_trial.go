@@ -63,7 +63,8 @@ func (rl *routedLinks) tryAddress(to *Conn, a *amqp.Attach, abandoned func() boo
 		return nil
 	}
 	t := &trial{r: rl.r, to: to, attach: *a, abandoned: abandoned, decide: decide}
-	if to.routed.trials.waiting = append(to.routed.trials.waiting, t); len(to.routed.trials.waiting) == 1 {
+	to.routed.trials.waiting = append(to.routed.trials.waiting, t)
+	if len(to.routed.trials.waiting) == 1 {
 		t.start()
 	}
 	return t
@@ -72,7 +73,8 @@ func (rl *routedLinks) tryAddress(to *Conn, a *amqp.Attach, abandoned func() boo
 func (t *trial) start() {
 	t.limit = t.r.after(trialLimit, t.yield)
 	t.probe = probe{closes: true, attached: t.pass, done: func(_ *amqp.Attach, refusal *amqp.Error) {
-		if t.yield(); t.probe.answer == nil {
+		t.yield()
+		if t.probe.answer == nil {
 			t.decide(refusal)
 		}
 	}}
@@ -90,7 +92,8 @@ func (t *trial) pass() {
 		all.accepted, all.expiresAt = map[uint64]bool{}, now+int64(trialValidity)
 	}
 	all.accepted[trialKey(&t.attach)] = true
-	if t.decide(nil); t.attach.Role == amqp.RoleSender {
+	t.decide(nil)
+	if t.attach.Role == amqp.RoleSender {
 		t.end()
 	}
 }
@@ -110,7 +113,8 @@ func (t *trial) yield() {
 	}
 	t.limit.Stop()
 	t.end()
-	if all.waiting[0], all.waiting = nil, all.waiting[1:]; len(all.waiting) > 0 {
+	all.waiting[0], all.waiting = nil, all.waiting[1:]
+	if len(all.waiting) > 0 {
 		next := all.waiting[0]
 		t.r.postCall(func(*core) { next.start() })
 	}
@@ -127,7 +131,8 @@ type probe struct {
 
 func (p *probe) start(r *core, to *Conn, session func(*lockedConn) (*session, error), a amqp.Attach) {
 	var err error
-	if p.link, err = r.attachAsGiven(to, session, &a, p); err != nil {
+	p.link, err = r.attachAsGiven(to, session, &a, p)
+	if err != nil {
 		p.done(nil, refusalOfAttach(err))
 	}
 }
@@ -137,7 +142,8 @@ func (p *probe) Attached(a *amqp.Attach) {
 	if p.link.isRefusal(a) {
 		return // the broker's detach follows
 	}
-	if p.answer = a; p.attached != nil {
+	p.answer = a
+	if p.attached != nil {
 		p.attached()
 	} else {
 		p.detach()

@@ -69,7 +69,8 @@ func (k *chunk) free() {
 // backlog. That may reopen the sender's session window.
 func (c *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	s.buffered -= n
-	if c.chargeQueued(s.out, -n); s.held {
+	c.chargeQueued(s.out, -n)
+	if s.held {
 		return
 	}
 	if s.out.pair != nil {

@@ -50,7 +50,8 @@ func (l *Lease) check() {
 	l.mu.Lock()
 	expired := false
 	if wait := l.untilCheck(); l.ctx.Err() == nil {
-		if expired = wait <= 0; expired {
+		expired = wait <= 0
+		if expired {
 			l.cancel()
 		} else {
 			l.timer.Reset(wait)

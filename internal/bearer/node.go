@@ -119,7 +119,8 @@ func (n *node) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Er
 	case len(n.requests) == maxNodeLinks:
 		return errNodeLinks
 	default:
-		if n.requests = append(n.requests, &q); !n.working {
+		n.requests = append(n.requests, &q)
+		if !n.working {
 			n.working = true
 			go n.work()
 		}
@@ -155,7 +156,8 @@ func (n *node) work() {
 // nextRequest removes and returns the oldest request. It returns nil if there is none, or the connection has ended.
 func (n *node) nextRequest() (q *request) {
 	n.do(func() {
-		if n.working = len(n.requests) > 0; n.working {
+		n.working = len(n.requests) > 0
+		if n.working {
 			q = n.requests[0]
 			n.requests = slices.Delete(n.requests, 0, 1)
 		}

@@ -109,7 +109,8 @@ func (r *Renewer) begin(token string) {
 	}
 	r.unsent, r.started, r.done, r.result = m.Append(nil), false, false, nil
 	var err *amqp.Error
-	if r.session, err = r.conn.Begin(); err != nil {
+	r.session, err = r.conn.Begin()
+	if err != nil {
 		r.fail(&amqp.Error{Condition: err.Condition, Description: "a renewal needs one more session than maxSessions allows"})
 		return
 	}

@@ -79,7 +79,8 @@ func appendEntry(b []byte, key Key, e *Entry) []byte {
 	for _, n := range [...]uint64{uint64(e.Since), uint64(e.Queue), uint64(e.Epoch), uint64(e.FromQueue)} {
 		b = binary.AppendUvarint(b, n)
 	}
-	if b = appendText(b, e.From); e.CopiedTo != (Ref{}) {
+	b = appendText(b, e.From)
+	if e.CopiedTo != (Ref{}) {
 		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(e.CopiedTo.host)), uint64(e.CopiedTo.topic))
 	}
 	return b

@@ -230,7 +230,8 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 	} else {
 		delete(l.merges, key)
 	}
-	if d.holders[key] = holders; len(holders) == 0 {
+	d.holders[key] = holders
+	if len(holders) == 0 {
 		delete(d.holders, key)
 		delete(d.shardGoneAt, key)
 	}

@@ -118,7 +118,8 @@ func (d *Directory) SetAnnounced(rec queuelink.Record, exists bool) {
 // SetRelayed says whether this is an edge router whose interior router sends lists instead of records about names. One that does not
 // writes no sponsored list either.
 func (d *Directory) SetRelayed(relayed bool) {
-	if d.relayed = relayed; !relayed {
+	d.relayed = relayed
+	if !relayed {
 		d.setRestricted(false)
 	}
 }

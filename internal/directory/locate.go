@@ -69,7 +69,8 @@ func (d *Directory) Locations(prefix string) (all []Location) {
 	for _, l := range d.lists {
 		relevant := prefix == "" && d.isOnline(l.ID)
 		for key, e := range l.entries {
-			if relevant = relevant || (e.Role != deleted && mayStartWith(key, prefix)); relevant {
+			relevant = relevant || (e.Role != deleted && mayStartWith(key, prefix))
+			if relevant {
 				break
 			}
 		}

@@ -88,7 +88,8 @@ func (d *Directory) restoreLineages() {
 			own.restoreAt = 0
 			continue
 		}
-		if own.restoreAt = cmp.Or(own.restoreAt, d.Now()+fenceGrace); own.restoreAt > d.Now() {
+		own.restoreAt = cmp.Or(own.restoreAt, d.Now()+fenceGrace)
+		if own.restoreAt > d.Now() {
 			d.wakeAt(own.restoreAt)
 			continue
 		}

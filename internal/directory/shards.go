@@ -48,7 +48,8 @@ func (d *Directory) Shards(n *Name) []Shard {
 		shards = append(shards, s)
 	}
 	slices.SortFunc(shards, func(a, b Shard) int { return cmp.Or(cmp.Compare(a.Key, b.Key), cmp.Compare(b.Host, a.Host)) }) // online first
-	if shards = slices.CompactFunc(shards, func(a, b Shard) bool { return a.Key == b.Key }); len(shards) < 2 {
+	shards = slices.CompactFunc(shards, func(a, b Shard) bool { return a.Key == b.Key })
+	if len(shards) < 2 {
 		return nil
 	}
 	return shards
@@ -79,7 +80,8 @@ func ShardOf(shards []Shard, group uint64) (index int) {
 		w := s.Key ^ group // the finalizer of SplitMix64 follows
 		w = (w ^ w>>30) * 0xbf58476d1ce4e5b9
 		w = (w ^ w>>27) * 0x94d049bb133111eb
-		if w ^= w >> 31; w > highest {
+		w ^= w >> 31
+		if w > highest {
 			index, highest = i, w
 		}
 	}

@@ -71,7 +71,8 @@ func (d *Directory) account(l *list, sign int) {
 	part := l.ID.sponsorPart()
 	u := d.usages[part]
 	u.add(usage{sign, sign * len(l.entries), sign * (l.nameBytes + len(l.ID))})
-	if d.usages[part] = u; u.brokers == 0 {
+	d.usages[part] = u
+	if u.brokers == 0 {
 		delete(d.usages, part)
 	}
 }

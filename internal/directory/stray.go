@@ -91,7 +91,8 @@ func (d *Directory) reviewStray(name string) {
 	if template == was {
 		return
 	}
-	if delete(x.byTemplate[was], name); was.Template && len(x.byTemplate[was]) == 0 {
+	delete(x.byTemplate[was], name)
+	if was.Template && len(x.byTemplate[was]) == 0 {
 		delete(x.byTemplate, was)
 		d.changes.All, d.changes.Templates = true, true
 	}

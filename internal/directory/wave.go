@@ -43,7 +43,8 @@ func (d *Directory) startWave(id string, a Announcement, host queuelink.Host, pa
 			p.openWaves++
 			continue
 		}
-		if p.timeProbe(id); !p.slow {
+		p.timeProbe(id)
+		if !p.slow {
 			w.waiting[p] = struct{}{}
 		}
 		p.queueItem(appendProbe(nil, id, a, host))

@@ -39,7 +39,8 @@ type Rights struct {
 // subject to no policy.
 func (r *Rights) Permissions(space address.Space) access.Permissions {
 	p := access.All
-	if p.Space = space; space != "" {
+	p.Space = space
+	if space != "" {
 		p.Scope = access.Tenant
 	}
 	if r == nil {

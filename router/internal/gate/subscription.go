@@ -29,7 +29,8 @@ func (who Principal) checkClientID(a *amqp.Attach, routed bool) *Denial {
 	}
 	client := queuelink.TopicClient{Container: who.Container, Name: queuelink.SubscriptionName(a.Name, source)}
 	if queuelink.Reserved(source.Address.V) { // an edge router's link for its client, which has no name at a queue
-		if client = queuelink.ParseTopicClient(a.Properties); client == (queuelink.TopicClient{}) {
+		client = queuelink.ParseTopicClient(a.Properties)
+		if client == (queuelink.TopicClient{}) {
 			return nil
 		}
 	}
