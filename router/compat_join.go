@@ -6,8 +6,7 @@ package router
 // that this router's brokers had before the restart, and may not have any more. A router with a broker therefore settles for the
 // addresses of the routers that it can reach, unless it is configured to wait.
 func (j *joinState) hasExpectedDirectory() bool {
-	d := j.r.catalog
-	return (d.Size() >= j.expected || (j.hasBroker && !j.required)) && j.hasHeardFromAll()
+	return (j.r.catalog.Size() >= j.expected || (j.hasBroker && !j.required)) && j.hasHeardFromAll()
 }
 
 // hasHeardFromAll reports whether the addresses of all reachable routers have arrived. For an edge router, they come from its

@@ -71,17 +71,17 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 		}
 		r.after(timing.JoinLimit, func() {
 			j.ignorant = false
-			r.join.update()
+			j.update()
 		})
 		r.after(firstAttemptLimit, func() {
 			clear(j.dialling)
-			r.join.update()
+			j.update()
 		})
 		if wait <= 0 {
 			wait = timing.JoinLimit
 		}
-		r.after(wait, func() { r.join.abandon(wait) })
-		r.join.update()
+		r.after(wait, func() { j.abandon(wait) })
+		j.update()
 	})
 }
 
@@ -104,9 +104,9 @@ func (r *Router) AwaitsDirectory() bool { return r.core.join.pendingSize.Load() 
 
 // AwaitJoin blocks while new clients must wait for the queue directory, and at most until the router is closed.
 func (r *Router) AwaitJoin() {
-	if gate := r.core.join.gate.Load(); gate != nil {
+	if opened := r.core.join.gate.Load(); opened != nil {
 		select {
-		case <-*gate:
+		case <-*opened:
 		case <-r.coreDone:
 		}
 	}
@@ -215,12 +215,12 @@ func (j *joinState) abandon(limit time.Duration) {
 
 // setGate makes new clients wait, or releases those that are waiting.
 func (j *joinState) setGate(wait bool) {
-	switch gate := j.gate.Load(); {
-	case wait && gate == nil:
+	switch opened := j.gate.Load(); {
+	case wait && opened == nil:
 		j.gate.Store(new(make(chan struct{})))
-	case !wait && gate != nil:
+	case !wait && opened != nil:
 		j.gate.Store(nil)
-		close(*gate)
+		close(*opened)
 	}
 }
 
@@ -235,10 +235,10 @@ func (r *Router) ExpectNeighbours() {
 		j.holdsSubscribers, j.held = !j.hasFile, map[*queueBinding]struct{}{}
 		r.after(timing.RedialLimit, func() {
 			if !j.upgraded {
-				r.join.stopHoldingSubscribers()
+				j.stopHoldingSubscribers()
 			}
 		})
-		r.after(timing.JoinLimit, r.join.stopHoldingSubscribers)
+		r.after(timing.JoinLimit, j.stopHoldingSubscribers)
 	})
 }
 

@@ -205,7 +205,7 @@ func (r *core) publishAddress(a *addressEntry) {
 }
 
 // resumeIfReachable gives withheld credit to the senders of a, and of the address whose fallback it is, if a has just become
-// reachable (RT E45). was is its reachability before the change. If delaysWaypoint applies, it resumes the senders of a after
+// reachable (RT E45). was is its reachability before the change. If waypoints.delays applies, it resumes the senders of a after
 // joinDelay instead.
 func (r *core) resumeIfReachable(a *addressEntry, was bool) {
 	if was || !a.reachable() {

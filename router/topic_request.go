@@ -38,7 +38,7 @@ var errSubscriptionUnavailable = &amqp.Error{Condition: queuelink.Unavailable, D
 type brokerAnswer struct {
 	found  *amqp.Source
 	err    *amqp.Error
-	hidden bool // it has one that does not count; see isOutsider
+	hidden bool // it has one that does not count; see catalog.Catalog.IsOutsider
 }
 
 func (a brokerAnswer) failedWith(err *amqp.Error) bool {

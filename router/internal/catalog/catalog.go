@@ -106,13 +106,14 @@ type Catalog struct {
 
 	recordSet
 	hostedBrokers
-	survey        topicSurvey
-	neighbours    map[string]map[Conn]struct{}            // the connections to other routers, by router id
-	confirmations map[string]func(directory.Confirmation) // by wave
-	inferences    map[string]*inference                   // by queue name
-	requested     map[string]struct{}                     // the queues whose waypoints this router asks for
-	restricted    map[Conn]*waypointNeeds                 // those that restricted edge routers ask for
-	changedAt     map[queuelink.Host]time.Duration        // when hosts went offline or came online
+	survey          topicSurvey
+	neighbours      map[string]map[Conn]struct{}            // the connections to other routers, by router id
+	olderNeighbours int                                     // those of them that exchange no lists
+	confirmations   map[string]func(directory.Confirmation) // by wave
+	inferences      map[string]*inference                   // by queue name
+	requested       map[string]struct{}                     // the queues whose waypoints this router asks for
+	restricted      map[Conn]*waypointNeeds                 // those that restricted edge routers ask for
+	changedAt       map[queuelink.Host]time.Duration        // when hosts went offline or came online
 
 	// Pending work for the next call of Reconcile.
 	changed      map[string]struct{}

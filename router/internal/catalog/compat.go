@@ -13,16 +13,7 @@ import (
 // 7557758 and of Qpid Dispatch, which have no directory.
 
 // hasOlderNeighbour reports whether a router that exchanges no lists is connected.
-func (c *Catalog) hasOlderNeighbour() bool {
-	for _, all := range c.neighbours {
-		for conn := range all {
-			if !conn.ExchangesLists() {
-				return true
-			}
-		}
-	}
-	return false
-}
+func (c *Catalog) hasOlderNeighbour() bool { return c.olderNeighbours > 0 }
 
 // checkOlderNeighbours asks for all waypoints while a neighbour exchanges no lists: it cannot say which ones it and the routers behind it need.
 func (c *Catalog) checkOlderNeighbours() {
@@ -39,9 +30,9 @@ func capableRecord(router string) queuelink.Record {
 func (c *Catalog) decidesSharing(o origin) bool {
 	switch o.kind {
 	case originNode:
-		return c.records[capableRecord(o.node.ID())] != nil
+		return c.records[capableRecord(o.node().ID())] != nil
 	case originEdge:
-		return o.conn.ExchangesLists()
+		return o.conn().ExchangesLists()
 	}
 	return true
 }

@@ -103,7 +103,7 @@ func (c *Catalog) UpdateForEdge(edge Conn, due Pending) amqp.List {
 			if rec.Kind == queuelink.External && !c.decidesSharing(o) {
 				return false
 			}
-			return o.conn != edge && !(rec.Kind.NeedsRoute() && o.unreachable())
+			return o.conn() != edge && !(rec.Kind.NeedsRoute() && o.unreachable())
 		})
 	}
 	_, body := due.takeUpdate(visible)

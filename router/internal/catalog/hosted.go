@@ -361,8 +361,9 @@ func (c *Catalog) announceClaim(b *hostedBroker, key directory.Key) {
 	if claims == announced {
 		return
 	}
-	b.claims[key] = struct{}{}
-	if !claims {
+	if claims {
+		b.claims[key] = struct{}{}
+	} else {
 		delete(b.claims, key)
 	}
 	c.setOrigin(directory.ClaimRecord(b.Host, key), origin{}, claims)

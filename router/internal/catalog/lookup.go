@@ -54,14 +54,14 @@ func (c *Catalog) Route(host queuelink.Host, queue string) (best Conn, cost int3
 		return nil, 0
 	}
 	for _, o := range s.origins {
-		conn, through := o.conn, int32(1)
+		conn, through := o.conn(), int32(1)
 		switch o.kind {
 		case originLocal:
 			through = 0
 		case originUplink:
 			conn = c.host.Uplink()
 		case originNode:
-			conn, through = o.node.Route()
+			conn, through = o.node().Route()
 			through++
 		case originEdge:
 			if !conn.Principal().MayHaveLinks(host, queue) {

@@ -33,12 +33,18 @@ func isReachable(n Node) bool {
 // NeighbourOpened adds a connection to another router.
 func (c *Catalog) NeighbourOpened(conn Conn) {
 	addToSet(c.neighbours, conn.Principal().Container, conn)
+	if !conn.ExchangesLists() {
+		c.olderNeighbours++
+	}
 	c.checkOlderNeighbours()
 }
 
 // NeighbourClosed removes that connection, and the records that an edge router has sent on it.
 func (c *Catalog) NeighbourClosed(conn Conn) {
 	removeFromSet(c.neighbours, conn.Principal().Container, conn)
+	if !conn.ExchangesLists() {
+		c.olderNeighbours--
+	}
 	if c.isOwnEdge(conn) {
 		c.edgeLost(conn)
 	}

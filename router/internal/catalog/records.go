@@ -49,15 +49,22 @@ type recordState struct {
 	advertised bool // to the other interior routers
 }
 
-// An origin is one source of a record.
+// An origin is one source of a record. Every queue has one, so it is kept small.
 type origin struct {
 	kind originKind
-	node Node
-	conn Conn // to the edge router, or to the local broker that is online
+	peer any // a Node, a Conn to an edge router or to the local broker that is online, or nil
+}
+
+func (o origin) node() Node { return o.peer.(Node) }
+
+// conn returns the origin's connection, or nil.
+func (o origin) conn() Conn {
+	conn, _ := o.peer.(Conn)
+	return conn
 }
 
 // unreachable reports whether the origin is a router to which there is no route.
-func (o origin) unreachable() bool { return o.node != nil && !isReachable(o.node) }
+func (o origin) unreachable() bool { return o.kind == originNode && !isReachable(o.node()) }
 
 type originKind uint8
 
@@ -78,18 +85,18 @@ func (o origin) sponsor() string {
 	if o.kind != originEdge {
 		return ""
 	}
-	return sponsorOf(o.conn)
+	return sponsorOf(o.conn())
 }
 
 // BrokerChanged advertises or withdraws a local broker whose connection has opened or closed.
 func (c *Catalog) BrokerChanged(broker string, conn Conn, open bool) {
 	for _, kind := range []queuelink.Kind{queuelink.Temporaries, queuelink.Online} {
-		c.setOrigin(queuelink.Record{Kind: kind, Host: queuelink.NewHost(c.home.ID, broker)}, origin{conn: conn}, open)
+		c.setOrigin(queuelink.Record{Kind: kind, Host: queuelink.NewHost(c.home.ID, broker)}, origin{peer: conn}, open)
 	}
 }
 
 // NodeLost handles the loss of another interior router's records.
-func (c *Catalog) NodeLost(n Node) { c.originLost(origin{kind: originNode, node: n}) }
+func (c *Catalog) NodeLost(n Node) { c.originLost(origin{kind: originNode, peer: n}) }
 
 // LearnAddress handles an address that another router advertises or withdraws, and reports whether it belongs to the directory.
 // Such an address stays out of the address table.
@@ -101,7 +108,7 @@ func (c *Catalog) LearnAddress(key address.Key, n Node, has bool) bool {
 		return false
 	}
 	if rec, ok := queuelink.ParseRecord(key.Text()); ok {
-		c.setOrigin(rec, origin{kind: originNode, node: n}, has)
+		c.setOrigin(rec, origin{kind: originNode, peer: n}, has)
 	}
 	return true
 }
@@ -111,7 +118,7 @@ func (c *Catalog) setOrigin(rec queuelink.Record, from origin, has bool) {
 	p := directory.Present
 	if !has {
 		p = directory.Withdrawn
-		if owner, _ := rec.Host.Names(); from.kind == originUplink || (from.kind == originNode && from.node.ID() != owner) {
+		if owner, _ := rec.Host.Names(); from.kind == originUplink || (from.kind == originNode && from.node().ID() != owner) {
 			p = directory.Removed
 		}
 	}
@@ -213,7 +220,7 @@ func (c *Catalog) ReachabilityChanged(n Node) {
 		}
 	}
 	for rec, s := range c.records {
-		if rec.Kind.NeedsRoute() && slices.Contains(s.origins, origin{kind: originNode, node: n}) {
+		if rec.Kind.NeedsRoute() && slices.Contains(s.origins, origin{kind: originNode, peer: n}) {
 			c.recordChanged(rec)
 		}
 	}
@@ -283,7 +290,7 @@ func (c *Catalog) AnnouncersOf(hosts []queuelink.Host) (edges uint32, routers []
 			if o.kind == originEdge {
 				edges++
 			} else if o.kind == originNode && !o.unreachable() {
-				routers = append(routers, o.node.ID())
+				routers = append(routers, o.node().ID())
 			}
 		}
 	}

@@ -32,7 +32,7 @@ func (c *Catalog) IsShared(q *directory.Name) bool {
 
 // An inference is the state of a queue whose ingress address has a destination that nothing explains.
 type inference struct {
-	stop   stopFunc // runs for externalGrace while the queue may become shared
+	stop   stopFunc // of the timer that runs for externalGrace while the queue may become shared
 	proven bool     // it has expired
 }
 
@@ -94,10 +94,10 @@ func (c *Catalog) otherDestinations(q *directory.Name) (certain, local, remote b
 	all := c.host.Destinations(q.Name)
 	certain = all.Configured
 	local = all.Clients || slices.ContainsFunc(all.Edges, func(conn Conn) bool {
-		return !c.home.Edge && sponsorOf(conn) == "" && isUnexplained(origin{kind: originEdge, conn: conn})
+		return !c.home.Edge && sponsorOf(conn) == "" && isUnexplained(origin{kind: originEdge, peer: conn})
 	})
 	for _, n := range all.Routers {
-		if isReachable(n) && isUnexplained(origin{kind: originNode, node: n}) {
+		if isReachable(n) && isUnexplained(origin{kind: originNode, peer: n}) {
 			certain, remote = certain || c.isOlderMember(n.ID(), q.Name), true
 		}
 	}

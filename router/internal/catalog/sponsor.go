@@ -48,7 +48,7 @@ func (c *Catalog) edgeRecordHandler(conn Conn) func(rec queuelink.Record, added 
 			c.noteRestrictedNeed(conn, rec.Name, added)
 			return
 		case rec.Kind == queuelink.NeedsWaypoint:
-			c.setOrigin(rec, origin{kind: originEdge, conn: conn}, added)
+			c.setOrigin(rec, origin{kind: originEdge, peer: conn}, added)
 			return
 		case sponsor != "" && !named && rec.Kind != queuelink.Online:
 			return // it may not share a name or claim a list
@@ -82,7 +82,7 @@ func (c *Catalog) edgeRecordHandler(conn Conn) func(rec queuelink.Record, added 
 			if sponsor != "" && added {
 				c.sponsorHost(sponsoredHost{conn, rec.Host})
 			}
-			c.setOrigin(rec, origin{kind: originEdge, conn: conn}, added)
+			c.setOrigin(rec, origin{kind: originEdge, peer: conn}, added)
 		}
 	}
 }
@@ -103,7 +103,7 @@ func (c *Catalog) sponsorHost(key sponsoredHost) {
 // announceSponsoredHost updates the record that announces a host's list, and reports whether there is such a list.
 func (c *Catalog) announceSponsoredHost(key sponsoredHost) bool {
 	a, exists := c.names.Announcement(directory.Source{Host: key.host, Sponsor: sponsorOf(key.conn)}.ID())
-	c.sponsored[key] = c.announce(c.sponsored[key], a, key.host, origin{kind: originEdge, conn: key.conn})
+	c.sponsored[key] = c.announce(c.sponsored[key], a, key.host, origin{kind: originEdge, peer: key.conn})
 	return exists
 }
 
@@ -125,7 +125,7 @@ func (c *Catalog) edgeLost(conn Conn) {
 	}
 	delete(c.restricted, conn)
 	maps.DeleteFunc(c.sponsored, func(key sponsoredHost, _ queuelink.Record) bool { return key.conn == conn })
-	c.originLost(origin{kind: originEdge, conn: conn})
+	c.originLost(origin{kind: originEdge, peer: conn})
 }
 
 // A namesake is an edge router whose id belongs to another router. Its records are held back until that is no longer so.
@@ -193,7 +193,7 @@ func (c *Catalog) checkSponsorsOf(online queuelink.Record) {
 	if s := c.records[online]; s != nil {
 		for _, o := range slices.Clone(s.origins) {
 			if o.sponsor() != "" {
-				c.checkNamesake(o.conn)
+				c.checkNamesake(o.conn())
 			}
 		}
 	}
@@ -209,7 +209,7 @@ func (c *Catalog) checkNamesake(conn Conn) {
 		return
 	}
 	conn.NoteFailure(incident.DuplicateRouter, reason, "")
-	held, from := &namesake{records: map[queuelink.Record]struct{}{}, space: namesakeSpace}, origin{kind: originEdge, conn: conn}
+	held, from := &namesake{records: map[queuelink.Record]struct{}{}, space: namesakeSpace}, origin{kind: originEdge, peer: conn}
 	for rec, s := range c.records {
 		if !slices.Contains(s.origins, from) {
 			continue

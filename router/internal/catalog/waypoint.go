@@ -92,7 +92,7 @@ func (c *Catalog) checkWaypointUse(name string) {
 	listed := c.IsListed(name)
 	for conn, needs := range c.restricted {
 		if needs.names[name] {
-			c.setOrigin(waypointRecord(name), origin{kind: originEdge, conn: conn}, listed)
+			c.setOrigin(waypointRecord(name), origin{kind: originEdge, peer: conn}, listed)
 		}
 	}
 	switch {
@@ -125,7 +125,7 @@ func (c *Catalog) noteRestrictedNeed(conn Conn, name string, added bool) {
 		needs.names[name] = true
 		needs.bytes += size
 	}
-	c.setOrigin(waypointRecord(name), origin{kind: originEdge, conn: conn}, added && c.IsListed(name))
+	c.setOrigin(waypointRecord(name), origin{kind: originEdge, peer: conn}, added && c.IsListed(name))
 }
 
 // HostedWaypoints describes the waypoint of a name at each of this router's brokers that serves it, without its configuration.

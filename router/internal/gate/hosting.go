@@ -45,7 +45,7 @@ func (t Trust) IsConfined() bool { return t.confinement != "" }
 func (t Trust) Sponsor() string { return t.sponsor }
 
 // anyWord is a word that no policy spells out, so that only a wildcard matches it.
-var anyWord = "\x00" + rand.Text()
+var anyWord = "\x00" + rand.Text()[:15]
 
 // hasAllAfter reports whether the list has every name that continues a text. A pattern may require a number of words, so it
 // tests continuations of several lengths.
