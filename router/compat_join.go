@@ -1,6 +1,6 @@
 package router
 
-// A router of release 86b279d exchanges no lists. At a start, it and its neighbours count records to tell whether they have caught up.
+// A router of release 0.2.0 exchanges no lists. At a start, it and its neighbours count records to tell whether they have caught up.
 
 // hasExpectedDirectory reports whether the directory is as complete as that of the older neighbours. A neighbour's count may include names
 // that this router's brokers had before the restart, and may not have any more. A router with a broker therefore settles for the

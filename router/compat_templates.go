@@ -7,7 +7,7 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// Routers without a directory (release 7557758 and Qpid Dispatch) reach the queues of a template through link routes. This file keeps the
+// Routers without a directory (release 0.1.0 and Qpid Dispatch) reach the queues of a template through link routes. This file keeps the
 // links of other routers from taking those routes.
 
 // A TemplateRouting is a [LinkRouting] that can say which link route an address matches. The link routes of a queue

@@ -417,7 +417,7 @@ func formatDuration(ns int64) string {
 	}
 }
 
-// This file explains to an operator why the clients of a queue or topic wait.
+// The following functions explain to an operator why the clients of a queue or topic wait.
 
 // describeTwoKinds explains a name that is a queue at one broker and a topic at another.
 func describeTwoKinds(name string, first, second *directory.Holder) string {

@@ -19,4 +19,17 @@
 // goroutine that reads a connection, and lockedConn, which Conn.lock returns, has the state that the connection's lock guards. At
 // most one connection is locked at a time. Work for other connections, such as settlements and credit, is recorded in a batch and
 // done after the lock is released.
+//
+// # Parts
+//
+// The packages under internal make decisions, and a file NAME_host.go connects each to the router. The parts that forward stay here. Each
+// has a file prefix and its own state, in named fields:
+//
+//   - edge: core.edge and Router.uplink at an edge router; core.edges and Router.heartbeats at its interior router
+//   - routed, for link routes: core.routed, Router.linkRoutes, Conn.routed, lockedConn.routes and link.pair
+//   - stream, for messages that are forwarded while they arrive: session.streams and lockedConn.streams
+//   - slow, for slow consumers: lockedConn.slow, outLink.stall and outLink.response
+//   - exchange, waypoint and join: core.exchanges, core.waypoints and core.join
+//
+// The files compat_*.go have what only older routers need.
 package router

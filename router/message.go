@@ -271,7 +271,7 @@ var rejectNoAddress = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 var rejectUnavailable = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 	Condition: amqp.ErrCondNotFound, Description: "Deliveries cannot be sent to an unavailable address"}))
 
-// This file tells a client's anonymous sender why a message cannot be routed, also if it cannot get a rejection (RT E60a).
+// The following functions tell a client's anonymous sender why a message cannot be routed, also if it cannot get a rejection (RT E60a).
 
 // noteRoutingError completes the refusal of a message, whose sections are s, and decides whether it ends the link.
 func (m *message) noteRoutingError(s *amqp.Sections) {

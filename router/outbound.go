@@ -304,8 +304,7 @@ func (c *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queue
 			continue
 		}
 		if s := it.stream; s != nil {
-			s.dead = true // later chunks are dropped
-			c.dropChunks(s, b)
+			c.discardStream(s, b)
 		}
 		n++
 		c.releaseQueued(out, it)

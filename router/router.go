@@ -144,20 +144,8 @@ func New(o Options) *Router {
 		r.node = ""
 	}
 	r.SetMessageMemory(o.MessageMemory)
-	r.core.Router, r.core.toFlush = r, make(map[*Conn]struct{})
-	r.core.resolver = attachResolver{home: r.home, defaultDist: o.DefaultDistribution, config: r.configFor, newName: RandomName}
-	r.core.open.init()
-	r.core.queueBindings, r.core.calls = newBindingTable(&r.core), map[*brokerCall]queuelink.Host{}
-	r.core.catalog = newCatalog(&r.core)
-	r.core.lists = listExchanges{r: &r.core, byConn: map[*Conn]*listExchange{}}
-	r.core.waypoints = newWaypoints(&r.core)
-	r.core.clientIDs = clientid.New(o.ID, idHost{coreHost{&r.core}})
-	r.core.merges = merge.New(mergeHost{coreHost{&r.core}}, r.core.catalog)
-	r.core.exchanges = exchangeTable{r: &r.core, byAddress: map[string]*exchange{}}
-	r.core.join.r = &r.core
-	r.core.edges.r = &r.core
+	r.core.init(r)
 	r.heartbeats = heartbeatWatch{r: r, byConn: map[uint64]heartbeatState{}}
-	r.core.routed.r = &r.core
 	r.queue.wake = make(chan struct{}, 1)
 	r.shards = newShards(r)
 	r.timers.init(r)
@@ -169,6 +157,23 @@ func New(o Options) *Router {
 		r.callCore((*core).scheduleLinkState)
 	}
 	return r
+}
+
+// init creates the parts of the core.
+func (r *core) init(router *Router) {
+	r.Router, r.toFlush = router, make(map[*Conn]struct{})
+	r.resolver = attachResolver{home: r.home, defaultDist: r.opts.DefaultDistribution, config: r.configFor, newName: RandomName}
+	r.open.init()
+	r.queueBindings, r.calls = newBindingTable(r), map[*brokerCall]queuelink.Host{}
+	r.catalog = newCatalog(r)
+	r.lists = listExchanges{r: r, byConn: map[*Conn]*listExchange{}}
+	r.waypoints = newWaypoints(r)
+	r.clientIDs = clientid.New(r.opts.ID, idHost{coreHost{r}})
+	r.merges = merge.New(mergeHost{coreHost{r}}, r.catalog)
+	r.exchanges = exchangeTable{r: r, byAddress: map[string]*exchange{}}
+	r.join = joinState{r: r}
+	r.edges = edgeServer{r: r}
+	r.routed = routedLinks{r: r}
 }
 
 func (r *Router) logf(module string, level Level, format string, args ...any) {

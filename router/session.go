@@ -46,7 +46,6 @@ type session struct {
 	client      *session // the client's session whose broker links this session carries
 	brokerLinks int
 	abandoned   queuelink.Abandoned // of the deliveries in out
-
 }
 
 // newSession creates the router's half of a session. liftWindow explains the window that it gets if none is configured (RT E9).

@@ -6,8 +6,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file has the questions that arise only with older routers: those of release 86b279d, which have records but no lists, and those of
-// release 7557758 and of Qpid Dispatch, which have no directory. records.go writes the lists for their brokers, as for restricted edge routers.
+// This file has the questions that arise only with older routers: those of release 0.2.0, which have records but no lists, and those of
+// release 0.1.0 and of Qpid Dispatch, which have no directory. records.go writes the lists for their brokers, as for restricted edge routers.
 
 // IsOfEarlierRelease reports whether a host is reachable and announces no list.
 func (d *Directory) IsOfEarlierRelease(name queuelink.Host) bool {

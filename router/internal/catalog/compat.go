@@ -9,8 +9,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file has what only older routers need: those of release 86b279d, which have records but exchange no lists, and those of release
-// 7557758 and of Qpid Dispatch, which have no directory.
+// This file has what only older routers need: those of release 0.2.0, which have records but exchange no lists, and those of release
+// 0.1.0 and of Qpid Dispatch, which have no directory.
 
 // hasOlderNeighbour reports whether a router that exchanges no lists is connected.
 func (c *Catalog) hasOlderNeighbour() bool { return c.olderNeighbours > 0 }

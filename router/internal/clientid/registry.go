@@ -34,7 +34,8 @@ const (
 	claimsPerTurn = 200
 )
 
-// A Host is the router. It calls the package, and runs the package's functions, from one goroutine at a time.
+// A Host is the router. It calls the package, and runs the package's functions, from one goroutine at a time. UnixMilli and NewName
+// must be safe for any goroutine.
 type Host interface {
 	Forwarder
 	// Now returns the time on a clock that does not jump.
