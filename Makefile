@@ -155,7 +155,8 @@ test-all: clients lint-tools interop-tools ## run lint and all tests at full siz
 # These packages and their tests share nothing between goroutines, so the race detector would only slow them down.
 SEQUENTIAL := ./router/linkstate ./internal/directory ./amqp/sasl ./amqp/sasl/proof ./broker/queue ./broker/replica ./broker/selector ./config \
   $(addprefix ./internal/,backupfile files/format files/textfile base/ordered base/safetext queuelink tools/docgen tools/report) \
-  ./broker/internal/wildcard ./management/jsontext $(filter-out %/budget,$(wildcard ./router/internal/*))
+  ./internal/clientrule ./internal/timing $(addprefix ./broker/internal/,payload quota wildcard) ./management/internal/sections \
+  ./management/jsontext $(filter-out %/budget,$(wildcard ./router/internal/*))
 CONCURRENT = $(call packages,./broker ./server ./router ./broker/store,./...,./tests/% $(SEQUENTIAL))
 
 # The tests of the concurrent packages that call testsize.Heavy, and so skip themselves under the race detector.

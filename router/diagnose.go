@@ -9,8 +9,8 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
-	"qdrouter/router/internal/catalog"
 )
 
 // The reason why messages are blocked is worked out on request, from state that links and addresses keep anyway. Diagnosis
@@ -461,7 +461,7 @@ func (r *core) statusOf(name string) (s nameStatus) {
 			"No broker has reported a queue or topic %s, and its address section has brokered: yes", name)}
 	case other != nil:
 		s.blocked = &Blocked{Code: BlockedRefused, Text: "The name " + describeTwoKinds(name, &q.Holders[0], other)}
-	case catalog.IsTemporary(name):
+	case queuelink.IsTemporary(name):
 	case away != nil && r.catalog.Lists().IsStarting(away):
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
 			"Clients of the %s %s wait for up to %v: %v has just started, and has not reached a site whose replicas may have been promoted",

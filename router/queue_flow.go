@@ -13,6 +13,7 @@ import (
 // On a path to an embedded queue the router adds no credit of its own (QUEUE 3.3). The sender gets exactly what the
 // receiver offers, and loses it when the receiver revokes it, unless it is a client that is sending. The two ends are on different
 // connections, so the out-link publishes an absolute limit for each broker link, and the in-link derives its credit from the latest limits.
+// Unlike an increment, a limit can be lowered, and can be given to a new broker link.
 
 // A directEnd is the state of a link on such a path: a client's link, or a broker link. Its connection's lock guards it.
 type directEnd struct {
@@ -422,4 +423,28 @@ func (it *queuedDelivery) mayBeOvertaken() bool {
 // fromQueue reports whether a copy comes straight from an embedded queue: through a broker link or a link route.
 func (st *deliveryCopy) fromQueue() bool {
 	return st.out.host != "" || (st.d.in != nil && st.d.in.brokerLink != nil)
+}
+
+// noteFull records the property qd.full of a flow on a link with a directEnd, and has the core pass on a change if another link needs it.
+func (l *link) noteFull(f *amqp.Flow, b *batch) {
+	var x *brokerLink
+	var flag *atomic.Bool
+	switch d := l.direct; {
+	case l.out != nil && l.brokerLink != nil:
+		x = l.brokerLink
+		flag = &x.full
+	case l.in != nil && d.relay && len(d.links) > 0:
+		x = d.links[0]
+		flag = &x.othersFull
+	default:
+		return
+	}
+	if full := queuelink.IsFull(f); full != flag.Load() {
+		flag.Store(full)
+		first := !x.hasReported.Swap(true)
+		if !first && !l.direct.relay && !x.hasSiblings.Load() { // after the store: see passFull
+			return
+		}
+		b.post(event{kind: eventCall, call: func(*core) { x.binding.passFull() }})
+	}
 }

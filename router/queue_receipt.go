@@ -10,7 +10,7 @@ import (
 
 // The client's router remembers which messages a consumer has, and the outcomes that the broker may not have stored yet. When the broker
 // link ends, those become claims (QUEUE 9.4). This file has the part on the forwarding path, which the lock of the client's connection
-// guards. The core's part is in queue_claim.go.
+// guards. The core's part is in binding_claim.go.
 
 // sessionResumption has what the router keeps for a client's unsettled deliveries to and from queues, by delivery id.
 type sessionResumption struct {

@@ -9,6 +9,11 @@
 //		... // until ctx ends
 //	}})
 //
+// hashicorp/raft leaves some of Raft's rules to its user. This package enforces them in the transport and the log that it gives the library:
+// who may vote (voting.go), who may become the successor (handover.go), whose answer counts (peer_identity.go), and that the term changes in
+// one goroutine only (transport.go). A member that cannot go on is failed, and stops its Raft node. The cause decides how it returns: with a
+// snapshot (resync.go), with its own data (resume.go), or only after a restart.
+//
 // # The Raft log
 //
 // An entry holds whole batches of operations, or one part of a batch that is too large for an entry. A split batch takes effect

@@ -30,7 +30,7 @@ type rule struct {
 	shared  bool     // every package may import it
 }
 
-// rules is the table of ARCHITECTURE.md.
+// rules is the import table, which ARCHITECTURE.md summarizes.
 var rules = []rule{
 	{folder: "amqp", pure: true},
 	{folder: "amqp/sasl/proof", imports: []string{"amqp"}, modules: []string{"github.com/xdg-go/scram"}},
@@ -172,7 +172,7 @@ func packages(t *testing.T) []goPackage {
 	}
 }
 
-// Every import is allowed by the table in ARCHITECTURE.md.
+// Every import is allowed by the table.
 func TestImportsAreThoseOfTheArchitecture(t *testing.T) {
 	for _, p := range packages(t) {
 		r, ok := ruleOf(p.path())

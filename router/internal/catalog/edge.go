@@ -81,7 +81,7 @@ func NeedsRecord(conn Conn, rec queuelink.Record) bool {
 		return !rec.Kind.NeedsLists()
 	}
 	_, named := directory.KeyOf(rec)
-	return rec.Kind != queuelink.Capable && (!named || IsTemporary(rec.Name))
+	return rec.Kind != queuelink.Capable && (!named || queuelink.IsTemporary(rec.Name))
 }
 
 // RecordsFor returns the records that an edge router must be sent first.

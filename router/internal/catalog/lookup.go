@@ -140,7 +140,7 @@ func (c *Catalog) MayServe(name string) bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	covered, _ := c.names.Covers(name)
-	return covered || IsTemporary(name)
+	return covered || queuelink.IsTemporary(name)
 }
 
 // QueueAt reports whether an address belongs to an embedded queue or template, and whether it is a queue that should be taking

@@ -149,7 +149,7 @@ func (c *Catalog) changeOrigin(rec queuelink.Record, from origin, p directory.Pr
 		c.indexRecord(rec, false)
 	}
 	key, named := directory.KeyOf(rec)
-	named = named && !IsTemporary(rec.Name)
+	named = named && !queuelink.IsTemporary(rec.Name)
 	if live := slices.ContainsFunc(s.origins, isLive); named && live != wasLive {
 		c.countLiveName(key, live)
 	}
@@ -181,7 +181,7 @@ func (c *Catalog) indexRecord(rec queuelink.Record, exists bool) {
 		c.temporaryHosts[rec.Host] = struct{}{}
 	case rec.Kind == queuelink.Temporaries:
 		delete(c.temporaryHosts, rec.Host)
-	case rec.Kind != queuelink.Live || !IsTemporary(rec.Name):
+	case rec.Kind != queuelink.Live || !queuelink.IsTemporary(rec.Name):
 	case exists:
 		addToSet(c.movedTemporaries, rec.Name, rec.Host)
 	default:
@@ -197,7 +197,7 @@ func (c *Catalog) originLost(from origin) {
 			continue
 		}
 		_, named := directory.KeyOf(rec)
-		passedOn := (named && !IsTemporary(rec.Name)) || (rec.Kind == queuelink.Serves && from.kind == originEdge)
+		passedOn := (named && !queuelink.IsTemporary(rec.Name)) || (rec.Kind == queuelink.Serves && from.kind == originEdge)
 		if passedOn && !c.home.Edge && (len(s.origins) == 1 || from.kind == originEdge) {
 			c.setOrigin(rec, origin{kind: originStale}, true)
 			if _, known := c.stale[rec.Host]; !known {
@@ -271,7 +271,7 @@ func (c *Catalog) recordChanged(rec queuelink.Record) {
 			c.changed[name] = struct{}{}
 			c.host.RecordChanged(queuelink.Record{Kind: queuelink.External, Name: name})
 		}
-	case rec.Kind == queuelink.External, IsTemporary(rec.Name):
+	case rec.Kind == queuelink.External, queuelink.IsTemporary(rec.Name):
 		c.version.Add(1)
 		c.changed[rec.Name] = struct{}{}
 	}

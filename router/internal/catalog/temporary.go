@@ -13,12 +13,6 @@ import (
 
 // A temporary queue or topic is in no list. Its name states its first host, and it has a record only after it has moved (QUEUE 8).
 
-// IsTemporary reports whether a name is that of a temporary node.
-func IsTemporary(name string) bool {
-	_, _, ok := queuelink.ParseTemporaryName(name)
-	return ok
-}
-
 // temporaryNode returns the hosts of a temporary node, or nil for any other name.
 func (c *Catalog) temporaryNode(name string) *directory.Name {
 	first, topic, ok := queuelink.ParseTemporaryName(name)

@@ -2,10 +2,8 @@ package router
 
 import (
 	"slices"
-	"sync/atomic"
 	"time"
 
-	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
 )
@@ -14,30 +12,6 @@ import (
 // does not show that, so each broker reports when it is full, and the client's router tells each broker when all the others are.
 // It does so only on a link that has brought a report, which shows that every router on the path knows the property. A router of 1.19
 // aborts when the sender on a routed link sends it a flow (IR 9.10).
-
-// noteFull records the property qd.full of a flow on a link with a directEnd, and has the core pass on a change if another link needs it.
-func (l *link) noteFull(f *amqp.Flow, b *batch) {
-	var x *brokerLink
-	var flag *atomic.Bool
-	switch d := l.direct; {
-	case l.out != nil && l.brokerLink != nil:
-		x = l.brokerLink
-		flag = &x.full
-	case l.in != nil && d.relay && len(d.links) > 0:
-		x = d.links[0]
-		flag = &x.othersFull
-	default:
-		return
-	}
-	if full := queuelink.IsFull(f); full != flag.Load() {
-		flag.Store(full)
-		first := !x.hasReported.Swap(true)
-		if !first && !l.direct.relay && !x.hasSiblings.Load() { // after the store: see passFull
-			return
-		}
-		b.post(event{kind: eventCall, call: func(*core) { x.binding.passFull() }})
-	}
-}
 
 // shardLinks returns the broker links that report on the shards. Those of a closed binding stay attached together, while one of them
 // has messages that an anonymous sender has left at a hard limit; see detachWhenIdle.

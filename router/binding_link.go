@@ -13,7 +13,6 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
-	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/gate"
 )
 
@@ -69,7 +68,7 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 		return
 	}
 	x := &brokerLink{brokerFlow: brokerFlow{host: host, queue: b.name, cost: cost, entry: b.entry}, binding: b}
-	x.creates = to.o.Broker != "" && catalog.IsTemporary(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
+	x.creates = to.o.Broker != "" && queuelink.IsTemporary(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
 	if b.Kind != bindstate.Relay {
 		b.nameInAttach(x, a)
 	}

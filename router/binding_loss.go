@@ -3,12 +3,11 @@ package router
 import (
 	"slices"
 	"strings"
-	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/files/storeid"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 )
 
@@ -127,47 +126,15 @@ func (r *core) checkPaths() {
 	}
 }
 
-// endRelay ends the broker link of a relay whose previous link has ended. If that was lost, a consumer's link stays for
-// timing.ConsumerGrace, so that the broker keeps its messages, groups and role for the successor.
-func (x *brokerLink) endRelay() {
-	r, near := x.binding.r, x.binding.client
-	end := x.binding.near().describeEnd()
-	detached, err := end.detached, end.err
-	edgeGone := near.conn.o.Role == RoleEdge && r.opts.Mode == Interior && end.peerGone && !r.stopping.Load()
-	brokerStops := end.leaving && r.stopsBrokers && x.link.conn.o.Broker != ""
-	switch {
-	case !x.mayResume() || (detached && !queuelink.IsLoss(err)):
-		x.retire()
-	case !x.up:
-		x.farewell = errPathLost
-		x.retire()
-	case x.binding.isSender() || edgeGone || (detached && err.Condition == queuelink.ClientLost):
-		x.farewell = errClientLost
-		x.retire()
-	default:
-		x.stopNewDeliveries()
-		grace := timing.ConsumerGrace
-		if near.conn.abortReason.Load() == errUplinkSilent { // the other end notices that later
-			grace += max(0, time.Duration(near.conn.lastRead.Load()+near.conn.heartbeatTimeout()-r.now())) + heartbeatInterval
-		} else if brokerStops { // the edge router may have no other uplink, and returns after the restart
-			grace = timing.NodeGrace
-		}
-		r.queueBindings.graces[x] = r.after(grace, x.endGrace)
-		x.checkGrace()
+// hasStoreOf reports whether the store that x leads to may answer for that of a lost link (QUEUE 2.14).
+func (x *brokerLink) hasStoreOf(lost *brokerLink) bool {
+	if x.host == lost.host {
+		return storeid.Related(x.store.ID, lost.store.ID)
 	}
+	return x.store.ID != "" && x.store.ID == lost.store.ID && !x.binding.r.catalog.Lists().AreCopies(x.list, lost.list)
 }
 
-// checkGrace ends the wait for a successor if the client's router is unreachable.
-func (x *brokerLink) checkGrace() {
-	if n := x.binding.r.nodes[x.clientRouter]; n != nil && n.unreachable() {
-		x.endGrace()
-	}
-}
-
-func (x *brokerLink) endGrace() {
-	x.farewell = errClientLost
-	if x.binding.r.stopping.Load() { // it is this router that goes away
-		x.farewell = errPathLost
-	}
-	x.detach()
+// hasMessagesOf reports whether x's queue has the messages of a lost link under the same numbers: it is the same queue, or a replica.
+func (x *brokerLink) hasMessagesOf(lost *brokerLink) bool {
+	return x.hasStoreOf(lost) || x.store.SharesLineage(lost.store)
 }

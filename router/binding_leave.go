@@ -8,7 +8,6 @@ import (
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
-	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/outbox"
 )
 
@@ -205,7 +204,7 @@ func (b *queueBinding) continueLeaving() {
 		return
 	}
 	// Outcomes wait for as long as their broker is offline. Such bindings do not accumulate, because it delivers nothing meanwhile.
-	b.limitLeaving(catalog.IsTemporary(b.name) || q.Offline(false) == nil)
+	b.limitLeaving(queuelink.IsTemporary(b.name) || q.Offline(false) == nil)
 	b.attachTo(unvisited)
 }
 

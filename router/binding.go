@@ -16,9 +16,15 @@ import (
 // outlives them: the client's link stays attached through failovers and restarts. When the queue is deleted or shares its name with
 // an external destination, the binding moves the link to the waypoint, and later back.
 //
-// A relay is a binding at an intermediate router. It has one broker link and ends with it.
+// The client's link stays an ordinary link, so policy applies to it and it can move. That is why a binding is not a routed link, whose halves
+// are paired for life. Broker links have addresses under a prefix for each broker, so a queue's name is never matched as a pattern, and
+// routers of 1.19 forward them as one link route.
 //
-// The core owns bindings.
+// A relay is a binding at an intermediate router. It has one broker link and ends with it. Only the two ends of the path keep what is needed
+// after a loss: a sender's copies (package outbox) and a consumer's claims (binding_claim.go). The broker grants a claim by an empty
+// delivery, so outcomes and transactions then take their usual path.
+//
+// The core owns bindings. Package bindstate makes their decisions, and binding_host.go changes their links.
 type queueBinding struct {
 	bindstate.Machine
 	r      *core
