@@ -319,7 +319,8 @@ func (e brokerEnd) withdrawCredit() {
 func (e brokerEnd) idle() bool {
 	clientGone := e.binding.client.removed
 	if clientGone && !e.binding.isSender() {
-		return true
+		defer e.out.conn.lock().unlock()
+		return e.lateOutcomes == 0
 	}
 	e.in.conn.lock()
 	routed, unsettled := e.routed, e.in.counts.Unsettled

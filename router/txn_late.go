@@ -15,6 +15,7 @@ import (
 type lateDisposition struct {
 	outcome amqp.Raw // may be nil
 	settled bool
+	left    *deliveryCopy // set once its consumer's link has ended
 }
 
 // maxLateOutcome is the size above which such an outcome is shortened, because nothing is charged for it.
@@ -23,7 +24,7 @@ const maxLateOutcome = 256
 // noteCommit is called for a request to the router's coordinator, before the next frame is read.
 func (c *connReader) noteCommit(m *message) {
 	request, err := queuelink.ParseRequest(m.payload)
-	if err != nil || request.Declare || request.Fail {
+	if err != nil || request.Declare || request.Fail || m.refusal != nil {
 		return
 	}
 	defer c.unlock()
@@ -32,14 +33,22 @@ func (c *connReader) noteCommit(m *message) {
 	}
 }
 
-// leaveToCommit reports whether a commit owns the copy, and then keeps its receiver's disposition d.
-func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition) bool {
-	if c.transactions == nil || !isTransactional(st.state) || bytes.Equal(d.State, st.state) {
-		return false
+// commitOf returns the transaction whose commit owns the copy, or nil.
+func (c *lockedConn) commitOf(st *deliveryCopy) *transaction {
+	if c.transactions == nil || !isTransactional(st.state) {
+		return nil
 	}
 	id, _ := queuelink.ParseState(st.state)
-	t, _ := c.findTransaction(id)
-	if t == nil || !t.OwnsAcknowledgements() {
+	if t, _ := c.findTransaction(id); t != nil && t.OwnsAcknowledgements() {
+		return t
+	}
+	return nil
+}
+
+// leaveToCommit reports whether a commit owns the copy, and then keeps its receiver's disposition d.
+func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition) bool {
+	t := c.commitOf(st)
+	if t == nil || bytes.Equal(d.State, st.state) {
 		return false
 	}
 	at := sendID{st.out.sess, st.id}
@@ -47,8 +56,11 @@ func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition) bool {
 	late.settled = late.settled || d.Settled
 	switch code, _ := amqp.StateCode(d.State); {
 	case code == amqp.CodeTransactionalState:
-		if other, _ := queuelink.ParseState(d.State); other != id {
-			c.failWork(d.State, "it has acknowledged a message that belongs to a commit in progress")
+		if other, _ := queuelink.ParseState(d.State); other != t.ID() {
+			c.failWork(d.State, queuelink.OwnedByCommit)
+		}
+		if d.Settled && late.outcome == nil {
+			late.outcome = stateModifiedFailed // as after a rollback, whatever the link's default outcome is
 		}
 	case !isTerminal(code), late.outcome != nil:
 	case len(d.State) > maxLateOutcome:
@@ -63,6 +75,15 @@ func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition) bool {
 	return true
 }
 
+// keepLateOutcome is called for a copy whose link ends. Its broker link stays until a late outcome has been passed on.
+func (c *lockedConn) keepLateOutcome(st *deliveryCopy) {
+	t, at := c.commitOf(st), sendID{st.out.sess, st.id}
+	if t != nil && t.late[at].outcome != nil && st.source() != nil {
+		t.late[at] = lateDisposition{outcome: t.late[at].outcome, left: st}
+		st.source().lateOutcomes++
+	}
+}
+
 // applyLateDispositions passes them on in the order of their deliveries, when the transaction has its result and can no longer be found.
 func (t *transaction) applyLateDispositions() {
 	if len(t.late) == 0 {
@@ -72,7 +93,10 @@ func (t *transaction) applyLateDispositions() {
 	x.r.withConnLocked(x.conn, func(c *lockedConn, b *batch) {
 		var run settleRun
 		for _, at := range slices.SortedFunc(maps.Keys(t.late), func(a, b sendID) int { return int(a.id.Diff(b.id)) }) {
-			if st, late := at.sess.out.Get(at.id), t.late[at]; st != nil {
+			if st, late := at.sess.out.Get(at.id), t.late[at]; late.left != nil {
+				late.left.source().lateOutcomes--
+				b.reportOutcome(late.left, late.outcome, true)
+			} else if st != nil {
 				code, _ := amqp.StateCode(late.outcome)
 				c.handleReceiverDisposition(st, late.outcome, code, late.settled, &run, b)
 			}

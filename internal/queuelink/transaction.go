@@ -242,3 +242,6 @@ func (p Position) Split() (journal string, entry uint64) {
 	}
 	return string(p[8:]), binary.BigEndian.Uint64(p)
 }
+
+// OwnedByCommit is why a transaction fails that competes with a commit for a delivery.
+const OwnedByCommit = "it has acknowledged a message that belongs to a commit in progress"
