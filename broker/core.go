@@ -60,6 +60,7 @@ type core struct {
 	// deferredNodes have work left over from an earlier turn; see runDeferred.
 	deferredNodes []*node
 	freeBatches   []*batch        // empty batches for reuse
+	inService     *node           // the node that is being serviced; nil = none
 	creditChanges []*queue.Sender // reusable buffer for the result of Budget.Balance
 	tagBuffer     [queuelink.MaxMarkTag]byte
 	dirty         []*conn // connections that may have output to write

@@ -97,7 +97,7 @@ func (n *node) service(k *core) {
 		n.postponeService(k)
 		return
 	}
-	k.topics.inService = n
+	k.inService = n
 	n.parked.unpark(k, n)
 	n.topic.refuseIfFull(k, n)
 	n.applyCommonLimit(k)
@@ -125,7 +125,7 @@ func (n *node) service(k *core) {
 	} else if n.topic != nil {
 		n.topic.awaitWildcard(k, n)
 	}
-	k.topics.inService = nil
+	k.inService = nil
 	if !n.timed && n.needsTicks() {
 		n.timed = true
 		k.timedNodes = append(k.timedNodes, n)

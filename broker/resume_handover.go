@@ -42,7 +42,7 @@ func (b *Broker) commitHandover(began time.Time) error {
 	if size == 0 {
 		return nil
 	}
-	for err == errDiskTimeout && time.Since(began) < maxHandoverTime {
+	for err == errDiskTimeout && time.Since(began) < timing.Handover {
 		err = b.execute(func(k *core) error {
 			k.confirmLeadership() // its commit follows the earlier ones
 			return nil
@@ -53,9 +53,6 @@ func (b *Broker) commitHandover(began time.Time) error {
 	}
 	return err
 }
-
-// maxHandoverTime leaves the next leader time to open before the routers give up their messages.
-const maxHandoverTime = timing.SendPatience / 2
 
 // awaitPendingBatches waits until the store batches that were submitted are applied, for at most diskTimeout. They may have messages of
 // volatile nodes too.

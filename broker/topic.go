@@ -48,7 +48,6 @@ type topicIndex struct {
 	lastSerial uint64         // see subscription.serial
 	lastShared uint64         // the last queue.Message.Shared
 	matched    []*node        // reusable buffer for the result of topic.matchQuickly
-	inService  *node          // the node that is being serviced, whose credit must follow all its audiences; nil = none
 }
 
 // ensure returns the topic of that name, and adds one without a node if there is none.

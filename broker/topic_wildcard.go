@@ -246,7 +246,7 @@ func (n *node) countWildcards(k *core) int {
 // audiencesToCheck returns the audiences of the topic n that decide whether a message waits for space. It omits the wildcards if the
 // message has to wait for a turn anyway, in which they are checked.
 func (t *topic) audiencesToCheck(k *core, n *node) []*audience {
-	if !k.turns.active && k.topics.inService != n && t.mustWaitForWildcards(k, n) {
+	if !k.turns.active && k.inService != n && t.mustWaitForWildcards(k, n) {
 		return t.onlyOwn[:]
 	}
 	return t.audiences(k, n)

@@ -38,13 +38,14 @@
 // most one connection is locked at a time. Work for other connections, such as settlements and credit, is recorded in a batch and
 // done after the lock is released.
 //
-// # Parts
+// # Rooms
 //
-// The packages under internal make decisions, and a file NAME_host.go connects each to the router. The parts that forward stay here. Each
-// has a file prefix and its own state, in named fields:
+// The packages under internal make decisions, and a file NAME_host.go connects those that need a host. The rooms forward, and stay here.
+// Each has a file prefix and its own state, in named fields:
 //
 //   - binding, for the life cycle of a client's link to a queue or topic: core.queueBindings and link.binding
 //   - queue, for the messages and credit on such a link: link.direct and brokerFlow
+//   - txn, for the work and commands of transactions: lockedConn.transactions
 //   - edge: core.edge and Router.uplink at an edge router; core.edges and Router.heartbeats at its interior router
 //   - routed, for link routes: core.routed, Router.linkRoutes, Conn.routed, lockedConn.routes and link.pair
 //   - stream, for messages that are forwarded while they arrive: session.streams and lockedConn.streams

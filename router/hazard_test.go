@@ -339,7 +339,7 @@ func TestWindowReopensAfterBacklogRace(t *testing.T) {
 	c.unlock()
 	<-done
 	if sess.streams.closed.Load() || sess.s.Hold {
-		t.Errorf("the backlog is empty, but windowClosed is %v and Hold is %v; want both false", sess.streams.closed.Load(), sess.s.Hold)
+		t.Errorf("the backlog is empty, but streams.closed is %v and Hold is %v; want both false", sess.streams.closed.Load(), sess.s.Hold)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/base/bufpool"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/outbox"
 )
 
@@ -37,9 +38,6 @@ type partialDelivery struct {
 
 	enlisted *transaction // the transaction that counts it as work
 }
-
-// maxRoutedCommandSize bounds a message of several frames to an external coordinator, which the router reads whole.
-const maxRoutedCommandSize = 64 << 10
 
 // message returns the part received so far as a message.
 func (p *partialDelivery) message(in *inLink) message {
@@ -80,7 +78,7 @@ func (c *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp.
 		c.b.refundAborted(in)
 	case in.pair != nil && in.pair.toCoordinator && len(p.tag) <= amqp.MaxTag: // the router may have to hold or veto a commit
 		if p.sizeLimit == 0 {
-			p.sizeLimit, p.tag = maxRoutedCommandSize, bytes.Clone(p.tag)
+			p.sizeLimit, p.tag = queuelink.MaxRoutedRequest, bytes.Clone(p.tag)
 		}
 		c.bufferFrame(in, p, payload, t.More)
 	case in.pair != nil:

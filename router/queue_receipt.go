@@ -335,7 +335,7 @@ func (c *lockedConn) dropClaim(out *outLink, k *claim, b *batch) int {
 const maxShortOutcome = queuelink.MaxShortState
 
 // outcomeMemory is what a consumer's long outcomes take of messageMemory while the router remembers them. The lock of the client's
-// connection guards it.
+// connection guards it, and must be held for the methods below.
 type outcomeMemory struct {
 	charged int
 	closed  bool // nothing is charged any more

@@ -27,26 +27,15 @@ type enlistment struct {
 	commits map[*outLink]struct{} // links to coordinators that wait for them
 }
 
-// parseCommand returns the declare or discharge in a message to a coordinator, or nil.
-func parseCommand(message []byte) *queuelink.Request {
-	if s, err := amqp.WalkMessage(message, amqp.DepthAll, true); err == nil && s.Body > 0 {
-		message = message[s.Body:] // an external coordinator may accept longer messages than ParseRequest does
-	}
-	if request, err := queuelink.ParseRequest(message); err == nil {
-		return &request
-	}
-	return nil
-}
-
 // mustDeferMessage is mustDeferCommit for a message that has not been queued.
 func (c *lockedConn) mustDeferMessage(out *outLink, message []byte) bool {
-	return out.pair.toCoordinator && (!c.lostWorkOf(out).IsEmpty() || len(c.enlisted) > 0) && c.mustDeferCommit(out, parseCommand(message))
+	return out.pair.toCoordinator && (!c.lostWorkOf(out).IsEmpty() || len(c.enlisted) > 0) && c.mustDeferCommit(out, queuelink.RequestIn(message))
 }
 
 // enlistQueued counts a queued delivery if it is part of a transaction, and parses a command.
 func (c *lockedConn) enlistQueued(out *outLink, it *queuedDelivery) {
 	if it.enlisted = c.enlistDelivery(out, it.state); out.pair.toCoordinator {
-		it.command = parseCommand(it.data)
+		it.command = queuelink.RequestIn(it.data)
 	}
 }
 

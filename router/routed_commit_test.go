@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // A routedTransaction is that of a client whose messages wait in the router, because their receiver has revoked its credit.
@@ -160,7 +161,7 @@ func TestRoutedCommitWithoutMemoryIsRejected(t *testing.T) {
 
 func TestRoutedCommandIsBounded(t *testing.T) {
 	x := newRoutedTransaction(t)
-	command := x.coordinator.transfer(&amqp.OutDelivery{}, commitOf(make([]byte, 4*maxRoutedCommandSize)))
+	command := x.coordinator.transfer(&amqp.OutDelivery{}, commitOf(make([]byte, 4*queuelink.MaxRoutedRequest)))
 	x.g.run()
 	wantBodies(t, x.farCoordinator, "declare")
 	wantDispositions(t, []*sent{command},

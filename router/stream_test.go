@@ -208,7 +208,7 @@ func TestStreamBackPressure(t *testing.T) {
 		t.Fatalf("%d of %d bytes arrived, %d were fed; backlog %d", len(d.payload), len(m), fed, sess.streams.backlog.Load())
 	}
 	if sess.streams.backlog.Load() != 0 || sess.streams.closed.Load() || sess.s.Hold {
-		t.Errorf("at the end: backlog %d, windowClosed %v, Hold %v; want 0, false, false", sess.streams.backlog.Load(), sess.streams.closed.Load(), sess.s.Hold)
+		t.Errorf("at the end: backlog %d, streams.closed %v, Hold %v; want 0, false, false", sess.streams.backlog.Load(), sess.streams.closed.Load(), sess.s.Hold)
 	}
 	r.sendDisposition(0, 0, amqp.StateAccepted, true)
 	wantDispositions(t, []*sent{x.sent}, "accepted settled")

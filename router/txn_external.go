@@ -195,7 +195,7 @@ func (c *connReader) holdCommand(m *message) bool {
 	if m.refusal != nil {
 		return false
 	}
-	p, request := m.in.pair, parseCommand(m.payload)
+	p, request := m.in.pair, queuelink.RequestIn(m.payload)
 	s := c.lock()
 	defer s.unlock()
 	if len(p.heldCommands) == 0 && !s.awaitsOutcomes(request) {
@@ -228,7 +228,7 @@ func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request, b *batch
 
 // doubtExternalCommit fails the transaction that m commits, if m may have overtaken its messages.
 func (c *lockedConn) doubtExternalCommit(m *message) {
-	if request := parseCommand(m.payload); m.refusal == nil && request != nil && !request.Declare && !request.Fail {
+	if request := queuelink.RequestIn(m.payload); m.refusal == nil && request != nil && !request.Declare && !request.Fail {
 		if reason := c.doubtCommit(); reason != "" {
 			c.failExternal(request.ID, reason)
 		}

@@ -3,6 +3,8 @@ package server
 import (
 	"cmp"
 	"time"
+
+	"qdrouter/internal/timing"
 )
 
 // This file decides when a router with several clusters hands one over, so that the leaders are spread (QUEUE 9.7).
@@ -78,6 +80,6 @@ func (p *spreadPause) extend(now time.Time) {
 	if now.Sub(p.until) > maxSpreadPause {
 		p.length = 0
 	}
-	p.length = min(max(2*p.length, minSpreadPause), maxSpreadPause)
+	p.length = timing.Backoff{First: minSpreadPause, Max: maxSpreadPause}.Next(p.length)
 	p.until = now.Add(p.length)
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"qdrouter/internal/timing"
 )
 
 // An Operator changes a cluster on behalf of a user, whom the members name in their logs. Each method returns nil only when the change
@@ -157,7 +159,7 @@ func (o Operator) StopAll() error {
 }
 
 // leaderStopWait is how much longer StopAll leaves the stop to a leader that has not answered in time. It covers a handover (QUEUE 9.6).
-const leaderStopWait = 30 * time.Second
+const leaderStopWait = timing.Handover
 
 // awaitNoLeader waits until no member says that it is the leader, for at most leaderStopWait.
 func (m *Member) awaitNoLeader() {

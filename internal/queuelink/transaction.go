@@ -245,3 +245,17 @@ func (p Position) Split() (journal string, entry uint64) {
 
 // OwnedByCommit is why a transaction fails that competes with a commit for a delivery.
 const OwnedByCommit = "it has acknowledged a message that belongs to a commit in progress"
+
+// MaxRoutedRequest bounds a message of several frames to an external coordinator, which the router reads whole.
+const MaxRoutedRequest = 64 << 10
+
+// RequestIn returns the declare or discharge in a message to a coordinator, or nil.
+func RequestIn(message []byte) *Request {
+	if s, err := amqp.WalkMessage(message, amqp.DepthAll, true); err == nil && s.Body > 0 {
+		message = message[s.Body:] // an external coordinator may accept longer messages than ParseRequest does
+	}
+	if request, err := ParseRequest(message); err == nil {
+		return &request
+	}
+	return nil
+}

@@ -145,16 +145,13 @@ func (m *Limiter) advance(s *sender) bool {
 	return true
 }
 
-// maxCommand is how many bytes of a command in several frames are kept. queuelink.ParseRequest refuses a longer one.
-const maxCommand = 8 << 10
-
 // joinCommand returns the frames so far of a command on the coordinator link l. more says that this one is not the last.
 func (x *transactions) joinCommand(l *amqp.Link, frame []byte, more bool) []byte {
 	whole := x.commands[l]
 	if whole == nil && !more {
 		return frame
 	}
-	whole = append(whole, frame[:min(len(frame), maxCommand-len(whole))]...)
+	whole = append(whole, frame[:min(len(frame), queuelink.MaxRoutedRequest-len(whole))]...)
 	if more {
 		put(&x.commands, l, whole)
 	} else {
@@ -166,14 +163,14 @@ func (x *transactions) joinCommand(l *amqp.Link, frame []byte, more bool) []byte
 // noteCommand handles a command on the coordinator link l.
 func (m *Limiter) noteCommand(l *amqp.Link, payload []byte) {
 	x := m.txns
-	request, err := queuelink.ParseRequest(payload)
+	request := queuelink.RequestIn(payload)
 	c := m.senders[l]
 	follows := c != nil && c.declared
 	if c != nil {
-		c.declared = err == nil && request.Declare
+		c.declared = request != nil && request.Declare
 	}
 	switch {
-	case err != nil:
+	case request == nil:
 	case request.Declare:
 		x.hasDeclares = true
 		if c != nil {

@@ -34,6 +34,8 @@ const (
 	HostPatience = 45 * time.Second
 	// SendPatience is how long a router holds a message that no broker takes or answers for.
 	SendPatience = time.Minute
+	// Handover is how long a leader may take to store what it has in memory. The next one must open before routers give up their messages.
+	Handover = SendPatience / 2
 	// SendMemory is the least time for which a broker remembers the numbers of a link that was lost.
 	SendMemory = 10 * time.Minute
 	// RetryPatience is the time within which a router attaches a broker link again (QUEUE 3.4).

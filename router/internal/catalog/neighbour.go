@@ -39,7 +39,7 @@ func (c *Catalog) NeighbourOpened(conn Conn) {
 	c.checkOlderNeighbours()
 }
 
-// NeighbourClosed removes that connection, and the records that an edge router has sent on it.
+// NeighbourClosed removes that connection, and the records that an edge router has sent on it. It is called once for each NeighbourOpened.
 func (c *Catalog) NeighbourClosed(conn Conn) {
 	removeFromSet(c.neighbours, conn.Principal().Container, conn)
 	if !conn.ExchangesLists() {

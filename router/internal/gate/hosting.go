@@ -100,7 +100,7 @@ func (who Principal) MayHost(rec queuelink.Record) bool {
 	switch {
 	case rights == nil, rec.Kind == queuelink.Online, rec.Kind == queuelink.Starting:
 		return true
-	case rec.Kind == queuelink.Serves, isTemporary(rec.Name):
+	case rec.Kind == queuelink.Serves, queuelink.IsTemporary(rec.Name):
 		return who.Trust.sponsor == ""
 	}
 	receives, delivers := rights.hostingLists()

@@ -82,7 +82,7 @@ func (s *statement) checkUser() bool {
 	}
 	s.attach.Properties = queuelink.Sponsored(s.attach.Properties, s.address.String(), s.mark[:8], s.actsFor)
 	tenant := queuelink.ParseTopicClient(s.attach.Properties).Tenant
-	return tenant == "" || isTemporary(s.address.String()) || s.actsFor(tenant)
+	return tenant == "" || queuelink.IsTemporary(s.address.String()) || s.actsFor(tenant)
 }
 
 // confineSubscriber keeps a wildcard within the edge router's sources. A restricted one can neither take over from the network's users nor

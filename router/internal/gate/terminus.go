@@ -76,8 +76,3 @@ func InvalidAddress(err error) *amqp.Error {
 func isDirectoryAddress(text string) bool {
 	return queuelink.Reserved(text) || queuelink.IsRecord(text)
 }
-
-func isTemporary(name string) bool {
-	_, _, ok := queuelink.ParseTemporaryName(name)
-	return ok
-}
