@@ -319,8 +319,7 @@ func (e brokerEnd) withdrawCredit() {
 func (e brokerEnd) idle() bool {
 	clientGone := e.binding.client.removed
 	if clientGone && !e.binding.isSender() {
-		defer e.out.conn.lock().unlock()
-		return e.lateOutcomes == 0
+		return true
 	}
 	e.in.conn.lock()
 	routed, unsettled := e.routed, e.in.counts.Unsettled

@@ -60,9 +60,8 @@ type consumerRecord struct {
 	stored   int
 	groups   map[uint64]int64 // the latest arrival time of a message of each
 
-	lateOutcomes int32 // of a consumer that has left; they wait for a commit
-	cut          bool  // the link has ended, and claims has replaced receipts and outcomes
-	claims       []*claim
+	cut    bool // the link has ended, and claims has replaced receipts and outcomes
+	claims []*claim
 
 	claimed  []*claim // what this link has claimed for its predecessors, until all are answered
 	answered int

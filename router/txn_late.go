@@ -15,7 +15,6 @@ import (
 type lateDisposition struct {
 	outcome amqp.Raw // may be nil
 	settled bool
-	left    *deliveryCopy // set once its consumer's link has ended
 }
 
 // maxLateOutcome is the size above which such an outcome is shortened, because nothing is charged for it.
@@ -75,15 +74,6 @@ func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition) bool {
 	return true
 }
 
-// keepLateOutcome is called for a copy whose link ends. Its broker link stays until a late outcome has been passed on.
-func (c *lockedConn) keepLateOutcome(st *deliveryCopy) {
-	t, at := c.commitOf(st), sendID{st.out.sess, st.id}
-	if t != nil && t.late[at].outcome != nil && st.source() != nil {
-		t.late[at] = lateDisposition{outcome: t.late[at].outcome, left: st}
-		st.source().lateOutcomes++
-	}
-}
-
 // applyLateDispositions passes them on in the order of their deliveries, when the transaction has its result and can no longer be found.
 func (t *transaction) applyLateDispositions() {
 	if len(t.late) == 0 {
@@ -93,10 +83,7 @@ func (t *transaction) applyLateDispositions() {
 	x.r.withConnLocked(x.conn, func(c *lockedConn, b *batch) {
 		var run settleRun
 		for _, at := range slices.SortedFunc(maps.Keys(t.late), func(a, b sendID) int { return int(a.id.Diff(b.id)) }) {
-			if st, late := at.sess.out.Get(at.id), t.late[at]; late.left != nil {
-				late.left.source().lateOutcomes--
-				b.reportOutcome(late.left, late.outcome, true)
-			} else if st != nil {
+			if st, late := at.sess.out.Get(at.id), t.late[at]; st != nil {
 				code, _ := amqp.StateCode(late.outcome)
 				c.handleReceiverDisposition(st, late.outcome, code, late.settled, &run, b)
 			}

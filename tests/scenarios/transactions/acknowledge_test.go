@@ -1,7 +1,6 @@
 package transactions
 
 import (
-	"fmt"
 	"testing"
 
 	"qdrouter/amqp"
@@ -111,35 +110,30 @@ func TestDispositionBehindAFailedCommitApplies(t *testing.T) {
 		"released":               {func(d *Delivery, _ *Txn) { d.Settle(amqp.StateReleased) }, true, 0},
 		"in another transaction": {func(d *Delivery, other *Txn) { other.Acknowledge(d) }, true, 1},
 	} {
-		for _, detaches := range []bool{false, true} {
-			t.Run(fmt.Sprint(name, ", detach ", detaches), func(t *testing.T) {
-				onBothListeners(t, func(t *Simulation, connect func() *Session) {
-					s := connect()
-					s.Sender(Named, "q").Put(Text("input"))
-					consumer := s.Receiver("q", func(a *amqp.Attach) { a.Source.DefaultOutcome = amqp.StateAccepted })
-					controller := s.Controller()
-					x, other := controller.Declare(), controller.Declare()
-					d := consumer.Fetch("input")
-					d.Update(x.State(amqp.StateAccepted))
-					s.Sender(Anonymous, "nowhere").Send(Text("refused"), x.Enlist).Outcome()
-					var commit *Delivery
-					s.Conn.Batch(func() {
-						commit = controller.Send(Command(amqp.CodeDischarge, x.ID, false))
-						c.dispose(d, other)
-						if detaches {
-							consumer.SendDetach()
-						}
-					})
-					commit.ExpectOutcome(amqp.CodeRejected)
-					other.Rollback()
-					next := connect().Receiver("q")
-					if !c.returns {
-						next.ExpectOnly()
-					} else if got := next.Fetch("input").Header().DeliveryCount; got != c.attempts {
-						t.Errorf("the delivery count is %d, want %d", got, c.attempts)
-					}
+		t.Run(name, func(t *testing.T) {
+			onBothListeners(t, func(t *Simulation, connect func() *Session) {
+				s := connect()
+				s.Sender(Named, "q").Put(Text("input"))
+				consumer := s.Receiver("q", func(a *amqp.Attach) { a.Source.DefaultOutcome = amqp.StateAccepted })
+				controller := s.Controller()
+				x, other := controller.Declare(), controller.Declare()
+				d := consumer.Fetch("input")
+				d.Update(x.State(amqp.StateAccepted))
+				s.Sender(Anonymous, "nowhere").Send(Text("refused"), x.Enlist).Outcome()
+				var commit *Delivery
+				s.Conn.Batch(func() {
+					commit = controller.Send(Command(amqp.CodeDischarge, x.ID, false))
+					c.dispose(d, other)
 				})
+				commit.ExpectOutcome(amqp.CodeRejected)
+				other.Rollback()
+				next := connect().Receiver("q")
+				if !c.returns {
+					next.ExpectOnly()
+				} else if got := next.Fetch("input").Header().DeliveryCount; got != c.attempts {
+					t.Errorf("the delivery count is %d, want %d", got, c.attempts)
+				}
 			})
-		}
+		})
 	}
 }
