@@ -80,6 +80,8 @@ type Conn struct {
 	CeilingProperties Raw
 	// HoldsCredit, if not nil, reports whether a receiving link that we attach first gets a ceiling that allows no credit.
 	HoldsCredit func() bool
+	// NoteLimit, if not nil, gets the delivery-count up to which each flow lets the peer send, and whether a floor or a ceiling has decided it.
+	NoteLimit func(l *Link, limit Serial, bounded bool)
 
 	cfg                ConnConfig
 	unprepared         int // see Pending
@@ -463,6 +465,10 @@ func (c *Conn) handleBegin(channel uint16, b *Begin) *Error {
 	if !b.RemoteChannel.Set {
 		s.sendBegin(Some(channel))
 	}
+	if x, ok := s.Owner.(*barrier); ok {
+		s.End(nil)
+		c.h.SessionFlow(x.beside)
+	}
 	if s.endSent.Load() {
 		return nil
 	}
@@ -507,6 +513,14 @@ func (c *Conn) handleEnd(channel uint16, e *End) *Error {
 		return err
 	}
 	c.h.Flush()
+	c.endSession(channel, s, e)
+	if x, ok := s.Owner.(*barrier); ok {
+		return x.answered()
+	}
+	return nil
+}
+
+func (c *Conn) endSession(channel uint16, s *Session, e *End) {
 	c.h.Lock()
 	defer c.h.Unlock()
 	s.endReceived = true
@@ -520,13 +534,12 @@ func (c *Conn) handleEnd(channel uint16, e *End) *Error {
 	c.byRemote.del(uint32(channel))
 	c.byLocal.del(uint32(s.channel))
 	c.freeChan = min(c.freeChan, uint32(s.channel))
-	return nil
 }
 
 // Sessions calls f for every session that is not ended.
 func (c *Conn) Sessions(f func(*Session)) {
 	c.byLocal.each(func(s *Session) {
-		if !s.endSent.Load() {
+		if _, hidden := s.Owner.(*barrier); !hidden && !s.endSent.Load() {
 			f(s)
 		}
 	})

@@ -33,7 +33,8 @@ type Link struct {
 	received     atomic.Uint32
 	creditLimit  atomic.Uint32
 	maxAnnounced atomic.Uint32 // the highest credit announced in any flow; written under the lock
-	ceiling      atomic.Uint64 // see SetCeiling; with hasCeiling, or 0
+	ceiling      atomic.Uint64 // see SetCeiling; with hasBound, or 0
+	floor        atomic.Uint64 // likewise
 	Draining     bool          // the drain flag of our flows
 	Choked       bool          // our flows announce zero credit, but the peer may still use credit announced earlier
 	echo         bool          // our next flow requests a flow from the peer
@@ -125,7 +126,7 @@ func (c *Conn) handleAttach(channel uint16, a *Attach) *Error {
 		l.received.Store(a.InitialDeliveryCount.V)
 		l.creditLimit.Store(a.InitialDeliveryCount.V + l.creditLimit.Load())
 		if l.ceiling.Load() != 0 {
-			l.ceiling.Store(hasCeiling | uint64(a.InitialDeliveryCount.V))
+			l.ceiling.Store(hasBound | uint64(a.InitialDeliveryCount.V))
 		}
 	}
 	s.byRemote.put(a.Handle, l)
@@ -205,7 +206,7 @@ func (l *Link) Attach(a *Attach) {
 	if l.Role == RoleSender {
 		a.InitialDeliveryCount = Some(uint32(l.deliveryCount))
 	} else if holds := s.Conn.HoldsCredit; !l.remoteAttached && holds != nil && holds() {
-		l.ceiling.Store(hasCeiling)
+		l.ceiling.Store(hasBound)
 	}
 	s.Conn.send(s.channel, a)
 	if l.flowDue {

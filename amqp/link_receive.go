@@ -1,5 +1,7 @@
 package amqp
 
+import "sync/atomic"
+
 // Grant gives the sending peer n more credit and schedules a flow.
 func (l *Link) Grant(n uint32) {
 	l.creditLimit.Add(n)
@@ -23,7 +25,9 @@ func (l *Link) RequestEcho() {
 // SetLimit lets the sending peer send until its delivery-count reaches limit, which may revoke credit. It schedules a flow if the
 // limit changed.
 func (l *Link) SetLimit(limit Serial) {
-	if l.creditLimit.Swap(uint32(limit)) != uint32(limit) {
+	before, floor := Serial(l.creditLimit.Swap(uint32(limit))), l.floor.Load()
+	belowFloor := floor != 0 && before.Before(Serial(floor)) && limit.Before(Serial(floor))
+	if before != limit && !belowFloor {
 		l.FlowDue()
 	}
 }
@@ -45,28 +49,36 @@ func (l *Link) CreditOut() uint32 {
 // Received returns the delivery-count of a receiving link.
 func (l *Link) Received() Serial { return Serial(l.received.Load()) }
 
-// hasCeiling marks a value of Link.ceiling.
-const hasCeiling = 1 << 32
+// hasBound marks a value of Link.ceiling or Link.floor.
+const hasBound = 1 << 32
 
 // SetCeiling gives the peer no credit beyond a delivery-count, whatever has been granted. It schedules a flow if that changes the
 // peer's credit.
-func (l *Link) SetCeiling(ceiling Opt[Serial]) {
+func (l *Link) SetCeiling(ceiling Opt[Serial]) { l.setBound(&l.ceiling, ceiling) }
+
+// SetFloor is the opposite of SetCeiling, which takes precedence.
+func (l *Link) SetFloor(floor Opt[Serial]) { l.setBound(&l.floor, floor) }
+
+func (l *Link) setBound(bound *atomic.Uint64, count Opt[Serial]) {
 	before := l.announcedLimit()
-	if ceiling.Set {
-		l.ceiling.Store(hasCeiling | uint64(ceiling.V))
+	if count.Set {
+		bound.Store(hasBound | uint64(count.V))
 	} else {
-		l.ceiling.Store(0)
+		bound.Store(0)
 	}
 	if l.announcedLimit() != before {
 		l.FlowDue()
 	}
 }
 
-// Announced returns the part of CreditOut that is below the ceiling.
+// Announced returns CreditOut as the floor and the ceiling leave it.
 func (l *Link) Announced() uint32 { return uint32(max(l.announcedLimit().Diff(l.Received()), 0)) }
 
 func (l *Link) announcedLimit() Serial {
 	limit := l.Limit()
+	if floor := l.floor.Load(); floor != 0 && limit.Before(Serial(floor)) {
+		limit = Serial(floor)
+	}
 	if ceiling := l.ceiling.Load(); ceiling != 0 {
 		if count := l.Received(); Serial(ceiling).Diff(count) < limit.Diff(count) {
 			return Serial(ceiling)

@@ -307,6 +307,9 @@ func (s *Session) sendFlow(l *Link) {
 			if l.Choked {
 				f.LinkCredit.V = 0
 			}
+			if note := s.Conn.NoteLimit; note != nil {
+				note(l, Serial(dc+f.LinkCredit.V), upTo != l.Limit())
+			}
 			f.Drain = l.Draining
 			f.Echo, l.echo = l.echo, false
 			l.maxAnnounced.Store(max(l.maxAnnounced.Load(), f.LinkCredit.V))
@@ -390,7 +393,7 @@ func (c *Conn) handleFlow(channel uint16, f *Flow) *Error {
 		l.Drain = f.Drain
 	} else if f.DeliveryCount.Set {
 		dc := Serial(l.received.Load())
-		if k := Serial(f.DeliveryCount.V).Diff(dc); k > 0 && (k <= Serial(l.creditLimit.Load()).Diff(dc) || (l.Revocable && uint32(k) <= l.maxAnnounced.Load())) {
+		if k := Serial(f.DeliveryCount.V).Diff(dc); k > 0 && (uint32(k) <= max(l.CreditOut(), l.Announced()) || (l.Revocable && uint32(k) <= l.maxAnnounced.Load())) {
 			l.received.Store(f.DeliveryCount.V)
 			drained = uint32(k)
 		}
@@ -415,4 +418,21 @@ func (c *Conn) handleDisposition(channel uint16, d *Disposition) *Error {
 	c.h.Disposition(s, d)
 	c.h.Unlock()
 	return nil
+}
+
+// A barrier is the Owner of the session that [Session.Barrier] begins. The Handler never sees that session.
+type barrier struct {
+	beside   *Session
+	answered func() *Error
+}
+
+// Barrier begins another session behind all pending output, and ends it at the peer's begin: Proton cannot answer both at once. At the
+// peer's end, the reader calls answered as it would Handler.Transfer.
+func (s *Session) Barrier(answered func() *Error) *Error {
+	s.Conn.Prepare()
+	other, err := s.Conn.Begin()
+	if err == nil {
+		other.Owner = &barrier{s, answered}
+	}
+	return err
 }

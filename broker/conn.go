@@ -14,6 +14,7 @@ import (
 	"qdrouter/internal/base/socket"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/clientrule"
+	"qdrouter/internal/commitgate"
 	"qdrouter/internal/ratelimit"
 )
 
@@ -58,6 +59,7 @@ type conn struct {
 
 	tenant             address.Space
 	limiter            *ratelimit.Limiter // nil without policy
+	commits            *commitgate.Gate   // nil before the first link to the coordinator
 	instance           string             // of a direct client; see queuelink.Subscriber
 	delivered          int64              // core.elapsed+1 at the last delivery; 0 = none yet
 	quiesced           bool               // its senders get no credit and its receivers no messages

@@ -10,6 +10,7 @@ import (
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/clientrule"
+	"qdrouter/internal/commitgate"
 	"qdrouter/internal/queuelink"
 )
 
@@ -21,6 +22,9 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	s := el.Session.Owner.(*session)
 	if _, ours := el.Owner.(brokerInitiatedLink); ours {
 		return e.chargeLinks()
+	}
+	if a.Coordinator != nil && !e.uplink && !e.peerIsRouter && e.commits == nil {
+		e.commits = commitgate.Start(el, supervisedConn{e.conn}, e.traits, e.limiter.LimitOf)
 	}
 	if e.limiter.AdmitAttach(el) {
 		s.checkAndAnswer(k, el, a)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/commitgate"
 	"qdrouter/internal/queuelink"
 )
 
@@ -36,25 +37,12 @@ func (l *inLink) handleTxnCommand(k *core, y yielder, id amqp.Serial, settled bo
 		if request.Fail {
 			answer(t.discharge(k, y, true))
 		} else {
-			l.s.c.doubtCommit(k, t)
 			t.commit(k, y, answer)
 		}
 	}
 	if err != nil {
 		l.reject(k, id, settled, err)
 	}
-}
-
-// doubtCommit fails a transaction whose commit may have overtaken messages, because the connection is quiesced (SEC 8.5).
-func (c *conn) doubtCommit(k *core, t *txn) {
-	if !c.quiesced || c.traits.WaitsForCredit {
-		return
-	}
-	c.eachLink(func(l *inLink) {
-		if !l.control && l.e.Announced() == 0 {
-			t.interrupt(k, queuelink.OvertakenAtClose)
-		}
-	}, func(*outLink) {})
 }
 
 // interrupt fails the transaction through no fault of its client.
@@ -112,3 +100,6 @@ func (l *inLink) rollBackAll(k *core, y yielder) {
 		}
 	}
 }
+
+// TransactionCredit implements commitgate.Sender. A broker has no place for messages beyond a queue's credit.
+func (l *inLink) TransactionCredit() commitgate.Credit { return commitgate.Loan }

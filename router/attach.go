@@ -226,11 +226,13 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 			l.in.capacity = at.endpoint.credit
 		}
 		r.bindProducer(s, l.in, at)
+		s.interceptors.commits.Attached(l.l)
 		s.unlock()
 		r.edges.startTracking(l.in, at)
 		r.updateEdgeProxies(at)
 	default:
 		s.startAnonymous(l.in)
+		s.interceptors.commits.Attached(l.l)
 		s.unlock()
 	}
 	if at != nil && at.endpoint != nil {

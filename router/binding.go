@@ -51,17 +51,17 @@ type queueBinding struct {
 	lost         []*brokerLink    // links that have ended, and whose deliveries await an inquiry or claims
 
 	// The rest depends on the kind.
-	kept     *outbox.Buffer // of a client's sender
-	expiry   *Timer         // for the messages that wait in it
-	recheck  *Timer         // runs while the host of a temporary node is offline
-	outcomes outcomeMemory  // of a client's consumer
+	kept      *outbox.Buffer // of a client's sender
+	expiry    *Timer         // for the messages that wait in it
+	idleCheck *Timer         // see revokeWhenIdle
+	recheck   *Timer         // runs while the host of a temporary node is offline
+	outcomes  outcomeMemory  // of a client's consumer
 	leavingState
 	subscriberState
 	host          queuelink.Host  // to which a relay leads, or at which a creator keeps its temporary node
 	moved         bool            // the creator has had another host
 	relaysCreator bool            // the relay leads the link that keeps a temporary node in existence
 	anonymous     *anonymousRoute // of an anonymous sender
-	leftLinks     []*brokerLink   // the links that such a binding had when it closed; see shardLinks
 }
 
 // isClosed reports whether the client no longer uses the binding.
@@ -181,7 +181,7 @@ func (b *queueBinding) close() {
 	}
 	b.pendingAttach = nil
 	if stays {
-		b.limitLeaving(true)
+		b.limitLeaving(!b.flushing) // the outbox has the deadlines of messages
 		b.reconcile()
 	} else {
 		b.finishClose()
@@ -193,9 +193,6 @@ func (b *queueBinding) stopSending() {
 	b.flushing = false
 	if b.kept != nil && b.kept.Refusal() == nil {
 		b.setRefusal(b.errRebound())
-	}
-	if b.Kind == bindstate.Anonymous {
-		b.leftLinks = slices.Clone(b.links)
 	}
 }
 
@@ -212,7 +209,7 @@ func (b *queueBinding) finishClose() {
 		b.closeOutbox()
 	}
 	removeFromSet(b.r.queueBindings.byName, b.name, b)
-	for _, t := range []*Timer{b.retry, b.recheck, b.departure} {
+	for _, t := range []*Timer{b.retry, b.recheck, b.idleCheck, b.departure} {
 		if t != nil {
 			t.Stop()
 		}

@@ -13,18 +13,9 @@ import (
 // It does so only on a link that has brought a report, which shows that every router on the path knows the property. A router of 1.19
 // aborts when the sender on a routed link sends it a flow (IR 9.10).
 
-// shardLinks returns the broker links that report on the shards. Those of a closed binding stay attached together, while one of them
-// has messages that an anonymous sender has left at a hard limit; see detachWhenIdle.
-func (b *queueBinding) shardLinks() []*brokerLink {
-	if b.isClosed() && !b.flushing {
-		return slices.DeleteFunc(slices.Clone(b.leftLinks), func(x *brokerLink) bool { return x.ended })
-	}
-	return b.links
-}
-
 // passFull updates the property qd.full on the links of an anonymous sender's binding. A relay passes it on in both directions.
 func (b *queueBinding) passFull() {
-	links := b.shardLinks()
+	links := b.links
 	for _, x := range links { // before full is read, so that either this call or noteFull passes on a concurrent change
 		x.hasSiblings.Store(len(links) > 1 || x.spaceAt != "")
 	}
@@ -41,7 +32,7 @@ func (b *queueBinding) passFull() {
 }
 
 // passOthersFull tells the shard of an anonymous sender's broker link whether it may refuse messages, because no other online shard
-// has space. links are the binding's shardLinks.
+// has space. links are those of the binding.
 func (x *brokerLink) passOthersFull(links []*brokerLink) {
 	b := x.binding
 	q := b.r.catalog.Lookup(b.name)
@@ -55,7 +46,7 @@ func (x *brokerLink) passOthersFull(links []*brokerLink) {
 	switch {
 	case i >= 0:
 		x.setSpaceAt(hosts[i])
-	case x.spaceAt == "" || slices.Contains(hosts, x.spaceAt) || !x.out.queuesPresettled():
+	case x.spaceAt == "" || slices.Contains(hosts, x.spaceAt) || !b.ownsMessages():
 		x.setSpaceAt("")
 	case x.grace == nil:
 		x.grace = b.r.after(shardGrace, func() {

@@ -61,6 +61,7 @@ func (e clientEnd) answer(a, reply *amqp.Attach) (sent, fits bool) {
 			e.l.Attach(reply)
 			s.recordTermini(e.link, a)
 			e.up = true
+			s.interceptors.commits.Attached(e.l)
 			s.refreshDirect(e.link, work)
 		}
 	})
@@ -159,6 +160,7 @@ func (e clientEnd) useTable(a *addressEntry) {
 		s.unlock()
 	case in != nil:
 		in.l.Allow(0, false)
+		in.l.SetFloor(amqp.Opt[amqp.Serial]{})
 		in.advancedCredit = 0
 		r.bindProducer(s, in, a)
 		in.advancedCredit = uint32(in.counts.Unsettled) // their credit is part of the new window
@@ -191,6 +193,18 @@ func (e clientEnd) useLinks(kept *outbox.Buffer, route *anonymousRoute, usable [
 			s.refreshDirect(e.link, work)
 		}
 	})
+}
+
+// revokeCredit takes the credit of a sender whose delivery-count is still count, and reports whether it has.
+func (e clientEnd) revokeCredit(count amqp.Serial) (idle bool) {
+	e.r.withConnLocked(e.conn, func(s *lockedConn, _ *batch) {
+		idle = e.l.Received() == count
+		if idle && e.direct != nil && !e.closed {
+			e.l.SetLimit(count)
+			s.updateCredit(e.in)
+		}
+	})
+	return idle
 }
 
 func (e clientEnd) cutOff(x *brokerLink) {
@@ -323,13 +337,14 @@ func (e brokerEnd) idle() bool {
 	}
 	e.in.conn.lock()
 	routed, unsettled := e.routed, e.in.counts.Unsettled
+	awaited := !clientGone || (e.binding.kept != nil && e.binding.kept.Len() > 0)
 	e.in.conn.unlock()
 	e.out.conn.lock()
 	defer e.out.conn.unlock()
 	if !e.binding.isSender() {
 		return unsettled == 0
 	}
-	return e.arrived == routed && e.out.queue.n+len(e.unsent) == 0 && (clientGone || e.out.first == nil)
+	return e.arrived == routed && e.out.queue.n == 0 && (!awaited || e.out.first == nil)
 }
 
 func (e brokerEnd) sendDetach(err *amqp.Error) {
@@ -339,18 +354,6 @@ func (e brokerEnd) sendDetach(err *amqp.Error) {
 	}
 	e.link.conn.unlock()
 	e.link.Detach(true, err)
-}
-
-// queuesPresettled reports whether a presettled message waits in the link's queue.
-func (out *outLink) queuesPresettled() bool {
-	s := out.conn.lock()
-	defer s.unlock()
-	for it := range out.queue.all() {
-		if it.settled {
-			return true
-		}
-	}
-	return false
 }
 
 func (r *core) setFull(l *link, full bool) {

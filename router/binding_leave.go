@@ -3,12 +3,10 @@ package router
 import (
 	"slices"
 
-	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
-	"qdrouter/router/internal/outbox"
 )
 
 // This file has what remains to do for a client's link that has ended: a sender's messages that wait, a consumer's outcomes that may not
@@ -26,10 +24,7 @@ type leavingState struct {
 func (b *queueBinding) limitLeaving(limited bool) {
 	switch {
 	case limited && b.departure == nil:
-		b.departure = b.r.after(timing.SendPatience, func() {
-			b.setRefusal(outbox.Expired(b.name))
-			b.finishClose()
-		})
+		b.departure = b.r.after(timing.SendPatience, b.finishClose)
 	case !limited && b.departure != nil:
 		b.departure.Stop()
 		b.departure = nil
@@ -206,16 +201,4 @@ func (b *queueBinding) continueLeaving() {
 	// Outcomes wait for as long as their broker is offline. Such bindings do not accumulate, because it delivers nothing meanwhile.
 	b.limitLeaving(queuelink.IsTemporary(b.name) || q.Offline(false) == nil)
 	b.attachTo(unvisited)
-}
-
-// successor returns a binding for the unsent messages of b, which has ended with its client's link. It is leaving from the start.
-func (b *queueBinding) successor() *queueBinding {
-	next := b.r.newBinding(b.Kind, b.client, address.NameOf(b.name))
-	next.State, next.Node, next.fed, next.flushing = bindstate.Leaving, b.Node, b.fed, true
-	if b.Kind == bindstate.Anonymous {
-		next.anonymous = &anonymousRoute{directEnd: directEnd{kept: next.kept}}
-	}
-	next.holdEntry()
-	next.limitLeaving(true)
-	return next
 }

@@ -157,7 +157,6 @@ func (x *brokerLink) enterService() {
 		b.publishLinks()
 		b.confirmSubscription(a)
 	default:
-		b.noteAvailability(true)
 		b.publishLinks()
 		b.replyAfterNearShards(x, a)
 	}
@@ -218,9 +217,7 @@ func (x *brokerLink) stopNewDeliveries() {
 	x.retired = true
 	b.links = slices.DeleteFunc(b.links, func(y *brokerLink) bool { return y == x })
 	b.publishLinks()
-	if x.up && !b.isClosed() && !slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up }) {
-		b.noteAvailability(false)
-	}
+	b.revokeWhenIdle()
 	if !b.isSender() {
 		x.far().withdrawCredit()
 	}
@@ -238,15 +235,11 @@ func (x *brokerLink) retire() {
 	x.detachWhenIdle(time.Millisecond)
 }
 
-// detachWhenIdle detaches the link if it is idle and no other link needs its reports. Otherwise it checks again after pause, which
-// doubles each time up to a second. A shard that has attached and has not reported a hard limit by then is taken to have none.
+// detachWhenIdle detaches the link if it is idle. Otherwise it checks again after pause, which doubles each time up to a second.
 func (x *brokerLink) detachWhenIdle(pause time.Duration) {
-	needsReports := func(y *brokerLink) bool {
-		return !y.ended && (!y.up || pause < time.Second || y.hasReported.Load()) && !y.far().idle()
-	}
 	switch {
 	case x.ended:
-	case x.far().idle() && !slices.ContainsFunc(x.binding.leftLinks, needsReports):
+	case x.far().idle():
 		x.detach()
 	default:
 		x.binding.r.after(pause, func() { x.detachWhenIdle(timing.Backoff{Max: time.Second}.Next(pause)) })
@@ -278,7 +271,6 @@ func (x *brokerLink) detach() {
 	}
 	orderly := x.failure == nil && x.farewell == nil
 	x.far().sendDetach(x.farewell)
-	x.takeBackUnsent()
 	if !orderly || !x.awaitConfirmation() {
 		r.releaseSession(l.sess)
 	}

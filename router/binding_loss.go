@@ -3,6 +3,7 @@ package router
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
@@ -137,4 +138,25 @@ func (x *brokerLink) hasStoreOf(lost *brokerLink) bool {
 // hasMessagesOf reports whether x's queue has the messages of a lost link under the same numbers: it is the same queue, or a replica.
 func (x *brokerLink) hasMessagesOf(lost *brokerLink) bool {
 	return x.hasStoreOf(lost) || x.store.SharesLineage(lost.store)
+}
+
+// senderIdleTime is the silence after which a sender is taken to have no message in flight.
+const senderIdleTime = time.Second
+
+// revokeWhenIdle is the one case in which a client loses credit: its queue is unavailable, perhaps for long, and it is not sending. Its
+// next messages are then safer with the application than in the router's memory (QUEUE 3.3).
+func (b *queueBinding) revokeWhenIdle() {
+	applies := func() bool {
+		return b.Kind == bindstate.Sender && b.usesBrokerLinks() && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.up })
+	}
+	if b.idleCheck != nil || !applies() {
+		return
+	}
+	count := b.client.l.Received()
+	b.idleCheck = b.r.after(senderIdleTime, func() {
+		b.idleCheck = nil
+		if applies() && !b.near().revokeCredit(count) {
+			b.revokeWhenIdle()
+		}
+	})
 }

@@ -145,7 +145,7 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	}
 	if len(hosts) == 0 {
 		b.attempts.Outage()
-		b.noteAvailability(false)
+		b.revokeWhenIdle()
 	}
 	b.setRefusal(nil)
 	b.endLinksExcept(hosts)

@@ -15,8 +15,8 @@ import (
 // resend has a sender's buffer send or settle its messages, and asks the brokers about those in doubt (QUEUE 9.3).
 func (b *queueBinding) resend() {
 	result, empty := b.resendBuffer()
-	if result.Dropped > 0 {
-		b.noteFailure(MessagesDropped, result.Dropped, result.DropReason)
+	if result.Drops.Count > 0 {
+		b.reportDrops(result.Drops)
 	}
 	for _, x := range b.lost {
 		if !slices.Contains(result.Awaited, outbox.Link(x)) {
@@ -37,6 +37,15 @@ func (b *queueBinding) resend() {
 	}
 	if empty && b.flushing {
 		b.finishClose()
+	}
+}
+
+// reportDrops records refused messages whose sender gets no outcome, and logs at most one line a minute.
+func (b *queueBinding) reportDrops(drops outbox.Drops) {
+	b.noteFailure(MessagesDropped, drops.Count, drops.Reason)
+	if all, now := &b.r.queueBindings, b.r.now(); now >= all.nextDropLog {
+		all.nextDropLog = now + refusalLogInterval
+		b.r.logf("ROUTER_CORE", Warning, "queue %q: a presettled message is lost, or one of a closed sender: %s; qdstat --failures has the count", b.name, drops.Reason)
 	}
 }
 

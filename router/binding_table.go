@@ -12,13 +12,14 @@ import (
 
 // A bindingTable has the router's bindings. The core owns it.
 type bindingTable struct {
-	r         *core
-	byName    map[string]map[*queueBinding]struct{}
-	graces    map[*brokerLink]*Timer               // the links of relays that wait for a successor; see endRelay
-	created   map[string]*queueBinding             // the temporary nodes that links at this router keep in existence
-	closing   map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
-	creators  creatorWait
-	abandoned uint64 // see queuelink.Binding.Abandoned
+	r           *core
+	byName      map[string]map[*queueBinding]struct{}
+	graces      map[*brokerLink]*Timer               // the links of relays that wait for a successor; see endRelay
+	created     map[string]*queueBinding             // the temporary nodes that links at this router keep in existence
+	closing     map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
+	nextDropLog int64                                // on the router's clock
+	creators    creatorWait
+	abandoned   uint64 // see queuelink.Binding.Abandoned
 }
 
 func newBindingTable(r *core) bindingTable {

@@ -66,8 +66,6 @@ type Conn struct {
 	anonymous anonymousBindings // owned by the core
 	routed    routedConn
 
-	commitsOvertake atomic.Bool // the peer is a client of this edge router, and its commits may overtake messages that lack credit
-
 	timer timerEntry // owned by Router.timers
 
 	// Owned by the timer goroutine.

@@ -7,6 +7,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/bearer"
 	"qdrouter/internal/clientrule"
+	"qdrouter/internal/commitgate"
 	"qdrouter/internal/intercept"
 	"qdrouter/internal/ratelimit"
 )
@@ -25,6 +26,7 @@ var expiredReason = bearer.ErrExpired.Error() + ": connect again with a new toke
 // interceptors see the frames of a connection before its owner does. Each is nil if the connection does not need it.
 type interceptors struct {
 	limiter      *ratelimit.Limiter // guarded by the connection's lock
+	commits      *commitgate.Gate   // likewise
 	lease        *bearer.Lease
 	stopRenewing context.CancelFunc
 }

@@ -295,9 +295,6 @@ func (c *connReader) routeBuffered() {
 			m.via.inBatch++
 			direct = true
 		}
-		if m.in.pair != nil && m.in.pair.toCoordinator && s.mayDoubtCommits() {
-			s.doubtExternalCommit(m)
-		}
 	}
 	for i := 0; direct && i < len(b.messages); i++ {
 		if x := b.messages[i].via; x != nil {
@@ -307,11 +304,7 @@ func (c *connReader) routeBuffered() {
 	c.round++
 	for _, in := range b.links {
 		in.noteZeroCredit(in.l.CreditOut(), b.now)
-		if in.direct == nil {
-			continue
-		}
-		in.direct.lastArrival = b.now
-		if in.l.Overdrawn() || in.direct.keeps { // a peer that mistakes revoked credit for unlimited credit needs a flow
+		if in.direct != nil && in.l.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
 			s.updateCredit(in)
 			b.scheduleFlush(c.Conn)
 		}
@@ -340,9 +333,6 @@ func (c *lockedConn) recordArrival(m *message, b *batch) {
 	in := m.in
 	c.counts.LastDelivery = b.now
 	in.counts.Deliveries++
-	if c.commitsOvertake.Load() {
-		c.noteShortage(in, b.now)
-	}
 	var buffer *outbox.Buffer
 	if in.direct != nil || m.route != nil || m.state != nil {
 		buffer = c.assignBrokerLink(m, b)
@@ -360,19 +350,22 @@ func (c *lockedConn) recordArrival(m *message, b *batch) {
 	}
 }
 
-func (c *lockedConn) registerDelivery(m *message, b *batch) {
-	in := m.in
-	var d *delivery
+func (c *lockedConn) newDelivery(m *message, b *batch) (d *delivery) {
 	if n := len(c.freeDeliveries); n > 0 {
 		d = c.freeDeliveries[n-1]
 		c.freeDeliveries = c.freeDeliveries[:n-1]
 	} else {
 		d = new(delivery)
 	}
-	d.in, d.id, d.arrivedAt = in, m.id, b.second
+	d.in, d.id, d.arrivedAt = m.in, m.id, b.second
 	if m.incomplete {
 		d.arriving = new(deferredSettlement)
 	}
+	return d
+}
+
+func (c *lockedConn) registerDelivery(m *message, b *batch) {
+	in, d := m.in, c.newDelivery(m, b)
 	d.prev = in.last
 	if d.prev == nil {
 		in.first = d

@@ -53,8 +53,6 @@ type lockedConn struct {
 	interceptors interceptors
 
 	// The senders that can fail a commit.
-	shortOfCredit map[*inLink]int64 // when that was last so; see doubtCommit
-	interruptions map[*inLink]*interruption
 
 	brokerSessions map[*session]*session // keyed by the client session that each serves
 	backlogs       map[string]*backlog   // by owner

@@ -136,11 +136,16 @@ func (out *outLink) removeUnsettled(st *deliveryCopy) {
 // removeUnsettled unregisters a delivery that recordArrival registered, ends its tracing span, and accounts for credit that was
 // granted in advance. state is its outcome, or nil if it has none.
 func (in *inLink) removeUnsettled(d *delivery, state amqp.Raw) {
-	if d.traced {
-		in.conn.out.endSpan(d, state)
-	}
 	if d.kept {
 		d.takeKept().Forget()
+	}
+	in.unregister(d, state)
+}
+
+// unregister is removeUnsettled for a delivery that stays in its buffer.
+func (in *inLink) unregister(d *delivery, state amqp.Raw) {
+	if d.traced {
+		in.conn.out.endSpan(d, state)
 	}
 	if d.creditAdvanced {
 		in.advancedCredit++

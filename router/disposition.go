@@ -211,6 +211,12 @@ func (e frameHandler) handleSenderDisposition(d *delivery, state amqp.Raw, settl
 		d.arriving.senderSettled, d.arriving.state = true, state // acted on when the message is complete (RT F67)
 		return
 	}
+	if d.kept { // its broker must answer all the same
+		if settled {
+			e.out.endBySender(d, nil, e.in.b)
+		}
+		return
+	}
 	d.senderUpdated = true
 	if settled {
 		e.out.endBySender(d, nil, e.in.b)
@@ -296,10 +302,13 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	if c.transactions != nil {
 		c.noteExternalOutcome(r, b)
 	}
+	if r.settled && s.resume != nil && s.resume.outboxes.HasOwned() {
+		c.settleOwned(r, b)
+	}
 	if c.dead || s.s.Ended() {
 		return
 	}
-	if c.mustWaitInLane(s, true) {
+	if c.mustWaitInLane(s, true) && !isTakenBack(r.state) {
 		r := *r
 		c.appendToLane(s, b, &laneEntry{canBypass: true, do: func(b *batch) { c.applyInDisposition(&r, b) }})
 		return

@@ -153,8 +153,8 @@ func (k *invariantCheck) checkBindings() {
 		for b := range bindings {
 			k.require(b.name == name && b.State != bindstate.Closed, b, "a registered binding must have its name and be open")
 			k.require(b.client.removed == (b.State == bindstate.Leaving), b, "it must end with its link")
-			k.require(b.State != bindstate.Leaving || b.departure != nil || (!b.isSender() && len(b.lost) > 0), b,
-				"it must leave within a time limit, unless it has a lost consumer link to end")
+			k.require(b.State != bindstate.Leaving || b.departure != nil || b.flushing || (!b.isSender() && len(b.lost) > 0), b,
+				"it must leave within a time limit, unless it has messages to send or a lost consumer link to end")
 			owner := b.client.binding
 			if b.Kind == bindstate.Anonymous {
 				owner = b.client.conn.anonymous.byLink[b.client][name]

@@ -219,8 +219,8 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b := r.newBatch()
 	kept, n := c.account.Used.Load(), 0
 	snd := c.lock()
-	snd.outboxes.DropCopies()
-	much, spared := r.budget.ReclaimThreshold(len(snd.backlogs)), int64(0)
+	spared := snd.outboxes.DropCopies()
+	much := r.budget.ReclaimThreshold(len(snd.backlogs))
 	var large []*outLink // all are chosen before a backlog shrinks
 	snd.eng.Sessions(func(s *amqp.Session) {
 		s.Links(func(l *amqp.Link) {

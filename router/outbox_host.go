@@ -6,7 +6,6 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
-	"qdrouter/router/internal/bindstate"
 	"qdrouter/router/internal/outbox"
 	"qdrouter/router/internal/txn"
 )
@@ -19,7 +18,9 @@ type outboxHost struct{ b *queueBinding }
 func (b *queueBinding) newOutbox() *outbox.Buffer {
 	c, in := b.client.conn.lock(), b.client.in
 	defer c.unlock()
-	return c.outboxes.NewBuffer(&c.account, outboxHost{b}, outbox.Sender{Queue: b.name, Anonymous: in.anonymous, IsBroker: in.isFromBroker()})
+	return c.outboxes.NewBuffer(&c.account, outboxHost{b}, outbox.Sender{
+		Queue: b.name, Session: &in.sess.resumption().outboxes, Anonymous: in.anonymous, IsBroker: in.isFromBroker(),
+	})
 }
 
 func (h outboxHost) Wake()          { h.Later(h.b.resend) }
@@ -59,6 +60,9 @@ func (b *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
 		sink.shards.links = slices.DeleteFunc(slices.Clone(b.links), func(x *brokerLink) bool { return !x.up || x.outClosed.Load() })
 		result = b.kept.Resend(len(sink.shards.links) > 0, work.now, sink)
 		empty = b.kept.Len() == 0
+		if in := b.client.in; result.Drops.Detach != nil && !in.anonymous && !in.closed && b.kept.Refusal() == nil {
+			in.l.BeginDetach(result.Drops.Detach)
+		}
 		for range result.NoMemory {
 			c.r.countMemoryRefusal()
 		}
@@ -91,6 +95,10 @@ func (s *outboxSink) Choose(preferred queuelink.Host) outbox.Link {
 	return s.shards.chooseLink(preferred)
 }
 
+func (s *outboxSink) Takes(via outbox.Link, t *txn.Transaction) bool {
+	return via.(*brokerLink).takes(t)
+}
+
 func (s *outboxSink) Enlist(t *txn.Transaction, via outbox.Link) bool {
 	return s.c.addAwaitedWork(t, via.(*brokerLink), s.work)
 }
@@ -98,6 +106,10 @@ func (s *outboxSink) Enlist(t *txn.Transaction, via outbox.Link) bool {
 func (s *outboxSink) Send(k *outbox.Message, t outbox.Transfer) {
 	x := t.Link.(*brokerLink)
 	d, _ := k.Delivery().(*delivery)
+	if k.IsOwned() && !t.Stays {
+		takeDelivery(k)
+		d = nil
+	}
 	x.routed++
 	x.inBatch++
 	x.out.load.Add(1)
@@ -125,14 +137,13 @@ func (s *outboxSink) Send(k *outbox.Message, t outbox.Transfer) {
 
 func (s *outboxSink) Settle(k *outbox.Message, outcome amqp.Raw) {
 	d := takeDelivery(k)
-	if d != nil {
-		s.work.addInDisposition(d, outcome, true, false)
+	code, _ := amqp.StateCode(outcome)
+	if k.IsOwned() {
+		s.work.returnOwnedCredit(s.b.client.in, code)
+		return
 	}
-	switch code, _ := amqp.StateCode(outcome); {
-	case code == amqp.CodeAccepted:
-	case d == nil:
-		s.work.dropPresettled(s.b.client.in)
-	case s.b.entry != nil:
+	s.work.addInDisposition(d, outcome, true, false)
+	if code != amqp.CodeAccepted && s.b.entry != nil {
 		s.b.entry.countOutcome(code, 1)
 	}
 }
@@ -162,42 +173,6 @@ func (b *queueBinding) setRefusal(why *amqp.Error) {
 	b.resend()
 }
 
-// takeBackUnsent puts the saved messages of a link that has ended into the buffer.
-func (x *brokerLink) takeBackUnsent() {
-	b := x.binding
-	x.out.conn.lock()
-	unsent := x.unsent
-	x.unsent = nil
-	x.out.conn.unlock()
-	if len(unsent) == 0 {
-		return
-	}
-	if b.State == bindstate.Closed && b.mayFlush() && bindstate.MayPass(x.failure) && b.r.budget.HalfOfReserveFree() {
-		b = b.successor()
-		defer b.reconcile()
-	}
-	dropped := 0
-	b.r.withConnLocked(b.client.conn, func(_ *lockedConn, work *batch) {
-		in := b.client.in
-		var wanted []*outbox.Message
-		for _, m := range unsent {
-			if in.anonymous && !m.holdsCredit { // its sender has settled it, and must not get its credit twice
-				in.advancedCredit++
-			}
-			if !m.orphan || in.leftInOrder() {
-				wanted = append(wanted, m.Message)
-			}
-		}
-		dropped = len(unsent) - len(wanted) + b.kept.Restore(wanted, b.flushing)
-		for range dropped {
-			work.dropPresettled(in)
-		}
-	})
-	if dropped > 0 {
-		b.noteFailure(MessagesDropped, dropped, notSent)
-	}
-}
-
 func (b *queueBinding) closeOutbox() {
 	defer b.client.conn.lock().unlock()
 	b.kept.Close()
@@ -210,4 +185,9 @@ func (b *queueBinding) startFlushing() bool {
 	}
 	defer b.client.conn.lock().unlock()
 	return b.kept.Outlast()
+}
+
+func (b *queueBinding) ownsMessages() bool {
+	defer b.client.conn.lock().unlock()
+	return b.kept.Owned() > 0
 }

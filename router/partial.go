@@ -371,9 +371,10 @@ func (c *connReader) applyDeferredSettlement(p *partialDelivery) {
 			d.in.counts.countPresettled(true, c.b.second)
 		}
 	}
+	kept := d.kept
 	c.unlock()
 	switch {
-	case senderEnd:
+	case senderEnd && !kept:
 		if !was.receiverSettled {
 			frameHandler{c.Conn}.forwardSenderDisposition(d, was.state, true)
 		}

@@ -2,7 +2,6 @@ package router
 
 import (
 	"sync/atomic"
-	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
@@ -11,7 +10,7 @@ import (
 )
 
 // On a path to an embedded queue the router adds no credit of its own (QUEUE 3.3). The sender gets exactly what the
-// receiver offers, and loses it when the receiver revokes it, unless it is a client that is sending. The two ends are on different
+// receiver offers, and loses it when the receiver revokes it, unless it is a client. The two ends are on different
 // connections, so the out-link publishes an absolute limit for each broker link, and the in-link derives its credit from the latest limits.
 // Unlike an increment, a limit can be lowered, and can be given to a new broker link.
 
@@ -41,11 +40,7 @@ type directEnd struct {
 	control        *brokerCall    // set if the router sends its own messages on the link
 	kept           *outbox.Buffer // of a client's sender
 
-	// Of an incoming link; see keptCredit.
-	lastArrival int64       // of a message, on the router's clock
-	granted     amqp.Serial // the limit before the queue has revoked credit
-	keeps       bool        // it has more credit than is on offer
-	rationed    bool        // it has less, so no new offer may follow when it has used that
+	rationed bool // an incoming link has less credit than is on offer, so no new offer may follow when it has used that
 }
 
 // A brokerFlow is the part of a brokerLink that readers use. Messages pass from in to out; one of the two is the client's link.
@@ -70,8 +65,7 @@ type brokerFlow struct {
 	carriesClaims bool // its attach has announced claims, of this router or of one whose link it relays
 
 	// Guarded by out's connection.
-	mostOffered uint32          // the highest count in offer so far
-	unsent      []unsentMessage // from the end of out until the core takes them
+	mostOffered uint32 // the highest count in offer so far
 
 	// The flow property qd.full, as the readers have last seen it.
 	full       atomic.Bool // from the broker
@@ -95,12 +89,10 @@ const (
 	brokerWindow = 250
 	// scarceCredit marks a shard that is near its limit: one whose link has never had more.
 	scarceCredit = brokerWindow / 4
-	// sendingFor is how long after its last message a client may have more in flight. A queue waits longer before it revokes credit.
-	sendingFor = int64(100 * time.Millisecond)
 )
 
 // publishOffer sets the limit and the drain flag, and notifies the incoming link if they changed.
-func (x *brokerFlow) publishOffer(limit uint32, drain bool, b *batch) {
+func (x *brokerLink) publishOffer(limit uint32, drain bool, b *batch) {
 	if amqp.Serial(x.mostOffered).Before(amqp.Serial(limit)) {
 		x.mostOffered = limit
 	}
@@ -109,7 +101,7 @@ func (x *brokerFlow) publishOffer(limit uint32, drain bool, b *batch) {
 		offer |= offerDrain
 	}
 	if x.offer.Swap(offer) != offer {
-		b.addLinkEvent(x.in.conn, routedLinkEvent{kind: linkEventOffer, in: x.in})
+		b.addLinkEvent(x.in.conn, routedLinkEvent{kind: linkEventOffer, in: x.in, via: x})
 	}
 }
 
@@ -147,9 +139,6 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 		waiting--
 	}
 	credit := int64(out.l.Credit())
-	if x := out.brokerLink; x != nil {
-		credit = int64(out.creditFor(x.in))
-	}
 	room := uint32(min(max(credit-waiting, 0), maxOffer))
 	if d.choked || (d.paused && d.consumer) || out.closed {
 		room = 0
@@ -195,31 +184,19 @@ func (c *lockedConn) updateCredit(in *inLink) {
 		offered = min(offered+x.availableCredit(), maxOffer)
 	}
 	credit := in.direct.limitByGroups(in.applyProducerPause(offered))
-	kept := c.keptCredit(in)
-	in.direct.keeps = kept > credit
-	credit = c.limitByMemory(in, max(credit, kept), kept)
-	if in.brokerLink == nil && !in.direct.relay && in.capacity < brokerWindow { // the listener's linkCapacity
-		credit = min(credit, in.capacity-uint32(min(in.counts.Unsettled, uint64(in.capacity))))
+	if in.direct.kept != nil {
+		credit = c.promisedCredit(in, credit)
 	}
 	if !in.up {
 		credit = 0
 	}
 	in.direct.rationed = credit < offered
-	used := amqp.Serial(in.skipped.Load() + uint32(in.counts.Deliveries))
-	in.l.SetLimit(used + amqp.Serial(credit))
-	if !in.mayKeepCredit() {
-		in.direct.granted = used
-	} else if credit > 0 || in.direct.granted.Before(used) {
-		in.direct.granted = in.l.Limit()
-	}
+	in.l.SetLimit(in.usedCredit() + amqp.Serial(credit))
 	if x := in.brokerLink; x != nil {
 		if drain := x.offer.Load()&offerDrain != 0 && in.up; drain != in.l.Draining {
 			in.l.Draining = drain
 			in.l.FlowDue()
 		}
-	}
-	if credit == 0 || len(c.interruptions) > 0 {
-		c.noteCredit(in, credit)
 	}
 	if credit > 0 {
 		in.noCreditSince, in.blocked = 0, false
@@ -228,29 +205,13 @@ func (c *lockedConn) updateCredit(in *inLink) {
 	}
 }
 
-// unusedCredit returns the credit with which updateCredit leaves the link's limit as it is.
-func (in *inLink) unusedCredit() uint32 { return in.creditUpTo(in.l.Limit()) }
-
-func (in *inLink) creditUpTo(limit amqp.Serial) uint32 {
-	return uint32(max(limit.Diff(amqp.Serial(in.skipped.Load()+uint32(in.counts.Deliveries))), 0))
+// usedCredit returns the link's delivery-count, without the messages that have not been routed yet.
+func (in *inLink) usedCredit() amqp.Serial {
+	return amqp.Serial(in.skipped.Load() + uint32(in.counts.Deliveries))
 }
 
-// keptCredit returns the credit that a client keeps, or gets back, although its queue has revoked it. Some clients compute credit without a
-// sign, so messages in flight would leave them with no limit. Their messages wait in the router instead, while it has memory to spare.
-func (c *lockedConn) keptCredit(in *inLink) uint32 {
-	d := in.direct
-	if d.lastArrival == 0 || !in.mayKeepCredit() || !c.r.budget.HalfFree(0) || c.r.now()-d.lastArrival >= sendingFor {
-		return 0
-	}
-	return in.creditUpTo(d.granted)
-}
-
-// mayKeepCredit reports whether in is a client's link with one broker link, and no producer pause. Among shards, its messages would wait
-// for the one that has revoked its credit.
-func (in *inLink) mayKeepCredit() bool {
-	d := in.direct
-	return in.brokerLink == nil && !d.relay && len(d.links) == 1 && !d.kept.HasGroups() && d.links[0].offer.Load()&offerDrain == 0
-}
+// isPaused reports whether a router on the path of a sender's link has paused its producer.
+func (x *brokerFlow) isPaused() bool { return x.offer.Load()&offerDrain != 0 }
 
 // senderDrained reports to the outgoing link that a broker has drained n credit, and updates the credit of in.
 func (c *lockedConn) senderDrained(in *inLink, n uint32, b *batch) {
@@ -264,6 +225,7 @@ func (c *lockedConn) senderDrained(in *inLink, n uint32, b *batch) {
 // applyOfferEvent handles an event from the other end of a broker link: a new offer, or drained credit.
 func (c *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 	if w.kind == linkEventOffer {
+		w.via.binding.kept.NoteCredit()
 		if w.in.direct != nil {
 			c.updateCredit(w.in)
 		}
@@ -316,7 +278,8 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
 	if m.via == nil {
 		return nil
 	}
-	if m.via.routed++; m.settled || t != nil {
+	m.via.routed++
+	if t != nil || (m.settled && m.state != nil) {
 		return nil
 	}
 	return d.kept
@@ -347,7 +310,9 @@ func (d *directEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
 		}
 		if x.full.Load() {
 			load += 1 << 61
-		} else if credit <= 0 || (!x.in.anonymous && x.availableCredit() == 0) {
+		} else if !x.takes(nil) {
+			load += 3<<59 + int64(x.inBatch)
+		} else if credit <= 0 {
 			load += 1<<60 + int64(x.inBatch)
 		}
 		if best == nil || load < least {

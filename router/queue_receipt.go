@@ -15,6 +15,7 @@ import (
 // sessionResumption has what the router keeps for a client's unsettled deliveries to and from queues, by delivery id.
 type sessionResumption struct {
 	kept     amqp.Unsettled[*outbox.Message]
+	outboxes outbox.Session
 	receipts amqp.Unsettled[receipt]
 
 	reportedAt int64 // see reportProgress

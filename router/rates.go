@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
+	"qdrouter/internal/commitgate"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/internal/timing"
@@ -63,8 +64,8 @@ func (in *inLink) EndDrain() {
 
 // postAttach passes a peer's attach to the core, now or when its user's rate allows it. An edge router gives up links that get no answer.
 func (e frameHandler) postAttach(ev event) {
-	if e.r.opts.Mode == Edge && ev.attach.Coordinator != nil && e.hasBufferingClient() && !e.commitsOvertake.Swap(true) {
-		e.in.b.post(event{kind: eventCall, call: func(r *core) { r.passUsualCredit(e.Conn) }})
+	if ev.attach.Coordinator != nil && e.servesClients() && e.out.interceptors.commits == nil {
+		e.out.interceptors.commits = commitgate.Start(ev.link.l, connHost{e.Conn}, e.remote.Load().traits, e.out.interceptors.limiter.LimitOf)
 	}
 	limiter := e.out.interceptors.limiter
 	if e.o.Role == RoleEdge {
@@ -100,9 +101,9 @@ func (out *outLink) noteRateLimit(f *amqp.Flow) {
 	if !out.conn.isUplink() || out.closed {
 		return
 	}
-	out.atCeiling = queuelink.Lookup(f.Properties, propRateLimited) != nil
-	switch limited, was := out.atCeiling || out.queue.n > 0, out.rateLimited.Load(); {
-	case out.atCeiling && !was:
+	atCeiling := queuelink.Lookup(f.Properties, propRateLimited) != nil
+	switch limited, was := atCeiling || out.queue.n > 0, out.rateLimited.Load(); {
+	case atCeiling && !was:
 		out.conn.r.limitedLinks.Add(1)
 		out.rateLimited.Store(true)
 	case was && !limited:

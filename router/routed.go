@@ -187,7 +187,7 @@ func (c *lockedConn) addRoutedBacklog(out *outLink, n int, b *batch) {
 func (c *lockedConn) passCredit(out *outLink, b *batch) {
 	in := out.pair.in
 	passed := uint32(out.pair.creditLimit - out.l.DeliveryCount()) // credit that was passed on and is still unused
-	credit := out.creditFor(in)
+	credit := out.l.Credit()
 	n := credit - min(credit, passed)
 	out.pair.creditLimit += amqp.Serial(n)
 	drain := out.l.Drain && !out.drainsHere()

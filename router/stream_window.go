@@ -2,8 +2,10 @@ package router
 
 import (
 	"sync/atomic"
+	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/timing"
 )
 
 // streamWindow is the part of a session that slows the sender of streams whose receivers do not keep up (RT F63).
@@ -13,6 +15,8 @@ type streamWindow struct {
 	backlog atomic.Int64
 	longest atomic.Int64 // bytes received of the longest stream since the backlog was last empty
 	closed  atomic.Bool  // written with the mutex held, together with s.Hold
+
+	keepsTooMuch bool // it is also closed for messages that wait for their queues; guarded by the mutex
 }
 
 // noteStart records that a stream begins to arrive.
@@ -59,8 +63,43 @@ func (s *session) addRoutedExcess(n int, b *batch) {
 	}
 }
 
+// closeWindow lets the peer send only what may be in flight. The session's connection must be locked.
+func (s *session) closeWindow() {
+	s.streams.closed.Store(true)
+	s.s.Hold = true
+	s.s.HoldWindow = uint32(min(max(windowBytes/max(s.frameSize, 1), minWindowFrames), maxWindowFrames))
+	s.s.FlowDue()
+}
+
+// checkOutboxes closes the window of a session whose senders have more credit than there is memory for (QUEUE 3.3).
+func (c *connReader) checkOutboxes(s *session) {
+	defer c.lock().unlock()
+	if s.resume != nil && !s.streams.keepsTooMuch && s.resume.outboxes.KeepsTooMuch(&c.r.budget) {
+		s.streams.keepsTooMuch = true
+		s.closeWindow()
+		c.b.scheduleFlush(c.Conn)
+		c.r.postCall(func(r *core) { r.awaitOutboxes(s, 0) })
+	}
+}
+
+// awaitOutboxes reopens that window. It polls, because any other client may free the memory.
+func (r *core) awaitOutboxes(s *session, pause time.Duration) {
+	pause = timing.Backoff{First: time.Millisecond, Max: 250 * time.Millisecond}.Next(pause)
+	r.withConnLocked(s.conn, func(c *lockedConn, _ *batch) {
+		s.streams.keepsTooMuch = !c.dead && !s.s.Ended() && s.resume.outboxes.KeepsTooMuch(&r.budget)
+		if s.streams.keepsTooMuch {
+			r.after(pause, func() { r.awaitOutboxes(s, pause) })
+		} else if s.streams.backlog.Load() <= s.backlogLimit()/2 {
+			s.reopenWindow()
+		}
+	})
+}
+
 // reopenWindow opens the window if it is closed. The session's connection must be locked.
 func (s *session) reopenWindow() {
+	if s.streams.keepsTooMuch {
+		return
+	}
 	wasClosed := s.streams.closed.CompareAndSwap(true, false)
 	if wasClosed && !s.s.Ended() {
 		s.s.Hold = false
@@ -74,15 +113,15 @@ func (s *session) reopenWindow() {
 func (c *connReader) renewWindows() {
 	for i, in := range c.b.links {
 		s := in.sess
+		if c.r.budget.Tight() {
+			c.checkOutboxes(s)
+		}
 		switch held := s.streams.backlog.Load(); {
 		case s.streams.closed.Load():
 			c.enforceClosedWindow(s, held)
 		case held > 0 && held > s.backlogLimit():
 			c.lock()
-			s.streams.closed.Store(true)
-			s.s.Hold = true
-			s.s.HoldWindow = uint32(min(max(windowBytes/max(s.frameSize, 1), minWindowFrames), maxWindowFrames))
-			s.s.FlowDue()
+			s.closeWindow()
 			c.unlock()
 			c.b.scheduleFlush(c.Conn)
 			if s.streams.backlog.Load() <= s.backlogLimit()/2 { // the backlog shrank meanwhile, and no other goroutine will reopen the window

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"fmt"
 
 	"qdrouter/address"
@@ -89,15 +88,12 @@ func (x *coordinator) handleRequest(q *Request) {
 	case request.Declare && (open >= queuelink.MaxTransactions || x.closed):
 		answer = rejection(amqp.ErrCondResourceLimitExceeded, fmt.Sprintf("%d transactions are open on this connection", open))
 	case request.Declare:
-		t = &transaction{coordinator: x, declaredAt: x.r.now()}
+		t = &transaction{coordinator: x}
 		t.Transaction = x.transactions.Declare(t)
 		answer = queuelink.Declared([]byte(t.ID()))
 	case t == nil || t.coordinator != x || t.Sealed():
 		answer = rejection(queuelink.UnknownID, "there is no such transaction on this link")
 	default:
-		if !request.Fail {
-			t.Interrupt(cmp.Or(c.doubtCommit(), c.doubtInterrupted(t)))
-		}
 		c.seal(t, request.Fail)
 	}
 	x.conn.unlock()

@@ -225,12 +225,3 @@ func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request, b *batch
 		m.d = &delivery{id: m.id, arrivedAt: b.second} // the coordinator's answer is discarded
 	}
 }
-
-// doubtExternalCommit fails the transaction that m commits, if m may have overtaken its messages.
-func (c *lockedConn) doubtExternalCommit(m *message) {
-	if request := queuelink.RequestIn(m.payload); m.refusal == nil && request != nil && !request.Declare && !request.Fail {
-		if reason := c.doubtCommit(); reason != "" {
-			c.failExternal(request.ID, reason)
-		}
-	}
-}

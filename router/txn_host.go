@@ -28,12 +28,11 @@ func (c *lockedConn) ensureTransactions() *connTransactions {
 type transaction struct {
 	*txn.Transaction
 	coordinator *coordinator
-	declaredAt  int64                      // on the router's clock
 	streamed    map[*inLink]queuelink.Host // where the latest streamed message of each link goes
 	deferred    []*deferredMessage
 	charged     int                 // bytes charged to the connection for the deferred messages
 	request     *coordinatorRequest // its discharge; nil if the client has detached
-	rateWait    rateWait
+	workWait    workWait
 	late        map[sendID]lateDisposition // guarded by the connection's lock, also after the seal
 }
 

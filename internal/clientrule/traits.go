@@ -27,3 +27,10 @@ func TraitsOf(properties amqp.Map) Traits {
 	product, _ := value.(string)
 	return products[product]
 }
+
+// protonChannelMax is the channel-max of Proton C and its bindings, which do not name their product.
+const protonChannelMax = 32767
+
+// AnswersBarrier reports whether the peer with this open answers [amqp.Session.Barrier] behind its buffered messages. Other libraries ignore a
+// session that the server begins, or close the connection.
+func AnswersBarrier(o *amqp.Open) bool { return o.ChannelMax == amqp.Some[uint16](protonChannelMax) }

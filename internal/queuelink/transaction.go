@@ -110,16 +110,6 @@ var ErrAcquisition = &amqp.Error{Condition: amqp.ErrCondNotImplemented, Descript
 // Acquires reports whether a flow asks for transactional acquisition.
 func Acquires(f *amqp.Flow) bool { return !Lookup(f.Properties, "txn-id").IsNull() }
 
-// Overtaken returns why a commit fails that may have overtaken the messages of a sender which a rate limit has left without credit.
-func Overtaken(cause string) string {
-	return cause + ", so the commit may have overtaken its messages: repeat the transaction, and wait for their outcomes before the commit; " +
-		"if other senders are busy, give it a connection of its own"
-}
-
-// OvertakenAtClose is why a commit fails on a connection whose senders get no more credit.
-const OvertakenAtClose = "the router is closing the connection and a sender has no credit, so the commit may have overtaken its messages: " +
-	"connect again, and repeat the transaction"
-
 // EndedInMessage is why a transaction fails that has an incomplete message.
 const EndedInMessage = "a link ended in the middle of one of the transaction's messages"
 

@@ -73,7 +73,7 @@ func (m *Limiter) awaitsAdmission(s *sender) bool { return m.attaches.byLink[s.l
 func (m *Limiter) DelayAttach(l *amqp.Link, answer func()) {
 	put(&m.attaches.byLink, l, m.attaches.order.PushBack(delayedAttach{l, answer}))
 	if s := m.senders[l]; s != nil {
-		s.slowed.by, s.wasDelayed = Attaches, true
+		s.slowed.by = Attaches
 	}
 }
 

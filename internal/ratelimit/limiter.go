@@ -2,7 +2,6 @@ package ratelimit
 
 import (
 	"container/list"
-	"math"
 	"sync/atomic"
 	"time"
 
@@ -130,7 +129,6 @@ func (m *Limiter) removeSender(s *sender) {
 	delete(m.depleted, s)
 	if m.txns != nil {
 		delete(m.txns.used, s)
-		delete(m.txns.stopped, s)
 	}
 	m.releaseShare(s)
 }
@@ -194,7 +192,6 @@ func (m *Limiter) forget(l *amqp.Link) {
 	}
 	if m.txns != nil {
 		delete(m.txns.commands, l)
-		m.txns.endTransactions(l, math.MaxInt)
 	}
 }
 
@@ -222,7 +219,7 @@ func (m *Limiter) noteFrame(l *amqp.Link, t *amqp.Transfer, payload []byte, rate
 			m.noteCommand(l, command)
 		}
 	}
-	if !limited && len(m.senders) > 0 && !m.txns.isOpen() { // a commit must still find its senders at their ceilings
+	if !limited && len(m.senders) > 0 {
 		m.WriteLater(l.Session)
 		m.removeSenders()
 		return
@@ -254,7 +251,8 @@ func (m *Limiter) removeSenders() {
 // charge counts a frame of a message. more says that it is not the last.
 func (m *Limiter) charge(s *sender, size int, more bool, rates sendingRates) {
 	if !s.arriving {
-		m.txns.noteMessage(s)
+		m.txns.noteMessage()
+		s.hasSent = true
 	}
 	s.follow(rates, 1)
 	s.ticket = m.account.chargeSent(s.countFrame(size, more))

@@ -43,6 +43,7 @@ type sender struct {
 	arriving bool // a message is incomplete
 	size     int  // its bytes so far
 
+	hasSent     bool
 	hasShare    bool // it counts in Account.senders
 	hasLoan     bool // see lendFirstAnswer
 	coordinator bool // the link carries the commands of transactions
@@ -78,7 +79,11 @@ func (s *sender) allow(credit int32) {
 
 // trim takes back the credit that the peer does not know of, because the owner has not granted it yet.
 func (s *sender) trim() {
-	if count, limit := s.link.Received(), s.link.Limit(); limit.Diff(count) < s.ceiling.Diff(count) {
+	count, limit := s.link.Received(), s.link.Limit()
+	if credit := s.link.Announced(); credit > 0 {
+		limit = count + amqp.Serial(credit)
+	}
+	if limit.Diff(count) < s.ceiling.Diff(count) {
 		s.ceiling = limit
 		s.link.SetCeiling(amqp.Some(limit))
 	}

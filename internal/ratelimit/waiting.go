@@ -19,7 +19,7 @@ func (m *Limiter) requestCredit(s *sender) (granted bool) {
 		return true
 	}
 	m.await(d, by, s.credit() <= 0)
-	s.slowed, s.waiting, s.wasDelayed = m.slowed, m.waiting.PushBack(s), true
+	s.slowed, s.waiting = m.slowed, m.waiting.PushBack(s)
 	if s.coordinator {
 		m.txns.coordinator = s
 	}
@@ -120,6 +120,14 @@ func (m *Limiter) SlowedBy() string {
 		return ""
 	}
 	return m.describe(m.slowed, false)
+}
+
+// LimitOf returns the setting that has last slowed a link, or "" if the link has no ceiling. m may be nil.
+func (m *Limiter) LimitOf(l *amqp.Link) string {
+	if !m.HasCeiling(l) {
+		return ""
+	}
+	return m.senders[l].slowed.by.String()
 }
 
 // LinkSlowedBy is SlowedBy for one link.

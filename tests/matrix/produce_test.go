@@ -9,7 +9,7 @@ import (
 
 const flowStopCount = 10
 
-// stoppedQueueAppliesBackpressure checks that a stopped queue revokes the credit of a named sender and withholds the
+// stoppedQueueAppliesBackpressure checks that a stopped queue renews no credit of a named sender and withholds the
 // outcomes of an anonymous sender.
 func stoppedQueueAppliesBackpressure(c *cell) {
 	producer, consumer := c.producer(), c.consumer()
@@ -19,7 +19,11 @@ func stoppedQueueAppliesBackpressure(c *cell) {
 	c.awaitStats(c.queue, Attributes{"flowStopped": true})
 
 	if c.kind == Named {
-		producer.Await("the credit to be revoked", func() bool { return producer.Credit() == 0 })
+		pending[0].ExpectOutcome(amqp.CodeAccepted)
+		for Locked(producer.Conn, producer.Credit) > 0 {
+			pending = append(pending, producer.Send(Number(flowStopCount+len(pending))))
+		}
+		c.awaitStats(c.queue, Attributes{"msgDepth": flowStopCount + 1})
 	} else {
 		isWithheld := func() bool {
 			d := producer.Send(Number(flowStopCount + len(pending)))

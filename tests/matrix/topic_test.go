@@ -235,19 +235,12 @@ func fullSubscriptionBlocksPublisher(c *cell) {
 	producer.Put(Numbered(pauseAbove)...)
 	sent := []*Delivery{producer.Send(Number(pauseAbove))}
 	c.agent().Await("queue", queue, Attributes{"flowStopped": true})
-	if c.kind == Named {
-		producer.Await("the credit to be revoked", func() bool { return producer.Credit() == 0 })
-	} else {
-		for n := pauseAbove + 1; n < count; n++ {
-			sent = append(sent, producer.Send(Number(n)))
-		}
+	for n := pauseAbove + 1; n < count; n++ {
+		sent = append(sent, producer.Buffer(Number(n)))
 	}
 	c.agent().Await("queue", queue, Attributes{"msgDepth": AtMost(subscriptionLimit)})
 
 	slow.AcceptAll()
-	for n := pauseAbove + len(sent); n < count; n++ {
-		sent = append(sent, producer.Send(Number(n)))
-	}
 	for _, d := range sent {
 		d.ExpectOutcome(amqp.CodeAccepted)
 	}

@@ -11,7 +11,6 @@ import (
 var knownViolations = []history.Kind{
 	history.PlannedPresettledLoss, // routers keep no copy of a presettled message in flight, and a drain abandons those that wait
 	history.StopRepeats,           // a router that stops does not wait for its consumers' outcomes
-	history.CommitOvertakes,       // a commit is held back only if an outage, a close or a rate limit has taken the credit
 	history.DeadLetterOverflow,    // a dead letter does not wait for space
 	history.Starved,               // connections between routers have no fair queueing
 	history.SlowLinkFails,         // the same, and their time-outs ignore arriving bytes

@@ -114,3 +114,9 @@ func (k *Message) stallShard() {
 	g := &k.buffer.groups
 	g.stalled[directory.ShardOf(g.shards, k.group)] = true
 }
+
+// shardHost returns the host of a grouped message's shard.
+func (k *Message) shardHost() queuelink.Host {
+	shards := k.buffer.groups.shards
+	return shards[directory.ShardOf(shards, k.group)].Host
+}

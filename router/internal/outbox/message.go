@@ -31,6 +31,7 @@ type Message struct {
 	state      state
 	incomplete bool // it is streamed, and has not arrived whole yet
 	dropped    bool // its content is not kept, so it cannot be sent again
+	owned      bool // its sender awaits no outcome
 	wasSent    bool // a broker may have had it
 	format     uint32
 	group      uint64
@@ -83,7 +84,7 @@ func newMessage(size int) *Message {
 	return k
 }
 
-// Delivery returns that of the message's Arrival, or nil once the message is presettled.
+// Delivery returns that of the message's Arrival.
 func (k *Message) Delivery() any { return k.delivery }
 
 // Via returns the link on which the message was last sent, or nil.
@@ -105,27 +106,40 @@ func (k *Message) Wait(t *txn.Transaction, state amqp.Raw, now int64) {
 	k.buffer.hold()
 }
 
-// TakeBack records that the message's link has ended. unsent says that it has not left the router, and repeatable that it may be sent again.
-func (k *Message) TakeBack(unsent, repeatable bool, now int64) {
+// TakeBack records that the message's link has ended. unsent says that it has not left the router.
+func (k *Message) TakeBack(unsent bool, now int64) {
 	k.state = inDoubt
 	if unsent || k.incomplete {
 		k.state = waiting
-	}
-	if !repeatable {
-		k.dropContent()
 	}
 	k.heldSince = cmp.Or(k.heldSince, now)
 	k.buffer.hold()
 }
 
-// Presettle lets a message that waits go on without its delivery, and reports whether it does. That is for a sender which has settled it or, with
-// closed, ended its link in good order. Only the latter includes a message in doubt. k may be nil.
-func (k *Message) Presettle(closed bool) bool {
-	if k == nil || k.incomplete || k.state == sent || (k.state == inDoubt && !closed) {
-		return false
+// Own records that the message's sender awaits no outcome.
+func (k *Message) Own() {
+	k.owned = true
+	k.buffer.owned++
+	k.buffer.sender.Session.owned++
+}
+
+// IsOwned reports whether Own has been called.
+func (k *Message) IsOwned() bool { return k.owned }
+
+// IsDurable reports whether the message's header says so, or cannot be read any more.
+func (k *Message) IsDurable() bool {
+	var h amqp.Header
+	_, err := h.Decode(k.content)
+	return k.dropped || (err == nil && h.Durable)
+}
+
+// End is Forget for a message that has an outcome.
+func (k *Message) End(outcome amqp.Raw) {
+	if code, _ := amqp.StateCode(outcome); k.owned && code != amqp.CodeAccepted && code != amqp.CodeTransactionalState {
+		k.buffer.drops.add(outcome)
+		k.buffer.wake()
 	}
-	k.delivery = nil
-	return true
+	k.Forget()
 }
 
 // Append adds a frame to a streamed message, which may take the share of one connection.
@@ -147,6 +161,7 @@ func (k *Message) Append(payload []byte, last bool) {
 		return
 	}
 	s.client.incomplete -= k.charged
+	s.sender.Session.bytes += k.charged
 	k.incomplete = false
 	if k.state != sent {
 		s.wake()
@@ -176,10 +191,14 @@ func (k *Message) Forget() {
 		k.next.prev = k.prev
 	}
 	s.count--
+	if k.owned {
+		s.owned--
+		s.sender.Session.owned--
+	}
 	if t := k.txn; t != nil {
 		s.host.Later(func() { t.FailAwaited("a message of the transaction did not reach its queue") })
 	}
-	if s.holding || k.state != sent {
+	if s.holding || k.state != sent || (s.outlasts && s.count == 0) {
 		s.wake()
 	}
 	k.charge(-k.charged)
@@ -193,6 +212,8 @@ func (k *Message) charge(n int) {
 	k.charged += n
 	if k.incomplete {
 		k.buffer.client.incomplete += n
+	} else {
+		k.buffer.sender.Session.bytes += n
 	}
 	k.buffer.account.Charge(n)
 }

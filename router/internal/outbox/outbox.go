@@ -4,6 +4,9 @@
 // messages it has stored, and [Buffer.Resend] settles or sends them. The broker therefore checks no message for a duplicate, and a message
 // can go to any shard unless it has a group.
 //
+// Credit is a promise, so the router owns a message whose sender awaits no outcome: one that is presettled, or whose link has closed. It is
+// sent like any other, and its refusal is reported in [Result].
+//
 // The lock of the client's connection must be held for every method.
 package outbox
 
@@ -31,9 +34,27 @@ type Client struct {
 	incomplete int // the bytes of their messages that are still arriving
 }
 
+// A Session sums the buffers of one AMQP session, whose window is the last means of stopping their senders.
+type Session struct {
+	bytes int // of complete messages
+	owned int
+}
+
+// HasOwned reports whether the router owns one of its messages.
+func (s *Session) HasOwned() bool { return s.owned > 0 }
+
+// scarceSessionBytes is what a session may keep once half of the budget is used.
+const scarceSessionBytes = 64 << 10
+
+// KeepsTooMuch reports whether the session's window must be closed.
+func (s *Session) KeepsTooMuch(b *budget.Budget) bool {
+	return b.Tight() && (int64(s.bytes) > b.Share() || (s.bytes > scarceSessionBytes && !b.HalfFree(0)))
+}
+
 // A Sender describes the link whose messages a Buffer keeps.
 type Sender struct {
 	Queue     string
+	Session   *Session
 	Anonymous bool // it gets its credit from the router
 	IsBroker  bool // it keeps a message that is released, which client libraries take for success
 }
@@ -55,8 +76,11 @@ type Buffer struct {
 
 	first, last *Message
 	count       int
+	owned       int
+	drops       Drops // since the last Resend
 
 	holding   bool        // new messages wait behind earlier ones
+	outlasts  bool        // the sender's link has ended
 	resendDue bool        // Wake has been called
 	refusal   *amqp.Error // why messages cannot wait for the queue; nil = they can
 	groups    groupRouting
@@ -75,18 +99,24 @@ func (c *Client) NewBuffer(account *budget.Account, host Host, sender Sender) *B
 // Close removes the buffer from its client.
 func (s *Buffer) Close() { delete(s.client.buffers, s) }
 
-// DropCopies frees the content of all messages. Those that wait are then refused.
-func (c *Client) DropCopies() {
+// DropCopies frees the content of the messages whose senders await an outcome. Those that wait are then refused. It returns the bytes of
+// the others.
+func (c *Client) DropCopies() (spared int64) {
 	for s := range c.buffers {
 		for k := s.first; k != nil; k = k.next {
-			k.dropContent()
-			s.wake()
+			if k.owned && !k.incomplete {
+				spared += int64(k.charged)
+			} else {
+				k.dropContent()
+				s.wake()
+			}
 		}
 	}
+	return spared
 }
 
-// Queue returns the name of the sender's queue.
-func (s *Buffer) Queue() string { return s.sender.Queue }
+// Owned returns how many of the messages the router owns.
+func (s *Buffer) Owned() int { return s.owned }
 
 // Len returns the number of messages.
 func (s *Buffer) Len() int { return s.count }
@@ -118,13 +148,14 @@ type Arrival struct {
 	Group      uint64 // see [Buffer.GroupOf]
 	Incomplete bool
 	Waits      bool // [Message.Wait] follows; otherwise [Message.Sent] does
-	Delivery   any  // the router's; nil if the message is presettled, and so kept only while it waits
+	Owned      bool
+	Delivery   any // the router's; nil for presettled work of a transaction, which is kept only while it waits
 }
 
 // Keep adds a message. Without memory for its content, the entry only keeps its place.
 func (s *Buffer) Keep(a *Arrival) *Message {
 	size := len(a.Parts[0]) + len(a.Parts[1]) + len(a.Parts[2])
-	fits := s.mayKeep(size, a.Waits, a.Incomplete)
+	fits := s.mayKeep(size, a.Waits, a.Incomplete) && (!a.Owned || s.account.Budget.HalfOfReserveFree()) // see DropCopies
 	if !fits {
 		size = 0
 	}
@@ -133,18 +164,7 @@ func (s *Buffer) Keep(a *Arrival) *Message {
 		k.content = append(append(append(k.content, a.Parts[0]...), a.Parts[1]...), a.Parts[2]...)
 	}
 	k.delivery, k.format, k.incomplete, k.dropped, k.group = a.Delivery, a.Format, a.Incomplete, !fits, a.Group
-	s.insert(k, nil)
-	return k
-}
-
-// insert charges for an entry, and adds it before next, or with nil at the end.
-func (s *Buffer) insert(k, next *Message) {
-	k.buffer, k.next = s, next
-	if next == nil {
-		k.prev, s.last = s.last, k
-	} else {
-		k.prev, next.prev = next.prev, k
-	}
+	k.buffer, k.prev, s.last = s, s.last, k
 	if k.prev == nil {
 		s.first = k
 	} else {
@@ -152,6 +172,10 @@ func (s *Buffer) insert(k, next *Message) {
 	}
 	s.count++
 	k.charge(cap(k.content) + messageOverhead)
+	if a.Owned {
+		k.Own()
+	}
+	return k
 }
 
 // mayKeep reports whether there is memory for n more bytes of a message. A copy of one that is on its way is only a precaution, and
@@ -189,6 +213,13 @@ func (s *Buffer) HoldForRetired() {
 	}
 }
 
+// NoteCredit says that a link may take more messages. s may be nil.
+func (s *Buffer) NoteCredit() {
+	if s != nil && s.holding {
+		s.wake()
+	}
+}
+
 func (s *Buffer) hold() {
 	s.holding = true
 	s.wake()
@@ -204,59 +235,18 @@ func (s *Buffer) wake() {
 // flushOverhead approximates the bytes that the binding, link and connection of a closed sender use while its messages wait.
 const flushOverhead = 8 << 10
 
-// Outlast reports whether a sender whose link has ended has left messages that can still be sent. Such messages leave a part of the
-// memory's reserve to clients that are connected. It runs in the core.
+// Outlast reports whether a sender whose link has ended has left messages that can still be sent. Resend then follows the last. It runs in
+// the core.
 func (s *Buffer) Outlast() bool {
 	if s.refusal != nil || s.last == nil {
 		return false
 	}
-	if !s.account.Budget.HalfOfReserveFree() {
+	if !s.account.Budget.HalfOfReserveFree() { // the rest is for clients that are connected
 		s.refusal = errNotKept
 		s.wake()
 		return false
 	}
+	s.outlasts = true
 	s.last.charge(flushOverhead)
 	return true
-}
-
-// Unsent copies a message without an entry from the queue of a link that ends. number is that of the last numbered message up to it. It
-// needs no lock.
-func Unsent(content []byte, format uint32, via Link, number uint64) *Message {
-	k := newMessage(len(content))
-	k.content, k.format, k.group, k.via, k.number = append(k.content, content...), format, unknownGroup, via, number
-	return k
-}
-
-// Restore puts such messages of one link at their places among those that wait, and returns how many it has dropped instead. closed says that
-// the buffer outlasts its sender.
-func (s *Buffer) Restore(unsent []*Message, closed bool) (dropped int) {
-	next, unpaid := s.first, closed && s.first == nil
-	for _, k := range unsent {
-		if s.refusal != nil || !s.mayKeep(len(k.content), true, false) {
-			dropped++
-			k.releaseBuffers()
-			continue
-		}
-		next = k.successorFrom(next)
-		s.insert(k, next)
-	}
-	if unpaid && s.last != nil {
-		s.last.charge(flushOverhead)
-	}
-	s.hold()
-	return dropped
-}
-
-// successorFrom returns the entry before which an unsent message belongs, which is next or a later one, or nil for the end. It follows the
-// earlier messages of its link, and precedes the later ones and those that have never been sent. An incomplete message stays the last.
-func (k *Message) successorFrom(next *Message) *Message {
-	for later := next; later != nil && !later.incomplete; later = later.next {
-		if later.via == k.via && later.number <= k.number {
-			next = later.next
-		}
-	}
-	for next != nil && !next.incomplete && next.via != nil && next.via != k.via {
-		next = next.next
-	}
-	return next
 }

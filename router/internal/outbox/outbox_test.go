@@ -17,12 +17,12 @@ import (
 // A world plays the router and one broker for a sender whose messages are single letters.
 type world struct {
 	*Buffer
-	account  budget.Account
-	woken    bool
-	link     *link
-	lost     []*link
-	stored   string
-	outcomes map[string]string
+	account     budget.Account
+	woken, full bool
+	link        *link
+	lost        []*link
+	stored      string
+	outcomes    map[string]string
 }
 
 type link struct {
@@ -43,6 +43,7 @@ func newWorld(s Sender) *world {
 	w := &world{link: &link{host: "A"}, outcomes: map[string]string{}}
 	w.account.Budget = new(budget.Budget)
 	w.account.Budget.Limit.Store(1 << 30)
+	s.Session = new(Session)
 	w.Buffer = new(Client).NewBuffer(&w.account, w, s)
 	return w
 }
@@ -53,6 +54,8 @@ func (*world) NoteScarcity()                      {}
 func (*world) WarnOfSplit(queuelink.Host)         {}
 func (w *world) Choose(queuelink.Host) Link       { return w.link }
 func (*world) Enlist(*txn.Transaction, Link) bool { return true }
+
+func (w *world) Takes(Link, *txn.Transaction) bool { return !w.full }
 
 func (w *world) LinkTo(host queuelink.Host) Link {
 	if w.link != nil && w.link.host == host {
@@ -123,7 +126,7 @@ func (w *world) steps(unsent *string, losses int) (all []func()) {
 	for _, x := range w.lost {
 		add(len(x.inFlight) > 0, func() {
 			for _, k := range x.inFlight {
-				k.TakeBack(false, true, 1)
+				k.TakeBack(false, 1)
 			}
 			x.inFlight = nil
 		})
@@ -185,7 +188,10 @@ func TestFateOfAMessageWithoutALink(t *testing.T) {
 	} {
 		for i, want := range c.want {
 			w := newWorld(Sender{IsBroker: i == 1})
-			w.arrive("m", 0).TakeBack(c.unsent, !c.noCopy, 1)
+			w.arrive("m", 0).TakeBack(c.unsent, 1)
+			if c.noCopy {
+				w.client.DropCopies()
+			}
 			w.link.ended, w.link.loss = true, c.loss
 			if c.refused {
 				w.Refuse(Expired("q"))
@@ -213,5 +219,29 @@ func TestOnlyTheGroupsOfAnOfflineShardWait(t *testing.T) {
 	w.Resend(true, 1, w)
 	if !slices.Equal(w.link.inFlight, want) || w.Passed() != groups-len(want) || w.Passed() == 0 {
 		t.Errorf("%d messages are sent and %d wait, want %d of %d sent", len(w.link.inFlight), w.Passed(), len(want), groups)
+	}
+}
+
+// QUEUE 9.3
+func TestWhichMessagesWaitWithoutADeadline(t *testing.T) {
+	for _, c := range []struct{ anonymous, owned, closed, outlastsOutage bool }{
+		{outlastsOutage: true},
+		{owned: true, outlastsOutage: true},
+		{owned: true, closed: true},
+		{anonymous: true},
+		{anonymous: true, owned: true},
+	} {
+		for _, online := range []bool{false, true} {
+			w := newWorld(Sender{Anonymous: c.anonymous})
+			w.full = true
+			w.Keep(&Arrival{Waits: true, Owned: c.owned, Delivery: "m"}).Wait(nil, nil, 1)
+			if c.closed {
+				w.Outlast()
+			}
+			drops, waits := w.Resend(online, int64(time.Hour), w).Drops, online || c.outlastsOutage
+			if (w.Len() == 1) != waits || (drops.Count == 1) != (c.owned && !waits) || len(w.link.inFlight) > 0 {
+				t.Errorf("%+v, online %v: %d messages are left, with the drops %+v", c, online, w.Len(), drops)
+			}
+		}
 	}
 }

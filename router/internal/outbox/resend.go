@@ -37,11 +37,13 @@ type Sink interface {
 	LinkTo(queuelink.Host) Link
 	// Choose returns the link to a host if that is up, and otherwise the best one.
 	Choose(preferred queuelink.Host) Link
+	// Takes reports whether a message without a group need not wait for credit on a link. The transaction may be nil.
+	Takes(Link, *txn.Transaction) bool
 	// Enlist calls [txn.Transaction.AddAwaited], and reports whether the message may be sent.
 	Enlist(*txn.Transaction, Link) bool
 	// Send sends a message, and calls [Message.Sent] if it stays in the buffer.
 	Send(*Message, Transfer)
-	// Settle gives a message its outcome, or counts a presettled one that is dropped. The message is forgotten afterwards.
+	// Settle gives a message its outcome, or returns the credit of one that the router owns. The message is forgotten afterwards.
 	Settle(k *Message, outcome amqp.Raw)
 }
 
@@ -52,7 +54,7 @@ type Transfer struct {
 	Format  uint32
 	Txn     *txn.Transaction // may be nil
 	State   amqp.Raw
-	Stays   bool // it is unsettled and outside a transaction
+	Stays   bool // it is outside a transaction
 }
 
 // A Result says what must follow a Resend.
@@ -61,9 +63,30 @@ type Result struct {
 	Enlisted bool   // a transaction has got its message
 	Expiry   int64  // when Resend must be called because a message has waited too long; 0 = none waits
 
-	Dropped    int // refused messages whose sender gets no outcome
-	DropReason string
-	NoMemory   int // messages refused for that reason
+	Drops    Drops
+	NoMemory int // messages refused for that reason
+}
+
+// Drops are refused messages that the router has owned.
+type Drops struct {
+	Count  int
+	Reason string
+	Detach *amqp.Error // the only way to tell their sender, or nil if it need not be told
+}
+
+// add counts a message. A sender stays attached at a full queue that is set to refuse messages, and if the message may have been stored.
+func (d *Drops) add(outcome amqp.Raw) {
+	d.Count++
+	why, _ := amqp.DecodeRejected(outcome)
+	if why == nil {
+		d.Reason = "they were released or modified: the queue is full, or the path to it has failed"
+		return
+	}
+	d.Reason = why.Description
+	reason, _ := queuelink.Lookup(why.Info, "reason").Text()
+	if why.Condition != queuelink.SendInDoubt && string(reason) != "maxlen" && string(reason) != "maxsize" {
+		d.Detach = &amqp.Error{Condition: why.Condition, Description: "a presettled message was refused: " + why.Description}
+	}
 }
 
 var (
@@ -84,6 +107,7 @@ type pass struct {
 	Result
 	sink    Sink
 	now     int64
+	online  bool
 	blocked bool // messages wait, and so must new ones
 	hasSent bool
 }
@@ -91,12 +115,13 @@ type pass struct {
 // Resend settles the messages whose fate is known or that have waited too long, and sends those that wait unless an earlier one is in doubt.
 // online says that a link is up. It runs in the core.
 func (s *Buffer) Resend(online bool, now int64, sink Sink) Result {
-	p := pass{Buffer: s, sink: sink, now: now}
+	p := pass{Buffer: s, sink: sink, now: now, online: online}
 	s.resendDue = true // the entries that this pass frees need no other
 	clear(s.groups.stalled)
 	s.groups.passed = 0
 	p.settle()
-	p.send(online)
+	p.send()
+	p.Drops, s.drops = s.drops, Drops{}
 	s.resendDue, s.holding = false, p.blocked
 	if p.hasSent { // new messages must not overtake those that the sink has yet to pass on
 		s.hold()
@@ -173,25 +198,30 @@ func (p *pass) resolve(k *Message, loss Loss) {
 
 // checkWaiting refuses a message that cannot wait any longer.
 func (p *pass) checkWaiting(k *Message) {
-	switch unanswerable := k.delivery == nil && k.txn == nil; {
+	switch {
 	case k.incomplete:
 	case p.refusal != nil:
 		p.refuse(k, p.refusal)
 	case k.dropped:
 		p.NoMemory++
 		p.refuse(k, errNotKept)
-	case unanswerable && !p.sender.Anonymous && k.isGrouped():
-		k.heldSince = 0 // the other shards would give its sender credit for more messages to lose, so it keeps waiting
+	case p.hasNoDeadline(k):
+		k.heldSince = 0
 	case p.hasExpired(k):
 		p.refuse(k, Expired(p.sender.Queue))
 	}
 }
 
+// hasNoDeadline reports whether a message may wait for any time. It may for space in its queue. It may also through an outage if it holds
+// up only its own sender, as a lack of credit would.
+func (p *pass) hasNoDeadline(k *Message) bool {
+	reachable := p.online && (!k.isGrouped() || p.sink.LinkTo(k.shardHost()) != nil)
+	pausesSender := !p.sender.Anonymous && !p.outlasts && (k.owned || (k.via == nil && !p.online))
+	return k.txn == nil && (reachable || pausesSender)
+}
+
 // refuse ends a message that no broker has.
 func (p *pass) refuse(k *Message, why *amqp.Error) {
-	if k.delivery == nil {
-		p.Dropped, p.DropReason = p.Dropped+1, why.Description
-	}
 	if k.txn != nil && (why == errNotKept || queuelink.IsOutage(why)) {
 		k.txn.Excuse()
 	}
@@ -208,11 +238,11 @@ func (p *pass) endInDoubt(k *Message, reason string) {
 
 func (p *pass) end(k *Message, outcome amqp.Raw) {
 	p.sink.Settle(k, outcome)
-	k.Forget()
+	k.End(outcome)
 }
 
 // send sends the waiting messages in order.
-func (p *pass) send(online bool) {
+func (p *pass) send() {
 	// A message that stays in the buffer is in memory twice until it is written. If memory is short, the next outcome continues the work.
 	memory := p.account.Budget
 	room, inFlight := memory.Limit.Load()/2-memory.Used.Load(), false
@@ -228,7 +258,7 @@ func (p *pass) send(online bool) {
 			if t.Broker() == "" || !passedTxns[t] {
 				x = p.sink.LinkTo(p.hostOf(k.group, t, hasLink))
 			}
-			if x == nil && online {
+			if x == nil && p.online {
 				k.stallShard()
 				p.groups.passed++
 				passedTxns[t] = true
@@ -240,13 +270,17 @@ func (p *pass) send(online bool) {
 			room -= int64(k.charged)
 		}
 		lacksMemory := stays && inFlight && room < 0
-		p.blocked = p.blocked || k.incomplete || !online || lacksMemory
+		p.blocked = p.blocked || k.incomplete || !p.online || lacksMemory
 		if p.blocked {
 			return
 		}
 		inFlight = inFlight || stays
 		if x == nil {
 			x = p.sink.Choose(k.txn.Broker())
+			p.blocked = !p.sink.Takes(x, k.txn)
+		}
+		if p.blocked {
+			return
 		}
 		p.transmit(k, x, stays)
 	}

@@ -32,20 +32,22 @@ type Conn struct {
 	Socket    net.Conn
 	Container string
 
-	mu         sync.Mutex // guards the fields below and all sessions, links and deliveries
-	changed    *sync.Cond // signalled on every change of state
-	output     []byte     // frames that the writer has not sent yet
-	corked     bool       // the writer holds the output back
-	Silent     bool       // no heartbeats
-	Patience   time.Duration
-	Excused    func() bool             // if set, a wait gets more patience as long as it returns true
-	OnWrite    func(amqp.Performative) // if set, it sees each frame except heartbeats
-	sessions   []*Session              // by local channel
-	remote     map[uint16]*Session     // by the peer's channel
-	PeerOpen   *amqp.Open
-	PeerClose  *amqp.Close
-	Err        error // why the reader stopped
-	violations []string
+	mu           sync.Mutex // guards the fields below and all sessions, links and deliveries
+	changed      *sync.Cond // signalled on every change of state
+	output       []byte     // frames that the writer has not sent yet
+	corked       bool       // the writer holds the output back
+	AnswersBegin bool       // see AsProton
+	Barriers     int        // such sessions so far
+	Silent       bool       // no heartbeats
+	Patience     time.Duration
+	Excused      func() bool             // if set, a wait gets more patience as long as it returns true
+	OnWrite      func(amqp.Performative) // if set, it sees each frame except heartbeats
+	sessions     []*Session              // by local channel
+	remote       map[uint16]*Session     // by the peer's channel
+	PeerOpen     *amqp.Open
+	PeerClose    *amqp.Close
+	Err          error // why the reader stopped
+	violations   []string
 }
 
 // An Owner is a testing.TB that sets up each of its connections before it opens.
@@ -90,6 +92,14 @@ func AsQpidJMS(o *amqp.Open) {
 	o.Properties = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: QpidJMS}})
 }
 
+// AsProton makes the client look like Proton, and answer a session that the peer begins and ends as that library does.
+func AsProton(o *amqp.Open) { o.ChannelMax = amqp.Some[uint16](protonChannelMax) }
+
+const protonChannelMax = 32767
+
+// barrierChannel is the channel of that answer.
+const barrierChannel = 1000
+
 // OpenConn opens a connection on a socket. The options may change its open frame.
 func OpenConn(t testing.TB, socket net.Conn, container string, options ...func(*amqp.Open)) *Conn {
 	t.Helper()
@@ -109,6 +119,7 @@ func OpenConn(t testing.TB, socket net.Conn, container string, options ...func(*
 	for _, option := range options {
 		option(open)
 	}
+	c.AnswersBegin = open.ChannelMax.V == protonChannelMax
 	c.Write(0, open)
 
 	var running sync.WaitGroup
@@ -293,6 +304,12 @@ func (c *Conn) handle(channel uint16, p amqp.Performative, payload []byte) error
 	case *amqp.Close:
 		c.PeerClose = p
 	case *amqp.Begin:
+		if !p.RemoteChannel.Set && c.AnswersBegin {
+			c.Barriers++
+			c.remote[channel] = &Session{Conn: c, Channel: barrierChannel}
+			c.Write(barrierChannel, &amqp.Begin{RemoteChannel: amqp.Some(channel)})
+			return nil
+		}
 		if !p.RemoteChannel.Set || int(p.RemoteChannel.V) >= len(c.sessions) {
 			return errors.New("a begin that answers no session")
 		}

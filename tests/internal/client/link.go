@@ -181,7 +181,6 @@ func (l *Link) handleFlow(f *amqp.Flow) error {
 		had := l.Credit() > 0
 		l.Limit = f.DeliveryCount.V + f.LinkCredit.V
 		l.Starved = l.Credit() == 0 && (had || l.Starved)
-		l.flush()
 		return nil
 	}
 	if f.DeliveryCount.Set && int32(f.DeliveryCount.V-l.DeliveryCount) > 0 { // The sender completed a drain.

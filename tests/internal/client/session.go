@@ -60,6 +60,9 @@ func (s *Session) handle(p amqp.Performative, payload []byte) error {
 	switch p := p.(type) {
 	case *amqp.End:
 		s.PeerEnd = p
+		if s.Channel == barrierChannel {
+			s.Conn.Write(s.Channel, &amqp.End{})
+		}
 	case *amqp.Attach:
 		for _, l := range s.Links {
 			if l.Name == p.Name && l.Answer == nil {
@@ -75,6 +78,7 @@ func (s *Session) handle(p amqp.Performative, payload []byte) error {
 		}
 		return fmt.Errorf("attach of link %q, which is unknown or already attached", p.Name)
 	case *amqp.Flow:
+		defer s.flush()
 		s.outgoingLimit = p.NextIncomingID.V + min(p.IncomingWindow, WideWindow)
 		if p.Handle.Set {
 			return s.withLink(p.Handle.V, func(l *Link) error { return l.handleFlow(p) })
@@ -115,4 +119,11 @@ func (s *Session) withLink(handle uint32, f func(*Link) error) error {
 		return fmt.Errorf("a frame for unattached handle %d", handle)
 	}
 	return f(l)
+}
+
+// flush sends the buffered messages for which a flow has opened the window or given credit.
+func (s *Session) flush() {
+	for _, l := range s.Links {
+		l.flush()
+	}
 }

@@ -319,6 +319,7 @@ func TestSenderLosesTheCreditOfAPausedShard(t *testing.T) {
 // openPublisher returns a function that sends a presettled message once there is credit.
 func openPublisher(t *Simulation, port int, address string) func(context.Context, string) error {
 	l := Dial(t, port).Session().Sender(Named, address)
+	l.Conn.Patience = time.Hour // for the session window
 	return func(ctx context.Context, body string) error {
 		for !l.Within(time.Second, func() bool { return l.Credit() > 0 }) {
 			if ctx.Err() != nil {

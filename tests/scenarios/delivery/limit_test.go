@@ -429,7 +429,7 @@ func TestMessagesOfAClosedSenderOutliveTheOtherShard(t *testing.T) {
 	})
 }
 
-func TestPausedShardKeepsNoLinkOfAClosedSenderAtAnother(t *testing.T) {
+func TestLinksOfAClosedSenderEndWithItsLastMessage(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		a := Interior(t, "A", Section("queue", Attributes{"name": "q", "maxCount": smallShard}))
@@ -437,6 +437,10 @@ func TestPausedShardKeepsNoLinkOfAClosedSenderAtAnother(t *testing.T) {
 		Start(a, b)
 		AwaitQueue(t, a.Clients, "atB")
 		sendBurst(t, a, 100).Conn.Close()
+		in := a.Connect(t).Receiver("q")
+		in.AcceptAll()
+		in.Receive(100)
+		a.Agent(t).Await("queue", "q", Attributes{"producerCount": 0})
 		b.Agent(t).Await("queue", "q", Attributes{"producerCount": 0})
 	})
 }

@@ -171,14 +171,13 @@ func TestLeadersThatStay(t *testing.T) {
 		n.members[0].AwaitLog(`"routed" has a sender that cannot be resumed`)
 	})
 	for _, kind := range SenderKinds {
-		Simulated(t, "with presettled messages from a sender that is "+string(kind), func(t *Simulation) {
+		Simulated(t, "not for presettled messages from a sender that is "+string(kind), func(t *Simulation) {
 			n := startSharedRouters(t, nil)
 			s := n.access.Connect(t).Sender(kind, "q")
 			for i := range 30 {
 				s.Send(InGroup(fmt.Sprint(i), "m"), Presettled)
 			}
-			n.expectLeaders(90*time.Second, "AAA", 0)
-			n.members[0].AwaitLog("presettled messages")
+			n.expectLeaders(90*time.Second, "ABC", 2)
 		})
 	}
 	Simulated(t, "with a full queue", func(t *Simulation) {

@@ -51,6 +51,13 @@ func TestClientsOfTheBroker(t *testing.T) {
 				})
 			}
 		}
+		t.Run(way+"/proton/buffered commit", func(t *testing.T) { // QUEUE 5.10
+			address := "broker/" + way[:1] + "/buffered"
+			testnet.CheckReport(t, rig.Python(t, "buffered_commit.py", url, address, "1000"), `{"result": "committed"}`)
+			if q, _ := b.Queue(address); q.Count != 1000 {
+				t.Errorf("%d messages are stored", q.Count)
+			}
+		})
 		for _, s := range testnet.BrokerScenarios {
 			t.Run(way+"/proton/"+s.Name, func(t *testing.T) {
 				address := "broker/" + way[:1] + "/" + s.Name

@@ -1,0 +1,263 @@
+// Package commitgate keeps a commit from overtaking its messages (QUEUE 5.10).
+//
+// Proton buffers the messages that lack credit, and writes a commit before them. So a transaction gets its credit before it starts: the
+// flows precede the answer to its declare. A client with buffered messages then stands exactly at a limit that may be the last it knew of,
+// or in mid-message. Such a commit fails, unless the client answers a barrier. In that case it is held until the buffers are empty.
+package commitgate
+
+import (
+	"fmt"
+	"maps"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
+	"qdrouter/internal/intercept"
+	"qdrouter/internal/queuelink"
+)
+
+// A Gate stands between a client's connection and its owner, from the first link to a coordinator. The connection's lock guards it.
+type Gate struct {
+	intercept.Next
+	conn    *amqp.Conn
+	host    intercept.Host
+	rateOf  func(*amqp.Link) string // names the rate limit of a link, or returns ""
+	answers bool                    // see clientrule.AnswersBarrier
+
+	senders      map[*amqp.Link]*sender
+	coordinators map[*amqp.Link]*coordinator
+	sweepAt      int
+	declares     int
+	open         int // transactions
+
+	hold *hold // nil unless a commit waits
+}
+
+type coordinator struct {
+	open    int
+	command []byte // the frames so far
+}
+
+// Start returns the gate for the connection of a link to a coordinator, or nil if its client needs none. The reader calls it for that
+// link's attach.
+func Start(first *amqp.Link, host intercept.Host, traits clientrule.Traits, rateOf func(*amqp.Link) string) *Gate {
+	if traits.WaitsForCredit {
+		return nil
+	}
+	c := first.Session.Conn
+	g := &Gate{
+		conn: c, host: host, rateOf: rateOf, answers: clientrule.AnswersBarrier(c.Remote),
+		senders: map[*amqp.Link]*sender{}, coordinators: map[*amqp.Link]*coordinator{first: {}},
+	}
+	c.Sessions(func(s *amqp.Session) {
+		s.Links(func(l *amqp.Link) {
+			if l.Role == amqp.RoleReceiver && l != first {
+				g.senders[l] = newSender(l)
+			}
+		})
+	})
+	g.Handler = c.Intercept(g)
+	c.NoteLimit = func(l *amqp.Link, count amqp.Serial, bounded bool) {
+		if s := g.senders[l]; s != nil {
+			s.noteLimit(limit{count: count, sparse: bounded}, g.declares, g.open > 0)
+		}
+	}
+	return g
+}
+
+// RemoteAttach implements amqp.Handler.
+func (g *Gate) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
+	if len(g.senders)+len(g.coordinators) >= g.sweepAt {
+		g.sweep()
+	}
+	switch {
+	case l.Role != amqp.RoleReceiver:
+	case a.Coordinator != nil:
+		g.coordinators[l] = &coordinator{}
+	default:
+		g.senders[l] = newSender(l)
+	}
+	return g.Next.RemoteAttach(l, a)
+}
+
+// RemoteDetach implements amqp.Handler.
+func (g *Gate) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
+	if s := g.senders[l]; s != nil {
+		s.closed = !l.LocalDetached()
+	}
+	g.Next.RemoteDetach(l, d)
+}
+
+// Attached says that the owner has answered an attach. g may be nil.
+func (g *Gate) Attached(l *amqp.Link) {
+	if g != nil && g.open > 0 && g.senders[l] != nil {
+		s := g.senders[l]
+		s.renew(advance)
+		s.latest.sparse = l.Announced() == 0 && g.rateOf(l) != ""
+	}
+}
+
+// sweep forgets the links that have ended, of which the engine does not report all.
+func (g *Gate) sweep() {
+	maps.DeleteFunc(g.senders, func(l *amqp.Link, _ *sender) bool { return l.RemoteDetached() || l.Session.Ended() })
+	for l, c := range g.coordinators {
+		if hasEnded(l) {
+			g.open -= c.open
+			delete(g.coordinators, l)
+		}
+	}
+	g.sweepAt = 2 * (len(g.senders) + len(g.coordinators))
+}
+
+func hasEnded(l *amqp.Link) bool { return l.RemoteDetached() || l.LocalDetached() || l.Session.Ended() }
+
+// Transfer implements amqp.Handler.
+func (g *Gate) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
+	if c := g.coordinators[l]; c != nil { // only the reader changes the maps
+		return g.command(frame{l, *t, payload, c.request(t, payload)})
+	}
+	if s := g.senders[l]; s != nil {
+		g.Lock()
+		s.noteFrame(t)
+		if l.Received() == s.latest.count && g.rateOf(l) != "" {
+			s.latest.sparse = true
+		}
+		g.hold.noteWork(s)
+		if s.txn != "" && g.open > 0 && !s.beyond && s.renew(advance/4) {
+			g.WriteLater(l.Session)
+		}
+		g.Unlock()
+	}
+	return g.Next.Transfer(l, t, payload)
+}
+
+// request adds a frame, and returns the command that it completes, or nil.
+func (c *coordinator) request(t *amqp.Transfer, payload []byte) *queuelink.Request {
+	whole := payload
+	if c.command != nil || t.More {
+		whole = append(c.command, payload[:min(len(payload), queuelink.MaxRoutedRequest-len(c.command))]...)
+	}
+	c.command = nil
+	switch {
+	case t.Aborted:
+	case t.More:
+		c.command = whole
+	default:
+		return queuelink.RequestIn(whole)
+	}
+	return nil
+}
+
+// A frame is a transfer to a coordinator.
+type frame struct {
+	link     *amqp.Link
+	transfer amqp.Transfer
+	payload  []byte
+	request  *queuelink.Request // that it completes, or nil
+}
+
+// command passes a frame on, unless it must wait.
+func (g *Gate) command(f frame) *amqp.Error {
+	g.Lock()
+	switch r := f.request; {
+	case g.hold != nil || r == nil || r.Fail:
+	case r.Declare:
+		g.giveAdvances(f.link.Session)
+	default:
+		g.checkCommit(f.link, r.ID)
+	}
+	h := g.hold
+	full := h != nil && !h.add(f)
+	g.Unlock()
+	switch {
+	case h == nil:
+		return g.pass(f)
+	case full:
+		return g.release(h, "too many commands have followed the commit")
+	}
+	return nil
+}
+
+// pass gives a frame to the owner, and then counts its command: a rate limiter also raises limits at a declare.
+func (g *Gate) pass(f frame) *amqp.Error {
+	c := g.coordinators[f.link]
+	if c == nil || hasEnded(f.link) {
+		return nil
+	}
+	err := g.Next.Transfer(f.link, &f.transfer, f.payload)
+	g.Lock()
+	defer g.Unlock()
+	switch {
+	case f.request == nil:
+	case f.request.Declare:
+		g.declares, g.open, c.open = g.declares+1, g.open+1, c.open+1
+	case c.open > 0:
+		g.open, c.open = g.open-1, c.open-1
+	}
+	return err
+}
+
+func (g *Gate) giveAdvances(of *amqp.Session) {
+	g.sweep()
+	for _, s := range g.senders {
+		s.renew(advance * 9 / 10)
+		if g.open == 0 {
+			s.earlier, s.hasSent = nil, false
+		}
+	}
+	g.WriteLater(of)
+	g.conn.Prepare() // the flows precede the answer
+}
+
+// checkCommit fails or holds a commit that may have overtaken messages.
+func (g *Gate) checkCommit(via *amqp.Link, id string) {
+	var suspects []*sender
+	for _, s := range g.senders {
+		if !g.ignores(s) && g.suspects(s, s.txn == id, s.link.Session == via.Session) {
+			suspects = append(suspects, s)
+		}
+	}
+	switch {
+	case len(suspects) == 0:
+	case g.answers && g.conn.FreeChannels() > 0:
+		g.WriteLater(via.Session)
+		g.startHold(id, via.Session, suspects)
+	default:
+		g.host.FailTransaction(id, overtaken(g.lackOfCredit(suspects[0])))
+	}
+}
+
+// suspects reports whether a sender may have buffered messages of a transaction. works says that its latest message is one of them, and
+// beside that it is in the session of the commit.
+func (g *Gate) suspects(s *sender, works, beside bool) bool {
+	if g.answers && g.conn.FreeChannels() > 0 { // a doubt costs only a round trip
+		_, stopped := s.stop(0)
+		return stopped || s.arriving || (works && !beside) // another session has its own window
+	}
+	at, stopped := s.stop(g.declares - g.open)
+	if works {
+		return s.arriving || (stopped && (at.sparse || at == s.latest))
+	}
+	l := s.link
+	throttled := g.rateOf(l) != "" && (s.hasSent || !l.Attached())
+	return stopped && !l.LocalDetached() && (at.sparse || throttled || (beside && !l.Attached()))
+}
+
+func (g *Gate) lackOfCredit(s *sender) string {
+	cause := fmt.Sprintf("the sender %.100q had no credit", s.link.Name)
+	if rate := g.rateOf(s.link); rate != "" {
+		cause += " under the user's " + rate
+	}
+	return cause
+}
+
+func overtaken(cause string) string {
+	return cause + ", so the commit may have overtaken its messages: repeat the transaction, or give it a connection of its own"
+}
+
+// ignores reports whether a sender is taken to have no buffered work. That includes one that has never had any, and whose other messages
+// have no end or no space. It would fail every commit, also those that empty its queue.
+func (g *Gate) ignores(s *sender) bool {
+	l := s.link
+	unrelated := !s.hasWorked && (s.others > advance || (s.isBlocked() && g.rateOf(l) == ""))
+	return unrelated || l.RemoteDetached() || l.Session.Ended() || (l.Attached() && s.credit() == None)
+}

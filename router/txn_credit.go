@@ -1,0 +1,71 @@
+package router
+
+import (
+	"time"
+
+	"qdrouter/internal/commitgate"
+)
+
+// A transaction's senders get more credit than their queues offer (package commitgate). This file says which senders, and makes the commit
+// wait for the messages that they have sent with it.
+
+// TransactionCredit implements commitgate.Sender.
+func (in *inLink) TransactionCredit() commitgate.Credit {
+	switch a := in.addr.Load(); {
+	case in.pair != nil && !in.pair.out.rateLimited.Load():
+		return commitgate.Loan
+	case in.pair != nil, in.direct != nil, in.anonymous:
+		return commitgate.Advance
+	case a == nil || in.withheld || in.toAgent: // no consumer could get a transaction's message
+		return commitgate.None
+	case a.isVolatile():
+		return commitgate.Advance
+	}
+	return commitgate.Loan
+}
+
+// A workWait is the wait of a commit for messages that lack their broker's credit. The broker would give up a commit whose work is late.
+type workWait struct {
+	ends  map[*brokerLink]uint32 // how many messages each link must have sent
+	since int64
+	poll  *Timer
+}
+
+// Delay implements txn.Host.
+func (t *transaction) Delay(resume func()) bool {
+	r, w := t.coordinator.r, &t.workWait
+	if t.coordinator.closed || t.RollingBack() || t.Failure() != nil {
+		return false
+	}
+	if w.ends == nil {
+		w.ends, w.since = map[*brokerLink]uint32{}, r.now()
+		t.coordinator.conn.lock()
+		for _, path := range t.Paths() {
+			if x := path.(*brokerLink); x.binding.isSender() {
+				w.ends[x] = x.routed
+			}
+		}
+		t.coordinator.conn.unlock()
+	}
+	for x, end := range w.ends {
+		if !x.lacksCreditFor(end) {
+			continue
+		}
+		if w.poll != nil {
+			w.poll.Stop()
+		}
+		w.poll = r.after(min(max(time.Duration(r.now()-w.since)/8, time.Millisecond), time.Second), resume)
+		return true
+	}
+	return false
+}
+
+// lacksCreditFor reports whether a sender's link needs more credit to have sent count messages.
+func (x *brokerLink) lacksCreditFor(count uint32) bool {
+	defer x.out.conn.lock().unlock()
+	unsent := x.out.queue.len()
+	if unsent > 0 && x.out.queue.at(0).started {
+		unsent--
+	}
+	return !x.out.closed && int64(int32(count-x.arrived))+int64(unsent) > int64(x.out.l.Credit())
+}

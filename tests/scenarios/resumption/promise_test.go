@@ -1,0 +1,111 @@
+package resumption
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// QUEUE 9.3: a message that is in flight at a loss is stored once, also if its sender awaits no outcome.
+func TestRouterOwnsWhatItHasTaken(t *testing.T) {
+	t.Parallel()
+	for name, send := range map[string]func(*Sender, *amqp.Message){
+		"presettled":    func(l *Sender, m *amqp.Message) { l.Send(m, Presettled) },
+		"settled later": func(l *Sender, m *amqp.Message) { l.Send(m).Settle(nil) },
+		"closed":        func(l *Sender, m *amqp.Message) { l.Send(m); l.Conn.Close() },
+		"presettled, cut": func(l *Sender, m *amqp.Message) {
+			l.Send(m, Presettled)
+			time.Sleep(100 * time.Millisecond)
+			l.Conn.Cut()
+		},
+	} {
+		for _, kind := range SenderKinds {
+			for _, size := range []int{10, 300_000} {
+				for _, lost := range []string{"message", "outcome"} {
+					Simulated(t, fmt.Sprintf("%s/%s/%d/%s", name, kind, size, lost), func(t *Simulation) {
+						host, access := StartHostAndAccess(t, nil)
+						l := access.Connect(t).Sender(kind, "q")
+						l.Put(Durable("first"))
+						from, to := access, host
+						if lost == "outcome" {
+							from, to = host, access
+						}
+						reset := t.LoseTraffic(from, to)
+						send(l, Durable(LargeBody(size)))
+						time.Sleep(200 * time.Millisecond)
+						reset()
+						time.Sleep(30 * time.Second)
+						host.Connect(t).Receiver("q").ExpectOnly("first", LargeBody(size))
+					})
+				}
+			}
+		}
+	}
+}
+
+// QUEUE 3.3
+func TestFullQueueKeepsThePromiseOfCredit(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, Section("queue", Attributes{"name": "q", "maxCount": 20}))
+		Start(r)
+		idle, other := r.Connect(t).Sender(Named, "q"), r.Connect(t).Sender(Named, "q")
+		idle.AwaitCredit()
+		credit := Locked(idle.Conn, idle.Credit)
+		SendPresettled(other, 17)
+		time.Sleep(time.Minute)
+		SendPresettled(idle, credit)
+		idle.ExpectNoCredit()
+		idle.Conn.Close()
+		time.Sleep(10 * time.Minute)
+		in := r.Connect(t).Receiver("q")
+		in.AcceptAll()
+		in.Receive(17 + credit)
+	})
+}
+
+// QUEUE 3.3: together, the senders have credit for several times the router's memory. Each message is stored, or its sender is told.
+func TestAllSendersUseTheirCreditAtOnce(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const connections, links, each, size, memory = 20, 500, 2, 2000, 16 << 20
+		r := Standalone(t, Section("queue", Attributes{"name": "q", "flowStopCount": 1, "flowResumeCount": 1, "maxSize": 0}))
+		r.Settings = Attributes{"messageMemory": memory}
+		Start(r)
+		var senders []*Sender
+		for range connections {
+			senders = append(senders, AttachSenders(r.Connect(t), "q", links)...)
+		}
+		time.Sleep(5 * time.Second)
+		senders[0].Put(Numbered(2)...)
+		time.Sleep(time.Second)
+		for i, l := range senders {
+			for range each {
+				l.Buffer(Text(fmt.Sprintf("%*d", size, i)), Presettled)
+			}
+		}
+		time.Sleep(10 * time.Second)
+		used, _ := strconv.Atoi(fmt.Sprint(r.Query(t, "router", "messageMemoryUsed")[0]["messageMemoryUsed"]))
+		if used > memory || used < memory/4 {
+			t.Errorf("%d bytes are used", used)
+		}
+		in := r.Connect(t).Receiver("q")
+		in.AcceptAll()
+		time.Sleep(10 * time.Second)
+		stored := map[string]int{}
+		for _, d := range in.Receive(Locked(in.Conn, func() int { return len(in.Inbox) })) {
+			stored[strings.TrimSpace(d.Body())]++
+		}
+		for i, l := range senders {
+			if stored[fmt.Sprint(i)] < each {
+				l.ExpectDetach(amqp.ErrCondResourceLimitExceeded)
+			}
+		}
+	})
+}

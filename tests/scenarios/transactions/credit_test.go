@@ -1,0 +1,136 @@
+package transactions
+
+import (
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// commitBehind buffers messages of x on a sender and commits in the same write, as Proton does.
+func commitBehind(x *Txn, count int, sender func() *Sender) (commit *Delivery) {
+	x.Controller.Conn.Batch(func() {
+		l := sender()
+		for range count {
+			l.Buffer(Text("m"), x.Enlist)
+		}
+		commit = x.Controller.Buffer(Command(amqp.CodeDischarge, x.ID, false))
+	})
+	return commit
+}
+
+// QUEUE 5.10: a commit has all its messages, or fails.
+func TestCommitIncludesBufferedMessages(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		count      int
+		attachesTo string // within the transaction
+		proton     bool
+		roles      []string
+		commits    bool
+		barrier    bool
+	}{
+		"within the advance":          {count: 1000, roles: []string{"normal"}, commits: true},
+		"within the advance, Proton":  {count: 1000, roles: []string{"normal"}, proton: true, commits: true},
+		"beyond the advance":          {count: 11_000, roles: []string{"normal"}},
+		"beyond the advance, Proton":  {count: 11_000, proton: true, commits: true, barrier: true},
+		"new sender":                  {count: 1, attachesTo: "q", roles: []string{"normal"}},
+		"new sender, Proton":          {count: 600, attachesTo: "q", proton: true, commits: true, barrier: true},
+		"new and idle sender, Proton": {attachesTo: "q", proton: true, commits: true, barrier: true},
+		"refused sender, Proton":      {count: 1, attachesTo: "$broker/x", proton: true, barrier: true},
+	} {
+		if c.roles == nil {
+			c.roles = []string{"normal", "broker"}
+		}
+		for _, role := range c.roles {
+			Simulated(t, name+"/"+role, func(t *Simulation) {
+				r, s := connectWithRole(t, role, c.proton, QueueSection("q"))
+				l := s.Sender(Named, "q")
+				l.AwaitCredit()
+				got := commitBehind(s.Controller().Declare(), c.count, func() *Sender {
+					if c.attachesTo != "" {
+						return AttachSenders(s, c.attachesTo, 1)[0]
+					}
+					return l
+				}).Outcome()
+				want := c.count
+				if !c.commits {
+					want = 0
+					ExpectRolledBackBy(t, "may have overtaken", got)
+				} else if got.Code != amqp.CodeAccepted {
+					t.Errorf("the commit has the outcome %v", got)
+				}
+				r.Agent(t).Await("queue", "q", Attributes{"msgDepth": want})
+				if n := Locked(s.Conn, func() int { return s.Conn.Barriers }); c.commits && (n > 0) != c.barrier {
+					t.Errorf("%d barriers", n)
+				}
+			})
+		}
+	}
+}
+
+// QUEUE 5.10: senders that a full queue has stopped do not fail the commits that empty it.
+func TestStoppedSendersFailNoCommit(t *testing.T) {
+	t.Parallel()
+	for name, proton := range map[string]bool{"Proton": true, "another library": false} {
+		ForBothRoles(t, name, func(t *Simulation, role string) {
+			_, s := connectWithRole(t, role, proton, Section("queue", Attributes{"name": "q", "maxCount": 50}))
+			busy, consumer, controller := s.Sender(Named, "q"), s.Receiver("q"), s.Controller()
+			for range 12_000 {
+				busy.Buffer(Text("m"))
+			}
+			time.Sleep(2 * time.Second)
+			s.Sender(Named, "q")
+			for range 3 {
+				x := controller.Declare()
+				x.Acknowledge(consumer.Fetch("m"))
+				x.Commit()
+			}
+		})
+	}
+}
+
+// QUEUE 5.5
+func TestCommitWaitsWhileFlowControlHoldsItsMessages(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		_, s := connectWithRole(t, "normal", true, Section("queue", Attributes{"name": "q", "flowStopCount": 2, "flowResumeCount": 1}))
+		l := s.Sender(Named, "q")
+		l.Put(Numbered(3)...)
+		time.Sleep(time.Second)
+		commit := commitBehind(s.Controller().Declare(), 5, func() *Sender { return l })
+		time.Sleep(5 * time.Minute)
+		consumer := s.Receiver("q")
+		consumer.AcceptAll()
+		commit.ExpectOutcome(amqp.CodeAccepted)
+		consumer.Receive(8)
+	})
+}
+
+func connectWithRole(t *Simulation, role string, proton bool, queue string) (*Router, *Session) {
+	r := Standalone(t, queue)
+	port := r.Listen(Attributes{"role": role})
+	Start(r)
+	if proton {
+		return r, DialAs(t, port, "client", AsProton).Session()
+	}
+	return r, Dial(t, port).Session()
+}
+
+// QUEUE 5.10
+func TestCommitIncludesWorkBehindOtherMessages(t *testing.T) {
+	t.Parallel()
+	ForBothRoles(t, "a new sender", func(t *Simulation, role string) {
+		r, s := connectWithRole(t, role, true, QueueSection("q"))
+		commitBehind(s.Controller().Declare(), 1, func() *Sender {
+			l := AttachSenders(s, "q", 1)[0]
+			for range 1000 {
+				l.Buffer(Text("other"))
+			}
+			return l
+		}).ExpectOutcome(amqp.CodeAccepted)
+		r.Agent(t).Await("queue", "q", Attributes{"msgDepth": 1001})
+	})
+}
