@@ -86,7 +86,7 @@ type Conn struct {
 	cfg                ConnConfig
 	unprepared         int // see Pending
 	h                  Handler
-	state              atomic.Uint32 // bit set of openSent to takesCrossing; set under the lock
+	state              atomic.Uint32 // bit set of openSent to takesNonDurable; set under the lock
 	remoteMaxFrameSize uint32        // octets the peer accepts in one frame
 	maxChan            uint16        // highest channel we may use
 	remoteMaxChan      uint16        // the peer's channel-max
@@ -111,7 +111,8 @@ const (
 	openReceived
 	closeSent
 	closeReceived
-	takesCrossing // see Dismiss
+	takesCrossing   // see Dismiss
+	takesNonDurable // see Seal
 )
 
 // UnlimitedWindow is the largest session window within which serial numbers can be compared.
@@ -187,8 +188,8 @@ func (c *Conn) Open() {
 // Close sends our close; before an open it is preceded by a minimal one, so that a peer can
 // read the reason (CFG 11.1 "error close"). A second call sends nothing. All transfers are discarded from then on, also after Dismiss.
 func (c *Conn) Close(err *Error) {
-	c.state.And(^takesCrossing)
 	c.sendClose(err)
+	c.state.And(^takesCrossing)
 }
 
 func (c *Conn) sendClose(err *Error) {
@@ -274,7 +275,7 @@ func (c *Conn) handleFrame(hdr FrameHeader, body []byte) error {
 		}
 		return nil
 	}
-	if c.state.Load()&(openReceived|closeSent) == openReceived && c.Trace == nil && len(body) > 3 && body[0] == 0 && body[1] == 0x53 {
+	if c.state.Load()&(openReceived|closeSent|takesCrossing) == openReceived && c.Trace == nil && len(body) > 3 && body[0] == 0 && body[1] == 0x53 {
 		switch body[2] {
 		case CodeTransfer:
 			n, err := c.transfer.Decode(body)
@@ -316,7 +317,7 @@ func (c *Conn) handleFrame(hdr FrameHeader, body []byte) error {
 		}
 		return errorf(ErrCondIllegalState, "%s before open", performativeName(p)) // CFG R13, R14
 	}
-	if c.CloseSent() { // discarding: only the peer's close still matters (part 2 §2.4.6)
+	if c.state.Load()&(closeSent|takesCrossing) != 0 { // discarding: only the peer's close still matters (part 2 §2.4.6)
 		if cl, ok := p.(*Close); ok {
 			return c.handleClose(cl)
 		}

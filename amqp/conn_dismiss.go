@@ -1,6 +1,8 @@
 package amqp
 
-// Dismiss is Close for a peer that has done nothing wrong. The presettled deliveries that cross the close still reach the handler, because
+import "bytes"
+
+// Dismiss is Close for a peer that has done nothing wrong. The dispositions and presettled deliveries that cross the close still reach the handler, because
 // their sender takes them for sent. Unsettled ones are discarded, and their sender repeats them. So is any commit, which may depend on them.
 func (c *Conn) Dismiss(err *Error) {
 	if !c.CloseSent() {
@@ -9,7 +11,24 @@ func (c *Conn) Dismiss(err *Error) {
 	}
 }
 
-// handleCrossing handles a frame that the peer has sent before it saw the close of Dismiss. It runs in the reader without the lock.
+// Seal treats the peer's frames as after Dismiss, while ours are still sent. With nonDurable, unsettled messages that lack the durable flag
+// also reach the handler.
+func (c *Conn) Seal(nonDurable bool) {
+	if nonDurable {
+		c.state.Or(takesNonDurable)
+	}
+	if !c.CloseSent() {
+		c.state.Or(takesCrossing)
+	}
+}
+
+// Mute ends our output as a close does, but without that frame. The owner then closes or half-closes the socket.
+func (c *Conn) Mute() {
+	c.Prepare()
+	c.state.Or(closeSent)
+}
+
+// handleCrossing handles a frame after Dismiss or Seal. It runs in the reader without the lock.
 func (c *Conn) handleCrossing(channel uint16, p Performative, payload []byte) {
 	s := c.byRemote.get(uint32(channel))
 	if s == nil || s.ignoresCrossing {
@@ -17,9 +36,11 @@ func (c *Conn) handleCrossing(channel uint16, p Performative, payload []byte) {
 	}
 	switch p := p.(type) {
 	case *Transfer:
-		if l := s.byRemote.get(p.Handle); l != nil && !l.ignoresCrossing && c.handleCrossingTransfer(l, channel, p, payload) != nil {
-			c.state.And(^takesCrossing)
+		if l := s.byRemote.get(p.Handle); l != nil && !l.ignoresCrossing {
+			s.ignoresCrossing = c.handleCrossingTransfer(l, channel, p, payload) != nil
 		}
+	case *Disposition:
+		s.ignoresCrossing = c.handleDisposition(channel, p) != nil
 	case *Detach: // the peer may reuse the handle
 		if l := s.byRemote.get(p.Handle); l != nil {
 			l.ignoresCrossing = true
@@ -30,7 +51,7 @@ func (c *Conn) handleCrossing(channel uint16, p Performative, payload []byte) {
 }
 
 func (c *Conn) handleCrossingTransfer(l *Link, channel uint16, t *Transfer, payload []byte) *Error {
-	if l.inSkipped || !(t.Settled.V || (l.inProgress && l.inSettled)) {
+	if l.inSkipped || !c.isSentOnce(l, t, payload) {
 		if l.inSkipped = t.More && !t.Aborted; !l.inProgress {
 			return nil
 		}
@@ -38,4 +59,26 @@ func (c *Conn) handleCrossingTransfer(l *Link, channel uint16, t *Transfer, payl
 	}
 	l.Session.deliveryInit = false // the discarded deliveries leave gaps
 	return c.handleTransfer(channel, t, payload)
+}
+
+// isSentOnce reports whether a frame belongs to a delivery that the peer will not repeat on its next connection.
+func (c *Conn) isSentOnce(l *Link, t *Transfer, payload []byte) bool {
+	switch {
+	case t.Settled.V, l.inProgress && l.inSettled:
+		return true
+	case c.state.Load()&takesNonDurable == 0:
+		return false
+	case l.inProgress:
+		return !l.inDurable
+	}
+	return !isDurable(payload)
+}
+
+func isDurable(message []byte) bool {
+	if !bytes.HasPrefix(message, []byte{0, 0x53, CodeHeader}) { // an error would allocate
+		return false
+	}
+	var h Header
+	_, err := h.Decode(message)
+	return err == nil && h.Durable
 }

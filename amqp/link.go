@@ -49,6 +49,7 @@ type Link struct {
 
 	// After Conn.Dismiss.
 	ignoresCrossing bool // it leads to a coordinator, or the peer has detached it
+	inDurable       bool // of the multi-frame delivery that is being received
 	inSkipped       bool // the rest of a delivery is being discarded
 
 	FlowProperties *Raw // a map for each of our flows, or nil; maintained by the owner. The pointer keeps Link comparable.

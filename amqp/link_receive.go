@@ -150,7 +150,7 @@ func (c *Conn) handleTransfer(channel uint16, t *Transfer, payload []byte) *Erro
 		}
 		l.received.Store(dc + 1)
 		l.inID = did
-		l.inSettled = t.Settled.V
+		l.inSettled, l.inDurable = t.Settled.V, t.More && isDurable(payload)
 	}
 	l.inProgress = t.More && !t.Aborted
 	if l.localDetached.Load() {

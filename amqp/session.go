@@ -38,7 +38,7 @@ type Session struct {
 	deliveryID     Serial // the next expected delivery ID, once deliveryInit is set
 	deliveryInit   bool
 
-	ignoresCrossing bool   // the peer has ended it since Conn.Dismiss
+	ignoresCrossing bool   // it has ended or failed since Conn.Dismiss
 	detachedBelow   uint64 // the highest handle that the peer has detached, plus one
 
 	// inLimit is the first transfer ID that the peer may not use. Until the peer's begin arrives, it is relative to the peer's

@@ -15,6 +15,7 @@ import (
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/commitgate"
+	"qdrouter/internal/departure"
 	"qdrouter/internal/ratelimit"
 )
 
@@ -58,15 +59,15 @@ type conn struct {
 	blockedLinks  []*outLink // links that wait for space in the output buffer
 
 	tenant             address.Space
-	limiter            *ratelimit.Limiter // nil without policy
-	commits            *commitgate.Gate   // nil before the first link to the coordinator
-	instance           string             // of a direct client; see queuelink.Subscriber
-	delivered          int64              // core.elapsed+1 at the last delivery; 0 = none yet
-	quiesced           bool               // its senders get no credit and its receivers no messages
-	quiescedAt         int64              // core.elapsed
-	inFlightUntil      int64              // the same; see noteRevocation
-	closedBySupervisor bool               // closed by its supervisor
-	cause              clientrule.Cause   // CutOff if that is because a live client has lost its id to another connection
+	limiter            *ratelimit.Limiter      // nil without policy
+	commits            *commitgate.Gate        // nil before the first link to the coordinator
+	followed           *departure.Transactions // likewise
+	instance           string                  // of a direct client; see queuelink.Subscriber
+	delivered          int64                   // core.elapsed+1 at the last delivery; 0 = none yet
+	quiesced           bool                    // its receivers get no messages
+	closedBySupervisor bool                    // or about to be; its senders get no more credit
+	cause              clientrule.Cause        // CutOff if that is because a live client has lost its id to another connection
+	hasDeadline        bool                    // see close
 	timedOut           bool
 	peerIsRouter       bool // its releases may be its own
 	traits             clientrule.Traits
@@ -164,18 +165,15 @@ func (c *conn) processFrames(b []byte) (n int, err error) {
 
 // close sends a close frame with e, and sets a deadline so that the connection ends even if the peer does not answer.
 func (c *conn) close(k *core, e *amqp.Error) {
-	if !c.ended {
-		c.closeWith(k, c.e.Close, e)
+	if c.ended {
+		return
 	}
-}
-
-// closeWith is conn.close with the engine's Close or Dismiss.
-func (c *conn) closeWith(k *core, send func(*amqp.Error), e *amqp.Error) {
-	if !c.e.CloseSent() {
+	if !c.hasDeadline {
+		c.hasDeadline = true
 		c.markDirty(k)
 		c.wire.nc.SetDeadline(time.Now().Add(closeTimeout))
 	}
-	send(e)
+	c.e.Close(e)
 }
 
 // abort ends the connection without a close frame, by letting its deadline expire.

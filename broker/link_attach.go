@@ -11,6 +11,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/commitgate"
+	"qdrouter/internal/departure"
 	"qdrouter/internal/queuelink"
 )
 
@@ -23,7 +24,8 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if _, ours := el.Owner.(brokerInitiatedLink); ours {
 		return e.chargeLinks()
 	}
-	if a.Coordinator != nil && !e.uplink && !e.peerIsRouter && e.commits == nil {
+	if a.Coordinator != nil && !e.uplink && !e.peerIsRouter && e.followed == nil {
+		e.followed = departure.Follow(el)
 		e.commits = commitgate.Start(el, supervisedConn{e.conn}, e.traits, e.limiter.LimitOf)
 	}
 	if e.limiter.AdmitAttach(el) {

@@ -78,21 +78,15 @@ func (l *inLink) grantUnboundCredit(k *core) {
 	}
 }
 
-// sendCredit sends a flow with the link's credit, which a quiesced connection renews only for a control link. With echo, the flow asks the
+// sendCredit sends a flow with the link's credit, which a closing connection renews only for a control link. With echo, the flow asks the
 // peer to reply.
 func (l *inLink) sendCredit(k *core, echo bool) {
 	credit := l.sender.Credit()
 	if l.partial != nil && credit > 0 {
 		credit-- // the budget counts a message when it is complete, the peer when it starts
 	}
-	if c := l.s.c; c.quiesced && !l.control {
+	if l.s.c.closedBySupervisor && !l.control {
 		credit = min(credit, l.e.CreditOut())
-		if !l.keepsCredit(k) {
-			credit = 0
-		}
-		if credit == 0 {
-			l.noteRevocation(k)
-		}
 	}
 	l.s.c.markDirty(k)
 	l.e.Allow(credit, echo)

@@ -100,8 +100,11 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if l.sending {
 		return l.continueDelivery(k)
 	}
-	if l.e.Credit() == 0 || l.s.c.quiesced {
+	if l.e.Credit() == 0 || (l.s.c.quiesced && (l.consumer.Browse || !l.e.Drain)) {
 		return deliverBlocked
+	}
+	if l.s.c.quiesced { // a transacted consumer may commit only after its drain
+		return l.completeDrain(k)
 	}
 	if k.work >= k.maxDispatchWork() || (l.filter != nil && l.filter.costly && !k.turns.active) {
 		return deliverDeferred

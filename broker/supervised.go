@@ -6,10 +6,11 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/base/socket"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/clientrule"
+	"qdrouter/internal/departure"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/timing"
 )
 
 // settings returns the connection's settings: those of its listener, or else the broker's options.
@@ -118,60 +119,58 @@ func (s supervisedConn) Silence() time.Duration {
 	return time.Duration(k.elapsed-s.c.heardAt) * time.Millisecond
 }
 
-// Quiesce revokes the credit of the client's senders and stops deliveries to its receivers. It reports whether all deliveries are
-// settled, no transaction is open and no presettled message is expected. See keepsCredit for exceptions.
-func (s supervisedConn) Quiesce() (idle bool) {
-	c := s.c
-	k := c.b.lock()
-	defer k.unlock()
-	if c.ended {
-		return true
-	}
-	if !c.quiesced {
-		c.quiesced, c.quiescedAt = true, k.elapsed
-	}
-	idle = len(c.txns) == 0
-	c.eachLink(func(l *inLink) {
-		if !l.control && l.e.CreditOut() > 0 && !l.keepsCredit(k) {
-			c.markDirty(k)
-			l.noteRevocation(k)
-			l.e.Allow(0, false)
+func (s supervisedConn) Quiesce() { s.Do(func() { s.StopDeliveries() }) }
+
+func (s supervisedConn) Departure() departure.Host { return s }
+
+// Peer implements departure.Host, as do the methods up to Cut.
+func (s supervisedConn) Peer() departure.Peer {
+	return departure.Peer{Conn: s.c.e, Transactions: s.c.followed, Traits: s.c.traits, IsRouter: s.c.peerIsRouter}
+}
+
+func (s supervisedConn) StopDeliveries() (inFlight bool) {
+	s.c.quiesced = true
+	return false
+}
+
+func (s supervisedConn) StopCredit() {
+	s.c.closedBySupervisor = true
+	s.c.eachLink(func(l *inLink) {
+		if !l.control && !l.e.Draining {
+			l.e.Draining = true
+			l.e.FlowDue()
 		}
-		idle = idle && l.sender.Unsettled() == 0 && l.partial == nil && !(l.presettles() && l.e.Announced() > 0)
-	}, func(l *outLink) {
-		idle = idle && l.unsettled == 0 && !l.sending
+	}, func(*outLink) {})
+}
+
+func (s supervisedConn) IsBusy(e *amqp.Link) bool {
+	switch l := e.Owner.(type) {
+	case *inLink:
+		return !l.detached && (l.sender.Unsettled() > 0 || l.partial != nil)
+	case *outLink:
+		return !l.detached && (l.unsettled > 0 || l.sending)
+	}
+	return false
+}
+
+func (s supervisedConn) IsReading() bool { return s.c.reading }
+
+func (s supervisedConn) CloseWrite() bool {
+	c := s.c
+	defer c.b.lock().unlock()
+	if c.ended || len(c.e.Out) > 0 || c.writeState.Load() != writerIdle {
+		return false
+	}
+	c.writers.Go(func() { // TLS may block
+		err := socket.CloseWrite(c.wire.nc)
+		if err != nil {
+			c.abort()
+		}
 	})
-	return idle && k.elapsed >= c.inFlightUntil
+	return true
 }
 
-// presettledCreditTime is for how many milliseconds a quiesced sender of presettled messages keeps its credit under a rate limit.
-const presettledCreditTime = 1000
-
-func (l *inLink) presettles() bool { return !l.control && l.counts.Presettled > 0 }
-
-// keepsCredit reports whether a sender of a quiesced connection may use the credit that it has. It may need that to complete a transaction.
-// One of presettled messages must stop well before the close instead, unless it is rate-limited. It then has so little credit that a busy
-// go-amqp, which takes revoked credit for unlimited credit, would overrun it and lose messages.
-func (l *inLink) keepsCredit(k *core) bool {
-	c := l.s.c
-	if l.presettles() {
-		return c.limiter.HasCeiling(l.e) && k.elapsed-c.quiescedAt < presettledCreditTime
-	}
-	return len(c.txns) > 0 && !c.traits.WaitsForCredit && k.elapsed-c.quiescedAt < timing.CloseTransactionCredit.Milliseconds()
-}
-
-// noteRevocation is called before the credit of a quiesced connection's sender is revoked. The close then waits for the messages in flight,
-// of which any may be presettled. If some have been, it also waits for as long as the sender has kept its credit.
-func (l *inLink) noteRevocation(k *core) {
-	c := l.s.c
-	switch kept := k.elapsed - c.quiescedAt; {
-	case l.e.Announced() == 0:
-	case l.presettles():
-		c.inFlightUntil = max(c.inFlightUntil, k.elapsed+timing.CloseFlight.Milliseconds()+kept)
-	case kept > 0: // the supervisor waits after its first call anyway
-		c.inFlightUntil = max(c.inFlightUntil, k.elapsed+timing.CloseFlight.Milliseconds())
-	}
-}
+func (s supervisedConn) Cut() { s.Close(nil) }
 
 // Close sends a close frame with e. If e is nil, it drops the connection without one.
 func (s supervisedConn) Close(e *amqp.Error) {
@@ -184,12 +183,10 @@ func (s supervisedConn) Close(e *amqp.Error) {
 	if s.c.quiesced && e != nil && e.Condition == amqp.ErrCondResourceLocked {
 		s.c.cause = clientrule.CutOff
 	}
-	switch {
-	case e == nil:
+	if e == nil {
+		s.c.hasDeadline = true
 		s.c.abort()
-	case s.c.quiesced && e.Condition == amqp.ErrCondConnectionForced:
-		s.c.closeWith(k, s.c.e.Dismiss, e)
-	default:
+	} else {
 		s.c.close(k, e)
 	}
 }
@@ -221,5 +218,5 @@ func (s supervisedConn) FailTransaction(id, reason string) {
 // Closing implements intercept.Host.
 func (s supervisedConn) Closing() bool {
 	c := s.c
-	return c.quiesced || c.closedBySupervisor || c.writeFailed || c.e.CloseSent()
+	return c.closedBySupervisor || c.writeFailed || c.e.CloseSent()
 }

@@ -106,7 +106,7 @@ var routerTypes = []EntityType{
 			{Name: "messageMemory", Type: String, Create: true, New: true,
 				Description: "memory limit for buffered messages, in bytes or with a suffix (512M, 2G). Defaults to a quarter of the memory available to the process, up to 512M"},
 			{Name: "drainOnSigterm", Type: Boolean, Create: true, New: true,
-				Description: "whether SIGTERM drains the router before it exits, as the operation DRAIN does. If not set, or on a second signal, the router stops at once"},
+				Description: "whether SIGTERM drains the router before it exits, as the operation DRAIN does. If not set, it drains for up to 8 seconds in a network with queues or topics. If false, or on a second signal, it stops at once"},
 			{Name: "drainTimeoutSeconds", Type: Integer, Create: true, New: true,
 				Description: "time after which a draining router exits even if clients remain, 1 to 3600 seconds. Defaults to 30"},
 			{Name: "joinWaitSeconds", Type: Integer, Create: true, New: true,

@@ -127,7 +127,7 @@ func (e clientEnd) useQueue(end *directEnd) {
 		l.direct = end
 		if in := l.in; in != nil {
 			was = in.addr.Swap(a)
-			if !s.leaving {
+			if !s.creditStopped {
 				in.withheld, in.l.Draining = false, false
 			}
 			in.pendingCredit, in.l.Revocable = 0, true
@@ -156,7 +156,7 @@ func (e clientEnd) useTable(a *addressEntry) {
 	s := l.conn.lock()
 	s.clearDirect(l)
 	switch in := l.in; {
-	case l.closed || s.leaving:
+	case l.closed || s.creditStopped:
 		s.unlock()
 	case in != nil:
 		in.l.Allow(0, false)

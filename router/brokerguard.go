@@ -12,7 +12,6 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/queuelink"
-	"qdrouter/internal/timing"
 	"qdrouter/router/internal/clientid"
 	"qdrouter/router/internal/gate"
 	"qdrouter/router/internal/incident"
@@ -362,31 +361,4 @@ func (r *Router) killVisitor(id, by uint64) error {
 	r.logf("ROUTER_CORE", Info, "[C%d] Connection force-closed by request from connection [C%d]", id, by)
 	v.conn.Close(nil)
 	return nil
-}
-
-// closeGracefully quiesces the connection and returns. A timer closes it, for its client to reconnect, once its deliveries are
-// settled or settleWait has passed. A reason other than "" is sent as a connection-forced error. Later calls do nothing.
-func (v *Visitor) closeGracefully(r *core, reason string) { v.closeWithin(r, reason, settleWait) }
-
-// closeWithin is closeGracefully with the time that deliveries have to be settled.
-func (v *Visitor) closeWithin(r *core, reason string, settleWait time.Duration) {
-	if v.leaving.Swap(true) {
-		return
-	}
-	deadline := r.now() + int64(settleWait)
-	var poll func()
-	poll = func() {
-		if !v.conn.Quiesce() && r.now() < deadline {
-			r.after(timing.CloseLinger, poll)
-			return
-		}
-		r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", v.o.ID)
-		if reason == "" {
-			v.conn.Close(nil)
-		} else {
-			v.conn.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: reason})
-		}
-	}
-	v.conn.Quiesce()
-	r.after(timing.CloseLinger, poll) // for transfers that are in flight
 }

@@ -47,6 +47,7 @@ type Conn struct {
 	abortReason        atomic.Pointer[amqp.Error] // the timeout or limit that made the router end the connection
 	killed             atomic.Bool
 	paused             atomic.Bool  // the reader waits for its turn; see connReader.pause
+	parsing            atomic.Bool  // the reader may have deliveries that their links do not list yet
 	closedForReconnect atomic.Bool  // closed so that the client reconnects
 	slowCheckDue       atomic.Int64 // when checkSlowConsumers must run next; 0 = never
 

@@ -8,6 +8,7 @@ import (
 	"qdrouter/internal/bearer"
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/commitgate"
+	"qdrouter/internal/departure"
 	"qdrouter/internal/intercept"
 	"qdrouter/internal/ratelimit"
 )
@@ -23,10 +24,19 @@ const (
 // expiredReason is sent with amqp:connection:forced. After amqp:unauthorized-access, client libraries would not reconnect.
 var expiredReason = bearer.ErrExpired.Error() + ": connect again with a new token, or renew it in time at the address " + bearer.Node
 
+// expiryPlan returns the deadlines of a connection whose token has expired (SEC 8.5).
+func expiryPlan(role Role) departure.Plan {
+	if role == RoleInterRouter { // its traffic never pauses
+		return departure.Plan{Reason: expiredReason}
+	}
+	return departure.Plan{Settle: time.Second, Limit: 3 * time.Second, Reason: expiredReason}
+}
+
 // interceptors see the frames of a connection before its owner does. Each is nil if the connection does not need it.
 type interceptors struct {
-	limiter      *ratelimit.Limiter // guarded by the connection's lock
-	commits      *commitgate.Gate   // likewise
+	limiter      *ratelimit.Limiter      // guarded by the connection's lock
+	commits      *commitgate.Gate        // likewise
+	followed     *departure.Transactions // likewise
 	lease        *bearer.Lease
 	stopRenewing context.CancelFunc
 }
@@ -39,7 +49,6 @@ type interceptedConn struct {
 	admission *Admission
 	classOf   func(*amqp.Attach) ratelimit.Class
 	event     func(what, reason string) Failure
-	expire    func(*core) // closes the connection
 }
 
 // startInterceptors is called by the reader, with the connection's lock held.
@@ -56,7 +65,7 @@ func (r *Router) startInterceptors(c interceptedConn) (x interceptors) {
 			c.Do(func() { // waits until the reader has finished the open
 				r.logf("SERVER", Info, "[C%d] Closing the connection of user '%s': %v", c.options.ID, c.options.User, bearer.ErrExpired)
 				r.NoteFailure(c.event(tokenExpired, expiredReason))
-				r.postCall(c.expire)
+				r.postCall(func(r *core) { r.closeGracefully(c.options.ID, expiryPlan(c.options.Role)) })
 			})
 		}})
 		x.lease.Serve(c.engine, c.Do)
@@ -121,13 +130,6 @@ func (e frameHandler) intercept(a *Admission) {
 	c.out.interceptors = c.r.startInterceptors(interceptedConn{
 		Host: connHost{c}, engine: c.out.eng, options: &c.o, admission: a, event: c.peerEvent,
 		classOf: c.rateClass,
-		expire: func(r *core) {
-			if c.o.Role == RoleInterRouter {
-				(&gracefulClose{r: r, c: c, reason: expiredReason}).closeConn() // its traffic never pauses
-			} else {
-				r.closeWithin(c, expiredReason, expirySettleWait)
-			}
-		},
 	})
 }
 
@@ -136,7 +138,6 @@ func (v *Visitor) Intercept(engine *amqp.Conn, host intercept.Host) *ratelimit.L
 	v.interceptors = v.r.startInterceptors(interceptedConn{
 		Host: host, engine: engine, options: &v.o, admission: &v.admission, event: v.event,
 		classOf: func(a *amqp.Attach) ratelimit.Class { return clientRateClass(a, clientrule.TraitsOf(v.properties)) },
-		expire:  func(r *core) { v.closeWithin(r, expiredReason, expirySettleWait) },
 	})
 	return v.interceptors.limiter
 }
@@ -155,7 +156,7 @@ func (h connHost) Do(f func()) {
 	b.finish()
 }
 
-func (h connHost) Closing() bool { return h.c.out.dead || h.c.out.leaving || h.c.isEnding() }
+func (h connHost) Closing() bool { return h.c.out.dead || h.c.out.creditStopped || h.c.isEnding() }
 
 func (h connHost) FailTransaction(id, reason string) {
 	if t, ofRouter := h.c.out.findTransaction(id); t != nil {

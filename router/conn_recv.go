@@ -83,6 +83,7 @@ const emptyFrameSize = 8
 // frame and then cuts the socket.
 func (c *Conn) Input(buf []byte) (n int, err error) {
 	c.in.b.writes = c.in.writePolicy()
+	c.parsing.Store(true)
 	n, err = c.out.eng.Input(buf)
 	c.in.leaveReadBuffer()
 	if n > emptyFrameSize {
@@ -90,6 +91,7 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 	}
 	c.in.notePartialFrame(len(buf)-n, n > 0)
 	c.in.routeBuffered()
+	c.parsing.Store(false)
 	c.in.runBatch()
 	c.in.releaseRetained()
 	if len(c.in.b.links) > 0 {

@@ -42,7 +42,8 @@ type lockedConn struct {
 	dedicatedSessions []*session                    // sessions dedicated to a single link
 	streams           streamLinks                   // to another router
 	peerLinks         gate.Links                    // the peer's links that count towards its limits
-	leaving           bool                          // the peer's senders get no more credit
+	leaving           bool                          // its departure has started
+	creditStopped     bool                          // the peer's senders get no more credit
 	peerStopped       bool                          // the peer is a router, and has closed the connection because it shuts down
 	rejectsDrain      bool                          // the peer ended a session when asked to drain a link
 	slow              slowWatch

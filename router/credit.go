@@ -74,9 +74,9 @@ func (c *lockedConn) withholdCredit(in *inLink, n uint32) {
 }
 
 // releaseWithheldCredit ends the link's drain and passes the credit that was held back to returnCredit. It does nothing if the
-// connection is leaving.
+// connection is about to close.
 func (c *lockedConn) releaseWithheldCredit(in *inLink) {
-	if c.leaving {
+	if c.creditStopped {
 		return
 	}
 	in.withheld = false // the caller has removed it from the waiting list

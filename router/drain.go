@@ -2,8 +2,11 @@ package router
 
 import (
 	"slices"
+	"time"
 
+	"qdrouter/internal/departure"
 	"qdrouter/internal/ratelimit"
+	"qdrouter/router/internal/bindstate"
 	"qdrouter/router/linkstate"
 )
 
@@ -63,27 +66,60 @@ func (r *Router) ClientConnections() (ids []uint64) {
 			}
 		}
 	})
+	ids = append(ids, r.BrokerClientConnections()...)
+	slices.Sort(ids)
+	return ids
+}
+
+// BrokerClientConnections returns those of ClientConnections that are at a listener of role broker.
+func (r *Router) BrokerClientConnections() (ids []uint64) {
 	for _, v := range r.visitors.all() {
 		ids = append(ids, v.o.ID)
 	}
-	slices.Sort(ids)
 	return ids
 }
 
 // CloseGracefully starts to close a connection as a [Reconnect] does. It reports whether the connection is still open, and may be
 // called again to find out.
-func (r *Router) CloseGracefully(id uint64) (open bool) {
+func (r *Router) CloseGracefully(id uint64) (open bool) { return r.CloseWithin(id, commitWait) }
+
+// CloseWithin is CloseGracefully for a router that stops after limit. The client gets half of that, from 1 to 5 s, to finish its work.
+func (r *Router) CloseWithin(id uint64, limit time.Duration) (open bool) {
 	r.callCore(func(r *core) {
-		if c := r.open.all[id]; c != nil {
-			open = true
-			r.closeGracefully(c, "")
-		} else if v := r.visitors.get(id); v != nil {
-			open = true
-			v.closeGracefully(r, "")
-		}
+		open = r.closeGracefully(id, departure.Plan{Settle: min(settleWait, max(limit/2, time.Second)), Limit: limit})
 	})
 	return open
 }
+
+// ServesQueues reports whether the network has queues, and this router has clients or links that may be using them.
+func (r *Router) ServesQueues() (serves bool) {
+	r.callCore(func(r *core) { serves = len(r.queueBindings.byName) > 0 })
+	return r.core.catalog.InUse() && (serves || len(r.ClientConnections()) > 0)
+}
+
+// FlushQueues gives this router's own senders to queues no more credit. It returns how many of their messages the brokers have not confirmed,
+// and whether the same holds for outcomes of consumers that have left. It may be called again to find out.
+func (r *Router) FlushQueues() (messages int, outcomes bool) {
+	hasClaims := func(x *brokerLink) bool { return len(x.claims) > 0 }
+	r.callCore(func(r *core) {
+		for _, bindings := range r.queueBindings.byName {
+			for b := range bindings {
+				b.client.conn.lock()
+				if b.isOwnSender() {
+					b.client.in.withheld = true
+					messages += b.kept.Len()
+				} else if b.State == bindstate.Leaving {
+					outcomes = outcomes || len(b.unconfirmed)+len(b.links) > 0 || slices.ContainsFunc(b.lost, hasClaims)
+				}
+				b.client.conn.unlock()
+			}
+		}
+	})
+	return messages, outcomes
+}
+
+// isOwnSender reports whether the binding may have the only copy of a message.
+func (b *queueBinding) isOwnSender() bool { return b.kept != nil && !b.client.in.isFromBroker() }
 
 // Traffic is the activity of a set of links at one moment. The links are idle between two equal samples that are not Busy.
 type Traffic struct {
@@ -138,6 +174,9 @@ func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 						return
 					}
 					t.add(l)
+					if broker == "" && l.brokerLink.binding != nil && l.brokerLink.binding.isOwnSender() {
+						return // see FlushQueues
+					}
 					if l.brokerLink.queue != "" && l.direct.paused != pause { // a control link must still carry commits
 						s.pauseBrokerLink(l, pause, b)
 					}

@@ -223,11 +223,6 @@ func (c *connReader) noteSessionDenied(e *amqp.Error) {
 // frames until it answers or wait has passed. This ensures that a peer that is still sending receives the error.
 func (c *lockedConn) closeAndLinger(e *amqp.Error, wait time.Duration) {
 	c.eng.Close(e)
-	c.linger(e, wait)
-}
-
-// linger ends the connection after wait, unless the peer has answered the close with e by then.
-func (c *lockedConn) linger(e *amqp.Error, wait time.Duration) {
 	c.abortReason.Store(e)
 	c.r.timers.set(c.Conn, c.r.now()+int64(wait))
 }

@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/commitgate"
+	"qdrouter/internal/departure"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/internal/timing"
@@ -64,7 +65,8 @@ func (in *inLink) EndDrain() {
 
 // postAttach passes a peer's attach to the core, now or when its user's rate allows it. An edge router gives up links that get no answer.
 func (e frameHandler) postAttach(ev event) {
-	if ev.attach.Coordinator != nil && e.servesClients() && e.out.interceptors.commits == nil {
+	if ev.attach.Coordinator != nil && e.servesClients() && e.out.interceptors.followed == nil {
+		e.out.interceptors.followed = departure.Follow(ev.link.l) // first, so that it gets a commit only when the gate has passed it
 		e.out.interceptors.commits = commitgate.Start(ev.link.l, connHost{e.Conn}, e.remote.Load().traits, e.out.interceptors.limiter.LimitOf)
 	}
 	limiter := e.out.interceptors.limiter

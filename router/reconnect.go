@@ -3,6 +3,8 @@ package router
 import (
 	"slices"
 	"time"
+
+	"qdrouter/internal/departure"
 )
 
 // A Reconnect makes clients reconnect, so that a changed certificate, password or policy applies to them too. It covers the
@@ -161,11 +163,7 @@ func (x *reconnect) closeDue() {
 			return
 		}
 		x.started++
-		if v != nil {
-			v.closeGracefully(x.r, x.Reason)
-		} else {
-			x.r.closeGracefully(c, x.Reason)
-		}
+		x.r.closeGracefully(x.conns[0], departure.Plan{Settle: settleWait, Limit: commitWait, Reason: x.Reason})
 	}
 	x.conns, x.timer = nil, nil
 }

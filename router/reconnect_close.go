@@ -1,60 +1,174 @@
 package router
 
 import (
+	"errors"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
+	"qdrouter/internal/departure"
+	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 )
 
-// The timing of a graceful close.
+// This file connects package departure to the router.
+
+// The times of a departure.Plan, unless a deadline demands shorter ones.
 const (
-	drainWait         = time.Second            // for the client's senders to use up or return their credit
-	settleWait        = timing.CloseSettle     // then, for all deliveries to be settled
-	expirySettleWait  = time.Second            // the same for a client whose token has expired
-	firstPollInterval = 20 * time.Millisecond  // first polling interval, which doubles each time
-	maxPollInterval   = 500 * time.Millisecond // longest polling interval
-	crossingWait      = time.Second            // replaces timing.CloseLinger if presettled messages may be in flight
+	settleWait = 5 * time.Second
+	commitWait = 35 * time.Second
 )
 
-// A gracefulClose closes a client's connection in three steps, because messages in flight are lost when a connection closes. First
-// the client's senders are drained and get no more credit. Then its receivers get no more messages. When all deliveries are
-// settled, or after a timeout, the connection is closed.
-type gracefulClose struct {
-	r            *core
-	c            *Conn
-	reason       string
-	settleWait   time.Duration
-	unbound      bool  // the second step has begun
-	deadline     int64 // when the current step times out
-	pollInterval time.Duration
+// departureSteps separates the steps of a departure.
+var departureSteps = timing.Backoff{First: 5 * time.Millisecond, Max: 50 * time.Millisecond}
+
+// closeGracefully starts the departure of a connection at either kind of listener, unless that has started. It reports whether the
+// connection is open.
+func (r *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
+	c, v := r.open.all[id], r.visitors.get(id)
+	d := &departure.Departure{Plan: plan, Closed: func() {
+		r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", id)
+		if c != nil {
+			c.closedForReconnect.Store(true)
+		}
+	}}
+	var started bool
+	switch {
+	case c != nil:
+		s := c.lock()
+		d.Host, started, s.leaving = &departingConn{connHost: connHost{c}}, s.leaving, true
+		s.unlock()
+	case v != nil:
+		d.Host, started = v.conn.Departure(), v.leaving.Swap(true)
+	default:
+		return false
+	}
+	if !started {
+		r.stepDeparture(d, r.now(), 0)
+	}
+	return true
 }
 
-// closeGracefully starts to close a client's connection, with as few messages in flight as possible, unless that has already
-// started. reason is the description of the close frame's error; with "", the socket is cut without a close frame.
-func (r *core) closeGracefully(c *Conn, reason string) { r.closeWithin(c, reason, settleWait) }
-
-// closeWithin is closeGracefully with the time that deliveries have to be settled.
-func (r *core) closeWithin(c *Conn, reason string, settleWait time.Duration) {
-	s := c.lock()
-	if s.leaving {
-		c.unlock()
-		return
+func (r *core) stepDeparture(d *departure.Departure, start int64, waited time.Duration) {
+	again := d.Step(time.Duration(r.now() - start))
+	if wait := departureSteps.Next(waited); again {
+		r.after(wait, func() { r.stepDeparture(d, start, wait) })
 	}
-	s.leaving = true
+}
+
+// departingConn is the departure.Host of a connection that the router serves. The core owns it.
+type departingConn struct {
+	connHost
+	receivers []*outLink // that are still to be stopped
+}
+
+func (h *departingConn) Peer() departure.Peer {
+	c := h.c
+	return departure.Peer{Conn: c.out.eng, Transactions: c.out.interceptors.followed, Traits: c.remote.Load().traits, IsRouter: c.o.Role.OfRouters()}
+}
+
+func (h *departingConn) StopDeliveries() (inFlight bool) {
+	if len(h.receivers) > 0 {
+		return true
+	}
+	h.c.out.forEachLink(func(l *link) {
+		if out := l.out; out != nil && (out.takesFromQueue() || out.sharesAddress()) {
+			h.receivers = append(h.receivers, out)
+		}
+	})
+	if len(h.receivers) > 0 {
+		h.c.r.postCall(h.stopReceivers)
+	}
+	return len(h.receivers) > 0
+}
+
+func (out *outLink) takesFromQueue() bool {
+	return out.binding != nil && out.direct != nil && !out.direct.paused
+}
+
+// sharesAddress reports whether other consumers can take the link's messages. At a dynamic source, the client may be waiting for replies.
+func (out *outLink) sharesAddress() bool {
+	return out.bound && !out.removed && !out.addr.isDynamicSource()
+}
+
+// stopReceivers pauses receivers or removes them from their addresses, linksPerTurn at a time, because there may be a hundred thousand.
+func (h *departingConn) stopReceivers(r *core) {
+	n := min(len(h.receivers), linksPerTurn)
+	for _, out := range h.receivers[:n] {
+		r.withConnLocked(h.c, func(s *lockedConn, b *batch) {
+			if out.takesFromQueue() {
+				out.direct.paused = true
+				s.refreshDirect(&out.link, b)
+			}
+		})
+		if out.sharesAddress() {
+			out.bound = false
+			r.removeConsumer(out.addr, out)
+		}
+	}
+	h.receivers = h.receivers[n:]
+	if len(h.receivers) > 0 {
+		r.postCall(h.stopReceivers)
+	}
+}
+
+func (h *departingConn) StopCredit() {
+	s := &h.c.out
+	s.creditStopped = true
 	s.forEachLink(func(l *link) {
-		if in := l.in; in != nil && in.pair == nil {
+		if in := l.in; in != nil && in.pair == nil && !in.toCoordinator {
 			in.withheld = true
-			if !s.rejectsDrain && in.l.CreditOut() > 0 {
+			if !s.rejectsDrain && !in.l.Draining && in.l.CreditOut() > 0 {
 				in.l.Draining = true
 				in.l.FlowDue()
 			}
 		}
 	})
-	c.unlock()
-	r.scheduleFlush(c)
-	x := &gracefulClose{r: r, c: c, reason: reason, settleWait: settleWait, deadline: r.now() + int64(drainWait)}
-	x.poll()
+}
+
+func (h *departingConn) IsBusy(l *amqp.Link) bool {
+	switch k := l.Owner.(type) {
+	case *inLink:
+		return k.first != nil
+	case *outLink:
+		return k.first != nil || k.queue.n > 0
+	}
+	return false
+}
+
+func (h *departingConn) IsReading() bool { return h.c.parsing.Load() }
+
+func (h *departingConn) CloseWrite() bool {
+	s := h.c.lock()
+	written := !s.writing && len(s.eng.Out) == 0
+	s.unlock()
+	if !written {
+		return false
+	}
+	err := errors.ErrUnsupported
+	if half, ok := h.c.wire.(interface{ CloseWrite() error }); ok {
+		err = half.CloseWrite()
+	}
+	if err != nil {
+		h.Cut()
+	}
+	return true
+}
+
+func (h *departingConn) Cut() { h.c.wire.Cut() }
+
+// closeAtShutdown ends a connection at once (CFG A28).
+func (c *Conn) closeAtShutdown() {
+	connHost{c}.Do(func() {
+		s := &c.out
+		if c.HasOpened() && c.o.Incoming && c.servesClients() && clientrule.StallsAtForcedClose(s.eng.Remote) &&
+			!queuelink.IsRouter(c.remote.Load().properties) {
+			c.closedForReconnect.Store(true)
+			s.eng.Mute()
+			s.cutAfterFlush = true
+		}
+		s.eng.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: ShuttingDown})
+	})
 }
 
 // forEachLink calls f for each link of the connection.
@@ -69,95 +183,4 @@ func (c *lockedConn) forEachLink(f func(*link)) {
 			}
 		})
 	})
-}
-
-// poll moves to the next step if the current one is complete or has timed out, and otherwise schedules itself again.
-func (x *gracefulClose) poll() {
-	credit, busy := false, false
-	var outs []*outLink
-	s := x.c.lock()
-	dead := s.dead || s.eng.CloseSent()
-	if !dead {
-		s.forEachLink(func(l *link) {
-			if in := l.in; in != nil {
-				credit = credit || (in.pair == nil && !in.closed && in.l.Announced() > 0)
-				busy = busy || in.first != nil
-			} else {
-				outs = append(outs, l.out)
-				busy = busy || l.out.first != nil || l.out.queue.n > 0
-			}
-		})
-	}
-	x.c.unlock()
-	late := x.r.now() >= x.deadline
-	switch {
-	case dead:
-		return
-	case !x.unbound && (!credit || late):
-		x.unbound, x.deadline = true, x.r.now()+int64(x.settleWait)
-		x.unbindReceivers(outs)
-		return
-	case x.unbound && (!busy || late):
-		x.closeConn()
-		return
-	}
-	x.pollInterval = timing.Backoff{First: firstPollInterval, Max: maxPollInterval}.Next(x.pollInterval)
-	x.r.after(min(x.pollInterval, time.Duration(x.deadline-x.r.now())), x.poll)
-}
-
-// unbindReceivers removes receivers from their addresses and pauses those of queues, linksPerTurn at a time, because there may be a
-// hundred thousand. It then resumes poll. A receiver with a dynamic source stays bound: no other consumer can take its messages,
-// and the client may still be waiting for replies.
-func (x *gracefulClose) unbindReceivers(outs []*outLink) {
-	n := min(len(outs), linksPerTurn)
-	for _, out := range outs[:n] {
-		if out.binding != nil {
-			x.r.withConnLocked(x.c, func(s *lockedConn, b *batch) {
-				if out.direct != nil {
-					out.direct.paused = true
-					s.refreshDirect(&out.link, b)
-				}
-			})
-		}
-		if out.bound && !out.removed && !out.addr.isDynamicSource() {
-			out.bound = false
-			x.r.removeConsumer(out.addr, out)
-		}
-	}
-	x.r.postCall(func(*core) {
-		if n < len(outs) {
-			x.unbindReceivers(outs[n:])
-		} else {
-			x.poll()
-		}
-	})
-}
-
-// closeConn closes the connection with amqp:connection:forced and x.reason. If the reason is "", it cuts the socket without a close
-// frame, once the output is flushed.
-func (x *gracefulClose) closeConn() {
-	c := x.c
-	x.r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", c.o.ID)
-	c.closedForReconnect.Store(true)
-	s := c.lock()
-	if x.reason == "" {
-		s.cutAfterFlush = true
-	} else {
-		e := &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: x.reason}
-		s.eng.Dismiss(e)
-		s.linger(e, s.lingerAfterDismissal())
-	}
-	c.unlock()
-	x.r.scheduleFlush(c)
-}
-
-// lingerAfterDismissal returns for how long the connection is read after its close frame.
-func (c *lockedConn) lingerAfterDismissal() time.Duration {
-	wait := timing.CloseLinger
-	c.forEachLink(func(l *link) {
-		if in := l.in; in != nil && !in.closed && in.counts.Presettled > 0 && in.l.Announced() > 0 {
-			wait = crossingWait
-		}
-	})
-	return wait
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"qdrouter/address"
-	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
 	"qdrouter/router/internal/catalog"
@@ -250,7 +249,7 @@ const ShuttingDown = "router is shutting down"
 // closeWait is how long a peer has to answer a close frame (CFG A28).
 const closeWait = time.Second
 
-// Close sends a close frame on every connection, and then stops all goroutines. Connections that do not answer within a second are
+// Close closes every connection, and then stops all goroutines. Connections that do not answer within a second are
 // cut.
 func (r *Router) Close() {
 	r.connMu.Lock()
@@ -265,7 +264,7 @@ func (r *Router) Close() {
 	if n > 0 {
 		for _, c := range r.allConns() {
 			r.logf("SERVER", Info, "[C%d] Closing connection on shutdown", c.o.ID)
-			c.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: ShuttingDown})
+			c.closeAtShutdown()
 		}
 		t := time.NewTimer(closeWait)
 		select {

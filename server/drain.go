@@ -24,6 +24,11 @@ const (
 )
 
 const (
+	// stopTimeout limits the drain that SIGTERM starts by default. With Close, the router ends within ten seconds, when Docker would kill it.
+	stopTimeout = 8 * time.Second
+	// stopCloseInterval replaces drainCloseInterval in that drain.
+	stopCloseInterval = 200 * time.Microsecond
+
 	drainPollInterval = 20 * time.Millisecond
 	// drainCloseInterval is the time between two clients' closes, unless the time limit demands a shorter one.
 	drainCloseInterval = 20 * time.Millisecond
@@ -44,6 +49,7 @@ var errDraining = errors.New("the router is draining")
 type drainState struct {
 	started  atomic.Bool
 	requests chan time.Duration // passes the time limit to Run
+	brief    bool               // it is the default of SIGTERM; set before the request
 	running  sync.WaitGroup
 }
 
@@ -72,12 +78,37 @@ func (s *Server) Drain(timeoutSeconds int64) (time.Duration, error) {
 	if err := checkDrainSeconds(timeoutSeconds); err != nil {
 		return 0, err
 	}
-	if s.drain.started.Swap(true) {
+	timeout := time.Duration(timeoutSeconds) * time.Second
+	first := s.drain.request(timeout, false)
+	if !first {
 		return 0, fmt.Errorf("%w already", errDraining)
 	}
-	timeout := time.Duration(timeoutSeconds) * time.Second
-	s.drain.requests <- timeout
 	return timeout, nil
+}
+
+func (d *drainState) request(timeout time.Duration, brief bool) (first bool) {
+	first = !d.started.Swap(true)
+	if first {
+		d.brief = brief
+		d.requests <- timeout
+	}
+	return first
+}
+
+// Terminate does what SIGTERM does to qdrouterd (CFG A27), and does not wait. stop must end the context of Run.
+func (s *Server) Terminate(stop func()) {
+	switch rt := s.cfg.Router(); {
+	case rt.Bool("drainOnSigterm"):
+		_, _ = s.Drain(0) // it fails only if a drain is in progress, which then continues
+	case rt.Has("drainOnSigterm") || !s.router.ServesQueues():
+		stop()
+	default:
+		timeout := min(stopTimeout, time.Duration(cmp.Or(rt.Int("drainTimeoutSeconds"), defaultDrainSeconds))*time.Second)
+		first := s.drain.request(timeout, true)
+		if !first {
+			time.AfterFunc(timeout, stop)
+		}
+	}
 }
 
 // startDrain runs the drain in the background. The returned context ends when the server should close.
@@ -98,21 +129,38 @@ func (s *Server) startDrain(ctx context.Context, timeout time.Duration) context.
 }
 
 // runDrain diverts transit traffic, closes the client listeners, takes the backlogs of limited edge routers, hands over cluster leadership and
-// closes the clients. It then pauses the remaining queue traffic, waits for it to settle, and detaches its consumers. The end of ctx cuts the waits short.
+// closes the clients. It then pauses the remaining queue traffic, waits for it to settle, detaches its consumers, and waits for the brokers.
+// The end of ctx cuts the waits short.
 func (s *Server) runDrain(ctx context.Context) {
 	s.router.AvoidTransit()
 	s.closeClientListeners()
 	s.awaitEdgeBacklogs(ctx)
 	s.handOverClusters(ctx)
-	s.closeClients(ctx)
+	s.closeClients(ctx, s.router.ClientConnections())
 	s.handOverClusters(ctx) // another member may have made this one the leader meanwhile
 	waitIdle(ctx, finalSettleWait, func() router.Traffic {
 		s.router.PauseQueues("", true)
-		return s.router.Traffic()
+		_, outcomes := s.router.FlushQueues()
+		t := s.router.Traffic()
+		t.Busy = t.Busy || outcomes
+		return t
 	})
-	s.closeClients(ctx) // those that were still in their handshake
+	s.closeClients(ctx, s.router.ClientConnections()) // those that were still in their handshake
 	s.router.DetachRelayedConsumers()
 	s.awaitRateLimited(ctx)
+	s.awaitConfirmations(ctx)
+}
+
+// awaitConfirmations waits until the brokers have confirmed every message that this router has taken.
+func (s *Server) awaitConfirmations(ctx context.Context) {
+	left, _ := s.router.FlushQueues()
+	for left > 0 && sleep(ctx, drainPollInterval) {
+		left, _ = s.router.FlushQueues()
+	}
+	if left > 0 {
+		s.logf(logging.Server, logging.Error, "Drain failed: %d messages are not confirmed and may be lost, because their queues are full or "+
+			"unavailable; drainOnSigterm and drainTimeoutSeconds allow more time", left)
+	}
 }
 
 // awaitEdgeBacklogs lifts the rate limits of edge routers, and waits until the messages that those have held back have arrived and left
@@ -190,6 +238,7 @@ func (s *Server) handOverClusters(ctx context.Context) {
 			continue
 		}
 		transfers.Go(func() {
+			s.closeClients(ctx, s.router.BrokerClientConnections()) // the transfer would cut them
 			if err := s.handOver(ctx, name, b.cluster); err != nil && ctx.Err() == nil {
 				s.logf(logging.Container, logging.Warning, "Cluster %s: cannot hand over the leadership: %v", b.cluster.Name(), err)
 			}
@@ -239,8 +288,7 @@ func waitReadyFollowers(ctx context.Context, m *cluster.Member) []cluster.Status
 
 // closeClients closes the connections of clients one after another, so that the other routers are not flooded with logins, and
 // waits until they or ctx end. ctx must have a deadline; the last close starts within a third of the remaining time.
-func (s *Server) closeClients(ctx context.Context) {
-	ids := s.router.ClientConnections()
+func (s *Server) closeClients(ctx context.Context, ids []uint64) {
 	if len(ids) == 0 || ctx.Err() != nil {
 		return
 	}
@@ -248,12 +296,15 @@ func (s *Server) closeClients(ctx context.Context) {
 	start := time.Now()
 	deadline, _ := ctx.Deadline()
 	interval := min(drainCloseInterval, deadline.Sub(start)/time.Duration(3*len(ids)))
+	if s.drain.brief {
+		interval = min(interval, stopCloseInterval)
+	}
 	for i, id := range ids {
 		// Even the first close waits, so that the reply to DRAIN is on its way before its connection is closed.
 		if !sleep(ctx, time.Until(start.Add(time.Duration(i+1)*interval))) {
 			return
 		}
-		s.router.CloseGracefully(id)
+		s.router.CloseWithin(id, time.Until(deadline))
 	}
 	for _, id := range ids {
 		for s.router.CloseGracefully(id) {

@@ -42,13 +42,8 @@ func (b *replayConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// CloseWrite lets socket.Dismiss half-close the connection.
-func (b *replayConn) CloseWrite() error {
-	if half, ok := b.Conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
-	}
-	return errors.ErrUnsupported
-}
+// CloseWrite half-closes the connection.
+func (b *replayConn) CloseWrite() error { return socket.CloseWrite(b.Conn) }
 
 // maxSASLFrame is the maximum size of a SASL frame in bytes. The standard guarantees a peer only 512 (AMQP 1.0 part 5 §5.3.1).
 const maxSASLFrame = 4 << 10

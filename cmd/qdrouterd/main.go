@@ -273,15 +273,11 @@ func (c *command) run(report *os.File) int {
 		systemd.notify(stateStopping)
 		cancel()
 	}
-	drain := func() bool {
-		if !cfg.Router().Bool("drainOnSigterm") {
-			return false
-		}
+	terminate := func() {
 		systemd.notify(stateStopping)
-		_, _ = srv.Drain(0) // it fails only if a drain is in progress, which then continues
-		return true
+		srv.Terminate(cancel)
 	}
-	interrupted := handleSignals(ctx, stop, drain, func() {
+	interrupted := handleSignals(ctx, stop, terminate, func() {
 		select {
 		case <-srv.Ready(): // the supervisor must not see RELOADING before the first READY
 		case <-ctx.Done():

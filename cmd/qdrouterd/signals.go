@@ -46,10 +46,10 @@ func (c *command) reload(srv *server.Server, logs *logging.Registry, startedBuil
 	}
 }
 
-// handleSignals handles signals until ctx ends. SIGHUP calls reload. The first SIGTERM calls drain, which reports whether the router
-// will stop by itself. If it will not, and for every other signal, cancel is called, even while a reload is blocked resolving host
-// names. The returned channel reports whether the signal was SIGINT (CFG A12).
-func handleSignals(ctx context.Context, cancel func(), drain func() bool, reload func()) (interrupted <-chan bool) {
+// handleSignals handles signals until ctx ends. SIGHUP calls reload. The first SIGTERM calls terminate.
+// Every other signal calls cancel, even while a reload is blocked resolving host names.
+// The returned channel reports whether the signal was SIGINT (CFG A12).
+func handleSignals(ctx context.Context, cancel, terminate, reload func()) (interrupted <-chan bool) {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGINT, syscall.SIGHUP)
 	result := make(chan bool, 1)
@@ -65,15 +65,16 @@ func handleSignals(ctx context.Context, cancel func(), drain func() bool, reload
 		}
 	}()
 	go func() {
-		draining := false
+		terminating := false
 		for {
 			select {
 			case <-ctx.Done():
 				result <- false
 				return
 			case s := <-signals:
-				if s == syscall.SIGTERM && !draining && drain() {
-					draining = true
+				if s == syscall.SIGTERM && !terminating {
+					terminating = true
+					terminate()
 					continue
 				}
 				if s != syscall.SIGHUP {

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/departure"
 	"qdrouter/internal/intercept"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/ratelimit"
@@ -60,9 +61,10 @@ type Conn interface {
 	SlowedBy() string
 	// Silence returns the time since the client was last heard. It is 0 while the broker is busy with the client's frames.
 	Silence() time.Duration
-	// Quiesce gives the client's senders no more credit, and stops deliveries to its receivers. It reports whether all
-	// deliveries are settled and no transaction is open.
-	Quiesce() (idle bool)
+	// Departure returns the means to close the connection gracefully.
+	Departure() departure.Host
+	// Quiesce stops deliveries to the client's receivers.
+	Quiesce()
 	// Close closes the connection with the error. If that is nil, it drops the connection without a close frame. After Quiesce,
 	// the messages that the client still holds have not failed.
 	Close(*amqp.Error)

@@ -15,10 +15,14 @@ type Traits struct {
 	FailsByDetach bool
 	// HangsOnAbort says that a consumer waits forever for the rest of an aborted delivery.
 	HangsOnAbort bool
+	// AnswersDrain says that its senders give up their credit when asked. Those of Proton, rhea and go-amqp do not.
+	AnswersDrain bool
+	// ResendsOnlyDurable says that the send of a non-durable message returns before its outcome, and is not repeated after a reconnection.
+	ResendsOnlyDurable bool
 }
 
 var products = map[string]Traits{
-	"QpidJMS": {WaitsForCredit: true, FailsByDetach: true, HangsOnAbort: true},
+	"QpidJMS": {WaitsForCredit: true, FailsByDetach: true, HangsOnAbort: true, AnswersDrain: true, ResendsOnlyDurable: true},
 }
 
 // TraitsOf returns the traits of a peer whose open has the properties.
@@ -34,3 +38,9 @@ const protonChannelMax = 32767
 // AnswersBarrier reports whether the peer with this open answers [amqp.Session.Barrier] behind its buffered messages. Other libraries ignore a
 // session that the server begins, or close the connection.
 func AnswersBarrier(o *amqp.Open) bool { return o.ChannelMax == amqp.Some[uint16](protonChannelMax) }
+
+// StallsAtForcedClose reports whether the peer with this open stops reading at a close with amqp:connection:forced, and reconnects only when
+// a heartbeat has failed.
+func StallsAtForcedClose(o *amqp.Open) bool {
+	return o.ChannelMax == amqp.Some[uint16](protonChannelMax)
+}

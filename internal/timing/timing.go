@@ -64,18 +64,8 @@ const (
 	IDContest = 2 * IDDefence
 )
 
-// Closing a client's connection gracefully.
-const (
-	// CloseLinger is the time between the close frame and the cut of the socket, for which some libraries wait. It is also how often a
-	// router asks a broker whether a connection is idle.
-	CloseLinger = 200 * time.Millisecond
-	// CloseFlight is for how long a broker expects messages after it has revoked their credit. It ends before the router asks again.
-	CloseFlight = CloseLinger - 10*time.Millisecond
-	// CloseTransactionCredit is for how long a broker's sender keeps its credit to complete a transaction.
-	CloseTransactionCredit = 3 * time.Second
-	// CloseSettle is how long a router waits for all deliveries to be settled.
-	CloseSettle = 5 * time.Second
-)
+// CloseLinger is the time between a close frame and the cut of the socket, for which some libraries wait.
+const CloseLinger = 200 * time.Millisecond
 
 // A Backoff is a delay that doubles with each failure.
 type Backoff struct{ First, Max time.Duration }

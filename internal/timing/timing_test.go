@@ -8,18 +8,17 @@ import (
 
 func TestTimesOutlastWhatTheyWaitFor(t *testing.T) {
 	for rule, c := range map[string]struct{ wait, awaited time.Duration }{
-		"a starting router is dialled before it gives up":        {RedialLimit, max(ConnectorDelay, RedialInterval)},
-		"clients wait for every neighbour's connector":           {JoinLimit, max(RedialLimit, EdgeConnectorDelay)},
-		"a broker waits for replicas until routes converge":      {ReplicaPatience, JoinLimit},
-		"a restarted broker waits for its consumers' routers":    {ReconnectGrace, max(EdgeConnectorDelay, ConnectorDelay+RetryPatience)},
-		"that wait can be extended":                              {MaxReconnectGrace, ReconnectGrace},
-		"a temporary node waits for its broker's start":          {HostPatience, max(ReplicaPatience, MaxReconnectGrace)},
-		"sends to a temporary node outlast its move":             {SendPatience, HostPatience + RetryPatience},
-		"links to a temporary node outlast its move":             {NodeGrace, HostPatience + RetryPatience},
-		"a broker remembers the messages that a router holds":    {SendMemory, SendPatience},
-		"a new connection outlasts the defence of its id":        {IDPatience, IDDefence},
-		"a broker outlasts the registrar's decision":             {IDContest, IDPatience},
-		"a closing client's last messages arrive before the end": {CloseSettle, CloseTransactionCredit + CloseFlight},
+		"a starting router is dialled before it gives up":     {RedialLimit, max(ConnectorDelay, RedialInterval)},
+		"clients wait for every neighbour's connector":        {JoinLimit, max(RedialLimit, EdgeConnectorDelay)},
+		"a broker waits for replicas until routes converge":   {ReplicaPatience, JoinLimit},
+		"a restarted broker waits for its consumers' routers": {ReconnectGrace, max(EdgeConnectorDelay, ConnectorDelay+RetryPatience)},
+		"that wait can be extended":                           {MaxReconnectGrace, ReconnectGrace},
+		"a temporary node waits for its broker's start":       {HostPatience, max(ReplicaPatience, MaxReconnectGrace)},
+		"sends to a temporary node outlast its move":          {SendPatience, HostPatience + RetryPatience},
+		"links to a temporary node outlast its move":          {NodeGrace, HostPatience + RetryPatience},
+		"a broker remembers the messages that a router holds": {SendMemory, SendPatience},
+		"a new connection outlasts the defence of its id":     {IDPatience, IDDefence},
+		"a broker outlasts the registrar's decision":          {IDContest, IDPatience},
 	} {
 		if c.wait <= c.awaited {
 			t.Errorf("%s: %v does not exceed %v", rule, c.wait, c.awaited)

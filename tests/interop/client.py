@@ -18,6 +18,7 @@ from proton.utils import BlockingConnection, SyncRequestResponse
 
 import continuous_sender
 import gated_consumer
+import roaming
 import token_client
 
 LIMIT = 60  # seconds for whatever must come
@@ -233,6 +234,7 @@ def unsubscribe(url, name):
 commands = {f.__name__: f for f in (send, receive, move, select, browse, request, large, topic, durable, unsubscribe)}
 commands.update(continuous_sender.commands)
 commands.update(gated_consumer.commands)
+commands.update(roaming.commands)
 commands.update(token_client.commands)
 
 for line in sys.stdin:

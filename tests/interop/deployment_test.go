@@ -89,6 +89,14 @@ func (d *deployment) run(script string) string {
 	return string(out)
 }
 
+// follow writes the files of a guide, and runs its commands.
+func (d *deployment) follow(page string) {
+	for _, block := range rig.FencedBlocks(page, "conf") {
+		d.write(strings.Fields(block)[1], block)
+	}
+	d.run(strings.Join(rig.FencedBlocks(page, "sh"), ""))
+}
+
 // start runs a router, whose configuration must cause no warning.
 func (d *deployment) start(command string) *rig.Router {
 	d.run(command + " --check --strict")
@@ -197,10 +205,7 @@ func TestDeploymentFromThePage(t *testing.T) {
 	d := newDeployment(t, "mq1")
 	page, _, _ := strings.Cut(rig.ReadFile(t, "docs/deploy/production.md"), "## Start and check")
 	page = d.withFreePorts(strings.NewReplacer("IP:127.0.0.$n,", "", "127.0.0.", "mq").Replace(page))
-	for _, block := range rig.FencedBlocks(page, "conf") {
-		d.write(strings.Fields(block)[1], block)
-	}
-	d.run(strings.Join(rig.FencedBlocks(page, "sh"), ""))
+	d.follow(page)
 
 	d.write("hosts", "127.0.1.1 mq1\n192.0.2.2 mq2\n192.0.2.3 mq3\n") // as Debian writes it
 	if out := d.run("qdrouterd --check -c node1.conf"); !strings.Contains(out, "set listen to 0.0.0.0:") {

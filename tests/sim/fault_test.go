@@ -59,7 +59,9 @@ func outage(stop func(*SimProcess)) func(*run, *node, *history.Fault) func() {
 		f.StopsBroker = slices.Contains(r.brokers, n)
 		r.addDamage(damage{fault: f, router: n, stopped: true})
 		n.outages.Add(1)
-		stop(n.running.Swap(nil))
+		p := n.running.Swap(nil)
+		stop(p)
+		f.DrainFailed = f.Orderly && strings.Contains(strings.Join(p.Log(), ""), "Drain failed")
 		return func() {
 			n.start()
 			n.outages.Add(1)

@@ -243,6 +243,9 @@ type pipeSocket struct{ *Pipe }
 // Cut implements Socket.
 func (s pipeSocket) Cut() { s.Close() }
 
+// CloseWrite half-closes the connection.
+func (s pipeSocket) CloseWrite() error { return CloseWrite(s.Pipe) }
+
 // Unread implements Socket.
 func (s pipeSocket) Unread() bool { return s.in.buffered() > 0 }
 

@@ -2,6 +2,7 @@ package socket
 
 import (
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"runtime"
@@ -157,6 +158,26 @@ const LingerTimeout = time.Second
 // the header of a frame that exceeds its max-frame-size.
 func doubleBuffer(buf []byte) []byte {
 	return append(buf, make([]byte, len(buf))...)
+}
+
+// CloseWrite ends the output of nc, which can still be read. A WebSocket sends its close frame, which the peer answers behind its data.
+func CloseWrite(nc net.Conn) error {
+	switch nc := nc.(type) {
+	case websocketConn:
+		nc.asWebsocket().sendControl(closeFrame(closeNormal), true)
+		return nil
+	case pipeConn:
+		out := nc.asPipe().out
+		out.closeEnd(&out.writerClosed)
+		return nil
+	case *tls.Conn:
+		err := nc.CloseWrite()
+		_ = CloseWrite(nc.NetConn()) // some peers ignore close_notify
+		return err
+	case interface{ CloseWrite() error }:
+		return nc.CloseWrite()
+	}
+	return errors.ErrUnsupported
 }
 
 // Dismiss half-closes nc, discards the peer's remaining input, and then closes it. Closing a socket with unread data would make the

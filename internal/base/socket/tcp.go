@@ -30,6 +30,9 @@ func (s *tcpSocket) Write(p []byte) (int, error) { return s.nc.Write(p) }
 // Cut implements Socket.
 func (s *tcpSocket) Cut() { shutdown(s.out.raw) }
 
+// CloseWrite half-closes the connection.
+func (s *tcpSocket) CloseWrite() error { return CloseWrite(s.nc) }
+
 // Unread implements Socket.
 func (s *tcpSocket) Unread() bool { return Unread(s.nc) }
 

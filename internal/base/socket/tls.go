@@ -83,6 +83,9 @@ func (s *tlsSocket) Cut() {
 	shutdown(s.tcp.out.raw)
 }
 
+// CloseWrite half-closes the connection.
+func (s *tlsSocket) CloseWrite() error { return CloseWrite(s.nc) }
+
 // Unread implements Socket.
 func (s *tlsSocket) Unread() bool { return Unread(s.nc) }
 

@@ -221,6 +221,9 @@ type websocketSocket struct {
 // Cut implements Socket.
 func (s *websocketSocket) Cut() { s.lower.Cut() }
 
+// CloseWrite half-closes the connection.
+func (s *websocketSocket) CloseWrite() error { return CloseWrite(s.Websocket) }
+
 // Unread implements Socket.
 func (s *websocketSocket) Unread() bool { return s.lower.Unread() }
 

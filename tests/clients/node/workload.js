@@ -4,8 +4,9 @@
 const readline = require('node:readline');
 const sender = require('./continuous_sender.js');
 const consumer = require('./gated_consumer.js');
+const roaming = require('./roaming.js');
 
-const commands = { ...sender.commands, ...consumer.commands };
+const commands = { ...sender.commands, ...consumer.commands, ...roaming.commands };
 
 const input = readline.createInterface({ input: process.stdin });
 input.on('line', (line) => {

@@ -226,16 +226,17 @@ func (c *Conn) noteWrite(p amqp.Performative) {
 func (c *Conn) writeFrames() {
 	for {
 		c.mu.Lock()
-		for c.Err == nil && (c.corked || len(c.output) == 0) {
+		for c.corked || (c.Err == nil && len(c.output) == 0) {
 			c.changed.Wait()
 		}
 		output, ended := c.output, c.Err != nil
 		c.output = nil
 		c.mu.Unlock()
-		if ended {
-			return
+		_, err := c.Socket.Write(output)
+		if ended { // the peer may have closed only its own direction
+			c.Cut()
 		}
-		if _, err := c.Socket.Write(output); err != nil {
+		if ended || err != nil {
 			return // The reader reports the failure.
 		}
 	}

@@ -1,6 +1,9 @@
 package history
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // checkDuplicates checks each repeated processing of a message from one reader.
 func (c *checker) checkDuplicates(receipts []*Receipt) {
@@ -66,8 +69,13 @@ func (c *checker) storedAcknowledgement(r *Receipt) bool {
 	return r.Txn == nil && r.Finished > 0 && r.Refusal != Modified && c.keptLinks(r.route(), r.Arrived, r.Finished+storeLag)
 }
 
-// onlyStopped reports whether nothing but the orderly stop of its own router has cut a consumer off between two times.
+// onlyStopped reports whether nothing but the orderly stop of its own router has cut a consumer off between two times. A stop need not wait
+// longer than stopPatience for a message that is being processed.
 func (c *checker) onlyStopped(r *Receipt, from, to Time) bool {
 	faults := slices.DeleteFunc(c.faultsBetween(from, to), func(f *Fault) bool { return !f.has(Interrupted, r.route()) })
-	return len(faults) == 1 && faults[0].Orderly && faults[0].has(RouterLost, r.route())
+	return len(faults) == 1 && faults[0].Orderly && faults[0].has(RouterLost, r.route()) &&
+		(r.Finished > 0 || faults[0].Struck < faults[0].Start+stopPatience)
 }
+
+// stopPatience is the least time that SIGTERM leaves a consumer (CFG A28a).
+const stopPatience = 4 * time.Second

@@ -20,6 +20,8 @@ type Fault struct {
 	// LosesTail marks a fault that takes a site away before its last changes were replicated.
 	LosesTail   bool
 	StopsBroker bool
+	// DrainFailed marks a stop that has reported unconfirmed messages at its time limit.
+	DrainFailed bool
 	// Behind has the edge routers with an uplink to a router that is silent. They hear nothing until they have changed to another.
 	Behind []string
 

@@ -136,7 +136,10 @@ func (c *checker) presettledLoss(s *Send) (kind Kind, owed, explained bool) {
 			waited = max(waited, c.worksFrom(on, f.Start)-f.Start)
 		}
 	}
-	if waited >= sendPatience {
+	reported := slices.ContainsFunc(causes, func(f *Fault) bool {
+		return f.DrainFailed && f.has(RouterLost, on) && (s.To.Pauses || len(c.faultsBetween(f.Start, f.Struck)) > 1)
+	})
+	if waited >= sendPatience || reported {
 		return "", false, true
 	}
 	return PlannedPresettledLoss, allOrderly(causes), len(causes) > 0

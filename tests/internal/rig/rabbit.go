@@ -57,6 +57,7 @@ type Rabbit struct {
 	server           string // the start script
 	port, dist, epmd int
 	tlsPort          int
+	sharesMapper     bool
 	cmd, mapper      *exec.Cmd     // nil while the server is not running
 	done             chan struct{} // closed when cmd has exited
 	err              error         // the result of cmd.Wait; read it only after done is closed
@@ -78,15 +79,49 @@ const Rabbit4MessageSize = 500_000
 // anonymous clients.
 func StartRabbit4(t testing.TB, queues ...string) *Rabbit {
 	t.Helper()
+	settings := fmt.Sprintf("auth_mechanisms.2 = ANONYMOUS\nanonymous_login_user = %s\nanonymous_login_pass = %s\nmax_message_size = %d\n",
+		RabbitUser, RabbitPassword, Rabbit4MessageSize)
+	return startRabbit(t, rabbit4Server(t), "", settings, rabbitDefinitions(t, queues, true))
+}
+
+func rabbit4Server(t testing.TB) string {
+	t.Helper()
 	server := filepath.Join(Root(), "bin/rabbitmq4/bin/rabbitmq-server")
 	_, err := os.Stat(server)
 	need(t, "RabbitMQ 4", err)
-	settings := fmt.Sprintf("auth_mechanisms.2 = ANONYMOUS\nanonymous_login_user = %s\nanonymous_login_pass = %s\nmax_message_size = %d\n",
-		RabbitUser, RabbitPassword, Rabbit4MessageSize)
-	return startRabbit(t, server, "", settings, rabbitDefinitions(t, queues, true))
+	return server
+}
+
+// StartRabbit4Cluster starts three nodes of RabbitMQ 4, which all have a replica of the given quorum queues.
+func StartRabbit4Cluster(t testing.TB, queues ...string) (nodes []*Rabbit) {
+	t.Helper()
+	shared := newRabbit(t, rabbit4Server(t), "", "", "")
+	shared.startMapper(t)
+	for i := range 3 {
+		r := newRabbit(t, shared.server, "", "", rabbitDefinitions(t, nil, true))
+		r.epmd, r.sharesMapper = shared.epmd, true
+		r.Start(t)
+		if i > 0 {
+			r.eval(t, fmt.Sprintf("rabbit:stop(), ok = rabbit_db_cluster:join('%s', disc), rabbit:start()", nodes[0].node()))
+			r.awaitReady(t)
+		}
+		nodes = append(nodes, r)
+	}
+	for i, name := range queues {
+		nodes[i%3].eval(t, fmt.Sprintf(`{new, Q} = rabbit_amqqueue:declare(%s, true, false, [{<<"x-queue-type">>, longstr, <<"quorum">>}], none, <<"test">>),
+			3 = length(maps:get(nodes, amqqueue:get_type_state(Q)))`, rabbitQueue(name)))
+	}
+	return nodes
 }
 
 func startRabbit(t testing.TB, server, plugins, settings, definitions string) *Rabbit {
+	t.Helper()
+	r := newRabbit(t, server, plugins, settings, definitions)
+	r.Start(t)
+	return r
+}
+
+func newRabbit(t testing.TB, server, plugins, settings, definitions string) *Rabbit {
 	t.Helper()
 	dir := t.TempDir()
 	r := &Rabbit{dir: dir, server: server, port: freeport.Get(t), dist: freeport.Get(t), epmd: freeport.Get(t), tlsPort: freeport.Get(t)}
@@ -127,7 +162,6 @@ disk_free_limit.absolute = 1MB
 			t.Logf("log of RabbitMQ (its end):\n%s", log[max(0, len(log)-8192):])
 		}
 	})
-	r.Start(t)
 	return r
 }
 
@@ -187,23 +221,32 @@ func (r *Rabbit) environ() []string {
 	return env
 }
 
+func (r *Rabbit) run(t testing.TB, name string, args ...string) *exec.Cmd {
+	t.Helper()
+	cmd := exec.Command(name, args...)
+	cmd.Env, cmd.Dir = r.environ(), r.dir
+	cmd.Stdout, cmd.Stderr = r.log, r.log
+	cmd.SysProcAttr = childAttributes(syscall.SIGKILL)
+	cmd.SysProcAttr.Setpgid = true
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	return cmd
+}
+
+func (r *Rabbit) startMapper(t testing.TB) {
+	t.Helper()
+	r.mapper = r.run(t, "env", "epmd", "-port", strconv.Itoa(r.epmd), "-address", "127.0.0.1")
+	waitPort(t, r.epmd)
+}
+
 // Start restarts a stopped or killed server on the same ports.
 func (r *Rabbit) Start(t testing.TB) {
 	t.Helper()
-	run := func(name string, args ...string) *exec.Cmd {
-		cmd := exec.Command(name, args...)
-		cmd.Env, cmd.Dir = r.environ(), r.dir
-		cmd.Stdout, cmd.Stderr = r.log, r.log
-		cmd.SysProcAttr = childAttributes(syscall.SIGKILL)
-		cmd.SysProcAttr.Setpgid = true
-		if err := cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
-		return cmd
+	if !r.sharesMapper {
+		r.startMapper(t)
 	}
-	r.mapper = run("env", "epmd", "-port", strconv.Itoa(r.epmd), "-address", "127.0.0.1")
-	waitPort(t, r.epmd)
-	r.cmd = run(r.server)
+	r.cmd = r.run(t, r.server)
 	cmd, done := r.cmd, make(chan struct{})
 	r.done = done
 	go func() {

@@ -6,7 +6,6 @@ package simnet
 
 import (
 	"context"
-	"io"
 	"net"
 	"net/netip"
 	"sync"
@@ -154,9 +153,9 @@ func (n *Network) connect(from *Host, l *listener) net.Conn {
 }
 
 // relay carries one direction of a connection. The end of the stream travels as the bytes do.
-func (n *Network) relay(c *conn, from, to *Host, in io.Reader, out io.WriteCloser) {
+func (n *Network) relay(c *conn, from, to *Host, in, out *socket.Pipe) {
 	defer n.relayEnded(c)
-	defer out.Close()
+	defer passEnd(in, out)
 	segment := make([]byte, 1<<10)
 	for {
 		size, err := in.Read(segment)
@@ -175,6 +174,16 @@ func (n *Network) relay(c *conn, from, to *Host, in io.Reader, out io.WriteClose
 		if size == len(segment) && size < segmentSize {
 			segment = make([]byte, segmentSize)
 		}
+	}
+}
+
+// passEnd closes or half-closes out, as the host behind in has done.
+func passEnd(in, out *socket.Pipe) {
+	_, err := in.TryWrite(nil)
+	if err == nil {
+		_ = socket.CloseWrite(out)
+	} else {
+		out.Close()
 	}
 }
 

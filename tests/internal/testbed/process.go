@@ -139,9 +139,9 @@ func (p *SimProcess) Reload() error {
 	return p.Server.Reload(cfg)
 }
 
-// Terminate stops the router in good order.
+// Terminate stops the router as SIGTERM does.
 func (p *SimProcess) Terminate(testing.TB) {
-	p.stop()
+	p.Server.Terminate(p.stop)
 	<-p.Ended
 }
 

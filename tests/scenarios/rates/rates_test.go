@@ -369,8 +369,7 @@ func TestConnectionsAndAttachesWait(t *testing.T) {
 	})
 }
 
-// SEC 9.2: before a cut, a sender of presettled messages may use up its credit if it is limited, because go-amqp would take revoked credit
-// for unlimited. Any other has it revoked in time, also beside a transaction.
+// CFG A28a: a sender keeps its credit until the cut, because go-amqp would take revoked credit for unlimited.
 func TestSenderAtABrokerListenerIsCutWithoutLoss(t *testing.T) {
 	t.Parallel()
 	for name, rate := range map[string]int{"limited": 1000, "commit": 0, "open transaction": 0} {
@@ -394,7 +393,8 @@ func TestSenderAtABrokerListenerIsCutWithoutLoss(t *testing.T) {
 				}
 				sendFor(300 * time.Millisecond)
 				r.Agent(t).MustCreate("reconnect", "all", Attributes{"user": "alice"})
-				if sendFor(500 * time.Millisecond); (Locked(l.Conn, l.Credit) > 0) != (rate > 0) {
+				sendFor(500 * time.Millisecond)
+				if Locked(l.Conn, l.Credit) == 0 {
 					t.Errorf("the sender has %d credit", Locked(l.Conn, l.Credit))
 				}
 				if name == "commit" {

@@ -159,7 +159,7 @@ func TestNewLeaderThatHasJustStartedWaitsForConsumers(t *testing.T) {
 		access.Publish("q", "held")
 		held := access.Connect(t).Receiver("q").Fetch("held")
 		next.Process.Terminate(t)
-		time.Sleep(7 * time.Second) // The connectors of the other routers now try at long intervals.
+		time.Sleep(8 * time.Second) // The connectors of the other routers now try at long intervals.
 		Start(next)
 		next.AwaitCost(access, 2)
 		rival := next.Connect(t).Receiver("q")

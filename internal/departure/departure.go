@@ -1,0 +1,174 @@
+// Package departure closes a client's connection without interrupting its work (CFG A28a). A stop, a drain, a reconnect and the expiry of a
+// token differ only in their [Plan]. The router and the broker each provide a [Host].
+package departure
+
+import (
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
+)
+
+// A Host is the owner of a connection.
+type Host interface {
+	// Do is that of intercept.Host.
+	Do(f func())
+
+	// These are called within Do, and repeatedly.
+
+	Peer() Peer
+	// StopDeliveries gives the client's receivers no new messages. It reports whether some may still be on their way.
+	StopDeliveries() (inFlight bool)
+	// StopCredit gives the client's senders no more credit, except towards a coordinator, and asks them to drain.
+	StopCredit()
+	// IsBusy reports whether a link has a delivery that is not settled, or not sent yet.
+	IsBusy(*amqp.Link) bool
+	// IsReading reports whether the reader may have deliveries that IsBusy does not show yet.
+	IsReading() bool
+
+	// These are called without the lock.
+
+	// CloseWrite half-closes the socket. It returns false instead while output remains to be written.
+	CloseWrite() bool
+	Cut()
+}
+
+// A Peer is the other end of a Host's connection.
+type Peer struct {
+	Conn         *amqp.Conn
+	Transactions *Transactions // may be nil
+	Traits       clientrule.Traits
+	IsRouter     bool
+}
+
+// A Plan has the deadlines of a departure, counted from its start.
+type Plan struct {
+	Settle time.Duration // for the client to finish its work
+	Limit  time.Duration // for a commit that has started, and for messages that keep arriving
+	Reason string        // for a close frame; "" = none, because Proton stops reading after one
+}
+
+const (
+	quietTime   = 100 * time.Millisecond // without work, after which no more is expected
+	drainTime   = 500 * time.Millisecond // for the answer to a drain
+	outcomeTime = time.Second            // after Plan.Settle, for the outcomes of the client's messages
+	lingerTime  = time.Second            // without a message, after which a client that has not closed its end is cut
+)
+
+type phase uint8
+
+const (
+	finishing phase = iota // the client gets no new messages
+	draining               // nor credit, and no commit starts
+	sealed                 // the messages that it will send again are discarded
+	closed                 // nothing is sent to it
+	ended
+)
+
+// A Departure is the close of one connection. It has no clock: its owner calls Step repeatedly.
+type Departure struct {
+	Plan
+	Host   Host
+	Closed func() // called within Do, when the client is sent away
+
+	phase      phase
+	since      time.Duration // the start of the phase, or a later message after the close
+	quietAt    time.Duration // when the client will have been without work for quietTime
+	arrived    amqp.Serial
+	halfClosed bool
+}
+
+// activity is the state of a connection at one moment.
+type activity struct {
+	working    bool // a session has messages to settle or a transaction to finish, and does not wait in a held commit
+	committing bool // a coordinator owes an answer
+	sending    bool // a message of the client has no outcome yet
+	hasCredit  bool // a sender has not answered its drain
+	arrived    amqp.Serial
+}
+
+// Step advances the departure at the time now since its start, and reports whether it needs another call.
+func (d *Departure) Step(now time.Duration) (again bool) {
+	d.Host.Do(func() {
+		p := d.Host.Peer()
+		again = d.phase == closed || !p.Conn.CloseSent()
+		for again && d.isOver(d.observe(p, now), p, now) {
+			d.phase, d.since = d.phase+1, now
+			d.enter(p)
+		}
+	})
+	switch {
+	case d.phase == ended:
+		d.Host.Cut()
+		return false
+	case again && d.phase == closed && d.Reason == "" && !d.halfClosed:
+		d.halfClosed = d.Host.CloseWrite()
+	}
+	return again
+}
+
+// observe applies the restrictions of the phase, also to links that are new, and returns what the connection is doing.
+func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
+	a.working = d.Host.StopDeliveries()
+	if d.phase >= draining {
+		d.Host.StopCredit()
+	}
+	if d.phase >= draining || now >= d.Settle/2 {
+		p.Transactions.holdCommits()
+	}
+	waiting := p.Transactions.observe(&a, d.Host)
+	a.sending = d.Host.IsReading()
+	p.Conn.Sessions(func(s *amqp.Session) {
+		s.Links(func(l *amqp.Link) {
+			if l.Role == amqp.RoleSender {
+				a.working = a.working || (!waiting[s] && d.Host.IsBusy(l))
+				return
+			}
+			a.sending = a.sending || d.Host.IsBusy(l)
+			a.hasCredit = a.hasCredit || (l.Attached() && l.Draining && l.Announced() > 0)
+			a.arrived += l.Received()
+		})
+	})
+	if a.working || a.committing {
+		d.quietAt = now + quietTime
+	}
+	if d.phase == closed && a.arrived != d.arrived {
+		d.since = now
+	}
+	d.arrived = a.arrived
+	return a
+}
+
+// isOver reports whether the phase is complete or has timed out.
+func (d *Departure) isOver(a activity, p Peer, now time.Duration) bool {
+	finished := now >= d.quietAt || now >= d.Settle
+	switch d.phase {
+	case finishing:
+		return finished
+	case draining:
+		awaitsDrain := a.hasCredit && (p.IsRouter || p.Traits.AnswersDrain) && now < d.since+drainTime
+		return (finished && !a.sending && !awaitsDrain) || now >= min(d.Settle+outcomeTime/2, d.Limit)
+	case sealed:
+		return !a.sending || (!a.committing && now >= d.Settle+outcomeTime) || now >= d.Limit
+	case closed:
+		return now >= min(d.since, d.Limit)+lingerTime
+	}
+	return false
+}
+
+func (d *Departure) enter(p Peer) {
+	switch d.phase {
+	case sealed:
+		p.Conn.Seal(p.Traits.ResendsOnlyDurable)
+	case closed:
+		if !p.Traits.FailsByDetach { // Qpid JMS must stay in its commit, which it then reports as rolled back
+			p.Transactions.rejectHeld()
+		}
+		d.Closed()
+		if d.Reason == "" {
+			p.Conn.Mute()
+		} else {
+			p.Conn.Dismiss(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: d.Reason})
+		}
+	}
+}

@@ -1,0 +1,154 @@
+package departure
+
+import (
+	"maps"
+	"sync/atomic"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/intercept"
+	"qdrouter/internal/queuelink"
+)
+
+// Transactions follows the transactions of a connection, whoever coordinates them, and holds back commits during its departure. A client that
+// waits in such a commit is at the only point where both ends know the result of a cut: the transaction rolls back.
+//
+// The connection's lock guards it, and only the reader changes its maps. The methods for a Departure accept nil.
+type Transactions struct {
+	intercept.Next
+	byLink    map[*amqp.Link]*coordinator
+	bySession map[*amqp.Session]*coordinator
+	latest    *coordinator // gets the work of sessions that have none
+	sweepAt   int
+
+	holding bool
+	active  bool // a command has passed since the last observation
+}
+
+type coordinator struct {
+	link    *amqp.Link
+	open    int // transactions
+	hasWork atomic.Bool
+	held    amqp.Opt[uint32] // the delivery id of a commit; it and all later commands are discarded
+}
+
+// Follow starts at a connection's first link to a coordinator. The reader calls it for that link's attach.
+func Follow(first *amqp.Link) *Transactions {
+	x := &Transactions{byLink: map[*amqp.Link]*coordinator{}, bySession: map[*amqp.Session]*coordinator{}}
+	x.Handler = first.Session.Conn.Intercept(x)
+	x.add(first)
+	return x
+}
+
+func (x *Transactions) add(l *amqp.Link) {
+	if len(x.byLink) >= x.sweepAt {
+		maps.DeleteFunc(x.byLink, func(_ *amqp.Link, c *coordinator) bool { return c.hasEnded() })
+		maps.DeleteFunc(x.bySession, func(_ *amqp.Session, c *coordinator) bool { return c.hasEnded() })
+		x.sweepAt = 2 * len(x.byLink)
+	}
+	x.latest = &coordinator{link: l}
+	x.byLink[l], x.bySession[l.Session] = x.latest, x.latest
+}
+
+func (c *coordinator) hasEnded() bool {
+	return c.link.RemoteDetached() || c.link.LocalDetached() || c.link.Session.Ended()
+}
+
+// RemoteAttach implements amqp.Handler.
+func (x *Transactions) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
+	if a.Coordinator != nil {
+		x.add(l)
+	}
+	return x.Next.RemoteAttach(l, a)
+}
+
+// Disposition implements amqp.Handler.
+func (x *Transactions) Disposition(s *amqp.Session, d *amqp.Disposition) {
+	if d.Role == amqp.RoleReceiver {
+		x.noteWork(s, d.State)
+	}
+	x.Next.Disposition(s, d)
+}
+
+// Transfer implements amqp.Handler.
+func (x *Transactions) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
+	c := x.byLink[l]
+	if c == nil {
+		x.noteWork(l.Session, t.State)
+		return x.Next.Transfer(l, t, payload)
+	}
+	if !c.held.Set && !t.More && !t.Aborted {
+		x.noteCommand(c, t, payload)
+	}
+	if c.held.Set {
+		return nil
+	}
+	return x.Next.Transfer(l, t, payload)
+}
+
+func (x *Transactions) noteWork(s *amqp.Session, state amqp.Raw) {
+	if code, _ := amqp.StateCode(state); code != amqp.CodeTransactionalState {
+		return
+	}
+	c := x.bySession[s]
+	if c == nil {
+		c = x.latest
+	}
+	c.hasWork.Store(c.open > 0)
+}
+
+// noteCommand handles the last frame of a command. One that cannot be read from that frame counts as a commit.
+func (x *Transactions) noteCommand(c *coordinator, t *amqp.Transfer, payload []byte) {
+	request, _ := queuelink.ParseRequest(payload)
+	x.Lock()
+	defer x.Unlock()
+	switch {
+	case request.Declare: // the commit of Qpid JMS includes the next declare
+		c.open++
+	case x.holding && !request.Fail:
+		c.held = t.DeliveryID
+		return
+	case c.open > 1:
+		c.open--
+	default:
+		c.open = 0
+		c.hasWork.Store(false)
+	}
+	x.active = true
+}
+
+func (x *Transactions) holdCommits() {
+	if x != nil {
+		x.holding = true
+	}
+}
+
+// observe adds the transactions to a, and returns the sessions that wait in a held commit.
+func (x *Transactions) observe(a *activity, h Host) (waiting map[*amqp.Session]bool) {
+	if x == nil {
+		return nil
+	}
+	a.working, x.active = a.working || x.active, false
+	waiting = map[*amqp.Session]bool{}
+	for l, c := range x.byLink {
+		if !c.hasEnded() {
+			waiting[l.Session] = waiting[l.Session] || c.held.Set
+			a.working = a.working || (c.hasWork.Load() && !c.held.Set)
+			a.committing = a.committing || h.IsBusy(l)
+		}
+	}
+	return waiting
+}
+
+var stateNotStarted = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.Rollback,
+	Description: "the router is closing the connection: connect again, and repeat the transaction"})
+
+func (x *Transactions) rejectHeld() {
+	if x == nil {
+		return
+	}
+	for l, c := range x.byLink {
+		if id := amqp.Serial(c.held.V); c.held.Set && !c.hasEnded() {
+			l.Session.Dispose(amqp.RoleReceiver, id, id, true, stateNotStarted)
+		}
+	}
+}
