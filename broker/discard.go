@@ -13,16 +13,16 @@ import (
 
 // discardState is the progress of discarding in one queue.
 type discardState struct {
-	unread        []unreadMessage // acquired, and waiting for their payloads
-	held          *heldMessages   // nil unless some wait for their destination
-	undeliverable uint64          // messages lost because the dead-letter or expiry queue refused them
-	publishing    int32           // jobs that publish one to a topic
-	expiring      int16           // batches of expired messages that the store has not committed yet
-	reading       bool            // the queue is in discardReads.waiting, or one of its reads is in flight
+	unread        []discardedMessage // acquired, and waiting for their payloads
+	held          *heldMessages      // nil unless some wait for their destination
+	undeliverable uint64             // messages lost because the dead-letter or expiry queue refused them
+	publishing    int32              // jobs that publish one to a topic
+	expiring      int16              // batches of expired messages that the store has not committed yet
+	reading       bool               // the queue is in discardReads.waiting, or one of its reads is in flight
 }
 
-// An unreadMessage must move to another queue, but its payload is only on disk.
-type unreadMessage struct {
+// A discardedMessage has yet to move to another queue.
+type discardedMessage struct {
 	seq   queue.Seq
 	cause *cause
 }
@@ -31,6 +31,7 @@ type unreadMessage struct {
 type discardTotals struct {
 	reads            discardReads
 	heldDescriptions int   // bytes in the causes of all heldMessages
+	nextHoldLog      int64 // elapsed from which a wait is logged again
 	keptLoggedAt     int64 // elapsed when logKept last logged; 0 = never
 }
 
@@ -138,7 +139,7 @@ func (d *discardState) startRead(k *core, n *node) {
 			n.restorePayload(k, seq, nil)
 		} else if ok {
 			m.Payload = payload
-			d.discard(k, n, seq, &m, causes[seq])
+			d.move(k, n, seq, &m, causes[seq])
 		}
 	}, func() {
 		b := k.batchFor(n, true)
@@ -150,10 +151,19 @@ func (d *discardState) startRead(k *core, n *node) {
 }
 
 // discard removes an acquired message from the queue. Depending on the cause, it moves the message to the dead-letter or expiry
-// address, if the queue has one. The move is deferred if the payload is only on disk, or the target is not live here yet; see hold.
-// fail handles a move that is refused. A queue that is live at another site releases the message instead, and so does one that
-// may lack its target during its handover.
+// address, if the queue has one, behind those that wait for that address.
 func (d *discardState) discard(k *core, n *node, seq queue.Seq, m *queue.Message, c *cause) {
+	if line := d.held.lineFor(c); line != nil && len(line.messages) > 0 && c.ifRefused == nil {
+		d.hold(k, n, seq, c, line.obstacle)
+		return
+	}
+	d.move(k, n, seq, m, c)
+}
+
+// move is discard for a message whose turn has come. It is deferred if the payload is only on disk, or the target cannot take it yet; see
+// hold. fail handles a move that is refused. A queue that is live at another site releases the message instead, and so does one that
+// may lack its target during its handover.
+func (d *discardState) move(k *core, n *node, seq queue.Seq, m *queue.Message, c *cause) {
 	k.work++
 	if n.role.Elsewhere() { // the site that has the live queue decides what happens to the message
 		n.q.Release(seq, nil, false)
@@ -170,11 +180,11 @@ func (d *discardState) discard(k *core, n *node, seq queue.Seq, m *queue.Message
 	}
 	name := address.NameOf(to)
 	if awaited := awaitedDestination(k, n, name); awaited != nil {
-		d.hold(k, n, heldMessage{seq, c, to, awaited})
+		d.hold(k, n, seq, c, untilLive(to, awaited))
 		return
 	}
 	if m.Payload == nil && m.Size > 0 {
-		d.unread = append(d.unread, unreadMessage{seq, c})
+		d.unread = append(d.unread, discardedMessage{seq, c})
 		n.schedule(k)
 		return
 	}
@@ -187,13 +197,17 @@ func (d *discardState) discard(k *core, n *node, seq queue.Seq, m *queue.Message
 	if err == nil {
 		target, err = k.findOrCreate(name, nil)
 	}
+	if err != nil && k.lookup(name) == nil {
+		d.holdOrKeep(k, n, seq, c, untilCreated(n, to, err))
+		return
+	}
 	if target == n {
 		err = &amqp.Error{Description: "a queue cannot be its own dead-letter or expiry queue"}
 	} else if err == nil && target.log != nil { // it takes requests from bridges, but holds only events
 		err = errNotAllowed("%q is a replicationSource, not a queue", to)
 	} else if err == nil {
 		if awaited := target.topic.arrivingWildcard(k, target); awaited != nil {
-			d.hold(k, n, heldMessage{seq, c, to, awaited})
+			d.hold(k, n, seq, c, untilLive(to, awaited))
 			target.schedule(k) // a template may have created it
 			return
 		}
@@ -209,17 +223,28 @@ func (d *discardState) discard(k *core, n *node, seq queue.Seq, m *queue.Message
 		return
 	}
 	if err == nil {
-		original := *m
-		n.prepareDeadLetter(k, target, m, c)
-		k.work += int(m.Size >> 14) // for copying the payload
-		err = n.admitDeadLetter(k, target, m, original)
-	}
-	if err == nil {
-		err = n.moveMessage(k, target, seq, m, c.reason)
+		err = d.sendToQueue(k, n, target, seq, m, c)
 	}
 	if err != nil {
 		d.fail(k, n, seq, m.Durable, c, to, err)
 	}
+}
+
+// sendToQueue moves or holds an acquired message, or returns why target can never take it.
+func (d *discardState) sendToQueue(k *core, n, target *node, seq queue.Seq, m *queue.Message, c *cause) *amqp.Error {
+	original, to := *m, n.discardAddress(c)
+	n.prepareDeadLetter(k, target, m, c)
+	k.work += int(m.Size >> 14) // for copying the payload
+	if e := n.admitDeadLetter(k, target, m, original); e != nil {
+		d.holdOrKeep(k, n, seq, c, untilWithinQuota(n, to, target, e))
+		return nil
+	}
+	full := target.lacksSpaceFor(m)
+	if full && !n.mayOverfill(target) {
+		d.holdOrKeep(k, n, seq, c, untilSpace(n, to, target, m, original.Size))
+		return nil
+	}
+	return n.moveMessage(k, target, seq, m, c.reason, full)
 }
 
 // fail handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless its cause keeps it.
@@ -257,130 +282,4 @@ func (x *discardTotals) logKept(k *core, n *node, why *amqp.Error) {
 		k.opts.Logf("queue %q: a released message stays in the queue despite maxDeliveryAttempts, and can block its consumer: %s. "+
 			"Set a deadLetterAddress that can take it, or countReleases: always to drop it", n.q.Definition.Name, why.Description)
 	}
-}
-
-// A dead letter stays in its queue while its destination is not live here (QUEUE 2.12). Nothing records that, so after a restart or a
-// handover the message expires or is delivered again.
-
-// A heldMessage is acquired, and waits for a replica or a former queue.
-type heldMessage struct {
-	seq     queue.Seq
-	cause   *cause
-	to      string // its dead-letter or expiry address
-	awaited *node
-}
-
-// heldMessages are those of one queue, oldest first.
-type heldMessages struct {
-	all      []heldMessage
-	prunedAt int64 // core.ticks when those that the queue has lost were last removed
-}
-
-// maxHeldDescriptions bounds core.discards.heldDescriptions, which no quota counts.
-const maxHeldDescriptions = 4 << 20
-
-var (
-	causeRejectedUntold = &cause{reason: queue.DeadLettered, name: causeRejected.name, description: "the consumer's error was not kept"}
-	errRemovedWhileHeld = &amqp.Error{Description: "it was replaced, displaced or deleted while it waited for the promotion of its destination"}
-)
-
-// waitsFor reports whether the dead letters of n wait for a destination. A queue that cannot follow it to its site waits only for a promotion
-// that has begun, because it would otherwise fill up.
-func waitsFor(k *core, n, destination *node) bool {
-	return destination.q.Definition.Role.Elsewhere() && (n.q.Definition.Events == queue.AllEvents || destination.isArriving(k))
-}
-
-// awaitedDestination returns the node of a name, or else the anchor of its template, if the dead letters of n wait for it. Both sites
-// might otherwise create the queue, which stops their bridges.
-func awaitedDestination(k *core, n *node, name address.Name) *node {
-	destination := k.lookup(name)
-	if destination == nil {
-		if t, ok := k.templates.Match(name.String()); ok {
-			destination = k.anchorOf(t)
-		}
-	}
-	if destination != nil && waitsFor(k, n, destination) {
-		return destination
-	}
-	return nil
-}
-
-// arrivingWildcard returns a wildcard that is being promoted and matches n, or nil. t may be nil.
-func (t *topic) arrivingWildcard(k *core, n *node) *node {
-	if t == nil {
-		return nil
-	}
-	for _, a := range t.audiences(k, n) {
-		if wildcard := a.owner.node; wildcard != nil && wildcard.isArriving(k) {
-			return wildcard
-		}
-	}
-	return nil
-}
-
-// hold adds an acquired message to those that retryHeld discards. During the handover of n, it releases the message instead.
-func (d *discardState) hold(k *core, n *node, h heldMessage) {
-	if n.handoverDeadline != 0 {
-		n.q.Release(h.seq, nil, false)
-		return
-	}
-	if d.held == nil {
-		d.held = &heldMessages{}
-		k.opts.Logf("queue %q: messages for %q wait until %q is live at this site: promote it, or change the address", n.q.Definition.Name, h.to, h.awaited.q.Definition.Name)
-	}
-	if h.cause.name == causeRejected.name && k.discards.heldDescriptions+len(h.cause.description) > maxHeldDescriptions {
-		h.cause = causeRejectedUntold
-	}
-	k.discards.heldDescriptions += len(h.cause.description)
-	d.held.all = append(d.held.all, h)
-	n.q.SetAside(h.seq)
-	n.schedule(k)
-}
-
-// endHold ends the wait of a held message, and reports whether it still exists. If not, it counts as undeliverable.
-func (d *discardState) endHold(k *core, n *node, h heldMessage) (exists bool) {
-	k.discards.heldDescriptions -= len(h.cause.description)
-	if h.hasLeft(n) {
-		d.countUndeliverable(k, n, h.to, errRemovedWhileHeld)
-	}
-	return !h.hasLeft(n)
-}
-
-func (h heldMessage) hasLeft(n *node) bool { return n.q.Gone() || n.q.Leaving(h.seq) }
-
-// holdsExpiry reports whether the last held message is an expired one. The others need then not be acquired yet.
-func (d *discardState) holdsExpiry() bool {
-	held := d.held
-	return held != nil && len(held.all) > 0 && held.all[len(held.all)-1].cause.reason == queue.Expired
-}
-
-// retryHeld discards the held messages that need wait no longer, oldest first, and at the pace of expiry. They keep waiting for a replica
-// that has become stale, because an operator can still promote it.
-func (d *discardState) retryHeld(k *core, n *node) {
-	held := d.held
-	if held == nil || n.storeFailed(k) {
-		return
-	}
-	if n.q.Gone() || (held.prunedAt != k.ticks && n.q.CountAside() < len(held.all)) {
-		held.prunedAt = k.ticks
-		held.all = slices.DeleteFunc(held.all, func(h heldMessage) bool { return h.hasLeft(n) && !d.endHold(k, n, h) })
-	}
-	for len(held.all) > 0 {
-		h := held.all[0]
-		awaited := h.awaited.q
-		waits := awaited.Definition.Role.Elsewhere() && !awaited.Gone() && h.to == n.discardAddress(h.cause) && n.handoverDeadline == 0
-		if waits || d.backlogged(k) {
-			return
-		}
-		if k.work >= k.workQuantum {
-			d.expireLater(k, n)
-			return
-		}
-		held.all = held.all[1:]
-		if d.endHold(k, n, h) {
-			m, _ := n.q.Get(h.seq)
-			d.discard(k, n, h.seq, &m, h.cause)
-		}
-	}
-	d.held = nil
 }

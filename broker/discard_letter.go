@@ -26,7 +26,7 @@ type cause struct {
 	reason      queue.Reason
 	name        string // see DeadLetterReason
 	description string
-	ifRefused   *postponement // applies if the dead-letter address does not take the message; nil = it is then lost
+	ifRefused   *postponement // applies if the dead-letter address does not take the message; nil = it then waits, or is lost
 }
 
 var (
@@ -81,7 +81,7 @@ func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
 	payload.MarkDeadLetter(m, payload.DeadLetter{From: n.q.Definition, Reason: c.name, Description: c.description, Time: k.now, Attempts: attempts})
 }
 
-// A dead-letter or expiry address may be a topic. No publisher can wait, so each subscription that has space gets its copy (QUEUE 7.14).
+// A dead-letter or expiry address may be a topic. A dead letter waits for a full subscription as a publisher does (QUEUE 7.14).
 
 var (
 	errNoTaker     = &amqp.Error{Description: "no subscription of that topic wants it"}
@@ -137,12 +137,23 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 	matched = slices.DeleteFunc(matched, func(s *node) bool { return s == n })
 	topic.enterTopic(k, letter, matched)
 	copies := newPublication(k, topic, letter, matched)
+	source, _ := n.q.Get(seq)
+	var overfilled []*node
+	for _, s := range matched {
+		switch m := copies.copyFor(k, s); {
+		case !s.subscription.blocksWhenFull() || !s.lacksSpaceFor(&m):
+		case n.mayOverfill(s):
+			overfilled = append(overfilled, s)
+		default:
+			d.holdOrKeep(k, n, seq, c, untilSpace(n, n.discardAddress(c), s, &m, source.Size))
+			return
+		}
+	}
 	b := k.batchForAll(append(matched[:len(matched):len(matched)], n), letter.Durable)
 	var failure *amqp.Error
 	if len(matched) == 0 {
 		failure = errNoTaker
 	}
-	source, _ := n.q.Get(seq)
 	taken := false
 	spaceIsFree := true // no copy has had the chance to take the place of source in its quota
 	for _, s := range matched {
@@ -158,7 +169,7 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 				e = n.shrinkDeadLetter(k, &copies, s, &m, original, e)
 			}
 		}
-		if e != nil {
+		if e != nil && !slices.Contains(overfilled, s) {
 			s.q.CountRefusal()
 			failure = cmp.Or(failure, e)
 			continue

@@ -241,6 +241,8 @@ func (l *inLink) handleMessage(k *core, y yielder, t *amqp.Transfer, payload []b
 	}
 	if refusal != nil && n == nil && l.anonymous {
 		l.refuseUnroutable(k, id, queuelink.AnonymousMessage{Tag: l.tag, Settled: t.Settled.V, Transacted: state != nil, Reply: isReply(k, payload)}, refusal)
+	} else if refusal != nil && state == nil && l.canWaitInRouter(k, refusal) {
+		l.fence(k)
 	} else if refusal != nil {
 		l.refuseByPolicy(k, n, id, t.Settled.V, refusal)
 	}

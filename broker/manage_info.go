@@ -20,12 +20,15 @@ type QueueInfo struct {
 	queue.Stats
 	Producers int
 	Replica   ReplicaState
-	// Undeliverable is how many messages were lost because their dead-letter or expiry queue was full or did not exist.
+	// Undeliverable is how many messages were lost because their dead-letter or expiry address could never take them.
 	Undeliverable uint64
 	ChargedTo     string // the user whose quotas it counts against; "" = none
 	StoppedSince  int64  // Unix milliseconds at which flow control stopped the senders; 0 = not stopped
 
 	ActiveConsumer *ConsumerInfo // see queue.Definition.SingleActiveConsumer; nil = none
+
+	DeadLettersWaiting int    // messages that wait for the dead-letter or expiry address
+	DeadLetterWait     string // why they do
 }
 
 // DeadLettered returns how many messages were rejected or reached the limit of delivery attempts.
@@ -90,12 +93,13 @@ func (n *node) publicInfo(k *core) (i QueueInfo, ok bool) {
 func (n *node) info(k *core) QueueInfo {
 	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: len(n.senders), Undeliverable: n.discards.undeliverable}
 	i.Replica, i.ActiveConsumer = k.replicaState(n.q), n.activeConsumer(k)
+	i.DeadLettersWaiting, i.DeadLetterWait = n.discards.held.describe()
 	if n.onDemand != nil {
 		i.ChargedTo = n.onDemand.User()
 	}
 	i.Producers -= int(n.waypoints.producers)
 	i.Consumers -= int(n.waypoints.consumers)
-	if i.FlowStopped || n.atCommonLimit {
+	if i.FlowStopped || n.atCommonLimit || n.parked.awaitsBytes(n) {
 		i.FlowStopped, i.StoppedSince = true, n.flowChangedAt
 	} else if n.subscription.pausesForMemory() {
 		i.FlowStopped, i.StoppedSince = true, n.subscription.topic.node.flowChangedAt

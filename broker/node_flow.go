@@ -10,7 +10,8 @@ import (
 // mustStopSenders reports whether senders have to wait: the queue is above its flow threshold, memory is short, a replication log is
 // backlogged, or a handover is in progress. A topic follows its subscriptions.
 func (n *node) mustStopSenders(k *core) bool {
-	return n.q.Stopped() || n.atCommonLimit || k.replication.blocks(n) || n.handoverDeadline != 0 || n.topic.isStoppedBySubscription(k, n)
+	return n.q.Stopped() || n.parked.awaitsBytes(n) || n.atCommonLimit || k.replication.blocks(n) || n.handoverDeadline != 0 ||
+		n.topic.isStoppedBySubscription(k, n)
 }
 
 // updateFlow stops or resumes the senders.
@@ -33,10 +34,7 @@ func (n *node) balanceCredit(k *core) {
 	stopped := (n.flowStopped && !d.ByOutcome && n.log == nil) || (k.diskFull && d.Durable) // requests to a replication log take no space
 	n.budget.HardLimit = n.hasHardLimit()
 	room := n.room(k) - int64(len(n.parked.messages))
-	credit := min(room, n.roomInMemory(k))
-	if n.topic != nil {
-		credit = min(room, n.topic.roomToWait(k, n))
-	}
+	credit := min(room, n.roomInMemory(k), n.parked.roomToWait(k, n))
 	k.creditChanges = n.budget.Balance(k.creditChanges[:0], credit, stopped, k.elapsed)
 	n.setAtHardLimit(k, n.budget.HardLimit && room <= 0)
 	for _, s := range k.creditChanges {

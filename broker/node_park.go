@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"cmp"
+	"math"
 	"slices"
 
 	"qdrouter/amqp"
@@ -9,7 +11,7 @@ import (
 )
 
 // A queue's senders may together hold more credit than the queue has space for, so that idle senders block no other. A
-// message that arrives within its sender's credit at a queue that is at maxCount is parked: it stays in memory, without
+// message that arrives within its sender's credit at a queue that is at maxCount or maxSize is parked: it stays in memory, without
 // an outcome, until there is space. No credit is issued meanwhile. The credit of an anonymous sender does not follow any
 // queue, but its parked messages are unsettled and so use it up. A queue with a hard limit parks the messages of an anonymous sender
 // only while another shard has space. A topic has further reasons to park a message; see topic_wait.go.
@@ -30,10 +32,53 @@ type incomingMessage struct {
 type parkedMessages struct {
 	size     int64 // bytes; each message is charged to the user who sent it
 	messages []incomingMessage
+
+	recentSize int64 // of the larger among the latest messages, parked or not, in bytes; 0 = there was none
 }
 
 // parkOverhead is the memory that a parked message takes besides its payload, in bytes.
 const parkOverhead = 256
+
+// mustPark reports whether a message within credit has to wait for space.
+func (n *node) mustPark(k *core, m *queue.Message) bool { return n.room(k) == 0 || n.parksForSize(m) }
+
+// parksForSize reports whether a message waits at the queue's maxSize. Without flow control it is refused instead, unless the queue is a
+// non-durable subscription whose consumer may never return.
+func (n *node) parksForSize(m *queue.Message) bool {
+	d, size := n.q.Definition, int64(m.Size)
+	pauses := d.FlowStopSize > 0 || (n.awaited > 0 && n.subscription != nil && n.isVolatile())
+	return pauses && size <= d.MaxSize && n.q.Fits(1, size, m.Size) == queue.FullSize
+}
+
+// awaitsBytes reports whether the oldest message waits at maxSize. A large one can do so below the flow threshold.
+func (p *parkedMessages) awaitsBytes(n *node) bool {
+	return len(p.messages) > 0 && n.parksForSize(&p.messages[0].m)
+}
+
+// assumedSize stands for the size of a node's messages until one has arrived, in bytes.
+const assumedSize = 256 << 10
+
+func (p *parkedMessages) noteSize(size uint32) {
+	p.recentSize = max(int64(size)+parkOverhead, p.recentSize-p.recentSize/16)
+}
+
+// roomToWait limits the credit of the senders, so that the messages that have to wait take a sixteenth of the smallest quota.
+func (p *parkedMessages) roomToWait(k *core, n *node) int64 {
+	var free int64
+	switch {
+	case len(p.messages) > 0:
+		return (k.quotas.Smallest()/16 - p.size) / p.recentSize
+	case n.topic == nil:
+		free = n.q.FreeBytes()
+		if free == math.MaxInt64 || n.q.Definition.FlowStopSize == 0 || p.recentSize == 0 {
+			return math.MaxInt64
+		}
+	case n.topic.neverParks(k, n):
+		return math.MaxInt64
+	}
+	size := cmp.Or(p.recentSize, assumedSize)
+	return max(free/size+k.quotas.Smallest()/16/size, 1)
+}
 
 // charge adds size bytes to the parked total and to the quota usage of the user who sent a. A negative size refunds them.
 func (p *parkedMessages) charge(k *core, a *incomingMessage, size int64) {
@@ -77,9 +122,7 @@ func (p *parkedMessages) add(k *core, n *node, a *incomingMessage) *amqp.Error {
 	}
 	p.charge(k, a, size)
 	p.messages = append(p.messages, *a)
-	if n.topic != nil {
-		p.leaveRestToRouters(k, n, own)
-	}
+	p.leaveRestToRouters(k, n, own)
 	n.schedule(k)
 	return nil
 }
@@ -115,7 +158,7 @@ func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.E
 	if enqueues && ((k.diskFull && n.q.Definition.Durable) || k.replication.blocks(n)) {
 		return false, nil
 	}
-	if enqueues && a.mayWait && (n.room(k) == 0 || n.topic.audienceAwaitingSubscriber(k, n, &a.m) != nil) {
+	if enqueues && a.mayWait && n.mustPark(k, &a.m) {
 		return false, nil
 	}
 	size := int64(a.m.Size) + parkOverhead
@@ -156,14 +199,22 @@ func (p *parkedMessages) awaitedSubscription() *node {
 	return p.messages[0].awaits
 }
 
-// leaveRestToRouters revokes the credit of the publishers' broker links once the topic's waiting messages have more than roomToWait has
-// planned, because they are larger than the earlier ones. It also does so once a paused topic's publisher is near a limit, as when many
-// topics are paused. The routers then keep the messages that are in flight. A client could not do that.
-func (p *parkedMessages) leaveRestToRouters(k *core, n *node, publisher quota.Account) {
+// leaveRestToRouters revokes the credit of the senders' broker links once the waiting messages have more than roomToWait has
+// planned, because they are larger than the earlier ones. It also does so once a paused sender is near a limit, as when many
+// nodes are paused. The routers then keep the messages that are in flight. A client could not do that.
+func (p *parkedMessages) leaveRestToRouters(k *core, n *node, sender quota.Account) {
 	q := &k.quotas
-	nearLimit := p.awaitedSubscription() != nil && q.IsNearLimit(publisher)
+	nearLimit := (n.topic == nil || p.awaitedSubscription() != nil) && q.IsNearLimit(sender)
 	if !n.budget.HasIssued() || (p.size <= q.Smallest()/10 && !nearLimit) {
 		return
 	}
 	n.revokeFromRouters(k)
+}
+
+// canWaitInRouter reports whether the link's latest message lacks only the memory to wait at a full queue, and its router has a copy. After
+// the link's end, the router sends that again when the next link gets credit (QUEUE 9.3).
+func (l *inLink) canWaitInRouter(k *core, refusal *amqp.Error) bool {
+	n := l.n
+	lacksMemory := refusal.Condition == amqp.ErrCondResourceLimitExceeded && refusal.Info == nil // the queue's own limits have an info map
+	return lacksMemory && n != nil && l.number != 0 && l.mayWait(n) && (n.room(k) == 0 || (n.q.Stopped() && !n.q.Definition.ByOutcome))
 }

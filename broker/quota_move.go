@@ -55,8 +55,8 @@ func (n *node) admitDeadLetterQueue(k *core, name address.Name) *amqp.Error {
 	return k.quotas.CheckExtraQueue(n.tenantUserFor(k, name.String()), t.limit(), quota.Usage{Memory: quota.EmptyQueueSize(name.String())})
 }
 
-// admitDeadLetter returns why target cannot take the dead letter m from n, or nil. The message is then lost, so one that adds little to
-// its tenant's usage is always admitted. Near a limit, m is replaced by the original message to keep it that way.
+// admitDeadLetter returns why target cannot take the dead letter m from n, or nil. One that adds little to its tenant's usage is always
+// admitted, because its wait would free nothing. Near a limit, m is replaced by the original message to keep it that way.
 func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original queue.Message) *amqp.Error {
 	target.adoptFrom(k, n)
 	if target.onDemand == nil {

@@ -43,7 +43,7 @@ func TestStoredDeadLettersOfSeveralTenants(t *testing.T) {
 	for i, d := range taken {
 		d.State = amqp.AppendRejected(nil, nil)
 		consumers[i].send(d)
-		until(t, "the dead letters", func() bool { return depth(b, fmt.Sprint(i, "/from")) == 0 })
+		until(t, "the dead letters", func() bool { q, _ := b.Queue(fmt.Sprint(i, "/from")); return q.Count == int64(q.DeadLettersWaiting) })
 	}
 	if kept, used := depth(b, "1/dead"), b.Usage().Memory; kept != 90 || used > limit*16/10 {
 		t.Errorf("the second tenant has %d of 90 dead letters, and the broker uses %d bytes", kept, used)
@@ -128,9 +128,11 @@ func TestMovesStayWithinATenantsQuotas(t *testing.T) {
 				t.Fatalf("%d messages are moved, with the error %v", moved, err)
 			}
 			r.conclude("acme/from", uint32(count-moved), amqp.AppendRejected(nil, nil))
-			if from, _ := b.Queue("acme/from"); depth(b, "acme/to") <= int64(moved) || depth(b, "acme/to") > 25 || int64(from.Undeliverable)+depth(b, "acme/to") != count {
-				t.Errorf("%d messages are kept and %d counted as lost, want one and a quarter quotas kept", depth(b, "acme/to"), from.Undeliverable)
+			if from, _ := b.Queue("acme/from"); depth(b, "acme/to") <= int64(moved) || depth(b, "acme/to") > 25 || from.Count+depth(b, "acme/to") != count {
+				t.Errorf("%d messages are kept and %d wait, want one and a quarter quotas kept", depth(b, "acme/to"), from.Count)
 			}
+			b.SetLimits(broker.Limits{})
+			until(t, "the waiting dead letters", func() bool { return depth(b, "acme/to") == count })
 		})
 	}
 }
@@ -283,7 +285,7 @@ func TestTenantsDeadLettersThroughAServicesQueuesAreBounded(t *testing.T) {
 					d.ExpiryAddress = fmt.Sprint("acme/", i)
 					mustSucceed(t, b.UpdateFor("acme/", d))
 					wantNone(t, r.deliver(publisher, nil, message("m")))
-					until(t, "the expiry", func() bool { return b.Subscriptions()[0].Count == 0 })
+					until(t, "the expiry", func() bool { s := b.Subscriptions()[0]; return s.Count == 0 || s.DeadLettersWaiting > 0 })
 				}
 				wantChargedTo(t, b, "acme/0", tenants)
 				if n := b.Usage().Queues; n != 6 {
@@ -333,11 +335,12 @@ func TestDeadLettersFromAServicesQueueThatATenantUses(t *testing.T) {
 		if monitored {
 			r.link("service", "acme/dead")
 		}
-		for range 5 {
+		for range 4 {
 			r.enqueue(member("acme", 0), "acme/work", 10, messageOfSize(50_000))
 			joinAsRouter(t, b).conclude("acme/work", 10, amqp.AppendRejected(nil, nil))
 		}
-		if used := b.Usage().Memory; used < quota || used > quota*3/2 {
+		waiting, _ := b.Queue("acme/work")
+		if used := b.Usage().Memory - waiting.Size; used < quota || used > quota*3/2 {
 			t.Errorf("monitored: %v: the dead letters take %d bytes, and the quota is %d", monitored, used, quota)
 		}
 	}

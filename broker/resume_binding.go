@@ -233,14 +233,14 @@ func (b *binding) startTimers(k *core) {
 func (b *binding) await() {
 	if !b.awaited {
 		b.awaited = true
-		b.n.countAwaited(1)
+		b.n.awaited++
 	}
 }
 
 func (b *binding) stopAwaiting(k *core) {
 	if b.awaited {
 		b.awaited = false
-		b.n.countAwaited(-1)
+		b.n.awaited--
 		b.n.schedule(k)
 	}
 	if b.link != nil {

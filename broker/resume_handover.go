@@ -206,7 +206,7 @@ func handoverObstacle(k *core, n *node) string {
 		return ""
 	case !n.outlastsLeader():
 		return "is not durable, and would lose its messages"
-	case n.flowStopped || n.mustPark(k):
+	case n.flowStopped || len(n.parked.messages) > 0 || n.room(k) == 0:
 		return "is full, and presettled messages that wait for it would be lost"
 	}
 	for _, l := range n.senders {

@@ -20,13 +20,6 @@ func (n *node) isVolatile() bool {
 // outlastsLeader reports whether the messages of n survive a planned change of leader.
 func (n *node) outlastsLeader() bool { return n.q.Definition.Durable || n.isVolatile() }
 
-func (n *node) countAwaited(change int32) {
-	n.awaited += change
-	if n.subscription != nil {
-		n.subscription.audience.countAwaited(change)
-	}
-}
-
 // awaitClaims holds back the deliveries of a queue that was promoted, whose consumers at the former site it does not know.
 func (n *node) awaitClaims(k *core) {
 	if k.uplink != nil && n.q.Stats().Count > 0 && k.resume.promoted[n] == nil {

@@ -135,6 +135,9 @@ func (s *subscription) isAbandoned() bool {
 	return n.absent > 0 && n.awaited == 0 && len(n.receivers) == 0 && !n.q.Definition.Subscription.Durable
 }
 
+// blocksWhenFull reports whether a message may wait for space in the subscription.
+func (s *subscription) blocksWhenFull() bool { return !s.audience.drops() && !s.isAbandoned() }
+
 // mayMiss reports whether the full subscription misses a message instead of refusing it. An abandoned one warns once for each absence.
 func (s *subscription) mayMiss(k *core) bool {
 	if s.audience.drops() {

@@ -28,7 +28,6 @@ type topic struct {
 	publishedBefore uint64        // published at the latest service
 	published       uint64        // messages
 	subscribed      bool          // it has had a subscription since the broker was opened
-	recentSize      int64         // of the larger among the latest messages, in bytes; 0 = there was none
 	owesRefusals    bool          // see isKnownToBeFull
 	separated       bool          // see warnIfSeparated
 	hasJob          bool          // a job publishes the oldest parked message
@@ -159,7 +158,6 @@ type audience struct {
 	subscriptions roomHeap
 	index         selector.Index[*node] // of the subscriptions
 	stopped       int                   // subscriptions whose flow control has stopped publishers
-	awaited       int32                 // the sum of node.awaited over the subscriptions
 
 	wildcard *wildcardState // nil for a topic's own audience
 }
@@ -191,8 +189,6 @@ func (s *subscription) indexSelector() {
 	}
 	s.unindex = s.audience.index.Add(s.n, s.selector)
 }
-
-func (a *audience) countAwaited(change int32) { a.awaited += change }
 
 // drops reports whether a full subscription misses messages.
 func (a *audience) drops() bool { return a.owner.node != nil && a.owner.node.q.Definition.Topic.Drop }

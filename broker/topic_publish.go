@@ -16,7 +16,7 @@ import (
 
 // publish proposes a message to all the topic's matching subscriptions in one batch. If one of them has no space, the message is
 // refused and none gets it, unless Topic.Drop is set: then only that subscription is skipped. If the message is costly, or a
-// subscription is short of memory, it changes nothing and returns a result for which isWait is true. For a message with a
+// subscription is short of memory or bytes, it changes nothing and returns a result for which isWait is true. For a message with a
 // match, it leaves the copies to proposeCopies.
 func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 	matched, ok := t.takersOf(k, n, in)
@@ -40,6 +40,10 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 			}
 		}
 		m := copies.copyFor(k, s)
+		if in.mayWait && s.subscription.blocksWhenFull() && s.parksForSize(&m) {
+			k.updateCharges(takers)
+			return t.awaitMemory(k, n, in, s)
+		}
 		e := s.subscription.errNoSpace(k, &m, 1, int64(m.Size))
 		if e == nil {
 			takers = append(takers, s)

@@ -1,8 +1,6 @@
 package broker
 
 import (
-	"cmp"
-	"math"
 	"slices"
 
 	"qdrouter/amqp"
@@ -98,42 +96,9 @@ func (t *topic) hasEarlierMessages(n *node) bool {
 	return t != nil && (len(n.parked.messages) > 0 || t.proposing)
 }
 
-// assumedSize stands for the size of a topic's messages until one has arrived, in bytes.
-const assumedSize = 256 << 10
-
-// noteSize records the size of a message that has arrived for the topic.
-func (t *topic) noteSize(size uint32) {
-	t.recentSize = max(int64(size)+parkOverhead, t.recentSize-t.recentSize/16)
-}
-
-// roomToWait limits the credit of a topic's publishers, if their messages wait or may have to wait. The waiting messages then have a
-// sixteenth of the smallest quota. A message within credit should not be refused for lack of memory to wait in.
-func (t *topic) roomToWait(k *core, n *node) int64 {
-	waiting := int64(len(n.parked.messages))
-	if waiting == 0 && len(t.audiences(k, n)) == 1 && t.own.drops() && t.own.index.Selectors() == 0 && len(t.own.subscriptions) <= k.workQuantum {
-		return math.MaxInt64
-	}
-	room := (k.quotas.Smallest()/16 - n.parked.size) / cmp.Or(t.recentSize, assumedSize)
-	if waiting == 0 {
-		return max(room, 1)
-	}
-	return room
-}
-
-// audienceAwaitingSubscriber returns an audience of the topic n with a non-durable subscription that is too full for m and waits for its
-// consumer, or nil. That consumer may never return, so the message must not be refused yet. t may be nil.
-func (t *topic) audienceAwaitingSubscriber(k *core, n *node, m *queue.Message) *audience {
-	if t == nil {
-		return nil
-	}
-	for _, a := range t.audiencesToCheck(k, n) {
-		if a.awaited > 0 && !a.drops() && slices.ContainsFunc(a.subscriptions, func(s *node) bool {
-			return s.awaited > 0 && s.isVolatile() && int64(m.Size) <= s.q.Definition.MaxSize && s.q.Fits(1, int64(m.Size), m.Size) != queue.OK
-		}) {
-			return a
-		}
-	}
-	return nil
+// neverParks reports whether the topic n publishes every message at once.
+func (t *topic) neverParks(k *core, n *node) bool {
+	return len(t.audiences(k, n)) == 1 && t.own.drops() && t.own.index.Selectors() == 0 && len(t.own.subscriptions) <= k.workQuantum
 }
 
 // A wildcard subscription does not know its topics, so those whose publishers it limits wait in a line. They are woken one after the other
@@ -237,11 +202,6 @@ func (t *topic) tightestAudience(k *core, n *node) *audience {
 	all := t.audiences(k, n)
 	if i := slices.IndexFunc(all, t.isStoppedBy); i >= 0 {
 		return all[i]
-	}
-	if len(n.parked.messages) > 0 {
-		if a := t.audienceAwaitingSubscriber(k, n, &n.parked.messages[0].m); a != nil {
-			return a
-		}
 	}
 	tightest := all[0]
 	for _, a := range all[1:] {

@@ -11,7 +11,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A message that cannot be moved to its dead-letter or expiry address is counted, and the log names the address.
+// A message that can never be moved to its dead-letter or expiry address is counted, and the log names the address.
 func TestLostDeadLettersAreReported(t *testing.T) {
 	var mu sync.Mutex
 	log := ""
@@ -20,8 +20,8 @@ func TestLostDeadLettersAreReported(t *testing.T) {
 		defer mu.Unlock()
 		log += fmt.Sprintf(format, args...)
 	}}
-	b, addr := start(t, o, queue.Definition{Name: "a", DeadLetterAddress: "nowhere"},
-		queue.Definition{Name: "b", DeadLetterAddress: "small"}, queue.Definition{Name: "small", MaxCount: 1})
+	b, addr := start(t, o, queue.Definition{Name: "a", DeadLetterAddress: "a"},
+		queue.Definition{Name: "b", DeadLetterAddress: "small"}, queue.Definition{Name: "small", MaxSize: 1})
 	p := open(t, addr)
 	for i, name := range []string{"a", "b"} {
 		in, out := uint32(2*i), uint32(2*i+1)
@@ -34,12 +34,11 @@ func TestLostDeadLettersAreReported(t *testing.T) {
 		for range 2 {
 			p.settle(want[*amqp.Transfer](p), amqp.AppendRejected(nil, nil))
 		}
-		lost := uint64(2 - i)
-		until(t, "the messages to be lost", func() bool { q, _ := b.Queue(name); return q.Count == 0 && q.Undeliverable == lost })
+		until(t, "the messages to be lost", func() bool { q, _ := b.Queue(name); return q.Count == 0 && q.Undeliverable == 2 })
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	if !strings.Contains(log, `"nowhere"`) || !strings.Contains(log, `"small"`) {
+	if !strings.Contains(log, `to "a"`) || !strings.Contains(log, `"small"`) {
 		t.Errorf("the log has %s", log)
 	}
 }

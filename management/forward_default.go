@@ -194,7 +194,7 @@ func (a *Agent) checkTargetsAreHere(req *Request, e *config.Entity) error {
 	for _, target := range a.absentTargets(e) {
 		for _, at := range a.locator.LocateName(target.Name) {
 			if at.Stores && !slices.Contains(sections.StoredTargets(sectionHost{a}, e), target) {
-				return badRequest("The dead-letter or expiry address '%s' is at %v, and messages move only within one broker, so they would be lost: "+
+				return badRequest("The dead-letter or expiry address '%s' is at %v, and messages move only within one broker, so they would never reach it: "+
 					"create both at router %s, or both with durable=no", target.Name, at.Host, routerOf(at))
 			}
 		}
@@ -209,7 +209,7 @@ func (a *Agent) warnOfAbsentTargets(e *config.Entity, reply any) any {
 		return nil
 	}
 	for _, target := range slices.Compact(a.absentTargets(e)) {
-		reply = withWarning(reply.(amqp.Map), fmt.Sprintf("its messages for '%s' are lost until that exists at the same broker: "+
+		reply = withWarning(reply.(amqp.Map), fmt.Sprintf("its messages for '%s' wait until that exists at the same broker: "+
 			"create it at router %s, with broker=%s", target.Name, a.routerID, target.Broker))
 	}
 	return reply

@@ -96,6 +96,8 @@ var queueColumns = columns[queueRow]{
 	"discardsPurge":      func(q *queueRow) any { return q.Dequeued[queue.Purged] },
 	"deadLettered":       func(q *queueRow) any { return q.Dequeued[queue.DeadLettered] },
 	"undeliverable":      func(q *queueRow) any { return q.Undeliverable },
+	"deadLettersWaiting": func(q *queueRow) any { return uint64(q.DeadLettersWaiting) },
+	"deadLetterWait":     func(q *queueRow) any { return orNull(q.DeadLetterWait) },
 	"duplicates":         func(q *queueRow) any { return q.Duplicates },
 	"annotationsDropped": func(q *queueRow) any { return q.AnnotationsDropped },
 	"chargedTo":          func(q *queueRow) any { return orNull(q.ChargedTo) },

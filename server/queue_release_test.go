@@ -112,7 +112,7 @@ func TestOnlyFailuresDropAMessage(t *testing.T) {
 						consumer = c.subscribe("q", &amqp.ReceiverOptions{Credit: 20})
 					}
 				}
-				eventually(t, "the message is dropped", func() bool { return r.storedQueue("q").Undeliverable == 1 })
+				eventually(t, "the message waits as a dead letter", func() bool { return r.storedQueue("q").DeadLettersWaiting == 1 })
 			})
 		}
 	}

@@ -60,7 +60,8 @@ var queueMetrics = []nodeMetric[broker.QueueInfo]{
 	{"qdr_queue_expired_total", "messages whose TTL expired", true, func(q *broker.QueueInfo) float64 { return float64(q.Expired()) }},
 	{"qdr_queue_replaced_total", "messages that a newer one with the same lastValueKey value has replaced", true, func(q *broker.QueueInfo) float64 { return float64(q.Replaced) }},
 	{"qdr_queue_refused_total", "messages refused because the queue was full", true, func(q *broker.QueueInfo) float64 { return float64(q.Refused) }},
-	{"qdr_queue_undeliverable_total", "messages lost because their dead-letter or expiry queue was full or did not exist", true, func(q *broker.QueueInfo) float64 { return float64(q.Undeliverable) }},
+	{"qdr_queue_undeliverable_total", "messages lost because their dead-letter or expiry queue could not take them", true, func(q *broker.QueueInfo) float64 { return float64(q.Undeliverable) }},
+	{"qdr_queue_dead_letters_waiting", "messages that wait because their dead-letter or expiry queue is full or missing", false, func(q *broker.QueueInfo) float64 { return float64(q.DeadLettersWaiting) }},
 	{"qdr_queue_dequeued_total", "messages dequeued, for any reason", true, func(q *broker.QueueInfo) float64 {
 		n := q.Replaced
 		for _, of := range q.Dequeued {

@@ -113,6 +113,14 @@ func (q *Queue) Room() int64 {
 	return max(0, q.Definition.MaxCount-q.count)
 }
 
+// FreeBytes is [Queue.Room] for MaxSize.
+func (q *Queue) FreeBytes() int64 {
+	if q.Definition.MaxSize == 0 || q.Definition.Ring || q.KeepsLastValues() {
+		return math.MaxInt64
+	}
+	return max(0, q.Definition.MaxSize-q.size)
+}
+
 // Verdict is a queue's response to a new message.
 type Verdict uint8
 

@@ -131,4 +131,10 @@ groups:
         expr: increase(qdr_queue_undeliverable_total[15m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "Queue {{ $labels.queue }} loses messages, because its dead-letter or expiry queue is full or does not exist."
+          summary: "Queue {{ $labels.queue }} loses messages, because its dead-letter or expiry address cannot take them."
+      - alert: QdrouterDeadLettersWait
+        expr: qdr_queue_dead_letters_waiting > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Dead letters fill queue {{ $labels.queue }}, because its dead-letter or expiry queue is full or does not exist."

@@ -155,6 +155,7 @@ tests:
     input_series:
       - {series: 'qdr_queue_dead_lettered_total{queue="failing"}', values: 0x35 1x24}
       - {series: 'qdr_queue_undeliverable_total{queue="losing"}', values: 0x35 1x24}
+      - {series: 'qdr_queue_dead_letters_waiting{queue="blocked"}', values: 0x30 1x29}
       - {series: 'qdr_queue_dead_lettered_total{queue="recovered"}', values: 0 1x59}
       - {series: 'qdr_queue_undeliverable_total{queue="recovered"}', values: 0 1x59}
     promql_expr_test:
@@ -163,3 +164,4 @@ tests:
         exp_samples:
           - {labels: '{alertname="QdrouterDeadLetters",severity="warning",queue="failing"}', value: 1}
           - {labels: '{alertname="QdrouterDeadLettersLost",severity="critical",queue="losing"}', value: 1}
+          - {labels: '{alertname="QdrouterDeadLettersWait",severity="warning",queue="blocked"}', value: 1}

@@ -8,7 +8,7 @@
 //
 //   - A request is refused at a limit, and a large account before a small one (check.go).
 //   - A subscription pauses its publishers before it reaches a limit (pause.go).
-//   - A dead letter may exceed a limit, because a refusal loses it (deadletter.go).
+//   - A dead letter may exceed a limit, because it blocks its queue while it waits (deadletter.go).
 //   - The operator's queues are in no account, and only pause their senders (common.go).
 //
 // The broker decides who is charged for a queue, and counts and logs the refusals.

@@ -133,7 +133,7 @@ func (s addressSettings) String() string {
 	return fmt.Sprintf("a %s waypoint (phases %s and %s)", s.distribution, s.ingress, s.egress)
 }
 
-// checkQueueTargets warns about queues whose dead letters or expired messages would be lost.
+// checkQueueTargets warns about queues whose dead letters or expired messages have no destination.
 func (x *healthCheck) checkQueueTargets(names []string, reported map[string]bool) {
 	found := x.limitedList("queues name a queue that does not exist", connectedRouter.qdmanage("query", "--type", "queue", "name", "deadLetterAddress", "expiryAddress"))
 	defer found.close()
@@ -147,7 +147,7 @@ func (x *healthCheck) checkQueueTargets(names []string, reported map[string]bool
 				if x.net.lacksTarget(q, attribute) {
 					found.add(severityWarning, func() finding {
 						return finding{router: q.at.router, next: q.at.targetOption().qdstat("--queues"), text: fmt.Sprintf(
-							"The %s at router %s will lose messages: its %s %s is not a queue on broker %s", q.label(), q.at.router, attribute, q.text(attribute), q.text("broker"))}
+							"The %s at router %s cannot discard messages: its %s %s is not a queue on broker %s", q.label(), q.at.router, attribute, q.text(attribute), q.text("broker"))}
 					})
 				}
 			}

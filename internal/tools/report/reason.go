@@ -36,7 +36,7 @@ const (
 // reasonOrder lists the reason codes from root cause to symptom: the first one present explains the others.
 var reasonOrder = []string{
 	"no-leader", "not-connected", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "merge-failed", "merging", "other-site",
-	"older-router", "mismatch", "not-routed", "queue-full", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory",
+	"older-router", "mismatch", "not-routed", "dead-letters-wait", "queue-full", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory",
 	"secondary-down", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "unmatched",
 	"wildcard", "volatile", "no-subscription", "no-consumer", "rate-limit", "no-sender",
 }
@@ -107,6 +107,8 @@ func (r reason) nextStep() step {
 		return show("--log", "fix the disk, then restart the router")
 	case "queue-full":
 		return show("--queues", "add consumers, or raise the limit")
+	case "dead-letters-wait":
+		return show("--queues", "create their destination on the same broker, make space in it, or change deadLetterAddress or expiryAddress")
 	case "undeliverable":
 		return show("--log", "create that queue or a subscription on the same broker, or make space in it")
 	case "expired":

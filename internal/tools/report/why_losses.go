@@ -57,6 +57,9 @@ func (d *diagnosis) explainLosses(q *queueState) {
 	report("expired", expiry, c.expired, q.total.expired, "expired before a consumer received them", q.fate("expiryAddress"))
 	report("dropped", severityWarning, c.displaced, q.total.displaced, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
 
+	if why := q.text("deadLetterWait"); why != "" {
+		d.add(q.reason("dead-letters-wait", severityFault, "Dead letters or expired messages wait in the %s, and count towards its limits: %s", q.label(), why))
+	}
 	if q.total.lostInMove > 0 {
 		d.explainLostInMove(q, allLost && c.lostInMove > 0)
 	}

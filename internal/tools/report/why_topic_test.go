@@ -164,7 +164,7 @@ func TestDeadLetterTargets(t *testing.T) {
 		var n fakeNetwork
 		n.add(t, "A", "interior", `"queueTemplate": {"attributeNames": ["prefix", "broker"], "results": [["dlq", "b1"]]},
 			"queue": {"attributeNames": ["name", "broker", "site", "deadLetterAddress"], "results": [["q", "b1", "live", "`+target+`"], ["dead", "b1", "live", null]]}`)
-		if _, doctor := n.diagnose(t); strings.Contains(doctor, "will lose messages") == exists {
+		if _, doctor := n.diagnose(t); strings.Contains(doctor, "cannot discard messages") == exists {
 			t.Errorf("deadLetterAddress %s: --doctor prints\n%s", target, doctor)
 		}
 	}

@@ -26,7 +26,7 @@ func TestEveryMessageIsAccountedFor(t *testing.T) {
 	}{
 		{name: "rejected and dead-lettered", receipts: receipts{rejecting, discarded("rejected")}},
 		{name: "rejected and lost", receipts: receipts{rejecting}, want: AcceptedLost},
-		{name: "rejected into a full queue", receipts: receipts{rejecting}, overflows: true, want: DeadLetterOverflow},
+		{name: "rejected into a full queue", receipts: receipts{rejecting}, overflows: true, want: AcceptedLost},
 		{name: "lost beside a full queue", overflows: true, want: AcceptedLost},
 		{name: "rejected and delivered again", receipts: receipts{rejecting, marked}, want: NeedlessDuplicate},
 		{name: "wrong reason", receipts: receipts{rejecting, discarded("expired")}, want: NeedlessDiscard},

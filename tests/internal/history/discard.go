@@ -46,11 +46,11 @@ func (c *checker) lostConnections(s *Send, until Time) (n int) {
 	return n
 }
 
-// mayOverflow reports whether a message may have been discarded into a queue that was full.
-func (c *checker) mayOverflow(s *Send) bool {
-	return slices.ContainsFunc(c.readers, func(r *Reader) bool {
-		return r.Of == s.To && r.Overflows && slices.ContainsFunc(c.discardReasons(s, never), func(why string) bool { return slices.Contains(r.Discards, why) })
-	})
+// mayHaveWaited reports whether a message that a consumer has refused may have waited for a full dead-letter queue until a fault, after
+// which r has got it again.
+func (c *checker) mayHaveWaited(s *Send, refused, r *Receipt) bool {
+	overflows := slices.ContainsFunc(c.readers, func(letters *Reader) bool { return letters.Of == s.To && letters.Overflows })
+	return overflows && refused.Refusal != Unknown && r.Redelivered && !c.keptLinks(r.route(), refused.Finished, r.Arrived)
 }
 
 // checkDiscards checks that a message has left its queue for a true reason, and neither too early nor too late.
@@ -68,7 +68,9 @@ func (c *checker) checkDiscards(s *Send) {
 		case s.TTL > 0 && s.confirmed() && r.Arrived > expiry+storeLag && undisturbed(r.Arrived-storeLag, r.Arrived):
 			c.add(ExpiredDelivered, s.Sent, r.Arrived, s.ID, s)
 		case s.To.MaxAttempts > 0 && len(failed) == s.To.MaxAttempts:
-			c.add(TooManyAttempts, s.Sent, r.Arrived, s.ID, s)
+			if !c.mayHaveWaited(s, failed[len(failed)-1], r) {
+				c.add(TooManyAttempts, s.Sent, r.Arrived, s.ID, s)
+			}
 		case len(failed) > 0 && r.Arrived < failed[len(failed)-1].Finished+s.To.RedeliveryDelay && undisturbed(r.Arrived, r.Started):
 			c.add(Early, s.Sent, r.Arrived, fmt.Sprintf("%s has a redelivery delay of %v", s.ID, s.To.RedeliveryDelay), s)
 		case r.Refusal == Modified && undisturbed(r.Arrived, r.Finished+storeLag):

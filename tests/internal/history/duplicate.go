@@ -29,6 +29,8 @@ func (c *checker) checkDuplicates(receipts []*Receipt) {
 			kind = CommittedTwice
 		case c.fromFormerSite(before, r):
 			kind = FormerSiteServed
+		case c.mayHaveWaited(s, before, r):
+			continue
 		case c.storedAcknowledgement(before) && r.Arrived > before.Finished+storeLag:
 			kind = AcknowledgementLost
 		case !r.Redelivered && !c.mayBeFirst(r, before):

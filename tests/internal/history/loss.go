@@ -88,8 +88,6 @@ func (c *checker) lossKind(r *Reader, s *Send, backed Time) (kind Kind, owed boo
 		return "", false
 	case s.Overtaken:
 		return c.overtakingKind(s.Txn), true
-	case c.mayOverflow(s):
-		return DeadLetterOverflow, true
 	case s.result() == Released && c.missedCreation(s), s.result() == Modified && c.cutOffSinceCreation(s):
 		return "", false
 	case c.bypassed(s):

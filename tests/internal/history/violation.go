@@ -43,7 +43,6 @@ const (
 	PlannedPresettledLoss Kind = "a planned change loses a presettled message"
 	StopRepeats           Kind = "the orderly stop of a consumer's router repeats a message"
 	CommitOvertakes       Kind = "a commit succeeds without the messages that lacked credit"
-	DeadLetterOverflow    Kind = "a full dead-letter queue loses a message"
 	Starved               Kind = "a send or a commit waits behind the bulk of other clients"
 	SlowLinkFails         Kind = "a busy link with little bandwidth acts like a silent one"
 )

@@ -152,7 +152,7 @@ func holdDeadLetter(t *Simulation, settings Attributes) SitePair {
 	p.Second.Connect(t).Sender(Named, "q").Put(InGroup("g", "bad"))
 	s := p.Second.Connect(t)
 	s.Receiver("q").Fetch("bad").Settle(StateRejected)
-	p.Second.AwaitLog(`messages for "events.eu" wait until "events.eu" is live at this site`)
+	p.Second.AwaitLog(`messages for "events.eu" wait until it can take them, or the address is changed: "events.eu" is not live at this site`)
 	s.Conn.Cut()
 	return p
 }

@@ -196,12 +196,12 @@ var queueFaults = []faultCase{
 		provoke: sendAndConsume(withCredit, failMessage),
 		why:     "failed too often (maxDeliveryAttempts 2)…moved to dead", doctor: "FAIL…failed too often"},
 	{name: "dead-letter queue is missing", atB: queueSection("deadLetterAddress: daed"), provoke: func(s faultScene) {
-		waitFirstLine(s.Network, "A", "warn…will lose messages…daed is not a queue", "--doctor")
+		waitFirstLine(s.Network, "A", "warn…cannot discard messages…daed is not a queue", "--doctor")
 		sendAndConsume(withCredit, rejectMessage)(s)
-	}, why: "has lost 20 messages…deadLetterAddress daed is not a queue", doctor: "FAIL…daed is not a queue"},
+	}, why: "Dead letters…wait…there is no queue…daed", doctor: "FAIL…there is no queue…daed"},
 	{name: "dead-letter queue is full", atB: queueSection("deadLetterAddress: z") + testnet.ConfSection("queue", "name: z", "maxCount: 2"),
 		provoke: sendAndConsume(withCredit, rejectMessage),
-		why:     "has lost 18 messages…dead-letter or expiry queue was full", doctor: "FAIL…has lost 18 messages"},
+		why:     "Dead letters…wait…is full (maxCount: 2", doctor: "FAIL…Dead letters…wait"},
 	{name: "ring drops messages", atB: queueSection("maxCount: 5", "limitPolicy: ring"), provoke: sendOnly(nil), why: "15 of the 15…dropped to make space"},
 	{name: "all messages have one id", atB: queueSection("duplicateWindow: 100"),
 		provoke: sendOnly(func(m *amqp.Message) { m.Properties = &amqp.MessageProperties{MessageID: "1"} }),

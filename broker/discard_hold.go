@@ -1,0 +1,286 @@
+package broker
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// A dead letter stays in its queue until its destination can take it (QUEUE 3.16). The store records only that it is suspect, so after
+// a restart or a handover it expires, or is delivered again and marked as redelivered.
+
+// heldMessages are those of one queue. Its dead-letter and expiry addresses do not wait for each other.
+type heldMessages struct {
+	lines    [2]heldLine
+	prunedAt int64 // core.ticks when those that the queue has lost were last removed
+}
+
+// A heldLine has the acquired messages that wait for one address, oldest first.
+type heldLine struct {
+	obstacle // of the latest attempt
+	messages []discardedMessage
+	retryAt  int64 // in ticks
+}
+
+// An obstacle is why an address cannot take a dead letter yet.
+type obstacle struct {
+	to   string
+	why  string
+	full *node // the queue that lacks space, or nil
+	// blocks predicts whether it applies to m, whose payload may be on disk. ahead are the messages that are being read for the same address.
+	blocks func(k *core, m queue.Message, ahead backlog) bool
+}
+
+type backlog struct{ count, size int64 }
+
+// untilLive waits for a replica or a former queue, even if it becomes stale, because an operator can still promote it.
+func untilLive(to string, awaited *node) obstacle {
+	why := fmt.Sprintf("%q is not live at this site until it is promoted", awaited.q.Definition.Name)
+	return obstacle{to: to, why: why, blocks: func(*core, queue.Message, backlog) bool {
+		return awaited.q.Definition.Role.Elsewhere() && !awaited.q.Gone()
+	}}
+}
+
+func untilCreated(n *node, to string, why *amqp.Error) obstacle {
+	return obstacle{to: to, why: why.Description, blocks: func(k *core, _ queue.Message, ahead backlog) bool {
+		name := address.NameOf(to)
+		return k.lookup(name) == nil && (ahead.count > 0 || k.definitionAt(to) == nil || n.admitDeadLetterQueue(k, name) != nil)
+	}}
+}
+
+func untilWithinQuota(n *node, to string, target *node, why *amqp.Error) obstacle {
+	return obstacle{to: to, why: why.Description, blocks: func(k *core, m queue.Message, ahead backlog) bool {
+		m.Size = uint32(min(int64(m.Size)+ahead.size, math.MaxUint32))
+		return target.onDemand != nil && !n.sharesQuotaWith(k, target, &m) && target.errExcess(k, n, &m) != nil
+	}}
+}
+
+// untilSpace waits for a queue that is too full for letter, which was made from a message of plainSize bytes.
+func untilSpace(n *node, to string, target *node, letter *queue.Message, plainSize uint32) obstacle {
+	growth, why := max(letter.Size, plainSize)-plainSize, errFull(target, target.q.FitsValue(letter))
+	return obstacle{to: to, why: why.Description, full: target, blocks: func(_ *core, m queue.Message, ahead backlog) bool {
+		m.Size += growth
+		switch s := target.subscription; {
+		case s != nil && !s.blocksWhenFull():
+			return false
+		case ahead.count > 0:
+			return target.q.Fits(ahead.count+1, ahead.size+ahead.count*int64(growth)+int64(m.Size), m.Size) != queue.OK
+		}
+		return target.lacksSpaceFor(&m) && !n.mayOverfill(target)
+	}}
+}
+
+// lacksSpaceFor reports whether the queue can take m only after other messages have left.
+func (n *node) lacksSpaceFor(m *queue.Message) bool {
+	most := n.q.Definition.MaxSize
+	return (most == 0 || int64(m.Size) <= most) && n.q.FitsValue(m) != queue.OK
+}
+
+// mayOverfill reports whether a dead letter of n may exceed the limits of target, because the dead letters of that wait for n in turn. It
+// goes only to a queue that is no further beyond its limits than n. Every loop has such a step, and its total stays bounded.
+func (n *node) mayOverfill(target *node) bool {
+	reached := []*node{target}
+	for i := 0; i < min(len(reached), queue.MaxDiscardHops); i++ {
+		for line := range reached[i].discards.held.waiting {
+			if line.full == n {
+				return target.fullness() <= n.fullness()
+			}
+			if line.full != nil && !slices.Contains(reached, line.full) {
+				reached = append(reached, line.full)
+			}
+		}
+	}
+	return false
+}
+
+// fullness returns the queue's depth as a multiple of its limit, and at least 1.
+func (n *node) fullness() float64 {
+	d, s, ratio := n.q.Definition, n.q.Stats(), 1.0
+	if d.MaxCount > 0 {
+		ratio = max(ratio, float64(s.Count)/float64(d.MaxCount))
+	}
+	if d.MaxSize > 0 {
+		ratio = max(ratio, float64(s.Size)/float64(d.MaxSize))
+	}
+	return ratio
+}
+
+// waitsFor reports whether the dead letters of n wait for a destination. A queue that cannot follow it to its site waits only for a promotion
+// that has begun, because it would otherwise fill up.
+func waitsFor(k *core, n, destination *node) bool {
+	return destination.q.Definition.Role.Elsewhere() && (n.q.Definition.Events == queue.AllEvents || destination.isArriving(k))
+}
+
+// awaitedDestination returns the node of a name, or else the anchor of its template, if the dead letters of n wait for it. Both sites
+// might otherwise create the queue, which stops their bridges.
+func awaitedDestination(k *core, n *node, name address.Name) *node {
+	destination := k.lookup(name)
+	if destination == nil {
+		if t, ok := k.templates.Match(name.String()); ok {
+			destination = k.anchorOf(t)
+		}
+	}
+	if destination != nil && waitsFor(k, n, destination) {
+		return destination
+	}
+	return nil
+}
+
+// arrivingWildcard returns a wildcard that is being promoted and matches n, or nil. t may be nil.
+func (t *topic) arrivingWildcard(k *core, n *node) *node {
+	if t == nil {
+		return nil
+	}
+	for _, a := range t.audiences(k, n) {
+		if wildcard := a.owner.node; wildcard != nil && wildcard.isArriving(k) {
+			return wildcard
+		}
+	}
+	return nil
+}
+
+// lineFor returns the line for the messages with a cause, or nil if h is nil.
+func (h *heldMessages) lineFor(c *cause) *heldLine {
+	switch {
+	case h == nil:
+		return nil
+	case c.reason == queue.Expired:
+		return &h.lines[1]
+	}
+	return &h.lines[0]
+}
+
+// waiting yields the lines that have messages. h may be nil.
+func (h *heldMessages) waiting(yield func(*heldLine) bool) {
+	for i := 0; h != nil && i < len(h.lines); i++ {
+		if len(h.lines[i].messages) > 0 && !yield(&h.lines[i]) {
+			return
+		}
+	}
+}
+
+// describe returns the number of messages, and why some of them wait. h may be nil.
+func (h *heldMessages) describe() (count int, why string) {
+	for line := range h.waiting {
+		count, why = count+len(line.messages), line.why
+	}
+	return count, why
+}
+
+// maxHeldDescriptions bounds core.discards.heldDescriptions, which no quota counts.
+const maxHeldDescriptions = 4 << 20
+
+var (
+	causeRejectedUntold = &cause{reason: queue.DeadLettered, name: causeRejected.name, description: "the consumer's error was not kept"}
+	errRemovedWhileHeld = &amqp.Error{Description: "it was replaced, displaced or deleted while it waited for its destination"}
+)
+
+// holdOrKeep is hold, unless the cause returns the message to its consumers.
+func (d *discardState) holdOrKeep(k *core, n *node, seq queue.Seq, c *cause, o obstacle) {
+	if c.ifRefused != nil && n.handoverDeadline == 0 {
+		keepRefused(k, n, c, &amqp.Error{Description: o.why})
+		return
+	}
+	d.hold(k, n, seq, c, o)
+}
+
+// hold adds an acquired message to those that retryHeld discards. During the handover of n, it releases the message instead.
+func (d *discardState) hold(k *core, n *node, seq queue.Seq, c *cause, o obstacle) {
+	k.work++
+	if n.handoverDeadline != 0 {
+		n.q.Release(seq, nil, false)
+		return
+	}
+	if d.held == nil {
+		d.held = &heldMessages{}
+	}
+	if k.elapsed >= k.discards.nextHoldLog {
+		k.discards.nextHoldLog = k.elapsed + 60_000
+		k.opts.Logf("queue %q: messages for %q wait until it can take them, or the address is changed: %s", n.q.Definition.Name, o.to, o.why)
+	}
+	if c.name == causeRejected.name && k.discards.heldDescriptions+len(c.description) > maxHeldDescriptions {
+		c = causeRejectedUntold
+	}
+	k.discards.heldDescriptions += len(c.description)
+	line, before := d.held.lineFor(c), n.q.CountAside()
+	line.obstacle, line.messages = o, append(line.messages, discardedMessage{seq, c})
+	n.q.SetAside(seq)
+	if n.q.CountAside() == before { // it has waited before, so the prediction was wrong
+		line.retryAt = k.ticks + 1
+	} else if c.reason == queue.DeadLettered {
+		m, _ := n.q.Get(seq)
+		b := k.batchFor(n, m.Durable)
+		n.q.AddSuspect(seq)
+		b.ops, _ = n.q.Modify(b.ops, seq, false, nil)
+	}
+	n.schedule(k)
+}
+
+// endHold ends the wait of a held message. If it has left the queue, it counts as undeliverable.
+func (d *discardState) endHold(k *core, n *node, to string, h discardedMessage) {
+	k.discards.heldDescriptions -= len(h.cause.description)
+	if h.hasLeft(n) {
+		d.countUndeliverable(k, n, to, errRemovedWhileHeld)
+	}
+}
+
+func (h discardedMessage) hasLeft(n *node) bool { return n.q.Gone() || n.q.Leaving(h.seq) }
+
+// holdsExpiry reports whether an expired message is held. The others need then not be acquired yet.
+func (d *discardState) holdsExpiry() bool {
+	return d.held != nil && len(d.held.lineFor(causeExpired).messages) > 0
+}
+
+// retryHeld discards the held messages that need wait no longer, oldest first, and at the pace of expiry.
+func (d *discardState) retryHeld(k *core, n *node) {
+	held := d.held
+	if held == nil || n.storeFailed(k) {
+		return
+	}
+	count, _ := held.describe()
+	prunes := n.q.Gone() || (held.prunedAt != k.ticks && n.q.CountAside() < count)
+	for line := range held.waiting {
+		if prunes {
+			held.prunedAt = k.ticks
+			line.messages = slices.DeleteFunc(line.messages, func(h discardedMessage) bool {
+				if h.hasLeft(n) {
+					d.endHold(k, n, line.to, h)
+				}
+				return h.hasLeft(n)
+			})
+		}
+		if !d.reading && d.publishing == 0 { // otherwise the space may be taken already
+			d.retryLine(k, n, line)
+		}
+	}
+	if left, _ := held.describe(); left == 0 {
+		d.held = nil
+	}
+}
+
+func (d *discardState) retryLine(k *core, n *node, line *heldLine) {
+	var ahead backlog
+	for len(line.messages) > 0 && k.ticks >= line.retryAt && !d.backlogged(k) {
+		h := line.messages[0]
+		m, _ := n.q.Get(h.seq)
+		if line.to == n.discardAddress(h.cause) && n.handoverDeadline == 0 && !n.role.Elsewhere() && line.blocks(k, m, ahead) {
+			return
+		}
+		if k.work >= k.workQuantum {
+			d.expireLater(k, n)
+			return
+		}
+		line.messages = line.messages[1:]
+		d.endHold(k, n, line.to, h)
+		if !h.hasLeft(n) {
+			d.move(k, n, h.seq, &m, h.cause)
+		}
+		if !h.hasLeft(n) {
+			ahead = backlog{ahead.count + 1, ahead.size + int64(m.Size)}
+		}
+	}
+}
