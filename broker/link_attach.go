@@ -322,6 +322,8 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	l.resume(k, &bound)
 	if !l.consumer.Browse {
 		l.reach = k.resume.reachOf(k, l.n)
+	} else if forClient {
+		l.resumeBrowsing(k, a)
 	}
 	if l.reach != nil {
 		l.consumer.Reach = &l.reach.allowed

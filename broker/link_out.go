@@ -48,6 +48,8 @@ type outLink struct {
 	consumerResumption
 	seat
 
+	browsedShard uint64 // for the tags of a browser that can resume; otherwise 0
+
 	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
 
@@ -157,6 +159,8 @@ func (l *outLink) deliver(k *core) deliverResult {
 	d := amqp.OutDelivery{Tag: k.lastTag, Settled: l.presettled, Format: m.Format}
 	if l.resumes {
 		d.RawTag = l.markTag(k, seq, &m)
+	} else if l.browsedShard != 0 {
+		d.RawTag = queuelink.Place{Shard: l.browsedShard, Priority: m.Priority, Seq: uint64(seq), Arrived: m.Arrived}.AppendTag(k.tagBuffer[:0])
 	}
 	l.closeGroupIfLast(seq, &m)
 	if m.Durable { // a crash loses any other, which must not wait for the disk

@@ -3,6 +3,7 @@ package broker
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -239,5 +240,21 @@ func (l *outLink) endClaims(k *core) {
 	k.quotas.Close(&l.claimsAccount)
 	if l.binding != nil && !l.leaving { // a leaving link is about to return messages, which must stay the first
 		l.binding.stopAwaiting(k)
+	}
+}
+
+// resumeBrowsing starts a router's browser behind the messages that its earlier links have had (QUEUE 3.17).
+func (l *outLink) resumeBrowsing(k *core, a *amqp.Attach) {
+	places, stated := queuelink.ParsePlaces(a.Properties)
+	if !stated {
+		return
+	}
+	names := append(l.n.lineageNames(k), k.storeID())
+	l.browsedShard = queuelink.ShardID(names[0])
+	for _, p := range places {
+		if slices.ContainsFunc(names, func(name string) bool { return queuelink.ShardID(name) == p.Shard }) {
+			l.browsedShard = p.Shard
+			l.consumer.SkipTo(p.Priority, queue.Seq(p.Seq), p.Arrived)
+		}
 	}
 }

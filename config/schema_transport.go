@@ -134,6 +134,8 @@ var transportTypes = []EntityType{
 				Description: "the reason why the listener is not listening or, if it is, the most recent connection refusal or failure"},
 			{Name: "uniqueClientIds", Type: Boolean, Default: true, Create: true, New: true,
 				Description: "whether a client can ask to be the only connection with its client id (container id), as Qpid JMS does. Applies to the roles normal and broker, in a network that has topics"},
+			{Name: "rejectUndelivered", Type: Boolean, Create: true, New: true,
+				Description: "whether senders get the outcome rejected instead of released or modified, which some libraries, such as go-amqp, report as success. Applies to the role normal"},
 			{Name: "console", Type: Boolean, Default: false, Create: true, New: true,
 				Description: "whether to serve the web console at /console/. Implies http"},
 			{Name: "cluster", Type: String, New: true,

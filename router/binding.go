@@ -61,6 +61,7 @@ type queueBinding struct {
 	host          queuelink.Host  // to which a relay leads, or at which a creator keeps its temporary node
 	moved         bool            // the creator has had another host
 	relaysCreator bool            // the relay leads the link that keeps a temporary node in existence
+	browser       *browser        // nil for any other link
 	anonymous     *anonymousRoute // of an anonymous sender
 }
 

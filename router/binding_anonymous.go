@@ -85,7 +85,7 @@ func (c *connReader) findRoute(in *inLink, to []byte, name address.Name) (route 
 // of the link's reader, which waits for the result. It returns nil if there is no such queue, if a waypoint serves the queue, or if
 // the link has ended.
 func (r *core) bindAnonymous(l *link, name address.Name, round uint32) *anonymousRoute {
-	if q := r.catalog.Lookup(name.String()); q == nil || r.catalog.IsShared(q) || l.removed {
+	if q := r.catalog.Lookup(name.String()); (q == nil && !r.join.mayBeQueue(name.String())) || (q != nil && r.catalog.IsShared(q)) || l.removed {
 		return nil
 	}
 	s := &l.conn.anonymous

@@ -91,7 +91,7 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 	source.Address = where
 	c := b.client.conn
 	user = queuelink.Client{Connection: c.o.ID, Container: c.ContainerID(), Link: b.client.l.Name}.AddTo(user)
-	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: b.withKind(user)}
+	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: b.withKind(b.withPlaces(user))}
 }
 
 // withKind adds the kind of the name to a broker link's properties. A template may cover a stored queue of the other kind.

@@ -177,6 +177,9 @@ func (c *lockedConn) clearDirect(l *link) {
 	if d := l.direct; d != nil && d.consumer && d.entry != nil {
 		d.entry.directConsumers.Add(-1)
 	}
+	if l.out != nil {
+		l.out.leaveTurn()
+	}
 	l.direct = nil
 }
 

@@ -93,7 +93,8 @@ func (b *queueBinding) publishLinks() {
 			usable = append(usable, x)
 		}
 	}
-	b.near().useLinks(b.kept, b.anonymous, usable, len(usable) < len(b.links))
+	b.near().useLinks(b.kept, b.anonymous, usable, len(usable) < len(b.links) || b.lacksShard())
+	b.limitBrowserWait()
 	b.passFull()
 }
 
@@ -220,6 +221,9 @@ func (x *brokerLink) stopNewDeliveries() {
 	b.revokeWhenIdle()
 	if !b.isSender() {
 		x.far().withdrawCredit()
+	}
+	if b.browser != nil && x.feedsClient { // the next link brings the messages that the client has not had
+		b.near().cutOff(x)
 	}
 }
 

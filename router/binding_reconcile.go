@@ -63,6 +63,9 @@ func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 	if q = d.Lookup(b.name); b.fed && q != nil && q.Template {
 		q = nil // the template would replace a deleted subscription by a topic without publishers
 	}
+	if q == nil && b.Kind == bindstate.Anonymous && !b.Served && b.r.join.mayBeQueue(b.name) {
+		q = &directory.Name{}
+	}
 	switch {
 	case q == nil:
 		f.Listing = bindstate.Unlisted
@@ -128,6 +131,7 @@ func (b *queueBinding) useHosts(q *directory.Name) {
 		for _, x := range slices.Clone(b.links) {
 			x.retire()
 		}
+		b.endBrowsing()
 	}
 	b.Node = bindstate.Node{Topic: q.IsTopic(), Template: q.Template, Served: true}
 	if b.isSubscriber() {
@@ -151,6 +155,9 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	b.endLinksExcept(hosts)
 	if !b.isClosed() {
 		b.attachTo(hosts)
+	}
+	if b.browser != nil {
+		b.publishLinks()
 	}
 	b.passFull() // the hosts can change while the links do not
 	b.replyIfUnavailable()

@@ -28,6 +28,9 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queuelin
 		b.near().prepareRelay(a, to)
 	} else {
 		b.requested = queueSourceOptions(b.pendingAttach.Source)
+		if _, browses := queuelink.ParsePlaces(a.Properties); browses {
+			b.browser = &browser{}
+		}
 	}
 	if q := r.catalog.Lookup(to.Queue); q != nil {
 		b.Template = q.Template

@@ -73,6 +73,10 @@ func (b *queueBinding) leaveWaypoint() {
 	if b.requested != nil {
 		end.defaultOutcome, end.browses = b.requested.DefaultOutcome, b.requested.DistributionMode == "copy" && !b.Topic
 	}
+	if end.browses && !end.relay {
+		b.browser = &browser{}
+	}
+	end.browser = b.browser
 	b.near().useQueue(end)
 }
 

@@ -131,6 +131,9 @@ func (out *outLink) removeUnsettled(st *deliveryCopy) {
 	st.prev, st.next = nil, nil
 	out.counts.Unsettled--
 	out.sess.out.Take(st.id)
+	if out.first == nil && out.direct != nil {
+		out.direct.shards.turn.reviewIfAwaited()
+	}
 }
 
 // removeUnsettled unregisters a delivery that recordArrival registered, ends its tracing span, and accounts for credit that was

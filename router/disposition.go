@@ -54,6 +54,9 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 					}
 					code, _ = amqp.StateCode(state)
 				}
+				if sess.transacted && ack == nil && code == amqp.CodeAccepted && st.state == nil {
+					st.out.consumeOutsideTransactions()
+				}
 				e.reportProgress(st, state, code)
 				e.out.handleReceiverDisposition(st, state, code, d.Settled, &run, e.in.b)
 			}
@@ -335,7 +338,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 			} else if d.arriving != nil {
 				d.arriving.receiverSettled, d.arriving.state = true, r.state
 				if !isSizeRefusal(r.state) {
-					s.s.Dispose(amqp.RoleReceiver, id, id, false, c.fitState(r.state)) // RT F57
+					s.s.Dispose(amqp.RoleReceiver, id, id, false, c.stateForSender(r.state, code)) // RT F57
 				}
 				report = false
 			} else {
@@ -358,7 +361,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 			n++
 		}
 		if (!report || id == r.last) && n > 0 {
-			s.s.Dispose(amqp.RoleReceiver, start, start+amqp.Serial(n-1), r.settled, c.fitState(r.state))
+			s.s.Dispose(amqp.RoleReceiver, start, start+amqp.Serial(n-1), r.settled, c.stateForSender(r.state, code))
 			n = 0
 		}
 		if id == r.last {
@@ -366,6 +369,22 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 		}
 	}
 	c.finishSettled(in, settled, code, now, r.noPath)
+}
+
+var (
+	rejectReleased = rejection("qd:released", "the message was not delivered, and can be sent again")
+	rejectModified = rejection("qd:modified", "the delivery of the message failed, but a consumer may have received it")
+)
+
+// stateForSender returns the state that a sender on this connection gets (RT F54).
+func (c *lockedConn) stateForSender(state amqp.Raw, code uint64) amqp.Raw {
+	switch {
+	case code == amqp.CodeReleased && c.o.RejectUndelivered:
+		return rejectReleased
+	case code == amqp.CodeModified && c.o.RejectUndelivered:
+		return rejectModified
+	}
+	return c.fitState(state)
 }
 
 // finishSettled counts n deliveries that the router has settled with the outcome code, and returns their credit, or with noPath

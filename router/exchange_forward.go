@@ -127,24 +127,27 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 		return false
 	}
 	x.received.Add(1)
-	if m.notes.Exchanges == annotation.MaxExchanges {
+	if m.notes.Exchanges >= annotation.MaxExchanges {
 		x.dropped.Add(1)
 		return false
 	}
 	p.path = append(p.path, x)
 	wasDown := p.queueDown
 	isQueue, sent := p.addQueueLegs(m, a, f)
+	direct, first := *m, len(p.legs)
 	if !isQueue && f.outs.len()+len(f.subs)+len(f.remotes) > 0 {
-		direct := *m
 		if m.d != nil { // the copy's outcome is not reported to the sender (RT X5)
 			direct.d = &delivery{arrivedAt: p.at}
 		}
 		sent = p.addLegs(&direct, a, f)
 	}
+	toRouter := a.dist != Multicast && slices.ContainsFunc(p.legs[first:], func(l leg) bool { return l.out != nil && l.out.conn.o.Role.OfRouters() })
 	if p.hasSubject {
 		for _, h := range v.match(p.subject) {
-			if p.sendToHop(m, h) {
-				sent = true
+			forwarded := p.sendToHop(m, h)
+			sent = sent || forwarded
+			if forwarded && toRouter { // which may have the same exchange
+				direct.notes.Exchanges = annotation.Evaluated
 			}
 		}
 	}

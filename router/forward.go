@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
 )
 
 // A leg is one destination of a message: an outgoing link or an in-process subscriber.
@@ -64,7 +65,7 @@ func (c *connReader) planLegs(m *message, legs []leg) []leg {
 		return legs
 	case a.dist == Multicast && c.r.isDuplicate(m, a):
 		return legs // released is the weakest outcome, so it cannot override those of the other copies
-	case f.exchange == nil:
+	case f.exchange == nil, m.notes.Exchanges == annotation.Evaluated:
 		legs = c.r.distribute(m, a, f, legs)
 	case f.paths() == 0:
 		f.exchange.countDropped()
@@ -319,7 +320,7 @@ func (r *Router) composeCopy(m *message, out *outLink, o *outTransfer, b *batch)
 	if m.in.toAgent {
 		m.in.conn.signRequest(&m.notes)
 	}
-	if in := m.in; !strip && in.conn != nil && !in.anonymous && !m.redirected && !m.sections.Present() { // identical for every such message of the link
+	if in := m.in; !strip && in.conn != nil && !in.anonymous && !m.redirected && !m.sections.Present() && m.notes.Exchanges == 0 { // identical for every such message of the link
 		if in.cachedAnnotations == nil {
 			to, phase := m.outgoingAddress()
 			in.cachedAnnotations = m.notes.AppendAnnotated(nil, to, phase, r.node)

@@ -52,6 +52,8 @@ type joinState struct {
 	// pendingSize is what this router waits for: a directory size, sizeAwaited, or 0 for nothing. It is announced to neighbours,
 	// which may be starting too.
 	pendingSize atomic.Int32
+	// holdsMessages is set while an address without a consumer may be an unknown queue; see ExpectQueues.
+	holdsMessages atomic.Bool
 	// gate is non-nil while clients must wait, and is closed when they may continue.
 	gate atomic.Pointer[chan struct{}]
 }
@@ -240,6 +242,48 @@ func (r *Router) ExpectNeighbours() {
 		})
 		r.after(timing.JoinLimit, j.stopHoldingSubscribers)
 	})
+}
+
+// ExpectQueues tells a router with neighbours that its network has embedded queues. If it has no state file, anonymous messages without a
+// destination then wait for a broker at first, instead of being released (QUEUE 2.11). It must follow [Router.StartJoin].
+func (r *Router) ExpectQueues() {
+	r.callCore(func(r *core) {
+		r.join.holdsMessages.Store(!r.join.hasFile)
+		r.after(timing.JoinLimit, func() {
+			r.join.holdsMessages.Store(false)
+			for name, bindings := range r.queueBindings.byName {
+				for b := range bindings {
+					if b.Kind == bindstate.Anonymous && r.catalog.Lookup(name) == nil {
+						b.setRefusal(&amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
+							"the message was not delivered: %q had no consumer, and no broker has reported such a queue or topic", name)})
+						b.reconcile()
+					}
+				}
+			}
+		})
+	})
+}
+
+// mayBeQueue reports whether anonymous messages wait for a name that no broker lists.
+func (j *joinState) mayBeQueue(name string) bool {
+	return j.holdsMessages.Load() && j.r.configFor(name) == nil && j.r.opts.DefaultDistribution != Multicast
+}
+
+// holdUnroutable gives a client's anonymous message without a destination a route on which it waits, if mayBeQueue says so. The route is
+// not cached, so the next message reaches a consumer that has attached meanwhile.
+func (c *connReader) holdUnroutable(m *message, s *amqp.Sections) {
+	if m.route != nil || m.routed != nil || m.refusal != nil || (m.to != nil && m.to.deliverable()) {
+		return
+	}
+	to, _, _ := s.To(m.payload)
+	name, _ := c.principal().CheckSend(&c.r.home, string(to))
+	if key, ok := c.r.home.KeyOf(name, '0'); !ok || isDynamic(key) {
+		return
+	}
+	c.r.callCore(func(r *core) { m.route = r.bindAnonymous(&m.in.link, name, c.round) })
+	if m.route != nil {
+		m.to = m.route.target
+	}
 }
 
 // holdSubscriber leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.

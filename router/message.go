@@ -180,6 +180,9 @@ func (c *connReader) parseSections(m *message, complete bool) bool {
 		if byProperty && m.mayTakeLinkRoute() {
 			c.routeAnonymous(m, &s)
 		}
+		if byProperty && m.in.toQueues && c.r.core.join.holdsMessages.Load() {
+			c.holdUnroutable(m, &s)
+		}
 		if m.refusal != nil {
 			m.noteRoutingError(&s)
 		}

@@ -146,22 +146,23 @@ type ConnOptions struct {
 
 	ContainerID string // sent in our open instead of the router's id; not between routers
 
-	MaxFrameSize     uint32 // bytes, at least 512
-	MaxSessions      uint32 // 1..32768
-	MaxSessionFrames uint32 // incoming window of each session in frames; 0 = unlimited (RT E9)
-	IdleTimeout      time.Duration
-	LinkCapacity     uint32 // credit window of each in-link; 0 = 250, but more between routers
-	StripIn          bool   // remove router annotations from incoming messages (RT F81)
-	StripOut         bool   // add no router annotations to outgoing messages
-	Cost             uint32
-	MultiTenant      bool     // each vhost has its own addresses
-	UniqueClientIDs  bool     // a client may ask to be the only one with its container id (QUEUE 10)
-	PolicyVhost      string   // overrides the hostname of the peer's open (CFG P4)
-	Grants           *Grants  // from the service that authenticated the peer
-	OpenProperties   amqp.Map // appended to the router's own open properties (RT E2)
-	Failover         amqp.List
-	MoreFailover     func() amqp.List // if not nil, called for each connection; its entries precede Failover
-	MessageLog       string           // messageLoggingComponents
+	MaxFrameSize      uint32 // bytes, at least 512
+	MaxSessions       uint32 // 1..32768
+	MaxSessionFrames  uint32 // incoming window of each session in frames; 0 = unlimited (RT E9)
+	IdleTimeout       time.Duration
+	LinkCapacity      uint32 // credit window of each in-link; 0 = 250, but more between routers
+	StripIn           bool   // remove router annotations from incoming messages (RT F81)
+	StripOut          bool   // add no router annotations to outgoing messages
+	Cost              uint32
+	RejectUndelivered bool     // senders get rejected instead of released or modified
+	MultiTenant       bool     // each vhost has its own addresses
+	UniqueClientIDs   bool     // a client may ask to be the only one with its container id (QUEUE 10)
+	PolicyVhost       string   // overrides the hostname of the peer's open (CFG P4)
+	Grants            *Grants  // from the service that authenticated the peer
+	OpenProperties    amqp.Map // appended to the router's own open properties (RT E2)
+	Failover          amqp.List
+	MoreFailover      func() amqp.List // if not nil, called for each connection; its entries precede Failover
+	MessageLog        string           // messageLoggingComponents
 
 	Token    *bearer.Login  // set if the peer has logged in with a token
 	OwnToken *bearer.Source // set if the router has

@@ -26,6 +26,9 @@ type directEnd struct {
 	relay     bool // the client is at another router
 	anonymous bool // the messages come from an anonymous sender, which gets its credit from the router
 
+	browser *browser // nil for any other link
+	shards  shardState
+
 	renew  bool // the next offer follows a new request from the receiver
 	choked bool // too many bytes are queued in the link
 	paused bool // the router is about to close the connection, or to give up the queue
@@ -148,6 +151,10 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 		backlog = uint32(max(waiting-credit, 0))
 	}
 	drain := out.l.Drain && d.consumer && !out.drainsHere()
+	if out.takesTurns() {
+		out.offerInTurn(room, drain, b)
+		return
+	}
 	for _, x := range d.links {
 		limit := x.arrived + room - backlog
 		if x.paused.Load() {
@@ -165,11 +172,11 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 // exhausted reports whether every shard has used or drained the credit that it was offered.
 func (d *directEnd) exhausted() bool {
 	for _, x := range d.links {
-		if amqp.Serial(x.arrived).Before(amqp.Serial(x.offer.Load())) {
+		if amqp.Serial(x.arrived).Before(amqp.Serial(x.offer.Load())) || (d.browser != nil && (d.paused || x.paused.Load())) {
 			return false
 		}
 	}
-	return !d.attaching && !d.choked
+	return !d.attaching && !d.choked && !d.shards.turn.isChanging()
 }
 
 // updateCredit sets the credit of an incoming link to the credit on offer, reduced by a producer pause or the listener's
@@ -240,7 +247,7 @@ func (c *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 // afterDirectTransmit calls sendQueued to update the offers after a delivery has come through a broker link. That is needed only
 // with several shards or a pending drain.
 func (c *lockedConn) afterDirectTransmit(out *outLink, b *batch) {
-	if d := out.direct; d != nil && out.up && !out.closed && (len(d.links) > 1 || (out.l.Drain && !out.drainAnswered)) {
+	if d := out.direct; d != nil && out.up && !out.closed && (len(d.links) > 1 || d.shards.turn != nil || (out.l.Drain && !out.drainAnswered)) {
 		c.sendQueued(out, b)
 	}
 }

@@ -87,18 +87,23 @@ func (st *deliveryCopy) receipt() (r receipt) {
 	return r
 }
 
-// intercept handles a transfer towards a client that the client must not see, and reports whether it did: one from a link that has ended,
-// or the answer to a claim.
+// intercept handles a transfer towards a client that the client must not see, and reports whether it did: one from a link that has ended
+// or must wait for its turn, or the answer to a claim.
 func (c *lockedConn) intercept(o *outTransfer, b *batch) bool {
 	x := o.via
 	mark, _ := queuelink.ParseTag(o.tag)
-	if !x.cut && mark.Stamp&queuelink.Claimed == 0 {
+	answers := mark.Stamp&queuelink.Claimed != 0
+	if !x.cut && !answers && x.hasTurn() {
+		o.out.direct.countInTurn()
 		return false
+	}
+	if !x.cut && !answers {
+		x.awaitTurn()
 	}
 	if o.stream != nil {
 		o.stream.dead = true
 	}
-	if x.cut || x.answered == len(x.claimed) || x.claimed[x.answered].mark.Seq != mark.Seq {
+	if x.cut || !answers || x.answered == len(x.claimed) || x.claimed[x.answered].mark.Seq != mark.Seq {
 		c.abandonCopy(o.copy, nil, false, o.out, amqp.StateReleased, b)
 		return true
 	}
@@ -115,6 +120,10 @@ func (c *lockedConn) intercept(o *outTransfer, b *batch) bool {
 
 // noteReceipt records a delivery to a client that has started. tag is the one with which st has arrived.
 func (c *lockedConn) noteReceipt(out *outLink, st *deliveryCopy, tag []byte) {
+	if d := out.direct; d != nil && d.browser != nil {
+		d.browser.places.Note(tag)
+		return
+	}
 	mark, behind := queuelink.ParseTag(tag)
 	if st == nil || mark.Seq == 0 {
 		return

@@ -34,6 +34,8 @@ type transaction struct {
 	request     *coordinatorRequest // its discharge; nil if the client has detached
 	workWait    workWait
 	late        map[sendID]lateDisposition // guarded by the connection's lock, also after the seal
+
+	shards shardWork // likewise
 }
 
 // decider returns the txn.Transaction of t, which may be nil.
@@ -136,6 +138,7 @@ func (t *transaction) Waiting(still func() bool) {
 func (t *transaction) Done(committed bool, err *amqp.Error) {
 	x := t.coordinator
 	t.applyLateDispositions()
+	t.endShardWork(committed)
 	x.r.endDeferred(x.conn, t, committed)
 	switch {
 	case t.request == nil:

@@ -74,6 +74,7 @@ func listenerOptions(e *config.Entity) (router.ConnOptions, error) {
 	o.Listener = hostPort(e)
 	o.MultiTenant = e.Bool("multiTenant")
 	o.UniqueClientIDs = e.Bool("uniqueClientIds") && o.Role == router.RoleNormal
+	o.RejectUndelivered = e.Bool("rejectUndelivered") && o.Role == router.RoleNormal
 	o.PolicyVhost = e.Str("policyVhost")
 	if urls := e.Str("failoverUrls"); urls != "" {
 		list, err := failoverList(urls)

@@ -45,5 +45,8 @@ func (s *Server) startJoin(connectors []*connector, hasBroker bool) {
 	s.router.StartJoin(toRouters, hasBroker, time.Duration(s.cfg.Router().Int(attrJoinWait))*time.Second)
 	if slices.ContainsFunc(s.cfg.Of("listener"), func(l *config.Entity) bool { return l.Str("role") == "inter-router" || l.Str("role") == "edge" }) {
 		s.router.ExpectNeighbours()
+		if s.cfg.Router().Has(attrStateDir) {
+			s.router.ExpectQueues()
+		}
 	}
 }

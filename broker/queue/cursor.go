@@ -4,6 +4,7 @@ import (
 	"math"
 	"math/bits"
 	"slices"
+	"sort"
 )
 
 // A cursor is a consumer's position among the messages of one priority. The consumer has seen all messages before next, except
@@ -36,6 +37,18 @@ func (c *Consumer) resetCursors() {
 	}
 	c.cursors = &cursors{}
 	c.returnsRead = c.queue.returnLog.end()
+}
+
+// SkipTo moves a new browser past the messages of one priority up to last. It does not pass those that have arrived after the given time,
+// because a restart may have reused their numbers.
+func (c *Consumer) SkipTo(priority uint8, last Seq, arrived int64) {
+	q := c.queue
+	first := sort.Search(int(min(last, q.Last()))+1, func(from int) bool {
+		s, ok := q.index.next(int(priority%priorities), Seq(from))
+		m, _ := q.Get(s)
+		return !ok || s > last || m.Arrived > arrived
+	})
+	c.cursors[priority%priorities].next = Seq(first)
 }
 
 // candidate returns the first available message, in delivery order, that the cursors have not seen. It moves them past the messages whose

@@ -105,7 +105,9 @@ func (n *Section) Parse(section amqp.Raw, strip bool) *amqp.Error {
 			w, _ := v.Int()
 			n.Withheld |= uint8(w)
 		case KeyExchanges:
-			if k, ok := v.Int(); ok && k > 0 {
+			if k, _ := v.Int(); k == Evaluated {
+				n.Exchanges = Evaluated
+			} else if k > 0 {
 				n.Exchanges = int(min(k, MaxExchanges))
 			}
 		}
@@ -262,3 +264,6 @@ func (n *Section) TraceContains(entry []byte) bool {
 // MaxExchanges is how many exchanges on different routers may forward one message. Each exchange restarts the trace annotation, so
 // exchanges that lead to each other would otherwise loop the message forever (RT X2).
 const MaxExchanges = 8
+
+// Evaluated, as [Section.Exchanges], marks a copy for the consumers of an exchange's own address, to which bindings have been applied (RT X3).
+const Evaluated = 127

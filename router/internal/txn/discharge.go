@@ -166,7 +166,7 @@ func (d *discharge) send(op queuelink.Op, branch *branch) {
 	command := queuelink.Command{Op: op, ID: d.t.id, Work: branch.work}
 	if op == queuelink.Abort {
 		d.t.client.mu.Lock()
-		command.Interrupted = d.t.interrupted
+		command.Interrupted = d.t.Interrupted()
 		d.t.client.mu.Unlock()
 	}
 	d.t.client.controls[branch.host].send(d, &command)

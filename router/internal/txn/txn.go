@@ -144,6 +144,8 @@ type Transaction struct {
 	phase       phase
 	failure     *amqp.Error // why it can only roll back; once it is sealed, only the core sets that
 	interrupted bool        // its rollback is not the client's fault
+	split       bool        // it has failed because of work for a second broker
+	sharded     bool        // see NoteShards
 
 	host     queuelink.Host // the broker that it is bound to; empty until it touches a node that is not temporary
 	branches []*branch
@@ -181,8 +183,14 @@ func (t *Transaction) Sealed() bool { return t.phase >= committing }
 // RollingBack reports whether its discharge is a rollback.
 func (t *Transaction) RollingBack() bool { return t.phase == rollingBack }
 
-// Interrupted reports whether Excuse has been called.
-func (t *Transaction) Interrupted() bool { return t.interrupted }
+// Interrupted reports whether a rollback is not the client's fault.
+func (t *Transaction) Interrupted() bool { return t.interrupted || t.IsSplitByShards() }
+
+// NoteShards records that the router has chosen the broker of an acknowledged message.
+func (t *Transaction) NoteShards() { t.sharded = true }
+
+// IsSplitByShards reports whether such a transaction has failed because of work for a second broker.
+func (t *Transaction) IsSplitByShards() bool { return t.split && t.sharded }
 
 // Awaits reports whether some work waits for a path.
 func (t *Transaction) Awaits() bool { return t.awaited > 0 }
@@ -279,6 +287,7 @@ type Work struct {
 func (t *Transaction) AddWork(host queuelink.Host, queue string, via Path) Work {
 	binds := t.host != host && (via == nil || !queuelink.IsTemporary(queue))
 	if binds && t.host != "" {
+		t.split = t.split || t.failure == nil
 		t.fail("the transaction uses queues of two brokers: %v and %v", t.host, host)
 		return Work{}
 	}

@@ -1,0 +1,75 @@
+// Package shardturn decides which shard of a queue may deliver to a transacted consumer (QUEUE 5.10). A transaction has one broker, so the
+// shard changes only when the consumer has no message pending: queued for it, unsettled, or acknowledged in an open transaction.
+package shardturn
+
+import (
+	"math"
+	"slices"
+)
+
+const (
+	// MinRun is the number of messages that a shard may deliver to a busy consumer although another shard waits.
+	MinRun = 100
+	// Unlimited is the allowance of a shard that may use all the consumer's credit.
+	Unlimited = math.MaxUint32
+
+	maxSplits = 3
+)
+
+// A Turn belongs to one shard at a time.
+type Turn struct {
+	current string
+	waiting []string // the other shards that have shown a message, in that order
+	run     int      // messages of the current one
+	batch   int      // acknowledgements of the latest commit
+	splits  int      // transactions since then that have needed two brokers
+}
+
+// New returns a turn that belongs to a shard.
+func New(shard string) Turn { return Turn{current: shard} }
+
+// BelongsTo reports whether a shard's messages may go to the consumer.
+func (t *Turn) BelongsTo(shard string) bool { return shard == t.current }
+
+// Count records such a message.
+func (t *Turn) Count() { t.run++ }
+
+// Await records a message of any other shard, which the caller must release.
+func (t *Turn) Await(shard string) {
+	if !slices.Contains(t.waiting, shard) {
+		t.waiting = append(t.waiting, shard)
+	}
+}
+
+// IsAwaited reports whether another shard has messages.
+func (t *Turn) IsAwaited() bool { return len(t.waiting) > 0 }
+
+// Advance passes an awaited turn on.
+func (t *Turn) Advance() { t.current, t.waiting, t.run = t.waiting[0], t.waiting[1:], 0 }
+
+// Allowance returns how much credit a shard may have. One credit lets another shard show that it has messages. A run ends at a multiple of
+// the consumer's batch, because a consumer may wait for a full one before it commits.
+func (t *Turn) Allowance(shard string, pending int) uint32 {
+	switch {
+	case slices.Contains(t.waiting, shard):
+		return 0
+	case shard != t.current:
+		return 1
+	case !t.IsAwaited():
+		return Unlimited
+	case pending == 0:
+		return 0
+	case t.run < MinRun || t.batch == 0:
+		return Unlimited
+	}
+	return uint32((t.batch - pending%t.batch) % t.batch)
+}
+
+// NoteCommit records a commit with so many acknowledgements.
+func (t *Turn) NoteCommit(batch int) { t.batch, t.splits = batch, 0 }
+
+// NoteSplit records a transaction that has needed two brokers.
+func (t *Turn) NoteSplit() { t.splits++ }
+
+// IsHopeless reports whether the consumer keeps doing that. Such a rollback uses up no delivery attempt, so nothing else would end the loop.
+func (t *Turn) IsHopeless() bool { return t.splits >= maxSplits }

@@ -1,0 +1,111 @@
+package outages
+
+import (
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// The tests in this file check that a router waits while it cannot know the answer, and then reports an error.
+
+// QUEUE 3.17.
+func TestBrowserSeesEachMessageOnceThroughAnOutage(t *testing.T) {
+	t.Parallel()
+	ForInterruptions(t, EveryInterruption, nil, func(t *Simulation, n Interruption) {
+		s, messages := n.Access.Connect(t), Numbered(60)
+		for i, m := range messages {
+			m.Header.Priority = amqp.Some(uint8(i % 3))
+		}
+		s.Sender(Named, "q").Put(messages...)
+		browser := s.Receiver("q", Browsing, WithSenderSettleMode(amqp.SndSettleModeSettled))
+		browser.Check(browser.Drain(10), Numbers(0, 10))
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			n.Begin()
+			time.Sleep(5 * time.Second)
+			n.End()
+		}()
+		defer func() { <-done }()
+		for i := 10; i < 60; i++ {
+			browser.Check(browser.Drain(1), Numbers(i, i+1))
+			time.Sleep(200 * time.Millisecond)
+		}
+		browser.ExpectOnly()
+	})
+}
+
+func TestBrowserSeesNewMessagesWithReusedNumbers(t *testing.T) {
+	t.Parallel()
+	ForInterruptions(t, []string{"crash"}, []string{Section("queue", Attributes{"name": "memory", "durable": "no"})}, func(t *Simulation, n Interruption) {
+		n.Access.Publish("memory", "a", "b")
+		browser := n.Access.Connect(t).Receiver("memory", Browsing)
+		browser.ExpectOnly("a", "b")
+		heal := t.CutOff(n.Access)
+		n.Begin()
+		n.End()
+		n.Host.Publish("memory", "c")
+		heal()
+		browser.ExpectOnly("c")
+	})
+}
+
+func TestBrowserFailsWithoutOneOfItsShards(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		n := StartGroupShards(t, Attributes{})
+		KillAndWait(n.Shards[0])
+		s := n.Edge.Connect(t)
+		browser, watcher := s.Receiver("q", Browsing), s.Receiver("q", Browsing)
+		s.Conn.Do(func() { browser.WriteFlow(10, true) })
+		time.Sleep(time.Minute)
+		browser.ExpectDetach(queuelink.Unavailable)
+		n.Edge.Publish("q", "a")
+		watcher.Fetch("a")
+	})
+}
+
+// QUEUE 2.11.
+func TestHubWithoutItsStateHoldsAnonymousMessages(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H")
+		hub.Settings = Attributes{"stateDir": t.TempDir()}
+		host := Interior(t, "A", QueueSection("q")).Join(hub)
+		Start(hub)
+		s := hub.Connect(t)
+		plain := s.Sender(Anonymous, "plain")
+		queued, stray := s.Sender(Anonymous, "q").Send(Text("a")), plain.Send(Text("early"))
+		time.Sleep(time.Second)
+		consumer := s.Receiver("plain")
+		plain.Send(Text("late"))
+		consumer.Fetch("late")
+		Start(host)
+		queued.ExpectOutcome(amqp.CodeAccepted)
+		stray.ExpectOutcome(amqp.CodeRejected)
+		s.Sender(Anonymous, "other").Send(Text("b")).ExpectOutcome(amqp.CodeReleased)
+	})
+}
+
+func TestListenerRejectsUndeliveredMessages(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t)
+		port := r.Listen(Attributes{"rejectUndelivered": "yes"})
+		Start(r)
+		out := Dial(t, port).Session().Sender(Anonymous, "plain")
+		out.Send(Text("no consumer")).ExpectOutcome(amqp.CodeRejected)
+		in := r.Connect(t).Receiver("plain")
+		for want, state := range map[amqp.Symbol]amqp.Raw{"qd:released": amqp.StateReleased, "qd:modified": StateFailed} {
+			d := out.Send(Text("a"))
+			in.Fetch("a").Settle(state)
+			if got := d.ExpectOutcome(amqp.CodeRejected).Err.Condition; got != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		}
+	})
+}
