@@ -302,6 +302,10 @@ func (c *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 // the session's lane.
 func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	s := r.sess
+	if s.queueCopies != nil {
+		c.settleQueueCopies(r, b)
+		return
+	}
 	if c.transactions != nil {
 		c.noteExternalOutcome(r, b)
 	}

@@ -72,8 +72,7 @@ func (h *hop) needsWholeMessage() bool {
 
 // An exchangeWalk follows one message through an exchange, and through any further exchanges that its bindings lead to.
 type exchangeWalk struct {
-	r          *Router
-	at         uint32
+	*connReader
 	subject    []byte
 	hasSubject bool        // the message has a subject
 	path       []*exchange // the exchanges on the current path, which are not entered again
@@ -85,16 +84,18 @@ type exchangeWalk struct {
 }
 
 // routeThroughExchange appends the legs on which m leaves the exchange at its address. A message that is forwarded counts as
-// accepted (RT X5), unless it goes to embedded queues. While one of those is down, nothing is sent, so that the sender can repeat
-// the message without causing duplicates. at is the message's arrival time, in seconds.
-func (r *Router) routeThroughExchange(m *message, legs []leg, at uint32) []leg {
-	p := exchangeWalk{r: r, at: at, legs: legs, d: m.d}
+// accepted (RT X5), unless it goes to embedded queues. If it needs the waypoint of one that is down, nothing is sent, so that
+// the sender can repeat the message without causing duplicates.
+func (c *connReader) routeThroughExchange(m *message, legs []leg) []leg {
+	p := exchangeWalk{connReader: c, legs: legs, d: m.d}
 	p.readSubject(m)
 	sent := p.enterExchange(m, m.to, m.fwd)
 	switch {
 	case p.queueDown:
 		clear(p.legs[len(legs):])
 		return legs
+	case len(p.queueLegs) > 0 && m.d == nil:
+		return slices.Insert(p.legs, len(legs), p.queueLegs...) // the first leg holds the sender's credit
 	case len(p.queueLegs) > 0:
 		p.awaitQueues(len(p.legs) > len(legs))
 		return append(p.legs, p.queueLegs...)
@@ -137,7 +138,7 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 	direct, first := *m, len(p.legs)
 	if !isQueue && f.outs.len()+len(f.subs)+len(f.remotes) > 0 {
 		if m.d != nil { // the copy's outcome is not reported to the sender (RT X5)
-			direct.d = &delivery{arrivedAt: p.at}
+			direct.d = &delivery{arrivedAt: p.b.second}
 		}
 		sent = p.addLegs(&direct, a, f)
 	}
@@ -184,6 +185,11 @@ func (p *exchangeWalk) sendToHop(m *message, h *hop) bool {
 	f := h.addr.fwd.Load()
 	if f.exchange != nil {
 		return p.enterExchange(&next, h.addr, f)
+	}
+	next.route = p.routeToHop(m, p.d == nil, h)
+	if next.route != nil {
+		p.queueLegs = append(p.queueLegs, leg{m: &next})
+		return true
 	}
 	if isQueue, sent := p.addQueueLegs(&next, h.addr, f); isQueue {
 		return sent

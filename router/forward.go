@@ -8,7 +8,7 @@ import (
 	"qdrouter/router/internal/annotation"
 )
 
-// A leg is one destination of a message: an outgoing link or an in-process subscriber.
+// A leg is one destination of a message: an outgoing link, an in-process subscriber, or the route to a queue in an exchange's copy.
 type leg struct {
 	m        *message      // the message to send; an exchange replaces the one received
 	a        *addressEntry // nil on a routed link
@@ -70,7 +70,7 @@ func (c *connReader) planLegs(m *message, legs []leg) []leg {
 	case f.paths() == 0:
 		f.exchange.countDropped()
 	default:
-		legs = c.r.routeThroughExchange(m, legs, c.b.second)
+		legs = c.routeThroughExchange(m, legs)
 	}
 	if len(legs) == 0 {
 		h := m.usableFallback()
@@ -124,6 +124,11 @@ func (c *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	}
 	for i := range legs {
 		l := &legs[i]
+		if l.out == nil && l.m.route != nil {
+			c.sendToQueue(l, creditTo)
+			creditTo = nil
+			continue
+		}
 		if l.sub != nil {
 			if c.deliverLocal(l, creditTo) {
 				creditTo = nil

@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
 	"qdrouter/router/internal/outbox"
 	"qdrouter/router/internal/txn"
 )
@@ -18,8 +19,12 @@ type outboxHost struct{ b *queueBinding }
 func (b *queueBinding) newOutbox() *outbox.Buffer {
 	c, in := b.client.conn.lock(), b.client.in
 	defer c.unlock()
+	session := &outbox.Session{} // an exchange's copies must not close the window of a session that many senders share
+	if c.servesClients() {
+		session = &in.sess.resumption().outboxes
+	}
 	return c.outboxes.NewBuffer(&c.account, outboxHost{b}, outbox.Sender{
-		Queue: b.name, Session: &in.sess.resumption().outboxes, Anonymous: in.anonymous, IsBroker: in.isFromBroker(),
+		Queue: b.name, Session: session, Anonymous: b.Kind == bindstate.Anonymous, IsBroker: in.isFromBroker(),
 	})
 }
 
@@ -60,7 +65,7 @@ func (b *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
 		sink.shards.links = slices.DeleteFunc(slices.Clone(b.links), func(x *brokerLink) bool { return !x.up || x.outClosed.Load() })
 		result = b.kept.Resend(len(sink.shards.links) > 0, work.now, sink)
 		empty = b.kept.Len() == 0
-		if in := b.client.in; result.Drops.Detach != nil && !in.anonymous && !in.closed && b.kept.Refusal() == nil {
+		if in := b.client.in; result.Drops.Detach != nil && b.anonymous == nil && !in.closed && b.kept.Refusal() == nil {
 			in.l.BeginDetach(result.Drops.Detach)
 		}
 		for range result.NoMemory {
@@ -138,7 +143,7 @@ func (s *outboxSink) Send(k *outbox.Message, t outbox.Transfer) {
 func (s *outboxSink) Settle(k *outbox.Message, outcome amqp.Raw) {
 	d := takeDelivery(k)
 	code, _ := amqp.StateCode(outcome)
-	if k.IsOwned() {
+	if k.IsOwned() && (d == nil || d.in.sess.queueCopies == nil) {
 		s.work.returnOwnedCredit(s.b.client.in, code)
 		return
 	}

@@ -33,6 +33,7 @@ type partialDelivery struct {
 	sizeLimit int            // size limit if it must be complete before it is forwarded (RT F62); otherwise 0
 	charged   int            // bytes charged to the connection's account
 	isLarge   bool           // growLarge has made buf, which does not count in connReader.partialBytes
+	forQueues bool           // an exchange may send it to queues, so it stays whole while there is memory
 	parsedLen int            // length of buf at the last attempt to parse the sections
 	size      int            // bytes received so far
 
@@ -91,7 +92,7 @@ func (c *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp.
 // bufferFrame buffers one frame of a message. It adds a complete message to the batch, and starts to stream one that is long enough
 // (RT F59). It refuses a message that exceeds the available memory or its bufferedSizeLimit. more is the frame's more flag.
 func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte, more bool) {
-	staysWhole := in.prefersWhole && (len(p.buf) < streamThreshold || c.growLarge(p, len(payload)))
+	staysWhole := (in.prefersWhole || p.forQueues) && (len(p.buf) < streamThreshold || c.growLarge(p, len(payload)))
 	if !c.appendPart(in, p, payload, more) {
 		c.refusePartial(in, p, c.noMemoryOutcome(in, p, len(payload)), more)
 		return
@@ -137,6 +138,10 @@ func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte,
 	m.lookUpForwarding()
 	p.sizeLimit = m.bufferedSizeLimit()
 	if p.sizeLimit > 0 {
+		return
+	}
+	if x := m.fwd.exchange; x != nil && !p.forQueues && x.feedsQueue(c.r) {
+		p.forQueues = true
 		return
 	}
 	if x := m.fwd.exchange; x != nil && !new(exchangeWalk).readSubject(m) && len(p.buf) < maxMessageHeadSize {

@@ -30,6 +30,8 @@ type session struct {
 
 	streams streamWindow
 
+	queueCopies *queueCopies // set if the session is part of that
+
 	// frameSize is a running mean of the payload of incoming transfers, kept by the reader.
 	frameSize       int
 	unlimitedWindow bool // see liftWindow; owned by the reader

@@ -53,7 +53,7 @@ var workloads = []struct {
 	{"releases and time-outs", 1, addPoison},
 	{"last values", 1, addLastValues},
 	{"full queue", 1, func(r *run) {
-		queue := r.declare(r.place(false), history.Queue, "small", Attributes{"maxCount": 10})
+		queue := r.declare(r.place(false), history.Queue, "small", Attributes{"maxCount": 10, "maxSize": 4 * len(padding)})
 		queue.Pauses = true
 		r.addProducers(production{to: queue})
 		r.addConsumers(queue, 1, &r.reading, nil)
@@ -95,7 +95,7 @@ func (r *run) chooseWorkloads() {
 
 // addForwarding adds consumers that acknowledge a message and send another in one transaction.
 func addForwarding(r *run) {
-	at := r.place(false)
+	at := r.place(true)
 	input, output := r.declare(at, history.Queue, "input", nil), r.declare(at, history.Queue, "output", nil)
 	r.addProducers(production{to: input})
 	kind := Pick(r.random, SenderKinds...)

@@ -109,3 +109,63 @@ func TestListenerRejectsUndeliveredMessages(t *testing.T) {
 		}
 	})
 }
+
+// RT X3, X5a.
+func TestExchangeOfAClusterStoresEachMessageOnce(t *testing.T) {
+	t.Parallel()
+	sections := []string{QueueSection("r"), Section("exchange", Attributes{"name": "x", "address": "x"})}
+	for _, hop := range []string{"q", "r"} {
+		sections = append(sections, Section("binding", Attributes{"name": hop, "exchangeName": "x", "nextHopAddress": hop}))
+	}
+	ForInterruptions(t, []string{"leader-kill", "leader-drain"}, sections, func(t *Simulation, n Interruption) {
+		time.Sleep(5 * time.Second)
+		out, done := n.Access.Connect(t).Sender(Named, "x"), make(chan struct{})
+		go func() {
+			defer close(done)
+			time.Sleep(time.Second)
+			n.Begin()
+		}()
+		var sent []*Delivery
+		bodies := Numbers(0, 600)
+		for i := range bodies {
+			if i%50 == 0 {
+				bodies[i] += LargeBody(300_000)
+			}
+			m := Durable(bodies[i])
+			m.Properties.Subject = amqp.Some("key")
+			if i%2 == 1 {
+				out.Send(m, Presettled)
+			} else {
+				sent = append(sent, out.Send(m))
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		<-done
+		for _, d := range sent {
+			d.ExpectOutcome(amqp.CodeAccepted)
+		}
+		time.Sleep(time.Second)
+		n.Access.ExpectQueued("q", bodies...)
+		n.Access.ExpectQueued("r", bodies...)
+	})
+}
+
+func TestExchangeHoldsTheMessageOfAnotherRouterForAMinute(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H", Section("exchange", Attributes{"name": "x", "address": "x", "alternateAddress": "q"}))
+		host, access := Interior(t, "A", StoreSection(t), QueueSection("q")).Join(hub), Interior(t, "X").Join(hub)
+		Start(hub, host, access)
+		time.Sleep(15 * time.Second)
+		out := access.Connect(t).Sender(Named, "x")
+		out.Put(Durable("a"))
+		KillAndWait(host)
+		early := out.Send(Durable("b"))
+		time.Sleep(time.Minute)
+		early.ExpectOutcome(amqp.CodeReleased) // its sender may be a broker, which would drop a rejected one
+		late := out.Send(Durable("c"))
+		Start(host)
+		late.ExpectOutcome(amqp.CodeAccepted)
+		host.ExpectQueued("q", "a", "c")
+	})
+}

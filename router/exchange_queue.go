@@ -1,0 +1,121 @@
+package router
+
+import (
+	"slices"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+)
+
+// An exchange sends to an embedded queue as an anonymous sender does, through a binding of the link that has brought the message (RT X5a).
+// Such a copy therefore waits through an outage, and is stored once. One message can have several, so they get delivery ids of their own, on
+// a link and session that exist only in the router.
+
+// queueCopies has those copies of one incoming link. The lock of its connection guards the ids.
+type queueCopies struct {
+	in      inLink
+	sess    session
+	nextID  amqp.Serial
+	pending amqp.Unsettled[queueCopy]
+}
+
+type queueCopy struct {
+	d        *delivery
+	of       *deliveryCopy // in the sender's delivery; nil if that is presettled
+	creditTo *inLink       // may be nil
+}
+
+func (in *inLink) ensureQueueCopies() *queueCopies {
+	if in.queueCopies == nil {
+		q := &queueCopies{}
+		q.sess.conn, q.sess.s, q.sess.queueCopies = in.conn, in.sess.s, q
+		q.in.conn, q.in.l, q.in.sess, q.in.fromRouter, q.in.closed = in.conn, in.l, &q.sess, in.isFromBroker(), true
+		in.queueCopies = q
+	}
+	return in.queueCopies
+}
+
+// feedsQueue reports whether a next hop is an embedded queue or topic.
+func (v *exchangeView) feedsQueue(r *Router) bool {
+	v.compiled.Do(v.compile)
+	isQueue := func(h *hop) bool { return h != nil && h.mayBeQueue(r) }
+	return isQueue(v.alternate) || slices.ContainsFunc(v.hops, isQueue)
+}
+
+func (h *hop) mayBeQueue(r *Router) bool {
+	d := r.core.catalog
+	return d.InUse() && h.phase == 0 && h.addr.key.Class() == address.Mobile && d.MayServe(h.addr.key.Text())
+}
+
+// routeToHop returns the route for a copy of m, or nil if that must use the address table. No credit would bound the presettled messages of
+// another router while they wait.
+func (c *connReader) routeToHop(m *message, settled bool, h *hop) (route *anonymousRoute) {
+	if m.incomplete || m.state != nil || m.in.conn != c.Conn || m.in.sess == nil || (settled && !c.servesClients()) || !h.mayBeQueue(c.r) {
+		return nil
+	}
+	cache := &m.in.ensureQueueCopies().in
+	route = c.cachedRoute(cache, h.to)
+	if route != nil || cache.addresses[string(h.to)] != nil {
+		return route
+	}
+	l := &m.in.link
+	c.r.callCore(func(r *core) { route = r.bindAnonymous(l, address.NameOf(h.addr.key.Text()), c.round) })
+	if cache.routes == nil || len(cache.routes) >= maxAnonymous {
+		cache.routes, cache.addresses = map[string]*anonymousRoute{}, map[string]*addressEntry{}
+	}
+	cache.routes[string(h.to)] = route
+	if route == nil {
+		cache.addresses[string(h.to)] = h.addr
+	}
+	return route
+}
+
+// sendToQueue sends or keeps the copy for a leg whose message has such a route.
+func (c *connReader) sendToQueue(l *leg, creditTo *inLink) {
+	m, q, s := l.m, l.m.in.queueCopies, c.lock()
+	m.in, m.id, m.settled = &q.in, q.nextID, l.copy == nil
+	q.nextID++
+	entry := queueCopy{of: l.copy, creditTo: creditTo}
+	if buffer := s.assignBrokerLink(m, c.b); buffer == nil {
+		entry.finish(m.refusal, c.b)
+	} else {
+		if !m.settled {
+			m.d = s.newDelivery(m, c.b)
+		}
+		s.keep(buffer, m, c.b)
+		entry.d = m.d
+		q.pending.Put(m.id, entry)
+	}
+	s.unlock()
+	if m.via != nil {
+		c.r.sendCopy(&leg{m: m, out: m.via.out}, nil, nil, c.b)
+	}
+}
+
+// settleQueueCopies is applyInDisposition for the session of a queueCopies.
+func (c *lockedConn) settleQueueCopies(r *inDisposition, b *batch) {
+	pending := &r.sess.queueCopies.pending
+	code, _ := amqp.StateCode(r.state)
+	for id := r.first; r.settled && id != r.last+1; id++ {
+		d, outcome := pending.Get(id).d, r.state
+		if d == nil || (d.kept && c.takeBack(d, outcome, b.now)) {
+			continue
+		}
+		if d.mustReplace(code) {
+			outcome = rejectNoMemory
+		}
+		if d.kept {
+			d.takeKept().End(outcome)
+		}
+		pending.Take(id).finish(outcome, b)
+	}
+}
+
+func (q queueCopy) finish(outcome amqp.Raw, b *batch) {
+	if q.of != nil {
+		b.reportOutcome(q.of, outcome, true)
+	} else if q.creditTo != nil {
+		code, _ := amqp.StateCode(outcome)
+		b.returnOwnedCredit(q.creditTo, code)
+	}
+}
