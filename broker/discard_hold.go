@@ -192,6 +192,7 @@ func (d *discardState) holdOrKeep(k *core, n *node, seq queue.Seq, c *cause, o o
 func (d *discardState) hold(k *core, n *node, seq queue.Seq, c *cause, o obstacle) {
 	k.work++
 	if n.handoverDeadline != 0 {
+		n.markDelivered(k, seq, c)
 		n.q.Release(seq, nil, false)
 		return
 	}
@@ -211,13 +212,19 @@ func (d *discardState) hold(k *core, n *node, seq queue.Seq, c *cause, o obstacl
 	n.q.SetAside(seq)
 	if n.q.CountAside() == before { // it has waited before, so the prediction was wrong
 		line.retryAt = k.ticks + 1
-	} else if c.reason == queue.DeadLettered {
-		m, _ := n.q.Get(seq)
+	} else {
+		n.markDelivered(k, seq, c)
+	}
+	n.schedule(k)
+}
+
+// markDelivered stores that a consumer has had a message, if the cause says so.
+func (n *node) markDelivered(k *core, seq queue.Seq, c *cause) {
+	if m, ok := n.q.Get(seq); ok && c.reason == queue.DeadLettered {
 		b := k.batchFor(n, m.Durable)
 		n.q.AddSuspect(seq)
 		b.ops, _ = n.q.Modify(b.ops, seq, false, nil)
 	}
-	n.schedule(k)
 }
 
 // endHold ends the wait of a held message. If it has left the queue, it counts as undeliverable.

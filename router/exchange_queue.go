@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/directory"
 )
 
 // An exchange sends to an embedded queue as an anonymous sender does, through a binding of the link that has brought the message (RT X5a).
@@ -59,7 +60,12 @@ func (c *connReader) routeToHop(m *message, settled bool, h *hop) (route *anonym
 		return route
 	}
 	l := &m.in.link
-	c.r.callCore(func(r *core) { route = r.bindAnonymous(l, address.NameOf(h.addr.key.Text()), c.round) })
+	c.r.callCore(func(r *core) {
+		takesMessages := func(holder directory.Holder) bool { return holder.Role != directory.Draining }
+		if q := r.catalog.Lookup(h.addr.key.Text()); q != nil && (len(q.Holders) == 0 || slices.ContainsFunc(q.Holders, takesMessages)) {
+			route = r.bindAnonymous(l, address.NameOf(h.addr.key.Text()), c.round)
+		}
+	})
 	if cache.routes == nil || len(cache.routes) >= maxAnonymous {
 		cache.routes, cache.addresses = map[string]*anonymousRoute{}, map[string]*addressEntry{}
 	}

@@ -7,8 +7,7 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// While an embedded queue is down, a message for it is released and reaches no other next hop. The alternate takes a message that
-// is only for the queue (RT X5a).
+// While an embedded queue is down, its copy of a message waits, and so does the sender (RT X5a).
 func TestExchangeWithAQueueThatIsDown(t *testing.T) {
 	g := newRig(t, nil)
 	g.exchange(Exchange{Name: "ex", Address: "x", Alternate: "spare"})
@@ -16,24 +15,24 @@ func TestExchangeWithAQueueThatIsDown(t *testing.T) {
 	b := g.peer(nil)
 	plain, spare := b.receiver("plain", 10), b.receiver("spare", 10)
 	s := g.peer(nil).sender("x")
-	send := func(subject, want string) {
+	send := func(subject string, want ...string) {
 		t.Helper()
 		x := s.transfer(&amqp.OutDelivery{}, withSubject(subject, subject))
 		g.run()
-		wantDispositions(t, []*sent{x}, want)
+		wantDispositions(t, []*sent{x}, want...)
 	}
 	g.r.AdvertiseQueue("b1", "q", queuelink.Live)
 	g.run()
-	send("both", "released settled")
+	send("both")
 	send("plain", "accepted settled")
-	send("queue", "accepted settled")
-	wantBodies(t, plain, "plain")
-	wantBodies(t, spare, "queue")
-	g.wantExchange("ex", 4, 3, 1, 2, 1)
+	send("queue")
+	wantBodies(t, plain, "both", "plain")
+	wantBodies(t, spare)
+	g.wantExchange("ex", 4, 3, 0, 3, 0)
 
 	g.r.AdvertiseQueue("b1", "q", queuelink.Draining) // it takes no messages by intent
 	g.run()
 	send("both", "accepted settled")
-	wantBodies(t, plain, "plain", "both")
-	s.wantCredit(t, 250, false)
+	wantBodies(t, plain, "both", "plain", "both")
+	s.wantCredit(t, 248, false)
 }

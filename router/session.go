@@ -26,7 +26,7 @@ type session struct {
 	pairing  sessionPairing
 	endError *amqp.Error // from the peer's end frame
 
-	transacted bool // the peer has attached a coordinator link in it; owned by the reader
+	transacted bool // the peer has attached a coordinator link in it
 
 	streams streamWindow
 
