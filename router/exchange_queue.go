@@ -101,14 +101,10 @@ func (c *connReader) sendToQueue(l *leg, creditTo *inLink) {
 // settleQueueCopies is applyInDisposition for the session of a queueCopies.
 func (c *lockedConn) settleQueueCopies(r *inDisposition, b *batch) {
 	pending := &r.sess.queueCopies.pending
-	code, _ := amqp.StateCode(r.state)
 	for id := r.first; r.settled && id != r.last+1; id++ {
 		d, outcome := pending.Get(id).d, r.state
 		if d == nil || (d.kept && c.takeBack(d, outcome, b.now)) {
 			continue
-		}
-		if d.mustReplace(code) {
-			outcome = rejectNoMemory
 		}
 		if d.kept {
 			d.takeKept().End(outcome)

@@ -112,7 +112,13 @@ func TestOnlyFailuresDropAMessage(t *testing.T) {
 						consumer = c.subscribe("q", &amqp.ReceiverOptions{Credit: 20})
 					}
 				}
-				eventually(t, "the message waits as a dead letter", func() bool { return r.storedQueue("q").DeadLettersWaiting == 1 })
+				eventually(t, "the message is dropped, or waits for the missing queue", func() bool {
+					q := r.storedQueue("q")
+					if name == "missing" {
+						return q.DeadLettersWaiting == 1
+					}
+					return q.Undeliverable == 1
+				})
 			})
 		}
 	}

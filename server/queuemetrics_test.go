@@ -67,7 +67,7 @@ func (r *testServer) awaitMetrics(lines ...string) (page string) {
 func TestMetricsOfQueuesTopicsAndSubscriptions(t *testing.T) {
 	t.Parallel()
 	conf := listenerL + httpListener("web") + section("topic", "name: news") +
-		section("queue", "name: webhooks", "maxCount: 10", "maxSize: 4096", "deadLetterAddress: missing")
+		section("queue", "name: webhooks", "maxCount: 10", "maxSize: 4096", "deadLetterAddress: webhooks")
 	for i := range 250 {
 		conf += section("queue", fmt.Sprint("name: idle", i))
 	}
