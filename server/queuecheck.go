@@ -44,7 +44,7 @@ func queueWarnings(cfg *config.Config) (remarks []*config.Problem) {
 			to := e.Str(attr)
 			plain := address.Plain(to)
 			if _, templated := templates[broker].Match(plain); to != "" && !templated && queues[queueKey{broker, plain}] == nil {
-				warn(e, attr, "its broker has no queue '%s' in this file: unless that queue exists, messages sent to it are dropped", to)
+				warn(e, attr, "its broker has no queue '%s' in this file: messages for it wait until that queue exists", to)
 			}
 		}
 	}

@@ -40,7 +40,7 @@ export function queueHealth(queue) {
   if (queue.flowStopped) return { state: "busy", label: "senders blocked", text: "The queue is nearly full, so its senders are blocked." };
   if (queue.full) return { state: "busy", label: "full", text: "The queue has reached its maximum number of messages." };
   if (queue.undeliverable) {
-    return { state: "busy", label: "messages lost", text: `It has lost ${plural(queue.undeliverable, "message")}, because its dead-letter or expiry queue was full or did not exist.` };
+    return { state: "busy", label: "messages lost", text: `It has lost ${plural(queue.undeliverable, "message")}, because its dead-letter or expiry address could not take them.` };
   }
   if (queue.messages && !queue.consumers) return { state: "busy", label: "no consumers", text: "Messages are waiting: the queue has no consumers." };
   return { state: "good", label: queue.rateIn + queue.rateOut > 0 ? "running" : "idle", text: "The queue is accepting messages." };
