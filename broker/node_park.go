@@ -32,8 +32,6 @@ type incomingMessage struct {
 type parkedMessages struct {
 	size     int64 // bytes; each message is charged to the user who sent it
 	messages []incomingMessage
-
-	recentSize int64 // of the larger among the latest messages, parked or not, in bytes; 0 = there was none
 }
 
 // parkOverhead is the memory that a parked message takes besides its payload, in bytes.
@@ -58,25 +56,20 @@ func (p *parkedMessages) awaitsBytes(n *node) bool {
 // assumedSize stands for the size of a node's messages until one has arrived, in bytes.
 const assumedSize = 256 << 10
 
-func (p *parkedMessages) noteSize(size uint32) {
-	p.recentSize = max(int64(size)+parkOverhead, p.recentSize-p.recentSize/16)
-}
-
 // roomToWait limits the credit of the senders, so that the messages that have to wait take a sixteenth of the smallest quota.
 func (p *parkedMessages) roomToWait(k *core, n *node) int64 {
-	var free int64
+	free, size := int64(0), cmp.Or(n.budget.RecentSize(), assumedSize-parkOverhead)+parkOverhead
 	switch {
 	case len(p.messages) > 0:
-		return (k.quotas.Smallest()/16 - p.size) / p.recentSize
+		return (k.quotas.Smallest()/16 - p.size) / size
 	case n.topic == nil:
 		free = n.q.FreeBytes()
-		if free == math.MaxInt64 || n.q.Definition.FlowStopSize == 0 || p.recentSize == 0 {
+		if free == math.MaxInt64 || n.q.Definition.FlowStopSize == 0 || n.budget.RecentSize() == 0 {
 			return math.MaxInt64
 		}
 	case n.topic.neverParks(k, n):
 		return math.MaxInt64
 	}
-	size := cmp.Or(p.recentSize, assumedSize)
 	return max(free/size+k.quotas.Smallest()/16/size, 1)
 }
 

@@ -62,7 +62,7 @@ func (e frameHandler) Discarded(state amqp.Raw) {
 // refuse the delivery and fail t.
 func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
 	k.quotas.AssignUser(t.payer, l.ownAccount.User())
-	n.parked.noteSize(uint32(len(payload)))
+	n.budget.NoteSize(uint32(len(payload)))
 	if t.failure == nil { // otherwise the message has no effect, and the commit says why
 		if err := t.addMessage(k, n, l, payload, own); err != nil {
 			return err

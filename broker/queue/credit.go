@@ -24,7 +24,8 @@ type Budget struct {
 	senders       []*Sender
 	waiting       senderList  // senders that need more credit
 	idlers        *senderList // idle senders that lost their unused credit and wait for a new one; nil until there is one
-	probes        int64       // idle senders that hold a credit again
+	probes        int32       // idle senders that hold a credit again
+	recentSize    uint32      // see NoteSize
 	reserved      int64       // messages that may still arrive, in flight or within credit
 	revoked       int64       // the part of reserved that is covered only by revoked credit
 	lastIdleCheck int64       // when the senders were last checked for idleness
@@ -104,6 +105,12 @@ func (g *Budget) Received(s *Sender, now int64) {
 	g.advanceDeliveryCount(s, 1)
 }
 
+// NoteSize records the size of a message that has arrived, in bytes.
+func (g *Budget) NoteSize(size uint32) { g.recentSize = max(size, g.recentSize-g.recentSize/16) }
+
+// RecentSize returns the size of the larger among the latest messages, or 0 if there was none.
+func (g *Budget) RecentSize() int64 { return int64(g.recentSize) }
+
 // Settled records that n messages of s were settled, which may put s on the wait list for credit.
 func (g *Budget) Settled(s *Sender, n int64) {
 	s.unsettled -= n
@@ -181,7 +188,7 @@ func (g *Budget) shareFreeSpace(b []*Sender, room, now int64) []*Sender {
 		// The space of credit that was revoked from s is still reserved, so s can have it again.
 		b = g.addCredit(b, s, min(s.creditWanted(), share+s.reserved-s.credit()), now)
 	}
-	for n := g.idlers.len(); n > 0 && room > g.reserved && g.probes < max(1, room/2); n-- {
+	for n := g.idlers.len(); n > 0 && room > g.reserved && int64(g.probes) < max(1, room/2); n-- {
 		b = g.addCredit(b, g.idlers.pop(), 1, now)
 	}
 	return b
@@ -284,7 +291,7 @@ func (g *Budget) addToTotals(s *Sender, sign int64) {
 	g.reserved += sign * s.reserved
 	g.revoked += sign * (s.reserved - s.credit())
 	if s.idle && s.credit() > 0 {
-		g.probes += sign
+		g.probes += int32(sign)
 	}
 }
 
