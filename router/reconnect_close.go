@@ -19,6 +19,9 @@ const (
 	commitWait = 35 * time.Second
 )
 
+// replyWait is how long after its latest delivery a client with a dynamic address may be waiting for a reply.
+const replyWait = time.Second
+
 // departureSteps separates the steps of a departure.
 var departureSteps = timing.Backoff{First: 5 * time.Millisecond, Max: 50 * time.Millisecond}
 
@@ -36,7 +39,7 @@ func (r *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
 	switch {
 	case c != nil:
 		s := c.lock()
-		d.Host, started, s.leaving = &departingConn{connHost: connHost{c}}, s.leaving, true
+		d.Host, started, s.leaving = &departingConn{connHost: connHost{c}, repliesDue: s.counts.LastDelivery + int64(replyWait)}, s.leaving, true
 		s.unlock()
 	case v != nil:
 		d.Host, started = v.conn.Departure(), v.leaving.Swap(true)
@@ -59,7 +62,8 @@ func (r *core) stepDeparture(d *departure.Departure, start int64, waited time.Du
 // departingConn is the departure.Host of a connection that the router serves. The core owns it.
 type departingConn struct {
 	connHost
-	receivers []*outLink // that are still to be stopped
+	receivers  []*outLink // that are still to be stopped
+	repliesDue int64
 }
 
 func (h *departingConn) Peer() departure.Peer {
@@ -72,14 +76,18 @@ func (h *departingConn) StopDeliveries() (inFlight bool) {
 		return true
 	}
 	h.c.out.forEachLink(func(l *link) {
-		if out := l.out; out != nil && (out.takesFromQueue() || out.sharesAddress()) {
+		switch out := l.out; {
+		case out == nil:
+		case out.takesFromQueue(), out.sharesAddress():
 			h.receivers = append(h.receivers, out)
+		case out.bound && !out.removed:
+			inFlight = h.c.r.now() < h.repliesDue
 		}
 	})
 	if len(h.receivers) > 0 {
 		h.c.r.postCall(h.stopReceivers)
 	}
-	return len(h.receivers) > 0
+	return inFlight || len(h.receivers) > 0
 }
 
 func (out *outLink) takesFromQueue() bool {

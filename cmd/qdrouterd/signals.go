@@ -74,7 +74,7 @@ func handleSignals(ctx context.Context, cancel, terminate, reload func()) (inter
 			case s := <-signals:
 				if s == syscall.SIGTERM && !terminating {
 					terminating = true
-					terminate()
+					go terminate() // it waits for the core
 					continue
 				}
 				if s != syscall.SIGHUP {

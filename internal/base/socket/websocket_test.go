@@ -156,3 +156,22 @@ func FuzzFrames(f *testing.F) {
 		}
 	})
 }
+
+// CFG A28a: a WebSocket ends its output with a close frame, and still takes the peer's data.
+func TestCloseWriteOfAWebsocket(t *testing.T) {
+	near, far := NewPipe()
+	w, buf := NewWebsocket(near, nil), make([]byte, 64)
+	err := CloseWrite(w)
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, _ := far.Read(buf)
+	if want := closeFrame(closeNormal); !bytes.Equal(buf[:n], want) {
+		t.Errorf("the peer reads %x, want %x", buf[:n], want)
+	}
+	far.Write([]byte("\x82\x84\x00\x00\x00\x00late"))
+	n, err = w.Read(buf)
+	if string(buf[:n]) != "late" {
+		t.Errorf("read %q, %v; want the peer's data", buf[:n], err)
+	}
+}

@@ -251,3 +251,23 @@ func TestStopAwaitsTheBrokers(t *testing.T) {
 		})
 	}
 }
+
+// CFG A28a: a request has been accepted, and its reply takes a moment.
+func TestDepartureAwaitsAReply(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		far := Interior(t, "far")
+		near := Interior(t, "near").Join(far)
+		Start(far, near)
+		service, caller := far.Connect(t), near.Connect(t)
+		requests, replies := service.Receiver("service"), caller.DynamicReceiver()
+		out := service.Sender(Named, replies.Answer.Source.Address.V)
+		out.AwaitCredit()
+		caller.Sender(Named, "service").Send(Text("request"))
+		Accept(requests.Fetch("request"))
+		go near.Process.(*SimProcess).Drain()
+		time.Sleep(700 * time.Millisecond)
+		out.Send(Text("reply"))
+		Accept(replies.Fetch("reply"))
+	})
+}
