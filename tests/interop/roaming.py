@@ -6,7 +6,6 @@ import threading
 from proton import Message, SSLDomain
 from proton.handlers import MessagingHandler
 from proton.reactor import AtMostOnce
-
 from reactor_thread import reactor
 
 events = collections.deque()
