@@ -2,8 +2,9 @@ package amqp
 
 import "bytes"
 
-// Dismiss is Close for a peer that has done nothing wrong. The dispositions and presettled deliveries that cross the close still reach the handler, because
-// their sender takes them for sent. Unsettled ones are discarded, and their sender repeats them. So is any commit, which may depend on them.
+// Dismiss is Close for a peer that has done nothing wrong. The dispositions and presettled deliveries that cross the close still reach the
+// handler, because their sender takes them for sent. Unsettled ones are discarded, and their sender repeats them.
+// So is any commit, which may depend on them.
 func (c *Conn) Dismiss(err *Error) {
 	if !c.CloseSent() {
 		c.state.Or(takesCrossing)

@@ -28,7 +28,10 @@ var departureSteps = timing.Backoff{First: 5 * time.Millisecond, Max: 50 * time.
 // closeGracefully starts the departure of a connection at either kind of listener, unless that has started. It reports whether the
 // connection is open.
 func (r *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
-	c, v := r.open.all[id], r.visitors.get(id)
+	r.connMu.Lock()
+	c := r.conns[id] // a token may expire before the core has heard of the open
+	r.connMu.Unlock()
+	v := r.visitors.get(id)
 	d := &departure.Departure{Plan: plan, Closed: func() {
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", id)
 		if c != nil {
