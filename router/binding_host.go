@@ -154,6 +154,10 @@ func (e clientEnd) useQueue(end *directEnd) {
 func (e clientEnd) useTable(a *addressEntry) {
 	r, l := e.r, e.link
 	s := l.conn.lock()
+	owned := 0
+	if d := l.direct; d != nil && d.kept != nil {
+		owned = d.kept.Owned()
+	}
 	s.clearDirect(l)
 	switch in := l.in; {
 	case l.closed || s.creditStopped:
@@ -163,7 +167,7 @@ func (e clientEnd) useTable(a *addressEntry) {
 		in.l.SetFloor(amqp.Opt[amqp.Serial]{})
 		in.advancedCredit = 0
 		r.bindProducer(s, in, a)
-		in.advancedCredit = uint32(in.counts.Unsettled) // their credit is part of the new window
+		in.advancedCredit = uint32(in.counts.Unsettled) + uint32(owned) // their credit is part of the new window
 		s.unlock()
 		r.updateEdgeProxies(a)
 	default:
@@ -295,7 +299,7 @@ func (e brokerEnd) start(a *amqp.Attach) {
 	x, link, b := e.brokerLink, e.link, e.binding
 	e.r.withConnLocked(link.conn, func(c *lockedConn, _ *batch) {
 		link.brokerLink = x
-		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.Kind == bindstate.Relay, anonymous: b.Kind == bindstate.Anonymous}
+		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.Kind == bindstate.Relay}
 		if link.in != nil {
 			link.in.depth, link.in.rights, link.in.fromQueue, link.l.Revocable = amqp.DepthHeader, nil, true, true
 			link.in.keepsTags, link.in.prefersWhole = a.DesiredCapabilities.HasSymbol(queuelink.Resume), x.feedsClient

@@ -236,6 +236,10 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	for _, out := range large {
 		dropped := 0
 		n += snd.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
+			if it.tag != nil && out.onLoss == returnOnLoss { // the router may own it; see brokerLink.takes for the bound
+				spared += int64(it.size())
+				return false
+			}
 			if !it.started && out.isUnrecoverable(it) {
 				dropped++
 			}

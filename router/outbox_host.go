@@ -65,7 +65,7 @@ func (b *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
 		sink.shards.links = slices.DeleteFunc(slices.Clone(b.links), func(x *brokerLink) bool { return !x.up || x.outClosed.Load() })
 		result = b.kept.Resend(len(sink.shards.links) > 0, work.now, sink)
 		empty = b.kept.Len() == 0
-		if in := b.client.in; result.Drops.Detach != nil && b.anonymous == nil && !in.closed && b.kept.Refusal() == nil {
+		if in := b.client.in; result.Drops.Detach != nil && c.servesClients() && !in.closed && b.kept.Refusal() == nil {
 			in.l.BeginDetach(result.Drops.Detach)
 		}
 		for range result.NoMemory {
@@ -100,8 +100,8 @@ func (s *outboxSink) Choose(preferred queuelink.Host) outbox.Link {
 	return s.shards.chooseLink(preferred)
 }
 
-func (s *outboxSink) Takes(via outbox.Link, t *txn.Transaction) bool {
-	return via.(*brokerLink).takes(t)
+func (s *outboxSink) Takes(via outbox.Link, t *txn.Transaction, grouped bool) bool {
+	return via.(*brokerLink).takes(t, grouped)
 }
 
 func (s *outboxSink) Enlist(t *txn.Transaction, via outbox.Link) bool {

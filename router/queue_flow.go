@@ -21,10 +21,9 @@ type directEnd struct {
 	next      int           // rotates among shards of equal load
 	entry     *addressEntry // of a client's link
 
-	consumer  bool // the link delivers from a queue towards a client
-	browses   bool // its consumer would not get a released message again
-	relay     bool // the client is at another router
-	anonymous bool // the messages come from an anonymous sender, which gets its credit from the router
+	consumer bool // the link delivers from a queue towards a client
+	browses  bool // its consumer would not get a released message again
+	relay    bool // the client is at another router
 
 	browser *browser // nil for any other link
 	shards  shardState
@@ -129,9 +128,6 @@ func (c *lockedConn) refreshDirect(l *link, b *batch) {
 // so that a consumer never waits at an empty shard; returnUnsent gives the surplus back.
 func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 	d := out.direct
-	if d.anonymous {
-		return
-	}
 	if d.consumer || d.relay { // a client's own window is small enough, and some clients mishandle revoked credit
 		choked := out.queuedBytes > routedHighWater || (d.choked && out.queuedBytes > routedLowWater)
 		d.renew = d.renew || (d.choked && !choked)
@@ -317,7 +313,7 @@ func (d *directEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
 		}
 		if x.full.Load() {
 			load += 1 << 61
-		} else if !x.takes(nil) {
+		} else if !x.takes(nil, false) {
 			load += 3<<59 + int64(x.inBatch)
 		} else if credit <= 0 {
 			load += 1<<60 + int64(x.inBatch)

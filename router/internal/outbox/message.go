@@ -136,18 +136,21 @@ func (k *Message) IsDurable() bool {
 // End is Forget for a message that has an outcome.
 func (k *Message) End(outcome amqp.Raw) {
 	if code, _ := amqp.StateCode(outcome); k.owned && code != amqp.CodeAccepted && code != amqp.CodeTransactionalState {
-		k.buffer.drops.add(outcome)
+		k.buffer.drops.add(outcome, k.buffer.sender.Anonymous)
 		k.buffer.wake()
 	}
 	k.Forget()
 }
 
-// Append adds a frame to a streamed message, which may take the share of one connection.
+// Append adds a frame to a streamed message. The copy of one that is on its way may take the share of one connection.
 func (k *Message) Append(payload []byte, last bool) {
 	s := k.buffer
-	if !k.dropped && (int64(k.charged+len(payload)) > s.account.Budget.Share() || !s.mayKeep(len(payload), k.state == waiting, true)) {
+	tooLong := k.state != waiting && int64(k.charged+len(payload)) > s.account.Budget.Share()
+	if !k.dropped && (tooLong || !s.mayKeep(len(payload), k.state == waiting, true)) {
 		k.dropContent()
 	}
+	spare := min(len(payload), cap(k.content)-len(k.content))
+	k.content, payload = append(k.content, payload[:spare]...), payload[spare:]
 	for len(payload) > 0 && !k.dropped {
 		if n := len(k.rest); n == 0 || len(k.rest[n-1].B) == cap(k.rest[n-1].B) {
 			k.rest = append(k.rest, bufpool.Get(pieceSize))

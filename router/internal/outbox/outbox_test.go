@@ -55,7 +55,7 @@ func (*world) WarnOfSplit(queuelink.Host)         {}
 func (w *world) Choose(queuelink.Host) Link       { return w.link }
 func (*world) Enlist(*txn.Transaction, Link) bool { return true }
 
-func (w *world) Takes(Link, *txn.Transaction) bool { return !w.full }
+func (w *world) Takes(Link, *txn.Transaction, bool) bool { return !w.full }
 
 func (w *world) LinkTo(host queuelink.Host) Link {
 	if w.link != nil && w.link.host == host {
@@ -227,9 +227,9 @@ func TestWhichMessagesWaitWithoutADeadline(t *testing.T) {
 	for _, c := range []struct{ anonymous, owned, closed, outlastsOutage bool }{
 		{outlastsOutage: true},
 		{owned: true, outlastsOutage: true},
-		{owned: true, closed: true},
+		{owned: true, closed: true, outlastsOutage: true},
 		{anonymous: true},
-		{anonymous: true, owned: true},
+		{anonymous: true, owned: true, outlastsOutage: true},
 	} {
 		for _, online := range []bool{false, true} {
 			w := newWorld(Sender{Anonymous: c.anonymous})

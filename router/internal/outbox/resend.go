@@ -37,8 +37,8 @@ type Sink interface {
 	LinkTo(queuelink.Host) Link
 	// Choose returns the link to a host if that is up, and otherwise the best one.
 	Choose(preferred queuelink.Host) Link
-	// Takes reports whether a message without a group need not wait for credit on a link. The transaction may be nil.
-	Takes(Link, *txn.Transaction) bool
+	// Takes reports whether a message need not wait for credit on a link. t may be nil.
+	Takes(x Link, t *txn.Transaction, grouped bool) bool
 	// Enlist calls [txn.Transaction.AddAwaited], and reports whether the message may be sent.
 	Enlist(*txn.Transaction, Link) bool
 	// Send sends a message, and calls [Message.Sent] if it stays in the buffer.
@@ -74,8 +74,9 @@ type Drops struct {
 	Detach *amqp.Error // the only way to tell their sender, or nil if it need not be told
 }
 
-// add counts a message. A sender stays attached at a full queue that is set to refuse messages, and if the message may have been stored.
-func (d *Drops) add(outcome amqp.Raw) {
+// add counts a message. A sender stays attached at a full queue that is set to refuse messages, and if the message may have been stored. An
+// anonymous one has other destinations, so only the router's own lack of memory detaches it.
+func (d *Drops) add(outcome amqp.Raw, anonymous bool) {
 	d.Count++
 	why, _ := amqp.DecodeRejected(outcome)
 	if why == nil {
@@ -84,6 +85,9 @@ func (d *Drops) add(outcome amqp.Raw) {
 	}
 	d.Reason = why.Description
 	reason, _ := queuelink.Lookup(why.Info, "reason").Text()
+	if anonymous && why.Description != errNotKept.Description {
+		return
+	}
 	if why.Condition != queuelink.SendInDoubt && string(reason) != "maxlen" && string(reason) != "maxsize" {
 		d.Detach = &amqp.Error{Condition: why.Condition, Description: "a presettled message was refused: " + why.Description}
 	}
@@ -91,7 +95,7 @@ func (d *Drops) add(outcome amqp.Raw) {
 
 var (
 	errNotKept = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
-		Description: "the message was not stored: its queue was unavailable, and the router's messageMemory did not allow it to wait"}
+		Description: "the message was not stored: its queue was full or unavailable, and the router's messageMemory did not allow it to wait"}
 	stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 )
 
@@ -172,6 +176,10 @@ func (p *pass) resolve(k *Message, loss Loss) {
 		enqueued, known = loss.Answer.Has(k.number)
 		known = known && (!loss.Answer.IsEmpty() || p.now-k.sentAt < int64(timing.SendMemory)) // or the broker may have forgotten
 	}
+	patient := (!p.online || loss.OtherShards) && p.outlastsOutage(k)
+	if patient {
+		k.heldSince = 0
+	}
 	switch {
 	case known && enqueued:
 		p.end(k, amqp.StateAccepted)
@@ -186,7 +194,7 @@ func (p *pass) resolve(k *Message, loss Loss) {
 		p.endInDoubt(k, p.refusal.Description)
 	case loss.Final:
 		p.endInDoubt(k, fmt.Sprintf("the link to %v was lost, and no broker can answer for it", loss.Host))
-	case p.hasExpired(k):
+	case !patient && p.hasExpired(k):
 		p.endInDoubt(k, fmt.Sprintf("the link to %v was lost, and no broker has answered for it within %v", loss.Host, timing.SendPatience))
 	default:
 		p.await(k.via, !loss.OtherShards)
@@ -212,12 +220,17 @@ func (p *pass) checkWaiting(k *Message) {
 	}
 }
 
-// hasNoDeadline reports whether a message may wait for any time. It may for space in its queue. It may also through an outage if it holds
-// up only its own sender, as a lack of credit would.
+// hasNoDeadline reports whether a message may wait for any time. It may for space in its queue. It may also through an outage if its refusal
+// would be a loss, or if it holds up only its own sender, as a lack of credit would.
 func (p *pass) hasNoDeadline(k *Message) bool {
 	reachable := p.online && (!k.isGrouped() || p.sink.LinkTo(k.shardHost()) != nil)
-	pausesSender := !p.sender.Anonymous && !p.outlasts && (k.owned || (k.via == nil && !p.online))
-	return k.txn == nil && (reachable || pausesSender)
+	pausesSender := !p.sender.Anonymous && !k.owned && k.via == nil && !p.online
+	return k.txn == nil && (reachable || pausesSender || p.outlastsOutage(k))
+}
+
+// outlastsOutage reports whether the router owns a message whose node does not end with a long outage.
+func (p *pass) outlastsOutage(k *Message) bool {
+	return k.owned && !queuelink.IsTemporary(p.sender.Queue)
 }
 
 // refuse ends a message that no broker has.
@@ -277,8 +290,8 @@ func (p *pass) send() {
 		inFlight = inFlight || stays
 		if x == nil {
 			x = p.sink.Choose(k.txn.Broker())
-			p.blocked = !p.sink.Takes(x, k.txn)
 		}
+		p.blocked = !p.sink.Takes(x, k.txn, k.isGrouped())
 		if p.blocked {
 			return
 		}

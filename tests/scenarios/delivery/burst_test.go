@@ -3,7 +3,6 @@ package delivery
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -132,11 +131,11 @@ func TestBacklogForAnotherRouterDoesNotRefuseItsMessages(t *testing.T) {
 	})
 }
 
-// QUEUE 9.3: messages that wait in the link to a paused topic survive a change of leader. Their loss in a long outage is reported.
-func TestUnsentMessagesWaitOrAreReported(t *testing.T) {
+// QUEUE 9.3: messages that wait in the link to a paused topic survive a change of leader, and a long outage.
+func TestUnsentMessagesWait(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"closed", "presettled"} {
-		setUp := func(t *Simulation) (*Cluster, *Router, *Receiver) {
+		setUp := func(t *Simulation) (*Cluster, *Receiver) {
 			c, access := StartClusterAndAccess(t, Section("topic", Attributes{"name": "news", "maxCount": 10}))
 			AwaitTopic(t, access.Clients, "news")
 			r := access.Connect(t).Receiver("news", DurableSubscriber("all"))
@@ -149,25 +148,24 @@ func TestUnsentMessagesWaitOrAreReported(t *testing.T) {
 			if how == "closed" {
 				out.Conn.Close()
 			}
-			return c, access, r
+			return c, r
 		}
 		Simulated(t, how+"/transfer", func(t *Simulation) {
-			c, _, r := setUp(t)
+			c, r := setUp(t)
 			c.TransferFrom(c.AwaitLeader())
 			time.Sleep(10 * time.Second)
 			r.AcceptAll()
 			r.Expect(Numbers(0, 100)...)
 		})
 		Simulated(t, how+"/outage", func(t *Simulation) {
-			c, access, _ := setUp(t)
+			c, r := setUp(t)
 			for _, m := range c.Members {
 				KillAndWait(m)
 			}
 			time.Sleep(70 * time.Second)
-			events := access.Query(t, "event", "what", "count")
-			if !slices.ContainsFunc(events, func(e Attributes) bool { return e["what"] == "messages dropped" && Matches(e["count"], 90) }) {
-				t.Errorf("the events are %v, want 90 dropped messages", events)
-			}
+			Start(c.Members...)
+			r.AcceptAll()
+			r.Expect(Numbers(0, 100)...)
 		})
 	}
 }

@@ -147,7 +147,8 @@ func TestDroppedMessagesOfAClosedSenderAreReported(t *testing.T) {
 		p.Send(Number(0))
 		p.Conn.Close()
 		time.Sleep(65 * time.Second)
-		ExpectEvent(t, access, "messages dropped", "unavailable for 1m0s")
+		access.Agent(t).Forget(host)
+		ExpectEvent(t, access, "messages dropped", "was deleted")
 	})
 }
 

@@ -109,3 +109,56 @@ func TestAllSendersUseTheirCreditAtOnce(t *testing.T) {
 		}
 	})
 }
+
+// QUEUE 9.3
+func TestPresettledMessagesInDoubtOutlastAnOutage(t *testing.T) {
+	t.Parallel()
+	for _, kind := range SenderKinds {
+		Simulated(t, string(kind), func(t *Simulation) {
+			host, access := StartHostAndAccess(t, nil)
+			l := access.Connect(t).Sender(kind, "q")
+			l.Put(Durable("first"))
+			reset := t.LoseTraffic(access, host)
+			l.Send(Durable("second"), Presettled)
+			time.Sleep(time.Second)
+			KillAndWait(host)
+			reset()
+			time.Sleep(2 * time.Minute)
+			Start(host)
+			in := host.Connect(t).Receiver("q")
+			in.AcceptAll()
+			in.Expect("first", "second")
+		})
+	}
+}
+
+// QUEUE 9.3: they take over half of the memory, so they must wait in it only once.
+func TestWaitingMessagesMayFillTheMemory(t *testing.T) {
+	t.Parallel()
+	for _, kind := range SenderKinds {
+		for _, c := range []struct{ senders, each, size int }{{32, 32, 8000}, {40, 1, 200_000}, {2, 2, 700_000}} {
+			Simulated(t, fmt.Sprint(kind, c), func(t *Simulation) {
+				r := Standalone(t, Section("queue", Attributes{"name": "q", "flowStopCount": 1, "flowResumeCount": 1, "maxSize": 0}))
+				r.Settings = Attributes{"messageMemory": "16M"}
+				Start(r)
+				var senders []*Sender
+				for range c.senders {
+					senders = append(senders, r.Connect(t).Sender(kind, "q"))
+				}
+				senders[0].Put(Numbered(2)...)
+				time.Sleep(time.Second)
+				for _, l := range senders {
+					l.Send(Text("short"), Presettled)
+					for range c.each {
+						l.Send(Text(LargeBody(c.size)), Presettled)
+					}
+					time.Sleep(20 * time.Millisecond)
+				}
+				time.Sleep(time.Minute)
+				in := r.Connect(t).Receiver("q")
+				in.AcceptAll()
+				in.Receive(2 + c.senders*(1+c.each))
+			})
+		}
+	}
+}
