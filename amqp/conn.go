@@ -82,6 +82,8 @@ type Conn struct {
 	HoldsCredit func() bool
 	// NoteLimit, if not nil, gets the delivery-count up to which each flow lets the peer send, and whether a floor or a ceiling has decided it.
 	NoteLimit func(l *Link, limit Serial, bounded bool)
+	// NoteIdle, if not nil, is called like Handler.Transfer for a heartbeat, and before a close. Both show that the peer has nothing to send.
+	NoteIdle func(closes bool) *Error
 
 	cfg                ConnConfig
 	unprepared         int // see Pending
@@ -261,6 +263,13 @@ func errorf(cond Symbol, format string, args ...any) *Error {
 	return &Error{Condition: cond, Description: fmt.Sprintf(format, args...)}
 }
 
+func (c *Conn) noteIdle(closes bool) error {
+	if c.NoteIdle == nil || c.CloseSent() {
+		return nil
+	}
+	return asError(c.NoteIdle(closes))
+}
+
 // handleFrame decodes and dispatches one frame.
 func (c *Conn) handleFrame(hdr FrameHeader, body []byte) error {
 	if hdr.Type != 0 { // CFG R11
@@ -273,7 +282,7 @@ func (c *Conn) handleFrame(hdr FrameHeader, body []byte) error {
 		if c.Trace != nil {
 			c.Trace(false, hdr.Channel, nil, nil)
 		}
-		return nil
+		return c.noteIdle(false)
 	}
 	if c.state.Load()&(openReceived|closeSent|takesCrossing) == openReceived && c.Trace == nil && len(body) > 3 && body[0] == 0 && body[1] == 0x53 {
 		switch body[2] {
@@ -344,6 +353,9 @@ func (c *Conn) handleFrame(hdr FrameHeader, body []byte) error {
 	case *End:
 		return asError(c.handleEnd(hdr.Channel, p))
 	case *Close:
+		if err := c.noteIdle(true); err != nil {
+			return err
+		}
 		return c.handleClose(p)
 	}
 	return errorf(ErrCondNotImplemented, "unexpected performative %T", p)

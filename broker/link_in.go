@@ -115,7 +115,7 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 		return nil
 	}
 	if l.partial == nil {
-		l.format, l.inCredit = t.MessageFormat.V, l.sender.InCredit()
+		l.format, l.inCredit = t.MessageFormat.V, l.sender.InCredit() || (e.commits != nil && !el.Overdrawn()) // which may lend some
 		if l.anonymous {
 			l.tag = append(l.tag[:0], t.DeliveryTag[:min(len(t.DeliveryTag), amqp.MaxTag)]...)
 		}

@@ -18,10 +18,10 @@ import (
 // A Gate stands between a client's connection and its owner, from the first link to a coordinator. The connection's lock guards it.
 type Gate struct {
 	intercept.Next
-	conn    *amqp.Conn
-	host    intercept.Host
-	rateOf  func(*amqp.Link) string // names the rate limit of a link, or returns ""
-	answers bool                    // see clientrule.AnswersBarrier
+	conn   *amqp.Conn
+	host   intercept.Host
+	rateOf func(*amqp.Link) string // names the rate limit of a link, or returns ""
+	manner manner
 
 	senders      map[*amqp.Link]*sender
 	coordinators map[*amqp.Link]*coordinator
@@ -30,6 +30,20 @@ type Gate struct {
 	open         int // transactions
 
 	hold *hold // nil unless a commit waits
+}
+
+// A manner is how a client shows that it has sent all messages for which it has credit.
+type manner uint8
+
+const (
+	unknown   manner = iota // it cannot, so a doubtful commit fails
+	untried                 // Proton, whose application may or may not answer a barrier
+	answering               // it has answered one
+	silent                  // it has ignored one, so only a heartbeat tells
+)
+
+func (g *Gate) mayAsk() bool {
+	return (g.manner == untried || g.manner == answering) && g.conn.FreeChannels() > 0
 }
 
 type coordinator struct {
@@ -45,7 +59,7 @@ func Start(first *amqp.Link, host intercept.Host, traits clientrule.Traits, rate
 	}
 	c := first.Session.Conn
 	g := &Gate{
-		conn: c, host: host, rateOf: rateOf, answers: clientrule.AnswersBarrier(c.Remote),
+		conn: c, host: host, rateOf: rateOf,
 		senders: map[*amqp.Link]*sender{}, coordinators: map[*amqp.Link]*coordinator{first: {}},
 	}
 	c.Sessions(func(s *amqp.Session) {
@@ -55,7 +69,10 @@ func Start(first *amqp.Link, host intercept.Host, traits clientrule.Traits, rate
 			}
 		})
 	})
-	g.Handler = c.Intercept(g)
+	if clientrule.AnswersBarrier(c.Remote) {
+		g.manner = untried
+	}
+	g.Handler, c.NoteIdle = c.Intercept(g), g.noteIdle
 	c.NoteLimit = func(l *amqp.Link, count amqp.Serial, bounded bool) {
 		if s := g.senders[l]; s != nil {
 			s.noteLimit(limit{count: count, sparse: bounded}, g.declares, g.open > 0)
@@ -218,7 +235,7 @@ func (g *Gate) checkCommit(via *amqp.Link, id string) {
 	}
 	switch {
 	case len(suspects) == 0:
-	case g.answers && g.conn.FreeChannels() > 0:
+	case g.manner != unknown:
 		g.WriteLater(via.Session)
 		g.startHold(id, via.Session, suspects)
 	default:
@@ -229,7 +246,7 @@ func (g *Gate) checkCommit(via *amqp.Link, id string) {
 // suspects reports whether a sender may have buffered messages of a transaction. works says that its latest message is one of them, and
 // beside that it is in the session of the commit.
 func (g *Gate) suspects(s *sender, works, beside bool) bool {
-	if g.answers && g.conn.FreeChannels() > 0 { // a doubt costs only a round trip
+	if g.mayAsk() { // a doubt costs only a round trip
 		_, stopped := s.stop(0)
 		return stopped || s.arriving || (works && !beside) // another session has its own window
 	}

@@ -3,6 +3,7 @@ package commitgate
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"time"
 
 	"qdrouter/amqp"
@@ -18,22 +19,26 @@ type hold struct {
 	frames   []frame // the commit and the later commands
 	size     int
 
-	asked  bool // the round's barrier is sent
-	worked bool // the round has brought work
-	timer  *time.Timer
-	workAt time.Time
+	askedAt time.Time // when the round began; zero while a suspect cannot send
+	barrier bool      // the round has one
+	awaited *sender   // the latest that could not send
+	worked  bool      // the round has brought work
+	timer   *time.Timer
+	workAt  time.Time
 }
 
 const (
 	// patience is how long a hold lasts without work.
 	patience = 30 * time.Second
+	// crossing is for how long a heartbeat may have been sent without knowledge of a round's credit.
+	crossing = 2 * time.Second
 	// maxHeld bounds the bytes of its frames.
 	maxHeld       = 4 * queuelink.MaxRoutedRequest
 	frameOverhead = 256
 )
 
 func (g *Gate) startHold(id string, session *amqp.Session, suspects []*sender) {
-	h := &hold{txn: id, session: session, suspects: suspects, workAt: time.Now()}
+	h := &hold{txn: id, session: session, suspects: suspects, awaited: suspects[0], workAt: time.Now()}
 	h.timer = time.AfterFunc(patience, func() { g.host.Do(func() { g.continueHold(h) }) })
 	g.hold = h
 	g.continueHold(h)
@@ -65,29 +70,79 @@ func (g *Gate) continueHold(h *hold) {
 		return
 	}
 	waited := time.Since(h.workAt)
-	if waited >= patience {
+	switch {
+	case waited >= 2*patience: // the client sends no heartbeats
 		g.giveUp(h)
-		return
-	}
-	if !h.asked {
-		ready := true
-		for _, s := range h.suspects {
-			ready = (g.ignores(s) || s.link.LocalDetached() || s.prepareBarrier()) && ready
-		}
-		h.worked = false
-		h.asked = ready && h.session.Barrier(func() *amqp.Error { return g.endRound(h) }) == nil
-	}
-	if h.asked {
-		h.timer.Reset(patience - waited)
-	} else {
+	case !h.askedAt.IsZero() || g.startRound(h):
+		h.timer.Reset(2*patience - waited)
+	default:
 		h.timer.Reset(max(waited/8, time.Millisecond))
 	}
+}
+
+func (g *Gate) startRound(h *hold) (ready bool) {
+	ready = true
+	for _, s := range h.suspects {
+		if !g.ignores(s) && !s.link.LocalDetached() && !s.prepareBarrier() {
+			ready, h.awaited = false, s
+		}
+	}
+	if ready {
+		h.worked, h.askedAt = false, time.Now()
+		h.barrier = g.mayAsk() && h.session.Barrier(func() *amqp.Error { return g.noteAnswer(h) }) == nil
+	}
+	return ready
+}
+
+// noteAnswer handles the answer to a barrier, which may come after a heartbeat has ended its round.
+func (g *Gate) noteAnswer(h *hold) *amqp.Error {
+	g.Lock()
+	current := g.hold == h && h.barrier
+	g.manner = answering
+	g.Unlock()
+	if !current {
+		return nil
+	}
+	return g.endRound(h)
+}
+
+// noteIdle handles a heartbeat, or a close, which Proton sends only when its buffers are empty.
+func (g *Gate) noteIdle(closes bool) *amqp.Error {
+	g.Lock()
+	h := g.hold
+	if h == nil {
+		g.Unlock()
+		return nil
+	}
+	ends := !h.askedAt.IsZero() && time.Since(h.askedAt) >= crossing && !(h.barrier && g.manner == answering)
+	if ends && h.barrier {
+		g.manner = silent
+	}
+	late, lost, cause := time.Since(h.workAt) >= patience, h.lostSender(), g.lackOfCredit(h.awaited)
+	g.Unlock()
+	switch {
+	case closes:
+		return g.release(h, lost)
+	case late:
+		return g.release(h, cause)
+	case ends:
+		return g.endRound(h)
+	}
+	return nil
+}
+
+// lostSender describes a suspect whose buffered messages cannot arrive any more, or returns "".
+func (h *hold) lostSender() string {
+	if i := slices.IndexFunc(h.suspects, (*sender).isLost); i >= 0 {
+		return fmt.Sprintf("the sender %.100q was refused or detached", h.suspects[i].link.Name)
+	}
+	return ""
 }
 
 // giveUp drops the commands, which only the reader could pass on, and ends their links. That rolls their transactions back.
 func (g *Gate) giveUp(h *hold) {
 	for _, f := range h.frames {
-		f.link.BeginDetach(&amqp.Error{Condition: queuelink.Rollback, Description: overtaken(g.lackOfCredit(h.suspects[0]))})
+		f.link.BeginDetach(&amqp.Error{Condition: queuelink.Rollback, Description: overtaken(g.lackOfCredit(h.awaited))})
 	}
 	g.endHold(h)
 }
@@ -96,28 +151,20 @@ func (g *Gate) endHold(h *hold) {
 	g.hold = nil
 	h.timer.Stop()
 	for _, s := range h.suspects {
-		if s.credit() == Loan {
+		if s.credit() == Loan && s.txn == h.txn { // or each commit would take a sender one message past flow control
 			s.link.SetFloor(amqp.Opt[amqp.Serial]{})
 		}
 	}
 }
 
-// endRound handles the answer to a barrier.
+// endRound releases the commit, unless more work may follow.
 func (g *Gate) endRound(h *hold) *amqp.Error {
 	g.Lock()
-	again, failure := h.worked, ""
-	for _, s := range h.suspects {
-		switch {
-		case s.isLost():
-			failure = fmt.Sprintf("the sender %.100q was refused or detached", s.link.Name)
-		case g.ignores(s):
-		case s.arriving, !s.link.Received().Before(s.atBarrier): // work may be behind its other messages
-			again = true
-		}
-	}
-	again = again && failure == ""
+	stopped := func(s *sender) bool { return !g.ignores(s) && (s.arriving || !s.link.Received().Before(s.atBarrier)) }
+	failure := h.lostSender()
+	again := failure == "" && (h.worked || slices.ContainsFunc(h.suspects, stopped))
 	if again {
-		h.asked = false
+		h.askedAt, h.barrier = time.Time{}, false
 		g.WriteLater(h.session)
 		g.continueHold(h)
 	}

@@ -125,7 +125,8 @@ func (s *sender) prepareBarrier() bool {
 	l := s.link
 	s.renew(advance / 4)
 	if s.credit() == Loan && l.Announced() == 0 && !s.isBlocked() {
-		l.SetFloor(amqp.Some(l.Received() + 1))
+		s.floor = l.Received() + 1
+		l.SetFloor(amqp.Some(s.floor))
 	}
 	s.atBarrier = l.Received() + amqp.Serial(l.Announced())
 	return l.Attached() && l.Announced() > 0 && !l.Choked && !l.Session.Hold

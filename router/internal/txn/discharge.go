@@ -85,7 +85,7 @@ func (d *discharge) collect() {
 		if d.stopExpiry == nil {
 			d.reportWait()
 			d.stopExpiry = d.t.router.After(resolveTimeout, func() {
-				d.fail(true, "a queue of the transaction has been unavailable for %v", resolveTimeout)
+				d.fail(true, "a queue of the transaction has been unavailable or full for %v", resolveTimeout)
 				d.advance()
 			})
 		}

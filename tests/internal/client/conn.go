@@ -37,8 +37,9 @@ type Conn struct {
 	output       []byte     // frames that the writer has not sent yet
 	corked       bool       // the writer holds the output back
 	AnswersBegin bool       // see AsProton
-	Barriers     int        // such sessions so far
-	Silent       bool       // no heartbeats
+	IgnoresBegin bool
+	Barriers     int  // such sessions so far
+	Silent       bool // no heartbeats
 	Patience     time.Duration
 	Excused      func() bool             // if set, a wait gets more patience as long as it returns true
 	OnWrite      func(amqp.Performative) // if set, it sees each frame except heartbeats
@@ -305,6 +306,9 @@ func (c *Conn) handle(channel uint16, p amqp.Performative, payload []byte) error
 	case *amqp.Close:
 		c.PeerClose = p
 	case *amqp.Begin:
+		if !p.RemoteChannel.Set && c.IgnoresBegin {
+			return nil
+		}
 		if !p.RemoteChannel.Set && c.AnswersBegin {
 			c.Barriers++
 			c.remote[channel] = &Session{Conn: c, Channel: barrierChannel}

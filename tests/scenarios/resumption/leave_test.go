@@ -147,7 +147,7 @@ func TestDroppedMessagesOfAClosedSenderAreReported(t *testing.T) {
 		p.Send(Number(0))
 		p.Conn.Close()
 		time.Sleep(65 * time.Second)
-		access.Agent(t).Forget(host)
+		access.Agent(t).Must("FORGET", "knownBroker", host.ID+":broker", nil)
 		ExpectEvent(t, access, "messages dropped", "was deleted")
 	})
 }

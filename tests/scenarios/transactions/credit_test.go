@@ -78,8 +78,9 @@ func TestStoppedSendersFailNoCommit(t *testing.T) {
 		ForBothRoles(t, name, func(t *Simulation, role string) {
 			_, s := connectWithRole(t, role, proton, Section("queue", Attributes{"name": "q", "maxCount": 50}))
 			busy, consumer, controller := s.Sender(Named, "q"), s.Receiver("q"), s.Controller()
+			var sent []*Delivery
 			for range 12_000 {
-				busy.Buffer(Text("m"))
+				sent = append(sent, busy.Buffer(Text("m")))
 			}
 			time.Sleep(2 * time.Second)
 			s.Sender(Named, "q")
@@ -87,6 +88,10 @@ func TestStoppedSendersFailNoCommit(t *testing.T) {
 				x := controller.Declare()
 				x.Acknowledge(consumer.Fetch("m"))
 				x.Commit()
+			}
+			consumer.AcceptAll()
+			for _, d := range sent[:100] {
+				d.ExpectOutcome(amqp.CodeAccepted)
 			}
 		})
 	}
@@ -133,4 +138,25 @@ func TestCommitIncludesWorkBehindOtherMessages(t *testing.T) {
 		}).ExpectOutcome(amqp.CodeAccepted)
 		r.Agent(t).Await("queue", "q", Attributes{"msgDepth": 1001})
 	})
+}
+
+// QUEUE 5.10: Proton's BlockingConnection ignores a barrier, and a program may close without waiting for the result.
+func TestHeldCommitNeedsNoAnswer(t *testing.T) {
+	t.Parallel()
+	for name, closes := range map[string]bool{"heartbeat": false, "close": true} {
+		ForBothRoles(t, name, func(t *Simulation, role string) {
+			r, s := connectWithRole(t, role, true, QueueSection("q"))
+			s.Conn.Do(func() { s.Conn.IgnoresBegin = true })
+			x := s.Controller().Declare()
+			s.Sender(Named, "q").AwaitCredit()
+			x.Post(s.Sender(Named, "q"), Text("m"))
+			commit := x.Controller.Send(Command(amqp.CodeDischarge, x.ID, false))
+			if closes {
+				s.Conn.Close()
+			} else {
+				commit.ExpectOutcome(amqp.CodeAccepted)
+			}
+			r.Agent(t).Await("queue", "q", Attributes{"msgDepth": 1})
+		})
+	}
 }
