@@ -119,6 +119,7 @@ type outTransfer struct {
 	settled       bool
 	owned         bool // parts[0] is not in a read buffer and may be retained
 	own           bool // the message originates at this router
+	fromOutbox    bool // which has allowed for its memory
 	last          bool // transferStreamStart, transferChunk: the message ends here
 	aborted       bool
 	out           *outLink

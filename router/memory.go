@@ -67,7 +67,7 @@ func (o *outTransfer) memoryRefusal() amqp.Raw {
 // also records the link's backlog in the sender's lastQueuedOn. Control messages are always queued: they are few, and routing depends
 // on them.
 func (c *lockedConn) canQueue(o *outTransfer) bool {
-	if !c.r.budget.Tight() || o.out.kind == linkControl {
+	if !c.r.budget.Tight() || o.out.kind == linkControl || o.fromOutbox {
 		return true
 	}
 	if d := o.out.direct; d != nil && (d.consumer || d.relay || d.control != nil) { // bounded by the credit, see offerCredit

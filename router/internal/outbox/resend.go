@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -85,7 +86,7 @@ func (d *Drops) add(outcome amqp.Raw, anonymous bool) {
 	}
 	d.Reason = why.Description
 	reason, _ := queuelink.Lookup(why.Info, "reason").Text()
-	if anonymous && why.Description != errNotKept.Description {
+	if anonymous && !strings.Contains(why.Description, "messageMemory") {
 		return
 	}
 	if why.Condition != queuelink.SendInDoubt && string(reason) != "maxlen" && string(reason) != "maxsize" {
@@ -310,7 +311,9 @@ func (p *pass) transmit(k *Message, x Link, stays bool) {
 	}
 	p.hasSent = true
 	p.sink.Send(k, Transfer{Link: x, Content: k.whole(), Format: k.format, Txn: t, State: k.txnState, Stays: stays})
-	if !stays {
+	if memory := p.account.Budget; !stays {
 		k.Forget()
+	} else if memory.Used.Load()+int64(k.charged) > memory.Limit.Load() { // the link's queue takes its place
+		k.dropContent()
 	}
 }

@@ -1,4 +1,4 @@
-// Package shardturn decides which shard of a queue may deliver to a transacted consumer (QUEUE 5.10). A transaction has one broker, so the
+// Package shardturn decides which shard of a queue may deliver to a transacted consumer (QUEUE 5.11). A transaction has one broker, so the
 // shard changes only when the consumer has no message pending: queued for it, unsettled, or acknowledged in an open transaction.
 package shardturn
 

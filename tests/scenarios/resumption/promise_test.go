@@ -150,7 +150,7 @@ func TestWaitingMessagesMayFillTheMemory(t *testing.T) {
 				for _, l := range senders {
 					l.Send(Text("short"), Presettled)
 					for range c.each {
-						l.Send(Text(LargeBody(c.size)), Presettled)
+						l.Send(Text(strings.Repeat("x", c.size)), Presettled)
 					}
 					time.Sleep(20 * time.Millisecond)
 				}

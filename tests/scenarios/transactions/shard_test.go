@@ -10,7 +10,7 @@ import (
 	. "qdrouter/tests/internal/testbed"
 )
 
-// The tests in this file cover QUEUE 5.10.
+// The tests in this file cover QUEUE 5.11.
 
 // startFilledShards starts two shards, each with the messages "SHARD NUMBER" of one group. One failed delivery drops a message.
 func startFilledShards(t *Simulation, count int) *GroupShards {
