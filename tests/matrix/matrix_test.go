@@ -83,7 +83,7 @@ var topicFeatures = []feature{
 	{name: "topic-txn", topic: true, run: publishIsPartOfTransaction, sideQueue: true},
 	{name: "topic-block", topic: true, run: fullSubscriptionBlocksPublisher, queue: Attributes{"maxCount": subscriptionLimit}},
 	{name: "topic-drop", topic: true, run: fullSubscriptionLosesMessages, queue: Attributes{"maxCount": subscriptionLimit, "slowSubscriberPolicy": "drop"}},
-	{name: "topic-atomic", topic: true, run: refusedPublishReachesNoSubscription, queue: Attributes{"maxSize": SmallQueueSize}},
+	{name: "topic-atomic", topic: true, run: refusedPublishReachesNoSubscription, queue: Attributes{"maxSize": SmallQueueSize, "flowStopSize": 0}},
 	{name: "topic-large-message", topic: true, run: largePublishOutlivesOtherSubscriptions},
 	{name: "topic-delay", topic: true, run: delayedMessagesWait},
 	{name: "topic-dead-letters", topic: true, run: replayReachesOneSubscription, sideSetting: "deadLetterAddress"},

@@ -28,6 +28,7 @@ type app struct {
 	main   func(*app)
 
 	library      []func(*amqp.Open)   // what it states in its open frame
+	buffers      bool                 // as Proton does
 	only         *history.Destination // if set, it uses nothing else
 	ownPort      int                  // if set, it connects there
 	late         bool                 // it starts when the faults are over

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
 	. "qdrouter/tests/internal/testbed"
@@ -81,7 +82,7 @@ func (r *run) addProducer(p production, how style, kind SenderKind) *app {
 	})
 	a.only = p.to
 	if how.name == buffering.name {
-		a.library = nil
+		a.library, a.buffers = []func(*amqp.Open){AsProton}, true
 	}
 	return a
 }

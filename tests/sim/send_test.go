@@ -133,7 +133,7 @@ func (o *outbox) awaitOutcomes() {
 
 // transact runs work in a transaction and commits it, or sometimes rolls it back.
 func (a *app) transact(c *Controller, with *history.Destination, work func(*Txn, *history.Transaction)) {
-	record := a.history.AddTransaction(&history.Transaction{App: a.name, Router: a.at.ID, With: with, MayBuffer: a.library == nil})
+	record := a.history.AddTransaction(&history.Transaction{App: a.name, Router: a.at.ID, With: with, MayBuffer: a.library == nil || a.buffers})
 	record.Result = history.Aborted // until the application asks for a commit
 	x := c.Declare()
 	work(x, record)

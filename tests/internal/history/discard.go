@@ -68,7 +68,7 @@ func (c *checker) checkDiscards(s *Send) {
 		case s.TTL > 0 && s.confirmed() && r.Arrived > expiry+storeLag && undisturbed(r.Arrived-storeLag, r.Arrived):
 			c.add(ExpiredDelivered, s.Sent, r.Arrived, s.ID, s)
 		case s.To.MaxAttempts > 0 && len(failed) == s.To.MaxAttempts:
-			if !c.mayHaveWaited(s, failed[len(failed)-1], r) {
+			if last := failed[len(failed)-1]; r.Arrived >= last.Arrived && !c.mayHaveWaited(s, last, r) { // an earlier copy may be processed later
 				c.add(TooManyAttempts, s.Sent, r.Arrived, s.ID, s)
 			}
 		case len(failed) > 0 && r.Arrived < failed[len(failed)-1].Finished+s.To.RedeliveryDelay && undisturbed(r.Arrived, r.Started):
