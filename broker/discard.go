@@ -214,6 +214,7 @@ func (d *discardState) move(k *core, n *node, seq queue.Seq, m *queue.Message, c
 		err = target.checkRole(amqp.RoleSender, false)
 	}
 	if n.handoverDeadline != 0 && (err != nil || target.topic != nil) { // the target, or one of its subscriptions, may have gone ahead
+		n.markDelivered(k, seq, c)
 		n.q.Release(seq, nil, false)
 		return
 	}

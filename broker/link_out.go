@@ -142,7 +142,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 	switch {
 	case m.Expires == 0 || m.Expires > k.now:
 	case l.consumer.Browse:
-		if l.n.awaited > 0 { // its expiry is deferred
+		if l.n.awaited > 0 || l.n.discards.holdsExpiry() { // its expiry is deferred
 			return deliverSent
 		}
 	default:

@@ -19,6 +19,7 @@ type anonymousRoute struct {
 	target *addressEntry
 	used   atomic.Uint32 // the reader's round in which it last chose the route
 	closed atomic.Bool
+	copies copyState
 	swept  uint32      // used plus one, as of the last sweep; owned by the core
 	turn   *attachTurn // until a broker has answered; owned by the core
 }
@@ -130,6 +131,7 @@ func (s *anonymousBindings) scheduleSweep(r *core) {
 		for _, bindings := range s.byLink {
 			for _, b := range bindings {
 				b.anonymous.swept = b.anonymous.used.Load() + 1 // never 0, the value before the first sweep
+				b.releaseOverdueCopies()
 			}
 		}
 		s.scheduleSweep(r)

@@ -151,6 +151,7 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 		b.attempts.Outage()
 		b.revokeWhenIdle()
 	}
+	b.noteAvailability(len(hosts) > 0)
 	b.setRefusal(nil)
 	b.endLinksExcept(hosts)
 	if !b.isClosed() {

@@ -235,7 +235,7 @@ func (r *Router) ForgetBroker(id directory.ID) (err error) {
 func (r *Router) LoadDirectory(file []byte) (err error) {
 	r.callCore(func(r *core) {
 		err = r.catalog.Load(file)
-		r.join.noteStateFile(err == nil)
+		r.join.noteStateFile(err == nil, len(file) == directory.MinFileSize)
 		r.catalog.Reconcile()
 	})
 	return err

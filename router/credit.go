@@ -11,7 +11,9 @@ import (
 // returnCredit gives the sender n credit, less any that was advanced. It holds the credit back while the address has no consumer or
 // memory is scarce. Closed, routed and inter-router links get none, and a direct link has its credit recomputed instead.
 func (c *lockedConn) returnCredit(in *inLink, n uint32) {
-	n = in.deductAdvancedCredit(n)
+	extra := min(n, in.extraCopies)
+	in.extraCopies -= extra
+	n = in.deductAdvancedCredit(n - extra)
 	switch {
 	case n == 0 || in.closed || in.fromRouter || in.pair != nil: // RT L26
 	case in.direct != nil:

@@ -334,7 +334,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 		if d != nil && r.settled {
 			if d.kept && c.takeBack(d, r.state, b.now) {
 				report = false
-			} else if d.mustReplace(code) {
+			} else if d.mustReplace(r.state) {
 				b.addInDisposition(d, rejectNoMemory, true, false)
 				report = false
 			} else if c.awaitsDetach(d, r.state) {
@@ -387,6 +387,8 @@ func (c *lockedConn) stateForSender(state amqp.Raw, code uint64) amqp.Raw {
 		return rejectReleased
 	case code == amqp.CodeModified && c.o.RejectUndelivered:
 		return rejectModified
+	case sameRaw(state, releaseNoMemory) && !c.o.Role.OfRouters():
+		return amqp.StateReleased
 	}
 	return c.fitState(state)
 }
@@ -421,6 +423,9 @@ func relayedState(state amqp.Raw) (out amqp.Raw, code uint64) {
 	case amqp.CodeAccepted:
 		return amqp.StateAccepted, code
 	case amqp.CodeReleased:
+		if bytes.Equal(state, releaseNoMemory) {
+			return releaseNoMemory, code
+		}
 		return amqp.StateReleased, code
 	case amqp.CodeModified:
 		m, err := amqp.DecodeModified(state)

@@ -2,10 +2,12 @@ package router
 
 import (
 	"slices"
+	"strings"
 	"sync"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/annotation"
 )
 
@@ -84,7 +86,7 @@ type exchangeWalk struct {
 }
 
 // routeThroughExchange appends the legs on which m leaves the exchange at its address. A message that is forwarded counts as
-// accepted (RT X5), unless it goes to embedded queues. If it needs the waypoint of one that is down, nothing is sent, so that
+// accepted (RT X5), unless it goes to embedded queues. If one of those is down, nothing is sent, so that
 // the sender can repeat the message without causing duplicates.
 func (c *connReader) routeThroughExchange(m *message, legs []leg) []leg {
 	p := exchangeWalk{connReader: c, legs: legs, d: m.d}
@@ -94,10 +96,10 @@ func (c *connReader) routeThroughExchange(m *message, legs []leg) []leg {
 	case p.queueDown:
 		clear(p.legs[len(legs):])
 		return legs
-	case len(p.queueLegs) > 0 && m.d == nil:
-		return slices.Insert(p.legs, len(legs), p.queueLegs...) // the first leg holds the sender's credit
 	case len(p.queueLegs) > 0:
-		p.awaitQueues(len(p.legs) > len(legs))
+		if m.d != nil {
+			p.awaitQueues(len(p.legs) > len(legs))
+		}
 		return append(p.legs, p.queueLegs...)
 	}
 	m.viaExchange = sent
@@ -187,6 +189,10 @@ func (p *exchangeWalk) sendToHop(m *message, h *hop) bool {
 		return p.enterExchange(&next, h.addr, f)
 	}
 	next.route = p.routeToHop(m, p.d == nil, h)
+	if next.route != nil && !p.admitCopy(next.route, p.d == nil) {
+		p.queueDown = p.d != nil
+		return false
+	}
 	if next.route != nil {
 		p.queueLegs = append(p.queueLegs, leg{m: &next})
 		return true
@@ -249,8 +255,25 @@ type queueOutcomes struct {
 	delivered bool     // a destination has the message, or may have it
 }
 
+// outcomeOfCopy keeps the refusal of one copy from saying that no destination has the message.
+func outcomeOfCopy(state amqp.Raw) amqp.Raw {
+	if code, _ := amqp.StateCode(state); code != amqp.CodeRejected {
+		return state
+	}
+	switch why, _ := amqp.DecodeRejected(state); {
+	case why == nil:
+	case why.Condition == queuelink.Unavailable:
+		return amqp.StateReleased
+	case strings.HasPrefix(why.Description, "the message "):
+		why.Description = "one copy of " + why.Description
+		return amqp.AppendRejected(nil, why)
+	}
+	return state
+}
+
 // add records the outcome of one copy.
 func (o *queueOutcomes) add(state amqp.Raw) {
+	state = outcomeOfCopy(state)
 	code, _ := amqp.StateCode(state)
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -11,6 +11,7 @@ import (
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
 	"qdrouter/router/internal/gate"
+	"qdrouter/router/internal/outbox"
 )
 
 // A router that has just started knows only the queues and topics in its state file. It would treat newer ones as ordinary addresses, and
@@ -27,6 +28,8 @@ const sizeAwaited = -1
 const (
 	// firstAttemptLimit bounds the wait for a connector whose peer does not answer.
 	firstAttemptLimit = 2 * time.Second
+	// heldMessageInterval is how often the router looks for consumers of held messages.
+	heldMessageInterval = 250 * time.Millisecond
 )
 
 // joinState decides whether new clients must wait for the queue directory. The core owns it, except for the atomic fields.
@@ -46,6 +49,7 @@ type joinState struct {
 	reached   int32           // the value of expected when the directory was last found complete
 
 	hasFile          bool                       // it has loaded a state file
+	hasLists         bool                       // that file was not empty
 	holdsSubscribers bool                       // see holdSubscriber
 	held             map[*queueBinding]struct{} // of those subscribers
 
@@ -234,7 +238,7 @@ func (j *joinState) setGate(wait bool) {
 func (r *Router) ExpectNeighbours() {
 	r.callCore(func(r *core) {
 		j := &r.join
-		j.holdsSubscribers, j.held = !j.hasFile, map[*queueBinding]struct{}{}
+		j.holdsSubscribers, j.held = !j.hasLists, map[*queueBinding]struct{}{}
 		r.after(timing.RedialLimit, func() {
 			if !j.upgraded {
 				j.stopHoldingSubscribers()
@@ -248,20 +252,26 @@ func (r *Router) ExpectNeighbours() {
 // destination then wait for a broker at first, instead of being released (QUEUE 2.11). It must follow [Router.StartJoin].
 func (r *Router) ExpectQueues() {
 	r.callCore(func(r *core) {
-		r.join.holdsMessages.Store(!r.join.hasFile)
-		r.after(timing.JoinLimit, func() {
-			r.join.holdsMessages.Store(false)
-			for name, bindings := range r.queueBindings.byName {
-				for b := range bindings {
-					if b.Kind == bindstate.Anonymous && r.catalog.Lookup(name) == nil {
-						b.setRefusal(&amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
-							"the message was not delivered: %q had no consumer, and no broker has reported such a queue or topic", name)})
-						b.reconcile()
-					}
-				}
-			}
-		})
+		if !r.join.hasFile {
+			r.join.releaseMessages(timing.JoinLimit)
+		}
 	})
+}
+
+// releaseMessages releases the held messages whose address has got a consumer. It repeats that for the time left, and then releases all.
+func (j *joinState) releaseMessages(left time.Duration) {
+	j.holdsMessages.Store(left > 0)
+	for name, bindings := range j.r.queueBindings.byName {
+		for b := range bindings {
+			if b.Kind == bindstate.Anonymous && j.r.catalog.Lookup(name) == nil && (left <= 0 || (b.entry != nil && b.entry.deliverable())) {
+				b.setRefusal(outbox.ErrNotAQueue)
+				b.reconcile()
+			}
+		}
+	}
+	if left > 0 {
+		j.r.after(heldMessageInterval, func() { j.releaseMessages(left - heldMessageInterval) })
+	}
 }
 
 // mayBeQueue reports whether anonymous messages wait for a name that no broker lists.
@@ -323,8 +333,10 @@ func (j *joinState) releaseSubscribers() {
 	}
 }
 
-// noteStateFile records whether the router has loaded a state file.
-func (j *joinState) noteStateFile(loaded bool) { j.hasFile = loaded }
+// noteStateFile records whether the router has loaded a state file, and whether that was empty.
+func (j *joinState) noteStateFile(loaded, empty bool) {
+	j.hasFile, j.hasLists = loaded, loaded && !empty
+}
 
 // forget drops a binding that has closed.
 func (j *joinState) forget(b *queueBinding) { delete(j.held, b) }

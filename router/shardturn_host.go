@@ -26,6 +26,7 @@ type shardState struct {
 	offered bool       // the shard has had all the consumer's credit in this turn
 	// Whether its latest acknowledgement was inside or outside a transaction. Before the first, its session decides.
 	inside, outside bool
+	timed           bool // see limitPresumedTurn
 }
 
 // shardWork is a transaction's part.
@@ -69,6 +70,30 @@ func (out *outLink) consumeOutsideTransactions() {
 		out.leaveTurn()
 		d.shards = shardState{outside: true}
 	}
+}
+
+// blocksOnPresumption reports whether a shard waits for a consumer that takes turns only because of its session.
+func (out *outLink) blocksOnPresumption() bool {
+	d := out.direct
+	return d != nil && !d.shards.inside && d.shards.turn != nil && d.shards.turn.IsAwaited() && d.shards.turn.pending() > 0
+}
+
+// limitPresumedTurn exempts such a consumer after a while, because it may want more messages before it accepts any.
+func (out *outLink) limitPresumedTurn() {
+	state := &out.direct.shards
+	if state.timed || !out.blocksOnPresumption() {
+		return
+	}
+	state.timed = true
+	expire := func(*lockedConn, *batch) {
+		state.timed = false
+		if out.blocksOnPresumption() {
+			out.consumeOutsideTransactions()
+		}
+	}
+	out.conn.r.postCall(func(r *core) {
+		r.after(shardturn.FirstAcknowledgementWait, func() { r.withConnLocked(out.conn, expire) })
+	})
 }
 
 // hasTurn reports whether the link's messages may go to its consumer.
@@ -136,6 +161,7 @@ func (out *outLink) offerInTurn(room uint32, drain bool, b *batch) {
 		}
 		t.review()
 	}
+	out.limitPresumedTurn()
 	pending := t.pending()
 	for _, x := range d.links {
 		allowance, credit := t.Allowance(x.shard(), pending), x.unusedOffer()

@@ -22,12 +22,13 @@ import (
 
 // A stateFile keeps the queue directory across a restart (QUEUE 2.11). It is a cache: no problem with it stops the router.
 type stateFile struct {
-	path    string        // "" = the router has no place for it
-	former  string        // where it was found, if the configuration has since gained a better place
-	wanted  bool          // the router's mode and id call for one
-	changed chan struct{} // holds a token while the file is behind
-	stop    chan struct{}
-	writer  sync.WaitGroup
+	path       string        // "" = the router has no place for it
+	former     string        // where it was found, if the configuration has since gained a better place
+	wanted     bool          // the router's mode and id call for one
+	keepsEmpty bool          // an empty file tells the next start that the network has no queues
+	changed    chan struct{} // holds a token while the file is behind
+	stop       chan struct{}
+	writer     sync.WaitGroup
 
 	mu      sync.Mutex
 	problem string // why the file is not up to date; "" = it is
@@ -133,7 +134,10 @@ func (s *Server) keepState() {
 	if !f.wanted {
 		return
 	}
-	f.stop = make(chan struct{})
+	f.stop, f.keepsEmpty = make(chan struct{}), s.cfg.Router().Has(attrStateDir)
+	if f.keepsEmpty {
+		f.directoryChanged()
+	}
 	f.writer.Go(func() {
 		var paidUntil time.Time // each write takes stateWriteInterval from a budget that the clock refills
 		for f.awaitChange(paidUntil.Add(-stateWriteBurst * stateWriteInterval)) {
@@ -193,6 +197,9 @@ func (s *Server) saveState() bool {
 	case snapshot == nil:
 		if f.path != "" && !f.foreign {
 			_ = os.Remove(f.path) // what it has is then forgotten again after a restart
+			if f.keepsEmpty {
+				_ = replaceFile(f.path, snapshot.Bytes()) // without it, the next start only delays some releases
+			}
 		}
 	case f.path == "":
 		err = errors.New("it has no directory for a state file")

@@ -32,6 +32,7 @@ type Message struct {
 	incomplete bool // it is streamed, and has not arrived whole yet
 	dropped    bool // its content is not kept, so it cannot be sent again
 	owned      bool // its sender awaits no outcome
+	isCopy     bool // see Arrival
 	wasSent    bool // a broker may have had it
 	format     uint32
 	group      uint64

@@ -59,9 +59,12 @@ type Sender struct {
 	IsBroker  bool // it keeps a message that is released, which client libraries take for success
 }
 
+// ErrNotAQueue is the refusal for a name that has turned out to be an ordinary address. Its messages are released.
+var ErrNotAQueue = &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the address had no consumer, and no broker has reported such a queue or topic"}
+
 // refusal returns the outcome of a message that cannot wait for its queue.
 func (s Sender) refusal(why *amqp.Error) amqp.Raw {
-	if s.IsBroker {
+	if s.IsBroker || why == ErrNotAQueue {
 		return amqp.StateReleased
 	}
 	return amqp.AppendRejected(nil, why)
@@ -115,6 +118,13 @@ func (c *Client) DropCopies() (spared int64) {
 	return spared
 }
 
+// CountDrop has the next Resend report a presettled message that was not added.
+func (s *Buffer) CountDrop(reason string) {
+	s.drops.Count++
+	s.drops.Reason = reason
+	s.wake()
+}
+
 // Owned returns how many of the messages the router owns.
 func (s *Buffer) Owned() int { return s.owned }
 
@@ -149,7 +159,8 @@ type Arrival struct {
 	Incomplete bool
 	Waits      bool // [Message.Wait] follows; otherwise [Message.Sent] does
 	Owned      bool
-	Delivery   any // the router's; nil for presettled work of a transaction, which is kept only while it waits
+	IsCopy     bool // an exchange has made it, and may have other destinations
+	Delivery   any  // the router's; nil for presettled work of a transaction, which is kept only while it waits
 }
 
 // Keep adds a message. Without memory for its content, the entry only keeps its place.
@@ -164,6 +175,7 @@ func (s *Buffer) Keep(a *Arrival) *Message {
 		k.content = append(append(append(k.content, a.Parts[0]...), a.Parts[1]...), a.Parts[2]...)
 	}
 	k.delivery, k.format, k.incomplete, k.dropped, k.group = a.Delivery, a.Format, a.Incomplete, !fits, a.Group
+	k.isCopy = a.IsCopy
 	k.buffer, k.prev, s.last = s, s.last, k
 	if k.prev == nil {
 		s.first = k

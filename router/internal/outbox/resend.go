@@ -229,9 +229,10 @@ func (p *pass) hasNoDeadline(k *Message) bool {
 	return k.txn == nil && (reachable || pausesSender || p.outlastsOutage(k))
 }
 
-// outlastsOutage reports whether the router owns a message whose node does not end with a long outage.
+// outlastsOutage reports whether the router owns a message whose node does not end with a long outage. An exchange's copy
+// must not keep memory that its sender needs for the other destinations.
 func (p *pass) outlastsOutage(k *Message) bool {
-	return k.owned && !queuelink.IsTemporary(p.sender.Queue)
+	return k.owned && !k.isCopy && !queuelink.IsTemporary(p.sender.Queue)
 }
 
 // refuse ends a message that no broker has.
@@ -239,7 +240,11 @@ func (p *pass) refuse(k *Message, why *amqp.Error) {
 	if k.txn != nil && (why == errNotKept || queuelink.IsOutage(why)) {
 		k.txn.Excuse()
 	}
+	owned := k.owned
 	p.end(k, p.sender.refusal(why))
+	if owned {
+		p.drops.Reason = why.Description // a release carries none
+	}
 }
 
 func (p *pass) endInDoubt(k *Message, reason string) {

@@ -5,6 +5,7 @@ package shardturn
 import (
 	"math"
 	"slices"
+	"time"
 )
 
 const (
@@ -12,6 +13,8 @@ const (
 	MinRun = 100
 	// Unlimited is the allowance of a shard that may use all the consumer's credit.
 	Unlimited = math.MaxUint32
+	// FirstAcknowledgementWait is how long other shards wait for a consumer that may not be transacted at all.
+	FirstAcknowledgementWait = 3 * time.Second
 
 	maxSplits = 3
 )

@@ -84,10 +84,56 @@ func TestHubWithoutItsStateHoldsAnonymousMessages(t *testing.T) {
 		consumer := s.Receiver("plain")
 		plain.Send(Text("late"))
 		consumer.Fetch("late")
+		stray.ExpectOutcome(amqp.CodeReleased)
+		unwanted := s.Sender(Anonymous, "nobody").Send(Text("c"))
 		Start(host)
 		queued.ExpectOutcome(amqp.CodeAccepted)
-		stray.ExpectOutcome(amqp.CodeRejected)
+		unwanted.ExpectOutcome(amqp.CodeReleased)
 		s.Sender(Anonymous, "other").Send(Text("b")).ExpectOutcome(amqp.CodeReleased)
+	})
+}
+
+func TestHubWithoutQueuesHoldsNothingAfterARestart(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub := Interior(t, "H")
+		hub.Settings = Attributes{"stateDir": t.TempDir()}
+		Start(hub, Interior(t, "A").Join(hub))
+		hub.Process.Terminate(t)
+		Start(hub)
+		out, start := hub.Connect(t).Sender(Anonymous, "plain"), time.Now()
+		out.Send(Text("a")).ExpectOutcome(amqp.CodeReleased)
+		if took := time.Since(start); took > time.Second {
+			t.Errorf("the release took %v", took)
+		}
+	})
+}
+
+func TestBrowserSkipsMessagesThatWaitForTheirExpiryAddress(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, Section("queue", Attributes{"name": "q", "expiryAddress": "missing", "maxTtl": 5000}))
+		Start(r)
+		r.Publish("q", "a", "b", "c")
+		time.Sleep(time.Minute)
+		r.Publish("q", "live")
+		r.Connect(t).Receiver("q", Browsing).ExpectOnly("live")
+	})
+}
+
+func TestSenderGetsTheReleaseOfAFullQueue(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		host := Interior(t, "A", Section("queue", Attributes{"name": "q", "maxSize": 10_000, "flowStopSize": 0, "limitPolicy": "release"}))
+		access := Interior(t, "X").Join(host)
+		Start(host, access)
+		AwaitQueue(t, access.Clients, "q")
+		body := LargeBody(6000)
+		host.Publish("q", body)
+		for _, kind := range SenderKinds {
+			host.Connect(t).Sender(kind, "q").Send(Text(body)).ExpectOutcome(amqp.CodeReleased)
+			access.Connect(t).Sender(kind, "q").Send(Text(body)).ExpectOutcome(amqp.CodeReleased)
+		}
 	})
 }
 
@@ -163,6 +209,11 @@ func TestExchangeHoldsTheMessageOfAnotherRouterForAMinute(t *testing.T) {
 		early := out.Send(Durable("b"))
 		time.Sleep(time.Minute)
 		early.ExpectOutcome(amqp.CodeReleased) // its sender may be a broker, which would drop a rejected one
+		time.Sleep(15 * time.Second)
+		out.Send(Durable("refused")).ExpectOutcome(amqp.CodeReleased)
+		Start(host)
+		time.Sleep(15 * time.Second)
+		KillAndWait(host)
 		late := out.Send(Durable("c"))
 		Start(host)
 		late.ExpectOutcome(amqp.CodeAccepted)

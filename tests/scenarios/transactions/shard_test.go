@@ -73,6 +73,42 @@ func TestConsumerOutsideTheTransactionsOfItsSessionGetsAllShards(t *testing.T) {
 	})
 }
 
+func TestConsumerThatHasAcknowledgedNothingGetsAllShards(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		s := startFilledShards(t, 5).Edge.Connect(t)
+		s.Controller()
+		in := s.Receiver("q")
+		time.Sleep(time.Second)
+		in.Grant(10)
+		in.Receive(10)
+	})
+}
+
+func TestSlowTransactedConsumerLosesAtMostOneCommit(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		n := startFilledShards(t, 6)
+		s := n.Edge.Connect(t)
+		control, in := s.Controller(), s.Receiver("q")
+		in.Grant(100)
+		time.Sleep(time.Minute)
+		x := control.Declare()
+		for _, d := range in.Receive(12) {
+			x.Acknowledge(d)
+		}
+		x.ExpectFailedCommit()
+		for range 2 {
+			x = control.Declare()
+			for _, d := range in.Receive(6) {
+				x.Acknowledge(d)
+			}
+			x.Commit()
+		}
+		n.ExpectDepths(t, 0, 0)
+	})
+}
+
 func TestConsumersOfOneTransactionShareTheirTurn(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {

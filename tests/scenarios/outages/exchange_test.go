@@ -1,0 +1,90 @@
+package outages
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// The tests in this file cover RT X5a.
+
+// fanOut returns the sections of the queue "ok", and of an exchange "x" with that alternate.
+func fanOut(hops ...string) []string {
+	sections := []string{QueueSection("ok"), Section("exchange", Attributes{"name": "x", "address": "x", "alternateAddress": "ok"})}
+	for _, hop := range hops {
+		sections = append(sections, Section("binding", Attributes{"name": hop, "exchangeName": "x", "nextHopAddress": hop}))
+	}
+	return sections
+}
+
+func withSubject(body string) *amqp.Message {
+	m := Durable(body)
+	m.Properties.Subject = amqp.Some("key")
+	return m
+}
+
+func TestPresettledFanOutPassesAStuckQueue(t *testing.T) {
+	t.Parallel()
+	for _, fault := range []string{"down", "full"} {
+		for _, hops := range [][]string{{"q", "ok", "live"}, {"live", "ok", "q"}} {
+			Simulated(t, fmt.Sprint(fault, " ", hops[0]), func(t *Simulation) {
+				hub := Interior(t, "H", fanOut(hops...)...)
+				host := Interior(t, "A", StoreSection(t), Section("queue", Attributes{"name": "q", "maxCount": 5})).Join(hub)
+				Start(hub, host)
+				time.Sleep(15 * time.Second)
+				live, out := hub.Connect(t).Receiver("live"), hub.Connect(t).Sender(Named, "x")
+				live.Grant(2000)
+				if fault == "down" {
+					KillAndWait(host)
+				}
+				for i := range 1000 {
+					if i == 250 {
+						time.Sleep(80 * time.Second)
+					}
+					out.Send(withSubject("a"), Presettled)
+					live.Receive(1)
+				}
+				hub.Agent(t).Await("queue", "ok", Attributes{"msgDepth": 1000})
+				if fault == "down" {
+					Start(host)
+				}
+				in := host.Connect(t).Receiver("q")
+				for i := 0; fault == "full" && i < 250; i++ {
+					Accept(in.Fetch("a"))
+				}
+				time.Sleep(15 * time.Second)
+				out.Send(withSubject("recovered"), Presettled)
+				in.Fetch("recovered")
+			})
+		}
+	}
+}
+
+func TestExchangeOutcomesInALongOutage(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		hops        []string
+		early, late uint64
+		stored      string
+	}{
+		"fan-out":   {[]string{"q", "ok"}, amqp.CodeModified, amqp.CodeReleased, "early"},
+		"alternate": {[]string{"q"}, amqp.CodeReleased, amqp.CodeAccepted, "late"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			hub := Interior(t, "H", fanOut(c.hops...)...)
+			host := Interior(t, "A", StoreSection(t), QueueSection("q")).Join(hub)
+			Start(hub, host)
+			time.Sleep(15 * time.Second)
+			KillAndWait(host)
+			early := hub.Connect(t).Sender(Named, "x").Send(withSubject("early"))
+			time.Sleep(80 * time.Second)
+			early.ExpectOutcome(c.early)
+			hub.Connect(t).Sender(Named, "x").Send(withSubject("late")).ExpectOutcome(c.late)
+			hub.ExpectQueued("ok", c.stored)
+		})
+	}
+}
