@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"strings"
 	"time"
 
+	"qdrouter/internal/queuelink"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/history"
 	. "qdrouter/tests/internal/testbed"
@@ -72,6 +74,7 @@ var workloads = []struct {
 	{"create and delete", 1, func(r *run) { r.addApp("deployer", &r.sending, deployTopics) }},
 	{"odd clients", 1, addOddClients},
 	{"client ids", 1, addClientIDs},
+	{"browser", 1, addBrowser},
 }
 
 // chooseWorkloads adds the three backlog workloads, and three from the table. Consecutive seeds take one of those in turn, so that the fixed
@@ -186,4 +189,38 @@ func addOddClients(r *run) {
 			}
 		})
 	}
+}
+
+// addBrowser adds a queue that does not change during the faults. Each browse shows every message once, or ends with an error (QUEUE 3.17).
+func addBrowser(r *run) {
+	const count = 20
+	queue, want := r.declare(r.place(true), history.Queue, "browsed", nil).Name, slices.Sorted(slices.Values(Numbers(0, count)))
+	browse := func(a *app, s *Session) {
+		defer func() {
+			if strings.Contains(a.failure, string(queuelink.Unavailable)) && !a.calm() {
+				a.failure = ""
+			}
+		}()
+		var got []string
+		l, start := s.Receiver(queue, Browsing), a.history.Now()
+		for next := l.Drain(1); len(next) > 0; next = l.Drain(1) {
+			Accept(next...)
+			got = append(got, Bodies(next)...)
+			a.think(time.Second)
+		}
+		if !slices.Equal(slices.Sorted(slices.Values(got)), want) {
+			a.report(history.ProtocolViolation, start, "a browse of %d messages has shown %v", count, got)
+		}
+	}
+	a := r.addApp("browser", &r.reading, func(a *app) {
+		a.repeat(time.Second, func() { a.try(func(s *Session) { browse(a, s) }) })
+		a.try(func(s *Session) {
+			l := s.Receiver(queue)
+			l.Grant(count)
+			Accept(l.Receive(count)...)
+		})
+	})
+	r.warmUps = append(r.warmUps, func() {
+		a.try(func(s *Session) { s.Sender(Named, queue).Put(Numbered(count)...) })
+	})
 }
