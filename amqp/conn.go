@@ -82,8 +82,8 @@ type Conn struct {
 	HoldsCredit func() bool
 	// NoteLimit, if not nil, gets the delivery-count up to which each flow lets the peer send, and whether a floor or a ceiling has decided it.
 	NoteLimit func(l *Link, limit Serial, bounded bool)
-	// NoteIdle, if not nil, is called like Handler.Transfer for a heartbeat, and before a close. Both show that the peer has nothing to send.
-	NoteIdle func(closes bool) *Error
+	// NoteIdle, if not nil, is called like Handler.Transfer with nil for a heartbeat, and before a close is handled.
+	NoteIdle func(*Close) *Error
 
 	cfg                ConnConfig
 	unprepared         int // see Pending
@@ -263,11 +263,11 @@ func errorf(cond Symbol, format string, args ...any) *Error {
 	return &Error{Condition: cond, Description: fmt.Sprintf(format, args...)}
 }
 
-func (c *Conn) noteIdle(closes bool) error {
+func (c *Conn) noteIdle(cl *Close) error {
 	if c.NoteIdle == nil || c.CloseSent() {
 		return nil
 	}
-	return asError(c.NoteIdle(closes))
+	return asError(c.NoteIdle(cl))
 }
 
 // handleFrame decodes and dispatches one frame.
@@ -282,7 +282,7 @@ func (c *Conn) handleFrame(hdr FrameHeader, body []byte) error {
 		if c.Trace != nil {
 			c.Trace(false, hdr.Channel, nil, nil)
 		}
-		return c.noteIdle(false)
+		return c.noteIdle(nil)
 	}
 	if c.state.Load()&(openReceived|closeSent|takesCrossing) == openReceived && c.Trace == nil && len(body) > 3 && body[0] == 0 && body[1] == 0x53 {
 		switch body[2] {
@@ -353,7 +353,7 @@ func (c *Conn) handleFrame(hdr FrameHeader, body []byte) error {
 	case *End:
 		return asError(c.handleEnd(hdr.Channel, p))
 	case *Close:
-		if err := c.noteIdle(true); err != nil {
+		if err := c.noteIdle(p); err != nil {
 			return err
 		}
 		return c.handleClose(p)

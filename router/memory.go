@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/budget"
 )
 
 // partialLimit returns how many bytes of partial messages a connection may hold if p is one of them. A request to the router may
@@ -40,7 +41,7 @@ var rejectNoMemory = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 // releaseNoMemory is released with one field, false, which tells it from the release of a full queue (QUEUE 9.3). Only routers get the field.
 var releaseNoMemory = amqp.Raw{0, 0x53, amqp.CodeReleased, 0xc0, 2, 1, 0x42}
 
-const noMemory = "queued messages have reached the router's messageMemory limit"
+const noMemory = budget.Exhausted
 
 // memoryRefusal returns the outcome of a message for which there is no memory. A client's message is rejected with the reason. A
 // broker would dead-letter a rejected message, and may hold its only copy, so its message is released. So is that of another

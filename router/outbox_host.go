@@ -25,6 +25,7 @@ func (b *queueBinding) newOutbox() *outbox.Buffer {
 	}
 	return c.outboxes.NewBuffer(&c.account, outboxHost{b}, outbox.Sender{
 		Queue: b.name, Session: session, Anonymous: b.Kind == bindstate.Anonymous, IsBroker: in.isFromBroker(),
+		Tenant: b.r.queueBindings.tenants.Join(string(c.remote.Load().tenant)),
 	})
 }
 
@@ -181,6 +182,7 @@ func (b *queueBinding) setRefusal(why *amqp.Error) {
 func (b *queueBinding) closeOutbox() {
 	defer b.client.conn.lock().unlock()
 	b.kept.Close()
+	b.r.queueBindings.tenants.Leave(string(b.client.conn.remote.Load().tenant))
 }
 
 // startFlushing reports whether a sender whose link has ended has left messages that can still be sent.

@@ -2,6 +2,7 @@ package commitgate
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -106,11 +107,11 @@ func (g *Gate) noteAnswer(h *hold) *amqp.Error {
 	return g.endRound(h)
 }
 
-// noteIdle handles a heartbeat, or a close, which Proton sends only when its buffers are empty.
-func (g *Gate) noteIdle(closes bool) *amqp.Error {
+// noteIdle handles a heartbeat, or a close, which Proton sends without an error only when its buffers are empty.
+func (g *Gate) noteIdle(cl *amqp.Close) *amqp.Error {
 	g.Lock()
 	h := g.hold
-	if h == nil {
+	if h == nil || (cl != nil && cl.Error != nil) { // the end of the connection rolls it back
 		g.Unlock()
 		return nil
 	}
@@ -121,12 +122,12 @@ func (g *Gate) noteIdle(closes bool) *amqp.Error {
 	late, lost, cause := time.Since(h.workAt) >= patience, h.lostSender(), g.lackOfCredit(h.awaited)
 	g.Unlock()
 	switch {
-	case closes:
-		return g.release(h, lost)
-	case late:
-		return g.release(h, cause)
+	case cl != nil:
+		return cmp.Or(g.release(h, lost), g.noteIdle(cl)) // another commit may follow
 	case ends:
 		return g.endRound(h)
+	case late:
+		return g.release(h, cause)
 	}
 	return nil
 }

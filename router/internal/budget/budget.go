@@ -76,3 +76,6 @@ func (a *Account) OverShare() bool { return a.Budget.Tight() && a.Used.Load() > 
 
 // IncompleteLimit returns how many bytes of ordinary messages that have not arrived whole a connection may hold.
 func (b *Budget) IncompleteLimit() int64 { return b.Limit.Load() / 8 }
+
+// Exhausted describes the refusal of a message that does not fit.
+const Exhausted = "queued messages have reached the router's messageMemory limit"

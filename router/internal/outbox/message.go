@@ -143,11 +143,12 @@ func (k *Message) End(outcome amqp.Raw) {
 	k.Forget()
 }
 
-// Append adds a frame to a streamed message. The copy of one that is on its way may take the share of one connection.
+// Append adds a frame to a streamed message. A copy that is only a precaution may take the share of one connection.
 func (k *Message) Append(payload []byte, last bool) {
 	s := k.buffer
-	tooLong := k.state != waiting && int64(k.charged+len(payload)) > s.account.Budget.Share()
-	if !k.dropped && (tooLong || !s.mayKeep(len(payload), k.state == waiting, true)) {
+	needed := k.state == waiting || k.owned
+	tooLong := !needed && int64(k.charged+len(payload)) > s.account.Budget.Share()
+	if !k.dropped && (tooLong || !s.mayKeep(len(payload), needed, true)) {
 		k.dropContent()
 	}
 	spare := min(len(payload), cap(k.content)-len(k.content))
@@ -220,6 +221,9 @@ func (k *Message) charge(n int) {
 		k.buffer.sender.Session.bytes += n
 	}
 	k.buffer.account.Charge(n)
+	if t := k.buffer.sender.Tenant; t != nil {
+		t.bytes.Add(int64(n))
+	}
 }
 
 // whole returns a new copy of the content.

@@ -11,6 +11,8 @@
 package outbox
 
 import (
+	"sync/atomic"
+
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
@@ -51,12 +53,44 @@ func (s *Session) KeepsTooMuch(b *budget.Budget) bool {
 	return b.Tight() && (int64(s.bytes) > b.Share() || (s.bytes > scarceSessionBytes && !b.HalfFree(0)))
 }
 
+// A Tenant sums the buffers of one tenant, including those of connections that have ended.
+type Tenant struct {
+	bytes   atomic.Int64
+	buffers int
+}
+
+// Tenants has those with buffers. Only the core uses it.
+type Tenants map[string]*Tenant
+
+// Join returns the tenant for a new buffer, or nil for the name "". Leave must follow.
+func (all Tenants) Join(name string) *Tenant {
+	if name == "" {
+		return nil
+	}
+	if all[name] == nil {
+		all[name] = &Tenant{}
+	}
+	all[name].buffers++
+	return all[name]
+}
+
+// Leave undoes Join.
+func (all Tenants) Leave(name string) {
+	if t := all[name]; t != nil {
+		t.buffers--
+		if t.buffers == 0 {
+			delete(all, name)
+		}
+	}
+}
+
 // A Sender describes the link whose messages a Buffer keeps.
 type Sender struct {
 	Queue     string
 	Session   *Session
-	Anonymous bool // it gets its credit from the router
-	IsBroker  bool // it keeps a message that is released, which client libraries take for success
+	Tenant    *Tenant // may be nil
+	Anonymous bool    // it gets its credit from the router
+	IsBroker  bool    // it keeps a message that is released, which client libraries take for success
 }
 
 // ErrNotAQueue is the refusal for a name that has turned out to be an ordinary address. Its messages are released.
@@ -166,7 +200,7 @@ type Arrival struct {
 // Keep adds a message. Without memory for its content, the entry only keeps its place.
 func (s *Buffer) Keep(a *Arrival) *Message {
 	size := len(a.Parts[0]) + len(a.Parts[1]) + len(a.Parts[2])
-	fits := s.mayKeep(size, a.Waits, a.Incomplete) && (!a.Owned || s.account.Budget.HalfOfReserveFree()) // see DropCopies
+	fits := s.mayKeep(size, a.Waits || a.Owned, a.Incomplete) && (!a.Owned || s.mayOwnMore())
 	if !fits {
 		size = 0
 	}
@@ -190,9 +224,15 @@ func (s *Buffer) Keep(a *Arrival) *Message {
 	return k
 }
 
-// mayKeep reports whether there is memory for n more bytes of a message. A copy of one that is on its way is only a precaution, and
+// mayOwnMore reports whether enough memory would be left to others, because nothing reclaims that of owned messages.
+func (s *Buffer) mayOwnMore() bool {
+	all, tenant := s.account.Budget, s.sender.Tenant
+	return all.HalfOfReserveFree() && (tenant == nil || tenant.bytes.Load() <= all.Limit.Load()/2)
+}
+
+// mayKeep reports whether there is memory for n more bytes of a message. A copy that is not needed is only a precaution, and
 // leaves half of the budget to others.
-func (s *Buffer) mayKeep(n int, waits, incomplete bool) bool {
+func (s *Buffer) mayKeep(n int, needed, incomplete bool) bool {
 	all := s.account.Budget
 	if incomplete && int64(s.client.incomplete+n) > all.IncompleteLimit() {
 		return false
@@ -201,7 +241,7 @@ func (s *Buffer) mayKeep(n int, waits, incomplete bool) bool {
 		return true
 	}
 	s.host.NoteScarcity()
-	if waits {
+	if needed {
 		return s.account.Fits(n)
 	}
 	return all.HalfFree(n)
@@ -253,7 +293,7 @@ func (s *Buffer) Outlast() bool {
 	if s.refusal != nil || s.last == nil {
 		return false
 	}
-	if !s.account.Budget.HalfOfReserveFree() { // the rest is for clients that are connected
+	if !s.mayOwnMore() {
 		s.refusal = errNotKept
 		s.wake()
 		return false

@@ -245,3 +245,27 @@ func TestWhichMessagesWaitWithoutADeadline(t *testing.T) {
 		}
 	}
 }
+
+// QUEUE 9.3
+func TestMemoryForOwnedMessages(t *testing.T) {
+	const eighth = 1 << 27
+	for _, c := range []struct {
+		used, ofTenant int64
+		owned, kept    bool
+	}{
+		{used: 5 * eighth},
+		{used: 5 * eighth, owned: true, kept: true},
+		{used: 5 * eighth, ofTenant: 5 * eighth, owned: true},
+		{used: 7*eighth + 1, owned: true},
+	} {
+		w := newWorld(Sender{Tenant: Tenants{}.Join("a")})
+		w.account.Budget.Used.Store(c.used)
+		w.sender.Tenant.bytes.Store(c.ofTenant)
+		k := w.Keep(&Arrival{Owned: c.owned, Incomplete: true})
+		w.Send(k, Transfer{})
+		k.Append([]byte("m"), true)
+		if k.dropped == c.kept {
+			t.Errorf("%+v: dropped is %v", c, k.dropped)
+		}
+	}
+}

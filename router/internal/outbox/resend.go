@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
+	"qdrouter/router/internal/budget"
 	"qdrouter/router/internal/txn"
 )
 
@@ -86,7 +86,7 @@ func (d *Drops) add(outcome amqp.Raw, anonymous bool) {
 	}
 	d.Reason = why.Description
 	reason, _ := queuelink.Lookup(why.Info, "reason").Text()
-	if anonymous && !strings.Contains(why.Description, "messageMemory") {
+	if anonymous && why.Description != errNotKept.Description && why.Description != budget.Exhausted {
 		return
 	}
 	if why.Condition != queuelink.SendInDoubt && string(reason) != "maxlen" && string(reason) != "maxsize" {

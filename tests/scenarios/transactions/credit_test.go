@@ -160,3 +160,17 @@ func TestHeldCommitNeedsNoAnswer(t *testing.T) {
 		})
 	}
 }
+
+// QUEUE 5.10: Proton does not empty its buffers before such a close.
+func TestCloseWithAnErrorEndsAHeldCommit(t *testing.T) {
+	t.Parallel()
+	ForBothRoles(t, "rollback", func(t *Simulation, role string) {
+		r, s := connectWithRole(t, role, true, QueueSection("q"))
+		x := s.Controller().Declare()
+		x.Post(s.Sender(Named, "q"), Text("part"))
+		commitBehind(x, 1, func() *Sender { return AttachSenders(s, "q", 1)[0] })
+		s.Conn.Do(func() { s.Conn.Write(0, &amqp.Close{Error: &amqp.Error{Condition: amqp.ErrCondInternalError}}) })
+		time.Sleep(time.Second)
+		r.Connect(t).Receiver("q").ExpectOnly()
+	})
+}
