@@ -40,6 +40,7 @@ type Link struct {
 	echo         bool          // our next flow requests a flow from the peer
 	inProgress   bool          // a multi-frame delivery is being received
 	inSettled    bool
+	arriving     atomic.Bool // inProgress, for other goroutines than the reader
 	inID         Serial
 	inFormat     uint32
 	inState      *Raw // of that delivery, until it ends or is reported as discarded; see FlowProperties for the pointer

@@ -152,7 +152,10 @@ func (c *Conn) handleTransfer(channel uint16, t *Transfer, payload []byte) *Erro
 		l.inID = did
 		l.inSettled, l.inDurable = t.Settled.V, t.More && isDurable(payload)
 	}
-	l.inProgress = t.More && !t.Aborted
+	if more := t.More && !t.Aborted; more != l.inProgress {
+		l.inProgress = more
+		l.arriving.Store(more)
+	}
 	if l.localDetached.Load() {
 		if t.State == nil && l.inState != nil {
 			t.State = *l.inState
@@ -225,3 +228,6 @@ func (c *Conn) failOverrun(l *Link) {
 	defer c.h.Unlock()
 	l.Fail(&Error{Condition: ErrCondTransferLimitExceeded, Description: "transfer without link credit"})
 }
+
+// IsArriving reports whether a delivery has started and lacks its last frame.
+func (l *Link) IsArriving() bool { return l.arriving.Load() && l.Attached() }

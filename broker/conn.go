@@ -64,6 +64,7 @@ type conn struct {
 	followed           *departure.Transactions // likewise
 	instance           string                  // of a direct client; see queuelink.Subscriber
 	delivered          int64                   // core.elapsed+1 at the last delivery; 0 = none yet
+	repliesDue         int64                   // on core.elapsed; see awaitsReplies
 	quiesced           bool                    // its receivers get no messages
 	closedBySupervisor bool                    // or about to be; its senders get no more credit
 	cause              clientrule.Cause        // CutOff if that is because a live client has lost its id to another connection

@@ -25,6 +25,7 @@ type inLink struct {
 
 	forClient      bool          // a router attached it for one of its clients
 	reportsFull    bool          // it is the broker link of an anonymous sender, whose flows may have the property qd.full
+	overfills      bool          // that router stops; see node_overfill.go
 	uncreatedQueue address.Name  // the queue of a broker link without n, which a limit kept from being created
 	waypoint       bool          // the router's own link for message-routed traffic
 	client         *txnClient    // nil unless this is a router's control link
@@ -425,7 +426,7 @@ func (a *pendingAccept) sendOrWithhold(k *core) {
 		n.schedule(k)
 	}
 	switch {
-	case !stopped:
+	case !stopped, l.overfills:
 	case l.n == nil || n.q.Definition.ByOutcome:
 		n.withhold(a)
 		return

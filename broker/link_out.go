@@ -102,10 +102,11 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if l.sending {
 		return l.continueDelivery(k)
 	}
-	if l.e.Credit() == 0 || (l.s.c.quiesced && (l.consumer.Browse || !l.e.Drain)) {
+	quiesced := l.s.c.quiesced && !l.awaitsReplies(k)
+	if l.e.Credit() == 0 || (quiesced && (l.consumer.Browse || !l.e.Drain)) {
 		return deliverBlocked
 	}
-	if l.s.c.quiesced { // a transacted consumer may commit only after its drain
+	if quiesced { // a transacted consumer may commit only after its drain
 		return l.completeDrain(k)
 	}
 	if k.work >= k.maxDispatchWork() || (l.filter != nil && l.filter.costly && !k.turns.active) {
@@ -289,6 +290,9 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 			l.budget().Heard(&l.sender, count, credit)
 			if l.sender.Credit() == 0 {
 				l.sendWithheld(k)
+			}
+			if queuelink.IsStopping(f) {
+				l.startOverfill(k)
 			}
 			if l.reportsFull {
 				l.setRefusable(k, queuelink.IsFull(f))

@@ -27,6 +27,7 @@ type node struct {
 	isAnchor            bool       // it stands for a replicated template
 	listing             listingState
 	atHardLimit         bool // as last reported to limitWatchers
+	isOverfilled        bool // a sender may have inLink.overfills
 	flowStopped         bool // flow control has stopped the senders
 	atCommonLimit       bool // it pauses its senders, or its topic, for the memory of all queues
 	hasUnclaimedOffers  bool // a consumer has detached or was paused, so offered messages may have no consumer

@@ -10,8 +10,12 @@ import (
 // mustStopSenders reports whether senders have to wait: the queue is above its flow threshold, memory is short, a replication log is
 // backlogged, or a handover is in progress. A topic follows its subscriptions.
 func (n *node) mustStopSenders(k *core) bool {
-	return n.q.Stopped() || n.parked.awaitsBytes(n) || n.atCommonLimit || k.replication.blocks(n) || n.handoverDeadline != 0 ||
-		n.topic.isStoppedBySubscription(k, n)
+	return n.q.Stopped() || n.parked.awaitsBytes(n) || n.lacksResources(k) || n.topic.isStoppedBySubscription(k, n)
+}
+
+// lacksResources reports whether senders have to wait however much space the queue has.
+func (n *node) lacksResources(k *core) bool {
+	return n.atCommonLimit || k.replication.blocks(n) || n.handoverDeadline != 0
 }
 
 // updateFlow stops or resumes the senders.
@@ -45,6 +49,7 @@ func (n *node) balanceCredit(k *core) {
 			l.sendWithheld(k)
 		}
 	}
+	n.lendCredit(k)
 }
 
 // withhold delays an accept until flow control resumes. Accepts for detached senders may be dropped.

@@ -18,13 +18,14 @@ import (
 
 // An incomingMessage has arrived from a sender and is not in its queue yet.
 type incomingMessage struct {
-	l       *inLink
-	id      amqp.Serial
-	settled bool
-	mayWait bool   // see inLink.mayWait
-	resent  bool   // an earlier process or leader may have delivered it from memory
-	number  uint64 // given by the client's router; 0 = none
-	m       queue.Message
+	l         *inLink
+	id        amqp.Serial
+	settled   bool
+	mayWait   bool   // see inLink.mayWait
+	overfills bool   // it does not wait for space; see node_overfill.go
+	resent    bool   // an earlier process or leader may have delivered it from memory
+	number    uint64 // given by the client's router; 0 = none
+	m         queue.Message
 	pendingPublish
 }
 
@@ -114,6 +115,9 @@ func (p *parkedMessages) add(k *core, n *node, a *incomingMessage) *amqp.Error {
 		return e
 	}
 	p.charge(k, a, size)
+	if a.overfills {
+		p.overfill()
+	}
 	p.messages = append(p.messages, *a)
 	p.leaveRestToRouters(k, n, own)
 	n.schedule(k)
@@ -151,7 +155,7 @@ func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.E
 	if enqueues && ((k.diskFull && n.q.Definition.Durable) || k.replication.blocks(n)) {
 		return false, nil
 	}
-	if enqueues && a.mayWait && n.mustPark(k, &a.m) {
+	if enqueues && a.mayWait && !a.overfills && n.mustPark(k, &a.m) {
 		return false, nil
 	}
 	size := int64(a.m.Size) + parkOverhead

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"math"
+	"strings"
 	"time"
 
 	"qdrouter/address"
@@ -119,7 +120,7 @@ func (s supervisedConn) Silence() time.Duration {
 	return time.Duration(k.elapsed-s.c.heardAt) * time.Millisecond
 }
 
-func (s supervisedConn) Quiesce() { s.Do(func() { s.StopDeliveries() }) }
+func (s supervisedConn) Quiesce() { s.Do(func() { s.c.quiesced, s.c.repliesDue = true, 0 }) }
 
 func (s supervisedConn) Departure() departure.Host { return s }
 
@@ -129,8 +130,22 @@ func (s supervisedConn) Peer() departure.Peer {
 }
 
 func (s supervisedConn) StopDeliveries() (inFlight bool) {
-	s.c.quiesced = true
-	return false
+	c, k := s.c, frameHandler{s.c}.core()
+	if !c.quiesced && c.delivered != 0 {
+		c.repliesDue = c.delivered + departure.ReplyWait.Milliseconds()
+	}
+	c.quiesced = true
+	c.eachLink(func(*inLink) {}, func(l *outLink) { inFlight = inFlight || l.awaitsReplies(k) })
+	return inFlight
+}
+
+// awaitsReplies reports whether a link of a departing client still gets messages, because its queue is dynamic or temporary.
+func (l *outLink) awaitsReplies(k *core) bool {
+	if c := l.s.c; k.elapsed >= c.repliesDue || c.closedBySupervisor || l.n == nil {
+		return false
+	}
+	name := l.n.q.Definition.Name
+	return queuelink.IsTemporary(name) || strings.HasPrefix(strings.TrimPrefix(name, string(l.s.c.tenant)), k.opts.Dynamic.Name)
 }
 
 func (s supervisedConn) StopCredit() {
@@ -146,7 +161,7 @@ func (s supervisedConn) StopCredit() {
 func (s supervisedConn) IsBusy(e *amqp.Link) bool {
 	switch l := e.Owner.(type) {
 	case *inLink:
-		return !l.detached && (l.sender.Unsettled() > 0 || l.partial != nil)
+		return !l.detached && l.sender.Unsettled() > 0
 	case *outLink:
 		return !l.detached && (l.unsettled > 0 || l.sending)
 	}

@@ -27,7 +27,7 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 	copies := newPublication(k, n, &in.m, matched)
 	takers, mayWait := matched[:0], in.mayWait
 	for i, s := range matched {
-		if in.mayWait && t.waitsForWildcard(k, s, &copies) {
+		if in.mayWait && (!in.overfills || k.replication.blocks(s)) && t.waitsForWildcard(k, s, &copies) {
 			k.updateCharges(takers)
 			return t.awaitMemory(k, n, in, s)
 		}
@@ -40,11 +40,15 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 			}
 		}
 		m := copies.copyFor(k, s)
-		if in.mayWait && s.subscription.blocksWhenFull() && s.parksForSize(&m) {
+		overfills := in.overfillsSubscription(s, &m)
+		if in.mayWait && !overfills && s.subscription.blocksWhenFull() && s.parksForSize(&m) {
 			k.updateCharges(takers)
 			return t.awaitMemory(k, n, in, s)
 		}
 		e := s.subscription.errNoSpace(k, &m, 1, int64(m.Size))
+		if e != nil && overfills {
+			e = s.subscription.errNoResources(k, &m)
+		}
 		if e == nil {
 			takers = append(takers, s)
 			s.precharge(k, &m)
@@ -168,6 +172,11 @@ func (s *subscription) errNoSpace(k *core, m *queue.Message, count, size int64) 
 	if v := s.n.q.Fits(count, size, m.Size); v != queue.OK {
 		return errFull(s.n, v)
 	}
+	return s.errNoResources(k, m)
+}
+
+// errNoResources returns why there is no memory or disk space for a subscription's message, or nil.
+func (s *subscription) errNoResources(k *core, m *queue.Message) *amqp.Error {
 	if s.audience.wildcard != nil { // the publisher's topic may have another durability
 		if e := k.errStorage(s.n, m); e != nil {
 			return e

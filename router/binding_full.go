@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
 )
@@ -69,4 +70,31 @@ func (x *brokerLink) setSpaceAt(host queuelink.Host) {
 		x.grace.Stop()
 		x.grace = nil
 	}
+}
+
+// askToOverfill has the brokers take a sender's remaining messages although their queue is full (CFG A28c). A link that can be resumed
+// crosses no router of 1.19.
+func (b *queueBinding) askToOverfill() {
+	for _, x := range b.links {
+		if !x.up || !x.canResume.Load() {
+			continue
+		}
+		b.r.withConnLocked(x.out.conn, func(s *lockedConn, _ *batch) {
+			if !s.dead && !x.out.closed {
+				queuelink.SetStopping(x.out.l)
+			}
+		})
+	}
+}
+
+// relayStopping passes on the property qd.stopping of a flow, unless the peer is restricted. The link has a directEnd.
+func (in *inLink) relayStopping(f *amqp.Flow, b *batch) {
+	if !in.direct.relay || !queuelink.IsStopping(f) {
+		return
+	}
+	b.post(event{kind: eventCall, call: func(*core) {
+		if c := in.conn; in.binding != nil && c.o.Role.OfRouters() && !c.principal().IsRestricted() {
+			in.binding.askToOverfill()
+		}
+	}})
 }

@@ -38,6 +38,7 @@ type Visitor struct {
 	openedAt     int64           // nanoseconds on the router's clock
 
 	killed, leaving atomic.Bool // closed by adminStatus; being closed by a reconnect
+	departure       *runningDeparture
 }
 
 // NewVisitor returns the Visitor for a connection whose peer has not sent its open frame yet.

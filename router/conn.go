@@ -46,10 +46,11 @@ type Conn struct {
 	partialFrameSince  atomic.Int64               // when the incomplete incoming frame started; 0 = there is none
 	abortReason        atomic.Pointer[amqp.Error] // the timeout or limit that made the router end the connection
 	killed             atomic.Bool
-	paused             atomic.Bool  // the reader waits for its turn; see connReader.pause
-	parsing            atomic.Bool  // the reader may have deliveries that their links do not list yet
-	closedForReconnect atomic.Bool  // closed so that the client reconnects
-	slowCheckDue       atomic.Int64 // when checkSlowConsumers must run next; 0 = never
+	paused             atomic.Bool       // the reader waits for its turn; see connReader.pause
+	parsing            atomic.Bool       // the reader may have deliveries that their links do not list yet
+	closedForReconnect atomic.Bool       // closed so that the client reconnects
+	departure          *runningDeparture // nil until it starts; owned by the core
+	slowCheckDue       atomic.Int64      // when checkSlowConsumers must run next; 0 = never
 
 	remote atomic.Pointer[remotePeer] // peerBeforeOpen until the peer's open is accepted
 

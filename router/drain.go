@@ -97,14 +97,16 @@ func (r *Router) ServesQueues() (serves bool) {
 	return r.core.catalog.InUse() && (serves || len(r.ClientConnections()) > 0)
 }
 
-// FlushQueues gives this router's own senders to queues no more credit. It returns how many of their messages the brokers have not confirmed,
-// and whether the same holds for outcomes of consumers that have left. It may be called again to find out.
+// FlushQueues gives this router's own senders to queues no more credit, and lets the messages that it owns overfill their queues. It returns
+// how many messages the brokers have not confirmed, and whether the same holds for outcomes of consumers that have left.
+// It may be called again to find out.
 func (r *Router) FlushQueues() (messages int, outcomes bool) {
 	hasClaims := func(x *brokerLink) bool { return len(x.claims) > 0 }
 	r.callCore(func(r *core) {
 		for _, bindings := range r.queueBindings.byName {
 			for b := range bindings {
 				b.client.conn.lock()
+				owns := b.isOwnSender() && b.kept.Owned() > 0
 				if b.isOwnSender() {
 					b.client.in.withheld = true
 					messages += b.kept.Len()
@@ -112,6 +114,9 @@ func (r *Router) FlushQueues() (messages int, outcomes bool) {
 					outcomes = outcomes || len(b.unconfirmed)+len(b.links) > 0 || slices.ContainsFunc(b.lost, hasClaims)
 				}
 				b.client.conn.unlock()
+				if owns {
+					b.askToOverfill()
+				}
 			}
 		}
 	})

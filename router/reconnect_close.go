@@ -19,46 +19,52 @@ const (
 	commitWait = 35 * time.Second
 )
 
-// replyWait is how long after its latest delivery a client with a dynamic address may be waiting for a reply.
-const replyWait = time.Second
-
 // departureSteps separates the steps of a departure.
 var departureSteps = timing.Backoff{First: 5 * time.Millisecond, Max: 50 * time.Millisecond}
 
-// closeGracefully starts the departure of a connection at either kind of listener, unless that has started. It reports whether the
+// A runningDeparture belongs to the core.
+type runningDeparture struct {
+	departure.Departure
+	start int64
+}
+
+// closeGracefully starts the departure of a connection at either kind of listener, or shortens one that has started. It reports whether the
 // connection is open.
 func (r *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
 	r.connMu.Lock()
 	c := r.conns[id] // a token may expire before the core has heard of the open
 	r.connMu.Unlock()
 	v := r.visitors.get(id)
-	d := &departure.Departure{Plan: plan, Closed: func() {
+	d := &runningDeparture{start: r.now()}
+	d.Departure = departure.Departure{Plan: plan, Closed: func() {
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", id)
 		if c != nil {
 			c.closedForReconnect.Store(true)
 		}
 	}}
-	var started bool
 	switch {
+	case c != nil && c.departure != nil:
+		c.departure.Shorten(plan, time.Duration(d.start-c.departure.start))
 	case c != nil:
 		s := c.lock()
-		d.Host, started, s.leaving = &departingConn{connHost: connHost{c}, repliesDue: s.counts.LastDelivery + int64(replyWait)}, s.leaving, true
+		d.Host = &departingConn{connHost: connHost{c}, repliesDue: s.counts.LastDelivery + int64(departure.ReplyWait)}
+		c.departure, s.leaving = d, true
 		s.unlock()
+		r.stepDeparture(d, 0)
+	case v != nil && v.departure != nil:
+		v.departure.Shorten(plan, time.Duration(d.start-v.departure.start))
 	case v != nil:
-		d.Host, started = v.conn.Departure(), v.leaving.Swap(true)
-	default:
-		return false
+		d.Host, v.departure = v.conn.Departure(), d
+		v.leaving.Store(true)
+		r.stepDeparture(d, 0)
 	}
-	if !started {
-		r.stepDeparture(d, r.now(), 0)
-	}
-	return true
+	return c != nil || v != nil
 }
 
-func (r *core) stepDeparture(d *departure.Departure, start int64, waited time.Duration) {
-	again := d.Step(time.Duration(r.now() - start))
+func (r *core) stepDeparture(d *runningDeparture, waited time.Duration) {
+	again := d.Step(time.Duration(r.now() - d.start))
 	if wait := departureSteps.Next(waited); again {
-		r.after(wait, func() { r.stepDeparture(d, start, wait) })
+		r.after(wait, func() { r.stepDeparture(d, wait) })
 	}
 }
 
@@ -81,6 +87,8 @@ func (h *departingConn) StopDeliveries() (inFlight bool) {
 	h.c.out.forEachLink(func(l *link) {
 		switch out := l.out; {
 		case out == nil:
+		case out.binding != nil && queuelink.IsTemporary(out.binding.name) && h.c.r.now() < h.repliesDue:
+			inFlight = true
 		case out.takesFromQueue(), out.sharesAddress():
 			h.receivers = append(h.receivers, out)
 		case out.bound && !out.removed:

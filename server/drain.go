@@ -100,7 +100,7 @@ func (s *Server) Terminate(stop func()) {
 	switch rt := s.cfg.Router(); {
 	case rt.Bool("drainOnSigterm"):
 		_, _ = s.Drain(0) // it fails only if a drain is in progress, which then continues
-	case rt.Has("drainOnSigterm") || !s.router.ServesQueues():
+	case rt.Has("drainOnSigterm") || (!s.router.ServesQueues() && s.flushBrokers() == 0):
 		stop()
 	default:
 		timeout := min(stopTimeout, time.Duration(cmp.Or(rt.Int("drainTimeoutSeconds"), defaultDrainSeconds))*time.Second)
@@ -134,15 +134,20 @@ func (s *Server) startDrain(ctx context.Context, timeout time.Duration) context.
 func (s *Server) runDrain(ctx context.Context) {
 	s.router.AvoidTransit()
 	s.closeClientListeners()
-	s.awaitEdgeBacklogs(ctx)
-	s.handOverClusters(ctx)
+	lastFlush := time.AfterFunc(timeLeft(ctx)*7/8, func() { s.router.FlushQueues() }) // one slow client may take all the time
+	defer lastFlush.Stop()
+	early, cancel := context.WithTimeout(ctx, timeLeft(ctx)*2/3) // the rest is reserved for the clients
+	defer cancel()
+	s.awaitEdgeBacklogs(early)
+	s.handOverClusters(early)
 	s.closeClients(ctx, s.router.ClientConnections())
 	s.handOverClusters(ctx) // another member may have made this one the leader meanwhile
 	waitIdle(ctx, finalSettleWait, func() router.Traffic {
 		s.router.PauseQueues("", true)
 		_, outcomes := s.router.FlushQueues()
 		t := s.router.Traffic()
-		t.Busy = t.Busy || outcomes
+		parked := s.flushBrokers()
+		t.Busy = t.Busy || outcomes || parked > 0
 		return t
 	})
 	s.closeClients(ctx, s.router.ClientConnections()) // those that were still in their handshake
@@ -153,26 +158,46 @@ func (s *Server) runDrain(ctx context.Context) {
 
 // awaitConfirmations waits until the brokers have confirmed every message that this router has taken.
 func (s *Server) awaitConfirmations(ctx context.Context) {
-	left, _ := s.router.FlushQueues()
+	flush := func() int {
+		messages, _ := s.router.FlushQueues()
+		return messages + s.flushBrokers()
+	}
+	left := flush()
 	for left > 0 && sleep(ctx, drainPollInterval) {
-		left, _ = s.router.FlushQueues()
+		left = flush()
 	}
 	if left > 0 {
-		s.logf(logging.Server, logging.Error, "Drain failed: %d messages are not confirmed and may be lost, because their queues are full or "+
-			"unavailable; drainOnSigterm and drainTimeoutSeconds allow more time", left)
+		s.logf(logging.Server, logging.Error, "Drain failed: %d messages are not confirmed and may be lost, because their queues are "+
+			"unavailable or cannot be overfilled; drainOnSigterm and drainTimeoutSeconds allow more time", left)
 	}
 }
 
+// flushBrokers calls FlushParked for the router's own brokers, and returns the sum.
+func (s *Server) flushBrokers() (waiting int) {
+	s.mu.Lock()
+	brokers := maps.Clone(s.brokers)
+	s.mu.Unlock()
+	for name := range brokers {
+		if active := s.Broker(name); active != nil {
+			waiting += active.FlushParked()
+		}
+	}
+	return waiting
+}
+
+// timeLeft returns the time until the deadline of ctx.
+func timeLeft(ctx context.Context) time.Duration {
+	deadline, _ := ctx.Deadline()
+	return time.Until(deadline)
+}
+
 // awaitEdgeBacklogs lifts the rate limits of edge routers, and waits until the messages that those have held back have arrived and left
-// again. It gives up when they make no progress for finalSettleWait, or after two thirds of the time until ctx's deadline.
+// again. It gives up when they make no progress for finalSettleWait, or when ctx ends.
 func (s *Server) awaitEdgeBacklogs(ctx context.Context) {
 	left, progressAt := s.router.LiftEdgeLimits(), time.Now()
 	if left.Links == 0 {
 		return
 	}
-	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)*2/3)
-	defer cancel()
 	mayWait := func() bool { return time.Since(progressAt) < finalSettleWait && sleep(ctx, drainPollInterval) }
 	for left.Links > 0 && mayWait() {
 		before := left.Arrived
@@ -239,6 +264,7 @@ func (s *Server) handOverClusters(ctx context.Context) {
 		}
 		transfers.Go(func() {
 			s.closeClients(ctx, s.router.BrokerClientConnections()) // the transfer would cut them
+			s.flushBrokers()
 			if err := s.handOver(ctx, name, b.cluster); err != nil && ctx.Err() == nil {
 				s.logf(logging.Container, logging.Warning, "Cluster %s: cannot hand over the leadership: %v", b.cluster.Name(), err)
 			}
@@ -256,9 +282,10 @@ func (s *Server) handOver(ctx context.Context, broker string, m *cluster.Member)
 	}
 	var err error
 	for _, next := range followers {
-		waitIdle(ctx, handOverWait, func() router.Traffic { return s.router.PauseQueues(broker, true) })
-		if ctx.Err() != nil {
-			return ctx.Err()
+		waitIdle(ctx, min(handOverWait, timeLeft(ctx)/2), func() router.Traffic { return s.router.PauseQueues(broker, true) })
+		err = ctx.Err()
+		if err != nil {
+			break
 		}
 		if err = m.Transfer(next.Member); err == nil {
 			return nil
@@ -274,8 +301,7 @@ func (s *Server) handOver(ctx context.Context, broker string, m *cluster.Member)
 // waitReadyFollowers returns the followers that have caught up, the most advanced first. If there is none, it waits for one
 // while m is the leader: for followerWait, or a third of the time until ctx's deadline if that is less.
 func waitReadyFollowers(ctx context.Context, m *cluster.Member) []cluster.Status {
-	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithTimeout(ctx, min(followerWait, time.Until(deadline)/3))
+	ctx, cancel := context.WithTimeout(ctx, min(followerWait, timeLeft(ctx)/3))
 	defer cancel()
 	for {
 		ready := slices.DeleteFunc(m.Others(), func(other cluster.Status) bool { return other.State != cluster.Ready })
@@ -307,7 +333,8 @@ func (s *Server) closeClients(ctx context.Context, ids []uint64) {
 		s.router.CloseWithin(id, time.Until(deadline))
 	}
 	for _, id := range ids {
-		for s.router.CloseGracefully(id) {
+		for s.router.CloseWithin(id, time.Until(deadline)) {
+			s.flushBrokers()
 			if !sleep(ctx, drainPollInterval) {
 				return
 			}

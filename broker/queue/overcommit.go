@@ -77,3 +77,14 @@ func (g *Budget) setActive(s *Sender, active bool) {
 	}
 	s.active = active
 }
+
+// Lend gives a sender without credit up to most, whatever space the queue has. It reports whether the caller must send a flow.
+func (g *Budget) Lend(s *Sender, most, now int64) bool {
+	credit := min(most, s.Capacity-s.unsettled)
+	if credit <= 0 || s.credit() > 0 {
+		return false
+	}
+	g.setLimit(s, s.deliveryCount+uint32(credit), max(s.reserved, credit))
+	s.lastChange = now
+	return true
+}

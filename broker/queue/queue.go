@@ -136,7 +136,10 @@ const (
 // Propose appends the operations that enqueue a message at the end of the queue; a full ring queue first drops its oldest messages.
 // Unless the verdict is OK, it appends nothing. The message must not change until the operations are applied; after that, only its
 // Payload and Annotations are still referenced.
-func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) {
+func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) { return q.ProposeBeyond(b, m, false) }
+
+// ProposeBeyond is Propose. With overfill, a full queue refuses only a message that it would also refuse when empty.
+func (q *Queue) ProposeBeyond(b []Op, m *Message, overfill bool) ([]Op, Verdict) {
 	d := q.Definition
 	if q.gone {
 		return b, Gone
@@ -149,12 +152,14 @@ func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) {
 	}
 	value := q.ValueOfNew(m)
 	if d.checkLimits(q.count, q.size, m.Size) != OK && q.checkLimitsFor(value, m.Size) != OK {
-		if !d.Ring || d.checkLimits(0, 0, m.Size) != OK {
+		if (!d.Ring && !overfill) || d.checkLimits(0, 0, m.Size) != OK {
 			q.stats.Refused++
 			return b, q.checkLimitsFor(value, m.Size)
 		}
-		old, _ := q.newestOf(value)
-		b = q.displace(q.Remove(b, old, Replaced), m.Size)
+		if d.Ring {
+			old, _ := q.newestOf(value)
+			b = q.displace(q.Remove(b, old, Replaced), m.Size)
+		}
 	}
 	s := q.nextSeq
 	q.nextSeq++

@@ -52,8 +52,11 @@ const (
 	quietTime   = 100 * time.Millisecond // without work, after which no more is expected
 	drainTime   = 500 * time.Millisecond // for the answer to a drain
 	outcomeTime = time.Second            // after Plan.Settle, for the outcomes of the client's messages
-	lingerTime  = time.Second            // without a message, after which a client that has not closed its end is cut
+	lingerTime  = time.Second            // without a transfer frame, after which a client that has not closed its end is cut
 )
+
+// ReplyWait is how long after its latest delivery a client with a dynamic or temporary address may be waiting for a reply.
+const ReplyWait = time.Second
 
 type phase uint8
 
@@ -72,7 +75,8 @@ type Departure struct {
 	Closed func() // called within Do, when the client is sent away
 
 	phase      phase
-	since      time.Duration // the start of the phase, or a later message after the close
+	since      time.Duration // the start of the phase, or when the output was last seen unwritten after the close
+	arrivedAt  time.Duration // of the latest transfer frame
 	quietAt    time.Duration // when the client will have been without work for quietTime
 	arrived    amqp.Serial
 	halfClosed bool
@@ -83,8 +87,14 @@ type activity struct {
 	working    bool // a session has messages to settle or a transaction to finish, and does not wait in a held commit
 	committing bool // a coordinator owes an answer
 	sending    bool // a message of the client has no outcome yet
+	arriving   bool // or lacks its last frame
 	hasCredit  bool // a sender has not answered its drain
 	arrived    amqp.Serial
+}
+
+// Shorten applies the deadlines of a plan that starts at the time now, where they are earlier.
+func (d *Departure) Shorten(p Plan, now time.Duration) {
+	d.Settle, d.Limit = min(d.Settle, now+p.Settle), min(d.Limit, now+p.Limit)
 }
 
 // Step advances the departure at the time now since its start, and reports whether it needs another call.
@@ -103,6 +113,7 @@ func (d *Departure) Step(now time.Duration) (again bool) {
 		return false
 	case again && d.phase == closed && d.Reason == "" && !d.halfClosed:
 		d.halfClosed = d.Host.CloseWrite()
+		d.since = max(d.since, min(now, d.Settle+outcomeTime))
 	}
 	return again
 }
@@ -119,23 +130,23 @@ func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
 	waiting := p.Transactions.observe(&a, d.Host)
 	a.sending = d.Host.IsReading()
 	p.Conn.Sessions(func(s *amqp.Session) {
+		a.arrived += s.NextIncomingID()
 		s.Links(func(l *amqp.Link) {
 			if l.Role == amqp.RoleSender {
 				a.working = a.working || (!waiting[s] && d.Host.IsBusy(l))
 				return
 			}
-			a.sending = a.sending || d.Host.IsBusy(l)
+			a.arriving = a.arriving || l.IsArriving()
+			a.sending = a.sending || a.arriving || d.Host.IsBusy(l)
 			a.hasCredit = a.hasCredit || (l.Attached() && l.Draining && l.Announced() > 0)
-			a.arrived += l.Received()
 		})
 	})
 	if a.working || a.committing {
 		d.quietAt = now + quietTime
 	}
-	if d.phase == closed && a.arrived != d.arrived {
-		d.since = now
+	if a.arrived != d.arrived {
+		d.arrived, d.arrivedAt = a.arrived, now
 	}
-	d.arrived = a.arrived
 	return a
 }
 
@@ -149,9 +160,10 @@ func (d *Departure) isOver(a activity, p Peer, now time.Duration) bool {
 		awaitsDrain := a.hasCredit && (p.IsRouter || p.Traits.AnswersDrain) && now < d.since+drainTime
 		return (finished && !a.sending && !awaitsDrain) || now >= min(d.Settle+outcomeTime/2, d.Limit)
 	case sealed:
-		return !a.sending || (!a.committing && now >= d.Settle+outcomeTime) || now >= d.Limit
+		progresses := a.committing || (a.arriving && now < d.arrivedAt+lingerTime)
+		return !a.sending || (!progresses && now >= d.Settle+outcomeTime) || now >= d.Limit
 	case closed:
-		return now >= min(d.since, d.Limit)+lingerTime
+		return now >= min(max(d.since, d.arrivedAt), d.Limit)+lingerTime
 	}
 	return false
 }

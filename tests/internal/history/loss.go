@@ -135,7 +135,7 @@ func (c *checker) presettledLoss(s *Send) (kind Kind, owed, explained bool) {
 		}
 	}
 	reported := slices.ContainsFunc(causes, func(f *Fault) bool {
-		return f.DrainFailed && f.has(RouterLost, on) && (s.To.Pauses || len(c.faultsBetween(f.Start, f.Struck)) > 1)
+		return f.DrainFailed && f.has(RouterLost, on) && len(c.faultsBetween(f.Start, f.Struck)) > 1
 	})
 	if waited >= sendPatience || reported {
 		return "", false, true

@@ -122,6 +122,17 @@ var departureCases = []struct {
 		ExpectRolledBackBy(c.t, "closing the connection", last.Outcome())
 		return moved, moved
 	}},
+	{"a presettled message in mid-transfer is awaited", "app", func(c leaver) (int, int) {
+		d := c.Sender(Named, "out").Prepare(Durable(LargeBody(50_000)), Presettled)
+		d.SendUpTo(1000)
+		c.dismiss()
+		for i := range 13 { // for longer than an expired token's time for outcomes
+			time.Sleep(200 * time.Millisecond)
+			d.SendUpTo(2000 * (i + 1))
+		}
+		d.Finish()
+		return 0, 1
+	}},
 	{"frames of Qpid JMS cross the close", QpidJMS, func(c leaver) (int, int) { c.crossClose(); return 1, 3 }},
 	{"frames of another library cross the close", "app", func(c leaver) (int, int) { c.crossClose(); return 1, 1 }},
 	{"a sender that always awaits an outcome gets one for all that is stored", "app", func(c leaver) (_, stored int) {
@@ -220,16 +231,17 @@ func TestImmediateStopSendsProtonNoCloseFrame(t *testing.T) {
 	})
 }
 
-// CFG A28b: the messages of a closed sender wait for a full queue at another router.
+// CFG A28b: the messages of a closed sender wait for a full queue, which a restricted edge router cannot overfill.
 func TestStopAwaitsTheBrokers(t *testing.T) {
 	t.Parallel()
 	for _, consumed := range []bool{true, false} {
 		Simulated(t, fmt.Sprint("consumed ", consumed), func(t *Simulation) {
-			host := Interior(t, "host", Section("queue", Attributes{"name": "q", "maxCount": 10}))
-			access := Interior(t, "access").Join(host)
+			host, port := RestrictingHub(t, Section("queue", Attributes{"name": "site/q", "maxCount": 10}))
+			access := Edge(t, "E")
+			access.ConnectTo(port)
 			Start(host, access)
 			access.AwaitOnline(host)
-			l := access.Connect(t).Sender(Anonymous, "q")
+			l := access.Connect(t).Sender(Anonymous, "site/q")
 			for _, m := range Numbered(100) {
 				l.Send(m, Presettled)
 			}
@@ -238,7 +250,7 @@ func TestStopAwaitsTheBrokers(t *testing.T) {
 			go p.Terminate(t)
 			time.Sleep(7 * time.Second)
 			if consumed {
-				in := host.Connect(t).Receiver("q")
+				in := host.Connect(t).Receiver("site/q")
 				for _, body := range Numbers(0, 100) {
 					Accept(in.Fetch(body))
 				}
@@ -270,4 +282,143 @@ func TestDepartureAwaitsAReply(t *testing.T) {
 		out.Send(Text("reply"))
 		Accept(replies.Fetch("reply"))
 	})
+}
+
+// CFG A28a: JMS takes its replies from a temporary queue.
+func TestDepartureAwaitsAReplyAtATemporaryQueue(t *testing.T) {
+	t.Parallel()
+	ForBothRoles(t, "reconnect", func(t *Simulation, role string) {
+		r := Interior(t, "R", QueueSection("q"))
+		port := r.Listen(Attributes{"name": "apps", "role": role})
+		other := r.Listen(Attributes{"role": role})
+		Start(r)
+		service, caller := dialLeaver(t, other), dialLeaver(t, port)
+		name := caller.Temporary("temporary-queue")
+		replies, out := caller.Receiver(name), service.Sender(Named, name)
+		caller.Sender(Named, "q").Send(Text("request"))
+		Accept(service.Receiver("q").Fetch("request"))
+		r.Agent(t).MustCreate("reconnect", "all", Attributes{"listener": "apps"})
+		time.Sleep(500 * time.Millisecond)
+		out.Send(Text("reply"))
+		Accept(replies.Fetch("reply"))
+	})
+}
+
+func dialLeaver(t *Simulation, port int) leaver {
+	return leaver{Session: DialAs(t, port, fmt.Sprint("app", port), func(*amqp.Open) {}).Session(), t: t}
+}
+
+// SEC 8.5: a token expires while a reconnect waits for a commit.
+func TestExpiryShortensADeparture(t *testing.T) {
+	t.Parallel()
+	ForBothRoles(t, "commit", func(t *Simulation, role string) {
+		r := Interior(t, "R", ProviderKey.Section(t, "corp"), StoreSection(t), QueueSection("q"))
+		port := r.Listen(Attributes{"name": "apps", "role": role, "authenticatePeer": "yes", "tokenIssuer": "corp"})
+		Start(r)
+		c := leaver{Session: LoginWith(t, port, "", TokenFor("alice", 2*time.Second), "app").Session()}
+		x := c.Controller().Declare()
+		x.Post(c.Sender(Named, "q"), Durable(""))
+		r.Process.(*SimProcess).Hiccup.Store(int64(9 * time.Second))
+		x.Controller.Send(Command(amqp.CodeDischarge, x.ID, false))
+		r.Agent(t).MustCreate("reconnect", "all", Attributes{"listener": "apps"})
+		time.Sleep(7 * time.Second)
+		if !c.isClosed() {
+			t.Error("the connection is still open")
+		}
+		time.Sleep(3 * time.Second)
+	})
+}
+
+// A leader's handover leaves time for the clients of its normal listeners.
+func TestSlowHandoverLeavesTimeForClients(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		c, ports := NewCluster(t, []string{QueueSection("q")}), map[*Router]int{}
+		for _, r := range c.Members {
+			ports[r] = r.Listen(Attributes{"role": "broker"})
+		}
+		Start(c.Members...)
+		leader := c.AwaitLeader()
+		AwaitMesh(c.Members...)
+		leader.Publish("q", "unsettled")
+		normal := dialLeaver(t, leader.Clients)
+		normal.Receiver("q").Fetch("unsettled")
+		direct := dialLeaver(t, ports[leader])
+		direct.Sender(Named, "q").Prepare(Durable(LargeBody(50_000)), Presettled).SendUpTo(1000)
+		time.Sleep(time.Second)
+		leader.Process.Terminate(t)
+		normal.Conn.Await("a departure without a close frame", func() bool { return normal.Conn.Err != nil && normal.Conn.PeerClose == nil })
+	})
+}
+
+// CFG A28c.
+func TestStopOverfillsAQueue(t *testing.T) {
+	t.Parallel()
+	for _, place := range []string{"normal", "broker", "relayed", "leader", "follower"} {
+		for _, tt := range []struct {
+			entity, limit string
+			value         int
+			named         bool
+		}{
+			{"queue", "maxCount", 10, false}, {"queue", "maxSize", 200, false}, {"queue", "maxSize", 200, true},
+			{"queue", "flowStopCount", 10, true}, {"topic", "maxCount", 10, false}, {"topic", "maxSize", 200, true},
+		} {
+			if tt.entity == "topic" && place != "relayed" { // the subscriber must outlast the stop
+				continue
+			}
+			Simulated(t, fmt.Sprint(place, tt), func(t *Simulation) {
+				stopping, host, port := startForOverfill(t, place, Section(tt.entity, Attributes{"name": "full", tt.limit: tt.value}))
+				var in *Receiver
+				if tt.entity == "topic" {
+					in = host.Connect(t).Receiver("full")
+				}
+				c, kind := dialLeaver(t, port), Anonymous
+				if tt.named {
+					kind = Named
+				}
+				l, sent := c.Sender(kind, "full"), 0
+				l.AwaitCredit()
+				for ; sent < 100 && Locked(c.Conn, l.Credit) > 0; sent++ {
+					l.Send(Durable(fmt.Sprint(sent)), Presettled)
+					if sent == 30 {
+						time.Sleep(2 * time.Second) // the broker revokes its credit
+					}
+				}
+				p, began := stopping.Process.(*SimProcess), time.Now()
+				p.Terminate(t)
+				if log, took := strings.Join(p.Log(), "\n"), time.Since(began); took > 5*time.Second || !strings.Contains(log, "Drain finished") {
+					t.Errorf("the stop took %v, with the log:\n%s", took, log)
+				}
+				Start(stopping)
+				if in == nil {
+					in = host.Connect(t).Receiver("full")
+				}
+				for _, body := range Numbers(0, sent) {
+					Accept(in.Fetch(body))
+				}
+			})
+		}
+	}
+}
+
+// startForOverfill returns the router that will stop, one for the consumer, and the sender's port.
+func startForOverfill(t *Simulation, place, section string) (stopping, host *Router, port int) {
+	switch place {
+	case "leader":
+		stopping, host = StartLeaderAndFollower(t, section)
+	case "follower":
+		host, stopping = StartLeaderAndFollower(t, section)
+	case "relayed":
+		host = Interior(t, "host", section)
+		relay := Interior(t, "relay").Join(host)
+		stopping = Edge(t, "edge").Join(relay)
+		Start(host, relay, stopping)
+		stopping.AwaitOnline(host)
+	default:
+		host = Interior(t, "host", StoreSection(t), section)
+		port = host.Listen(Attributes{"role": place})
+		Start(host)
+		return host, host, port
+	}
+	return stopping, host, stopping.Clients
 }

@@ -1,0 +1,86 @@
+package broker
+
+import (
+	"slices"
+
+	"qdrouter/broker/queue"
+)
+
+// Messages that would be lost with a router that stops may exceed a queue's maxCount, maxSize and flow thresholds (CFG A28c).
+
+// FlushParked prepares a stop: the presettled messages that wait for space overfill their queues. It returns how many were waiting, and
+// may be called again to find out how many still do.
+func (b *Broker) FlushParked() (waiting int) {
+	if b.elsewhere != nil {
+		return 0
+	}
+	k := b.lock()
+	defer k.unlock()
+	for _, n := range k.nodes {
+		if count := n.parked.presettled(); count > 0 {
+			waiting += count
+			n.parked.overfill()
+			n.schedule(k)
+		}
+		n.acceptDeparting(k)
+	}
+	return waiting
+}
+
+// overfill ends the wait for space of all parked messages, which keeps their order.
+func (p *parkedMessages) overfill() {
+	for i := len(p.messages) - 1; i >= 0 && !p.messages[i].overfills; i-- {
+		p.messages[i].overfills = true
+	}
+}
+
+// startOverfill handles the flow property qd.stopping.
+func (l *inLink) startOverfill(k *core) {
+	n := l.n
+	if l.overfills || n == nil || !l.forClient || !l.s.c.uplink {
+		return
+	}
+	l.overfills, n.isOverfilled = true, true
+	n.parked.overfill()
+	l.sendWithheld(k)
+	n.acceptDeparting(k)
+}
+
+// acceptDeparting sends the withheld outcomes of the senders whose clients get no more credit anyway.
+func (n *node) acceptDeparting(k *core) {
+	n.withheld = slices.DeleteFunc(n.withheld, func(a pendingAccept) bool {
+		departs := !a.l.detached && (a.l.overfills || a.l.s.c.closedBySupervisor)
+		if departs {
+			a.send(k)
+		}
+		return departs
+	})
+}
+
+// lendCredit gives credit to the senders that overfill the queue, unless it lacks anything other than space.
+func (n *node) lendCredit(k *core) {
+	if !n.isOverfilled || n.lacksResources(k) || (k.diskFull && n.q.Definition.Durable) {
+		return
+	}
+	n.isOverfilled = false
+	most := n.roomInMemory(k)
+	if len(n.parked.messages) > 0 && n.parked.messages[0].overfills {
+		most = 0
+	}
+	for s, l := range n.senders {
+		if !l.overfills {
+			continue
+		}
+		n.isOverfilled = true
+		lent := n.budget.Lend(s, most, k.elapsed)
+		if lent {
+			l.sendCredit(k, false)
+		}
+	}
+}
+
+// overfillsSubscription reports whether the copy m of a published message ignores the limits of s.
+func (in *incomingMessage) overfillsSubscription(s *node, m *queue.Message) bool {
+	most := s.q.Definition.MaxSize
+	return in.overfills && s.subscription.blocksWhenFull() && (most == 0 || int64(m.Size) <= most)
+}
