@@ -331,8 +331,16 @@ func (l *inLink) detachWithError(k *core, e *amqp.Error) {
 	l.e.Detach(true, e)
 }
 
-// limitOutcomes maps the limit policies other than reject to their outcomes.
-var limitOutcomes = [...]amqp.Raw{queue.Release: amqp.StateReleased, queue.Modify: stateFailed}
+// limitOutcome returns the outcome at a full queue whose limit policy is not reject.
+func (l *inLink) limitOutcome(n *node) amqp.Raw {
+	switch {
+	case n.q.Definition.Refusal == queue.Modify:
+		return stateFailed
+	case l.binding != nil:
+		return queuelink.ReleasedAtLimit
+	}
+	return amqp.StateReleased
+}
 
 // refuseByPolicy refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
 func (l *inLink) refuseByPolicy(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
@@ -343,7 +351,7 @@ func (l *inLink) refuseByPolicy(k *core, n *node, id amqp.Serial, settled bool, 
 		return
 	}
 	if n != nil && e.Condition == amqp.ErrCondResourceLimitExceeded && n.q.Definition.Refusal != queue.Reject {
-		l.settleUnaccepted(k, id, settled, limitOutcomes[n.q.Definition.Refusal])
+		l.settleUnaccepted(k, id, settled, l.limitOutcome(n))
 		return
 	}
 	l.reject(k, id, settled, e)

@@ -19,9 +19,9 @@ type anonymousRoute struct {
 	target *addressEntry
 	used   atomic.Uint32 // the reader's round in which it last chose the route
 	closed atomic.Bool
-	copies copyState
-	swept  uint32      // used plus one, as of the last sweep; owned by the core
-	turn   *attachTurn // until a broker has answered; owned by the core
+	downAt atomic.Int64 // when the present outage becomes too long for an exchange, on the router's clock; 0 = there is none
+	swept  uint32       // used plus one, as of the last sweep; owned by the core
+	turn   *attachTurn  // until a broker has answered; owned by the core
 }
 
 // isAttaching reports whether the route has broker links, and none of them has an answer. The core calls it.
@@ -131,7 +131,6 @@ func (s *anonymousBindings) scheduleSweep(r *core) {
 		for _, bindings := range s.byLink {
 			for _, b := range bindings {
 				b.anonymous.swept = b.anonymous.used.Load() + 1 // never 0, the value before the first sweep
-				b.releaseOverdueCopies()
 			}
 		}
 		s.scheduleSweep(r)

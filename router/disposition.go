@@ -334,7 +334,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 		if d != nil && r.settled {
 			if d.kept && c.takeBack(d, r.state, b.now) {
 				report = false
-			} else if d.mustReplace(r.state) {
+			} else if d.mustReplace(r.state, code) {
 				b.addInDisposition(d, rejectNoMemory, true, false)
 				report = false
 			} else if c.awaitsDetach(d, r.state) {
@@ -387,7 +387,7 @@ func (c *lockedConn) stateForSender(state amqp.Raw, code uint64) amqp.Raw {
 		return rejectReleased
 	case code == amqp.CodeModified && c.o.RejectUndelivered:
 		return rejectModified
-	case sameRaw(state, releaseNoMemory) && !c.o.Role.OfRouters():
+	case sameRaw(state, queuelink.ReleasedAtLimit) && !c.o.Role.OfRouters():
 		return amqp.StateReleased
 	}
 	return c.fitState(state)
@@ -423,8 +423,8 @@ func relayedState(state amqp.Raw) (out amqp.Raw, code uint64) {
 	case amqp.CodeAccepted:
 		return amqp.StateAccepted, code
 	case amqp.CodeReleased:
-		if bytes.Equal(state, releaseNoMemory) {
-			return releaseNoMemory, code
+		if bytes.Equal(state, queuelink.ReleasedAtLimit) {
+			return queuelink.ReleasedAtLimit, code
 		}
 		return amqp.StateReleased, code
 	case amqp.CodeModified:

@@ -2,7 +2,6 @@ package router
 
 import (
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"qdrouter/address"
@@ -16,30 +15,20 @@ import (
 // Such a copy therefore waits through an outage, and is stored once. One message can have several, so they get delivery ids of their own, on
 // a link and session that exist only in the router.
 //
-// A queue delays an exchange for at most timing.SendPatience, and then gets no more copies until it recovers.
+// A full queue pauses the sender. One that has been unavailable for timing.SendPatience gets no copies until it is back.
 
 // queueCopies has those copies of one incoming link. The lock of its connection guards the ids.
 type queueCopies struct {
 	in      inLink
 	sess    session
 	nextID  amqp.Serial
-	recent  amqp.Serial // the first id that may become overdue
-	pending amqp.Unsettled[*queueCopy]
+	pending amqp.Unsettled[queueCopy]
 }
 
 type queueCopy struct {
 	d        *delivery
 	of       *deliveryCopy // in the sender's delivery; nil if that is presettled
-	creditTo *inLink       // set while a presettled copy holds its sender's credit
-	route    *anonymousRoute
-	since    int64 // on the router's clock
-}
-
-// copyState is the part of an anonymousRoute that an exchange uses.
-type copyState struct {
-	all     *queueCopies // guarded by the sender's connection; nil before the first copy
-	downAt  atomic.Int64 // when the present outage becomes too long, on the router's clock; 0 = there is none
-	overdue atomic.Int32 // presettled copies that no longer hold credit
+	creditTo *inLink       // set if the copy is presettled, and so holds its sender's credit
 }
 
 // noteAvailability tells an exchange whether the binding's queue has a host. The outage may be older than the binding.
@@ -47,9 +36,9 @@ func (b *queueBinding) noteAvailability(available bool) {
 	switch route := b.anonymous; {
 	case route == nil:
 	case available:
-		route.copies.downAt.Store(0)
+		route.downAt.Store(0)
 	default:
-		route.copies.downAt.CompareAndSwap(0, max(b.r.now()+int64(timing.SendPatience-b.outageSoFar()), 1))
+		route.downAt.CompareAndSwap(0, max(b.r.now()+int64(timing.SendPatience-b.outageSoFar()), 1))
 	}
 }
 
@@ -67,35 +56,13 @@ func (b *queueBinding) outageSoFar() (shortest time.Duration) {
 
 // admitCopy reports whether a route takes a copy. It records the loss of a presettled one.
 func (c *connReader) admitCopy(route *anonymousRoute, settled bool) bool {
-	downAt := route.copies.downAt.Load()
-	admitted := (downAt == 0 || c.b.now < downAt) && (!settled || route.copies.overdue.Load() == 0)
+	downAt := route.downAt.Load()
+	admitted := downAt == 0 || c.b.now < downAt
 	if settled && !admitted {
 		defer c.lock().unlock()
-		route.kept.CountDrop("an exchange skips the queue, which has been full or unavailable for too long")
+		route.kept.CountDrop("an exchange skips the queue, which has been unavailable for too long")
 	}
 	return admitted
-}
-
-// releaseOverdueCopies returns the credit of the presettled copies of b's link that have waited too long.
-func (b *queueBinding) releaseOverdueCopies() {
-	b.r.withConnLocked(b.client.conn, func(_ *lockedConn, work *batch) {
-		for q := b.anonymous.copies.all; q != nil && q.recent != q.nextID; q.recent++ {
-			id, entry, found := q.pending.Next(q.recent, q.nextID-1)
-			if !found {
-				q.recent = q.nextID
-				return
-			}
-			q.recent = id
-			if work.now-entry.since < int64(timing.SendPatience) {
-				return
-			}
-			if entry.creditTo != nil {
-				work.returnCredit(entry.creditTo, false)
-				entry.creditTo = nil
-				entry.route.copies.overdue.Add(1)
-			}
-		}
-	})
 }
 
 func (in *inLink) ensureQueueCopies() *queueCopies {
@@ -157,8 +124,7 @@ func (c *connReader) sendToQueue(l *leg, creditTo *inLink) {
 	}
 	m.in, m.id, m.settled = &q.in, q.nextID, l.copy == nil
 	q.nextID++
-	m.route.copies.all = q
-	entry := &queueCopy{of: l.copy, creditTo: creditTo, route: m.route, since: c.b.now}
+	entry := queueCopy{of: l.copy, creditTo: creditTo}
 	if buffer := s.assignBrokerLink(m, c.b); buffer == nil {
 		entry.finish(m.refusal, c.b)
 	} else {
@@ -179,12 +145,8 @@ func (c *connReader) sendToQueue(l *leg, creditTo *inLink) {
 func (c *lockedConn) settleQueueCopies(r *inDisposition, b *batch) {
 	pending := &r.sess.queueCopies.pending
 	for id := r.first; r.settled && id != r.last+1; id++ {
-		entry := pending.Get(id)
-		if entry == nil {
-			continue
-		}
-		d, outcome := entry.d, r.state
-		if d.kept && c.takeBack(d, outcome, b.now) {
+		d, outcome := pending.Get(id).d, r.state
+		if d == nil || (d.kept && c.takeBack(d, outcome, b.now)) {
 			continue
 		}
 		if d.kept {
@@ -194,13 +156,11 @@ func (c *lockedConn) settleQueueCopies(r *inDisposition, b *batch) {
 	}
 }
 
-func (q *queueCopy) finish(outcome amqp.Raw, b *batch) {
-	switch code, _ := amqp.StateCode(outcome); {
-	case q.of != nil:
+func (q queueCopy) finish(outcome amqp.Raw, b *batch) {
+	if q.of != nil {
 		b.reportOutcome(q.of, outcome, true)
-	case q.creditTo != nil:
-		b.returnOwnedCredit(q.creditTo, code)
-	default:
-		q.route.copies.overdue.Add(-1)
+		return
 	}
+	code, _ := amqp.StateCode(outcome)
+	b.returnOwnedCredit(q.creditTo, code)
 }

@@ -38,9 +38,6 @@ func (r *Router) SetMessageMemory(bytes int64) bool {
 var rejectNoMemory = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 	Condition: amqp.ErrCondResourceLimitExceeded, Description: noMemory}))
 
-// releaseNoMemory is released with one field, false, which tells it from the release of a full queue (QUEUE 9.3). Only routers get the field.
-var releaseNoMemory = amqp.Raw{0, 0x53, amqp.CodeReleased, 0xc0, 2, 1, 0x42}
-
 const noMemory = budget.Exhausted
 
 // memoryRefusal returns the outcome of a message for which there is no memory. A client's message is rejected with the reason. A
@@ -48,7 +45,7 @@ const noMemory = budget.Exhausted
 // router, which may have come from a broker. A commit is never released, which Proton takes for success.
 func memoryRefusal(in *inLink) amqp.Raw {
 	if in.isFromBroker() && (in.pair == nil || !in.pair.toCoordinator) {
-		return releaseNoMemory
+		return amqp.StateReleased
 	}
 	return rejectNoMemory
 }

@@ -198,7 +198,7 @@ func (c *lockedConn) abandonCopy(st *deliveryCopy, creditTo *inLink, settled boo
 		}
 		return
 	}
-	if st != nil && (sameRaw(outcome, amqp.StateReleased) || sameRaw(outcome, releaseNoMemory)) {
+	if st != nil && sameRaw(outcome, amqp.StateReleased) {
 		b.reportLoss(st, outcome, false)
 	} else if st != nil {
 		b.reportOutcome(st, outcome, true)

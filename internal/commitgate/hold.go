@@ -2,7 +2,6 @@ package commitgate
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -123,7 +122,10 @@ func (g *Gate) noteIdle(cl *amqp.Close) *amqp.Error {
 	g.Unlock()
 	switch {
 	case cl != nil:
-		return cmp.Or(g.release(h, lost), g.noteIdle(cl)) // another commit may follow
+		if err := g.release(h, lost); err != nil {
+			return err
+		}
+		return g.noteIdle(cl) // another commit may follow
 	case ends:
 		return g.endRound(h)
 	case late:

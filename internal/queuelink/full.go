@@ -13,6 +13,10 @@ const propertyFull amqp.Symbol = "qd.full"
 // propertyStopping is a flow property of a sender's broker link. The client's router stops, and has the only copy of messages (CFG A28c).
 const propertyStopping amqp.Symbol = "qd.stopping"
 
+// ReleasedAtLimit is the outcome of limitPolicy release on a link that can be resumed. Its one field tells it from the release of a router
+// that lacks memory (QUEUE 9.3). Clients do not get the field.
+var ReleasedAtLimit = amqp.Raw{0, 0x53, amqp.CodeReleased, 0xc0, 2, 1, 0x41}
+
 const (
 	flagFull = 1 << iota
 	flagStopping

@@ -29,11 +29,11 @@ func withSubject(body string) *amqp.Message {
 
 func TestPresettledFanOutPassesAStuckQueue(t *testing.T) {
 	t.Parallel()
-	for _, fault := range []string{"down", "full"} {
+	for _, fault := range []string{"down", "full ring"} {
 		for _, hops := range [][]string{{"q", "ok", "live"}, {"live", "ok", "q"}} {
 			Simulated(t, fmt.Sprint(fault, " ", hops[0]), func(t *Simulation) {
 				hub := Interior(t, "H", fanOut(hops...)...)
-				host := Interior(t, "A", StoreSection(t), Section("queue", Attributes{"name": "q", "maxCount": 5})).Join(hub)
+				host := Interior(t, "A", StoreSection(t), Section("queue", Attributes{"name": "q", "maxCount": 5, "limitPolicy": "ring"})).Join(hub)
 				Start(hub, host)
 				time.Sleep(15 * time.Second)
 				live, out := hub.Connect(t).Receiver("live"), hub.Connect(t).Sender(Named, "x")
@@ -53,7 +53,7 @@ func TestPresettledFanOutPassesAStuckQueue(t *testing.T) {
 					Start(host)
 				}
 				in := host.Connect(t).Receiver("q")
-				for i := 0; fault == "full" && i < 250; i++ {
+				for i := 0; fault != "down" && i < 5; i++ {
 					Accept(in.Fetch("a"))
 				}
 				time.Sleep(15 * time.Second)
@@ -85,6 +85,25 @@ func TestExchangeOutcomesInALongOutage(t *testing.T) {
 			early.ExpectOutcome(c.early)
 			hub.Connect(t).Sender(Named, "x").Send(withSubject("late")).ExpectOutcome(c.late)
 			hub.ExpectQueued("ok", c.stored)
+		})
+	}
+}
+
+func TestSlowQueueGetsEveryPresettledCopy(t *testing.T) {
+	t.Parallel()
+	for maxCount, hops := range map[int][]string{5: {"q", "ok"}, 500: {"ok", "q"}, 1000: {"q"}} {
+		Simulated(t, fmt.Sprint("maxCount ", maxCount), func(t *Simulation) {
+			r := Standalone(t, append(fanOut(hops...), Section("queue", Attributes{"name": "q", "maxCount": maxCount}))...)
+			Start(r)
+			out, in := r.Connect(t).Sender(Named, "x"), r.Connect(t).Receiver("q")
+			out.AwaitCredit()
+			for range maxCount + 1000 {
+				out.Buffer(withSubject("a"), Presettled)
+			}
+			for range maxCount + 1000 {
+				Accept(in.Fetch("a"))
+				time.Sleep(500 * time.Millisecond)
+			}
 		})
 	}
 }
