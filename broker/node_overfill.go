@@ -63,7 +63,8 @@ func (n *node) lendCredit(k *core) {
 		return
 	}
 	n.isOverfilled = false
-	most := n.roomInMemory(k)
+	mayPark := k.quotas.Smallest() / 16 / n.parkedSize() / int64(max(len(n.senders), 1))
+	most := min(n.roomInMemory(k), max(mayPark, 1))
 	if len(n.parked.messages) > 0 && n.parked.messages[0].overfills {
 		most = 0
 	}

@@ -57,9 +57,14 @@ func (p *parkedMessages) awaitsBytes(n *node) bool {
 // assumedSize stands for the size of a node's messages until one has arrived, in bytes.
 const assumedSize = 256 << 10
 
+// parkedSize estimates the memory that the next message would take while it waits.
+func (n *node) parkedSize() int64 {
+	return cmp.Or(n.budget.RecentSize(), assumedSize-parkOverhead) + parkOverhead
+}
+
 // roomToWait limits the credit of the senders, so that the messages that have to wait take a sixteenth of the smallest quota.
 func (p *parkedMessages) roomToWait(k *core, n *node) int64 {
-	free, size := int64(0), cmp.Or(n.budget.RecentSize(), assumedSize-parkOverhead)+parkOverhead
+	free, size := int64(0), n.parkedSize()
 	switch {
 	case len(p.messages) > 0:
 		return (k.quotas.Smallest()/16 - p.size) / size
@@ -155,14 +160,16 @@ func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.E
 	if enqueues && ((k.diskFull && n.q.Definition.Durable) || k.replication.blocks(n)) {
 		return false, nil
 	}
-	if enqueues && a.mayWait && !a.overfills && n.mustPark(k, &a.m) {
+	size := int64(a.m.Size) + parkOverhead
+	early := enqueues && a.mayWait && n.mustPark(k, &a.m) // then a refusal is not final
+	if early && !(a.overfills && n.hasSpareMemory(k, size)) {
 		return false, nil
 	}
-	size := int64(a.m.Size) + parkOverhead
 	p.charge(k, a, -size)
 	k.work++
 	if enqueues {
-		if refusal = n.enqueue(k, a); isWait(refusal) {
+		refusal = n.enqueue(k, a)
+		if isWait(refusal) || (early && refusal != nil && refusal.Condition == amqp.ErrCondResourceLimitExceeded) {
 			p.charge(k, a, size)
 			return false, refusal
 		}

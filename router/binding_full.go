@@ -93,7 +93,7 @@ func (in *inLink) relayStopping(f *amqp.Flow, b *batch) {
 		return
 	}
 	b.post(event{kind: eventCall, call: func(*core) {
-		if c := in.conn; in.binding != nil && c.o.Role.OfRouters() && !c.principal().IsRestricted() {
+		if c := in.conn; in.binding != nil && c.o.Role.OfRouters() && c.sponsor() == "" && c.remote.Load().tenant == "" {
 			in.binding.askToOverfill()
 		}
 	}})

@@ -1,0 +1,57 @@
+package outages
+
+import (
+	"testing"
+	"time"
+
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+func TestOverfillWaitsAtAQuota(t *testing.T) {
+	t.Parallel()
+	for _, quota := range []string{"maxMemoryPerUser", "maxDiskPerUser"} {
+		for _, template := range []string{"queueTemplate", "topicTemplate"} {
+			Simulated(t, quota+" "+template, func(t *Simulation) {
+				broker := Attributes{"name": "broker", quota: 2_000_000}
+				if quota == "maxDiskPerUser" {
+					broker["dataDir"] = t.TempDir()
+				}
+				host := Interior(t, "H", Section("broker", broker), Section(template, Attributes{"prefix": "q", "maxCount": 10}))
+				access := Interior(t, "X").Join(host)
+				Start(host, access)
+				access.AwaitOnline(host)
+				in, out := host.Connect(t).Receiver("q.a"), access.Connect(t).Sender(Anonymous, "q.a")
+				body := LargeBody(50_000)
+				for range 100 {
+					out.Send(Durable(body), Presettled)
+				}
+				time.Sleep(time.Second)
+				go access.Process.(*SimProcess).Drain()
+				time.Sleep(3 * time.Second)
+				for range 100 {
+					Accept(in.Fetch(body))
+				}
+				time.Sleep(10 * time.Second)
+			})
+		}
+	}
+}
+
+func TestUnrestrictedEdgeRouterOverfills(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		hub, _ := RestrictingHub(t, Section("queue", Attributes{"name": "q", "maxCount": 10}))
+		edge := Edge(t, "E")
+		edge.ConnectTo(hub.Group("all", "edge", `"sources": "*", "targets": "*", "managementScope": "network"`))
+		Start(hub, edge)
+		edge.AwaitOnline(hub)
+		out := edge.Connect(t).Sender(Anonymous, "q")
+		for _, m := range Numbered(100) {
+			out.Send(m, Presettled)
+		}
+		time.Sleep(time.Second)
+		edge.Process.(*SimProcess).Terminate(t)
+		hub.Agent(t).Await("queue", "q", Attributes{"msgDepth": 100})
+	})
+}
