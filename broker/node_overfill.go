@@ -34,6 +34,16 @@ func (p *parkedMessages) overfill() {
 	}
 }
 
+// takesBeyondLimits reports whether a parked message goes on without space. It must not run into a refusal that waiting might avoid, nor take
+// the quota that its user's other messages need. A subscription makes it wait for its own quotas.
+func (n *node) takesBeyondLimits(k *core, in *incomingMessage) bool {
+	m := &in.m
+	if !in.overfills || k.errStorage(n, m) != nil || !n.hasSpareMemory(k, n.q.Footprint(m)) {
+		return false
+	}
+	return n.onDemand == nil || k.store == nil || k.quotas.HasSpareDisk(n.onDemand.User(), n.q.StoredFootprint(m))
+}
+
 // startOverfill handles the flow property qd.stopping.
 func (l *inLink) startOverfill(k *core) {
 	n := l.n

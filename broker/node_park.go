@@ -160,16 +160,14 @@ func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.E
 	if enqueues && ((k.diskFull && n.q.Definition.Durable) || k.replication.blocks(n)) {
 		return false, nil
 	}
-	size := int64(a.m.Size) + parkOverhead
-	early := enqueues && a.mayWait && n.mustPark(k, &a.m) // then a refusal is not final
-	if early && !(a.overfills && n.hasSpareMemory(k, size)) {
+	if enqueues && a.mayWait && n.mustPark(k, &a.m) && !n.takesBeyondLimits(k, a) {
 		return false, nil
 	}
+	size := int64(a.m.Size) + parkOverhead
 	p.charge(k, a, -size)
 	k.work++
 	if enqueues {
-		refusal = n.enqueue(k, a)
-		if isWait(refusal) || (early && refusal != nil && refusal.Condition == amqp.ErrCondResourceLimitExceeded) {
+		if refusal = n.enqueue(k, a); isWait(refusal) {
 			p.charge(k, a, size)
 			return false, refusal
 		}

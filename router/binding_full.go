@@ -93,7 +93,8 @@ func (in *inLink) relayStopping(f *amqp.Flow, b *batch) {
 		return
 	}
 	b.post(event{kind: eventCall, call: func(*core) {
-		if c := in.conn; in.binding != nil && c.o.Role.OfRouters() && c.sponsor() == "" && c.remote.Load().tenant == "" {
+		peer := in.conn.remote.Load()
+		if in.binding != nil && in.conn.o.Role.OfRouters() && !peer.trust.IsConfined() && peer.tenant == "" {
 			in.binding.askToOverfill()
 		}
 	}})

@@ -38,6 +38,35 @@ func TestOverfillWaitsAtAQuota(t *testing.T) {
 	}
 }
 
+func TestOverfillPassesAnOversizedMessage(t *testing.T) {
+	t.Parallel()
+	for kind, receivers := range map[string]int{"queue": 1, "topic": 600} {
+		Simulated(t, kind, func(t *Simulation) {
+			host := Interior(t, "H", Section(kind, Attributes{"name": "q", "maxCount": 10, "maxSize": 1000}))
+			access := Interior(t, "X").Join(host)
+			Start(host, access)
+			access.AwaitOnline(host)
+			s := host.Connect(t)
+			in := s.Receiver("q")
+			for range receivers - 1 {
+				s.Receiver("q")
+			}
+			out := access.Connect(t).Sender(Anonymous, "q")
+			for i := range 30 {
+				if i == 20 {
+					out.Send(Durable(LargeBody(2000)), Presettled)
+				}
+				out.Send(Durable("a"), Presettled)
+			}
+			time.Sleep(time.Second)
+			access.Process.(*SimProcess).Terminate(t)
+			for range 30 {
+				Accept(in.Fetch("a"))
+			}
+		})
+	}
+}
+
 func TestUnrestrictedEdgeRouterOverfills(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
