@@ -80,6 +80,8 @@ func (c Cause) Abandon(s Stage, defaultOutcome amqp.Raw) Verdict {
 		return Release
 	case c == Dismissed && code == amqp.CodeModified, c == Unexplained && code == amqp.CodeReleased:
 		return Suspect
+	case s == RolledBack && code == amqp.CodeAccepted: // the default must not undo the rollback
+		return c.RollBack(s)
 	}
 	return Default
 }

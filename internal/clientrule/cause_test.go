@@ -12,13 +12,13 @@ const letters = "DRSF" // of the verdicts
 func TestVerdictOfEveryReturn(t *testing.T) {
 	defaults := []amqp.Raw{amqp.AppendModified(nil, true, false, nil), amqp.AppendModified(nil, false, true, nil), amqp.StateReleased, amqp.StateAccepted}
 	for cause, want := range [TimedOut + 1]string{
-		Failed:      "DDDD DDDD DDDD SSSS FS",
-		Closed:      "RDDD DDDD DDDD SSSS FS",
-		Dismissed:   "SSDD SSDD SSDD SSSS SS",
+		Failed:      "DDDD DDDD DDDF SSSS FS",
+		Closed:      "RDDD DDDD DDDF SSSS FS",
+		Dismissed:   "SSDD SSDD SSDS SSSS SS",
 		CutOff:      "SSSS SSSS SSSS SSSS SS",
 		Withdrawn:   "RRRR RRRR RRRR SSSS FS",
 		Unseen:      "RRRR RRRR RRRR SSSS FS",
-		Unexplained: "DDSD DDSD DDSD SSSS SS",
+		Unexplained: "DDSD DDSD DDSS SSSS SS",
 		TakenOver:   "SSSS SSSS SSSS SSSS FS",
 		TimedOut:    "SSSS FFFF FFFF SSSS FS",
 	} {

@@ -137,3 +137,23 @@ func TestDispositionBehindAFailedCommitApplies(t *testing.T) {
 		})
 	}
 }
+
+func TestDefaultOutcomeDoesNotUndoARollback(t *testing.T) {
+	onBothListeners(t, func(t *Simulation, connect func() *Session) {
+		s := connect()
+		s.Sender(Named, "q").Put(Text("input"))
+		consumer := s.Receiver("q", func(a *amqp.Attach) { a.Source.DefaultOutcome = amqp.StateAccepted })
+		controller := s.Controller()
+		x, d := controller.Declare(), consumer.Fetch("input")
+		d.Update(x.State(amqp.StateAccepted))
+		s.Sender(Anonymous, "nowhere").Send(Text("refused"), x.Enlist).Outcome()
+		var commit *Delivery
+		s.Conn.Batch(func() {
+			commit = controller.Send(Command(amqp.CodeDischarge, x.ID, false))
+			d.Settle(amqp.StateReleased)
+			consumer.SendDetach()
+		})
+		commit.ExpectOutcome(amqp.CodeRejected)
+		connect().Receiver("q").Fetch("input")
+	})
+}
