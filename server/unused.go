@@ -20,7 +20,7 @@ var notForBrokers = []struct{ name, why string }{
 // amqpOnly are the listener attributes that apply to AMQP connections and not to HTTP requests.
 var amqpOnly = []string{
 	"maxFrameSize", "maxSessions", "maxSessionFrames", "idleTimeoutSeconds", "linkCapacity", "failoverUrls", "openProperties",
-	"messageLoggingComponents", "uniqueClientIds",
+	"messageLoggingComponents", "uniqueClientIds", "rejectUndelivered",
 }
 
 // unusedAttributes returns a warning for each attribute of a listener or connector that has no effect. There is none
@@ -32,6 +32,8 @@ func unusedAttributes(e *config.Entity) (warnings []string) {
 		}
 	}
 	role := e.Str("role")
+	onRole := "on connections of role " + role
+	warn(e.Type.Name == "listener" && role != "normal" && e.Bool("rejectUndelivered"), "rejectUndelivered", onRole)
 	if role == "broker" {
 		for _, attr := range notForBrokers {
 			warn(true, attr.name, "on a listener of role broker: "+attr.why)
@@ -41,7 +43,6 @@ func unusedAttributes(e *config.Entity) (warnings []string) {
 	for _, word := range router.UnknownMessageComponents(e.Str("messageLoggingComponents")) {
 		warn(true, "messageLoggingComponents", "for '"+word+"': there is no such message component")
 	}
-	onRole := "on connections of role " + role
 	betweenRouters := role == "inter-router" || role == "edge"
 	warn(role != "inter-router" && e.Int("cost") != 1, "cost", onRole+": it applies to role inter-router")
 	warn(betweenRouters && e.Str("stripAnnotations") != "no", "stripAnnotations", onRole+": routers need the annotations")
@@ -56,7 +57,6 @@ func unusedAttributes(e *config.Entity) (warnings []string) {
 	}
 	warn(betweenRouters && e.Bool("multiTenant"), "multiTenant", onRole)
 	warn(role != "normal" && e.Bool("uniqueClientIds"), "uniqueClientIds", onRole)
-	warn(role != "normal" && e.Bool("rejectUndelivered"), "rejectUndelivered", onRole)
 	warn(role == "inter-router" && e.Bool("console"), "console", "on a listener of role inter-router: no user can log in")
 	warn(true, "broker", "on a listener of role "+role+": it needs role broker")
 	for _, attr := range []string{"healthz", "metrics", "websockets"} {

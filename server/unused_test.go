@@ -112,6 +112,12 @@ var listenerCases = map[string]attributeCase{
 		x.attachReceiver()
 		return strings.Contains(fmt.Sprint(x.r.router.Links()), "M0acme/q")
 	}},
+	"rejectUndelivered": {value: true, applied: func(x *socketTrial) bool {
+		x.attachSender("")
+		x.send()
+		d, _ := awaitFrame(x, func(*amqp.Disposition, uint16) bool { return true })
+		return strings.Contains(string(d.State), "qd:released")
+	}},
 	"uniqueClientIds": {
 		value:    true,
 		sections: func(*socketTrial) string { return section("topic", "name: news") },
