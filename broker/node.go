@@ -143,7 +143,7 @@ func (n *node) needsTicks() bool {
 func (n *node) needsPolling() bool {
 	s := n.subscription
 	return n.handoverDeadline != 0 || n.atCommonLimit || n.budget.Waits() || n.parked.awaitedSubscription() != nil || n.discards.held != nil ||
-		(s != nil && (s.short || (s.missed != nil && len(n.receivers) > 0)))
+		n.parked.awaitsQuota() || (s != nil && (s.short || (s.missed != nil && len(n.receivers) > 0)))
 }
 
 // removeMessage proposes to dequeue a message, schedules the node, and returns the batch that holds the operation. durable says

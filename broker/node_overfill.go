@@ -34,6 +34,9 @@ func (p *parkedMessages) overfill() {
 	}
 }
 
+// awaitsQuota reports whether the oldest message waits although it needs no space.
+func (p *parkedMessages) awaitsQuota() bool { return len(p.messages) > 0 && p.messages[0].overfills }
+
 // takesBeyondLimits reports whether a parked message goes on without space. It must not run into a refusal that waiting might avoid, nor take
 // the quota that its user's other messages need. A subscription makes it wait for its own quotas.
 func (n *node) takesBeyondLimits(k *core, in *incomingMessage) bool {
@@ -75,7 +78,7 @@ func (n *node) lendCredit(k *core) {
 	n.isOverfilled = false
 	mayPark := k.quotas.Smallest() / 16 / n.parkedSize() / int64(max(len(n.senders), 1))
 	most := min(n.roomInMemory(k), max(mayPark, 1))
-	if len(n.parked.messages) > 0 && n.parked.messages[0].overfills {
+	if n.parked.awaitsQuota() {
 		most = 0
 	}
 	for s, l := range n.senders {

@@ -38,6 +38,32 @@ func TestOverfillWaitsAtAQuota(t *testing.T) {
 	}
 }
 
+func TestOverfillResumesWhenAnotherQueueFreesTheQuota(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		host := Interior(t, "H", Section("broker", Attributes{"name": "broker", "maxMemoryPerUser": 2_000_000}),
+			Section("queueTemplate", Attributes{"prefix": "q", "maxCount": 10}))
+		access := Interior(t, "X").Join(host)
+		Start(host, access)
+		access.AwaitOnline(host)
+		s, body := host.Connect(t), LargeBody(600_000)
+		s.Receiver("q.a")
+		other := s.Receiver("q.other")
+		host.Publish("q.other", body, body)
+		out := access.Connect(t).Sender(Anonymous, "q.a")
+		for _, m := range Numbered(30) {
+			out.Send(m, Presettled)
+		}
+		time.Sleep(time.Second)
+		go access.Process.(*SimProcess).Drain()
+		time.Sleep(3 * time.Second)
+		host.Agent(t).Await("queue", "q.a", Attributes{"msgDepth": 10})
+		Accept(other.Fetch(body))
+		time.Sleep(time.Minute)
+		host.Agent(t).Await("queue", "q.a", Attributes{"msgDepth": 30})
+	})
+}
+
 func TestOverfillPassesAnOversizedMessage(t *testing.T) {
 	t.Parallel()
 	for kind, receivers := range map[string]int{"queue": 1, "topic": 600} {
