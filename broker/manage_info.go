@@ -94,6 +94,7 @@ func (n *node) info(k *core) QueueInfo {
 	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: len(n.senders), Undeliverable: n.discards.undeliverable}
 	i.Replica, i.ActiveConsumer = k.replicaState(n.q), n.activeConsumer(k)
 	i.DeadLettersWaiting, i.DeadLetterWait = n.discards.held.describe()
+	i.Acquired = max(i.Acquired-int64(i.DeadLettersWaiting), 0) // no consumer has those
 	if n.onDemand != nil {
 		i.ChargedTo = n.onDemand.User()
 	}

@@ -90,7 +90,7 @@ func TestWaitingDeadLetterReturnsMarkedAfterARestart(t *testing.T) {
 		Start(r)
 		r.Publish("q", "a")
 		r.Connect(t).Receiver("q").Fetch("a").Settle(StateRejected)
-		r.Agent(t).Await("queue", "q", Attributes{"deadLettersWaiting": 1})
+		r.Agent(t).Await("queue", "q", Attributes{"deadLettersWaiting": 1, "unsettled": 0})
 		r.Process.Terminate(t)
 		Start(r)
 		ExpectDeliveryCount(r.Connect(t).Receiver("q").Fetch("a"), 1)
