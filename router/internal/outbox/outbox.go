@@ -227,7 +227,10 @@ func (s *Buffer) Keep(a *Arrival) *Message {
 // mayOwnMore reports whether enough memory would be left to others, because nothing reclaims that of owned messages.
 func (s *Buffer) mayOwnMore() bool {
 	all, tenant := s.account.Budget, s.sender.Tenant
-	return all.HalfOfReserveFree() && (tenant == nil || tenant.bytes.Load() <= all.Limit.Load()/2)
+	if all.HalfOfReserveFree() {
+		return tenant == nil || tenant.bytes.Load() <= all.Limit.Load()/2
+	}
+	return tenant != nil && tenant.bytes.Load() <= all.Share() && s.account.Fits(0) // another tenant may have taken the rest
 }
 
 // mayKeep reports whether there is memory for n more bytes of a message. A copy that is not needed is only a precaution, and

@@ -256,7 +256,9 @@ func TestMemoryForOwnedMessages(t *testing.T) {
 		{used: 5 * eighth},
 		{used: 5 * eighth, owned: true, kept: true},
 		{used: 5 * eighth, ofTenant: 5 * eighth, owned: true},
-		{used: 7*eighth + 1, owned: true},
+		{used: 7*eighth + 1, ofTenant: eighth, owned: true},
+		{used: 7*eighth + 1, owned: true, kept: true},
+		{used: 8*eighth + 1, owned: true},
 	} {
 		w := newWorld(Sender{Tenant: Tenants{}.Join("a")})
 		w.account.Budget.Used.Store(c.used)
