@@ -59,7 +59,7 @@ func (c *checker) worksFrom(on route, at Time) Time {
 	for _, f := range c.faults {
 		switch {
 		case f.Start > at+storeLag:
-		case f.has(Offline, on), f.Congests && f.has(Interrupted, on): // no route avoids a link that is only slow
+		case f.has(Offline, on):
 			at = max(at, f.End+Recovery)
 		case f.has(Interrupted, on):
 			at = max(at, cmp.Or(f.Struck, min(f.End, f.Start+silenceLag))+Recovery)
