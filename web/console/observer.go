@@ -437,7 +437,7 @@ var wantedColumns = map[string][]string{
 		"deliveriesToContainer", "deliveriesFromContainer", "blockedReason"},
 	"queue": {"name", "broker", "topic", "msgDepth", "byteDepth", "unsettled", "scheduledCount", "producerCount", "consumerCount", "flowStopped",
 		"msgTotalEnqueues", "msgTotalDequeues", "deadLettered", "oldestAgeSeconds", "replicaState", "durable", "generateQueueEvents", "undeliverable",
-		"maxCount", "site"},
+		"deadLettersWaiting", "maxCount", "site"},
 	"subscription": {"identity", "topic", "queue", "clientId", "subscriptionName", "selector", "durable", "shared", "consumerCount", "msgDepth", "idleSeconds"},
 }
 

@@ -119,6 +119,7 @@ type (
 		Replica   string  `json:"replica,omitempty"` // its state, if it is a replica
 		Unsettled int64   `json:"unsettled"`
 		Scheduled int64   `json:"scheduled,omitempty"`
+		Held      int64   `json:"held,omitempty"` // waiting dead letters
 		RateIn    float64 `json:"rateIn"`
 		RateOut   float64 `json:"rateOut"`
 		Full      bool    `json:"full,omitempty"` // it has reached maxCount

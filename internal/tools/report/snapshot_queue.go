@@ -79,7 +79,7 @@ func (q *queueState) isSubscription() bool { return q.text("topic") != "" }
 
 // ready returns the number of messages that a consumer could receive now.
 func (q *queueState) ready() int64 {
-	return max(q.number("msgDepth")-q.number("unsettled")-q.number("scheduledCount"), 0)
+	return max(q.number("msgDepth")-q.number("unsettled")-q.number("scheduledCount")-q.number("deadLettersWaiting"), 0)
 }
 
 // consumers returns the number of clients that receive from the queue.

@@ -8,7 +8,7 @@ import { plural, queueRoute } from "./model.js";
 /** @typedef {{state: Health, label: string, text: string}} Judgement */
 
 /** The number of messages that a consumer could receive now. @param {Queue} queue */
-export const readyOf = (queue) => Math.max(0, queue.messages - queue.unsettled - (queue.scheduled ?? 0));
+export const readyOf = (queue) => Math.max(0, queue.messages - queue.unsettled - (queue.scheduled ?? 0) - (queue.held ?? 0));
 
 /** Says where the durable messages of a queue or topic are kept. @param {Queue} queue */
 export const storageOf = (queue) => [queue.durable ? "durable" : "in memory", queue.durable && queue.cluster && "clustered", queue.replicated && "replicated"].filter(Boolean).join(", ");

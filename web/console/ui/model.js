@@ -13,6 +13,7 @@
  * @property {number} octets
  * @property {number} unsettled
  * @property {number} [scheduled]
+ * @property {number} [held]
  * @property {number} producers
  * @property {number} consumers
  * @property {number} enqueued

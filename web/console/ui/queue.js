@@ -102,6 +102,7 @@ function statisticsOf(queue, settings) {
     ["Ready", count(readyOf(queue))],
     ["Unsettled", count(queue.unsettled)],
     ["Scheduled", unlessZero(queue.scheduled)],
+    ["Dead letters waiting", unlessZero(queue.held)],
     ["Oldest message", queue.messages ? duration(queue.oldest) : null],
     ["Enqueued", count(queue.enqueued)],
     ["Dequeued", count(queue.dequeued)],
