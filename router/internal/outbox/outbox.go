@@ -230,7 +230,7 @@ func (s *Buffer) mayOwnMore() bool {
 	if all.HalfOfReserveFree() {
 		return tenant == nil || tenant.bytes.Load() <= all.Limit.Load()/2
 	}
-	return tenant != nil && tenant.bytes.Load() <= all.Share() && s.account.Fits(0) // another tenant may have taken the rest
+	return tenant != nil && tenant.bytes.Load() <= all.Share() && all.Used.Load() <= all.Limit.Load()/16*15 // another tenant may have 7/8
 }
 
 // mayKeep reports whether there is memory for n more bytes of a message. A copy that is not needed is only a precaution, and

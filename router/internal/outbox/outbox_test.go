@@ -258,7 +258,7 @@ func TestMemoryForOwnedMessages(t *testing.T) {
 		{used: 5 * eighth, ofTenant: 5 * eighth, owned: true},
 		{used: 7*eighth + 1, ofTenant: eighth, owned: true},
 		{used: 7*eighth + 1, owned: true, kept: true},
-		{used: 8*eighth + 1, owned: true},
+		{used: 15*eighth/2 + 1, owned: true},
 	} {
 		w := newWorld(Sender{Tenant: Tenants{}.Join("a")})
 		w.account.Budget.Used.Store(c.used)
