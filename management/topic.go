@@ -124,6 +124,19 @@ func createTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 	return a.warnOfAbsentTargets(e, a.warnIfVolatile(req, e, reply)), err
 }
 
+// withChanges applies the changes of an UPDATE to attrs, and returns the resulting entity.
+func (a *Agent) withChanges(k *entityKind, attrs, changes map[string]any) (*config.Entity, error) {
+	was, err := a.normalize(k.EntityType, maps.Clone(attrs))
+	if err != nil {
+		return nil, err
+	}
+	if err := config.CheckUpdate(was, changes); err != nil {
+		return nil, badRequest("%s", oneLine(err))
+	}
+	maps.Copy(attrs, changes)
+	return a.normalize(k.EntityType, attrs)
+}
+
 // updateTopic answers UPDATE. The topic's subscriptions get the new settings too.
 func updateTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 	changes, err := req.bodyMap(true)
@@ -141,15 +154,7 @@ func updateTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	attrs := config.TopicAttributes(&t.Definition, owner)
-	was, err := a.normalize(k.EntityType, maps.Clone(attrs))
-	if err != nil {
-		return nil, err
-	}
-	if err := config.CheckUpdate(was, changes); err != nil {
-		return nil, badRequest("%s", oneLine(err))
-	}
-	maps.Copy(attrs, changes)
-	e, err := a.normalize(k.EntityType, attrs)
+	e, err := a.withChanges(k, attrs, changes)
 	if err != nil {
 		return nil, err
 	}
@@ -246,15 +251,7 @@ func updateSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 	delete(changes, "type")
 	delete(changes, "identity")
 	attrs := map[string]any{"name": d.Name, "broker": s.broker, "selector": d.Subscription.Selector}
-	was, err := a.normalize(k.EntityType, maps.Clone(attrs))
-	if err != nil {
-		return nil, err
-	}
-	if err := config.CheckUpdate(was, changes); err != nil {
-		return nil, badRequest("%s", oneLine(err))
-	}
-	maps.Copy(attrs, changes)
-	e, err := a.normalize(k.EntityType, attrs)
+	e, err := a.withChanges(k, attrs, changes)
 	if err != nil {
 		return nil, err
 	}
