@@ -31,9 +31,15 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		s.bridge.handleRequestOutcome(k, d.State)
 		return
 	}
-	code, terminal := amqp.StateCode(d.State)
+	state, followsCommit := d.State, false
+	if s.c.uplink && !d.Settled {
+		if late := queuelink.LateOutcome(state); late != nil {
+			state, followsCommit = late, true
+		}
+	}
+	code, terminal := amqp.StateCode(state)
 	terminal = terminal && code >= amqp.CodeAccepted && code <= amqp.CodeModified
-	if code == amqp.CodeTransactionalState {
+	if code == amqp.CodeTransactionalState && !followsCommit {
 		s.ackInTxn(k, y, d)
 		return
 	}
@@ -44,7 +50,6 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		}
 		return // the state received is not an outcome
 	}
-	state := d.State
 	if !d.Settled {
 		state = state.Clone() // the settlement repeats it after the frame is gone
 	}
@@ -56,7 +61,8 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		if !ok {
 			return
 		}
-		if s.leaveToCommit(id, sent, d.Settled, state) {
+		if sent.txn != nil && (followsCommit || sent.txn.inTurns) {
+			s.leaveToCommit(id, sent, d.Settled, state)
 			if id == last {
 				return
 			}

@@ -91,13 +91,10 @@ func (t *txn) awaitEarlierMessages(k *core, y yielder) {
 	}
 }
 
-// leaveToCommit handles a disposition for a delivery whose transaction is committed by a job, and reports whether it is one. The commit
-// came first, so it decides the outcome. late, if not nil, is an outcome that applies if the commit fails.
-func (s *session) leaveToCommit(id amqp.Serial, d delivery, settled bool, late amqp.Raw) bool {
+// leaveToCommit handles a disposition that has followed the commit of its delivery's transaction. That commit is a job, or on its way from a
+// router, and decides the outcome. late, if not nil, is an outcome that applies if the commit fails.
+func (s *session) leaveToCommit(id amqp.Serial, d delivery, settled bool, late amqp.Raw) {
 	t := d.txn
-	if t == nil || !t.inTurns {
-		return false
-	}
 	if settled {
 		s.unsettled.Take(id)
 		d.l.unsettled--
@@ -111,5 +108,4 @@ func (s *session) leaveToCommit(id amqp.Serial, d delivery, settled bool, late a
 		}
 		t.lateOutcomes[at] = late.Clone()
 	}
-	return true
 }

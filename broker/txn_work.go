@@ -179,7 +179,8 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 		}
 		next, more = id+1, id != last
 		found++
-		if s.leaveToCommit(id, d, p.Settled, nil) {
+		if d.txn != nil && d.txn.inTurns {
+			s.leaveToCommit(id, d, p.Settled, nil)
 			if other := s.c.openTransaction(k, name); other != nil && other != d.txn {
 				other.fail(k, &amqp.Error{Description: queuelink.OwnedByCommit})
 			}

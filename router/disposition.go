@@ -37,7 +37,7 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 			for id, st, ok := sess.out.Next(first, last); ok; id, st, ok = sess.out.Next(id+1, last) {
 				latest, found = id, true
 				touched++
-				if st.state != nil && e.out.leaveToCommit(st, d) {
+				if st.state != nil && e.out.leaveToCommit(st, d, e.in.b) {
 					continue
 				}
 				state, code := state, code

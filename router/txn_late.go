@@ -9,7 +9,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A commit goes through the core and a control link, and a disposition straight to its broker. This file keeps them in order.
+// A commit goes through the core and a control link, and a disposition straight to its broker. So an outcome that follows a commit is
+// marked, and the broker holds it until the result. The router repeats it then, because an older broker or router ignores the marked state.
 
 // A lateDisposition has followed the commit of the transaction in which its delivery is acknowledged. It matters if the commit fails.
 type lateDisposition struct {
@@ -44,8 +45,8 @@ func (c *lockedConn) commitOf(st *deliveryCopy) *transaction {
 	return nil
 }
 
-// leaveToCommit reports whether a commit owns the copy, and then keeps its receiver's disposition d.
-func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition) bool {
+// leaveToCommit reports whether a commit owns the copy, and then handles its receiver's disposition d.
+func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition, b *batch) bool {
 	t := c.commitOf(st)
 	if t == nil || bytes.Equal(d.State, st.state) {
 		return false
@@ -67,6 +68,9 @@ func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition) bool {
 	default:
 		late.outcome = d.State.Clone()
 	}
+	if late.outcome != nil && t.late[at].outcome == nil && st.fromQueue() {
+		b.reportOutcome(st, queuelink.LateState(late.outcome), false)
+	}
 	if t.late == nil {
 		t.late = map[sendID]lateDisposition{}
 	}
@@ -74,7 +78,7 @@ func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition) bool {
 	return true
 }
 
-// applyLateDispositions passes them on in the order of their deliveries, when the transaction has its result and can no longer be found.
+// applyLateDispositions repeats them in the order of their deliveries, when the transaction has its result and can no longer be found.
 func (t *transaction) applyLateDispositions() {
 	if len(t.late) == 0 {
 		return

@@ -236,6 +236,23 @@ func (p Position) Split() (journal string, entry uint64) {
 // OwnedByCommit is why a transaction fails that competes with a commit for a delivery.
 const OwnedByCommit = "it has acknowledged a message that belongs to a commit in progress"
 
+// LateState returns the state that carries an outcome which has followed the commit of its delivery's transaction (QUEUE 5.5). It is the
+// state received with a third field, so older brokers ignore it.
+func LateState(outcome amqp.Raw) amqp.Raw {
+	return amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeReceived), Value: amqp.List{uint32(0), uint64(0), outcome}})
+}
+
+// LateOutcome returns the outcome in a result of [LateState], and nil for any other state.
+func LateOutcome(state amqp.Raw) amqp.Raw {
+	if code, _ := amqp.StateCode(state); code != amqp.CodeReceived || len(state) > MaxShortState {
+		return nil
+	}
+	if fields := describedFields(state); len(fields) > 2 {
+		return amqp.AppendValue(nil, fields[2])
+	}
+	return nil
+}
+
 // MaxRoutedRequest bounds a message of several frames to an external coordinator, which the router reads whole.
 const MaxRoutedRequest = 64 << 10
 

@@ -1,6 +1,7 @@
 package transactions
 
 import (
+	"fmt"
 	"testing"
 
 	"qdrouter/amqp"
@@ -110,31 +111,36 @@ func TestDispositionBehindAFailedCommitApplies(t *testing.T) {
 		"released":               {func(d *Delivery, _ *Txn) { d.Settle(amqp.StateReleased) }, true, 0},
 		"in another transaction": {func(d *Delivery, other *Txn) { other.Acknowledge(d) }, true, 1},
 	} {
-		t.Run(name, func(t *testing.T) {
-			onBothListeners(t, func(t *Simulation, connect func() *Session) {
-				s := connect()
-				s.Sender(Named, "q").Put(Text("input"))
-				consumer := s.Receiver("q", func(a *amqp.Attach) { a.Source.DefaultOutcome = amqp.StateAccepted })
-				controller := s.Controller()
-				x, other := controller.Declare(), controller.Declare()
-				d := consumer.Fetch("input")
-				d.Update(x.State(amqp.StateAccepted))
-				s.Sender(Anonymous, "nowhere").Send(Text("refused"), x.Enlist).Outcome()
-				var commit *Delivery
-				s.Conn.Batch(func() {
-					commit = controller.Send(Command(amqp.CodeDischarge, x.ID, false))
-					c.dispose(d, other)
+		for _, detaches := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", detach ", detaches), func(t *testing.T) {
+				onBothListeners(t, func(t *Simulation, connect func() *Session) {
+					s := connect()
+					s.Sender(Named, "q").Put(Text("input"))
+					consumer := s.Receiver("q", func(a *amqp.Attach) { a.Source.DefaultOutcome = amqp.StateAccepted })
+					controller := s.Controller()
+					x, other := controller.Declare(), controller.Declare()
+					d := consumer.Fetch("input")
+					d.Update(x.State(amqp.StateAccepted))
+					s.Sender(Anonymous, "nowhere").Send(Text("refused"), x.Enlist).Outcome()
+					var commit *Delivery
+					s.Conn.Batch(func() {
+						commit = controller.Send(Command(amqp.CodeDischarge, x.ID, false))
+						c.dispose(d, other)
+						if detaches {
+							consumer.SendDetach()
+						}
+					})
+					commit.ExpectOutcome(amqp.CodeRejected)
+					other.Rollback()
+					next := connect().Receiver("q")
+					if !c.returns {
+						next.ExpectOnly()
+					} else if got := next.Fetch("input").Header().DeliveryCount; got != c.attempts {
+						t.Errorf("the delivery count is %d, want %d", got, c.attempts)
+					}
 				})
-				commit.ExpectOutcome(amqp.CodeRejected)
-				other.Rollback()
-				next := connect().Receiver("q")
-				if !c.returns {
-					next.ExpectOnly()
-				} else if got := next.Fetch("input").Header().DeliveryCount; got != c.attempts {
-					t.Errorf("the delivery count is %d, want %d", got, c.attempts)
-				}
 			})
-		})
+		}
 	}
 }
 
@@ -156,4 +162,42 @@ func TestDefaultOutcomeDoesNotUndoARollback(t *testing.T) {
 		commit.ExpectOutcome(amqp.CodeRejected)
 		connect().Receiver("q").Fetch("input")
 	})
+}
+
+// QUEUE 5.5: the routers on the way pass such an outcome on.
+func TestDispositionBehindACommitReachesADistantBroker(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		sent int // more than 2 make the broker fail the commit
+		late amqp.Raw
+		want uint64
+	}{
+		"committed": {1, amqp.StateReleased, amqp.CodeAccepted},
+		"failed":    {3, amqp.StateAccepted, amqp.CodeRejected},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			host := Interior(t, "A", QueueSection("q"), Section("queue", Attributes{"name": "small", "maxCount": 2}))
+			transit := Interior(t, "B").Join(host)
+			hub := Interior(t, "C").Join(transit)
+			edge := Edge(t, "E").Join(hub)
+			Start(host, transit, hub, edge)
+			AwaitQueue(t, edge.Clients, "q")
+			s := edge.Connect(t)
+			s.Sender(Named, "q").Put(Text("input"))
+			consumer, output, x := s.Receiver("q"), s.Sender(Named, "small"), s.Controller().Declare()
+			d := consumer.Fetch("input")
+			for range c.sent {
+				x.Post(output, Text("output"))
+			}
+			var commit *Delivery
+			s.Conn.Batch(func() {
+				d.Update(x.State(amqp.StateAccepted))
+				commit = x.Controller.Send(Command(amqp.CodeDischarge, x.ID, false))
+				d.Settle(c.late)
+				consumer.SendDetach()
+			})
+			commit.ExpectOutcome(c.want)
+			host.Agent(t).Await("queue", "q", Attributes{"msgDepth": 0})
+		})
+	}
 }
