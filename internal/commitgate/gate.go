@@ -3,6 +3,7 @@
 // Proton buffers the messages that lack credit, and writes a commit before them. So a transaction gets its credit before it starts: the
 // flows precede the answer to its declare. A client with buffered messages then stands exactly at a limit that may be the last it knew of,
 // or in mid-message. Such a commit fails, unless the client answers a barrier. In that case it is held until the buffers are empty.
+// Such a client gets the credit only on demand, because its program may size a transaction by its credit.
 package commitgate
 
 import (
@@ -27,7 +28,8 @@ type Gate struct {
 	coordinators map[*amqp.Link]*coordinator
 	sweepAt      int
 	declares     int
-	open         int // transactions
+	open         int  // transactions
+	onDemand     bool // they rely on the barrier instead of an advance
 
 	hold *hold // nil unless a commit waits
 }
@@ -108,7 +110,7 @@ func (g *Gate) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 func (g *Gate) Attached(l *amqp.Link) {
 	if g != nil && g.open > 0 && g.senders[l] != nil {
 		s := g.senders[l]
-		s.renew(advance)
+		s.renew(advance, g.onDemand)
 		s.latest.sparse = l.Announced() == 0 && g.rateOf(l) != ""
 	}
 }
@@ -139,7 +141,7 @@ func (g *Gate) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Er
 			s.latest.sparse = true
 		}
 		g.hold.noteWork(s)
-		if s.txn != "" && g.open > 0 && !s.beyond && s.renew(advance/4) {
+		if s.txn != "" && g.open > 0 && !s.beyond && (s.buffers || !g.onDemand) && s.renew(advance/4, g.onDemand) {
 			g.WriteLater(l.Session)
 		}
 		g.Unlock()
@@ -215,8 +217,13 @@ func (g *Gate) pass(f frame) *amqp.Error {
 
 func (g *Gate) giveAdvances(of *amqp.Session) {
 	g.sweep()
+	if g.open == 0 {
+		g.onDemand = g.mayAsk()
+		// The client learns of their end before it can do any work.
+		maps.DeleteFunc(g.senders, func(l *amqp.Link, _ *sender) bool { return l.LocalDetached() })
+	}
 	for _, s := range g.senders {
-		s.renew(advance * 9 / 10)
+		s.renew(advance*9/10, g.onDemand)
 		if g.open == 0 {
 			s.earlier, s.hasSent = nil, false
 		}
@@ -246,7 +253,7 @@ func (g *Gate) checkCommit(via *amqp.Link, id string) {
 // suspects reports whether a sender may have buffered messages of a transaction. works says that its latest message is one of them, and
 // beside that it is in the session of the commit.
 func (g *Gate) suspects(s *sender, works, beside bool) bool {
-	if g.mayAsk() { // a doubt costs only a round trip
+	if g.onDemand || g.mayAsk() { // a doubt costs only a wait
 		_, stopped := s.stop(0)
 		return stopped || s.arriving || (works && !beside) // another session has its own window
 	}

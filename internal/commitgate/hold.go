@@ -58,7 +58,7 @@ func (h *hold) noteWork(s *sender) {
 	switch {
 	case h == nil:
 	case s.txn == h.txn:
-		h.worked, h.workAt = true, time.Now()
+		h.worked, h.workAt, s.buffers = true, time.Now(), true
 	case !s.hasWorked:
 		s.others++
 	}
@@ -83,7 +83,7 @@ func (g *Gate) continueHold(h *hold) {
 func (g *Gate) startRound(h *hold) (ready bool) {
 	ready = true
 	for _, s := range h.suspects {
-		if !g.ignores(s) && !s.link.LocalDetached() && !s.prepareBarrier() {
+		if !g.ignores(s) && !s.link.LocalDetached() && !s.prepareBarrier(g.onDemand) {
 			ready, h.awaited = false, s
 		}
 	}

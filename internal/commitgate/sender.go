@@ -31,6 +31,8 @@ type sender struct {
 	hasSent   bool        // since no transaction was open
 	hasWorked bool        // it has carried a message of a transaction
 	others    int         // the messages outside transactions for which commits have waited
+	buffers   bool        // it has sent work behind a commit
+	advanced  bool        // its latest advance was a whole one
 	closed    bool        // the peer has detached it first
 
 	latest  limit                 // of the last flow
@@ -60,15 +62,21 @@ func (s *sender) credit() Credit {
 	return None
 }
 
-// isBlocked reports whether the link has spent our credit on messages outside transactions. It gets no more, or flow control could not
-// stop it.
-func (s *sender) isBlocked() bool { return s.txn == "" && s.beyond && s.link.CreditOut() == 0 }
+// overruns reports whether the link spends our credit on messages outside transactions.
+func (s *sender) overruns() bool { return s.txn == "" && s.beyond && s.link.CreditOut() == 0 }
 
-// renew gives the sender its advance if it has less than that much left.
-func (s *sender) renew(least int32) (renewed bool) {
+// isBlocked reports whether it has done so with all that it may get. It gets no more, or flow control could not stop it.
+func (s *sender) isBlocked() bool { return s.overruns() && (s.advanced || s.credit() != Advance) }
+
+// renew gives the sender its advance if it has less than that much left. With onDemand, that is one credit until it has shown that it needs more.
+func (s *sender) renew(least int32, onDemand bool) (renewed bool) {
+	amount := amqp.Serial(advance)
+	if onDemand && !s.buffers && !s.overruns() {
+		amount, least = 1, 1
+	}
 	renewed = s.floor.Diff(s.link.Received()) < least && s.credit() == Advance && !s.isBlocked()
 	if renewed {
-		s.floor = s.link.Received() + advance
+		s.floor, s.advanced = s.link.Received()+amount, amount == advance
 		s.link.SetFloor(amqp.Some(s.floor))
 	}
 	return renewed
@@ -121,9 +129,9 @@ func (s *sender) stop(answered int) (limit, bool) {
 }
 
 // prepareBarrier lends the sender a credit if it has none, and reports whether it could then send a buffered message.
-func (s *sender) prepareBarrier() bool {
+func (s *sender) prepareBarrier(onDemand bool) bool {
 	l := s.link
-	s.renew(advance / 4)
+	s.renew(advance/4, onDemand)
 	if s.credit() == Loan && l.Announced() == 0 && !s.isBlocked() {
 		s.floor = l.Received() + 1
 		l.SetFloor(amqp.Some(s.floor))

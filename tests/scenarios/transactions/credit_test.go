@@ -1,6 +1,7 @@
 package transactions
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -33,7 +34,8 @@ func TestCommitIncludesBufferedMessages(t *testing.T) {
 		barrier    bool
 	}{
 		"within the advance":          {count: 1000, roles: []string{"normal"}, commits: true},
-		"within the advance, Proton":  {count: 1000, roles: []string{"normal"}, proton: true, commits: true},
+		"within the credit, Proton":   {count: 100, roles: []string{"normal"}, proton: true, commits: true},
+		"beyond the credit, Proton":   {count: 1000, proton: true, commits: true, barrier: true},
 		"beyond the advance":          {count: 11_000, roles: []string{"normal"}},
 		"beyond the advance, Proton":  {count: 11_000, proton: true, commits: true, barrier: true},
 		"new sender":                  {count: 1, attachesTo: "q", roles: []string{"normal"}},
@@ -172,5 +174,79 @@ func TestCloseWithAnErrorEndsAHeldCommit(t *testing.T) {
 		s.Conn.Do(func() { s.Conn.Write(0, &amqp.Close{Error: &amqp.Error{Condition: amqp.ErrCondInternalError}}) })
 		time.Sleep(time.Second)
 		r.Connect(t).Receiver("q").ExpectOnly()
+	})
+}
+
+// QUEUE 5.10: a program may send "while sender.credit", and then commit.
+func TestTransactionSizedByCreditFitsItsQueue(t *testing.T) {
+	t.Parallel()
+	for _, limit := range []int{100, 1000} {
+		ForBothRoles(t, fmt.Sprint(limit), func(t *Simulation, role string) {
+			_, s := connectWithRole(t, role, true, Section("queue", Attributes{"name": "q", "maxCount": limit}))
+			l, consumer, controller := s.Sender(Named, "q"), s.Receiver("q"), s.Controller()
+			consumer.AcceptAll()
+			for range 3 {
+				time.Sleep(time.Second)
+				x := controller.Declare()
+				count := Locked(s.Conn, l.Credit)
+				commitBehind(x, count, func() *Sender { return l }).ExpectOutcome(amqp.CodeAccepted)
+				consumer.Receive(count)
+			}
+		})
+	}
+}
+
+// QUEUE 5.10: only the first large transaction waits, whether or not the program answers a barrier.
+func TestSenderThatBuffersGetsTheAdvance(t *testing.T) {
+	t.Parallel()
+	for name, silent := range map[string]bool{"answering": false, "silent": true} {
+		Simulated(t, name, func(t *Simulation) {
+			r, s := connectWithRole(t, "normal", true, QueueSection("q"))
+			s.Conn.Do(func() { s.Conn.IgnoresBegin = silent })
+			l, controller := s.Sender(Named, "q"), s.Controller()
+			commit := func() (barriers int) {
+				commitBehind(controller.Declare(), 1000, func() *Sender { return l }).ExpectOutcome(amqp.CodeAccepted)
+				return Locked(s.Conn, func() int { return s.Conn.Barriers })
+			}
+			first := commit()
+			start := time.Now()
+			second := commit()
+			if second != first || time.Since(start) > time.Second {
+				t.Errorf("the second commit took %d barriers and %v", second-first, time.Since(start))
+			}
+			r.Agent(t).Await("queue", "q", Attributes{"msgDepth": 2000})
+		})
+	}
+}
+
+// QUEUE 5.10
+func TestCommitIncludesWorkBehindMessagesForAPausedQueue(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r, s := connectWithRole(t, "normal", true, Section("queue", Attributes{"name": "q", "flowStopCount": 2, "flowResumeCount": 1}))
+		l := s.Sender(Named, "q")
+		commit := commitBehind(s.Controller().Declare(), 1, func() *Sender {
+			for range 1000 {
+				l.Buffer(Text("other"))
+			}
+			return l
+		})
+		time.Sleep(5 * time.Second)
+		consumer := r.Connect(t).Receiver("q")
+		consumer.AcceptAll()
+		commit.ExpectOutcome(amqp.CodeAccepted)
+		consumer.Receive(1001)
+	})
+}
+
+// QUEUE 5.10: the client has not answered the detach.
+func TestSenderRefusedBeforeTheDeclareFailsNoCommit(t *testing.T) {
+	t.Parallel()
+	ForBothRoles(t, "Proton", func(t *Simulation, role string) {
+		_, s := connectWithRole(t, role, true, QueueSection("q"))
+		l, controller := s.Sender(Named, "q"), s.Controller()
+		AttachSenders(s, "$broker/x", 1)
+		time.Sleep(time.Second)
+		commitBehind(controller.Declare(), 1, func() *Sender { return l }).ExpectOutcome(amqp.CodeAccepted)
 	})
 }
