@@ -228,7 +228,10 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 
 // unregister removes a discharged transaction from its owner and its queues.
 func (t *txn) unregister(k *core) {
-	for n := range t.queues {
+	for n, s := range t.queues {
+		if s.count > n.q.Room() { // their credit was renewed while the messages took no space
+			n.revokeFromRouters(k)
+		}
 		n.transactions--
 		n.schedule(k)
 	}

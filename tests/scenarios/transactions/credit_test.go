@@ -250,3 +250,18 @@ func TestSenderRefusedBeforeTheDeclareFailsNoCommit(t *testing.T) {
 		commitBehind(controller.Declare(), 1, func() *Sender { return l }).ExpectOutcome(amqp.CodeAccepted)
 	})
 }
+
+// QUEUE 5.5
+func TestCommitWaitsAtAQueueThatThePreviousOneHasFilled(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r, s := connectWithRole(t, "normal", true, Section("queue", Attributes{"name": "q", "maxCount": 100}))
+		l, controller := s.Sender(Named, "q"), s.Controller()
+		l.AwaitCredit()
+		commitBehind(controller.Declare(), 100, func() *Sender { return l }).ExpectOutcome(amqp.CodeAccepted)
+		commit := commitBehind(controller.Declare(), 20, func() *Sender { return l })
+		time.Sleep(time.Second)
+		r.Connect(t).Receiver("q").AcceptAll()
+		commit.ExpectOutcome(amqp.CodeAccepted)
+	})
+}
