@@ -70,9 +70,14 @@ func (a *app) think(most time.Duration) {
 	time.Sleep(UpTo(a.random, most))
 }
 
+// mayWait reports whether a wait that has used up its patience has a cause.
+func (a *app) mayWait() bool {
+	return !a.calm() || (a.stage == &a.sending && a.history.IsWorkedOff(a.only, Patience))
+}
+
 // Adopt implements [Owner].
 func (a *app) Adopt(c *Conn) {
-	c.Excused = func() bool { return !a.calm() }
+	c.Excused = a.mayWait
 	a.conns = append(a.conns, c)
 }
 

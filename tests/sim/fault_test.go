@@ -161,6 +161,7 @@ func isolate(r *run, n *node, f *history.Fault) func() {
 func delayLinks(r *run, n *node, f *history.Fault) func() {
 	delay := UpTo(r.random, time.Second).Round(time.Millisecond)
 	f.Where += fmt.Sprint(" by ", delay)
+	f.Delay = delay
 	if delay > 100*time.Millisecond || (r.hosting.isClustered() && slices.Contains(r.brokers, n)) { // it can outlast a consumer's grace or a leader's lease
 		r.addDamage(damage{fault: f, router: n})
 	}

@@ -84,7 +84,7 @@ func (a *app) cancelWhenStuck(ctx context.Context, cancel func(), progress <-cha
 			return
 		case <-progress:
 		case <-time.After(Patience):
-			if a.calm() {
+			if !a.mayWait() {
 				cancel()
 			}
 		}

@@ -72,3 +72,56 @@ func TestOnlyTheRightFaultExcuses(t *testing.T) {
 		}
 	}
 }
+
+// Each fault has a detour, and has lasted for a minute when the message is sent.
+func TestSlowPathExcusesOnlyAWait(t *testing.T) {
+	const long, delay = 2 * time.Minute, 200 * time.Millisecond
+	here, there := on("here", 0), on("there", 0)
+	for name, tt := range map[string]struct {
+		fault Fault
+		wait  Time
+		want  Kind
+	}{
+		"silence":             {Fault{Effects: here, End: long}, 7 * time.Second, Stalled},
+		"delay":               {Fault{Effects: here, End: long, Delay: delay}, 7 * time.Second, ""},
+		"beyond the delay":    {Fault{Effects: here, End: long, Delay: delay}, 10 * time.Second, Stalled},
+		"delay elsewhere":     {Fault{Effects: there, End: long, Delay: delay}, 7 * time.Second, Stalled},
+		"earlier delay":       {Fault{Effects: here, End: 59 * time.Second, Delay: delay}, 7 * time.Second, Stalled},
+		"slow link":           {Fault{Effects: here, End: long, Congests: true}, 30 * time.Second, SlowLinkFails},
+		"beyond its end":      {Fault{Effects: here, End: long, Congests: true}, 70 * time.Second, Stalled},
+		"slow link elsewhere": {Fault{Effects: there, End: long, Congests: true}, 30 * time.Second, Stalled},
+	} {
+		t.Run(name, func(t *testing.T) {
+			expect := func(step func(*script), want Kind) {
+				expectViolation(t, Destination{Brokers: []string{"B"}}, Reader{Emptied: true}, func(s *script) {
+					s.AddFault(new(tt.fault)).End = tt.fault.End
+					time.Sleep(time.Minute)
+					step(s)
+				}, want)
+			}
+			expect(func(s *script) { s.receive(s.send(Accepted, taking(tt.wait))) }, tt.want)
+			expect(func(s *script) { s.send(Rejected, taking(sendPatience)) }, NeedlessRejection)
+		})
+	}
+}
+
+func TestOnlyBusyConsumersOfAPlainAddressExcuseAWait(t *testing.T) {
+	plain, other, queue := &Destination{Kind: Routed}, &Destination{Kind: Routed}, &Destination{Kind: Queue}
+	for name, tt := range map[string]struct {
+		to, consumed *Destination
+		ago          Time
+		want         bool
+	}{
+		"busy":            {plain, plain, time.Second, true},
+		"idle":            {plain, plain, time.Hour, false},
+		"another address": {plain, other, time.Second, false},
+		"queue":           {queue, queue, time.Second, false},
+		"unknown":         {nil, plain, time.Second, false},
+	} {
+		h := New()
+		h.receipts = []*Receipt{{From: &Reader{Of: tt.consumed}, Started: -tt.ago}}
+		if got := h.IsWorkedOff(tt.to, time.Minute); got != tt.want {
+			t.Errorf("%s: got %v, want %v", name, got, tt.want)
+		}
+	}
+}

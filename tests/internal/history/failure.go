@@ -16,9 +16,23 @@ func (c *checker) checkOutcome(s *Send) {
 	}
 }
 
-// stalled reports whether a wait for a queue or topic has lasted although its route had to work.
+// stalled reports whether a wait for a queue or topic has lasted although its route had to work. Routers leave a path that is silent, but
+// not one that is only slow, so a detour does not shorten that wait.
 func (c *checker) stalled(on route, from, to Time) bool {
-	return (on.to.Kind == Queue || on.to.Kind == Topic) && !on.to.Pauses && to-from > stallLimit && to > c.worksFrom(on, from)+stallLimit
+	if (on.to.Kind != Queue && on.to.Kind != Topic) || on.to.Pauses || to-from <= stallLimit {
+		return false
+	}
+	due := c.worksFrom(on, from) + stallLimit
+	for _, f := range c.faults {
+		switch {
+		case f.Start > due || f.End < from || !f.has(Interrupted, on):
+		case f.Congests:
+			due = max(due, f.End+stallLimit)
+		default:
+			due += delaysPerRequest * f.Delay
+		}
+	}
+	return to > due
 }
 
 func (c *checker) stallKind() Kind {
@@ -88,4 +102,13 @@ func (c *checker) mayDoubt(x *Transaction) bool {
 	on := x.route()
 	forgot := func(f *Fault) bool { return f.has(MemoryLost, on) && !c.Clustered }
 	return c.waitedInVain(on, x.Began, x.Ended, commitPatience) || slices.ContainsFunc(c.linkLosses(on, x.Began, x.Ended), forgot)
+}
+
+// IsWorkedOff reports whether the senders of a destination, which may be nil, wait for consumers that have taken up a message in the last
+// period. Without a broker, credit and outcomes come only as fast as those work.
+func (h *History) IsWorkedOff(to *Destination, period Time) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	since := h.Now() - period
+	return to != nil && to.Kind == Routed && slices.ContainsFunc(h.receipts, func(r *Receipt) bool { return r.From.Of == to && r.Started > since })
 }

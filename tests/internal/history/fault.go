@@ -17,6 +17,8 @@ type Fault struct {
 
 	// Congests marks a link with little bandwidth. It has the Effects of a silent link, but each use of them is a [SlowLinkFails].
 	Congests bool
+	// Delay is the latency that it adds to each link of a router.
+	Delay time.Duration
 	// LosesTail marks a fault that takes a site away before its last changes were replicated.
 	LosesTail   bool
 	StopsBroker bool
