@@ -17,6 +17,7 @@ type core struct {
 	storeErr error // the store's first error; once it is set, durable queues are unusable
 	diskFull bool  // senders to durable queues get no credit until the disk has space
 	closed   bool
+	stopping bool // see FlushParked
 
 	hasConfiguration bool // see Options.AwaitsConfiguration
 

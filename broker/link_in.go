@@ -434,7 +434,7 @@ func (a *pendingAccept) sendOrWithhold(k *core) {
 		n.schedule(k)
 	}
 	switch {
-	case !stopped, l.overfills:
+	case !stopped, l.isDeparting(k):
 	case l.n == nil || n.q.Definition.ByOutcome:
 		n.withhold(a)
 		return

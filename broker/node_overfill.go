@@ -8,21 +8,33 @@ import (
 
 // Messages that would be lost with a router that stops may exceed a queue's maxCount, maxSize and flow thresholds (CFG A28c).
 
-// FlushParked prepares a stop: the presettled messages that wait for space overfill their queues. It returns how many were waiting, and
-// may be called again to find out how many still do.
-func (b *Broker) FlushParked() (waiting int) {
+// FlushParked prepares a stop. From now on, presettled messages overfill their queues instead of waiting for space, and flow control
+// withholds no outcome from a client that is sent away.
+func (b *Broker) FlushParked() {
+	if b.elsewhere != nil {
+		return
+	}
+	k := b.lock()
+	defer k.unlock()
+	k.stopping = true
+	for _, n := range k.nodes {
+		if n.parked.presettled() > 0 {
+			n.parked.overfill()
+			n.schedule(k)
+		}
+		n.acceptDeparting(k)
+	}
+}
+
+// Parked returns the number of presettled messages that wait for space, and would be lost with the broker.
+func (b *Broker) Parked() (waiting int) {
 	if b.elsewhere != nil {
 		return 0
 	}
 	k := b.lock()
 	defer k.unlock()
 	for _, n := range k.nodes {
-		if count := n.parked.presettled(); count > 0 {
-			waiting += count
-			n.parked.overfill()
-			n.schedule(k)
-		}
-		n.acceptDeparting(k)
+		waiting += n.parked.presettled()
 	}
 	return waiting
 }
@@ -59,10 +71,15 @@ func (l *inLink) startOverfill(k *core) {
 	n.acceptDeparting(k)
 }
 
-// acceptDeparting sends the withheld outcomes of the senders whose clients get no more credit anyway.
+// isDeparting reports whether the sender's router stops, and gives its client no more credit anyway.
+func (l *inLink) isDeparting(k *core) bool {
+	return l.overfills || (k.stopping && l.s.c.closedBySupervisor)
+}
+
+// acceptDeparting sends the withheld outcomes of the senders that depart.
 func (n *node) acceptDeparting(k *core) {
 	n.withheld = slices.DeleteFunc(n.withheld, func(a pendingAccept) bool {
-		departs := !a.l.detached && (a.l.overfills || a.l.s.c.closedBySupervisor)
+		departs := !a.l.detached && a.l.isDeparting(k)
 		if departs {
 			a.send(k)
 		}

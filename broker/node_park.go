@@ -120,6 +120,7 @@ func (p *parkedMessages) add(k *core, n *node, a *incomingMessage) *amqp.Error {
 		return e
 	}
 	p.charge(k, a, size)
+	a.overfills = a.overfills || (k.stopping && a.settled)
 	if a.overfills {
 		p.overfill()
 	}

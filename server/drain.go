@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"qdrouter/broker"
 	"qdrouter/broker/cluster"
 	"qdrouter/config"
 	"qdrouter/logging"
@@ -100,7 +101,7 @@ func (s *Server) Terminate(stop func()) {
 	switch rt := s.cfg.Router(); {
 	case rt.Bool("drainOnSigterm"):
 		_, _ = s.Drain(0) // it fails only if a drain is in progress, which then continues
-	case rt.Has("drainOnSigterm") || (!s.router.ServesQueues() && s.flushBrokers() == 0):
+	case rt.Has("drainOnSigterm") || (!s.router.ServesQueues() && s.parked() == 0):
 		stop()
 	default:
 		timeout := min(stopTimeout, time.Duration(cmp.Or(rt.Int("drainTimeoutSeconds"), defaultDrainSeconds))*time.Second)
@@ -142,12 +143,12 @@ func (s *Server) runDrain(ctx context.Context) {
 	s.handOverClusters(early)
 	s.closeClients(ctx, s.router.ClientConnections())
 	s.handOverClusters(ctx) // another member may have made this one the leader meanwhile
+	s.flushBrokers()
 	waitIdle(ctx, finalSettleWait, func() router.Traffic {
 		s.router.PauseQueues("", true)
 		_, outcomes := s.router.FlushQueues()
 		t := s.router.Traffic()
-		parked := s.flushBrokers()
-		t.Busy = t.Busy || outcomes || parked > 0
+		t.Busy = t.Busy || outcomes || s.parked() > 0
 		return t
 	})
 	s.closeClients(ctx, s.router.ClientConnections()) // those that were still in their handshake
@@ -160,7 +161,8 @@ func (s *Server) runDrain(ctx context.Context) {
 func (s *Server) awaitConfirmations(ctx context.Context) {
 	flush := func() int {
 		messages, _ := s.router.FlushQueues()
-		return messages + s.flushBrokers()
+		s.flushBrokers()
+		return messages + s.parked()
 	}
 	left := flush()
 	for left > 0 && sleep(ctx, drainPollInterval) {
@@ -172,15 +174,30 @@ func (s *Server) awaitConfirmations(ctx context.Context) {
 	}
 }
 
-// flushBrokers calls FlushParked for the router's own brokers, and returns the sum.
-func (s *Server) flushBrokers() (waiting int) {
+// activeBrokers returns those of the router's own brokers that serve clients.
+func (s *Server) activeBrokers() (all []*broker.Broker) {
 	s.mu.Lock()
-	brokers := maps.Clone(s.brokers)
+	names := slices.Collect(maps.Keys(s.brokers))
 	s.mu.Unlock()
-	for name := range brokers {
+	for _, name := range names {
 		if active := s.Broker(name); active != nil {
-			waiting += active.FlushParked()
+			all = append(all, active)
 		}
+	}
+	return all
+}
+
+// flushBrokers tells the active brokers that the router stops. A cluster member that becomes the leader later needs another call.
+func (s *Server) flushBrokers() {
+	for _, b := range s.activeBrokers() {
+		b.FlushParked()
+	}
+}
+
+// parked returns the number of presettled messages that wait in the router's own brokers.
+func (s *Server) parked() (waiting int) {
+	for _, b := range s.activeBrokers() {
+		waiting += b.Parked()
 	}
 	return waiting
 }
@@ -332,9 +349,9 @@ func (s *Server) closeClients(ctx context.Context, ids []uint64) {
 		}
 		s.router.CloseWithin(id, time.Until(deadline))
 	}
+	s.flushBrokers()
 	for _, id := range ids {
 		for s.router.CloseWithin(id, time.Until(deadline)) {
-			s.flushBrokers()
 			if !sleep(ctx, drainPollInterval) {
 				return
 			}
