@@ -140,3 +140,16 @@ func TestWhyNamesDelayedMessages(t *testing.T) {
 		}
 	}
 }
+
+func TestWhyDoesNotCountWaitingDeadLettersAsReady(t *testing.T) {
+	f := fakeOf(t, `{
+		"operations": {"GET-MGMT-NODES": []},
+		"router": {"attributeNames": ["id", "mode", "recentFailures"], "results": [["A", "standalone", []]]},
+		"queue": {"attributeNames": ["name", "identity", "site", "msgDepth", "unsettled", "scheduledCount", "deadLettersWaiting"],
+			"results": [["q", "b/q", "live", 15, 1, 2, 4]]}}`)
+	var out strings.Builder
+	err := Why(t.Context(), f.open, "$management", "q", Options{Now: atThree}, &out)
+	if want := "it holds 8 messages"; err != nil || !strings.Contains(out.String(), want) {
+		t.Errorf("got %v and\n%s\nwant %q", err, &out, want)
+	}
+}

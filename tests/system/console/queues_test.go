@@ -211,3 +211,13 @@ queue {
 		t.Errorf("the tenant sees %s, %v, want only its own queues", view, err)
 	}
 }
+
+func TestConsoleDoesNotCountWaitingDeadLettersAsReady(t *testing.T) {
+	t.Parallel()
+	const queue = "queue {\n    name: q\n    maxTtl: 100\n    expiryAddress: missing\n}\n"
+	n := testnet.New(t, "B-A", testnet.Options{Processes: true, RouterAttrs: patientRouter, PerRouter: map[string]string{"A": consoleListener + queue}})
+	rig.SendAccepted(t, n.URL("A"), "q", 1)
+	c := openConsole(t, fmt.Sprintf("127.0.0.1:%d", n.Nodes["A"].Proc.Port(t, "web")))
+	c.open("queues?queue=q&router=A")
+	c.waitIn(".queue", "Ready 0", "Dead letters waiting 1")
+}
