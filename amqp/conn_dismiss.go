@@ -1,7 +1,5 @@
 package amqp
 
-import "bytes"
-
 // Dismiss is Close for a peer that has done nothing wrong. The dispositions and presettled deliveries that cross the close still reach the
 // handler, because their sender takes them for sent. Unsettled ones are discarded, and their sender repeats them.
 // So is any commit, which may depend on them.
@@ -72,14 +70,5 @@ func (c *Conn) isSentOnce(l *Link, t *Transfer, payload []byte) bool {
 	case l.inProgress:
 		return !l.inDurable
 	}
-	return !isDurable(payload)
-}
-
-func isDurable(message []byte) bool {
-	if !bytes.HasPrefix(message, []byte{0, 0x53, CodeHeader}) { // an error would allocate
-		return false
-	}
-	var h Header
-	_, err := h.Decode(message)
-	return err == nil && h.Durable
+	return !IsDurable(payload)
 }

@@ -150,7 +150,7 @@ func (c *Conn) handleTransfer(channel uint16, t *Transfer, payload []byte) *Erro
 		}
 		l.received.Store(dc + 1)
 		l.inID = did
-		l.inSettled, l.inDurable = t.Settled.V, t.More && isDurable(payload)
+		l.inSettled, l.inDurable = t.Settled.V, t.More && IsDurable(payload)
 	}
 	if more := t.More && !t.Aborted; more != l.inProgress {
 		l.inProgress = more

@@ -1,5 +1,7 @@
 package amqp
 
+import "bytes"
+
 // Depth says how far WalkMessage goes: up to and including a section.
 type Depth uint8
 
@@ -249,4 +251,14 @@ func listField(list Raw, i int) Raw {
 	}
 	v, _ := it.Next()
 	return v
+}
+
+// IsDurable reports whether an encoded message starts with a header that marks it as durable. It knows only the usual, one-byte descriptor.
+func IsDurable(message []byte) bool {
+	if !bytes.HasPrefix(message, []byte{0, 0x53, CodeHeader}) { // an error would allocate
+		return false
+	}
+	var h Header
+	_, err := h.Decode(message)
+	return err == nil && h.Durable
 }
