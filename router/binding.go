@@ -56,6 +56,7 @@ type queueBinding struct {
 	idleCheck *Timer         // see revokeWhenIdle
 	recheck   *Timer         // runs while the host of a temporary node is offline
 	outcomes  outcomeMemory  // of a client's consumer
+	places    linePlaces     // of a client's sender
 	leavingState
 	subscriberState
 	host          queuelink.Host  // to which a relay leads, or at which a creator keeps its temporary node
@@ -84,6 +85,7 @@ func (r *core) newBinding(kind bindstate.Kind, near *link, name address.Name) *q
 	b := &queueBinding{Machine: bindstate.Machine{Kind: kind}, r: r, client: near, name: name.String()}
 	if near.in != nil && kind != bindstate.Relay {
 		b.kept = b.newOutbox()
+		r.queueBindings.lines.addNew(b)
 	}
 	addToSet(r.queueBindings.byName, b.name, b, struct{}{})
 	return b
@@ -167,6 +169,8 @@ func (b *queueBinding) close() {
 	}
 	stays := b.flushing
 	switch {
+	case b.flushing && b.wasLost():
+		r.queueBindings.lines.addLost(b)
 	case b.flushing:
 	case b.Kind != bindstate.Relay:
 		b.stopSending()
@@ -208,6 +212,7 @@ func (b *queueBinding) finishClose() {
 	}
 	if b.kept != nil {
 		b.closeOutbox()
+		b.r.queueBindings.lines.remove(b)
 	}
 	removeFromSet(b.r.queueBindings.byName, b.name, b)
 	for _, t := range []*Timer{b.retry, b.recheck, b.idleCheck, b.departure} {

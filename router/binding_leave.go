@@ -18,6 +18,7 @@ type leavingState struct {
 	visited     []queuelink.Host // they have had a link since the client has left
 	departure   *Timer
 	flushing    bool // the sender has left messages that wait for their queue
+	trimmed     bool // see trimLinks
 }
 
 // limitLeaving starts the time after which the binding gives up, unless that is running, or stops it.
@@ -36,7 +37,7 @@ func (b *queueBinding) mayFlush() bool {
 	return b.kept != nil && b.Kind != bindstate.Creator && b.client.removed && !b.r.stopping.Load()
 }
 
-// continueFlushing keeps a broker link to each online host. resend ends the binding after the last message.
+// continueFlushing keeps a broker link to each online host, unless they are trimmed. resend ends the binding after the last message.
 func (b *queueBinding) continueFlushing() {
 	d := b.r.catalog
 	q, _ := b.observe()
@@ -50,9 +51,29 @@ func (b *queueBinding) continueFlushing() {
 		b.useShards(q)
 	}
 	b.endLinksExcept(hosts)
-	if b.flushing {
+	if b.flushing && !b.trimmed {
 		b.attachTo(hosts)
+	}
+	if b.flushing {
 		b.resend()
+	}
+}
+
+// trimLinks ends the idle links of a closed sender, which would count as producers at their shards for as long as another shard is paused.
+// It needs every shard while a message has no link, or while a shard with a hard limit must know whether the others are full.
+func (b *queueBinding) trimLinks() {
+	needsAll := len(b.lost) > 0 || b.isHoldingMessages() || slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.hasReported.Load() })
+	switch {
+	case needsAll && b.trimmed:
+		b.trimmed = false
+		b.reconcile()
+	case !needsAll && len(b.links) > 1:
+		b.trimmed = true
+		for _, x := range slices.Clone(b.links) {
+			if x.far().idle() {
+				x.retire()
+			}
+		}
 	}
 }
 

@@ -37,6 +37,8 @@ func (b *queueBinding) resend() {
 	}
 	if empty && b.flushing {
 		b.finishClose()
+	} else if b.flushing {
+		b.trimLinks()
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
-	"qdrouter/router/internal/outbox"
 )
 
 // A bindingTable has the router's bindings. The core owns it.
@@ -18,14 +17,14 @@ type bindingTable struct {
 	graces      map[*brokerLink]*Timer               // the links of relays that wait for a successor; see endRelay
 	created     map[string]*queueBinding             // the temporary nodes that links at this router keep in existence
 	closing     map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
-	tenants     outbox.Tenants
+	lines       senderLines
 	nextDropLog int64 // on the router's clock
 	creators    creatorWait
 	abandoned   uint64 // see queuelink.Binding.Abandoned
 }
 
 func newBindingTable(r *core) bindingTable {
-	return bindingTable{r: r, tenants: outbox.Tenants{}, byName: map[string]map[*queueBinding]struct{}{}, graces: map[*brokerLink]*Timer{},
+	return bindingTable{r: r, lines: senderLines{}, byName: map[string]map[*queueBinding]struct{}{}, graces: map[*brokerLink]*Timer{},
 		created: map[string]*queueBinding{}, closing: map[queuelink.Address][]*closingLink{}}
 }
 

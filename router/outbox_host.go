@@ -25,7 +25,6 @@ func (b *queueBinding) newOutbox() *outbox.Buffer {
 	}
 	return c.outboxes.NewBuffer(&c.account, outboxHost{b}, outbox.Sender{
 		Queue: b.name, Session: session, Anonymous: b.Kind == bindstate.Anonymous, IsBroker: in.isFromBroker(),
-		Tenant: b.r.queueBindings.tenants.Join(string(c.remote.Load().tenant)),
 	})
 }
 
@@ -182,7 +181,6 @@ func (b *queueBinding) setRefusal(why *amqp.Error) {
 func (b *queueBinding) closeOutbox() {
 	defer b.client.conn.lock().unlock()
 	b.kept.Close()
-	b.r.queueBindings.tenants.Leave(string(b.client.conn.remote.Load().tenant))
 }
 
 // startFlushing reports whether a sender whose link has ended has left messages that can still be sent.
@@ -197,4 +195,10 @@ func (b *queueBinding) startFlushing() bool {
 func (b *queueBinding) ownsMessages() bool {
 	defer b.client.conn.lock().unlock()
 	return b.kept.Owned() > 0
+}
+
+// wasLost reports whether a client's sender has ended other than by an orderly close.
+func (b *queueBinding) wasLost() bool {
+	defer b.client.conn.lock().unlock()
+	return b.client.conn.servesClients() && !b.client.in.leftInOrder()
 }

@@ -31,9 +31,6 @@ func (b *Budget) Tight() bool { return b.Used.Load() > b.Limit.Load()/4 }
 // HalfFree reports whether half of the budget would be free after n more bytes.
 func (b *Budget) HalfFree(n int) bool { return b.Used.Load()+int64(n) <= b.Limit.Load()/2 }
 
-// HalfOfReserveFree reports whether half of the reserve for accounts within their share is free.
-func (b *Budget) HalfOfReserveFree() bool { return b.Used.Load() <= b.Limit.Load()/8*7 }
-
 // Share returns how many bytes an account may hold without being slowed down.
 func (b *Budget) Share() int64 { return b.Limit.Load() / 32 }
 
@@ -56,6 +53,27 @@ func (a *Account) Charge(n int) {
 	if a.tenant != nil {
 		a.tenant.used.Add(int64(n))
 	}
+}
+
+// ChargeKept is Charge for a message that an outbox keeps.
+func (a *Account) ChargeKept(n int) {
+	a.Charge(n)
+	if a.tenant != nil {
+		a.tenant.kept.Add(int64(n))
+	}
+}
+
+// MayOwnMore reports whether the router may keep a further message whose sender awaits no outcome (QUEUE 9.3). Nothing reclaims that
+// memory, so the more a tenant keeps, the more it must leave to others.
+func (a *Account) MayOwnMore() bool {
+	limit, used := a.Budget.Limit.Load(), a.Budget.Used.Load()
+	switch {
+	case a.tenant != nil && a.tenant.kept.Load() > limit/2:
+		return false
+	case a.tenant != nil && a.tenant.kept.Load() <= a.Budget.Share():
+		return used <= limit/16*15
+	}
+	return used <= limit/8*7
 }
 
 // Fits reports whether n more bytes may be charged to the account.

@@ -37,3 +37,50 @@ func TestBudget(t *testing.T) {
 		})
 	}
 }
+
+// QUEUE 9.3. The tenant's kept bytes are those of a connection that has ended.
+func TestMayOwnMore(t *testing.T) {
+	for _, tt := range []struct {
+		tenant            string
+		all, kept, queued int
+		want              bool
+	}{
+		{all: 2800, kept: 2800, want: true},
+		{all: 2801},
+		{tenant: "a", all: 1600, kept: 1600, want: true},
+		{tenant: "a", all: 1601, kept: 1601},
+		{tenant: "a", all: 2000, queued: 2000, want: true},
+		{tenant: "a", all: 2800, kept: 101, want: true},
+		{tenant: "a", all: 2801, kept: 101},
+		{tenant: "a", all: 3000, kept: 100, want: true},
+		{tenant: "a", all: 3001},
+	} {
+		for _, order := range [][]func(*Account){{(*Account).Retain, (*Account).Leave}, {(*Account).Leave, (*Account).Retain}} {
+			var b Budget
+			b.Limit.Store(3200)
+			b.Used.Store(int64(tt.all - tt.kept - tt.queued))
+			open := func() *Account {
+				a := &Account{Budget: &b}
+				if tt.tenant != "" {
+					a.Join(tt.tenant)
+				}
+				return a
+			}
+			ended := open()
+			for _, step := range order {
+				step(ended)
+			}
+			ended.ChargeKept(tt.kept)
+			a := open()
+			a.Charge(tt.queued)
+			if got := a.MayOwnMore(); got != tt.want {
+				t.Errorf("%+v: got %v", tt, got)
+			}
+			ended.Leave()
+			a.Leave()
+			if len(b.tenants.byName) > 0 {
+				t.Errorf("%+v: the tenant is not forgotten", tt)
+			}
+		}
+	}
+}

@@ -7,12 +7,13 @@ import (
 
 // A tenant is the sum of the accounts of one tenant's connections.
 type tenant struct {
-	name     string
-	used     atomic.Int64
-	accounts int // guarded by the lock of tenants
+	name    string
+	used    atomic.Int64
+	kept    atomic.Int64 // the part of used that is in outboxes
+	holders int          // its connections and outboxes; guarded by the lock of tenants
 }
 
-// tenants has the tenants with open accounts.
+// tenants has the tenants with holders.
 type tenants struct {
 	mu     sync.Mutex
 	byName map[string]*tenant
@@ -30,18 +31,27 @@ func (a *Account) Join(name string) {
 		all.byName[name] = &tenant{name: name}
 	}
 	a.tenant = all.byName[name]
-	a.tenant.accounts++
+	a.tenant.holders++
 }
 
-// Leave is called once, when the account's connection has ended. A tenant is forgotten with its last account.
-func (a *Account) Leave() {
-	if a.tenant == nil {
+// Retain keeps the account's tenant known for an outbox, which may outlast the connection.
+func (a *Account) Retain() { a.addHolders(1) }
+
+// Leave undoes one Join or Retain. A tenant is forgotten with the last.
+func (a *Account) Leave() { a.addHolders(-1) }
+
+func (a *Account) addHolders(n int) {
+	t, all := a.tenant, &a.Budget.tenants
+	if t == nil {
 		return
 	}
-	all := &a.Budget.tenants
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if a.tenant.accounts--; a.tenant.accounts == 0 {
-		delete(all.byName, a.tenant.name)
+	t.holders += n
+	switch known := all.byName[t.name]; {
+	case known == t && t.holders == 0:
+		delete(all.byName, t.name)
+	case known == nil && t.holders > 0: // the connection has ended before its outbox was made
+		all.byName[t.name] = t
 	}
 }

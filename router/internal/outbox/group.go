@@ -31,6 +31,7 @@ func (s *Buffer) UseShards(shards []directory.Shard) {
 		return
 	}
 	g.shards, g.stalled, g.passed = shards, make([]bool, len(shards)), 0
+	s.review()
 	if s.first != nil { // Resend finds out which shards are stalled
 		s.hold()
 	}

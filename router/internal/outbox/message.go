@@ -114,25 +114,29 @@ func (k *Message) TakeBack(unsent bool, now int64) {
 		k.state = waiting
 	}
 	k.heldSince = cmp.Or(k.heldSince, now)
+	k.buffer.review()
 	k.buffer.hold()
 }
 
 // Own records that the message's sender awaits no outcome.
 func (k *Message) Own() {
+	k.own()
+	if !k.outlastsOutage() && !k.buffer.seen.online { // it may have a deadline now
+		k.buffer.review()
+	}
+}
+
+func (k *Message) own() {
 	k.owned = true
 	k.buffer.owned++
 	k.buffer.sender.Session.owned++
 }
 
-// IsOwned reports whether Own has been called.
+// IsOwned reports whether the router owns the message.
 func (k *Message) IsOwned() bool { return k.owned }
 
 // IsDurable reports whether the message's header says so, or cannot be read any more.
-func (k *Message) IsDurable() bool {
-	var h amqp.Header
-	_, err := h.Decode(k.content)
-	return k.dropped || (err == nil && h.Durable)
-}
+func (k *Message) IsDurable() bool { return k.dropped || amqp.IsDurable(k.content) }
 
 // End is Forget for a message that has an outcome.
 func (k *Message) End(outcome amqp.Raw) {
@@ -196,6 +200,7 @@ func (k *Message) Forget() {
 		k.next.prev = k.prev
 	}
 	s.count--
+	s.seen.remove(k)
 	if k.owned {
 		s.owned--
 		s.sender.Session.owned--
@@ -203,7 +208,7 @@ func (k *Message) Forget() {
 	if t := k.txn; t != nil {
 		s.host.Later(func() { t.FailAwaited("a message of the transaction did not reach its queue") })
 	}
-	if s.holding || k.state != sent || (s.outlasts && s.count == 0) {
+	if s.holding || k.state != sent || (s.outlasts && (s.count == 0 || s.IsSharded())) {
 		s.wake()
 	}
 	k.charge(-k.charged)
@@ -220,10 +225,7 @@ func (k *Message) charge(n int) {
 	} else {
 		k.buffer.sender.Session.bytes += n
 	}
-	k.buffer.account.Charge(n)
-	if t := k.buffer.sender.Tenant; t != nil {
-		t.bytes.Add(int64(n))
-	}
+	k.buffer.account.ChargeKept(n)
 }
 
 // whole returns a new copy of the content.

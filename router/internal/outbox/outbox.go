@@ -11,8 +11,6 @@
 package outbox
 
 import (
-	"sync/atomic"
-
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
@@ -53,44 +51,12 @@ func (s *Session) KeepsTooMuch(b *budget.Budget) bool {
 	return b.Tight() && (int64(s.bytes) > b.Share() || (s.bytes > scarceSessionBytes && !b.HalfFree(0)))
 }
 
-// A Tenant sums the buffers of one tenant, including those of connections that have ended.
-type Tenant struct {
-	bytes   atomic.Int64
-	buffers int
-}
-
-// Tenants has those with buffers. Only the core uses it.
-type Tenants map[string]*Tenant
-
-// Join returns the tenant for a new buffer, or nil for the name "". Leave must follow.
-func (all Tenants) Join(name string) *Tenant {
-	if name == "" {
-		return nil
-	}
-	if all[name] == nil {
-		all[name] = &Tenant{}
-	}
-	all[name].buffers++
-	return all[name]
-}
-
-// Leave undoes Join.
-func (all Tenants) Leave(name string) {
-	if t := all[name]; t != nil {
-		t.buffers--
-		if t.buffers == 0 {
-			delete(all, name)
-		}
-	}
-}
-
 // A Sender describes the link whose messages a Buffer keeps.
 type Sender struct {
 	Queue     string
 	Session   *Session
-	Tenant    *Tenant // may be nil
-	Anonymous bool    // it gets its credit from the router
-	IsBroker  bool    // it keeps a message that is released, which client libraries take for success
+	Anonymous bool // it gets its credit from the router
+	IsBroker  bool // it keeps a message that is released, which client libraries take for success
 }
 
 // ErrNotAQueue is the refusal for a name that has turned out to be an ordinary address. Its messages are released.
@@ -115,6 +81,7 @@ type Buffer struct {
 	count       int
 	owned       int
 	drops       Drops // since the last Resend
+	seen        progress
 
 	holding   bool        // new messages wait behind earlier ones
 	outlasts  bool        // the sender's link has ended
@@ -130,16 +97,21 @@ func (c *Client) NewBuffer(account *budget.Account, host Host, sender Sender) *B
 		c.buffers = map[*Buffer]struct{}{}
 	}
 	c.buffers[s] = struct{}{}
+	account.Retain()
 	return s
 }
 
-// Close removes the buffer from its client.
-func (s *Buffer) Close() { delete(s.client.buffers, s) }
+// Close removes the buffer from its client. It is called once.
+func (s *Buffer) Close() {
+	delete(s.client.buffers, s)
+	s.account.Leave()
+}
 
 // DropCopies frees the content of the messages whose senders await an outcome. Those that wait are then refused. It returns the bytes of
 // the others.
 func (c *Client) DropCopies() (spared int64) {
 	for s := range c.buffers {
+		s.review()
 		for k := s.first; k != nil; k = k.next {
 			if k.owned && !k.incomplete {
 				spared += int64(k.charged)
@@ -172,7 +144,10 @@ func (s *Buffer) IsHolding() bool { return s.holding }
 func (s *Buffer) HasWaiting() bool { return s.holding || s.groups.passed > 0 }
 
 // Refuse says why messages cannot wait for the queue, or with nil that they can. Resend must follow.
-func (s *Buffer) Refuse(why *amqp.Error) { s.refusal = why }
+func (s *Buffer) Refuse(why *amqp.Error) {
+	s.refusal = why
+	s.review()
+}
 
 // Refusal returns that reason. Only the core changes it, and so needs no lock to read it.
 func (s *Buffer) Refusal() *amqp.Error { return s.refusal }
@@ -200,7 +175,7 @@ type Arrival struct {
 // Keep adds a message. Without memory for its content, the entry only keeps its place.
 func (s *Buffer) Keep(a *Arrival) *Message {
 	size := len(a.Parts[0]) + len(a.Parts[1]) + len(a.Parts[2])
-	fits := s.mayKeep(size, a.Waits || a.Owned, a.Incomplete) && (!a.Owned || s.mayOwnMore())
+	fits := s.mayKeep(size, a.Waits || a.Owned, a.Incomplete) && (!a.Owned || s.account.MayOwnMore())
 	if !fits {
 		size = 0
 	}
@@ -219,18 +194,9 @@ func (s *Buffer) Keep(a *Arrival) *Message {
 	s.count++
 	k.charge(cap(k.content) + messageOverhead)
 	if a.Owned {
-		k.Own()
+		k.own()
 	}
 	return k
-}
-
-// mayOwnMore reports whether enough memory would be left to others, because nothing reclaims that of owned messages.
-func (s *Buffer) mayOwnMore() bool {
-	all, tenant := s.account.Budget, s.sender.Tenant
-	if all.HalfOfReserveFree() {
-		return tenant == nil || tenant.bytes.Load() <= all.Limit.Load()/2
-	}
-	return tenant != nil && tenant.bytes.Load() <= all.Share() && all.Used.Load() <= all.Limit.Load()/16*15 // another tenant may have 7/8
 }
 
 // mayKeep reports whether there is memory for n more bytes of a message. A copy that is not needed is only a precaution, and
@@ -258,8 +224,10 @@ func (s *Buffer) Arriving() *Message {
 	return s.last
 }
 
-// HoldForRetired makes new messages wait if an earlier one is on a link that gets no more, because that may have to go first. It runs in the core.
+// HoldForRetired makes new messages wait if an earlier one is on a link that gets no more, because that may have to go first. The core
+// calls it after each change of the links.
 func (s *Buffer) HoldForRetired() {
+	s.review()
 	for k := s.first; k != nil; k = k.next {
 		if k.state == sent && k.via.Retired() {
 			s.hold()
@@ -290,14 +258,14 @@ func (s *Buffer) wake() {
 // flushOverhead approximates the bytes that the binding, link and connection of a closed sender use while its messages wait.
 const flushOverhead = 8 << 10
 
-// Outlast reports whether a sender whose link has ended has left messages that can still be sent. Resend then follows the last. It runs in
-// the core.
+// Outlast reports whether a sender whose link has ended has left messages that can still be sent. Resend then follows the last, or with
+// shards each of them. It runs in the core.
 func (s *Buffer) Outlast() bool {
 	if s.refusal != nil || s.last == nil {
 		return false
 	}
-	if !s.mayOwnMore() {
-		s.refusal = errNotKept
+	if !s.account.MayOwnMore() {
+		s.Refuse(errNotKept)
 		s.wake()
 		return false
 	}

@@ -19,6 +19,8 @@ type world struct {
 	*Buffer
 	account     budget.Account
 	woken, full bool
+	oneByOne    bool // each message fills the link
+	lookups     int  // calls of LinkTo
 	link        *link
 	lost        []*link
 	stored      string
@@ -58,6 +60,7 @@ func (*world) Enlist(*txn.Transaction, Link) bool { return true }
 func (w *world) Takes(Link, *txn.Transaction, bool) bool { return !w.full }
 
 func (w *world) LinkTo(host queuelink.Host) Link {
+	w.lookups++
 	if w.link != nil && w.link.host == host {
 		return w.link
 	}
@@ -65,6 +68,7 @@ func (w *world) LinkTo(host queuelink.Host) Link {
 }
 
 func (w *world) Send(k *Message, _ Transfer) {
+	w.full = w.oneByOne
 	w.link.numbered++
 	w.link.inFlight = append(w.link.inFlight, k)
 	k.Sent(w.link, w.link.numbered, 1, nil)
@@ -260,14 +264,64 @@ func TestMemoryForOwnedMessages(t *testing.T) {
 		{used: 7*eighth + 1, owned: true, kept: true},
 		{used: 15*eighth/2 + 1, owned: true},
 	} {
-		w := newWorld(Sender{Tenant: Tenants{}.Join("a")})
+		w := newWorld(Sender{})
+		other := budget.Account{Budget: w.account.Budget}
+		w.account.Join("a")
+		other.Join("a")
+		other.ChargeKept(int(c.ofTenant))
 		w.account.Budget.Used.Store(c.used)
-		w.sender.Tenant.bytes.Store(c.ofTenant)
 		k := w.Keep(&Arrival{Owned: c.owned, Incomplete: true})
 		w.Send(k, Transfer{})
 		k.Append([]byte("m"), true)
 		if k.dropped == c.kept {
 			t.Errorf("%+v: dropped is %v", c, k.dropped)
+		}
+	}
+}
+
+// Each look at a waiting message of a group asks for its link.
+func TestBacklogTakesLinearTime(t *testing.T) {
+	const count = 16_000
+	w := newWorld(Sender{})
+	w.UseShards([]directory.Shard{{Key: 1, Host: "A"}, {Key: 2, Host: "A"}})
+	w.full, w.oneByOne = true, true
+	w.hold()
+	for range count {
+		w.arrive("m", 1)
+		w.Resend(true, 1, w)
+	}
+	for i := range count {
+		w.full = false
+		w.Resend(true, 1, w)
+		w.link.inFlight[i].Forget()
+	}
+	if w.Len() > 0 || w.lookups > 10*count {
+		t.Errorf("%d of %d messages are left after %d lookups", w.Len(), count, w.lookups)
+	}
+}
+
+func TestWaitingMessageIsReviewedAfterAChange(t *testing.T) {
+	for name, c := range map[string]struct {
+		change        func(*world)
+		online, stays bool
+	}{
+		"none":    {change: func(*world) {}, online: true, stays: true},
+		"outage":  {change: func(*world) {}},
+		"refusal": {change: func(w *world) { w.Refuse(Expired("q")) }, online: true},
+		"no copy": {change: func(w *world) { w.client.DropCopies() }, online: true},
+		"shards":  {change: func(w *world) { w.UseShards([]directory.Shard{{Key: 1}, {Key: 2}}) }, online: true},
+	} {
+		w := newWorld(Sender{Anonymous: true})
+		w.full = true
+		w.hold()
+		w.arrive("m", 1)
+		w.Resend(true, 1, w)
+		c.change(w)
+		for _, now := range []int64{2, 3, 2 + int64(timing.SendPatience)} {
+			w.Resend(c.online, now, w)
+		}
+		if (w.Len() == 1) != c.stays {
+			t.Errorf("%s: %d messages are left", name, w.Len())
 		}
 	}
 }

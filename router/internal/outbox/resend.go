@@ -124,7 +124,12 @@ func (s *Buffer) Resend(online bool, now int64, sink Sink) Result {
 	s.resendDue = true // the entries that this pass frees need no other
 	clear(s.groups.stalled)
 	s.groups.passed = 0
+	if seen := s.seen; seen.checked == nil || seen.online != online || (seen.expiry != 0 && seen.expiry <= now) {
+		s.review()
+	}
+	p.Expiry = s.seen.expiry
 	p.settle()
+	s.seen.online, s.seen.expiry = online, p.Expiry
 	p.send()
 	p.Drops, s.drops = s.drops, Drops{}
 	s.resendDue, s.holding = false, p.blocked
@@ -137,7 +142,7 @@ func (s *Buffer) Resend(online bool, now int64, sink Sink) Result {
 // settle ends the messages that will not be sent, and finds out whether the others may be.
 func (p *pass) settle() {
 	losses := map[Link]Loss{}
-	for k, next := p.first, (*Message)(nil); k != nil; k = next {
+	for k, next := p.after(p.seen.checked), (*Message)(nil); k != nil; k = next {
 		next = k.next
 		switch {
 		case k.state == waiting:
@@ -150,6 +155,9 @@ func (p *pass) settle() {
 			}
 			p.resolve(k, losses[k.via])
 		}
+	}
+	for k := p.after(p.seen.checked); k != nil && k.isSteady(); k = k.next {
+		p.seen.checked = k
 	}
 }
 
@@ -177,7 +185,7 @@ func (p *pass) resolve(k *Message, loss Loss) {
 		enqueued, known = loss.Answer.Has(k.number)
 		known = known && (!loss.Answer.IsEmpty() || p.now-k.sentAt < int64(timing.SendMemory)) // or the broker may have forgotten
 	}
-	patient := (!p.online || loss.OtherShards) && p.outlastsOutage(k)
+	patient := (!p.online || loss.OtherShards) && k.outlastsOutage()
 	if patient {
 		k.heldSince = 0
 	}
@@ -226,13 +234,13 @@ func (p *pass) checkWaiting(k *Message) {
 func (p *pass) hasNoDeadline(k *Message) bool {
 	reachable := p.online && (!k.isGrouped() || p.sink.LinkTo(k.shardHost()) != nil)
 	pausesSender := !p.sender.Anonymous && !k.owned && k.via == nil && !p.online
-	return k.txn == nil && (reachable || pausesSender || p.outlastsOutage(k))
+	return k.txn == nil && (reachable || pausesSender || k.outlastsOutage())
 }
 
 // outlastsOutage reports whether the router owns a message whose node does not end with a long outage. An exchange's copy
 // must not keep memory that its sender needs for the other destinations.
-func (p *pass) outlastsOutage(k *Message) bool {
-	return k.owned && !k.isCopy && !queuelink.IsTemporary(p.sender.Queue)
+func (k *Message) outlastsOutage() bool {
+	return k.owned && !k.isCopy && !queuelink.IsTemporary(k.buffer.sender.Queue)
 }
 
 // refuse ends a message that no broker has.
@@ -262,12 +270,15 @@ func (p *pass) end(k *Message, outcome amqp.Raw) {
 
 // send sends the waiting messages in order.
 func (p *pass) send() {
+	for k := p.after(p.seen.sent); k != nil && k.state == sent; k = k.next {
+		p.seen.sent = k
+	}
 	// A message that stays in the buffer is in memory twice until it is written. If memory is short, the next outcome continues the work.
 	memory := p.account.Budget
-	room, inFlight := memory.Limit.Load()/2-memory.Used.Load(), false
+	room, inFlight := memory.Limit.Load()/2-memory.Used.Load(), p.seen.sent != nil
 	passedTxns := map[*txn.Transaction]bool{} // once one of these has a broker, the next pass sends its messages there, in order
 	hasLink := func(host queuelink.Host) bool { return p.sink.LinkTo(host) != nil }
-	for k, next := p.first, (*Message)(nil); k != nil; k = next {
+	for k, next := p.after(p.seen.sent), (*Message)(nil); k != nil; k = next {
 		next, inFlight = k.next, inFlight || k.state == sent
 		if k.state != waiting {
 			continue

@@ -429,20 +429,34 @@ func TestMessagesOfAClosedSenderOutliveTheOtherShard(t *testing.T) {
 	})
 }
 
-func TestLinksOfAClosedSenderEndWithItsLastMessage(t *testing.T) {
+// QUEUE 9.3
+func TestPausedShardKeepsNoLinkOfAClosedSenderAtAnother(t *testing.T) {
 	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		a := Interior(t, "A", Section("queue", Attributes{"name": "q", "maxCount": smallShard}))
-		b := Interior(t, "B", QueueSection("q"), QueueSection("atB")).Join(a)
-		Start(a, b)
-		AwaitQueue(t, a.Clients, "atB")
-		sendBurst(t, a, 100).Conn.Close()
-		in := a.Connect(t).Receiver("q")
-		in.AcceptAll()
-		in.Receive(100)
-		a.Agent(t).Await("queue", "q", Attributes{"producerCount": 0})
-		b.Agent(t).Await("queue", "q", Attributes{"producerCount": 0})
-	})
+	for _, then := range []string{"emptied", "lost"} {
+		Simulated(t, then, func(t *Simulation) {
+			a := Interior(t, "A", Section("queue", Attributes{"name": "q", "maxCount": smallShard}))
+			b := Interior(t, "B", QueueSection("q"), QueueSection("atB")).Join(a)
+			c := Interior(t, "C").Join(a).Join(b)
+			Start(a, b, c)
+			at := map[string]*Router{"emptied": a, "lost": c}[then]
+			AwaitQueue(t, at.Clients, "atB")
+			time.Sleep(10 * time.Second)
+			sendBurst(t, at, 100).Conn.Close()
+			b.Agent(t).Await("queue", "q", Attributes{"producerCount": 0})
+			want := 100
+			if then == "lost" { // the messages that have waited for A need the link again
+				KillAndWait(a)
+				want -= smallShard
+			}
+			in := at.Connect(t).Receiver("q")
+			in.AcceptAll()
+			in.Receive(want)
+			if then == "emptied" {
+				a.Agent(t).Await("queue", "q", Attributes{"producerCount": 0})
+			}
+			b.Agent(t).Await("queue", "q", Attributes{"producerCount": 0})
+		})
+	}
 }
 
 // QUEUE 3.3: the queue renews its offer only when half of it is used, and a presettled message has no outcome that would bring credit.

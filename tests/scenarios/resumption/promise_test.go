@@ -2,13 +2,16 @@ package resumption
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testkit/testsize"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/rig"
 	. "qdrouter/tests/internal/testbed"
 )
 
@@ -110,6 +113,41 @@ func TestAllSendersUseTheirCreditAtOnce(t *testing.T) {
 	})
 }
 
+// QUEUE 3.3: each of 10,000 senders goes on until it has used all its credit, or its session's window or a detach has stopped it.
+func TestMemoryIsBoundedWhileSendersExhaustTheirCredit(t *testing.T) {
+	t.Parallel()
+	testsize.Long(t)
+	for _, connections := range []int{20, 500} {
+		Simulated(t, fmt.Sprint(connections, " connections"), func(t *Simulation) {
+			const memory = 16 << 20
+			r := Standalone(t, Section("queue", Attributes{"name": "q", "flowStopCount": 1, "flowResumeCount": 1, "maxSize": 0}))
+			r.Settings = Attributes{"messageMemory": memory}
+			Start(r)
+			var senders []*Sender
+			for range connections {
+				senders = append(senders, AttachSenders(r.Connect(t), "q", 10_000/connections)...)
+			}
+			time.Sleep(5 * time.Second)
+			senders[0].Put(Numbered(2)...)
+			time.Sleep(time.Second)
+			m, peak := Text(strings.Repeat("x", 500)), 0
+			for len(senders) > 0 {
+				senders = slices.DeleteFunc(senders, func(l *Sender) bool {
+					if Locked(l.Conn, func() bool { return l.PeerDetach != nil || l.Credit() == 0 }) {
+						return true
+					}
+					d := l.Buffer(m, Presettled)
+					return Locked(l.Conn, func() bool { return d.Offset == 0 })
+				})
+				peak = max(peak, int(rig.Number(r.Query(t, "router", "messageMemoryUsed")[0]["messageMemoryUsed"])))
+			}
+			if peak > memory || peak < memory/2 {
+				t.Errorf("up to %d of %d bytes were used", peak, memory)
+			}
+		})
+	}
+}
+
 // QUEUE 9.3
 func TestPresettledMessagesInDoubtOutlastAnOutage(t *testing.T) {
 	t.Parallel()
@@ -158,6 +196,76 @@ func TestWaitingMessagesMayFillTheMemory(t *testing.T) {
 				in := r.Connect(t).Receiver("q")
 				in.AcceptAll()
 				in.Receive(2 + c.senders*(1+c.each))
+			})
+		}
+	}
+}
+
+// QUEUE 9.3
+func TestReconnectedSenderKeepsItsOrder(t *testing.T) {
+	t.Parallel()
+	for _, obstacle := range []string{"full queue", "outage"} {
+		Simulated(t, obstacle, func(t *Simulation) {
+			const connections, each = 6, 30
+			host, access := StartHostAndAccess(t, nil, Section("queue", Attributes{"name": "small", "flowStopCount": 1, "flowResumeCount": 1}))
+			access.Connect(t).Sender(Named, "small").Put(Durable("0"), Durable("1"))
+			if obstacle == "outage" {
+				KillAndWait(host)
+			}
+			bodies := Numbers(0, 2+connections*each)
+			for part := range slices.Chunk(bodies[2:], each) {
+				l := DialAs(t, access.Clients, "producer").Session().Sender(Anonymous, "small")
+				for _, body := range part {
+					l.Send(Durable(body), Presettled)
+				}
+				DialAs(t, access.Clients, "producer").Session().Sender(Named, "small").Conn.Close() // it gives up its place
+				time.Sleep(time.Second)
+				l.Conn.Cut()
+				time.Sleep(time.Second)
+			}
+			if obstacle == "outage" {
+				Start(host)
+			}
+			in := host.Connect(t).Receiver("small")
+			in.AcceptAll()
+			in.Expect(bodies...)
+		})
+	}
+}
+
+// QUEUE 3.3: clients that keep at most 50 and 15 messages unsettled take a queue with a stop count of 100 no further than 165.
+func TestStoppedQueueKeepsItsBound(t *testing.T) {
+	t.Parallel()
+	for _, kind := range SenderKinds {
+		for _, place := range []string{"host", "access"} {
+			Simulated(t, fmt.Sprint(kind, "/", place), func(t *Simulation) {
+				host, at := StartHostAndAccess(t, nil, Section("queue", Attributes{"name": "small", "flowStopCount": 100, "flowResumeCount": 50}))
+				if place == "host" {
+					at = host
+				}
+				senders := map[int]*Sender{50: at.Connect(t).Sender(kind, "small"), 15: at.Connect(t).Sender(kind, "small")}
+				unsettled := map[int][]*Delivery{}
+				in := host.Connect(t).Receiver("small")
+				for cycle := range 3 {
+					for range 500 {
+						for capacity, l := range senders {
+							l.Conn.Do(func() { unsettled[capacity] = slices.DeleteFunc(unsettled[capacity], (*Delivery).Answered) })
+							for len(unsettled[capacity]) < capacity && Locked(l.Conn, l.Credit) > 0 {
+								unsettled[capacity] = append(unsettled[capacity], l.Send(Text("m")))
+							}
+						}
+						time.Sleep(10 * time.Millisecond)
+					}
+					depth := 0
+					for _, row := range host.Query(t, "queue", "msgDepth") {
+						depth += int(rig.Number(row["msgDepth"]))
+					}
+					if depth <= 100 || depth > 165 {
+						t.Fatalf("cycle %d: the queue has %d messages, want 101 to 165", cycle, depth)
+					}
+					in.Grant(depth - 49)
+					Accept(in.Receive(depth - 49)...)
+				}
 			})
 		}
 	}
