@@ -422,3 +422,26 @@ func startForOverfill(t *Simulation, place, section string) (stopping, host *Rou
 	}
 	return stopping, host, stopping.Clients
 }
+
+// CFG A28c: flow control withholds the outcomes of an anonymous sender, whose messages are stored.
+func TestStopSendsWithheldOutcomes(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, StoreSection(t), Section("queue", Attributes{"name": "q", "flowStopCount": 1, "flowResumeCount": 1}))
+		port := r.Listen(Attributes{"role": "broker"})
+		Start(r)
+		s := Dial(t, port).Session()
+		l := s.Sender(Anonymous, "q")
+		l.Put(Durable("first"))
+		held := s.Receiver("q").Fetch("first") // it keeps the client in the first phase
+		l.Send(Durable("second"))
+		last := l.Send(Durable("third"))
+		time.Sleep(time.Second)
+		p := r.Process.(*SimProcess)
+		go p.Terminate(t)
+		time.Sleep(time.Second)
+		Accept(held)
+		last.ExpectOutcome(amqp.CodeAccepted)
+		<-p.Ended
+	})
+}

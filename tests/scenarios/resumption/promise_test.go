@@ -206,8 +206,8 @@ func TestReconnectedSenderKeepsItsOrder(t *testing.T) {
 	t.Parallel()
 	for _, obstacle := range []string{"full queue", "outage"} {
 		Simulated(t, obstacle, func(t *Simulation) {
-			const connections, each = 6, 30
-			host, access := StartHostAndAccess(t, nil, Section("queue", Attributes{"name": "small", "flowStopCount": 1, "flowResumeCount": 1}))
+			const connections, each = 6, 200
+			host, access := StartHostAndAccess(t, nil, Section("queue", Attributes{"name": "small", "maxCount": 10}))
 			access.Connect(t).Sender(Named, "small").Put(Durable("0"), Durable("1"))
 			if obstacle == "outage" {
 				KillAndWait(host)
