@@ -149,11 +149,12 @@ func (p production) batch(a *app, x *history.Transaction) (sends []*history.Send
 func (p production) transacted(a *app, l *Sender) {
 	c := l.Session.Controller()
 	a.repeat(1500*time.Millisecond, func() {
-		a.transact(c, p.to, func(x *Txn, record *history.Transaction) {
+		ended := a.transact(c, p.to, func(x *Txn, record *history.Transaction) {
 			for _, s := range p.batch(a, record) {
 				a.send(l, s, x.Enlist)
 			}
 		})
+		ended.OutOfCredit = a.ownPort != 0 && Locked(l.Conn, l.RanOutOfCredit)
 	})
 }
 

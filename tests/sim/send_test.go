@@ -132,7 +132,7 @@ func (o *outbox) awaitOutcomes() {
 }
 
 // transact runs work in a transaction and commits it, or sometimes rolls it back.
-func (a *app) transact(c *Controller, with *history.Destination, work func(*Txn, *history.Transaction)) {
+func (a *app) transact(c *Controller, with *history.Destination, work func(*Txn, *history.Transaction)) *history.Transaction {
 	record := a.history.AddTransaction(&history.Transaction{App: a.name, Router: a.at.ID, With: with, MayBuffer: a.library == nil || a.buffers})
 	record.Result = history.Aborted // until the application asks for a commit
 	x := c.Declare()
@@ -160,6 +160,7 @@ func (a *app) transact(c *Controller, with *history.Destination, work func(*Txn,
 		record.Result = history.RolledBack
 		record.Reason = o.String()
 	}
+	return record
 }
 
 // discharge returns the outcome of a commit or rollback. Qpid JMS gets a failure as the detach of its controller, and attaches another.

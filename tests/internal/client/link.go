@@ -28,8 +28,9 @@ type Link struct {
 	Limit         uint32 // the delivery-count at which the credit is used up
 
 	// Senders only.
-	Starved  bool        // the peer has taken all credit back, and given none since
-	buffered []*Delivery // see Sender.Buffer
+	Starved   bool        // the peer has taken all credit back, and given none since
+	stoppedAt uint32      // the latest delivery-count at which a flow found it without credit
+	buffered  []*Delivery // see Sender.Buffer
 
 	// Receivers only.
 	Revoked        bool        // credit was lowered, so transfers may cross the flow
@@ -176,9 +177,15 @@ func (l *Link) Suspend() {
 	}
 }
 
+// RanOutOfCredit reports whether a sender has been without credit at any time since its latest message. The caller holds the lock.
+func (l *Link) RanOutOfCredit() bool { return l.Credit() == 0 || l.stoppedAt == l.DeliveryCount }
+
 func (l *Link) handleFlow(f *amqp.Flow) error {
 	if l.Role == amqp.RoleSender {
 		had := l.Credit() > 0
+		if !had {
+			l.stoppedAt = l.DeliveryCount
+		}
 		l.Limit = f.DeliveryCount.V + f.LinkCredit.V
 		l.Starved = l.Credit() == 0 && (had || l.Starved)
 		return nil

@@ -73,6 +73,54 @@ func TestOnlyTheRightFaultExcuses(t *testing.T) {
 	}
 }
 
+func TestPresettledLossAtAPlannedChange(t *testing.T) {
+	const switchover = Replaced | MemoryLost
+	queue, topic, temporary := Destination{Kind: Queue}, Destination{Kind: Topic}, Destination{Kind: Temporary}
+	for name, tt := range map[string]struct {
+		to      Destination
+		durable bool
+		effect  Effect
+		want    Kind
+	}{
+		"non-durable subscription, switchover": {topic, false, switchover, ""},
+		"non-durable subscription, transfer":   {topic, false, 0, PlannedPresettledLoss},
+		"temporary queue, memory lost":         {temporary, false, MemoryLost, ""},
+		"temporary queue, transfer":            {temporary, false, 0, PlannedPresettledLoss},
+		"durable subscription, switchover":     {topic, true, switchover, PlannedPresettledLoss},
+		"queue, switchover":                    {queue, false, switchover, PlannedPresettledLoss},
+	} {
+		t.Run(name, func(t *testing.T) {
+			tt.to.Brokers = []string{"B"}
+			expectViolation(t, tt.to, Reader{Router: "here", Emptied: true, Durable: tt.durable}, func(s *script) {
+				s.send(Presettled)
+				s.fault(Fault{Effects: on("here", tt.effect), Orderly: true})
+			}, tt.want)
+		})
+	}
+}
+
+// QUEUE 5.10
+func TestRollbackForLackOfCredit(t *testing.T) {
+	const overtaken = "the commit may have overtaken its messages"
+	for name, tt := range map[string]struct {
+		mayBuffer, outOfCredit bool
+		reason                 string
+		want                   Kind
+	}{
+		"out of credit":        {true, true, overtaken, ""},
+		"credit left":          {true, false, overtaken, NeedlessRollback},
+		"a library that waits": {false, true, overtaken, NeedlessRollback},
+		"another reason":       {true, true, "lost", NeedlessRollback},
+	} {
+		t.Run(name, func(t *testing.T) {
+			expectViolation(t, Destination{}, Reader{}, func(s *script) {
+				x := s.transaction(RolledBack)
+				x.MayBuffer, x.OutOfCredit, x.Reason = tt.mayBuffer, tt.outOfCredit, tt.reason
+			}, tt.want)
+		})
+	}
+}
+
 // Each fault has a detour, and has lasted for a minute when the message is sent.
 func TestSlowPathExcusesOnlyAWait(t *testing.T) {
 	const long, delay = 2 * time.Minute, 200 * time.Millisecond

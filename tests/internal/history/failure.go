@@ -91,7 +91,7 @@ func (c *checker) mayRollBack(x *Transaction, r *Receipt) bool {
 		return true
 	case !c.keptLinks(on, x.Began, x.Ended), c.waitedInVain(on, x.Began, x.Ended, commitPatience):
 		return true
-	case x.MayBuffer && c.worksFrom(on, x.Began) > x.Began && strings.Contains(x.Reason, "may have overtaken"):
+	case x.MayBuffer && (x.OutOfCredit || c.worksFrom(on, x.Began) > x.Began) && strings.Contains(x.Reason, "may have overtaken"):
 		return true
 	}
 	return r != nil && c.wasCutOff(r.Arrived, x.Ended, r) // its consumer has lost the message

@@ -127,6 +127,7 @@ type Transaction struct {
 
 	MayBuffer     bool // the application has not stated a library that waits for credit
 	CreditRevoked bool // at the commit, the router had taken back all credit of its sender
+	OutOfCredit   bool // its last message used all credit at a listener of role broker, which gives no advance (QUEUE 5.10)
 
 	Began, Ended Time
 	Discharged   Time // when the commit or rollback was sent

@@ -44,6 +44,10 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 		if (kind == SubscriberGap || kind == TemporaryEmptied) && c.mayLoseVolatile(r, from, to) {
 			continue
 		}
+		volatile := r.Of.Kind == Temporary || (r.Of.Kind == Topic && !r.Durable)
+		if kind == PlannedPresettledLoss && volatile && c.mayLoseVolatile(r, from, c.lostBy(s, receipts)) {
+			continue // it may have been stored, and then lost as an accepted message would be
+		}
 		c.add(kind, from, to, fmt.Sprintf("%s, confirmed at %s, did not get %s", r.Name, clock(r.Confirmed), s.ID), s)
 	}
 }
