@@ -123,6 +123,8 @@ type outTransfer struct {
 	last          bool // transferStreamStart, transferChunk: the message ends here
 	aborted       bool
 	out           *outLink
+	from          *session      // in which the message has arrived; nil for the router's own
+	address       *addressEntry // nil on a routed link or a path to a queue
 	copy          *deliveryCopy // nil when settled
 	creditTo      *inLink       // regains one credit when this presettled copy has been sent
 	format        uint32

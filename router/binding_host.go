@@ -131,6 +131,7 @@ func (e clientEnd) useQueue(end *directEnd) {
 				in.withheld, in.l.Draining = false, false
 			}
 			in.pendingCredit, in.l.Revocable = 0, true
+			in.resetWindow()
 			s.updateCredit(in)
 		} else {
 			was, l.out.addr, l.out.ignored = l.out.addr, a, nil
@@ -166,6 +167,7 @@ func (e clientEnd) useTable(a *addressEntry) {
 		in.l.Allow(0, false)
 		in.l.SetFloor(amqp.Opt[amqp.Serial]{})
 		in.advancedCredit = 0
+		in.resetWindow()
 		r.bindProducer(s, in, a)
 		in.advancedCredit = uint32(in.counts.Unsettled) + uint32(owned) // their credit is part of the new window
 		s.unlock()

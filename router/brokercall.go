@@ -15,7 +15,8 @@ type brokerCall struct {
 	failed    func(*amqp.Error)           // the call has ended by a refusal, a loss or a time-out
 	confirmed func()                      // the broker has answered the detach; see awaitDetach
 
-	link  *Link // nil unless the call is in progress
+	link  *Link    // nil unless the call is in progress
+	near  *session // of the client for which the router asks, or nil
 	timer *Timer
 }
 
@@ -27,6 +28,7 @@ func (c *brokerCall) start(r *core, to *Conn, near *session, a *amqp.Attach) (er
 	if to == nil {
 		return errNoRoute
 	}
+	c.near = near
 	c.link, err = r.attachToBroker(to, near, a, c)
 	if err == nil && c.settled != nil {
 		r.withConnLocked(to, func(*lockedConn, *batch) { c.link.direct = &directEnd{control: c} })
@@ -62,7 +64,7 @@ func (c *brokerCall) Send(id amqp.Serial, message []byte) {
 	out.load.Add(1)
 	o := b.addTransfer(out.conn)
 	o.owned, o.out, o.copy, o.arrivedAt = true, out, st, b.second
-	o.parts[0] = message
+	o.parts[0], o.from = message, c.near
 	b.finish()
 }
 

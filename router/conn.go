@@ -28,6 +28,7 @@ type Conn struct {
 	r              *Router
 	o              ConnOptions
 	routerCapacity uint32 // credit given on each link from another router
+	fixedCapacity  bool   // linkCapacity is configured
 	wire           Wire
 	shard          *shard
 	createdAt      int64 // nanoseconds on the router's clock
@@ -41,11 +42,13 @@ type Conn struct {
 	lastRead           atomic.Int64 // nanoseconds on the router's clock
 	lastNonEmptyRead   atomic.Int64 // like lastRead, but ignores reads of a lone heartbeat frame
 	lastWrite          atomic.Int64
+	roundTrip          atomic.Int64               // to a router, smoothed, in nanoseconds; 0 = unknown
 	trace              atomic.Bool                // log every frame
 	heartbeat          atomic.Int64               // longest allowed gap between outgoing frames, in nanoseconds; 0 = no limit
 	partialFrameSince  atomic.Int64               // when the incomplete incoming frame started; 0 = there is none
 	abortReason        atomic.Pointer[amqp.Error] // the timeout or limit that made the router end the connection
 	killed             atomic.Bool
+	peerLeft           atomic.Bool       // no more messages arrive
 	paused             atomic.Bool       // the reader waits for its turn; see connReader.pause
 	parsing            atomic.Bool       // the reader may have deliveries that their links do not list yet
 	closedForReconnect atomic.Bool       // closed so that the client reconnects
@@ -105,6 +108,9 @@ const maxSessions = 32768
 // linkCapacity is the default credit window of an incoming link.
 const linkCapacity = 250
 
+// edgeCapacity replaces that on an edge connection, where one link carries all clients of an address.
+const edgeCapacity = 2000
+
 // NewConn adds a connection that has completed the AMQP header exchange. It sends nothing: for an outgoing connection, the caller
 // must call Start to send the open (CFG L9).
 func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
@@ -116,11 +122,11 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	c.remote.Store(peerBeforeOpen)
 	c.lastRead.Store(now)
 	c.lastWrite.Store(now)
-	c.routerCapacity = o.LinkCapacity
+	c.routerCapacity, c.fixedCapacity = o.LinkCapacity, o.LinkCapacity != 0
 	if o.LinkCapacity == 0 {
 		c.o.LinkCapacity, c.routerCapacity = linkCapacity, routerCapacity
-		if o.Role == RoleEdge { // one link of an edge router carries all its clients of an address
-			c.o.LinkCapacity = routerCapacity
+		if o.Role == RoleEdge {
+			c.o.LinkCapacity = edgeCapacity
 		}
 	}
 	if o.Protocol == "" {
@@ -128,6 +134,9 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	}
 	if o.MaxSessions == 0 || o.MaxSessions > maxSessions {
 		c.o.MaxSessions = maxSessions
+	}
+	if o.Role.OfRouters() {
+		c.out.fair, c.out.probe = &fairOutput{}, &tripProbe{}
 	}
 	c.fixedWindow = o.MaxSessionFrames != 0
 	c.out.eng = amqp.NewConn(amqp.ConnConfig{
@@ -239,6 +248,7 @@ func (c *Conn) Done() {
 		return
 	}
 	c.in.ended = true
+	c.peerLeft.Store(true)
 	c.Begin()
 	snd := c.lock()
 	for snd.writing { // wait for the final write, on which the owner has set a deadline
@@ -409,6 +419,7 @@ func (e frameHandler) RemoteClose(cl *amqp.Close) {
 		e.closeSessionLinks(s, clientrule.OfPeer(cl.Error == nil || c.out.peerStopped))
 	}
 	c.in.closed = true
+	c.peerLeft.Store(true)
 	c.out.cutAfterFlush = true
 	c.in.b.scheduleFlush(c)
 	c.in.b.post(event{kind: eventCall, call: func(r *core) { r.connClosed(c) }})

@@ -292,6 +292,7 @@ func (c *connReader) routeBuffered() {
 		m := &b.messages[i]
 		m.lookUpForwarding()
 		m.in.inRead++
+		m.in.window.bytesInRead += int32(len(m.payload))
 		s.recordArrival(m, b)
 		if m.via != nil {
 			m.via.inBatch++
@@ -305,6 +306,7 @@ func (c *connReader) routeBuffered() {
 	}
 	c.round++
 	for _, in := range b.links {
+		s.noteArrivals(in, b)
 		in.noteZeroCredit(in.l.CreditOut(), b.now)
 		if in.direct != nil && in.l.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
 			s.updateCredit(in)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
@@ -53,7 +54,9 @@ type lockedConn struct {
 
 	interceptors interceptors
 
-	// The senders that can fail a commit.
+	// Both are nil unless the peer is a router.
+	fair  *fairOutput
+	probe *tripProbe
 
 	brokerSessions map[*session]*session // keyed by the client session that each serves
 	backlogs       map[string]*backlog   // by owner
@@ -129,9 +132,21 @@ func (c *lockedConn) flushAndUnlock(b *batch) {
 			c.eng.OutWritten()
 		}
 		c.reuseBuffer(out)
-		if len(c.blockedLinks)+len(c.readyCommits)+len(c.routes.lanes) > 0 {
-			c.resumeBlockedLinks(b)
-		}
+		c.refill(len(out), 0, b)
+	}
+}
+
+// refill encodes the transfers that have waited for a write of some bytes.
+func (c *lockedConn) refill(written int, waited time.Duration, b *batch) {
+	if c.fair != nil {
+		c.fair.batch.Wrote(written, waited)
+		c.slow.writtenAt = b.now
+	}
+	if len(c.blockedLinks)+len(c.readyCommits)+len(c.routes.lanes) > 0 {
+		c.resumeBlockedLinks(b)
+	}
+	if c.fair != nil {
+		c.giveTurns(b)
 	}
 }
 
@@ -152,6 +167,7 @@ func (c *lockedConn) reuseBuffer(out []byte) {
 func (c *Conn) writeBlocking(out []byte, n int, pieces bool) {
 	defer c.r.writers.Done()
 	var err error
+	began := c.r.now()
 	if pieces {
 		err = c.writePieces(out, n)
 	} else {
@@ -170,7 +186,7 @@ func (c *Conn) writeBlocking(out []byte, n int, pieces bool) {
 		if pieces {
 			s.eng.OutWritten()
 		}
-		s.resumeBlockedLinks(b) // writing is still set, so urgent frames go first
+		s.refill(len(out), time.Duration(b.now-began), b) // writing is still set, so urgent frames go first
 		if pieces {
 			s.eng.PrepareUrgent()
 		}
@@ -197,6 +213,7 @@ func (c *Conn) writePieces(out []byte, n int) error {
 		n = end
 		c.lastWrite.Store(c.r.now())
 		s := c.lock()
+		s.slow.writtenAt = c.lastWrite.Load()
 		s.eng.PrepareUrgent()
 		urgent := s.eng.Urgent
 		s.eng.Urgent = nil
@@ -214,7 +231,7 @@ func (c *Conn) writePieces(out []byte, n int) error {
 // call eng.EndOvertake.
 func (c *lockedConn) beginOvertake(out *outLink) bool {
 	// Transfers of one session must keep their order, so the other links of the heartbeats' session hold these back.
-	urgent := out.kind == linkControl || out.carriesHeartbeats
+	urgent := out.isUrgent()
 	return (urgent || out.sess.carriesHeartbeats) && c.eng.Overtake(out.sess.s, urgent && c.writing)
 }
 
@@ -223,8 +240,8 @@ func (c *lockedConn) beginOvertake(out *outLink) bool {
 // be answered. Beyond the limit the connection is cut. That to an embedded broker never is: the clients that fill it are slowed.
 const maxOutputBytes = 32 << 20
 
-// normalOutput is the backlog of transfers that a peer which reads can have: two buffers, a large frame, and the reserve of outputLimit.
-const normalOutput = 4*outputHighWater + outputReserve + reserveQueue
+// normalOutput is the backlog of transfers that a peer which reads can have: two buffers and a large frame.
+const normalOutput = 4 * outputHighWater
 
 // chargeOutput charges the peer's account for unread output that exceeds the normal backlog of transfers. It returns the change in
 // the charge.

@@ -11,8 +11,9 @@ import (
 // returnCredit gives the sender n credit, less any that was advanced. It holds the credit back while the address has no consumer or
 // memory is scarce. Closed, routed and inter-router links get none, and a direct link has its credit recomputed instead.
 func (c *lockedConn) returnCredit(in *inLink, n uint32) {
-	extra := min(n, in.extraCopies)
-	in.extraCopies -= extra
+	c.resizeWindow(in)
+	extra := min(n, in.surplusCredit)
+	in.surplusCredit -= extra
 	n = in.deductAdvancedCredit(n - extra)
 	switch {
 	case n == 0 || in.closed || in.fromRouter || in.pair != nil: // RT L26
@@ -31,6 +32,9 @@ func (c *lockedConn) returnCredit(in *inLink, n uint32) {
 // grantCredit gives the sender n credit unconditionally.
 func (c *lockedConn) grantCredit(in *inLink, n uint32) {
 	in.l.Grant(n)
+	if in.carriesHeartbeats {
+		c.timeEcho(in)
+	}
 	in.noCreditSince, in.blocked = 0, false
 }
 
@@ -245,6 +249,7 @@ func (r *Router) grantMemoryWaiters() {
 // LinkFlow handles a flow frame. Credit from a receiver sends the link's queued deliveries. drained is the credit that a sender has
 // given up in a drain, which is returned to it or withheld. On a routed link, both are passed on to the other side.
 func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
+	e.out.noteAnswer(l, f, e.in.b.now)
 	switch k := l.Owner.(type) {
 	case *outLink:
 		if k.pair == nil && queuelink.Acquires(f) {

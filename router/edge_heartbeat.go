@@ -30,7 +30,14 @@ func (r *core) addHeartbeatEndpoint() {
 			}
 			return l.in != nil
 		},
-		attached: func(r *core, l *link) { r.heartbeats.watch(l.conn, true); say(l, "attached to") },
+		attached: func(r *core, l *link) {
+			r.withConnLocked(l.conn, func(c *lockedConn, _ *batch) {
+				l.carriesHeartbeats = true
+				c.timeEcho(l.in)
+			})
+			r.heartbeats.watch(l.conn, true)
+			say(l, "attached to")
+		},
 		detached: func(r *core, l *link) { r.heartbeats.watch(l.conn, false); say(l, "detached from") },
 	}, func(q *Request) {
 		r.heartbeats.mu.Lock()

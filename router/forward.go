@@ -139,6 +139,9 @@ func (c *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 		if p != nil {
 			s = c.newStream(l, p)
 		}
+		if l.out.conn.o.Role.OfRouters() && !m.in.window.sentOnward {
+			m.in.window.sentOnward = true
+		}
 		c.r.sendCopy(l, s, creditTo, c.b)
 		creditTo = nil
 	}
@@ -203,17 +206,17 @@ func (m *message) linkTo(via *neighbour, a *addressEntry) *outLink {
 	if m.in.control {
 		return via.control.Load()
 	}
-	return via.dataLink(m.priority(a))
+	return via.dataLink(priorityOf(a, m.header, m.payload))
 }
 
-// priority returns the address's priority if it has one, otherwise that of the message header (RT F87, F88).
-func (m *message) priority(a *addressEntry) int {
-	if a.priority >= 0 {
+// priorityOf returns the address's priority if it has one, otherwise that of the message's header (RT F87, F88). a may be nil.
+func priorityOf(a *addressEntry, header amqp.Range, payload []byte) int {
+	if a != nil && a.priority >= 0 {
 		return int(a.priority)
 	}
-	if m.header.Present() {
-		s := amqp.Sections{Header: m.header}
-		if p, ok := s.Priority(m.payload); ok {
+	if header.Present() {
+		s := amqp.Sections{Header: header}
+		if p, ok := s.Priority(payload); ok {
 			return min(int(p), priorities-1)
 		}
 	}
@@ -243,7 +246,7 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 	out.load.Add(1)
 	o := b.addTransfer(out.conn)
 	o.settled, o.out, o.format, o.arrivedAt = m.settled, out, m.format, b.second
-	o.own = m.in.conn == nil
+	o.own, o.from, o.address = m.in.conn == nil, m.in.sess, a
 	if m.state != nil {
 		o.state = m.state
 	}

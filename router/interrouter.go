@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/router/internal/annotation"
 	"qdrouter/router/internal/control"
+	"qdrouter/router/internal/window"
 	"qdrouter/router/linkstate"
 )
 
@@ -331,7 +332,7 @@ const capStreaming amqp.Symbol = "qd.streaming-links"
 
 // routerCapacity is the credit window of each link from another router if linkCapacity is not configured (IR 1.7 has 250). Such a
 // link carries the messages of many clients, and its credit is replenished on receipt.
-const routerCapacity = 2000
+const routerCapacity = window.MaxMessages
 
 // openNeighbour registers a new inter-router connection. The end that opened the connection attaches the links: control first, then
 // data by priority, each pair in its own session (IR 1.5).

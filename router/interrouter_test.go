@@ -65,10 +65,10 @@ func (g *rig) awaitRoutesToAB() {
 	})
 }
 
-// TestEdgeCapacity: a link from an edge router carries the messages of all its clients of an address, so it gets the credit of an
-// inter-router link (IR 6.2).
+// TestEdgeCapacity: a link from an edge router carries the messages of all its clients of an address, so it gets more credit
+// (IR 6.2).
 func TestEdgeCapacity(t *testing.T) {
-	for configured, want := range map[uint32]uint32{0: routerCapacity, 8: 8} {
+	for configured, want := range map[uint32]uint32{0: edgeCapacity, 8: 8} {
 		g := newRig(t, func(o *Options) { o.Mode = Interior })
 		g.peer(nil).receiver("q", 1)
 		p := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.LinkCapacity = RoleEdge, configured })

@@ -318,7 +318,7 @@ func (k *invariantCheck) checkOutLink(c *lockedConn, out *outLink) {
 		k.requireCount(l, "the load", int(out.load.Load()), load)
 	}
 	if queued > 0 && streams == 0 && out.up && out.l.Credit() > 0 && k.idle {
-		k.require(slices.Contains(c.blockedLinks, out), l, "a queued delivery that has credit must wait for output space")
+		k.require(out.awaitsTurn() || slices.Contains(c.blockedLinks, out), l, "a queued delivery that has credit must wait for output space")
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/base/bufpool"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/fair"
 )
 
 // copyToPooled copies the parts of a message into a pooled buffer, which becomes it.data.
@@ -39,9 +40,12 @@ type queuedDelivery struct {
 	creditTo  *inLink            // regains one credit when this delivery leaves the queue
 	enlisted  *enlistment        // of its transaction, on a routed link
 	command   *queuelink.Request // on a routed link to a coordinator; nil for any other message
-	charged   int                // bytes charged to the receiver's account
+	flow      flowKey            // on a connection to a router, as are place and priority
+	place     fair.Place
+	charged   int // bytes charged to the receiver's account
 	format    uint32
 	arrivedAt uint32
+	priority  uint8
 	settled   bool // is sent settled
 	waived    bool // arrived unsettled; the router settled it on the consumer's behalf (RT F36a)
 	relayed   bool // is presettled and has come from another router
@@ -64,7 +68,8 @@ func (it *queuedDelivery) bytes() int {
 	return it.charged
 }
 
-// linkQueue is a FIFO ring of deliveries. A deliveryCopy or stream finds its entry by position. Removing an entry from the middle
+// linkQueue is a ring of deliveries in their order of arrival, except that the one with the earliest turn moves to the head.
+// A deliveryCopy or stream finds its entry by position. Removing an entry from the middle
 // leaves a gap; the head is never a gap. The ring is compacted when more than half of it is gaps.
 type linkQueue struct {
 	ring       []queuedDelivery
@@ -75,6 +80,9 @@ type linkQueue struct {
 	shrinks    bool   // the ring has been large since the queue was last empty
 	oldCount   int    // entries known to be old
 	ageChecked int    // slots from the head that markOld has checked
+
+	latestTurn int64
+	overtakers *fair.Overtakers // nil until there is one
 }
 
 // len returns the number of entries. It is 0 exactly when n is 0.
@@ -126,6 +134,45 @@ func (q *linkQueue) push(it queuedDelivery) {
 	}
 	q.ring[(q.head+q.n)&(len(q.ring)-1)] = it
 	q.n++
+	if q.n == 1 || it.place.Turn >= q.latestTurn {
+		q.latestTurn = it.place.Turn
+		return
+	}
+	if q.overtakers == nil {
+		q.overtakers = new(fair.Overtakers)
+	}
+	q.overtakers.Add(fair.Overtaker{Place: it.place, Position: q.base + uint32(q.n-1)})
+	q.bringForward()
+}
+
+// bringForward moves the entry with the earliest turn to the head, unless the head has started.
+func (q *linkQueue) bringForward() {
+	for q.overtakers != nil && q.n > 0 && !q.at(0).started {
+		next, ok := q.overtakers.TakeBefore(q.at(0).place)
+		if !ok {
+			return
+		}
+		if it := q.find(next.Position); it != nil && it.place == next.Place {
+			moved := *it
+			*it = queuedDelivery{gap: true}
+			q.gaps++
+			q.pushFront(moved)
+		}
+	}
+}
+
+func (q *linkQueue) pushFront(it queuedDelivery) {
+	if q.n == len(q.ring) {
+		q.resize(2 * len(q.ring))
+	}
+	q.head = (q.head - 1) & (len(q.ring) - 1)
+	q.base--
+	q.n++
+	if q.ageChecked > 0 {
+		q.ageChecked++
+	}
+	it.setPosition(q.base)
+	q.ring[q.head] = it
 }
 
 // resize moves the entries to a ring of another size, which is a power of two. They keep their positions.
@@ -168,10 +215,11 @@ func (q *linkQueue) pop() {
 	switch { // no limit counts the free slots
 	case !q.shrinks:
 	case q.n == 0:
-		q.ring, q.head, q.shrinks = nil, 0, false
+		q.ring, q.head, q.shrinks, q.overtakers = nil, 0, false, nil
 	case q.n <= len(q.ring)/8:
 		q.resize(len(q.ring) / 4)
 	}
+	q.bringForward()
 	q.compact()
 }
 

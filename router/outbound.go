@@ -56,7 +56,7 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	if c.messageLog != 0 {
 		c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
 	}
-	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.canTransfer(out.sess) &&
+	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.canTransfer(out) &&
 		!out.awaitsAnswer() && (!out.external || out.refusalOf(o.size(), o.state) == nil) &&
 		(out.pair == nil || !c.mustDeferMessage(out, o.parts[0])) {
 		c.lastTag++
@@ -83,6 +83,7 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, data: o.parts[0], tag: tag, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 	it.span, o.span = o.span, nil
 	it.own = o.own
+	c.book(o, &it, b.now)
 	if o.tag != nil {
 		it.tag, tag = slices.Clone(o.tag), nil
 	}
@@ -137,26 +138,12 @@ func (c *lockedConn) sendThenEnqueue(out *outLink, it queuedDelivery, b *batch) 
 	rest.charged = rest.size()
 }
 
-// canTransfer reports whether the session can send a transfer now: the peer's window is open and the output buffer has space.
-func (c *lockedConn) canTransfer(s *session) bool {
-	return s.s.OutWindow() > 0 && len(c.eng.Out) < outputHighWater
+// canTransfer reports whether a link can send a transfer now: the peer's session window is open and the output has space for it.
+func (c *lockedConn) canTransfer(out *outLink) bool {
+	return out.sess.s.OutWindow() > 0 && c.outputSpace(out) > 0
 }
 
-// The reserve of output space, and the longest queue that may use it.
-const (
-	outputReserve = outputHighWater / 2
-	reserveQueue  = 32 << 10
-)
-
-// outputLimit returns the length of the output up to which it, the head of a link's queue, is encoded. A link with a lasting backlog
-// can keep the output full, so there is a reserve for what routers tell each other: names, requests for waypoints, and management.
-// A flood of such messages is a backlog like any other (RT F64).
-func (c *lockedConn) outputLimit(out *outLink, it *queuedDelivery) int {
-	if it.own && out.queuedBytes <= reserveQueue && c.o.Role.OfRouters() {
-		return outputHighWater + outputReserve
-	}
-	return outputHighWater
-}
+func (c *lockedConn) outputSpace(out *outLink) int { return c.outputLimit(out) - len(c.eng.Out) }
 
 // finishSend accounts for a delivery whose last frame has been encoded. A presettled one (settled) returns credit to creditTo,
 // which may be nil. On a link that presettles, the copy st is reported as accepted. Otherwise the consumer is watched for an
@@ -166,6 +153,9 @@ func (c *lockedConn) finishSend(out *outLink, st *deliveryCopy, settled bool, cr
 	c.counts.LastDelivery = b.now
 	switch {
 	case settled:
+		if out.isUrgent() && c.probe != nil {
+			c.probe.start(out.l, b.now)
+		}
 		out.releaseLoad(st)
 		out.counts.countPresettled(true, b.second)
 		out.counts.countDelay(b.second - at)
@@ -273,6 +263,7 @@ func (c *lockedConn) popQueue(out *outLink) {
 	c.releaseQueued(out, it)
 	c.delist(out, it.enlisted)
 	out.stall.noteDequeued(out.queuedBytes)
+	out.fair.noteSent(it)
 	out.queue.pop()
 	out.counts.Undelivered--
 	c.markIfIdle(out)
@@ -339,7 +330,7 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 		c.popQueue(out)
 	}
 	credit := out.l.Credit()
-	open := c.canTransfer(out.sess)
+	open := c.canTransfer(out) || (c.fair != nil && out.queue.n == 0 && out.sess.s.OutWindow() > 0) // an empty link gets no turn
 	if open || out.sess.s.NextOutgoingID() != first {
 		out.stall.resume((open && credit > 0) || out.sess.s.NextOutgoingID() != first)
 	}
@@ -383,10 +374,7 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 	if out.pair != nil {
 		c.blockLane(out)
 	}
-	if !out.waitingToSend {
-		out.waitingToSend = true
-		c.blockedLinks = append(c.blockedLinks, out)
-	}
+	c.awaitOutput(out)
 }
 
 // sendHead sends as much as possible of it, the delivery at the head of a queue, and reports whether it is completely sent or
@@ -407,8 +395,7 @@ func (c *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
 			return false
 		}
 	}
-	limit := c.outputLimit(out, it)
-	if out.sess.s.OutWindow() <= 0 || len(c.eng.Out) >= limit {
+	if !c.canTransfer(out) {
 		return false
 	}
 	var od amqp.OutDelivery
@@ -418,7 +405,7 @@ func (c *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
 			return false
 		}
 	} else {
-		n, began := out.l.SendFrames(&od, first, true, it.data, limit-len(c.eng.Out))
+		n, began := out.l.SendFrames(&od, first, true, it.data, c.outputSpace(out))
 		it.data = it.data[n:]
 		if out.pair != nil {
 			c.addRoutedBacklog(out, -n, b)

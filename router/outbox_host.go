@@ -123,6 +123,7 @@ func (s *outboxSink) Send(k *outbox.Message, t outbox.Transfer) {
 	}
 	o := s.work.addTransfer(x.out.conn)
 	o.out, o.via, o.format, o.state, o.arrivedAt = x.out, x, t.Format, t.State, s.work.second
+	o.from = x.in.sess
 	o.parts[0], o.owned, o.fromOutbox, o.settled = t.Content, true, true, d == nil
 	if d == nil {
 		if x.in.anonymous {

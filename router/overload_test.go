@@ -352,24 +352,11 @@ func TestOwnMessagePassesALastingBacklog(t *testing.T) {
 			c := edge.c.lock()
 			n := len(c.eng.Out)
 			c.unlock()
-			if n > outputHighWater+outputReserve/2 {
-				t.Fatalf("a flood of the router's messages uses the reserve: the output has %d bytes", n)
+			if n > outputHighWater+64<<10 {
+				t.Fatalf("a flood of the router's messages passes the limit: the output has %d bytes", n)
 			}
 		}
 		edge.w.unblock()
 		edge.awaitWriter()
 	})
-}
-
-// The reserve is not charged as unread output, even behind a buffer that ends with a large frame. That could cut a healthy connection.
-func TestOutputReserveIsNormalOutput(t *testing.T) {
-	c := newRig(t, nil).peer(nil).c.lock()
-	defer c.unlock()
-	out := c.eng.Out
-	c.writingBytes, c.eng.Out = outputHighWater+500_000, make([]byte, outputHighWater+outputReserve)
-	if n := c.chargeOutput(); n != 0 {
-		t.Errorf("%d bytes are charged", n)
-	}
-	c.writingBytes, c.eng.Out = 0, out
-	c.chargeOutput()
 }

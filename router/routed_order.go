@@ -199,24 +199,7 @@ func (c *lockedConn) advanceLanes(b *batch) {
 	c.routed.laneDue.Store(0)
 	for _, s := range lanes {
 		l := &s.lane
-		l.running = true
-		n := 0
-		for n < len(l.entries) && ((l.blockers == 0 && !s.s.AbortWaits()) || c.dead || s.s.Ended()) {
-			t := l.entries[n]
-			l.entries[n] = nil
-			n++
-			if t.canBypass {
-				l.bypassable--
-			}
-			if t.do != nil {
-				t.do(b)
-			}
-		}
-		l.running = false
-		if n > 0 || l.blockers == 0 {
-			l.bypassing, l.progressAt = false, b.now
-		}
-		l.entries = l.entries[n:]
+		c.advanceLane(s, b)
 		if len(l.entries) == 0 && !l.bypassing {
 			l.entries, l.listed = nil, false
 			continue
@@ -226,4 +209,27 @@ func (c *lockedConn) advanceLanes(b *batch) {
 			c.routed.laneDue.Store(l.progressAt + laneWait)
 		}
 	}
+}
+
+// advanceLane runs the entries of one lane. It stays listed.
+func (c *lockedConn) advanceLane(s *session, b *batch) {
+	l := &s.lane
+	l.running = true
+	n := 0
+	for n < len(l.entries) && ((l.blockers == 0 && !s.s.AbortWaits()) || c.dead || s.s.Ended()) {
+		t := l.entries[n]
+		l.entries[n] = nil
+		n++
+		if t.canBypass {
+			l.bypassable--
+		}
+		if t.do != nil {
+			t.do(b)
+		}
+	}
+	l.running = false
+	if n > 0 || l.blockers == 0 {
+		l.bypassing, l.progressAt = false, b.now
+	}
+	l.entries = l.entries[n:]
 }

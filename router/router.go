@@ -15,6 +15,7 @@ import (
 	"qdrouter/router/internal/catalog"
 	"qdrouter/router/internal/clientid"
 	"qdrouter/router/internal/merge"
+	"qdrouter/router/internal/window"
 	"qdrouter/router/linkstate"
 )
 
@@ -64,6 +65,7 @@ type Router struct {
 	incidents  incidents
 	budget     budget.Budget // memory for messages
 	linkBudget budget.Budget // memory for the sessions and links of peers
+	windows    window.Pool
 	memory     memoryPressure
 	trimmer    heapTrimmer
 	trimming   atomic.Bool  // memory is being returned to the operating system

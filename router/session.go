@@ -52,7 +52,7 @@ type session struct {
 
 // newSession creates the router's half of a session. liftWindow explains the window that it gets if none is configured (RT E9).
 func (c *lockedConn) newSession(s *amqp.Session) *session {
-	sess := &session{conn: c.Conn, s: s, frameSize: 256, unlimitedWindow: c.o.Role == RoleInterRouter} // routers may be far apart
+	sess := &session{conn: c.Conn, s: s, frameSize: 256, unlimitedWindow: c.o.Role.OfRouters()} // routers may be far apart
 	s.Owner = sess
 	switch {
 	case c.fixedWindow:

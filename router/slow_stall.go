@@ -37,6 +37,7 @@ type slowWatch struct {
 	suspects         []*outLink // links to check for an unresponsive consumer
 	unackedBytes     int        // bytes in the socket that the peer's host had not accepted at the last check
 	socketProgressAt int64      // when unackedBytes was last seen to change
+	writtenAt        int64      // when the socket to a router last took data
 }
 
 // stop forgets the links of a connection that has ended.
@@ -80,7 +81,7 @@ func (s *stallTracker) noteDequeued(queuedBytes int) {
 // may come from this router: a request's credit returns before its reply is sent, so no credit limits the replies that wait.
 const (
 	overloadBytes       = 8 << 20
-	overloadFromRouters = 8 * routerCapacity
+	overloadFromRouters = routerCapacity
 )
 
 // overloadByteLimit returns how many bytes of presettled deliveries may be queued. A link that is still flowing gets more, because
@@ -96,8 +97,8 @@ func (c *lockedConn) overloadByteLimit(out *outLink) int {
 // observe describes a link whose queue is not empty.
 func (c *lockedConn) observe(out *outLink) slowconsumer.Observation {
 	o := slowconsumer.Observation{NextScan: out.stall.nextQueueScan, ToRouter: out.neighbour != nil}
-	if !out.queue.at(0).started && !out.rateLimited.Load() {
-		o.NoCreditSince = out.noCreditSince
+	if !out.queue.at(0).started && !out.rateLimited.Load() && out.noCreditSince != 0 {
+		o.NoCreditSince = out.noCreditSince + c.networkPatience()
 	}
 	if out.stall.blockedAt != 0 {
 		o.BlockedSince = c.blockedSince(out)
@@ -105,10 +106,23 @@ func (c *lockedConn) observe(out *outLink) slowconsumer.Observation {
 	return o
 }
 
-// blockedSince returns when the peer last accepted data for the link. Socket space is freed in steps of a megabyte, so the kernel's
-// count of unacknowledged bytes is used as well.
+// blockedSince returns from when a link counts as blocked, which may be in the future. Socket space is freed in steps of a megabyte, so
+// the kernel's count of unacknowledged bytes is used as well. A link that waits for its turn is not blocked while the connection moves.
 func (c *lockedConn) blockedSince(out *outLink) int64 {
-	return max(out.stall.blockedAt, c.slow.socketProgressAt)
+	since := max(out.stall.blockedAt, c.slow.socketProgressAt)
+	if out.awaitsTurn() {
+		since = max(since, c.slow.writtenAt)
+	}
+	return since + c.networkPatience()
+}
+
+// networkPatience returns for how long a link may stand because of the network, and not of a consumer. A router deals with its own slow
+// consumers.
+func (c *lockedConn) networkPatience() int64 {
+	if !c.o.Role.OfRouters() {
+		return 0
+	}
+	return int64(slowconsumer.NetworkPause + 4*c.smoothedTrip())
 }
 
 // noteBlocked records that the session window or the socket blocks the link's queue.

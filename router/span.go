@@ -191,7 +191,7 @@ func (c *lockedConn) waitReason(out *outLink) string {
 		return "no credit"
 	case out.sess.s.OutWindow() == 0:
 		return "the session window is closed"
-	case len(c.eng.Out) >= outputHighWater:
+	case c.outputSpace(out) <= 0:
 		return "the receiver reads its connection too slowly"
 	}
 	return "queued behind earlier messages"

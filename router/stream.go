@@ -119,6 +119,7 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	if o.kind == transferStreamStart {
 		it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, stream: s, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 		it.span, o.span = o.span, nil
+		c.book(o, &it, b.now)
 		s.held = out.external && c.brokerTraits().storesAborted
 		if out.passesCredit() {
 			it.tag, o.parts[2] = append([]byte{}, o.parts[2]...), nil
@@ -192,7 +193,7 @@ func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool
 	}
 	head := out.queue.at(0)
 	if head.stream != s || len(s.chunks) != 0 || (!head.started && out.l.Credit() == 0) ||
-		!c.canTransfer(out.sess) || out.refusalOf(s.size, head.state) != nil {
+		!c.canTransfer(out) || out.refusalOf(s.size, head.state) != nil {
 		return false
 	}
 	final := -1
@@ -210,7 +211,7 @@ func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool
 		if len(o.parts[i]) == 0 {
 			continue
 		}
-		n, began := out.l.SendFrames(&od, first, s.ended && i == final, o.parts[i], outputHighWater-len(c.eng.Out))
+		n, began := out.l.SendFrames(&od, first, s.ended && i == final, o.parts[i], c.outputSpace(out))
 		first = first && !began
 		o.parts[i] = o.parts[i][n:]
 		if len(o.parts[i]) > 0 || !began {
@@ -232,7 +233,7 @@ func (c *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutDe
 	for len(s.chunks) > 0 {
 		k := &s.chunks[0]
 		last := s.ended && len(s.chunks) == 1
-		n, began := out.l.SendFrames(od, first, last, k.data, outputHighWater-len(c.eng.Out))
+		n, began := out.l.SendFrames(od, first, last, k.data, c.outputSpace(out))
 		first = first && !began
 		c.releaseStreamBytes(s, n, b)
 		k.data = k.data[n:]
@@ -249,7 +250,7 @@ func (c *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutDe
 	if !s.ended {
 		return false
 	}
-	_, began := out.l.SendFrames(od, first, true, nil, outputHighWater-len(c.eng.Out))
+	_, began := out.l.SendFrames(od, first, true, nil, c.outputSpace(out))
 	return began
 }
 

@@ -22,12 +22,25 @@ func NewPipe() (a, b *Pipe) {
 	return &Pipe{x, y}, &Pipe{y, x}
 }
 
+// LimitUnread makes the data towards p wait as it does in a socket with LimitUnsent, or ends that.
+func LimitUnread(p *Pipe, limited bool) {
+	c := p.in
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.capacity = pipeCapacity
+	if limited {
+		c.capacity = maxUnsent
+	}
+	c.changed.Broadcast()
+}
+
 // A pipeBuffer is one direction of a pipe.
 type pipeBuffer struct {
 	mu           sync.Mutex
 	changed      sync.Cond // signals new data, free space, a close or an expired deadline
 	b            []byte
-	offset       int  // offset of the first unread byte in b
+	offset       int // offset of the first unread byte in b
+	capacity     int
 	writerClosed bool // the writing end is closed; the remaining data can still be read
 	readerClosed bool // the reading end is closed
 
@@ -41,7 +54,7 @@ type deadline struct {
 }
 
 func newPipeBuffer() *pipeBuffer {
-	c := &pipeBuffer{}
+	c := &pipeBuffer{capacity: pipeCapacity}
 	c.changed.L = &c.mu
 	return c
 }
@@ -63,7 +76,7 @@ func (c *pipeBuffer) readLocked(p []byte) (int, error) {
 	default:
 		return 0, syscall.EAGAIN
 	}
-	full := len(c.b)-c.offset == pipeCapacity
+	full := len(c.b)-c.offset >= c.capacity
 	n := copy(p, c.b[c.offset:])
 	c.offset += n
 	if c.offset == len(c.b) {
@@ -90,8 +103,8 @@ func (c *pipeBuffer) writeLocked(p []byte) (int, error) {
 		return 0, syscall.EPIPE
 	}
 	waiting := len(c.b) - c.offset
-	n := min(len(p), pipeCapacity-waiting)
-	if n == 0 {
+	n := min(len(p), c.capacity-waiting)
+	if n <= 0 {
 		return 0, nil
 	}
 	if c.offset > 0 && len(c.b)+n > cap(c.b) {

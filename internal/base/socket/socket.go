@@ -139,9 +139,9 @@ func sendQueueLen(nc net.Conn) (size int) {
 	return size
 }
 
-// maxUnsent is how many unsent bytes an inter-router connection may leave in the kernel. High-priority frames queue behind them,
+// maxUnsent is how many unsent bytes an inter-router connection may leave in the kernel. Other clients' messages queue behind them,
 // and the kernel's default is megabytes.
-const maxUnsent = 64 << 10
+const maxUnsent = 16 << 10
 
 // LimitUnsent caps the unsent bytes in the kernel at maxUnsent. It has an effect only on Linux.
 func LimitUnsent(nc net.Conn) {

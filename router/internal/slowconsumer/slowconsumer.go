@@ -38,6 +38,8 @@ const (
 	UnwritableAfter = int64(500 * time.Millisecond)
 	// AbandonAfter is how long they must block it before unsettled deliveries are released.
 	AbandonAfter = int64(4 * time.Second)
+	// NetworkPause is how much longer a link to a router may stand, besides four round trips.
+	NetworkPause = 3 * time.Second
 	// PollInterval is how often a blocked link is observed before its state changes, because its socket may make progress.
 	PollInterval = int64(100 * time.Millisecond)
 )

@@ -72,20 +72,30 @@ func (n *Network) delay(from, to *Host) (sum time.Duration) {
 	return sum
 }
 
-// reserve takes a path's bandwidth for the next packet of up to size bytes. It returns the packet's size, and how long it takes.
-func (n *Network) reserve(from, to *Host, size int) (packet int, wait time.Duration) {
+// reserve takes a path's bandwidth for a packet, and returns how long that takes.
+func (n *Network) reserve(from, to *Host, size int) (wait time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	direction := [2]string{from.name, to.name}
 	for c := range n.conditions {
 		if c.rate > 0 && c.paths(from.name, to.name) {
-			size = min(size, packetSize)
 			busy := max(0, time.Until(c.busyUntil[direction])) + time.Duration(size)*time.Second/time.Duration(c.rate)
 			c.busyUntil[direction] = time.Now().Add(busy)
 			wait = max(wait, busy)
 		}
 	}
-	return size, wait
+	return wait
+}
+
+func (n *Network) isLimited(from, to *Host) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conditions {
+		if c.rate > 0 && c.paths(from.name, to.name) {
+			return true
+		}
+	}
+	return false
 }
 
 // Reset ends the connections on paths at once, and loses their bytes in flight.

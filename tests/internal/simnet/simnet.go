@@ -21,7 +21,7 @@ const (
 	connectTimeout = time.Minute
 	// backlog is the number of connections that a listener has not accepted yet, beyond which attempts are refused.
 	backlog = 4096
-	// segmentSize is the most bytes that pass in one direction of a connection in one latency.
+	// segmentSize is the most bytes that pass in one direction of a connection in one latency, unless its path has a bandwidth.
 	segmentSize = 64 << 10
 	// packetSize is the most bytes that arrive at once over a path with limited bandwidth.
 	packetSize = 4 << 10
@@ -150,69 +150,6 @@ func (n *Network) connect(from *Host, l *listener) net.Conn {
 	caller := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}
 	l.pending <- endpoint{far, l.host, l.address, caller}
 	return endpoint{near, from, caller, l.address}
-}
-
-// relay carries one direction of a connection. The end of the stream travels as the bytes do.
-func (n *Network) relay(c *conn, from, to *Host, in, out *socket.Pipe) {
-	defer n.relayEnded(c)
-	defer passEnd(in, out)
-	segment := make([]byte, 1<<10)
-	for {
-		size, err := in.Read(segment)
-		if !n.travel(c, from, to) || err != nil {
-			return
-		}
-		n.observe(segment[:size])
-		for rest := segment[:size]; len(rest) > 0; {
-			packet, wait := n.reserve(from, to, len(rest))
-			if wait > 0 && !n.arrive(c, from, to, wait) {
-				return
-			}
-			_, _ = out.Write(rest[:packet]) // a host that has closed its end loses the bytes; the other relay reports its close
-			rest = rest[packet:]
-		}
-		if size == len(segment) && size < segmentSize {
-			segment = make([]byte, segmentSize)
-		}
-	}
-}
-
-// passEnd closes or half-closes out, as the host behind in has done.
-func passEnd(in, out *socket.Pipe) {
-	_, err := in.TryWrite(nil)
-	if err == nil {
-		_ = socket.CloseWrite(out)
-	} else {
-		out.Close()
-	}
-}
-
-// travel waits for the latency of a path, and then while it is blocked. It reports false if the connection was reset.
-func (n *Network) travel(c *conn, from, to *Host) bool {
-	n.mu.Lock()
-	latency := n.latency + n.delay(from, to)
-	n.mu.Unlock()
-	return n.arrive(c, from, to, latency)
-}
-
-// arrive is travel for a given time.
-func (n *Network) arrive(c *conn, from, to *Host, after time.Duration) bool {
-	time.Sleep(after)
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for !c.reset && n.blocked(from, to) {
-		n.changed.Wait()
-	}
-	return !c.reset
-}
-
-func (n *Network) relayEnded(c *conn) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	c.relays--
-	if c.relays == 0 {
-		delete(n.conns, c)
-	}
 }
 
 type listener struct {

@@ -1,0 +1,194 @@
+package router
+
+// This file connects package fair to the output of a connection between routers (RT F90). The connection's lock guards it.
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/router/internal/fair"
+)
+
+// A flowKey implements fair.Flow.
+type flowKey struct {
+	conn    *Conn         // on which the messages arrive
+	session *session      // of a broker link or routed link; or else the outgoing one, which separates priorities
+	address *addressEntry // nil if conn or session stands for one client
+}
+
+func (k flowKey) isClient() bool { return k.conn != nil && k.address == nil }
+
+func (k flowKey) Began() int64 {
+	if k.isClient() {
+		return k.conn.createdAt
+	}
+	return 0
+}
+
+func (k flowKey) Ended() bool { return k.isClient() && k.conn.peerLeft.Load() }
+
+// flow returns the flow of a copy. Beyond its own router, a client is known only by a session of its own, or by the address.
+func (o *outTransfer) flow() (k flowKey) {
+	switch from := o.from; {
+	case from == nil && o.address == nil:
+		return flowKey{session: o.out.sess}
+	case from == nil:
+		k.address = o.address
+	case from.conn != nil && from.conn.o.Role == RoleNormal:
+		k.conn = from.conn
+	case o.address == nil:
+		return flowKey{session: from}
+	default:
+		k.conn, k.address = from.conn, o.address
+	}
+	if o.out.kind == linkData && o.out.priority != defaultPriority {
+		k.session = o.out.sess
+	}
+	return k
+}
+
+// priority returns the priority of a copy (RT F88).
+func (o *outTransfer) priority() uint8 {
+	if o.out.kind == linkData {
+		return uint8(o.out.priority)
+	}
+	s, _ := amqp.WalkMessage(o.parts[0], amqp.DepthHeader, true)
+	return uint8(priorityOf(o.address, s.Header, o.parts[0]))
+}
+
+// destination returns the name for which a reconnecting sender's messages stay in order, or "".
+func (o *outTransfer) destination() string {
+	switch out := o.out; {
+	case o.address != nil:
+		return string(o.address.key)
+	case out.brokerLink != nil:
+		return out.brokerLink.queue
+	case out.pair != nil && !out.pair.toConsumer:
+		return out.target
+	}
+	return ""
+}
+
+// fairOutput is the state of a connection.
+type fairOutput struct {
+	links       fair.Scheduler[flowKey, *outLink]
+	batch       fair.Batch
+	lastArrival int64
+
+	// During a turn.
+	serving *outLink
+	flow    flowKey
+	limit   int // the length of the output at which it ends
+}
+
+// fairLink is the state of a link that has had to queue a delivery.
+type fairLink struct {
+	entry       fair.Entry[flowKey, *outLink]
+	order       *fair.Order[flowKey] // nil unless several flows share the link
+	destination string               // of any other link
+	uncharged   int                  // bytes of the delivery in progress
+}
+
+// turnsPerBatch bounds the cost of scheduling on a fast network.
+const turnsPerBatch = 16
+
+// isUrgent reports whether the link carries what keeps routers connected, and so needs no turn.
+func (out *outLink) isUrgent() bool { return out.kind == linkControl || out.carriesHeartbeats }
+
+// outputLimit returns the length of the output up to which a link may encode transfers now.
+func (c *lockedConn) outputLimit(out *outLink) int {
+	switch f := c.fair; {
+	case f == nil || out.isUrgent():
+		return outputHighWater
+	case f.serving == nil && !f.links.IsBusy():
+		return f.batch.Size()
+	case f.serving == nil:
+		return 0
+	case out.pair != nil && out.sess == f.serving.sess: // its lane decides
+		return f.limit
+	case out == f.serving && (out.queue.n == 0 || out.queue.at(0).flow == f.flow):
+		return f.limit
+	}
+	return 0
+}
+
+// book gives a copy that is about to be queued its flow and its place.
+func (c *lockedConn) book(o *outTransfer, it *queuedDelivery, now int64) {
+	f, out := c.fair, o.out
+	if f == nil || out.isUrgent() {
+		return
+	}
+	if out.fair == nil {
+		out.fair = &fairLink{}
+		out.fair.entry.Link = out
+		if o.address != nil && out.kind != linkStream {
+			out.fair.order = &fair.Order[flowKey]{}
+		}
+	}
+	f.lastArrival = max(f.lastArrival+1, now)
+	it.flow, it.priority, it.place.Arrival = o.flow(), o.priority(), f.lastArrival
+	order := out.fair.order
+	if order == nil {
+		out.fair.destination = o.destination()
+		return
+	}
+	if out.queue.n == 0 {
+		order.Reset()
+	}
+	it.place.Turn = order.Book(it.flow, o.destination(), fair.Cost(o.size()+transferOverhead, it.priority))
+}
+
+// transferOverhead is about the size of a transfer frame without its payload.
+const transferOverhead = 32
+
+// noteSent records that the head of a link's queue is about to be removed. l may be nil.
+func (l *fairLink) noteSent(head *queuedDelivery) {
+	if l != nil && l.order != nil {
+		l.order.Sent(head.place.Turn)
+	}
+}
+
+// awaitsTurn reports whether the link is in its connection's scheduler.
+func (out *outLink) awaitsTurn() bool { return out.fair != nil && out.fair.entry.Waits() }
+
+// awaitOutput has sendQueued called again for a link that lacks session window or output space.
+func (c *lockedConn) awaitOutput(out *outLink) {
+	switch l := out.fair; {
+	case l != nil && out.queue.n > 0 && out.sess.s.OutWindow() > 0:
+		head := out.queue.at(0)
+		c.fair.links.Wait(&l.entry, fair.Head[flowKey]{Flow: head.flow, Destination: l.destination, Arrival: head.place.Arrival})
+	case !out.waitingToSend:
+		out.waitingToSend = true
+		c.blockedLinks = append(c.blockedLinks, out)
+	}
+}
+
+// giveTurns encodes the next batch from the links that wait for it.
+func (c *lockedConn) giveTurns(b *batch) {
+	f := c.fair
+	for f.links.IsBusy() && len(c.eng.Out) < f.batch.Size() {
+		out := f.links.BeginTurn()
+		f.links.EndTurn(c.takeTurn(out, b))
+	}
+	c.sendReadyCommits(b)
+}
+
+// takeTurn sends from a link, and returns the cost. A message on a shared link is charged when it is complete: the flows behind it would
+// lose their time while it pauses for other links.
+func (c *lockedConn) takeTurn(out *outLink, b *batch) (cost int64) {
+	if out.closed || out.queue.n == 0 {
+		return 0
+	}
+	f, l, head, before := c.fair, out.fair, out.queue.at(0), len(c.eng.Out)
+	priority, arrival := head.priority, head.place.Arrival
+	f.serving, f.flow, f.limit = out, head.flow, before+f.batch.Size()/turnsPerBatch
+	c.sendQueued(out, b)
+	if out.pair != nil {
+		c.advanceLane(out.sess, b)
+	}
+	f.serving, f.flow = nil, flowKey{}
+	l.uncharged += len(c.eng.Out) - before
+	if l.order != nil && out.queue.n > 0 && out.queue.at(0).place.Arrival == arrival && l.uncharged < streamThreshold {
+		return 0
+	}
+	cost, l.uncharged = fair.Cost(l.uncharged, priority), 0
+	return cost
+}

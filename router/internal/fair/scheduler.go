@@ -1,0 +1,181 @@
+package fair
+
+import (
+	"maps"
+	"slices"
+)
+
+// A Scheduler chooses among the links that wait only for the connection. A link counts for the flow of its next delivery, and within a flow
+// the oldest delivery goes first. The zero value is empty.
+type Scheduler[F Flow, L any] struct {
+	clock   clock
+	shares  map[route[F]]*share[F, L] // by flow, or by destination for what ended flows have left
+	ready   minHeap[*share[F, L]]     // those with links
+	serving *share[F, L]
+	free    []*share[F, L]
+	newest  int64 // the latest Began so far
+	sweepAt int
+}
+
+// A Head describes the next delivery of a link.
+type Head[F Flow] struct {
+	Flow        F
+	Destination string // "" if the link has an Order
+	Arrival     int64
+}
+
+// An Entry is a link's state in a Scheduler.
+type Entry[F Flow, L any] struct {
+	Link L
+
+	head  Head[F]
+	share *share[F, L] // nil unless it waits
+	index int
+	left  bool // its flow has ended
+}
+
+func (e *Entry[F, L]) before(other *Entry[F, L]) bool { return e.head.Arrival < other.head.Arrival }
+func (e *Entry[F, L]) setIndex(i int)                 { e.index = i }
+
+// Waits reports whether the link waits for its turn.
+func (e *Entry[F, L]) Waits() bool { return e.share != nil }
+
+type share[F Flow, L any] struct {
+	turn  int64
+	links minHeap[*Entry[F, L]]
+	index int
+
+	left  int   // links of ended flows
+	began int64 // of the oldest of those
+}
+
+func (s *share[F, L]) before(other *share[F, L]) bool { return s.turn < other.turn }
+func (s *share[F, L]) setIndex(i int)                 { s.index = i }
+
+// IsBusy reports whether a link waits.
+func (s *Scheduler[F, L]) IsBusy() bool { return len(s.ready) > 0 }
+
+// All iterates over the links that wait.
+func (s *Scheduler[F, L]) All(yield func(*Entry[F, L]) bool) {
+	for _, f := range s.ready {
+		for _, e := range f.links {
+			if !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+// Wait makes a link wait for its turn, or updates the head of one that waits.
+func (s *Scheduler[F, L]) Wait(e *Entry[F, L], head Head[F]) {
+	if e.Waits() && e.head.Arrival == head.Arrival {
+		return
+	}
+	if began := head.Flow.Began(); began > s.newest {
+		s.newest = began
+		for _, other := range slices.Collect(s.All) {
+			if !other.left && other.head.isLeft() {
+				s.place(other)
+			}
+		}
+	}
+	e.head = head
+	s.place(e)
+}
+
+func (h *Head[F]) isLeft() bool { return h.Destination != "" && h.Flow.Ended() }
+
+// place moves a link to the share of its head.
+func (s *Scheduler[F, L]) place(e *Entry[F, L]) {
+	s.Remove(e)
+	key, began := route[F]{flow: e.head.Flow}, e.head.Flow.Began()
+	e.left = e.head.isLeft()
+	if common := (route[F]{destination: e.head.Destination}); common.destination != "" {
+		if f := s.shares[common]; e.left || (f != nil && f.left > 0 && f.began < began) {
+			key = common
+		}
+	}
+	f := s.shareOf(key)
+	if e.left {
+		if f.left == 0 || began < f.began {
+			f.began = began
+		}
+		f.left++
+	}
+	e.share = f
+	f.links.push(e)
+	if len(f.links) == 1 {
+		if f != s.serving {
+			f.turn = s.clock.start(f.turn)
+		}
+		s.ready.push(f)
+	}
+}
+
+func (s *Scheduler[F, L]) shareOf(key route[F]) (f *share[F, L]) {
+	if f = s.shares[key]; f != nil {
+		return f
+	}
+	if s.shares == nil {
+		s.shares = emptied(s.shares)
+	}
+	if len(s.shares) > s.sweepAt+minSweep {
+		maps.DeleteFunc(s.shares, func(_ route[F], f *share[F, L]) bool {
+			return len(f.links) == 0 && f.turn <= int64(s.clock) && f != s.serving
+		})
+		s.sweepAt = 2 * len(s.shares)
+	}
+	if n := len(s.free); n > 0 {
+		f, s.free = s.free[n-1], s.free[:n-1]
+	} else {
+		f = new(share[F, L])
+	}
+	s.shares[key] = f
+	return f
+}
+
+// Remove ends a link's wait, if it waits.
+func (s *Scheduler[F, L]) Remove(e *Entry[F, L]) {
+	f := e.share
+	if f == nil {
+		return
+	}
+	e.share = nil
+	if e.left {
+		f.left--
+	}
+	f.links.remove(e.index)
+	if len(f.links) == 0 {
+		s.ready.remove(f.index)
+	}
+}
+
+// BeginTurn ends the wait of the link whose turn has come, and returns it. The scheduler must be busy.
+func (s *Scheduler[F, L]) BeginTurn() L {
+	s.serving = s.ready[0]
+	s.clock.advance(s.serving.turn)
+	e := s.serving.links[0]
+	s.Remove(e)
+	e.head = Head[F]{}
+	return e.Link
+}
+
+// EndTurn charges the flow of that link, which must already wait again if it has more. All charges are forgotten once no link waits.
+func (s *Scheduler[F, L]) EndTurn(cost int64) {
+	f := s.serving
+	s.serving = nil
+	f.turn += cost
+	if len(f.links) > 0 {
+		s.ready.fix(f.index)
+	}
+	if s.IsBusy() {
+		return
+	}
+	for _, f := range s.shares {
+		if len(s.free) < minSweep {
+			f.turn = 0
+			s.free = append(s.free, f)
+		}
+	}
+	s.shares, s.sweepAt = emptied(s.shares), 0
+}

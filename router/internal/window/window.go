@@ -1,0 +1,125 @@
+// Package window decides how many messages a sender may have in flight on a long path (RT E46a).
+//
+// The window is twice the sender's rate times the shortest time that a message has taken. While the window limits the rate, that doubles it.
+// A full link or a slow consumer does not raise the rate, so growth stops. All times are nanoseconds.
+package window
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// The limits of one window.
+const (
+	MaxMessages = 16_000
+	MaxBytes    = 16 << 20
+)
+
+const (
+	// near is the round trip below which no window grows.
+	near = int64(5 * time.Millisecond)
+	// overhead is the memory of a message in flight besides its payload.
+	overhead = 256
+)
+
+// A Pool counts the bytes by which all windows of a router are enlarged.
+type Pool struct{ used atomic.Int64 }
+
+// Used returns those bytes.
+func (p *Pool) Used() int64 { return p.used.Load() }
+
+// A Window is the state of one sender. The zero value is not enlarged.
+type Window struct {
+	extra    uint32 // messages beyond the base
+	reserved int32  // bytes of the pool
+	meanSize float32
+
+	// The counts of messages are serial numbers. One message at a time is timed.
+	arrived  uint32
+	timed    uint32
+	alone    bool  // nothing was in flight before it
+	timedAt  int64 // 0 = none is
+	shortest int64
+
+	// The rate is measured in rounds.
+	roundDone uint32
+	roundAt   int64
+}
+
+// A Path describes what surrounds a sender.
+type Path struct {
+	Base     uint32 // its window unless that is enlarged
+	Onward   bool   // its messages go on to another router
+	Upstream int64  // the round trip between it and this router; 0 = unknown
+	Pool     *Pool
+	Budget   int64 // for the whole pool, in bytes
+}
+
+// Extra returns by how many messages the window is enlarged.
+func (w *Window) Extra() uint32 { return w.extra }
+
+// Arrived records count new messages with a total size. With them, held messages have not returned their credit.
+func (w *Window) Arrived(count, bytes, held int, now int64) {
+	if w.timedAt == 0 {
+		w.timed, w.timedAt, w.alone = w.arrived+1, now, held <= count
+	}
+	w.arrived += uint32(count)
+	w.meanSize += (float32(bytes) - float32(count)*w.meanSize) / float32(max(held, count))
+}
+
+// IsDue reports whether to call Resize, now that pending messages lack an outcome.
+func (w *Window) IsDue(pending int) bool {
+	return w.timedAt != 0 && int32(w.arrived-uint32(pending)-w.timed) >= 0
+}
+
+// Resize completes a measurement, and returns by how many messages the window changes.
+func (w *Window) Resize(p Path, pending int, now int64) (change int) {
+	took, done := max(now-w.timedAt, 1), w.arrived-uint32(pending)
+	w.timedAt = 0
+	switch {
+	case w.shortest == 0:
+		w.shortest, w.roundDone, w.roundAt = took, done, now
+	case w.alone: // the path may have become longer
+		w.shortest = min(took, 2*w.shortest)
+	default:
+		w.shortest = min(took, w.shortest)
+	}
+	delay, round := p.Upstream+w.shortest, now-w.roundAt
+	if round < delay {
+		return 0
+	}
+	var wanted int64
+	if p.Upstream >= near || (p.Onward && delay >= near) {
+		wanted = int64(2 * float64(done-w.roundDone) * float64(delay) / float64(round))
+	}
+	w.roundDone, w.roundAt = done, now
+	return w.approach(wanted, p)
+}
+
+// approach grows the window at once, or shrinks it by a quarter of the excess, within the limits of memory.
+func (w *Window) approach(wanted int64, p Path) (change int) {
+	base, before, each := int64(p.Base), int64(w.extra), int64(w.meanSize)+overhead
+	extra := max(wanted-base, 0)
+	if extra+before == 0 {
+		return 0
+	}
+	extra = max(extra, (3*before+extra)/4)
+	free := p.Budget - p.Pool.Used() + int64(w.reserved)
+	extra = max(0, min(extra, MaxMessages-base, MaxBytes/each-base, free/2/each)) // half is left to later senders
+	p.Pool.used.Add(extra*each - int64(w.reserved))
+	w.extra, w.reserved = uint32(extra), int32(extra*each)
+	return int(extra - before)
+}
+
+// IsOverdrawn reports whether the sender has spent its extra credit on much larger messages than it was given for.
+func (w *Window) IsOverdrawn(base uint32, held int) bool {
+	return held > int(base) && float32(held)*w.meanSize > 2*MaxBytes
+}
+
+// Reset returns the window's part of the pool, and forgets its path.
+func (w *Window) Reset(pool *Pool) {
+	if w.reserved != 0 {
+		pool.used.Add(-int64(w.reserved))
+	}
+	*w = Window{}
+}
