@@ -294,6 +294,7 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 			if queuelink.IsStopping(f) {
 				l.startOverfill(k)
 			}
+			l.widenWindow(queuelink.WindowOf(f))
 			if l.reportsFull {
 				l.setRefusable(k, queuelink.IsFull(f))
 			}

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -166,4 +167,13 @@ func (n *node) revokeFromRouters(k *core) {
 			l.sendWithheld(k)
 		}
 	}
+}
+
+// widenWindow lets a distant router's sender have more credit, as far as its queue has space (QUEUE 3.18).
+func (l *inLink) widenWindow(asked uint32) {
+	if !l.s.c.uplink || l.n == nil {
+		return
+	}
+	most := cmp.Or(l.n.q.Definition.FlowStopCount, math.MaxInt64) // messages in flight pass that threshold
+	l.sender.Capacity = max(l.sender.Capacity, min(int64(asked), most))
 }

@@ -31,6 +31,7 @@ type bridge struct {
 	lastProgress    int64                       // core.elapsed when an event was last applied, or the links were attached
 	gapRetries      int                         // how often the buffered events were released since an event was last applied
 	unsettled       int
+	recentSize      int           // of the larger among the latest events
 	applying        int           // deliveries whose effects the store has not committed yet
 	applied         []amqp.Serial // deliveries that are ready to be settled
 
@@ -81,8 +82,30 @@ func (b *bridge) hasForcedPromotion(k *core) bool {
 
 func (b *bridge) settings() *queue.Bridge { return &b.n.q.Definition.Bridge }
 
+// With the default Ack, a bridge's window is bounded in bytes, so that short events can fill a long link.
+const (
+	defaultAck        = 50
+	maxEventsInFlight = 4096
+	eventWindowBytes  = 16 << 20
+)
+
 // window is the maximum number of unsettled events.
-func (b *bridge) window() int { return 4 * max(1, b.settings().Ack) }
+func (b *bridge) window() int {
+	batches := 4 * max(1, b.settings().Ack)
+	if b.settings().Ack != defaultAck || b.recentSize == 0 {
+		return batches
+	}
+	return min(max(batches, eventWindowBytes/b.recentSize), maxEventsInFlight)
+}
+
+// noteEventSize records the size of an event, and revokes credit that was given for much shorter ones.
+func (b *bridge) noteEventSize(k *core, size int) {
+	b.recentSize = max(size, b.recentSize-b.recentSize/16)
+	if int(b.in.CreditOut()) > 2*b.window() {
+		b.s.c.markDirty(k)
+		b.in.Allow(uint32(b.window()), false)
+	}
+}
 
 // An eventLink owns a bridge's receiving link, and a requestLink its sending link.
 type (

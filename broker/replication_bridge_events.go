@@ -42,6 +42,7 @@ func (b *bridge) handleTransfer(k *core, t *amqp.Transfer, payload []byte) {
 	}
 	b.frames = nil
 	b.unsettled++
+	b.noteEventSize(k, len(payload))
 	id := amqp.Serial(t.DeliveryID.V)
 	e, err := parseEvent(payload)
 	if err == nil {
@@ -96,6 +97,9 @@ func (b *bridge) handleEvent(k *core, id amqp.Serial, e replica.Event) {
 	} else {
 		a.event.Records = bytes.Clone(e.Records)
 		b.buffered[at] = a
+		if at != b.expected && len(b.buffered) > 4*defaultAck { // the search for the first is left to poll
+			return
+		}
 	}
 	b.applyBuffered(k)
 }
@@ -256,7 +260,7 @@ func (b *bridge) acknowledge(k *core, ids ...amqp.Serial) {
 // replenishCredit tops up the event link's credit once half of it is used.
 func (b *bridge) replenishCredit(k *core) {
 	left := b.window() - b.unsettled + len(b.batchDeliveries)
-	if int(b.in.CreditOut()) <= left/2 {
+	if left >= 0 && int(b.in.CreditOut()) <= left/2 {
 		b.s.c.markDirty(k)
 		b.in.Allow(uint32(left), false)
 	}

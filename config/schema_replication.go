@@ -55,7 +55,7 @@ var replicationTypes = []EntityType{
 			{Name: "connector", Type: String, Wire: "string", Nullable: true, Create: true,
 				Description: "name of a connector with role route-container to a router at the other site. If not set, both sites must be in the same router network"},
 			{Name: "ack", Type: Integer, Wire: "long", Default: int64(50), Create: true,
-				Description: "number of stored events to acknowledge in one batch. Up to four batches may be in flight"},
+				Description: "number of stored events to acknowledge in one batch. Up to four batches may be in flight, and with the default also up to 16 MiB"},
 			{Name: "onGap", Type: Enum, Enum: onGapValues, Wire: "string", Default: "stop", Create: true,
 				Description: "behaviour when events are missing. stop: wait for RESUME; continue: skip the missing events; resync: fetch the contents of the queues again"},
 			{Name: "initialSync", Type: Boolean, Wire: "boolean", Default: true, Create: true,

@@ -127,6 +127,7 @@ type outTransfer struct {
 	address       *addressEntry // nil on a routed link or a path to a queue
 	copy          *deliveryCopy // nil when settled
 	creditTo      *inLink       // regains one credit when this presettled copy has been sent
+	arrival       int64         // see fairOutput.stamp
 	format        uint32
 	arrivedAt     uint32 // second of arrival, on the router's clock
 	ingressRouter int32  // for a copy to a client, the index of its ingress router; 0 = this router

@@ -172,6 +172,7 @@ func (b *queueBinding) close() {
 	case b.flushing && b.wasLost():
 		r.queueBindings.lines.addLost(b)
 	case b.flushing:
+		b.passLeaving()
 	case b.Kind != bindstate.Relay:
 		b.stopSending()
 		stays = b.startLeaving()

@@ -72,24 +72,46 @@ func (x *brokerLink) setSpaceAt(host queuelink.Host) {
 	}
 }
 
-// askToOverfill has the brokers take a sender's remaining messages although their queue is full (CFG A28c). A link that can be resumed
-// crosses no router of 1.19.
-func (b *queueBinding) askToOverfill() {
+// askToOverfill has the brokers take a sender's remaining messages although their queue is full (CFG A28c).
+func (b *queueBinding) askToOverfill() { b.setOnFlows(queuelink.SetStopping) }
+
+// passLeaving tells the routers on the way if the binding's sender has closed, so that they keep its messages ahead of its next ones.
+func (b *queueBinding) passLeaving() {
+	if b.flushing || (b.Kind == bindstate.Relay && b.isSender() && b.client.in.senderLeft.Load()) {
+		b.setOnFlows(queuelink.SetLeft)
+	}
+}
+
+// setOnFlows gives a flow property to those broker links of a sender that can be resumed, and so cross no router of 1.19.
+func (b *queueBinding) setOnFlows(set func(*amqp.Link)) {
 	for _, x := range b.links {
 		if !x.up || !x.canResume.Load() {
 			continue
 		}
 		b.r.withConnLocked(x.out.conn, func(s *lockedConn, _ *batch) {
 			if !s.dead && !x.out.closed {
-				queuelink.SetStopping(x.out.l)
+				set(x.out.l)
 			}
 		})
 	}
 }
 
-// relayStopping passes on the property qd.stopping of a flow, unless the peer is restricted. The link has a directEnd.
-func (in *inLink) relayStopping(f *amqp.Flow, b *batch) {
-	if !in.direct.relay || !queuelink.IsStopping(f) {
+// relayProperties passes on the properties of a sender's flow, except qd.stopping from a restricted peer. The link has a directEnd.
+func (in *inLink) relayProperties(f *amqp.Flow, b *batch) {
+	if !in.direct.relay || in.brokerLink != nil || in.closed {
+		return
+	}
+	in.window.size.Store(queuelink.WindowOf(f) / brokerRenewal)
+	if queuelink.HasLeft(f) && !in.senderLeft.Load() {
+		in.senderLeft.Store(true)
+		in.sess.sendersLeft.Add(1)
+		b.post(event{kind: eventCall, call: func(*core) {
+			if in.binding != nil {
+				in.binding.passLeaving()
+			}
+		}})
+	}
+	if !queuelink.IsStopping(f) {
 		return
 	}
 	b.post(event{kind: eventCall, call: func(*core) {

@@ -126,6 +126,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	b.wasResumable, b.lapsed = x.store.ID != "", x.store.ID == ""
 	b.hadSeveral = b.hadSeveral || slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up && y != x })
 	x.canResume.Store(b.wasResumable)
+	b.passLeaving()
 	if b.Kind == bindstate.Relay && x.store.ID != "" {
 		x.far().leaveLossToEnds()
 	}

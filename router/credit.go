@@ -284,7 +284,7 @@ func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	case *inLink:
 		if k.direct != nil {
 			k.noteFull(f, e.in.b)
-			k.relayStopping(f, e.in.b)
+			k.relayProperties(f, e.in.b)
 		}
 		if drained > 0 {
 			k.skipped.Add(drained)

@@ -14,16 +14,25 @@ type flowKey struct {
 	address *addressEntry // nil if conn or session stands for one client
 }
 
-func (k flowKey) isClient() bool { return k.conn != nil && k.address == nil }
-
 func (k flowKey) Began() int64 {
-	if k.isClient() {
+	switch {
+	case k.address != nil:
+		return 0
+	case k.conn != nil:
 		return k.conn.createdAt
 	}
-	return 0
+	return k.session.beganAt
 }
 
-func (k flowKey) Ended() bool { return k.isClient() && k.conn.peerLeft.Load() }
+func (k flowKey) Ended() bool {
+	switch {
+	case k.address != nil:
+		return false
+	case k.conn != nil:
+		return k.conn.peerLeft.Load() || k.conn.o.Role.OfRouters() // in transit, any routed sender may have
+	}
+	return k.session.sendersLeft.Load() > 0
+}
 
 // flow returns the flow of a copy. Beyond its own router, a client is known only by a session of its own, or by the address.
 func (o *outTransfer) flow() (k flowKey) {
@@ -34,6 +43,8 @@ func (o *outTransfer) flow() (k flowKey) {
 		k.address = o.address
 	case from.conn != nil && from.conn.o.Role == RoleNormal:
 		k.conn = from.conn
+	case o.out.pair != nil && !o.out.pair.toConsumer && from.conn.o.Role.OfRouters():
+		return flowKey{conn: from.conn, session: from}
 	case o.address == nil:
 		return flowKey{session: from}
 	default:
@@ -110,6 +121,14 @@ func (c *lockedConn) outputLimit(out *outLink) int {
 	return 0
 }
 
+// stamp records when a copy has first had to wait. f may be nil.
+func (f *fairOutput) stamp(o *outTransfer, now int64) {
+	if f != nil && o.arrival == 0 {
+		f.lastArrival = max(f.lastArrival+1, now)
+		o.arrival = f.lastArrival
+	}
+}
+
 // book gives a copy that is about to be queued its flow and its place.
 func (c *lockedConn) book(o *outTransfer, it *queuedDelivery, now int64) {
 	f, out := c.fair, o.out
@@ -123,8 +142,8 @@ func (c *lockedConn) book(o *outTransfer, it *queuedDelivery, now int64) {
 			out.fair.order = &fair.Order[flowKey]{}
 		}
 	}
-	f.lastArrival = max(f.lastArrival+1, now)
-	it.flow, it.priority, it.place.Arrival = o.flow(), o.priority(), f.lastArrival
+	f.stamp(o, now)
+	it.flow, it.priority, it.place.Arrival = o.flow(), o.priority(), o.arrival
 	order := out.fair.order
 	if order == nil {
 		out.fair.destination = o.destination()

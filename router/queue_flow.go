@@ -68,6 +68,7 @@ type brokerFlow struct {
 
 	// Guarded by out's connection.
 	mostOffered uint32 // the highest count in offer so far
+	askedWindow uint32 // see askForWindow
 
 	// The flow property qd.full, as the readers have last seen it.
 	full       atomic.Bool // from the broker
@@ -87,7 +88,7 @@ type brokerFlow struct {
 const (
 	offerDrain = 1 << 32
 	maxOffer   = 1 << 30
-	// brokerWindow is the most credit that an embedded broker gives a sender.
+	// brokerWindow is the most credit that an embedded broker gives a sender, unless it is asked for more.
 	brokerWindow = 250
 	// scarceCredit marks a shard that is near its limit: one whose link has never had more.
 	scarceCredit = brokerWindow / 4
@@ -138,7 +139,7 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 		waiting--
 	}
 	credit := int64(out.l.Credit())
-	room := uint32(min(max(credit-waiting, 0), maxOffer))
+	room := uint32(min(max(credit+int64(out.readAhead())-waiting, 0), maxOffer))
 	if d.choked || (d.paused && d.consumer) || out.closed {
 		room = 0
 	}

@@ -81,6 +81,7 @@ func (c *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
 // deferTransfer puts a message on a routed link, or a part of one, into the lane. It copies bytes that o does not own, takes over
 // o's span, and charges the transfer as queued until it is sent.
 func (c *lockedConn) deferTransfer(o *outTransfer, b *batch) {
+	c.fair.stamp(o, b.now)
 	cp, out, n := *o, o.out, len(o.parts[0])
 	o.span = nil // cp takes over the span
 	if !o.owned {

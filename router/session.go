@@ -30,6 +30,10 @@ type session struct {
 
 	streams streamWindow
 
+	// For a flow in transit; see flowKey.
+	beganAt     int64
+	sendersLeft atomic.Int32 // relayed broker links whose sender has closed
+
 	queueCopies *queueCopies // set if the session is part of that
 
 	// frameSize is a running mean of the payload of incoming transfers, kept by the reader.
@@ -52,7 +56,7 @@ type session struct {
 
 // newSession creates the router's half of a session. liftWindow explains the window that it gets if none is configured (RT E9).
 func (c *lockedConn) newSession(s *amqp.Session) *session {
-	sess := &session{conn: c.Conn, s: s, frameSize: 256, unlimitedWindow: c.o.Role.OfRouters()} // routers may be far apart
+	sess := &session{conn: c.Conn, s: s, beganAt: c.r.now(), frameSize: 256, unlimitedWindow: c.o.Role.OfRouters()} // routers may be far apart
 	s.Owner = sess
 	switch {
 	case c.fixedWindow:

@@ -2,12 +2,21 @@ package router
 
 // This file connects package window to the credit of senders (RT E46a).
 
-import "qdrouter/router/internal/window"
+import (
+	"math/bits"
+	"sync/atomic"
+
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/window"
+)
 
 // senderWindow is the part of an incoming link that sizes its credit.
 type senderWindow struct {
 	window.Window      // guarded by the connection's lock
 	onward        bool // likewise; a copy of sentOnward
+
+	// size is the whole window, for the other end of broker links. It is 0 unless the path has been found to be long.
+	size atomic.Uint32
 
 	// Owned by the reader.
 	sentOnward  bool // a message has gone to another router
@@ -18,12 +27,17 @@ type senderWindow struct {
 func (in *inLink) adaptsWindow() bool {
 	c := in.conn
 	return !c.fixedCapacity && in.capacity == c.o.LinkCapacity && !in.fromRouter && in.pair == nil && !in.closed &&
-		(in.direct == nil || in.direct.kept != nil)
+		(in.direct == nil || in.direct.kept != nil || in.feedsDistantConsumer())
+}
+
+// feedsDistantConsumer reports whether the link brings the messages of another router's queue to a client of this one.
+func (in *inLink) feedsDistantConsumer() bool {
+	return in.brokerLink != nil && in.brokerLink.feedsClient && in.conn.o.Role.OfRouters()
 }
 
 // pending returns the number of the link's messages that lack an outcome.
 func (in *inLink) pending() int {
-	if in.direct != nil {
+	if in.direct != nil && in.direct.kept != nil {
 		return int(in.counts.Unsettled) + in.direct.kept.Owned()
 	}
 	return int(in.counts.Unsettled)
@@ -42,6 +56,9 @@ func (c *lockedConn) noteArrivals(in *inLink, b *batch) {
 	w := &in.window
 	bytes := int(w.bytesInRead)
 	w.bytesInRead, w.onward = 0, w.sentOnward
+	if c.fixedCapacity && w.onward && in.capacity > brokerWindow && c.servesClients() {
+		w.size.Store(in.capacity)
+	}
 	if in.inRead == 0 || !in.adaptsWindow() {
 		return
 	}
@@ -68,10 +85,16 @@ func (c *lockedConn) resizeWindow(in *inLink) (grown bool) {
 		return false
 	}
 	path := window.Path{Base: in.capacity, Onward: w.onward, Upstream: c.upstreamDelay(), Pool: &c.r.windows}
+	if in.feedsDistantConsumer() {
+		path.Base, path.Upstream = brokerWindow, in.attachTrip.Load()
+	}
 	if !c.r.budget.Tight() {
 		path.Budget = c.r.budget.Limit.Load() / 4
 	}
 	change := w.Resize(path, in.pending(), c.r.now())
+	if w.IsFar() || w.size.Load() != 0 {
+		w.size.Store(path.Base + w.Extra())
+	}
 	switch {
 	case in.direct != nil:
 	case change > 0:
@@ -86,4 +109,29 @@ func (c *lockedConn) resizeWindow(in *inLink) (grown bool) {
 func (in *inLink) resetWindow() {
 	in.window.Reset(&in.conn.r.windows)
 	in.surplusCredit = 0
+}
+
+// brokerRenewal is the factor by which a broker's window must exceed the sender's, because it renews credit when half is used.
+const brokerRenewal = 2
+
+// askForWindow tells the broker of a sender's link if that needs more credit (QUEUE 3.18). The link's outgoing connection must be locked.
+func (x *brokerLink) askForWindow() {
+	needed := brokerRenewal * min(x.in.window.size.Load(), queuelink.MaxWindow/brokerRenewal)
+	if needed > x.askedWindow && x.out.brokerLink == x && !x.out.closed && x.canResume.Load() {
+		x.askedWindow = 1 << bits.Len32(needed-1)
+		queuelink.SetWindow(x.out.l, x.askedWindow)
+	}
+}
+
+// readAhead returns how much more than its credit a consumer's distant queue is offered (QUEUE 3.18). returnUnsent gives a surplus back.
+func (out *outLink) readAhead() uint32 {
+	d, credit := out.direct, out.l.Credit()
+	if !d.consumer || d.relay || d.browses || len(d.links) != 1 || out.presettles || out.l.Drain || out.conn.fixedCapacity {
+		return 0
+	}
+	size := d.links[0].in.window.size.Load()
+	if size <= max(credit, brokerWindow) || !d.links[0].canResume.Load() {
+		return 0
+	}
+	return min(size-credit, credit)
 }

@@ -33,6 +33,7 @@ type Window struct {
 	extra    uint32 // messages beyond the base
 	reserved int32  // bytes of the pool
 	meanSize float32
+	far      bool
 
 	// The counts of messages are serial numbers. One message at a time is timed.
 	arrived  uint32
@@ -57,6 +58,9 @@ type Path struct {
 
 // Extra returns by how many messages the window is enlarged.
 func (w *Window) Extra() uint32 { return w.extra }
+
+// IsFar reports whether the path is long enough for the window to grow.
+func (w *Window) IsFar() bool { return w.far }
 
 // Arrived records count new messages with a total size. With them, held messages have not returned their credit.
 func (w *Window) Arrived(count, bytes, held int, now int64) {
@@ -89,7 +93,8 @@ func (w *Window) Resize(p Path, pending int, now int64) (change int) {
 		return 0
 	}
 	var wanted int64
-	if p.Upstream >= near || (p.Onward && delay >= near) {
+	w.far = p.Upstream >= near || (p.Onward && delay >= near)
+	if w.far {
 		wanted = int64(2 * float64(done-w.roundDone) * float64(delay) / float64(round))
 	}
 	w.roundDone, w.roundAt = done, now

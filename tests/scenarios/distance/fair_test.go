@@ -15,7 +15,7 @@ var narrow = line{20 * time.Millisecond, 10_000}
 
 func TestQuietClientGoesNext(t *testing.T) {
 	t.Parallel()
-	for bulk, size := range map[string]int{"plain1": 64 << 10, "q1": 16_000, "streamed": 300_000} {
+	for bulk, size := range map[string]int{"plain1": 64 << 10, "q1": 16_000, "routed.1": 16_000, "streamed": 300_000} {
 		forLayouts(t, bulk, narrow, func(n *sites) {
 			n.sink(n.centre, "plain2")
 			s := n.site.Connect(n.Simulation)
@@ -61,6 +61,7 @@ func TestBusyClientsShareByWeight(t *testing.T) {
 		"queues":            {{"q1", 8000, 4}, {"q2", 8000, 4}},
 		"sizes":             {{"a", 64 << 10, 4}, {"b", 2000, 4}},
 		"three and a queue": {{"a", 40_000, 4}, {"b", 40_000, 4}, {"c", 40_000, 4}, {"q1", 4000, 4}},
+		"link routes":       {{"routed.1", 1000, 4}, {"routed.2", 30_000, 4}, {"a", 8000, 4}},
 		"a stream":          {{"a", 200_000, 4}, {"b", 8000, 4}},
 		"priorities":        {{"a", 8000, 2}, {"b", 8000, 5}, {"q1", 8000, 3}},
 	} {
@@ -88,7 +89,7 @@ func TestBusyClientsShareByWeight(t *testing.T) {
 
 func TestReconnectingSenderKeepsItsOrder(t *testing.T) {
 	t.Parallel()
-	for _, address := range []string{"plain", "q1"} {
+	for _, address := range []string{"plain", "q1", "routed.1"} {
 		for _, kind := range SenderKinds {
 			forLayouts(t, fmt.Sprint(address, "/", kind), line{20 * time.Millisecond, 1000}, func(n *sites) {
 				const connections, each = 4, 30

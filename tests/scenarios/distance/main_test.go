@@ -22,10 +22,15 @@ type line struct {
 
 func (l line) bytesPerSecond() int { return l.kbits * 1000 / 8 }
 
+func (l line) impose(t *Simulation, paths simnet.Paths) {
+	t.Network.Delay(paths, l.trip/2)
+	t.Network.Limit(paths, l.bytesPerSecond())
+}
+
 // layouts are the ways from a site to the centre. In "relayed", the line is the second hop.
 var layouts = []string{"interior", "edge", "relayed"}
 
-// sites are two routers with a line between them. The centre has the queues "q1" and "q2".
+// sites are two routers with a line between them. The centre has the queues "q1" and "q2", and link routes to a broker with "routed.1" and "routed.2".
 type sites struct {
 	*Simulation
 	site, centre *Router
@@ -46,8 +51,12 @@ func onLayout(t *testing.T, name, layout string, l line, test func(*sites)) {
 }
 
 func connectSites(t *Simulation, layout string, l line) *sites {
-	n := &sites{Simulation: t, centre: Interior(t, "C", QueueSection("q1"), QueueSection("q2")), paths: simnet.Between("C", "S")}
-	all := []*Router{n.centre}
+	broker := Standalone(t, QueueSection("routed.1"), QueueSection("routed.2"))
+	n := &sites{Simulation: t, paths: simnet.Between("C", "S"), centre: Interior(t, "C", QueueSection("q1"), QueueSection("q2"),
+		Section("connector", Attributes{"name": "b", "role": "route-container", "port": broker.Listen(Attributes{"role": "broker"})}),
+		Section("linkRoute", Attributes{"prefix": "routed", "direction": "in", "connection": "b"}),
+		Section("linkRoute", Attributes{"prefix": "routed", "direction": "out", "connection": "b"}))}
+	all := []*Router{broker, n.centre}
 	switch layout {
 	case "interior":
 		n.site = Interior(t, "S").Join(n.centre)
@@ -55,10 +64,9 @@ func connectSites(t *Simulation, layout string, l line) *sites {
 		n.site = Edge(t, "S").Join(n.centre)
 	default:
 		all = append(all, Interior(t, "S").Join(n.centre))
-		n.site = Edge(t, "E").Join(all[1])
+		n.site = Edge(t, "E").Join(all[2])
 	}
-	t.Network.Delay(n.paths, l.trip/2)
-	t.Network.Limit(n.paths, l.bytesPerSecond())
+	l.impose(t, n.paths)
 	Start(append(all, n.site)...)
 	n.site.AwaitOnline(n.centre)
 	time.Sleep(10 * time.Second)

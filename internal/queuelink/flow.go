@@ -1,0 +1,81 @@
+package queuelink
+
+import (
+	"slices"
+
+	"qdrouter/amqp"
+)
+
+// propertyFull is a flow property of an anonymous sender's broker link (QUEUE 3.5). From the broker, it means that the shard is at its
+// hard limit. From the client's router, it means that every other online shard is.
+const propertyFull amqp.Symbol = "qd.full"
+
+// propertyStopping is a flow property of a sender's broker link. The client's router stops, and has the only copy of messages (CFG A28c).
+const propertyStopping amqp.Symbol = "qd.stopping"
+
+// ReleasedAtLimit is the outcome of limitPolicy release on a link that can be resumed. Its one field tells it from the release of a router
+// that lacks memory (QUEUE 9.3). Clients do not get the field.
+var ReleasedAtLimit = amqp.Raw{0, 0x53, amqp.CodeReleased, 0xc0, 2, 1, 0x41}
+
+// More flow properties of a sender's broker link.
+const (
+	propertyWindow amqp.Symbol = "qd.window" // the credit that its path needs (QUEUE 3.18)
+	propertyLeft   amqp.Symbol = "qd.left"   // the sender has closed, and may continue on another connection (RT F90)
+)
+
+// MaxWindow bounds the property qd.window.
+const MaxWindow = 1 << 15
+
+// setProperty gives the link's flows a property, or with nil removes it, and schedules a flow.
+func setProperty(l *amqp.Link, name amqp.Symbol, value any) {
+	var all amqp.Map
+	if l.FlowProperties != nil {
+		decoded, _ := l.FlowProperties.Value()
+		all = slices.DeleteFunc(decoded.(amqp.Map), func(e amqp.MapEntry) bool { return e.Key == name })
+	}
+	if value != nil {
+		all = append(all, amqp.MapEntry{Key: name, Value: value})
+	}
+	l.FlowProperties = nil
+	if len(all) > 0 {
+		l.FlowProperties = new(amqp.Raw(amqp.AppendValue(nil, all)))
+	}
+	l.FlowDue()
+}
+
+func setFlag(l *amqp.Link, name amqp.Symbol, on bool) (changed bool) {
+	changed = on != (l.FlowProperties != nil && Lookup(*l.FlowProperties, name) != nil)
+	if changed && on {
+		setProperty(l, name, true)
+	} else if changed {
+		setProperty(l, name, nil)
+	}
+	return changed
+}
+
+// SetWindow gives the link's flows the property qd.window.
+func SetWindow(l *amqp.Link, credit uint32) { setProperty(l, propertyWindow, int32(credit)) }
+
+// WindowOf returns the property qd.window of a flow, or 0.
+func WindowOf(f *amqp.Flow) uint32 {
+	n, _ := Lookup(f.Properties, propertyWindow).Int()
+	return uint32(min(max(n, 0), MaxWindow))
+}
+
+// SetLeft adds the property qd.left to the link's flows.
+func SetLeft(l *amqp.Link) { setFlag(l, propertyLeft, true) }
+
+// HasLeft reports whether a flow has the property qd.left.
+func HasLeft(f *amqp.Flow) bool { return Lookup(f.Properties, propertyLeft) != nil }
+
+// SetFull adds the property qd.full to the link's flows, or removes it. If that is a change, it schedules a flow and reports true.
+func SetFull(l *amqp.Link, full bool) (changed bool) { return setFlag(l, propertyFull, full) }
+
+// SetStopping adds the property qd.stopping to the link's flows.
+func SetStopping(l *amqp.Link) { setFlag(l, propertyStopping, true) }
+
+// IsStopping reports whether a flow has the property qd.stopping.
+func IsStopping(f *amqp.Flow) bool { return Lookup(f.Properties, propertyStopping) != nil }
+
+// IsFull reports whether a flow has the property qd.full.
+func IsFull(f *amqp.Flow) bool { return Lookup(f.Properties, propertyFull) != nil }

@@ -1,0 +1,129 @@
+package fair
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// A client has connected at the time of its letter.
+type client struct {
+	name  byte
+	ended bool
+}
+
+func (c *client) Began() int64 { return int64(c.name) }
+func (c *client) Ended() bool  { return c.ended }
+
+const size = 16 << 10
+
+// A script has these words: "axxy" queues three deliveries of the client a, to x, x and y; "a!" ends that client; "." sends one delivery.
+// The rest are sent at its end.
+var scripts = map[string]struct{ script, want string }{
+	"one flow":              {"axyx", "aaa"},
+	"busy flows alternate":  {"axxx bxxx", "ababab"},
+	"a quiet one goes next": {"axxx bxxx . . . cx", "abacbab"},
+	"idle time is lost":     {"axxxxxx . . . . bxxx", "aaaabbaba"},
+	"a reconnection":        {"axxx a! bxx", "aaabb"},
+	"to another address":    {"axxx a! byy", "ababa"},
+	"an older client":       {"bxxx b! axx", "babab"},
+	"a chain":               {"axx a! bxx b! cx", "aabbc"},
+}
+
+func play(t *testing.T, start func() (queue func(*client, string), send func() *client)) {
+	for name, c := range scripts {
+		queue, send := start()
+		clients, got := map[byte]*client{}, ""
+		for _, word := range strings.Fields(c.script) {
+			clients[word[0]] = cmp.Or(clients[word[0]], &client{name: word[0]})
+			switch {
+			case word == ".":
+				got += string(send().name)
+			case word[1] == '!':
+				clients[word[0]].ended = true
+			default:
+				for _, destination := range word[1:] {
+					queue(clients[word[0]], string(destination))
+				}
+			}
+		}
+		for len(got) < len(c.want) {
+			got += string(send().name)
+		}
+		if got != c.want {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func sharedLink() (func(*client, string), func() *client) {
+	type delivery struct {
+		from *client
+		turn int64
+	}
+	var o Order[*client]
+	var waiting []delivery
+	queue := func(c *client, to string) { waiting = append(waiting, delivery{c, o.Book(c, to, Cost(size, 4))}) }
+	return queue, func() *client {
+		slices.SortStableFunc(waiting, func(a, b delivery) int { return cmp.Compare(a.turn, b.turn) })
+		d := waiting[0]
+		waiting = waiting[1:]
+		o.Sent(d.turn)
+		return d.from
+	}
+}
+
+func separateLinks() (func(*client, string), func() *client) {
+	var s Scheduler[*client, *client]
+	var arrival int64
+	queue := func(c *client, to string) {
+		arrival++
+		s.Wait(&Entry[*client, *client]{Link: c}, Head[*client]{c, to, arrival})
+	}
+	return queue, func() *client {
+		defer s.EndTurn(Cost(size, 4))
+		return s.BeginTurn()
+	}
+}
+
+func TestOrderWithinALink(t *testing.T) { play(t, sharedLink) }
+func TestOrderAmongLinks(t *testing.T)  { play(t, separateLinks) }
+
+func TestEndlessNewFlowsStarveNoOther(t *testing.T) {
+	for _, start := range []func() (func(*client, string), func() *client){sharedLink, separateLinks} {
+		queue, send := start()
+		steady, got := &client{name: 'a'}, 0
+		for range 5 {
+			queue(steady, "x")
+		}
+		for i := range 1000 {
+			queue(&client{name: 'b'}, fmt.Sprint(i))
+			if send() == steady {
+				got++
+			}
+		}
+		if got != 5 {
+			t.Errorf("%d of 5 deliveries have left", got)
+		}
+	}
+}
+
+func TestBatchFollowsTheNetwork(t *testing.T) {
+	var b Batch
+	for _, step := range []struct {
+		bytes  int
+		waited time.Duration
+		want   int
+	}{
+		{100, 0, MinBatch}, {MinBatch, 0, 8 << 10}, {8 << 10, time.Millisecond, 16 << 10}, {100, 0, 16 << 10},
+		{16 << 10, 4 * time.Millisecond, 8 << 10}, {16 << 10, time.Second, MinBatch},
+	} {
+		b.Wrote(step.bytes, step.waited)
+		if b.Size() != step.want {
+			t.Errorf("%+v: got %d", step, b.Size())
+		}
+	}
+}
