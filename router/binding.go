@@ -167,12 +167,12 @@ func (b *queueBinding) close() {
 	if b.Kind == bindstate.Creator {
 		delete(r.queueBindings.created, b.name)
 	}
+	b.passLeaving()
 	stays := b.flushing
 	switch {
 	case b.flushing && b.wasLost():
 		r.queueBindings.lines.addLost(b)
 	case b.flushing:
-		b.passLeaving()
 	case b.Kind != bindstate.Relay:
 		b.stopSending()
 		stays = b.startLeaving()

@@ -72,6 +72,8 @@ func (o *outTransfer) destination() string {
 		return string(o.address.key)
 	case out.brokerLink != nil:
 		return out.brokerLink.queue
+	case out.pair != nil && out.pair.anonymous:
+		return out.pair.owningAddr
 	case out.pair != nil && !out.pair.toConsumer:
 		return out.target
 	}
