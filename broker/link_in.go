@@ -144,6 +144,7 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 	}
 	p := l.partial
 	l.addFrame(k, y, payload)
+	k.clients.noteFrame(k, l.state)
 	if t.More || l.detached {
 		return nil
 	}

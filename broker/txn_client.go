@@ -35,12 +35,13 @@ type commitRequest struct {
 	link    *inLink
 	id      amqp.Serial
 	prepare bool
+	early   bool   // see queuelink.Command
 	work    uint64 // how many transfers and acknowledgements the transaction has in all
 	expires int64  // core.elapsed at which the commit fails unless more work arrives
 }
 
 const (
-	// workTimeout is how long a commit waits for the next piece of its work, and a transaction for its client's control
+	// workTimeout is how long a commit waits for the next frame of its work, and a transaction for its client's control
 	// link, in milliseconds.
 	workTimeout = 5000
 	// abortedGeneration is how many rolled-back transactions are remembered at least. One that is forgotten too early
@@ -161,7 +162,7 @@ func (l *inLink) handleClientCommand(k *core, y yielder, id amqp.Serial, payload
 			l.reject(k, id, false, &amqp.Error{Condition: queuelink.Rollback, Description: "the broker lost contact with the client and rolled the transaction back"})
 			return
 		}
-		t.pendingCommit = &commitRequest{link: l, id: id, prepare: command.Op == queuelink.Prepare, work: command.Work}
+		t.pendingCommit = &commitRequest{link: l, id: id, prepare: command.Op == queuelink.Prepare, early: command.Early, work: command.Work}
 		t.tryCommit(k, y)
 	default:
 		interrupted := command.Interrupted || command.Op == queuelink.Resolve
@@ -204,6 +205,18 @@ func (t *txn) tryCommit(k *core, y yielder) {
 	})
 }
 
+// noteFrame renews the time of a commit that waits for the incomplete message with that state.
+func (x *txnClients) noteFrame(k *core, state amqp.Raw) {
+	if state == nil || len(x.waiting) == 0 {
+		return
+	}
+	id, _ := queuelink.ParseState(state)
+	key, _ := queuelink.ClientOf(id)
+	if c := x.byKey[key]; c != nil && c.txns[id] != nil && c.txns[id].pendingCommit != nil {
+		c.txns[id].pendingCommit.expires = k.elapsed + workTimeout
+	}
+}
+
 // expire rolls back the transactions whose work or control link has not arrived in time. It does not yield, because
 // the reader of their connection would then change their deliveries in the middle of the rollback.
 func (x *txnClients) expire(k *core) {
@@ -214,6 +227,9 @@ func (x *txnClients) expire(k *core) {
 		}
 		for _, t := range slices.Collect(maps.Values(c.txns)) {
 			switch p := t.pendingCommit; {
+			case p != nil && k.elapsed >= p.expires && p.early && !t.discharging:
+				t.pendingCommit = nil
+				p.link.reject(k, p.id, false, &amqp.Error{Condition: queuelink.TooEarly})
 			case p != nil && k.elapsed >= p.expires:
 				t.fail(k, &amqp.Error{Description: fmt.Sprintf(
 					"%d of the transaction's %d messages and acknowledgements did not reach the broker: a queue is full, or a link was lost", p.work-t.work, p.work)})

@@ -33,12 +33,26 @@ func (x *brokerLink) startClaims() {
 	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: x.host, Claimant: b.id}.String())}
 	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target, Properties: queuelink.UserProperties(b.client.conn.quotaUser())}
 	k.call = brokerCall{settled: k.settled, failed: k.fail}
-	if err := k.call.start(r, x.link.conn, b.client.sess, a); err != nil {
+	err := k.call.start(r, x.link.conn, new(session), a) // in the client's session, they would wait behind its messages
+	if err != nil {
 		k.fail(err)
 		return
 	}
-	k.timeout = r.after(brokerRequestTimeout, func() { k.fail(errLinkLost) })
+	k.limitSilence()
 	k.call.Send(1, claims.Message())
+}
+
+// limitSilence fails the claims once the consumer's session gets nothing. The answers wait behind the messages for its other consumers.
+func (k *claimLink) limitSilence() {
+	l := k.x.link
+	received := l.sess.s.NextIncomingID()
+	k.timeout = l.r.after(l.conn.patience(brokerRequestTimeout), func() {
+		if k.call.link == nil && l.sess.s.NextIncomingID() != received {
+			k.limitSilence()
+		} else {
+			k.fail(errLinkLost)
+		}
+	})
 }
 
 func (b *queueBinding) isBeingClaimed(lost *brokerLink) bool {

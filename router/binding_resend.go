@@ -123,7 +123,7 @@ func (x *brokerLink) inquire() {
 		q.pause()
 		return
 	}
-	q.timer = b.r.after(brokerRequestTimeout, q.pause)
+	q.timer = b.r.after(to.patience(brokerRequestTimeout), q.pause)
 }
 
 // endInquiry ends the current attempt.

@@ -44,7 +44,7 @@ func (c *brokerCall) watch(host queuelink.Host) { c.link.r.calls[c] = host }
 
 // limit fails the call with err after brokerRequestTimeout.
 func (c *brokerCall) limit(err *amqp.Error) {
-	c.timer = c.link.r.after(brokerRequestTimeout, func() { c.fail(err) })
+	c.timer = c.link.r.after(c.link.conn.patience(brokerRequestTimeout), func() { c.fail(err) })
 }
 
 func (r *core) failUnreachableCalls() {

@@ -68,6 +68,7 @@ type Conn struct {
 	neighbour      *neighbour  // of an inter-router connection; owned by the core
 	reportedToEdge edgeTracker // the addresses reported to an edge router; owned by the core
 
+	packets   packetSample      // owned by the core
 	anonymous anonymousBindings // owned by the core
 	routed    routedConn
 

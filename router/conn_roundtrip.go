@@ -41,7 +41,7 @@ func (c *lockedConn) noteAnswer(l *amqp.Link, f *amqp.Flow, now int64) {
 		return
 	}
 	took, smoothed := max(now-p.sentAt, 1), c.roundTrip.Load()
-	if smoothed == 0 {
+	if p.shortest == 0 {
 		smoothed, p.shortest = took, took
 	}
 	p.link, p.shortest = nil, min(took, p.shortest+p.shortest/64) // it follows a path that has become longer

@@ -36,7 +36,6 @@ type edge struct {
 	heartbeatSeq   int32 // sequence number of the next heartbeat
 	heartbeatTimer *Timer
 	activatedAt    int64     // nanoseconds on the router's clock
-	roundTrip      int64     // nanoseconds that the interior router took to attach the heartbeat link
 	lookups        rpcClient // for address lookups
 	management     rpcClient // for management requests that create and delete link routes
 
@@ -169,8 +168,8 @@ func (e *edge) activate() {
 		p.link.out.carriesHeartbeats, p.link.out.sess.carriesHeartbeats, p.link.out.sess.s.Express = true, true, true
 		s.unlock()
 		p.startSending(nil)
-		e.roundTrip = r.now() - e.activatedAt
-		e.lookups.stallTimeout = lookupTimeout + 4*time.Duration(e.roundTrip)
+		p.link.conn.roundTrip.CompareAndSwap(0, r.now()-e.activatedAt) // until a heartbeat is timed
+		e.lookups.stallTimeout = lookupTimeout
 		e.scheduleHeartbeat(p, time.Second)
 	})
 	for _, a := range r.table {
@@ -447,8 +446,7 @@ const uplinkSilenceLimit = 5 * time.Second
 // grows with the round-trip time, because a retransmission on a slow network takes several round trips (EDGE 1.4).
 func (e *edge) uplinkUnresponsive() bool {
 	c := e.active()
-	limit := int64(uplinkSilenceLimit) + 4*e.roundTrip
-	return len(e.uplinks) > 1 && e.r.now()-max(c.lastRead.Load(), e.r.resumedAt.Load()) > limit && !c.wire.Unread()
+	return len(e.uplinks) > 1 && e.r.now()-max(e.r.heardAt(c), e.r.resumedAt.Load()) > int64(c.patience(uplinkSilenceLimit))
 }
 
 var errUplinkSilent = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "the interior router does not answer heartbeats"}

@@ -93,7 +93,7 @@ func TestEdgeFailsOverWhenUnresponsive(t *testing.T) {
 			}
 			up := s.conns[0].ends[0]
 			r := s.edge.r
-			r.callCore(func(r *core) { r.edge.roundTrip = tt.answered })
+			up.c.roundTrip.Store(tt.answered)
 			up.w.unread.Store(tt.unread)
 			up.c.lastRead.Store(r.now() - tt.silent)
 			r.resumedAt.Store(r.now() - tt.silent)

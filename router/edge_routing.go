@@ -117,7 +117,7 @@ func (e *edge) learnRoutes(report routeReport) {
 // A link of a local client may match a link route elsewhere in the network. If the learned routes do not decide that, the edge
 // router asks the interior router before it answers the attach (IR 6.6).
 
-// Timeouts for address lookups and for link route management requests. A lookup also gets a multiple of the round-trip time.
+// Timeouts for address lookups and for link route management requests. Conn.patience adds to them.
 const (
 	lookupTimeout       = 3 * time.Second
 	routeRequestTimeout = 10 * time.Second
@@ -147,10 +147,8 @@ func (e *edge) lookupUplink(c *Conn) *Conn {
 func (e *edge) startLookup(l *link, a *amqp.Attach, p gate.Permit, address string) {
 	x := &pendingAttach{r: e.r, l: l, attach: a.Clone(), permit: p, question: edgeproto.Question{Address: address, Sends: l.in != nil}}
 	l.own = &Link{r: e.r, owner: x, link: l}
-	e.lookups.call(e.newLookup(x.question, e.lookupPatience(), x.resume))
+	e.lookups.call(e.newLookup(x.question, lookupTimeout, x.resume))
 }
-
-func (e *edge) lookupPatience() time.Duration { return max(lookupTimeout, e.lookups.stallTimeout) }
 
 // newLookup returns the request that asks q. Its answer is remembered.
 func (e *edge) newLookup(q edgeproto.Question, timeout time.Duration, onReply func(*amqp.Message)) *rpcCall {

@@ -96,8 +96,11 @@ func (x *rpcClient) watchForStall() {
 	if x.stallTimeout == 0 || x.stallTimer != nil || len(x.waiting) == 0 {
 		return
 	}
-	heard := x.replies
-	x.stallTimer = x.e.r.after(x.stallTimeout, func() {
+	heard, timeout := x.replies, x.stallTimeout
+	if x.out != nil {
+		timeout = x.out.conn.patience(timeout)
+	}
+	x.stallTimer = x.e.r.after(timeout, func() {
 		x.stallTimer = nil
 		if x.replies == heard {
 			x.failWaiting()
@@ -122,7 +125,7 @@ func (x *rpcClient) sendWaiting() {
 		x.lastID++
 		c.id = strconv.FormatUint(x.lastID, 10)
 		x.sent[c.id] = c
-		c.timer = x.e.r.after(c.timeout, func() { x.finishCall(c, nil) })
+		c.timer = x.e.r.after(x.out.conn.patience(c.timeout), func() { x.finishCall(c, nil) })
 		b.sendOwn(x.out, c.encode(x.replyTo, c.id))
 		free--
 	}

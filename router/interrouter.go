@@ -171,6 +171,14 @@ func (r *core) stepLinkState(ev linkstate.Event) {
 	r.scheduleLinkState()
 }
 
+// tickLinkState tells the engine which neighbours are alive, and runs its tick.
+func (r *core) tickLinkState() {
+	for id, near := range r.neighbourByLink {
+		r.linkState.KeepAlive(id, r.start.Add(time.Duration(r.heardAt(near.c))+near.c.patience(0)))
+	}
+	r.stepLinkState(linkstate.Tick{})
+}
+
 // scheduleLinkState sets the timer for the engine's next tick. Any step may change that time.
 func (r *core) scheduleLinkState() {
 	due := max(int64(r.linkState.Due().Sub(r.start)), 0) + 1 // on the router's clock

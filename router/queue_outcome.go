@@ -58,6 +58,21 @@ func (e frameHandler) reportProgress(st *deliveryCopy, state amqp.Raw, code uint
 	}
 }
 
+// reportInTransit tells a broker that its next message for a consumer waits for the network. It returns when to do so again, or 0.
+func (b *batch) reportInTransit(out *outLink) (next int64) {
+	d := out.direct
+	if !d.consumer || !out.awaitsTurn() || out.queue.n == 0 {
+		return 0
+	}
+	if b.now-d.reportedAt >= progressInterval {
+		d.reportedAt = b.now
+		if st := out.queue.at(0).copy; st != nil && st.state == nil {
+			b.reportOutcome(st, queuelink.StateWaiting(uint64(b.now)), false)
+		}
+	}
+	return d.reportedAt + progressInterval
+}
+
 // reportAllWaiting is reportWaiting for all consumers of a session.
 func (b *batch) reportAllWaiting(sess *session, done *deliveryCopy) {
 	sess.resume.reportedAt = b.now

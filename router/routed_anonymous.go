@@ -99,7 +99,7 @@ func (c *connReader) openRoutedTarget(key targetKey, enlisted bool) (t *routedTa
 			e, answer := r.edge, make(chan *amqp.Message, 1)
 			known := e.judge(q) == edgeproto.WasRouted
 			if known || enlisted { // the answer also corrects what is known
-				e.lookups.call(e.newLookup(q, e.lookupPatience(), func(m *amqp.Message) { answer <- m }))
+				e.lookups.call(e.newLookup(q, lookupTimeout, func(m *amqp.Message) { answer <- m }))
 			}
 			if enlisted && !known {
 				reply = answer

@@ -122,7 +122,7 @@ func (c *lockedConn) networkPatience() int64 {
 	if !c.o.Role.OfRouters() {
 		return 0
 	}
-	return int64(slowconsumer.NetworkPause + 4*c.smoothedTrip())
+	return int64(c.patience(slowconsumer.NetworkPause))
 }
 
 // noteBlocked records that the session window or the socket blocks the link's queue.
@@ -186,7 +186,7 @@ func (c *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) 
 		return 0
 	}
 	if out.direct != nil { // the publisher of a queue's link has no other use for the credit
-		return c.returnUnsent(out, now, b)
+		return earlierDeadline(c.returnUnsent(out, now, b), b.reportInTransit(out))
 	}
 	before, observed := out.slowState(), c.observe(out)
 	decision := before.Step(now, observed)

@@ -5,8 +5,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"qdrouter/router/linkstate"
 )
 
 // timers is the router's only timer goroutine. It wakes connections for idle timeouts, heartbeats and slow-consumer checks, posts
@@ -204,7 +202,7 @@ func (t *timers) tickLinkState(now int64) (next int64) {
 		return due
 	}
 	t.linkStateDue.Store(0) // the core sets it again
-	t.r.postCall(func(r *core) { r.stepLinkState(linkstate.Tick{}) })
+	t.r.postCall((*core).tickLinkState)
 	return 0
 }
 

@@ -24,7 +24,7 @@ func (in *inLink) TransactionCredit() commitgate.Credit {
 	return commitgate.Loan
 }
 
-// A workWait is the wait of a commit for messages that lack their broker's credit. The broker would give up a commit whose work is late.
+// A workWait is the wait of a commit for messages that lack their broker's credit, or its outcome (QUEUE 5.5).
 type workWait struct {
 	ends  map[*brokerLink]uint32 // how many messages each link must have sent
 	since int64
@@ -32,7 +32,7 @@ type workWait struct {
 }
 
 // Delay implements txn.Host.
-func (t *transaction) Delay(resume func()) bool {
+func (t *transaction) Delay(endToEnd bool, resume func()) bool {
 	r, w := t.coordinator.r, &t.workWait
 	if t.coordinator.closed || t.RollingBack() || t.Failure() != nil {
 		return false
@@ -47,14 +47,15 @@ func (t *transaction) Delay(resume func()) bool {
 		}
 		t.coordinator.conn.unlock()
 	}
+	waited := time.Duration(r.now() - w.since)
 	for x, end := range w.ends {
-		if !x.lacksCreditFor(end) {
+		if !x.lacksCreditFor(end) && !(endToEnd && x.isCarrying(end, waited)) {
 			continue
 		}
 		if w.poll != nil {
 			w.poll.Stop()
 		}
-		w.poll = r.after(min(max(time.Duration(r.now()-w.since)/8, time.Millisecond), time.Second), resume)
+		w.poll = r.after(min(max(waited/8, time.Millisecond), time.Second), resume)
 		return true
 	}
 	return false
@@ -68,4 +69,22 @@ func (x *brokerLink) lacksCreditFor(count uint32) bool {
 		unsent--
 	}
 	return !x.out.closed && int64(int32(count-x.arrived))+int64(unsent) > int64(x.out.l.Credit())
+}
+
+// isCarrying reports whether one of the first count messages of a sender's link is unsent or unsettled. One that is still incomplete a
+// second after the commit does not count, because its sender may never finish it.
+func (x *brokerLink) isCarrying(count uint32, waited time.Duration) bool {
+	defer x.out.conn.lock().unlock()
+	out := x.out
+	pending := int64(out.queue.len()) + int64(out.counts.Unsettled)
+	if out.queue.n > 0 {
+		head := out.queue.at(0)
+		if head.copy != nil && head.copy == out.last { // it is both
+			pending--
+		}
+		if head.stream != nil && !head.stream.ended && x.arrived == count && waited >= time.Second {
+			pending--
+		}
+	}
+	return !out.closed && pending > int64(int32(x.arrived-count))
 }

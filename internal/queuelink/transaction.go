@@ -189,11 +189,17 @@ type Command struct {
 	Since Position
 	// Interrupted says, for Abort, that an outage has ended the transaction, so that its acknowledged messages have not failed.
 	Interrupted bool
+	// Early says, for Commit and Prepare, that the work may still be in transit. If it is late, the broker answers with [TooEarly] and keeps
+	// the transaction open.
+	Early bool
 }
+
+// TooEarly is the condition of that answer.
+const TooEarly amqp.Symbol = "qd:commit-too-early"
 
 // Message encodes the command.
 func (c *Command) Message() []byte {
-	body := amqp.List{string(c.Op), []byte(c.ID), c.Work, []byte(c.Since), c.Interrupted}
+	body := amqp.List{string(c.Op), []byte(c.ID), c.Work, []byte(c.Since), c.Interrupted, c.Early}
 	return (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil)
 }
 
@@ -209,7 +215,7 @@ func ParseCommand(message []byte) (c Command, refusal *amqp.Error) {
 		c.Op, c.ID = Op(op), string(id)
 		c.Work, _ = fields[2].(uint64)
 		c.Since, _ = fields[3].([]byte)
-		c.Interrupted = field[bool](fields, 4)
+		c.Interrupted, c.Early = field[bool](fields, 4), field[bool](fields, 5)
 	}
 	if c.Op != Prepare && c.Op != Commit && c.Op != Abort && c.Op != Resolve {
 		return c, &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: "a control link takes prepare, commit, abort and resolve"}

@@ -12,7 +12,8 @@ type link struct {
 	age          int       // position in the order in which links came up
 	node         *node     // the neighbour; nil until a HELLO that lists this router has arrived
 	acknowledged string    // the router whose first HELLO on this link has been answered with one that lists it
-	refreshed    time.Time // when the last HELLO that lists this router arrived
+	refreshed    time.Time // when the last HELLO that lists this router arrived; see also KeepAlive
+	listed       bool      // the latest HELLO lists this router
 	echoes       int       // HELLOs received with this router's own id and instance
 }
 
@@ -156,7 +157,8 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 		l.acknowledged = m.ID
 		e.sendHelloOn(id)
 	}
-	if !slices.Contains(m.Seen, e.cfg.ID) {
+	l.listed = slices.Contains(m.Seen, e.cfg.ID)
+	if !l.listed {
 		return
 	}
 	if o := e.byID[m.ID]; (o == nil || o.link == nil) && e.local.flush(e) {
@@ -178,6 +180,23 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	late := m.Instance == n.formerInstance && e.now.Sub(n.restartedAt) < tickInterval
 	if !late {
 		e.checkInstance(n, m.Instance, m.Version, id)
+	}
+}
+
+// KeepAlive counts the age of a link's latest HELLO from a later time, which may be in the future. The owner calls it when other data has
+// arrived, behind which the next HELLO may wait (IR 2.7). It does not restore what has expired.
+func (e *Engine) KeepAlive(id LinkID, from time.Time) {
+	l := e.links[id]
+	if l == nil {
+		return
+	}
+	if l.listed && from.After(l.refreshed) {
+		l.refreshed = from
+	}
+	for i, h := range e.heard {
+		if h.id == l.acknowledged && from.After(h.at) {
+			e.heard[i].at = from
+		}
 	}
 }
 

@@ -36,6 +36,9 @@ func (s *tcpSocket) CloseWrite() error { return CloseWrite(s.nc) }
 // Unread implements Socket.
 func (s *tcpSocket) Unread() bool { return Unread(s.nc) }
 
+// PacketsReceived counts the packets with data, in any order. It is 0 if that is unknown.
+func (s *tcpSocket) PacketsReceived() uint32 { return packetsReceived(s.nc) }
+
 // Untaken implements Socket.
 func (s *tcpSocket) Untaken() int { return sendQueueLen(s.nc) }
 

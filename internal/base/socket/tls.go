@@ -89,6 +89,9 @@ func (s *tlsSocket) CloseWrite() error { return CloseWrite(s.nc) }
 // Unread implements Socket.
 func (s *tlsSocket) Unread() bool { return Unread(s.nc) }
 
+// PacketsReceived counts the packets with data, in any order. It is 0 if that is unknown.
+func (s *tlsSocket) PacketsReceived() uint32 { return packetsReceived(s.nc) }
+
 // Untaken implements Socket.
 func (s *tlsSocket) Untaken() int { return sendQueueLen(s.nc) }
 

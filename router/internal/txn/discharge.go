@@ -16,6 +16,7 @@ type discharge struct {
 	t          *Transaction
 	state      dischargeState
 	wasDelayed bool
+	endToEnd   bool // the commit must not leave before its work has arrived
 
 	primary  *branch     // nil if the transaction has touched no broker
 	others   []*branch   // the other branches that have not ended yet
@@ -63,9 +64,9 @@ func (d *discharge) reportWait() {
 	d.t.router.Waiting(func() bool { return d.state == state })
 }
 
-// isDelayed reports whether work still waits in the router. The broker would give up a commit whose work is late.
+// isDelayed reports whether the commit must wait for its work.
 func (d *discharge) isDelayed() bool {
-	if !d.t.router.Delay(d.advance) {
+	if !d.t.router.Delay(d.endToEnd, d.advance) {
 		return false
 	}
 	if !d.wasDelayed {
@@ -150,6 +151,7 @@ func (d *discharge) checkLinks() (attaching bool) {
 			continue
 		}
 		attaching = attaching || !control.up
+		d.endToEnd = d.endToEnd || (control.up && !control.takesEarly)
 		for _, path := range branch.paths {
 			pending, failure := path.Status()
 			if failure != nil {
@@ -163,7 +165,7 @@ func (d *discharge) checkLinks() (attaching bool) {
 
 // send sends a command for a branch, whose control link must exist.
 func (d *discharge) send(op queuelink.Op, branch *branch) {
-	command := queuelink.Command{Op: op, ID: d.t.id, Work: branch.work}
+	command := queuelink.Command{Op: op, ID: d.t.id, Work: branch.work, Early: !d.endToEnd}
 	if op == queuelink.Abort {
 		d.t.client.mu.Lock()
 		command.Interrupted = d.t.Interrupted()
@@ -192,6 +194,10 @@ func (d *discharge) handleAnswer(from *Control, state amqp.Raw) {
 	code, _ := amqp.StateCode(state)
 	refusal, _ := amqp.DecodeRejected(state)
 	switch {
+	case refusal != nil && refusal.Condition == queuelink.TooEarly && (d.state == dischargePreparing || d.state == dischargeCommitting):
+		d.state, d.endToEnd, d.wasDelayed = dischargeWaiting, true, false
+		d.prepared = 0 // one of those may have lost its control link since
+		d.advance()
 	case d.state == dischargePreparing:
 		if code != amqp.CodeAccepted {
 			d.fail(false, "%s", cmp.Or(refusal, queuelink.ErrLinkLost).Description)

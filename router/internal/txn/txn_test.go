@@ -17,6 +17,7 @@ type world struct {
 	committed map[queuelink.Host]uint64 // the work that each commit has stated
 	results   []*amqp.Error
 	links     int
+	slow      bool // the work arrives after an early commit has timed out
 }
 
 func (w *world) add(f func()) (cancel func()) {
@@ -27,14 +28,14 @@ func (w *world) add(f func()) (cancel func()) {
 func (w *world) After(_ time.Duration, f func()) func() { return w.add(f) }
 func (w *world) Done(_ bool, err *amqp.Error)           { w.results = append(w.results, err) }
 func (*world) HostsOf(string) []queuelink.Host          { return nil }
-func (*world) Delay(func()) bool                        { return false }
+func (*world) Delay(bool, func()) bool                  { return false }
 func (*world) Waiting(func() bool)                      {}
 func (*world) Warnf(string, ...any)                     {}
 
 func (w *world) Dial(to queuelink.Address, c *Control) Link {
 	l := &fakeLink{w: w, host: to.Host, control: c}
 	w.links++
-	l.later(func() { c.Attached(&amqp.Attach{}) })
+	l.later(func() { c.Attached(&amqp.Attach{Properties: queuelink.Properties(to.Host, queuelink.Position{})}) })
 	if w.losses > 0 {
 		w.losses--
 		l.later(func() { c.Fail(queuelink.ErrLinkLost) })
@@ -63,6 +64,8 @@ func (l *fakeLink) Send(id amqp.Serial, message []byte) {
 	l.later(func() {
 		answer := amqp.StateAccepted
 		switch {
+		case l.w.slow && command.Early && command.Op == queuelink.Commit:
+			answer = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.TooEarly})
 		case command.Op == queuelink.Commit, command.Op == queuelink.Resolve && l.w.committed[l.host] > 0:
 			l.w.committed[l.host], answer = command.Work, queuelink.Declared(nil)
 		case command.Op == queuelink.Resolve:
@@ -101,6 +104,7 @@ func TestEveryOrderOfADischarge(t *testing.T) {
 	}{
 		"commit":                         {losses: 3, work: 1},
 		"rollback":                       {losses: 3, rollback: true},
+		"slow work":                      {func(w *world, _ *Transaction) { w.slow = true }, false, 2, 1},
 		"delayed work":                   {late("A"), false, 2, 2},
 		"delayed work at another broker": {late("B"), false, 2, 0},
 		"lost work": {func(w *world, x *Transaction) {

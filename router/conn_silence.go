@@ -1,0 +1,36 @@
+package router
+
+import "time"
+
+// A time-out for another router measures silence, and allows for the round trip (IR 2.7).
+
+// patience returns how long to wait on this connection for what takes at most d on a local network. TCP needs several round trips to replace a
+// packet that is lost twice.
+func (c *Conn) patience(d time.Duration) time.Duration { return d + 4*c.smoothedTrip() }
+
+// A packetCounter is a Wire that knows of data which cannot be read yet: part of a TLS record, or what follows a lost packet.
+type packetCounter interface{ PacketsReceived() uint32 }
+
+// A packetSample is the latest count of a packetCounter.
+type packetSample struct {
+	count        uint32
+	takenAt      int64
+	changedAfter int64
+}
+
+// heardAt returns the latest time at which data is known to have arrived. It is as exact as the interval between its calls.
+func (r *core) heardAt(c *Conn) int64 {
+	now, sample := r.now(), &c.packets
+	if c.wire.Unread() {
+		return now
+	}
+	counter, ok := c.wire.(packetCounter)
+	if !ok {
+		return c.lastRead.Load()
+	}
+	if count := counter.PacketsReceived(); count != sample.count {
+		sample.count, sample.changedAfter = count, sample.takenAt
+	}
+	sample.takenAt = now
+	return max(c.lastRead.Load(), sample.changedAfter)
+}
