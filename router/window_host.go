@@ -23,10 +23,11 @@ type senderWindow struct {
 	bytesInRead int32
 }
 
-// adaptsWindow reports whether this router chooses the window of a link, and no linkCapacity is configured.
+// adaptsWindow reports whether this router chooses the window of a link, and no linkCapacity is configured. That of a broker stays
+// small, because a prefetch can use up its delivery attempts.
 func (in *inLink) adaptsWindow() bool {
 	c := in.conn
-	return !c.fixedCapacity && in.capacity == c.o.LinkCapacity && !in.fromRouter && in.pair == nil && !in.closed &&
+	return !c.fixedCapacity && c.o.Role != RoleRouteContainer && in.capacity == c.o.LinkCapacity && !in.fromRouter && in.pair == nil && !in.closed &&
 		(in.direct == nil || in.direct.kept != nil || in.feedsDistantConsumer())
 }
 
