@@ -30,7 +30,7 @@ NPM_STAMP := node_modules/.package-lock.json
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
 .PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-releases test-old-tools test-packages test-monitoring
 .PHONY: test-all simulation interop-tools
-.PHONY: fuzz fuzz-short sim soak chaos damage check bench bench-limits bench-maintenance bench-queues bench-turns clients python-client cpp-client java rabbitmq prometheus chromium
+.PHONY: fuzz fuzz-short sim soak chaos damage check bench bench-distance bench-limits bench-maintenance bench-queues bench-turns clients python-client cpp-client java rabbitmq prometheus chromium
 
 ##@ Build
 
@@ -311,6 +311,11 @@ bench-maintenance: ## measure a send beside a draining backlog, and a start with
 bench-queues: build ## benchmark the queues against RabbitMQ, Artemis and NATS JetStream
 	$(GO) build -o bin/ ./tests/bench/amqpload ./tests/bench/appload
 	tests/bench/queues.py $(BENCH)
+
+# BENCH="--tls address edge" selects cells; BENCH=--help lists the options.
+bench-distance: build ## benchmark long and slow links against nats-server and bare TCP
+	$(GO) build -o bin/ ./tests/bench/amqpload ./tests/bench/longlink
+	tests/bench/distance.py $(BENCH)
 
 ##@ Dependencies
 

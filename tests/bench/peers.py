@@ -157,6 +157,14 @@ class Host:
 Section = tuple[str, dict[str, object]]
 
 
+def write_config(host: Host, sections: Sequence[Section]) -> Path:
+    text = "".join(
+        kind + " {\n" + "".join(f"  {k}: {v}\n" for k, v in values.items()) + "}\n"
+        for kind, values in sections
+    )
+    return host.write("qdrouterd.conf", text)
+
+
 def serve_qdrouter(
     host: Host, program: Path, name: str, more: Sequence[Section]
 ) -> tuple[int, int]:
@@ -174,11 +182,7 @@ def serve_qdrouter(
         *(("queue", {"name": queue, "maxSize": 0}) for queue in (*KINDS, "other")),
         *more,
     ]
-    text = "".join(
-        kind + " {\n" + "".join(f"  {k}: {v}\n" for k, v in values.items()) + "}\n"
-        for kind, values in sections
-    )
-    return port, host.serve(port, program, "-c", host.write("qdrouterd.conf", text))
+    return port, host.serve(port, program, "-c", write_config(host, sections))
 
 
 def cluster_status(port: int) -> str:
@@ -331,9 +335,14 @@ def start_artemis(host: Host) -> Broker:
     )
 
 
+def install_nats() -> None:
+    """Build nats-server and natsload."""
+    run("go", "build", "-C", HERE / "natsload", "-o", f"{INSTALLED}/", ".", "tool")
+
+
 def serve_nats(host: Host, settings: str) -> tuple[str, int]:
     """Start nats-server with these JetStream settings, and return its name and port."""
-    run("go", "build", "-C", HERE / "natsload", "-o", f"{INSTALLED}/", ".", "tool")
+    install_nats()
     server, port = INSTALLED / "nats-server", free_port()
     config = f'listen: "127.0.0.1:{port}"\njetstream {{\nstore_dir: "{host.folder}"\n{settings}\n}}\n'
     host.serve(port, server, "-c", host.write("nats.conf", config))

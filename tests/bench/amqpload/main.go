@@ -9,10 +9,13 @@
 //	amqpload -single -durable -count 2000 ...               # how long a queue takes to accept a message
 //	amqpload -subscribe -receivers 10 -durable ...          # fan-out to durable subscriptions of a topic
 //	amqpload -recv-at 127.0.0.1:5673 ...                    # receivers attach to another router
+//	amqpload -steady ...                                    # send until the input ends; each line asks for the count
+//	amqpload -request ...                                   # time a request and its reply for each line of input
 //	amqpload -idle 1000 -links 10 127.0.0.1:5672 addr       # attach rate, then hold for -hold seconds
 package main
 
 import (
+	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -41,6 +44,8 @@ var (
 	presettled = flag.Bool("presettled", false, "send settled")
 	durable    = flag.Bool("durable", false, "ask a broker to keep the messages on disk")
 	single     = flag.Bool("single", false, "one sender, no receiver, one message at a time; the latency is that of its accept")
+	steady     = flag.Bool("steady", false, "one sender and one receiver, until the deadline or the end of the input; each input line prints the count")
+	request    = flag.Bool("request", false, "for each input line, send a request that the receiver answers, and print the time until the reply")
 	traced     = flag.Int("traced", -1, "send the context of a trace with every message, which is sampled in so many per cent of them; -1: none")
 	multicast  = flag.Bool("multicast", false, "every receiver gets every message")
 	subscribe  = flag.Bool("subscribe", false, "the address is a topic, and each receiver has a durable subscription for the length of the run")
@@ -92,6 +97,26 @@ type sender struct {
 	deliveryID            uint32
 	settled               uint32 // deliveries with an outcome; counted only with -unsettled
 	done                  bool
+}
+
+func newSender(c *conn) *sender {
+	s := &sender{c: c, window: 1} // until the first flow sets the window
+	s.cond = sync.NewCond(&s.mu)
+	return s
+}
+
+// attach returns a new connection with one link.
+func attach(at, name string, receiver bool, address string) *conn {
+	c, err := dial(at, fmt.Sprintf("%s-%d", name, os.Getpid()))
+	check(err)
+	link := "s0"
+	if receiver {
+		link = "r0"
+	}
+	check(c.write(attachFrame(link, 0, receiver, *presettled, address)))
+	_, err = c.expect(codeAttach)
+	check(err)
+	return c
 }
 
 func (s *sender) read(t *tally, settledAll, broken func()) {
@@ -323,7 +348,7 @@ func receive(c *conn, handle uint32, t *tally, got func(int)) {
 		if !inMessage {
 			inMessage, stamped = true, false
 		}
-		if !stamped {
+		if !stamped && !*steady {
 			if at := stampOffset(payload); at >= 0 {
 				lat = append(lat, uint32((now()-binary.BigEndian.Uint64(payload[at:]))/100))
 				stamped = true
@@ -432,6 +457,14 @@ func main() {
 		sendSingly(at, address)
 		return
 	}
+	if *steady {
+		sendSteadily(at, cmp.Or(*recvAt, at), address)
+		return
+	}
+	if *request {
+		timeRequests(at, cmp.Or(*recvAt, at), address)
+		return
+	}
 	var t tally
 	want := int64(*count)
 	if *multicast || *subscribe {
@@ -466,11 +499,7 @@ func main() {
 			where = *recvAt
 		}
 		for i := range *receivers {
-			c, err := dial(where, fmt.Sprintf("recv-%d-%d", os.Getpid(), i))
-			check(err)
-			check(c.write(attachFrame("r0", 0, true, *presettled, address)))
-			_, err = c.expect(codeAttach)
-			check(err)
+			c := attach(where, fmt.Sprint("recv-", i), true, address)
 			rconns = append(rconns, c)
 			rwg.Go(func() { receive(c, 0, &t, got) })
 		}
@@ -478,13 +507,7 @@ func main() {
 	}
 	var ss []*sender
 	for i := range *senders {
-		c, err := dial(at, fmt.Sprintf("send-%d-%d", os.Getpid(), i))
-		check(err)
-		s := &sender{c: c, window: 1} // until the first flow sets the window
-		s.cond = sync.NewCond(&s.mu)
-		check(c.write(attachFrame("s0", 0, false, *presettled, address)))
-		_, err = c.expect(codeAttach)
-		check(err)
+		s := newSender(attach(at, fmt.Sprint("send-", i), false, address))
 		ss = append(ss, s)
 		go s.read(&t, maybeDone, func() {
 			status.CompareAndSwap(nil, "closed by peer")

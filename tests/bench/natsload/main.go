@@ -34,6 +34,10 @@ func main() {
 	if flag.NArg() != 2 || min(*count, *unsettled, *credit) < 1 || *size < 0 {
 		log.Fatal("usage: natsload [flags] HOST:PORT STREAM; -count, -unsettled and -credit must be positive, and -size not negative")
 	}
+	if *steady || *request {
+		serveInput(flag.Arg(0), flag.Arg(1))
+		return
+	}
 	elapsed, err := run(flag.Arg(0), flag.Arg(1))
 	if err != nil {
 		log.Fatal(err)
