@@ -47,6 +47,42 @@ var connectionColumns = columns[router.ConnectionInfo]{
 		}
 		return uint32((c.Now - c.LastDelivery) / 1e9)
 	},
+	"roundTripMicroseconds": trafficColumn(func(t *router.ConnectionTraffic) any {
+		if t.RoundTrip == 0 {
+			return nil
+		}
+		return t.RoundTrip.Microseconds()
+	}),
+	"sentBytesPerSecond":        trafficColumn(func(t *router.ConnectionTraffic) any { return t.SendRate }),
+	"receivedBytesPerSecond":    trafficColumn(func(t *router.ConnectionTraffic) any { return t.ReceiveRate }),
+	"queueingDelayMicroseconds": trafficColumn(func(t *router.ConnectionTraffic) any { return t.QueueingDelay.Microseconds() }),
+	"saturated":                 trafficColumn(func(t *router.ConnectionTraffic) any { return t.Saturated }),
+	"usedBy":                    usedBy,
+}
+
+// trafficColumn returns a column that is null unless the peer is a router.
+func trafficColumn(value func(*router.ConnectionTraffic) any) func(*router.ConnectionInfo) any {
+	return func(c *router.ConnectionInfo) any {
+		if c.Traffic == nil {
+			return nil
+		}
+		return value(c.Traffic)
+	}
+}
+
+// usedBy is null in a row that a tenant can read, because it may name the clients of others.
+func usedBy(c *router.ConnectionInfo) any {
+	if c.Traffic == nil || !c.Traffic.Saturated || c.Tenant != "" {
+		return nil
+	}
+	list := amqp.List{}
+	for _, s := range c.Traffic.Shares {
+		list = append(list, amqp.Map{
+			{Key: "address", Value: orNull(s.Address)}, {Key: "bytesPerSecond", Value: s.Rate}, {Key: "limited", Value: s.Limited},
+			{Key: "container", Value: orNull(s.Container)}, {Key: "user", Value: orNull(s.User)}, {Key: "host", Value: orNull(s.Host)},
+		})
+	}
+	return list
 }
 
 func directionName(incoming bool) string { return either(incoming, "in", "out") }

@@ -17,6 +17,7 @@ import (
 	"qdrouter/router/internal/budget"
 	"qdrouter/router/internal/frametext"
 	"qdrouter/router/internal/gate"
+	"qdrouter/router/internal/meter"
 )
 
 // Conn is one AMQP connection, from the end of the protocol header exchange. Its owner in package transport passes it the bytes
@@ -43,6 +44,7 @@ type Conn struct {
 	lastNonEmptyRead   atomic.Int64 // like lastRead, but ignores reads of a lone heartbeat frame
 	lastWrite          atomic.Int64
 	roundTrip          atomic.Int64               // to a router, smoothed, in nanoseconds; 0 = unknown
+	unmetered          atomic.Int64               // bytes from a router that the meter has not counted yet
 	trace              atomic.Bool                // log every frame
 	heartbeat          atomic.Int64               // longest allowed gap between outgoing frames, in nanoseconds; 0 = no limit
 	partialFrameSince  atomic.Int64               // when the incomplete incoming frame started; 0 = there is none
@@ -138,6 +140,7 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	}
 	if o.Role.OfRouters() {
 		c.out.fair, c.out.probe = &fairOutput{}, &tripProbe{}
+		c.out.meter = meter.New[meteredUser](r.now())
 	}
 	c.fixedWindow = o.MaxSessionFrames != 0
 	c.out.eng = amqp.NewConn(amqp.ConnConfig{

@@ -86,6 +86,9 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 	c.parsing.Store(true)
 	n, err = c.out.eng.Input(buf)
 	c.in.leaveReadBuffer()
+	if c.o.Role.OfRouters() {
+		c.unmetered.Add(int64(n))
+	}
 	if n > emptyFrameSize {
 		c.lastNonEmptyRead.Store(c.in.b.now)
 	}

@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
 	"qdrouter/router/internal/gate"
+	"qdrouter/router/internal/meter"
 	"qdrouter/router/internal/outbox"
 )
 
@@ -54,9 +55,10 @@ type lockedConn struct {
 
 	interceptors interceptors
 
-	// Both are nil unless the peer is a router.
+	// These are nil unless the peer is a router.
 	fair  *fairOutput
 	probe *tripProbe
+	meter *meter.Meter[meteredUser]
 
 	brokerSessions map[*session]*session // keyed by the client session that each serves
 	backlogs       map[string]*backlog   // by owner
@@ -140,6 +142,7 @@ func (c *lockedConn) flushAndUnlock(b *batch) {
 func (c *lockedConn) refill(written int, waited time.Duration, b *batch) {
 	if c.fair != nil {
 		c.fair.batch.Wrote(written, waited)
+		c.meterBytes(written, b.now)
 		c.slow.writtenAt = b.now
 	}
 	if len(c.blockedLinks)+len(c.readyCommits)+len(c.routes.lanes) > 0 {

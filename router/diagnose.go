@@ -29,6 +29,7 @@ const (
 	BlockedBrokerDown = "broker-down" // the address's broker is not connected; reported through Options.Outages
 
 	blockedRateLimit     = "rate-limit"     // the sender's user is at a rate limit of its group
+	blockedSaturated     = "saturated"      // a connection between routers is the limit
 	blockedMerging       = "merging"        // a topic's publishers wait until one of its brokers has all its subscriptions
 	blockedMergeFailed   = "merge-failed"   // that broker has refused one of them
 	blockedSecondaryDown = "secondary-down" // a topic takes publishes, but one of its brokers is offline
@@ -58,6 +59,7 @@ type diagnosis struct {
 	senders   map[*addressEntry]*inLink
 	byAddress map[*addressEntry]*Blocked // results of diagnoseConsumers
 	names     map[string]nameStatus      // results of describe
+	limits    map[string]*Conn           // result of limitsByAddress
 
 	refusals    map[addressEnd]*Blocked
 	inUse       map[addressEnd]bool // a client of this router is attached there
@@ -83,11 +85,16 @@ func (i *LinkInfo) Blocked() *Blocked {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	var b *Blocked
 	if i.link.in != nil {
-		return q.diagnoseSender(i.link.in)
+		b = q.diagnoseSender(i.link.in)
+	} else {
+		b, _ = q.diagnoseReceiver(i.link.out)
 	}
-	b, _ := q.diagnoseReceiver(i.link.out)
-	return b
+	if b == nil {
+		return nil
+	}
+	return q.blameNetwork(i.OwningAddr, b)
 }
 
 // Blocked returns why messages for the address wait at this router, or nil if none do.
@@ -98,6 +105,10 @@ func (i *AddressInfo) Blocked() *Blocked {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	return q.blameNetwork(i.Key, q.diagnoseAddress(a))
+}
+
+func (q *diagnosis) diagnoseAddress(a *addressEntry) *Blocked {
 	if b := q.diagnoseConsumers(a); b != nil {
 		return b
 	}
@@ -281,7 +292,14 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	queued, unsettled, credit, draining, zeroAt := out.counts.Undelivered, out.counts.Unsettled, out.l.Credit(), out.drainAnswered, out.noCreditSince
 	var queuedAt, sentAt uint32 // seconds
 	if out.queue.n > 0 {
-		queuedAt = out.queue.at(0).arrivedAt
+		head := out.queue.at(0)
+		queuedAt = head.arrivedAt
+		if head.stream != nil && head.stream.awaitsChunks() { // the receiver waits for the rest of a message
+			queued = 0
+			if out.first == head.copy {
+				unsettled = 0
+			}
+		}
 	}
 	if out.first != nil {
 		sentAt = out.sess.out.Get(out.first.id).d.arrivedAt

@@ -145,7 +145,7 @@ func (c *lockedConn) book(o *outTransfer, it *queuedDelivery, now int64) {
 		}
 	}
 	f.stamp(o, now)
-	it.flow, it.priority, it.place.Arrival = o.flow(), o.priority(), o.arrival
+	it.flow, it.address, it.priority, it.place.Arrival = o.flow(), o.address, o.priority(), o.arrival
 	order := out.fair.order
 	if order == nil {
 		out.fair.destination = o.destination()
@@ -175,6 +175,7 @@ func (c *lockedConn) awaitOutput(out *outLink) {
 	switch l := out.fair; {
 	case l != nil && out.queue.n > 0 && out.sess.s.OutWindow() > 0:
 		head := out.queue.at(0)
+		c.meterWait()
 		c.fair.links.Wait(&l.entry, fair.Head[flowKey]{Flow: head.flow, Destination: l.destination, Arrival: head.place.Arrival})
 	case !out.waitingToSend:
 		out.waitingToSend = true
@@ -189,6 +190,7 @@ func (c *lockedConn) giveTurns(b *batch) {
 		out := f.links.BeginTurn()
 		f.links.EndTurn(c.takeTurn(out, b))
 	}
+	c.meter.SetBusy(f.links.IsBusy())
 	c.sendReadyCommits(b)
 }
 
@@ -199,13 +201,14 @@ func (c *lockedConn) takeTurn(out *outLink, b *batch) (cost int64) {
 		return 0
 	}
 	f, l, head, before := c.fair, out.fair, out.queue.at(0), len(c.eng.Out)
-	priority, arrival := head.priority, head.place.Arrival
+	priority, arrival, user := head.priority, head.place.Arrival, out.userOf(head)
 	f.serving, f.flow, f.limit = out, head.flow, before+f.batch.Size()/turnsPerBatch
 	c.sendQueued(out, b)
 	if out.pair != nil {
 		c.advanceLane(out.sess, b)
 	}
 	f.serving, f.flow = nil, flowKey{}
+	c.meter.Waited(user, len(c.eng.Out)-before, arrival)
 	l.uncharged += len(c.eng.Out) - before
 	if l.order != nil && out.queue.n > 0 && out.queue.at(0).place.Arrival == arrival && l.uncharged < streamThreshold {
 		return 0

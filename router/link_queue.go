@@ -40,7 +40,8 @@ type queuedDelivery struct {
 	creditTo  *inLink            // regains one credit when this delivery leaves the queue
 	enlisted  *enlistment        // of its transaction, on a routed link
 	command   *queuelink.Request // on a routed link to a coordinator; nil for any other message
-	flow      flowKey            // on a connection to a router, as are place and priority
+	flow      flowKey            // on a connection to a router, as are address, place and priority
+	address   *addressEntry
 	place     fair.Place
 	charged   int // bytes charged to the receiver's account
 	format    uint32

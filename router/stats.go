@@ -192,8 +192,9 @@ type ConnectionInfo struct {
 	Closing       bool // deletion was requested
 	Trace         bool
 	UptimeSeconds uint32
-	SlowedBy      string    // the rate limit for which the peer is waiting, or ""
-	TokenExpires  time.Time // zero unless the peer has logged in with a token
+	SlowedBy      string             // the rate limit for which the peer is waiting, or ""
+	TokenExpires  time.Time          // zero unless the peer has logged in with a token
+	Traffic       *ConnectionTraffic // nil unless the peer is a router
 	ConnectionCounts
 	Now int64 // when the row was read, in nanoseconds on the router's clock
 }
@@ -222,7 +223,7 @@ func (r *Router) Connections(only ...uint64) []ConnectionInfo {
 			Active: r.opts.Mode != Edge || c.o.Role != RoleEdge || c == r.uplink.conn.Load(), // EDGE 1.5
 
 			Closing: c.killed.Load(), Trace: c.trace.Load(), SlowedBy: slowedBy, TokenExpires: expires,
-			UptimeSeconds: uint32((now - c.createdAt) / 1e9), ConnectionCounts: counts, Now: now,
+			UptimeSeconds: uint32((now - c.createdAt) / 1e9), ConnectionCounts: counts, Now: now, Traffic: c.traffic(),
 		})
 	}
 	return r.withVisitors(list, only)

@@ -26,6 +26,7 @@ The standard ` + "`go_*` and `process_*`" + ` metrics of the Prometheus client l
 // metricSections are the sections of the reference. A metric is in the last one whose pattern matches its name.
 var metricSections = []struct{ title, pattern string }{
 	{"Router", ""},
+	{"Connections to other routers", "^qdr_neighbour_"},
 	{"Addresses", "^qdr_address_"},
 	{"Queues and durable subscriptions", "^qdr_queue_"},
 	{"Topics", "^qdr_topic_"},

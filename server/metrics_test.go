@@ -69,7 +69,15 @@ func scrapeEveryMetric(t *testing.T) (pages []string) {
 		return false
 	})
 
-	for _, r := range routers {
+	uplink := []string{"role: edge", "host: 127.0.0.1", fmt.Sprint("port: ", freeport.Get(t))}
+	hub := start(t, section("router", "id: H", "mode: interior")+section("listener", uplink...)+httpListener("web"))
+	start(t, section("router", "id: E", "mode: edge")+section("connector", uplink...))
+	eventually(t, "the metrics of a neighbour", func() bool {
+		_, text, _ := hub.get(browser(t, nil), "web", "http", "/metrics/detailed?family=neighbour")
+		return strings.Contains(text, `qdr_neighbour_saturated{neighbour="E"} 0`)
+	})
+
+	for _, r := range append(routers, hub) {
 		for _, path := range []string{"/metrics", "/metrics/detailed?family=address&family=connection&family=link"} {
 			status, text, _ := r.get(browser(t, nil), "web", "http", path)
 			if status != http.StatusOK {

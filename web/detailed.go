@@ -26,6 +26,7 @@ var detailedFamilies = map[string]func(visibleTables) []Sample{
 	},
 	"connection": connectionSamples,
 	"link":       linkSamples,
+	"neighbour":  func(v visibleTables) []Sample { return neighbourSamples(v.Connections(), maxDetailed) },
 }
 
 // visibleTables is the part of a router's tables that a client may see.

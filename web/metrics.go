@@ -172,7 +172,7 @@ func toFamilies(samples []Sample) (all []*dto.MetricFamily) {
 }
 
 // newMetrics returns the /metrics handler. It serves one snapshot of the router's statistics, followed by the collectors' metrics
-// (WEB 2.3, 2.7). Unless named is set, it omits the metrics whose labels name addresses, queues or brokers.
+// (WEB 2.3, 2.7). Unless named is set, it omits the metrics whose labels name addresses, queues, brokers or routers.
 func (m *Monitor) newMetrics(named bool) http.Handler {
 	more := prometheus.NewRegistry()
 	more.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -187,6 +187,7 @@ func (m *Monitor) newMetrics(named bool) http.Handler {
 		}
 		if named {
 			all = append(all, toFamilies(m.addresses.samples(m.router.Addresses(), m.router.Links()))...)
+			all = append(all, toFamilies(neighbourSamples(m.router.Connections(), maxEdges))...)
 		}
 		if named && m.Samples != nil {
 			shared, _, _ := m.queries.Do("samples", func() (any, error) {

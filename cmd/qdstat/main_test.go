@@ -17,8 +17,8 @@ const usage = `usage: qdstat [-h] [--version] [--completion SHELL] [-v] [-g | -c
               -e | -a | -m | -p | --autolinks | --linkroutes | --queues |
               --topics | --subscriptions | --cluster | --replication |
               --vhosts | --vhostgroups | --vhoststats | --log | --failures |
-              --clients | --all-entities | --why ADDRESS | --doctor |
-              --events | --top | --trace ADDRESS] [--all-routers |
+              --clients | --neighbours | --all-entities | --why ADDRESS |
+              --doctor | --events | --top | --trace ADDRESS] [--all-routers |
               -r ROUTER-ID | -d EDGE-ROUTER-ID] [--limit LIMIT] [--csv]
               [--json] [--watch SECONDS] [--send] [-b URL] [-t SECS]
               [--ssl-certificate CERT] [--ssl-key KEY]

@@ -430,7 +430,7 @@ var wantedColumns = map[string][]string{
 	"router": {"id", "mode", "version", "uptimeSeconds", "connectionCount", "linkCount", "addrCount",
 		"deliveriesStuck", "linksBlocked", "residentMemoryUsage", "memoryUsage", "recentFailures"},
 	"connection": {"identity", "container", "host", "user", "role", "dir", "active", "sasl", "isEncrypted", "sslProto", "uptimeSeconds", "lastDlvSeconds", "properties",
-		"slowedBy", "tokenSecondsLeft"},
+		"slowedBy", "tokenSecondsLeft", "roundTripMicroseconds", "sentBytesPerSecond", "receivedBytesPerSecond", "queueingDelayMicroseconds", "saturated"},
 	"router.link": {"identity", "linkType", "linkDir", "owningAddr", "connectionId", "capacity", "undeliveredCount", "unsettledCount", "deliveryCount",
 		"acceptedCount", "rejectedCount", "deliveriesStuck", "creditAvailable", "peer", "blockedReason"},
 	"router.address": {"key", "distribution", "subscriberCount", "remoteCount", "containerCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit",

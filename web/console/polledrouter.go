@@ -172,6 +172,12 @@ func (s *polledRouter) updateClients(t *client.Table) map[string]*clientRow {
 			cost, _ := properties.Get("qd.inter-router-cost")
 			s.hops[c.Container] = &hopRow{From: s.id, To: c.Container, Cost: max(1, number(cost))}
 		}
+		if saturated, measured := r.value("saturated").(bool); measured {
+			s.state.Traffic = append(s.state.Traffic, trafficRow{
+				To: c.Container, RoundTrip: r.number("roundTripMicroseconds"), Queueing: r.number("queueingDelayMicroseconds"),
+				Sent: r.number("sentBytesPerSecond"), Received: r.number("receivedBytesPerSecond"), Saturated: saturated,
+			})
+		}
 		if c.Role == "edge" && s.state.Mode != "edge" {
 			s.edges = append(s.edges, c.Container)
 		} else if c.Role == "edge" && r.value("active") == true {

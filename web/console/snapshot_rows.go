@@ -17,6 +17,17 @@ type (
 		Blocked     int64   `json:"blocked"`
 		RateIn      float64 `json:"rateIn"`
 		RateOut     float64 `json:"rateOut"`
+
+		Traffic []trafficRow `json:"traffic,omitempty"`
+	}
+	// A trafficRow is a router's own view of a connection to another router.
+	trafficRow struct {
+		To        string `json:"to"`
+		RoundTrip int64  `json:"roundTrip,omitempty"` // microseconds
+		Queueing  int64  `json:"queueing"`            // microseconds
+		Sent      int64  `json:"sent"`                // bytes per second
+		Received  int64  `json:"received"`            // bytes per second
+		Saturated bool   `json:"saturated,omitempty"`
 	}
 	hopRow struct {
 		From     string  `json:"from"`

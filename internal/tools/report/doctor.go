@@ -55,6 +55,7 @@ var routerChecks = []routerCheck{
 	{"brokers use less than 90% of their memory limit", false, (*healthCheck).checkBrokerMemory},
 	{"users and tenants use less than 75% of their quotas", false, (*healthCheck).checkQuotas},
 	{"no user is slowed by a rate limit", false, (*healthCheck).checkRateLimits},
+	{"no network link is saturated", false, (*healthCheck).checkSaturation},
 	{"all cluster members are leaders or followers", false, (*healthCheck).checkClusters},
 	{"no queue or topic waits for an offline broker", false, (*healthCheck).checkAwaitedBrokers},
 	{"brokers agree on the kind and durability of each name", false, (*healthCheck).checkNameConflicts},

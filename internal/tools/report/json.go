@@ -92,6 +92,13 @@ var (
 	edgesSection         = section{Key{Name: "edgeConnections", EntityType: "connection"}, func(p *routerView) (any, error) {
 		return p.entities("connection", p.opts.Limit, func(conn row) bool { return conn.text("role") == "edge" })
 	}}
+	neighboursSection = section{Key{Name: "routerConnections", EntityType: "connection"}, func(p *routerView) (any, error) {
+		all, err := p.entities("connection", 0, leadsToRouter)
+		if p.opts.Limit > 0 {
+			all = all[:min(len(all), p.opts.Limit)]
+		}
+		return all, err
+	}}
 )
 
 // writeJSON writes the report for all nodes as one JSON document. It writes nothing if any query fails.

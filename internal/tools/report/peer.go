@@ -40,19 +40,25 @@ type peer struct {
 
 // peers returns the peers of a router's connections, by connection identity.
 func (p *routerView) peers() (map[string]peer, error) {
-	conns, err := p.queryIfAllowed("connection", "identity", "host", "container", "user", "role", "dir", "active")
+	conns, err := p.queryIfAllowed("connection", peerAttributes...)
 	if err != nil {
 		return nil, err
 	}
+	return peersOf(conns), nil
+}
+
+var peerAttributes = []string{"identity", "host", "container", "user", "role", "dir", "active"}
+
+func peersOf(conns *rows) map[string]peer {
 	all := map[string]peer{}
 	for c := range conns.all() {
 		role := c.text("role")
 		all[c.text("identity")] = peer{
 			peerIdentity: peerIdentity{c.text("host"), c.text("container"), c.text("user")},
-			router:       role == "edge" || role == "inter-router",
+			router:       leadsToRouter(c),
 			broker:       role == "route-container" || c.text("host") == embeddedHost,
 			uplink:       role == "edge" && c.text("dir") == "out" && c.isTrue("active"),
 		}
 	}
-	return all, nil
+	return all
 }

@@ -42,7 +42,11 @@ func (d *diagnosis) noteSlowedSenders() {
 		seen[r.text] = true
 	}
 	for _, r := range d.net.slowedAnywhere {
-		r.hint = "It may be sending to this address"
+		if r.code == "saturated" {
+			r.hint += " The unknown addresses may include this one"
+		} else {
+			r.hint = "It may be sending to this address"
+		}
 		if !seen[r.text] {
 			seen[r.text] = true
 			d.notes = append(d.notes, r.sentence())

@@ -36,7 +36,7 @@ const (
 // reasonOrder lists the reason codes from root cause to symptom: the first one present explains the others.
 var reasonOrder = []string{
 	"no-leader", "not-connected", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "merge-failed", "merging", "other-site",
-	"older-router", "mismatch", "not-routed", "dead-letters-wait", "queue-full", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory",
+	"older-router", "mismatch", "not-routed", "dead-letters-wait", "saturated", "queue-full", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory",
 	"secondary-down", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "unmatched",
 	"wildcard", "volatile", "no-subscription", "no-consumer", "rate-limit", "no-sender",
 }
@@ -93,6 +93,8 @@ func (r reason) nextStep() step {
 		return show("--failures", "")
 	case "rate-limit":
 		return show("--vhostgroups", raiseRateLimit)
+	case "saturated":
+		return show("--neighbours", relieveNetwork)
 	case "merging":
 		return show("--log", "")
 	case "merge-failed":
@@ -154,6 +156,9 @@ func (s *routerState) parseReason(blockedReason any) (reason, bool) {
 	if why.code == "rate-limit" { // --doctor reports the user instead of each address
 		why.severity, why.relay = severityNormal, false
 		why.hint = "The limit only delays messages, and all of the user's connections to that router share it."
+	}
+	if why.code == "saturated" { // --doctor reports the connection instead of each address
+		why.severity, why.relay = severityNormal, false
 	}
 	if why.code == "path-lost" { // why.router is the one that cannot be reached
 		why.next = s.targetOption().qdstat("-n")

@@ -72,6 +72,8 @@ var Reports = []Report{
 		sections: []section{routerSection, listenersSection, connectorsSection, failuresSection}},
 	{Name: "clients", Usage: "show client links with their hosts and backlogs, most congested first", Added: true,
 		show: (*routerView).printClients, sections: []section{connectionsSection, linksSection}},
+	{Name: "neighbours", Usage: "show the round trip, throughput and queueing delay of connections to other routers", Added: true,
+		show: (*routerView).printNeighbours, sections: []section{neighboursSection}},
 	{Name: "all-entities", Usage: "show all entities; may be combined with --all-routers", show: (*routerView).printAllEntities, sections: []section{
 		linksSection, addressesSection, connectionsSection, listenersSection, connectorsSection, autoLinksSection,
 		linkRoutesSection, routerSection, memorySection, policySection, vhostsSection, vhostStatsSection,

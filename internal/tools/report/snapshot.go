@@ -32,6 +32,8 @@ type routerState struct {
 	failures []client.Map // newer than recentWindow
 	routing  routingConfig
 
+	saturated []reason // one for each saturated connection
+
 	self, connectors, brokers, clusters, members, sources *rows
 	knownBrokers                                          *rows
 	templates, topicTemplates                             templateSet
@@ -149,9 +151,11 @@ func (n *snapshot) address(name string) *addressState {
 
 // addRouter queries one router, and adds it only if it has answered every query.
 func (n *snapshot) addRouter(s *routerState) (err error) {
-	if s.peers, err = s.routerView.peers(); err != nil {
+	conns, err := s.queryIfAllowed("connection", slices.Concat(peerAttributes, trafficAttributes)...)
+	if err != nil {
 		return err
 	}
+	s.peers = peersOf(conns)
 	for _, p := range s.peers {
 		if p.uplink {
 			s.uplink = p.container
@@ -183,6 +187,7 @@ func (n *snapshot) addRouter(s *routerState) (err error) {
 	s.routing = newRoutingConfig(s.self.first(), sections, addresses)
 	s.templates, s.topicTemplates = newTemplateSet(templates), newTemplateSet(topicTemplates)
 	n.addRefusals(s)
+	n.addSaturated(s, conns) // before the shorter text of blockedReason, which then counts as a duplicate
 	n.addEntries(s, addresses)
 	n.addLinks(s, links)
 	n.addQueues(s, queues, subscriptions)

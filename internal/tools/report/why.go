@@ -55,6 +55,7 @@ func (n *snapshot) diagnose(address string) *diagnosis {
 	d.explainMismatch()
 	d.explainReceivers()
 	d.excuseSlowedEdges()
+	d.dropNetworkSymptoms()
 	d.rankReasons()
 	return d
 }

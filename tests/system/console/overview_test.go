@@ -29,6 +29,8 @@ func TestConsoleRatesOfQueuesAndTopics(t *testing.T) {
 		return fmt.Sprintf(`(e => e && Math.abs(e.textContent.match(/[\d.]+/) - %d) <= %[1]d / 10)(%s)`, want, element)
 	}
 	c.waitFor("the network's rates", near(`document.querySelector(".chart .in")`, 300)+" && "+near(`document.querySelector(".chart .out")`, 300))
+	c.open("network?router=E")
+	c.waitFor("the traffic of the uplink", `/Connection to A\s+Round trip\s+[\d.]+ ms\s+Sent\s+[1-9].*bit.s\s+Received\s+[1-9].*bit.s\s+Queueing delay/i.test(`+said+`)`)
 	c.open("addresses")
 	for address, want := range map[string][2]int{"orders": {150, 150}, "unread": {50, 0}, "local": {50, 50}, "news": {50, 100}} {
 		cell := fmt.Sprintf(`[...document.querySelectorAll("tbody tr")].find(row => row.cells[0].innerText == %q)?.cells`, address)

@@ -6,6 +6,7 @@ import * as api from "./api.js";
 import { clock, count, duration, few, octets, rate } from "./format.js";
 import { firstFew, fullQueues, slowedUsers, storageProblems } from "./health.js";
 import { LostPanel } from "./lost.js";
+import { Neighbours, saturatedLinks } from "./neighbours.js";
 import { Chart, Facts, Panel, RouterChoice, Verdict } from "./parts.js";
 import { sum, useAnswer } from "./store.js";
 import { Topology } from "./topology.js";
@@ -23,6 +24,7 @@ export function problemsOf(network) {
     "clients have messages that they have not settled", { page: "clients" }));
   list.push(...firstFew(network.clients.filter((c) => c.rejected).map((c) => ofClient(c, `rejects nearly all messages (${count(c.rejected)} so far).`)),
     "clients reject nearly all messages", { page: "clients" }));
+  list.push(...firstFew(saturatedLinks(network.routers), "network links are saturated", { page: "network" }));
   const full = new Set(fullQueues(network).map((q) => q.topic ?? q.name));
   const waiting = network.addresses.filter((a) => a.why && !full.has(a.name) && !holders.slice(0, 5).some((c) => a.why.client === `${c.router} ${c.id}`));
   list.push(...firstFew(waiting.map((a) => ({ state: "busy", text: `${a.name}: ${a.why.text}`, go: { page: "addresses", address: a.name } })), "addresses are blocked", { page: "addresses" }));
@@ -58,7 +60,8 @@ function RouterPanel({ router, network, history, go }) {
       ["Neighbours", few(near.map((h) => (h.from === router.id ? h.to : h.from)).sort(), 8)],
     ]} />
     <p><button onclick=${() => go({ page: "clients", filter: router.id })}>${count(clients.length)} client${clients.length === 1 ? "" : "s"}</button>
-    ${" "}<button onclick=${() => go({ page: "configure", router: router.id })}>Configure</button></p>`;
+    ${" "}<button onclick=${() => go({ page: "configure", router: router.id })}>Configure</button></p>
+    <${Neighbours} traffic=${router.traffic} />`;
 }
 
 export function Network({ store, at, go }) {

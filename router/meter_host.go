@@ -1,0 +1,134 @@
+package router
+
+// This file connects package meter to a connection between routers, and to the diagnosis of addresses (MG 7.10).
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/internal/queuelink"
+)
+
+// ConnectionTraffic describes a connection between routers during the last few seconds.
+type ConnectionTraffic struct {
+	RoundTrip             time.Duration  // 0 = unknown
+	QueueingDelay         time.Duration  // the longest wait of a message for the network
+	Sent, Received        int64          // bytes since the connection opened
+	SendRate, ReceiveRate int64          // bytes a second
+	Saturated             bool           // messages have waited for the network for most of the time
+	Shares                []TrafficShare // of a saturated connection, largest first
+}
+
+// A TrafficShare is what one client sends to one address over a saturated connection.
+type TrafficShare struct {
+	Address               string // "" = unknown
+	Container, User, Host string // "" unless the client is at this router
+	Rate                  int64  // bytes a second
+	Limited               bool   // the connection slows it
+}
+
+// A meteredUser is the key of a TrafficShare.
+type meteredUser struct {
+	client  *Conn
+	address string
+}
+
+// userOf returns whom a queued delivery counts for.
+func (out *outLink) userOf(it *queuedDelivery) (u meteredUser) {
+	from := it.flow.conn
+	if from != nil && from.o.Role == RoleNormal {
+		u.client = from
+	}
+	switch {
+	case it.address != nil:
+		u.address, _ = address.ProgramName(string(it.address.key))
+	case out.brokerLink != nil:
+		u.address = out.brokerLink.queue
+	case out.pair != nil:
+		u.address = out.pair.address()
+	}
+	if to, ok := queuelink.ParseAddress(cmp.Or(u.address, out.source)); ok {
+		u.address = to.Queue
+	}
+	return u
+}
+
+// meterBytes brings the meter up to date.
+func (c *lockedConn) meterBytes(written int, now int64) {
+	c.meter.Advance(now)
+	c.meter.Count(int64(written), c.unmetered.Swap(0))
+}
+
+// meterWait is called before a link waits for its turn.
+func (c *lockedConn) meterWait() {
+	if c.fair.serving == nil && !c.fair.links.IsBusy() {
+		c.meter.Advance(c.r.now())
+		c.meter.SetBusy(true)
+	}
+}
+
+// traffic returns nil unless the peer is a router. It locks the connection.
+func (c *Conn) traffic() *ConnectionTraffic {
+	if !c.o.Role.OfRouters() {
+		return nil
+	}
+	s := c.lock()
+	s.meterBytes(0, c.r.now())
+	for e := range s.fair.links.All { // on a very slow network, their turns are rare
+		if out := e.Link; out.queue.n > 0 {
+			s.meter.Waited(out.userOf(out.queue.at(0)), 0, out.queue.at(0).place.Arrival)
+		}
+	}
+	m := s.meter.Read()
+	s.unlock()
+	t := &ConnectionTraffic{RoundTrip: c.smoothedTrip(), QueueingDelay: m.Wait, Sent: m.Sent, Received: m.Received,
+		SendRate: m.SendRate, ReceiveRate: m.ReceiveRate, Saturated: m.Saturated}
+	for u, part := range m.Users {
+		share := TrafficShare{Address: u.address, Rate: part.Rate, Limited: part.Limited}
+		if u.client != nil {
+			share.Container, share.User, share.Host = u.client.ContainerID(), u.client.o.User, u.client.o.Host
+		}
+		t.Shares = append(t.Shares, share)
+	}
+	slices.SortFunc(t.Shares, func(a, b TrafficShare) int {
+		return cmp.Or(cmp.Compare(b.Rate, a.Rate), cmp.Compare(a.Address, b.Address), cmp.Compare(a.Host, b.Host))
+	})
+	return t
+}
+
+// blameNetwork returns the saturated connection that limits an address, unless b, which may be nil, is more than a symptom of that.
+// Tenants read the text, so it says nothing about the connection's other users.
+func (q *diagnosis) blameNetwork(key string, b *Blocked) *Blocked {
+	name, ok := address.ProgramName(key)
+	if !ok || (b != nil && b.Code != BlockedUnsettled && b.Code != BlockedNoCredit && b.Code != BlockedNotReading) {
+		return b
+	}
+	if q.limits == nil {
+		q.limits = q.r.limitsByAddress()
+	}
+	c := q.limits[name]
+	if c == nil || (b != nil && b.Connection != 0 && b.Connection != c.o.ID) {
+		return b
+	}
+	return &Blocked{Code: blockedSaturated, Connection: c.o.ID, Router: q.r.opts.ID,
+		Text: fmt.Sprintf("The network link from router %s to router %s is the limit", q.r.opts.ID, c.ContainerID())}
+}
+
+func (r *Router) limitsByAddress() map[string]*Conn {
+	limits := map[string]*Conn{}
+	for _, c := range r.allConns() {
+		t := c.traffic()
+		if t == nil {
+			continue
+		}
+		for _, share := range t.Shares {
+			if share.Limited {
+				limits[share.Address] = c
+			}
+		}
+	}
+	return limits
+}
