@@ -267,11 +267,20 @@ class Nats(Sites):
         hub: dict[str, object] = {
             "listen": f"127.0.0.1:{self.far_port}",
             "no_advertise": True,
+            "compression": "off",
+            "authorization": {"timeout": PATIENCE},
         }
-        remote: dict[str, object] = {"url": f"nats://{self.near_host}:{self.near_port}"}
+        remote: dict[str, object] = {
+            "url": f"nats://{self.near_host}:{self.near_port}",
+            "first_info_timeout": f"{PATIENCE}s",
+        }
         if self.options.tls:
-            hub["tls"] = {"cert_file": str(self.cert), "key_file": str(self.key)}
-            remote["tls"] = {"ca_file": str(self.cert)}
+            hub["tls"] = {
+                "cert_file": str(self.cert),
+                "key_file": str(self.key),
+                "timeout": PATIENCE,
+            }
+            remote["tls"] = {"ca_file": str(self.cert), "timeout": PATIENCE}
         for name, port, leaf in (
             ("centre", self.centre, hub),
             ("site", self.site, {"remotes": [remote]}),

@@ -7,7 +7,6 @@ import (
 	"flag"
 	"fmt"
 	"log"
-	"math/rand/v2"
 	"os"
 	"sync/atomic"
 	"time"
@@ -52,7 +51,7 @@ func serveInput(server, subject string) {
 	service, body := subject+".service", make([]byte, *size)
 	must(to.Subscribe(service, func(m *nats.Msg) { check(m.Respond(m.Data)) }))
 	for { // until the sender's server knows the subscriptions
-		_, err := from.Request(service, nil, *deadline)
+		_, err := from.Request(service, nil, 3*time.Second)
 		if err == nil {
 			break
 		}
@@ -74,10 +73,8 @@ func serveInput(server, subject string) {
 		return
 	}
 	go func() {
-		noise := rand.NewChaCha8([32]byte([]byte(fmt.Sprintf("%32s", subject)))) // leaf nodes compress
 		for {
 			window <- struct{}{}
-			noise.Read(body)
 			publish()
 		}
 	}()
