@@ -42,6 +42,7 @@ var faults = []fault{
 	{name: "isolate", inject: isolate},
 	{name: "delay", inject: delayLinks},
 	{name: "slow link", inject: slowLink},
+	{name: "shared link", weight: 2, healthy: true, inject: shareLink},
 	{name: "leader transfer", weight: 3, orderly: true, needs: raftCluster, instant: true, inject: transferLeadership},
 	{name: "leader transfer", weight: 3, orderly: true, needs: threeClusters, instant: true, inject: transferLeadership},
 	{name: "switchover", weight: 3, orderly: true, needs: twoSite, instant: true, inject: switchSites},
@@ -111,10 +112,16 @@ func reloadQueues(r *run, n *node, _ *history.Fault) func() {
 	return Nothing
 }
 
-// peerOf returns the paths between a router and one of its neighbours.
-func (r *run) peerOf(n *node, f *history.Fault) simnet.Paths {
+// linkOf chooses one of a router's links for a fault.
+func (r *run) linkOf(n *node, f *history.Fault) [2]*node {
 	link := Pick(r.random, slices.DeleteFunc(slices.Clone(r.links), func(link [2]*node) bool { return link[0] != n && link[1] != n })...)
 	f.Where = link[0].ID + ">" + link[1].ID
+	return link
+}
+
+// peerOf records the damage of such a link, and returns its paths.
+func (r *run) peerOf(n *node, f *history.Fault) simnet.Paths {
+	link := r.linkOf(n, f)
 	r.addDamage(damage{fault: f, link: link})
 	return simnet.Between(link[0].ID, link[1].ID)
 }
@@ -131,19 +138,6 @@ func silenceLink(r *run, n *node, f *history.Fault) func() {
 		return r.Network.Block(func(from, to string) bool { return from == n.ID && paths(from, to) })
 	}
 	return r.Network.Block(paths)
-}
-
-// slowLink leaves a link 128 to 1,000 kbit/s, which the bulk sender then tries to fill.
-func slowLink(r *run, n *node, f *history.Fault) func() {
-	kbits := Pick(r.random, 128, 256, 1000)
-	end := r.Network.Limit(r.peerOf(n, f), kbits*1000/8)
-	f.Where += fmt.Sprintf(" to %d kbit/s", kbits)
-	f.Congests = true
-	r.congested.Add(1)
-	return func() {
-		r.congested.Add(-1)
-		end()
-	}
 }
 
 // toOtherRouters selects a router's paths except those to its clients.

@@ -23,6 +23,7 @@ const (
 // faultState tells the applications about the faults.
 type faultState struct {
 	damages      []damage     // belongs to the test's goroutine
+	harmless     *damage      // likewise; the latest fault, if that is a slow link which has met no other
 	sitesChanged bool         // a promotion was requested; it belongs to that goroutine too
 	congested    atomic.Int64 // the number of slow links
 	active       atomic.Int64
@@ -41,6 +42,10 @@ func (r *run) hadFaultSince(from history.Time) bool {
 }
 
 func (r *run) beginFault(f *history.Fault) *history.Fault {
+	if r.harmless != nil {
+		r.addDamage(*r.harmless) // which has no effects if it is over
+		r.harmless = nil
+	}
 	r.active.Add(1)
 	return r.history.AddFault(f)
 }

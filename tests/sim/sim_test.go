@@ -6,7 +6,6 @@ import (
 	"hash/crc32"
 	"math/rand/v2"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -73,12 +72,10 @@ func simulateSeed(t *testing.T, seed uint64, tenant string, extend func(*run)) {
 		extend(r)
 		r.execute()
 		all := r.history.Check()
-		if unknown := slices.DeleteFunc(slices.Clone(all), isKnown); len(unknown) > 0 {
-			s.Errorf("%s%s\nrepeat it with: go test ./tests/sim -run '^%s$' -sim.seed %d", r.describe(), examples(unknown), test, seed)
+		if len(all) > 0 {
+			s.Errorf("%s%s\nrepeat it with: go test ./tests/sim -run '^%s$' -sim.seed %d", r.describe(), examples(all), test, seed)
 		} else if *simSeed != 0 {
-			s.Log(r.describe(), examples(all))
-		} else if len(all) > 0 {
-			s.Log("known violations: ", countKinds(all))
+			s.Log(r.describe())
 		}
 	})
 }
@@ -94,14 +91,6 @@ func examples(violations []history.Violation) (text string) {
 		}
 	}
 	return text
-}
-
-func countKinds(violations []history.Violation) map[history.Kind]int {
-	counts := map[history.Kind]int{}
-	for _, v := range violations {
-		counts[v.Kind]++
-	}
-	return counts
 }
 
 // A stage is a set of applications that end together. Each stage ends after the one that feeds it.

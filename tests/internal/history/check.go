@@ -10,7 +10,6 @@ import (
 // A checker holds the indexes of one check.
 type checker struct {
 	*History
-	faults    []*Fault // those that may excuse something
 	found     []Violation
 	byID      map[string]*Send
 	sendsTo   map[*Destination][]*Send
@@ -21,24 +20,16 @@ type checker struct {
 // Check returns the violations in the history. The applications must have ended.
 func (h *History) Check() []Violation {
 	slices.SortStableFunc(h.faults, func(a, b *Fault) int { return cmp.Compare(a.Start, b.Start) })
-	found := h.check(h.faults)
-	if outages := slices.DeleteFunc(slices.Clone(h.faults), func(f *Fault) bool { return f.Congests }); len(outages) < len(h.faults) {
-		for _, v := range h.check(outages) {
-			if !slices.ContainsFunc(found, func(known Violation) bool { return known.Kind == v.Kind && known.Text == v.Text }) {
-				v.Kind, v.Text = SlowLinkFails, fmt.Sprintf("%s: %s", v.Kind, v.Text)
-				found = append(found, v)
-			}
-		}
-	}
+	found := h.check()
 	for i, v := range found {
 		found[i].Faults = faultsBetween(h.faults, v.from, v.to)
 	}
 	return found
 }
 
-// check returns the violations that the given faults do not excuse.
-func (h *History) check(faults []*Fault) []Violation {
-	c := &checker{History: h, faults: faults, found: slices.Clone(h.violations), byID: map[string]*Send{}, sendsTo: map[*Destination][]*Send{},
+// check returns the violations that the faults do not excuse.
+func (h *History) check() []Violation {
+	c := &checker{History: h, found: slices.Clone(h.violations), byID: map[string]*Send{}, sendsTo: map[*Destination][]*Send{},
 		sendsIn: map[*Transaction][]*Send{}, receiptOf: map[*Send][]*Receipt{}}
 	for _, s := range h.sends {
 		c.byID[s.ID] = s

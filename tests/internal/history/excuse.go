@@ -29,9 +29,11 @@ const (
 	sendPatience, commitPatience = 60 * time.Second, 30 * time.Second
 	// stallLimit is the longest wait for credit or an outcome on a path that works.
 	stallLimit = 5 * time.Second
-	// delaysPerRequest is how often a request may meet the delay of a router. It takes up to three round trips, to attach, declare and commit.
+	// tripsPerRequest is how many round trips a request may take: to attach, declare and commit.
+	tripsPerRequest = 3
+	// delaysPerRequest is how often those may meet the delay of a router.
 	// Each crosses that router's links four times, and in simnet a frame may first wait for the bytes that are under way.
-	delaysPerRequest = 3 * 4 * 2
+	delaysPerRequest = tripsPerRequest * 4 * 2
 )
 
 func (c *checker) faultsBetween(from, to Time) []*Fault { return faultsBetween(c.faults, from, to) }

@@ -19,11 +19,11 @@ func TestOnlyTheRightFaultExcuses(t *testing.T) {
 		"long outage":    {Effects: on("here", Offline), Struck: time.Second, End: long},
 		"own stop":       {Effects: on("here", Offline|CutOff|RouterLost), Struck: time.Second, Orderly: true},
 		"promotion":      {Effects: on("here", Replaced)},
-		"slow link":      {Effects: on("here", Offline|CutOff), Congests: true},
+		"slow link":      {BusyTrip: time.Second},
 	}
 	type results = map[string]Kind
 	inFlight := func(planned Kind) results {
-		return results{"detour": "", "crash": "", "long outage": "", "promotion": "", "transfer": planned, "own stop": planned, "slow link": SlowLinkFails}
+		return results{"detour": "", "crash": "", "long outage": "", "promotion": "", "transfer": planned, "own stop": planned}
 	}
 	sending := func(result Result, d Time) func(*script) { return func(s *script) { s.send(result, taking(d)) } }
 	later := func(step func(*script)) func(*script) {
@@ -56,7 +56,7 @@ func TestOnlyTheRightFaultExcuses(t *testing.T) {
 			m := s.send(Accepted)
 			s.receive(m)
 			s.receive(m, marked)
-		}, NeedlessDuplicate, results{"crash": "", "own stop": StopRepeats, "slow link": SlowLinkFails}},
+		}, NeedlessDuplicate, results{"crash": "", "own stop": StopRepeats}},
 	} {
 		for name, f := range faults {
 			want, differs := tt.except[name]
@@ -135,9 +135,11 @@ func TestSlowPathExcusesOnlyAWait(t *testing.T) {
 		"beyond the delay":    {Fault{Effects: here, End: long, Delay: delay}, 10 * time.Second, Stalled},
 		"delay elsewhere":     {Fault{Effects: there, End: long, Delay: delay}, 7 * time.Second, Stalled},
 		"earlier delay":       {Fault{Effects: here, End: 59 * time.Second, Delay: delay}, 7 * time.Second, Stalled},
-		"slow link":           {Fault{Effects: here, End: long, Congests: true}, 30 * time.Second, SlowLinkFails},
-		"beyond its end":      {Fault{Effects: here, End: long, Congests: true}, 70 * time.Second, Stalled},
-		"slow link elsewhere": {Fault{Effects: there, End: long, Congests: true}, 30 * time.Second, Stalled},
+		"fair share":          {Fault{End: long, BusyTrip: time.Second}, 7 * time.Second, ""},
+		"beyond the share":    {Fault{End: long, BusyTrip: time.Second}, 9 * time.Second, Stalled},
+		"slow link as damage": {Fault{Effects: here, End: long, BusyTrip: time.Second}, 30 * time.Second, ""},
+		"beyond its end":      {Fault{Effects: here, End: long, BusyTrip: time.Second}, 70 * time.Second, Stalled},
+		"slow link elsewhere": {Fault{Effects: there, End: long, BusyTrip: time.Second}, 30 * time.Second, Stalled},
 	} {
 		t.Run(name, func(t *testing.T) {
 			expect := func(step func(*script), want Kind) {

@@ -25,8 +25,10 @@ func (c *checker) stalled(on route, from, to Time) bool {
 	due := c.worksFrom(on, from) + stallLimit
 	for _, f := range c.faults {
 		switch {
-		case f.Start > due || f.End < from || !f.has(Interrupted, on):
-		case f.Congests:
+		case f.Start > due || f.End < from:
+		case !f.has(Interrupted, on):
+			due += tripsPerRequest * f.BusyTrip
+		case f.BusyTrip > 0:
 			due = max(due, f.End+stallLimit)
 		default:
 			due += delaysPerRequest * f.Delay

@@ -15,8 +15,8 @@ type Fault struct {
 	// Effects has all that the fault may do to each path, by docs/reference/details/outage-rules.md. It excuses nothing on other paths.
 	Effects map[Path]Effect
 
-	// Congests marks a link with little bandwidth. It has the Effects of a silent link, but each use of them is a [SlowLinkFails].
-	Congests bool
+	// BusyTrip is the round trip of a quiet client over a link with little bandwidth that others fill, and 0 for any other fault.
+	BusyTrip time.Duration
 	// Delay is the latency that it adds to each link of a router.
 	Delay time.Duration
 	// LosesTail marks a fault that takes a site away before its last changes were replicated.

@@ -44,7 +44,6 @@ const (
 	StopRepeats           Kind = "the orderly stop of a consumer's router repeats a message"
 	CommitOvertakes       Kind = "a commit succeeds without the messages that lacked credit"
 	Starved               Kind = "a send or a commit waits behind the bulk of other clients"
-	SlowLinkFails         Kind = "a busy link with little bandwidth acts like a silent one"
 )
 
 // The kinds that applications and the simulation report.

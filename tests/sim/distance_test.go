@@ -1,0 +1,89 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/history"
+	"qdrouter/tests/internal/simnet"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// A link that is slow or long is healthy: by itself, it excuses no failure, and only the wait that a fair share takes. Beside another fault
+// it may delay the recovery beyond a consumer's grace, and then counts as a damage. So it does between the members of a cluster.
+
+// bytesAhead is what a quiet client's frame may find ahead of it on a connection: the socket's buffer, a batch and a frame.
+const bytesAhead = 36 << 10
+
+// narrow leaves one of a router's links 128 to 1,000 kbit/s and a round trip of up to 600 ms more. The bulk senders then try to fill it.
+func (r *run) narrow(n *node, f *history.Fault) (link [2]*node, bytesPerSecond int, end func()) {
+	link = r.linkOf(n, f)
+	kbits, trip := Pick(r.random, 128, 256, 1000), Pick(r.random, 0, 80*time.Millisecond, 600*time.Millisecond)
+	bytesPerSecond = kbits * 1000 / 8
+	paths := simnet.Between(link[0].ID, link[1].ID)
+	endLimit, endDelay := r.Network.Limit(paths, bytesPerSecond), r.Network.Delay(paths, trip/2)
+	f.Where += fmt.Sprintf(" to %d kbit/s and %v", kbits, trip)
+	f.BusyTrip = trip + bytesAhead*time.Second/time.Duration(bytesPerSecond)
+
+	d := damage{fault: f, link: link}
+	isRecent := func(other *history.Fault) bool { return other != f && other.End+history.Recovery >= f.Start }
+	if slices.ContainsFunc(r.history.Faults(), isRecent) || (r.hosting.isClustered() && r.hitsMember(d)) {
+		r.addDamage(d)
+	} else {
+		r.harmless = &d
+	}
+	r.congested.Add(1)
+	return link, bytesPerSecond, func() {
+		r.congested.Add(-1)
+		endLimit()
+		endDelay()
+	}
+}
+
+func slowLink(r *run, n *node, f *history.Fault) func() {
+	_, _, end := r.narrow(n, f)
+	return end
+}
+
+// shareLink adds two floods to a slow link, and checks that they get equal shares, and no less than the bulk senders and the rest leave.
+func shareLink(r *run, n *node, f *history.Fault) func() {
+	const period = 30 * time.Second
+	link, rate, end := r.narrow(n, f)
+	from := r.random.IntN(2)
+	var floods sync.WaitGroup
+	var got [2]int
+	for i, size := range []int{2000, 6000} {
+		a := &app{run: r, name: fmt.Sprint("flood", i, "-", f.Start.Milliseconds()), random: rand.New(rand.NewPCG(r.random.Uint64(), 0)), retry: time.Second}
+		floods.Go(func() {
+			a.tryAtPort(link[from], link[from].Clients, func(s *Session) {
+				in := DialAs(a, link[1-from].Clients, a.name+"-sink").Session().Receiver(a.name)
+				got[i] = flood(s.Sender(Named, a.name), in, size, rate, period)
+			})
+		})
+	}
+	r.wait(period)
+	floods.Wait()
+	least, share := min(got[0], got[1]), rate/(len(r.nodes)+len(got))
+	if r.harmless != nil && (least < share/2 || least < max(got[0], got[1])/2) {
+		r.history.Report(history.Starved, f.Start, "two floods from %s have %v of %d bytes a second", link[from].ID, got, rate)
+	}
+	return end
+}
+
+// flood offers a rate of bytes for a period, and returns the rate that has arrived.
+func flood(out *Sender, in *Receiver, size, rate int, period time.Duration) int {
+	in.AcceptAll()
+	in.Grant(1 << 30)
+	out.Within(period, func() bool { return out.Credit() > 0 })
+	m := Text(LargeBody(size))
+	for end := time.Now().Add(period); time.Now().Before(end); time.Sleep(time.Duration(size) * time.Second / time.Duration(rate)) {
+		if Locked(out.Conn, out.Credit) > 0 {
+			out.Send(m)
+		}
+	}
+	return len(in.Unread()) * size / int(period.Seconds())
+}
