@@ -143,6 +143,7 @@ func (c *lockedConn) refill(written int, waited time.Duration, b *batch) {
 	if c.fair != nil {
 		c.fair.batch.Wrote(written, waited)
 		c.meterBytes(written, b.now)
+		c.fair.batch.Age(b.now)
 		c.slow.writtenAt = b.now
 	}
 	if len(c.blockedLinks)+len(c.readyCommits)+len(c.routes.lanes) > 0 {

@@ -12,17 +12,35 @@ const (
 const batchTime = 2 * time.Millisecond
 
 // A Batch is how much a connection encodes ahead of its socket. No later message can overtake that, so it follows the network's speed.
-type Batch struct{ size int }
+type Batch struct {
+	size   int
+	used   bool // a write has needed that size since the latest Age
+	usedAt int64
+}
+
+// batchLifetime is for how many nanoseconds a size that is not needed stays valid.
+const batchLifetime = int64(100 * time.Millisecond)
+
+// Age follows Wrote. It forgets an old size, because the network may be slower by the next burst.
+func (b *Batch) Age(now int64) {
+	switch {
+	case b.used:
+		b.used, b.usedAt = false, now
+	case now-b.usedAt > batchLifetime:
+		b.size = 0
+	}
+}
 
 // Size returns the batch in bytes.
 func (b *Batch) Size() int { return max(b.size, MinBatch) }
 
 // Wrote records a write, and for how long it has waited for the socket.
 func (b *Batch) Wrote(bytes int, waited time.Duration) {
+	b.used = 2*bytes >= b.Size()
 	switch {
 	case waited > batchTime:
 		b.size = min(b.size, int(time.Duration(bytes)*batchTime/waited))
-	case 2*bytes >= b.Size():
+	case b.used:
 		b.size = min(2*b.Size(), MaxBatch)
 	}
 }

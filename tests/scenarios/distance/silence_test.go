@@ -171,3 +171,21 @@ func TestConsumerResumesBesideItsOwnBulk(t *testing.T) {
 		})
 	}
 }
+
+// RT F90: what a connection encodes ahead does not follow an earlier speed.
+func TestLineThatHasBecomeSlowIsShared(t *testing.T) {
+	t.Parallel()
+	forLayouts(t, "fast", line{20 * time.Millisecond, 10_000_000}, func(n *sites) {
+		bulk, quiet := n.patientClient(n.site).Sender(Named, "q1"), n.patientClient(n.site).Sender(Named, "q2")
+		bulk.Put(Text(LargeBody(2 << 20)))
+		time.Sleep(3 * time.Second)
+		n.Network.Limit(n.paths, slowLine.bytesPerSecond())
+		bulk.Send(Text(LargeBody(1 << 20)))
+		time.Sleep(time.Second)
+		began := time.Now()
+		quiet.Put(Text("m"))
+		if took := time.Since(began); took > 4*time.Second {
+			n.Errorf("a send has taken %v", took)
+		}
+	})
+}
