@@ -21,6 +21,9 @@ const bytesAhead = 36 << 10
 
 // narrow leaves one of a router's links 128 to 1,000 kbit/s and a round trip of up to 600 ms more. The bulk senders then try to fill it.
 func (r *run) narrow(n *node, f *history.Fault) (link [2]*node, bytesPerSecond int, end func()) {
+	for r.history.Now() < history.Time(r.paddedAt.Load())+2*time.Second { // its sender would be no quiet client
+		time.Sleep(time.Second)
+	}
 	link = r.linkOf(n, f)
 	kbits, trip := Pick(r.random, 128, 256, 1000), Pick(r.random, 0, 80*time.Millisecond, 600*time.Millisecond)
 	bytesPerSecond = kbits * 1000 / 8

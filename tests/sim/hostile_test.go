@@ -41,6 +41,9 @@ func (r *run) addHostileTenant() {
 		ports[n] = n.Listen(Attributes{"multiTenant": true, "policyVhost": hostileTenant})
 	}
 	r.history.Flooded = true
+	if members := ids(r.brokers); r.hosting.isClustered() { // Raft's log has one order for all clients, so its network must keep up with them
+		r.Network.Limit(func(from, to string) bool { return slices.Contains(members, from) && slices.Contains(members, to) }, 1_000_000_000/8)
+	}
 	r.limitMemory()
 	setting("maxQueuesPerUser: 200", "broker")(r)
 	at := r.place(false)

@@ -26,6 +26,7 @@ type faultState struct {
 	harmless     *damage      // likewise; the latest fault, if that is a slow link which has met no other
 	sitesChanged bool         // a promotion was requested; it belongs to that goroutine too
 	congested    atomic.Int64 // the number of slow links
+	paddedAt     atomic.Int64 // the history.Time of the latest large message, apart from those of bulk senders
 	active       atomic.Int64
 	calmFrom     atomic.Int64 // a history.Time
 	slow         atomic.Bool  // set during a long outage, in which the applications work slowly to keep the run short

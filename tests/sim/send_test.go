@@ -62,6 +62,7 @@ func (a *app) send(l *Sender, s *history.Send, options ...SendOption) *Delivery 
 	m := a.compose(s)
 	if Chance(a.random, 200) && s.Result != history.Presettled && a.congested.Load() == 0 {
 		padded(m)
+		a.paddedAt.Store(int64(a.history.Now()))
 	}
 	a.signal(sending, s.To)
 	return l.Send(m, options...)
