@@ -342,6 +342,9 @@ func (c *lockedConn) resumeBlockedLinks(b *batch) {
 	c.blockedLinks, c.blockedSpare = c.blockedSpare, nil
 	for _, out := range list {
 		out.waitingToSend = false
+		if out.fair != nil && len(list) > 1 && !out.closed && out.queue.n > 0 { // or the first would take the whole window
+			c.awaitOutput(out)
+		}
 	}
 	for _, out := range list {
 		if !out.closed {

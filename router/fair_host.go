@@ -188,7 +188,9 @@ func (c *lockedConn) giveTurns(b *batch) {
 	f := c.fair
 	for f.links.IsBusy() && len(c.eng.Out) < f.batch.Size() {
 		out := f.links.BeginTurn()
-		f.links.EndTurn(c.takeTurn(out, b))
+		cost := c.takeTurn(out, b)
+		f.links.Contended = len(c.blockedLinks) > 1
+		f.links.EndTurn(cost)
 	}
 	c.meter.SetBusy(f.links.IsBusy())
 	c.sendReadyCommits(b)

@@ -84,6 +84,9 @@ func (e frameHandler) SessionFlow(*amqp.Session) {
 	if len(e.out.blockedLinks)+len(e.out.routes.lanes) > 0 {
 		e.out.ensureOutputBuffer()
 		e.out.resumeBlockedLinks(e.in.b)
+		if e.out.fair != nil {
+			e.out.giveTurns(e.in.b)
+		}
 	}
 	e.in.b.scheduleFlush(e.Conn)
 }

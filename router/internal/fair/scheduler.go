@@ -8,6 +8,9 @@ import (
 // A Scheduler chooses among the links that wait only for the connection. A link counts for the flow of its next delivery, and within a flow
 // the oldest delivery goes first. The zero value is empty.
 type Scheduler[F Flow, L any] struct {
+	// Contended keeps the charges while no link waits here, because links wait for a session window that they may share.
+	Contended bool
+
 	clock   clock
 	shares  map[route[F]]*share[F, L] // by flow, or by destination for what ended flows have left
 	ready   minHeap[*share[F, L]]     // those with links
@@ -153,7 +156,6 @@ func (s *Scheduler[F, L]) Remove(e *Entry[F, L]) {
 // BeginTurn ends the wait of the link whose turn has come, and returns it. The scheduler must be busy.
 func (s *Scheduler[F, L]) BeginTurn() L {
 	s.serving = s.ready[0]
-	s.clock.advance(s.serving.turn)
 	e := s.serving.links[0]
 	s.Remove(e)
 	e.head = Head[F]{}
@@ -164,11 +166,14 @@ func (s *Scheduler[F, L]) BeginTurn() L {
 func (s *Scheduler[F, L]) EndTurn(cost int64) {
 	f := s.serving
 	s.serving = nil
+	if cost > 0 { // a link that finds its window closed has had no turn
+		s.clock.advance(f.turn)
+	}
 	f.turn += cost
 	if len(f.links) > 0 {
 		s.ready.fix(f.index)
 	}
-	if s.IsBusy() {
+	if s.IsBusy() || s.Contended {
 		return
 	}
 	for _, f := range s.shares {
