@@ -70,7 +70,7 @@ var rules = []rule{
 	{folder: "internal/base/tuning", pure: true},
 	{folder: "broker/internal/termindex", pure: true},
 	{folder: "broker/internal/wildcard", imports: []string{"address", "broker/internal/termindex"}, pure: true},
-	{folder: "internal/base/socket", imports: []string{"amqp", "internal/base/bufpool"}},
+	{folder: "internal/base/socket", imports: []string{"amqp", "internal/base/bufpool"}, modules: []string{"golang.org/x/sys"}},
 	{folder: "internal/intercept", imports: []string{"amqp"}, pure: true},
 	{folder: "internal/bearer", imports: []string{"address", "amqp", "internal/intercept"}},
 	{folder: "server/internal/issuer", imports: []string{"amqp", "internal/bearer"}, modules: []string{"github.com/go-jose/go-jose/v4", "golang.org/x/time"}},
