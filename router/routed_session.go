@@ -22,11 +22,20 @@ type sessionKey struct {
 
 func (s *session) key() sessionKey { return sessionKey{s.conn.o.ID, s.s.Channel()} }
 
-// A connection has at most routedSessions sessions for routed links, and leaves spareChannels channels for other sessions.
+// A connection to a container has at most routedSessions sessions for routed links, and leaves spareChannels channels for other sessions.
 const (
 	routedSessions = 64
 	spareChannels  = 8
 )
+
+// maxRoutedSessions is higher between routers, where clients that share a session wait for each other's messages (RT F90). These sessions
+// never end, so most channels are left to broker links and to the peer.
+func (c *lockedConn) maxRoutedSessions() int {
+	if c.o.Role.OfRouters() {
+		return max(routedSessions, c.eng.Channels()/8)
+	}
+	return routedSessions
+}
 
 // routedSession returns a session for the far half of a routed link whose near half is in the session near. Links of the same near
 // session share a far session, which transactions may require. Links of different near sessions are kept apart: a receiver that
@@ -54,7 +63,7 @@ func (c *lockedConn) routedSession(near *session) (*session, error) {
 		shared.pairing.servesSeveral = true
 		return shared, nil
 	}
-	if free == nil && len(list) < routedSessions && (least == nil || c.eng.FreeChannels() > spareChannels) {
+	if free == nil && len(list) < c.maxRoutedSessions() && (least == nil || c.eng.FreeChannels() > spareChannels) {
 		if sess, err := c.beginSession(); err == nil {
 			c.ownSessions[RoutedSession] = append(list, sess)
 			free = sess
@@ -85,5 +94,5 @@ func (c *lockedConn) sharesRoutedSessions() bool {
 			}
 		}
 	}
-	return used >= routedSessions || (used > 0 && c.eng.FreeChannels() <= spareChannels)
+	return used >= c.maxRoutedSessions() || (used > 0 && c.eng.FreeChannels() <= spareChannels)
 }
