@@ -104,7 +104,7 @@ func (in *inLink) relayProperties(f *amqp.Flow, b *batch) {
 	in.window.size.Store(queuelink.WindowOf(f) / brokerRenewal)
 	if queuelink.HasLeft(f) && !in.senderLeft.Load() {
 		in.senderLeft.Store(true)
-		in.sess.sendersLeft.Add(1)
+		in.sess.noteSenderLeft(b.now)
 		b.post(event{kind: eventCall, call: func(*core) {
 			if in.binding != nil {
 				in.binding.passLeaving()

@@ -50,7 +50,7 @@ type Conn struct {
 	partialFrameSince  atomic.Int64               // when the incomplete incoming frame started; 0 = there is none
 	abortReason        atomic.Pointer[amqp.Error] // the timeout or limit that made the router end the connection
 	killed             atomic.Bool
-	peerLeft           atomic.Bool       // no more messages arrive
+	peerLeftAt         atomic.Int64      // 0 while messages can arrive
 	paused             atomic.Bool       // the reader waits for its turn; see connReader.pause
 	parsing            atomic.Bool       // the reader may have deliveries that their links do not list yet
 	closedForReconnect atomic.Bool       // closed so that the client reconnects
@@ -252,7 +252,7 @@ func (c *Conn) Done() {
 		return
 	}
 	c.in.ended = true
-	c.peerLeft.Store(true)
+	c.notePeerLeft()
 	c.Begin()
 	snd := c.lock()
 	for snd.writing { // wait for the final write, on which the owner has set a deadline
@@ -423,7 +423,7 @@ func (e frameHandler) RemoteClose(cl *amqp.Close) {
 		e.closeSessionLinks(s, clientrule.OfPeer(cl.Error == nil || c.out.peerStopped))
 	}
 	c.in.closed = true
-	c.peerLeft.Store(true)
+	c.notePeerLeft()
 	c.out.cutAfterFlush = true
 	c.in.b.scheduleFlush(c)
 	c.in.b.post(event{kind: eventCall, call: func(r *core) { r.connClosed(c) }})

@@ -24,14 +24,34 @@ func (k flowKey) Began() int64 {
 	return k.session.beganAt
 }
 
-func (k flowKey) Ended() bool {
+func (k flowKey) Ended() int64 {
 	switch {
 	case k.address != nil:
-		return false
+	case k.conn != nil && k.conn.o.Role.OfRouters(): // in transit, any routed sender may have left
+		return k.conn.createdAt
 	case k.conn != nil:
-		return k.conn.peerLeft.Load() || k.conn.o.Role.OfRouters() // in transit, any routed sender may have
+		return k.conn.peerLeftAt.Load()
+	case k.session.sendersLeft.Load() > 0:
+		return k.session.senderLeftAt.Load()
 	}
-	return k.session.sendersLeft.Load() > 0
+	return 0
+}
+
+// notePeerLeft ends the flows of a connection. Only the reader may call it.
+func (c *Conn) notePeerLeft() {
+	if c.peerLeftAt.Load() == 0 {
+		c.peerLeftAt.Store(c.r.now())
+		c.r.departures.Add(1)
+	}
+}
+
+// noteSenderLeft ends the flow of a session with a relayed broker link. Only the reader may call it.
+func (s *session) noteSenderLeft(now int64) {
+	if s.sendersLeft.Load() == 0 {
+		s.senderLeftAt.Store(now)
+	}
+	s.sendersLeft.Add(1)
+	s.conn.r.departures.Add(1)
 }
 
 // flow returns the flow of a copy. Beyond its own router, a client is known only by a session of its own, or by the address.
@@ -98,6 +118,7 @@ type fairLink struct {
 	order       *fair.Order[flowKey] // nil unless several flows share the link
 	destination string               // of any other link
 	uncharged   int                  // bytes of the delivery in progress
+	overbooked  bool                 // order still counts deliveries that were removed unsent
 }
 
 // turnsPerBatch bounds the cost of scheduling on a fast network.
@@ -151,10 +172,42 @@ func (c *lockedConn) book(o *outTransfer, it *queuedDelivery, now int64) {
 		out.fair.destination = o.destination()
 		return
 	}
-	if out.queue.n == 0 {
-		order.Reset()
+	order.Departures = c.r.departures.Load()
+	if out.fair.overbooked {
+		out.rebook()
 	}
-	it.place.Turn = order.Book(it.flow, o.destination(), fair.Cost(o.size()+transferOverhead, it.priority))
+	out.fair.assignTurn(it, o.size())
+}
+
+func (l *fairLink) assignTurn(it *queuedDelivery, size int) {
+	destination := ""
+	if it.address != nil {
+		destination = string(it.address.key)
+	}
+	it.place.Turn = l.order.Book(it.flow, destination, fair.Cost(size+transferOverhead, it.priority))
+}
+
+// rebook gives new turns to all deliveries of a shared link. It invalidates pointers to them.
+func (out *outLink) rebook() {
+	old := out.queue
+	out.queue, out.fair.overbooked = linkQueue{}, false
+	out.fair.order.Reset()
+	for it := range old.all() {
+		out.fair.assignTurn(it, len(it.data))
+		out.queue.push(*it)
+	}
+}
+
+// noteRemoved follows the removal of deliveries from the link's queue. Flows are not charged for unsent ones, and an empty link refers to no flow.
+func (out *outLink) noteRemoved(unsent bool) {
+	switch l := out.fair; {
+	case l == nil || l.order == nil:
+	case out.queue.n == 0:
+		l.order.Reset()
+		l.overbooked = unsent // enqueue may be about to add a delivery that is booked already
+	case unsent:
+		l.overbooked = true
+	}
 }
 
 // transferOverhead is about the size of a transfer frame without its payload.
@@ -176,7 +229,8 @@ func (c *lockedConn) awaitOutput(out *outLink) {
 	case l != nil && out.queue.n > 0 && out.sess.s.OutWindow() > 0:
 		head := out.queue.at(0)
 		c.meterWait()
-		c.fair.links.Wait(&l.entry, fair.Head[flowKey]{Flow: head.flow, Destination: l.destination, Arrival: head.place.Arrival})
+		c.fair.links.Departures = c.r.departures.Load()
+		c.fair.links.Wait(&l.entry, fair.Head[flowKey]{Flow: head.flow, Destination: l.destination, Arrival: head.place.Arrival, Mixed: l.order.IsMixed()})
 	case !out.waitingToSend:
 		out.waitingToSend = true
 		c.blockedLinks = append(c.blockedLinks, out)

@@ -99,6 +99,7 @@ func (c *lockedConn) dropUnsent(st *deliveryCopy, b *batch) {
 	}
 	c.releaseQueued(out, it)
 	out.queue.remove(it)
+	out.noteRemoved(true)
 	out.counts.Undelivered--
 	out.releaseLoad(st)
 	c.refreshDirect(&out.link, b)

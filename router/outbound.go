@@ -210,13 +210,11 @@ func (c *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 		switch {
 		case it.creditTo != nil && it.creditTo.fromRouter:
 			it.creditTo, it.relayed = nil, true
-			if !out.isStalled() {
-				limit = max(limit, overloadFromRouters)
-			}
 		case it.creditTo != nil && out.isStalled():
 			b.returnCredit(it.creditTo, false)
 			it.creditTo = nil
-		case it.own && !out.isStalled():
+		}
+		if (it.relayed || it.own || c.o.Role.OfRouters()) && !out.isStalled() {
 			limit = max(limit, overloadFromRouters)
 		}
 		if it.creditTo != nil {
@@ -266,6 +264,7 @@ func (c *lockedConn) popQueue(out *outLink) {
 	out.stall.noteDequeued(out.queuedBytes)
 	out.fair.noteSent(it)
 	out.queue.pop()
+	out.noteRemoved(false)
 	out.counts.Undelivered--
 	c.markIfIdle(out)
 }
@@ -306,6 +305,7 @@ func (c *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queue
 		}
 		c.abandonCopy(it.copy, it.creditTo, it.settled, out, amqp.StateReleased, b)
 	}
+	out.noteRemoved(n > 0)
 	return n
 }
 

@@ -32,6 +32,7 @@ type Router struct {
 	endedLinks       atomic.Int64  // links that have ended since the last heap trim
 	redirected       atomic.Uint64 // deliveries that took a fallback
 	droppedLate      atomic.Uint64 // presettled deliveries dropped at an out-link
+	departures       atomic.Int64  // flows that have ended (RT F90)
 	slowSettlements  atomic.Uint64 // deliveries that the router settled on behalf of a slow consumer
 	autoLinks        atomic.Uint64 // number of autolinks, except those of queues
 	consumerOutcomes consumerOutcomes

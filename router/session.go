@@ -31,8 +31,9 @@ type session struct {
 	streams streamWindow
 
 	// For a flow in transit; see flowKey.
-	beganAt     int64
-	sendersLeft atomic.Int32 // relayed broker links whose sender has closed
+	beganAt      int64
+	sendersLeft  atomic.Int32 // relayed broker links whose sender has closed
+	senderLeftAt atomic.Int64 // of the first of those
 
 	queueCopies *queueCopies // set if the session is part of that
 

@@ -283,6 +283,7 @@ func (c *lockedConn) dropAborted(out *outLink, s *stream, b *batch) {
 	c.releaseQueued(out, it)
 	c.delist(out, it.enlisted)
 	out.queue.remove(it)
+	out.noteRemoved(true)
 	out.counts.Undelivered--
 }
 
@@ -298,6 +299,7 @@ func (c *lockedConn) abandonStream(out *outLink, s *stream, b *batch) {
 	}
 	c.releaseQueued(out, it)
 	out.queue.remove(it)
+	out.noteRemoved(true)
 	out.counts.Undelivered--
 	if gone.settled {
 		out.counts.Presettled++

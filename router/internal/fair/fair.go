@@ -4,16 +4,43 @@
 // Time is virtual. It advances by the [Cost] of what each busy flow has sent, and the earliest turn goes first. So busy flows get bytes in
 // proportion to their weights, a quiet flow goes next, and none can claim the time for which it was idle or blocked.
 //
-// A client that reconnects is a new flow. To keep its order, a flow never overtakes what an older flow has left for the same destination.
+// A client that reconnects is a new flow. To keep its order, a flow never overtakes what another had left for the same destination when
+// it began.
 package fair
+
+import "time"
 
 // A Flow identifies what gets one share.
 type Flow interface {
 	comparable
 	// Began returns when the flow's sender connected, or 0 if the flow has many senders.
 	Began() int64
-	// Ended reports whether that sender has left.
-	Ended() bool
+	// Ended returns when that sender left, or 0.
+	Ended() int64
+}
+
+// overlap is how long before its close is noticed a client may have connected again.
+const overlap = int64(time.Second)
+
+// successorsAfter returns the time after which a new flow may have the same sender as an ended one.
+func successorsAfter[F Flow](ended F) int64 { return max(ended.Began(), ended.Ended()-overlap) }
+
+// A scanTrigger decides when to search for ended flows.
+type scanTrigger struct {
+	// Departures is a number that the caller raises after a flow has ended.
+	Departures int64
+
+	scanned int64 // Departures at the latest search
+	newest  int64 // the latest Began so far
+}
+
+// noteFlow reports whether to search now: the flow is new, and another has ended since the latest search.
+func (t *scanTrigger) noteFlow(began int64) (scan bool) {
+	if began > t.newest {
+		scan = t.scanned != t.Departures
+		t.newest, t.scanned = began, t.Departures
+	}
+	return scan
 }
 
 // Cost returns the virtual time that bytes take at a priority from 0 to 9. Each level doubles the weight.

@@ -9,19 +9,26 @@ import (
 	"time"
 )
 
-// A client has connected at the time of its letter.
+// A client has connected at the minute of its letter.
 type client struct {
 	name  byte
-	ended bool
+	ended int64
+	asked int // calls of Ended
 }
 
-func (c *client) Began() int64 { return int64(c.name) }
-func (c *client) Ended() bool  { return c.ended }
+func (c *client) Began() int64 { return int64(c.name) * int64(time.Minute) }
+
+func (c *client) Ended() int64 {
+	c.asked++
+	return c.ended
+}
+
+var departures int64
 
 const size = 16 << 10
 
-// A script has these words: "axxy" queues three deliveries of the client a, to x, x and y; "a!" ends that client; "." sends one delivery.
-// The rest are sent at its end.
+// A script has these words: "axxy" queues three deliveries of the client a, to x, x and y; "a!" ends that client just after the next has
+// connected, and "a!!" a minute later; "." sends one delivery. The rest are sent at its end.
 var scripts = map[string]struct{ script, want string }{
 	"one flow":              {"axyx", "aaa"},
 	"busy flows alternate":  {"axxx bxxx", "ababab"},
@@ -30,6 +37,8 @@ var scripts = map[string]struct{ script, want string }{
 	"a reconnection":        {"axxx a! bxx", "aaabb"},
 	"to another address":    {"axxx a! byy", "ababa"},
 	"an older client":       {"bxxx b! axx", "babab"},
+	"a bystander":           {"axxx a!! bxx", "ababa"},
+	"beside another":        {"bxxx ay . . b! cx", "babbc"},
 	"a chain":               {"axx a! bxx b! cx", "aabbc"},
 }
 
@@ -43,7 +52,9 @@ func play(t *testing.T, start func() (queue func(*client, string), send func() *
 			case word == ".":
 				got += string(send().name)
 			case word[1] == '!':
-				clients[word[0]].ended = true
+				c := clients[word[0]]
+				c.ended = c.Began() + int64(len(word)-1)*int64(time.Minute) + overlap/2
+				departures++
 			default:
 				for _, destination := range word[1:] {
 					queue(clients[word[0]], string(destination))
@@ -66,7 +77,10 @@ func sharedLink() (func(*client, string), func() *client) {
 	}
 	var o Order[*client]
 	var waiting []delivery
-	queue := func(c *client, to string) { waiting = append(waiting, delivery{c, o.Book(c, to, Cost(size, 4))}) }
+	queue := func(c *client, to string) {
+		o.Departures = departures
+		waiting = append(waiting, delivery{c, o.Book(c, to, Cost(size, 4))})
+	}
 	return queue, func() *client {
 		slices.SortStableFunc(waiting, func(a, b delivery) int { return cmp.Compare(a.turn, b.turn) })
 		d := waiting[0]
@@ -81,7 +95,8 @@ func separateLinks() (func(*client, string), func() *client) {
 	var arrival int64
 	queue := func(c *client, to string) {
 		arrival++
-		s.Wait(&Entry[*client, *client]{Link: c}, Head[*client]{c, to, arrival})
+		s.Departures = departures
+		s.Wait(&Entry[*client, *client]{Link: c}, Head[*client]{c, to, arrival, false})
 	}
 	return queue, func() *client {
 		defer s.EndTurn(Cost(size, 4))
@@ -125,5 +140,34 @@ func TestBatchFollowsTheNetwork(t *testing.T) {
 		if b.Size() != step.want {
 			t.Errorf("%+v: got %d", step, b.Size())
 		}
+	}
+}
+
+func TestNewFlowsCauseNoScan(t *testing.T) {
+	for _, start := range []func() (func(*client, string), func() *client){sharedLink, separateLinks} {
+		queue, _ := start()
+		first := &client{name: 1}
+		queue(first, "x")
+		for name := range byte(100) {
+			queue(&client{name: 2 + name}, "x")
+		}
+		if first.asked > 5 {
+			t.Errorf("a waiting flow was checked %d times", first.asked)
+		}
+	}
+}
+
+func TestMixedLinksGetEverySecondTurn(t *testing.T) {
+	var s Scheduler[*client, rune]
+	c, got := &client{name: 'a'}, ""
+	for i, link := range "abcXY" {
+		s.Wait(&Entry[*client, rune]{Link: link}, Head[*client]{Flow: c, Arrival: int64(i), Mixed: link < 'a'})
+	}
+	for s.IsBusy() {
+		got += string(s.BeginTurn())
+		s.EndTurn(1)
+	}
+	if want := "XaYbc"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

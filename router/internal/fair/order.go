@@ -5,7 +5,9 @@ import "maps"
 // An Order gives turns to the deliveries that wait in one link. They leave by turn, and those of one turn as they have arrived. The zero value
 // is empty.
 type Order[F Flow] struct {
+	scanTrigger
 	clock clock
+	mixed bool
 
 	// Deliveries arrive in runs of one route, which enter the maps only when they end.
 	run    route[F]
@@ -14,7 +16,6 @@ type Order[F Flow] struct {
 	ends    map[F]int64        // of each flow's latest delivery
 	tails   map[route[F]]int64 // the same by destination, for flows that can end
 	left    map[string]remainder
-	newest  int64 // the latest Began so far
 	sweepAt int
 }
 
@@ -24,15 +25,18 @@ type route[F Flow] struct {
 }
 
 // A remainder is what ended flows have left for a destination.
-type remainder struct{ end, began int64 }
+type remainder struct{ end, successorsAfter int64 }
 
-// Reset forgets all flows. The link must be empty.
+// Reset forgets all flows. Any deliveries that still wait must be booked again.
 func (o *Order[F]) Reset() {
-	if len(o.ends)+len(o.left) > 0 {
+	if len(o.ends)+len(o.tails)+len(o.left) > 0 {
 		o.emptyMaps()
 	}
-	o.run, o.runEnd, o.sweepAt = route[F]{}, 0, 0
+	o.run, o.runEnd, o.sweepAt, o.mixed = route[F]{}, 0, 0, false
 }
+
+// IsMixed reports whether several flows have booked since the latest Reset. o may be nil.
+func (o *Order[F]) IsMixed() bool { return o != nil && o.mixed }
 
 func (o *Order[F]) emptyMaps() {
 	o.ends, o.tails, o.left = emptied(o.ends), emptied(o.tails), emptied(o.left)
@@ -45,6 +49,7 @@ func (o *Order[F]) Sent(turn int64) { o.clock.advance(turn) }
 func (o *Order[F]) Book(flow F, destination string, cost int64) (turn int64) {
 	next := route[F]{flow, destination}
 	if o.runEnd != 0 && next != o.run {
+		o.mixed = o.mixed || flow != o.run.flow
 		o.endRun()
 		o.runEnd = o.endBefore(next)
 	}
@@ -58,19 +63,31 @@ func (o *Order[F]) endRun() {
 		o.emptyMaps()
 	}
 	o.ends[o.run.flow] = o.runEnd
-	if o.run.flow.Began() != 0 {
+	if o.run.flow.Ended() != 0 {
+		o.leave(o.run, o.runEnd)
+	} else if o.run.flow.Began() != 0 {
 		o.tails[o.run] = o.runEnd
 	}
+}
+
+// leave adds the route of an ended flow to the remainder for its destination.
+func (o *Order[F]) leave(r route[F], end int64) {
+	after := successorsAfter(r.flow)
+	if left := o.left[r.destination]; left.end > int64(o.clock) {
+		end, after = max(end, left.end), min(after, left.successorsAfter)
+	}
+	o.left[r.destination] = remainder{end, after}
+	delete(o.tails, r)
 }
 
 // endBefore returns the end of the deliveries that the next one on a route must follow.
 func (o *Order[F]) endBefore(r route[F]) int64 {
 	began := r.flow.Began()
-	if began > o.newest || len(o.ends)+len(o.tails) > o.sweepAt+minSweep {
-		o.newest = max(o.newest, began)
+	scan := o.noteFlow(began)
+	if scan || len(o.ends)+len(o.tails) > o.sweepAt+minSweep {
 		o.sweep()
 	}
-	if left := o.left[r.destination]; left.began < began {
+	if left := o.left[r.destination]; left.successorsAfter < began {
 		return max(o.ends[r.flow], left.end)
 	}
 	return o.ends[r.flow]
@@ -85,13 +102,8 @@ func (o *Order[F]) sweep() {
 		switch {
 		case end <= now:
 			delete(o.tails, r)
-		case r.flow.Ended():
-			left, known := o.left[r.destination]
-			if !known || r.flow.Began() < left.began {
-				left.began = r.flow.Began()
-			}
-			o.left[r.destination] = remainder{max(left.end, end), left.began}
-			delete(o.tails, r)
+		case r.flow.Ended() != 0:
+			o.leave(r, end)
 		}
 	}
 	o.sweepAt = 2 * (len(o.ends) + len(o.tails))

@@ -6,17 +6,18 @@ import (
 )
 
 // A Scheduler chooses among the links that wait only for the connection. A link counts for the flow of its next delivery, and within a flow
-// the oldest delivery goes first. The zero value is empty.
+// the oldest delivery goes first. But links in which other flows may wait behind it get every second turn of the flow. The zero
+// value is empty.
 type Scheduler[F Flow, L any] struct {
 	// Contended keeps the charges while no link waits here, because links wait for a session window that they may share.
 	Contended bool
+	scanTrigger
 
 	clock   clock
 	shares  map[route[F]]*share[F, L] // by flow, or by destination for what ended flows have left
 	ready   minHeap[*share[F, L]]     // those with links
 	serving *share[F, L]
 	free    []*share[F, L]
-	newest  int64 // the latest Began so far
 	sweepAt int
 }
 
@@ -25,6 +26,7 @@ type Head[F Flow] struct {
 	Flow        F
 	Destination string // "" if the link has an Order
 	Arrival     int64
+	Mixed       bool // other flows may wait behind it
 }
 
 // An Entry is a link's state in a Scheduler.
@@ -48,8 +50,11 @@ type share[F Flow, L any] struct {
 	links minHeap[*Entry[F, L]]
 	index int
 
-	left  int   // links of ended flows
-	began int64 // of the oldest of those
+	mixed     []*Entry[F, L] // those links whose head is Mixed, longest wait first
+	mixedTurn bool           // the latest turn was reserved for those
+
+	left            int   // links of ended flows
+	successorsAfter int64 // the earliest of those flows
 }
 
 func (s *share[F, L]) before(other *share[F, L]) bool { return s.turn < other.turn }
@@ -71,11 +76,12 @@ func (s *Scheduler[F, L]) All(yield func(*Entry[F, L]) bool) {
 
 // Wait makes a link wait for its turn, or updates the head of one that waits.
 func (s *Scheduler[F, L]) Wait(e *Entry[F, L], head Head[F]) {
-	if e.Waits() && e.head.Arrival == head.Arrival {
+	if e.Waits() && e.head.Arrival == head.Arrival && e.head.Mixed == head.Mixed {
 		return
 	}
-	if began := head.Flow.Began(); began > s.newest {
-		s.newest = began
+	s.Remove(e)
+	scan := s.noteFlow(head.Flow.Began())
+	if scan {
 		for _, other := range slices.Collect(s.All) {
 			if !other.left && other.head.isLeft() {
 				s.place(other)
@@ -86,7 +92,7 @@ func (s *Scheduler[F, L]) Wait(e *Entry[F, L], head Head[F]) {
 	s.place(e)
 }
 
-func (h *Head[F]) isLeft() bool { return h.Destination != "" && h.Flow.Ended() }
+func (h *Head[F]) isLeft() bool { return h.Destination != "" && h.Flow.Ended() != 0 }
 
 // place moves a link to the share of its head.
 func (s *Scheduler[F, L]) place(e *Entry[F, L]) {
@@ -94,16 +100,19 @@ func (s *Scheduler[F, L]) place(e *Entry[F, L]) {
 	key, began := route[F]{flow: e.head.Flow}, e.head.Flow.Began()
 	e.left = e.head.isLeft()
 	if common := (route[F]{destination: e.head.Destination}); common.destination != "" {
-		if f := s.shares[common]; e.left || (f != nil && f.left > 0 && f.began < began) {
+		if f := s.shares[common]; e.left || (f != nil && f.left > 0 && f.successorsAfter < began) {
 			key = common
 		}
 	}
 	f := s.shareOf(key)
 	if e.left {
-		if f.left == 0 || began < f.began {
-			f.began = began
+		if after := successorsAfter(e.head.Flow); f.left == 0 || after < f.successorsAfter {
+			f.successorsAfter = after
 		}
 		f.left++
+	}
+	if e.head.Mixed {
+		f.mixed = append(f.mixed, e)
 	}
 	e.share = f
 	f.links.push(e)
@@ -147,6 +156,10 @@ func (s *Scheduler[F, L]) Remove(e *Entry[F, L]) {
 	if e.left {
 		f.left--
 	}
+	if e.head.Mixed {
+		i := slices.Index(f.mixed, e)
+		f.mixed = slices.Delete(f.mixed, i, i+1)
+	}
 	f.links.remove(e.index)
 	if len(f.links) == 0 {
 		s.ready.remove(f.index)
@@ -155,8 +168,12 @@ func (s *Scheduler[F, L]) Remove(e *Entry[F, L]) {
 
 // BeginTurn ends the wait of the link whose turn has come, and returns it. The scheduler must be busy.
 func (s *Scheduler[F, L]) BeginTurn() L {
-	s.serving = s.ready[0]
-	e := s.serving.links[0]
+	f := s.ready[0]
+	e := f.links[0]
+	s.serving, f.mixedTurn = f, !f.mixedTurn && len(f.mixed) > 0
+	if f.mixedTurn {
+		e = f.mixed[0]
+	}
 	s.Remove(e)
 	e.head = Head[F]{}
 	return e.Link

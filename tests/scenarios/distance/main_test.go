@@ -62,6 +62,9 @@ func connectSites(t *Simulation, layout string, l line) *sites {
 		n.site = Interior(t, "S").Join(n.centre)
 	case "edge":
 		n.site = Edge(t, "S").Join(n.centre)
+	case "chain": // as "relayed", from an interior router
+		all = append(all, Interior(t, "S").Join(n.centre))
+		n.site = Interior(t, "E").Join(all[2])
 	default:
 		all = append(all, Interior(t, "S").Join(n.centre))
 		n.site = Edge(t, "E").Join(all[2])
