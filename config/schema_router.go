@@ -28,7 +28,7 @@ var routerTypes = []EntityType{
 			{Name: "helloIntervalSeconds", Type: Integer, Default: int64(1), Create: true, DeprecationName: "helloInterval",
 				Description: "interval between HELLO messages to neighbouring routers, in seconds. Interior mode only"},
 			{Name: "helloMaxAgeSeconds", Type: Integer, Default: int64(3), Create: true, DeprecationName: "helloMaxAge",
-				Description: "time without data after which a neighbour is declared lost, in seconds. Four round trips are added. Interior mode only"},
+				Description: "time without data after which a neighbour is declared lost, in seconds. A busy connection gets four round trips more. Interior mode only"},
 			{Name: "raIntervalSeconds", Type: Integer, Default: int64(30), Create: true, DeprecationName: "raInterval",
 				Description: "interval between router advertisements while the topology is stable, in seconds. Interior mode only"},
 			{Name: "raIntervalFluxSeconds", Type: Integer, Default: int64(4), Create: true, DeprecationName: "raIntervalFlux",

@@ -8,6 +8,17 @@ import "time"
 // packet that is lost twice.
 func (c *Conn) patience(d time.Duration) time.Duration { return d + 4*c.smoothedTrip() }
 
+// idleRate exceeds the bytes a second of the routing protocol on an idle connection.
+const idleRate = 2000
+
+// helloAllowance returns what is added to helloMaxAgeSeconds. A HELLO waits for no other packets on an idle connection. It locks the connection.
+func (c *Conn) helloAllowance() time.Duration {
+	if t := c.traffic(); t == nil || t.SendRate+t.ReceiveRate < idleRate {
+		return 0
+	}
+	return c.patience(0)
+}
+
 // A packetCounter is a Wire that knows of data which cannot be read yet: part of a TLS record, or what follows a lost packet.
 type packetCounter interface{ PacketsReceived() uint32 }
 

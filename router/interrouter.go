@@ -174,7 +174,7 @@ func (r *core) stepLinkState(ev linkstate.Event) {
 // tickLinkState tells the engine which neighbours are alive, and runs its tick.
 func (r *core) tickLinkState() {
 	for id, near := range r.neighbourByLink {
-		r.linkState.KeepAlive(id, r.start.Add(time.Duration(r.heardAt(near.c))+near.c.patience(0)))
+		r.linkState.KeepAlive(id, r.start.Add(time.Duration(r.heardAt(near.c))+near.c.helloAllowance()))
 	}
 	r.stepLinkState(linkstate.Tick{})
 }

@@ -16,9 +16,7 @@ type streamWindow struct {
 	longest atomic.Int64 // bytes received of the longest stream since the backlog was last empty
 	closed  atomic.Bool  // written with the mutex held, together with s.Hold
 
-	// Guarded by the mutex.
-	keepsTooMuch bool    // it is also closed for whole messages; see holdWindow
-	overdrawn    *inLink // the latest sender for which that was so
+	keepsTooMuch bool // it is also closed for messages that wait for their queues; guarded by the mutex
 }
 
 // noteStart records that a stream begins to arrive.
@@ -76,32 +74,21 @@ func (s *session) closeWindow() {
 // checkOutboxes closes the window of a session whose senders have more credit than there is memory for (QUEUE 3.3).
 func (c *connReader) checkOutboxes(s *session) {
 	defer c.lock().unlock()
-	if s.keepsTooMuch() {
-		c.out.holdWindow(s, c.b)
-	}
-}
-
-func (s *session) keepsTooMuch() bool {
-	return s.streams.overdrawn.isOverdrawn() || (s.resume != nil && s.resume.outboxes.KeepsTooMuch(&s.conn.r.budget))
-}
-
-// holdWindow closes a session's window for as long as it keeps too much.
-func (c *lockedConn) holdWindow(s *session, b *batch) {
-	if !s.streams.keepsTooMuch {
+	if s.resume != nil && !s.streams.keepsTooMuch && s.resume.outboxes.KeepsTooMuch(&c.r.budget) {
 		s.streams.keepsTooMuch = true
 		s.closeWindow()
-		b.scheduleFlush(c.Conn)
-		c.r.postCall(func(r *core) { r.awaitMemory(s, 0) })
+		c.b.scheduleFlush(c.Conn)
+		c.r.postCall(func(r *core) { r.awaitOutboxes(s, 0) })
 	}
 }
 
-// awaitMemory reopens that window. It polls, because any other client may free the memory.
-func (r *core) awaitMemory(s *session, pause time.Duration) {
+// awaitOutboxes reopens that window. It polls, because any other client may free the memory.
+func (r *core) awaitOutboxes(s *session, pause time.Duration) {
 	pause = timing.Backoff{First: time.Millisecond, Max: 250 * time.Millisecond}.Next(pause)
 	r.withConnLocked(s.conn, func(c *lockedConn, _ *batch) {
-		s.streams.keepsTooMuch = !c.dead && !s.s.Ended() && s.keepsTooMuch()
+		s.streams.keepsTooMuch = !c.dead && !s.s.Ended() && s.resume.outboxes.KeepsTooMuch(&r.budget)
 		if s.streams.keepsTooMuch {
-			r.after(pause, func() { r.awaitMemory(s, pause) })
+			r.after(pause, func() { r.awaitOutboxes(s, pause) })
 		} else if s.streams.backlog.Load() <= s.backlogLimit()/2 {
 			s.reopenWindow()
 		}
@@ -144,9 +131,6 @@ func (c *connReader) renewWindows() {
 			c.lock()
 			if !c.fixedWindow && !s.unlimitedWindow {
 				s.s.WindowTarget = uint32(max(windowBytes/max(s.frameSize, 1), minWindowFrames))
-				if in.window.sentOnward && !c.fixedCapacity { // its credit may be for far more bytes
-					s.s.WindowTarget = min(s.s.WindowTarget, maxWindowFrames)
-				}
 			}
 			s.s.FlowDue()
 			c.unlock()

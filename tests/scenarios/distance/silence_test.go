@@ -40,10 +40,14 @@ func TestBusyNeighbourIsKept(t *testing.T) {
 func TestSilentNeighbourIsLost(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		from   string
-		within time.Duration
-	}{"both ways": {"CS", 4 * time.Second}, "it does not hear": {"C", 8 * time.Second}} {
-		onLayout(t, name, "interior", line{80 * time.Millisecond, 1000}, func(n *sites) {
+		from         string
+		trip, within time.Duration
+	}{
+		"both ways":        {"CS", 80 * time.Millisecond, 4 * time.Second},
+		"long link":        {"CS", 600 * time.Millisecond, 4300 * time.Millisecond}, // what is on its way still arrives
+		"it does not hear": {"C", 80 * time.Millisecond, 8 * time.Second},
+	} {
+		onLayout(t, name, "interior", line{c.trip, 1000}, func(n *sites) {
 			defer n.Network.Block(func(from, to string) bool { return n.paths(from, to) && strings.Contains(c.from, from) })()
 			time.Sleep(c.within)
 			if lost := lostNeighbours(n.centre); lost != 1 {
