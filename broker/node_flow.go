@@ -171,9 +171,10 @@ func (n *node) revokeFromRouters(k *core) {
 
 // widenWindow lets a distant router's sender have more credit, as far as its queue has space (QUEUE 3.18).
 func (l *inLink) widenWindow(asked uint32) {
-	if !l.s.c.uplink || l.n == nil {
+	if !l.s.c.uplink || l.n == nil || l.record == nil || asked <= l.record.enqueued.Window {
 		return
 	}
+	l.record.enqueued.Window, l.record.stored.Window = asked, asked
 	most := cmp.Or(l.n.q.Definition.FlowStopCount, math.MaxInt64) // messages in flight pass that threshold
 	l.sender.Capacity = max(l.sender.Capacity, min(int64(asked), most))
 }

@@ -14,7 +14,7 @@ func (c *lockedConn) returnCredit(in *inLink, n uint32) {
 	c.resizeWindow(in)
 	extra := min(n, in.surplusCredit)
 	in.surplusCredit -= extra
-	n = in.deductAdvancedCredit(n - extra)
+	n = in.lendCredit(in.deductAdvancedCredit(n - extra))
 	switch {
 	case n == 0 || in.closed || in.fromRouter || in.pair != nil: // RT L26
 	case in.direct != nil:

@@ -147,6 +147,9 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 			}
 		}
 	}
+	if best != nil && n+len(f.remotes) > 1 && (len(f.remotes) > 0 || best.conn.o.Role.OfRouters()) {
+		in.window.spread = true
+	}
 	in.runLeft, in.backlogRun, in.runTo, in.runAddr, in.runInFlight = 0, false, best, a, track
 	if eligible > 0 && (len(f.remotes) == 0 || (n == 0 && len(f.remotes) == 1)) {
 		in.runLeft = max(1, min(maxRun, in.inRead/(4*eligible))) - 1

@@ -139,7 +139,7 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 		waiting--
 	}
 	credit := int64(out.l.Credit())
-	room := uint32(min(max(credit+int64(out.readAhead())-waiting, 0), maxOffer))
+	room := uint32(min(max(credit-waiting, 0), maxOffer))
 	if d.choked || (d.paused && d.consumer) || out.closed {
 		room = 0
 	}

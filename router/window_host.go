@@ -12,14 +12,16 @@ import (
 
 // senderWindow is the part of an incoming link that sizes its credit.
 type senderWindow struct {
-	window.Window      // guarded by the connection's lock
-	onward        bool // likewise; a copy of sentOnward
+	window.Window        // guarded by the connection's lock
+	onward        bool   // likewise; a copy of sentOnward
+	lent          uint32 // likewise; the credit that has been given beyond the link's capacity
 
 	// size is the whole window, for the other end of broker links. It is 0 unless the path has been found to be long.
 	size atomic.Uint32
 
 	// Owned by the reader.
 	sentOnward  bool // a message has gone to another router
+	spread      bool // a message of the latest read had consumers at several routers to choose from
 	bytesInRead int32
 }
 
@@ -28,12 +30,7 @@ type senderWindow struct {
 func (in *inLink) adaptsWindow() bool {
 	c := in.conn
 	return !c.fixedCapacity && c.o.Role != RoleRouteContainer && in.capacity == c.o.LinkCapacity && !in.fromRouter && in.pair == nil && !in.closed &&
-		(in.direct == nil || in.direct.kept != nil || in.feedsDistantConsumer())
-}
-
-// feedsDistantConsumer reports whether the link brings the messages of another router's queue to a client of this one.
-func (in *inLink) feedsDistantConsumer() bool {
-	return in.brokerLink != nil && in.brokerLink.feedsClient && in.conn.o.Role.OfRouters()
+		(in.direct == nil || in.direct.kept != nil)
 }
 
 // pending returns the number of the link's messages that lack an outcome.
@@ -49,7 +46,7 @@ func (in *inLink) held() int {
 	if in.direct != nil {
 		return in.pending()
 	}
-	return max(in.pending(), int(in.capacity+in.window.Extra()+in.surplusCredit)-int(in.l.CreditOut()+in.pendingCredit))
+	return max(in.pending(), int(in.capacity+in.window.lent)-int(in.l.CreditOut()+in.pendingCredit))
 }
 
 // noteArrivals tells a link's window about the messages of one read.
@@ -63,76 +60,78 @@ func (c *lockedConn) noteArrivals(in *inLink, b *batch) {
 	if in.inRead == 0 || !in.adaptsWindow() {
 		return
 	}
+	if w.spread { // RT F24 would give a slow consumer as many messages as are on their way to a distant one
+		w.spread = false
+		w.Reset(&c.r.windows)
+		return
+	}
 	w.Arrived(in.inRead, bytes, in.held(), b.now)
-	if in.isOverdrawn() {
-		in.sess.streams.overdrawn = in
-		c.holdWindow(in.sess, b)
+	c.resizeWindow(in)
+	if in.extraWindow() == 0 {
+		return
 	}
-	if c.resizeWindow(in) {
-		b.scheduleFlush(c.Conn)
+	if in.direct != nil {
+		c.updateCredit(in)
+	} else {
+		c.returnCredit(in, 0)
 	}
+	b.scheduleFlush(c.Conn)
 }
 
-// isOverdrawn reports whether the session of a client's sender must be paused, because credit is never revoked. in may be nil.
-func (in *inLink) isOverdrawn() bool {
-	return in != nil && in.adaptsWindow() && in.direct == nil && in.edgeConn == nil && in.window.Extra()+in.surplusCredit > 0 &&
-		in.window.IsOverdrawn(in.capacity, in.held())
+// extraWindow returns how many messages beyond the link's capacity may now be in flight.
+func (in *inLink) extraWindow() uint32 {
+	if extra := in.window.Extra(); extra > 0 && !in.withheld && !in.conn.r.budget.Tight() {
+		return extra
+	}
+	return 0
 }
 
-// resizeWindow ends a measurement if one is due, and reports whether the sender has got more credit.
-func (c *lockedConn) resizeWindow(in *inLink) (grown bool) {
+// lendCredit returns the credit to give when n has come back. Credit cannot be revoked, so a client never has more than its capacity unused.
+// An edge router is itself distant, and needs the whole window.
+func (in *inLink) lendCredit(n uint32) uint32 {
+	w, extra := &in.window, in.extraWindow()
+	if in.direct != nil || w.lent+extra == 0 {
+		return n
+	}
+	wanted := int64(extra)
+	if in.edgeConn == nil {
+		wanted = min(wanted, int64(in.capacity+w.lent)-int64(in.l.CreditOut()+in.pendingCredit+n))
+	}
+	change := max(max(wanted, 0)-int64(w.lent), -int64(n))
+	w.lent += uint32(change)
+	return n + uint32(change)
+}
+
+// resizeWindow ends a measurement if one is due.
+func (c *lockedConn) resizeWindow(in *inLink) {
 	w := &in.window
 	if !in.adaptsWindow() || !w.IsDue(in.pending()) {
-		return false
+		return
 	}
-	path := window.Path{Base: in.capacity, Onward: w.onward, Upstream: c.upstreamDelay(), Pool: &c.r.windows}
-	if in.feedsDistantConsumer() {
-		path.Base, path.Upstream = brokerWindow, in.attachTrip.Load()
-	}
-	if !c.r.budget.Tight() {
-		path.Budget = c.r.budget.Limit.Load() / 4
-	}
-	change := w.Resize(path, in.pending(), c.r.now())
+	path := window.Path{Base: in.capacity, Onward: w.onward, Upstream: c.upstreamDelay(), Pool: &c.r.windows, Budget: c.r.budget.Limit.Load() / 4}
+	w.Resize(path, in.pending(), c.r.now())
 	if w.IsFar() || w.size.Load() != 0 {
 		w.size.Store(path.Base + w.Extra())
 	}
-	switch {
-	case in.direct != nil:
-	case change > 0:
-		c.returnCredit(in, uint32(change))
-	default:
-		in.surplusCredit += uint32(-change)
-	}
-	return change > 0
 }
 
 // resetWindow is for a link that has ended, or whose credit starts anew.
 func (in *inLink) resetWindow() {
 	in.window.Reset(&in.conn.r.windows)
-	in.surplusCredit = 0
+	in.window.lent, in.surplusCredit = 0, 0
 }
 
 // brokerRenewal is the factor by which a broker's window must exceed the sender's, because it renews credit when half is used.
 const brokerRenewal = 2
 
+// maxQueueWindow is the most messages that a sender has in flight to a queue.
+const maxQueueWindow = queuelink.MaxWindow / brokerRenewal
+
 // askForWindow tells the broker of a sender's link if that needs more credit (QUEUE 3.18). The link's outgoing connection must be locked.
 func (x *brokerLink) askForWindow() {
-	needed := brokerRenewal * min(x.in.window.size.Load(), queuelink.MaxWindow/brokerRenewal)
+	needed := brokerRenewal * min(x.in.window.size.Load(), maxQueueWindow)
 	if needed > x.askedWindow && x.out.brokerLink == x && !x.out.closed && x.canResume.Load() {
 		x.askedWindow = 1 << bits.Len32(needed-1)
 		queuelink.SetWindow(x.out.l, x.askedWindow)
 	}
-}
-
-// readAhead returns how much more than its credit a consumer's distant queue is offered (QUEUE 3.18). returnUnsent gives a surplus back.
-func (out *outLink) readAhead() uint32 {
-	d, credit := out.direct, out.l.Credit()
-	if !d.consumer || d.relay || d.browses || len(d.links) != 1 || out.presettles || out.l.Drain || out.conn.fixedCapacity {
-		return 0
-	}
-	size := d.links[0].in.window.size.Load()
-	if size <= max(credit, brokerWindow) || !d.links[0].canResume.Load() {
-		return 0
-	}
-	return min(size-credit, credit)
 }

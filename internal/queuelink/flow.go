@@ -23,8 +23,8 @@ const (
 	propertyLeft   amqp.Symbol = "qd.left"   // the sender has closed, and may continue on another connection (RT F90)
 )
 
-// MaxWindow bounds the property qd.window.
-const MaxWindow = 1 << 15
+// MaxWindow bounds the property qd.window, so that the [Numbers] of a window fit into half a default frame.
+const MaxWindow = 1 << 13
 
 // setProperty gives the link's flows a property, or with nil removes it, and schedules a flow.
 func setProperty(l *amqp.Link, name amqp.Symbol, value any) {

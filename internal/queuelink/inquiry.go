@@ -37,11 +37,14 @@ func ParseNumber(tag []byte) (number uint64, resent bool) {
 type Numbers struct {
 	known  uint64 // the set says nothing about this number and lower ones
 	ranges []numberRange
+
+	// Window is how many of the latest numbers are kept even beyond maxRanges.
+	Window uint32
 }
 
 type numberRange struct{ first, last uint64 }
 
-// maxRanges exceeds the gaps that the messages of a link's credit window can have between them.
+// maxRanges exceeds the gaps that the messages of a link's default window can have between them.
 const maxRanges = 256
 
 // Size returns the bytes of memory that the ranges use.
@@ -61,7 +64,7 @@ func (s *Numbers) Add(n uint64) {
 		return
 	}
 	s.ranges = slices.Insert(s.ranges, i, numberRange{n, n})
-	if len(s.ranges) > maxRanges {
+	for len(s.ranges) > maxRanges && s.ranges[len(s.ranges)-1].last-s.ranges[0].last >= uint64(s.Window) {
 		s.known = s.ranges[0].last
 		s.ranges = slices.Delete(s.ranges, 0, 1)
 	}
@@ -89,7 +92,7 @@ func (s *Numbers) Has(n uint64) (has, known bool) {
 func (s *Numbers) IsEmpty() bool { return s.known == 0 && len(s.ranges) == 0 }
 
 // Clone returns a copy that shares no memory with s.
-func (s *Numbers) Clone() Numbers { return Numbers{s.known, slices.Clone(s.ranges)} }
+func (s *Numbers) Clone() Numbers { return Numbers{s.known, slices.Clone(s.ranges), s.Window} }
 
 // Append appends the encoding of the set: the distances between its bounds, as varints.
 func (s *Numbers) Append(b []byte) []byte {

@@ -31,7 +31,7 @@ func (p *Pool) Used() int64 { return p.used.Load() }
 // A Window is the state of one sender. The zero value is not enlarged.
 type Window struct {
 	extra    uint32 // messages beyond the base
-	reserved int32  // bytes of the pool
+	each     int32  // the memory of one message when extra was set; the pool is charged their product
 	meanSize float32
 	far      bool
 
@@ -57,7 +57,19 @@ type Path struct {
 }
 
 // Extra returns by how many messages the window is enlarged.
-func (w *Window) Extra() uint32 { return w.extra }
+func (w *Window) Extra() uint32 { return uint32(w.atPresentSize(int64(w.extra))) }
+
+// atPresentSize converts a number of the last round's messages, so that larger ones do not take more bytes.
+func (w *Window) atPresentSize(count int64) int64 {
+	if each := w.presentSize(); count > 0 && each > int64(w.each) {
+		return count * int64(w.each) / each
+	}
+	return count
+}
+
+func (w *Window) presentSize() int64 { return int64(w.meanSize) + overhead }
+
+func (w *Window) reserved() int64 { return int64(w.extra) * int64(w.each) }
 
 // IsFar reports whether the path is long enough for the window to grow.
 func (w *Window) IsFar() bool { return w.far }
@@ -76,13 +88,13 @@ func (w *Window) IsDue(pending int) bool {
 	return w.timedAt != 0 && int32(w.arrived-uint32(pending)-w.timed) >= 0
 }
 
-// Resize completes a measurement, and returns by how many messages the window changes.
-func (w *Window) Resize(p Path, pending int, now int64) (change int) {
+// Resize completes a measurement.
+func (w *Window) Resize(p Path, pending int, now int64) {
 	took, done := max(now-w.timedAt, 1), w.arrived-uint32(pending)
 	w.timedAt = 0
 	switch {
 	case w.shortest == 0:
-		w.shortest, w.roundDone, w.roundAt = took, done, now
+		w.shortest, w.roundDone, w.roundAt, w.each = took, done, now, int32(w.presentSize())
 	case w.alone: // the path may have become longer
 		w.shortest = min(took, 2*w.shortest)
 	default:
@@ -90,7 +102,7 @@ func (w *Window) Resize(p Path, pending int, now int64) (change int) {
 	}
 	delay, round := p.Upstream+w.shortest, now-w.roundAt
 	if round < delay {
-		return 0
+		return
 	}
 	var wanted int64
 	w.far = p.Upstream >= near || (p.Onward && delay >= near)
@@ -98,33 +110,26 @@ func (w *Window) Resize(p Path, pending int, now int64) (change int) {
 		wanted = int64(2 * float64(done-w.roundDone) * float64(delay) / float64(round))
 	}
 	w.roundDone, w.roundAt = done, now
-	return w.approach(wanted, p)
+	w.approach(w.atPresentSize(min(wanted, MaxMessages)), p)
 }
 
 // approach grows the window at once, or shrinks it by a quarter of the excess, within the limits of memory.
-func (w *Window) approach(wanted int64, p Path) (change int) {
-	base, before, each := int64(p.Base), int64(w.extra), int64(w.meanSize)+overhead
+func (w *Window) approach(wanted int64, p Path) {
+	base, each := int64(p.Base), w.presentSize()
 	extra := max(wanted-base, 0)
-	if extra+before == 0 {
-		return 0
+	if extra+int64(w.extra) > 0 {
+		extra = max(extra, (3*int64(w.Extra())+extra)/4)
+		free := p.Budget - p.Pool.Used() + w.reserved()
+		extra = max(0, min(extra, MaxBytes/each-base, free/2/each)) // half is left to later senders
+		p.Pool.used.Add(extra*each - w.reserved())
 	}
-	extra = max(extra, (3*before+extra)/4)
-	free := p.Budget - p.Pool.Used() + int64(w.reserved)
-	extra = max(0, min(extra, MaxMessages-base, MaxBytes/each-base, free/2/each)) // half is left to later senders
-	p.Pool.used.Add(extra*each - int64(w.reserved))
-	w.extra, w.reserved = uint32(extra), int32(extra*each)
-	return int(extra - before)
-}
-
-// IsOverdrawn reports whether the sender has spent its extra credit on much larger messages than it was given for.
-func (w *Window) IsOverdrawn(base uint32, held int) bool {
-	return held > int(base) && float32(held)*w.meanSize > 2*MaxBytes
+	w.extra, w.each = uint32(extra), int32(each)
 }
 
 // Reset returns the window's part of the pool, and forgets its path.
 func (w *Window) Reset(pool *Pool) {
-	if w.reserved != 0 {
-		pool.used.Add(-int64(w.reserved))
+	if w.extra != 0 {
+		pool.used.Add(-w.reserved())
 	}
 	*w = Window{}
 }

@@ -9,14 +9,14 @@ import (
 func drive(w *Window, p Path, trip time.Duration, rate, size int) int {
 	var due []int64 // of the outcomes
 	var busyUntil int64
-	credit := int(p.Base + w.Extra())
 	for now := int64(1); now < int64(20*time.Second); now += int64(time.Millisecond) {
 		for len(due) > 0 && due[0] <= now {
-			due, credit = due[1:], credit+1
+			due = due[1:]
 		}
 		if w.IsDue(len(due)) {
-			credit += w.Resize(p, len(due), now)
+			w.Resize(p, len(due), now)
 		}
+		credit := int(p.Base+w.Extra()) - len(due)
 		if credit > 0 {
 			w.Arrived(credit, credit*size, len(due)+credit, now)
 		}

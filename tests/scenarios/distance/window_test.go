@@ -2,9 +2,12 @@ package distance
 
 import (
 	"fmt"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"
@@ -42,11 +45,11 @@ func TestOneSenderFillsALongLink(t *testing.T) {
 	}
 }
 
-// QUEUE 3.18. The consumer renews its credit as Qpid JMS does.
+// QUEUE 3.18. The consumer renews its credit at half, which still covers a round trip.
 func TestConsumerFillsALongLinkAndLeavesTheRest(t *testing.T) {
 	t.Parallel()
-	forLayouts(t, "prefetch 1000", long, func(n *sites) {
-		const stored, prefetch, step, rounds, size = 15_000, 1000, 300, 40, 1024
+	forLayouts(t, "prefetch 3000", long, func(n *sites) {
+		const stored, prefetch, step, rounds, size = 16_000, 3000, 300, 40, 1024
 		out := n.centre.Connect(n.Simulation).Sender(Named, "q1")
 		body := func(i int) string { return fmt.Sprintf("%*d", size, i) }
 		for i := range stored {
@@ -77,7 +80,7 @@ func TestDistantSenderGetsNoMoreThanItsQueueTakes(t *testing.T) {
 			n.centre.Agent(n.Simulation).MustCreate("queue", "small", Attributes{limit: 600})
 			n.sink(n.centre, "small")
 			if got := sendAll(n.site.Connect(n.Simulation).Sender(Named, "small"), 10_000); got > 600 {
-				n.Errorf("the sender has %d credit", got)
+				n.Errorf("the window is %d", got)
 			}
 		})
 	}
@@ -105,14 +108,21 @@ func TestReplicationOfShortCommitsKeepsUp(t *testing.T) {
 	})
 }
 
-// sendAll sends short messages as fast as credit allows, and returns the sender's window.
-func sendAll(l *Sender, count int) int {
+// sendAll sends short messages as fast as credit allows, and returns the most that lacked an outcome.
+func sendAll(l *Sender, count int) (most int) {
+	var pending []*Delivery
 	for range count {
-		l.Send(Text("m"))
+		pending = append(pending, l.Send(Text("m")))
+		l.Conn.Do(func() {
+			for len(pending) > 0 && pending[0].PeerState != nil {
+				pending = pending[1:]
+			}
+		})
+		most = max(most, len(pending))
 	}
 	l.Put(Text("m"))
 	time.Sleep(time.Second)
-	return Locked(l.Conn, l.Credit)
+	return most
 }
 
 func TestWhichWindowsStayFixed(t *testing.T) {
@@ -154,19 +164,131 @@ func TestWhichWindowsStayFixed(t *testing.T) {
 	}
 }
 
-func TestEnlargedWindowIsBoundedInBytes(t *testing.T) {
+func TestEnlargedWindowIsBoundedInBytesAndLeavesTheSessionOpen(t *testing.T) {
 	t.Parallel()
 	onLayout(t, "larger messages", "interior", long, func(n *sites) {
-		in, out := n.sink(n.centre, "a"), n.site.Connect(n.Simulation).Sender(Named, "a")
+		session := n.site.Connect(n.Simulation)
+		in, out := n.sink(n.centre, "a"), session.Sender(Named, "a")
 		const size = 16_000
-		credit := sendAll(out, 40_000)
+		window := sendAll(out, 40_000)
 		in.Conn.Do(func() { in.AutoAccept = false })
-		for range credit {
-			out.Buffer(Text(LargeBody(size)))
+		if taken := useCredit(out, size); window*size < 100<<20 || taken*size > 16<<20 {
+			n.Errorf("the router has taken %d of %d messages", taken, window)
 		}
-		time.Sleep(2 * time.Second)
-		if taken := credit - Locked(out.Conn, out.Credit); credit*size < 100<<20 || taken*size > 65<<20 {
-			n.Errorf("the router has taken %d of %d messages", taken, credit)
+		n.sink(n.site, "b")
+		session.Sender(Named, "b").Put(Text("m"))
+	})
+}
+
+// useCredit sends until the sender has to wait, and returns the number of messages.
+func useCredit(l *Sender, size int, options ...SendOption) (count int) {
+	for ; l.Within(50*time.Millisecond, func() bool { return l.Credit() > 0 }); count++ {
+		l.Send(Text(LargeBody(size)), options...)
+	}
+	return count
+}
+
+func (n *sites) expectDepth(queue string, want int) {
+	n.Helper()
+	if q, _ := n.centre.Process.(*SimProcess).Broker("broker").Queue(queue); int(q.Count) != want {
+		n.Errorf("%s has %d messages, want %d", queue, q.Count, want)
+	}
+}
+
+func TestStopDeliversAnEnlargedWindowOfLargerMessages(t *testing.T) {
+	t.Parallel()
+	onLayout(t, "presettled", "interior", line{long.trip, 10_000}, func(n *sites) {
+		const short = 20_000
+		out := n.site.Connect(n.Simulation).Sender(Named, "q1")
+		sendAll(out, short-1)
+		large := useCredit(out, 4000, Presettled)
+		n.site.Process.(*SimProcess).Terminate(n.Simulation)
+		n.expectDepth("q1", short+large)
+	})
+}
+
+func TestEnlargedWindowWithRejectionsIsResumed(t *testing.T) {
+	t.Parallel()
+	onLayout(t, "every second", "interior", long, func(n *sites) {
+		const count = 12_000
+		out := n.site.Connect(n.Simulation).Sender(Named, "q1")
+		out.Conn.Patience = time.Minute
+		var valid []*Delivery
+		for i := range count {
+			out.Send(Annotated("m", "x-opt-delivery-delay", "bad"))
+			valid = append(valid, out.Send(Text("m")))
+			if i == count-1000 {
+				time.Sleep(300 * time.Millisecond)
+				n.Network.Reset(n.paths)
+			}
+		}
+		for _, d := range valid {
+			d.ExpectOutcome(amqp.CodeAccepted)
+		}
+		n.expectDepth("q1", count)
+	})
+}
+
+func TestDistantConsumerThatPausesKeepsTheOrder(t *testing.T) {
+	t.Parallel()
+	onLayout(t, "600 ms", "interior", long, func(n *sites) {
+		const step, rounds = 300, 30
+		body := func(i int) string { return fmt.Sprintf("%1024d", i) }
+		out := n.centre.Connect(n.Simulation).Sender(Named, "q1")
+		for i := range step * rounds {
+			out.Send(Text(body(i)))
+		}
+		in := n.site.Connect(n.Simulation).Receiver("q1")
+		for round := range rounds {
+			in.Replenish(1000)
+			if round%9 == 8 {
+				time.Sleep(600 * time.Millisecond)
+			}
+			got := in.Receive(step)
+			for i, text := range Bodies(got) {
+				if text != body(round*step+i) {
+					n.Fatalf("message %d is %s", round*step+i, strings.TrimSpace(text))
+				}
+			}
+			Accept(got...)
+		}
+	})
+}
+
+func TestSlowConsumerBesideADistantOneGetsNoLongBacklog(t *testing.T) {
+	t.Parallel()
+	forLayouts(t, "balanced", long, func(n *sites) {
+		f := n.flood(n.site, n.centre, "a", 1024, 4)
+		time.Sleep(6 * time.Second)
+		slow := n.site.Connect(n.Simulation).Receiver("a")
+		slow.Grant(1 << 20)
+		time.Sleep(5 * time.Second)
+		if got := received(slow); got > 250 {
+			n.Errorf("a consumer that settles nothing has %d messages", got)
+		}
+		slow.Detach()
+		time.Sleep(6 * time.Second)
+		if got := rates(time.Second, f)[0] / float64(long.bytesPerSecond()); got < 0.85 {
+			n.Errorf("the payload then takes %.2f of the link", got)
+		}
+	})
+}
+
+// RT F93.
+func TestPresettledBurstWaitsForASlowerConsumer(t *testing.T) {
+	t.Parallel()
+	onLayout(t, "several windows", "interior", line{80 * time.Millisecond, 100_000}, func(n *sites) {
+		const step, rounds = 300, 200
+		in := n.centre.Connect(n.Simulation).Receiver("a")
+		out := n.site.Connect(n.Simulation).Sender(Named, "a")
+		out.AwaitCredit()
+		var sending sync.WaitGroup
+		defer sending.Wait()
+		sending.Go(func() { SendPresettled(out, step*rounds) })
+		for range rounds {
+			in.Grant(step)
+			in.Receive(step)
+			time.Sleep(10 * time.Millisecond)
 		}
 	})
 }
