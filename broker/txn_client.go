@@ -217,6 +217,16 @@ func (x *txnClients) noteFrame(k *core, state amqp.Raw) {
 	}
 }
 
+// usesPausedQueue reports whether flow control, which perhaps only this commit can end, may hold the missing work or the outcomes of the rest.
+func (t *txn) usesPausedQueue() bool {
+	for n := range t.queues {
+		if n.flowStopped {
+			return true
+		}
+	}
+	return false
+}
+
 // expire rolls back the transactions whose work or control link has not arrived in time. It does not yield, because
 // the reader of their connection would then change their deliveries in the middle of the rollback.
 func (x *txnClients) expire(k *core) {
@@ -227,7 +237,7 @@ func (x *txnClients) expire(k *core) {
 		}
 		for _, t := range slices.Collect(maps.Values(c.txns)) {
 			switch p := t.pendingCommit; {
-			case p != nil && k.elapsed >= p.expires && p.early && !t.discharging:
+			case p != nil && k.elapsed >= p.expires && p.early && !t.discharging && !t.usesPausedQueue():
 				t.pendingCommit = nil
 				p.link.reject(k, p.id, false, &amqp.Error{Condition: queuelink.TooEarly})
 			case p != nil && k.elapsed >= p.expires:

@@ -6,14 +6,19 @@ import "time"
 
 // patience returns how long to wait on this connection for what takes at most d on a local network. TCP needs several round trips to replace a
 // packet that is lost twice.
-func (c *Conn) patience(d time.Duration) time.Duration { return d + 4*c.smoothedTrip() }
+func (c *Conn) patience(d time.Duration) time.Duration {
+	return d + 4*min(c.smoothedTrip(), longestTrip)
+}
+
+// longestTrip bounds the round trip that patience allows for, because a peer can delay its answers.
+const longestTrip = 5 * time.Second
 
 // idleRate exceeds the bytes a second of the routing protocol on an idle connection.
 const idleRate = 2000
 
 // helloAllowance returns what is added to helloMaxAgeSeconds. A HELLO waits for no other packets on an idle connection. It locks the connection.
 func (c *Conn) helloAllowance() time.Duration {
-	if t := c.traffic(); t == nil || t.SendRate+t.ReceiveRate < idleRate {
+	if t := c.traffic(); t == nil || (!t.Saturated && t.SendRate+t.ReceiveRate < idleRate) {
 		return 0
 	}
 	return c.patience(0)

@@ -81,7 +81,7 @@ func (s *stallTracker) noteDequeued(queuedBytes int) {
 // may come from this router: a request's credit returns before its reply is sent, so no credit limits the replies that wait.
 const (
 	overloadBytes       = 8 << 20
-	overloadFromRouters = 8 * routerCapacity
+	overloadFromRouters = 128_000 // eight times routerCapacity
 )
 
 // overloadByteLimit returns how many bytes of presettled deliveries may be queued. A link that is still flowing gets more, because

@@ -24,7 +24,7 @@ func (in *inLink) TransactionCredit() commitgate.Credit {
 	return commitgate.Loan
 }
 
-// A workWait is the wait of a commit for messages that lack their broker's credit, or its outcome (QUEUE 5.5).
+// A workWait is the wait of a commit for messages that lack their broker's credit (QUEUE 5.5).
 type workWait struct {
 	ends  map[*brokerLink]uint32 // how many messages each link must have sent
 	since int64
@@ -32,7 +32,7 @@ type workWait struct {
 }
 
 // Delay implements txn.Host.
-func (t *transaction) Delay(endToEnd bool, resume func()) bool {
+func (t *transaction) Delay(resume func()) bool {
 	r, w := t.coordinator.r, &t.workWait
 	if t.coordinator.closed || t.RollingBack() || t.Failure() != nil {
 		return false
@@ -49,7 +49,7 @@ func (t *transaction) Delay(endToEnd bool, resume func()) bool {
 	}
 	waited := time.Duration(r.now() - w.since)
 	for x, end := range w.ends {
-		if !x.lacksCreditFor(end) && !(endToEnd && x.isCarrying(end, waited)) {
+		if !x.lacksCreditFor(end) {
 			continue
 		}
 		if w.poll != nil {
@@ -71,9 +71,19 @@ func (x *brokerLink) lacksCreditFor(count uint32) bool {
 	return !x.out.closed && int64(int32(count-x.arrived))+int64(unsent) > int64(x.out.l.Credit())
 }
 
-// isCarrying reports whether one of the first count messages of a sender's link is unsent or unsettled. One that is still incomplete a
-// second after the commit does not count, because its sender may never finish it.
-func (x *brokerLink) isCarrying(count uint32, waited time.Duration) bool {
+// InTransit implements txn.Host.
+func (t *transaction) InTransit() bool {
+	for x, end := range t.workWait.ends {
+		if x.isCarrying(end) {
+			return !t.coordinator.closed
+		}
+	}
+	return false
+}
+
+// isCarrying reports whether one of the first count messages of a sender's link is unsent or unsettled. One that is still incomplete
+// does not count, because its sender may never finish it.
+func (x *brokerLink) isCarrying(count uint32) bool {
 	defer x.out.conn.lock().unlock()
 	out := x.out
 	pending := int64(out.queue.len()) + int64(out.counts.Unsettled)
@@ -82,7 +92,7 @@ func (x *brokerLink) isCarrying(count uint32, waited time.Duration) bool {
 		if head.copy != nil && head.copy == out.last { // it is both
 			pending--
 		}
-		if head.stream != nil && !head.stream.ended && x.arrived == count && waited >= time.Second {
+		if head.stream != nil && !head.stream.ended && x.arrived == count {
 			pending--
 		}
 	}

@@ -99,7 +99,6 @@ const Waypoint amqp.Symbol = "qd.queue-waypoint"
 const (
 	propertyHost     amqp.Symbol = "qd.broker"
 	propertyPosition amqp.Symbol = "qd.journal"
-	propertyEarly    amqp.Symbol = "qd.early"
 )
 
 // Properties returns the properties of an attach that a broker sends to its router. position is nil except on a control
@@ -107,13 +106,10 @@ const (
 func Properties(host Host, position Position) amqp.Raw {
 	m := amqp.Map{{Key: propertyHost, Value: string(host)}}
 	if position != nil {
-		m = append(m, amqp.MapEntry{Key: propertyPosition, Value: []byte(position)}, amqp.MapEntry{Key: propertyEarly, Value: true})
+		m = append(m, amqp.MapEntry{Key: propertyPosition, Value: []byte(position)})
 	}
 	return amqp.AppendValue(nil, m)
 }
-
-// TakesEarlyCommits reports whether the properties of a control link are those of a broker that knows [Command.Early].
-func TakesEarlyCommits(properties amqp.Raw) bool { return !Lookup(properties, propertyEarly).IsNull() }
 
 // ParseProperties reads the result of [Properties]. The host is empty when the peer is not an embedded broker.
 func ParseProperties(properties amqp.Raw) (Host, Position) {

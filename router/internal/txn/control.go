@@ -18,12 +18,11 @@ type Link interface {
 // A Control is the state of the link that carries one client's commits and aborts to one broker. When that link is lost, the broker rolls
 // back every transaction that it has not been asked to commit (QUEUE 5.3). Its methods run in the core.
 type Control struct {
-	client     *Client
-	host       queuelink.Host
-	link       Link
-	up         bool
-	takesEarly bool               // see queuelink.Command
-	position   queuelink.Position // the latest that the broker has reported
+	client   *Client
+	host     queuelink.Host
+	link     Link
+	up       bool
+	position queuelink.Position // the latest that the broker has reported
 
 	next    amqp.Serial
 	pending map[amqp.Serial]*discharge // commands without an answer
@@ -64,7 +63,7 @@ func (c *Control) send(d *discharge, command *queuelink.Command) {
 
 // Attached takes the attach with which the broker has accepted the link.
 func (c *Control) Attached(a *amqp.Attach) {
-	c.up, c.takesEarly = true, queuelink.TakesEarlyCommits(a.Properties)
+	c.up = true
 	_, c.position = queuelink.ParseProperties(a.Properties)
 	c.client.Resume()
 }

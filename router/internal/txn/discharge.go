@@ -16,7 +16,7 @@ type discharge struct {
 	t          *Transaction
 	state      dischargeState
 	wasDelayed bool
-	endToEnd   bool // the commit must not leave before its work has arrived
+	lastTry    bool // no work is in transit, so the commit is not early
 
 	primary  *branch     // nil if the transaction has touched no broker
 	others   []*branch   // the other branches that have not ended yet
@@ -64,9 +64,9 @@ func (d *discharge) reportWait() {
 	d.t.router.Waiting(func() bool { return d.state == state })
 }
 
-// isDelayed reports whether the commit must wait for its work.
+// isDelayed reports whether work still waits in the router. The broker would give up a commit whose work is late.
 func (d *discharge) isDelayed() bool {
-	if !d.t.router.Delay(d.endToEnd, d.advance) {
+	if !d.t.router.Delay(d.advance) {
 		return false
 	}
 	if !d.wasDelayed {
@@ -151,7 +151,6 @@ func (d *discharge) checkLinks() (attaching bool) {
 			continue
 		}
 		attaching = attaching || !control.up
-		d.endToEnd = d.endToEnd || (control.up && !control.takesEarly)
 		for _, path := range branch.paths {
 			pending, failure := path.Status()
 			if failure != nil {
@@ -165,7 +164,7 @@ func (d *discharge) checkLinks() (attaching bool) {
 
 // send sends a command for a branch, whose control link must exist.
 func (d *discharge) send(op queuelink.Op, branch *branch) {
-	command := queuelink.Command{Op: op, ID: d.t.id, Work: branch.work, Early: !d.endToEnd}
+	command := queuelink.Command{Op: op, ID: d.t.id, Work: branch.work, Early: !d.lastTry}
 	if op == queuelink.Abort {
 		d.t.client.mu.Lock()
 		command.Interrupted = d.t.Interrupted()
@@ -195,7 +194,7 @@ func (d *discharge) handleAnswer(from *Control, state amqp.Raw) {
 	refusal, _ := amqp.DecodeRejected(state)
 	switch {
 	case refusal != nil && refusal.Condition == queuelink.TooEarly && (d.state == dischargePreparing || d.state == dischargeCommitting):
-		d.state, d.endToEnd, d.wasDelayed = dischargeWaiting, true, false
+		d.state, d.lastTry, d.wasDelayed = dischargeWaiting, !d.t.router.InTransit(), false
 		d.prepared = 0 // one of those may have lost its control link since
 		d.advance()
 	case d.state == dischargePreparing:

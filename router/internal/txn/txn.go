@@ -35,8 +35,10 @@ type Host interface {
 	Dial(to queuelink.Address, c *Control) Link
 	// HostsOf returns the online hosts of a queue.
 	HostsOf(queue string) []queuelink.Host
-	// Delay reports whether work still waits in the router or, with endToEnd, has not reached its broker. It then calls resume later.
-	Delay(endToEnd bool, resume func()) bool
+	// Delay reports whether work still waits in the router, and then calls resume later.
+	Delay(resume func()) bool
+	// InTransit follows Delay, and reports whether that work may still be on its way to a broker.
+	InTransit() bool
 	// Waiting says that the discharge is held up for as long as still returns true.
 	Waiting(still func() bool)
 	// Warnf logs a warning.

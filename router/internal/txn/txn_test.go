@@ -28,14 +28,15 @@ func (w *world) add(f func()) (cancel func()) {
 func (w *world) After(_ time.Duration, f func()) func() { return w.add(f) }
 func (w *world) Done(_ bool, err *amqp.Error)           { w.results = append(w.results, err) }
 func (*world) HostsOf(string) []queuelink.Host          { return nil }
-func (*world) Delay(bool, func()) bool                  { return false }
+func (*world) InTransit() bool                          { return false }
+func (*world) Delay(func()) bool                        { return false }
 func (*world) Waiting(func() bool)                      {}
 func (*world) Warnf(string, ...any)                     {}
 
 func (w *world) Dial(to queuelink.Address, c *Control) Link {
 	l := &fakeLink{w: w, host: to.Host, control: c}
 	w.links++
-	l.later(func() { c.Attached(&amqp.Attach{Properties: queuelink.Properties(to.Host, queuelink.Position{})}) })
+	l.later(func() { c.Attached(&amqp.Attach{}) })
 	if w.losses > 0 {
 		w.losses--
 		l.later(func() { c.Fail(queuelink.ErrLinkLost) })

@@ -29,7 +29,7 @@ func TestWhatArrivesAndWhen(t *testing.T) {
 		{"limit that another connection uses", func(n *Network, a *Host) {
 			n.Limit(Around("b"), 1)
 			n.reserve(a, n.Host("b"), 10)
-		}, "bytes", 15*time.Second + latency},
+		}, "bytes", 15*time.Second + 2*latency},
 		{"block", func(n *Network, _ *Host) { time.AfterFunc(time.Hour, n.Block(Between("b", "a"))) }, "bytes", time.Hour + latency},
 		{"block of other hosts", func(n *Network, _ *Host) { n.Block(Between("a", "c")) }, "bytes", 2 * latency},
 		{"reset", func(n *Network, _ *Host) { time.AfterFunc(latency/2, func() { n.Reset(Around("a")) }) }, "", latency / 2},

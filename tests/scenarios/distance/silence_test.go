@@ -102,10 +102,36 @@ func TestCommitDoesNotWaitForAnUnfinishedMessage(t *testing.T) {
 	forLayouts(t, "slow", slowLine, func(n *sites) {
 		s := n.patientClient(n.site)
 		out, x := s.Sender(Named, "q1"), s.Controller().Declare()
-		out.AwaitCredit()
+		out.Send(Text("whole"), x.Enlist).Outcome()
 		out.Prepare(Text(LargeBody(400_000)), x.Enlist).SendUpTo(200_000)
 		x.ExpectFailedCommit()
 	})
+}
+
+// The transaction empties a paused queue, and sends it a message that is late.
+func TestCommitThatWouldResumeItsQueueIsAnswered(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"credit", "completion"} {
+		onLayout(t, mode, "relayed", slowLine, func(n *sites) {
+			const stored = 6
+			n.centre.Agent(n.Simulation).MustCreate("queue", "p", Attributes{"flowMode": mode, "flowStopCount": stored - 1})
+			s := n.patientClient(n.site)
+			out, x := s.Sender(Named, "p"), s.Conn.Session().Controller().Declare()
+			out.AwaitCredit()
+			producer, in := n.patientClient(n.centre).Sender(Named, "p"), s.Receiver("p")
+			for range stored {
+				producer.Send(Text("m"))
+			}
+			in.Grant(stored)
+			for _, d := range in.Receive(stored) {
+				x.Acknowledge(d)
+			}
+			s.Sender(Named, "q2").Send(Text(LargeBody(700_000)))
+			out.Send(Text("retry"), x.Enlist)
+			x.ExpectFailedCommit()
+			n.expectDepth("p", stored)
+		})
+	}
 }
 
 // The messages take longer than a router waits for a queue that is unavailable.
