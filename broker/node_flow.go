@@ -33,13 +33,18 @@ func (n *node) updateFlow(k *core) {
 	}
 }
 
+// intake returns for how many messages the queue has room, how much credit it can give for them, and whether it must give none.
+func (n *node) intake(k *core) (room, credit int64, stopped bool) {
+	d := n.q.Definition
+	stopped = (n.flowStopped && !d.ByOutcome && n.log == nil) || (k.diskFull && d.Durable) // requests to a replication log take no space
+	room = n.room(k) - int64(len(n.parked.messages))
+	return room, min(room, n.roomInMemory(k), n.parked.roomToWait(k, n)), stopped
+}
+
 // balanceCredit issues and revokes the credit of the queue's senders, and reports to them when it reaches or leaves a hard limit.
 func (n *node) balanceCredit(k *core) {
-	d := n.q.Definition
-	stopped := (n.flowStopped && !d.ByOutcome && n.log == nil) || (k.diskFull && d.Durable) // requests to a replication log take no space
 	n.budget.HardLimit = n.hasHardLimit()
-	room := n.room(k) - int64(len(n.parked.messages))
-	credit := min(room, n.roomInMemory(k), n.parked.roomToWait(k, n))
+	room, credit, stopped := n.intake(k)
 	k.creditChanges = n.budget.Balance(k.creditChanges[:0], credit, stopped, k.elapsed)
 	n.setAtHardLimit(k, n.budget.HardLimit && room <= 0)
 	for _, s := range k.creditChanges {

@@ -218,9 +218,9 @@ func (x *txnClients) noteFrame(k *core, state amqp.Raw) {
 }
 
 // usesPausedQueue reports whether flow control, which perhaps only this commit can end, may hold the missing work or the outcomes of the rest.
-func (t *txn) usesPausedQueue() bool {
+func (t *txn) usesPausedQueue(k *core) bool {
 	for n := range t.queues {
-		if n.flowStopped {
+		if _, credit, stopped := n.intake(k); n.flowStopped || stopped || credit <= 0 {
 			return true
 		}
 	}
@@ -237,7 +237,7 @@ func (x *txnClients) expire(k *core) {
 		}
 		for _, t := range slices.Collect(maps.Values(c.txns)) {
 			switch p := t.pendingCommit; {
-			case p != nil && k.elapsed >= p.expires && p.early && !t.discharging && !t.usesPausedQueue():
+			case p != nil && k.elapsed >= p.expires && p.early && !t.discharging && !t.usesPausedQueue(k):
 				t.pendingCommit = nil
 				p.link.reject(k, p.id, false, &amqp.Error{Condition: queuelink.TooEarly})
 			case p != nil && k.elapsed >= p.expires:

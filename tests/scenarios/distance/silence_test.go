@@ -108,26 +108,28 @@ func TestCommitDoesNotWaitForAnUnfinishedMessage(t *testing.T) {
 	})
 }
 
-// The transaction empties a paused queue, and sends it a message that is late.
+// The transaction acknowledges a message of a paused or full queue, and sends it a message that is late.
 func TestCommitThatWouldResumeItsQueueIsAnswered(t *testing.T) {
 	t.Parallel()
-	for _, mode := range []string{"credit", "completion"} {
-		onLayout(t, mode, "relayed", slowLine, func(n *sites) {
-			const stored = 6
-			n.centre.Agent(n.Simulation).MustCreate("queue", "p", Attributes{"flowMode": mode, "flowStopCount": stored - 1})
+	const stored = 6
+	for name, limits := range map[string]Attributes{
+		"credit":     {"flowStopCount": stored - 1},
+		"completion": {"flowStopCount": stored - 1, "flowMode": "completion"},
+		"full":       {"flowStopCount": 0, "maxCount": stored},
+	} {
+		onLayout(t, name, "relayed", slowLine, func(n *sites) {
+			n.centre.Agent(n.Simulation).MustCreate("queue", "p", limits)
 			s := n.patientClient(n.site)
 			out, x := s.Sender(Named, "p"), s.Conn.Session().Controller().Declare()
 			out.AwaitCredit()
 			producer, in := n.patientClient(n.centre).Sender(Named, "p"), s.Receiver("p")
-			for range stored {
-				producer.Send(Text("m"))
-			}
-			in.Grant(stored)
-			for _, d := range in.Receive(stored) {
-				x.Acknowledge(d)
-			}
+			producer.Put(Text("m"))
+			x.Acknowledge(in.Fetch("m"))
 			s.Sender(Named, "q2").Send(Text(LargeBody(700_000)))
 			out.Send(Text("retry"), x.Enlist)
+			for range stored - 1 {
+				producer.Send(Text("m"))
+			}
 			x.ExpectFailedCommit()
 			n.expectDepth("p", stored)
 		})
