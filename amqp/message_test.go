@@ -354,3 +354,18 @@ func TestMessageRoundTrip(t *testing.T) {
 		}
 	})
 }
+
+func TestIsDurableKnowsEveryDescriptor(t *testing.T) {
+	const durable, transient = "\xc0\x02\x01\x41", "\xc0\x02\x01\x42"
+	for descriptor, isHeader := range map[string]bool{
+		"\x00\x53\x70": true,
+		"\x00\x80\x00\x00\x00\x00\x00\x00\x00\x70": true,
+		"\x00\xa3\x10amqp:header:list":             true,
+		"\x00\x53\x73":                             false,
+		"":                                         false,
+	} {
+		if IsDurable([]byte(descriptor+durable)) != isHeader || IsDurable([]byte(descriptor+transient)) || IsDurable([]byte(descriptor)) {
+			t.Errorf("wrong result for the descriptor %q", descriptor)
+		}
+	}
+}

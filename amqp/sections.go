@@ -1,7 +1,5 @@
 package amqp
 
-import "bytes"
-
 // Depth says how far WalkMessage goes: up to and including a section.
 type Depth uint8
 
@@ -253,9 +251,9 @@ func listField(list Raw, i int) Raw {
 	return v
 }
 
-// IsDurable reports whether an encoded message starts with a header that marks it as durable. It knows only the usual, one-byte descriptor.
+// IsDurable reports whether an encoded message starts with a header that marks it as durable.
 func IsDurable(message []byte) bool {
-	if !bytes.HasPrefix(message, []byte{0, 0x53, CodeHeader}) { // an error would allocate
+	if code, _ := descriptor(message); code != CodeHeader { // an error would allocate
 		return false
 	}
 	var h Header
