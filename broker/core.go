@@ -19,6 +19,8 @@ type core struct {
 	closed   bool
 	stopping bool // see FlushParked
 
+	withholding map[*node]struct{} // the nodes whose withheld is not nil
+
 	hasConfiguration bool // see Options.AwaitsConfiguration
 
 	nodes           map[string]*node // by name; with records, exactly the queues of state that are not deleted

@@ -437,7 +437,7 @@ func (a *pendingAccept) sendOrWithhold(k *core) {
 	switch {
 	case !stopped, l.isDeparting(k):
 	case l.n == nil || n.q.Definition.ByOutcome:
-		n.withhold(a)
+		n.withhold(k, a)
 		return
 	case l.sender.Credit() > 0:
 		l.withheld = append(l.withheld, *a)

@@ -59,7 +59,11 @@ func (n *node) balanceCredit(k *core) {
 }
 
 // withhold delays an accept until flow control resumes. Accepts for detached senders may be dropped.
-func (n *node) withhold(a *pendingAccept) {
+func (n *node) withhold(k *core, a *pendingAccept) {
+	if k.withholding == nil {
+		k.withholding = map[*node]struct{}{}
+	}
+	k.withholding[n] = struct{}{}
 	if len(n.withheld) == cap(n.withheld) {
 		n.withheld = slices.DeleteFunc(n.withheld, func(a pendingAccept) bool { return a.l.detached })
 	}
@@ -70,6 +74,7 @@ func (n *node) withhold(a *pendingAccept) {
 func (n *node) sendWithheld(k *core) {
 	withheld := n.withheld
 	n.withheld = nil
+	delete(k.withholding, n)
 	for i := range withheld {
 		withheld[i].send(k)
 	}

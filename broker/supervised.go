@@ -149,17 +149,16 @@ func (l *outLink) awaitsReplies(k *core) bool {
 }
 
 func (s supervisedConn) StopCredit() {
-	k, awaitsOutcomes := frameHandler{s.c}.core(), false
+	k := frameHandler{s.c}.core()
 	s.c.closedBySupervisor = true
 	s.c.eachLink(func(l *inLink) {
-		awaitsOutcomes = awaitsOutcomes || l.sender.Unsettled() > 0
 		if !l.control && !l.e.Draining {
 			l.e.Draining = true
 			l.e.FlowDue()
 		}
 	}, func(*outLink) {})
-	if k.stopping && awaitsOutcomes {
-		for _, n := range k.nodes { // an anonymous sender may have used any
+	if k.stopping {
+		for n := range k.withholding { // an anonymous sender may have used any
 			n.acceptDeparting(k)
 		}
 	}

@@ -110,7 +110,7 @@ func (g *Gate) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 func (g *Gate) Attached(l *amqp.Link) {
 	if g != nil && g.open > 0 && g.senders[l] != nil {
 		s := g.senders[l]
-		s.renew(advance, g.onDemand)
+		s.renew(advance, g.advanceFor(s))
 		s.latest.sparse = l.Announced() == 0 && g.rateOf(l) != ""
 	}
 }
@@ -141,7 +141,7 @@ func (g *Gate) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Er
 			s.latest.sparse = true
 		}
 		g.hold.noteWork(s)
-		if s.txn != "" && g.open > 0 && !s.beyond && (s.buffers || !g.onDemand) && s.renew(advance/4, g.onDemand) {
+		if s.txn != "" && g.open > 0 && !s.beyond && g.advanceFor(s) == advance && s.renew(advance/4, advance) {
 			g.WriteLater(l.Session)
 		}
 		g.Unlock()
@@ -223,7 +223,7 @@ func (g *Gate) giveAdvances(of *amqp.Session) {
 		maps.DeleteFunc(g.senders, func(l *amqp.Link, _ *sender) bool { return l.LocalDetached() })
 	}
 	for _, s := range g.senders {
-		s.renew(advance*9/10, g.onDemand)
+		s.renew(advance*9/10, g.advanceFor(s))
 		if g.open == 0 {
 			s.earlier, s.hasSent = nil, false
 		}

@@ -83,7 +83,7 @@ func (g *Gate) continueHold(h *hold) {
 func (g *Gate) startRound(h *hold) (ready bool) {
 	ready = true
 	for _, s := range h.suspects {
-		if !g.ignores(s) && !s.link.LocalDetached() && !s.prepareBarrier(g.onDemand) {
+		if !g.ignores(s) && !s.link.LocalDetached() && !s.prepareBarrier(g.advanceFor(s)) {
 			ready, h.awaited = false, s
 		}
 	}

@@ -32,7 +32,7 @@ type sender struct {
 	hasWorked bool        // it has carried a message of a transaction
 	others    int         // the messages outside transactions for which commits have waited
 	buffers   bool        // it has sent work behind a commit
-	advanced  bool        // its latest advance was a whole one
+	advanced  amqp.Serial // the size of its latest advance
 	closed    bool        // the peer has detached it first
 
 	latest  limit                 // of the last flow
@@ -66,17 +66,24 @@ func (s *sender) credit() Credit {
 func (s *sender) overruns() bool { return s.txn == "" && s.beyond && s.link.CreditOut() == 0 }
 
 // isBlocked reports whether it has done so with all that it may get. It gets no more, or flow control could not stop it.
-func (s *sender) isBlocked() bool { return s.overruns() && (s.advanced || s.credit() != Advance) }
+func (s *sender) isBlocked() bool {
+	return s.overruns() && (s.advanced == advance || s.credit() != Advance)
+}
 
-// renew gives the sender its advance if it has less than that much left. With onDemand, that is one credit until it has shown that it needs more.
-func (s *sender) renew(least int32, onDemand bool) (renewed bool) {
-	amount := amqp.Serial(advance)
-	if onDemand && !s.buffers && !s.overruns() {
-		amount, least = 1, 1
+// advanceFor returns the size of a sender's advance. Where a barrier can find buffered messages, that is one credit until it has shown that
+// it needs more.
+func (g *Gate) advanceFor(s *sender) amqp.Serial {
+	if g.onDemand && !s.buffers && !s.overruns() {
+		return 1
 	}
-	renewed = s.floor.Diff(s.link.Received()) < least && s.credit() == Advance && !s.isBlocked()
+	return advance
+}
+
+// renew gives the sender an advance of that size if less than least of the last one is left.
+func (s *sender) renew(least int32, size amqp.Serial) (renewed bool) {
+	renewed = s.floor.Diff(s.link.Received()) < min(least, int32(size)) && s.credit() == Advance && !s.isBlocked()
 	if renewed {
-		s.floor, s.advanced = s.link.Received()+amount, amount == advance
+		s.floor, s.advanced = s.link.Received()+size, size
 		s.link.SetFloor(amqp.Some(s.floor))
 	}
 	return renewed
@@ -129,9 +136,9 @@ func (s *sender) stop(answered int) (limit, bool) {
 }
 
 // prepareBarrier lends the sender a credit if it has none, and reports whether it could then send a buffered message.
-func (s *sender) prepareBarrier(onDemand bool) bool {
+func (s *sender) prepareBarrier(size amqp.Serial) bool {
 	l := s.link
-	s.renew(advance/4, onDemand)
+	s.renew(advance/4, size)
 	if s.credit() == Loan && l.Announced() == 0 && !s.isBlocked() {
 		s.floor = l.Received() + 1
 		l.SetFloor(amqp.Some(s.floor))

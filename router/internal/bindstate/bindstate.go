@@ -43,7 +43,7 @@ type Search uint8
 // The steps of a search.
 const (
 	NotSearched   Search = iota
-	Searching            // a request is under way, to find a subscription or to end one
+	Searching            // a request is in flight, to find a subscription or to end one
 	SearchBlocked        // the subscription is new, and waits until all brokers of its topic can answer
 	Searched
 )

@@ -32,7 +32,7 @@ const (
 	// tripsPerRequest is how many round trips a request may take: to attach, declare and commit.
 	tripsPerRequest = 3
 	// delaysPerRequest is how often those may meet the delay of a router.
-	// Each crosses that router's links four times, and in simnet a frame may first wait for the bytes that are under way.
+	// Each crosses that router's links four times, and in simnet a frame may first wait for the bytes that are in flight.
 	delaysPerRequest = tripsPerRequest * 4 * 2
 )
 

@@ -41,12 +41,12 @@ func (c *checker) checkLosses(r *Reader, receipts []*Receipt) {
 		case SubscriberGap, TemporaryEmptied, AcceptedLost:
 			to = max(to, c.lostBy(s, receipts))
 		}
-		if (kind == SubscriberGap || kind == TemporaryEmptied) && c.mayLoseVolatile(r, from, to) {
-			continue
+		volatile, until := kind == SubscriberGap || kind == TemporaryEmptied, to
+		if kind == PlannedPresettledLoss { // it may have been stored, and then lost as an accepted message would be
+			volatile, until = r.Of.Kind == Temporary || (r.Of.Kind == Topic && !r.Durable), c.lostBy(s, receipts)
 		}
-		volatile := r.Of.Kind == Temporary || (r.Of.Kind == Topic && !r.Durable)
-		if kind == PlannedPresettledLoss && volatile && c.mayLoseVolatile(r, from, c.lostBy(s, receipts)) {
-			continue // it may have been stored, and then lost as an accepted message would be
+		if volatile && c.mayLoseVolatile(r, from, until) {
+			continue
 		}
 		c.add(kind, from, to, fmt.Sprintf("%s, confirmed at %s, did not get %s", r.Name, clock(r.Confirmed), s.ID), s)
 	}
