@@ -1,8 +1,6 @@
 package router
 
 import (
-	"sync/atomic"
-
 	"qdrouter/amqp"
 )
 
@@ -28,6 +26,7 @@ type delivery struct {
 	isMulticast    bool   // the copies are in multicast, not in single
 	creditAdvanced bool   // its credit was granted in advance
 	kept           bool   // in sessionResumption.kept
+	number         uint16 // in its link's window
 	arriving       *deferredSettlement
 
 	multicast *multicast // retained when the delivery is recycled
@@ -48,7 +47,7 @@ type deliveryCopy struct {
 	d          *delivery
 	out        *outLink
 	prev, next *deliveryCopy // list of the link's unsettled copies
-	inFlight   *atomic.Int64 // counts this copy while it is unsettled (RT F25)
+	inFlight   *remoteLoad   // counts this copy while it is unsettled (RT F25)
 	state      amqp.Raw
 	id         amqp.Serial // delivery id on the outgoing session; until started, the position in the link's queue
 	started    bool

@@ -2,7 +2,6 @@ package router
 
 import (
 	"bytes"
-	"sync/atomic"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -153,7 +152,7 @@ func (c *lockedConn) handleReceiverDisposition(st *deliveryCopy, state amqp.Raw,
 // read for balancing are updated once for the whole run.
 type settleRun struct {
 	out      *outLink
-	inFlight *atomic.Int64
+	inFlight *remoteLoad
 	code     uint64
 	n        uint32
 }
@@ -194,8 +193,10 @@ func (c *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 		return
 	}
 	run.out.load.Add(-int32(run.n))
+	run.out.pace.Add(run.n, now)
 	if run.inFlight != nil {
 		run.inFlight.Add(-int64(run.n))
+		run.inFlight.pace.Add(run.n, now)
 	}
 	run.out.counts.countOutcome(run.code, run.n, now)
 	if a := run.out.addr; a != nil && c.servesClients() {
@@ -349,6 +350,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				k := d.in
 				k.removeUnsettled(d, r.state)
 				k.counts.countDelay(now - d.arrivedAt)
+				k.window.Settled(d.number, &c.r.windows)
 				if k != in {
 					c.finishSettled(in, settled, code, now, r.noPath)
 					in, settled = k, 0

@@ -1,8 +1,6 @@
 package router
 
 import (
-	"sync/atomic"
-
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/router/internal/annotation"
@@ -15,7 +13,7 @@ type leg struct {
 	out      *outLink
 	sub      *subscriber   // set instead of out for an in-process subscriber
 	copy     *deliveryCopy // set for an unsettled multicast
-	inFlight *atomic.Int64 // counts the unsettled deliveries towards the neighbour (RT F25)
+	inFlight *remoteLoad   // counts the unsettled deliveries towards the neighbour (RT F25)
 }
 
 // routeMessage forwards a complete message to its destinations. If it has none, the router settles or drops it.
@@ -100,7 +98,7 @@ func (r *Router) distribute(m *message, a *addressEntry, f *forwarding, legs []l
 		return append(legs, leg{m: m, a: a, sub: f.subs[i]})
 	}
 	var out *outLink
-	var track *atomic.Int64
+	var track *remoteLoad
 	if a.dist != Closest {
 		out, track = r.chooseBalanced(m, a, f)
 	} else if out = m.nextLocalConsumer(a, f); out == nil {

@@ -1,6 +1,10 @@
 package router
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"qdrouter/router/internal/window"
+)
 
 // nextLocalConsumer picks a local consumer round robin, preferring one that is not stalled and skipping m.excludedConn. It returns
 // nil if it finds none.
@@ -67,7 +71,7 @@ func (r *Router) closestRemote(m *message, a *addressEntry, f *forwarding) *outL
 // of many links (F26b). The load of a remote router is the number of deliveries in flight to its next hop plus the path cost (F22).
 // Within one read it may keep its choice in m.in for a run of messages, so that dispositions cover ranges (RT F26a). It does not do
 // so where costs have to be compared for each message.
-func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*outLink, *atomic.Int64) {
+func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*outLink, *remoteLoad) {
 	in := m.in
 	if f.outs.len() == 1 && len(f.remotes) == 0 {
 		if out := f.outs.at(0); out.conn != m.excludedConn {
@@ -77,14 +81,14 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 	}
 	in.balanced++
 	if in.runLeft > 0 && in.runTo != nil && in.runAddr == a {
-		if out := in.runTo; (in.backlogRun || (out.credit.Load() > 0 && out.load.Load() < out.capacity)) && !out.isStalled() {
+		if out := in.runTo; (in.backlogRun || (out.credit.Load() > 0 && m.hasRoom(out, int64(out.load.Load())))) && !out.isStalled() {
 			in.runLeft--
 			return out, in.runInFlight
 		}
 	}
 	n := f.outs.len()
 	var best *outLink
-	var track *atomic.Int64
+	var track *remoteLoad
 	var least int64
 	bestFits, idle := false, false
 	eligible := 0
@@ -106,13 +110,12 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 			if out.conn == m.excludedConn {
 				continue
 			}
-			load := out.load.Load()
-			fits := load < out.capacity && !out.isStalled()
+			load, fits := m.weigh(out, int64(out.load.Load()), &out.pace)
 			if fits {
 				eligible++
 			}
-			if best == nil || (fits && !bestFits) || (fits == bestFits && int64(load) < least) {
-				best, least, bestFits = out, int64(load), fits
+			if best == nil || (fits && !bestFits) || (fits == bestFits && load < least) {
+				best, least, bestFits = out, load, fits
 				if load == 0 && fits {
 					idle = true
 					break
@@ -136,8 +139,7 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 				continue
 			}
 			inFlight := a.inFlightTo(rt.via)
-			load := inFlight.Load()
-			fits := load < int64(out.capacity) && !out.isStalled()
+			load, fits := m.weigh(out, inFlight.Load(), &inFlight.pace)
 			if fits {
 				eligible++
 			}
@@ -147,17 +149,31 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 			}
 		}
 	}
-	if best != nil && n+len(f.remotes) > 1 && (len(f.remotes) > 0 || best.conn.o.Role.OfRouters()) {
-		in.window.spread = true
-	}
 	in.runLeft, in.backlogRun, in.runTo, in.runAddr, in.runInFlight = 0, false, best, a, track
 	if eligible > 0 && (len(f.remotes) == 0 || (n == 0 && len(f.remotes) == 1)) {
 		in.runLeft = max(1, min(maxRun, in.inRead/(4*eligible))) - 1
 	}
 	if n > fewConsumers && best != nil && len(f.remotes) == 0 {
-		in.lengthenRun(n, int(least), bestFits)
+		in.lengthenRun(n, int(best.load.Load()), bestFits)
 	}
 	return best, track
+}
+
+// hasRoom reports whether a load is below the capacity that balancing assumes for a link.
+func (m *message) hasRoom(out *outLink, load int64) bool {
+	return load < int64(out.capacity) && (load < linkCapacity || out.conn.fixedCapacity || !m.mayHaveLargeWindow())
+}
+
+// weigh returns the value of a candidate with that load, and whether it is eligible (RT F21, F24a).
+func (m *message) weigh(out *outLink, load int64, pace *window.Pace) (value int64, eligible bool) {
+	switch {
+	case out.isStalled():
+	case m.hasRoom(out, load):
+		return load, true
+	case m.mayHaveLargeWindow():
+		return pace.Backlog(load, m.d.arrivedAt), false
+	}
+	return load, false
 }
 
 // lengthenRun raises in.runLeft, so that more deliveries in a row go to in.runTo, where that leaves the consumers' shares fair.
@@ -191,12 +207,18 @@ const fewConsumers = 16
 // maxRun limits the consecutive deliveries of one read that go to the same consumer (RT F26a).
 const maxRun = 32
 
+// A remoteLoad counts the unsettled deliveries of one address to a neighbour.
+type remoteLoad struct {
+	atomic.Int64
+	pace window.Pace
+}
+
 // inFlightTo returns the counter of the address's unsettled deliveries to a neighbour, and creates it if necessary.
-func (a *addressEntry) inFlightTo(via *neighbour) *atomic.Int64 {
+func (a *addressEntry) inFlightTo(via *neighbour) *remoteLoad {
 	index := via.index.Load()
 	if v, ok := a.outstanding.Load(index); ok {
-		return v.(*atomic.Int64)
+		return v.(*remoteLoad)
 	}
-	v, _ := a.outstanding.LoadOrStore(index, new(atomic.Int64))
-	return v.(*atomic.Int64)
+	v, _ := a.outstanding.LoadOrStore(index, new(remoteLoad))
+	return v.(*remoteLoad)
 }

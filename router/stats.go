@@ -418,7 +418,7 @@ func (r *Router) Addresses(only ...string) []AddressInfo {
 // slice is nil if there are none.
 func (a *addressEntry) transitOutstanding() (byRouter []int64, sum int64) {
 	a.outstanding.Range(func(index, count any) bool {
-		if n := count.(*atomic.Int64).Load(); n > 0 {
+		if n := count.(*remoteLoad).Load(); n > 0 {
 			i := int(index.(int32))
 			byRouter = append(byRouter, make([]int64, max(0, i+1-len(byRouter)))...)
 			byRouter[i] += n

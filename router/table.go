@@ -28,7 +28,7 @@ type addressEntry struct {
 	directConsumers atomic.Int32 // clients that receive from the queue of this name through broker links
 	controlOnly     bool         // accepts messages only from control links (RT E42)
 	waiting         waitingLinks
-	outstanding     sync.Map // neighbour.index to *atomic.Int64: unsettled deliveries sent to that neighbour (RT F25)
+	outstanding     sync.Map // neighbour.index to *remoteLoad: unsettled deliveries sent to that neighbour (RT F25)
 
 	// Owned by the core.
 	outs    consumerSet

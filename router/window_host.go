@@ -21,7 +21,6 @@ type senderWindow struct {
 
 	// Owned by the reader.
 	sentOnward  bool // a message has gone to another router
-	spread      bool // a message of the latest read had consumers at several routers to choose from
 	bytesInRead int32
 }
 
@@ -31,6 +30,11 @@ func (in *inLink) adaptsWindow() bool {
 	c := in.conn
 	return !c.fixedCapacity && c.o.Role != RoleRouteContainer && in.capacity == c.o.LinkCapacity && !in.fromRouter && in.pair == nil && !in.closed &&
 		(in.direct == nil || in.direct.kept != nil)
+}
+
+// mayHaveLargeWindow reports whether RT F24a applies to a message.
+func (m *message) mayHaveLargeWindow() bool {
+	return m.d != nil && (m.in.conn.o.Role.OfRouters() || m.in.window.size.Load() != 0)
 }
 
 // pending returns the number of the link's messages that lack an outcome.
@@ -58,11 +62,6 @@ func (c *lockedConn) noteArrivals(in *inLink, b *batch) {
 		w.size.Store(in.capacity)
 	}
 	if in.inRead == 0 || !in.adaptsWindow() {
-		return
-	}
-	if w.spread { // RT F24 would give a slow consumer as many messages as are on their way to a distant one
-		w.spread = false
-		w.Reset(&c.r.windows)
 		return
 	}
 	w.Arrived(in.inRead, bytes, in.held(), b.now)
@@ -108,7 +107,10 @@ func (c *lockedConn) resizeWindow(in *inLink) {
 	if !in.adaptsWindow() || !w.IsDue(in.pending()) {
 		return
 	}
-	path := window.Path{Base: in.capacity, Onward: w.onward, Upstream: c.upstreamDelay(), Pool: &c.r.windows, Budget: c.r.budget.Limit.Load() / 4}
+	path := window.Path{
+		Base: in.capacity, Onward: w.onward, Divided: in.direct == nil, Upstream: c.upstreamDelay(),
+		Pool: &c.r.windows, Budget: c.r.budget.Limit.Load() / 4,
+	}
 	w.Resize(path, in.pending(), c.r.now())
 	if w.IsFar() || w.size.Load() != 0 {
 		w.size.Store(path.Base + w.Extra())

@@ -51,7 +51,7 @@ func serveInput(server, subject string) {
 	service, body := subject+".service", make([]byte, *size)
 	must(to.Subscribe(service, func(m *nats.Msg) { check(m.Respond(m.Data)) }))
 	for { // until the sender's server knows the subscriptions
-		_, err := from.Request(service, nil, 3*time.Second)
+		_, err := from.Request(service, nil, 25*time.Second) // it may wait behind another load
 		if err == nil {
 			break
 		}

@@ -255,25 +255,6 @@ func TestDistantConsumerThatPausesKeepsTheOrder(t *testing.T) {
 	})
 }
 
-func TestSlowConsumerBesideADistantOneGetsNoLongBacklog(t *testing.T) {
-	t.Parallel()
-	forLayouts(t, "balanced", long, func(n *sites) {
-		f := n.flood(n.site, n.centre, "a", 1024, 4)
-		time.Sleep(6 * time.Second)
-		slow := n.site.Connect(n.Simulation).Receiver("a")
-		slow.Grant(1 << 20)
-		time.Sleep(5 * time.Second)
-		if got := received(slow); got > 250 {
-			n.Errorf("a consumer that settles nothing has %d messages", got)
-		}
-		slow.Detach()
-		time.Sleep(6 * time.Second)
-		if got := rates(time.Second, f)[0] / float64(long.bytesPerSecond()); got < 0.85 {
-			n.Errorf("the payload then takes %.2f of the link", got)
-		}
-	})
-}
-
 // RT F93.
 func TestPresettledBurstWaitsForASlowerConsumer(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,89 @@
+package distance
+
+import (
+	"testing"
+	"time"
+
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/simnet"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// The tests in this file cover RT F24a, and E46a with several consumers.
+
+func TestSlowConsumerBesideADistantOneGetsNoLongBacklog(t *testing.T) {
+	t.Parallel()
+	forLayouts(t, "balanced", long, func(n *sites) {
+		f := n.flood(n.site, n.centre, "a", 1024, 4)
+		time.Sleep(6 * time.Second)
+		slow := n.site.Connect(n.Simulation).Receiver("a")
+		slow.Grant(1 << 20)
+		time.Sleep(5 * time.Second)
+		if got := received(slow); got > 250 {
+			n.Errorf("a consumer that settles nothing has %d messages", got)
+		}
+		slow.Detach()
+		time.Sleep(6 * time.Second)
+		if got := rates(time.Second, f)[0] / float64(long.bytesPerSecond()); got < 0.85 {
+			n.Errorf("the payload then takes %.2f of the link", got)
+		}
+	})
+}
+
+// A workshop has a sender with an enlarged window, a fast consumer behind a long link, and a slow one that takes 100 messages a second.
+type workshop struct {
+	out        *Sender
+	fast, slow *Receiver
+}
+
+// run sends all that it can, and returns how many messages the slow consumer has accepted, and its longest backlog.
+func (w *workshop) run(d time.Duration) (accepted, backlog int) {
+	const step = 10 * time.Millisecond
+	for range d / step {
+		for range Locked(w.out.Conn, w.out.Credit) {
+			w.out.Send(Text(LargeBody(1024)))
+		}
+		time.Sleep(step)
+		if w.slow != nil && received(w.slow) > 0 {
+			accepted, backlog = accepted+1, max(backlog, received(w.slow))
+			Accept(w.slow.Receive(1)...)
+		}
+	}
+	return accepted, backlog
+}
+
+func TestBalanceWithAnEnlargedWindow(t *testing.T) {
+	t.Parallel()
+	for name, at := range map[string]struct{ sender, fast, slow string }{
+		"the sender's router chooses": {"hub", "far", "hub"},
+		"it chooses an edge":          {"hub", "farEdge", "edge"},
+		"a relay chooses":             {"near", "far", "edge"},
+		"a neighbour chooses an edge": {"near", "farEdge", "edge"},
+		"an edge sends":               {"edge", "far", "near"},
+		"a distant router chooses":    {"far", "hub", "hub"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			hub := Interior(t, "hub")
+			routers := map[string]*Router{
+				"hub": hub, "near": Interior(t, "near").Join(hub), "far": Interior(t, "far").Join(hub),
+				"edge": Edge(t, "edge").Join(hub), "farEdge": Edge(t, "farEdge").Join(hub),
+			}
+			long.impose(t, simnet.Between("hub", "far"))
+			long.impose(t, simnet.Between("hub", "farEdge"))
+			Start(hub, routers["near"], routers["far"], routers["edge"], routers["farEdge"])
+			time.Sleep(10 * time.Second)
+			w := workshop{fast: (&sites{Simulation: t}).sink(routers[at.fast], "a"), out: routers[at.sender].Connect(t).Sender(Named, "a")}
+			w.run(6 * time.Second)
+			w.slow = routers[at.slow].Connect(t).Receiver("a")
+			w.slow.Grant(1 << 20)
+			if _, backlog := w.run(5 * time.Second); backlog == 0 || backlog > 250 {
+				t.Errorf("the slow consumer has a backlog of %d", backlog)
+			}
+			w.fast.Conn.Do(func() { w.fast.AutoAccept = false })
+			w.run(2 * time.Minute)
+			if accepted, backlog := w.run(5 * time.Second); accepted < 450 || backlog > 250 {
+				t.Errorf("beside a consumer that has stopped, the other has accepted %d messages, with a backlog of %d", accepted, backlog)
+			}
+		})
+	}
+}
