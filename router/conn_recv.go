@@ -365,7 +365,6 @@ func (c *lockedConn) newDelivery(m *message, b *batch) (d *delivery) {
 		d = new(delivery)
 	}
 	d.in, d.id, d.arrivedAt = m.in, m.id, b.second
-	d.number = m.in.window.Number()
 	if m.incomplete {
 		d.arriving = new(deferredSettlement)
 	}

@@ -26,7 +26,6 @@ type delivery struct {
 	isMulticast    bool   // the copies are in multicast, not in single
 	creditAdvanced bool   // its credit was granted in advance
 	kept           bool   // in sessionResumption.kept
-	number         uint16 // in its link's window
 	arriving       *deferredSettlement
 
 	multicast *multicast // retained when the delivery is recycled

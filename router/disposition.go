@@ -350,7 +350,6 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				k := d.in
 				k.removeUnsettled(d, r.state)
 				k.counts.countDelay(now - d.arrivedAt)
-				k.window.Settled(d.number, &c.r.windows)
 				if k != in {
 					c.finishSettled(in, settled, code, now, r.noPath)
 					in, settled = k, 0

@@ -81,7 +81,7 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 	}
 	in.balanced++
 	if in.runLeft > 0 && in.runTo != nil && in.runAddr == a {
-		if out := in.runTo; (in.backlogRun || (out.credit.Load() > 0 && m.hasRoom(out, int64(out.load.Load())))) && !out.isStalled() {
+		if out := in.runTo; (in.backlogRun || (out.credit.Load() > 0 && int64(out.load.Load()) < m.capacityOf(out))) && !out.isStalled() {
 			in.runLeft--
 			return out, in.runInFlight
 		}
@@ -159,19 +159,22 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 	return best, track
 }
 
-// hasRoom reports whether a load is below the capacity that balancing assumes for a link.
-func (m *message) hasRoom(out *outLink, load int64) bool {
-	return load < int64(out.capacity) && (load < linkCapacity || out.conn.fixedCapacity || !m.mayHaveLargeWindow())
+// capacityOf returns the capacity that balancing assumes for a link.
+func (m *message) capacityOf(out *outLink) int64 {
+	if out.capacity > linkCapacity && !out.conn.fixedCapacity && m.mayHaveLargeWindow() {
+		return linkCapacity
+	}
+	return int64(out.capacity)
 }
 
 // weigh returns the value of a candidate with that load, and whether it is eligible (RT F21, F24a).
 func (m *message) weigh(out *outLink, load int64, pace *window.Pace) (value int64, eligible bool) {
-	switch {
+	switch capacity := m.capacityOf(out); {
 	case out.isStalled():
-	case m.hasRoom(out, load):
+	case load < capacity:
 		return load, true
 	case m.mayHaveLargeWindow():
-		return pace.Backlog(load, m.d.arrivedAt), false
+		return capacity + pace.Backlog(load-capacity, m.d.arrivedAt), pace.Backlog(load, m.d.arrivedAt) < capacity
 	}
 	return load, false
 }
@@ -186,7 +189,7 @@ func (in *inLink) lengthenRun(consumers, load int, eligible bool) {
 	}
 	// The least loaded consumer has a backlog, so all have one.
 	run := min(maxRun, load/2)
-	if eligible {
+	if eligible && load < int(in.runTo.capacity) {
 		run = min(run, int(in.runTo.capacity)-load)
 	}
 	if run > in.runLeft+1 {

@@ -250,7 +250,7 @@ func (c *lockedConn) advanceCredit(in *inLink, id amqp.Serial) {
 	if c.o.Role.OfRouters() {
 		in.sess.s.Dispose(amqp.RoleReceiver, id, id, false, nil)
 	}
-	if !d.isMulticast {
+	if !d.isMulticast && !d.creditAdvanced {
 		d.creditAdvanced = true
 		in.advancedUnsettled.Add(1)
 		c.returnCredit(in, 1)

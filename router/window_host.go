@@ -5,6 +5,7 @@ package router
 import (
 	"math/bits"
 	"sync/atomic"
+	"time"
 
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/window"
@@ -15,6 +16,7 @@ type senderWindow struct {
 	window.Window        // guarded by the connection's lock
 	onward        bool   // likewise; a copy of sentOnward
 	lent          uint32 // likewise; the credit that has been given beyond the link's capacity
+	watched       bool   // likewise; see watchEnlargement
 
 	// size is the whole window, for the other end of broker links. It is 0 unless the path has been found to be long.
 	size atomic.Uint32
@@ -29,7 +31,7 @@ type senderWindow struct {
 func (in *inLink) adaptsWindow() bool {
 	c := in.conn
 	return !c.fixedCapacity && c.o.Role != RoleRouteContainer && in.capacity == c.o.LinkCapacity && !in.fromRouter && in.pair == nil && !in.closed &&
-		(in.direct == nil || in.direct.kept != nil)
+		uint32(in.advancedUnsettled.Load()) < in.capacity/2 && (in.direct == nil || in.direct.kept != nil)
 }
 
 // mayHaveLargeWindow reports whether RT F24a applies to a message.
@@ -37,12 +39,12 @@ func (m *message) mayHaveLargeWindow() bool {
 	return m.d != nil && (m.in.conn.o.Role.OfRouters() || m.in.window.size.Load() != 0)
 }
 
-// pending returns the number of the link's messages that lack an outcome.
+// pending returns the number of the link's messages that lack an outcome, and whose credit has not been returned early.
 func (in *inLink) pending() int {
 	if in.direct != nil && in.direct.kept != nil {
 		return int(in.counts.Unsettled) + in.direct.kept.Owned()
 	}
-	return int(in.counts.Unsettled)
+	return int(in.counts.Unsettled) - int(in.advancedUnsettled.Load())
 }
 
 // held returns the number of its messages that hold credit. That includes presettled ones which wait.
@@ -98,7 +100,51 @@ func (in *inLink) lendCredit(n uint32) uint32 {
 	}
 	change := max(max(wanted, 0)-int64(w.lent), -int64(n))
 	w.lent += uint32(change)
+	if w.lent > 0 && !w.watched {
+		w.watched = true
+		in.conn.r.postCall(func(r *core) { r.watchEnlargement(in, r.now()) })
+	}
 	return n + uint32(change)
+}
+
+// watchEnlargement ends an enlargement whose messages stay with a consumer. They could fill the whole window once that has shrunk, and keep
+// the sender from its other consumers. lentAt is when the link was last seen with lent credit.
+func (r *core) watchEnlargement(in *inLink, lentAt int64) {
+	r.withConnLocked(in.conn, func(c *lockedConn, b *batch) {
+		w := &in.window
+		if w.lent > 0 {
+			lentAt = b.now
+		}
+		overdue := b.now - int64(w.Patience())
+		w.watched = !in.closed && in.direct == nil && lentAt+int64(3*time.Second) > overdue
+		switch {
+		case !w.watched:
+		case in.hasUnsettledFrom(overdue, in.capacity/2):
+			w.watched = false
+			c.endEnlargement(in)
+		default:
+			r.after(time.Second, func() { r.watchEnlargement(in, lentAt) })
+		}
+	})
+}
+
+// hasUnsettledFrom reports whether at least count of the link's unsettled messages have arrived before a time.
+func (in *inLink) hasUnsettledFrom(before int64, count uint32) bool {
+	for d := in.first; d != nil && count > 0 && int64(d.arrivedAt) < before/1e9; d = d.next {
+		count--
+	}
+	return count == 0
+}
+
+// endEnlargement gives the sender its ordinary window anew. The messages in flight return no credit.
+func (c *lockedConn) endEnlargement(in *inLink) {
+	count := in.pending()
+	for d := in.first; d != nil; d = d.next {
+		d.creditAdvanced = true
+	}
+	in.advancedUnsettled.Add(int32(count))
+	in.window.Reset(&c.r.windows)
+	c.returnCredit(in, uint32(count))
 }
 
 // resizeWindow ends a measurement if one is due.
@@ -107,10 +153,7 @@ func (c *lockedConn) resizeWindow(in *inLink) {
 	if !in.adaptsWindow() || !w.IsDue(in.pending()) {
 		return
 	}
-	path := window.Path{
-		Base: in.capacity, Onward: w.onward, Divided: in.direct == nil, Upstream: c.upstreamDelay(),
-		Pool: &c.r.windows, Budget: c.r.budget.Limit.Load() / 4,
-	}
+	path := window.Path{Base: in.capacity, Onward: w.onward, Upstream: c.upstreamDelay(), Pool: &c.r.windows, Budget: c.r.budget.Limit.Load() / 4}
 	w.Resize(path, in.pending(), c.r.now())
 	if w.IsFar() || w.size.Load() != 0 {
 		w.size.Store(path.Base + w.Extra())

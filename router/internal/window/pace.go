@@ -2,21 +2,26 @@ package window
 
 import "sync/atomic"
 
-// A Pace counts the recent outcomes of a consumer. The count halves each second. Concurrent additions may be lost.
-type Pace struct{ secondAndCount atomic.Uint64 }
+// A Pace counts a consumer's outcomes of this second and the last. Concurrent additions may be lost.
+type Pace struct{ packed atomic.Uint64 } // the second in 32 bits, and the two counts in 16 each
+
+const maxCount = 1<<16 - 1
 
 // Add records n outcomes.
 func (p *Pace) Add(n, second uint32) {
-	p.secondAndCount.Store(uint64(second)<<32 | uint64(p.recent(second)+n))
+	last, this := p.counts(second)
+	p.packed.Store(uint64(second)<<32 | last<<16 | min(this+uint64(n), maxCount))
 }
 
-func (p *Pace) recent(second uint32) uint32 {
-	both := p.secondAndCount.Load()
-	return uint32(both) >> max(0, int32(second-uint32(both>>32)))
+func (p *Pace) counts(second uint32) (last, this uint64) {
+	all := p.packed.Load()
+	counts := uint32(all) << (16 * min(max(int32(second-uint32(all>>32)), 0), 2))
+	return uint64(counts >> 16), uint64(counts & maxCount)
 }
 
 // Backlog discounts a consumer's unsettled messages by its pace (RT F24a). Those of a fast one are mostly in transit.
 func (p *Pace) Backlog(unsettled int64, second uint32) int64 {
-	const step = 2 * circulating
-	return unsettled / int64(1+p.recent(second)/step)
+	const step = 250
+	last, this := p.counts(second)
+	return unsettled / int64(1+2*((last+this)/step))
 }

@@ -20,8 +20,6 @@ const (
 	near = int64(5 * time.Millisecond)
 	// overhead is the memory of a message in flight besides its payload.
 	overhead = 256
-	// circulating is the number of latest messages whose credit returns although the window shrinks.
-	circulating = 125
 )
 
 // A Pool counts the bytes by which all windows of a router are enlarged.
@@ -33,12 +31,9 @@ func (p *Pool) Used() int64 { return p.used.Load() }
 // A Window is the state of one sender. The zero value is not enlarged.
 type Window struct {
 	extra    uint32 // messages beyond the base
-	excess   uint32 // how many of those are in flight, but not needed any more
 	each     int32  // the memory of one message when extra was set; the pool is charged their product
 	meanSize float32
 	far      bool
-	skipped  bool // see Settled
-	numbered uint16
 
 	// The counts of messages are serial numbers. One message at a time is timed.
 	arrived  uint32
@@ -56,7 +51,6 @@ type Window struct {
 type Path struct {
 	Base     uint32 // its window unless that is enlarged
 	Onward   bool   // its messages go on to another router
-	Divided  bool   // they may go to several consumers, of which one may stop
 	Upstream int64  // the round trip between it and this router; 0 = unknown
 	Pool     *Pool
 	Budget   int64 // for the whole pool, in bytes
@@ -76,6 +70,9 @@ func (w *Window) atPresentSize(count int64) int64 {
 func (w *Window) presentSize() int64 { return int64(w.meanSize) + overhead }
 
 func (w *Window) reserved() int64 { return int64(w.extra) * int64(w.each) }
+
+// Patience returns the time after which a message is no longer taken to be in transit.
+func (w *Window) Patience() time.Duration { return 3*time.Second + 4*time.Duration(w.shortest) }
 
 // IsFar reports whether the path is long enough for the window to grow.
 func (w *Window) IsFar() bool { return w.far }
@@ -116,46 +113,20 @@ func (w *Window) Resize(p Path, pending int, now int64) {
 		wanted = int64(2 * float64(done-w.roundDone) * float64(delay) / float64(round))
 	}
 	w.roundDone, w.roundAt = done, now
-	w.approach(w.atPresentSize(min(wanted, MaxMessages)), int64(pending), p)
+	w.approach(w.atPresentSize(min(wanted, MaxMessages)), p)
 }
 
-// approach grows the window at once, or shrinks it by a quarter of the excess, within the limits of memory. On a divided path, Settled removes
-// the part that is in flight.
-func (w *Window) approach(wanted, pending int64, p Path) {
+// approach grows the window at once, or shrinks it by a quarter of the excess, within the limits of memory.
+func (w *Window) approach(wanted int64, p Path) {
 	base, each := int64(p.Base), w.presentSize()
 	extra := max(wanted-base, 0)
 	if extra+int64(w.extra) > 0 {
-		present := int64(w.Extra())
-		goal := max(extra, (3*present+extra)/4)
-		extra = goal
-		if p.Divided {
-			extra = max(goal, min(present, pending-circulating))
-		}
+		extra = max(extra, (3*int64(w.Extra())+extra)/4)
 		free := p.Budget - p.Pool.Used() + w.reserved()
 		extra = max(0, min(extra, MaxBytes/each-base, free/2/each)) // half is left to later senders
 		p.Pool.used.Add(extra*each - w.reserved())
-		w.excess = uint32(max(extra-goal, 0))
 	}
 	w.extra, w.each = uint32(extra), int32(each)
-}
-
-// Number returns the number of the next unsettled message, for Settled.
-func (w *Window) Number() uint16 {
-	w.numbered++
-	return w.numbered
-}
-
-// Settled records the outcome of a message, and removes excess. A consumer that has stopped may hold most of the window, and the rest must
-// still reach the others. So only every second outcome counts, and none of the latest messages.
-func (w *Window) Settled(number uint16, pool *Pool) {
-	if w.excess == 0 || w.numbered-number < circulating {
-		return
-	}
-	w.skipped = !w.skipped
-	if !w.skipped {
-		w.extra, w.excess = w.extra-1, w.excess-1
-		pool.used.Add(-int64(w.each))
-	}
 }
 
 // Reset returns the window's part of the pool, and forgets its path.

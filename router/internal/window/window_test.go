@@ -65,3 +65,14 @@ func TestWindowsShareTheirBudget(t *testing.T) {
 		t.Errorf("%d of %d bytes are reserved", used, p.Budget)
 	}
 }
+
+func TestPaceDiscountsABacklogForAWhile(t *testing.T) {
+	var p Pace
+	p.Add(200, 9)
+	p.Add(400, 10)
+	for second, want := range map[uint32]int64{9: 120, 10: 120, 11: 200, 12: 600, 1000: 600} {
+		if got := p.Backlog(600, second); got != want {
+			t.Errorf("at second %d the backlog is %d, want %d", second, got, want)
+		}
+	}
+}

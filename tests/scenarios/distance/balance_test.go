@@ -34,6 +34,7 @@ func TestSlowConsumerBesideADistantOneGetsNoLongBacklog(t *testing.T) {
 type workshop struct {
 	out        *Sender
 	fast, slow *Receiver
+	size       int
 }
 
 // run sends all that it can, and returns how many messages the slow consumer has accepted, and its longest backlog.
@@ -41,7 +42,7 @@ func (w *workshop) run(d time.Duration) (accepted, backlog int) {
 	const step = 10 * time.Millisecond
 	for range d / step {
 		for range Locked(w.out.Conn, w.out.Credit) {
-			w.out.Send(Text(LargeBody(1024)))
+			w.out.Send(Text(LargeBody(w.size)))
 		}
 		time.Sleep(step)
 		if w.slow != nil && received(w.slow) > 0 {
@@ -72,7 +73,7 @@ func TestBalanceWithAnEnlargedWindow(t *testing.T) {
 			long.impose(t, simnet.Between("hub", "farEdge"))
 			Start(hub, routers["near"], routers["far"], routers["edge"], routers["farEdge"])
 			time.Sleep(10 * time.Second)
-			w := workshop{fast: (&sites{Simulation: t}).sink(routers[at.fast], "a"), out: routers[at.sender].Connect(t).Sender(Named, "a")}
+			w := workshop{size: 1024, fast: (&sites{Simulation: t}).sink(routers[at.fast], "a"), out: routers[at.sender].Connect(t).Sender(Named, "a")}
 			w.run(6 * time.Second)
 			w.slow = routers[at.slow].Connect(t).Receiver("a")
 			w.slow.Grant(1 << 20)
@@ -80,10 +81,31 @@ func TestBalanceWithAnEnlargedWindow(t *testing.T) {
 				t.Errorf("the slow consumer has a backlog of %d", backlog)
 			}
 			w.fast.Conn.Do(func() { w.fast.AutoAccept = false })
+			w.size *= 2
 			w.run(2 * time.Minute)
 			if accepted, backlog := w.run(5 * time.Second); accepted < 450 || backlog > 250 {
 				t.Errorf("beside a consumer that has stopped, the other has accepted %d messages, with a backlog of %d", accepted, backlog)
 			}
 		})
 	}
+}
+
+func TestCostKeepsAnEnlargedWindowFromAStandby(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 100*time.Microsecond, func(t *Simulation) {
+		hub := Interior(t, "hub")
+		primary, port := Interior(t, "primary").Join(hub), hub.Listen(Attributes{"role": "inter-router"})
+		standby := Interior(t, "standby", Section("connector", Attributes{"host": "127.0.0.1", "port": port, "role": "inter-router", "cost": 10_000}))
+		long.impose(t, simnet.Between("hub", "primary"))
+		Start(hub, primary, standby)
+		(&sites{Simulation: t}).sink(primary, "a")
+		spare := standby.Connect(t).Receiver("a")
+		spare.Grant(1 << 20)
+		time.Sleep(10 * time.Second)
+		w := workshop{size: 1024, out: hub.Connect(t).Sender(Named, "a")}
+		w.run(8 * time.Second)
+		if got := received(spare); got > 0 {
+			t.Errorf("the standby has %d messages", got)
+		}
+	})
 }
