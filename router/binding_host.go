@@ -169,7 +169,7 @@ func (e clientEnd) useTable(a *addressEntry) {
 		in.advancedCredit = 0
 		in.resetWindow()
 		r.bindProducer(s, in, a)
-		in.advancedCredit = uint32(in.counts.Unsettled) + uint32(owned) // their credit is part of the new window
+		in.advancedCredit = uint32(in.pending() + owned) // their credit is part of the new window
 		s.unlock()
 		r.updateEdgeProxies(a)
 	default:

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"unsafe"
 
@@ -489,7 +488,7 @@ func TestInFlightIsReleasedOnce(t *testing.T) {
 			s := a.sender("q")
 			x := s.send("1")
 			g.run()
-			var track atomic.Int64
+			var track remoteLoad
 			track.Store(1)
 			s.in().sess.in.Get(x.id).single[0].inFlight = &track // as if it were for a remote router
 			if name == "settled" && credit == 0 {

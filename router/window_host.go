@@ -41,10 +41,11 @@ func (m *message) mayHaveLargeWindow() bool {
 
 // pending returns the number of the link's messages that lack an outcome, and whose credit has not been returned early.
 func (in *inLink) pending() int {
+	n := int(in.counts.Unsettled) - int(in.advancedUnsettled.Load())
 	if in.direct != nil && in.direct.kept != nil {
-		return int(in.counts.Unsettled) + in.direct.kept.Owned()
+		n += in.direct.kept.Owned()
 	}
-	return int(in.counts.Unsettled) - int(in.advancedUnsettled.Load())
+	return n
 }
 
 // held returns the number of its messages that hold credit. That includes presettled ones which wait.
@@ -100,7 +101,7 @@ func (in *inLink) lendCredit(n uint32) uint32 {
 	}
 	change := max(max(wanted, 0)-int64(w.lent), -int64(n))
 	w.lent += uint32(change)
-	if w.lent > 0 && !w.watched {
+	if w.lent > 0 && extra > 0 && !w.watched {
 		w.watched = true
 		in.conn.r.postCall(func(r *core) { r.watchEnlargement(in, r.now()) })
 	}

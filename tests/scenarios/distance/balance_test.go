@@ -37,6 +37,8 @@ type workshop struct {
 	size       int
 }
 
+func (w *workshop) stopFast() { w.fast.Conn.Do(func() { w.fast.AutoAccept = false }) }
+
 // run sends all that it can, and returns how many messages the slow consumer has accepted, and its longest backlog.
 func (w *workshop) run(d time.Duration) (accepted, backlog int) {
 	const step = 10 * time.Millisecond
@@ -80,7 +82,7 @@ func TestBalanceWithAnEnlargedWindow(t *testing.T) {
 			if _, backlog := w.run(5 * time.Second); backlog == 0 || backlog > 250 {
 				t.Errorf("the slow consumer has a backlog of %d", backlog)
 			}
-			w.fast.Conn.Do(func() { w.fast.AutoAccept = false })
+			w.stopFast()
 			w.size *= 2
 			w.run(2 * time.Minute)
 			if accepted, backlog := w.run(5 * time.Second); accepted < 450 || backlog > 250 {
@@ -107,5 +109,41 @@ func TestCostKeepsAnEnlargedWindowFromAStandby(t *testing.T) {
 		if got := received(spare); got > 0 {
 			t.Errorf("the standby has %d messages", got)
 		}
+	})
+}
+
+// Much of an edge router's lent credit is unused when its enlargement ends.
+func TestEnlargementOfAnEdgeEndsOnce(t *testing.T) {
+	t.Parallel()
+	onLayout(t, "short messages", "edge", line{long.trip, 100_000}, func(n *sites) {
+		w := workshop{size: 100, fast: n.sink(n.centre, "a"), out: n.site.Connect(n.Simulation).Sender(Named, "a")}
+		w.run(6 * time.Second)
+		w.stopFast()
+		w.run(15 * time.Second)
+		held := received(w.fast)
+		w.run(15 * time.Second)
+		if more := received(w.fast) - held; more > 0 {
+			n.Errorf("the consumer that has stopped got %d more messages", more)
+		}
+	})
+}
+
+func TestEndedEnlargementLeavesNoDebt(t *testing.T) {
+	t.Parallel()
+	onLayout(t, "to a queue and back", "interior", long, func(n *sites) {
+		agent := n.centre.Agent(n.Simulation)
+		w := workshop{size: 1024, fast: n.sink(n.centre, "a"), out: n.site.Connect(n.Simulation).Sender(Named, "a")}
+		w.run(6 * time.Second)
+		w.stopFast()
+		time.Sleep(40 * time.Second)
+		agent.MustCreate("queue", "a", nil)
+		time.Sleep(10 * time.Second)
+		sendAll(w.out, 1000)
+		agent.Must("DELETE", "queue", "a", nil)
+		time.Sleep(40 * time.Second)
+		w.fast.Detach()
+		n.sink(n.centre, "a")
+		time.Sleep(10 * time.Second)
+		sendAll(w.out, 1000)
 	})
 }
