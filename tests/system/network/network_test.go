@@ -507,7 +507,7 @@ func TestNetworkRingShowsItsPaths(t *testing.T) {
 // recovers (RT 2.9, IR 1.11).
 func TestNetworkConnectionLoss(t *testing.T) {
 	t.Parallel()
-	const senders, count = 3, 1000
+	const senders, count = 17, 1000 // more than the credit between routers
 	n := testnet.New(t, "A-B", testnet.Options{Clients: "    linkCapacity: 1000\n"})
 	c := n.Consumer(t, "B", "loss")
 	n.WaitAddress("A", "loss", 0, 1)
