@@ -520,7 +520,7 @@ func TestAttachWithoutAnswer(t *testing.T) {
 		s.connect(0).ends[1].deaf = true
 		r.callCore(func(r *core) {
 			r.edge.learned.Unlisted() // as with an older interior router
-			r.edge.lookups.stallTimeout = lookupTimeout + 4*line
+			r.edge.active().roundTrip.Store(int64(line))
 		})
 		client := s.edge.peer(nil)
 		var ends []*end
