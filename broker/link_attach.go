@@ -305,6 +305,8 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		src = queuelink.TopicSourceInForce(a.Source)
 		src.Address, src.DynamicNodeProperties = address, properties
 		l.filter, l.createdQueue = nil, false // the topic applies the selector
+	} else if a.DesiredCapabilities.HasSymbol(queuelink.QueueNode) {
+		r.OfferedCapabilities = queuelink.NodeCapabilities(l.n.q.Definition.SingleActiveConsumer)
 	}
 	r.Source = src
 	if l.waypoint {

@@ -103,11 +103,7 @@ func checkEntity(e *Entity) []error {
 		return slices.Concat(checkOpenProperties(e), checkOpenName(e, "virtualHost", "inter-router"), checkOpenName(e, "containerId", "inter-router", "edge"),
 			checkAlternateURLs(e), checkAlternatives(e, "saslTokenFile", "saslPassword"), checkTokenFile(e, "saslTokenFile"))
 	case "router.config.autoLink":
-		// Each attach has a new link name, so it would leave another durable subscription at a topic.
-		if e.Bool("durable") && e.Str("direction") == "in" && e.Str("capability") != "queue" {
-			return []error{attrErrorf(e.Type, "durable",
-				"durable needs 'capability: queue' with direction in: an autolink cannot resume a durable subscription. Use a link route for that")}
-		}
+		return checkAutoLinkTerms(e)
 	case "tokenIssuer":
 		return append(checkTokenIssuer(e), checkTokenFile(e, "fetchTokenFile")...)
 	case "broker":
@@ -185,4 +181,17 @@ func checkOpenProperties(e *Entity) []error {
 		errs = append(errs, refuse("openProperties not allowed for role %s", role))
 	}
 	return errs
+}
+
+func checkAutoLinkTerms(e *Entity) []error {
+	switch in := e.Str("direction") == "in"; {
+	case e.Bool("durable") && in && e.Str("capability") != "queue": // each new link name would leave another durable subscription at a topic
+		return []error{attrErrorf(e.Type, "durable",
+			"durable needs 'capability: queue' with direction in: an autolink cannot resume a durable subscription. Use a link route for that")}
+	case e.Str("mode") == "queue" && (e.Bool("fallback") || e.Str("capability") == "topic"):
+		return []error{attrErrorf(e.Type, "mode", "'mode: queue' cannot be combined with fallback or 'capability: topic'")}
+	case e.Str("inDoubt") == "reject" && (e.Bool("fallback") || e.Str("mode") == "shared"):
+		return []error{attrErrorf(e.Type, "inDoubt", "'inDoubt: reject' needs private links, which fallback and 'mode: shared' exclude")}
+	}
+	return nil
 }

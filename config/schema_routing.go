@@ -101,6 +101,18 @@ var routingTypes = []EntityType{
 			{Name: "durable", Type: Boolean, Wire: "boolean", Default: false, Create: true, New: true,
 				Description: "whether to ask for a durable terminus, with which RabbitMQ creates a durable queue for /queue/NAME. " +
 					"With direction in, it needs capability queue"},
+			{Name: "mode", Type: Enum, Enum: []string{"auto", "queue", "shared"}, Wire: "string", Default: "auto", Create: true, New: true,
+				Description: "whether each client of a waypoint gets its own link to the broker. auto: for the queues of tested brokers; " +
+					"queue: for any broker; shared: never"},
+			{Name: "inDoubt", Type: Enum, Enum: []string{"resend", "reject"}, Wire: "string", Default: "resend", Create: true, New: true,
+				Description: "what happens to a message whose private link to the broker is lost before its outcome. resend may store it twice"},
+			{Name: "sharedReason", Type: Enum, Enum: []string{"mode", "address", "product", "topic", "node", "limit", "network", "clients"},
+				Wire: "string", Nullable: true, New: true,
+				Description: "why clients share one link to the broker. address: it is no single waypoint; product: the broker is untested; " +
+					"topic: the node is a topic or stream; node: its kind is unknown; limit: the broker allows no more links; " +
+					"network: something else serves the address too; clients: some consumers cannot have private links"},
+			{Name: "privateLinks", Type: Integer, Wire: "ulong", New: true,
+				Description: "number of links that clients have to the broker through this autolink"},
 		},
 	},
 	{

@@ -140,7 +140,12 @@ func (a *attempts) retryDue(conn uint64) []step {
 	if x == nil || x.state != failed {
 		return nil
 	}
-	x.state = attaching
+	return a.needed(conn)
+}
+
+// needed attaches again on a connection that has no link.
+func (a *attempts) needed(conn uint64) []step {
+	a.find(conn).state = attaching
 	return []step{{kind: stepAttach, conn: conn, alone: a.alone}}
 }
 

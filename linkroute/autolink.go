@@ -1,6 +1,7 @@
 package linkroute
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strconv"
@@ -23,12 +24,17 @@ type AutoLink struct {
 	ExternalAddress string // the container's name for the address; "" = Address
 	Capability      string // of the container's terminus; "" = none
 	Durable         bool   // the container's terminus is to be durable
+	Mode            string // "auto", "queue" or "shared"; "" = "auto"
+	InDoubt         string // "resend" or "reject"; "" = "resend"
 	Fallback        bool
 	Waypoint        bool // it belongs to an embedded queue, and ignores external containers of the same id
 
 	Status    string // inactive, attaching, failed, active
 	Link      uint64 // the most recent link, 0 = none
 	LastError string
+
+	SharedReason string // why clients share one link; "" = they do not, or that is not known yet
+	PrivateLinks int
 }
 
 // EffectivePhase returns Phase, or the default if it is not set.
@@ -68,6 +74,7 @@ type autoLink struct {
 	AutoLink
 	core     *router.Core
 	hold     *router.AddressHold
+	queue    *router.ExternalQueue // nil for that of an embedded queue
 	watch    *router.Watch
 	attempts attempts
 	conns    map[uint64]*autoConn // by connection number; nil until the first opens
@@ -81,6 +88,8 @@ type autoConn struct {
 	link  *router.Link
 	timer *router.Timer
 	reply *amqp.Attach
+	shard *router.ExternalShard // nil if the broker is embedded
+	idle  uint64                // the identity of a link that was detached because nothing used it; 0 = none
 }
 
 // Add checks and activates an autolink. The result has its identity, phase and state.
@@ -91,7 +100,7 @@ func (s *AutoLinks) Add(cfg AutoLink) (AutoLink, error) {
 }
 
 func (s *AutoLinks) add(k *router.Core, cfg AutoLink) (AutoLink, error) {
-	cfg.Phase = cfg.EffectivePhase()
+	cfg.Phase, cfg.Mode, cfg.InDoubt = cfg.EffectivePhase(), cmp.Or(cfg.Mode, "auto"), cmp.Or(cfg.InDoubt, "resend")
 	switch {
 	case s.list.Has(cfg.Name):
 		return cfg, router.ErrNameConflict
@@ -109,6 +118,11 @@ func (s *AutoLinks) add(k *router.Core, cfg AutoLink) (AutoLink, error) {
 	cfg.ID = k.NextIdentity()
 	cfg.Address = hold.Text()
 	al := &autoLink{AutoLink: cfg, core: k, hold: hold}
+	if !cfg.Waypoint {
+		al.queue = k.AddExternalQueue(hold, router.ExternalOptions{
+			Attach: al.attachFrame(), Mode: cfg.Mode, RejectInDoubt: cfg.InDoubt == "reject", Fallback: cfg.Fallback,
+		})
+	}
 	al.watch = &router.Watch{Connection: cfg.Connection, Container: cfg.ContainerID, Opened: al.opened, Closed: al.closed}
 	s.list.Add(al.ID, al.Name, al)
 	s.count(k, al, 1)
@@ -138,6 +152,9 @@ func (s *AutoLinks) Delete(id uint64) error {
 		for _, number := range slices.Sorted(maps.Keys(al.conns)) {
 			al.log("Auto Link Deactivated", al.conns[number].conn)
 		}
+		if al.queue != nil {
+			al.queue.Remove()
+		}
 		al.hold.Release()
 		err = nil
 	})
@@ -162,8 +179,27 @@ func (al *autoLink) row() AutoLink {
 		if x.link != nil {
 			row.Link = max(row.Link, x.link.ID()) // the highest identity is the most recent link (RT A8)
 		}
+		row.Link = max(row.Link, x.idle)
+		if x.shard != nil {
+			row.addShard(x.shard.Status(), len(al.conns) == 1)
+		}
 	}
 	return row
+}
+
+// addShard adds the private links of one connection, which decide the status if it is the only one.
+func (al *AutoLink) addShard(s router.ExternalStatus, only bool) {
+	al.SharedReason, al.PrivateLinks = max(al.SharedReason, s.SharedReason), al.PrivateLinks+s.PrivateLinks
+	if s.Refusal != nil {
+		al.LastError = s.Refusal.Description
+	}
+	switch {
+	case !only || al.Status != active.String():
+	case s.Refusal != nil:
+		al.Status = failed.String()
+	case !s.Decided:
+		al.Status = attaching.String()
+	}
 }
 
 func (al *autoLink) opened(c *router.Conn) {
@@ -173,7 +209,11 @@ func (al *autoLink) opened(c *router.Conn) {
 	if al.conns == nil {
 		al.conns = make(map[uint64]*autoConn)
 	}
-	al.conns[c.Number()] = &autoConn{al: al, conn: c}
+	x := &autoConn{al: al, conn: c}
+	if !c.Embedded() {
+		x.shard = al.queue.Open(c, x.setNeeded)
+	}
+	al.conns[c.Number()] = x
 	al.perform(al.attempts.opened(c.Number()))
 }
 
@@ -183,6 +223,9 @@ func (al *autoLink) closed(c *router.Conn) {
 	}
 	al.log("Auto Link Deactivated", c)
 	al.perform(al.attempts.closed(c.Number()))
+	if x := al.conns[c.Number()]; x.shard != nil {
+		x.shard.Close()
+	}
 	delete(al.conns, c.Number())
 }
 
@@ -195,9 +238,17 @@ func (al *autoLink) perform(steps []step) {
 			if s.alone {
 				class = router.LoneSession
 			}
-			x.attach(class)
+			if x.shard != nil {
+				x.shard.Prepare(func(a amqp.Attach) { x.attach(class, a) })
+			} else {
+				x.attach(class, al.attachFrame())
+			}
 		case stepBind:
-			x.link.Bind(al.hold, x.reply, al.Fallback)
+			if x.shard != nil {
+				x.shard.Accepted(x.link, x.reply)
+			} else {
+				x.link.Bind(al.hold, x.reply, al.Fallback)
+			}
 		case stepRetry:
 			x.timer = al.core.After(s.after, x.retryDue)
 		case stepCancel:
@@ -211,21 +262,32 @@ func (al *autoLink) perform(steps []step) {
 	}
 }
 
+// setNeeded detaches an active link that nothing uses, or attaches it again. The autolink stays active meanwhile.
+func (x *autoConn) setNeeded(needed bool) {
+	switch {
+	case needed && x.idle != 0:
+		x.idle = 0
+		x.al.perform(x.al.attempts.needed(x.conn.Number()))
+	case !needed && x.link != nil && x.al.attempts.find(x.conn.Number()).state == active:
+		x.idle = x.link.ID()
+		x.al.perform([]step{{kind: stepDetach, conn: x.conn.Number()}})
+	}
+}
+
 func (x *autoConn) retryDue() { x.al.perform(x.al.attempts.retryDue(x.conn.Number())) }
 
 // durableConfiguration is the terminus durability that keeps no state of deliveries (AMQP 1.0 part 3 §3.5.5).
 const durableConfiguration = 1
 
-// attach attaches a link to the container (RT A3, A3a).
-func (x *autoConn) attach(class router.SessionClass) {
-	al := x.al
+// attachFrame returns the attach of a link to the container, without its name (RT A3, A3a).
+func (al *AutoLink) attachFrame() amqp.Attach {
 	address := al.ExternalAddress
 	if address == "" {
 		address = al.Address
 	}
 	source := &amqp.Source{Durable: amqp.Some(uint32(0)), ExpiryPolicy: amqp.ExpiryLinkDetach, Timeout: amqp.Some(uint32(0))}
 	target := &amqp.Target{Durable: amqp.Some(uint32(0)), ExpiryPolicy: amqp.ExpiryLinkDetach, Timeout: amqp.Some(uint32(0))}
-	a := &amqp.Attach{Name: "qdlink." + router.RandomName(), Source: source, Target: target}
+	a := amqp.Attach{Source: source, Target: target}
 	var capabilities amqp.Raw
 	if al.Capability != "" {
 		capabilities = amqp.AppendValue(nil, []amqp.Symbol{amqp.Symbol(al.Capability)})
@@ -244,8 +306,14 @@ func (x *autoConn) attach(class router.SessionClass) {
 	if al.Waypoint {
 		a.DesiredCapabilities = amqp.AppendSymbol(nil, queuelink.Waypoint)
 	}
+	return a
+}
+
+func (x *autoConn) attach(class router.SessionClass, a amqp.Attach) {
+	al := x.al
+	a.Name = "qdlink." + router.RandomName()
 	al.log("Auto Link Activated", x.conn)
-	link, err := al.core.Attach(x.conn, class, a, x)
+	link, err := al.core.Attach(x.conn, class, &a, x)
 	if err != nil {
 		al.perform(al.attempts.detached(x.conn.Number(), err.Error()))
 		x.logFailure(err.Error())

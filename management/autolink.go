@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"strconv"
 
 	"qdrouter/address"
@@ -35,11 +36,15 @@ var autoLinkColumns = columns[linkroute.AutoLink]{
 		}
 		return strconv.FormatUint(al.Link, 10)
 	},
-	"operStatus": func(al *linkroute.AutoLink) any { return al.Status },
-	"lastError":  func(al *linkroute.AutoLink) any { return orNull(al.LastError) },
-	"fallback":   func(al *linkroute.AutoLink) any { return al.Fallback },
-	"capability": func(al *linkroute.AutoLink) any { return orNull(al.Capability) },
-	"durable":    func(al *linkroute.AutoLink) any { return al.Durable },
+	"operStatus":   func(al *linkroute.AutoLink) any { return al.Status },
+	"lastError":    func(al *linkroute.AutoLink) any { return orNull(al.LastError) },
+	"fallback":     func(al *linkroute.AutoLink) any { return al.Fallback },
+	"capability":   func(al *linkroute.AutoLink) any { return orNull(al.Capability) },
+	"durable":      func(al *linkroute.AutoLink) any { return al.Durable },
+	"mode":         func(al *linkroute.AutoLink) any { return cmp.Or(al.Mode, "auto") },
+	"inDoubt":      func(al *linkroute.AutoLink) any { return cmp.Or(al.InDoubt, "resend") },
+	"sharedReason": func(al *linkroute.AutoLink) any { return orNull(al.SharedReason) },
+	"privateLinks": func(al *linkroute.AutoLink) any { return uint64(al.PrivateLinks) },
 }
 
 func autoLinkRows(a *Agent, _ viewer) table {
@@ -109,6 +114,8 @@ func AutoLink(e *config.Entity) (linkroute.AutoLink, error) {
 		ExternalAddress: e.Str("externalAddress"),
 		Capability:      e.Str("capability"),
 		Durable:         e.Bool("durable"),
+		Mode:            e.Str("mode"),
+		InDoubt:         e.Str("inDoubt"),
 		Fallback:        e.Bool("fallback"),
 	}
 	if e.Has("phase") {

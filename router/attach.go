@@ -146,6 +146,10 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 			r.newClientBinding(l.plainKind(), l, a, p).reconcile()
 			return
 		}
+		if r.catalog.HasExternal() && r.catalog.Serving(p.Name().String(), l.in != nil).IsExternal() {
+			r.newClientBinding(l.plainKind(), l, a, p).reconcile()
+			return
+		}
 		if l.out != nil {
 			if r.join.holdSubscriber(l, a, p) {
 				return

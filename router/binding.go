@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/external"
 	"qdrouter/router/internal/gate"
 	"qdrouter/router/internal/outbox"
 )
@@ -129,6 +130,9 @@ func (b *queueBinding) isSender() bool { return b.client.in != nil }
 func (b *queueBinding) isSelective() bool {
 	if b.requested == nil {
 		return false
+	}
+	if b.External {
+		return external.Request(b.requested) != ""
 	}
 	_, selector, _ := queuelink.SplitFilters(b.requested.Filter)
 	return selector != "" || b.requested.DistributionMode == "copy"

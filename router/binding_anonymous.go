@@ -62,7 +62,7 @@ func (c *connReader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
 // findRoute returns the route to the queue of an address, or nil when the address has no queue with broker links. It may wait for
 // the core, so no connection may be locked. It caches the route under to, the address as the client wrote it.
 func (c *connReader) findRoute(in *inLink, to []byte, name address.Name) (route *anonymousRoute) {
-	if d := c.r.core.catalog; !d.InUse() || !d.MayServe(name.String()) {
+	if d := c.r.core.catalog; !(d.InUse() && d.MayServe(name.String())) && !d.IsExternal(name.String()) {
 		return nil
 	}
 	turn := c.takeTurn(attachOverhead+len(to), 1)
@@ -86,7 +86,7 @@ func (c *connReader) findRoute(in *inLink, to []byte, name address.Name) (route 
 // of the link's reader, which waits for the result. It returns nil if there is no such queue, if a waypoint serves the queue, or if
 // the link has ended.
 func (r *core) bindAnonymous(l *link, name address.Name, round uint32) *anonymousRoute {
-	if q := r.catalog.Lookup(name.String()); (q == nil && !r.join.mayBeQueue(name.String())) || (q != nil && r.catalog.IsShared(q)) || l.removed {
+	if q := r.catalog.Serving(name.String(), true); (q == nil && !r.join.mayBeQueue(name.String())) || (q != nil && r.catalog.IsShared(q)) || l.removed {
 		return nil
 	}
 	s := &l.conn.anonymous

@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/external"
 )
 
 // This file has the attach frames of a binding: those of its broker links, and the answer to its client (QUEUE 3.1, 3.2).
@@ -28,6 +29,9 @@ func (b *queueBinding) sourceInForce(asked *amqp.Source) *amqp.Source {
 	if b.Topic {
 		return queuelink.TopicSourceInForce(asked)
 	}
+	if b.External {
+		return external.SourceInForce(asked)
+	}
 	return queuelink.SourceInForce(asked)
 }
 
@@ -37,7 +41,7 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 		b.id = RandomName()
 	}
 	b.serial++
-	x.serial, x.feedsClient = b.serial, !b.isSender()
+	x.serial = b.serial
 	x.announced, x.leaving = x.feedsClient && len(b.lost) > 0, b.isClosed() && !b.flushing
 	named := b.r.nameBinding(b.id)
 	named.Serial, named.Generation = x.serial, b.generation
@@ -124,6 +128,9 @@ func (b *queueBinding) attachReply(far *amqp.Attach) *amqp.Attach {
 		reply.SndSettleMode.V = a.SndSettleMode.Or(amqp.SndSettleModeMixed)
 	}
 	reply.MaxMessageSize.V = l.maxMessageSize()
+	if b.External {
+		b.externalTerms(reply, far)
+	}
 	return reply
 }
 

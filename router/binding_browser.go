@@ -20,7 +20,7 @@ type browser struct {
 
 // withPlaces adds a browser's places to the properties of its next broker link.
 func (b *queueBinding) withPlaces(properties amqp.Raw) amqp.Raw {
-	if b.browser == nil {
+	if b.browser == nil || b.External {
 		return properties
 	}
 	defer b.client.conn.lock().unlock()

@@ -22,7 +22,7 @@ func (b *queueBinding) passFull() {
 	}
 	for _, x := range links {
 		switch {
-		case !x.up || !b.isSender():
+		case !x.up || !b.isSender() || x.private:
 		case b.Kind == bindstate.Relay:
 			b.r.setFull(b.client, x.full.Load())
 			b.r.setFull(&x.out.link, x.othersFull.Load())

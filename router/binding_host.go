@@ -301,7 +301,10 @@ func (e brokerEnd) start(a *amqp.Attach) {
 	x, link, b := e.brokerLink, e.link, e.binding
 	e.r.withConnLocked(link.conn, func(c *lockedConn, _ *batch) {
 		link.brokerLink = x
-		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.Kind == bindstate.Relay}
+		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.Kind == bindstate.Relay, external: x.private}
+		if x.lastHop != nil { // for the address's statistics
+			link.showAt(x.entry)
+		}
 		if link.in != nil {
 			link.in.depth, link.in.rights, link.in.fromQueue, link.l.Revocable = amqp.DepthHeader, nil, true, true
 			link.in.keepsTags, link.in.prefersWhole = a.DesiredCapabilities.HasSymbol(queuelink.Resume), x.feedsClient
@@ -316,7 +319,15 @@ func (e brokerEnd) start(a *amqp.Attach) {
 	})
 }
 
-// leaveLossToEnds keeps a relay from settling the deliveries of a link that can be resumed.
+func (l *link) showAt(a *addressEntry) {
+	if l.in != nil {
+		l.in.addr.Store(a)
+	} else {
+		l.out.addr = a
+	}
+}
+
+// leaveLossToEnds keeps a relay from settling the deliveries of a link that is private, or can be resumed.
 func (e brokerEnd) leaveLossToEnds() {
 	e.r.withConnLocked(e.out.conn, func(*lockedConn, *batch) {
 		if !e.out.closed {
@@ -346,7 +357,7 @@ func (e brokerEnd) idle() bool {
 	}
 	e.in.conn.lock()
 	routed, unsettled := e.routed, e.in.counts.Unsettled
-	awaited := !clientGone || (e.binding.kept != nil && e.binding.kept.Len() > 0)
+	awaited := !clientGone || e.private || (e.binding.kept != nil && e.binding.kept.Len() > 0)
 	e.in.conn.unlock()
 	e.out.conn.lock()
 	defer e.out.conn.unlock()

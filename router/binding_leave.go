@@ -48,6 +48,7 @@ func (b *queueBinding) continueFlushing() {
 	var hosts []queuelink.Host
 	if len(q.Holders) > 0 {
 		b.Topic, b.Template, hosts = q.IsTopic(), q.Template, d.OnlineHosts(q, b.name, true)
+		b.External = q.IsExternal()
 		b.useShards(q)
 	}
 	b.endLinksExcept(hosts)

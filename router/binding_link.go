@@ -16,7 +16,7 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// A brokerLink is the link that a router attaches towards an embedded broker for one client link. The core owns its life cycle, which
+// A brokerLink is the link that a router attaches towards a broker for one client link. The core owns its life cycle, which
 // is all but the brokerFlow.
 type brokerLink struct {
 	brokerFlow
@@ -31,6 +31,10 @@ type brokerLink struct {
 	failure *amqp.Error     // why it ended, unless it was retired first
 	spaceAt queuelink.Host  // another shard that has space for an anonymous sender's messages; "" = none
 	grace   *Timer          // runs while spaceAt is offline; see shardGrace
+
+	// For a private link.
+	lastHop        *ExternalShard // set if its connection is that of the broker
+	rejectsInDoubt bool
 
 	// For resumption.
 	serial       uint64          // see queuelink.LinkID
@@ -55,7 +59,7 @@ const brokerLinkPrefix = "qdqueue."
 
 // isBrokerLink reports whether a router has attached the link for a client of a queue.
 func (l *link) isBrokerLink() bool {
-	return !l.conn.servesClients() && strings.HasPrefix(l.l.Name, brokerLinkPrefix)
+	return (l.external || !l.conn.servesClients()) && strings.HasPrefix(l.l.Name, brokerLinkPrefix)
 }
 
 // attachBrokerLink sends the attach a towards a host, and adds the new link to the binding. A failure is
@@ -69,12 +73,13 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	}
 	x := &brokerLink{brokerFlow: brokerFlow{host: host, queue: b.name, cost: cost, entry: b.entry}, binding: b}
 	x.creates = to.o.Broker != "" && queuelink.IsTemporary(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
-	if b.Kind != bindstate.Relay {
+	x.private, x.feedsClient = host.IsExternal(), b.Kind != bindstate.Relay && !b.isSender()
+	if b.Kind != bindstate.Relay && !x.private {
 		b.nameInAttach(x, a)
 	}
 	named, _ := queuelink.ParseBinding(a.Properties)
 	x.clientRouter, x.moved, x.carriesClaims = named.Router, named.Moved, named.Claims
-	link, err := r.attachToBroker(to, b.client.sess, a, x)
+	link, err := x.attach(to, a)
 	if err != nil {
 		b.linkFailed(err)
 		return
@@ -83,6 +88,14 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	b.links = append(b.links, x)
 	x.far().start(a)
 	b.publishLinks()
+}
+
+func (x *brokerLink) attach(to *Conn, a *amqp.Attach) (*Link, *amqp.Error) {
+	b := x.binding
+	if s := b.r.external.byHost[x.host]; s != nil {
+		return s.attachPrivate(x, a)
+	}
+	return b.r.attachToBroker(to, b.client.sess, a, x)
 }
 
 // publishLinks gives the data plane the binding's current list of usable broker links, and updates their property qd.full.
@@ -109,6 +122,15 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		return // the detach with the reason follows
 	}
 	b := x.binding
+	if x.lastHop != nil {
+		var refusal *amqp.Error
+		a, refusal = x.lastHop.readAnswer(x, a)
+		if refusal != nil {
+			x.abandon(refusal)
+			return
+		}
+	}
+	x.rejectsInDoubt = a.OfferedCapabilities.HasSymbol(queuelink.RejectInDoubt)
 	if b.revealsForbiddenTopic(a) {
 		b.fail(gate.ErrUnauthorized)
 		return
@@ -127,7 +149,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 	b.hadSeveral = b.hadSeveral || slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up && y != x })
 	x.canResume.Store(b.wasResumable)
 	b.passLeaving()
-	if b.Kind == bindstate.Relay && x.store.ID != "" {
+	if b.Kind == bindstate.Relay && (x.store.ID != "" || x.private) {
 		x.far().leaveLossToEnds()
 	}
 	if x.creates && b.isSender() {
@@ -167,10 +189,22 @@ func (x *brokerLink) enterService() {
 }
 
 // Detached implements LinkOwner.
-func (x *brokerLink) Detached(_ bool, err *amqp.Error) { x.abandon(cmp.Or(err, errLinkLost)) }
+func (x *brokerLink) Detached(_ bool, err *amqp.Error) {
+	err = cmp.Or(err, errLinkLost)
+	if x.lastHop != nil {
+		err = x.lastHop.readEnd(x, err)
+	}
+	x.abandon(err)
+}
 
 // Lost implements LinkOwner.
-func (x *brokerLink) Lost(bool) { x.abandon(errLinkLost) }
+func (x *brokerLink) Lost(connection bool) {
+	if x.lastHop != nil && !connection {
+		x.Detached(true, x.link.EndError())
+		return
+	}
+	x.abandon(errLinkLost)
+}
 
 // abandon ends the link at once, even if deliveries are in flight, and resumes the client's waiting commits. Unless the link was
 // retired or only waits for a replacement, it passes err to the binding's linkFailed.
@@ -194,6 +228,8 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 		b.reconcile()
 	case b.isClosed():
 		b.linkFailed(err)
+	case x.private && x.up && b.browser != nil:
+		b.fail(b.errBrowseEnded())
 	case b.subscribing.awaitsReplacement(x.host, err):
 		b.subscribing.prepared = append(b.subscribing.prepared, x.host)
 		b.confirmSubscription(nil)
@@ -262,6 +298,9 @@ func (x *brokerLink) detach() {
 	r, l := x.binding.r, x.link
 	if b := x.binding; !x.up && b.Kind != bindstate.Relay && b.isDurableSubscriber() {
 		r.queueBindings.noteFailedAttach(cmp.Or(x.failure, errLinkLost))
+	}
+	if x.lastHop != nil {
+		x.lastHop.links--
 	}
 	if x.inlet != nil {
 		x.inlet.close()

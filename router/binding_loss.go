@@ -65,7 +65,7 @@ func (b *queueBinding) hasBrokerBesides(selected func(queuelink.Host) bool) bool
 }
 
 // mayResume reports whether the broker may expect a successor of the link. It has not said otherwise.
-func (x *brokerLink) mayResume() bool { return x.store.ID != "" || !x.up }
+func (x *brokerLink) mayResume() bool { return x.store.ID != "" || (!x.up && !x.private) }
 
 // noteLoss keeps a link that has ended until the fate of its deliveries is known.
 func (b *queueBinding) noteLoss(x *brokerLink) {

@@ -60,7 +60,7 @@ func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 	if b.Kind == bindstate.Relay {
 		return nil, bindstate.Facts{Unreachable: !d.IsOnline(b.host)}
 	}
-	if q = d.Lookup(b.name); b.fed && q != nil && q.Template {
+	if q = d.Serving(b.name, b.isSender()); b.fed && q != nil && q.Template {
 		q = nil // the template would replace a deleted subscription by a topic without publishers
 	}
 	if q == nil && b.Kind == bindstate.Anonymous && !b.Served && b.r.join.mayBeQueue(b.name) {
@@ -81,7 +81,7 @@ func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 	default:
 		f.Listing = bindstate.Queue
 	}
-	if q != nil && !q.Template {
+	if q != nil && !q.Template && !q.IsExternal() {
 		b.fed = b.fed || (!q.IsTopic() && d.HasTopicOf(b.name))
 	}
 	f.Shared = q != nil && len(q.Holders) > 0 && d.IsShared(q)
@@ -92,7 +92,7 @@ func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 	}
 	f.Vanished = b.hasVanished(q)
 	f.HasLinks = len(b.links) > 0
-	f.NeedsTopic = b.requested != nil && queuelink.NeedsTopic(b.requested)
+	f.NeedsTopic = b.requested != nil && !q.IsExternal() && queuelink.NeedsTopic(b.requested)
 	return q, f
 }
 
@@ -118,6 +118,9 @@ func (b *queueBinding) failureOf(action bindstate.Action, q *directory.Name) *am
 			"selectors and browsing are not supported on %q: it is served by a waypoint, because an external broker, "+
 				"an older router or a multicast address shares the queue's name", b.name)}
 	case bindstate.FailQueueDeleted:
+		if b.External {
+			return deleted("%q no longer gives each receiver its own link to the external broker")
+		}
 		return deleted("the queue %q was deleted, or its broker forgotten")
 	case bindstate.FailTopicDeleted:
 		return deleted("the topic %q was deleted, or its broker forgotten")
@@ -127,18 +130,21 @@ func (b *queueBinding) failureOf(action bindstate.Action, q *directory.Name) *am
 
 // useHosts binds the link to the online hosts of the queue or topic q.
 func (b *queueBinding) useHosts(q *directory.Name) {
-	if b.Topic != q.IsTopic() { // the links were attached for the other kind
+	if b.Topic != q.IsTopic() || b.External != q.IsExternal() { // the links were attached for the other kind
 		for _, x := range slices.Clone(b.links) {
 			x.retire()
 		}
+	}
+	if b.Topic != q.IsTopic() {
 		b.endBrowsing()
 	}
-	b.Node = bindstate.Node{Topic: q.IsTopic(), Template: q.Template, Served: true}
+	b.Node = bindstate.Node{Topic: q.IsTopic(), Template: q.Template, External: q.IsExternal(), Served: true}
+	b.setExternal()
 	if b.isSubscriber() {
 		b.reconcileSubscriber(q)
 	} else {
 		b.useShards(q)
-		b.useBrokerLinks(b.r.catalog.OnlineHosts(q, b.name, b.isSender()))
+		b.useBrokerLinks(b.withoutRepeats(b.r.catalog.OnlineHosts(q, b.name, b.isSender())))
 	}
 }
 
@@ -185,8 +191,8 @@ func (b *queueBinding) attachTo(hosts []queuelink.Host) {
 		b.attempts.NewHost()
 	}
 	b.hosts = hosts
-	for state := b.State; len(hosts) > 0; hosts = hosts[1:] {
-		mayAttach := b.retry == nil && b.State == state && (b.Search != bindstate.Searching || b.isClosed())
+	for state, paused := b.State, b.retry != nil; len(hosts) > 0; hosts = hosts[1:] {
+		mayAttach := !paused && b.State == state && (b.Search != bindstate.Searching || b.isClosed())
 		if mayAttach && !b.hasLinkTo(hosts[0]) {
 			b.attachBrokerLink(hosts[0], b.brokerAttach(hosts[0]))
 		}
@@ -199,6 +205,10 @@ func (b *queueBinding) hasLinkTo(host queuelink.Host) bool {
 
 // linkFailed handles the end of a broker link that the binding did not ask for.
 func (b *queueBinding) linkFailed(err *amqp.Error) {
+	if b.External && b.Kind != bindstate.Relay && bindstate.IsLinkLimit(err) {
+		b.r.catalog.ShareAtEdge(b.name)
+		err = errLinkLost
+	}
 	end := bindstate.End{
 		Err: err, Now: time.Now(), Temporary: queuelink.IsTemporary(b.name), LocalCreator: b.hasLocalCreator(), CreatorDown: b.awaitsLocalCreator(),
 		Subscriber: b.isSubscriber(), Exclusive: b.subscribed && (b.requested == nil || !queuelink.IsShared(b.requested)),

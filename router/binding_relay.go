@@ -15,6 +15,7 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queuelin
 	b := r.newBinding(bindstate.Relay, l, p.Name())
 	to.Queue = b.name
 	l.binding, b.host, b.pendingAttach = b, to.Host, a.Clone()
+	b.External = to.Host.IsExternal()
 	if next, _ := r.routeAndCost(to.Host, to.Queue); next == nil || next == l.conn {
 		b.fail(errNoRoute)
 		return
@@ -63,6 +64,9 @@ func (x *brokerLink) endRelay() {
 	edgeGone := near.conn.o.Role == RoleEdge && r.opts.Mode == Interior && end.peerGone && !r.stopping.Load()
 	brokerStops := end.leaving && r.stopsBrokers && x.link.conn.o.Broker != ""
 	switch {
+	case x.private: // the client's router has awaited the outcomes, or sends the messages again
+		x.stopNewDeliveries()
+		x.detach()
 	case !x.mayResume() || (detached && !queuelink.IsLoss(err)):
 		x.retire()
 	case !x.up:

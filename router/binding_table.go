@@ -51,7 +51,7 @@ func (t *bindingTable) reconcileNames(names []string, bindings ...*queueBinding)
 // adoptLinks binds the links that attached to a name before it was known as a queue, and returns their number.
 func (t *bindingTable) adoptLinks(name string) (count int) {
 	q := t.r.catalog.Lookup(name)
-	if q == nil {
+	if q == nil && !t.r.catalog.IsExternal(name) {
 		return 0
 	}
 	var links []*link
@@ -65,12 +65,12 @@ func (t *bindingTable) adoptLinks(name string) (count int) {
 			}
 		}
 	}
-	if q.IsTopic() {
+	if q != nil && q.IsTopic() {
 		t.r.reportBypass(name, links)
 	}
 	for _, l := range links {
 		denied := l.lacksDeclared && t.r.catalog.IsDeclaredBeyond(catalogConn{l.conn}, name) // reconcile detaches it
-		if !(l.adoptable || denied) || l.binding != nil {
+		if !(l.adoptable || denied) || l.binding != nil || (q == nil && t.r.catalog.Serving(name, l.in != nil) == nil) {
 			continue
 		}
 		count++
@@ -78,7 +78,7 @@ func (t *bindingTable) adoptLinks(name string) (count int) {
 		l.binding = b
 		if l.out != nil && l.out.requestedSource != nil {
 			b.requested = l.out.requestedSource
-			if _, _, noLocal, others := queuelink.TopicFilters(b.requested.Filter); others || (noLocal && !q.IsTopic()) {
+			if _, _, noLocal, others := queuelink.TopicFilters(b.requested.Filter); q != nil && (others || (noLocal && !q.IsTopic())) {
 				b.fail(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
 					"%q has become a queue, which cannot apply this link's filter: only a selector is supported", name)})
 				continue

@@ -69,9 +69,9 @@ func (b *queueBinding) leaveWaypoint() {
 	if b.Kind == bindstate.Anonymous {
 		return
 	}
-	end := &directEnd{relay: b.Kind == bindstate.Relay, consumer: !b.isSender(), entry: a, kept: b.kept}
+	end := &directEnd{relay: b.Kind == bindstate.Relay, consumer: !b.isSender(), entry: a, kept: b.kept, external: b.External}
 	if b.requested != nil {
-		end.defaultOutcome, end.browses = b.requested.DefaultOutcome, b.requested.DistributionMode == "copy" && !b.Topic
+		end.defaultOutcome, end.browses = b.requested.DefaultOutcome, b.browses()
 	}
 	if end.browses && !end.relay {
 		b.browser = &browser{}

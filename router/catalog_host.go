@@ -42,6 +42,9 @@ func (h catalogHost) Changed(change catalog.Change) {
 	names := h.affectedBy(change)
 	r.queueBindings.reviewCreators()
 	r.queueBindings.reconcileNames(names)
+	for _, name := range names {
+		r.external.review(name)
+	}
 	r.lists.send()
 	r.join.update()
 }
@@ -169,6 +172,8 @@ func (c catalogConn) Principal() gate.Principal { return c.principal() }
 
 func (c catalogConn) ExchangesLists() bool { return c.exchangesLists() }
 
+func (c catalogConn) PassesPrivateLinks() bool { return c.remote.Load().privateLinks }
+
 func (c catalogConn) NoteFailure(what, reason, name string) {
 	f := c.peerEvent(what, reason)
 	f.Address = name
@@ -193,6 +198,7 @@ func (r *core) configChanged(cfg *AddressConfig, n int32) {
 	if r.queueBindings.byName[cfg.Pattern] != nil { // a deleted queue's waypoint ends after its name
 		r.catalog.Touch(cfg.Pattern)
 	}
+	r.external.configChanged()
 	if cfg.Brokered {
 		r.catalog.CountBrokered(n)
 	}

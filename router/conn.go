@@ -97,6 +97,7 @@ type remotePeer struct {
 	offersStreamLinks bool // the peer offers streaming links (IR 1.4)
 	trust             gate.Trust
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
+	privateLinks      bool   // it passes private links to external brokers (QUEUE 12.2)
 	dispatch          bool   // the peer is a router of Qpid Dispatch
 	takesIDClaims     bool   // the peer is a router that takes claims for client ids (QUEUE 10.3)
 	instance          string // see queuelink.Subscriber
@@ -171,7 +172,7 @@ func offeredCapabilities(role Role) amqp.Raw {
 	return openCapabilities
 }
 
-var routerCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY", capStreaming, capLists, queuelink.ClientIDs}))
+var routerCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY", capStreaming, capLists, queuelink.ClientIDs, queuelink.PrivateLinks}))
 
 // openProperties returns the properties of the router's open frame, in the order of RT E2.
 func (r *Router) openProperties(o *ConnOptions) amqp.Raw {
@@ -293,6 +294,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	c.out.eng.Remote = o
 	peer := &remotePeer{container: o.ContainerID, cost: max(c.o.Cost, 1), offersStreamLinks: slices.Contains(o.OfferedCapabilities.Symbols(), capStreaming)}
 	peer.lists = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(capLists)
+	peer.privateLinks = o.OfferedCapabilities.HasSymbol(queuelink.PrivateLinks)
 	peer.takesIDClaims = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(queuelink.ClientIDs)
 	if v, err := o.Properties.Value(); err == nil {
 		peer.properties, _ = v.(amqp.Map)

@@ -40,7 +40,7 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 					continue
 				}
 				state, code := state, code
-				if verbatim != nil && st.fromQueue() && (code != amqp.CodeReleased || !st.mayReturnBatch()) {
+				if verbatim != nil && st.fromQueue() && (code != amqp.CodeReleased || !(st.source().isPrivate() || st.mayReturnBatch())) {
 					state = verbatim
 				} else if code == amqp.CodeModified && st.out.pair != nil {
 					state = verbatim

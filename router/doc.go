@@ -45,6 +45,7 @@
 //
 //   - binding, for the life cycle of a client's link to a queue or topic: core.queueBindings and link.binding
 //   - queue, for the messages and credit on such a link: link.direct and brokerFlow
+//   - external, for private links to the queues of external brokers: core.external and brokerFlow.share
 //   - txn, for the work and commands of transactions: lockedConn.transactions
 //   - edge: core.edge and Router.uplink at an edge router; core.edges and Router.heartbeats at its interior router
 //   - routed, for link routes: core.routed, Router.linkRoutes, Conn.routed, lockedConn.routes and link.pair

@@ -94,7 +94,7 @@ func (r *Router) CloseWithin(id uint64, limit time.Duration) (open bool) {
 // ServesQueues reports whether the network has queues, and this router has clients or links that may be using them.
 func (r *Router) ServesQueues() (serves bool) {
 	r.callCore(func(r *core) { serves = len(r.queueBindings.byName) > 0 })
-	return r.core.catalog.InUse() && (serves || len(r.ClientConnections()) > 0)
+	return (r.core.catalog.InUse() || r.core.catalog.HasExternal()) && (serves || len(r.ClientConnections()) > 0)
 }
 
 // FlushQueues gives this router's own senders to queues no more credit, and lets the messages that it owns overfill their queues. It returns
@@ -169,7 +169,7 @@ func (t *Traffic) add(l *link) {
 // so the caller repeats the call until the traffic has ended.
 func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 	for _, c := range r.allConns() {
-		if c.servesClients() || (broker != "" && c.o.Broker != broker) {
+		if (c.servesClients() && c.o.Role != RoleRouteContainer) || (broker != "" && c.o.Broker != broker) {
 			continue
 		}
 		r.callCore(func(r *core) {

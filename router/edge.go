@@ -147,7 +147,7 @@ func (e *edge) activate() {
 	tracking := e.attachService(CoreSession, amqp.RoleReceiver, edgeTracking, "", func(p *serviceLink, a *amqp.Attach) {
 		e.startDirectory(a)
 		e.startLearning(a)
-		p.startReceiving(a, lookupCredit, func(msg []byte) {
+		p.link.receiveInCore(p.name, a, lookupCredit, func(msg []byte) {
 			if key, reachable, ok := decodeTrackingUpdate(msg); ok {
 				e.setReachable(key, reachable)
 			} else if m, err := amqp.DecodeMessage(msg); err == nil && p.link.conn == e.active() {
@@ -312,20 +312,6 @@ func (e *edge) sessionLost(l *Link) {
 	if l.conn == e.active() {
 		e.closeUplink(l.conn, "the interior router ended a session that the edge router requires")
 	}
-}
-
-// startReceiving puts a receiving service link into service. The core calls read for each message.
-func (p *serviceLink) startReceiving(a *amqp.Attach, credit uint32, read func(msg []byte)) {
-	r := p.e.r
-	inbox := &addressEntry{key: address.NewKey(address.Local, p.name), dist: Closest, priority: -1, pinned: true} // not in the address table
-	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
-		if !r.postCall(func(*core) { read(q.Message); q.Settle(amqp.StateAccepted) }) {
-			q.Settle(amqp.StateReleased)
-		}
-	}}}
-	r.storeForwarding(inbox)
-	p.link.in.capacity = credit
-	p.link.bindEntry(inbox, p.name, a, false)
 }
 
 // startSending puts a sending service link into service. credited, if not nil, is called now and whenever credit arrives.

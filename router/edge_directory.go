@@ -30,6 +30,7 @@ type edgeDirectory struct {
 // startDirectory handles the interior router's answer on the tracking link. If it offers the directory, this router's advertised
 // records are scheduled to be sent.
 func (e *edge) startDirectory(a *amqp.Attach) {
+	e.r.catalog.UplinkTakesExternal(a.OfferedCapabilities.HasSymbol(queuelink.PrivateLinks))
 	due := e.r.catalog.UplinkAnswered(a.OfferedCapabilities.HasSymbol(capDirectory))
 	if due == nil {
 		return

@@ -97,13 +97,13 @@ func (p *addressProxy) awaitBacklog() bool {
 	return queued
 }
 
-// hasProducers reports whether a local sender or an exchange sends to a.
+// hasProducers reports whether a local sender or an exchange sends to a, or an autolink waits for its consumers.
 func (e *edge) hasProducers(a *addressEntry) bool {
 	others := 0
 	if p := e.proxies[a]; p != nil {
 		others = p.receiver.boundCount()
 	}
-	return len(a.ins) > others || a.hops > 0
+	return len(a.ins) > others || a.hops > 0 || e.r.external.declares(a, false)
 }
 
 // boundCount returns 1 if the link is bound to the local address, and otherwise 0.
@@ -145,7 +145,7 @@ func (l *proxyLink) perform(s edgeproto.Action) {
 
 // leavesSeenMessages reports whether the proxy's link has unsettled deliveries that consumers took along when they moved to a queue.
 func (p *addressProxy) leavesSeenMessages(l *Link) bool {
-	if l.in == nil || p.e.directory == nil || p.e.r.catalog.Lookup(p.a.key.Text()) == nil {
+	if l.in == nil || p.e.directory == nil || p.e.r.catalog.Serving(p.a.key.Text(), false) == nil {
 		return false
 	}
 	defer l.conn.lock().unlock()

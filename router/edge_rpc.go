@@ -45,7 +45,7 @@ func (x *rpcClient) start(e *edge, to string) {
 	e.attachServiceTermini(CoreSession, amqp.RoleReceiver, &amqp.Source{Dynamic: true}, &amqp.Target{}, func(p *serviceLink, a *amqp.Attach) {
 		p.name = "replies of " + to
 		x.replyTo = a.Source.Address.V
-		p.startReceiving(a, 100, x.handleReply)
+		p.link.receiveInCore(p.name, a, 100, x.handleReply)
 		x.sendWaiting()
 	}).onDetached = x.handleRefusal
 }

@@ -344,6 +344,9 @@ func (srv *edgeServer) acceptTracking(c *lockedConn, a *amqp.Attach) amqp.Raw {
 			f.pending[key] = struct{}{}
 		}
 	}
+	if catalog.StatesExternal(catalogConn{c.Conn}) {
+		return amqp.AppendValue(nil, append(amqp.Raw(trackingCapabilities).Symbols(), queuelink.PrivateLinks))
+	}
 	return trackingCapabilities
 }
 

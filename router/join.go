@@ -263,7 +263,7 @@ func (j *joinState) releaseMessages(left time.Duration) {
 	j.holdsMessages.Store(left > 0)
 	for name, bindings := range j.r.queueBindings.byName {
 		for b := range bindings {
-			if b.Kind == bindstate.Anonymous && j.r.catalog.Lookup(name) == nil && (left <= 0 || (b.entry != nil && b.entry.deliverable())) {
+			if b.Kind == bindstate.Anonymous && j.r.catalog.Serving(name, true) == nil && (left <= 0 || (b.entry != nil && b.entry.deliverable())) {
 				b.setRefusal(outbox.ErrNotAQueue)
 				b.reconcile()
 			}

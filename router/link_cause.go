@@ -42,9 +42,15 @@ func (c *lockedConn) isDismissed() bool {
 // leftInOrder reports whether a client has closed the link without an error, and so will not send its messages again.
 func (in *inLink) leftInOrder() bool { return in.cause == clientrule.Closed && !in.isFromBroker() }
 
-// abandonedOutcome returns the outcome of a queue's message that is unsettled when its consumer's link ends, or nil if its transaction decides.
+// abandonedOutcome returns the outcome of a queue's message that is unsettled when its consumer's link ends, or nil if its transaction or broker decides.
 func (st *deliveryCopy) abandonedOutcome() amqp.Raw {
 	if isTransactional(st.state) {
+		return nil
+	}
+	if st.source().isPrivate() { // the broker takes it back at the detach, as from a direct client that closes its link
+		if st.out.cause == clientrule.Failed && st.out.conn.servesClients() {
+			return stateModifiedFailed
+		}
 		return nil
 	}
 	outcome, stage, d := stateModifiedFailed, clientrule.Held, st.out.direct

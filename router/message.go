@@ -62,11 +62,11 @@ func (m *message) lookUpForwarding() {
 		m.to = m.in.addr.Load()
 	}
 	m.fwd, m.excludedConn = noForwarding, m.in.edgeConn
+	if m.delayed && m.refusal == nil && !m.directEnd().leadsToEmbedded() {
+		m.refusal = rejectDelayed
+	}
 	if m.route != nil {
 		return
-	}
-	if m.delayed && m.in.direct == nil && m.refusal == nil {
-		m.refusal = rejectDelayed
 	}
 	if m.to != nil && m.refusal == nil && (!m.to.controlOnly || m.in.control) {
 		m.fwd = m.to.fwd.Load()

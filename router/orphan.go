@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // A copy is an orphan when the link on which it arrived has ended: no sender will ever settle it, and its outcome goes nowhere (RT
@@ -70,6 +71,9 @@ func (c *lockedConn) markOrphan(st *deliveryCopy, b *batch) bool {
 		return false
 	}
 	st.setOrphaned()
+	if in.brokerLink.isPrivate() { // an acknowledgement may not have reached the broker
+		c.failWork(st.state, queuelink.AbandonedReason)
+	}
 	switch {
 	case in.brokerLink == nil:
 		return st.terminal || (in.conn.o.Role.OfRouters() && out.direct == nil)

@@ -16,6 +16,7 @@ func (c *lockedConn) transmit(o *outTransfer, b *batch) {
 	}
 	if o.via != nil {
 		o.via.arrived++
+		o.via.share.Empty = false
 		o.via.askForWindow()
 	} else if o.out.lateRefusal != nil {
 		c.refuseLate(o.out, b)

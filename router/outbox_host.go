@@ -46,6 +46,9 @@ func (x *brokerLink) Ended() bool { return x.ended }
 // Loss implements outbox.Link.
 func (x *brokerLink) Loss() outbox.Loss {
 	b := x.binding
+	if x.private {
+		return outbox.Loss{Host: x.host, Final: true, Repeat: !x.rejectsInDoubt}
+	}
 	loss := outbox.Loss{Host: x.host, OtherShards: x.isAnotherShard()}
 	if x.inquiry != nil {
 		loss.Answer = x.inquiry.answer

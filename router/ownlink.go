@@ -354,9 +354,23 @@ func (l *Link) putInService() {
 	l.r.scheduleFlush(c)
 }
 
-// showAsUp makes management show the link of a granted claim as up, and not as blocked for its lack of credit.
+// showAsUp makes management show a link that carries nothing as up, and not as blocked for its lack of credit.
 func (l *Link) showAsUp() {
 	l.conn.lock()
 	defer l.conn.unlock()
 	l.up, l.noCreditSince = !l.closed, 0
+}
+
+// receiveInCore puts a receiver into service. The core calls read for each message.
+func (l *Link) receiveInCore(name string, a *amqp.Attach, credit uint32, read func(msg []byte)) {
+	r := l.r
+	inbox := &addressEntry{key: address.NewKey(address.Local, name), dist: Closest, priority: -1, pinned: true} // not in the address table
+	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
+		if !r.postCall(func(*core) { read(q.Message); q.Settle(amqp.StateAccepted) }) {
+			q.Settle(amqp.StateReleased)
+		}
+	}}}
+	r.storeForwarding(inbox)
+	l.in.capacity = credit
+	l.bindEntry(inbox, name, a, false)
 }

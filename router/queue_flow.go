@@ -24,6 +24,8 @@ type directEnd struct {
 	consumer bool // the link delivers from a queue towards a client
 	browses  bool // its consumer would not get a released message again
 	relay    bool // the client is at another router
+	external bool // the queue is an external broker's
+	polls    bool // see pollShards
 
 	browser *browser // nil for any other link
 	shards  shardState
@@ -54,6 +56,8 @@ type brokerFlow struct {
 	in    *inLink
 	out   *outLink
 
+	private bool // the host is external
+
 	// Both ends count deliveries from zero. offer holds the count up to which out has credit, and the offerDrain flag.
 	offer   atomic.Uint64
 	paused  atomic.Bool // a consumer is offered no credit; see PauseQueues
@@ -69,6 +73,7 @@ type brokerFlow struct {
 	// Guarded by out's connection.
 	mostOffered uint32 // the highest count in offer so far
 	askedWindow uint32 // see askForWindow
+	share       creditShare
 
 	// The flow property qd.full, as the readers have last seen it.
 	full       atomic.Bool // from the broker
@@ -125,7 +130,7 @@ func (c *lockedConn) refreshDirect(l *link, b *batch) {
 	}
 }
 
-// offerCredit offers the credit that an outgoing link's queue does not need to the links that feed it. Each shard gets all of it,
+// offerCredit offers the credit that an outgoing link's queue does not need to the links that feed it. Each embedded shard gets all of it,
 // so that a consumer never waits at an empty shard; returnUnsent gives the surplus back.
 func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 	d := out.direct
@@ -148,6 +153,10 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 		backlog = uint32(max(waiting-credit, 0))
 	}
 	drain := out.l.Drain && d.consumer && !out.drainsHere()
+	if d.dividesCredit() {
+		out.divideCredit(room, drain, b)
+		return
+	}
 	if out.takesTurns() {
 		out.offerInTurn(room, drain, b)
 		return
@@ -169,7 +178,7 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 // exhausted reports whether every shard has used or drained the credit that it was offered.
 func (d *directEnd) exhausted() bool {
 	for _, x := range d.links {
-		if amqp.Serial(x.arrived).Before(amqp.Serial(x.offer.Load())) || (d.browser != nil && (d.paused || x.paused.Load())) {
+		if (x.unusedOffer() > 0 && !(x.share.Overdue && d.dividesCredit())) || (d.browser != nil && (d.paused || x.paused.Load())) {
 			return false
 		}
 	}
@@ -236,6 +245,7 @@ func (c *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 		return
 	}
 	w.via.arrived += w.n
+	w.via.share.Empty = w.n > 0
 	if out := w.via.out; out.direct != nil && out.up && !out.closed {
 		c.sendQueued(out, b)
 	}
@@ -249,19 +259,33 @@ func (c *lockedConn) afterDirectTransmit(out *outLink, b *batch) {
 	}
 }
 
+// directEnd returns that of the message's route or link, or nil.
+func (m *message) directEnd() *directEnd {
+	if m.route != nil {
+		return &m.route.directEnd
+	}
+	return m.in.direct
+}
+
+// leadsToEmbedded is false if d is nil.
+func (d *directEnd) leadsToEmbedded() bool { return d != nil && !d.external }
+
 // assignBrokerLink enlists a message in its transaction, if any. On a path to a queue it also disables normal forwarding, sets
 // m.via to the chosen broker link (nil if m is refused or held), and uses one credit of that link. It returns the buffer that must keep
 // the message, or nil.
 func (c *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
-	d := m.in.direct
-	if m.route != nil {
-		d = &m.route.directEnd
-	}
+	d := m.directEnd()
 	var t *transaction
 	if m.state != nil && c.servesClients() {
-		t = c.transactionOf(m, d != nil)
+		t = c.transactionOf(m, d.leadsToEmbedded())
 	}
-	if d != nil {
+	isExternalWork := d != nil && d.external && d.kept != nil && isTransactional(m.state)
+	if isExternalWork {
+		m.fwd, m.rationed = noForwarding, d.rationed
+		if t == nil && m.refusal == nil {
+			m.via, m.refusal = c.linkForWork(d, m.state)
+		}
+	} else if d != nil {
 		m.fwd, m.rationed = noForwarding, d.rationed
 		if m.refusal == nil {
 			m.via = d.linkFor(m, t.decider())
@@ -277,13 +301,13 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
 		}
 	}
 	if t != nil {
-		c.enlistTransfer(t, m, d != nil, b)
+		c.enlistTransfer(t, m, d.leadsToEmbedded(), b)
 	}
 	if m.via == nil {
 		return nil
 	}
 	m.via.routed++
-	if t != nil || (m.settled && m.state != nil) {
+	if t != nil || isExternalWork || (m.settled && m.state != nil) {
 		return nil
 	}
 	return d.kept
@@ -349,15 +373,23 @@ func (m *message) strippedParts(b *batch) [3][]byte {
 }
 
 // countDelivery counts a message for the address of the link's queue: as ingress at its sender's router, and as egress at its consumer's.
+// A private link counts as the waypoint would.
 func (x *brokerFlow) countDelivery(b *batch) {
 	if x.entry == nil {
 		return
 	}
 	counts := b.countsFor(x.entry)
-	if x.in.conn.servesClients() {
+	from, to := x.in.conn, x.out.conn
+	if x.private && from.o.Role == RoleRouteContainer {
+		x.entry.IngressRouteContainer.Add(1)
+	}
+	if x.private && to.o.Role == RoleRouteContainer {
+		x.entry.EgressRouteContainer.Add(1)
+	}
+	if from.servesClients() || (x.private && from.o.Role == RoleEdge) {
 		counts.ingress++
 	}
-	if x.out.conn.servesClients() {
+	if to.servesClients() || (x.private && to.o.Role == RoleEdge) {
 		counts.egress++
 	} else if x.out.conn.o.Role.OfRouters() {
 		counts.transit++
@@ -399,6 +431,8 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 	var x *brokerLink
 	var flag *atomic.Bool
 	switch d := l.direct; {
+	case d.external:
+		return
 	case l.out != nil && l.brokerLink != nil:
 		x = l.brokerLink
 		flag = &x.full

@@ -61,7 +61,7 @@ func (e frameHandler) reportProgress(st *deliveryCopy, state amqp.Raw, code uint
 // reportInTransit tells a broker that its next message for a consumer waits for the network. It returns when to do so again, or 0.
 func (b *batch) reportInTransit(out *outLink) (next int64) {
 	d := out.direct
-	if !d.consumer || !out.awaitsTurn() || out.queue.n == 0 {
+	if !d.consumer || d.external || !out.awaitsTurn() || out.queue.n == 0 {
 		return 0
 	}
 	if b.now-d.reportedAt >= progressInterval {
@@ -91,7 +91,7 @@ func (st *deliveryCopy) isOldestOfSession() bool {
 // reportWaiting tells each broker of a consumer that its next delivery waits behind done, unless it can tell that from the outcome
 // of done. The search starts at first. Either may be nil.
 func (b *batch) reportWaiting(first, done *deliveryCopy) {
-	if first == nil || first.out.direct == nil || !first.out.direct.consumer {
+	if first == nil || first.out.direct == nil || !first.out.direct.consumer || first.out.direct.external {
 		return
 	}
 	untold := append(make([]*brokerLink, 0, 8), first.out.direct.links...)

@@ -345,7 +345,7 @@ func (in *inLink) failUnsettled(err *amqp.Error) {
 	switch {
 	case in.first == nil || in.pair == nil || !in.pair.toConsumer || (in.conn.o.Role.OfRouters() && !in.leadsToDispatch()):
 	case err == nil || err.Condition != errLinkLost.Condition:
-	case queuelink.Lookup(err.Info, infoOrderly).IsNull() || in.conn.brokerTraits().failsAtDisconnect:
+	case queuelink.Lookup(err.Info, infoOrderly).IsNull() || in.conn.product().FailsAtDisconnect:
 		in.l.Choked = true
 		in.l.FlowDue()
 		for d := in.first; d != nil && d.arriving == nil; d = d.next {

@@ -63,7 +63,7 @@ func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
 	default:
 		known = []string{name, legacy}
 	}
-	if !to.brokerTraits().findsSubscriptions {
+	if !to.product().FindsSubscriptions {
 		known = nil
 	}
 	onward.Name = name

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/external"
 )
 
 // A broker answers a message that breaks its terms by ending the session or connection, which other clients share. So the broker's router
@@ -117,7 +118,7 @@ func passTerms(to *Conn, onward, a *amqp.Attach) {
 	}
 	onward.RcvSettleMode = amqp.Some(a.RcvSettleMode.Or(amqp.RcvSettleModeFirst))
 	onward.MaxMessageSize = amqp.Some(a.MaxMessageSize.V)
-	if to.brokerTraits().refusesBySession {
+	if to.product().RefusesBySession {
 		onward.MaxMessageSize.V = 0 // a longer message would end the session
 	}
 }
@@ -128,7 +129,7 @@ var errNoLocal = &amqp.Error{Condition: amqp.ErrCondNotImplemented,
 // checkFilters returns the refusal of an attach whose filters the peer would misapply, or nil. A durable subscription would lose its backlog
 // with the filter, so it is let through (RT L9a).
 func (c *Conn) checkFilters(a *amqp.Attach) *amqp.Error {
-	if a.Role == amqp.RoleReceiver && !namesSubscription(a) && c.brokerTraits().noLocalByConnection {
+	if a.Role == amqp.RoleReceiver && !namesSubscription(a) && c.product().NoLocalByConnection {
 		if _, _, noLocal, _ := queuelink.TopicFilters(a.Source.Filter); noLocal {
 			return errNoLocal
 		}
@@ -153,23 +154,5 @@ func answerTerms(reply, a, far *amqp.Attach, ownLimit uint64) {
 	reply.MaxMessageSize = amqp.Some(limit)
 }
 
-// brokerTraits are what tests have shown about an external broker product.
-type brokerTraits struct {
-	findsSubscriptions  bool // it answers a receiver without a source, and keeps the subscription (RT L40)
-	refusesBySession    bool // it refuses a link by ending the session (RT L39)
-	storesAborted       bool // it takes the first part of an aborted delivery for a message (RT L38)
-	noLocalByConnection bool // it applies the no-local filter to all messages from the router (RT L9a)
-	failsAtDisconnect   bool // deliveries that are unsettled at the orderly end of a connection count as failed (RT L34a)
-}
-
-var brokerProducts = map[string]brokerTraits{
-	"apache-activemq-artemis": {findsSubscriptions: true, noLocalByConnection: true},
-	"RabbitMQ":                {refusesBySession: true, storesAborted: true, failsAtDisconnect: true},
-}
-
-// brokerTraits returns those of the product that the peer names in its open.
-func (c *Conn) brokerTraits() brokerTraits {
-	v, _ := c.remote.Load().properties.Get(amqp.Symbol("product"))
-	name, _ := v.(string)
-	return brokerProducts[name]
-}
+// product returns what is known about the broker that the peer names in its open.
+func (c *Conn) product() external.Product { return external.ProductOf(c.remote.Load().properties) }

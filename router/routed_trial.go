@@ -47,7 +47,7 @@ func trialKey(a *amqp.Attach) uint64 {
 
 func (rl *routedLinks) needsTrial(c *Conn, a *amqp.Attach) bool {
 	all := &c.routed.trials
-	if !c.servesClients() || !(all.endsSessions || c.brokerTraits().refusesBySession) || gate.TerminusOf(a).Address == "" ||
+	if !c.servesClients() || !(all.endsSessions || c.product().RefusesBySession) || gate.TerminusOf(a).Address == "" ||
 		(rl.r.now() < all.expiresAt && all.accepted[trialKey(a)]) {
 		return false
 	}

@@ -116,6 +116,7 @@ type core struct {
 	catalog        *catalog.Catalog // set once; other goroutines may call the methods that say so
 	lists          listExchanges
 	waypoints      waypoints
+	external       externalQueues
 	queueBindings  bindingTable
 	calls          map[*brokerCall]queuelink.Host // those that fail when their host becomes unreachable
 	stopsBrokers   bool                           // the router and its brokers are about to stop
@@ -170,6 +171,7 @@ func (r *core) init(router *Router) {
 	r.catalog = newCatalog(r)
 	r.lists = listExchanges{r: r, byConn: map[*Conn]*listExchange{}}
 	r.waypoints = newWaypoints(r)
+	r.external = newExternalQueues(r)
 	r.clientIDs = clientid.New(r.opts.ID, idHost{coreHost{r}})
 	r.merges = merge.New(mergeHost{coreHost{r}}, r.catalog)
 	r.exchanges = exchangeTable{r: r, byAddress: map[string]*exchange{}}

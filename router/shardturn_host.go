@@ -44,7 +44,7 @@ func (out *outLink) takesTurns() bool {
 	if d.shards.turn != nil || len(d.links) < 2 {
 		return d.shards.turn != nil
 	}
-	return !d.browses && !out.presettles && (d.shards.inside || (out.sess.transacted && !d.shards.outside))
+	return !d.browses && !d.external && !out.presettles && (d.shards.inside || (out.sess.transacted && !d.shards.outside))
 }
 
 func (out *outLink) ensureTurn() *shardTurn {

@@ -120,7 +120,7 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, stream: s, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 		it.span, o.span = o.span, nil
 		c.book(o, &it, b.now)
-		s.held = out.external && c.brokerTraits().storesAborted
+		s.held = out.external && c.product().StoresAborted
 		if out.passesCredit() {
 			it.tag, o.parts[2] = append([]byte{}, o.parts[2]...), nil
 		} else {

@@ -185,6 +185,7 @@ func (r *core) storeForwarding(a *addressEntry) {
 	}
 	a.fwd.Store(f)
 	r.waypoints.destinationsChanged(a)
+	r.external.entryChanged(a)
 }
 
 // publishAddress calls storeForwarding and updates the edge routers that track a. If a has become reachable, it resumes its senders
@@ -298,11 +299,13 @@ func (r *core) addProducer(a *addressEntry, in *inLink) {
 		a.ins = make(map[*inLink]struct{})
 	}
 	a.ins[in] = struct{}{}
+	r.external.entryChanged(a)
 }
 
 // removeProducer unbinds an in-link from a, updates the edge proxies, and drops the entry if it is now unused.
 func (r *core) removeProducer(a *addressEntry, in *inLink) {
 	delete(a.ins, in)
+	r.external.entryChanged(a)
 	a.waiting.remove(in)
 	r.edges.stopTracking(in, a)
 	r.updateEdgeProxies(a)

@@ -85,12 +85,17 @@ func (m *message) routedLink() *outLink {
 // travels unsettled.
 func (c *lockedConn) admitExternalWork(m *message) {
 	switch t, out := c.externalOf(m.state), m.routedLink(); {
-	case t.coordinator == nil || m.refusal != nil || m.via != nil:
+	case t.coordinator == nil || m.refusal != nil || m.isWatchedElsewhere():
 	case out != nil && t.excludes(&out.link):
 		m.refusal = rejectSecondBroker
 	case m.settled && m.orderIn(t) != txn.InOrder:
 		m.settled = false
 	}
+}
+
+// isWatchedElsewhere reports whether a message is for an embedded queue, or is on a private link that this router relays.
+func (m *message) isWatchedElsewhere() bool {
+	return m.via != nil && !(m.via.private && m.in.conn.servesClients())
 }
 
 // orderIn returns whether the discharge of t must wait for the message's outcome. An ordinary consumer may settle only after the commit, and
@@ -132,7 +137,7 @@ func (c *lockedConn) refusesAcknowledgement(st *deliveryCopy, state amqp.Raw, b 
 // trackExternalWork fails the external transaction, if any, of a message without a destination, and otherwise watches for its outcome.
 // A multicast needs no subscriber.
 func (c *connReader) trackExternalWork(m *message, legs []leg) {
-	if !c.routed.routesCoordinator.Load() || m.via != nil {
+	if !c.routed.routesCoordinator.Load() || m.isWatchedElsewhere() {
 		return
 	}
 	if m.routedLink() == nil && m.refusal == nil && m.isVolatile() && !isDynamicAddress([]byte(m.address())) && !m.leadsToBroker() {
@@ -156,7 +161,8 @@ func (m *message) leadsToBroker() bool {
 	if m.in.anonymous {
 		name = c.remote.Load().tenant.Qualify(name)
 	}
-	return c.r.isWaypoint(name.String()) || (m.fwd != nil && slices.ContainsFunc(m.fwd.outs.appendTo(nil), func(out *outLink) bool { return out.external }))
+	return m.via.isPrivate() || c.r.isWaypoint(name.String()) ||
+		(m.fwd != nil && slices.ContainsFunc(m.fwd.outs.appendTo(nil), func(out *outLink) bool { return out.external }))
 }
 
 // noteExternalOutcome passes on the answer r to watched work.

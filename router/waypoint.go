@@ -29,10 +29,14 @@ func newWaypoints(r *core) waypoints {
 // addNextHop notes that an exchange forwards to an address, until removeNextHop.
 func (w *waypoints) addNextHop(a *addressEntry) {
 	w.nextHops[a] = struct{}{}
+	w.r.external.entryChanged(a)
 	w.entryUsed(a)
 }
 
-func (w *waypoints) removeNextHop(a *addressEntry) { delete(w.nextHops, a) }
+func (w *waypoints) removeNextHop(a *addressEntry) {
+	delete(w.nextHops, a)
+	w.r.external.entryChanged(a)
+}
 
 // phases returns the phases of a queue's waypoint as ASCII digits: those of its address configuration if they differ, or
 // else '0' and '1'.
@@ -59,6 +63,10 @@ func (w *waypoints) delays(a *addressEntry) bool {
 	if _, egress := w.phases(a.key.Text()); a.key[1] != egress || w.r.catalog.IsShared(w.r.catalog.Lists().Resolve(a.key.Text())) {
 		return false
 	}
+	return w.hasJoiningConsumer(a)
+}
+
+func (w *waypoints) hasJoiningConsumer(a *addressEntry) bool {
 	since := w.r.now() - joiningFor
 	return slices.ContainsFunc(a.remotes, func(n *node) bool { return n.reachedAt > since }) ||
 		slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return out.conn.o.Role == RoleEdge && out.conn.createdAt > since })

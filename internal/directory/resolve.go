@@ -19,6 +19,7 @@ type Holder struct {
 	Replaced bool             // it says that it is live, but a replica was promoted in its place; Role is Standby
 	older    bool             // it is the topic of an online broker that states no list, and so cannot merge
 	claims   bool             // see markClaims
+	external bool             // see External
 	byPrefix bool             // it has a template for a name that other brokers list
 	list     *list
 	hostList ID // the list that Host announces now; a cluster's member announces its cluster's
@@ -212,6 +213,16 @@ func (l *list) follows(o *list) bool {
 func Temporary(name string, topic bool, online []queuelink.Host) *Name {
 	return &Name{Key: Key{Name: name}, Holders: []Holder{{Entry: Entry{Topic: topic}, Online: online, list: &list{}}}}
 }
+
+// External returns the Name of a queue at external brokers, which no list has. online are its reachable shards.
+func External(name string, online []queuelink.Host) *Name {
+	n := Temporary(name, false, online)
+	n.Holders[0].external = true
+	return n
+}
+
+// IsExternal reports whether the name is a result of [External]. n may be nil.
+func (n *Name) IsExternal() bool { return n != nil && len(n.Holders) > 0 && n.Holders[0].external }
 
 // IsTopic reports whether the name is that of a topic, or of a template for topics. See also [Name.OtherKind].
 func (n *Name) IsTopic() bool { return len(n.Holders) > 0 && n.Holders[0].Topic }

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// A Host identifies one embedded broker in the network. It is a single address token without wildcards, so routers
+// A Host identifies one embedded broker in the network, or a queue of an external one. It is a single address token without wildcards, so routers
 // that do not know this protocol can match it as a link route prefix.
 type Host string
 
@@ -17,6 +17,7 @@ func escape(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "."
 // Names returns the router id and the broker name.
 func (h Host) Names() (router, broker string) {
 	router, broker, _ = strings.Cut(string(h), ":")
+	broker, _, _ = strings.Cut(broker, ":") // see ExternalHost
 	router, _ = url.QueryUnescape(router)
 	broker, _ = url.QueryUnescape(broker)
 	return router, broker

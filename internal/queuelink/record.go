@@ -29,14 +29,27 @@ const (
 
 	TopicClaim    Kind = 'u' // the host's topic of this name claims the publishes
 	TemplateClaim Kind = 'w' // the host's template with this prefix claims those of its topics
+
+	// These are about the queues of external brokers (QUEUE 12.2). Only ExternalShard has a host.
+	ExternalOut   Kind = 'b' // an autolink gives the name's senders private links, whenever its broker is connected
+	ExternalIn    Kind = 'c' // likewise for its receivers
+	ExternalShard Kind = 'f' // the host takes those links now
+	SharedOut     Kind = 'j' // the senders have another destination too, and so must use the waypoint
+	SharedIn      Kind = 'e' // the receivers have another source too
+	OlderRouter   Kind = 'k' // an interior router passes no private links; the record has no name
 )
+
+// OfExternal reports whether such a record is about the queues of external brokers.
+func (k Kind) OfExternal() bool {
+	return k == ExternalOut || k == ExternalIn || k == ExternalShard || k == SharedOut || k == SharedIn || k == OlderRouter
+}
 
 // OfTemplate reports whether the name in such a record is a prefix.
 func (k Kind) OfTemplate() bool { return k == Template || k == TopicTemplate || k == TemplateClaim }
 
 // Qualifies reports whether such a record adds to another one, and must be sent before that.
 func (k Kind) Qualifies() bool {
-	return k == Topic || k == TopicTemplate || k == TopicClaim || k == TemplateClaim || k == Serves
+	return k == Topic || k == TopicTemplate || k == TopicClaim || k == TemplateClaim || k == Serves || k == SharedOut || k == SharedIn
 }
 
 // OfHost reports whether such a record has no name, and holds only while its host is online.
@@ -69,7 +82,11 @@ func ParseRecord(s string) (r Record, ok bool) {
 		return r, ok && host != "" && name == ""
 	case NeedsWaypoint:
 		return r, ok && host == ""
-	case External:
+	case OlderRouter:
+		return r, ok && host == "" && name == ""
+	case ExternalShard:
+		return r, r.Host.IsExternal() && name != ""
+	case External, ExternalOut, ExternalIn, SharedOut, SharedIn:
 		return r, host == "" && name != ""
 	case Live, Draining, Standby, Template, Topic, TopicTemplate, Serves, TopicClaim, TemplateClaim:
 		return r, host != "" && name != ""
@@ -78,7 +95,7 @@ func ParseRecord(s string) (r Record, ok bool) {
 }
 
 // NeedsRoute reports whether a record counts only while its router can be reached.
-func (k Kind) NeedsRoute() bool { return k == Online || k == Starting }
+func (k Kind) NeedsRoute() bool { return k == Online || k == Starting || k == ExternalShard }
 
 // NeedsLists reports whether a record is of use only to routers that exchange lists of names.
 func (k Kind) NeedsLists() bool {

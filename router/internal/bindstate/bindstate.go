@@ -52,6 +52,7 @@ const (
 type Node struct {
 	Topic    bool // a topic, and not a queue
 	Template bool // a template, and not a declared queue or topic
+	External bool // a queue of external brokers
 	Served   bool // it still does, so the kind of the name is known
 }
 

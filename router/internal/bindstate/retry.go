@@ -107,7 +107,9 @@ func (a *Attempts) survives(m Machine, e End) bool {
 
 // MayPass reports whether the router tries a link for claims, or for a client that has left, again after err. That includes the limit
 // of an edge router's links.
-func MayPass(err *amqp.Error) bool {
-	limit := gate.ErrTooManyLinks
-	return queuelink.IsOutage(err) || (err != nil && err.Condition == limit.Condition && err.Description == limit.Description)
+func MayPass(err *amqp.Error) bool { return queuelink.IsOutage(err) || IsLinkLimit(err) }
+
+// IsLinkLimit reports whether policy has refused a link of an edge router for their number. err may be nil.
+func IsLinkLimit(err *amqp.Error) bool {
+	return err != nil && err.Condition == gate.ErrTooManyLinks.Condition && err.Description == gate.ErrTooManyLinks.Description
 }

@@ -57,6 +57,10 @@ type Surroundings interface {
 	Destinations(name string) Destinations
 	// UsesWaypoint reports whether something at this router reaches a queue through the address table.
 	UsesWaypoint(name string) bool
+	// AllowsPrivateLinks reports whether the address configuration lets the clients of a name have private links to external brokers.
+	AllowsPrivateLinks(name string) bool
+	// WaypointUse describes the waypoint of an external queue.
+	WaypointUse(name string) WaypointUse
 }
 
 // A Change says which names may be served differently.
@@ -106,9 +110,11 @@ type Catalog struct {
 
 	recordSet
 	hostedBrokers
+	externalQueues
 	survey          topicSurvey
 	neighbours      map[string]map[Conn]struct{}            // the connections to other routers, by router id
 	olderNeighbours int                                     // those of them that exchange no lists
+	olderInteriors  int                                     // those to interior routers that pass no private links
 	confirmations   map[string]func(directory.Confirmation) // by wave
 	inferences      map[string]*inference                   // by queue name
 	requested       map[string]struct{}                     // the queues whose waypoints this router asks for
@@ -135,6 +141,7 @@ func New(h Host, cfg Config) *Catalog {
 		changedAt:     map[queuelink.Host]time.Duration{},
 		changed:       map[string]struct{}{},
 	}
+	c.external, c.shardNames, c.absent = map[string]*externalName{}, map[queuelink.Host]string{}, map[absence]time.Duration{}
 	c.names = directory.New(directory.Config{Router: c.home.ID, Now: c.now, InUse: c.keysInUse, HasOlderNeighbour: c.hasOlderNeighbour})
 	return c
 }
@@ -186,6 +193,7 @@ func (c *Catalog) IsSettled() bool { return !c.reconcileDue }
 // Reconcile draws the conclusions from all inputs so far, and reports them to the host.
 func (c *Catalog) Reconcile() {
 	c.update()
+	c.checkOlderInterior()
 	result := Change{Names: c.changed, All: c.changedAll}
 	c.changed, c.changedAll, c.reconcileDue = map[string]struct{}{}, false, false
 	if result.All {
@@ -200,6 +208,7 @@ func (c *Catalog) Reconcile() {
 	for name := range result.Names {
 		c.checkExternal(name)
 		c.checkWaypointUse(name)
+		c.checkSharing(name)
 	}
 	c.checkOlderNeighbours()
 	c.host.Changed(result)

@@ -47,6 +47,8 @@ func (h *hub) Configured(string) (bool, bool)           { return h.brokered, h.u
 func (h *hub) BoundNames() iter.Seq[string]             { return slices.Values([]string{}) }
 func (h *hub) Destinations(string) Destinations         { return Destinations{} }
 func (h *hub) UsesWaypoint(string) bool                 { return false }
+func (h *hub) AllowsPrivateLinks(string) bool           { return true }
+func (h *hub) WaypointUse(string) WaypointUse           { return WaypointUse{} }
 func (h *hub) Advertise(rec queuelink.Record, has bool) { h.advertised[rec] = has }
 func (h *hub) RecordChanged(queuelink.Record)           {}
 func (h *hub) ListsChanged()                            {}
@@ -69,6 +71,7 @@ type testConn struct {
 
 func (c *testConn) Principal() gate.Principal     { return c.who }
 func (c *testConn) ExchangesLists() bool          { return false }
+func (c *testConn) PassesPrivateLinks() bool      { return false }
 func (c *testConn) NoteFailure(what, _, _ string) { c.failures = append(c.failures, what) }
 
 const eastHost queuelink.Host = "east:b"

@@ -14,6 +14,7 @@
 //   - hosted.go, returning.go and survey.go: this router's own brokers
 //   - neighbour.go, records.go, edge.go and sponsor.go: what other routers say, and how much of it counts
 //   - waypoint.go and sharing.go: which queues need a waypoint, and whose clients must use it
+//   - external.go: the queues of external brokers
 //   - compat.go: what only older routers need
 //
 // An input changes the records at once, and posts one [Catalog.Reconcile] for any number of inputs. That ends in [Host.Changed].

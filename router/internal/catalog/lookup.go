@@ -49,7 +49,7 @@ func (c *Catalog) isLocal(h directory.Holder) bool {
 // Route returns the cheapest connection that leads to a host, or nil if there is none. cost is 0 for a local broker, 1 over
 // an edge connection, and otherwise the cost of the route plus 1. Unless queue is "", it skips an edge router that may not host that queue.
 func (c *Catalog) Route(host queuelink.Host, queue string) (best Conn, cost int32) {
-	s := c.records[queuelink.Record{Kind: queuelink.Online, Host: host}]
+	s := c.records[c.onlineRecord(host)]
 	if s == nil {
 		return nil, 0
 	}

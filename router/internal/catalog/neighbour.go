@@ -12,6 +12,7 @@ type Conn interface {
 	// Principal returns the peer, whose container id is its router id.
 	Principal() gate.Principal
 	ExchangesLists() bool
+	PassesPrivateLinks() bool
 	// NoteFailure records an incident about the peer and a name, which may be "".
 	NoteFailure(what, reason, name string)
 }
@@ -36,6 +37,10 @@ func (c *Catalog) NeighbourOpened(conn Conn) {
 	if !conn.ExchangesLists() {
 		c.olderNeighbours++
 	}
+	if isOlderInterior(conn) {
+		c.olderInteriors++
+		c.checkOlderInterior()
+	}
 	c.checkOlderNeighbours()
 }
 
@@ -44,6 +49,10 @@ func (c *Catalog) NeighbourClosed(conn Conn) {
 	removeFromSet(c.neighbours, conn.Principal().Container, conn)
 	if !conn.ExchangesLists() {
 		c.olderNeighbours--
+	}
+	if isOlderInterior(conn) {
+		c.olderInteriors--
+		c.checkOlderInterior()
 	}
 	if c.isOwnEdge(conn) {
 		c.edgeLost(conn)

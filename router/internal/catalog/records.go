@@ -77,6 +77,7 @@ const (
 	// originStale replaces an origin that was lost rather than withdrawn. The record is still passed on, because an older router takes
 	// its removal for the deletion of the queue.
 	originStale
+	originAbsent // see keepExternal; its peer is a router id
 )
 
 func isLive(o origin) bool { return o.kind != originStale }
@@ -166,6 +167,8 @@ func (c *Catalog) changeOrigin(rec queuelink.Record, from origin, p directory.Pr
 // indexRecord updates the indexes for a record that has appeared, if exists is set, or disappeared.
 func (c *Catalog) indexRecord(rec queuelink.Record, exists bool) {
 	switch {
+	case declares(rec.Kind), rec.Kind == queuelink.ExternalShard:
+		c.indexExternal(rec, exists)
 	case rec.Kind == queuelink.Online:
 		if router, _ := rec.Host.Names(); exists {
 			addToSet(c.hostsOfRouter, router, rec.Host)
@@ -204,6 +207,7 @@ func (c *Catalog) originLost(from origin) {
 				c.stale[rec.Host] = nil
 			}
 		}
+		c.keepExternal(rec, from)
 		c.changeOrigin(rec, from, directory.Lost)
 	}
 	for host := range c.stale {
@@ -241,7 +245,7 @@ func (c *Catalog) announce(old queuelink.Record, a directory.Announcement, host 
 // advertise floods a record of this router or of one of its edge routers, or withdraws it.
 func (c *Catalog) advertise(rec queuelink.Record, s *recordState) {
 	own := slices.ContainsFunc(s.origins, func(o origin) bool {
-		return o.kind == originLocal || (o.kind == originStale && s.advertised) ||
+		return o.kind == originLocal || ((o.kind == originStale || o.kind == originAbsent) && s.advertised) ||
 			(o.kind == originEdge && (rec.Kind != queuelink.External || c.decidesSharing(o)))
 	})
 	if own == s.advertised {
@@ -271,7 +275,9 @@ func (c *Catalog) recordChanged(rec queuelink.Record) {
 			c.changed[name] = struct{}{}
 			c.host.RecordChanged(queuelink.Record{Kind: queuelink.External, Name: name})
 		}
-	case rec.Kind == queuelink.External, queuelink.IsTemporary(rec.Name):
+	case rec.Kind == queuelink.OlderRouter:
+		c.TouchExternal()
+	case rec.Kind == queuelink.External, rec.Kind.OfExternal(), queuelink.IsTemporary(rec.Name):
 		c.version.Add(1)
 		c.changed[rec.Name] = struct{}{}
 	}

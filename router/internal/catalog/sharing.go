@@ -27,7 +27,7 @@ const externalGrace = 2 * time.Second
 // topic never counts as shared.
 func (c *Catalog) IsShared(q *directory.Name) bool {
 	s := c.records[queuelink.Record{Kind: queuelink.External, Name: q.Name}]
-	return s != nil && !q.Template && !q.IsTopic() && len(q.Holders) > 0 && slices.ContainsFunc(s.origins, c.decidesSharing)
+	return s != nil && !q.IsExternal() && !q.Template && !q.IsTopic() && len(q.Holders) > 0 && slices.ContainsFunc(s.origins, c.decidesSharing)
 }
 
 // An inference is the state of a queue whose ingress address has a destination that nothing explains.

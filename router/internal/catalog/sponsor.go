@@ -42,6 +42,10 @@ func (c *Catalog) edgeRecordHandler(conn Conn) func(rec queuelink.Record, added 
 		owner, broker := rec.Host.Names()
 		var reason, name string
 		switch key, named := directory.KeyOf(rec); {
+		case rec.Kind.OfExternal():
+			if !StatesExternal(conn) || rec.Kind == queuelink.OlderRouter || (rec.Host != "" && owner != id) {
+				return
+			}
 		case rec.Host != "" && (owner != id || rec.Host != queuelink.NewHost(owner, broker)), key.Name != rec.Name:
 			return // it is another router's, or not in normal form
 		case rec.Kind == queuelink.NeedsWaypoint && sponsor != "":

@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"cmp"
+	"math"
 	"math/bits"
 	"slices"
 	"sync"
@@ -34,6 +35,9 @@ type Message struct {
 	owned      bool // its sender awaits no outcome
 	isCopy     bool // see Arrival
 	wasSent    bool // a broker may have had it
+	presettled bool
+	repeats    uint8 // how often it was in doubt at an external broker
+	passed     uint8 // see PassOver
 	format     uint32
 	group      uint64
 	via        Link   // on which it was last sent
@@ -116,6 +120,12 @@ func (k *Message) TakeBack(unsent bool, now int64) {
 	k.heldSince = cmp.Or(k.heldSince, now)
 	k.buffer.review()
 	k.buffer.hold()
+}
+
+// PassOver reports whether a message that one of so many shards has rejected may try another. TakeBack must then follow.
+func (k *Message) PassOver(shards int) bool {
+	k.passed++
+	return int(k.passed) < min(shards, math.MaxUint8) && !k.dropped && !k.isGrouped()
 }
 
 // Own records that the message's sender awaits no outcome.

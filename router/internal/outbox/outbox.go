@@ -83,8 +83,9 @@ type Buffer struct {
 	drops       Drops // since the last Resend
 	seen        progress
 
-	holding   bool        // new messages wait behind earlier ones
-	outlasts  bool        // the sender's link has ended
+	holding   bool // new messages wait behind earlier ones
+	outlasts  bool // the sender's link has ended
+	external  bool
 	resendDue bool        // Wake has been called
 	refusal   *amqp.Error // why messages cannot wait for the queue; nil = they can
 	groups    groupRouting
@@ -130,6 +131,9 @@ func (s *Buffer) CountDrop(reason string) {
 	s.drops.Reason = reason
 	s.wake()
 }
+
+// SetExternal says whether the queue is an external broker's. A named sender's messages then wait through any outage (QUEUE 12.5).
+func (s *Buffer) SetExternal(external bool) { s.external = external }
 
 // Owned returns how many of the messages the router owns.
 func (s *Buffer) Owned() int { return s.owned }
@@ -184,7 +188,7 @@ func (s *Buffer) Keep(a *Arrival) *Message {
 		k.content = append(append(append(k.content, a.Parts[0]...), a.Parts[1]...), a.Parts[2]...)
 	}
 	k.delivery, k.format, k.incomplete, k.dropped, k.group = a.Delivery, a.Format, a.Incomplete, !fits, a.Group
-	k.isCopy = a.IsCopy
+	k.isCopy, k.presettled = a.IsCopy, a.Owned
 	k.buffer, k.prev, s.last = s, s.last, k
 	if k.prev == nil {
 		s.first = k

@@ -28,6 +28,7 @@ type Loss struct {
 	Answer      *queuelink.Numbers // those that the broker has enqueued; nil until it has said so
 	Final       bool               // nothing more will be learned
 	Older       bool               // an earlier release is on the path, which cannot answer
+	Repeat      bool               // the broker is external, and a duplicate is better than a rejection
 	OtherShards bool               // the sender's links lead to other brokers, and this one cannot be asked
 	Deleted     *amqp.Error        // set if it has ended with its temporary node, whose enqueued messages got their outcomes before
 }
@@ -178,6 +179,9 @@ func (p *pass) hasExpired(k *Message) bool {
 	return at <= p.now
 }
 
+// maxRepeats bounds how often a message in doubt is sent again, because it may be what ends the link.
+const maxRepeats = 3
+
 // resolve applies what is known about a message in doubt.
 func (p *pass) resolve(k *Message, loss Loss) {
 	enqueued, known := false, false
@@ -194,6 +198,9 @@ func (p *pass) resolve(k *Message, loss Loss) {
 		p.end(k, amqp.StateAccepted)
 	case known:
 		k.state, k.wasSent = waiting, true
+		p.checkWaiting(k)
+	case loss.Repeat && !k.presettled && k.repeats < maxRepeats:
+		k.state, k.repeats = waiting, k.repeats+1
 		p.checkWaiting(k)
 	case loss.Older:
 		p.end(k, stateFailed)
@@ -233,7 +240,7 @@ func (p *pass) checkWaiting(k *Message) {
 // would be a loss, or if it holds up only its own sender, as a lack of credit would.
 func (p *pass) hasNoDeadline(k *Message) bool {
 	reachable := p.online && (!k.isGrouped() || p.sink.LinkTo(k.shardHost()) != nil)
-	pausesSender := !p.sender.Anonymous && !k.owned && k.via == nil && !p.online
+	pausesSender := !p.sender.Anonymous && !k.owned && (k.via == nil || p.external) && !p.online
 	return k.txn == nil && (reachable || pausesSender || k.outlastsOutage())
 }
 
@@ -243,8 +250,12 @@ func (k *Message) outlastsOutage() bool {
 	return k.owned && !k.isCopy && !queuelink.IsTemporary(k.buffer.sender.Queue)
 }
 
-// refuse ends a message that no broker has.
+// refuse ends a message that waits.
 func (p *pass) refuse(k *Message, why *amqp.Error) {
+	if k.repeats > 0 {
+		p.endInDoubt(k, "the link to its external broker was lost, and it could not be sent again")
+		return
+	}
 	if k.txn != nil && (why == errNotKept || queuelink.IsOutage(why)) {
 		k.txn.Excuse()
 	}

@@ -1,0 +1,72 @@
+package router
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/external"
+)
+
+// This file has what differs in a binding to the queue of an external broker, which cannot resume a link (QUEUE 12.5).
+
+// setExternal tells the forwarding path which kind of broker serves the binding.
+func (b *queueBinding) setExternal() {
+	defer b.client.conn.lock().unlock()
+	if b.anonymous != nil {
+		b.anonymous.external = b.External
+	} else if d := b.client.direct; d != nil {
+		d.external = b.External
+	}
+	if b.kept != nil {
+		b.kept.SetExternal(b.External)
+	}
+}
+
+// browses reports whether the client's link is a browser.
+func (b *queueBinding) browses() bool {
+	if b.requested != nil && b.External {
+		return external.Browses(b.requested)
+	}
+	return b.requested != nil && b.requested.DistributionMode == "copy" && !b.Topic
+}
+
+// withoutRepeats leaves a browser one router for each queue that several routers are connected to.
+func (b *queueBinding) withoutRepeats(hosts []queuelink.Host) []queuelink.Host {
+	if !b.External || !b.browses() {
+		return hosts
+	}
+	routerOf := map[string]string{}
+	isRepeat := func(host queuelink.Host) bool {
+		router, _ := host.Names()
+		_, node := host.ExternalNode()
+		routerOf[node] = cmp.Or(routerOf[node], router)
+		return routerOf[node] != router
+	}
+	for _, x := range b.links {
+		isRepeat(x.host)
+	}
+	return slices.DeleteFunc(hosts, isRepeat)
+}
+
+// externalTerms adds those of the broker to the reply to an attach. far may be nil.
+func (b *queueBinding) externalTerms(reply, far *amqp.Attach) {
+	reply.OfferedCapabilities = nil
+	if far == nil {
+		return
+	}
+	if b.Kind == bindstate.Relay {
+		reply.OfferedCapabilities = far.OfferedCapabilities
+	}
+	if limit := far.MaxMessageSize.V; b.isSender() && limit > 0 {
+		reply.MaxMessageSize.V = min(limit, cmp.Or(reply.MaxMessageSize.V, limit))
+	}
+}
+
+// errBrowseEnded ends a browser whose private link has, because the next one would start at the head of the queue.
+func (b *queueBinding) errBrowseEnded() *amqp.Error {
+	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the browse is incomplete: the link to a broker of %q has ended", b.name)}
+}

@@ -1,0 +1,130 @@
+package router
+
+import (
+	"slices"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/external"
+)
+
+// This file spreads a client over the shards of an external queue (QUEUE 12.6). The lock of the client's connection guards it.
+
+// A creditShare is one shard's part of a consumer's credit.
+type creditShare struct {
+	external.Share
+	drainedAt int64 // when its present drain began
+}
+
+// dividesCredit is false for a browser, whose surplus costs nothing.
+func (d *directEnd) dividesCredit() bool {
+	return d.external && d.consumer && !d.browses && len(d.links) > 1
+}
+
+// divideCredit is the rest of offerCredit for a consumer of several external shards.
+func (out *outLink) divideCredit(room uint32, drain bool, b *batch) {
+	d, shares := out.direct, make([]*external.Share, 0, 8)
+	for _, x := range d.links {
+		s := &x.share
+		s.Unused, s.Empty = x.unusedOffer(), s.Empty && !(drain && d.renew)
+		if s.Unused == 0 || !s.Draining {
+			s.drainedAt = b.now
+		}
+		if x.paused.Load() {
+			s.Share = external.Share{}
+		} else {
+			shares = append(shares, &s.Share)
+		}
+	}
+	poll := external.Divide(shares, room, drain)
+	for _, x := range d.links {
+		x.publishOffer(x.arrived+x.share.Unused, x.share.Draining, b)
+	}
+	d.renew = false
+	if poll && !d.polls {
+		d.polls = true
+		out.conn.r.postCall(func(r *core) { r.external.pollShards(out, d) })
+	}
+}
+
+const (
+	// A consumer polls at this interval. With many of them, it is a millisecond for each, up to a second.
+	pollInterval = 50 * time.Millisecond
+	// drainPatience is how long a shard that does not answer can keep credit from the others.
+	drainPatience = 3 * time.Second
+)
+
+// pollShards gives the shards without credit their turn, after a pause.
+func (all *externalQueues) pollShards(out *outLink, d *directEnd) {
+	all.polls++
+	all.r.after(min(max(pollInterval, time.Duration(all.polls)*time.Millisecond), time.Second), func() {
+		all.polls--
+		all.r.withConnLocked(out.conn, func(c *lockedConn, b *batch) {
+			d.polls = false
+			if out.direct != d || out.closed {
+				return
+			}
+			draining := false
+			for _, x := range d.links {
+				s := &x.share
+				s.Overdue = s.Draining && b.now-s.drainedAt > int64(x.in.conn.patience(drainPatience))
+				draining = draining || (s.Draining && !s.Overdue)
+			}
+			for _, x := range d.links {
+				x.share.Empty = x.share.Empty && (draining || out.l.Drain || x.unusedOffer() > 0)
+			}
+			c.sendQueued(out, b)
+		})
+	})
+}
+
+// fullPause is how long a sender avoids a shard that has rejected a message.
+const fullPause = time.Second
+
+// passesOver reports whether a kept message with an outcome goes to another shard, because its own is full. RabbitMQ gives no reason.
+func (c *lockedConn) passesOver(d *delivery, outcome amqp.Raw) bool {
+	if code, _ := amqp.StateCode(outcome); code != amqp.CodeRejected || d.arriving != nil {
+		return false
+	}
+	k := d.keptMessage()
+	x, _ := k.Via().(*brokerLink)
+	if why, _ := amqp.DecodeRejected(outcome); !x.isPrivate() || (why != nil && why.Condition != amqp.ErrCondResourceLimitExceeded) {
+		return false
+	}
+	end := d.in.direct
+	if route := x.binding.anonymous; route != nil {
+		end = &route.directEnd
+	}
+	if end == nil || len(end.links) < 2 {
+		return false
+	}
+	if !x.full.Swap(true) {
+		c.r.postCall(func(r *core) {
+			r.after(fullPause, func() {
+				x.full.Store(false)
+				x.binding.resend()
+			})
+		})
+	}
+	return slices.ContainsFunc(end.links, func(y *brokerLink) bool { return !y.full.Load() }) && k.PassOver(len(end.links))
+}
+
+// linkForWork returns the private link for a message of an external coordinator's transaction. It prefers the coordinator's way.
+// The message waits in that link, because it could not be sent again.
+func (c *lockedConn) linkForWork(d *directEnd, state amqp.Raw) (_ *brokerLink, refusal amqp.Raw) {
+	if len(d.links) == 0 {
+		return nil, rejectNoBroker
+	}
+	if t := c.externalOf(state); t.coordinator != nil {
+		if i := slices.IndexFunc(d.links, func(x *brokerLink) bool { return x.out.conn == t.coordinator.out.conn }); i >= 0 {
+			return d.links[i], nil
+		}
+	}
+	return d.chooseLink(""), nil
+}
+
+var rejectNoBroker = rejection(queuelink.Unavailable, "the external broker of this queue is unavailable")
+
+// isPrivate reports whether the link leads to an external broker. x may be nil.
+func (x *brokerLink) isPrivate() bool { return x != nil && x.private }

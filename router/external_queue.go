@@ -1,0 +1,194 @@
+package router
+
+import (
+	"cmp"
+	"slices"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/catalog"
+)
+
+// An autolink to an external broker's queue gives each client a private link, through the client's binding (QUEUE 12). The autolink's own,
+// shared link remains for whatever uses the waypoint. This file has an autolink's part in the directory.
+
+// externalQueues has those of this router's autolinks. The core owns it.
+type externalQueues struct {
+	r         *core
+	byName    map[string][]*ExternalQueue
+	byHost    map[queuelink.Host]*ExternalShard
+	inspected map[*Conn]*inspections
+	reviewDue bool
+	polls     int // the running timers of pollShards
+}
+
+func newExternalQueues(r *core) externalQueues {
+	return externalQueues{r: r, byName: map[string][]*ExternalQueue{}, byHost: map[queuelink.Host]*ExternalShard{}, inspected: map[*Conn]*inspections{}}
+}
+
+// ExternalOptions describe an autolink.
+type ExternalOptions struct {
+	Attach        amqp.Attach // of its shared link, without a name
+	Mode          string      // "auto", "queue" or "shared"
+	RejectInDoubt bool
+	Fallback      bool
+}
+
+// An ExternalQueue decides whether the clients of an autolink get private links. Its methods may be called only in the core.
+type ExternalQueue struct {
+	r      *core
+	opts   ExternalOptions
+	entry  *addressEntry
+	shards []*ExternalShard
+
+	declared   bool // it has private links, or had them when its broker was last connected
+	declaredAt int64
+	limited    bool // the broker has refused one for its limit on links or consumers
+}
+
+// AddExternalQueue adds an autolink for an address.
+func (k *Core) AddExternalQueue(h *AddressHold, opts ExternalOptions) *ExternalQueue {
+	q := &ExternalQueue{r: k.r, opts: opts, entry: h.addr}
+	k.r.external.byName[q.name()] = append(k.r.external.byName[q.name()], q)
+	q.review()
+	return q
+}
+
+// Remove ends the autolink's private links.
+func (q *ExternalQueue) Remove() {
+	for len(q.shards) > 0 {
+		q.shards[0].Close()
+	}
+	q.declare(false)
+	all := q.r.external.byName
+	all[q.name()] = slices.DeleteFunc(all[q.name()], func(other *ExternalQueue) bool { return other == q })
+	if len(all[q.name()]) == 0 {
+		delete(all, q.name())
+	}
+}
+
+func (q *ExternalQueue) name() string { return q.entry.key.Text() }
+
+func (q *ExternalQueue) forSenders() bool { return q.opts.Attach.Role == amqp.RoleSender }
+
+// address returns the broker's name for the queue.
+func (q *ExternalQueue) address() string {
+	return cmp.Or(sourceAddress(&q.opts.Attach), targetAddress(&q.opts.Attach))
+}
+
+// isSingleWaypoint reports whether each message for the address passes one broker, and then goes to one consumer. cfg may be nil.
+func (cfg *AddressConfig) isSingleWaypoint() bool {
+	return cfg != nil && cfg.Waypoint() && !cfg.Fallback && (cfg.Distribution == Balanced || cfg.Distribution == Closest)
+}
+
+// waypointKey returns the key for the senders or the receivers of a single waypoint.
+func waypointKey(name string, forSenders bool) address.Key {
+	if forSenders {
+		return address.MobileKey('0', name)
+	}
+	return address.MobileKey('1', name)
+}
+
+// servesWaypoint reports whether the autolink is one side of a single waypoint.
+func (q *ExternalQueue) servesWaypoint() bool {
+	return !q.opts.Fallback && q.entry.key == waypointKey(q.name(), q.forSenders()) && q.r.configFor(q.name()).isSingleWaypoint()
+}
+
+// review updates the autolink after any change.
+func (q *ExternalQueue) review() {
+	decided, private := false, false
+	for _, s := range q.shards {
+		s.updateHost()
+		decided, private = decided || s.isDecided(), private || s.host != ""
+	}
+	q.declare(private || (!decided && q.servesWaypoint() && (q.declared || q.opts.Mode == "queue")))
+	for _, s := range q.shards {
+		s.updateSharedLink()
+	}
+}
+
+func (q *ExternalQueue) declare(declared bool) {
+	if q.declared == declared {
+		return
+	}
+	q.declared, q.declaredAt = declared, q.r.now()
+	q.r.catalog.DeclareExternal(q.name(), q.forSenders(), q.r.external.declares(q.entry, q.forSenders()))
+	q.r.catalog.Touch(q.name())
+	q.r.updateEdgeProxies(q.entry)
+}
+
+// declares reports whether an autolink of one direction has private links for an address.
+func (all *externalQueues) declares(a *addressEntry, forSenders bool) bool {
+	return slices.ContainsFunc(all.byName[a.key.Text()], func(q *ExternalQueue) bool {
+		return q.declared && q.entry == a && q.forSenders() == forSenders
+	})
+}
+
+// entryChanged handles a change of an address's producers or consumers.
+func (all *externalQueues) entryChanged(a *addressEntry) {
+	if a.key.Class() == address.Mobile && all.r.catalog.IsExternal(a.key.Text()) {
+		all.r.catalog.Touch(a.key.Text())
+	}
+}
+
+func (all *externalQueues) review(name string) {
+	for _, q := range all.byName[name] {
+		q.review()
+	}
+}
+
+// configChanged handles a change of the address configuration.
+func (all *externalQueues) configChanged() {
+	if all.reviewDue || (len(all.byName) == 0 && !all.r.catalog.HasExternal()) {
+		return
+	}
+	all.reviewDue = true
+	all.r.postCall(func(r *core) {
+		all.reviewDue = false
+		for name := range all.byName {
+			all.review(name)
+		}
+		r.catalog.TouchExternal()
+	})
+}
+
+// AllowsPrivateLinks implements [catalog.Host]. An edge router without a configuration leaves the phases to its interior router.
+func (h catalogHost) AllowsPrivateLinks(name string) bool {
+	cfg := h.r.configFor(name)
+	return cfg.isSingleWaypoint() || (cfg == nil && h.r.edge != nil && h.r.opts.DefaultDistribution == Balanced)
+}
+
+// WaypointUse implements [catalog.Host].
+func (h catalogHost) WaypointUse(name string) (use catalog.WaypointUse) {
+	queues, adopts := h.r.external.byName[name], h.AllowsPrivateLinks(name)
+	isOther := func(l *link) bool {
+		if l.conn.o.Role == RoleEdge {
+			return h.r.edge == nil && !catalog.StatesExternal(catalogConn{l.conn})
+		}
+		return !(l.adoptable && adopts) && !slices.ContainsFunc(queues, func(q *ExternalQueue) bool { return q.replaces(l) })
+	}
+	if a := h.r.table[waypointKey(name, true)]; a != nil {
+		use.Destination = a.exchange != nil || slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return isOther(&out.link) })
+		for _, n := range a.remotes {
+			use.Routers = append(use.Routers, n)
+		}
+	}
+	if a := h.r.table[waypointKey(name, false)]; a != nil {
+		use.Source = a.hops > 0
+		for in := range a.ins {
+			use.Source = use.Source || isOther(&in.link)
+		}
+	}
+	for _, q := range queues {
+		if q.limited {
+			use.Destination, use.Source = use.Destination || q.forSenders(), use.Source || !q.forSenders()
+		}
+	}
+	return use
+}
+
+// replaces reports whether private links stand in for a shared link.
+func (q *ExternalQueue) replaces(l *link) bool {
+	return slices.ContainsFunc(q.shards, func(s *ExternalShard) bool { return s.host != "" && s.shared != nil && s.shared.link == l })
+}

@@ -1,0 +1,281 @@
+package router
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/external"
+)
+
+// An ExternalShard is an autolink on one connection. It decides when the shared link is needed, and attaches the private links. Its methods
+// may be called only in the core.
+type ExternalShard struct {
+	q    *ExternalQueue
+	conn *Conn
+	need func(attached bool)
+
+	shared *Link        // the latest shared link that the broker has accepted
+	answer *amqp.Attach // to its attach
+	node   external.Node
+	host   queuelink.Host // set while it takes private links
+	links  int            // the number of those
+	closed bool
+
+	refusal *amqp.Error // of a private link; no other is attached until a probe has passed
+	recheck *Timer
+}
+
+// Open adds a connection. need is told, perhaps repeatedly, whether the shared link is to be attached, once the broker has accepted one.
+func (q *ExternalQueue) Open(c *Conn, need func(attached bool)) *ExternalShard {
+	s := &ExternalShard{q: q, conn: c, need: need}
+	q.shards = append(q.shards, s)
+	return s
+}
+
+// Close removes the connection.
+func (s *ExternalShard) Close() {
+	s.closed = true
+	s.q.shards = slices.DeleteFunc(s.q.shards, func(other *ExternalShard) bool { return other == s })
+	s.updateHost()
+}
+
+func (s *ExternalShard) facts() external.Facts {
+	return external.Facts{Mode: s.q.opts.Mode, Waypoint: s.q.servesWaypoint(), Product: s.conn.product(), Node: s.node}
+}
+
+// Prepare calls attach with the frame for a shared link, unless the shard is closed first. For a pair of autolinks it first has the queue
+// created, because a plain attach would create a topic.
+func (s *ExternalShard) Prepare(attach func(amqp.Attach)) {
+	q, f, a := s.q, s.facts(), s.q.opts.Attach
+	if f.Product.Inspection == external.ByAnswer && !q.forSenders() {
+		a.DesiredCapabilities = amqp.AppendSymbol(nil, queuelink.QueueNode)
+	}
+	if f.WhyShared() != "" || f.Product.Inspection != external.ByProbe || !s.needsQueue() {
+		attach(a)
+		return
+	}
+	s.inspect(func(external.Node) { attach(a) })
+}
+
+func (s *ExternalShard) needsQueue() bool {
+	var sends, receives bool
+	for _, q := range s.q.r.external.byName[s.q.name()] {
+		switch {
+		case q.address() != s.q.address() || q.opts.Mode == "shared":
+		case q.forSenders():
+			sends = !q.opts.Attach.Target.Capabilities.HasSymbol("topic")
+		default:
+			receives = s.conn.product().NodeOf(q.opts.Attach.Source, nil) != external.Topic
+		}
+	}
+	return (sends && receives) || (s.q.opts.Mode == "queue" && (sends || receives))
+}
+
+// Accepted takes the shared link with the broker's answer, and binds it when it is needed.
+func (s *ExternalShard) Accepted(l *Link, answer *amqp.Attach) {
+	s.shared, s.answer = l, answer
+	l.recordTermini(answer)
+	if s.host == "" { // the node may have been replaced
+		s.node = external.Uninspected
+	}
+	s.q.review()
+}
+
+func (s *ExternalShard) isDecided() bool {
+	return s.shared != nil && (s.q.forSenders() || s.node != external.Uninspected || s.facts().WhyShared() != "")
+}
+
+// updateHost inspects the node if necessary, and advertises the shard while it takes private links.
+func (s *ExternalShard) updateHost() {
+	q, all := s.q, &s.q.r.external
+	if s.shared != nil && s.shared.owner != nil && !s.closed && !s.isDecided() {
+		s.findNode()
+	}
+	switch online := !s.closed && s.isDecided() && s.facts().WhyShared() == ""; {
+	case online && s.host == "":
+		node := fmt.Sprintf("%q %q %q", s.conn.ContainerID(), q.address(), q.name())
+		for number := 0; s.host == "" || all.byHost[s.host] != nil; number++ {
+			s.host = queuelink.ExternalHost(q.r.opts.ID, cmp.Or(s.conn.Label(), s.conn.ContainerID()), q.forSenders(), node, number)
+		}
+		all.byHost[s.host] = s
+		q.r.catalog.SetShard(q.name(), s.host, catalogConn{s.conn}, true)
+	case !online && s.host != "":
+		delete(all.byHost, s.host)
+		q.r.catalog.SetShard(q.name(), s.host, catalogConn{s.conn}, false)
+		s.host = ""
+	}
+}
+
+func (s *ExternalShard) findNode() {
+	s.node = s.conn.product().NodeOf(s.q.opts.Attach.Source, s.answer)
+	if s.node == external.Uninspected {
+		s.inspect(func(node external.Node) {
+			s.node = node
+			s.q.review()
+		})
+	}
+}
+
+// updateSharedLink binds the shared link if the waypoint needs it. Otherwise it stays attached without credit, so that a queue which ends
+// with its last consumer lasts, unless it could take the place of a client (QUEUE 12.4).
+func (s *ExternalShard) updateSharedLink() {
+	if !s.isDecided() {
+		return
+	}
+	q, l := s.q, s.shared
+	used := s.host == "" || q.forSenders() || q.entry.reachable()
+	switch {
+	case used && !(l.bound && !l.removed) && s.expectsMoves(), !used && s.node != external.Queue && l.hasUnsettled():
+		s.recheckLater()
+	case used && l.owner != nil && !l.bound:
+		l.bindEntry(q.entry, q.name(), s.answer, q.opts.Fallback)
+	default:
+		s.need(used || s.node == external.Queue)
+	}
+	if l.owner != nil && !l.bound {
+		l.showAsUp()
+	}
+}
+
+// expectsMoves reports whether the waypoint's consumers may be clients that their routers are about to give private links.
+func (s *ExternalShard) expectsMoves() bool {
+	q, r := s.q, s.q.r
+	return s.host != "" && !q.forSenders() && r.catalog.Serving(q.name(), false).IsExternal() &&
+		(r.now()-q.declaredAt < joiningFor || r.waypoints.hasJoiningConsumer(q.entry))
+}
+
+func (l *Link) hasUnsettled() bool {
+	defer l.conn.lock().unlock()
+	return l.counts.Unsettled > 0 && !l.closed
+}
+
+func (s *ExternalShard) recheckLater() {
+	if s.recheck == nil {
+		s.recheck = s.q.r.after(time.Second/2, func() {
+			s.recheck = nil
+			if !s.closed {
+				s.q.review()
+			}
+		})
+	}
+}
+
+// An ExternalStatus describes a shard.
+type ExternalStatus struct {
+	Decided      bool
+	SharedReason string // why clients use the shared link; "" = they get private links
+	PrivateLinks int
+	Refusal      *amqp.Error // for which new private links wait, or nil
+}
+
+// Status returns the shard's status.
+func (s *ExternalShard) Status() ExternalStatus {
+	q, status := s.q, ExternalStatus{Decided: s.isDecided(), SharedReason: s.facts().WhyShared(), PrivateLinks: s.links, Refusal: s.refusal}
+	switch {
+	case s.host == "":
+	case q.limited:
+		status.SharedReason = "limit"
+	case !q.r.catalog.Serving(q.name(), q.forSenders()).IsExternal():
+		status.SharedReason = "network"
+	case !q.forSenders() && s.shared.bound && q.entry.reachable():
+		status.SharedReason = "clients"
+	}
+	return status
+}
+
+// attachPrivate attaches a private link for the attach a of a broker link.
+func (s *ExternalShard) attachPrivate(x *brokerLink, a *amqp.Attach) (*Link, *amqp.Error) {
+	if x.queue != s.q.name() || a.Role != s.q.opts.Attach.Role { // policy has checked only that name
+		return nil, errNoRoute
+	}
+	onward, refusal := s.conn.product().Translate(s.q.opts.Attach, a.Source)
+	if refusal != nil {
+		return nil, refusal
+	}
+	if s.refusal != nil {
+		return nil, external.Outage(s.refusal)
+	}
+	onward.Name = brokerLinkPrefix + RandomName()
+	session := func(c *lockedConn) (*session, error) { return c.routedSession(x.binding.client.sess) }
+	l, err := (&Core{s.q.r}).attachInSession(s.conn, session, onward, x)
+	switch err {
+	case nil:
+		s.links++
+		x.lastHop = s
+		return l, nil
+	case errAttachSize:
+		return nil, errAttachTooLong
+	case errConnGone:
+		return nil, errLinkLost
+	}
+	return nil, s.noteLimit(&amqp.Error{Description: err.Error()})
+}
+
+// readAnswer returns the broker's answer to a private link in the form for other routers.
+func (s *ExternalShard) readAnswer(x *brokerLink, a *amqp.Attach) (*amqp.Attach, *amqp.Error) {
+	x.link.noteTerms(a)
+	answer := &amqp.Attach{Source: a.Source, Target: a.Target, MaxMessageSize: a.MaxMessageSize}
+	if s.q.opts.RejectInDoubt {
+		answer.OfferedCapabilities = amqp.AppendSymbol(nil, queuelink.RejectInDoubt)
+	}
+	return answer, external.CheckAnswer(x.binding.requested, a.Source)
+}
+
+// readEnd returns the error for the binding of a private link that the broker has refused or ended (QUEUE 12.5).
+func (s *ExternalShard) readEnd(x *brokerLink, err *amqp.Error) *amqp.Error {
+	if x.up || s.closed {
+		return external.Outage(err)
+	}
+	switch s.conn.product().BlameOf(err, !s.q.forSenders(), x.binding.requested) {
+	case external.OfClient:
+		return err
+	case external.OfLimit:
+		return s.noteLimit(err)
+	}
+	if s.refusal == nil {
+		s.refusal = err
+		s.q.r.after(refusalPause, s.probeQueue)
+	}
+	return external.Outage(err)
+}
+
+// noteLimit handles a limit on the broker's links.
+func (s *ExternalShard) noteLimit(err *amqp.Error) *amqp.Error {
+	switch q := s.q; {
+	case q.opts.Mode != "queue" && !q.limited:
+		q.limited = true
+		q.r.logf("ROUTER_CORE", Warning, "[C%d] The clients of %q share one link from now on, because the broker allows no more: %s",
+			s.conn.o.ID, q.name(), err.Description)
+		q.r.catalog.Touch(q.name())
+	case q.limited:
+	case s.node == external.Queue: // the idle shared link makes room
+		s.node = external.ExclusiveQueue
+		q.r.catalog.Touch(q.name())
+	default:
+		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: err.Description}
+	}
+	return external.Outage(err)
+}
+
+const refusalPause = time.Second
+
+// probeQueue attaches in place of all the clients that wait, in a session that the broker may end.
+func (s *ExternalShard) probeQueue() {
+	if s.closed {
+		return
+	}
+	a := s.q.opts.Attach
+	a.Name = "probe." + RandomName()
+	p := &probe{closes: true, done: func(_ *amqp.Attach, refusal *amqp.Error) {
+		s.refusal = nil
+		if refusal != nil && s.conn.product().BlameOf(refusal, !s.q.forSenders(), nil) == external.OfQueue {
+			s.refusal = refusal
+			s.q.r.after(refusalPause, s.probeQueue)
+		}
+	}}
+	p.start(s.q.r, s.conn, (*lockedConn).loneSession, a)
+}

@@ -1,0 +1,273 @@
+package catalog
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
+	"qdrouter/router/internal/gate"
+)
+
+// The queues of external brokers are in no list. Records say which names they have, which shards are online, and whether private links would
+// miss something that only the waypoint reaches (QUEUE 12.2, 12.3).
+
+type externalQueues struct {
+	external    map[string]*externalName // changed with the catalog's lock held
+	hasExternal atomic.Bool
+	shardNames  map[queuelink.Host]string
+	absent      map[absence]time.Duration // when the router was last seen to be missing
+	recheck     stopFunc
+
+	uplinkIgnores bool // the interior router does not use this edge router's records
+}
+
+type externalName struct {
+	records    int // that declare it, or are of its shards
+	shards     []queuelink.Host
+	doubtUntil time.Duration // when an unexplained destination starts to count; 0 = there is none
+	limited    bool          // see ShareAtEdge
+}
+
+// An absence is a record that stays although the router that it came from is lost.
+type absence struct {
+	rec    queuelink.Record
+	router string // "" = any uplink
+}
+
+// WaypointUse says what is bound to the waypoint of an external queue, besides clients and the autolinks that have private links.
+type WaypointUse struct {
+	Destination, Source bool
+	Routers             []Node // with any destination
+}
+
+// Serving is [Catalog.Lookup] for a client's sender or receiver. It also finds an external queue to which that gets private links.
+func (c *Catalog) Serving(name string, sender bool) *directory.Name {
+	q, x := c.Lookup(name), c.external[name]
+	declared, shared := queuelink.ExternalIn, queuelink.SharedIn
+	if sender {
+		declared, shared = queuelink.ExternalOut, queuelink.SharedOut
+	}
+	if q != nil || x == nil || !c.has(declared, name) || c.has(shared, name) || !c.host.AllowsPrivateLinks(name) {
+		return q
+	}
+	return directory.External(name, slices.DeleteFunc(slices.Clone(x.shards), func(host queuelink.Host) bool {
+		forSenders, _ := host.ExternalNode()
+		return forSenders != sender || !c.IsOnline(host)
+	}))
+}
+
+func (c *Catalog) has(kind queuelink.Kind, name string) bool {
+	return c.records[queuelink.Record{Kind: kind, Name: name}] != nil
+}
+
+// HasExternal reports whether any external queue is known. Any goroutine may call it.
+func (c *Catalog) HasExternal() bool { return c.hasExternal.Load() }
+
+// IsExternal reports whether a name is that of one. Any goroutine may call it.
+func (c *Catalog) IsExternal(name string) bool {
+	if !c.HasExternal() {
+		return false
+	}
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.external[name] != nil
+}
+
+// DeclareExternal says whether one of this router's autolinks gives the senders, or the receivers, of a name private links.
+func (c *Catalog) DeclareExternal(name string, forSenders, has bool) {
+	rec := queuelink.Record{Kind: queuelink.ExternalIn, Name: name}
+	if forSenders {
+		rec.Kind = queuelink.ExternalOut
+	}
+	c.setOrigin(rec, origin{}, has)
+}
+
+// SetShard advertises or withdraws an external host to which conn leads.
+func (c *Catalog) SetShard(name string, host queuelink.Host, conn Conn, online bool) {
+	c.setOrigin(queuelink.Record{Kind: queuelink.ExternalShard, Host: host, Name: name}, origin{peer: conn}, online)
+}
+
+// ShareAtEdge moves this edge router's clients of a name to the waypoint, until its next uplink. Its policy allows no more links.
+func (c *Catalog) ShareAtEdge(name string) {
+	if x := c.external[name]; x != nil {
+		x.limited = true
+		c.checkSharing(name)
+	}
+}
+
+// UplinkTakesExternal says whether the new uplink uses this edge router's records of external queues.
+func (c *Catalog) UplinkTakesExternal(takes bool) {
+	c.uplinkIgnores = !takes
+	for _, x := range c.external {
+		x.limited = false
+	}
+	c.TouchExternal()
+}
+
+// TouchExternal is [Catalog.Touch] for all external queues.
+func (c *Catalog) TouchExternal() {
+	for name := range c.external {
+		c.version.Add(1)
+		c.Touch(name)
+	}
+}
+
+// StatesExternal reports whether an edge router's records of external queues count.
+func StatesExternal(edge Conn) bool {
+	who := edge.Principal()
+	return edge.PassesPrivateLinks() && !who.Trust.IsConfined() && who.Tenant == ""
+}
+
+// onlineRecord returns the record that gives the route to a host.
+func (c *Catalog) onlineRecord(host queuelink.Host) queuelink.Record {
+	if name, external := c.shardNames[host]; external {
+		return queuelink.Record{Kind: queuelink.ExternalShard, Host: host, Name: name}
+	}
+	return queuelink.Record{Kind: queuelink.Online, Host: host}
+}
+
+func declares(k queuelink.Kind) bool { return k == queuelink.ExternalOut || k == queuelink.ExternalIn }
+
+// indexExternal is indexRecord for a record that declares a name, or is of its shard.
+func (c *Catalog) indexExternal(rec queuelink.Record, exists bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.external[rec.Name] == nil {
+		c.external[rec.Name] = &externalName{}
+	}
+	x := c.external[rec.Name]
+	if exists {
+		x.records++
+	} else {
+		x.records--
+	}
+	switch i, _ := slices.BinarySearch(x.shards, rec.Host); {
+	case rec.Host == "":
+	case exists:
+		x.shards, c.shardNames[rec.Host] = slices.Insert(x.shards, i, rec.Host), rec.Name
+	default:
+		x.shards = slices.Delete(x.shards, i, i+1)
+		delete(c.shardNames, rec.Host)
+	}
+	if x.records == 0 {
+		delete(c.external, rec.Name)
+	}
+	c.hasExternal.Store(len(c.external) > 0)
+}
+
+// keepExternal keeps a name whose origin is lost, so that its clients wait for that router. An edge router also keeps whether it is shared.
+func (c *Catalog) keepExternal(rec queuelink.Record, from origin) {
+	if !declares(rec.Kind) && (from.kind != originUplink || (rec.Kind != queuelink.SharedOut && rec.Kind != queuelink.SharedIn)) {
+		return
+	}
+	var router string
+	switch from.kind {
+	case originNode:
+		router = from.node().ID()
+	case originEdge:
+		router = from.conn().Principal().Container
+	}
+	c.absent[absence{rec, router}] = c.host.Now()
+	c.setOrigin(rec, origin{kind: originAbsent, peer: router}, true)
+	c.scheduleRecheck()
+}
+
+// reviewAbsent drops the records that have another origin again, or whose router has had the time to reach its broker.
+func (c *Catalog) reviewAbsent() {
+	for a, since := range c.absent {
+		n := c.host.Node(a.router)
+		isBack := (n != nil && isReachable(n)) || len(c.neighbours[a.router]) > 0 || c.host.Uplink() != nil
+		restated := slices.ContainsFunc(c.records[a.rec].origins, func(o origin) bool { return o.kind != originAbsent })
+		if restated || c.host.Now()-since > timing.SendPatience {
+			delete(c.absent, a)
+			c.setOrigin(a.rec, origin{kind: originAbsent, peer: a.router}, false)
+		} else if !isBack {
+			c.absent[a] = c.host.Now()
+		}
+	}
+}
+
+// scheduleRecheck is for what depends on time or on routes.
+func (c *Catalog) scheduleRecheck() {
+	if c.recheck != nil {
+		return
+	}
+	c.recheck = c.host.After(time.Second, func() {
+		c.recheck = nil
+		c.reviewAbsent()
+		for name := range c.external {
+			c.checkSharing(name)
+		}
+		if len(c.absent) > 0 {
+			c.scheduleRecheck()
+		}
+	})
+}
+
+// checkOlderInterior tells the network whether an interior neighbour passes no private links.
+func (c *Catalog) checkOlderInterior() {
+	c.setOrigin(queuelink.Record{Kind: queuelink.OlderRouter}, origin{}, c.olderInteriors > 0 && c.HasExternal())
+}
+
+func isOlderInterior(conn Conn) bool {
+	return conn.Principal().Role != gate.Edge && !conn.PassesPrivateLinks()
+}
+
+// checkSharing updates the records that keep a name's clients at its waypoint. This router states what is bound there. What it infers
+// holds only for itself and its edge routers.
+func (c *Catalog) checkSharing(name string) {
+	var use WaypointUse
+	var both, hidden bool
+	if x := c.external[name]; x != nil {
+		use = c.host.WaypointUse(name)
+		both = c.hasUnexplained(x, name, use.Routers) || x.limited || c.mayCrossOlderRouter(name)
+		older := c.has(queuelink.OlderRouter, "")
+		hidden = older && !c.has(queuelink.ExternalOut, name) // nothing shows an older router's lone autolink of direction in
+		if older || c.host.Now() < x.doubtUntil {
+			c.scheduleRecheck()
+		}
+	}
+	out, in := queuelink.Record{Kind: queuelink.SharedOut, Name: name}, queuelink.Record{Kind: queuelink.SharedIn, Name: name}
+	c.setOrigin(out, origin{}, use.Destination)
+	c.setOrigin(in, origin{}, use.Source)
+	c.setOrigin(out, origin{kind: originInferred}, both)
+	c.setOrigin(in, origin{kind: originInferred}, both || hidden)
+}
+
+// hasUnexplained reports whether one of the routers has had a destination for externalGrace, and no record about it.
+func (c *Catalog) hasUnexplained(x *externalName, name string, routers []Node) bool {
+	stated := c.originsOf(name, queuelink.ExternalOut, queuelink.SharedOut)
+	if !slices.ContainsFunc(routers, func(n Node) bool {
+		return isReachable(n) && !slices.Contains(stated, origin{kind: originNode, peer: n})
+	}) {
+		x.doubtUntil = 0
+		return false
+	}
+	if x.doubtUntil == 0 {
+		x.doubtUntil = c.host.Now() + externalGrace
+	}
+	return c.host.Now() >= x.doubtUntil
+}
+
+// mayCrossOlderRouter reports whether a router that knows no private links may lie between this one and a shard.
+func (c *Catalog) mayCrossOlderRouter(name string) bool {
+	return slices.ContainsFunc(c.originsOf(name, queuelink.ExternalOut, queuelink.ExternalIn), func(o origin) bool {
+		if o.kind != originNode {
+			return o.kind == originLocal && c.uplinkIgnores
+		}
+		via, _ := o.node().Route()
+		return via != nil && via.Principal().Container != o.node().ID() && c.has(queuelink.OlderRouter, "")
+	})
+}
+
+func (c *Catalog) originsOf(name string, kinds ...queuelink.Kind) (all []origin) {
+	for _, kind := range kinds {
+		if s := c.records[queuelink.Record{Kind: kind, Name: name}]; s != nil {
+			all = append(all, s.origins...)
+		}
+	}
+	return all
+}

@@ -1,0 +1,85 @@
+package external
+
+import (
+	"cmp"
+	"slices"
+)
+
+// A broker counts each message that returns to it, so the shards of a queue together get no more than their consumer's credit (QUEUE 12.6).
+// Credit moves only by a drain, because a revocation can cross a message.
+
+// A Share is one shard's part of that credit.
+type Share struct {
+	Unused   uint32 // the caller lowers it as messages and drained credit arrive
+	Draining bool
+	Empty    bool // the shard has given credit back, and has sent no message since
+	Overdue  bool // it has not answered its drain in time, so its credit does not count
+
+	turn uint64 // orders the shares by when they last got their first credit
+}
+
+// Divide updates the shares for a consumer that has room for so many messages, and may have asked for a drain. poll means that a shard is
+// left without credit. The caller must then clear Empty for such shards after a while, and call it again.
+func Divide(shares []*Share, room uint32, drain bool) (poll bool) {
+	spare := room
+	for _, s := range shares {
+		if s.Overdue {
+			s.Unused = min(s.Unused, max(room, 1))
+		} else {
+			s.Unused = min(s.Unused, spare) // the consumer itself may revoke credit
+			spare -= s.Unused
+		}
+		if s.Unused == 0 {
+			s.Draining, s.Overdue = false, false
+		}
+	}
+	grant(shares, spare, drain)
+	for _, s := range shares {
+		if s.Unused == 0 && room > 0 {
+			drain, poll = drain || !s.Empty, true
+		}
+	}
+	for _, s := range shares {
+		s.Draining = s.Unused > 0 && (s.Draining || drain)
+		poll = poll || (s.Draining && !s.Overdue)
+	}
+	return poll
+}
+
+// grant gives each shard one credit, first those that may have messages and have waited longest. Those share the rest.
+func grant(shares []*Share, spare uint32, drain bool) {
+	var latest uint64
+	takers := make([]*Share, 0, 8)
+	for _, s := range shares {
+		latest = max(latest, s.turn)
+		if !s.Draining && !(drain && s.Empty) {
+			takers = append(takers, s)
+		}
+	}
+	slices.SortStableFunc(takers, func(a, b *Share) int { return cmp.Compare(a.rank(), b.rank()) })
+	for _, s := range takers {
+		if s.Unused == 0 && spare > 0 {
+			latest++
+			s.Unused, s.turn, spare = 1, latest, spare-1
+		}
+	}
+	if first := slices.IndexFunc(takers, func(s *Share) bool { return s.Empty }); first > 0 {
+		takers = takers[:first]
+	}
+	total := spare
+	for _, s := range takers {
+		total += s.Unused
+	}
+	for _, s := range takers {
+		even := (total + uint32(len(takers)) - 1) / uint32(len(takers))
+		more := min(spare, max(even, s.Unused)-s.Unused)
+		s.Unused, spare = s.Unused+more, spare-more
+	}
+}
+
+func (s *Share) rank() uint64 {
+	if s.Empty {
+		return s.turn | 1<<63
+	}
+	return s.turn
+}

@@ -1,0 +1,138 @@
+package external
+
+import (
+	"net/url"
+	"strings"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A Node is what a broker has at the source of an autolink.
+type Node uint8
+
+// The nodes.
+const (
+	Uninspected Node = iota
+	Unknown          // the broker has not said
+	Queue
+	ExclusiveQueue // it may serve only its first consumer, even if that has no credit
+	Topic          // or a stream: each link would get every message
+)
+
+// Facts describe an autolink on one connection.
+type Facts struct {
+	Mode     string // "auto", "queue" or "shared"
+	Waypoint bool   // it is one side of a single waypoint, without multicast or fallback
+	Product  Product
+	Node     Node
+}
+
+// WhyShared returns why its clients get no private links, or "". Management shows these words.
+func (f Facts) WhyShared() string {
+	switch {
+	case f.Mode == "shared":
+		return "mode"
+	case !f.Waypoint:
+		return "address"
+	case f.Node == Topic:
+		return "topic"
+	case f.Mode == "queue":
+	case f.Product.Inspection == Untested:
+		return "product"
+	case f.Node == Unknown:
+		return "node"
+	}
+	return ""
+}
+
+// NodeOf returns the node as far as the attach of a receiver and its answer show it. answer may be nil.
+func (p Product) NodeOf(source *amqp.Source, answer *amqp.Attach) Node {
+	switch address := source.Address.V; {
+	case p.Inspection == ByManagement && queueName(address) == "":
+		return Topic
+	case p.Inspection == ByManagement:
+		return Uninspected
+	case p.Inspection == ByProbe && (source.Capabilities.HasSymbol("queue") || strings.Contains(address, "::")):
+		return Queue
+	case source.Capabilities.HasSymbol("topic"):
+		return Topic
+	case p.Inspection == ByProbe || answer == nil:
+		return Uninspected
+	case answer.OfferedCapabilities.HasSymbol(queuelink.ExclusiveNode):
+		return ExclusiveQueue
+	case answer.OfferedCapabilities.HasSymbol(queuelink.QueueNode):
+		return Queue
+	case answer.Source.DistributionMode == "copy":
+		return Topic
+	}
+	return Unknown
+}
+
+// ProbeAttach returns the attach for [ByProbe].
+func ProbeAttach(name, address string) amqp.Attach {
+	source := &amqp.Source{Address: amqp.Some(address), Capabilities: amqp.AppendValue(nil, []amqp.Symbol{"queue"})}
+	return amqp.Attach{Name: name, Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}}
+}
+
+// NodeOfProbe returns what the refusal of that attach shows. refusal may be nil.
+func (p Product) NodeOfProbe(refusal *amqp.Error) Node {
+	switch {
+	case refusal == nil || p.IsConsumerLimit(refusal):
+		return Queue
+	case refusal.Condition == amqp.ErrCondIllegalState:
+		return Topic
+	}
+	return Unknown
+}
+
+// queueName returns the percent-encoded name of the queue in an address of RabbitMQ, or "" for an exchange.
+func queueName(address string) string {
+	if name, ok := strings.CutPrefix(address, "/queues/"); ok {
+		return name
+	}
+	name := strings.TrimPrefix(strings.TrimPrefix(address, "/amq"), "/queue/")
+	if strings.HasPrefix(name, "/") {
+		return ""
+	}
+	return strings.ReplaceAll(url.QueryEscape(strings.ReplaceAll(name, "%2F", "/")), "+", "%20")
+}
+
+// ManagementAttach returns the attach for one link of a pair to RabbitMQ's management node.
+func ManagementAttach(name string, role amqp.Role) *amqp.Attach {
+	node := amqp.Some("/management")
+	return &amqp.Attach{
+		Name: name, Role: role, Source: &amqp.Source{Address: node}, Target: &amqp.Target{Address: node},
+		SndSettleMode: amqp.Some(amqp.SndSettleModeSettled), RcvSettleMode: amqp.Some(amqp.RcvSettleModeFirst),
+		Properties: amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("paired"), Value: true}}),
+	}
+}
+
+// QueueRequest returns the message that asks that node about the queue of an address.
+func QueueRequest(address string) []byte {
+	m := amqp.Message{BodyKind: amqp.BodyValue, Properties: &amqp.Properties{
+		MessageID: "queue", To: amqp.Some("/queues/" + queueName(address)), Subject: amqp.Some("GET"), ReplyTo: amqp.Some("$me"),
+	}}
+	return m.Append(nil)
+}
+
+// NodeOfReply reads the reply. A queue that ends without consumers must keep one, so it cannot be used as an exclusive one.
+func NodeOfReply(reply []byte) Node {
+	m, err := amqp.DecodeMessage(reply)
+	if err != nil {
+		return Unknown
+	}
+	queue, _ := m.Body.(amqp.Map)
+	arguments := get[amqp.Map](queue, "arguments")
+	switch kind := get[string](queue, "type"); {
+	case kind == "stream":
+		return Topic
+	case kind != "classic" && kind != "quorum":
+		return Unknown
+	case !get[bool](arguments, "x-single-active-consumer"):
+		return Queue
+	case get[bool](queue, "auto_delete") || get[any](arguments, "x-expires") != nil:
+		return Unknown
+	}
+	return ExclusiveQueue
+}

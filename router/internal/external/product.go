@@ -1,0 +1,66 @@
+// Package external has what is known about external brokers, and the decisions about private links to their queues (QUEUE 12).
+package external
+
+import (
+	"strconv"
+	"strings"
+
+	"qdrouter/amqp"
+)
+
+// A Product is what tests have shown about a broker. The zero value is for any other peer.
+type Product struct {
+	FindsSubscriptions  bool // it answers a receiver without a source, and keeps the subscription (RT L40)
+	RefusesBySession    bool // it refuses a link by ending the session (RT L39)
+	StoresAborted       bool // it takes the first part of an aborted delivery for a message (RT L38)
+	NoLocalByConnection bool // it applies the no-local filter to all messages from the router (RT L9a)
+	FailsAtDisconnect   bool // deliveries that are unsettled at the orderly end of a connection count as failed (RT L34a)
+
+	Inspection    Inspection
+	since         int    // the first major version that has that inspection
+	ignoresSource bool   // its queues confirm a selector or browser, and do not apply it
+	consumerLimit string // in the description of a refusal for a limit on consumers
+}
+
+// An Inspection is how the router tells a broker's queues from its topics and streams.
+type Inspection uint8
+
+// The inspections.
+const (
+	Untested     Inspection = iota
+	ByProbe                 // a topic refuses a receiver with the capability queue, which also creates a missing queue
+	ByManagement            // see [QueueRequest]
+	ByAnswer                // see queuelink.QueueNode
+)
+
+var products = map[string]Product{
+	"apache-activemq-artemis": {FindsSubscriptions: true, NoLocalByConnection: true, Inspection: ByProbe, consumerLimit: "AMQ229200"},
+	"RabbitMQ":                {RefusesBySession: true, StoresAborted: true, FailsAtDisconnect: true, Inspection: ByManagement, since: 4, ignoresSource: true},
+	"qdrouter-broker":         {Inspection: ByAnswer},
+}
+
+// ProductOf returns the product that the properties of an open name.
+func ProductOf(open amqp.Map) Product {
+	p := products[get[string](open, "product")]
+	major, _, _ := strings.Cut(get[string](open, "version"), ".")
+	if n, _ := strconv.Atoi(major); n < p.since {
+		p.Inspection = Untested
+	}
+	return p
+}
+
+// get returns the value of a key that is a string or symbol, or the zero value.
+func get[T any](m amqp.Map, key string) T {
+	v, found := m.Get(amqp.Symbol(key))
+	if !found {
+		v, _ = m.Get(key)
+	}
+	value, _ := v.(T)
+	return value
+}
+
+// IsConsumerLimit reports whether a receiver was refused because of the others.
+func (p Product) IsConsumerLimit(err *amqp.Error) bool {
+	return err.Condition == amqp.ErrCondResourceLimitExceeded || err.Condition == amqp.ErrCondResourceLocked ||
+		(p.consumerLimit != "" && strings.Contains(err.Description, p.consumerLimit))
+}

@@ -1,0 +1,100 @@
+package external
+
+import (
+	"fmt"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// Browses reports whether a client's source is a browser. A JMS subscriber asks for copies too.
+func Browses(s *amqp.Source) bool { return s.DistributionMode == "copy" && !queuelink.NamesTopic(s) }
+
+// Request names what a client's source asks for that would destroy messages if it were ignored, or returns "". s may be nil.
+func Request(s *amqp.Source) string {
+	switch {
+	case s == nil:
+	case selectorOf(s) != "":
+		return "a selector"
+	case Browses(s):
+		return "browsing"
+	}
+	return ""
+}
+
+func selectorOf(s *amqp.Source) string {
+	_, selector, _, _ := queuelink.TopicFilters(s.Filter)
+	return selector
+}
+
+// SourceInForce returns the parts of a client's source that go to the broker.
+func SourceInForce(asked *amqp.Source) *amqp.Source {
+	s := queuelink.SourceInForce(asked)
+	if !Browses(asked) {
+		s.DistributionMode = "move"
+	}
+	return s
+}
+
+// Translate returns the attach of a private link: that of the autolink, with the terms of a receiver's source. It has nothing of the
+// protocol between routers.
+func (p Product) Translate(autoLink amqp.Attach, asked *amqp.Source) (*amqp.Attach, *amqp.Error) {
+	autoLink.DesiredCapabilities = nil
+	if autoLink.Role == amqp.RoleSender {
+		return &autoLink, nil
+	}
+	if p.ignoresSource && Request(asked) != "" {
+		return nil, unsupported(Request(asked))
+	}
+	source := *autoLink.Source
+	autoLink.Source, source.DefaultOutcome = &source, asked.DefaultOutcome
+	if selectorOf(asked) != "" {
+		source.Filter, _, _ = queuelink.SplitFilters(asked.Filter)
+	}
+	if Browses(asked) {
+		source.DistributionMode = "copy"
+	}
+	return &autoLink, nil
+}
+
+// CheckAnswer returns why the source in a broker's answer does not serve the client, or nil. asked may be nil.
+func CheckAnswer(asked, answer *amqp.Source) *amqp.Error {
+	switch {
+	case asked == nil:
+	case selectorOf(asked) != "" && selectorOf(answer) == "":
+		return unsupported("a selector")
+	case Browses(asked) && answer.DistributionMode != "copy":
+		return unsupported("browsing")
+	}
+	return nil
+}
+
+func unsupported(request string) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: request + " is not supported by the external broker of this queue"}
+}
+
+// A Blame says whom the refusal of a private link concerns.
+type Blame uint8
+
+// The blames.
+const (
+	OfQueue  Blame = iota // every client, so they all wait
+	OfLimit               // the consumers beyond the broker's limit
+	OfClient              // the one with these terms
+)
+
+// BlameOf judges the refusal of a link. asked may be nil.
+func (p Product) BlameOf(err *amqp.Error, receives bool, asked *amqp.Source) Blame {
+	switch {
+	case receives && p.IsConsumerLimit(err):
+		return OfLimit
+	case Request(asked) != "" && !queuelink.IsOutage(err) && err.Condition != amqp.ErrCondNotFound:
+		return OfClient
+	}
+	return OfQueue
+}
+
+// Outage returns the error after which the client's router attaches again.
+func Outage(cause *amqp.Error) *amqp.Error {
+	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprint("the link to the external broker has ended: ", cause)}
+}
