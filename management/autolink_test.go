@@ -2,6 +2,7 @@ package management
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"qdrouter/linkroute"
@@ -45,6 +46,7 @@ func TestAutoLink(t *testing.T) {
 		"name": "al", "identity": "1", "type": "org.apache.qpid.dispatch.router.config.autoLink", "address": "q", "addr": "q",
 		"direction": "in", "dir": "in", "phase": int32(1), "connection": "c", "containerId": nil, "externalAddress": nil,
 		"externalAddr": nil, "linkRef": nil, "operStatus": "inactive", "lastError": nil, "fallback": false, "capability": nil, "durable": false,
+		"mode": "auto", "inDoubt": "resend", "sharedReason": nil, "privateLinks": uint64(0),
 	}; len(got) != len(want) {
 		t.Errorf("columns %v", got)
 	} else {
@@ -84,7 +86,8 @@ func TestAutoLink(t *testing.T) {
 	checkSubset(t, map[string]any{"operStatus": "active", "linkRef": "42", "lastError": "gone"}, asMap(t, b.want(t, 200, "OK", nil, read...)))
 	heading, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=router.config.autoLink"))
 	if len(rows) != 4 || !slices.Equal(heading, []string{"name", "identity", "type", "address", "addr", "direction", "dir", "phase", "connection",
-		"containerId", "externalAddress", "externalAddr", "linkRef", "operStatus", "lastError", "fallback", "capability", "durable"}) {
+		"containerId", "externalAddress", "externalAddr", "linkRef", "operStatus", "lastError", "fallback", "capability", "durable",
+		"mode", "inDoubt", "sharedReason", "privateLinks"}) {
 		t.Errorf("%d rows of %q", len(rows), heading)
 	}
 	b.want(t, 400, "No name or identity provided", nil, "operation=DELETE", "type=router.config.autoLink")
@@ -144,5 +147,17 @@ func TestReloadChangesAnAutoLinksTerminus(t *testing.T) {
 	_, err := b.Reload(parseFile(t, conf+" capability: queue\n durable: yes\n}\n"))
 	if list := b.autoLinks.list; err != nil || len(list) != 1 || list[0].Capability != "queue" || !list[0].Durable {
 		t.Errorf("autolinks %+v, error %v; want one to a durable queue", list, err)
+	}
+}
+
+func TestAutoLinkRefusesSettingsThatCannotApply(t *testing.T) {
+	b := newFixture(t, standaloneConf)
+	for _, more := range [][]any{
+		{"mode", "private"}, {"mode", "queue", "fallback", true}, {"mode", "queue", "capability", "topic"}, {"inDoubt", "reject", "mode", "shared"},
+	} {
+		got := b.request(attrs(append(more, "address", "q", "direction", "out")...), "operation=CREATE", "type=router.config.autoLink")
+		if got.Status != 400 || !strings.Contains(got.Description, more[0].(string)) {
+			t.Errorf("%v: %d %s", more, got.Status, got.Description)
+		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
+	"qdrouter/router/internal/bindstate"
 )
 
 // The reason why messages are blocked is worked out on request, from state that links and addresses keep anyway. Diagnosis
@@ -162,6 +163,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	s := in.conn.lock()
 	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.l.CreditOut(), in.noCreditSince, in.waitingForMemory, in.counts.Unsettled, in.oldCount > 0
 	direct, unavailable := in.direct != nil, in.direct != nil && len(in.direct.links) == 0
+	toExternal := direct && in.direct.external
 	var host string // the router of the queue
 	if direct && !unavailable {
 		host, _ = in.direct.links[0].host.Names()
@@ -172,13 +174,16 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		return q.r.blockedByRate(&in.conn.o, limit)
 	}
 	a := in.addr.Load()
-	if !up || (a != nil && a.endpoint != nil) || (direct && a == nil) { // a broker link is diagnosed through its client's link
+	if !up || (a != nil && a.endpoint != nil) || (direct && (a == nil || in.own != nil)) { // a broker link is diagnosed through its client's link
 		return nil
 	}
 	switch {
 	case unavailable:
 		return q.queueUnavailable(a)
-	case direct && credit == 0 && zeroAt != 0 && q.now-zeroAt >= minBlockedTime:
+	case toExternal && credit == 0 && zeroAt != 0 && q.now-zeroAt >= minBlockedTime && !stuck:
+		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
+			"The external broker of %s has given its sender no credit for %s", a.key.Text(), formatDuration(q.now-zeroAt))}
+	case direct && !toExternal && credit == 0 && zeroAt != 0 && q.now-zeroAt >= minBlockedTime:
 		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
 			"The %s %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", q.noun(a), a.key.Text(), formatDuration(q.now-zeroAt))}
 	case direct && stuck:
@@ -215,6 +220,9 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 
 // queueUnavailable explains a queue or topic to which a client has no broker link.
 func (q *diagnosis) queueUnavailable(a *addressEntry) *Blocked {
+	if name := a.key.Text(); q.describe(a).noun == "" && q.r.core.catalog.IsExternal(name) {
+		return cmp.Or(q.brokerOutage(a), &Blocked{Code: BlockedBrokerDown, Text: "The external broker of " + name + " is not connected, or refuses its links"})
+	}
 	return cmp.Or(q.brokerOutage(a), q.describe(a).blocked, &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
 		"The %[1]s %[2]s is unavailable: its broker is stopped or unreachable, or the %[1]s is draining or a replica", q.noun(a), a.key.Text())})
 }
@@ -268,8 +276,9 @@ func (q *diagnosis) diagnoseConsumers(a *addressEntry) *Blocked {
 		return worst
 	}
 	f := a.fwd.Load()
-	for most, i := uint64(0), 0; i < f.outs.len(); i++ {
-		if out := f.outs.at(i); out.load.Load() > 0 {
+	var most uint64
+	for _, out := range f.outs.appendTo(q.privateConsumers(a)) {
+		if out.load.Load() > 0 {
 			if b, n := q.diagnoseReceiver(out); b != nil && n > most {
 				worst, most = b, n
 			}
@@ -280,6 +289,20 @@ func (q *diagnosis) diagnoseConsumers(a *addressEntry) *Blocked {
 	}
 	q.byAddress[a] = worst
 	return worst
+}
+
+// privateConsumers returns this router's clients that receive from an address through private links. No broker reports on them.
+func (q *diagnosis) privateConsumers(a *addressEntry) (all []*outLink) {
+	if a.directConsumers.Load() > 0 && q.r.core.catalog.IsExternal(a.key.Text()) {
+		q.r.callCore(func(r *core) {
+			for b := range r.queueBindings.byName[a.key.Text()] {
+				if b.External && b.Kind == bindstate.Receiver && b.usesBrokerLinks() {
+					all = append(all, b.client.out)
+				}
+			}
+		})
+	}
+	return all
 }
 
 // diagnoseReceiver returns why messages wait on an out-link, and how many do. It returns nil if the link is not blocked, or only

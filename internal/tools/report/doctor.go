@@ -310,24 +310,6 @@ func (x *healthCheck) checkCertificates(p *routerState) error {
 	return nil
 }
 
-// checkAutoLinks reports autolinks that the broker refused. A broker that is not connected is left to checkConnectors.
-func (x *healthCheck) checkAutoLinks(p *routerState) error {
-	all, err := p.queryIfAllowed("router.config.autoLink")
-	if err != nil {
-		return err
-	}
-	for al := range all.all() {
-		x.applies = x.applies || !isForQueue(al)
-		if al.text("operStatus") != "failed" {
-			continue
-		}
-		x.fail(p.router, fmt.Sprintf("The broker %s refused the link for %s to router %s: %s",
-			cmp.Or(al.text("connection"), al.text("containerId")), cmp.Or(al.text("externalAddress"), al.text("address")), p.router, al.text("lastError")),
-			p.targetOption().qdstat("--autolinks"))
-	}
-	return nil
-}
-
 // checkUplinks reports edge connections that are open but unusable, because the interior router refuses the edge links (EDGE 5.6).
 // The connector's status does not show this. The refusal counts for as long as the connection lasts, regardless of recentWindow.
 func (x *healthCheck) checkUplinks(p *routerState) error {
