@@ -57,6 +57,10 @@ func (p Product) NodeOf(source *amqp.Source, answer *amqp.Attach) Node {
 		return Queue
 	case source.Capabilities.HasSymbol("topic"):
 		return Topic
+	case p.Inspection == ByPrefix && strings.Contains(address, "topic://"):
+		return Topic
+	case p.Inspection == ByPrefix: // a policy can make every consumer exclusive
+		return ExclusiveQueue
 	case p.Inspection == ByProbe || answer == nil:
 		return Uninspected
 	case answer.OfferedCapabilities.HasSymbol(queuelink.ExclusiveNode):

@@ -12,7 +12,7 @@ import (
 type Product struct {
 	FindsSubscriptions  bool // it answers a receiver without a source, and keeps the subscription (RT L40)
 	RefusesBySession    bool // it refuses a link by ending the session (RT L39)
-	StoresAborted       bool // it takes the first part of an aborted delivery for a message (RT L38)
+	StoresAborted       bool // it takes the first part of an aborted delivery for a message, or stalls after it (RT L38)
 	NoLocalByConnection bool // it applies the no-local filter to all messages from the router (RT L9a)
 	FailsAtDisconnect   bool // deliveries that are unsettled at the orderly end of a connection count as failed (RT L34a)
 
@@ -31,11 +31,13 @@ const (
 	ByProbe                 // a topic refuses a receiver with the capability queue, which also creates a missing queue
 	ByManagement            // see [QueueRequest]
 	ByAnswer                // see queuelink.QueueNode
+	ByPrefix                // only an address with topic:// is a topic
 )
 
 var products = map[string]Product{
 	"apache-activemq-artemis": {FindsSubscriptions: true, NoLocalByConnection: true, Inspection: ByProbe, consumerLimit: "AMQ229200"},
 	"RabbitMQ":                {RefusesBySession: true, StoresAborted: true, FailsAtDisconnect: true, Inspection: ByManagement, since: 4, ignoresSource: true},
+	"ActiveMQ":                {StoresAborted: true, Inspection: ByPrefix, since: 6},
 	"qdrouter-broker":         {Inspection: ByAnswer},
 }
 

@@ -1,0 +1,91 @@
+package external
+
+import (
+	"bytes"
+	"testing"
+
+	"qdrouter/amqp"
+)
+
+var (
+	consumer   = &amqp.Source{DefaultOutcome: amqp.StateReleased}
+	browser    = &amqp.Source{DistributionMode: "copy"}
+	subscriber = &amqp.Source{DistributionMode: "copy", Capabilities: amqp.AppendSymbol(nil, "topic")}
+	selective  = &amqp.Source{Filter: amqp.AppendValue(nil, amqp.Map{{
+		Key: amqp.Symbol("jms-selector"), Value: amqp.Described{Descriptor: amqp.Symbol("apache.org:selector-filter:string"), Value: "n > 2"},
+	}})}
+
+	artemisLimit = &amqp.Error{Condition: amqp.ErrCondInternalError, Description: "AMQ229200: Maximum Consumer Limit Reached on Queue"}
+)
+
+func TestTermsReachTheBrokerOrAreRefused(t *testing.T) {
+	for _, c := range []struct {
+		product Product
+		asked   *amqp.Source
+		want    string
+	}{
+		{artemis, consumer, ""},
+		{artemis, subscriber, ""},
+		{artemis, browser, "browsing"},
+		{artemis, selective, "a selector"},
+		{rabbit, consumer, ""},
+		{rabbit, subscriber, ""},
+		{rabbit, browser, "refused"},
+		{rabbit, selective, "refused"},
+	} {
+		own := &amqp.Source{Address: amqp.Some("q")}
+		a, refusal := c.product.Translate(amqp.Attach{Role: amqp.RoleReceiver, Source: own}, c.asked)
+		got := "refused"
+		if refusal == nil {
+			got = Request(a.Source)
+			if a.Source == own || a.Source.Address != own.Address || !bytes.Equal(a.Source.DefaultOutcome, c.asked.DefaultOutcome) {
+				t.Errorf("%+v: %+v, want a copy of the autolink's source with the client's default outcome", c.asked, a.Source)
+			}
+		}
+		if got != c.want {
+			t.Errorf("%+v at %+v: %q, want %q", c.asked, c.product, got, c.want)
+		}
+	}
+}
+
+func TestAnAnswerMustConfirmTheTerms(t *testing.T) {
+	for _, c := range []struct {
+		asked, answer *amqp.Source
+		serves        bool
+	}{
+		{nil, nil, true},
+		{subscriber, consumer, true},
+		{browser, browser, true},
+		{browser, consumer, false},
+		{selective, selective, true},
+		{selective, consumer, false},
+	} {
+		if err := CheckAnswer(c.asked, c.answer); (err == nil) != c.serves {
+			t.Errorf("%+v answered with %+v: error %v, want it to serve: %v", c.asked, c.answer, err, c.serves)
+		}
+	}
+}
+
+func TestBlameOfARefusal(t *testing.T) {
+	refusal := func(condition amqp.Symbol) *amqp.Error { return &amqp.Error{Condition: condition} }
+	for _, c := range []struct {
+		err   *amqp.Error
+		asked *amqp.Source // nil for a sender
+		want  Blame
+	}{
+		{artemisLimit, consumer, OfLimit},
+		{artemisLimit, selective, OfLimit},
+		{refusal(amqp.ErrCondResourceLocked), consumer, OfLimit},
+		{refusal(amqp.ErrCondResourceLimitExceeded), consumer, OfLimit},
+		{refusal(amqp.ErrCondResourceLimitExceeded), nil, OfQueue},
+		{refusal(amqp.ErrCondInvalidField), selective, OfClient},
+		{refusal(amqp.ErrCondUnauthorizedAccess), browser, OfClient},
+		{refusal(amqp.ErrCondUnauthorizedAccess), consumer, OfQueue},
+		{refusal(amqp.ErrCondNotFound), selective, OfQueue},
+		{refusal(amqp.ErrCondInternalError), browser, OfQueue},
+	} {
+		if got := artemis.BlameOf(c.err, c.asked != nil, c.asked); got != c.want {
+			t.Errorf("%v for %+v: blame %d, want %d", c.err, c.asked, got, c.want)
+		}
+	}
+}
