@@ -1,17 +1,18 @@
 #!/usr/bin/python3
 """Measure the router's own queues and print the results.
 
-usage: queues.py [--runs 5] [--scale 1.0] [--other QDROUTERD] [compare] [replicated] [patterns] [fanout] [latency] [alone] [network] [cluster] [failover] [joining] [sites] [size] [sizing]
+usage: queues.py [--runs 5] [--scale 1.0] [--other QDROUTERD] [compare] [replicated] [patterns] [fanout] [autolinks] [latency] [alone] [network] [cluster] [failover] [joining] [sites] [size] [sizing]
 
 "make bench-queues" builds what it needs. The part compare measures the queues beside other brokers, replicated three nodes beside
 RabbitMQ, and fanout a topic; see peers.py. The part patterns measures what applications do; see applications.py.
+The part autolinks measures a router in front of other brokers; see autolinks.py.
 Then the router alone: one message at a time; a million waiting messages, a restart with
 them, 10,000 and 50,000 queues; a cluster of three, a change of its leader, a fourth member; a queue with a copy at a second site; what an idle
 queue and the code of the broker take; the memory of connections, links, queues and messages. Without the name of a part, all are measured.
 """
 import argparse, json, os, re, shutil, signal, socket, statistics, subprocess, tempfile, threading, time, urllib.request
 
-import applications, peers, sizing as footprint
+import applications, autolinks as external, peers, sizing as footprint
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 BIN = os.path.join(HERE, '../../bin')
@@ -134,6 +135,10 @@ def patterns(a):
 
 def fanout(a):
     peers.fan_out(a.runs, a.scale)
+
+
+def autolinks(a):
+    external.measure(a.runs, a.scale)
 
 
 def latency(a):
@@ -342,7 +347,7 @@ def sites(a):
 
 
 def main():
-    parts = {part.__name__: part for part in (compare, replicated, patterns, fanout, latency, alone, network, cluster, failover, joining, sites, size, sizing)}
+    parts = {part.__name__: part for part in (compare, replicated, patterns, fanout, autolinks, latency, alone, network, cluster, failover, joining, sites, size, sizing)}
     p = argparse.ArgumentParser()
     p.add_argument('--runs', type=int, default=5)
     p.add_argument('--scale', type=float, default=1.0, help='of the number of messages')

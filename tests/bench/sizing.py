@@ -35,11 +35,11 @@ class Router:
         status = Path(f"/proc/{self.pid}/status").read_text().split()
         return 1024 * int(status[status.index("RssAnon:") + 1])
 
-    def hold(self, port: int, *options: str) -> None:
+    def hold(self, port: int, *options: str, address: str = "idle") -> None:
         """Open connections and links, which stay until the host is cleaned up."""
         command = [str(peers.BIN / "amqpload"), "-hold=10m", *options]
         load = subprocess.Popen(
-            [*command, f"127.0.0.1:{port}", "idle"],
+            [*command, f"127.0.0.1:{port}", address],
             stdout=subprocess.PIPE,
             start_new_session=True,
         )

@@ -25,8 +25,11 @@ func holdIdle(at, address string) {
 	for i := range scripts {
 		scripts[i].open = append(openFrame(fmt.Sprintf("idle-%d", i)), beginFrame(false)...)
 		for j := range *links {
-			scripts[i].attach = append(scripts[i].attach,
-				attachFrame(fmt.Sprintf("l%d", j), uint32(j), true, false, fmt.Sprintf("%s.%d.%d", address, i, j))...)
+			source, flow := fmt.Sprintf("%s.%d.%d", address, i, j), []byte(nil)
+			if *compete {
+				source, flow = address, flowFrame(0, 0, uint32(j), 0, uint32(*credit))
+			}
+			scripts[i].attach = append(append(scripts[i].attach, attachFrame(fmt.Sprintf("l%d", j), uint32(j), true, false, source)...), flow...)
 		}
 	}
 	conns := make([]*conn, *idle)

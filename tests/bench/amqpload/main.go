@@ -59,6 +59,7 @@ var (
 	useWS      = flag.Bool("ws", false, "speak AMQP over websockets")
 	idle       = flag.Int("idle", 0, "only open this many connections and hold them")
 	links      = flag.Int("links", 1, "with -idle: receiver links on each connection, each at its own address")
+	compete    = flag.Bool("compete", false, "with -idle: all links are at the given address, and have credit")
 	hold       = flag.Duration("hold", 5*time.Second, "with -idle: how long to hold")
 	deadline   = flag.Duration("deadline", 120*time.Second, "give up after this long")
 )
