@@ -19,43 +19,45 @@ func inProton(lines ...string) func(*visit) string {
 	return func(v *visit) string { return v.commands(v.proton, lines...) }
 }
 
-// Each program returns what it has seen.
-var programs = []struct {
+// A program returns what it has seen, which must be the same on all its ways.
+type program struct {
 	name  string
-	only  string // the broker that has the feature; "" = both
-	shows string // is part of the direct result
+	only  string // the brokers that have the feature; "" = all
+	ways  way
+	node  node
+	shows string // is part of the result
 	run   func(*visit) string
-}{
-	{"JMS workers", "", "[16 14]", inJMS("send Q 16 auto", "workers Q 14")},
-	{"JMSContext", "", "[5]", inJMS("context Q 5")},
-	{"transacted JMSContext", "artemis", "[10 10 10 0]", inJMS("send Q 10 auto", "context-move Q Q-2 10", "receive Q-2 10 auto", "browse Q")},
-	{"JMS selector and browser", "artemis", "[1 3 5 7 9 5 5]", inJMS("select Q", "browse Q", "browse Q")},
-	{"JMS durable subscription", "artemis", "[3 unsubscribed]", inJMS("durable T", "unsubscribe T")},
-	{"Proton", "", "[5 5]", inProton("send Q 5 auto", "receive Q 5 auto")},
-	{"Proton transactions", "artemis", "[3 5 5 5]", inProton("send Q 3 rollback", "send Q 5 commit", "move Q Q-2 5 commit", "browse Q-2")},
-	{"go-amqp outcomes", "", "0 0 ", returnsMessage},
-	{"go-amqp workers that close their link", "", "[0 0 0]", leavesWithPrefetch(func(v *visit, _ connection, r *amqp.Receiver) { v.must(r.Close(v.within(patience))) })},
-	{"go-amqp workers that close their connection", "", "[0 ", leavesWithPrefetch(func(*visit, connection, *amqp.Receiver) {})},
+}
+
+// A program that depends on the order of messages is unsharded.
+var programs = []program{
+	{"JMS workers", "", everyWay, plainQueue, "[16 14]", inJMS("send Q 16 auto", "workers Q 14")},
+	{"JMSContext", "", everyWay, plainQueue, "[5]", inJMS("context Q 5")},
+	{"transacted JMSContext", "artemis activemq", unsharded, twoQueues, "[10 10 10 0]", inJMS("send Q 10 auto", "context-move Q Q-2 10", "receive Q-2 10 auto", "browse Q")},
+	{"JMS selector and browser", "artemis activemq", unsharded, plainQueue, "[1 3 5 7 9 5 5]", inJMS("select Q", "browse Q", "browse Q")},
+	{"JMS durable subscription", "artemis", direct | routed, plainQueue, "[3 unsubscribed]", inJMS("durable T", "unsubscribe T")},
+	{"Proton", "", unsharded, plainQueue, "[5 5]", inProton("send Q 5 auto", "receive Q 5 auto")},
+	{"Proton transactions", "artemis", unsharded, twoQueues, "[3 5 5 5]", inProton("send Q 3 rollback", "send Q 5 commit", "move Q Q-2 5 commit", "browse Q-2")},
+	{"go-amqp outcomes", "", everyWay, plainQueue, "0 0 ", returnsMessage},
+	{"go-amqp workers that close their link", "", everyWay, strictQueue, "[0 0 0]", leavesWithPrefetch(closesLink)},
+	{"go-amqp workers that close their connection", "artemis rabbitmq", direct | routed, strictQueue, "[0 ", leavesWithPrefetch(closesConnection)},
 	// Artemis counts a direct client's crash only sometimes.
-	{"go-amqp workers that crash", "rabbitmq", "[0 1 2]", leavesWithPrefetch(func(_ *visit, c connection, _ *amqp.Receiver) { c.socket.Close() })},
-	{"go-amqp settle modes", "", "ok", asksForSettleModes},
-	{"go-amqp size limit", "rabbitmq", "size", func(v *visit) string {
+	{"go-amqp workers that crash", "rabbitmq", everyWay, plainQueue, "[0 1 2]", leavesWithPrefetch(crashes)},
+	{"go-amqp settle modes", "artemis rabbitmq", direct | routed, plainQueue, "ok", asksForSettleModes},
+	{"go-amqp size limit", "rabbitmq", everyWay, plainQueue, "size", func(v *visit) string {
 		s := v.produce(v.connect(""), v.queue)
 		return fmt.Sprintln(v.send(s, strings.Repeat("x", rig.Rabbit4MessageSize)), v.send(s, "short"), v.take(1))
 	}},
-	{"go-amqp size limit of an anonymous sender", "rabbitmq", "size", func(v *visit) string {
+	{"go-amqp size limit of an anonymous sender", "rabbitmq", everyWay, plainQueue, "size", func(v *visit) string {
 		s := v.produce(v.connect(""), "")
 		to := &amqp.MessageProperties{To: &v.queue}
 		long := s.Send(v.within(patience), &amqp.Message{Properties: to, Value: strings.Repeat("x", 4*rig.Rabbit4MessageSize)}, nil)
 		v.fill(1)
 		return fmt.Sprintln(conditionOf(long), v.take(1))
 	}},
-	{"go-amqp message for which the broker detaches", "rabbitmq", "amqp:unauthorized-access", func(v *visit) string {
-		forged := &amqp.Message{Properties: &amqp.MessageProperties{UserID: []byte("another")}, Value: "m"}
-		return conditionOf(v.produce(v.connect(""), v.queue).Send(v.within(patience), forged, nil))
-	}},
-	{"go-amqp refusals among many clients", "rabbitmq", "amqp:unauthorized-access", isRefusedInACrowd},
-	{"go-amqp subscriber that returns early", "artemis", "true kept", subscribesTwice},
+	{"go-amqp message for which the broker detaches", "rabbitmq", direct | routed, plainQueue, "amqp:unauthorized-access", forgesUser},
+	{"go-amqp refusals among many clients", "rabbitmq", direct | routed, plainQueue, "amqp:unauthorized-access", isRefusedInACrowd},
+	{"go-amqp subscriber that returns early", "artemis", direct | routed, plainQueue, "true kept", subscribesTwice},
 }
 
 func deliveryCount(m *amqp.Message) uint32 {
@@ -88,13 +90,24 @@ func leavesWithPrefetch(leave func(*visit, connection, *amqp.Receiver)) func(*vi
 		var counts []uint32
 		for range 3 {
 			c := v.connect("")
-			r := v.consume(c, nil)
+			r := v.consume(c, &amqp.ReceiverOptions{Credit: 10})
 			counts = append(counts, deliveryCount(v.next(r)))
 			leave(v, c, r)
 			c.conn.Close()
 		}
 		return fmt.Sprint(counts)
 	}
+}
+
+func closesLink(v *visit, _ connection, r *amqp.Receiver) { v.must(r.Close(v.within(patience))) }
+
+func closesConnection(_ *visit, c connection, _ *amqp.Receiver) { c.conn.Close() }
+
+func crashes(_ *visit, c connection, _ *amqp.Receiver) { c.socket.Close() }
+
+func forgesUser(v *visit) string {
+	forged := &amqp.Message{Properties: &amqp.MessageProperties{UserID: []byte("another")}, Value: "m"}
+	return conditionOf(v.produce(v.connect(""), v.queue).Send(v.within(patience), forged, nil))
 }
 
 func asksForSettleModes(v *visit) string {

@@ -21,8 +21,11 @@ import (
 type visit struct {
 	*testing.T
 	*comparison
+	way          way
 	path         int
-	queue, topic string
+	name         string // of the queue at the broker
+	node         node
+	queue, topic string // the client's addresses
 }
 
 func (v *visit) hostPort() string {
@@ -51,7 +54,7 @@ func (v *visit) must(err error) {
 }
 
 func (v *visit) within(limit time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(v.Context(), limit)
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	v.Cleanup(cancel)
 	return ctx
 }
@@ -77,6 +80,10 @@ func (v *visit) connect(container string) connection {
 
 // awaitRoutes waits until the broker answers a receiver. No router grants the mode unsettled by itself.
 func (v *visit) awaitRoutes() {
+	if v.hasAutoLinks() {
+		v.awaitAutoLinks()
+		return
+	}
 	var err error
 	rig.Eventually(v, 2*patience, func() bool {
 		c := v.connect("")
@@ -117,7 +124,9 @@ func (v *visit) send(s *amqp.Sender, body string) string {
 
 func (v *visit) fill(count int) {
 	v.Helper()
-	s := v.produce(v.connect(""), v.queue)
+	c := v.connect("")
+	defer c.conn.Close()
+	s := v.produce(c, v.queue)
 	for i := range count {
 		if got := v.send(s, fmt.Sprint(i)); got != "ok" {
 			v.Fatalf("%s: %s", v.queue, got)
@@ -128,14 +137,21 @@ func (v *visit) fill(count int) {
 // take accepts messages, and returns their sorted bodies.
 func (v *visit) take(count int) string {
 	v.Helper()
-	var bodies []string
 	r := v.consume(v.connect(""), nil)
+	bodies := v.accept(r, count)
+	v.must(r.Close(v.within(patience)))
+	return bodies
+}
+
+// accept is take for a receiver that stays.
+func (v *visit) accept(r *amqp.Receiver, count int) string {
+	v.Helper()
+	var bodies []string
 	for range count {
 		m := v.next(r)
 		bodies = append(bodies, fmt.Sprint(m.Value))
 		v.must(r.AcceptMessage(v.within(patience), m))
 	}
-	v.must(r.Close(v.within(patience)))
 	slices.Sort(bodies)
 	return fmt.Sprint(bodies)
 }

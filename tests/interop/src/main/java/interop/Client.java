@@ -50,6 +50,7 @@ public final class Client {
             Map.entry("context", a -> context(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("context-move", a -> moveInContext(a[0], a[1], a[2], Integer.parseInt(a[3]))),
             Map.entry("workers", a -> workers(a[0], a[1], Integer.parseInt(a[2]))),
+            Map.entry("poll", a -> poll(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("produce", a -> produce(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("collect", a -> collect(a[0], a[1], Integer.parseInt(a[2])))),
             QueueCases.commands(), TopicCases.commands(), SpringCases.commands(), Mover.commands(), Traffic.commands(), Roaming.commands(),
@@ -347,6 +348,18 @@ public final class Client {
             }
         }
         return got.size();
+    }
+
+    /** Drains one credit at a time, and returns the number of messages until the queue was empty. */
+    private static int poll(String url, String queue, int most) throws JMSException {
+        try (Peer peer = Peer.connect(url + "?jms.prefetchPolicy.all=0")) {
+            MessageConsumer consumer = peer.session.createConsumer(peer.session.createQueue(queue));
+            int got = 0;
+            while (got < most && consumer.receiveNoWait() != null) {
+                got++;
+            }
+            return got;
+        }
     }
 
     /**
