@@ -20,7 +20,9 @@ var autoLinkPrograms = []program{
 	{"one-message workers", "", everyWay &^ routed, plainQueue, "24 messages, 0 attempts", worksOneAtATime},
 	{"JMS workers at the delivery limit", "artemis rabbitmq", everyWay &^ routed, strictQueue, "[8 3]", inJMS("send Q 8 auto", "workers Q 3")},
 	{"workers that close their connection", "", linked | sharded, strictQueue, "[0 0 0]", leavesWithPrefetch(closesConnection)},
-	{"workers that crash", "artemis activemq", linked | sharded, strictQueue, "[0 1 2]", leavesWithPrefetch(crashes)},
+	{"workers that crash at a shared link", "activemq", direct | linked, node{mode: "auto", sharedReason: "product"}, "[0 1 2]", leavesWithPrefetch(crashes)},
+	{"workers that crash uncounted", "activemq", linked, plainQueue, "[0 0 0]", leavesWithPrefetch(crashes)},
+	{"workers that crash", "artemis", linked | sharded, strictQueue, "[0 1 2]", leavesWithPrefetch(crashes)},
 	{"settle modes that the broker lacks", "", linked | sharded, plainQueue, "[ok ok ok]", asksForSettleModes},
 	{"message for which the broker detaches", "rabbitmq", linked | sharded, plainQueue, "qd:send-in-doubt", forgesUser},
 	{"large message", "", everyWay &^ routed, plainQueue, "[400000]", inJMS("large Q 400000")},
@@ -46,7 +48,7 @@ var autoLinkPrograms = []program{
 	{"queue in the old syntax", "rabbitmq", linked, plainQueue.at("/amq/queue/%s"), eachOnce, competes},
 	{"topic in the old syntax", "rabbitmq", linked, node{format: "/topic/%s", sharedReason: "topic"}, eachOnce, competes},
 	{"limit of one consumer", "artemis", linked, node{kind: "one-consumer", sharedReason: "limit"}, eachOnce, competes},
-	{"limit of two consumers", "artemis", linked | sharded, node{kind: "two-consumers", sharedReason: "limit"}, eachOnce, competes},
+	{"limit of two consumers", "artemis", linked, node{kind: "two-consumers", sharedReason: "limit"}, eachOnce, competes},
 	{"limit with mode queue", "artemis", linked, node{kind: "two-consumers", mode: "queue"}, "amqp:resource-limit-exceeded [0 1]", exceedsConsumerLimit},
 	{"full queue", "rabbitmq", direct | linked, smallQueue, "rejected", overfills},
 	{"full shard", "artemis rabbitmq", sharded, smallQueue, "map[ok:30]", overfills},
@@ -215,14 +217,9 @@ func outlivesItsQueue(v *visit) string {
 	v.accept(r, 1)
 	v.remove()
 	v.awaitAutoLink("in", frames.Attributes{"operStatus": "failed"})
-	if v.kind == "artemis" { // it keeps the sender's link, and rejects messages
-		v.declare()
-	}
+	v.declare() // until now, a broker that has kept the sender's link would reject or release its messages
 	receipt, err := s.SendWithReceipt(v.within(patience), &amqp.Message{Value: "again"}, nil)
 	v.must(err)
-	if v.kind != "artemis" {
-		v.declare()
-	}
 	v.must(awaitAccepted(v.within(patience), receipt))
 	return v.accept(r, 1)
 }

@@ -158,6 +158,8 @@ func (v *visit) autoLinks(router int) map[string]frames.Attributes {
 		values := frames.Attributes{"address": v.queue, "externalAddress": address, "direction": direction, "connection": "route-container"}
 		if v.node.mode != "" {
 			values["mode"] = v.node.mode
+		} else if v.kind == "activemq" {
+			values["mode"] = "queue"
 		}
 		all[v.name+"."+direction] = values
 	}
@@ -197,6 +199,10 @@ func (v *visit) awaitAutoLinks() {
 	if !v.hasAutoLinks() {
 		return
 	}
+	if v.node.sharedReason == "product" {
+		v.expectSharedReason()
+		return
+	}
 	c := v.connect("")
 	v.produce(c, v.queue)
 	v.awaitAutoLink("out", frames.Attributes{"operStatus": "active", "privateLinks": 1})
@@ -211,5 +217,7 @@ func (v *visit) awaitAutoLinks() {
 func (v *visit) expectSharedReason() {
 	v.Helper()
 	v.awaitAutoLink("in", frames.Attributes{"operStatus": "active", "sharedReason": v.node.sharedReason})
-	v.awaitAutoLink("out", frames.Attributes{"operStatus": "active", "sharedReason": nil})
+	if v.node.sharedReason != "product" {
+		v.awaitAutoLink("out", frames.Attributes{"operStatus": "active", "sharedReason": nil})
+	}
 }

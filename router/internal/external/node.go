@@ -38,7 +38,7 @@ func (f Facts) WhyShared() string {
 	case f.Node == Topic:
 		return "topic"
 	case f.Mode == "queue":
-	case f.Product.Inspection == Untested:
+	case f.Product.Inspection == Untested || f.Product.forgetsFailures:
 		return "product"
 	case f.Node == Unknown:
 		return "node"

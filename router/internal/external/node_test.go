@@ -9,17 +9,19 @@ import (
 
 func TestWhyShared(t *testing.T) {
 	for facts, want := range map[Facts]string{
-		{"auto", true, rabbit, Queue}:          "",
-		{"auto", true, rabbit, ExclusiveQueue}: "",
-		{"auto", true, rabbit, Uninspected}:    "",
-		{"auto", true, rabbit, Unknown}:        "node",
-		{"auto", true, rabbit, Topic}:          "topic",
-		{"auto", true, other, Queue}:           "product",
-		{"auto", false, rabbit, Queue}:         "address",
-		{"queue", true, other, Unknown}:        "",
-		{"queue", true, rabbit, Topic}:         "topic",
-		{"queue", false, rabbit, Queue}:        "address",
-		{"shared", true, rabbit, Queue}:        "mode",
+		{"auto", true, rabbit, Queue}:                         "",
+		{"auto", true, rabbit, ExclusiveQueue}:                "",
+		{"auto", true, rabbit, Uninspected}:                   "",
+		{"auto", true, rabbit, Unknown}:                       "node",
+		{"auto", true, rabbit, Topic}:                         "topic",
+		{"auto", true, other, Queue}:                          "product",
+		{"auto", true, products["ActiveMQ"], ExclusiveQueue}:  "product",
+		{"queue", true, products["ActiveMQ"], ExclusiveQueue}: "",
+		{"auto", false, rabbit, Queue}:                        "address",
+		{"queue", true, other, Unknown}:                       "",
+		{"queue", true, rabbit, Topic}:                        "topic",
+		{"queue", false, rabbit, Queue}:                       "address",
+		{"shared", true, rabbit, Queue}:                       "mode",
 	} {
 		if got := facts.WhyShared(); got != want {
 			t.Errorf("%+v: %q, want %q", facts, got, want)

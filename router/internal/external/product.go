@@ -16,10 +16,11 @@ type Product struct {
 	NoLocalByConnection bool // it applies the no-local filter to all messages from the router (RT L9a)
 	FailsAtDisconnect   bool // deliveries that are unsettled at the orderly end of a connection count as failed (RT L34a)
 
-	Inspection    Inspection
-	since         int    // the first major version that has that inspection
-	ignoresSource bool   // its queues confirm a selector or browser, and do not apply it
-	consumerLimit string // in the description of a refusal for a limit on consumers
+	Inspection      Inspection
+	since           int    // the first major version that has that inspection
+	ignoresSource   bool   // its queues confirm a selector or browser, and do not apply it
+	forgetsFailures bool   // the count of a failed delivery ends with its link, so only the shared link marks it as redelivered
+	consumerLimit   string // in the description of a refusal for a limit on consumers
 }
 
 // An Inspection is how the router tells a broker's queues from its topics and streams.
@@ -37,7 +38,7 @@ const (
 var products = map[string]Product{
 	"apache-activemq-artemis": {FindsSubscriptions: true, NoLocalByConnection: true, Inspection: ByProbe, consumerLimit: "AMQ229200"},
 	"RabbitMQ":                {RefusesBySession: true, StoresAborted: true, FailsAtDisconnect: true, Inspection: ByManagement, since: 4, ignoresSource: true},
-	"ActiveMQ":                {StoresAborted: true, Inspection: ByPrefix, since: 6},
+	"ActiveMQ":                {StoresAborted: true, Inspection: ByPrefix, forgetsFailures: true},
 	"qdrouter-broker":         {Inspection: ByAnswer},
 }
 

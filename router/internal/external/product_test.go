@@ -19,7 +19,6 @@ func TestOnlyTestedProductsAreInspected(t *testing.T) {
 		{"RabbitMQ", "3.10.8", Untested},
 		{"RabbitMQ", nil, Untested},
 		{"ActiveMQ", "6.3.3", ByPrefix},
-		{"ActiveMQ", "5.18.0", Untested},
 		{"qdrouter-broker", nil, ByAnswer},
 		{"another", "9", Untested},
 		{int32(1), int32(4), Untested},
