@@ -2,11 +2,16 @@
 package autolinks
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"path"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
@@ -126,4 +131,81 @@ func (n *network) expect(what string, got, want any) {
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		n.Errorf("%s: %v, want %v", what, got, want)
 	}
+}
+
+// expectSharing checks the sharedReason of an active autolink at the broker's router. nil means private links.
+func (n *network) expectSharing(autoLink string, reason any) {
+	n.Helper()
+	n.far.Agent(n).Await("router.config.autoLink", autoLink, Attributes{"operStatus": "active", "sharedReason": reason})
+}
+
+// send sends the messages Number(from) to Number(to-1), or buffers them until it has credit.
+func send(l *Sender, from, to int, options ...SendOption) (sent []*Delivery) {
+	for i := from; i < to; i++ {
+		sent = append(sent, l.Buffer(Number(i), options...))
+	}
+	rest()
+	return sent
+}
+
+func (n *network) expectAccepted(sent []*Delivery) {
+	n.Helper()
+	for _, d := range sent {
+		d.ExpectOutcome(amqp.CodeAccepted)
+	}
+}
+
+func (n *network) expectRejected(sent []*Delivery, condition amqp.Symbol) {
+	n.Helper()
+	for _, d := range sent {
+		if got := d.Outcome(); !got.RejectedWith(condition) {
+			n.Fatalf("delivery %d has the outcome %v, want %s", d.ID, got, condition)
+		}
+	}
+}
+
+func sorted(bodies ...[]string) []string {
+	return slices.SortedFunc(slices.Values(slices.Concat(bodies...)), func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) })
+}
+
+// traffic is a steady flow from a sender to a consumer at the client's router.
+type traffic struct {
+	*network
+	consumer *Receiver
+	sent     []*Delivery
+	stop     func()
+}
+
+func (n *network) startTraffic(kind SenderKind, interval time.Duration) *traffic {
+	x, l := &traffic{network: n, consumer: n.receiver()}, n.sender(kind)
+	x.consumer.AcceptAll()
+	var sending sync.WaitGroup
+	running, cancel := context.WithCancel(n.Context())
+	x.stop = func() {
+		cancel()
+		sending.Wait()
+	}
+	n.Cleanup(x.stop)
+	sending.Go(func() {
+		for ; running.Err() == nil; time.Sleep(interval) {
+			if Locked(l.Conn, l.Credit) > 0 {
+				x.sent = append(x.sent, l.Buffer(Number(len(x.sent))))
+			}
+		}
+	})
+	time.Sleep(100 * interval)
+	return x
+}
+
+// finish checks that all messages are accepted and consumed, and returns the number of repeats.
+func (x *traffic) finish() (repeats int) {
+	x.Helper()
+	x.stop()
+	converge()
+	x.expectAccepted(x.sent)
+	x.consumer.ExpectUsable()
+	got := sorted(Bodies(x.consumer.Unread()))
+	distinct := len(slices.Compact(got))
+	x.expect("messages consumed", distinct, len(x.sent))
+	return len(got) - distinct
 }

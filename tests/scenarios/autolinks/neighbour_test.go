@@ -1,0 +1,119 @@
+package autolinks
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"testing"
+	"time"
+
+	"qdrouter/internal/queuelink"
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/standin"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// This file tests routers that cannot have private links (QUEUE 12.3).
+
+// joinAsOlder connects two routers through a proxy that hides the capability, so that each takes the other for an older one.
+func (n *network) joinAsOlder(from, to *Router) {
+	port, target := n.FreePort(), to.Listen(Attributes{"role": from.Role()})
+	from.ConnectTo(port)
+	host := n.Network.Host("proxy")
+	listener, err := host.Listen(fmt.Sprint("127.0.0.1:", port))
+	if err != nil {
+		n.Fatal(err)
+	}
+	n.Cleanup(host.Crash)
+	go func() {
+		for {
+			near, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			far, err := n.Dial(target)
+			if err != nil {
+				near.Close()
+				continue
+			}
+			go hideCapability(near, far)
+			go hideCapability(far, near)
+		}
+	}()
+}
+
+func hideCapability(from, to net.Conn) {
+	defer to.Close()
+	capability, buffer := []byte(queuelink.PrivateLinks), make([]byte, 1<<16)
+	for {
+		size, err := from.Read(buffer)
+		if err != nil {
+			return
+		}
+		to.Write(bytes.ReplaceAll(buffer[:size], capability, bytes.ToUpper(capability)))
+	}
+}
+
+// neighbours each add such a router beside an interior one.
+var neighbours = map[string]func(n *network, hub *Router) *Router{
+	"older edge": func(n *network, hub *Router) *Router {
+		edge := n.addRouter("F", nil)
+		n.joinAsOlder(edge, hub)
+		return edge
+	},
+	"behind an older interior": func(n *network, hub *Router) *Router {
+		older := n.addRouter("O", nil)
+		n.joinAsOlder(older, hub)
+		return n.addRouter("P", older)
+	},
+	"restricted edge":     restrictedEdge(BothLists("s", "jobs, _$qd.*, F") + `, "allowWaypointLinks": true, "managementScope": "none"`),
+	"edge with few links": restrictedEdge(AnyAddress + `, "maxReceivers": 12, "maxSenders": 12`),
+}
+
+func restrictedEdge(rights string) func(*network, *Router) *Router {
+	return func(n *network, hub *Router) *Router {
+		hub.Sections = append(hub.Sections, VhostPolicy)
+		edge := n.addRouter("F", nil)
+		edge.ConnectTo(hub.Group("sites", "edge", rights))
+		return edge
+	}
+}
+
+var interiorWays = []way{ways[0], ways[2], ways[6]}
+
+func TestClientsAtANeighbour(t *testing.T) {
+	t.Parallel()
+	for name, add := range neighbours {
+		forWays(t, name, interiorWays, func(n *network) {
+			r := add(n, n.near)
+			b := n.startWith(standin.Settings{}, nil)
+			s := r.Connect(n)
+			for i := range 20 {
+				l := s.Receiver(jobs)
+				l.Grant(1)
+				s.Sender(Named, jobs).Put(Number(i))
+				Accept(l.Expect(fmt.Sprint(i))...)
+			}
+			s.Conn.Close()
+			n.expect("arrived", b.Stats(jobs).Arrived, Numbers(0, 20))
+			converge()
+			n.expectNoPrefetch(b)
+		})
+	}
+}
+
+func TestBrokerAtANeighbour(t *testing.T) {
+	t.Parallel()
+	for name, add := range neighbours {
+		forWays(t, name, interiorWays, func(n *network) {
+			other := n.addBroker("Y", add(n, n.near), standin.Settings{}, nil)
+			b := n.startWith(standin.Settings{}, nil)
+			b.Put(jobs, Number(0))
+			other.Put(jobs, Number(1))
+			n.near.ConsumeInAnyOrder(jobs, nil, "0", "1")
+			b.Kill()
+			converge()
+			n.expect("repeats", n.startTraffic(Anonymous, 10*time.Millisecond).finish(), 0)
+		})
+	}
+}

@@ -1,0 +1,257 @@
+package autolinks
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/standin"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// outages end the path to the broker at once, and return the function that restores it.
+var outages = []struct {
+	name  string
+	ways  []way
+	begin func(*network, *standin.Broker) (end func())
+}{
+	{"broker", ways, func(_ *network, b *standin.Broker) func() {
+		b.Kill()
+		return b.Start
+	}},
+	{"queue", ways, func(_ *network, b *standin.Broker) func() {
+		b.Set(jobs, standin.Settings{Refusal: errNoQueue})
+		b.DetachAll(jobs, &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: "deleted"})
+		return func() { b.Set(jobs, standin.Settings{}) }
+	}},
+	{"its router", remoteWays, func(n *network, _ *standin.Broker) func() { return kill(n.far) }},
+	{"relay", relayedWays, func(n *network, _ *standin.Broker) func() { return kill(n.routers[1]) }},
+	{"partition", remoteWays, func(n *network, _ *standin.Broker) func() { return n.CutOff(n.near) }},
+}
+
+var errNoQueue = &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "no such queue"}
+
+func kill(r *Router) (restart func()) {
+	r.Process.Kill()
+	return func() { Start(r) }
+}
+
+// TestSendsInAnOutage has three messages in doubt, and sends three more during the outage (QUEUE 12.5).
+func TestSendsInAnOutage(t *testing.T) {
+	t.Parallel()
+	const short, long = 10 * time.Second, 2 * time.Minute
+	repeated, once := slices.Concat(Numbers(0, 3), Numbers(0, 6)), Numbers(0, 6)
+	for name, c := range map[string]struct {
+		kind            SenderKind
+		inDoubt         string
+		presettled      bool
+		length          time.Duration
+		doubtful, later amqp.Symbol // their rejections
+		arrived         []string
+	}{
+		"named":           {Named, "resend", false, long, "", "", repeated},
+		"anonymous":       {Anonymous, "resend", false, short, "", "", repeated},
+		"anonymous, long": {Anonymous, "resend", false, long, queuelink.SendInDoubt, queuelink.Unavailable, Numbers(0, 3)},
+		"reject":          {Named, "reject", false, short, queuelink.SendInDoubt, "", once},
+		"presettled":      {Named, "resend", true, short, "", "", once},
+	} {
+		for _, o := range outages {
+			forWays(t, name+"/"+o.name, o.ways, func(n *network) {
+				b := n.startWith(standin.Settings{Mute: true}, Attributes{"inDoubt": c.inDoubt})
+				l, settling := n.sender(c.kind), func(d *Delivery) { d.Presettled = c.presettled }
+				doubtful := send(l, 0, 3, settling)
+				b.Set(jobs, standin.Settings{})
+				end := o.begin(n, b)
+				rest()
+				later := send(l, 3, 6, settling)
+				time.Sleep(c.length)
+				end()
+				converge()
+				check := func(sent []*Delivery, rejection amqp.Symbol) {
+					if rejection != "" {
+						n.expectRejected(sent, rejection)
+					} else if !c.presettled {
+						n.expectAccepted(sent)
+					}
+				}
+				check(doubtful, c.doubtful)
+				check(later, c.later)
+				l.Put(Text("last"))
+				n.expect("arrived", b.Stats(jobs).Arrived, slices.Concat(c.arrived, []string{"last"}))
+			})
+		}
+	}
+}
+
+func TestMessageIsRepeatedThreeTimes(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b := n.startWith(standin.Settings{Mute: true}, nil)
+		sent := send(n.sender(Named), 0, 1)
+		for range 5 {
+			b.Kill()
+			b.Start()
+			converge()
+		}
+		n.expectRejected(sent, queuelink.SendInDoubt)
+		n.expect("arrivals", len(b.Stats(jobs).Arrived), 4)
+	})
+}
+
+// TestConsumersInAnOutage also checks that the recovery fetches no message for the waypoint (QUEUE 12.2, 12.4).
+func TestConsumersInAnOutage(t *testing.T) {
+	t.Parallel()
+	for _, o := range outages {
+		for _, length := range []time.Duration{0, 2 * time.Minute} {
+			forWays(t, fmt.Sprint(o.name, "/", length), o.ways, func(n *network) {
+				b := n.startWith(standin.Settings{}, nil)
+				b.Put(jobs, Numbered(10)...)
+				l := n.receiver()
+				held := l.Fetch("0")
+				end := o.begin(n, b)
+				time.Sleep(length)
+				Accept(held)
+				late := n.receiver(WithSelector("n >= 5"))
+				late.ExpectOnly()
+				end()
+				converge()
+				l.Fetch("0")
+				late.Fetch("5")
+				n.expect("returns and held", []int{b.Stats(jobs).Returns, b.Stats(jobs).Held}, []int{1, 2})
+			})
+		}
+	}
+}
+
+func TestCrashUnderTrafficLosesNothing(t *testing.T) {
+	t.Parallel()
+	for _, o := range outages {
+		for _, kind := range SenderKinds {
+			forWays(t, o.name+"/"+string(kind), o.ways, func(n *network) {
+				b := n.startWith(standin.Settings{DeliveryLimit: 1}, nil)
+				x := n.startTraffic(kind, time.Millisecond)
+				end := o.begin(n, b)
+				time.Sleep(100 * time.Millisecond)
+				end()
+				x.finish()
+			})
+		}
+	}
+}
+
+func TestPlannedStopRepeatsNothing(t *testing.T) {
+	t.Parallel()
+	for at, ways := range [][]way{remoteWays, relayedWays} {
+		for _, kind := range SenderKinds {
+			forWays(t, fmt.Sprint("router ", at, "/", kind), ways, func(n *network) {
+				b := n.startWith(standin.Settings{}, nil)
+				x := n.startTraffic(kind, time.Millisecond)
+				n.routers[at].Process.Terminate(n)
+				x.stop()
+				time.Sleep(10 * time.Second)
+				Start(n.routers[at])
+				n.expect("repeats", x.finish(), 0)
+				n.expect("arrivals", len(b.Stats(jobs).Arrived), len(x.sent))
+				n.expect("returns", b.Stats(jobs).Returns, 0)
+			})
+		}
+	}
+}
+
+// TestStopOfTheClientsRouter checks that it passes on the presettled messages that it has taken, and blames no consumer.
+func TestStopOfTheClientsRouter(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b := n.startWith(standin.Settings{}, nil)
+		b.Put(jobs, Text("held"))
+		n.receiver().Fetch("held")
+		l := n.sender(Anonymous)
+		SendPresettled(l, 200)
+		l.Conn.Close()
+		n.near.Process.Terminate(n)
+		rest()
+		n.expect("ready and failures", []int{len(b.Stats(jobs).Ready), b.Stats(jobs).Failures}, []int{201, 0})
+	})
+}
+
+// TestTakeover gives another router the autolinks of one that has died (RT A22).
+func TestTakeover(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", remoteWays, func(n *network) {
+		heir := n.addRouter("H", n.routers[1])
+		b := n.startWith(standin.Settings{DeliveryLimit: 1}, nil)
+		x := n.startTraffic(Named, 50*time.Millisecond)
+		n.far.Process.Kill()
+		converge()
+		heir.LinkTo(b, jobs, nil)
+		heir.Reload()
+		x.finish()
+	})
+}
+
+func TestClientsWaitWhileTheQueueRefuses(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b := n.startWith(standin.Settings{}, nil)
+		b.Set(jobs, standin.Settings{Refusal: errNoQueue})
+		var sent []*Delivery
+		for i := range 10 {
+			sent = append(sent, send(n.sender(SenderKinds[i%2]), i, i+1)...)
+		}
+		n.far.Agent(n).Await("router.config.autoLink", "X.out", Attributes{"operStatus": "failed", "lastError": "no such queue"})
+		before := b.Stats(jobs).Attaches
+		time.Sleep(10 * time.Second)
+		if attempts := b.Stats(jobs).Attaches - before; attempts > 11 {
+			n.Errorf("%d attaches in 10 s, want one each second", attempts)
+		}
+		b.Set(jobs, standin.Settings{})
+		n.expectAccepted(sent)
+		n.expectSharing("X.out", nil)
+	})
+}
+
+// TestModeQueueWaitsFromTheStart has a broker that starts after its router (QUEUE 12.2).
+func TestModeQueueWaitsFromTheStart(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b := n.addBroker("X", n.far, standin.Settings{}, Attributes{"mode": "queue"})
+		b.Kill()
+		n.start()
+		sent := send(n.sender(Anonymous), 0, 3)
+		b.Start()
+		n.expectAccepted(sent)
+	})
+}
+
+// TestDeclarationEndsWithItsAutoLink restarts the broker's router without the autolinks (QUEUE 12.2).
+func TestDeclarationEndsWithItsAutoLink(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", remoteWays, func(n *network) {
+		before := slices.Clone(n.far.Sections)
+		n.startWith(standin.Settings{}, nil)
+		n.far.Sections = before
+		kill(n.far)()
+		time.Sleep(90 * time.Second)
+		n.sender(Anonymous).Send(Number(0)).ExpectOutcome(amqp.CodeReleased)
+	})
+}
+
+func TestLargeMessages(t *testing.T) {
+	everyWay(t, func(n *network) {
+		const limit = 300_000
+		b := n.startWith(standin.Settings{MaxMessageSize: limit}, nil)
+		l, body := n.sender(Named), LargeBody(200_000)
+		n.expect("max-message-size", l.Answer.MaxMessageSize.V, limit)
+		d := l.Prepare(Durable(body))
+		d.SendUpTo(150_000)
+		rest()
+		b.Kill()
+		b.Start()
+		d.Finish()
+		d.ExpectOutcome(amqp.CodeAccepted)
+		anonymous := n.sender(Anonymous)
+		n.expectRejected([]*Delivery{anonymous.Send(Durable(LargeBody(limit)))}, amqp.ErrCondMessageSizeExceeded)
+		anonymous.Put(Text("short"))
+		n.receiver().ExpectOnly(body, "short")
+	})
+}

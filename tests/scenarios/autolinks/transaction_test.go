@@ -1,0 +1,110 @@
+package autolinks
+
+import (
+	"fmt"
+	"testing"
+
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/standin"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// startCoordinator starts the network with this product's broker as an external one, and a link route to its coordinator (QUEUE 12.5).
+func (n *network) startCoordinator() *Router {
+	b := Standalone(n, StoreSection(n), QueueSection(jobs))
+	n.far.Sections = append(n.far.Sections, BrokerConnector("X", b.Listen(Attributes{"role": "broker"})), AutoLink(jobs, "X", "in", nil),
+		AutoLink(jobs, "X", "out", nil), Section("linkRoute", Attributes{"prefix": "$coordinator", "direction": "in", "connection": "X"}))
+	Start(b)
+	n.start()
+	n.expectSharing("X.in", nil)
+	return b
+}
+
+// TestTransactions acknowledges one message and sends two.
+func TestTransactions(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		end  func(*Txn)
+		left []string
+	}{
+		"commit":   {(*Txn).Commit, Numbers(0, 2)},
+		"rollback": {(*Txn).Rollback, []string{"input"}},
+	} {
+		for _, kind := range SenderKinds {
+			for _, closes := range []bool{false, true} {
+				forWays(t, fmt.Sprint(name, "/", kind, "/links closed ", closes), ways, func(n *network) {
+					b, s := n.startCoordinator(), n.near.Connect(n)
+					b.Publish(jobs, "input")
+					x, consumer, sender := s.Controller().Declare(), s.Receiver(jobs), s.Sender(kind, jobs)
+					x.Acknowledge(consumer.Fetch("input"))
+					sender.Send(Number(0), x.Enlist)
+					sender.Send(Number(1), x.Enlist, Presettled)
+					if closes {
+						consumer.Detach()
+						sender.Detach()
+					}
+					c.end(x)
+					s.Conn.Close()
+					b.ExpectQueued(jobs, c.left...)
+				})
+			}
+		}
+	}
+}
+
+func TestTransactionPrefersTheCoordinatorsShard(t *testing.T) {
+	t.Parallel()
+	for _, kind := range SenderKinds {
+		forWays(t, string(kind), ways, func(n *network) {
+			n.addBroker("W", n.far, standin.Settings{}, nil)
+			n.addBroker("Y", n.far, standin.Settings{}, nil)
+			b, s := n.startCoordinator(), n.near.Connect(n)
+			x := s.Controller().Declare()
+			x.Post(s.Sender(kind, jobs), Numbered(6)...)
+			x.Commit()
+			b.ExpectQueued(jobs, Numbers(0, 6)...)
+		})
+	}
+}
+
+// TestCommitFailsWithoutItsWork has a queue whose broker is not that of the coordinator, or whose link has ended.
+func TestCommitFailsWithoutItsWork(t *testing.T) {
+	t.Parallel()
+	const other = jobs + ".other"
+	for name, work := range map[string]func(*network, *Session, *Txn, *standin.Broker){
+		"send to another broker": func(_ *network, s *Session, x *Txn, _ *standin.Broker) {
+			s.Sender(Named, other).Send(Number(1), x.Enlist)
+		},
+		"send in an outage": func(_ *network, s *Session, x *Txn, y *standin.Broker) {
+			y.Kill()
+			rest()
+			s.Sender(Anonymous, other).Send(Number(1), x.Enlist)
+		},
+		"acknowledgement at another broker": func(_ *network, s *Session, x *Txn, _ *standin.Broker) {
+			x.Acknowledge(s.Receiver(other).Fetch("input"))
+		},
+		"acknowledgement after a loss": func(n *network, s *Session, x *Txn, _ *standin.Broker) {
+			n.sender(Named).Put(Text("input"))
+			d := s.Receiver(jobs).Fetch("input")
+			n.far.Agent(n).Must("DELETE", "router.config.autoLink", "X.in", nil)
+			n.far.Agent(n).MustCreate("router.config.autoLink", "again", Attributes{"address": jobs, "connection": "X", "direction": "in"})
+			converge()
+			Accept(n.receiver().Fetch("input"))
+			x.Acknowledge(d)
+		},
+	} {
+		forWays(t, name, ways, func(n *network) {
+			y := n.ExternalBroker(standin.Options{Name: "Y", Product: standin.Artemis})
+			y.Put(other, Text("input"))
+			n.far.LinkTo(y, other, nil)
+			b, s := n.startCoordinator(), n.near.Connect(n)
+			x := s.Controller().Declare()
+			x.Post(s.Sender(Named, jobs), Number(0))
+			work(n, s, x, y)
+			x.ExpectFailedCommit()
+			s.Conn.Close()
+			b.ExpectQueued(jobs)
+			n.expect("the other broker has", y.Stats(other).Ready, []string{"input"})
+		})
+	}
+}
