@@ -25,9 +25,10 @@ type batch struct {
 
 	// Scratch space of the reader that uses the batch.
 	messages          []message
-	hasRoutedMessages bool      // messages includes some from routed links
-	events            []event   // for the core; they may alias the read buffer
-	links             []*inLink // with messages in this read
+	hasRoutedMessages bool              // messages includes some from routed links
+	events            []event           // for the core; they may alias the read buffer
+	links             []*inLink         // with messages in this read
+	drained           []routedLinkEvent // that must follow messages
 	legs              []leg
 	arena             []byte // rewritten annotations; valid until the read or the batch is done
 	scratch           connWork

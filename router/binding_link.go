@@ -100,6 +100,9 @@ func (x *brokerLink) attach(to *Conn, a *amqp.Attach) (*Link, *amqp.Error) {
 
 // publishLinks gives the data plane the binding's current list of usable broker links, and updates their property qd.full.
 func (b *queueBinding) publishLinks() {
+	if b.Kind == bindstate.Relay && b.External && b.isSender() && len(b.links) == 0 {
+		return // its detach follows; without the ended link it would release the messages that arrive first
+	}
 	var usable []*brokerLink
 	for _, x := range b.links {
 		if (x.up && x.claiming == nil) || b.isSender() { // a sender's messages can wait in the link while it attaches

@@ -32,7 +32,7 @@ const (
 // locked.
 func (b *batch) reportLoss(st *deliveryCopy, outcome amqp.Raw, sent bool) {
 	switch out := st.out; {
-	case out.onLoss == ignoreOnLoss && out.closed:
+	case out.onLoss == ignoreOnLoss && (out.closed || out.conn.out.dead):
 		return
 	case out.pair != nil:
 		outcome = out.routedLoss(sent)

@@ -29,7 +29,7 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queuelin
 		b.near().prepareRelay(a, to)
 	} else {
 		b.requested = queueSourceOptions(b.pendingAttach.Source)
-		if _, browses := queuelink.ParsePlaces(a.Properties); browses {
+		if _, browses := queuelink.ParsePlaces(a.Properties); browses || (b.External && b.browses()) {
 			b.browser = &browser{}
 		}
 	}

@@ -329,6 +329,7 @@ func (c *connReader) routeBuffered() {
 		in.runLeft, in.balanced = 0, 0
 		in.runTo, in.runAddr, in.runInFlight = nil, nil, nil
 	}
+	b.flushDrained()
 	clear(b.messages)
 	clear(b.legs)
 	b.messages, b.legs, b.hasRoutedMessages = b.messages[:0], b.legs[:0], false

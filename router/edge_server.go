@@ -184,7 +184,16 @@ func (srv *edgeServer) updateTracking(a *addressEntry) {
 // queueTrackingUpdate recomputes f.reachable for the edge router at c. If an update is needed, it queues one and sends as far as
 // there is credit.
 func (srv *edgeServer) queueTrackingUpdate(c *Conn, f *trackedAddress) {
+	was := f.reachable
 	f.reachable = f.a.tracking.hasDestination && f.a.tracking.soleEdge != c
+	if f.reachable && !was && srv.r.external.expectsMoves(f.a) { // the edge router cannot see that (QUEUE 12.4)
+		f.reachable = false
+		srv.r.after(joinDelay, func() {
+			if f.senders > 0 {
+				srv.queueTrackingUpdate(c, f)
+			}
+		})
+	}
 	if f.needsUpdate() && !f.queued {
 		f.queued = true
 		c.reportedToEdge.pending = append(c.reportedToEdge.pending, f)

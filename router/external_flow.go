@@ -22,6 +22,12 @@ func (d *directEnd) dividesCredit() bool {
 	return d.external && d.consumer && !d.browses && len(d.links) > 1
 }
 
+// drainsForPause reports whether a relay has paused a consumer's private link. A revocation would strand the messages that cross it, and the
+// broker would count their return.
+func (d *directEnd) drainsForPause() bool {
+	return d.external && d.relay && d.consumer && len(d.links) == 1 && (d.paused || d.links[0].paused.Load())
+}
+
 // divideCredit is the rest of offerCredit for a consumer of several external shards.
 func (out *outLink) divideCredit(room uint32, drain bool, b *batch) {
 	d, shares := out.direct, make([]*external.Share, 0, 8)

@@ -24,6 +24,9 @@ func (c *lockedConn) transmit(o *outTransfer, b *batch) {
 	if o.state != nil && o.out.closed {
 		c.noteLateWork(o.out, o.state)
 	}
+	if p := o.out.pair; p != nil && p.toCoordinator { // a commit must not overtake the pending acknowledgements of other sessions
+		c.eng.Prepare()
+	}
 	switch out := o.out; {
 	case o.via != nil && o.via.feedsClient && c.intercept(o, b):
 	case out.pair != nil && !out.closed && c.mustWaitInLane(out.sess, false):

@@ -145,6 +145,11 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 	}
 	credit := int64(out.l.Credit())
 	room := uint32(min(max(credit-waiting, 0), maxOffer))
+	if d.drainsForPause() && !d.choked && !out.closed {
+		x := d.links[0]
+		x.publishOffer(x.arrived+min(room, x.unusedOffer()), true, b)
+		return
+	}
 	if d.choked || (d.paused && d.consumer) || out.closed {
 		room = 0
 	}
@@ -230,17 +235,34 @@ func (x *brokerFlow) isPaused() bool { return x.offer.Load()&offerDrain != 0 }
 func (c *lockedConn) senderDrained(in *inLink, n uint32, b *batch) {
 	if x := in.brokerLink; x != nil {
 		x.routed += n
-		b.addLinkEvent(x.out.conn, routedLinkEvent{kind: linkEventOfferDrained, via: x, n: n})
+		b.drained = append(b.drained, routedLinkEvent{kind: linkEventOfferDrained, via: x, n: n})
+	}
+	if len(b.messages) == 0 {
+		b.flushDrained()
 	}
 	c.updateCredit(in)
+}
+
+// flushDrained reports drained credit once the messages of the same read are routed. Ahead of them, it could complete the drain of a consumer
+// whose offer another shard has lowered.
+func (b *batch) flushDrained() {
+	for _, e := range b.drained {
+		b.addLinkEvent(e.via.out.conn, e)
+	}
+	clear(b.drained)
+	b.drained = b.drained[:0]
 }
 
 // applyOfferEvent handles an event from the other end of a broker link: a new offer, or drained credit.
 func (c *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 	if w.kind == linkEventOffer {
 		w.via.binding.kept.NoteCredit()
+		before := w.in.l.Limit()
 		if w.in.direct != nil {
 			c.updateCredit(w.in)
+		}
+		if w.via.private && w.in.l.Limit().Before(before) { // a later outcome would overtake the flow, and its message would come again
+			c.eng.Prepare()
 		}
 		return
 	}
@@ -398,9 +420,9 @@ func (x *brokerFlow) countDelivery(b *batch) {
 
 // returnUnsent releases messages to their queue that have waited stallAfter for a consumer without credit. They were in flight when
 // it revoked the credit, or another shard has used it. It returns the time of the next check, in nanoseconds on the router's clock,
-// or 0 for none.
+// or 0 for none. A relay keeps an external broker's messages, because it also loses its credit while the consumer is merely slow.
 func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
-	if !out.direct.consumer || out.direct.browses || out.noCreditSince == 0 {
+	if d := out.direct; !d.consumer || d.browses || (d.external && d.relay) || out.noCreditSince == 0 {
 		return 0
 	}
 	if due := out.noCreditSince + stallAfter; now < due {

@@ -72,6 +72,7 @@ func (r *core) stepDeparture(d *runningDeparture, waited time.Duration) {
 type departingConn struct {
 	connHost
 	receivers  []*outLink // that are still to be stopped
+	private    []*link    // to external brokers, that are still to be paused
 	repliesDue int64
 }
 
@@ -81,11 +82,13 @@ func (h *departingConn) Peer() departure.Peer {
 }
 
 func (h *departingConn) StopDeliveries() (inFlight bool) {
-	if len(h.receivers) > 0 {
+	if len(h.receivers)+len(h.private) > 0 {
 		return true
 	}
 	h.c.out.forEachLink(func(l *link) {
 		switch out := l.out; {
+		case l.needsPause():
+			h.private = append(h.private, l)
 		case out == nil:
 		case out.binding != nil && queuelink.IsTemporary(out.binding.name) && h.c.r.now() < h.repliesDue:
 			inFlight = true
@@ -98,7 +101,28 @@ func (h *departingConn) StopDeliveries() (inFlight bool) {
 	if len(h.receivers) > 0 {
 		h.c.r.postCall(h.stopReceivers)
 	}
-	return inFlight || len(h.receivers) > 0
+	if len(h.private) > 0 {
+		h.c.r.postCall(h.pausePrivate)
+	}
+	return inFlight || len(h.receivers)+len(h.private) > 0
+}
+
+// needsPause reports whether the link is a private one that must be paused, because its broker would get the messages in flight twice.
+// For the own senders of a router that stops, see FlushQueues.
+func (l *link) needsPause() bool {
+	x := l.brokerLink
+	return x.isPrivate() && !l.closed && !l.direct.paused && !(x.binding.r.stopsBrokers && x.binding.isOwnSender())
+}
+
+func (h *departingConn) pausePrivate(r *core) {
+	r.withConnLocked(h.c, func(s *lockedConn, b *batch) {
+		for _, l := range h.private {
+			if l.needsPause() {
+				s.pauseBrokerLink(l, true, b)
+			}
+		}
+	})
+	h.private = nil
 }
 
 func (out *outLink) takesFromQueue() bool {
