@@ -75,6 +75,7 @@ var workloads = []struct {
 	{"odd clients", 1, addOddClients},
 	{"client ids", 1, addClientIDs},
 	{"browser", 1, addBrowser},
+	{"external brokers", 3, addExternalQueue},
 }
 
 // chooseWorkloads adds the three backlog workloads, and three from the table. Consecutive seeds take one of those in turn, so that the fixed

@@ -2,6 +2,7 @@ package autolinks
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -132,11 +133,14 @@ func TestConsumerLimit(t *testing.T) {
 	for _, limit := range []int{1, 2} {
 		forWays(t, fmt.Sprint("auto/", limit), ways, func(n *network) {
 			b := n.startWith(standin.Settings{MaxConsumers: limit}, nil)
-			for i, l := range []*Receiver{n.receiver(), n.receiver(), n.receiver()} {
-				l.Grant(1)
-				converge()
-				b.Put(jobs, Number(i))
-				Accept(l.Expect(fmt.Sprint(i))...)
+			consumers := []*Receiver{n.receiver(), n.receiver(), n.receiver()}
+			for _, l := range consumers {
+				l.AcceptAll()
+			}
+			converge()
+			b.Put(jobs, Numbered(30)...)
+			for _, l := range consumers {
+				l.Receive(1)
 			}
 			n.expectSharing("X.in", "limit")
 			n.expectSharing("X.out", nil)
@@ -170,5 +174,20 @@ func TestSingleActiveConsumer(t *testing.T) {
 		b.Kill()
 		b.Start()
 		second.Fetch("2")
+	})
+}
+
+// TestSlowConsumerReturnsNothing has so many bytes waiting at the client's router that it stops the relays.
+func TestSlowConsumerReturnsNothing(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b := n.startWith(standin.Settings{}, nil)
+		b.Put(jobs, slices.Repeat([]*amqp.Message{Text(LargeBody(50_000))}, 100)...)
+		l := n.receiver()
+		resume := n.Network.Block(func(_, to string) bool { return to == ClientHost })
+		l.AcceptAll()
+		time.Sleep(10 * time.Second)
+		resume()
+		l.Receive(100)
+		n.expect("returns", b.Stats(jobs).Returns, 0)
 	})
 }

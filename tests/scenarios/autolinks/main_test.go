@@ -40,7 +40,9 @@ var (
 		{"broker at an edge", []string{"E", "A", "B"}},
 		{"edge to edge", []string{"E", "A", "F"}},
 	}
-	remoteWays  = ways[2:]
+	remoteWays = ways[2:]
+	// At the waypoint, the clients of a bare edge router reach each other directly.
+	phasedWays  = slices.Concat(ways[:5], ways[6:])
 	relayedWays = ways[3:]
 )
 

@@ -88,12 +88,19 @@ func TestClientsAtANeighbour(t *testing.T) {
 			r := add(n, n.near)
 			b := n.startWith(standin.Settings{}, nil)
 			s := r.Connect(n)
+			var consumers []*Receiver
+			var got []string
 			for i := range 20 {
-				l := s.Receiver(jobs)
-				l.Grant(1)
+				consumers = append(consumers, s.Receiver(jobs))
+				consumers[i].AcceptAll()
 				s.Sender(Named, jobs).Put(Number(i))
-				Accept(l.Expect(fmt.Sprint(i))...)
 			}
+			converge()
+			for _, l := range consumers {
+				l.ExpectUsable()
+				got = append(got, Bodies(l.Unread())...)
+			}
+			n.expect("consumed", sorted(got), Numbers(0, 20))
 			s.Conn.Close()
 			n.expect("arrived", b.Stats(jobs).Arrived, Numbers(0, 20))
 			converge()

@@ -33,6 +33,9 @@ var outages = []struct {
 	{"partition", remoteWays, func(n *network, _ *standin.Broker) func() { return n.CutOff(n.near) }},
 }
 
+// beforeRevocation is when the routers know of an outage, and an idle sender still has its credit.
+const beforeRevocation = 50 * time.Millisecond
+
 var errNoQueue = &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "no such queue"}
 
 func kill(r *Router) (restart func()) {
@@ -66,7 +69,7 @@ func TestSendsInAnOutage(t *testing.T) {
 				doubtful := send(l, 0, 3, settling)
 				b.Set(jobs, standin.Settings{})
 				end := o.begin(n, b)
-				rest()
+				time.Sleep(beforeRevocation)
 				later := send(l, 3, 6, settling)
 				time.Sleep(c.length)
 				end()
@@ -254,4 +257,63 @@ func TestLargeMessages(t *testing.T) {
 		anonymous.Put(Text("short"))
 		n.receiver().ExpectOnly(body, "short")
 	})
+}
+
+// TestPlannedStopWithAWorker has a backlog, a consumer that holds messages, and a second path.
+func TestPlannedStopWithAWorker(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", []way{ways[3], ways[4], ways[6], ways[7]}, func(n *network) {
+		b, detour := n.addBroker("X", n.far, standin.Settings{}, nil), n.addRouter("D", n.far)
+		n.near.Join(detour)
+		Start(n.routers[:3]...)
+		converge()
+		b.Put(jobs, Numbered(300)...)
+		l := n.receiver()
+		Start(detour)
+		converge()
+		time.AfterFunc(time.Second, func() { n.routers[1].Process.Terminate(n) })
+		for _, body := range Numbers(0, 300) {
+			l.Replenish(10)
+			d := l.Expect(body)[0]
+			time.Sleep(20 * time.Millisecond)
+			Accept(d)
+		}
+		n.expect("returns", b.Stats(jobs).Returns, 0)
+	})
+}
+
+// TestBrowseIsWholeOrFails drains while a router stops. An empty drain would mean the end of the queue.
+func TestBrowseIsWholeOrFails(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", remoteWays, func(n *network) {
+		n.startWith(standin.Settings{}, nil).Put(jobs, Numbered(2)...)
+		l := n.receiver(Browsing)
+		Accept(l.Drain(1)...)
+		go n.far.Process.Terminate(n)
+		time.Sleep(200 * time.Millisecond)
+		l.Conn.Do(func() { l.WriteFlow(1, true) })
+		l.ExpectFailure(queuelink.Unavailable)
+		n.expect("credit and messages", Locked(l.Conn, l.Credit)+len(l.Unread()), 1)
+	})
+}
+
+func TestMessagesOutlastTheirSender(t *testing.T) {
+	t.Parallel()
+	for _, kind := range SenderKinds {
+		forWays(t, string(kind), ways, func(n *network) {
+			b := n.startWith(standin.Settings{Mute: true}, nil)
+			l := n.sender(kind)
+			send(l, 0, 1, Presettled)
+			b.Kill()
+			time.Sleep(beforeRevocation)
+			n.expect("dropped", n.near.Query(n, "router", "droppedPresettledDeliveries")[0]["droppedPresettledDeliveries"], 1)
+			send(l, 1, 5, Presettled)
+			l.Conn.Close()
+			b.Set(jobs, standin.Settings{})
+			b.Start()
+			converge()
+			n.expect("arrived", b.Stats(jobs).Arrived, Numbers(0, 5))
+			n.expectPrivateLinks("X.out", 0)
+		})
+	}
 }

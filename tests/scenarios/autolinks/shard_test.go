@@ -36,6 +36,10 @@ func TestSendsAreSplitEvenly(t *testing.T) {
 				x, y := n.startShards(standin.Settings{})
 				l := n.sender(kind)
 				l.AwaitCredit()
+				if kind == Anonymous { // its links attach at its first message, which takes the first that is up
+					l.Put(Text("first"))
+					n.near.ExpectQueued(jobs, "first")
+				}
 				put(l)
 				n.expect("the shards have", []int{len(x.Stats(jobs).Ready), len(y.Stats(jobs).Ready)}, []int{5, 5})
 			})
@@ -209,5 +213,37 @@ func TestBrowserSeesEachQueueOnce(t *testing.T) {
 		n.startWith(standin.Settings{}, nil).Put(jobs, Number(2))
 		y.Put(jobs, Numbered(2)...)
 		n.expect("browsed", sorted(Bodies(n.receiver(Browsing).Drain(10))), Numbers(0, 3))
+	})
+}
+
+// TestShardIsEmptiedAndRemoved deletes one shard's autolinks under traffic, as an operator does to move a queue.
+func TestShardIsEmptiedAndRemoved(t *testing.T) {
+	everyWay(t, func(n *network) {
+		n.startShards(standin.Settings{})
+		x := n.startTraffic(Named, time.Millisecond)
+		for _, name := range []string{"X.out", "X.in"} {
+			n.far.Agent(n).Must("DELETE", "router.config.autoLink", name, nil)
+			time.Sleep(200 * time.Millisecond)
+		}
+		x.finish() // the messages in flight are in doubt, and may be repeated
+	})
+}
+
+func TestShardsUnderTraffic(t *testing.T) {
+	everyWay(t, func(n *network) {
+		x, y := n.startShards(standin.Settings{})
+		y.Kill()
+		x.Put(jobs, Numbered(200)...)
+		y.Put(jobs, Numbered(200)...)
+		l := n.receiver()
+		time.AfterFunc(time.Second, y.Start)
+		for range 400 {
+			l.Replenish(10)
+			Accept(l.Receive(1)...)
+			time.Sleep(50 * time.Millisecond)
+			if a, b := x.Stats(jobs), y.Stats(jobs); a.Held+b.Held > 10 || a.Returns+b.Returns > 0 {
+				n.Fatalf("the shards have %d messages out for a prefetch of 10, and %d have returned", a.Held+b.Held, a.Returns+b.Returns)
+			}
+		}
 	})
 }

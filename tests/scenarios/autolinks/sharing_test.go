@@ -30,11 +30,9 @@ func TestWhichAutoLinksArePrivate(t *testing.T) {
 		"topic, mode queue": {standin.Artemis, "queue", "balanced", true, nil, "topic"},
 		"stream":            {standin.RabbitMQ, "auto", "balanced", true, nil, "topic"},
 	} {
-		forWays(t, name, ways, func(n *network) {
+		forWays(t, name, phasedWays, func(n *network) {
 			for _, r := range n.routers {
-				if slices.Contains(r.Sections, waypoint) {
-					r.ReplaceSection(waypoint, Section("address", Attributes{"prefix": jobs, "waypoint": true, "distribution": c.distribution}))
-				}
+				r.ReplaceSection(waypoint, Section("address", Attributes{"prefix": jobs, "waypoint": true, "distribution": c.distribution}))
 			}
 			b := n.ExternalBroker(standin.Options{Name: "X", Product: c.product, Defaults: standin.Settings{Topic: c.topic}})
 			n.far.LinkTo(b, jobs, Attributes{"mode": c.mode, "externalAddress": "stored"})
@@ -110,7 +108,7 @@ func TestEarlyConsumerFetchesNoSurplus(t *testing.T) {
 // TestOtherAutoLinkIsNotMissed adds a broker without private links, and removes it again (QUEUE 12.3).
 func TestOtherAutoLinkIsNotMissed(t *testing.T) {
 	t.Parallel()
-	for at, ways := range [][]way{ways, remoteWays} {
+	for at, ways := range [][]way{phasedWays, phasedWays[2:]} {
 		for _, kind := range SenderKinds {
 			forWays(t, fmt.Sprint("router ", at, "/", kind), ways, func(n *network) {
 				b, r := n.startWith(standin.Settings{}, nil), n.routers[at]
@@ -158,8 +156,11 @@ func TestServiceIsNotMissed(t *testing.T) {
 		output := s.Sender(Named, jobs, func(a *amqp.Attach) { a.Target.Capabilities = Symbols("qd.waypoint") })
 		input.AcceptAll()
 		converge()
-		sender.Put(Text("request"))
-		input.Expect("request")
+		sender.PutInOneWrite(10)
+		rest()
+		served := len(input.Unread())
+		n.expect("the service is used", served > 0, true)
+		consumer.Receive(10 - served)
 		output.Put(Text("result"))
 		consumer.Expect("result")
 		consumer.Detach()
@@ -170,7 +171,8 @@ func TestServiceIsNotMissed(t *testing.T) {
 }
 
 func TestCreationAndDeletion(t *testing.T) {
-	everyWay(t, func(n *network) {
+	t.Parallel()
+	forWays(t, "", phasedWays, func(n *network) {
 		b := n.ExternalBroker(standin.Options{Name: "X", Product: standin.Artemis})
 		n.far.Sections = append(n.far.Sections, BrokerConnector("X", b.Port))
 		n.start()
@@ -218,11 +220,12 @@ func TestAddressCounters(t *testing.T) {
 		n.startWith(standin.Settings{}, nil)
 		for _, address := range []string{jobs, shared} {
 			s := n.near.Connect(n)
-			l, sender := s.Receiver(address), s.Sender(Named, address)
-			l.AcceptAll()
+			sender := s.Sender(Named, address)
 			converge()
 			sender.Put(Numbered(7)...)
 			s.Sender(Anonymous, address).Put(Numbered(3)...)
+			l := s.Receiver(address)
+			l.AcceptAll()
 			l.Receive(10)
 		}
 		rest()

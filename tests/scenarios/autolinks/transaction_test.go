@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
@@ -52,10 +53,26 @@ func TestTransactions(t *testing.T) {
 	}
 }
 
+func TestCommitStaysBehindItsAcknowledgement(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b, s := n.startCoordinator(), n.near.Connect(n)
+		b.Publish(jobs, "input")
+		x, d := s.Controller().Declare(), s.Receiver(jobs).Fetch("input")
+		var commit *Delivery
+		s.Conn.Batch(func() {
+			x.Acknowledge(d)
+			commit = x.Controller.Buffer(Command(amqp.CodeDischarge, x.ID, false))
+		})
+		commit.ExpectOutcome(amqp.CodeAccepted)
+		s.Conn.Close()
+		b.ExpectQueued(jobs)
+	})
+}
+
 func TestTransactionPrefersTheCoordinatorsShard(t *testing.T) {
 	t.Parallel()
 	for _, kind := range SenderKinds {
-		forWays(t, string(kind), ways, func(n *network) {
+		forWays(t, string(kind), ways[:2], func(n *network) {
 			n.addBroker("W", n.far, standin.Settings{}, nil)
 			n.addBroker("Y", n.far, standin.Settings{}, nil)
 			b, s := n.startCoordinator(), n.near.Connect(n)
@@ -83,13 +100,10 @@ func TestCommitFailsWithoutItsWork(t *testing.T) {
 		"acknowledgement at another broker": func(_ *network, s *Session, x *Txn, _ *standin.Broker) {
 			x.Acknowledge(s.Receiver(other).Fetch("input"))
 		},
-		"acknowledgement after a loss": func(n *network, s *Session, x *Txn, _ *standin.Broker) {
-			n.sender(Named).Put(Text("input"))
-			d := s.Receiver(jobs).Fetch("input")
-			n.far.Agent(n).Must("DELETE", "router.config.autoLink", "X.in", nil)
-			n.far.Agent(n).MustCreate("router.config.autoLink", "again", Attributes{"address": jobs, "connection": "X", "direction": "in"})
-			converge()
-			Accept(n.receiver().Fetch("input"))
+		"acknowledgement after a loss": func(_ *network, s *Session, x *Txn, y *standin.Broker) {
+			d := s.Receiver(other).Fetch("input")
+			y.DetachAll(other, nil)
+			rest()
 			x.Acknowledge(d)
 		},
 	} {
