@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"testing"
 
@@ -32,7 +33,8 @@ var autoLinkPrograms = []program{
 		v.atBroker(v.shards()[1]).fill(8)
 		return v.accept(r, 8)
 	}},
-	{"drains", "", everyWay &^ routed, plainQueue, "[0 3 1 0]", drains},
+	{"drains that may end early", "artemis activemq", linked | sharded, plainQueue, "4 0", drainsRepeatedly},
+	{"drains", "rabbitmq", everyWay &^ routed, plainQueue, "[0 3 1 0]", drains},
 	{"drains of a classic queue", "rabbitmq", everyWay &^ routed, classicQueue, "[0 3 1 0]", drains},
 	{"presettled messages", "", everyWay &^ routed, plainQueue, "[0 1 2 3] [0]", presettles},
 	{"single active consumer", "", everyWay &^ routed, exclusiveQueue, "[0 1 2 3] [0 1 2 3] [0 1]", standsBy},
@@ -104,12 +106,28 @@ func worksInACrowd(v *visit) string {
 	return summaryOf(got)
 }
 
-// drains polls as a JMS consumer without prefetch does.
+// poll receives as a JMS consumer without prefetch does, and returns the number of messages.
+func (v *visit) poll(most int) int {
+	n, err := strconv.Atoi(v.jms.Must(v, "poll", "amqp://"+v.hostPort(), v.queue, most))
+	v.must(err)
+	return n
+}
+
 func drains(v *visit) string {
-	poll := func(most int) string { return v.jms.Must(v, "poll", "amqp://"+v.hostPort(), v.queue, most) }
-	empty := poll(1)
+	empty := v.poll(1)
 	v.fill(4)
-	return fmt.Sprint([]string{empty, poll(3), poll(3), poll(1)})
+	return fmt.Sprint([]int{empty, v.poll(3), v.poll(3), v.poll(1)})
+}
+
+// drainsRepeatedly is for the brokers whose drains are unreliable for a direct client too.
+func drainsRepeatedly(v *visit) string {
+	v.fill(4)
+	got := 0
+	rig.Eventually(v, patience, func() bool {
+		got += v.poll(4)
+		return got >= 4
+	}, func() string { return fmt.Sprint(got, " of 4 messages") })
+	return fmt.Sprint(got, v.poll(1))
 }
 
 func presettles(v *visit) string {
