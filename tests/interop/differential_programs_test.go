@@ -42,7 +42,7 @@ var programs = []program{
 	{"go-amqp workers that close their link", "", everyWay, strictQueue, "[0 0 0]", leavesWithPrefetch(closesLink)},
 	{"go-amqp workers that close their connection", "artemis rabbitmq", direct | routed, strictQueue, "[0 ", leavesWithPrefetch(closesConnection)},
 	// Artemis counts a direct client's crash only sometimes.
-	{"go-amqp workers that crash", "rabbitmq", everyWay, plainQueue, "[0 1 2]", leavesWithPrefetch(crashes)},
+	{"go-amqp workers that crash", "rabbitmq", everyWay, strictQueue, "[0 1 2]", leavesWithPrefetch(crashes)},
 	{"go-amqp settle modes", "artemis rabbitmq", direct | routed, plainQueue, "ok", asksForSettleModes},
 	{"go-amqp size limit", "rabbitmq", everyWay, plainQueue, "size", func(v *visit) string {
 		s := v.produce(v.connect(""), v.queue)
