@@ -119,7 +119,7 @@ func (c *lockedConn) isAwaited(d *delivery) bool {
 // consumer if the coordinator's link does not pass this router.
 func (c *lockedConn) refusesAcknowledgement(st *deliveryCopy, state amqp.Raw, b *batch) bool {
 	in, out := st.d.in, st.out
-	if in == nil || st.terminal || (!in.external && out.pair == nil) {
+	if in == nil || st.terminal || (!in.external && out.pair == nil && !in.brokerLink.isPrivate()) {
 		return false
 	}
 	switch t := c.externalOf(state); {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -43,6 +44,7 @@ var autoLinkPrograms = []program{
 	{"browsers", "artemis activemq", everyWay &^ routed, plainQueue, "[6 6 6 0 0]", inJMS("send Q 6 auto", "browse Q", "browse Q", "collect Q 6", "browse Q")},
 	{"refused selectors and browsers", "rabbitmq", linked | sharded, plainQueue, "[0 1]", isRefusedItsTerms},
 	{"transacted sends", "artemis activemq", direct | sharded, plainQueue, "[4 6 6]", inJMS("send Q 4 rollback", "send Q 6 commit", "browse Q")},
+	{"transacted receipt from another shard", "artemis", sharded, plainQueue, "true [0]", acknowledgesAtSecondShard},
 	{"topic or stream", "artemis rabbitmq", linked, topicOrStream, eachOnce, competes},
 	{"topic with a prefix", "artemis activemq", linked, topicOrStream.at(topicPrefix + "%s"), eachOnce, competes},
 	{"queue with a prefix", "artemis activemq", linked, plainQueue.at(queuePrefix + "%s"), eachOnce, competes},
@@ -249,6 +251,13 @@ func awaitAccepted(ctx context.Context, receipt amqp.SendReceipt) error {
 		return fmt.Errorf("a message has the outcome %v", state)
 	}
 	return err
+}
+
+// acknowledgesAtSecondShard reports whether the commit fails, because the coordinator is at the first, and what is left.
+func acknowledgesAtSecondShard(v *visit) string {
+	v.atBroker(v.shards()[1]).fill(1)
+	_, err := v.jms.Do("receive", "amqp://"+v.hostPort(), v.queue, 1, "commit")
+	return fmt.Sprint(strings.Contains(fmt.Sprint(err), "amqp:transaction:rollback"), " ", v.take(1))
 }
 
 func aborts(v *visit) string {
