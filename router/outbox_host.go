@@ -47,7 +47,7 @@ func (x *brokerLink) Ended() bool { return x.ended }
 func (x *brokerLink) Loss() outbox.Loss {
 	b := x.binding
 	if x.private {
-		return outbox.Loss{Host: x.host, Final: true, Repeat: !x.rejectsInDoubt}
+		return outbox.Loss{Host: x.host, Final: true, Repeat: !x.rejectsInDoubt, Cause: x.failure}
 	}
 	loss := outbox.Loss{Host: x.host, OtherShards: x.isAnotherShard()}
 	if x.inquiry != nil {

@@ -107,7 +107,11 @@ func crashes(_ *visit, c connection, _ *amqp.Receiver) { c.socket.Close() }
 
 func forgesUser(v *visit) string {
 	forged := &amqp.Message{Properties: &amqp.MessageProperties{UserID: []byte("another")}, Value: "m"}
-	return conditionOf(v.produce(v.connect(""), v.queue).Send(v.within(patience), forged, nil))
+	err := v.produce(v.connect(""), v.queue).Send(v.within(patience), forged, nil)
+	if !strings.Contains(fmt.Sprint(err), "user_id") {
+		v.Errorf("error %v, want the broker's reason", err)
+	}
+	return conditionOf(err)
 }
 
 func asksForSettleModes(v *visit) string {

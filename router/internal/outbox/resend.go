@@ -29,6 +29,7 @@ type Loss struct {
 	Final       bool               // nothing more will be learned
 	Older       bool               // an earlier release is on the path, which cannot answer
 	Repeat      bool               // the broker is external, and a duplicate is better than a rejection
+	Cause       *amqp.Error        // of the end of a link to an external broker; may be nil
 	OtherShards bool               // the sender's links lead to other brokers, and this one cannot be asked
 	Deleted     *amqp.Error        // set if it has ended with its temporary node, whose enqueued messages got their outcomes before
 }
@@ -208,6 +209,8 @@ func (p *pass) resolve(k *Message, loss Loss) {
 		p.refuse(k, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: loss.Deleted.Description})
 	case p.refusal != nil:
 		p.endInDoubt(k, p.refusal.Description)
+	case loss.Cause != nil:
+		p.endInDoubt(k, loss.Cause.Description)
 	case loss.Final:
 		p.endInDoubt(k, fmt.Sprintf("the link to %v was lost, and no broker can answer for it", loss.Host))
 	case !patient && p.hasExpired(k):
