@@ -123,8 +123,11 @@ func (c *lockedConn) linkForWork(d *directEnd, state amqp.Raw) (_ *brokerLink, r
 		return nil, rejectNoBroker
 	}
 	if t := c.externalOf(state); t.coordinator != nil {
-		if i := slices.IndexFunc(d.links, func(x *brokerLink) bool { return x.out.conn == t.coordinator.out.conn }); i >= 0 {
-			return d.links[i], nil
+		for range d.links {
+			d.next++
+			if x := d.links[d.next%len(d.links)]; x.out.conn == t.coordinator.out.conn {
+				return x, nil
+			}
 		}
 	}
 	return d.chooseLink(""), nil

@@ -105,16 +105,16 @@ func (q *ExternalQueue) review() {
 	q.declare(private || (!decided && q.servesWaypoint() && (q.declared || q.opts.Mode == "queue")))
 	for _, s := range q.shards {
 		s.updateSharedLink()
-		if s.host != "" && !q.forSenders() && s.shared.bound && !q.entry.reachable() { // its credit would fetch messages only to return them
-			q.r.withConnLocked(s.conn, func(c *lockedConn, _ *batch) { c.withholdCredit(s.shared.in, 0) })
-		}
 	}
 }
 
-// expectsMoves reports whether the consumers of an address may be clients that a joining router is about to give private links.
+// expectsMoves reports whether the consumers of an address may be clients that are about to get private links, because the declaration or
+// their router is new.
 func (all *externalQueues) expectsMoves(a *addressEntry) bool {
 	r, name := all.r, a.key.Text()
-	return r.catalog.IsExternal(name) && a.key == waypointKey(name, false) && r.catalog.Serving(name, false).IsExternal() && r.waypoints.hasJoiningConsumer(a)
+	isNew := func(q *ExternalQueue) bool { return q.entry == a && r.now()-q.declaredAt < joiningFor }
+	return r.catalog.IsExternal(name) && a.key == waypointKey(name, false) && r.catalog.Serving(name, false).IsExternal() &&
+		(slices.ContainsFunc(all.byName[name], isNew) || r.waypoints.hasJoiningConsumer(a))
 }
 
 func (q *ExternalQueue) declare(declared bool) {

@@ -129,7 +129,8 @@ func (s *ExternalShard) updateSharedLink() {
 	q, l := s.q, s.shared
 	used := s.host == "" || q.forSenders() || q.entry.reachable()
 	switch {
-	case used && !(l.bound && !l.removed) && s.expectsMoves(), !used && s.node != external.Queue && l.hasUnsettled():
+	case used && !(l.bound && !l.removed) && s.host != "" && q.r.external.expectsMoves(q.entry),
+		!used && s.node != external.Queue && l.hasUnsettled():
 		s.recheckLater()
 	case used && l.owner != nil && !l.bound:
 		l.bindEntry(q.entry, q.name(), s.answer, q.opts.Fallback)
@@ -138,14 +139,9 @@ func (s *ExternalShard) updateSharedLink() {
 	}
 	if l.owner != nil && !l.bound {
 		l.showAsUp()
+	} else if l.owner != nil && !used { // its credit would fetch messages only to return them
+		q.r.withConnLocked(s.conn, func(c *lockedConn, _ *batch) { c.withholdCredit(l.in, 0) })
 	}
-}
-
-// expectsMoves reports whether the waypoint's consumers may be clients that their routers are about to give private links.
-func (s *ExternalShard) expectsMoves() bool {
-	q, r := s.q, s.q.r
-	return s.host != "" && !q.forSenders() && r.catalog.Serving(q.name(), false).IsExternal() &&
-		(r.now()-q.declaredAt < joiningFor || r.waypoints.hasJoiningConsumer(q.entry))
 }
 
 func (l *Link) hasUnsettled() bool {

@@ -33,7 +33,7 @@ func (x *healthCheck) checkAutoLinks(p *routerState) error {
 var sharingCauses = map[string]string{
 	"mode":    "it has 'mode: shared'. If the node is a queue, remove that setting",
 	"address": "its address is not a single waypoint. If the node is a queue, set 'waypoint: yes' without multicast or fallback, or use a link route",
-	"product": "its peer is not a tested broker. If the node is a queue, set 'mode: queue'",
+	"product": "its peer is not RabbitMQ 4, Artemis or qdrouter. If the node is a queue, set 'mode: queue'",
 	"topic":   "its node is a topic or stream, whose subscription ends with the link. Declare a queue in its place, or use a link route",
 	"node":    "the broker has not shown that private links are safe. If the node is a queue that lasts without consumers, set 'mode: queue'",
 	"limit":   "the broker allows no more consumers or links. Raise that limit, and create the autolink again",
