@@ -108,9 +108,9 @@ var routingTypes = []EntityType{
 				Description: "what happens to a message whose private link to the broker is lost before its outcome. resend may store it twice"},
 			{Name: "sharedReason", Type: Enum, Enum: []string{"mode", "address", "product", "topic", "node", "limit", "network", "clients"},
 				Wire: "string", Nullable: true, New: true,
-				Description: "why clients share one link to the broker. address: it is no single waypoint; product: the peer needs mode queue; " +
+				Description: "why clients share one link to the broker. address: it is no single, balanced waypoint; product: the peer needs mode queue; " +
 					"topic: the node is a topic or stream; node: its kind is unknown; limit: the broker allows no more links; " +
-					"network: something else serves the address too; clients: some consumers cannot have private links"},
+					"network: an interior router is older, or something else serves the address too; clients: some of them cannot have private links"},
 			{Name: "privateLinks", Type: Integer, Wire: "ulong", New: true,
 				Description: "number of links that clients have to the broker through this autolink"},
 		},

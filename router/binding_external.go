@@ -3,6 +3,7 @@ package router
 import (
 	"cmp"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 
 	"qdrouter/amqp"
@@ -50,6 +51,15 @@ func (b *queueBinding) withoutRepeats(hosts []queuelink.Host) []queuelink.Host {
 		isRepeat(x.host)
 	}
 	return slices.DeleteFunc(hosts, isRepeat)
+}
+
+// inTurn rotates the external hosts of a sender, whose first and perhaps only message takes the first link with credit.
+func (b *queueBinding) inTurn(hosts []queuelink.Host) []queuelink.Host {
+	if !b.External || !b.isSender() || len(hosts) < 2 {
+		return hosts
+	}
+	first := rand.IntN(len(hosts))
+	return slices.Concat(hosts[first:], hosts[:first])
 }
 
 // externalTerms adds those of the broker to the reply to an attach. far may be nil.

@@ -57,6 +57,9 @@ func (x *brokerLink) address() queuelink.Address {
 // brokerLinkPrefix starts the names of broker links and control links.
 const brokerLinkPrefix = "qdqueue."
 
+// privateLinkPrefix starts those that lead to an external broker.
+const privateLinkPrefix = brokerLinkPrefix + "private."
+
 // isBrokerLink reports whether a router has attached the link for a client of a queue.
 func (l *link) isBrokerLink() bool {
 	return (l.external || !l.conn.servesClients()) && strings.HasPrefix(l.l.Name, brokerLinkPrefix)

@@ -144,7 +144,8 @@ func (b *queueBinding) useHosts(q *directory.Name) {
 		b.reconcileSubscriber(q)
 	} else {
 		b.useShards(q)
-		b.useBrokerLinks(b.withoutRepeats(b.r.catalog.OnlineHosts(q, b.name, b.isSender())))
+		hosts := b.r.catalog.OnlineHosts(q, b.name, b.isSender())
+		b.useBrokerLinks(b.inTurn(b.withoutRepeats(hosts)))
 	}
 }
 

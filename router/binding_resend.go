@@ -67,6 +67,10 @@ func (b *queueBinding) expireAt(at int64) {
 
 // errRebound is the refusal for the waiting messages of a link that no longer leads to the queue.
 func (b *queueBinding) errRebound() *amqp.Error {
+	if b.External {
+		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
+			"the message was not stored: the autolinks of %q were deleted, or no longer give private links", b.name)}
+	}
 	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
 		"the message was not stored: the queue or topic %q was deleted, or has become a waypoint", b.name)}
 }

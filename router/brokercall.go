@@ -130,6 +130,9 @@ func (c *brokerCall) Lost(bool) { c.fail(errLinkLost) }
 // It overwrites a.Name with a generated name. The caller must call releaseSession when the link ends.
 func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner LinkOwner) (*Link, *amqp.Error) {
 	a.Name = brokerLinkPrefix + RandomName()
+	if x, _ := owner.(*brokerLink); x.isPrivate() {
+		a.Name = privateLinkPrefix + RandomName()
+	}
 	var chosen *session
 	link, err := (&Core{r}).attachInSession(to, func(s *lockedConn) (_ *session, err error) {
 		if !s.eng.CarriesWhole(a) {

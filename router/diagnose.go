@@ -221,7 +221,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 // queueUnavailable explains a queue or topic to which a client has no broker link.
 func (q *diagnosis) queueUnavailable(a *addressEntry) *Blocked {
 	if name := a.key.Text(); q.describe(a).noun == "" && q.r.core.catalog.IsExternal(name) {
-		return cmp.Or(q.brokerOutage(a), &Blocked{Code: BlockedBrokerDown, Text: "The external broker of " + name + " is not connected, or refuses its links"})
+		return cmp.Or(q.brokerOutage(a), &Blocked{Code: BlockedPathLost, Text: "No router with a working autolink for " + name + " can be reached"})
 	}
 	return cmp.Or(q.brokerOutage(a), q.describe(a).blocked, &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
 		"The %[1]s %[2]s is unavailable: its broker is stopped or unreachable, or the %[1]s is draining or a replica", q.noun(a), a.key.Text())})

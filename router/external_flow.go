@@ -14,7 +14,8 @@ import (
 // A creditShare is one shard's part of a consumer's credit.
 type creditShare struct {
 	external.Share
-	drainedAt int64 // when its present drain began
+	drainedAt int64 // when its present drain began, or frames last arrived that its answer may wait behind
+	frames    amqp.Serial
 }
 
 // dividesCredit is false for a browser, whose surplus costs nothing.
@@ -74,6 +75,9 @@ func (all *externalQueues) pollShards(out *outLink, d *directEnd) {
 			draining := false
 			for _, x := range d.links {
 				s := &x.share
+				if frames := x.in.sess.s.NextIncomingID(); frames != s.frames && !s.Overdue {
+					s.frames, s.drainedAt = frames, b.now
+				}
 				s.Overdue = s.Draining && b.now-s.drainedAt > int64(x.in.conn.patience(drainPatience))
 				draining = draining || (s.Draining && !s.Overdue)
 			}

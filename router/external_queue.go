@@ -3,6 +3,7 @@ package router
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -55,12 +56,16 @@ func (k *Core) AddExternalQueue(h *AddressHold, opts ExternalOptions) *ExternalQ
 	return q
 }
 
+const replacementWait = 2 * time.Second
+
 // Remove ends the autolink's private links.
 func (q *ExternalQueue) Remove() {
 	for len(q.shards) > 0 {
 		q.shards[0].Close()
 	}
-	q.declare(false)
+	if q.declared { // a reload may be about to add it again
+		q.r.after(replacementWait, func() { q.declare(false) })
+	}
 	all := q.r.external.byName
 	all[q.name()] = slices.DeleteFunc(all[q.name()], func(other *ExternalQueue) bool { return other == q })
 	if len(all[q.name()]) == 0 {
@@ -92,7 +97,9 @@ func waypointKey(name string, forSenders bool) address.Key {
 
 // servesWaypoint reports whether the autolink is one side of a single waypoint.
 func (q *ExternalQueue) servesWaypoint() bool {
-	return !q.opts.Fallback && q.entry.key == waypointKey(q.name(), q.forSenders()) && q.r.configFor(q.name()).isSingleWaypoint()
+	cfg := q.r.configFor(q.name())
+	return !q.opts.Fallback && q.entry.key == waypointKey(q.name(), q.forSenders()) && cfg.isSingleWaypoint() &&
+		(cfg.Distribution == Balanced || q.opts.Mode == "queue") // a broker cannot choose the closest consumer
 }
 
 // review updates the autolink after any change.
@@ -102,7 +109,8 @@ func (q *ExternalQueue) review() {
 		s.updateHost()
 		decided, private = decided || s.isDecided(), private || s.host != ""
 	}
-	q.declare(private || (!decided && q.servesWaypoint() && (q.declared || q.opts.Mode == "queue")))
+	expected := q.declared || q.opts.Mode == "queue" || (q.opts.Mode == "auto" && q.r.catalog.Serving(q.name(), q.forSenders()).IsExternal())
+	q.declare(private || (!decided && expected && q.servesWaypoint()))
 	for _, s := range q.shards {
 		s.updateSharedLink()
 	}
@@ -124,17 +132,34 @@ func (q *ExternalQueue) declare(declared bool) {
 	q.declared, q.declaredAt = declared, q.r.now()
 	q.r.catalog.DeclareExternal(q.name(), q.forSenders(), q.r.external.declares(q.entry, q.forSenders()))
 	q.r.catalog.Touch(q.name())
-	q.r.updateEdgeProxies(q.entry)
+	if !q.entry.removed.Load() {
+		q.r.updateEdgeProxies(q.entry)
+	}
 }
 
 // declares reports whether an autolink of one direction has private links for an address.
 func (all *externalQueues) declares(a *addressEntry, forSenders bool) bool {
 	return slices.ContainsFunc(all.byName[a.key.Text()], func(q *ExternalQueue) bool {
-		return q.declared && q.entry == a && q.forSenders() == forSenders
+		return q.declared && q.entry.key == a.key && q.forSenders() == forSenders
 	})
 }
 
-// entryChanged handles a change of an address's producers or consumers.
+// linkChanged handles a link that was bound to an address, or removed from it.
+func (all *externalQueues) linkChanged(a *addressEntry, l *link) {
+	if all.r.catalog.HasExternal() && (all.staysAtWaypoint(l, a.key.Text()) || (l.out != nil && a.outs.len() <= 1)) {
+		all.entryChanged(a)
+	}
+}
+
+// staysAtWaypoint is false for a client that can get private links, and for the link of an edge router that speaks for itself.
+func (all *externalQueues) staysAtWaypoint(l *link, name string) bool {
+	if l.conn.o.Role == RoleEdge {
+		return all.r.edge == nil && !catalog.StatesExternal(catalogConn{l.conn})
+	}
+	return !l.adoptable || !all.allowsPrivateLinks(name)
+}
+
+// entryChanged handles any other change of an address's sources or destinations.
 func (all *externalQueues) entryChanged(a *addressEntry) {
 	if a.key.Class() == address.Mobile && all.r.catalog.IsExternal(a.key.Text()) {
 		all.r.catalog.Touch(a.key.Text())
@@ -162,20 +187,22 @@ func (all *externalQueues) configChanged() {
 	})
 }
 
-// AllowsPrivateLinks implements [catalog.Host]. An edge router without a configuration leaves the phases to its interior router.
+// allowsPrivateLinks is true at an edge router without a configuration, which leaves the phases to its interior router.
+func (all *externalQueues) allowsPrivateLinks(name string) bool {
+	cfg := all.r.configFor(name)
+	return cfg.isSingleWaypoint() || (cfg == nil && all.r.edge != nil && all.r.opts.DefaultDistribution == Balanced)
+}
+
+// AllowsPrivateLinks implements [catalog.Host].
 func (h catalogHost) AllowsPrivateLinks(name string) bool {
-	cfg := h.r.configFor(name)
-	return cfg.isSingleWaypoint() || (cfg == nil && h.r.edge != nil && h.r.opts.DefaultDistribution == Balanced)
+	return h.r.external.allowsPrivateLinks(name)
 }
 
 // WaypointUse implements [catalog.Host].
 func (h catalogHost) WaypointUse(name string) (use catalog.WaypointUse) {
-	queues, adopts := h.r.external.byName[name], h.AllowsPrivateLinks(name)
+	queues := h.r.external.byName[name]
 	isOther := func(l *link) bool {
-		if l.conn.o.Role == RoleEdge {
-			return h.r.edge == nil && !catalog.StatesExternal(catalogConn{l.conn})
-		}
-		return !(l.adoptable && adopts) && !slices.ContainsFunc(queues, func(q *ExternalQueue) bool { return q.replaces(l) })
+		return h.r.external.staysAtWaypoint(l, name) && !slices.ContainsFunc(queues, func(q *ExternalQueue) bool { return q.replaces(l) })
 	}
 	if a := h.r.table[waypointKey(name, true)]; a != nil {
 		use.Destination = a.exchange != nil || slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return isOther(&out.link) })

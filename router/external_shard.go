@@ -113,9 +113,18 @@ func (s *ExternalShard) updateHost() {
 func (s *ExternalShard) findNode() {
 	s.node = s.conn.product().NodeOf(s.q.opts.Attach.Source, s.answer)
 	if s.node == external.Uninspected {
-		s.inspect(func(node external.Node) {
-			s.node = node
-			s.q.review()
+		s.inspect(s.setNode)
+	}
+}
+
+func (s *ExternalShard) setNode(node external.Node) {
+	s.node = node
+	s.q.review()
+	if l := s.shared; node == external.Unknown && s.host == "" {
+		s.q.r.after(inspectionPause, func() {
+			if !s.closed && l.owner != nil {
+				s.inspect(s.setNode)
+			}
 		})
 	}
 }
@@ -177,7 +186,7 @@ func (s *ExternalShard) Status() ExternalStatus {
 		status.SharedReason = "limit"
 	case !q.r.catalog.Serving(q.name(), q.forSenders()).IsExternal():
 		status.SharedReason = "network"
-	case !q.forSenders() && s.shared.bound && q.entry.reachable():
+	case !q.forSenders() && s.shared.bound && q.entry.reachable(), q.forSenders() && q.r.edge == nil && len(q.entry.ins) > 0:
 		status.SharedReason = "clients"
 	}
 	return status
@@ -195,7 +204,7 @@ func (s *ExternalShard) attachPrivate(x *brokerLink, a *amqp.Attach) (*Link, *am
 	if s.refusal != nil {
 		return nil, external.Outage(s.refusal)
 	}
-	onward.Name = brokerLinkPrefix + RandomName()
+	onward.Name = privateLinkPrefix + RandomName()
 	session := func(c *lockedConn) (*session, error) { return c.routedSession(x.binding.client.sess) }
 	l, err := (&Core{s.q.r}).attachInSession(s.conn, session, onward, x)
 	switch err {
@@ -244,9 +253,12 @@ func (s *ExternalShard) noteLimit(err *amqp.Error) *amqp.Error {
 	switch q := s.q; {
 	case q.opts.Mode != "queue" && !q.limited:
 		q.limited = true
-		q.r.logf("ROUTER_CORE", Warning, "[C%d] The clients of %q share one link from now on, because the broker allows no more: %s",
+		q.r.logf("ROUTER_CORE", Warning, "[C%d] The clients of %q share one link for now, because the broker allows no more: %s",
 			s.conn.o.ID, q.name(), err.Description)
 		q.r.catalog.Touch(q.name())
+		if s.links > 1 && !q.forSenders() { // fewer consumers have had private links
+			q.r.after(limitInterval, q.liftLimit)
+		}
 	case q.limited:
 	case s.node == external.Queue: // the idle shared link makes room
 		s.node = external.ExclusiveQueue
@@ -257,7 +269,21 @@ func (s *ExternalShard) noteLimit(err *amqp.Error) *amqp.Error {
 	return external.Outage(err)
 }
 
-const refusalPause = time.Second
+const (
+	refusalPause    = time.Second
+	limitInterval   = 10 * time.Second
+	inspectionPause = time.Minute // after one without a result
+)
+
+// liftLimit allows private links again once all consumers have left.
+func (q *ExternalQueue) liftLimit() {
+	if q.entry.reachable() && len(q.shards) > 0 {
+		q.r.after(limitInterval, q.liftLimit)
+		return
+	}
+	q.limited = false
+	q.r.catalog.Touch(q.name())
+}
 
 // probeQueue attaches in place of all the clients that wait, in a session that the broker may end.
 func (s *ExternalShard) probeQueue() {

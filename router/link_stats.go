@@ -246,5 +246,5 @@ func (o *consumerOutcomes) addTo(s *RouterStats) {
 // includes a waypoint at this router, and omits a link route to another router's broker. The client's connection must be locked.
 func (st *deliveryCopy) lacksSenderLink() bool {
 	in := st.d.in
-	return st.out.direct != nil || (in != nil && in.conn != nil && in.conn.o.Broker != "")
+	return st.out.direct.leadsToEmbedded() || (in != nil && in.conn != nil && in.conn.o.Broker != "")
 }

@@ -30,6 +30,7 @@ func (b *queueBinding) newOutbox() *outbox.Buffer {
 
 func (h outboxHost) Wake()          { h.Later(h.b.resend) }
 func (h outboxHost) Later(f func()) { h.b.r.postCall(func(*core) { f() }) }
+func (h outboxHost) Repay()         { h.b.client.in.surplusCredit++ }
 func (h outboxHost) NoteScarcity()  { h.b.client.in.lastQueuedOn.Store(&h.b.client.conn.account) }
 
 func (h outboxHost) WarnOfSplit(to queuelink.Host) {
@@ -66,9 +67,13 @@ func (b *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
 	b.r.withConnLocked(b.client.conn, func(c *lockedConn, work *batch) {
 		sink := &outboxSink{c: c, b: b, work: work}
 		sink.shards.links = slices.DeleteFunc(slices.Clone(b.links), func(x *brokerLink) bool { return !x.up || x.outClosed.Load() })
+		b.kept.SetOutage(len(sink.shards.links) == 0 && b.attempts.HadOutage())
 		result = b.kept.Resend(len(sink.shards.links) > 0, work.now, sink)
 		empty = b.kept.Len() == 0
-		if in := b.client.in; result.Drops.Detach != nil && c.servesClients() && !in.closed && b.kept.Refusal() == nil {
+		if result.Credit > 0 {
+			c.returnCredit(b.client.in, result.Credit)
+		}
+		if in := b.client.in; result.Drops.Detach != nil && c.servesClients() && !in.closed && (b.kept.Refusal() == nil || b.External) {
 			in.l.BeginDetach(result.Drops.Detach)
 		}
 		for range result.NoMemory {

@@ -420,9 +420,9 @@ func (x *brokerFlow) countDelivery(b *batch) {
 
 // returnUnsent releases messages to their queue that have waited stallAfter for a consumer without credit. They were in flight when
 // it revoked the credit, or another shard has used it. It returns the time of the next check, in nanoseconds on the router's clock,
-// or 0 for none. A relay keeps an external broker's messages, because it also loses its credit while the consumer is merely slow.
+// or 0 for none. An external broker's messages wait for the next credit, because it would count their return.
 func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
-	if d := out.direct; !d.consumer || d.browses || (d.external && d.relay) || out.noCreditSince == 0 {
+	if d := out.direct; !d.consumer || d.browses || d.external || out.noCreditSince == 0 {
 		return 0
 	}
 	if due := out.noCreditSince + stallAfter; now < due {

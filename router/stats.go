@@ -55,7 +55,7 @@ func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 	s.Rejected += k.Rejected
 	s.Released += k.Released
 	s.Modified += k.Modified
-	if in.neighbour != nil {
+	if in.neighbour != nil || (in.conn.o.Role == RoleInterRouter && in.isBrokerLink()) {
 		return
 	}
 	s.Presettled += k.Presettled
@@ -75,7 +75,7 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	switch {
 	case out.kind == linkControl, out.conn.o.Broker != "", out.carriesLists:
 		return
-	case out.neighbour != nil || (role == RoleInterRouter && out.pair != nil) || out.isBrokerLink():
+	case out.neighbour != nil || (role == RoleInterRouter && (out.pair != nil || out.isBrokerLink())) || out.isInternal():
 		s.Transit += k.Deliveries
 		return
 	}
@@ -92,7 +92,9 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 
 // isInternal reports whether the router has a link for its queues rather than for a client: it leads to an embedded broker, stands for
 // a client's link on the way to one, or carries the queue directory.
-func (l *link) isInternal() bool { return l.conn.o.Broker != "" || l.isBrokerLink() || l.carriesLists }
+func (l *link) isInternal() bool {
+	return l.conn.o.Broker != "" || (l.isBrokerLink() && !strings.HasPrefix(l.l.Name, privateLinkPrefix)) || l.carriesLists
+}
 
 // addTotals adds the delivery counts of o.
 func (s *RouterStats) addTotals(o *RouterStats) {

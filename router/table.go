@@ -183,9 +183,11 @@ func (r *core) storeForwarding(a *addressEntry) {
 			f.exchangePaths++
 		}
 	}
-	a.fwd.Store(f)
+	was := a.fwd.Swap(f)
 	r.waypoints.destinationsChanged(a)
-	r.external.entryChanged(a)
+	if was == nil || was.outs.len() == f.outs.len() { // otherwise linkChanged follows
+		r.external.entryChanged(a)
+	}
 }
 
 // publishAddress calls storeForwarding and updates the edge routers that track a. If a has become reachable, it resumes its senders
@@ -284,6 +286,7 @@ func (r *core) bindConsumer(s *lockedConn, out *outLink, a *addressEntry) {
 	}
 	s.unlock()
 	r.waypoints.linkBound(&out.link, a)
+	r.external.linkChanged(a, &out.link)
 	if a.tracking.senders != nil {
 		r.edges.updateTracking(a)
 	}
@@ -299,13 +302,13 @@ func (r *core) addProducer(a *addressEntry, in *inLink) {
 		a.ins = make(map[*inLink]struct{})
 	}
 	a.ins[in] = struct{}{}
-	r.external.entryChanged(a)
+	r.external.linkChanged(a, &in.link)
 }
 
 // removeProducer unbinds an in-link from a, updates the edge proxies, and drops the entry if it is now unused.
 func (r *core) removeProducer(a *addressEntry, in *inLink) {
 	delete(a.ins, in)
-	r.external.entryChanged(a)
+	r.external.linkChanged(a, &in.link)
 	a.waiting.remove(in)
 	r.edges.stopTracking(in, a)
 	r.updateEdgeProxies(a)
@@ -316,6 +319,7 @@ func (r *core) removeProducer(a *addressEntry, in *inLink) {
 // updates the edge proxies, and drops the entry if it is now unused.
 func (r *core) removeConsumer(a *addressEntry, out *outLink) {
 	a.outs = a.outs.without(out)
+	r.external.linkChanged(a, &out.link)
 	if out.conn.o.Role == RoleEdge {
 		r.edges.countReceivers(out, a, -1)
 	}

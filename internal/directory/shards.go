@@ -21,9 +21,6 @@ type Shard struct {
 
 // Shards returns the shards of a queue, online or not, sorted by key. It returns nil unless there are several.
 func (d *Directory) Shards(n *Name) []Shard {
-	if n.IsExternal() {
-		return externalShards(n.Holders[0].Online)
-	}
 	if len(n.Holders) < 2 || n.IsTopic() {
 		return nil
 	}
@@ -43,29 +40,13 @@ func (d *Directory) Shards(n *Name) []Shard {
 		for _, l := range sites[1:] {
 			name = min(name, d.shardName(l))
 		}
-		s := Shard{Key: shardKey(name)}
+		digest := sha256.Sum256([]byte(name))
+		s := Shard{Key: binary.BigEndian.Uint64(digest[:])}
 		if j := slices.IndexFunc(h.Online, func(host queuelink.Host) bool { return !h.isDeposed(host) }); j >= 0 && h.Role == Live {
 			s.Host = h.Online[j]
 		}
 		shards = append(shards, s)
 	}
-	return sortShards(shards)
-}
-
-// externalShards has only those that are online, because nothing says whether another will return.
-func externalShards(online []queuelink.Host) (shards []Shard) {
-	for _, host := range online {
-		shards = append(shards, Shard{shardKey(string(host)), host})
-	}
-	return sortShards(shards)
-}
-
-func shardKey(name string) uint64 {
-	digest := sha256.Sum256([]byte(name))
-	return binary.BigEndian.Uint64(digest[:])
-}
-
-func sortShards(shards []Shard) []Shard {
 	slices.SortFunc(shards, func(a, b Shard) int { return cmp.Or(cmp.Compare(a.Key, b.Key), cmp.Compare(b.Host, a.Host)) }) // online first
 	shards = slices.CompactFunc(shards, func(a, b Shard) bool { return a.Key == b.Key })
 	if len(shards) < 2 {

@@ -26,6 +26,11 @@ func SplitFilters(set amqp.Raw) (applied amqp.Raw, text string, others bool) {
 	return applied, text, others
 }
 
+// SelectorFilter returns a filter set with one selector, in the form of JMS.
+func SelectorFilter(text string) amqp.Raw {
+	return amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("jms-selector"), Value: amqp.Described{Descriptor: selector.FilterCode, Value: text}}})
+}
+
 // SourceInForce returns the parts of a requested source that a queue honours (AMQP 1.0 part 3 §3.5.3). The terminus ends with its
 // link, whatever the durability of the queue and its messages.
 func SourceInForce(asked *amqp.Source) *amqp.Source {

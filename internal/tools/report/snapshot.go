@@ -52,6 +52,7 @@ type addressState struct {
 
 	isTopic    bool // by the directory, which knows also while the broker is away
 	autoLinked bool
+	private    bool // clients have their own links to an external broker, where messages wait unseen
 
 	toBroker, fromBroker bool // the directions of the autolinks that routers created for an embedded queue or topic
 }
@@ -172,7 +173,7 @@ func (n *snapshot) addRouter(s *routerState) (err error) {
 	}
 	s.connectors = query("connector")
 	s.brokers, s.clusters, s.members = query("broker"), query("brokerCluster"), query("brokerMember")
-	sections, autoLinks := query("router.config.address"), query("router.config.autoLink", "name", "address", "direction", "containerId")
+	sections, autoLinks := query("router.config.address"), query("router.config.autoLink", "name", "address", "direction", "containerId", "privateLinks")
 	s.sources, s.knownBrokers = query("replicationSource"), query("knownBroker")
 	queues, topics, subscriptions := query("queue"), query("topic"), query("subscription")
 	templates, topicTemplates := query("queueTemplate"), query("topicTemplate")
@@ -196,7 +197,9 @@ func (n *snapshot) addRouter(s *routerState) (err error) {
 		a.topics = append(a.topics, hostedRow{t.keep(), s})
 	}
 	for l := range autoLinks.all() {
-		if a := n.address(l.text("address")); l.text("containerId") != "" {
+		a := n.address(l.text("address"))
+		a.private = a.private || l.number("privateLinks") > 0
+		if l.text("containerId") != "" {
 			a.setBroker(s, l.text("containerId"))
 			a.autoLinked = true
 			if isForQueue(l) {

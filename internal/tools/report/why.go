@@ -70,6 +70,7 @@ func (d *diagnosis) has(codes ...string) bool {
 // rankReasons sorts the reasons, root cause first, and removes duplicates. If there is no reason, it checks for missing senders or
 // receivers.
 func (d *diagnosis) rankReasons() {
+	d.addIdleConsumers()
 	senders := slices.ContainsFunc(d.links, func(e clientLink) bool { return e.dir == "in" })
 	receivers := slices.ContainsFunc(d.links, func(e clientLink) bool { return e.dir == "out" }) ||
 		slices.ContainsFunc(d.entries, func(e addressEntry) bool { return e.remote > 0 })
@@ -124,6 +125,8 @@ func (d *diagnosis) summary() string {
 		return fmt.Sprintf("delivery is not blocked; its consumers have a backlog of %s", messages(ready))
 	case scheduled > 0:
 		return fmt.Sprintf("the delivery of %s is scheduled for later, by a delivery time or a redelivery delay", messages(scheduled))
+	case d.private && held == 0:
+		return "no messages are waiting in the routers, which cannot see those at the external broker"
 	case held > 0:
 		return fmt.Sprintf("no messages are waiting in the routers; its receivers have yet to settle %d of its messages", held)
 	}

@@ -56,6 +56,9 @@ func (a *Attempts) Up() { *a = Attempts{hadOutage: a.hadOutage} }
 // Outage records that the name has no online host.
 func (a *Attempts) Outage() { a.refusedSince, a.hadOutage = time.Time{}, true }
 
+// HadOutage reports whether the binding has ever been without a host or a link.
+func (a *Attempts) HadOutage() bool { return a.hadOutage }
+
 // NewHost starts the delays again, because a host has come online.
 func (a *Attempts) NewHost() { a.delay = 0 }
 

@@ -141,7 +141,7 @@ func New(h Host, cfg Config) *Catalog {
 		changedAt:     map[queuelink.Host]time.Duration{},
 		changed:       map[string]struct{}{},
 	}
-	c.external, c.shardNames, c.absent = map[string]*externalName{}, map[queuelink.Host]string{}, map[absence]time.Duration{}
+	c.external, c.shardNames = map[string]*externalName{}, map[queuelink.Host]string{}
 	c.names = directory.New(directory.Config{Router: c.home.ID, Now: c.now, InUse: c.keysInUse, HasOlderNeighbour: c.hasOlderNeighbour})
 	return c
 }

@@ -18,8 +18,7 @@ type externalQueues struct {
 	external    map[string]*externalName // changed with the catalog's lock held
 	hasExternal atomic.Bool
 	shardNames  map[queuelink.Host]string
-	absent      map[absence]time.Duration // when the router was last seen to be missing
-	recheck     stopFunc
+	olderUntil  time.Duration // until when an older interior neighbour that has left still counts
 
 	uplinkIgnores bool // the interior router does not use this edge router's records
 }
@@ -29,13 +28,17 @@ type externalName struct {
 	shards     []queuelink.Host
 	doubtUntil time.Duration // when an unexplained destination starts to count; 0 = there is none
 	limited    bool          // see ShareAtEdge
+	absences   map[queuelink.Kind]*absence
 }
 
 // An absence is a record that stays although the router that it came from is lost.
 type absence struct {
-	rec    queuelink.Record
-	router string // "" = any uplink
+	router         string        // "" = any uplink
+	since, missing time.Duration // when it was lost, and when it was last seen to be missing
 }
+
+// absenceLimit ends the wait of an interior router's receivers, which cannot see a new source, for a router that does not return.
+const absenceLimit = 15 * time.Minute
 
 // WaypointUse says what is bound to the waypoint of an external queue, besides clients and the autolinks that have private links.
 type WaypointUse struct {
@@ -136,7 +139,7 @@ func (c *Catalog) indexExternal(rec queuelink.Record, exists bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.external[rec.Name] == nil {
-		c.external[rec.Name] = &externalName{}
+		c.external[rec.Name] = &externalName{absences: map[queuelink.Kind]*absence{}}
 	}
 	x := c.external[rec.Name]
 	if exists {
@@ -160,56 +163,63 @@ func (c *Catalog) indexExternal(rec queuelink.Record, exists bool) {
 
 // keepExternal keeps a name whose origin is lost, so that its clients wait for that router. An edge router also keeps whether it is shared.
 func (c *Catalog) keepExternal(rec queuelink.Record, from origin) {
-	if !declares(rec.Kind) && (from.kind != originUplink || (rec.Kind != queuelink.SharedOut && rec.Kind != queuelink.SharedIn)) {
+	x, shares := c.external[rec.Name], rec.Kind == queuelink.SharedOut || rec.Kind == queuelink.SharedIn
+	if x == nil || !(declares(rec.Kind) || (shares && from.kind == originUplink)) {
 		return
 	}
-	var router string
+	a := &absence{since: c.host.Now(), missing: c.host.Now()}
 	switch from.kind {
 	case originNode:
-		router = from.node().ID()
+		a.router = from.node().ID()
 	case originEdge:
-		router = from.conn().Principal().Container
+		a.router = from.conn().Principal().Container
 	}
-	c.absent[absence{rec, router}] = c.host.Now()
-	c.setOrigin(rec, origin{kind: originAbsent, peer: router}, true)
-	c.scheduleRecheck()
-}
-
-// reviewAbsent drops the records that have another origin again, or whose router has had the time to reach its broker.
-func (c *Catalog) reviewAbsent() {
-	for a, since := range c.absent {
-		n := c.host.Node(a.router)
-		isBack := (n != nil && isReachable(n)) || len(c.neighbours[a.router]) > 0 || c.host.Uplink() != nil
-		restated := slices.ContainsFunc(c.records[a.rec].origins, func(o origin) bool { return o.kind != originAbsent })
-		if restated || c.host.Now()-since > timing.SendPatience {
-			delete(c.absent, a)
-			c.setOrigin(a.rec, origin{kind: originAbsent, peer: a.router}, false)
-		} else if !isBack {
-			c.absent[a] = c.host.Now()
-		}
+	x.absences[rec.Kind] = a
+	c.setOrigin(rec, origin{kind: originAbsent}, true)
+	if c.home.Edge || rec.Kind != queuelink.ExternalOut { // an interior router sees every new destination, and so needs no limit
+		c.watchAbsence(x, rec, a)
 	}
 }
 
-// scheduleRecheck is for what depends on time or on routes.
-func (c *Catalog) scheduleRecheck() {
-	if c.recheck != nil {
-		return
+// watchAbsence ends an absence once its router has had the time to reach its broker.
+func (c *Catalog) watchAbsence(x *externalName, rec queuelink.Record, a *absence) {
+	now, n := c.host.Now(), c.host.Node(a.router)
+	if (n == nil || !isReachable(n)) && len(c.neighbours[a.router]) == 0 && c.host.Uplink() == nil {
+		a.missing = now
 	}
-	c.recheck = c.host.After(time.Second, func() {
-		c.recheck = nil
-		c.reviewAbsent()
-		for name := range c.external {
-			c.checkSharing(name)
+	switch {
+	case x.absences[rec.Kind] != a:
+	case now-a.missing > timing.SendPatience, !c.home.Edge && now-a.since > absenceLimit:
+		c.endAbsence(x, rec)
+	default:
+		c.host.After(timing.SendPatience/12, func() { c.watchAbsence(x, rec, a) })
+	}
+}
+
+func (c *Catalog) endAbsence(x *externalName, rec queuelink.Record) {
+	delete(x.absences, rec.Kind)
+	c.setOrigin(rec, origin{kind: originAbsent}, false)
+}
+
+// reviewAbsences ends those whose record has another origin again, and all if the name is no waypoint any more.
+func (c *Catalog) reviewAbsences(x *externalName, name string) {
+	for kind := range x.absences {
+		if len(c.originsOf(name, kind)) > 1 || !c.host.AllowsPrivateLinks(name) {
+			c.endAbsence(x, queuelink.Record{Kind: kind, Name: name})
 		}
-		if len(c.absent) > 0 {
-			c.scheduleRecheck()
-		}
-	})
+	}
 }
 
 // checkOlderInterior tells the network whether an interior neighbour passes no private links.
 func (c *Catalog) checkOlderInterior() {
-	c.setOrigin(queuelink.Record{Kind: queuelink.OlderRouter}, origin{}, c.olderInteriors > 0 && c.HasExternal())
+	c.setOrigin(queuelink.Record{Kind: queuelink.OlderRouter}, origin{}, (c.olderInteriors > 0 || c.host.Now() < c.olderUntil) && c.HasExternal())
+}
+
+// olderInteriorLeft waits for its restart, so that the clients need not move twice.
+func (c *Catalog) olderInteriorLeft() {
+	c.olderInteriors--
+	c.olderUntil = c.host.Now() + timing.SendPatience
+	c.host.After(timing.SendPatience, c.checkOlderInterior)
 }
 
 func isOlderInterior(conn Conn) bool {
@@ -220,21 +230,18 @@ func isOlderInterior(conn Conn) bool {
 // holds only for itself and its edge routers.
 func (c *Catalog) checkSharing(name string) {
 	var use WaypointUse
-	var both, hidden bool
+	var both bool
 	if x := c.external[name]; x != nil {
 		use = c.host.WaypointUse(name)
-		both = c.hasUnexplained(x, name, use.Routers) || x.limited || c.mayCrossOlderRouter(name)
-		older := c.has(queuelink.OlderRouter, "")
-		hidden = older && !c.has(queuelink.ExternalOut, name) // nothing shows an older router's lone autolink of direction in
-		if older || c.host.Now() < x.doubtUntil {
-			c.scheduleRecheck()
-		}
+		ignored := c.uplinkIgnores && slices.Contains(c.originsOf(name, queuelink.ExternalOut, queuelink.ExternalIn), origin{})
+		both = c.hasUnexplained(x, name, use.Routers) || x.limited || ignored || c.has(queuelink.OlderRouter, "") || !c.host.AllowsPrivateLinks(name)
+		c.reviewAbsences(x, name)
 	}
 	out, in := queuelink.Record{Kind: queuelink.SharedOut, Name: name}, queuelink.Record{Kind: queuelink.SharedIn, Name: name}
 	c.setOrigin(out, origin{}, use.Destination)
 	c.setOrigin(in, origin{}, use.Source)
 	c.setOrigin(out, origin{kind: originInferred}, both)
-	c.setOrigin(in, origin{kind: originInferred}, both || hidden)
+	c.setOrigin(in, origin{kind: originInferred}, both)
 }
 
 // hasUnexplained reports whether one of the routers has had a destination for externalGrace, and no record about it.
@@ -248,19 +255,9 @@ func (c *Catalog) hasUnexplained(x *externalName, name string, routers []Node) b
 	}
 	if x.doubtUntil == 0 {
 		x.doubtUntil = c.host.Now() + externalGrace
+		c.host.After(externalGrace, func() { c.Touch(name) })
 	}
 	return c.host.Now() >= x.doubtUntil
-}
-
-// mayCrossOlderRouter reports whether a router that knows no private links may lie between this one and a shard.
-func (c *Catalog) mayCrossOlderRouter(name string) bool {
-	return slices.ContainsFunc(c.originsOf(name, queuelink.ExternalOut, queuelink.ExternalIn), func(o origin) bool {
-		if o.kind != originNode {
-			return o.kind == originLocal && c.uplinkIgnores
-		}
-		via, _ := o.node().Route()
-		return via != nil && via.Principal().Container != o.node().ID() && c.has(queuelink.OlderRouter, "")
-	})
 }
 
 func (c *Catalog) originsOf(name string, kinds ...queuelink.Kind) (all []origin) {

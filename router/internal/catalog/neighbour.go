@@ -51,8 +51,7 @@ func (c *Catalog) NeighbourClosed(conn Conn) {
 		c.olderNeighbours--
 	}
 	if isOlderInterior(conn) {
-		c.olderInteriors--
-		c.checkOlderInterior()
+		c.olderInteriorLeft()
 	}
 	if c.isOwnEdge(conn) {
 		c.edgeLost(conn)

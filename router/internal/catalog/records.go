@@ -77,7 +77,7 @@ const (
 	// originStale replaces an origin that was lost rather than withdrawn. The record is still passed on, because an older router takes
 	// its removal for the deletion of the queue.
 	originStale
-	originAbsent // see keepExternal; its peer is a router id
+	originAbsent // see keepExternal
 )
 
 func isLive(o origin) bool { return o.kind != originStale }

@@ -2,6 +2,7 @@ package external
 
 import (
 	"fmt"
+	"unicode/utf8"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -37,7 +38,7 @@ func SourceInForce(asked *amqp.Source) *amqp.Source {
 }
 
 // Translate returns the attach of a private link: that of the autolink, with the terms of a receiver's source. It has nothing of the
-// protocol between routers.
+// protocol between routers, and none of the client's bytes: a broker closes the whole connection if it cannot decode an attach.
 func (p Product) Translate(autoLink amqp.Attach, asked *amqp.Source) (*amqp.Attach, *amqp.Error) {
 	autoLink.DesiredCapabilities = nil
 	if autoLink.Role == amqp.RoleSender {
@@ -47,14 +48,32 @@ func (p Product) Translate(autoLink amqp.Attach, asked *amqp.Source) (*amqp.Atta
 		return nil, unsupported(Request(asked))
 	}
 	source := *autoLink.Source
-	autoLink.Source, source.DefaultOutcome = &source, asked.DefaultOutcome
-	if selectorOf(asked) != "" {
-		source.Filter, _, _ = queuelink.SplitFilters(asked.Filter)
+	autoLink.Source, source.DefaultOutcome = &source, plainOutcome(asked.DefaultOutcome)
+	if text := selectorOf(asked); !utf8.ValidString(text) {
+		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the selector is not valid UTF-8"}
+	} else if text != "" {
+		source.Filter = queuelink.SelectorFilter(text)
 	}
 	if Browses(asked) {
 		source.DistributionMode = "copy"
 	}
 	return &autoLink, nil
+}
+
+// plainOutcome returns an outcome without its details, or nil for any other value.
+func plainOutcome(outcome amqp.Raw) amqp.Raw {
+	switch code, _ := amqp.StateCode(outcome); code {
+	case amqp.CodeAccepted:
+		return amqp.StateAccepted
+	case amqp.CodeReleased:
+		return amqp.StateReleased
+	case amqp.CodeRejected:
+		return amqp.AppendRejected(nil, nil)
+	case amqp.CodeModified:
+		m, _ := amqp.DecodeModified(outcome)
+		return amqp.AppendModified(nil, m.DeliveryFailed, m.UndeliverableHere, nil)
+	}
+	return nil
 }
 
 // CheckAnswer returns why the source in a broker's answer does not serve the client, or nil. asked may be nil.

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 var (
@@ -87,5 +88,16 @@ func TestBlameOfARefusal(t *testing.T) {
 		if got := artemis.BlameOf(c.err, c.asked != nil, c.asked); got != c.want {
 			t.Errorf("%v for %+v: blame %d, want %d", c.err, c.asked, got, c.want)
 		}
+	}
+}
+
+func TestOnlyValidTermsReachTheBroker(t *testing.T) {
+	own := amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{}}
+	received := amqp.Raw{0, 0x53, amqp.CodeReceived, 0x45}
+	if a, _ := artemis.Translate(own, &amqp.Source{DefaultOutcome: received}); a.Source.DefaultOutcome != nil {
+		t.Errorf("the default outcome is %v", a.Source.DefaultOutcome)
+	}
+	if a, _ := artemis.Translate(own, &amqp.Source{Filter: queuelink.SelectorFilter("a = '\xff'")}); a != nil && a.Source.Filter != nil {
+		t.Errorf("the filter is %v", a.Source.Filter)
 	}
 }

@@ -36,6 +36,7 @@ type Message struct {
 	isCopy     bool // see Arrival
 	wasSent    bool // a broker may have had it
 	presettled bool
+	credited   bool  // see Buffer.SetOutage
 	repeats    uint8 // how often it was in doubt at an external broker
 	passed     uint8 // see PassOver
 	format     uint32
@@ -125,7 +126,7 @@ func (k *Message) TakeBack(unsent bool, now int64) {
 // PassOver reports whether a message that one of so many shards has rejected may try another. TakeBack must then follow.
 func (k *Message) PassOver(shards int) bool {
 	k.passed++
-	return int(k.passed) < min(shards, math.MaxUint8) && !k.dropped && !k.isGrouped()
+	return int(k.passed) < min(shards, math.MaxUint8) && !k.dropped
 }
 
 // Own records that the message's sender awaits no outcome.
@@ -211,6 +212,9 @@ func (k *Message) Forget() {
 	}
 	s.count--
 	s.seen.remove(k)
+	if k.credited {
+		s.host.Repay()
+	}
 	if k.owned {
 		s.owned--
 		s.sender.Session.owned--

@@ -24,6 +24,8 @@ type Host interface {
 	Later(f func())
 	// NoteScarcity says that a message is kept while memory is scarce.
 	NoteScarcity()
+	// Repay says that the credit which is about to return was in [Result.Credit].
+	Repay()
 	// WarnOfSplit says, once, that a transaction has taken a message away from its group's shard.
 	WarnOfSplit(to queuelink.Host)
 }
@@ -83,12 +85,13 @@ type Buffer struct {
 	drops       Drops // since the last Resend
 	seen        progress
 
-	holding   bool // new messages wait behind earlier ones
-	outlasts  bool // the sender's link has ended
-	external  bool
-	resendDue bool        // Wake has been called
-	refusal   *amqp.Error // why messages cannot wait for the queue; nil = they can
-	groups    groupRouting
+	holding     bool // new messages wait behind earlier ones
+	outlasts    bool // the sender's link has ended
+	external    bool
+	freesCredit bool        // see SetOutage
+	resendDue   bool        // Wake has been called
+	refusal     *amqp.Error // why messages cannot wait for the queue; nil = they can
+	groups      groupRouting
 }
 
 // NewBuffer returns a buffer whose memory is charged to an account.
@@ -134,6 +137,15 @@ func (s *Buffer) CountDrop(reason string) {
 
 // SetExternal says whether the queue is an external broker's. A named sender's messages then wait through any outage (QUEUE 12.5).
 func (s *Buffer) SetExternal(external bool) { s.external = external }
+
+// SetOutage says whether the queue is unavailable. An anonymous sender's messages for an external one then hold no credit, so that its other
+// destinations still get theirs. Resend must follow.
+func (s *Buffer) SetOutage(outage bool) {
+	if frees := outage && s.external && s.sender.Anonymous; frees != s.freesCredit {
+		s.freesCredit = frees
+		s.review()
+	}
+}
 
 // Owned returns how many of the messages the router owns.
 func (s *Buffer) Owned() int { return s.owned }

@@ -64,6 +64,7 @@ type Transfer struct {
 type Result struct {
 	Awaited  []Link // the lost links whose messages have no result yet
 	Enlisted bool   // a transaction has got its message
+	Credit   uint32 // to give the sender in advance; see [Buffer.SetOutage]
 	Expiry   int64  // when Resend must be called because a message has waited too long; 0 = none waits
 
 	Drops    Drops
@@ -99,6 +100,8 @@ func (d *Drops) add(outcome amqp.Raw, anonymous bool) {
 var (
 	errNotKept = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 		Description: "the message was not stored: its queue was full or unavailable, and the router's messageMemory did not allow it to wait"}
+	errTooManyWait = &amqp.Error{Condition: queuelink.Unavailable,
+		Description: "the message was not stored: its external broker is unavailable, and too many messages of anonymous senders wait"}
 	stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 )
 
@@ -232,11 +235,23 @@ func (p *pass) checkWaiting(k *Message) {
 	case k.dropped:
 		p.NoMemory++
 		p.refuse(k, errNotKept)
+	case p.freesCredit && !k.credited && !p.hasMemoryForOutage():
+		p.refuse(k, errTooManyWait)
+	case p.freesCredit && !k.credited:
+		k.credited = true
+		p.Credit++
+		p.checkWaiting(k)
 	case p.hasNoDeadline(k):
 		k.heldSince = 0
 	case p.hasExpired(k):
 		p.refuse(k, Expired(p.sender.Queue))
 	}
+}
+
+// hasMemoryForOutage reports whether more messages may wait that no credit bounds.
+func (p *pass) hasMemoryForOutage() bool {
+	all := p.account.Budget
+	return int64(p.sender.Session.bytes) <= all.Share() && all.Used.Load() < all.Limit.Load()/8
 }
 
 // hasNoDeadline reports whether a message may wait for any time. It may for space in its queue. It may also through an outage if its refusal

@@ -191,3 +191,17 @@ func TestSlowConsumerReturnsNothing(t *testing.T) {
 		n.expect("returns", b.Stats(jobs).Returns, 0)
 	})
 }
+
+func TestConsumerLimitEndsWithItsConsumers(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b, s := n.startWith(standin.Settings{MaxConsumers: 3}, nil), n.near.Connect(n)
+		for range 3 {
+			s.Receiver(jobs)
+		}
+		converge()
+		n.expectSharing("X.in", "limit")
+		s.Conn.Close()
+		converge()
+		n.expectNoPrefetch(b)
+	})
+}

@@ -104,7 +104,11 @@ func TestClientsAtANeighbour(t *testing.T) {
 			s.Conn.Close()
 			n.expect("arrived", b.Stats(jobs).Arrived, Numbers(0, 20))
 			converge()
-			n.expectNoPrefetch(b)
+			if r.Mode == "edge" {
+				n.expectNoPrefetch(b)
+			} else { // nothing would show an older interior router's lone autolink of direction in
+				n.expectSharing("X.in", "network")
+			}
 		})
 	}
 }

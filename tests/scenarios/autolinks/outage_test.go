@@ -226,8 +226,8 @@ func TestModeQueueWaitsFromTheStart(t *testing.T) {
 	})
 }
 
-// TestDeclarationEndsWithItsAutoLink restarts the broker's router without the autolinks (QUEUE 12.2).
-func TestDeclarationEndsWithItsAutoLink(t *testing.T) {
+// TestDeclarationYieldsToASharedAutoLink restarts the broker's router without the autolinks (QUEUE 12.2).
+func TestDeclarationYieldsToASharedAutoLink(t *testing.T) {
 	t.Parallel()
 	forWays(t, "", remoteWays, func(n *network) {
 		before := slices.Clone(n.far.Sections)
@@ -235,7 +235,11 @@ func TestDeclarationEndsWithItsAutoLink(t *testing.T) {
 		n.far.Sections = before
 		kill(n.far)()
 		time.Sleep(90 * time.Second)
-		n.sender(Anonymous).Send(Number(0)).ExpectOutcome(amqp.CodeReleased)
+		n.addBroker("Y", n.far, standin.Settings{}, Attributes{"mode": "shared"})
+		n.far.Reload()
+		converge()
+		n.sender(Anonymous).Put(Number(0))
+		n.receiver().Fetch("0")
 	})
 }
 
@@ -316,4 +320,53 @@ func TestMessagesOutlastTheirSender(t *testing.T) {
 			n.expectPrivateLinks("X.out", 0)
 		})
 	}
+}
+
+func TestSendsOutlastARestartOfTheRouterInAnOutage(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", remoteWays, func(n *network) {
+		b, l := n.startWith(standin.Settings{}, nil), n.sender(Named)
+		l.AwaitCredit()
+		b.Kill()
+		sent := send(l, 0, 5)
+		kill(n.far)()
+		time.Sleep(20 * time.Minute)
+		b.Start()
+		n.expectAccepted(sent)
+	})
+}
+
+func TestOutageLeavesAnAnonymousSenderItsOtherAddresses(t *testing.T) {
+	t.Parallel()
+	for _, presettled := range []bool{false, true} {
+		forWays(t, fmt.Sprint("presettled ", presettled), ways, func(n *network) {
+			b, l := n.startWith(standin.Settings{}, nil), n.sender(Anonymous)
+			l.Put(Number(0))
+			b.Kill()
+			rest()
+			send(l, 1, 1000, func(d *Delivery) { d.Presettled = presettled })
+			n.expect("credit in the outage", Locked(l.Conn, l.Credit), 250)
+			b.Start()
+			converge()
+			n.expect("arrived", b.Stats(jobs).Arrived, Numbers(0, 1000))
+			n.expect("credit after it", Locked(l.Conn, l.Credit), 250)
+		})
+	}
+}
+
+func TestAnonymousMessagesWaitWithinAShareOfMemory(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", ways[:1], func(n *network) {
+		b, l := n.startWith(standin.Settings{}, nil), n.sender(Anonymous)
+		b.Kill()
+		rest()
+		var sent []*Delivery
+		for range 1000 {
+			sent = append(sent, l.Send(Text(LargeBody(60_000))))
+			time.Sleep(time.Millisecond)
+		}
+		n.expectRejected(sent[990:], queuelink.Unavailable)
+		b.Start()
+		n.expectAccepted(sent[:10])
+	})
 }

@@ -98,18 +98,47 @@ func TestRejectionByAllShardsReachesTheSender(t *testing.T) {
 	})
 }
 
-func TestGroupsAreDividedAmongOnlineShards(t *testing.T) {
+func TestGroupsPassOverAFullShard(t *testing.T) {
+	everyWay(t, func(n *network) {
+		_, y := n.startShards(standin.Settings{Blocks: true})
+		n.sender(Named).Put(Grouped(strings.Split("abcdefghijklmnop", "")...)...)
+		n.expect("stored", len(y.Stats(jobs).Ready), 16)
+	})
+}
+
+func TestSendersOfOneMessageUseBothShards(t *testing.T) {
+	t.Parallel()
+	for _, kind := range SenderKinds {
+		forWays(t, string(kind), ways, func(n *network) {
+			x, y := n.startShards(standin.Settings{})
+			for _, m := range Numbered(60) {
+				l := n.sender(kind)
+				l.Put(m)
+				l.Conn.Close()
+			}
+			if a, b := len(x.Stats(jobs).Ready), len(y.Stats(jobs).Ready); min(a, b) < 8 {
+				n.Errorf("the shards have %d and %d", a, b)
+			}
+		})
+	}
+}
+
+// TestSlowShardsReturnNothing has messages that take longer to arrive than a silent shard may keep its credit.
+func TestSlowShardsReturnNothing(t *testing.T) {
 	everyWay(t, func(n *network) {
 		x, y := n.startShards(standin.Settings{})
-		groups := Grouped(strings.Split("abcdefghijklmnop", "")...)
-		l := n.sender(Named)
-		l.Put(groups...)
-		first := x.Stats(jobs).Ready
-		n.far.Connect(n).Sender(Anonymous, jobs).Put(groups...)
-		n.expect("the groups of X", x.Stats(jobs).Ready, slices.Concat(first, first))
-		n.expect("both have groups", len(first) > 0 && len(y.Stats(jobs).Ready) > 0, true)
-		x.Kill()
-		l.Put(groups...)
+		for _, b := range []*standin.Broker{x, y} {
+			n.Network.Limit(simnet.Around(b.Name), 50_000)
+			b.Put(jobs, slices.Repeat([]*amqp.Message{Text(LargeBody(300_000))}, 3)...)
+		}
+		l := n.receiver()
+		for range 6 {
+			l.Grant(1)
+			got := l.Receive(1)
+			time.Sleep(15 * time.Second)
+			Accept(got...)
+		}
+		n.expect("returns", x.Stats(jobs).Returns+y.Stats(jobs).Returns, 0)
 	})
 }
 

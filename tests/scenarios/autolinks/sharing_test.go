@@ -20,15 +20,17 @@ func TestWhichAutoLinksArePrivate(t *testing.T) {
 		topic                       bool
 		out, in                     any // sharedReason
 	}{
-		"Artemis":           {standin.Artemis, "auto", "balanced", false, nil, nil},
-		"RabbitMQ":          {standin.RabbitMQ, "auto", "closest", false, nil, nil},
-		"other":             {"other", "auto", "balanced", false, "product", "product"},
-		"other, mode queue": {"other", "queue", "balanced", false, nil, nil},
-		"mode shared":       {standin.Artemis, "shared", "balanced", false, "mode", "mode"},
-		"multicast":         {standin.Artemis, "queue", "multicast", false, "address", "address"},
-		"topic":             {standin.Artemis, "auto", "balanced", true, nil, "topic"},
-		"topic, mode queue": {standin.Artemis, "queue", "balanced", true, nil, "topic"},
-		"stream":            {standin.RabbitMQ, "auto", "balanced", true, nil, "topic"},
+		"Artemis":             {standin.Artemis, "auto", "balanced", false, nil, nil},
+		"RabbitMQ":            {standin.RabbitMQ, "auto", "balanced", false, nil, nil},
+		"closest":             {standin.RabbitMQ, "auto", "closest", false, "address", "address"},
+		"closest, mode queue": {standin.RabbitMQ, "queue", "closest", false, nil, nil},
+		"other":               {"other", "auto", "balanced", false, "product", "product"},
+		"other, mode queue":   {"other", "queue", "balanced", false, nil, nil},
+		"mode shared":         {standin.Artemis, "shared", "balanced", false, "mode", "mode"},
+		"multicast":           {standin.Artemis, "queue", "multicast", false, "address", "address"},
+		"topic":               {standin.Artemis, "auto", "balanced", true, nil, "topic"},
+		"topic, mode queue":   {standin.Artemis, "queue", "balanced", true, nil, "topic"},
+		"stream":              {standin.RabbitMQ, "auto", "balanced", true, nil, "topic"},
 	} {
 		forWays(t, name, phasedWays, func(n *network) {
 			for _, r := range n.routers {
@@ -239,6 +241,49 @@ func TestAddressCounters(t *testing.T) {
 			for _, phase := range []string{"M0", "M1"} {
 				n.expect(r.ID+" "+phase, rows[phase+jobs], rows[phase+shared])
 			}
+		}
+	})
+}
+
+func TestRouterCounters(t *testing.T) {
+	everyWay(t, func(n *network) {
+		n.startWith(standin.Settings{}, nil)
+		n.sender(Named).Put(Numbered(7)...)
+		n.near.ExpectQueued(jobs, Numbers(0, 7)...)
+		for _, counter := range []string{"deliveriesIngressRouteContainer", "deliveriesEgressRouteContainer"} {
+			n.expect(counter, n.far.Query(n, "router", counter)[0][counter], 7)
+		}
+	})
+}
+
+func TestReloadKeepsWaitingMessages(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b := n.startWith(standin.Settings{}, nil)
+		b.Kill()
+		rest()
+		sent := send(n.sender(Anonymous), 0, 3)
+		n.far.ReplaceSection(AutoLink(jobs, "X", "out", nil), AutoLink(jobs, "X", "out", Attributes{"inDoubt": "reject"}))
+		n.far.Reload()
+		converge()
+		b.Start()
+		n.expectAccepted(sent)
+	})
+}
+
+func TestRetiredWaypointBecomesAnOrdinaryAddress(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", ways[5:6], func(n *network) {
+		n.startWith(standin.Settings{}, nil)
+		n.far.Process.Terminate(n)
+		hub := n.routers[1]
+		hub.ReplaceSection(waypoint, "")
+		hub.Reload()
+		for _, wait := range []time.Duration{time.Second, 2 * time.Minute} {
+			time.Sleep(wait)
+			l := n.receiver()
+			l.AcceptAll()
+			hub.Connect(n).Sender(Named, jobs).Put(Number(0))
+			l.Detach()
 		}
 	})
 }

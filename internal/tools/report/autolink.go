@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"fmt"
+	"slices"
 )
 
 // checkAutoLinks reports autolinks that the broker refused, and warns of those whose clients share a link. A broker that is not connected
@@ -32,13 +33,13 @@ func (x *healthCheck) checkAutoLinks(p *routerState) error {
 // sharingCauses explains each sharedReason, with its remedy.
 var sharingCauses = map[string]string{
 	"mode":    "it has 'mode: shared'. If the node is a queue, remove that setting",
-	"address": "its address is not a single waypoint. If the node is a queue, set 'waypoint: yes' without multicast or fallback, or use a link route",
+	"address": "its address is not a single, balanced waypoint. If the node is a queue, set 'waypoint: yes' without distribution or fallback, or use a link route",
 	"product": "its peer is not RabbitMQ 4, Artemis or qdrouter. If the node is a queue, set 'mode: queue'",
 	"topic":   "its node is a topic or stream, whose subscription ends with the link. Declare a queue in its place, or use a link route",
 	"node":    "the broker has not shown that private links are safe. If the node is a queue that lasts without consumers, set 'mode: queue'",
 	"limit":   "the broker allows no more consumers or links. Raise that limit, and create the autolink again",
-	"network": "an embedded queue, a service, a shared autolink, or an older or restricted router serves the address too. Remove or upgrade that",
-	"clients": "some consumers are at or behind an older router, or use the waypoint itself. Upgrade that router, or give them another address",
+	"network": "an interior router is older, or an embedded queue, a service or a shared autolink serves the address too. Upgrade or remove that",
+	"clients": "some of them are at an older edge router, or use the waypoint itself. Upgrade that router, or give them another address",
 }
 
 // causeOfSharing returns why the clients of an active autolink share its link, or "".
@@ -60,4 +61,19 @@ func describeSharing(al row, router, cause string) string {
 	}
 	return fmt.Sprintf("The autolink for %s %s %s at router %s can lose messages: %s. Its clients share one link, because %s",
 		al.text("address"), direction, cmp.Or(al.text("connection"), al.text("containerId")), router, risk, cause)
+}
+
+// addIdleConsumers names the consumers of an external queue if none has given credit for a while. They may only be polling.
+func (d *diagnosis) addIdleConsumers() {
+	const idleSeconds = 10
+	consumers := slices.DeleteFunc(slices.Clone(d.links), func(e clientLink) bool { return !d.private || e.dir != "out" || e.phase != "1" })
+	if slices.ContainsFunc(consumers, func(e clientLink) bool { return e.credit > 0 || e.zeroCreditSeconds < idleSeconds }) {
+		return
+	}
+	for _, e := range consumers {
+		r := e.reason("no-credit", fmt.Sprintf("Consumer %s has granted no credit for %s, so any messages wait at the external broker",
+			e.peer, formatAge(e.zeroCreditSeconds)))
+		r.severity, r.keepOpen = severityWarning, true
+		d.add(r)
+	}
 }

@@ -34,3 +34,16 @@ func TestEachSharedReasonHasARemedy(t *testing.T) {
 		}
 	}
 }
+
+func TestWhyNamesAnIdleConsumerOfAnExternalQueue(t *testing.T) {
+	for credit, want := range map[string]bool{"0, 25": true, "0, 1": false, "5, 0": false} {
+		f := routerWith(t, "", `"router.config.autoLink": {"attributeNames": ["address", "privateLinks"], "results": [["q", 1]]},
+			"router.link": {"attributeNames": ["linkType", "linkDir", "owningAddr", "creditAvailable", "zeroCreditSeconds"],
+			"results": [["endpoint", "out", "M1q", `+credit+`]]}`)
+		var out strings.Builder
+		err := Why(t.Context(), f.open, "$management", "q", Options{Now: time.Now}, &out)
+		if err != nil || strings.Contains(out.String(), "wait at the external broker") != want {
+			t.Errorf("%s: %v\n%s", credit, err, &out)
+		}
+	}
+}
