@@ -60,6 +60,8 @@ const (
 	pollInterval = 50 * time.Millisecond
 	// drainPatience is how long a shard that does not answer can keep credit from the others.
 	drainPatience = 3 * time.Second
+	// surplusPatience is how long a message beyond a consumer's credit waits for more.
+	surplusPatience = 30 * time.Second
 )
 
 // pollShards gives the shards without credit their turn, after a pause.

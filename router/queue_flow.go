@@ -420,12 +420,16 @@ func (x *brokerFlow) countDelivery(b *batch) {
 
 // returnUnsent releases messages to their queue that have waited stallAfter for a consumer without credit. They were in flight when
 // it revoked the credit, or another shard has used it. It returns the time of the next check, in nanoseconds on the router's clock,
-// or 0 for none. An external broker's messages wait for the next credit, because it would count their return.
+// or 0 for none. An external broker's messages wait longer, because it would count their return.
 func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
-	if d := out.direct; !d.consumer || d.browses || d.external || out.noCreditSince == 0 {
+	if d := out.direct; !d.consumer || d.browses || out.noCreditSince == 0 {
 		return 0
 	}
-	if due := out.noCreditSince + stallAfter; now < due {
+	due := out.noCreditSince + stallAfter
+	if out.direct.external {
+		due += int64(surplusPatience)
+	}
+	if now < due {
 		return due
 	}
 	c.removeQueuedIf(out, b, func(it *queuedDelivery) bool { return !it.started && !it.settled && !it.mayBeOvertaken() })

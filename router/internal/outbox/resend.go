@@ -235,12 +235,12 @@ func (p *pass) checkWaiting(k *Message) {
 	case k.dropped:
 		p.NoMemory++
 		p.refuse(k, errNotKept)
-	case p.freesCredit && !k.credited && !p.hasMemoryForOutage():
-		p.refuse(k, errTooManyWait)
-	case p.freesCredit && !k.credited:
+	case p.freesCredit && !k.credited && p.hasMemoryForOutage():
 		k.credited = true
 		p.Credit++
 		p.checkWaiting(k)
+	case p.freesCredit && !k.credited && !k.owned: // an owned one would be lost, and pauses its sender instead
+		p.refuse(k, errTooManyWait)
 	case p.hasNoDeadline(k):
 		k.heldSince = 0
 	case p.hasExpired(k):

@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/simnet"
 	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -203,5 +204,20 @@ func TestConsumerLimitEndsWithItsConsumers(t *testing.T) {
 		s.Conn.Close()
 		converge()
 		n.expectNoPrefetch(b)
+	})
+}
+
+func TestSurplusReturnsInTheEnd(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b, l := n.startWith(standin.Settings{}, nil), n.receiver()
+		l.Grant(10)
+		rest()
+		resume := n.Network.Block(simnet.Around(b.Name))
+		b.Put(jobs, Numbered(10)...)
+		l.Conn.Do(func() { l.WriteFlow(0, false) })
+		rest()
+		resume()
+		time.Sleep(40 * time.Second)
+		n.receiver().ExpectOnly(Numbers(0, 10)...)
 	})
 }

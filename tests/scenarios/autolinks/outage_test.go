@@ -366,7 +366,14 @@ func TestAnonymousMessagesWaitWithinAShareOfMemory(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		n.expectRejected(sent[990:], queuelink.Unavailable)
+		for range 10 {
+			l.Send(Text(LargeBody(60_000)), Presettled)
+		}
+		l.Send(Text("presettled"), Presettled)
+		rest()
 		b.Start()
 		n.expectAccepted(sent[:10])
+		converge()
+		n.expect("the last has arrived", slices.Contains(b.Stats(jobs).Arrived, "presettled"), true)
 	})
 }
