@@ -122,21 +122,31 @@ func (c *lockedConn) passesOver(d *delivery, outcome amqp.Raw) bool {
 	return slices.ContainsFunc(end.links, func(y *brokerLink) bool { return !y.full.Load() }) && k.PassOver(len(end.links))
 }
 
-// linkForWork returns the private link for a message of an external coordinator's transaction. It prefers the coordinator's way.
+// linkForWork returns the private link for a message of an external coordinator's transaction. It prefers the coordinator's connection.
 // The message waits in that link, because it could not be sent again.
 func (c *lockedConn) linkForWork(d *directEnd, state amqp.Raw) (_ *brokerLink, refusal amqp.Raw) {
 	if len(d.links) == 0 {
 		return nil, rejectNoBroker
 	}
 	if t := c.externalOf(state); t.coordinator != nil {
-		for range d.links {
-			d.next++
-			if x := d.links[d.next%len(d.links)]; x.out.conn == t.coordinator.out.conn {
+		for _, x := range d.links {
+			if x.host.IsOn(t.coordinator.broker) && !t.excludes(&x.out.link) {
 				return x, nil
 			}
 		}
 	}
 	return d.chooseLink(""), nil
+}
+
+// locateCoordinator records which connection a coordinator has, and passes that on to a router in the reply to its attach.
+func (p *linkPair) locateCoordinator(reply *amqp.Attach) {
+	p.broker, reply.Properties = queuelink.CutConnection(reply.Properties)
+	if c := p.out.conn; p.out.external {
+		p.broker = queuelink.NewHost(c.r.opts.ID, c.brokerName())
+	}
+	if p.broker != "" && p.in.conn.remote.Load().privateLinks {
+		reply.Properties = queuelink.WithConnection(reply.Properties, p.broker)
+	}
 }
 
 var rejectNoBroker = rejection(queuelink.Unavailable, "the external broker of this queue is unavailable")

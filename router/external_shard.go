@@ -99,7 +99,7 @@ func (s *ExternalShard) updateHost() {
 	case online && s.host == "":
 		node := fmt.Sprintf("%q %q %q", s.conn.ContainerID(), q.address(), q.name())
 		for number := 0; s.host == "" || all.byHost[s.host] != nil; number++ {
-			s.host = queuelink.ExternalHost(q.r.opts.ID, cmp.Or(s.conn.Label(), s.conn.ContainerID()), q.forSenders(), node, number)
+			s.host = queuelink.ExternalHost(q.r.opts.ID, s.conn.brokerName(), q.forSenders(), node, number)
 		}
 		all.byHost[s.host] = s
 		q.r.catalog.SetShard(q.name(), s.host, catalogConn{s.conn}, true)
@@ -109,6 +109,8 @@ func (s *ExternalShard) updateHost() {
 		s.host = ""
 	}
 }
+
+func (c *Conn) brokerName() string { return cmp.Or(c.Label(), c.ContainerID()) }
 
 func (s *ExternalShard) findNode() {
 	s.node = s.conn.product().NodeOf(s.q.opts.Attach.Source, s.answer)

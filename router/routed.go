@@ -58,10 +58,11 @@ type routedOutput struct {
 type linkPair struct {
 	in            *inLink
 	out           *outLink
-	owningAddr    string // as management shows it (RT 6.1)
-	toCoordinator bool   // the link leads to a transaction coordinator
-	toConsumer    bool   // out is the near half
-	anonymous     bool   // in is an anonymous link, which has no pair and gets the router's credit; see routedTarget
+	owningAddr    string         // as management shows it (RT 6.1)
+	toCoordinator bool           // the link leads to a transaction coordinator
+	broker        queuelink.Host // the connection to that; guarded by that of in
+	toConsumer    bool           // out is the near half
+	anonymous     bool           // in is an anonymous link, which has no pair and gets the router's credit; see routedTarget
 
 	heldCommands []*heldCommand // guarded by the in-link's connection
 

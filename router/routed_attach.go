@@ -266,6 +266,9 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 	}
 	refused := (near.in != nil && reply.Target == nil && reply.Coordinator == nil) || (near.out != nil && reply.Source == nil)
 	reply.Name = near.l.Name
+	if near.pair != nil && near.pair.toCoordinator {
+		near.pair.locateCoordinator(reply)
+	}
 	if !refused && !s.eng.TakesAttach(reply) { // as for the far half in attachFar
 		s.unlock()
 		x.near.sendDetach(true, errAnswerTooLong)

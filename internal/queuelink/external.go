@@ -50,3 +50,23 @@ func NodeCapabilities(exclusive bool) amqp.Raw {
 	}
 	return amqp.AppendSymbol(nil, QueueNode)
 }
+
+// IsOn reports whether an external host is on a connection, which [NewHost] names.
+func (h Host) IsOn(connection Host) bool {
+	rest, ok := strings.CutPrefix(string(h), string(connection))
+	return ok && strings.HasPrefix(rest, ":")
+}
+
+// propertyConnection, in the answer of an external coordinator between routers, names the connection to its broker.
+const propertyConnection amqp.Symbol = "qd.connection"
+
+// WithConnection adds that property.
+func WithConnection(properties amqp.Raw, connection Host) amqp.Raw {
+	return withProperty(properties, propertyConnection, amqp.List{string(connection)})
+}
+
+// CutConnection returns its value, or "", and the other properties.
+func CutConnection(properties amqp.Raw) (Host, amqp.Raw) {
+	fields, rest := cutProperty(properties, propertyConnection)
+	return Host(field[string](fields, 0)), rest
+}

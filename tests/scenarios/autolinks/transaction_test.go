@@ -72,7 +72,7 @@ func TestCommitStaysBehindItsAcknowledgement(t *testing.T) {
 func TestTransactionPrefersTheCoordinatorsShard(t *testing.T) {
 	t.Parallel()
 	for _, kind := range SenderKinds {
-		forWays(t, string(kind), ways[:2], func(n *network) {
+		forWays(t, string(kind), ways, func(n *network) {
 			n.addBroker("W", n.far, standin.Settings{}, nil)
 			n.addBroker("Y", n.far, standin.Settings{}, nil)
 			b, s := n.startCoordinator(), n.near.Connect(n)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -72,6 +73,7 @@ func TestBrokerSoak(t *testing.T) {
 		b.Start(t)
 		relinked(time.Now())
 		if rounds == 1 { // all one-time allocations are done
+			awaitPrivateLinks(n, len(flows))
 			early = map[string]resourceUsage{}
 			for _, id := range n.IDs {
 				early[id] = usageOf(n, id)
@@ -164,4 +166,14 @@ func usageOf(n *testnet.Network, id string) (h resourceUsage) {
 	}
 	h.files, h.memory = len(files), proc.Resident(n.T)
 	return h
+}
+
+// awaitPrivateLinks waits until each autolink of the network has so many.
+func awaitPrivateLinks(n *testnet.Network, want int) {
+	for _, id := range n.IDs {
+		rig.Eventually(n.T, testnet.Patience, func() bool {
+			rows := n.Query(id, "router.config.autoLink", "privateLinks")
+			return !slices.ContainsFunc(rows, func(row map[string]any) bool { return int(rig.Number(row["privateLinks"])) != want })
+		}, func() string { return fmt.Sprintf("the autolinks of %s lack their %d private links", id, want) })
+	}
 }
