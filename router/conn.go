@@ -294,7 +294,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	c.out.eng.Remote = o
 	peer := &remotePeer{container: o.ContainerID, cost: max(c.o.Cost, 1), offersStreamLinks: slices.Contains(o.OfferedCapabilities.Symbols(), capStreaming)}
 	peer.lists = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(capLists)
-	peer.privateLinks = o.OfferedCapabilities.HasSymbol(queuelink.PrivateLinks)
+	peer.privateLinks = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(queuelink.PrivateLinks)
 	peer.takesIDClaims = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(queuelink.ClientIDs)
 	if v, err := o.Properties.Value(); err == nil {
 		peer.properties, _ = v.(amqp.Map)

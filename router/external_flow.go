@@ -129,8 +129,9 @@ func (c *lockedConn) linkForWork(d *directEnd, state amqp.Raw) (_ *brokerLink, r
 		return nil, rejectNoBroker
 	}
 	if t := c.externalOf(state); t.coordinator != nil {
-		for _, x := range d.links {
-			if x.host.IsOn(t.coordinator.broker) && !t.excludes(&x.out.link) {
+		for range d.links {
+			d.next++
+			if x := d.links[d.next%len(d.links)]; x.host.IsOn(t.coordinator.broker) && !t.excludes(&x.out.link) {
 				return x, nil
 			}
 		}
