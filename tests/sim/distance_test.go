@@ -33,6 +33,7 @@ func (r *run) narrow(n *node, f *history.Fault) (link [2]*node, bytesPerSecond i
 	f.BusyTrip = trip + bytesAhead*time.Second/time.Duration(bytesPerSecond)
 
 	d := damage{fault: f, link: link}
+	f.Slows = r.pathsThrough(d)
 	isRecent := func(other *history.Fault) bool { return other != f && other.End+history.Recovery >= f.Start }
 	if slices.ContainsFunc(r.history.Faults(), isRecent) || (r.hosting.isClustered() && r.hitsMember(d)) {
 		r.addDamage(d)

@@ -129,6 +129,19 @@ func (r *run) effect(d damage, n, host *node) (e history.Effect) {
 	return e | history.Interrupted
 }
 
+// pathsThrough returns the paths that may pass a damage.
+func (r *run) pathsThrough(d damage) (paths []history.Path) {
+	for _, broker := range r.allBrokers() {
+		hosts := r.hostsOf(broker)
+		for _, n := range r.nodes {
+			if slices.ContainsFunc(hosts, func(host *node) bool { return r.isOnPath(d, []*node{n}, host) }) {
+				paths = append(paths, history.Path{Router: n.ID, Broker: broker})
+			}
+		}
+	}
+	return paths
+}
+
 // isOnPath reports whether a path to host that starts with the given routers passes a damage. Any path without a loop counts, because a
 // link keeps its path when a shorter one returns.
 func (r *run) isOnPath(d damage, path []*node, host *node) bool {

@@ -55,9 +55,9 @@ func (c *checker) mayHaveWaited(s *Send, refused, r *Receipt) bool {
 
 // crossedBy returns when a message must have reached its consumer that has left its queue by a time. On a slow link it waits behind that
 // consumer's earlier messages.
-func (c *checker) crossedBy(left Time) Time {
+func (c *checker) crossedBy(on route, left Time) Time {
 	for _, f := range c.faults {
-		if f.BusyTrip > 0 && f.Start <= left+storeLag {
+		if f.slows(on) && f.Start <= left+storeLag {
 			left = max(left, f.End)
 		}
 	}
@@ -76,7 +76,7 @@ func (c *checker) checkDiscards(s *Send) {
 				c.add(NeedlessDiscard, s.Sent, r.Arrived, s.ID, s)
 			}
 			movedTo = r.From
-		case s.TTL > 0 && s.confirmed() && r.Arrived > c.crossedBy(expiry) && undisturbed(r.Arrived-storeLag, r.Arrived):
+		case s.TTL > 0 && s.confirmed() && r.Arrived > c.crossedBy(r.route(), expiry) && undisturbed(r.Arrived-storeLag, r.Arrived):
 			c.add(ExpiredDelivered, s.Sent, r.Arrived, s.ID, s)
 		case s.To.MaxAttempts > 0 && len(failed) == s.To.MaxAttempts:
 			if last := failed[len(failed)-1]; r.Arrived >= last.Arrived && !c.mayHaveWaited(s, last, r) { // an earlier copy may be processed later

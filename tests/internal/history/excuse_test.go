@@ -155,6 +155,33 @@ func TestSlowPathExcusesOnlyAWait(t *testing.T) {
 	}
 }
 
+// The message expires after a second, and reaches its consumer after a minute.
+func TestOnlyASlowLinkOnItsRouteExcusesAnExpiredMessage(t *testing.T) {
+	const long = 2 * time.Minute
+	for name, tt := range map[string]struct {
+		slows      Path
+		start, end Time
+		want       Kind
+	}{
+		"on the route":        {Path{"here", "B"}, 0, long, ""},
+		"the sender's router": {Path{"there", "B"}, 0, long, ExpiredDelivered},
+		"another broker":      {Path{"here", "C"}, 0, long, ExpiredDelivered},
+		"at its end":          {Path{"here", "B"}, 0, time.Minute, ""},
+		"after its end":       {Path{"here", "B"}, 0, 50 * time.Second, ExpiredDelivered},
+		"expired before it":   {Path{"here", "B"}, 30 * time.Second, long, ExpiredDelivered},
+	} {
+		t.Run(name, func(t *testing.T) {
+			expectViolation(t, Destination{Brokers: []string{"B"}}, Reader{Emptied: true}, func(s *script) {
+				f := s.AddFault(&Fault{BusyTrip: time.Second, Slows: []Path{tt.slows}})
+				f.Start, f.End = tt.start, tt.end
+				m := s.send(Accepted, func(m *Send) { m.Router, m.TTL = "there", time.Second })
+				time.Sleep(time.Minute)
+				s.receive(m)
+			}, tt.want)
+		})
+	}
+}
+
 func TestOnlyBusyConsumersOfAPlainAddressExcuseAWait(t *testing.T) {
 	plain, other, queue := &Destination{Kind: Routed}, &Destination{Kind: Routed}, &Destination{Kind: Queue}
 	for name, tt := range map[string]struct {

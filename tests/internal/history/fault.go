@@ -17,6 +17,8 @@ type Fault struct {
 
 	// BusyTrip is the round trip of a quiet client over a link with little bandwidth that others fill, and 0 for any other fault.
 	BusyTrip time.Duration
+	// Slows has the paths that may use that link at its start, even if it has no effect on them.
+	Slows []Path
 	// Delay is the latency that it adds to each link of a router.
 	Delay time.Duration
 	// LosesTail marks a fault that takes a site away before its last changes were replicated.
@@ -65,10 +67,19 @@ func (s *Send) route() route        { return route{s.Router, s.To} }
 func (r *Receipt) route() route     { return route{r.Router, r.From.Of} }
 func (x *Transaction) route() route { return route{x.Router, x.With} }
 
+func (r route) includes(p Path) bool {
+	return p.Router == r.router && (r.to.Brokers == nil || slices.Contains(r.to.Brokers, p.Broker))
+}
+
+// slows reports whether the fault is a slow link that may lie on a route. Its effects have the paths that another fault has added.
+func (f *Fault) slows(on route) bool {
+	return f.BusyTrip > 0 && (slices.ContainsFunc(f.Slows, on.includes) || f.has(Interrupted, on))
+}
+
 // has reports whether the fault has one of the effects on a route.
 func (f *Fault) has(e Effect, on route) bool {
 	for p, effects := range f.Effects {
-		if effects&e != 0 && p.Router == on.router && (on.to.Brokers == nil || slices.Contains(on.to.Brokers, p.Broker)) {
+		if effects&e != 0 && on.includes(p) {
 			return true
 		}
 	}
