@@ -49,6 +49,7 @@ func (b *queueBinding) continueFlushing() {
 	if len(q.Holders) > 0 {
 		b.Topic, b.Template, hosts = q.IsTopic(), q.Template, d.OnlineHosts(q, b.name, true)
 		b.External = q.IsExternal()
+		b.setExternal()
 		b.useShards(q)
 	}
 	b.endLinksExcept(hosts)
