@@ -71,8 +71,8 @@ func (b *queueBinding) externalTerms(reply, far *amqp.Attach) {
 	if b.Kind == bindstate.Relay {
 		reply.OfferedCapabilities = far.OfferedCapabilities
 	}
-	if limit := far.MaxMessageSize.V; b.isSender() && limit > 0 {
-		reply.MaxMessageSize.V = min(limit, cmp.Or(reply.MaxMessageSize.V, limit))
+	if b.isSender() {
+		reply.MaxMessageSize.V = lowerSizeLimit(far.MaxMessageSize.V, reply.MaxMessageSize.V)
 	}
 }
 

@@ -147,12 +147,11 @@ func answerTerms(reply, a, far *amqp.Attach, ownLimit uint64) {
 	if a.RcvSettleMode.Set && far.RcvSettleMode == a.RcvSettleMode {
 		reply.RcvSettleMode = a.RcvSettleMode
 	}
-	limit := far.MaxMessageSize.V
-	if ownLimit > 0 && (limit == 0 || ownLimit < limit) {
-		limit = ownLimit
-	}
-	reply.MaxMessageSize = amqp.Some(limit)
+	reply.MaxMessageSize = amqp.Some(lowerSizeLimit(far.MaxMessageSize.V, ownLimit))
 }
+
+// lowerSizeLimit returns the stricter of two values of max-message-size, where 0 is no limit.
+func lowerSizeLimit(a, b uint64) uint64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
 // product returns what is known about the broker that the peer names in its open.
 func (c *Conn) product() external.Product { return external.ProductOf(c.remote.Load().properties) }

@@ -9,6 +9,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/external"
 )
 
 // A queue's waypoint is its pair of entries in the address table, for whatever cannot use broker links (QUEUE 4). The catalog decides which
@@ -250,21 +251,15 @@ func (w *waypoints) sendWaiting(name address.Name, deadline int64) {
 // The receivers of a waypoint share one link to the broker, so a selector would take the others' messages, and a browser would delete
 // what it reads.
 func (w *waypoints) refusalOfSource(s *amqp.Source, key address.Key) *amqp.Error {
-	_, selector, _, _ := queuelink.TopicFilters(s.Filter)
-	browses := s.DistributionMode == "copy" && !queuelink.SuggestsTopic(s) // a JMS subscriber asks for copies too
-	if selector == "" && !browses {
+	request := external.Request(s)
+	if request == "" {
 		return nil
 	}
-	var request string
 	switch cfg := w.r.configFor(key.Text()); {
 	case !cfg.changesPhase():
 		return nil
-	case selector != "":
-		request = "a selector"
-	case cfg.Distribution == Multicast: // each receiver does get a copy
+	case request == external.Browsing && (cfg.Distribution == Multicast || queuelink.SuggestsTopic(s)): // the node may be a topic
 		return nil
-	default:
-		request = "browsing"
 	}
 	return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
 		"%s is not supported on %q: it is a waypoint, whose receivers share one link to the broker. Use a link route or an embedded queue for this address",

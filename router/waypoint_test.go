@@ -25,6 +25,7 @@ func TestWaypointRefusesWhatItWouldIgnore(t *testing.T) {
 		{name: "blank selector", address: "way", source: selecting(" ")},
 		{name: "browser", address: "way", source: copying, refused: "browsing"},
 		{name: "JMS subscriber", address: "way", source: amqp.Source{DistributionMode: "copy", Capabilities: amqp.AppendSymbol(nil, "topic")}},
+		{name: "durable subscriber", address: "way", source: amqp.Source{DistributionMode: "copy", Durable: amqp.Some[uint32](2), ExpiryPolicy: "never"}},
 		{name: "multicast subscriber", address: "news", source: copying},
 		{name: "multicast selector", address: "news", source: selecting("k = 1"), refused: "a selector"},
 		{name: "selector at an ordinary address", address: "plain", source: selecting("k = 1")},

@@ -11,14 +11,20 @@ import (
 // Browses reports whether a client's source is a browser. A JMS subscriber asks for copies too.
 func Browses(s *amqp.Source) bool { return s.DistributionMode == "copy" && !queuelink.NamesTopic(s) }
 
+// The results of [Request].
+const (
+	Selecting = "a selector"
+	Browsing  = "browsing"
+)
+
 // Request names what a client's source asks for that would destroy messages if it were ignored, or returns "". s may be nil.
 func Request(s *amqp.Source) string {
 	switch {
 	case s == nil:
 	case selectorOf(s) != "":
-		return "a selector"
+		return Selecting
 	case Browses(s):
-		return "browsing"
+		return Browsing
 	}
 	return ""
 }
@@ -81,9 +87,9 @@ func CheckAnswer(asked, answer *amqp.Source) *amqp.Error {
 	switch {
 	case asked == nil:
 	case selectorOf(asked) != "" && selectorOf(answer) == "":
-		return unsupported("a selector")
+		return unsupported(Selecting)
 	case Browses(asked) && answer.DistributionMode != "copy":
-		return unsupported("browsing")
+		return unsupported(Browsing)
 	}
 	return nil
 }
