@@ -15,6 +15,7 @@ import (
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
+	"qdrouter/router/internal/external"
 	"qdrouter/router/internal/frametext"
 	"qdrouter/router/internal/gate"
 	"qdrouter/router/internal/meter"
@@ -94,6 +95,7 @@ type remotePeer struct {
 	cost              uint32 // the larger of the two ends' costs (RT E3)
 	expectsDelays     bool   // the router has offered delayed delivery at the peer's request
 	traits            clientrule.Traits
+	product           external.Product
 	offersStreamLinks bool // the peer offers streaming links (IR 1.4)
 	trust             gate.Trust
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
@@ -299,6 +301,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	if v, err := o.Properties.Value(); err == nil {
 		peer.properties, _ = v.(amqp.Map)
 		peer.traits = clientrule.TraitsOf(peer.properties)
+		peer.product = external.ProductOf(peer.properties)
 	}
 	if c.o.Role.OfRouters() {
 		peer.dispatch = peer.isDispatch()

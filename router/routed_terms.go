@@ -154,4 +154,4 @@ func answerTerms(reply, a, far *amqp.Attach, ownLimit uint64) {
 func lowerSizeLimit(a, b uint64) uint64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
 // product returns what is known about the broker that the peer names in its open.
-func (c *Conn) product() external.Product { return external.ProductOf(c.remote.Load().properties) }
+func (c *Conn) product() external.Product { return c.remote.Load().product }

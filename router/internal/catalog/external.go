@@ -236,6 +236,8 @@ func (c *Catalog) checkSharing(name string) {
 		ignored := c.uplinkIgnores && slices.Contains(c.originsOf(name, queuelink.ExternalOut, queuelink.ExternalIn), origin{})
 		both = c.hasUnexplained(x, name, use.Routers) || x.limited || ignored || c.has(queuelink.OlderRouter, "") || !c.host.AllowsPrivateLinks(name)
 		c.reviewAbsences(x, name)
+	} else if !c.has(queuelink.SharedOut, name) && !c.has(queuelink.SharedIn, name) {
+		return // only a name that was external has records to withdraw
 	}
 	out, in := queuelink.Record{Kind: queuelink.SharedOut, Name: name}, queuelink.Record{Kind: queuelink.SharedIn, Name: name}
 	c.setOrigin(out, origin{}, use.Destination)
