@@ -255,7 +255,7 @@ func (s *ExternalShard) noteLimit(err *amqp.Error) *amqp.Error {
 	switch q := s.q; {
 	case q.opts.Mode != "queue" && !q.limited:
 		q.limited = true
-		q.r.logf("ROUTER_CORE", Warning, "[C%d] The clients of %q share one link for now, because the broker allows no more: %s",
+		q.r.logf("ROUTER_CORE", Warning, "[C%d] The clients of %q share one link until the broker's limit on links lifts: %s",
 			s.conn.o.ID, q.name(), err.Description)
 		q.r.catalog.Touch(q.name())
 		if s.links > 1 && !q.forSenders() { // fewer consumers have had private links

@@ -137,7 +137,7 @@ func (in *inLink) hasUnsettledFrom(before int64, count uint32) bool {
 	return count == 0
 }
 
-// endEnlargement gives the sender its ordinary window anew. The messages in flight return no credit.
+// endEnlargement gives the sender a new window of the ordinary size. The messages in flight return no credit.
 func (c *lockedConn) endEnlargement(in *inLink) {
 	count := in.pending()
 	for d := in.first; d != nil; d = d.next {
@@ -161,7 +161,7 @@ func (c *lockedConn) resizeWindow(in *inLink) {
 	}
 }
 
-// resetWindow is for a link that has ended, or whose credit starts anew.
+// resetWindow is for a link that has ended, or whose credit starts again.
 func (in *inLink) resetWindow() {
 	in.window.Reset(&in.conn.r.windows)
 	in.window.lent, in.surplusCredit = 0, 0
