@@ -54,6 +54,7 @@ type queueBinding struct {
 	// The rest depends on the kind.
 	kept      *outbox.Buffer // of a client's sender
 	expiry    *Timer         // for the messages that wait in it
+	expiryAt  int64          // when that is due
 	idleCheck *Timer         // see revokeWhenIdle
 	recheck   *Timer         // runs while the host of a temporary node is offline
 	outcomes  outcomeMemory  // of a client's consumer

@@ -53,11 +53,12 @@ func (b *queueBinding) reportDrops(drops outbox.Drops) {
 
 // expireAt schedules resend for a time on the router's clock, unless that is 0 or an earlier call is scheduled.
 func (b *queueBinding) expireAt(at int64) {
-	switch {
-	case at == 0 && b.expiry != nil:
+	if b.expiry != nil && (at == 0 || at < b.expiryAt) {
 		b.expiry.Stop()
 		b.expiry = nil
-	case at != 0 && b.expiry == nil:
+	}
+	if b.expiry == nil && at != 0 {
+		b.expiryAt = at
 		b.expiry = b.r.after(time.Duration(at-b.r.now()), func() {
 			b.expiry = nil
 			b.resend()

@@ -6,7 +6,7 @@ type progress struct {
 	checked *Message // up to here, each message waits whole, or is on a link that is in use
 	sent    *Message // up to here, each message is on a link
 	online  bool     // when they were checked
-	expiry  int64    // none of them expires earlier; 0 = none does
+	expiry  int64    // none of them needs an earlier review; 0 = none does
 }
 
 // review has the next Resend look at all messages, after a change that may decide their fate.

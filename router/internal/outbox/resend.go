@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -65,7 +66,7 @@ type Result struct {
 	Awaited  []Link // the lost links whose messages have no result yet
 	Enlisted bool   // a transaction has got its message
 	Credit   uint32 // to give the sender in advance; see [Buffer.SetOutage]
-	Expiry   int64  // when Resend must be called because a message has waited too long; 0 = none waits
+	Expiry   int64  // when Resend must be called because a message has waited too long, or to check the memory; 0 = never
 
 	Drops    Drops
 	NoMemory int // messages refused for that reason
@@ -177,11 +178,14 @@ func (p *pass) await(x Link, blocks bool) {
 func (p *pass) hasExpired(k *Message) bool {
 	k.heldSince = cmp.Or(k.heldSince, p.now)
 	at := k.heldSince + int64(timing.SendPatience)
-	if at > p.now && (p.Expiry == 0 || at < p.Expiry) {
-		p.Expiry = at
+	if at > p.now {
+		p.reviewBy(at)
 	}
 	return at <= p.now
 }
+
+// reviewBy has Resend look at all messages again, at that time or earlier.
+func (p *pass) reviewBy(at int64) { p.Expiry = min(at, cmp.Or(p.Expiry, at)) }
 
 // maxRepeats bounds how often a message in doubt is sent again, because it may be what ends the link.
 const maxRepeats = 3
@@ -235,12 +239,33 @@ func (p *pass) checkWaiting(k *Message) {
 	case k.dropped:
 		p.NoMemory++
 		p.refuse(k, errNotKept)
-	case p.freesCredit && !k.credited && p.hasMemoryForOutage():
+	case p.freesCredit && !k.credited:
+		p.freeCredit(k)
+	default:
+		p.checkDeadline(k)
+	}
+}
+
+// memoryInterval is how often the memory is checked for a paused sender. Any connection may free some, and none reports that.
+const memoryInterval = time.Second
+
+// freeCredit returns the credit of a message that waits in an outage, if the memory allows that (QUEUE 12.5).
+func (p *pass) freeCredit(k *Message) {
+	switch {
+	case p.hasMemoryForOutage():
 		k.credited = true
 		p.Credit++
-		p.checkWaiting(k)
-	case p.freesCredit && !k.credited && !k.owned: // an owned one would be lost, and pauses its sender instead
+	case !k.owned: // an owned one would be lost, and pauses its sender instead
 		p.refuse(k, errTooManyWait)
+		return
+	case !p.outlasts:
+		p.reviewBy(p.now + int64(memoryInterval))
+	}
+	p.checkDeadline(k)
+}
+
+func (p *pass) checkDeadline(k *Message) {
+	switch {
 	case p.hasNoDeadline(k):
 		k.heldSince = 0
 	case p.hasExpired(k):

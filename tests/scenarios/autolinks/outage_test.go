@@ -377,3 +377,35 @@ func TestAnonymousMessagesWaitWithinAShareOfMemory(t *testing.T) {
 		n.expect("the last has arrived", slices.Contains(b.Stats(jobs).Arrived, "presettled"), true)
 	})
 }
+
+// TestPausedSenderContinuesWhenMemoryIsFree fills a session's share with messages for a second broker, which then returns (QUEUE 12.5).
+func TestPausedSenderContinuesWhenMemoryIsFree(t *testing.T) {
+	t.Parallel()
+	const other = jobs + ".other"
+	for name, unsettled := range map[string]int{"all presettled": 0, "behind a message with a deadline": 1} {
+		forWays(t, name, ways[:1], func(n *network) {
+			n.near.Settings = Attributes{"messageMemory": "32M"}
+			y := n.ExternalBroker(standin.Options{Name: "Y", Product: standin.Artemis})
+			n.far.LinkTo(y, other, nil)
+			x, s := n.startWith(standin.Settings{}, nil), n.near.Connect(n)
+			l, filler := s.Sender(Anonymous, jobs), s.Sender(Anonymous, other)
+			x.Kill()
+			y.Kill()
+			rest()
+			send(l, 0, unsettled)
+			for range 20 {
+				filler.Send(Text(LargeBody(60_000)), Presettled)
+			}
+			rest()
+			send(l, unsettled, unsettled+250, Presettled)
+			n.expect("credit without memory", Locked(l.Conn, l.Credit), 0)
+			y.Start()
+			converge()
+			n.expect("credit with memory", Locked(l.Conn, l.Credit), 250)
+			x.Start()
+			converge()
+			n.expect("arrived", x.Stats(jobs).Arrived, Numbers(0, unsettled+250))
+			n.expect("credit after the outage", Locked(l.Conn, l.Credit), 250)
+		})
+	}
+}
