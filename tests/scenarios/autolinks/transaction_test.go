@@ -5,14 +5,16 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
 )
 
 // startCoordinator starts the network with this product's broker as an external one, and a link route to its coordinator (QUEUE 12.5).
-func (n *network) startCoordinator() *Router {
+func (n *network) startCoordinator(sections ...string) *Router {
 	b := Standalone(n, StoreSection(n), QueueSection(jobs))
+	b.Sections = append(b.Sections, sections...)
 	n.far.Sections = append(n.far.Sections, BrokerConnector("X", b.Listen(Attributes{"role": "broker"})), AutoLink(jobs, "X", "in", nil),
 		AutoLink(jobs, "X", "out", nil), Section("linkRoute", Attributes{"prefix": "$coordinator", "direction": "in", "connection": "X"}))
 	Start(b)
@@ -82,6 +84,34 @@ func TestTransactionPrefersTheCoordinatorsShard(t *testing.T) {
 			b.ExpectQueued(jobs, Numbers(0, 6)...)
 		})
 	}
+}
+
+func TestTransactionsRotateOverTheShardsOfOneConnection(t *testing.T) {
+	everyWay(t, func(n *network) {
+		const second = "second"
+		n.addBroker("Y", n.far, standin.Settings{}, nil)
+		n.far.Sections = append(n.far.Sections, AutoLink(jobs, "X", "out", Attributes{"name": second, "externalAddress": second}))
+		b, s := n.startCoordinator(QueueSection(second)), n.near.Connect(n)
+		controller, l := s.Controller(), s.Sender(Named, jobs)
+		rest()
+		for range 4 {
+			x := controller.Declare()
+			x.Post(l, Text("m"))
+			x.Commit()
+		}
+		b.ExpectQueued(jobs, "m", "m")
+		b.ExpectQueued(second, "m", "m")
+	})
+}
+
+// TestClientIsNotToldTheCoordinatorsConnection has a client that offers the capability of a router.
+func TestClientIsNotToldTheCoordinatorsConnection(t *testing.T) {
+	everyWay(t, func(n *network) {
+		n.startCoordinator()
+		c := DialAs(n, n.near.Clients, "client", func(o *amqp.Open) { o.OfferedCapabilities = amqp.AppendSymbol(nil, queuelink.PrivateLinks) })
+		connection, _ := queuelink.CutConnection(c.Session().Controller().Answer.Properties)
+		n.expect("qd.connection", string(connection), "")
+	})
 }
 
 // TestCommitFailsWithoutItsWork has a queue whose broker is not that of the coordinator, or whose link has ended.
