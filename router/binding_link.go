@@ -103,9 +103,6 @@ func (x *brokerLink) attach(to *Conn, a *amqp.Attach) (*Link, *amqp.Error) {
 
 // publishLinks gives the data plane the binding's current list of usable broker links, and updates their property qd.full.
 func (b *queueBinding) publishLinks() {
-	if b.Kind == bindstate.Relay && b.External && b.isSender() && len(b.links) == 0 {
-		return // its detach follows; without the ended link it would release the messages that arrive first
-	}
 	var usable []*brokerLink
 	for _, x := range b.links {
 		if (x.up && x.claiming == nil) || b.isSender() { // a sender's messages can wait in the link while it attaches
@@ -260,7 +257,9 @@ func (x *brokerLink) stopNewDeliveries() {
 	b := x.binding
 	x.retired = true
 	b.links = slices.DeleteFunc(b.links, func(y *brokerLink) bool { return y == x })
-	b.publishLinks()
+	if !x.takesLateMessages() {
+		b.publishLinks()
+	}
 	b.revokeWhenIdle()
 	if !b.isSender() {
 		x.far().withdrawCredit()

@@ -28,6 +28,13 @@ const (
 	ignoreOnLoss                   // the two ends of the path resolve them
 )
 
+// takesLateMessages reports whether the link stays on the forwarding path after its end, so that ignoreOnLoss also covers the messages
+// that arrive before the relay's own detach. Without a link the relay would release them, and the client's router would not send them again.
+func (x *brokerLink) takesLateMessages() bool {
+	b := x.binding
+	return b.Kind == bindstate.Relay && b.External && b.isSender()
+}
+
 // reportLoss settles a copy that the router gives up. sent says that the receiver may have all of it. The connection of its link must be
 // locked.
 func (b *batch) reportLoss(st *deliveryCopy, outcome amqp.Raw, sent bool) {
