@@ -116,6 +116,7 @@ class Host:
 
     folder: Path
     cleanup: ExitStack
+    wrapper: tuple[str | Path, ...] = ()  # a command that runs its servers
 
     def node(self, name: str) -> "Host":
         """Return the host of one node of the broker."""
@@ -137,7 +138,7 @@ class Host:
         log = self.folder / f"{name}.log"
         with log.open("w") as output:
             process = subprocess.Popen(
-                command,
+                (*self.wrapper, *command),
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
@@ -236,8 +237,7 @@ def rabbitmq_definitions() -> str:
     return json.dumps({"queues": queues})
 
 
-def start_rabbitmq(host: Host, nodes: int = 1) -> Broker:
-    """Start the nodes. The last declares the queues and leads them, and clients are at the first."""
+def install_rabbitmq() -> Path:
     prefix = INSTALLED / f"rabbitmq-{RABBITMQ_VERSION}-erlang-{ERLANG_VERSION}"
     packages = f"rabbitmq-server={RABBITMQ_VERSION}", f"erlang={ERLANG_VERSION}"
     install(
@@ -251,10 +251,20 @@ def start_rabbitmq(host: Host, nodes: int = 1) -> Broker:
         "conda-forge",
         *packages,
     )
+    return prefix
 
+
+def serve_epmd(host: Host, prefix: Path) -> int:
+    """Start Erlang's port mapper, and return its port."""
     epmd = free_port()
     host.serve(epmd, prefix / "bin/epmd", "-port", str(epmd), "-address", "127.0.0.1")
-    cookie = secrets.token_hex()
+    return epmd
+
+
+def start_rabbitmq(host: Host, nodes: int = 1) -> Broker:
+    """Start the nodes. The last declares the queues and leads them, and clients are at the first."""
+    prefix = install_rabbitmq()
+    epmd, cookie = serve_epmd(host, prefix), secrets.token_hex()
     started = [
         serve_rabbitmq(host.node(f"r{i}"), prefix, epmd, cookie, i, i == nodes - 1)
         for i in range(nodes)
@@ -269,7 +279,14 @@ def start_rabbitmq(host: Host, nodes: int = 1) -> Broker:
 
 
 def serve_rabbitmq(
-    host: Host, prefix: Path, epmd: int, cookie: str, number: int, last: bool
+    host: Host,
+    prefix: Path,
+    epmd: int,
+    cookie: str,
+    number: int,
+    last: bool,
+    *,
+    tuned: bool = True,
 ) -> tuple[int, int]:
     """Start a node that joins those with lower numbers, and return its port and process group."""
     port = free_port()
@@ -281,7 +298,7 @@ def serve_rabbitmq(
         for i in range(number + 1)
     )
     # By default, RabbitMQ grants a sender less credit than UNSETTLED.
-    advanced = f"[{{rabbit, [{{max_link_credit, {UNSETTLED}}}]}}]."
+    advanced = f"[{{rabbit, [{{max_link_credit, {UNSETTLED}}}]}}]." if tuned else "[]."
     # Busy-waiting would count as CPU time, and take it from the other nodes.
     erlang = "+sbwt none +sbwtdcpu none +sbwtdio none"
     loopback = "-kernel inet_dist_use_interface {127,0,0,1}"
