@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -48,6 +47,9 @@ var faults = []fault{
 	{name: "compaction", inject: (*checkerSite).compactStores},
 	{name: "swap", inject: (*checkerSite).swapAddresses, alone: true},
 	{name: "copy", inject: (*checkerSite).copyStore, alone: true},
+	{name: "disks", inject: (*checkerSite).slowDownDisks},
+	{name: "power", inject: (*checkerSite).failPower, alone: true},
+	{name: "skew", inject: (*checkerSite).leadWithWrongClock, alone: true},
 }
 
 // chosenFaults returns the faults that QDROUTER_FAULTS names, by default all, and whether the run starts with a rolling upgrade.
@@ -72,7 +74,7 @@ func chosenFaults(t *testing.T) (chosen []fault, upgrade bool) {
 // rollingUpgrade replaces the routers one at a time. In each mixed cluster every member is the leader once, and some routers crash.
 func (s *checkerSite) rollingUpgrade() {
 	for _, m := range s.pick(len(s.all)) {
-		s.logf("upgrading machine %d", m.n)
+		s.logf("upgrading machine %d from release %s", m.n, s.release.version)
 		[]func(*machine){s.terminate, s.kill}[s.rand.IntN(2)](m)
 		m.program = os.Getenv("QDROUTER_PROGRAM")
 		s.start(m)
@@ -86,7 +88,7 @@ func (s *checkerSite) rollingUpgrade() {
 		s.afterRandomDelay(3*time.Second, s.killSome())
 		s.awaitRecovery()
 	}
-	if s.refusals == 0 {
+	if s.release.basic && s.refusals == 0 {
 		s.t.Error("no upgraded member was the leader beside an old one")
 	}
 }
@@ -148,8 +150,11 @@ func (s *checkerSite) pauseSome() (heal func()) {
 }
 
 func (s *checkerSite) isolateOne() (heal func()) {
-	one := s.rand.IntN(len(s.all))
-	return s.cutLinks(func(from, to int) bool { return from == one || to == one })
+	return s.isolate(s.all[s.rand.IntN(len(s.all))])
+}
+
+func (s *checkerSite) isolate(m *machine) (heal func()) {
+	return s.cutLinks(func(from, to int) bool { return s.all[from] == m || s.all[to] == m })
 }
 
 func (s *checkerSite) splitInHalves() (heal func()) {
@@ -159,32 +164,6 @@ func (s *checkerSite) splitInHalves() (heal func()) {
 
 func (s *checkerSite) cutOneWay() (heal func()) {
 	return s.cutLinks(func(int, int) bool { return s.rand.IntN(3) == 0 })
-}
-
-func (s *checkerSite) setClocks() (heal func()) {
-	limit := []int64{60, 30 * 24 * 3600}[s.rand.IntN(2)]
-	ahead := s.rand.Int64N(2*limit) - limit
-	s.skewedInRound = s.rounds
-	s.features.clocksRightSince.Store(math.MaxInt64)
-	s.setClocksOf(s.pickOneOrTwo(), ahead)
-	return func() {}
-}
-
-func (s *checkerSite) setClocksOf(some []*machine, ahead int64) {
-	s.each(fmt.Sprintf("clock set by %ds", ahead), some, func(m *machine) {
-		if err := os.WriteFile(m.clock(), fmt.Append(nil, ahead, "\n"), 0o600); err != nil {
-			s.t.Fatal(err)
-		}
-	})
-}
-
-// resetClocks makes all clocks right. The routers take a moment to notice.
-func (s *checkerSite) resetClocks() {
-	if s.skewedInRound > 0 {
-		s.skewedInRound = 0
-		s.setClocksOf(s.all[:], 0)
-		s.features.clocksRightSince.Store(time.Now().Add(5 * time.Second).UnixMilli())
-	}
 }
 
 // transferOrRemove transfers the leadership or removes a member, which [checkerSite.awaitHealthy] adds again.

@@ -20,7 +20,7 @@ import (
 	"qdrouter/broker/cluster"
 )
 
-// The checker's feature load uses what the previous release lacks: durable subscriptions, delayed messages and message groups.
+// The checker's feature load uses what release 0.1.0 lacks: durable subscriptions, delayed messages and message groups.
 const (
 	checkedTopic = "t"
 	delayQueue   = "q.delayed"
@@ -131,13 +131,13 @@ func (s *checkerSite) withSender(at *machine, target string, use func(context.Co
 	})
 }
 
-// expectRefusals requires that an upgraded leader refuses a topic and a delay with the reason, while an old member remains.
+// expectRefusals requires that an upgraded leader refuses a topic and a delay with the reason, while a member lacks them.
 func (s *checkerSite) expectRefusals(leader *machine) {
 	old := false
 	for _, m := range s.all[:3] {
 		old = old || m.program != os.Getenv("QDROUTER_PROGRAM")
 	}
-	if !old || leader.program != os.Getenv("QDROUTER_PROGRAM") || s.state(leader) != cluster.Active {
+	if !old || !s.release.basic || leader.program != os.Getenv("QDROUTER_PROGRAM") || s.state(leader) != cluster.Active {
 		return
 	}
 	const reason = "upgrade or remove"

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -26,7 +25,7 @@ import (
 )
 
 // TestClusterUnderRandomFaults is a Jepsen-style checker that runs for as long as QDROUTER_CHECK says ("make chaos"). Three cluster
-// members and a fourth router run as processes, each with its own network namespace, disk and clock. They start as the previous
+// members and a fourth router run as processes, each with its own network namespace, disk and clock. They start as an earlier
 // release and are upgraded under load. Then they suffer the [faults], on a random schedule that QDROUTER_SEED repeats. No accepted
 // message may be lost, and the cluster must recover without help whenever the faults end. After the upgrade the load includes durable
 // subscriptions, delayed messages and message groups; see [featureLoad]. It needs only a user namespace.
@@ -101,7 +100,7 @@ func TestPartitionsWithKills(t *testing.T) {
 	})
 }
 
-// runChecker runs a schedule of faults under client load, on routers that start as the previous release if old is set. Afterwards
+// runChecker runs a schedule of faults under client load, on routers that start as an earlier release if old is set. Afterwards
 // the clients' ledger must have no violations, and the stores of all members must be equal.
 func runChecker(t *testing.T, old bool, schedule func(*checkerSite)) {
 	seed := chosenSeed()
@@ -110,7 +109,7 @@ func runChecker(t *testing.T, old bool, schedule func(*checkerSite)) {
 		return
 	}
 	t.Logf("QDROUTER_SEED=%d", seed)
-	s := newCheckerSite(t, rand.New(rand.NewPCG(seed, 0)), old)
+	s := newCheckerSite(t, seed, old)
 	finish := startLoad(t, s.ledger, s.attach, 3, 3, 20)
 	s.awaitRecovery()
 	if !old {
@@ -169,6 +168,16 @@ func (s *checkerSite) state(m *machine) string {
 	return regexp.MustCompile(fmt.Sprintf(`ID=m%d \S+ STATUS=(\S+)|$`, m.n)).FindStringSubmatch(s.qdcluster(m))[1]
 }
 
+// leaderAndFollowers waits for a leader, and returns it and then the other members in random order.
+func (s *checkerSite) leaderAndFollowers() [3]*machine {
+	leader, step := -1, 1+s.rand.IntN(2)
+	s.await("a leader", func() bool {
+		leader = slices.IndexFunc(s.all[:3], func(m *machine) bool { return s.state(m) == cluster.Active })
+		return leader >= 0
+	})
+	return [3]*machine{s.all[leader], s.all[(leader+step)%3], s.all[(leader+2*step)%3]}
+}
+
 // lackedSpaceForSnapshot reports whether, since the last call, the member has discarded an outdated store to free space for the
 // leader's snapshot. That is how it recovers on a disk that cannot hold both.
 func (m *machine) lackedSpaceForSnapshot() bool {
@@ -218,9 +227,10 @@ func chosenSeed() uint64 {
 
 // rerunInNamespaces runs this test again as the first process of new user, network, mount and PID namespaces.
 func rerunInNamespaces(t *testing.T, seed uint64, old bool) {
-	program, previous := buildWithClock(t), ""
+	namespaces := newNamespaces(t)
+	program, previous := buildWithHooks(t), ""
 	if old {
-		previous = buildPreviousRelease(t)
+		previous = chosenRelease(t, seed).build(t)
 	}
 	logs, err := os.MkdirTemp("", "qdrouter-check-")
 	if err != nil {
@@ -230,91 +240,11 @@ func rerunInNamespaces(t *testing.T, seed uint64, old bool) {
 	cmd.Env = append(os.Environ(), "QDROUTER_PROGRAM="+program, "QDROUTER_PREVIOUS="+previous, "QDROUTER_LOGS="+logs,
 		fmt.Sprint("QDROUTER_SEED=", seed), "TMPDIR="+t.TempDir())
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = newNamespaces(t)
+	cmd.SysProcAttr = namespaces
 	if err := cmd.Run(); err != nil {
 		t.Fatalf("%v\nThe routers' logs are in %s. To repeat the schedule, set QDROUTER_SEED=%d and keep the other settings.", err, logs, seed)
 	}
 	os.RemoveAll(logs)
-}
-
-// previousRelease is the commit from which a rolling upgrade must work.
-const previousRelease = "7557758"
-
-// buildPreviousRelease builds its qdrouterd from the git history.
-func buildPreviousRelease(t *testing.T) string {
-	t.Helper()
-	dir := t.TempDir()
-	script := `git -C .. archive -o "$1/source.tar" "$2" && cd "$1" && tar -xf source.tar && go build -buildvcs=false -o bin/ ./cmd/qdrouterd`
-	if out, err := exec.Command("sh", "-c", script, "sh", dir, previousRelease).CombinedOutput(); err != nil {
-		t.Fatalf("cannot build release %s, which needs the full git history: %v\n%s", previousRelease, err, out)
-	}
-	return filepath.Join(dir, "bin/qdrouterd")
-}
-
-// buildWithClock builds qdcluster, qdmanage, and qdrouterd with a clock that can be set: it is ahead by the seconds that the file $QDROUTER_CLOCK has.
-func buildWithClock(t *testing.T) string {
-	t.Helper()
-	dir := t.TempDir()
-	root, err := filepath.Abs("..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	goroot, err := exec.Command("go", "env", "GOROOT").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	clock := filepath.Join(strings.TrimSpace(string(goroot)), "src/time/time.go")
-	text, err := os.ReadFile(clock)
-	if err != nil {
-		t.Fatal(err)
-	}
-	const now = "	sec, nsec, mono := runtimeNow()\n"
-	if !strings.Contains(string(text), now) {
-		t.Fatal("Go's time.Now has changed")
-	}
-	files := map[string]string{
-		clock: strings.Replace(string(text), now, now+"	sec += Ahead\n", 1) + "\nvar Ahead int64\n",
-		filepath.Join(root, "cmd/qdrouterd/clock.go"): `package main
-
-import (
-	"fmt"
-	"os"
-	"time"
-)
-
-func init() {
-	go func() {
-		for ; ; time.Sleep(50 * time.Millisecond) {
-			data, _ := os.ReadFile(os.Getenv("QDROUTER_CLOCK"))
-			var ahead int64
-			if _, err := fmt.Sscan(string(data), &ahead); err == nil {
-				time.Ahead = ahead
-			}
-		}
-	}()
-}
-`}
-	replace := map[string]string{}
-	for path, text := range files {
-		replace[path] = filepath.Join(dir, filepath.Base(path))
-		if err := os.WriteFile(replace[path], []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	overlay, err := json.Marshal(map[string]any{"Replace": replace})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, "overlay.json"), overlay, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	program := filepath.Join(dir, "qdrouterd")
-	build := exec.Command("go", "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", dir, "./cmd/qdrouterd", "./cmd/qdcluster", "./cmd/qdmanage")
-	build.Dir = root
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	return program
 }
 
 // diskSize is the size of each machine's disk.
@@ -333,9 +263,10 @@ type checkerSite struct {
 	rounds    int
 	injected  map[string]int // by name of the fault
 
-	features      *featureLoad // nil until all routers are upgraded
-	refusals      int          // see expectRefusals
-	skewedInRound int          // the last round that has set a clock; 0 = all clocks are right
+	release       checkedRelease // from which the routers are upgraded
+	features      *featureLoad   // nil until all routers are upgraded
+	refusals      int            // see expectRefusals
+	skewedInRound int            // the last round that has set a clock; 0 = all clocks are right
 }
 
 type machine struct {
@@ -366,12 +297,12 @@ func (s *checkerSite) routerSection(m *machine) string {
 	return fmt.Sprintf("router {\n mode: interior\n id: m%d\n%s}\n", m.n, wait)
 }
 
-func newCheckerSite(t *testing.T, r *rand.Rand, old bool) *checkerSite {
-	s := &checkerSite{t: t, rand: r, dir: t.TempDir(), ledger: newLedger(), injected: map[string]int{}}
+func newCheckerSite(t *testing.T, seed uint64, old bool) *checkerSite {
+	s := &checkerSite{t: t, rand: rand.New(rand.NewPCG(seed, 0)), dir: t.TempDir(), ledger: newLedger(), injected: map[string]int{}}
 	s.ledger.far = true
 	program := os.Getenv("QDROUTER_PROGRAM")
 	if old {
-		program = os.Getenv("QDROUTER_PREVIOUS")
+		program, s.release = os.Getenv("QDROUTER_PREVIOUS"), chosenRelease(t, seed)
 	}
 	s.sh(`mount --make-rprivate /
 		mount -t proc proc /proc
@@ -449,8 +380,8 @@ func (s *checkerSite) start(m *machine) {
 	}
 	defer log.Close()
 	conf := s.routerSection(m) + m.sections
-	if m.n == 4 && slices.ContainsFunc(s.all[:], func(other *machine) bool { return other.program != os.Getenv("QDROUTER_PROGRAM") }) {
-		conf += "address {\n prefix: q\n waypoint: yes\n}\n" // the previous release needs this at a router without the broker
+	if m.n == 4 && s.release.basic && slices.ContainsFunc(s.all[:], func(other *machine) bool { return other.program != os.Getenv("QDROUTER_PROGRAM") }) {
+		conf += "address {\n prefix: q\n waypoint: yes\n}\n"
 	}
 	if err := os.WriteFile(m.dir+".conf", []byte(conf), 0o600); err != nil {
 		s.t.Fatal(err)
