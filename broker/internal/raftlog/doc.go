@@ -4,9 +4,10 @@
 //
 //	log.db          the header: format version, term, vote, and the range of entries that must exist
 //	log/N.seg       a segment: consecutive entries from index N on
-//	log/confirmed   the index of the last append; see [diskio.Watermark]
+//	log/confirmed   the last entry that was synced; see [diskio.Watermark]
 //
-// An append is one sequential write and one fdatasync. Removing old entries deletes whole segments, so it returns space to the
+// An append is one sequential write, and one fdatasync covers all earlier appends.
+// Removing old entries deletes whole segments, so it returns space to the
 // file system and needs none. A write that fails for lack of space is undone and can be repeated. The header is overwritten in
 // place, so a member can vote on a full disk.
 //

@@ -27,6 +27,9 @@ const (
 	headerSize = 2 * slotSize
 )
 
+// SyncsPerValue is how many syncs in a row [Log.Set] takes.
+const SyncsPerValue = headerSize / slotSize
+
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // A header is the mutable state of a log apart from its entries.

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"sync/atomic"
 
 	"qdrouter/internal/files/diskio"
 
@@ -30,7 +31,11 @@ type Log struct {
 
 	writing sync.Mutex // serializes changes of the entries, and guards out
 	out     *bufio.Writer
-	id      uint64 // header.Watermark, which an append reads without waiting for headerMu
+
+	syncing sync.Mutex    // is held while a segment is synced, cut or deleted
+	syncErr error         // of the first sync that has failed; the kernel reports a lost write only once
+	id      uint64        // header.Watermark, which a sync reads without waiting for headerMu
+	synced  atomic.Uint64 // the last entry that is durable; 0 = none
 
 	headerMu   sync.Mutex
 	header     header
@@ -84,8 +89,49 @@ func (l *Log) GetLog(index uint64, entry *raft.Log) error {
 // StoreLog implements [raft.LogStore].
 func (l *Log) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs implements [raft.LogStore]. Entries that leave a gap follow a snapshot, and replace the whole log.
+// StoreLogs implements [raft.LogStore].
 func (l *Log) StoreLogs(entries []*raft.Log) error {
+	if err := l.Append(entries); err != nil {
+		return err
+	}
+	return l.Sync()
+}
+
+// Sync makes the entries durable that were appended before the call. Appends continue meanwhile. Once it has failed, it always fails.
+func (l *Log) Sync() error {
+	l.syncing.Lock()
+	defer l.syncing.Unlock()
+	return l.syncLocked()
+}
+
+func (l *Log) syncLocked() error {
+	l.mu.RLock()
+	tail, last := l.tail(), l.last
+	l.mu.RUnlock()
+	if l.syncErr != nil || last <= l.synced.Load() {
+		return l.syncErr
+	}
+	l.syncErr = diskio.SyncData(tail.file)
+	if l.syncErr == nil {
+		l.synced.Store(last)
+		l.watermark.Set(l.id, last)
+	}
+	return l.syncErr
+}
+
+// whileSynced calls change when all entries are durable, and no sync is running. The caller holds writing.
+func (l *Log) whileSynced(change func() error) error {
+	l.syncing.Lock()
+	defer l.syncing.Unlock()
+	if err := l.syncLocked(); err != nil {
+		return err
+	}
+	return change()
+}
+
+// Append writes entries, which can be read at once and are durable after the next [Log.Sync]. Entries that leave a gap follow a
+// snapshot, and replace the whole log.
+func (l *Log) Append(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
 	}
@@ -98,7 +144,7 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 		}
 	}
 	if l.last == 0 || first > l.last+1 {
-		if err := l.restartAt(first); err != nil {
+		if err := l.whileSynced(func() error { return l.restartAt(first) }); err != nil {
 			return err
 		}
 	}
@@ -106,24 +152,21 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	if l.last > 0 && (s == nil || s.next() != first) {
 		return damagedAt(l.last)
 	}
-	err := l.append(s, entries)
-	if err == nil {
-		l.watermark.Set(l.id, l.last)
-	}
-	return err
+	return l.append(s, entries)
 }
 
 // append writes entries to the last segment s, or to a new one if s is nil or full. Without a free file descriptor, s grows instead.
 func (l *Log) append(s *segment, entries []*raft.Log) error {
 	if s == nil || s.end() >= SegmentSize {
-		if err := l.appendSegment(entries); s == nil || !diskio.IsTemporary(err) || diskio.IsNoSpace(err) {
+		err := l.whileSynced(func() error { return l.appendSegment(entries) }) // only the last segment may end in a torn write
+		if s == nil || !diskio.IsTemporary(err) || diskio.IsNoSpace(err) {
 			return err
 		}
 	}
 	bounds, size, err := s.write(l.out, entries)
 	if err != nil {
 		size = s.end()
-		if undo := s.truncate(size); undo != nil {
+		if undo := l.whileSynced(func() error { return s.truncate(size) }); undo != nil {
 			return fmt.Errorf("cannot undo a failed write (%w): %w", err, undo)
 		}
 	}
@@ -146,10 +189,13 @@ func (l *Log) restartAt(index uint64) error {
 	return l.moveEnd(index, 0)
 }
 
-// moveEnd sets the range of entries that must exist, and invalidates the watermark. The caller holds writing and headerMu.
+// moveEnd sets the range of entries that must exist, and invalidates the watermark. The caller holds writing, syncing and headerMu.
 func (l *Log) moveEnd(first, durable uint64) error {
 	err := l.setHeader(header{First: first, Durable: durable, Values: l.header.Values, Watermark: rand.Uint64() | 1})
 	l.id = l.header.Watermark
+	if err == nil {
+		l.synced.Store(durable)
+	}
 	return err
 }
 
@@ -189,9 +235,9 @@ func (l *Log) DeleteRange(from, to uint64) error {
 	case l.last == 0 || from > to || from > l.last || to < l.first:
 		return nil
 	case from <= l.first:
-		return l.deletePrefix(min(to, l.last))
+		return l.whileSynced(func() error { return l.deletePrefix(min(to, l.last)) })
 	case to >= l.last:
-		return l.deleteSuffix(from)
+		return l.whileSynced(func() error { return l.deleteSuffix(from) })
 	}
 	return fmt.Errorf("cannot delete entries %d to %d from the middle of the Raft log", from, to)
 }
@@ -292,12 +338,13 @@ func (l *Log) Excess(keep int64) uint64 {
 	return 0
 }
 
-// Confirm records in the header that the current entries are durable. Unlike the watermark, that survives a power failure.
+// Confirm records in the header which entries are durable. Unlike the watermark, that survives a power failure.
 func (l *Log) Confirm() error {
 	l.headerMu.Lock()
 	defer l.headerMu.Unlock()
 	h := l.header
-	if h.Durable, _ = l.LastIndex(); h.Durable <= l.header.Durable {
+	h.Durable = l.synced.Load()
+	if h.Durable <= l.header.Durable {
 		return nil
 	}
 	return l.setHeader(h)

@@ -264,3 +264,15 @@ func BenchmarkAppend(b *testing.B) {
 		must(b, l.StoreLog(e))
 	}
 }
+
+func TestEntriesThatWereNotSyncedMayBeLost(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	l, synced := createLog(t, dir), []*raft.Log{newEntry(2, 1, 100)}
+	must(t, l.StoreLogs(synced))
+	end := l.tail().end()
+	must(t, l.Append([]*raft.Log{newEntry(3, 1, 100)}))
+	must(t, l.Confirm())
+	must(t, l.tail().file.Truncate(end))
+	expect(t, openLog(t, dir), synced)
+}

@@ -78,6 +78,7 @@ func open(dir string, mode int) (*Log, error) {
 	}
 	if err == nil {
 		err = l.recover()
+		l.synced.Store(l.last)
 	}
 	if err == nil && !l.readOnly {
 		err = l.openWatermark()
@@ -189,7 +190,7 @@ func (l *Log) Close() (err error) {
 	l.writing.Lock()
 	defer l.writing.Unlock()
 	if !l.readOnly {
-		err = l.Confirm()
+		err = l.whileSynced(l.Confirm)
 	}
 	return errors.Join(err, l.closeFiles())
 }

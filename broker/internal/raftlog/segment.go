@@ -123,7 +123,7 @@ func damagedAt(index uint64) error { return fmt.Errorf("%w at entry %d", ErrDama
 // padding is written ahead of small appends. The fdatasync of the following ones then has no file length to update.
 var padding [256 << 10]byte
 
-// write puts entries behind the last one and syncs them. It returns where each ends, and the new length of the file.
+// write puts entries behind the last one. It returns where each ends, and the new length of the file.
 func (s *segment) write(out *bufio.Writer, entries []*raft.Log) (bounds []int64, size int64, err error) {
 	end := s.end()
 	out.Reset(io.NewOffsetWriter(s.file, end))
@@ -142,7 +142,7 @@ func (s *segment) write(out *bufio.Writer, entries []*raft.Log) (bounds []int64,
 		n, _ := s.file.WriteAt(padding[:], end) // optional, so a full disk is no error
 		size += int64(n)
 	}
-	return bounds, size, diskio.SyncData(s.file)
+	return bounds, size, nil
 }
 
 // truncate durably cuts the file.
