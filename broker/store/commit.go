@@ -127,7 +127,7 @@ func (s *Store) recordCommit(batches []batch, replicated uint64, err error, took
 	defer s.mu.Unlock()
 	s.stats.Commits++
 	s.stats.Ops += replicated
-	s.latency.add(took)
+	s.latency.Add(took)
 	for _, b := range batches {
 		s.stats.Ops += uint64(len(b.ops))
 	}

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"math/bits"
 	"os"
 	"path/filepath"
 	"time"
@@ -30,7 +29,7 @@ func (s *Store) Stats() Stats {
 	st := s.stats
 	st.Size, st.Live, st.Full = size, s.file.live.Load(), s.Full()
 	st.Free, st.Reserve = s.available.Load(), s.opt.Reserve
-	st.LatencyP50, st.LatencyP99 = s.latency.quantile(0.5), s.latency.quantile(0.99)
+	st.LatencyP50, st.LatencyP99 = s.latency.Quantile(0.5), s.latency.Quantile(0.99)
 	return st
 }
 
@@ -45,27 +44,4 @@ func dirSize(dir string, levels int) (size int64) {
 		}
 	}
 	return size
-}
-
-// A latencyHistogram counts durations in microseconds, with four buckets per power of two.
-type latencyHistogram [4 * 32]uint64
-
-func (l *latencyHistogram) add(d time.Duration) {
-	us := uint64(max(d/time.Microsecond, 4))
-	log := bits.Len64(us) - 1
-	l[min(4*log+int(us>>(log-2)&3), len(l)-1)]++
-}
-
-// quantile returns the upper bound of the bucket that contains the quantile q (0 to 1), or 0 if the histogram is empty.
-func (l *latencyHistogram) quantile(q float64) time.Duration {
-	var total, sum uint64
-	for _, n := range l {
-		total += n
-	}
-	for i, n := range l {
-		if sum += n; n > 0 && float64(sum) >= q*float64(total) {
-			return time.Duration((4+i%4+1)<<(i/4)/4) * time.Microsecond
-		}
-	}
-	return 0
 }

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"qdrouter/broker/internal/latency"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/files/diskio"
@@ -135,7 +136,7 @@ type Store struct {
 	closing bool
 	ended   bool // the committer has taken its last batch
 	stats   Stats
-	latency latencyHistogram
+	latency latency.Histogram
 }
 
 // A batch is one atomic unit of work for the committer: a call of Apply, Replicate, Checkpoint or MarkComplete, or damaged

@@ -88,9 +88,12 @@ var rules = []rule{
 	{folder: "broker/queue", pure: true},
 	{folder: "broker/replica", imports: []string{"broker/queue"}, pure: true},
 	{folder: "broker/selector", imports: []string{"amqp", "broker/internal/termindex"}, pure: true},
-	{folder: "broker/store", imports: []string{"broker/queue", "broker/internal/boltpage"}, modules: []string{"go.etcd.io/bbolt"}},
+	{folder: "broker/store", imports: []string{"broker/queue", "broker/internal/boltpage", "broker/internal/latency"}, modules: []string{"go.etcd.io/bbolt"}},
 	{folder: "broker/internal/raftlog", modules: []string{"github.com/hashicorp/raft"}},
-	{folder: "broker/cluster", imports: []string{"broker/queue", "broker/store", "broker/internal/raftlog"},
+	{folder: "broker/internal/clock"},
+	{folder: "broker/internal/latency"},
+	{folder: "broker/internal/raftrpc", modules: []string{"github.com/hashicorp/raft", "github.com/hashicorp/go-msgpack/v2"}},
+	{folder: "broker/cluster", imports: []string{"broker/queue", "broker/store", "broker/internal/clock", "broker/internal/latency", "broker/internal/raftlog", "broker/internal/raftrpc"},
 		modules: []string{"github.com/hashicorp/raft", "github.com/hashicorp/go-msgpack/v2", "github.com/hashicorp/go-hclog", "go.etcd.io/bbolt"}},
 	{folder: "config", imports: []string{"address", "broker/queue", "internal/access", "internal/queuelink"}, modules: []string{"gopkg.in/yaml.v3"}, pure: true},
 	{folder: "logging", modules: []string{"go.uber.org/zap"}},
@@ -121,7 +124,7 @@ var rules = []rule{
 	{folder: "tests/internal/testnet", imports: []string{"broker", "config", "internal/testkit/rawpeer", "logging", "server", "tests"}, modules: []string{"github.com/Azure/go-amqp"}},
 	{folder: "tests/internal/client", imports: []string{"amqp", "config", "internal/queuelink", "tests"}},
 	{folder: "tests/internal/standin", imports: []string{"amqp", "internal/queuelink", "internal/testkit/rawpeer", "tests"}},
-	{folder: "tests/internal/testbed", imports: []string{"amqp", "broker/cluster", "config", "internal/testkit/issuertest", "internal/base/tuning", "logging", "server", "tests", "tests/internal/client", "tests/internal/standin"}},
+	{folder: "tests/internal/testbed", imports: []string{"internal/tools", "management/client", "amqp", "broker/cluster", "config", "internal/testkit/issuertest", "internal/base/tuning", "logging", "server", "tests", "tests/internal/client", "tests/internal/standin"}},
 	{folder: "tests", imports: []string{"internal/base/socket", "amqp", "broker", "broker/selector", "security/certs", "config", "management/client", "router", "server"}, modules: []string{"github.com/Azure/go-amqp", "github.com/chromedp"}},
 }
 

@@ -1,0 +1,92 @@
+// Package clock gives the members of a cluster a common time: the median of their wall clocks (QUEUE 13.6).
+package clock
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A reading bounds what a member's clock showed at Median.start, in Unix nanoseconds. It advances with the monotonic clock, so a step of
+// the local wall clock does not move it.
+type reading struct{ low, high int64 }
+
+// unbounded agrees with any local time. Sums with it do not overflow.
+var unbounded = reading{math.MinInt64 / 2, math.MaxInt64 / 4 * 3}
+
+// A Median is one member's view of all clocks. It is safe for concurrent use.
+type Median struct {
+	self   string
+	wall   func(time.Time) time.Time
+	start  time.Time
+	bounds atomic.Pointer[reading] // the local clock is the median while it is within them
+
+	mu     sync.Mutex
+	others map[string]reading // a member that has fallen silent keeps its last
+}
+
+// New returns the view of the member self. wall, if not nil, replaces the local wall clock.
+func New(self string, wall func() time.Time) *Median {
+	m := &Median{self: self, wall: func(now time.Time) time.Time { return now }, start: time.Now(), others: map[string]reading{}}
+	if wall != nil {
+		m.wall = func(time.Time) time.Time { return wall() }
+	}
+	m.update()
+	return m
+}
+
+// At converts a result of time.Now to the common time. That is exactly the local time while no measurement contradicts it.
+func (m *Median) At(now time.Time) time.Time {
+	bounds, elapsed := m.bounds.Load(), int64(now.Sub(m.start))
+	return time.Unix(0, min(max(m.wall(now).UnixNano(), bounds.low+elapsed), bounds.high+elapsed))
+}
+
+// Skew returns by how much the local clock is ahead of the common time.
+func (m *Median) Skew() time.Duration {
+	now := time.Now()
+	return m.wall(now).Sub(m.At(now))
+}
+
+// Report returns the present time of each known clock in Unix nanoseconds, for another member's [Median.Learn].
+func (m *Median) Report() map[string]int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := time.Now()
+	times := map[string]int64{m.self: m.wall(now).UnixNano()}
+	for id, r := range m.others {
+		if r != unbounded {
+			times[id] = r.low + (r.high-r.low)/2 + int64(now.Sub(m.start))
+		}
+	}
+	return times
+}
+
+// Learn records the report that a member has made between asked and now. What it knows of third members only fills gaps. A member of
+// an earlier release reports nothing, and is taken to agree with the local clock. Only ids for which isMember is true count from now on.
+func (m *Median) Learn(from string, report map[string]int64, asked time.Time, isMember func(id string) bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.others[from] = unbounded
+	for id, at := range report {
+		if _, known := m.others[id]; id == from || !known {
+			m.others[id] = reading{at - int64(time.Since(m.start)), at - int64(asked.Sub(m.start))}
+		}
+	}
+	maps.DeleteFunc(m.others, func(id string, _ reading) bool { return id == m.self || !isMember(id) })
+	m.update()
+}
+
+// update sets the bounds. Of two middle clocks the earlier counts, because a late expiry loses nothing.
+func (m *Median) update() {
+	lows, highs := []int64{unbounded.low}, []int64{unbounded.high}
+	for _, r := range m.others {
+		lows, highs = append(lows, r.low), append(highs, r.high)
+	}
+	slices.Sort(lows)
+	slices.Sort(highs)
+	middle := len(m.others) / 2
+	m.bounds.Store(&reading{lows[middle], highs[middle]})
+}
