@@ -74,7 +74,7 @@ func TestEntriesOfAnEpochApplyWithoutGaps(t *testing.T) {
 			t.Errorf("entry %d: %v, want %v", index, got, want)
 		}
 	}
-	apply(entryOpenEpoch, 0, 0, nil, uint64(2))
+	apply(entryOpenEpoch, 0, 0, nil, mark{})
 	apply(entryWhole, 2, 1, store.AppendOps(nil, []queue.Op{{Kind: queue.Declare, Queue: 1, Seq: 1, Definition: &queue.Definition{Name: "q", Durable: true}}}), nil)
 	apply(entryWhole, 2, 2, ops(1, "first"), nil)
 	long := ops(2, "in parts")
@@ -101,7 +101,7 @@ func TestEntriesOfAnEpochApplyWithoutGaps(t *testing.T) {
 	apply(entryWhole, 2, 5, long[20:], nil)
 	apply(entryWhole, 2, 7, ops(3, "behind a gap"), errSuperseded)
 	apply(entryPart, 2, 6, ops(3, "left unfinished"), nil)
-	apply(entryOpenEpoch, 0, 0, nil, uint64(10))
+	apply(entryOpenEpoch, 0, 0, nil, mark{Index: 7, Term: 1, Epoch: 2, Number: 5})
 	apply(entryWhole, 2, 7, ops(3, "of the former leader"), errSuperseded)
 	apply(entryWhole, 10, 1, ops(3, "last"), nil)
 	if err := s.store.Load().Checkpoint(); err != nil {

@@ -11,7 +11,9 @@
 //
 // hashicorp/raft leaves some of Raft's rules to its user. This package enforces them in the transport and the log that it gives the library:
 // who may vote (voting.go), who may become the successor (handover.go), whose answer counts (peer_identity.go), and that the term changes in
-// one goroutine only (transport.go). A member that cannot go on is failed, and stops its Raft node. The cause decides how it returns: with a
+// one goroutine only (transport_inbox.go). They also let a leader sync its log while it replicates (log_sync.go).
+//
+// A member that cannot go on is failed, and stops its Raft node. The cause decides how it returns: with a
 // snapshot (resync.go), with its own data (resume.go), or only after a restart.
 //
 // # The Raft log

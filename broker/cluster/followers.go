@@ -4,6 +4,8 @@ import (
 	"sync"
 	"time"
 
+	"qdrouter/broker/internal/raftrpc"
+
 	"github.com/hashicorp/raft"
 )
 
@@ -26,7 +28,7 @@ type follower struct {
 
 // noteStored records that a follower has accepted a request. It has caught up when it has all committed entries.
 func (f *follower) noteStored(req *raft.AppendEntriesRequest) {
-	last := req.PrevLogEntry + uint64(len(req.Entries))
+	last := raftrpc.LastIndex(req)
 	if len(req.Entries) > 0 {
 		f.stored, f.storedAt, f.refusing = last, time.Now(), false
 	}

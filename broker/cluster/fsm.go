@@ -105,7 +105,7 @@ func (s *fsm) partialPath() string  { return s.incomingPath() + ".part" }
 func (s *fsm) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
 
 // ApplyBatch implements raft.BatchingFSM. It applies the entries to the store and waits for the commit. The result of each entry is
-// an error, nil, or the epoch that the entry has opened. Once an entry has failed to apply, every result is that error.
+// an error, nil, or the last mark of the epoch that it has ended. Once an entry has failed to apply, every result is that error.
 func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	answers := make([]any, len(logs))
 	var ops [][]byte // operations of accepted entries that are not in the store yet
@@ -169,7 +169,7 @@ func (s *fsm) recordDigest(index uint64) (err error) {
 
 // applyEntry moves the mark past an entry and appends its operations to ops, which the caller flushes. For an entry that needs the
 // store to be current, applyEntry flushes them itself. A part of an unfinished batch is only noted. answer is the entry's result
-// for Raft: a new epoch, errSuperseded if the entry is ignored, or nil. err means that the store cannot follow the log.
+// for Raft: the mark before a new epoch, errSuperseded if the entry is ignored, or nil. err means that the store cannot follow the log.
 func (s *fsm) applyEntry(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err error) {
 	e := entry(l.Data)
 	if err := e.check(); err != nil {
@@ -185,9 +185,10 @@ func (s *fsm) applyEntry(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err
 		}
 		return nil, nil, s.recordDigest(l.Index)
 	case e.kind() == entryOpenEpoch:
+		previous := s.mark
 		s.parts, s.partBytes = nil, 0
 		s.mark.Index, s.mark.Term, s.mark.Epoch, s.mark.Number = l.Index, l.Term, l.Index, 0
-		return ops, l.Index, nil
+		return ops, previous, nil
 	case e.epoch() != s.mark.Epoch || e.number() != s.mark.Number+uint64(len(s.parts))+1:
 		return ops, errSuperseded, nil
 	case e.kind() == entryWhole && len(s.parts) == 0:

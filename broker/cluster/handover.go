@@ -22,6 +22,7 @@ func (m *Member) handOver(node *raft.Raft, id raft.ServerID) error {
 		return raft.ErrLeadershipTransferInProgress
 	}
 	defer m.successor.Store(nil)
+	m.resignedTerm.Store(node.CurrentTerm())
 	if id == "" {
 		return m.awaitCommit(node.LeadershipTransfer())
 	}
@@ -90,13 +91,13 @@ func (m *Member) checkSuccessor(node *raft.Raft, id raft.ServerID) error {
 
 // noteRefusedEpoch steps down if Raft has refused to open an epoch for too long, although this member is the leader. err is the result
 // of the latest attempt.
-func (m *Member) noteRefusedEpoch(err error) {
+func (m *Member) noteRefusedEpoch(node *raft.Raft, err error) {
 	switch {
 	case !errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		m.refusedSince = time.Time{}
 	case m.refusedSince.IsZero():
 		m.refusedSince = time.Now()
-	case time.Since(m.refusedSince) > 3*m.opt.ElectionTimeout: // a transfer takes at most two
+	case time.Since(m.refusedSince) > 3*node.ReloadableConfig().ElectionTimeout: // a transfer takes at most two
 		m.refusedSince = time.Time{}
 		m.stepDown("a transfer of the leadership does not end, so no messages are accepted")
 	}
@@ -111,6 +112,6 @@ func (m *Member) stepDown(why string) {
 	m.logThrottled("step down "+why, "steps down as the leader, because %s", why)
 	go func() {
 		defer m.steppingDown.Store(false)
-		m.submitOffline(offlineOp{beforeStop: func(*raft.Raft) {}, do: func() error { return nil }})
+		m.submitOffline(restartNode())
 	}()
 }

@@ -19,6 +19,7 @@ func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) 
 	promote := time.NewTicker(m.opt.ElectionTimeout / 2)
 	defer promote.Stop()
 	compared := time.Now()
+	ledTerm := uint64(0) // 0 while it is not the leader
 	for {
 		leads := false
 		select {
@@ -30,6 +31,12 @@ func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) 
 		case <-m.epochEnded:
 			leads = node.State() == raft.Leader
 		case <-promote.C:
+			if m.hasOutdatedLease() {
+				return restartNode(), true
+			}
+			if ledTerm == 0 {
+				m.legacy.dropUnless(m.fsm.applied.Load())
+			}
 			m.requestPromotion(node)
 			m.transferIfDiskFull(node)
 			m.snapshotPastDamage(node)
@@ -42,7 +49,13 @@ func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) 
 		end()
 		end = func() {}
 		if leads {
-			end = m.startEpoch(node)
+			ledTerm, end = node.CurrentTerm(), m.startEpoch(node)
+			continue
+		}
+		deposed := ledTerm != 0 && ledTerm != m.resignedTerm.Load()
+		ledTerm = 0
+		if deposed && m.noteDeposition() {
+			return restartNode(), true
 		}
 	}
 }
@@ -54,16 +67,18 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 	go func() {
 		defer close(done)
 		if m.fsm.damageLevel() == damagedBeyondUse && len(m.peers()) > 1 {
-			m.noteRefusedEpoch(m.handOverToAny(node, false))
+			m.noteRefusedEpoch(node, m.handOverToAny(node, false))
 			time.AfterFunc(m.opt.ElectionTimeout, m.recheckLeadership)
 			return
 		}
+		m.returnLeadership(node)
+		term := node.CurrentTerm()
 		f := node.Apply(newEntry(entryOpenEpoch, 0, 0, 0), 0)
-		if m.noteRefusedEpoch(f.Error()); f.Error() != nil { // another member was elected, or is about to be
+		if m.noteRefusedEpoch(node, f.Error()); f.Error() != nil { // another member was elected, or is about to be
 			time.AfterFunc(m.opt.ElectionTimeout/4, m.recheckLeadership)
 			return
 		}
-		epoch, ok := f.Response().(uint64)
+		previous, ok := f.Response().(mark)
 		if !ok {
 			m.fail(fmt.Errorf("%w: queues.db is newer than the Raft log", errInconsistentFiles)) // no effect if the store has already reported its own failure
 			return
@@ -74,10 +89,13 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 			return
 		}
 		m.opt.Logf("member %s is the leader", m.opt.Member)
-		m.opt.Lead(ctx, newTerm(m, s, node, epoch, func() {
+		t := newTerm(m, s, node, f.Index(), func() {
 			cancel()
 			m.recheckLeadership()
-		}))
+		})
+		t.previous, t.inherited = previous, m.legacy.begin(&previous, t.epoch, term)
+		m.opt.Lead(ctx, t)
+		m.legacy.end(t.kept)
 		m.opt.Logf("member %s is no longer the leader", m.opt.Member)
 		if ctx.Err() == nil { // Lead returned by itself, so this member cannot run the broker
 			m.handOverToAny(node, false)

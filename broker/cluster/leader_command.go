@@ -151,7 +151,10 @@ func (m *Member) transferLeadership(node *raft.Raft, c leaderCommand) error {
 	}
 	err = m.handOver(node, c.id)
 	stays := m.staysLeader(node)
-	if finish(stays); !stays {
+	finish(stays)
+	if stays {
+		m.resignedTerm.Store(0)
+	} else {
 		err = nil // the requester finds out who has won
 	}
 	return m.logResult(c, change, err)

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -8,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"qdrouter/broker/internal/raftlog"
 	"qdrouter/internal/files/diskio"
 	"qdrouter/internal/files/format"
 )
@@ -15,8 +18,8 @@ import (
 // A guardedLog wraps the Raft log and vote storage. It validates appended entries, times writes for the watchdog, and turns disk
 // errors into a failure of the member instead of a panic in Raft.
 type guardedLog struct {
-	raft.LogStore
-	raft.StableStore
+	*raftlog.Log
+	syncer   *logSyncer
 	m        *Member
 	onAppend func(bytes int) // called after each append
 
@@ -58,13 +61,14 @@ func (w *guardedLog) append(list []*raft.Log) error {
 	}
 	w.m.logWrite.begin()
 	defer w.m.logWrite.end()
-	store := func() error { return w.LogStore.StoreLogs(list) }
+	store := func() error { return w.Append(list) }
 	err := w.write(store)
 	if diskio.IsNoSpace(err) && w.m.releaseLogReserve() {
 		err = w.write(store)
 	}
 	if err == nil {
 		w.onAppend(size)
+		err = w.syncer.add(list[0].Index, list[len(list)-1].Index, maySyncLater(w.m.raft.Load(), list))
 	}
 	w.m.logOutOfSpace.Store(diskio.IsNoSpace(err))
 	return err
@@ -100,7 +104,7 @@ func (w *guardedLog) DeleteRange(first, last uint64) error {
 	if first > 0 {
 		w.truncated.Store(true)
 	}
-	return w.failIfTruncated(w.write(func() error { return w.LogStore.DeleteRange(first, last) }))
+	return w.failIfTruncated(w.write(func() error { return w.Log.DeleteRange(first, last) }))
 }
 
 // Set implements raft.StableStore. Raft uses it only for its vote, which a joining member must not give itself either.
@@ -108,17 +112,33 @@ func (w *guardedLog) Set(key, value []byte) error {
 	if err := w.m.checkMayVote(); err != nil {
 		return err
 	}
-	return w.write(func() error { return w.StableStore.Set(key, value) })
+	return w.setValue(key, value)
 }
 
 // SetUint64 implements raft.StableStore. It hides errors, because Raft panics if it cannot store its term, which would crash the
 // router. This is safe: the member fails, and a failed member stores neither entries nor votes, so it promises nothing in that
 // term.
 func (w *guardedLog) SetUint64(key []byte, value uint64) error {
-	if err := w.write(func() error { return w.StableStore.SetUint64(key, value) }); err != nil {
+	if err := w.setValue(key, binary.BigEndian.AppendUint64(nil, value)); err != nil {
 		w.m.fail(err)
 	}
 	return nil
+}
+
+// setValue stores a term or a vote, after the entries of the previous term. Raft stores its term again at each start, which needs no write.
+func (w *guardedLog) setValue(key, value []byte) error {
+	if err := w.syncer.awaitAll(); err != nil {
+		return err
+	}
+	return w.write(func() error {
+		if stored, _ := w.Get(key); bytes.Equal(stored, value) {
+			return nil
+		}
+		if string(key) == keyCurrentTerm && binary.BigEndian.Uint64(value) > 0 {
+			w.m.termsEntered.Add(1)
+		}
+		return w.m.timeSyncs(raftlog.SyncsPerValue, func() error { return w.Log.Set(key, value) })
+	})
 }
 
 // write calls do and returns its error, or returns the member's failure without calling do. Any disk error that is not
@@ -142,7 +162,7 @@ func (w *guardedLog) write(do func() error) error {
 // a snapshot. Any other damaged entry fails the member. Raft would panic on an error then, so it gets an empty placeholder entry,
 // which the store rejects and which is never replicated.
 func (w *guardedLog) GetLog(index uint64, l *raft.Log) error {
-	err := w.LogStore.GetLog(index, l)
+	err := w.Log.GetLog(index, l)
 	if err == raft.ErrLogNotFound && w.m.logDamaged.Load() { // see truncated
 		*l = raft.Log{Index: index, Type: raft.LogCommand}
 		return nil

@@ -21,6 +21,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"qdrouter/broker/internal/clock"
 	"qdrouter/broker/internal/raftlog"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
@@ -38,7 +39,7 @@ func noError(t *testing.T, err error) {
 // openMember opens the files of a member that takes no part in a cluster.
 func openMember(t *testing.T, dir string) *Member {
 	t.Helper()
-	m := &Member{opt: Options{Dir: dir, Logf: t.Logf}}
+	m := &Member{opt: Options{Dir: dir, Logf: t.Logf}, clock: clock.New("", nil)}
 	m.ctx, m.stop = context.WithCancel(t.Context())
 	m.fsm = m.newFSM(func() (*store.Store, error) { return store.Open(dir, store.Options{}) })
 	t.Cleanup(func() { m.closeData() })
@@ -301,7 +302,7 @@ func TestNewerEntryStopsTheMemberAndIsKept(t *testing.T) {
 func TestUnknownRaftEntryTypeIsNotStored(t *testing.T) {
 	t.Parallel()
 	m := openMember(t, t.TempDir())
-	w := &guardedLog{LogStore: m.segments.Load(), m: m}
+	w := &guardedLog{Log: m.segments.Load(), m: m}
 	if err := w.StoreLog(&raft.Log{Index: 2, Term: 1, Type: 99}); !errors.Is(err, format.ErrNewer) || m.failure() == nil {
 		t.Errorf("the error is %v, and the member's failure %v", err, m.failure())
 	}

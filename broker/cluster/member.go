@@ -13,6 +13,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"qdrouter/broker/internal/clock"
+	"qdrouter/broker/internal/latency"
 	"qdrouter/broker/internal/raftlog"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
@@ -39,7 +41,8 @@ type Options struct {
 	// Authorize returns an error unless the caller on an accepted connection is the member at that address; nil = all callers are trusted.
 	Authorize func(ctx context.Context, c net.Conn, address string) error
 
-	// ElectionTimeout is how long followers go without hearing from the leader before they start an election; 0 = 500 ms.
+	// ElectionTimeout is how long followers go without hearing from the leader before they start an election; 0 = 500 ms. It grows
+	// while elections fail or recur.
 	ElectionTimeout time.Duration
 
 	// Watchdog is how long one disk write may take before the member stops communicating, so that another member can become the
@@ -63,6 +66,10 @@ type Options struct {
 	// Fault, if not nil, is called before each write to the Raft log. If it returns an error, the write fails with that error.
 	Fault func() error
 
+	// SyncFault is Fault for each sync of the Raft log, and Clock replaces the machine's wall clock. Both are for tests, and may be nil.
+	SyncFault func() error
+	Clock     func() time.Time
+
 	Store store.Options // options of the member's store; Interval, Indexed, Replica and CompactionTurn are ignored
 	Logf  func(format string, args ...any)
 }
@@ -82,9 +89,16 @@ type Member struct {
 	space        quorumSpace
 	followers    followers
 	compaction   compactionTurn
+	clock        *clock.Median
+	depositions  depositions
+	legacy       legacy
+	syncTimes    latency.Meter // of the Raft log
+	commitTimes  latency.Meter // from Term.Apply to its result
 	logs         logReader
 	segments     atomic.Pointer[raftlog.Log] // the same log as logs, for writing; nil if it is not open
 	trimmer      *trimmer                    // runs while raft is set
+	syncer       *logSyncer                  // likewise
+	elections    *electionTimer              // likewise
 	transport    *raft.NetworkTransport      // set before raft is
 	raft         atomic.Pointer[raft.Raft]   // nil while Raft is not running
 	joining      atomic.Bool                 // the member has joined and has not caught up yet; see keyJoining
@@ -92,7 +106,8 @@ type Member struct {
 	bootstrapped atomic.Bool                 // this member bootstrapped the cluster
 
 	logWrite, storeWrite writeTimer    // the current write to the Raft log and to the store
-	diskHung             atomic.Bool   // logWrite or storeWrite is overdue
+	logSync              writeTimer    // the current sync of the Raft log
+	diskHung             atomic.Bool   // one of those is overdue
 	stalledEntry         atomic.Uint64 // the first entry that no quorum stored in time while this member was the leader; 0 = none
 	muted                atomic.Bool   // Raft's connections send nothing, which forces a leader to step down
 	damagedApplied       atomic.Uint64 // index of a damaged log entry that is already applied; 0 = none
@@ -110,6 +125,10 @@ type Member struct {
 	successor     atomic.Pointer[raft.ServerID] // the target of the running handOver; nil = none is running
 	spread        atomic.Pointer[Spread]
 	chosenTerm    atomic.Uint64 // see IsChosen
+	termsEntered  atomic.Uint64 // see Status.Elections
+	willing       atomic.Bool   // see Status.Willing
+	resignedTerm  atomic.Uint64 // the term that it has begun to hand over; 0 = that has failed
+	returnedEpoch uint64        // the last that returnLeadership has acted on; owned by the running epoch
 	steppingDown  atomic.Bool
 	refusedSince  time.Time // since when Raft refuses to open an epoch; owned by the running epoch
 	offlineOps    chan offlineOp
@@ -154,6 +173,7 @@ func New(o Options) (*Member, error) {
 		return nil, err
 	}
 	m.space.limit.Store(unlimited)
+	m.clock = clock.New(o.Member, o.Clock)
 	m.netCtx, m.stopNet = context.WithCancel(context.Background())
 	m.ctx, m.stop = context.WithCancel(m.netCtx)
 	m.raftConns = &raftConns{m: m, accepted: make(chan net.Conn), open: map[net.Conn]struct{}{}}
@@ -320,10 +340,18 @@ func (m *Member) Close() error {
 func (m *Member) Name() string { return m.opt.Name }
 
 // StoreStats returns the statistics of the member's own store, whether or not it is the leader.
-// If the store could not be opened, only Failed is set.
+// The latencies are those of the commits that it has led. If the store could not be opened, only Failed is set.
 func (m *Member) StoreStats() store.Stats {
 	if opened := m.fsm.store.Load(); opened != nil {
-		return opened.Stats()
+		stats := opened.Stats()
+		stats.LatencyP50, stats.LatencyP99 = m.commitTimes.Quantile(0.5), m.commitTimes.Quantile(0.99)
+		return stats
 	}
 	return store.Stats{Failed: m.failure()}
 }
+
+// SyncTotals returns how many syncs of its Raft log the member has timed, and their total duration.
+func (m *Member) SyncTotals() (count uint64, total time.Duration) { return m.syncTimes.Totals() }
+
+// CommitTotals returns how many commits clients have waited for at this member, and the total of those waits.
+func (m *Member) CommitTotals() (count uint64, total time.Duration) { return m.commitTimes.Totals() }

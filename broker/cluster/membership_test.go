@@ -60,7 +60,7 @@ func TestStoreOlderThanItsSnapshot(t *testing.T) {
 
 // A placeholder entry from GetLog is never stored.
 func TestPlaceholderIsNotStored(t *testing.T) {
-	w := &guardedLog{LogStore: raft.NewInmemStore(), m: new(Member)}
+	w := &guardedLog{m: new(Member)}
 	if err := w.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand}); err == nil {
 		t.Error("StoreLog accepted a placeholder entry")
 	}

@@ -64,7 +64,7 @@ func (o Operator) Transfer(id string) error {
 	if err != nil {
 		return err
 	}
-	if s, err := o.m.statusOf(p); err == nil && s.Spread == nil { // it never hands over by itself, and may not know the request
+	if s, err := o.m.statusOf(p); err == nil && s.Spread == nil && s.SyncTime == nil { // it never hands over by itself, and may not know the request
 		return nil
 	}
 	if _, err := o.m.callPeer(o.m.ctx, p, hello{Want: wantStay, User: o.user}); err != nil {

@@ -28,7 +28,7 @@ func (m *Member) dialPeer(ctx context.Context, p Peer, h hello) (net.Conn, *repl
 	defer context.AfterFunc(ctx, func() { c.SetDeadline(expiredDeadline) })()
 	h.Name, h.Cluster, h.Member = m.opt.Name, m.clusterID(), m.opt.Member
 	h.To, h.versionRange = p.ID, m.versionRange()
-	r := new(reply)
+	r, asked := new(reply), time.Now()
 	err = exchangeHello(c, h, r)
 	if err == nil {
 		err = p.checkIs(r.author())
@@ -50,6 +50,9 @@ func (m *Member) dialPeer(ctx context.Context, p Peer, h hello) (net.Conn, *repl
 	if err != nil {
 		c.Close()
 		return nil, nil, err
+	}
+	if h.Want == wantStatus || h.Want == wantRaft { // the others can take seconds
+		m.learnClocks(r, asked)
 	}
 	return c, r, nil
 }
@@ -99,8 +102,10 @@ func (m *Member) callPeer(ctx context.Context, p Peer, h hello) (*reply, error) 
 
 // statusOf requests the status of the member p. Its timeout is well below handshakeTimeout, so that it can be used while
 // another member waits for this one's reply.
-func (m *Member) statusOf(p Peer) (*Status, error) {
-	ctx, cancel := context.WithTimeout(m.ctx, time.Second)
+func (m *Member) statusOf(p Peer) (*Status, error) { return m.statusWithin(time.Second, p) }
+
+func (m *Member) statusWithin(limit time.Duration, p Peer) (*Status, error) {
+	ctx, cancel := context.WithTimeout(m.ctx, limit)
 	defer cancel()
 	r, err := m.callPeer(ctx, p, hello{Want: wantStatus})
 	if err != nil {

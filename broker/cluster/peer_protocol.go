@@ -40,12 +40,13 @@ const (
 
 // A reply answers a hello.
 type reply struct {
-	Member    string  `json:",omitempty"` // the replying member; "" up to release 0.3.0
-	Error     string  `json:",omitempty"`
-	Leads     bool    `json:",omitempty"` // the replying member is the leader, so its refusal is final
-	Status    *Status `json:",omitempty"`
-	Unlisted  bool    `json:",omitempty"` // the cluster works, and the caller is not one of its members
-	Committed uint64  `json:",omitempty"` // with Unlisted: the commit index of the replying member, if that is a voter
+	Member    string           `json:",omitempty"` // the replying member; "" up to release 0.3.0
+	Error     string           `json:",omitempty"`
+	Leads     bool             `json:",omitempty"` // the replying member is the leader, so its refusal is final
+	Status    *Status          `json:",omitempty"`
+	Unlisted  bool             `json:",omitempty"` // the cluster works, and the caller is not one of its members
+	Committed uint64           `json:",omitempty"` // with Unlisted: the commit index of the replying member, if that is a voter
+	Clocks    map[string]int64 `json:",omitempty"` // see [clock.Median.Report]
 	versionRange
 }
 

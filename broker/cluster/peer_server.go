@@ -89,7 +89,7 @@ func (m *Member) servePeer(c net.Conn) {
 	if err != nil {
 		r = &reply{Error: err.Error(), Leads: r != nil && r.Leads}
 	}
-	r.Member, r.versionRange = m.opt.Member, m.versionRange()
+	r.Member, r.Clocks, r.versionRange = m.opt.Member, m.clock.Report(), m.versionRange()
 	if writeJSONLine(c, r) != nil || err != nil || h.Want != wantRaft {
 		c.Close()
 		return

@@ -119,6 +119,7 @@ func (m *Member) monitorPeers() {
 			m.fail(errStoreDiffers)
 		}
 		m.reviewDamage(answers)
+		m.reviewClock()
 		service.check(answers)
 		if needsResync(m.failure()) && isStillMember(new(m.Status()), answers) { // its data may be the only copy, so it resyncs only if a quorum commits without it
 			m.Add(m.opt.Member, "") // after an error, the next poll tries again
@@ -143,6 +144,13 @@ func (m *Member) rememberStatuses(answers []*Status) {
 		}
 	}
 	m.peerStatuses = answers
+}
+
+// answeringPeers returns the statuses of the members that have answered the last poll.
+func (m *Member) answeringPeers() []*Status {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.DeleteFunc(m.ofOwnCluster(m.peerStatuses), func(s *Status) bool { return s.State == Silent })
 }
 
 // divergesFromMajority reports whether a majority of all members agree on a digest that differs from this member's digest at the

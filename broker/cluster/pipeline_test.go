@@ -23,7 +23,7 @@ func (*recordingPipeline) Close() error                       { return nil }
 func TestFollowerIsToldOfCommitsAtIntervals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := &recordingPipeline{}
-		p := newPipeline(inner, Peer{}, nil)
+		p := newPipeline(inner, Peer{}, func(*raft.AppendEntriesRequest) {}, nil)
 		defer p.Close()
 		for commit := range uint64(5) {
 			p.AppendEntries(&raft.AppendEntriesRequest{LeaderCommitIndex: 1 + commit, Entries: []*raft.Log{{}}}, nil)

@@ -40,7 +40,9 @@ func (m *Member) stopRaft() error {
 	ended := node.Shutdown()
 	m.raftConns.closeAll() // Raft would otherwise wait for a stalled peer, for hours if it is sending a snapshot
 	err := ended.Error()
+	_ = m.syncer.awaitAll() // an error has failed the member
 	m.trimmer.stop()
+	m.elections.stop()
 	m.releaseLogReserve()
 	m.transport.CloseStreams()
 	m.followers.reset()
@@ -51,7 +53,8 @@ func (m *Member) stopRaft() error {
 func (m *Member) raftConfig() (*raft.Config, error) {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(m.opt.Member)
-	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = m.opt.ElectionTimeout, m.opt.ElectionTimeout, m.opt.ElectionTimeout/2
+	timeout := m.leaderTimeout()
+	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = timeout, timeout, timeout // see electionTimer
 	c.CommitTimeout = commitInterval
 	c.MaxAppendEntries, c.BatchApplyCh = maxAppend, true
 	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = math.MaxUint64, 1024, 5*time.Second // see trimmer
@@ -68,7 +71,8 @@ func (m *Member) startRaft() error {
 	}
 	segments := m.segments.Load()
 	m.trimmer = newTrimmer(m, segments)
-	disk := &guardedLog{LogStore: segments, StableStore: segments, m: m, onAppend: m.trimmer.onAppend}
+	m.syncer = newLogSyncer(func() error { return m.syncEntries(segments) })
+	disk := &guardedLog{Log: segments, syncer: m.syncer, m: m, onAppend: m.trimmer.onAppend}
 	cache, err := raft.NewLogCache(2*maxAppend, disk)
 	if err != nil {
 		return err
@@ -81,7 +85,7 @@ func (m *Member) startRaft() error {
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		MaxRPCsInFlight: pipelineDepth,
 		Stream:          streams, MaxPool: maxPool, Timeout: rpcTimeout, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
-	node, err := raft.NewRaft(c, m.fsm, cache, disk, snapshotStore{m.fsm}, m.newTransport(streams.ctx, network))
+	node, err := raft.NewRaft(c, m.fsm, cache, disk, snapshotStore{m.fsm}, transport{m.newRedialer(network), m.newInbox(streams.ctx), cache, m.syncer})
 	if err != nil {
 		return errors.Join(err, network.Close())
 	}
@@ -93,6 +97,7 @@ func (m *Member) startRaft() error {
 	m.joinGoal = logPosition{}
 	m.transport = network
 	m.trimmer.start(node)
+	m.elections = m.startElectionTimer(node, c.LeaderLeaseTimeout)
 	m.raft.Store(node)
 	return nil
 }
@@ -139,4 +144,13 @@ func lastTerm(node *raft.Raft) uint64 {
 
 func isVoter(node *raft.Raft, id raft.ServerID) bool {
 	return slices.ContainsFunc(raftServers(node), func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
+}
+
+func countVoters(node *raft.Raft) (voters int) {
+	for _, s := range raftServers(node) {
+		if s.Suffrage == raft.Voter {
+			voters++
+		}
+	}
+	return voters
 }

@@ -53,3 +53,8 @@ func (m *Member) executeOffline(op offlineOp) {
 	}
 	op.done <- err
 }
+
+// restartNode returns the operation that only replaces the Raft node, without a transfer of the leadership.
+func restartNode() offlineOp {
+	return offlineOp{beforeStop: func(*raft.Raft) {}, do: func() error { return nil }, done: make(chan error, 1)}
+}

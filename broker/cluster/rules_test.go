@@ -15,17 +15,29 @@ import (
 	"qdrouter/internal/files/diskio"
 )
 
+// serveRaft returns the transport of a member without a Raft node, and the address of its inbox.
+func serveRaft(t *testing.T, m *Member, network *raft.NetworkTransport) (transport, raft.ServerAddress) {
+	m.raftConns, m.opt.Watchdog = &raftConns{m: m}, time.Minute
+	listener, in := listenLocally(t), m.newInbox(t.Context())
+	go func() {
+		for c, err := listener.Accept(); err == nil; c, err = listener.Accept() {
+			go in.serve(c)
+		}
+	}()
+	return transport{redialer: m.newRedialer(network), inbox: in}, raft.ServerAddress(listener.Addr().String())
+}
+
 func TestAJoiningMemberTakesNoPartInElectionsAfterARestart(t *testing.T) {
 	t.Parallel()
 	m := openMember(t, t.TempDir())
 	noError(t, errors.Join(m.setJoining(true), m.closeData()))
 	m = openMember(t, m.opt.Dir)
 	candidate, network := transportTo(t)
-	own := m.newTransport(t.Context(), network)
+	own, address := serveRaft(t, m, network)
 	for name, err := range map[string]error{
-		"a vote":           candidate.RequestVote("B", network.LocalAddr(), new(raft.RequestVoteRequest), new(raft.RequestVoteResponse)),
-		"a pre-vote":       candidate.RequestPreVote("B", network.LocalAddr(), new(raft.RequestPreVoteRequest), new(raft.RequestPreVoteResponse)),
-		"a transfer":       candidate.TimeoutNow("B", network.LocalAddr(), new(raft.TimeoutNowRequest), new(raft.TimeoutNowResponse)),
+		"a vote":           candidate.RequestVote("B", address, new(raft.RequestVoteRequest), new(raft.RequestVoteResponse)),
+		"a pre-vote":       candidate.RequestPreVote("B", address, new(raft.RequestPreVoteRequest), new(raft.RequestPreVoteResponse)),
+		"a transfer":       candidate.TimeoutNow("B", address, new(raft.TimeoutNowRequest), new(raft.TimeoutNowResponse)),
 		"its own vote":     own.RequestVote("A", candidate.LocalAddr(), new(raft.RequestVoteRequest), new(raft.RequestVoteResponse)),
 		"its own pre-vote": own.RequestPreVote("A", candidate.LocalAddr(), new(raft.RequestPreVoteRequest), new(raft.RequestPreVoteResponse)),
 	} {
@@ -38,14 +50,14 @@ func TestAJoiningMemberTakesNoPartInElectionsAfterARestart(t *testing.T) {
 func TestHeartbeatsReachRaftOnlyThroughItsMainGoroutine(t *testing.T) {
 	t.Parallel()
 	leader, network := transportTo(t)
-	follower := openMember(t, t.TempDir()).newTransport(t.Context(), network)
+	follower, address := serveRaft(t, openMember(t, t.TempDir()), network)
 	follower.SetHeartbeatHandler(func(rpc raft.RPC) { rpc.Respond(nil, errors.New("handled outside the main goroutine")) })
 	go func() {
 		rpc := <-follower.Consumer()
 		rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
 	}()
 	heartbeat := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("A")}, Term: 7}
-	noError(t, leader.AppendEntries("B", network.LocalAddr(), heartbeat, new(raft.AppendEntriesResponse)))
+	noError(t, leader.AppendEntries("B", address, heartbeat, new(raft.AppendEntriesResponse)))
 }
 
 // Raft keeps the index of the deleted entries if the append that replaces them fails.
@@ -53,7 +65,7 @@ func TestAFailedAppendAfterAConflictRestartsTheMember(t *testing.T) {
 	t.Parallel()
 	m := openMember(t, t.TempDir())
 	segments := m.segments.Load()
-	log := &guardedLog{LogStore: segments, StableStore: segments, m: m, onAppend: func(int) {}}
+	log := &guardedLog{Log: segments, syncer: newLogSyncer(segments.Sync), m: m, onAppend: func(int) {}}
 	entry := func(index, term uint64) *raft.Log { return &raft.Log{Index: index, Term: term, Data: []byte("data")} }
 	noError(t, errors.Join(log.StoreLogs([]*raft.Log{entry(2, 1), entry(3, 1), entry(4, 1)}), log.DeleteRange(3, 4)))
 	m.opt.Fault = func() error { return syscall.ENOSPC }
@@ -75,7 +87,7 @@ func TestAnOverdueStoreDoesNotBlockRaft(t *testing.T) {
 	}
 	m.opt.Watchdog = 10 * time.Millisecond
 	m.storeWrite.begin()
-	log := &guardedLog{LogStore: segments, StableStore: segments, m: m, onAppend: func(int) {}}
+	log := &guardedLog{Log: segments, syncer: newLogSyncer(segments.Sync), m: m, onAppend: func(int) {}}
 	if err := log.StoreLog(&raft.Log{Index: 5, Term: 1, Data: []byte("data")}); err == nil || m.failure() != nil {
 		t.Errorf("the append gives %v, and the member's failure is %v", err, m.failure())
 	}
@@ -87,7 +99,7 @@ func TestALeaderThatRefusesEntriesRestartsItsRaftNode(t *testing.T) {
 	s.term(t)
 	node := s.raft.Load()
 	s.refusedSince = time.Now().Add(-time.Minute)
-	s.noteRefusedEpoch(raft.ErrLeadershipTransferInProgress)
+	s.noteRefusedEpoch(s.raft.Load(), raft.ErrLeadershipTransferInProgress)
 	commit(t, s.term(t), declareQueue)
 	if s.raft.Load() == node {
 		t.Error("the node is the same")

@@ -76,14 +76,8 @@ func (m *Member) updateQuorumSpace(others []*Status) {
 	if node == nil || segments == nil {
 		return
 	}
-	voters := 0
-	for _, s := range raftServers(node) {
-		if s.Suffrage == raft.Voter {
-			voters++
-		}
-	}
 	wasFull := m.space.full.Load()
-	m.space.update(others, voters, segments.SizeAfter)
+	m.space.update(others, countVoters(node), segments.SizeAfter)
 	if m.space.full.Load() && !wasFull && node.State() == raft.Leader {
 		m.opt.Logf("member %s: %s", m.opt.Member, whyFollowersFull)
 	}

@@ -56,6 +56,17 @@ type Status struct {
 	Versions        map[string]int `json:",omitempty"` // last known versions of the other members
 	RequiredVersion int            `json:",omitempty"` // see [Member.RequireVersion]
 
+	// Releases up to 0.3.0 report none of these.
+	SyncTime   *time.Duration `json:",omitempty"` // of the latest syncs of its Raft log
+	CommitTime time.Duration  `json:",omitempty"` // of the latest commits, if it is the leader
+	Skew       time.Duration  `json:",omitempty"` // by how much its clock is ahead of the cluster's time
+	Timeout    time.Duration  `json:",omitempty"` // the election timeout with its back-off
+	Elections  uint64         `json:",omitempty"` // the terms that it has entered since its start
+	Deposed    int            `json:",omitempty"` // how often it has lately lost the leadership without handing it over
+	Slow       bool           `json:",omitempty"` // its disk is much slower than those of a majority
+	Willing    bool           `json:",omitempty"` // its router would take over from a slow leader
+	Holds      uint64         `json:",omitempty"` // the epoch of which it may have messages in memory; see legacy
+
 	Spread *Spread `json:",omitempty"` // nil = its router has one cluster, or its release does not spread leaders
 }
 
@@ -93,7 +104,10 @@ func (m *Member) Status() Status {
 	s.Damage, s.Compacting = m.fsm.damageLevel(), m.compaction.isClaimed()
 	s.Intact, s.AwaitsResync = opened != nil && s.Damage == 0, m.fsm.awaitsResync.Load()
 	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.publishedDigests()
+	s.SyncTime, s.Skew, s.Willing, s.Elections = new(m.syncTimes.Recent()), m.clock.Skew(), m.willing.Load(), m.termsEntered.Load()
+	s.Timeout, s.Deposed, s.Holds = m.leaderTimeout(), m.depositions.countRecent(), m.legacy.claim(m.resignedTerm.Load())
 	if node := m.raft.Load(); node != nil {
+		s.Slow = isSlow(*s.SyncTime, m.answeringPeers(), countVoters(node))
 		s.Logged, s.Last = true, node.LastIndex()
 		at, leader := node.LeaderWithID()
 		s.LeaderAt = string(at)
@@ -116,7 +130,7 @@ func (m *Member) Status() Status {
 		case node.State() == raft.Leader && s.Damage == damagedBeyondUse:
 			s.State, s.Why, s.LastTerm = Stalled, whyUnloadable, lastTerm(node)
 		case node.State() == raft.Leader:
-			s.State = Active
+			s.State, s.CommitTime = Active, m.commitTimes.Recent()
 		case leader == "":
 			s.State, s.Why = diagnoseLeaderless(&s, seen, refused)
 			s.LastTerm = lastTerm(node)
@@ -127,7 +141,7 @@ func (m *Member) Status() Status {
 		}
 		switch {
 		case m.diskHung.Load():
-			s.Why = "its disk is not responding"
+			s.Why = whyDiskHung
 		case s.State == Stalled && stalled && s.Leader == "":
 			s.Why = whyCommitsStalled + "; " + s.Why
 		case s.State == Stalled && s.NoRoom:

@@ -13,15 +13,12 @@ import (
 )
 
 const (
-	// maxAppend is how many entries one request to a follower carries.
+	// maxAppend is how many entries Raft puts into one request to a follower; see also [transport.fill].
 	maxAppend = 16
 
 	// maxInFlight is how many entries wait for a quorum at once; operations that arrive meanwhile share the next entry. It is below
 	// maxAppend, because a pipeline sends the entries that do not fit into one request only after Raft's CommitTimeout.
 	maxInFlight = 12
-
-	// lazyDelay is how long operations that no client waits for may wait for others to share an entry with.
-	lazyDelay = 5 * time.Millisecond
 )
 
 // A Term is the replicated store that the leader's broker uses for one epoch. It has the methods of [store.Store], but an operation
@@ -34,47 +31,51 @@ type Term struct {
 	onFailure    func() // called at the first error
 	number       uint64 // sequence number of the last entry that proposeLoop has submitted
 
-	wake     chan struct{} // signalled when waiting or closing has changed
-	lazy     *time.Timer   // signals wake; it runs while only lazy changes are waiting
+	previous        mark // where the previous epoch has ended
+	inherited, kept any  // see legacy; owned by Options.Lead
+
+	wake     chan struct{} // signalled when a field under mu has changed
 	inFlight chan proposal
 	drained  chan struct{} // closed when every change has been completed
 
 	mu      sync.Mutex
 	waiting []change
+	pace    pacer
 	closing bool
 }
 
 // A change holds the arguments of one call of Apply.
 type change struct {
-	ops  []queue.Op
-	done func(error)
-	size int64 // bytes of durable messages in ops
+	ops      []queue.Op
+	done     func(error)
+	size     int64 // bytes of durable messages in ops
+	messages int
+	lazy     bool
+	added    time.Time
 }
 
 // A proposal is an entry in flight, with the changes that it completes.
 type proposal struct {
 	entry   raft.ApplyFuture // nil if the changes have nothing to store
 	changes []change
+	number  uint64 // of that entry, or else of the previous one
+	at      time.Time
 }
 
 // newTerm creates the Term of an epoch and starts its two goroutines, which run until Close. ended is called when the first entry
 // fails.
 func newTerm(m *Member, s *store.Store, node *raft.Raft, epoch uint64, ended func()) *Term {
 	t := &Term{Store: s, member: m, raft: node, epoch: epoch, onFailure: ended, wake: make(chan struct{}, 1), inFlight: make(chan proposal, maxInFlight), drained: make(chan struct{})}
-	t.lazy = time.AfterFunc(lazyDelay, func() { signal(t.wake) })
 	go t.proposeLoop()
 	go t.completeLoop()
 	return t
 }
 
 // Apply is like [store.Store.Apply], but replicates ops through the Raft log.
-func (t *Term) Apply(ops []queue.Op, done func(error)) {
-	t.add(ops, done, false)
-	signal(t.wake)
-}
+func (t *Term) Apply(ops []queue.Op, done func(error)) { t.add(ops, done, false) }
 
 // ApplyLazily is Apply for operations whose durability is not promised to a client. They go into the entry of the next Apply, or get
-// their own after lazyDelay. An entry costs every member a sync, whatever its size.
+// their own after a delay; see [pacer].
 func (t *Term) ApplyLazily(ops []queue.Op, done func(error)) { t.add(ops, done, true) }
 
 // add queues a change for proposeLoop.
@@ -86,12 +87,19 @@ func (t *Term) add(ops []queue.Op, done func(error), lazy bool) {
 		go done(store.ErrClosed)
 		return
 	}
-	if lazy && len(t.waiting) == 0 {
-		t.lazy.Reset(lazyDelay)
+	c := change{ops: ops, done: done, size: durableSize(ops), lazy: lazy, added: time.Now()}
+	for i := range ops {
+		if ops[i].Kind == queue.Enqueue {
+			c.messages++
+		}
 	}
-	size := durableSize(ops)
-	t.member.space.pending.Add(size)
-	t.waiting = append(t.waiting, change{ops, done, size})
+	t.member.space.pending.Add(c.size)
+	t.waiting = append(t.waiting, c)
+	due := t.pace.due()
+	t.pace.add(&c)
+	if len(t.waiting) == 1 || t.pace.due().Before(due) {
+		signal(t.wake)
+	}
 }
 
 // Close waits until all operations passed to Apply have completed; later ones fail with [store.ErrClosed]. The member's store stays
@@ -166,7 +174,7 @@ func (t *Term) Full() bool {
 
 // Stats returns the statistics of the leader's store, which counts as full while a majority is.
 func (t *Term) Stats() store.Stats {
-	stats := t.Store.Stats()
+	stats := t.member.StoreStats()
 	stats.Full = stats.Full || t.member.space.full.Load()
 	return stats
 }
@@ -175,16 +183,14 @@ func (t *Term) Stats() store.Stats {
 func (t *Term) proposeLoop() {
 	defer close(t.inFlight)
 	var ops []byte
+	timer := time.AfterFunc(minLazyDelay, func() { signal(t.wake) })
+	defer timer.Stop()
 	for range t.wake {
-		t.mu.Lock()
-		waiting, closing := t.waiting, t.closing
-		t.waiting = nil
-		t.lazy.Stop()
-		t.mu.Unlock()
+		waiting, closing := t.takeDue(timer)
 		for len(waiting) > 0 {
 			ops = ops[:0]
 			n := 0
-			for ; n < len(waiting) && len(ops) < maxEntrySize && !isLarge(waiting[n].ops); n++ {
+			for ; n < len(waiting) && len(ops) < maxEntrySize && waiting[n].encodedSize() <= maxEntrySize; n++ {
 				ops = store.AppendOps(ops, waiting[n].ops)
 			}
 			switch {
@@ -192,7 +198,7 @@ func (t *Term) proposeLoop() {
 				n = 1
 				t.proposeLarge(waiting[:n:n])
 			case len(ops) == 0:
-				t.inFlight <- proposal{changes: waiting[:n:n]}
+				t.inFlight <- proposal{changes: waiting[:n:n], number: t.number}
 			default:
 				t.proposeEntry(entryWhole, ops, waiting[:n:n])
 			}
@@ -204,10 +210,24 @@ func (t *Term) proposeLoop() {
 	}
 }
 
-// isLarge reports whether the encoding of ops may exceed maxEntrySize.
-func isLarge(ops []queue.Op) bool {
+// takeDue returns the waiting changes if they are due, and otherwise sets timer for them.
+func (t *Term) takeDue(timer *time.Timer) (due []change, closing bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if wait := time.Until(t.pace.due()); len(t.waiting) > 0 && wait > 0 && !t.closing {
+		timer.Reset(wait)
+		return nil, false
+	}
+	timer.Stop()
+	t.pace.take()
+	due, t.waiting = t.waiting, nil
+	return due, t.closing
+}
+
+// encodedSize returns about how many bytes the change takes in an entry.
+func (c *change) encodedSize() int64 {
 	const overhead = 64 // of most operations
-	return int64(overhead*len(ops))+durableSize(ops) > maxEntrySize
+	return int64(overhead*len(c.ops)) + c.size
 }
 
 // durableSize returns the bytes of the payloads and annotations that ops store.
@@ -234,7 +254,11 @@ func (t *Term) proposeLarge(one []change) {
 // which completes changes. It blocks while maxInFlight entries are queued.
 func (t *Term) proposeEntry(kind byte, ops []byte, changes []change) {
 	t.number++
-	t.inFlight <- proposal{t.raft.Apply(append(newEntry(kind, t.epoch, t.number, len(ops)), ops...), 0), changes}
+	now := time.Now()
+	t.mu.Lock()
+	t.pace.proposed(now, t.member.syncTimes.Recent())
+	t.mu.Unlock()
+	t.inFlight <- proposal{t.raft.Apply(append(newEntry(kind, t.epoch, t.number, len(ops)), ops...), 0), changes, t.number, now}
 }
 
 // completeLoop waits for each proposal in order, and calls the done functions of its changes. At the first error it calls
@@ -252,12 +276,34 @@ func (t *Term) completeLoop() {
 				failed = err
 				t.onFailure()
 			}
+			t.noteResult(&p, failed == nil)
+		}
+		var result error
+		if failed != nil {
+			result = inDoubt{failed, t.epoch, p.number}
 		}
 		for _, c := range p.changes {
 			t.member.space.pending.Add(-c.size)
-			c.done(failed)
+			c.done(result)
 		}
 		clear(p.changes) // the slice is shared with later proposals, and would keep the messages in memory
+	}
+}
+
+// noteResult tells the pacer that an entry has its result, and records how long clients have waited for a commit.
+func (t *Term) noteResult(p *proposal, committed bool) {
+	now, messages := time.Now(), 0
+	for _, c := range p.changes {
+		messages += c.messages
+		if committed && !c.lazy {
+			t.member.commitTimes.Add(now.Sub(c.added))
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.pace.committed(now, now.Sub(p.at), messages)
+	if len(t.waiting) > 0 {
+		signal(t.wake)
 	}
 }
 

@@ -3,10 +3,8 @@ package cluster
 import (
 	"context"
 	"errors"
-	"io"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -34,14 +32,10 @@ func (s *raftConns) newLayer() streamLayer {
 	return streamLayer{s, ctx, cancel}
 }
 
-// Accept implements net.Listener.
+// Accept implements net.Listener. It returns no connection, because an [inbox] serves them.
 func (s streamLayer) Accept() (net.Conn, error) {
-	select {
-	case c := <-s.accepted:
-		return &inboundConn{Conn: s.track(c), readTimeout: s.m.opt.Watchdog}, nil
-	case <-s.ctx.Done():
-		return nil, net.ErrClosed
-	}
+	<-s.ctx.Done()
+	return nil, net.ErrClosed
 }
 
 // Close implements net.Listener. It leaves Options.Listener open, which the member closes itself.
@@ -111,38 +105,6 @@ func (c *raftConn) Close() error {
 	delete(c.owner.open, c.Conn)
 	c.owner.mu.Unlock()
 	return c.Conn.Close()
-}
-
-// An inboundConn is a Raft connection that another member has opened. It may be idle between requests, but a pause within a request
-// times out. Raft does nothing else while it reads a snapshot, so it would never vote to replace a leader that stalls while sending
-// one.
-type inboundConn struct {
-	net.Conn
-	readTimeout time.Duration
-	midRequest  atomic.Bool // bytes have arrived since the last response
-}
-
-// Read implements net.Conn.
-func (c *inboundConn) Read(b []byte) (int, error) {
-	if c.midRequest.Load() {
-		c.SetReadDeadline(time.Now().Add(c.readTimeout))
-		defer c.SetReadDeadline(time.Time{})
-	}
-	n, err := c.Conn.Read(b)
-	c.midRequest.Store(true)
-	if err != nil {
-		c.Close() // Raft would otherwise wait a second time for the rest of the request
-	}
-	if errors.Is(err, net.ErrClosed) {
-		err = io.EOF // closed by closeAll, which Raft should not log as an error
-	}
-	return n, err
-}
-
-// Write implements net.Conn.
-func (c *inboundConn) Write(b []byte) (int, error) {
-	c.midRequest.Store(false)
-	return c.Conn.Write(b)
 }
 
 // A hostPort is an unresolved TCP address.

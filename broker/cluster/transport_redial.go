@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"time"
 
+	"qdrouter/broker/internal/raftrpc"
+
 	"github.com/hashicorp/raft"
 )
 
@@ -84,7 +86,7 @@ func (t *redialer) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *r
 			f.noteStored(req)
 		}
 	})
-	if heartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0 && req.LeaderCommitIndex == 0; !heartbeat && err != nil {
+	if err != nil && !raftrpc.IsHeartbeat(req) {
 		t.awaitHeartbeat(id, req.Term)
 	}
 	return err

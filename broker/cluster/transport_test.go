@@ -26,7 +26,7 @@ func transportTo(t *testing.T) (transport, *raft.NetworkTransport) {
 			MaxRPCsInFlight: pipelineDepth, Timeout: time.Minute, Logger: hclog.NewNullLogger()})
 		t.Cleanup(func() { ends[i].Close() })
 	}
-	return new(Member).newTransport(t.Context(), ends[0]), ends[1]
+	return transport{redialer: new(Member).newRedialer(ends[0]), syncer: newLogSyncer(nil)}, ends[1]
 }
 
 func requestAfter(index uint64) *raft.AppendEntriesRequest {
@@ -97,10 +97,10 @@ func TestSecondLeaderOfATermIsNoticed(t *testing.T) {
 	m := openMember(t, t.TempDir())
 	noError(t, m.segments.Load().StoreLog(&raft.Log{Index: 2, Term: 3, Data: []byte("ours")}))
 	leader, network := transportTo(t)
-	follower := m.newTransport(t.Context(), network)
+	follower, address := serveRaft(t, m, network)
 	send := func(term uint64, data string) error {
 		req := &raft.AppendEntriesRequest{Term: term, PrevLogEntry: 1, Entries: []*raft.Log{{Index: 2, Term: term, Data: []byte(data)}}}
-		return leader.NetworkTransport.AppendEntries("B", network.LocalAddr(), req, new(raft.AppendEntriesResponse))
+		return leader.NetworkTransport.AppendEntries("B", address, req, new(raft.AppendEntriesResponse))
 	}
 	go func() {
 		for range 2 {

@@ -14,6 +14,8 @@ func (m *Member) errDiskHung() error {
 	return fmt.Errorf("the disk of member %s is not responding", m.opt.Member)
 }
 
+const whyDiskHung = "its disk is not responding"
+
 const whyCommitsStalled = "no majority stores the leader's entries, so no messages are accepted: check the other members and their disks"
 
 // A writeTimer tracks how long a disk write has been in progress. The zero value means that none is.
@@ -85,7 +87,8 @@ func (m *Member) runWatchdog() {
 			return
 		case <-tick.C:
 		}
-		hung := m.logWrite.overdue(m.opt.Watchdog) || (m.storeWrite.overdue(m.opt.Watchdog) && !m.followerWaitsForSpace())
+		hung := m.logWrite.overdue(m.opt.Watchdog) || m.logSync.overdue(m.opt.Watchdog) ||
+			(m.storeWrite.overdue(m.opt.Watchdog) && !m.followerWaitsForSpace())
 		if was := m.diskHung.Swap(hung); hung && !was {
 			m.opt.Logf("member %s: a write to its disk has taken more than %v: it is disconnected from the cluster until the write completes", m.opt.Member, m.opt.Watchdog)
 		}

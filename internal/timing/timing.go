@@ -64,6 +64,9 @@ const (
 	IDContest = 2 * IDDefence
 )
 
+// ClockTolerance is the error of a cluster member's clock beyond which the log and the tools report it.
+const ClockTolerance = 2 * time.Second
+
 // CloseLinger is the time between a close frame and the cut of the socket, for which some libraries wait.
 const CloseLinger = 200 * time.Millisecond
 

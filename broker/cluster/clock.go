@@ -1,0 +1,25 @@
+package cluster
+
+import (
+	"time"
+
+	"qdrouter/internal/timing"
+)
+
+// learnClocks records the clocks in the reply to a handshake. A leader has had one from each of its voters, so it knows the clocks
+// of a majority before its broker opens.
+func (m *Member) learnClocks(r *reply, asked time.Time) {
+	peers := m.peers()
+	m.clock.Learn(r.author(), r.Clocks, asked, func(id string) bool { return hasPeer(peers, id) })
+}
+
+// reviewClock logs that this member's clock is wrong.
+func (m *Member) reviewClock() {
+	if skew := m.clock.Skew(); skew.Abs() > timing.ClockTolerance {
+		m.logThrottled("clock", "its clock differs by %v from the median of the members' clocks, which the queues use: synchronize the clocks",
+			skew.Round(time.Second))
+	}
+}
+
+// TimeAt converts a result of time.Now to the cluster's time, which does not depend on who leads (QUEUE 13.6).
+func (t *Term) TimeAt(now time.Time) time.Time { return t.member.clock.At(now) }

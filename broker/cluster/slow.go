@@ -1,0 +1,36 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+)
+
+// A disk is slow if its syncs take slowFactor times as long as those of a majority, and at least slowMargin longer (QUEUE 13.3).
+const (
+	slowFactor = 3
+	slowMargin = 20 * time.Millisecond
+)
+
+// syncTimeOfFastest returns the sync time that the fastest count of the voters reach, if that many report one.
+func syncTimeOfFastest(count int, members []*Status) (_ time.Duration, known bool) {
+	var times []time.Duration
+	for _, s := range members {
+		if s.Votes && s.SyncTime != nil {
+			times = append(times, *s.SyncTime)
+		}
+	}
+	if count == 0 || len(times) < count {
+		return 0, false
+	}
+	slices.Sort(times)
+	return times[count-1], true
+}
+
+// isSlow reports whether the other members would commit much faster without waiting for a disk with that sync time.
+func isSlow(own time.Duration, others []*Status, voters int) bool {
+	majority, known := syncTimeOfFastest(voters/2+1, others)
+	return known && own > slowFactor*majority && own > majority+slowMargin
+}
+
+// ReportWilling sets [Status.Willing].
+func (m *Member) ReportWilling(willing bool) { m.willing.Store(willing) }
