@@ -17,6 +17,7 @@ type batch struct {
 	accepts   []pendingAccept
 	settles   []pendingSettle
 	returns   []returnedMessage
+	numbered  []numberedMessage
 	callbacks []func(error) // called with nil once the batch is applied, or with the store's error
 	urgent    bool          // something waits for earlier, lazy batches, so this one is submitted and synced even if it has nothing else
 
@@ -76,7 +77,8 @@ func (b *batch) reset() {
 	clear(b.returns)
 	clear(b.callbacks)
 	clear(b.confirmations)
-	b.confirmations, b.urgent = b.confirmations[:0], false
+	clear(b.numbered)
+	b.confirmations, b.numbered, b.urgent = b.confirmations[:0], b.numbered[:0], false
 	b.ops, b.nodes, b.messages, b.accepts = b.ops[:0], b.nodes[:0], b.messages[:0], b.accepts[:0]
 	b.settles, b.returns, b.callbacks = b.settles[:0], b.returns[:0], b.callbacks[:0]
 }
@@ -264,6 +266,7 @@ func (k *core) applyBatch(y yielder, b *batch) {
 		s.s.settle(k, amqp.RoleSender, s.id, s.id, s.state)
 		worked(1)
 	}
+	b.noteApplied()
 	b.releaseNodes(k)
 	for _, f := range b.callbacks {
 		f(nil)
@@ -274,8 +277,9 @@ func (k *core) applyBatch(y yielder, b *batch) {
 // abandonBatch handles a batch that the store has failed to commit. Its enqueues and dequeues are undone, also in transient queues,
 // so a transaction that involves a durable queue takes effect nowhere. Senders get a rejection, and the callbacks get the store's
 // error. In a cluster, only the callbacks run.
-func (k *core) abandonBatch(b *batch) {
+func (k *core) abandonBatch(b *batch, err error) {
 	if k.opts.Store != nil { // in a cluster, peers get no outcome: only the new leader knows whether the batch was committed
+		k.undecided = append(k.undecided, commitResult{b, err})
 		for _, f := range b.callbacks {
 			f(k.storeErr)
 		}
@@ -353,7 +357,7 @@ func (b *Broker) applyCommitted() {
 			k.progress.finished = true
 			if c.err != nil {
 				k.failStore(c.err)
-				k.abandonBatch(c.b)
+				k.abandonBatch(c.b, c.err)
 				continue
 			}
 			k.applyBatch(y, c.b)

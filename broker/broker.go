@@ -84,6 +84,7 @@ func New(o Options) (*Broker, error) {
 		k.work += len(encoded) >> 14
 		return payload.ValueOf(encoded, d)
 	}
+	k.cluster, _ = o.Store.(clusterStore)
 	k.readClock()
 	k.quotas = quotas{limits: initialLimits, exempt: map[*node]queue.Seq{}, usedBy: map[*node]string{}}
 	k.updateMemoryLimit()
@@ -157,6 +158,10 @@ func (b *Broker) redirectError(hostname string) *amqp.Error {
 // recoverFrom loads the queues of a store and starts to use it. It closes the store if loading fails.
 func (b *Broker) recoverFrom(s Store) error {
 	k := b.lock()
+	var left *inheritance
+	if k.cluster != nil {
+		left = inherit(k.cluster) // first, which frees the closed broker
+	}
 	k.state.Memory = b.opts.Memory
 	k.updateMemoryLimit()
 	suspects := map[queue.ID]bool{}
@@ -184,7 +189,7 @@ func (b *Broker) recoverFrom(s Store) error {
 		k.proposeOps(n, q.Definition.Durable, q.Flow)
 	}
 	k.logShadowed()
-	if err := errors.Join(k.recoverOwners(), k.recoverLedger(suspects), k.recoverJournal()); err != nil {
+	if err := errors.Join(k.recoverOwners(), k.recoverLedger(suspects, left), k.recoverJournal()); err != nil {
 		b.mu.Unlock() // without submitting anything
 		return errors.Join(err, s.Close())
 	}
@@ -220,6 +225,7 @@ func (b *Broker) Close() (err error) {
 		b.logStopLosses(w)
 		close(b.stop)
 		b.running.Wait()
+		b.bequeath()
 	})
 	return err
 }

@@ -19,6 +19,9 @@ type core struct {
 	closed   bool
 	stopping bool // see FlushParked
 
+	cluster   clusterStore   // the same store, in a cluster; otherwise nil
+	undecided []commitResult // the batches that have failed there, and may yet be committed
+
 	withholding map[*node]struct{} // the nodes whose withheld is not nil
 
 	hasConfiguration bool // see Options.AwaitsConfiguration
@@ -109,7 +112,11 @@ func (b *Broker) runDeferred() {
 // readClock updates k.now and k.elapsed.
 func (k *core) readClock() {
 	now := time.Now()
-	k.now, k.elapsed = now.UnixMilli(), now.Sub(k.startTime).Milliseconds()
+	k.elapsed = now.Sub(k.startTime).Milliseconds()
+	if k.cluster != nil {
+		now = k.cluster.TimeAt(now)
+	}
+	k.now = now.UnixMilli()
 }
 
 // unlock submits the collected batches, services the scheduled nodes, releases the lock, and then writes the resulting output.

@@ -5,7 +5,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
+	"strconv"
 	"time"
 
 	"qdrouter/broker/queue"
@@ -91,11 +93,11 @@ func (x *resumption) storeVolatile(k *core) (size int) {
 	}
 	k.deleteRecord(handoverName)
 	kept := map[*node]bool{}
-	for _, b := range x.bindings {
-		if n := b.n; b.entry.page != nil && b.keepsNode() && n.isVolatile() && !n.q.Gone() && !kept[n] {
+	for b := range x.volatileBindings() {
+		if n := b.n; !kept[n] {
 			kept[n] = true
 			if k.records[handoverName] == nil { // it shows that a node without messages has lost none
-				k.declareRecord(queue.Definition{Name: handoverName, Durable: true})
+				k.declareHandover()
 			}
 			key := handoverKey(n)
 			size += len(key)
@@ -113,6 +115,38 @@ func (x *resumption) storeVolatile(k *core) (size int) {
 	}
 	k.ledger.write(k)
 	return size
+}
+
+// volatileBindings yields the bindings that may return to a volatile node at the next broker.
+func (x *resumption) volatileBindings() iter.Seq[*binding] {
+	return func(yield func(*binding) bool) {
+		for _, b := range x.bindings {
+			if b.entry.page != nil && b.keepsNode() && b.n.isVolatile() && !b.n.q.Gone() && !yield(b) {
+				return
+			}
+		}
+	}
+}
+
+// declareHandover creates the record, which names its epoch in a cluster.
+func (k *core) declareHandover() {
+	d := queue.Definition{Name: handoverName, Durable: true}
+	if k.cluster != nil {
+		_, epoch := k.cluster.Epochs()
+		d.Feed.Origin = strconv.FormatUint(epoch, 10)
+	}
+	k.declareRecord(d)
+}
+
+// isStaleHandover reports whether clients may have gone on without the messages of the record. A leader of release 0.2.0 or earlier
+// leaves it alone.
+func (k *core) isStaleHandover(record *queue.Queue) bool {
+	if k.cluster != nil {
+		if previous, _ := k.cluster.Epochs(); record.Definition.Feed.Origin == strconv.FormatUint(previous, 10) {
+			return false
+		}
+	}
+	return k.opts.Store != nil && record.Stats().Count > 0 && k.now-record.Stats().Oldest > timing.NodeGrace.Milliseconds()
 }
 
 // handoverKey stands for the node in each of its messages, because a name can be much longer than a message.

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 
 	"qdrouter/broker/queue"
-	"qdrouter/internal/timing"
 )
 
 // This file stores bindings, and restores them and their temporary nodes in a new leader or a restarted broker (QUEUE 9.6).
@@ -39,11 +38,14 @@ func (b *binding) appendEntry(content []byte) []byte {
 	return append(content, text...)
 }
 
-// recoverLedger restores what the ledger says. suspects has the queues with messages that may have been delivered.
-func (k *core) recoverLedger(suspects map[queue.ID]bool) error {
+// recoverLedger restores what the ledger says. suspects has the queues with messages that may have been delivered. left may be nil.
+func (k *core) recoverLedger(suspects map[queue.ID]bool, left *inheritance) error {
 	entries, err := k.ledger.read(k)
 	if err != nil {
 		return err
+	}
+	if left != nil { // it is newer, and of two entries the first binding and the last sender count
+		entries[entryBinding], entries[entrySender] = append(left.bindings, entries[entryBinding]...), append(entries[entrySender], left.senders...)
 	}
 	for _, content := range entries[entrySender] {
 		k.resume.recoverSender(k, content)
@@ -60,9 +62,12 @@ func (k *core) recoverLedger(suspects map[queue.ID]bool) error {
 			stored = append(stored, s)
 		}
 	}
-	if err := k.recoverHandover(suspects, len(k.nodes)-nodes); err != nil {
+	if left != nil {
+		left.restore(k, suspects)
+	} else if err := k.recoverHandover(suspects, len(k.nodes)-nodes); err != nil {
 		return err
 	}
+	k.deleteRecord(handoverName)
 	for _, s := range stored {
 		if n := k.nodes[s.Node]; n != nil && s.Exclusive {
 			suspects[n.q.ID] = true
@@ -117,13 +122,11 @@ func (k *core) recoverReach(content []byte, suspects map[queue.ID]bool) {
 	}
 }
 
-// recoverHandover puts the stored messages into the nodes that were created again, and deletes the record. It adds the queues with suspect
+// recoverHandover puts the stored messages into the nodes that were created again. It adds the queues with suspect
 // messages to suspects. created is the number of those nodes.
 func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
-	defer k.deleteRecord(handoverName)
 	record := k.records[handoverName]
-	// A leader of an earlier release leaves the record alone, and the clients have gone on without its messages.
-	if record == nil || (k.opts.Store != nil && record.q.Stats().Count > 0 && k.now-record.q.Stats().Oldest > timing.NodeGrace.Milliseconds()) {
+	if record == nil || k.isStaleHandover(record.q) {
 		if created > 0 {
 			k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions start again empty (count: %d): "+
 				"the previous leader or process has not handed their messages over", created)
@@ -138,9 +141,14 @@ func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 	}
 	return k.readRecord(handoverName, func(_ queue.Seq, content []byte) {
 		key, seq, m := parseHandedOver(content)
-		if n := nodes[key]; n != nil && seq != 0 {
-			k.proposeOps(n, false, func(ops []queue.Op) []queue.Op { return n.q.Place(ops, seq, m) })
-			suspects[n.q.ID] = suspects[n.q.ID] || m.Suspect > 0
-		}
+		k.placeVolatile(nodes[key], seq, m, suspects)
 	})
+}
+
+// placeVolatile gives a volatile node one of its earlier messages. n may be nil.
+func (k *core) placeVolatile(n *node, seq queue.Seq, m *queue.Message, suspects map[queue.ID]bool) {
+	if n != nil && n.isVolatile() && seq != 0 {
+		k.proposeOps(n, false, func(ops []queue.Op) []queue.Op { return n.q.Place(ops, seq, m) })
+		suspects[n.q.ID] = suspects[n.q.ID] || m.Suspect > 0
+	}
 }

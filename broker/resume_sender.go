@@ -18,6 +18,7 @@ type senderRecord struct {
 	link     *inLink // nil once it has ended
 	enqueued queuelink.Numbers
 	stored   queuelink.Numbers // those whose messages outlast a restart
+	applied  queuelink.Numbers // of a volatile link in a cluster: those whose batches are applied; see inherit
 	volatile bool              // the link leads to a topic or a temporary queue, whose other messages outlast a handover
 	entry    ledgerEntry
 
@@ -50,16 +51,32 @@ func (l *inLink) startRecord(k *core, id queuelink.LinkID) {
 	}
 }
 
-// noteEnqueued records that a message is proposed. stored says that the store batch has it.
-func (in *incomingMessage) noteEnqueued(k *core, stored bool) {
+// noteEnqueued records that a message is proposed in b. stored says that a queue stores it.
+func (in *incomingMessage) noteEnqueued(k *core, b *batch, stored bool) {
 	r := in.l.record
 	if in.number == 0 || r == nil {
 		return
 	}
 	r.enqueued.Add(in.number)
-	if stored {
+	if r.volatile && k.cluster != nil {
+		b.numbered = append(b.numbered, numberedMessage{r, in.number})
+	}
+	if stored && b == k.storeBatch {
 		r.stored.Add(in.number)
 		k.ledger.put(&r.entry)
+	}
+}
+
+// A numberedMessage is an addition to senderRecord.applied.
+type numberedMessage struct {
+	r      *senderRecord
+	number uint64
+}
+
+func (b *batch) noteApplied() {
+	for _, m := range b.numbered {
+		m.r.applied.Window = m.r.enqueued.Window
+		m.r.applied.Add(m.number)
 	}
 }
 
@@ -99,7 +116,7 @@ const maxEndedSenders = 4096
 
 // retain keeps the record of a lost link.
 func (r *senderRecord) retain(k *core) {
-	k.quotas.Charge(&r.account, int64(senderRecordSize+len(r.id.Binding)+r.enqueued.Size()+r.stored.Size()))
+	k.quotas.Charge(&r.account, int64(senderRecordSize+len(r.id.Binding)+r.enqueued.Size()+r.stored.Size()+r.applied.Size()))
 	r.keepIn(k, &k.resume.lostSenders)
 }
 
@@ -160,7 +177,7 @@ func (x *resumption) recoverSender(k *core, content []byte) {
 	serial, content := cutUvarint(content)
 	r := x.newSenderRecord(k, queuelink.LinkID{Binding: string(binding), Serial: serial})
 	r.stored = queuelink.ParseNumbers(content)
-	r.enqueued = r.stored.Clone()
+	r.enqueued, r.applied = r.stored.Clone(), r.stored.Clone()
 	r.retain(k)
 	k.ledger.put(&r.entry)
 }

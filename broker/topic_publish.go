@@ -70,7 +70,7 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 		copies.m.Suspect = 1
 	}
 	t.countPublish()
-	in.noteEnqueued(k, b == k.storeBatch && stored)
+	in.noteEnqueued(k, b, stored)
 	if x := in.match; x != nil {
 		x.m, x.copies, x.matched, x.admitted = in.m, copies, slices.Clone(takers), true
 		return nil
