@@ -154,7 +154,7 @@ func (c *lockedConn) resizeWindow(in *inLink) {
 	if !in.adaptsWindow() || !w.IsDue(in.pending()) {
 		return
 	}
-	path := window.Path{Base: in.capacity, Onward: w.onward, Upstream: c.upstreamDelay(), Pool: &c.r.windows, Budget: c.r.budget.Limit.Load() / 4}
+	path := window.Path{Base: in.capacity, Onward: w.onward || in.direct != nil, Upstream: c.upstreamDelay(), Pool: &c.r.windows, Budget: c.r.budget.Limit.Load() / 4}
 	w.Resize(path, in.pending(), c.r.now())
 	if w.IsFar() || w.size.Load() != 0 {
 		w.size.Store(path.Base + w.Extra())

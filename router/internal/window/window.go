@@ -50,7 +50,7 @@ type Window struct {
 // A Path describes what surrounds a sender.
 type Path struct {
 	Base     uint32 // its window unless that is enlarged
-	Onward   bool   // its messages go on to another router
+	Onward   bool   // its messages go on to another router, or to a broker, whose disk may be slow
 	Upstream int64  // the round trip between it and this router; 0 = unknown
 	Pool     *Pool
 	Budget   int64 // for the whole pool, in bytes
