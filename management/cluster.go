@@ -30,6 +30,7 @@ func refreshCluster(a *Agent, e *entity, attrs map[string]any) {
 	attrs["term"], attrs["commitIndex"], attrs["appliedIndex"] = int64(s.Term), int64(s.Committed), int64(s.Applied)
 	attrs["clusterName"], attrs["memberID"], attrs["publishedURL"] = m.Name(), s.Member, orNull(s.URL)
 	attrs["clusterSize"], attrs["memberIDs"], attrs["lastContactMs"] = int64(len(s.Members)), strings.Join(s.Members, ";"), s.Contact.Milliseconds()
+	attrs["currentElectionTimeout"] = s.Timeout.Milliseconds()
 	attrs["protocolVersion"], attrs["commonProtocolVersion"] = int64(s.Version), int64(m.CommonVersion())
 	attrs["pendingOperations"], attrs["lastOperationError"] = a.memberOps[m.Name()].pending, orNull(a.memberOps[m.Name()].lastError)
 }
@@ -44,23 +45,43 @@ type memberRow struct {
 func (m *memberRow) identity() string { return m.cluster + "/" + m.Member }
 
 var memberColumns = columns[memberRow]{
-	"name":      func(m *memberRow) any { return m.Member },
-	"identity":  func(m *memberRow) any { return m.identity() },
-	"type":      func(*memberRow) any { return longMember },
-	"cluster":   func(m *memberRow) any { return m.cluster },
-	"status":    func(m *memberRow) any { return m.State },
-	"reason":    func(m *memberRow) any { return orNull(m.Why) },
-	"behind":    func(m *memberRow) any { return max(m.commitIndex, m.Applied) - m.Applied },
-	"lastIndex": func(m *memberRow) any { return max(m.Last, m.Applied) }, // a restored snapshot may be ahead of the log
-	"address":   func(m *memberRow) any { return m.Address },
-	"url":       func(m *memberRow) any { return orNull(m.URL) },
-	"router":    func(m *memberRow) any { return orNull(m.Router) },
+	"name":             func(m *memberRow) any { return m.Member },
+	"identity":         func(m *memberRow) any { return m.identity() },
+	"type":             func(*memberRow) any { return longMember },
+	"cluster":          func(m *memberRow) any { return m.cluster },
+	"status":           func(m *memberRow) any { return m.State },
+	"reason":           func(m *memberRow) any { return orNull(m.Why) },
+	"behind":           func(m *memberRow) any { return max(m.commitIndex, m.Applied) - m.Applied },
+	"lastIndex":        func(m *memberRow) any { return max(m.Last, m.Applied) }, // a restored snapshot may be ahead of the log
+	"address":          func(m *memberRow) any { return m.Address },
+	"url":              func(m *memberRow) any { return orNull(m.URL) },
+	"router":           func(m *memberRow) any { return orNull(m.Router) },
+	"syncMicroseconds": measured(func(m *memberRow) any { return uint64(m.SyncTime.Microseconds()) }),
+	"commitMicroseconds": measured(func(m *memberRow) any {
+		if m.State != cluster.Active {
+			return nil
+		}
+		return uint64(m.CommitTime.Microseconds())
+	}),
+	"slowDisk":    measured(func(m *memberRow) any { return m.Slow }),
+	"elections":   measured(func(m *memberRow) any { return m.Elections }),
+	"clockSkewMs": measured(func(m *memberRow) any { return m.Skew.Milliseconds() }),
 	"protocolVersion": func(m *memberRow) any {
 		if m.Version == 0 {
 			return nil
 		}
 		return uint64(m.Version)
 	},
+}
+
+// measured returns a column that is null for a member that is silent, or whose release measures nothing.
+func measured(value func(*memberRow) any) func(*memberRow) any {
+	return func(m *memberRow) any {
+		if m.SyncTime == nil || m.State == cluster.Silent {
+			return nil
+		}
+		return value(m)
+	}
 }
 
 var longMember = config.LongName("brokerMember")

@@ -15,11 +15,16 @@ import (
 	"qdrouter/config"
 	"qdrouter/internal/files/format"
 	"qdrouter/logging"
-	"qdrouter/web"
 )
 
 // clusterCacheSize is how many bytes of stored messages a clustered broker keeps in memory.
 const clusterCacheSize = 64 << 20
+
+// A simulatedMachine is a [Disk] that also decides the syncs and the clock of a cluster's member; see [cluster.Options].
+type simulatedMachine interface {
+	BeforeSync() error
+	WallClock() time.Time
+}
 
 // clusterListenAddress returns the address on which this router listens for the other members of the cluster c.
 func clusterListenAddress(c *config.Entity, members []config.ClusterMember) string {
@@ -50,6 +55,9 @@ func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) er
 	}
 	if o.Fault != nil {
 		opt.Fault = func() error { return o.Fault(store.StepWrite) }
+	}
+	if machine, ok := s.opts.Disk.(simulatedMachine); ok {
+		opt.SyncFault, opt.Clock = machine.BeforeSync, machine.WallClock
 	}
 	members, _ := config.ParseMembers(c.Str("members")) // validated with the configuration
 	listen := clusterListenAddress(c, members)
@@ -260,34 +268,6 @@ func (m *embeddedBroker) notReady() string {
 		return m.connector.name + " is not connected"
 	}
 	return ""
-}
-
-// clusterSamples returns the metrics of a cluster member, or nil if m is nil.
-func clusterSamples(m *cluster.Member) []web.Sample {
-	if m == nil {
-		return nil
-	}
-	self, ready := m.Status(), 0
-	for _, s := range m.Members() {
-		if s.InSync() {
-			ready++
-		}
-	}
-	labels := [][2]string{{"cluster", m.Name()}}
-	leads, stalled := 0.0, 1.0
-	switch self.State {
-	case cluster.Active:
-		leads, stalled = 1, 0
-	case cluster.Ready, cluster.CatchUp:
-		stalled = 0
-	}
-	return []web.Sample{
-		{Name: "qdr_cluster_leads", Help: "1 while this member is the leader of the cluster", Labels: labels, Value: leads},
-		{Name: "qdr_cluster_stalled", Help: "1 while this member is not part of a quorum", Labels: labels, Value: stalled},
-		{Name: "qdr_cluster_members", Help: "members of the cluster", Labels: labels, Value: float64(len(m.Members()))},
-		{Name: "qdr_cluster_members_ready", Help: "members that are the leader or an in-sync follower, as seen by this member", Labels: labels, Value: float64(ready)},
-		{Name: "qdr_cluster_log_bytes", Help: "size of this member's Raft log on disk", Labels: labels, Value: float64(m.LogSize())},
-	}
 }
 
 // Cluster returns this router's member of the named broker's cluster, or nil if the broker is not clustered.

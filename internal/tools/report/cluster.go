@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
+
+	"qdrouter/internal/timing"
 )
 
 // printCluster implements --cluster.
 func (p *routerView) printCluster(frame bool) error {
-	shown := p.tableColumns("brokerMember", "name cluster status behind protocolVersion address url reason")
+	shown := p.tableColumns("brokerMember", "name cluster status behind protocolVersion address url reason syncMicroseconds commitMicroseconds slowDisk elections clockSkewMs")
 	members, err := p.queryColumns("brokerMember", shown)
 	if err != nil {
 		return err
@@ -143,6 +146,31 @@ func (x *healthCheck) checkClusters(s *routerState) error {
 		}
 		if !isLeaderOrFollower(m.text("status")) || m.text("reason") != "" {
 			x.fail(s.router, fmt.Sprintf("Member %s of the cluster %s is %s: %s", m.text("name"), m.text("cluster"), m.text("status"), cmp.Or(m.text("reason"), "it does not answer")), next)
+		}
+	}
+	return nil
+}
+
+// checkMemberMachines reports a member whose clock is wrong, or whose disk is much slower than the others'.
+func (x *healthCheck) checkMemberMachines(s *routerState) error {
+	next := s.targetOption().qdstat("--cluster")
+	for m := range s.members.all() {
+		if m.text("router") != s.router || m.get("clockSkewMs") == nil {
+			continue
+		}
+		x.applies = true
+		member := fmt.Sprintf("member %s of the cluster %s", m.text("name"), m.text("cluster"))
+		if skew := time.Duration(m.number("clockSkewMs")) * time.Millisecond; skew.Abs() > timing.ClockTolerance {
+			x.warn(s.router, fmt.Sprintf("The clock of %s differs by %v from the median of the members' clocks", member, skew.Round(time.Second)),
+				next.advising("synchronize the clocks"))
+		}
+		slow := fmt.Sprintf("The disk of %s takes %d ms for a sync, much longer than the others", member, m.number("syncMicroseconds")/1000)
+		switch {
+		case !m.isTrue("slowDisk"):
+		case m.text("status") == "ACTIVE":
+			x.fail(s.router, slow+", and every send waits for it", next.advising("make another member the leader with qdcluster --transfer"))
+		default:
+			x.warn(s.router, slow, next.advising("check the disk, which sets the pace while another member is down"))
 		}
 	}
 	return nil

@@ -57,6 +57,7 @@ var routerChecks = []routerCheck{
 	{"no user is slowed by a rate limit", false, (*healthCheck).checkRateLimits},
 	{"no network link is saturated", false, (*healthCheck).checkSaturation},
 	{"all cluster members are leaders or followers", false, (*healthCheck).checkClusters},
+	{"cluster members have similar disks and clocks", false, (*healthCheck).checkMemberMachines},
 	{"no queue or topic waits for an offline broker", false, (*healthCheck).checkAwaitedBrokers},
 	{"brokers agree on the kind and durability of each name", false, (*healthCheck).checkNameConflicts},
 	{"routers can write their state files", false, (*healthCheck).checkStateFile},
