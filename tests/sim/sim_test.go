@@ -134,6 +134,10 @@ func (r *run) choose() {
 		}
 	}
 	r.chooseWorkloads()
+	disks := rand.New(rand.NewPCG(r.seed, 0)) // a stream of its own, so that known seeds keep their faults
+	for _, n := range r.brokers {
+		n.SyncTime.Store(int64(Pick(disks, 0, 2*time.Millisecond, 10*time.Millisecond)))
+	}
 }
 
 func (r *run) execute() {

@@ -163,3 +163,11 @@ func FormClusters(members []*Router, brokers []string, settings client.Attribute
 }
 
 var SharedBrokers = []string{"b1", "b2", "b3"}
+
+// Separate makes the paths between all members silent until heal is called, so that none has a majority.
+func (c *Cluster) Separate(t *Simulation) (heal func()) {
+	isMember := func(id string) bool {
+		return slices.ContainsFunc(c.Members, func(r *Router) bool { return r.ID == id })
+	}
+	return t.Network.Block(func(from, to string) bool { return isMember(from) && isMember(to) })
+}

@@ -103,6 +103,17 @@ func (p *SimProcess) BeforeWrite() {
 	}
 }
 
+// BeforeSync delays a sync of a cluster member's log.
+func (p *SimProcess) BeforeSync() error {
+	time.Sleep(time.Duration(p.Router.SyncTime.Load()))
+	return nil
+}
+
+// WallClock returns the time of a cluster member's machine.
+func (p *SimProcess) WallClock() time.Time {
+	return time.Now().Add(time.Duration(p.Router.Skew.Load()))
+}
+
 func (p *SimProcess) logFile() string {
 	return filepath.Join(p.sim.logs, fmt.Sprintf("%s.%d.log", p.Router.ID, p.number))
 }

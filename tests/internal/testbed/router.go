@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"qdrouter/tests/internal/client"
@@ -23,6 +24,9 @@ type Router struct {
 	Clients  int   // port of the normal listener
 	Path     string
 	Process  Process
+
+	// Of a simulated cluster member, as a time.Duration: how long a sync of its log takes, and by how much its clock is ahead.
+	SyncTime, Skew atomic.Int64
 }
 
 // Interior configures an interior router.

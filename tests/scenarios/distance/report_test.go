@@ -1,48 +1,15 @@
 package distance
 
 import (
-	"context"
-	"fmt"
-	"net"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"qdrouter/management/client"
-	"qdrouter/management/client/report"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
 
 // The tests in this file cover MG 7.10.
-
-// expectReport checks the output of qdstat --doctor, --neighbours or, for any other word, --why.
-func (n *sites) expectReport(at *Router, what, want, unwanted string) {
-	n.Helper()
-	ctx, opts := n.Context(), report.Options{Now: time.Now}
-	conn, err := client.Dial(ctx, client.Options{Connect: func(ctx context.Context) (net.Conn, error) {
-		return n.Network.Host("operator").Dial(ctx, fmt.Sprint("127.0.0.1:", at.Clients))
-	}})
-	if err != nil {
-		n.Fatal(err)
-	}
-	defer conn.Close()
-	var out strings.Builder
-	switch what {
-	case "doctor":
-		_, err = report.Doctor(ctx, conn.Open, "$management", opts, &out)
-	case "neighbours":
-		i := slices.IndexFunc(report.Reports, func(r report.Report) bool { return r.Name == what })
-		err = report.Reports[i].Run(ctx, conn.Open, "$management", opts, &out)
-	default:
-		err = report.Why(ctx, conn.Open, "$management", what, opts, &out)
-	}
-	if err != nil || !regexp.MustCompile(want).MatchString(out.String()) || regexp.MustCompile(unwanted).MatchString(out.String()) {
-		n.Errorf("%s: error %v, and output\n%s\nwant %s, and not %s", what, err, &out, want, unwanted)
-	}
-}
 
 var thinLine = line{80 * time.Millisecond, 800}
 
@@ -65,10 +32,10 @@ func TestToolsBlameASaturatedLink(t *testing.T) {
 				}
 				time.Sleep(15 * time.Second)
 				limit := "The network link from router " + way + ` is the limit: it carries [78]\d\d\.\d kbit/s.* used by ` + user + " for " + address + " "
-				n.expectReport(n.centre, address, "^"+address+": "+limit, "Also:")
-				n.expectReport(n.centre, "doctor", "warn +"+limit, "FAIL|Address")
+				n.ExpectReport(n.centre, address, "^"+address+": "+limit, "Also:")
+				n.ExpectReport(n.centre, "doctor", "warn +"+limit, "FAIL|Address")
 				time.Sleep(40 * time.Second)
-				n.expectReport(n.centre, address, "not blocked", "network link")
+				n.ExpectReport(n.centre, address, "not blocked", "network link")
 			})
 		}
 	}
@@ -77,7 +44,7 @@ func TestToolsBlameASaturatedLink(t *testing.T) {
 func TestSaturatedLinkExcusesNoOtherAddress(t *testing.T) {
 	t.Parallel()
 	forLayouts(t, "", thinLine, func(n *sites) {
-		n.expectReport(n.centre, "neighbours", `S +\S+ +8\d\.\d ms .* 0\.0 ms +no`, "Users")
+		n.ExpectReport(n.centre, "neighbours", `S +\S+ +8\d\.\d ms .* 0\.0 ms +no`, "Users")
 		n.flood(n.centre, n.site, "bulk", 2000, 4)
 		n.site.Connect(n.Simulation).Receiver("stuck").Grant(10)
 		s := n.centre.Connect(n.Simulation).Sender(Named, "stuck")
@@ -85,8 +52,8 @@ func TestSaturatedLinkExcusesNoOtherAddress(t *testing.T) {
 			s.Send(Text("m"))
 			time.Sleep(2 * time.Second)
 		}
-		n.expectReport(n.centre, "stuck", "^stuck: Consumer .* has not settled", "network link")
-		n.expectReport(n.centre, "neighbours", `(?s) ms +[78]\d\d\.\d kbit/s +[1-9]\S+ kbit/s +\S+ s +yes.* bulk +client-`, " no\n")
+		n.ExpectReport(n.centre, "stuck", "^stuck: Consumer .* has not settled", "network link")
+		n.ExpectReport(n.centre, "neighbours", `(?s) ms +[78]\d\d\.\d kbit/s +[1-9]\S+ kbit/s +\S+ s +yes.* bulk +client-`, " no\n")
 	})
 }
 
@@ -108,11 +75,11 @@ func TestWhyFindsTheLinkOfAnAnonymousSender(t *testing.T) {
 			}
 			time.Sleep(15 * time.Second)
 			if address == "plain" && from.ID == "S" && from.Role() == "edge" { // it passes on addresses that it does not know
-				n.expectReport(n.centre, address, "Also: The network link .* used by client-.* may include this one", "Consumer")
+				n.ExpectReport(n.centre, address, "Also: The network link .* used by client-.* may include this one", "Consumer")
 			} else {
-				n.expectReport(n.centre, address, "^"+address+": The network link", "Also:")
+				n.ExpectReport(n.centre, address, "^"+address+": The network link", "Also:")
 			}
-			n.expectReport(n.centre, "doctor", "warn +The network link", "FAIL|Address")
+			n.ExpectReport(n.centre, "doctor", "warn +The network link", "FAIL|Address")
 		})
 	}
 }
