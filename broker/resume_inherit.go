@@ -31,16 +31,13 @@ type placedMessage struct {
 	m   queue.Message
 }
 
-// bequeath leaves a broker that has closed to the next epoch, if its volatile nodes may have messages.
+// bequeath leaves a broker that has closed to the next epoch, if it has volatile nodes. Empty ones count, for their senders' numbers.
 func (b *Broker) bequeath() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	k := &b.core
-	for x := range k.resume.volatileBindings() {
-		if k.cluster != nil && (x.n.q.Stats().Count > 0 || x.n.pendingBatches > 0) {
-			k.cluster.Keep(b)
-			return
-		}
+	if k.cluster != nil && len(slices.Collect(k.resume.volatileBindings())) > 0 {
+		k.cluster.Keep(b)
 	}
 }
 

@@ -73,7 +73,7 @@ var brokerTypes = []EntityType{
 			{Name: "commitOps", Type: Integer, Graph: true, Counter: true,
 				Description: "number of operations written by all commits"},
 			{Name: "commitLatencyP50", Type: Integer, Graph: true,
-				Description: "median (p50) commit latency, in microseconds. In a cluster, it lasts until a majority has synced"},
+				Description: "median (p50) commit latency since the router's start, in microseconds. In a cluster, it lasts until a majority has synced"},
 			{Name: "commitLatencyP99", Type: Integer, Graph: true,
 				Description: "99th percentile (p99) commit latency, in microseconds"},
 			{Name: "corruptMessages", Type: Integer, Graph: true, Head: "corrupt", Format: Grouped, Counter: true,

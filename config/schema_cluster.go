@@ -71,7 +71,7 @@ var clusterTypes = []EntityType{
 			{Name: "lastOperationError", Type: String,
 				Description: "error of the most recent such background operation. Absent if it succeeded"},
 			{Name: "currentElectionTimeout", Type: Integer, Graph: true,
-				Description: "electionTimeout with its back-off, in milliseconds"},
+				Description: "electionTimeout with its back-off for lost leaderships, in milliseconds"},
 		},
 	},
 	{

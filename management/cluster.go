@@ -58,7 +58,7 @@ var memberColumns = columns[memberRow]{
 	"router":           func(m *memberRow) any { return orNull(m.Router) },
 	"syncMicroseconds": measured(func(m *memberRow) any { return uint64(m.SyncTime.Microseconds()) }),
 	"commitMicroseconds": measured(func(m *memberRow) any {
-		if m.State != cluster.Active {
+		if m.State != cluster.Active || m.CommitTime == 0 {
 			return nil
 		}
 		return uint64(m.CommitTime.Microseconds())

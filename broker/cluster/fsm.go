@@ -42,6 +42,7 @@ type fsm struct {
 	store         atomic.Pointer[store.Store] // nil if it could never be opened
 	mark          mark
 	applied       atomic.Pointer[mark]          // the mark that the store has committed
+	used          atomic.Pointer[mark]          // where the last epoch with operations stands, or else the mark that the store was opened with or given
 	index         atomic.Uint64                 // applied.Index
 	lastReceived  atomic.Uint64                 // the last entry that was passed to ApplyBatch
 	lastCompleted atomic.Uint64                 // the last entry of a batch that ApplyBatch has completed
@@ -74,6 +75,7 @@ func (s *fsm) openStore() error {
 	s.damage.Store(0)
 	s.awaitsResync.Store(opened.HasDamagedRecords())
 	s.unusable.Store(nil)
+	s.used.Store(new(s.mark))
 	s.publishMark()
 	id := s.mark.Cluster
 	s.id.Store(&id)
@@ -96,6 +98,14 @@ func (s *fsm) publishMark() {
 	at := s.mark
 	s.applied.Store(&at)
 	s.index.Store(at.Index)
+	s.noteUse(&at)
+}
+
+// noteUse moves used to a mark, unless its epoch has no operations.
+func (s *fsm) noteUse(at *mark) {
+	if at.Number > 0 {
+		s.used.Store(at)
+	}
 }
 
 func (s *fsm) incomingPath() string { return filepath.Join(s.dir, "incoming.db") }
@@ -105,7 +115,7 @@ func (s *fsm) partialPath() string  { return s.incomingPath() + ".part" }
 func (s *fsm) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
 
 // ApplyBatch implements raft.BatchingFSM. It applies the entries to the store and waits for the commit. The result of each entry is
-// an error, nil, or the last mark of the epoch that it has ended. Once an entry has failed to apply, every result is that error.
+// an error, nil, or a mark (see applyEntry). Once an entry has failed to apply, every result is that error.
 func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	answers := make([]any, len(logs))
 	var ops [][]byte // operations of accepted entries that are not in the store yet
@@ -169,7 +179,7 @@ func (s *fsm) recordDigest(index uint64) (err error) {
 
 // applyEntry moves the mark past an entry and appends its operations to ops, which the caller flushes. For an entry that needs the
 // store to be current, applyEntry flushes them itself. A part of an unfinished batch is only noted. answer is the entry's result
-// for Raft: the mark before a new epoch, errSuperseded if the entry is ignored, or nil. err means that the store cannot follow the log.
+// for Raft: fsm.used for a new epoch, errSuperseded if the entry is ignored, or nil. err means that the store cannot follow the log.
 func (s *fsm) applyEntry(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err error) {
 	e := entry(l.Data)
 	if err := e.check(); err != nil {
@@ -185,10 +195,10 @@ func (s *fsm) applyEntry(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err
 		}
 		return nil, nil, s.recordDigest(l.Index)
 	case e.kind() == entryOpenEpoch:
-		previous := s.mark
+		s.noteUse(new(s.mark))
 		s.parts, s.partBytes = nil, 0
 		s.mark.Index, s.mark.Term, s.mark.Epoch, s.mark.Number = l.Index, l.Term, l.Index, 0
-		return ops, previous, nil
+		return ops, *s.used.Load(), nil
 	case e.epoch() != s.mark.Epoch || e.number() != s.mark.Number+uint64(len(s.parts))+1:
 		return ops, errSuperseded, nil
 	case e.kind() == entryWhole && len(s.parts) == 0:
@@ -320,6 +330,7 @@ func (p *fsmSnapshot) Release() {}
 func (s *fsm) setMark(m mark) error {
 	s.acceptLosses()
 	s.mark = m
+	s.used.Store(&m)
 	s.publishMark()
 	s.id.Store(&m.Cluster)
 	done := make(chan error, 1)

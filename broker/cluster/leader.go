@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,7 @@ func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) 
 				return restartNode(), true
 			}
 			if ledTerm == 0 {
-				m.legacy.dropUnless(m.fsm.applied.Load())
+				m.legacy.dropIfBefore(m.fsm.used.Load())
 			}
 			m.requestPromotion(node)
 			m.transferIfDiskFull(node)
@@ -95,7 +96,7 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 		})
 		t.previous, t.inherited = previous, m.legacy.begin(&previous, t.epoch, term)
 		m.opt.Lead(ctx, t)
-		m.legacy.end(t.kept)
+		m.legacy.end(cmp.Or(t.kept, t.inherited)) // it may have opened no broker
 		m.opt.Logf("member %s is no longer the leader", m.opt.Member)
 		if ctx.Err() == nil { // Lead returned by itself, so this member cannot run the broker
 			m.handOverToAny(node, false)

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A broker has some messages only in memory. They stay valid until another epoch is opened, so a process that leads again can go on
+// A broker has some messages only in memory. They stay valid until a later epoch commits an operation, so a process that leads again can go on
 // with them, and a new leader lets it (QUEUE 13.5).
 
 // A legacy is what this process has in memory of its last epoch.
@@ -19,9 +19,9 @@ type legacy struct {
 	value       any    // see Term.Keep; nil while the epoch runs
 }
 
-// begin records a new epoch. It returns the value of the last one, if that is the epoch which has ended at previous.
+// begin records a new epoch. It returns the value of the last one, unless previous is in a later epoch.
 func (l *legacy) begin(previous *mark, epoch, term uint64) (inherited any) {
-	l.dropUnless(previous)
+	l.dropIfBefore(previous)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	inherited = l.value
@@ -39,11 +39,11 @@ func (l *legacy) end(value any) {
 	}
 }
 
-// dropUnless forgets the legacy unless its epoch is that of a mark.
-func (l *legacy) dropUnless(at *mark) {
+// dropIfBefore forgets the legacy if a mark is in a later epoch, or of another cluster.
+func (l *legacy) dropIfBefore(at *mark) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if at.Cluster != l.cluster || at.Epoch != l.epoch {
+	if at.Cluster != l.cluster || at.Epoch > l.epoch {
 		l.epoch, l.value = 0, nil
 	}
 }
@@ -58,36 +58,44 @@ func (l *legacy) claim(resignedTerm uint64) uint64 {
 	return l.epoch
 }
 
-// returnLeadership hands over to the leader of the last epoch, if that answers promptly and has a legacy. It tries once for each epoch.
+// maxReturns is how often a member returns the leadership while no epoch gets under way.
+const maxReturns = 3
+
+// returnLeadership hands over to a member with a legacy, if that answers promptly. Of two legacies the earlier counts, because the
+// epoch of the later has committed nothing.
 func (m *Member) returnLeadership(node *raft.Raft) {
-	epoch := m.fsm.applied.Load().Epoch
+	used, own := m.fsm.used.Load().Epoch, m.legacy.claim(m.resignedTerm.Load())
+	if used != m.returnedEpoch {
+		m.returnedEpoch, m.returns = used, 0
+	}
+	holds := func(s Status) bool { return s.Holds >= used && (own < used || s.Holds < own) }
 	others := m.Others()
-	i := slices.IndexFunc(others, func(s Status) bool { return s.Holds == epoch })
-	if i < 0 || epoch == 0 || epoch == m.returnedEpoch {
+	i := slices.IndexFunc(others, holds)
+	if i < 0 || used == 0 || m.returns == maxReturns {
 		return
 	}
-	m.returnedEpoch = epoch
 	id := raft.ServerID(others[i].Member)
 	s, err := m.statusWithin(m.opt.ElectionTimeout/2, m.peerOf(id, raft.ServerAddress(others[i].Address)))
-	if err != nil || s.Holds != epoch || s.Full || s.Why == whyDiskHung || m.checkSuccessor(node, id) != nil {
+	if err != nil || !holds(*s) || s.Full || s.Why == whyDiskHung || m.checkSuccessor(node, id) != nil {
 		return
 	}
+	m.returns++
 	m.opt.Logf("member %s: returning the leadership to member %s, which still has the temporary queues and non-durable subscriptions", m.opt.Member, id)
 	if m.handOver(node, id) != nil && m.staysLeader(node) {
 		m.resignedTerm.Store(0)
 	}
 }
 
-// Keep leaves a value for [Term.Inherit]. Options.Lead calls it before it returns, if its broker has messages only in memory.
+// Keep leaves a value for [Term.Inherit]. Options.Lead calls it before it returns, if its broker has nodes only in memory.
 func (t *Term) Keep(value any) { t.kept = value }
 
-// Inherit returns, once, the value that this process has kept of the previous epoch. It is nil if another process has led that epoch.
+// Inherit returns, once, the value that this process has kept of its last epoch. It is nil if a later one has committed an operation.
 func (t *Term) Inherit() (value any) {
 	value, t.inherited = t.inherited, nil
 	return value
 }
 
-// Epochs returns the ids of the previous epoch, or 0, and of this one.
+// Epochs returns the ids of the last epoch that has committed an operation, or 0, and of this one.
 func (t *Term) Epochs() (previous, current uint64) { return t.previous.Epoch, t.epoch }
 
 // An inDoubt is the error of operations that a later leader may still commit.
@@ -98,7 +106,7 @@ type inDoubt struct {
 
 func (e inDoubt) Unwrap() error { return e.error }
 
-// WasCommitted reports whether operations that had this result in the previous epoch have taken effect.
+// WasCommitted reports whether operations that had this result in the inherited epoch have taken effect.
 func (t *Term) WasCommitted(result error) bool {
 	e, ok := errors.AsType[inDoubt](result)
 	return result == nil || (ok && e.epoch == t.previous.Epoch && e.number <= t.previous.Number)

@@ -128,7 +128,8 @@ type Member struct {
 	termsEntered  atomic.Uint64 // see Status.Elections
 	willing       atomic.Bool   // see Status.Willing
 	resignedTerm  atomic.Uint64 // the term that it has begun to hand over; 0 = that has failed
-	returnedEpoch uint64        // the last that returnLeadership has acted on; owned by the running epoch
+	returnedEpoch uint64        // the one for which returns counts; both are owned by the running epoch
+	returns       int           // see maxReturns
 	steppingDown  atomic.Bool
 	refusedSince  time.Time // since when Raft refuses to open an epoch; owned by the running epoch
 	offlineOps    chan offlineOp
@@ -340,11 +341,13 @@ func (m *Member) Close() error {
 func (m *Member) Name() string { return m.opt.Name }
 
 // StoreStats returns the statistics of the member's own store, whether or not it is the leader.
-// The latencies are those of the commits that it has led. If the store could not be opened, only Failed is set.
+// The latencies are those of the commits that it has led, if any. If the store could not be opened, only Failed is set.
 func (m *Member) StoreStats() store.Stats {
 	if opened := m.fsm.store.Load(); opened != nil {
 		stats := opened.Stats()
-		stats.LatencyP50, stats.LatencyP99 = m.commitTimes.Quantile(0.5), m.commitTimes.Quantile(0.99)
+		if led, _ := m.commitTimes.Totals(); led > 0 {
+			stats.LatencyP50, stats.LatencyP99 = m.commitTimes.Quantile(0.5), m.commitTimes.Quantile(0.99)
+		}
 		return stats
 	}
 	return store.Stats{Failed: m.failure()}

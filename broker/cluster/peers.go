@@ -100,7 +100,7 @@ const pollInterval = time.Second
 func (m *Member) monitorPeers() {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	lastWritable, service := time.Now(), serviceMonitor{m: m}
+	lastWritable, lastIndex, service := time.Now(), uint64(0), serviceMonitor{m: m}
 	for {
 		claimed := m.compaction.isClaimed()
 		all := m.pollAddresses()
@@ -120,6 +120,7 @@ func (m *Member) monitorPeers() {
 		}
 		m.reviewDamage(answers)
 		m.reviewClock()
+		lastIndex = m.probeSlowDisks(answers, lastIndex)
 		service.check(answers)
 		if needsResync(m.failure()) && isStillMember(new(m.Status()), answers) { // its data may be the only copy, so it resyncs only if a quorum commits without it
 			m.Add(m.opt.Member, "") // after an error, the next poll tries again

@@ -38,7 +38,8 @@ func (m *Member) stopRaft() error {
 	m.muted.Store(true)
 	defer m.muted.Store(false)
 	ended := node.Shutdown()
-	m.raftConns.closeAll() // Raft would otherwise wait for a stalled peer, for hours if it is sending a snapshot
+	_ = m.transport.Close() // it ends the dials in progress, and never fails
+	m.raftConns.closeAll()  // Raft would otherwise wait for a stalled peer, for hours if it is sending a snapshot
 	err := ended.Error()
 	_ = m.syncer.awaitAll() // an error has failed the member
 	m.trimmer.stop()

@@ -32,5 +32,16 @@ func isSlow(own time.Duration, others []*Status, voters int) bool {
 	return known && own > slowFactor*majority && own > majority+slowMargin
 }
 
+// probeSlowDisks makes the members of an idle cluster sync an empty entry while one is slow, so that its recovery shows. It returns the
+// index of the last entry, which the next call takes as before.
+func (m *Member) probeSlowDisks(others []*Status, before uint64) (last uint64) {
+	self, node := m.Status(), m.raft.Load()
+	isSlowAndIdle := func(s *Status) bool { return s.Slow && s.Applied >= self.Last }
+	if node != nil && self.State == Active && self.Last == before && (isSlowAndIdle(&self) || slices.ContainsFunc(others, isSlowAndIdle)) {
+		node.Barrier(m.opt.ElectionTimeout / 4)
+	}
+	return self.Last
+}
+
 // ReportWilling sets [Status.Willing].
 func (m *Member) ReportWilling(willing bool) { m.willing.Store(willing) }

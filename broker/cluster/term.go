@@ -31,7 +31,7 @@ type Term struct {
 	onFailure    func() // called at the first error
 	number       uint64 // sequence number of the last entry that proposeLoop has submitted
 
-	previous        mark // where the previous epoch has ended
+	previous        mark // where the last epoch with operations has ended
 	inherited, kept any  // see legacy; owned by Options.Lead
 
 	wake     chan struct{} // signalled when a field under mu has changed

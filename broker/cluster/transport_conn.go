@@ -20,7 +20,7 @@ type raftConns struct {
 }
 
 // A streamLayer implements raft.StreamLayer for one transport. Each restart of Raft gets a new one, so that the previous transport
-// stops accepting connections.
+// stops accepting and making connections.
 type streamLayer struct {
 	*raftConns
 	ctx    context.Context
@@ -48,8 +48,8 @@ func (s streamLayer) Close() error {
 func (s *raftConns) Addr() net.Addr { return hostPort(s.m.address()) }
 
 // Dial implements raft.StreamLayer. It also records whether the peer refused this member, for [Member.Status].
-func (s *raftConns) Dial(a raft.ServerAddress, limit time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(s.m.netCtx, limit)
+func (s streamLayer) Dial(a raft.ServerAddress, limit time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(s.ctx, limit)
 	defer cancel()
 	c, _, err := s.m.dialPeer(ctx, parseRaftTarget(a), hello{Want: wantRaft})
 	s.m.mu.Lock()

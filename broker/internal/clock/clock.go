@@ -23,6 +23,7 @@ type Median struct {
 	wall   func(time.Time) time.Time
 	start  time.Time
 	bounds atomic.Pointer[reading] // the local clock is the median while it is within them
+	agreed atomic.Pointer[reading] // within them it agrees with the middle clock, or with both if there are two
 
 	mu     sync.Mutex
 	others map[string]reading // a member that has fallen silent keeps its last
@@ -39,15 +40,17 @@ func New(self string, wall func() time.Time) *Median {
 }
 
 // At converts a result of time.Now to the common time. That is exactly the local time while no measurement contradicts it.
-func (m *Median) At(now time.Time) time.Time {
-	bounds, elapsed := m.bounds.Load(), int64(now.Sub(m.start))
+func (m *Median) At(now time.Time) time.Time { return m.clamp(now, m.bounds.Load()) }
+
+func (m *Median) clamp(now time.Time, bounds *reading) time.Time {
+	elapsed := int64(now.Sub(m.start))
 	return time.Unix(0, min(max(m.wall(now).UnixNano(), bounds.low+elapsed), bounds.high+elapsed))
 }
 
-// Skew returns by how much the local clock is ahead of the common time.
+// Skew returns by how much the local clock is ahead of the common time. Two middle clocks are compared with each other.
 func (m *Median) Skew() time.Duration {
 	now := time.Now()
-	return m.wall(now).Sub(m.At(now))
+	return m.wall(now).Sub(m.clamp(now, m.agreed.Load()))
 }
 
 // Report returns the present time of each known clock in Unix nanoseconds, for another member's [Median.Learn].
@@ -79,7 +82,7 @@ func (m *Median) Learn(from string, report map[string]int64, asked time.Time, is
 	m.update()
 }
 
-// update sets the bounds. Of two middle clocks the earlier counts, because a late expiry loses nothing.
+// update sets the bounds. Of two middle clocks the nearer counts, so only a majority overrules the local clock.
 func (m *Median) update() {
 	lows, highs := []int64{unbounded.low}, []int64{unbounded.high}
 	for _, r := range m.others {
@@ -87,6 +90,7 @@ func (m *Median) update() {
 	}
 	slices.Sort(lows)
 	slices.Sort(highs)
-	middle := len(m.others) / 2
-	m.bounds.Store(&reading{lows[middle], highs[middle]})
+	earlier, later := len(m.others)/2, (len(m.others)+1)/2
+	m.bounds.Store(&reading{lows[earlier], highs[later]})
+	m.agreed.Store(&reading{lows[later], highs[earlier]})
 }

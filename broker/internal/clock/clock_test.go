@@ -27,7 +27,7 @@ func TestAllMembersHaveTheSameTime(t *testing.T) {
 		want  time.Duration
 	}{
 		"alone":       {[]time.Duration{10}, 10},
-		"two":         {[]time.Duration{10, 0}, 0},
+		"one of four": {[]time.Duration{-10, 0, 0, 0}, 0},
 		"one ahead":   {[]time.Duration{0, 0, 10}, 0},
 		"one behind":  {[]time.Duration{0, -10, 0}, 0},
 		"all differ":  {[]time.Duration{3, 1, 2}, 2},
@@ -69,6 +69,21 @@ func TestRoundTripIsNoSkew(t *testing.T) {
 		report := New("B", nil).Report()
 		time.Sleep(time.Second)
 		a.Learn("B", report, asked, everyone)
+		a.Learn("C", map[string]int64{"C": report["B"]}, asked, everyone)
 		expectAhead(t, a, 0)
+	})
+}
+
+// The time would jump when the third member answers, which shortens the lives of the messages that were sent meanwhile.
+func TestOneClockDoesNotOverruleAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, minutes := range []time.Duration{-10, 10} {
+			a := withSkew("A", 0)
+			a.Learn("B", withSkew("B", minutes).Report(), time.Now(), everyone)
+			expectAhead(t, a, 0)
+			if got := a.Skew(); got != -minutes*time.Minute {
+				t.Errorf("the skew against a clock that is %d minutes ahead is %v", minutes, got)
+			}
+		}
 	})
 }

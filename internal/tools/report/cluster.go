@@ -154,11 +154,15 @@ func (x *healthCheck) checkClusters(s *routerState) error {
 // checkMemberMachines reports a member whose clock is wrong, or whose disk is much slower than the others'.
 func (x *healthCheck) checkMemberMachines(s *routerState) error {
 	next := s.targetOption().qdstat("--cluster")
+	complete := true // a silent or older member cannot be compared
+	for m := range s.members.all() {
+		complete = complete && m.get("syncMicroseconds") != nil
+	}
 	for m := range s.members.all() {
 		if m.text("router") != s.router || m.get("clockSkewMs") == nil {
 			continue
 		}
-		x.applies = true
+		x.applies = x.applies || complete
 		member := fmt.Sprintf("member %s of the cluster %s", m.text("name"), m.text("cluster"))
 		if skew := time.Duration(m.number("clockSkewMs")) * time.Millisecond; skew.Abs() > timing.ClockTolerance {
 			x.warn(s.router, fmt.Sprintf("The clock of %s differs by %v from the median of the members' clocks", member, skew.Round(time.Second)),

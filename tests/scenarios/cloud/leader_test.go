@@ -47,6 +47,22 @@ func TestSlowLeaderHandsOverOnce(t *testing.T) {
 	}
 }
 
+func TestIdleClusterForgetsASlowMoment(t *testing.T) {
+	t.Parallel()
+	Simulate(t, ms, func(t *Simulation) {
+		c, access := StartClusterAndAccess(t, QueueSection("q"))
+		p := access.Connect(t).Sender(Named, "q")
+		leader := setSyncs(c, 60*ms, ms)
+		timeSends(p, 5)
+		setSyncs(c, ms, ms)
+		time.Sleep(20 * time.Second)
+		t.ExpectReport(access, "doctor", "similar disks and clocks", "The disk of")
+		if c.AwaitLeader() != leader {
+			t.Error("the leader has handed over")
+		}
+	})
+}
+
 func TestToolsShowASlowDiskAndAWrongClock(t *testing.T) {
 	t.Parallel()
 	Simulate(t, ms, func(t *Simulation) {
@@ -98,6 +114,34 @@ func TestElectionsBackOffWhilePausesRecur(t *testing.T) {
 		began := time.Now()
 		c.FailOver()
 		expectBetween(t, "a failover after the back-off", time.Since(began), 0, 3*time.Second)
+	})
+}
+
+// The second deposition restarts the leader's Raft node, which is dialling the silent member.
+func TestBackOffDoesNotWaitForASilentMember(t *testing.T) {
+	t.Parallel()
+	Simulate(t, ms, func(t *Simulation) {
+		c, _ := StartClusterAndAccess(t, QueueSection("q"))
+		silent := c.Followers(c.AwaitLeader())[0]
+		silent.Process.Kill()
+		time.Sleep(time.Second)
+		t.Network.Block(simnet.Around(silent.ID))
+		for range 3 {
+			time.Sleep(7 * time.Second)
+			heal := c.Separate(t)
+			for range 10 {
+				time.Sleep(200 * ms)
+				for _, r := range c.Members {
+					if r != silent && !statusOf(r).Logged {
+						time.Sleep(200 * ms)
+						if !statusOf(r).Logged {
+							t.Fatalf("member %s stays without a Raft node", r.ID)
+						}
+					}
+				}
+			}
+			heal()
+		}
 	})
 }
 

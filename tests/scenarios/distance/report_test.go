@@ -6,7 +6,6 @@ import (
 	"time"
 
 	. "qdrouter/tests/internal/client"
-	. "qdrouter/tests/internal/testbed"
 )
 
 // The tests in this file cover MG 7.10.
