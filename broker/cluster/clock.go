@@ -16,7 +16,7 @@ func (m *Member) learnClocks(r *reply, asked time.Time) {
 // reviewClock logs that this member's clock is wrong.
 func (m *Member) reviewClock() {
 	if skew := m.clock.Skew(); skew.Abs() > timing.ClockTolerance {
-		m.logThrottled("clock", "its clock differs by %v from the median of the members' clocks, which the queues use: synchronize the clocks",
+		m.logThrottled("clock", "its clock differs by %v from the median of the members' clocks: synchronize the clocks",
 			skew.Round(time.Second))
 	}
 }

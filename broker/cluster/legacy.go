@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"sync"
@@ -61,22 +62,19 @@ func (l *legacy) claim(resignedTerm uint64) uint64 {
 // maxReturns is how often a member returns the leadership while no epoch gets under way.
 const maxReturns = 3
 
-// returnLeadership hands over to a member with a legacy, if that answers promptly. Of two legacies the earlier counts, because the
-// epoch of the later has committed nothing.
+// returnLeadership hands over to the member with the latest legacy, if that answers promptly.
 func (m *Member) returnLeadership(node *raft.Raft) {
-	used, own := m.fsm.used.Load().Epoch, m.legacy.claim(m.resignedTerm.Load())
+	used := m.fsm.used.Load().Epoch
 	if used != m.returnedEpoch {
 		m.returnedEpoch, m.returns = used, 0
 	}
-	holds := func(s Status) bool { return s.Holds >= used && (own < used || s.Holds < own) }
-	others := m.Others()
-	i := slices.IndexFunc(others, holds)
-	if i < 0 || used == 0 || m.returns == maxReturns {
+	holder := slices.MaxFunc(append(m.Others(), m.Status()), func(a, b Status) int { return cmp.Compare(a.Holds, b.Holds) })
+	if holder.Member == m.opt.Member || holder.Holds < max(used, 1) || m.returns == maxReturns {
 		return
 	}
-	id := raft.ServerID(others[i].Member)
-	s, err := m.statusWithin(m.opt.ElectionTimeout/2, m.peerOf(id, raft.ServerAddress(others[i].Address)))
-	if err != nil || !holds(*s) || s.Full || s.Why == whyDiskHung || m.checkSuccessor(node, id) != nil {
+	id := raft.ServerID(holder.Member)
+	s, err := m.statusWithin(m.opt.ElectionTimeout/2, m.peerOf(id, raft.ServerAddress(holder.Address)))
+	if err != nil || s.Holds < holder.Holds || s.Full || s.Why == whyDiskHung || m.checkSuccessor(node, id) != nil {
 		return
 	}
 	m.returns++

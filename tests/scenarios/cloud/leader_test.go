@@ -179,3 +179,35 @@ func TestFormerLeaderForgetsItsMessagesAfterAnotherEpoch(t *testing.T) {
 		r.ExpectOnly("new")
 	})
 }
+
+// The second leader opens its broker, but commits nothing. Afterwards both have a legacy, and only the first has the message.
+func TestLeadershipReturnsToTheLatestLegacy(t *testing.T) {
+	t.Parallel()
+	Simulate(t, ms, func(t *Simulation) {
+		c, access := StartClusterAndAccess(t, TopicSection("news"))
+		r, leader := access.Connect(t).Receiver("news", Subscriber), c.AwaitLeader()
+		access.Publish("news", "kept")
+		time.Sleep(3 * time.Second)
+		reunite := func() {}
+		for range 2 {
+			former, epoch := leader, statusOf(leader).Holds
+			heal := t.Network.Block(func(from, to string) bool {
+				return (from == former.ID || to == former.ID) && from != access.ID && to != access.ID
+			})
+			reunite()
+			for i := 0; statusOf(leader).Holds <= epoch; i++ {
+				if i == 100_000 {
+					t.Fatal("no other member opens an epoch")
+				}
+				leader = c.Members[i%len(c.Members)]
+				time.Sleep(ms / 4)
+			}
+			reunite = c.Separate(t)
+			heal()
+			time.Sleep(2 * time.Second)
+		}
+		reunite()
+		time.Sleep(15 * time.Second)
+		r.ExpectOnly("kept")
+	})
+}
