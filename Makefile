@@ -30,7 +30,7 @@ NPM_STAMP := node_modules/.package-lock.json
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
 .PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-releases test-old-tools test-packages test-monitoring
 .PHONY: test-all simulation interop-tools
-.PHONY: fuzz fuzz-short sim soak chaos damage check bench bench-distance bench-limits bench-maintenance bench-queues bench-turns clients python-client cpp-client java rabbitmq prometheus chromium
+.PHONY: fuzz fuzz-short sim soak chaos damage check bench bench-distance bench-limits bench-maintenance bench-queues bench-turns clients python-client cpp-client java proxies rabbitmq prometheus chromium
 
 ##@ Build
 
@@ -337,7 +337,7 @@ prometheus:
 chromium:
 	@command -v chromium >/dev/null || $(INSTALL_PACKAGES) chromium
 
-interop-tools: bin/rabbitmq4/installed bin/helm4/installed console java python-client $(NODE_CLIENTS)/$(NPM_STAMP) $(PROVIDER)/$(NPM_STAMP) $(CYRUS)/bin/python
+interop-tools: bin/rabbitmq4/installed bin/helm4/installed console java proxies python-client $(NODE_CLIENTS)/$(NPM_STAMP) $(PROVIDER)/$(NPM_STAMP) $(CYRUS)/bin/python
 
 # Debian has only RabbitMQ 3.
 bin/rabbitmq4/installed:
@@ -349,6 +349,9 @@ bin/helm4/installed:
 	@command -v micromamba >/dev/null || { echo "Install micromamba, which installs Helm in bin/."; exit 1; }
 	rm -rf $(@D) && micromamba create -q -y -p $(CURDIR)/$(@D) -c conda-forge kubernetes-helm=4.2.0
 	@touch $@
+
+proxies:
+	@[ -e /usr/sbin/haproxy ] && [ -e /usr/bin/tinyproxy ] || $(INSTALL_PACKAGES) haproxy tinyproxy-bin
 
 java:
 	@command -v javac >/dev/null && command -v mvn >/dev/null || $(INSTALL_PACKAGES) default-jdk-headless maven

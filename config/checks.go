@@ -98,10 +98,10 @@ func checkEntity(e *Entity) []error {
 	case "router":
 		return checkRouterID(e)
 	case "listener":
-		return slices.Concat(checkOpenProperties(e), checkFailoverURLs(e, "failoverUrls"), checkAlternatives(e, "tokenIssuer", "saslPlugin"))
+		return slices.Concat(checkOpenProperties(e), checkFailoverURLs(e, "failoverUrls"), checkAlternatives(e, "tokenIssuer", "saslPlugin"), checkBalancers(e))
 	case "connector":
 		return slices.Concat(checkOpenProperties(e), checkOpenName(e, "virtualHost", "inter-router"), checkOpenName(e, "containerId", "inter-router", "edge"),
-			checkAlternateURLs(e), checkAlternatives(e, "saslTokenFile", "saslPassword"), checkTokenFile(e, "saslTokenFile"))
+			checkAlternateURLs(e), checkAlternatives(e, "saslTokenFile", "saslPassword"), checkTokenFile(e, "saslTokenFile"), checkTunnel(e))
 	case "router.config.autoLink":
 		return checkAutoLinkTerms(e)
 	case "tokenIssuer":

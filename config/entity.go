@@ -14,7 +14,8 @@ type Entity struct {
 	File string // file that contains the section; "" for a default section or a request
 	Line int    // first line of the section, starting at 1
 
-	passwordOrigin passwordOrigin
+	passwordOrigin      passwordOrigin
+	proxyPasswordOrigin passwordOrigin
 }
 
 // Str returns the value of a string attribute, or "".

@@ -80,15 +80,20 @@ func checkFailoverURLs(e *Entity, attr string) []error {
 // webSchemes are the schemes with which AMQP clients name a WebSocket.
 var webSchemes = []string{"ws", "wss", "amqpws", "amqpwss", "http", "https"}
 
+var tlsSchemes = []string{"amqps", "wss", "amqpwss", "https"}
+
 // checkAlternateURLs checks the syntax of alternateUrls, and refuses a URL whose transport the connector would not use (CFG L15a).
 func checkAlternateURLs(e *Entity) []error {
 	urls, _ := ParseFailoverURLs(e.Str("alternateUrls"))
 	for _, u := range urls {
-		if slices.Contains(webSchemes, strings.ToLower(u.Scheme)) {
-			return []error{attrErrorf(e.Type, "alternateUrls", "%s://%s in alternateUrls: a connector cannot use WebSocket. Give the host's AMQP port", u.Scheme, u.Host)}
-		}
-		if strings.EqualFold(u.Scheme, "amqps") && e.Str("sslProfile") == "" {
-			return []error{attrErrorf(e.Type, "alternateUrls", "amqps://%s requires the connector to have an sslProfile", u.Host)}
+		scheme, websocket := strings.ToLower(u.Scheme), e.Str("websocketPath") != ""
+		switch {
+		case slices.Contains(webSchemes, scheme) && !websocket:
+			return []error{attrErrorf(e.Type, "alternateUrls", "%s://%s requires the connector to have a websocketPath", u.Scheme, u.Host)}
+		case slices.Contains(tlsSchemes, scheme) && e.Str("sslProfile") == "":
+			return []error{attrErrorf(e.Type, "alternateUrls", "%s://%s requires the connector to have an sslProfile", scheme, u.Host)}
+		case websocket && strings.Contains(u.Host+u.Port, "/"):
+			return []error{attrErrorf(e.Type, "alternateUrls", "alternateUrls cannot have a path: websocketPath applies to all hosts")}
 		}
 	}
 	return checkFailoverURLs(e, "alternateUrls")

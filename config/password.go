@@ -89,21 +89,11 @@ func readPassword(path string) (password string, warnings []Warning, err error) 
 // created, removed or changed while the router runs; an environment variable cannot. The caller that uses the password should log
 // the warnings.
 func (e *Entity) Password() (password string, warnings []Warning, err error) {
-	resolve := func(kind PasswordKind, value string) (string, []Warning, error) {
-		password, warnings, err := ResolvePassword(kind, value)
-		if err != nil && e.passwordOrigin == fileFromVariable && !mayExist(strings.TrimPrefix(value, "file:")) {
-			password, err = value, nil // a password may start with anything
-			warnings = append(warnings, Warning{Module: "CONN_MGR", Level: "warning", Text: fmt.Sprintf(
-				"The variable in the %s of the %s starts with file:, but there is no such file, so its value is the password. Correct the path, or write pass:${NAME}",
-				e.passwordAttr(), e.Type.Name)})
-		}
-		return password, slices.DeleteFunc(warnings, func(w Warning) bool { return e.passwordOrigin != asWritten && w == plainPasswordWarning }), err
-	}
 	switch {
 	case e.Type.Name == "connector" && e.Has("saslPassword"):
-		return resolve(ConnectorPassword, e.Str("saslPassword"))
+		return e.resolvePassword(ConnectorPassword, "saslPassword", e.passwordOrigin)
 	case e.Type.Name == "sslProfile" && e.Has("password"):
-		return resolve(SSLProfilePassword, e.Str("password"))
+		return e.resolvePassword(SSLProfilePassword, "password", e.passwordOrigin)
 	case e.Type.Name == "sslProfile" && e.Has("passwordFile"):
 		warning := Warning{Module: "CONN_MGR", Level: "warning", Text: "Attribute passwordFile of entity sslProfile has been deprecated. " +
 			"Use password field with the file: prefix instead."}
@@ -111,6 +101,26 @@ func (e *Entity) Password() (password string, warnings []Warning, err error) {
 		return password, append([]Warning{warning}, warnings...), err
 	}
 	return "", nil, nil
+}
+
+// ProxyPassword is like Password, for a connector's proxy.
+func (e *Entity) ProxyPassword() (password string, warnings []Warning, err error) {
+	if e.Str("proxyPassword") == "" {
+		return "", nil, nil
+	}
+	return e.resolvePassword(ConnectorPassword, "proxyPassword", e.proxyPasswordOrigin)
+}
+
+func (e *Entity) resolvePassword(kind PasswordKind, attr string, origin passwordOrigin) (string, []Warning, error) {
+	value := e.Str(attr)
+	password, warnings, err := ResolvePassword(kind, value)
+	if err != nil && origin == fileFromVariable && !mayExist(strings.TrimPrefix(value, "file:")) {
+		password, err = value, nil // a password may start with anything
+		warnings = append(warnings, Warning{Module: "CONN_MGR", Level: "warning", Text: fmt.Sprintf(
+			"The variable in the %s of the %s starts with file:, but there is no such file, so its value is the password. Correct the path, or write pass:${NAME}",
+			attr, e.Type.Name)})
+	}
+	return password, slices.DeleteFunc(warnings, func(w Warning) bool { return origin != asWritten && w == plainPasswordWarning }), err
 }
 
 func mayExist(path string) bool {

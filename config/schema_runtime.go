@@ -206,7 +206,7 @@ var runtimeTypes = []EntityType{
 			{Name: "roundTripMicroseconds", Type: Integer, Wire: "long", Nullable: true, New: true,
 				Description: "smoothed round-trip time to another router. Null for other peers, and until it has been measured"},
 			{Name: "sentBytesPerSecond", Type: Integer, Wire: "long", Nullable: true, New: true,
-				Description: "throughput to another router in the last 3 to 6 seconds, without the overhead of TLS and TCP. Null for other peers"},
+				Description: "throughput to another router in the last 3 to 6 seconds, after compression and without the overhead of TLS and TCP. Null for other peers"},
 			{Name: "receivedBytesPerSecond", Type: Integer, Wire: "long", Nullable: true, New: true,
 				Description: "throughput from another router in the last 3 to 6 seconds. Null for other peers"},
 			{Name: "queueingDelayMicroseconds", Type: Integer, Wire: "long", Nullable: true, New: true,
@@ -214,8 +214,14 @@ var runtimeTypes = []EntityType{
 			{Name: "saturated", Type: Boolean, Wire: "boolean", Nullable: true, New: true,
 				Description: "whether messages to another router have waited for the network during most of the last 3 to 6 seconds. Null for other peers"},
 			{Name: "usedBy", Type: List, Wire: "list<map>", Nullable: true, New: true,
-				Description: "who sends on a saturated connection, largest first: maps with address, bytesPerSecond, limited (whether the connection slows it) " +
+				Description: "who sends on a saturated connection, largest first: maps with address, bytesPerSecond (before compression), limited (whether the connection slows it) " +
 					"and, for a client of this router, container, user and host. Null if the connection is not saturated, or belongs to a tenant"},
+			{Name: "compression", Type: String, Wire: "string", Nullable: true, New: true,
+				Description: "compression between routers: deflate, none, or unsupported if the connector asks for it and the other router lacks it. Null for other peers"},
+			{Name: "wireBytes", Type: Integer, Wire: "long", Nullable: true, New: true,
+				Description: "bytes sent to and received from another router, after compression and without the overhead of WebSocket, TLS and TCP. Null for other peers"},
+			{Name: "uncompressedBytes", Type: Integer, Wire: "long", Nullable: true, New: true,
+				Description: "what wireBytes would be without compression"},
 		},
 		Unlisted: []Attribute{
 			{Name: "name", Type: String, Wire: "string",

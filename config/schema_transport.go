@@ -142,6 +142,9 @@ var transportTypes = []EntityType{
 				Description: "name of the brokerCluster whose routerPort created this listener"},
 			{Name: "tokenIssuer", Type: String, Create: true, New: true,
 				Description: "name of the tokenIssuer whose tokens clients can log in with, by OAUTHBEARER, XOAUTH2 or PLAIN"},
+			{Name: "proxyProtocolFrom", Type: String, Create: true, New: true,
+				Description: "comma-separated IP addresses and CIDR ranges of load balancers. Their connections must start with a PROXY protocol header, version 1 or 2, " +
+					"which gives the client's address. Other addresses connect without one"},
 		},
 	},
 	{
@@ -219,6 +222,16 @@ var transportTypes = []EntityType{
 			{Name: "containerId", Type: String, Create: true, New: true,
 				Description: "container id to send in the AMQP open, under which a broker keeps durable subscriptions. " +
 					"Defaults to the router's id. Not for roles inter-router and edge"},
+			{Name: "compression", Type: Boolean, Create: true, New: true,
+				Description: "whether to compress both directions, if the other router can. Roles inter-router and edge only. Tenants who distrust each other should not share a compressed connection"},
+			{Name: "websocketPath", Type: String, Create: true, New: true,
+				Description: "URL path, such as /, at which to connect by WebSocket, with TLS if there is an sslProfile. If not set, WebSocket is not used"},
+			{Name: "proxy", Type: String, Create: true, New: true,
+				Description: "[http://]host:port of an HTTP proxy through which to connect, with CONNECT. The proxy resolves the target's name"},
+			{Name: "proxyUsername", Type: String, Create: true, New: true,
+				Description: "user name for Basic authentication at the proxy"},
+			{Name: "proxyPassword", Type: String, Create: true, Hidden: true, New: true,
+				Description: "password for the proxy: env:NAME, file:PATH or pass:TEXT. A file is read for each attempt"},
 		},
 	},
 }

@@ -58,6 +58,9 @@ var connectionColumns = columns[router.ConnectionInfo]{
 	"queueingDelayMicroseconds": trafficColumn(func(t *router.ConnectionTraffic) any { return t.QueueingDelay.Microseconds() }),
 	"saturated":                 trafficColumn(func(t *router.ConnectionTraffic) any { return t.Saturated }),
 	"usedBy":                    usedBy,
+	"compression":               trafficColumn(func(t *router.ConnectionTraffic) any { return t.Compression }),
+	"wireBytes":                 trafficColumn(func(t *router.ConnectionTraffic) any { return t.Sent + t.Received }),
+	"uncompressedBytes":         trafficColumn(func(t *router.ConnectionTraffic) any { return t.Sent + t.Received + t.Saved }),
 }
 
 // trafficColumn returns a column that is null unless the peer is a router.

@@ -89,5 +89,8 @@ func checkPassword(e *entity) error {
 	if _, _, err := e.config.Password(); errors.Is(err, config.ErrNoVariable) {
 		return internalError("%s", oneLine(err))
 	}
+	if _, _, err := e.config.ProxyPassword(); errors.Is(err, config.ErrNoVariable) {
+		return internalError("proxyPassword: %s", oneLine(err))
+	}
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
+	"qdrouter/router/internal/deflate"
 	"qdrouter/router/internal/external"
 	"qdrouter/router/internal/frametext"
 	"qdrouter/router/internal/gate"
@@ -46,6 +47,7 @@ type Conn struct {
 	lastWrite          atomic.Int64
 	roundTrip          atomic.Int64               // to a router, smoothed, in nanoseconds; 0 = unknown
 	unmetered          atomic.Int64               // bytes from a router that the meter has not counted yet
+	bytesSaved         atomic.Int64               // by compression, in both directions
 	trace              atomic.Bool                // log every frame
 	heartbeat          atomic.Int64               // longest allowed gap between outgoing frames, in nanoseconds; 0 = no limit
 	partialFrameSince  atomic.Int64               // when the incomplete incoming frame started; 0 = there is none
@@ -100,6 +102,7 @@ type remotePeer struct {
 	trust             gate.Trust
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
 	privateLinks      bool   // it passes private links to external brokers (QUEUE 12.2)
+	compresses        bool   // both ends have agreed on compression (RT F90b)
 	dispatch          bool   // the peer is a router of Qpid Dispatch
 	takesIDClaims     bool   // the peer is a router that takes claims for client ids (QUEUE 10.3)
 	instance          string // see queuelink.Subscriber
@@ -153,7 +156,7 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 		ChannelMax:          uint16(c.o.MaxSessions - 1),
 		IdleTimeout:         uint32(min(o.IdleTimeout.Milliseconds()/2, math.MaxUint32)), // RT 1.1, CFG L10
 		OfferedCapabilities: offeredCapabilities(o.Role),
-		DesiredCapabilities: openCapabilities,
+		DesiredCapabilities: desiredCapabilities(&o),
 		Properties:          r.openProperties(&c.o),
 		SessionFrames:       o.MaxSessionFrames,
 		AllowNoTag:          o.Role != RoleNormal, // one client's message must not end a connection that many share
@@ -174,7 +177,7 @@ func offeredCapabilities(role Role) amqp.Raw {
 	return openCapabilities
 }
 
-var routerCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY", capStreaming, capLists, queuelink.ClientIDs, queuelink.PrivateLinks}))
+var routerCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY", capStreaming, capLists, queuelink.ClientIDs, queuelink.PrivateLinks, deflate.Capability}))
 
 // openProperties returns the properties of the router's open frame, in the order of RT E2.
 func (r *Router) openProperties(o *ConnOptions) amqp.Raw {
@@ -297,6 +300,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	peer := &remotePeer{container: o.ContainerID, cost: max(c.o.Cost, 1), offersStreamLinks: slices.Contains(o.OfferedCapabilities.Symbols(), capStreaming)}
 	peer.lists = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(capLists)
 	peer.privateLinks = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(queuelink.PrivateLinks)
+	peer.compresses = c.agreesToCompress(o)
 	peer.takesIDClaims = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(queuelink.ClientIDs)
 	if v, err := o.Properties.Value(); err == nil {
 		peer.properties, _ = v.(amqp.Map)

@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router/internal/clientid"
+	"qdrouter/router/internal/deflate"
 	"qdrouter/router/internal/outbox"
 )
 
@@ -30,6 +31,7 @@ type connReader struct {
 	coalesce     bool                  // the shard was busy at BorrowBuffer
 	joining      inPlaceMessage
 	sparePartial *partialDelivery
+	inflater     *deflate.Reader // nil until the peer sends a compressed block
 
 	lastTurn       *attachTurn
 	congestedBytes int // added to congested connections since the last wait
@@ -82,13 +84,20 @@ const emptyFrameSize = 8
 // retain buf. The error is ErrClosed or an *amqp.Error. After an error the caller must stop reading; the router sends any close
 // frame and then cuts the socket.
 func (c *Conn) Input(buf []byte) (n int, err error) {
+	if !c.o.Role.OfRouters() {
+		return c.inputFrames(buf)
+	}
+	n, err = c.inputFromRouter(buf)
+	c.unmetered.Add(int64(n))
+	return n, err
+}
+
+// inputFrames is Input for bytes that are not compressed.
+func (c *Conn) inputFrames(buf []byte) (n int, err error) {
 	c.in.b.writes = c.in.writePolicy()
 	c.parsing.Store(true)
 	n, err = c.out.eng.Input(buf)
 	c.in.leaveReadBuffer()
-	if c.o.Role.OfRouters() {
-		c.unmetered.Add(int64(n))
-	}
 	if n > emptyFrameSize {
 		c.lastNonEmptyRead.Store(c.in.b.now)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/clientrule"
+	"qdrouter/router/internal/deflate"
 	"qdrouter/router/internal/gate"
 	"qdrouter/router/internal/meter"
 	"qdrouter/router/internal/outbox"
@@ -54,6 +55,7 @@ type lockedConn struct {
 	writeDone         chan struct{}    // see endOfWrite
 
 	interceptors interceptors
+	deflater     *deflate.Writer // nil without compression; used by the goroutine that is writing
 
 	// These are nil unless the peer is a router.
 	fair  *fairOutput
@@ -114,11 +116,12 @@ func (c *lockedConn) flushAndUnlock(b *batch) {
 			c.eng.OutTaken()
 		}
 		c.writing, c.writingBytes = true, len(out)
+		sink := c.nextSink()
 		c.unlock()
-		n, err := c.wire.TryWrite(out)
+		n, err := sink.TryWrite(out)
 		if err == nil && n < len(out) {
 			c.r.writers.Add(1)
-			go c.writeBlocking(out, n, c.o.Role.OfRouters() && !urgent)
+			go c.writeBlocking(sink, out, n, c.o.Role.OfRouters() && !urgent)
 			return
 		}
 		c.lastWrite.Store(b.now)
@@ -141,6 +144,7 @@ func (c *lockedConn) flushAndUnlock(b *batch) {
 // refill encodes the transfers that have waited for a write of some bytes.
 func (c *lockedConn) refill(written int, waited time.Duration, b *batch) {
 	if c.fair != nil {
+		written = c.wireSize(written)
 		c.fair.batch.Wrote(written, waited)
 		c.meterBytes(written, b.now)
 		c.fair.batch.Age(b.now)
@@ -168,14 +172,14 @@ func (c *lockedConn) reuseBuffer(out []byte) {
 
 // writeBlocking is the writer goroutine. It writes out[n:], which the socket did not accept at once, and then flushes later output.
 // If pieces is set, urgent frames are interleaved with out. A write error cuts the connection.
-func (c *Conn) writeBlocking(out []byte, n int, pieces bool) {
+func (c *Conn) writeBlocking(sink deflate.Sink, out []byte, n int, pieces bool) {
 	defer c.r.writers.Done()
 	var err error
 	began := c.r.now()
 	if pieces {
-		err = c.writePieces(out, n)
+		err = c.writePieces(sink, out, n)
 	} else {
-		_, err = c.wire.Write(out[n:])
+		_, err = sink.Write(out[n:])
 	}
 	b := c.r.newBatch()
 	c.lastWrite.Store(b.now)
@@ -205,13 +209,13 @@ const writePieceSize = 16 << 10
 
 // writePieces writes out[n:] and inserts urgent frames at frame boundaries. Another router declares a neighbour lost if it does not
 // hear from it in time, however slow the network is.
-func (c *Conn) writePieces(out []byte, n int) error {
+func (c *Conn) writePieces(sink deflate.Sink, out []byte, n int) error {
 	end := 0 // of a frame
 	for n < len(out) {
 		for end < len(out) && end < n+writePieceSize {
 			end += int(binary.BigEndian.Uint32(out[end:]))
 		}
-		if _, err := c.wire.Write(out[n:end]); err != nil {
+		if _, err := sink.Write(out[n:end]); err != nil {
 			return err
 		}
 		n = end
@@ -223,7 +227,7 @@ func (c *Conn) writePieces(out []byte, n int) error {
 		s.eng.Urgent = nil
 		s.unlock()
 		if len(urgent) > 0 {
-			if _, err := c.wire.Write(urgent); err != nil {
+			if _, err := sink.Write(urgent); err != nil {
 				return err
 			}
 		}

@@ -51,6 +51,7 @@
 //   - routed, for link routes: core.routed, Router.linkRoutes, Conn.routed, lockedConn.routes and link.pair
 //   - stream, for messages that are forwarded while they arrive: session.streams and lockedConn.streams
 //   - fair and window, for slow and long links between routers: lockedConn.fair, outLink.fair and inLink.window
+//   - deflate, for compression between routers: lockedConn.deflater and connReader.inflater
 //   - slow, for slow consumers: lockedConn.slow, outLink.stall and outLink.response
 //   - exchange, waypoint and join: core.exchanges, core.waypoints and core.join
 //

@@ -20,6 +20,8 @@ type ConnectionTraffic struct {
 	SendRate, ReceiveRate int64          // bytes a second
 	Saturated             bool           // messages have waited for the network for most of the time
 	Shares                []TrafficShare // of a saturated connection, largest first
+	Compression           string         // "deflate", "none", or "unsupported" by the peer
+	Saved                 int64          // bytes that compression has taken off Sent and Received
 }
 
 // A TrafficShare is what one client sends to one address over a saturated connection.
@@ -85,7 +87,7 @@ func (c *Conn) traffic() *ConnectionTraffic {
 	m := s.meter.Read()
 	s.unlock()
 	t := &ConnectionTraffic{RoundTrip: c.smoothedTrip(), QueueingDelay: m.Wait, Sent: m.Sent, Received: m.Received,
-		SendRate: m.SendRate, ReceiveRate: m.ReceiveRate, Saturated: m.Saturated}
+		SendRate: m.SendRate, ReceiveRate: m.ReceiveRate, Saturated: m.Saturated, Compression: c.compression(), Saved: c.bytesSaved.Load()}
 	for u, part := range m.Users {
 		share := TrafficShare{Address: u.address, Rate: part.Rate, Limited: part.Limited}
 		if u.client != nil {

@@ -154,6 +154,7 @@ type ConnOptions struct {
 	StripIn           bool   // remove router annotations from incoming messages (RT F81)
 	StripOut          bool   // add no router annotations to outgoing messages
 	Cost              uint32
+	Compress          bool     // ask the other router for compression
 	RejectUndelivered bool     // senders get rejected instead of released or modified
 	MultiTenant       bool     // each vhost has its own addresses
 	UniqueClientIDs   bool     // a client may ask to be the only one with its container id (QUEUE 10)

@@ -268,7 +268,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 	identity, name := config.Identity(e, nil)
 	o := connOptions(e)
 	o.Host, o.ContainerID = hostPort(e), e.Str("containerId")
-	network := dialNetwork(e.Str("protocolFamily"))
+	o.Compress = e.Bool("compression")
 	profile := s.profiles.resolver(e.Str("sslProfile"))
 	where := newFailover(configuredTargets(e)...)
 	if o.Role == router.RoleEdge {
@@ -311,7 +311,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 			if missing != nil {
 				password = rand.Text() // a wrong password makes the peer refuse the connection, which is then reported (SEC 4.1)
 			}
-			nc, err := s.dial(ctx, network, t)
+			nc, err := s.dialFor(ctx, e, t)
 			if err != nil {
 				return err
 			}
@@ -332,6 +332,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 				User:       settings.Username,
 				Limit:      defaultHandshakeTimeout,
 				BeforeOpen: claim,
+				Upgrade:    websocketUpgrade(e, t),
 			}
 			err = out.Serve(ctx, nc, id, cmp.Or(e.Str("virtualHost"), t.vhost, t.host), opened)
 			if refusal, ok := errors.AsType[*amqp.Error](err); ok && missing != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess {

@@ -42,8 +42,11 @@ func (t target) url() string { return t.scheme + "://" + t.hostPort() }
 // configuredTargets returns a connector's host and port, followed by its alternateUrls (CFG L15a).
 func configuredTargets(e *config.Entity) []target {
 	scheme := defaultScheme
+	if e.Str("websocketPath") != "" {
+		scheme = "ws"
+	}
 	if e.Str("sslProfile") != "" {
-		scheme = "amqps"
+		scheme += "s"
 	}
 	list := []target{{scheme: scheme, host: e.Str("host"), port: e.Str("port")}}
 	if urls := e.Str("alternateUrls"); urls != "" {

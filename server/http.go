@@ -52,13 +52,9 @@ func (l httpErrorLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// serveHTTP passes an accepted connection to the site, unless admit refuses it, and serves AMQP on it if it is upgraded to a
+// serveHTTP passes an admitted connection to the site, and serves AMQP on it if it is upgraded to a
 // WebSocket. The connection counts as handshaking until an AMQP open arrives.
-func (s *Server) serveHTTP(l *listener, in *transport.Incoming, site *web.Site, nc net.Conn) {
-	p := s.admit(l, nc)
-	if p == nil {
-		return
-	}
+func (s *Server) serveHTTP(l *listener, in *transport.Incoming, site *web.Site, nc net.Conn, p *connSlot) {
 	s.serving.Add(1)
 	end := func() {
 		p.release()

@@ -128,11 +128,12 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		}
 		return why
 	}
-	l.serve = func(nc net.Conn) { s.serveAMQP(l, in, nc) }
+	serve := func(nc net.Conn, slot *connSlot) { s.serveAMQP(l, in, nc, slot) }
 	if l.http {
 		site, end := s.newSite(e, p, in)
-		l.serve, l.closeSite = func(nc net.Conn) { s.serveHTTP(l, in, site, nc) }, end
+		serve, l.closeSite = func(nc net.Conn, slot *connSlot) { s.serveHTTP(l, in, site, nc, slot) }, end
 	}
+	l.serve = s.acceptor(e, l, in, serve)
 	return l
 }
 

@@ -3,7 +3,13 @@ package server
 import (
 	"fmt"
 	"net"
+	"net/netip"
+	"slices"
+	"time"
 
+	"qdrouter/config"
+	"qdrouter/internal/base/socket"
+	"qdrouter/internal/tunnel"
 	"qdrouter/logging"
 	"qdrouter/router"
 	"qdrouter/transport"
@@ -14,12 +20,39 @@ func (s *Server) recordRefusal(l *listener, from, reason string) {
 	s.router.NoteFailure(router.Failure{What: router.ConnectionRefused, Reason: reason, Where: l.hostPort(), Host: from})
 }
 
-// serveAMQP runs an accepted connection on a new goroutine, or closes it if the connection limit is reached.
-func (s *Server) serveAMQP(l *listener, in *transport.Incoming, nc net.Conn) {
-	p := s.admit(l, nc)
-	if p == nil {
-		return
+// acceptor returns listener.serve, which does not block. It passes each admitted connection to serve, that of a load balancer after its
+// PROXY protocol header (CFG L15e).
+func (s *Server) acceptor(e *config.Entity, l *listener, in *transport.Incoming, serve func(net.Conn, *connSlot)) func(net.Conn) {
+	balancers, _ := e.Balancers() // validated with the configuration
+	return func(nc net.Conn) {
+		p := s.admit(l, nc)
+		if p == nil {
+			return
+		}
+		from := numericAddr(nc.RemoteAddr()).Addr().WithZone("")
+		if !slices.ContainsFunc(balancers, func(b netip.Prefix) bool { return b.Contains(from) }) {
+			serve(nc, p)
+			return
+		}
+		s.serving.Go(func() {
+			nc.SetReadDeadline(time.Now().Add(in.Limit))
+			client, err := tunnel.AcceptBalanced(nc)
+			if err == nil {
+				nc.SetReadDeadline(time.Time{})
+				serve(client, p)
+				return
+			}
+			if err != tunnel.ErrProbe {
+				l.countFailure(in.Refuse(nc, err))
+			}
+			nc.Close()
+			p.release()
+		})
 	}
+}
+
+// serveAMQP runs an admitted connection on a new goroutine.
+func (s *Server) serveAMQP(l *listener, in *transport.Incoming, nc net.Conn, p *connSlot) {
 	s.serving.Go(func() {
 		defer p.release()
 		l.countFailure(in.Serve(nc, p.opened))
@@ -42,7 +75,7 @@ func (s *Server) admit(l *listener, nc net.Conn) *connSlot {
 // abortConn shuts down both directions of a TCP connection, because Close would wait for its reader. It closes any other kind of
 // connection.
 func abortConn(nc net.Conn) {
-	if tcp, ok := nc.(*net.TCPConn); ok {
+	if tcp, ok := nc.(socket.TCPConn); ok {
 		tcp.CloseRead()
 		tcp.CloseWrite()
 		return

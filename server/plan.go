@@ -94,6 +94,11 @@ func connectorWarnings(mode router.Mode, e *config.Entity, profiles *profileSet)
 		warn("error", "%v: every connection attempt fails until this is fixed", err)
 		password = "-" // the password may become available later
 	}
+	_, more, err := e.ProxyPassword()
+	list = append(list, more...)
+	if err != nil {
+		warn("error", "%v: every connection attempt fails until this is fixed", err)
+	}
 	token, err := connectorToken(e)
 	if err != nil {
 		warn("error", "%v: every connection attempt fails until this is fixed", err)
@@ -179,6 +184,9 @@ func validateConfig(cfg *config.Config) error {
 	for _, e := range slices.Concat(cfg.Of("sslProfile"), cfg.Of("connector")) {
 		if _, _, err := e.Password(); errors.Is(err, config.ErrNoVariable) { // CFG S4
 			problems = append(problems, e.CheckPassword())
+		}
+		if _, _, err := e.ProxyPassword(); errors.Is(err, config.ErrNoVariable) {
+			add(e, "proxyPassword", "CError", err.Error())
 		}
 	}
 	for _, e := range cfg.Of("sslProfile") {

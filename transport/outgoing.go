@@ -25,6 +25,8 @@ type Outgoing struct {
 	Limit time.Duration
 	// BeforeOpen, if not nil, is called between the handshakes and the router's open. Its error ends the connection.
 	BeforeOpen func() error
+	// Upgrade, if not nil, is called after TLS, and returns the connection that carries AMQP, such as a WebSocket.
+	Upgrade func(net.Conn) (net.Conn, error)
 }
 
 // Serve runs the connected socket nc as connection number id until it ends. hostname is sent in the open frame. opened is called
@@ -45,15 +47,16 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 		})
 	})
 	defer limit.Stop()
+	top := nc // the layer that carries AMQP: nc, or TLS or a WebSocket over it
 	o.Opened = func(open *amqp.Open, text func() string) {
 		isOpen.Store(true)
 		limit.Stop()
+		socket.LimitFrames(top, open)
 		if opened != nil {
 			opened(open, text)
 		}
 	}
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
-	top := nc // the layer that carries AMQP: nc, or TLS over it
 	if out.TLS != nil {
 		tc, err := startTLS(nc, nil, tls.Client, out.TLS)
 		if err != nil {
@@ -61,6 +64,14 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 			return err
 		}
 		o.Security, top = securityOf(tc), tc
+	}
+	if out.Upgrade != nil {
+		upgraded, err := out.Upgrade(top)
+		if err != nil {
+			stop()
+			return err
+		}
+		top = upgraded
 	}
 	h := &handshake{nc: top, maxFrame: max(o.MaxFrameSize, maxSASLFrame)}
 	if !out.NoSASL {

@@ -17,7 +17,7 @@ import (
 
 // startTLS performs the TLS handshake on a TCP connection from which seen has already been read. end is tls.Server or tls.Client.
 func startTLS(nc net.Conn, seen []byte, end func(net.Conn, *tls.Config) *tls.Conn, config *tls.Config) (*tls.Conn, error) {
-	tcp, ok := nc.(*net.TCPConn)
+	tcp, ok := nc.(socket.TCPConn)
 	if !ok {
 		return nil, errors.New("TLS requires a TCP connection")
 	}

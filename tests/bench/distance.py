@@ -213,6 +213,8 @@ class Routers(Sites):
             )
             site.append(("sslProfile", {"name": "tls", "caCertFile": self.cert}))
         centre.append(("listener", {"host": "127.0.0.1", "port": self.far_port, **end}))
+        if self.options.compress:
+            end["compression"] = "yes"
         site.append(
             ("connector", {"host": self.near_host, "port": self.near_port, **end})
         )
@@ -412,6 +414,18 @@ def lost_neighbours(sites: Sites, row: "Row") -> str:
     return f"{sites.losses() - before} in {seconds:g} s, at {messages * row.size / 125:,.0f} kbit/s"
 
 
+def reading_bytes(sites: Sites, row: "Row") -> str:
+    """Return the bytes for each message in both directions, with outcomes and credit."""
+    flags = "-steady", "-readings", f"-size={row.size}", f"-rate={row.pace}"
+    load = sites.load(BIN / "amqpload", "bulk", sites.ends(row.path), *flags)
+    received = partial(load.ask, "received")
+    await_growth(received, 50)
+    pause(sites.seconds(1))
+    out, back = partial(sites.link.ask, "out"), partial(sites.link.ask, "back")
+    *used, messages = rates(sites.seconds(5), out, back, received)
+    return f"{used[0] / messages:.0f} + {used[1] / messages:.0f} bytes back"
+
+
 @dataclass(frozen=True)
 class Row:
     title: str
@@ -420,6 +434,7 @@ class Row:
     line: Line = Line(80, 100)
     path: str = "address"
     size: int = 1024
+    pace: int = 0  # messages a second; 0: as many as the link takes
 
 
 ROWS = {
@@ -439,6 +454,17 @@ ROWS = {
         "Shares of two equal senders", "within 10 %", shares, Line(20, 10), size=BULK
     ),
     "lost": Row("Neighbours lost", "0", lost_neighbours, Line(600, 2, 1), size=BULK),
+    "readings": Row(
+        "JSON readings of 200 bytes, one at a time",
+        "a third",
+        reading_bytes,
+        Line(20, 2),
+        size=200,
+        pace=50,
+    ),
+    "backlog": Row(
+        "A backlog of such readings", "a third", reading_bytes, Line(20, 2), size=200
+    ),
 }
 
 
@@ -459,14 +485,28 @@ def measure_cell(row: Row, options: argparse.Namespace, system: str) -> str:
         return f"failed: {error}"
 
 
+def compare_compression(row: Row, options: argparse.Namespace, system: str) -> str:
+    plain, compressed = (
+        measure_cell(row, argparse.Namespace(**vars(options) | {"compress": c}), system)
+        for c in (False, True)
+    )
+    if compressed.startswith("failed"):
+        return compressed
+    return f"{plain}; compressed {compressed}"
+
+
 def measure_row(row: Row, systems: list[str], options: argparse.Namespace) -> bool:
     """Print the cells of a row, and report whether all have completed."""
     if row.path != "address":
         systems = [s for s in systems if s != "tcp"]
+    measure = measure_cell
+    if row.measure is reading_bytes:
+        systems = [s for s in systems if s in ("interior", "edge")]
+        measure = compare_compression
     complete = True
     # A slow link needs little CPU, so all systems run at once, each on its own link.
     with ThreadPoolExecutor(1 if row.measure is throughput else 8) as pool:
-        cells = pool.map(partial(measure_cell, row, options), systems)
+        cells = pool.map(partial(measure, row, options), systems)
         for system, cell in zip(systems, cells, strict=True):
             print(f"  {system:16}{cell}", flush=True)
             complete = complete and not cell.startswith("failed")
@@ -502,6 +542,7 @@ def parse_options() -> argparse.Namespace:
         help=f"rows ({', '.join(ROWS)}) and systems ({', '.join(SYSTEMS)})",
     )
     add("--tls", action="store_true", help="encrypt the link, except for bare TCP")
+    add("--compress", action="store_true", help="compress the link between routers")
     add(
         "--loss",
         type=float,

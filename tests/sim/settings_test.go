@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"math/rand/v2"
 	"slices"
 	"strings"
 
@@ -30,6 +31,24 @@ func (r *run) varySettings() {
 	for _, i := range r.random.Perm(len(variations))[:Pick(r.random, 0, 2, 4)] {
 		r.variations = append(r.variations, variations[i].name)
 		variations[i].apply(r)
+	}
+	r.compressLinks()
+}
+
+// compressLinks compresses most connections between routers in a quarter of the runs.
+func (r *run) compressLinks() {
+	random := rand.New(rand.NewPCG(r.seed, 1)) // a stream of its own, so that known seeds keep their faults
+	if !Chance(random, 4) {
+		return
+	}
+	r.variations = append(r.variations, "compression")
+	for _, n := range r.nodes {
+		for i, section := range n.Sections {
+			rest, isConnector := strings.CutPrefix(section, "connector {\n")
+			if isConnector && strings.Contains(rest, "role: "+n.Role()) && !Chance(random, 4) {
+				n.Sections[i] = "connector {\n    compression: yes\n" + rest
+			}
+		}
 	}
 }
 

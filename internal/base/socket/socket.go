@@ -72,7 +72,7 @@ func (w *Websocket) asWebsocket() *Websocket { return w }
 func New(nc net.Conn) Socket {
 	raw := rawConnOf(nc)
 	switch nc := nc.(type) {
-	case *net.TCPConn:
+	case TCPConn:
 		if raw != nil {
 			return newTCPSocket(nc, raw)
 		}
@@ -123,6 +123,20 @@ func Unread(nc net.Conn) (some bool) {
 			some = err == nil && n > 0
 		})
 	}
+	return some
+}
+
+// AwaitData waits until nc can be read, and reports whether there is data. It is true if nc has no operating system socket.
+func AwaitData(nc net.Conn) (some bool) {
+	raw := rawConnOf(nc)
+	if raw == nil {
+		return true
+	}
+	_ = raw.Read(func(fd uintptr) bool {
+		n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
+		some = err == nil && n > 0
+		return err != syscall.EAGAIN
+	})
 	return some
 }
 

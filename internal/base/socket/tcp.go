@@ -8,6 +8,15 @@ import (
 	"unsafe"
 )
 
+// A TCPConn is a *net.TCPConn, or a type that embeds one and leaves its data unchanged.
+type TCPConn interface {
+	net.Conn
+	syscall.Conn
+	CloseRead() error
+	CloseWrite() error
+	SetNoDelay(bool) error
+}
+
 // A tcpSocket is the Socket of a plain TCP connection, or of another operating system stream socket.
 type tcpSocket struct {
 	nc  net.Conn

@@ -142,7 +142,7 @@ func (s *tlsSocket) readDecrypted(fd uintptr, p []byte) (n int, err error) {
 
 // A tlsRawConn is the TCP connection under a tls.Conn. After polled is set, its Read and Write never block.
 type tlsRawConn struct {
-	*net.TCPConn
+	TCPConn
 
 	// Owned by the reader.
 	fd      uintptr
@@ -162,7 +162,7 @@ type tlsRawConn struct {
 
 // ForTLS wraps tcp for tls.Server or tls.Client, so that New can later drive the tls.Conn without blocking. seen holds
 // the bytes that have already been read from tcp.
-func ForTLS(tcp *net.TCPConn, seen []byte) net.Conn { return &tlsRawConn{TCPConn: tcp, unread: seen} }
+func ForTLS(tcp TCPConn, seen []byte) net.Conn { return &tlsRawConn{TCPConn: tcp, unread: seen} }
 
 // A retryError is a temporary error. As after a deadline, tls.Conn can continue to read after it.
 type retryError string

@@ -11,7 +11,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// A Websocket is the server side of a WebSocket that carries AMQP, over TCP or TLS. It implements net.Conn for the handshake. After
+// A Websocket is one end of a WebSocket that carries AMQP, over TCP or TLS. It implements net.Conn for the handshake. After
 // that, New turns it into a Socket that waits without a buffer and writes without blocking.
 type Websocket struct {
 	nc        net.Conn
@@ -48,6 +48,13 @@ type polledSocket interface {
 // NewWebsocket wraps nc after the HTTP upgrade. unread holds the bytes that were read after the HTTP request.
 func NewWebsocket(nc net.Conn, unread []byte) *Websocket {
 	return &Websocket{nc: nc, unread: unread, lower: blockingWriter{nc}}
+}
+
+// NewClientWebsocket returns the client's end, after the server has answered the HTTP upgrade.
+func NewClientWebsocket(nc net.Conn) *Websocket {
+	w := NewWebsocket(nc, nil)
+	w.in.client, w.out.client = true, true
+	return w
 }
 
 // newWebsocketSocket returns the Socket of w after the handshake. It is a streamSocket if the underlying connection cannot be
@@ -131,7 +138,7 @@ func (w *Websocket) tryWriteLocked(p []byte) (int, error) {
 	box := bufferPool.Get().(*[]byte)
 	defer bufferPool.Put(box)
 	before, m := w.out.appendPrefix((*box)[:0], p)
-	all := append(before, p[:min(m, cap(before)-len(before))]...)
+	all := w.out.appendPayload(before, p[:min(m, cap(before)-len(before))])
 	n, err := w.lower.TryWrite(all)
 	w.writeBlocked = n < len(all)
 	return w.out.advance(before, n), err
@@ -166,13 +173,17 @@ func (w *Websocket) Write(p []byte) (n int, err error) {
 			w.writeBlocked = false
 			return n, nil
 		}
+		payload := p[n : n+m]
+		if w.out.client {
+			payload = w.out.appendPayload(nil, payload)
+		}
 		w.mu.Unlock()
 		var gone, more int
 		if len(before) > 0 {
 			gone, err = w.lower.Write(before)
 		}
 		if err == nil && m > 0 {
-			more, err = w.lower.Write(p[n : n+m])
+			more, err = w.lower.Write(payload)
 		}
 		w.mu.Lock()
 		n += w.out.advance(before, gone+more)
@@ -226,6 +237,9 @@ func (s *websocketSocket) CloseWrite() error { return CloseWrite(s.Websocket) }
 
 // Unread implements Socket.
 func (s *websocketSocket) Unread() bool { return s.lower.Unread() }
+
+// PacketsReceived counts the packets with data, in any order. It is 0 if that is unknown.
+func (s *websocketSocket) PacketsReceived() uint32 { return packetsReceived(s.nc) }
 
 // Untaken implements Socket.
 func (s *websocketSocket) Untaken() int { return s.lower.Untaken() }

@@ -1,6 +1,7 @@
 package socket
 
 import (
+	"crypto/rand"
 	"crypto/subtle"
 	"encoding/binary"
 	"io"
@@ -54,9 +55,10 @@ func closeReply(payload []byte) uint16 {
 	}
 }
 
-// A frameDecoder extracts the AMQP byte stream from a client's WebSocket frames. Frame and message boundaries have no meaning, and
+// A frameDecoder extracts the AMQP byte stream from the peer's WebSocket frames. Frame and message boundaries have no meaning, and
 // text frames are treated as binary (WEB 3.4, 3.5).
 type frameDecoder struct {
+	client     bool     // the frames come from a server, and are not masked
 	head       [14]byte // the part of the next frame's header that has arrived
 	headLen    int
 	op         byte
@@ -105,16 +107,20 @@ func (u *frameDecoder) decode(b []byte) (n int, answer []byte, err error) {
 
 // headerSize returns the length of the current header, as far as the bytes received so far determine it.
 func (u *frameDecoder) headerSize() int {
-	if u.headLen < 2 || u.head[1]&masked == 0 { // startFrame refuses an unmasked frame
+	if u.headLen < 2 || (u.head[1]&masked != 0) == u.client { // startFrame refuses the wrong masking
 		return 2
+	}
+	size := 6
+	if u.client {
+		size = 2
 	}
 	switch u.head[1] &^ masked {
 	case 126:
-		return 8
+		return size + 2
 	case 127:
-		return 14
+		return size + 8
 	}
-	return 6
+	return size
 }
 
 // readHeader consumes header bytes from b and returns their number.
@@ -139,7 +145,9 @@ func (u *frameDecoder) startFrame() error {
 	switch {
 	case first&0x70 != 0:
 		return framingError("frame uses an extension that was not negotiated")
-	case u.head[1]&masked == 0:
+	case u.client && u.head[1]&masked != 0:
+		return framingError("server frame is masked")
+	case !u.client && u.head[1]&masked == 0:
 		return framingError("client frame is not masked")
 	case u.op > opPong, (u.op > opBinary && !control):
 		return framingError("unknown opcode")
@@ -155,7 +163,9 @@ func (u *frameDecoder) startFrame() error {
 	case 127:
 		u.remaining = binary.BigEndian.Uint64(u.head[2:])
 	}
-	u.key = binary.LittleEndian.Uint32(u.head[u.headLen-4:])
+	if !u.client {
+		u.key = binary.LittleEndian.Uint32(u.head[u.headLen-4:])
+	}
 	u.headLen = 0
 	if control {
 		u.control = u.control[:0]
@@ -202,6 +212,8 @@ type frameEncoder struct {
 	limit     int    // largest payload of a frame; 0 means no limit
 	control   []byte // a control frame to send after the current frame
 	closed    bool   // a close frame has been queued, so no more data may follow
+	client    bool   // frames are masked
+	key       uint32 // the masking key, rotated to match the next payload byte
 }
 
 // appendPrefix appends to b the header and control bytes that must precede p, and returns how many bytes of p belong to the current
@@ -209,17 +221,42 @@ type frameEncoder struct {
 func (f *frameEncoder) appendPrefix(b, p []byte) ([]byte, int) {
 	b = append(b, f.unwritten...)
 	if f.remaining == 0 {
-		b = append(b, f.control...)
+		if f.control != nil {
+			b = f.appendKey(append(b, f.control[:2]...), len(b))
+			b = f.appendPayload(b, f.control[2:])
+		}
 		f.control = nil
 		f.remaining = len(p)
 		if f.limit > 0 {
 			f.remaining = min(len(p), f.limit)
 		}
 		if f.remaining > 0 {
-			b = appendHeader(b, f.remaining)
+			b = f.appendKey(appendHeader(b, f.remaining), len(b))
 		}
 	}
 	return b, min(f.remaining, len(p))
+}
+
+// appendKey gives the header at b[start:] a new masking key, if this is a client.
+func (f *frameEncoder) appendKey(b []byte, start int) []byte {
+	if !f.client {
+		return b
+	}
+	var key [4]byte
+	rand.Read(key[:])
+	f.key = binary.LittleEndian.Uint32(key[:])
+	b[start+1] |= masked
+	return append(b, key[:]...)
+}
+
+// appendPayload appends the next bytes of the current frame.
+func (f *frameEncoder) appendPayload(b, p []byte) []byte {
+	b = append(b, p...)
+	if f.client {
+		added := b[len(b)-len(p):]
+		unmask(added, added, f.key)
+	}
+	return b
 }
 
 // advance records that n bytes of before and the payload after it were written. It returns the number of payload bytes among them.
@@ -230,6 +267,7 @@ func (f *frameEncoder) advance(before []byte, n int) int {
 	}
 	f.unwritten = nil
 	f.remaining -= n - len(before)
+	f.key = bits.RotateLeft32(f.key, -8*((n-len(before))%4))
 	return n - len(before)
 }
 

@@ -21,14 +21,14 @@ func leadsToRouter(conn row) bool {
 
 // printNeighbours implements --neighbours.
 func (p *routerView) printNeighbours(frame bool) error {
-	conns, err := p.query("connection", append([]string{"identity", "container", "role"}, trafficAttributes...), 0)
+	conns, err := p.query("connection", append([]string{"identity", "container", "role", "compression", "wireBytes", "uncompressedBytes"}, trafficAttributes...), 0)
 	if err != nil {
 		return err
 	}
 	if err := p.printFrame(frame); err != nil {
 		return err
 	}
-	t := table{title: "Neighbours", heads: []string{"id", "router", "role", "round trip", "sent", "received", "queueing", "saturated"}}
+	t := table{title: "Neighbours", heads: []string{"id", "router", "role", "round trip", "sent", "received", "queueing", "saturated", "compression"}}
 	users := table{title: "\nUsers of Saturated Connections", heads: []string{"id", "sent", "address", "client"}}
 	shown := 0
 	for c := range conns.all() {
@@ -38,7 +38,7 @@ func (p *routerView) printNeighbours(frame bool) error {
 		shown++
 		t.add(c.text("identity"), c.text("container"), c.text("role"), delayText(c.get("roundTripMicroseconds")),
 			bitRate(c.get("sentBytesPerSecond")), bitRate(c.get("receivedBytesPerSecond")), delayText(c.get("queueingDelayMicroseconds")),
-			map[any]string{true: "yes", false: "no", nil: "-"}[c.get("saturated")])
+			map[any]string{true: "yes", false: "no", nil: "-"}[c.get("saturated")], compressionText(c))
 		for _, s := range sharesOf(c) {
 			who := "-"
 			if s.client != (peerIdentity{}) {
@@ -161,4 +161,15 @@ func (x *healthCheck) checkSaturation(p *routerState) error {
 		found.add(severityWarning, func() finding { return finding{router: p.router, text: r.sentence(), next: r.nextStep()} })
 	}
 	return nil
+}
+
+// compressionText says whether a connection is compressed, and how well.
+func compressionText(c row) string {
+	state, _ := c.get("compression").(string)
+	wire, _ := c.get("wireBytes").(int64)
+	plain, _ := c.get("uncompressedBytes").(int64)
+	if state != "deflate" || plain <= 0 {
+		return cmp.Or(state, "-")
+	}
+	return fmt.Sprintf("to %d %%", 100*wire/plain)
 }

@@ -106,12 +106,18 @@ func (m *Meter[U]) Read() Reading[U] {
 	if !r.Saturated {
 		return r
 	}
+	var all int64 // more than was sent, if the connection is compressed
+	for _, t := range []*tally[U]{a, b} {
+		for _, u := range t.users {
+			all += u.bytes
+		}
+	}
 	r.Users = map[U]Share{}
 	for _, t := range []*tally[U]{a, b} {
 		for user := range t.users {
 			x, y := a.users[user], b.users[user]
 			own := rate(x.bytes + y.bytes)
-			r.Users[user] = Share{own, own >= r.SendRate/10 || time.Duration(max(x.wait, y.wait)) >= longWait}
+			r.Users[user] = Share{own, own >= max(r.SendRate, rate(all))/10 || time.Duration(max(x.wait, y.wait)) >= longWait}
 		}
 	}
 	return r

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log"
 	"math"
+	"math/rand/v2"
 	"os"
 	"time"
 )
@@ -51,4 +52,12 @@ func timeRequests(from, to, address string) {
 		<-replies
 		fmt.Printf("{\"seconds\": %f}\n", time.Since(began).Seconds())
 	}
+}
+
+// reading returns 200 bytes of JSON from one of 50 sensors, with a time, a sequence number and five random values.
+func reading(n int) []byte {
+	at := start.Add(time.Duration(100*n+rand.IntN(100)) * time.Millisecond).UTC().Format("2006-01-02T15:04:05.000Z")
+	return fmt.Appendf(nil, `{"deviceId":"sensor-%04d","site":"plant-west-7","timestamp":%q,"sequence":%d,`+
+		`"temperature":%.2f,"humidity":%.1f,"pressure":%.1f,"battery":%.2f,"rssi":%d,"status":"ok"}`,
+		rand.IntN(50), at, 1_000_000+n, 15+15*rand.Float64(), 30+40*rand.Float64(), 1000+30*rand.Float64(), 3+rand.Float64(), -50-rand.IntN(40))
 }

@@ -45,6 +45,7 @@ var (
 	durable    = flag.Bool("durable", false, "ask a broker to keep the messages on disk")
 	single     = flag.Bool("single", false, "one sender, no receiver, one message at a time; the latency is that of its accept")
 	steady     = flag.Bool("steady", false, "one sender and one receiver, until the deadline or the end of the input; each input line prints the count")
+	readings   = flag.Bool("readings", false, "with -steady and -size=200: the bodies are varying sensor readings in JSON")
 	request    = flag.Bool("request", false, "for each input line, send a request that the receiver answers, and print the time until the reply")
 	traced     = flag.Int("traced", -1, "send the context of a trace with every message, which is sampled in so many per cent of them; -1: none")
 	multicast  = flag.Bool("multicast", false, "every receiver gets every message")
@@ -270,6 +271,9 @@ func (s *sender) run(n int, interval time.Duration, t *tally) {
 		out = out[:0]
 		for i := range room {
 			binary.BigEndian.PutUint64(payload[stampAt:], now())
+			if *readings {
+				copy(payload[stampAt:], reading(sent+i))
+			}
 			if sampledAt >= 0 {
 				payload[sampledAt] = '0'
 				if (sent+i)%100 < *traced {

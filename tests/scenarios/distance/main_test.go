@@ -62,6 +62,8 @@ func connectSites(t *Simulation, layout string, l line) *sites {
 		n.site = Interior(t, "S").Join(n.centre)
 	case "edge":
 		n.site = Edge(t, "S").Join(n.centre)
+	case "compressed":
+		n.site = Edge(t, "S", Section("connector", Attributes{"role": "edge", "compression": true, "port": n.centre.Listen(Attributes{"role": "edge"})}))
 	case "chain": // as "relayed", from an interior router
 		all = append(all, Interior(t, "S").Join(n.centre))
 		n.site = Interior(t, "E").Join(all[2])
@@ -94,8 +96,12 @@ type flood struct {
 }
 
 func (n *sites) flood(from, to *Router, address string, size int, priority uint8) *flood {
-	f := &flood{sink: n.sink(to, address), Sender: from.Connect(n.Simulation).Sender(Named, address), size: size}
-	m := Text(strings.Repeat("x", size))
+	return n.floodWith(from, to, address, strings.Repeat("x", size), priority)
+}
+
+func (n *sites) floodWith(from, to *Router, address, body string, priority uint8) *flood {
+	f := &flood{sink: n.sink(to, address), Sender: from.Connect(n.Simulation).Sender(Named, address), size: len(body)}
+	m := Text(body)
 	m.Header = &amqp.Header{Priority: amqp.Some(priority)}
 	f.AwaitCredit()
 	f.Conn.Patience = time.Hour

@@ -1,0 +1,95 @@
+package router
+
+// This file connects package deflate to a connection between routers (RT F90b).
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/router/internal/deflate"
+)
+
+var compressingCapabilities = amqp.Raw(amqp.AppendValue(nil, append(openCapabilities.Symbols(), deflate.Capability)))
+
+func desiredCapabilities(o *ConnOptions) amqp.Raw {
+	if o.Compress {
+		return compressingCapabilities
+	}
+	return openCapabilities
+}
+
+// agreesToCompress reports whether the peer's open switches compression on.
+func (c *Conn) agreesToCompress(o *amqp.Open) bool {
+	return c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(deflate.Capability) &&
+		(c.o.Compress || o.DesiredCapabilities.HasSymbol(deflate.Capability))
+}
+
+// compression returns ConnectionTraffic.Compression.
+func (c *Conn) compression() string {
+	switch {
+	case c.remote.Load().compresses:
+		return "deflate"
+	case c.o.Compress && c.HasOpened():
+		return "unsupported"
+	}
+	return "none"
+}
+
+// nextSink returns where the next buffer is written. The first one after the agreement is plain, because it may have the router's open.
+func (c *lockedConn) nextSink() deflate.Sink {
+	if c.deflater != nil {
+		return c.deflater
+	}
+	if c.remote.Load().compresses {
+		c.deflater = deflate.NewWriter(c.wire)
+	}
+	return c.wire
+}
+
+// wireSize returns how many bytes the network carries for the write that has just ended.
+func (c *lockedConn) wireSize(written int) int {
+	if c.deflater == nil {
+		return written
+	}
+	saved := min(c.deflater.TakeSaved(), written) // it includes urgent frames, and written does not
+	c.bytesSaved.Add(int64(saved))
+	return written - saved
+}
+
+// inputFromRouter is Input for a peer that may change from frames to blocks.
+func (c *Conn) inputFromRouter(buf []byte) (int, error) {
+	if c.in.inflater != nil {
+		return c.inputBlocks(buf)
+	}
+	if c.HasOpened() && !c.remote.Load().compresses {
+		return c.inputFrames(buf)
+	}
+	plain := deflate.PlainPrefix(buf)
+	n, err := c.inputFrames(buf[:plain])
+	if err != nil || plain == len(buf) {
+		return n, err
+	}
+	input := c.inputFrames // which refuses a block
+	if c.remote.Load().compresses {
+		c.in.inflater, input = &deflate.Reader{}, c.inputBlocks
+	}
+	more, err := input(buf[n:])
+	return n + more, err
+}
+
+func (c *Conn) inputBlocks(buf []byte) (int, error) {
+	decoded := 0
+	n, err := c.in.inflater.Input(buf, func(frames []byte) (int, error) {
+		c.Begin()
+		if len(frames) > emptyFrameSize { // a frame may span blocks
+			c.lastNonEmptyRead.Store(c.in.b.now)
+		}
+		used, err := c.inputFrames(frames)
+		decoded += used
+		return used, err
+	})
+	c.bytesSaved.Add(int64(decoded - n))
+	c.in.notePartialFrame(len(buf)-n+c.in.inflater.Held(), false)
+	if err == deflate.ErrBadBlock {
+		c.in.fail(deflate.ErrBadBlock)
+	}
+	return n, err
+}

@@ -1,0 +1,100 @@
+package deflate
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math/rand/v2"
+	"strings"
+	"testing"
+)
+
+// A fullSink often takes only a part of a TryWrite.
+type fullSink struct {
+	bytes.Buffer
+	random *rand.Rand
+}
+
+func (s *fullSink) TryWrite(p []byte) (int, error) {
+	return s.Write(p[:min(len(p), s.random.IntN(2*len(p)))])
+}
+
+func TestDataSurvivesShortWritesAndReads(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	sink := &fullSink{random: random}
+	w := NewWriter(sink)
+	var want, got, unread []byte
+	for range 300 {
+		p, symbols := make([]byte, []int{8, 3000, 200, maxBlock, maxBlock + 1, 50_000}[random.IntN(6)]), 1<<random.IntN(9)
+		for i := range p {
+			p[i] = byte(random.IntN(symbols))
+		}
+		binary.BigEndian.PutUint32(p, uint32(len(p)))
+		p = bytes.Repeat(p, 1+random.IntN(3))
+		n, _ := w.TryWrite(p)
+		w.Write(p[n:])
+		want = append(want, p...)
+	}
+	if saved := w.TakeSaved(); saved <= 0 || saved != len(want)-sink.Len() {
+		t.Errorf("%d bytes became %d, and %d count as saved", len(want), sink.Len(), saved)
+	}
+	var r Reader
+	for sink.Len() > 0 {
+		unread = append(unread, sink.Next(random.IntN(9000))...)
+		n, err := r.Input(unread, func(b []byte) (int, error) {
+			whole := len(b) / 777 * 777
+			got = append(got, b[:whole]...)
+			clear(b[:whole]) // the router joins frames in place
+			return whole, nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		unread = unread[n:]
+	}
+	if !bytes.Equal(append(got, r.rest...), want) {
+		t.Error("the data has changed")
+	}
+	if cap(w.history)+cap(r.history) > 2*historySize {
+		t.Errorf("the histories have %d and %d bytes", cap(w.history), cap(r.history))
+	}
+}
+
+func blockOf(w *Writer, data string) []byte {
+	return w.encode(compressors.New().(*compressor), []byte(data))
+}
+
+func TestBadBlocks(t *testing.T) {
+	const text = "a text that only the sender's history has"
+	resized := func(by int) []byte {
+		b := blockOf(&Writer{}, strings.Repeat("x", 100))
+		b[1] += byte(by)
+		return append(b, 0)[:len(b)+by]
+	}
+	for name, block := range map[string][]byte{
+		"one byte too many": blockOf(&Writer{}, strings.Repeat("x", maxBlock+1)),
+		"megabytes":         blockOf(&Writer{}, strings.Repeat("x", 4<<20)),
+		"a plain frame":     {0, 0, 0, 8, 2, 0, 0, 0},
+		"no data":           {0xc0, 1, 3, 0},
+		"truncated":         resized(-2),
+		"trailing byte":     resized(1),
+		"unknown history":   blockOf(&Writer{history: history(text + text)}, text),
+	} {
+		_, err := new(Reader).Input(block, func(b []byte) (int, error) { return len(b), nil })
+		if err != ErrBadBlock {
+			t.Errorf("%s: got %v, want %v", name, err, ErrBadBlock)
+		}
+	}
+}
+
+func FuzzInput(f *testing.F) {
+	const heartbeat = "\x00\x00\x00\x08\x02\x00\x00\x00"
+	f.Add(append([]byte(heartbeat), blockOf(&Writer{}, strings.Repeat(heartbeat, 50))...))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		new(Reader).Input(b[PlainPrefix(b):], func(data []byte) (int, error) {
+			if len(data) > maxBlock {
+				t.Fatalf("a block has %d bytes", len(data))
+			}
+			return len(data), nil
+		})
+	})
+}

@@ -1,0 +1,129 @@
+package distance
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// The tests in this file cover RT F90b and CFG L15c.
+
+// digits returns text that compresses to about half.
+func digits(size int) string {
+	b, random := make([]byte, size), rand.New(rand.NewPCG(1, 1))
+	for i := range b {
+		b[i] = '0' + byte(random.IntN(10))
+	}
+	return string(b)
+}
+
+func TestRequestBesideCompressedBulk(t *testing.T) {
+	t.Parallel()
+	for _, l := range []line{narrow, {600 * time.Millisecond, 64}} {
+		took, rate := map[string]time.Duration{}, map[string]float64{}
+		for _, layout := range []string{"edge", "compressed"} {
+			Simulate(t, 100*time.Microsecond, func(t *Simulation) {
+				n := connectSites(t, layout, l)
+				n.sink(n.centre, "quiet")
+				out := n.site.Connect(t).Sender(Named, "quiet")
+				out.AwaitCredit()
+				out.Conn.Patience = time.Minute
+				bulk := n.floodWith(n.site, n.centre, "bulk", digits(64<<10), 4)
+				rate[layout] = rates(100*l.trip, bulk)[0]
+				for range 10 {
+					began := time.Now()
+					out.Put(Text("m"))
+					took[layout] += time.Since(began) / 10
+					time.Sleep(37 * time.Millisecond)
+				}
+			})
+		}
+		if took["compressed"] > took["edge"] || rate["compressed"] < 1.7*rate["edge"] {
+			t.Errorf("%v: a request takes %v, beside %v bytes a second", l, took, rate)
+		}
+	}
+}
+
+// asOlderRelease returns a port that leads to another, and hides the capability for compression in both directions.
+func asOlderRelease(t *Simulation, to int) int {
+	port := t.FreePort()
+	ln, err := t.Network.Host("relay").Listen(fmt.Sprint("127.0.0.1:", port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { ln.Close() })
+	relay := func(w io.WriteCloser, r net.Conn) {
+		defer w.Close()
+		for b := make([]byte, 1<<16); ; {
+			n, err := r.Read(b)
+			if err != nil {
+				return
+			}
+			w.Write(bytes.ReplaceAll(b[:n], []byte("qd.deflate"), []byte("qd.unknown")))
+		}
+	}
+	go func() {
+		near, err := ln.Accept()
+		if err != nil {
+			return
+		}
+		far, _ := t.Dial(to)
+		go relay(near, far)
+		relay(far, near)
+	}()
+	return port
+}
+
+func TestCompressionIsNegotiated(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		asks, websocket, older bool
+		site, hub              string
+	}{
+		"default":   {site: "none", hub: "none"},
+		"asked":     {asks: true, site: "deflate", hub: "deflate"},
+		"WebSocket": {asks: true, websocket: true, site: "deflate", hub: "deflate"},
+		"older":     {asks: true, older: true, site: "unsupported", hub: "none"},
+	} {
+		for _, mode := range []string{"edge", "interior"} {
+			Simulated(t, name+"/"+mode, func(t *Simulation) {
+				hub, site := Interior(t, "H", QueueSection("q")), NewRouter(t, "S", mode, nil)
+				port := hub.Listen(Attributes{"role": site.Role(), "http": c.websocket})
+				connector := Attributes{"role": site.Role(), "port": port, "compression": c.asks}
+				if c.websocket {
+					connector["websocketPath"] = "/"
+				}
+				if c.older {
+					connector["port"] = asOlderRelease(t, port)
+				}
+				site.Sections = append(site.Sections, Section("connector", connector))
+				Start(hub, site)
+				site.AwaitOnline(hub)
+				bodies := []string{"m", digits(300_000), strings.Repeat("x", 500_000)}
+				site.Publish("q", bodies...)
+				site.Consume("q", nil, bodies...)
+				time.Sleep(time.Minute) // a new connection would have new counts
+				for r, want := range map[*Router]string{site: c.site, hub: c.hub} {
+					var got Attributes
+					for _, row := range r.Query(t, "connection", "compression", "wireBytes", "uncompressedBytes") {
+						if row["compression"] != nil {
+							got = row
+						}
+					}
+					wire, plain := got["wireBytes"].(int64), got["uncompressedBytes"].(int64)
+					if got["compression"] != want || plain < 1_600_000 || (wire < plain/3) != (want == "deflate") {
+						t.Errorf("%s shows %v, want %s", r.ID, got, want)
+					}
+				}
+			})
+		}
+	}
+}
