@@ -40,7 +40,9 @@ func (c *ackClock) enlist(n int32) {
 }
 
 // timesAcks reports whether the queue has consumers and limits their time.
-func (n *node) timesAcks() bool { return n.q.Definition.AckTimeout > 0 && len(n.receivers) > 0 }
+func (n *node) timesAcks() bool {
+	return !n.forwards && n.q.Definition.AckTimeout > 0 && len(n.receivers) > 0
+}
 
 // maxAckWalk bounds the deliveries that one check of a queue visits behind the acknowledgements in transactions. Those of other links may lie
 // between them.

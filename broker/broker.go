@@ -28,13 +28,14 @@ type Broker struct {
 	turn      chan struct{} // has an element while a goroutine has the turn; see lockInTurn
 	contended atomic.Bool   // a goroutine has waited for mu since the turn began
 
-	commits      commitQueue
-	progress     progress
-	wakeDeferred chan struct{}  // signals that core.deferredNodes is not empty
-	stop         chan struct{}  // closed by Close
-	running      sync.WaitGroup // the broker's own goroutines
-	serving      sync.WaitGroup // connections and their writers
-	closeOnce    sync.Once
+	commits        commitQueue
+	progress       progress
+	wakeDeferred   chan struct{}  // signals that core.deferredNodes is not empty
+	wakeForwarders chan struct{}  // signals that one of them needs its destination
+	stop           chan struct{}  // closed by Close
+	running        sync.WaitGroup // the broker's own goroutines
+	serving        sync.WaitGroup // connections and their writers
+	closeOnce      sync.Once
 
 	excessUnsettled int // maxExcessUnsettled, unless a test has lowered it; guarded by the lock
 }
@@ -71,6 +72,7 @@ func New(o Options) (*Broker, error) {
 	k.aliases = map[string]*node{}
 	k.clients = txnClients{byKey: map[string]*txnClient{}}
 	k.records = map[string]*node{}
+	k.forwarders, b.wakeForwarders = map[*node]*forwarder{}, make(chan struct{}, 1)
 	k.resume.init()
 	k.ledger = ledger{filling: map[entryKind]*ledgerPage{}}
 	k.templates.init()
@@ -106,6 +108,9 @@ func New(o Options) (*Broker, error) {
 	}
 	b.running.Go(b.runTicker)
 	b.running.Go(b.runDeferred)
+	if o.FindDestinations != nil {
+		b.running.Go(b.runForwarders)
+	}
 	return b, nil
 }
 

@@ -48,7 +48,7 @@ func (k *core) requireFormatOf(d *queue.Definition) *amqp.Error {
 		{3, "persistAll", d.PersistAll}, {3, "singleActiveConsumer", d.SingleActiveConsumer},
 		{4, "ackTimeout", d.AckTimeout != 0}, {4, "lastValueKey", d.LastValueKey != ""},
 		{4, "redeliveryDelayMultiplier with a fraction", d.BackoffMillionths != 0},
-		{5, "countReleases", d.CountReleases != queue.CountIfDeadLettered},
+		{5, "countReleases", d.CountReleases != queue.CountIfDeadLettered}, {5, "forwardTo", d.Forward.To != ""},
 	} {
 		if s.used && s.version == version {
 			return k.requireFormat(version, fmt.Sprintf("the queue setting %s", s.attribute))

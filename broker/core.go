@@ -43,6 +43,7 @@ type core struct {
 	turns           turns
 
 	templates        templateSet
+	forwarders       map[*node]*forwarder
 	resume           resumption
 	ledger           ledger
 	replication      replication

@@ -31,6 +31,10 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		s.bridge.handleRequestOutcome(k, d.State)
 		return
 	}
+	if s.forward != nil {
+		s.forward.handleOutcomes(k, d)
+		return
+	}
 	state, followsCommit := d.State, false
 	if s.c.uplink && !d.Settled {
 		if late := queuelink.LateOutcome(state); late != nil {

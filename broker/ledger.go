@@ -24,6 +24,9 @@ const (
 	entrySender  entryKind = 's'
 	entryReach   entryKind = 'r'
 	entryBinding entryKind = 'b'
+
+	entryForwarded entryKind = 'f' // a sender that is a queue with forwardTo
+	entryForwarder entryKind = 'o' // such a queue
 )
 
 // A ledgerEntry is part of the value that it stores.

@@ -21,7 +21,8 @@ func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	k := e.core()
 	e.markDirty(k)
 	s := el.Session.Owner.(*session)
-	if _, ours := el.Owner.(brokerInitiatedLink); ours {
+	if own, ours := el.Owner.(brokerInitiatedLink); ours {
+		own.remoteAttached(k, a)
 		return e.chargeLinks()
 	}
 	if a.Coordinator != nil && !e.uplink && !e.peerIsRouter && e.followed == nil {
@@ -126,6 +127,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	user := quota.NewAccount(s.c.userOf(k, a))
 	l := &inLink{s: s, e: el, id: s.c.nextLinkID(), ownAccount: user, linkAccount: user}
 	bound, refusal := s.c.requestedBinding(k, a)
+	refusal = cmp.Or(refusal, k.checkForward(a, &bound))
 	if refusal != nil {
 		return refusal
 	}
@@ -195,6 +197,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	l.binding = bound.bind(k, l, l.n, l.createdQueue)
 	if bound.resumes && offerResumption(k, el, r, nil) {
 		l.startRecord(k, bound.LinkID)
+		l.acceptForward(k, a, r, &bound)
 	}
 	el.Owner = l
 	el.Attach(r)
@@ -286,6 +289,9 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if err = l.n.checkRole(amqp.RoleReceiver, l.consumer.Browse && !forClient); err != nil { // a router's client browses the live queue
 		return asTemporary(err, forClient)
 	}
+	if l.n.q.Definition.Forward.To != "" && !l.consumer.Browse && !l.waypoint {
+		return errForwards(l.n)
+	}
 	if l.n.log != nil && src.DefaultOutcome == nil {
 		l.defaultOutcome = amqp.StateReleased // a lost link must not count as a failed delivery of an event
 	}
@@ -316,11 +322,10 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	l.noteClient(a)
 	el.Owner = l
 	el.Attach(r)
-	l.consumer.Owner = l
 	if l.filter != nil {
 		l.filter.attach(l.n, &l.consumer)
 	}
-	l.n.q.Attach(&l.consumer)
+	l.attachConsumer(k)
 	l.resume(k, &bound)
 	if !l.consumer.Browse {
 		l.reach = k.resume.reachOf(k, l.n)
@@ -330,11 +335,6 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if l.reach != nil {
 		l.consumer.Reach = &l.reach.allowed
 	}
-	if l.n.receivers == nil {
-		l.n.receivers = map[*outLink]struct{}{}
-	}
-	l.n.receivers[l] = struct{}{}
-	l.n.schedule(k)
 	return nil
 }
 

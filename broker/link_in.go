@@ -39,9 +39,10 @@ type inLink struct {
 	rejections queuelink.Rejections
 	tag        []byte // of an anonymous link's latest delivery
 
-	binding  *binding      // nil unless the link names one
-	record   *senderRecord // nil unless its router numbers the messages
-	claimant string        // the binding whose claims the link carries
+	binding  *binding       // nil unless the link names one
+	record   *senderRecord  // nil unless its router numbers the messages
+	claimant string         // the binding whose claims the link carries
+	forward  *forwardSource // nil unless its sender is a queue with forwardTo
 	end      linkEnd
 
 	id     uint64 // management identity; 0 = not listed
@@ -108,6 +109,10 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 	if !ok || l.detached {
 		return nil
 	}
+	if t.Aborted && l.forward != nil {
+		l.detachWithError(k, errForwardGap)
+		return nil
+	}
 	if t.Aborted {
 		l.dropPartial(k)
 		l.state = nil
@@ -120,7 +125,13 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 		if l.anonymous {
 			l.tag = append(l.tag[:0], t.DeliveryTag[:min(len(t.DeliveryTag), amqp.MaxTag)]...)
 		}
-		if l.record != nil {
+		if l.forward != nil {
+			l.number, ok = l.forward.readTag(t.DeliveryTag)
+			if !ok {
+				l.detachWithError(k, errForwardGap)
+				return nil
+			}
+		} else if l.record != nil {
 			l.number, l.resent = queuelink.ParseNumber(t.DeliveryTag)
 		}
 	}
@@ -243,7 +254,7 @@ func (l *inLink) handleMessage(k *core, y yielder, t *amqp.Transfer, payload []b
 	}
 	if refusal != nil && n == nil && l.anonymous {
 		l.refuseUnroutable(k, id, queuelink.AnonymousMessage{Tag: l.tag, Settled: t.Settled.V, Transacted: state != nil, Reply: isReply(k, payload)}, refusal)
-	} else if refusal != nil && state == nil && l.canWaitInRouter(k, refusal) {
+	} else if refusal != nil && state == nil && l.forward == nil && l.canWaitInRouter(k, refusal) {
 		l.fence(k)
 	} else if refusal != nil {
 		l.refuseByPolicy(k, n, id, t.Settled.V, refusal)
@@ -349,6 +360,10 @@ func (l *inLink) refuseByPolicy(k *core, n *node, id amqp.Serial, settled bool, 
 		k.presettledLosses.add(k, n, e)
 	}
 	if l.detached {
+		return
+	}
+	if l.forward != nil {
+		l.refuseForwarded(k, id, settled, e)
 		return
 	}
 	if n != nil && e.Condition == amqp.ErrCondResourceLimitExceeded && n.q.Definition.Refusal != queue.Reject {

@@ -30,11 +30,12 @@ type outLink struct {
 	detached        bool
 	cause           clientrule.Cause // final once it is detached
 	end             linkEnd
-	createdQueue    bool     // the link created its dynamic queue
-	logPeer         *logPeer // nil unless the link comes from a replicationSource
-	forClient       bool     // a router attached it for one of its clients
-	waypoint        bool     // the router's own link for message-routed traffic
-	resumeQueue     func()   // after the link has ended, ends the suspension of n; nil = there is none
+	createdQueue    bool         // the link created its dynamic queue
+	logPeer         *logPeer     // nil unless the link comes from a replicationSource
+	forward         *forwardLink // nil unless the queue has attached it for its forwardTo
+	forClient       bool         // a router attached it for one of its clients
+	waypoint        bool         // the router's own link for message-routed traffic
+	resumeQueue     func()       // after the link has ended, ends the suspension of n; nil = there is none
 
 	releases clientrule.Releases
 	acks     ackClock
@@ -59,6 +60,17 @@ type outLink struct {
 	current         amqp.OutDelivery
 	unsent          [3][]byte // see payload.DeliveryParts
 	currentDelivery delivery
+}
+
+// attachConsumer adds the link to its queue.
+func (l *outLink) attachConsumer(k *core) {
+	l.consumer.Owner = l
+	l.n.q.Attach(&l.consumer)
+	if l.n.receivers == nil {
+		l.n.receivers = map[*outLink]struct{}{}
+	}
+	l.n.receivers[l] = struct{}{}
+	l.n.schedule(k)
 }
 
 // markReady wakes the link among its queue's ready consumers if it can send, and schedules the queue.
@@ -118,6 +130,9 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if l.leaving || (len(l.follows) > 0 && l.awaitsPredecessor(k)) {
 		return deliverLater
 	}
+	if l.n.forwards && !l.consumer.Browse && (l.forward == nil || l.e.Drain || !l.forward.maySend()) { // a router drains a sender to pause it
+		return l.completeDrain(k)
+	}
 	if l.n.awaited > 0 && !l.consumer.Browse {
 		if k.resume.promoted[l.n] != nil { // usually no consumer has claims, and a drain would report an empty queue without cause
 			return deliverLater
@@ -153,22 +168,20 @@ func (l *outLink) deliver(k *core) deliverResult {
 		}
 		return deliverSent
 	}
+	tag, p, ok := l.prepare(k, seq, &m)
+	if !ok {
+		return deliverSent
+	}
 	l.s.c.markDirty(k)
 	l.counts.Delivery(l.presettled)
 	l.s.c.delivered = k.elapsed + 1
 	k.lastTag++
-	d := amqp.OutDelivery{Tag: k.lastTag, Settled: l.presettled, Format: m.Format}
-	if l.resumes {
-		d.RawTag = l.markTag(k, seq, &m)
-	} else if l.browsedShard != 0 {
-		d.RawTag = queuelink.Place{Shard: l.browsedShard, Priority: m.Priority, Seq: uint64(seq), Arrived: m.Arrived}.AppendTag(k.tagBuffer[:0])
-	}
+	d := amqp.OutDelivery{Tag: k.lastTag, RawTag: tag, Settled: l.presettled, Format: m.Format}
 	l.closeGroupIfLast(seq, &m)
 	if m.Durable { // a crash loses any other, which must not wait for the disk
 		l.reach.noteDelivery(k, seq)
 	}
 	after := delivery{l: l, seq: seq, durable: m.Durable}
-	p := payload.DeliveryParts(&m, k.now)
 	if l.e.Fits(len(p[0]) + len(p[1]) + len(p[2])) {
 		l.finishSend(k, l.e.Send(&d, p[0], p[1], p[2]), after)
 		return deliverSent
@@ -180,6 +193,19 @@ func (l *outLink) deliver(k *core) deliverResult {
 		l.trackUnsettled(id, after)
 	}
 	return l.continueDelivery(k)
+}
+
+// prepare returns the delivery tag, or nil for a plain one, and the bytes of a message. ok is false if it is not to be sent.
+func (l *outLink) prepare(k *core, seq queue.Seq, m *queue.Message) (tag []byte, parts [3][]byte, ok bool) {
+	switch {
+	case l.resumes:
+		tag = l.markTag(k, seq, m)
+	case l.browsedShard != 0:
+		tag = queuelink.Place{Shard: l.browsedShard, Priority: m.Priority, Seq: uint64(seq), Arrived: m.Arrived}.AppendTag(k.tagBuffer[:0])
+	case l.forward != nil:
+		return l.forward.prepare(k, seq, m)
+	}
+	return tag, payload.DeliveryParts(m, k.now), true
 }
 
 // maxExcessUnsettled is how far a consumer's unsettled deliveries may exceed the depth of its queue. The queue's limits do not bound the
@@ -308,6 +334,10 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 		if f.Drain && el.Credit() == 0 {
 			el.FlowDue() // there is no credit to drain, but the peer still waits for a flow
 		}
+	case *forwardLink:
+		if l.out != nil {
+			l.out.markReady(k)
+		}
 	case requestLink:
 		l.sendRequest(k)
 	}
@@ -392,6 +422,10 @@ func (l *outLink) requeueUnsettled(k *core, y yielder) {
 
 // detachWithError closes the link from the broker's side.
 func (l *outLink) detachWithError(k *core, e *amqp.Error) {
+	if l.forward != nil {
+		l.forward.end(k, "")
+		return
+	}
 	l.cleanUp(k, neverYield)
 	l.s.c.markDirty(k)
 	l.e.Detach(true, e)

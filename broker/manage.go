@@ -85,6 +85,7 @@ func (b *Broker) CreateFor(space string, d queue.Definition) error {
 		if space == "" {
 			return creationResult(k.declareForOperator(&d))
 		}
+		d.Forward = forwardSetBy(space, d.Forward.To, queue.Forward{})
 		return creationResult(k.createOnDemand(&d, nil, new(quota.NewAccount(tenantUser(space)))))
 	})
 }
@@ -149,7 +150,7 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 		checkTargets := k.targetCheck()
 		for _, d := range definitions {
 			if d.Subscription.Declared {
-				k.declareSubscription("", d.Name, d.Subscription)
+				k.declareSubscription("", d.Name, d.Subscription, d.Forward.To)
 			} else if e := checkTargets(&d); e != nil {
 				return e
 			} else if _, err := k.declareForOperator(&d); err != nil {
@@ -169,7 +170,7 @@ func (b *Broker) Update(d queue.Definition) error { return b.UpdateFor("", d) }
 // a queue out of the quotas. After a tenant's, an on-demand queue counts against that tenant. If it does not fit there, the error is as
 // for [Broker.CreateFor].
 func (b *Broker) UpdateFor(space string, d queue.Definition) error {
-	return b.update(d, func(k *core, n *node) *amqp.Error {
+	return b.update(space, d, func(k *core, n *node) *amqp.Error {
 		if space != "" {
 			return n.keepInTenant(k, space)
 		}
@@ -183,11 +184,11 @@ func (b *Broker) UpdateFor(space string, d queue.Definition) error {
 
 // UpdateInPlace is [Broker.Update] without a change to who is charged for the queue.
 func (b *Broker) UpdateInPlace(d queue.Definition) error {
-	return b.update(d, func(*core, *node) *amqp.Error { return nil })
+	return b.update("", d, func(*core, *node) *amqp.Error { return nil })
 }
 
 // update calls recharge before it changes the definition.
-func (b *Broker) update(d queue.Definition, recharge func(*core, *node) *amqp.Error) error {
+func (b *Broker) update(space string, d queue.Definition, recharge func(*core, *node) *amqp.Error) error {
 	var revert func(*core) bool
 	dropped := false
 	err := b.executeInChunks(d.Name, func(k *core, n *node) (done bool, err error) {
@@ -200,6 +201,7 @@ func (b *Broker) update(d queue.Definition, recharge func(*core, *node) *amqp.Er
 		case d.Topic.Enabled != was.Topic.Enabled || (d.Role != queue.Live && d.Role != was.Role):
 			return false, fmt.Errorf("cannot update %q: the name belongs to a different kind of entity", d.Name)
 		}
+		d.Forward = forwardSetBy(space, d.Forward.To, was.Forward)
 		if e := k.requireFormatOf(&d); e != nil {
 			return false, e
 		}

@@ -29,6 +29,10 @@ type QueueInfo struct {
 
 	DeadLettersWaiting int    // messages that wait for the dead-letter or expiry address
 	DeadLetterWait     string // why they do
+
+	ForwardWait      string // why the messages of a queue with forwardTo wait; "" = they do not
+	ForwardRejected  int    // messages that stay because the target has rejected them
+	ForwardRejection string // the reason for the latest of those
 }
 
 // DeadLettered returns how many messages were rejected or reached the limit of delivery attempts.
@@ -97,6 +101,9 @@ func (n *node) info(k *core) QueueInfo {
 	i.Acquired = max(i.Acquired-int64(i.DeadLettersWaiting), 0) // no consumer has those
 	if n.onDemand != nil {
 		i.ChargedTo = n.onDemand.User()
+	}
+	if n.forwards {
+		k.forwarders[n].describe(k, &i)
 	}
 	i.Producers -= int(n.waypoints.producers)
 	i.Consumers -= int(n.waypoints.consumers)

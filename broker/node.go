@@ -25,6 +25,7 @@ type node struct {
 	unclassified        bool       // it was recovered or replicated, and may be a template's; see classifyQueues
 	updatedFromTemplate bool       // a template has created it, and an operator has updated it since
 	isAnchor            bool       // it stands for a replicated template
+	forwards            bool       // it is in core.forwarders
 	listing             listingState
 	atHardLimit         bool // as last reported to limitWatchers
 	isOverfilled        bool // a sender may have inLink.overfills
@@ -112,6 +113,7 @@ func (n *node) service(k *core) {
 	n.discards.retryHeld(k, n)
 	n.discards.expire(k, n)
 	n.balanceCredit(k)
+	n.reviewForwarding(k)
 	if n.log != nil {
 		n.log.dispatch(k)
 	} else {

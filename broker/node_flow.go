@@ -91,7 +91,7 @@ func (n *node) hasHardLimit() bool {
 
 // mayWait reports whether the link's latest message may wait for space in n, instead of getting the outcome of its limit policy.
 func (l *inLink) mayWait(n *node) bool {
-	return l.inCredit && !(l.sender.Refusable && n.hasHardLimit())
+	return l.forward != nil || (l.inCredit && !(l.sender.Refusable && n.hasHardLimit()))
 }
 
 // watchLimit has the broker link of an anonymous sender notified when its queue is at the hard limit, now or later, and once more

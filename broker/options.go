@@ -6,6 +6,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
 )
 
 // Options configure a broker. Only Name is required.
@@ -67,6 +68,9 @@ type Options struct {
 	// ListedEpoch, if not nil, returns the epoch with which the queue directory lists a name of this broker. It is called under the broker's
 	// lock.
 	ListedEpoch func(name string) uint32
+
+	// FindDestinations answers the questions of the queues that forward, and may block. Without it their messages wait.
+	FindDestinations func([]queuelink.Destination)
 
 	// Reconnecting, if not nil, reports whether a process of a router may still return to the broker, which has opened and has waited for
 	// its consumers. Without it, they get 2 seconds. It is called under the broker's lock.

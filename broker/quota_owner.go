@@ -234,7 +234,14 @@ func (k *core) ownedBy(entry []byte) *node {
 	if len(entry) < 1+ownerKeySize {
 		return nil
 	}
-	key := entry[1:][:ownerKeySize]
+	return k.nodeWithKey(entry[1:][:ownerKeySize])
+}
+
+// nodeWithKey returns the node that has an ownerKey, or nil.
+func (k *core) nodeWithKey(key []byte) *node {
+	if len(key) != ownerKeySize {
+		return nil
+	}
 	if q := k.state.ByID(queue.ID(binary.BigEndian.Uint32(key))); q != nil && string(ownerKey(q)) == string(key) {
 		return k.nodes[q.Definition.Name]
 	}

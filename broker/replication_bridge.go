@@ -115,8 +115,11 @@ type (
 
 // A brokerInitiatedLink is the owner of a link that the broker attaches itself.
 type brokerInitiatedLink interface {
+	remoteAttached(*core, *amqp.Attach)
 	remoteDetached(*core, *amqp.Error)
 }
+
+func (*bridge) remoteAttached(*core, *amqp.Attach) {}
 
 // poll does the bridge's periodic work: it attaches the links, retries events that had to wait, and checks for gaps and unanswered
 // requests. After an unreadable event it detaches the links, so that the event is fetched again.

@@ -252,7 +252,7 @@ func handoverObstacle(k *core, n *node) string {
 		}
 	}
 	for l := range n.receivers {
-		if !l.resumes {
+		if !l.resumes && l.forward == nil {
 			return "has a consumer " + cannotResume
 		}
 	}

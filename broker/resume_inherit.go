@@ -22,8 +22,8 @@ type clusterStore interface {
 
 // An inheritance has what a handover would have stored.
 type inheritance struct {
-	bindings, senders [][]byte                   // entries of the ledger
-	messages          map[string][]placedMessage // by the name of their node
+	entries  map[entryKind][][]byte     // newer than those in the ledger
+	messages map[string][]placedMessage // by the name of their node
 }
 
 type placedMessage struct {
@@ -53,9 +53,9 @@ func inherit(s clusterStore) *inheritance {
 	for _, c := range slices.Concat(k.undecided, closed.commits.done, []commitResult{{k.storeBatch, store.ErrClosed}}) {
 		k.decide(c.b, s.WasCommitted(c.err))
 	}
-	left := &inheritance{messages: map[string][]placedMessage{}}
+	left := &inheritance{entries: map[entryKind][][]byte{}, messages: map[string][]placedMessage{}}
 	for b := range k.resume.volatileBindings() {
-		left.bindings = append(left.bindings, b.appendEntry(nil))
+		left.add(&b.entry)
 		if name := b.n.q.Definition.Name; left.messages[name] == nil {
 			for seq, m := range b.n.q.Waiting(0) {
 				left.messages[name] = append(left.messages[name], placedMessage{seq, m})
@@ -65,10 +65,22 @@ func inherit(s clusterStore) *inheritance {
 	for _, r := range k.resume.senders {
 		if !r.applied.IsEmpty() {
 			r.stored = r.applied
-			left.senders = append(left.senders, r.appendEntry(nil))
+			left.add(&r.entry)
 		}
 	}
 	return left
+}
+
+func (left *inheritance) add(e *ledgerEntry) {
+	left.entries[e.kind] = append(left.entries[e.kind], e.value.appendEntry(nil))
+}
+
+// entriesOf returns the entries of a kind. left may be nil.
+func (left *inheritance) entriesOf(kind entryKind) [][]byte {
+	if left == nil {
+		return nil
+	}
+	return left.entries[kind]
 }
 
 // decide gives a batch of a closed broker the same result in memory as in the cluster. A publish or a transaction thus reaches volatile

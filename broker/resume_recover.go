@@ -44,18 +44,20 @@ func (k *core) recoverLedger(suspects map[queue.ID]bool, left *inheritance) erro
 	if err != nil {
 		return err
 	}
-	if left != nil { // it is newer, and of two entries the first binding and the last sender count
-		entries[entryBinding], entries[entrySender] = append(left.bindings, entries[entryBinding]...), append(entries[entrySender], left.senders...)
+	for _, kind := range []entryKind{entrySender, entryForwarded} {
+		for _, content := range append(entries[kind], left.entriesOf(kind)...) { // of two, the last counts
+			k.resume.recoverSender(k, kind, content)
+		}
 	}
-	for _, content := range entries[entrySender] {
-		k.resume.recoverSender(k, content)
+	for _, content := range entries[entryForwarder] {
+		k.recoverForwarder(content)
 	}
 	for _, content := range entries[entryReach] {
 		k.recoverReach(content, suspects)
 	}
 	var stored []storedBinding
 	nodes := len(k.nodes)
-	for _, content := range entries[entryBinding] {
+	for _, content := range append(left.entriesOf(entryBinding), entries[entryBinding]...) { // of two, the first counts
 		var s storedBinding
 		if json.Unmarshal(content, &s) == nil && !k.hasOutlived(&s) && k.resume.bindings[s.ID] == nil {
 			k.recoverNode(&s)

@@ -61,7 +61,7 @@ func (in *incomingMessage) noteEnqueued(k *core, b *batch, stored bool) {
 	if r.volatile && k.cluster != nil {
 		b.numbered = append(b.numbered, numberedMessage{r, in.number})
 	}
-	if stored && b == k.storeBatch {
+	if (stored && b == k.storeBatch) || r.isLasting() {
 		r.stored.Add(in.number)
 		k.ledger.put(&r.entry)
 	}
@@ -91,6 +91,9 @@ func (r *senderRecord) markAllStored(k *core) {
 func (r *senderRecord) linkEnded(k *core) {
 	l := r.link
 	r.link = nil
+	if r.isLasting() { // only its queue knows when that has stored the outcomes
+		l.end = clientLost
+	}
 	if l.end != endedByRouter && l.n != nil && len(l.n.parked.messages) > 0 {
 		k.resume.parkedLosses[l.n] = struct{}{}
 	}
@@ -117,7 +120,11 @@ const maxEndedSenders = 4096
 // retain keeps the record of a lost link.
 func (r *senderRecord) retain(k *core) {
 	k.quotas.Charge(&r.account, int64(senderRecordSize+len(r.id.Binding)+r.enqueued.Size()+r.stored.Size()+r.applied.Size()))
-	r.keepIn(k, &k.resume.lostSenders)
+	if r.isLasting() {
+		k.resume.keepLasting(k, r)
+	} else {
+		r.keepIn(k, &k.resume.lostSenders)
+	}
 }
 
 // A senderList has records without links, oldest first. It may include forgotten ones.
@@ -144,8 +151,14 @@ func (r *senderRecord) forget(k *core) {
 	if k.resume.senders[r.id] == r {
 		delete(k.resume.senders, r.id)
 	}
+	if r.link != nil && r.isLasting() { // it cannot go on without its record
+		r.link.fence(k)
+	}
 	if r.link != nil {
 		r.link.record, r.link = nil, nil
+	}
+	if r.isLasting() {
+		k.resume.forgetLasting(r)
 	}
 	k.quotas.Close(&r.account)
 	k.ledger.remove(&r.entry)
@@ -168,15 +181,23 @@ func (in *incomingMessage) isWithdrawn() bool {
 }
 
 func (r *senderRecord) appendEntry(b []byte) []byte {
+	if r.isLasting() {
+		b = appendSized(b, r.account.User())
+	}
 	return r.stored.Append(binary.AppendUvarint(appendSized(b, r.id.Binding), r.id.Serial))
 }
 
 // recoverSender restores the record of a link that an earlier process or leader has had.
-func (x *resumption) recoverSender(k *core, content []byte) {
+func (x *resumption) recoverSender(k *core, kind entryKind, content []byte) {
+	var account quota.Account
+	if kind == entryForwarded {
+		user, rest := cutSized(content)
+		account, content = quota.NewAccount(string(user)), rest
+	}
 	binding, content := cutSized(content)
 	serial, content := cutUvarint(content)
 	r := x.newSenderRecord(k, queuelink.LinkID{Binding: string(binding), Serial: serial})
-	r.stored = queuelink.ParseNumbers(content)
+	r.entry.kind, r.account, r.stored = kind, account, queuelink.ParseNumbers(content)
 	r.enqueued, r.applied = r.stored.Clone(), r.stored.Clone()
 	r.retain(k)
 	k.ledger.put(&r.entry)

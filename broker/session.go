@@ -17,6 +17,7 @@ type session struct {
 	abandoned     queuelink.Abandoned      // deliveries that have left unsettled because their link has ended
 	windowBlocked []*outLink               // links that wait for the peer's incoming window to open
 	bridge        *bridge                  // the bridge that began the session; nil if the peer did
+	forward       *forwardLink             // likewise
 	overdue       overdueHead
 	transacted    bool // the peer has attached a coordinator link in it
 

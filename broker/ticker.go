@@ -40,6 +40,7 @@ func (b *Broker) runTicker() {
 				n.log.serveHandovers(k)
 			}
 		}
+		k.pollForwarders()
 		for _, b := range k.replication.bridges {
 			b.poll(k)
 		}

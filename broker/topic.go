@@ -126,6 +126,7 @@ func (t *topic) updateSubscriptions(k *core, d *queue.Definition) (done bool, er
 		s.schedule(k)
 		was := s.q.Definition
 		next := d.ForSubscription(was.Name, was.Subscription)
+		next.Forward = was.Forward
 		next.Durable = was.Durable
 		if done, err := s.update(k, next); !done || err != nil {
 			return done, err

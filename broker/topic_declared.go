@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 
 	"qdrouter/address"
@@ -15,17 +16,23 @@ import (
 // declarer is the pseudo-user that is charged for a template's topic which the operator's subscription has created.
 const declarer = "the topics of declared subscriptions"
 
-// Subscribe declares the subscription s under a name, or gives an existing one its selector. space is as for [Broker.CreateFor].
+// Subscribe is [Broker.SubscribeAndForward] for a subscription that does not forward.
 func (b *Broker) Subscribe(space, name string, s queue.Subscription) error {
+	return b.SubscribeAndForward(space, name, s, "")
+}
+
+// SubscribeAndForward declares the subscription s under a name, or gives an existing one its selector and the address that it forwards to.
+// space is as for [Broker.CreateFor].
+func (b *Broker) SubscribeAndForward(space, name string, s queue.Subscription, to string) error {
 	return b.executeCreation(func(k *core) (*node, error) {
 		if n := k.lookupConfigured(name); n != nil {
-			return nil, changeSelector(k, n, s.Selector)
+			return nil, changeSubscription(k, n, s.Selector, forwardSetBy(space, to, n.q.Definition.Forward))
 		}
-		return creationResult(k.declareSubscription(space, name, s))
+		return creationResult(k.declareSubscription(space, name, s, to))
 	})
 }
 
-func (k *core) declareSubscription(space, name string, s queue.Subscription) (*node, *amqp.Error) {
+func (k *core) declareSubscription(space, name string, s queue.Subscription, forwardTo string) (*node, *amqp.Error) {
 	creator := new(quota.NewAccount(declarer))
 	if space != "" {
 		*creator = quota.NewAccount(tenantUser(space))
@@ -54,6 +61,7 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription) (*n
 		return nil, e
 	}
 	d := n.q.Definition.ForSubscription(name, s)
+	d.Forward = forwardSetBy(space, forwardTo, queue.Forward{})
 	if space == "" {
 		creator = nil
 	} else if e := k.admitSelector(*creator, "", s.Selector); e != nil {
@@ -62,8 +70,8 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription) (*n
 	return n.topic.addSubscription(k, n, &d, creator)
 }
 
-// changeSelector gives the declared subscription n another selector for later messages.
-func changeSelector(k *core, n *node, text string) error {
+// changeSubscription gives the declared subscription n another selector for later messages, or another address to forward to.
+func changeSubscription(k *core, n *node, text string, forward queue.Forward) error {
 	d := *n.q.Definition
 	switch {
 	case !d.Subscription.Declared:
@@ -72,6 +80,12 @@ func changeSelector(k *core, n *node, text string) error {
 		return k.errStoreFailed()
 	case d.Subscription.Selector != text && n.role != queue.Live:
 		return fmt.Errorf("the subscription %q is live at another site: change its selector there", d.Name)
+	case d.Forward != forward && n.role != queue.Live:
+		return fmt.Errorf("the subscription %q is live at another site: change its forwardTo there", d.Name)
+	}
+	d.Forward = forward
+	if e := k.requireFormatOf(&d); e != nil {
+		return errors.New(e.Description)
 	}
 	if n.onDemand != nil {
 		if e := k.admitSelector(n.onDemand.Memory(), d.Subscription.Selector, text); e != nil {

@@ -200,10 +200,12 @@ type markedPayload struct {
 	shared  uint64 // see queue.Message.Shared
 }
 
-// newPublication prepares the copies of m for some of the given subscriptions. It makes m durable if a wildcard subscription requires that.
+// newPublication prepares the copies of m for some of the given subscriptions. It makes m durable if one of them requires that.
 func newPublication(k *core, n *node, m *queue.Message, takers []*node) publication {
-	if k.topics.wildcards.count > 0 && !m.Durable {
-		m.Durable = slices.ContainsFunc(takers, func(s *node) bool { return s.subscription.audience.wildcard != nil && k.forcesDurable(s) })
+	if k.topics.wildcards.count+len(k.forwarders) > 0 && !m.Durable {
+		m.Durable = slices.ContainsFunc(takers, func(s *node) bool {
+			return s.forwards || (s.subscription.audience.wildcard != nil && k.forcesDurable(s))
+		})
 	}
 	p := publication{topic: n, m: *m, shared: len(takers) > 1}
 	p.m.Shared = p.newShared(k)

@@ -130,6 +130,8 @@ func (b *queueBinding) attachReply(far *amqp.Attach) *amqp.Attach {
 	reply.MaxMessageSize.V = l.maxMessageSize()
 	if b.External {
 		b.externalTerms(reply, far)
+	} else if b.Kind == bindstate.Relay && b.isSender() { // a queue that forwards must not send what would close a connection on its path
+		reply.MaxMessageSize.V = lowerSizeLimit(far.MaxMessageSize.V, reply.MaxMessageSize.V)
 	}
 	return reply
 }

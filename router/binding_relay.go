@@ -10,13 +10,13 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// relayToBroker extends a broker link that another router has attached by one hop towards its broker.
+// relayToBroker extends a broker link by one hop towards its broker. Another router has attached it, or a queue that forwards.
 func (r *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queuelink.Address) {
 	b := r.newBinding(bindstate.Relay, l, p.Name())
 	to.Queue = b.name
 	l.binding, b.host, b.pendingAttach = b, to.Host, a.Clone()
 	b.External = to.Host.IsExternal()
-	if next, _ := r.routeAndCost(to.Host, to.Queue); next == nil || next == l.conn {
+	if next, _ := r.routeAndCost(to.Host, to.Queue); next == nil || (next == l.conn && !next.Embedded()) {
 		b.fail(errNoRoute)
 		return
 	}

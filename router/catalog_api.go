@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"qdrouter/address"
@@ -279,3 +280,15 @@ func BrokerName(h queuelink.Host) string { return catalog.BrokerName(h) }
 
 // ForgetCommand returns the command that forgets a broker.
 func ForgetCommand(h queuelink.Host) string { return catalog.ForgetCommand(h) }
+
+// FindDestinations answers an embedded broker's questions about the targets of its queues with forwardTo. It waits for the core.
+func (r *Router) FindDestinations(all []queuelink.Destination) {
+	for some := range slices.Chunk(all, 256) {
+		r.callCore(func(r *core) {
+			for i := range some {
+				d := &some[i]
+				r.catalog.FindDestination(d, r.configFor(d.Name).changesPhase() || r.routed.routesSenders(d.Name))
+			}
+		})
+	}
+}

@@ -55,7 +55,7 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 			s.router.NoteEvent(e)
 		},
 		Moved: func(queue string) { s.agent.QueueMoved(name, queue) }, Shadowed: s.router.Shadows, ListedEpoch: s.router.OwnEpoch,
-		TopicsBeyond: s.router.TopicsBeyond, BypassedSubscriptions: s.router.BypassedSubscriptions,
+		TopicsBeyond: s.router.TopicsBeyond, BypassedSubscriptions: s.router.BypassedSubscriptions, FindDestinations: s.router.FindDestinations,
 	}
 	if s.opts.Disk != nil {
 		o.Fault = func(step store.Step) error {

@@ -12,7 +12,7 @@ const MostOffered = 2048
 // as suspect, which is the correct state if another cluster member has to take over (AMQP 1.0 part 3 §3.2.1). A [Redeliver]
 // withdraws the offer.
 func (q *Queue) Offers() bool {
-	return q.state.Offers && q.Definition.Durable && q.Definition.Role == Live && !q.gone
+	return q.state.Offers && q.Definition.Durable && q.Definition.Role == Live && !q.gone && q.Definition.Forward.To == ""
 }
 
 // offer appends the Offer of message s to b and marks its entry e as offered, unless an offer was already proposed.

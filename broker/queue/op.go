@@ -153,6 +153,7 @@ type Definition struct {
 	MaxTTL       int64        `json:",omitzero" since:"3"` // milliseconds; 0 = no limit
 	LastValueKey string       `json:",omitzero" since:"4"` // the application property by whose value messages replace older ones
 	Backoff      Backoff      `json:",omitzero" since:"3"`
+	Forward      Forward      `json:",omitzero" since:"5"`
 
 	Lifetime Lifetime
 	Waypoint bool // the hosting router sends messages for the address of the queue's name to the queue
@@ -172,6 +173,12 @@ type Definition struct {
 	// For a promoted queue, it lists those that it had then; nil = unknown, so it takes none.
 	// It is a pointer so that definitions can be compared with ==.
 	Came *[][2]Seq `json:",omitempty"`
+}
+
+// Forward is the part of a definition that makes a queue move its messages to another queue or topic.
+type Forward struct {
+	To    string // the address; "" = the queue does not forward
+	Space int    `json:",omitempty"` // a tenant has set it, whose address space is this many bytes of To; the broker sets that
 }
 
 // Refusal is the outcome for a message that exceeds a queue's limit.

@@ -63,7 +63,14 @@ func (s *Numbers) Add(n uint64) {
 	if found || n <= s.known {
 		return
 	}
-	s.ranges = slices.Insert(s.ranges, i, numberRange{n, n})
+	added, from, to := numberRange{n, n}, i, i
+	if i > 0 && s.ranges[i-1].last+1 == n {
+		added.first, from = s.ranges[i-1].first, i-1
+	}
+	if i < len(s.ranges) && s.ranges[i].first-1 == n {
+		added.last, to = s.ranges[i].last, i+1
+	}
+	s.ranges = slices.Replace(s.ranges, from, to, added)
 	for len(s.ranges) > maxRanges && s.ranges[len(s.ranges)-1].last-s.ranges[0].last >= uint64(s.Window) {
 		s.known = s.ranges[0].last
 		s.ranges = slices.Delete(s.ranges, 0, 1)
@@ -87,6 +94,21 @@ func (s *Numbers) Has(n uint64) (has, known bool) {
 	_, has = s.search(n)
 	return has, n > s.known
 }
+
+// Ranges yields the first and the last number of each range, in order.
+func (s *Numbers) Ranges(yield func(first, last uint64) bool) {
+	for _, r := range s.ranges {
+		if !yield(r.first, r.last) {
+			return
+		}
+	}
+}
+
+// SpareRanges returns how many more ranges the set takes before it may forget numbers.
+func (s *Numbers) SpareRanges() int { return maxRanges - len(s.ranges) }
+
+// IsComplete reports whether the set has forgotten no number.
+func (s *Numbers) IsComplete() bool { return s.known == 0 }
 
 // IsEmpty reports whether no number was ever added.
 func (s *Numbers) IsEmpty() bool { return s.known == 0 && len(s.ranges) == 0 }

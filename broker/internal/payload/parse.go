@@ -13,7 +13,7 @@ import (
 )
 
 // Parse overwrites m from an encoded message that arrives at now, in Unix milliseconds. It drops the delivery annotations,
-// which are meant for this hop only, and a DeadLetterQueue annotation. If own is set, it may keep and modify payload; otherwise it
+// which are meant for this hop only, and the annotations of its origin. If own is set, it may keep and modify payload; otherwise it
 // copies it. With duplicates, it also computes the id for duplicate detection.
 func Parse(m *queue.Message, payload []byte, own bool, now int64, duplicates bool) error {
 	depth := amqp.DepthProperties
@@ -57,8 +57,8 @@ func Parse(m *queue.Message, payload []byte, own bool, now int64, duplicates boo
 	}
 	d := s.DeliveryAnnotations
 	switch {
-	case asked.origin: // REPLAY trusts this annotation, so a sender must not be able to set it
-		m.Payload = withoutAnnotations(payload, &s, func(key []byte) bool { return string(key) == DeadLetterQueue })
+	case asked.origin: // REPLAY and forwarding trust these annotations, so a sender must not be able to set them
+		m.Payload = withoutAnnotations(payload, &s, func(key []byte) bool { return string(key) == DeadLetterQueue || string(key) == forwardPath })
 	case d.Present() && own && d.End-d.Start < len(payload)/64: // the header moves instead of the body
 		copy(payload[d.End-d.Start:], payload[:d.Start])
 		m.Payload = payload[d.End-d.Start:]
@@ -148,7 +148,7 @@ const maxNumberSize = 9
 // senderAnnotations is what the broker reads from the message annotations of a new message.
 type senderAnnotations struct {
 	due    int64 // Unix milliseconds; 0 = no delay
-	origin bool  // they include DeadLetterQueue
+	origin bool  // they include DeadLetterQueue or forwardPath
 }
 
 // parseAnnotations reads the delivery time or delay, and the dead-letter origin, from a sender's message annotations. A delay
@@ -165,7 +165,7 @@ func parseAnnotations(annotations amqp.Raw, now int64) (a senderAnnotations, err
 			at = value
 		case DeliveryDelay:
 			after = value
-		case DeadLetterQueue:
+		case DeadLetterQueue, forwardPath:
 			a.origin = true
 		}
 	}

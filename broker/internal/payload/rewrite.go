@@ -80,17 +80,23 @@ const topicAnnotation amqp.Symbol = "x-opt-topic"
 // no annotations.
 func WithTopic(payload []byte, topic string) []byte {
 	s, _ := amqp.WalkMessage(payload, amqp.DepthProperties, true) // Parse has checked it
-	annotations := amqp.AppendValue(nil, amqp.Map{{Key: topicAnnotation, Value: topic}})
-	if s.MessageAnnotations.Present() {
-		annotations = MergeAnnotations(s.MessageAnnotations.Value(payload), annotations)
-	}
-	b := make([]byte, 0, len(payload)+len(annotations)+len(topic)+32)
-	b = append(append(append(b, payload[:s.Header.End]...), 0, 0x53, amqp.CodeMessageAnnotations), annotations...)
-	rest := max(s.Header.End, s.MessageAnnotations.End)
+	b, rest := startWithAnnotation(payload, &s, topicAnnotation, topic, len(topic))
 	if _, hasTo, _ := s.To(payload); !hasTo {
 		b, rest = appendWithField(b, s.Properties.Value(payload), fieldTo, topic), max(rest, s.Properties.End)
 	}
 	return append(b, payload[rest:]...)
+}
+
+// startWithAnnotation returns the header and the message annotations of a queued payload, with one more, and where its rest begins. The
+// result has the capacity for that rest and spare bytes.
+func startWithAnnotation(payload []byte, s *amqp.Sections, key amqp.Symbol, value any, spare int) (b []byte, rest int) {
+	annotations := amqp.AppendValue(nil, amqp.Map{{Key: key, Value: value}})
+	if s.MessageAnnotations.Present() {
+		annotations = MergeAnnotations(s.MessageAnnotations.Value(payload), annotations)
+	}
+	b = make([]byte, 0, len(payload)+len(annotations)+spare+32)
+	b = append(append(append(b, payload[:s.Header.End]...), 0, 0x53, amqp.CodeMessageAnnotations), annotations...)
+	return b, max(s.Header.End, s.MessageAnnotations.End)
 }
 
 // listField returns a field of a section that is a list, or nil.

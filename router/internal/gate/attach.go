@@ -136,7 +136,7 @@ func (who Principal) CheckAttach(a *amqp.Attach, links int) Permit {
 		p.deniedIfRouted = cmp.Or(who.checkClientID(a, true), who.checkRoutedWildcard(a, name), who.checkRoutedCoordinator(a))
 	}
 	reserved := slices.ContainsFunc([]string{t.Address, name.String(), p.name.String()}, isDirectoryAddress)
-	if p.denied == nil && reserved && (!isBrokerLink || !who.Role.ofRouters() || t.Dynamic) {
+	if p.denied == nil && reserved && (!isBrokerLink || (!who.Role.ofRouters() && who.Role != Broker) || t.Dynamic) {
 		p.denied = &Denial{Err: ErrForbidden}
 	}
 	return p

@@ -1,0 +1,310 @@
+package broker
+
+import (
+	"cmp"
+	"crypto/rand"
+	"fmt"
+	"net/url"
+	"slices"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/queuelink"
+)
+
+// A linkPurpose says why a forwarder has attached a link.
+type linkPurpose uint8
+
+const (
+	toEmbedded linkPurpose = iota
+	toExternal
+	toInquire // about its last link
+)
+
+// Times of a forwardLink, in milliseconds.
+const (
+	forwardStall   = 3_000   // without an answer or outcome, after which that is reported
+	forwardTimeout = 60_000  // for the answer to its attach, and for the last outcomes of a retired one
+	forwardIdle    = 300_000 // without messages, after which it ends
+)
+
+// spareForRejections is how many of the target's ranges of numbers are left for the gaps that rejections make.
+const spareForRejections = 32
+
+// A forwardLink is a link that a forwarder has attached through the broker's router, in a session of its own. Its methods accept nil
+// where a forwarder calls them.
+type forwardLink struct {
+	f       *forwarder
+	purpose linkPurpose
+	id      string
+	name    string // of the target
+	hop     uint64 // see queuelink.HopOf
+	host    queuelink.Host
+	s       *session
+	e       *amqp.Link
+
+	out      *outLink // takes the queue's messages; nil until the target has answered
+	maxSize  uint64   // of a message, on its whole path; 0 = no limit
+	position uint16
+	retired  bool   // it sends no more, and ends with its last outcome
+	refusal  string // why the target or a router has returned a message, which may have arrived nevertheless
+	activeAt int64  // core.elapsed of its last answer or outcome
+	waitsAt  int64  // the same, or when it was last seen without work
+}
+
+// attach sends the attach of a link to the queue or topic name, which is at host unless it is external.
+func (f *forwarder) attach(k *core, purpose linkPurpose, name string, host queuelink.Host) {
+	c := k.uplink
+	c.markDirty(k)
+	es, err := c.e.Begin()
+	if err != nil {
+		f.pause.extend(k, forwardRetry)
+		f.noteWait(k, err.Error())
+		return
+	}
+	l := &forwardLink{f: f, purpose: purpose, id: rand.Text(), name: name, hop: queuelink.HopOf(name), host: host, activeAt: k.elapsed, waitsAt: k.elapsed}
+	l.s, l.e = &session{c: c, e: es, unboundLinks: map[*queue.Sender]*inLink{}, forward: l}, es.NewLink(k.uniqueName("qdforward."), amqp.RoleSender)
+	f.link, es.Owner, l.e.Owner = l, l.s, l
+	a := &amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(name)}}
+	if purpose != toExternal {
+		a.Target.Address.V, a.Properties = queuelink.Address{Host: host, Queue: name}.String(), queuelink.UserProperties(f.user(k))
+	}
+	switch d := f.n.q.Definition; purpose {
+	case toInquire:
+		a.Properties = queuelink.Inquiry{LinkID: queuelink.LinkID{Binding: f.last.Link}, Store: f.last.Store}.AddTo(a.Properties)
+	case toEmbedded:
+		named := queuelink.Binding{LinkID: queuelink.LinkID{Binding: l.id}, Router: k.opts.Router, Follows: []string{f.last.Link}}
+		a.Properties = queuelink.WithForward(named.AddTo(a.Properties), queuelink.HopOf(address.Plain(cmp.Or(d.Subscription.Topic, d.Name))))
+		a.DesiredCapabilities = queuelink.ResumeCapabilities
+	}
+	l.e.Attach(a)
+}
+
+// user returns whose quotas the forwarder uses at its target.
+func (f *forwarder) user(k *core) string {
+	if set := f.n.q.Definition.Forward; set.Space > 0 {
+		return tenantUser(set.To[:min(set.Space, len(set.To))])
+	}
+	return "the queues that forward from router " + url.QueryEscape(safetext.Truncate(k.opts.Router, 30))
+}
+
+// remoteAttached handles the answer to the link's attach.
+func (l *forwardLink) remoteAttached(k *core, a *amqp.Attach) {
+	f := l.f
+	if f.link != l || a.Target == nil { // a detach with the reason follows
+		return
+	}
+	_, agrees := queuelink.ParseForward(a.Properties)
+	switch {
+	case l.purpose == toInquire:
+		l.readInquiry(k, a)
+		return
+	case l.purpose == toExternal:
+	case !agrees:
+		l.end(k, fmt.Sprintf("%v needs release 0.4.0 or later, and the routers on the way 0.3.0", l.host))
+		return
+	default:
+		f.last = forwardRecord{To: l.name, Link: l.id, Host: l.host, Store: queuelink.ParseStore(a.Properties).ID, InDoubt: true}
+		f.sent = queuelink.Numbers{}
+		f.store(k)
+		queuelink.SetWindow(l.e, queuelink.MaxWindow)
+	}
+	if f.pause.length == 0 {
+		f.why = ""
+	}
+	l.maxSize, l.activeAt, l.waitsAt = a.MaxMessageSize.V, k.elapsed, k.elapsed
+	l.out = &outLink{s: l.s, e: l.e, n: f.n, forward: l, client: queuelink.Client{Router: k.opts.Router, Container: k.opts.Name, Link: l.e.Name}}
+	l.out.consumer.Relay = true
+	l.out.attachConsumer(k)
+	l.out.markReady(k)
+}
+
+// readInquiry applies the answer to an inquiry. A broker with another store names its host, but no numbers.
+func (l *forwardLink) readInquiry(k *core, a *amqp.Attach) {
+	numbers, answered := queuelink.ParseEnqueued(a.Properties)
+	switch {
+	case a.Properties.IsNull():
+		l.end(k, "the path has a router of Qpid Dispatch 1.19")
+	case !answered:
+		l.end(k, "")
+		l.f.resolve(k, nil)
+	case !numbers.IsComplete():
+		l.end(k, fmt.Sprintf("%v cannot say which messages it has: its store has failed, or a maxFrameSize is too small", l.host))
+	default:
+		l.end(k, "")
+		l.f.resolve(k, &numbers)
+	}
+}
+
+// review ends a link that no longer leads to its destination, gets no answer, or is idle.
+func (l *forwardLink) review(k *core, d *queuelink.Destination) {
+	isWanted := [...]bool{toEmbedded: slices.Contains(d.Hosts, l.host), toExternal: d.External, toInquire: d.Witness == l.host}[l.purpose]
+	switch silence := k.elapsed - l.activeAt; {
+	case !isWanted:
+		l.end(k, "")
+	case (l.out == nil || l.refusal != "") && silence > forwardTimeout:
+		l.end(k, l.stall(k))
+	case l.out == nil || l.out.unsettled > 0 || l.f.hasWork():
+	case silence > forwardIdle:
+		l.retire(k)
+	default:
+		l.waitsAt = k.elapsed
+	}
+}
+
+// stall returns why the link makes no progress, or "".
+func (l *forwardLink) stall(k *core) string {
+	switch {
+	case l == nil || k.elapsed-l.waitsAt < forwardStall:
+		return ""
+	case l.out == nil:
+		return "the target does not answer"
+	case l.purpose == toExternal:
+		return "its external broker takes no messages: it is full, paused or not connected"
+	}
+	return fmt.Sprintf("%v takes no messages: the target is full or paused, or the path is slow", l.host)
+}
+
+// maySend reports whether the link takes another message. After a failure it sends one at a time, so that a target which keeps refusing
+// costs few bytes.
+func (l *forwardLink) maySend() bool {
+	window := queuelink.MaxWindow
+	if l.f.pause.length > 0 {
+		window = 1
+	}
+	return !l.retired && l.f.storing == 0 && l.out.unsettled < window
+}
+
+// prepare returns the delivery tag and the bytes of an acquired message. ok is false if it has rejected the message, or skipped it.
+func (l *forwardLink) prepare(k *core, seq queue.Seq, m *queue.Message) (tag []byte, parts [3][]byte, ok bool) {
+	f := l.f
+	if _, rejected := f.rejected[seq]; rejected {
+		f.n.q.Release(seq, &l.out.consumer, true)
+		return nil, parts, false
+	}
+	if l.purpose == toExternal && m.Durable {
+		m.Payload = payload.AsDurable(m.Payload)
+	}
+	parts = payload.DeliveryParts(m, k.now)
+	refusal := payload.CheckForwardPath(m.Payload, l.hop)
+	if size := uint64(len(parts[0]) + len(parts[1]) + len(parts[2])); l.maxSize > 0 && size > l.maxSize {
+		refusal = &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("the message has %d bytes, and its path allows %d", size, l.maxSize)}
+	}
+	if refusal != nil {
+		f.reject(k, delivery{l: l.out, seq: seq, durable: m.Durable}, refusal)
+		return nil, parts, false
+	}
+	if l.purpose == toEmbedded {
+		f.sent.Add(uint64(seq))
+		l.retired = f.sent.SpareRanges() <= spareForRejections
+	}
+	l.position++
+	return queuelink.AppendForwardTag(k.tagBuffer[:0], l.position, uint64(seq)), parts, true
+}
+
+// handleOutcomes applies a disposition of the target.
+func (l *forwardLink) handleOutcomes(k *core, d *amqp.Disposition) {
+	code, _ := amqp.StateCode(d.State)
+	if l.f.link != l || (!d.Settled && (code < amqp.CodeAccepted || code > amqp.CodeModified)) {
+		return
+	}
+	f, first, last := l.f, amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
+	why := &amqp.Error{Condition: queuelink.Unavailable, Description: "the target or a router on the way has returned a message"}
+	if code == amqp.CodeRejected {
+		stated, _ := amqp.DecodeRejected(d.State)
+		why = cmp.Or(stated, &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: "the target gave no reason"})
+	}
+	for id, sent, ok := l.s.unsettled.Next(first, last); ok; id, sent, ok = l.s.unsettled.Next(id, last) {
+		l.s.unsettled.Take(id)
+		l.out.unsettled--
+		k.work++
+		switch {
+		case code == amqp.CodeAccepted:
+			f.n.removeMessage(k, sent.seq, sent.durable, queue.Taken)
+		case queuelink.RefusesForNow(why):
+			l.retired, l.refusal = true, cmp.Or(why.Description, string(why.Condition))
+			l.takeBack(sent.seq, code != amqp.CodeReleased && code != amqp.CodeRejected)
+			continue
+		default:
+			f.reject(k, sent, why)
+		}
+		f.why, f.pause = "", pauseState{}
+	}
+	if !d.Settled {
+		l.s.settle(k, amqp.RoleSender, first, last, nil)
+	}
+	l.activeAt, l.waitsAt = k.elapsed, k.elapsed
+	f.n.schedule(k)
+}
+
+// takeBack returns a message to the queue. An external broker cannot be asked whether it has one that is in doubt.
+func (l *forwardLink) takeBack(seq queue.Seq, inDoubt bool) {
+	if inDoubt && l.purpose == toExternal {
+		l.f.n.q.AddSuspect(seq)
+	}
+	l.f.n.q.Release(seq, nil, false)
+}
+
+func (l *forwardLink) retire(k *core) {
+	if l != nil && l.out != nil {
+		l.retired = true
+		l.f.n.schedule(k)
+	}
+}
+
+func (l *forwardLink) endIfRetired(k *core) {
+	if l != nil && l.retired && l.out.unsettled == 0 {
+		l.end(k, "")
+	}
+}
+
+// end ends the link and its session. why is "" unless the next attempt should wait.
+func (l *forwardLink) end(k *core, why string) {
+	if l == nil || l.f.link != l {
+		return
+	}
+	f := l.f
+	f.link = nil
+	if !l.s.c.ended && !l.s.e.Ended() {
+		l.s.c.markDirty(k)
+		l.s.e.End(nil)
+	}
+	if reason := cmp.Or(l.refusal, why); reason != "" {
+		f.pause.extend(k, forwardRetry)
+		f.noteWait(k, safetext.Valid(safetext.Truncate(reason, maxDescription)))
+	}
+	f.n.schedule(k)
+	if l.out == nil {
+		return
+	}
+	certain := l.out.unsettled == 0 && l.refusal == ""
+	for id := l.out.oldestUnsettled; l.out.unsettled > 0; id++ {
+		if sent := l.s.unsettled.Take(id); sent.l != nil {
+			l.out.unsettled--
+			l.takeBack(sent.seq, true)
+		}
+	}
+	l.out.detachConsumer(k)
+	if l.purpose == toEmbedded {
+		f.last.Until = f.n.q.Next()
+		if certain {
+			f.resolve(k, &queuelink.Numbers{})
+		}
+	}
+}
+
+func (l *forwardLink) remoteDetached(k *core, e *amqp.Error) {
+	e = cmp.Or(e, queuelink.ErrLinkLost)
+	l.end(k, cmp.Or(e.Description, string(e.Condition)))
+}
+
+func (l *forwardLink) cleanUp(k *core, _ yielder) {
+	if l.s.c.ended || l.s.c.e.CloseSent() {
+		l.end(k, "")
+	} else {
+		l.remoteDetached(k, nil)
+	}
+}

@@ -1,0 +1,101 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/broker/internal/payload"
+	"qdrouter/broker/internal/quota"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// A forwardSource is the part of an inLink whose sender is a queue with forwardTo (QUEUE 14.3). To keep the order, the link ends at the
+// first message that the queue must send again.
+type forwardSource struct {
+	origin   uint64 // see queuelink.WithForward
+	position uint16 // of the latest delivery
+}
+
+// maxForwardRecords bounds the records of one user's forwarding links that have ended. They have no time limit.
+const maxForwardRecords = 10_000
+
+var (
+	errForwardGap  = &amqp.Error{Condition: queuelink.Unavailable, Description: "a router on the way has refused a message"}
+	errTooManyGaps = &amqp.Error{Condition: queuelink.Unavailable, Description: "the target has rejected many messages"}
+)
+
+// checkForward returns why the broker cannot serve the attach of a queue that forwards. It returns nil for any other.
+func (k *core) checkForward(a *amqp.Attach, bound *bindingRequest) *amqp.Error {
+	if _, forwards := queuelink.ParseForward(a.Properties); forwards && bound.resumes {
+		return k.requireFormat(5, "the target of a forwardTo") // an older leader would drop the record
+	}
+	return nil
+}
+
+// acceptForward agrees in reply if a link with a record is that of a queue that forwards, and forgets the link that it follows.
+func (l *inLink) acceptForward(k *core, a, reply *amqp.Attach, bound *bindingRequest) {
+	origin, forwards := queuelink.ParseForward(a.Properties)
+	if !forwards || l.n == nil {
+		return
+	}
+	l.forward, reply.Properties = &forwardSource{origin: origin}, queuelink.WithForward(reply.Properties, 0)
+	l.record.entry.kind, l.record.account = entryForwarded, quota.NewAccount(l.ownAccount.User())
+	for _, id := range bound.Follows {
+		if old := k.resume.senders[queuelink.LinkID{Binding: id}]; old != nil && old != l.record && old.isLasting() {
+			old.forget(k)
+		}
+	}
+}
+
+// readTag reads the number of a delivery, and reports whether that follows the previous one.
+func (s *forwardSource) readTag(tag []byte) (number uint64, ok bool) {
+	position, number := queuelink.ParseForwardTag(tag)
+	s.position++
+	return number, number != 0 && position == s.position
+}
+
+// adapt prepares a message that has come to n over path. Its queue has applied its delay, and gives up its own stored copy.
+func (s *forwardSource) adapt(k *core, n *node, m *queue.Message, path []byte) *amqp.Error {
+	d := n.q.Definition
+	m.Durable, m.Annotations = true, nil
+	if n.forwards || (n.topic != nil && len(k.forwarders) > 0) {
+		payload.ExtendForwardPath(m, path, s.origin, queuelink.HopOf(address.Plain(d.Name)))
+	}
+	if d.MaxSize > 0 && int64(m.Size) > d.MaxSize {
+		return &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded,
+			Description: fmt.Sprintf("the message has %d bytes, and the maxSize of %q is %d", m.Size, d.Name, d.MaxSize)}
+	}
+	return nil
+}
+
+// refuseForwarded rejects a message if that is its own fault, and otherwise ends the link.
+func (l *inLink) refuseForwarded(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
+	if queuelink.RefusesForNow(e) || l.n.closedToSenders(k) != nil {
+		l.detachWithError(k, asTemporary(e, true))
+	} else {
+		l.reject(k, id, settled, e)
+	}
+}
+
+// isLasting reports whether the record is that of a queue that forwards.
+func (r *senderRecord) isLasting() bool { return r.entry.kind == entryForwarded }
+
+// keepLasting keeps such a record without a link. At the limit, it replaces its user's oldest.
+func (x *resumption) keepLasting(k *core, r *senderRecord) {
+	user := r.account.User()
+	if len(x.lasting[user]) == maxForwardRecords {
+		x.lasting[user][0].forget(k)
+	}
+	x.lasting[user] = append(x.lasting[user], r)
+}
+
+func (x *resumption) forgetLasting(r *senderRecord) {
+	user := r.account.User()
+	x.lasting[user] = slices.DeleteFunc(x.lasting[user], func(other *senderRecord) bool { return other == r })
+	if len(x.lasting[user]) == 0 {
+		delete(x.lasting, user)
+	}
+}

@@ -1,0 +1,81 @@
+package payload
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// forwardPath is the message annotation with the addresses that a message has been forwarded from and to, 8 bytes each (QUEUE 14.6).
+const forwardPath = "x-opt-qd.forwarded"
+
+const (
+	hopSize = 8
+	maxHops = 32
+)
+
+// ForwardPath returns a copy of that annotation, or nil. [Parse] removes it.
+func ForwardPath(payload []byte) []byte {
+	s, err := amqp.WalkMessage(payload, amqp.DepthMessageAnnotations, true)
+	if err != nil || !s.MessageAnnotations.Present() {
+		return nil
+	}
+	encoded := queuelink.Lookup(s.MessageAnnotations.Value(payload), forwardPath)
+	if len(encoded) > 2*maxHops*hopSize {
+		return nil
+	}
+	v, _ := encoded.Value()
+	path, _ := v.([]byte)
+	return slices.Clone(path[:len(path)/hopSize*hopSize])
+}
+
+func hasHop(path []byte, hop uint64) bool {
+	for b := range slices.Chunk(path, hopSize) {
+		if binary.BigEndian.Uint64(b) == hop {
+			return true
+		}
+	}
+	return false
+}
+
+// ExtendForwardPath gives a parsed message a path with more hops.
+func ExtendForwardPath(m *queue.Message, path []byte, hops ...uint64) {
+	for _, hop := range hops {
+		if !hasHop(path, hop) {
+			path = binary.BigEndian.AppendUint64(path, hop)
+		}
+	}
+	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true) // Parse has checked it
+	start, rest := startWithAnnotation(m.Payload, &s, forwardPath, path, 0)
+	m.Payload = append(start, m.Payload[rest:]...)
+	m.Size = uint32(len(m.Payload))
+}
+
+// CheckForwardPath returns why a queued payload must not be forwarded to the address of a hop, or nil.
+func CheckForwardPath(payload []byte, hop uint64) *amqp.Error {
+	switch path := ForwardPath(payload); {
+	case hasHop(path, hop):
+		return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: "forwardTo forms a loop: the message has been at that address before"}
+	case len(path) >= maxHops*hopSize:
+		return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf("the message has been forwarded through %d addresses", maxHops)}
+	}
+	return nil
+}
+
+// AsDurable returns a queued payload with the durable flag.
+func AsDurable(payload []byte) []byte {
+	var h amqp.Header
+	s, _ := amqp.WalkMessage(payload, amqp.DepthMessageAnnotations, true) // Parse has checked it, and the header
+	if s.Header.Present() {
+		_, _ = h.Decode(payload[s.Header.Start:s.Header.End])
+	}
+	if h.Durable {
+		return payload
+	}
+	h.Durable = true
+	return append(h.Append(nil), payload[s.Header.End:]...)
+}

@@ -1,0 +1,40 @@
+package catalog
+
+import (
+	"fmt"
+	"slices"
+
+	"qdrouter/internal/directory"
+	"qdrouter/internal/queuelink"
+)
+
+// FindDestination answers a queue that forwards (QUEUE 14.1). routed says that the configuration leads the name to an external broker.
+func (c *Catalog) FindDestination(d *queuelink.Destination, routed bool) {
+	var offline *directory.Holder
+	q := c.Lookup(d.Name)
+	if q != nil {
+		d.Hosts, offline = c.OnlineHosts(q, d.Name, true), q.Offline(false)
+	}
+	d.External = q == nil && (routed || c.has(queuelink.ExternalOut, d.Name))
+	switch {
+	case offline != nil:
+		d.Why = fmt.Sprintf("%v is offline or cannot be reached", offline.Host)
+	case q == nil || len(q.Holders) == 0:
+		d.Why = "this router knows no queue or topic of that name"
+	default:
+		d.Why = "no broker takes messages for it now"
+	}
+	if d.Last == "" {
+		return
+	}
+	sameStore := append([]queuelink.Host{d.Last}, c.names.FellowMembers(d.Last)...)
+	for _, host := range slices.Concat(d.Hosts, sameStore) { // a cluster's present leader comes first
+		if slices.Contains(sameStore, host) && c.IsOnline(host) {
+			d.Witness = host
+			return
+		}
+	}
+	if offline == nil && len(d.Hosts) > 0 { // it has the restored store, or says that it has another
+		d.Witness = d.Hosts[0]
+	}
+}
