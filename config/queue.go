@@ -111,6 +111,7 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 		SingleActiveConsumer: e.Bool("singleActiveConsumer"),
 		AckTimeout:           uint32(e.Int("ackTimeout")),
 		LastValueKey:         e.Str("lastValueKey"),
+		Forward:              queue.Forward{To: e.Str("forwardTo")},
 	}
 	d.SetBackoffFactor(min(max(e.number("redeliveryDelayMultiplier"), 1), math.MaxUint32)) // checkDelivery refuses other values
 	if !d.Ring {
@@ -268,7 +269,7 @@ func QueueEntity(d *queue.Definition, broker *Entity) *Entity {
 		"ackTimeout": int64(d.AckTimeout), "countReleases": CountReleases(d),
 	}
 	for name, value := range map[string]string{
-		"deadLetterAddress": d.DeadLetterAddress, "expiryAddress": d.ExpiryAddress, "lastValueKey": d.LastValueKey,
+		"deadLetterAddress": d.DeadLetterAddress, "expiryAddress": d.ExpiryAddress, "lastValueKey": d.LastValueKey, "forwardTo": d.Forward.To,
 	} {
 		if value != "" {
 			attrs[name] = value

@@ -18,7 +18,7 @@ var queueTypes = []EntityType{
 				Description: "name of the broker that hosts the queue. Required if the router has several brokers"},
 			{Name: "waypoint", Type: Boolean, Wire: "boolean", Default: true, Create: true, Update: true,
 				Description: "whether clients of every router can reach the queue by name. If false, it is reachable only through an autoLink, a linkRoute or a listener with role broker"},
-		}, queueSettings, []Attribute{
+		}, queueSettings, forwardAttributes, []Attribute{
 			{Name: "lifetimePolicy", Type: Enum, Enum: lifetimePolicies, Wire: "string", Default: "manual",
 				Description: "when the queue is deleted automatically. manual: never. Only template queues and dynamic queues have other policies"},
 			{Name: "topic", Type: String, Wire: "string", Nullable: true,
@@ -115,6 +115,18 @@ var queueTypes = []EntityType{
 			"GET-ROUTERS": nil,
 		},
 	},
+}
+
+// forwardAttributes are those of a queue or declared subscription that forwards.
+var forwardAttributes = []Attribute{
+	{Name: "forwardTo", Type: String, Wire: "string", Nullable: true, Create: true, Update: true,
+		Description: "address of a queue or topic, anywhere in the network, to which the messages are moved. They wait here while it is full, missing or unreachable. Consumers are refused while it is set"},
+	{Name: "forwardWait", Type: String, Wire: "string", Nullable: true,
+		Description: "why messages wait for the address in forwardTo. Null if none do"},
+	{Name: "forwardRejected", Type: Integer, Wire: "ulong", Graph: true,
+		Description: "number of messages that stay because the address in forwardTo has rejected them, and there is no deadLetterAddress"},
+	{Name: "forwardRejection", Type: String, Wire: "string", Nullable: true,
+		Description: "why the latest of those messages was rejected"},
 }
 
 // selectionArguments narrow an operation to some of a queue's messages.

@@ -85,7 +85,7 @@ var topicTypes = []EntityType{
 				{Name: "ifUnused", Type: Boolean, Description: "delete the subscription only if it has no consumers"},
 			},
 		},
-		Attributes: []Attribute{
+		Attributes: slices.Concat([]Attribute{
 			{Name: "broker", Type: String, Wire: "string", Create: true, Head: "broker",
 				Description: "name of the broker that keeps the subscription. Required if the router has several brokers"},
 			{Name: "topic", Type: String, Wire: "string", Create: true, Head: "topic",
@@ -116,6 +116,6 @@ var topicTypes = []EntityType{
 				Description: "number of messages in it, including those in flight to consumers"},
 			{Name: "idleSeconds", Type: Integer, Wire: "ulong", Graph: true, Head: "idle", Format: Duration,
 				Description: "time since it last had a consumer, or since the broker started. 0 while it has one"},
-		},
+		}, forwardAttributes),
 	},
 }

@@ -101,6 +101,11 @@ var queueColumns = columns[queueRow]{
 	"duplicates":         func(q *queueRow) any { return q.Duplicates },
 	"annotationsDropped": func(q *queueRow) any { return q.AnnotationsDropped },
 	"chargedTo":          func(q *queueRow) any { return orNull(q.ChargedTo) },
+
+	"forwardTo":        func(q *queueRow) any { return orNull(q.Definition.Forward.To) },
+	"forwardWait":      func(q *queueRow) any { return orNull(q.ForwardWait) },
+	"forwardRejected":  func(q *queueRow) any { return uint64(q.ForwardRejected) },
+	"forwardRejection": func(q *queueRow) any { return orNull(q.ForwardRejection) },
 }
 
 func sum(list []uint64) (n uint64) {

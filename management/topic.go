@@ -234,7 +234,7 @@ func readSubscription(a *Agent, k *entityKind, identity string) (any, error) {
 	return subscriptionType.readOne(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: identity}}})
 }
 
-// updateSubscription answers UPDATE, which changes the selector of a declared subscription.
+// updateSubscription answers UPDATE, which changes the selector or forwardTo of a declared subscription.
 func updateSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 	changes, err := req.bodyMap(true)
 	if err != nil {
@@ -250,7 +250,7 @@ func updateSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 	}
 	delete(changes, "type")
 	delete(changes, "identity")
-	attrs := map[string]any{"name": d.Name, "broker": s.broker, "selector": d.Subscription.Selector}
+	attrs := map[string]any{"name": d.Name, "broker": s.broker, "selector": d.Subscription.Selector, "forwardTo": d.Forward.To}
 	e, err := a.withChanges(k, attrs, changes)
 	if err != nil {
 		return nil, err
@@ -262,7 +262,7 @@ func updateSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 	return readSubscription(a, k, s.identity())
 }
 
-// applySubscription creates the subscription that an entity describes, or updates its selector. space is as for declareQueue.
+// applySubscription creates the subscription that an entity describes, or updates it. space is as for declareQueue.
 func (a *Agent) applySubscription(e *config.Entity, space string) error {
 	name := e.Str("broker")
 	b, d := a.server.Broker(name), config.SubscriptionDefinition(e, a.entity("broker/"+name).config)
@@ -274,7 +274,7 @@ func (a *Agent) applySubscription(e *config.Entity, space string) error {
 			return badRequest("The publishes of the topic '%s' go to %v, so the subscription would get none: declare it there first", d.Subscription.Topic, primary)
 		}
 	}
-	err := b.Subscribe(space, d.Name, d.Subscription)
+	err := b.SubscribeAndForward(space, d.Name, d.Subscription, d.Forward.To)
 	a.followBroker(name, d.Name)
 	if err != nil {
 		return cmp.Or(quotaRefusal(err), error(badRequest("%s", oneLine(err))))
