@@ -108,7 +108,7 @@ func (a *audit) checkResumption() {
 	}
 	for id, r := range k.resume.senders {
 		a.addAccount(&r.account)
-		a.require((r.link == nil) == (r.forgetAt != 0), "the sender record %v must have either a link or a time limit", id)
+		a.require(r.isLasting() || (r.link == nil) == (r.forgetAt != 0), "the sender record %v must have either a link or a time limit", id)
 	}
 }
 
@@ -128,19 +128,24 @@ func (a *audit) checkConn(c *conn) {
 			a.checkDelivery(deliveryKey{s, id}, d)
 			return true
 		})
+		if l := s.forward; l != nil && l.f.link == l && l.out != nil {
+			a.checkReceiver(l.out, unsettled[l.out])
+		}
 	})
 	c.eachLink(func(l *inLink) {
 		a.require(l.declared == declared[l], "the link %q counts %d transactions and has %d", l.e.Name, l.declared, declared[l])
 		a.checkSender(l)
-	}, func(l *outLink) {
-		a.addAccount(&l.linkAccount)
-		a.addAccount(&l.claimsAccount)
-		a.links[l.n]++
-		_, registered := l.n.receivers[l]
-		a.require(registered, "the link %q is not a receiver of its queue", l.e.Name)
-		a.require(l.place != nil || l.e.Credit() == 0 || l.outputBlocked || c.quiesced, "the link %q has credit, and is not ready", l.e.Name)
-		a.require(l.unsettled == unsettled[l], "the link %q counts %d unsettled deliveries and has %d", l.e.Name, l.unsettled, unsettled[l])
-	})
+	}, func(l *outLink) { a.checkReceiver(l, unsettled[l]) })
+}
+
+func (a *audit) checkReceiver(l *outLink, unsettled int) {
+	a.addAccount(&l.linkAccount)
+	a.addAccount(&l.claimsAccount)
+	a.links[l.n]++
+	_, registered := l.n.receivers[l]
+	a.require(registered, "the link %q is not a receiver of its queue", l.e.Name)
+	a.require(l.place != nil || l.e.Credit() == 0 || l.outputBlocked || l.s.c.quiesced, "the link %q has credit, and is not ready", l.e.Name)
+	a.require(l.unsettled == unsettled, "the link %q counts %d unsettled deliveries and has %d", l.e.Name, l.unsettled, unsettled)
 }
 
 func (a *audit) checkSender(l *inLink) {
@@ -333,6 +338,9 @@ func (a *audit) checkIndexes() {
 	}
 	for name, n := range k.records {
 		a.require(!n.q.Gone(), "the record %q is deleted", name)
+	}
+	for n := range k.forwarders {
+		a.require(!n.q.Gone() || k.closed || k.storeErr != nil || k.interrupted > 0, "the deleted queue %q still forwards", n.q.Definition.Name)
 	}
 	for alias, n := range k.aliases {
 		a.require(!n.q.Gone(), "the alias %q names a deleted queue", alias)
