@@ -10,6 +10,7 @@ import (
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/catalog"
+	"qdrouter/router/internal/edgeproto"
 )
 
 // This file lets the server and the management agent use the catalog from outside the core.
@@ -287,8 +288,21 @@ func (r *Router) FindDestinations(all []queuelink.Destination) {
 		r.callCore(func(r *core) {
 			for i := range some {
 				d := &some[i]
-				r.catalog.FindDestination(d, r.configFor(d.Name).changesPhase() || r.routed.routesSenders(d.Name))
+				r.catalog.FindDestination(d, r.configFor(d.Name).changesPhase() || r.routesSenders(d.Name))
 			}
 		})
 	}
+}
+
+// routesSenders reports whether a link route other than a template's takes the senders to a name.
+func (r *core) routesSenders(name string) bool {
+	if r.edge != nil && r.edge.judge(edgeproto.Question{Address: name, Sends: true}) == edgeproto.Routed {
+		return true
+	}
+	routing, ok := r.routed.routing.(TemplateRouting)
+	if !ok {
+		return false
+	}
+	key, ok := routing.Matches(true, name)
+	return ok && !r.catalog.IsTemplateRoute(key)
 }

@@ -47,13 +47,3 @@ func (rl *routedLinks) skipsTemplateRoute(l *link, a *amqp.Attach, p gate.Permit
 	}
 	return (isQueueClient(l, a) || l.isEdgeProxy()) && rl.onlyTemplateRoute(l.in != nil, name)
 }
-
-// routesSenders reports whether a link route other than a template's takes the senders to a name.
-func (rl *routedLinks) routesSenders(name string) bool {
-	routing, ok := rl.routing.(TemplateRouting)
-	if !ok {
-		return false
-	}
-	key, ok := routing.Matches(true, name)
-	return ok && !rl.r.catalog.IsTemplateRoute(key)
-}
