@@ -258,7 +258,7 @@ ifdef SEED
 	$(SIMULATE) -v -run '^TestSimulation$$' -sim.seed $(SEED) -sim.logs
 else
 	$(SIMULATE) -run '^Test(LargeNetwork|ListenersAgree)$$' -sim.routers 200 -sim.scripts 300
-	$(SIMULATE) -run '^Test((Topic|Wildcards)AtRandomBrokers|LostMajorityExcusesNothing)$$' -sim.time 1m
+	$(SIMULATE) -run '^Test((Topic|Wildcards)AtRandomBrokers|LostMajorityExcusesNothing|Forwarding)$$' -sim.time 1m
 	$(SIMULATE) -run '^Test(HostileTenant|HostileEdge|AddressesReachOnlyAllowedNames|LimitedSender)$$' -sim.time 2m
 	$(SIMULATE) -v -run '^TestSimulation$$' -sim.time $(SIM)
 endif
