@@ -168,6 +168,10 @@ func (l *forwardLink) stall(k *core) string {
 	return fmt.Sprintf("%v takes no messages: the target is full or paused, or the path is slow", l.host)
 }
 
+// isPaused reports whether a router on the way stops or drains. On a sender's broker link the drain flag says that, and gets no answer:
+// the router would renew the credit at once.
+func (l *forwardLink) isPaused() bool { return l.purpose == toEmbedded && l.e.Drain }
+
 // maySend reports whether the link takes another message. After a failure it sends one at a time, so that a target which keeps refusing
 // costs few bytes.
 func (l *forwardLink) maySend() bool {

@@ -130,7 +130,10 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if l.leaving || (len(l.follows) > 0 && l.awaitsPredecessor(k)) {
 		return deliverLater
 	}
-	if l.n.forwards && !l.consumer.Browse && (l.forward == nil || l.e.Drain || !l.forward.maySend()) { // a router drains a sender to pause it
+	if l.forward != nil && l.forward.isPaused() {
+		return deliverLater
+	}
+	if l.n.forwards && !l.consumer.Browse && (l.forward == nil || !l.forward.maySend()) {
 		return l.completeDrain(k)
 	}
 	if l.n.awaited > 0 && !l.consumer.Browse {
