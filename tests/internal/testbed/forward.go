@@ -2,7 +2,6 @@ package testbed
 
 import (
 	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -62,12 +61,12 @@ func (s *Spoke) Kill() {
 	}
 }
 
-// ReplaceStore restarts all its routers with empty data directories.
+// ReplaceStore restarts all its simulated routers with empty data directories.
 func (s *Spoke) ReplaceStore() {
 	s.Kill()
 	time.Sleep(time.Second)
 	for _, r := range s.Members {
-		r.Sections[slices.IndexFunc(r.Sections, func(text string) bool { return strings.HasPrefix(text, "broker {") })] = StoreSection(s.T)
+		r.Process.(*SimProcess).Data += ".new"
 	}
 	Start(s.Members...)
 }

@@ -151,7 +151,7 @@ func TestReplacedStore(t *testing.T) {
 
 func TestBacklogFillsLongLink(t *testing.T) {
 	testsize.Long(t)
-	for _, c := range []struct{ rate, size, count int }{{125_000, 1000, 4000}, {1_250_000, 2000, 20_000}} {
+	for _, c := range []struct{ rate, size, count int }{{125_000, 1000, 4000}, {1_250_000, 4000, 10_000}} {
 		Simulated(t, fmt.Sprint(c.rate), func(t *Simulation) {
 			n := start(t, []string{outbox}, orders)
 			heal := n.cut()

@@ -168,18 +168,14 @@ func TestRejection(t *testing.T) {
 		n.hub.ExpectQueued("orders", Numbers(0, 300)...)
 		await(n.source.Host(), "dead", Attributes{"msgDepth": 300})
 	})
-	for _, at := range []string{"hub", "target"} {
-		Simulated(t, "maxMessageSize of the "+at, func(t *Simulation) {
-			n := configure(t, "edge", "interior", outboxWithDeadLetters, []string{orders})
-			r := map[string]*Router{"hub": n.hub, "target": n.target.Host()}[at]
-			r.Sections = append(r.Sections, Section("policy", Attributes{"maxMessageSize": 20_000}))
-			n.start().source.Host().Publish("outbox", "a", large, "b")
-			n.awaitOutbox(0)
-			got := n.source.Host().Connect(t).Receiver("dead").Drain(1)
-			t.Log("PROBE", len(got))
-			await(n.target.Host(), "orders", Attributes{"msgDepth": 3 - len(got)})
-		})
-	}
+	Simulated(t, "maxMessageSize of the uplink", func(t *Simulation) {
+		n := configure(t, "edge", "interior", outboxWithDeadLetters, []string{orders})
+		n.hub.Sections = append(n.hub.Sections, Section("policy", Attributes{"enableVhostPolicy": true, "maxMessageSize": 20_000}),
+			RouterVhost("$default", AnyAddress))
+		n.start().source.Host().Publish("outbox", "a", large, "b")
+		n.expect("a", "b")
+		n.source.Host().ExpectQueued("dead", large)
+	})
 }
 
 // QUEUE 14.7.
@@ -266,7 +262,8 @@ func TestChangesDuringDoubt(t *testing.T) {
 		a, settings := n.source.Host().Agent(t), Attributes{"durable": true, "forwardTo": "orders"}
 		a.MustCreate("queue", "outbox", settings)
 		heal := n.causeDoubt()
-		a.Must("DELETE", "queue", "outbox", Attributes{"force": true})
+		a.Must("PURGE", "queue", "outbox", nil)
+		a.Must("DELETE", "queue", "outbox", nil)
 		a.MustCreate("queue", "outbox", settings)
 		n.put(10, 30)
 		crash(n.source.Host())
@@ -292,14 +289,20 @@ func TestConsumersOfSource(t *testing.T) {
 
 // QUEUE 14.9.
 func TestExternalTarget(t *testing.T) {
-	for way, sections := range map[string][]string{
-		"autolink":   {WaypointSection("orders"), AutoLink("orders", "X", "out", nil), AutoLink("orders", "X", "in", nil)},
-		"link route": {Section("linkRoute", Attributes{"prefix": "orders", "direction": "in", "connection": "X"})},
+	autolinks := []string{WaypointSection("orders"), AutoLink("orders", "X", "out", nil), AutoLink("orders", "X", "in", nil)}
+	for way, c := range map[string]struct {
+		product, atSource string
+		atTarget          []string
+	}{
+		"private link": {standin.Artemis, "", autolinks},
+		"shared link":  {"", WaypointSection("orders"), autolinks},
+		"link route":   {"", "", []string{Section("linkRoute", Attributes{"prefix": "orders", "direction": "in", "connection": "X"})}},
 	} {
 		for _, kind := range []string{"edge", "interior"} {
 			Simulated(t, fmt.Sprint(way, "/", kind), func(t *Simulation) {
-				b := t.ExternalBroker(standin.Options{Name: "X"})
-				n := configure(t, kind, "interior", outboxWithDeadLetters, append([]string{QueueSection("other"), BrokerConnector("X", b.Port)}, sections...)).start()
+				b := t.ExternalBroker(standin.Options{Name: "X", Product: c.product})
+				n := configure(t, kind, "interior", append([]string{c.atSource}, outboxWithDeadLetters...),
+					append([]string{QueueSection("other"), BrokerConnector("X", b.Port)}, c.atTarget...)).start()
 				n.put(0, 5)
 				n.awaitOutbox(0)
 
