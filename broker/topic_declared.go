@@ -37,6 +37,11 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription, for
 	if space != "" {
 		*creator = quota.NewAccount(tenantUser(space))
 	}
+	if forwardTo != "" { // before a template's topic is created for it
+		if e := k.requireFormat(5, "the subscription setting forwardTo"); e != nil {
+			return nil, e
+		}
+	}
 	if e := k.requireFormat(4, "declared subscriptions"); e != nil {
 		return nil, e
 	}

@@ -109,9 +109,9 @@ func checkEntity(e *Entity) []error {
 	case "broker":
 		return checkBroker(e)
 	case "queue", "queueTemplate", "topic", "topicTemplate":
-		return checkQueue(e)
+		return append(checkQueue(e), checkForwardTo(e)...)
 	case "subscription":
-		return nameSubscription(e)
+		return append(nameSubscription(e), checkForwardTo(e)...)
 	case "policy":
 		if e.Int("maxConnections") < 0 {
 			return []error{&AttrError{Type: e.Type, Attr: "maxConnections", Kind: "CError",

@@ -78,6 +78,7 @@ func (l *loader) assignBrokers(entities []*Entity, faulty map[string]bool) []*En
 	if !faulty["topic"] && !faulty["topicTemplate"] {
 		checkSubscribedTopics(entities, func(e *Entity, err error) { l.addProblems(e, e.Given, err) })
 	}
+	checkForwardLoops(entities, func(e *Entity, err error) { l.addProblems(e, e.Given, err) })
 	checkDiscardLoops(entities, func(e *Entity, _ []*AttrError, err *AttrError) {
 		if err != nil {
 			l.addProblems(e, e.Given, err)

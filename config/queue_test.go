@@ -97,7 +97,7 @@ func TestQueueEntity(t *testing.T) {
 	broker := NewBroker()
 	for _, text := range []string{"", "limitPolicy=release flowMode=completion maxCount=7", "limitPolicy=modify", "limitPolicy=ring maxCount=7 flowStopCount=6 flowResumeCount=5",
 		"defaultTtl=1 maxTtl=2 redeliveryDelay=3 redeliveryDelayMultiplier=4 maxRedeliveryDelay=5 singleActiveConsumer=yes",
-		"redeliveryDelay=3 redeliveryDelayMultiplier=1.1 ackTimeout=1m lastValueKey=k maxCount=7", "countReleases=never", "countReleases=always"} {
+		"redeliveryDelay=3 redeliveryDelayMultiplier=1.1 ackTimeout=1m lastValueKey=k maxCount=7", "countReleases=never", "countReleases=always", "forwardTo=far"} {
 		attrs := assignments(text + " name=q")
 		q, _, err := Normalize(TypeByName("queue"), attrs)
 		if err != nil {

@@ -29,7 +29,7 @@ func (c *Config) tenantWarnings(vhosts *Vhosts) []*Problem {
 	}
 	t.checkNesting()
 	t.checkPlainListeners()
-	for _, e := range slices.Concat(c.Of("queue"), c.Of("queueTemplate"), c.Of("topic"), c.Of("topicTemplate")) {
+	for _, e := range slices.Concat(c.Of("queue"), c.Of("queueTemplate"), c.Of("topic"), c.Of("topicTemplate"), c.Of("subscription")) {
 		t.checkQueue(e)
 	}
 	return t.problems
@@ -140,10 +140,10 @@ func (t *tenantCheck) checkNesting() {
 	}
 }
 
-// checkQueue finds a queue or template that sends a tenant's messages to another tenant.
+// checkQueue finds a queue, subscription or template that sends a tenant's messages to another tenant.
 func (t *tenantCheck) checkQueue(e *Entity) {
 	owner := t.tenantOf(queueOrPrefix(e))
-	for _, attribute := range []string{"deadLetterAddress", "expiryAddress"} {
+	for _, attribute := range []string{"deadLetterAddress", "expiryAddress", "forwardTo"} {
 		if other := t.tenantOf(e.Str(attribute)); owner != "" && other != "" && other != owner {
 			t.warn(e, attribute, "messages of tenant '%s' go to a queue of tenant '%s'", owner, other)
 		}

@@ -39,6 +39,7 @@ func TestTenantsThatShareASpaceAreReported(t *testing.T) {
 		{"nested by dot", policy + vhost("example.com") + vhost("example.com.au") + byHost, "tenant 'example.com.au' overlaps that of tenant 'example.com'"},
 		{"the same words", tenant("a.b") + tenant("a/b"), "overlaps"},
 		{"dead letters", two + "queue {\n name: acme/q\n deadLetterAddress: acme2/dead\n}\n", "messages of tenant 'acme' go to a queue of tenant 'acme2'"},
+		{"forwarding", two + "topic {\n name: acme/t\n}\nsubscription {\n name: acme/t::s\n forwardTo: acme2/q\n}\n", "messages of tenant 'acme' go to a queue of tenant 'acme2'"},
 		{"expired messages of a template", two + "queueTemplate {\n prefix: acme2\n expiryAddress: acme/old\n}\n", "messages of tenant 'acme2' go to a queue of tenant 'acme'"},
 	} {
 		c, err := Parse("c.conf", FormatConf, []byte(tt.file))

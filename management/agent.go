@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"sync"
@@ -340,7 +341,7 @@ func (a *Agent) serve(r queuedRequest) {
 		refusal = a.unseal(&req)
 	}
 	if refusal == nil && req.requester != nil {
-		refusal = checkNameSizes(&req)
+		refusal = cmp.Or(checkNameSizes(&req), a.checkForwardRights(&req))
 	}
 	p := &pendingRequest{Request: req, origin: r.origin, refusal: refusal, settle: r.settle, memory: memory.handOver()}
 	if refusal == nil {

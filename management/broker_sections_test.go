@@ -19,12 +19,13 @@ import (
 type mixedStore struct {
 	*brokerstore.Store
 	upgraded atomic.Bool
+	version  atomic.Int64 // of that member, if it is higher
 }
 
 func (s *mixedStore) RequiredVersion() int { return 3 }
 
 func (s *mixedStore) RequireVersion(version int, feature string) error {
-	if version <= 3 || s.upgraded.Load() {
+	if version <= max(3, int(s.version.Load())) || s.upgraded.Load() {
 		return nil
 	}
 	return errors.New(feature + " needs an upgrade")

@@ -305,6 +305,7 @@ type envelope struct {
 	broker  string   // if set, the only one of its brokers that the request may use
 	guarded bool     // see destination
 	agents  []string // set for an edge router's interior router: it may pass the request on to an agent with one of these addresses
+	checked bool     // the routers so far have applied checkForwardRights
 }
 
 // forwardedClient distinguishes the clients whose requests another agent has forwarded. It is "" for any other request.
@@ -324,7 +325,7 @@ func (e *envelope) seal(req *Request, replyTo, id string) []byte {
 			{Key: "operation", Value: opForward}, {Key: "origin", Value: e.origin}, {Key: "client", Value: e.client},
 			{Key: "router", Value: e.router}, {Key: "broker", Value: e.broker}, {Key: "agents", Value: strings.Join(e.agents, "\n")},
 			{Key: "user", Value: cmp.Or(who.User, "anonymous")}, {Key: "scope", Value: who.Scope.String()},
-			{Key: "space", Value: string(who.Space)}, {Key: "change", Value: who.Change}, {Key: "guarded", Value: e.guarded},
+			{Key: "space", Value: string(who.Space)}, {Key: "change", Value: who.Change}, {Key: "checked", Value: true}, {Key: "guarded", Value: e.guarded},
 		},
 		BodyKind: amqp.BodyValue, Body: amqp.List{req.Properties, req.Body},
 	}
@@ -346,10 +347,12 @@ func (a *Agent) unseal(req *Request) *Error {
 	}
 	change, _ := req.Properties.Get("change")
 	guarded, _ := req.Properties.Get("guarded")
+	checked, _ := req.Properties.Get("checked")
 	who := *req.requester
 	who.User = req.text("user")
 	who.Narrow(access.Permissions{Scope: access.Scope(scope), Space: address.Space(req.text("space")), Change: change == true})
-	e := &envelope{origin: req.text("origin"), client: req.text("client"), router: req.text("router"), broker: req.text("broker"), guarded: guarded == true}
+	e := &envelope{origin: req.text("origin"), client: req.text("client"), router: req.text("router"), broker: req.text("broker"), guarded: guarded == true,
+		checked: checked == true}
 	if agents := req.text("agents"); agents != "" {
 		e.agents = strings.Split(agents, "\n")
 	}

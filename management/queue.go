@@ -201,7 +201,7 @@ func createQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if q, there := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); there {
 		return nil, badRequest("The queue '%s' already exists", q.Definition.Name)
 	}
-	if err := cmp.Or(a.checkDiscardLoops(e), a.checkTargetsAreHere(req, e), a.checkMeaning(req, e)); err != nil {
+	if err := cmp.Or(a.checkDiscardLoops(e), a.checkForwardLoop(req, e), a.checkTargetsAreHere(req, e), a.checkMeaning(req, e)); err != nil {
 		return nil, err
 	}
 	if err := a.declareQueue(e, tenantSpace(req)); err != nil {
@@ -348,7 +348,7 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(a.checkDiscardLoops(e), a.checkTargetsAreHere(req, e), a.checkNewRoute(req, &q.Definition, e)); err != nil {
+	if err := cmp.Or(a.checkDiscardLoops(e), a.checkForwardLoop(req, e), a.checkTargetsAreHere(req, e), a.checkNewRoute(req, &q.Definition, e)); err != nil {
 		return nil, err
 	}
 	if err := a.changeQueue(b, q, e, owner, tenantSpace(req)); err != nil {

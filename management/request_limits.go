@@ -20,7 +20,7 @@ const (
 )
 
 // addressAttributes hold a name or pattern in every type that has them.
-var addressAttributes = []string{"prefix", "pattern", "address", "addr", "topic", "deadLetterAddress", "expiryAddress", "alternateAddress", "nextHopAddress", "bindingKey"}
+var addressAttributes = []string{"prefix", "pattern", "address", "addr", "topic", "deadLetterAddress", "expiryAddress", "forwardTo", "alternateAddress", "nextHopAddress", "bindingKey"}
 
 var selectingAttributes = []string{"name", "identity", "to", "topic"}
 

@@ -39,7 +39,7 @@ var tenantRules = map[string]tenantRule{
 		"PURGE": nil, "BROWSE": nil, "RESUME-FLOW": nil, "MOVE": checkTenantMove, "REPLAY": nil,
 	}},
 	"topic":                   {ownedByAddress("name"), map[string]tenantCheck{opCreate: checkTenantQueue, opUpdate: checkTenantQueue, opDelete: nil}},
-	"subscription":            {ownedByAddress("topic"), map[string]tenantCheck{opCreate: checkTenantSubscription, opUpdate: nil, opDelete: nil}},
+	"subscription":            {ownedByAddress("topic"), map[string]tenantCheck{opCreate: checkTenantSubscription, opUpdate: checkOwnForwardTo, opDelete: nil}},
 	"router.config.address":   {ownedByAddress("prefix", "pattern"), map[string]tenantCheck{opCreate: checkTenantAddressConfig, opDelete: nil}},
 	"router.config.linkRoute": {owned: ownedByAddress("prefix", "pattern")},
 	"router.config.autoLink":  {owned: ownedByAddress("address")},
@@ -273,7 +273,7 @@ func (a *Agent) touchesFileSubscription(op string, name any) bool {
 }
 
 // checkTenantQueue is the tenantCheck for creating or updating a queue or topic. It refuses unknown attributes,
-// sharedQueueSettings, and a name, dead-letter address or expiry address outside the tenant's space.
+// sharedQueueSettings, and a name or address outside the tenant's space.
 func checkTenantQueue(k *entityKind, req *Request) *Error {
 	if strings.EqualFold(req.text("operation"), opCreate) {
 		if e := checkOwnAddress(req, "name", req.text("name")); e != nil {
@@ -286,7 +286,7 @@ func checkTenantQueue(k *entityKind, req *Request) *Error {
 			return badRequest("A %s has no attribute '%s'", k.Name, name) // it might be another spelling of one below
 		case slices.Contains(sharedQueueSettings, name):
 			return &Error{StatusForbidden, fmt.Sprintf("Only the router's operator may set %s (managementScope is tenant)", name)}
-		case name == "name", name == "deadLetterAddress", name == "expiryAddress":
+		case name == "name", name == "deadLetterAddress", name == "expiryAddress", name == "forwardTo":
 			return checkOwnAddress(req, name, value)
 		}
 		return nil

@@ -220,7 +220,7 @@ func createSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 	if q, exists := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); exists {
 		return nil, badRequest("The %s '%s' already exists", sections.TypeOf(&q.Definition), q.Definition.Name)
 	}
-	if err := a.checkMeaning(req, e); err != nil {
+	if err := cmp.Or(a.checkForwardLoop(req, e), a.checkMeaning(req, e)); err != nil {
 		return nil, err
 	}
 	a.mu.unwatch()
@@ -253,6 +253,9 @@ func updateSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 	attrs := map[string]any{"name": d.Name, "broker": s.broker, "selector": d.Subscription.Selector, "forwardTo": d.Forward.To}
 	e, err := a.withChanges(k, attrs, changes)
 	if err != nil {
+		return nil, err
+	}
+	if err := a.checkForwardLoop(req, e); err != nil {
 		return nil, err
 	}
 	a.mu.unwatch()
@@ -318,10 +321,12 @@ func (a *Agent) removeSubscriptionSection(b *broker.Broker, q *queueRow) error {
 	return err
 }
 
-// checkTenantSubscription is the tenantCheck for the CREATE of a subscription, whose topic must be in the tenant's space.
-func checkTenantSubscription(_ *entityKind, req *Request) *Error {
-	return checkOwnAddress(req, "topic", subscribedTopic(req))
+// checkTenantSubscription is the tenantCheck for the CREATE of a subscription, whose topic and forwardTo must be in the tenant's space.
+func checkTenantSubscription(k *entityKind, req *Request) *Error {
+	return cmp.Or(checkOwnAddress(req, "topic", subscribedTopic(req)), checkOwnForwardTo(k, req))
 }
+
+var checkOwnForwardTo = checkOwnAttributes("forwardTo")
 
 // subscribedTopic returns the topic that the CREATE of a subscription names.
 func subscribedTopic(req *Request) string {
