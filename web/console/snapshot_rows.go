@@ -123,6 +123,9 @@ type (
 		DeadLettered int64  `json:"deadLettered"`
 		Oldest       int64  `json:"oldest"`
 
+		ForwardTo      string `json:"forwardTo,omitempty"`
+		ForwardProblem string `json:"forwardProblem,omitempty"` // why messages wait or stay
+
 		Broker    string  `json:"broker"`
 		Cluster   string  `json:"cluster,omitempty"` // clusterRow.Key
 		Topic     string  `json:"topic,omitempty"`   // set if the queue is a subscription

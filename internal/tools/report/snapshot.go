@@ -41,14 +41,15 @@ type routerState struct {
 
 // An addressState collects what the routers know about one address.
 type addressState struct {
-	links    []clientLink
-	entries  []addressEntry
-	queues   []*queueState // its shards and replicas, or the subscriptions of a topic
-	topics   []hostedRow
-	brokers  map[*routerState]string // by router: its broker that has the name, or the container id of an autolink for it
-	reasons  []reason                // reported by the routers
-	refusals []refusal
-	twoKinds bool // --doctor has reported that it is both a queue and a topic
+	links      []clientLink
+	entries    []addressEntry
+	queues     []*queueState // its shards and replicas, or the subscriptions of a topic
+	topics     []hostedRow
+	forwarders []*queueState           // the live queues that have it as forwardTo
+	brokers    map[*routerState]string // by router: its broker that has the name, or the container id of an autolink for it
+	reasons    []reason                // reported by the routers
+	refusals   []refusal
+	twoKinds   bool // --doctor has reported that it is both a queue and a topic
 
 	isTopic    bool // by the directory, which knows also while the broker is away
 	autoLinked bool

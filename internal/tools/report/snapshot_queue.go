@@ -57,6 +57,10 @@ func (n *snapshot) addQueues(s *routerState, queues, subscriptions *rows) {
 			a = n.address(r.text("name"))
 		}
 		a.queues = append(a.queues, q)
+		if q.forwards() && q.live() {
+			target := n.address(q.forwardTarget())
+			target.forwarders = append(target.forwarders, q)
+		}
 	}
 }
 

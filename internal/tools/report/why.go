@@ -51,6 +51,7 @@ func (n *snapshot) diagnose(address string) *diagnosis {
 	d := &diagnosis{addressState: a, net: n, address: address, reasons: slices.Clone(a.reasons)}
 	d.explainRefusals()
 	d.explainQueues()
+	d.explainForwarders()
 	d.explainTopic()
 	d.explainMismatch()
 	d.explainReceivers()
@@ -121,6 +122,8 @@ func (d *diagnosis) summary() string {
 		}
 	}
 	switch {
+	case ready > 0 && !slices.ContainsFunc(d.queues, func(q *queueState) bool { return !q.forwards() }):
+		return fmt.Sprintf("forwarding is not blocked; its backlog is %s", messages(ready))
 	case ready > 0:
 		return fmt.Sprintf("delivery is not blocked; its consumers have a backlog of %s", messages(ready))
 	case scheduled > 0:

@@ -43,7 +43,9 @@ func (d *diagnosis) explainLosses(q *queueState) {
 	}
 
 	rejected := "were rejected"
-	if consumer, ok := d.rejectingConsumer(q); ok {
+	if q.forwards() {
+		rejected += " by " + q.forwardTarget() + " (forwardTo)"
+	} else if consumer, ok := d.rejectingConsumer(q); ok {
 		rejected += " by consumer " + consumer.String()
 	} else if attempts := q.number("maxDeliveryAttempts"); attempts > 0 {
 		rejected += fmt.Sprintf(" or failed too often (maxDeliveryAttempts %d)", attempts)

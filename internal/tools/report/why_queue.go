@@ -22,6 +22,7 @@ func (d *diagnosis) explainQueues() {
 		d.explainDisk(q)
 		d.explainLimit(q)
 		d.explainLosses(q)
+		d.reasons = append(d.reasons, q.forwardReasons()...)
 	}
 	for _, h := range d.hosted() {
 		if h.live() && h.rows.has("waypoint") && !h.isTrue("waypoint") {
@@ -47,7 +48,7 @@ func (d *diagnosis) dropQueueSymptoms() {
 	d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool {
 		paused := (r.code == "no-credit" || r.code == "unsettled") && (r.connection == "" || r.keepOpen)
 		if r.code == "no-consumer" && r.severity == severityNormal { // a waypoint has none, because consumers have their own links
-			return slices.ContainsFunc(d.queues, func(q *queueState) bool { return q.live() && q.consumers() > 0 })
+			return slices.ContainsFunc(d.queues, func(q *queueState) bool { return q.live() && (q.consumers() > 0 || q.forwards()) })
 		}
 		return (explained && paused) || (r.code == "broker-down" && d.net.isIdleMember(r.router, d.addressState))
 	})
@@ -177,9 +178,9 @@ func (a *addressState) receivers() []clientLink {
 	return slices.DeleteFunc(slices.Clone(a.links), func(e clientLink) bool { return e.dir != "out" || !e.isClient() })
 }
 
-// lacksConsumer reports whether no client receives from the queue, either directly or through its waypoint.
+// lacksConsumer reports whether the queue needs a consumer and has none, either directly or through its waypoint.
 func (a *addressState) lacksConsumer(q *queueState) bool {
-	return q.consumers() == 0 && (q.isSubscription() || len(a.receivers()) == 0)
+	return !q.forwards() && q.consumers() == 0 && (q.isSubscription() || len(a.receivers()) == 0)
 }
 
 // explainBacklog adds the reasons why messages that are ready in a queue are not delivered.
@@ -188,7 +189,7 @@ func (d *diagnosis) explainBacklog() {
 	var backlogs []*queueState
 	var unconsumed []reason
 	for _, q := range d.queues {
-		if !q.live() || q.ready() == 0 {
+		if !q.live() || q.ready() == 0 || q.forwards() {
 			continue
 		}
 		idle := q.sample != nil && q.sample.acquired == 0 && q.number("oldestAgeSeconds") >= minWaitSeconds
@@ -287,6 +288,9 @@ func (d *diagnosis) queueTable() table {
 	}
 	for _, q := range d.queues {
 		name := q.label()
+		if q.forwards() {
+			name += ", forwards to " + q.forwardTarget()
+		}
 		if !q.live() {
 			name += " (" + q.text("site") + ")"
 		}

@@ -42,6 +42,8 @@ export function queueHealth(queue) {
   if (queue.undeliverable) {
     return { state: "busy", label: "messages lost", text: `It has lost ${plural(queue.undeliverable, "message")}, because its dead-letter or expiry address could not take them.` };
   }
+  if (queue.forwardProblem) return { state: "busy", label: "cannot forward", text: `Messages for ${queue.forwardTo} are waiting: ${queue.forwardProblem}.` };
+  if (queue.forwardTo) return { state: "good", label: "forwarding", text: `The queue forwards its messages to ${queue.forwardTo}.` };
   if (queue.messages && !queue.consumers) return { state: "busy", label: "no consumers", text: "Messages are waiting: the queue has no consumers." };
   return { state: "good", label: queue.rateIn + queue.rateOut > 0 ? "running" : "idle", text: "The queue is accepting messages." };
 }

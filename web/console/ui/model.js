@@ -23,6 +23,8 @@
  * @property {number} rateIn
  * @property {number} rateOut
  * @property {boolean} flowStopped
+ * @property {string} [forwardTo]
+ * @property {string} [forwardProblem]
  * @property {boolean} [full]
  * @property {string} [disk] "full" or "failed", if the queue is durable and its broker's disk is in that state
  * @property {boolean} [lost]
