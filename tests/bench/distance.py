@@ -153,7 +153,7 @@ class Sites:
             run("openssl", *request.split(), "-out", self.cert, "-keyout", self.key)
 
     def start(self, path: str, /) -> None:
-        """Start the servers for a path: address, to-queue, from-queue or replication."""
+        """Start the servers for a path: address, to-queue, from-queue, replication or forward."""
         raise NotImplementedError
 
     def flood(self, path: str, name: str, size: int, /) -> Probe:
@@ -228,6 +228,10 @@ class Routers(Sites):
                 ("replicationSource", {"name": "events", "bridgeRouter": "centre"}),
                 ("queue", {"name": "bulk", "generateQueueEvents": 2}),
             ]
+        elif path == "forward":
+            for sections, name in (centre, "bulk"), (site, "outbox"):
+                sections.append(("broker", {"dataDir": self.host.folder / name}))
+                sections.append(("queue", {"name": name, "maxSize": 0}))
         elif path != "address":
             centre.append(("queue", {"name": "bulk"}))
         for name, port, sections in (
@@ -377,6 +381,23 @@ def throughput(sites: Sites, row: "Row") -> str:
     return share if row.path == "replication" else f"{share}, {messages:,.0f} msg/s"
 
 
+def backlog_drain(sites: Sites, row: "Row") -> str:
+    def manage(port: int, *words: str) -> float:
+        """Make a request about a queue, and return its depth."""
+        reply = run(BIN / "qdmanage", "-b", f"127.0.0.1:{port}", "--type=queue", *words)
+        return float(json.loads(reply)["msgDepth"])
+
+    count = round((2 + sites.seconds(5)) * sites.line.rate / row.size)
+    flags = "-receivers=0", "-durable", f"-count={count}", f"-size={row.size}"
+    run(BIN / "amqpload", *flags, f"127.0.0.1:{sites.site}", "outbox")
+    manage(sites.site, "update", "--name=outbox", "forwardTo=bulk")
+    arrived = partial(manage, sites.centre, "read", "--name=bulk")
+    await_growth(arrived)
+    pause(sites.seconds(2))
+    used, messages = rates(sites.seconds(3), partial(sites.link.ask, "out"), arrived)
+    return f"{100 * used / sites.line.rate:.0f} % of the link, {messages:,.0f} msg/s"
+
+
 def request_beside_bulk(sites: Sites, row: "Row") -> str:
     call = sites.caller()
     idle = min(call() for _ in range(3))
@@ -443,6 +464,7 @@ ROWS = {
     "from-queue": Row("One consumer of 1 KiB from a queue", path="from-queue"),
     "small": Row("One sender of 100 bytes to an address", size=100),
     "replication": Row("Replication of 1 KiB", path="replication"),
+    "drain": Row("Backlog drain of 1 KiB", measure=backlog_drain, path="forward"),
     "request": Row(
         "Request and reply beside bulk",
         "100 ms",
@@ -500,12 +522,13 @@ def measure_row(row: Row, systems: list[str], options: argparse.Namespace) -> bo
     if row.path != "address":
         systems = [s for s in systems if s != "tcp"]
     measure = measure_cell
-    if row.measure is reading_bytes:
+    if row.measure in (reading_bytes, backlog_drain):
         systems = [s for s in systems if s in ("interior", "edge")]
+    if row.measure is reading_bytes:
         measure = compare_compression
     complete = True
     # A slow link needs little CPU, so all systems run at once, each on its own link.
-    with ThreadPoolExecutor(1 if row.measure is throughput else 8) as pool:
+    with ThreadPoolExecutor(1 if row.measure in (throughput, backlog_drain) else 8) as pool:
         cells = pool.map(partial(measure, row, options), systems)
         for system, cell in zip(systems, cells, strict=True):
             print(f"  {system:16}{cell}", flush=True)
