@@ -222,3 +222,16 @@ func TestLinkRouteExampleLinks(t *testing.T) {
 	known(true)
 	receiveFrom(t, a.URL(t), address, 10)
 }
+
+// The shop example works as its README says.
+func TestShopExample(t *testing.T) {
+	t.Parallel()
+	out := runDemo(t, "shop")
+	for text, times := range map[string]int{
+		"sale 1\n": 1, "sale 2\nsale 3\nsale 4\n": 1, "price of tea: 3.20\nprice of milk: 1.10\n": 2, "that it cannot forward to sales": 1,
+	} {
+		if n := strings.Count(out, text); n != times {
+			t.Errorf("%d times %q, want %d\n%s", n, text, times, out)
+		}
+	}
+}
