@@ -133,6 +133,9 @@ func (e *Entity) keepPasswordOrigin(old *Entity) {
 	if a := e.passwordAttr(); e.passwordOrigin == asWritten && e.Str(a) == old.Str(a) {
 		e.passwordOrigin = old.passwordOrigin
 	}
+	if e.proxyPasswordOrigin == asWritten && e.Attrs["proxyPassword"] == old.Attrs["proxyPassword"] {
+		e.proxyPasswordOrigin = old.proxyPasswordOrigin
+	}
 }
 
 // PasswordFile returns the file that contains the password of an sslProfile, or "" if the password is not in a file.

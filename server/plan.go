@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -54,6 +55,9 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profileSet) (
 	}
 	if e.Has("trustedCertsFile") {
 		p.warnings = append(p.warnings, "attribute 'trustedCertsFile' is not used. Specify sslProfile caCertFile instead.")
+	}
+	if balancers, _ := e.Balancers(); slices.ContainsFunc(balancers, func(b netip.Prefix) bool { return b.Bits() == 0 }) {
+		p.warnings = append(p.warnings, "proxyProtocolFrom lets every peer claim any address: list only the load balancers")
 	}
 	p.warnings = append(p.warnings, unusedAttributes(e)...)
 	if why := portFault(e); why != "" {

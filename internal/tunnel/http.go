@@ -22,7 +22,10 @@ import (
 // maxAnswer is the most bytes of the header of an HTTP response.
 const maxAnswer = 16 << 10
 
-var errTooLong = errors.New("the header is too long")
+var (
+	errTooLong = errors.New("the header is too long")
+	errNotHTTP = errors.New("the answer is not HTTP")
+)
 
 // readUntil appends to b until that ends with one of ends.
 func readUntil(r io.Reader, b []byte, limit int, ends ...string) ([]byte, error) {
@@ -59,7 +62,7 @@ func ask(nc net.Conn, method, target, host, headers string) (*http.Response, err
 	}
 	answer, err := http.ReadResponse(bufio.NewReader(bytes.NewReader(head)), nil)
 	if err != nil {
-		return nil, errors.New("the answer is not HTTP")
+		return nil, errNotHTTP
 	}
 	return answer, nil
 }
@@ -101,6 +104,8 @@ func Upgrade(nc net.Conn, host, path string) (net.Conn, error) {
 		"Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: amqp\r\nSec-WebSocket-Key: "+key+"\r\n")
 	proof := sha1.Sum([]byte(key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
 	switch {
+	case err == errNotHTTP:
+		err = fmt.Errorf("%w: a router's listener needs http: yes", err)
 	case err != nil:
 	case answer.StatusCode != http.StatusSwitchingProtocols:
 		err = errors.New(statusOf(answer))

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"crypto/rand"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"fmt"
 	"io"
 	"net"
@@ -75,16 +76,17 @@ func TestEdgeThroughProxyAndBalancer(t *testing.T) {
 	t.Parallel()
 	dir, ca := t.TempDir(), testca.New(t, "CA")
 	caFile, _ := ca.Write(t, dir, "ca")
-	cert, key := ca.Issue(t, x509.Certificate{DNSNames: []string{"localhost"}}).Write(t, dir, "hub")
+	cert, key := ca.Issue(t, x509.Certificate{Subject: pkix.Name{CommonName: "router"}, DNSNames: []string{"localhost"}}).Write(t, dir, "hub")
 	if err := os.Link(key, cert+".key"); err != nil { // where HAProxy looks
 		t.Fatal(err)
 	}
+	profile := confSection("sslProfile", "name: tls; caCertFile: %s; certFile: %s; privateKeyFile: %s", caFile, cert, key)
 	const wss, secured = "sslProfile: tls; websocketPath: /amqp", "sslProfile: tls; requireSsl: yes"
 	for name, c := range map[string]struct{ connector, balancer, header, listener string }{
 		"plain":            {"compression: yes", "", "send-proxy", ""},
 		"TLS":              {"sslProfile: tls; compression: yes", "", "send-proxy-v2", secured},
 		"WebSocket":        {"websocketPath: /", "\noption httpchk GET /healthz", "send-proxy-v2", "http: yes"},
-		"WebSocket, TLS":   {wss + "; compression: yes", "", "send-proxy", secured + "; http: yes"},
+		"WebSocket, TLS":   {wss + "; compression: yes", "", "send-proxy", secured + "; http: yes; authenticatePeer: yes; saslMechanisms: EXTERNAL"},
 		"HTTPS to HAProxy": {wss, "ssl crt " + cert + "\nmode http\nhttp-request deny unless { ssl_fc_sni localhost } { hdr_beg(host) localhost: } { path /amqp }", "send-proxy-v2", "http: yes"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -93,12 +95,12 @@ func TestEdgeThroughProxyAndBalancer(t *testing.T) {
 			vhost := `hostname: %s; allowUnknownUser: yes; groups: {;"$default": {"remoteHosts": %q, "sources": "*", "targets": "*", "allowDynamicSource": true, "allowAnonymousSender": true};}`
 			hub := startBehindProxy(t, "interior", confSection("queue", "name: q"), confSection("policy", "enableVhostPolicy: yes"),
 				confSection("vhost", vhost, "$default", "*"), confSection("vhost", vhost, "shops", "127.0.0.7"),
-				confSection("sslProfile", "name: tls; certFile: %s; privateKeyFile: %s", cert, key),
+				profile,
 				confSection("listener", "host: 127.0.0.1; port: %d; role: edge; policyVhost: shops; proxyProtocolFrom: 127.0.0.8/31; %s", back, c.listener))
 			runProxy(t, front, fmt.Sprintf("global\nmaxconn 50\nlisten hub\ntimeout connect 1m\ntimeout client 1m\ntimeout server 1m\ntimeout check 1m\nbind 127.0.0.1:%d %s\n"+
 				"server hub 127.0.0.1:%d source 127.0.0.8 check inter 200 %s\n", front, c.balancer, back, c.header), "/usr/sbin/haproxy", "-db", "-f")
 			// The proxy refuses the first port, so the connector moves to its alternate.
-			edge := startBehindProxy(t, "edge", confSection("sslProfile", "name: tls; caCertFile: %s", caFile),
+			edge := startBehindProxy(t, "edge", profile,
 				confSection("connector", "role: edge; host: localhost; port: %d; alternateUrls: localhost:%d; proxy: http://127.0.0.1:%d; proxyUsername: shop; proxyPassword: pass:%s; %s",
 					back, front, startTinyproxy(t, front), proxySecret, c.connector))
 			awaitAttribute(t, hub, "connection", "host", "127.0.0.7:")

@@ -122,5 +122,5 @@ func resemblesPassword(name string) bool {
 // IsURLName reports whether an attribute with this name holds a URL or a list of URLs.
 func IsURLName(name string) bool {
 	name = strings.ToLower(name)
-	return name == "endpoint" || name == "failoverlist" || strings.HasSuffix(name, "url") || strings.HasSuffix(name, "urls")
+	return name == "endpoint" || name == "proxy" || name == "failoverlist" || strings.HasSuffix(name, "url") || strings.HasSuffix(name, "urls")
 }

@@ -192,8 +192,8 @@ func (s *streamSocket) ReadLoop(c Receiver, rest []byte) error {
 func endsMidFrame(b []byte) bool {
 	for len(b) >= amqp.FrameHeaderSize {
 		size := binary.BigEndian.Uint32(b)
-		if size < amqp.FrameHeaderSize {
-			return false // malformed: let the receiver report it
+		if int32(size) < amqp.FrameHeaderSize {
+			return false // malformed or compressed, which the receiver finds out
 		}
 		if uint64(size) > uint64(len(b)) {
 			return true
