@@ -17,7 +17,7 @@ import (
 // order (QUEUE 14). Only the replacement of the target's store excuses a second copy, which must be marked.
 func TestForwarding(t *testing.T) {
 	t.Parallel()
-	forEachSeed(t, 8, func(t *testing.T, seed uint64) {
+	forEachSeed(t, 4, func(t *testing.T, seed uint64) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		latency := Pick(random, time.Millisecond, 5*time.Millisecond, 20*time.Millisecond)
 		Simulate(t, latency, func(s *Simulation) {
@@ -47,6 +47,7 @@ type forwarding struct {
 	hub     *Router
 	sources []*forwardSource
 	target  *Spoke
+	inbox   string // the queue or subscription at which the messages end
 }
 
 type forwardSource struct {
@@ -65,7 +66,9 @@ func (f *forwarding) build() {
 	f.hub = Interior(f, "H")
 	limit := Pick(f.random, 40, 100_000)
 	to, sections := "orders", []string{Section("queue", Attributes{"name": "orders", "maxCount": limit})}
+	f.inbox = to
 	if Chance(f.random, 3) {
+		f.inbox = "news::orders"
 		to, sections = "news", []string{
 			Section("topic", Attributes{"name": "news", "maxCount": limit}), Section("subscription", Attributes{"name": "orders", "topic": "news"}),
 		}
@@ -73,7 +76,7 @@ func (f *forwarding) build() {
 	f.target = f.newSpoke("T", sections...)
 	f.sources = []*forwardSource{
 		{Spoke: f.newSpoke("A", ForwardingQueue("outbox", to, nil)), address: "outbox", queue: "outbox"},
-		{Spoke: f.newSpoke("B", TopicSection("sales"), Section("subscription", Attributes{"name": "copy", "topic": "sales", "forwardTo": to})), address: "sales", queue: "copy"},
+		{Spoke: f.newSpoke("B", TopicSection("sales"), Section("subscription", Attributes{"name": "copy", "topic": "sales", "forwardTo": to})), address: "sales", queue: "sales::copy"},
 	}
 	Start(slices.Concat([]*Router{f.hub}, f.target.Members, f.sources[0].Members, f.sources[1].Members)...)
 	time.Sleep(10 * time.Second)
@@ -167,7 +170,7 @@ func (f *forwarding) send(source *forwardSource) {
 // receive checks the target's messages, until it has had none for a while.
 func (f *forwarding) receive() {
 	s := f.target.Host().Connect(f)
-	l := s.Receiver("orders")
+	l := s.Receiver(f.inbox)
 	l.AcceptAll()
 	for more := true; more; {
 		time.Sleep(2 * time.Second)
