@@ -257,7 +257,10 @@ func (f *forwarder) resolve(k *core, arrived *queuelink.Numbers) {
 			marked++
 		}
 	}
-	if marked > 0 && !n.q.Gone() {
+	if marked > 0 && n.role == queue.Live && !n.q.Gone() {
+		if !k.diskFull { // the queue must not wait for the space that only it can free
+			k.proposeOps(n, true, n.q.RecordSuspects)
+		}
 		k.opts.Logf("queue %q: %v cannot say which messages have reached %q, so they may arrive twice (count: %d)",
 			n.q.Definition.Name, f.last.Host, f.last.To, marked)
 	}

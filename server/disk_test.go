@@ -56,6 +56,26 @@ func TestMetricsFollowADiskThatOthersFill(t *testing.T) {
 	eventually(t, "the end of the full state", func() bool { return metric("qdr_broker_full") == 0 })
 }
 
+// A source stores its link before it sends (QUEUE 14.2), also when its own backlog has filled the disk.
+func TestForwardingEmptiesAFullDisk(t *testing.T) {
+	t.Parallel()
+	if !smalldisk.Enter(t) {
+		return
+	}
+	disk := smalldisk.New(t, 170<<20)
+	r := start(t, section("broker", "name: b1", "dataDir: "+disk.Dir)+section("broker", "name: b2")+listenerL+
+		section("queue", "name: outbox", "broker: b1", "forwardTo: orders"))
+	r.enqueue("outbox", 20)
+	disk.Fill(0)
+	r.awaitLog("the disk is full")
+	r.manage("create --type queue --name orders broker=b2")
+	eventually(t, "the move of all messages", func() bool {
+		source, _ := r.Broker("b1").Queue("outbox")
+		target, _ := r.Broker("b2").Queue("orders")
+		return source.Count == 0 && target.Count == 20
+	})
+}
+
 // A router whose store is damaged routes, and says how to get the messages back. It does not take the queue for an ordinary address.
 func TestARouterWithADamagedStoreKeepsRouting(t *testing.T) {
 	t.Parallel()

@@ -97,9 +97,53 @@ func TestFaultDuringDoubt(t *testing.T) {
 			fault(n, n.source.Host(), n.target.Host())
 			n.put(20, 30)
 			heal()
-			n.expect(Numbers(0, 30)...)
+			for _, d := range n.expect(Numbers(0, 30)...) {
+				ExpectDeliveryCount(d, 0)
+			}
 		})
 	}
+	Simulated(t, "delayed messages", func(t *Simulation) {
+		n := start(t, []string{outbox}, orders)
+		n.put(0, 1)
+		n.awaitOutbox(0)
+		reset := t.LoseTraffic(n.hub, n.source.Host())
+		n.source.Host().Connect(t).Sender(Named, "outbox").Put(Delayed("late", 15_000), Delayed("soon", ShortDelay))
+		await(n.target.Host(), "orders", Attributes{"msgDepth": 2})
+		crash(n.source.Host())
+		reset()
+		n.expect("0", "soon", "late")
+	})
+}
+
+func TestWithinOneCluster(t *testing.T) {
+	Simulated(t, "changes of leader", func(t *Simulation) {
+		t.DiskLatency = 3 * time.Millisecond
+		n := configure(t, "cluster", "edge", []string{outbox, orders}, []string{QueueSection("other")}).start()
+		for i, change := range []func(*Router){crash, n.source.TransferFrom, restart, drain} {
+			leader := n.source.Host()
+			n.put(300*i, 300*i+300)
+			change(leader)
+			time.Sleep(5 * time.Second)
+		}
+		n.expect(Numbers(0, 1200)...)
+	})
+}
+
+func TestManySources(t *testing.T) {
+	testsize.Long(t)
+	Simulated(t, "subscriptions", func(t *Simulation) {
+		const count = 1000
+		sections := []string{TopicSection("news")}
+		for _, name := range Numbers(0, count) {
+			sections = append(sections, Section("subscription", Attributes{"name": name, "topic": "news", "forwardTo": "orders"}))
+		}
+		n := start(t, sections, orders)
+		for i := range 2 {
+			n.source.Host().Publish("news", "a")
+			await(n.target.Host(), "orders", Attributes{"msgDepth": (i + 1) * count})
+			crash(n.source.Host())
+		}
+	})
 }
 
 func TestOutageOfDays(t *testing.T) {
@@ -139,6 +183,22 @@ func TestReplacedStore(t *testing.T) {
 		got := n.expect(Numbers(1, 11)...)
 		ExpectDeliveryCount(got[0], 1)
 		ExpectDeliveryCount(got[9], 0)
+	})
+	forLayouts(t, "the marks outlast a crash", func(n *network) {
+		heal := n.causeDoubt()
+		for _, r := range n.target.Members {
+			r.ReplaceSection(orders, ordersWith(Attributes{"maxCount": 1}))
+		}
+		n.target.ReplaceStore()
+		heal()
+		n.awaitOutbox(8)
+		crash(n.source.Host())
+		time.Sleep(20 * time.Second)
+		l := n.hub.Connect(n.Simulation).Receiver("orders")
+		l.AcceptAll()
+		for _, d := range l.Expect(Numbers(1, 10)...) {
+			ExpectDeliveryCount(d, 1)
+		}
 	})
 	forLayouts(t, "source", func(n *network) {
 		heal := n.causeDoubt()
