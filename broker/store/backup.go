@@ -130,7 +130,7 @@ func (c *recordCounter) count(bucket, key, record []byte, internal bool) {
 	if bytes.Equal(bucket, bucketQueues) {
 		if _, q, err := parseQueueRecord(key, record); err != nil {
 			c.Damaged++
-		} else if !isBookkeeping(&q.Definition) {
+		} else if !isBookkeeping(q.Definition) {
 			c.Queues++
 		}
 	} else if k, id, ok := parseBucketName(bucket); ok {
@@ -158,7 +158,7 @@ func isBookkeepingBucket(tx *bbolt.Tx, name []byte) bool {
 		return false
 	}
 	_, q, err := parseQueueRecord(queueKey(id), tx.Bucket(bucketQueues).Get(queueKey(id)))
-	return err == nil && isBookkeeping(&q.Definition)
+	return err == nil && isBookkeeping(q.Definition)
 }
 
 // parseBucketName is the inverse of bucketNameOf. ok is false for any other name, or a kind that the queue cannot have.

@@ -287,21 +287,32 @@ func (c *committer) appendTracked(b []byte, op *queue.Op) []byte {
 	switch op.Kind {
 	case queue.Declare:
 		c.newNames = appendName(c.newNames, op.Definition)
-		return c.trackAppended(b, appendQueue(b, op.Queue, &queueRecord{Definition: *op.Definition, Last: max(op.Seq, 1) - 1}))
+		return c.appendTrackedQueue(b, op.Queue, &queueRecord{Definition: op.Definition, Last: max(op.Seq, 1) - 1})
 	case queue.Set:
 		now := *q
-		now.Definition = *op.Definition
-		return c.trackAppended(b, appendQueue(b, op.Queue, &now))
+		now.Definition = op.Definition
+		return c.appendTrackedQueue(b, op.Queue, &now)
 	case queue.SetFlow:
 		now := *q
 		now.Stopped, now.StoppedCount = op.Stopped, op.StoppedCount
-		return c.trackAppended(b, appendQueue(b, op.Queue, &now))
+		return c.appendTrackedQueue(b, op.Queue, &now)
 	}
 	if isPieced(op) {
 		b = c.trackAppended(b, appendHead(b, op.Queue, op.Seq, op.Message))
 		return appendPieces(b, op.Queue, op.Seq, op.Message.Payload, c.spill)
 	}
 	return c.trackAppended(b, appendOp(b, op))
+}
+
+// appendTrackedQueue appends and tracks a queue's record. The tracked one shares its definition, which is a quarter of an idle queue's memory.
+func (c *committer) appendTrackedQueue(b []byte, id queue.ID, q *queueRecord) []byte {
+	b = c.trackAppended(b, appendQueue(b, id, q))
+	if tracked := c.queues[id]; tracked != nil && *tracked.Definition == *q.Definition {
+		shared := *tracked
+		shared.Definition = q.Definition
+		c.queues[id] = &shared
+	}
+	return b
 }
 
 // trackAppended tracks the first frame by which longer extends b, if any, and returns longer. Further frames belong to that one.
@@ -335,11 +346,11 @@ func (c *committer) trackFrame(f frame, j *journal, at int64) error {
 		if before != nil {
 			q.Last = max(q.Last, before.Last)
 		}
-		if before == nil || before.Definition != q.Definition {
+		if before == nil || *before.Definition != *q.Definition {
 			if before != nil {
-				c.store.definitions.remove(id, &before.Definition)
+				c.store.definitions.remove(id, before.Definition)
 			}
-			c.store.definitions.add(id, &q.Definition)
+			c.store.definitions.add(id, q.Definition)
 			c.store.noteChange(q.Definition.Name)
 		}
 		c.queues[id] = q
@@ -357,7 +368,7 @@ func (c *committer) trackFrame(f frame, j *journal, at int64) error {
 	qc := j.changes.forQueue(id)
 	switch f.kind() {
 	case frameDelete:
-		c.store.definitions.remove(id, &q.Definition)
+		c.store.definitions.remove(id, q.Definition)
 		c.store.noteChange(q.Definition.Name)
 		delete(c.queues, id)
 		*qc = queueChanges{deleted: true}

@@ -57,7 +57,7 @@ func (s *Store) Definition(name string) (d queue.Definition, ok bool) {
 	s.journalMu.RLock()
 	defer s.journalMu.RUnlock()
 	if id, ok := s.definitions.byName[name]; ok {
-		return s.queues[id].Definition, true
+		return *s.queues[id].Definition, true
 	}
 	return d, false
 }

@@ -132,7 +132,7 @@ func (l *loader) loadQueue(tx *bbolt.Tx, id queue.ID, record []byte) error {
 	if err != nil {
 		return err
 	}
-	if err := l.add(queue.Op{Kind: queue.Declare, Queue: id, Seq: q.Last + 1, Definition: &q.Definition}); err != nil {
+	if err := l.add(queue.Op{Kind: queue.Declare, Queue: id, Seq: q.Last + 1, Definition: q.Definition}); err != nil {
 		return err
 	}
 	if err := l.loadMessages(tx, id); err != nil {

@@ -48,7 +48,7 @@ func (s *Store) updateNames() {
 	var entries []byte
 	s.journalMu.RLock()
 	for _, q := range s.queues {
-		entries = appendName(entries, &q.Definition)
+		entries = appendName(entries, q.Definition)
 	}
 	s.journalMu.RUnlock()
 	l.version, l.end, l.sum = version, 0, 0
@@ -126,8 +126,8 @@ func Addresses(dir string) ([]queue.Definition, error) {
 	all, complete := readNames(dir)
 	err := scanStore(dir, &scanner{repair: true, definitionsOnly: true}, func(s *scanner) error {
 		for _, q := range s.queues {
-			if q.record != nil && hasAddress(&q.record.Definition) {
-				all[q.record.Definition.Name] = q.record.Definition
+			if q.record != nil && hasAddress(q.record.Definition) {
+				all[q.record.Definition.Name] = *q.record.Definition
 			}
 		}
 		if !complete && (s.unlisted || s.rootMissing || s.rootUnproven) {

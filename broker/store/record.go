@@ -258,10 +258,10 @@ func parseChange(b []byte, m *queue.Message) error {
 // A queueRecord is the stored state of a queue, apart from its messages. It is never modified in place. The field names are stored
 // as JSON.
 type queueRecord struct {
-	Definition   queue.Definition
-	Last         queue.Seq // highest sequence number that was used
-	Stopped      bool      `json:",omitempty"`
-	StoppedCount uint64    `json:",omitempty"`
+	Definition   *queue.Definition // may be shared with the broker's queue
+	Last         queue.Seq         // highest sequence number that was used
+	Stopped      bool              `json:",omitempty"`
+	StoppedCount uint64            `json:",omitempty"`
 
 	textHash uint64 // of the text in the file from which Open has decoded it; 0 for any other record
 }
@@ -280,7 +280,11 @@ func appendQueue(b []byte, q queue.ID, s *queueRecord) []byte {
 // parseQueue decodes the content of a queue record.
 func parseQueue(b []byte) (*queueRecord, error) {
 	s := new(queueRecord)
-	return s, format.UnmarshalJSON("a stored queue", b, s, format.Queues)
+	err := format.UnmarshalJSON("a stored queue", b, s, format.Queues)
+	if s.Definition == nil {
+		s.Definition = new(queue.Definition)
+	}
+	return s, err
 }
 
 var textSeed = maphash.MakeSeed()

@@ -151,7 +151,7 @@ func (c *committer) readFile() error {
 			}
 			if c.queues[id], err = parseQueue(b); err == nil {
 				c.queues[id].textHash = maphash.Bytes(textSeed, b)
-				c.store.definitions.add(id, &c.queues[id].Definition)
+				c.store.definitions.add(id, c.queues[id].Definition)
 			}
 			return err
 		})

@@ -197,7 +197,7 @@ func (s *Store) Definitions() []queue.Definition {
 	defer s.journalMu.RUnlock()
 	list := make([]queue.Definition, 0, len(s.queues))
 	for _, q := range s.queues {
-		list = append(list, q.Definition)
+		list = append(list, *q.Definition)
 	}
 	return list
 }

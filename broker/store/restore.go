@@ -215,10 +215,11 @@ func (b *builder) put(key, record []byte) error {
 // will use sequence numbers again, so the other site must resync instead of continuing. The store gets a new id, because its
 // original may still exist.
 func (b *builder) putQueue(id queue.ID, q queueRecord) error {
+	q.Definition = new(*q.Definition)
 	if q.Definition.Role == queue.Log {
 		q.Definition.Feed.Origin = rand.Text()
 	}
-	if d := &q.Definition; d.Role == queue.Counting && d.Name == storeid.Record {
+	if d := q.Definition; d.Role == queue.Counting && d.Name == storeid.Record {
 		d.Feed.Origin = storeid.Derive(d.Feed.Origin)
 	}
 	return b.put(queueKey(id), frame(appendQueue(nil, id, &q)).record())

@@ -67,7 +67,7 @@ func Inspect(dir string) (c Contents, mark []byte, err error) {
 	err = scanStore(dir, new(scanner), func(s *scanner) error {
 		s.finish()
 		for id, q := range s.queues {
-			if !isBookkeeping(&q.record.Definition) {
+			if !isBookkeeping(q.record.Definition) {
 				c.Queues++
 				c.Messages += len(q.messages)
 			}
@@ -277,12 +277,12 @@ func (s *scanner) finish() SalvageReport {
 			continue
 		}
 		if q.record == nil {
-			q.record = &queueRecord{Definition: queue.Definition{Name: fmt.Sprint("salvaged-", id), Durable: true, Priorities: 1, Waypoint: true}}
+			q.record = &queueRecord{Definition: &queue.Definition{Name: fmt.Sprint("salvaged-", id), Durable: true, Priorities: 1, Waypoint: true}}
 			r.Losses = append(r.Losses, fmt.Sprintf("The name and settings of a queue are lost. Its messages are in the new queue %q.", q.record.Definition.Name))
 		} else if q.outdated {
 			r.Losses = append(r.Losses, fmt.Sprintf("Queue %q may have outdated settings, or may have been deleted.", q.record.Definition.Name))
 		}
-		d := &q.record.Definition
+		d := q.record.Definition
 		for names[d.Name] {
 			d.Name += fmt.Sprint("-salvaged-", id)
 		}
