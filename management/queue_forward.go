@@ -47,6 +47,9 @@ func (a *Agent) checkForwardRights(req *Request) *Error {
 		return &Error{StatusForbidden, "A router of an earlier release cannot pass on a request with forwardTo: connect to an upgraded router"}
 	}
 	rights := a.core.RightsOf(req.From.Connection)
+	if req.requester.Restricted && (req.envelope == nil || rights == nil) {
+		return &Error{StatusForbidden, "This router cannot check forwardTo against your sources and targets: make the request without naming a router"}
+	}
 	if rights == nil {
 		return nil
 	}

@@ -43,6 +43,7 @@ func (c *Conn) requester(m *message) *access.Requester {
 	if c.o.Role.OfRouters() {
 		q.Forwarded, q.User = true, string(m.notes.Requester)
 		q.Withhold(access.Withheld(m.notes.Withheld))
+		q.Restricted = access.Withheld(m.notes.Withheld)&access.SomeAddresses != 0
 	}
 	return q
 }
@@ -56,6 +57,9 @@ func (c *Conn) signRequest(notes *annotation.Section) {
 	}
 	may := p.rights.Permissions(p.tenant)
 	notes.Withheld |= uint8(may.Withheld())
+	if !c.principal().UsesAll() {
+		notes.Withheld |= uint8(access.SomeAddresses)
+	}
 }
 
 var errReplyTo = &amqp.Error{

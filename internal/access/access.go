@@ -45,6 +45,9 @@ type Withheld uint8
 const (
 	noCloseConnections Withheld = 1 << iota
 	noRouteLinks
+
+	// SomeAddresses says that the requester's sources or targets are restricted.
+	SomeAddresses
 )
 
 // Withheld returns the permissions that p lacks, of those that a client with access to other routers can lack.
@@ -95,6 +98,9 @@ type Requester struct {
 	// Forwarded is set for a request from a client of another router. Host and Container are then those of the
 	// neighbour that delivered it, and User is the name that the client's router reported.
 	Forwarded bool
+
+	// Restricted is set if such a request has come with [SomeAddresses].
+	Restricted bool
 	// Directed is set if the client has chosen this router, whose agent then leaves other routers' queues alone.
 	Directed bool
 }

@@ -87,6 +87,9 @@ func TestForwardToNeedsTheRightsToReceiveAndSend(t *testing.T) {
 					{"CREATE", "subscription", space + "news::mine", open, ""},
 					{"UPDATE", "subscription", space + "news::mine", space + "secret", "your targets"},
 				})
+				if space == "" && at == other {
+					expectAnswers(t, Dial(t, port).Session().AgentAt("_topo/0/A/$management"), []forwardRequest{{"UPDATE", "queue", "secret", open, "cannot check"}})
+				}
 				_, err := a.Create("subscription", "mine.s", Attributes{"topic": space + "news", "forwardTo": open})
 				t.ExpectError(err, "your sources")
 				_, err = a.Request(amqp.Map{{Key: "operation", Value: "UPDATE"}, {Key: "type", Value: "queue"}, {Key: "identity", Value: "broker/" + space + "secret"}},
