@@ -170,8 +170,8 @@ func (d *discardState) move(k *core, n *node, seq queue.Seq, m *queue.Message, c
 		return
 	}
 	to := n.discardAddress(c)
-	if to == "" && c.ifRefused != nil { // the address was removed after releases had counted
-		keepRefused(k, n, c, errNoDeadLetterAddress)
+	if to == "" && (c.ifRefused != nil || n.keepsRejected(c)) { // the address has been removed since
+		d.fail(k, n, seq, m.Durable, c, to, errNoDeadLetterAddress)
 		return
 	}
 	if to == "" {
@@ -248,10 +248,14 @@ func (d *discardState) sendToQueue(k *core, n, target *node, seq queue.Seq, m *q
 	return n.moveMessage(k, target, seq, m, c.reason, full)
 }
 
-// fail handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless its cause keeps it.
+// fail handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless its cause or its forwarder keeps it.
 func (d *discardState) fail(k *core, n *node, seq queue.Seq, durable bool, c *cause, to string, why *amqp.Error) {
 	if c.ifRefused != nil {
 		keepRefused(k, n, c, why)
+		return
+	}
+	if n.keepsRejected(c) {
+		k.forwarders[n].keep(k, seq, c.description+"; "+why.Description)
 		return
 	}
 	d.countUndeliverable(k, n, to, why)

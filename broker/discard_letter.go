@@ -181,8 +181,8 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 		s.subscription.proposeCopy(k, b, m)
 		taken = true
 	}
-	if !taken && c.ifRefused != nil {
-		keepRefused(k, n, c, failure)
+	if !taken && (c.ifRefused != nil || n.keepsRejected(c)) {
+		d.fail(k, n, seq, source.Durable, c, topic.q.Definition.Name, failure)
 		return
 	}
 	if failure != nil {

@@ -33,7 +33,8 @@ type forwarder struct {
 	pause   pauseState   // after a link has failed
 	why     string       // of that failure, or why there is no destination
 
-	rejected      map[queue.Seq]struct{} // messages that stay for lack of a dead-letter address
+	rejected      map[queue.Seq]struct{} // messages that stay because no dead-letter address takes them
+	rejectedWith  string                 // the queue's dead-letter address at that time
 	rejection     string
 	rejectedPause pauseState
 }
@@ -73,8 +74,9 @@ func forwardSetBy(space, to string, was queue.Forward) queue.Forward {
 	return queue.Forward{To: to, Space: min(len(space), len(to))}
 }
 
-func errForwards(n *node) *amqp.Error {
-	return errNotAllowed("%q forwards its messages, and takes no consumers: receive from the address in its forwardTo", n.q.Definition.Name)
+func errForwards(k *core, n *node) *amqp.Error {
+	return errNotAllowed("%q at router %s forwards its messages, and takes no consumers: receive from the address in its forwardTo, or give it a name of its own",
+		n.q.Definition.Name, k.opts.Router)
 }
 
 func (n *node) newForwarder(k *core) *forwarder {
@@ -84,7 +86,7 @@ func (n *node) newForwarder(k *core) *forwarder {
 	for l := range n.receivers {
 		if !l.consumer.Browse && !l.waypoint {
 			l.cause = clientrule.CutOff
-			l.detachWithError(k, errForwards(n))
+			l.detachWithError(k, errForwards(k, n))
 		}
 	}
 	return f
@@ -193,10 +195,10 @@ func (f *forwarder) question() queuelink.Destination {
 // connect attaches the next link, or notes why it cannot. A queue stays with one shard of its target while that takes messages.
 func (f *forwarder) connect(k *core, d *queuelink.Destination) {
 	switch inDoubt := f.last.InDoubt; {
+	case inDoubt && d.Name != address.Plain(f.to) && (d.Witness == "" || f.pause.length > 0): // a former target gets one inquiry
+		f.resolve(k, nil)
 	case inDoubt && d.Witness != "":
 		f.attach(k, toInquire, d.Name, d.Witness)
-	case inDoubt && d.Name != address.Plain(f.to): // the operator has given up that target
-		f.resolve(k, nil)
 	case inDoubt || (len(d.Hosts) == 0 && !d.External):
 		f.noteWait(k, d.Why)
 	case d.External:
@@ -307,19 +309,29 @@ func (k *core) recoverForwarder(content []byte) {
 	}
 }
 
-// reject dead-letters an acquired message that the target will not take, or else keeps it for a later attempt.
+// reject dead-letters an acquired message that the target will not take. Otherwise it keeps the message.
 func (f *forwarder) reject(k *core, d delivery, why *amqp.Error) {
-	n, c := f.n, causeOfRejection(amqp.AppendRejected(nil, why))
-	if n.q.Definition.DeadLetterAddress != "" {
+	c := causeOfRejection(amqp.AppendRejected(nil, why))
+	if f.n.q.Definition.DeadLetterAddress == "" {
+		f.keep(k, d.seq, c.description)
+	} else {
 		d.discard(k, c)
-		return
 	}
+}
+
+// keepsRejected reports whether a message stays in n if its dead-letter address can never take it.
+func (n *node) keepsRejected(c *cause) bool { return n.forwards && c.reason == queue.DeadLettered }
+
+// keep returns a rejected message to the queue, for a later attempt.
+func (f *forwarder) keep(k *core, seq queue.Seq, why string) {
+	d := f.n.q.Definition
 	if f.rejectedPause.until <= k.elapsed {
 		f.rejectedPause.extend(k, rejectedRetry)
-		k.opts.Logf("queue %q: a message stays in the queue, because %q rejects it and there is no deadLetterAddress: %s", n.q.Definition.Name, f.to, c.description)
+		k.opts.Logf("queue %q: a message stays in the queue, because %q rejects it and no deadLetterAddress takes it: %s", d.Name, f.to, why)
 	}
-	f.rejected[d.seq], f.rejection = struct{}{}, c.description
-	n.q.Release(d.seq, &d.l.consumer, true)
+	f.rejected[seq], f.rejection, f.rejectedWith = struct{}{}, why, d.DeadLetterAddress
+	f.n.q.Release(seq, nil, false)
+	f.n.schedule(k)
 }
 
 // reviewRejected forgets the rejected messages that have left the queue, and has the others tried again when that is due.
@@ -329,7 +341,7 @@ func (f *forwarder) reviewRejected(k *core) {
 		if f.n.isEmpty() {
 			f.rejectedPause = pauseState{}
 		}
-	case k.elapsed >= f.rejectedPause.until || f.n.q.Definition.DeadLetterAddress != "":
+	case k.elapsed >= f.rejectedPause.until || f.n.q.Definition.DeadLetterAddress != f.rejectedWith:
 		clear(f.rejected)
 		f.link.retire(k) // its consumer has passed them
 	default:

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -64,11 +65,27 @@ func (s *forwardSource) adapt(k *core, n *node, m *queue.Message, path []byte) *
 	if n.forwards || (n.topic != nil && len(k.forwarders) > 0) {
 		payload.ExtendForwardPath(m, path, s.origin, queuelink.HopOf(address.Plain(d.Name)))
 	}
-	if d.MaxSize > 0 && int64(m.Size) > d.MaxSize {
+	return errAboveMaxSize(n, int64(m.Size))
+}
+
+func errAboveMaxSize(n *node, size int64) *amqp.Error {
+	if d := n.q.Definition; d.MaxSize > 0 && size > d.MaxSize {
 		return &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded,
-			Description: fmt.Sprintf("the message has %d bytes, and the maxSize of %q is %d", m.Size, d.Name, d.MaxSize)}
+			Description: fmt.Sprintf("the message has %d bytes, and the maxSize of %q is %d", size, d.Name, d.MaxSize)}
 	}
 	return nil
+}
+
+// finalRefusal turns the refusal of a message into a rejection if n would not take it even when empty, because the later ones would wait
+// behind it for ever. s may be nil.
+func (s *forwardSource) finalRefusal(k *core, n *node, size int64, refusal *amqp.Error) *amqp.Error {
+	switch {
+	case s == nil || !queuelink.RefusesForNow(refusal):
+		return refusal
+	case size > k.quotas.Smallest()/8*7: // its link takes some memory too
+		return &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: refusal.Description}
+	}
+	return cmp.Or(errAboveMaxSize(n, size), refusal)
 }
 
 // refuseForwarded rejects a message if that is its own fault, and otherwise ends the link.

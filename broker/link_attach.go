@@ -290,7 +290,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		return asTemporary(err, forClient)
 	}
 	if l.n.q.Definition.Forward.To != "" && !l.consumer.Browse && !l.waypoint {
-		return errForwards(l.n)
+		return errForwards(k, l.n)
 	}
 	if l.n.log != nil && src.DefaultOutcome == nil {
 		l.defaultOutcome = amqp.StateReleased // a lost link must not count as a failed delivery of an event

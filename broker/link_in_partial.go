@@ -54,9 +54,14 @@ func expectedSize(first []byte) int {
 func (l *inLink) addFrame(k *core, y yielder, payload []byte) {
 	p := l.partial
 	p.size += len(payload)
-	if p.refusal != nil {
-		return
+	if p.refusal == nil {
+		l.keepFrame(k, y, payload)
 	}
+	p.refusal = l.forward.finalRefusal(k, l.n, int64(p.size), p.refusal)
+}
+
+func (l *inLink) keepFrame(k *core, y yielder, payload []byte) {
+	p := l.partial
 	p.refusal = p.checkSize()
 	if p.refusal == nil {
 		p.refusal = l.bufferFrame(k, y, payload)

@@ -57,7 +57,7 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 		s.q.CountRefusal()
 		if !s.subscription.mayMiss(k) {
 			k.updateCharges(takers)
-			return e
+			return in.l.forward.finalRefusal(k, s, int64(m.Size), e)
 		}
 	}
 	if e := errFanOut(k, n, in, takers); e != nil {

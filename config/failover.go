@@ -95,9 +95,9 @@ func checkAlternateURLs(e *Entity) []error {
 		case websocket && strings.Contains(u.Host+u.Port, "/"):
 			return []error{attrErrorf(e.Type, "alternateUrls", "alternateUrls cannot have a path: websocketPath applies to all hosts")}
 		case websocket && (scheme == "amqp" || scheme == "amqps"):
-			return []error{attrErrorf(e.Type, "alternateUrls", "%s://%s is no WebSocket, but websocketPath applies to all hosts", scheme, u.Host)}
-		case websocket && !strings.Contains(e.Str("alternateUrls"), ":"+u.Port): // the default is AMQP's
-			return []error{attrErrorf(e.Type, "alternateUrls", "%s in alternateUrls needs a port for WebSocket, such as %[1]s:443", u.Host)}
+			return []error{attrErrorf(e.Type, "alternateUrls", "%s://%s is not a WebSocket URL, but websocketPath applies to all hosts", scheme, u.Host)}
+		case websocket && !strings.Contains(strings.ReplaceAll(e.Str("alternateUrls"), "]", ""), u.Host+":"): // the default is AMQP's
+			return []error{attrErrorf(e.Type, "alternateUrls", "%s in alternateUrls needs a port for WebSocket, such as 443", u.Host)}
 		}
 	}
 	return checkFailoverURLs(e, "alternateUrls")

@@ -124,7 +124,7 @@ var forwardAttributes = []Attribute{
 	{Name: "forwardWait", Type: String, Wire: "string", Nullable: true,
 		Description: "why messages wait for the address in forwardTo. Null if none do"},
 	{Name: "forwardRejected", Type: Integer, Wire: "ulong", Graph: true,
-		Description: "number of messages that stay because the address in forwardTo has rejected them, and there is no deadLetterAddress"},
+		Description: "number of messages that stay because the address in forwardTo has rejected them, and no deadLetterAddress takes them"},
 	{Name: "forwardRejection", Type: String, Wire: "string", Nullable: true,
 		Description: "why the latest of those messages was rejected"},
 }

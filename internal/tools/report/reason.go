@@ -36,7 +36,7 @@ const (
 // reasonOrder lists the reason codes from root cause to symptom: the first one present explains the others.
 var reasonOrder = []string{
 	"no-leader", "not-connected", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "merge-failed", "merging", "other-site",
-	"older-router", "mismatch", "not-routed", "dead-letters-wait", "saturated", "forward-wait", "forward-rejected", "queue-full",
+	"older-router", "mismatch", "forward-shards", "not-routed", "dead-letters-wait", "saturated", "forward-wait", "forward-rejected", "queue-full",
 	"unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "forward-source",
 	"secondary-down", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "unmatched",
 	"wildcard", "volatile", "no-subscription", "no-consumer", "rate-limit", "no-sender",
@@ -53,7 +53,7 @@ func (r reason) rank() int {
 // blocks reports whether messages wait, as opposed to being lost or misdirected.
 func (r reason) blocks() bool {
 	return !slices.Contains([]string{"older-router", "mismatch", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "wildcard", "volatile",
-		"forward-rejected"}, r.code)
+		"forward-rejected", "forward-shards"}, r.code)
 }
 
 // isClientRefusal distinguishes a router's refusal of a client's link from a broker's refusal of an autolink.
@@ -115,6 +115,8 @@ func (r reason) nextStep() step {
 		return show("--queues", "create their destination on the same broker, make space in it, or change deadLetterAddress or expiryAddress")
 	case "forward-source":
 		return show("--queues", "create the target, make space in it, or restore the path to it")
+	case "forward-shards":
+		return show("--queues", "give each site's queues and topics their own names")
 	case "forward-rejected":
 		return show("--queues", "set a deadLetterAddress, purge those messages, or correct the cause and wait for the next attempt")
 	case "undeliverable":

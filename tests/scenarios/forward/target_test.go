@@ -137,6 +137,29 @@ func TestMissingTarget(t *testing.T) {
 	})
 }
 
+func TestMessageThatNeverFitsBlocksNoOther(t *testing.T) {
+	tiny := Attributes{"maxSize": 20_000}
+	for name, c := range map[string]struct {
+		broker, target Attributes
+		dead, endsIn   string
+	}{
+		"maxSize":                   {nil, tiny, QueueSection("dead"), "dead"},
+		"memory":                    {Attributes{"maxMemoryPerUser": 2 << 20}, nil, QueueSection("dead"), "dead"},
+		"small dead-letter queue":   {nil, tiny, Section("queue", Attributes{"name": "dead", "maxSize": 20_000}), "outbox"},
+		"topic without subscribers": {nil, tiny, TopicSection("dead"), "outbox"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			target := Interior(t, "T", Section("broker", c.broker), ordersWith(c.target))
+			source := Edge(t, "S", StoreSection(t), c.dead, outboxWithDeadLetters[1]).Join(target)
+			Start(target, source)
+			source.Publish("outbox", LargeBody(3<<20), "b")
+			target.ExpectQueued("orders", "b")
+			time.Sleep(90 * time.Second)
+			await(source, c.endsIn, Attributes{"msgDepth": 1})
+		})
+	}
+}
+
 func TestRejection(t *testing.T) {
 	small, large := ordersWith(Attributes{"maxSize": 20_000}), LargeBody(30_000)
 	Simulated(t, "dead-letter address", func(t *Simulation) {
@@ -247,6 +270,19 @@ func TestChangesDuringDoubt(t *testing.T) {
 			n.expect(Numbers(0, 10)...)
 		})
 	}
+	Simulated(t, "another target, and the old one is silent", func(t *Simulation) {
+		n := start(t, []string{outbox, QueueSection("local")}, orders)
+		n.put(0, 1)
+		n.awaitOutbox(0)
+		target := n.target.Host().Process.(*SimProcess)
+		target.Stalled.Store(true)
+		defer target.Stalled.Store(false)
+		n.put(1, 5)
+		time.Sleep(5 * time.Second)
+		n.source.Host().Agent(t).ChangeQueue("outbox", "forwardTo", "local")
+		time.Sleep(time.Minute)
+		n.source.Host().ExpectQueued("local", Numbers(1, 5)...)
+	})
 	Simulated(t, "purge", func(t *Simulation) {
 		n := start(t, []string{outbox}, orders)
 		heal := n.causeDoubt()

@@ -160,3 +160,14 @@ func TestReportsSayWhyForwardedMessagesWait(t *testing.T) {
 		}
 	}
 }
+
+func TestDoctorFindsNamesThatSitesShare(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		centre := Interior(t, "C", QueueSection("sales"), QueueSection("all"), TopicSection("prices"), forwarding("subscription", "prices::s", "shop"))
+		shops := []*Router{Edge(t, "S1", TopicSection("shop"), forwarding("queue", "sales", "all")).Join(centre), Edge(t, "S2", TopicSection("shop")).Join(centre)}
+		Start(append(shops, centre)...)
+		centre.AwaitOnline(shops...)
+		t.ExpectReport(centre, "doctor", `(?s)FAIL[^\n]*sales has forwardTo at router S1 but not at router C.*warn[^\n]*both have shop`, "both have all")
+	})
+}
