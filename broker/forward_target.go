@@ -100,17 +100,23 @@ func (l *inLink) refuseForwarded(k *core, id amqp.Serial, settled bool, e *amqp.
 // isLasting reports whether the record is that of a queue that forwards.
 func (r *senderRecord) isLasting() bool { return r.entry.kind == entryForwarded }
 
-// keepLasting keeps such a record without a link. At the limit, it replaces its user's oldest.
+// keepLasting keeps such a record without a link. A deleted queue never returns for its record, so the user's oldest give way at
+// maxForwardRecords, or at a quarter of a quota.
 func (x *resumption) keepLasting(k *core, r *senderRecord) {
-	user := r.account.User()
-	if len(x.lasting[user]) == maxForwardRecords {
-		x.lasting[user][0].forget(k)
+	user, size := queuelink.Vouched(r.account.User()), int64(0)
+	for _, earlier := range x.lasting[user] {
+		size += earlier.account.Charged()
+	}
+	for len(x.lasting[user]) > 0 && (len(x.lasting[user]) == maxForwardRecords || size > k.quotas.Smallest()/4) {
+		oldest := x.lasting[user][0]
+		size -= oldest.account.Charged()
+		oldest.forget(k)
 	}
 	x.lasting[user] = append(x.lasting[user], r)
 }
 
 func (x *resumption) forgetLasting(r *senderRecord) {
-	user := r.account.User()
+	user := queuelink.Vouched(r.account.User())
 	x.lasting[user] = slices.DeleteFunc(x.lasting[user], func(other *senderRecord) bool { return other == r })
 	if len(x.lasting[user]) == 0 {
 		delete(x.lasting, user)

@@ -105,7 +105,7 @@ const propertyTenant amqp.Symbol = "qd.tenant"
 // Sponsored returns the properties of a restricted edge router's broker link with a user that no other peer has. sponsor names that
 // router's own user. The stated tenant stays only if the link's queue is in its space or, for one that is in none, if allowed says so.
 func Sponsored(properties amqp.Raw, queue, sponsor string, allowed func(tenant string) bool) amqp.Raw {
-	stated, suffix := cmp.Or(ParseUser(properties), "clients"), " behind "+sponsor
+	stated, suffix := cmp.Or(ParseUser(properties), "clients"), sponsorMark+sponsor
 	if quoted := TenantOf(stated); quoted != "" {
 		tenant, _ := strconv.Unquote(quoted)
 		if isInTenant(queue, quoted) || ((queue == "" || IsRouterName(queue)) && tenant != "" && allowed(tenant)) {
@@ -114,6 +114,11 @@ func Sponsored(properties amqp.Raw, queue, sponsor string, allowed func(tenant s
 	}
 	return withProperty(properties, propertyUser, shorten(stated, maxUser-len(suffix))+suffix)
 }
+
+const sponsorMark = " behind "
+
+// Vouched returns the part of a user that no restricted edge router has chosen.
+func Vouched(user string) string { return user[max(strings.LastIndex(user, sponsorMark), 0):] }
 
 // isInTenant reports whether a name is in the space for which [TenantOf] returns quoted.
 func isInTenant(name, quoted string) bool {

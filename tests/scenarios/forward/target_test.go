@@ -160,6 +160,22 @@ func TestMessageThatNeverFitsBlocksNoOther(t *testing.T) {
 	}
 }
 
+// QUEUE 14.3.
+func TestRecordsOfDeletedSourcesDoNotUseUpTheQuota(t *testing.T) {
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, Section("broker", Attributes{"maxMemoryPerUser": 40_000}), orders)
+		Start(r)
+		a := r.Agent(t)
+		for _, name := range Numbers(0, 200) {
+			a.MustCreate("queue", name, Attributes{"forwardTo": "orders"})
+			r.Publish(name, name)
+			a.Await("queue", name, Attributes{"msgDepth": 0, "producerCount": 0})
+			a.Must("DELETE", "queue", name, nil)
+		}
+		r.ExpectQueued("orders", Numbers(0, 200)...)
+	})
+}
+
 func TestRejection(t *testing.T) {
 	small, large := ordersWith(Attributes{"maxSize": 20_000}), LargeBody(30_000)
 	Simulated(t, "dead-letter address", func(t *Simulation) {
