@@ -34,7 +34,7 @@ type forwarder struct {
 	why     string       // of that failure, or why there is no destination
 
 	rejected      map[queue.Seq]struct{} // messages that stay because no dead-letter address takes them
-	rejectedWith  string                 // the queue's dead-letter address at that time
+	rejectedWith  string                 // the queue's dead-letter address at the first of them
 	rejection     string
 	rejectedPause pauseState
 }
@@ -329,7 +329,10 @@ func (f *forwarder) keep(k *core, seq queue.Seq, why string) {
 		f.rejectedPause.extend(k, rejectedRetry)
 		k.opts.Logf("queue %q: a message stays in the queue, because %q rejects it and no deadLetterAddress takes it: %s", d.Name, f.to, why)
 	}
-	f.rejected[seq], f.rejection, f.rejectedWith = struct{}{}, why, d.DeadLetterAddress
+	if len(f.rejected) == 0 {
+		f.rejectedWith = d.DeadLetterAddress
+	}
+	f.rejected[seq], f.rejection = struct{}{}, why
 	f.n.q.Release(seq, nil, false)
 	f.n.schedule(k)
 }

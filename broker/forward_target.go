@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -16,6 +15,7 @@ import (
 // A forwardSource is the part of an inLink whose sender is a queue with forwardTo (QUEUE 14.3). To keep the order, the link ends at the
 // first message that the queue must send again.
 type forwardSource struct {
+	user     string // whose quotas apply
 	origin   uint64 // see queuelink.WithForward
 	position uint16 // of the latest delivery
 }
@@ -42,7 +42,7 @@ func (l *inLink) acceptForward(k *core, a, reply *amqp.Attach, bound *bindingReq
 	if !forwards || l.n == nil {
 		return
 	}
-	l.forward, reply.Properties = &forwardSource{origin: origin}, queuelink.WithForward(reply.Properties, 0)
+	l.forward, reply.Properties = &forwardSource{user: l.ownAccount.User(), origin: origin}, queuelink.WithForward(reply.Properties, 0)
 	l.record.entry.kind, l.record.account = entryForwarded, quota.NewAccount(l.ownAccount.User())
 	for _, id := range bound.Follows {
 		if old := k.resume.senders[queuelink.LinkID{Binding: id}]; old != nil && old != l.record && old.isLasting() {
@@ -65,27 +65,23 @@ func (s *forwardSource) adapt(k *core, n *node, m *queue.Message, path []byte) *
 	if n.forwards || (n.topic != nil && len(k.forwarders) > 0) {
 		payload.ExtendForwardPath(m, path, s.origin, queuelink.HopOf(address.Plain(d.Name)))
 	}
-	return errAboveMaxSize(n, int64(m.Size))
+	return s.checkSize(k, n, int64(m.Size))
 }
 
-func errAboveMaxSize(n *node, size int64) *amqp.Error {
-	if d := n.q.Definition; d.MaxSize > 0 && size > d.MaxSize {
-		return &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded,
-			Description: fmt.Sprintf("the message has %d bytes, and the maxSize of %q is %d", size, d.Name, d.MaxSize)}
+// checkSize returns the rejection of a message that is too large for n, however empty that is. s may be nil.
+func (s *forwardSource) checkSize(k *core, n *node, size int64) *amqp.Error {
+	if s == nil {
+		return nil
 	}
-	return nil
-}
-
-// finalRefusal turns the refusal of a message into a rejection if n would not take it even when empty, because the later ones would wait
-// behind it for ever. s may be nil.
-func (s *forwardSource) finalRefusal(k *core, n *node, size int64, refusal *amqp.Error) *amqp.Error {
-	switch {
-	case s == nil || !queuelink.RefusesForNow(refusal):
-		return refusal
-	case size > k.quotas.Smallest()/8*7: // its link takes some memory too
-		return &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: refusal.Description}
+	d := n.q.Definition
+	limit, setting := k.quotas.Usable(s.user)/8*7, "the memory quota" // the link takes some too
+	if d.MaxSize > 0 && d.MaxSize < limit {
+		limit, setting = d.MaxSize, "the maxSize"
 	}
-	return cmp.Or(errAboveMaxSize(n, size), refusal)
+	if size <= limit {
+		return nil
+	}
+	return &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("the message has %d bytes, and %s of %q allows %d", size, setting, d.Name, limit)}
 }
 
 // refuseForwarded rejects a message if that is its own fault, and otherwise ends the link.
@@ -107,7 +103,7 @@ func (x *resumption) keepLasting(k *core, r *senderRecord) {
 	for _, earlier := range x.lasting[user] {
 		size += earlier.account.Charged()
 	}
-	for len(x.lasting[user]) > 0 && (len(x.lasting[user]) == maxForwardRecords || size > k.quotas.Smallest()/4) {
+	for len(x.lasting[user]) > 0 && (len(x.lasting[user]) == maxForwardRecords || size > k.quotas.Usable(r.account.User())/4) {
 		oldest := x.lasting[user][0]
 		size -= oldest.account.Charged()
 		oldest.forget(k)

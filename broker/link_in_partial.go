@@ -2,6 +2,7 @@ package broker
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -57,7 +58,9 @@ func (l *inLink) addFrame(k *core, y yielder, payload []byte) {
 	if p.refusal == nil {
 		l.keepFrame(k, y, payload)
 	}
-	p.refusal = l.forward.finalRefusal(k, l.n, int64(p.size), p.refusal)
+	if p.refusal != nil {
+		p.refusal = cmp.Or(l.forward.checkSize(k, l.n, int64(p.size)), p.refusal)
+	}
 }
 
 func (l *inLink) keepFrame(k *core, y yielder, payload []byte) {

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
@@ -57,7 +58,7 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 		s.q.CountRefusal()
 		if !s.subscription.mayMiss(k) {
 			k.updateCharges(takers)
-			return in.l.forward.finalRefusal(k, s, int64(m.Size), e)
+			return cmp.Or(in.l.forward.checkSize(k, s, int64(m.Size)), e)
 		}
 	}
 	if e := errFanOut(k, n, in, takers); e != nil {

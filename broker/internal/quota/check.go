@@ -74,8 +74,8 @@ func (b *Book) exceeded(h Headroom, a Account, n, reserve int64) memoryLimit {
 	return withinLimits
 }
 
-// usable returns how many bytes a user can have.
-func (b *Book) usable(user string) int64 {
+// Usable returns how many bytes a user can have.
+func (b *Book) Usable(user string) int64 {
 	limit := b.limits.Memory
 	if queuelink.TenantOf(user) != "" {
 		return min(cmp.Or(b.limits.UserMemory, limit/2), limit/4*3, b.tenantMemory())
@@ -85,7 +85,7 @@ func (b *Book) usable(user string) int64 {
 
 // HasSpareMemory reports whether an account can have n more bytes within half of what its user can have.
 func (b *Book) HasSpareMemory(a Account, n int64) bool {
-	return b.exceeded(NoHeadroom, a, n, b.usable(a.user)/2) == withinLimits
+	return b.exceeded(NoHeadroom, a, n, b.Usable(a.user)/2) == withinLimits
 }
 
 // The disk quotas bound the stored messages of on-demand queues; see queue.Queue.Stored.

@@ -71,7 +71,7 @@ func (b *Book) CheckScarcity(n int64) *amqp.Error {
 
 // FitsDeadLetter is [Book.Fits] for a subscription's copy of a dead letter, which may exceed each limit by deadLetterExcess.
 func (b *Book) FitsDeadLetter(q *QueueAccount, m Usage) bool {
-	excess := b.usable(q.User()) / 100 * deadLetterExcess
+	excess := b.Usable(q.User()) / 100 * deadLetterExcess
 	return b.fitsDisk(q.User(), m.Disk, -deadLetterExcess) && b.exceeded(QueueHeadroom, q.memory, m.Memory, -excess) == withinLimits
 }
 

@@ -10,7 +10,7 @@ const (
 )
 
 // Smallest returns how many bytes of memory any user can have.
-func (b *Book) Smallest() int64 { return min(b.usable(""), b.tenantMemory()) }
+func (b *Book) Smallest() int64 { return min(b.Usable(""), b.tenantMemory()) }
 
 // IsShort reports whether a subscription would reach into the reserve with more usage. wasShort is its state so far.
 func (b *Book) IsShort(q *QueueAccount, more Usage, wasShort bool) bool {
@@ -21,7 +21,7 @@ func (b *Book) IsShort(q *QueueAccount, more Usage, wasShort bool) bool {
 	if _, short := b.exceededDisk(q.User(), more.Disk, reserve); short && q.disk > 0 {
 		return true
 	}
-	return b.exceeded(QueueHeadroom, q.memory, more.Memory, b.usable(q.User())/100*reserve) != withinLimits
+	return b.exceeded(QueueHeadroom, q.memory, more.Memory, b.Usable(q.User())/100*reserve) != withinLimits
 }
 
 // Fits reports whether a queue stays within all limits with a message.
@@ -41,7 +41,7 @@ type Publish struct {
 // it could wait forever: because its copies alone exceed the limit, or because parked messages may be what takes the memory.
 func (b *Book) MayWait(q *QueueAccount, p Publish) bool {
 	user := q.User()
-	usable := b.usable(user)
+	usable := b.Usable(user)
 	if p.Backlog {
 		return p.Copies <= usable
 	}
@@ -59,12 +59,12 @@ func (b *Book) MayWait(q *QueueAccount, p Publish) bool {
 
 // IsNearLimit reports whether a publisher has less than a tenth of its memory left.
 func (b *Book) IsNearLimit(a Account) bool {
-	return b.exceeded(NoHeadroom, a, 0, b.usable(a.user)/10) != withinLimits
+	return b.exceeded(NoHeadroom, a, 0, b.Usable(a.user)/10) != withinLimits
 }
 
 // NearestLimit names the limit for which a subscription has paused its topic.
 func (b *Book) NearestLimit(q *QueueAccount) string {
-	switch b.exceeded(QueueHeadroom, q.memory, 0, b.usable(q.User())/100*resumeReserve) {
+	switch b.exceeded(QueueHeadroom, q.memory, 0, b.Usable(q.User())/100*resumeReserve) {
 	case userQuota:
 		return "a memory limit (maxMemoryPerUser)"
 	case tenantQuota:

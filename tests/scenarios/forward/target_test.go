@@ -160,6 +160,27 @@ func TestMessageThatNeverFitsBlocksNoOther(t *testing.T) {
 	}
 }
 
+func TestQuotaOfTenantsDoesNotLimitTheOperator(t *testing.T) {
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const count = 100
+		target := Interior(t, "T", Section("broker", Attributes{"maxMemoryPerTenant": 65536}), orders)
+		source := Edge(t, "S", StoreSection(t), TopicSection("news"), outbox).Join(target)
+		for _, name := range Numbers(0, count) {
+			source.Sections = append(source.Sections, Section("subscription", Attributes{"name": name, "topic": "news", "forwardTo": "orders"}))
+		}
+		Start(target, source)
+		source.Publish("news", "a")
+		time.Sleep(10 * time.Second)
+		reset := t.LoseTraffic(target, source)
+		source.Publish("news", "in doubt")
+		await(target, "orders", Attributes{"msgDepth": 2 * count})
+		reset()
+		source.Publish("outbox", LargeBody(200_000))
+		time.Sleep(time.Minute)
+		await(target, "orders", Attributes{"msgDepth": 2*count + 1})
+	})
+}
+
 // QUEUE 14.3.
 func TestRecordsOfDeletedSourcesDoNotUseUpTheQuota(t *testing.T) {
 	Simulate(t, time.Millisecond, func(t *Simulation) {
