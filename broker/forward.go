@@ -6,6 +6,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"qdrouter/address"
@@ -369,6 +370,6 @@ func (f *forwarder) describe(k *core, i *QueueInfo) {
 		i.ForwardRejection = f.rejection
 	}
 	if f.hasWork() || i.Acquired > 0 {
-		i.ForwardWait = cmp.Or(f.link.stall(k), f.why)
+		i.ForwardWait = strings.Trim(f.link.stall(k)+"; "+f.why, "; ")
 	}
 }

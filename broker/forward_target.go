@@ -74,14 +74,14 @@ func (s *forwardSource) checkSize(k *core, n *node, size int64) *amqp.Error {
 		return nil
 	}
 	d := n.q.Definition
-	limit, setting := k.quotas.Usable(s.user)/8*7, "the memory quota" // the link takes some too
+	limit, setting := k.quotas.Usable(s.user)/8*7, "the memory quota (maxMemory, maxMemoryPerUser, maxMemoryPerTenant) at" // the link takes some too
 	if d.MaxSize > 0 && d.MaxSize < limit {
-		limit, setting = d.MaxSize, "the maxSize"
+		limit, setting = d.MaxSize, "the maxSize of"
 	}
 	if size <= limit {
 		return nil
 	}
-	return &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("the message has %d bytes, and %s of %q allows %d", size, setting, d.Name, limit)}
+	return &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("the message has %d bytes, and %s %q allows %d", size, setting, d.Name, limit)}
 }
 
 // refuseForwarded rejects a message if that is its own fault, and otherwise ends the link.
