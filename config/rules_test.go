@@ -60,7 +60,7 @@ func TestRulesAcrossEntities(t *testing.T) {
 		{name: "alternate list without host (L15a)", file: "connector {\n alternateUrls: a, :5\n}",
 			problems: []string{`2 connector.alternateUrls: Unable to create connector, bad failover list: no network host in failover item ":5"`}},
 		{name: "bad compression", file: "connector {\n compression: yes\n}",
-			problems: []string{`2 connector.compression: ~connector: Invalid value for 'compression': it needs role inter-router or edge`}},
+			problems: []string{`2 connector.compression: ~connector: compression not allowed for role normal: it needs role inter-router or edge`}},
 		{name: "bad websocketPath", file: "connector {\n websocketPath: /a b\n}",
 			problems: []string{`2 connector.websocketPath: ~connector: Invalid value for 'websocketPath': it must be a URL path such as / or /amqp`}},
 		{name: "bad proxy", file: "connector {\n proxy: http://u:secret@p:1\n}",

@@ -57,7 +57,9 @@ func checkTunnel(e *Entity) (errs []error) {
 	}
 	role, path, proxy, user := e.Str("role"), e.Str("websocketPath"), e.Str("proxy"), e.Str("proxyUsername")
 	_, _, valid := e.Proxy()
-	refuse(e.Bool("compression") && role != "inter-router" && role != "edge", "compression", "it needs role inter-router or edge")
+	if e.Bool("compression") && role != "inter-router" && role != "edge" {
+		errs = append(errs, attrErrorf(e.Type, "compression", "compression not allowed for role %s: it needs role inter-router or edge", role))
+	}
 	refuse(path != "" && !urlPath.MatchString(path), "websocketPath", "it must be a URL path such as / or /amqp")
 	refuse(proxy != "" && !valid, "proxy", "it must be host:port or http://host:port. A login belongs in proxyUsername and proxyPassword")
 	refuse(user != "" && (proxy == "" || e.Str("proxyPassword") == ""), "proxyUsername", "it needs proxy and proxyPassword")

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"bufio"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -126,8 +128,9 @@ var listenerCases = map[string]attributeCase{
 			return x.open().OfferedCapabilities.HasSymbol("sole-connection-for-container")
 		},
 	},
-	"failoverUrls":     {value: "other:1", applied: func(x *socketTrial) bool { return x.announces("failover-server-list") }},
-	"trustedCertsFile": {value: "ca.pem"},
+	"failoverUrls":      {value: "other:1", applied: func(x *socketTrial) bool { return x.announces("failover-server-list") }},
+	"proxyProtocolFrom": {value: "127.0.0.1", applied: (*socketTrial).refused},
+	"trustedCertsFile":  {value: "ca.pem"},
 	"broker": {
 		value: "second",
 		sections: func(*socketTrial) string {
@@ -184,6 +187,23 @@ var connectorCases = map[string]attributeCase{
 	"allowRedirect": {value: true},
 	"virtualHost":   {value: "vhost:team", applied: func(x *socketTrial) bool { return x.open().Hostname.V == "vhost:team" }},
 	"containerId":   {value: "site", applied: func(x *socketTrial) bool { return x.open().ContainerID == "site" }},
+	"compression":   {value: true, applied: func(x *socketTrial) bool { return x.open().DesiredCapabilities.HasSymbol("qd.deflate") }},
+	"websocketPath": {value: "/amqp", applied: func(x *socketTrial) bool { return x.httpRequest().RequestURI == "/amqp" }},
+	"proxy":         {value: peerAddress, applied: func(x *socketTrial) bool { return x.httpRequest().Method == http.MethodConnect }},
+	"proxyUsername": {value: "alice", with: proxyLogin, applied: (*socketTrial).logsInAtProxy},
+	"proxyPassword": {value: "pass:secret", with: proxyLogin, applied: (*socketTrial).logsInAtProxy},
+}
+
+var proxyLogin = map[string]any{"proxy": peerAddress, "proxyUsername": "alice", "proxyPassword": "pass:secret"}
+
+func peerAddress(x *socketTrial) any { return x.peer.ln.Addr().String() }
+
+func (x *socketTrial) httpRequest() *http.Request {
+	return must(http.ReadRequest(bufio.NewReader(x.accept())))(x.t)
+}
+
+func (x *socketTrial) logsInAtProxy() bool {
+	return x.httpRequest().Header.Get("Proxy-Authorization") == "Basic "+base64.StdEncoding.EncodeToString([]byte("alice:secret"))
 }
 
 // Every attribute that a listener or connector can be given, for every role, either has its effect or is reported by
@@ -235,8 +255,10 @@ func (x *socketTrial) run(attr string, c attributeCase, saslDir, profile string)
 	}
 	maps.Copy(x.attrs, c.with)
 	x.attrs[attr] = c.value
-	if value, ok := c.value.(func(*socketTrial) any); ok {
-		x.attrs[attr] = value(x)
+	for name, given := range x.attrs {
+		if value, ok := given.(func(*socketTrial) any); ok {
+			x.attrs[name] = value(x)
+		}
 	}
 	mode := "interior"
 	if x.entityType == "connector" && x.role == "edge" {
