@@ -338,7 +338,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 			} else if d.mustReplace(r.state, code) {
 				b.addInDisposition(d, rejectNoMemory, true, false)
 				report = false
-			} else if c.awaitsDetach(d, r.state) {
+			} else if c.awaitsDetach(d, r.state) || (code == amqp.CodeModified && c.awaitsRevocation(d, r.state)) {
 				report = false
 			} else if d.arriving != nil {
 				d.arriving.receiverSettled, d.arriving.state = true, r.state

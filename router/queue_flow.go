@@ -56,7 +56,8 @@ type brokerFlow struct {
 	in    *inLink
 	out   *outLink
 
-	private bool // the host is external
+	private    bool // the host is external
+	revocation revocation
 
 	// Both ends count deliveries from zero. offer holds the count up to which out has credit, and the offerDrain flag.
 	offer   atomic.Uint64
@@ -263,6 +264,9 @@ func (c *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 		}
 		if w.via.private && w.in.l.Limit().Before(before) { // a later outcome would overtake the flow, and its message would come again
 			c.eng.Prepare()
+			w.via.revocation.unconfirmed = w.in.external && w.in.l.CreditOut() == 0 && c.product().RevokesLate
+		} else if w.via.revocation.unconfirmed && w.in.l.CreditOut() > 0 {
+			w.via.endRevocation(c, b)
 		}
 		return
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/Azure/go-amqp"
 
@@ -25,6 +26,7 @@ var autoLinkPrograms = []program{
 	{"workers that crash at a shared link", "activemq", direct | linked, node{mode: "auto", sharedReason: "product"}, "[0 1 2]", leavesWithPrefetch(crashes)},
 	{"workers that crash uncounted", "activemq", linked, plainQueue, "[0 0 0]", leavesWithPrefetch(crashes)},
 	{"workers that crash", "artemis", linked | sharded, strictQueue, "[0 1 2]", leavesWithPrefetch(crashes)},
+	{"workers that crash while they grant credit", "rabbitmq", linked | sharded, strictQueue, "[0 1 2]", crashesWhileGranting},
 	{"settle modes that the broker lacks", "", linked | sharded, plainQueue, "[ok ok ok]", asksForSettleModes},
 	{"message for which the broker detaches", "rabbitmq", linked | sharded, plainQueue, "qd:send-in-doubt", forgesUser},
 	{"large message", "", everyWay &^ routed, plainQueue, "[400000]", inJMS("large Q 400000")},
@@ -352,4 +354,31 @@ func (c *comparison) killBrokerUnderTraffic(t *testing.T) {
 		l.expectAll()
 		l.expectSharedReason()
 	}
+}
+
+// crashesWhileGranting uses up all attempts of each message, which is lost if a crash counts twice.
+func crashesWhileGranting(v *visit) string {
+	var counts [3]uint32
+	for range 20 {
+		v.fill(1)
+		for i := range counts {
+			c := v.connect("")
+			r := v.consume(c, &amqp.ReceiverOptions{Credit: -1})
+			if i == len(counts)-1 { // no credit is left for the next message
+				v.must(r.IssueCredit(1))
+				m := v.next(r)
+				counts[i] = deliveryCount(m)
+				v.must(r.AcceptMessage(v.within(patience), m))
+				closesLink(v, c, r)
+			} else {
+				v.must(r.IssueCredit(10))
+				counts[i] = deliveryCount(v.next(r))
+				v.must(r.IssueCredit(1))
+				time.Sleep(100 * time.Microsecond) // the library writes the flow in the background
+				crashes(v, c, r)
+			}
+			c.conn.Close()
+		}
+	}
+	return fmt.Sprint(counts)
 }

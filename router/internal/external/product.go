@@ -15,6 +15,7 @@ type Product struct {
 	StoresAborted       bool // it takes the first part of an aborted delivery for a message, or stalls after it (RT L38)
 	NoLocalByConnection bool // it applies the no-local filter to all messages from the router (RT L9a)
 	FailsAtDisconnect   bool // deliveries that are unsettled at the orderly end of a connection count as failed (RT L34a)
+	RevokesLate         bool // an outcome can overtake a flow that closely follows another (QUEUE 12.5)
 
 	Inspection      Inspection
 	since           int    // the first major version that has that inspection
@@ -37,7 +38,7 @@ const (
 
 var products = map[string]Product{
 	"apache-activemq-artemis": {FindsSubscriptions: true, NoLocalByConnection: true, Inspection: ByProbe, consumerLimit: "AMQ229200"},
-	"RabbitMQ":                {RefusesBySession: true, StoresAborted: true, FailsAtDisconnect: true, Inspection: ByManagement, since: 4, ignoresSource: true},
+	"RabbitMQ":                {RefusesBySession: true, StoresAborted: true, FailsAtDisconnect: true, RevokesLate: true, Inspection: ByManagement, since: 4, ignoresSource: true},
 	"ActiveMQ":                {StoresAborted: true, Inspection: ByPrefix, forgetsFailures: true},
 	"qdrouter-broker":         {Inspection: ByAnswer},
 }
