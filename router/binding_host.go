@@ -353,7 +353,7 @@ func (e brokerEnd) withdrawCredit() {
 func (e brokerEnd) idle() bool {
 	clientGone := e.binding.client.removed
 	if clientGone && !e.binding.isSender() {
-		return !e.holdsFailures()
+		return !e.holdsReturns()
 	}
 	e.in.conn.lock()
 	routed, unsettled := e.routed, e.in.counts.Unsettled

@@ -64,7 +64,7 @@ func (x *brokerLink) endRelay() {
 	edgeGone := near.conn.o.Role == RoleEdge && r.opts.Mode == Interior && end.peerGone && !r.stopping.Load()
 	brokerStops := end.leaving && r.stopsBrokers && x.link.conn.o.Broker != ""
 	switch {
-	case x.far().holdsFailures():
+	case x.far().holdsReturns():
 		x.retire()
 	case x.private: // the client's router has awaited the outcomes, or sends the messages again
 		x.stopNewDeliveries()

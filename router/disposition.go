@@ -325,7 +325,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	if code == amqp.CodeDeclared {
 		c.noteDeclared(s.in.Get(r.first), string(queuelink.ParseDeclared(r.state)))
 	}
-	now := b.second
+	now, returns := b.second, code == amqp.CodeReleased || code == amqp.CodeModified
 	var in *inLink // link of the deliveries counted in settled
 	var settled uint32
 	start, n := r.first, 0 // the range for the next disposition frame
@@ -338,7 +338,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 			} else if d.mustReplace(r.state, code) {
 				b.addInDisposition(d, rejectNoMemory, true, false)
 				report = false
-			} else if c.awaitsDetach(d, r.state) || (code == amqp.CodeModified && c.awaitsRevocation(d, r.state)) {
+			} else if c.awaitsDetach(d, r.state) || (returns && c.awaitsRevocation(d, r.state)) {
 				report = false
 			} else if d.arriving != nil {
 				d.arriving.receiverSettled, d.arriving.state = true, r.state

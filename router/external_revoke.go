@@ -6,7 +6,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// A broker that applies a revocation late would send a failed message again to the consumer that has just crashed, and count a second
+// A broker that applies a revocation late would send a returned message again to the consumer that has just left, and count a second
 // attempt at the detach. So those outcomes wait until it has confirmed the revocation (QUEUE 12.5).
 
 // revocationPatience bounds that wait.
@@ -15,40 +15,45 @@ const revocationPatience = time.Second
 // A revocation is that state of a private link. The lock of the broker's connection guards it.
 type revocation struct {
 	unconfirmed bool
-	failed      []amqp.Serial // deliveries whose outcome waits
+	returns     []inDisposition // that wait
 }
 
 // awaitsRevocation reports whether it has taken over the settlement of a delivery.
 func (c *lockedConn) awaitsRevocation(d *delivery, state amqp.Raw) bool {
 	x := d.in.brokerLink
-	if x == nil || !x.revocation.unconfirmed || string(state) != string(stateModifiedFailed) {
+	if x == nil || !x.revocation.unconfirmed {
 		return false
 	}
-	if len(x.revocation.failed) == 0 {
-		x.in.l.RequestEcho()
+	if len(x.revocation.returns) == 0 {
 		c.r.postCall(func(r *core) {
 			r.after(revocationPatience, func() { r.withConnLocked(x.in.conn, x.endRevocation) })
 		})
 	}
-	x.revocation.failed = append(x.revocation.failed, d.id)
+	x.in.l.RequestEcho()
+	x.revocation.returns = append(x.revocation.returns, inDisposition{sess: x.in.sess, first: d.id, last: d.id, state: state, settled: true})
 	return true
+}
+
+// isConfirmedBy reports whether a flow of the broker is the echo, and not the answer to an earlier drain.
+func (v *revocation) isConfirmedBy(f *amqp.Flow, l *amqp.Link) bool {
+	return len(v.returns) > 0 && f.LinkCredit == amqp.Some[uint32](0) && f.Drain == l.Drain
 }
 
 // endRevocation sends the outcomes that have waited.
 func (x *brokerFlow) endRevocation(c *lockedConn, b *batch) {
-	failed := x.revocation.failed
+	returns := x.revocation.returns
 	x.revocation = revocation{}
-	for _, id := range failed {
-		c.applyInDisposition(&inDisposition{sess: x.in.sess, first: id, last: id, state: stateModifiedFailed, settled: true}, b)
+	for i := range returns {
+		c.applyInDisposition(&returns[i], b)
 		b.scheduleFlush(c.Conn)
 	}
 }
 
-// holdsFailures reports whether the link's detach must wait for such outcomes.
-func (e brokerEnd) holdsFailures() bool {
+// holdsReturns reports whether the link's detach must wait for such outcomes.
+func (e brokerEnd) holdsReturns() bool {
 	if !e.private {
 		return false
 	}
 	defer e.in.conn.lock().unlock()
-	return len(e.revocation.failed) > 0
+	return len(e.revocation.returns) > 0
 }
