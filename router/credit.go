@@ -286,8 +286,8 @@ func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 			k.noteFull(f, e.in.b)
 			k.relayProperties(f, e.in.b)
 		}
-		if x := k.brokerLink; x != nil && x.revocation.isConfirmedBy(f, k.l) {
-			x.endRevocation(&e.out, e.in.b)
+		if x := k.brokerLink; x != nil {
+			x.reviewRevocation(&e.out, f, e.in.b)
 		}
 		if drained > 0 {
 			k.skipped.Add(drained)

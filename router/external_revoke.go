@@ -34,9 +34,16 @@ func (c *lockedConn) awaitsRevocation(d *delivery, state amqp.Raw) bool {
 	return true
 }
 
-// isConfirmedBy reports whether a flow of the broker is the echo, and not the answer to an earlier drain.
-func (v *revocation) isConfirmedBy(f *amqp.Flow, l *amqp.Link) bool {
-	return len(v.returns) > 0 && f.LinkCredit == amqp.Some[uint32](0) && f.Drain == l.Drain
+// reviewRevocation handles a flow of the broker.
+func (x *brokerFlow) reviewRevocation(c *lockedConn, f *amqp.Flow, b *batch) {
+	switch {
+	case len(x.revocation.returns) == 0:
+	case f.Drain && !x.in.l.Drain: // it answers an earlier drain, and our next flow would replace the request
+		x.in.l.RequestEcho()
+		b.scheduleFlush(c.Conn)
+	case f.LinkCredit == amqp.Some[uint32](0):
+		x.endRevocation(c, b)
+	}
 }
 
 // endRevocation sends the outcomes that have waited.
