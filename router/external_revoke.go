@@ -38,7 +38,7 @@ func (c *lockedConn) awaitsRevocation(d *delivery, state amqp.Raw) bool {
 func (x *brokerFlow) reviewRevocation(c *lockedConn, f *amqp.Flow, b *batch) {
 	switch {
 	case len(x.revocation.returns) == 0:
-	case f.Drain && !x.in.l.Drain: // it answers an earlier drain, and our next flow would replace the request
+	case f.Drain && !x.in.l.Draining: // it answers an earlier drain, and our next flow would replace the request
 		x.in.l.RequestEcho()
 		b.scheduleFlush(c.Conn)
 	case f.LinkCredit == amqp.Some[uint32](0):
