@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -159,6 +160,7 @@ func TestEveryCutOfTheReads(t *testing.T) {
 
 // Forwarding messages of several frames allocates nothing and takes one write for each read.
 func TestSeveralFramesWithoutAllocation(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // as in AllocsPerRun, because each processor has its own pools
 	for _, size := range []int{16 << 10, 64 << 10} {
 		for _, strip := range []bool{true, false} {
 			g := newRig(t, nil)
@@ -186,6 +188,7 @@ func TestSeveralFramesWithoutAllocation(t *testing.T) {
 				data = data[used:]
 				reads++
 			}
+			runtime.GC() // the garbage of the setup would start a collection while allocations are counted
 			for range 5 {
 				read()
 			}
