@@ -167,11 +167,14 @@ func (c *connReader) chargePartialBytes(n int) {
 // canChargePartial reports whether the connection may hold n more bytes of incomplete messages. One from a queue is never refused,
 // because later ones would overtake it. Its link has only one, which is streamed if it grows.
 //
-// Incomplete messages from another router have a share of their own. The rest of that connection's account is mostly the backlog in the
-// opposite direction, which other clients have caused.
+// Another router interleaves the messages of many clients, so each has a share of its own. Those of a restricted edge router have one
+// together. The rest of such a connection's account is mostly the backlog in the opposite direction, which other clients have caused.
 func (c *connReader) canChargePartial(p *partialDelivery, n int) bool {
-	used := c.account.Used.Load()
-	if c.o.Role.OfRouters() {
+	used := int64(p.charged)
+	switch {
+	case !c.o.Role.OfRouters():
+		used = c.account.Used.Load()
+	case c.sponsor() != "":
 		used = int64(c.partialBytes)
 	}
 	return p.in.fromQueue || (c.account.FitsPart(used, n) && int64(c.partialBytes+n) <= c.r.partialLimit(p))

@@ -12,6 +12,7 @@ import (
 
 	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"
 )
 
@@ -358,5 +359,38 @@ func TestDroppedPresettledMessageIsLogged(t *testing.T) {
 		Start(r)
 		r.Connect(t).Sender(Named, "q").Send(Text(LargeBody(2000)), Presettled)
 		r.AwaitLog(`queue "q": a presettled message is lost`)
+	})
+}
+
+// A slow link interleaves the large messages of several clients, while another tenant has filled the next router's memory up to the reserve.
+func TestInterleavedMessagesFromAnotherRouterUseTheReserve(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		a := Interior(t, "A")
+		b := Interior(t, "B", QueueSection("flowing")).Join(a)
+		b.Settings = Attributes{"messageMemory": "16M"}
+		acme := b.Listen(Attributes{"multiTenant": true, "policyVhost": "acme"})
+		Start(a, b)
+		time.Sleep(10 * time.Second)
+		var senders []*Sender
+		for range 6 {
+			l := a.Connect(t).Sender(Named, "flowing")
+			l.AwaitCredit()
+			senders = append(senders, l)
+		}
+		for range 40 {
+			s := Dial(t, acme).Session()
+			for range 3 {
+				s.Sender(Anonymous, "nowhere").Prepare(Text(LargeBody(60 << 10))).SendUpTo(59 << 10)
+			}
+		}
+		defer t.Network.Limit(simnet.Between("A", "B"), 500_000)()
+		var sent []*Delivery
+		for _, l := range senders {
+			sent = append(sent, l.Send(Text(LargeBody(150<<10))))
+		}
+		for _, d := range sent {
+			d.ExpectOutcome(amqp.CodeAccepted)
+		}
 	})
 }
