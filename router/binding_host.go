@@ -368,6 +368,9 @@ func (e brokerEnd) idle() bool {
 }
 
 func (e brokerEnd) sendDetach(err *amqp.Error) {
+	if e.holdsReturns() { // an abandoned link cannot wait for the confirmation
+		e.r.withConnLocked(e.in.conn, e.endRevocation)
+	}
 	e.link.conn.lock()
 	if e.link.peerDetached { // an answer needs no reason
 		err = nil

@@ -16,6 +16,7 @@ const revocationPatience = time.Second
 type revocation struct {
 	unconfirmed bool
 	returns     []inDisposition // that wait
+	timer       *Timer          // runs while there are some; belongs to the core
 }
 
 // awaitsRevocation reports whether it has taken over the settlement of a delivery.
@@ -26,7 +27,7 @@ func (c *lockedConn) awaitsRevocation(d *delivery, state amqp.Raw) bool {
 	}
 	if len(x.revocation.returns) == 0 {
 		c.r.postCall(func(r *core) {
-			r.after(revocationPatience, func() { r.withConnLocked(x.in.conn, x.endRevocation) })
+			x.revocation.timer = r.after(revocationPatience, func() { r.withConnLocked(x.in.conn, x.endRevocation) })
 		})
 	}
 	x.in.l.RequestEcho()
@@ -49,7 +50,10 @@ func (x *brokerFlow) reviewRevocation(c *lockedConn, f *amqp.Flow, b *batch) {
 // endRevocation sends the outcomes that have waited.
 func (x *brokerFlow) endRevocation(c *lockedConn, b *batch) {
 	returns := x.revocation.returns
-	x.revocation = revocation{}
+	x.revocation.unconfirmed, x.revocation.returns = false, nil
+	if len(returns) > 0 {
+		c.r.postCall(func(*core) { x.revocation.timer.Stop() })
+	}
 	for i := range returns {
 		c.applyInDisposition(&returns[i], b)
 		b.scheduleFlush(c.Conn)

@@ -114,7 +114,14 @@ func (l *link) handleFlow(f *amqp.Flow) {
 	if l.consumes {
 		l.limit, l.drain = f.DeliveryCount.V+f.LinkCredit.V, f.Drain
 	}
-	if f.Echo && !l.ended {
+	switch {
+	case !f.Echo || l.ended || l.node.IgnoresEcho:
+	case l.node.StaleEchoes > 0:
+		l.node.StaleEchoes--
+		earlier := *l
+		earlier.drain = true
+		earlier.sendFlow()
+	default:
 		l.sendFlow()
 	}
 }

@@ -43,6 +43,8 @@ type Settings struct {
 	Mute           bool        // messages are stored without an answer
 	Refusal        *amqp.Error // of each new link
 	IgnoresSource  bool        // selectors and browsers are neither applied nor confirmed
+	IgnoresEcho    bool        // a request for a flow gets none
+	StaleEchoes    int         // so many of those requests get the answer to an earlier drain instead
 }
 
 // Stats describe a node. A message is shown as its body.
