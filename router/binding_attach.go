@@ -129,8 +129,9 @@ func (b *queueBinding) attachReply(far *amqp.Attach) *amqp.Attach {
 	}
 	reply.MaxMessageSize.V = l.maxMessageSize()
 	if b.External {
-		b.externalTerms(reply, far)
-	} else if b.Kind == bindstate.Relay && b.isSender() { // a queue that forwards must not send what would close a connection on its path
+		reply.OfferedCapabilities = b.externalCapabilities(far)
+	}
+	if far != nil && b.isSender() && (b.External || b.Kind == bindstate.Relay) { // a queue that forwards must not send what would close a connection on its path
 		reply.MaxMessageSize.V = lowerSizeLimit(far.MaxMessageSize.V, reply.MaxMessageSize.V)
 	}
 	return reply

@@ -62,18 +62,12 @@ func (b *queueBinding) inTurn(hosts []queuelink.Host) []queuelink.Host {
 	return slices.Concat(hosts[first:], hosts[:first])
 }
 
-// externalTerms adds those of the broker to the reply to an attach. far may be nil.
-func (b *queueBinding) externalTerms(reply, far *amqp.Attach) {
-	reply.OfferedCapabilities = nil
-	if far == nil {
-		return
+// externalCapabilities returns those that the reply to an attach offers. Only a relay passes on the broker's. far may be nil.
+func (b *queueBinding) externalCapabilities(far *amqp.Attach) amqp.Raw {
+	if far == nil || b.Kind != bindstate.Relay {
+		return nil
 	}
-	if b.Kind == bindstate.Relay {
-		reply.OfferedCapabilities = far.OfferedCapabilities
-	}
-	if b.isSender() {
-		reply.MaxMessageSize.V = lowerSizeLimit(far.MaxMessageSize.V, reply.MaxMessageSize.V)
-	}
+	return far.OfferedCapabilities
 }
 
 // errBrowseEnded ends a browser whose private link has, because the next one would start at the head of the queue.
