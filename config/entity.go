@@ -14,8 +14,7 @@ type Entity struct {
 	File string // file that contains the section; "" for a default section or a request
 	Line int    // first line of the section, starting at 1
 
-	passwordOrigin      passwordOrigin
-	proxyPasswordOrigin passwordOrigin
+	origins map[string]passwordOrigin // by attribute, of the passwords that are not as written
 }
 
 // Str returns the value of a string attribute, or "".

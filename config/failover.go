@@ -16,11 +16,13 @@ type FailoverURL struct {
 
 // ParseFailoverURLs parses a comma-separated list of [scheme://]host[:port] (CFG L16). All white space is ignored, the port
 // defaults to 5672, and the brackets around an IPv6 address are removed.
-func ParseFailoverURLs(list string) ([]FailoverURL, error) {
+func ParseFailoverURLs(list string) ([]FailoverURL, error) { return parseURLs(list, "5672") }
+
+func parseURLs(list, defaultPort string) ([]FailoverURL, error) {
 	list = strings.Join(strings.Fields(list), "")
 	var urls []FailoverURL
 	for item := range strings.SplitSeq(strings.TrimSuffix(list, ","), ",") {
-		u := FailoverURL{Port: "5672"}
+		u := FailoverURL{Port: defaultPort}
 		scheme, rest, ok := strings.Cut(item, "://")
 		if ok {
 			u.Scheme = scheme
@@ -84,7 +86,7 @@ var tlsSchemes = []string{"amqps", "wss", "amqpwss", "https"}
 
 // checkAlternateURLs checks the syntax of alternateUrls, and refuses a URL whose transport the connector would not use (CFG L15a).
 func checkAlternateURLs(e *Entity) []error {
-	urls, _ := ParseFailoverURLs(e.Str("alternateUrls"))
+	urls, _ := parseURLs(e.Str("alternateUrls"), "")
 	for _, u := range urls {
 		scheme, websocket := strings.ToLower(u.Scheme), e.Str("websocketPath") != ""
 		switch {
@@ -96,7 +98,7 @@ func checkAlternateURLs(e *Entity) []error {
 			return []error{attrErrorf(e.Type, "alternateUrls", "alternateUrls cannot have a path: websocketPath applies to all hosts")}
 		case websocket && (scheme == "amqp" || scheme == "amqps"):
 			return []error{attrErrorf(e.Type, "alternateUrls", "%s://%s is not a WebSocket URL, but websocketPath applies to all hosts", scheme, u.Host)}
-		case websocket && !strings.Contains(strings.ReplaceAll(e.Str("alternateUrls"), "]", ""), u.Host+":"): // the default is AMQP's
+		case websocket && u.Port == "": // the default is AMQP's
 			return []error{attrErrorf(e.Type, "alternateUrls", "%s in alternateUrls needs a port for WebSocket, such as 443", u.Host)}
 		}
 	}

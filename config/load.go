@@ -207,11 +207,7 @@ func (l *loader) readEntities(file string, format Format, data []byte) (good []*
 		for _, a := range s.attrs {
 			if known := t.Lookup(a.name); known != nil && e.IsGiven(known.Name) {
 				e.Given[known.Name] = a.line
-				if known.Name == "proxyPassword" {
-					e.proxyPasswordOrigin = a.origin
-				} else if known.Hidden {
-					e.passwordOrigin = a.origin
-				}
+				e.setOrigin(known.Name, a.origin)
 			}
 		}
 		if a := s.get("type"); a != nil {

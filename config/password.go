@@ -91,9 +91,9 @@ func readPassword(path string) (password string, warnings []Warning, err error) 
 func (e *Entity) Password() (password string, warnings []Warning, err error) {
 	switch {
 	case e.Type.Name == "connector" && e.Has("saslPassword"):
-		return e.resolvePassword(ConnectorPassword, "saslPassword", e.passwordOrigin)
+		return e.resolvePassword(ConnectorPassword, "saslPassword")
 	case e.Type.Name == "sslProfile" && e.Has("password"):
-		return e.resolvePassword(SSLProfilePassword, "password", e.passwordOrigin)
+		return e.resolvePassword(SSLProfilePassword, "password")
 	case e.Type.Name == "sslProfile" && e.Has("passwordFile"):
 		warning := Warning{Module: "CONN_MGR", Level: "warning", Text: "Attribute passwordFile of entity sslProfile has been deprecated. " +
 			"Use password field with the file: prefix instead."}
@@ -108,10 +108,11 @@ func (e *Entity) ProxyPassword() (password string, warnings []Warning, err error
 	if e.Str("proxyPassword") == "" {
 		return "", nil, nil
 	}
-	return e.resolvePassword(ConnectorPassword, "proxyPassword", e.proxyPasswordOrigin)
+	return e.resolvePassword(ConnectorPassword, "proxyPassword")
 }
 
-func (e *Entity) resolvePassword(kind PasswordKind, attr string, origin passwordOrigin) (string, []Warning, error) {
+func (e *Entity) resolvePassword(kind PasswordKind, attr string) (string, []Warning, error) {
+	origin := e.origins[attr]
 	value := e.Str(attr)
 	password, warnings, err := ResolvePassword(kind, value)
 	if err != nil && origin == fileFromVariable && !mayExist(strings.TrimPrefix(value, "file:")) {
@@ -128,13 +129,23 @@ func mayExist(path string) bool {
 	return err == nil || errors.Is(err, os.ErrPermission)
 }
 
-// keepPasswordOrigin gives the password of an updated entity the meaning that it had in old, unless it has changed.
+// keepPasswordOrigin gives each password of an updated entity the meaning that it had in old, unless it has changed.
 func (e *Entity) keepPasswordOrigin(old *Entity) {
-	if a := e.passwordAttr(); e.passwordOrigin == asWritten && e.Str(a) == old.Str(a) {
-		e.passwordOrigin = old.passwordOrigin
+	for attr, origin := range old.origins {
+		if e.origins[attr] == asWritten && e.Str(attr) == old.Str(attr) {
+			e.setOrigin(attr, origin)
+		}
 	}
-	if e.proxyPasswordOrigin == asWritten && e.Attrs["proxyPassword"] == old.Attrs["proxyPassword"] {
-		e.proxyPasswordOrigin = old.proxyPasswordOrigin
+}
+
+func (e *Entity) setOrigin(attr string, origin passwordOrigin) {
+	switch {
+	case origin == asWritten:
+		delete(e.origins, attr)
+	case e.origins == nil:
+		e.origins = map[string]passwordOrigin{attr: origin}
+	default:
+		e.origins[attr] = origin
 	}
 }
 

@@ -73,6 +73,8 @@ func TestRulesAcrossEntities(t *testing.T) {
 			problems: []string{`2 listener.proxyProtocolFrom: ~listener: Invalid value for 'proxyProtocolFrom': "lb" is not an address or range such as 10.0.0.5, 10.0.0.0/24 or fd00::/64`}},
 		{name: "WebSocket alternate without a port", file: "connector {\n alternateUrls: ws://b\n websocketPath: /\n}",
 			problems: []string{`2 connector.alternateUrls: ~connector: b in alternateUrls needs a port for WebSocket, such as 443`}},
+		{name: "WebSocket alternate whose name ends another", file: "connector {\n alternateUrls: ws://hub:80, ws://b\n websocketPath: /\n}",
+			problems: []string{`2 connector.alternateUrls: ~connector: b in alternateUrls needs a port for WebSocket, such as 443`}},
 		{name: "AMQP alternate beside WebSocket", file: "connector {\n alternateUrls: amqp://b:1\n websocketPath: /\n}",
 			problems: []string{`2 connector.alternateUrls: ~connector: amqp://b is not a WebSocket URL, but websocketPath applies to all hosts`}},
 		{name: "alternate over WebSocket (L15a)", file: "connector {\n alternateUrls: tcp://a, WS://b:80\n}",
