@@ -2,9 +2,11 @@ package broker_test
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"math"
 	"os"
+	"slices"
 	"time"
 
 	goamqp "github.com/Azure/go-amqp"
@@ -43,6 +45,15 @@ func (s *checkerSite) resetClocks() {
 	}
 }
 
+// reportsSkew reports whether a machine knows of a clock that is wrong by more than checkedTTL.
+func (s *checkerSite) reportsSkew(at *machine) bool {
+	type member struct{ ClockSkewMs int64 }
+	var members []member
+	out, _ := s.qdmanage(at, "query", "--type", "brokerMember", "clockSkewMs")
+	err := json.Unmarshal([]byte(out), &members)
+	return err == nil && slices.ContainsFunc(members, func(m member) bool { return max(m.ClockSkewMs, -m.ClockSkewMs) > checkedTTL.Milliseconds() })
+}
+
 // checkedTTL is longer than a round of leadWithWrongClock, and shorter than the error of its clock.
 const checkedTTL = 4 * time.Minute
 
@@ -55,7 +66,7 @@ func (s *checkerSite) leadWithWrongClock() (heal func()) {
 	first, skewed, third := members[0], members[1], members[2]
 	ahead := int64(checkedTTL.Seconds()) + 60 + s.rand.Int64N(1500)
 	s.skewClocks([]*machine{skewed}, []int64{ahead, -ahead}[s.rand.IntN(2)])
-	time.Sleep(3 * time.Second) // the members compare their clocks once a second
+	s.await(skewed.id()+" to notice its wrong clock", func() bool { return s.reportsSkew(skewed) })
 	s.sendExpiring(first)
 	s.moveLeadership(first, skewed, third)
 	s.sendExpiring(skewed)

@@ -49,9 +49,11 @@ func backOff(timeout time.Duration, failures int) time.Duration {
 }
 
 // leaderTimeout returns how long the members should now bear with a silent leader.
-func (m *Member) leaderTimeout() time.Duration {
+func (m *Member) leaderTimeout() time.Duration { return m.leaderTimeoutAmong(m.answeringPeers()) }
+
+func (m *Member) leaderTimeoutAmong(peers []*Status) time.Duration {
 	count := m.depositions.countRecent()
-	for _, s := range m.answeringPeers() {
+	for _, s := range peers {
 		count += s.Deposed
 	}
 	return backOff(m.opt.ElectionTimeout, count)
@@ -91,7 +93,7 @@ func (e *electionTimer) adjust() {
 	silence := max(e.lease, e.m.leaderTimeout())
 	election := max(silence, backOff(e.m.opt.ElectionTimeout, int(term-e.ledTerm)), e.m.electionDuration(e.node))
 	switch {
-	case leader == "": // a member that stood now would disturb the election that is under way
+	case leader == "": // a member that stood now would disturb the election that is in progress
 		silence = election
 	case e.node.State() == raft.Leader:
 		silence = e.lease

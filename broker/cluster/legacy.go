@@ -59,7 +59,7 @@ func (l *legacy) claim(resignedTerm uint64) uint64 {
 	return l.epoch
 }
 
-// maxReturns is how often a member returns the leadership while no epoch gets under way.
+// maxReturns is how often a member returns the leadership while no epoch is in progress.
 const maxReturns = 3
 
 // returnLeadership hands over to the member with the latest legacy, if that answers promptly.

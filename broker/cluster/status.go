@@ -64,7 +64,7 @@ type Status struct {
 	Elections  uint64         `json:",omitempty"` // the terms that it has entered since its start
 	Deposed    int            `json:",omitempty"` // how often it has lately lost the leadership without handing it over
 	Slow       bool           `json:",omitempty"` // its disk is much slower than those of a majority
-	Willing    bool           `json:",omitempty"` // its router would take over from a slow leader
+	Willing    bool           `json:",omitempty"` // its router would take over from a slow leader; unlike Spread.Takes, also with only one cluster
 	Holds      uint64         `json:",omitempty"` // the epoch of which it may have messages in memory; see legacy
 
 	Spread *Spread `json:",omitempty"` // nil = its router has one cluster, or its release does not spread leaders
@@ -105,9 +105,10 @@ func (m *Member) Status() Status {
 	s.Intact, s.AwaitsResync = opened != nil && s.Damage == 0, m.fsm.awaitsResync.Load()
 	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.publishedDigests()
 	s.SyncTime, s.Skew, s.Willing, s.Elections = new(m.syncTimes.Recent()), m.clock.Skew(), m.willing.Load(), m.termsEntered.Load()
-	s.Timeout, s.Deposed, s.Holds = m.leaderTimeout(), m.depositions.countRecent(), m.legacy.claim(m.resignedTerm.Load())
+	peers := m.answeringPeers()
+	s.Timeout, s.Deposed, s.Holds = m.leaderTimeoutAmong(peers), m.depositions.countRecent(), m.legacy.claim(m.resignedTerm.Load())
 	if node := m.raft.Load(); node != nil {
-		s.Slow = isSlow(*s.SyncTime, m.answeringPeers(), countVoters(node))
+		s.Slow = isSlow(*s.SyncTime, peers, countVoters(node))
 		s.Logged, s.Last = true, node.LastIndex()
 		at, leader := node.LeaderWithID()
 		s.LeaderAt = string(at)
