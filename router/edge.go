@@ -3,6 +3,7 @@ package router
 import (
 	"cmp"
 	"fmt"
+	"hash/maphash"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -56,6 +57,7 @@ type uplinkStatus struct {
 	joined  atomic.Bool            // the uplink has all required links
 	cutOff  atomic.Pointer[string] // why the uplink is unusable; nil if no link was refused
 	address *addressEntry          // the address that stands for all destinations beyond this router; set once
+	seed    maphash.Seed           // of uplinkMark; set once
 }
 
 // startEdge creates the state of an edge router.

@@ -180,7 +180,7 @@ func (p *exchangeWalk) sendToHop(m *message, h *hop) bool {
 	next.d, next.settled, next.excludedConn = nil, true, nil
 	next.redirectTo(h)
 	next.notes.HasIngress, next.notes.Ingress = false, nil
-	next.notes.Trace, next.notes.Hops = nil, 0
+	next.notes.Trace, next.notes.Hops, next.notes.Uplink = nil, 0, 0
 	if m.in.fromRouter || m.in.edgeConn != nil {
 		next.notes.Exchanges++
 	}

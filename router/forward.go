@@ -326,7 +326,8 @@ func (r *Router) composeCopy(m *message, out *outLink, o *outTransfer, b *batch)
 	if m.in.toAgent {
 		m.in.conn.signRequest(&m.notes)
 	}
-	if in := m.in; !strip && in.conn != nil && !in.anonymous && !m.redirected && !m.sections.Present() && m.notes.Exchanges == 0 { // identical for every such message of the link
+	if in := m.in; !strip && in.conn != nil && !in.anonymous && !m.redirected && !m.sections.Present() &&
+		m.notes.Exchanges == 0 && m.notes.Uplink == 0 { // identical for every such message of the link
 		if in.cachedAnnotations == nil {
 			to, phase := m.outgoingAddress()
 			in.cachedAnnotations = m.notes.AppendAnnotated(nil, to, phase, r.node)

@@ -116,6 +116,7 @@ func (r *Router) appendMulticastLegs(m *message, a *addressEntry, f *forwarding,
 	for _, s := range f.subs {
 		legs = append(legs, leg{m: m, a: a, sub: s})
 	}
+	r.markForUplink(m, a, legs[start:])
 	if m.d != nil && len(legs) > start {
 		m.d.initMulticast(legs[start:])
 	}
@@ -159,8 +160,11 @@ next:
 }
 
 // isDuplicate reports whether m is a multicast that did not arrive by the shortest path from its origin. Routers of 1.19 send such
-// duplicates where there is more than one path (IR 3.4, 5.6).
+// duplicates where there is more than one path (IR 3.4, 5.6). At an edge router, it is one that has returned.
 func (r *Router) isDuplicate(m *message, a *addressEntry) bool {
+	if r.opts.Mode == Edge {
+		return r.hasReturned(m, a)
+	}
 	near := m.in.neighbour
 	if a.dist != Multicast || near == nil || m.in.control || !m.notes.HasIngress {
 		return false

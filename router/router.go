@@ -3,6 +3,7 @@ package router
 import (
 	"cmp"
 	"fmt"
+	"hash/maphash"
 	"maps"
 	"slices"
 	"sync"
@@ -144,7 +145,7 @@ func New(o Options) *Router {
 		coreDone: make(chan struct{}),
 	}
 	if o.Mode == Edge {
-		r.node = ""
+		r.node, r.uplink.seed = "", maphash.MakeSeed()
 	}
 	r.SetMessageMemory(o.MessageMemory)
 	r.core.init(r)

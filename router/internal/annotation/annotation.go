@@ -21,6 +21,7 @@ const (
 	KeyExchanges = "x-opt-qd.exchanges" // These are unknown to Qpid Dispatch 1.19, which forwards them as the user's.
 	KeyRequester = "x-opt-qd.requester" // the user who sent a management request (MG 9)
 	KeyWithheld  = "x-opt-qd.withheld"  // the permissions that this user lacks
+	KeyUplink    = "x-opt-qd.uplink"    // the mark by which an edge router recognizes its own multicast (EDGE 3.11)
 )
 
 // A Section is the parsed message-annotations section of a message: the user's entries and the routers'. Its slices alias the
@@ -38,7 +39,8 @@ type Section struct {
 	Hops        int // length of the trace
 	Phase       byte
 	Withheld    uint8
-	Exchanges   int // number of exchanges that have forwarded the message, not counting the first (RT X2)
+	Uplink      int64 // 0 = none
+	Exchanges   int   // number of exchanges that have forwarded the message, not counting the first (RT X2)
 }
 
 func invalidAnnotations(text string) *amqp.Error {
@@ -104,6 +106,8 @@ func (n *Section) Parse(section amqp.Raw, strip bool) *amqp.Error {
 		case KeyWithheld:
 			w, _ := v.Int()
 			n.Withheld |= uint8(w)
+		case KeyUplink:
+			n.Uplink, _ = v.Int()
 		case KeyExchanges:
 			if k, _ := v.Int(); k == Evaluated {
 				n.Exchanges = Evaluated
@@ -122,7 +126,7 @@ func isRouterKey(key []byte) bool {
 	}
 	switch string(key) {
 	case KeyPhase, KeyStream, KeyTo, KeyIngress, KeyTrace, KeyClass, KeyExchanges,
-		KeyRequester, KeyWithheld, keyPrefix:
+		KeyRequester, KeyWithheld, KeyUplink, keyPrefix:
 		return true
 	}
 	return false
@@ -200,6 +204,10 @@ func (n *Section) AppendAnnotated(b, to []byte, phase byte, node string) []byte 
 	}
 	if n.Withheld != 0 {
 		b = amqp.AppendInt(amqp.AppendSymbol(b, KeyWithheld), int32(n.Withheld))
+		count++
+	}
+	if n.Uplink != 0 {
+		b = amqp.AppendLong(amqp.AppendSymbol(b, KeyUplink), n.Uplink)
 		count++
 	}
 	if phase != 0 {

@@ -1,0 +1,36 @@
+package router
+
+import "hash/maphash"
+
+// A multicast that left on one uplink can return on the next, whose interior router does not know where it came from. So the edge router
+// marks those that its own consumers have received (EDGE 3.11). Older routers show the mark to their clients, which may send it again. It
+// therefore applies only to one address, and only after a change of uplink.
+
+// uplinkBits is the number of low bits of a mark that identify the connection. The others identify the router and the address.
+const uplinkBits = 24
+
+func (r *Router) uplinkMark(a *addressEntry, uplink *Conn) int64 {
+	return int64(maphash.String(r.uplink.seed, string(a.key))<<uplinkBits | uplink.o.ID%(1<<uplinkBits))
+}
+
+// markForUplink marks a multicast whose legs are the uplink and a local consumer.
+func (r *Router) markForUplink(m *message, a *addressEntry, legs []leg) {
+	if r.opts.Mode != Edge || len(legs) < 2 {
+		return
+	}
+	for _, l := range legs {
+		if l.out != nil && l.out.conn.o.Role == RoleEdge {
+			m.notes.Uplink = r.uplinkMark(a, l.out.conn)
+			return
+		}
+	}
+}
+
+// hasReturned reports whether m has arrived on one uplink with the mark of another.
+func (r *Router) hasReturned(m *message, a *addressEntry) bool {
+	if m.notes.Uplink == 0 || m.in.edgeConn == nil {
+		return false
+	}
+	current := r.uplinkMark(a, m.in.edgeConn)
+	return m.notes.Uplink != current && m.notes.Uplink>>uplinkBits == current>>uplinkBits
+}
