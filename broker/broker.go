@@ -72,6 +72,7 @@ func New(o Options) (*Broker, error) {
 	k.aliases = map[string]*node{}
 	k.clients = txnClients{byKey: map[string]*txnClient{}}
 	k.records = map[string]*node{}
+	k.movingLinks = map[string]*forwardLink{}
 	k.forwarders, b.wakeForwarders = map[*node]*forwarder{}, make(chan struct{}, 1)
 	k.resume.init()
 	k.ledger = ledger{filling: map[entryKind]*ledgerPage{}}

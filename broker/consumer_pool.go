@@ -155,6 +155,8 @@ func (r *readyConsumers) poolOf(l *outLink) *pool {
 	switch {
 	case c.Browse, c.HasExclusions(), c.IsActive(), l.expectsClaims, l.leaving, len(l.follows) > 0, c.Reach != nil && l.reach == nil, l.mustSettle():
 		return nil
+	case l.forward != nil: // the others get nothing
+		return nil
 	case c.Standby():
 		return &r.standby
 	}

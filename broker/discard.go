@@ -153,7 +153,7 @@ func (d *discardState) startRead(k *core, n *node) {
 // discard removes an acquired message from the queue. Depending on the cause, it moves the message to the dead-letter or expiry
 // address, if the queue has one, behind those that wait for that address.
 func (d *discardState) discard(k *core, n *node, seq queue.Seq, m *queue.Message, c *cause) {
-	if line := d.held.lineFor(c); line != nil && len(line.messages) > 0 && c.ifRefused == nil {
+	if line := d.held.lineFor(c); line != nil && len(line.messages) > 0 && !c.neverWaits {
 		d.hold(k, n, seq, c, line.obstacle)
 		return
 	}
@@ -170,7 +170,7 @@ func (d *discardState) move(k *core, n *node, seq queue.Seq, m *queue.Message, c
 		return
 	}
 	to := n.discardAddress(c)
-	if to == "" && (c.ifRefused != nil || n.keepsRejected(c)) { // the address has been removed since
+	if to == "" && c.ifRefused != nil { // the address has been removed since
 		d.fail(k, n, seq, m.Durable, c, to, errNoDeadLetterAddress)
 		return
 	}
@@ -248,14 +248,10 @@ func (d *discardState) sendToQueue(k *core, n, target *node, seq queue.Seq, m *q
 	return n.moveMessage(k, target, seq, m, c.reason, full)
 }
 
-// fail handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless its cause or its forwarder keeps it.
+// fail handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless its cause keeps it.
 func (d *discardState) fail(k *core, n *node, seq queue.Seq, durable bool, c *cause, to string, why *amqp.Error) {
 	if c.ifRefused != nil {
-		keepRefused(k, n, c, why)
-		return
-	}
-	if n.keepsRejected(c) {
-		k.forwarders[n].keep(k, seq, c.description+"; "+why.Description)
+		c.ifRefused(k, c, why)
 		return
 	}
 	d.countUndeliverable(k, n, to, why)
@@ -274,10 +270,10 @@ func (d *discardState) countUndeliverable(k *core, n *node, to string, why *amqp
 var errNoDeadLetterAddress = &amqp.Error{Description: "the queue has no dead-letter address"}
 
 // keepRefused returns a message to its queue because its dead-letter address has not taken it. Its next failure tries the move again.
-func keepRefused(k *core, n *node, c *cause, why *amqp.Error) {
-	k.discards.logKept(k, n, why)
-	c.ifRefused.apply(k)
-	n.schedule(k)
+func (p *postponement) keepRefused(k *core, _ *cause, why *amqp.Error) {
+	k.discards.logKept(k, p.n, why)
+	p.apply(k)
+	p.n.schedule(k)
 }
 
 // logKept logs, at most once a minute, that a released message stays in its queue beyond the delivery limit.

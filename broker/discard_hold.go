@@ -174,15 +174,12 @@ func (h *heldMessages) describe() (count int, why string) {
 // maxHeldDescriptions bounds core.discards.heldDescriptions, which no quota counts.
 const maxHeldDescriptions = 4 << 20
 
-var (
-	causeRejectedUntold = &cause{reason: queue.DeadLettered, name: causeRejected.name, description: "the consumer's error was not kept"}
-	errRemovedWhileHeld = &amqp.Error{Description: "it was replaced, displaced or deleted while it waited for its destination"}
-)
+var errRemovedWhileHeld = &amqp.Error{Description: "it was replaced, displaced or deleted while it waited for its destination"}
 
 // holdOrKeep is hold, unless the cause returns the message to its consumers.
 func (d *discardState) holdOrKeep(k *core, n *node, seq queue.Seq, c *cause, o obstacle) {
-	if c.ifRefused != nil && n.handoverDeadline == 0 {
-		keepRefused(k, n, c, &amqp.Error{Description: o.why})
+	if c.neverWaits && n.handoverDeadline == 0 {
+		c.ifRefused(k, c, &amqp.Error{Description: o.why})
 		return
 	}
 	d.hold(k, n, seq, c, o)
@@ -204,7 +201,9 @@ func (d *discardState) hold(k *core, n *node, seq queue.Seq, c *cause, o obstacl
 		k.opts.Logf("queue %q: messages for %q wait until it can take them, or the address is changed: %s", n.q.Definition.Name, o.to, o.why)
 	}
 	if c.name == causeRejected.name && k.discards.heldDescriptions+len(c.description) > maxHeldDescriptions {
-		c = causeRejectedUntold
+		untold := *c
+		untold.description = "the consumer's error was not kept"
+		c = &untold
 	}
 	k.discards.heldDescriptions += len(c.description)
 	line, before := d.held.lineFor(c), n.q.CountAside()

@@ -26,7 +26,9 @@ type cause struct {
 	reason      queue.Reason
 	name        string // see DeadLetterReason
 	description string
-	ifRefused   *postponement // applies if the dead-letter address does not take the message; nil = it then waits, or is lost
+
+	ifRefused  func(k *core, c *cause, why *amqp.Error) // keeps a message that the dead-letter address does not take; nil = it is lost
+	neverWaits bool                                     // ifRefused applies even if that address may take it later
 }
 
 var (
@@ -181,7 +183,7 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 		s.subscription.proposeCopy(k, b, m)
 		taken = true
 	}
-	if !taken && (c.ifRefused != nil || n.keepsRejected(c)) {
+	if !taken && c.ifRefused != nil {
 		d.fail(k, n, seq, source.Durable, c, topic.q.Definition.Name, failure)
 		return
 	}
@@ -230,7 +232,7 @@ func (s *subscription) errNoSpaceForDeadLetter(k *core, m *queue.Message) *amqp.
 			return nil
 		}
 	}
-	return s.errNoSpace(k, m, 1, int64(m.Size))
+	return s.errNoSpace(k, m, 1, int64(m.Size), false)
 }
 
 var errRepeat = &amqp.Error{Description: "it repeats a dead letter that goes round a loop through another subscription"}
@@ -321,6 +323,7 @@ func (d *delivery) causeOfLimit(back returnedMessage) *cause {
 		return causeDeliveryLimit
 	}
 	c := *causeDeliveryLimit
-	c.ifRefused = &postponement{back, d.durable, d.repeatedReleases == 0, max(def.MaxDeliveryAttempts, uint32(d.repeatedReleases))}
+	p := &postponement{back, d.durable, d.repeatedReleases == 0, max(def.MaxDeliveryAttempts, uint32(d.repeatedReleases))}
+	c.ifRefused, c.neverWaits = p.keepRefused, true
 	return &c
 }

@@ -33,6 +33,7 @@ type forwarder struct {
 	storing int          // changes of last that are not committed yet; nothing is attached or sent meanwhile
 	pause   pauseState   // after a link has failed
 	why     string       // of that failure, or why there is no destination
+	nextLog int64        // core.elapsed from which that is logged again
 
 	rejected      map[queue.Seq]struct{} // messages that stay because no dead-letter address takes them
 	rejectedWith  string                 // the queue's dead-letter address at the first of them
@@ -75,22 +76,42 @@ func forwardSetBy(space, to string, was queue.Forward) queue.Forward {
 	return queue.Forward{To: to, Space: min(len(space), len(to))}
 }
 
-func errForwards(k *core, n *node) *amqp.Error {
-	return errNotAllowed("%q at router %s forwards its messages, and takes no consumers: receive from the address in its forwardTo, or give it a name of its own",
-		n.q.Definition.Name, k.opts.Router)
-}
-
 func (n *node) newForwarder(k *core) *forwarder {
 	f := &forwarder{n: n, rejected: map[queue.Seq]struct{}{}}
 	f.entry = ledgerEntry{kind: entryForwarder, value: f}
 	n.forwards, k.forwarders[n] = true, f
+	return f
+}
+
+// checkForwarding refuses a direct consumer of a queue that forwards. That of a router stays without messages, and reply says so: only
+// the router knows whether there are other shards (QUEUE 14.10).
+func (l *outLink) checkForwarding(reply *amqp.Attach) *amqp.Error {
+	switch d := l.n.q.Definition; {
+	case d.Forward.To == "" || l.consumer.Browse || l.waypoint:
+	case l.forClient:
+		reply.Properties = queuelink.WithForward(reply.Properties, 0)
+	default:
+		return queuelink.ErrForwards(d.Name)
+	}
+	return nil
+}
+
+// endConsumers ends the links for which checkForwarding now has another answer. Routers resume theirs.
+func (f *forwarder) endConsumers(k *core) {
+	n := f.n
 	for l := range n.receivers {
-		if !l.consumer.Browse && !l.waypoint {
+		switch {
+		case l.consumer.Browse || l.waypoint:
+		case l.forClient:
+			if l.unsettled > 0 { // if its router detaches it, those messages must go first
+				f.pause.until = k.elapsed + forwardStall
+			}
+			l.fence(k)
+		case n.q.Definition.Forward.To != "":
 			l.cause = clientrule.CutOff
-			l.detachWithError(k, errForwards(k, n))
+			l.detachWithError(k, queuelink.ErrForwards(n.q.Definition.Name))
 		}
 	}
-	return f
 }
 
 // reviewForwarding makes the queue's forwarder follow its definition, role and messages.
@@ -108,8 +129,12 @@ func (n *node) reviewForwarding(k *core) {
 	}
 	if to != f.to || !serves {
 		f.link.end(k, "")
+		startsOrStops := (to == "") != (f.to == "")
 		f.to, f.why, f.pause, f.rejectedPause = to, "", pauseState{}, pauseState{}
 		clear(f.rejected)
+		if startsOrStops {
+			f.endConsumers(k)
+		}
 	}
 	if f.last.InDoubt && f.link == nil && (!serves || n.handoverDeadline != 0 || !f.hasMessageInDoubt()) {
 		f.resolve(k, nil)
@@ -212,7 +237,8 @@ func (f *forwarder) connect(k *core, d *queuelink.Destination) {
 }
 
 func (f *forwarder) noteWait(k *core, why string) {
-	if why != f.why && f.n.mayLogLoss(k) {
+	if why != f.why && k.elapsed >= f.nextLog {
+		f.nextLog = k.elapsed + 60_000
 		k.opts.Logf("queue %q: its messages for %q wait: %s", f.n.q.Definition.Name, f.to, why)
 	}
 	f.why = why
@@ -290,11 +316,7 @@ func (f *forwarder) store(k *core) {
 
 func (f *forwarder) appendEntry(content []byte) []byte {
 	f.last.Queue = ownerKey(f.n.q)
-	text, err := json.Marshal(f.last)
-	if err != nil {
-		panic(err) // it has strings and numbers only
-	}
-	return append(content, text...)
+	return appendJSON(content, f.last)
 }
 
 // recoverForwarder restores what an earlier process or leader has stored.
@@ -312,16 +334,14 @@ func (k *core) recoverForwarder(content []byte) {
 
 // reject dead-letters an acquired message that the target will not take. Otherwise it keeps the message.
 func (f *forwarder) reject(k *core, d delivery, why *amqp.Error) {
-	c := causeOfRejection(amqp.AppendRejected(nil, why))
+	c := *causeOfRejection(amqp.AppendRejected(nil, why))
 	if f.n.q.Definition.DeadLetterAddress == "" {
 		f.keep(k, d.seq, c.description)
-	} else {
-		d.discard(k, c)
+		return
 	}
+	c.ifRefused = func(k *core, c *cause, why *amqp.Error) { f.keep(k, d.seq, c.description+"; "+why.Description) }
+	d.discard(k, &c)
 }
-
-// keepsRejected reports whether a message stays in n if its dead-letter address can never take it.
-func (n *node) keepsRejected(c *cause) bool { return n.forwards && c.reason == queue.DeadLettered }
 
 // keep returns a rejected message to the queue, for a later attempt.
 func (f *forwarder) keep(k *core, seq queue.Seq, why string) {

@@ -79,6 +79,9 @@ func (f *forwarder) attach(k *core, purpose linkPurpose, name string, host queue
 		named := queuelink.Binding{LinkID: queuelink.LinkID{Binding: l.id}, Router: k.opts.Router, Follows: []string{f.last.Link}}
 		a.Properties = queuelink.WithForward(named.AddTo(a.Properties), queuelink.HopOf(address.Plain(cmp.Or(d.Subscription.Topic, d.Name))))
 		a.DesiredCapabilities = queuelink.ResumeCapabilities
+		if d.Durable && host == queuelink.NewHost(k.opts.Router, k.opts.Name) {
+			k.movingLinks[l.id] = l
+		}
 	}
 	l.e.Attach(a)
 }
@@ -173,10 +176,10 @@ func (l *forwardLink) stall(k *core) string {
 func (l *forwardLink) isPaused() bool { return l.purpose == toEmbedded && l.e.Drain }
 
 // maySend reports whether the link takes another message. After a failure it sends one at a time, so that a target which keeps refusing
-// costs few bytes.
-func (l *forwardLink) maySend() bool {
+// costs few bytes. So it does within a full disk.
+func (l *forwardLink) maySend(k *core) bool {
 	window := queuelink.MaxWindow
-	if l.f.pause.length > 0 {
+	if l.f.pause.length > 0 || (k.diskFull && k.movingLinks[l.id] != nil) {
 		window = 1
 	}
 	return !l.retired && l.f.storing == 0 && l.out.unsettled < window
@@ -272,6 +275,7 @@ func (l *forwardLink) end(k *core, why string) {
 	}
 	f := l.f
 	f.link = nil
+	delete(k.movingLinks, l.id)
 	if !l.s.c.ended && !l.s.e.Ended() {
 		l.s.c.markDirty(k)
 		l.s.e.End(nil)

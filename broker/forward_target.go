@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"fmt"
 	"slices"
 
 	"qdrouter/address"
@@ -15,7 +14,8 @@ import (
 // A forwardSource is the part of an inLink whose sender is a queue with forwardTo (QUEUE 14.3). To keep the order, the link ends at the
 // first message that the queue must send again.
 type forwardSource struct {
-	user     string // whose quotas apply
+	id       string // of the forwardLink
+	hop      uint64 // of the target; see queuelink.HopOf
 	origin   uint64 // see queuelink.WithForward
 	position uint16 // of the latest delivery
 }
@@ -42,7 +42,8 @@ func (l *inLink) acceptForward(k *core, a, reply *amqp.Attach, bound *bindingReq
 	if !forwards || l.n == nil {
 		return
 	}
-	l.forward, reply.Properties = &forwardSource{user: l.ownAccount.User(), origin: origin}, queuelink.WithForward(reply.Properties, 0)
+	l.forward = &forwardSource{id: bound.LinkID.Binding, hop: queuelink.HopOf(address.Plain(l.n.q.Definition.Name)), origin: origin}
+	reply.Properties = queuelink.WithForward(reply.Properties, 0)
 	l.record.entry.kind, l.record.account = entryForwarded, quota.NewAccount(l.ownAccount.User())
 	for _, id := range bound.Follows {
 		if old := k.resume.senders[queuelink.LinkID{Binding: id}]; old != nil && old != l.record && old.isLasting() {
@@ -59,37 +60,45 @@ func (s *forwardSource) readTag(tag []byte) (number uint64, ok bool) {
 }
 
 // adapt prepares a message that has come to n over path. Its queue has applied its delay, and gives up its own stored copy.
-func (s *forwardSource) adapt(k *core, n *node, m *queue.Message, path []byte) *amqp.Error {
-	d := n.q.Definition
+func (s *forwardSource) adapt(k *core, n *node, m *queue.Message, path []byte) {
 	m.Durable, m.Annotations = true, nil
 	if n.forwards || (n.topic != nil && len(k.forwarders) > 0) {
-		payload.ExtendForwardPath(m, path, s.origin, queuelink.HopOf(address.Plain(d.Name)))
+		payload.ExtendForwardPath(m, path, s.origin, s.hop)
 	}
-	return s.checkSize(k, n, int64(m.Size))
-}
-
-// checkSize returns the rejection of a message that is too large for n, however empty that is. s may be nil.
-func (s *forwardSource) checkSize(k *core, n *node, size int64) *amqp.Error {
-	if s == nil {
-		return nil
-	}
-	d := n.q.Definition
-	limit, setting := k.quotas.Usable(s.user)/8*7, "the memory quota (maxMemory, maxMemoryPerUser, maxMemoryPerTenant) at" // the link takes some too
-	if d.MaxSize > 0 && d.MaxSize < limit {
-		limit, setting = d.MaxSize, "the maxSize of"
-	}
-	if size <= limit {
-		return nil
-	}
-	return &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("the message has %d bytes, and %s %q allows %d", size, setting, d.Name, limit)}
 }
 
 // refuseForwarded rejects a message if that is its own fault, and otherwise ends the link.
 func (l *inLink) refuseForwarded(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
+	if quota.IsTooLarge(e) {
+		e = &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: "the message alone exceeds a limit: " + e.Description}
+	}
 	if queuelink.RefusesForNow(e) || l.n.closedToSenders(k) != nil {
 		l.detachWithError(k, asTemporary(e, true))
 	} else {
 		l.reject(k, id, settled, e)
+	}
+}
+
+// isMoving reports whether the link brings messages from the broker's own store, one at a time. Like a dead letter, such a message needs
+// no free disk space, because it gives up as much (QUEUE 14.11).
+func (l *inLink) isMoving(k *core) bool {
+	if l.forward == nil {
+		return false
+	}
+	from := k.movingLinks[l.forward.id]
+	return from != nil && (from.out == nil || from.out.unsettled <= 1)
+}
+
+// lendToMoves gives such links the credit that a full disk withholds.
+func (n *node) lendToMoves(k *core) {
+	if !k.diskFull || len(k.movingLinks) == 0 || n.flowStopped || n.room(k) == 0 {
+		return
+	}
+	for s, l := range n.senders {
+		lent := l.isMoving(k) && n.budget.Lend(s, 1, k.elapsed)
+		if lent {
+			l.sendCredit(k, false)
+		}
 	}
 }
 
@@ -99,22 +108,28 @@ func (r *senderRecord) isLasting() bool { return r.entry.kind == entryForwarded 
 // keepLasting keeps such a record without a link. A deleted queue never returns for its record, so the user's oldest give way at
 // maxForwardRecords, or at a quarter of a quota.
 func (x *resumption) keepLasting(k *core, r *senderRecord) {
-	user, size := queuelink.Vouched(r.account.User()), int64(0)
-	for _, earlier := range x.lasting[user] {
-		size += earlier.account.Charged()
+	user, most := queuelink.Vouched(r.account.User()), k.quotas.Usable(r.account.User())/4
+	for len(x.lasting[user].records) == maxForwardRecords || x.lasting[user].size > most {
+		x.lasting[user].records[0].forget(k)
 	}
-	for len(x.lasting[user]) > 0 && (len(x.lasting[user]) == maxForwardRecords || size > k.quotas.Usable(r.account.User())/4) {
-		oldest := x.lasting[user][0]
-		size -= oldest.account.Charged()
-		oldest.forget(k)
-	}
-	x.lasting[user] = append(x.lasting[user], r)
+	kept := x.lasting[user]
+	x.lasting[user] = lastingRecords{append(kept.records, r), kept.size + r.account.Charged()}
+}
+
+// lastingRecords are those of one user, with the bytes that they are charged.
+type lastingRecords struct {
+	records senderList
+	size    int64
 }
 
 func (x *resumption) forgetLasting(r *senderRecord) {
 	user := queuelink.Vouched(r.account.User())
-	x.lasting[user] = slices.DeleteFunc(x.lasting[user], func(other *senderRecord) bool { return other == r })
-	if len(x.lasting[user]) == 0 {
+	kept := x.lasting[user]
+	switch i := slices.Index(kept.records, r); {
+	case i < 0:
+	case len(kept.records) == 1:
 		delete(x.lasting, user)
+	default:
+		x.lasting[user] = lastingRecords{slices.Delete(kept.records, i, i+1), kept.size - r.account.Charged()}
 	}
 }

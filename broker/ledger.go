@@ -2,6 +2,7 @@ package broker
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"slices"
 
 	"qdrouter/broker/queue"
@@ -121,6 +122,15 @@ func (g *ledger) read(k *core) (map[entryKind][][]byte, error) {
 		}
 	})
 	return entries, err
+}
+
+// appendJSON appends a value that has strings and numbers only.
+func appendJSON(content []byte, v any) []byte {
+	text, err := json.Marshal(v)
+	if err != nil {
+		panic(err)
+	}
+	return append(content, text...)
 }
 
 // appendSized appends the length of content, and content.

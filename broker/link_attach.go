@@ -289,8 +289,9 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if err = l.n.checkRole(amqp.RoleReceiver, l.consumer.Browse && !forClient); err != nil { // a router's client browses the live queue
 		return asTemporary(err, forClient)
 	}
-	if l.n.q.Definition.Forward.To != "" && !l.consumer.Browse && !l.waypoint {
-		return errForwards(k, l.n)
+	err = l.checkForwarding(r)
+	if err != nil {
+		return err
 	}
 	if l.n.log != nil && src.DefaultOutcome == nil {
 		l.defaultOutcome = amqp.StateReleased // a lost link must not count as a failed delivery of an event

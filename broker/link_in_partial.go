@@ -2,7 +2,6 @@ package broker
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -55,16 +54,9 @@ func expectedSize(first []byte) int {
 func (l *inLink) addFrame(k *core, y yielder, payload []byte) {
 	p := l.partial
 	p.size += len(payload)
-	if p.refusal == nil {
-		l.keepFrame(k, y, payload)
-	}
 	if p.refusal != nil {
-		p.refusal = cmp.Or(l.forward.checkSize(k, l.n, int64(p.size)), p.refusal)
+		return
 	}
-}
-
-func (l *inLink) keepFrame(k *core, y yielder, payload []byte) {
-	p := l.partial
 	p.refusal = p.checkSize()
 	if p.refusal == nil {
 		p.refusal = l.bufferFrame(k, y, payload)
@@ -83,7 +75,7 @@ func (p *partialMessage) checkSize() *amqp.Error {
 	size := int64(max(p.size, p.expected))
 	if n := p.target; n != nil && n.log == nil && n.q.Definition.MaxSize > 0 && size-defaultMaxFrameSize > n.q.Definition.MaxSize {
 		n.q.CountRefusal()
-		return errFull(n, queue.FullSize)
+		return errFullFor(n, queue.FullSize, size)
 	}
 	if size > math.MaxUint32 {
 		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("a queued message may have at most %d bytes", uint32(math.MaxUint32))}
@@ -105,7 +97,7 @@ func (l *inLink) bufferFrame(k *core, y yielder, payload []byte) *amqp.Error {
 		held = p.expected
 	}
 	if e := k.checkMemory(l.payer(), int64(held-p.held)); e != nil {
-		return e
+		return k.markIfBeyondQuota(e, quota.ClientHeadroom, l.payer().User(), quota.Usage{Memory: int64(max(p.size, p.expected))})
 	}
 	k.quotas.Charge(l.payer(), int64(held-p.held))
 	p.parts, p.held = append(p.parts, bytes.Clone(payload)), held

@@ -133,7 +133,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 	if l.forward != nil && l.forward.isPaused() {
 		return deliverLater
 	}
-	if l.n.forwards && !l.consumer.Browse && (l.forward == nil || !l.forward.maySend()) {
+	if l.n.forwards && !l.consumer.Browse && (l.forward == nil || !l.forward.maySend(k)) {
 		return l.completeDrain(k)
 	}
 	if l.n.awaited > 0 && !l.consumer.Browse {
@@ -331,7 +331,7 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 		}
 	case *outLink:
 		el.Available = amqp.Some(uint32(min(l.n.q.Available(), 1<<31)))
-		l.newCredit, l.consumer.Relay = true, l.waypoint
+		l.newCredit, l.consumer.Relay = true, l.waypoint || l.n.forwards
 		l.releases.NoteFlow(releaseHost{l}, l.e.Drain || l.e.Credit() == 0)
 		l.markReady(k)
 		if f.Drain && el.Credit() == 0 {

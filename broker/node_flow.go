@@ -56,6 +56,7 @@ func (n *node) balanceCredit(k *core) {
 		}
 	}
 	n.lendCredit(k)
+	n.lendToMoves(k)
 }
 
 // withhold delays an accept until flow control resumes. Accepts for detached senders may be dropped.

@@ -158,7 +158,7 @@ func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.E
 	a := &p.messages[0]
 	refusal := n.closedToSenders(k)
 	enqueues := refusal == nil && !a.isWithdrawn()
-	if enqueues && ((k.diskFull && n.q.Definition.Durable) || k.replication.blocks(n)) {
+	if enqueues && ((k.diskFull && n.q.Definition.Durable && !a.l.isMoving(k)) || k.replication.blocks(n)) {
 		return false, nil
 	}
 	if enqueues && a.mayWait && n.mustPark(k, &a.m) && !n.takesBeyondLimits(k, a) {
@@ -218,6 +218,6 @@ func (p *parkedMessages) leaveRestToRouters(k *core, n *node, sender quota.Accou
 // the link's end, the router sends that again when the next link gets credit (QUEUE 9.3).
 func (l *inLink) canWaitInRouter(k *core, refusal *amqp.Error) bool {
 	n := l.n
-	lacksMemory := refusal.Condition == amqp.ErrCondResourceLimitExceeded && refusal.Info == nil // the queue's own limits have an info map
+	lacksMemory := refusal.Condition == amqp.ErrCondResourceLimitExceeded && refusal.Info == nil // see errLimit and quota.MarkTooLarge
 	return lacksMemory && n != nil && l.number != 0 && l.mayWait(n) && (n.room(k) == 0 || (n.q.Stopped() && !n.q.Definition.ByOutcome))
 }

@@ -112,6 +112,11 @@ func (k *core) checkMemoryWith(h quota.Headroom, a quota.Account, n int64) *amqp
 	return k.countRefusal(a.User(), k.quotas.CheckMemory(h, a, n))
 }
 
+// markIfBeyondQuota marks the refusal of a message if that alone exceeds a quota of the user.
+func (k *core) markIfBeyondQuota(e *amqp.Error, h quota.Headroom, user string, m quota.Usage) *amqp.Error {
+	return quota.MarkTooLarge(e, k.quotas.Empty().Exceeds(h, user, m))
+}
+
 // countRefusal counts the result of a check unless it is nil, and returns it. The log gets one refusal a minute.
 func (k *core) countRefusal(user string, e *amqp.Error) *amqp.Error {
 	if e == nil {

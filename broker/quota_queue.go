@@ -140,7 +140,8 @@ func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
 	}
 	n.updateCharge(k)
 	if e := k.checkMemoryWith(quota.QueueHeadroom, n.onDemand.Memory(), n.q.Footprint(m)); e != nil {
-		return errLimit(n, "memory", fmt.Sprintf("the queue %q counts against the user who created it: %s", n.q.Definition.Name, e.Description))
+		e = errLimit(n, "memory", fmt.Sprintf("the queue %q counts against the user who created it: %s", n.q.Definition.Name, e.Description))
+		return k.markIfBeyondQuota(e, quota.QueueHeadroom, n.onDemand.User(), n.chargeFor(k, m))
 	}
 	return n.errDiskQuota(k, n.q.StoredFootprint(m))
 }
@@ -198,7 +199,8 @@ func (n *node) errDiskQuota(k *core, size int64) *amqp.Error {
 		return nil
 	}
 	k.countRefusal(n.onDemand.User(), e)
-	return errLimit(n, "disk", fmt.Sprintf("the queue %q counts against the %s that created it: %s", n.q.Definition.Name, holder, e.Description))
+	e = errLimit(n, "disk", fmt.Sprintf("the queue %q counts against the %s that created it: %s", n.q.Definition.Name, holder, e.Description))
+	return k.markIfBeyondQuota(e, quota.QueueHeadroom, n.onDemand.User(), quota.Usage{Disk: size})
 }
 
 // hasSpareDisk reports whether the queue is declared, or can store size more bytes within half of its disk quotas.
@@ -282,6 +284,20 @@ func (n *node) precharge(k *core, m *queue.Message) {
 		used := d.Usage()
 		k.quotas.ResizeQueue(&d.QueueAccount, used.Memory+n.q.Footprint(m), used.Disk)
 	}
+}
+
+// copiesExceedQuota reports whether m alone exceeds a quota of the subscription n, with its precharged copies for the earlier ones.
+func (n *node) copiesExceedQuota(k *core, m *queue.Message, earlier []*node) bool {
+	if n.onDemand == nil {
+		return false
+	}
+	alone := k.quotas.Empty()
+	for _, s := range earlier {
+		if s.onDemand != nil {
+			alone.Add(s.onDemand.User(), quota.Usage{Memory: s.q.Footprint(m)})
+		}
+	}
+	return alone.Exceeds(quota.QueueHeadroom, n.onDemand.User(), n.chargeFor(k, m))
 }
 
 // updateCharges undoes precharge for a message that is refused after all.

@@ -70,15 +70,15 @@ type resumption struct {
 	fences       map[string]attachFence // by router
 	senders      map[queuelink.LinkID]*senderRecord
 	lostSenders  senderList
-	endedSenders senderList            // see maxEndedSenders
-	lasting      map[string]senderList // by user; see keepLasting
-	parkedLosses map[*node]struct{}    // queues that may have parked messages of lost links
+	endedSenders senderList                // see maxEndedSenders
+	lasting      map[string]lastingRecords // by user; see keepLasting
+	parkedLosses map[*node]struct{}        // queues that may have parked messages of lost links
 	reaches      map[*node]*reach
 	promoted     map[*node]*binding // the queues in awaitClaims, and what stands for their consumers
 }
 
 func (r *resumption) init() {
-	r.promoted, r.lasting = map[*node]*binding{}, map[string]senderList{}
+	r.promoted, r.lasting = map[*node]*binding{}, map[string]lastingRecords{}
 	r.bursts, r.fences = map[routerProcess]returnBurst{}, map[string]attachFence{}
 	r.bindings, r.waiting, r.byRouter = map[string]*binding{}, map[*binding]struct{}{}, map[routerAtNode]*routerConsumers{}
 	r.senders, r.parkedLosses, r.reaches = map[queuelink.LinkID]*senderRecord{}, map[*node]struct{}{}, map[*node]*reach{}

@@ -31,11 +31,7 @@ func (b *binding) appendEntry(content []byte) []byte {
 	if n := b.n; n.isVolatile() && b.keepsNode() && n.onDemand != nil {
 		s.Definition, s.User = n.q.Definition, n.onDemand.User()
 	}
-	text, err := json.Marshal(s)
-	if err != nil {
-		panic(err) // it has strings and numbers only
-	}
-	return append(content, text...)
+	return appendJSON(content, s)
 }
 
 // recoverLedger restores what the ledger says. suspects has the queues with messages that may have been delivered. left may be nil.

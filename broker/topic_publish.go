@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
@@ -46,9 +45,9 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 			k.updateCharges(takers)
 			return t.awaitMemory(k, n, in, s)
 		}
-		e := s.subscription.errNoSpace(k, &m, 1, int64(m.Size))
+		e := s.subscription.errNoSpace(k, &m, 1, int64(m.Size), in.l.isMoving(k))
 		if e != nil && overfills {
-			e = s.subscription.errNoResources(k, &m)
+			e = s.subscription.errNoResources(k, &m, false)
 		}
 		if e == nil {
 			takers = append(takers, s)
@@ -58,7 +57,7 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 		s.q.CountRefusal()
 		if !s.subscription.mayMiss(k) {
 			k.updateCharges(takers)
-			return cmp.Or(in.l.forward.checkSize(k, s, int64(m.Size)), e)
+			return quota.MarkTooLarge(e, s.copiesExceedQuota(k, &m, takers))
 		}
 	}
 	if e := errFanOut(k, n, in, takers); e != nil {
@@ -156,30 +155,31 @@ func errFanOut(k *core, n *node, in *incomingMessage, subscriptions []*node) *am
 	}
 	if events > 0 {
 		if e := k.checkMemory(new(quota.NewAccount(in.l.ownAccount.User())), events); e != nil {
-			return errLimit(n, "memory", "the message is replicated once for each subscription: "+e.Description)
+			e = errLimit(n, "memory", "the message is replicated once for each subscription: "+e.Description)
+			return k.markIfBeyondQuota(e, quota.ClientHeadroom, in.l.ownAccount.User(), quota.Usage{Memory: events})
 		}
 	}
-	if stored == 0 {
+	if stored == 0 || in.l.isMoving(k) {
 		return nil
 	}
 	return k.errDisk(n, store.FanOutSize(len(in.m.Payload), stored)+events)
 }
 
 // errNoSpace returns why a subscription cannot take count messages of size bytes in all, of which m is the last, or nil.
-func (s *subscription) errNoSpace(k *core, m *queue.Message, count, size int64) *amqp.Error {
+func (s *subscription) errNoSpace(k *core, m *queue.Message, count, size int64, moves bool) *amqp.Error {
 	if m.Duplicate != 0 && s.n.q.Remembers(m.Duplicate) {
 		return nil
 	}
 	if v := s.n.q.Fits(count, size, m.Size); v != queue.OK {
-		return errFull(s.n, v)
+		return errFullFor(s.n, v, int64(m.Size))
 	}
-	return s.errNoResources(k, m)
+	return s.errNoResources(k, m, moves)
 }
 
 // errNoResources returns why there is no memory or disk space for a subscription's message, or nil.
-func (s *subscription) errNoResources(k *core, m *queue.Message) *amqp.Error {
+func (s *subscription) errNoResources(k *core, m *queue.Message, moves bool) *amqp.Error {
 	if s.audience.wildcard != nil { // the publisher's topic may have another durability
-		if e := k.errStorage(s.n, m); e != nil {
+		if e := k.errStorage(s.n, m, moves); e != nil {
 			return e
 		}
 	}

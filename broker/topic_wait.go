@@ -191,7 +191,7 @@ func (t *topic) waitsForWildcard(k *core, s *node, copies *publication) bool {
 		return true
 	}
 	m := copies.copyFor(k, s)
-	return s.subscription.errNoSpace(k, &m, 1, int64(m.Size)) != nil
+	return s.subscription.errNoSpace(k, &m, 1, int64(m.Size), false) != nil
 }
 
 // tightestAudience returns an audience of the topic n that must change before its publishers can go faster.

@@ -104,7 +104,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	if e := n.prepareMessage(k, &m); e != nil {
 		return e
 	}
-	if e := k.errStorage(n, &m); e != nil {
+	if e := k.errStorage(n, &m, false); e != nil {
 		return e
 	}
 	if n.q.Room() == 0 && !from.mayWait(n) { // otherwise there may be space by the commit

@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -39,10 +40,14 @@ func forwardError(e *Entity, err error) error {
 
 // checkForwardLoops reports each queue or subscription among entities whose forwardTo leads back to it.
 func checkForwardLoops(entities []*Entity, report func(*Entity, error)) {
+	isSource := func(e *Entity) bool { return e.Type.Name == "queue" || e.Type.Name == "subscription" }
+	if !slices.ContainsFunc(entities, func(e *Entity) bool { return isSource(e) && e.Str("forwardTo") != "" }) {
+		return
+	}
 	var sources []*Entity
 	graph := forwardloop.NewGraph()
 	for _, e := range entities {
-		if e.Type.Name == "queue" || e.Type.Name == "subscription" {
+		if isSource(e) {
 			graph.Add(e.Str("name"), e.Str("topic"), e.Str("forwardTo"))
 			sources = append(sources, e)
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
 	"qdrouter/router/internal/external"
@@ -170,12 +171,17 @@ func (b *queueBinding) replyAfterNearShards(x *brokerLink, far *amqp.Attach) {
 	b.replyToAttach(far)
 }
 
-// replyIfUnavailable answers the pending attach if there is no broker link: the client need not wait for a queue that is unavailable.
-// A receiver does wait for a topic, and for a name that may turn out to be one.
+// replyIfUnavailable answers the pending attach if no broker link may carry messages: the client need not wait for a queue that is
+// unavailable. A receiver does wait for a topic, and for a name that may turn out to be one. It fails if every shard forwards (QUEUE 14.10).
 func (b *queueBinding) replyIfUnavailable() {
-	if b.isSubscriber() {
+	switch {
+	case b.isSubscriber():
 		b.confirmSubscription(nil)
-	} else if len(b.links) == 0 && (b.Served || b.isSender()) {
+	case slices.ContainsFunc(b.links, func(x *brokerLink) bool { return !x.forwards }):
+	case !b.isClosed() && !b.mayReachMoreBrokers():
+		b.near().setCause(clientrule.CutOff)
+		b.fail(queuelink.ErrForwards(b.name))
+	case b.Served || b.isSender():
 		b.replyToAttach(nil)
 	}
 }

@@ -32,6 +32,8 @@ type brokerLink struct {
 	spaceAt queuelink.Host  // another shard that has space for an anonymous sender's messages; "" = none
 	grace   *Timer          // runs while spaceAt is offline; see shardGrace
 
+	forwards bool // its shard has forwardTo, and gives a consumer nothing
+
 	// For a private link.
 	lastHop        *ExternalShard // set if its connection is that of the broker
 	rejectsInDoubt bool
@@ -175,6 +177,7 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 func (x *brokerLink) enterService() {
 	b, a := x.binding, x.answer
 	x.answer = nil
+	_, forwards := queuelink.ParseForward(a.Properties)
 	switch {
 	case x.leaving:
 		b.visited = append(b.visited, x.host)
@@ -183,6 +186,10 @@ func (x *brokerLink) enterService() {
 	case b.isSubscriber():
 		b.publishLinks()
 		b.confirmSubscription(a)
+	case forwards && b.Kind != bindstate.Relay:
+		x.forwards = true
+		b.publishLinks()
+		b.replyIfUnavailable()
 	default:
 		b.publishLinks()
 		b.replyAfterNearShards(x, a)

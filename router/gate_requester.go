@@ -43,7 +43,6 @@ func (c *Conn) requester(m *message) *access.Requester {
 	if c.o.Role.OfRouters() {
 		q.Forwarded, q.User = true, string(m.notes.Requester)
 		q.Withhold(access.Withheld(m.notes.Withheld))
-		q.Restricted = access.Withheld(m.notes.Withheld)&access.SomeAddresses != 0
 	}
 	return q
 }

@@ -33,6 +33,7 @@ type Permissions struct {
 	Change           bool // operations other than READ, QUERY and GET-*
 	CloseConnections bool
 	RouteLinks       bool // create link routes for its own connection
+	Restricted       bool // it lacks some sources or targets
 }
 
 // All are the permissions of a client that is subject to no policy and is not a tenant.
@@ -65,6 +66,7 @@ func (p *Permissions) Withheld() (w Withheld) {
 func (p *Permissions) Withhold(w Withheld) {
 	p.CloseConnections = p.CloseConnections && w&noCloseConnections == 0
 	p.RouteLinks = p.RouteLinks && w&noRouteLinks == 0
+	p.Restricted = p.Restricted || w&SomeAddresses != 0
 }
 
 // Narrow removes the permissions that o lacks. Of two address spaces, one must contain the other.
@@ -99,8 +101,6 @@ type Requester struct {
 	// neighbour that delivered it, and User is the name that the client's router reported.
 	Forwarded bool
 
-	// Restricted is set if such a request has come with [SomeAddresses].
-	Restricted bool
 	// Directed is set if the client has chosen this router, whose agent then leaves other routers' queues alone.
 	Directed bool
 }

@@ -3,6 +3,7 @@ package queuelink
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"fmt"
 	"slices"
 
 	"qdrouter/amqp"
@@ -13,7 +14,7 @@ import (
 const propertyForward amqp.Symbol = "qd.forward"
 
 // WithForward returns the properties of such a link, or of the answer with which a broker agrees to it. origin is the [HopOf] the
-// address to which its messages were sent.
+// address to which its messages were sent. In the answer to a consumer, the property says that its queue forwards.
 func WithForward(properties amqp.Raw, origin uint64) amqp.Raw {
 	return withProperty(properties, propertyForward, origin)
 }
@@ -22,6 +23,12 @@ func WithForward(properties amqp.Raw, origin uint64) amqp.Raw {
 func ParseForward(properties amqp.Raw) (origin uint64, ok bool) {
 	origin, ok = property(properties, propertyForward).(uint64)
 	return origin, ok
+}
+
+// ErrForwards returns the refusal of a consumer whose queue forwards at each of its shards.
+func ErrForwards(queue string) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(
+		"%q forwards its messages, and takes no consumers: receive from the address in its forwardTo", queue)}
 }
 
 // HopOf returns what stands for an address in the path of a forwarded message.

@@ -117,8 +117,15 @@ func Sponsored(properties amqp.Raw, queue, sponsor string, allowed func(tenant s
 
 const sponsorMark = " behind "
 
-// Vouched returns the part of a user that no restricted edge router has chosen.
-func Vouched(user string) string { return user[max(strings.LastIndex(user, sponsorMark), 0):] }
+// Vouched returns the part of a user that no restricted edge router has chosen. A mark inside a name has a quote or a hash after it.
+func Vouched(user string) string {
+	name := strings.TrimSuffix(user, " of "+TenantOf(user))
+	i := strings.LastIndex(name, sponsorMark)
+	if i < 0 || strings.ContainsAny(name[i:], `".`) {
+		return user
+	}
+	return user[i:]
+}
 
 // isInTenant reports whether a name is in the space for which [TenantOf] returns quoted.
 func isInTenant(name, quoted string) bool {

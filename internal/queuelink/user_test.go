@@ -31,3 +31,23 @@ func TestTenantOf(t *testing.T) {
 		}
 	}
 }
+
+func TestVouchedCutsOnlyAtASponsor(t *testing.T) {
+	const forged = "x behind 0123abcd"
+	for _, c := range []struct{ name, scope, sponsored string }{
+		{"alice", "", ""},
+		{forged, "", ""},
+		{forged + strings.Repeat("a", 200), "", ""},
+		{"alice", forged, ""},
+		{forged, "acme/", ` of "acme/"`},
+		{"alice", forged + "/", ` of "` + forged + `/"`},
+	} {
+		user := User(c.name, c.scope, "")
+		sponsored := ParseUser(Sponsored(UserProperties(user), c.scope+"q", "ffff0000", nil))
+		for user, want := range map[string]string{user: user, sponsored: " behind ffff0000" + c.sponsored} {
+			if got := Vouched(user); got != want {
+				t.Errorf("Vouched(%q) = %q, want %q", user, got, want)
+			}
+		}
+	}
+}

@@ -43,7 +43,7 @@ func (b *Book) MayWait(q *QueueAccount, p Publish) bool {
 	user := q.User()
 	usable := b.Usable(user)
 	if p.Backlog {
-		return p.Copies <= usable
+		return p.Copies <= usable && b.Empty().fitsDisk(user, p.Copy.Disk, 0)
 	}
 	if d, exceeded := b.exceededDisk(user, p.Copy.Disk, 0); exceeded && p.Copy.Disk > 0 { // parked messages take no disk space
 		return p.Copy.Disk <= d.limit/100*stopReserve

@@ -42,22 +42,22 @@ func (d *diagnosis) explainForwarders() {
 	}
 }
 
-// explainSharedName reports queues or topics that are shards because sites have given them one name, which is rarely meant with forwardTo.
+// explainSharedName reports a target of forwardTo to which several sites have given one name, which is rarely meant.
 func (d *diagnosis) explainSharedName() {
+	if len(d.forwarders) == 0 {
+		return
+	}
 	shards := slices.DeleteFunc(slices.Clone(d.hosted()), func(h hostedRow) bool { return !h.live() })
+	isTopic := !slices.ContainsFunc(d.queues, func(q *queueState) bool { return !q.isSubscription() || q.text("name") == d.address })
+	effect := "a message that is forwarded to it is stored at only one of them"
+	if isTopic {
+		effect = "nothing is forwarded to it"
+	}
 	for _, a := range shards {
-		for _, b := range shards {
-			r := reason{code: "forward-shards", router: a.at.router, option: a.at.targetOption()}
-			switch {
-			case a.text("forwardTo") != "" && b.text("forwardTo") == "" && a.text("name") == b.text("name"):
-				r.text = fmt.Sprintf("The queue %s has forwardTo at router %s but not at router %s, so it refuses consumers everywhere", d.address, a.at.router, b.at.router)
-			case len(d.forwarders) > 0 && a.at.edge && a.at != b.at:
-				r.severity = severityWarning
-				r.text = fmt.Sprintf("Routers %s and %s both have %s, so a message that is forwarded to it is stored at only one of them", a.at.router, b.at.router, d.address)
-			default:
-				continue
-			}
-			d.add(r)
+		other := slices.IndexFunc(shards, func(b hostedRow) bool { return a.at != b.at })
+		if other >= 0 && (isTopic || a.at.edge) {
+			d.add(reason{code: "forward-shards", severity: severityWarning, router: a.at.router, option: a.at.targetOption(),
+				text: fmt.Sprintf("Routers %s and %s both have %s, so %s", a.at.router, shards[other].at.router, d.address, effect)})
 			return
 		}
 	}

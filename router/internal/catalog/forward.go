@@ -16,7 +16,10 @@ func (c *Catalog) FindDestination(d *queuelink.Destination, routed bool) {
 		d.Hosts, offline = c.OnlineHosts(q, d.Name, true), q.Offline(false)
 	}
 	d.External = q == nil && (routed || c.has(queuelink.ExternalOut, d.Name))
-	switch {
+	switch shared := c.brokersOfTopic(q); {
+	case len(shared) > 1:
+		d.Hosts = nil
+		d.Why = fmt.Sprintf("%v and %v both have that topic, and only one would store the messages: give each site's topic its own name", shared[0].Host, shared[1].Host)
 	case offline != nil:
 		d.Why = fmt.Sprintf("%v is offline or cannot be reached", offline.Host)
 	case q == nil || len(q.Holders) == 0:
@@ -37,4 +40,12 @@ func (c *Catalog) FindDestination(d *queuelink.Destination, routed bool) {
 	if offline == nil && len(d.Hosts) > 0 { // it has the restored store, or says that it has another
 		d.Witness = d.Hosts[0]
 	}
+}
+
+// brokersOfTopic returns the brokers at which q is a live topic, whether or not they are online. q may be nil.
+func (c *Catalog) brokersOfTopic(q *directory.Name) []*directory.Holder {
+	if q == nil || !q.IsTopic() {
+		return nil
+	}
+	return slices.DeleteFunc(q.Used(false), func(h *directory.Holder) bool { return h.Role != directory.Live || c.names.IsFollower(h) })
 }

@@ -16,6 +16,11 @@ func ForwardingQueue(name, to string, settings client.Attributes) string {
 	return Section("queue", all)
 }
 
+// Forwarding returns the section of a queue or subscription whose only setting is forwardTo.
+func Forwarding(kind, name, to string) string {
+	return Section(kind, client.Attributes{"name": name, "forwardTo": to})
+}
+
 // A Spoke is the routers of one broker, which reach the rest of the network through a hub.
 type Spoke struct {
 	Cluster

@@ -21,10 +21,6 @@ func ordersWith(settings Attributes) string {
 
 var outboxWithDeadLetters = []string{QueueSection("dead"), ForwardingQueue("outbox", "orders", Attributes{"deadLetterAddress": "dead"})}
 
-func forwardingSubscription(topic, to string) string {
-	return Section("subscription", Attributes{"name": topic + "-to-" + to, "topic": topic, "forwardTo": to})
-}
-
 func TestKindsOfTarget(t *testing.T) {
 	Simulated(t, "topic", func(t *Simulation) {
 		n := start(t, []string{outbox}, TopicSection("orders"))
@@ -68,7 +64,7 @@ func TestKindsOfTarget(t *testing.T) {
 
 func TestSiteGetsOneCopy(t *testing.T) {
 	Simulated(t, "subscription", func(t *Simulation) {
-		n := configure(t, "interior", "edge", []string{TopicSection("prices"), forwardingSubscription("prices", "shop")}, []string{TopicSection("shop")}).start()
+		n := configure(t, "interior", "edge", []string{TopicSection("prices"), Forwarding("subscription", "prices::s", "shop")}, []string{TopicSection("shop")}).start()
 		var tills []*Receiver
 		for range 20 {
 			l := n.target.Host().Connect(t).Receiver("shop", Subscriber)
@@ -270,7 +266,7 @@ func TestLoops(t *testing.T) {
 		n.hub.ExpectQueued("dead", Numbers(0, 3)...)
 	})
 	Simulated(t, "topics", func(t *Simulation) {
-		n := start(t, []string{TopicSection("east"), forwardingSubscription("east", "west")}, TopicSection("west"), forwardingSubscription("west", "east"))
+		n := start(t, []string{TopicSection("east"), Forwarding("subscription", "east::s", "west")}, TopicSection("west"), Forwarding("subscription", "west::s", "east"))
 		n.hub.Archive("east")
 		n.hub.Archive("west")
 		n.hub.Publish("east", "a")

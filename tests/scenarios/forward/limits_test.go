@@ -1,0 +1,96 @@
+package forward
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// QUEUE 14.5.
+func TestOnlyAMessageThatAloneExceedsAQuotaIsRejected(t *testing.T) {
+	const quota = 1 << 20
+	template, topic := Section("queueTemplate", Attributes{"prefix": "orders"}), TopicSection("orders")
+	for name, c := range map[string]struct {
+		setting, target string
+		option          LinkOption
+		consumers, size int
+	}{
+		"disk of a template's queue": {"maxDiskPerUser", template, Browsing, 0, quota},
+		"disk of a subscription":     {"maxDiskPerUser", topic, DurableSubscriber("s"), 1, quota},
+		"memory for the copies":      {"maxMemoryPerUser", topic, Subscriber, 3, quota / 2},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			target := Interior(t, "T", Section("broker", Attributes{"dataDir": t.TempDir(), c.setting: quota}), c.target)
+			source := Edge(t, "S", outboxWithDeadLetters...).Join(target)
+			Start(target, source)
+			var consumers []*Receiver
+			for range c.consumers {
+				l := target.Connect(t).Receiver("orders", c.option)
+				l.ExpectAttached()
+				consumers = append(consumers, l)
+			}
+			var fitting []string
+			for i := range 8 {
+				fitting = append(fitting, fmt.Sprint(i, LargeBody(c.size/4)))
+			}
+			source.Publish("outbox", append([]string{fitting[0], LargeBody(c.size)}, fitting[1:]...)...)
+			time.Sleep(time.Minute)
+			await(source, "dead", Attributes{"msgDepth": 1})
+			if c.consumers == 0 {
+				consumers = append(consumers, target.Connect(t).Receiver("orders"))
+			}
+			for _, l := range consumers {
+				l.AcceptAll()
+			}
+			for _, l := range consumers {
+				l.Expect(fitting...)
+			}
+		})
+	}
+	Simulated(t, "memory for replication", func(t *Simulation) {
+		p := StartSitePair(t, nil, nil)
+		a := p.First.Agent(t)
+		a.Change("broker", fmt.Sprint(p.First.Query(t, "broker", "name")[0]["name"]), "maxMemoryPerUser", quota)
+		a.MustCreate("subscription", "news::s", Attributes{})
+		a.MustCreate("queue", "outbox", Attributes{"forwardTo": "news"})
+		p.First.Publish("outbox", LargeBody(quota/3*2), "b")
+		p.Hub.ExpectArchived("news", "b")
+	})
+}
+
+// QUEUE 14.11.
+func TestForwardingWithinAFullDisk(t *testing.T) {
+	subscription := func(name string) string { return Section("subscription", Attributes{"name": name}) }
+	for name, c := range map[string]struct{ target, to, from string }{
+		"queue":      {orders, "orders", "orders"},
+		"full queue": {ordersWith(Attributes{"maxCount": 3}), "orders", "orders"},
+		"topic":      {TopicSection("t") + subscription("t::a") + subscription("t::b"), "t", "t::a"},
+		"wildcard":   {EventsTemplate + subscription("events.#::a"), "events.x", "events.#::a"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			n := start(t, []string{ForwardingQueue("far", c.to, nil)}, QueueSection("outbox"), c.target)
+			r := n.target.Host()
+			r.Publish("outbox", Numbers(0, 50)...)
+			file := filepath.Join(r.Process.(*SimProcess).Data, "queues.db")
+			rename := func(from, to string) {
+				err := os.Rename(from, to)
+				if err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Minute)
+			}
+			rename(file, file+".moved") // the store then counts as full
+			n.hub.Publish("far", "needs space")
+			r.Agent(t).ChangeQueue("outbox", "forwardTo", c.to)
+			time.Sleep(time.Minute)
+			r.ExpectQueued(c.from, Numbers(0, 50)...)
+			rename(file+".moved", file)
+			r.ExpectQueued(c.from, "needs space")
+		})
+	}
+}
