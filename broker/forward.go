@@ -68,12 +68,17 @@ func (p *pauseState) extend(k *core, b timing.Backoff) {
 	p.until = k.elapsed + p.length.Milliseconds()
 }
 
-// forwardSetBy returns the setting after the tenant with an address space, or with "" the operator, has asked for the address to.
-func forwardSetBy(space, to string, was queue.Forward) queue.Forward {
-	if to == was.To {
+// forwardSetBy returns the setting after a request of the tenant with an address space, or with "" of asked.User.
+func forwardSetBy(space string, asked, was queue.Forward) queue.Forward {
+	switch {
+	case asked.To == was.To:
 		return was
+	case asked.To == "":
+		return queue.Forward{}
+	case space != "":
+		asked.User = tenantUser(space)
 	}
-	return queue.Forward{To: to, Space: min(len(space), len(to))}
+	return asked
 }
 
 func (n *node) newForwarder(k *core) *forwarder {

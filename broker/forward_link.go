@@ -88,10 +88,7 @@ func (f *forwarder) attach(k *core, purpose linkPurpose, name string, host queue
 
 // user returns whose quotas the forwarder uses at its target.
 func (f *forwarder) user(k *core) string {
-	if set := f.n.q.Definition.Forward; set.Space > 0 {
-		return tenantUser(set.To[:min(set.Space, len(set.To))])
-	}
-	return "the queues that forward from router " + url.QueryEscape(safetext.Truncate(k.opts.Router, 30))
+	return cmp.Or(f.n.q.Definition.Forward.User, "the queues that forward from router "+url.QueryEscape(safetext.Truncate(k.opts.Router, 30)))
 }
 
 // remoteAttached handles the answer to the link's attach.

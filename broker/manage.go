@@ -81,11 +81,11 @@ func (b *Broker) Create(d queue.Definition) error { return b.CreateFor("", d) }
 // CreateFor is [Broker.Create] for the tenant whose addresses start with space, or with "" for the operator. A tenant's queue counts
 // against its quotas. At a limit, the error is an *amqp.Error with the condition amqp:resource-limit-exceeded.
 func (b *Broker) CreateFor(space string, d queue.Definition) error {
+	d.Forward = forwardSetBy(space, d.Forward, queue.Forward{})
 	return b.executeCreation(func(k *core) (*node, error) {
 		if space == "" {
 			return creationResult(k.declareForOperator(&d))
 		}
-		d.Forward = forwardSetBy(space, d.Forward.To, queue.Forward{})
 		return creationResult(k.createOnDemand(&d, nil, new(quota.NewAccount(tenantUser(space)))))
 	})
 }
@@ -150,7 +150,7 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 		checkTargets := k.targetCheck()
 		for _, d := range definitions {
 			if d.Subscription.Declared {
-				k.declareSubscription("", d.Name, d.Subscription, d.Forward.To)
+				k.declareSubscription("", d.Name, d.Subscription, d.Forward)
 			} else if e := checkTargets(&d); e != nil {
 				return e
 			} else if _, err := k.declareForOperator(&d); err != nil {
@@ -201,7 +201,7 @@ func (b *Broker) update(space string, d queue.Definition, recharge func(*core, *
 		case d.Topic.Enabled != was.Topic.Enabled || (d.Role != queue.Live && d.Role != was.Role):
 			return false, fmt.Errorf("cannot update %q: the name belongs to a different kind of entity", d.Name)
 		}
-		d.Forward = forwardSetBy(space, d.Forward.To, was.Forward)
+		d.Forward = forwardSetBy(space, d.Forward, was.Forward)
 		if e := k.requireFormatOf(&d); e != nil {
 			return false, e
 		}

@@ -18,12 +18,12 @@ const declarer = "the topics of declared subscriptions"
 
 // Subscribe is [Broker.SubscribeAndForward] for a subscription that does not forward.
 func (b *Broker) Subscribe(space, name string, s queue.Subscription) error {
-	return b.SubscribeAndForward(space, name, s, "")
+	return b.SubscribeAndForward(space, name, s, queue.Forward{})
 }
 
 // SubscribeAndForward declares the subscription s under a name, or gives an existing one its selector and the address that it forwards to.
 // space is as for [Broker.CreateFor].
-func (b *Broker) SubscribeAndForward(space, name string, s queue.Subscription, to string) error {
+func (b *Broker) SubscribeAndForward(space, name string, s queue.Subscription, to queue.Forward) error {
 	return b.executeCreation(func(k *core) (*node, error) {
 		if n := k.lookupConfigured(name); n != nil {
 			return nil, changeSubscription(k, n, s.Selector, forwardSetBy(space, to, n.q.Definition.Forward))
@@ -32,12 +32,12 @@ func (b *Broker) SubscribeAndForward(space, name string, s queue.Subscription, t
 	})
 }
 
-func (k *core) declareSubscription(space, name string, s queue.Subscription, forwardTo string) (*node, *amqp.Error) {
+func (k *core) declareSubscription(space, name string, s queue.Subscription, forward queue.Forward) (*node, *amqp.Error) {
 	creator := new(quota.NewAccount(declarer))
 	if space != "" {
 		*creator = quota.NewAccount(tenantUser(space))
 	}
-	if forwardTo != "" { // before a template's topic is created for it
+	if forward.To != "" { // before a template's topic is created for it
 		if e := k.requireFormat(5, "the subscription setting forwardTo"); e != nil {
 			return nil, e
 		}
@@ -66,7 +66,7 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription, for
 		return nil, e
 	}
 	d := n.q.Definition.ForSubscription(name, s)
-	d.Forward = forwardSetBy(space, forwardTo, queue.Forward{})
+	d.Forward = forwardSetBy(space, forward, queue.Forward{})
 	if space == "" {
 		creator = nil
 	} else if e := k.admitSelector(*creator, "", s.Selector); e != nil {

@@ -258,7 +258,7 @@ func (a *Agent) applySection(e *config.Entity) (notApplied string, err error) {
 		return a.applyQueue(e)
 	}
 	if e.Type.Name == "subscription" {
-		if err := a.applySubscription(e, ""); err != nil {
+		if err := a.applySubscription(e, payer{}); err != nil {
 			return "", err
 		}
 		return a.describeKeptDurability(e), nil
@@ -330,7 +330,7 @@ func (a *Agent) applyQueue(e *config.Entity) (notApplied string, err error) {
 	}
 	info, ok := b.Queue(d.Name)
 	if !ok {
-		return "", a.declareQueue(e, "")
+		return "", a.declareQueue(e, payer{})
 	}
 	q := &queueRow{broker: name, QueueInfo: info}
 	if q.Definition.Topic.Enabled != d.Topic.Enabled || q.Definition.Subscription.Declared {
@@ -342,5 +342,5 @@ func (a *Agent) applyQueue(e *config.Entity) (notApplied string, err error) {
 		e = sections.WithAttribute(e, "durable", is)
 	}
 	q.Definition.Lifetime = queue.Manual // the file takes over the queue, which cancels any drain
-	return notApplied, a.changeQueue(b, q, e, a.entity("broker/"+name).config, "")
+	return notApplied, a.changeQueue(b, q, e, a.entity("broker/"+name).config, payer{})
 }

@@ -305,7 +305,7 @@ type envelope struct {
 	broker  string   // if set, the only one of its brokers that the request may use
 	guarded bool     // see destination
 	agents  []string // set for an edge router's interior router: it may pass the request on to an agent with one of these addresses
-	checked bool     // the routers so far have applied checkForwardRights
+	checked bool     // see vouchesForForwarding
 }
 
 // forwardedClient distinguishes the clients whose requests another agent has forwarded. It is "" for any other request.
@@ -325,7 +325,8 @@ func (e *envelope) seal(req *Request, replyTo, id string) []byte {
 			{Key: "operation", Value: opForward}, {Key: "origin", Value: e.origin}, {Key: "client", Value: e.client},
 			{Key: "router", Value: e.router}, {Key: "broker", Value: e.broker}, {Key: "agents", Value: strings.Join(e.agents, "\n")},
 			{Key: "user", Value: cmp.Or(who.User, "anonymous")}, {Key: "scope", Value: who.Scope.String()},
-			{Key: "space", Value: string(who.Space)}, {Key: "change", Value: who.Change}, {Key: "checked", Value: true}, {Key: "guarded", Value: e.guarded},
+			{Key: "space", Value: string(who.Space)}, {Key: "change", Value: who.Change}, {Key: "guarded", Value: e.guarded},
+			{Key: "checked", Value: vouchesForForwarding(req)}, {Key: "quotaUser", Value: who.QuotaUser},
 		},
 		BodyKind: amqp.BodyValue, Body: amqp.List{req.Properties, req.Body},
 	}
@@ -350,6 +351,9 @@ func (a *Agent) unseal(req *Request) *Error {
 	checked, _ := req.Properties.Get("checked")
 	who := *req.requester
 	who.User = req.text("user")
+	if !who.Restricted {
+		who.QuotaUser = cmp.Or(req.text("quotaUser"), who.QuotaUser)
+	}
 	who.Narrow(access.Permissions{Scope: access.Scope(scope), Space: address.Space(req.text("space")), Change: change == true})
 	e := &envelope{origin: req.text("origin"), client: req.text("client"), router: req.text("router"), broker: req.text("broker"), guarded: guarded == true,
 		checked: checked == true}

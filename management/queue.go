@@ -204,7 +204,7 @@ func createQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err := cmp.Or(a.checkDiscardLoops(e), a.checkForwardLoop(req, e), a.checkTargetsAreHere(req, e), a.checkMeaning(req, e)); err != nil {
 		return nil, err
 	}
-	if err := a.declareQueue(e, tenantSpace(req)); err != nil {
+	if err := a.declareQueue(e, payerOf(req)); err != nil {
 		return nil, err
 	}
 	reply, err := readQueue(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: e.Str("broker") + "/" + e.Str("name")}}})
@@ -283,8 +283,8 @@ func (a *Agent) checkDiscardLoops(e *config.Entity) error {
 }
 
 // declareQueue creates the queue that an entity describes, with its waypoint, and the default broker if the router has none. If the
-// waypoint cannot be added, it deletes the queue again. space is that of the tenant who is charged for it, or "".
-func (a *Agent) declareQueue(e *config.Entity, space string) error {
+// waypoint cannot be added, it deletes the queue again.
+func (a *Agent) declareQueue(e *config.Entity, by payer) error {
 	owner, err := a.assignBroker(e)
 	if err != nil {
 		return err
@@ -300,7 +300,8 @@ func (a *Agent) declareQueue(e *config.Entity, space string) error {
 	if err := b.CheckSettings(d); err != nil {
 		return badRequest("%s", oneLine(err))
 	}
-	if err := b.CreateFor(space, *d); err != nil {
+	d.Forward.User = by.user
+	if err := b.CreateFor(by.space, *d); err != nil {
 		if refusal := quotaRefusal(err); refusal != nil {
 			return refusal
 		}
@@ -351,7 +352,7 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err := cmp.Or(a.checkDiscardLoops(e), a.checkForwardLoop(req, e), a.checkTargetsAreHere(req, e), a.checkNewRoute(req, &q.Definition, e)); err != nil {
 		return nil, err
 	}
-	if err := a.changeQueue(b, q, e, owner, tenantSpace(req)); err != nil {
+	if err := a.changeQueue(b, q, e, owner, payerOf(req)); err != nil {
 		return nil, err
 	}
 	reply, err := readQueue(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: q.identity()}}})
@@ -359,8 +360,8 @@ func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 }
 
 // changeQueue gives q the settings of e, except the lifetime policy, and adds or deletes its waypoint to match. owner is the
-// broker's section, and space is as for declareQueue. After an error, the waypoint is as before.
-func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Entity, space string) error {
+// broker's section. After an error, the waypoint is as before.
+func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Entity, by payer) error {
 	d, err := config.QueueDefinition(e, owner)
 	if err != nil {
 		return badRequest("%s", oneLine(err))
@@ -375,7 +376,8 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 			return err
 		}
 	}
-	if err := b.UpdateFor(space, *d); err != nil {
+	d.Forward.User = by.user
+	if err := b.UpdateFor(by.space, *d); err != nil {
 		a.followBroker(q.broker, d.Name)
 		if refusal := quotaRefusal(err); refusal != nil {
 			return refusal

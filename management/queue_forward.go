@@ -39,15 +39,47 @@ func (a *Agent) checkForwardLoop(req *Request, e *config.Entity) error {
 // checkForwardRights refuses a forwardTo unless the requester's connection could move those messages itself (MG 9). Only the router of
 // that connection has its policy, so the check precedes the choice of the router that answers.
 func (a *Agent) checkForwardRights(req *Request) *Error {
-	to := attributeText(req, "forwardTo")
+	return a.checkRightToForward(req, attributeText(req, "forwardTo"))
+}
+
+// vouchesForForwarding reports whether the routers so far have checked a request's forwardTo, or would allow any.
+func vouchesForForwarding(req *Request) bool {
+	return (req.envelope == nil || req.envelope.checked) && (!req.requester.Restricted || attributeText(req, "forwardTo") != "")
+}
+
+// checkNewSelector treats another selector for a subscription that forwards as a request for its forwardTo. e has the new settings.
+func (a *Agent) checkNewSelector(req *Request, was string, e *config.Entity) error {
+	if req.requester == nil || e.Str("selector") == was {
+		return nil
+	}
+	if refusal := a.checkRightToForward(req, e.Str("forwardTo")); refusal != nil {
+		return refusal
+	}
+	return nil
+}
+
+// A payer is who is charged for a queue or subscription that a request defines. The zero value is the configuration.
+type payer struct {
+	space string // of the tenant, or ""
+	user  string // for its forwarding
+}
+
+func payerOf(req *Request) payer {
+	if req.requester == nil {
+		return payer{}
+	}
+	return payer{tenantSpace(req), req.requester.QuotaUser}
+}
+
+func (a *Agent) checkRightToForward(req *Request, to string) *Error {
 	if to == "" {
 		return nil
 	}
 	if req.envelope != nil && !req.envelope.checked {
-		return &Error{StatusForbidden, "A router of an earlier release cannot pass on a request with forwardTo: connect to an upgraded router"}
+		return &Error{StatusForbidden, "Your router has not checked your right to forward: state forwardTo in the request, at a router of release 0.4.0 or later"}
 	}
 	rights := a.core.RightsOf(req.From.Connection)
-	if req.requester.Restricted && (req.envelope == nil || rights == nil) {
+	if req.requester.Forwarded && req.requester.Restricted && (req.envelope == nil || rights == nil) {
 		return &Error{StatusForbidden, "This router cannot check forwardTo against your sources and targets: make the request without naming a router"}
 	}
 	if rights == nil {
@@ -65,7 +97,7 @@ func (a *Agent) checkForwardRights(req *Request) *Error {
 	name, isSubscription := a.forwardSourceOf(req)
 	source, ok := strings.CutPrefix(address.Plain(name), space)
 	if !ok || !rights.Sources.Has(source, user) || (isSubscription && !opensSubscription(rights.Sources, source, user)) {
-		return &Error{StatusForbidden, fmt.Sprintf("To set its forwardTo, you need '%s' among your sources", name)}
+		return &Error{StatusForbidden, fmt.Sprintf("To forward its messages, you need '%s' among your sources", name)}
 	}
 	return nil
 }

@@ -3,12 +3,14 @@ package management
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"strings"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/access"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router"
 )
 
@@ -28,6 +30,8 @@ func (a *Agent) requesterOf(connection uint64) *access.Requester {
 		}
 	}
 	who.Permissions = a.core.RightsOf(connection).Permissions(space)
+	host, _, _ := net.SplitHostPort(who.Host)
+	who.QuotaUser = queuelink.User(who.User, string(space), host)
 	return who
 }
 

@@ -117,7 +117,7 @@ func createTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	a.mu.unwatch()
-	if err := a.declareQueue(e, tenantSpace(req)); err != nil {
+	if err := a.declareQueue(e, payerOf(req)); err != nil {
 		return nil, err
 	}
 	reply, err := a.readTopic(k, e.Str("broker")+"/"+e.Str("name"))
@@ -162,7 +162,7 @@ func updateTopic(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	a.mu.unwatch()
-	if err := a.changeQueue(b, &t.queueRow, e, owner, tenantSpace(req)); err != nil {
+	if err := a.changeQueue(b, &t.queueRow, e, owner, payerOf(req)); err != nil {
 		return nil, err
 	}
 	reply, err := a.readTopic(k, t.identity())
@@ -224,7 +224,7 @@ func createSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	a.mu.unwatch()
-	if err := a.applySubscription(e, tenantSpace(req)); err != nil {
+	if err := a.applySubscription(e, payerOf(req)); err != nil {
 		return nil, err
 	}
 	return readSubscription(a, k, e.Str("broker")+"/"+e.Str("name"))
@@ -255,18 +255,18 @@ func updateSubscription(a *Agent, k *entityKind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := a.checkForwardLoop(req, e); err != nil {
+	if err := cmp.Or(a.checkNewSelector(req, d.Subscription.Selector, e), a.checkForwardLoop(req, e)); err != nil {
 		return nil, err
 	}
 	a.mu.unwatch()
-	if err := a.applySubscription(e, tenantSpace(req)); err != nil {
+	if err := a.applySubscription(e, payerOf(req)); err != nil {
 		return nil, err
 	}
 	return readSubscription(a, k, s.identity())
 }
 
-// applySubscription creates the subscription that an entity describes, or updates it. space is as for declareQueue.
-func (a *Agent) applySubscription(e *config.Entity, space string) error {
+// applySubscription creates the subscription that an entity describes, or updates it.
+func (a *Agent) applySubscription(e *config.Entity, by payer) error {
 	name := e.Str("broker")
 	b, d := a.server.Broker(name), config.SubscriptionDefinition(e, a.entity("broker/"+name).config)
 	if b.Where() != nil { // the leader creates it; its address is needed here too
@@ -277,7 +277,8 @@ func (a *Agent) applySubscription(e *config.Entity, space string) error {
 			return badRequest("The publishes of the topic '%s' go to %v, so the subscription would get none: declare it there first", d.Subscription.Topic, primary)
 		}
 	}
-	err := b.SubscribeAndForward(space, d.Name, d.Subscription, d.Forward.To)
+	d.Forward.User = by.user
+	err := b.SubscribeAndForward(by.space, d.Name, d.Subscription, d.Forward)
 	a.followBroker(name, d.Name)
 	if err != nil {
 		return cmp.Or(quotaRefusal(err), error(badRequest("%s", oneLine(err))))

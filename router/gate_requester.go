@@ -6,8 +6,10 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/annotation"
 	"qdrouter/router/internal/gate"
+	"qdrouter/router/internal/incident"
 )
 
 // This file describes the sender of a management request to the agent, and decides where the reply may go (MG 9).
@@ -40,9 +42,13 @@ func (r *Router) RightsOf(connection uint64) *Rights {
 func (c *Conn) requester(m *message) *access.Requester {
 	p := c.remote.Load()
 	q := &access.Requester{Permissions: p.rights.Permissions(p.tenant), User: c.o.User, Host: c.o.Host, Container: p.container, Directed: c.isDirected(m)}
+	q.QuotaUser, q.Restricted = c.quotaUser(), !c.principal().UsesAll()
 	if c.o.Role.OfRouters() {
 		q.Forwarded, q.User = true, string(m.notes.Requester)
 		q.Withhold(access.Withheld(m.notes.Withheld))
+		if !q.Restricted { // a restricted edge router must not choose who is charged
+			q.QuotaUser = queuelink.User(q.User, "", incident.HostOnly(c.o.Host))
+		}
 	}
 	return q
 }

@@ -177,8 +177,8 @@ type Definition struct {
 
 // Forward is the part of a definition that makes a queue move its messages to another queue or topic.
 type Forward struct {
-	To    string // the address; "" = the queue does not forward
-	Space int    `json:",omitempty"` // a tenant has set it, whose address space is this many bytes of To; the broker sets that
+	To   string // the address; "" = the queue does not forward
+	User string `json:",omitempty"` // who has set To, and whose quotas apply at the target; "" = the configuration
 }
 
 // Refusal is the outcome for a message that exceeds a queue's limit.

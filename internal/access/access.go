@@ -95,6 +95,7 @@ func (p *Permissions) Owns(name string) bool {
 type Requester struct {
 	Permissions
 	User      string // "" if unknown
+	QuotaUser string // see queuelink.User; "" for the router itself
 	Host      string
 	Container string
 	// Forwarded is set for a request from a client of another router. Host and Container are then those of the

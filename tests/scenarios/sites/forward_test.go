@@ -167,3 +167,57 @@ func TestDoctorFindsNamesThatSitesShare(t *testing.T) {
 		t.ExpectReport(centre, "doctor", `warn[^\n]*both have shop, so nothing is forwarded`, "both have all")
 	})
 }
+
+// MG 9, QUEUE 14.3.
+func TestForwardingHasTheRightsAndQuotasOfItsUser(t *testing.T) {
+	t.Parallel()
+	for i, where := range []string{"at the broker", "at another router"} {
+		Simulated(t, where, func(t *Simulation) {
+			host := Interior(t, "A", StoreSection(t), TopicSection("t"), Section("queueTemplate", Attributes{"prefix": "made"}), QueueSection("old"),
+				Forwarding("subscription", "t::secret", "secret"), Forwarding("subscription", "t::old", "made.first"), Section("subscription", Attributes{"name": "t::plain"}))
+			other := Interior(t, "X").Join(host)
+			at := []*Router{host, other}[i]
+			at.Sections = append(at.Sections, VhostPolicy, RouterVhost("acme", `"sources": "old, new, t::*", "targets": "$management, _local/*, _topo/*, made.*"`))
+			port := at.Listen(Attributes{"policyVhost": "acme"})
+			Start(host, other)
+			other.AwaitOnline(host)
+			s := Dial(t, port).Session()
+			user, operator := TenantsAgent(t, s), other.Agent(t)
+			for j, c := range []struct {
+				by       *Agent
+				name, to string
+				refusal  [2]string
+			}{
+				{user, "t::secret", "", [2]string{"your targets", "state forwardTo"}},
+				{user, "t::secret", "secret", [2]string{"your targets", "your targets"}},
+				{user, "t::old", "", [2]string{"", "state forwardTo"}},
+				{user, "t::old", "made.first", [2]string{}},
+				{user, "t::plain", "", [2]string{}},
+				{operator, "t::secret", "", [2]string{}},
+			} {
+				changes := Attributes{"selector": fmt.Sprint("a = ", j)}
+				if c.to != "" {
+					changes["forwardTo"] = c.to
+				}
+				_, err := c.by.Update("subscription", c.name, changes)
+				if (err == nil) != (c.refusal[i] == "") || !strings.Contains(fmt.Sprint(err), c.refusal[i]) {
+					t.Errorf("%s with %v: got %v, want %q", c.name, changes, err, c.refusal[i])
+				}
+			}
+
+			s.Sender(Named, "made.own").Put(Text("m"))
+			own, _ := host.Agent(t).Call("READ", "queue", "made.own", nil)
+			want, _ := own.Get("chargedTo")
+			for _, r := range []forwardRequest{
+				{"CREATE", "queue", "new", "made.1", ""}, {"UPDATE", "queue", "old", "made.2", ""},
+				{"CREATE", "subscription", "t::new", "made.3", ""}, {"UPDATE", "subscription", "t::old", "made.4", ""},
+			} {
+				expectAnswers(t, user, []forwardRequest{r})
+				operator.Change(r.kind, r.name, "forwardTo", r.to)
+				host.Publish(r.name, "m")
+				time.Sleep(5 * time.Second)
+				host.Agent(t).Await("queue", r.to, Attributes{"chargedTo": want})
+			}
+		})
+	}
+}
