@@ -6,6 +6,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 )
 
@@ -46,6 +47,8 @@ type Options struct {
 
 	// Logf, if not nil, receives log lines for the operator.
 	Logf func(format string, args ...any)
+	// Problems, if not nil, gets the broker's incidents.
+	Problems *problem.List
 	// Flow, if not nil, is called when flow control stops or resumes a queue's senders. It must not block or call the broker.
 	Flow func(queue string, stopped bool)
 	// Moved, if not nil, is called when a queue's replication role may have changed, as when it is handed over to another site or

@@ -64,6 +64,8 @@ var clusterTypes = []EntityType{
 				Description: "index of the last Raft log entry applied to this member's store"},
 			{Name: "protocolVersion", Type: Integer, Graph: true,
 				Description: "highest cluster protocol version that this member supports"},
+			{Name: "usersDigest", Type: String,
+				Description: "hash of the names of the users who have a password at this router, by which qdstat --doctor compares the members"},
 			{Name: "commonProtocolVersion", Type: Integer, Graph: true,
 				Description: "highest cluster protocol version that all members support. An unreachable member counts with its last known version"},
 			{Name: "pendingOperations", Type: Integer, Graph: true,

@@ -6,7 +6,7 @@ import "slices"
 // inherited operations, the bases and the long name.
 var schemaTable = slices.Concat(
 	baseTypes, routerTypes, transportTypes, logTypes, routingTypes, runtimeTypes, consoleTypes, policyTypes, auxiliaryTypes,
-	brokerTypes, clusterTypes, queueTypes, replicationTypes, templateTypes, topicTypes, directoryTypes, tracingTypes, tokenTypes)
+	brokerTypes, clusterTypes, queueTypes, replicationTypes, templateTypes, topicTypes, directoryTypes, tracingTypes, tokenTypes, problemTypes)
 
 // baseTypes are the abstract base types and the management agent.
 var baseTypes = []EntityType{

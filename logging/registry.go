@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/problem"
 )
 
 // The modules (CFG 9.1). MAIN and DISPLAYNAME follow DEFAULT and cannot be
@@ -389,4 +390,18 @@ func (r *Registry) Close() error {
 	r.configMu.Lock()
 	defer r.configMu.Unlock()
 	return r.closeSinks(slices.Collect(maps.Values(r.sinks)))
+}
+
+// DetectProblems raises the outputs that have failed.
+func (r *Registry) DetectProblems(raise problem.Raise) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for _, m := range r.modules {
+		m.sink.mu.Lock()
+		err := m.sink.failure
+		m.sink.mu.Unlock()
+		if err != nil {
+			raise(problem.LogOutput.New(problem.Warning, m.sink.path, "The log %s cannot be written, so its lines go to standard error: %v", m.sink.path, err))
+		}
+	}
 }

@@ -2,6 +2,7 @@ package logging
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -153,6 +154,7 @@ type sink struct {
 	writer  chan struct{} // closed when the writer ends; nil when there is none
 	closing bool          // the writer closes the output once the queue is empty
 	err     error         // result of closing the output
+	failure error         // why stderr has replaced the output
 }
 
 // newSink opens an output, within openLimit.
@@ -300,6 +302,9 @@ func (s *sink) writeBatch(q queue) {
 		return
 	}
 	_ = s.closeOutput()
+	s.mu.Lock()
+	s.failure = cmp.Or(s.failure, err)
+	s.mu.Unlock()
 	s.out = s.stderr
 	rest := q.text[bytes.LastIndexByte(q.text[:done], '\n')+1:]
 	if n, err := fmt.Fprintf(s.out, "Cannot write log output to '%s': %v\n%s", s.path, err, rest); err != nil {

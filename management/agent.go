@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/internal/problem"
 	"qdrouter/policy"
 	"qdrouter/router"
 )
@@ -26,7 +27,8 @@ type Options struct {
 	Version    string
 	HostName   string // the machine's host name, or "" if unknown
 
-	Policy *policy.Policy
+	Policy   *policy.Policy
+	Problems *problem.List // may be nil
 
 	// Connections returns the counts of incoming connections; nil reports zeros.
 	Connections func() ConnectionCounts
@@ -60,6 +62,7 @@ type Agent struct {
 	version     string
 	hostName    string
 	policy      *policy.Policy
+	problems    *problem.List
 	connections func() ConnectionCounts
 	now         func() time.Time
 	kinds       []*entityKind
@@ -120,6 +123,7 @@ func New(o Options) (*Agent, error) {
 		hostName:   o.HostName,
 		policy:     o.Policy, connections: o.Connections,
 		now:           o.Now,
+		problems:      o.Problems,
 		kinds:         newKinds(),
 		queue:         requestQueue{ready: make(chan struct{}, 1)},
 		encoders:      make(chan struct{}, maxEncoders),

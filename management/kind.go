@@ -202,6 +202,10 @@ func newKinds() []*entityKind {
 			rows: reconnectRows, live: true,
 			coreOps: objectOps(createReconnect, func(a *Agent, _ *Request, id uint64) error { return a.core.DeleteReconnect(id) }),
 		},
+		"problem": {
+			rows: problemRows, live: true,
+			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead},
+		},
 		"event": {
 			rows: eventRows, live: true,
 			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead},

@@ -16,6 +16,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
 	"qdrouter/linkroute"
 	"qdrouter/router"
 )
@@ -320,6 +321,7 @@ func TestColumnsHaveTheirWireType(t *testing.T) {
 	b.kindOf("nameStatus").rows = func(*Agent, viewer) table {
 		return &snapshot[nameStatusRow]{[]nameStatusRow{{blocked: &router.Blocked{}}}, nameStatusColumns}
 	}
+	b.problems = problem.NewList(func(raise problem.Raise) { b.DetectProblems(time.Hour, raise) })
 	b.core.stats.MemoryUsage = 1
 	b.core.failures.Recent = []router.Failure{{What: router.LinkRefused}}
 	b.core.stats.AddrCount = 3

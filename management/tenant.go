@@ -32,6 +32,7 @@ type tenantCheck func(k *entityKind, req *Request) *Error
 var tenantRules = map[string]tenantRule{
 	"router":         {owned: everyRow}, // reduced to publicRouterAttributes
 	"connection":     {ownConnections, map[string]tenantCheck{opUpdate: checkTenantConnection}},
+	"problem":        {owned: ownProblems},
 	"router.link":    {owned: ownLinks},
 	"router.address": {owned: ownAddresses},
 	"queue": {ownedByAddress("name"), map[string]tenantCheck{

@@ -3,8 +3,10 @@ package policy
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/ratelimit"
 )
 
@@ -116,4 +118,13 @@ func (p *Policy) Rates() map[string]RateStats {
 		}
 	}
 	return all
+}
+
+// DetectProblems raises the users that a rate limit slows at this router.
+func (p *Policy) DetectProblems(router string, raise problem.Raise) {
+	for vhost, stats := range p.Rates() {
+		for user, limits := range stats.SlowedUsers {
+			raise(problem.RateLimit.New(problem.Warning, user+" of "+vhost, "User %s of vhost %s is slowed by %s at router %s", user, vhost, strings.Join(limits, " and "), router))
+		}
+	}
 }

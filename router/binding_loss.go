@@ -94,7 +94,7 @@ func (b *queueBinding) forgetLoss(x *brokerLink) {
 // noteFailure tells the operator about messages whose fate the client cannot be told.
 func (b *queueBinding) noteFailure(what string, count int, why string) {
 	c := b.client.conn
-	b.r.NoteFailure(Failure{
+	b.r.noteFailureOf(c.remote.Load().tenant, Failure{
 		What: what, Address: b.name, Count: uint64(count), Reason: why,
 		Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User,
 	})

@@ -220,7 +220,7 @@ func (b *queueBinding) endAtOutsiders(p *pendingSubscription) {
 // warnOfFailedSearch logs why a broker was not searched. err may be nil.
 func (b *queueBinding) warnOfFailedSearch(err *amqp.Error) {
 	if err != nil {
-		b.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
+		b.r.warnOfIrregularity("[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
 			"which would then remain until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
 	}
 }
@@ -228,7 +228,7 @@ func (b *queueBinding) warnOfFailedSearch(err *amqp.Error) {
 // warnOfRemainder logs why a subscription to another topic was not ended. err may be nil.
 func (b *queueBinding) warnOfRemainder(err *amqp.Error) {
 	if err != nil {
-		b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q replaces one to another topic, "+
+		b.r.warnOfIrregularity("[C%d] The durable subscription %q to %q replaces one to another topic, "+
 			"which remains until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
 	}
 }
@@ -277,11 +277,11 @@ func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
 	b.subscribing = nil
 	b.askAndWait(withdrawal, created, func(answers brokerAnswers) {
 		if left := answers.failure(); left != nil {
-			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at one of the topic's hosts: %s",
+			b.r.warnOfIrregularity("[C%d] The durable subscription %q to %q was refused, but remains at one of the topic's hosts: %s",
 				b.client.conn.o.ID, b.subscriptionName(), b.name, left.Description)
 		}
 		if answers.source(b.r.catalog) != nil {
-			b.r.logf("ROUTER_CORE", Warning, "[C%d] The durable subscription %q to %q was refused, but remains at a broker of an earlier "+
+			b.r.warnOfIrregularity("[C%d] The durable subscription %q to %q was refused, but remains at a broker of an earlier "+
 				"release: unsubscribe it if no client uses it", b.client.conn.o.ID, b.subscriptionName(), b.name)
 		}
 		b.fail(err)

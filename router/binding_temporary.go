@@ -190,7 +190,7 @@ func (t *bindingTable) reviewCreators() {
 		h.timeout = t.r.after(timing.HostPatience, func() {
 			h.expired = true
 			if t.releaseCreators() {
-				t.r.logf("ROUTER_CORE", Warning, "No broker has been online for %v. New temporary queues store no messages until one is", timing.HostPatience)
+				t.r.warnOfIrregularity("No broker has been online for %v. New temporary queues store no messages until one is", timing.HostPatience)
 			}
 		})
 	}

@@ -110,7 +110,7 @@ func (v *Visitor) refuse(a *amqp.Attach, d *gate.Denial) *amqp.Error {
 	}
 	f := v.event(LinkRefused, reason)
 	f.Link, f.Direction, f.Address = a.Name, [...]string{"in", "out"}[roleIndex(a.Role)], gate.TerminusOf(a).Address
-	v.r.NoteFailure(f)
+	v.r.noteFailureOf(v.tenant, f)
 	return d.Err
 }
 

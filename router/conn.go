@@ -13,6 +13,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/clientrule"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/budget"
 	"qdrouter/router/internal/deflate"
@@ -53,12 +54,13 @@ type Conn struct {
 	partialFrameSince  atomic.Int64               // when the incomplete incoming frame started; 0 = there is none
 	abortReason        atomic.Pointer[amqp.Error] // the timeout or limit that made the router end the connection
 	killed             atomic.Bool
-	peerLeftAt         atomic.Int64      // 0 while messages can arrive
-	paused             atomic.Bool       // the reader waits for its turn; see connReader.pause
-	parsing            atomic.Bool       // the reader may have deliveries that their links do not list yet
-	closedForReconnect atomic.Bool       // closed so that the client reconnects
-	departure          *runningDeparture // nil until it starts; owned by the core
-	slowCheckDue       atomic.Int64      // when checkSlowConsumers must run next; 0 = never
+	problem            atomic.Pointer[problem.Problem] // see setProblem
+	peerLeftAt         atomic.Int64                    // 0 while messages can arrive
+	paused             atomic.Bool                     // the reader waits for its turn; see connReader.pause
+	parsing            atomic.Bool                     // the reader may have deliveries that their links do not list yet
+	closedForReconnect atomic.Bool                     // closed so that the client reconnects
+	departure          *runningDeparture               // nil until it starts; owned by the core
+	slowCheckDue       atomic.Int64                    // when checkSlowConsumers must run next; 0 = never
 
 	remote atomic.Pointer[remotePeer] // peerBeforeOpen until the peer's open is accepted
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/problem"
 	"qdrouter/router/internal/gate"
 )
 
@@ -242,7 +243,9 @@ func (r *core) handleEvent(ev *event) {
 		if ev.err != nil && ev.link.out != nil && ev.link.kind == linkControl {
 			f := c.peerEvent(LinkRefused, "the peer refused the router link (check that its listener has role inter-router): "+string(ev.err.Condition)+": "+ev.err.Description)
 			f.Link, f.Direction = ev.link.l.Name, "out"
-			r.NoteFailure(f)
+			r.recordFailure(f)
+			c.setProblem(problem.WrongListener, problem.Critical, "Router %s has a connector to the wrong listener of router %s, %s, which refuses links between routers: %v",
+				r.opts.ID, f.Container, f.Where, ev.err)
 		}
 		r.unbindLink(ev.link, "Link detached", ev.err)
 	case eventLost:

@@ -416,15 +416,19 @@ func (q *diagnosis) hasClient(end addressEnd) bool {
 // blockedByPeer returns a diagnosis that names the peer of out. The first verb of the format text receives the peer's description.
 func blockedByPeer(out *outLink, code, text string, args ...any) *Blocked {
 	c := out.conn
-	who := "Consumer "
-	switch c.o.Role {
-	case RoleRouteContainer:
-		who = "Broker "
-	case RoleInterRouter, RoleEdge:
-		who = "Router "
-	}
-	args = append([]any{who + describePeer(c.ContainerID(), c.o.Host)}, args...)
+	args = append([]any{c.peerNoun() + " " + describePeer(c.ContainerID(), c.o.Host)}, args...)
 	return &Blocked{Code: code, Text: fmt.Sprintf(text, args...), Connection: c.o.ID, Router: c.r.opts.ID}
+}
+
+// peerNoun says what the peer of an outgoing link is.
+func (c *Conn) peerNoun() string {
+	switch {
+	case c.o.Role == RoleRouteContainer:
+		return "Broker"
+	case c.o.Role.OfRouters():
+		return "Router"
+	}
+	return "Consumer"
 }
 
 // describePeer names a peer by its container id, if it has one, and its host.
@@ -467,6 +471,8 @@ func describeTwoKinds(name string, first, second *directory.Holder) string {
 	}
 	return fmt.Sprintf("%q is a queue at %v and a topic at %v, so it takes no new links: delete one of the two", name, first.Host, second.Host)
 }
+
+const forgetAdvice = ". If that broker is gone permanently, run: "
 
 // A nameStatus is what the directory says about an address, for a diagnosis.
 type nameStatus struct {
@@ -524,8 +530,7 @@ func (r *core) statusOf(name string) (s nameStatus) {
 		}
 		router, _ := away.Host.Names()
 		s.blocked = &Blocked{Code: code, Router: router, Text: fmt.Sprintf(
-			"The %s %s %s wait for %v, which router %s has not reached for %s. "+
-				"If that broker is gone permanently, run: %s", s.noun, name, who, away.Host, r.opts.ID,
+			"The %s %s %s wait for %v, which router %s has not reached for %s"+forgetAdvice+"%s", s.noun, name, who, away.Host, r.opts.ID,
 			formatDuration(int64(r.catalog.UnreachedFor(away))), ForgetCommand(away.Host))}
 	case q.Hidden != nil:
 		router, _ := q.Hidden.Host.Names()

@@ -12,6 +12,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
 	"qdrouter/router/internal/edgeproto"
 )
 
@@ -292,6 +293,7 @@ func (p *serviceLink) Detached(closed bool, err *amqp.Error) {
 	c := p.link.conn
 	why = fmt.Sprintf("the interior router has refused the edge router's link %q: %s", cmp.Or(p.name, "anonymous"), why)
 	p.e.r.logf("ROUTER_CORE", Error, "[C%d] %s", c.o.ID, why)
+	c.setProblem(problem.UplinkRefused, problem.Warning, "Router %s lacks a function, because %s", p.e.r.opts.ID, why)
 	p.link.Detach(closed, nil)
 	if p.onDetached != nil {
 		p.onDetached()
@@ -349,6 +351,7 @@ func (e *edge) handleRefusal(c *Conn, why string) {
 	e.r.uplink.cutOff.Store(&why)
 	e.refusals.reasons[c.configuredHostPort()] = why
 	e.r.NoteFailure(Failure{What: ConnectorFailed, Reason: why, Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID()})
+	c.setProblem(problem.UplinkRefused, problem.Critical, "Router %s is cut off from the network by %s at %s: %s", e.r.opts.ID, c.ContainerID(), c.configuredHostPort(), why)
 	e.failOverIfRefused()
 }
 

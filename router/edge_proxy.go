@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/problem"
 	"qdrouter/router/internal/control"
 	"qdrouter/router/internal/edgeproto"
 	"qdrouter/router/internal/gate"
@@ -444,6 +445,7 @@ func (x *routeProxy) logFailure(m *amqp.Message, operation string) {
 		description, _ := m.ApplicationProperties.Get("statusDescription")
 		why = control.AsString(description)
 	}
+	x.e.r.opts.Problems.Note(problem.UplinkRefused.New(problem.Warning, x.name(), "The interior router has refused the %s of the link route %s: %s", operation, x.name(), why))
 	if why != x.lastFailure {
 		x.lastFailure = why
 		x.e.r.logf("ROUTER_CORE", Error, "link route proxy %s failed with error: %s, name=%s", operation, why, x.name())

@@ -235,9 +235,8 @@ const duplicateEdgeDelay = 30 * time.Second
 // clients of one may go to the other. If again is set, the duplicate must be confirmed by a second check.
 func (srv *edgeServer) checkDuplicate(a *addressEntry, again bool) {
 	srv.r.after(duplicateEdgeDelay, func() {
-		f := a.fwd.Load()
 		switch id := a.key.Text(); {
-		case srv.r.table[a.key] != a || f.outs.len()+len(f.remotes) < 2:
+		case srv.r.table[a.key] != a || srv.r.pathsToEdge(id) < 2:
 		case again:
 			srv.checkDuplicate(a, false)
 		default:

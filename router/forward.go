@@ -30,6 +30,7 @@ func (c *connReader) routeMessage(m *message) {
 	}
 	if len(legs) == 0 {
 		m.countFailure()
+		c.noteUnroutable(m)
 		c.settleUnroutable(m.in, m.d, m.routingFailure())
 		return
 	}

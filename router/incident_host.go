@@ -3,9 +3,12 @@ package router
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/problem"
 	"qdrouter/router/internal/gate"
 	"qdrouter/router/internal/incident"
 )
@@ -73,11 +76,21 @@ type Event struct {
 type incidents struct {
 	mu      sync.Mutex
 	history incident.History
+
+	nextUnroutable atomic.Int64 // see noteUnroutable
 }
 
 // NoteFailure records a failure that happens now in the event history, the counters and the recent failures. A Count above 1 stands
 // for that many occurrences, but adds only 1 to a counter.
-func (r *Router) NoteFailure(f Failure) {
+func (r *Router) NoteFailure(f Failure) { r.noteFailureOf("", f) }
+
+// noteFailureOf is NoteFailure for a client whose tenant may read the problem.
+func (r *Router) noteFailureOf(tenant address.Space, f Failure) {
+	r.opts.Problems.Note(r.recordFailure(f).Problem(tenant))
+}
+
+// recordFailure adds a failure to the history only.
+func (r *Router) recordFailure(f Failure) *incident.Failure {
 	entry := incident.Occurred(incident.Failure(f), time.Now())
 	if f.What == MessagesDropped && r.stopping.Load() { // no query will show it
 		r.logf("ROUTER_CORE", Warning, "%d messages to %q are dropped at the shutdown: %s", entry.Count, entry.Address, entry.Reason)
@@ -85,6 +98,7 @@ func (r *Router) NoteFailure(f Failure) {
 	r.incidents.mu.Lock()
 	defer r.incidents.mu.Unlock()
 	r.incidents.history.NoteFailure(entry)
+	return &entry
 }
 
 // NoteEvent records an event that happens now. Repeats of an event are merged into one entry with a count.
@@ -138,7 +152,8 @@ func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting str
 	if e.Condition != "" {
 		reason = e.Error()
 	}
-	if e == gate.ErrForbidden && c.o.Incoming {
+	misdirected := e == gate.ErrForbidden && c.o.Incoming
+	if misdirected {
 		reason += fmt.Sprintf(" (the peer is a router, but this listener has role %s)", c.o.Role)
 	}
 	if rights := c.remote.Load().rights; setting != "" && rights != nil {
@@ -149,7 +164,13 @@ func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting str
 	}
 	f := c.peerEvent(LinkRefused, reason)
 	f.Link, f.Direction, f.Address = l.l.Name, direction, gate.TerminusOf(a).Address
-	r.NoteFailure(f)
+	if !misdirected {
+		r.noteFailureOf(c.remote.Load().tenant, f)
+		return
+	}
+	r.recordFailure(f)
+	c.setProblem(problem.WrongListener, problem.Warning, "Router %s has a connector to the wrong listener of router %s, %s (the peer is a router, but this listener has role %s)",
+		f.Container, r.opts.ID, f.Where, c.o.Role)
 }
 
 // closeReason returns why the connection ended, or "" after an orderly close by the peer. Only the reader may call it.

@@ -210,7 +210,7 @@ func (j *joinState) abandon(limit time.Duration) {
 		missing = "no other router has connected, so this one knows only the queues and topics from before its start"
 	}
 	if missing != "" {
-		j.r.logf("ROUTER_CORE", Warning, "Admitting clients after %v, although %s. Messages to an unknown queue or topic go straight to its "+
+		j.r.warnOfIrregularity("Admitting clients after %v, although %s. Messages to an unknown queue or topic go straight to its "+
 			"consumers at this router. Check that the routers that host them are up and connected", limit, missing)
 	}
 	j.active = false

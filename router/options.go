@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/bearer"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/linkstate"
 )
@@ -122,6 +123,9 @@ type Options struct {
 	// Outages, if not nil, returns the reason for each address, by key, whose broker is unavailable. It is called only to diagnose
 	// blocked messages, outside the core and with no connection locked.
 	Outages func() map[string]*Blocked
+
+	// Problems, if not nil, gets the router's incidents. Its detector should call [Router.DetectProblems].
+	Problems *problem.List
 
 	// DirectoryChanged, if not nil, is called when the result of [Router.SaveDirectory] has changed, and StandingChanged when that of
 	// [Router.StandingOf] has. They must not block or call the router.

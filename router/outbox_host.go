@@ -34,7 +34,7 @@ func (h outboxHost) Repay()         { h.b.client.in.surplusCredit++ }
 func (h outboxHost) NoteScarcity()  { h.b.client.in.lastQueuedOn.Store(&h.b.client.conn.account) }
 
 func (h outboxHost) WarnOfSplit(to queuelink.Host) {
-	h.b.r.logf("ROUTER_CORE", Warning, "[C%d][L%d] A transaction at %v has sent a message there whose group belongs to another shard of %q, "+
+	h.b.r.warnOfIrregularity("[C%d][L%d] A transaction at %v has sent a message there whose group belongs to another shard of %q, "+
 		"so the group may be out of order: use a transaction for each group", h.b.client.conn.o.ID, h.b.client.id, to, h.b.name)
 }
 

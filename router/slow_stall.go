@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"qdrouter/router/internal/incident"
 	"qdrouter/router/internal/slowconsumer"
 )
 
@@ -254,6 +255,7 @@ func (c *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
 	f := c.peerEvent(SlowConsumer, reason)
 	f.Link, f.Direction, f.Address = out.l.Name, "out", out.source
 	c.r.NoteEvent(f)
+	c.r.opts.Problems.Note((*incident.Failure)(&f).Problem(c.remote.Load().tenant))
 }
 
 // canSkipCopy reports whether a multicast may be settled without this consumer's outcome (RT F36a). The link must be unwritable and

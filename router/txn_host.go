@@ -96,7 +96,7 @@ func (t *transaction) After(d time.Duration, f func()) func() {
 }
 
 func (t *transaction) Warnf(format string, args ...any) {
-	t.coordinator.r.logf("ROUTER_CORE", Warning, format, args...)
+	t.coordinator.r.warnOfIrregularity(format, args...)
 }
 
 func (t *transaction) HostsOf(queue string) []queuelink.Host {

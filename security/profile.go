@@ -26,11 +26,12 @@ type ProfileSettings struct {
 // A Profile builds the TLS configuration of each new connection from the current contents of an sslProfile's files. It is safe for
 // concurrent use.
 type Profile struct {
-	versions        []uint16 // the allowed TLS versions, lowest first
-	suites          []uint16 // nil for Go's defaults
-	err             error    // a *SetupError if the settings are invalid
-	format          certs.UIDFormat
-	unknownKeywords []string // invalid keywords in the cipher string
+	versions         []uint16 // the allowed TLS versions, lowest first
+	suites           []uint16 // nil for Go's defaults
+	err              error    // a *SetupError if the settings are invalid
+	format           certs.UIDFormat
+	certFile, caFile string
+	unknownKeywords  []string // invalid keywords in the cipher string
 
 	mu            sync.Mutex // guards the fields below
 	keyPair       fileCache[tls.Certificate]
@@ -65,7 +66,7 @@ const (
 // NewProfile creates a profile. It never fails: invalid settings or files are reported by Faults, and as the error of each
 // connection.
 func NewProfile(s ProfileSettings) *Profile {
-	p := &Profile{format: certs.UIDFormat(s.UIDFormat)}
+	p := &Profile{format: certs.UIDFormat(s.UIDFormat), certFile: s.CertFile, caFile: s.CACertFile}
 	var err error
 	p.versions, err = parseProtocols(s.Protocols)
 	if err != nil {

@@ -1,9 +1,11 @@
 package security
 
 import (
+	"bytes"
 	"crypto/x509"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"qdrouter/security/certs"
@@ -12,31 +14,63 @@ import (
 // ExpiryWarning is how long before a certificate expires the warnings start.
 const ExpiryWarning = 30 * 24 * time.Hour
 
-// Expires returns the earliest expiry in the profile's own certificate chain, or the zero time if it has none. The remarks name the
-// certificates that are not valid yet, expire soon or have expired. Expired CAs are not reported, because CA files keep them for
-// years.
+// Expires returns the earliest expiry in the profile's own certificate chain, up to its CA, or the zero time if it has none. The remarks name the
+// certificates that are not valid yet, expire soon or have expired.
 func (p *Profile) Expires(now time.Time) (first time.Time, remarks []Fault) {
+	for _, c := range p.watchedCertificates(now) {
+		if c.own && (first.IsZero() || c.NotAfter.Before(first)) {
+			first = c.NotAfter
+		}
+		if text := validityWarning(c.Certificate, now); text != "" {
+			remarks = append(remarks, Fault{c.attr, text})
+		}
+	}
+	return first, remarks
+}
+
+// A watchedCertificate is one whose validity matters.
+type watchedCertificate struct {
+	*x509.Certificate
+	attr, file string
+	own        bool // the profile's certificate depends on it
+}
+
+// watchedCertificates returns the profile's chain and its CAs. Of expired CAs, which files keep for years, it has only those of the chain.
+func (p *Profile) watchedCertificates(now time.Time) (all []watchedCertificate) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	_ = p.refresh(false) // Faults reports the error
 	for _, der := range p.keyPair.value.Certificate {
-		c, err := x509.ParseCertificate(der)
-		if err != nil {
-			continue
+		if c, err := x509.ParseCertificate(der); err == nil {
+			all = append(all, watchedCertificate{c, "certFile", p.certFile, true})
 		}
-		if first.IsZero() || c.NotAfter.Before(first) {
-			first = c.NotAfter
-		}
-		if text := validityWarning(c, now); text != "" {
-			remarks = append(remarks, Fault{"certFile", text})
-		}
+	}
+	isNew := func(c *x509.Certificate) bool {
+		return c != nil && !slices.ContainsFunc(all, func(w watchedCertificate) bool { return w.Equal(c) })
+	}
+	var ca *x509.Certificate
+	for i := 0; i < len(all) && ca == nil; i++ { // peers stop at the first CA that they trust
+		ca = issuerOf(all[i].Certificate, p.cas.value)
+	}
+	if isNew(ca) {
+		all = append(all, watchedCertificate{ca, "caCertFile", p.caFile, true})
 	}
 	for _, c := range p.cas.value {
-		if text := validityWarning(c, now); text != "" && c.NotAfter.After(now) {
-			remarks = append(remarks, Fault{"caCertFile", text})
+		if c.NotAfter.After(now) && validityWarning(c, now) != "" && isNew(c) {
+			all = append(all, watchedCertificate{c, "caCertFile", p.caFile, false})
 		}
 	}
-	return first, remarks
+	return all
+}
+
+// issuerOf returns the longest-lived of the CAs that have signed c, or nil.
+func issuerOf(c *x509.Certificate, cas []*x509.Certificate) (best *x509.Certificate) {
+	for _, ca := range cas {
+		if bytes.Equal(ca.RawSubject, c.RawIssuer) && (best == nil || ca.NotAfter.After(best.NotAfter)) && c.CheckSignatureFrom(ca) == nil {
+			best = ca
+		}
+	}
+	return best
 }
 
 // Certificate returns the profile's own certificate, or nil if it has no usable one.

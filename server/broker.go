@@ -16,6 +16,7 @@ import (
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 	"qdrouter/logging"
 	"qdrouter/router"
@@ -41,7 +42,7 @@ const syncInterval = 20 * time.Millisecond
 func (s *Server) CreateBroker(e *config.Entity) error {
 	name := e.Str("name")
 	o := broker.Options{
-		Name: name, Router: s.cfg.Router().Str("id"), Dir: e.Str("dataDir"), DefaultMemory: s.brokerLimit.Load, AwaitsConfiguration: true,
+		Name: name, Router: s.cfg.Router().Str("id"), Dir: e.Str("dataDir"), DefaultMemory: s.brokerLimit.Load, AwaitsConfiguration: true, Problems: s.problems,
 		Logf: func(format string, args ...any) {
 			text := fmt.Sprintf(format, args...)
 			s.logf(logging.Container, logging.Warning, "Broker %s: %s", name, text)
@@ -71,6 +72,7 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	if o.Dir != "" && !store.Exists(o.Dir) && !s.opts.Development {
 		s.logf(logging.Container, logging.Warning,
 			"Broker %s: %s holds no store, so a new, empty one is created. If it should hold queues, check dataDir and that its volume is mounted", name, o.Dir)
+		s.problems.Note(problem.NewStore.New(problem.Info, name, "Broker %s has started with a new, empty store, because its dataDir %s had none", name, o.Dir))
 	}
 	for _, c := range s.cfg.Of("brokerCluster") {
 		if c.Str("broker") == name {

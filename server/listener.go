@@ -15,6 +15,7 @@ import (
 	"qdrouter/amqp/sasl"
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/problem"
 	"qdrouter/logging"
 	"qdrouter/management"
 	"qdrouter/router"
@@ -57,6 +58,7 @@ type listener struct {
 	serve            func(net.Conn)
 	closeSite        func()                                 // closes the HTTP site after the last accept; nil for AMQP
 	noteRefusal      func(l *listener, from, reason string) // records a refused connection with the router
+	noteLimit        func(l *listener, reason string)       // lists a failed accept
 	logf             func(module string, level logging.Level, format string, args ...any)
 
 	mu        sync.Mutex // guards the fields below
@@ -107,6 +109,7 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		cannotListen:     func() string { return listenerCannotListen(p.settings, s.sasl) },
 		checkDescriptors: s.checkDescriptors,
 		noteRefusal:      s.recordRefusal,
+		noteLimit:        s.noteConnectionLimit,
 		logf:             s.logf,
 	}
 	if p.profile != nil {
@@ -219,6 +222,7 @@ func (l *listener) acceptLoop(ctx context.Context, ln net.Listener) {
 			return
 		default:
 			report(err)
+			l.noteLimit(l, systemErrorText(err))
 			select {
 			case <-ctx.Done():
 			case <-time.After(acceptRetryDelay):
@@ -257,6 +261,15 @@ func (l *listener) info() management.ListenerStatus {
 	defer l.mu.Unlock()
 	// A configuration error is reported even before a client has run into it.
 	return management.ListenerStatus{LastError: cmp.Or(l.bindError, l.configFault(), l.lastError), Refused: l.refusals, Failed: l.failures}
+}
+
+// detectProblems raises why the listener takes no connections.
+func (l *listener) detectProblems(router string, raise problem.Raise) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if why := cmp.Or(l.bindError, l.configFault()); why != "" {
+		raise(problem.ListenerDown.New(problem.Critical, l.name, "Listener %s of router %s (%s): %s", l.name, router, l.hostPort(), why))
+	}
 }
 
 // addr returns the address of the first socket, or nil if the listener is not bound.

@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/base/socket"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/tunnel"
 	"qdrouter/logging"
 	"qdrouter/router"
@@ -18,6 +19,11 @@ import (
 // recordRefusal records a connection that a listener refused before its handshake.
 func (s *Server) recordRefusal(l *listener, from, reason string) {
 	s.router.NoteFailure(router.Failure{What: router.ConnectionRefused, Reason: reason, Where: l.hostPort(), Host: from})
+	s.noteConnectionLimit(l, reason)
+}
+
+func (s *Server) noteConnectionLimit(l *listener, reason string) {
+	s.problems.Note(problem.ConnectionLimit.New(problem.Critical, l.name, "Listener %s has refused a connection: %s", l.hostPort(), reason))
 }
 
 // acceptor returns listener.serve, which does not block. It passes each admitted connection to serve, that of a load balancer after its

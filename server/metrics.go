@@ -9,7 +9,7 @@ import (
 	"qdrouter/web"
 )
 
-// samples returns the metrics that package web cannot get from the router core alone: the version, refusals, spans, certificates,
+// samples returns the metrics that package web cannot get from the router core alone: the version, refusals, spans, problems, certificates,
 // rate limits and brokers.
 func (s *Server) samples() []web.Sample {
 	f := s.router.Failures()
@@ -27,7 +27,7 @@ func (s *Server) samples() []web.Sample {
 			web.Sample{Name: "qdr_spans_total", Help: spans, Counter: true, Labels: [][2]string{{"outcome", "sent"}}, Value: float64(t.Spans)},
 			web.Sample{Name: "qdr_spans_total", Help: spans, Counter: true, Labels: [][2]string{{"outcome", "dropped"}}, Value: float64(t.Dropped)})
 	}
-	return slices.Concat(list, s.certificateSamples(), s.rateLimitSamples(), s.brokerSamples())
+	return slices.Concat(list, s.problemSamples(), s.certificateSamples(), s.rateLimitSamples(), s.brokerSamples())
 }
 
 // rateLimitSamples returns the effect of each rate limit in each vhost. They name no user, because /metrics needs no login.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"qdrouter/internal/problem"
 	"qdrouter/linkroute"
 	"qdrouter/router"
 )
@@ -77,4 +78,23 @@ func (c *connector) outage() (since time.Time, last string) {
 		return time.Time{}, c.lastError
 	}
 	return c.downSince, c.lastError
+}
+
+// detectProblems raises that the connector has no connection.
+func (c *connector) detectProblems(router string, raise problem.Raise) {
+	since, why := c.outage()
+	if since.IsZero() {
+		return
+	}
+	peer := "peer"
+	switch {
+	case c.uplink:
+		peer = "interior router"
+	case c.toRouter:
+		peer = "router"
+	case c.toBroker:
+		peer = "broker"
+	}
+	raise(problem.ConnectorDown.New(problem.Critical, c.name, "Router %s has no connection to the %s at %s (connector %s): %s",
+		router, peer, c.hostPort, c.name, cmp.Or(why, "it has not answered yet")).From(since))
 }

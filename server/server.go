@@ -13,6 +13,7 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
 	"qdrouter/linkroute"
 	"qdrouter/logging"
 	"qdrouter/management"
@@ -61,6 +62,7 @@ type Server struct {
 	autoLinks    *linkroute.AutoLinks
 	agent        *management.Agent
 	monitor      *web.Monitor
+	problems     *problem.List
 	ready        chan struct{}
 
 	brokerLimit  atomic.Int64 // the default of a broker's maxMemory
@@ -92,7 +94,7 @@ type Server struct {
 	brokers    map[string]*embeddedBroker
 	lastNumber uint64 // the last number given to a listener or connector
 	running    bool
-	connecting sync.WaitGroup // counts the running connectors
+	connecting sync.WaitGroup // counts the running connectors, and the watch for problems
 	closeOnce  sync.Once
 }
 
@@ -104,6 +106,7 @@ var errRequiredListener = errors.New("required listener failed")
 func New(cfg *config.Config, opts Options) (*Server, error) {
 	s := &Server{cfg: cfg, opts: opts, logs: opts.Logs, ready: make(chan struct{}), quit: make(chan struct{}),
 		profiles: &profileSet{byName: map[string]*profile{}}, brokers: map[string]*embeddedBroker{}}
+	s.problems = problem.NewList(s.detectProblems)
 	s.issuers.byName = map[string]*issuer.Issuer{}
 	s.drain.requests = make(chan time.Duration, 1)
 	s.state.changed = make(chan struct{}, 1)
@@ -162,6 +165,7 @@ func (s *Server) applyConfig() error {
 		MessageMemory:       messageMemory(s.cfg),
 		Log:                 routerLog{s.logs},
 		Admit:               s.policy.Admit,
+		Problems:            s.problems,
 		Outages:             s.outages,
 		DirectoryChanged:    s.state.directoryChanged,
 		StandingChanged:     func(broker string, key directory.Key) { s.agent.StandingChanged(broker, key) },
@@ -231,6 +235,7 @@ func (s *Server) newAgent() (*management.Agent, error) {
 		HostName:   hostname(),
 		Processor:  cpuTime,
 		Policy:     s.policy,
+		Problems:   s.problems,
 		Connections: func() (c management.ConnectionCounts) {
 			c.Processed, c.Denied, c.Current = s.limiter.counts()
 			return c
@@ -280,6 +285,7 @@ func (s *Server) Run(ctx context.Context) error {
 	for _, c := range connectors {
 		s.startConnector(c)
 	}
+	s.connecting.Go(func() { s.problems.Watch(s.quit) })
 	close(s.ready)
 
 	retry := time.NewTicker(rebindInterval)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"qdrouter/amqp/sasl"
 	"qdrouter/config"
 	"qdrouter/internal/bearer"
+	"qdrouter/internal/problem"
 	"qdrouter/logging"
 	"qdrouter/server/internal/issuer"
 )
@@ -137,4 +139,21 @@ func connectorToken(e *config.Entity) (*bearer.Source, error) {
 		return bearer.FileSource(file)
 	}
 	return nil, nil
+}
+
+// detectProblems raises the issuers that cannot load their keys. One that has earlier keys still accepts tokens.
+func (set *issuerSet) detectProblems(router string, raise problem.Raise) {
+	set.mu.Lock()
+	all := maps.Clone(set.byName)
+	set.mu.Unlock()
+	for name, i := range all {
+		keys, _, err := i.Status()
+		severity, effect := problem.Critical, "refuses every token"
+		if len(keys) > 0 {
+			severity, effect = problem.Warning, "uses the previous ones"
+		}
+		if err != nil {
+			raise(problem.TokenKeys.New(severity, name, "The tokenIssuer %s of router %s cannot load its keys, and %s: %v", name, router, effect, err))
+		}
+	}
 }

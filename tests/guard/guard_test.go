@@ -48,6 +48,7 @@ var rules = []rule{
 	{folder: "management/internal", imports: []string{"address", "broker/queue", "config", "internal/queuelink"}, pure: true},
 	{folder: "address", pure: true},
 	{folder: "internal/clientrule", imports: []string{"amqp"}, pure: true},
+	{folder: "internal/problem", shared: true},
 	{folder: "internal/timing", pure: true, shared: true},
 	{folder: "internal/files/format", pure: true, shared: true},
 	{folder: "internal/base/release", pure: true, shared: true},

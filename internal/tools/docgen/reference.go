@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"qdrouter/config"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/tools/report"
 )
 
@@ -108,6 +109,9 @@ func entityPage(t *config.EntityType) string {
 deleting the entity and creating it again while the router runs; *no* means that management cannot change it, although a
 [reload](../operate/configuration.md#reload-the-configuration) may.
 `)
+	if t.Name == "problem" {
+		b.WriteString(problemKinds())
+	}
 	if len(t.Arguments) > 0 {
 		b.WriteString("\n## Arguments of operations\n\n| operation | argument | meaning |\n| --- | --- | --- |\n")
 		for _, op := range t.Operations {
@@ -129,6 +133,16 @@ deleting the entity and creating it again while the router runs; *no* means that
 		for _, a := range t.Unlisted {
 			fmt.Fprintf(&b, "\n`%s`: %s.\n", a.Name, a.Description)
 		}
+	}
+	return b.String()
+}
+
+// problemKinds returns the section with the kinds of problems.
+func problemKinds() string {
+	var b strings.Builder
+	b.WriteString("\n## Kinds\n\n`qdstat --doctor` rates the *strict* kinds one step higher, so it fails on their warnings.\n\n| kind | meaning | remedy |\n| --- | --- | --- |\n")
+	for _, d := range problem.Kinds {
+		fmt.Fprintf(&b, "| `%s`%s | %s. | %s. |\n", d.Kind, map[bool]string{true: " (strict)"}[d.Strict], d.Meaning, capitalize(d.Remedy))
 	}
 	return b.String()
 }

@@ -1,13 +1,11 @@
 package report
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
-	"qdrouter/internal/timing"
+	"qdrouter/internal/problem"
 )
 
 // printCluster implements --cluster.
@@ -80,8 +78,6 @@ func (n *snapshot) hasLeader(cluster row) bool {
 	return false
 }
 
-const connectMembers = "connect the members' routers with inter-router listeners and connectors, or set routerPort in their brokerCluster sections"
-
 // unconnectedLeader returns the router of the leader that a router's member follows, if the two are not in one network, and otherwise "".
 func (n *snapshot) unconnectedLeader(s *routerState, cluster row) string {
 	for m := range s.members.all() {
@@ -98,8 +94,7 @@ func (n *snapshot) unconnectedLeader(s *routerState, cluster row) string {
 }
 
 func describeUnconnected(s *routerState, cluster row, leader string) string {
-	return fmt.Sprintf("Router %s has no route to router %s, the leader of the cluster %s, so its clients cannot use the queues: "+
-		"the members replicate, but their routers have no working inter-router connection", s.router, leader, cluster.text("name"))
+	return problem.UnconnectedText(s.router, leader, cluster.text("name"))
 }
 
 // followsUnconnectedLeader reports whether a router's broker is a cluster's follower without a route to its leader.
@@ -124,58 +119,4 @@ func (n *snapshot) isIdleMember(router string, a *addressState) bool {
 // isLeaderOrFollower reports whether a member with that status takes part in its cluster.
 func isLeaderOrFollower(status string) bool {
 	return status == "ACTIVE" || status == "READY" || status == "CATCH-UP"
-}
-
-// checkClusters reports a cluster without a leader and, once each, the members that are neither leader nor follower or that report a
-// problem such as a full disk. Losing one more member may make the queues unavailable.
-func (x *healthCheck) checkClusters(s *routerState) error {
-	next := s.targetOption().qdstat("--cluster")
-	for c := range s.clusters.all() {
-		if name := c.text("name"); !x.net.hasLeader(c) {
-			// Listed first, because it says what the unreachable routers and members that follow it amount to.
-			x.addFirst(finding{"fail", s.router, fmt.Sprintf("The cluster %s has no leader, so its queues are unavailable: %s", name, c.text("reason")), next})
-		} else if leader := x.net.unconnectedLeader(s, c); leader != "" {
-			x.fail(s.router, describeUnconnected(s, c, leader), next.advising(connectMembers))
-		}
-	}
-	for m := range s.members.all() {
-		x.applies = true
-		own := s.clusters.find("name", m.text("cluster"))
-		if m.text("name") != own.text("memberID") && !isLeaderOrFollower(own.text("status")) && x.net.hasLeader(own) {
-			continue // a member outside a working cluster hears nothing from the others, and its own state has the reason
-		}
-		if !isLeaderOrFollower(m.text("status")) || m.text("reason") != "" {
-			x.fail(s.router, fmt.Sprintf("Member %s of the cluster %s is %s: %s", m.text("name"), m.text("cluster"), m.text("status"), cmp.Or(m.text("reason"), "it does not answer")), next)
-		}
-	}
-	return nil
-}
-
-// checkMemberMachines reports a member whose clock is wrong, or whose disk is much slower than the others'.
-func (x *healthCheck) checkMemberMachines(s *routerState) error {
-	next := s.targetOption().qdstat("--cluster")
-	complete := true // a silent or older member cannot be compared
-	for m := range s.members.all() {
-		complete = complete && m.get("syncMicroseconds") != nil
-	}
-	for m := range s.members.all() {
-		if m.text("router") != s.router || m.get("clockSkewMs") == nil {
-			continue
-		}
-		x.applies = x.applies || complete
-		member := fmt.Sprintf("member %s of the cluster %s", m.text("name"), m.text("cluster"))
-		if skew := time.Duration(m.number("clockSkewMs")) * time.Millisecond; skew.Abs() > timing.ClockTolerance {
-			x.warn(s.router, fmt.Sprintf("The clock of %s differs by %v from the median of the members' clocks", member, skew.Round(time.Second)),
-				next.advising("synchronize the clocks"))
-		}
-		slow := fmt.Sprintf("The disk of %s takes %d ms for a sync, much longer than the others", member, m.number("syncMicroseconds")/1000)
-		switch {
-		case !m.isTrue("slowDisk"):
-		case m.text("status") == "ACTIVE":
-			x.fail(s.router, slow+", and every send waits for it", next.advising("make another member the leader with qdcluster --transfer"))
-		default:
-			x.warn(s.router, slow, next.advising("check the disk, which sets the pace while another member is down"))
-		}
-	}
-	return nil
 }

@@ -2,14 +2,11 @@ package report
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
-	"qdrouter/internal/timing"
 	"qdrouter/management/client"
 )
 
@@ -100,62 +97,6 @@ func (s *routerState) conflictStep(advice string) step {
 	return s.targetOption().qdmanage("query", "--type", "nameConflict").advising(advice)
 }
 
-// sharesDirectory reports whether the router knows a broker, in a network of several routers.
-func (x *healthCheck) sharesDirectory(s *routerState) bool {
-	return len(x.net.routers) > 1 && s.knownBrokers.Len() > 0
-}
-
-// checkAwaitedBrokers reports the offline brokers that clients have to wait for. The first router that knows one reports it for all.
-func (x *healthCheck) checkAwaitedBrokers(s *routerState) error {
-	x.applies = x.applies || x.sharesDirectory(s)
-	for b := range s.knownBrokers.all() {
-		if b.number("awaitedCount") == 0 {
-			continue
-		}
-		first, seconds := x.net.firstToAwait(b.text("name"))
-		if first != s {
-			continue
-		}
-		if b.isTrue("follower") {
-			x.fail(s.router, fmt.Sprintf("Broker %s of router %s has %d queues, topics or templates that its cluster's leader lacks, so their clients wait",
-				b.text("broker"), b.text("router"), b.number("awaitedCount")), step{advice: "give every member of the cluster the same queues, topics and templates, and finish any rolling upgrade"})
-			continue
-		}
-		if b.isTrue("starting") {
-			x.fail(s.router, fmt.Sprintf("Broker %s of router %s has just started and has not reached a site with its replicas, so its clients wait",
-				b.text("broker"), b.text("router")), step{advice: fmt.Sprintf("repeat this check in %d seconds", timing.ReplicaPatience/time.Second)})
-			continue
-		}
-		if x.net.followsUnconnectedLeader(b.text("router"), b.text("broker")) {
-			continue // checkClusters has the cause
-		}
-		next := s.forgetStep(b.text("name"))
-		if member := cmp.Or(x.net.runningMember(b.text("name")), x.net.leaderlessMember(b.text("broker"))); member != nil {
-			next = member.targetOption().qdstat("--cluster")
-		}
-		for _, host := range x.net.routers {
-			if own := host.brokers.find("name", b.text("broker")); host.router == b.text("router") && own.text("state") == "failed" {
-				next = host.repairStep(own)
-			}
-		}
-		x.fail(s.router, fmt.Sprintf("Broker %s of router %s has been offline for at least %s, so clients wait for %d of its queues, topics and templates",
-			b.text("broker"), b.text("router"), formatAge(seconds), b.number("awaitedCount")), next)
-	}
-	return nil
-}
-
-// firstToAwait returns the first router at which names wait for a broker, and the longest time for which any router has not reached it.
-func (n *snapshot) firstToAwait(broker string) (first *routerState, seconds int64) {
-	for _, s := range slices.Backward(n.routers) {
-		for b := range s.knownBrokers.all() {
-			if b.text("name") == broker && b.number("awaitedCount") > 0 {
-				first, seconds = s, max(seconds, b.number("offlineSeconds"))
-			}
-		}
-	}
-	return first, seconds
-}
-
 // runningMember returns a router that runs a member of the cluster which the routers know as that offline broker, or nil. Such a cluster is
 // electing a leader or is cut off, and must not be forgotten.
 func (n *snapshot) runningMember(broker string) *routerState {
@@ -206,38 +147,15 @@ func (n *snapshot) leaderlessMember(broker string) *routerState {
 	return nil
 }
 
-// checkNameConflicts reports the names that have two meanings. All routers describe a conflict alike, so it is listed once.
-func (x *healthCheck) checkNameConflicts(s *routerState) error {
-	if s.knownBrokers.Len() == 0 {
-		return nil
-	}
-	x.applies = x.applies || x.sharesDirectory(s)
-	conflicts, err := s.queryIfAllowed("nameConflict")
-	if err != nil {
-		return err
-	}
-	for c := range conflicts.all() {
-		switch c.text("conflict") {
-		case "subscriptions":
-			x.fail(s.router, c.text("description"), s.conflictStep("if this lasts, the log of the router that copies the subscriptions has the cause"))
-		case "kind":
-			if a := x.net.addresses[c.text("name")]; a != nil && !c.isTrue("template") {
-				a.twoKinds = true
-			}
-			x.fail(s.router, "The name "+c.text("description"), s.conflictStep("delete or rename one of the two, also in its configuration file"))
-		default:
-			x.warn(s.router, c.text("description"), s.conflictStep("make the one in memory durable, which needs a dataDir, or delete it"))
+// stepForOffline returns the suggestion for a knownBroker that s waits for. It is to forget the broker only if no router still runs it.
+func (n *snapshot) stepForOffline(s *routerState, b row) step {
+	for _, host := range n.routers {
+		if own := host.brokers.find("name", b.text("broker")); host.router == b.text("router") && own.text("state") == "failed" {
+			return host.repairStep(own)
 		}
 	}
-	return nil
-}
-
-// checkStateFile reports a router that cannot keep the directory across a restart.
-func (x *healthCheck) checkStateFile(s *routerState) error {
-	x.applies = x.applies || (x.sharesDirectory(s) && s.self.first().text("stateFile") != "")
-	if problem := s.self.first().text("stateFileError"); problem != "" {
-		x.warn(s.router, fmt.Sprintf("Router %s will not remember the network's queues and topics after a restart: %s", s.router, problem),
-			step{advice: "set stateDir in its router section to a writable directory"})
+	if member := cmp.Or(n.runningMember(b.text("name")), n.leaderlessMember(b.text("broker"))); member != nil {
+		return member.targetOption().qdstat("--cluster")
 	}
-	return nil
+	return s.forgetStep(b.text("name"))
 }

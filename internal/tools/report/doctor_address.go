@@ -1,22 +1,23 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // maxAddressFindings is how many addresses each check reports individually, for each status.
 const maxAddressFindings = 10
 
-// checkAddresses applies the rules of --why to every address, and then looks for settings that will cause trouble later.
+// checkAddresses applies those rules of --why to every address that no list of problems covers, and then looks for settings that will cause trouble later.
 func (x *healthCheck) checkAddresses() {
 	names := slices.Sorted(maps.Keys(x.net.addresses))
-	x.net.findOwners()
 	x.net.sampleQueues(slices.Collect(maps.Values(x.net.addresses))...)
 	reported := map[string]bool{}
 	x.run(func() string {
-		x.applies = slices.ContainsFunc(x.net.routers, (*routerState).reportsFailures)
+		x.applies = slices.ContainsFunc(x.net.routers, (*routerState).reportsFailures) && !x.listsAddress
 		found := x.limitedList("addresses have problems", connectedRouter.qdstat("--all-routers", "--clients"))
 		for _, name := range names {
 			if x.net.addresses[name].twoKinds {
@@ -44,29 +45,45 @@ func (x *healthCheck) checkAddresses() {
 
 // worstReason returns the reason that --doctor reports for the address: the first fault, or else the first warning.
 func (d *diagnosis) worstReason() (worst reason, ok bool) {
-	if d.has("no-leader", "not-connected", "not-stored", "disk-full", "disk-failed", "other-site") {
-		return worst, false // reported once for the cluster, broker or site
+	if d.hasWiderCause() {
+		return worst, false
 	}
 	worst.severity = severityNormal
 	for _, r := range d.reasons {
-		if r.severity < worst.severity {
+		if r.severity < worst.severity && !d.isListed(r) {
 			worst = r
 		}
 	}
 	return worst, worst.severity != severityNormal
 }
 
+// hasWiderCause reports whether the address suffers from a fault that is reported once for its cluster, broker or site.
+func (d *diagnosis) hasWiderCause() bool {
+	return d.has("no-leader", "not-connected", "not-stored", "disk-full", "disk-failed", "other-site")
+}
+
+// comparisons are the codes of the reasons that only a view of several routers shows.
+var comparisons = []string{"mismatch", "older-router", "forward-shards", "not-routed"}
+
+// isListed reports whether a router's list of problems covers a reason.
+func (d *diagnosis) isListed(r reason) bool {
+	s := cmp.Or(r.reporter, d.net.router(r.router))
+	return s != nil && s.listsProblems && !slices.Contains(comparisons, r.code)
+}
+
 func (d *diagnosis) finding(r reason) finding {
-	d.reasons = []reason{r}
-	d.addHint()
 	text := fmt.Sprintf("Address %s: %s", d.address, r.text)
 	if r.blocks() && r.severity == severityFault {
 		text = fmt.Sprintf("Address %s is blocked: %s", d.address, r.text)
 	}
-	if hint := d.reasons[0].explanation(); hint != "" {
-		text += ". " + hint
-	}
-	return finding{router: r.router, text: text, next: whyStep(d.address)}
+	return finding{router: r.router, text: text + d.hintFor(r), next: whyStep(d.address)}
+}
+
+// hintFor returns the sentences that follow a reason's text, or "".
+func (d *diagnosis) hintFor(r reason) string {
+	d.reasons = []reason{r}
+	d.addHint()
+	return strings.TrimSuffix(". "+d.reasons[0].explanation(), ". ")
 }
 
 // A findingList adds at most maxAddressFindings findings of each severity, and counts the rest.
@@ -94,7 +111,7 @@ func (l *findingList) add(level severity, build func() finding) {
 func (l *findingList) close() {
 	for level, n := range l.counts {
 		if n > maxAddressFindings {
-			l.x.add(finding{statusOrder[level], "", fmt.Sprintf("%d more %s", n-maxAddressFindings, l.rest), l.next})
+			l.x.add(newFinding(statusOrder[level], "", fmt.Sprintf("%d more %s", n-maxAddressFindings, l.rest), l.next))
 		}
 	}
 }

@@ -5,15 +5,15 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
+	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
 
 // This file reports the traffic on connections between routers (MG 7.10).
 
 var trafficAttributes = strings.Fields("roundTripMicroseconds sentBytesPerSecond receivedBytesPerSecond queueingDelayMicroseconds saturated usedBy")
-
-const relieveNetwork = "add bandwidth, or give bulk traffic a lower priority or a rate limit"
 
 func leadsToRouter(conn row) bool {
 	return conn.text("role") == "edge" || conn.text("role") == "inter-router"
@@ -59,25 +59,17 @@ func (p *routerView) printNeighbours(frame bool) error {
 }
 
 func delayText(microseconds any) string {
-	switch n, ok := number(microseconds); {
-	case !ok:
-		return "-"
-	case n < 1e6:
-		return fmt.Sprintf("%.1f ms", float64(n)/1e3)
-	default:
-		return fmt.Sprintf("%.1f s", float64(n)/1e6)
+	if n, ok := number(microseconds); ok {
+		return problem.Delay(time.Duration(n) * time.Microsecond)
 	}
+	return "-"
 }
 
 func bitRate(bytesPerSecond any) string {
-	switch n, ok := number(bytesPerSecond); {
-	case !ok:
-		return "-"
-	case n*8 < 1e6:
-		return fmt.Sprintf("%.1f kbit/s", float64(n)*8/1e3)
-	default:
-		return fmt.Sprintf("%.1f Mbit/s", float64(n)*8/1e6)
+	if n, ok := number(bytesPerSecond); ok {
+		return problem.BitRate(n)
 	}
+	return "-"
 }
 
 // A share is an item of a connection's usedBy.
@@ -100,38 +92,22 @@ func sharesOf(conn row) (shares []share) {
 	return shares
 }
 
-func (s share) String() string {
-	who := "messages"
-	if s.client != (peerIdentity{}) {
-		who = s.client.String()
-	}
-	return fmt.Sprintf("%s for %s (%s)", who, cmp.Or(s.address, "unknown addresses"), bitRate(s.rate))
-}
-
-// maxNamedShares is how many users of a connection a sentence names.
-const maxNamedShares = 3
-
-// addSaturated records a router's saturated connections, and files each under the addresses that it limits.
+// addSaturated files each of a router's saturated connections under the addresses that it limits.
 func (n *snapshot) addSaturated(s *routerState, conns *rows) {
 	for c := range conns.all() {
 		if !c.isTrue("saturated") {
 			continue
 		}
-		why := reason{code: "saturated", router: s.router, connection: c.text("identity"), option: s.targetOption(), severity: severityNormal, keepOpen: true,
-			text: fmt.Sprintf("The network link from router %s to router %s is the limit: it carries %s, and messages wait up to %s for it",
-				s.router, c.text("container"), bitRate(c.get("sentBytesPerSecond")), delayText(c.get("queueingDelayMicroseconds")))}
 		shares := sharesOf(c)
-		var names []string
-		for _, u := range shares[:min(len(shares), maxNamedShares)] {
-			names = append(names, u.String())
+		use := problem.Saturation{From: s.router, To: c.text("container"), Rate: c.number("sentBytesPerSecond"),
+			Delay: time.Duration(c.number("queueingDelayMicroseconds")) * time.Microsecond}
+		for _, u := range shares {
+			use.Shares = append(use.Shares, problem.Share{Address: u.address, Client: u.client.peer(), Rate: u.rate})
 		}
-		if len(shares) > len(names) {
-			names = append(names, fmt.Sprintf("and %d more", len(shares)-len(names)))
+		why := reason{code: "saturated", text: use.Text(), router: s.router, connection: c.text("identity"), option: s.targetOption(), severity: severityNormal, keepOpen: true}
+		if len(shares) > 0 {
+			why.hint = use.Users() + "."
 		}
-		if len(names) > 0 {
-			why.hint = "It is used by " + strings.Join(names, ", ") + "."
-		}
-		s.saturated = append(s.saturated, why)
 		for _, u := range shares {
 			if u.limited && u.address != "" {
 				a := n.address(u.address)
@@ -153,21 +129,9 @@ func (d *diagnosis) dropNetworkSymptoms() {
 	})
 }
 
-// checkSaturation warns about saturated connections. Messages still flow, so that is not an outage.
-func (x *healthCheck) checkSaturation(p *routerState) error {
-	found := x.limitedList("network links of router "+p.router+" are saturated", p.targetOption().qdstat("--neighbours"))
-	defer found.close()
-	for _, r := range p.saturated {
-		found.add(severityWarning, func() finding { return finding{router: p.router, text: r.sentence(), next: r.nextStep()} })
-	}
-	return nil
-}
-
 // compressionText says whether a connection is compressed, and how well.
 func compressionText(c row) string {
-	state, _ := c.get("compression").(string)
-	wire, _ := c.get("wireBytes").(int64)
-	plain, _ := c.get("uncompressedBytes").(int64)
+	state, wire, plain := c.text("compression"), c.number("wireBytes"), c.number("uncompressedBytes")
 	if state != "deflate" || plain <= 0 {
 		return cmp.Or(state, "-")
 	}

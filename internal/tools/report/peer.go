@@ -1,26 +1,9 @@
 package report
 
+import "qdrouter/internal/problem"
+
 // A peerIdentity identifies the peer of a connection. Any field may be empty.
 type peerIdentity struct{ host, container, user string }
-
-func (w peerIdentity) String() string {
-	name, user := w.container, w.user
-	if user == "anonymous" {
-		user = ""
-	}
-	switch {
-	case name == "" && user == "":
-		name = "a client"
-	case name == "":
-		name = "user " + user
-	case user != "":
-		name += " (user " + user + ")"
-	}
-	if w.host != "" {
-		name += " at " + w.host
-	}
-	return name
-}
 
 // peerLabel describes a peer. Without --verbose, a long container-id is abbreviated.
 func (o Options) peerLabel(who peerIdentity) string {
@@ -62,3 +45,8 @@ func peersOf(conns *rows) map[string]peer {
 	}
 	return all
 }
+
+func (w peerIdentity) peer() problem.Peer {
+	return problem.Peer{Host: w.host, Container: w.container, User: w.user}
+}
+func (w peerIdentity) String() string { return w.peer().String() }

@@ -1,13 +1,10 @@
 package report
 
 import (
-	"fmt"
 	"slices"
 
 	"qdrouter/management/client"
 )
-
-const raiseRateLimit = "raise the limit of the user's group if it is too low"
 
 // addedGroupSettings are the settings of a user group that --vhostgroups shows only if they are set, because 1.19 lacks them.
 var addedGroupSettings = []string{"tokenGroups", "maxMessagesPerSecond", "maxBytesPerSecond", "maxConnectionsPerSecond", "maxAttachesPerSecond"}
@@ -52,26 +49,6 @@ func (d *diagnosis) noteSlowedSenders() {
 			d.notes = append(d.notes, r.sentence())
 		}
 	}
-}
-
-// checkRateLimits warns about slowed users. A limit that takes effect is not an outage.
-func (x *healthCheck) checkRateLimits(p *routerState) error {
-	stats, err := p.queryIfAllowed("vhostStats", "hostname", "slowedUsers")
-	if err != nil {
-		return err
-	}
-	found := x.limitedList("users are slowed by rate limits at router "+p.router, p.targetOption().qdstat("--vhoststats"))
-	defer found.close()
-	for vhost := range stats.all() {
-		users, _ := vhost.get("slowedUsers").(client.Map)
-		for _, u := range users {
-			found.add(severityWarning, func() finding {
-				return finding{router: p.router, next: p.targetOption().qdstat("--vhostgroups").advising(raiseRateLimit),
-					text: fmt.Sprintf("User %s of vhost %s is slowed by %s at router %s", u.Key, vhost.text("hostname"), joinItems(u.Value), p.router)}
-			})
-		}
-	}
-	return nil
 }
 
 // printRateStats prints the effects of rate limits, if there are any.

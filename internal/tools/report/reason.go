@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
 
@@ -17,6 +18,7 @@ type reason struct {
 	hint     string // a sentence with a likely explanation, such as a similar address
 	cause    string // a sentence that precedes text: the fault in the network that probably hides the missing end
 	severity severity
+	reporter *routerState // of a blockedReason
 	option   routerOption // selects the router
 	awaited  string       // the knownBroker that the address waits for; text then ends with the command that forgets it
 	next     step         // replaces the suggestion for the code
@@ -94,9 +96,9 @@ func (r reason) nextStep() step {
 	case "broker-down", "refused":
 		return show("--failures", "")
 	case "rate-limit":
-		return show("--vhostgroups", raiseRateLimit)
+		return show("--vhostgroups", problem.RateLimit.Describe().Remedy)
 	case "saturated":
-		return show("--neighbours", relieveNetwork)
+		return show("--neighbours", problem.Saturated.Describe().Remedy)
 	case "merging":
 		return show("--log", "")
 	case "merge-failed":
@@ -136,7 +138,7 @@ func (r reason) nextStep() step {
 	case "wildcard":
 		return show("--topics", "unsubscribe, and subscribe again with * or # under a topicTemplate")
 	case "not-connected":
-		return show("--cluster", connectMembers)
+		return show("--cluster", problem.LeaderUnreachable.Describe().Remedy)
 	case "no-subscription":
 		return show("--topics", "")
 	case "mismatch":
@@ -155,7 +157,7 @@ func (s *routerState) parseReason(blockedReason any) (reason, bool) {
 	if !ok {
 		return reason{}, false
 	}
-	why := reason{code: m.Text("code"), text: m.Text("text"), router: cmp.Or(m.Text("router"), s.router), connection: m.Text("connection")}
+	why := reason{reporter: s, code: m.Text("code"), text: m.Text("text"), router: cmp.Or(m.Text("router"), s.router), connection: m.Text("connection")}
 	why.option = cmp.Or(s.surveyed[why.router], &routerView{router: why.router}).targetOption()
 	if why.router == s.router {
 		who := s.peers[why.connection]

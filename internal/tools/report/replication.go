@@ -2,9 +2,6 @@ package report
 
 import (
 	"fmt"
-	"strings"
-
-	"qdrouter/internal/base/safetext"
 )
 
 // printReplication implements --replication: the router's replication sources, its bridges, and its replicated queues.
@@ -97,49 +94,4 @@ func (s *routerState) hasBlockedSource(broker string) bool {
 		}
 	}
 	return false
-}
-
-// checkReplication reports bridges that are not running, replicas that are stale or stuck in promotion, and sources whose events
-// are not fetched.
-func (x *healthCheck) checkReplication(p *routerState) error {
-	next := p.targetOption().qdstat("--replication")
-	bridges, err := p.queryIfAllowed("replicationBridge")
-	if err != nil {
-		return err
-	}
-	x.applies = x.applies || bridges.Len()+p.sources.Len() > 0
-	for b := range bridges.all() {
-		if state := b.text("state"); state != "running" {
-			text := fmt.Sprintf("The replicas at router %s are not being updated: bridge %s is %s: %s", p.router, b.text("name"), state, b.text("reason"))
-			x.fail(p.router, strings.TrimSuffix(text, ": "), next)
-		}
-	}
-	queues, err := p.queryIfAllowed("queue", "name", "replicaState")
-	if err != nil {
-		return err
-	}
-	for q := range queues.all() {
-		switch q.text("replicaState") {
-		case "stale":
-			x.fail(p.router, fmt.Sprintf("The replica %s of router %s is stale: its queue is no longer replicated to it. "+
-				"Set generateQueueEvents to 2 at the other site and check the bridge, or delete the replica", q.text("name"), p.router), next)
-		case "promoting":
-			force := safetext.NewCommand("qdreplicate").Option("--promote", q.text("name")).Words("--force")
-			if p.router == x.survey.connected { // qdreplicate cannot select another router, and the user's may be at the other site
-				force = Connected(force, x.net.opts.Bus, x.net.opts.Login)
-			}
-			x.fail(p.router, fmt.Sprintf("The promotion of %s at router %s waits for the other site. "+
-				"Only if that site is lost, and messages that were not replicated yet may stay behind, run at router %[2]s: %[3]s",
-				q.text("name"), p.router, force), next)
-		}
-	}
-	for s := range p.sources.all() {
-		switch s.text("state") {
-		case "blocked":
-			x.fail(p.router, fmt.Sprintf("Senders to the queues of router %s are blocked because the other site is not fetching the events of %s", p.router, s.text("name")), next)
-		case "waiting":
-			x.fail(p.router, fmt.Sprintf("No other site replicates the queues of router %s: no bridge is attached to %s, where %s events are waiting", p.router, s.text("name"), text(s.get("events"))), next)
-		}
-	}
-	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
 
@@ -29,10 +30,11 @@ type routerState struct {
 	older    bool // it has no blockedReason, like Qpid Dispatch 1.19
 	peers    map[string]peer
 	uplink   string       // of an edge router
-	failures []client.Map // newer than recentWindow
+	failures []client.Map // newer than problem.Window
 	routing  routingConfig
 
-	saturated []reason // one for each saturated connection
+	problems      []problem.Listed
+	listsProblems bool // unlike releases up to 0.3
 
 	self, connectors, brokers, clusters, members, sources *rows
 	knownBrokers                                          *rows
@@ -136,10 +138,15 @@ func takeSnapshot(s *survey) *snapshot {
 	return n
 }
 
-// includes reports whether a router is part of the snapshot.
-func (n *snapshot) includes(id string) bool {
-	return slices.ContainsFunc(n.routers, func(s *routerState) bool { return s.router == id })
+// router returns the router with an id, or nil if it is not part of the snapshot.
+func (n *snapshot) router(id string) *routerState {
+	if i := slices.IndexFunc(n.routers, func(s *routerState) bool { return s.router == id }); i >= 0 {
+		return n.routers[i]
+	}
+	return nil
 }
+
+func (n *snapshot) includes(id string) bool { return n.router(id) != nil }
 
 // address returns the state of an address, which it creates if necessary.
 func (n *snapshot) address(name string) *addressState {
@@ -172,6 +179,7 @@ func (n *snapshot) addRouter(s *routerState) (err error) {
 	if s.self = query("router"); err == nil {
 		s.lacks, err = n.schemas.missingTypes(s.routerView, s.self)
 	}
+	problems := query("problem")
 	s.connectors = query("connector")
 	s.brokers, s.clusters, s.members = query("broker"), query("brokerCluster"), query("brokerMember")
 	sections, autoLinks := query("router.config.address"), query("router.config.autoLink", "name", "address", "direction", "containerId", "privateLinks")
@@ -185,6 +193,10 @@ func (n *snapshot) addRouter(s *routerState) (err error) {
 		return err
 	}
 	n.routers = append(n.routers, s)
+	s.listsProblems = problems.has("severity")
+	for p := range problems.all() {
+		s.problems = append(s.problems, problem.Read(s.router, p.text))
+	}
 	s.older = !addresses.has("blockedReason")
 	s.routing = newRoutingConfig(s.self.first(), sections, addresses)
 	s.templates, s.topicTemplates = newTemplateSet(templates), newTemplateSet(topicTemplates)

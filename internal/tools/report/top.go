@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
 
@@ -276,7 +277,7 @@ func (f *traffic) cells() []string {
 }
 
 func (b *topTable) writeCSV(out io.Writer, rows int) {
-	t := table{title: capitalize(b.title), heads: append([]string{b.title, "router"}, topHeads...)}
+	t := table{title: problem.Capitalize(b.title), heads: append([]string{b.title, "router"}, topHeads...)}
 	for _, f := range b.entries[:min(rows, len(b.entries))] {
 		t.add(append([]string{f.name, f.router}, f.cells()...)...)
 	}

@@ -1,12 +1,15 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode"
+
+	"qdrouter/management/client"
 )
 
 // addHint adds a likely explanation to the first reason, if that says that a broker or the other end of the address is missing.
@@ -140,3 +143,34 @@ func (n *snapshot) networkFault() string {
 
 // plainName matches a name that needs no quotes in a sentence.
 var plainName = regexp.MustCompile(`^[\w./:@+-]+$`)
+
+func connectorIsDown(c row) bool {
+	status := c.text("connectionStatus")
+	return status != "SUCCESS" && status != ""
+}
+
+// connectorProblem describes a connector that has no connection.
+func connectorProblem(router string, c row) string {
+	kind := map[string]string{"route-container": "broker", "inter-router": "router", "edge": "interior router"}[c.text("role")]
+	text := fmt.Sprintf("router %s has no connection to the %s at %s:%s (connector %s)", router, cmp.Or(kind, "peer"), c.text("host"), c.text("port"), c.text("name"))
+	if why := cmp.Or(c.text("lastError"), c.text("connectionMsg")); why != "" {
+		text += ": " + why
+	}
+	return text
+}
+
+// wrongListener describes a failure that shows a router's connector to lead to a listener for clients, as seen from either end. It
+// returns "" for any other failure.
+func wrongListener(s *routerState, f client.Map) string {
+	if f.Text("what") != "link refused" || !strings.Contains(f.Text("reason"), "qd:forbidden") {
+		return ""
+	}
+	if _, cause, ok := strings.Cut(f.Text("reason"), "(the peer is a router"); ok {
+		return fmt.Sprintf("router %s has a connector to the wrong listener of router %s, %s (the peer is a router%s", f.Text("container"), s.router, f.Text("where"), cause)
+	}
+	if s.peers[f.Text("connectionId")].router {
+		return fmt.Sprintf("router %s has a connector to the wrong listener of router %s, %s, which refuses links between routers; it needs a listener with the connector's role",
+			s.router, f.Text("container"), f.Text("where"))
+	}
+	return ""
+}

@@ -2,11 +2,12 @@ package report
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
 	routing "qdrouter/address"
-	"qdrouter/amqp"
+	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
 
@@ -39,13 +40,12 @@ func (a *addressState) hasClient(dir string) bool {
 	return slices.ContainsFunc(a.links, func(e clientLink) bool { return e.dir == dir && e.isClient() })
 }
 
-// isIncidental reports whether an entry of recentFailures is a refused link that shows no lasting fault: the subscription or queue
-// was in use by another consumer, or the refusal happened once at an address that serves other clients.
-func (n *snapshot) isIncidental(f client.Map) bool {
-	if f.Text("what") != "link refused" {
-		return false
+// failureText describes an entry of recentFailures: the peer, the address and the reason.
+func failureText(f client.Map) string {
+	text := problem.FailureText(f.Text("what"), problem.Peer{Host: f.Text("host"), Container: f.Text("container"), User: f.Text("user")}, f.Text("address"), f.Text("reason"))
+	v, _ := f.Get("count")
+	if n, _ := number(v); n > 1 {
+		text += fmt.Sprintf(" (%d times, last at %s)", n, f.Text("time"))
 	}
-	count, _ := f.Get("count")
-	times, _ := number(count)
-	return strings.HasPrefix(f.Text("reason"), string(amqp.ErrCondResourceLocked)) || (times == 1 && n.address(refusedAddress(f)).hasClient(f.Text("linkDir")))
+	return text
 }

@@ -289,7 +289,11 @@ func TestDoctorBeginsWithTheFault(t *testing.T) {
 			}
 			begins(0, "ok")
 			fault.make(n)
-			begins(1, fault.words...)
+			if fault.name == "wrong password" { // anybody can cause it
+				begins(0, fault.words...)
+			} else {
+				begins(1, fault.words...)
+			}
 		})
 	}
 }

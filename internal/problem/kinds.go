@@ -1,0 +1,193 @@
+package problem
+
+// A Kind names a class of problems. Alert rules and scripts match these names, so a released one stays.
+type Kind string
+
+// A Description is what all problems of a kind have in common.
+type Description struct {
+	Kind    Kind
+	Meaning string // for the reference
+	Report  string // the option of qdstat that shows more; "" = none
+	Remedy  string
+	Common  bool // several routers may list the same subject, and tools show it once
+	Strict  bool // qdstat --doctor, whose exit status scripts rely on, rates it one step higher
+}
+
+// The router and its configuration.
+const (
+	DuplicateRouter   Kind = "duplicate-router"
+	Stalled           Kind = "stalled"
+	ReloadFailed      Kind = "reload-failed"
+	RestartNeeded     Kind = "restart-needed"
+	Configuration     Kind = "configuration"
+	ConnectionLimit   Kind = "connection-limit"
+	CredentialsFile   Kind = "credentials-file"
+	CertificateExpiry Kind = "certificate-expiry"
+	TokenKeys         Kind = "token-keys"
+	ListenerDown      Kind = "listener-down"
+	StateFile         Kind = "state-file"
+	LogOutput         Kind = "log-output"
+	SpanExport        Kind = "span-export"
+)
+
+// Clusters and the network.
+const (
+	NoLeader          Kind = "no-leader"
+	RouterLost        Kind = "router-lost"
+	WrongListener     Kind = "wrong-listener"
+	ConnectorDown     Kind = "connector-down"
+	UplinkRefused     Kind = "uplink-refused"
+	LeaderUnreachable Kind = "leader-unreachable"
+	MemberDown        Kind = "member-down"
+	SlowDisk          Kind = "slow-disk"
+	ClockSkew         Kind = "clock-skew"
+	Elections         Kind = "elections"
+	Saturated         Kind = "saturated"
+)
+
+// Embedded brokers.
+const (
+	NewStore Kind = "new-store"
+)
+
+// The queue directory and external brokers.
+const (
+	BrokerOffline   Kind = "broker-offline"
+	NameConflict    Kind = "name-conflict"
+	AutoLinkRefused Kind = "autolink-refused"
+	AutoLinkShared  Kind = "autolink-shared"
+)
+
+// Clients and their addresses.
+const (
+	MessageMemory     Kind = "message-memory"
+	MessagesDropped   Kind = "messages-dropped"
+	Irregular         Kind = "irregular-delivery"
+	RateLimit         Kind = "rate-limit"
+	ConnectionRefused Kind = "connection-refused"
+	LinkRefused       Kind = "link-refused"
+	ConsumerStuck     Kind = "consumer-stuck"
+	ConsumerSlow      Kind = "consumer-slow"
+	ConsumerRejects   Kind = "consumer-rejects"
+	RequestIgnored    Kind = "request-ignored"
+	Unavailable       Kind = "address-unavailable"
+	NoReceiver        Kind = "no-receiver"
+	Unroutable        Kind = "unroutable"
+	ConnectionFailed  Kind = "connection-failed"
+	HandshakeFailed   Kind = "handshake-failed"
+)
+
+// Kinds describes every kind, from cause to symptom.
+var Kinds = []Description{
+	{Kind: DuplicateRouter, Meaning: "Two routers have one id", Report: "--failures", Common: true,
+		Remedy: "give each router its own id"},
+	{Kind: Stalled, Meaning: "The management agent or a broker makes no progress", Report: "--log",
+		Remedy: "check the disk, and restart the router if this lasts"},
+	{Kind: ReloadFailed, Meaning: "The configuration file was refused, or a section is not applied", Report: "--log",
+		Remedy: "correct the file, and reload it"},
+	{Kind: RestartNeeded, Meaning: "A changed setting takes effect at the next start",
+		Remedy: "restart the router"},
+	{Kind: Configuration, Meaning: "A setting is probably a mistake, or has no effect",
+		Remedy: "correct the setting, and reload the configuration"},
+	{Kind: ConnectionLimit, Meaning: "Connections are refused at `maxConnections`, or for lack of file descriptors", Report: "-c",
+		Remedy: "find the client that leaks connections, or raise the limit"},
+	{Kind: CredentialsFile, Meaning: "A file of users, certificates or keys is unusable",
+		Remedy: "correct the file; new connections use it immediately"},
+	{Kind: CertificateExpiry, Meaning: "A certificate or CA is not valid, or expires within 30 days", Strict: true,
+		Remedy: "replace the file; new connections use it immediately"},
+	{Kind: TokenKeys, Meaning: "A `tokenIssuer` cannot load its keys",
+		Remedy: "check the provider, and the settings of the tokenIssuer"},
+	{Kind: ListenerDown, Meaning: "A listener cannot listen, or refuses everybody", Report: "--failures",
+		Remedy: "free the port, or correct the listener"},
+	{Kind: StateFile, Meaning: "The state file cannot be written",
+		Remedy: "set stateDir in its router section to a writable directory"},
+	{Kind: LogOutput, Meaning: "A log file cannot be written",
+		Remedy: "repair the file or its disk, and reload the configuration"},
+	{Kind: SpanExport, Meaning: "Spans do not reach the collector",
+		Remedy: "check the collector, and the endpoint of the tracing section"},
+
+	{Kind: NoLeader, Meaning: "A cluster has no leader", Report: "--cluster", Common: true,
+		Remedy: "start or reconnect a majority of the members"},
+	{Kind: RouterLost, Meaning: "An interior or edge router has disappeared", Report: "--events", Common: true,
+		Remedy: "start that router, or repair the network to it"},
+	{Kind: WrongListener, Meaning: "A router's connector leads to a listener for clients", Report: "--failures", Strict: true,
+		Remedy: "point the connector at a listener of the same role"},
+	{Kind: ConnectorDown, Meaning: "A connector has no connection", Report: "--failures",
+		Remedy: "start the peer, or correct the connector's host, port and login"},
+	{Kind: UplinkRefused, Meaning: "An interior router refuses an edge router's links or requests", Report: "--failures",
+		Remedy: "correct the interior router's policy for this edge router"},
+	{Kind: LeaderUnreachable, Meaning: "A member's router has no route to that of its leader", Report: "--cluster",
+		Remedy: "connect the members' routers with inter-router listeners and connectors, or set routerPort in their brokerCluster sections"},
+	{Kind: MemberDown, Meaning: "A cluster member is out of service or impaired", Report: "--cluster", Common: true, Strict: true,
+		Remedy: "repair that member before another one fails"},
+	{Kind: SlowDisk, Meaning: "A member's disk is much slower than the others'", Report: "--cluster",
+		Remedy: "check the disk, which sets the pace while another member is down"},
+	{Kind: ClockSkew, Meaning: "A member's clock differs from the others'", Report: "--cluster",
+		Remedy: "synchronize the clocks"},
+	{Kind: Elections, Meaning: "A running leader keeps losing the leadership", Report: "--cluster",
+		Remedy: "check the members' load and network"},
+	{Kind: Saturated, Meaning: "A connection between routers is the limit", Report: "--neighbours",
+		Remedy: "add bandwidth, or give bulk traffic a lower priority or a rate limit"},
+
+	{Kind: NewStore, Meaning: "A `dataDir` had no store at the start",
+		Remedy: "if it should hold queues, check dataDir and that its volume is mounted"},
+
+	{Kind: BrokerOffline, Meaning: "Clients wait for an embedded broker that cannot be reached", Report: "-n", Common: true,
+		Remedy: "start its router, or repair the network to it"},
+	{Kind: NameConflict, Meaning: "A name has different meanings at two brokers", Common: true,
+		Remedy: "delete or rename one of the two, also in its configuration file"},
+	{Kind: AutoLinkRefused, Meaning: "An external broker refuses an autolink", Report: "--autolinks",
+		Remedy: "create the queue at the broker, or correct the autolink"},
+	{Kind: AutoLinkShared, Meaning: "The clients of an autolink share one link, and can lose messages", Report: "--autolinks",
+		Remedy: "remove that cause, or use a link route"},
+
+	{Kind: MessageMemory, Meaning: "Buffered messages use up `messageMemory`", Report: "--clients", Strict: true,
+		Remedy: "find the slow consumer, or raise messageMemory"},
+	{Kind: MessagesDropped, Meaning: "The router has dropped messages whose sender it could not tell", Report: "--failures",
+		Remedy: "remove the cause, and send unsettled messages where none may be lost"},
+	{Kind: Irregular, Meaning: "Messages may have been repeated, reordered or missed by a subscriber", Report: "--log", Strict: true,
+		Remedy: "check whether the application was affected"},
+	{Kind: RateLimit, Meaning: "A user is slowed by a rate limit", Report: "--vhostgroups",
+		Remedy: "raise the limit of the user's group if it is too low"},
+	{Kind: ConnectionRefused, Meaning: "The policy has refused a connection", Report: "--failures", Strict: true,
+		Remedy: "correct the client or the policy"},
+	{Kind: LinkRefused, Meaning: "A sender or receiver was refused", Report: "--failures", Strict: true,
+		Remedy: "correct the client's address, or the policy"},
+	{Kind: ConsumerStuck, Meaning: "A consumer or external broker does not take or settle its messages", Report: "--why",
+		Remedy: "repair or restart that client"},
+	{Kind: ConsumerSlow, Meaning: "The router drops or settles messages for a consumer that does not keep up", Report: "--clients",
+		Remedy: "make the consumer faster, or use a queue or topic"},
+	{Kind: ConsumerRejects, Meaning: "A consumer of an ordinary address rejects nearly all messages", Report: "--why", Strict: true,
+		Remedy: "the consumer's log should have the cause"},
+	{Kind: RequestIgnored, Meaning: "A selector or subscription has no effect at an ordinary address", Report: "--why", Strict: true,
+		Remedy: "selectors and durable subscriptions need a queue or a topic"},
+	{Kind: Unavailable, Meaning: "Clients wait for the broker or router of their address", Report: "--why", Common: true,
+		Remedy: "repair the broker or the path to it"},
+	{Kind: NoReceiver, Meaning: "Messages are sent to an address without a queue or receiver", Report: "--why", Common: true, Strict: true,
+		Remedy: "start the receiver, create a queue, or correct the address"},
+	{Kind: Unroutable, Meaning: "The messages of an anonymous sender have no destination, or are forbidden", Report: "--why", Strict: true,
+		Remedy: "correct the address or the policy, start the receiver, or create a queue"},
+	{Kind: ConnectionFailed, Meaning: "A connection has ended with an error, or its token has expired", Report: "--failures", Strict: true,
+		Remedy: "if it recurs, see the client's log"},
+	{Kind: HandshakeFailed, Meaning: "A peer has used a wrong protocol, certificate or password", Report: "--failures", Strict: true,
+		Remedy: "if the client is yours, correct its settings"},
+}
+
+var ranks = func() map[Kind]int {
+	all := map[Kind]int{}
+	for i, d := range Kinds {
+		all[d.Kind] = i + 1
+	}
+	return all
+}()
+
+// Rank returns the kind's position in Kinds, from 1, or 0 for the kind of a later release.
+func (k Kind) Rank() int { return ranks[k] }
+
+// Describe returns the kind's entry in Kinds, which is empty for the kind of a later release.
+func (k Kind) Describe() Description {
+	if k.Rank() == 0 {
+		return Description{Kind: k}
+	}
+	return Kinds[k.Rank()-1]
+}

@@ -1,0 +1,76 @@
+package problem
+
+import (
+	"fmt"
+	"strings"
+)
+
+// This file has the phrases that routers and tools share.
+
+// A Peer is the other end of a connection. Any field may be empty.
+type Peer struct{ Host, Container, User string }
+
+func (w Peer) String() string {
+	name, user := w.Container, w.User
+	if user == "anonymous" {
+		user = ""
+	}
+	switch {
+	case name == "" && user == "":
+		name = "a client"
+	case name == "":
+		name = "user " + user
+	case user != "":
+		name += " (user " + user + ")"
+	}
+	if w.Host != "" {
+		name += " at " + w.Host
+	}
+	return name
+}
+
+// FailureText describes a failure. what is its kind, such as "link refused" or "connection failed".
+func FailureText(what string, who Peer, address, reason string) string {
+	thing, happened, _ := strings.Cut(what, " ")
+	text := Capitalize(thing)
+	if thing == "renewal" {
+		text = "Token renewal"
+	}
+	if who != (Peer{}) {
+		text += " of " + who.String()
+	}
+	if thing == "topic" {
+		text += " " + address
+	} else if address != "" {
+		text += " for " + address
+	}
+	return text + " " + happened + ": " + reason
+}
+
+// LinkSubject returns the start of the subject for a link with the direction "in" or "out".
+func LinkSubject(direction, address string) string {
+	return map[string]string{"in": "sender to ", "out": "receiver from "}[direction] + address
+}
+
+// Capitalize upper-cases the first letter of text.
+func Capitalize(text string) string {
+	if text == "" {
+		return ""
+	}
+	return strings.ToUpper(text[:1]) + text[1:]
+}
+
+// SharingText describes an autolink whose clients share one link.
+func SharingText(address, direction, broker, router, cause string) string {
+	preposition, risk := "to", "sends are released in an outage"
+	if direction == "in" {
+		preposition, risk = "from", "its prefetch uses up delivery attempts"
+	}
+	return fmt.Sprintf("The autolink for %s %s %s at router %s can lose messages: %s. Its clients share one link, because %s", address, preposition, broker, router, risk, cause)
+}
+
+// UnconnectedText describes a member's router that is not in one network with its leader's.
+func UnconnectedText(router, leader, cluster string) string {
+	return fmt.Sprintf("Router %s has no route to router %s, the leader of the cluster %s, so its clients cannot use the queues: "+
+		"the members replicate, but their routers have no working inter-router connection", router, leader, cluster)
+}

@@ -1,0 +1,41 @@
+package linkroute
+
+import (
+	"cmp"
+
+	"qdrouter/internal/problem"
+)
+
+// DetectProblems raises the autolinks that a broker refuses, or whose clients share a link. router is the id of this one.
+func (s *AutoLinks) DetectProblems(router string, raise problem.Raise) {
+	for _, al := range s.List() {
+		broker := cmp.Or(al.Connection, al.ContainerID)
+		var p problem.Problem
+		switch {
+		case al.Status == "failed":
+			p = problem.AutoLinkRefused.New(problem.Critical, "", "The broker %s refused the link for %s to router %s: %s",
+				broker, cmp.Or(al.ExternalAddress, al.Address), router, al.LastError)
+		case al.Status == "active" && !al.Waypoint && al.SharedReason != "":
+			p = problem.AutoLinkShared.New(problem.Warning, "", "%s", problem.SharingText(al.Address, al.Direction, broker, router, sharingCauses[al.SharedReason]))
+			if al.SharedReason == "mode" { // the operator has chosen it
+				p.Severity = problem.Info
+			}
+		default:
+			continue
+		}
+		p.Subject = al.Address + " " + al.Direction + " " + broker
+		raise(p.Of(al.Address))
+	}
+}
+
+// sharingCauses explains each sharedReason, with its remedy.
+var sharingCauses = map[string]string{
+	"mode":    "it has 'mode: shared'. If the node is a queue, remove that setting",
+	"address": "its address is not a single, balanced waypoint. If the node is a queue, set 'waypoint: yes' without distribution or fallback, or use a link route",
+	"product": "its peer is not RabbitMQ 4, Artemis or qdrouter. If the node is a queue, set 'mode: queue'",
+	"topic":   "its node is a topic or stream, whose subscription ends with the link. Declare a queue in its place, or use a link route",
+	"node":    "the broker has not shown that private links are safe. If the node is a queue that lasts without consumers, set 'mode: queue'",
+	"limit":   "the broker allows no more consumers or links. Raise that limit, and create the autolink again",
+	"network": "an interior router is older, or an embedded queue, a service or a shared autolink serves the address too. Upgrade or remove that",
+	"clients": "some of them are at an older edge router, or use the waypoint itself. Upgrade that router, or give them another address",
+}

@@ -1,0 +1,67 @@
+package incident
+
+import (
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/access"
+	"qdrouter/internal/problem"
+)
+
+// Problem returns a result of [Occurred] as an entry of the list of problems. tenant is that of the peer. The severity is Normal if a
+// detector reports the condition instead.
+func (f *Failure) Problem(tenant address.Space) problem.Problem {
+	kind, severity := f.classify()
+	who := problem.Peer{Host: f.Host, Container: f.Container, User: f.User}
+	p := kind.New(severity, f.subject(), "%s", problem.FailureText(f.What, who, f.Address, f.Reason))
+	p.Address, p.Owner, p.Connection, p.Count = f.Address, string(tenant), f.ConnectionID, f.Count
+	switch f.What {
+	case DuplicateRouter:
+		p.Subject, p.Text = f.Container, problem.Capitalize(f.Reason)
+	case SlowConsumer:
+		p.Text = "Consumer " + who.String() + " of " + f.Address + strings.TrimPrefix(f.Reason, "the consumer")
+	case LinkRefused:
+		p.Address = tenant.Full(address.Plain(f.Address))
+	}
+	return p
+}
+
+func (f *Failure) classify() (problem.Kind, problem.Severity) {
+	switch f.What {
+	case ConnectorFailed:
+		return problem.ConnectorDown, problem.Normal
+	case DuplicateRouter:
+		return problem.DuplicateRouter, problem.Critical
+	case MessagesRefused:
+		return problem.MessageMemory, problem.Critical
+	case MessagesDropped:
+		return problem.MessagesDropped, problem.Critical
+	case ConsumerNotResumed:
+		return problem.Irregular, problem.Warning
+	case TopicBypassed:
+		return problem.Irregular, problem.Info
+	case SlowConsumer:
+		return problem.ConsumerSlow, problem.Warning
+	case ConnectionRefused:
+		if f.Container == "" { // anybody who reaches the port can cause it
+			return problem.HandshakeFailed, problem.Info
+		}
+		return problem.ConnectionRefused, problem.Warning
+	case LinkRefused: // a bridge has a state of its own, a tool may ask for a router that has gone, and consumers take turns at a lock
+		if f.Host == "in-process" || access.NamesAgent(f.Address) || strings.HasPrefix(f.Reason, string(amqp.ErrCondResourceLocked)) {
+			return problem.LinkRefused, problem.Info
+		}
+		return problem.LinkRefused, problem.Warning
+	}
+	return problem.ConnectionFailed, problem.Info
+}
+
+// subject is the same for failures that repeat each other.
+func (f *Failure) subject() string {
+	who := problem.Peer{Host: HostOnly(f.Host), User: f.User}
+	if !looksGenerated(f.Container) {
+		who.Container = f.Container
+	}
+	return strings.TrimSpace(problem.LinkSubject(f.Direction, f.Address)+" "+who.String()) + ": " + f.Reason
+}

@@ -1,0 +1,117 @@
+package router
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
+	"qdrouter/internal/timing"
+)
+
+// This file finds the problems of the router and its neighbours, and problem_link.go those of its clients (MG 18).
+
+// DetectProblems raises the router's current problems. It must not be called from the core.
+func (r *Router) DetectProblems(raise problem.Raise) {
+	for _, c := range r.allConns() {
+		if p := c.problem.Load(); p != nil {
+			raise(*p)
+		}
+		if t := c.traffic(); t != nil && t.Saturated {
+			raise(c.saturation(t))
+		}
+	}
+	if used, limit := r.budget.Used.Load(), r.budget.Limit.Load(); limit > 0 && used >= limit/4*3 {
+		raise(problem.MessageMemory.New(problem.Warning, "messageMemory", "Buffered messages at router %s use %d of %d bytes of messageMemory", r.opts.ID, used, limit))
+	}
+	r.detectLostRouters(raise)
+	for _, b := range r.KnownBrokers() {
+		if b.Awaited > 0 {
+			raise(awaitedBroker(&b))
+		}
+	}
+	r.detectLinkProblems(raise)
+}
+
+// setProblem gives the connection a problem that lasts as long as it does, unless it has a worse one.
+func (c *Conn) setProblem(kind problem.Kind, severity problem.Severity, format string, args ...any) {
+	if was := c.problem.Load(); was == nil || was.Severity < severity {
+		c.problem.Store(new(kind.New(severity, c.ContainerID(), format, args...).From(time.Now())))
+	}
+}
+
+// warnOfIrregularity logs and lists an incident in which the router could not keep a guarantee.
+func (r *Router) warnOfIrregularity(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	r.logf("ROUTER_CORE", Warning, "%s", text)
+	r.opts.Problems.Note(problem.Irregular.New(problem.Info, text, "%s", text))
+}
+
+func (c *Conn) saturation(t *ConnectionTraffic) problem.Problem {
+	use := problem.Saturation{From: c.r.opts.ID, To: c.ContainerID(), Rate: t.SendRate, Delay: t.QueueingDelay}
+	for _, s := range t.Shares {
+		use.Shares = append(use.Shares, problem.Share{Address: s.Address, Client: problem.Peer{Host: s.Host, Container: s.Container, User: s.User}, Rate: s.Rate})
+	}
+	return problem.Saturated.New(problem.Warning, c.ContainerID(), "%s", strings.TrimSuffix(use.Text()+". "+use.Users(), ". "))
+}
+
+// detectLostRouters raises the routers that have recently disappeared and have not returned, and the edge routers that still share an id.
+// Nothing says whether an absent router is meant to return.
+func (r *Router) detectLostRouters(raise problem.Raise) {
+	reachable := map[string]bool{}
+	for _, n := range r.Nodes() {
+		reachable[n.ID] = n.Cost >= 0
+	}
+	events, _ := r.Events()
+	for _, e := range slices.Backward(events) {
+		reached, known := reachable[e.Container]
+		lost := func(severity problem.Severity, whom string) {
+			raise(problem.RouterLost.New(severity, e.Container, "Router %s has lost %s", r.opts.ID, whom).From(e.Time))
+		}
+		switch {
+		case e.What == DuplicateRouter && r.pathsToEdge(e.Container) > 1:
+			raise(problem.DuplicateRouter.New(problem.Critical, e.Container, "%s", problem.Capitalize(e.Reason)).From(e.Time))
+		case e.What != RouterLost || r.opts.Mode == Edge || time.Since(e.Time) >= problem.Window || reached || r.pathsToEdge(e.Container) > 0:
+		case e.ConnectionID != 0:
+			lost(problem.Critical, e.Reason)
+		case known:
+			lost(problem.Critical, "router "+e.Container+", which has stopped or is cut off")
+		default:
+			lost(problem.Warning, "router "+e.Container+", which is no longer part of the network")
+		}
+	}
+}
+
+// pathsToEdge returns at how many places an edge router with an id is connected.
+func (r *Router) pathsToEdge(id string) int {
+	a := r.lookup(address.NewKey(address.Edge, id))
+	if a == nil {
+		return 0
+	}
+	f := a.fwd.Load()
+	return f.outs.len() + len(f.remotes)
+}
+
+func awaitedBroker(b *directory.Broker) problem.Problem {
+	at, name := b.Host.Names()
+	p := problem.BrokerOffline.New(problem.Critical, BrokerName(b.Host), "Broker %s of router %s ", name, at)
+	if b.OfflineSince != 0 {
+		p.Since = time.UnixMilli(b.OfflineSince)
+	}
+	switch {
+	case b.Follower:
+		p.Text += fmt.Sprintf("has %d queues, topics or templates that its cluster's leader lacks, so their clients wait", b.Awaited)
+		p.Remedy = "give every member of the cluster the same queues, topics and templates, and finish any rolling upgrade"
+	case b.Starting:
+		p.Text += "has just started and has not reached a site with its replicas, so its clients wait"
+		p.Remedy = fmt.Sprintf("repeat this check in %d seconds", timing.ReplicaPatience/time.Second)
+	default:
+		p.Text += fmt.Sprintf("has been offline for at least %s, so clients wait for %d of its queues, topics and templates",
+			time.Since(cmp.Or(p.Since, time.Now())).Truncate(time.Second), b.Awaited)
+	}
+	return p
+}

@@ -1,0 +1,114 @@
+package router
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/problem"
+)
+
+// minRejections is the number of rejections below which a consumer does not count as rejecting everything.
+const minRejections = 5
+
+// detectLinkProblems raises what keeps the clients and external brokers of this router from working. Where the cause is another router's
+// client or an embedded broker, that raises it.
+func (r *Router) detectLinkProblems(raise problem.Raise) {
+	links, _ := r.links.all()
+	q := r.newDiagnosis(r.now())
+	for _, l := range links {
+		if l.conn.isEndpoint() {
+			q.judgeLink(l, raise)
+		}
+	}
+}
+
+// isEndpoint reports whether the peer is a client or an external broker.
+func (c *Conn) isEndpoint() bool { return !c.o.Role.OfRouters() && c.o.Broker == "" }
+
+func (q *diagnosis) judgeLink(l *link, raise problem.Raise) {
+	var b *Blocked
+	if l.in != nil {
+		b = q.diagnoseSender(l.in)
+	} else {
+		b, _ = q.diagnoseReceiver(l.out)
+	}
+	c := l.conn
+	c.lock()
+	stored, external := l.direct != nil, l.direct != nil && l.direct.external
+	suspect := l.out != nil && !stored && (l.counts.Rejected >= minRejections || len(l.out.ignored) > 0)
+	c.unlock()
+	if b == nil && !suspect {
+		return
+	}
+	i := l.info(q.now)
+	key := address.Key(i.OwningAddr)
+	if key == "" || !(key.Class() == address.Mobile || i.Peer != 0) {
+		return
+	}
+	name, who := key.Text(), problem.Peer{Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}
+	blame := func(kind problem.Kind, severity problem.Severity, format string, args ...any) {
+		p := kind.New(severity, fmt.Sprintf("%s, connection %d", name, c.o.ID), format, args...)
+		p.Address, p.Owner, p.Connection = name, string(c.remote.Load().tenant), c.o.ID
+		raise(p)
+	}
+	if suspect && i.Rejected >= max(minRejections, 9*i.Accepted) {
+		blame(problem.ConsumerRejects, problem.Warning, "Address %s: %s %v has rejected %d of %d messages", name, c.peerNoun(), who, i.Rejected, i.Rejected+i.Accepted)
+	}
+	if len(i.IgnoredRequests) > 0 {
+		blame(problem.RequestIgnored, problem.Warning, "Address %s: Consumer %v has made a request (%s) that has no effect, because %[1]s is not a queue or topic",
+			name, who, strings.Join(i.IgnoredRequests, " and "))
+	}
+	if b == nil {
+		return
+	}
+	text, _, _ := strings.Cut(b.Text, forgetAdvice) // only a tool that sees all routers can tell whether that is safe
+	blocked := func(kind problem.Kind, severity problem.Severity) {
+		raise(kind.New(severity, name, "Address %s is blocked: %s", name, text).Of(name))
+	}
+	switch b.Code {
+	case blockedRateLimit, BlockedMemory: // raised for the user or the router
+	case BlockedNoConsumer:
+		if key == address.MobileKey('0', name) { // in a later phase, the messages wait at a broker
+			blocked(problem.NoReceiver, problem.Warning)
+		}
+	case BlockedNoCredit, BlockedUnsettled, BlockedNotReading, BlockedDraining:
+		switch {
+		case l.out != nil && (stored || i.Peer != 0): // a queue is there to let consumers be slow
+			blame(problem.ConsumerStuck, problem.Warning, "Address %s: %s", name, text)
+		case l.out != nil:
+			blame(problem.ConsumerStuck, problem.Critical, "Address %s is blocked: %s", name, text)
+		case external || (i.Peer != 0 && c.o.Role == RoleNormal):
+			blocked(problem.ConsumerStuck, problem.Critical)
+		}
+	default:
+		blocked(problem.Unavailable, problem.Critical)
+	}
+}
+
+// unroutableInterval bounds the work of noteUnroutable, which therefore sees only some of many messages.
+const unroutableInterval = int64(100 * time.Millisecond)
+
+// noteUnroutable lists the failure of an anonymous sender's message, for which no link or address has a state.
+func (c *connReader) noteUnroutable(m *message) {
+	next := &c.r.incidents.nextUnroutable
+	if !m.in.anonymous || m.in.neighbour != nil || (m.to != nil && m.to.deliverable()) || c.r.now() < next.Load() {
+		return
+	}
+	next.Store(c.r.now() + unroutableInterval)
+	sections, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, true) // an invalid message has no address
+	to, _, _ := sections.To(m.payload)
+	tenant, name := c.remote.Load().tenant, address.Plain(string(to[:min(len(to), address.MaxBytes)]))
+	if strings.HasPrefix(name, "_") || isDynamicAddress(to) || m.notes.To != nil { // a reply may outlive its requester
+		return
+	}
+	name, why := tenant.Full(name), "no receiver is attached to it"
+	if refusal, _ := amqp.DecodeRejected(m.refusal); refusal != nil {
+		why = refusal.Error()
+	}
+	p := problem.Unroutable.New(problem.Info, name, "Messages of %v for %q are not delivered: %s", problem.Peer{Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}, name, why)
+	p.Address, p.Owner, p.Connection = name, string(tenant), c.o.ID
+	c.r.opts.Problems.Note(p)
+}

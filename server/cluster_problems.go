@@ -1,0 +1,29 @@
+package server
+
+import (
+	"slices"
+
+	"qdrouter/broker/cluster"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
+	"qdrouter/router"
+)
+
+// detectClusterProblems raises what this router's member knows to be wrong with its cluster.
+func (s *Server) detectClusterProblems(m *cluster.Member, raise problem.Raise) {
+	self, name := m.Status(), m.Name()
+	served := slices.ContainsFunc(s.router.KnownBrokers(), func(b directory.Broker) bool {
+		at, _ := b.Host.Names()
+		return b.ID == directory.ClusterID(self.Cluster) && b.Online && at != self.Router
+	})
+	m.DetectProblems(served, raise)
+	for _, other := range m.Others() {
+		reachable := func(n router.NodeInfo) bool { return n.ID == other.Router && n.Cost >= 0 }
+		if other.State == cluster.Active && other.Member == self.Leader && !served && !slices.ContainsFunc(s.router.Nodes(), reachable) {
+			raise(problem.LeaderUnreachable.New(problem.Critical, name, "%s", problem.UnconnectedText(self.Router, other.Router, name)))
+		}
+	}
+}
+
+// UsersDigest returns a hash of the names of the users.
+func (s agentServer) UsersDigest() string { return s.sasl.UsersDigest() }

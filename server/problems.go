@@ -1,0 +1,68 @@
+package server
+
+import (
+	"slices"
+
+	"qdrouter/internal/problem"
+	"qdrouter/web"
+)
+
+// detectProblems asks each part of the router for its current problems (MG 18).
+func (s *Server) detectProblems(raise problem.Raise) {
+	id := s.cfg.Router().Str("id")
+	s.mu.Lock()
+	running, listeners, connectors := s.running, slices.Collect(s.listeners.All()), slices.Collect(s.connectors.All())
+	brokers := map[string]embeddedBroker{}
+	for name, m := range s.brokers {
+		brokers[name] = *m // a change of leader replaces its broker
+	}
+	s.mu.Unlock()
+	if !running {
+		return
+	}
+	for _, l := range listeners {
+		l.detectProblems(id, raise)
+	}
+	for _, c := range connectors {
+		c.detectProblems(id, raise)
+	}
+	for name, m := range brokers {
+		if err := m.Stalled(stallLimit); err != nil {
+			raise(problem.Stalled.New(problem.Critical, name, "%s", problem.Capitalize(err.Error())))
+			continue // its lock may be held
+		}
+		if m.cluster != nil {
+			s.detectClusterProblems(m.cluster, raise)
+		}
+	}
+	s.router.DetectProblems(raise)
+	s.agent.DetectProblems(stallLimit, raise)
+	s.autoLinks.DetectProblems(id, raise)
+	s.policy.DetectProblems(id, raise)
+	s.sasl.DetectProblems(raise)
+	s.logs.DetectProblems(raise)
+	s.issuers.detectProblems(id, raise)
+	for _, name := range s.profiles.names() {
+		if p := s.profiles.get(name); p != nil {
+			p.DetectProblems(name, raise)
+		}
+	}
+	if _, why := s.StateFile(); why != "" {
+		raise(problem.StateFile.New(problem.Warning, id, "Router %s will not remember the network's queues and topics after a restart: %s", id, why))
+	}
+	if t := s.Tracing(); t.LastError != "" {
+		raise(problem.SpanExport.New(problem.Warning, t.Endpoint, "Spans cannot be exported to %s: %s", t.Endpoint, t.LastError))
+	}
+}
+
+// problemSamples counts the problems. It names no subjects, because /metrics needs no login.
+func (s *Server) problemSamples() (samples []web.Sample) {
+	for _, p := range s.problems.Current() {
+		labels := [][2]string{{"kind", string(p.Kind)}, {"severity", p.Severity.String()}}
+		if len(samples) == 0 || !slices.Equal(samples[len(samples)-1].Labels, labels) {
+			samples = append(samples, web.Sample{Name: "qdr_problems", Help: "entries in the router's list of problems; absent for a kind that has none", Labels: labels})
+		}
+		samples[len(samples)-1].Value += float64(max(p.Omitted, 1))
+	}
+	return samples
+}
