@@ -204,7 +204,7 @@ func (c *lockedConn) waitForMemory(in *inLink) {
 func (in *inLink) creditPortion() uint32 { return max(1, in.capacity/16) }
 
 // grantMemoryWaiters gives credit to senders that wait for memory and are no longer congested. While memory is scarce, each gets
-// only one portion.
+// only one portion. That is limited in bytes too, or else the sender of the largest messages would fill most of the backlog.
 func (r *Router) grantMemoryWaiters() {
 	m := &r.memory
 	m.mu.Lock()
@@ -221,7 +221,7 @@ func (r *Router) grantMemoryWaiters() {
 		s := c.lock()
 		n := in.pendingCredit
 		if r.budget.Tight() {
-			n = min(n, in.creditPortion())
+			n = min(n, in.creditPortion(), in.window.MessagesIn(r.budget.Share()/16))
 		}
 		switch {
 		case in.closed || in.withheld || n == 0:

@@ -69,6 +69,11 @@ func (w *Window) atPresentSize(count int64) int64 {
 
 func (w *Window) presentSize() int64 { return int64(w.meanSize) + overhead }
 
+// MessagesIn returns how many of the sender's messages fit into some bytes, from 1 to MaxMessages.
+func (w *Window) MessagesIn(bytes int64) uint32 {
+	return uint32(min(max(bytes/w.presentSize(), 1), MaxMessages))
+}
+
 func (w *Window) reserved() int64 { return int64(w.extra) * int64(w.each) }
 
 // Patience returns the time after which a message is no longer taken to be in transit.
