@@ -111,6 +111,7 @@ type run struct {
 	triggers
 	tenant    string
 	faultless bool
+	lasting   bool // see injectLastingFaults
 
 	apps                         []*app
 	sending, forwarding, reading stage
@@ -148,9 +149,12 @@ func (r *run) execute() {
 	r.startRouters()
 	defer r.recordSpreading()()
 	r.startApps(false)
-	if r.faultless {
+	switch {
+	case r.faultless:
 		r.wait(faultPeriod / 4)
-	} else {
+	case r.lasting:
+		r.injectLastingFaults()
+	default:
 		r.injectFaults()
 	}
 	r.wait(calmAfter)
@@ -163,6 +167,7 @@ func (r *run) execute() {
 	time.Sleep(time.Minute)
 	r.checkInvariants()
 	r.inspectRouters()
+	r.inspectProblems()
 }
 
 func (r *run) startApps(late bool) {

@@ -63,6 +63,8 @@ const (
 	ReplicationStopped     Kind = "replication between the sites does not resume"
 	SubscriptionLeftBehind Kind = "a topic moves to the other site without a subscription"
 	Leak                   Kind = "something remains after its client has left"
+	UnlistedFault          Kind = "no router lists a lasting fault"
+	StaleProblem           Kind = "a problem outlasts its cause"
 	BrokenInvariant        Kind = "an invariant is broken"
 	ProtocolViolation      Kind = "a router breaks the protocol"
 )

@@ -1,0 +1,225 @@
+// Package problems tests the routers' lists of problems (MG 18). All times are virtual.
+package problems
+
+import (
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/problem"
+	"qdrouter/security/certs/testca"
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+func TestMain(m *testing.M) { Main(m) }
+
+// A scene is the router A, whose list a test reads, with its neighbour B and the edge router E.
+type scene struct {
+	*Simulation
+	a, b, e                   *Router
+	users, restricted, closed int // ports at A
+}
+
+func startScene(t *Simulation) *scene {
+	s := &scene{Simulation: t, b: Interior(t, "B", QueueSection("far"))}
+	s.a = Interior(t, "A", Section("policy", Attributes{"enableVhostPolicy": "yes", "maxConnections": 10}), RouterVhost("$default", AnyAddress),
+		Section("vhost", Attributes{"hostname": "closed"})).Join(s.b)
+	s.e = Edge(t, "E").Join(s.a)
+	s.users, s.restricted, s.closed = s.a.WithUsers("$default"), s.a.Group("shop", "normal", `"targets": "public"`), s.a.Listen(Attributes{"policyVhost": "closed"})
+	Start(s.b, s.a, s.e)
+	s.a.AwaitOnline(s.b)
+	time.Sleep(10 * time.Second)
+	return s
+}
+
+func (s *scene) create(entityType string, values Attributes) (remove func()) {
+	s.a.Agent(s).MustCreate(entityType, "made", values)
+	return func() { s.a.Agent(s).Must("DELETE", entityType, "made", nil) }
+}
+
+func (s *scene) speak(text string) func() {
+	socket, err := s.Dial(s.a.Clients)
+	if err != nil {
+		s.Fatal(err)
+	}
+	fmt.Fprint(socket, text)
+	time.Sleep(time.Second)
+	socket.Close()
+	return nil
+}
+
+// consume sends ten messages to a consumer at A, which handles each.
+func (s *scene) consume(handle func(*Delivery), options ...LinkOption) func() {
+	session := DialAs(s, s.a.Clients, "worker").Session()
+	l, sender := session.Receiver("plain", options...), session.Sender(Named, "plain")
+	for _, body := range Numbers(0, 10) {
+		sender.Send(Text(body))
+		handle(l.Fetch(body))
+	}
+	return session.Conn.Close
+}
+
+func (s *scene) writeUsers(text string) {
+	if err := os.WriteFile(fmt.Sprint(s.a.Settings["usersFile"]), []byte(text), 0o600); err != nil {
+		s.Fatal(err)
+	}
+}
+
+func kill(r *Router) func() {
+	r.Process.Kill()
+	return func() { Start(r) }
+}
+
+// listed returns the problems of a router, except the remarks on its configuration.
+func listed(r *Router) []problem.Listed {
+	return slices.DeleteFunc(r.Problems(), func(p problem.Listed) bool { return p.Kind == problem.Configuration })
+}
+
+func TestProblemIsListedUntilItEnds(t *testing.T) {
+	t.Parallel()
+	for i, c := range []struct {
+		kind         problem.Kind
+		severity     problem.Severity
+		status, text string
+		begin        func(*scene) (end func()) // nil for an incident
+	}{
+		{problem.ConnectorDown, problem.Critical, "FAIL", "no connection to the router", func(s *scene) func() { return kill(s.b) }},
+		{problem.BrokerOffline, problem.Critical, "FAIL", "of router B has been offline", func(s *scene) func() { return kill(s.b) }},
+		{problem.RouterLost, problem.Critical, "FAIL", "lost edge router E", func(s *scene) func() { return kill(s.e) }},
+		{problem.Unavailable, problem.Critical, "FAIL", "queue far is unavailable", func(s *scene) func() {
+			s.a.Connect(s).Receiver("far")
+			return kill(s.b)
+		}},
+		{problem.WrongListener, problem.Critical, "FAIL", "wrong listener of router B", func(s *scene) func() {
+			return s.create("connector", Attributes{"host": "127.0.0.1", "port": fmt.Sprint(s.b.Clients), "role": "inter-router"})
+		}},
+		{problem.ListenerDown, problem.Critical, "FAIL", "Listener made", func(s *scene) func() {
+			return s.create("listener", Attributes{"host": "127.0.0.1", "port": fmt.Sprint(s.b.Clients)})
+		}},
+		{problem.CredentialsFile, problem.Critical, "FAIL", "line 1: want user:password", func(s *scene) func() {
+			s.writeUsers("alice\n")
+			return func() { s.writeUsers("alice:alice\n") }
+		}},
+		{problem.CertificateExpiry, problem.Critical, "FAIL", "root expires in 1 days", func(s *scene) func() {
+			ca := testca.Authority(s, x509.Certificate{Subject: pkix.Name{CommonName: "root"}, NotAfter: time.Now().Add(48 * time.Hour)})
+			caFile, _ := ca.Write(s, s.Scratch, "ca")
+			cert, key := ca.Issue(s, x509.Certificate{Subject: pkix.Name{CommonName: "A"}, NotAfter: time.Now().AddDate(1, 0, 0)}).Write(s, s.Scratch, "own")
+			defer s.a.Agent(s).Await("sslProfile", "made", Attributes{"certificateDaysLeft": 1})
+			return s.create("sslProfile", Attributes{"caCertFile": caFile, "certFile": cert, "privateKeyFile": key})
+		}},
+		{problem.NoReceiver, problem.Warning, "FAIL", "No receiver is attached to plain", func(s *scene) func() { return s.a.Connect(s).Sender(Named, "plain").Detach }},
+		{problem.ConsumerStuck, problem.Critical, "FAIL", "has not settled 10 messages", func(s *scene) func() { return s.consume(func(*Delivery) {}) }},
+		{problem.ConsumerRejects, problem.Warning, "FAIL", "has rejected 10 of 10", func(s *scene) func() {
+			return s.consume(func(d *Delivery) { d.Settle(amqp.AppendRejected(nil, nil)) })
+		}},
+		{problem.RequestIgnored, problem.Warning, "FAIL", "(selector) that has no effect", func(s *scene) func() {
+			return s.consume(func(d *Delivery) { Accept(d) }, WithSelector("a = 1"))
+		}},
+		{problem.ConnectionLimit, problem.Critical, "FAIL", "maxConnections reached", func(s *scene) func() {
+			for range 11 {
+				socket, _ := s.Dial(s.a.Clients)
+				defer socket.Close()
+			}
+			time.Sleep(time.Second)
+			return nil
+		}},
+		{problem.ConnectionRefused, problem.Warning, "FAIL", "Connection of guest", func(s *scene) func() { DialAs(s, s.closed, "guest"); return nil }},
+		{problem.LinkRefused, problem.Warning, "FAIL", "for secret refused", func(s *scene) func() {
+			Dial(s, s.restricted).Session().Sender(Named, "secret")
+			return nil
+		}},
+		{problem.Unroutable, problem.Info, "warn", `"typo" are not delivered: no receiver`, func(s *scene) func() {
+			s.a.Connect(s).Sender(Anonymous, "typo").Send(Text("m"))
+			return nil
+		}},
+		{problem.Unroutable, problem.Info, "warn", `"secret" are not delivered: amqp:unauthorized-access`, func(s *scene) func() {
+			Dial(s, s.restricted).Session().Sender(Anonymous, "secret").Send(Text("m"))
+			return nil
+		}},
+		{problem.HandshakeFailed, problem.Info, "warn", "GET /", func(s *scene) func() { return s.speak("GET / HTTP/1.1\r\n\r\n") }},
+		{problem.HandshakeFailed, problem.Info, "warn", "speaks AMQP 0-9-1", func(s *scene) func() { return s.speak("AMQP\x00\x00\x09\x01") }},
+	} {
+		Simulated(t, fmt.Sprint(i, " ", c.kind), func(t *Simulation) {
+			s := startScene(t)
+			began, end := time.Now(), c.begin(s)
+			time.Sleep(45 * time.Second)
+			all := listed(s.a)
+			if !slices.ContainsFunc(all, func(p problem.Listed) bool {
+				return p.Kind == c.kind && p.Severity == c.severity && strings.Contains(p.Text, c.text) && p.Remedy != "" && p.Since.Sub(began).Abs() < 30*time.Second
+			}) {
+				t.Errorf("%+v, want a %v with %q since %v", all, c.severity, c.text, began)
+			}
+			t.ExpectReport(s.a, "doctor", c.status+".*"+regexp.QuoteMeta(c.text), map[string]string{"warn": "FAIL", "FAIL": "no router lists"}[c.status])
+			if end == nil {
+				time.Sleep(problem.Window)
+			} else {
+				end()
+				time.Sleep(20 * time.Second)
+			}
+			for _, p := range listed(s.a) {
+				if end == nil || p.Last.IsZero() {
+					t.Errorf("after its end: %+v", p)
+				}
+			}
+		})
+	}
+}
+
+func TestTenantReadsOnlyItsOwnProblems(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Interior(t, "A")
+		r.ConnectTo(t.FreePort())
+		ports := []int{r.Listen(Attributes{"multiTenant": true, "policyVhost": "acme"}), r.Listen(Attributes{"multiTenant": true, "policyVhost": "beta"})}
+		Start(r)
+		acme, beta := Dial(t, ports[0]).Session(), Dial(t, ports[1]).Session()
+		for i := range 3 * problem.MaxOfKind {
+			acme.Sender(Named, fmt.Sprint("nowhere", i))
+		}
+		acme.Sender(Anonymous, "beta/forged").Send(Text("m"))
+		time.Sleep(time.Minute)
+		beta.Sender(Anonymous, "typo").Send(Text("m"))
+		beta.Sender(Named, "<b>\x1b[2J; $(id)")
+		time.Sleep(time.Second)
+		var got []string
+		for _, p := range ProblemsAt(TenantsAgent(t, beta)) {
+			got = append(got, p.Address)
+		}
+		if want := []string{"beta/<b>\x1b[2J; $(id)", "beta/typo"}; !slices.Equal(got, want) {
+			t.Errorf("%q, want %q", got, want)
+		}
+		t.ExpectReport(r, "doctor", "FAIL +291 more problems of the kind no-receiver", "\x1b")
+		acme.Conn.Close()
+		t.ExpectReport(r, "doctor", regexp.QuoteMeta(`attached to beta/<b>\x1b[2J`), "\x1b")
+	})
+}
+
+func TestDoctorComparesMembers(t *testing.T) {
+	t.Parallel()
+	for want, change := range map[string]func(*Router){
+		"ok +cluster members have the same":     func(*Router) {},
+		`warn.*C.*\(policy enableVhostPolicy\)`: func(r *Router) { r.ReplaceSection(LimitedPolicy("")[0], "") },
+		`warn.*C.*\(vhost extra\)`:              func(r *Router) { r.Sections = append(r.Sections, RouterVhost("extra", AnyAddress)) },
+		`warn.*\(vhost limited groups \$default maxSenders\)`: func(r *Router) {
+			r.ReplaceSection(LimitedPolicy(`"maxSenders": 5`)[2], LimitedPolicy(`"maxSenders": 6`)[2])
+		},
+		"warn.*C.*different users": func(r *Router) { r.WithUsers("$default") },
+	} {
+		Simulated(t, want, func(t *Simulation) {
+			c := NewCluster(t, slices.Clip(LimitedPolicy(`"maxSenders": 5`)))
+			change(c.Members[2])
+			Start(c.Members...)
+			c.AwaitLeader()
+			time.Sleep(20 * time.Second)
+			t.ExpectReport(c.Members[0], "doctor", want, "FAIL")
+		})
+	}
+}

@@ -1,0 +1,65 @@
+package sim
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/internal/problem"
+	"qdrouter/tests/internal/history"
+)
+
+// TestLastingFaultsAreListed checks that some router names each fault while it lasts, and that all lists are empty in the end (MG 18).
+func TestLastingFaultsAreListed(t *testing.T) {
+	t.Parallel()
+	forEachSeed(t, 6, func(t *testing.T, seed uint64) { simulateSeed(t, seed, "", func(r *run) { r.lasting = true }) })
+}
+
+// injectLastingFaults runs each fault that takes a router or link away, one at a time. A slow link is no problem until it is saturated.
+func (r *run) injectLastingFaults() {
+	r.slow.Store(true)
+	defer r.slow.Store(false)
+	for _, kind := range faults {
+		victim := r.chooseVictim()
+		planned := kind.orderly && victim.Mode == "edge" && !slices.Contains(r.brokers, victim) // it has said that it leaves
+		if kind.instant || kind.needs != "" || planned || slices.Contains([]string{"delay", "slow link", "shared link"}, kind.name) {
+			continue
+		}
+		r.wait(calmAfter)
+		heal := r.inject(kind, victim)
+		r.wait(45 * time.Second)
+		if f := r.history.Faults()[len(r.history.Faults())-1]; !r.isListed(f) {
+			r.history.Report(history.UnlistedFault, r.history.Now(), "%v", f)
+		}
+		heal()
+	}
+}
+
+// isListed reports whether a router that clients can reach names the fault's router, or has lost the connector of its link.
+func (r *run) isListed(f *history.Fault) bool {
+	id, _, ofLink := strings.Cut(f.Where, ">")
+	return slices.ContainsFunc(r.nodes, func(n *node) bool {
+		return n.outages.Load()%2 == 0 && slices.ContainsFunc(n.Problems(), func(p problem.Listed) bool {
+			if ofLink {
+				return p.Kind == problem.ConnectorDown && n.ID == id
+			}
+			return (p.Kind == problem.RouterLost && p.Subject == id) || (p.Kind == problem.BrokerOffline && strings.HasPrefix(p.Subject, id+":"))
+		})
+	})
+}
+
+// inspectProblems checks that no condition remains once the faults have ended and the applications have left. Only a run of lasting
+// faults also waits for its incidents to pass. What a hostile tenant leaves behind is its own problem.
+func (r *run) inspectProblems() {
+	if r.lasting {
+		time.Sleep(problem.Window)
+	}
+	for _, n := range r.nodes {
+		for _, p := range n.Problems() {
+			if p.Kind != problem.Configuration && (r.lasting || p.Last.IsZero()) && !strings.Contains(p.Text, hostileTenant) {
+				r.history.Report(history.StaleProblem, r.history.Now(), "router %s lists %s: %s", n.ID, p.Kind, p.Text)
+			}
+		}
+	}
+}
