@@ -111,7 +111,8 @@ func (f *forwarder) endConsumers(k *core) {
 			if l.unsettled > 0 { // if its router detaches it, those messages must go first
 				f.pause.until = k.elapsed + forwardStall
 			}
-			l.fence(k)
+			l.end = pathLost
+			l.detachWithError(k, &amqp.Error{Condition: errReplaced.Condition, Description: "the queue's forwardTo has changed"})
 		case n.q.Definition.Forward.To != "":
 			l.cause = clientrule.CutOff
 			l.detachWithError(k, queuelink.ErrForwards(n.q.Definition.Name))

@@ -82,7 +82,7 @@ func (l *inLink) refuseForwarded(k *core, id amqp.Serial, settled bool, e *amqp.
 // isMoving reports whether the link brings messages from the broker's own store, one at a time. Like a dead letter, such a message needs
 // no free disk space, because it gives up as much (QUEUE 14.11).
 func (l *inLink) isMoving(k *core) bool {
-	if l.forward == nil {
+	if l == nil || l.forward == nil {
 		return false
 	}
 	from := k.movingLinks[l.forward.id]

@@ -35,7 +35,7 @@ func (n *node) admitMove(k *core, target *node, m *queue.Message, space string) 
 	if n.sharesQuotaWith(k, target, m) && (n.onDemand.User() == target.onDemand.User() || target.fitsUser(k, &moved)) {
 		return nil
 	}
-	return target.admitMessage(k, &moved)
+	return target.admitMessage(k, &moved, nil)
 }
 
 // fitsUser reports whether a message for the on-demand queue n is within the quotas of its user, whatever its tenant has.
@@ -113,4 +113,14 @@ func (n *node) asMoved(k *core, m *queue.Message) queue.Message {
 	moved := *m
 	moved.Durable = m.Durable || k.forcesDurable(n)
 	return moved
+}
+
+// passesQuota reports whether n takes a message of the link even at a quota. The backlog of this broker's own sources may fill that quota,
+// and only forwarding frees it. A source therefore keeps no backlog beyond it (QUEUE 14.12).
+func (l *inLink) passesQuota(k *core, n *node, m *queue.Message) bool {
+	if l == nil || l.forward == nil || len(k.forwarders) == 0 || n.onDemand == nil || (n.forwards && !n.isEmpty()) {
+		return false
+	}
+	n.updateCharge(k)
+	return k.quotas.FitsForwarded(&n.onDemand.QueueAccount, n.chargeFor(k, m))
 }

@@ -128,14 +128,14 @@ func (n *node) updateCharge(k *core) {
 }
 
 // admitMessage updates the charges of an on-demand queue, and returns the refusal if there is no memory or disk quota for m. It returns
-// nil if m fits, and for any other queue.
-func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
+// nil if m fits, and for any other queue. from is the link of a message that may be forwarded, or nil.
+func (n *node) admitMessage(k *core, m *queue.Message, from *inLink) *amqp.Error {
 	if n.q.KeepsLastValues() {
 		if e := n.subscription.errNoSpaceForValue(m); e != nil || n.onDemand == nil || n.replacesLarger(m) {
 			return e
 		}
 	}
-	if n.onDemand == nil {
+	if n.onDemand == nil || from.passesQuota(k, n, m) {
 		return nil
 	}
 	n.updateCharge(k)

@@ -19,7 +19,7 @@ func (c *Catalog) FindDestination(d *queuelink.Destination, routed bool) {
 	switch shared := c.brokersOfTopic(q); {
 	case len(shared) > 1:
 		d.Hosts = nil
-		d.Why = fmt.Sprintf("%v and %v both have that topic, and only one would store the messages: give each site's topic its own name", shared[0].Host, shared[1].Host)
+		d.Why = fmt.Sprintf("%v and %v both have that topic, and only one would store the messages: give each site's topic its own name, and declare it there if several templates cover it", shared[0].Host, shared[1].Host)
 	case offline != nil:
 		d.Why = fmt.Sprintf("%v is offline or cannot be reached", offline.Host)
 	case q == nil || len(q.Holders) == 0:

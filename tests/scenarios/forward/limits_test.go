@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -93,4 +95,50 @@ func TestForwardingWithinAFullDisk(t *testing.T) {
 			r.ExpectQueued(c.from, "needs space")
 		})
 	}
+}
+
+// QUEUE 14.12.
+func TestSourceThatFillsAQuotaDrains(t *testing.T) {
+	const quota, size = 2 << 20, 20_000
+	for _, setting := range []string{"maxDiskPerTenant", "maxMemoryPerTenant"} {
+		for to, from := range map[string]string{"q": "q", "relay": "q", "t": "t::a"} {
+			Simulated(t, setting+" "+to, func(t *Simulation) {
+				broker := Attributes{setting: quota}
+				if setting == "maxDiskPerTenant" {
+					broker["dataDir"] = t.TempDir()
+				}
+				r := Standalone(t, Section("broker", broker))
+				port := r.Listen(Attributes{"policyVhost": "acme", "multiTenant": true})
+				Start(r)
+				s := Dial(t, port).Session()
+				a := TenantsAgent(t, s)
+				for _, e := range [][2]string{{"queue", "outbox"}, {"queue", "q"}, {"topic", "t"}, {"subscription", "t::a"}} {
+					a.MustCreate(e[0], "acme/"+e[1], Attributes{})
+				}
+				a.MustCreate("queue", "acme/relay", Attributes{"forwardTo": "acme/q"})
+				var sent []string
+				for l := s.Sender(Named, "outbox"); ; {
+					body := fmt.Sprint(len(sent), LargeBody(size))
+					if l.Send(Durable(body)).Outcome().RejectedWith(amqp.ErrCondResourceLimitExceeded) {
+						break
+					}
+					sent = append(sent, body)
+				}
+				a.ChangeQueue("acme/outbox", "forwardTo", "acme/"+to)
+				l := s.Receiver(from)
+				l.AcceptAll()
+				time.Sleep(5 * time.Minute)
+				l.ExpectOnly(sent...)
+			})
+		}
+	}
+	Simulated(t, "the excess is bounded", func(t *Simulation) {
+		target := Interior(t, "T", Section("broker", Attributes{"dataDir": t.TempDir(), "maxDiskPerUser": quota}),
+			Section("queueTemplate", Attributes{"prefix": "orders"}), ForwardingQueue("other", "nowhere", nil))
+		source := Edge(t, "S", outbox).Join(target)
+		Start(target, source)
+		source.Publish("outbox", slices.Repeat([]string{LargeBody(size)}, 2*quota/size)...)
+		time.Sleep(time.Minute)
+		await(target, "orders", Attributes{"byteDepth": AtMost(quota/4*5 + size)})
+	})
 }
