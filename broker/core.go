@@ -44,7 +44,7 @@ type core struct {
 
 	templates        templateSet
 	forwarders       map[*node]*forwarder
-	movingLinks      map[string]*forwardLink // those from durable queues to this broker, by id
+	movingLinks      map[string]*forwardLink // those to this broker, by id
 	resume           resumption
 	ledger           ledger
 	replication      replication

@@ -232,7 +232,7 @@ func (s *subscription) errNoSpaceForDeadLetter(k *core, m *queue.Message) *amqp.
 			return nil
 		}
 	}
-	return s.errNoSpace(k, m, 1, int64(m.Size), nil)
+	return s.errNoSpace(k, m, 1, int64(m.Size), false)
 }
 
 var errRepeat = &amqp.Error{Description: "it repeats a dead letter that goes round a loop through another subscription"}

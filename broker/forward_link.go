@@ -79,7 +79,7 @@ func (f *forwarder) attach(k *core, purpose linkPurpose, name string, host queue
 		named := queuelink.Binding{LinkID: queuelink.LinkID{Binding: l.id}, Router: k.opts.Router, Follows: []string{f.last.Link}}
 		a.Properties = queuelink.WithForward(named.AddTo(a.Properties), queuelink.HopOf(address.Plain(cmp.Or(d.Subscription.Topic, d.Name))))
 		a.DesiredCapabilities = queuelink.ResumeCapabilities
-		if d.Durable && host == queuelink.NewHost(k.opts.Router, k.opts.Name) {
+		if host == queuelink.NewHost(k.opts.Router, k.opts.Name) {
 			k.movingLinks[l.id] = l
 		}
 	}

@@ -79,14 +79,22 @@ func (l *inLink) refuseForwarded(k *core, id amqp.Serial, settled bool, e *amqp.
 	}
 }
 
-// isMoving reports whether the link brings messages from the broker's own store, one at a time. Like a dead letter, such a message needs
-// no free disk space, because it gives up as much (QUEUE 14.11).
-func (l *inLink) isMoving(k *core) bool {
-	if l == nil || l.forward == nil {
-		return false
+// movesFrom returns the queue of this broker from which the link brings messages one at a time, or nil. As with MOVE, such a message needs no
+// free space where it gives up as much (QUEUE 14.11).
+func (l *inLink) movesFrom(k *core) *node {
+	if l.forward == nil {
+		return nil
 	}
-	from := k.movingLinks[l.forward.id]
-	return from != nil && (from.out == nil || from.out.unsettled <= 1)
+	if from := k.movingLinks[l.forward.id]; from != nil && (from.out == nil || from.out.unsettled <= 1) {
+		return from.f.n
+	}
+	return nil
+}
+
+// isMoving reports whether the link moves messages within the broker's store.
+func (l *inLink) isMoving(k *core) bool {
+	from := l.movesFrom(k)
+	return from != nil && from.q.Definition.Durable
 }
 
 // lendToMoves gives such links the credit that a full disk withholds.

@@ -202,7 +202,7 @@ func (b *Broker) update(space string, d queue.Definition, recharge func(*core, *
 			return false, fmt.Errorf("cannot update %q: the name belongs to a different kind of entity", d.Name)
 		}
 		d.Forward = forwardSetBy(space, d.Forward, was.Forward)
-		if e := k.requireFormatOf(&d); e != nil {
+		if e := cmp.Or(k.requireFormatOf(&d), n.checkRoomToForward(k, d.Forward.To)); e != nil {
 			return false, e
 		}
 		if err := cmp.Or(n.topic.checkWildcardUpdate(k, n, &d), n.checkJoin(k, &d), n.checkSyncUpdate(k, &d)); err != nil {

@@ -53,7 +53,7 @@ func (p *parkedMessages) awaitsQuota() bool { return len(p.messages) > 0 && p.me
 // the quota that its user's other messages need. A subscription makes it wait for its own quotas.
 func (n *node) takesBeyondLimits(k *core, in *incomingMessage) bool {
 	m := &in.m
-	if !in.overfills || k.errStorage(n, m, nil) != nil || !n.hasSpareMemory(k, n.q.Footprint(m)) {
+	if !in.overfills || k.errStorage(n, m, false) != nil || !n.hasSpareMemory(k, n.q.Footprint(m)) {
 		return false
 	}
 	return n.onDemand == nil || k.store == nil || k.quotas.HasSpareDisk(n.onDemand.User(), n.q.StoredFootprint(m))

@@ -31,11 +31,19 @@ func (n *node) admitMove(k *core, target *node, m *queue.Message, space string) 
 	if e := target.errMovedAnnotations(m); e != nil {
 		return e
 	}
-	moved := target.asMoved(k, m)
-	if n.sharesQuotaWith(k, target, m) && (n.onDemand.User() == target.onDemand.User() || target.fitsUser(k, &moved)) {
+	return target.admitFrom(k, n, m)
+}
+
+// admitFrom is admitMessage for a message that leaves the queue source, which is nil for a new message.
+func (n *node) admitFrom(k *core, source *node, m *queue.Message) *amqp.Error {
+	if source == nil {
+		return n.admitMessage(k, m)
+	}
+	moved := n.asMoved(k, m)
+	if source.sharesQuotaWith(k, n, m) && (source.onDemand.User() == n.onDemand.User() || n.fitsUser(k, &moved)) {
 		return nil
 	}
-	return target.admitMessage(k, &moved, nil)
+	return n.admitMessage(k, &moved)
 }
 
 // fitsUser reports whether a message for the on-demand queue n is within the quotas of its user, whatever its tenant has.
@@ -115,12 +123,17 @@ func (n *node) asMoved(k *core, m *queue.Message) queue.Message {
 	return moved
 }
 
-// passesQuota reports whether n takes a message of the link even at a quota. The backlog of this broker's own sources may fill that quota,
-// and only forwarding frees it. A source therefore keeps no backlog beyond it (QUEUE 14.12).
-func (l *inLink) passesQuota(k *core, n *node, m *queue.Message) bool {
-	if l == nil || l.forward == nil || len(k.forwarders) == 0 || n.onDemand == nil || (n.forwards && !n.isEmpty()) {
-		return false
-	}
+// takesReserve reports whether the backlog of n, with more, reaches into the last fifth of a quota. A queue that forwards leaves that to
+// its target, as a subscription does (QUEUE 14.12).
+func (n *node) takesReserve(k *core, more quota.Usage) bool {
 	n.updateCharge(k)
-	return k.quotas.FitsForwarded(&n.onDemand.QueueAccount, n.chargeFor(k, m))
+	return n.onDemand != nil && n.subscription == nil && !n.isEmpty() && k.quotas.IsShort(&n.onDemand.QueueAccount, more, false)
+}
+
+// checkRoomToForward refuses to start forwarding to one of the broker's topics if the backlog of n leaves no quota for the copies.
+func (n *node) checkRoomToForward(k *core, to string) *amqp.Error {
+	if target := k.lookupConfigured(to); n.forwards || target == nil || target.topic == nil || !n.takesReserve(k, quota.Usage{}) {
+		return nil
+	}
+	return errLimit(n, "reserve", "its backlog leaves no room for the topic's copies: consume or move messages until a fifth of "+k.quotas.NearestLimit(&n.onDemand.QueueAccount)+" is free")
 }

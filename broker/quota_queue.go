@@ -128,14 +128,14 @@ func (n *node) updateCharge(k *core) {
 }
 
 // admitMessage updates the charges of an on-demand queue, and returns the refusal if there is no memory or disk quota for m. It returns
-// nil if m fits, and for any other queue. from is the link of a message that may be forwarded, or nil.
-func (n *node) admitMessage(k *core, m *queue.Message, from *inLink) *amqp.Error {
+// nil if m fits, and for any other queue.
+func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
 	if n.q.KeepsLastValues() {
 		if e := n.subscription.errNoSpaceForValue(m); e != nil || n.onDemand == nil || n.replacesLarger(m) {
 			return e
 		}
 	}
-	if n.onDemand == nil || from.passesQuota(k, n, m) {
+	if n.onDemand == nil {
 		return nil
 	}
 	n.updateCharge(k)
@@ -143,7 +143,11 @@ func (n *node) admitMessage(k *core, m *queue.Message, from *inLink) *amqp.Error
 		e = errLimit(n, "memory", fmt.Sprintf("the queue %q counts against the user who created it: %s", n.q.Definition.Name, e.Description))
 		return k.markIfBeyondQuota(e, quota.QueueHeadroom, n.onDemand.User(), n.chargeFor(k, m))
 	}
-	return n.errDiskQuota(k, n.q.StoredFootprint(m))
+	e := n.errDiskQuota(k, n.q.StoredFootprint(m))
+	if e == nil && n.forwards && n.takesReserve(k, n.chargeFor(k, m)) {
+		return errLimit(n, "reserve", fmt.Sprintf("the queue %q forwards, and leaves a fifth of %s to its target", n.q.Definition.Name, k.quotas.NearestLimit(&n.onDemand.QueueAccount)))
+	}
+	return e
 }
 
 // hasSpareMemory reports whether the queue is declared, or can have size more bytes within half of what its user can have.

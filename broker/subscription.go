@@ -195,7 +195,7 @@ func (s *subscription) lacksMemory(k *core, in *incomingMessage) bool {
 	}
 	s.n.updateCharge(k)
 	more := s.n.chargeFor(k, &in.m)
-	return s.isShortOfMemory(k, more) || !(k.quotas.Fits(&s.n.onDemand.QueueAccount, more) || in.l.passesQuota(k, s.n, &in.m))
+	return s.isShortOfMemory(k, more) || !k.quotas.Fits(&s.n.onDemand.QueueAccount, more)
 }
 
 // logShortage names a subscription that has paused its topic for lack of memory or disk quota, once a minute for each topic.

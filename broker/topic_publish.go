@@ -27,7 +27,7 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 	copies := newPublication(k, n, &in.m, matched)
 	takers, mayWait := matched[:0], in.mayWait
 	for i, s := range matched {
-		if in.mayWait && (!in.overfills || k.replication.blocks(s)) && t.waitsForWildcard(k, s, &copies, in.l) {
+		if in.mayWait && (!in.overfills || k.replication.blocks(s)) && t.waitsForWildcard(k, s, &copies) {
 			k.updateCharges(takers)
 			return t.awaitMemory(k, n, in, s)
 		}
@@ -45,9 +45,9 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 			k.updateCharges(takers)
 			return t.awaitMemory(k, n, in, s)
 		}
-		e := s.subscription.errNoSpace(k, &m, 1, int64(m.Size), in.l)
+		e := s.subscription.errNoSpace(k, &m, 1, int64(m.Size), in.l.isMoving(k))
 		if e != nil && overfills {
-			e = s.subscription.errNoResources(k, &m, nil)
+			e = s.subscription.errNoResources(k, &m, false)
 		}
 		if e == nil {
 			takers = append(takers, s)
@@ -166,24 +166,24 @@ func errFanOut(k *core, n *node, in *incomingMessage, subscriptions []*node) *am
 }
 
 // errNoSpace returns why a subscription cannot take count messages of size bytes in all, of which m is the last, or nil.
-func (s *subscription) errNoSpace(k *core, m *queue.Message, count, size int64, from *inLink) *amqp.Error {
+func (s *subscription) errNoSpace(k *core, m *queue.Message, count, size int64, moves bool) *amqp.Error {
 	if m.Duplicate != 0 && s.n.q.Remembers(m.Duplicate) {
 		return nil
 	}
 	if v := s.n.q.Fits(count, size, m.Size); v != queue.OK {
 		return errFullFor(s.n, v, int64(m.Size))
 	}
-	return s.errNoResources(k, m, from)
+	return s.errNoResources(k, m, moves)
 }
 
 // errNoResources returns why there is no memory or disk space for a subscription's message, or nil.
-func (s *subscription) errNoResources(k *core, m *queue.Message, from *inLink) *amqp.Error {
+func (s *subscription) errNoResources(k *core, m *queue.Message, moves bool) *amqp.Error {
 	if s.audience.wildcard != nil { // the publisher's topic may have another durability
-		if e := k.errStorage(s.n, m, from); e != nil {
+		if e := k.errStorage(s.n, m, moves); e != nil {
 			return e
 		}
 	}
-	return s.n.admitMessage(k, m, from)
+	return s.n.admitMessage(k, m)
 }
 
 // A publication gives each subscription its copy of a published message.

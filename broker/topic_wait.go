@@ -179,7 +179,7 @@ func (t *topic) endPasses(k *core, n *node) {
 
 // waitsForWildcard reports whether a copy of a message to the topic must wait for s, if that is a wildcard subscription. The idle
 // publishers of its many topics keep their credit while it is stopped, and could together exceed its limit.
-func (t *topic) waitsForWildcard(k *core, s *node, copies *publication, from *inLink) bool {
+func (t *topic) waitsForWildcard(k *core, s *node, copies *publication) bool {
 	switch a := s.subscription.audience; {
 	case a.wildcard == nil:
 		return false
@@ -191,7 +191,7 @@ func (t *topic) waitsForWildcard(k *core, s *node, copies *publication, from *in
 		return true
 	}
 	m := copies.copyFor(k, s)
-	return s.subscription.errNoSpace(k, &m, 1, int64(m.Size), from) != nil
+	return s.subscription.errNoSpace(k, &m, 1, int64(m.Size), false) != nil
 }
 
 // tightestAudience returns an audience of the topic n that must change before its publishers can go faster.

@@ -90,7 +90,7 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 		if s := t.queues[n]; s != nil {
 			count, size = count+s.count, size+s.size
 		}
-		if e := n.subscription.errNoSpace(k, &m, count, size, nil); e != nil {
+		if e := n.subscription.errNoSpace(k, &m, count, size, false); e != nil {
 			n.q.CountRefusal()
 			if n.subscription.mayMiss(k) {
 				continue

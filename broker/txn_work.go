@@ -104,7 +104,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	if e := n.prepareMessage(k, &m); e != nil {
 		return e
 	}
-	if e := k.errStorage(n, &m, nil); e != nil {
+	if e := k.errStorage(n, &m, false); e != nil {
 		return e
 	}
 	if n.q.Room() == 0 && !from.mayWait(n) { // otherwise there may be space by the commit
@@ -113,7 +113,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	if e := n.uncommitted.check(n, t.payer.User(), m.Size); e != nil {
 		return e
 	}
-	if e := n.admitMessage(k, &m, nil); e != nil {
+	if e := n.admitMessage(k, &m); e != nil {
 		return e
 	}
 	if e := k.checkMemory(t.payer, int64(m.Size)+txnOverhead); e != nil {

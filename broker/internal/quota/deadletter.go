@@ -94,11 +94,3 @@ func (b *Book) FitsUser(q *QueueAccount, m Usage) bool {
 	}
 	return b.exceeded(QueueHeadroom, q.memory, m.Memory, 0) != userQuota
 }
-
-// FitsForwarded reports whether a queue may take a forwarded message at a quota, with the excess of dead letters. The message itself
-// is not counted, because its source may be charged for it already, but it must fit alone.
-func (b *Book) FitsForwarded(q *QueueAccount, m Usage) bool {
-	_, beyondDisk := b.exceededDisk(q.User(), 0, -deadLetterExcess)
-	return !(beyondDisk && m.Disk > 0) && b.exceeded(NoHeadroom, q.memory, 0, -b.Usable(q.User())/100*deadLetterExcess) == withinLimits &&
-		b.total.Memory+m.Memory <= b.limits.Memory/8*7 && !b.Empty().Exceeds(QueueHeadroom, q.User(), m)
-}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
 	"time"
 
@@ -99,46 +98,45 @@ func TestForwardingWithinAFullDisk(t *testing.T) {
 
 // QUEUE 14.12.
 func TestSourceThatFillsAQuotaDrains(t *testing.T) {
-	const quota, size = 2 << 20, 20_000
 	for _, setting := range []string{"maxDiskPerTenant", "maxMemoryPerTenant"} {
-		for to, from := range map[string]string{"q": "q", "relay": "q", "t": "t::a"} {
-			Simulated(t, setting+" "+to, func(t *Simulation) {
-				broker := Attributes{setting: quota}
+		for _, c := range []struct{ before, to, from string }{
+			{"", "q", "q"}, {"", "relay", "q"}, {"", "t", ""},
+			{"acme/missing", "q", "q"}, {"acme/missing", "relay", "q"}, {"acme/missing", "t", "t::a"},
+		} {
+			Simulated(t, fmt.Sprint(setting, c), func(t *Simulation) {
+				broker := Attributes{setting: 2 << 20}
 				if setting == "maxDiskPerTenant" {
-					broker["dataDir"] = t.TempDir()
+					broker["dataDir"] = filepath.Join(t.Scratch, "store")
 				}
 				r := Standalone(t, Section("broker", broker))
 				port := r.Listen(Attributes{"policyVhost": "acme", "multiTenant": true})
 				Start(r)
 				s := Dial(t, port).Session()
 				a := TenantsAgent(t, s)
-				for _, e := range [][2]string{{"queue", "outbox"}, {"queue", "q"}, {"topic", "t"}, {"subscription", "t::a"}} {
+				for _, e := range [][2]string{{"queue", "q"}, {"topic", "t"}, {"subscription", "t::a"}} {
 					a.MustCreate(e[0], "acme/"+e[1], Attributes{})
 				}
+				a.MustCreate("queue", "acme/outbox", Attributes{"forwardTo": c.before})
 				a.MustCreate("queue", "acme/relay", Attributes{"forwardTo": "acme/q"})
 				var sent []string
 				for l := s.Sender(Named, "outbox"); ; {
-					body := fmt.Sprint(len(sent), LargeBody(size))
+					body := fmt.Sprint(len(sent), LargeBody(20_000))
 					if l.Send(Durable(body)).Outcome().RejectedWith(amqp.ErrCondResourceLimitExceeded) {
 						break
 					}
 					sent = append(sent, body)
 				}
-				a.ChangeQueue("acme/outbox", "forwardTo", "acme/"+to)
-				l := s.Receiver(from)
+				_, err := a.Update("queue", "acme/outbox", Attributes{"forwardTo": "acme/" + c.to})
+				if c.from == "" {
+					t.ExpectError(err, "leaves no room for the topic's copies")
+					return
+				}
+				time.Sleep(time.Minute)
+				l := s.Receiver(c.from)
 				l.AcceptAll()
 				time.Sleep(5 * time.Minute)
 				l.ExpectOnly(sent...)
 			})
 		}
 	}
-	Simulated(t, "the excess is bounded", func(t *Simulation) {
-		target := Interior(t, "T", Section("broker", Attributes{"dataDir": t.TempDir(), "maxDiskPerUser": quota}),
-			Section("queueTemplate", Attributes{"prefix": "orders"}), ForwardingQueue("other", "nowhere", nil))
-		source := Edge(t, "S", outbox).Join(target)
-		Start(target, source)
-		source.Publish("outbox", slices.Repeat([]string{LargeBody(size)}, 2*quota/size)...)
-		time.Sleep(time.Minute)
-		await(target, "orders", Attributes{"byteDepth": AtMost(quota/4*5 + size)})
-	})
 }
