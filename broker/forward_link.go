@@ -46,13 +46,14 @@ type forwardLink struct {
 	s       *session
 	e       *amqp.Link
 
-	out      *outLink // takes the queue's messages; nil until the target has answered
-	maxSize  uint64   // of a message, on its whole path; 0 = no limit
-	position uint16
-	retired  bool   // it sends no more, and ends with its last outcome
-	refusal  string // why the target or a router has returned a message, which may have arrived nevertheless
-	activeAt int64  // core.elapsed of its last answer or outcome
-	waitsAt  int64  // the same, or when it was last seen without work
+	out       *outLink // takes the queue's messages; nil until the target has answered
+	maxSize   uint64   // of a message, on its whole path; 0 = no limit
+	position  uint16
+	transient bool   // its latest message is not durable at the source, but will be at the target
+	retired   bool   // it sends no more, and ends with its last outcome
+	refusal   string // why the target or a router has returned a message, which may have arrived nevertheless
+	activeAt  int64  // core.elapsed of its last answer or outcome
+	waitsAt   int64  // the same, or when it was last seen without work
 }
 
 // attach sends the attach of a link to the queue or topic name, which is at host unless it is external.
@@ -206,6 +207,7 @@ func (l *forwardLink) prepare(k *core, seq queue.Seq, m *queue.Message) (tag []b
 		l.retired = f.sent.SpareRanges() <= spareForRejections
 	}
 	l.position++
+	l.transient = !m.Durable
 	return queuelink.AppendForwardTag(k.tagBuffer[:0], l.position, uint64(seq)), parts, true
 }
 

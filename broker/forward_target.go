@@ -85,7 +85,7 @@ func (l *inLink) movesFrom(k *core) *node {
 	if l.forward == nil {
 		return nil
 	}
-	if from := k.movingLinks[l.forward.id]; from != nil && (from.out == nil || from.out.unsettled <= 1) {
+	if from := k.movingLinks[l.forward.id]; from != nil && (from.out == nil || from.out.unsettled == 0 || (from.out.unsettled == 1 && !from.transient)) {
 		return from.f.n
 	}
 	return nil

@@ -123,11 +123,11 @@ func (n *node) asMoved(k *core, m *queue.Message) queue.Message {
 	return moved
 }
 
-// takesReserve reports whether the backlog of n, with more, reaches into the last fifth of a quota. A queue that forwards leaves that to
-// its target, as a subscription does (QUEUE 14.12).
+// takesReserve reports whether the backlog of n, with more, crowds its quota. A queue that forwards leaves room for
+// its target (QUEUE 14.12).
 func (n *node) takesReserve(k *core, more quota.Usage) bool {
 	n.updateCharge(k)
-	return n.onDemand != nil && n.subscription == nil && !n.isEmpty() && k.quotas.IsShort(&n.onDemand.QueueAccount, more, false)
+	return n.onDemand != nil && n.subscription == nil && !n.isEmpty() && k.quotas.Crowds(&n.onDemand.QueueAccount, more)
 }
 
 // checkRoomToForward refuses to start forwarding to one of the broker's topics if the backlog of n leaves no quota for the copies.

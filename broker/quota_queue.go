@@ -145,7 +145,7 @@ func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
 	}
 	e := n.errDiskQuota(k, n.q.StoredFootprint(m))
 	if e == nil && n.forwards && n.takesReserve(k, n.chargeFor(k, m)) {
-		return errLimit(n, "reserve", fmt.Sprintf("the queue %q forwards, and leaves a fifth of %s to its target", n.q.Definition.Name, k.quotas.NearestLimit(&n.onDemand.QueueAccount)))
+		return errLimit(n, "reserve", fmt.Sprintf("the queue %q forwards, and leaves the rest of %s to its target", n.q.Definition.Name, k.quotas.NearestLimit(&n.onDemand.QueueAccount)))
 	}
 	return e
 }

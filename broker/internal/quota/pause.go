@@ -24,6 +24,12 @@ func (b *Book) IsShort(q *QueueAccount, more Usage, wasShort bool) bool {
 	return b.exceeded(QueueHeadroom, q.memory, more.Memory, b.Usable(q.User())/100*reserve) != withinLimits
 }
 
+// Crowds reports whether a queue with more usage would reach into the reserve, and hold more than remains free.
+func (b *Book) Crowds(q *QueueAccount, more Usage) bool {
+	twice := Usage{Memory: q.memory.charged + 2*more.Memory, Disk: q.disk + 2*more.Disk}
+	return b.IsShort(q, more, false) && !b.Fits(q, twice)
+}
+
 // Fits reports whether a queue stays within all limits with a message.
 func (b *Book) Fits(q *QueueAccount, m Usage) bool {
 	return b.fitsDisk(q.User(), m.Disk, 0) && b.exceeded(QueueHeadroom, q.memory, m.Memory, 0) == withinLimits

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -104,15 +105,7 @@ func TestSourceThatFillsAQuotaDrains(t *testing.T) {
 			{"acme/missing", "q", "q"}, {"acme/missing", "relay", "q"}, {"acme/missing", "t", "t::a"},
 		} {
 			Simulated(t, fmt.Sprint(setting, c), func(t *Simulation) {
-				broker := Attributes{setting: 2 << 20}
-				if setting == "maxDiskPerTenant" {
-					broker["dataDir"] = filepath.Join(t.Scratch, "store")
-				}
-				r := Standalone(t, Section("broker", broker))
-				port := r.Listen(Attributes{"policyVhost": "acme", "multiTenant": true})
-				Start(r)
-				s := Dial(t, port).Session()
-				a := TenantsAgent(t, s)
+				s, a := startTenant(t, setting)
 				for _, e := range [][2]string{{"queue", "q"}, {"topic", "t"}, {"subscription", "t::a"}} {
 					a.MustCreate(e[0], "acme/"+e[1], Attributes{})
 				}
@@ -139,4 +132,42 @@ func TestSourceThatFillsAQuotaDrains(t *testing.T) {
 			})
 		}
 	}
+}
+
+// startTenant returns a session and the agent of a tenant with a quota of 2 MiB.
+func startTenant(t *Simulation, setting string) (*Session, *Agent) {
+	broker := Attributes{setting: 2 << 20}
+	if setting == "maxDiskPerTenant" {
+		broker["dataDir"] = filepath.Join(t.Scratch, "store")
+	}
+	r := Standalone(t, Section("broker", broker))
+	port := r.Listen(Attributes{"policyVhost": "acme", "multiTenant": true})
+	Start(r)
+	s := Dial(t, port).Session()
+	return s, TenantsAgent(t, s)
+}
+
+// QUEUE 14.12.
+func TestSmallSourceUsesTheReserve(t *testing.T) {
+	for _, setting := range []string{"maxDiskPerTenant", "maxMemoryPerTenant"} {
+		Simulated(t, setting, func(t *Simulation) {
+			s, a := startTenant(t, setting)
+			a.MustCreate("queue", "acme/other", Attributes{})
+			a.MustCreate("queue", "acme/outbox", Attributes{"forwardTo": "acme/missing"})
+			s.Sender(Named, "other").Put(slices.Repeat([]*amqp.Message{Durable(LargeBody(20_000))}, 88)...)
+			s.Sender(Named, "outbox").Put(Numbered(50)...)
+		})
+	}
+}
+
+func TestBacklogInMemoryDoesNotPassADiskQuota(t *testing.T) {
+	Simulated(t, "tenant", func(t *Simulation) {
+		s, a := startTenant(t, "maxDiskPerTenant")
+		a.MustCreate("queue", "acme/q", Attributes{})
+		a.MustCreate("queue", "acme/outbox", Attributes{})
+		s.Sender(Named, "outbox").Put(slices.Repeat([]*amqp.Message{Text(LargeBody(20_000))}, 200)...)
+		a.ChangeQueue("acme/outbox", "forwardTo", "acme/q")
+		time.Sleep(5 * time.Minute)
+		a.Await("queue", "acme/q", Attributes{"byteDepth": AtMost(2 << 20)})
+	})
 }
