@@ -77,6 +77,7 @@ type Agent struct {
 
 	roleChanges chan roleChange // queues whose replication role has changed
 
+	findings  findings
 	backups   backupSessions
 	held      heldReplies
 	forwarded forwardedRequests

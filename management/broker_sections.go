@@ -58,9 +58,9 @@ func (a *Agent) idOf(e *config.Entity) sectionID {
 	return sectionID{a.kindOf(e.Type.Name), sectionKey(e)}
 }
 
-// retryAtReload has the next reload apply a section, even without an edit.
-func (a *Agent) retryAtReload(e *config.Entity) {
-	a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e})
+// retryAtReload lists a section as not applied, and has the next reload apply it, even without an edit.
+func (a *Agent) retryAtReload(e *config.Entity, reason string) {
+	a.listUnapplied(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e), after: e}, reason+placeOf(e))
 }
 
 // applyFile applies the configuration file to the broker of that name, which has started or whose cluster this router now leads; see
@@ -82,12 +82,16 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	steps := plan.Start(file, a.now().UnixMilli())
 	failed := a.runSteps(name, plan, steps)
 	leftovers, store := plan.FinishStart(steps, failed)
+	a.findings.resolveIf(func(k findingKey, f *finding) bool {
+		return f.broker == name && (k.cause == notInFile || k.cause == openSource)
+	})
 	for _, d := range leftovers {
 		t := sections.TypeOf(d)
-		a.warningf("The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run %s",
+		a.warnOfMistake(findingKey{notInFile, name + "/" + d.Name}, name, "", "delete it, or add its section to the file",
+			"The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run %s",
 			t, name, d.Name, safetext.NewCommand("qdmanage", "delete", "--type", t).Option("--identity", name+"/"+d.Name))
 		if d.Role == queue.Log {
-			a.warnIfOpen(d)
+			a.warnIfOpen(name, d)
 		}
 	}
 	if store {
@@ -105,14 +109,17 @@ func (a *Agent) runSteps(name string, plan *sections.Plan, steps []*sections.Ste
 	var wanted []*config.Entity
 	bySection := sectionSteps{}
 	for _, s := range steps {
+		if s.Resolved || s.Apply != nil {
+			a.findings.resolve(sectionKey(s.Section), sectionNotApplied)
+		}
 		if s.Resolved {
 			delete(a.entities.unapplied, a.idOf(s.Section))
 		}
 		switch {
 		case s.Err != nil:
-			a.logSkipped(s.Section, s.Err)
+			a.skipSection(s.Section, s.Err)
 		case s.AwaitsReload:
-			a.retryAtReload(s.Section)
+			a.retryAtReload(s.Section, sectionKey(s.Section)+" has failed before, and only a reload tries it again")
 		case s.Apply != nil:
 			wanted = append(wanted, s.Section)
 			bySection[s.Section] = s
@@ -158,8 +165,9 @@ func (a *Agent) noteMissingSections(name string) {
 	}
 }
 
-func (a *Agent) logSkipped(e *config.Entity, err error) {
+func (a *Agent) skipSection(e *config.Entity, err error) {
 	a.errorf("The %s at %s:%d is skipped: %s", e.Type.Name, e.File, e.Line, oneLine(err))
+	a.retryAtReload(e, sectionKey(e)+": "+oneLine(err))
 }
 
 // applySections calls applyInOrder, and returns the sections that failed. It logs each section that failed or was applied only
@@ -169,13 +177,11 @@ func (a *Agent) applySections(wanted []*config.Entity, steps sectionSteps) (fail
 	for e, result := range a.applyInOrder(wanted, steps) {
 		notApplied, err := result.notApplied, result.err
 		if err != nil {
-			a.logSkipped(e, err)
+			a.skipSection(e, err)
 			failed[e] = true
 		} else if notApplied != "" {
 			a.warningf("The %s", notApplied)
-		}
-		if err != nil || notApplied != "" {
-			a.retryAtReload(e)
+			a.retryAtReload(e, notApplied)
 		}
 	}
 	return failed

@@ -169,8 +169,9 @@ func (a *Agent) updateLists() {
 }
 
 func (a *Agent) updateList(name string, b *broker.Broker, l *brokerList) {
-	if err := a.reconfigureBroker(name); err != nil {
-		a.errorf("Cannot apply the templates of broker %s: %s", name, oneLine(err))
+	err := a.reconfigureBroker(name)
+	a.noteAttempt(findingKey{noTemplates, name}, name, "apply the templates of broker", err)
+	if err != nil {
 		return
 	}
 	var templates map[directory.Key]directory.Entry

@@ -210,7 +210,7 @@ func TestReloadExchanges(t *testing.T) {
 	if got := show(); !slices.Equal(got, []string{"yours at y"}) {
 		t.Errorf("without the sections: %q", got)
 	}
-	if lines := b.logs.find("Error performing"); len(lines) != 1 { // the key of the first file
+	if lines := b.logs.find("Error performing"); len(lines) != 3 { // the key of the first file, at the start and in two reloads
 		t.Errorf("log: %q", lines)
 	}
 }

@@ -2,7 +2,6 @@ package management
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -205,7 +204,10 @@ func (a *Agent) LoadObjects() {
 			continue
 		}
 		for i, s := range keyedSections(a.currentConfig, k) {
-			a.createObject(k, s, i)
+			_, refusal := a.createObject(k, s, i)
+			if refusal != nil {
+				a.listUnapplied(change{kind: k, key: s.key, after: s.Entity}, s.key+": "+oneLine(refusal)+placeOf(s.Entity))
+			}
 		}
 	}
 }
@@ -231,14 +233,15 @@ func (a *Agent) reloadObjects(r *Reload, changes []change) {
 		if c.replacesInPlace() {
 			a.deleteObject(&c, restore)
 		}
-		free[c.kind] = a.createObject(c.kind, section{c.key, c.after}, free[c.kind])
+		var refusal error
+		free[c.kind], refusal = a.createObject(c.kind, section{c.key, c.after}, free[c.kind])
 		if restore[c.key] != nil {
 			restore[c.key]()
 		}
-		if _, created := a.fromFile.identity[sectionID{c.kind, c.key}]; created {
+		if refusal == nil {
 			r.addDone(c)
 		} else {
-			a.reportFailure(r, c, errors.New("the router refused it, for the reason logged above"))
+			a.reportFailure(r, c, refusal)
 		}
 		a.yieldLock()
 	}
@@ -291,10 +294,10 @@ func (a *Agent) existingObject(c *change) (identity string, found bool) {
 	return "", false
 }
 
-// createObject creates a core object from a section and records it in a.fromFile. A refusal is only logged. An unnamed object is
+// createObject creates a core object from a section and records it in a.fromFile. An unnamed object is
 // named type/i with the first free i >= n; at startup that is its position among the sections of its type (MG 5). The result is the
 // n for the next call.
-func (a *Agent) createObject(k *entityKind, s section, n int) (next int) {
+func (a *Agent) createObject(k *entityKind, s section, n int) (next int, refusal error) {
 	name := s.Str("name")
 	for taken := a.indexOf(k).byName; name == ""; n++ {
 		free := fmt.Sprintf("%s/%d", k.ShortName(), n)
@@ -306,11 +309,14 @@ func (a *Agent) createObject(k *entityKind, s section, n int) (next int) {
 	for _, key := range slices.Sorted(maps.Keys(s.Given)) {
 		body = append(body, amqp.MapEntry{Key: key, Value: toAMQP(s.Attrs[key])})
 	}
-	if made := a.runInternalOp(k, opCreate, amqp.Map{{Key: "name", Value: name}}, body); made.Status == StatusCreated {
-		identity, _ := made.Body.(amqp.Map).Get("identity")
-		a.fromFile.set(sectionID{k, s.key}, scalarText(identity))
-	} else if s.Line > 0 { // the reason is already logged, but without the location
-		a.errorf("The %s at %s:%d is skipped", k.ShortName(), s.File, s.Line)
+	made := a.runInternalOp(k, opCreate, amqp.Map{{Key: "name", Value: name}}, body)
+	if made.Status != StatusCreated {
+		if s.Line > 0 { // the reason is already logged, but without the location
+			a.errorf("The %s at %s:%d is skipped", k.ShortName(), s.File, s.Line)
+		}
+		return n, fmt.Errorf("the router refused it: %s", made.Description)
 	}
-	return n
+	identity, _ := made.Body.(amqp.Map).Get("identity")
+	a.fromFile.set(sectionID{k, s.key}, scalarText(identity))
+	return n, nil
 }

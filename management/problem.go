@@ -49,12 +49,13 @@ func ownProblems(a *Agent, p *access.Permissions, rows table) func(int) bool {
 	}
 }
 
-// DetectProblems raises the names that have two meanings, and an operation that has blocked the agent for longer than limit. It takes
+// DetectProblems raises the findings, the names that have two meanings, and an operation that has blocked the agent for longer than limit. It takes
 // none of the agent's locks.
 func (a *Agent) DetectProblems(limit time.Duration, raise problem.Raise) {
 	if err := a.Stalled(limit); err != nil {
 		raise(problem.Stalled.New(problem.Critical, "$management", "%s", problem.Capitalize(err.Error())))
 	}
+	a.raiseFindings(limit, raise)
 	for _, c := range a.directory.NameConflicts() {
 		p := problem.NameConflict.New(problem.Critical, c.Name, "%s", describeConflict(&c)).Of(c.Name)
 		switch {

@@ -11,6 +11,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/config"
+	"qdrouter/internal/problem"
 	"qdrouter/management/internal/sections"
 )
 
@@ -30,8 +31,9 @@ func (r *Reload) addDone(changes ...change) {
 
 // reportFailure records a change that could not be applied, and marks it for the next reload.
 func (a *Agent) reportFailure(r *Reload, c change, err error) {
-	r.Failed = append(r.Failed, fmt.Sprintf("%s: %s", c.key, oneLine(err)))
-	a.retryLater(c)
+	text := c.key + ": " + oneLine(err) + placeOf(c.after)
+	r.Failed = append(r.Failed, text)
+	a.listUnapplied(c, text)
 }
 
 // retryLater makes the next reload treat a section as changed, even if the file stays the same.
@@ -44,12 +46,19 @@ func (a *Agent) retryLater(c change) {
 
 // forgetRemovals cancels the retries of a broker's failed removals that match.
 func (a *Agent) forgetRemovals(broker string, matches func(*config.Entity) bool) {
-	a.entities.unremoved = slices.DeleteFunc(a.entities.unremoved, func(c change) bool { return c.before.Str("broker") == broker && matches(c.before) })
+	a.entities.unremoved = slices.DeleteFunc(a.entities.unremoved, func(c change) bool {
+		forgotten := c.before.Str("broker") == broker && matches(c.before)
+		if forgotten {
+			a.findings.resolve(c.key, sectionNotRemoved)
+		}
+		return forgotten
+	})
 }
 
 // forgetRemoval cancels the retry of a failed removal once the entity has been deleted, so that a reload does not delete a new entity
-// with the same identity.
+// with the same identity. The entity's findings end too.
 func (a *Agent) forgetRemoval(identity string) {
+	a.findings.resolve(identity, sectionNotRemoved, notInFile, notDurable, openSource, noRoutes)
 	a.entities.unremoved = slices.DeleteFunc(a.entities.unremoved, func(c change) bool { return c.key == identity })
 }
 
@@ -111,6 +120,7 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	commit() // atomic, so a changed vhost is never missing
 	a.storeVhosts(vhosts)
 	clear(a.entities.unapplied)
+	a.findings.resolveIf(func(_ findingKey, f *finding) bool { return f.Kind == problem.ReloadFailed })
 	a.entities.unremoved = nil
 	var r Reload
 	r.addDone(slices.Concat(logs, vhosts)...)
@@ -173,7 +183,7 @@ func (a *Agent) checkReload(changes []change) error {
 			continue
 		}
 		if err := names.Check(c.after); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %s", c.key, oneLine(err)))
+			errs = append(errs, fmt.Errorf("%s: %s%s", c.key, oneLine(err), placeOf(c.after)))
 		}
 		names.Add(c.after)
 	}
@@ -200,7 +210,7 @@ func (a *Agent) reloadLogs(changes []change) error {
 			for _, f := range slices.Backward(undo) {
 				f()
 			}
-			return fmt.Errorf("%s: %w", c.key, err)
+			return fmt.Errorf("%s: %w%s", c.key, err, placeOf(c.after))
 		}
 	}
 	return nil

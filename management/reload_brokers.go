@@ -54,7 +54,7 @@ func (a *Agent) checkQueueChanges(changes []change) error {
 		case c.after == nil:
 			delete(brokers[owner], name)
 		case sections.TypeOf(q.Definition) != c.kind.Name:
-			errs = append(errs, fmt.Errorf("%s %s: a %s has that name; delete it first", c.kind.Name, c.key, sections.TypeOf(q.Definition)))
+			errs = append(errs, fmt.Errorf("%s %s: a %s has that name; delete it first%s", c.kind.Name, c.key, sections.TypeOf(q.Definition), placeOf(c.after)))
 		}
 	}
 	return errors.Join(errs...)
@@ -69,7 +69,7 @@ func (a *Agent) openBrokers(file *config.Config, changes []change) (opened []*en
 		e, err := a.openBroker(file, c)
 		if err != nil {
 			a.closeBrokers(opened)
-			return nil, fmt.Errorf("%s: %s", c.key, oneLine(err))
+			return nil, fmt.Errorf("%s: %s%s", c.key, oneLine(err), placeOf(c.after))
 		}
 		opened = append(opened, e)
 	}
@@ -290,9 +290,11 @@ func (a *Agent) recordChanges(plans reloadPlans, done []change, failed []*config
 
 // reportApplied records a change that was applied, except for the setting that notApplied may describe.
 func (a *Agent) reportApplied(r *Reload, c change, notApplied string) {
+	a.findings.resolve(c.key, notInFile, notDurable, openSource, noRoutes)
 	if notApplied != "" {
+		notApplied += placeOf(c.after)
 		r.Failed = append(r.Failed, notApplied)
-		a.retryLater(c)
+		a.listUnapplied(c, notApplied)
 	}
 	if notApplied == "" || differsExceptDurable(c.before, c.after) {
 		r.addDone(c)
@@ -326,6 +328,7 @@ func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error 
 			return err
 		}
 		a.deleteRoutes(c.key)
+		a.findings.resolve(c.key, noRoutes)
 		a.listOf(c.before.Str("broker")).outdated = true
 		r.addDone(c)
 		return nil

@@ -105,16 +105,16 @@ func createReplication(a *Agent, k *entityKind, req *Request) (any, error) {
 		return nil, err
 	}
 	if q, ok := a.server.Broker(e.Str("broker")).Queue(e.Str("name")); ok {
-		a.warnIfOpen(&q.Definition)
+		a.warnIfOpen(e.Str("broker"), &q.Definition)
 	}
 	return a.readReplication(k, e)
 }
 
 // warnIfOpen logs the warning of config.OpenSourceWarning, if any, for a source that the check of the configuration file did not
 // cover.
-func (a *Agent) warnIfOpen(source *queue.Definition) {
+func (a *Agent) warnIfOpen(broker string, source *queue.Definition) {
 	if warning := config.OpenSourceWarning(source); warning != "" {
-		a.warningf("replicationSource %s: %s", source.Name, warning)
+		a.warnOfMistake(findingKey{openSource, broker + "/" + source.Name}, broker, source.Name, "", "replicationSource %s: %s", source.Name, warning)
 	}
 }
 
@@ -180,9 +180,7 @@ func (a *Agent) storeReplication(broker string, d *queue.Definition, put func(qu
 func (a *Agent) restoreRoutes(broker, name string) {
 	a.deleteRoutes(broker + "/" + name)
 	if q := storedQueues(a.server.Broker(broker))[name]; q != nil {
-		if err := a.routeDefinition(broker, q.Definition); err != nil {
-			a.errorf("Cannot restore the link routes of %s/%s: %s", broker, name, oneLine(err))
-		}
+		a.noteAttempt(findingKey{noRoutes, broker + "/" + name}, broker, "restore the link routes of", a.routeDefinition(broker, q.Definition))
 	}
 }
 

@@ -78,6 +78,7 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 		}
 		links[link.direction] = made
 	}
+	a.findings.resolve(broker+"/"+name, noWaypoint)
 	return nil
 }
 
@@ -93,7 +94,7 @@ func (a *Agent) syncWaypoint(broker string, d *queue.Definition) {
 		a.advertiseQueue(broker, d)
 		a.deleteAutoLinks(broker, d.Name)
 	} else if err := a.addWaypoint(broker, d); err != nil {
-		a.errorf("Cannot create the waypoint of queue %s/%s: %s", broker, d.Name, oneLine(err))
+		a.noteAttempt(findingKey{noWaypoint, broker + "/" + d.Name}, broker, "create the waypoint of queue", err)
 	}
 }
 
@@ -124,6 +125,7 @@ func (a *Agent) deleteAutoLink(broker, name, direction string) {
 // deleteAutoLinks deletes a broker's autoLinks for the named queue. If no other broker shares the waypoint, it also deletes the
 // waypoint and the address object created for it.
 func (a *Agent) deleteAutoLinks(broker, name string) {
+	a.findings.resolve(broker+"/"+name, noWaypoint)
 	w := a.waypoints[name]
 	if w == nil {
 		return
@@ -197,9 +199,7 @@ func (a *Agent) cleanUpAfterDrain(broker, name string) {
 // restoreWaypoints creates the replication link routes of the named broker, and makes its waypoints and names match its queues. It logs
 // failures. The names in current have their waypoints already. updateLists must follow.
 func (a *Agent) restoreWaypoints(name string, current map[string]bool) {
-	if err := a.routeReplication(name); err != nil {
-		a.errorf("Cannot create the link routes for replication on broker %s: %s", name, oneLine(err))
-	}
+	a.noteAttempt(findingKey{noRoutes, name}, name, "create the link routes for replication on broker", a.routeReplication(name))
 	b, list := a.server.Broker(name), a.listOf(name)
 	list.outdated = true
 	if b.Where() != nil {

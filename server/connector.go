@@ -15,6 +15,7 @@ import (
 	"qdrouter/amqp/sasl"
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/problem"
 	"qdrouter/logging"
 	"qdrouter/management"
 	"qdrouter/router"
@@ -54,6 +55,8 @@ type connector struct {
 	noteFailure func(router.Failure)
 	ended       func() // called after each attempt; may be nil
 	logf        func(module string, level logging.Level, format string, args ...any)
+
+	mistakes []problem.Problem // in its settings
 
 	cancel context.CancelFunc // stops run; nil until the connector is started
 	quit   <-chan struct{}    // closed to stop further attempts
@@ -364,6 +367,9 @@ func (s *Server) CreateConnector(e *config.Entity) error {
 	for _, w := range connectorWarnings(s.mode(), e, s.profiles) {
 		level, _ := logging.ParseLevel(w.Level)
 		s.logf(w.Module, level, "%s (connector to %s)", w.Text, c.hostPort)
+		if level >= logging.Warning && !oldSpelling.MatchString(w.Text) {
+			c.mistakes = append(c.mistakes, mistake("Connector "+c.name+": "+w.Text))
+		}
 	}
 	s.logConfigured("Connector", e)
 	s.mu.Lock()

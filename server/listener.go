@@ -61,6 +61,8 @@ type listener struct {
 	noteLimit        func(l *listener, reason string)       // lists a failed accept
 	logf             func(module string, level logging.Level, format string, args ...any)
 
+	mistakes []problem.Problem // in its settings
+
 	mu        sync.Mutex // guards the fields below
 	sockets   []net.Listener
 	accepts   sync.WaitGroup // counts the accept goroutines, one per socket
@@ -265,11 +267,19 @@ func (l *listener) info() management.ListenerStatus {
 
 // detectProblems raises why the listener takes no connections.
 func (l *listener) detectProblems(router string, raise problem.Raise) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if why := cmp.Or(l.bindError, l.configFault()); why != "" {
+	for _, p := range l.mistakes {
+		raise(p)
+	}
+	if why := l.fault(); why != "" {
 		raise(problem.ListenerDown.New(problem.Critical, l.name, "Listener %s of router %s (%s): %s", l.name, router, l.hostPort(), why))
 	}
+}
+
+// fault returns why the listener does not listen or refuses everybody, or "".
+func (l *listener) fault() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return cmp.Or(l.bindError, l.configFault())
 }
 
 // addr returns the address of the first socket, or nil if the listener is not bound.
@@ -342,6 +352,7 @@ func (s *Server) CreateListener(e *config.Entity) error {
 	}
 	for _, w := range p.warnings {
 		s.logf(logging.ConnMgr, logging.Warning, "Listener %s: %s", l.name, w)
+		l.mistakes = append(l.mistakes, mistake("Listener "+l.name+": "+w))
 	}
 	s.mu.Lock()
 	s.lastNumber++

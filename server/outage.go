@@ -80,8 +80,11 @@ func (c *connector) outage() (since time.Time, last string) {
 	return c.downSince, c.lastError
 }
 
-// detectProblems raises that the connector has no connection.
+// detectProblems raises the mistakes in the connector's settings, and that it has no connection.
 func (c *connector) detectProblems(router string, raise problem.Raise) {
+	for _, p := range c.mistakes {
+		raise(p)
+	}
 	since, why := c.outage()
 	if since.IsZero() {
 		return

@@ -1,11 +1,16 @@
 package server
 
 import (
+	"fmt"
 	"net"
+	"regexp"
 	"strings"
 	"testing"
 
+	"qdrouter/config"
+	"qdrouter/internal/problem"
 	"qdrouter/logging"
+	"qdrouter/router"
 )
 
 // CFG A27: a reload creates, deletes and updates the entities that can change at run time.
@@ -73,4 +78,68 @@ func TestReload(t *testing.T) {
 func port(a net.Addr) string {
 	_, p, _ := net.SplitHostPort(a.String())
 	return p
+}
+
+// wantListed checks the router's problems about its configuration, as lines of "kind severity: text".
+func (r *testServer) wantListed(t *testing.T, after, pattern string) {
+	t.Helper()
+	var got string
+	defer func() {
+		if t.Failed() {
+			t.Logf("after %q the list is %q", after, got)
+		}
+	}()
+	eventually(t, "a list that matches "+pattern, func() bool {
+		got = ""
+		for _, p := range r.problems.Current() {
+			if p.Kind == problem.ReloadFailed || p.Kind == problem.RestartNeeded || p.Kind == problem.Configuration {
+				got += fmt.Sprintf("%s %s: %s\n", p.Kind, p.Severity, p.Text)
+			}
+		}
+		return regexp.MustCompile("^" + pattern + "\n?$").MatchString(got)
+	})
+}
+
+// CFG A27: the result of a reload is listed until a later one resolves it.
+func TestReloadResultIsListed(t *testing.T) {
+	t.Parallel()
+	broker, queue := section("broker", "dataDir: "+t.TempDir()), section("queue", "name: q")
+	moved, volatile := section("broker", "dataDir: "+t.TempDir()), section("queue", "name: q", "durable: no")
+	r := start(t, broker+queue)
+	for _, tt := range []struct{ file, want string }{
+		{broker + section("queue", "name: q", "maxCuont: 1"), `reload-failed warning: .*c.conf:\d+: .*maxCuont.*`},
+		{moved + queue, `restart-needed warning: .*dataDir`},
+		{moved + queue, `restart-needed warning: .*dataDir`},
+		{"nonsense {\n}\n", `reload-failed .*\nrestart-needed .*`},
+		{broker + volatile, `reload-failed warning: .*keeps durable=true.*c.conf:\d+\)`},
+		{broker + volatile, `reload-failed warning: .*keeps durable=true.*`},
+		{broker + section("queue", "name: q", "expiryAddress: nowhere"), `configuration info: .*nowhere.*`},
+		{broker + queue + section("linkRoute", "prefix: p", "dir: in", "containerId: c"), ``},
+		{broker + queue + section("address", "prefix: p", "pattern: p"), `reload-failed warning: .*Cannot set both.*`},
+		{broker + queue, ``},
+	} {
+		_, _ = r.ReloadFrom(func() (*config.Config, error) { return config.Parse("c.conf", config.FormatConf, []byte(tt.file)) })
+		r.wantListed(t, tt.file, tt.want)
+	}
+	r.awaitEvent(router.ConfigurationRead, "refused: ")
+	r.awaitEvent(router.ConfigurationRead, "needs a restart")
+}
+
+func TestWhatAStartFindsIsListed(t *testing.T) {
+	t.Parallel()
+	queue := section("queue", "name: q")
+	for file, want := range map[string]string{
+		section("queue", "name: q", "durable: no"): `reload-failed warning: .*keeps durable=true.*`,
+		section("topic", "name: q"):                `reload-failed warning: .*a queue has that name.*`,
+		"":                                         `configuration info: .*is in the store and not in the file.*`,
+	} {
+		broker := section("broker", "dataDir: "+t.TempDir())
+		must(New(parse(t, broker+queue+section("log", "module: DEFAULT", "enable: none")), Options{}))(t).Close()
+		r := start(t, broker+file)
+		r.wantListed(t, file, want)
+		if err := r.Reload(parse(t, broker+queue)); err != nil {
+			t.Fatal(err)
+		}
+		r.wantListed(t, "the correction of "+file, "")
+	}
 }

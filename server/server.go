@@ -131,10 +131,7 @@ func (s *Server) applyConfig() error {
 		return err
 	}
 	s.warnUnimplemented(s.cfg.Unimplemented)
-	s.logConfigWarnings(s.cfg)
-	for _, w := range consoleWarnings(s.cfg) {
-		s.logf(logging.ConnMgr, logging.Warning, "%v", w)
-	}
+	s.reportMistakes(s.cfg)
 	rt := s.cfg.Router()
 	sasl, warnings, err := loadSASL(s.cfg)
 	if err != nil {
@@ -143,6 +140,7 @@ func (s *Server) applyConfig() error {
 	s.sasl = sasl
 	for _, w := range warnings {
 		s.logf(logging.ConnMgr, logging.Warning, "%s", w.Text)
+		s.problems.Hold(w.Text, mistake(w.Text).Advising("correct the SASL settings, and restart the router"))
 	}
 	if s.policy, err = newPolicy(s.cfg, routerLog{s.logs}); err != nil {
 		return err

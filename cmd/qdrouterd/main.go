@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -66,6 +67,7 @@ type command struct {
 	testHooks     bool
 	version, help bool
 	check, strict bool
+	askReload     bool // --reload
 	expandEnv     bool
 	ignorePolicy  bool   // --insecure-ignore-policy, which has no effect
 	completion    string // the shell; "" when not given
@@ -94,6 +96,7 @@ func (c *command) options() []option {
 		c.devOption("data-dir"),
 		{long: "check", added: true, set: flag(&c.check)},
 		{long: "strict", added: true, set: flag(&c.strict)},
+		{long: "reload", added: true, set: flag(&c.askReload)},
 		{long: "expand-env", added: true, set: flag(&c.expandEnv)},
 		{long: "insecure-ignore-policy", added: true, set: flag(&c.ignorePolicy)},
 		{long: "completion", arg: true, added: true, set: text(&c.completion)},
@@ -121,12 +124,15 @@ func printUsage(w io.Writer, argv0 string) {
       --data-dir=PATH          With --dev, store the queues in PATH
       --check                  Check the configuration, then exit
       --strict                 With --check, also fail on warnings
+      --reload                 Reload a running router, and print the result
+                               (the router of --config, or with a given PID)
       --expand-env             Replace ${NAME} in the configuration by its value
       --insecure-ignore-policy  Accepted and ignored: policy is always enforced
       --completion=SHELL       Print the completion script for SHELL: bash, zsh, fish
 
-On SIGHUP the router reloads its configuration, applies the changes that need no
-restart, and reopens its log files.
+On SIGHUP or "qdrouterd --reload [PID]", the router reloads its configuration,
+applies the changes that need no restart, and reopens its log files. --reload
+exits with 1 if anything has failed, or else with 3 if a change needs a restart.
 `, argv0, defaultConfig())
 }
 
@@ -164,6 +170,8 @@ func main() {
 		}
 		fmt.Print(script)
 		return
+	case c.askReload && len(words) <= 1:
+		os.Exit(c.runReload(strings.Join(words, "")))
 	case len(words) > 0:
 		fmt.Fprintf(os.Stderr, "Unexpected arguments: %s\n\n", strings.Join(words, " "))
 		printUsage(os.Stdout, c.argv0)
@@ -250,10 +258,7 @@ func (c *command) run(report *os.File) int {
 		logs.Log(logging.Main, logging.Warning, "%s", ignorePolicyWarning)
 	}
 	cfg, builtIn, err := c.loadConfig()
-	for _, w := range cfg.Warnings {
-		level, _ := logging.ParseLevel(w.Level)
-		logs.Log(w.Module, level, "%s", w)
-	}
+	logWarnings(logs, cfg)
 	if err != nil {
 		return fail(err)
 	}
@@ -277,16 +282,29 @@ func (c *command) run(report *os.File) int {
 		systemd.notify(stateStopping)
 		srv.Terminate(cancel)
 	}
-	interrupted := handleSignals(ctx, stop, terminate, func() {
+	var reloading sync.Mutex
+	reload := func() reloadReport {
 		select {
 		case <-srv.Ready(): // the supervisor must not see RELOADING before the first READY
 		case <-ctx.Done():
-			return
+		}
+		reloading.Lock()
+		defer reloading.Unlock()
+		if ctx.Err() != nil {
+			return reloadReport{[]string{"The router is stopping."}, 1}
 		}
 		systemd.notify(stateReloading)
-		c.reload(srv, logs, builtIn)
-		systemd.notify(stateReady)
-	})
+		defer systemd.notify(stateReady)
+		return c.reload(srv, logs, builtIn)
+	}
+	interrupted := handleSignals(ctx, stop, terminate, func() { reload() })
+	control, err := listenForControl(c.configPath())
+	if err != nil {
+		logs.Log(logging.Main, logging.Warning, "qdrouterd --reload cannot reach this router, so send SIGHUP instead: %v", err)
+	} else {
+		context.AfterFunc(ctx, func() { control.Close() })
+		go serveControl(control, os.Geteuid(), reload)
+	}
 	foreground := report == os.Stderr
 	if !foreground {
 		fmt.Fprint(report, "ok")

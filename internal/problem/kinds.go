@@ -83,7 +83,7 @@ var Kinds = []Description{
 		Remedy: "give each router its own id"},
 	{Kind: Stalled, Meaning: "The management agent or a broker makes no progress", Report: "--log",
 		Remedy: "check the disk, and restart the router if this lasts"},
-	{Kind: ReloadFailed, Meaning: "The configuration file was refused, or a section is not applied", Report: "--log",
+	{Kind: ReloadFailed, Meaning: "The configuration file was refused, or a section is not applied", Report: "--log", Strict: true,
 		Remedy: "correct the file, and reload it"},
 	{Kind: RestartNeeded, Meaning: "A changed setting takes effect at the next start",
 		Remedy: "restart the router"},

@@ -65,6 +65,8 @@ func TestLifeOfAPackage(t *testing.T) {
 			m.run(guideCommand(t, "systemctl reload"))
 			m.waitOutput("qdmanage query --type address; "+mainPID, `(?s)"news".*\n`+pid+"$")
 
+			m.run("echo nonsense >>" + conf + "; if systemctl reload qdrouterd; then exit 1; fi; sed -i '$d' " + conf + "; qdrouterd --reload")
+
 			// The hardened unit can write to the directories that the guide names, and stored messages survive a crash and an
 			// upgrade.
 			add("queue {\n name: orders\n}\nlog {\n module: DEFAULT\n outputFile: /var/log/qpid-dispatch/log\n}\n")

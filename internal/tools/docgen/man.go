@@ -50,6 +50,7 @@ func qdrouterdPage(usage string) string {
 	r := newRoff("qdrouterd", "8", "router for AMQP 1.0 messages")
 	r.section("SYNOPSIS")
 	r.paragraph("qdrouterd [OPTIONS]")
+	r.paragraph("qdrouterd --reload [-c PATH | PID]")
 	r.section("DESCRIPTION")
 	r.paragraph(`Clients connect to the router to send messages to an address or to receive from one. The router
 forwards each message to the consumers of its address, and relays settlement end to end. It stores messages only for
@@ -66,8 +67,9 @@ addresses, link routes, autolinks, exchanges, bindings, brokers, queues, replica
 log settings and messageMemory. A warning names any change that needs a restart.
 Log files are reopened.`)
 	r.section("EXIT STATUS")
-	r.item("0", "The router was stopped by SIGTERM or SIGQUIT, or the requested information was printed.")
-	r.item("1", "The command line or the configuration is invalid, or the router could not start.")
+	r.item("0", "The router was stopped by SIGTERM or SIGQUIT, or the requested information was printed. With --reload: every change is applied or in progress.")
+	r.item("1", "The command line or the configuration is invalid, or the router could not start. With --reload: a change has failed, or no router has answered.")
+	r.item("3", "With --reload: a change needs a restart.")
 	r.paragraph("After SIGINT the router shuts down and then terminates by that signal, which a shell reports as status 130.")
 	r.section("FILES")
 	r.item("/etc/qpid-dispatch/qdrouterd.conf", "The default configuration file. See qdrouterd.conf(5).")

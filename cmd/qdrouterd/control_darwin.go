@@ -1,0 +1,21 @@
+package main
+
+import (
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
+
+// Not $TMPDIR, which differs between root and the router's user.
+const controlPrefix = "/tmp/.qdrouterd."
+
+func controlSockets() ([]string, error) { return filepath.Glob(controlPrefix + "*") }
+
+func socketPeer(fd int) (peer, error) {
+	cred, err := unix.GetsockoptXucred(fd, unix.SOL_LOCAL, unix.LOCAL_PEERCRED)
+	if err != nil {
+		return peer{}, err
+	}
+	pid, err := unix.GetsockoptInt(fd, unix.SOL_LOCAL, unix.LOCAL_PEERPID)
+	return peer{pid, int(cred.Uid)}, err
+}

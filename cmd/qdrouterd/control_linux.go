@@ -1,0 +1,26 @@
+package main
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// An abstract socket needs no writable directory, and ends with its process.
+const controlPrefix = "@qdrouterd."
+
+func controlSockets() ([]string, error) {
+	table, err := os.ReadFile("/proc/net/unix")
+	names := slices.DeleteFunc(strings.Fields(string(table)), func(word string) bool { return !strings.HasPrefix(word, controlPrefix) })
+	slices.Sort(names)
+	return slices.Compact(names), err // an accepted connection has the name of its listener
+}
+
+func socketPeer(fd int) (peer, error) {
+	cred, err := syscall.GetsockoptUcred(fd, syscall.SOL_SOCKET, syscall.SO_PEERCRED)
+	if err != nil {
+		return peer{}, err
+	}
+	return peer{int(cred.Pid), int(cred.Uid)}, nil
+}

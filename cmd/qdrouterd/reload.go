@@ -1,0 +1,122 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"time"
+
+	"qdrouter/config"
+	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/files/safefile"
+	"qdrouter/logging"
+	"qdrouter/server"
+)
+
+const (
+	exitRestartNeeded = 3                // 2 is the status of a Go program that has crashed
+	reloadTimeout     = 80 * time.Second // systemd waits for 90
+	maxReportSize     = 64 << 20
+)
+
+// A reloadReport is a router's answer to --reload, in JSON. The router words it, because the command may be of a later release.
+type reloadReport struct {
+	Lines  []string `json:"lines"`
+	Status int      `json:"status"`
+}
+
+func (r *reloadReport) add(label string, texts ...string) {
+	for _, text := range texts {
+		r.Lines = append(r.Lines, label+": "+text)
+	}
+}
+
+// rereadConfig is loadConfig for a running router. It refuses a named file that is not a regular one, because reading a pipe again
+// could block. The built-in configuration, which admits any client, is only used by a router that started with it.
+func (c *command) rereadConfig(logs *logging.Registry, startedBuiltIn bool) (*config.Config, error) {
+	if err := safefile.Check(c.config); c.configGiven && !c.dev && err != nil {
+		return nil, err
+	}
+	cfg, builtIn, err := c.loadConfig()
+	if builtIn && !startedBuiltIn {
+		return nil, fmt.Errorf("%s no longer exists", defaultConfig())
+	}
+	logWarnings(logs, cfg)
+	return cfg, err
+}
+
+func logWarnings(logs *logging.Registry, cfg *config.Config) {
+	for _, w := range cfg.Warnings {
+		level, _ := logging.ParseLevel(w.Level)
+		logs.Log(w.Module, level, "%s", w)
+	}
+}
+
+// reload reloads the configuration and then reopens the log files (CFG A27). An invalid or missing file changes nothing.
+func (c *command) reload(srv *server.Server, logs *logging.Registry, startedBuiltIn bool) (report reloadReport) {
+	r, refusal := srv.ReloadFrom(func() (*config.Config, error) { return c.rereadConfig(logs, startedBuiltIn) })
+	if refusal != nil {
+		for _, fault := range flattenErrors(refusal) {
+			logs.Log(logging.Main, logging.Error, "Configuration not changed: %v", fault)
+			report.add("error", fault.Error())
+		}
+	}
+	if err := logs.Reopen(); err != nil {
+		logs.Log(logging.Main, logging.Error, "Reopening log files: %v", err)
+		r.Failed = append(r.Failed, "reopening log files: "+err.Error())
+	}
+	report.add("warning", r.Warnings...)
+	report.add("applied", r.Done...)
+	report.add("in progress", r.Pending...)
+	report.add("needs a restart", r.Left...)
+	report.add("failed", r.Failed...)
+	summary := "The configuration is reloaded."
+	switch {
+	case refusal != nil:
+		summary, report.Status = "The configuration is refused, and nothing has changed.", 1
+	case len(r.Failed) > 0:
+		summary, report.Status = "The configuration is reloaded, with "+pluralize(len(r.Failed), "failure")+".", 1
+	case len(r.Left) > 0:
+		summary, report.Status = "The configuration is reloaded, but the router must be restarted.", exitRestartNeeded
+	case len(r.Done)+len(r.Pending) == 0:
+		summary = "The configuration is reloaded, and has no changes."
+	}
+	report.Lines = append(report.Lines, summary)
+	return report
+}
+
+// runReload implements --reload. pid is "" to find the router by its configuration file.
+func (c *command) runReload(pid string) int {
+	fail := func(err error) int {
+		fmt.Fprintf(os.Stderr, "%s: %v\n", c.argv0, err)
+		return 1
+	}
+	if c.check || c.strict || c.daemon || c.dev || c.pidfile != "" {
+		return fail(errors.New("--reload takes only --config or a process ID"))
+	}
+	conn, err := dialRouter(c.configPath(), pid)
+	if err != nil {
+		return fail(err)
+	}
+	defer conn.Close()
+	report, err := askToReload(conn)
+	if err != nil {
+		return fail(fmt.Errorf("the router has not answered, and its log may have the result: %w", err))
+	}
+	for _, line := range report.Lines {
+		fmt.Println(safetext.Escape(line))
+	}
+	return report.Status
+}
+
+func askToReload(conn net.Conn) (report reloadReport, err error) {
+	_ = conn.SetDeadline(time.Now().Add(reloadTimeout))
+	if _, err := io.WriteString(conn, reloadRequest); err != nil {
+		return report, err
+	}
+	err = json.NewDecoder(io.LimitReader(conn, maxReportSize)).Decode(&report)
+	return report, err
+}
