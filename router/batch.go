@@ -60,6 +60,14 @@ type connWork struct {
 type addressCounts struct {
 	a                        *addressEntry
 	ingress, egress, transit uint64
+	edgeIngress              uint64
+}
+
+func (p *addressCounts) addIngress(from Role) {
+	p.ingress++
+	if from == RoleEdge {
+		p.edgeIngress++
+	}
 }
 
 // countsFor returns the accumulator for an address, after flushing that of the previous address.
@@ -77,6 +85,9 @@ func (b *batch) flushCounts() {
 		p.a.Ingress.Add(p.ingress)
 		p.a.Egress.Add(p.egress)
 		p.a.Transit.Add(p.transit)
+		if p.edgeIngress > 0 {
+			p.a.EdgeIngress.Add(p.edgeIngress)
+		}
 		*p = addressCounts{}
 	}
 }

@@ -155,7 +155,7 @@ func (c *connReader) countIngress(in *inLink, a *addressEntry) {
 		return
 	}
 	if !in.fallback { // RT F44
-		c.b.countsFor(a).ingress++
+		c.b.countsFor(a).addIngress(c.o.Role)
 	}
 	if c.o.Role == RoleRouteContainer {
 		a.IngressRouteContainer.Add(1)

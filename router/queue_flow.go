@@ -413,7 +413,7 @@ func (x *brokerFlow) countDelivery(b *batch) {
 		x.entry.EgressRouteContainer.Add(1)
 	}
 	if from.servesClients() || (x.private && from.o.Role == RoleEdge) {
-		counts.ingress++
+		counts.addIngress(from.o.Role)
 	}
 	if to.servesClients() || (x.private && to.o.Role == RoleEdge) {
 		counts.egress++

@@ -250,6 +250,7 @@ type LinkInfo struct {
 	ZeroCreditSeconds uint32
 	Up                bool
 	Internal          bool     // see link.isInternal
+	EdgeProxy         bool     // it stands for the clients beyond a connection of role edge
 	IgnoredRequests   []string // what the receiver has asked for that has no effect at its address
 
 	diagnosis *diagnosis // for Blocked
@@ -296,6 +297,7 @@ func (l *link) info(now int64) LinkInfo {
 	s := l.conn.lock()
 	defer s.unlock()
 	i := LinkInfo{ID: l.id, Name: l.l.Name, ConnectionID: l.conn.o.ID, Type: l.kind.String(), Priority: defaultPriority, Up: l.up, Internal: l.isInternal()}
+	i.EdgeProxy = l.conn.o.Role == RoleEdge && !l.isBrokerLink()
 	if l.neighbour != nil {
 		i.Priority = l.priority
 	} else if l.kind == linkStream {
@@ -377,6 +379,8 @@ type AddressCounts struct {
 	// Outcomes counts accepted, rejected, released and modified. It includes the outcomes that local clients gave, and those that
 	// this router gave to messages that reached no consumer.
 	Outcomes [4]atomic.Uint64
+
+	EdgeIngress atomic.Uint64 // the part of Ingress from connections of role edge, which another router has counted too
 }
 
 // Addresses returns the address table in order of creation, or only the entries with the given keys.

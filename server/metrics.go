@@ -10,7 +10,7 @@ import (
 )
 
 // samples returns the metrics that package web cannot get from the router core alone: the version, refusals, spans, problems, certificates,
-// rate limits and brokers.
+// connectors, rate limits and brokers.
 func (s *Server) samples() []web.Sample {
 	f := s.router.Failures()
 	const refusals = "links and connections refused, and connections that failed"
@@ -27,7 +27,39 @@ func (s *Server) samples() []web.Sample {
 			web.Sample{Name: "qdr_spans_total", Help: spans, Counter: true, Labels: [][2]string{{"outcome", "sent"}}, Value: float64(t.Spans)},
 			web.Sample{Name: "qdr_spans_total", Help: spans, Counter: true, Labels: [][2]string{{"outcome", "dropped"}}, Value: float64(t.Dropped)})
 	}
-	return slices.Concat(list, s.problemSamples(), s.certificateSamples(), s.rateLimitSamples(), s.brokerSamples())
+	return slices.Concat(list, s.problemSamples(), s.connectorSamples(), s.knownBrokerSamples(), s.certificateSamples(), s.rateLimitSamples(), s.brokerSamples())
+}
+
+// connectorSamples returns the state of each connector.
+func (s *Server) connectorSamples() (samples []web.Sample) {
+	down := map[string]bool{} // a derived name can equal a configured one
+	s.mu.Lock()
+	for c := range s.connectors.All() {
+		c.mu.Lock()
+		down[c.name] = down[c.name] || c.status != statusSuccess
+		c.mu.Unlock()
+	}
+	s.mu.Unlock()
+	for name := range down {
+		samples = append(samples, web.Sample{Name: "qdr_connector_up", Help: "1 while the connector has a connection",
+			Labels: [][2]string{{"connector", name}}, Value: oneIf(!down[name])})
+	}
+	return samples
+}
+
+// knownBrokerSamples returns the state of each embedded broker that this router knows in its network.
+func (s *Server) knownBrokerSamples() (samples []web.Sample) {
+	online := map[[2]string]bool{} // a broker whose store was replaced is known twice
+	for _, b := range s.router.KnownBrokers() {
+		at, name := b.Host.Names()
+		host := [2]string{at, name}
+		online[host] = online[host] || b.Online
+	}
+	for host := range online {
+		samples = append(samples, web.Sample{Name: "qdr_known_broker_reachable", Help: "1 while this router can reach an embedded broker that it knows in its network",
+			Labels: [][2]string{{"broker", host[1]}, {"router", host[0]}}, Value: oneIf(online[host])})
+	}
+	return samples
 }
 
 // rateLimitSamples returns the effect of each rate limit in each vhost. They name no user, because /metrics needs no login.

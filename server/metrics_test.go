@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	goamqp "github.com/Azure/go-amqp"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"qdrouter/broker/cluster"
@@ -69,15 +71,13 @@ func scrapeEveryMetric(t *testing.T) (pages []string) {
 		return false
 	})
 
-	uplink := []string{"role: edge", "host: 127.0.0.1", fmt.Sprint("port: ", freeport.Get(t))}
-	hub := start(t, section("router", "id: H", "mode: interior")+section("listener", uplink...)+httpListener("web"))
-	start(t, section("router", "id: E", "mode: edge")+section("connector", uplink...))
+	hub, edge := startAcrossAnEdge(t)
 	eventually(t, "the metrics of a neighbour", func() bool {
 		_, text, _ := hub.get(browser(t, nil), "web", "http", "/metrics/detailed?family=neighbour")
 		return strings.Contains(text, `qdr_neighbour_saturated{neighbour="E"} 0`)
 	})
 
-	for _, r := range append(routers, hub) {
+	for _, r := range append(routers, hub, edge) {
 		for _, path := range []string{"/metrics", "/metrics/detailed?family=address&family=connection&family=link"} {
 			status, text, _ := r.get(browser(t, nil), "web", "http", path)
 			if status != http.StatusOK {
@@ -139,4 +139,61 @@ func TestCertificateExpiryMetric(t *testing.T) {
 	if got, err := strconv.ParseFloat(m[1], 64); err != nil || int64(got) != want {
 		t.Errorf("the expiry is %s, want %d", m[1], want)
 	}
+}
+
+// startAcrossAnEdge starts two routers, and passes one message each way: to the address up, and to the address down.
+func startAcrossAnEdge(t *testing.T) (hub, edge *testServer) {
+	uplink := []string{"name: uplink", "role: edge", "host: 127.0.0.1", fmt.Sprint("port: ", freeport.Get(t))}
+	hub = start(t, section("router", "id: H", "mode: interior")+section("listener", uplink...)+listenerL+httpListener("web")+section("queue", "name: q"))
+	edge = start(t, section("router", "id: E", "mode: edge")+section("connector", uplink...)+listenerL+httpListener("web"))
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	t.Cleanup(cancel)
+	for address, ends := range map[string][2]*testServer{"up": {edge, hub}, "down": {hub, edge}} {
+		receiver := must(ends[1].session(ctx, t).NewReceiver(ctx, address, nil))(t)
+		sender := must(ends[0].session(ctx, t).NewSender(ctx, address, nil))(t)
+		must(sender.SendWithReceipt(ctx, goamqp.NewMessage([]byte("x")), nil))(t)
+		must(receiver.Receive(ctx, nil))(t)
+	}
+	return hub, edge
+}
+
+// sumOf returns the sum of a series over routers.
+func sumOf(t *testing.T, series string, routers ...*testServer) (sum float64) {
+	for _, r := range routers {
+		_, text, _ := r.get(browser(t, nil), "web", "http", "/metrics")
+		if _, rest, found := strings.Cut(text, "\n"+series+" "); found {
+			sum += must(strconv.ParseFloat(strings.Fields(rest)[0], 64))(t)
+		}
+	}
+	return sum
+}
+
+func TestAnAddressCountsOnceAcrossAnEdge(t *testing.T) {
+	t.Parallel()
+	hub, edge := startAcrossAnEdge(t)
+	for _, address := range []string{"up", "down"} {
+		for series, want := range map[string]float64{
+			`qdr_address_deliveries_total{address=%q,direction="in"}`: 2, `qdr_address_edge_ingress_total{address=%q}`: 1,
+			`qdr_address_consumers{address=%q}`: 2, `qdr_address_edge_consumers{address=%q}`: 1,
+		} {
+			series = fmt.Sprintf(series, address)
+			eventually(t, fmt.Sprint(series, " = ", want), func() bool { return sumOf(t, series, hub, edge) == want })
+		}
+	}
+}
+
+func TestMetricsReportALostConnectorAndBroker(t *testing.T) {
+	t.Parallel()
+	hub, edge := startAcrossAnEdge(t)
+	await := func(up int) {
+		eventually(t, fmt.Sprint("the state ", up), func() bool {
+			_, text, _ := edge.get(browser(t, nil), "web", "http", "/metrics")
+			return strings.Contains(text, fmt.Sprint(`qdr_connector_up{connector="uplink"} `, up)) &&
+				strings.Contains(text, fmt.Sprint(`qdr_known_broker_reachable{broker="broker",router="H"} `, up)) &&
+				strings.Contains(text, `qdr_problems{kind="connector-down",severity="critical"} 1`) == (up == 0)
+		})
+	}
+	await(1)
+	hub.shutDown()
+	await(0)
 }

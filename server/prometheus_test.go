@@ -29,7 +29,8 @@ func TestEveryPanelHasData(t *testing.T) {
 	}
 	_, _, profile := tlsFiles(t)
 	r := start(t, profile+listenerL+httpListener("web")+section("queue", "name: orders", "maxCount: 10", "flowStopCount: 2")+
-		section("broker", "dataDir: "+t.TempDir())+section("topic", "name: news"))
+		section("broker", "dataDir: "+t.TempDir())+section("topic", "name: news")+
+		section("connector", "host: 127.0.0.1", fmt.Sprint("port: ", freeport.Get(t))))
 	member := start(t, section("router", "id: A")+httpListener("web")+section("broker", "dataDir: "+t.TempDir())+
 		section("brokerCluster", "name: c", fmt.Sprint("members: A=127.0.0.1:", freeport.Get(t)))+section("replicationBridge", "name: bridge", "source: site"))
 	newTopicClient(t, r, "l", "app").subscribe("news",
@@ -57,9 +58,11 @@ func TestEveryPanelHasData(t *testing.T) {
 		}
 	}
 	sender("nobody")
+	hub, edge := startAcrossAnEdge(t)
 
 	dir, port := t.TempDir(), freeport.Get(t)
-	conf := fmt.Sprintf("global:\n  scrape_interval: 1s\nscrape_configs:\n  - job_name: qdrouter\n    static_configs:\n      - targets: ['%s', '%s']\n", r.Addr("web"), member.Addr("web"))
+	conf := fmt.Sprintf("global:\n  scrape_interval: 1s\nscrape_configs:\n  - job_name: qdrouter\n    static_configs:\n      - targets: ['%s', '%s', '%s', '%s']\n",
+		r.Addr("web"), member.Addr("web"), hub.Addr("web"), edge.Addr("web"))
 	if err := os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(conf), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -91,6 +94,9 @@ func TestEveryPanelHasData(t *testing.T) {
 		for _, target := range panel.Targets {
 			queries++
 			query := strings.NewReplacer("$job", ".+", "$instance", ".+", "$__rate_interval", "10s").Replace(target.Expr)
+			if panel.Title == "Consumers by address" { // each counts once, although both routers have a link for it
+				query = "count((" + query + `) == 1 and on (address) count by (address) (qdr_address_consumers > 0) == 2) == 2`
+			}
 			answer := ""
 			for end := time.Now().Add(testTimeout); !strings.Contains(answer, `"value":`); time.Sleep(100 * time.Millisecond) {
 				if time.Now().After(end) {

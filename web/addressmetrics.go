@@ -16,7 +16,7 @@ const (
 )
 
 // An addressUse holds the metric values of one address, in the order of addressMetrics.
-type addressUse [10]uint64
+type addressUse [12]uint64
 
 // addressMetrics are the metrics of each address.
 var addressMetrics = [len(addressUse{})]struct {
@@ -24,16 +24,18 @@ var addressMetrics = [len(addressUse{})]struct {
 	counter    bool
 	label      [2]string // name and value of a label in addition to the address, if any
 }{
-	usedIn:           {"qdr_address_deliveries_total", "messages from senders (in) and to receivers (out) of this router", true, [2]string{"direction", "in"}},
-	usedOut:          {"qdr_address_deliveries_total", "", true, [2]string{"direction", "out"}},
-	usedOutcomes:     {"qdr_address_outcomes_total", "messages by outcome, as settled by receivers at this router, or by the router itself if there was no receiver", true, [2]string{"outcome", "accepted"}},
-	usedOutcomes + 1: {"qdr_address_outcomes_total", "", true, [2]string{"outcome", "rejected"}},
-	usedOutcomes + 2: {"qdr_address_outcomes_total", "", true, [2]string{"outcome", "released"}},
-	usedOutcomes + 3: {"qdr_address_outcomes_total", "", true, [2]string{"outcome", "modified"}},
-	usedConsumers:    {"qdr_address_consumers", "receivers at this router", false, [2]string{}},
-	usedUndelivered:  {"qdr_address_undelivered", "messages waiting to be delivered to receivers at this router", false, [2]string{}},
-	usedUnsettled:    {"qdr_address_unsettled", "messages delivered to receivers at this router and not yet settled", false, [2]string{}},
-	usedBlocked:      {"qdr_address_blocked_senders", "senders at this router that have no credit", false, [2]string{}},
+	usedIn:            {"qdr_address_deliveries_total", "messages from senders (in) and to receivers (out) of this router", true, [2]string{"direction", "in"}},
+	usedOut:           {"qdr_address_deliveries_total", "", true, [2]string{"direction", "out"}},
+	usedOutcomes:      {"qdr_address_outcomes_total", "messages by outcome, as settled by receivers at this router, or by the router itself if there was no receiver", true, [2]string{"outcome", "accepted"}},
+	usedOutcomes + 1:  {"qdr_address_outcomes_total", "", true, [2]string{"outcome", "rejected"}},
+	usedOutcomes + 2:  {"qdr_address_outcomes_total", "", true, [2]string{"outcome", "released"}},
+	usedOutcomes + 3:  {"qdr_address_outcomes_total", "", true, [2]string{"outcome", "modified"}},
+	usedConsumers:     {"qdr_address_consumers", "receivers at this router", false, [2]string{}},
+	usedUndelivered:   {"qdr_address_undelivered", "messages waiting to be delivered to receivers at this router", false, [2]string{}},
+	usedUnsettled:     {"qdr_address_unsettled", "messages delivered to receivers at this router and not yet settled", false, [2]string{}},
+	usedBlocked:       {"qdr_address_blocked_senders", "senders at this router that have no credit", false, [2]string{}},
+	usedEdgeIn:        {"qdr_address_edge_ingress_total", "the incoming deliveries that came over an edge connection; subtract them in a sum over routers. Absent while 0", true, [2]string{}},
+	usedEdgeConsumers: {"qdr_address_edge_consumers", "the receivers that are routers on an edge connection; subtract them in a sum over routers. Absent while 0", false, [2]string{}},
 }
 
 const (
@@ -47,6 +49,8 @@ const (
 	usedUndelivered
 	usedUnsettled
 	usedBlocked
+	usedEdgeIn // from here on, 0 has no series
+	usedEdgeConsumers
 )
 
 // An addressBook remembers which addresses have their own metrics, so that an address keeps them for as long as it exists.
@@ -71,6 +75,7 @@ func (b *addressBook) samples(addresses []router.AddressInfo, links []router.Lin
 			uses[name] = u
 		}
 		u[usedIn] += a.Ingress.Load() + a.FromContainer.Load()
+		u[usedEdgeIn] += a.EdgeIngress.Load()
 		u[usedOut] += a.Egress.Load() + a.ToContainer.Load()
 		u[usedConsumers] += uint64(a.Subscribers)
 		for i := range a.Outcomes {
@@ -90,6 +95,9 @@ func (b *addressBook) samples(addresses []router.AddressInfo, links []router.Lin
 		case !l.Incoming:
 			u[usedUndelivered] += l.Undelivered
 			u[usedUnsettled] += l.Unsettled
+			if l.EdgeProxy && l.Up && l.Peer == 0 {
+				u[usedEdgeConsumers]++
+			}
 		case l.CreditAvailable == 0 && l.ZeroCreditSeconds > 0:
 			u[usedBlocked]++
 		}
@@ -97,6 +105,9 @@ func (b *addressBook) samples(addresses []router.AddressInfo, links []router.Lin
 	names := b.selectAddresses(uses)
 	for i, m := range addressMetrics {
 		for _, name := range names {
+			if i >= usedEdgeIn && uses[name][i] == 0 {
+				continue
+			}
 			labels := [][2]string{{"address", name}}
 			if m.label[0] != "" {
 				labels = append(labels, m.label)

@@ -3,73 +3,29 @@
 groups:
   - name: qdrouter-routers
     rules:
+      # The alert takes its severity from the metric.
+      - alert: QdrouterProblem
+        expr: qdr_problems{severity!="info"} > 0
+        for: 2m
+        annotations:
+          summary: "Router {{ $labels.instance }} has a problem of the kind {{ $labels.kind }}. Run qdstat --doctor, or open the console."
       - alert: QdrouterDown
-        expr: up{job=~".*qdrouter.*"} == 0
+        expr: |
+          up{job=~".*qdrouter.*"} == 0 or up{app_kubernetes_io_name="qdrouter"} == 0
+          or (up == 0 and on (job, instance, pod) max_over_time(qdr_build_info[1d]))
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "Router {{ $labels.instance }} does not respond."
-      - alert: QdrouterCertificateExpiring
-        expr: qdr_certificate_expiry_timestamp_seconds - time() < 14 * 86400
-        labels: {severity: warning}
-        annotations:
-          summary: "The certificate of sslProfile {{ $labels.profile }} expires within 14 days. Renew it."
-      - alert: QdrouterSendersBlocked
-        expr: qdr_address_blocked_senders > 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "Senders to {{ $labels.address }} have no credit. Run qdstat --why with this address."
 
   - name: qdrouter-brokers
     rules:
-      - alert: QdrouterClusterNoLeader
-        expr: max by (job, namespace, cluster) (qdr_cluster_leads) == 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "Cluster {{ $labels.cluster }} has no leader, so its queues are unavailable. Run qdcluster."
-      - alert: QdrouterClusterDegraded
-        expr: qdr_cluster_members_ready < qdr_cluster_members and qdr_cluster_leads == 1
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "A member of cluster {{ $labels.cluster }} is down or behind. Run qdcluster."
-      - alert: QdrouterDiskFailed
-        expr: qdr_broker_failed == 1
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "The disk of broker {{ $labels.broker }} has failed. The router's log has the error."
-      - alert: QdrouterDiskFull
-        expr: qdr_broker_full == 1
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "The disk of broker {{ $labels.broker }} is full. Free some space, or consume or purge messages."
       - alert: QdrouterDiskFillingUp
         expr: predict_linear(qdr_broker_disk_free_bytes[1h], 4 * 3600) < qdr_broker_disk_reserve_bytes and qdr_broker_full == 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: "The disk of broker {{ $labels.broker }} will be full within 4 hours."
-      - alert: QdrouterStoreDamaged
-        expr: qdr_broker_store_damaged_records_total > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "Broker {{ $labels.broker }} has found damaged records. Check its disk and the router's log."
-      - alert: QdrouterBrokerMemoryHigh
-        expr: qdr_broker_memory_used_bytes / (qdr_broker_memory_limit_bytes > 0) > 0.7
-        for: 10m
-        labels: {severity: warning}
-        annotations:
-          summary: "Broker {{ $labels.broker }} uses over 70% of its maxMemory."
-      - alert: QdrouterReplicationStopped
-        expr: qdr_replication_running == 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "Replication bridge {{ $labels.bridge }} is not running. Run qdreplicate."
       - alert: QdrouterReplicationLagging
         expr: qdr_replication_lag_seconds > 60 and rate(qdr_replication_events_total[5m]) > 0
         for: 10m
@@ -116,6 +72,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Queue {{ $labels.queue }} has messages and has lost all its consumers."
+      # A dead-letter queue does not grow steadily.
+      - alert: QdrouterQueueNeverConsumed
+        expr: |
+          qdr_queue_oldest_message_age_seconds > 900 and delta(qdr_queue_messages[15m]) > 0 and qdr_queue_messages > qdr_queue_scheduled_messages
+          unless on (job, namespace, broker, queue) max_over_time(qdr_queue_consumers[1d]) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backlog of queue {{ $labels.queue }} keeps growing, and it has had no consumer within a day."
+      - alert: QdrouterMessagesExpire
+        expr: increase(qdr_queue_expired_total[15m]) >= 5 and increase(qdr_queue_expired_total[15m]) >= 0.9 * increase(qdr_queue_dequeued_total[15m])
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Nearly all messages of queue {{ $labels.queue }} expire before a consumer receives them."
       - alert: QdrouterQueueOldMessages
         expr: qdr_queue_oldest_message_age_seconds > 900 and qdr_queue_consumers > 0 and qdr_queue_scheduled_messages == 0
         for: 5m
@@ -138,3 +109,83 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Dead letters fill queue {{ $labels.queue }}, because its dead-letter or expiry queue is full or does not exist."
+
+  # Routers up to 0.3.0 have no list of problems. Each of these rules is silent where QdrouterProblem reports the fault.
+  - name: qdrouter-older-routers
+    rules:
+      - alert: QdrouterCertificateExpiring
+        expr: |
+          qdr_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          unless on (job, instance) qdr_problems{kind="certificate-expiry",severity!="info"}
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of sslProfile {{ $labels.profile }} expires within 14 days. Renew it."
+      - alert: QdrouterSendersBlocked
+        expr: |
+          qdr_address_blocked_senders > 0
+          unless on (job, instance) qdr_problems{kind=~"no-receiver|consumer-stuck|address-unavailable|queue-full|message-memory|rate-limit",severity!="info"}
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Senders to {{ $labels.address }} have no credit. Run qdstat --why with this address."
+      # Several clusters may have one name. One of them has no leader if more members are stalled than the leaders miss.
+      - alert: QdrouterClusterNoLeader
+        expr: |
+          (
+            max by (job, namespace, cluster) (qdr_cluster_leads) == 0
+            or sum by (job, namespace, cluster) (min_over_time(qdr_cluster_stalled[5m])) > 0
+            unless sum by (job, namespace, cluster) (qdr_cluster_stalled)
+              <= sum by (job, namespace, cluster) (qdr_cluster_members - qdr_cluster_members_ready and qdr_cluster_leads == 1)
+          )
+          unless on (job, namespace, cluster) (qdr_cluster_leads == 0 and on (job, instance) qdr_problems{kind="no-leader"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has no leader, so its queues are unavailable. Run qdcluster."
+      - alert: QdrouterClusterDegraded
+        expr: |
+          qdr_cluster_members_ready < qdr_cluster_members and qdr_cluster_leads == 1
+          unless on (job, instance) qdr_problems{kind="member-down",severity!="info"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A member of cluster {{ $labels.cluster }} is down or behind. Run qdcluster."
+      - alert: QdrouterDiskFailed
+        expr: |
+          qdr_broker_failed == 1
+          unless on (job, instance) qdr_problems{kind=~"store-failed|store-deleted",severity!="info"}
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of broker {{ $labels.broker }} has failed. The router's log has the error."
+      - alert: QdrouterDiskFull
+        expr: |
+          qdr_broker_full == 1
+          unless on (job, instance) qdr_problems{kind=~"disk-full|store-deleted",severity!="info"}
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of broker {{ $labels.broker }} is full. Free some space, or consume or purge messages."
+      - alert: QdrouterStoreDamaged
+        expr: |
+          qdr_broker_store_damaged_records_total > 0
+          unless on (job, instance) qdr_problems{kind="store-damaged",severity!="info"}
+        labels: {severity: critical}
+        annotations:
+          summary: "Broker {{ $labels.broker }} has found damaged records. Check its disk and the router's log."
+      - alert: QdrouterBrokerMemoryHigh
+        expr: |
+          qdr_broker_memory_used_bytes / (qdr_broker_memory_limit_bytes > 0) > 0.7
+          unless on (job, instance) qdr_problems{kind="broker-memory",severity!="info"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Broker {{ $labels.broker }} uses over 70% of its maxMemory."
+      - alert: QdrouterReplicationStopped
+        expr: |
+          qdr_replication_running == 0
+          unless on (job, instance) qdr_problems{kind="bridge-down",severity!="info"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replication bridge {{ $labels.bridge }} is not running. Run qdreplicate."
