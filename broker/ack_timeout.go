@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/clientrule"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 )
 
@@ -164,6 +165,9 @@ func (l *outLink) timeOut(k *core) {
 	e := &amqp.Error{Condition: queuelink.AckTimeout, Description: fmt.Sprintf(
 		"the consumer has not acknowledged or committed a message of %q within its ackTimeout of %d ms, so %s", d.Name, d.AckTimeout, result)}
 	k.opts.Logf("queue %q: a consumer has exceeded the ackTimeout of %d ms and is detached: %v", d.Name, d.AckTimeout, l.describe(k))
+	who := l.describe(k)
+	p := n.newProblem(k, problem.AckTimeout, problem.Warning, "Consumer %s has exceeded the ackTimeout of %d ms, and was detached", who.label(), d.AckTimeout)
+	k.opts.Problems.Note(k.listed(&problem.Finding{Problem: p, Client: who.client()}))
 	if at := l.acks.position; len(acks) == 0 && at.ahead == at.id { // otherwise it may have waited in the prefetch too
 		l.acks.overdueMessage = at.seq
 	}

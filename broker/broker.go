@@ -96,7 +96,7 @@ func New(o Options) (*Broker, error) {
 	s := o.Store
 	if s == nil && o.Dir != "" {
 		own, err := store.Open(o.Dir, store.Options{
-			Interval: o.Interval, Memory: o.Memory, Logf: o.Logf, Fault: o.Fault, Free: o.Free})
+			Interval: o.Interval, Memory: o.Memory, Logf: o.Logf, Problems: o.Problems, Fault: o.Fault, Free: o.Free})
 		if err != nil {
 			return nil, err
 		}

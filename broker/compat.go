@@ -8,6 +8,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/problem"
 )
 
 // This file has what only earlier releases need: as members of the same cluster during a rolling upgrade, or as former users of the store.
@@ -132,7 +133,7 @@ func (b *binding) checkHandover(k *core, lapsed bool) {
 	}
 	b.handedOver = 0
 	if dropped > 0 {
-		k.opts.Logf("a temporary queue or non-durable subscription drops the messages of a handover (count: %d): "+
+		k.logIncident(nil, problem.MessagesLost, problem.Info, "a temporary queue or non-durable subscription drops the messages of a handover (count: %d): "+
 			"an earlier release has served its client since", dropped)
 	}
 }

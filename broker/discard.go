@@ -6,6 +6,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/problem"
 )
 
 // Any number of messages can expire or be rejected at once. They are discarded no faster than the store commits, so the
@@ -263,7 +264,7 @@ func (d *discardState) fail(k *core, n *node, seq queue.Seq, durable bool, c *ca
 func (d *discardState) countUndeliverable(k *core, n *node, to string, why *amqp.Error) {
 	d.undeliverable++
 	if n.mayLogLoss(k) {
-		k.opts.Logf("queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, d.undeliverable)
+		k.logIncident(n, problem.MessagesLost, problem.Warning, "queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, d.undeliverable)
 	}
 }
 

@@ -172,7 +172,7 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 			}
 		}
 		if e != nil && !slices.Contains(overfilled, s) {
-			s.q.CountRefusal()
+			s.countMiss()
 			failure = cmp.Or(failure, e)
 			continue
 		}
@@ -190,7 +190,7 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 	if failure != nil {
 		d.countUndeliverable(k, n, topic.q.Definition.Name, failure)
 	}
-	topic.topic.countPublish()
+	topic.countPublish(len(matched) > 0)
 	b.ops = n.q.Remove(b.ops, seq, c.reason)
 	n.schedule(k)
 }

@@ -38,6 +38,7 @@
 //	template, listing      templates         listing
 //	txn*                   clients           uncommitted
 //	resume_*, ledger       resume, ledger    absent, awaited
+//	account, problem*      -                 past
 //	replication_*          replication       log, bridge
 //
 // Connections, links and batches are common to all rooms, and node.service calls the rooms in order. State that every queue has takes

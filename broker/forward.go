@@ -13,6 +13,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/clientrule"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 )
@@ -34,6 +35,8 @@ type forwarder struct {
 	pause   pauseState   // after a link has failed
 	why     string       // of that failure, or why there is no destination
 	nextLog int64        // core.elapsed from which that is logged again
+
+	unknownTarget bool // see findIdleTargets
 
 	rejected      map[queue.Seq]struct{} // messages that stay because no dead-letter address takes them
 	rejectedWith  string                 // the queue's dead-letter address at the first of them
@@ -296,7 +299,7 @@ func (f *forwarder) resolve(k *core, arrived *queuelink.Numbers) {
 		if !k.diskFull { // the queue must not wait for the space that only it can free
 			k.proposeOps(n, true, n.q.RecordSuspects)
 		}
-		k.opts.Logf("queue %q: %v cannot say which messages have reached %q, so they may arrive twice (count: %d)",
+		k.logIncident(n, problem.Irregular, problem.Info, "queue %q: %v cannot say which messages have reached %q, so they may arrive twice (count: %d)",
 			n.q.Definition.Name, f.last.Host, f.last.To, marked)
 	}
 	f.last.InDoubt = false

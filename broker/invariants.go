@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/quota"
@@ -38,6 +39,7 @@ func (b *Broker) CheckInvariants() error {
 	if a.k.interrupted == 0 {
 		a.checkTotals()
 		a.checkProposals()
+		a.checkAccounts()
 	}
 	return errors.Join(a.broken...)
 }
@@ -47,6 +49,16 @@ func (a *audit) checkProposals() {
 	for _, q := range a.k.state.All() {
 		if n := a.k.registryOf(q)[q.Definition.Name]; n != nil && n.pendingBatches == 0 && a.k.storeErr == nil && !a.k.closed {
 			a.require(!q.HasProposals(), "the queue %q waits for an operation that is in no batch", q.Definition.Name)
+		}
+	}
+}
+
+// checkAccounts finds a message that was offered to a queue or topic, and has no fate or two.
+func (a *audit) checkAccounts() {
+	for name, n := range a.k.nodes {
+		if a.k.storeErr == nil && !n.q.Gone() {
+			account := n.account(a.k)
+			a.require(account.Unexplained() == 0 && slices.Min(account.Counts[:]) >= 0, "the account of %q does not add up: %d offered, and %v", name, account.Offered, account.Counts)
 		}
 	}
 }

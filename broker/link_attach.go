@@ -193,7 +193,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 		l.anonymous = true
 		r.Target = queuelink.TargetInForce(a.Target)
 	}
-	l.sender.Refusable = l.n == nil
+	l.sender.Refusable, l.origin = l.n == nil, s.c.statedClient(a, l.forClient)
 	l.binding = bound.bind(k, l, l.n, l.createdQueue)
 	if bound.resumes && offerResumption(k, el, r, nil) {
 		l.startRecord(k, bound.LinkID)
@@ -320,7 +320,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		l.n.waypoints.consumers++
 	}
 	bound.resumes = bound.resumes && !l.consumer.Browse && offerResumption(k, el, r, l.n)
-	l.noteClient(a)
+	l.client = l.s.c.statedClient(a, l.forClient)
 	el.Owner = l
 	el.Attach(r)
 	if l.filter != nil {

@@ -9,6 +9,7 @@ import (
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/brokerconn"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 )
 
@@ -47,6 +48,7 @@ type inLink struct {
 
 	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
+	origin queuelink.Client // as outLink.client
 
 	withheld []pendingAccept // accepts delayed by flow control until the link's credit is revoked
 
@@ -143,7 +145,10 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 		size += l.partial.size
 	}
 	if most := e.maxMessageSize(); most > 0 && uint64(size) > most {
-		l.detachWithError(k, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("the message exceeds the maximum message size of %d bytes", most)})
+		refusal := &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("the message exceeds the maximum message size of %d bytes", most)}
+		l.n.countSent()
+		l.n.countRefused(k, l, refusal)
+		l.detachWithError(k, refusal)
 		return nil
 	}
 	if l.partial == nil {
@@ -236,6 +241,7 @@ func (l *inLink) handleMessage(k *core, y yielder, t *amqp.Transfer, payload []b
 	} else if guard != nil {
 		refusal = guard.Message(payload, "")
 	}
+	n.countSent()
 	if refusal == nil {
 		refusal = n.checkRole(amqp.RoleSender, false)
 	}
@@ -255,6 +261,7 @@ func (l *inLink) handleMessage(k *core, y yielder, t *amqp.Transfer, payload []b
 	if refusal != nil && n == nil && l.anonymous {
 		l.refuseUnroutable(k, id, queuelink.AnonymousMessage{Tag: l.tag, Settled: t.Settled.V, Transacted: state != nil, Reply: isReply(k, payload)}, refusal)
 	} else if refusal != nil && state == nil && l.forward == nil && l.canWaitInRouter(k, refusal) {
+		n.history().resent++
 		l.fence(k)
 	} else if refusal != nil {
 		l.refuseByPolicy(k, n, id, t.Settled.V, refusal)
@@ -356,6 +363,7 @@ func (l *inLink) limitOutcome(n *node) amqp.Raw {
 
 // refuseByPolicy refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
 func (l *inLink) refuseByPolicy(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
+	n.countRefused(k, l, e)
 	if settled && n != nil {
 		k.presettledLosses.add(k, n, e)
 	}
@@ -384,7 +392,7 @@ func (p *presettledLosses) add(k *core, n *node, why *amqp.Error) {
 	p.count++
 	if k.elapsed >= p.nextLog {
 		p.nextLog = k.elapsed + 60_000
-		k.opts.Logf("queue %q: a presettled message is lost: %s (%d lost so far at this broker)", n.q.Definition.Name, why.Description, p.count)
+		k.logIncident(n, problem.MessagesLost, problem.Warning, "queue %q: a presettled message is lost: %s (%d lost so far at this broker)", n.q.Definition.Name, why.Description, p.count)
 	}
 }
 

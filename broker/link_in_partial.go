@@ -61,6 +61,8 @@ func (l *inLink) addFrame(k *core, y yielder, payload []byte) {
 	if p.refusal == nil {
 		p.refusal = l.bufferFrame(k, y, payload)
 		if p.refusal != nil && !l.s.c.uplink { // a router's link may carry other clients, and would hide the reason
+			p.target.countSent()
+			p.target.countRefused(k, l, p.refusal)
 			l.detachWithError(k, p.refusal)
 		}
 	}

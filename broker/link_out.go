@@ -37,6 +37,8 @@ type outLink struct {
 	waypoint        bool         // the router's own link for message-routed traffic
 	resumeQueue     func()       // after the link has ended, ends the suspension of n; nil = there is none
 
+	progressAt int64 // core.elapsed at its attach, its latest outcome, or a delivery while it held no other
+
 	releases clientrule.Releases
 	acks     ackClock
 	client   queuelink.Client // of a broker link or a link route, as far as its router has stated it
@@ -64,7 +66,7 @@ type outLink struct {
 
 // attachConsumer adds the link to its queue.
 func (l *outLink) attachConsumer(k *core) {
-	l.consumer.Owner = l
+	l.consumer.Owner, l.progressAt = l, k.elapsed
 	l.n.q.Attach(&l.consumer)
 	if l.n.receivers == nil {
 		l.n.receivers = map[*outLink]struct{}{}
@@ -178,6 +180,9 @@ func (l *outLink) deliver(k *core) deliverResult {
 	l.s.c.markDirty(k)
 	l.counts.Delivery(l.presettled)
 	l.s.c.delivered = k.elapsed + 1
+	if l.holds() == 0 {
+		l.progressAt = k.elapsed
+	}
 	k.lastTag++
 	d := amqp.OutDelivery{Tag: k.lastTag, RawTag: tag, Settled: l.presettled, Format: m.Format}
 	l.closeGroupIfLast(seq, &m)

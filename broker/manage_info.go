@@ -144,25 +144,34 @@ func (c ConsumerInfo) String() string {
 	return fmt.Sprintf("link %q of container %q, connection %d of router %q, %s", c.Link, c.Container, c.Connection, c.Router, c.User)
 }
 
-// noteClient keeps what the router says about the client of a link that it attaches.
-func (l *outLink) noteClient(a *amqp.Attach) {
-	if l.forClient {
-		l.client = queuelink.ParseClient(a.Properties)
-	} else if l.s.c.uplink && !l.waypoint {
-		o, _ := queuelink.CutOrigin(a.Properties)
-		if o.Relayed {
-			o = queuelink.Origin{}
-		}
-		l.client = queuelink.Client{Router: o.Router, Connection: o.Connection, Link: a.Name}.Shortened()
+// statedClient returns what the router says about the client of a link that it attaches.
+func (c *conn) statedClient(a *amqp.Attach, forClient bool) queuelink.Client {
+	if forClient {
+		return queuelink.ParseClient(a.Properties)
 	}
+	if !c.uplink || c.isWaypoint(a) {
+		return queuelink.Client{}
+	}
+	o, _ := queuelink.CutOrigin(a.Properties)
+	if o.Relayed {
+		o = queuelink.Origin{}
+	}
+	return queuelink.Client{Router: o.Router, Connection: o.Connection, Link: a.Name}.Shortened()
+}
+
+func (c *conn) describeClient(k *core, stated queuelink.Client, link, user string, waypoint bool) ConsumerInfo {
+	if !c.uplink {
+		stated = queuelink.Client{Router: k.opts.Router, Connection: c.id, Container: c.e.Remote.ContainerID, Link: link}.Shortened()
+	}
+	return ConsumerInfo{stated.Router, stated.Connection, stated.Container, stated.Link, user, waypoint}
 }
 
 func (l *outLink) describe(k *core) ConsumerInfo {
-	c := l.client
-	if conn := l.s.c; !conn.uplink {
-		c = queuelink.Client{Router: k.opts.Router, Connection: conn.id, Container: conn.e.Remote.ContainerID, Link: l.e.Name}.Shortened()
-	}
-	return ConsumerInfo{c.Router, c.Connection, c.Container, c.Link, l.linkAccount.User(), l.waypoint}
+	return l.s.c.describeClient(k, l.client, l.e.Name, l.linkAccount.User(), l.waypoint)
+}
+
+func (l *inLink) describe(k *core) ConsumerInfo {
+	return l.s.c.describeClient(k, l.origin, l.e.Name, l.linkAccount.User(), l.waypoint)
 }
 
 // activeConsumer returns the queue's single active consumer, or nil if it has none.

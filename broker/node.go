@@ -56,6 +56,7 @@ type node struct {
 	withheld      []pendingAccept           // accepts delayed by flow control, for senders that credit cannot stop
 
 	discards discardState
+	past     *history // see node.history
 
 	receivers map[*outLink]struct{} // exactly the attached links that receive; without any, only a transaction or the store holds acquired messages
 	ready     *readyConsumers       // nil without receivers, and until one needs it

@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/problem"
 )
 
 // A queue's senders may together hold more credit than the queue has space for, so that idle senders block no other. A
@@ -137,7 +138,7 @@ func (p *parkedMessages) unpark(k *core, n *node) {
 		return
 	}
 	if e := n.closedToSenders(k); e != nil && p.presettled() > 0 {
-		k.opts.Logf("%q drops the presettled messages that wait for space or for their turn (count: %d): %s",
+		k.logIncident(n, problem.MessagesLost, problem.Warning, "%q drops the presettled messages that wait for space or for their turn (count: %d): %s",
 			n.q.Definition.Name, p.presettled(), e.Description)
 	}
 	for done := true; done && len(p.messages) > 0; {
@@ -175,6 +176,8 @@ func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.E
 	}
 	if refusal != nil {
 		a.l.refuseByPolicy(k, n, a.id, a.settled, refusal)
+	} else if !enqueues {
+		n.history().resent++
 	}
 	*a = incomingMessage{}
 	p.messages = p.messages[1:]
@@ -185,9 +188,10 @@ func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.E
 }
 
 // dropWithdrawn frees the messages that their routers will send again.
-func (p *parkedMessages) dropWithdrawn(k *core) {
+func (p *parkedMessages) dropWithdrawn(k *core, n *node) {
 	p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {
 		if a.isWithdrawn() {
+			n.history().resent++
 			p.charge(k, &a, -int64(a.m.Size)-parkOverhead)
 		}
 		return a.isWithdrawn()

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/problem"
 )
 
 // readPayloads reads payloads from the store in a new goroutine. With the lock held, it calls f for each result (nil if damaged),
@@ -83,7 +84,7 @@ func (n *node) giveUpOn(k *core, seq queue.Seq) bool {
 		k.failStore(store.ErrDamaged) // all clients see this error, so it names no queue
 		return false
 	}
-	k.opts.Logf("%v; the message is lost", err)
+	k.logIncident(n, problem.MessagesLost, problem.Warning, "%v; the message is lost", err)
 	return true
 }
 

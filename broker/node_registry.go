@@ -25,7 +25,7 @@ func (k *core) addNode(q *queue.Queue) *node {
 		k.removeNode(old)
 	}
 	k.nodes[q.Definition.Name] = n
-	k.topics.add(n)
+	k.topics.add(k, n)
 	if plain := address.Plain(q.Definition.Name); plain != q.Definition.Name {
 		k.aliases[plain] = n
 	}

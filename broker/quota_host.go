@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/problem"
 )
 
 // Limits bound the memory and queues that clients can use.
@@ -126,7 +127,7 @@ func (k *core) countRefusal(user string, e *amqp.Error) *amqp.Error {
 	q.refusals++
 	if k.elapsed >= q.nextLog {
 		q.nextLog = k.elapsed + 60_000
-		k.opts.Logf("refused a request for %s: %s (%d refusals so far)", cmp.Or(user, "a client"), e.Description, q.refusals)
+		k.logIncident(nil, problem.Quota, problem.Info, "refused a request for %s: %s (%d refusals so far)", cmp.Or(user, "a client"), e.Description, q.refusals)
 	}
 	return e
 }

@@ -11,6 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/replica"
+	"qdrouter/internal/problem"
 )
 
 // A receivedEvent is an event with the id of its delivery.
@@ -347,7 +348,7 @@ func (b *bridge) handleGap(k *core, why string) {
 		b.setState(k, BridgeGap, why+"; qdreplicate --resume resyncs the replicas")
 		return
 	}
-	k.opts.Logf("bridge %s: %s; the bridge continues", b.n.q.Definition.Name, why)
+	k.logIncident(nil, problem.Irregular, problem.Info, "bridge %s: %s; the bridge continues", b.n.q.Definition.Name, why)
 	resync := b.resumeRequested || on == queue.GapResynced
 	b.nextRequest.Define, b.nextRequest.Sync, b.resumeRequested, b.resyncing = true, resync, false, resync
 	b.onAccepted = func(k *core) {

@@ -12,6 +12,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/replica"
+	"qdrouter/internal/problem"
 )
 
 // replication is the part of core that replicates queues between sites.
@@ -213,7 +214,7 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 		}
 	}
 	if d := n.q.Definition; r.Origin == d.Feed.Origin && r.Had > n.q.Last() {
-		k.opts.Logf("replicationSource %s restarts its log: the other site has applied events that this site does not have", d.Name)
+		k.logIncident(nil, problem.Irregular, problem.Info, "replicationSource %s restarts its log: the other site has applied events that this site does not have", d.Name)
 		k.redefine(n.q, func(d *queue.Definition) { d.Feed.Origin = rand.Text() })
 		r.Define = true
 	}

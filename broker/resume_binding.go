@@ -7,6 +7,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 )
@@ -343,7 +344,7 @@ func (x *resumption) expireBindings(k *core) {
 		}
 	}
 	if ended > 0 {
-		k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions are deleted with their messages (count: %d): "+
+		k.logIncident(nil, problem.MessagesLost, problem.Info, "temporary queues, temporary topics and non-durable subscriptions are deleted with their messages (count: %d): "+
 			"their clients' routers have been away for %v", ended, timing.NodeGrace)
 	}
 }

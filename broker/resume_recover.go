@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/problem"
 )
 
 // This file stores bindings, and restores them and their temporary nodes in a new leader or a restarted broker (QUEUE 9.6).
@@ -126,7 +127,7 @@ func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 	record := k.records[handoverName]
 	if record == nil || k.isStaleHandover(record.q) {
 		if created > 0 {
-			k.opts.Logf("temporary queues, temporary topics and non-durable subscriptions start again empty (count: %d): "+
+			k.logIncident(nil, problem.MessagesLost, problem.Info, "temporary queues, temporary topics and non-durable subscriptions start again empty (count: %d): "+
 				"the previous leader or process has not handed their messages over", created)
 		}
 		return nil

@@ -169,7 +169,7 @@ func (x *resumption) expireSenders(k *core) {
 	x.lostSenders.expire(k)
 	x.endedSenders.expire(k)
 	for n := range x.parkedLosses {
-		n.parked.dropWithdrawn(k)
+		n.parked.dropWithdrawn(k, n)
 		n.schedule(k)
 	}
 	clear(x.parkedLosses)

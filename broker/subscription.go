@@ -8,6 +8,7 @@ import (
 	"qdrouter/broker/internal/quota"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
+	"qdrouter/internal/problem"
 )
 
 // A subscription is the extra state of a node whose queue is a subscription.
@@ -30,6 +31,9 @@ type subscription struct {
 	resumedBy    *amqp.Link  // the latest direct link that attached without a source, until the subscription is idle
 	createdBy    string      // the Attempt of the attach that created it, until another link attaches; it is not stored
 	expiry       *time.Timer // nil unless it is idle and can expire
+
+	createdAt       int64  // core.elapsed
+	publishedBefore uint64 // topic.published then
 
 	backlog        quota.Backlog
 	payer          string      // the user whose budget its selector uses
@@ -102,7 +106,7 @@ func (s *subscription) service(k *core) {
 	if left := max(s.idleSince-1+1000*seconds, s.keepUntil) - k.elapsed; left > 0 {
 		s.serviceAfter(k, time.Duration(left)*time.Millisecond)
 	} else if n.transactions == 0 && n.suspended == 0 {
-		k.opts.Logf("the subscription %q has had no consumer for %d seconds, and is deleted with its %d messages (subscriptionExpirySeconds)",
+		k.logIncident(n, problem.MessagesLost, problem.Info, "the subscription %q has had no consumer for %d seconds, and is deleted with its %d messages (subscriptionExpirySeconds)",
 			n.q.Definition.Name, seconds, n.q.Stats().Count)
 		n.delete(k)
 	}
@@ -145,7 +149,7 @@ func (s *subscription) mayMiss(k *core) bool {
 	}
 	if s.isAbandoned() && !s.hasMissed {
 		s.hasMissed = true
-		k.opts.Logf("a non-durable subscription to %q is full and misses messages while its client's router is away", s.topic.name)
+		k.logIncident(s.n, problem.MessagesLost, problem.Warning, "a non-durable subscription to %q is full and misses messages while its client's router is away", s.topic.name)
 	}
 	return s.isAbandoned()
 }

@@ -64,7 +64,7 @@ func (x *topicIndex) ensure(name string) *topic {
 }
 
 // add registers a new node if it is a topic or a subscription, and sets n.topic or n.subscription.
-func (x *topicIndex) add(n *node) {
+func (x *topicIndex) add(k *core, n *node) {
 	d := n.q.Definition
 	if d.Topic.Enabled {
 		n.topic = x.ensure(d.Name)
@@ -74,7 +74,7 @@ func (x *topicIndex) add(n *node) {
 	if s := &d.Subscription; s.Topic != "" {
 		t := x.ensure(s.Topic)
 		x.lastSerial++
-		n.subscription = &subscription{n: n, topic: t, room: n.q.Room(), serial: x.lastSerial, payer: unknownPayer(s)}
+		n.subscription = &subscription{n: n, topic: t, room: n.q.Room(), serial: x.lastSerial, payer: unknownPayer(s), createdAt: k.elapsed, publishedBefore: t.published}
 		x.wildcards.audienceFor(t, s).add(n)
 		t.subscribed = true
 		if s.Name != "" && !s.Declared {

@@ -8,6 +8,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
+	"qdrouter/internal/problem"
 )
 
 // The selectors of one user's subscriptions to a topic share a budget for each message. Once it is spent, each of the user's remaining
@@ -164,12 +165,12 @@ func unknownPayer(s *queue.Subscription) string {
 func recordMisses(k *core, misses []miss) {
 	for _, m := range misses {
 		s := m.n.subscription
-		m.n.q.CountRefusal()
+		m.n.countMiss()
 		s.missed = m.why
 		m.n.schedule(k)
 		if k.elapsed >= s.topic.nextMissLog {
 			s.topic.nextMissLog = k.elapsed + 60_000
-			k.opts.Logf("the subscription %q has missed a message: %s", m.n.q.Definition.Name, m.why.Description)
+			k.logIncident(m.n, problem.MessagesLost, problem.Warning, "the subscription %q has missed a message: %s", m.n.q.Definition.Name, m.why.Description)
 		}
 	}
 }

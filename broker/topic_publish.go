@@ -54,7 +54,7 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 			s.precharge(k, &m)
 			continue
 		}
-		s.q.CountRefusal()
+		s.countMiss()
 		if !s.subscription.mayMiss(k) {
 			k.updateCharges(takers)
 			return quota.MarkTooLarge(e, s.copiesExceedQuota(k, &m, takers))
@@ -69,7 +69,8 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 	if in.resent && !stored {
 		copies.m.Suspect = 1
 	}
-	t.countPublish()
+	n.countPublish(len(matched) > 0)
+	n.past.admitted++
 	in.noteEnqueued(k, b, stored)
 	if x := in.match; x != nil {
 		x.m, x.copies, x.matched, x.admitted = in.m, copies, slices.Clone(takers), true
@@ -83,7 +84,15 @@ func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 	return nil
 }
 
-func (t *topic) countPublish() { t.published++ }
+// countPublish counts a message of the topic n. matched says that a subscription has wanted it.
+func (n *node) countPublish(matched bool) {
+	h := n.history()
+	n.topic.published++
+	h.published++
+	if !matched {
+		h.unmatched++
+	}
+}
 
 // takersOf returns the subscriptions that want a message, or false if it must wait for a turn. The result is valid until the next call.
 func (t *topic) takersOf(k *core, n *node, in *incomingMessage) (_ []*node, ok bool) {

@@ -10,6 +10,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 )
 
@@ -163,7 +164,7 @@ func (a *audience) checkReach(k *core, y yielder) {
 	if why == nil || k.closed {
 		return
 	}
-	k.opts.Logf("subscriptions miss messages, because %s", why.Description)
+	k.logIncident(nil, problem.Bypassed, problem.Warning, "subscriptions miss messages, because %s", why.Description)
 	for _, s := range a.subscriptions {
 		s.subscription.missed = why
 		s.schedule(k)

@@ -40,6 +40,10 @@ type txnQueue struct {
 	longest     uint32
 	durable     bool // a message that was sent or acknowledged is durable
 	reserved    bool // the queue has reserved space for the messages
+
+	// See countUncommitted.
+	sent, since int64
+	sender      *inLink
 }
 
 // useQueue records that the transaction sends or acknowledges a message of n, and returns its totals for n. The first use
@@ -60,6 +64,8 @@ type txnMessage struct {
 	n    *node
 	m    queue.Message
 	from *inLink // nil for a subscription's copy
+
+	matched bool // fanOut has found a subscription for it
 }
 
 // A deliveryKey identifies a delivery to a consumer.
@@ -99,6 +105,7 @@ func (t *txn) fail(k *core, cause *amqp.Error) {
 		t.charge(k, -int64(p.m.Size)-txnOverhead)
 	}
 	t.messages = nil
+	t.countOutcome(false)
 	t.releaseSpace()
 }
 
@@ -202,7 +209,7 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 	case t.isLarge(k, len(acks)) && len(k.replication.logs) == 0 && t.fits(): // with replication there is no yielding: a bridge's request must not come between the operations and their events
 		b = t.commitLarge(k, y, acks, room)
 		t.addJournalEntry(k, b)
-		t.countPublished(k)
+		t.countCommitted(k)
 		return b, nil
 	default:
 		b = t.selectBatch(k)
@@ -211,10 +218,11 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 				t.finishAck(k, &acks[i], false)
 			}
 			t.addJournalEntry(k, b)
-			t.countPublished(k)
+			t.countCommitted(k)
 			return b, nil
 		}
 	}
+	t.countOutcome(false)
 	for n := range t.queues {
 		defer n.suspend(k)() // newer messages must not overtake those that are still to be returned
 	}

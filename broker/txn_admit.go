@@ -49,6 +49,7 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 			return &amqp.Error{Condition: queuelink.Rollback, Description: errStopped.Description}
 		}
 		t.missed = append(t.missed, x.missed...)
+		p.matched = len(x.matched) > 0
 		before := len(t.messages)
 		e := t.addCopies(k, y, p, x.matched, precharged, values)
 		var size int64
@@ -91,7 +92,7 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 			count, size = count+s.count, size+s.size
 		}
 		if e := n.subscription.errNoSpace(k, &m, count, size, false); e != nil {
-			n.q.CountRefusal()
+			n.countMiss()
 			if n.subscription.mayMiss(k) {
 				continue
 			}
@@ -127,7 +128,7 @@ func (t *txn) dropLostCopies(k *core) {
 		}
 		if own := n.subscription; (own.topic.node != nil || own.audience.wildcard != nil) && (n.q.Gone() || n.subscription.mayMiss(k)) {
 			for range s.count {
-				n.q.CountRefusal()
+				n.countMiss()
 			}
 			lost[n], s.count, s.size = true, 0, 0
 		}
@@ -137,12 +138,13 @@ func (t *txn) dropLostCopies(k *core) {
 	}
 }
 
-// countPublished counts the messages of a committed transaction in their topics, and in the subscriptions that have missed them.
-func (t *txn) countPublished(k *core) {
+// countCommitted counts the messages of a committed transaction in their queues and topics, and in the subscriptions that have missed them.
+func (t *txn) countCommitted(k *core) {
+	t.countOutcome(true)
 	recordMisses(k, t.missed)
 	for _, p := range t.published {
 		if p.n.topic != nil {
-			p.n.topic.countPublish()
+			p.n.countPublish(p.matched)
 		}
 	}
 }
@@ -186,7 +188,7 @@ func (t *txn) applyDiskQuotas(k *core) *amqp.Error {
 		}
 		s := t.queues[p.n]
 		s.count, s.size = s.count-1, s.size-int64(p.m.Size)
-		p.n.q.CountRefusal()
+		p.n.countMiss()
 		return true
 	})
 	slices.Reverse(t.messages)

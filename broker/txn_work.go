@@ -67,6 +67,8 @@ func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *tx
 		if err := t.addMessage(k, n, l, payload, own); err != nil {
 			return err
 		}
+	} else {
+		n.history().rolledBack++
 	}
 	l.acceptInTxn(k, n, id, settled, t.id)
 	return nil
@@ -87,6 +89,7 @@ func (l *inLink) dropIfRolledBack(k *core, n *node, id amqp.Serial, settled bool
 	if !l.s.c.uplink || !k.clients.wasAborted(txnID) {
 		return false
 	}
+	n.history().rolledBack++
 	l.acceptInTxn(k, n, id, settled, txnID)
 	return true
 }
@@ -121,8 +124,9 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	}
 	n.uncommitted.add(t.payer.User(), int64(m.Size))
 	t.charge(k, int64(m.Size)+txnOverhead)
-	t.messages = append(t.messages, &txnMessage{n, m, from})
+	t.messages = append(t.messages, &txnMessage{n: n, m: m, from: from})
 	s := t.useQueue(n, m.Durable)
+	s.countUncommitted(k, n, from)
 	s.count, s.size, s.longest = s.count+1, s.size+int64(m.Size), max(s.longest, m.Size)
 	return nil
 }

@@ -41,7 +41,7 @@ var topicTypes = []EntityType{
 				Description: "total number of messages published, including those that matched no subscription"},
 			{Name: "flowStopped", Type: Boolean, Wire: "boolean", Head: "stopped",
 				Description: "whether flow control has paused the topic's publishers"},
-		}),
+		}, diagnosisAttributes),
 		Arguments: map[string][]Attribute{
 			"DELETE": {
 				{Name: "ifEmpty", Type: Boolean, Description: "delete the topic only if its subscriptions have no messages"},
@@ -116,6 +116,6 @@ var topicTypes = []EntityType{
 				Description: "number of messages in it, including those in flight to consumers"},
 			{Name: "idleSeconds", Type: Integer, Wire: "ulong", Graph: true, Head: "idle", Format: Duration,
 				Description: "time since it last had a consumer, or since the broker started. 0 while it has one"},
-		}, forwardAttributes),
+		}, forwardAttributes, diagnosisAttributes),
 	},
 }

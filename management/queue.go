@@ -20,7 +20,8 @@ var longQueue = config.LongName("queue")
 type queueRow struct {
 	broker string
 	broker.QueueInfo
-	now time.Time
+	now  time.Time
+	node broker.List // has only this queue, for the attributes that are read on request
 }
 
 func (q *queueRow) identity() string { return q.broker + "/" + q.Definition.Name }
@@ -106,6 +107,9 @@ var queueColumns = columns[queueRow]{
 	"forwardWait":      func(q *queueRow) any { return orNull(q.ForwardWait) },
 	"forwardRejected":  func(q *queueRow) any { return uint64(q.ForwardRejected) },
 	"forwardRejection": func(q *queueRow) any { return orNull(q.ForwardRejection) },
+
+	"problems": func(q *queueRow) any { return findingList(q.node.Findings()) },
+	"account":  func(q *queueRow) any { return accountMap(q.node.Account()) },
 }
 
 func sum(list []uint64) (n uint64) {
@@ -135,7 +139,7 @@ var queueType = nodeType[queueRow]{broker.AllKinds &^ broker.KindTopic, queueCol
 func readQueueRows(a *Agent, broker string, nodes broker.List) []queueRow {
 	rows, now := make([]queueRow, nodes.Len()), a.now()
 	for i, info := range nodes.Queues() {
-		rows[i] = queueRow{broker, info, now}
+		rows[i] = queueRow{broker, info, now, nodes.Slice(i, i+1)}
 	}
 	return rows
 }

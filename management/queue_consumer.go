@@ -34,13 +34,20 @@ func hideForeignConsumer(value any, space string) any {
 	if !ok {
 		return value
 	}
-	if user, _ := m.Get("user"); queuelink.TenantOf(scalarText(user)) != queuelink.TenantOf(queuelink.InTenant("", space)) {
+	if user, _ := m.Get("user"); isForeign(user, space) {
 		return amqp.Map{}
 	}
 	return m
 }
 
-// A tenantConsumers is a view of a table in which activeConsumer is as the tenant with that address space may see it.
+func isForeign(user any, space string) bool {
+	return queuelink.TenantOf(scalarText(user)) != queuelink.TenantOf(queuelink.InTenant("", space))
+}
+
+// clientFilters has the attributes that name clients.
+var clientFilters = map[string]func(value any, space string) any{activeConsumer: hideForeignConsumer, queueProblems: hideForeignClients}
+
+// A tenantConsumers is a view of a table in which those are as the tenant with that address space may see them.
 type tenantConsumers struct {
 	table
 	space string
@@ -50,18 +57,19 @@ func (t tenantConsumers) Value(i int, attribute string) any { return t.Column(at
 
 func (t tenantConsumers) Column(attribute string) func(i int) any {
 	get := t.table.Column(attribute)
-	if attribute != activeConsumer {
+	hide := clientFilters[attribute]
+	if hide == nil {
 		return get
 	}
-	return func(i int) any { return hideForeignConsumer(get(i), t.space) }
+	return func(i int) any { return hide(get(i), t.space) }
 }
 
-// hideConsumerInReply applies hideForeignConsumer to the entity in the reply to a tenant's request.
+// hideConsumerInReply applies clientFilters to the entity in the reply to a tenant's request.
 func hideConsumerInReply(r Response, space string) Response {
 	body, _ := r.Body.(amqp.Map)
 	for i, e := range body {
-		if e.Key == activeConsumer {
-			body[i].Value = hideForeignConsumer(e.Value, space)
+		if hide := clientFilters[scalarText(e.Key)]; hide != nil {
+			body[i].Value = hide(e.Value, space)
 		}
 	}
 	return r

@@ -75,16 +75,16 @@ var (
 
 func readTopicRows(a *Agent, broker string, nodes broker.List) (rows []topicRow) {
 	rows = make([]topicRow, 0, nodes.Len())
-	for _, i := range nodes.Topics() {
-		rows = append(rows, topicRow{queueRow{broker, i.QueueInfo, a.now()}, i.Subscriptions, i.Published})
+	for at, i := range nodes.Topics() {
+		rows = append(rows, topicRow{queueRow{broker, i.QueueInfo, a.now(), nodes.Slice(at, at+1)}, i.Subscriptions, i.Published})
 	}
 	return rows
 }
 
 func readSubscriptionRows(a *Agent, broker string, nodes broker.List) (rows []subscriptionRow) {
 	rows = make([]subscriptionRow, 0, nodes.Len())
-	for _, i := range nodes.Subscriptions() {
-		rows = append(rows, subscriptionRow{queueRow{broker, i.QueueInfo, a.now()}, i.Idle})
+	for at, i := range nodes.Subscriptions() {
+		rows = append(rows, subscriptionRow{queueRow{broker, i.QueueInfo, a.now(), nodes.Slice(at, at+1)}, i.Idle})
 	}
 	return rows
 }

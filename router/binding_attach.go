@@ -69,13 +69,15 @@ func (b *queueBinding) plainAttach(host queuelink.Host) *amqp.Attach {
 // brokerAttach returns the attach frame for a broker link to host.
 func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 	where := amqp.Some(queuelink.Address{Host: host, Queue: b.name}.String())
-	user := queuelink.UserProperties(b.client.conn.quotaUser())
+	c := b.client.conn
+	user := queuelink.UserProperties(c.quotaUser())
 	if b.isSender() {
 		if b.Kind == bindstate.Creator {
 			user = b.client.topicClient(nil, queuelink.Create).Properties(b.client.conn.quotaUser())
 		} else if b.Topic {
 			user = b.client.topicClient(nil, "").Properties(b.client.conn.quotaUser())
 		}
+		user = queuelink.Client{Connection: c.o.ID, Container: c.ContainerID()}.AddTo(user)
 		source := &amqp.Source{}
 		if b.Kind == bindstate.Anonymous {
 			source.Capabilities = amqp.AppendValue(nil, []amqp.Symbol{queuelink.AnonymousSender})
@@ -94,7 +96,6 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 		user = b.client.withSubscriber(client.Properties(b.client.conn.quotaUser()), b.name, host)
 	}
 	source.Address = where
-	c := b.client.conn
 	user = queuelink.Client{Connection: c.o.ID, Container: c.ContainerID(), Link: b.client.l.Name}.AddTo(user)
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: b.withKind(b.withPlaces(user))}
 }

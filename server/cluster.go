@@ -46,7 +46,7 @@ func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) er
 		Name: c.Str("name"), Member: c.Str("member"), Router: s.cfg.Router().Str("id"), URL: c.Str("url"), Size: int(c.Int("size")), Dir: o.Dir,
 		ElectionTimeout: time.Duration(c.Int("electionTimeout")) * time.Millisecond,
 		Watchdog:        time.Duration(c.Int("watchdogInterval")) * time.Second,
-		Store:           store.Options{Memory: clusterCacheSize, Logf: o.Logf},
+		Store:           store.Options{Problems: s.problems, Memory: clusterCacheSize, Logf: o.Logf},
 		Logf: func(format string, args ...any) {
 			s.logf(logging.Container, logging.Notice, "Cluster %s: %s", c.Str("name"), fmt.Sprintf(format, args...))
 		},

@@ -3,6 +3,7 @@ package server
 import (
 	"slices"
 
+	"qdrouter/broker/store"
 	"qdrouter/internal/problem"
 	"qdrouter/web"
 )
@@ -30,6 +31,10 @@ func (s *Server) detectProblems(raise problem.Raise) {
 		if err := m.Stalled(stallLimit); err != nil {
 			raise(problem.Stalled.New(problem.Critical, name, "%s", problem.Capitalize(err.Error())))
 			continue // its lock may be held
+		}
+		m.DetectProblems(id, raise)
+		if m.cluster != nil && m.Where() != nil { // its member reports a full or failed disk
+			store.Stats{Damaged: m.cluster.StoreStats().Damaged}.DetectProblems(name, id, raise)
 		}
 		if m.cluster != nil {
 			s.detectClusterProblems(m.cluster, raise)

@@ -7,7 +7,7 @@ func (c *Consumer) Standby() bool {
 	if q == nil || !q.Definition.SingleActiveConsumer || c.Browse || c.watches || q.active == c {
 		return false
 	}
-	return q.stats.Acquired > q.settling+int64(q.CountAside()) || (q.active != nil && !q.active.Relay)
+	return q.Unsettled() > 0 || (q.active != nil && !q.active.Relay)
 }
 
 // Active returns the single active consumer, or nil if the queue has none.

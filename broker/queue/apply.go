@@ -77,6 +77,7 @@ func (q *Queue) withdrawEnqueue(s Seq, m *Message) {
 	if b, i := q.index.find(s); b != nil {
 		delete(q.proposedIDs, m.Duplicate)
 		q.count--
+		q.inserted--
 		q.size -= int64(m.Size)
 		if x := q.values(); x != nil {
 			x.forgetValue(s, true)
@@ -97,6 +98,8 @@ func (q *Queue) applyDequeue(s Seq, r Reason) {
 		q.makeUnavailable(b, i, s, dequeuing)
 		q.count--
 		q.size -= int64(e.size)
+	} else {
+		q.leaving--
 	}
 	if e.state&acquired != 0 {
 		q.stats.Acquired--
@@ -117,6 +120,7 @@ func (q *Queue) withdrawDequeue(s Seq) {
 		q.uncountSettling(e)
 		e.state &^= dequeuing
 		q.count++
+		q.leaving--
 		q.size += int64(e.size)
 		q.makeAvailable(b, i, s)
 		q.returnLog.add(q, visit{seq: s})

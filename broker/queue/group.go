@@ -39,6 +39,16 @@ type groupTable struct {
 // HasGroups reports whether message groups currently restrict which consumer gets a message.
 func (q *Queue) HasGroups() bool { return q.groups != nil }
 
+// WithholdsGroup reports whether another consumer has skipped a waiting message because c owns its group.
+func (c *Consumer) WithholdsGroup() bool {
+	for g := range c.groups {
+		if _, waits := c.queue.GetWaiting(g.lastSkipped); waits && g.blocking == 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // admits reports whether c may get the group's next message. A group has no new owner until the previous one's unsettled messages
 // have returned or are dequeued. g may be nil.
 func (g *group) admits(c *Consumer) bool {

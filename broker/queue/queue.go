@@ -24,6 +24,8 @@ type Queue struct {
 	resident    int64 // see Resident
 	stored      int64 // see Stored
 	settling    int64 // messages that are both acquired and being dequeued
+	inserted    int64 // see Turnover
+	leaving     int64 // likewise
 	stats       counters
 
 	// Changes to flow and Definition take effect when they are proposed. The counters below are the numbers of proposed SetFlow and
@@ -97,6 +99,24 @@ func (q *Queue) Stats() Stats {
 
 // Available returns how many messages are neither acquired by a consumer nor delayed.
 func (q *Queue) Available() int64 { return max(0, q.count-q.stats.Acquired-q.stats.Scheduled) }
+
+// Turnover returns how many messages have entered the queue, including proposed ones, and how many have a Dequeue that is not applied yet.
+func (q *Queue) Turnover() (inserted, leaving int64) { return q.inserted, q.leaving }
+
+// Unsettled returns how many of the acquired messages are neither leaving nor set aside.
+func (q *Queue) Unsettled() int64 { return q.stats.Acquired - q.settling - int64(q.CountAside()) }
+
+// OldestAvailable returns the arrival time of the first available message, if there is one.
+func (q *Queue) OldestAvailable() (arrived int64, ok bool) {
+	arrived = never
+	for priority := range priorities {
+		if s, found := q.index.next(priority, 0); found {
+			b, i := q.index.find(s)
+			arrived = min(arrived, b.entries[i].arrived())
+		}
+	}
+	return arrived, arrived != never
+}
 
 // Gone reports whether the queue is deleted, or its deletion is proposed.
 func (q *Queue) Gone() bool { return q.gone }
@@ -277,6 +297,7 @@ func (q *Queue) Remove(b []Op, s Seq, r Reason) []Op {
 		q.endAside(s)
 	}
 	q.count--
+	q.leaving++
 	q.size -= int64(blk.entries[i].size)
 	return q.Flow(append(b, Op{Kind: Dequeue, Queue: q.ID, Seq: s, Reason: r}))
 }
@@ -431,6 +452,7 @@ func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 		arrivedLow: uint32(m.Arrived), arrivedHigh: uint16(m.Arrived >> 32),
 	})
 	q.count++
+	q.inserted++
 	q.size += int64(m.Size)
 	q.resident += q.footprint(m.Durable, m.Size)
 	q.stored += q.StoredFootprint(m)

@@ -99,7 +99,7 @@ func (s *Store) compactIfDue() {
 		defer endTurn()
 		if err := s.compact(); err != nil && !errors.Is(err, ErrClosed) && !errors.Is(err, errYielded) {
 			all.after = time.Now().Add(compactRetry)
-			s.opt.Logf("%s: compaction failed and is tried again later; no data is lost: %v", s.dir, err)
+			s.logIncident("%s: compaction failed and is tried again later; no data is lost: %v", s.dir, err)
 		}
 	})
 }

@@ -109,7 +109,7 @@ func (c *committer) openJournals() (err error) {
 			"Put the journals back or restore a backup; to accept the loss, create journal.0 and journal.1 as empty files", s.dir, missing[0])
 	}
 	if len(missing) > 0 && c.salted && c.state == stateUnknown {
-		s.opt.Logf("%s: %s is missing; unless the store was closed cleanly, the last accepted messages are lost", s.dir, missing[0])
+		s.logIncident("%s: %s is missing; unless the store was closed cleanly, the last accepted messages are lost", s.dir, missing[0])
 	}
 	if len(missing) > 0 { // the file's name must be durable first; see refuseVanishedFile
 		if err := diskio.Sync(s.dirFile); err != nil {
@@ -137,7 +137,7 @@ func (c *committer) checkJournal(j *journal) error {
 		return j.clear()
 	}
 	if j.size == 0 && c.state == stateOpen {
-		s.opt.Logf("%s is empty although the store was not closed cleanly; the last accepted messages may be lost", j.file.Name())
+		s.logIncident("%s is empty although the store was not closed cleanly; the last accepted messages may be lost", j.file.Name())
 	}
 	// Release 7557758 leaves old commits in the journals of a cluster member that has installed a copy.
 	if salt, ok := j.firstSalt(); ok && salt != c.salt && (c.state != stateUnknown || s.mark == nil) {

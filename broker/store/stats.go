@@ -19,6 +19,7 @@ type Stats struct {
 	LatencyP50, LatencyP99 time.Duration // of commits: write and fsync
 	Full                   bool          // see [Store.Full]
 	Failed                 error         // the disk error that has failed the store, or nil
+	Deleted                bool          // one of its files has been deleted or moved, so it counts as full
 }
 
 // Stats returns the current statistics.
@@ -28,7 +29,7 @@ func (s *Store) Stats() Stats {
 	defer s.mu.Unlock()
 	st := s.stats
 	st.Size, st.Live, st.Full = size, s.file.live.Load(), s.Full()
-	st.Free, st.Reserve = s.available.Load(), s.opt.Reserve
+	st.Free, st.Reserve, st.Deleted = s.available.Load(), s.opt.Reserve, s.deleted.Load()
 	st.LatencyP50, st.LatencyP99 = s.latency.Quantile(0.5), s.latency.Quantile(0.99)
 	return st
 }

@@ -15,6 +15,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/files/diskio"
+	"qdrouter/internal/problem"
 )
 
 // Options configure a [Store]. With the zero value, every operation is synced to disk before it is reported as done.
@@ -45,6 +46,8 @@ type Options struct {
 
 	// Logf, if not nil, receives log lines for the operator.
 	Logf func(format string, args ...any)
+	// Problems, if not nil, gets the store's incidents.
+	Problems *problem.List
 
 	// Fault, if not nil, is called before each [Step]. If it returns an error, the step fails with that error. Tests use it to
 	// simulate failing disks, stalls and crashes.
@@ -197,10 +200,10 @@ func (s *Store) open() (c *committer, err error) {
 		return nil, err
 	}
 	if check.Fallback {
-		s.opt.Logf("%s: one of the two meta pages is damaged; the other is used", s.file.path)
+		s.logIncident("%s: one of the two meta pages is damaged; the other is used", s.file.path)
 	}
 	if s.latent.init(check.damaged); len(check.damaged) > 0 {
-		s.opt.Logf("%s has %d damaged records", s.file.path, len(check.damaged))
+		s.logIncident("%s has %d damaged records", s.file.path, len(check.damaged))
 	}
 	c = &committer{store: s, backgroundDone: make(chan error, 1)}
 	if err := c.readFile(); err != nil {

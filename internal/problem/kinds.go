@@ -47,7 +47,17 @@ const (
 
 // Embedded brokers.
 const (
-	NewStore Kind = "new-store"
+	StoreFailed    Kind = "store-failed"
+	StoreDeleted   Kind = "store-deleted"
+	DiskFull       Kind = "disk-full"
+	StoreDamaged   Kind = "store-damaged"
+	BrokerMemory   Kind = "broker-memory"
+	Quota          Kind = "quota"
+	BridgeDown     Kind = "bridge-down"
+	ReplicaStale   Kind = "replica-stale"
+	PromotionWaits Kind = "promotion-waits"
+	NotReplicated  Kind = "not-replicated"
+	NewStore       Kind = "new-store"
 )
 
 // The queue directory and external brokers.
@@ -56,6 +66,30 @@ const (
 	NameConflict    Kind = "name-conflict"
 	AutoLinkRefused Kind = "autolink-refused"
 	AutoLinkShared  Kind = "autolink-shared"
+)
+
+// Queues and topics.
+const (
+	DeadLettersWait   Kind = "dead-letters-wait"
+	ForwardWaits      Kind = "forward-wait"
+	ForwardRejected   Kind = "forward-rejected"
+	QueueFull         Kind = "queue-full"
+	MessagesRefused   Kind = "messages-refused"
+	MessagesLost      Kind = "messages-lost"
+	MessagesRejected  Kind = "messages-rejected"
+	MessagesExpired   Kind = "messages-expired"
+	MessagesDisplaced Kind = "messages-displaced"
+	Duplicates        Kind = "duplicates"
+	ReleaseLoop       Kind = "release-loop"
+	MessageFails      Kind = "message-fails"
+	OpenTransaction   Kind = "open-transaction"
+	ConsumerBlocks    Kind = "consumer-blocks"
+	AckTimeout        Kind = "ack-timeout"
+	Unmatched         Kind = "unmatched"
+	NotAWildcard      Kind = "not-a-wildcard"
+	Bypassed          Kind = "subscription-bypassed"
+	MissingTarget     Kind = "missing-target"
+	NoConsumer        Kind = "no-consumer"
 )
 
 // Clients and their addresses.
@@ -129,6 +163,26 @@ var Kinds = []Description{
 	{Kind: Saturated, Meaning: "A connection between routers is the limit", Report: "--neighbours",
 		Remedy: "add bandwidth, or give bulk traffic a lower priority or a rate limit"},
 
+	{Kind: StoreFailed, Meaning: "A broker's store has failed or is damaged", Report: "--log",
+		Remedy: "fix the disk, then restart the router"},
+	{Kind: StoreDeleted, Meaning: "The files of a running broker have been deleted or moved", Report: "--log",
+		Remedy: "put them back, or take a backup with qdcluster --backup now: a restart loses the stored messages"},
+	{Kind: DiskFull, Meaning: "A broker's disk is full", Report: "--queues",
+		Remedy: "consume messages or free disk space; never delete files in dataDir"},
+	{Kind: StoreDamaged, Meaning: "A store has damaged records or journals, or cannot be compacted", Report: "--log",
+		Remedy: "check the disk, and take a backup"},
+	{Kind: BrokerMemory, Meaning: "A broker uses 90% of `maxMemory`", Report: "--queues", Strict: true,
+		Remedy: "consume messages, or raise maxMemory"},
+	{Kind: Quota, Meaning: "A user or tenant has used 75% of a quota, or a request was refused at a limit", Report: "--queues",
+		Remedy: "consume messages, delete queues or raise the quota"},
+	{Kind: BridgeDown, Meaning: "A replication bridge is not running", Report: "--replication", Strict: true,
+		Remedy: "restore the other site or the path to it, or remove the cause that the bridge names"},
+	{Kind: ReplicaStale, Meaning: "A replica no longer follows its queue", Report: "--replication", Strict: true,
+		Remedy: "set generateQueueEvents to 2 at the other site and check the bridge, or delete the replica"},
+	{Kind: PromotionWaits, Meaning: "A promotion waits for the other site", Report: "--replication", Strict: true,
+		Remedy: "restore the other site, or force the promotion"},
+	{Kind: NotReplicated, Meaning: "No other site fetches the events of a `replicationSource`", Report: "--replication", Strict: true,
+		Remedy: "start the other site and its bridge, or delete the replicationSource"},
 	{Kind: NewStore, Meaning: "A `dataDir` had no store at the start",
 		Remedy: "if it should hold queues, check dataDir and that its volume is mounted"},
 
@@ -140,6 +194,47 @@ var Kinds = []Description{
 		Remedy: "create the queue at the broker, or correct the autolink"},
 	{Kind: AutoLinkShared, Meaning: "The clients of an autolink share one link, and can lose messages", Report: "--autolinks",
 		Remedy: "remove that cause, or use a link route"},
+
+	{Kind: DeadLettersWait, Meaning: "Dead letters wait for a missing or full queue", Report: "--why", Strict: true,
+		Remedy: "create their destination on the same broker, make space in it, or change deadLetterAddress or expiryAddress"},
+	{Kind: ForwardWaits, Meaning: "Messages wait for the target of a `forwardTo`", Report: "--why", Strict: true,
+		Remedy: "create the target, make space in it, or restore the path to it"},
+	{Kind: ForwardRejected, Meaning: "The target of a `forwardTo` rejects messages", Report: "--why", Strict: true,
+		Remedy: "set a deadLetterAddress, purge those messages, or correct the cause and wait for the next attempt"},
+	{Kind: QueueFull, Meaning: "A queue or subscription pauses its senders, or is at its limit", Report: "--why", Strict: true,
+		Remedy: "add consumers, or raise the limit"},
+	{Kind: MessagesRefused, Meaning: "A queue or topic refuses messages", Report: "--why",
+		Remedy: "correct the sender, or raise the limit"},
+	{Kind: MessagesLost, Meaning: "A broker has lost or deleted messages that nobody has consumed", Report: "--why",
+		Remedy: "remove the cause, and check whether the application was affected"},
+	{Kind: MessagesRejected, Meaning: "Nearly all messages of a queue are rejected, or fail too often", Report: "--why", Strict: true,
+		Remedy: "the consumer's log should have the cause"},
+	{Kind: MessagesExpired, Meaning: "Nearly all messages of a queue expire", Report: "--why", Strict: true,
+		Remedy: "consume sooner, or raise the time to live"},
+	{Kind: MessagesDisplaced, Meaning: "A ring queue drops nearly all its messages", Report: "--why", Strict: true,
+		Remedy: "add consumers, or raise the limit"},
+	{Kind: Duplicates, Meaning: "Nearly all messages of a queue are discarded as duplicates", Report: "--why", Strict: true,
+		Remedy: "give each message its own message-id"},
+	{Kind: ReleaseLoop, Meaning: "Consumers release messages in a loop, and accept none", Report: "--why", Strict: true,
+		Remedy: "fix the consumer, or set maxDeliveryAttempts and a deadLetterAddress"},
+	{Kind: MessageFails, Meaning: "One message returns from its consumers again and again", Report: "--why",
+		Remedy: "look at it with qdmanage browse; fix the consumer, or set maxDeliveryAttempts and a deadLetterAddress"},
+	{Kind: OpenTransaction, Meaning: "A sender does not commit its transaction", Report: "--why",
+		Remedy: "make that client commit, or close its connection to roll the transaction back"},
+	{Kind: ConsumerBlocks, Meaning: "The active consumer, or the owner of a message group, makes no progress", Report: "--why",
+		Remedy: "repair or restart that client, or set an ackTimeout"},
+	{Kind: AckTimeout, Meaning: "A consumer was detached at its queue's `ackTimeout`", Report: "--why",
+		Remedy: "repair that client, or raise the ackTimeout"},
+	{Kind: Unmatched, Meaning: "No selector or subscription matches the messages", Report: "--why",
+		Remedy: "check the subscriptions and selectors; a string needs single quotes"},
+	{Kind: NotAWildcard, Meaning: "A subscriber's address looks like a wildcard, and is none", Report: "--why",
+		Remedy: "unsubscribe, and subscribe again with * or # under a topicTemplate"},
+	{Kind: Bypassed, Meaning: "A topic's messages go to a broker that lacks one of its subscriptions", Report: "--why",
+		Remedy: "declare it at that broker too, or delete it here"},
+	{Kind: MissingTarget, Meaning: "A `deadLetterAddress`, `expiryAddress` or `forwardTo` does not exist", Report: "--why",
+		Remedy: "create that queue, or correct the setting"},
+	{Kind: NoConsumer, Meaning: "A queue without a consumer has an old backlog that grows", Report: "--why",
+		Remedy: "start its consumer, or delete the queue"},
 
 	{Kind: MessageMemory, Meaning: "Buffered messages use up `messageMemory`", Report: "--clients", Strict: true,
 		Remedy: "find the slow consumer, or raise messageMemory"},

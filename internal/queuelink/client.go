@@ -2,7 +2,7 @@ package queuelink
 
 import "qdrouter/amqp"
 
-// A Client identifies the consumer of a broker link to an operator. Nothing is decided by it.
+// A Client identifies the client of a broker link to an operator. Nothing is decided by it.
 type Client struct {
 	Router          string
 	Connection      uint64 // its identity in the management of Router

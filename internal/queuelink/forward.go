@@ -69,4 +69,5 @@ type Destination struct {
 	External bool   // the name leads to an external broker instead
 	Witness  Host   // who can say which of those messages have arrived; "" = nobody yet
 	Why      string // is either of them missing
+	Unknown  bool   // no embedded broker has the name
 }

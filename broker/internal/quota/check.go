@@ -237,3 +237,33 @@ func (b *Book) queueBounds(user string, t Template) (bounds [2]queueBound) {
 	}
 	return bounds
 }
+
+// A Level is how much a user or tenant has used of one quota.
+type Level struct {
+	Holder, Tenant string // as in [Book.All], and from queuelink.TenantOf
+	Setting        string
+	Used, Limit    int64
+}
+
+// NearlyUsed returns the quotas of which three quarters are used. A topic pauses at 80%.
+func (b *Book) NearlyUsed() (all []Level) {
+	check := func(holder, tenant, setting string, used, limit int64) {
+		if limit > 0 && used >= limit-limit/4 {
+			all = append(all, Level{holder, tenant, setting, used, limit})
+		}
+	}
+	l := &b.limits
+	for user, u := range b.users {
+		tenant := queuelink.TenantOf(user)
+		check(user, tenant, "maxMemoryPerUser", u.Memory, cmp.Or(l.UserMemory, l.Memory/2))
+		check(user, tenant, "maxDiskPerUser", u.Disk, l.UserDisk)
+		check(user, tenant, "maxQueuesPerUser", int64(u.Queues), int64(l.UserQueues))
+	}
+	for tenant, u := range b.tenants {
+		holder := "tenant " + tenant
+		check(holder, tenant, "maxMemoryPerTenant", u.Memory, b.tenantMemory())
+		check(holder, tenant, "maxDiskPerTenant", u.Disk, l.TenantDisk)
+		check(holder, tenant, "maxQueuesPerTenant", int64(u.Queues), int64(cmp.Or(l.TenantQueues, b.tenantShareOf(l.Queues))))
+	}
+	return all
+}

@@ -9,6 +9,7 @@ import (
 	"unicode"
 
 	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
 
@@ -157,27 +158,6 @@ func formatClock(seconds int64) string {
 	return time.Unix(seconds, 0).UTC().Format(time.TimeOnly)
 }
 
-// binarySize formats a number of bytes in the largest binary unit that gives at least 1.
-func binarySize(n int64) string {
-	if n < 1024 {
-		return strconv.FormatInt(n, 10)
-	}
-	units := []string{"KiB", "MiB", "GiB", "TiB", "PiB"}
-	f := float64(n)
-	i := -1
-	for f >= 1024 && i < len(units)-1 {
-		f /= 1024
-		i++
-	}
-	switch {
-	case f < 10:
-		return fmt.Sprintf("%.2f %s", f, units[i])
-	case f < 100:
-		return fmt.Sprintf("%.1f %s", f, units[i])
-	}
-	return fmt.Sprintf("%.0f %s", f, units[i])
-}
-
 // formatBytes formats v as binarySize does, or returns "" unless v is a positive number.
 func formatBytes(v any) string {
 	n, _ := number(v)
@@ -221,3 +201,5 @@ func parseAddress(v any) address {
 	}
 	return a
 }
+
+func binarySize(n int64) string { return problem.BinarySize(n) }

@@ -1,9 +1,10 @@
 package report
 
 import (
-	"fmt"
 	"net"
 	"slices"
+
+	"qdrouter/internal/problem"
 )
 
 // printClients implements --clients, which 1.19 lacks. It joins -l and -c to show which client owns a stalled link. To fit into 80
@@ -85,16 +86,4 @@ func abbreviate(name string) string {
 	return name
 }
 
-// formatAge formats seconds in the largest unit that gives at least 2.
-func formatAge(seconds int64) string {
-	const minute, hour, day = 60, 3600, 24 * 3600
-	switch {
-	case seconds < 2*minute:
-		return fmt.Sprintf("%ds", seconds)
-	case seconds < 2*hour:
-		return fmt.Sprintf("%dm", seconds/minute)
-	case seconds < 2*day:
-		return fmt.Sprintf("%dh", seconds/hour)
-	}
-	return fmt.Sprintf("%dd", seconds/day)
-}
+func formatAge(n int64) string { return problem.Age(n) }

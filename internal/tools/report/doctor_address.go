@@ -149,25 +149,3 @@ func (s addressSettings) String() string {
 	}
 	return fmt.Sprintf("a %s waypoint (phases %s and %s)", s.distribution, s.ingress, s.egress)
 }
-
-// checkQueueTargets warns about queues whose dead letters or expired messages have no destination.
-func (x *healthCheck) checkQueueTargets(names []string, reported map[string]bool) {
-	found := x.limitedList("queues name a queue that does not exist", connectedRouter.qdmanage("query", "--type", "queue", "name", "deadLetterAddress", "expiryAddress"))
-	defer found.close()
-	for _, name := range names {
-		for _, q := range x.net.addresses[name].queues {
-			for _, attribute := range []string{"deadLetterAddress", "expiryAddress"} {
-				if !q.live() || q.text(attribute) == "" || reported[name] {
-					continue
-				}
-				x.applies = true
-				if x.net.lacksTarget(q, attribute) {
-					found.add(severityWarning, func() finding {
-						return finding{router: q.at.router, next: q.at.targetOption().qdstat("--queues"), text: fmt.Sprintf(
-							"The %s at router %s cannot discard messages: its %s %s is not a queue on broker %s", q.label(), q.at.router, attribute, q.text(attribute), q.text("broker"))}
-					})
-				}
-			}
-		}
-	}
-}

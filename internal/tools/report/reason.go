@@ -18,6 +18,7 @@ type reason struct {
 	hint     string // a sentence with a likely explanation, such as a similar address
 	cause    string // a sentence that precedes text: the fault in the network that probably hides the missing end
 	severity severity
+	kind     problem.Kind // of a broker's finding
 	reporter *routerState // of a blockedReason
 	option   routerOption // selects the router
 	awaited  string       // the knownBroker that the address waits for; text then ends with the command that forgets it
@@ -39,8 +40,8 @@ const (
 var reasonOrder = []string{
 	"no-leader", "not-connected", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "merge-failed", "merging", "other-site",
 	"older-router", "mismatch", "forward-shards", "not-routed", "dead-letters-wait", "saturated", "forward-wait", "forward-rejected", "queue-full",
-	"unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "forward-source",
-	"secondary-down", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "unmatched",
+	"messages-refused", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "forward-source",
+	"secondary-down", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "uncommitted", "unmatched",
 	"wildcard", "volatile", "no-subscription", "no-consumer", "rate-limit", "no-sender",
 }
 
@@ -113,14 +114,10 @@ func (r reason) nextStep() step {
 		return show("--log", "fix the disk, then restart the router")
 	case "queue-full":
 		return show("--queues", "add consumers, or raise the limit")
-	case "dead-letters-wait":
-		return show("--queues", "create their destination on the same broker, make space in it, or change deadLetterAddress or expiryAddress")
 	case "forward-source":
 		return show("--queues", "create the target, make space in it, or restore the path to it")
 	case "forward-shards":
 		return show("--queues", "give each site's queues and topics their own names")
-	case "forward-rejected":
-		return show("--queues", "set a deadLetterAddress, purge those messages, or correct the cause and wait for the next attempt")
 	case "undeliverable":
 		return show("--log", "create that queue or a subscription on the same broker, or make space in it")
 	case "expired":
@@ -184,10 +181,4 @@ func (e clientLink) reason(code, text string) reason {
 	return reason{code: code, text: text, router: e.router, connection: e.connection, option: e.option, relay: e.peer.router, keepOpen: e.peer.broker}
 }
 
-// messages returns "1 message" or "n messages".
-func messages(n int64) string {
-	if n == 1 {
-		return "1 message"
-	}
-	return fmt.Sprintf("%d messages", n)
-}
+func messages(n int64) string { return problem.Messages(n) }

@@ -103,6 +103,7 @@ type addressEntry struct {
 	at                  *routerState
 	phase, distribution string
 	local, remote       int64 // receivers at the router, and other routers with receivers
+	account             any
 }
 
 // A clientLink is a link on which a client sends to the address or receives from it.
@@ -233,7 +234,7 @@ func (n *snapshot) addEntries(s *routerState, addresses *rows) {
 			continue
 		}
 		a := n.address(at.text)
-		a.entries = append(a.entries, addressEntry{s, at.phase, r.text("distribution"), r.number("subscriberCount"), r.number("remoteCount")})
+		a.entries = append(a.entries, addressEntry{s, at.phase, r.text("distribution"), r.number("subscriberCount"), r.number("remoteCount"), r.get("account")})
 		// recentFailures has the refusals of clients in more detail, but tenants do not see it.
 		if why, ok := s.blockedReason(r); ok && !(why.isClientRefusal() && len(s.failures) > 0) {
 			a.addReported(why, at)

@@ -37,6 +37,7 @@ func Why(ctx context.Context, open Open, agent, address string, opts Options, ou
 	n.addNameStatus(address)
 	d := n.diagnose(address)
 	d.addHint()
+	d.addListed()
 	d.noteSlowedSenders()
 	if opts.JSON {
 		return d.writeJSON(opts, out)
@@ -167,6 +168,9 @@ func (d *diagnosis) print(p *routerView) {
 		}
 		line("Also: %s", text)
 	}
+	for _, text := range d.accountLines() {
+		line("%s", text)
+	}
 	for _, t := range []table{d.queueTable(), d.linkTable()} {
 		if len(t.rows) > 0 {
 			p.printTable(t)
@@ -219,7 +223,7 @@ func (d *diagnosis) writeJSON(opts Options, out io.Writer) error {
 	}
 	return writeDocument(Screen{Out: out}, "why", opts, client.Map{
 		{Key: "address", Value: d.address}, {Key: "reasons", Value: reasons}, {Key: "links", Value: links}, {Key: "notKnown", Value: textList(d.net.notKnown())},
-		{Key: "queues", Value: queues}, {Key: "notes", Value: textList(d.notes)},
+		{Key: "queues", Value: queues}, {Key: "notes", Value: textList(d.notes)}, {Key: "account", Value: d.accountJSON()},
 	})
 }
 

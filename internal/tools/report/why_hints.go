@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode"
 
+	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
 
@@ -22,6 +23,10 @@ func (d *diagnosis) addHint() {
 		if !m.forbidden && strings.HasPrefix(r.awaited, m.id+":") {
 			r.cause = fmt.Sprintf("Router %s is unreachable.", m.id)
 		}
+	}
+	if s, fault := d.net.brokenConnection(); r.awaited != "" && s != nil && !d.net.includes(r.awaited[:max(strings.LastIndex(r.awaited, ":"), 0)]) {
+		r.cause = strings.TrimSpace(r.cause + " " + fault)
+		r.next = s.targetOption().qdstat("--failures").advising(problem.ConnectorDown.Describe().Remedy)
 	}
 	if !slices.Contains([]string{"no-consumer", "no-sender", "no-subscription"}, r.code) {
 		return
@@ -125,20 +130,26 @@ func (n *snapshot) networkFault() string {
 			return fmt.Sprintf("Router %s is unreachable, with any queues and clients that it has: %s.", r.id, r.reason)
 		}
 	}
+	_, fault := n.brokenConnection()
+	return fault
+}
+
+// brokenConnection returns a router whose connection to another is broken, and a sentence about that, or nil.
+func (n *snapshot) brokenConnection() (*routerState, string) {
 	const split = "The network may be split: "
 	for _, s := range n.routers {
 		for _, f := range s.failures {
 			if text := wrongListener(s, f); text != "" && !n.includes(f.Text("container")) {
-				return split + text + "."
+				return s, split + text + "."
 			}
 		}
 		for c := range s.connectors.all() {
 			if role := c.text("role"); (role == "inter-router" || role == "edge") && connectorIsDown(c) {
-				return split + connectorProblem(s.router, c) + "."
+				return s, split + connectorProblem(s.router, c) + "."
 			}
 		}
 	}
-	return ""
+	return nil, ""
 }
 
 // plainName matches a name that needs no quotes in a sentence.

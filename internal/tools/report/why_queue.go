@@ -1,14 +1,12 @@
 package report
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
-)
 
-// minWaitSeconds is how long messages must have waited in a queue before its consumers are suspected.
-const minWaitSeconds = 2
+	"qdrouter/internal/problem"
+)
 
 // explainQueues adds the reasons that lie in the address's queues or subscriptions. Their messages wait in a broker, so no
 // blockedReason reports them.
@@ -20,15 +18,17 @@ func (d *diagnosis) explainQueues() {
 		}
 		served = true
 		d.explainDisk(q)
-		d.explainLimit(q)
-		d.explainLosses(q)
-		d.reasons = append(d.reasons, q.forwardReasons()...)
+		if !q.isJudged() {
+			d.explainLimit(q)
+			d.explainLosses(q)
+		}
 	}
 	for _, h := range d.hosted() {
 		if h.live() && h.rows.has("waypoint") && !h.isTrue("waypoint") {
 			d.explainUnrouted(h)
 		}
 	}
+	d.addFindings()
 	d.explainVolatileShard()
 	d.explainReplication(served)
 	d.explainClusters()
@@ -46,6 +46,9 @@ func (d *diagnosis) explainQueues() {
 func (d *diagnosis) dropQueueSymptoms() {
 	explained := d.has("queue-full", "disk-full", "disk-failed", "other-site", "not-stored")
 	d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool {
+		if r.kind != "" {
+			return false
+		}
 		paused := (r.code == "no-credit" || r.code == "unsettled") && (r.connection == "" || r.keepOpen)
 		if r.code == "no-consumer" && r.severity == severityNormal { // a waypoint has none, because consumers have their own links
 			return slices.ContainsFunc(d.queues, func(q *queueState) bool { return q.live() && (q.consumers() > 0 || q.forwards()) })
@@ -82,15 +85,20 @@ func needsSalvage(broker row) bool {
 
 // repairStep returns the suggestion for a failed broker of this router.
 func (s *routerState) repairStep(broker row) step {
-	if needsSalvage(broker) {
-		return s.targetOption().qdstat("--log").advising("salvage the store with the command in that error, then restart the router on the new directory")
-	}
-	return s.targetOption().qdstat("--log").advising("fix the disk, then restart the router")
+	return s.targetOption().qdstat("--log").advising(problem.RepairAdvice(broker.text("lastError")))
 }
 
 func (d *diagnosis) explainDisk(q *queueState) {
 	if !q.isTrue("durable") {
 		return
+	}
+	for _, p := range q.at.problems {
+		if p.Kind == problem.StoreDeleted && p.Subject == q.text("broker") {
+			r := q.reason("disk-full", severityNormal, "%s", p.Text)
+			r.next = q.at.stepFor(&p)
+			d.add(r)
+			return
+		}
 	}
 	switch b := q.broker(); b.text("state") {
 	case "full":
@@ -99,70 +107,6 @@ func (d *diagnosis) explainDisk(q *queueState) {
 	case "failed":
 		d.add(q.reason("disk-failed", severityNormal, "The disk of broker %s has failed: %s", b.text("name"), b.text("lastError")))
 	}
-}
-
-// explainLimit adds a reason if the queue has paused its senders, or refuses messages at its limit.
-func (d *diagnosis) explainLimit(q *queueState) {
-	depth, size := q.number("msgDepth"), q.number("byteDepth")
-	maxCount, maxSize := q.number("maxCount"), q.number("maxSize")
-	resumeCount := cmp.Or(q.number("flowResumeCount"), q.number("flowStopCount"))
-	resumeSize := cmp.Or(q.number("flowResumeSize"), q.number("flowStopSize"))
-	policy, level := q.text("limitPolicy"), severityFault
-	var state string
-	switch {
-	case q.isTrue("flowStopped"):
-		state = "the senders to " + d.address + " have been paused for " + formatAge(q.number("flowStoppedSeconds"))
-		if q.number("flowStopCount") > 0 && depth >= resumeCount {
-			state += fmt.Sprintf(", until it holds fewer than %d (%s)", resumeCount, limitText("maxCount", maxCount, "flowStopCount", q.number("flowStopCount")))
-		} else if q.number("flowStopSize") > 0 && size >= resumeSize {
-			state += fmt.Sprintf(", until it holds less than %s (%s)", sizeText(resumeSize), limitText("maxSize", maxSize, "flowStopSize", q.number("flowStopSize")))
-		} else if b := q.broker(); b.number("memoryUsed") > b.number("memoryLimit")/10*7 {
-			state += fmt.Sprintf(", while its broker uses %s of %s (maxMemory)", sizeText(b.number("memoryUsed")), sizeText(b.number("memoryLimit")))
-		}
-		if q.number("flowStoppedSeconds") < 1 {
-			level = severityNormal // short pauses are how flow control works
-		}
-	case policy == "ring" || depth == 0:
-		return
-	case maxCount > 0 && depth >= maxCount:
-		state = fmt.Sprintf("it takes no more (maxCount %d, limitPolicy %s)", maxCount, policy)
-	case maxSize > 0 && q.total.refused > 0 && size+size/depth > maxSize:
-		state = fmt.Sprintf("it takes no more (maxSize %d, limitPolicy %s)", maxSize, policy)
-	default:
-		return
-	}
-	if q.isSubscription() && slices.ContainsFunc(d.topics, func(t hostedRow) bool { return t.sharesBroker(q.hostedRow) && t.text("slowSubscriberPolicy") == "drop" }) {
-		state, level = fmt.Sprintf("has missed %s (slowSubscriberPolicy drop)", messages(q.total.refused)), severityWarning
-	} else if q.total.refused > 0 {
-		state += "; it has refused " + messages(q.total.refused)
-	}
-	if d.lacksConsumer(q) {
-		state += "; it has no consumer"
-	}
-	r := q.reason("queue-full", level, "The %s is full: it holds %s (%s) and %s", q.label(), messages(depth), sizeText(size), state)
-	if delayed := q.number("scheduledCount"); delayed > 0 {
-		r.text += fmt.Sprintf("; the delivery of %s is scheduled for later, by a delivery time or a redelivery delay", messages(delayed))
-		if delayed > depth/2 {
-			r.next = r.option.qdstat("--queues").advising("consumers cannot take delayed messages: correct the delays, purge the queue, or raise the limit")
-		}
-	}
-	d.add(r)
-}
-
-// sizeText formats a number of bytes with its unit.
-func sizeText(n int64) string {
-	if n < 1024 {
-		return fmt.Sprintf("%d bytes", n)
-	}
-	return binarySize(n)
-}
-
-// limitText names the settings behind a pause.
-func limitText(limitName string, limit int64, thresholdName string, threshold int64) string {
-	if limit == 0 {
-		return fmt.Sprintf("%s %d", thresholdName, threshold)
-	}
-	return fmt.Sprintf("%s %d, %s %d", limitName, limit, thresholdName, threshold)
 }
 
 // explainUnrouted adds a reason if clients use the name of a queue or topic that the network does not route to.
@@ -183,102 +127,8 @@ func (a *addressState) lacksConsumer(q *queueState) bool {
 	return !q.forwards() && q.consumers() == 0 && (q.isSubscription() || len(a.receivers()) == 0)
 }
 
-// explainBacklog adds the reasons why messages that are ready in a queue are not delivered.
-func (d *diagnosis) explainBacklog() {
-	consumers := d.receivers()
-	var backlogs []*queueState
-	var unconsumed []reason
-	for _, q := range d.queues {
-		if !q.live() || q.ready() == 0 || q.forwards() {
-			continue
-		}
-		idle := q.sample != nil && q.sample.acquired == 0 && q.number("oldestAgeSeconds") >= minWaitSeconds
-		switch {
-		case d.lacksConsumer(q):
-			unconsumed = append(unconsumed, q.reason("no-consumer", severityNormal, "The %s has no consumer; it holds %s", q.label(), messages(q.ready())))
-			continue
-		case idle && q.isTrue("singleActiveConsumer") && d.explainActiveConsumer(q, consumers):
-			continue
-		case idle && !q.isSubscription() && slices.ContainsFunc(consumers, func(e clientLink) bool { return e.credit > 0 }):
-			d.add(q.reason("unmatched", severityNormal, "The %s holds %s that its consumers do not get although they have credit: %s",
-				q.label(), messages(q.ready()), q.withholding()))
-		}
-		backlogs = append(backlogs, q)
-	}
-	if len(unconsumed) > 0 { // they replace the vaguer reason that a router gives for the waypoint
-		d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool { return r.code == "no-consumer" && r.severity == severityNormal })
-		d.reasons = append(d.reasons, unconsumed...)
-	}
-	if len(backlogs) == 0 || (len(d.topics) == 0 && slices.ContainsFunc(consumers, func(e clientLink) bool { return !e.starved() })) {
-		return
-	}
-	for _, e := range consumers {
-		if !e.starved() {
-			continue
-		}
-		backlog := e.backlog(backlogs)
-		if backlog == 0 {
-			continue
-		}
-		r := e.reason("no-credit", fmt.Sprintf("Consumer %s has granted no credit for %s; the backlog is %s", e.peer, formatAge(e.zeroCreditSeconds), messages(backlog)))
-		r.severity, r.keepOpen = severityNormal, e.unsettled == 0
-		if e.unsettled > 0 {
-			r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %s, and has granted no credit for %s; the backlog is %s",
-				e.peer, messages(e.unsettled), formatAge(e.zeroCreditSeconds), messages(backlog))
-		}
-		d.add(r)
-	}
-}
-
-// explainActiveConsumer adds a reason for each consumer that may be the active one of a queue that delivers nothing: it is one that has
-// no credit. It reports whether there is such a consumer.
-func (d *diagnosis) explainActiveConsumer(q *queueState, consumers []clientLink) bool {
-	starved := slices.DeleteFunc(slices.Clone(consumers), func(e clientLink) bool { return !e.starved() || !e.mayConsume(q) })
-	if served := slices.DeleteFunc(slices.Clone(starved), func(e clientLink) bool { return e.count == 0 }); len(served) > 0 {
-		starved = served // a consumer on standby has had no message
-	}
-	role := "is"
-	if len(starved) > 1 {
-		role = "may be"
-	}
-	for _, e := range starved {
-		r := e.reason("no-credit", fmt.Sprintf("Consumer %s %s the active consumer of the %s (singleActiveConsumer), and has granted no credit for %s; "+
-			"it has %s unsettled, and the backlog is %s", e.peer, role, q.label(), formatAge(e.zeroCreditSeconds), messages(e.unsettled), messages(q.ready())))
-		if r.severity = severityNormal; e.zeroCreditSeconds >= hungSeconds {
-			r.severity = severityWarning
-		}
-		d.add(r)
-	}
-	return len(starved) > 0
-}
-
-// hungSeconds is how long an active consumer must have granted no credit for --doctor to report it.
-const hungSeconds = 10
-
-// backlog returns the number of ready messages in those of the queues that the link's client may receive from.
-func (e clientLink) backlog(queues []*queueState) (n int64) {
-	for _, q := range queues {
-		if e.mayConsume(q) {
-			n += q.ready()
-		}
-	}
-	return n
-}
-
 // starved reports whether a receiver has gone without credit for at least a second.
 func (e clientLink) starved() bool { return e.credit == 0 && e.zeroCreditSeconds > 0 }
-
-// withholding lists the possible causes for a queue to keep messages from a consumer that has credit.
-func (q *queueState) withholding() string {
-	var causes []string
-	if q.isTrue("singleActiveConsumer") {
-		causes = append(causes, "only its active consumer receives (singleActiveConsumer)")
-	}
-	if q.number("groupCount") > 0 {
-		causes = append(causes, "their message groups belong to a busy consumer")
-	}
-	return strings.Join(append(causes, "no selector matches them, or the consumers only browse"), ", or ")
-}
 
 // queueTable returns the table of the address's queues or subscriptions.
 func (d *diagnosis) queueTable() table {

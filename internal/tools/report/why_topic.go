@@ -3,9 +3,6 @@ package report
 import (
 	"fmt"
 	"slices"
-	"strings"
-
-	"qdrouter/internal/queuelink"
 )
 
 // noun returns "topic" or "queue", whichever the address is on its broker. At an earlier release whose cluster has no leader, only the
@@ -27,18 +24,6 @@ func (d *diagnosis) explainTopic() {
 	d.explainWildcard(d.topics[i])
 	if !slices.ContainsFunc(d.queues, (*queueState).live) {
 		d.add(d.topics[i].reason("no-subscription", severityNormal, "The topic %s has no subscription, so messages sent to it are discarded", d.address))
-	}
-}
-
-// explainWildcard adds a reason if a topic without publishes has subscribers, and a name that they probably mean as a pattern although
-// it is none.
-func (d *diagnosis) explainWildcard(topic hostedRow) {
-	words := strings.FieldsFunc(d.address, func(r rune) bool { return r == '.' || r == '/' })
-	isWildcard := func(word string) bool { return word == "*" || word == "#" || word == ">" || word == "+" }
-	isLiteral := func(q *queueState) bool { return !q.subscription.isTrue("wildcard") }
-	if slices.ContainsFunc(words, isWildcard) && slices.ContainsFunc(d.queues, isLiteral) && topic.number("msgTotalPublished") == 0 {
-		d.add(topic.reason("wildcard", severityWarning, "Subscribers of %s get only messages sent to exactly that name: "+
-			"the wildcards are * and #, and a subscription that an earlier release has created has none", d.address))
 	}
 }
 
@@ -72,11 +57,4 @@ func (n *snapshot) topicObstacle(s *routerState) string {
 		}
 	}
 	return ""
-}
-
-// mayConsume reports whether the link's client may be a consumer of a queue or subscription of its address. Links do not name
-// their subscription, so this goes by the client id, which ordinary queues and global subscriptions lack.
-func (e clientLink) mayConsume(q *queueState) bool {
-	id := q.subscription.text("clientId")
-	return id == "" || id == queuelink.Identifier(e.peer.container)
 }

@@ -23,6 +23,7 @@ func (c *Catalog) FindDestination(d *queuelink.Destination, routed bool) {
 	case offline != nil:
 		d.Why = fmt.Sprintf("%v is offline or cannot be reached", offline.Host)
 	case q == nil || len(q.Holders) == 0:
+		d.Unknown = true
 		d.Why = "this router knows no queue or topic of that name: check the name, and that its router is connected"
 	default:
 		d.Why = "no broker takes messages for it now"

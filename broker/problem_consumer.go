@@ -1,0 +1,163 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"qdrouter/internal/problem"
+)
+
+const (
+	hung        = 10 * time.Second // without progress, for a consumer that has messages
+	oldBacklog  = 5 * time.Minute
+	maxBlamed   = 5  // consumers of one queue
+	minAttempts = 3  // of a message that keeps failing
+	minLoopRate = 10 // returns in a second
+)
+
+// lacksConsumer reports whether the queue needs a consumer and has none. Those behind its waypoint show only by their deliveries.
+func (j *judgement) lacksConsumer() bool {
+	return !j.n.forwards && j.info.Consumers == 0 && j.info.Acquired == 0
+}
+
+// holds returns how many messages the consumer has neither settled nor committed, at least.
+func (l *outLink) holds() int { return max(l.unsettled, int(l.acks.enlisted)) }
+
+func (l *outLink) wantsMore() bool { return l.e.Credit() > 0 && !l.outputBlocked && !l.mustSettle() }
+
+// consumers finds out why the messages of a queue are not consumed.
+func (j *judgement) consumers() {
+	k, q := j.k, j.n.q
+	ready, waited := q.Available(), time.Duration(0)
+	if arrived, ok := q.OldestAvailable(); ok {
+		waited = j.ageOf(arrived)
+	}
+	if j.lacksConsumer() {
+		j.backlog(ready, waited)
+		return
+	}
+	var stalled []*outLink
+	var willing *outLink
+	working := false
+	for l := range j.n.receivers {
+		k.work++
+		switch idle := k.since(l.progressAt); {
+		case l.waypoint:
+			working = working || l.unsettled > 0
+		case l.holds() > 0 && idle >= hung && !l.consumer.Browse:
+			stalled = append(stalled, l)
+		case l.wantsMore():
+			if willing == nil || l.selectivity() < willing.selectivity() {
+				willing = l
+			}
+		case l.consumer.Browse:
+		case min(idle, waited) >= time.Second:
+			stalled = append(stalled, l)
+		default:
+			working = true
+		}
+	}
+	slices.SortFunc(stalled, func(a, b *outLink) int {
+		return cmp.Or(cmp.Compare(min(b.holds(), 1), min(a.holds(), 1)), cmp.Compare(a.progressAt, b.progressAt))
+	})
+	served, blamed := working || (willing != nil && willing.selectivity() == 0), 0
+	for _, l := range stalled {
+		if blamed < maxBlamed && j.stalledConsumer(l, served, ready, waited) {
+			blamed++
+		}
+	}
+	if willing != nil && !working && blamed == 0 && waited >= noticeable {
+		j.withheld(willing, ready, waited)
+	}
+}
+
+// selectivity is 0 for a consumer that takes any message, 1 with a selector, and 2 for a browser.
+func (l *outLink) selectivity() int {
+	switch {
+	case l.consumer.Browse:
+		return 2
+	case l.filter != nil:
+		return 1
+	}
+	return 0
+}
+
+func (j *judgement) backlog(ready int64, waited time.Duration) {
+	d, t := j.d, j.recent
+	meant := t.sent == 0 || d.Ring || d.LastValueKey != "" || d.ExpiryAddress != "" // dead letters and a subscription's copies have no sender
+	severity := onlyIf(waited >= oldBacklog && t.offered > t.left() && t.delivered == 0, max(problem.Info, onlyIf(!meant, problem.Warning)))
+	if ready > 0 && severity >= j.least {
+		j.add(problem.NoConsumer, "no-consumer", severity, "The %s has no consumer; it holds %s", j.label(), messages(ready))
+	}
+}
+
+// stalledConsumer reports whether a consumer without progress holds messages up. served says that others would take them.
+func (j *judgement) stalledConsumer(l *outLink, served bool, ready int64, waited time.Duration) bool {
+	idle, kind, limit, role := j.k.since(l.progressAt), problem.ConsumerBlocks, patience, ""
+	switch {
+	case ready > 0 && l.consumer.IsActive():
+		limit, role = hung, fmt.Sprintf("is the active consumer of the %s (singleActiveConsumer), and ", j.label())
+	case ready > 0 && !l.wantsMore() && l.consumer.WithholdsGroup():
+		role = fmt.Sprintf("owns a message group that the other consumers of the %s cannot take, and ", j.label())
+	case (served || l.consumer.Standby()) && (l.holds() == 0 || idle < hung):
+		return false
+	default:
+		kind = problem.ConsumerStuck
+	}
+	code, fault := "unsettled", "has not settled "+messages(l.holds())
+	if l.acks.enlisted > 0 {
+		fault = "has not committed its transaction with " + messages(l.acks.enlisted)
+	} else if l.holds() == 0 {
+		code, fault, idle = "no-credit", "has granted no credit", min(idle, waited)
+	}
+	if l.consumer.IsActive() && l.e.Credit() == 0 {
+		code = "no-credit"
+	}
+	who := l.describe(j.k)
+	j.blame(&who, kind, code, onlyIf(idle >= limit, problem.Warning), "Consumer %s %s%s for %s; the backlog is %s", who.label(), role, fault, ageText(idle), messages(ready))
+	return true
+}
+
+// withheld explains why the least selective of the consumers that have credit gets none of the ready messages.
+func (j *judgement) withheld(l *outLink, ready int64, waited time.Duration) {
+	const format = "The %s holds %s that its consumers do not get although they have credit: %s"
+	switch {
+	case l.consumer.Browse:
+		j.add(problem.Unmatched, "unmatched", problem.Normal, format, j.label(), messages(ready), "they only browse")
+	case j.k.since(l.progressAt) < noticeable:
+	case l.filter != nil:
+		who, lasted := l.describe(j.k), min(waited, j.k.since(l.progressAt)) >= patience
+		j.blame(&who, problem.Unmatched, "unmatched", onlyIf(lasted && j.recent.delivered == 0, problem.Warning), format, j.label(), messages(ready),
+			fmt.Sprintf("no selector matches them, such as %.200q of consumer %s", l.filter.text, who.label()))
+	case l.consumer.HasExclusions():
+		j.add(problem.Unmatched, "unmatched", problem.Normal, format, j.label(), messages(ready), "they have returned them as undeliverable-here")
+	case j.n.q.HasGroups() && j.info.Scheduled > 0:
+		j.add(problem.Unmatched, "unmatched", problem.Normal, format, j.label(), messages(ready), "their message groups wait for a delayed message")
+	}
+}
+
+func (j *judgement) failingMessage() {
+	k, f := j.k, j.n.past.failing
+	if f == nil {
+		return
+	}
+	m, ok := j.n.q.Get(f.seq)
+	if !ok || k.since(f.last) >= problem.Window {
+		j.n.past.failing = nil
+		return
+	}
+	switch attempts, looped := max(f.returns, m.DeliveryCount), k.since(f.loop.first); {
+	case attempts < minAttempts:
+	case looped >= time.Second && k.since(f.loop.last) <= time.Second && float64(f.loop.returns) >= minLoopRate*looped.Seconds():
+		j.blame(&f.consumer, problem.ReleaseLoop, "redelivered", problem.Warning,
+			"Consumers of the %s release its messages and accept none: the message at position %d has had %d attempts, the latest at consumer %s",
+			j.label(), f.seq, attempts, f.consumer.label())
+	default:
+		planned := attempts < j.d.MaxDeliveryAttempts
+		j.blame(&f.consumer, problem.MessageFails, "redelivered", onlyIf(k.since(f.first) >= patience, max(problem.Info, onlyIf(!planned, problem.Warning))),
+			"The message at position %d of the %s keeps failing: it has returned from %d delivery attempts, the latest at consumer %s",
+			f.seq, j.label(), attempts, f.consumer.label())
+	}
+}

@@ -1,0 +1,324 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/base/safetext"
+	"qdrouter/internal/problem"
+	"qdrouter/internal/queuelink"
+)
+
+const (
+	noticeable = 2 * time.Second // a shorter wait is not mentioned
+	patience   = time.Minute     // a state that may be ordinary is listed once it has lasted this long
+	minLosses  = 5               // fewer do not show that all messages are lost
+)
+
+// Findings returns the problems of the list's first node, including the normal states that explain why messages wait.
+func (l List) Findings() []problem.Finding {
+	k := l.broker.lock()
+	defer k.unlock()
+	return l.nodes[0].judge(k, problem.Normal)
+}
+
+// A judgement collects the findings about one node.
+type judgement struct {
+	k      *core
+	n      *node
+	d      *queue.Definition
+	info   QueueInfo
+	recent traffic
+	least  problem.Severity
+	found  []problem.Finding
+}
+
+// judge returns the problems of a queue or topic that have at least some severity.
+func (n *node) judge(k *core, least problem.Severity) []problem.Finding {
+	recent := n.recentTraffic(k) // also for a replica, whose promotion must not make old losses recent
+	if n.role != queue.Live || n.isAnchor || n.q.Gone() || n.storeFailed(k) {
+		return nil
+	}
+	j := judgement{k: k, n: n, d: n.q.Definition, info: n.info(k), recent: recent, least: least}
+	j.settings()
+	full := j.limit()
+	if n.past != nil {
+		j.refusals(full)
+		j.transactions()
+		j.losses()
+		j.failingMessage()
+	}
+	switch {
+	case n.topic != nil:
+		j.topic()
+	case n.forwards:
+		j.forwarding()
+	case j.info.Count > 0:
+		j.consumers()
+	}
+	if n.subscription != nil {
+		j.selector()
+	}
+	return j.found
+}
+
+func (j *judgement) add(kind problem.Kind, code string, severity problem.Severity, format string, args ...any) {
+	j.blame(nil, kind, code, severity, format, args...)
+}
+
+// blame adds a finding whose text names the client c, unless that is nil.
+func (j *judgement) blame(c *ConsumerInfo, kind problem.Kind, code string, severity problem.Severity, format string, args ...any) {
+	if severity < j.least {
+		return
+	}
+	f := problem.Finding{Problem: j.n.newProblem(j.k, kind, severity, format, args...).Advising(kind.Describe().Remedy), Code: code}
+	f.Text = safetext.Valid(f.Text)
+	if c != nil {
+		f.Client = c.client()
+	}
+	j.found = append(j.found, f)
+}
+
+// onlyIf returns a severity if the condition holds, and otherwise Normal.
+func onlyIf(condition bool, severity problem.Severity) problem.Severity {
+	if condition {
+		return severity
+	}
+	return problem.Normal
+}
+
+// mostOf reports whether part is at least nine tenths of whole.
+func mostOf[T int32 | uint64](part, whole T) bool {
+	return part > 0 && 10*int64(part) >= 9*int64(whole)
+}
+
+func messages[T int | int32 | int64 | uint64](n T) string { return problem.Messages(int64(n)) }
+
+func ageText(d time.Duration) string { return problem.Age(int64(d / time.Second)) }
+
+// ageOf returns the age of a time in Unix milliseconds.
+func (j *judgement) ageOf(at int64) time.Duration {
+	return time.Duration(j.k.now-at) * time.Millisecond
+}
+
+// label names the node in a sentence.
+func (j *judgement) label() string {
+	switch s := &j.d.Subscription; {
+	case j.n.topic != nil:
+		return "topic " + j.d.Name
+	case s.Topic == "":
+		return "queue " + j.d.Name
+	default:
+		return problem.SubscriptionLabel(j.d.Name, s.Name, s.Client, s.Declared)
+	}
+}
+
+// label names the client in a sentence.
+func (c ConsumerInfo) label() string {
+	return problem.Peer{Container: c.Container, User: unquoted(queuelink.PersonOf(c.User))}.String()
+}
+
+func (c ConsumerInfo) client() *problem.Client {
+	return &problem.Client{Router: c.Router, Connection: c.Connection, User: c.User}
+}
+
+// settings finds those that will cause trouble later.
+func (j *judgement) settings() {
+	k, n := j.k, j.n
+	for _, target := range [...][2]string{{"deadLetterAddress", j.d.DeadLetterAddress}, {"expiryAddress", j.d.ExpiryAddress}} {
+		if target[1] != "" && n.subscription == nil && j.info.DeadLettersWaiting == 0 && k.definitionAt(target[1]) == nil && !n.isStarting(k) {
+			j.add(problem.MissingTarget, "", problem.Warning, "The %s at router %s cannot discard messages: its %s %s is not a queue on broker %s",
+				j.label(), k.opts.Router, target[0], target[1], k.opts.Name)
+		}
+	}
+	if len(k.aliases) > 0 && n.subscription == nil && k.lookup(address.NameOf(j.d.Name)) != n {
+		j.add(problem.NameConflict, "", problem.Warning, "No client can reach the %s, because another spelling of its name is stored too", j.label())
+	}
+	if k.topics.bypassed[n] {
+		j.add(problem.Bypassed, "", problem.Warning, "The %s misses messages, because they are published at a broker that lacks it", j.label())
+	}
+}
+
+// limit reports whether the queue has paused its senders, or refuses messages at its limit.
+func (j *judgement) limit() (full bool) {
+	i, d, severity := &j.info, j.d, problem.Warning
+	var state string
+	switch {
+	case j.n.topic != nil:
+		return false
+	case i.FlowStopped:
+		paused := j.ageOf(cmp.Or(i.StoppedSince, j.k.startMillis))
+		state = fmt.Sprintf("the senders to %s have been paused for %s%s", cmp.Or(d.Subscription.Topic, d.Name), ageText(paused), j.endOfPause())
+		severity = max(onlyIf(paused >= time.Second, problem.Warning), // short pauses are how flow control works
+			onlyIf(paused >= patience && j.recent.left() == 0, problem.Critical))
+	case d.Ring || i.Count == 0:
+		return false
+	case d.MaxCount > 0 && i.Count >= d.MaxCount:
+		state = fmt.Sprintf("it takes no more (maxCount %d, limitPolicy %s)", d.MaxCount, limitPolicies[d.Refusal])
+	case d.MaxSize > 0 && i.Refused > 0 && i.Size+i.Size/i.Count > d.MaxSize:
+		state = fmt.Sprintf("it takes no more (maxSize %d, limitPolicy %s)", d.MaxSize, limitPolicies[d.Refusal])
+	default:
+		return false
+	}
+	if j.n.subscription.isSkippedWhenFull() {
+		state, severity = fmt.Sprintf("has missed %s (slowSubscriberPolicy drop)", messages(i.Refused)), problem.Info
+	} else if i.Refused > 0 {
+		state += "; it has refused " + messages(i.Refused)
+	}
+	if j.lacksConsumer() {
+		state += "; it has no consumer"
+	}
+	if i.Scheduled > 0 {
+		state += fmt.Sprintf("; the delivery of %s is scheduled for later, by a delivery time or a redelivery delay", messages(i.Scheduled))
+	}
+	j.add(problem.QueueFull, "queue-full", severity, "The %s is full: it holds %s (%s) and %s", j.label(), messages(i.Count), problem.Size(i.Size), state)
+	if severity >= j.least && i.Scheduled > i.Count/2 {
+		j.found[len(j.found)-1].Remedy = "consumers cannot take delayed messages: correct the delays, purge the queue, or raise the limit"
+	}
+	return true
+}
+
+var limitPolicies = [...]string{queue.Reject: "reject", queue.Release: "release", queue.Modify: "modify"}
+
+// endOfPause returns a clause with the limit behind a pause, or "".
+func (j *judgement) endOfPause() string {
+	d := j.d
+	switch count, size := cmp.Or(d.FlowResumeCount, d.FlowStopCount), cmp.Or(d.FlowResumeSize, d.FlowStopSize); {
+	case d.FlowStopCount > 0 && j.info.Count >= count:
+		return fmt.Sprintf(", until it holds fewer than %d (%s)", count, problem.LimitText("maxCount", d.MaxCount, "flowStopCount", d.FlowStopCount))
+	case d.FlowStopSize > 0 && j.info.Size >= size:
+		return fmt.Sprintf(", until it holds less than %s (%s)", problem.Size(size), problem.LimitText("maxSize", d.MaxSize, "flowStopSize", d.FlowStopSize))
+	case j.n.atCommonLimit:
+		return ", while its broker is short of memory (maxMemory)"
+	case j.n.subscription.pausesForMemory():
+		return ", while it is near " + j.k.quotas.NearestLimit(&j.n.onDemand.QueueAccount)
+	}
+	return ""
+}
+
+func (j *judgement) refusals(full bool) {
+	h, t := j.n.past, j.recent
+	if t.refused == 0 {
+		h.refusal = nil
+	}
+	if r := h.refusal; r != nil && !full {
+		code := ""
+		if mostOf(t.refused, t.sent) {
+			code = "messages-refused"
+		}
+		j.blame(&r.sender, problem.MessagesRefused, code, onlyIf(t.refused >= minLosses && j.k.since(r.since) >= patience, problem.Warning),
+			"The %s has refused %d of its last %s, most recently from %s: %s", j.label(), t.refused, messages(max(t.sent, t.refused)), r.sender.label(), r.why)
+	}
+}
+
+func (j *judgement) transactions() {
+	var oldest *txnQueue
+	for t := range j.n.past.open {
+		if oldest == nil || t.since < oldest.since {
+			oldest = t
+		}
+	}
+	if oldest != nil && j.k.since(oldest.since) >= noticeable {
+		who, age := oldest.sender.describe(j.k), j.k.since(oldest.since)
+		j.blame(&who, problem.OpenTransaction, "uncommitted", onlyIf(age >= patience, problem.Warning),
+			"Sender %s has sent %s to the %s in a transaction, and has not committed it for %s", who.label(), messages(oldest.sent), j.label(), ageText(age))
+	}
+}
+
+// losses finds out whether nearly all recent messages have left without being consumed.
+func (j *judgement) losses() {
+	t, d := j.recent, j.d
+	allLost := mostOf(t.left()-t.delivered, t.left())
+	report := func(c *ConsumerInfo, kind problem.Kind, code string, severity problem.Severity, count int32, what, fate string) {
+		j.blame(c, kind, code, onlyIf(count >= minLosses, severity), "%d of the %s that recently left the %s %s; %s", count, messages(t.left()), j.label(), what, fate)
+	}
+	if allLost && t.rejected > 0 {
+		who, cause := j.rejecter()
+		severity := max(problem.Warning, onlyIf(d.DeadLetterAddress == "", problem.Critical))
+		report(who, problem.MessagesRejected, "rejected", severity, t.rejected, "were rejected"+cause, j.fate("deadLetterAddress", d.DeadLetterAddress))
+	}
+	if allLost && t.expired > 0 {
+		planned := d.ExpiryAddress != "" || d.SetsTTL() // as for a delay queue or a dead-letter queue
+		report(nil, problem.MessagesExpired, "expired", max(problem.Info, onlyIf(!planned, problem.Warning)), t.expired,
+			"expired before a consumer received them", j.fate("expiryAddress", d.ExpiryAddress))
+	}
+	if allLost && t.dropped > 0 {
+		report(nil, problem.MessagesDisplaced, "dropped", problem.Info, t.dropped, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
+	}
+	if why := j.info.DeadLetterWait; why != "" {
+		j.add(problem.DeadLettersWait, "dead-letters-wait", problem.Warning, "Dead letters or expired messages wait in the %s, and count towards its limits: %s", j.label(), why)
+	}
+	if allLost && t.lost > 0 {
+		j.add(problem.MessagesLost, "undeliverable", problem.Critical,
+			"The %s has lost %s because its dead-letter or expiry queue could not take them, or is a topic without a matching subscription", j.label(), messages(t.lost))
+	}
+	if mostOf(t.duplicates, t.offered) {
+		j.add(problem.Duplicates, "duplicates", onlyIf(t.duplicates >= minLosses, problem.Warning),
+			"The %s discarded %d of %s as duplicates (duplicateWindow); each message needs its own message-id", j.label(), t.duplicates, messages(t.offered))
+	}
+}
+
+// rejecter returns the words that follow "rejected", and the client that they name, if any.
+func (j *judgement) rejecter() (*ConsumerInfo, string) {
+	if j.n.forwards {
+		return nil, " by " + j.d.Forward.To + " (forwardTo)"
+	}
+	for l := range j.n.receivers {
+		if c := &l.counts; !l.waypoint && mostOf(c.Rejected, min(c.Rejected+c.Accepted, uint64(j.recent.rejected))) {
+			who := l.describe(j.k)
+			return &who, " by consumer " + who.label()
+		}
+	}
+	if attempts := j.d.MaxDeliveryAttempts; attempts > 0 {
+		return nil, fmt.Sprintf(" or failed too often (maxDeliveryAttempts %d)", attempts)
+	}
+	return nil, ""
+}
+
+func (j *judgement) fate(setting, to string) string {
+	return problem.DiscardText(setting, to, j.recent.lost > 0)
+}
+
+func (j *judgement) forwarding() {
+	i, to := &j.info, address.Plain(j.d.Forward.To)
+	if i.ForwardWait != "" {
+		j.add(problem.ForwardWaits, "forward-wait", problem.Warning, "The %s holds %s that it cannot forward to %s: %s",
+			j.label(), messages(j.n.q.Available()+i.Acquired-int64(i.ForwardRejected)), to, i.ForwardWait)
+	} else if j.k.forwarders[j.n].unknownTarget && to != "" && i.Count == 0 {
+		j.add(problem.MissingTarget, "", problem.Warning, "The %s cannot forward messages: its router knows no queue or topic %s (forwardTo)", j.label(), to)
+	}
+	if i.ForwardRejected > 0 {
+		j.add(problem.ForwardRejected, "forward-rejected", problem.Warning, "The %s keeps %s that %s has rejected, because no deadLetterAddress takes them: %s",
+			j.label(), messages(i.ForwardRejected), to, i.ForwardRejection)
+	}
+}
+
+func (j *judgement) topic() {
+	t := j.n.topic
+	if t.published == 0 && len(t.own.subscriptions) > 0 && strings.ContainsAny(j.d.Name, "*#>+") && problem.LooksLikeWildcard(j.d.Name) {
+		j.add(problem.NotAWildcard, "wildcard", problem.Warning, "%s", problem.WildcardText(j.d.Name))
+	}
+	if t.separated && len(t.wildcards) > 0 {
+		j.add(problem.Configuration, "", problem.Warning, "The wildcard %s is not replicated as its template is (generateQueueEvents), so a promotion may lose it", j.d.Name)
+	}
+	if r := j.recent; r.unmatched > 0 && r.unmatched >= r.offered {
+		j.add(problem.Unmatched, "", onlyIf(r.unmatched >= minLosses, problem.Info), "The topic %s has discarded its last %s, which no subscription matched", j.d.Name, messages(r.unmatched))
+	}
+}
+
+// selector finds a subscription that has never matched. That may be meant, so it is a warning only while no other takes the messages.
+func (j *judgement) selector() {
+	s := j.n.subscription
+	published := s.topic.published - s.publishedBefore
+	if s.selector == nil || j.n.past != nil || published == 0 || s.topic.node == nil {
+		return
+	}
+	t := s.topic.node.recentTraffic(j.k)
+	severity := max(problem.Info, onlyIf(mostOf(t.unmatched, t.offered), problem.Warning))
+	j.add(problem.Unmatched, "unmatched", onlyIf(t.offered >= minLosses && j.k.since(s.createdAt) >= patience, severity),
+		"The selector %.200q of the %s has matched none of %s", s.selectorText, j.label(), messages(published))
+}

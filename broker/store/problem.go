@@ -1,0 +1,25 @@
+package store
+
+import "qdrouter/internal/problem"
+
+// DetectProblems raises the problems that the statistics of a broker's store show.
+func (s Stats) DetectProblems(broker, router string, raise problem.Raise) {
+	who := "Broker " + broker + " of router " + router
+	switch {
+	case s.Failed != nil:
+		raise(problem.StoreFailed.New(problem.Critical, broker, "%s has failed: %v", who, s.Failed).Advising(problem.RepairAdvice(s.Failed.Error())))
+	case s.Deleted:
+		raise(problem.StoreDeleted.New(problem.Critical, broker, "%s refuses durable messages, because the files in its dataDir have been deleted or moved", who))
+	case s.Full:
+		raise(problem.DiskFull.New(problem.Critical, broker, "%s is full: its disk has too little free space, so it refuses durable messages", who))
+	}
+	if s.Damaged > 0 {
+		raise(problem.StoreDamaged.New(problem.Warning, broker, "%s has quarantined %s that it found corrupt on disk", who, problem.Messages(int64(s.Damaged))))
+	}
+}
+
+// logIncident logs and lists a fault that leaves the store usable.
+func (s *Store) logIncident(format string, args ...any) {
+	s.opt.Logf(format, args...)
+	s.opt.Problems.Note(problem.StoreDamaged.New(problem.Warning, s.dir, format, args...))
+}

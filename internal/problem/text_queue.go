@@ -1,0 +1,114 @@
+package problem
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// This file has the phrases that brokers and tools share.
+
+// BinarySize formats a number of bytes in the largest binary unit that gives at least 1.
+func BinarySize(n int64) string {
+	if n < 1024 {
+		return strconv.FormatInt(n, 10)
+	}
+	units := []string{"KiB", "MiB", "GiB", "TiB", "PiB"}
+	f := float64(n)
+	i := -1
+	for f >= 1024 && i < len(units)-1 {
+		f /= 1024
+		i++
+	}
+	switch {
+	case f < 10:
+		return fmt.Sprintf("%.2f %s", f, units[i])
+	case f < 100:
+		return fmt.Sprintf("%.1f %s", f, units[i])
+	}
+	return fmt.Sprintf("%.0f %s", f, units[i])
+}
+
+// Age formats seconds in the largest unit that gives at least 2.
+func Age(seconds int64) string {
+	const minute, hour, day = 60, 3600, 24 * 3600
+	switch {
+	case seconds < 2*minute:
+		return fmt.Sprintf("%ds", seconds)
+	case seconds < 2*hour:
+		return fmt.Sprintf("%dm", seconds/minute)
+	case seconds < 2*day:
+		return fmt.Sprintf("%dh", seconds/hour)
+	}
+	return fmt.Sprintf("%dd", seconds/day)
+}
+
+// Messages returns "1 message" or "n messages".
+func Messages(n int64) string {
+	if n == 1 {
+		return "1 message"
+	}
+	return fmt.Sprintf("%d messages", n)
+}
+
+// Size formats a number of bytes with its unit.
+func Size(n int64) string {
+	if n < 1024 {
+		return fmt.Sprintf("%d bytes", n)
+	}
+	return BinarySize(n)
+}
+
+// LimitText names the settings behind a pause.
+func LimitText(limitName string, limit int64, thresholdName string, threshold int64) string {
+	if limit == 0 {
+		return fmt.Sprintf("%s %d", thresholdName, threshold)
+	}
+	return fmt.Sprintf("%s %d, %s %d", limitName, limit, thresholdName, threshold)
+}
+
+// SubscriptionLabel names a subscription in a sentence. queue is the name of its queue.
+func SubscriptionLabel(queue, name, client string, declared bool) string {
+	switch {
+	case declared:
+		return "subscription " + queue
+	case client == "":
+		return "subscription " + cmp.Or(name, queue)
+	case name == "":
+		return "subscription of client " + client
+	}
+	return "subscription " + name + " of client " + client
+}
+
+// DiscardText says what became of the messages for which a setting names the queue to.
+func DiscardText(setting, to string, someLost bool) string {
+	switch {
+	case to == "":
+		return "they were dropped, because no " + setting + " is set"
+	case someLost:
+		return "its " + setting + " is " + to
+	}
+	return "they were moved to " + to
+}
+
+// LooksLikeWildcard reports whether a topic's name has a word that some broker takes for a wildcard.
+func LooksLikeWildcard(name string) bool {
+	words := strings.FieldsFunc(name, func(r rune) bool { return r == '.' || r == '/' })
+	return slices.ContainsFunc(words, func(word string) bool { return word == "*" || word == "#" || word == ">" || word == "+" })
+}
+
+// WildcardText describes the subscriptions to such a name that are no wildcards.
+func WildcardText(name string) string {
+	return "Subscribers of " + name + " get only messages sent to exactly that name: " +
+		"the wildcards are * and #, and a subscription that an earlier release has created has none"
+}
+
+// RepairAdvice returns the remedy for a store that has failed with an error.
+func RepairAdvice(failure string) string {
+	if strings.Contains(failure, "--salvage") {
+		return "salvage the store with the command in that error, then restart the router on the new directory"
+	}
+	return StoreFailed.Describe().Remedy
+}

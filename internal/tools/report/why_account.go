@@ -1,0 +1,125 @@
+package report
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"qdrouter/internal/problem"
+	"qdrouter/management/client"
+)
+
+// An account is the sum over the shards of a queue, topic or subscription, or over the routers of an ordinary address.
+type account struct {
+	problem.Account
+	label string
+}
+
+// add adds the value of an attribute account.
+func (a *account) add(value any) {
+	m, _ := value.(client.Map)
+	count := func(key string) int64 {
+		v, _ := m.Get(key)
+		n, _ := number(v)
+		return n
+	}
+	a.Offered += count("offered")
+	for i, fate := range problem.Fates {
+		a.Counts[i] += count(fate.Key)
+	}
+	if since, err := time.Parse(time.RFC3339, m.Text("since")); err == nil && since.After(a.Since) {
+		a.Since = since
+	}
+}
+
+// accounts returns the account of the address, and then those of its subscriptions. It returns nil if a router keeps none.
+func (d *diagnosis) accounts() []account {
+	all := []account{{label: "address " + d.address}}
+	if len(d.hosted()) == 0 {
+		for _, e := range d.entries {
+			if !e.at.listsProblems || d.autoLinked || d.has("broker-down", "no-leader") {
+				return nil
+			}
+			all[0].add(e.account)
+		}
+		return all
+	}
+	all[0].label = d.noun() + " " + d.address
+	for _, h := range d.hosted() {
+		if h.live() && !h.isJudged() {
+			return nil
+		} else if h.live() {
+			all[0].add(h.get("account"))
+		}
+	}
+	for _, q := range d.queues {
+		if len(d.topics) > 0 && q.live() {
+			all = append(all, account{label: q.label()})
+			all[len(all)-1].add(q.get("account"))
+		}
+	}
+	return all
+}
+
+func (a *account) String() string {
+	var parts []string
+	for i, n := range a.Counts {
+		if n != 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", n, problem.Fates[i].Words))
+		}
+	}
+	if rest := a.Unexplained(); rest > 0 {
+		parts = append(parts, fmt.Sprintf("%d without an outcome", rest))
+	}
+	return strings.TrimSuffix(fmt.Sprintf("The %s was offered %s: %s", a.label, messages(a.Offered), strings.Join(parts, ", ")), ": ")
+}
+
+// accountLines returns the heading and sentences of the accounts, unless nothing was offered.
+func (d *diagnosis) accountLines() []string {
+	all := d.accounts()
+	var since time.Time
+	offered := false
+	for i := range all {
+		offered = offered || all[i].Offered > 0
+		if all[i].Since.After(since) {
+			since = all[i].Since
+		}
+	}
+	if !offered {
+		return nil
+	}
+	lines := []string{"", "Account, since the address was last unused"}
+	if !since.IsZero() {
+		lines[1] = "Account, since the broker started at " + since.Format(time.RFC3339) + ", including the messages that it had then"
+	}
+	for i := range all {
+		if i > maxReasons {
+			return append(lines, fmt.Sprintf("  %d more; --json lists them.", len(all)-i))
+		}
+		lines = append(lines, "  "+all[i].String()+".")
+	}
+	return lines
+}
+
+func (a *account) jsonObject() client.Map {
+	var since any
+	if !a.Since.IsZero() {
+		since = a.Since.Format(time.RFC3339)
+	}
+	m := client.Map{{Key: "of", Value: a.label}, {Key: "since", Value: since}, {Key: "offered", Value: a.Offered}}
+	for i, n := range a.Counts {
+		m = m.With(problem.Fates[i].Key, n)
+	}
+	return m.With("withoutOutcome", max(a.Unexplained(), 0))
+}
+
+func (d *diagnosis) accountJSON() any {
+	all, subscriptions := d.accounts(), []any{}
+	if all == nil {
+		return nil
+	}
+	for i := range all[1:] {
+		subscriptions = append(subscriptions, all[i+1].jsonObject())
+	}
+	return all[0].jsonObject().With("subscriptions", subscriptions)
+}
