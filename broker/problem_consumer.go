@@ -116,7 +116,9 @@ func (j *judgement) stalledConsumer(l *outLink, served bool, ready int64, waited
 		code = "no-credit"
 	}
 	who := l.describe(j.k)
-	j.blame(&who, kind, code, onlyIf(idle >= limit, problem.Warning), "Consumer %s %s%s for %s; the backlog is %s", who.label(), role, fault, ageText(idle), messages(ready))
+	routerLists := kind == problem.ConsumerStuck && l.s.c.uplink && l.unsettled > int(l.acks.enlisted)
+	j.blame(&who, kind, code, onlyIf(idle >= limit && !routerLists, problem.Warning),
+		"Consumer %s %s%s for %s; the backlog is %s", who.label(), role, fault, ageText(idle), messages(ready))
 	return true
 }
 

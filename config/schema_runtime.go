@@ -117,6 +117,8 @@ var runtimeTypes = []EntityType{
 				Description: "forwarding priority configured for the address, or -1 if there is none"},
 			{Name: "blockedReason", Type: Map, Wire: "map", Nullable: true, New: true,
 				Description: "why messages for the address are blocked at this router, in the format of blockedReason in router.link. Null if none are blocked"},
+			{Name: "account", Type: Map, Wire: "map", Nullable: true, New: true,
+				Description: "messages that clients of this router have offered to an ordinary address, and the outcomes given here, in the format of a queue's account. Only the sum over all routers adds up"},
 		},
 	},
 	{

@@ -1,6 +1,9 @@
 package management
 
-import "qdrouter/router"
+import (
+	"qdrouter/internal/problem"
+	"qdrouter/router"
+)
 
 var addressColumns = columns[router.AddressInfo]{
 	"name":                            func(d *router.AddressInfo) any { return d.Key },
@@ -25,6 +28,16 @@ var addressColumns = columns[router.AddressInfo]{
 	"trackedDeliveries":               func(d *router.AddressInfo) any { return d.Tracked },
 	"priority":                        func(d *router.AddressInfo) any { return d.Priority },
 	"blockedReason":                   func(d *router.AddressInfo) any { return blockedReason(d.Blocked()) },
+	"account":                         addressAccount,
+}
+
+func addressAccount(d *router.AddressInfo) any {
+	a := problem.Account{Offered: int64(d.Offered.Load())}
+	a.Counts[problem.FatePresettled] = int64(d.Presettled.Load())
+	for i, fate := range [...]int{problem.FateDelivered, problem.FateRejected, problem.FateReleased, problem.FateModified} {
+		a.Counts[fate] = int64(d.Outcomes[i].Load())
+	}
+	return accountMap(a)
 }
 
 func addressRows(a *Agent, from viewer) table { return a.shownAddresses(from) }

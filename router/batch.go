@@ -61,6 +61,7 @@ type addressCounts struct {
 	a                        *addressEntry
 	ingress, egress, transit uint64
 	edgeIngress              uint64
+	offered, presettled      uint64
 }
 
 func (p *addressCounts) addIngress(from Role) {
@@ -88,6 +89,8 @@ func (b *batch) flushCounts() {
 		if p.edgeIngress > 0 {
 			p.a.EdgeIngress.Add(p.edgeIngress)
 		}
+		p.a.Offered.Add(p.offered)
+		p.a.Presettled.Add(p.presettled)
 		*p = addressCounts{}
 	}
 }

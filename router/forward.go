@@ -30,6 +30,7 @@ func (c *connReader) routeMessage(m *message) {
 	}
 	if len(legs) == 0 {
 		m.countFailure()
+		c.countOffered(m, m.to)
 		c.noteUnroutable(m)
 		c.settleUnroutable(m.in, m.d, m.routingFailure())
 		return
@@ -85,6 +86,7 @@ func (c *connReader) planLegs(m *message, legs []leg) []leg {
 		c.r.redirected.Add(1)
 	}
 	c.countIngress(m.in, a)
+	c.countOffered(m, a)
 	return legs
 }
 
@@ -146,6 +148,18 @@ func (c *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	}
 	if creditTo != nil {
 		c.b.returnCredit(creditTo, false)
+	}
+}
+
+// countOffered counts a message at the router of its sender only, unlike countIngress. a may be nil.
+func (c *connReader) countOffered(m *message, a *addressEntry) {
+	if a == nil || !c.servesClients() {
+		return
+	}
+	counts := c.b.countsFor(a)
+	counts.offered++
+	if m.d == nil {
+		counts.presettled++
 	}
 }
 

@@ -266,6 +266,7 @@ func (c *connReader) routePartial(p *partialDelivery, m *message) {
 	}
 	if len(legs) == 0 {
 		m.countFailure()
+		c.countOffered(m, m.to)
 		p.discard, p.failure = true, m.routingFailure()
 		if !m.incomplete {
 			c.finishDiscard(in, p, false)

@@ -381,6 +381,9 @@ type AddressCounts struct {
 	Outcomes [4]atomic.Uint64
 
 	EdgeIngress atomic.Uint64 // the part of Ingress from connections of role edge, which another router has counted too
+
+	// Offered counts the messages of local clients to an ordinary address, even without a consumer, and Presettled those that get no outcome.
+	Offered, Presettled atomic.Uint64
 }
 
 // Addresses returns the address table in order of creation, or only the entries with the given keys.

@@ -187,7 +187,7 @@ func (n *snapshot) addRouter(s *routerState) (err error) {
 	s.sources, s.knownBrokers = query("replicationSource"), query("knownBroker")
 	queues, topics, subscriptions := query("queue"), query("topic"), query("subscription")
 	templates, topicTemplates := query("queueTemplate"), query("topicTemplate")
-	addresses := query("router.address", "name", "distribution", "inProcess", "subscriberCount", "remoteCount", "containerCount", "blockedReason")
+	addresses := query("router.address", "name", "distribution", "inProcess", "subscriberCount", "remoteCount", "containerCount", "blockedReason", "account")
 	links := query("router.link", "linkType", "linkDir", "owningAddr", "connectionId", "identity", "deliveryCount", "acceptedCount", "rejectedCount",
 		"undeliveredCount", "unsettledCount", "creditAvailable", "zeroCreditSeconds", "deliveriesStuck", "blockedReason", "ignoredRequests")
 	if err != nil {

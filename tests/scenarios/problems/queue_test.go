@@ -1,0 +1,186 @@
+package problems
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	. "qdrouter/tests/internal/client"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// A queueFault is caused by the client "culprit" at the address "x". provoke returns the repair.
+type queueFault struct {
+	name, kind   string
+	settings     Attributes
+	provoke      func(culprit, other *Session) (repair func())
+	why, account string
+}
+
+func publishTen(s *Session) { s.Sender(Named, "x").Put(Numbered(10)...) }
+
+// hangAtFirst lets the culprit take the first message and hang, while another consumer waits.
+func hangAtFirst(messages ...*amqp.Message) func(culprit, other *Session) func() {
+	return func(culprit, other *Session) func() {
+		other.Sender(Named, "x").Put(messages...)
+		hung := culprit.Receiver("x")
+		hung.Fetch("0")
+		other.Receiver("x").AcceptAll()
+		return hung.Detach
+	}
+}
+
+func selectNothing(culprit, other *Session) func() {
+	r := culprit.Receiver("x", WithSelector("region = eu"))
+	r.Grant(10)
+	publishTen(other)
+	return r.Detach
+}
+
+var queueFaults = []queueFault{
+	{"too large", "queue", Attributes{"maxSize": 8000}, func(culprit, other *Session) func() {
+		s := culprit.Sender(Named, "x")
+		for range 10 {
+			s.Send(Text(LargeBody(12000))).ExpectOutcome(amqp.CodeRejected)
+		}
+		return func() { other.Receiver("x").AcceptAll() }
+	}, "The queue x has refused 10 of its last 10 messages, most recently from culprit: .*maxSize", "10 messages: 10 refused"},
+	{"no commit", "queue", Attributes{}, func(culprit, _ *Session) func() {
+		s, c := culprit.Sender(Named, "x"), culprit.Controller()
+		first, second := c.Declare(), c.Declare()
+		first.Post(s, Numbered(3)...)
+		first.Rollback()
+		second.Post(s, Numbered(7)...)
+		return second.Rollback
+	}, "Sender culprit has sent 7 messages to the queue x in a transaction", "10 messages: 7 uncommitted, 3 rolled back"},
+	{"subscriber's selector", "topic", Attributes{}, selectNothing,
+		`The selector "region = eu" of the subscription of client culprit has matched none of 10`, "10 messages: 10 matched by no subscription"},
+	{"consumer's selector", "queue", Attributes{}, func(culprit, other *Session) func() {
+		selectNothing(culprit, other)
+		return func() { other.Receiver("x").AcceptAll() }
+	}, `The queue x holds 10 .* "region = eu" of consumer culprit`, "10 messages: 10 ready"},
+	{"owner of a group", "queue", Attributes{}, hangAtFirst(InGroup("g", "0"), InGroup("g", "1"), InGroup("h", "2")),
+		"Consumer culprit owns a message group", "3 messages: 1 ready, 1 unsettled, 1 delivered"},
+	{"active consumer", "queue", Attributes{"singleActiveConsumer": true}, hangAtFirst(Numbered(3)...),
+		"Consumer culprit is the active consumer", "3 messages: 2 ready, 1 unsettled"},
+	{"unsettled", "queue", Attributes{}, hangAtFirst(Numbered(3)...), "Consumer culprit .*has not settled", "3 messages: 1 unsettled, 2 delivered"},
+	{"failing message", "queue", Attributes{}, func(culprit, other *Session) func() {
+		publishTen(other)
+		for range 20 {
+			r := culprit.Receiver("x")
+			r.Fetch("0")
+			r.Detach()
+			time.Sleep(600 * time.Millisecond)
+		}
+		return func() { other.Receiver("x").AcceptAll() }
+	}, "The message at position 1 of the queue x keeps failing: .* 20 delivery attempts, the latest at consumer culprit", "10 messages: 10 ready"},
+	{"no consumer", "queue", Attributes{}, func(_, other *Session) func() {
+		publishTen(other)
+		return func() { other.Receiver("x").AcceptAll() }
+	}, "The queue x has no consumer", "10 messages: 10 ready"},
+}
+
+// --why names each fault at once. It is a warning once it has lasted, and until it is repaired.
+func TestFaultsOfAQueuesClients(t *testing.T) {
+	t.Parallel()
+	for _, c := range queueFaults {
+		Simulated(t, c.name, func(t *Simulation) {
+			c.settings["name"] = "x"
+			host, access := StartHostAndAccess(t, nil, Section(c.kind, c.settings))
+			repair := c.provoke(DialAs(t, access.Clients, "culprit").Session(), access.Connect(t))
+			time.Sleep(3 * time.Second)
+			t.ExpectReport(host, "doctor", "no router lists", "FAIL")
+			time.Sleep(10 * time.Second)
+			t.ExpectReport(access, "x", "^x: "+c.why+"(?s:.*) x was offered "+c.account+`\.`, "not blocked")
+			time.Sleep(5 * time.Minute)
+			t.ExpectReport(host, "doctor", "(?m)^warn +Address x: "+c.why, "FAIL|"+c.why+"(?s:.*)"+c.why)
+			repair()
+			time.Sleep(10 * time.Minute)
+			t.ExpectReport(host, "doctor", "no router lists", "FAIL")
+		})
+	}
+}
+
+func TestLossesAreJudgedByRecentTraffic(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		r := Standalone(t, Section("queue", Attributes{"name": "x", "deadLetterAddress": "dead"}), QueueSection("dead"))
+		Start(r)
+		sender, consumer := r.Connect(t).Sender(Named, "x"), r.Connect(t).Receiver("x")
+		for _, phase := range []struct {
+			outcome amqp.Raw
+			seconds int
+			want    string
+		}{
+			{amqp.StateAccepted, 100, "no router lists"},
+			{amqp.AppendRejected(nil, nil), 400, "^FAIL .* rejected by consumer .* moved to dead"},
+			{amqp.StateAccepted, 10, "no router lists"},
+		} {
+			for range phase.seconds {
+				sender.Put(Text("m"))
+				consumer.Fetch("m").Settle(phase.outcome)
+				time.Sleep(time.Second)
+			}
+			t.ExpectReport(r, "doctor", phase.want, "(?m)^warn")
+		}
+		t.ExpectReport(r, "dead", "offered 400 messages: 400 ready", "without an outcome")
+	})
+}
+
+func TestAccountCoversTheNetwork(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		a := Interior(t, "A", QueueSection("x"), Forwarding("queue", "out", "nowhere"))
+		b := Interior(t, "B", QueueSection("x")).Join(a)
+		left, right := Edge(t, "L").Join(a), Edge(t, "R").Join(b)
+		Start(a, b, left, right)
+		right.Connect(t).Receiver("plain").AcceptAll()
+		time.Sleep(time.Minute)
+		publishTen(a.Connect(t))
+		publishTen(b.Connect(t))
+		t.ExpectReport(a, "x", `offered 20 messages: 20 ready\.`, "Not known")
+		s := left.Connect(t).Sender(Named, "plain")
+		s.Send(Text("m"), Presettled)
+		s.Put(Numbered(10)...)
+		t.ExpectReport(a, "plain", `offered 11 messages: 10 delivered, 1 sent presettled\.`, "Not known")
+		a.Connect(t).Sender(Anonymous, "typo").Send(Text("m")).Outcome()
+		t.ExpectReport(a, "typo", "^typo: Messages of .* are not delivered", "No sender")
+		t.ExpectReport(a, "doctor", "warn +Address out: .* no queue or topic nowhere", "FAIL")
+	})
+}
+
+func TestWhyNamesAConnectorBeforeForget(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		host, access := StartHostAndAccess(t, nil)
+		KillAndWait(host)
+		time.Sleep(5 * time.Minute)
+		t.ExpectReport(access, "q", `^q: .*router X has no connection .*\(connector .*\nNext: qdstat.* --failures`, "Next: qdmanage")
+	})
+}
+
+func TestTenantSeesNoForeignClientOfItsQueue(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		r := Standalone(t, QueueSection("acme/a"), QueueSection("acme/b"))
+		tenants := r.Listen(Attributes{"multiTenant": "yes", "policyVhost": "acme"})
+		Start(r)
+		for address, c := range map[string]*Conn{"acme/a": DialAs(t, r.Clients, "stranger"), "b": DialAs(t, tenants, "insider")} {
+			s := c.Session()
+			s.Controller().Declare().Post(s.Sender(Named, address), Text("m"))
+		}
+		time.Sleep(2 * time.Minute)
+		tenant := TenantsAgent(t, Dial(t, tenants).Session())
+		for entity, attribute := range map[string]string{"queue": "problems", "problem": "text"} {
+			all, own := fmt.Sprint(r.Query(t, entity, attribute)), fmt.Sprint(tenant.Rows(entity, attribute))
+			if !strings.Contains(all, "stranger") || strings.Contains(own, "stranger") || !strings.Contains(own, "insider") {
+				t.Errorf("%s: the operator sees %s, and the tenant %s", entity, all, own)
+			}
+		}
+		if got := fmt.Sprint(tenant.ChangeQueue("acme/a", "maxCount", 10)); strings.Contains(got, "stranger") {
+			t.Errorf("an update shows the tenant %s", got)
+		}
+	})
+}
