@@ -150,18 +150,18 @@ func (t traffic) minus(u traffic) traffic {
 func (t traffic) left() int32 { return t.delivered + t.rejected + t.expired + t.dropped }
 
 // A trafficWindow covers the current period and the one before. A period ends once it has had enough traffic to judge by, so a busy queue
-// is judged by its last seconds, and a quiet one by up to problem.Window.
+// is judged by its last seconds, and a quiet one by less than problem.Window.
 type trafficWindow struct {
 	previous, current traffic // the totals when they began
 	began             time.Duration
 }
 
-const minPeriod = 10 * time.Second
+const minPeriod, maxPeriod = 10 * time.Second, 7 * time.Minute
 
 // recent returns the traffic in the window, given the totals at the time now.
 func (w *trafficWindow) recent(total traffic, now time.Duration) traffic {
 	period, age := total.minus(w.current), now-w.began
-	if age >= problem.Window/2 || (age >= minPeriod && max(period.offered, period.left()) >= minLosses) {
+	if age >= maxPeriod || (age >= minPeriod && max(period.offered, period.left()) >= minLosses) {
 		*w = trafficWindow{w.current, total, now}
 	}
 	return total.minus(w.previous)

@@ -146,7 +146,7 @@ func (j *judgement) failingMessage() {
 		return
 	}
 	m, ok := j.n.q.Get(f.seq)
-	if !ok || k.since(f.last) >= problem.Window {
+	if !ok || k.since(f.last) >= maxPeriod {
 		j.n.past.failing = nil
 		return
 	}
@@ -157,8 +157,8 @@ func (j *judgement) failingMessage() {
 			"Consumers of the %s release its messages and accept none: the message at position %d has had %d attempts, the latest at consumer %s",
 			j.label(), f.seq, attempts, f.consumer.label())
 	default:
-		planned := attempts < j.d.MaxDeliveryAttempts
-		j.blame(&f.consumer, problem.MessageFails, "redelivered", onlyIf(k.since(f.first) >= patience, max(problem.Info, onlyIf(!planned, problem.Warning))),
+		planned, lasted := attempts < j.d.MaxDeliveryAttempts, attempts >= minLosses && k.since(f.first) >= patience
+		j.blame(&f.consumer, problem.MessageFails, "redelivered", onlyIf(lasted, max(problem.Info, onlyIf(!planned, problem.Warning))),
 			"The message at position %d of the %s keeps failing: it has returned from %d delivery attempts, the latest at consumer %s",
 			f.seq, j.label(), attempts, f.consumer.label())
 	}

@@ -119,7 +119,7 @@ var queueTypes = []EntityType{
 
 // diagnosisAttributes are those of a queue, topic or subscription that qdstat --why shows.
 var diagnosisAttributes = []Attribute{
-	{Name: "problems", Type: List, Wire: "list", Nullable: true,
+	{Name: "problems", Type: List, Wire: "list<map>", Nullable: true,
 		Description: "why messages wait or are lost, or null. Each item is a map with kind, severity (which may be normal), code (as in qdstat --why), text and remedy. One that names a client adds router, connectionId and user. A tenant does not see clients outside its address space"},
 	{Name: "account", Type: Map, Wire: "map", Nullable: true,
 		Description: "what has become of the messages: since (the start of the broker), offered, and the counts that add up to it, as in qdstat --why. Counts of 0 are omitted. Null if nothing was offered"},

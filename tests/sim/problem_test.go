@@ -57,9 +57,15 @@ func (r *run) inspectProblems() {
 	}
 	for _, n := range r.nodes {
 		for _, p := range n.Problems() {
-			if p.Kind != problem.Configuration && (r.lasting || p.Last.IsZero()) && !strings.Contains(p.Text, hostileTenant) {
+			if p.Kind != problem.Configuration && (r.lasting || !lingers(&p)) && !strings.Contains(p.Text, hostileTenant) {
 				r.history.Report(history.StaleProblem, r.history.Now(), "router %s lists %s: %s", n.ID, p.Kind, p.Text)
 			}
 		}
 	}
+}
+
+// lingers reports whether a problem stays for up to problem.Window: it is an incident, or is judged by a queue's recent traffic.
+func lingers(p *problem.Listed) bool {
+	return !p.Last.IsZero() || slices.Contains([]problem.Kind{problem.MessagesRefused, problem.MessagesRejected, problem.MessagesExpired,
+		problem.MessagesDisplaced, problem.MessageFails, problem.Unmatched, problem.NoConsumer}, p.Kind)
 }
