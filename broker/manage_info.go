@@ -137,6 +137,7 @@ type ConsumerInfo struct {
 	Container, Link string
 	User            string // as for quotas, with its tenant
 	Waypoint        bool   // it stands for all clients of the queue's waypoint
+	Host            string // its network address
 }
 
 // String names the consumer in the log.
@@ -163,7 +164,7 @@ func (c *conn) describeClient(k *core, stated queuelink.Client, link, user strin
 	if !c.uplink {
 		stated = queuelink.Client{Router: k.opts.Router, Connection: c.id, Container: c.e.Remote.ContainerID, Link: link}.Shortened()
 	}
-	return ConsumerInfo{stated.Router, stated.Connection, stated.Container, stated.Link, user, waypoint}
+	return ConsumerInfo{stated.Router, stated.Connection, stated.Container, stated.Link, user, waypoint, stated.Host}
 }
 
 func (l *outLink) describe(k *core) ConsumerInfo {

@@ -119,7 +119,7 @@ func (j *judgement) label() string {
 
 // label names the client in a sentence.
 func (c ConsumerInfo) label() string {
-	return problem.Peer{Container: c.Container, User: unquoted(queuelink.PersonOf(c.User))}.String()
+	return problem.Peer{Host: c.Host, Container: c.Container, User: unquoted(queuelink.PersonOf(c.User))}.String()
 }
 
 func (c ConsumerInfo) client() *problem.Client {

@@ -77,7 +77,7 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 		} else if b.Topic {
 			user = b.client.topicClient(nil, "").Properties(b.client.conn.quotaUser())
 		}
-		user = queuelink.Client{Connection: c.o.ID, Container: c.ContainerID()}.AddTo(user)
+		user = queuelink.Client{Connection: c.o.ID, Host: c.o.Host, Container: c.ContainerID()}.AddTo(user)
 		source := &amqp.Source{}
 		if b.Kind == bindstate.Anonymous {
 			source.Capabilities = amqp.AppendValue(nil, []amqp.Symbol{queuelink.AnonymousSender})
@@ -96,7 +96,7 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 		user = b.client.withSubscriber(client.Properties(b.client.conn.quotaUser()), b.name, host)
 	}
 	source.Address = where
-	user = queuelink.Client{Connection: c.o.ID, Container: c.ContainerID(), Link: b.client.l.Name}.AddTo(user)
+	user = queuelink.Client{Connection: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), Link: b.client.l.Name}.AddTo(user)
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: b.withKind(b.withPlaces(user))}
 }
 

@@ -7,6 +7,7 @@ type Client struct {
 	Router          string
 	Connection      uint64 // its identity in the management of Router
 	Container, Link string
+	Host            string // its network address
 }
 
 const propertyClient amqp.Symbol = "qd.client"
@@ -17,13 +18,14 @@ const maxClientText = 128
 // Shortened returns c with texts of a bounded length.
 func (c Client) Shortened() Client {
 	c.Router, c.Container, c.Link = shorten(c.Router, maxClientText), shorten(c.Container, maxClientText), shorten(c.Link, maxClientText)
+	c.Host = shorten(c.Host, maxClientText)
 	return c
 }
 
 // AddTo returns link properties with the client added. The router is left out, because the [Binding] has it.
 func (c Client) AddTo(properties amqp.Raw) amqp.Raw {
 	c = c.Shortened()
-	return withProperty(properties, propertyClient, amqp.List{c.Connection, c.Container, c.Link})
+	return withProperty(properties, propertyClient, amqp.List{c.Connection, c.Container, c.Link, c.Host})
 }
 
 // WithoutClient undoes [Client.AddTo].
@@ -33,5 +35,5 @@ func WithoutClient(properties amqp.Raw) amqp.Raw { return withoutProperty(proper
 func ParseClient(properties amqp.Raw) Client {
 	fields := propertyFields(properties, propertyClient)
 	b, _ := ParseBinding(properties)
-	return Client{b.Router, field[uint64](fields, 0), field[string](fields, 1), field[string](fields, 2)}.Shortened()
+	return Client{b.Router, field[uint64](fields, 0), field[string](fields, 1), field[string](fields, 2), field[string](fields, 3)}.Shortened()
 }

@@ -46,7 +46,7 @@ var queueFaults = []queueFault{
 			s.Send(Text(LargeBody(12000))).ExpectOutcome(amqp.CodeRejected)
 		}
 		return func() { other.Receiver("x").AcceptAll() }
-	}, "The queue x has refused 10 of its last 10 messages, most recently from culprit: .*maxSize", "10 messages: 10 refused"},
+	}, "The queue x has refused 10 of its last 10 messages, most recently from culprit at .*: .*maxSize", "10 messages: 10 refused"},
 	{"no commit", "queue", Attributes{}, func(culprit, _ *Session) func() {
 		s, c := culprit.Sender(Named, "x"), culprit.Controller()
 		first, second := c.Declare(), c.Declare()
@@ -54,7 +54,7 @@ var queueFaults = []queueFault{
 		first.Rollback()
 		second.Post(s, Numbered(7)...)
 		return second.Rollback
-	}, "Sender culprit has sent 7 messages to the queue x in a transaction", "10 messages: 7 uncommitted, 3 rolled back"},
+	}, "Sender culprit at .* has sent 7 messages to the queue x in a transaction", "10 messages: 7 uncommitted, 3 rolled back"},
 	{"subscriber's selector", "topic", Attributes{}, selectNothing,
 		`The selector "region = eu" of the subscription of client culprit has matched none of 10`, "10 messages: 10 matched by no subscription"},
 	{"consumer's selector", "queue", Attributes{}, func(culprit, other *Session) func() {
@@ -62,9 +62,9 @@ var queueFaults = []queueFault{
 		return func() { other.Receiver("x").AcceptAll() }
 	}, `The queue x holds 10 .* "region = eu" of consumer culprit`, "10 messages: 10 ready"},
 	{"owner of a group", "queue", Attributes{}, hangAtFirst(InGroup("g", "0"), InGroup("g", "1"), InGroup("h", "2")),
-		"Consumer culprit owns a message group", "3 messages: 1 ready, 1 unsettled, 1 delivered"},
+		"Consumer culprit at .* owns a message group", "3 messages: 1 ready, 1 unsettled, 1 delivered"},
 	{"active consumer", "queue", Attributes{"singleActiveConsumer": true}, hangAtFirst(Numbered(3)...),
-		"Consumer culprit is the active consumer", "3 messages: 2 ready, 1 unsettled"},
+		"Consumer culprit at .* is the active consumer", "3 messages: 2 ready, 1 unsettled"},
 	{"unsettled", "queue", Attributes{}, hangAtFirst(Numbered(3)...), "Consumer culprit .*has not settled", "3 messages: 1 unsettled, 2 delivered"},
 	{"failing message", "queue", Attributes{}, func(culprit, other *Session) func() {
 		publishTen(other)
