@@ -264,7 +264,8 @@ func (d *discardState) fail(k *core, n *node, seq queue.Seq, durable bool, c *ca
 func (d *discardState) countUndeliverable(k *core, n *node, to string, why *amqp.Error) {
 	d.undeliverable++
 	if n.mayLogLoss(k) {
-		k.logIncident(n, problem.MessagesLost, problem.Warning, "queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, d.undeliverable)
+		k.logIncident(n, problem.MessagesLost, problem.Warning,
+			"queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, d.undeliverable)
 	}
 }
 

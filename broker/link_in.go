@@ -392,7 +392,8 @@ func (p *presettledLosses) add(k *core, n *node, why *amqp.Error) {
 	p.count++
 	if k.elapsed >= p.nextLog {
 		p.nextLog = k.elapsed + 60_000
-		k.logIncident(n, problem.MessagesLost, problem.Warning, "queue %q: a presettled message is lost: %s (%d lost so far at this broker)", n.q.Definition.Name, why.Description, p.count)
+		k.logIncident(n, problem.MessagesLost, problem.Warning,
+			"queue %q: a presettled message is lost: %s (%d lost so far at this broker)", n.q.Definition.Name, why.Description, p.count)
 	}
 }
 

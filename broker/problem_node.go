@@ -250,7 +250,8 @@ func (j *judgement) losses() {
 		report(nil, problem.MessagesDisplaced, "dropped", problem.Info, t.dropped, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
 	}
 	if why := j.info.DeadLetterWait; why != "" {
-		j.add(problem.DeadLettersWait, "dead-letters-wait", problem.Warning, "Dead letters or expired messages wait in the %s, and count towards its limits: %s", j.label(), why)
+		j.add(problem.DeadLettersWait, "dead-letters-wait", problem.Warning,
+			"Dead letters or expired messages wait in the %s, and count towards its limits: %s", j.label(), why)
 	}
 	if allLost && t.lost > 0 {
 		j.add(problem.MessagesLost, "undeliverable", problem.Critical,
@@ -303,10 +304,12 @@ func (j *judgement) topic() {
 		j.add(problem.NotAWildcard, "wildcard", problem.Warning, "%s", problem.WildcardText(j.d.Name))
 	}
 	if t.separated && len(t.wildcards) > 0 {
-		j.add(problem.Configuration, "", problem.Warning, "The wildcard %s is not replicated as its template is (generateQueueEvents), so a promotion may lose it", j.d.Name)
+		j.add(problem.Configuration, "", problem.Warning,
+			"The wildcard %s is not replicated as its template is (generateQueueEvents), so a promotion may lose it", j.d.Name)
 	}
 	if r := j.recent; r.unmatched > 0 && r.unmatched >= r.offered {
-		j.add(problem.Unmatched, "", onlyIf(r.unmatched >= minLosses, problem.Info), "The topic %s has discarded its last %s, which no subscription matched", j.d.Name, messages(r.unmatched))
+		j.add(problem.Unmatched, "", onlyIf(r.unmatched >= minLosses, problem.Info),
+			"The topic %s has discarded its last %s, which no subscription matched", j.d.Name, messages(r.unmatched))
 	}
 }
 

@@ -199,7 +199,8 @@ const maxCameRanges = 256
 func (n *node) promote(k *core, hasAll bool) {
 	d := *n.q.Definition
 	if d.Role == queue.Copy && d.Until != 0 {
-		k.logIncident(n, problem.Irregular, problem.Info, "queue %q is promoted while it is incomplete: it gets the rest of its sync if the other site can still send it", d.Name)
+		k.logIncident(n, problem.Irregular, problem.Info,
+			"queue %q is promoted while it is incomplete: it gets the rest of its sync if the other site can still send it", d.Name)
 		came := n.q.Ranges(d.Missing, d.Until, maxCameRanges)
 		d.Came = &came
 	} else if d.Missing, d.Until, d.Came = 0, 0, nil; d.Role == queue.Copy && !hasAll {

@@ -214,7 +214,8 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 		}
 	}
 	if d := n.q.Definition; r.Origin == d.Feed.Origin && r.Had > n.q.Last() {
-		k.logIncident(nil, problem.Irregular, problem.Info, "replicationSource %s restarts its log: the other site has applied events that this site does not have", d.Name)
+		k.logIncident(nil, problem.Irregular, problem.Info,
+			"replicationSource %s restarts its log: the other site has applied events that this site does not have", d.Name)
 		k.redefine(n.q, func(d *queue.Definition) { d.Feed.Origin = rand.Text() })
 		r.Define = true
 	}

@@ -344,8 +344,9 @@ func (x *resumption) expireBindings(k *core) {
 		}
 	}
 	if ended > 0 {
-		k.logIncident(nil, problem.MessagesLost, problem.Info, "temporary queues, temporary topics and non-durable subscriptions are deleted with their messages (count: %d): "+
-			"their clients' routers have been away for %v", ended, timing.NodeGrace)
+		k.logIncident(nil, problem.MessagesLost, problem.Info,
+			"temporary queues, temporary topics and non-durable subscriptions are deleted with their messages (count: %d): "+
+				"their clients' routers have been away for %v", ended, timing.NodeGrace)
 	}
 }
 

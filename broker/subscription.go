@@ -106,7 +106,8 @@ func (s *subscription) service(k *core) {
 	if left := max(s.idleSince-1+1000*seconds, s.keepUntil) - k.elapsed; left > 0 {
 		s.serviceAfter(k, time.Duration(left)*time.Millisecond)
 	} else if n.transactions == 0 && n.suspended == 0 {
-		k.logIncident(n, problem.MessagesLost, problem.Info, "the subscription %q has had no consumer for %d seconds, and is deleted with its %d messages (subscriptionExpirySeconds)",
+		k.logIncident(n, problem.MessagesLost, problem.Info,
+			"the subscription %q has had no consumer for %d seconds, and is deleted with its %d messages (subscriptionExpirySeconds)",
 			n.q.Definition.Name, seconds, n.q.Stats().Count)
 		n.delete(k)
 	}
@@ -149,7 +150,8 @@ func (s *subscription) mayMiss(k *core) bool {
 	}
 	if s.isAbandoned() && !s.hasMissed {
 		s.hasMissed = true
-		k.logIncident(s.n, problem.MessagesLost, problem.Warning, "a non-durable subscription to %q is full and misses messages while its client's router is away", s.topic.name)
+		k.logIncident(s.n, problem.MessagesLost, problem.Warning,
+			"a non-durable subscription to %q is full and misses messages while its client's router is away", s.topic.name)
 	}
 	return s.isAbandoned()
 }
