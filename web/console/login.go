@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"regexp"
 	"strings"
 	"time"
 
@@ -98,7 +99,7 @@ func (c *Console) permissions(ctx context.Context, l *exclusiveConn) (access.Per
 		may.Change = c.o.MayChange(l.conn.ContainerID())
 	}
 	if _, err := l.agent(ctx, localAgent(may)); err != nil {
-		return may, errors.New("cannot access the router's management agent: " + err.Error())
+		return may, errors.New("cannot access the router's management agent: " + cmp.Or(conditionText(err), err.Error()))
 	}
 	return may, nil
 }
@@ -149,7 +150,21 @@ func loginFailure(err error, who credentials) string {
 		}
 		return "Incorrect user name or password."
 	}
+	if reason := conditionText(err); reason != "" {
+		return "The router has refused the login: " + reason + "."
+	}
 	return err.Error()
+}
+
+// toolCondition matches an AMQP error in the notation of 1.19's tools, which is all that package client keeps of it.
+var toolCondition = regexp.MustCompile(`Condition\('([^']*)'(?:, '(.*)')?\)`)
+
+// conditionText returns the description, or else the condition, of the AMQP error in err. It is "" without one.
+func conditionText(err error) string {
+	if m := toolCondition.FindStringSubmatch(err.Error()); m != nil {
+		return cmp.Or(m[2], m[1])
+	}
+	return ""
 }
 
 // dial opens an AMQP connection for the client of an HTTP request. Without a user name or token it tries the given mechanisms.

@@ -381,6 +381,9 @@ func (o *observer) poll(ctx context.Context, l *exclusiveConn, r *polledRouter) 
 		if err == nil && !r.unsupported["queue"] && (o.scope.Confined() || t.storage.has("broker")) { // it may have a broker
 			_, err = t.storage.query(ctx, agent, "topic", r.unsupported)
 		}
+		if err == nil && !r.unsupported["queue"] {
+			_, err = t.storage.query(ctx, agent, "problem", r.unsupported)
+		}
 		return err
 	})
 	o.mu.Lock()
@@ -435,7 +438,7 @@ var wantedColumns = map[string][]string{
 		"acceptedCount", "rejectedCount", "deliveriesStuck", "creditAvailable", "peer", "blockedReason"},
 	"router.address": {"key", "distribution", "subscriberCount", "remoteCount", "containerCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit",
 		"deliveriesToContainer", "deliveriesFromContainer", "blockedReason"},
-	"queue": {"name", "broker", "topic", "forwardTo", "forwardWait", "forwardRejection",
+	"queue": {"name", "broker", "topic", "forwardTo", "problems",
 		"msgDepth", "byteDepth", "unsettled", "scheduledCount", "producerCount", "consumerCount", "flowStopped",
 		"msgTotalEnqueues", "msgTotalDequeues", "deadLettered", "oldestAgeSeconds", "replicaState", "durable", "generateQueueEvents", "undeliverable",
 		"deadLettersWaiting", "maxCount", "site"},

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/address"
+	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
 
@@ -43,6 +44,7 @@ type polledRouter struct {
 	replyRate   float64               // messages per second to its clients' temporary addresses
 	addresses   map[string]*addressAt // keyed by address name
 	failed      []failureRow
+	problems    []problem.Listed
 	storage
 }
 
@@ -112,6 +114,7 @@ func (s *polledRouter) update(t *tables, now time.Time) {
 	byID := s.updateClients(t.connections)
 	s.updateAddresses(t.addresses, byID)
 	s.updateLinks(t.links, byID)
+	s.updateProblems(t.storage)
 	s.updateStorage(t.queues, t.storage)
 	in := 0.0
 	for _, a := range s.addresses {

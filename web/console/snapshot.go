@@ -13,6 +13,7 @@ func buildSnapshot(self string, routers map[string]*polledRouter, lost map[strin
 		Routers: []routerRow{}, Clients: []*clientRow{}, Addresses: []*addressRow{}, Queues: []queueRow{}, Failures: []failureRow{},
 	}
 	n.addLost(lost, now)
+	n.addProblems(routers, lost, now)
 	n.addStorage(routers, lost)
 	addresses, hosted := map[string]*addressRow{}, n.hostedAddresses()
 	n.Hops = hopsOf(routers)

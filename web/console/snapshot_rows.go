@@ -18,6 +18,7 @@ type (
 		RateIn      float64 `json:"rateIn"`
 		RateOut     float64 `json:"rateOut"`
 
+		Older   bool         `json:"older,omitempty"` // it has no list of problems
 		Traffic []trafficRow `json:"traffic,omitempty"`
 	}
 	// A trafficRow is a router's own view of a connection to another router.
@@ -123,8 +124,9 @@ type (
 		DeadLettered int64  `json:"deadLettered"`
 		Oldest       int64  `json:"oldest"`
 
-		ForwardTo      string `json:"forwardTo,omitempty"`
-		ForwardProblem string `json:"forwardProblem,omitempty"` // why messages wait or stay
+		ForwardTo string      `json:"forwardTo,omitempty"`
+		Problem   *problemRow `json:"problem,omitempty"`
+		Older     bool        `json:"older,omitempty"` // as in routerRow
 
 		Broker    string  `json:"broker"`
 		Cluster   string  `json:"cluster,omitempty"` // clusterRow.Key
@@ -241,6 +243,7 @@ type (
 		Failures        []failureRow  `json:"failures"`
 		FailuresLeftOut int           `json:"failuresLeftOut,omitempty"`
 
+		Problems      []problemRow      `json:"problems,omitempty"`
 		Lost          []lostRow         `json:"lost,omitempty"`
 		Topics        []topicRow        `json:"topics,omitempty"`
 		Subscriptions []subscriptionRow `json:"subscriptions,omitempty"`

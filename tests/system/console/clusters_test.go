@@ -49,6 +49,6 @@ func TestConsoleClusters(t *testing.T) {
 	c.open("queues")
 	c.waitText("Cluster c1 has no leader")
 	c.waitIn("tbody tr", "q "+second+" b1 lost 3")
-	c.open("network")
-	c.waitIn(".problems", "Cluster c1 has no leader", "Router "+second+" is lost", "Router "+third+" is lost")
+	c.open("problems")
+	c.waitIn(".problems", "The cluster c1 has no leader", "Router "+second+" is lost", "Router "+third+" is lost")
 }

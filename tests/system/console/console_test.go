@@ -214,6 +214,7 @@ func TestConsole(t *testing.T) {
 	}
 
 	c := openConsole(t, at("A"))
+	c.open("network")
 	c.waitDrawn("", "A, A B, A C, B, B C, B E, C, E")
 	for _, rate := range []string{"[data-hop='A C'] .rate", "[data-hop='B C'] .rate", "[data-hop='B E'] .rate", ".chart .in", ".chart .out", ".busiest span"} {
 		c.waitFor(rate+" within 10 % of what is sent", fmt.Sprintf(`Math.abs(document.querySelector(%q)?.textContent.match(/[\d.]+/) - 200) <= 20`, rate))
@@ -272,13 +273,13 @@ func TestConsole(t *testing.T) {
 	c.waitFor("no requests to other hosts", loaded+`.every(r => new URL(r.name).host == location.host)`)
 	c.waitFor("page and scripts under 300 kB", `(n => n > 0 && n < 300e3)(`+loaded+`.filter(r => !r.name.includes("/api/")).reduce((n, r) => n + r.decodedBodySize, 0))`)
 
-	if err := chromedp.Do(c.ctx, chromedp.Navigate("http://"+at("E"))); err != nil {
+	if err := chromedp.Do(c.ctx, chromedp.Navigate("http://"+at("E")+"/#network")); err != nil {
 		t.Fatal(err)
 	}
 	c.waitDrawn("", "A, A B, B, B E, E")
 	c.waitDrawn(".edge", "E")
 
-	if err := chromedp.Do(c.ctx, chromedp.Navigate("http://"+at("A"))); err != nil {
+	if err := chromedp.Do(c.ctx, chromedp.Navigate("http://"+at("A")+"/#network")); err != nil {
 		t.Fatal(err)
 	}
 	c.waitDrawn("", "A, A B, B, B E, E")
@@ -326,6 +327,7 @@ queue {
 	c.logIn("boss", "secret")
 	c.open("refused")
 	c.waitRow("boss", "wrong password")
+	c.checkTabs()
 
 	c.open("configure?type=address&entity=")
 	c.fill("name", "headlines")

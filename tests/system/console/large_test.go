@@ -27,7 +27,7 @@ func TestPageOfALargeNetwork(t *testing.T) {
 	if os.Getenv("QDROUTER_FULL") != "1" {
 		t.Skip("it needs a machine that is idle otherwise: QDROUTER_FULL=1")
 	}
-	c := browse(t, largeNetwork(t)+"/console/")
+	c := browse(t, largeNetwork(t)+"/console/#network")
 	c.waitFor("all routers", `document.querySelectorAll("[data-router]").length == 200`)
 	for _, page := range []string{"network", "addresses", "network?router=R003"} {
 		c.open(page)

@@ -38,7 +38,7 @@ func TestConsoleActsOnOneMessage(t *testing.T) {
 	}
 	rejectAll(t, attachReceiver(n, "B", "picky", "jobs", 30), 30)
 	c := openConsole(t, fmt.Sprintf("127.0.0.1:%d", n.Nodes["A"].Proc.Port(t, "web")))
-	c.waitIn(".problems", "picky at B rejects nearly all messages (30 so far)")
+	c.waitIn(".problems li", "30 of the 30 messages", "were rejected", "picky", "router B")
 
 	c.open("queues?queue=dead&view=messages")
 	search := func(selector string) {
@@ -52,7 +52,7 @@ func TestConsoleActsOnOneMessage(t *testing.T) {
 	c.openMessage("<b>job 27</b>")
 	c.checkFits()
 	c.click("Replay message…")
-	c.confirm("Replay the message", "message #28 of queue dead of broker broker on router B to queue jobs")
+	c.confirm("Replay the message", "message #28 of queue dead of the broker on router B to queue jobs")
 	c.waitFor("the focus on the report", `document.activeElement.innerText == "Replayed message #28."`)
 	c.openMessage("job 29")
 	c.click("Move message…")

@@ -56,12 +56,13 @@ func TestConsoleListsQueuesAndTopics(t *testing.T) {
 	go sendSteadily(t, attachSender(n, "B", "filler", "full0"), 100)
 	c.open("addresses")
 	c.waitRow("full0", "queue")
-	c.open("network")
+	c.open("problems")
 	c.waitFor("one problem for the full queue", `[...document.querySelectorAll(".problems li")].filter(li => li.innerText.includes("full0")).length == 1`)
 	for i := 1; i < 7; i++ {
 		go sendSteadily(t, attachSender(n, "B", fmt.Sprint("filler", i), fmt.Sprint("full", i)), 100)
 	}
-	c.click("2 more queues are nearly full")
+	c.waitIn(".problems summary", "4 more of this kind")
+	c.open("queues?problems=yes")
 	c.waitFor("only the queues with problems", `document.querySelector("[name=problems]").checked && !`+said+`.includes("stored")`)
 	c.waitRow("full6", "senders blocked", "in memory")
 	c.waitFor("all queues", `(document.querySelector("[name=problems]").click(), true)`)

@@ -64,14 +64,14 @@ func TestConsoleSubscriptionsAndDeadLetters(t *testing.T) {
 	c.clickRow("cheap")
 	c.waitFor("the panel within the phone's screen", `(r => r?.bottom > 0 && r.top < innerHeight)(document.querySelector("aside")?.getBoundingClientRect())`)
 	c.click("Delete…")
-	c.confirm("Delete the subscription", "cheap", "broker broker on router B", "1 message")
+	c.confirm("Delete the subscription", "cheap", "the broker on router B", "1 message")
 	c.waitText("No topic has a subscription")
 
 	c.open("queues?queue=dead&view=messages")
 	c.openMessage("#")
 	c.waitIn(".message", "Dead-lettered from jobs", "Dead-letter reason rejected", "no paint")
 	c.click("Replay…")
-	c.confirm("Replay dead letters", "queue dead of broker broker on router B")
+	c.confirm("Replay dead letters", "queue dead of the broker on router B")
 	c.waitText("Replayed 1 message.")
 	waitDepths(n, "B", map[string]int64{"broker/jobs": 1, "broker/dead": 0})
 }

@@ -4,7 +4,7 @@ import { html } from "htm/preact";
 import * as api from "./api.js";
 import { count, duration, octets } from "./format.js";
 import { clusterHealth, memberHealth, stateHealth } from "./health.js";
-import { plural } from "./model.js";
+import { brokerLabel, plural } from "./model.js";
 import { Table, Verdict } from "./parts.js";
 import { Action, numberColumn, Status, textColumn } from "./widgets.js";
 
@@ -87,9 +87,9 @@ function ClusterView({ cluster, network, mayChange, filter }) {
     await api.manage({ router: leader?.router, operation: "TRANSFER", type: "brokerMember", identity: `${cluster.name}/${form.get("member")}` });
   }
   return html`<div class="cluster">
-    <div class="title"><h2>Cluster ${cluster.name}</h2><span class="quiet">broker ${cluster.broker}, ${leader ? `leader ${leader.id}` : "no known leader"}, term ${cluster.term}</span>
+    <div class="title"><h2>Cluster ${cluster.name}</h2><span class="quiet">${cluster.broker !== "broker" && `broker ${cluster.broker}, `}${leader ? `leader ${leader.id}` : "no known leader"}, term ${cluster.term}</span>
       ${mayChange && leader && html`<${Action} key=${leader.id} label="Change leader" confirm="Transfer leadership" work=${transfer} disabled=${!followers.length}>
-        <p>Move the queues of <b>broker ${cluster.broker}</b> from <b>router ${leader.router}</b> to another member of cluster ${cluster.name}. Its clients pause briefly, and
+        <p>Move the queues of <b>${brokerLabel(cluster.broker)}</b> from <b>router ${leader.router}</b> to another member of cluster ${cluster.name}. Its clients pause briefly, and
           unsettled messages are delivered again.</p>
         <label>New leader <select name="member" required>${followers.map((m) => html`<option key=${m.id} value=${m.id}>${m.id} on router ${m.router}</option>`)}</select></label>
       <//>`}</div>

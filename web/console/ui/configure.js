@@ -3,6 +3,7 @@
 import { html } from "htm/preact";
 import { useEffect, useState } from "preact/hooks";
 import * as api from "./api.js";
+import { brokerLabel } from "./model.js";
 import { Panel, RouterChoice, Table, Verdict } from "./parts.js";
 import { Action } from "./widgets.js";
 
@@ -83,7 +84,7 @@ function Form({ shape, entity, router, mayChange, done, cancel }) {
     }
   }
   const remove = () => api.manage({ router, type, operation: "DELETE", identity: entity.identity }).then(done);
-  const place = `${entity.broker ? `broker ${entity.broker} on ` : ""}router ${router}`;
+  const place = `${entity.broker ? `${brokerLabel(entity.broker)} on ` : ""}router ${router}`;
   if (warning) {
     return html`<h2>${values.name ?? entity.name}</h2>
       <${Verdict} state="busy"><span role="alert">The ${shape.name} was ${fresh ? "created" : "saved"}, but ${warning}.</span><//>

@@ -7,8 +7,10 @@ import * as api from "./api.js";
 import { Clusters } from "./clusters.js";
 import { Configure } from "./configure.js";
 import { Heading } from "./heading.js";
-import { Log, Network, problemsOf, Refused } from "./network.js";
+import { hashOf } from "./model.js";
+import { Log, Network, Problems, Refused } from "./network.js";
 import { Table } from "./parts.js";
+import { Badge } from "./problems.js";
 import { Queues } from "./queues.js";
 import { store, useStore, whoAmI } from "./store.js";
 import { Subscriptions } from "./subscriptions.js";
@@ -16,31 +18,23 @@ import "./text.js";
 import { Topics } from "./topics.js";
 import { Addresses, Clients, Links } from "./traffic.js";
 
-const pages = [
-  ["network", "Network", Network],
-  ["addresses", "Addresses", Addresses],
-  ["clients", "Clients", Clients],
-  ["links", "Links", Links],
-  ["queues", "Queues", Queues],
-  ["topics", "Topics", Topics],
-  ["subscriptions", "Subscriptions", Subscriptions],
-  ["clusters", "Clusters", Clusters],
-  ["refused", "Refused", Refused],
-  ["log", "Log", Log],
-  ["configure", "Configure", Configure],
-];
-const pageKeys = [..."12345o67890"];
+// The tabs, each with its pages: name in the URL, title, component and key.
+const groups = Object.entries({
+  Health: [["problems", "Problems", Problems, "p"], ["refused", "Refused", Refused, "8"], ["log", "Log", Log, "9"]],
+  Network: [["network", "Routers", Network, "1"], ["clusters", "Clusters", Clusters, "7"]],
+  Traffic: [["addresses", "Addresses", Addresses, "2"], ["clients", "Clients", Clients, "3"], ["links", "Links", Links, "4"]],
+  Queues: [["queues", "Queues", Queues, "5"], ["topics", "Topics", Topics, "o"], ["subscriptions", "Subscriptions", Subscriptions, "6"]],
+  Configure: [["configure", "Configure", Configure, "0"]],
+});
+const pages = groups.flatMap(([, members]) => members);
 
 // What is open stands behind the #, so that a view can be sent to a colleague: #addresses?address=orders
 function read() {
   const [page, rest] = location.hash.slice(1).split("?");
-  return { page: page || "network", ...Object.fromEntries(new URLSearchParams(rest)) };
+  return { page: page || "problems", ...Object.fromEntries(new URLSearchParams(rest)) };
 }
 
-function go({ page, ...rest }) {
-  const said = Object.entries(rest).filter(([, value]) => value != null);
-  location.hash = page + (said.length ? "?" + new URLSearchParams(said) : "");
-}
+const go = (route) => void (location.hash = hashOf(route));
 
 function useRoute() {
   const [at, setAt] = useState(read);
@@ -117,7 +111,7 @@ function App() {
       if (e.ctrlKey || e.metaKey || e.altKey || document.querySelector("dialog.confirm")) return;
       if (e.key === "Escape") return escape(e);
       if (/^(INPUT|SELECT|TEXTAREA)$/.test(e.target.tagName)) return;
-      const page = pages[pageKeys.indexOf(e.key)];
+      const page = pages.find(([, , , key]) => key === e.key);
       if (page) go({ page: page[0] });
       else if (e.key === "/") e.preventDefault(), search.current?.focus();
       else if (e.key === "?") setHelp((h) => !h);
@@ -130,23 +124,24 @@ function App() {
   if (!session) return html`<p class="center quiet">${error || "Loading…"}</p>`;
   if (!session.open) return html`<${Login} session=${session} />`;
   if (!network) return html`<p class="center quiet">${error || "Loading the network…"}</p>`;
-  const [, pageTitle, Page] = pages.find(([name]) => name === at.page) ?? pages[0];
-  const wrong = problemsOf(network).length;
+  const [pageName, pageTitle, Page] = pages.find(([name]) => name === at.page) ?? pages[0];
+  const [, siblings] = groups.find(([, members]) => members.some(([name]) => name === pageName));
   return html`
     <header>
-      <a class="home" href="#network" aria-label=${`${network.self}: network`}><${Mark} /> <b>${network.self}</b></a>
-      <nav>${pages.map(([name, title]) => html`<a href=${"#" + name} aria-current=${Page === pages.find((p) => p[0] === name)[2] ? "page" : undefined}>${title}${
-        name === "network" && wrong > 0 && html` <span class="badge" title="current problems">${wrong}</span>`}</a>`)}</nav>
+      <a class="home" href="#problems" aria-label=${`${network.self}: problems`}><${Mark} /> <b>${network.self}</b></a>
+      <nav aria-label="sections">${groups.map(([title, members], i) => html`<a href=${"#" + members[0][0]} aria-current=${members === siblings ? "true" : undefined}>${title}${
+        i === 0 && html`<${Badge} network=${network} />`}</a>`)}</nav>
       <input ref=${search} type="search" placeholder="Filter  /" aria-label="filter" value=${at.filter ?? ""}
         oninput=${(e) => go({ ...(at.page === "network" ? { page: "addresses" } : { page: at.page, router: at.router, type: at.type, topic: at.topic, problems: at.problems }), filter: e.target.value || undefined })} />
       <button class="plain" title="Keyboard shortcuts (?)" aria-label="keyboard shortcuts" onclick=${() => setHelp(true)}>?</button>
       <button class="plain" title="Switch theme (t)" aria-label=${`theme: ${theme}`} onclick=${nextTheme}>${{ auto: "◐", dark: "●", light: "○" }[theme]}</button>
-      ${session.user && html`<button class="plain" title=${session.mayChange ? "" : "Read-only access"} onclick=${() => api.logout().then(whoAmI)}>Log out ${session.user}</button>`}
+      ${session.user && html`<button class="plain logout" title=${session.mayChange ? "" : "Read-only access"} onclick=${() => api.logout().then(whoAmI)}>Log out ${session.user}</button>`}
     </header>
+    ${siblings.length > 1 && html`<nav class="pages" aria-label="pages">${siblings.map(([name, title]) => html`<a href=${"#" + name} aria-current=${name === pageName ? "page" : undefined}>${title}</a>`)}</nav>`}
     ${error && html`<p class="lost" role="status">${error} Showing data from ${new Date(network.time * 1000).toLocaleTimeString()}.</p>`}
     <main><${Heading} title=${[at.queue ?? at.address ?? at.topic, pageTitle].filter(Boolean).join(" - ")} router=${network.self} /><${Page} store=${store} at=${at} go=${go} Table=${Table} /></main>
     ${help && html`<dialog ref=${(d) => d && !d.open && d.showModal()} onclose=${() => setHelp(false)} onclick=${() => setHelp(false)}><h2>Keyboard shortcuts</h2><dl>
-      ${pages.map(([, title], i) => html`<dt><kbd>${pageKeys[i]}</kbd></dt><dd>${title}</dd>`)}
+      ${pages.map(([, title, , key]) => html`<dt><kbd>${key}</kbd></dt><dd>${title}</dd>`)}
       <dt><kbd>/</kbd></dt><dd>Filter</dd><dt><kbd>t</kbd></dt><dd>Switch theme</dd><dt><kbd>↑</kbd> <kbd>↓</kbd></dt><dd>Move between rows or nodes</dd>
       <dt><kbd>Esc</kbd></dt><dd>Close</dd></dl><button onclick=${() => setHelp(false)}>Close</button></dialog>`}`;
 }

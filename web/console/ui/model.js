@@ -24,7 +24,8 @@
  * @property {number} rateOut
  * @property {boolean} flowStopped
  * @property {string} [forwardTo]
- * @property {string} [forwardProblem]
+ * @property {Problem} [problem] the worst that its broker reports
+ * @property {boolean} [older] whether its router reports none
  * @property {boolean} [full]
  * @property {string} [disk] "full" or "failed", if the queue is durable and its broker's disk is in that state
  * @property {boolean} [lost]
@@ -46,7 +47,13 @@
  *   backlog: number, backlogBytes: number, source?: string, replicas: number, lost?: boolean}} Replication
  * @typedef {{id: string, mode: string, neighbours?: string[], age: number}} LostRouter
  * @typedef {{time: number, self: string, queues: Queue[], topics?: Topic[], subscriptions?: Subscription[], brokers?: Broker[], clusters?: Cluster[],
- *   replication?: Replication[], lost?: LostRouter[]}} Network
+ *   replication?: Replication[], lost?: LostRouter[], problems?: Problem[], routers: Router[], clients: Client[], addresses: Address[],
+ *   failures: {router: string, time: string, what: string, reason: string}[]}} Network
+ * @typedef {{id: string, mode: string, age: number, error?: string, older?: boolean}} Router
+ * @typedef {{id: string, router: string, container: string, host: string, stuck: number, rejected?: number, slowedBy?: string}} Client
+ * @typedef {{name: string, why?: {text: string}, at: {router: string}[]}} Address
+ * @typedef {{kind: string, severity: string, text: string, remedy?: string, subject?: string, router?: string, age?: number, count?: number,
+ *   address?: string, client?: string, report?: string, leftOut?: number}} Problem
  */
 
 /**
@@ -55,7 +62,6 @@
  * @typedef {{network: Network, session: {mayChange: boolean, scope: string}, history: Map<string, unknown>, watched?: string}} Store
  * @typedef {{store: Store, at: Route, go: Go}} PageProps
  * @typedef {"good" | "busy" | "bad"} Health
- * @typedef {{state: Health, text: string, go: Route}} Problem
  */
 
 /**
@@ -82,8 +88,20 @@ export function queuesAt(network, at) {
   return exact.length ? exact : named.filter((q) => q.cluster && clusters.includes(q.cluster));
 }
 
+/** @param {Route} route */
+export function hashOf({ page, ...rest }) {
+  const given = Object.entries(rest).flatMap(([name, value]) => (value == null ? [] : [[name, value]]));
+  return `#${page}${given.length ? `?${new URLSearchParams(given)}` : ""}`;
+}
+
+/** @param {string} text */
+export const sentence = (text) => (/[.?]$/.test(text) ? text : `${text}.`);
+
+/** Names a broker in a sentence. The default name is "broker". @param {string} name */
+export const brokerLabel = (name) => (name === "broker" ? "the broker" : `broker ${name}`);
+
 /** @param {{router: string, broker: string}} row */
-export const placeOf = ({ router, broker }) => `broker ${broker} on router ${router}`;
+export const placeOf = ({ router, broker }) => `${brokerLabel(broker)} on router ${router}`;
 
 /**
  * Writes a number with its noun: "1 message", "2,000 messages".

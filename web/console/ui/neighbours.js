@@ -15,16 +15,6 @@ const bitRate = (bytes) => (bytes < 125_000 ? `${(bytes / 125).toFixed(1)} kbit/
 const delay = (microseconds) => (microseconds < 1e6 ? `${(microseconds / 1e3).toFixed(1)} ms` : `${(microseconds / 1e6).toFixed(1)} s`);
 
 /**
- * One problem for each saturated connection.
- * @param {{id: string, error?: string, traffic?: Traffic[]}[]} routers
- */
-export const saturatedLinks = (routers) => routers.flatMap((r) => (r.traffic ?? []).filter((t) => t.saturated && !r.error).map((t) => ({
-  state: "busy",
-  text: `The network link from ${r.id} to ${t.to} is saturated at ${bitRate(t.sent)}. Messages wait up to ${delay(t.queueing)}.`,
-  go: { page: "network", router: r.id },
-})));
-
-/**
  * The connections of one router, the saturated ones first.
  * @param {{traffic?: Traffic[]}} props
  */

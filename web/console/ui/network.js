@@ -1,44 +1,31 @@
-// The first page: the network, what is wrong in it, and the router that was chosen.
+// The pages about the whole network: its problems, its diagram, refusals and logs.
 
 import { html } from "htm/preact";
 import { useState } from "preact/hooks";
 import * as api from "./api.js";
 import { clock, count, duration, few, octets, rate } from "./format.js";
-import { firstFew, fullQueues, slowedUsers, storageProblems } from "./health.js";
 import { LostPanel } from "./lost.js";
-import { Neighbours, saturatedLinks } from "./neighbours.js";
+import { Neighbours } from "./neighbours.js";
 import { Chart, Facts, Panel, RouterChoice, Verdict } from "./parts.js";
+import { ProblemList } from "./problems.js";
 import { sum, useAnswer } from "./store.js";
 import { Topology } from "./topology.js";
 import { isApplication } from "./traffic.js";
 
-/** What is wrong anywhere, the worst first, each with where to look. */
-export function problemsOf(network) {
-  const list = storageProblems(network);
-  for (const r of network.routers) {
-    if (r.error) list.push({ state: "bad", text: `Router ${r.id} is not responding: ${r.error}`, go: { page: "network", router: r.id } });
-  }
-  const holders = network.clients.filter((c) => c.stuck > 0).sort((a, b) => b.stuck - a.stuck);
-  const ofClient = (c, text) => ({ state: "bad", text: `${c.container || c.host} at ${c.router} ${text}`, go: { page: "clients", client: `${c.router} ${c.id}` } });
-  list.push(...firstFew(holders.map((c) => ofClient(c, `has ${count(c.stuck)} message${c.stuck === 1 ? "" : "s"} that it has not settled for over ten seconds.`)),
-    "clients have messages that they have not settled", { page: "clients" }));
-  list.push(...firstFew(network.clients.filter((c) => c.rejected).map((c) => ofClient(c, `rejects nearly all messages (${count(c.rejected)} so far).`)),
-    "clients reject nearly all messages", { page: "clients" }));
-  list.push(...firstFew(saturatedLinks(network.routers), "network links are saturated", { page: "network" }));
-  const full = new Set(fullQueues(network).map((q) => q.topic ?? q.name));
-  const waiting = network.addresses.filter((a) => a.why && !full.has(a.name) && !holders.slice(0, 5).some((c) => a.why.client === `${c.router} ${c.id}`));
-  list.push(...firstFew(waiting.map((a) => ({ state: "busy", text: `${a.name}: ${a.why.text}`, go: { page: "addresses", address: a.name } })), "addresses are blocked", { page: "addresses" }));
-  list.push(...slowedUsers(network.clients));
-  const recent = network.failures.filter((f) => network.time * 1000 - new Date(f.time) < 300_000);
-  if (recent.length) list.push({ state: "busy", text: `${sum(recent, "count")} refused or failed in the last five minutes. Most recent: ${recent[0].reason}`, go: { page: "refused" } });
-  return list.sort((a, b) => (b.state === "bad") - (a.state === "bad"));
+function Summary({ store: { network, history }, go }) {
+  return html`<h2>${network.routers.length === 1 ? `Router ${network.routers[0].id}` : `${count(network.routers.length)} routers`}${network.lost && `, ${count(network.lost.length)} lost`}</h2>
+    <${Chart} key="network" history=${history.get("network")} />
+    <${Facts} of=${[["Unsettled messages", count(sum(network.addresses, "unsettled"))]]} />
+    <h3>Busiest addresses</h3>
+    <ol class="busiest">${network.addresses.filter((a) => a.rateIn + a.rateOut > 0).sort((a, b) => b.rateIn + b.rateOut - a.rateIn - a.rateOut).slice(0, 6)
+      .map((a) => html`<li><button class="plain" onclick=${() => go({ page: "addresses", address: a.name })}>${a.name}</button> <span>${rate(Math.max(a.rateIn, a.rateOut))}/s</span></li>`)}</ol>
+    ${!network.addresses.some((a) => a.rateIn + a.rateOut > 0) && html`<p class="quiet">No traffic at the moment.</p>`}`;
 }
 
-function Problems({ network, go }) {
-  const list = problemsOf(network);
-  if (!list.length) return html`<${Verdict} state="good">No problems found.<//>`;
-  return html`<ul class="problems">${list.map((p) => html`<li class=${p.state}><button class="plain" onclick=${() => go(p.go)}>${p.text}</button></li>`)}</ul>`;
-}
+export const Problems = ({ store, at, go }) => html`<section class="split">
+  <${ProblemList} network=${store.network} filter=${at.filter} />
+  <aside><${Summary} store=${store} go=${go} /></aside>
+</section>`;
 
 function RouterPanel({ router, network, history, go }) {
   const clients = network.clients.filter((c) => c.router === router.id && isApplication(c));
@@ -72,14 +59,7 @@ export function Network({ store, at, go }) {
     <${Topology} network=${network} selected=${at.router} select=${(s) => (s.embedded ? go({ page: "queues", filter: s.router }) : s.clients ? go({ page: "clients", filter: s.router }) : go({ page: "network", router: s.router === at.router ? undefined : s.router }))} />
     <${Panel} of=${(router ?? lost)?.id}>${lost ? html`<${LostPanel} key=${lost.id} router=${lost} store=${store} />` : router
       ? html`<${RouterPanel} router=${router} network=${network} history=${history} go=${go} />`
-      : html`<h2>${network.routers.length === 1 ? `Router ${network.routers[0].id}` : `${count(network.routers.length)} routers`}${network.lost && `, ${count(network.lost.length)} lost`}</h2>
-        <${Problems} network=${network} go=${go} />
-        <${Chart} key="network" history=${history.get("network")} />
-        <${Facts} of=${[["Unsettled messages", count(sum(network.addresses, "unsettled"))]]} />
-        <h3>Busiest addresses</h3>
-        <ol class="busiest">${network.addresses.filter((a) => a.rateIn + a.rateOut > 0).sort((a, b) => b.rateIn + b.rateOut - a.rateIn - a.rateOut).slice(0, 6)
-          .map((a) => html`<li><button class="plain" onclick=${() => go({ page: "addresses", address: a.name })}>${a.name}</button> <span>${rate(Math.max(a.rateIn, a.rateOut))}/s</span></li>`)}</ol>
-        ${!network.addresses.some((a) => a.rateIn + a.rateOut > 0) && html`<p class="quiet">No traffic at the moment.</p>`}`}
+      : html`<${Summary} store=${store} go=${go} />`}
     <//>
   </section>`;
 }

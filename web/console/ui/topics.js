@@ -14,6 +14,7 @@ import { numberColumn, rateColumn, Status, textColumn } from "./widgets.js";
 function topicHealth(topic) {
   if (topic.lost || topic.disk || topic.site) return queueHealth(topic);
   if (topic.flowStopped) return { state: "busy", label: "publishers blocked" };
+  if (topic.problem && queueHealth(topic).state !== "good") return queueHealth(topic);
   if (!topic.subscriptions) return { state: topic.rateIn > 0 ? "busy" : "good", label: "no subscriptions" };
   return { state: "good", label: topic.rateIn > 0 ? "running" : "idle" };
 }

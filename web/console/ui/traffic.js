@@ -9,6 +9,8 @@ import { useAnswer, useStore } from "./store.js";
 import { Topology } from "./topology.js";
 import { Action } from "./widgets.js";
 
+const distributionOf = (address) => (address.distribution !== "topic" && address.at.some((at) => at.queue) ? "queue" : address.distribution);
+
 const perSecond = (name, title, value, help) => ({ name, title, value, show: (row) => rate(value(row)), number: true, help });
 const amount = (name, title, value, help) => ({ name, title, value, show: (row) => count(value(row)), number: true, help });
 
@@ -21,7 +23,7 @@ export function Addresses({ store, at, go }) {
     <${Table} rows=${network.addresses} filter=${at.filter} rowKey=${(a) => a.name} sort=${{ name: "in", down: true }} choose=${(a) => go({ page: "addresses", address: a.name })}
       empty="No addresses are in use." columns=${[
         { name: "name", title: "Address", value: (a) => a.name },
-        { name: "distribution", title: "Distribution", value: (a) => a.distribution },
+        { name: "distribution", title: "Distribution", value: distributionOf },
         amount("senders", "Senders", (a) => a.senders),
         amount("receivers", "Receivers", (a) => a.receivers),
         perSecond("in", "In/s", (a) => a.rateIn, "messages per second from senders"),
@@ -69,7 +71,7 @@ function Address({ address, store, go }) {
       ${network.queues.some((q) => q.name === address.name) && html`<p><button onclick=${() => go({ page: "queues", queue: address.name })}>Show queue</button></p>`}
       <${Chart} history=${history.get("address " + address.name)} />
       <${Facts} of=${[
-        ["Distribution", address.distribution],
+        ["Distribution", distributionOf(address)],
         ["Senders", count(address.senders)],
         ["Receivers", count(address.receivers)],
         ["Total sent", count(address.total)],

@@ -1,0 +1,105 @@
+// Shows the routers' lists of problems. The console adds only the routers that it cannot reach.
+
+import { html } from "htm/preact";
+import { olderProblems } from "./compat.js";
+import { count, duration } from "./format.js";
+import { hashOf, plural, queueRoute, sentence } from "./model.js";
+import { Verdict } from "./parts.js";
+
+/** @import { Network, Problem, Route } from "./model.js" */
+
+const SEVERITIES = ["critical", "warning", "info"];
+const MOST_OF_A_KIND = 3; // further ones are folded
+
+/** The pages that correspond to the reports of qdstat. @type {Record<string, string | undefined>} */
+const PAGES = {
+  "--failures": "refused", "--log": "log", "--cluster": "clusters", "--replication": "clusters", "--queues": "queues",
+  "-c": "clients", "--clients": "clients", "--vhostgroups": "clients", "--autolinks": "links", "--why": "addresses",
+};
+
+/**
+ * Returns all problems, the worst first.
+ * @param {Network} network
+ * @returns {Problem[]}
+ */
+function problemsOf(network) {
+  const unreachable = { kind: "router-lost", severity: "critical", remedy: "start that router, or repair the network to it" };
+  return [
+    ...(network.lost ?? []).map((r) => ({ ...unreachable, router: r.id, age: r.age, text: `Router ${r.id} is lost` })),
+    ...network.routers.filter((r) => r.error).map((r) => ({ ...unreachable, router: r.id, age: r.age, text: `Router ${r.id} is not responding: ${r.error}` })),
+    ...(network.problems ?? []),
+    ...olderProblems(network),
+  ].sort((a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity));
+}
+
+/** @param {Problem[]} problems */
+const total = (problems) => problems.reduce((n, p) => n + 1 + (p.leftOut ?? 0), 0);
+
+/** @param {Problem} problem */
+const isSerious = (problem) => problem.severity !== "info";
+
+/** @param {Problem} problem */
+const stateOf = ({ severity }) => ({ critical: "bad", warning: "busy" })[severity] ?? "note";
+
+/** The number of warnings and critical problems. @param {{network: Network}} props */
+export function Badge({ network }) {
+  const serious = problemsOf(network).filter(isSerious);
+  return serious.length > 0 && html` <span class="badge ${stateOf(serious[0])}" title="current problems">${count(total(serious))}</span>`;
+}
+
+/**
+ * Returns what shows more about a problem, and the route to it.
+ * @param {Problem} problem
+ * @param {Network} network
+ * @returns {[string, Route]}
+ */
+function detailsOf({ router, subject, address, client, report }, network) {
+  const page = PAGES[report ?? ""];
+  if (page === "refused") return ["failures", { page }];
+  const queue = network.queues.find((q) => q.router === router && `${q.broker}/${q.name}` === subject);
+  if (queue) return ["queue", queueRoute(queue)];
+  if (client && network.clients.some((c) => `${c.router} ${c.id}` === client)) return ["client", { page: "clients", client }];
+  if (address && network.addresses.some((a) => a.name === address)) return ["address", { page: "addresses", address }];
+  if (page) return [page, { page, router: page === "log" ? router : undefined }];
+  return ["router", { page: "network", router }];
+}
+
+/** @param {{problem: Problem, network: Network}} props */
+function Entry({ problem: p, network }) {
+  const [what, route] = detailsOf(p, network);
+  const age = p.age && (p.count ? `${p.count > 1 ? `${count(p.count)} times, last ` : ""}${duration(p.age)} ago` : `for ${duration(p.age)}`);
+  return html`<li class=${stateOf(p)}>
+    <p class="what">${sentence(p.text)}</p>
+    ${p.remedy && html`<p>${sentence(p.remedy[0].toUpperCase() + p.remedy.slice(1))}</p>`}
+    <p class="about"><span class="status">${p.severity}</span> ${p.router && html`<span>router ${p.router}</span>`} ${age && html`<span>${age}</span>`}
+      <a href=${hashOf(route)}>Show ${what}</a></p>
+  </li>`;
+}
+
+/** @param {{problems: Problem[], network: Network}} props */
+function List({ problems, network }) {
+  /** @type {Map<string, Problem[]>} */
+  const kinds = new Map();
+  for (const p of problems) kinds.set(p.severity + p.kind, [...(kinds.get(p.severity + p.kind) ?? []), p]);
+  /** @param {Problem[]} some */
+  const entries = (some) => html`<ul>${some.map((p) => html`<${Entry} problem=${p} network=${network} />`)}</ul>`;
+  return [...kinds].map(([key, all]) => html`<div key=${key}>${entries(all.slice(0, MOST_OF_A_KIND))}
+    ${all.length > MOST_OF_A_KIND && html`<details><summary>${count(total(all) - MOST_OF_A_KIND)} more of this kind</summary>
+      ${entries(all.slice(MOST_OF_A_KIND))}
+      ${total(all) > all.length && html`<p class="quiet">Not shown: ${count(total(all) - all.length)}.</p>`}</details>`}</div>`);
+}
+
+/** @param {{network: Network, filter?: string}} props */
+export function ProblemList({ network, filter = "" }) {
+  const all = problemsOf(network).filter((p) => `${p.text} ${p.router} ${p.kind}`.toLowerCase().includes(filter.toLowerCase()));
+  const serious = all.filter(isSerious), notes = all.filter((p) => !isSerious(p));
+  const older = network.routers.filter((r) => r.older).length;
+  const unsure = filter ? "No problem matches the filter." : network.routers.some((r) => !r.mode) && "Asking the routers…";
+  return html`<div class="problems">
+    <h2>${serious.length ? plural(total(serious), "problem") : "Problems"}</h2>
+    ${!serious.length && html`<${Verdict} state=${unsure ? "note" : "good"}>${unsure || "No problems found."}<//>`}
+    <${List} problems=${serious} network=${network} />
+    ${notes.length > 0 && html`<details class="notes"><summary>${plural(total(notes), "note")}, often harmless</summary><${List} problems=${notes} network=${network} /></details>`}
+    ${older > 0 && html`<p class="quiet">Only some problems can be seen at ${plural(older, "older router")}. Run qdstat --doctor for more.</p>`}
+  </div>`;
+}
