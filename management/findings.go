@@ -32,7 +32,7 @@ type finding struct {
 	queue  string // if set, it ends with that queue or topic
 }
 
-// maxFindings bounds the findings that requests can cause. Further ones are only logged.
+// maxFindings bounds the findings of severity info, which requests can cause. Further ones are only logged.
 const maxFindings = 1000
 
 // findings has its own lock, because a detector cannot take the agent's.
@@ -47,7 +47,7 @@ func (s *findings) add(key findingKey, f finding) {
 	if s.all == nil {
 		s.all = map[findingKey]*finding{}
 	}
-	if len(s.all) < maxFindings || f.Kind == problem.ReloadFailed {
+	if len(s.all) < maxFindings || f.Severity > problem.Info {
 		f.Subject = key.identity + " " + key.cause
 		s.all[key] = &f
 	}
