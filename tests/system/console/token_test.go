@@ -50,7 +50,7 @@ queue {
 	logIn(-time.Hour)
 	c.waitText("The token was refused")
 	logIn(time.Hour)
-	c.waitText("is slowed by maxMessagesPerSecond 5")
+	c.waitText("is slowed by maxMessagesPerSecond at router R")
 	c.waitFor("no stored token", `!JSON.stringify([localStorage, sessionStorage, document.cookie, location.href]).includes("eyJ")`)
 	c.open("clients")
 	c.waitRow("busy", "maxMessagesPerSecond 5")

@@ -133,9 +133,9 @@ function App() {
         i === 0 && html`<${Badge} network=${network} />`}</a>`)}</nav>
       <input ref=${search} type="search" placeholder="Filter  /" aria-label="filter" value=${at.filter ?? ""}
         oninput=${(e) => go({ ...(at.page === "network" ? { page: "addresses" } : { page: at.page, router: at.router, type: at.type, topic: at.topic, problems: at.problems }), filter: e.target.value || undefined })} />
-      <button class="plain" title="Keyboard shortcuts (?)" aria-label="keyboard shortcuts" onclick=${() => setHelp(true)}>?</button>
+      <button class="plain roomy" title="Keyboard shortcuts (?)" aria-label="keyboard shortcuts" onclick=${() => setHelp(true)}>?</button>
       <button class="plain" title="Switch theme (t)" aria-label=${`theme: ${theme}`} onclick=${nextTheme}>${{ auto: "◐", dark: "●", light: "○" }[theme]}</button>
-      ${session.user && html`<button class="plain logout" title=${session.mayChange ? "" : "Read-only access"} onclick=${() => api.logout().then(whoAmI)}>Log out ${session.user}</button>`}
+      ${session.user && html`<button class="plain logout" title=${session.mayChange ? "" : "Read-only access"} onclick=${() => api.logout().then(whoAmI)}>Log out<span class="roomy"> ${session.user}</span></button>`}
     </header>
     ${siblings.length > 1 && html`<nav class="pages" aria-label="pages">${siblings.map(([name, title]) => html`<a href=${"#" + name} aria-current=${name === pageName ? "page" : undefined}>${title}</a>`)}</nav>`}
     ${error && html`<p class="lost" role="status">${error} Showing data from ${new Date(network.time * 1000).toLocaleTimeString()}.</p>`}

@@ -64,12 +64,24 @@ function detailsOf({ router, subject, address, client, report }, network) {
   return ["router", { page: "network", router }];
 }
 
+/**
+ * Splits a text into its first clause and the rest. It drops an introduction that only repeats the address.
+ * @param {Problem} problem
+ */
+function clausesOf({ text, address = "" }) {
+  const introduction = [`Address ${address}: `, `Address ${address} is blocked: `].find((start) => text.startsWith(start) && text.slice(start.length).split(" ").includes(address));
+  const said = sentence(text.slice(introduction?.length));
+  const end = said.indexOf(": ") + 1 || said.length;
+  return [said.slice(0, end), said.slice(end)];
+}
+
 /** @param {{problem: Problem, network: Network}} props */
 function Entry({ problem: p, network }) {
   const [what, route] = detailsOf(p, network);
+  const [headline, rest] = clausesOf(p);
   const age = p.age && (p.count ? `${p.count > 1 ? `${count(p.count)} times, last ` : ""}${duration(p.age)} ago` : `for ${duration(p.age)}`);
   return html`<li class=${stateOf(p)}>
-    <p class="what">${sentence(p.text)}</p>
+    <p class="what"><b>${headline}</b>${rest}</p>
     ${p.remedy && html`<p>${sentence(p.remedy[0].toUpperCase() + p.remedy.slice(1))}</p>`}
     <p class="about"><span class="status">${p.severity}</span> ${p.router && html`<span>router ${p.router}</span>`} ${age && html`<span>${age}</span>`}
       <a href=${hashOf(route)}>Show ${what}</a></p>
