@@ -293,7 +293,7 @@ func (p *serviceLink) Detached(closed bool, err *amqp.Error) {
 	c := p.link.conn
 	why = fmt.Sprintf("the interior router has refused the edge router's link %q: %s", cmp.Or(p.name, "anonymous"), why)
 	p.e.r.logf("ROUTER_CORE", Error, "[C%d] %s", c.o.ID, why)
-	c.setProblem(problem.UplinkRefused, problem.Warning, "Router %s lacks a function, because %s", p.e.r.opts.ID, why)
+	c.setProblem(problem.UplinkRefused, problem.Info, "Router %s lacks a function, because %s", p.e.r.opts.ID, why)
 	p.link.Detach(closed, nil)
 	if p.onDetached != nil {
 		p.onDetached()

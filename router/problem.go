@@ -15,7 +15,7 @@ import (
 
 // This file finds the problems of the router and its neighbours, and problem_link.go those of its clients (MG 18).
 
-// DetectProblems raises the router's current problems. It must not be called from the core.
+// DetectProblems raises the router's current problems. It must not be called from the core, or twice at a time.
 func (r *Router) DetectProblems(raise problem.Raise) {
 	for _, c := range r.allConns() {
 		if p := c.problem.Load(); p != nil {
@@ -77,11 +77,11 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 			raise(problem.DuplicateRouter.New(problem.Critical, e.Container, "%s", problem.Capitalize(e.Reason)).From(e.Time))
 		case e.What != RouterLost || r.opts.Mode == Edge || time.Since(e.Time) >= problem.Window || reached || r.pathsToEdge(e.Container) > 0:
 		case e.ConnectionID != 0:
-			lost(problem.Critical, e.Reason)
+			lost(problem.Warning, e.Reason)
 		case known:
-			lost(problem.Critical, "router "+e.Container+", which has stopped or is cut off")
+			lost(problem.Warning, "router "+e.Container+", which has stopped or is cut off")
 		default:
-			lost(problem.Warning, "router "+e.Container+", which is no longer part of the network")
+			lost(problem.Info, "router "+e.Container+", which is no longer part of the network")
 		}
 	}
 }

@@ -13,6 +13,21 @@ import (
 // minRejections is the number of rejections below which a consumer does not count as rejecting everything.
 const minRejections = 5
 
+// stuckLimit is how long a blocked link must settle nothing to count as stuck, and not as busy.
+const stuckLimit = 30 * time.Second
+
+// A linkProgress is what detectLinkProblems, of which one runs at a time, has last seen of a blocked link.
+type linkProgress struct{ settled, second uint32 }
+
+// update returns for how long the link's count of settled deliveries has been the same.
+func (p *linkProgress) update(settled uint64, now int64) time.Duration {
+	second := uint32(now/1e9) + 1
+	if p.second == 0 || p.settled != uint32(settled) {
+		*p = linkProgress{uint32(settled), second}
+	}
+	return time.Duration(second-p.second) * time.Second
+}
+
 // detectLinkProblems raises what keeps the clients and external brokers of this router from working. Where the cause is another router's
 // client or an embedded broker, that raises it.
 func (r *Router) detectLinkProblems(raise problem.Raise) {
@@ -37,9 +52,12 @@ func (q *diagnosis) judgeLink(l *link, raise problem.Raise) {
 	}
 	c := l.conn
 	c.lock()
-	stored, external := l.direct != nil, l.direct != nil && l.direct.external
-	suspect := l.out != nil && !stored && (l.counts.Rejected >= minRejections || len(l.out.ignored) > 0)
+	embedded, external := l.direct != nil && !l.direct.external, l.direct != nil && l.direct.external
+	suspect := l.out != nil && !embedded && (l.counts.Rejected >= minRejections || len(l.out.ignored) > 0)
 	c.unlock()
+	if b == nil {
+		l.progress = linkProgress{}
+	}
 	if b == nil && !suspect {
 		return
 	}
@@ -75,8 +93,10 @@ func (q *diagnosis) judgeLink(l *link, raise problem.Raise) {
 			blocked(problem.NoReceiver, problem.Warning)
 		}
 	case BlockedNoCredit, BlockedUnsettled, BlockedNotReading, BlockedDraining:
+		idle := l.progress.update(i.Presettled+i.Accepted+i.Rejected+i.Released+i.Modified, q.now)
 		switch {
-		case l.out != nil && (stored || i.Peer != 0): // a queue is there to let consumers be slow
+		case idle < stuckLimit:
+		case l.out != nil && embedded: // a queue is there to let consumers be slow
 			blame(problem.ConsumerStuck, problem.Warning, "Address %s: %s", name, text)
 		case l.out != nil:
 			blame(problem.ConsumerStuck, problem.Critical, "Address %s is blocked: %s", name, text)

@@ -81,7 +81,7 @@ func (c *connector) outage() (since time.Time, last string) {
 }
 
 // detectProblems raises the mistakes in the connector's settings, and that it has no connection.
-func (c *connector) detectProblems(router string, raise problem.Raise) {
+func (c *connector) detectProblems(router string, hasUplink bool, raise problem.Raise) {
 	for _, p := range c.mistakes {
 		raise(p)
 	}
@@ -89,7 +89,10 @@ func (c *connector) detectProblems(router string, raise problem.Raise) {
 	if since.IsZero() {
 		return
 	}
-	peer := "peer"
+	peer, severity := "peer", problem.Critical
+	if c.uplink && hasUplink {
+		severity = problem.Warning
+	}
 	switch {
 	case c.uplink:
 		peer = "interior router"
@@ -98,6 +101,6 @@ func (c *connector) detectProblems(router string, raise problem.Raise) {
 	case c.toBroker:
 		peer = "broker"
 	}
-	raise(problem.ConnectorDown.New(problem.Critical, c.name, "Router %s has no connection to the %s at %s (connector %s): %s",
+	raise(problem.ConnectorDown.New(severity, c.name, "Router %s has no connection to the %s at %s (connector %s): %s",
 		router, peer, c.hostPort, c.name, cmp.Or(why, "it has not answered yet")).From(since))
 }

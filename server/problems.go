@@ -24,8 +24,9 @@ func (s *Server) detectProblems(raise problem.Raise) {
 	for _, l := range listeners {
 		l.detectProblems(id, raise)
 	}
+	hasUplink := slices.ContainsFunc(connectors, func(c *connector) bool { return c.uplink && c.connected() })
 	for _, c := range connectors {
-		c.detectProblems(id, raise)
+		c.detectProblems(id, hasUplink, raise)
 	}
 	for name, m := range brokers {
 		if err := m.Stalled(stallLimit); err != nil {
@@ -42,7 +43,7 @@ func (s *Server) detectProblems(raise problem.Raise) {
 	}
 	s.router.DetectProblems(raise)
 	s.agent.DetectProblems(stallLimit, raise)
-	s.autoLinks.DetectProblems(id, raise)
+	s.autoLinks.DetectProblems(id, func(name string) bool { return brokers[name].Broker != nil }, raise)
 	s.policy.DetectProblems(id, raise)
 	s.sasl.DetectProblems(raise)
 	s.logs.DetectProblems(raise)

@@ -64,6 +64,7 @@ const (
 const (
 	BrokerOffline   Kind = "broker-offline"
 	NameConflict    Kind = "name-conflict"
+	AutoLinkDown    Kind = "autolink-down"
 	AutoLinkRefused Kind = "autolink-refused"
 	AutoLinkShared  Kind = "autolink-shared"
 )
@@ -142,11 +143,11 @@ var Kinds = []Description{
 
 	{Kind: NoLeader, Meaning: "A cluster has no leader", Report: "--cluster", Common: true,
 		Remedy: "start or reconnect a majority of the members"},
-	{Kind: RouterLost, Meaning: "An interior or edge router has disappeared", Report: "--events", Common: true,
+	{Kind: RouterLost, Meaning: "An interior or edge router has disappeared", Report: "--events", Common: true, Strict: true,
 		Remedy: "start that router, or repair the network to it"},
 	{Kind: WrongListener, Meaning: "A router's connector leads to a listener for clients", Report: "--failures", Strict: true,
 		Remedy: "point the connector at a listener of the same role"},
-	{Kind: ConnectorDown, Meaning: "A connector has no connection", Report: "--failures",
+	{Kind: ConnectorDown, Meaning: "A connector has no connection", Report: "--failures", Strict: true,
 		Remedy: "start the peer, or correct the connector's host, port and login"},
 	{Kind: UplinkRefused, Meaning: "An interior router refuses an edge router's links or requests", Report: "--failures",
 		Remedy: "correct the interior router's policy for this edge router"},
@@ -190,6 +191,8 @@ var Kinds = []Description{
 		Remedy: "start its router, or repair the network to it"},
 	{Kind: NameConflict, Meaning: "A name has different meanings at two brokers", Common: true,
 		Remedy: "delete or rename one of the two, also in its configuration file"},
+	{Kind: AutoLinkDown, Meaning: "The broker of an autolink is not connected", Report: "--autolinks", Strict: true,
+		Remedy: "start the broker, or correct the autolink's connection or containerId"},
 	{Kind: AutoLinkRefused, Meaning: "An external broker refuses an autolink", Report: "--autolinks",
 		Remedy: "create the queue at the broker, or correct the autolink"},
 	{Kind: AutoLinkShared, Meaning: "The clients of an autolink share one link, and can lose messages", Report: "--autolinks",

@@ -65,10 +65,11 @@ func (d *diagnosis) hasWiderCause() bool {
 // comparisons are the codes of the reasons that only a view of several routers shows.
 var comparisons = []string{"mismatch", "older-router", "forward-shards", "not-routed"}
 
-// isListed reports whether a router's list of problems covers a reason.
+// isListed reports whether a router's list of problems covers a reason. A router lists no blockedReason that is brief, or that
+// another router causes, which may not have answered.
 func (d *diagnosis) isListed(r reason) bool {
 	s := cmp.Or(r.reporter, d.net.router(r.router))
-	return s != nil && s.listsProblems && !slices.Contains(comparisons, r.code)
+	return s != nil && s.listsProblems && (d.listed || r.reporter == nil) && !slices.Contains(comparisons, r.code)
 }
 
 func (d *diagnosis) finding(r reason) finding {

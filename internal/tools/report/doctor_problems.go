@@ -16,6 +16,11 @@ func (x *healthCheck) addProblems() {
 	for _, s := range x.net.routers {
 		all = append(all, s.problems...)
 	}
+	for _, p := range all {
+		if p.Address != "" && p.Severity > problem.Info && p.Last.IsZero() {
+			x.net.address(p.Address).listed = true
+		}
+	}
 	all = slices.DeleteFunc(problem.Merge(all), x.net.isSymptom)
 	unreachable, counts := x.findings, map[problem.Kind]int{}
 	x.findings = nil
@@ -57,7 +62,8 @@ func (n *snapshot) isSymptom(p problem.Listed) bool {
 	case problem.RouterLost:
 		return slices.ContainsFunc(n.missing, func(r unreachableRouter) bool { return r.id == p.Subject })
 	case problem.WrongListener: // the other end knows its listener's role
-		return p.Severity == problem.Critical && n.includes(p.Subject)
+		other := n.router(p.Subject)
+		return p.Severity == problem.Critical && other != nil && other.reportsFailures()
 	case problem.BrokerOffline:
 		b := n.router(p.Router).knownBrokers.find("name", p.Subject)
 		return n.followsUnconnectedLeader(b.text("router"), b.text("broker"))
@@ -84,14 +90,14 @@ func (n *snapshot) rate(p *problem.Listed) problem.Severity {
 }
 
 // refusalIsOver reports whether a refused link shows no lasting fault: its link route has a destination now, or it was refused once at an
-// address that serves other clients.
+// address that serves other clients. The listed ones decide for those that are omitted.
 func (n *snapshot) refusalIsOver(p *problem.Listed) bool {
 	direction := "out"
 	if strings.HasPrefix(p.Subject, problem.LinkSubject("in", "")) {
 		direction = "in"
 	}
 	_, routed := n.router(p.Router).routing.routes.Match(p.Address)
-	return (routed && strings.Contains(p.Text, "qd:no-route-to-dest")) || (p.Count == 1 && n.address(p.Address).hasClient(direction))
+	return p.Omitted > 0 || (routed && strings.Contains(p.Text, "qd:no-route-to-dest")) || (p.Count == 1 && n.address(p.Address).hasClient(direction))
 }
 
 func (n *snapshot) findingOf(p *problem.Listed) finding {

@@ -21,6 +21,10 @@ func (f *Failure) Problem(tenant address.Space) problem.Problem {
 		p.Subject, p.Text = f.Container, problem.Capitalize(f.Reason)
 	case SlowConsumer:
 		p.Text = "Consumer " + who.String() + " of " + f.Address + strings.TrimPrefix(f.Reason, "the consumer")
+	case MessagesDropped:
+		if who == (problem.Peer{}) {
+			p = p.Of(f.Address)
+		}
 	case LinkRefused:
 		p.Address = tenant.Full(address.Plain(f.Address))
 	}

@@ -16,6 +16,7 @@ import (
 	"qdrouter/internal/problem"
 	"qdrouter/security/certs/testca"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
 )
 
@@ -93,13 +94,16 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 	}{
 		{problem.ConnectorDown, problem.Critical, "FAIL", "no connection to the router", func(s *scene) func() { return kill(s.b) }},
 		{problem.BrokerOffline, problem.Critical, "FAIL", "of router B has been offline", func(s *scene) func() { return kill(s.b) }},
-		{problem.RouterLost, problem.Critical, "FAIL", "lost edge router E", func(s *scene) func() { return kill(s.e) }},
+		{problem.RouterLost, problem.Warning, "FAIL", "lost edge router E", func(s *scene) func() { return kill(s.e) }},
 		{problem.Unavailable, problem.Critical, "FAIL", "queue far is unavailable", func(s *scene) func() {
 			s.a.Connect(s).Receiver("far")
 			return kill(s.b)
 		}},
 		{problem.WrongListener, problem.Critical, "FAIL", "wrong listener of router B", func(s *scene) func() {
 			return s.create("connector", Attributes{"host": "127.0.0.1", "port": fmt.Sprint(s.b.Clients), "role": "inter-router"})
+		}},
+		{problem.AutoLinkDown, problem.Warning, "FAIL", "The broker absent, which has jobs, is not connected", func(s *scene) func() {
+			return s.create("router.config.autoLink", Attributes{"address": "jobs", "direction": "in", "containerId": "absent"})
 		}},
 		{problem.ListenerDown, problem.Critical, "FAIL", "Listener made", func(s *scene) func() {
 			return s.create("listener", Attributes{"host": "127.0.0.1", "port": fmt.Sprint(s.b.Clients)})
@@ -150,10 +154,10 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 		Simulated(t, fmt.Sprint(i, " ", c.kind), func(t *Simulation) {
 			s := startScene(t)
 			began, end := time.Now(), c.begin(s)
-			time.Sleep(45 * time.Second)
+			time.Sleep(2 * time.Minute)
 			all := listed(s.a)
 			if !slices.ContainsFunc(all, func(p problem.Listed) bool {
-				return p.Kind == c.kind && p.Severity == c.severity && strings.Contains(p.Text, c.text) && p.Remedy != "" && p.Since.Sub(began).Abs() < 30*time.Second
+				return p.Kind == c.kind && p.Severity == c.severity && strings.Contains(p.Text, c.text) && p.Remedy != "" && p.Since.Sub(began).Abs() < time.Minute
 			}) {
 				t.Errorf("%+v, want a %v with %q since %v", all, c.severity, c.text, began)
 			}
@@ -220,6 +224,48 @@ func TestDoctorComparesMembers(t *testing.T) {
 			c.AwaitLeader()
 			time.Sleep(20 * time.Second)
 			t.ExpectReport(c.Members[0], "doctor", want, "FAIL")
+		})
+	}
+}
+
+func TestBusyConsumerIsNoProblem(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		s := startScene(t)
+		session := s.a.Connect(t)
+		l, sender := session.Receiver("plain"), session.Sender(Named, "plain")
+		for _, m := range Numbered(20) {
+			sender.Send(m)
+		}
+		for _, body := range Numbers(0, 20) {
+			d := l.Fetch(body)
+			time.Sleep(20 * time.Second)
+			if all := listed(s.a); len(all) > 0 {
+				t.Fatalf("%+v", all)
+			}
+			Accept(d)
+		}
+	})
+}
+
+func TestConsumerOfAnExternalQueue(t *testing.T) {
+	t.Parallel()
+	for want, handle := range map[string]func(*Delivery){
+		"FAIL.*has rejected 10 of 10":       func(d *Delivery) { d.Settle(amqp.AppendRejected(nil, nil)) },
+		"FAIL.*has not settled 10 messages": func(*Delivery) {},
+	} {
+		Simulated(t, want, func(t *Simulation) {
+			r, b := Interior(t, "A", WaypointSection("jobs")), t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
+			r.LinkTo(b, "jobs", nil)
+			Start(r)
+			time.Sleep(10 * time.Second)
+			l := r.Connect(t).Receiver("jobs")
+			for i, m := range Numbered(10) {
+				b.Put("jobs", m)
+				handle(l.Fetch(fmt.Sprint(i)))
+			}
+			time.Sleep(2 * time.Minute)
+			t.ExpectReport(r, "doctor", want, "no router lists")
 		})
 	}
 }
