@@ -207,7 +207,7 @@ func (l *forwardLink) prepare(k *core, seq queue.Seq, m *queue.Message) (tag []b
 		l.retired = f.sent.SpareRanges() <= spareForRejections
 	}
 	l.position++
-	l.transient = !m.Durable
+	l.transient = !m.Durable && k.store != nil
 	return queuelink.AppendForwardTag(k.tagBuffer[:0], l.position, uint64(seq)), parts, true
 }
 
