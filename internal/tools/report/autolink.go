@@ -3,6 +3,8 @@ package report
 import (
 	"fmt"
 	"slices"
+
+	"qdrouter/internal/problem"
 )
 
 // addIdleConsumers names the consumers of an external queue if none has given credit for a while. They may only be polling.
@@ -14,7 +16,7 @@ func (d *diagnosis) addIdleConsumers() {
 	}
 	for _, e := range consumers {
 		r := e.reason("no-credit", fmt.Sprintf("Consumer %s has granted no credit for %s, so any messages wait at the external broker",
-			e.peer, formatAge(e.zeroCreditSeconds)))
+			e.peer, problem.Age(e.zeroCreditSeconds)))
 		r.severity, r.keepOpen = severityWarning, true
 		d.add(r)
 	}

@@ -158,13 +158,13 @@ func formatClock(seconds int64) string {
 	return time.Unix(seconds, 0).UTC().Format(time.TimeOnly)
 }
 
-// formatBytes formats v as binarySize does, or returns "" unless v is a positive number.
+// formatBytes formats v as problem.BinarySize does, or returns "" unless v is a positive number.
 func formatBytes(v any) string {
 	n, _ := number(v)
 	if n <= 0 {
 		return ""
 	}
-	return binarySize(n)
+	return problem.BinarySize(n)
 }
 
 // An address is the parsed key of a row of the address table (MG 13.3).
@@ -201,5 +201,3 @@ func parseAddress(v any) address {
 	}
 	return a
 }
-
-func binarySize(n int64) string { return problem.BinarySize(n) }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
 
@@ -38,12 +39,12 @@ func TestCells(t *testing.T) {
 		{"short time", formatClock(3725), "01:02:05"},
 		{"short time wraps at a day", formatClock(86401), "00:00:01"},
 
-		{"bytes", binarySize(1023), "1023"},
-		{"KiB", binarySize(1024), "1.00 KiB"},
-		{"tens of KiB", binarySize(10240), "10.0 KiB"},
-		{"hundreds of KiB", binarySize(1023 * 1024), "1023 KiB"},
-		{"MiB", binarySize(83886080), "80.0 MiB"},
-		{"beyond PiB", binarySize(1 << 61), "2048 PiB"},
+		{"bytes", problem.BinarySize(1023), "1023"},
+		{"KiB", problem.BinarySize(1024), "1.00 KiB"},
+		{"tens of KiB", problem.BinarySize(10240), "10.0 KiB"},
+		{"hundreds of KiB", problem.BinarySize(1023 * 1024), "1023 KiB"},
+		{"MiB", problem.BinarySize(83886080), "80.0 MiB"},
+		{"beyond PiB", problem.BinarySize(1 << 61), "2048 PiB"},
 	}
 	for _, tt := range tests {
 		if tt.got != tt.want {

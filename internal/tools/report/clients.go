@@ -47,7 +47,7 @@ func (p *routerView) printClients(frame bool) error {
 			column{head: "id", reads: "connectionId", cell: func(r row) string { return r.text("connectionId") }},
 			column{head: "blkd", reads: "zeroCreditSeconds", cell: func(r row) string {
 				if n, _ := number(r.get("zeroCreditSeconds")); n > 0 {
-					return formatAge(n)
+					return problem.Age(n)
 				}
 				return "-"
 			}},
@@ -85,5 +85,3 @@ func abbreviate(name string) string {
 	}
 	return name
 }
-
-func formatAge(n int64) string { return problem.Age(n) }

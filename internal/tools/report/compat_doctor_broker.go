@@ -27,7 +27,7 @@ func (x *healthCheck) checkDisks(s *routerState) error {
 			x.fail(s.router, broker+" has failed: "+b.text("lastError"), s.repairStep(b))
 		}
 		if n := b.number("corruptMessages"); n > 0 {
-			x.warn(s.router, fmt.Sprintf("%s has quarantined %s that it found corrupt on disk", broker, messages(n)), at.qdstat("--log"))
+			x.warn(s.router, fmt.Sprintf("%s has quarantined %s that it found corrupt on disk", broker, problem.Messages(n)), at.qdstat("--log"))
 		}
 	}
 	return nil
@@ -39,7 +39,7 @@ func (x *healthCheck) checkBrokerMemory(s *routerState) error {
 		used, limit := b.number("memoryUsed"), b.number("memoryLimit")
 		x.applies = x.applies || limit > 0
 		if limit > 0 && used >= limit/10*9 {
-			x.fail(s.router, fmt.Sprintf("Broker %s of router %s uses %s of its %s of memory (maxMemory)", b.text("name"), s.router, binarySize(used), binarySize(limit)),
+			x.fail(s.router, fmt.Sprintf("Broker %s of router %s uses %s of its %s of memory (maxMemory)", b.text("name"), s.router, problem.BinarySize(used), problem.BinarySize(limit)),
 				s.targetOption().qdstat("--queues"))
 		}
 	}
@@ -75,7 +75,7 @@ func (q quota) format(n int64) string {
 	if q.measure == "queues" {
 		return strconv.FormatInt(n, 10)
 	}
-	return binarySize(n)
+	return problem.BinarySize(n)
 }
 
 // quotasOf returns the quotas of a user or tenant, which is one of all that the broker lists.
@@ -156,7 +156,7 @@ func (x *healthCheck) checkAwaitedBrokers(s *routerState) error {
 		}
 		next := x.net.stepForOffline(s, b)
 		x.fail(s.router, fmt.Sprintf("Broker %s of router %s has been offline for at least %s, so clients wait for %d of its queues, topics and templates",
-			b.text("broker"), b.text("router"), formatAge(seconds), b.number("awaitedCount")), next)
+			b.text("broker"), b.text("router"), problem.Age(seconds), b.number("awaitedCount")), next)
 	}
 	return nil
 }

@@ -95,9 +95,9 @@ func (d *diagnosis) explainLosses(q *queueState) {
 	report := func(code string, level severity, now, total int64, what, fate string) {
 		switch {
 		case allLost && now > 0:
-			d.add(q.reason(code, lossSeverity(now, level), "%d of the %s that left the %s%s %s; %s", now, messages(left), q.label(), period, what, fate))
+			d.add(q.reason(code, lossSeverity(now, level), "%d of the %s that left the %s%s %s; %s", now, problem.Messages(left), q.label(), period, what, fate))
 		case total > 0:
-			d.notes = append(d.notes, fmt.Sprintf("%d of the %s that left the %s at router %s %s; %s", total, messages(q.total.dequeued), q.label(), q.at.router, what, fate))
+			d.notes = append(d.notes, fmt.Sprintf("%d of the %s that left the %s at router %s %s; %s", total, problem.Messages(q.total.dequeued), q.label(), q.at.router, what, fate))
 		}
 	}
 
@@ -122,7 +122,7 @@ func (d *diagnosis) explainLosses(q *queueState) {
 	if mostOf(c.duplicates, c.duplicates+c.enqueued) {
 		d.add(q.reason("duplicates", lossSeverity(c.duplicates, severityFault),
 			"The %s discarded %d of %s%s as duplicates (duplicateWindow); each message needs its own message-id",
-			q.label(), c.duplicates, messages(c.duplicates+c.enqueued), period))
+			q.label(), c.duplicates, problem.Messages(c.duplicates+c.enqueued), period))
 	}
 	if s := q.sample; s != nil && s.dequeued == 0 && min(s.released, s.acquired) >= minRedeliveries {
 		d.add(q.reason("redelivered", severityFault, "Consumers of the %s release its messages and accept none: it redelivered them %d times in the last second", q.label(), s.released))
@@ -150,7 +150,7 @@ func (q *queueState) fate(attribute string) string {
 // explainLostInMove reports messages that the dead-letter or expiry queue did not take. It is a reason while that queue is missing
 // or the losses continue, and otherwise a note.
 func (d *diagnosis) explainLostInMove(q *queueState, continuing bool) {
-	lost := fmt.Sprintf("The %s has lost %s because its", q.label(), messages(q.total.lostInMove))
+	lost := fmt.Sprintf("The %s has lost %s because its", q.label(), problem.Messages(q.total.lostInMove))
 	for _, attribute := range []string{"deadLetterAddress", "expiryAddress"} {
 		if d.net.lacksTarget(q, attribute) {
 			d.add(q.reason("undeliverable", severityFault, "%s %s %s is not a queue on broker %s", lost, attribute, q.text(attribute), q.text("broker")))

@@ -25,7 +25,7 @@ func (d *diagnosis) explainLimit(q *queueState) {
 	var state string
 	switch {
 	case q.isTrue("flowStopped"):
-		state = "the senders to " + d.address + " have been paused for " + formatAge(q.number("flowStoppedSeconds"))
+		state = "the senders to " + d.address + " have been paused for " + problem.Age(q.number("flowStoppedSeconds"))
 		if q.number("flowStopCount") > 0 && depth >= resumeCount {
 			state += fmt.Sprintf(", until it holds fewer than %d (%s)", resumeCount, problem.LimitText("maxCount", maxCount, "flowStopCount", q.number("flowStopCount")))
 		} else if q.number("flowStopSize") > 0 && size >= resumeSize {
@@ -46,16 +46,16 @@ func (d *diagnosis) explainLimit(q *queueState) {
 		return
 	}
 	if q.isSubscription() && slices.ContainsFunc(d.topics, func(t hostedRow) bool { return t.sharesBroker(q.hostedRow) && t.text("slowSubscriberPolicy") == "drop" }) {
-		state, level = fmt.Sprintf("has missed %s (slowSubscriberPolicy drop)", messages(q.total.refused)), severityWarning
+		state, level = fmt.Sprintf("has missed %s (slowSubscriberPolicy drop)", problem.Messages(q.total.refused)), severityWarning
 	} else if q.total.refused > 0 {
-		state += "; it has refused " + messages(q.total.refused)
+		state += "; it has refused " + problem.Messages(q.total.refused)
 	}
 	if d.lacksConsumer(q) {
 		state += "; it has no consumer"
 	}
-	r := q.reason("queue-full", level, "The %s is full: it holds %s (%s) and %s", q.label(), messages(depth), problem.Size(size), state)
+	r := q.reason("queue-full", level, "The %s is full: it holds %s (%s) and %s", q.label(), problem.Messages(depth), problem.Size(size), state)
 	if delayed := q.number("scheduledCount"); delayed > 0 {
-		r.text += fmt.Sprintf("; the delivery of %s is scheduled for later, by a delivery time or a redelivery delay", messages(delayed))
+		r.text += fmt.Sprintf("; the delivery of %s is scheduled for later, by a delivery time or a redelivery delay", problem.Messages(delayed))
 		if delayed > depth/2 {
 			r.next = r.option.qdstat("--queues").advising("consumers cannot take delayed messages: correct the delays, purge the queue, or raise the limit")
 		}
@@ -75,13 +75,13 @@ func (d *diagnosis) explainBacklog() {
 		idle := q.sample != nil && q.sample.acquired == 0 && q.number("oldestAgeSeconds") >= minWaitSeconds
 		switch {
 		case d.lacksConsumer(q):
-			unconsumed = append(unconsumed, q.reason("no-consumer", severityNormal, "The %s has no consumer; it holds %s", q.label(), messages(q.ready())))
+			unconsumed = append(unconsumed, q.reason("no-consumer", severityNormal, "The %s has no consumer; it holds %s", q.label(), problem.Messages(q.ready())))
 			continue
 		case idle && q.isTrue("singleActiveConsumer") && d.explainActiveConsumer(q, consumers):
 			continue
 		case idle && !q.isSubscription() && slices.ContainsFunc(consumers, func(e clientLink) bool { return e.credit > 0 }):
 			d.add(q.reason("unmatched", severityNormal, "The %s holds %s that its consumers do not get although they have credit: %s",
-				q.label(), messages(q.ready()), q.withholding()))
+				q.label(), problem.Messages(q.ready()), q.withholding()))
 		}
 		backlogs = append(backlogs, q)
 	}
@@ -100,11 +100,11 @@ func (d *diagnosis) explainBacklog() {
 		if backlog == 0 {
 			continue
 		}
-		r := e.reason("no-credit", fmt.Sprintf("Consumer %s has granted no credit for %s; the backlog is %s", e.peer, formatAge(e.zeroCreditSeconds), messages(backlog)))
+		r := e.reason("no-credit", fmt.Sprintf("Consumer %s has granted no credit for %s; the backlog is %s", e.peer, problem.Age(e.zeroCreditSeconds), problem.Messages(backlog)))
 		r.severity, r.keepOpen = severityNormal, e.unsettled == 0
 		if e.unsettled > 0 {
 			r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %s, and has granted no credit for %s; the backlog is %s",
-				e.peer, messages(e.unsettled), formatAge(e.zeroCreditSeconds), messages(backlog))
+				e.peer, problem.Messages(e.unsettled), problem.Age(e.zeroCreditSeconds), problem.Messages(backlog))
 		}
 		d.add(r)
 	}
@@ -123,7 +123,7 @@ func (d *diagnosis) explainActiveConsumer(q *queueState, consumers []clientLink)
 	}
 	for _, e := range starved {
 		r := e.reason("no-credit", fmt.Sprintf("Consumer %s %s the active consumer of the %s (singleActiveConsumer), and has granted no credit for %s; "+
-			"it has %s unsettled, and the backlog is %s", e.peer, role, q.label(), formatAge(e.zeroCreditSeconds), messages(e.unsettled), messages(q.ready())))
+			"it has %s unsettled, and the backlog is %s", e.peer, role, q.label(), problem.Age(e.zeroCreditSeconds), problem.Messages(e.unsettled), problem.Messages(q.ready())))
 		if r.severity = severityNormal; e.zeroCreditSeconds >= hungSeconds {
 			r.severity = severityWarning
 		}

@@ -69,7 +69,7 @@ var comparisons = []string{"mismatch", "older-router", "forward-shards", "not-ro
 // another router causes, which may not have answered.
 func (d *diagnosis) isListed(r reason) bool {
 	s := cmp.Or(r.reporter, d.net.router(r.router))
-	return s != nil && s.listsProblems && (d.listed || r.reporter == nil) && !slices.Contains(comparisons, r.code)
+	return s != nil && s.listsProblems && (d.listed || r.reporter == nil || r.kind != "") && !slices.Contains(comparisons, r.code)
 }
 
 func (d *diagnosis) finding(r reason) finding {

@@ -72,7 +72,9 @@ func (n *snapshot) isSymptom(p problem.Listed) bool {
 	case problem.NoReceiver, problem.Unavailable:
 		d := n.diagnose(p.Address)
 		cause, ok := d.worstReason()
-		return d.hasWiderCause() || (ok && cause.severity == severityFault)
+		return d.hasWiderCause() || slices.ContainsFunc(n.router(p.Router).problems, func(c problem.Listed) bool {
+			return c.Kind == problem.NameConflict && c.Severity == problem.Critical && c.Address == p.Address
+		}) || (ok && cause.severity == severityFault)
 	}
 	return false
 }
@@ -112,6 +114,8 @@ func (n *snapshot) findingOf(p *problem.Listed) finding {
 	switch b := s.knownBrokers.find("name", p.Subject); {
 	case p.Kind == problem.BrokerOffline && b.text("name") != "" && !b.isTrue("follower") && !b.isTrue("starting"):
 		f.next = n.stepForOffline(s, b)
+	case p.Kind == problem.NameConflict:
+		f.next = s.conflictStep(f.next.advice)
 	case (p.Kind == problem.NoReceiver || p.Kind == problem.Unroutable) && p.Address != "":
 		f.text += n.diagnose(p.Address).hintFor(reason{code: "no-consumer"})
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"qdrouter/internal/problem"
 )
 
 // printGeneral implements -g (MG 13.4).
@@ -19,7 +21,7 @@ func (p *routerView) printGeneral(frame bool) error {
 	waiting := column{head: "Memory of Waiting Messages", reads: "messageMemoryUsed messageMemoryLimit", cell: func(r row) string {
 		used, _ := number(r.get("messageMemoryUsed"))
 		limit, _ := number(r.get("messageMemoryLimit"))
-		return binarySize(used) + " of " + binarySize(limit)
+		return problem.BinarySize(used) + " of " + problem.BinarySize(limit)
 	}}
 	const memory = "residentMemoryUsage"
 	p.printTable(routers.attributeTable("Router Statistics", slices.Concat(
@@ -352,15 +354,15 @@ func (p *routerView) printMemory(frame bool) error {
 		}}), 0))
 
 	summary := table{title: "\nMemory Summary", heads: []string{"VmSize", "Pooled"}}
-	cells := []string{"-", binarySize(pooled)}
+	cells := []string{"-", problem.BinarySize(pooled)}
 	// Memory usage is not available on every platform or from every router, so its absence is not an error.
 	if routers, err := p.query("router", nil, 0); err == nil {
 		r := routers.first()
 		if n, ok := number(r.get("memoryUsage")); ok {
-			cells[0] = binarySize(n)
+			cells[0] = problem.BinarySize(n)
 		}
 		if n, ok := number(r.get("residentMemoryUsage")); ok {
-			summary.heads, cells = append(summary.heads, "Memory"), append(cells, binarySize(n))
+			summary.heads, cells = append(summary.heads, "Memory"), append(cells, problem.BinarySize(n))
 		}
 	}
 	summary.add(cells...)

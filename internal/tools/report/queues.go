@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"qdrouter/config"
+	"qdrouter/internal/problem"
 )
 
 // printQueues implements --queues.
@@ -46,7 +47,7 @@ func (p *routerView) printSubscriptions(frame bool) error {
 			if r.number("consumerCount") > 0 {
 				return "-"
 			}
-			return formatAge(r.number("idleSeconds"))
+			return problem.Age(r.number("idleSeconds"))
 		}},
 		plainColumn("selector", "selector"),
 	}

@@ -180,5 +180,3 @@ func (s *routerState) parseReason(blockedReason any) (reason, bool) {
 func (e clientLink) reason(code, text string) reason {
 	return reason{code: code, text: text, router: e.router, connection: e.connection, option: e.option, relay: e.peer.router, keepOpen: e.peer.broker}
 }
-
-func messages(n int64) string { return problem.Messages(n) }

@@ -271,7 +271,7 @@ var topHeads = []string{"in/s", "out/s", "undel", "unsett", "send", "recv", "blk
 func (f *traffic) cells() []string {
 	blocked := "-"
 	if f.blocked > 0 {
-		blocked = formatAge(f.blocked)
+		blocked = problem.Age(f.blocked)
 	}
 	return []string{formatRate(f.in), formatRate(f.out), formatThousands(f.undelivered), formatThousands(f.unsettled), strconv.Itoa(f.senders), strconv.Itoa(f.receivers), blocked}
 }

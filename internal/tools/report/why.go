@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	routing "qdrouter/address"
+	"qdrouter/internal/problem"
 	"qdrouter/management/client"
 )
 
@@ -124,11 +125,11 @@ func (d *diagnosis) summary() string {
 	}
 	switch {
 	case ready > 0 && !slices.ContainsFunc(d.queues, func(q *queueState) bool { return !q.forwards() }):
-		return fmt.Sprintf("forwarding is not blocked; its backlog is %s", messages(ready))
+		return fmt.Sprintf("forwarding is not blocked; its backlog is %s", problem.Messages(ready))
 	case ready > 0:
-		return fmt.Sprintf("delivery is not blocked; its consumers have a backlog of %s", messages(ready))
+		return fmt.Sprintf("delivery is not blocked; its consumers have a backlog of %s", problem.Messages(ready))
 	case scheduled > 0:
-		return fmt.Sprintf("the delivery of %s is scheduled for later, by a delivery time or a redelivery delay", messages(scheduled))
+		return fmt.Sprintf("the delivery of %s is scheduled for later, by a delivery time or a redelivery delay", problem.Messages(scheduled))
 	case d.private && held == 0:
 		return "no messages are waiting in the routers, which cannot see those at the external broker"
 	case held > 0:
@@ -196,7 +197,7 @@ func (d *diagnosis) linkTable() table {
 			role = "sender"
 		}
 		if e.starved() {
-			since = formatAge(e.zeroCreditSeconds)
+			since = problem.Age(e.zeroCreditSeconds)
 		}
 		t.add(e.router, role, fmt.Sprint(e.undelivered), fmt.Sprint(e.unsettled), fmt.Sprint(e.credit), since, e.peer.String())
 	}

@@ -73,7 +73,7 @@ func (a *account) String() string {
 	} else if rest < 0 && a.Since.IsZero() {
 		parts = append(parts, "including multicast copies or earlier messages")
 	}
-	return strings.TrimSuffix(fmt.Sprintf("The %s was offered %s: %s", a.label, messages(a.Offered), strings.Join(parts, ", ")), ": ")
+	return strings.TrimSuffix(fmt.Sprintf("The %s was offered %s: %s", a.label, problem.Messages(a.Offered), strings.Join(parts, ", ")), ": ")
 }
 
 // accountLines returns the heading and sentences of the accounts, unless nothing was offered.

@@ -2,6 +2,8 @@ package report
 
 import (
 	"fmt"
+
+	"qdrouter/internal/problem"
 )
 
 // minLosses is the number of lost messages below which --doctor does not conclude that all are lost.
@@ -32,7 +34,7 @@ func (d *diagnosis) explainReceivers() {
 			if e.peer.broker {
 				who = "Broker"
 			}
-			r := e.reason("rejected", fmt.Sprintf("%s %s has rejected %d of %s", who, e.peer, e.rejected, messages(e.rejected+e.accepted)))
+			r := e.reason("rejected", fmt.Sprintf("%s %s has rejected %d of %s", who, e.peer, e.rejected, problem.Messages(e.rejected+e.accepted)))
 			r.severity = lossSeverity(e.rejected, severityFault)
 			d.add(r)
 		}

@@ -144,7 +144,7 @@ func (d *diagnosis) queueTable() table {
 		if !q.live() {
 			name += " (" + q.text("site") + ")"
 		}
-		t.add(q.at.router, q.text("broker"), q.text("msgDepth"), q.text("unsettled"), fmt.Sprint(q.consumers()), formatAge(q.number("oldestAgeSeconds")), name)
+		t.add(q.at.router, q.text("broker"), q.text("msgDepth"), q.text("unsettled"), fmt.Sprint(q.consumers()), problem.Age(q.number("oldestAgeSeconds")), name)
 	}
 	return t
 }

@@ -34,7 +34,7 @@ func TestToolsNameTheAwaitedBroker(t *testing.T) {
 	leaf := Edge(t, "E").Join(hub)
 	Start(hub, host, leaf)
 	awaitTool(leaf, "qdmanage query --type knownBroker", `"nameCount": 3`)
-	awaitTool(hub, "qdstat --doctor", "(?m)^ok +no queue or topic waits")
+	awaitTool(hub, "qdstat --doctor", "(?m)^ok +no router lists a warning")
 	host.Process.Kill()
 
 	explained := func() {

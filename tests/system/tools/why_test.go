@@ -91,7 +91,7 @@ vhost {
 		rig.Eventually(t, testnet.Patience, func() bool {
 			out = qdstat("--doctor")
 			for line := range strings.Lines(out) {
-				if strings.HasPrefix(line, "FAIL") && hasAll(line, words) {
+				if (strings.HasPrefix(line, "FAIL") || words[0] == "warn") && hasAll(line, words) {
 					return true
 				}
 			}
@@ -188,7 +188,7 @@ vhost {
 	if _, err := amqp.Dial(ctx, "amqp://"+guarded, &amqp.ConnOptions{ContainerID: "guesser", SASLType: amqp.SASLTypePlain("alice", "wrong")}); err == nil {
 		t.Error("a wrong password was accepted")
 	}
-	doctor("alice", "wrong password")
+	doctor("warn", "alice", "wrong password")
 	doctor("certificate", "old.pem", "router A", "expired")
 
 	if out, err := exec.CommandContext(ctx, rig.Program("qdmanage"), "-b", n.Nodes["B"].AddrOf("clients"), "create", "--type", "connector",
