@@ -110,20 +110,16 @@ groups:
         annotations:
           summary: "Dead letters fill queue {{ $labels.queue }}, because its dead-letter or expiry queue is full or does not exist."
 
-  # Routers up to 0.3.0 have no list of problems. Each of these rules is silent where QdrouterProblem reports the fault.
+  # These overlap with QdrouterProblem. Routers up to 0.3.0 need them, as do routes and silences that name them.
   - name: qdrouter-older-routers
     rules:
       - alert: QdrouterCertificateExpiring
-        expr: |
-          qdr_certificate_expiry_timestamp_seconds - time() < 14 * 86400
-          unless on (job, instance) qdr_problems{kind="certificate-expiry",severity!="info"}
+        expr: qdr_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
           summary: "The certificate of sslProfile {{ $labels.profile }} expires within 14 days. Renew it."
       - alert: QdrouterSendersBlocked
-        expr: |
-          qdr_address_blocked_senders > 0
-          unless on (job, instance) qdr_problems{kind=~"no-receiver|consumer-stuck|address-unavailable|queue-full|message-memory|rate-limit",severity!="info"}
+        expr: qdr_address_blocked_senders > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -131,60 +127,45 @@ groups:
       # Several clusters may have one name. One of them has no leader if more members are stalled than the leaders miss.
       - alert: QdrouterClusterNoLeader
         expr: |
-          (
-            max by (job, namespace, cluster) (qdr_cluster_leads) == 0
-            or sum by (job, namespace, cluster) (min_over_time(qdr_cluster_stalled[5m])) > 0
-            unless sum by (job, namespace, cluster) (qdr_cluster_stalled)
-              <= sum by (job, namespace, cluster) (qdr_cluster_members - qdr_cluster_members_ready and qdr_cluster_leads == 1)
-          )
-          unless on (job, namespace, cluster) (qdr_cluster_leads == 0 and on (job, instance) qdr_problems{kind="no-leader"})
+          max by (job, namespace, cluster) (qdr_cluster_leads) == 0
+          or sum by (job, namespace, cluster) (min_over_time(qdr_cluster_stalled[5m])) > 0
+          unless sum by (job, namespace, cluster) (qdr_cluster_stalled)
+            <= sum by (job, namespace, cluster) (qdr_cluster_members - qdr_cluster_members_ready and qdr_cluster_leads == 1)
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "Cluster {{ $labels.cluster }} has no leader, so its queues are unavailable. Run qdcluster."
       - alert: QdrouterClusterDegraded
-        expr: |
-          qdr_cluster_members_ready < qdr_cluster_members and qdr_cluster_leads == 1
-          unless on (job, instance) qdr_problems{kind="member-down",severity!="info"}
+        expr: qdr_cluster_members_ready < qdr_cluster_members and qdr_cluster_leads == 1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "A member of cluster {{ $labels.cluster }} is down or behind. Run qdcluster."
       - alert: QdrouterDiskFailed
-        expr: |
-          qdr_broker_failed == 1
-          unless on (job, instance) qdr_problems{kind=~"store-failed|store-deleted",severity!="info"}
+        expr: qdr_broker_failed == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "The disk of broker {{ $labels.broker }} has failed. The router's log has the error."
       - alert: QdrouterDiskFull
-        expr: |
-          qdr_broker_full == 1
-          unless on (job, instance) qdr_problems{kind=~"disk-full|store-deleted",severity!="info"}
+        expr: qdr_broker_full == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "The disk of broker {{ $labels.broker }} is full. Free some space, or consume or purge messages."
       - alert: QdrouterStoreDamaged
-        expr: |
-          qdr_broker_store_damaged_records_total > 0
-          unless on (job, instance) qdr_problems{kind="store-damaged",severity!="info"}
+        expr: qdr_broker_store_damaged_records_total > 0
         labels: {severity: critical}
         annotations:
           summary: "Broker {{ $labels.broker }} has found damaged records. Check its disk and the router's log."
       - alert: QdrouterBrokerMemoryHigh
-        expr: |
-          qdr_broker_memory_used_bytes / (qdr_broker_memory_limit_bytes > 0) > 0.7
-          unless on (job, instance) qdr_problems{kind="broker-memory",severity!="info"}
+        expr: qdr_broker_memory_used_bytes / (qdr_broker_memory_limit_bytes > 0) > 0.7
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "Broker {{ $labels.broker }} uses over 70% of its maxMemory."
       - alert: QdrouterReplicationStopped
-        expr: |
-          qdr_replication_running == 0
-          unless on (job, instance) qdr_problems{kind="bridge-down",severity!="info"}
+        expr: qdr_replication_running == 0
         for: 5m
         labels: {severity: warning}
         annotations:

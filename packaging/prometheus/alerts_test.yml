@@ -165,48 +165,21 @@ tests:
           - {labels: '{alertname="QdrouterDeadLetters",severity="warning",queue="failing"}', value: 1}
           - {labels: '{alertname="QdrouterDeadLettersLost",severity="critical",queue="losing"}', value: 1}
           - {labels: '{alertname="QdrouterDeadLettersWait",severity="warning",queue="blocked"}', value: 1}
-  - name: a listed problem fires once
+  - name: a listed problem fires, and so does its released alert
     interval: 1m
     input_series:
-      - {series: 'qdr_problems{instance="new",kind="certificate-expiry",severity="warning"}', values: 1x60}
-      - {series: 'qdr_problems{instance="new",kind="no-receiver",severity="warning"}', values: 1x60}
-      - {series: 'qdr_problems{instance="new",kind="no-leader",severity="critical"}', values: 1x60}
-      - {series: 'qdr_problems{instance="new",kind="member-down",severity="warning"}', values: 1x60}
-      - {series: 'qdr_problems{instance="new",kind="store-failed",severity="critical"}', values: 1x60}
-      - {series: 'qdr_problems{instance="new",kind="disk-full",severity="critical"}', values: 1x60}
-      - {series: 'qdr_problems{instance="new",kind="store-damaged",severity="warning"}', values: 1x60}
-      - {series: 'qdr_problems{instance="new",kind="broker-memory",severity="warning"}', values: 1x60}
-      - {series: 'qdr_problems{instance="new",kind="bridge-down",severity="warning"}', values: 1x60}
-      - {series: 'qdr_problems{instance="new",kind="handshake-failed",severity="info"}', values: 1x60}
-      - {series: 'qdr_problems{instance="new",kind="connector-down",severity="critical"}', values: _x39 1x1 stale}
-      - {series: 'qdr_certificate_expiry_timestamp_seconds{instance="new"}', values: 864000x60}
-      - {series: 'qdr_address_blocked_senders{instance="new"}', values: 1x60}
-      - {series: 'qdr_broker_failed{instance="new"}', values: 1x60}
-      - {series: 'qdr_broker_full{instance="new"}', values: 1x60}
-      - {series: 'qdr_broker_store_damaged_records_total{instance="new"}', values: 1x60}
-      - {series: 'qdr_broker_memory_used_bytes{instance="new"}', values: 95x60}
-      - {series: 'qdr_broker_memory_limit_bytes{instance="new"}', values: 100x60}
-      - {series: 'qdr_replication_running{instance="new"}', values: 0x60}
-      - {series: 'qdr_cluster_leads{instance="new",cluster="a"}', values: 0x60}
-      - {series: 'qdr_cluster_stalled{instance="new",cluster="a"}', values: 1x60}
-      - {series: 'qdr_cluster_leads{instance="new",cluster="b"}', values: 1x60}
-      - {series: 'qdr_cluster_members{instance="new",cluster="b"}', values: 3x60}
-      - {series: 'qdr_cluster_members_ready{instance="new",cluster="b"}', values: 2x60}
-      - {series: 'qdr_broker_full{instance="old"}', values: 1x60}
+      - {series: 'qdr_problems{kind="no-receiver",severity="warning"}', values: 1x60}
+      - {series: 'qdr_problems{kind="disk-full",severity="critical"}', values: 1x60}
+      - {series: 'qdr_problems{kind="handshake-failed",severity="info"}', values: 1x60}
+      - {series: 'qdr_problems{kind="connector-down",severity="critical"}', values: _x39 1x1 stale}
+      - {series: qdr_broker_full, values: 1x60}
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 40m
         exp_samples:
-          - {labels: '{alertname="QdrouterProblem",severity="warning",instance="new",kind="certificate-expiry"}', value: 1}
-          - {labels: '{alertname="QdrouterProblem",severity="warning",instance="new",kind="no-receiver"}', value: 1}
-          - {labels: '{alertname="QdrouterProblem",severity="critical",instance="new",kind="no-leader"}', value: 1}
-          - {labels: '{alertname="QdrouterProblem",severity="warning",instance="new",kind="member-down"}', value: 1}
-          - {labels: '{alertname="QdrouterProblem",severity="critical",instance="new",kind="store-failed"}', value: 1}
-          - {labels: '{alertname="QdrouterProblem",severity="critical",instance="new",kind="disk-full"}', value: 1}
-          - {labels: '{alertname="QdrouterProblem",severity="warning",instance="new",kind="store-damaged"}', value: 1}
-          - {labels: '{alertname="QdrouterProblem",severity="warning",instance="new",kind="broker-memory"}', value: 1}
-          - {labels: '{alertname="QdrouterProblem",severity="warning",instance="new",kind="bridge-down"}', value: 1}
-          - {labels: '{alertname="QdrouterDiskFull",severity="critical",instance="old"}', value: 1}
+          - {labels: '{alertname="QdrouterProblem",severity="warning",kind="no-receiver"}', value: 1}
+          - {labels: '{alertname="QdrouterProblem",severity="critical",kind="disk-full"}', value: 1}
+          - {labels: '{alertname="QdrouterDiskFull",severity="critical"}', value: 1}
   - name: pods
     interval: 1m
     input_series:
