@@ -33,9 +33,9 @@ func (n *node) history() *history {
 
 // A refusal is the latest of a series.
 type refusal struct {
-	why    string
-	sender ConsumerInfo
-	since  int64 // core.elapsed at the first
+	why         string
+	sender      ConsumerInfo
+	first, last int64 // values of core.elapsed
 }
 
 // countSent counts a message that has arrived from a sender. n may be nil.
@@ -53,9 +53,9 @@ func (n *node) countRefused(k *core, from *inLink, why *amqp.Error) {
 	h := n.history()
 	h.refused++
 	if h.refusal == nil {
-		h.refusal = &refusal{since: k.elapsed}
+		h.refusal = &refusal{first: k.elapsed}
 	}
-	h.refusal.why, h.refusal.sender = why.Description, from.describe(k)
+	h.refusal.why, h.refusal.sender, h.refusal.last = why.Description, from.describe(k), k.elapsed
 }
 
 // countMiss counts a published message that the subscription n does not get.
@@ -150,27 +150,35 @@ func (t traffic) minus(u traffic) traffic {
 func (t traffic) left() int32 { return t.delivered + t.rejected + t.expired + t.dropped }
 
 // A trafficWindow covers the current period and the one before. A period ends once it has had enough traffic to judge by, so a busy queue
-// is judged by its last seconds, and a quiet one by less than problem.Window.
+// is judged by its last seconds, and a quiet one by its last messages, however old.
 type trafficWindow struct {
 	previous, current traffic // the totals when they began
 	began             time.Duration
+
+	offers, deliveries, losses problem.Watch
 }
 
-const minPeriod, maxPeriod = 10 * time.Second, 7 * time.Minute
+const minPeriod = 10 * time.Second
 
-// recent returns the traffic in the window, given the totals at the time now.
-func (w *trafficWindow) recent(total traffic, now time.Duration) traffic {
-	period, age := total.minus(w.current), now-w.began
-	if age >= maxPeriod || (age >= minPeriod && max(period.offered, period.left()) >= minLosses) {
-		*w = trafficWindow{w.current, total, now}
+// recentTraffic is the traffic in a window, with the time since the latest event of each kind.
+type recentTraffic struct {
+	traffic
+	sinceOffer, sinceDelivery, sinceLoss time.Duration
+}
+
+// recent advances the window, given the totals at the time now.
+func (w *trafficWindow) recent(total traffic, now time.Duration) recentTraffic {
+	if period := total.minus(w.current); now-w.began >= minPeriod && max(period.offered, period.left()) >= minLosses {
+		w.previous, w.current, w.began = w.current, total, now
 	}
-	return total.minus(w.previous)
+	return recentTraffic{total.minus(w.previous), w.offers.Unchanged(uint32(total.offered), now), w.deliveries.Unchanged(uint32(total.delivered), now),
+		w.losses.Unchanged(uint32(total.left()-total.delivered+total.duplicates), now)}
 }
 
-func (n *node) recentTraffic(k *core) traffic {
+func (n *node) recentTraffic(k *core) recentTraffic {
 	a := n.account(k)
 	if a.Offered == 0 {
-		return traffic{}
+		return recentTraffic{}
 	}
 	h, count := n.history(), func(fate int) int32 { return int32(a.Counts[fate]) }
 	return h.window.recent(traffic{

@@ -87,7 +87,7 @@ func (l *outLink) selectivity() int {
 func (j *judgement) backlog(ready int64, waited time.Duration) {
 	d, t := j.d, j.recent
 	meant := t.sent == 0 || d.Ring || d.LastValueKey != "" || d.ExpiryAddress != "" // dead letters and a subscription's copies have no sender
-	severity := onlyIf(waited >= oldBacklog && t.offered > t.left() && t.delivered == 0, max(problem.Info, onlyIf(!meant, problem.Warning)))
+	severity := onlyIf(min(waited, t.sinceDelivery) >= oldBacklog && t.sinceOffer < problem.Window, warningUnless(meant))
 	if ready > 0 && severity >= j.least {
 		j.add(problem.NoConsumer, "no-consumer", severity, "The %s has no consumer; it holds %s", j.label(), messages(ready))
 	}
@@ -116,10 +116,21 @@ func (j *judgement) stalledConsumer(l *outLink, served bool, ready int64, waited
 		code = "no-credit"
 	}
 	who := l.describe(j.k)
-	routerLists := kind == problem.ConsumerStuck && l.s.c.uplink && l.unsettled > int(l.acks.enlisted)
-	j.blame(&who, kind, code, onlyIf(idle >= limit && !routerLists, problem.Warning),
+	j.blame(&who, kind, code, onlyIf(idle >= limit, warningUnless(idle < l.allowance())),
 		"Consumer %s %s%s for %s; the backlog is %s", who.label(), role, fault, ageText(idle), messages(ready))
 	return true
+}
+
+// allowance returns for how long a healthy consumer in this state may make no progress, or 0 if that is not known.
+func (l *outLink) allowance() time.Duration {
+	timeout := time.Duration(l.n.q.Definition.AckTimeout) * time.Millisecond
+	switch {
+	case l.holds() == 0: // it may poll
+		return oldBacklog
+	case l.acks.enlisted > 0: // it may commit in batches
+		return max(oldBacklog, timeout)
+	}
+	return timeout
 }
 
 // withheld explains why the least selective of the consumers that have credit gets none of the ready messages.
@@ -130,8 +141,9 @@ func (j *judgement) withheld(l *outLink, ready int64, waited time.Duration) {
 		j.add(problem.Unmatched, "unmatched", problem.Normal, format, j.label(), messages(ready), "they only browse")
 	case j.k.since(l.progressAt) < noticeable:
 	case l.filter != nil:
-		who, lasted := l.describe(j.k), min(waited, j.k.since(l.progressAt)) >= patience
-		j.blame(&who, problem.Unmatched, "unmatched", onlyIf(lasted && j.recent.delivered == 0, problem.Warning), format, j.label(), messages(ready),
+		who, lasted := l.describe(j.k), min(waited, j.k.since(l.progressAt), j.recent.sinceDelivery) >= patience
+		orphans := ready < minLosses || j.recent.delivered > 0 // such as replies whose requester has gone
+		j.blame(&who, problem.Unmatched, "unmatched", onlyIf(lasted, warningUnless(orphans)), format, j.label(), messages(ready),
 			fmt.Sprintf("no selector matches them, such as %.200q of consumer %s", l.filter.text, who.label()))
 	case l.consumer.HasExclusions():
 		j.add(problem.Unmatched, "unmatched", problem.Normal, format, j.label(), messages(ready), "they have returned them as undeliverable-here")
@@ -146,7 +158,7 @@ func (j *judgement) failingMessage() {
 		return
 	}
 	m, ok := j.n.q.Get(f.seq)
-	if !ok || k.since(f.last) >= maxPeriod {
+	if !ok || k.since(f.last) >= problem.Window {
 		j.n.past.failing = nil
 		return
 	}
@@ -158,7 +170,7 @@ func (j *judgement) failingMessage() {
 			j.label(), f.seq, attempts, f.consumer.label())
 	default:
 		planned, lasted := attempts < j.d.MaxDeliveryAttempts, attempts >= minLosses && k.since(f.first) >= patience
-		j.blame(&f.consumer, problem.MessageFails, "redelivered", onlyIf(lasted, max(problem.Info, onlyIf(!planned, problem.Warning))),
+		j.blame(&f.consumer, problem.MessageFails, "redelivered", onlyIf(lasted, warningUnless(planned)),
 			"The message at position %d of the %s keeps failing: it has returned from %d delivery attempts, the latest at consumer %s",
 			f.seq, j.label(), attempts, f.consumer.label())
 	}

@@ -32,7 +32,7 @@ type judgement struct {
 	n      *node
 	d      *queue.Definition
 	info   QueueInfo
-	recent traffic
+	recent recentTraffic
 	least  problem.Severity
 	found  []problem.Finding
 }
@@ -50,6 +50,7 @@ func (n *node) judge(k *core, least problem.Severity) []problem.Finding {
 		j.refusals(full)
 		j.transactions()
 		j.losses()
+		j.deadLetters()
 		j.failingMessage()
 	}
 	switch {
@@ -89,6 +90,11 @@ func onlyIf(condition bool, severity problem.Severity) problem.Severity {
 		return severity
 	}
 	return problem.Normal
+}
+
+// warningUnless returns the severity of a state that may be meant.
+func warningUnless(meant bool) problem.Severity {
+	return max(problem.Info, onlyIf(!meant, problem.Warning))
 }
 
 // mostOf reports whether part is at least nine tenths of whole.
@@ -154,7 +160,7 @@ func (j *judgement) limit() (full bool) {
 		paused := j.ageOf(cmp.Or(i.StoppedSince, j.k.startMillis))
 		state = fmt.Sprintf("the senders to %s have been paused for %s%s", cmp.Or(d.Subscription.Topic, d.Name), ageText(paused), j.endOfPause())
 		severity = max(onlyIf(paused >= time.Second, problem.Warning), // short pauses are how flow control works
-			onlyIf(paused >= patience && j.recent.left() == 0, problem.Critical))
+			onlyIf(min(paused, j.recent.sinceDelivery) >= patience, problem.Critical))
 	case d.Ring || i.Count == 0:
 		return false
 	case d.MaxCount > 0 && i.Count >= d.MaxCount:
@@ -202,7 +208,7 @@ func (j *judgement) endOfPause() string {
 
 func (j *judgement) refusals(full bool) {
 	h, t := j.n.past, j.recent
-	if t.refused == 0 {
+	if h.refusal != nil && (t.refused == 0 || j.k.since(h.refusal.last) >= problem.Window) {
 		h.refusal = nil
 	}
 	if r := h.refusal; r != nil && !full {
@@ -210,7 +216,7 @@ func (j *judgement) refusals(full bool) {
 		if mostOf(t.refused, t.sent) {
 			code = "messages-refused"
 		}
-		j.blame(&r.sender, problem.MessagesRefused, code, onlyIf(t.refused >= minLosses && j.k.since(r.since) >= patience, problem.Warning),
+		j.blame(&r.sender, problem.MessagesRefused, code, onlyIf(t.refused >= minLosses && j.k.since(r.first) >= patience, problem.Warning),
 			"The %s has refused %d of its last %s, most recently from %s: %s", j.label(), t.refused, messages(max(t.sent, t.refused)), r.sender.label(), r.why)
 	}
 }
@@ -229,12 +235,21 @@ func (j *judgement) transactions() {
 	}
 }
 
-// losses finds out whether nearly all recent messages have left without being consumed.
+// losses finds out whether nearly all recent messages have left without being consumed. That is listed for as long as an incident, and
+// remains the explanation until a message is delivered.
 func (j *judgement) losses() {
 	t, d := j.recent, j.d
+	current, when := t.sinceLoss < problem.Window, "recently"
+	if !current {
+		when = "last"
+		if t.sinceDelivery < t.sinceLoss {
+			return
+		}
+	}
 	allLost := mostOf(t.left()-t.delivered, t.left())
 	report := func(c *ConsumerInfo, kind problem.Kind, code string, severity problem.Severity, count int32, what, fate string) {
-		j.blame(c, kind, code, onlyIf(count >= minLosses, severity), "%d of the %s that recently left the %s %s; %s", count, messages(t.left()), j.label(), what, fate)
+		j.blame(c, kind, code, onlyIf(current && count >= minLosses, severity), "%d of the %s that %s left the %s %s; %s",
+			count, messages(t.left()), when, j.label(), what, fate)
 	}
 	if allLost && t.rejected > 0 {
 		who, cause := j.rejecter()
@@ -243,23 +258,26 @@ func (j *judgement) losses() {
 	}
 	if allLost && t.expired > 0 {
 		planned := d.ExpiryAddress != "" || d.SetsTTL() // as for a delay queue or a dead-letter queue
-		report(nil, problem.MessagesExpired, "expired", max(problem.Info, onlyIf(!planned, problem.Warning)), t.expired,
+		report(nil, problem.MessagesExpired, "expired", warningUnless(planned), t.expired,
 			"expired before a consumer received them", j.fate("expiryAddress", d.ExpiryAddress))
 	}
 	if allLost && t.dropped > 0 {
 		report(nil, problem.MessagesDisplaced, "dropped", problem.Info, t.dropped, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
 	}
-	if why := j.info.DeadLetterWait; why != "" {
-		j.add(problem.DeadLettersWait, "dead-letters-wait", problem.Warning,
-			"Dead letters or expired messages wait in the %s, and count towards its limits: %s", j.label(), why)
-	}
 	if allLost && t.lost > 0 {
-		j.add(problem.MessagesLost, "undeliverable", problem.Critical,
+		j.add(problem.MessagesLost, "undeliverable", onlyIf(current, problem.Critical),
 			"The %s has lost %s because its dead-letter or expiry queue could not take them, or is a topic without a matching subscription", j.label(), messages(t.lost))
 	}
 	if mostOf(t.duplicates, t.offered) {
-		j.add(problem.Duplicates, "duplicates", onlyIf(t.duplicates >= minLosses, problem.Warning),
+		j.add(problem.Duplicates, "duplicates", onlyIf(current && t.duplicates >= minLosses, problem.Warning),
 			"The %s discarded %d of %s as duplicates (duplicateWindow); each message needs its own message-id", j.label(), t.duplicates, messages(t.offered))
+	}
+}
+
+func (j *judgement) deadLetters() {
+	if why := j.info.DeadLetterWait; why != "" {
+		j.add(problem.DeadLettersWait, "dead-letters-wait", problem.Warning,
+			"Dead letters or expired messages wait in the %s, and count towards its limits: %s", j.label(), why)
 	}
 }
 
@@ -308,20 +326,18 @@ func (j *judgement) topic() {
 			"The wildcard %s is not replicated as its template is (generateQueueEvents), so a promotion may lose it", j.d.Name)
 	}
 	if r := j.recent; r.unmatched > 0 && r.unmatched >= r.offered {
-		j.add(problem.Unmatched, "", onlyIf(r.unmatched >= minLosses, problem.Info),
+		j.add(problem.Unmatched, "", onlyIf(r.unmatched >= minLosses && r.sinceOffer < problem.Window, problem.Info),
 			"The topic %s has discarded its last %s, which no subscription matched", j.d.Name, messages(r.unmatched))
 	}
 }
 
-// selector finds a subscription that has never matched. That may be meant, so it is a warning only while no other takes the messages.
+// selector finds a subscription that has never matched. It may be waiting for a rare event.
 func (j *judgement) selector() {
 	s := j.n.subscription
 	published := s.topic.published - s.publishedBefore
-	if s.selector == nil || j.n.past != nil || published == 0 || s.topic.node == nil {
+	if s.selector == nil || j.n.past != nil || published == 0 {
 		return
 	}
-	t := s.topic.node.recentTraffic(j.k)
-	severity := max(problem.Info, onlyIf(mostOf(t.unmatched, t.offered), problem.Warning))
-	j.add(problem.Unmatched, "unmatched", onlyIf(t.offered >= minLosses && j.k.since(s.createdAt) >= patience, severity),
+	j.add(problem.Unmatched, "unmatched", onlyIf(published >= minLosses && j.k.since(s.createdAt) >= patience, problem.Info),
 		"The selector %.200q of the %s has matched none of %s", s.selectorText, j.label(), messages(published))
 }

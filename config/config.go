@@ -1,5 +1,7 @@
 package config
 
+import "strings"
+
 // Config is a configuration file that was read and checked.
 type Config struct {
 	Path    string
@@ -31,6 +33,14 @@ type Warning struct {
 	Level  string
 	Text   string
 	Place  string // FILE:LINE of the section concerned, or ""
+}
+
+// SkipsSection reports whether a section is left out of the configuration (CFG D1).
+func (w Warning) SkipsSection() bool { return w.Level == "error" || w.Module == "ROUTER" }
+
+// IsDeprecation reports whether the warning is about a name of an older release.
+func (w Warning) IsDeprecation() bool {
+	return strings.Contains(w.Text, "deprecated") || strings.Contains(w.Text, "no longer part of the schema")
 }
 
 // String returns the text, prefixed with Place if that is set.

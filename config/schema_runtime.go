@@ -118,7 +118,7 @@ var runtimeTypes = []EntityType{
 			{Name: "blockedReason", Type: Map, Wire: "map", Nullable: true, New: true,
 				Description: "why messages for the address are blocked at this router, in the format of blockedReason in router.link. Null if none are blocked"},
 			{Name: "account", Type: Map, Wire: "map", Nullable: true, New: true,
-				Description: "messages that clients of this router have offered to an ordinary address, and the outcomes given here, in the format of a queue's account. Only the sum over all routers adds up"},
+				Description: "messages that clients of this router have offered to an ordinary address, and their outcomes, in the format of a queue's account"},
 		},
 	},
 	{

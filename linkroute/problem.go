@@ -8,13 +8,16 @@ import (
 
 // DetectProblems raises the autolinks whose broker is absent or refuses them, or whose clients share a link. router is the id of this one.
 // An embedded broker reports its own absence.
-func (s *AutoLinks) DetectProblems(router string, isEmbedded func(container string) bool, raise problem.Raise) {
+func (s *AutoLinks) DetectProblems(router string, isEmbedded func(container string) bool, isServed func(name string) bool, raise problem.Raise) {
 	for _, al := range s.List() {
 		broker := cmp.Or(al.Connection, al.ContainerID)
 		var p problem.Problem
 		switch {
 		case al.Status == "inactive" && !al.Waypoint && !isEmbedded(al.ContainerID):
 			p = problem.AutoLinkDown.New(problem.Warning, "", "The broker %s, which has %s, is not connected to router %s", broker, al.Address, router)
+			if al.ContainerID != "" && isServed(al.Address) { // the container may connect to any of several routers
+				p.Severity = problem.Info
+			}
 		case al.Status == "failed":
 			p = problem.AutoLinkRefused.New(problem.Critical, "", "The broker %s refused the link for %s to router %s: %s",
 				broker, cmp.Or(al.ExternalAddress, al.Address), router, al.LastError)

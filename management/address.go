@@ -35,7 +35,7 @@ func addressAccount(d *router.AddressInfo) any {
 	a := problem.Account{Offered: int64(d.Offered.Load())}
 	a.Counts[problem.FatePresettled] = int64(d.Presettled.Load())
 	for i, fate := range [...]int{problem.FateDelivered, problem.FateRejected, problem.FateReleased, problem.FateModified} {
-		a.Counts[fate] = int64(d.Outcomes[i].Load())
+		a.Counts[fate] = int64(d.SenderOutcomes[i].Load())
 	}
 	return accountMap(a)
 }

@@ -1,6 +1,8 @@
 package management
 
 import (
+	"slices"
+
 	"qdrouter/amqp"
 	"qdrouter/internal/problem"
 )
@@ -33,7 +35,9 @@ func hideForeignClients(value any, space string) any {
 		if user, named := m.Get("user"); named && isForeign(user, space) {
 			kind, _ := m.Get("kind")
 			text := problem.Kind(scalarText(kind)).Describe().Meaning + "; the client is outside your address space"
-			list[i] = amqp.Map{m[0], m[1], m[2], {Key: "text", Value: text}, m[4]} // as in findingList
+			list[i] = append(slices.DeleteFunc(m, func(e amqp.MapEntry) bool {
+				return !slices.Contains([]any{"kind", "severity", "code", "remedy"}, e.Key)
+			}), amqp.MapEntry{Key: "text", Value: text})
 		}
 	}
 	return value

@@ -28,7 +28,8 @@ type delivery struct {
 	kept           bool   // in sessionResumption.kept
 	arriving       *deferredSettlement
 
-	multicast *multicast // retained when the delivery is recycled
+	account   *outcomeCounts // set by countOffered; nil = none
+	multicast *multicast     // retained when the delivery is recycled
 	single    [1]deliveryCopy
 }
 

@@ -2,6 +2,7 @@ package router
 
 import (
 	"bytes"
+	"sync/atomic"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -179,10 +180,13 @@ func (c *lockedConn) settleCopy(run *settleRun, st *deliveryCopy, code uint64, n
 	}
 }
 
-// countOutcome counts n messages with the outcome code. It ignores a code that is not a terminal outcome.
-func (a *addressEntry) countOutcome(code, n uint64) {
-	if i := code - amqp.CodeAccepted; i < uint64(len(a.Outcomes)) {
-		a.Outcomes[i].Add(n)
+// outcomeCounts has a counter for each terminal outcome, in the order of their codes.
+type outcomeCounts = [4]atomic.Uint64
+
+// addOutcomes counts n messages with the outcome code. It ignores nil counts, and a code that is not a terminal outcome.
+func addOutcomes(counts *outcomeCounts, code uint64, n uint32) {
+	if i := code - amqp.CodeAccepted; counts != nil && i < uint64(len(counts)) {
+		counts[i].Add(uint64(n))
 	}
 }
 
@@ -200,7 +204,7 @@ func (c *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 	}
 	run.out.counts.countOutcome(run.code, run.n, now)
 	if a := run.out.addr; a != nil && c.servesClients() {
-		a.countOutcome(run.code, uint64(run.n))
+		addOutcomes(&a.Outcomes, run.code, run.n)
 	}
 	c.markIfIdle(run.out)
 }
@@ -327,6 +331,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	}
 	now, returns := b.second, code == amqp.CodeReleased || code == amqp.CodeModified
 	var in *inLink // link of the deliveries counted in settled
+	var account *outcomeCounts
 	var settled uint32
 	start, n := r.first, 0 // the range for the next disposition frame
 	for id := r.first; ; id++ {
@@ -350,9 +355,9 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				k := d.in
 				k.removeUnsettled(d, r.state)
 				k.counts.countDelay(now - d.arrivedAt)
-				if k != in {
-					c.finishSettled(in, settled, code, now, r.noPath)
-					in, settled = k, 0
+				if k != in || d.account != account {
+					c.finishSettled(in, account, settled, code, now, r.noPath)
+					in, account, settled = k, d.account, 0
 					in.settledTo.Store(int64(id) + 1)
 				}
 				settled++
@@ -373,7 +378,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 			break
 		}
 	}
-	c.finishSettled(in, settled, code, now, r.noPath)
+	c.finishSettled(in, account, settled, code, now, r.noPath)
 }
 
 var (
@@ -396,11 +401,12 @@ func (c *lockedConn) stateForSender(state amqp.Raw, code uint64) amqp.Raw {
 
 // finishSettled counts n deliveries that the router has settled with the outcome code, and returns their credit, or with noPath
 // withholds it. now is in seconds. in may be nil if n is 0.
-func (c *lockedConn) finishSettled(in *inLink, n uint32, code uint64, now uint32, noPath bool) {
+func (c *lockedConn) finishSettled(in *inLink, account *outcomeCounts, n uint32, code uint64, now uint32, noPath bool) {
 	if n == 0 {
 		return
 	}
 	in.counts.countOutcome(code, n, now)
+	addOutcomes(account, code, n)
 	if noPath {
 		c.withholdCredit(in, n)
 	} else {

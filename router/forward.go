@@ -151,15 +151,19 @@ func (c *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	}
 }
 
-// countOffered counts a message at the router of its sender only, unlike countIngress. a may be nil.
+// countOffered enters a message in the account of a, which may be nil. One router counts both the message and its outcome: that of the
+// sender, or the interior router if an edge router has passed it on anonymously.
 func (c *connReader) countOffered(m *message, a *addressEntry) {
-	if a == nil || !c.servesClients() {
+	fromUplink := m.in.anonymous && c.o.Role == RoleEdge && c.r.opts.Mode == Interior
+	if a == nil || m.viaUplink || !(c.servesClients() || fromUplink) {
 		return
 	}
 	counts := c.b.countsFor(a)
 	counts.offered++
 	if m.d == nil {
 		counts.presettled++
+	} else {
+		m.d.account = &a.SenderOutcomes
 	}
 }
 
@@ -187,7 +191,7 @@ type routingFailure struct {
 func (m *message) countFailure() {
 	if m.to != nil && m.d != nil {
 		code, _ := amqp.StateCode(m.routingFailure().outcome)
-		m.to.countOutcome(code, 1)
+		addOutcomes(&m.to.Outcomes, code, 1)
 	}
 }
 

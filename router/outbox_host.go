@@ -158,7 +158,7 @@ func (s *outboxSink) Settle(k *outbox.Message, outcome amqp.Raw) {
 	}
 	s.work.addInDisposition(d, outcome, true, false)
 	if code != amqp.CodeAccepted && s.b.entry != nil {
-		s.b.entry.countOutcome(code, 1)
+		addOutcomes(&s.b.entry.Outcomes, code, 1)
 	}
 }
 

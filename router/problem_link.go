@@ -16,32 +16,17 @@ const minRejections = 5
 // stuckLimit is how long a blocked link must settle nothing to count as stuck, and not as busy.
 const stuckLimit = 30 * time.Second
 
-// A linkProgress is what detectLinkProblems, of which one runs at a time, has last seen of a blocked link.
-type linkProgress struct{ settled, second uint32 }
-
-// update returns for how long the link's count of settled deliveries has been the same.
-func (p *linkProgress) update(settled uint64, now int64) time.Duration {
-	second := uint32(now/1e9) + 1
-	if p.second == 0 || p.settled != uint32(settled) {
-		*p = linkProgress{uint32(settled), second}
-	}
-	return time.Duration(second-p.second) * time.Second
-}
-
 // detectLinkProblems raises what keeps the clients and external brokers of this router from working. Where the cause is another router's
 // client or an embedded broker, that raises it.
 func (r *Router) detectLinkProblems(raise problem.Raise) {
 	links, _ := r.links.all()
 	q := r.newDiagnosis(r.now())
 	for _, l := range links {
-		if l.conn.isEndpoint() {
+		if l.conn.servesClients() {
 			q.judgeLink(l, raise)
 		}
 	}
 }
-
-// isEndpoint reports whether the peer is a client or an external broker.
-func (c *Conn) isEndpoint() bool { return !c.o.Role.OfRouters() && c.o.Broker == "" }
 
 func (q *diagnosis) judgeLink(l *link, raise problem.Raise) {
 	var b *Blocked
@@ -56,7 +41,7 @@ func (q *diagnosis) judgeLink(l *link, raise problem.Raise) {
 	suspect := l.out != nil && !embedded && (l.counts.Rejected >= minRejections || len(l.out.ignored) > 0)
 	c.unlock()
 	if b == nil {
-		l.progress = linkProgress{}
+		l.progress = problem.Watch{}
 	}
 	if b == nil && !suspect {
 		return
@@ -93,10 +78,10 @@ func (q *diagnosis) judgeLink(l *link, raise problem.Raise) {
 			blocked(problem.NoReceiver, problem.Warning)
 		}
 	case BlockedNoCredit, BlockedUnsettled, BlockedNotReading, BlockedDraining:
-		idle := l.progress.update(i.Presettled+i.Accepted+i.Rejected+i.Released+i.Modified, q.now)
+		idle := l.progress.Unchanged(uint32(i.Presettled+i.Accepted+i.Rejected+i.Released+i.Modified), time.Duration(q.now))
 		switch {
-		case idle < stuckLimit:
-		case l.out != nil && embedded: // a queue is there to let consumers be slow
+		case idle < stuckLimit, embedded: // only the broker knows how slow its consumers may be
+		case l.out != nil && (external || i.Peer != 0 || key != address.MobileKey('0', name)): // a broker keeps the other messages
 			blame(problem.ConsumerStuck, problem.Warning, "Address %s: %s", name, text)
 		case l.out != nil:
 			blame(problem.ConsumerStuck, problem.Critical, "Address %s is blocked: %s", name, text)

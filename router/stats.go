@@ -384,6 +384,7 @@ type AddressCounts struct {
 
 	// Offered counts the messages of local clients to an ordinary address, even without a consumer, and Presettled those that get no outcome.
 	Offered, Presettled atomic.Uint64
+	SenderOutcomes      [4]atomic.Uint64 // of the others, in the order of Outcomes
 }
 
 // Addresses returns the address table in order of creation, or only the entries with the given keys.

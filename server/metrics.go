@@ -35,9 +35,7 @@ func (s *Server) connectorSamples() (samples []web.Sample) {
 	down := map[string]bool{} // a derived name can equal a configured one
 	s.mu.Lock()
 	for c := range s.connectors.All() {
-		c.mu.Lock()
-		down[c.name] = down[c.name] || c.status != statusSuccess
-		c.mu.Unlock()
+		down[c.name] = down[c.name] || !c.connected()
 	}
 	s.mu.Unlock()
 	for name := range down {

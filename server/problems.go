@@ -3,6 +3,7 @@ package server
 import (
 	"slices"
 
+	"qdrouter/address"
 	"qdrouter/broker/store"
 	"qdrouter/internal/problem"
 	"qdrouter/web"
@@ -43,7 +44,7 @@ func (s *Server) detectProblems(raise problem.Raise) {
 	}
 	s.router.DetectProblems(raise)
 	s.agent.DetectProblems(stallLimit, raise)
-	s.autoLinks.DetectProblems(id, func(name string) bool { return brokers[name].Broker != nil }, raise)
+	s.autoLinks.DetectProblems(id, func(name string) bool { return brokers[name].Broker != nil }, s.isServed, raise)
 	s.policy.DetectProblems(id, raise)
 	s.sasl.DetectProblems(raise)
 	s.logs.DetectProblems(raise)
@@ -71,4 +72,10 @@ func (s *Server) problemSamples() (samples []web.Sample) {
 		samples[len(samples)-1].Value += float64(max(p.Omitted, 1))
 	}
 	return samples
+}
+
+// isServed reports whether messages for an address have a destination.
+func (s *Server) isServed(name string) bool {
+	found := s.router.Addresses(string(address.MobileKey('0', address.Plain(name))))
+	return len(found) > 0 && found[0].Remotes+found[0].Subscribers > 0
 }

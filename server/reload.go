@@ -2,7 +2,6 @@ package server
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -58,8 +57,8 @@ func (s *Server) ReloadFrom(load func() (*config.Config, error)) (r ReloadResult
 	}
 	warnings, skipped := s.reportMistakes(cfg)
 	startFaults := s.holdRestart(cfg, r.Left)
-	s.logReload(r.Reload)
 	r.Warnings, r.Failed = warnings, slices.Concat(r.Failed, skipped, s.listenerFaults(cfg), startFaults)
+	s.logReload(r.Reload)
 	return r, nil
 }
 
@@ -145,18 +144,15 @@ func (s *Server) warnUnimplemented(settings []string) {
 	}
 }
 
-// oldSpelling matches the parser's warnings about names that still work.
-var oldSpelling = regexp.MustCompile(`deprecated|no longer part of the schema`)
-
-// reportMistakes lists and returns the likely mistakes in a valid configuration, and the sections that the parser has skipped (CFG D1).
-// The caller of the parser logs its warnings.
+// reportMistakes lists and returns the likely mistakes in a valid configuration. A section that the parser has skipped (CFG D1) fails a
+// reload, unless the router has started with it. The caller of the parser logs its warnings.
 func (s *Server) reportMistakes(cfg *config.Config) (texts, skipped []string) {
 	var held []problem.Problem
 	for _, w := range cfg.Warnings {
-		if w.Level == "error" || w.Module == logging.Router { // the parser uses both only for that
+		if w.SkipsSection() && !slices.ContainsFunc(s.cfg.Warnings, func(old config.Warning) bool { return old.Text == w.Text }) {
 			skipped = append(skipped, w.String())
 			held = append(held, problem.ReloadFailed.New(problem.Warning, w.String(), "A section is not applied: %v", w))
-		} else if !oldSpelling.MatchString(w.Text) {
+		} else if !w.IsDeprecation() {
 			texts = append(texts, w.String())
 		}
 	}

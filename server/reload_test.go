@@ -129,9 +129,10 @@ func TestWhatAStartFindsIsListed(t *testing.T) {
 	t.Parallel()
 	queue := section("queue", "name: q")
 	for file, want := range map[string]string{
-		section("queue", "name: q", "durable: no"): `reload-failed warning: .*keeps durable=true.*`,
-		section("topic", "name: q"):                `reload-failed warning: .*a queue has that name.*`,
-		"":                                         `configuration info: .*is in the store and not in the file.*`,
+		section("queue", "name: q", "durable: no"):                                  `reload-failed warning: .*keeps durable=true.*`,
+		section("topic", "name: q"):                                                 `reload-failed warning: .*a queue has that name.*`,
+		section("queue", "name: q") + section("address", "prefix: p", "pattern: p"): `configuration info: .*Cannot set both.*`,
+		"": `configuration info: .*is in the store and not in the file.*`,
 	} {
 		broker := section("broker", "dataDir: "+t.TempDir())
 		must(New(parse(t, broker+queue+section("log", "module: DEFAULT", "enable: none")), Options{}))(t).Close()

@@ -133,7 +133,7 @@ func TestToolsRenewTheirToken(t *testing.T) {
 	}
 	wantTexts(t, qdstat("--failures"), "Expired Tokens", "Refused Token Renewals", "corp:bob")
 	wantTexts(t, qdstat("--events"), "token expired", "renewal refused")
-	wantTexts(t, qdstat("--doctor"), "warn    Token of ", "warn    Token renewal of ", "ok      token issuers can load their keys")
+	wantTexts(t, qdstat("--doctor"), "warn    Token of ", "warn    Token renewal of ", "0 failed")
 }
 
 func TestDoctorReportsATokenIssuer(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"strings"
 	"time"
 
 	"qdrouter/config"
@@ -94,7 +95,8 @@ func (c *command) runReload(pid string) int {
 		fmt.Fprintf(os.Stderr, "%s: %v\n", c.argv0, err)
 		return 1
 	}
-	if c.check || c.strict || c.daemon || c.dev || c.pidfile != "" {
+	badPID := pid != "" && (c.configGiven || strings.Trim(pid, "0123456789") != "")
+	if badPID || c.check || c.strict || c.daemon || c.dev || c.pidfile != "" {
 		return fail(errors.New("--reload takes only --config or a process ID"))
 	}
 	conn, err := dialRouter(c.configPath(), pid)

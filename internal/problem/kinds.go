@@ -213,7 +213,7 @@ var Kinds = []Description{
 	{Kind: MessagesRejected, Meaning: "Nearly all messages of a queue are rejected, or fail too often", Report: "--why", Strict: true,
 		Remedy: "the consumer's log should have the cause"},
 	{Kind: MessagesExpired, Meaning: "Nearly all messages of a queue expire", Report: "--why", Strict: true,
-		Remedy: "consume sooner, or raise the time to live"},
+		Remedy: "unless that is intended, consume sooner, or raise the time to live"},
 	{Kind: MessagesDisplaced, Meaning: "A ring queue drops nearly all its messages", Report: "--why", Strict: true,
 		Remedy: "add consumers, or raise the limit"},
 	{Kind: Duplicates, Meaning: "Nearly all messages of a queue are discarded as duplicates", Report: "--why", Strict: true,

@@ -140,7 +140,7 @@ func TestClusterCommands(t *testing.T) {
 		case strings.Contains(command, " store "):
 			offline = append(offline, command)
 		case strings.Contains(command, "--doctor"): // it may report connectors that started before their peers
-			me.waitOutput(command, `ok +all cluster members`)
+			me.waitOutput(command, `ok +cluster members have the same`)
 		case strings.Contains(command, "=10.0.0.4:5770"): // the members connect to that address, where no router runs
 			me.instead["10.0.0.4:5770"] = fmt.Sprint("127.0.0.1:", freeport.Get(t))
 			me.waitOutput(command+" <<< y", `Router.D must be running at 127.0.0.1`)

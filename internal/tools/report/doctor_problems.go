@@ -83,9 +83,12 @@ var statuses = map[problem.Severity]string{problem.Normal: "info", problem.Info:
 
 // rate returns the severity that decides a problem's status.
 func (n *snapshot) rate(p *problem.Listed) problem.Severity {
-	if p.Kind == problem.LinkRefused && n.refusalIsOver(p) {
+	switch {
+	case p.Kind == problem.LinkRefused && n.refusalIsOver(p):
 		return problem.Warning
-	} else if p.Kind.Describe().Strict {
+	case p.Kind == problem.AutoLinkDown, p.Kind == problem.ConsumerStuck && p.Address != "" && len(n.address(p.Address).queues) == 0:
+		return problem.Critical // nothing is known of an external broker's state
+	case p.Kind.Describe().Strict:
 		return min(p.Severity+1, problem.Critical)
 	}
 	return p.Severity

@@ -70,8 +70,6 @@ func (a *account) String() string {
 	}
 	if rest := a.Unexplained(); rest > 0 {
 		parts = append(parts, fmt.Sprintf("%d without an outcome", rest))
-	} else if rest < 0 && a.Since.IsZero() {
-		parts = append(parts, "including multicast copies or earlier messages")
 	}
 	return strings.TrimSuffix(fmt.Sprintf("The %s was offered %s: %s", a.label, problem.Messages(a.Offered), strings.Join(parts, ", ")), ": ")
 }

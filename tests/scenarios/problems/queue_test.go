@@ -95,7 +95,8 @@ func TestFaultsOfAQueuesClients(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			t.ExpectReport(access, "x", "^x: "+c.why+"(?s:.*) x was offered "+c.account+`\.`, "not blocked")
 			time.Sleep(5 * time.Minute)
-			t.ExpectReport(host, "doctor", "(?m)^warn +Address x: "+c.why, "FAIL|"+c.why+"(?s:.*)"+c.why)
+			status := map[string]string{"queue": "warn", "topic": "info"}[c.kind] // a subscriber may wait for a rare event
+			t.ExpectReport(host, "doctor", "(?m)^"+status+" +Address x: "+c.why, "FAIL|"+c.why+"(?s:.*)"+c.why)
 			repair()
 			time.Sleep(10 * time.Minute)
 			t.ExpectReport(host, "doctor", "no router lists", "FAIL")
@@ -129,14 +130,70 @@ func TestLossesAreJudgedByRecentTraffic(t *testing.T) {
 	})
 }
 
+func TestLossesOfAQuietQueue(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		r := Standalone(t, QueueSection("x"))
+		Start(r)
+		sender, consumer := r.Connect(t).Sender(Named, "x"), r.Connect(t).Receiver("x")
+		for range 7 {
+			time.Sleep(20 * time.Minute)
+			sender.Put(Text("m"))
+			consumer.Fetch("m").Settle(amqp.AppendRejected(nil, nil))
+		}
+		time.Sleep(14 * time.Minute)
+		t.ExpectReport(r, "doctor", "^FAIL .* rejected by consumer", "no router lists")
+		time.Sleep(2 * time.Minute)
+		t.ExpectReport(r, "doctor", "no router lists", "FAIL")
+		t.ExpectReport(r, "x", "^x: 7 of the 7 messages that last left", "not blocked")
+		sender.Put(Text("m"))
+		Accept(consumer.Fetch("m"))
+		t.ExpectReport(r, "x", "not blocked", "left the")
+	})
+}
+
+func TestSeverityOfASlowConsumer(t *testing.T) {
+	t.Parallel()
+	holds := func(s *Session) { s.Receiver("x").Fetch("0") }
+	polls := func(s *Session) { s.Receiver("x") }
+	for name, c := range map[string]struct {
+		settings    Attributes
+		consume     func(*Session)
+		soon, later string
+	}{
+		"hung":             {Attributes{}, holds, "warning", "warning"},
+		"long job":         {Attributes{"ackTimeout": 600000}, holds, "info", "info"},
+		"active, long job": {Attributes{"ackTimeout": 600000, "singleActiveConsumer": true}, holds, "info", "info"},
+		"poller":           {Attributes{}, polls, "info", "warning"},
+		"senders wait":     {Attributes{"flowStopCount": 2}, polls, "critical", "critical"},
+		"batch":            {Attributes{}, func(s *Session) { s.Controller().Declare().Acknowledge(s.Receiver("x").Fetch("0")) }, "info", "warning"},
+		"orphaned replies": {Attributes{}, func(s *Session) { s.Receiver("x", WithSelector("id = 1")).Grant(1) }, "info", "info"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			c.settings["name"] = "x"
+			r := Standalone(t, Section("queue", c.settings))
+			Start(r)
+			r.Connect(t).Sender(Named, "x").Put(Numbered(3)...)
+			c.consume(r.Connect(t))
+			for _, want := range []string{c.soon, c.later} {
+				time.Sleep(3 * time.Minute)
+				if got := r.Query(t, "problem", "severity", "text"); len(got) == 0 || got[0]["severity"] != want {
+					t.Errorf("the list is %v, want %s at its top", got, want)
+				}
+			}
+		})
+	}
+}
+
 func TestAccountCoversTheNetwork(t *testing.T) {
 	t.Parallel()
 	Simulate(t, 0, func(t *Simulation) {
 		a := Interior(t, "A", QueueSection("x"), Forwarding("queue", "out", "nowhere"))
 		b := Interior(t, "B", QueueSection("x")).Join(a)
-		left, right := Edge(t, "L").Join(a), Edge(t, "R").Join(b)
-		Start(a, b, left, right)
-		right.Connect(t).Receiver("plain").AcceptAll()
+		left, right, third := Edge(t, "L").Join(a), Edge(t, "R").Join(b), Edge(t, "M").Join(a)
+		Start(a, b, left, right, third)
+		consumer := right.Connect(t).Receiver("plain")
+		consumer.AcceptAll()
 		time.Sleep(time.Minute)
 		publishTen(a.Connect(t))
 		publishTen(b.Connect(t))
@@ -144,7 +201,11 @@ func TestAccountCoversTheNetwork(t *testing.T) {
 		s := left.Connect(t).Sender(Named, "plain")
 		s.Send(Text("m"), Presettled)
 		s.Put(Numbered(10)...)
-		t.ExpectReport(a, "plain", `offered 11 messages: 10 delivered, 1 sent presettled\.`, "Not known")
+		third.Connect(t).Sender(Anonymous, "plain").Put(Numbered(5)...)
+		consumer.Detach()
+		time.Sleep(time.Minute)
+		t.ExpectReport(a, "plain", `offered 16 messages: 15 delivered, 1 sent presettled\.`, "Not known")
+		s.Detach()
 		a.Connect(t).Sender(Anonymous, "typo").Send(Text("m")).Outcome()
 		t.ExpectReport(a, "typo", "^typo: Messages of .* are not delivered", "No sender")
 		t.ExpectReport(a, "doctor", "warn +Address out: .* no queue or topic nowhere", "FAIL")

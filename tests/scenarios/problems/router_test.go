@@ -266,6 +266,23 @@ func TestConsumerOfAnExternalQueue(t *testing.T) {
 			}
 			time.Sleep(2 * time.Minute)
 			t.ExpectReport(r, "doctor", want, "no router lists")
+			if all := listed(r); len(all) != 1 || all[0].Severity != problem.Warning {
+				t.Errorf("want one warning: %+v", all)
+			}
 		})
 	}
+}
+
+func TestStandbyAutoLinkIsNoWarning(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		a := Interior(t, "A", WaypointSection("jobs"))
+		a.LinkTo(t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ}), "jobs", nil)
+		b := Interior(t, "B", WaypointSection("jobs"), Section("autoLink", Attributes{"address": "jobs", "direction": "out", "containerId": "X"})).Join(a)
+		Start(a, b)
+		time.Sleep(time.Minute)
+		if all := listed(b); len(all) != 1 || all[0].Severity != problem.Info {
+			t.Errorf("want one note: %+v", all)
+		}
+	})
 }

@@ -25,7 +25,8 @@ const PAGES = {
 function problemsOf(network) {
   const unreachable = { kind: "router-lost", severity: "critical", remedy: "start that router, or repair the network to it" };
   return [
-    ...(network.lost ?? []).map((r) => ({ ...unreachable, router: r.id, age: r.age, text: `Router ${r.id} is lost` })),
+    ...(network.lost ?? []).map((r) => ({ ...unreachable, router: r.id, age: r.age, text: `Router ${r.id} is lost`,
+      severity: r.mode === "edge" ? "warning" : "critical" })),
     ...network.routers.filter((r) => r.error).map((r) => ({ ...unreachable, router: r.id, age: r.age, text: `Router ${r.id} is not responding: ${r.error}` })),
     ...(network.problems ?? []),
     ...olderProblems(network),
