@@ -256,9 +256,10 @@ func TestU30ManyLinks(t *testing.T) {
 		})
 	})
 	t.Run("churn", func(t *testing.T) {
-		_, report := runFieldCase(t, rig.Config{}, "u30_churn", "PID", fmt.Sprint(rig.Scale(60, 200)), "100")
+		_, report := runFieldCase(t, rig.Config{}, "u30_churn", "PID", fmt.Sprint(rig.Scale(200, 400)), "100")
 		sizes := reportedRSS(t, report)
-		checkNoGrowth(t, sizes[20], sizes[len(sizes)-1])
+		const warm = 80 // rounds, whose garbage fills the heap up to its first collection
+		checkNoGrowth(t, slices.Max(sizes[:warm]), slices.Max(sizes[warm:]))
 		if report["error"] != nil {
 			t.Errorf("connection failed: %v", report["error"])
 		}
