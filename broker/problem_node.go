@@ -45,6 +45,7 @@ func (n *node) judge(k *core, least problem.Severity) []problem.Finding {
 	}
 	j := judgement{k: k, n: n, d: n.q.Definition, info: n.info(k), recent: recent, least: least}
 	j.settings()
+	j.delays()
 	full := j.limit()
 	if n.past != nil {
 		j.refusals(full)
@@ -149,6 +150,15 @@ func (j *judgement) settings() {
 	}
 }
 
+// delays says when a queue that has only delayed messages continues.
+func (j *judgement) delays() {
+	if n := j.info.Scheduled; n > 0 && n == j.info.Count {
+		wait := max(j.n.q.NextWake()-j.k.now, 0) / 1000 // in seconds, because it may exceed a Duration
+		j.add(problem.Delayed, "", onlyIf(wait > 24*3600, problem.Info), "The %s holds %s with a delivery time or delay, and none is due for %s",
+			j.label(), messages(n), problem.Age(wait))
+	}
+}
+
 // limit reports whether the queue has paused its senders, or refuses messages at its limit.
 func (j *judgement) limit() (full bool) {
 	i, d, severity := &j.info, j.d, problem.Warning
@@ -184,6 +194,8 @@ func (j *judgement) limit() (full bool) {
 	j.add(problem.QueueFull, "queue-full", severity, "The %s is full: it holds %s (%s) and %s", j.label(), messages(i.Count), problem.Size(i.Size), state)
 	if severity >= j.least && i.Scheduled > i.Count/2 {
 		j.found[len(j.found)-1].Remedy = "consumers cannot take delayed messages: correct the delays, purge the queue, or raise the limit"
+	} else if severity >= j.least && j.n.subscription != nil && j.lacksConsumer() {
+		j.found[len(j.found)-1].Remedy = "start its subscriber, or delete the subscription if it is abandoned"
 	}
 	return true
 }

@@ -56,7 +56,7 @@ func (p *logPeer) authorize(n *node) *amqp.Error {
 	case p.User != "" && p.User == access.User:
 		return nil
 	}
-	return errNotTheBridge(n, p.String())
+	return errNotTheBridge(n, p.String()+", which its bridgeRouter and bridgeUser do not name")
 }
 
 // authorizeHandover returns an error if the peer, which has passed authorize, may not request the handover of queues. If the source

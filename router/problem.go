@@ -86,6 +86,16 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 	}
 }
 
+// noteCut records that a connection between routers has ended without a close frame.
+func (c *Conn) noteCut() {
+	r, peer := c.r, c.ContainerID()
+	if c.o.Role == RoleEdge && c.o.Incoming {
+		r.NoteEvent(c.peerEvent(RouterLost, "edge router "+peer+": "+c.closeReason()))
+	}
+	r.opts.Problems.Note(problem.RouterFlaps.New(problem.Warning, min(r.opts.ID, peer)+" "+max(r.opts.ID, peer),
+		"Router %s keeps losing its connection to router %s", r.opts.ID, peer))
+}
+
 // pathsToEdge returns at how many places an edge router with an id is connected.
 func (r *Router) pathsToEdge(id string) int {
 	a := r.lookup(address.NewKey(address.Edge, id))

@@ -1,7 +1,9 @@
 package router
 
 import (
+	"cmp"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -96,24 +98,37 @@ func (q *diagnosis) judgeLink(l *link, raise problem.Raise) {
 // unroutableInterval bounds the work of noteUnroutable, which therefore sees only some of many messages.
 const unroutableInterval = int64(100 * time.Millisecond)
 
-// noteUnroutable lists the failure of an anonymous sender's message, for which no link or address has a state.
+// noteUnroutable lists a failure that leaves no state in a link or address: a client's message is rejected, or has no destination on an
+// anonymous link.
 func (c *connReader) noteUnroutable(m *message) {
-	next := &c.r.incidents.nextUnroutable
-	if !m.in.anonymous || m.in.neighbour != nil || (m.to != nil && m.to.deliverable()) || c.r.now() < next.Load() {
+	next, misaddressed := &c.r.incidents.nextUnroutable, m.in.anonymous && (m.to == nil || !m.to.deliverable())
+	if (m.refusal == nil && !misaddressed) || m.in.neighbour != nil || m.notes.To != nil || c.r.now() < next.Load() {
 		return
 	}
 	next.Store(c.r.now() + unroutableInterval)
-	sections, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, true) // an invalid message has no address
-	to, _, _ := sections.To(m.payload)
-	tenant, name := c.remote.Load().tenant, address.Plain(string(to[:min(len(to), address.MaxBytes)]))
-	if strings.HasPrefix(name, "_") || isDynamicAddress(to) || m.notes.To != nil { // a reply may outlive its requester
+	tenant, name, why := c.remote.Load().tenant, "", "no receiver is attached to it"
+	if m.in.anonymous {
+		sections, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, true) // an invalid message has no address
+		to, _, _ := sections.To(m.payload)
+		name = tenant.Full(address.Plain(string(to[:min(len(to), address.MaxBytes)])))
+	} else if m.to != nil && m.to.key.Class() == address.Mobile {
+		name = m.to.key.Text()
+	} else {
 		return
 	}
-	name, why := tenant.Full(name), "no receiver is attached to it"
-	if refusal, _ := amqp.DecodeRejected(m.refusal); refusal != nil {
+	refusal, _ := amqp.DecodeRejected(m.refusal)
+	if refusal != nil {
 		why = refusal.Error()
 	}
-	p := problem.Unroutable.New(problem.Info, name, "Messages of %v for %q are not delivered: %s", problem.Peer{Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}, name, why)
+	target := strconv.Quote(name)
+	switch temporary := isDynamicAddress([]byte(name)); {
+	case temporary && refusal != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess:
+		name, target = "", "temporary reply addresses"
+	case temporary, strings.HasPrefix(name, "_"): // a reply may outlive its requester
+		return
+	}
+	who := problem.Peer{Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}
+	p := problem.Unroutable.New(problem.Info, cmp.Or(name, tenant.Full(target)), "Messages of %v for %s are not delivered: %s", who, target, why)
 	p.Address, p.Owner, p.Connection = name, string(tenant), c.o.ID
 	c.r.opts.Problems.Note(p)
 }

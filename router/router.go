@@ -215,8 +215,8 @@ func (r *Router) removeConn(c *Conn, opened bool) {
 	if opened {
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection Closed", c.o.ID)
 		r.NoteEvent(c.peerEvent(ConnectionClosed, c.closeReason()))
-		if c.o.Role == RoleEdge && c.o.Incoming && !c.in.closed {
-			r.NoteEvent(c.peerEvent(RouterLost, "edge router "+c.ContainerID()+": "+c.closeReason()))
+		if c.o.Role.OfRouters() && !c.in.closed {
+			c.noteCut()
 		}
 		r.postCall(func(r *core) { r.connClosed(c) })
 		if c.o.Role == RoleInterRouter {

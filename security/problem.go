@@ -20,7 +20,7 @@ func (s *SASL) DetectProblems(raise problem.Raise) {
 			severity = problem.Info
 		}
 		if err != nil {
-			raise(problem.CredentialsFile.New(severity, err.Error(), "A file of users is unusable, so none of them can log in: %v", err))
+			raise(problem.CredentialsFile.New(severity, err.Error(), "A users file is unusable, so none of its users can log in: %v", err))
 		}
 		for user, err := range t.refused {
 			raise(problem.CredentialsFile.New(problem.Warning, "user "+user, "The users file has an error in %v", err))

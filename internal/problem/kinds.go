@@ -11,6 +11,8 @@ type Description struct {
 	Remedy  string
 	Common  bool // several routers may list the same subject, and tools show it once
 	Strict  bool // qdstat --doctor, whose exit status scripts rely on, rates it one step higher
+
+	Threshold uint64 // an incident is listed once it has occurred this often
 }
 
 // The router and its configuration.
@@ -34,6 +36,7 @@ const (
 const (
 	NoLeader          Kind = "no-leader"
 	RouterLost        Kind = "router-lost"
+	RouterFlaps       Kind = "router-flaps"
 	WrongListener     Kind = "wrong-listener"
 	ConnectorDown     Kind = "connector-down"
 	UplinkRefused     Kind = "uplink-refused"
@@ -91,6 +94,7 @@ const (
 	Bypassed          Kind = "subscription-bypassed"
 	MissingTarget     Kind = "missing-target"
 	NoConsumer        Kind = "no-consumer"
+	Delayed           Kind = "messages-delayed"
 )
 
 // Clients and their addresses.
@@ -126,7 +130,7 @@ var Kinds = []Description{
 		Remedy: "correct the setting, and reload the configuration"},
 	{Kind: ConnectionLimit, Meaning: "Connections are refused at `maxConnections`, or for lack of file descriptors", Report: "-c",
 		Remedy: "find the client that leaks connections, or raise the limit"},
-	{Kind: CredentialsFile, Meaning: "A file of users, certificates or keys is unusable",
+	{Kind: CredentialsFile, Meaning: "A users file, certificate or key is unusable",
 		Remedy: "correct the file; new connections use it immediately"},
 	{Kind: CertificateExpiry, Meaning: "A certificate or CA is not valid, or expires within 30 days", Strict: true,
 		Remedy: "replace the file; new connections use it immediately"},
@@ -145,16 +149,18 @@ var Kinds = []Description{
 		Remedy: "start or reconnect a majority of the members"},
 	{Kind: RouterLost, Meaning: "An interior or edge router has disappeared", Report: "--events", Common: true, Strict: true,
 		Remedy: "start that router, or repair the network to it"},
+	{Kind: RouterFlaps, Meaning: "A connection between two routers has been cut five times", Report: "--failures", Common: true, Threshold: 5,
+		Remedy: "check whether a router keeps crashing, or a firewall, proxy or load balancer cuts the connection"},
 	{Kind: WrongListener, Meaning: "A router's connector leads to a listener for clients", Report: "--failures", Strict: true,
 		Remedy: "point the connector at a listener of the same role"},
 	{Kind: ConnectorDown, Meaning: "A connector has no connection", Report: "--failures", Strict: true,
-		Remedy: "start the peer, or correct the connector's host, port and login"},
+		Remedy: "start the peer, or correct the connector's host, port, sslProfile or login"},
 	{Kind: UplinkRefused, Meaning: "An interior router refuses an edge router's links or requests", Report: "--failures",
 		Remedy: "correct the interior router's policy for this edge router"},
 	{Kind: LeaderUnreachable, Meaning: "A member's router has no route to that of its leader", Report: "--cluster",
 		Remedy: "connect the members' routers with inter-router listeners and connectors, or set routerPort in their brokerCluster sections"},
 	{Kind: MemberDown, Meaning: "A cluster member is out of service or impaired", Report: "--cluster", Common: true, Strict: true,
-		Remedy: "repair that member before another one fails"},
+		Remedy: "start or repair that member"},
 	{Kind: SlowDisk, Meaning: "A member's disk is much slower than the others'", Report: "--cluster",
 		Remedy: "check the disk, which sets the pace while another member is down"},
 	{Kind: ClockSkew, Meaning: "A member's clock differs from the others'", Report: "--cluster",
@@ -238,6 +244,8 @@ var Kinds = []Description{
 		Remedy: "create that queue, or correct the setting"},
 	{Kind: NoConsumer, Meaning: "A queue without a consumer has an old backlog that grows", Report: "--why",
 		Remedy: "start its consumer, or delete the queue"},
+	{Kind: Delayed, Meaning: "All messages of a queue are delayed by over a day", Report: "--why",
+		Remedy: "unless that is intended, correct the sender's delivery time or delay, which are in milliseconds"},
 
 	{Kind: MessageMemory, Meaning: "Buffered messages use up `messageMemory`", Report: "--clients", Strict: true,
 		Remedy: "find the slow consumer, or raise messageMemory"},
@@ -263,7 +271,7 @@ var Kinds = []Description{
 		Remedy: "repair the broker or the path to it"},
 	{Kind: NoReceiver, Meaning: "Messages are sent to an address without a queue or receiver", Report: "--why", Common: true, Strict: true,
 		Remedy: "start the receiver, create a queue, or correct the address"},
-	{Kind: Unroutable, Meaning: "The messages of an anonymous sender have no destination, or are forbidden", Report: "--why", Strict: true,
+	{Kind: Unroutable, Meaning: "The router rejects a sender's messages, or those of an anonymous sender have no destination", Report: "--why", Strict: true,
 		Remedy: "correct the address or the policy, start the receiver, or create a queue"},
 	{Kind: ConnectionFailed, Meaning: "A connection has ended with an error, or its token has expired", Report: "--failures", Strict: true,
 		Remedy: "if it recurs, see the client's log"},

@@ -97,7 +97,11 @@ func (l *List) Current() []Problem {
 	l.mu.Lock()
 	for kind := range l.incidents {
 		l.incidents[kind] = unexpired(l.incidents[kind], time.Now())
-		all = append(all, l.incidents[kind]...)
+		for _, p := range l.incidents[kind] {
+			if p.Count >= kind.Describe().Threshold {
+				all = append(all, p)
+			}
+		}
 	}
 	for _, source := range slices.Sorted(maps.Keys(l.held)) {
 		all = append(all, l.held[source]...)

@@ -37,7 +37,7 @@ type healthCheck struct {
 	now          time.Time
 	findings     []finding
 	seen         map[string]bool // the texts of the findings
-	listsAddress bool            // a router lists a problem of an address
+	mayBeBlocked bool            // a router lists a critical problem, or one of an address
 	applies      bool            // the current check has found something to examine
 }
 

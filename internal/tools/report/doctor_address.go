@@ -17,7 +17,7 @@ func (x *healthCheck) checkAddresses() {
 	x.net.sampleQueues(slices.Collect(maps.Values(x.net.addresses))...)
 	reported := map[string]bool{}
 	x.run(func() string {
-		x.applies = slices.ContainsFunc(x.net.routers, (*routerState).reportsFailures) && !x.listsAddress
+		x.applies = slices.ContainsFunc(x.net.routers, (*routerState).reportsFailures) && !x.mayBeBlocked
 		found := x.limitedList("addresses have problems", connectedRouter.qdstat("--all-routers", "--clients"))
 		for _, name := range names {
 			if x.net.addresses[name].twoKinds {

@@ -139,7 +139,7 @@ func (r reason) nextStep() step {
 	case "no-subscription":
 		return show("--topics", "")
 	case "mismatch":
-		return r.option.qdmanage("query", "--type", "address").advising("give every router the same address sections")
+		return r.option.qdmanage("query", "--type", "address").advising("give every router the same address sections; an address in use changes once all its clients have left")
 	}
 	return step{}
 }

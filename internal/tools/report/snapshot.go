@@ -114,6 +114,7 @@ type clientLink struct {
 	undelivered, unsettled, credit, zeroCreditSeconds int64
 	stuck                                             int64 // unsettled for more than ten seconds
 	ignored                                           string
+	routed                                            bool // by a link route
 	peer                                              peer
 	connection                                        string // the connection's identity, for suggested commands
 	option                                            routerOption
@@ -190,7 +191,7 @@ func (n *snapshot) addRouter(s *routerState) (err error) {
 	templates, topicTemplates := query("queueTemplate"), query("topicTemplate")
 	addresses := query("router.address", "name", "distribution", "inProcess", "subscriberCount", "remoteCount", "containerCount", "blockedReason", "account")
 	links := query("router.link", "linkType", "linkDir", "owningAddr", "connectionId", "identity", "deliveryCount", "acceptedCount", "rejectedCount",
-		"undeliveredCount", "unsettledCount", "creditAvailable", "zeroCreditSeconds", "deliveriesStuck", "blockedReason", "ignoredRequests")
+		"undeliveredCount", "unsettledCount", "creditAvailable", "zeroCreditSeconds", "deliveriesStuck", "blockedReason", "ignoredRequests", "peer")
 	if err != nil {
 		return err
 	}
@@ -265,7 +266,7 @@ func (n *snapshot) addLinks(s *routerState, links *rows) {
 			count: l.number("deliveryCount"), accepted: l.number("acceptedCount"), rejected: l.number("rejectedCount"),
 			undelivered: l.number("undeliveredCount"), unsettled: l.number("unsettledCount"), stuck: l.number("deliveriesStuck"),
 			credit: l.number("creditAvailable"), zeroCreditSeconds: l.number("zeroCreditSeconds"), ignored: joinItems(l.get("ignoredRequests")),
-			peer: s.peers[l.text("connectionId")], connection: l.text("connectionId"), option: option,
+			peer: s.peers[l.text("connectionId")], connection: l.text("connectionId"), option: option, routed: l.text("peer") != "",
 		}
 		if !e.peer.router || s.surveyed[e.peer.container] == nil { // a router in the survey reports its own clients
 			a.links = append(a.links, e)

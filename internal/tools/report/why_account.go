@@ -88,7 +88,7 @@ func (d *diagnosis) accountLines() []string {
 	if !offered {
 		return nil
 	}
-	lines := []string{"", "Account, since the address was last unused"}
+	lines := []string{"", "Account, since the address came into use"}
 	if !since.IsZero() {
 		lines[1] = "Account, since the broker started at " + since.Format(time.RFC3339) + ", including the messages that it had then"
 	}

@@ -61,6 +61,7 @@ func (d *diagnosis) explainMismatch() {
 	if len(d.queues) > 0 || len(d.topics) > 0 {
 		return // the broker distributes their messages
 	}
+	d.explainBypassedRoute()
 	for _, e := range d.entries {
 		i := slices.IndexFunc(d.entries, func(f addressEntry) bool { return f.phase == e.phase && f.distribution != e.distribution })
 		if i < 0 {
@@ -132,4 +133,26 @@ func (d *diagnosis) waypointPhases() (want addressSettings, source string, ok bo
 		}
 	}
 	return want, "", false
+}
+
+// explainBypassedRoute finds a client that no link route leads to the broker, while all its counterparts go there.
+func (d *diagnosis) explainBypassedRoute() {
+	routed, ordinary := false, map[string]*clientLink{} // by direction
+	for i, l := range d.links {
+		if l.routed {
+			routed = true
+		} else {
+			ordinary[l.dir] = &d.links[i]
+		}
+	}
+	if !routed || len(ordinary) != 1 || d.autoLinked {
+		return
+	}
+	for dir, l := range ordinary {
+		if l.isClient() && l.count == 0 {
+			d.add(reason{code: "mismatch", severity: severityWarning, router: l.router, option: l.option,
+				text: fmt.Sprintf("Client %s bypasses the broker to which the other links of %s lead: no linkRoute with direction %s matched when it attached", l.peer, d.address, dir),
+				next: l.option.qdstat("--linkroutes").advising("add that linkRoute, and let the client attach again")})
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package incident
 
 import (
+	"regexp"
 	"strings"
 
 	"qdrouter/address"
@@ -67,5 +68,8 @@ func (f *Failure) subject() string {
 	if !looksGenerated(f.Container) {
 		who.Container = f.Container
 	}
-	return strings.TrimSpace(problem.LinkSubject(f.Direction, f.Address)+" "+who.String()) + ": " + f.Reason
+	return strings.TrimSpace(problem.LinkSubject(f.Direction, f.Address)+" "+who.String()) + ": " + timestamps.ReplaceAllString(f.Reason, "…")
 }
+
+// timestamps matches those in a reason, such as the current time in that of an expired certificate.
+var timestamps = regexp.MustCompile(`\d{4}-\d\d-\d\dT\S+`)

@@ -245,3 +245,14 @@ func TestTenantSeesNoForeignClientOfItsQueue(t *testing.T) {
 		}
 	})
 }
+
+func TestLongDelayIsShown(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		r := Standalone(t, QueueSection("x"))
+		Start(r)
+		r.Connect(t).Sender(Named, "x").Put(Delayed("m", 1_800_000_000))
+		t.ExpectReport(r, "doctor", "info .* none is due for 20d", "FAIL")
+		t.ExpectReport(r, "x", "none is due for 20d", "not blocked")
+	})
+}

@@ -25,16 +25,18 @@ func TestMain(m *testing.M) { Main(m) }
 // A scene is the router A, whose list a test reads, with its neighbour B and the edge router E.
 type scene struct {
 	*Simulation
-	a, b, e                   *Router
-	users, restricted, closed int // ports at A
+	a, b, e                           *Router
+	users, restricted, closed, strict int // ports at A
 }
 
 func startScene(t *Simulation) *scene {
 	s := &scene{Simulation: t, b: Interior(t, "B", QueueSection("far"))}
 	s.a = Interior(t, "A", Section("policy", Attributes{"enableVhostPolicy": "yes", "maxConnections": 10}), RouterVhost("$default", AnyAddress),
+		strings.Replace(RouterVhost("strict", AnyAddress), `"allowUserIdProxy": true, `, "", 1),
 		Section("vhost", Attributes{"hostname": "closed"})).Join(s.b)
 	s.e = Edge(t, "E").Join(s.a)
 	s.users, s.restricted, s.closed = s.a.WithUsers("$default"), s.a.Group("shop", "normal", `"targets": "public"`), s.a.Listen(Attributes{"policyVhost": "closed"})
+	s.strict = s.a.Listen(Attributes{"policyVhost": "strict"})
 	Start(s.b, s.a, s.e)
 	s.a.AwaitOnline(s.b)
 	time.Sleep(10 * time.Second)
@@ -146,6 +148,24 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 		}},
 		{problem.Unroutable, problem.Info, "warn", `"secret" are not delivered: amqp:unauthorized-access`, func(s *scene) func() {
 			Dial(s, s.restricted).Session().Sender(Anonymous, "secret").Send(Text("m"))
+			return nil
+		}},
+		{problem.Unroutable, problem.Info, "warn", "reply addresses are not delivered: amqp:unauthorized-access", func(s *scene) func() {
+			Dial(s, s.restricted).Session().Sender(Anonymous, "_topo/0/A/temp.1").Send(Text("m"))
+			return nil
+		}},
+		{problem.Unroutable, problem.Info, "warn", `"public" are not delivered: amqp:`, func(s *scene) func() {
+			s.a.Connect(s).Receiver("public").AcceptAll()
+			Dial(s, s.strict).Session().Sender(Named, "public").Send(&amqp.Message{Properties: &amqp.Properties{UserID: []byte("other")}})
+			return nil
+		}},
+		{problem.RouterFlaps, problem.Warning, "warn", "keeps losing its connection to router", func(s *scene) func() {
+			for range 5 {
+				heal := s.CutOff(s.b)
+				time.Sleep(2 * time.Second)
+				heal()
+				time.Sleep(8 * time.Second)
+			}
 			return nil
 		}},
 		{problem.HandshakeFailed, problem.Info, "warn", "GET /", func(s *scene) func() { return s.speak("GET / HTTP/1.1\r\n\r\n") }},
@@ -284,5 +304,19 @@ func TestStandbyAutoLinkIsNoWarning(t *testing.T) {
 		if all := listed(b); len(all) != 1 || all[0].Severity != problem.Info {
 			t.Errorf("want one note: %+v", all)
 		}
+	})
+}
+
+func TestLinkRouteInOneDirection(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		b := t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
+		r := Interior(t, "A", BrokerConnector(b.Name, b.Port), Section("linkRoute", Attributes{"prefix": "x", "direction": "in", "connection": b.Name}))
+		Start(r)
+		time.Sleep(10 * time.Second)
+		publishTen(r.Connect(t))
+		t.ExpectReport(r, "doctor", "no address is blocked", "bypasses")
+		DialAs(t, r.Clients, "worker").Session().Receiver("x").AcceptAll()
+		t.ExpectReport(r, "doctor", "warn .*worker .* no linkRoute with direction out", "FAIL")
 	})
 }
