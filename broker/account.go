@@ -31,11 +31,12 @@ func (n *node) history() *history {
 	return n.past
 }
 
-// A refusal is the latest of a series.
+// A refusal is the latest of a series, which ends after problem.Window without one.
 type refusal struct {
-	why         string
-	sender      ConsumerInfo
-	first, last int64 // values of core.elapsed
+	why               string
+	sender            ConsumerInfo
+	first, last       int64 // values of core.elapsed
+	count, sentBefore int64
 }
 
 // countSent counts a message that has arrived from a sender. n may be nil.
@@ -53,8 +54,9 @@ func (n *node) countRefused(k *core, from *inLink, why *amqp.Error) {
 	h := n.history()
 	h.refused++
 	if h.refusal == nil {
-		h.refusal = &refusal{first: k.elapsed}
+		h.refusal = &refusal{first: k.elapsed, sentBefore: h.sent - 1}
 	}
+	h.refusal.count++
 	h.refusal.why, h.refusal.sender, h.refusal.last = why.Description, from.describe(k), k.elapsed
 }
 
@@ -134,58 +136,6 @@ func (n *node) account(k *core) problem.Account {
 var fateOfDequeue = [...]int{
 	queue.Taken: problem.FateDelivered, queue.Expired: problem.FateExpired, queue.Displaced: problem.FateDropped,
 	queue.DeadLettered: problem.FateDeadLettered, queue.Purged: problem.FatePurged, queue.Moved: problem.FateMoved,
-}
-
-// traffic has the counts by which losses are judged. Only differences matter, so they may wrap.
-type traffic struct {
-	offered, sent, refused, duplicates, unmatched int32
-	delivered, rejected, expired, dropped, lost   int32
-}
-
-func (t traffic) minus(u traffic) traffic {
-	return traffic{t.offered - u.offered, t.sent - u.sent, t.refused - u.refused, t.duplicates - u.duplicates, t.unmatched - u.unmatched,
-		t.delivered - u.delivered, t.rejected - u.rejected, t.expired - u.expired, t.dropped - u.dropped, t.lost - u.lost}
-}
-
-func (t traffic) left() int32 { return t.delivered + t.rejected + t.expired + t.dropped }
-
-// A trafficWindow covers the current period and the one before. A period ends once it has had enough traffic to judge by, so a busy queue
-// is judged by its last seconds, and a quiet one by its last messages, however old.
-type trafficWindow struct {
-	previous, current traffic // the totals when they began
-	began             time.Duration
-
-	offers, deliveries, losses problem.Watch
-}
-
-const minPeriod = 10 * time.Second
-
-// recentTraffic is the traffic in a window, with the time since the latest event of each kind.
-type recentTraffic struct {
-	traffic
-	sinceOffer, sinceDelivery, sinceLoss time.Duration
-}
-
-// recent advances the window, given the totals at the time now.
-func (w *trafficWindow) recent(total traffic, now time.Duration) recentTraffic {
-	if period := total.minus(w.current); now-w.began >= minPeriod && max(period.offered, period.left()) >= minLosses {
-		w.previous, w.current, w.began = w.current, total, now
-	}
-	return recentTraffic{total.minus(w.previous), w.offers.Unchanged(uint32(total.offered), now), w.deliveries.Unchanged(uint32(total.delivered), now),
-		w.losses.Unchanged(uint32(total.left()-total.delivered+total.duplicates), now)}
-}
-
-func (n *node) recentTraffic(k *core) recentTraffic {
-	a := n.account(k)
-	if a.Offered == 0 {
-		return recentTraffic{}
-	}
-	h, count := n.history(), func(fate int) int32 { return int32(a.Counts[fate]) }
-	return h.window.recent(traffic{
-		offered: int32(a.Offered), sent: int32(h.sent), refused: int32(h.refused), duplicates: count(problem.FateDuplicate), unmatched: int32(h.unmatched),
-		delivered: count(problem.FateDelivered) + count(problem.FateReplaced) + count(problem.FateMoved), rejected: count(problem.FateDeadLettered),
-		expired: count(problem.FateExpired), dropped: count(problem.FateDropped), lost: int32(n.discards.undeliverable),
-	}, k.since(0))
 }
 
 // since returns the time since a value of k.elapsed.

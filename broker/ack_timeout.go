@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -38,6 +39,10 @@ type ackPosition struct {
 func (c *ackClock) enlist(n int32) {
 	c.enlisted += n
 	c.enlistments++
+}
+
+func (n *node) ackTimeout() time.Duration {
+	return time.Duration(n.q.Definition.AckTimeout) * time.Millisecond
 }
 
 // timesAcks reports whether the queue has consumers and limits their time.

@@ -86,7 +86,7 @@ func (l *outLink) selectivity() int {
 
 func (j *judgement) backlog(ready int64, waited time.Duration) {
 	d, t := j.d, j.recent
-	meant := t.sent == 0 || d.Ring || d.LastValueKey != "" || d.ExpiryAddress != "" // dead letters and a subscription's copies have no sender
+	meant := j.n.history().sent == 0 || d.Ring || d.LastValueKey != "" || d.ExpiryAddress != "" // dead letters and a subscription's copies have no sender
 	severity := onlyIf(min(waited, t.sinceDelivery) >= oldBacklog && t.sinceOffer < problem.Window, warningUnless(meant))
 	if ready > 0 && severity >= j.least {
 		j.add(problem.NoConsumer, "no-consumer", severity, "The %s has no consumer; it holds %s", j.label(), messages(ready))
@@ -123,7 +123,7 @@ func (j *judgement) stalledConsumer(l *outLink, served bool, ready int64, waited
 
 // allowance returns for how long a healthy consumer in this state may make no progress, or 0 if that is not known.
 func (l *outLink) allowance() time.Duration {
-	timeout := time.Duration(l.n.q.Definition.AckTimeout) * time.Millisecond
+	timeout := l.n.ackTimeout()
 	switch {
 	case l.holds() == 0: // it may poll
 		return oldBacklog
@@ -142,7 +142,7 @@ func (j *judgement) withheld(l *outLink, ready int64, waited time.Duration) {
 	case j.k.since(l.progressAt) < noticeable:
 	case l.filter != nil:
 		who, lasted := l.describe(j.k), min(waited, j.k.since(l.progressAt), j.recent.sinceDelivery) >= patience
-		orphans := ready < minLosses || j.recent.delivered > 0 // such as replies whose requester has gone
+		orphans := ready < minLosses || j.recent.sinceDelivery+patience < waited // such as replies whose requester has gone
 		j.blame(&who, problem.Unmatched, "unmatched", onlyIf(lasted, warningUnless(orphans)), format, j.label(), messages(ready),
 			fmt.Sprintf("no selector matches them, such as %.200q of consumer %s", l.filter.text, who.label()))
 	case l.consumer.HasExclusions():

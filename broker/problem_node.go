@@ -170,7 +170,7 @@ func (j *judgement) limit() (full bool) {
 		paused := j.ageOf(cmp.Or(i.StoppedSince, j.k.startMillis))
 		state = fmt.Sprintf("the senders to %s have been paused for %s%s", cmp.Or(d.Subscription.Topic, d.Name), ageText(paused), j.endOfPause())
 		severity = max(onlyIf(paused >= time.Second, problem.Warning), // short pauses are how flow control works
-			onlyIf(min(paused, j.recent.sinceDelivery) >= patience, problem.Critical))
+			onlyIf(min(paused, j.recent.sinceDelivery) >= max(patience, j.n.ackTimeout()), problem.Critical))
 	case d.Ring || i.Count == 0:
 		return false
 	case d.MaxCount > 0 && i.Count >= d.MaxCount:
@@ -220,16 +220,17 @@ func (j *judgement) endOfPause() string {
 
 func (j *judgement) refusals(full bool) {
 	h, t := j.n.past, j.recent
-	if h.refusal != nil && (t.refused == 0 || j.k.since(h.refusal.last) >= problem.Window) {
+	if h.refusal != nil && j.k.since(h.refusal.last) >= problem.Window {
 		h.refusal = nil
 	}
 	if r := h.refusal; r != nil && !full {
-		code := ""
-		if mostOf(t.refused, t.sent) {
-			code = "messages-refused"
+		code, refused, sent := "", r.count, h.sent-r.sentBefore
+		if mostOf(t.refused, t.offered) {
+			code, refused, sent = "messages-refused", int64(t.refused), int64(t.offered)
 		}
-		j.blame(&r.sender, problem.MessagesRefused, code, onlyIf(t.refused >= minLosses && j.k.since(r.first) >= patience, problem.Warning),
-			"The %s has refused %d of its last %s, most recently from %s: %s", j.label(), t.refused, messages(max(t.sent, t.refused)), r.sender.label(), r.why)
+		over := code == "" && j.k.since(r.last) >= patience
+		j.blame(&r.sender, problem.MessagesRefused, code, onlyIf(max(refused, r.count) >= minLosses && j.k.since(r.first) >= patience, warningUnless(over)),
+			"The %s has refused %d of its last %s, most recently from %s: %s", j.label(), refused, messages(max(sent, refused)), r.sender.label(), r.why)
 	}
 }
 
@@ -254,29 +255,25 @@ func (j *judgement) losses() {
 	current, when := t.sinceLoss < problem.Window, "recently"
 	if !current {
 		when = "last"
-		if t.sinceDelivery < t.sinceLoss {
-			return
-		}
 	}
-	allLost := mostOf(t.left()-t.delivered, t.left())
 	report := func(c *ConsumerInfo, kind problem.Kind, code string, severity problem.Severity, count int32, what, fate string) {
 		j.blame(c, kind, code, onlyIf(current && count >= minLosses, severity), "%d of the %s that %s left the %s %s; %s",
 			count, messages(t.left()), when, j.label(), what, fate)
 	}
-	if allLost && t.rejected > 0 {
+	if t.rejected > 0 {
 		who, cause := j.rejecter()
 		severity := max(problem.Warning, onlyIf(d.DeadLetterAddress == "", problem.Critical))
 		report(who, problem.MessagesRejected, "rejected", severity, t.rejected, "were rejected"+cause, j.fate("deadLetterAddress", d.DeadLetterAddress))
 	}
-	if allLost && t.expired > 0 {
+	if t.expired > 0 {
 		planned := d.ExpiryAddress != "" || d.SetsTTL() // as for a delay queue or a dead-letter queue
 		report(nil, problem.MessagesExpired, "expired", warningUnless(planned), t.expired,
 			"expired before a consumer received them", j.fate("expiryAddress", d.ExpiryAddress))
 	}
-	if allLost && t.dropped > 0 {
+	if t.dropped > 0 {
 		report(nil, problem.MessagesDisplaced, "dropped", problem.Info, t.dropped, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
 	}
-	if allLost && t.lost > 0 {
+	if t.lost > 0 {
 		j.add(problem.MessagesLost, "undeliverable", onlyIf(current, problem.Critical),
 			"The %s has lost %s because its dead-letter or expiry queue could not take them, or is a topic without a matching subscription", j.label(), messages(t.lost))
 	}

@@ -1,0 +1,68 @@
+package broker
+
+import (
+	"time"
+
+	"qdrouter/internal/problem"
+)
+
+// traffic has the counts by which losses are judged. Only differences matter, so they may wrap.
+type traffic struct {
+	arrivals
+	departures
+}
+
+type arrivals struct{ offered, refused, duplicates, unmatched int32 }
+
+type departures struct{ delivered, rejected, expired, dropped, lost int32 }
+
+func (t traffic) minus(u traffic) traffic {
+	return traffic{arrivals{t.offered - u.offered, t.refused - u.refused, t.duplicates - u.duplicates, t.unmatched - u.unmatched},
+		departures{t.delivered - u.delivered, t.rejected - u.rejected, t.expired - u.expired, t.dropped - u.dropped, t.lost - u.lost}}
+}
+
+func (d departures) unconsumed() int32 { return d.rejected + d.expired + d.dropped }
+
+func (d departures) left() int32 { return d.delivered + d.unconsumed() }
+
+// A trafficWindow has the arrivals since they last worked, and likewise the departures. They work when more than a tenth of those between
+// two readings succeed. So a window has nearly only failures, and time alone does not empty it.
+type trafficWindow struct {
+	start, seen traffic // the totals at its start, and at the latest reading
+
+	offers, deliveries, losses problem.Watch
+}
+
+// recentTraffic is the traffic in a window, with the time since the latest event of each kind.
+type recentTraffic struct {
+	traffic
+	sinceOffer, sinceDelivery, sinceLoss time.Duration
+}
+
+// read advances the window, given the totals at the time now.
+func (w *trafficWindow) read(total traffic, now time.Duration) recentTraffic {
+	t := total.minus(w.seen)
+	w.seen = total
+	if failed := t.refused + t.duplicates + t.unmatched; t.offered > 0 && !mostOf(failed, t.offered) {
+		w.start.arrivals = total.arrivals
+	}
+	if t.delivered > 0 && !mostOf(t.unconsumed(), t.left()) {
+		w.start.departures = total.departures
+	}
+	return recentTraffic{total.minus(w.start), w.offers.Unchanged(uint32(total.offered), now), w.deliveries.Unchanged(uint32(total.delivered), now),
+		w.losses.Unchanged(uint32(total.unconsumed()+total.duplicates), now)}
+}
+
+func (n *node) recentTraffic(k *core) recentTraffic {
+	a := n.account(k)
+	if a.Offered == 0 {
+		return recentTraffic{}
+	}
+	h, count := n.history(), func(fate int) int32 { return int32(a.Counts[fate]) }
+	return h.window.read(traffic{
+		arrivals{offered: int32(a.Offered) - count(problem.FateArriving) - count(problem.FateUncommitted), // those are undecided
+			refused: int32(h.refused), duplicates: count(problem.FateDuplicate), unmatched: int32(h.unmatched)},
+		departures{delivered: count(problem.FateDelivered) + count(problem.FateReplaced) + count(problem.FateMoved), rejected: count(problem.FateDeadLettered),
+			expired: count(problem.FateExpired), dropped: count(problem.FateDropped), lost: int32(n.discards.undeliverable)},
+	}, k.since(0))
+}
