@@ -8,14 +8,22 @@ import (
 
 // DetectProblems raises the autolinks whose broker is absent or refuses them, or whose clients share a link. router is the id of this one.
 // An embedded broker reports its own absence.
-func (s *AutoLinks) DetectProblems(router string, isEmbedded func(container string) bool, isServed func(name string) bool, raise problem.Raise) {
-	for _, al := range s.List() {
+func (s *AutoLinks) DetectProblems(router string, isEmbedded func(container string) bool, servedElsewhere func(key string) bool, raise problem.Raise) {
+	all := s.List()
+	standby := map[string]bool{} // a container may connect to any of several routers, which shows only by what it receives
+	for _, al := range all {
+		if al.Status == "inactive" && al.Direction == "out" && al.ContainerID != "" && !al.Waypoint {
+			others, seen := standby[al.ContainerID]
+			standby[al.ContainerID] = (others || !seen) && servedElsewhere(al.Key())
+		}
+	}
+	for _, al := range all {
 		broker := cmp.Or(al.Connection, al.ContainerID)
 		var p problem.Problem
 		switch {
 		case al.Status == "inactive" && !al.Waypoint && !isEmbedded(al.ContainerID):
 			p = problem.AutoLinkDown.New(problem.Warning, "", "The broker %s, which has %s, is not connected to router %s", broker, al.Address, router)
-			if al.ContainerID != "" && isServed(al.Address) { // the container may connect to any of several routers
+			if standby[al.ContainerID] {
 				p.Severity = problem.Info
 			}
 		case al.Status == "failed":

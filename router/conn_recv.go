@@ -375,9 +375,7 @@ func (c *lockedConn) newDelivery(m *message, b *batch) (d *delivery) {
 		d = new(delivery)
 	}
 	d.in, d.id, d.arrivedAt = m.in, m.id, b.second
-	if m.incomplete {
-		d.arriving = new(deferredSettlement)
-	}
+	d.arriving = m.incomplete
 	return d
 }
 

@@ -26,19 +26,34 @@ type delivery struct {
 	isMulticast    bool   // the copies are in multicast, not in single
 	creditAdvanced bool   // its credit was granted in advance
 	kept           bool   // in sessionResumption.kept
-	arriving       *deferredSettlement
+	arriving       bool   // its last frame has yet to be handled
 
 	account   *outcomeCounts // set by countOffered; nil = none
 	multicast *multicast     // retained when the delivery is recycled
 	single    [1]deliveryCopy
 }
 
-// deferredSettlement records a settlement that occurred while the delivery was still arriving. delivery.arriving is nil once the
-// message is complete.
+// deferredSettlement records a settlement that occurred while the delivery was still arriving.
 type deferredSettlement struct {
 	receiverSettled bool
 	senderSettled   bool
 	state           amqp.Raw
+}
+
+// deferSettlement records that the sender or a receiver has settled a delivery that is arriving.
+func (d *delivery) deferSettlement(by amqp.Role, state amqp.Raw) {
+	if d.in.deferred == nil {
+		d.in.deferred = map[*delivery]deferredSettlement{}
+	}
+	was := d.in.deferred[d]
+	d.in.deferred[d] = deferredSettlement{was.receiverSettled || by == amqp.RoleReceiver, was.senderSettled || by == amqp.RoleSender, state}
+}
+
+// takeDeferred returns and forgets what deferSettlement has recorded.
+func (d *delivery) takeDeferred() deferredSettlement {
+	was := d.in.deferred[d]
+	delete(d.in.deferred, d)
+	return was
 }
 
 // deliveryCopy is the state of one copy of a delivery. The connection of its outgoing link guards it, except that the incoming

@@ -215,8 +215,8 @@ func (e frameHandler) handleSenderDisposition(d *delivery, state amqp.Raw, settl
 	if settled && e.out.isAwaited(d) {
 		return
 	}
-	if d.arriving != nil && settled {
-		d.arriving.senderSettled, d.arriving.state = true, state // acted on when the message is complete (RT F67)
+	if d.arriving && settled {
+		d.deferSettlement(amqp.RoleSender, state) // acted on when the message is complete (RT F67)
 		return
 	}
 	if d.kept { // its broker must answer all the same
@@ -345,8 +345,8 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				report = false
 			} else if c.awaitsDetach(d, r.state) || (returns && c.awaitsRevocation(d, r.state)) {
 				report = false
-			} else if d.arriving != nil {
-				d.arriving.receiverSettled, d.arriving.state = true, r.state
+			} else if d.arriving {
+				d.deferSettlement(amqp.RoleReceiver, r.state)
 				if !isSizeRefusal(r.state) {
 					s.s.Dispose(amqp.RoleReceiver, id, id, false, c.stateForSender(r.state, code)) // RT F57
 				}

@@ -321,7 +321,6 @@ func (m *message) addUplinkLeg(a *addressEntry, legs []leg, start int) []leg {
 	if slices.ContainsFunc(legs[start:], func(l leg) bool { return l.out.conn == up.conn }) {
 		return legs
 	}
-	m.viaUplink = true
 	return append(legs, leg{m: m, a: a, out: up})
 }
 

@@ -96,7 +96,7 @@ const fullPause = time.Second
 
 // passesOver reports whether a kept message with an outcome goes to another shard, because its own is full. RabbitMQ gives no reason.
 func (c *lockedConn) passesOver(d *delivery, outcome amqp.Raw) bool {
-	if code, _ := amqp.StateCode(outcome); code != amqp.CodeRejected || d.arriving != nil {
+	if code, _ := amqp.StateCode(outcome); code != amqp.CodeRejected || d.arriving {
 		return false
 	}
 	k := d.keptMessage()

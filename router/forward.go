@@ -29,9 +29,7 @@ func (c *connReader) routeMessage(m *message) {
 		m.span.recordLegs(m, legs)
 	}
 	if len(legs) == 0 {
-		m.countFailure()
-		c.countOffered(m, m.to)
-		c.noteUnroutable(m)
+		c.countFailure(m)
 		c.settleUnroutable(m.in, m.d, m.routingFailure())
 		return
 	}
@@ -151,16 +149,19 @@ func (c *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	}
 }
 
-// countOffered enters a message in the account of a, which may be nil. One router counts both the message and its outcome: that of the
-// sender, or the interior router if an edge router has passed it on anonymously.
+// countOffered enters a message in the account of a, which may be nil. At most one router counts it, and then also its outcome: that of the
+// sender, or the interior router where it is sure that an edge router has not.
 func (c *connReader) countOffered(m *message, a *addressEntry) {
-	fromUplink := m.in.anonymous && c.o.Role == RoleEdge && c.r.opts.Mode == Interior
-	if a == nil || m.viaUplink || !(c.servesClients() || fromUplink) {
+	if a == nil {
+		return
+	}
+	fromUplink := m.in.anonymous && c.o.Role == RoleEdge && c.r.opts.Mode == Interior && m.notes.To == nil && a.dist != Multicast
+	if !c.servesClients() && !fromUplink {
 		return
 	}
 	counts := c.b.countsFor(a)
 	counts.offered++
-	if m.d == nil {
+	if m.d == nil || m.d.in == nil {
 		counts.presettled++
 	} else {
 		m.d.account = &a.SenderOutcomes
@@ -187,10 +188,15 @@ type routingFailure struct {
 	dropped bool // there are consumers but none is reachable now; a presettled message counts as dropped (RT E49)
 }
 
-// countFailure counts the outcome of an unsettled message that has no destination.
-func (m *message) countFailure() {
+// countFailure counts and lists a message that has no destination, unless a transaction has taken it.
+func (c *connReader) countFailure(m *message) {
+	code, _ := amqp.StateCode(m.routingFailure().outcome)
+	if code == amqp.CodeTransactionalState {
+		return
+	}
+	c.countOffered(m, m.to)
+	c.noteUnroutable(m, code == amqp.CodeRejected)
 	if m.to != nil && m.d != nil {
-		code, _ := amqp.StateCode(m.routingFailure().outcome)
 		addOutcomes(&m.to.Outcomes, code, 1)
 	}
 }

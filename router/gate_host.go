@@ -178,7 +178,7 @@ func (c *connReader) refuseOversized(in *inLink, t *amqp.Transfer) {
 	s := c.lock()
 	id := amqp.Serial(t.DeliveryID.V)
 	d := in.sess.in.Get(id)
-	decided := in.l.LocalDetached() || (d != nil && d.arriving != nil && d.arriving.receiverSettled) // the sender already has an outcome
+	decided := in.l.LocalDetached() || in.deferred[d].receiverSettled // the sender already has an outcome
 	frameHandler{c.Conn}.closeIn(in)
 	if !gone {
 		in.counts.Deliveries++

@@ -25,7 +25,6 @@ type message struct {
 	delayed     bool // asks for a delay that the router has offered, and so needs a broker
 	held        bool // it waits in kept
 	rationed    bool // see directEnd.rationed
-	viaUplink   bool // a copy of this multicast takes the anonymous uplink
 	viaExchange bool // went through an exchange, so the router accepts it (RT X5)
 	state       amqp.Raw
 	payload     []byte

@@ -47,7 +47,7 @@ func (c *lockedConn) orphanDeliveries(in *inLink, b *batch) {
 	for in.first != nil {
 		d := in.first
 		in.removeUnsettled(d, nil)
-		if d.arriving != nil || in.pair != nil { // the copies are aborted, or their link is detached
+		if d.arriving || in.pair != nil { // the copies are aborted, or their link is detached
 			continue
 		}
 		copies := d.copies()

@@ -265,8 +265,7 @@ func (c *connReader) routePartial(p *partialDelivery, m *message) {
 		c.trackExternalWork(m, legs)
 	}
 	if len(legs) == 0 {
-		m.countFailure()
-		c.countOffered(m, m.to)
+		c.countFailure(m)
 		p.discard, p.failure = true, m.routingFailure()
 		if !m.incomplete {
 			c.finishDiscard(in, p, false)
@@ -275,7 +274,7 @@ func (c *connReader) routePartial(p *partialDelivery, m *message) {
 	}
 	if m.viaExchange && m.d != nil { // the sender gets the outcome after the last frame
 		c.lock()
-		m.d.arriving.receiverSettled, m.d.arriving.state = true, amqp.StateAccepted
+		m.d.deferSettlement(amqp.RoleReceiver, amqp.StateAccepted)
 		c.unlock()
 	}
 	in.sess.streams.noteStart()
@@ -355,6 +354,7 @@ func (c *connReader) forgetAborted(in *inLink, p *partialDelivery) {
 	if in.sess.in.Get(p.id) == p.d {
 		in.removeUnsettled(p.d, nil)
 	}
+	delete(in.deferred, p.d)
 	c.unlock()
 	c.b.returnCredit(in, false)
 }
@@ -368,8 +368,8 @@ func (c *connReader) applyDeferredSettlement(p *partialDelivery) {
 		return
 	}
 	s := c.lock()
-	was := d.arriving
-	d.arriving = nil
+	was := d.takeDeferred()
+	d.arriving = false
 	senderEnd := (was.senderSettled || p.settled) && !s.isAwaited(d)
 	if senderEnd && d.in.sess.in.Get(d.id) == d {
 		s.endBySender(d, was.state, c.b)
@@ -399,7 +399,8 @@ func (c *connReader) finishDiscard(in *inLink, p *partialDelivery, aborted bool)
 	}
 	if p.d != nil {
 		c.lock()
-		p.d.arriving = nil
+		p.d.takeDeferred()
+		p.d.arriving = false
 		c.unlock()
 	}
 	c.settleUnroutable(in, p.d, p.failure)

@@ -100,15 +100,15 @@ const unroutableInterval = int64(100 * time.Millisecond)
 
 // noteUnroutable lists a failure that leaves no state in a link or address: a client's message is rejected, or has no destination on an
 // anonymous link.
-func (c *connReader) noteUnroutable(m *message) {
+func (c *connReader) noteUnroutable(m *message, rejected bool) {
 	next, misaddressed := &c.r.incidents.nextUnroutable, m.in.anonymous && (m.to == nil || !m.to.deliverable())
-	if (m.refusal == nil && !misaddressed) || m.in.neighbour != nil || m.notes.To != nil || c.r.now() < next.Load() {
+	if (!rejected && !misaddressed) || m.in.neighbour != nil || m.notes.To != nil || c.r.now() < next.Load() {
 		return
 	}
 	next.Store(c.r.now() + unroutableInterval)
 	tenant, name, why := c.remote.Load().tenant, "", "no receiver is attached to it"
 	if m.in.anonymous {
-		sections, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, true) // an invalid message has no address
+		sections, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, !m.incomplete) // an invalid message has no address
 		to, _, _ := sections.To(m.payload)
 		name = tenant.Full(address.Plain(string(to[:min(len(to), address.MaxBytes)])))
 	} else if m.to != nil && m.to.key.Class() == address.Mobile {

@@ -349,7 +349,7 @@ func (in *inLink) failUnsettled(err *amqp.Error) {
 	case queuelink.Lookup(err.Info, infoOrderly).IsNull() || in.conn.product().FailsAtDisconnect:
 		in.l.Choked = true
 		in.l.FlowDue()
-		for d := in.first; d != nil && d.arriving == nil; d = d.next {
+		for d := in.first; d != nil && !d.arriving; d = d.next {
 			in.sess.s.Dispose(amqp.RoleReceiver, d.id, d.id, true, stateModifiedFailed)
 		}
 	}

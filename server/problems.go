@@ -3,7 +3,6 @@ package server
 import (
 	"slices"
 
-	"qdrouter/address"
 	"qdrouter/broker/store"
 	"qdrouter/internal/problem"
 	"qdrouter/web"
@@ -44,7 +43,7 @@ func (s *Server) detectProblems(raise problem.Raise) {
 	}
 	s.router.DetectProblems(raise)
 	s.agent.DetectProblems(stallLimit, raise)
-	s.autoLinks.DetectProblems(id, func(name string) bool { return brokers[name].Broker != nil }, s.isServed, raise)
+	s.autoLinks.DetectProblems(id, func(name string) bool { return brokers[name].Broker != nil }, s.servedElsewhere, raise)
 	s.policy.DetectProblems(id, raise)
 	s.sasl.DetectProblems(raise)
 	s.logs.DetectProblems(raise)
@@ -74,8 +73,8 @@ func (s *Server) problemSamples() (samples []web.Sample) {
 	return samples
 }
 
-// isServed reports whether messages for an address have a destination.
-func (s *Server) isServed(name string) bool {
-	found := s.router.Addresses(string(address.MobileKey('0', address.Plain(name))))
-	return len(found) > 0 && found[0].Remotes+found[0].Subscribers > 0
+// servedElsewhere reports whether another router has a receiver for an address key.
+func (s *Server) servedElsewhere(key string) bool {
+	found := s.router.Addresses(key)
+	return len(found) > 0 && found[0].Remotes > 0
 }

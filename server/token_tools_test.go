@@ -133,7 +133,10 @@ func TestToolsRenewTheirToken(t *testing.T) {
 	}
 	wantTexts(t, qdstat("--failures"), "Expired Tokens", "Refused Token Renewals", "corp:bob")
 	wantTexts(t, qdstat("--events"), "token expired", "renewal refused")
-	wantTexts(t, qdstat("--doctor"), "warn    Token of ", "warn    Token renewal of ", "0 failed")
+	wantTexts(t, qdstat("--doctor"), "warn    Token of ", "warn    Token renewal of ")
+	if out := qdstat("--doctor"); strings.Contains(out, "FAIL") || strings.Contains(out, " keys") {
+		t.Errorf("the issuer works, but --doctor says:\n%s", out)
+	}
 }
 
 func TestDoctorReportsATokenIssuer(t *testing.T) {

@@ -260,7 +260,7 @@ var Kinds = []Description{
 	{Kind: LinkRefused, Meaning: "A sender or receiver was refused", Report: "--failures", Strict: true,
 		Remedy: "correct the client's address, or the policy"},
 	{Kind: ConsumerStuck, Meaning: "A consumer or external broker does not take or settle its messages", Report: "--why",
-		Remedy: "repair or restart that client"},
+		Remedy: "unless it is only slow, repair or restart that client"},
 	{Kind: ConsumerSlow, Meaning: "The router drops or settles messages for a consumer that does not keep up", Report: "--clients",
 		Remedy: "make the consumer faster, or use a queue or topic"},
 	{Kind: ConsumerRejects, Meaning: "A consumer of an ordinary address rejects nearly all messages", Report: "--why", Strict: true,

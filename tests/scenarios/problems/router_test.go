@@ -147,7 +147,7 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 			return nil
 		}},
 		{problem.Unroutable, problem.Info, "warn", `"secret" are not delivered: amqp:unauthorized-access`, func(s *scene) func() {
-			Dial(s, s.restricted).Session().Sender(Anonymous, "secret").Send(Text("m"))
+			Dial(s, s.restricted).Session().Sender(Anonymous, "secret").Send(Text(LargeBody(300000)))
 			return nil
 		}},
 		{problem.Unroutable, problem.Info, "warn", "reply addresses are not delivered: amqp:unauthorized-access", func(s *scene) func() {
@@ -304,6 +304,11 @@ func TestStandbyAutoLinkIsNoWarning(t *testing.T) {
 		if all := listed(b); len(all) != 1 || all[0].Severity != problem.Info {
 			t.Errorf("want one note: %+v", all)
 		}
+		b.Agent(t).MustCreate("router.config.autoLink", "absent", Attributes{"address": "jobs", "direction": "in", "containerId": "Y"})
+		b.Connect(t).Receiver("jobs")
+		if all := listed(b); len(all) == 0 || all[0].Severity != problem.Warning {
+			t.Errorf("want a warning about Y: %+v", all)
+		}
 	})
 }
 
@@ -319,4 +324,37 @@ func TestLinkRouteInOneDirection(t *testing.T) {
 		DialAs(t, r.Clients, "worker").Session().Receiver("x").AcceptAll()
 		t.ExpectReport(r, "doctor", "warn .*worker .* no linkRoute with direction out", "FAIL")
 	})
+}
+
+func TestEachMessageIsCountedOnce(t *testing.T) {
+	t.Parallel()
+	named := func(s *Session, m *amqp.Message) { s.Sender(Named, "x").Put(m) }
+	anonymous := func(s *Session, m *amqp.Message) { s.Sender(Anonymous, "x").Put(m) }
+	for name, c := range map[string]struct {
+		distribution, consumerAt, fate string
+		send                           func(*Session, *amqp.Message)
+	}{
+		"named":               {"balanced", "A", "delivered", named},
+		"anonymous":           {"balanced", "A", "delivered", anonymous},
+		"anonymous, local":    {"balanced", "E", "delivered", anonymous},
+		"multicast":           {"multicast", "A", "delivered", named},
+		"anonymous multicast": {"multicast", "E", "delivered", anonymous},
+		"transaction": {"multicast", "E", "sent presettled", func(s *Session, m *amqp.Message) {
+			x := s.Controller().Declare()
+			x.Post(s.Sender(Named, "x"), m)
+			x.Commit()
+		}},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			section := Section("address", Attributes{"prefix": "x", "distribution": c.distribution})
+			a := Interior(t, "A", section, QueueSection("q"))
+			e := Edge(t, "E", section).Join(a)
+			Start(a, e)
+			map[string]*Router{"A": a, "E": e}[c.consumerAt].Connect(t).Receiver("x").AcceptAll()
+			time.Sleep(time.Minute)
+			c.send(e.Connect(t), Text("small"))
+			c.send(e.Connect(t), Text(LargeBody(900000)))
+			t.ExpectReport(a, "x", "offered 2 messages: 2 "+c.fate, "not delivered")
+		})
+	}
 }
