@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/problem"
 )
 
@@ -18,10 +19,12 @@ type history struct {
 	missed    int64 // copies that a subscription has not taken
 	published int64 // unlike topic.published, it ends with the node
 	unmatched int64 // publishes that no subscription has wanted
+	stale     int64 // expired messages whose expiry time was before their arrival
 
-	refusal *refusal        // the latest; nil = none lately
-	failing *failingMessage // nil = none lately
-	window  trafficWindow
+	refusal      *refusal        // the latest; nil = none lately
+	failing      *failingMessage // nil = none lately
+	unsubscribed *unsubscribes   // of a topic; nil = none lately
+	window       trafficWindow
 }
 
 func (n *node) history() *history {
@@ -147,6 +150,7 @@ func (k *core) since(elapsed int64) time.Duration {
 type failingMessage struct {
 	seq         queue.Seq
 	returns     uint32
+	timedOut    bool // the ackTimeout has caused the latest return
 	first, last int64
 	consumer    ConsumerInfo
 	loop        returnLoop
@@ -167,10 +171,34 @@ func (n *node) countReturn(k *core, seq queue.Seq, from *outLink) {
 	}
 	if f.seq == seq {
 		f.returns, f.last, f.consumer = f.returns+1, k.elapsed, from.describe(k)
+		f.timedOut = from.cause == clientrule.TimedOut
 	}
 	inserted, _ := n.q.Turnover()
 	if dequeued := inserted - n.q.Stats().Count; f.loop.returns == 0 || dequeued != f.loop.dequeued || k.since(f.loop.last) > time.Second {
 		f.loop = returnLoop{first: k.elapsed, dequeued: dequeued}
 	}
 	f.loop.returns, f.loop.last = f.loop.returns+1, k.elapsed
+}
+
+// unsubscribes is a series of deletions of one durable subscription.
+type unsubscribes struct {
+	key         subscriptionKey
+	count, last int64  // last is a value of core.elapsed
+	published   uint64 // topic.published at the latest
+	missed      uint64 // publishes between a deletion and the next creation
+}
+
+// countUnsubscribe records that the client deletes its durable subscription. A topic follows one series at a time.
+func (s *subscription) countUnsubscribe(k *core) {
+	if s.topic.node == nil {
+		return
+	}
+	h, key := s.topic.node.history(), keyOf(&s.n.q.Definition.Subscription)
+	switch u := h.unsubscribed; {
+	case u != nil && u.key == key:
+		u.missed += s.publishedBefore - min(u.published, s.publishedBefore)
+		u.count, u.last, u.published = u.count+1, k.elapsed, s.topic.published
+	case u == nil || k.since(u.last) >= patience:
+		h.unsubscribed = &unsubscribes{key: key, count: 1, last: k.elapsed, published: s.topic.published}
+	}
 }

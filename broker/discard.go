@@ -154,6 +154,9 @@ func (d *discardState) startRead(k *core, n *node) {
 // discard removes an acquired message from the queue. Depending on the cause, it moves the message to the dead-letter or expiry
 // address, if the queue has one, behind those that wait for that address.
 func (d *discardState) discard(k *core, n *node, seq queue.Seq, m *queue.Message, c *cause) {
+	if c == causeExpired && m.Expires < m.Arrived {
+		n.history().stale++
+	}
 	if line := d.held.lineFor(c); line != nil && len(line.messages) > 0 && !c.neverWaits {
 		d.hold(k, n, seq, c, line.obstacle)
 		return

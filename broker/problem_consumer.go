@@ -13,7 +13,7 @@ const (
 	hung        = 10 * time.Second // without progress, for a consumer that has messages
 	oldBacklog  = 5 * time.Minute
 	maxBlamed   = 5  // consumers of one queue
-	minAttempts = 3  // of a message that keeps failing
+	minAttempts = 3  // of a message that keeps failing, or a client that keeps unsubscribing
 	minLoopRate = 10 // returns in a second
 )
 
@@ -90,6 +90,7 @@ func (j *judgement) backlog(ready int64, waited time.Duration) {
 	severity := onlyIf(min(waited, t.sinceDelivery) >= oldBacklog && t.sinceOffer < problem.Window, warningUnless(meant))
 	if ready > 0 && severity >= j.least {
 		j.add(problem.NoConsumer, "no-consumer", severity, "The %s has no consumer; it holds %s", j.label(), messages(ready))
+		j.explainCopies()
 	}
 }
 
@@ -116,15 +117,20 @@ func (j *judgement) stalledConsumer(l *outLink, served bool, ready int64, waited
 		code = "no-credit"
 	}
 	who := l.describe(j.k)
-	j.blame(&who, kind, code, onlyIf(idle >= limit, warningUnless(idle < l.allowance())),
+	j.blame(&who, kind, code, onlyIf(idle >= limit, warningUnless(idle < l.allowance(served))),
 		"Consumer %s %s%s for %s; the backlog is %s", who.label(), role, fault, ageText(idle), messages(ready))
+	if kind == problem.ConsumerBlocks && l.holds() == 0 { // an ackTimeout would not apply
+		j.advise("make that client grant credit or detach, or close its connection, so that another consumer takes over")
+	}
 	return true
 }
 
 // allowance returns for how long a healthy consumer in this state may make no progress, or 0 if that is not known.
-func (l *outLink) allowance() time.Duration {
+func (l *outLink) allowance(othersWait bool) time.Duration {
 	timeout := l.n.ackTimeout()
 	switch {
+	case l.holds() == 0 && othersWait && l.consumer.IsActive():
+		return patience
 	case l.holds() == 0: // it may poll
 		return oldBacklog
 	case l.acks.enlisted > 0: // it may commit in batches
@@ -170,7 +176,15 @@ func (j *judgement) failingMessage() {
 			j.label(), f.seq, attempts, f.consumer.label())
 	default:
 		planned, lasted := attempts < j.d.MaxDeliveryAttempts, attempts >= minLosses && k.since(f.first) >= patience
-		j.blame(&f.consumer, problem.MessageFails, "redelivered", onlyIf(lasted, warningUnless(planned)),
+		severity := onlyIf(lasted, warningUnless(planned))
+		if f.timedOut && j.d.AckTimeout > 0 {
+			j.blame(&f.consumer, problem.MessageFails, "redelivered", severity,
+				"Consumer %s exceeds the ackTimeout of %d ms of the %s: the message at position %d has returned from %d delivery attempts",
+				f.consumer.label(), j.d.AckTimeout, j.label(), f.seq, attempts)
+			j.advise("repair that client, or raise the ackTimeout, which is in milliseconds unless it has a unit")
+			return
+		}
+		j.blame(&f.consumer, problem.MessageFails, "redelivered", severity,
 			"The message at position %d of the %s keeps failing: it has returned from %d delivery attempts, the latest at consumer %s",
 			f.seq, j.label(), attempts, f.consumer.label())
 	}

@@ -3,6 +3,7 @@ package broker
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -35,6 +36,7 @@ type judgement struct {
 	recent recentTraffic
 	least  problem.Severity
 	found  []problem.Finding
+	kept   bool // the latest finding was severe enough for found
 }
 
 // judge returns the problems of a queue or topic that have at least some severity.
@@ -53,6 +55,7 @@ func (n *node) judge(k *core, least problem.Severity) []problem.Finding {
 		j.losses()
 		j.deadLetters()
 		j.failingMessage()
+		j.unsubscribes()
 	}
 	switch {
 	case n.topic != nil:
@@ -74,7 +77,8 @@ func (j *judgement) add(kind problem.Kind, code string, severity problem.Severit
 
 // blame adds a finding whose text names the client c, unless that is nil.
 func (j *judgement) blame(c *ConsumerInfo, kind problem.Kind, code string, severity problem.Severity, format string, args ...any) {
-	if severity < j.least {
+	j.kept = severity >= j.least
+	if !j.kept {
 		return
 	}
 	f := problem.Finding{Problem: j.n.newProblem(j.k, kind, severity, format, args...).Advising(kind.Describe().Remedy), Code: code}
@@ -83,6 +87,13 @@ func (j *judgement) blame(c *ConsumerInfo, kind problem.Kind, code string, sever
 		f.Client = c.client()
 	}
 	j.found = append(j.found, f)
+}
+
+// advise gives the latest finding a remedy of its own.
+func (j *judgement) advise(remedy string) {
+	if j.kept {
+		j.found[len(j.found)-1].Remedy = remedy
+	}
 }
 
 // onlyIf returns a severity if the condition holds, and otherwise Normal.
@@ -169,6 +180,9 @@ func (j *judgement) limit() (full bool) {
 	case i.FlowStopped:
 		paused := j.ageOf(cmp.Or(i.StoppedSince, j.k.startMillis))
 		state = fmt.Sprintf("the senders to %s have been paused for %s%s", cmp.Or(d.Subscription.Topic, d.Name), ageText(paused), j.endOfPause())
+		if i.Producers == 0 && j.getsCopies() {
+			state = "any sender at this site would be paused" + j.endOfPause()
+		}
 		severity = max(onlyIf(paused >= time.Second, problem.Warning), // short pauses are how flow control works
 			onlyIf(min(paused, j.recent.sinceDelivery) >= max(patience, j.n.ackTimeout()), problem.Critical))
 	case d.Ring || i.Count == 0:
@@ -192,12 +206,27 @@ func (j *judgement) limit() (full bool) {
 		state += fmt.Sprintf("; the delivery of %s is scheduled for later, by a delivery time or a redelivery delay", messages(i.Scheduled))
 	}
 	j.add(problem.QueueFull, "queue-full", severity, "The %s is full: it holds %s (%s) and %s", j.label(), messages(i.Count), problem.Size(i.Size), state)
-	if severity >= j.least && i.Scheduled > i.Count/2 {
-		j.found[len(j.found)-1].Remedy = "consumers cannot take delayed messages: correct the delays, purge the queue, or raise the limit"
-	} else if severity >= j.least && j.n.subscription != nil && j.lacksConsumer() {
-		j.found[len(j.found)-1].Remedy = "start its subscriber, or delete the subscription if it is abandoned"
+	switch {
+	case i.Scheduled > i.Count/2:
+		j.advise("consumers cannot take delayed messages: correct the delays, purge the queue, or raise the limit")
+	case j.n.subscription != nil && j.lacksConsumer():
+		j.advise("start its subscriber, or delete the subscription if it is abandoned")
 	}
+	j.explainCopies()
 	return true
+}
+
+// getsCopies reports whether the queue is fed by one with generateQueueEvents 1.
+func (j *judgement) getsCopies() bool {
+	return slices.ContainsFunc(j.k.replication.bridges, func(b *bridge) bool { return b.follower.FeedsEnqueues(j.d.Name) })
+}
+
+// explainCopies adds to the latest finding, which is about a backlog, that the messages come from another site.
+func (j *judgement) explainCopies() {
+	if j.kept && j.getsCopies() {
+		j.found[len(j.found)-1].Text += "; a bridge fills it with copies that stay when the other site consumes its own (generateQueueEvents 1)"
+		j.advise("consume the copies at this site; a standby needs generateQueueEvents 2 at the other site")
+	}
 }
 
 var limitPolicies = [...]string{queue.Reject: "reject", queue.Release: "release", queue.Modify: "modify"}
@@ -267,8 +296,14 @@ func (j *judgement) losses() {
 	}
 	if t.expired > 0 {
 		planned := d.ExpiryAddress != "" || d.SetsTTL() // as for a delay queue or a dead-letter queue
-		report(nil, problem.MessagesExpired, "expired", warningUnless(planned), t.expired,
-			"expired before a consumer received them", j.fate("expiryAddress", d.ExpiryAddress))
+		what, stale := "expired before a consumer received them", min(t.stale, t.expired)
+		if stale > 0 {
+			what += fmt.Sprintf(", and %d had already expired on arrival (absolute-expiry-time)", stale)
+		}
+		report(nil, problem.MessagesExpired, "expired", warningUnless(planned), t.expired, what, j.fate("expiryAddress", d.ExpiryAddress))
+		if stale > t.expired/2 {
+			j.advise("compare the sender's clock with the router's, and check the expiry time that it sets")
+		}
 	}
 	if t.dropped > 0 {
 		report(nil, problem.MessagesDisplaced, "dropped", problem.Info, t.dropped, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
@@ -337,6 +372,24 @@ func (j *judgement) topic() {
 	if r := j.recent; r.unmatched > 0 && r.unmatched >= r.offered {
 		j.add(problem.Unmatched, "", onlyIf(r.unmatched >= minLosses && r.sinceOffer < problem.Window, problem.Info),
 			"The topic %s has discarded its last %s, which no subscription matched", j.d.Name, messages(r.unmatched))
+	}
+}
+
+// unsubscribes finds a durable subscription that misses messages because its client keeps deleting it.
+func (j *judgement) unsubscribes() {
+	switch u := j.n.past.unsubscribed; {
+	case u == nil:
+	case j.k.since(u.last) >= problem.Window:
+		j.n.past.unsubscribed = nil
+	case u.count >= minAttempts && u.missed > 0:
+		code := ""
+		if j.k.since(u.last) < patience {
+			code = "unmatched"
+		}
+		j.add(problem.Unmatched, code, onlyIf(u.missed >= minLosses, problem.Info),
+			"The durable %s was deleted %d times by unsubscribing, and has missed %s of the %s in between",
+			problem.SubscriptionLabel("", u.key.name, u.key.client, false), u.count, messages(u.missed), j.label())
+		j.advise("closing a durable subscriber's link unsubscribes it: detach without closing, or close only the connection")
 	}
 }
 

@@ -14,11 +14,11 @@ type traffic struct {
 
 type arrivals struct{ offered, refused, duplicates, unmatched int32 }
 
-type departures struct{ delivered, rejected, expired, dropped, lost int32 }
+type departures struct{ delivered, rejected, expired, dropped, lost, stale int32 }
 
 func (t traffic) minus(u traffic) traffic {
 	return traffic{arrivals{t.offered - u.offered, t.refused - u.refused, t.duplicates - u.duplicates, t.unmatched - u.unmatched},
-		departures{t.delivered - u.delivered, t.rejected - u.rejected, t.expired - u.expired, t.dropped - u.dropped, t.lost - u.lost}}
+		departures{t.delivered - u.delivered, t.rejected - u.rejected, t.expired - u.expired, t.dropped - u.dropped, t.lost - u.lost, t.stale - u.stale}}
 }
 
 func (d departures) unconsumed() int32 { return d.rejected + d.expired + d.dropped }
@@ -63,6 +63,6 @@ func (n *node) recentTraffic(k *core) recentTraffic {
 		arrivals{offered: int32(a.Offered) - count(problem.FateArriving) - count(problem.FateUncommitted), // those are undecided
 			refused: int32(h.refused), duplicates: count(problem.FateDuplicate), unmatched: int32(h.unmatched)},
 		departures{delivered: count(problem.FateDelivered) + count(problem.FateReplaced) + count(problem.FateMoved), rejected: count(problem.FateDeadLettered),
-			expired: count(problem.FateExpired), dropped: count(problem.FateDropped), lost: int32(n.discards.undeliverable)},
+			expired: count(problem.FateExpired), dropped: count(problem.FateDropped), lost: int32(n.discards.undeliverable), stale: int32(h.stale)},
 	}, k.since(0))
 }

@@ -318,6 +318,7 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 // end deletes a durable subscription. Until that is stored, no answer says that it does not exist.
 func (s *subscription) end(k *core) {
 	key := keyOf(&s.n.q.Definition.Subscription)
+	s.countUnsubscribe(k)
 	s.n.delete(k)
 	k.topics.ending[key] = s.n
 	b := k.batchFor(s.n, true)

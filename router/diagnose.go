@@ -23,7 +23,7 @@ const (
 	BlockedPathLost   = "path-lost"   // the consumer is at a router that is unreachable
 	BlockedNoCredit   = "no-credit"   // the receiver gives no credit
 	BlockedDraining   = "draining"    // the receiver has drained its link and given no credit since
-	BlockedNotReading = "not-reading" // the receiver has given credit but does not read its connection
+	BlockedNotReading = "not-reading" // the receiver has given credit but does not read its connection, or keeps its session window closed
 	BlockedUnsettled  = "unsettled"   // the receiver does not settle its messages
 	BlockedMemory     = "memory"      // buffered messages have nearly used up messageMemory
 	BlockedRefused    = "refused"     // a link to the address was refused recently
@@ -327,6 +327,7 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	if out.first != nil {
 		sentAt = out.sess.out.Get(out.first.id).d.arrivedAt
 	}
+	windowClosed := queued > 0 && out.sess.s.OutWindow() == 0
 	a, direct := out.addr, out.direct
 	unavailable := direct != nil && a != nil && len(direct.links) == 0 && !direct.attaching
 	s.unlock()
@@ -349,6 +350,9 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 		return blockedByPeer(out, BlockedUnsettled, text, countMessages(unsettled, "", ""), formatDuration(since(sentAt))), queued + unsettled
 	case queued == 0 || since(queuedAt) < minBlockedTime:
 		return nil, 0
+	case credit > 0 && windowClosed:
+		return blockedByPeer(out, BlockedNotReading, "%s has given credit, but its session window (incoming-window) is closed; %s for it, the oldest for %s",
+			countMessages(queued, "waits", "wait"), formatDuration(since(queuedAt))), queued
 	case credit > 0:
 		return blockedByPeer(out, BlockedNotReading, "%s does not read its connection; %s for it, the oldest for %s",
 			countMessages(queued, "waits", "wait"), formatDuration(since(queuedAt))), queued

@@ -71,6 +71,9 @@ func (f *Follower) bridgeName() string { return f.Bridge.Definition.Name }
 // counterName returns the name of the Counting queue that tracks the messages that the bridge has brought for a queue.
 func (f *Follower) counterName(name string) string { return "\x00" + f.bridgeName() + "/" + name }
 
+// FeedsEnqueues reports whether the bridge has been told to replicate only the enqueues of a queue.
+func (f *Follower) FeedsEnqueues(name string) bool { return f.State.Queue(f.counterName(name)) != nil }
+
 // Fits returns why a batch cannot be applied now, or nil. The caller may try again later.
 func (f *Follower) Fits(b *Batch) error {
 	for i := range b.records {
@@ -86,7 +89,7 @@ func (f *Follower) Fits(b *Batch) error {
 		}
 		if r.kind == kindEnqueue && q.Definition.Role == queue.Live && q.Definition.Feed.Bridge == "" &&
 			slices.ContainsFunc(b.messages[r.first:r.end], func(m queue.Message) bool { return q.Full(m.Size) }) {
-			return fmt.Errorf("queue %q is full at this site", r.queue)
+			return fmt.Errorf("queue %q is full at this site, where generateQueueEvents 1 keeps its messages until they are consumed", r.queue)
 		}
 		if r.kind == kindEnqueue && q.Definition.Role == queue.Copy && anyDequeuing(q, b.seqs[r.first:r.end]) {
 			return fmt.Errorf("queue %q: a message has arrived whose sequence number is not free yet", r.queue)

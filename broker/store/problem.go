@@ -9,9 +9,9 @@ func (s Stats) DetectProblems(broker, router string, raise problem.Raise) {
 	case s.Failed != nil:
 		raise(problem.StoreFailed.New(problem.Critical, broker, "%s has failed: %v", who, s.Failed).Advising(problem.RepairAdvice(s.Failed.Error())))
 	case s.Deleted:
-		raise(problem.StoreDeleted.New(problem.Critical, broker, "%s refuses durable messages, because the files in its dataDir have been deleted or moved", who))
+		raise(problem.StoreDeleted.New(problem.Critical, broker, "%s takes no durable messages, because the files in its dataDir have been deleted or moved; senders wait", who))
 	case s.Full:
-		raise(problem.DiskFull.New(problem.Critical, broker, "%s is full: its disk has too little free space, so it refuses durable messages", who))
+		raise(problem.DiskFull.New(problem.Critical, broker, "%s is full: its disk has too little free space, so it takes no durable messages; senders wait", who))
 	}
 	if s.Damaged > 0 {
 		raise(problem.StoreDamaged.New(problem.Warning, broker, "%s has quarantined %s that it found corrupt on disk", who, problem.Messages(int64(s.Damaged))))

@@ -203,7 +203,7 @@ func (s *Store) open() (c *committer, err error) {
 		s.logIncident("%s: one of the two meta pages is damaged; the other is used", s.file.path)
 	}
 	if s.latent.init(check.damaged); len(check.damaged) > 0 {
-		s.logIncident("%s has %d damaged records", s.file.path, len(check.damaged))
+		s.logIncident("%s has damage in %d of its records", s.file.path, len(check.damaged))
 	}
 	c = &committer{store: s, backgroundDone: make(chan error, 1)}
 	if err := c.readFile(); err != nil {

@@ -138,6 +138,7 @@ func takeSnapshot(s *survey) *snapshot {
 			n.missing = append(n.missing, unreachableRouter{id: p.router, reason: "it does not answer: " + err.Error()})
 		}
 	}
+	n.rewordUnread()
 	return n
 }
 

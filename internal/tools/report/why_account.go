@@ -2,6 +2,7 @@ package report
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,7 +13,35 @@ import (
 // An account is the sum over the shards of a queue, topic or subscription, or over the routers of an ordinary address.
 type account struct {
 	problem.Account
-	label string
+	label         string
+	settings      [len(problem.Fates)][]string // with their values
+	isOtherBroker bool                         // of the same queue as the first account
+}
+
+// settingsOfFate has the attributes of a queue that decide a fate.
+var settingsOfFate = [len(problem.Fates)][]string{
+	problem.FateDuplicate:    {"duplicateWindow"},
+	problem.FateExpired:      {"defaultTtl", "maxTtl", "expiryAddress"},
+	problem.FateDeadLettered: {"maxDeliveryAttempts", "deadLetterAddress"},
+	problem.FateDropped:      {"limitPolicy", "maxCount", "maxSize"},
+	problem.FateReplaced:     {"lastValueKey"},
+}
+
+// addHosted adds the counts and settings of a queue or topic.
+func (a *account) addHosted(h hostedRow) {
+	a.add(h.get("account"))
+	for fate, names := range settingsOfFate {
+		for _, name := range names {
+			value := h.text(name)
+			setting := name + " " + value
+			if strings.HasSuffix(name, "Ttl") {
+				setting += " ms"
+			}
+			if value != "" && value != "0" && !slices.Contains(a.settings[fate], setting) {
+				a.settings[fate] = append(a.settings[fate], setting)
+			}
+		}
+	}
 }
 
 // add adds the value of an attribute account.
@@ -45,17 +74,26 @@ func (d *diagnosis) accounts() []account {
 		return all
 	}
 	all[0].label = d.noun() + " " + d.address
-	for _, h := range d.hosted() {
-		if h.live() && !h.isJudged() {
+	live := slices.DeleteFunc(slices.Clone(d.hosted()), func(h hostedRow) bool { return !h.live() })
+	source := slices.IndexFunc(live, func(h hostedRow) bool { return h.number("generateQueueEvents") == 1 }) // a sum would count its messages twice
+	for i, h := range live {
+		if !h.isJudged() {
 			return nil
-		} else if h.live() {
-			all[0].add(h.get("account"))
 		}
+		to := &all[0]
+		if source >= 0 && i != source {
+			all = append(all, account{isOtherBroker: true})
+			to = &all[len(all)-1]
+		}
+		if source >= 0 {
+			to.label = fmt.Sprintf("%s %s at router %s", d.noun(), d.address, h.at.router)
+		}
+		to.addHosted(h)
 	}
 	for _, q := range d.queues {
 		if len(d.topics) > 0 && q.live() {
 			all = append(all, account{label: q.label()})
-			all[len(all)-1].add(q.get("account"))
+			all[len(all)-1].addHosted(q.hostedRow)
 		}
 	}
 	return all
@@ -65,7 +103,7 @@ func (a *account) String() string {
 	var parts []string
 	for i, n := range a.Counts {
 		if n != 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", n, problem.Fates[i].Words))
+			parts = append(parts, strings.TrimSuffix(fmt.Sprintf("%d %s (%s)", n, problem.Fates[i].Words, strings.Join(a.settings[i], ", ")), " ()"))
 		}
 	}
 	if rest := a.Unexplained(); rest > 0 {
@@ -114,12 +152,16 @@ func (a *account) jsonObject() client.Map {
 }
 
 func (d *diagnosis) accountJSON() any {
-	all, subscriptions := d.accounts(), []any{}
+	all, subscriptions, others := d.accounts(), []any{}, []any{}
 	if all == nil {
 		return nil
 	}
-	for i := range all[1:] {
-		subscriptions = append(subscriptions, all[i+1].jsonObject())
+	for i := 1; i < len(all); i++ {
+		if all[i].isOtherBroker {
+			others = append(others, all[i].jsonObject())
+		} else {
+			subscriptions = append(subscriptions, all[i].jsonObject())
+		}
 	}
-	return all[0].jsonObject().With("subscriptions", subscriptions)
+	return all[0].jsonObject().With("subscriptions", subscriptions).With("otherBrokers", others)
 }

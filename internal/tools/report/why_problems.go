@@ -2,6 +2,7 @@ package report
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -43,11 +44,17 @@ func (h hostedRow) findings() (reasons []reason) {
 	return reasons
 }
 
-// addFindings adds what the brokers say about the address. That replaces the vaguer reasons that routers give for the same.
+// addFindings adds what the brokers say about the address. That replaces the vaguer reasons that routers give for the same. But only
+// a router knows that a consumer has not received its unsettled messages.
 func (d *diagnosis) addFindings() {
 	var found []reason
 	for _, q := range d.queues {
 		found = append(found, slices.DeleteFunc(q.findings(), func(r reason) bool {
+			if r.kind == problem.ConsumerStuck && r.code == "unsettled" {
+				return slices.ContainsFunc(d.reasons, func(o reason) bool {
+					return o.code == "not-reading" && o.router == r.router && o.connection == r.connection
+				})
+			}
 			return r.kind == problem.NoConsumer && !d.lacksConsumer(q) // the broker does not see those of its waypoint
 		})...)
 	}
@@ -69,12 +76,32 @@ func (d *diagnosis) addFindings() {
 	}
 }
 
+// rewordUnread gives a broker's problem with a stuck consumer the text of the consumer's router, if that still holds the messages.
+func (n *snapshot) rewordUnread() {
+	for _, s := range n.routers {
+		for i, p := range s.problems {
+			a := n.addresses[p.Address]
+			if p.Kind != problem.ConsumerStuck || a == nil || len(a.queues) == 0 {
+				continue
+			}
+			for _, r := range a.reasons {
+				switch where := fmt.Sprintf(" (connection %s of router %s)", r.connection, r.router); {
+				case r.code != "not-reading":
+				case strings.HasSuffix(p.Text, where), r.router == p.Router && r.connection == fmt.Sprint(p.Connection):
+					s.problems[i].Text = "Address " + p.Address + ": " + r.text + where
+				}
+			}
+		}
+	}
+}
+
 // incidentKinds are the kinds of an address's problems that no link, address or queue shows.
 var incidentKinds = []problem.Kind{problem.Unroutable, problem.ConsumerSlow, problem.MessagesDropped, problem.MessagesLost, problem.Irregular,
 	problem.AckTimeout, problem.AutoLinkShared, problem.UplinkRefused}
 
 // addListed adds the routers' problems of those kinds. They may be over, so they come first only if nothing is blocked now.
 func (d *diagnosis) addListed() {
+	d.addDeclaredConsumers()
 	var listed []reason
 	for _, s := range d.net.routers {
 		for _, p := range s.problems {

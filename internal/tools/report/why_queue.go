@@ -122,6 +122,27 @@ func (a *addressState) receivers() []clientLink {
 	return slices.DeleteFunc(slices.Clone(a.links), func(e clientLink) bool { return e.dir != "out" || !e.isClient() })
 }
 
+// addDeclaredConsumers adds the links of declared subscriptions, which have addresses of their own, and notes those that clients share.
+// It follows the rules, which must not take these links for the topic's.
+func (d *diagnosis) addDeclaredConsumers() {
+	seen := map[string]bool{}
+	for _, q := range d.queues {
+		name := q.text("name")
+		if !q.live() || !q.subscription.isTrue("declared") || seen[name] {
+			continue
+		}
+		seen[name] = true
+		links := d.net.address(name).receivers()
+		if name != d.address {
+			d.links = append(d.links, links...)
+		}
+		if i := slices.IndexFunc(links, func(e clientLink) bool { return e.peer.container != links[0].peer.container }); i >= 0 {
+			d.notes = append(d.notes, fmt.Sprintf("Different clients share the %s, such as %s and %s; each message goes to only one of them",
+				q.label(), links[0].peer, links[i].peer))
+		}
+	}
+}
+
 // lacksConsumer reports whether the queue needs a consumer and has none, either directly or through its waypoint.
 func (a *addressState) lacksConsumer(q *queueState) bool {
 	return !q.forwards() && q.consumers() == 0 && (q.isSubscription() || len(a.receivers()) == 0)

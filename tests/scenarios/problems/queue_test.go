@@ -39,6 +39,14 @@ func selectNothing(culprit, other *Session) func() {
 	return r.Detach
 }
 
+func starveStandby(culprit, other *Session) func() {
+	publishTen(other)
+	active := culprit.Receiver("x")
+	Accept(active.Fetch("0"))
+	other.Receiver("x").AcceptAll()
+	return active.Detach
+}
+
 var queueFaults = []queueFault{
 	{"too large", "queue", Attributes{"maxSize": 8000}, func(culprit, other *Session) func() {
 		s := culprit.Sender(Named, "x")
@@ -66,6 +74,16 @@ var queueFaults = []queueFault{
 	{"active consumer", "queue", Attributes{"singleActiveConsumer": true}, hangAtFirst(Numbered(3)...),
 		"Consumer culprit at .* is the active consumer", "3 messages: 2 ready, 1 unsettled"},
 	{"unsettled", "queue", Attributes{}, hangAtFirst(Numbered(3)...), "Consumer culprit .*has not settled", "3 messages: 1 unsettled, 2 delivered"},
+	{"active consumer without credit", "queue", Attributes{"singleActiveConsumer": true}, starveStandby,
+		"Consumer culprit at .* is the active consumer .* no credit", "10 messages: 9 ready, 1 delivered"},
+	{"session window", "queue", Attributes{}, func(culprit, other *Session) func() {
+		culprit.Conn.SessionWithWindow(0).Receiver("x").Grant(100)
+		publishTen(other)
+		return func() {
+			culprit.Conn.Close()
+			other.Receiver("x").AcceptAll()
+		}
+	}, "Consumer culprit at .* session window .* is closed; 10 messages wait", "10 messages: 10 unsettled"},
 	{"failing message", "queue", Attributes{}, func(culprit, other *Session) func() {
 		publishTen(other)
 		for range 20 {
@@ -102,6 +120,69 @@ func TestFaultsOfAQueuesClients(t *testing.T) {
 			t.ExpectReport(host, "doctor", "no router lists", "FAIL")
 		})
 	}
+}
+
+func TestWhyNamesWhatDecidesTheFateOfMessages(t *testing.T) {
+	t.Parallel()
+	queue := func(setting string, value any) string {
+		return Section("queue", Attributes{"name": "x", setting: value})
+	}
+	topic := Section("topic", Attributes{"name": "x"})
+	repeat := func(m *amqp.Message) func(_, _ *Session) {
+		return func(s, _ *Session) { s.Sender(Named, "x").Put(m, m, m, m, m) }
+	}
+	keyed, stale := Text("m"), Text("m")
+	keyed.ApplicationProperties = amqp.Map{{Key: "type", Value: "order"}}
+	stale.Properties = &amqp.Properties{AbsoluteExpiryTime: amqp.Some(amqp.Timestamp(1000))}
+	for name, c := range map[string]struct {
+		sections    string
+		provoke     func(culprit, other *Session)
+		why, doctor string
+	}{
+		"replaced":           {queue("lastValueKey", "type"), repeat(keyed), `4 replaced \(lastValueKey type\)`, "no router lists"},
+		"waited too long":    {queue("maxTtl", 30), repeat(Text("m")), `received them; (?s:.*) 5 expired \(maxTtl 30 ms\)`, "consume sooner"},
+		"expired on arrival": {QueueSection("x"), repeat(stale), "^x: .* 5 had already expired on arrival", "sender's clock"},
+		"ackTimeout": {queue("ackTimeout", 30), func(culprit, other *Session) {
+			publishTen(other)
+			for range 3 {
+				culprit.Receiver("x").Fetch("0")
+				time.Sleep(3 * time.Second)
+			}
+		}, "^x: Consumer culprit .* ackTimeout of 30 ms", "raise the ackTimeout"},
+		"unsubscribes": {topic, func(culprit, other *Session) {
+			for range 3 {
+				culprit.Receiver("x", DurableSubscriber("sub")).Detach()
+				publishTen(other)
+			}
+		}, "^x: The durable subscription sub of client culprit was deleted 3 times .* missed 20 messages", "info .* deleted 3 times"},
+		"shared subscription": {topic + Section("subscription", Attributes{"name": "s", "topic": "x"}), func(culprit, other *Session) {
+			culprit.Receiver("x::s").AcceptAll()
+			other.Receiver("x::s").AcceptAll()
+		}, "Different clients share the subscription x::s(?s:.*) receiver .* culprit", "no router lists"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			host, access := StartHostAndAccess(t, nil, c.sections)
+			c.provoke(DialAs(t, access.Clients, "culprit").Session(), access.Connect(t))
+			time.Sleep(5 * time.Second)
+			t.ExpectReport(access, "x", c.why, "Not known")
+			t.ExpectReport(host, "doctor", c.doctor, "Not known")
+		})
+	}
+}
+
+func TestCopiesFillTheOtherSite(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		p := StartSitePair(t, []string{Section("queue", Attributes{"name": "x", "generateQueueEvents": 1, "maxCount": 10})}, nil)
+		p.First.Connect(t).Receiver("x").AcceptAll()
+		s := p.First.Connect(t).Sender(Named, "x")
+		for range 15 {
+			s.Put(Durable("m"))
+			time.Sleep(time.Second)
+		}
+		t.ExpectReport(p.Hub, "x", `^x: .* is full.*generateQueueEvents 1(?s:.*)router A was offered 15 .*\n.*router B was offered 10 `, "have been paused")
+		t.ExpectReport(p.Hub, "doctor", "bridge .* is waiting: .*generateQueueEvents 1", "have been paused")
+	})
 }
 
 func TestLossesAreJudgedByRecentTraffic(t *testing.T) {
@@ -164,6 +245,7 @@ func TestSeverityOfASlowConsumer(t *testing.T) {
 		"hung":             {Attributes{}, holds, "warning", "warning"},
 		"long job":         {Attributes{"ackTimeout": 600000}, holds, "info", "info"},
 		"active, long job": {Attributes{"ackTimeout": 600000, "singleActiveConsumer": true}, holds, "info", "info"},
+		"standby waits":    {Attributes{"singleActiveConsumer": true}, func(s *Session) { starveStandby(s, s) }, "warning", "warning"},
 		"poller":           {Attributes{}, polls, "info", "warning"},
 		"senders wait":     {Attributes{"flowStopCount": 2}, polls, "critical", "critical"},
 		"batch":            {Attributes{}, func(s *Session) { s.Controller().Declare().Acknowledge(s.Receiver("x").Fetch("0")) }, "info", "warning"},
