@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
 	"qdrouter/router/internal/bindstate"
@@ -265,7 +266,7 @@ func blockedRemotely(a *addressEntry, unsettled uint64) *Blocked {
 	}
 	return &Blocked{
 		Code: BlockedUnsettled, Router: ids[0],
-		Text: fmt.Sprintf("%s sent to receivers at router %s and not settled there", countMessages(unsettled, "was", "were"), strings.Join(ids, " or ")),
+		Text: fmt.Sprintf("%s sent towards router %s and not settled yet", countMessages(unsettled, "was", "were"), strings.Join(ids, " or ")),
 	}
 }
 
@@ -439,6 +440,9 @@ func (c *Conn) peerNoun() string {
 func describePeer(container, host string) string {
 	if container == "" {
 		return "at " + host
+	}
+	if host == problem.EmbeddedHost {
+		return container + " (embedded)"
 	}
 	return container + " at " + host
 }

@@ -34,7 +34,23 @@ func (r *Router) DetectProblems(raise problem.Raise) {
 			raise(awaitedBroker(&b))
 		}
 	}
+	r.callCore(func(r *core) { r.exchanges.detectProblems(raise) })
 	r.detectLinkProblems(raise)
+}
+
+// detectProblems raises the exchanges whose bindings match nothing. One that drops only some subjects is a filter.
+func (t *exchangeTable) detectProblems(raise problem.Raise) {
+	const minDropped = 5
+	for x := range t.all.All() {
+		dropped := x.dropped.Load()
+		if dropped < minDropped || slices.ContainsFunc(x.bindings, func(y *binding) bool { return y.matched.Load() > 0 }) {
+			continue
+		}
+		p := problem.ExchangeUnmatched.New(problem.Info, x.cfg.Name, "Exchange %s (matchMethod %v) has dropped %d messages for %s, and none of its bindings has matched a subject",
+			x.cfg.Name, x.cfg.Method, dropped, x.cfg.Address)
+		p.Address = x.addr.key.Text()
+		raise(p)
+	}
 }
 
 // setProblem gives the connection a problem that lasts as long as it does, unless it has a worse one.

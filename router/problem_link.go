@@ -10,6 +10,7 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/problem"
+	"qdrouter/router/internal/incident"
 )
 
 // minRejections is the number of rejections below which a consumer does not count as rejecting everything.
@@ -102,33 +103,56 @@ const unroutableInterval = int64(100 * time.Millisecond)
 // anonymous link.
 func (c *connReader) noteUnroutable(m *message, rejected bool) {
 	next, misaddressed := &c.r.incidents.nextUnroutable, m.in.anonymous && (m.to == nil || !m.to.deliverable())
-	if (!rejected && !misaddressed) || m.in.neighbour != nil || m.notes.To != nil || c.r.now() < next.Load() {
+	if (!misaddressed && (!rejected || m.in.neighbour != nil)) || m.in.control || c.r.now() < next.Load() {
 		return
 	}
 	next.Store(c.r.now() + unroutableInterval)
 	tenant, name, why := c.remote.Load().tenant, "", "no receiver is attached to it"
-	if m.in.anonymous {
-		sections, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, !m.incomplete) // an invalid message has no address
-		to, _, _ := sections.To(m.payload)
+	switch {
+	case m.in.anonymous:
+		to := m.notes.To
+		if to == nil || !c.o.Role.OfRouters() {
+			sections, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, !m.incomplete) // an invalid message has no address
+			to, _, _ = sections.To(m.payload)
+		}
 		name = tenant.Full(address.Plain(string(to[:min(len(to), address.MaxBytes)])))
-	} else if m.to != nil && m.to.key.Class() == address.Mobile {
+	case m.to != nil && m.to.key.Class() == address.Mobile:
 		name = m.to.key.Text()
-	} else {
+	default:
 		return
 	}
 	refusal, _ := amqp.DecodeRejected(m.refusal)
 	if refusal != nil {
 		why = refusal.Error()
 	}
-	target := strconv.Quote(name)
+	kind, target := problem.Unroutable, strconv.Quote(name)
 	switch temporary := isDynamicAddress([]byte(name)); {
 	case temporary && refusal != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess:
 		name, target = "", "temporary reply addresses"
-	case temporary, strings.HasPrefix(name, "_"): // a reply may outlive its requester
+	case temporary: // only the requester's router knows that it has gone
+		kind = problem.StaleReplyAddress
+	case strings.HasPrefix(name, "_"), !c.isAddressedBySender(m, name):
 		return
 	}
-	who := problem.Peer{Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}
-	p := problem.Unroutable.New(problem.Info, cmp.Or(name, tenant.Full(target)), "Messages of %v for %s are not delivered: %s", who, target, why)
+	who := problem.Peer{Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}.String()
+	if c.o.Role.OfRouters() {
+		who = "a client behind router " + c.ContainerID()
+	}
+	p := kind.New(problem.Info, cmp.Or(name, tenant.Full(target)), "Messages of %s for %s are not delivered: %s", who, target, why)
 	p.Address, p.Owner, p.Connection = name, string(tenant), c.o.ID
-	c.r.opts.Problems.Note(p)
+	c.r.opts.Problems.Note(p.Advising(incident.RemedyFor(why)))
+}
+
+// isAddressedBySender reports whether m is here because its sender chose the address name, and not because a router expected a receiver or
+// made a copy. An edge router annotates a tenant's message with its full address (EDGE 2.7).
+func (c *connReader) isAddressedBySender(m *message, name string) bool {
+	switch {
+	case m.in.neighbour != nil:
+		return false
+	case m.notes.To == nil:
+		return true
+	case c.o.Role != RoleEdge:
+		return string(m.notes.To) == name
+	}
+	return c.o.Incoming && m.in.anonymous && m.notes.Phase == 0 && c.r.distributionOf(address.MobileKey('0', name)) != Multicast
 }

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/broker/store"
 	"qdrouter/internal/problem"
+	"qdrouter/router"
 	"qdrouter/web"
 )
 
@@ -27,6 +28,9 @@ func (s *Server) detectProblems(raise problem.Raise) {
 	hasUplink := slices.ContainsFunc(connectors, func(c *connector) bool { return c.uplink && c.connected() })
 	for _, c := range connectors {
 		c.detectProblems(id, hasUplink, raise)
+	}
+	if s.mode() == router.Edge {
+		detectNoUplink(id, connectors, raise)
 	}
 	for name, m := range brokers {
 		if err := m.Stalled(stallLimit); err != nil {
@@ -59,6 +63,18 @@ func (s *Server) detectProblems(raise problem.Raise) {
 	if t := s.Tracing(); t.LastError != "" {
 		raise(problem.SpanExport.New(problem.Warning, t.Endpoint, "Spans cannot be exported to %s: %s", t.Endpoint, t.LastError))
 	}
+}
+
+// detectNoUplink raises that none of an edge router's connectors is an uplink, and names one that may be meant as such.
+func detectNoUplink(id string, connectors []*connector, raise problem.Raise) {
+	if slices.ContainsFunc(connectors, func(c *connector) bool { return c.uplink }) {
+		return
+	}
+	p := problem.NoUplink.New(problem.Info, id, "Edge router %s is not part of a network, because it has no connector of role edge", id)
+	if i := slices.IndexFunc(connectors, func(c *connector) bool { return !c.toBroker }); i >= 0 {
+		p.Text += ": its connector " + connectors[i].name + " to " + connectors[i].hostPort + " has role normal"
+	}
+	raise(p)
 }
 
 // problemSamples counts the problems. It names no subjects, because /metrics needs no login.

@@ -39,6 +39,7 @@ const (
 	RouterFlaps       Kind = "router-flaps"
 	WrongListener     Kind = "wrong-listener"
 	ConnectorDown     Kind = "connector-down"
+	NoUplink          Kind = "no-uplink"
 	UplinkRefused     Kind = "uplink-refused"
 	LeaderUnreachable Kind = "leader-unreachable"
 	MemberDown        Kind = "member-down"
@@ -112,6 +113,8 @@ const (
 	Unavailable       Kind = "address-unavailable"
 	NoReceiver        Kind = "no-receiver"
 	Unroutable        Kind = "unroutable"
+	ExchangeUnmatched Kind = "exchange-unmatched"
+	StaleReplyAddress Kind = "stale-reply-address"
 	ConnectionFailed  Kind = "connection-failed"
 	HandshakeFailed   Kind = "handshake-failed"
 )
@@ -155,6 +158,8 @@ var Kinds = []Description{
 		Remedy: "point the connector at a listener of the same role"},
 	{Kind: ConnectorDown, Meaning: "A connector has no connection", Report: "--failures", Strict: true,
 		Remedy: "start the peer, or correct the connector's host, port, sslProfile or login"},
+	{Kind: NoUplink, Meaning: "An edge router has no connector of role `edge`",
+		Remedy: "unless it is meant to run alone, give it a connector of role edge, to an interior router's listener of role edge"},
 	{Kind: UplinkRefused, Meaning: "An interior router refuses an edge router's links or requests", Report: "--failures",
 		Remedy: "correct the interior router's policy for this edge router"},
 	{Kind: LeaderUnreachable, Meaning: "A member's router has no route to that of its leader", Report: "--cluster",
@@ -273,6 +278,10 @@ var Kinds = []Description{
 		Remedy: "start the receiver, create a queue, or correct the address"},
 	{Kind: Unroutable, Meaning: "The router rejects a sender's messages, or those of an anonymous sender have no destination", Report: "--why", Strict: true,
 		Remedy: "correct the address or the policy, start the receiver, or create a queue"},
+	{Kind: ExchangeUnmatched, Meaning: "An exchange drops messages, and none of its bindings has ever matched", Report: "--why",
+		Remedy: "compare the subjects with each bindingKey: matchMethod amqp has keys like a.*.c, and mqtt like a/+/c"},
+	{Kind: StaleReplyAddress, Meaning: "Replies keep going to one temporary address that has no receiver", Report: "--why", Threshold: 10,
+		Remedy: "unless the requester has just left, make it put its new address in reply-to after each reconnect"},
 	{Kind: ConnectionFailed, Meaning: "A connection has ended with an error, or its token has expired", Report: "--failures", Strict: true,
 		Remedy: "if it recurs, see the client's log"},
 	{Kind: HandshakeFailed, Meaning: "A peer has used a wrong protocol, certificate or password", Report: "--failures", Strict: true,

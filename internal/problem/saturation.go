@@ -30,13 +30,18 @@ func (s Saturation) Text() string {
 // Users returns a sentence about its largest users, or "".
 func (s Saturation) Users() string {
 	const maxNamed = 3
+	var sum int64 // may exceed the rate, because shares are counted before they are compressed and written
+	for _, u := range s.Shares {
+		sum += u.Rate
+	}
+	scale := min(1, float64(s.Rate)/float64(max(sum, 1)))
 	var names []string
 	for _, u := range s.Shares[:min(len(s.Shares), maxNamed)] {
 		who := "messages"
 		if u.Client != (Peer{}) {
 			who = u.Client.String()
 		}
-		names = append(names, fmt.Sprintf("%s for %s (%s)", who, cmp.Or(u.Address, "unknown addresses"), BitRate(u.Rate)))
+		names = append(names, fmt.Sprintf("%s for %s (%s)", who, cmp.Or(u.Address, "unknown addresses"), BitRate(int64(scale*float64(u.Rate)))))
 	}
 	if len(names) == 0 {
 		return ""

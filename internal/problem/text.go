@@ -7,6 +7,12 @@ import (
 
 // This file has the phrases that routers and tools share.
 
+// EmbeddedHost is the host of a peer in the router's own process.
+const EmbeddedHost = "in-process"
+
+// UnknownTokenKey starts the refusal of a token whose signing key the router lacks.
+const UnknownTokenKey = "the token has an unknown key"
+
 // A Peer is the other end of a connection. Any field may be empty.
 type Peer struct{ Host, Container, User string }
 
@@ -36,7 +42,9 @@ func FailureText(what string, who Peer, address, reason string) string {
 	if thing == "renewal" {
 		text = "Token renewal"
 	}
-	if who != (Peer{}) {
+	if who.Host == EmbeddedHost && who.Container != "" {
+		text += " of " + who.Container + " (embedded)"
+	} else if who != (Peer{}) {
 		text += " of " + who.String()
 	}
 	if thing == "topic" {

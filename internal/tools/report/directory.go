@@ -147,7 +147,8 @@ func (n *snapshot) leaderlessMember(broker string) *routerState {
 	return nil
 }
 
-// stepForOffline returns the suggestion for a knownBroker that s waits for. It is to forget the broker only if no router still runs it.
+// stepForOffline returns the suggestion for a knownBroker that s waits for. It is to forget the broker only if no router still runs it
+// or has its replicas.
 func (n *snapshot) stepForOffline(s *routerState, b row) step {
 	for _, host := range n.routers {
 		if own := host.brokers.find("name", b.text("broker")); host.router == b.text("router") && own.text("state") == "failed" {
@@ -156,6 +157,9 @@ func (n *snapshot) stepForOffline(s *routerState, b row) step {
 	}
 	if member := cmp.Or(n.runningMember(b.text("name")), n.leaderlessMember(b.text("broker"))); member != nil {
 		return member.targetOption().qdstat("--cluster")
+	}
+	if standby := n.standbyFor(b.text("name")); standby != nil {
+		return standby.promoteStep()
 	}
 	return s.forgetStep(b.text("name"))
 }

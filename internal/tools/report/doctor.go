@@ -62,10 +62,13 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 	}
 	x := &healthCheck{survey: s, net: takeSnapshot(s), now: opts.Now(), seen: map[string]bool{}}
 	for _, r := range x.net.missing {
-		if r.forbidden {
+		switch {
+		case r.forbidden:
 			x.add(finding{status: "unknown", router: r.id, text: "Router " + r.id + " was not checked: " + r.reason})
-		} else {
-			x.fail("", "Router "+r.id+" is unreachable: "+r.reason, s.start.qdstat("-n"))
+		case r.isLate():
+			x.fail("", r.state()+": "+r.reason, s.start.qdstat("--neighbours").advising("or repeat this check with a longer --timeout"))
+		default:
+			x.fail("", r.state()+": "+r.reason, s.start.qdstat("-n"))
 		}
 	}
 	x.net.findOwners()

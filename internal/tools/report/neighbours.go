@@ -129,6 +129,17 @@ func (d *diagnosis) dropNetworkSymptoms() {
 	})
 }
 
+// doubtLateRouters qualifies the reasons that point to a router which has not answered in time: its messages may still be on their way.
+func (d *diagnosis) doubtLateRouters() {
+	for _, m := range d.net.missing {
+		for i := range d.reasons {
+			if r := &d.reasons[i]; m.isLate() && r.code == "unsettled" && r.router == m.id && r.connection == "" && r.reporter != nil {
+				r.severity, r.cause, r.next = max(r.severity, severityWarning), m.state()+".", r.reporter.targetOption().qdstat("--neighbours")
+			}
+		}
+	}
+}
+
 // compressionText says whether a connection is compressed, and how well.
 func compressionText(c row) string {
 	state, wire, plain := c.text("compression"), c.number("wireBytes"), c.number("uncompressedBytes")

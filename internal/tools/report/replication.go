@@ -2,6 +2,8 @@ package report
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 )
 
 // printReplication implements --replication: the router's replication sources, its bridges, and its replicated queues.
@@ -78,8 +80,10 @@ func (d *diagnosis) explainReplication(served bool) {
 		case site == "live" && q.number("generateQueueEvents") != 0 && q.at.hasBlockedSource(q.text("broker")):
 			d.add(q.reason("other-site", severityNormal, "Senders are blocked because another site is not fetching the replication events of the %s at router %s", d.noun(), q.at.router))
 		case served:
-		case site == "copy" || site == "incomplete":
-			d.add(q.reason("copy", level, "The %s at router %s is a replica: clients can use it only after it is promoted", d.noun(), q.at.router))
+		case q.isReplica():
+			r := q.reason("copy", level, "The %s at router %s is a replica: clients can use it only after it is promoted", d.noun(), q.at.router)
+			r.next = q.at.promoteStep()
+			d.add(r)
 		case site == "former":
 			d.add(q.reason("copy", level, "The %s at router %s has moved to another site, where its replica was promoted", d.noun(), q.at.router))
 		}
@@ -94,4 +98,30 @@ func (s *routerState) hasBlockedSource(broker string) bool {
 		}
 	}
 	return false
+}
+
+func (h hostedRow) isReplica() bool {
+	return h.text("site") == "copy" || h.text("site") == "incomplete"
+}
+
+// promoteStep returns the suggestion to promote the router's replicas.
+func (s *routerState) promoteStep() step {
+	return s.targetOption().qdstat("--replication").advising("if the other site is lost, promote the replicas at this router with qdreplicate --promote")
+}
+
+// standbyFor returns a router with a replica whose clients wait for an offline broker, or nil.
+func (n *snapshot) standbyFor(broker string) *routerState {
+	for _, name := range slices.Sorted(maps.Keys(n.addresses)) {
+		hosted := n.addresses[name].hosted()
+		i := slices.IndexFunc(hosted, hostedRow.isReplica)
+		if i < 0 || slices.ContainsFunc(hosted, hostedRow.live) {
+			continue
+		}
+		s := hosted[i].at
+		blocked, _ := n.readNameStatus(s, name).Get("blockedReason")
+		if why, _ := s.parseReason(blocked); why.awaited == broker {
+			return s
+		}
+	}
+	return nil
 }

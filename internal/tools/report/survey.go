@@ -26,6 +26,17 @@ type unreachableRouter struct {
 	forbidden  bool // the router may be healthy: the user has no right to query it
 }
 
+// isLate reports whether there is a route to the router, but a request to it has timed out. The client reports that only as text.
+func (r unreachableRouter) isLate() bool { return strings.Contains(r.reason, " timed out") }
+
+// state says what is known of the router.
+func (r unreachableRouter) state() string {
+	if r.isLate() {
+		return "Router " + r.id + " or the network to it is slow or stalled"
+	}
+	return "Router " + r.id + " is unreachable"
+}
+
 // forbiddenRouter returns the entry for a router that the user may not query.
 func forbiddenRouter(id string) unreachableRouter {
 	return unreachableRouter{id, "this user may query only the router that it is connected to", true}

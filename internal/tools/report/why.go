@@ -55,10 +55,12 @@ func (n *snapshot) diagnose(address string) *diagnosis {
 	d.explainQueues()
 	d.explainForwarders()
 	d.explainTopic()
+	d.explainDeadEnds()
 	d.explainMismatch()
 	d.explainReceivers()
 	d.excuseSlowedEdges()
 	d.dropNetworkSymptoms()
+	d.doubtLateRouters()
 	d.rankReasons()
 	return d
 }
@@ -68,6 +70,20 @@ func (d *diagnosis) add(r reason) { d.reasons = append(d.reasons, r) }
 // has reports whether there is a reason with one of the codes.
 func (d *diagnosis) has(codes ...string) bool {
 	return slices.ContainsFunc(d.reasons, func(r reason) bool { return slices.Contains(codes, r.code) })
+}
+
+// deadEnds has the reason codes for the kinds of problems that say why an address leads nowhere.
+var deadEnds = map[problem.Kind]string{problem.ExchangeUnmatched: "unmatched", problem.StaleReplyAddress: "no-consumer"}
+
+// explainDeadEnds adds the address's problems of those kinds.
+func (d *diagnosis) explainDeadEnds() {
+	for _, s := range d.net.routers {
+		for _, p := range s.problems {
+			if p.Address == d.address && deadEnds[p.Kind] != "" {
+				d.add(reason{code: deadEnds[p.Kind], text: p.Text, router: p.Router, severity: severityNormal, next: step{advice: escapeInvisible(p.Remedy)}})
+			}
+		}
+	}
 }
 
 // rankReasons sorts the reasons, root cause first, and removes duplicates. If there is no reason, it checks for missing senders or

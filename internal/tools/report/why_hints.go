@@ -21,7 +21,7 @@ func (d *diagnosis) addHint() {
 	r := &d.reasons[0]
 	for _, m := range d.net.missing {
 		if !m.forbidden && strings.HasPrefix(r.awaited, m.id+":") {
-			r.cause = fmt.Sprintf("Router %s is unreachable.", m.id)
+			r.cause = m.state() + "."
 		}
 	}
 	if s, fault := d.net.brokenConnection(); r.awaited != "" && s != nil && !d.net.includes(r.awaited[:max(strings.LastIndex(r.awaited, ":"), 0)]) {
@@ -123,11 +123,16 @@ func isTypo(a, b string) bool {
 	return max(len(x), len(y)) == 1 || (len(x) == 2 && len(y) == 2 && x[0] == y[1] && x[1] == y[0])
 }
 
-// networkFault names an unreachable router or a broken connection between routers, or returns "".
+// networkFault names an unreachable router or a broken or missing connection between routers, or returns "".
 func (n *snapshot) networkFault() string {
 	for _, r := range n.missing {
-		if !r.forbidden {
+		if !r.forbidden && !r.isLate() {
 			return fmt.Sprintf("Router %s is unreachable, with any queues and clients that it has: %s.", r.id, r.reason)
+		}
+	}
+	for _, s := range n.routers {
+		if i := slices.IndexFunc(s.problems, func(p problem.Listed) bool { return p.Kind == problem.NoUplink }); i >= 0 {
+			return s.problems[i].Text + "."
 		}
 	}
 	_, fault := n.brokenConnection()

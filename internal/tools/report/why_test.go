@@ -142,3 +142,12 @@ func TestLostPathSuggestsTheRouterThatReportsIt(t *testing.T) {
 		t.Errorf("the next step is %q, want %q", got, want)
 	}
 }
+
+func TestLateRouterIsNotBlamed(t *testing.T) {
+	n := &snapshot{missing: []unreachableRouter{{id: "A", reason: "it does not answer: Connection x timed out: Sending"}}, addresses: map[string]*addressState{}}
+	n.address("work").reasons = []reason{{code: "unsettled", router: "A", reporter: &routerState{routerView: &routerView{router: "B"}}}}
+	r := n.diagnose("work").reasons[0]
+	if r.severity != severityWarning || !strings.Contains(r.cause, "slow") || r.nextStep().command.String() != "qdstat -r B --neighbours" {
+		t.Errorf("%+v, want a warning about the network", r)
+	}
+}

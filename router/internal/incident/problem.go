@@ -28,8 +28,30 @@ func (f *Failure) Problem(tenant address.Space) problem.Problem {
 		}
 	case LinkRefused:
 		p.Address = tenant.Full(address.Plain(f.Address))
+		p.Remedy = RemedyFor(f.Reason)
+		if f.Host == problem.EmbeddedHost {
+			p.Remedy = "restore that address or the path to it, or correct the setting that names it"
+		}
+	default:
+		if strings.Contains(f.Reason, problem.UnknownTokenKey) {
+			p.Remedy = "if the provider has a new signing key, update the jwksFile of the tokenIssuer, or check its jwksUrl; otherwise correct the client's token"
+		}
 	}
 	return p
+}
+
+// RemedyFor returns the remedy for a link or message that is refused for a reason, which starts with the error condition. It returns "" where
+// the address or the policy may be at fault, as the remedy of the kind assumes.
+func RemedyFor(reason string) string {
+	switch condition, _, _ := strings.Cut(reason, ": "); amqp.Symbol(condition) {
+	case amqp.ErrCondDecodeError:
+		return "correct the client's encoding: a message must consist of AMQP 1.0 sections"
+	case amqp.ErrCondResourceLimitExceeded:
+		return "free what has reached its limit, or raise the limit"
+	case amqp.ErrCondInvalidField, amqp.ErrCondNotImplemented, amqp.ErrCondMessageSizeExceeded:
+		return "correct what the error names in the client"
+	}
+	return ""
 }
 
 func (f *Failure) classify() (problem.Kind, problem.Severity) {
@@ -54,7 +76,7 @@ func (f *Failure) classify() (problem.Kind, problem.Severity) {
 		}
 		return problem.ConnectionRefused, problem.Warning
 	case LinkRefused: // a bridge has a state of its own, a tool may ask for a router that has gone, and consumers take turns at a lock
-		if f.Host == "in-process" || access.NamesAgent(f.Address) || strings.HasPrefix(f.Reason, string(amqp.ErrCondResourceLocked)) {
+		if f.Host == problem.EmbeddedHost || access.NamesAgent(f.Address) || strings.HasPrefix(f.Reason, string(amqp.ErrCondResourceLocked)) {
 			return problem.LinkRefused, problem.Info
 		}
 		return problem.LinkRefused, problem.Warning

@@ -20,6 +20,7 @@ import (
 	"qdrouter/amqp/sasl"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/bearer"
+	"qdrouter/internal/problem"
 )
 
 // Settings are those of a tokenIssuer section.
@@ -152,7 +153,7 @@ func (k *keyState) has(id string) bool {
 // verify checks a token's signature. It ignores any key or URL in the token's own header.
 func (k *keyState) verify(signed *jose.JSONWebSignature) ([]byte, error) {
 	header := signed.Signatures[0].Header
-	refusal := fmt.Errorf("the token has an unknown key %s", quote(header.KeyID))
+	refusal := fmt.Errorf("%s %s", problem.UnknownTokenKey, quote(header.KeyID))
 	for _, key := range k.keys {
 		if header.KeyID != "" && key.KeyID != "" && header.KeyID != key.KeyID {
 			continue

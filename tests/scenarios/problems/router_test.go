@@ -27,6 +27,7 @@ type scene struct {
 	*Simulation
 	a, b, e                           *Router
 	users, restricted, closed, strict int // ports at A
+	tenant                            int // a port at E
 }
 
 func startScene(t *Simulation) *scene {
@@ -37,6 +38,7 @@ func startScene(t *Simulation) *scene {
 	s.e = Edge(t, "E").Join(s.a)
 	s.users, s.restricted, s.closed = s.a.WithUsers("$default"), s.a.Group("shop", "normal", `"targets": "public"`), s.a.Listen(Attributes{"policyVhost": "closed"})
 	s.strict = s.a.Listen(Attributes{"policyVhost": "strict"})
+	s.tenant = s.e.Listen(Attributes{"multiTenant": true, "policyVhost": "acme"})
 	Start(s.b, s.a, s.e)
 	s.a.AwaitOnline(s.b)
 	time.Sleep(10 * time.Second)
@@ -74,6 +76,23 @@ func (s *scene) writeUsers(text string) {
 	if err := os.WriteFile(fmt.Sprint(s.a.Settings["usersFile"]), []byte(text), 0o600); err != nil {
 		s.Fatal(err)
 	}
+}
+
+// repeat sends n anonymous messages, one a second.
+func repeat(session *Session, to string, n int) func() {
+	l := session.Sender(Anonymous, to)
+	for range n {
+		l.Send(Text("m"))
+		time.Sleep(time.Second)
+	}
+	return nil
+}
+
+func (s *scene) exchange() (remove func()) {
+	remove = s.create("router.config.exchange", Attributes{"address": "sensors"})
+	s.create("router.config.binding", Attributes{"exchangeName": "made", "bindingKey": "a/+", "nextHopAddress": "plain"})
+	repeat(s.a.Connect(s), "sensors", 5)
+	return remove
 }
 
 func kill(r *Router) func() {
@@ -159,6 +178,10 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 			Dial(s, s.strict).Session().Sender(Named, "public").Send(&amqp.Message{Properties: &amqp.Properties{UserID: []byte("other")}})
 			return nil
 		}},
+		{problem.ExchangeUnmatched, problem.Info, "info", "Exchange made (matchMethod amqp) has dropped 5", (*scene).exchange},
+		{problem.StaleReplyAddress, problem.Info, "info", `temp.1" are not delivered`, func(s *scene) func() { return repeat(s.a.Connect(s), "amqp:/_topo/0/A/temp.1", 10) }},
+		{problem.StaleReplyAddress, problem.Info, "info", "behind router B", func(s *scene) func() { return repeat(s.b.Connect(s), "amqp:/_topo/0/A/temp.1", 10) }},
+		{problem.Unroutable, problem.Info, "warn", `behind router E for "acme/typo"`, func(s *scene) func() { return repeat(Dial(s, s.tenant).Session(), "typo", 1) }},
 		{problem.RouterFlaps, problem.Warning, "warn", "keeps losing its connection to router", func(s *scene) func() {
 			for range 5 {
 				heal := s.CutOff(s.b)
@@ -181,7 +204,7 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 			}) {
 				t.Errorf("%+v, want a %v with %q since %v", all, c.severity, c.text, began)
 			}
-			t.ExpectReport(s.a, "doctor", c.status+".*"+regexp.QuoteMeta(c.text), map[string]string{"warn": "FAIL", "FAIL": "no router lists"}[c.status])
+			t.ExpectReport(s.a, "doctor", c.status+".*"+regexp.QuoteMeta(c.text), map[string]string{"info": "FAIL|warn |no address", "warn": "FAIL", "FAIL": "no router lists"}[c.status])
 			if end == nil {
 				time.Sleep(problem.Window)
 			} else {
@@ -193,6 +216,67 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 					t.Errorf("after its end: %+v", p)
 				}
 			}
+		})
+	}
+}
+
+func TestReportsNameTheCause(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		address, why, doctor, unwanted string
+		begin                          func(*Simulation) (asked *Router)
+	}{
+		"exchange": {"sensors", "^sensors: Exchange made", "mqtt like", "No receiver", func(t *Simulation) *Router {
+			s := startScene(t)
+			s.exchange()
+			return s.a
+		}},
+		"late replies": {"_topo/0/A/temp.1", "No sender or receiver", "no address is blocked", "not delivered", func(t *Simulation) *Router {
+			s := startScene(t)
+			repeat(s.a.Connect(t), "_topo/0/A/temp.1", 3)
+			return s.a
+		}},
+		"stale reply address at an edge": {"amqp:/_edge/E/temp.1", "Next: .*reply-to", "info .*temp.1", "FAIL", func(t *Simulation) *Router {
+			s := startScene(t)
+			repeat(s.b.Connect(t), "amqp:/_edge/E/temp.1", 10)
+			return s.a
+		}},
+		"multicast within an edge": {"acme/x", "", "no address is blocked", "not delivered", func(t *Simulation) *Router {
+			section := Section("address", Attributes{"prefix": "acme/x", "distribution": "multicast"})
+			a := Interior(t, "A", section)
+			e := Edge(t, "E", section).Join(a)
+			port := e.Listen(Attributes{"multiTenant": true, "policyVhost": "acme"})
+			Start(a, e)
+			time.Sleep(10 * time.Second)
+			session := Dial(t, port).Session()
+			session.Receiver("x").AcceptAll()
+			repeat(session, "x", 3)
+			return a
+		}},
+		"no uplink": {"x", "^x: Edge router E .* no connector of role edge", "info .*its connector up .* has role normal", "FAIL|warn ", func(t *Simulation) *Router {
+			a := Interior(t, "A")
+			e := Edge(t, "E", Section("connector", Attributes{"name": "up", "host": "127.0.0.1", "port": a.Clients}))
+			Start(a, e)
+			return e
+		}},
+		"lost site": {"orders", "Next: .*qdreplicate --promote", `offline.*\n.*-r B --replication .*qdreplicate --promote`, "ext: .*forget|at in-process", func(t *Simulation) *Router {
+			p := StartSitePair(t, nil, nil)
+			p.First.Process.Kill()
+			return p.Hub
+		}},
+		"quota": {"jobs.2", "maxQueues", `refused.*\n.*raise the limit`, "client's address", func(t *Simulation) *Router {
+			a := Interior(t, "A", Section("queueTemplate", Attributes{"prefix": "jobs", "maxQueues": 1}))
+			Start(a)
+			a.Publish("jobs.1", "m")
+			a.Connect(t).Sender(Named, "jobs.2")
+			return a
+		}},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			r := c.begin(t)
+			time.Sleep(30 * time.Second)
+			t.ExpectReport(r, c.address, c.why, c.unwanted)
+			t.ExpectReport(r, "doctor", c.doctor, c.unwanted)
 		})
 	}
 }
