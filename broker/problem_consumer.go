@@ -130,7 +130,7 @@ func (l *outLink) allowance(othersWait bool) time.Duration {
 	timeout := l.n.ackTimeout()
 	switch {
 	case l.holds() == 0 && othersWait && l.consumer.IsActive():
-		return patience
+		return 0
 	case l.holds() == 0: // it may poll
 		return oldBacklog
 	case l.acks.enlisted > 0: // it may commit in batches

@@ -141,7 +141,7 @@ func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 		logf:        s.logf,
 		quit:        s.quit,
 		done:        make(chan struct{}),
-		failover:    newFailover(target{scheme: defaultScheme, host: "in-process", port: name}),
+		failover:    newFailover(target{scheme: defaultScheme, host: problem.EmbeddedHost, port: name}),
 		status:      statusInitializing,
 		dial: func(ctx context.Context, id uint64, _ target, _ func() error, opened func(*amqp.Open, func() string)) error {
 			if !s.awaitReplicas(ctx, name, b) {
@@ -158,7 +158,7 @@ func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 			out := &transport.Outgoing{
 				Router: s.router,
 				Options: router.ConnOptions{
-					Role: router.RoleRouteContainer, Name: "broker/" + name, Broker: name, Host: "in-process", MaxFrameSize: 64 << 10,
+					Role: router.RoleRouteContainer, Name: "broker/" + name, Broker: name, Host: problem.EmbeddedHost, MaxFrameSize: 64 << 10,
 					MaxSessions: maxSessions, StripIn: true, StripOut: true, Protocol: "amqp",
 				},
 				NoSASL: true,

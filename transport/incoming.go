@@ -219,8 +219,6 @@ func (in *Incoming) serve(nc net.Conn, o *router.ConnOptions) error {
 		return PolicyError("TLS is not configured on this listener")
 	case strings.HasPrefix(string(header[:]), "AMQP\x00\x01"): // CFG R3; 0-9-1 has no 1 there (R2)
 		return refuseProtocol(nc, fmt.Sprintf("Incompatible AMQP connection detected: '%s'", escapeBytes(header[:])))
-	case string(header[:]) == "AMQP\x00\x00\x09\x01":
-		return refuseProtocol(nc, fmt.Sprintf("Unknown protocol detected: '%s' (the client speaks AMQP 0-9-1, and needs a library for AMQP 1.0)", escapeBytes(header[:])))
 	default: // CFG R2
 		return refuseProtocol(nc, fmt.Sprintf("Unknown protocol detected: '%s'", escapeBytes(h.firstBytes())))
 	}

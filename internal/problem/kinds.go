@@ -232,7 +232,7 @@ var Kinds = []Description{
 	{Kind: ReleaseLoop, Meaning: "Consumers release messages in a loop, and accept none", Report: "--why", Strict: true,
 		Remedy: "fix the consumer, or set maxDeliveryAttempts and a deadLetterAddress"},
 	{Kind: MessageFails, Meaning: "One message returns from its consumers again and again", Report: "--why",
-		Remedy: "look at it with qdmanage browse; fix the consumer, or set maxDeliveryAttempts and a deadLetterAddress"},
+		Remedy: "inspect it with qdmanage browse; fix the consumer, or set maxDeliveryAttempts and a deadLetterAddress"},
 	{Kind: OpenTransaction, Meaning: "A sender does not commit its transaction", Report: "--why",
 		Remedy: "make that client commit, or close its connection to roll the transaction back"},
 	{Kind: ConsumerBlocks, Meaning: "The active consumer, or the owner of a message group, makes no progress", Report: "--why",

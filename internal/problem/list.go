@@ -194,7 +194,7 @@ func bound(all []Problem) (kept []Problem) {
 			continue
 		}
 		k := key{kind: p.Kind, subject: "more of severity " + p.Severity.String()}
-		rest[k] = Problem{Kind: p.Kind, Severity: p.Severity, Subject: k.subject, Since: p.Since, Omitted: rest[k].Omitted + max(p.Omitted, 1)}
+		rest[k] = Problem{Kind: p.Kind, Severity: p.Severity, Subject: k.subject, Since: p.Since, Last: p.Last, Omitted: rest[k].Omitted + max(p.Omitted, 1)}
 	}
 	for _, p := range rest {
 		p.Text = fmt.Sprintf("%d more problems of the kind %s are not listed", p.Omitted, p.Kind)

@@ -165,7 +165,7 @@ func (s *polledRouter) updateClients(t *client.Table) map[string]*clientRow {
 		}
 		properties, _ := r.value("properties").(client.Map)
 		c.Product = strings.TrimSpace(properties.Text("product") + " " + properties.Text("version"))
-		c.Embedded = c.Role == "route-container" && strings.HasPrefix(c.Host, "in-process")
+		c.Embedded = c.Role == "route-container" && strings.HasPrefix(c.Host, problem.EmbeddedHost)
 		byID[c.ID] = c
 		c.isConsole = properties.Text("product") == productName
 		if !c.isConsole && c.Role != "inter-router" {

@@ -218,7 +218,7 @@ func (x *healthCheck) checkFailures(p *routerState) error {
 			continue
 		case toAgent && restricted:
 			continue // caused by this command
-		case f.Text("host") == embeddedHost: // a replication bridge, whose present state has its own check
+		case f.Text("host") == problem.EmbeddedHost: // a replication bridge, whose present state has its own check
 			report = x.warn
 		case what == "connection refused" && f.Text("container") == "" && !atConnectionLimit.MatchString(f.Text("reason")):
 			report = x.warn // anybody who reaches the port can cause it

@@ -39,7 +39,7 @@ func peersOf(conns *rows) map[string]peer {
 		all[c.text("identity")] = peer{
 			peerIdentity: peerIdentity{c.text("host"), c.text("container"), c.text("user")},
 			router:       leadsToRouter(c),
-			broker:       role == "route-container" || c.text("host") == embeddedHost,
+			broker:       role == "route-container" || c.text("host") == problem.EmbeddedHost,
 			uplink:       role == "edge" && c.text("dir") == "out" && c.isTrue("active"),
 		}
 	}

@@ -120,9 +120,6 @@ type clientLink struct {
 	option                                            routerOption
 }
 
-// embeddedHost is the host of a router's connection to its embedded broker.
-const embeddedHost = "in-process"
-
 // isClient reports whether the peer is an application rather than a broker or router.
 func (e clientLink) isClient() bool { return !e.peer.router && !e.peer.broker }
 

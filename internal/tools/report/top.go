@@ -188,7 +188,7 @@ func (r *topView) sampleRouter(p *routerView, addresses, peers map[string]*traff
 		if (r.opts.Self != "" && who.container == r.opts.Self) || (who.router && len(r.routers) > 1) {
 			continue // skip this tool, and routers that report their own clients
 		}
-		if who.host == "in-process" && !who.broker {
+		if who.host == problem.EmbeddedHost && !who.broker {
 			continue // the web console
 		}
 		id := l.text("identity")

@@ -38,6 +38,7 @@ func Why(ctx context.Context, open Open, agent, address string, opts Options, ou
 	n.addNameStatus(address)
 	d := n.diagnose(address)
 	d.addHint()
+	d.addDeclaredConsumers()
 	d.addListed()
 	d.noteSlowedSenders()
 	if opts.JSON {
@@ -205,7 +206,7 @@ func (d *diagnosis) print(p *routerView) {
 func (d *diagnosis) linkTable() table {
 	t := table{title: "\nSenders and Receivers", heads: []string{"router", "role", "waiting", "unsettled", "credit", "no credit for", "client"}}
 	for _, e := range d.links {
-		if e.peer.host == embeddedHost {
+		if e.peer.host == problem.EmbeddedHost {
 			continue
 		}
 		role, since := "receiver", "-"

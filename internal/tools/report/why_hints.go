@@ -55,7 +55,7 @@ func (d *diagnosis) similarAddress(needsReceiver bool) string {
 			continue
 		}
 		has := func(dir string) bool {
-			return slices.ContainsFunc(a.links, func(e clientLink) bool { return e.dir == dir && e.peer.host != embeddedHost })
+			return slices.ContainsFunc(a.links, func(e clientLink) bool { return e.dir == dir && e.peer.host != problem.EmbeddedHost })
 		}
 		var role string
 		switch {

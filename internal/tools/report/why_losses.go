@@ -26,7 +26,7 @@ func (e clientLink) rejectsMost() bool { return mostOf(e.rejected, e.rejected+e.
 // explainReceivers adds reasons for receivers that reject nearly everything, or that asked for something that has no effect.
 func (d *diagnosis) explainReceivers() {
 	for _, e := range d.links {
-		if e.dir != "out" || e.peer.router || e.peer.host == embeddedHost {
+		if e.dir != "out" || e.peer.router || e.peer.host == problem.EmbeddedHost {
 			continue
 		}
 		if e.rejectsMost() && len(d.queues) == 0 { // a queue reports this with the fate of the messages

@@ -101,7 +101,6 @@ var incidentKinds = []problem.Kind{problem.Unroutable, problem.ConsumerSlow, pro
 
 // addListed adds the routers' problems of those kinds. They may be over, so they come first only if nothing is blocked now.
 func (d *diagnosis) addListed() {
-	d.addDeclaredConsumers()
 	var listed []reason
 	for _, s := range d.net.routers {
 		for _, p := range s.problems {

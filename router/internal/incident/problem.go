@@ -33,6 +33,9 @@ func (f *Failure) Problem(tenant address.Space) problem.Problem {
 			p.Remedy = "restore that address or the path to it, or correct the setting that names it"
 		}
 	default:
+		if strings.Contains(f.Reason, `'AMQP\x00\x00\x09\x01`) { // the error on the wire is that of 1.19 (CFG R2)
+			p.Text, p.Remedy = p.Text+"; the client speaks AMQP 0-9-1", "use a library for AMQP 1.0"
+		}
 		if strings.Contains(f.Reason, problem.UnknownTokenKey) {
 			p.Remedy = "if the provider has a new signing key, update the jwksFile of the tokenIssuer, or check its jwksUrl; otherwise correct the client's token"
 		}

@@ -56,7 +56,7 @@ func TestIdleClusterForgetsASlowMoment(t *testing.T) {
 		timeSends(p, 5)
 		setSyncs(c, ms, ms)
 		time.Sleep(20 * time.Second)
-		t.ExpectReport(access, "doctor", "similar disks and clocks", "The disk of")
+		t.ExpectReport(access, "doctor", "no router lists a warning", "The disk of")
 		if c.AwaitLeader() != leader {
 			t.Error("the leader has handed over")
 		}
@@ -67,11 +67,11 @@ func TestToolsShowASlowDiskAndAWrongClock(t *testing.T) {
 	t.Parallel()
 	Simulate(t, ms, func(t *Simulation) {
 		c, access := StartClusterAndAccess(t, QueueSection("q"))
-		t.ExpectReport(access, "doctor", "similar disks and clocks", "The (clock|disk) of")
+		t.ExpectReport(access, "doctor", "no router lists a warning", "The (clock|disk) of")
 		leader := setSyncs(c, 300*ms, 0)
 		leader.Skew.Store(int64(-time.Minute))
 		timeSends(access.Connect(t).Sender(Named, "q"), 10)
-		t.ExpectReport(access, "doctor", `(?s)takes 300 ms .* every send waits.* clock of member .* differs by -1m0s`, "similar disks")
+		t.ExpectReport(access, "doctor", `(?s)takes 300 ms .* every send waits.* clock of member .* differs by -1m0s`, "no router lists a warning")
 		t.ExpectReport(c.Followers(leader)[0], "cluster", `ACTIVE.* 300,000 +300,000 +(True|yes) +\d+ +-59,?99\d`, "SILENT")
 	})
 }
