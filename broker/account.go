@@ -150,7 +150,8 @@ func (k *core) since(elapsed int64) time.Duration {
 type failingMessage struct {
 	seq         queue.Seq
 	returns     uint32
-	timedOut    bool // the ackTimeout has caused the latest return
+	ended       bool // the end of a link has caused the latest return
+	cause       clientrule.Cause
 	first, last int64
 	consumer    ConsumerInfo
 	loop        returnLoop
@@ -171,7 +172,7 @@ func (n *node) countReturn(k *core, seq queue.Seq, from *outLink) {
 	}
 	if f.seq == seq {
 		f.returns, f.last, f.consumer = f.returns+1, k.elapsed, from.describe(k)
-		f.timedOut = from.cause == clientrule.TimedOut
+		f.ended, f.cause = from.detached, from.cause
 	}
 	inserted, _ := n.q.Turnover()
 	if dequeued := inserted - n.q.Stats().Count; f.loop.returns == 0 || dequeued != f.loop.dequeued || k.since(f.loop.last) > time.Second {

@@ -145,3 +145,12 @@ func (k *core) logIncident(n *node, kind problem.Kind, severity problem.Severity
 		k.opts.Problems.Note(n.newProblem(k, kind, severity, "%s", text))
 	}
 }
+
+// noteReplacement lists the messages of a subscription that its client replaces, which JMS defines as their end.
+func (n *node) noteReplacement(k *core) {
+	if s, count := &n.q.Definition.Subscription, n.q.Stats().Count; count > 0 {
+		k.opts.Problems.Note(n.newProblem(k, problem.MessagesLost, problem.Info,
+			"The %s was deleted with %s, because its client has subscribed with another selector, topic or option",
+			problem.SubscriptionLabel("", s.Name, s.Client, false), messages(count)).Advising("unless that is intended, give each selector a subscription name of its own"))
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"qdrouter/internal/clientrule"
 	"qdrouter/internal/problem"
 )
 
@@ -70,6 +71,10 @@ func (j *judgement) consumers() {
 	}
 	if willing != nil && !working && blamed == 0 && waited >= noticeable {
 		j.withheld(willing, ready, waited)
+	}
+	if waited >= patience && j.recent.sinceDelivery < patience/2 && q.Overtaken() {
+		j.add(problem.Overtaken, "", problem.Info, "The oldest message of the %s has waited for %s, while those of a higher priority go first (priorities %d)",
+			j.label(), ageText(waited), j.d.Priorities)
 	}
 }
 
@@ -177,15 +182,20 @@ func (j *judgement) failingMessage() {
 	default:
 		planned, lasted := attempts < j.d.MaxDeliveryAttempts, attempts >= minLosses && k.since(f.first) >= patience
 		severity := onlyIf(lasted, warningUnless(planned))
-		if f.timedOut && j.d.AckTimeout > 0 {
+		if f.cause == clientrule.TimedOut && j.d.AckTimeout > 0 {
 			j.blame(&f.consumer, problem.MessageFails, "redelivered", severity,
 				"Consumer %s exceeds the ackTimeout of %d ms of the %s: the message at position %d has returned from %d delivery attempts",
 				f.consumer.label(), j.d.AckTimeout, j.label(), f.seq, attempts)
 			j.advise("repair that client, or raise the ackTimeout, which is in milliseconds unless it has a unit")
 			return
 		}
+		how, remedy := "", problem.MessageFails.Describe().Remedy
+		if f.ended && f.cause == clientrule.Failed {
+			how, remedy = ", which lost its connection or ended its link with an error", "see the consumer's log; if it does not crash, look for a proxy that cuts idle connections"
+		}
 		j.blame(&f.consumer, problem.MessageFails, "redelivered", severity,
-			"The message at position %d of the %s keeps failing: it has returned from %d delivery attempts, the latest at consumer %s",
-			f.seq, j.label(), attempts, f.consumer.label())
+			"The message at position %d of the %s keeps failing: it has returned from %d delivery attempts, the latest at consumer %s%s",
+			f.seq, j.label(), attempts, f.consumer.label(), how)
+		j.advise(remedy)
 	}
 }

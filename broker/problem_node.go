@@ -281,18 +281,18 @@ func (j *judgement) transactions() {
 // remains the explanation until a message is delivered.
 func (j *judgement) losses() {
 	t, d := j.recent, j.d
-	current, when := t.sinceLoss < problem.Window, "recently"
-	if !current {
-		when = "last"
-	}
-	report := func(c *ConsumerInfo, kind problem.Kind, code string, severity problem.Severity, count int32, what, fate string) {
-		j.blame(c, kind, code, onlyIf(current && count >= minLosses, severity), "%d of the %s that %s left the %s %s; %s",
+	report := func(c *ConsumerInfo, kind problem.Kind, code string, severity problem.Severity, count, current int32, what, fate string) {
+		when := "recently"
+		if current == 0 {
+			when = "last"
+		}
+		j.blame(c, kind, code, onlyIf(current >= minLosses, severity), "%d of the %s that %s left the %s %s; %s",
 			count, messages(t.left()), when, j.label(), what, fate)
 	}
 	if t.rejected > 0 {
 		who, cause := j.rejecter()
 		severity := max(problem.Warning, onlyIf(d.DeadLetterAddress == "", problem.Critical))
-		report(who, problem.MessagesRejected, "rejected", severity, t.rejected, "were rejected"+cause, j.fate("deadLetterAddress", d.DeadLetterAddress))
+		report(who, problem.MessagesRejected, "rejected", severity, t.rejected, t.current.rejected, "were rejected"+cause, j.fate("deadLetterAddress", d.DeadLetterAddress))
 	}
 	if t.expired > 0 {
 		planned := d.ExpiryAddress != "" || d.SetsTTL() // as for a delay queue or a dead-letter queue
@@ -300,20 +300,20 @@ func (j *judgement) losses() {
 		if stale > 0 {
 			what += fmt.Sprintf(", and %d had already expired on arrival (absolute-expiry-time)", stale)
 		}
-		report(nil, problem.MessagesExpired, "expired", warningUnless(planned), t.expired, what, j.fate("expiryAddress", d.ExpiryAddress))
+		report(nil, problem.MessagesExpired, "expired", warningUnless(planned), t.expired, t.current.expired, what, j.fate("expiryAddress", d.ExpiryAddress))
 		if stale > t.expired/2 {
 			j.advise("compare the sender's clock with the router's, and check the expiry time that it sets")
 		}
 	}
 	if t.dropped > 0 {
-		report(nil, problem.MessagesDisplaced, "dropped", problem.Info, t.dropped, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
+		report(nil, problem.MessagesDisplaced, "dropped", problem.Info, t.dropped, t.current.dropped, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
 	}
 	if t.lost > 0 {
-		j.add(problem.MessagesLost, "undeliverable", onlyIf(current, problem.Critical),
+		j.add(problem.MessagesLost, "undeliverable", onlyIf(t.current.lost > 0, problem.Critical),
 			"The %s has lost %s because its dead-letter or expiry queue could not take them, or is a topic without a matching subscription", j.label(), messages(t.lost))
 	}
 	if mostOf(t.duplicates, t.offered) {
-		j.add(problem.Duplicates, "duplicates", onlyIf(current && t.duplicates >= minLosses, problem.Warning),
+		j.add(problem.Duplicates, "duplicates", onlyIf(t.current.duplicates >= minLosses, problem.Warning),
 			"The %s discarded %d of %s as duplicates (duplicateWindow); each message needs its own message-id", j.label(), t.duplicates, messages(t.offered))
 	}
 }

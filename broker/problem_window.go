@@ -30,13 +30,15 @@ func (d departures) left() int32 { return d.delivered + d.unconsumed() }
 type trafficWindow struct {
 	start, seen traffic // the totals at its start, and at the latest reading
 
-	offers, deliveries, losses problem.Watch
+	offers, deliveries problem.Watch
+	losses             [5]problem.Watch
 }
 
-// recentTraffic is the traffic in a window, with the time since the latest event of each kind.
+// recentTraffic is the traffic in a window, with the time since the latest offer and delivery.
 type recentTraffic struct {
 	traffic
-	sinceOffer, sinceDelivery, sinceLoss time.Duration
+	current                   traffic // without the kinds of loss whose latest is older than problem.Window
+	sinceOffer, sinceDelivery time.Duration
 }
 
 // read advances the window, given the totals at the time now.
@@ -49,8 +51,15 @@ func (w *trafficWindow) read(total traffic, now time.Duration) recentTraffic {
 	if t.delivered > 0 && !mostOf(t.unconsumed(), t.left()) {
 		w.start.departures = total.departures
 	}
-	return recentTraffic{total.minus(w.start), w.offers.Unchanged(uint32(total.offered), now), w.deliveries.Unchanged(uint32(total.delivered), now),
-		w.losses.Unchanged(uint32(total.unconsumed()+total.duplicates), now)}
+	t = total.minus(w.start)
+	current := t
+	totals := [...]int32{total.rejected, total.expired, total.dropped, total.lost, total.duplicates}
+	for i, count := range [...]*int32{&current.rejected, &current.expired, &current.dropped, &current.lost, &current.duplicates} {
+		if w.losses[i].Unchanged(uint32(totals[i]), now) >= problem.Window {
+			*count = 0
+		}
+	}
+	return recentTraffic{t, current, w.offers.Unchanged(uint32(total.offered), now), w.deliveries.Unchanged(uint32(total.delivered), now)}
 }
 
 func (n *node) recentTraffic(k *core) recentTraffic {

@@ -32,3 +32,12 @@ func TestWindowHasTheFailuresSinceItLastWorked(t *testing.T) {
 		}
 	}
 }
+
+func TestOneKindOfLossRevivesNoOther(t *testing.T) {
+	t.Parallel()
+	var w trafficWindow
+	w.read(traffic{departures: departures{rejected: 5}}, 0)
+	if got := w.read(traffic{departures: departures{rejected: 5, expired: 1}}, time.Hour); got.rejected != 5 || got.current.departures != (departures{expired: 1}) {
+		t.Errorf("%+v", got)
+	}
+}

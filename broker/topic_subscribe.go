@@ -145,6 +145,7 @@ func (t *topic) subscribe(k *core, n *node, c *conn, a *amqp.Attach, who claiman
 		if was := old.subscription.topic.name; s.Durable && was != s.Topic && (!c.mayReceive(a, was) || old.subscription.checkGrant(c.grantFor(k, a, was)) != nil) {
 			return nil, queuelink.DenyReplacement(s.Name)
 		}
+		old.noteReplacement(k)
 		old.delete(k)
 	}
 	made, e := t.addSubscription(k, n, &d, creator)

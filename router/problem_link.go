@@ -42,11 +42,12 @@ func (q *diagnosis) judgeLink(l *link, raise problem.Raise) {
 	c.lock()
 	embedded, external := l.direct != nil && !l.direct.external, l.direct != nil && l.direct.external
 	suspect := l.out != nil && !embedded && (l.counts.Rejected >= minRejections || len(l.out.ignored) > 0)
+	sender, arrived := l.awaitedSender()
 	c.unlock()
-	if b == nil {
+	if b == nil && sender == nil {
 		l.progress = problem.Watch{}
 	}
-	if b == nil && !suspect {
+	if b == nil && sender == nil && !suspect {
 		return
 	}
 	i := l.info(q.now)
@@ -68,6 +69,12 @@ func (q *diagnosis) judgeLink(l *link, raise problem.Raise) {
 			name, who, strings.Join(i.IgnoredRequests, " and "))
 	}
 	if b == nil {
+		if sender != nil && l.progress.Unchanged(arrived, time.Duration(q.now)) >= stuckLimit {
+			p := problem.SenderStuck.New(problem.Warning, fmt.Sprintf("%s, connection %d", name, sender.o.ID),
+				"A message of %s for %s has stopped arriving halfway, and others wait behind it", sender.describeSender(), name)
+			p.Address, p.Connection = name, sender.o.ID
+			raise(p)
+		}
 		return
 	}
 	text, _, _ := strings.Cut(b.Text, forgetAdvice) // only a tool that sees all routers can tell whether that is safe
@@ -94,6 +101,25 @@ func (q *diagnosis) judgeLink(l *link, raise problem.Raise) {
 	default:
 		blocked(problem.Unavailable, problem.Critical)
 	}
+}
+
+// awaitedSender returns the source of an incomplete message that holds up others, or nil, and a measure of the link's progress. The link's
+// connection must be locked.
+func (l *link) awaitedSender() (sender *Conn, progress uint32) {
+	if l.out == nil || l.out.queue.n < 2 {
+		return nil, 0
+	}
+	if s := l.out.queue.at(0).stream; s != nil && s.source != nil && s.awaitsChunks() {
+		return s.source.conn, s.position + uint32(s.size)
+	}
+	return nil, 0
+}
+
+func (c *Conn) describeSender() string {
+	if c.o.Role.OfRouters() {
+		return "a client behind router " + c.ContainerID()
+	}
+	return problem.Peer{Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}.String()
 }
 
 // unroutableInterval bounds the work of noteUnroutable, which therefore sees only some of many messages.
@@ -129,16 +155,12 @@ func (c *connReader) noteUnroutable(m *message, rejected bool) {
 	switch temporary := isDynamicAddress([]byte(name)); {
 	case temporary && refusal != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess:
 		name, target = "", "temporary reply addresses"
-	case temporary: // only the requester's router knows that it has gone
+	case temporary:
 		kind = problem.StaleReplyAddress
 	case strings.HasPrefix(name, "_"), !c.isAddressedBySender(m, name):
 		return
 	}
-	who := problem.Peer{Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}.String()
-	if c.o.Role.OfRouters() {
-		who = "a client behind router " + c.ContainerID()
-	}
-	p := kind.New(problem.Info, cmp.Or(name, tenant.Full(target)), "Messages of %s for %s are not delivered: %s", who, target, why)
+	p := kind.New(problem.Info, cmp.Or(name, tenant.Full(target)), "Messages of %s for %s are not delivered: %s", c.describeSender(), target, why)
 	p.Address, p.Owner, p.Connection = name, string(tenant), c.o.ID
 	c.r.opts.Problems.Note(p.Advising(incident.RemedyFor(why)))
 }

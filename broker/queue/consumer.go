@@ -206,6 +206,21 @@ func (d *Definition) level(priority int) int {
 	return min(max(priority, low), high)
 }
 
+// Overtaken reports whether the oldest available message waits for one of a higher level.
+func (q *Queue) Overtaken() bool {
+	var oldest Seq
+	level, highest := -1, -1
+	for priority := range priorities {
+		if s, found := q.index.next(priority, 0); found {
+			highest = q.Definition.level(priority)
+			if level < 0 || s < oldest {
+				oldest, level = s, highest
+			}
+		}
+	}
+	return level < highest
+}
+
 // Missing appends to b the messages whose payloads are only in the store, out of the next most messages of the same priority that c may
 // want. Once the caller has passed the payloads to [Queue.Load], Next can continue. Missing may be called in advance, to prefetch.
 func (c *Consumer) Missing(b []Seq, most int) []Seq {

@@ -96,6 +96,7 @@ const (
 	MissingTarget     Kind = "missing-target"
 	NoConsumer        Kind = "no-consumer"
 	Delayed           Kind = "messages-delayed"
+	Overtaken         Kind = "messages-overtaken"
 )
 
 // Clients and their addresses.
@@ -106,6 +107,7 @@ const (
 	RateLimit         Kind = "rate-limit"
 	ConnectionRefused Kind = "connection-refused"
 	LinkRefused       Kind = "link-refused"
+	SenderStuck       Kind = "sender-stuck"
 	ConsumerStuck     Kind = "consumer-stuck"
 	ConsumerSlow      Kind = "consumer-slow"
 	ConsumerRejects   Kind = "consumer-rejects"
@@ -249,6 +251,8 @@ var Kinds = []Description{
 		Remedy: "create that queue, or correct the setting"},
 	{Kind: NoConsumer, Meaning: "A queue without a consumer has an old backlog that grows", Report: "--why",
 		Remedy: "start its consumer, or delete the queue"},
+	{Kind: Overtaken, Meaning: "Messages have waited for a minute behind those of a higher priority", Report: "--why",
+		Remedy: "unless that is intended, add consumers, or give each priority its own queue"},
 	{Kind: Delayed, Meaning: "All messages of a queue are delayed by over a day", Report: "--why",
 		Remedy: "unless that is intended, correct the sender's delivery time or delay, which are in milliseconds"},
 
@@ -264,6 +268,8 @@ var Kinds = []Description{
 		Remedy: "correct the client or the policy"},
 	{Kind: LinkRefused, Meaning: "A sender or receiver was refused", Report: "--failures", Strict: true,
 		Remedy: "correct the client's address, or the policy"},
+	{Kind: SenderStuck, Meaning: "A sender has stopped in the middle of a message, and others wait behind that", Report: "--why",
+		Remedy: "repair or restart that sender"},
 	{Kind: ConsumerStuck, Meaning: "A consumer or external broker does not take or settle its messages", Report: "--why",
 		Remedy: "unless it is only slow, repair or restart that client"},
 	{Kind: ConsumerSlow, Meaning: "The router drops or settles messages for a consumer that does not keep up", Report: "--clients",
@@ -273,7 +279,7 @@ var Kinds = []Description{
 	{Kind: RequestIgnored, Meaning: "A selector or subscription has no effect at an ordinary address", Report: "--why", Strict: true,
 		Remedy: "selectors and durable subscriptions need a queue or a topic"},
 	{Kind: Unavailable, Meaning: "Clients wait for the broker or router of their address", Report: "--why", Common: true,
-		Remedy: "repair the broker or the path to it"},
+		Remedy: "repair that broker or router, or the path to it"},
 	{Kind: NoReceiver, Meaning: "Messages are sent to an address without a queue or receiver", Report: "--why", Common: true, Strict: true,
 		Remedy: "start the receiver, create a queue, or correct the address"},
 	{Kind: Unroutable, Meaning: "The router rejects a sender's messages, or those of an anonymous sender have no destination", Report: "--why", Strict: true,

@@ -40,7 +40,7 @@ const (
 var reasonOrder = []string{
 	"no-leader", "not-connected", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "merge-failed", "merging", "other-site",
 	"older-router", "mismatch", "forward-shards", "not-routed", "dead-letters-wait", "saturated", "forward-wait", "forward-rejected", "queue-full",
-	"messages-refused", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "forward-source",
+	"messages-refused", "sender-stuck", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "forward-source",
 	"secondary-down", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "uncommitted", "unmatched",
 	"wildcard", "volatile", "no-subscription", "no-consumer", "rate-limit", "no-sender",
 }

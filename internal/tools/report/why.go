@@ -74,7 +74,7 @@ func (d *diagnosis) has(codes ...string) bool {
 }
 
 // deadEnds has the reason codes for the kinds of problems that say why an address leads nowhere.
-var deadEnds = map[problem.Kind]string{problem.ExchangeUnmatched: "unmatched", problem.StaleReplyAddress: "no-consumer"}
+var deadEnds = map[problem.Kind]string{problem.SenderStuck: "sender-stuck", problem.ExchangeUnmatched: "unmatched", problem.StaleReplyAddress: "no-consumer"}
 
 // explainDeadEnds adds the address's problems of those kinds.
 func (d *diagnosis) explainDeadEnds() {

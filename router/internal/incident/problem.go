@@ -93,8 +93,8 @@ func (f *Failure) subject() string {
 	if !looksGenerated(f.Container) {
 		who.Container = f.Container
 	}
-	return strings.TrimSpace(problem.LinkSubject(f.Direction, f.Address)+" "+who.String()) + ": " + timestamps.ReplaceAllString(f.Reason, "…")
+	return strings.TrimSpace(problem.LinkSubject(f.Direction, f.Address)+" "+who.String()) + ": " + incidentals.ReplaceAllString(f.Reason, "…")
 }
 
-// timestamps matches those in a reason, such as the current time in that of an expired certificate.
-var timestamps = regexp.MustCompile(`\d{4}-\d\d-\d\dT\S+`)
+// incidentals matches the times and ephemeral ports in a reason.
+var incidentals = regexp.MustCompile(`\d{4}-\d\d-\d\dT\S+|:\d+->`)

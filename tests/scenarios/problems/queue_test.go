@@ -155,6 +155,28 @@ func TestWhyNamesWhatDecidesTheFateOfMessages(t *testing.T) {
 				publishTen(other)
 			}
 		}, "^x: The durable subscription sub of client culprit was deleted 3 times .* missed 20 messages", "info .* deleted 3 times"},
+		"changed selector": {topic, func(culprit, other *Session) {
+			culprit.Receiver("x", DurableSubscriber("sub")).Suspend()
+			publishTen(other)
+			culprit.Receiver("x", DurableSubscriber("sub"), WithSelector("a = 1"))
+		}, "sub of client culprit was deleted with 10 messages", "info .* another selector"},
+		"starved": {queue("priorities", 10), func(culprit, other *Session) {
+			urgent, s, l := Text("urgent"), culprit.Sender(Named, "x"), other.Receiver("x")
+			urgent.Header = &amqp.Header{Priority: amqp.Some[uint8](9)}
+			s.Put(Text("normal"), urgent)
+			for range 70 {
+				s.Put(urgent)
+				Accept(l.Fetch("urgent"))
+				time.Sleep(time.Second)
+			}
+		}, "higher priority go first", "info .* higher priority go first"},
+		"half a message": {"", func(culprit, other *Session) {
+			other.Receiver("x").Grant(10)
+			culprit.Sender(Named, "x").Prepare(Text(LargeBody(3000000))).SendUpTo(2000000)
+			time.Sleep(time.Second)
+			other.Sender(Named, "x").Send(Text("m"))
+			time.Sleep(time.Minute)
+		}, "^x: A message of culprit .* halfway", "warn .* halfway"},
 		"shared subscription": {topic + Section("subscription", Attributes{"name": "s", "topic": "x"}), func(culprit, other *Session) {
 			culprit.Receiver("x::s").AcceptAll()
 			other.Receiver("x::s").AcceptAll()
