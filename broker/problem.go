@@ -149,8 +149,10 @@ func (k *core) logIncident(n *node, kind problem.Kind, severity problem.Severity
 // noteReplacement lists the messages of a subscription that its client replaces, which JMS defines as their end.
 func (n *node) noteReplacement(k *core) {
 	if s, count := &n.q.Definition.Subscription, n.q.Stats().Count; count > 0 {
-		k.opts.Problems.Note(n.newProblem(k, problem.MessagesLost, problem.Info,
+		p := n.newProblem(k, problem.MessagesLost, problem.Info,
 			"The %s was deleted with %s, because its client has subscribed with another selector, topic or option",
-			problem.SubscriptionLabel("", s.Name, s.Client, false), messages(count)).Advising("unless that is intended, give each selector a subscription name of its own"))
+			problem.SubscriptionLabel("", s.Name, s.Client, false), messages(count))
+		p.Subject += " replaced" // so that it hides no other loss
+		k.opts.Problems.Note(p.Advising("unless that is intended, give each selector a subscription name of its own"))
 	}
 }

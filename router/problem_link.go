@@ -109,7 +109,7 @@ func (l *link) awaitedSender() (sender *Conn, progress uint32) {
 	if l.out == nil || l.out.queue.n < 2 {
 		return nil, 0
 	}
-	if s := l.out.queue.at(0).stream; s != nil && s.source != nil && s.awaitsChunks() {
+	if s := l.out.queue.at(0).stream; s != nil && s.source != nil && !s.source.streams.closed.Load() && s.awaitsChunks() {
 		return s.source.conn, s.position + uint32(s.size)
 	}
 	return nil, 0

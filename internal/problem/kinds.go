@@ -269,7 +269,7 @@ var Kinds = []Description{
 	{Kind: LinkRefused, Meaning: "A sender or receiver was refused", Report: "--failures", Strict: true,
 		Remedy: "correct the client's address, or the policy"},
 	{Kind: SenderStuck, Meaning: "A sender has stopped in the middle of a message, and others wait behind that", Report: "--why",
-		Remedy: "repair or restart that sender"},
+		Remedy: "repair that sender, or the network to it"},
 	{Kind: ConsumerStuck, Meaning: "A consumer or external broker does not take or settle its messages", Report: "--why",
 		Remedy: "unless it is only slow, repair or restart that client"},
 	{Kind: ConsumerSlow, Meaning: "The router drops or settles messages for a consumer that does not keep up", Report: "--clients",

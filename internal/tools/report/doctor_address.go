@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"qdrouter/internal/problem"
 )
 
 // maxAddressFindings is how many addresses each check reports individually, for each status.
@@ -69,7 +71,8 @@ var comparisons = []string{"mismatch", "older-router", "forward-shards", "not-ro
 // another router causes, which may not have answered.
 func (d *diagnosis) isListed(r reason) bool {
 	s := cmp.Or(r.reporter, d.net.router(r.router))
-	return s != nil && s.listsProblems && (d.listed || r.reporter == nil || r.kind != "") && !slices.Contains(comparisons, r.code)
+	asSevere := d.listed == problem.Critical || (d.listed == problem.Warning && r.severity != severityFault)
+	return s != nil && s.listsProblems && (asSevere || r.reporter == nil || r.kind != "") && !slices.Contains(comparisons, r.code)
 }
 
 func (d *diagnosis) finding(r reason) finding {

@@ -18,7 +18,8 @@ func (x *healthCheck) addProblems() {
 	}
 	for _, p := range all {
 		if p.Address != "" && p.Severity > problem.Info && p.Last.IsZero() {
-			x.net.address(p.Address).listed = true
+			a := x.net.address(p.Address)
+			a.listed = max(a.listed, x.net.rate(&p))
 		}
 	}
 	all = slices.DeleteFunc(problem.Merge(all), x.net.isSymptom)

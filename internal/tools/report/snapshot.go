@@ -51,8 +51,8 @@ type addressState struct {
 	brokers    map[*routerState]string // by router: its broker that has the name, or the container id of an autolink for it
 	reasons    []reason                // reported by the routers
 	refusals   []refusal
-	listed     bool // --doctor has found a condition of it in a list of problems
-	twoKinds   bool // --doctor has reported that it is both a queue and a topic
+	listed     problem.Severity // the worst of its listed conditions, as --doctor rates them
+	twoKinds   bool             // --doctor has reported that it is both a queue and a topic
 
 	isTopic    bool // by the directory, which knows also while the broker is away
 	autoLinked bool

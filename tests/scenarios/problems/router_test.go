@@ -442,3 +442,16 @@ func TestEachMessageIsCountedOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestListedWarningHidesNoFailure(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		s := startScene(t)
+		s.b.Connect(t).Receiver("x").Grant(10)
+		s.b.Connect(t).Sender(Named, "x").Prepare(Text(LargeBody(3000000))).SendUpTo(2000000)
+		time.Sleep(time.Second)
+		s.a.Connect(t).Sender(Named, "x").Send(Text("m"))
+		time.Sleep(time.Minute)
+		t.ExpectReport(s.a, "doctor", "(?s)FAIL +Address x is blocked.*warn .* halfway", "no router lists")
+	})
+}
