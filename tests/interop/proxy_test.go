@@ -105,6 +105,7 @@ func TestEdgeThroughProxyAndBalancer(t *testing.T) {
 					back, front, startTinyproxy(t, front), proxySecret, c.connector))
 			awaitAttribute(t, hub, "connection", "host", "127.0.0.7:")
 			awaitAttribute(t, edge, "connector", "lastError", "403 Forbidden")
+			awaitAttribute(t, edge, "knownBroker", "router", "interior") // until then, q is an ordinary address there
 			echoThroughQueue(t, edge)
 			if shown := edge.Qdstat(t, "--neighbours"); strings.Contains(shown, " %") != strings.Contains(c.connector, "compression") {
 				t.Errorf("with %s, qdstat shows\n%s", c.connector, shown)
