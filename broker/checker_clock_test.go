@@ -77,17 +77,37 @@ func (s *checkerSite) leadWithWrongClock() (heal func()) {
 	}
 }
 
-// sendExpiring sends durable messages with checkedTTL to bulkQueue.
+// sendExpiring sends messages with checkedTTL, which must arrive.
 func (s *checkerSite) sendExpiring(at *machine) {
 	for range 10 {
-		id := s.bulk.last.Add(1)
-		m := goamqp.NewMessage(bulkBody(id, 100))
-		m.Header = &goamqp.MessageHeader{Durable: true, TTL: checkedTTL}
-		s.await("a message with a TTL to be accepted", func() bool {
-			return s.withSender(at, bulkQueue, func(ctx context.Context, sender *goamqp.Sender) error { return sendAccepted(ctx, sender, m) }) == nil
-		})
-		s.bulk.note(id, true)
+		s.bulk.note(s.sendWithTTL(at, checkedTTL), true)
 	}
+}
+
+// sendWithTTL sends a durable message to bulkQueue, and returns its id.
+func (s *checkerSite) sendWithTTL(at *machine, ttl time.Duration) (id uint64) {
+	id = s.bulk.last.Add(1)
+	m := goamqp.NewMessage(bulkBody(id, 100))
+	m.Header = &goamqp.MessageHeader{Durable: true, TTL: ttl}
+	s.await("a message with a TTL to be accepted", func() bool {
+		return s.withSender(at, bulkQueue, func(ctx context.Context, sender *goamqp.Sender) error { return sendAccepted(ctx, sender, m) }) == nil
+	})
+	return id
+}
+
+// awaitExpiry waits until the leader has expired a message with a short TTL, and with it any other that it takes to be due.
+func (s *checkerSite) awaitExpiry(leader *machine) {
+	depth := func() int {
+		var queue struct{ MsgDepth int }
+		s.await(bulkQueue+" to show its unexpired messages", func() bool {
+			out, _ := s.qdmanage(leader, "read", "--type", "queue", "--name", bulkQueue)
+			return json.Unmarshal([]byte(out), &queue) == nil && queue.MsgDepth > 0
+		})
+		return queue.MsgDepth
+	}
+	before := depth()
+	s.sendWithTTL(leader, 3*time.Second)
+	s.await("a message to expire", func() bool { return depth() <= before })
 }
 
 // moveLeadership makes a member the leader, by a transfer or by killing the leader.
@@ -105,7 +125,7 @@ func (s *checkerSite) moveLeadership(from, to, third *machine) {
 		return s.state(to) == cluster.Active
 	})
 	s.awaitMessageFlow()
-	time.Sleep(3 * time.Second) // time to expire messages, also with only two clocks to compare
+	s.awaitExpiry(to) // after a kill, with only two clocks to compare
 	s.start(from)
 	s.awaitHealthy()
 }

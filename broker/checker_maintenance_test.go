@@ -145,11 +145,11 @@ func (s *checkerSite) slowSnapshot() (heal func()) {
 	}
 }
 
-// compactStores consumes a backlog, so that the members compact their stores during this round's other fault and the next round.
+// compactStores builds a backlog during this round's other fault and consumes it, so that the members compact their stores into the next round.
 func (s *checkerSite) compactStores() (heal func()) {
-	sent := s.startSending(slices.Repeat([]int{100_000}, 800))
-	s.followUps = append(s.followUps, func() {
-		sent()
+	backlog := slices.Repeat([]int{100_000}, 800)
+	s.followUps = append(s.followUps, s.startSending(backlog), func() {
+		s.startSending(backlog[min(s.bulk.missing(), len(backlog)):])() // replaces what the other fault's follow-up has consumed
 		before := s.logged("compacted queues.db")
 		s.drain()
 		s.await("a compaction", func() bool { return s.logged("compacted queues.db") > before })
