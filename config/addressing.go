@@ -59,7 +59,7 @@ func (c *addressingChecker) refuse(e *Entity, reason string) bool {
 
 // warn records a warning. It returns false, so that a check can return its result to drop the entity.
 func (c *addressingChecker) warn(module, level, format string, args ...any) bool {
-	c.warnings = append(c.warnings, Warning{Module: module, Level: level, Text: fmt.Sprintf(format, args...)})
+	c.warnings = append(c.warnings, Warning{Module: module, Level: level, Text: fmt.Sprintf(format, args...), Kind: SkippedSection})
 	return false
 }
 

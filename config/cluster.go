@@ -80,7 +80,7 @@ func (l *loader) checkClusters(entities []*Entity, faulty map[string]bool) {
 			l.addProblems(e, e.Given, attrErrorf(e.Type, "sslProfile", "Cannot find sslProfile '%s'", name))
 		}
 		if text := clusterAuthWarning(e, entities); text != "" {
-			l.warn(e, Warning{Module: "AGENT", Level: "warning", Text: fmt.Sprintf("brokerCluster '%s': %s", e.Str("name"), text)})
+			l.warn(e, agentWarning(LikelyMistake, "brokerCluster '%s': %s", e.Str("name"), text))
 		}
 	}
 }

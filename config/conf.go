@@ -86,14 +86,24 @@ func redactLine(line string) string {
 	return safetext.Redact(secretLine.ReplaceAllString(line, "${1}"+Mask))
 }
 
+// redactInvalid is redactLine for the current line, which is invalid. After a line with a secret it may be the rest of that.
+func (r *confReader) redactInvalid(line string) string {
+	if r.next > 1 {
+		if name := leadingName.FindStringSubmatch(strings.TrimSpace(r.lines[r.next-2])); name != nil && safetext.IsSecretName(name[1]) {
+			return Mask
+		}
+	}
+	return redactLine(line)
+}
+
 // invalidLine reports a line that matches none of the forms (CFG B11).
 func (r *confReader) invalidLine(line, why string) {
 	r.warnInvalid(line)
-	r.errorf(r.next, "", "%s: %s", why, redactLine(line))
+	r.errorf(r.next, "", "%s: %s", why, r.redactInvalid(line))
 }
 
 func (r *confReader) warnInvalid(line string) {
-	r.warnings = append(r.warnings, lineWarning{r.next, fmt.Sprintf("Invalid config file syntax (line %d):\n>>> %s", r.next, redactLine(line))})
+	r.warnings = append(r.warnings, lineWarning{line: r.next, text: fmt.Sprintf("Invalid config file syntax (line %d):\n>>> %s", r.next, r.redactInvalid(line))})
 }
 
 // nextLine returns the next line that is neither blank nor a comment, trimmed (CFG B2).
@@ -251,7 +261,7 @@ func (r *confReader) readAttribute(full string, unquoted bool) (key string, valu
 	}
 	if m := itemLine.FindStringSubmatch(line); m != nil {
 		if n := len(line); n < len(full) && full[n] == '#' {
-			r.warnings = append(r.warnings, lineWarning{r.next, fmt.Sprintf("Value of attribute '%s' is cut at '#'", m[1])})
+			r.warnings = append(r.warnings, lineWarning{line: r.next, text: fmt.Sprintf("Value of attribute '%s' is cut at '#'", m[1])})
 		}
 		return r.decodeScalar(m[1], m[2], unquoted)
 	}

@@ -1,6 +1,6 @@
 package config
 
-import "strings"
+import "fmt"
 
 // Config is a configuration file that was read and checked.
 type Config struct {
@@ -33,14 +33,22 @@ type Warning struct {
 	Level  string
 	Text   string
 	Place  string // FILE:LINE of the section concerned, or ""
+	Kind   WarningKind
 }
 
-// SkipsSection reports whether a section is left out of the configuration (CFG D1).
-func (w Warning) SkipsSection() bool { return w.Level == "error" || w.Module == "ROUTER" }
+// A WarningKind says what a warning means for the configuration.
+type WarningKind string
 
-// IsDeprecation reports whether the warning is about a name of an older release.
-func (w Warning) IsDeprecation() bool {
-	return strings.Contains(w.Text, "deprecated") || strings.Contains(w.Text, "no longer part of the schema")
+// The kinds of warnings.
+const (
+	LikelyMistake  WarningKind = ""
+	Deprecation    WarningKind = "deprecation"     // a name of an older release
+	SkippedSection WarningKind = "skipped section" // the configuration lacks the section (CFG D1)
+)
+
+// agentWarning returns a warning of module AGENT.
+func agentWarning(kind WarningKind, format string, args ...any) Warning {
+	return Warning{Module: "AGENT", Level: "warning", Text: fmt.Sprintf(format, args...), Kind: kind}
 }
 
 // String returns the text, prefixed with Place if that is set.

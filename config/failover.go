@@ -57,11 +57,11 @@ var urlCredentials = regexp.MustCompile(`((?:^|,)\s*(?:[^,:]*://)?)[^,]*@`)
 
 // dropURLCredentials removes user names and passwords from the AMQP URLs of e and returns a warning for each attribute
 // that had some. The router never logs in with them, and it announces these URLs to its clients.
-func dropURLCredentials(e *Entity) (warnings []string) {
+func dropURLCredentials(e *Entity) (warnings []Warning) {
 	for _, attr := range []string{"failoverUrls", "alternateUrls", "url"} {
 		if urls := e.Str(attr); strings.Contains(urls, "@") {
 			e.Attrs[attr] = urlCredentials.ReplaceAllString(urls, "$1")
-			warnings = append(warnings, fmt.Sprintf("The user name and password in attribute '%s' of entity '%s' are ignored. Remove them from the URL",
+			warnings = append(warnings, agentWarning(LikelyMistake, "The user name and password in attribute '%s' of entity '%s' are ignored. Remove them from the URL",
 				attr, e.Type.ShortName()))
 		}
 	}

@@ -88,11 +88,12 @@ func (l *loader) warn(e *Entity, warnings ...Warning) {
 type lineWarning struct {
 	line int
 	text string
+	kind WarningKind
 }
 
 func (l *loader) addLineWarnings(file string, remarks ...lineWarning) {
 	for _, r := range remarks {
-		l.warn(&Entity{File: file, Line: r.line}, Warning{Module: "AGENT", Level: "warning", Text: r.text})
+		l.warn(&Entity{File: file, Line: r.line}, agentWarning(r.kind, "%s", r.text))
 	}
 }
 
@@ -199,11 +200,9 @@ func (l *loader) readEntities(file string, format Format, data []byte) (good []*
 			l.problems = append(l.problems, unknownSection(file, s))
 			continue
 		}
-		e, warnings, err := Normalize(t, s.values())
-		for _, text := range warnings {
-			l.addLineWarnings(file, lineWarning{s.line, text})
-		}
+		e, warnings, err := normalize(t, s.values())
 		e.File, e.Line = file, s.line
+		l.warn(e, warnings...)
 		for _, a := range s.attrs {
 			if known := t.Lookup(a.name); known != nil && e.IsGiven(known.Name) {
 				e.Given[known.Name] = a.line
@@ -284,9 +283,9 @@ func (l *loader) parse(file string, format Format, data []byte) {
 	for _, e := range entities {
 		switch {
 		case e.Type.Name == "console": // CFG D7
-			l.warn(e, Warning{Module: "AGENT", Level: "warning", Text: "Console entity is deprecated: Use http:yes on listener entity instead"})
+			l.warn(e, agentWarning(Deprecation, "Console entity is deprecated: Use http:yes on listener entity instead"))
 		case e.Type.Name == "authServicePlugin" && e.Has("authService") && e.Str("host") == "":
-			l.warn(e, Warning{Module: "CONN_MGR", Level: "warning",
+			l.warn(e, Warning{Module: "CONN_MGR", Level: "warning", Kind: Deprecation,
 				Text: "Attribute authService of entity authServicePlugin has been deprecated. Use host and port instead."})
 		}
 	}

@@ -42,6 +42,14 @@ func attrErrorf(t *EntityType, attr, format string, args ...any) *AttrError {
 // The warnings are log texts for module AGENT. The error joins one *AttrError for each problem; the entity then holds the valid
 // attributes.
 func Normalize(t *EntityType, attrs map[string]any) (e *Entity, warnings []string, err error) {
+	e, found, err := normalize(t, attrs)
+	for _, w := range found {
+		warnings = append(warnings, w.Text)
+	}
+	return e, warnings, err
+}
+
+func normalize(t *EntityType, attrs map[string]any) (e *Entity, warnings []Warning, err error) {
 	var errs []error
 	e = &Entity{Type: t, Attrs: map[string]any{}, Given: map[string]int{}}
 	all := t.AllAttributes()
@@ -60,7 +68,7 @@ func Normalize(t *EntityType, attrs map[string]any) (e *Entity, warnings []strin
 					a.DeprecationName, a.Name, t.ShortName()))
 				continue
 			default:
-				warnings = append(warnings, fmt.Sprintf("Attribute '%s' of entity '%s' has been deprecated. Use '%s' instead",
+				warnings = append(warnings, agentWarning(Deprecation, "Attribute '%s' of entity '%s' has been deprecated. Use '%s' instead",
 					a.DeprecationName, t.ShortName(), a.Name))
 				value, given = old, a.DeprecationName
 			}

@@ -60,7 +60,7 @@ func (t *translator) translateSection(s *section) {
 		t.translatePolicy(s)
 	case "log":
 		if a := s.get("module"); a != nil && slices.Contains(removedLogModules, fmt.Sprint(a.value)) {
-			t.warnf("Value '%v' of attribute 'module' of entity 'log' is no longer part of the schema; treated as a module without events", a.value)
+			t.warnf(Deprecation, "Value '%v' of attribute 'module' of entity 'log' is no longer part of the schema; treated as a module without events", a.value)
 			return
 		}
 	case "fixedAddress":
@@ -87,8 +87,8 @@ func (t *translator) translateSection(s *section) {
 // removedLogModules are the log modules that only older releases had.
 var removedLogModules = []string{"CONFIG", "DISPATCH", "TCP_ADAPTOR", "HTTP_ADAPTOR"}
 
-func (t *translator) warnf(format string, args ...any) {
-	t.warnings = append(t.warnings, lineWarning{t.line, fmt.Sprintf(format, args...)})
+func (t *translator) warnf(kind WarningKind, format string, args ...any) {
+	t.warnings = append(t.warnings, lineWarning{t.line, fmt.Sprintf(format, args...), kind})
 }
 
 func (t *translator) errorf(s *section, line int, attr, format string, args ...any) {
@@ -96,11 +96,11 @@ func (t *translator) errorf(s *section, line int, attr, format string, args ...a
 }
 
 func (t *translator) warnRemovedAttr(s *section, attr, as string) {
-	t.warnf("Attribute '%s' of entity '%s' is no longer part of the schema; treated as %s", attr, s.name, as)
+	t.warnf(Deprecation, "Attribute '%s' of entity '%s' is no longer part of the schema; treated as %s", attr, s.name, as)
 }
 
 func (t *translator) warnRemovedSection(s *section, as string) {
-	t.warnf("Entity '%s' is no longer part of the schema; treated as %s", s.name, as)
+	t.warnf(Deprecation, "Entity '%s' is no longer part of the schema; treated as %s", s.name, as)
 }
 
 // renameAttr gives an attribute its new name. Setting both names is an error.
@@ -159,7 +159,7 @@ func (t *translator) translateAddr(s *section) {
 func (t *translator) translateRole(s *section) {
 	for old, name := range map[string]string{"on-demand": "route-container", "edge-uplink": "edge"} {
 		if a := s.get("role"); a != nil && a.value == old {
-			t.warnf("Value '%s' of attribute 'role' of entity '%s' is no longer part of the schema; treated as '%s'", old, s.name, name)
+			t.warnf(Deprecation, "Value '%s' of attribute 'role' of entity '%s' is no longer part of the schema; treated as '%s'", old, s.name, name)
 			a.value = name
 		}
 	}

@@ -95,7 +95,7 @@ func (e *Entity) Password() (password string, warnings []Warning, err error) {
 	case e.Type.Name == "sslProfile" && e.Has("password"):
 		return e.resolvePassword(SSLProfilePassword, "password")
 	case e.Type.Name == "sslProfile" && e.Has("passwordFile"):
-		warning := Warning{Module: "CONN_MGR", Level: "warning", Text: "Attribute passwordFile of entity sslProfile has been deprecated. " +
+		warning := Warning{Module: "CONN_MGR", Level: "warning", Kind: Deprecation, Text: "Attribute passwordFile of entity sslProfile has been deprecated. " +
 			"Use password field with the file: prefix instead."}
 		password, warnings, err := readPassword(e.Str("passwordFile"))
 		return password, append([]Warning{warning}, warnings...), err

@@ -28,7 +28,7 @@ const noProxies = "connectors cannot use HTTP proxies"
 // stripSkupper removes skupper-router settings from a section, with a warning or an error for each. It reports whether to keep the
 // section.
 func (t *translator) stripSkupper(s *section) bool {
-	ignore := func(what string) { t.warnf("%s is specific to skupper-router and is ignored", what) }
+	ignore := func(what string) { t.warnf(LikelyMistake, "%s is specific to skupper-router and is ignored", what) }
 	refuse := func(line int, attr, why string) {
 		t.errorf(s, line, attr, "this skupper-router setting is not supported: %s", why)
 	}

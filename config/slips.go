@@ -18,7 +18,7 @@ func findSlips(s *section, format Format, expanding bool) (warnings []lineWarnin
 	firstLine := make(map[string]int, len(s.attrs))
 	for _, a := range s.attrs {
 		warn := func(text string) {
-			warnings = append(warnings, lineWarning{a.line, fmt.Sprintf("Attribute '%s' of '%s' %s", a.name, s.name, text)})
+			warnings = append(warnings, lineWarning{line: a.line, text: fmt.Sprintf("Attribute '%s' of '%s' %s", a.name, s.name, text)})
 		}
 		if line, repeated := firstLine[a.name]; repeated {
 			warn(fmt.Sprintf("is already set on line %d; the last value applies", line))
@@ -45,7 +45,7 @@ func findSlips(s *section, format Format, expanding bool) (warnings []lineWarnin
 
 // repeatedKey returns the warning for a key that occurs twice in a nested map.
 func repeatedKey(line int, key string) lineWarning {
-	return lineWarning{line, fmt.Sprintf("Key '%s' is repeated in its map; the last value applies", safetext.Truncate(key, 100))}
+	return lineWarning{line: line, text: fmt.Sprintf("Key '%s' is repeated in its map; the last value applies", safetext.Truncate(key, 100))}
 }
 
 var (

@@ -114,3 +114,29 @@ func TestLinkRouteWithoutConnectionOnInteriorRouter(t *testing.T) {
 		t.Errorf("warnings: %v", got)
 	}
 }
+
+func TestWarningsHaveTheirKind(t *testing.T) {
+	for text, want := range map[string]WarningKind{
+		"router {\n helloInterval: 2\n}":                     Deprecation,
+		"console {\n proxy: a\n home: b\n}":                  Deprecation,
+		"router {\n routerId: A\n}":                          Deprecation,
+		"address {\n prefix: deprecated\n pattern: b\n}":     SkippedSection,
+		"binding {\n exchangeName: x\n nextHopAddress: y\n}": SkippedSection,
+		"router {\n id: A\n id: B\n}":                        LikelyMistake,
+		"listener {\n failoverUrls: amqp://a:b@c\n}":         LikelyMistake,
+	} {
+		c, err := Parse("c.conf", FormatConf, []byte(text))
+		if err != nil || len(c.Warnings) != 1 || c.Warnings[0].Kind != want {
+			t.Errorf("%s\n%v and %#v, want one warning of the kind %q", text, err, c.Warnings, want)
+		}
+	}
+}
+
+func TestWrappedPasswordIsMasked(t *testing.T) {
+	for _, value := range []string{"\n hunter2", " pass:\n hunter2", " correct\r\n horse hunter2", "\n \"hunter2\""} {
+		c, err := Parse("c.conf", FormatConf, []byte("connector {\n saslPassword:"+value+"\n}"))
+		if got := fmt.Sprint(err, c.Warnings); err == nil || strings.Contains(got, "hunter2") {
+			t.Errorf("%q: %s", value, got)
+		}
+	}
+}

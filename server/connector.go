@@ -367,7 +367,7 @@ func (s *Server) CreateConnector(e *config.Entity) error {
 	for _, w := range connectorWarnings(s.mode(), e, s.profiles) {
 		level, _ := logging.ParseLevel(w.Level)
 		s.logf(w.Module, level, "%s (connector to %s)", w.Text, c.hostPort)
-		if level >= logging.Warning && !w.IsDeprecation() {
+		if level >= logging.Warning {
 			c.mistakes = append(c.mistakes, mistake("Connector "+c.name+": "+w.Text))
 		}
 	}

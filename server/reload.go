@@ -149,10 +149,10 @@ func (s *Server) warnUnimplemented(settings []string) {
 func (s *Server) reportMistakes(cfg *config.Config) (texts, skipped []string) {
 	var held []problem.Problem
 	for _, w := range cfg.Warnings {
-		if w.SkipsSection() && !slices.ContainsFunc(s.cfg.Warnings, func(old config.Warning) bool { return old.Text == w.Text }) {
+		if w.Kind == config.SkippedSection && !slices.ContainsFunc(s.cfg.Warnings, func(old config.Warning) bool { return old.Text == w.Text }) {
 			skipped = append(skipped, w.String())
 			held = append(held, problem.ReloadFailed.New(problem.Warning, w.String(), "A section is not applied: %v", w))
-		} else if !w.IsDeprecation() {
+		} else if w.Kind != config.Deprecation {
 			texts = append(texts, w.String())
 		}
 	}
