@@ -8,6 +8,7 @@ import (
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/directory"
+	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 	"qdrouter/management/internal/sections"
 )
@@ -310,14 +311,19 @@ func (a *Agent) warnOfKeptSettings(name string, created *config.Entity) {
 		}
 		d.Name, d.Waypoint = topic, false
 		if difference := sections.Difference(sectionHost{a}, &q.Definition, d); difference != "" {
-			a.warningf("The topic %s/%s and its subscriptions keep other settings than the topicTemplate %s: %s. To change them, run %s with the new settings",
+			p := problem.Configuration.New(problem.Info, "",
+				"The topic %s/%s and its subscriptions keep other settings than the topicTemplate %s: %s. To change them, run %s with the new settings",
 				name, topic, template.Str("prefix"), difference, safetext.NewCommand("qdmanage", "update", "--type", "topic").Option("--name", topic))
+			a.warningf("%s", p.Text)
+			a.findings.add(findingKey{keptSettings, name + "/" + topic},
+				finding{Problem: p.Advising("update the topic"), broker: name, queue: topic, template: template, wanted: d})
 		}
 	}
 }
 
 // deleteTemplate leaves the removal of a template to updateLists, because a reload may create it again with other settings.
 func deleteTemplate(a *Agent, e *entity) error {
+	a.findings.resolveIf(func(_ findingKey, f *finding) bool { return f.template == e.config })
 	a.deletedTemplates = append(a.deletedTemplates, e.identity)
 	a.listOf(e.config.Str("broker")).outdated = true
 	return nil

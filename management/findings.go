@@ -6,8 +6,10 @@ import (
 	"sync"
 	"time"
 
+	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/internal/problem"
+	"qdrouter/management/internal/sections"
 )
 
 // A findingKey names what is wrong with which entity.
@@ -20,6 +22,7 @@ const (
 	notInFile         = "not in the file"
 	notDurable        = "not durable"
 	openSource        = "open"
+	keptSettings      = "keeps its settings"
 	noWaypoint        = "waypoint"
 	noRoutes          = "link routes"
 	noTemplates       = "templates"
@@ -30,6 +33,9 @@ type finding struct {
 	problem.Problem
 	broker string // if set, it is listed only while that broker serves its queues here
 	queue  string // if set, it ends with that queue or topic
+
+	template *config.Entity    // if set, it ends with that template,
+	wanted   *queue.Definition // or when the topic has these settings
 }
 
 // maxFindings bounds the findings of severity info, which requests can cause. Further ones are only logged.
@@ -81,8 +87,8 @@ func (a *Agent) raiseFindings(stallLimit time.Duration, raise problem.Raise) {
 		case b.Stalled(stallLimit) != nil || b.Where() != nil:
 			continue
 		case f.queue != "":
-			_, exists := b.Queue(f.queue)
-			gone[f] = !exists
+			q, exists := b.Queue(f.queue)
+			gone[f] = !exists || (f.wanted != nil && sections.Difference(sectionHost{a}, &q.Definition, f.wanted) == "")
 		}
 		if !gone[f] {
 			raise(f.Problem)
@@ -108,7 +114,7 @@ func (a *Agent) listUnapplied(c change, reason string) {
 // warnOfMistake logs and lists a likely mistake at a broker. queue may be "".
 func (a *Agent) warnOfMistake(key findingKey, broker, queue, remedy, format string, args ...any) {
 	a.warningf(format, args...)
-	a.findings.add(key, finding{problem.Configuration.New(problem.Info, "", format, args...).Advising(remedy), broker, queue})
+	a.findings.add(key, finding{Problem: problem.Configuration.New(problem.Info, "", format, args...).Advising(remedy), broker: broker, queue: queue})
 }
 
 // noteAttempt logs and lists the error of a step that a broker needs, until an attempt has none.

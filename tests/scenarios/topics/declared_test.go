@@ -253,13 +253,25 @@ func TestDeadLettersReachASubscriptionOfAUserAtItsQuota(t *testing.T) {
 
 func TestEditedTemplateNamesTheSubscriptionsThatItDoesNotChange(t *testing.T) {
 	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		r := Standalone(t, StoreSection(t), EventsTemplate, Section("subscription", Attributes{"name": "events.#::audit"}))
-		Start(r)
-		r.ReplaceSection(EventsTemplate, Section("topicTemplate", Attributes{"prefix": "events", "ackTimeout": 5000}))
-		r.Reload()
-		r.AwaitLog("keep other settings than the topicTemplate events: ackTimeout is 0 in the store and 5000 in the file. To change them")
-	})
+	edited := Section("topicTemplate", Attributes{"prefix": "events", "ackTimeout": 5000})
+	for name, repair := range map[string]func(*Simulation, *Router){
+		"topic updated": func(t *Simulation, r *Router) { r.Agent(t).Change("topic", "events.#", "ackTimeout", 5000) },
+		"edit undone": func(_ *Simulation, r *Router) {
+			r.ReplaceSection(edited, EventsTemplate)
+			r.Reload()
+		},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			r := Standalone(t, StoreSection(t), EventsTemplate, Section("subscription", Attributes{"name": "events.#::audit"}))
+			Start(r)
+			r.ReplaceSection(EventsTemplate, edited)
+			r.Reload()
+			r.AwaitLog("keep other settings than the topicTemplate events: ackTimeout is 0 in the store and 5000 in the file. To change them")
+			t.ExpectReport(r, "doctor", "info .* keep other settings", "FAIL")
+			repair(t, r)
+			t.ExpectReport(r, "doctor", "no router lists", "keep other settings")
+		})
+	}
 }
 
 func TestRestartKeepsTheRaisedLimitOfARingTopic(t *testing.T) {
