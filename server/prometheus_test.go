@@ -25,7 +25,7 @@ func TestEveryPanelHasData(t *testing.T) {
 	t.Parallel()
 	program, err := exec.LookPath("prometheus")
 	if err != nil {
-		t.Skip("Debian's package prometheus is not installed")
+		t.Fatal(`prometheus is not installed: run "make prometheus", or pass -short`)
 	}
 	_, _, profile := tlsFiles(t)
 	r := start(t, profile+listenerL+httpListener("web")+section("queue", "name: orders", "maxCount: 10", "flowStopCount: 2")+
