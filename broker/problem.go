@@ -53,10 +53,12 @@ func (k *core) listed(f *problem.Finding) problem.Problem {
 		if space := unquoted(queuelink.TenantOf(c.User)); space == "" || !strings.HasPrefix(p.Owner, space) {
 			p.Owner = ""
 		}
-		if c.Router == k.opts.Router {
+		if c.Router != "" {
 			p.Connection = c.Connection
-		} else if c.Connection != 0 {
-			p.Text += fmt.Sprintf(" (connection %d of router %s)", c.Connection, c.Router)
+		}
+		if p.Connection != 0 && c.Router != k.opts.Router {
+			p.ClientRouter = c.Router
+			p.Text += p.ClientPlace()
 		}
 	}
 	return p

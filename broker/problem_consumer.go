@@ -110,7 +110,7 @@ func (j *judgement) stalledConsumer(l *outLink, served bool, ready int64, waited
 	case (served || l.consumer.Standby()) && (l.holds() == 0 || idle < hung):
 		return false
 	default:
-		kind = problem.ConsumerStuck
+		kind = problem.ConsumerIdle
 	}
 	code, fault := "unsettled", "has not settled "+messages(l.holds())
 	if l.acks.enlisted > 0 {

@@ -32,6 +32,8 @@ var problemTypes = []EntityType{
 				Description: "the address or address space whose tenant may read the problem. Null if only operators may"},
 			{Name: "connectionId", Type: String, Wire: "string", Nullable: true,
 				Description: "identity of the connection that causes it"},
+			{Name: "clientRouter", Type: String, Wire: "string", Nullable: true,
+				Description: "id of the router that has that connection. Null for this router"},
 			{Name: "omitted", Type: Integer, Wire: "ulong",
 				Description: "if not 0, the entry stands for that many problems beyond the first 100 of its kind"},
 		},

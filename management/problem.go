@@ -24,6 +24,7 @@ var problemColumns = columns[problem.Problem]{
 	"count":        func(p *problem.Problem) any { return p.Count },
 	"address":      func(p *problem.Problem) any { return orNull(p.Address) },
 	"connectionId": func(p *problem.Problem) any { return identityOrNull(p.Connection) },
+	"clientRouter": func(p *problem.Problem) any { return orNull(p.ClientRouter) },
 	"omitted":      func(p *problem.Problem) any { return uint64(p.Omitted) },
 	"owner":        func(p *problem.Problem) any { return orNull(p.Owner) },
 }

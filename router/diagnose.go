@@ -183,10 +183,10 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		return q.queueUnavailable(a)
 	case toExternal && credit == 0 && zeroAt != 0 && q.now-zeroAt >= minBlockedTime && !stuck:
 		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
-			"The external broker of %s has given its sender no credit for %s", a.key.Text(), formatDuration(q.now-zeroAt))}
+			"The external broker of %s has given its sender no credit for %s", a.key.Text(), problem.LongAge(q.now-zeroAt))}
 	case direct && !toExternal && credit == 0 && zeroAt != 0 && q.now-zeroAt >= minBlockedTime:
 		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
-			"The %s %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", q.noun(a), a.key.Text(), formatDuration(q.now-zeroAt))}
+			"The %s %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", q.noun(a), a.key.Text(), problem.LongAge(q.now-zeroAt))}
 	case direct && stuck:
 		return &Blocked{Code: BlockedUnsettled, Router: host, Text: fmt.Sprintf(
 			"%s sent to the %s %s and not accepted yet", countMessages(unsettled, "was", "were"), q.noun(a), a.key.Text())}
@@ -207,7 +207,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		if b, _ := q.diagnoseReceiver(in.pair.out); b != nil || credit > 0 {
 			return b
 		}
-		return blockedByPeer(in.pair.out, BlockedNoCredit, "%s has given the sender no credit for %s", formatDuration(q.now-zeroAt))
+		return blockedByPeer(in.pair.out, BlockedNoCredit, "%s has given the sender no credit for %s", problem.LongAge(q.now-zeroAt))
 	case poor:
 		return &Blocked{Code: BlockedMemory, Text: "Undelivered messages have nearly used up the router's memory for messages (messageMemory)"}
 	case a == nil:
@@ -348,20 +348,20 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 		if queued > 0 {
 			text += "; " + countMessages(queued, "waits", "wait") + " behind them"
 		}
-		return blockedByPeer(out, BlockedUnsettled, text, countMessages(unsettled, "", ""), formatDuration(since(sentAt))), queued + unsettled
+		return blockedByPeer(out, BlockedUnsettled, text, countMessages(unsettled, "", ""), problem.LongAge(since(sentAt))), queued + unsettled
 	case queued == 0 || since(queuedAt) < minBlockedTime:
 		return nil, 0
 	case credit > 0 && windowClosed:
 		return blockedByPeer(out, BlockedNotReading, "%s has given credit, but its session window (incoming-window) is closed; %s for it, the oldest for %s",
-			countMessages(queued, "waits", "wait"), formatDuration(since(queuedAt))), queued
+			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt))), queued
 	case credit > 0:
 		return blockedByPeer(out, BlockedNotReading, "%s does not read its connection; %s for it, the oldest for %s",
-			countMessages(queued, "waits", "wait"), formatDuration(since(queuedAt))), queued
+			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt))), queued
 	case draining:
 		return blockedByPeer(out, BlockedDraining, "%s drained its link and has given no credit since; %s for it, the oldest for %s",
-			countMessages(queued, "waits", "wait"), formatDuration(since(queuedAt))), queued
+			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt))), queued
 	}
-	return blockedByPeer(out, BlockedNoCredit, "%s has given no credit for %s; %s for it", formatDuration(q.now-zeroAt), countMessages(queued, "waits", "wait")), queued
+	return blockedByPeer(out, BlockedNoCredit, "%s has given no credit for %s; %s for it", problem.LongAge(q.now-zeroAt), countMessages(queued, "waits", "wait")), queued
 }
 
 // recentRefusal explains a link to the address that was refused within refusalWindow, or returns nil. A refusal blocks the address
@@ -455,21 +455,6 @@ func countMessages(n uint64, one, many string) string {
 	return strings.TrimSpace(fmt.Sprintf("%d messages %s", n, many))
 }
 
-// formatDuration formats nanoseconds in whole seconds, minutes, hours or days.
-func formatDuration(ns int64) string {
-	const minute, hour, day = 60, 3600, 24 * 3600
-	switch s := max(ns, 0) / 1e9; {
-	case s < 2*minute:
-		return fmt.Sprintf("%d s", s)
-	case s < 2*hour:
-		return fmt.Sprintf("%d min", s/minute)
-	case s < 2*day:
-		return fmt.Sprintf("%d h", s/hour)
-	default:
-		return fmt.Sprintf("%d days", s/day)
-	}
-}
-
 // The following functions explain to an operator why the clients of a queue or topic wait.
 
 // describeTwoKinds explains a name that is a queue at one broker and a topic at another.
@@ -539,7 +524,7 @@ func (r *core) statusOf(name string) (s nameStatus) {
 		router, _ := away.Host.Names()
 		s.blocked = &Blocked{Code: code, Router: router, Text: fmt.Sprintf(
 			"The %s %s %s wait for %v, which router %s has not reached for %s"+forgetAdvice+"%s", s.noun, name, who, away.Host, r.opts.ID,
-			formatDuration(int64(r.catalog.UnreachedFor(away))), ForgetCommand(away.Host))}
+			problem.LongAge(int64(r.catalog.UnreachedFor(away))), ForgetCommand(away.Host))}
 	case q.Hidden != nil:
 		router, _ := q.Hidden.Host.Names()
 		s.blocked = &Blocked{Code: blockedMerging, Router: router, Text: fmt.Sprintf(

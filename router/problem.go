@@ -67,6 +67,19 @@ func (r *Router) warnOfIrregularity(format string, args ...any) {
 	r.opts.Problems.Note(problem.Irregular.New(problem.Info, text, "%s", text))
 }
 
+// noteMulticastGaps lists the multicast addresses whose local consumers have lost their uplink. Neither they nor the senders learn of it (EDGE 3.11).
+func (e *edge) noteMulticastGaps(lost *Conn) {
+	room := problem.MaxOfKind
+	for a, p := range e.proxies {
+		if name := a.key.Text(); room > 0 && a.dist == Multicast && p.receiver.Wanted() {
+			room--
+			e.r.opts.Problems.Note(problem.MulticastGap.New(problem.Info, name,
+				"The consumers of %s at edge router %s may have missed or repeated messages, because it lost its connection to router %s",
+				name, e.r.opts.ID, lost.ContainerID()).Of(name))
+		}
+	}
+}
+
 func (c *Conn) saturation(t *ConnectionTraffic) problem.Problem {
 	use := problem.Saturation{From: c.r.opts.ID, To: c.ContainerID(), Rate: t.SendRate, Delay: t.QueueingDelay}
 	for _, s := range t.Shares {

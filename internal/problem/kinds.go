@@ -10,10 +10,23 @@ type Description struct {
 	Report  string // the option of qdstat that shows more; "" = none
 	Remedy  string
 	Common  bool // several routers may list the same subject, and tools show it once
-	Strict  bool // qdstat --doctor, whose exit status scripts rely on, rates it one step higher
+	Doctor  Rating
 
 	Threshold uint64 // an incident is listed once it has occurred this often
 }
+
+// A Rating says by how many steps qdstat --doctor raises a severity. Scripts rely on its exit status, so it is stricter than an alert.
+type Rating uint8
+
+// The ratings.
+const (
+	AsListed Rating = iota
+	Strict
+	AlwaysFails
+)
+
+// Apply returns a listed severity as qdstat --doctor rates it.
+func (r Rating) Apply(s Severity) Severity { return min(s+Severity(r), Critical) }
 
 // The router and its configuration.
 const (
@@ -88,6 +101,7 @@ const (
 	ReleaseLoop       Kind = "release-loop"
 	MessageFails      Kind = "message-fails"
 	OpenTransaction   Kind = "open-transaction"
+	ConsumerIdle      Kind = "consumer-idle"
 	ConsumerBlocks    Kind = "consumer-blocks"
 	AckTimeout        Kind = "ack-timeout"
 	Unmatched         Kind = "unmatched"
@@ -104,6 +118,7 @@ const (
 	MessageMemory     Kind = "message-memory"
 	MessagesDropped   Kind = "messages-dropped"
 	Irregular         Kind = "irregular-delivery"
+	MulticastGap      Kind = "multicast-gap"
 	RateLimit         Kind = "rate-limit"
 	ConnectionRefused Kind = "connection-refused"
 	LinkRefused       Kind = "link-refused"
@@ -127,7 +142,7 @@ var Kinds = []Description{
 		Remedy: "give each router its own id"},
 	{Kind: Stalled, Meaning: "The management agent or a broker makes no progress", Report: "--log",
 		Remedy: "check the disk, and restart the router if this lasts"},
-	{Kind: ReloadFailed, Meaning: "The configuration file was refused, or a section is not applied", Report: "--log", Strict: true,
+	{Kind: ReloadFailed, Meaning: "The configuration file was refused, or a section is not applied", Report: "--log", Doctor: Strict,
 		Remedy: "correct the file, and reload it"},
 	{Kind: RestartNeeded, Meaning: "A changed setting takes effect at the next start",
 		Remedy: "restart the router"},
@@ -137,7 +152,7 @@ var Kinds = []Description{
 		Remedy: "find the client that leaks connections, or raise the limit"},
 	{Kind: CredentialsFile, Meaning: "A users file, certificate or key is unusable",
 		Remedy: "correct the file; new connections use it immediately"},
-	{Kind: CertificateExpiry, Meaning: "A certificate or CA is not valid, or expires within 30 days", Strict: true,
+	{Kind: CertificateExpiry, Meaning: "A certificate or CA is not valid, or expires within 30 days", Doctor: Strict,
 		Remedy: "replace the file; new connections use it immediately"},
 	{Kind: TokenKeys, Meaning: "A `tokenIssuer` cannot load its keys",
 		Remedy: "check the provider, and the settings of the tokenIssuer"},
@@ -152,13 +167,13 @@ var Kinds = []Description{
 
 	{Kind: NoLeader, Meaning: "A cluster has no leader", Report: "--cluster", Common: true,
 		Remedy: "start or reconnect a majority of the members"},
-	{Kind: RouterLost, Meaning: "An interior or edge router has disappeared", Report: "--events", Common: true, Strict: true,
+	{Kind: RouterLost, Meaning: "An interior or edge router has disappeared", Report: "--events", Common: true, Doctor: Strict,
 		Remedy: "start that router, or repair the network to it"},
 	{Kind: RouterFlaps, Meaning: "A connection between two routers has been cut five times", Report: "--failures", Common: true, Threshold: 5,
 		Remedy: "check whether a router keeps crashing, or a firewall, proxy or load balancer cuts the connection"},
-	{Kind: WrongListener, Meaning: "A router's connector leads to a listener for clients", Report: "--failures", Strict: true,
+	{Kind: WrongListener, Meaning: "A router's connector leads to a listener for clients", Report: "--failures", Doctor: Strict,
 		Remedy: "point the connector at a listener of the same role"},
-	{Kind: ConnectorDown, Meaning: "A connector has no connection", Report: "--failures", Strict: true,
+	{Kind: ConnectorDown, Meaning: "A connector has no connection", Report: "--failures", Doctor: Strict,
 		Remedy: "start the peer, or correct the connector's host, port, sslProfile or login"},
 	{Kind: NoUplink, Meaning: "An edge router has no connector of role `edge`",
 		Remedy: "unless it is meant to run alone, give it a connector of role edge, to an interior router's listener of role edge"},
@@ -166,7 +181,7 @@ var Kinds = []Description{
 		Remedy: "correct the interior router's policy for this edge router"},
 	{Kind: LeaderUnreachable, Meaning: "A member's router has no route to that of its leader", Report: "--cluster",
 		Remedy: "connect the members' routers with inter-router listeners and connectors, or set routerPort in their brokerCluster sections"},
-	{Kind: MemberDown, Meaning: "A cluster member is out of service or impaired", Report: "--cluster", Common: true, Strict: true,
+	{Kind: MemberDown, Meaning: "A cluster member is out of service or impaired", Report: "--cluster", Common: true, Doctor: Strict,
 		Remedy: "start or repair that member"},
 	{Kind: SlowDisk, Meaning: "A member's disk is much slower than the others'", Report: "--cluster",
 		Remedy: "check the disk, which sets the pace while another member is down"},
@@ -185,17 +200,17 @@ var Kinds = []Description{
 		Remedy: "consume messages or free disk space; never delete files in dataDir"},
 	{Kind: StoreDamaged, Meaning: "A store has damaged records or journals, or cannot be compacted", Report: "--log",
 		Remedy: "check the disk, and take a backup"},
-	{Kind: BrokerMemory, Meaning: "A broker uses 90% of `maxMemory`", Report: "--queues", Strict: true,
+	{Kind: BrokerMemory, Meaning: "A broker uses 90% of `maxMemory`", Report: "--queues", Doctor: Strict,
 		Remedy: "consume messages, or raise maxMemory"},
 	{Kind: Quota, Meaning: "A user or tenant has used 75% of a quota, or a request was refused at a limit", Report: "--queues",
 		Remedy: "consume messages, delete queues or raise the quota"},
-	{Kind: BridgeDown, Meaning: "A replication bridge is not running", Report: "--replication", Strict: true,
+	{Kind: BridgeDown, Meaning: "A replication bridge is not running", Report: "--replication", Doctor: Strict,
 		Remedy: "restore the other site or the path to it, or remove the cause that the bridge names"},
-	{Kind: ReplicaStale, Meaning: "A replica no longer follows its queue", Report: "--replication", Strict: true,
+	{Kind: ReplicaStale, Meaning: "A replica no longer follows its queue", Report: "--replication", Doctor: Strict,
 		Remedy: "set generateQueueEvents to 2 at the other site and check the bridge, or delete the replica"},
-	{Kind: PromotionWaits, Meaning: "A promotion waits for the other site", Report: "--replication", Strict: true,
+	{Kind: PromotionWaits, Meaning: "A promotion waits for the other site", Report: "--replication", Doctor: Strict,
 		Remedy: "restore the other site, or force the promotion"},
-	{Kind: NotReplicated, Meaning: "No other site fetches the events of a `replicationSource`", Report: "--replication", Strict: true,
+	{Kind: NotReplicated, Meaning: "No other site fetches the events of a `replicationSource`", Report: "--replication", Doctor: Strict,
 		Remedy: "start the other site and its bridge, or delete the replicationSource"},
 	{Kind: NewStore, Meaning: "A `dataDir` had no store at the start",
 		Remedy: "if it should hold queues, check dataDir and that its volume is mounted"},
@@ -204,34 +219,34 @@ var Kinds = []Description{
 		Remedy: "start its router, or repair the network to it"},
 	{Kind: NameConflict, Meaning: "A name has different meanings at two brokers", Common: true,
 		Remedy: "delete or rename one of the two, also in its configuration file"},
-	{Kind: AutoLinkDown, Meaning: "The broker of an autolink is not connected", Report: "--autolinks", Strict: true,
+	{Kind: AutoLinkDown, Meaning: "The broker of an autolink is not connected", Report: "--autolinks", Doctor: AlwaysFails,
 		Remedy: "start the broker, or correct the autolink's connection or containerId"},
 	{Kind: AutoLinkRefused, Meaning: "An external broker refuses an autolink", Report: "--autolinks",
 		Remedy: "create the queue at the broker, or correct the autolink"},
 	{Kind: AutoLinkShared, Meaning: "The clients of an autolink share one link, and can lose messages", Report: "--autolinks",
 		Remedy: "remove that cause, or use a link route"},
 
-	{Kind: DeadLettersWait, Meaning: "Dead letters wait for a missing or full queue", Report: "--why", Strict: true,
+	{Kind: DeadLettersWait, Meaning: "Dead letters wait for a missing or full queue", Report: "--why", Doctor: Strict,
 		Remedy: "create their destination on the same broker, make space in it, or change deadLetterAddress or expiryAddress"},
-	{Kind: ForwardWaits, Meaning: "Messages wait for the target of a `forwardTo`", Report: "--why", Strict: true,
+	{Kind: ForwardWaits, Meaning: "Messages wait for the target of a `forwardTo`", Report: "--why", Doctor: Strict,
 		Remedy: "create the target, make space in it, or restore the path to it"},
-	{Kind: ForwardRejected, Meaning: "The target of a `forwardTo` rejects messages", Report: "--why", Strict: true,
+	{Kind: ForwardRejected, Meaning: "The target of a `forwardTo` rejects messages", Report: "--why", Doctor: Strict,
 		Remedy: "set a deadLetterAddress, purge those messages, or correct the cause and wait for the next attempt"},
-	{Kind: QueueFull, Meaning: "A queue or subscription pauses its senders, or is at its limit", Report: "--why", Strict: true,
+	{Kind: QueueFull, Meaning: "A queue or subscription pauses its senders, or is at its limit", Report: "--why", Doctor: Strict,
 		Remedy: "add consumers, or raise the limit"},
 	{Kind: MessagesRefused, Meaning: "A queue or topic refuses messages", Report: "--why",
 		Remedy: "correct the sender, or raise the limit"},
 	{Kind: MessagesLost, Meaning: "A broker has lost or deleted messages that nobody has consumed", Report: "--why",
 		Remedy: "remove the cause, and check whether the application was affected"},
-	{Kind: MessagesRejected, Meaning: "Nearly all messages of a queue are rejected, or fail too often", Report: "--why", Strict: true,
+	{Kind: MessagesRejected, Meaning: "Nearly all messages of a queue are rejected, or fail too often", Report: "--why", Doctor: Strict,
 		Remedy: "the consumer's log should have the cause"},
-	{Kind: MessagesExpired, Meaning: "Nearly all messages of a queue expire", Report: "--why", Strict: true,
+	{Kind: MessagesExpired, Meaning: "Nearly all messages of a queue expire", Report: "--why", Doctor: Strict,
 		Remedy: "unless that is intended, consume sooner, or raise the time to live"},
-	{Kind: MessagesDisplaced, Meaning: "A ring queue drops nearly all its messages", Report: "--why", Strict: true,
+	{Kind: MessagesDisplaced, Meaning: "A ring queue drops nearly all its messages", Report: "--why", Doctor: Strict,
 		Remedy: "add consumers, or raise the limit"},
-	{Kind: Duplicates, Meaning: "Nearly all messages of a queue are discarded as duplicates", Report: "--why", Strict: true,
+	{Kind: Duplicates, Meaning: "Nearly all messages of a queue are discarded as duplicates", Report: "--why", Doctor: Strict,
 		Remedy: "give each message its own message-id"},
-	{Kind: ReleaseLoop, Meaning: "Consumers release messages in a loop, and accept none", Report: "--why", Strict: true,
+	{Kind: ReleaseLoop, Meaning: "Consumers release messages in a loop, and accept none", Report: "--why", Doctor: Strict,
 		Remedy: "fix the consumer, or set maxDeliveryAttempts and a deadLetterAddress"},
 	{Kind: MessageFails, Meaning: "One message returns from its consumers again and again", Report: "--why",
 		Remedy: "inspect it with qdmanage browse; fix the consumer, or set maxDeliveryAttempts and a deadLetterAddress"},
@@ -239,6 +254,8 @@ var Kinds = []Description{
 		Remedy: "make that client commit, or close its connection to roll the transaction back"},
 	{Kind: ConsumerBlocks, Meaning: "The active consumer, or the owner of a message group, makes no progress", Report: "--why",
 		Remedy: "repair or restart that client, or set an ackTimeout"},
+	{Kind: ConsumerIdle, Meaning: "A consumer of a queue or subscription does not take or settle its messages", Report: "--why",
+		Remedy: "unless it is only slow, repair or restart that client"},
 	{Kind: AckTimeout, Meaning: "A consumer was detached at its queue's `ackTimeout`", Report: "--why",
 		Remedy: "repair that client, or raise the ackTimeout"},
 	{Kind: Unmatched, Meaning: "No selector or subscription matches the messages", Report: "--why",
@@ -256,41 +273,43 @@ var Kinds = []Description{
 	{Kind: Delayed, Meaning: "All messages of a queue are delayed by over a day", Report: "--why",
 		Remedy: "unless that is intended, correct the sender's delivery time or delay, which are in milliseconds"},
 
-	{Kind: MessageMemory, Meaning: "Buffered messages use up `messageMemory`", Report: "--clients", Strict: true,
+	{Kind: MessageMemory, Meaning: "Buffered messages use up `messageMemory`", Report: "--clients", Doctor: Strict,
 		Remedy: "find the slow consumer, or raise messageMemory"},
 	{Kind: MessagesDropped, Meaning: "The router has dropped messages whose sender it could not tell", Report: "--failures",
 		Remedy: "remove the cause, and send unsettled messages where none may be lost"},
-	{Kind: Irregular, Meaning: "Messages may have been repeated, reordered or missed by a subscriber", Report: "--log", Strict: true,
+	{Kind: Irregular, Meaning: "Messages may have been repeated, reordered or missed by a subscriber", Report: "--log", Doctor: Strict,
 		Remedy: "check whether the application was affected"},
+	{Kind: MulticastGap, Meaning: "An edge router with consumers of a multicast address has lost its uplink", Report: "--events", Doctor: Strict,
+		Remedy: "if every consumer must get every message, use a topic"},
 	{Kind: RateLimit, Meaning: "A user is slowed by a rate limit", Report: "--vhostgroups",
 		Remedy: "raise the limit of the user's group if it is too low"},
-	{Kind: ConnectionRefused, Meaning: "The policy has refused a connection", Report: "--failures", Strict: true,
+	{Kind: ConnectionRefused, Meaning: "The policy has refused a connection", Report: "--failures", Doctor: Strict,
 		Remedy: "correct the client or the policy"},
-	{Kind: LinkRefused, Meaning: "A sender or receiver was refused", Report: "--failures", Strict: true,
+	{Kind: LinkRefused, Meaning: "A sender or receiver was refused", Report: "--failures", Doctor: Strict,
 		Remedy: "correct the client's address, or the policy"},
 	{Kind: SenderStuck, Meaning: "A sender has stopped in the middle of a message, and others wait behind that", Report: "--why",
 		Remedy: "repair that sender, or the network to it"},
-	{Kind: ConsumerStuck, Meaning: "A consumer or external broker does not take or settle its messages", Report: "--why",
+	{Kind: ConsumerStuck, Meaning: "An external broker, or a consumer outside the embedded brokers, does not take or settle its messages", Report: "--why", Doctor: Strict,
 		Remedy: "unless it is only slow, repair or restart that client"},
 	{Kind: ConsumerSlow, Meaning: "The router drops or settles messages for a consumer that does not keep up", Report: "--clients",
 		Remedy: "make the consumer faster, or use a queue or topic"},
-	{Kind: ConsumerRejects, Meaning: "A consumer of an ordinary address rejects nearly all messages", Report: "--why", Strict: true,
+	{Kind: ConsumerRejects, Meaning: "A consumer of an ordinary address rejects nearly all messages", Report: "--why", Doctor: Strict,
 		Remedy: "the consumer's log should have the cause"},
-	{Kind: RequestIgnored, Meaning: "A selector or subscription has no effect at an ordinary address", Report: "--why", Strict: true,
+	{Kind: RequestIgnored, Meaning: "A selector or subscription has no effect at an ordinary address", Report: "--why", Doctor: Strict,
 		Remedy: "selectors and durable subscriptions need a queue or a topic"},
 	{Kind: Unavailable, Meaning: "Clients wait for the broker or router of their address", Report: "--why", Common: true,
 		Remedy: "repair that broker or router, or the path to it"},
-	{Kind: NoReceiver, Meaning: "Messages are sent to an address without a queue or receiver", Report: "--why", Common: true, Strict: true,
+	{Kind: NoReceiver, Meaning: "Messages are sent to an address without a queue or receiver", Report: "--why", Common: true, Doctor: Strict,
 		Remedy: "start the receiver, create a queue, or correct the address"},
-	{Kind: Unroutable, Meaning: "The router rejects a sender's messages, or those of an anonymous sender have no destination", Report: "--why", Strict: true,
+	{Kind: Unroutable, Meaning: "The router rejects a sender's messages, or those of an anonymous sender have no destination", Report: "--why", Doctor: Strict,
 		Remedy: "correct the address or the policy, start the receiver, or create a queue"},
 	{Kind: ExchangeUnmatched, Meaning: "An exchange drops messages, and none of its bindings has ever matched", Report: "--why",
 		Remedy: "compare the subjects with each bindingKey: matchMethod amqp has keys like a.*.c, and mqtt like a/+/c"},
 	{Kind: StaleReplyAddress, Meaning: "Replies keep going to one temporary address that has no receiver", Report: "--why", Threshold: 10,
 		Remedy: "unless the requester has just left, make it put its new address in reply-to after each reconnect"},
-	{Kind: ConnectionFailed, Meaning: "A connection has ended with an error, or its token has expired", Report: "--failures", Strict: true,
+	{Kind: ConnectionFailed, Meaning: "A connection has ended with an error, or its token has expired", Report: "--failures", Doctor: Strict,
 		Remedy: "if it recurs, see the client's log"},
-	{Kind: HandshakeFailed, Meaning: "A peer has used a wrong protocol, certificate or password", Report: "--failures", Strict: true,
+	{Kind: HandshakeFailed, Meaning: "A peer has used a wrong protocol, certificate or password", Report: "--failures", Doctor: Strict,
 		Remedy: "if the client is yours, correct its settings"},
 }
 

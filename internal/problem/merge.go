@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"time"
@@ -19,6 +20,7 @@ func Read(router string, text func(attribute string) string) Listed {
 	p.Last, _ = time.Parse(time.RFC3339, text("lastOccurred"))
 	p.Count, _ = strconv.ParseUint(text("count"), 10, 64)
 	p.Connection, _ = strconv.ParseUint(text("connectionId"), 10, 64)
+	p.ClientRouter = cmp.Or(text("clientRouter"), router)
 	p.Omitted, _ = strconv.Atoi(text("omitted"))
 	return Listed{p, router}
 }

@@ -44,9 +44,11 @@ type Problem struct {
 	Text     string // one sentence without a full stop, which names the subject
 	Remedy   string // fixed text without names, because it is pasted with commands; "" = that of the kind
 
-	Address    string // the address that it concerns; "" = none
-	Owner      string // an address or address space: the tenant that owns it may read the problem; "" = only operators
-	Connection uint64 // of the client that causes it, at this router; 0 = none
+	Address string // the address that it concerns; "" = none
+	Owner   string // an address or address space: the tenant that owns it may read the problem; "" = only operators
+
+	Connection   uint64 // of the client that causes it; 0 = none
+	ClientRouter string // the router of that connection; "" = the one that lists the problem
 
 	Since time.Time // zero = when the list first has it
 	Last  time.Time // of an incident's latest occurrence; zero for a condition
@@ -76,6 +78,11 @@ func (p Problem) From(since time.Time) Problem {
 func (p Problem) Advising(remedy string) Problem {
 	p.Remedy = remedy
 	return p
+}
+
+// ClientPlace returns the end of a text that says where the client is connected.
+func (p Problem) ClientPlace() string {
+	return fmt.Sprintf(" (connection %d of router %s)", p.Connection, p.ClientRouter)
 }
 
 // Raise is how a detector reports each problem that it finds.

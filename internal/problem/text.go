@@ -82,3 +82,20 @@ func UnconnectedText(router, leader, cluster string) string {
 	return fmt.Sprintf("Router %s has no route to router %s, the leader of the cluster %s, so its clients cannot use the queues: "+
 		"the members replicate, but their routers have no working inter-router connection", router, leader, cluster)
 }
+
+// Age formats seconds for a table or a short sentence, as in "5m".
+func Age(seconds int64) string { return inLargestUnit(seconds, [...]string{"s", "m", "h", "d"}) }
+
+// LongAge formats nanoseconds for a blockedReason, as in "5 min".
+func LongAge(ns int64) string {
+	return inLargestUnit(max(ns, 0)/1e9, [...]string{" s", " min", " h", " days"})
+}
+
+// inLargestUnit formats seconds in the largest of seconds, minutes, hours and days that gives at least 2.
+func inLargestUnit(seconds int64, names [4]string) string {
+	units, i := [...]int64{1, 60, 3600, 24 * 3600}, len(names)-1
+	for i > 0 && seconds < 2*units[i] {
+		i--
+	}
+	return fmt.Sprint(seconds/units[i], names[i])
+}

@@ -31,20 +31,6 @@ func BinarySize(n int64) string {
 	return fmt.Sprintf("%.0f %s", f, units[i])
 }
 
-// Age formats seconds in the largest unit that gives at least 2.
-func Age(seconds int64) string {
-	const minute, hour, day = 60, 3600, 24 * 3600
-	switch {
-	case seconds < 2*minute:
-		return fmt.Sprintf("%ds", seconds)
-	case seconds < 2*hour:
-		return fmt.Sprintf("%dm", seconds/minute)
-	case seconds < 2*day:
-		return fmt.Sprintf("%dh", seconds/hour)
-	}
-	return fmt.Sprintf("%dd", seconds/day)
-}
-
 // Messages returns "1 message" or "n messages".
 func Messages(n int64) string {
 	if n == 1 {

@@ -69,7 +69,7 @@ func problemRowOf(p *problem.Listed, now time.Time) problemRow {
 		row.Age = max(1, int64(now.Sub(at).Seconds()))
 	}
 	if p.Connection != 0 {
-		row.Client = fmt.Sprint(p.Router, " ", p.Connection)
+		row.Client = fmt.Sprint(p.ClientRouter, " ", p.Connection)
 	}
 	return row
 }

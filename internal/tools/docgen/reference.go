@@ -141,8 +141,9 @@ deleting the entity and creating it again while the router runs; *no* means that
 func problemKinds() string {
 	var b strings.Builder
 	b.WriteString("\n## Kinds\n\n`qdstat --doctor` rates the *strict* kinds one step higher, so it fails on their warnings.\n\n| kind | meaning | remedy |\n| --- | --- | --- |\n")
+	ratings := map[problem.Rating]string{problem.Strict: " (strict)", problem.AlwaysFails: " (always fails)"}
 	for _, d := range problem.Kinds {
-		fmt.Fprintf(&b, "| `%s`%s | %s. | %s. |\n", d.Kind, map[bool]string{true: " (strict)"}[d.Strict], d.Meaning, capitalize(d.Remedy))
+		fmt.Fprintf(&b, "| `%s`%s | %s. | %s. |\n", d.Kind, ratings[d.Doctor], d.Meaning, capitalize(d.Remedy))
 	}
 	return b.String()
 }

@@ -65,7 +65,7 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 		switch {
 		case r.forbidden:
 			x.add(finding{status: "unknown", router: r.id, text: "Router " + r.id + " was not checked: " + r.reason})
-		case r.isLate():
+		case r.late:
 			x.fail("", r.state()+": "+r.reason, s.start.qdstat("--neighbours").advising("or repeat this check with a longer --timeout"))
 		default:
 			x.fail("", r.state()+": "+r.reason, s.start.qdstat("-n"))

@@ -30,7 +30,7 @@ func (x *healthCheck) addProblems() {
 		if p.Kind != problem.DuplicateRouter && p.Kind != problem.NoLeader { // those explain the unreachable routers, or say what they amount to
 			x.findings, unreachable = append(x.findings, unreachable...), nil
 		}
-		x.mayBeBlocked = x.mayBeBlocked || p.Severity == problem.Critical || (p.Address != "" && p.Severity > problem.Info) || deadEnds[p.Kind] != ""
+		x.mayBeBlocked = x.mayBeBlocked || p.Severity == problem.Critical || (p.Address != "" && p.Severity > problem.Info) || listedUses[p.Kind].blocksAs != ""
 		counts[p.Kind]++
 		if n := counts[p.Kind]; n <= maxAddressFindings {
 			x.add(x.net.findingOf(p))
@@ -84,15 +84,10 @@ var statuses = map[problem.Severity]string{problem.Normal: "info", problem.Info:
 
 // rate returns the severity that decides a problem's status.
 func (n *snapshot) rate(p *problem.Listed) problem.Severity {
-	switch {
-	case p.Kind == problem.LinkRefused && n.refusalIsOver(p):
+	if p.Kind == problem.LinkRefused && n.refusalIsOver(p) {
 		return problem.Warning
-	case p.Kind == problem.AutoLinkDown, p.Kind == problem.ConsumerStuck && p.Address != "" && len(n.address(p.Address).queues) == 0:
-		return problem.Critical // nothing is known of an external broker's state
-	case p.Kind.Describe().Strict:
-		return min(p.Severity+1, problem.Critical)
 	}
-	return p.Severity
+	return p.Kind.Describe().Doctor.Apply(p.Severity)
 }
 
 // refusalIsOver reports whether a refused link shows no lasting fault: its link route has a destination now, or it was refused once at an
@@ -109,10 +104,15 @@ func (n *snapshot) refusalIsOver(p *problem.Listed) bool {
 func (n *snapshot) findingOf(p *problem.Listed) finding {
 	s := n.router(p.Router)
 	f := finding{status: statuses[n.rate(p)], router: p.Router, text: p.Text, next: s.stepFor(p), listed: p}
+	if p.Kind == problem.ConsumerIdle && p.Address != "" {
+		if r, ok := n.address(p.Address).unreadBy(p.ClientRouter, fmt.Sprint(p.Connection)); ok {
+			f.text = "Address " + p.Address + ": " + r.text + p.ClientPlace()
+		}
+	}
 	if p.Count > 1 {
 		f.text += fmt.Sprintf(" (%d times, last at %s)", p.Count, p.Last.Format(time.RFC3339))
 	}
-	if !p.Kind.Describe().Common && !strings.Contains(p.Text, "outer "+p.Router) {
+	if !p.Kind.Describe().Common && !strings.Contains(f.text, "outer "+p.Router) {
 		f.text += " (router " + p.Router + ")"
 	}
 	switch b := s.knownBrokers.find("name", p.Subject); {

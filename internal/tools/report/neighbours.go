@@ -133,7 +133,7 @@ func (d *diagnosis) dropNetworkSymptoms() {
 func (d *diagnosis) doubtLateRouters() {
 	for _, m := range d.net.missing {
 		for i := range d.reasons {
-			if r := &d.reasons[i]; m.isLate() && r.code == "unsettled" && r.router == m.id && r.connection == "" && r.reporter != nil {
+			if r := &d.reasons[i]; m.late && r.code == "unsettled" && r.router == m.id && r.connection == "" && r.reporter != nil {
 				r.severity, r.cause, r.next = max(r.severity, severityWarning), m.state()+".", r.reporter.targetOption().qdstat("--neighbours")
 			}
 		}

@@ -15,16 +15,17 @@ import (
 type reason struct {
 	code, text, router, connection string
 
-	hint     string // a sentence with a likely explanation, such as a similar address
-	cause    string // a sentence that precedes text: the fault in the network that probably hides the missing end
-	severity severity
-	kind     problem.Kind // of a broker's finding
-	reporter *routerState // of a blockedReason
-	option   routerOption // selects the router
-	awaited  string       // the knownBroker that the address waits for; text then ends with the command that forgets it
-	next     step         // replaces the suggestion for the code
-	relay    bool         // the connection leads to another router, which knows the real cause
-	keepOpen bool         // closing the connection would affect other clients, or would not help
+	hint      string // a sentence with a likely explanation, such as a similar address
+	cause     string // a sentence that precedes text: the fault in the network that probably hides the missing end
+	severity  severity
+	kind      problem.Kind // of a broker's finding
+	reporter  *routerState // of a blockedReason
+	option    routerOption // selects the router
+	awaited   string       // the knownBroker that the address waits for; text then ends with the command that forgets it
+	next      step         // replaces the suggestion for the code
+	relay     bool         // the connection leads to another router, which knows the real cause
+	keepOpen  bool         // closing the connection would affect other clients, or would not help
+	mayBeOver bool         // see listedUse
 }
 
 // A severity says how --doctor reports a reason. --why reports all of them.
@@ -47,6 +48,9 @@ var reasonOrder = []string{
 
 // rank returns the reason's sort key; the lowest is the root cause.
 func (r reason) rank() int {
+	if r.mayBeOver {
+		return len(reasonOrder) + 1
+	}
 	if (r.code == "unsettled" && r.connection == "") || r.relay {
 		return len(reasonOrder) // the messages were forwarded, and another router names the consumer
 	}

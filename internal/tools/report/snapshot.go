@@ -12,11 +12,12 @@ import (
 // A snapshot is the state of all addresses on the routers of a survey. --why and --doctor draw their conclusions from the same
 // snapshot with the same rules, so they cannot contradict each other.
 type snapshot struct {
-	opts      Options
-	routers   []*routerState
-	missing   []unreachableRouter // routers that were not queried, or that did not answer
-	addresses map[string]*addressState
-	schemas   schemaCache
+	opts       Options
+	routers    []*routerState
+	missing    []unreachableRouter // routers that were not queried, or that did not answer
+	addresses  map[string]*addressState
+	problemsOf map[string][]problem.Listed // by address
+	schemas    schemaCache
 
 	slowedAnywhere []reason // of the slowed senders whose links have no address
 	slowedEdges    []string // the edge routers that their interior router slows
@@ -132,10 +133,15 @@ func takeSnapshot(s *survey) *snapshot {
 	}
 	for _, p := range s.routers {
 		if err := n.addRouter(&routerState{routerView: p, surveyed: surveyed}); err != nil {
-			n.missing = append(n.missing, unreachableRouter{id: p.router, reason: "it does not answer: " + err.Error()})
+			n.missing = append(n.missing, silentRouter(p.router, err))
 		}
 	}
-	n.rewordUnread()
+	n.problemsOf = map[string][]problem.Listed{}
+	for _, s := range n.routers {
+		for _, p := range s.problems {
+			n.problemsOf[p.Address] = append(n.problemsOf[p.Address], p)
+		}
+	}
 	return n
 }
 

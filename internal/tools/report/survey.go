@@ -24,14 +24,17 @@ type survey struct {
 type unreachableRouter struct {
 	id, reason string
 	forbidden  bool // the router may be healthy: the user has no right to query it
+	late       bool // there is a route to it, but a request has timed out
 }
 
-// isLate reports whether there is a route to the router, but a request to it has timed out. The client reports that only as text.
-func (r unreachableRouter) isLate() bool { return strings.Contains(r.reason, " timed out") }
+// silentRouter returns the entry for a router to which a request has failed.
+func silentRouter(id string, err error) unreachableRouter {
+	return unreachableRouter{id: id, reason: "it does not answer: " + err.Error(), late: client.IsTimeout(err)}
+}
 
 // state says what is known of the router.
 func (r unreachableRouter) state() string {
-	if r.isLate() {
+	if r.late {
 		return "Router " + r.id + " or the network to it is slow or stalled"
 	}
 	return "Router " + r.id + " is unreachable"
@@ -39,7 +42,7 @@ func (r unreachableRouter) state() string {
 
 // forbiddenRouter returns the entry for a router that the user may not query.
 func forbiddenRouter(id string) unreachableRouter {
-	return unreachableRouter{id, "this user may query only the router that it is connected to", true}
+	return unreachableRouter{id: id, reason: "this user may query only the router that it is connected to", forbidden: true}
 }
 
 // isForbidden reports whether err is a refusal for lack of rights. The client reports a link's error condition only as text.
@@ -135,7 +138,7 @@ func (s *survey) startingRouter(ctx context.Context, open Open, address string) 
 			return beyond.routers[0], nil
 		}
 		s.unreachable = append(s.unreachable, unreachableRouter{
-			c.text("container"), "it does not allow this user or edge router to query it or the routers behind it", isForbidden(err)})
+			id: c.text("container"), reason: "it does not allow this user or edge router to query it or the routers behind it", forbidden: isForbidden(err)})
 	}
 	return here, nil
 }
@@ -148,7 +151,7 @@ func (s *survey) addRouter(ctx context.Context, open Open, p *routerView, addres
 		s.unreachable = append(s.unreachable, forbiddenRouter(p.router))
 		return
 	case err != nil:
-		s.unreachable = append(s.unreachable, unreachableRouter{id: p.router, reason: "it does not answer: " + err.Error()})
+		s.unreachable = append(s.unreachable, silentRouter(p.router, err))
 		return
 	}
 	p.ctx, p.agent, p.opts = ctx, agent, s.opts

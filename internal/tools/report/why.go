@@ -39,7 +39,6 @@ func Why(ctx context.Context, open Open, agent, address string, opts Options, ou
 	d := n.diagnose(address)
 	d.addHint()
 	d.addDeclaredConsumers()
-	d.addListed()
 	d.noteSlowedSenders()
 	if opts.JSON {
 		return d.writeJSON(opts, out)
@@ -56,12 +55,12 @@ func (n *snapshot) diagnose(address string) *diagnosis {
 	d.explainQueues()
 	d.explainForwarders()
 	d.explainTopic()
-	d.explainDeadEnds()
 	d.explainMismatch()
 	d.explainReceivers()
 	d.excuseSlowedEdges()
 	d.dropNetworkSymptoms()
 	d.doubtLateRouters()
+	d.addListed()
 	d.rankReasons()
 	return d
 }
@@ -71,20 +70,6 @@ func (d *diagnosis) add(r reason) { d.reasons = append(d.reasons, r) }
 // has reports whether there is a reason with one of the codes.
 func (d *diagnosis) has(codes ...string) bool {
 	return slices.ContainsFunc(d.reasons, func(r reason) bool { return slices.Contains(codes, r.code) })
-}
-
-// deadEnds has the reason codes for the kinds of problems that say why an address leads nowhere.
-var deadEnds = map[problem.Kind]string{problem.SenderStuck: "sender-stuck", problem.ExchangeUnmatched: "unmatched", problem.StaleReplyAddress: "no-consumer"}
-
-// explainDeadEnds adds the address's problems of those kinds.
-func (d *diagnosis) explainDeadEnds() {
-	for _, s := range d.net.routers {
-		for _, p := range s.problems {
-			if p.Address == d.address && deadEnds[p.Kind] != "" {
-				d.add(reason{code: deadEnds[p.Kind], text: p.Text, router: p.Router, severity: severityNormal, next: step{advice: escapeInvisible(p.Remedy)}})
-			}
-		}
-	}
 }
 
 // rankReasons sorts the reasons, root cause first, and removes duplicates. If there is no reason, it checks for missing senders or
@@ -98,13 +83,14 @@ func (d *diagnosis) rankReasons() {
 		d.add(reason{code: code, text: "No " + who + " is attached to " + d.address, severity: severityNormal})
 	}
 	switch {
-	case len(d.reasons) > 0 || len(d.queues) > 0:
-	case !senders && !receivers:
-		missing("no-sender", "sender or receiver")
-	case !senders:
-		missing("no-sender", "sender")
-	case !receivers:
+	case len(d.queues) > 0 || slices.ContainsFunc(d.reasons, func(r reason) bool { return !r.mayBeOver }):
+	case senders && !receivers:
 		missing("no-consumer", "receiver")
+	case senders || len(d.reasons) > 0: // an anonymous sender has no link to the address
+	case receivers:
+		missing("no-sender", "sender")
+	default:
+		missing("no-sender", "sender or receiver")
 	}
 	slices.SortStableFunc(d.reasons, func(a, b reason) int {
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.severity, b.severity))

@@ -28,7 +28,8 @@ func (d *diagnosis) addHint() {
 		r.cause = strings.TrimSpace(r.cause + " " + fault)
 		r.next = s.targetOption().qdstat("--failures").advising(problem.ConnectorDown.Describe().Remedy)
 	}
-	if !slices.Contains([]string{"no-consumer", "no-sender", "no-subscription"}, r.code) {
+	misaddressed := r.code == string(problem.Unroutable) && len(d.links)+len(d.queues)+len(d.topics) == 0
+	if !misaddressed && !slices.Contains([]string{"no-consumer", "no-sender", "no-subscription"}, r.code) {
 		return
 	}
 	r.hint = d.similarAddress(r.code != "no-sender")
@@ -126,7 +127,7 @@ func isTypo(a, b string) bool {
 // networkFault names an unreachable router or a broken or missing connection between routers, or returns "".
 func (n *snapshot) networkFault() string {
 	for _, r := range n.missing {
-		if !r.forbidden && !r.isLate() {
+		if !r.forbidden && !r.late {
 			return fmt.Sprintf("Router %s is unreachable, with any queues and clients that it has: %s.", r.id, r.reason)
 		}
 	}

@@ -2,7 +2,6 @@ package report
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -31,8 +30,8 @@ func (h hostedRow) findings() (reasons []reason) {
 			r.option = cmp.Or(h.at.surveyed[r.router], &routerView{router: r.router}).targetOption()
 		}
 		switch kind {
-		case problem.ConsumerStuck, problem.ConsumerBlocks:
-			r.keepOpen = kind == problem.ConsumerStuck && r.code == "no-credit"
+		case problem.ConsumerIdle, problem.ConsumerBlocks:
+			r.keepOpen = kind == problem.ConsumerIdle && r.code == "no-credit"
 		case problem.ForwardWaits:
 			r.next = whyStep(h.forwardTarget())
 		case problem.NoConsumer:
@@ -44,16 +43,14 @@ func (h hostedRow) findings() (reasons []reason) {
 	return reasons
 }
 
-// addFindings adds what the brokers say about the address. That replaces the vaguer reasons that routers give for the same. But only
-// a router knows that a consumer has not received its unsettled messages.
+// addFindings adds what the brokers say about the address. That replaces the vaguer reasons that routers give for the same.
 func (d *diagnosis) addFindings() {
 	var found []reason
 	for _, q := range d.queues {
 		found = append(found, slices.DeleteFunc(q.findings(), func(r reason) bool {
-			if r.kind == problem.ConsumerStuck && r.code == "unsettled" {
-				return slices.ContainsFunc(d.reasons, func(o reason) bool {
-					return o.code == "not-reading" && o.router == r.router && o.connection == r.connection
-				})
+			if r.kind == problem.ConsumerIdle && r.code == "unsettled" {
+				_, unread := d.unreadBy(r.router, r.connection)
+				return unread
 			}
 			return r.kind == problem.NoConsumer && !d.lacksConsumer(q) // the broker does not see those of its waypoint
 		})...)
@@ -76,48 +73,53 @@ func (d *diagnosis) addFindings() {
 	}
 }
 
-// rewordUnread gives a broker's problem with a stuck consumer the text of the consumer's router, if that still holds the messages.
-func (n *snapshot) rewordUnread() {
-	for _, s := range n.routers {
-		for i, p := range s.problems {
-			a := n.addresses[p.Address]
-			if p.Kind != problem.ConsumerStuck || a == nil || len(a.queues) == 0 {
-				continue
-			}
-			for _, r := range a.reasons {
-				switch where := fmt.Sprintf(" (connection %s of router %s)", r.connection, r.router); {
-				case r.code != "not-reading":
-				case strings.HasSuffix(p.Text, where), r.router == p.Router && r.connection == fmt.Sprint(p.Connection):
-					s.problems[i].Text = "Address " + p.Address + ": " + r.text + where
-				}
-			}
+// unreadBy returns the reason of a router that cannot pass messages to the consumer on a connection. It replaces the finding of the
+// broker, which knows only that they are unsettled.
+func (a *addressState) unreadBy(router, connection string) (reason, bool) {
+	for _, r := range a.reasons {
+		if r.code == "not-reading" && r.router == router && r.connection == connection {
+			return r, true
 		}
 	}
+	return reason{}, false
 }
 
-// incidentKinds are the kinds of an address's problems that no link, address or queue shows.
-var incidentKinds = []problem.Kind{problem.Unroutable, problem.ConsumerSlow, problem.MessagesDropped, problem.MessagesLost, problem.Irregular,
-	problem.AckTimeout, problem.AutoLinkShared, problem.UplinkRefused}
+// A listedUse says how --why shows a listed problem. The zero value is for one that may be over, which comes first only if nothing is blocked now.
+type listedUse struct {
+	blocksAs string // the reason code of a problem that says why the address leads nowhere
+	isNote   bool
+}
 
-// addListed adds the routers' problems of those kinds. They may be over, so they come first only if nothing is blocked now.
+// listedUses has the kinds of an address's problems that no link, address or queue shows.
+var listedUses = map[problem.Kind]listedUse{
+	problem.SenderStuck:       {blocksAs: "sender-stuck"},
+	problem.ExchangeUnmatched: {blocksAs: "unmatched"},
+	problem.StaleReplyAddress: {blocksAs: "no-consumer"},
+	problem.AutoLinkShared:    {isNote: true},
+	problem.MulticastGap:      {isNote: true},
+	problem.Unroutable:        {},
+	problem.ConsumerSlow:      {},
+	problem.MessagesDropped:   {},
+	problem.MessagesLost:      {},
+	problem.Irregular:         {},
+	problem.AckTimeout:        {},
+	problem.UplinkRefused:     {},
+}
+
+// addListed adds the address's problems of those kinds and of a later release's, unless a reason says the same. After a minute, an incident is only a note.
 func (d *diagnosis) addListed() {
-	var listed []reason
-	for _, s := range d.net.routers {
-		for _, p := range s.problems {
-			if p.Address != d.address || (p.Kind.Rank() > 0 && !slices.Contains(incidentKinds, p.Kind)) ||
-				slices.ContainsFunc(d.reasons, func(r reason) bool { return strings.HasSuffix(p.Text, r.text) }) {
-				continue
-			}
-			r := reason{code: string(p.Kind), text: p.Text, router: s.router, next: step{advice: escapeInvisible(p.Remedy)}}
-			if p.Kind == problem.AutoLinkShared || (!p.Last.IsZero() && d.net.opts.Now().Sub(p.Last) > time.Minute) {
-				d.notes = append(d.notes, strings.TrimSuffix(r.sentence(), "."))
-			} else {
-				listed = append(listed, r)
-			}
+	known := d.reasons
+	for _, p := range d.net.problemsOf[d.address] {
+		use, shown := listedUses[p.Kind]
+		if (!shown && p.Kind.Rank() > 0) || slices.ContainsFunc(known, func(r reason) bool { return strings.HasSuffix(p.Text, r.text) }) {
+			continue
+		}
+		r := reason{code: cmp.Or(use.blocksAs, string(p.Kind)), text: p.Text, router: p.Router, severity: severityNormal,
+			next: step{advice: escapeInvisible(p.Remedy)}, mayBeOver: use.blocksAs == ""}
+		if use.isNote || (!p.Last.IsZero() && d.net.opts.Now().Sub(p.Last) > time.Minute) {
+			d.notes = append(d.notes, strings.TrimSuffix(r.sentence(), "."))
+		} else {
+			d.add(r)
 		}
 	}
-	if len(listed) > 0 && len(d.reasons) == 1 && d.has("no-sender") { // an anonymous sender has no link to the address
-		listed[0].hint, listed[0].cause, d.reasons = d.reasons[0].hint, d.reasons[0].cause, nil
-	}
-	d.reasons = append(d.reasons, listed...)
 }

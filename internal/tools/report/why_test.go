@@ -144,7 +144,7 @@ func TestLostPathSuggestsTheRouterThatReportsIt(t *testing.T) {
 }
 
 func TestLateRouterIsNotBlamed(t *testing.T) {
-	n := &snapshot{missing: []unreachableRouter{{id: "A", reason: "it does not answer: Connection x timed out: Sending"}}, addresses: map[string]*addressState{}}
+	n := &snapshot{missing: []unreachableRouter{silentRouter("A", client.Failf("Timeout", "Sending"))}, addresses: map[string]*addressState{}}
 	n.address("work").reasons = []reason{{code: "unsettled", router: "A", reporter: &routerState{routerView: &routerView{router: "B"}}}}
 	r := n.diagnose("work").reasons[0]
 	if r.severity != severityWarning || !strings.Contains(r.cause, "slow") || r.nextStep().command.String() != "qdstat -r B --neighbours" {

@@ -160,6 +160,14 @@ func TestWhyNamesWhatDecidesTheFateOfMessages(t *testing.T) {
 			publishTen(other)
 			culprit.Receiver("x", DurableSubscriber("sub"), WithSelector("a = 1"))
 		}, "sub of client culprit was deleted with 10 messages", "info .* another selector"},
+		"changed selector after another loss": {Section("topic", Attributes{"name": "x", "deadLetterAddress": "tiny"}) +
+			Section("queue", Attributes{"name": "tiny", "maxSize": 4000}), func(culprit, other *Session) {
+			l, large := culprit.Receiver("x", DurableSubscriber("sub")), LargeBody(12000)
+			other.Sender(Named, "x").Put(Text(large), Text("m"))
+			l.Fetch(large).Settle(StateRejected)
+			l.Suspend()
+			culprit.Receiver("x", DurableSubscriber("sub"), WithSelector("a = 1"))
+		}, "was deleted with 1 message", "(?s)warn .* a message is lost.*info .* another selector"},
 		"starved": {queue("priorities", 10), func(culprit, other *Session) {
 			urgent, s, l := Text("urgent"), culprit.Sender(Named, "x"), other.Receiver("x")
 			urgent.Header = &amqp.Header{Priority: amqp.Some[uint8](9)}

@@ -253,6 +253,32 @@ func TestReportsNameTheCause(t *testing.T) {
 			repeat(session, "x", 3)
 			return a
 		}},
+		"multicast in a failover": {"x", "Also: The consumers of x at edge router E may have missed", "warn .* of x at edge.*\n.*use a topic", "consumers of plain", func(t *Simulation) *Router {
+			section := Section("address", Attributes{"prefix": "x", "distribution": "multicast"})
+			a := Interior(t, "A", section)
+			e := Edge(t, "E", section).Join(a)
+			Start(a, e)
+			e.Connect(t).Receiver("x").AcceptAll()
+			e.Connect(t).Receiver("plain").AcceptAll()
+			time.Sleep(10 * time.Second)
+			KillAndWait(a)
+			Start(a)
+			return a
+		}},
+		"mistyped by an anonymous sender": {"ordres", "^ordres: Messages of .* Did you mean orders", "Did you mean orders", "No sender", func(t *Simulation) *Router {
+			a := Interior(t, "A", QueueSection("orders"))
+			Start(a)
+			repeat(a.Connect(t), "ordres", 1)
+			return a
+		}},
+		"consumer at a waypoint": {"q", "has not settled", "warn .*has not settled", "FAIL", func(t *Simulation) *Router {
+			a := Interior(t, "A", QueueSection("q"))
+			Start(a)
+			a.Publish("q", "m")
+			a.Connect(t).Receiver("q", func(a *amqp.Attach) { a.Source.Capabilities = Symbols("qd.waypoint.2") }).Fetch("m")
+			time.Sleep(2 * time.Minute)
+			return a
+		}},
 		"no uplink": {"x", "^x: Edge router E .* no connector of role edge", "info .*its connector up .* has role normal", "FAIL|warn ", func(t *Simulation) *Router {
 			a := Interior(t, "A")
 			e := Edge(t, "E", Section("connector", Attributes{"name": "up", "host": "127.0.0.1", "port": a.Clients}))

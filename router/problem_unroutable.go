@@ -1,0 +1,70 @@
+package router
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/problem"
+	"qdrouter/router/internal/incident"
+)
+
+// unroutableInterval bounds the work of noteUnroutable, which therefore sees only some of many messages.
+const unroutableInterval = int64(100 * time.Millisecond)
+
+// noteUnroutable lists a failure that leaves no state in a link or address: a client's message is rejected, or has no destination on an
+// anonymous link.
+func (c *connReader) noteUnroutable(m *message, rejected bool) {
+	next, misaddressed := &c.r.incidents.nextUnroutable, m.in.anonymous && (m.to == nil || !m.to.deliverable())
+	if (!misaddressed && (!rejected || m.in.neighbour != nil)) || m.in.control || c.r.now() < next.Load() {
+		return
+	}
+	next.Store(c.r.now() + unroutableInterval)
+	tenant, name, why := c.remote.Load().tenant, "", "no receiver is attached to it"
+	switch {
+	case m.in.anonymous:
+		to := m.notes.To
+		if to == nil || !c.o.Role.OfRouters() {
+			sections, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, !m.incomplete) // an invalid message has no address
+			to, _, _ = sections.To(m.payload)
+		}
+		name = tenant.Full(address.Plain(string(to[:min(len(to), address.MaxBytes)])))
+	case m.to != nil && m.to.key.Class() == address.Mobile:
+		name = m.to.key.Text()
+	default:
+		return
+	}
+	refusal, _ := amqp.DecodeRejected(m.refusal)
+	if refusal != nil {
+		why = refusal.Error()
+	}
+	kind, target := problem.Unroutable, strconv.Quote(name)
+	switch temporary := isDynamicAddress([]byte(name)); {
+	case temporary && refusal != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess:
+		name, target = "", "temporary reply addresses"
+	case temporary:
+		kind = problem.StaleReplyAddress
+	case strings.HasPrefix(name, "_"), !c.isAddressedBySender(m, name):
+		return
+	}
+	p := kind.New(problem.Info, cmp.Or(name, tenant.Full(target)), "Messages of %s for %s are not delivered: %s", c.describeSender(), target, why)
+	p.Address, p.Owner, p.Connection = name, string(tenant), c.o.ID
+	c.r.opts.Problems.Note(p.Advising(incident.RemedyFor(why)))
+}
+
+// isAddressedBySender reports whether m is here because its sender chose the address name, and not because a router expected a receiver or
+// made a copy. An edge router annotates a tenant's message with its full address (EDGE 2.7).
+func (c *connReader) isAddressedBySender(m *message, name string) bool {
+	switch {
+	case m.in.neighbour != nil:
+		return false
+	case m.notes.To == nil:
+		return true
+	case c.o.Role != RoleEdge:
+		return string(m.notes.To) == name
+	}
+	return c.o.Incoming && m.in.anonymous && m.notes.Phase == 0 && c.r.distributionOf(address.MobileKey('0', name)) != Multicast
+}
