@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -99,6 +100,9 @@ func (k *core) findIdleTargets(y yielder) {
 	}
 }
 
+// bridgeStateWords has the states whose names do not fit into a sentence.
+var bridgeStateWords = map[BridgeState]string{BridgeGap: "stopped at a gap"}
+
 func (n *node) detectReplication(k *core, router string, raise problem.Raise) {
 	name := n.q.Definition.Name
 	report := func(kind problem.Kind, severity problem.Severity, format string, args ...any) {
@@ -107,7 +111,7 @@ func (n *node) detectReplication(k *core, router string, raise problem.Raise) {
 	switch state := k.replicaState(n.q); {
 	case n.bridge != nil && n.bridge.stats.State != BridgeRunning:
 		report(problem.BridgeDown, problem.Warning, "The replicas at router %s are not being updated: bridge %s is %s",
-			router, name, strings.TrimSuffix(string(n.bridge.stats.State)+": "+n.bridge.stats.Why, ": "))
+			router, name, strings.TrimSuffix(cmp.Or(bridgeStateWords[n.bridge.stats.State], string(n.bridge.stats.State))+": "+n.bridge.stats.Why, ": "))
 	case state == ReplicaStale && n.topic == nil:
 		report(problem.ReplicaStale, problem.Warning, "The replica %s of router %s is stale: its queue is no longer replicated to it", name, router)
 	case state == ReplicaPromoting && n.root(k) == n:

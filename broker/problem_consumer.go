@@ -150,6 +150,7 @@ func (j *judgement) withheld(l *outLink, ready int64, waited time.Duration) {
 	switch {
 	case l.consumer.Browse:
 		j.add(problem.Unmatched, "unmatched", problem.Normal, format, j.label(), messages(ready), "they only browse")
+		j.advise("start a consumer that does not ask for the distribution mode copy")
 	case j.k.since(l.progressAt) < noticeable:
 	case l.filter != nil:
 		who, lasted := l.describe(j.k), min(waited, j.k.since(l.progressAt), j.recent.sinceDelivery) >= patience
@@ -158,8 +159,10 @@ func (j *judgement) withheld(l *outLink, ready int64, waited time.Duration) {
 			fmt.Sprintf("no selector matches them, such as %.200q of consumer %s", l.filter.text, who.label()))
 	case l.consumer.HasExclusions():
 		j.add(problem.Unmatched, "unmatched", problem.Normal, format, j.label(), messages(ready), "they have returned them as undeliverable-here")
+		j.advise("start another consumer, or make these reject what they cannot process")
 	case j.n.q.HasGroups() && j.info.Scheduled > 0:
 		j.add(problem.Unmatched, "unmatched", problem.Normal, format, j.label(), messages(ready), "their message groups wait for a delayed message")
+		j.advise("unless that is intended, shorten the delay")
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"qdrouter/address"
+	"qdrouter/amqp"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/problem"
 	"qdrouter/internal/timing"
@@ -24,6 +25,7 @@ func (r *Router) DetectProblems(raise problem.Raise) {
 		if t := c.traffic(); t != nil && t.Saturated {
 			raise(c.saturation(t))
 		}
+		c.detectSessionLimit(raise)
 	}
 	if used, limit := r.budget.Used.Load(), r.budget.Limit.Load(); limit > 0 && used >= limit/4*3 {
 		raise(problem.MessageMemory.New(problem.Warning, "messageMemory", "Buffered messages at router %s use %d of %d bytes of messageMemory", r.opts.ID, used, limit))
@@ -49,6 +51,25 @@ func (t *exchangeTable) detectProblems(raise problem.Raise) {
 		p := problem.ExchangeUnmatched.New(problem.Info, x.cfg.Name, "Exchange %s (matchMethod %v) has dropped %d messages for %s, and none of its bindings has matched a subject",
 			x.cfg.Name, x.cfg.Method, dropped, x.cfg.Address)
 		p.Address = x.addr.key.Text()
+		raise(p)
+	}
+}
+
+// detectSessionLimit raises a client that can begin no further session. Its library knows the limit, so the router sees no attempt.
+func (c *Conn) detectSessionLimit(raise problem.Raise) {
+	peer := c.remote.Load()
+	if peer == nil || c.o.Role != RoleNormal {
+		return
+	}
+	limit, used := cmp.Or(peer.maxSessions, c.o.MaxSessions), uint32(0)
+	if limit == 1 || limit >= maxSessions { // every client would be listed, or none
+		return
+	}
+	c.lock().eng.Sessions(func(*amqp.Session) { used++ })
+	c.unlock()
+	if used >= limit {
+		p := problem.SessionLimit.New(problem.Info, fmt.Sprint("connection ", c.o.ID), "Client %v has %d sessions, and can begin no more (maxSessions)", c.problemPeer(), used)
+		p.Owner, p.Connection = string(peer.tenant), c.o.ID
 		raise(p)
 	}
 }

@@ -72,7 +72,7 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	if o.Dir != "" && !store.Exists(o.Dir) && !s.opts.Development {
 		s.logf(logging.Container, logging.Warning,
 			"Broker %s: %s holds no store, so a new, empty one is created. If it should hold queues, check dataDir and that its volume is mounted", name, o.Dir)
-		s.problems.Note(problem.NewStore.New(problem.Info, name, "Broker %s has started with a new, empty store, because its dataDir %s had none", name, o.Dir))
+		s.problems.Note(problem.NewStore.New(problem.Info, name, "The broker %q has started with a new, empty store, because its dataDir %s had none", name, o.Dir))
 	}
 	for _, c := range s.cfg.Of("brokerCluster") {
 		if c.Str("broker") == name {

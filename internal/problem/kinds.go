@@ -120,6 +120,7 @@ const (
 	Irregular         Kind = "irregular-delivery"
 	MulticastGap      Kind = "multicast-gap"
 	RateLimit         Kind = "rate-limit"
+	SessionLimit      Kind = "session-limit"
 	ConnectionRefused Kind = "connection-refused"
 	LinkRefused       Kind = "link-refused"
 	SenderStuck       Kind = "sender-stuck"
@@ -166,7 +167,7 @@ var Kinds = []Description{
 		Remedy: "check the collector, and the endpoint of the tracing section"},
 
 	{Kind: NoLeader, Meaning: "A cluster has no leader", Report: "--cluster", Common: true,
-		Remedy: "start or reconnect a majority of the members"},
+		Remedy: "start or reconnect a majority of the members, or all members of a new cluster"},
 	{Kind: RouterLost, Meaning: "An interior or edge router has disappeared", Report: "--events", Common: true, Doctor: Strict,
 		Remedy: "start that router, or repair the network to it"},
 	{Kind: RouterFlaps, Meaning: "A connection between two routers has been cut five times", Report: "--failures", Common: true, Threshold: 5,
@@ -283,6 +284,8 @@ var Kinds = []Description{
 		Remedy: "if every consumer must get every message, use a topic"},
 	{Kind: RateLimit, Meaning: "A user is slowed by a rate limit", Report: "--vhostgroups",
 		Remedy: "raise the limit of the user's group if it is too low"},
+	{Kind: SessionLimit, Meaning: "A client has all the sessions that `maxSessions` allows", Report: "-c",
+		Remedy: "if it needs another, make it end those that it no longer uses, or raise the limit"},
 	{Kind: ConnectionRefused, Meaning: "The policy has refused a connection", Report: "--failures", Doctor: Strict,
 		Remedy: "correct the client or the policy"},
 	{Kind: LinkRefused, Meaning: "A sender or receiver was refused", Report: "--failures", Doctor: Strict,

@@ -30,7 +30,7 @@ func (x *healthCheck) addProblems() {
 		if p.Kind != problem.DuplicateRouter && p.Kind != problem.NoLeader { // those explain the unreachable routers, or say what they amount to
 			x.findings, unreachable = append(x.findings, unreachable...), nil
 		}
-		x.mayBeBlocked = x.mayBeBlocked || p.Severity == problem.Critical || (p.Address != "" && p.Severity > problem.Info) || listedUses[p.Kind].blocksAs != ""
+		x.mayBeBlocked = x.mayBeBlocked || p.Severity == problem.Critical || p.Address != "" || p.Kind == problem.Unroutable
 		counts[p.Kind]++
 		if n := counts[p.Kind]; n <= maxAddressFindings {
 			x.add(x.net.findingOf(p))

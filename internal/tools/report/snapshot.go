@@ -59,7 +59,8 @@ type addressState struct {
 	autoLinked bool
 	private    bool // clients have their own links to an external broker, where messages wait unseen
 
-	toBroker, fromBroker bool // the directions of the autolinks that routers created for an embedded queue or topic
+	toExternal, fromExternal bool // the directions of the configured autolinks
+	toBroker, fromBroker     bool // the directions of the autolinks that routers created for an embedded queue or topic
 }
 
 func (a *addressState) setBroker(s *routerState, broker string) {
@@ -136,13 +137,23 @@ func takeSnapshot(s *survey) *snapshot {
 			n.missing = append(n.missing, silentRouter(p.router, err))
 		}
 	}
+	n.indexProblems()
+	return n
+}
+
+// indexProblems files the listed problems under their addresses, and under the routers whose silence they explain.
+func (n *snapshot) indexProblems() {
 	n.problemsOf = map[string][]problem.Listed{}
 	for _, s := range n.routers {
 		for _, p := range s.problems {
 			n.problemsOf[p.Address] = append(n.problemsOf[p.Address], p)
+			for i, m := range n.missing {
+				if m.late && p.Kind == problem.WrongListener && p.Subject == m.id {
+					n.missing[i] = unreachableRouter{id: m.id, reason: "its connection with router " + p.Router + " uses the wrong listener"}
+				}
+			}
 		}
 	}
-	return n
 }
 
 // router returns the router with an id, or nil if it is not part of the snapshot.
@@ -219,6 +230,9 @@ func (n *snapshot) addRouter(s *routerState) (err error) {
 	for l := range autoLinks.all() {
 		a := n.address(l.text("address"))
 		a.private = a.private || l.number("privateLinks") > 0
+		if !isForQueue(l) {
+			a.toExternal, a.fromExternal = a.toExternal || l.text("direction") == "out", a.fromExternal || l.text("direction") == "in"
+		}
 		if l.text("containerId") != "" {
 			a.setBroker(s, l.text("containerId"))
 			a.autoLinked = true

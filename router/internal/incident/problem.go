@@ -33,14 +33,39 @@ func (f *Failure) Problem(tenant address.Space) problem.Problem {
 			p.Remedy = "restore that address or the path to it, or correct the setting that names it"
 		}
 	default:
-		if strings.Contains(f.Reason, `'AMQP\x00\x00\x09\x01`) { // the error on the wire is that of 1.19 (CFG R2)
-			p.Text, p.Remedy = p.Text+"; the client speaks AMQP 0-9-1", "use a library for AMQP 1.0"
-		}
-		if strings.Contains(f.Reason, problem.UnknownTokenKey) {
-			p.Remedy = "if the provider has a new signing key, update the jwksFile of the tokenIssuer, or check its jwksUrl; otherwise correct the client's token"
-		}
+		explain(&p, f.Reason)
 	}
 	return p
+}
+
+const (
+	proxyHeader = "; that is a load balancer's PROXY header"
+	proxyRemedy = "add the load balancer to the listener's proxyProtocolFrom, or turn its PROXY protocol off"
+	chainRemedy = "check that certFile has the intermediate CAs and the host's name, and that the client trusts the root CA"
+)
+
+// obscureReasons explains errors whose wording is that of 1.19 (CFG R2) or of a library.
+var obscureReasons = []struct{ part, meaning, remedy string }{
+	{`'AMQP\x00\x00\x09\x01`, "; the client speaks AMQP 0-9-1", "use a library for AMQP 1.0"},
+	{`'\x0d\x0a\x0d\x0a\x00\x0d\x0aQ`, proxyHeader, proxyRemedy},
+	{`'PROXY `, proxyHeader, proxyRemedy},
+	{"remote error: tls: unknown certificate", "; the client has refused the router's certificate", chainRemedy},
+	{"remote error: tls: bad certificate", "; the client has refused the router's certificate", chainRemedy},
+	// OpenSSL does not encrypt its alert, as TLS 1.3 requires.
+	{"SSL Failure: local error: tls: bad record MAC", "; the client has probably refused the router's certificate", chainRemedy},
+	{"wrong password", "", "if the client is yours, correct its settings, or the users file of this router"},
+	{problem.UnknownTokenKey, "",
+		"if the provider has a new signing key, update the jwksFile of the tokenIssuer, or check its jwksUrl; otherwise correct the client's token"},
+}
+
+// explain adds the meaning and remedy of an obscure reason.
+func explain(p *problem.Problem, reason string) {
+	for _, o := range obscureReasons {
+		if strings.Contains(reason, o.part) {
+			p.Text, p.Remedy = p.Text+o.meaning, o.remedy
+			return
+		}
+	}
 }
 
 // RemedyFor returns the remedy for a link or message that is refused for a reason, which starts with the error condition. It returns "" where
@@ -96,5 +121,5 @@ func (f *Failure) subject() string {
 	return strings.TrimSpace(problem.LinkSubject(f.Direction, f.Address)+" "+who.String()) + ": " + incidentals.ReplaceAllString(f.Reason, "…")
 }
 
-// incidentals matches the times and ephemeral ports in a reason.
-var incidentals = regexp.MustCompile(`\d{4}-\d\d-\d\dT\S+|:\d+->`)
+// incidentals matches the times, ephemeral ports and contents of a PROXY header in a reason.
+var incidentals = regexp.MustCompile(`\d{4}-\d\d-\d\dT\S+|:\d+->|('PROXY |\\x0aQUIT).*`)

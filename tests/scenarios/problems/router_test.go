@@ -191,6 +191,8 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 			}
 			return nil
 		}},
+		{problem.HandshakeFailed, problem.Info, "warn", "PROXY header", func(s *scene) func() { return s.speak("PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n") }},
+		{problem.HandshakeFailed, problem.Info, "warn", "PROXY header", func(s *scene) func() { return s.speak("\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00") }},
 		{problem.HandshakeFailed, problem.Info, "warn", "GET /", func(s *scene) func() { return s.speak("GET / HTTP/1.1\r\n\r\n") }},
 		{problem.HandshakeFailed, problem.Info, "warn", "speaks AMQP 0-9-1", func(s *scene) func() { return s.speak("AMQP\x00\x00\x09\x01") }},
 	} {
@@ -277,6 +279,35 @@ func TestReportsNameTheCause(t *testing.T) {
 			a.Publish("q", "m")
 			a.Connect(t).Receiver("q", func(a *amqp.Attach) { a.Source.Capabilities = Symbols("qd.waypoint.2") }).Fetch("m")
 			time.Sleep(2 * time.Minute)
+			return a
+		}},
+		"no autolink from the broker": {"jobs", "^jobs: Consumer worker .* no autoLink has direction in", "warn .* no autoLink", "FAIL", func(t *Simulation) *Router {
+			b := t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
+			a := Interior(t, "A", WaypointSection("jobs"), BrokerConnector(b.Name, b.Port), AutoLink("jobs", b.Name, "out", nil))
+			Start(a)
+			DialAs(t, a.Clients, "worker").Session().Receiver("jobs").AcceptAll()
+			return a
+		}},
+		"not replicated": {"x", "queue x is not replicated", "no router lists", "orders is not", func(t *Simulation) *Router {
+			p := StartSitePair(t, []string{QueueSection("x")}, nil)
+			t.ExpectReport(p.Hub, "orders", "not blocked", "not replicated")
+			return p.Hub
+		}},
+		"leaked sessions": {"x", "No sender", "info +Client leaky .* 3 sessions", "modest", func(t *Simulation) *Router {
+			a := Interior(t, "A")
+			port := a.Listen(Attributes{"maxSessions": 3})
+			Start(a)
+			for name, sessions := range map[string]int{"leaky": 3, "modest": 2} {
+				c := DialAs(t, port, name)
+				for range sessions {
+					c.Session()
+				}
+			}
+			return a
+		}},
+		"interior router at an edge listener": {"x", "wrong listener", "Router B is unreachable: .* wrong listener", "slow", func(t *Simulation) *Router {
+			a := Interior(t, "A")
+			Start(a, Interior(t, "B", Section("connector", Attributes{"host": "127.0.0.1", "port": a.Listen(Attributes{"role": "edge"}), "role": "inter-router"})))
 			return a
 		}},
 		"no uplink": {"x", "^x: Edge router E .* no connector of role edge", "info .*its connector up .* has role normal", "FAIL|warn ", func(t *Simulation) *Router {
