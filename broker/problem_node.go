@@ -156,8 +156,9 @@ func (j *judgement) settings() {
 	if len(k.aliases) > 0 && n.subscription == nil && k.lookup(address.NameOf(j.d.Name)) != n {
 		j.add(problem.NameConflict, "", problem.Warning, "No client can reach the %s, because another spelling of its name is stored too", j.label())
 	}
-	if j.least == problem.Normal && len(k.replication.logs) > 0 && j.d.Durable && j.d.Events == queue.NoEvents && n.subscription == nil {
-		j.add(problem.Configuration, "", problem.Normal, "The %s is not replicated to another site (generateQueueEvents 0), although its broker has a replicationSource", j.label())
+	if j.least == problem.Normal && len(k.replication.logs) > 0 && j.d.Durable && j.d.Events == queue.NoEvents && n.subscription == nil && !j.getsCopies() {
+		j.add(problem.Configuration, "", problem.Normal, "The %s at router %s is not replicated (generateQueueEvents 0), although its broker has a replicationSource",
+			j.label(), k.opts.Router)
 	}
 	if k.topics.bypassed[n] {
 		j.add(problem.Bypassed, "", problem.Warning, "The %s misses messages, because they are published at a broker that lacks it", j.label())

@@ -42,6 +42,8 @@ type confReader struct {
 	next  int // index of the next line, which is also the 1-based number of the current line
 	start int // where the next line starts in text
 
+	inSecret, afterSecret bool // the current line, or the one before it, may hold a secret
+
 	sections []*section
 	warnings []lineWarning
 	errors   []*syntaxError
@@ -86,24 +88,17 @@ func redactLine(line string) string {
 	return safetext.Redact(secretLine.ReplaceAllString(line, "${1}"+Mask))
 }
 
-// redactInvalid is redactLine for the current line, which is invalid. After a line with a secret it may be the rest of that.
-func (r *confReader) redactInvalid(line string) string {
-	if r.next > 1 {
-		if name := leadingName.FindStringSubmatch(strings.TrimSpace(r.lines[r.next-2])); name != nil && safetext.IsSecretName(name[1]) {
-			return Mask
-		}
-	}
-	return redactLine(line)
-}
-
-// invalidLine reports a line that matches none of the forms (CFG B11).
+// invalidLine reports a line that matches none of the forms (CFG B11). After a secret, it may be the rest of that.
 func (r *confReader) invalidLine(line, why string) {
+	if r.afterSecret {
+		line, r.inSecret = Mask, true
+	}
 	r.warnInvalid(line)
-	r.errorf(r.next, "", "%s: %s", why, r.redactInvalid(line))
+	r.errorf(r.next, "", "%s: %s", why, redactLine(line))
 }
 
 func (r *confReader) warnInvalid(line string) {
-	r.warnings = append(r.warnings, lineWarning{line: r.next, text: fmt.Sprintf("Invalid config file syntax (line %d):\n>>> %s", r.next, r.redactInvalid(line))})
+	r.warnings = append(r.warnings, lineWarning{line: r.next, text: fmt.Sprintf("Invalid config file syntax (line %d):\n>>> %s", r.next, redactLine(line))})
 }
 
 // nextLine returns the next line that is neither blank nor a comment, trimmed (CFG B2).
@@ -114,6 +109,8 @@ func (r *confReader) nextLine() (string, bool) {
 		r.next++
 		line = strings.TrimSpace(line)
 		if line != "" && line[0] != '#' {
+			name, _, _ := strings.Cut(line, ":")
+			r.afterSecret, r.inSecret = r.inSecret, safetext.IsSecretName(strings.Trim(name, "\" \t"))
 			return line, true
 		}
 	}

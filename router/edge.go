@@ -110,7 +110,7 @@ func (e *edge) removeUplink(c *Conn) {
 		return
 	}
 	e.markStaleReachability(c)
-	e.noteMulticastGaps(c)
+	e.noteMulticastGap(c)
 	e.deactivate()
 	e.r.NoteEvent(c.peerEvent(RouterLost, "the active interior router"))
 	e.sortUsableFirst()

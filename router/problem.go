@@ -55,10 +55,11 @@ func (t *exchangeTable) detectProblems(raise problem.Raise) {
 	}
 }
 
-// detectSessionLimit raises a client that can begin no further session. Its library knows the limit, so the router sees no attempt.
+// detectSessionLimit raises a client that can begin no further session; the list keeps one for each user.
+// Its library knows the limit, so the router sees no attempt.
 func (c *Conn) detectSessionLimit(raise problem.Raise) {
 	peer := c.remote.Load()
-	if peer == nil || c.o.Role != RoleNormal {
+	if c.o.Role != RoleNormal {
 		return
 	}
 	limit, used := cmp.Or(peer.maxSessions, c.o.MaxSessions), uint32(0)
@@ -68,7 +69,7 @@ func (c *Conn) detectSessionLimit(raise problem.Raise) {
 	c.lock().eng.Sessions(func(*amqp.Session) { used++ })
 	c.unlock()
 	if used >= limit {
-		p := problem.SessionLimit.New(problem.Info, fmt.Sprint("connection ", c.o.ID), "Client %v has %d sessions, and can begin no more (maxSessions)", c.problemPeer(), used)
+		p := problem.SessionLimit.New(problem.Info, "user "+c.o.User, "Client %v has %d sessions, and can begin no more (maxSessions)", c.problemPeer(), used)
 		p.Owner, p.Connection = string(peer.tenant), c.o.ID
 		raise(p)
 	}
@@ -88,16 +89,18 @@ func (r *Router) warnOfIrregularity(format string, args ...any) {
 	r.opts.Problems.Note(problem.Irregular.New(problem.Info, text, "%s", text))
 }
 
-// noteMulticastGaps lists the multicast addresses whose local consumers have lost their uplink. Neither they nor the senders learn of it (EDGE 3.11).
-func (e *edge) noteMulticastGaps(lost *Conn) {
-	room := problem.MaxOfKind
+// noteMulticastGap lists the loss of an uplink that served multicast consumers. Neither they nor the senders learn of it (EDGE 3.11).
+func (e *edge) noteMulticastGap(lost *Conn) {
+	var names []string
 	for a, p := range e.proxies {
-		if name := a.key.Text(); room > 0 && a.dist == Multicast && p.receiver.Wanted() {
-			room--
-			e.r.opts.Problems.Note(problem.MulticastGap.New(problem.Info, name,
-				"The consumers of %s at edge router %s may have missed or repeated messages, because it lost its connection to router %s",
-				name, e.r.opts.ID, lost.ContainerID()).Of(name))
+		if a.dist == Multicast && p.receiver.Wanted() {
+			names = append(names, a.key.Text())
 		}
+	}
+	if len(names) > 0 {
+		e.r.opts.Problems.Note(problem.MulticastGap.New(problem.Info, e.r.opts.ID,
+			"Edge router %s lost its connection to router %s, so the consumers of multicast addresses such as %s may have missed or repeated messages",
+			e.r.opts.ID, lost.ContainerID(), slices.Min(names)))
 	}
 }
 

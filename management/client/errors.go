@@ -34,12 +34,6 @@ const (
 	classBadValue         = "ValueError"
 )
 
-// IsTimeout reports whether a step has exceeded the connection's timeout.
-func IsTimeout(err error) bool {
-	failure, ok := errors.AsType[*Failure](err)
-	return ok && failure.Kind == classTimeout
-}
-
 // A StatusError is the refusal of a request by the agent.
 type StatusError struct {
 	Status      int    // statusCode

@@ -22,18 +22,19 @@ func (d *diagnosis) addIdleConsumers() {
 	}
 }
 
-// explainMissingAutoLink finds a consumer of a waypoint whose messages go to a broker, while nothing brings them back.
+// explainMissingAutoLink finds a consumer of a waypoint whose messages go to a broker, while nothing brings them back. An absence
+// proves little, so any other explanation goes first.
 func (d *diagnosis) explainMissingAutoLink() {
-	if !d.toExternal || d.fromExternal || len(d.net.missing) > 0 {
+	if !d.toExternal || d.fromExternal || len(d.reasons)+len(d.queues)+len(d.topics)+len(d.net.missing) > 0 || d.net.networkFault() != "" {
 		return
 	}
 	waypoint, _, ok := d.waypointPhases()
 	links := slices.DeleteFunc(slices.Clone(d.links), func(l clientLink) bool { return l.phase != waypoint.egress })
-	if !ok || len(links) == 0 || slices.ContainsFunc(links, func(l clientLink) bool { return l.dir == "in" || !l.isClient() || l.routed || l.count > 0 }) {
+	if !ok || len(links) == 0 || slices.ContainsFunc(links, func(l clientLink) bool { return l.dir == "in" || !l.isClient() || l.routed }) {
 		return
 	}
 	l := links[0]
 	d.add(reason{code: "mismatch", severity: severityWarning, router: l.router, option: l.option,
-		text: fmt.Sprintf("Consumer %s gets nothing from the broker of %s: no autoLink has direction in", l.peer, d.address),
-		next: l.option.qdstat("--autolinks").advising("add that autoLink")})
+		text: fmt.Sprintf("Consumer %s gets nothing from the broker of %s: no reachable router has an autoLink with direction in", l.peer, d.address),
+		next: l.option.qdstat("--autolinks").advising("add that autoLink, or restore the router that has it")})
 }

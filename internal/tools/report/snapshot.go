@@ -63,6 +63,10 @@ type addressState struct {
 	toBroker, fromBroker     bool // the directions of the autolinks that routers created for an embedded queue or topic
 }
 
+func (a *addressState) hasLink(dir string) bool {
+	return slices.ContainsFunc(a.links, func(e clientLink) bool { return e.dir == dir })
+}
+
 func (a *addressState) setBroker(s *routerState, broker string) {
 	if a.brokers == nil {
 		a.brokers = map[*routerState]string{}

@@ -29,7 +29,7 @@ type unreachableRouter struct {
 
 // silentRouter returns the entry for a router to which a request has failed.
 func silentRouter(id string, err error) unreachableRouter {
-	return unreachableRouter{id: id, reason: "it does not answer: " + err.Error(), late: client.IsTimeout(err)}
+	return unreachableRouter{id: id, reason: "it does not answer: " + err.Error(), late: client.Class(err) == "Timeout"}
 }
 
 // state says what is known of the router.

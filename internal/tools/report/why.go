@@ -60,6 +60,7 @@ func (n *snapshot) diagnose(address string) *diagnosis {
 	d.excuseSlowedEdges()
 	d.dropNetworkSymptoms()
 	d.doubtLateRouters()
+	d.explainMissingAutoLink()
 	d.addListed()
 	d.rankReasons()
 	return d
@@ -76,9 +77,8 @@ func (d *diagnosis) has(codes ...string) bool {
 // receivers.
 func (d *diagnosis) rankReasons() {
 	d.addIdleConsumers()
-	senders := slices.ContainsFunc(d.links, func(e clientLink) bool { return e.dir == "in" })
-	receivers := slices.ContainsFunc(d.links, func(e clientLink) bool { return e.dir == "out" }) ||
-		slices.ContainsFunc(d.entries, func(e addressEntry) bool { return e.remote > 0 })
+	senders := d.hasLink("in")
+	receivers := d.hasLink("out") || slices.ContainsFunc(d.entries, func(e addressEntry) bool { return e.remote > 0 })
 	missing := func(code, who string) {
 		d.add(reason{code: code, text: "No " + who + " is attached to " + d.address, severity: severityNormal})
 	}

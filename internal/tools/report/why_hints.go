@@ -28,11 +28,11 @@ func (d *diagnosis) addHint() {
 		r.cause = strings.TrimSpace(r.cause + " " + fault)
 		r.next = s.targetOption().qdstat("--failures").advising(problem.ConnectorDown.Describe().Remedy)
 	}
-	misaddressed := r.code == string(problem.Unroutable) && len(d.links)+len(d.queues)+len(d.topics) == 0
-	if !misaddressed && !slices.Contains([]string{"no-consumer", "no-sender", "no-subscription"}, r.code) {
+	lacksSender := r.code == "no-sender" || (r.mayBeOver && len(d.queues) == 0 && !d.hasLink("in"))
+	if !lacksSender && r.code != "no-consumer" && r.code != "no-subscription" {
 		return
 	}
-	r.hint = d.similarAddress(r.code != "no-sender")
+	r.hint = d.similarAddress(!lacksSender)
 	fault := d.net.networkFault()
 	switch {
 	case fault == "" && len(d.net.missing) > 0:

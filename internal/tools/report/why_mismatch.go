@@ -62,7 +62,6 @@ func (d *diagnosis) explainMismatch() {
 		return // the broker distributes their messages
 	}
 	d.explainBypassedRoute()
-	d.explainMissingAutoLink()
 	for _, e := range d.entries {
 		i := slices.IndexFunc(d.entries, func(f addressEntry) bool { return f.phase == e.phase && f.distribution != e.distribution })
 		if i < 0 {

@@ -84,7 +84,8 @@ func (a *addressState) unreadBy(router, connection string) (reason, bool) {
 	return reason{}, false
 }
 
-// A listedUse says how --why shows a listed problem. The zero value is for one that may be over, which comes first only if nothing is blocked now.
+// A listedUse says how --why shows a listed problem. The zero value is for one that may be over: it comes first only if nothing is blocked now,
+// and is a note after a minute.
 type listedUse struct {
 	blocksAs string // the reason code of a problem that says why the address leads nowhere
 	isNote   bool
@@ -96,7 +97,6 @@ var listedUses = map[problem.Kind]listedUse{
 	problem.ExchangeUnmatched: {blocksAs: "unmatched"},
 	problem.StaleReplyAddress: {blocksAs: "no-consumer"},
 	problem.AutoLinkShared:    {isNote: true},
-	problem.MulticastGap:      {isNote: true},
 	problem.Unroutable:        {},
 	problem.ConsumerSlow:      {},
 	problem.MessagesDropped:   {},
@@ -106,7 +106,7 @@ var listedUses = map[problem.Kind]listedUse{
 	problem.UplinkRefused:     {},
 }
 
-// addListed adds the address's problems of those kinds and of a later release's, unless a reason says the same. After a minute, an incident is only a note.
+// addListed adds the address's problems of those kinds and of a later release's, unless a reason says the same.
 func (d *diagnosis) addListed() {
 	known := d.reasons
 	for _, p := range d.net.problemsOf[d.address] {
@@ -116,7 +116,7 @@ func (d *diagnosis) addListed() {
 		}
 		r := reason{code: cmp.Or(use.blocksAs, string(p.Kind)), text: p.Text, router: p.Router, severity: severityNormal,
 			next: step{advice: escapeInvisible(p.Remedy)}, mayBeOver: use.blocksAs == ""}
-		if use.isNote || (!p.Last.IsZero() && d.net.opts.Now().Sub(p.Last) > time.Minute) {
+		if use.isNote || (r.mayBeOver && !p.Last.IsZero() && d.net.opts.Now().Sub(p.Last) > time.Minute) {
 			d.notes = append(d.notes, strings.TrimSuffix(r.sentence(), "."))
 		} else {
 			d.add(r)

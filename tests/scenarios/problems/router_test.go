@@ -222,6 +222,15 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 	}
 }
 
+// startWithOneAutoLink starts a router that has a consumer of a waypoint, and only the autolink towards the broker.
+func startWithOneAutoLink(t *Simulation, r *Router) *Router {
+	b := t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
+	r.Sections = append(r.Sections, WaypointSection("jobs"), BrokerConnector(b.Name, b.Port), AutoLink("jobs", b.Name, "out", nil))
+	Start(r)
+	DialAs(t, r.Clients, "worker").Session().Receiver("jobs").AcceptAll()
+	return r
+}
+
 func TestReportsNameTheCause(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -241,6 +250,7 @@ func TestReportsNameTheCause(t *testing.T) {
 		"stale reply address at an edge": {"amqp:/_edge/E/temp.1", "Next: .*reply-to", "info .*temp.1", "FAIL", func(t *Simulation) *Router {
 			s := startScene(t)
 			repeat(s.b.Connect(t), "amqp:/_edge/E/temp.1", 10)
+			time.Sleep(2 * time.Minute)
 			return s.a
 		}},
 		"multicast within an edge": {"acme/x", "", "no address is blocked", "not delivered", func(t *Simulation) *Router {
@@ -255,7 +265,7 @@ func TestReportsNameTheCause(t *testing.T) {
 			repeat(session, "x", 3)
 			return a
 		}},
-		"multicast in a failover": {"x", "Also: The consumers of x at edge router E may have missed", "warn .* of x at edge.*\n.*use a topic", "consumers of plain", func(t *Simulation) *Router {
+		"multicast in a failover": {"x", "No sender", "warn .* such as x may have missed.*\n.*use a topic", "plain", func(t *Simulation) *Router {
 			section := Section("address", Attributes{"prefix": "x", "distribution": "multicast"})
 			a := Interior(t, "A", section)
 			e := Edge(t, "E", section).Join(a)
@@ -281,15 +291,20 @@ func TestReportsNameTheCause(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 			return a
 		}},
-		"no autolink from the broker": {"jobs", "^jobs: Consumer worker .* no autoLink has direction in", "warn .* no autoLink", "FAIL", func(t *Simulation) *Router {
-			b := t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
-			a := Interior(t, "A", WaypointSection("jobs"), BrokerConnector(b.Name, b.Port), AutoLink("jobs", b.Name, "out", nil))
-			Start(a)
-			DialAs(t, a.Clients, "worker").Session().Receiver("jobs").AcceptAll()
-			return a
+		"no autolink from the broker": {"jobs", "^jobs: Consumer worker .* an autoLink with direction in", "warn .* an autoLink", "FAIL", func(t *Simulation) *Router {
+			return startWithOneAutoLink(t, Interior(t, "A"))
 		}},
-		"not replicated": {"x", "queue x is not replicated", "no router lists", "orders is not", func(t *Simulation) *Router {
-			p := StartSitePair(t, []string{QueueSection("x")}, nil)
+		"autolink beyond a split": {"jobs", "may be split", "no connection", "autoLink", func(t *Simulation) *Router {
+			return startWithOneAutoLink(t, Interior(t, "A").Join(Interior(t, "B")))
+		}},
+		"autolink beyond a lost uplink": {"jobs", "no connection", "no connection", "autoLink", func(t *Simulation) *Router {
+			return startWithOneAutoLink(t, Edge(t, "E").Join(Interior(t, "B")))
+		}},
+		"not replicated": {"x", "queue x at router A is not replicated", "no router lists", "orders is not", func(t *Simulation) *Router {
+			p := StartSitePair(t, []string{QueueSection("x"), Section("queue", Attributes{"name": "copied", "generateQueueEvents": 1})}, nil)
+			p.First.Publish("copied", "m")
+			time.Sleep(time.Second)
+			t.ExpectReport(p.Hub, "copied", "router B was offered", "not replicated")
 			t.ExpectReport(p.Hub, "orders", "not blocked", "not replicated")
 			return p.Hub
 		}},
