@@ -109,8 +109,8 @@ func (r *confReader) nextLine() (string, bool) {
 		r.next++
 		line = strings.TrimSpace(line)
 		if line != "" && line[0] != '#' {
-			name, _, _ := strings.Cut(line, ":")
-			r.afterSecret, r.inSecret = r.inSecret, safetext.IsSecretName(strings.Trim(name, "\" \t"))
+			name := leadingName.FindStringSubmatch(strings.TrimPrefix(line, `"`))
+			r.afterSecret, r.inSecret = r.inSecret, name != nil && safetext.IsSecretName(name[1])
 			return line, true
 		}
 	}

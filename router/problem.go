@@ -69,7 +69,8 @@ func (c *Conn) detectSessionLimit(raise problem.Raise) {
 	c.lock().eng.Sessions(func(*amqp.Session) { used++ })
 	c.unlock()
 	if used >= limit {
-		p := problem.SessionLimit.New(problem.Info, "user "+c.o.User, "Client %v has %d sessions, and can begin no more (maxSessions)", c.problemPeer(), used)
+		p := problem.SessionLimit.New(problem.Info, "user "+c.o.User, "Client %v has %d sessions, and can begin no more (maxSessions); its user may have more such connections",
+			c.problemPeer(), used)
 		p.Owner, p.Connection = string(peer.tenant), c.o.ID
 		raise(p)
 	}

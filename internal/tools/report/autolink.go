@@ -7,10 +7,14 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// addIdleConsumers names the consumers of an external queue if none has given credit for a while. They may only be polling.
-func (d *diagnosis) addIdleConsumers() {
+// explainPrivateConsumers accounts for the consumers that have their own links to an external queue, and so are not at its waypoint.
+// It names them if none has given credit for a while. They may only be polling.
+func (d *diagnosis) explainPrivateConsumers() {
 	const idleSeconds = 10
 	consumers := slices.DeleteFunc(slices.Clone(d.links), func(e clientLink) bool { return !d.private || e.dir != "out" || e.phase != "1" })
+	if len(consumers) > 0 {
+		d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool { return r.code == "no-consumer" && r.severity == severityNormal })
+	}
 	if slices.ContainsFunc(consumers, func(e clientLink) bool { return e.credit > 0 || e.zeroCreditSeconds < idleSeconds }) {
 		return
 	}
@@ -25,7 +29,7 @@ func (d *diagnosis) addIdleConsumers() {
 // explainMissingAutoLink finds a consumer of a waypoint whose messages go to a broker, while nothing brings them back. An absence
 // proves little, so any other explanation goes first.
 func (d *diagnosis) explainMissingAutoLink() {
-	if !d.toExternal || d.fromExternal || len(d.reasons)+len(d.queues)+len(d.topics)+len(d.net.missing) > 0 || d.net.networkFault() != "" {
+	if !d.toExternal || d.fromExternal || len(d.reasons)+len(d.queues)+len(d.topics) > 0 {
 		return
 	}
 	waypoint, _, ok := d.waypointPhases()
@@ -33,8 +37,11 @@ func (d *diagnosis) explainMissingAutoLink() {
 	if !ok || len(links) == 0 || slices.ContainsFunc(links, func(l clientLink) bool { return l.dir == "in" || !l.isClient() || l.routed }) {
 		return
 	}
-	l := links[0]
-	d.add(reason{code: "mismatch", severity: severityWarning, router: l.router, option: l.option,
+	l, fault, level := links[0], d.net.networkFault(), severityWarning
+	if fault != "" || len(d.net.missing) > 0 { // --doctor reports that instead
+		level = severityNormal
+	}
+	d.add(reason{code: "mismatch", severity: level, cause: fault, router: l.router, option: l.option,
 		text: fmt.Sprintf("Consumer %s gets nothing from the broker of %s: no reachable router has an autoLink with direction in", l.peer, d.address),
 		next: l.option.qdstat("--autolinks").advising("add that autoLink, or restore the router that has it")})
 }

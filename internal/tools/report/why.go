@@ -61,6 +61,7 @@ func (n *snapshot) diagnose(address string) *diagnosis {
 	d.dropNetworkSymptoms()
 	d.doubtLateRouters()
 	d.explainMissingAutoLink()
+	d.explainPrivateConsumers()
 	d.addListed()
 	d.rankReasons()
 	return d
@@ -76,7 +77,6 @@ func (d *diagnosis) has(codes ...string) bool {
 // rankReasons sorts the reasons, root cause first, and removes duplicates. If there is no reason, it checks for missing senders or
 // receivers.
 func (d *diagnosis) rankReasons() {
-	d.addIdleConsumers()
 	senders := d.hasLink("in")
 	receivers := d.hasLink("out") || slices.ContainsFunc(d.entries, func(e addressEntry) bool { return e.remote > 0 })
 	missing := func(code, who string) {

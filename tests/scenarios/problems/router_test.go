@@ -222,12 +222,13 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 	}
 }
 
-// startWithOneAutoLink starts a router that has a consumer of a waypoint, and only the autolink towards the broker.
+// startWithOneAutoLink starts a router that has clients of a waypoint, and only the autolink towards the broker.
 func startWithOneAutoLink(t *Simulation, r *Router) *Router {
 	b := t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
 	r.Sections = append(r.Sections, WaypointSection("jobs"), BrokerConnector(b.Name, b.Port), AutoLink("jobs", b.Name, "out", nil))
 	Start(r)
 	DialAs(t, r.Clients, "worker").Session().Receiver("jobs").AcceptAll()
+	r.Connect(t).Sender(Named, "jobs")
 	return r
 }
 
@@ -294,10 +295,10 @@ func TestReportsNameTheCause(t *testing.T) {
 		"no autolink from the broker": {"jobs", "^jobs: Consumer worker .* an autoLink with direction in", "warn .* an autoLink", "FAIL", func(t *Simulation) *Router {
 			return startWithOneAutoLink(t, Interior(t, "A"))
 		}},
-		"autolink beyond a split": {"jobs", "may be split", "no connection", "autoLink", func(t *Simulation) *Router {
+		"autolink beyond a split": {"jobs", "^jobs: The network may be split.* no reachable router", "no connection", "warn .*autoLink", func(t *Simulation) *Router {
 			return startWithOneAutoLink(t, Interior(t, "A").Join(Interior(t, "B")))
 		}},
-		"autolink beyond a lost uplink": {"jobs", "no connection", "no connection", "autoLink", func(t *Simulation) *Router {
+		"autolink beyond a lost uplink": {"jobs", "^jobs: .*no connection.* no reachable router", "no connection", "warn .*autoLink", func(t *Simulation) *Router {
 			return startWithOneAutoLink(t, Edge(t, "E").Join(Interior(t, "B")))
 		}},
 		"not replicated": {"x", "queue x at router A is not replicated", "no router lists", "orders is not", func(t *Simulation) *Router {
@@ -525,5 +526,24 @@ func TestListedWarningHidesNoFailure(t *testing.T) {
 		s.a.Connect(t).Sender(Named, "x").Send(Text("m"))
 		time.Sleep(time.Minute)
 		t.ExpectReport(s.a, "doctor", "(?s)FAIL +Address x is blocked.*warn .* halfway", "no router lists")
+	})
+}
+
+func TestConsumerOfAQueueBeyondAnEdgeIsNotMissing(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		a := Interior(t, "A", WaypointSection("jobs"))
+		e, b := Edge(t, "E", WaypointSection("jobs")).Join(a), t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
+		e.LinkTo(b, "jobs", nil)
+		Start(a, e)
+		time.Sleep(10 * time.Second)
+		l := a.Connect(t).Receiver("jobs")
+		a.Connect(t).Sender(Named, "jobs").Put(Text("m"))
+		Accept(l.Fetch("m"))
+		l.Grant(1)
+		time.Sleep(time.Minute)
+		t.ExpectReport(a, "jobs", "no messages are waiting", "No receiver")
+		l.Detach()
+		t.ExpectReport(a, "jobs", "No receiver", "Not known")
 	})
 }
