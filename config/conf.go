@@ -42,7 +42,7 @@ type confReader struct {
 	next  int // index of the next line, which is also the 1-based number of the current line
 	start int // where the next line starts in text
 
-	inSecret, afterSecret bool // the current line, or the one before it, may hold a secret
+	current, previous string // the latest results of nextLine, except the continuations of a secret
 
 	sections []*section
 	warnings []lineWarning
@@ -90,8 +90,8 @@ func redactLine(line string) string {
 
 // invalidLine reports a line that matches none of the forms (CFG B11). After a secret, it may be the rest of that.
 func (r *confReader) invalidLine(line, why string) {
-	if r.afterSecret {
-		line, r.inSecret = Mask, true
+	if redactLine(r.previous) != r.previous {
+		line, r.current = Mask, r.previous
 	}
 	r.warnInvalid(line)
 	r.errorf(r.next, "", "%s: %s", why, redactLine(line))
@@ -109,8 +109,7 @@ func (r *confReader) nextLine() (string, bool) {
 		r.next++
 		line = strings.TrimSpace(line)
 		if line != "" && line[0] != '#' {
-			name := leadingName.FindStringSubmatch(strings.TrimPrefix(line, `"`))
-			r.afterSecret, r.inSecret = r.inSecret, name != nil && safetext.IsSecretName(name[1])
+			r.previous, r.current = r.current, line
 			return line, true
 		}
 	}

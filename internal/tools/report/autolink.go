@@ -42,6 +42,6 @@ func (d *diagnosis) explainMissingAutoLink() {
 		level = severityNormal
 	}
 	d.add(reason{code: "mismatch", severity: level, cause: fault, router: l.router, option: l.option,
-		text: fmt.Sprintf("Consumer %s gets nothing from the broker of %s: no reachable router has an autoLink with direction in", l.peer, d.address),
-		next: l.option.qdstat("--autolinks").advising("add that autoLink, or restore the router that has it")})
+		text: fmt.Sprintf("Consumer %s gets nothing from the broker of %s: no router that answered has an autoLink with direction in", l.peer, d.address),
+		next: l.option.qdstat("--autolinks").advising("restore the router that has that autoLink, if any, or else add it")})
 }

@@ -222,10 +222,10 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 	}
 }
 
-// startWithOneAutoLink starts a router that has clients of a waypoint, and only the autolink towards the broker.
-func startWithOneAutoLink(t *Simulation, r *Router) *Router {
+// startWithOneAutoLink starts a router that has clients of a waypoint, and an autolink in only one direction.
+func startWithOneAutoLink(t *Simulation, direction string, r *Router) *Router {
 	b := t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
-	r.Sections = append(r.Sections, WaypointSection("jobs"), BrokerConnector(b.Name, b.Port), AutoLink("jobs", b.Name, "out", nil))
+	r.Sections = append(r.Sections, WaypointSection("jobs"), BrokerConnector(b.Name, b.Port), AutoLink("jobs", b.Name, direction, nil))
 	Start(r)
 	DialAs(t, r.Clients, "worker").Session().Receiver("jobs").AcceptAll()
 	r.Connect(t).Sender(Named, "jobs")
@@ -293,13 +293,16 @@ func TestReportsNameTheCause(t *testing.T) {
 			return a
 		}},
 		"no autolink from the broker": {"jobs", "^jobs: Consumer worker .* an autoLink with direction in", "warn .* an autoLink", "FAIL", func(t *Simulation) *Router {
-			return startWithOneAutoLink(t, Interior(t, "A"))
+			return startWithOneAutoLink(t, "out", Interior(t, "A"))
 		}},
-		"autolink beyond a split": {"jobs", "^jobs: The network may be split.* no reachable router", "no connection", "warn .*autoLink", func(t *Simulation) *Router {
-			return startWithOneAutoLink(t, Interior(t, "A").Join(Interior(t, "B")))
+		"no autolink to the broker": {"jobs", "autoLink with direction out", "FAIL .* autoLink with direction out", "direction in", func(t *Simulation) *Router {
+			return startWithOneAutoLink(t, "in", Interior(t, "A"))
 		}},
-		"autolink beyond a lost uplink": {"jobs", "^jobs: .*no connection.* no reachable router", "no connection", "warn .*autoLink", func(t *Simulation) *Router {
-			return startWithOneAutoLink(t, Edge(t, "E").Join(Interior(t, "B")))
+		"autolink beyond a split": {"jobs", "^jobs: The network may be split.* no router that answered", "no connection", "warn .*autoLink", func(t *Simulation) *Router {
+			return startWithOneAutoLink(t, "out", Interior(t, "A").Join(Interior(t, "B")))
+		}},
+		"autolink beyond a lost uplink": {"jobs", "^jobs: .*no connection.* no router that answered", "no connection", "warn .*autoLink", func(t *Simulation) *Router {
+			return startWithOneAutoLink(t, "out", Edge(t, "E").Join(Interior(t, "B")))
 		}},
 		"not replicated": {"x", "queue x at router A is not replicated", "no router lists", "orders is not", func(t *Simulation) *Router {
 			p := StartSitePair(t, []string{QueueSection("x"), Section("queue", Attributes{"name": "copied", "generateQueueEvents": 1})}, nil)
