@@ -205,8 +205,12 @@ func competes(v *visit) string {
 	return fmt.Sprint(bodies)
 }
 
+// exceedsConsumerLimit gives each of the first two consumers a message, because an attach does not show that it has its place at the broker.
 func exceedsConsumerLimit(v *visit) string {
-	v.consume(v.connect(""), &amqp.ReceiverOptions{Credit: -1})
+	first := v.consume(v.connect(""), &amqp.ReceiverOptions{Credit: -1})
+	v.fill(1)
+	v.must(first.IssueCredit(1))
+	v.accept(first, 1)
 	second := v.consume(v.connect(""), nil)
 	v.fill(2)
 	got := v.accept(second, 2)

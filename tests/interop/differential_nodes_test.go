@@ -102,8 +102,12 @@ func (v *visit) remove() {
 		switch v.kind {
 		case "rabbitmq":
 			v.manageRabbit("DELETE", name, amqp.Null{})
-		case "artemis":
-			v.broker.(*rig.JavaBroker).Must(v, "delete", name)
+		case "artemis": // it throws an exception if a consumer is just closing
+			var err error
+			rig.Eventually(v, patience, func() bool {
+				_, err = v.broker.(*rig.JavaBroker).Do("delete", name)
+				return err == nil
+			}, func() string { return err.Error() })
 		}
 	}
 }
