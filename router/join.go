@@ -152,16 +152,17 @@ func (j *joinState) update() {
 	}
 	catchingUp := j.ignorant && j.patient && j.upgraded // an older router does not know what lies behind this one
 	informed := false                                   // by a neighbour that would remember the network's names
+	trusts := !j.awaitsLeader()
 	for c := range j.r.open.routers {
 		x := j.r.lists.byConn[c]
-		informed = informed || (x != nil && c.sponsor() == "")
+		informed = informed || (trusts && x != nil && c.sponsor() == "")
 		switch _, hasLists := c.remote.Load().properties.Get(capLists); {
 		case c.sponsor() != "" || (c.o.Role == RoleEdge && x == nil): // a restricted edge router and a standby uplink send no lists
 		case x == nil || !x.peer.Synchronized():
 			catchingUp = catchingUp || hasLists
 		default:
 			catchingUp = catchingUp || x.peer.AwaitsRoutes() || (j.ignorant && x.peer.Withholds())
-			j.remembers, j.required = false, j.required && !x.peer.Informed()
+			j.remembers, j.required = false, j.required && !(trusts && x.peer.Informed())
 		}
 	}
 	if j.remembers || j.required {
@@ -182,6 +183,12 @@ func (j *joinState) update() {
 	j.setGate(len(j.dialling) > 0 || pending != 0)
 	j.holdsSubscribers = j.holdsSubscribers && !(informed && pending == 0)
 	j.releaseSubscribers()
+}
+
+// awaitsLeader reports whether the router has started without lists and knows of a broker, but only from members that may have lost their disks.
+// Its neighbours then know no more than it does.
+func (j *joinState) awaitsLeader() bool {
+	return !j.hasLists && (j.hasBroker || j.r.catalog.HasLists()) && !j.r.catalog.Lists().HasFullList()
 }
 
 // setPending sets joinState.pendingSize.

@@ -343,6 +343,17 @@ func (d *Directory) CountRemoteBrokers() (online, offline int) {
 	return online, offline
 }
 
+// HasFullList reports whether any list is known to have all the names of its broker. One that is written from the records of an offline host
+// may be from a cluster's member with an empty disk, which knows only the names in its file.
+func (d *Directory) HasFullList() bool {
+	for _, l := range d.lists {
+		if l.Author != ByObserver || d.isOnline(l.ID) {
+			return true
+		}
+	}
+	return false
+}
+
 // KnowsOtherBroker reports whether it has names of a broker that is neither this router's nor in a cluster with it, and whether such a
 // broker is online.
 func (d *Directory) KnowsOtherBroker() (known, online bool) {

@@ -89,6 +89,55 @@ func TestHubWaitsForItsNeighbours(t *testing.T) {
 	}
 }
 
+// QUEUE 2.11: members with empty disks, as in the restore of a cluster, do not vouch for each other before the one with the data is there.
+func TestEmptyMembersWaitForTheNamesOfTheirCluster(t *testing.T) {
+	t.Parallel()
+	queue, patient := []string{QueueSection("q")}, Attributes{"joinWaitSeconds": 60}
+	for name, c := range map[string]struct {
+		sections []string
+		settings Attributes
+		clientAt string
+	}{
+		"default":                    {queue, nil, "B"},
+		"no queue in the file":       {nil, nil, "B"},
+		"joinWaitSeconds":            {queue, patient, "B"},
+		"joinWaitSeconds, no queue":  {nil, patient, "B"},
+		"joinWaitSeconds, no member": {queue, patient, "X"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			b := Interior(t, "B", c.sections...)
+			other, x := Interior(t, "C", c.sections...).Join(b), Interior(t, "X").Join(b)
+			seed := Interior(t, "A", c.sections...).Join(b, other)
+			FormCluster([]*Router{seed, b, other}, nil)
+			asMember := seed.Sections
+			seed.Sections = asMember[:len(asMember)-1] // without the brokerCluster
+			Start(seed)
+			seed.Agent(t).MustCreate("topic", "news", Attributes{})
+			leaveSubscription(t, seed)
+			KillAndWait(seed)
+
+			access := map[string]*Router{"B": b, "X": x}[c.clientAt]
+			seed.Sections, access.Settings = asMember, c.settings
+			Start(b, other)
+			time.Sleep(time.Second / 2)
+			Start(x)
+			time.Sleep(time.Second / 2)
+			started := make(chan struct{})
+			time.AfterFunc(time.Second, func() {
+				defer close(started)
+				Start(seed)
+			})
+			s := DialAs(t, access.Clients, "early").Session()
+			early := s.Receiver("news", DurableSubscriber("early"))
+			early.ExpectAttached()
+			early.AcceptAll()
+			s.Sender(Named, "news").Put(Durable("first"))
+			<-started
+			DialAs(t, seed.Clients, "archive").Session().Receiver("news", DurableSubscriber("all")).Fetch("first")
+		})
+	}
+}
+
 // QUEUE 2.11: a router that stays alone admits clients in the end, and says what that means.
 func TestRouterWithoutNeighboursAdmitsClients(t *testing.T) {
 	t.Parallel()
