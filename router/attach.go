@@ -151,7 +151,7 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 			return
 		}
 		if l.out != nil {
-			if r.join.holdSubscriber(l, a, p) {
+			if r.join.holdReceiver(l, a, p) {
 				return
 			}
 			l.out.requestedSource = queueSourceOptions(a.Source)

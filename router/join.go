@@ -48,10 +48,11 @@ type joinState struct {
 	expected  int32           // the largest directory size that an older neighbour has announced
 	reached   int32           // the value of expected when the directory was last found complete
 
-	hasFile          bool                       // it has loaded a state file
-	hasLists         bool                       // that file was not empty
-	holdsSubscribers bool                       // see holdSubscriber
-	held             map[*queueBinding]struct{} // of those subscribers
+	hasFile          bool                   // it has loaded a state file
+	hasLists         bool                   // that file was not empty
+	hadFullList      bool                   // see awaitsLeader
+	holdsSubscribers bool                   // see holdReceiver
+	held             map[*queueBinding]bool // the held receivers; true = it looks like a subscriber
 
 	// pendingSize is what this router waits for: a directory size, sizeAwaited, or 0 for nothing. It is announced to neighbours,
 	// which may be starting too.
@@ -69,7 +70,7 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 	r.callCore(func(r *core) {
 		j := &r.join
 		j.active, j.hasBroker, j.required, j.dialling = true, hasBroker, wait > 0, map[string]bool{}
-		j.isolated = len(connectors) > 0
+		j.isolated, j.held = len(connectors) > 0, map[*queueBinding]bool{}
 		j.remembers, _ = r.catalog.Lists().KnowsOtherBroker()
 		j.ignorant, j.patient = !j.remembers, wait > 0
 		for _, c := range connectors {
@@ -150,24 +151,24 @@ func (j *joinState) update() {
 	if !j.active {
 		return
 	}
+	j.hadFullList = j.hadFullList || j.r.catalog.Lists().HasFullList(j.r.catalog.HostsFollower())
 	catchingUp := j.ignorant && j.patient && j.upgraded // an older router does not know what lies behind this one
 	informed := false                                   // by a neighbour that would remember the network's names
-	trusts := !j.awaitsLeader()
 	for c := range j.r.open.routers {
 		x := j.r.lists.byConn[c]
-		informed = informed || (trusts && x != nil && c.sponsor() == "")
+		informed = informed || (x != nil && c.sponsor() == "")
 		switch _, hasLists := c.remote.Load().properties.Get(capLists); {
 		case c.sponsor() != "" || (c.o.Role == RoleEdge && x == nil): // a restricted edge router and a standby uplink send no lists
 		case x == nil || !x.peer.Synchronized():
 			catchingUp = catchingUp || hasLists
 		default:
 			catchingUp = catchingUp || x.peer.AwaitsRoutes() || (j.ignorant && x.peer.Withholds())
-			j.remembers, j.required = false, j.required && !(trusts && x.peer.Informed())
+			j.remembers, j.required = false, j.required && (!x.peer.Informed() || j.awaitsLeader())
 		}
 	}
 	if j.remembers || j.required {
 		if _, online := j.r.catalog.Lists().KnowsOtherBroker(); online {
-			j.remembers, j.required = false, false
+			j.remembers, j.required = false, j.required && j.awaitsLeader()
 		}
 	}
 	if j.expected > j.reached && j.hasExpectedDirectory() {
@@ -182,13 +183,12 @@ func (j *joinState) update() {
 	j.setPending(pending)
 	j.setGate(len(j.dialling) > 0 || pending != 0)
 	j.holdsSubscribers = j.holdsSubscribers && !(informed && pending == 0)
-	j.releaseSubscribers()
+	j.releaseReceivers()
 }
 
-// awaitsLeader reports whether the router has started without lists and knows of a broker, but only from members that may have lost their disks.
-// Its neighbours then know no more than it does.
+// awaitsLeader reports whether the starting router knows a cluster only from members that may have lost their disks. It then knows that it may lack names.
 func (j *joinState) awaitsLeader() bool {
-	return !j.hasLists && (j.hasBroker || j.r.catalog.HasLists()) && !j.r.catalog.Lists().HasFullList()
+	return j.active && !j.hadFullList && (j.r.catalog.HostsFollower() || (!j.hasLists && j.r.catalog.HasLists()))
 }
 
 // setPending sets joinState.pendingSize.
@@ -211,6 +211,8 @@ func (j *joinState) abandon(limit time.Duration) {
 	switch size := j.r.catalog.Size(); {
 	case j.expected > j.reached && size < j.expected:
 		missing = fmt.Sprintf("this router knows %d of the network's %d queues and topics", size, j.expected)
+	case j.required && j.awaitsLeader():
+		missing = "no leader has reported the queues and topics of its cluster"
 	case j.required:
 		missing = "no other router has reported a queue or topic"
 	case j.remembers:
@@ -245,7 +247,7 @@ func (j *joinState) setGate(wait bool) {
 func (r *Router) ExpectNeighbours() {
 	r.callCore(func(r *core) {
 		j := &r.join
-		j.holdsSubscribers, j.held = !j.hasLists, map[*queueBinding]struct{}{}
+		j.holdsSubscribers = !j.hasLists
 		r.after(timing.RedialLimit, func() {
 			if !j.upgraded {
 				j.stopHoldingSubscribers()
@@ -303,14 +305,20 @@ func (c *connReader) holdUnroutable(m *message, s *amqp.Sections) {
 	}
 }
 
-// holdSubscriber leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.
-func (j *joinState) holdSubscriber(l *link, a *amqp.Attach, p gate.Permit) bool {
-	if !j.holdsSubscribers || !queuelink.SuggestsTopic(a.Source) || j.r.configFor(p.Name().String()) != nil || j.r.opts.DefaultDistribution != Balanced {
+// holds reports whether the receiver of an unknown address waits.
+func (j *joinState) holds(subscriber bool) bool {
+	return (subscriber && j.holdsSubscribers) || j.awaitsLeader()
+}
+
+// holdReceiver leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.
+func (j *joinState) holdReceiver(l *link, a *amqp.Attach, p gate.Permit) bool {
+	subscriber := queuelink.SuggestsTopic(a.Source)
+	if !j.holds(subscriber) || j.r.configFor(p.Name().String()) != nil || j.r.opts.DefaultDistribution != Balanced {
 		return false
 	}
 	b := j.r.newClientBinding(bindstate.Receiver, l, a, p)
 	b.hold(p)
-	j.held[b] = struct{}{}
+	j.held[b] = subscriber
 	return true
 }
 
@@ -326,13 +334,13 @@ func (j *joinState) isHolding(name string) bool {
 
 func (j *joinState) stopHoldingSubscribers() {
 	j.holdsSubscribers = false
-	j.releaseSubscribers()
+	j.releaseReceivers()
 }
 
-// releaseSubscribers handles the attaches that need not be held any longer.
-func (j *joinState) releaseSubscribers() {
-	for b := range j.held {
-		if j.holdsSubscribers && j.r.catalog.Lookup(b.name) == nil {
+// releaseReceivers handles the attaches that need not be held any longer.
+func (j *joinState) releaseReceivers() {
+	for b, subscriber := range j.held {
+		if j.holds(subscriber) && j.r.catalog.Lookup(b.name) == nil {
 			continue
 		}
 		delete(j.held, b)

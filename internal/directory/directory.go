@@ -2,6 +2,7 @@ package directory
 
 import (
 	"slices"
+	"strings"
 
 	"qdrouter/internal/queuelink"
 )
@@ -343,11 +344,12 @@ func (d *Directory) CountRemoteBrokers() (online, offline int) {
 	return online, offline
 }
 
-// HasFullList reports whether any list is known to have all the names of its broker. One that is written from the records of an offline host
-// may be from a cluster's member with an empty disk, which knows only the names in its file.
-func (d *Directory) HasFullList() bool {
+// HasFullList reports whether any list is known to have all the names of its broker, which with ofCluster must not be a single one. A list that is
+// written from the records of an offline host may be from a member with an empty disk, which knows only the names in its file.
+func (d *Directory) HasFullList(ofCluster bool) bool {
 	for _, l := range d.lists {
-		if l.Author != ByObserver || d.isOnline(l.ID) {
+		isSingle := l.Author == ByBroker && !strings.HasPrefix(string(l.ID), string(ClusterID("")))
+		if (l.Author != ByObserver || d.isOnline(l.ID)) && !(ofCluster && isSingle) {
 			return true
 		}
 	}

@@ -97,16 +97,21 @@ func TestEmptyMembersWaitForTheNamesOfTheirCluster(t *testing.T) {
 		sections []string
 		settings Attributes
 		clientAt string
+		atX      []string
+		restarts bool
 	}{
-		"default":                    {queue, nil, "B"},
-		"no queue in the file":       {nil, nil, "B"},
-		"joinWaitSeconds":            {queue, patient, "B"},
-		"joinWaitSeconds, no queue":  {nil, patient, "B"},
-		"joinWaitSeconds, no member": {queue, patient, "X"},
+		"default":                    {sections: queue, clientAt: "B"},
+		"no queue in the file":       {clientAt: "B"},
+		"no member":                  {sections: queue, clientAt: "X"},
+		"second start":               {sections: queue, clientAt: "C", restarts: true},
+		"another broker":             {sections: queue, clientAt: "B", atX: []string{QueueSection("z")}},
+		"joinWaitSeconds":            {sections: queue, settings: patient, clientAt: "B"},
+		"joinWaitSeconds, no queue":  {settings: patient, clientAt: "B"},
+		"joinWaitSeconds, no member": {sections: queue, settings: patient, clientAt: "X"},
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			b := Interior(t, "B", c.sections...)
-			other, x := Interior(t, "C", c.sections...).Join(b), Interior(t, "X").Join(b)
+			other, x := Interior(t, "C", c.sections...).Join(b), Interior(t, "X", c.atX...).Join(b)
 			seed := Interior(t, "A", c.sections...).Join(b, other)
 			FormCluster([]*Router{seed, b, other}, nil)
 			asMember := seed.Sections
@@ -116,24 +121,48 @@ func TestEmptyMembersWaitForTheNamesOfTheirCluster(t *testing.T) {
 			leaveSubscription(t, seed)
 			KillAndWait(seed)
 
-			access := map[string]*Router{"B": b, "X": x}[c.clientAt]
+			access := map[string]*Router{"B": b, "C": other, "X": x}[c.clientAt]
 			seed.Sections, access.Settings = asMember, c.settings
 			Start(b, other)
 			time.Sleep(time.Second / 2)
 			Start(x)
 			time.Sleep(time.Second / 2)
+			if c.restarts {
+				time.Sleep(3 * time.Second)
+				KillAndWait(other)
+				Start(other)
+			}
 			started := make(chan struct{})
 			time.AfterFunc(time.Second, func() {
 				defer close(started)
 				Start(seed)
 			})
-			s := DialAs(t, access.Clients, "early").Session()
-			early := s.Receiver("news", DurableSubscriber("early"))
+			s := access.Connect(t)
+			early := s.Receiver("news")
 			early.ExpectAttached()
 			early.AcceptAll()
 			s.Sender(Named, "news").Put(Durable("first"))
 			<-started
 			DialAs(t, seed.Clients, "archive").Session().Receiver("news", DurableSubscriber("all")).Fetch("first")
+		})
+	}
+}
+
+// QUEUE 2.11: the receiver of an ordinary address waits at a new member only until there is a leader, or until the limit.
+func TestNewMemberServesOrdinaryAddresses(t *testing.T) {
+	t.Parallel()
+	for started, limit := range map[int]time.Duration{3: 6 * time.Second, 1: 11 * time.Second} {
+		Simulated(t, fmt.Sprint(started, " started"), func(t *Simulation) {
+			members, began := NewCluster(t, nil).Members[:started], time.Now()
+			Start(members...)
+			for _, r := range members {
+				s := r.Connect(t)
+				s.Receiver("at" + r.ID).AcceptAll()
+				s.Sender(Named, "at"+r.ID).Put(Text("m"))
+			}
+			if took := time.Since(began); took > limit {
+				t.Errorf("the clients have waited for %v", took)
+			}
 		})
 	}
 }
