@@ -477,8 +477,7 @@ func (r *core) statusOf(name string) (s nameStatus) {
 	q := r.catalog.Lookup(name)
 	if q == nil {
 		if r.join.isHolding(name) {
-			return nameStatus{"topic", &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf("Subscribers of %s wait for up to %v after the start "+
-				"of router %s, until another router says whether it is a topic", name, timing.JoinLimit, r.opts.ID)}}
+			return nameStatus{"topic", &Blocked{Code: BlockedBrokerDown, Text: r.join.describeHold(name)}}
 		}
 		return s
 	}

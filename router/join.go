@@ -48,9 +48,11 @@ type joinState struct {
 	expected  int32           // the largest directory size that an older neighbour has announced
 	reached   int32           // the value of expected when the directory was last found complete
 
+	// awaitsLeader is set while a cluster's member has not learned the names of its cluster, as after the loss of its disk.
+	awaitsLeader bool
+
 	hasFile          bool                   // it has loaded a state file
 	hasLists         bool                   // that file was not empty
-	hadFullList      bool                   // see awaitsLeader
 	holdsSubscribers bool                   // see holdReceiver
 	held             map[*queueBinding]bool // the held receivers; true = it looks like a subscriber
 
@@ -72,7 +74,7 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 		j.active, j.hasBroker, j.required, j.dialling = true, hasBroker, wait > 0, map[string]bool{}
 		j.isolated, j.held = len(connectors) > 0, map[*queueBinding]bool{}
 		j.remembers, _ = r.catalog.Lists().KnowsOtherBroker()
-		j.ignorant, j.patient = !j.remembers, wait > 0
+		j.ignorant, j.patient, j.awaitsLeader = !j.remembers, wait > 0, r.catalog.HostsFollower()
 		for _, c := range connectors {
 			j.dialling[c] = true
 		}
@@ -151,7 +153,7 @@ func (j *joinState) update() {
 	if !j.active {
 		return
 	}
-	j.hadFullList = j.hadFullList || j.r.catalog.Lists().HasFullList(j.r.catalog.HostsFollower())
+	j.awaitsLeader = j.awaitsLeader && !j.r.catalog.Lists().KnowsLeadersList()
 	catchingUp := j.ignorant && j.patient && j.upgraded // an older router does not know what lies behind this one
 	informed := false                                   // by a neighbour that would remember the network's names
 	for c := range j.r.open.routers {
@@ -163,12 +165,12 @@ func (j *joinState) update() {
 			catchingUp = catchingUp || hasLists
 		default:
 			catchingUp = catchingUp || x.peer.AwaitsRoutes() || (j.ignorant && x.peer.Withholds())
-			j.remembers, j.required = false, j.required && (!x.peer.Informed() || j.awaitsLeader())
+			j.remembers, j.required = false, j.required && (!x.peer.Informed() || j.awaitsLeader)
 		}
 	}
 	if j.remembers || j.required {
 		if _, online := j.r.catalog.Lists().KnowsOtherBroker(); online {
-			j.remembers, j.required = false, j.required && j.awaitsLeader()
+			j.remembers, j.required = false, j.required && j.awaitsLeader
 		}
 	}
 	if j.expected > j.reached && j.hasExpectedDirectory() {
@@ -184,11 +186,6 @@ func (j *joinState) update() {
 	j.setGate(len(j.dialling) > 0 || pending != 0)
 	j.holdsSubscribers = j.holdsSubscribers && !(informed && pending == 0)
 	j.releaseReceivers()
-}
-
-// awaitsLeader reports whether the starting router knows a cluster only from members that may have lost their disks. It then knows that it may lack names.
-func (j *joinState) awaitsLeader() bool {
-	return j.active && !j.hadFullList && (j.r.catalog.HostsFollower() || (!j.hasLists && j.r.catalog.HasLists()))
 }
 
 // setPending sets joinState.pendingSize.
@@ -211,7 +208,7 @@ func (j *joinState) abandon(limit time.Duration) {
 	switch size := j.r.catalog.Size(); {
 	case j.expected > j.reached && size < j.expected:
 		missing = fmt.Sprintf("this router knows %d of the network's %d queues and topics", size, j.expected)
-	case j.required && j.awaitsLeader():
+	case j.required && j.awaitsLeader:
 		missing = "no leader has reported the queues and topics of its cluster"
 	case j.required:
 		missing = "no other router has reported a queue or topic"
@@ -222,7 +219,7 @@ func (j *joinState) abandon(limit time.Duration) {
 		j.r.warnOfIrregularity("Admitting clients after %v, although %s. Messages to an unknown queue or topic go straight to its "+
 			"consumers at this router. Check that the routers that host them are up and connected", limit, missing)
 	}
-	j.active = false
+	j.active, j.awaitsLeader = false, false
 	j.setPending(0)
 	j.setGate(false)
 	j.stopHoldingSubscribers()
@@ -307,13 +304,13 @@ func (c *connReader) holdUnroutable(m *message, s *amqp.Sections) {
 
 // holds reports whether the receiver of an unknown address waits.
 func (j *joinState) holds(subscriber bool) bool {
-	return (subscriber && j.holdsSubscribers) || j.awaitsLeader()
+	return (subscriber && j.holdsSubscribers) || j.awaitsLeader
 }
 
 // holdReceiver leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.
 func (j *joinState) holdReceiver(l *link, a *amqp.Attach, p gate.Permit) bool {
-	subscriber := queuelink.SuggestsTopic(a.Source)
-	if !j.holds(subscriber) || j.r.configFor(p.Name().String()) != nil || j.r.opts.DefaultDistribution != Balanced {
+	subscriber := queuelink.SuggestsTopic(a.Source) && j.r.configFor(p.Name().String()) == nil && j.r.opts.DefaultDistribution == Balanced
+	if !j.holds(subscriber) {
 		return false
 	}
 	b := j.r.newClientBinding(bindstate.Receiver, l, a, p)
@@ -322,7 +319,7 @@ func (j *joinState) holdReceiver(l *link, a *amqp.Attach, p gate.Permit) bool {
 	return true
 }
 
-// isHolding reports whether a subscriber of a name is held.
+// isHolding reports whether holdReceiver holds one of that name.
 func (j *joinState) isHolding(name string) bool {
 	for b := range j.r.queueBindings.byName[name] {
 		if b.State == bindstate.Held {
@@ -330,6 +327,13 @@ func (j *joinState) isHolding(name string) bool {
 		}
 	}
 	return false
+}
+
+func (j *joinState) describeHold(name string) string {
+	if j.awaitsLeader {
+		return fmt.Sprintf("Receivers of %s wait after the start of router %s, until the leader of its cluster says whether it is a queue or topic", name, j.r.opts.ID)
+	}
+	return fmt.Sprintf("Subscribers of %s wait for up to %v after the start of router %s, until another router says whether it is a topic", name, timing.JoinLimit, j.r.opts.ID)
 }
 
 func (j *joinState) stopHoldingSubscribers() {

@@ -344,12 +344,11 @@ func (d *Directory) CountRemoteBrokers() (online, offline int) {
 	return online, offline
 }
 
-// HasFullList reports whether any list is known to have all the names of its broker, which with ofCluster must not be a single one. A list that is
-// written from the records of an offline host may be from a member with an empty disk, which knows only the names in its file.
-func (d *Directory) HasFullList(ofCluster bool) bool {
+// KnowsLeadersList reports whether any list may be from a cluster's leader. One that is written from the records of an offline host may be
+// from a member with an empty disk, which knows only the names in its file.
+func (d *Directory) KnowsLeadersList() bool {
 	for _, l := range d.lists {
-		isSingle := l.Author == ByBroker && !strings.HasPrefix(string(l.ID), string(ClusterID("")))
-		if (l.Author != ByObserver || d.isOnline(l.ID)) && !(ofCluster && isSingle) {
+		if strings.HasPrefix(string(l.ID), string(ClusterID(""))) || (l.Author != ByBroker && d.isOnline(l.ID)) {
 			return true
 		}
 	}

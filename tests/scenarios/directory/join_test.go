@@ -96,18 +96,16 @@ func TestEmptyMembersWaitForTheNamesOfTheirCluster(t *testing.T) {
 	for name, c := range map[string]struct {
 		sections []string
 		settings Attributes
-		clientAt string
 		atX      []string
 		restarts bool
 	}{
-		"default":                    {sections: queue, clientAt: "B"},
-		"no queue in the file":       {clientAt: "B"},
-		"no member":                  {sections: queue, clientAt: "X"},
-		"second start":               {sections: queue, clientAt: "C", restarts: true},
-		"another broker":             {sections: queue, clientAt: "B", atX: []string{QueueSection("z")}},
-		"joinWaitSeconds":            {sections: queue, settings: patient, clientAt: "B"},
-		"joinWaitSeconds, no queue":  {settings: patient, clientAt: "B"},
-		"joinWaitSeconds, no member": {sections: queue, settings: patient, clientAt: "X"},
+		"default":                   {sections: queue},
+		"no queue in the file":      {},
+		"address section":           {sections: []string{Section("address", Attributes{"prefix": "news"})}},
+		"second start":              {sections: queue, restarts: true},
+		"another broker":            {sections: queue, atX: []string{QueueSection("z")}},
+		"joinWaitSeconds":           {sections: queue, settings: patient},
+		"joinWaitSeconds, no queue": {settings: patient},
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			b := Interior(t, "B", c.sections...)
@@ -121,8 +119,7 @@ func TestEmptyMembersWaitForTheNamesOfTheirCluster(t *testing.T) {
 			leaveSubscription(t, seed)
 			KillAndWait(seed)
 
-			access := map[string]*Router{"B": b, "C": other, "X": x}[c.clientAt]
-			seed.Sections, access.Settings = asMember, c.settings
+			seed.Sections, other.Settings = asMember, c.settings
 			Start(b, other)
 			time.Sleep(time.Second / 2)
 			Start(x)
@@ -137,7 +134,7 @@ func TestEmptyMembersWaitForTheNamesOfTheirCluster(t *testing.T) {
 				defer close(started)
 				Start(seed)
 			})
-			s := access.Connect(t)
+			s := other.Connect(t)
 			early := s.Receiver("news")
 			early.ExpectAttached()
 			early.AcceptAll()
@@ -165,6 +162,17 @@ func TestNewMemberServesOrdinaryAddresses(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWhyNamesTheWaitForALeader(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 0, func(t *Simulation) {
+		r := NewCluster(t, []string{QueueSection("q")}).Members[0]
+		Start(r)
+		r.Connect(t).RequestReceiver("plain")
+		time.Sleep(2 * time.Second)
+		t.ExpectReport(r, "plain", "until the leader of its cluster", "Subscribers")
+	})
 }
 
 // QUEUE 2.11: a router that stays alone admits clients in the end, and says what that means.
