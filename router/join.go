@@ -48,11 +48,9 @@ type joinState struct {
 	expected  int32           // the largest directory size that an older neighbour has announced
 	reached   int32           // the value of expected when the directory was last found complete
 
-	// awaitsLeader is set while a cluster's member has not learned the names of its cluster, as after the loss of its disk.
-	awaitsLeader bool
-
 	hasFile          bool                   // it has loaded a state file
 	hasLists         bool                   // that file was not empty
+	emptyMembers     int                    // see Router.HoldReceivers
 	holdsSubscribers bool                   // see holdReceiver
 	held             map[*queueBinding]bool // the held receivers; true = it looks like a subscriber
 
@@ -74,7 +72,7 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 		j.active, j.hasBroker, j.required, j.dialling = true, hasBroker, wait > 0, map[string]bool{}
 		j.isolated, j.held = len(connectors) > 0, map[*queueBinding]bool{}
 		j.remembers, _ = r.catalog.Lists().KnowsOtherBroker()
-		j.ignorant, j.patient, j.awaitsLeader = !j.remembers, wait > 0, r.catalog.HostsFollower()
+		j.ignorant, j.patient = !j.remembers, wait > 0
 		for _, c := range connectors {
 			j.dialling[c] = true
 		}
@@ -153,7 +151,6 @@ func (j *joinState) update() {
 	if !j.active {
 		return
 	}
-	j.awaitsLeader = j.awaitsLeader && !j.r.catalog.Lists().KnowsLeadersList()
 	catchingUp := j.ignorant && j.patient && j.upgraded // an older router does not know what lies behind this one
 	informed := false                                   // by a neighbour that would remember the network's names
 	for c := range j.r.open.routers {
@@ -165,12 +162,12 @@ func (j *joinState) update() {
 			catchingUp = catchingUp || hasLists
 		default:
 			catchingUp = catchingUp || x.peer.AwaitsRoutes() || (j.ignorant && x.peer.Withholds())
-			j.remembers, j.required = false, j.required && (!x.peer.Informed() || j.awaitsLeader)
+			j.remembers, j.required = false, j.required && !x.peer.Informed()
 		}
 	}
 	if j.remembers || j.required {
 		if _, online := j.r.catalog.Lists().KnowsOtherBroker(); online {
-			j.remembers, j.required = false, j.required && j.awaitsLeader
+			j.remembers, j.required = false, false
 		}
 	}
 	if j.expected > j.reached && j.hasExpectedDirectory() {
@@ -208,8 +205,8 @@ func (j *joinState) abandon(limit time.Duration) {
 	switch size := j.r.catalog.Size(); {
 	case j.expected > j.reached && size < j.expected:
 		missing = fmt.Sprintf("this router knows %d of the network's %d queues and topics", size, j.expected)
-	case j.required && j.awaitsLeader:
-		missing = "no leader has reported the queues and topics of its cluster"
+	case j.emptyMembers > 0 && len(j.held) > 0:
+		missing = "this member has not learned the queues and topics of its cluster"
 	case j.required:
 		missing = "no other router has reported a queue or topic"
 	case j.remembers:
@@ -219,7 +216,7 @@ func (j *joinState) abandon(limit time.Duration) {
 		j.r.warnOfIrregularity("Admitting clients after %v, although %s. Messages to an unknown queue or topic go straight to its "+
 			"consumers at this router. Check that the routers that host them are up and connected", limit, missing)
 	}
-	j.active, j.awaitsLeader = false, false
+	j.active, j.emptyMembers = false, 0
 	j.setPending(0)
 	j.setGate(false)
 	j.stopHoldingSubscribers()
@@ -302,9 +299,22 @@ func (c *connReader) holdUnroutable(m *message, s *amqp.Sections) {
 	}
 }
 
+// HoldReceivers leaves the receivers of all unknown addresses unanswered, for a cluster's member that has no data yet. That ends with the call of
+// release, or at the limit of [Router.StartJoin], which it must follow.
+func (r *Router) HoldReceivers() (release func()) {
+	r.callCore(func(r *core) { r.join.emptyMembers++ })
+	return func() {
+		r.callCore(func(r *core) {
+			r.catalog.Reconcile()
+			r.join.emptyMembers = max(r.join.emptyMembers-1, 0)
+			r.join.releaseReceivers()
+		})
+	}
+}
+
 // holds reports whether the receiver of an unknown address waits.
 func (j *joinState) holds(subscriber bool) bool {
-	return (subscriber && j.holdsSubscribers) || j.awaitsLeader
+	return (subscriber && j.holdsSubscribers) || j.emptyMembers > 0
 }
 
 // holdReceiver leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.
@@ -330,7 +340,7 @@ func (j *joinState) isHolding(name string) bool {
 }
 
 func (j *joinState) describeHold(name string) string {
-	if j.awaitsLeader {
+	if j.emptyMembers > 0 {
 		return fmt.Sprintf("Receivers of %s wait after the start of router %s, until the leader of its cluster says whether it is a queue or topic", name, j.r.opts.ID)
 	}
 	return fmt.Sprintf("Subscribers of %s wait for up to %v after the start of router %s, until another router says whether it is a topic", name, timing.JoinLimit, j.r.opts.ID)

@@ -1,11 +1,15 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
+	"qdrouter/broker/cluster"
 	"qdrouter/config"
+	"qdrouter/internal/directory"
+	"qdrouter/internal/timing"
 	"qdrouter/router"
 )
 
@@ -42,11 +46,37 @@ func (s *Server) startJoin(connectors []*connector, hasBroker bool) {
 			toRouters = append(toRouters, c.hostPort)
 		}
 	}
-	s.router.StartJoin(toRouters, hasBroker, time.Duration(s.cfg.Router().Int(attrJoinWait))*time.Second)
+	wait := time.Duration(s.cfg.Router().Int(attrJoinWait)) * time.Second
+	s.router.StartJoin(toRouters, hasBroker, wait)
+	for _, c := range s.cfg.Of("brokerCluster") {
+		if m := s.Cluster(c.Str("broker")); m != nil && len(m.Definitions()) == 0 {
+			release := s.router.HoldReceivers()
+			s.connecting.Go(func() { s.awaitClusterNames(m, c.Str("broker"), cmp.Or(wait, timing.JoinLimit), release) })
+		}
+	}
 	if slices.ContainsFunc(s.cfg.Of("listener"), func(l *config.Entity) bool { return l.Str("role") == "inter-router" || l.Str("role") == "edge" }) {
 		s.router.ExpectNeighbours()
 		if s.cfg.Router().Has(attrStateDir) {
 			s.router.ExpectQueues()
+		}
+	}
+}
+
+// awaitClusterNames calls known if the router learns the names of a member's cluster within limit: from the leader's list, or from its own store.
+// What its neighbours lack proves nothing, because they may have empty disks too (QUEUE 2.11).
+func (s *Server) awaitClusterNames(m *cluster.Member, broker string, limit time.Duration, known func()) {
+	for end := time.Now().Add(limit); time.Now().Before(end); {
+		self := m.Status()
+		isOwn := func(b directory.Broker) bool { return b.ID == directory.ClusterID(self.Cluster) }
+		if self.State == cluster.Ready || (self.Cluster != "" && slices.ContainsFunc(s.router.KnownBrokers(), isOwn)) {
+			s.agent.FollowStore(broker)
+			known()
+			return
+		}
+		select {
+		case <-s.quit:
+			return
+		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

@@ -2,7 +2,6 @@ package directory
 
 import (
 	"slices"
-	"strings"
 
 	"qdrouter/internal/queuelink"
 )
@@ -342,17 +341,6 @@ func (d *Directory) CountRemoteBrokers() (online, offline int) {
 		}
 	}
 	return online, offline
-}
-
-// KnowsLeadersList reports whether any list may be from a cluster's leader. One that is written from the records of an offline host may be
-// from a member with an empty disk, which knows only the names in its file.
-func (d *Directory) KnowsLeadersList() bool {
-	for _, l := range d.lists {
-		if strings.HasPrefix(string(l.ID), string(ClusterID(""))) || (l.Author != ByBroker && d.isOnline(l.ID)) {
-			return true
-		}
-	}
-	return false
 }
 
 // KnowsOtherBroker reports whether it has names of a broker that is neither this router's nor in a cluster with it, and whether such a

@@ -59,16 +59,6 @@ func (c *Catalog) IsDescribed(broker string) bool {
 	return c.hosted[broker] != nil && c.hosted[broker].described
 }
 
-// HostsFollower reports whether this router is a member of a cluster that it does not lead.
-func (c *Catalog) HostsFollower() bool {
-	for _, b := range c.hosted {
-		if b.described && !b.states {
-			return true
-		}
-	}
-	return false
-}
-
 // Describe sets the header of a local broker, and advertises all its names in one step. With states false, it is a cluster's follower.
 func (c *Catalog) Describe(broker string, h directory.Header, states bool) {
 	b := c.hostedBroker(broker)

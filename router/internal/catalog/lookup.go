@@ -262,7 +262,6 @@ type Lists interface {
 	Brokers() []directory.Broker
 	Locations(prefix string) []directory.Location
 	KnowsOtherBroker() (known, online bool)
-	KnowsLeadersList() bool
 	ListAt(queuelink.Host) directory.ID
 	AreCopies(a, b directory.ID) bool
 	IsSponsored(queuelink.Host) bool

@@ -94,14 +94,15 @@ func TestEmptyMembersWaitForTheNamesOfTheirCluster(t *testing.T) {
 	t.Parallel()
 	queue, patient := []string{QueueSection("q")}, Attributes{"joinWaitSeconds": 60}
 	for name, c := range map[string]struct {
-		sections []string
-		settings Attributes
-		atX      []string
-		restarts bool
+		sections             []string
+		settings             Attributes
+		atX                  []string
+		restarts, xIsCluster bool
 	}{
 		"default":                   {sections: queue},
 		"no queue in the file":      {},
 		"address section":           {sections: []string{Section("address", Attributes{"prefix": "news"})}},
+		"another cluster":           {sections: queue, atX: []string{QueueSection("z")}, xIsCluster: true},
 		"second start":              {sections: queue, restarts: true},
 		"another broker":            {sections: queue, atX: []string{QueueSection("z")}},
 		"joinWaitSeconds":           {sections: queue, settings: patient},
@@ -122,10 +123,12 @@ func TestEmptyMembersWaitForTheNamesOfTheirCluster(t *testing.T) {
 			seed.Sections, other.Settings = asMember, c.settings
 			Start(b, other)
 			time.Sleep(time.Second / 2)
+			if c.xIsCluster {
+				FormCluster([]*Router{x}, nil)
+			}
 			Start(x)
-			time.Sleep(time.Second / 2)
+			time.Sleep(3 * time.Second)
 			if c.restarts {
-				time.Sleep(3 * time.Second)
 				KillAndWait(other)
 				Start(other)
 			}
@@ -172,6 +175,7 @@ func TestWhyNamesTheWaitForALeader(t *testing.T) {
 		r.Connect(t).RequestReceiver("plain")
 		time.Sleep(2 * time.Second)
 		t.ExpectReport(r, "plain", "until the leader of its cluster", "Subscribers")
+		r.AwaitLog("although this member has not learned the queues and topics of its cluster")
 	})
 }
 
