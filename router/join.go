@@ -70,7 +70,7 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 	r.callCore(func(r *core) {
 		j := &r.join
 		j.active, j.hasBroker, j.required, j.dialling = true, hasBroker, wait > 0, map[string]bool{}
-		j.isolated, j.held = len(connectors) > 0, map[*queueBinding]bool{}
+		j.isolated = len(connectors) > 0
 		j.remembers, _ = r.catalog.Lists().KnowsOtherBroker()
 		j.ignorant, j.patient = !j.remembers, wait > 0
 		for _, c := range connectors {
@@ -205,8 +205,6 @@ func (j *joinState) abandon(limit time.Duration) {
 	switch size := j.r.catalog.Size(); {
 	case j.expected > j.reached && size < j.expected:
 		missing = fmt.Sprintf("this router knows %d of the network's %d queues and topics", size, j.expected)
-	case j.emptyMembers > 0 && len(j.held) > 0:
-		missing = "this member has not learned the queues and topics of its cluster"
 	case j.required:
 		missing = "no other router has reported a queue or topic"
 	case j.remembers:
@@ -216,7 +214,7 @@ func (j *joinState) abandon(limit time.Duration) {
 		j.r.warnOfIrregularity("Admitting clients after %v, although %s. Messages to an unknown queue or topic go straight to its "+
 			"consumers at this router. Check that the routers that host them are up and connected", limit, missing)
 	}
-	j.active, j.emptyMembers = false, 0
+	j.active = false
 	j.setPending(0)
 	j.setGate(false)
 	j.stopHoldingSubscribers()
@@ -299,14 +297,18 @@ func (c *connReader) holdUnroutable(m *message, s *amqp.Sections) {
 	}
 }
 
-// HoldReceivers leaves the receivers of all unknown addresses unanswered, for a cluster's member that has no data yet. That ends with the call of
-// release, or at the limit of [Router.StartJoin], which it must follow.
-func (r *Router) HoldReceivers() (release func()) {
+// HoldReceivers leaves the receivers of all unknown addresses unanswered, for a cluster's member that has no data yet. One call of release
+// ends that, and says whether the router now knows the cluster's names.
+func (r *Router) HoldReceivers() (release func(known bool)) {
 	r.callCore(func(r *core) { r.join.emptyMembers++ })
-	return func() {
+	return func(known bool) {
 		r.callCore(func(r *core) {
 			r.catalog.Reconcile()
-			r.join.emptyMembers = max(r.join.emptyMembers-1, 0)
+			if !known && len(r.join.held) > 0 {
+				r.warnOfIrregularity("Admitting receivers, although this member has not learned the queues and topics of its cluster. " +
+					"Messages to an unknown one go straight to its consumers")
+			}
+			r.join.emptyMembers--
 			r.join.releaseReceivers()
 		})
 	}

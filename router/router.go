@@ -176,7 +176,7 @@ func (r *core) init(router *Router) {
 	r.clientIDs = clientid.New(r.opts.ID, idHost{coreHost{r}})
 	r.merges = merge.New(mergeHost{coreHost{r}}, r.catalog)
 	r.exchanges = exchangeTable{r: r, byAddress: map[string]*exchange{}}
-	r.join = joinState{r: r}
+	r.join = joinState{r: r, held: map[*queueBinding]bool{}}
 	r.edges = edgeServer{r: r}
 	r.routed = routedLinks{r: r}
 }

@@ -37,6 +37,10 @@ func joinProblems(cfg *config.Config) []*config.Problem {
 
 // startJoin makes new clients wait while the router learns the queues and topics of its network.
 func (s *Server) startJoin(connectors []*connector, hasBroker bool) {
+	wait := time.Duration(s.cfg.Router().Int(attrJoinWait)) * time.Second
+	for _, c := range s.cfg.Of("brokerCluster") {
+		s.learnClusterNames(c.Str("broker"), cmp.Or(wait, timing.JoinLimit))
+	}
 	if s.mode() == router.Standalone {
 		return
 	}
@@ -46,14 +50,7 @@ func (s *Server) startJoin(connectors []*connector, hasBroker bool) {
 			toRouters = append(toRouters, c.hostPort)
 		}
 	}
-	wait := time.Duration(s.cfg.Router().Int(attrJoinWait)) * time.Second
 	s.router.StartJoin(toRouters, hasBroker, wait)
-	for _, c := range s.cfg.Of("brokerCluster") {
-		if m := s.Cluster(c.Str("broker")); m != nil && len(m.Definitions()) == 0 {
-			release := s.router.HoldReceivers()
-			s.connecting.Go(func() { s.awaitClusterNames(m, c.Str("broker"), cmp.Or(wait, timing.JoinLimit), release) })
-		}
-	}
 	if slices.ContainsFunc(s.cfg.Of("listener"), func(l *config.Entity) bool { return l.Str("role") == "inter-router" || l.Str("role") == "edge" }) {
 		s.router.ExpectNeighbours()
 		if s.cfg.Router().Has(attrStateDir) {
@@ -62,15 +59,27 @@ func (s *Server) startJoin(connectors []*connector, hasBroker bool) {
 	}
 }
 
-// awaitClusterNames calls known if the router learns the names of a member's cluster within limit: from the leader's list, or from its own store.
-// What its neighbours lack proves nothing, because they may have empty disks too (QUEUE 2.11).
-func (s *Server) awaitClusterNames(m *cluster.Member, broker string, limit time.Duration, known func()) {
+// learnClusterNames gives the router the names in a member's store. If that is empty, receivers wait for up to limit. What its neighbours
+// lack proves nothing, because they may have empty disks too (QUEUE 2.11).
+func (s *Server) learnClusterNames(broker string, limit time.Duration) {
+	switch m := s.Cluster(broker); {
+	case m == nil:
+	case len(m.Definitions()) > 0:
+		s.agent.FollowStore(broker)
+	default:
+		release := s.router.HoldReceivers()
+		s.connecting.Go(func() { s.awaitClusterNames(m, broker, limit, release) })
+	}
+}
+
+// awaitClusterNames calls release when the router has the leader's list, the member has caught up, or limit has passed.
+func (s *Server) awaitClusterNames(m *cluster.Member, broker string, limit time.Duration, release func(known bool)) {
 	for end := time.Now().Add(limit); time.Now().Before(end); {
 		self := m.Status()
 		isOwn := func(b directory.Broker) bool { return b.ID == directory.ClusterID(self.Cluster) }
 		if self.State == cluster.Ready || (self.Cluster != "" && slices.ContainsFunc(s.router.KnownBrokers(), isOwn)) {
 			s.agent.FollowStore(broker)
-			known()
+			release(true)
 			return
 		}
 		select {
@@ -79,4 +88,5 @@ func (s *Server) awaitClusterNames(m *cluster.Member, broker string, limit time.
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
+	release(false)
 }

@@ -170,13 +170,35 @@ func TestNewMemberServesOrdinaryAddresses(t *testing.T) {
 func TestWhyNamesTheWaitForALeader(t *testing.T) {
 	t.Parallel()
 	Simulate(t, 0, func(t *Simulation) {
-		r := NewCluster(t, []string{QueueSection("q")}).Members[0]
+		r := Standalone(t, QueueSection("q"))
+		FormCluster([]*Router{r, Interior(t, "B"), Interior(t, "C")}, nil)
 		Start(r)
 		r.Connect(t).RequestReceiver("plain")
 		time.Sleep(2 * time.Second)
 		t.ExpectReport(r, "plain", "until the leader of its cluster", "Subscribers")
 		r.AwaitLog("although this member has not learned the queues and topics of its cluster")
 	})
+}
+
+// QUEUE 2.11: a member knows the names in its store before its first client. This is a race, so it runs as a process.
+func TestRestoredMemberKnowsItsNamesAtOnce(t *testing.T) {
+	t.Parallel()
+	const topics = 1000
+	seed := Standalone(t)
+	FormCluster([]*Router{seed, Interior(t, "B"), Interior(t, "C")}, nil)
+	asMember := seed.Sections
+	seed.Sections = slices.Clone(asMember[:len(asMember)-1]) // without the brokerCluster
+	for i := range topics {
+		seed.Sections = append(seed.Sections, TopicSection(fmt.Sprint("news", i)))
+	}
+	Start(seed)
+	seed.Process.Kill()
+	seed.Sections = asMember
+	for i := range 8 {
+		Start(seed)
+		seed.Agent(t).Must("READ", "nameStatus", fmt.Sprint("news", i*topics/8), nil)
+		seed.Process.Kill()
+	}
 }
 
 // QUEUE 2.11: a router that stays alone admits clients in the end, and says what that means.
