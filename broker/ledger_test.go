@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+
+	"qdrouter/broker/queue"
 )
 
 // A ledger detects lost and duplicated messages. Senders record which messages were accepted. Receivers record which arrived, which
@@ -14,7 +16,7 @@ import (
 // but the broker does not settle that one.
 type ledger struct {
 	far      bool              // there are routers between the clients and the broker
-	counts   map[uint64]uint32 // if not nil, the delivery-count of each message's last delivery, which must not repeat
+	counts   map[uint64]uint32 // if not nil, the delivery-count of each message's last delivery, which failovers raise up to queue.MaxSuspect
 	late     int               // duplicates that arrived after the settlement
 	refused  atomic.Int64      // messages with an outcome other than accepted
 	mu       sync.Mutex
@@ -75,7 +77,7 @@ func (l *ledger) receive(id uint64, count uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.counts != nil {
-		if before, came := l.counts[id]; came && before == count {
+		if before, came := l.counts[id]; came && before == count && count < queue.MaxSuspect {
 			l.wrong = append(l.wrong, fmt.Sprintf("message %d was delivered twice with the delivery-count %d", id, count))
 		}
 		l.counts[id] = count

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -16,10 +17,19 @@ import (
 	"qdrouter/router"
 )
 
+// tokenStart matches the encoding of {"alg": or another key of three letters. A random container id can contain its first three characters.
+var tokenStart = regexp.MustCompile(`eyJ[\w-]{4}iO`)
+
+func TestTokenStartMatchesHeaderAndClaims(t *testing.T) {
+	if token := issuertest.NewKey("k").Token("alice", time.Hour, nil); len(tokenStart.FindAllString(token, 2)) != 2 {
+		t.Errorf("it does not match twice in %s", token)
+	}
+}
+
 // wantTexts checks that the output of a tool or an HTTP request contains all the texts, and no token.
 func wantTexts(t *testing.T, output string, texts ...string) {
 	t.Helper()
-	if !hasTexts(output, texts...) || strings.Contains(output, "eyJ") {
+	if !hasTexts(output, texts...) || tokenStart.MatchString(output) {
 		t.Errorf("want %q and no token in:\n%s", texts, output[max(0, len(output)-4000):])
 	}
 }

@@ -84,7 +84,7 @@ func TestInvalidTokensAreRefused(t *testing.T) {
 		if !strings.Contains(recent[len(recent)-1].Reason, cause) || !strings.Contains(shown, cause) {
 			t.Errorf("the failures lack %q:\n%s", cause, shown)
 		}
-		if all := shown + r.tool(tool.Qdstat("test"), "l", "--log"); strings.Contains(all, token[len(token)-20:]) || strings.Contains(all, "eyJ") {
+		if all := shown + r.tool(tool.Qdstat("test"), "l", "--log"); strings.Contains(all, token[len(token)-20:]) || tokenStart.MatchString(all) {
 			t.Errorf("%s: the token is shown:\n%s", cause, all)
 		}
 	}
@@ -141,11 +141,11 @@ func TestTokenUserIsNoPasswordUser(t *testing.T) {
 		t.Error("a token is accepted as a user name")
 	}
 	eventually(t, "the refusals are recorded", func() bool { return r.router.Failures().ConnectionsRefused == 3 })
-	if failures := fmt.Sprint(r.router.Failures()); !strings.Contains(failures, "corp:alice") || strings.Contains(failures, "eyJ") {
+	if failures := fmt.Sprint(r.router.Failures()); !strings.Contains(failures, "corp:alice") || tokenStart.MatchString(failures) {
 		t.Errorf("failures: %s", failures)
 	}
 	eventually(t, "the listener counts the last", func() bool { return l.info().Refused == 3 })
-	if shown := l.info().LastError; strings.Contains(shown, "eyJ") {
+	if shown := l.info().LastError; tokenStart.MatchString(shown) {
 		t.Errorf("lastError: %s", shown)
 	}
 	if err := r.Reload(parse(t, strings.Replace(conf, "groupsClaim: groups", "userPrefix: -", 1))); err != nil || !admitted("", token) {
