@@ -172,24 +172,28 @@ def exactly_once(url, address):
 
 def drain(url, address):
     """The receiver takes back the credit that is left over, then goes on."""
+    def send(sender, count):
+        # Proton is not thread-safe: a delivery that another thread frees corrupts its connection.
+        return len([sender.send(Message(body="hello")) for _ in range(count)])
+
     result = {}
     with concurrent.futures.ThreadPoolExecutor(1) as pool, connect(url) as sending:
         with connect(url) as receiving:
             receiver = receiving.create_receiver(address, credit=0)  # no credit of the API's own
             receiver.link.flow(10)
             sender = sending.create_sender(address)
-            sent = pool.submit(lambda: [sender.send(Message(body="hello")) for _ in range(3)])
+            sent = pool.submit(send, sender, 3)
             for _ in range(3):
                 receiver.receive()
                 receiver.accept()
             receiver.link.drain(0)
             receiving.wait(lambda: not receiver.link.credit)
-            result["received"] = len(sent.result())
+            result["received"] = sent.result()
             result["drained"] = receiver.link.drained()
             result["credit_after_drain"] = receiver.link.credit
             receiver.link.drain_mode = False
             receiver.link.flow(1)
-            sent = pool.submit(sender.send, Message(body="hello"))
+            sent = pool.submit(send, sender, 1)
             receiver.receive()
             receiver.accept()
             result["received_later"] = 1
