@@ -189,6 +189,12 @@ func (r *Router) KnownBrokers() (all []directory.Broker) {
 	return all
 }
 
+// KnowsBroker reports whether KnownBrokers includes a broker, without counting any names.
+func (r *Router) KnowsBroker(id directory.ID) (known bool) {
+	r.callCore(func(r *core) { known = r.catalog.Lists().Knows(id) })
+	return known
+}
+
 // NameConflicts returns the names that have two meanings in the network.
 func (r *Router) NameConflicts() (all []directory.Conflict) {
 	r.callCore(func(r *core) { all = r.catalog.Lists().Conflicts() })

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/broker/cluster"
+	"qdrouter/broker/queue"
 	"qdrouter/config"
 	"qdrouter/internal/directory"
 	"qdrouter/internal/timing"
@@ -64,7 +65,7 @@ func (s *Server) startJoin(connectors []*connector, hasBroker bool) {
 func (s *Server) learnClusterNames(broker string, limit time.Duration) {
 	switch m := s.Cluster(broker); {
 	case m == nil:
-	case len(m.Definitions()) > 0:
+	case m.HasRole(func(queue.Role) bool { return true }):
 		s.agent.FollowStore(broker)
 	default:
 		release := s.router.HoldReceivers()
@@ -76,8 +77,7 @@ func (s *Server) learnClusterNames(broker string, limit time.Duration) {
 func (s *Server) awaitClusterNames(m *cluster.Member, broker string, limit time.Duration, release func(known bool)) {
 	for end := time.Now().Add(limit); time.Now().Before(end); {
 		self := m.Status()
-		isOwn := func(b directory.Broker) bool { return b.ID == directory.ClusterID(self.Cluster) }
-		if self.State == cluster.Ready || (self.Cluster != "" && slices.ContainsFunc(s.router.KnownBrokers(), isOwn)) {
+		if self.State == cluster.Ready || (self.Cluster != "" && s.router.KnowsBroker(directory.ClusterID(self.Cluster))) {
 			s.agent.FollowStore(broker)
 			release(true)
 			return

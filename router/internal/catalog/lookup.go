@@ -260,6 +260,7 @@ type Lists interface {
 
 	// Brokers.
 	Brokers() []directory.Broker
+	Knows(directory.ID) bool
 	Locations(prefix string) []directory.Location
 	KnowsOtherBroker() (known, online bool)
 	ListAt(queuelink.Host) directory.ID
