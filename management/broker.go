@@ -8,7 +8,6 @@ import (
 	"qdrouter/config"
 	"qdrouter/internal/base/safetext"
 	"qdrouter/internal/directory"
-	"qdrouter/internal/problem"
 	"qdrouter/internal/queuelink"
 	"qdrouter/management/internal/sections"
 )
@@ -311,12 +310,9 @@ func (a *Agent) warnOfKeptSettings(name string, created *config.Entity) {
 		}
 		d.Name, d.Waypoint = topic, false
 		if difference := sections.Difference(sectionHost{a}, &q.Definition, d); difference != "" {
-			p := problem.Configuration.New(problem.Info, "",
+			a.warnOfMistake(findingKey{keptSettings, name + "/" + topic}, finding{broker: name, queue: topic, template: template, wanted: d}, "update the topic",
 				"The topic %s/%s and its subscriptions keep other settings than the topicTemplate %s: %s. To change them, run %s with the new settings",
 				name, topic, template.Str("prefix"), difference, safetext.NewCommand("qdmanage", "update", "--type", "topic").Option("--name", topic))
-			a.warningf("%s", p.Text)
-			a.findings.add(findingKey{keptSettings, name + "/" + topic},
-				finding{Problem: p.Advising("update the topic"), broker: name, queue: topic, template: template, wanted: d})
 		}
 	}
 }

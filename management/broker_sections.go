@@ -87,7 +87,7 @@ func (a *Agent) applyFile(name string) (unchanged map[string]bool) {
 	})
 	for _, d := range leftovers {
 		t := sections.TypeOf(d)
-		a.warnOfMistake(findingKey{notInFile, name + "/" + d.Name}, name, "", "delete it, or add its section to the file",
+		a.warnOfMistake(findingKey{notInFile, name + "/" + d.Name}, finding{broker: name}, "delete it, or add its section to the file",
 			"The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run %s",
 			t, name, d.Name, safetext.NewCommand("qdmanage", "delete", "--type", t).Option("--identity", name+"/"+d.Name))
 		if d.Role == queue.Log {

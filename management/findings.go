@@ -111,10 +111,11 @@ func (a *Agent) listUnapplied(c change, reason string) {
 	a.retryLater(c)
 }
 
-// warnOfMistake logs and lists a likely mistake at a broker. queue may be "".
-func (a *Agent) warnOfMistake(key findingKey, broker, queue, remedy, format string, args ...any) {
+// warnOfMistake logs and lists a likely mistake at a broker. f says when it ends.
+func (a *Agent) warnOfMistake(key findingKey, f finding, remedy, format string, args ...any) {
 	a.warningf(format, args...)
-	a.findings.add(key, finding{Problem: problem.Configuration.New(problem.Info, "", format, args...).Advising(remedy), broker: broker, queue: queue})
+	f.Problem = problem.Configuration.New(problem.Info, "", format, args...).Advising(remedy)
+	a.findings.add(key, f)
 }
 
 // noteAttempt logs and lists the error of a step that a broker needs, until an attempt has none.

@@ -228,7 +228,8 @@ func (a *Agent) warnIfVolatile(req *Request, e *config.Entity, reply any) any {
 	if e.IsTemplate() {
 		queueName = ""
 	}
-	a.warnOfMistake(findingKey{notDurable, sectionKey(e)}, e.Str("broker"), queueName, "give the broker a dataDir, restart the router, and create it again",
+	a.warnOfMistake(findingKey{notDurable, sectionKey(e)}, finding{broker: e.Str("broker"), queue: queueName},
+		"give the broker a dataDir, restart the router, and create it again",
 		"The %s %s/%s is not durable: its broker has no dataDir", e.Type.Name, e.Str("broker"), cmp.Or(e.Str("prefix"), e.Str("name")))
 	return withWarning(reply.(amqp.Map), "it is not durable: its broker has no dataDir, so a restart of router "+a.routerID+" loses its messages")
 }

@@ -114,7 +114,8 @@ func createReplication(a *Agent, k *entityKind, req *Request) (any, error) {
 // cover.
 func (a *Agent) warnIfOpen(broker string, source *queue.Definition) {
 	if warning := config.OpenSourceWarning(source); warning != "" {
-		a.warnOfMistake(findingKey{openSource, broker + "/" + source.Name}, broker, source.Name, "", "replicationSource %s: %s", source.Name, warning)
+		a.warnOfMistake(findingKey{openSource, broker + "/" + source.Name}, finding{broker: broker, queue: source.Name}, "",
+			"replicationSource %s: %s", source.Name, warning)
 	}
 }
 
