@@ -45,8 +45,8 @@ type Blocked struct {
 	Router     string // the id of the router that the peer is connected to; "" = no single peer
 }
 
-// minBlockedTime is how long a link must be without credit to count as blocked rather than busy, in nanoseconds.
-const minBlockedTime = int64(1e9)
+// minBlockedTime is how long a link must be without credit to count as blocked rather than busy.
+const minBlockedTime = time.Second
 
 // refusalWindow is how long a refused link is reported. Clients retry more often than that.
 const refusalWindow = time.Minute
@@ -78,6 +78,9 @@ type addressEnd struct {
 func (r *Router) newDiagnosis(now int64) *diagnosis {
 	return &diagnosis{r: r, now: now, byAddress: map[*addressEntry]*Blocked{}, names: map[string]nameStatus{}}
 }
+
+// since returns the age of a time on the router's clock.
+func (q *diagnosis) since(at int64) time.Duration { return time.Duration(q.now - at) }
 
 // Blocked returns why messages wait on the link, or nil if none do.
 func (i *LinkInfo) Blocked() *Blocked {
@@ -181,12 +184,12 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	switch {
 	case unavailable:
 		return q.queueUnavailable(a)
-	case toExternal && credit == 0 && zeroAt != 0 && q.now-zeroAt >= minBlockedTime && !stuck:
+	case toExternal && credit == 0 && zeroAt != 0 && q.since(zeroAt) >= minBlockedTime && !stuck:
 		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
-			"The external broker of %s has given its sender no credit for %s", a.key.Text(), problem.LongAge(q.now-zeroAt))}
-	case direct && !toExternal && credit == 0 && zeroAt != 0 && q.now-zeroAt >= minBlockedTime:
+			"The external broker of %s has given its sender no credit for %s", a.key.Text(), problem.LongAge(q.since(zeroAt)))}
+	case direct && !toExternal && credit == 0 && zeroAt != 0 && q.since(zeroAt) >= minBlockedTime:
 		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
-			"The %s %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", q.noun(a), a.key.Text(), problem.LongAge(q.now-zeroAt))}
+			"The %s %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", q.noun(a), a.key.Text(), problem.LongAge(q.since(zeroAt)))}
 	case direct && stuck:
 		return &Blocked{Code: BlockedUnsettled, Router: host, Text: fmt.Sprintf(
 			"%s sent to the %s %s and not accepted yet", countMessages(unsettled, "was", "were"), q.noun(a), a.key.Text())}
@@ -199,7 +202,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		}
 		return cmp.Or(q.brokerOutage(a), blockedNoConsumer(a))
 	}
-	if waits := credit == 0 && zeroAt != 0 && q.now-zeroAt >= minBlockedTime; !waits && !stuck {
+	if waits := credit == 0 && zeroAt != 0 && q.since(zeroAt) >= minBlockedTime; !waits && !stuck {
 		return nil
 	}
 	switch {
@@ -207,7 +210,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		if b, _ := q.diagnoseReceiver(in.pair.out); b != nil || credit > 0 {
 			return b
 		}
-		return blockedByPeer(in.pair.out, BlockedNoCredit, "%s has given the sender no credit for %s", problem.LongAge(q.now-zeroAt))
+		return blockedByPeer(in.pair.out, BlockedNoCredit, "%s has given the sender no credit for %s", problem.LongAge(q.since(zeroAt)))
 	case poor:
 		return &Blocked{Code: BlockedMemory, Text: "Undelivered messages have nearly used up the router's memory for messages (messageMemory)"}
 	case a == nil:
@@ -339,9 +342,9 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 		return nil, 0
 	}
 
-	since := func(second uint32) int64 { return q.now - int64(second)*1e9 }
+	since := func(second uint32) time.Duration { return q.since(int64(second) * 1e9) }
 	full := (queued > 0 && credit == 0) || int64(unsettled) >= int64(out.capacity)
-	old := int64(out.conn.r.stuckAfter()) * 1e9
+	old := time.Duration(out.conn.r.stuckAfter()) * time.Second
 	switch {
 	case unsettled > 0 && (since(sentAt) >= old || (full && since(sentAt) >= minBlockedTime)):
 		text := "%s has not settled %s, the oldest for %s"
@@ -361,7 +364,7 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 		return blockedByPeer(out, BlockedDraining, "%s drained its link and has given no credit since; %s for it, the oldest for %s",
 			countMessages(queued, "waits", "wait"), problem.LongAge(since(queuedAt))), queued
 	}
-	return blockedByPeer(out, BlockedNoCredit, "%s has given no credit for %s; %s for it", problem.LongAge(q.now-zeroAt), countMessages(queued, "waits", "wait")), queued
+	return blockedByPeer(out, BlockedNoCredit, "%s has given no credit for %s; %s for it", problem.LongAge(q.since(zeroAt)), countMessages(queued, "waits", "wait")), queued
 }
 
 // recentRefusal explains a link to the address that was refused within refusalWindow, or returns nil. A refusal blocks the address
@@ -523,7 +526,7 @@ func (r *core) statusOf(name string) (s nameStatus) {
 		router, _ := away.Host.Names()
 		s.blocked = &Blocked{Code: code, Router: router, Text: fmt.Sprintf(
 			"The %s %s %s wait for %v, which router %s has not reached for %s"+forgetAdvice+"%s", s.noun, name, who, away.Host, r.opts.ID,
-			problem.LongAge(int64(r.catalog.UnreachedFor(away))), ForgetCommand(away.Host))}
+			problem.LongAge(r.catalog.UnreachedFor(away)), ForgetCommand(away.Host))}
 	case q.Hidden != nil:
 		router, _ := q.Hidden.Host.Names()
 		s.blocked = &Blocked{Code: blockedMerging, Router: router, Text: fmt.Sprintf(

@@ -3,6 +3,7 @@ package problem
 import (
 	"fmt"
 	"strings"
+	"time"
 )
 
 // This file has the phrases that routers and tools share.
@@ -86,9 +87,9 @@ func UnconnectedText(router, leader, cluster string) string {
 // Age formats seconds for a table or a short sentence, as in "5m".
 func Age(seconds int64) string { return inLargestUnit(seconds, [...]string{"s", "m", "h", "d"}) }
 
-// LongAge formats nanoseconds for a blockedReason, as in "5 min".
-func LongAge(ns int64) string {
-	return inLargestUnit(max(ns, 0)/1e9, [...]string{" s", " min", " h", " days"})
+// LongAge formats a duration for a blockedReason, as in "5 min".
+func LongAge(d time.Duration) string {
+	return inLargestUnit(int64(max(d, 0)/time.Second), [...]string{" s", " min", " h", " days"})
 }
 
 // inLargestUnit formats seconds in the largest of seconds, minutes, hours and days that gives at least 2.
