@@ -7,14 +7,23 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// explainPrivateConsumers accounts for the consumers that have their own links to an external queue, and so are not at its waypoint.
-// It names them if none has given credit for a while. They may only be polling.
+// privateConsumers returns the consumers that have their own links to an external queue.
+func (a *addressState) privateConsumers() []clientLink {
+	return slices.DeleteFunc(slices.Clone(a.links), func(e clientLink) bool { return !a.private || e.dir != "out" || e.phase != "1" })
+}
+
+// excuseUnusedWaypoint drops the routers' reports that a waypoint has no consumer, if its queue has consumers with their own links.
+func (d *diagnosis) excuseUnusedWaypoint() {
+	isConsumed := func(q *queueState) bool { return q.live() && (q.consumers() > 0 || q.forwards()) }
+	if len(d.privateConsumers()) > 0 || slices.ContainsFunc(d.queues, isConsumed) {
+		d.reasons = slices.DeleteFunc(d.reasons, reason.awaitsConsumer)
+	}
+}
+
+// explainPrivateConsumers names them if none has given credit for a while. They may only be polling.
 func (d *diagnosis) explainPrivateConsumers() {
 	const idleSeconds = 10
-	consumers := slices.DeleteFunc(slices.Clone(d.links), func(e clientLink) bool { return !d.private || e.dir != "out" || e.phase != "1" })
-	if len(consumers) > 0 {
-		d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool { return r.code == "no-consumer" && r.severity == severityNormal })
-	}
+	consumers := d.privateConsumers()
 	if slices.ContainsFunc(consumers, func(e clientLink) bool { return e.credit > 0 || e.zeroCreditSeconds < idleSeconds }) {
 		return
 	}
@@ -26,22 +35,47 @@ func (d *diagnosis) explainPrivateConsumers() {
 	}
 }
 
-// explainMissingAutoLink finds a consumer of a waypoint whose messages go to a broker, while nothing brings them back. An absence
-// proves little, so any other explanation goes first.
+// explainMissingAutoLink finds a client of a waypoint that has autolinks in only one direction. An absence proves little, so any other
+// explanation goes first.
 func (d *diagnosis) explainMissingAutoLink() {
-	if !d.toExternal || d.fromExternal || len(d.reasons)+len(d.queues)+len(d.topics) > 0 {
+	if d.toExternal == d.fromExternal || len(d.queues)+len(d.topics) > 0 {
 		return
 	}
-	waypoint, _, ok := d.waypointPhases()
-	links := slices.DeleteFunc(slices.Clone(d.links), func(l clientLink) bool { return l.phase != waypoint.egress })
-	if !ok || len(links) == 0 || slices.ContainsFunc(links, func(l clientLink) bool { return l.dir == "in" || !l.isClient() || l.routed }) {
+	direction, effect, level, find := "in", "Consumer %s gets nothing from", severityWarning, d.consumerWithoutSource
+	if d.fromExternal {
+		direction, effect, level, find = "out", "Sender %s cannot reach", severityFault, d.senderWithoutDestination
+	}
+	waypoint, _, isWaypoint := d.waypointPhases()
+	l, found := find(waypoint)
+	if !isWaypoint || !found {
 		return
 	}
-	l, fault, level := links[0], d.net.networkFault(), severityWarning
+	fault := d.net.networkFault()
 	if fault != "" || len(d.net.missing) > 0 { // --doctor reports that instead
 		level = severityNormal
 	}
 	d.add(reason{code: "mismatch", severity: level, cause: fault, router: l.router, option: l.option,
-		text: fmt.Sprintf("Consumer %s gets nothing from the broker of %s: no router that answered has an autoLink with direction in", l.peer, d.address),
+		text: fmt.Sprintf(effect+" the broker of %s: no router that answered has an autoLink with direction %s", l.peer, d.address, direction),
 		next: l.option.qdstat("--autolinks").advising("restore the router that has that autoLink, if any, or else add it")})
+}
+
+// consumerWithoutSource returns a consumer of a waypoint whose last phase has no other kind of link, unless there is a reason already.
+func (d *diagnosis) consumerWithoutSource(waypoint addressSettings) (_ clientLink, found bool) {
+	links := slices.DeleteFunc(slices.Clone(d.links), func(l clientLink) bool { return l.phase != waypoint.egress })
+	if len(d.reasons) > 0 || len(links) == 0 || slices.ContainsFunc(links, func(l clientLink) bool { return l.dir == "in" || !l.isClient() || l.routed }) {
+		return clientLink{}, false
+	}
+	return links[0], true
+}
+
+// senderWithoutDestination returns a sender to a waypoint whose first phase has no consumer, unless there is another reason.
+func (d *diagnosis) senderWithoutDestination(waypoint addressSettings) (_ clientLink, found bool) {
+	reasons := slices.DeleteFunc(slices.Clone(d.reasons), reason.awaitsConsumer)
+	i := slices.IndexFunc(d.links, func(l clientLink) bool {
+		return l.phase == waypoint.ingress && l.dir == "in" && l.isClient() && !l.routed
+	})
+	if i < 0 || len(reasons) == 0 || slices.ContainsFunc(reasons, func(r reason) bool { return r.code != "no-consumer" }) {
+		return clientLink{}, false
+	}
+	return d.links[i], true
 }

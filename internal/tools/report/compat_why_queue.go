@@ -86,7 +86,7 @@ func (d *diagnosis) explainBacklog() {
 		backlogs = append(backlogs, q)
 	}
 	if len(unconsumed) > 0 { // they replace the vaguer reason that a router gives for the waypoint
-		d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool { return r.code == "no-consumer" && r.severity == severityNormal })
+		d.reasons = slices.DeleteFunc(d.reasons, reason.awaitsConsumer)
 		d.reasons = append(d.reasons, unconsumed...)
 	}
 	if len(backlogs) == 0 || (len(d.topics) == 0 && slices.ContainsFunc(consumers, func(e clientLink) bool { return !e.starved() })) {

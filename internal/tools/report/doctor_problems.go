@@ -73,8 +73,8 @@ func (n *snapshot) isSymptom(p problem.Listed) bool {
 	case problem.NoReceiver, problem.Unavailable:
 		d := n.diagnose(p.Address)
 		cause, ok := d.worstReason()
-		return d.hasWiderCause() || slices.ContainsFunc(n.router(p.Router).problems, func(c problem.Listed) bool {
-			return c.Kind == problem.NameConflict && c.Severity == problem.Critical && c.Address == p.Address
+		return d.hasWiderCause() || slices.ContainsFunc(n.problemsOf[p.Address], func(c problem.Listed) bool {
+			return c.Kind == problem.NameConflict && c.Severity == problem.Critical && c.Router == p.Router
 		}) || (ok && cause.severity == severityFault)
 	}
 	return false

@@ -63,6 +63,9 @@ func (r reason) blocks() bool {
 		"forward-rejected", "forward-shards"}, r.code)
 }
 
+// awaitsConsumer reports whether a missing consumer is no fault, because the messages wait in a broker.
+func (r reason) awaitsConsumer() bool { return r.code == "no-consumer" && r.severity == severityNormal }
+
 // isClientRefusal distinguishes a router's refusal of a client's link from a broker's refusal of an autolink.
 func (r reason) isClientRefusal() bool { return r.code == "refused" && r.connection != "" }
 

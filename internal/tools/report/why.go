@@ -51,6 +51,7 @@ func Why(ctx context.Context, open Open, agent, address string, opts Options, ou
 func (n *snapshot) diagnose(address string) *diagnosis {
 	a := n.address(address)
 	d := &diagnosis{addressState: a, net: n, address: address, reasons: slices.Clone(a.reasons)}
+	d.excuseUnusedWaypoint()
 	d.explainRefusals()
 	d.explainQueues()
 	d.explainForwarders()

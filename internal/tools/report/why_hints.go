@@ -33,9 +33,6 @@ func (d *diagnosis) addHint() {
 		return
 	}
 	r.hint = d.similarAddress(!lacksSender)
-	if r.code == "no-consumer" && d.fromExternal && !d.toExternal && d.hasClient("in") && d.hasClient("out") {
-		r.hint = "No router that answered has an autoLink with direction out, which would take the messages to the broker."
-	}
 	fault := d.net.networkFault()
 	switch {
 	case fault == "" && len(d.net.missing) > 0:

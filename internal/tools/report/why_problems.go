@@ -60,7 +60,7 @@ func (d *diagnosis) addFindings() {
 	}
 	d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool {
 		return slices.ContainsFunc(found, func(f reason) bool {
-			return (f.kind == problem.NoConsumer && r.code == "no-consumer" && r.severity == severityNormal && r.reporter != nil) ||
+			return (f.kind == problem.NoConsumer && r.awaitsConsumer() && r.reporter != nil) ||
 				(f.kind == problem.ConsumerBlocks && (r.code == "unsettled" || r.code == "no-credit") && r.router == f.router && r.connection == f.connection)
 		})
 	})

@@ -50,9 +50,6 @@ func (d *diagnosis) dropQueueSymptoms() {
 			return false
 		}
 		paused := (r.code == "no-credit" || r.code == "unsettled") && (r.connection == "" || r.keepOpen)
-		if r.code == "no-consumer" && r.severity == severityNormal { // a waypoint has none, because consumers have their own links
-			return slices.ContainsFunc(d.queues, func(q *queueState) bool { return q.live() && (q.consumers() > 0 || q.forwards()) })
-		}
 		return (explained && paused) || (r.code == "broker-down" && d.net.isIdleMember(r.router, d.addressState))
 	})
 	for i, r := range d.reasons {

@@ -295,8 +295,11 @@ func TestReportsNameTheCause(t *testing.T) {
 		"no autolink from the broker": {"jobs", "^jobs: Consumer worker .* an autoLink with direction in", "warn .* an autoLink", "FAIL", func(t *Simulation) *Router {
 			return startWithOneAutoLink(t, "out", Interior(t, "A"))
 		}},
-		"no autolink to the broker": {"jobs", "autoLink with direction out", "FAIL .* autoLink with direction out", "direction in", func(t *Simulation) *Router {
+		"no autolink to the broker": {"jobs", "^jobs: Sender .* direction out.*\n.*--autolinks", "FAIL .* autoLink with direction out", "direction in", func(t *Simulation) *Router {
 			return startWithOneAutoLink(t, "in", Interior(t, "A"))
+		}},
+		"autolink to the broker beyond a split": {"jobs", "^jobs: The network may be split.* direction out", "no connection", "FAIL .*autoLink", func(t *Simulation) *Router {
+			return startWithOneAutoLink(t, "in", Interior(t, "A").Join(Interior(t, "B")))
 		}},
 		"autolink beyond a split": {"jobs", "^jobs: The network may be split.* no router that answered", "no connection", "warn .*autoLink", func(t *Simulation) *Router {
 			return startWithOneAutoLink(t, "out", Interior(t, "A").Join(Interior(t, "B")))
@@ -549,4 +552,28 @@ func TestConsumerOfAQueueBeyondAnEdgeIsNotMissing(t *testing.T) {
 		l.Detach()
 		t.ExpectReport(a, "jobs", "No receiver", "Not known")
 	})
+}
+
+// The broker judges a consumer that has its own link there, and the router any other.
+func TestIdleConsumerIsListedOnce(t *testing.T) {
+	t.Parallel()
+	template := Section("queueTemplate", Attributes{"prefix": "q"})
+	for name, c := range map[string]struct{ section, capability string }{
+		"queue":               {QueueSection("q.x"), "queue"},
+		"template":            {template, "queue"},
+		"waypoint":            {QueueSection("q.x"), "qd.waypoint.2"},
+		"route of a template": {template, "qd.waypoint.2"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			a := Interior(t, "A", c.section)
+			Start(a)
+			a.Connect(t).Sender(Named, "q.x").Put(Text("m"))
+			DialAs(t, a.Clients, "worker").Session().Receiver("q.x", func(a *amqp.Attach) { a.Source.Capabilities = Symbols(amqp.Symbol(c.capability)) }).Fetch("m")
+			time.Sleep(2 * time.Minute)
+			if all := listed(a); len(all) != 1 || all[0].Kind != problem.ConsumerIdle {
+				t.Errorf("want one idle consumer: %+v", all)
+			}
+			t.ExpectReport(a, "q.x", "worker .*has not settled", "Not known")
+		})
+	}
 }
