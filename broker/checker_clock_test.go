@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"slices"
 	"time"
 
 	goamqp "github.com/Azure/go-amqp"
@@ -45,13 +44,15 @@ func (s *checkerSite) resetClocks() {
 	}
 }
 
-// reportsSkew reports whether a machine knows of a clock that is wrong by more than checkedTTL.
-func (s *checkerSite) reportsSkew(at *machine) bool {
-	type member struct{ ClockSkewMs int64 }
-	var members []member
+// worstSkew returns the largest error of a member's clock that a machine knows of.
+func (s *checkerSite) worstSkew(at *machine) (worst time.Duration, answered bool) {
+	var members []struct{ ClockSkewMs int64 }
 	out, _ := s.qdmanage(at, "query", "--type", "brokerMember", "clockSkewMs")
 	err := json.Unmarshal([]byte(out), &members)
-	return err == nil && slices.ContainsFunc(members, func(m member) bool { return max(m.ClockSkewMs, -m.ClockSkewMs) > checkedTTL.Milliseconds() })
+	for _, m := range members {
+		worst = max(worst, (time.Duration(m.ClockSkewMs) * time.Millisecond).Abs())
+	}
+	return worst, err == nil
 }
 
 // checkedTTL is longer than a round of leadWithWrongClock, and shorter than the error of its clock.
@@ -61,12 +62,20 @@ const checkedTTL = 4 * time.Minute
 // meanwhile may expire.
 func (s *checkerSite) leadWithWrongClock() (heal func()) {
 	s.resetClocks()
-	time.Sleep(time.Until(time.UnixMilli(s.features.clocksRightSince.Load())))
+	for _, m := range s.all[:3] {
+		s.await(m.id()+" to see that all clocks agree", func() bool {
+			skew, answered := s.worstSkew(m)
+			return answered && skew < time.Second
+		})
+	}
 	members := s.leaderAndFollowers()
 	first, skewed, third := members[0], members[1], members[2]
 	ahead := int64(checkedTTL.Seconds()) + 60 + s.rand.Int64N(1500)
 	s.skewClocks([]*machine{skewed}, []int64{ahead, -ahead}[s.rand.IntN(2)])
-	s.await(skewed.id()+" to notice its wrong clock", func() bool { return s.reportsSkew(skewed) })
+	s.await(skewed.id()+" to notice its wrong clock", func() bool {
+		skew, _ := s.worstSkew(skewed)
+		return skew > checkedTTL
+	})
 	s.sendExpiring(first)
 	s.moveLeadership(first, skewed, third)
 	s.sendExpiring(skewed)

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/Azure/go-amqp"
 
@@ -377,9 +376,13 @@ func crashesWhileGranting(v *visit) string {
 			} else {
 				v.must(r.IssueCredit(10))
 				counts[i] = deliveryCount(v.next(r))
+				c.socket.armed.Store(true)
 				v.must(r.IssueCredit(1))
-				time.Sleep(100 * time.Microsecond) // the library writes the flow in the background
-				crashes(v, c, r)
+				select {
+				case <-c.conn.Done():
+				case <-v.within(patience).Done():
+					v.Fatal("the library has not written the flow")
+				}
 			}
 			c.conn.Close()
 		}

@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -63,13 +64,27 @@ func (v *visit) within(limit time.Duration) context.Context {
 type connection struct {
 	*amqp.Session
 	conn   *amqp.Conn
-	socket net.Conn
+	socket *crashingSocket
+}
+
+// A crashingSocket closes after its next write once it is armed.
+type crashingSocket struct {
+	net.Conn
+	armed atomic.Bool
+}
+
+func (s *crashingSocket) Write(p []byte) (int, error) {
+	if s.armed.Load() {
+		defer s.Close()
+	}
+	return s.Conn.Write(p)
 }
 
 func (v *visit) connect(container string) connection {
 	v.Helper()
-	socket, err := net.Dial("tcp", v.hostPort())
+	plain, err := net.Dial("tcp", v.hostPort())
 	v.must(err)
+	socket := &crashingSocket{Conn: plain}
 	conn, err := amqp.NewConn(v.within(patience), socket, &amqp.ConnOptions{SASLType: amqp.SASLTypeAnonymous(), ContainerID: container})
 	v.must(err)
 	v.Cleanup(func() { conn.Close() })
