@@ -43,7 +43,6 @@ type suspectLink struct {
 	now  time.Duration
 
 	embedded, external bool     // it leads directly to a queue of such a broker
-	ofQueue            bool     // its address belongs to an embedded queue or template
 	blocked            *Blocked // may be nil
 	awaited            *Conn    // see link.awaitedSender
 	arrived            uint32
@@ -71,8 +70,6 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 	}
 	s.info = l.info(q.now)
 	s.key = address.Key(s.info.OwningAddr)
-	s.ofQueue, _ = q.r.core.catalog.QueueAt(s.key)
-	s.embedded = s.embedded || (s.ofQueue && s.info.Peer != 0) // by the link route of a template
 	return s, s.key != "" && (s.key.Class() == address.Mobile || s.info.Peer != 0)
 }
 
@@ -139,9 +136,9 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 		}
 	case BlockedNoCredit, BlockedUnsettled, BlockedNotReading, BlockedDraining:
 		idle := l.watch.settlements.Unchanged(uint32(i.Presettled+i.Accepted+i.Rejected+i.Released+i.Modified), s.now)
-		switch {
+		switch ofQueue, _ := l.conn.r.core.catalog.QueueAt(s.key); {
 		case idle < stuckLimit, s.embedded: // only the broker knows how slow its consumers may be
-		case l.out != nil && s.ofQueue && !firstPhase: // the broker does not see it behind a waypoint
+		case l.out != nil && ofQueue && (i.Peer != 0 || !firstPhase): // a broker cannot name it behind a link route or a waypoint
 			raise(s.blame(problem.ConsumerIdle, problem.Warning, "Address %s: %s", name, text))
 		case l.out != nil && (s.external || i.Peer != 0 || !firstPhase): // a broker keeps the other messages
 			raise(s.blame(problem.ConsumerStuck, problem.Warning, "Address %s: %s", name, text))

@@ -35,47 +35,32 @@ func (d *diagnosis) explainPrivateConsumers() {
 	}
 }
 
-// explainMissingAutoLink finds a client of a waypoint that has autolinks in only one direction. An absence proves little, so any other
-// explanation goes first.
+// explainMissingAutoLink finds a waypoint whose consumers get nothing, because it has autolinks in only one direction. An absence
+// proves little, so any other explanation goes first.
 func (d *diagnosis) explainMissingAutoLink() {
-	if d.toExternal == d.fromExternal || len(d.queues)+len(d.topics) > 0 {
+	const missing, remedy = "no router that answered has an autoLink with direction ", "restore the router that has that autoLink, if any, or else add it"
+	if d.toExternal == d.fromExternal || len(d.queues)+len(d.topics) > 0 || !d.hasClient("out") {
 		return
 	}
-	direction, effect, level, find := "in", "Consumer %s gets nothing from", severityWarning, d.consumerWithoutSource
-	if d.fromExternal {
-		direction, effect, level, find = "out", "Sender %s cannot reach", severityFault, d.senderWithoutDestination
-	}
-	waypoint, _, isWaypoint := d.waypointPhases()
-	l, found := find(waypoint)
-	if !isWaypoint || !found {
+	if d.fromExternal { // the routers report the blocked senders
+		for i := range d.reasons {
+			if r := &d.reasons[i]; r.code == "no-consumer" && d.hasClient("in") {
+				r.hint = problem.Capitalize(missing) + "out, which would take the messages to the broker."
+				r.next = r.option.qdstat("--autolinks").advising("unless a service is meant to take the messages, " + remedy)
+			}
+		}
 		return
 	}
-	fault := d.net.networkFault()
+	waypoint, _, ok := d.waypointPhases()
+	links := slices.DeleteFunc(slices.Clone(d.links), func(l clientLink) bool { return l.phase != waypoint.egress })
+	if !ok || len(d.reasons) > 0 || len(links) == 0 || slices.ContainsFunc(links, func(l clientLink) bool { return l.dir == "in" || !l.isClient() || l.routed }) {
+		return
+	}
+	l, fault, level := links[0], d.net.networkFault(), severityWarning
 	if fault != "" || len(d.net.missing) > 0 { // --doctor reports that instead
 		level = severityNormal
 	}
 	d.add(reason{code: "mismatch", severity: level, cause: fault, router: l.router, option: l.option,
-		text: fmt.Sprintf(effect+" the broker of %s: no router that answered has an autoLink with direction %s", l.peer, d.address, direction),
-		next: l.option.qdstat("--autolinks").advising("restore the router that has that autoLink, if any, or else add it")})
-}
-
-// consumerWithoutSource returns a consumer of a waypoint whose last phase has no other kind of link, unless there is a reason already.
-func (d *diagnosis) consumerWithoutSource(waypoint addressSettings) (_ clientLink, found bool) {
-	links := slices.DeleteFunc(slices.Clone(d.links), func(l clientLink) bool { return l.phase != waypoint.egress })
-	if len(d.reasons) > 0 || len(links) == 0 || slices.ContainsFunc(links, func(l clientLink) bool { return l.dir == "in" || !l.isClient() || l.routed }) {
-		return clientLink{}, false
-	}
-	return links[0], true
-}
-
-// senderWithoutDestination returns a sender to a waypoint whose first phase has no consumer, unless there is another reason.
-func (d *diagnosis) senderWithoutDestination(waypoint addressSettings) (_ clientLink, found bool) {
-	reasons := slices.DeleteFunc(slices.Clone(d.reasons), reason.awaitsConsumer)
-	i := slices.IndexFunc(d.links, func(l clientLink) bool {
-		return l.phase == waypoint.ingress && l.dir == "in" && l.isClient() && !l.routed
-	})
-	if i < 0 || len(reasons) == 0 || slices.ContainsFunc(reasons, func(r reason) bool { return r.code != "no-consumer" }) {
-		return clientLink{}, false
-	}
-	return d.links[i], true
+		text: fmt.Sprintf("Consumer %s gets nothing from the broker of %s: %sin", l.peer, d.address, missing),
+		next: l.option.qdstat("--autolinks").advising(remedy)})
 }

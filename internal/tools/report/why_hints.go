@@ -32,7 +32,7 @@ func (d *diagnosis) addHint() {
 	if !lacksSender && r.code != "no-consumer" && r.code != "no-subscription" {
 		return
 	}
-	r.hint = d.similarAddress(!lacksSender)
+	r.hint = cmp.Or(r.hint, d.similarAddress(!lacksSender))
 	fault := d.net.networkFault()
 	switch {
 	case fault == "" && len(d.net.missing) > 0:

@@ -295,10 +295,10 @@ func TestReportsNameTheCause(t *testing.T) {
 		"no autolink from the broker": {"jobs", "^jobs: Consumer worker .* an autoLink with direction in", "warn .* an autoLink", "FAIL", func(t *Simulation) *Router {
 			return startWithOneAutoLink(t, "out", Interior(t, "A"))
 		}},
-		"no autolink to the broker": {"jobs", "^jobs: Sender .* direction out.*\n.*--autolinks", "FAIL .* autoLink with direction out", "direction in", func(t *Simulation) *Router {
+		"no autolink to the broker": {"jobs", "^jobs: No receiver .* direction out.*\n.*--autolinks", "FAIL .* autoLink with direction out", "direction in", func(t *Simulation) *Router {
 			return startWithOneAutoLink(t, "in", Interior(t, "A"))
 		}},
-		"autolink to the broker beyond a split": {"jobs", "^jobs: The network may be split.* direction out", "no connection", "FAIL .*autoLink", func(t *Simulation) *Router {
+		"autolink to the broker beyond a split": {"jobs", "^jobs: The network may be split.* direction out", "no connection", "direction in", func(t *Simulation) *Router {
 			return startWithOneAutoLink(t, "in", Interior(t, "A").Join(Interior(t, "B")))
 		}},
 		"autolink beyond a split": {"jobs", "^jobs: The network may be split.* no router that answered", "no connection", "warn .*autoLink", func(t *Simulation) *Router {
@@ -554,26 +554,37 @@ func TestConsumerOfAQueueBeyondAnEdgeIsNotMissing(t *testing.T) {
 	})
 }
 
-// The broker judges a consumer that has its own link there, and the router any other.
-func TestIdleConsumerIsListedOnce(t *testing.T) {
+// The broker judges a consumer that has its own link there. The router judges one at a waypoint, or on a link route to any broker.
+func TestWhoListsAnIdleConsumer(t *testing.T) {
 	t.Parallel()
 	template := Section("queueTemplate", Attributes{"prefix": "q"})
-	for name, c := range map[string]struct{ section, capability string }{
-		"queue":               {QueueSection("q.x"), "queue"},
-		"template":            {template, "queue"},
-		"waypoint":            {QueueSection("q.x"), "qd.waypoint.2"},
-		"route of a template": {template, "qd.waypoint.2"},
+	route := func(direction string) string {
+		return Section("linkRoute", Attributes{"prefix": "q.x", "direction": direction, "connection": "X"})
+	}
+	for name, c := range map[string]struct{ sections, capability, kinds, status string }{
+		"queue":                   {QueueSection("q.x"), "queue", "[consumer-idle]", "warn"},
+		"template":                {template, "queue", "[consumer-idle]", "warn"},
+		"waypoint":                {QueueSection("q.x"), "qd.waypoint.2", "[consumer-idle]", "warn"},
+		"route of a template":     {template, "qd.waypoint.2", "[consumer-idle consumer-idle]", "warn"},
+		"route":                   {route("in") + route("out"), "queue", "[consumer-stuck]", "FAIL"},
+		"route beside a template": {template + route("in") + route("out"), "queue", "[consumer-idle]", "FAIL"},
 	} {
 		Simulated(t, name, func(t *Simulation) {
-			a := Interior(t, "A", c.section)
+			b := t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
+			a := Interior(t, "A", BrokerConnector(b.Name, b.Port), c.sections)
 			Start(a)
+			time.Sleep(10 * time.Second)
 			a.Connect(t).Sender(Named, "q.x").Put(Text("m"))
 			DialAs(t, a.Clients, "worker").Session().Receiver("q.x", func(a *amqp.Attach) { a.Source.Capabilities = Symbols(amqp.Symbol(c.capability)) }).Fetch("m")
 			time.Sleep(2 * time.Minute)
-			if all := listed(a); len(all) != 1 || all[0].Kind != problem.ConsumerIdle {
-				t.Errorf("want one idle consumer: %+v", all)
+			var kinds []problem.Kind
+			for _, p := range listed(a) {
+				kinds = append(kinds, p.Kind)
 			}
-			t.ExpectReport(a, "q.x", "worker .*has not settled", "Not known")
+			if slices.Sort(kinds); fmt.Sprint(kinds) != c.kinds {
+				t.Errorf("the problems are %v, want %s", kinds, c.kinds)
+			}
+			t.ExpectReport(a, "doctor", c.status+" .*worker .*has not settled", map[string]string{"warn": "FAIL", "FAIL": "no address is blocked"}[c.status])
 		})
 	}
 }
