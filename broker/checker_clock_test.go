@@ -44,15 +44,19 @@ func (s *checkerSite) resetClocks() {
 	}
 }
 
-// worstSkew returns the largest error of a member's clock that a machine knows of.
-func (s *checkerSite) worstSkew(at *machine) (worst time.Duration, answered bool) {
-	var members []struct{ ClockSkewMs int64 }
+// worstSkew returns the largest error of a member's clock that a machine knows of, and how many members have reported theirs.
+func (s *checkerSite) worstSkew(at *machine) (worst time.Duration, reports int) {
+	var members []struct{ ClockSkewMs *int64 }
 	out, _ := s.qdmanage(at, "query", "--type", "brokerMember", "clockSkewMs")
-	err := json.Unmarshal([]byte(out), &members)
-	for _, m := range members {
-		worst = max(worst, (time.Duration(m.ClockSkewMs) * time.Millisecond).Abs())
+	if json.Unmarshal([]byte(out), &members) != nil {
+		return 0, 0
 	}
-	return worst, err == nil
+	for _, m := range members {
+		if m.ClockSkewMs != nil {
+			worst, reports = max(worst, (time.Duration(*m.ClockSkewMs)*time.Millisecond).Abs()), reports+1
+		}
+	}
+	return worst, reports
 }
 
 // checkedTTL is longer than a round of leadWithWrongClock, and shorter than the error of its clock.
@@ -64,8 +68,8 @@ func (s *checkerSite) leadWithWrongClock() (heal func()) {
 	s.resetClocks()
 	for _, m := range s.all[:3] {
 		s.await(m.id()+" to see that all clocks agree", func() bool {
-			skew, answered := s.worstSkew(m)
-			return answered && skew < time.Second
+			skew, reports := s.worstSkew(m)
+			return reports >= 3 && skew < time.Second
 		})
 	}
 	members := s.leaderAndFollowers()

@@ -163,16 +163,10 @@ type Broker struct {
 	Version      uint64
 }
 
-// Knows reports whether there is a list that is not forgotten, other than an empty observed one that is offline.
-func (d *Directory) Knows(id ID) bool {
-	l := d.lists[id]
-	return l != nil && !l.forgotten && (l.Author != ByObserver || len(l.entries) > 0 || d.isOnline(id))
-}
-
-// Brokers returns the lists that the directory knows, sorted by host.
+// Brokers returns the lists that are not forgotten, other than empty observed ones, sorted by host.
 func (d *Directory) Brokers() (all []Broker) {
 	for _, l := range d.lists {
-		if !d.Knows(l.ID) {
+		if l.forgotten || (l.Author == ByObserver && len(l.entries) == 0 && !d.isOnline(l.ID)) {
 			continue
 		}
 		b := Broker{ID: l.ID, Host: l.Host, Online: d.isOnline(l.ID), InMemory: l.inMemory(), Follower: d.isOfFollower(l), Version: l.version}
