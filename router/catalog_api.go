@@ -189,10 +189,10 @@ func (r *Router) KnownBrokers() (all []directory.Broker) {
 	return all
 }
 
-// KnowsBroker reports whether KnownBrokers includes a broker, without counting any names.
-func (r *Router) KnowsBroker(id directory.ID) (known bool) {
-	r.callCore(func(r *core) { known = r.catalog.Lists().Knows(id) })
-	return known
+// FindBroker returns one of KnownBrokers, without counting its names.
+func (r *Router) FindBroker(id directory.ID) (b directory.Broker, known bool) {
+	r.callCore(func(r *core) { b, known = r.catalog.Lists().FindBroker(id) })
+	return b, known
 }
 
 // NameConflicts returns the names that have two meanings in the network.

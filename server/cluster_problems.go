@@ -12,10 +12,9 @@ import (
 // detectClusterProblems raises what this router's member knows to be wrong with its cluster.
 func (s *Server) detectClusterProblems(m *cluster.Member, raise problem.Raise) {
 	self, name := m.Status(), m.Name()
-	served := slices.ContainsFunc(s.router.KnownBrokers(), func(b directory.Broker) bool {
-		at, _ := b.Host.Names()
-		return b.ID == directory.ClusterID(self.Cluster) && b.Online && at != self.Router
-	})
+	b, _ := s.router.FindBroker(directory.ClusterID(self.Cluster))
+	at, _ := b.Host.Names()
+	served := b.Online && at != self.Router
 	m.DetectProblems(served, raise)
 	for _, other := range m.Others() {
 		reachable := func(n router.NodeInfo) bool { return n.ID == other.Router && n.Cost >= 0 }

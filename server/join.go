@@ -65,7 +65,7 @@ func (s *Server) startJoin(connectors []*connector, hasBroker bool) {
 func (s *Server) learnClusterNames(broker string, limit time.Duration) {
 	switch m := s.Cluster(broker); {
 	case m == nil:
-	case m.HasRole(func(queue.Role) bool { return true }):
+	case m.HasRole(func(queue.Role) bool { return true }): // the store has any queue
 		s.agent.FollowStore(broker)
 	default:
 		release := s.router.HoldReceivers()
@@ -77,7 +77,8 @@ func (s *Server) learnClusterNames(broker string, limit time.Duration) {
 func (s *Server) awaitClusterNames(m *cluster.Member, broker string, limit time.Duration, release func(known bool)) {
 	for end := time.Now().Add(limit); time.Now().Before(end); {
 		self := m.Status()
-		if self.State == cluster.Ready || (self.Cluster != "" && s.router.KnowsBroker(directory.ClusterID(self.Cluster))) {
+		_, listed := s.router.FindBroker(directory.ClusterID(self.Cluster))
+		if self.State == cluster.Ready || (self.Cluster != "" && listed) {
 			s.agent.FollowStore(broker)
 			release(true)
 			return

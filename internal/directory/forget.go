@@ -163,16 +163,26 @@ type Broker struct {
 	Version      uint64
 }
 
-// Brokers returns the lists that are not forgotten, other than empty observed ones, sorted by host.
+// FindBroker describes a list without counting its names. A forgotten list is not known, nor is an empty observed one that is offline.
+func (d *Directory) FindBroker(id ID) (b Broker, known bool) {
+	l := d.lists[id]
+	if l == nil || l.forgotten || (l.Author == ByObserver && len(l.entries) == 0 && !d.isOnline(id)) {
+		return b, false
+	}
+	b = Broker{ID: id, Host: l.Host, Online: d.isOnline(id), InMemory: l.inMemory(), Follower: d.isOfFollower(l), Version: l.version}
+	b.Private, b.Starting = d.restricted && d.isLocal(l.Host), d.isStarting(l)
+	if !b.Online {
+		b.OfflineSince = l.offlineSince
+	}
+	return b, true
+}
+
+// Brokers returns the known lists, sorted by host.
 func (d *Directory) Brokers() (all []Broker) {
 	for _, l := range d.lists {
-		if l.forgotten || (l.Author == ByObserver && len(l.entries) == 0 && !d.isOnline(l.ID)) {
+		b, known := d.FindBroker(l.ID)
+		if !known {
 			continue
-		}
-		b := Broker{ID: l.ID, Host: l.Host, Online: d.isOnline(l.ID), InMemory: l.inMemory(), Follower: d.isOfFollower(l), Version: l.version}
-		b.Private, b.Starting = d.restricted && d.isLocal(l.Host), d.isStarting(l)
-		if !b.Online {
-			b.OfflineSince = l.offlineSince
 		}
 		for key, e := range l.entries {
 			if e.Role == deleted {

@@ -20,7 +20,7 @@ func (d *diagnosis) excuseUnusedWaypoint() {
 	}
 }
 
-// explainPrivateConsumers names them if none has given credit for a while. They may only be polling.
+// explainPrivateConsumers names the private consumers if none has given credit for a while. They may only be polling.
 func (d *diagnosis) explainPrivateConsumers() {
 	const idleSeconds = 10
 	consumers := d.privateConsumers()

@@ -260,7 +260,7 @@ type Lists interface {
 
 	// Brokers.
 	Brokers() []directory.Broker
-	Knows(directory.ID) bool
+	FindBroker(directory.ID) (directory.Broker, bool)
 	Locations(prefix string) []directory.Location
 	KnowsOtherBroker() (known, online bool)
 	ListAt(queuelink.Host) directory.ID
