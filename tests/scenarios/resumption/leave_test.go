@@ -244,3 +244,43 @@ func TestNewLeaderDoesNotWaitForAClosedConsumer(t *testing.T) {
 		}
 	})
 }
+
+// The consumer's link to shard A has a slow path, and a new link would take a faster one. The loss of shard B calls for leaving links.
+func TestLeavingLinkDoesNotOvertakeTheLastOutcomes(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"shard-lost-before", "shard-lost-after", "path-lost-too"} {
+		Simulated(t, name, func(t *Simulation) {
+			host, other := Interior(t, "A", StoreSection(t), QueueSection("q")), Interior(t, "B", StoreSection(t), QueueSection("q"))
+			transit := Interior(t, "P").Join(host)
+			access := Interior(t, "X").Join(host, transit, other)
+			openShortcut := t.Network.Block(simnet.Between(access.ID, host.ID))
+			Start(host, transit, access)
+			access.AwaitOnline(host)
+			r, held := holdThree(t, access)
+			openShortcut()
+			Start(other)
+			access.AwaitCost(host, 1)
+			access.AwaitOnline(other)
+			rival := host.Connect(t).Receiver("q")
+			rival.Grant(10)
+			time.Sleep(time.Second)
+
+			t.Cleanup(t.Network.Delay(simnet.Between(access.ID, transit.ID), 200*time.Millisecond))
+			heal := t.Network.Block(simnet.Around(other.ID))
+			if name == "shard-lost-before" {
+				access.AwaitOffline(other)
+			}
+			Accept(held...)
+			r.Conn.Close()
+			t.Network.Reset(simnet.Around(other.ID))
+			heal()
+			if name == "path-lost-too" {
+				time.Sleep(100 * time.Millisecond)
+				transit.Process.Kill()
+			}
+			time.Sleep(15 * time.Second)
+			rival.ExpectOnly()
+			host.Agent(t).Await("queue", "q", Attributes{"msgDepth": 0})
+		})
+	}
+}
