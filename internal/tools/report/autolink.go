@@ -35,25 +35,29 @@ func (d *diagnosis) explainPrivateConsumers() {
 	}
 }
 
-// explainMissingAutoLink finds a waypoint whose consumers get nothing, because it has autolinks in only one direction. An absence
+// A missing out autolink blocks senders, which routers report as no-consumer, so it needs only a hint. No router notices a missing in autolink.
+const (
+	noAutoLink      = "no router that answered has an autoLink with direction "
+	restoreAutoLink = "restore the router that has that autoLink, if any, or else add it"
+)
+
+// hintAtMissingAutoLink explains why senders find no consumer at an address that has one, and autolinks only from its broker.
+func (d *diagnosis) hintAtMissingAutoLink(r *reason) {
+	if r.code == "no-consumer" && d.fromExternal && !d.toExternal && d.hasClient("in") && d.hasClient("out") {
+		r.hint = problem.Capitalize(noAutoLink) + "out, which would take the messages to the broker."
+		r.next = r.option.qdstat("--autolinks").advising("unless a service is meant to take the messages, " + restoreAutoLink)
+	}
+}
+
+// explainMissingAutoLink finds a consumer of a waypoint whose messages go to a broker, while nothing brings them back. An absence
 // proves little, so any other explanation goes first.
 func (d *diagnosis) explainMissingAutoLink() {
-	const missing, remedy = "no router that answered has an autoLink with direction ", "restore the router that has that autoLink, if any, or else add it"
-	if d.toExternal == d.fromExternal || len(d.queues)+len(d.topics) > 0 || !d.hasClient("out") {
-		return
-	}
-	if d.fromExternal { // the routers report the blocked senders
-		for i := range d.reasons {
-			if r := &d.reasons[i]; r.code == "no-consumer" && d.hasClient("in") {
-				r.hint = problem.Capitalize(missing) + "out, which would take the messages to the broker."
-				r.next = r.option.qdstat("--autolinks").advising("unless a service is meant to take the messages, " + remedy)
-			}
-		}
+	if !d.toExternal || d.fromExternal || len(d.reasons)+len(d.queues)+len(d.topics) > 0 {
 		return
 	}
 	waypoint, _, ok := d.waypointPhases()
 	links := slices.DeleteFunc(slices.Clone(d.links), func(l clientLink) bool { return l.phase != waypoint.egress })
-	if !ok || len(d.reasons) > 0 || len(links) == 0 || slices.ContainsFunc(links, func(l clientLink) bool { return l.dir == "in" || !l.isClient() || l.routed }) {
+	if !ok || len(links) == 0 || slices.ContainsFunc(links, func(l clientLink) bool { return l.dir == "in" || !l.isClient() || l.routed }) {
 		return
 	}
 	l, fault, level := links[0], d.net.networkFault(), severityWarning
@@ -61,6 +65,6 @@ func (d *diagnosis) explainMissingAutoLink() {
 		level = severityNormal
 	}
 	d.add(reason{code: "mismatch", severity: level, cause: fault, router: l.router, option: l.option,
-		text: fmt.Sprintf("Consumer %s gets nothing from the broker of %s: %sin", l.peer, d.address, missing),
-		next: l.option.qdstat("--autolinks").advising(remedy)})
+		text: fmt.Sprintf("Consumer %s gets nothing from the broker of %s: %sin", l.peer, d.address, noAutoLink),
+		next: l.option.qdstat("--autolinks").advising(restoreAutoLink)})
 }

@@ -90,16 +90,6 @@ func (d *diagnosis) hintFor(r reason) string {
 	return strings.TrimSuffix(". "+d.reasons[0].explanation(), ". ")
 }
 
-// hintForMissingConsumer is hintFor for a listed problem, which has no reason if its sender is anonymous.
-func (d *diagnosis) hintForMissingConsumer() string {
-	for _, r := range d.reasons {
-		if r.code == "no-consumer" {
-			return d.hintFor(r)
-		}
-	}
-	return d.hintFor(reason{code: "no-consumer"})
-}
-
 // A findingList adds at most maxAddressFindings findings of each severity, and counts the rest.
 type findingList struct {
 	x      *healthCheck

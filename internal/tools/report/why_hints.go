@@ -32,7 +32,8 @@ func (d *diagnosis) addHint() {
 	if !lacksSender && r.code != "no-consumer" && r.code != "no-subscription" {
 		return
 	}
-	r.hint = cmp.Or(r.hint, d.similarAddress(!lacksSender))
+	r.hint = d.similarAddress(!lacksSender)
+	d.hintAtMissingAutoLink(r)
 	fault := d.net.networkFault()
 	switch {
 	case fault == "" && len(d.net.missing) > 0:
