@@ -42,7 +42,7 @@ func (b *queueBinding) nameInAttach(x *brokerLink, a *amqp.Attach) {
 		b.id = RandomName()
 	}
 	b.serial++
-	x.serial = b.serial
+	x.serial, x.generation = b.serial, b.generation
 	x.announced, x.leaving = x.feedsClient && len(b.lost) > 0, b.isClosed() && !b.flushing
 	named := b.r.nameBinding(b.id)
 	named.Serial, named.Generation = x.serial, b.generation

@@ -18,6 +18,17 @@ type claimLink struct {
 	answered bool
 }
 
+// vacate reports whether a new link to host may attach. The broker then ends a link of an earlier generation, so the deliveries of that
+// one must be claimed, or its outcomes stored (QUEUE 9.2). The answer to a detach leads to another attempt.
+func (b *queueBinding) vacate(host queuelink.Host) bool {
+	for _, x := range slices.Clone(b.retiring) {
+		if x.host == host && x.generation < b.generation {
+			x.abandon(errLinkLost)
+		}
+	}
+	return !slices.ContainsFunc(b.unconfirmed, func(k *closingLink) bool { return k.x.host == host })
+}
+
 // startClaims claims the messages of the lost links whose queue the new link x leads to. x gets no other messages until that is done.
 func (x *brokerLink) startClaims() {
 	b, r := x.binding, x.binding.r

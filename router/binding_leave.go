@@ -223,10 +223,5 @@ func (b *queueBinding) continueLeaving() {
 	}
 	// Outcomes wait for as long as their broker is offline. Such bindings do not accumulate, because it delivers nothing meanwhile.
 	b.limitLeaving(queuelink.IsTemporary(b.name) || q.Offline(false) == nil)
-	b.attachTo(slices.DeleteFunc(unvisited, b.isClosingAt))
-}
-
-// isClosingAt reports whether a detach from host is not answered yet. A new link could overtake its outcomes, and would not claim them.
-func (b *queueBinding) isClosingAt(host queuelink.Host) bool {
-	return slices.ContainsFunc(b.unconfirmed, func(k *closingLink) bool { return k.x.host == host })
+	b.attachTo(unvisited)
 }

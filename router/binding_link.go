@@ -39,7 +39,8 @@ type brokerLink struct {
 	rejectsInDoubt bool
 
 	// For resumption.
-	serial       uint64          // see queuelink.LinkID
+	serial       uint64 // see queuelink.LinkID
+	generation   uint64
 	store        queuelink.Store // the id is "" unless the link can be resumed; constant once the link is up
 	list         directory.ID    // of the host when the link came up
 	announced    bool            // its attach has announced claims
@@ -286,6 +287,9 @@ func (x *brokerLink) retire() {
 	}
 	x.stopNewDeliveries()
 	x.detachWhenIdle(time.Millisecond)
+	if !x.ended && x.isConfirmed() {
+		x.binding.retiring = append(x.binding.retiring, x)
+	}
 }
 
 // detachWhenIdle detaches the link if it is idle. Otherwise it checks again after pause, which doubles each time up to a second.
@@ -307,6 +311,7 @@ func (x *brokerLink) detach() {
 		return
 	}
 	x.ended = true
+	x.binding.retiring = slices.DeleteFunc(x.binding.retiring, func(y *brokerLink) bool { return y == x })
 	r, l := x.binding.r, x.link
 	if b := x.binding; !x.up && b.Kind != bindstate.Relay && b.isDurableSubscriber() {
 		r.queueBindings.noteFailedAttach(cmp.Or(x.failure, errLinkLost))

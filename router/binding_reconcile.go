@@ -194,7 +194,7 @@ func (b *queueBinding) attachTo(hosts []queuelink.Host) {
 	b.hosts = hosts
 	for state, paused := b.State, b.retry != nil; len(hosts) > 0; hosts = hosts[1:] {
 		mayAttach := !paused && b.State == state && (b.Search != bindstate.Searching || b.isClosed())
-		if mayAttach && !b.hasLinkTo(hosts[0]) {
+		if mayAttach && !b.hasLinkTo(hosts[0]) && b.vacate(hosts[0]) {
 			b.attachBrokerLink(hosts[0], b.brokerAttach(hosts[0]))
 		}
 	}

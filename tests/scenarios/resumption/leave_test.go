@@ -284,3 +284,35 @@ func TestLeavingLinkDoesNotOvertakeTheLastOutcomes(t *testing.T) {
 		})
 	}
 }
+
+// The consumer moves to the waypoint and back, while its first link to shard A waits for outcomes.
+func TestNewLinkKeepsTheMessagesOfARetiredOne(t *testing.T) {
+	t.Parallel()
+	for name, restarts := range map[string]bool{"same generation": false, "after another shard's restart": true} {
+		Simulated(t, name, func(t *Simulation) {
+			host, other := Interior(t, "A", StoreSection(t), QueueSection("q")), Interior(t, "B", StoreSection(t), QueueSection("q"))
+			access := Interior(t, "X").Join(host, other)
+			Start(host, access)
+			access.AwaitOnline(host)
+			_, held := holdThree(t, access)
+			Start(other)
+			access.AwaitOnline(other)
+			rival := host.Connect(t).Receiver("q")
+			rival.Grant(10)
+			time.Sleep(time.Second)
+			if restarts {
+				KillAndWait(other)
+				access.AwaitOffline(other)
+				Start(other)
+				time.Sleep(20 * time.Second)
+			}
+			service := access.Connect(t).Receiver("q", WithCapability("qd.waypoint"))
+			time.Sleep(25 * time.Second)
+			service.Conn.Close()
+			time.Sleep(70 * time.Second)
+			Accept(held...)
+			rival.ExpectOnly()
+			host.Agent(t).Await("queue", "q", Attributes{"msgDepth": 0})
+		})
+	}
+}
