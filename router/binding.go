@@ -50,7 +50,7 @@ type queueBinding struct {
 	hadSeveral   bool             // it has had links to several brokers at once, so lapsed says nothing about any one of them
 	hosts        []queuelink.Host // the latest to which it was to attach
 	lost         []*brokerLink    // links that have ended, and whose deliveries await an inquiry or claims
-	retiring     []*brokerLink    // a consumer's links that can be resumed, and wait for outcomes before they detach
+	retiring     []*brokerLink    // a consumer's latest link to each host, while that is retired and waits for outcomes
 
 	// The rest depends on the kind.
 	kept      *outbox.Buffer // of a client's sender

@@ -18,15 +18,20 @@ type claimLink struct {
 	answered bool
 }
 
-// vacate reports whether a new link to host may attach. The broker then ends a link of an earlier generation, so the deliveries of that
-// one must be claimed, or its outcomes stored (QUEUE 9.2). The answer to a detach leads to another attempt.
+// vacate prepares for a new link to host, for which the broker ends the latest one if that has an earlier generation (QUEUE 9.2). It abandons
+// such a link, so that its deliveries are claimed. It reports false while a detach awaits its answer, which leads to another attempt.
 func (b *queueBinding) vacate(host queuelink.Host) bool {
-	for _, x := range slices.Clone(b.retiring) {
-		if x.host == host && x.generation < b.generation {
-			x.abandon(errLinkLost)
+	if slices.ContainsFunc(b.unconfirmed, func(k *closingLink) bool { return k.x.host == host }) {
+		return false
+	}
+	if i := slices.IndexFunc(b.retiring, func(x *brokerLink) bool { return x.host == host }); i >= 0 {
+		latest := b.retiring[i]
+		b.retiring = slices.Delete(b.retiring, i, i+1)
+		if latest.generation < b.generation {
+			latest.abandon(errLinkLost)
 		}
 	}
-	return !slices.ContainsFunc(b.unconfirmed, func(k *closingLink) bool { return k.x.host == host })
+	return true
 }
 
 // startClaims claims the messages of the lost links whose queue the new link x leads to. x gets no other messages until that is done.

@@ -2,6 +2,7 @@ package resumption
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -285,32 +286,51 @@ func TestLeavingLinkDoesNotOvertakeTheLastOutcomes(t *testing.T) {
 	}
 }
 
-// The consumer moves to the waypoint and back, while its first link to shard A waits for outcomes.
+// The consumer moves to the waypoint and back, while its first link to shard A waits for outcomes. A restart of B raises the generation.
 func TestNewLinkKeepsTheMessagesOfARetiredOne(t *testing.T) {
 	t.Parallel()
-	for name, restarts := range map[string]bool{"same generation": false, "after another shard's restart": true} {
-		Simulated(t, name, func(t *Simulation) {
+	for _, steps := range []string{
+		"share unshare accept",
+		"share enlist unshare commit",
+		"restart share unshare accept",
+		"share unshare restart share unshare accept",
+		"restart share unshare restart share unshare enlist commit",
+	} {
+		Simulated(t, steps, func(t *Simulation) {
 			host, other := Interior(t, "A", StoreSection(t), QueueSection("q")), Interior(t, "B", StoreSection(t), QueueSection("q"))
 			access := Interior(t, "X").Join(host, other)
 			Start(host, access)
 			access.AwaitOnline(host)
-			_, held := holdThree(t, access)
+			r, held := holdThree(t, access)
 			Start(other)
 			access.AwaitOnline(other)
 			rival := host.Connect(t).Receiver("q")
 			rival.Grant(10)
 			time.Sleep(time.Second)
-			if restarts {
-				KillAndWait(other)
-				access.AwaitOffline(other)
-				Start(other)
-				time.Sleep(20 * time.Second)
+			var service *Receiver
+			var x *Txn
+			for step := range strings.FieldsSeq(steps) {
+				switch step {
+				case "restart":
+					KillAndWait(other)
+					access.AwaitOffline(other)
+					Start(other)
+				case "share":
+					service = access.Connect(t).Receiver("q", WithCapability("qd.waypoint"))
+				case "unshare":
+					service.Conn.Close()
+				case "accept":
+					Accept(held...)
+				case "enlist":
+					x = r.Session.Controller().Declare()
+					for _, d := range held {
+						x.Acknowledge(d)
+					}
+				case "commit":
+					x.Commit()
+				}
+				time.Sleep(70 * time.Second)
 			}
-			service := access.Connect(t).Receiver("q", WithCapability("qd.waypoint"))
-			time.Sleep(25 * time.Second)
-			service.Conn.Close()
-			time.Sleep(70 * time.Second)
-			Accept(held...)
 			rival.ExpectOnly()
 			host.Agent(t).Await("queue", "q", Attributes{"msgDepth": 0})
 		})
