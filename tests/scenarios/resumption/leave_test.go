@@ -292,6 +292,7 @@ func TestNewLinkKeepsTheMessagesOfARetiredOne(t *testing.T) {
 	for _, steps := range []string{
 		"share unshare accept",
 		"share enlist unshare commit",
+		"restart share unshare share enlist unshare commit",
 		"restart share unshare accept",
 		"share unshare restart share unshare accept",
 		"restart share unshare restart share unshare enlist commit",
@@ -326,6 +327,7 @@ func TestNewLinkKeepsTheMessagesOfARetiredOne(t *testing.T) {
 					for _, d := range held {
 						x.Acknowledge(d)
 					}
+					continue // the retired link is now idle, and would end within a second
 				case "commit":
 					x.Commit()
 				}
