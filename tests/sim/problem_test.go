@@ -50,14 +50,18 @@ func (r *run) isListed(f *history.Fault) bool {
 }
 
 // inspectProblems checks that no condition remains once the faults have ended and the applications have left. Only a run of lasting
-// faults also waits for its incidents to pass. What a hostile tenant leaves behind is its own problem.
+// faults, or with lost leaderships that a member remembers (QUEUE 13.4), also waits for its incidents to pass.
+// What a hostile tenant leaves behind is its own problem.
 func (r *run) inspectProblems() {
-	if r.lasting {
+	waits := r.lasting || slices.ContainsFunc(r.nodes, func(n *node) bool {
+		return slices.ContainsFunc(n.Problems(), func(p problem.Listed) bool { return p.Kind == problem.Elections })
+	})
+	if waits {
 		time.Sleep(problem.Window)
 	}
 	for _, n := range r.nodes {
 		for _, p := range n.Problems() {
-			if p.Kind != problem.Configuration && (r.lasting || !lingers(&p)) && !strings.Contains(p.Text, hostileTenant) {
+			if p.Kind != problem.Configuration && (waits || !lingers(&p)) && !strings.Contains(p.Text, hostileTenant) {
 				r.history.Report(history.StaleProblem, r.history.Now(), "router %s lists %s: %s", n.ID, p.Kind, p.Text)
 			}
 		}
