@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -11,11 +13,13 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	goamqp "github.com/Azure/go-amqp"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"qdrouter/broker/cluster"
+	"qdrouter/security/certs/testca"
 	"qdrouter/tests/freeport"
 )
 
@@ -128,16 +132,21 @@ func TestEveryMetricPassesPromtool(t *testing.T) {
 
 func TestCertificateExpiryMetric(t *testing.T) {
 	t.Parallel()
-	_, _, profile := tlsFiles(t)
-	r := start(t, profile+httpListener("web"))
-	_, text, _ := r.get(browser(t, nil), "web", "http", "/metrics")
-	m := regexp.MustCompile(`\nqdr_certificate_expiry_timestamp_seconds\{profile="p"\} (\S+)`).FindStringSubmatch(text)
-	if m == nil {
-		t.Fatalf("the metric is missing:\n%s", text)
-	}
-	want := r.profiles.get("p").Certificate().NotAfter.Unix()
-	if got, err := strconv.ParseFloat(m[1], 64); err != nil || int64(got) != want {
-		t.Errorf("the expiry is %s, want %d", m[1], want)
+	first, later := time.Now().AddDate(1, 0, 0), time.Now().AddDate(2, 0, 0)
+	for name, expiry := range map[string]struct{ ca, own time.Time }{
+		"the CA expires first":          {first, later},
+		"the certificate expires first": {later, first},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, dir, profile := tlsFiles(t)
+			ca := testca.Authority(t, x509.Certificate{Subject: pkix.Name{CommonName: "CA"}, NotAfter: expiry.ca})
+			ca.Write(t, dir, "ca")
+			ca.Issue(t, x509.Certificate{DNSNames: []string{"localhost"}, NotAfter: expiry.own}).Write(t, dir, "server")
+			r := start(t, profile+httpListener("web"))
+			if got := sumOf(t, `qdr_certificate_expiry_timestamp_seconds{profile="p"}`, r); int64(got) != first.Unix() {
+				t.Errorf("the expiry is %d, want %d", int64(got), first.Unix())
+			}
+		})
 	}
 }
 
