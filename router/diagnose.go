@@ -181,13 +181,14 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	if !up || (a != nil && a.endpoint != nil) || (direct && (a == nil || in.own != nil)) { // a broker link is diagnosed through its client's link
 		return nil
 	}
+	awaitsCredit := credit == 0 && zeroAt != 0 && q.since(zeroAt) >= minBlockedTime
 	switch {
 	case unavailable:
 		return q.queueUnavailable(a)
-	case toExternal && credit == 0 && zeroAt != 0 && q.since(zeroAt) >= minBlockedTime && !stuck:
+	case toExternal && awaitsCredit && !stuck:
 		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
 			"The external broker of %s has given its sender no credit for %s", a.key.Text(), problem.LongAge(q.since(zeroAt)))}
-	case direct && !toExternal && credit == 0 && zeroAt != 0 && q.since(zeroAt) >= minBlockedTime:
+	case direct && !toExternal && awaitsCredit:
 		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
 			"The %s %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", q.noun(a), a.key.Text(), problem.LongAge(q.since(zeroAt)))}
 	case direct && stuck:
@@ -202,7 +203,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		}
 		return cmp.Or(q.brokerOutage(a), blockedNoConsumer(a))
 	}
-	if waits := credit == 0 && zeroAt != 0 && q.since(zeroAt) >= minBlockedTime; !waits && !stuck {
+	if !awaitsCredit && !stuck {
 		return nil
 	}
 	switch {
