@@ -49,19 +49,29 @@ func (r *run) isListed(f *history.Fault) bool {
 	})
 }
 
-// inspectProblems checks that no condition remains once the faults have ended and the applications have left. Only a run of lasting
-// faults, or with lost leaderships that a member remembers (QUEUE 13.4), also waits for its incidents to pass.
-// What a hostile tenant leaves behind is its own problem.
+// depositionMemory is how long a member remembers that it has lost the leadership (QUEUE 13.4).
+const depositionMemory = 5 * time.Minute
+
+// inspectProblems checks that no problem outlasts its lifetime once the faults have ended and the applications have left.
+// Only a run of lasting faults waits for those that linger.
 func (r *run) inspectProblems() {
-	waits := r.lasting || slices.ContainsFunc(r.nodes, func(n *node) bool {
-		return slices.ContainsFunc(n.Problems(), func(p problem.Listed) bool { return p.Kind == problem.Elections })
-	})
-	if waits {
-		time.Sleep(problem.Window)
+	isElections := func(p problem.Listed) bool { return p.Kind == problem.Elections }
+	r.reportStale(func(p problem.Listed) bool { return !lingers(&p) && !isElections(p) })
+	if slices.ContainsFunc(r.nodes, func(n *node) bool { return slices.ContainsFunc(n.Problems(), isElections) }) {
+		time.Sleep(depositionMemory)
+		r.reportStale(isElections)
 	}
+	if r.lasting {
+		time.Sleep(problem.Window)
+		r.reportStale(func(problem.Listed) bool { return true })
+	}
+}
+
+// reportStale reports the listed problems that should have ended by now. What a hostile tenant leaves behind is its own problem.
+func (r *run) reportStale(isDue func(problem.Listed) bool) {
 	for _, n := range r.nodes {
 		for _, p := range n.Problems() {
-			if p.Kind != problem.Configuration && (waits || !lingers(&p)) && !strings.Contains(p.Text, hostileTenant) {
+			if isDue(p) && p.Kind != problem.Configuration && !strings.Contains(p.Text, hostileTenant) {
 				r.history.Report(history.StaleProblem, r.history.Now(), "router %s lists %s: %s", n.ID, p.Kind, p.Text)
 			}
 		}
