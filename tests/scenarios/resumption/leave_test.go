@@ -292,6 +292,7 @@ func TestNewLinkKeepsTheMessagesOfARetiredOne(t *testing.T) {
 	for _, steps := range []string{
 		"share unshare accept",
 		"share enlist unshare commit",
+		"share enlist wait unshare commit",
 		"restart share unshare share enlist unshare commit",
 		"restart share unshare accept",
 		"share unshare restart share unshare accept",
@@ -327,7 +328,8 @@ func TestNewLinkKeepsTheMessagesOfARetiredOne(t *testing.T) {
 					for _, d := range held {
 						x.Acknowledge(d)
 					}
-					continue // the retired link is now idle, and would end within a second
+					continue // the retired link is now idle, and the next one must attach in the second before it ends
+				case "wait": // the idle link ends
 				case "commit":
 					x.Commit()
 				}
