@@ -18,7 +18,6 @@ func TestLastingFaultsAreListed(t *testing.T) {
 
 // injectLastingFaults runs each fault that takes a router or link away, one at a time. A slow link is no problem until it is saturated.
 func (r *run) injectLastingFaults() {
-	r.slow.Store(true)
 	defer r.slow.Store(false)
 	for _, kind := range faults {
 		victim := r.chooseVictim()
@@ -27,10 +26,11 @@ func (r *run) injectLastingFaults() {
 			continue
 		}
 		r.wait(calmAfter)
+		r.slow.Store(true) // before the first fault, nothing excuses a sender's wait for a slow consumer
 		heal := r.inject(kind, victim)
 		r.wait(45 * time.Second)
-		if f := r.history.Faults()[len(r.history.Faults())-1]; !r.isListed(f) {
-			r.history.Report(history.UnlistedFault, r.history.Now(), "%v", f)
+		if !slices.ContainsFunc(r.history.Faults(), func(f *history.Fault) bool { return f.Kind == kind.name && r.isListed(f) }) {
+			r.history.Report(history.UnlistedFault, r.history.Now(), "%s at %s", kind.name, victim.ID)
 		}
 		heal()
 	}
@@ -53,7 +53,7 @@ func (r *run) isListed(f *history.Fault) bool {
 const depositionMemory = 5 * time.Minute
 
 // inspectProblems checks that no problem outlasts its lifetime once the faults have ended and the applications have left.
-// Only a run of lasting faults waits for those that linger.
+// Only a run of lasting faults waits for lingering problems.
 func (r *run) inspectProblems() {
 	isElections := func(p problem.Listed) bool { return p.Kind == problem.Elections }
 	r.reportStale(func(p problem.Listed) bool { return !lingers(&p) && !isElections(p) })
