@@ -158,9 +158,7 @@ func TestAnOpenSourceWarnsAndHandsOverOnlyToItsConsumer(t *testing.T) {
 	a.manage("update --type queue --name orders generateQueueEvents=0")
 	b.awaitReplica(broker.ReplicaStale, 0)
 	b.qdreplicate("", true, "stale")
-	if out := b.tool(tool.Qdstat("test"), "l", "--doctor"); !strings.Contains(out, "The replica orders of router B is stale") {
-		t.Errorf("--doctor says\n%s", out)
-	}
+	awaitTexts(t, func() string { return b.tool(tool.Qdstat("test"), "l", "--doctor") }, "The replica orders of router B is stale")
 	if s := bridgeSamples("broker", b.Broker("broker"))[0]; s.Name != "qdr_replication_stale_replicas" || s.Value != 1 {
 		t.Errorf("the metric is %+v, want one stale replica", s)
 	}

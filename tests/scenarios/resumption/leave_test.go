@@ -328,8 +328,8 @@ func TestNewLinkKeepsTheMessagesOfARetiredOne(t *testing.T) {
 					for _, d := range held {
 						x.Acknowledge(d)
 					}
-					continue // the retired link is now idle, and the next one must attach in the second before it ends
-				case "wait": // the idle link ends
+					continue // skip the pause: the retired link is now idle, and ends within a second
+				case "wait": // only the pause below, during which the idle link ends
 				case "commit":
 					x.Commit()
 				}

@@ -128,9 +128,11 @@ func TestQdcluster(t *testing.T) {
 	}
 	tells := func(want string, args ...string) {
 		t.Helper()
-		if out, _ := exec.Command(rig.Program("qdstat"), append(args, "-b", at())...).CombinedOutput(); !regexp.MustCompile(want).Match(out) {
-			t.Errorf("qdstat %v says\n%s\nwant %s", args, out, want)
-		}
+		var out []byte
+		rig.Eventually(t, testnet.Patience, func() bool {
+			out, _ = exec.Command(rig.Program("qdstat"), append(args, "-b", at())...).CombinedOutput()
+			return regexp.MustCompile(want).Match(out)
+		}, func() string { return fmt.Sprintf("qdstat %v says\n%s\nwant %s", args, out, want) })
 	}
 	dir := func(id string) string {
 		return regexp.MustCompile("dataDir: (.*)").FindStringSubmatch(n.Nodes[id].Conf)[1]

@@ -207,15 +207,15 @@ vhost {
 	out := doctor("Router C is unreachable")
 	t.Logf("--doctor\n%s", out)
 
-	out = qdstat("--events", "--all-routers")
 	for _, words := range [][]string{
 		{" A ", "link refused", "B at", "role normal"}, {" A ", "connection refused", "alice", "wrong password"},
 		{" B ", "connector failed", "refused"}, {" B ", "change by request", "create connector astray", "role=inter-router"},
 		{" A ", "router lost", "C: no route"}, {" A ", "router reached", "C: through B"}, {"router id twice"},
 	} {
-		if !slices.ContainsFunc(strings.Split(out, "\n"), func(line string) bool { return hasAll(line, words) }) {
-			t.Errorf("--events has no line with %q", words)
-		}
+		rig.Eventually(t, testnet.Patience, func() bool {
+			out = qdstat("--events", "--all-routers")
+			return slices.ContainsFunc(strings.Split(out, "\n"), func(line string) bool { return hasAll(line, words) })
+		}, func() string { return fmt.Sprintf("--events prints\n%s\nwant a line with %q", out, words) })
 	}
 	t.Logf("--events\n%s", out)
 }
