@@ -16,7 +16,7 @@ func TestLastingFaultsAreListed(t *testing.T) {
 	forEachSeed(t, 6, func(t *testing.T, seed uint64) { simulateSeed(t, seed, "", func(r *run) { r.lasting = true }) })
 }
 
-// injectLastingFaults runs each fault that takes a router or link away, one at a time. A slow link is no problem until it is saturated.
+// injectLastingFaults injects each kind of router or link outage once, in turn. A slow link is no problem until it is saturated.
 func (r *run) injectLastingFaults() {
 	defer r.slow.Store(false)
 	for _, kind := range faults {
@@ -26,7 +26,7 @@ func (r *run) injectLastingFaults() {
 			continue
 		}
 		r.wait(calmAfter)
-		r.slow.Store(true) // before the first fault, nothing excuses a sender's wait for a slow consumer
+		r.slow.Store(true) // not before the first fault: a sender blocked by a slow consumer would fail the test
 		heal := r.inject(kind, victim)
 		r.wait(45 * time.Second)
 		if !slices.ContainsFunc(r.history.Faults(), func(f *history.Fault) bool { return f.Kind == kind.name && r.isListed(f) }) {
@@ -55,6 +55,7 @@ const depositionMemory = 5 * time.Minute
 // inspectProblems checks that no problem outlasts its lifetime once the faults have ended and the applications have left.
 // Only a run of lasting faults waits for lingering problems.
 func (r *run) inspectProblems() {
+	windowEnd := time.Now().Add(problem.Window)
 	isElections := func(p problem.Listed) bool { return p.Kind == problem.Elections }
 	r.reportStale(func(p problem.Listed) bool { return !lingers(&p) && !isElections(p) })
 	if slices.ContainsFunc(r.nodes, func(n *node) bool { return slices.ContainsFunc(n.Problems(), isElections) }) {
@@ -62,7 +63,7 @@ func (r *run) inspectProblems() {
 		r.reportStale(isElections)
 	}
 	if r.lasting {
-		time.Sleep(problem.Window)
+		time.Sleep(time.Until(windowEnd))
 		r.reportStale(func(problem.Listed) bool { return true })
 	}
 }

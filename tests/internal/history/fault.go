@@ -109,8 +109,12 @@ func (h *History) RemoveFault(f *Fault) {
 	h.faults = slices.DeleteFunc(h.faults, func(other *Fault) bool { return other == f })
 }
 
-// Faults returns all faults, in the order of their start.
-func (h *History) Faults() []*Fault { return h.faults }
+// Faults returns a copy of the list of faults. The faults themselves are shared.
+func (h *History) Faults() []*Fault {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.faults)
+}
 
 // Recovery is how long after its end a fault may still have effects. It covers a connector's retry, an election and the routing
 // protocol.
