@@ -77,7 +77,8 @@ type releaseTable struct {
 	repeats      map[uint64]uint16 // by message
 	capacity     int               // the most entries that repeats has had, for which the link is charged
 	untilPruning int               // first releases until dequeued messages are removed from repeats
-	next         uint32            // the Ordinal that follows the latest release
+	latest       uint64            // the message of the latest release
+	next         uint32            // the Ordinal that follows that release
 	flowed       bool              // a flow has arrived since that release
 }
 
@@ -97,11 +98,11 @@ func (r *Releases) Note(h ReleaseHost, p ReleasePolicy, e Released) (repeats uin
 		r.table = &releaseTable{repeats: map[uint64]uint16{}, flowed: true}
 	}
 	t := r.table
-	if inSeries := t.next == e.Ordinal && !t.flowed; inSeries && e.Empty {
+	if inSeries := t.next == e.Ordinal && t.latest != e.Message && !t.flowed; inSeries && e.Empty {
 		r.Forget(h) // it has returned a full prefetch, for which it needs no drain
 		return 0
 	}
-	t.next, t.flowed = e.Ordinal+1, false
+	t.latest, t.next, t.flowed = e.Message, e.Ordinal+1, false
 	if earlier, known := t.repeats[e.Message]; known {
 		t.repeats[e.Message] = min(earlier, math.MaxUint16-1) + 1
 		return t.repeats[e.Message]
