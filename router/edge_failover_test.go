@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"qdrouter/address"
@@ -207,4 +208,24 @@ func TestHeartbeatKeepsItsSessionInOrder(t *testing.T) {
 	if len(data.got) != 2 {
 		t.Errorf("%d of 2 messages arrived; the uplink ended with %v", len(data.got), up.c.Error())
 	}
+}
+
+// The race detector checks that the timer reads the link's state under the lock.
+func TestNoHeartbeatOnALinkThatClosesWhenOneIsDue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, 1)
+		s.connect(0)
+		synctest.Wait()
+		r, e := s.edge.r, s.edge.r.core.edge
+		l, sent, b := e.heartbeatLink.link, e.heartbeatSeq, r.newBatch()
+		c := l.conn.lock()
+		r.timers.postDueTimers(r.now() + int64(heartbeatInterval))
+		c.closeOut(l.out, b)
+		c.unlock()
+		b.finish()
+		synctest.Wait()
+		if e.heartbeatSeq != sent {
+			t.Error("a heartbeat was sent on the closed link")
+		}
+	})
 }

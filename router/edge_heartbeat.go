@@ -119,7 +119,10 @@ const heartbeatInterval = 2 * time.Second
 // heartbeat if there is no credit, and abandons an uplink that is unresponsive.
 func (e *edge) scheduleHeartbeat(p *serviceLink, d time.Duration) {
 	e.heartbeatTimer = e.r.after(d, func() {
-		if e.heartbeatLink != p || p.link.closed {
+		c := p.link.conn.lock()
+		closed := p.link.closed
+		c.unlock()
+		if e.heartbeatLink != p || closed {
 			return
 		}
 		if e.uplinkUnresponsive() {
