@@ -96,7 +96,28 @@ func StartIn(t testing.TB, dir, conf string) *Router {
 	}
 	r := Run(t, exec.Command(Program("qdrouterd"), "-c", path))
 	r.Port(t, "clients")
+	r.awaitListeners(t, len(listenerStart.FindAllString(conf, -1)))
 	return r
+}
+
+var (
+	listenerStart = regexp.MustCompile(`(?m)^\s*listener\s*\{`)
+	bindResult    = regexp.MustCompile(`(Listening|Listening for HTTP|Listener error) on `)
+)
+
+// awaitListeners waits until the router has tried to bind n listeners. It binds them one after another.
+func (r *Router) awaitListeners(t testing.TB, n int) {
+	t.Helper()
+	tried := 0
+	done := r.log.wait(startLimit, r.done, func(line string) bool {
+		if bindResult.MatchString(line) {
+			tried++
+		}
+		return tried >= n
+	})
+	if !done {
+		t.Fatalf("router has tried to bind %d of its %d listeners", tried, n)
+	}
 }
 
 // Run starts cmd, which must run a router in the foreground, and stops it as [Start] does. It does not wait for the router to
