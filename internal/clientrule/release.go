@@ -98,6 +98,7 @@ func (r *Releases) Note(h ReleaseHost, p ReleasePolicy, e Released) (repeats uin
 		r.table = &releaseTable{repeats: map[uint64]uint16{}, flowed: true}
 	}
 	t := r.table
+	// A release can overtake a flow, but a prefetch never holds one message twice.
 	if inSeries := t.next == e.Ordinal && t.latest != e.Message && !t.flowed; inSeries && e.Empty {
 		r.Forget(h) // it has returned a full prefetch, for which it needs no drain
 		return 0

@@ -20,7 +20,7 @@ func TestReleaseRepeatsUntilTheLinkStops(t *testing.T) {
 	for events, want := range map[string]string{
 		"aaa": "012", "abab": "0011", "a+a": "01", "a!a": "00", "aa!aa": "0101",
 		"A+A+A":   "012",  // a prefetch of 1
-		"A+AA+A":  "0123", // the same, but a release overtakes a flow
+		"A+aA+A":  "0123", // the same, but a release overtakes a flow
 		"aB+aB":   "0000", // a full prefetch is returned
 		"a.B+a.B": "0011", "a+B+a": "001",
 	} {
