@@ -23,6 +23,14 @@ type catchUp struct {
 	sampled time.Time // when it was taken; zero = never
 }
 
+// needsSample reports whether it is time for the next sample. A follower that is behind gets them no more often than one that has
+// caught up: each sample moves its goal, which a slow disk would never reach.
+func (c *catchUp) needsSample(now time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return now.Sub(c.sampled) >= sampleEvery
+}
+
 // sample records the leader's commit index and sets the next goal: the previous sample if the follower, at applied, has caught up,
 // and otherwise this one.
 func (c *catchUp) sample(committed, applied uint64, now time.Time) {
@@ -55,11 +63,10 @@ func (c *catchUp) reachedLocked(applied uint64, now time.Time) bool {
 	return now.Sub(c.sampled) < sampleLifetime && applied >= c.goal
 }
 
-// trackLeader samples the leader's commit index: often while this member is behind, and every sampleEvery otherwise.
+// trackLeader samples the leader's commit index: as soon as this member has a leader, and then every sampleEvery.
 func (m *Member) trackLeader() {
 	tick := time.NewTicker(m.opt.ElectionTimeout / 4)
 	defer tick.Stop()
-	var last time.Time
 	for {
 		select {
 		case <-m.ctx.Done():
@@ -71,7 +78,7 @@ func (m *Member) trackLeader() {
 			m.catchUp.reset()
 			continue
 		}
-		if self.State == Ready && time.Since(last) < sampleEvery {
+		if !m.catchUp.needsSample(time.Now()) {
 			continue
 		}
 		leader := &self
@@ -82,8 +89,7 @@ func (m *Member) trackLeader() {
 			}
 		}
 		if leader.State == Active && leader.Committed > 0 { // it is 0 until a restarted leader has committed its first entry
-			last = time.Now()
-			m.catchUp.sample(max(leader.Committed, leader.Applied), self.Applied, last)
+			m.catchUp.sample(max(leader.Committed, leader.Applied), self.Applied, time.Now())
 		}
 	}
 }

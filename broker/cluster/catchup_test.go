@@ -32,3 +32,21 @@ func TestFollowerIsReadyOnlyWhenItHasCaughtUp(t *testing.T) {
 		}
 	}
 }
+
+// The leader commits an entry every millisecond, and the follower applies each after a constant lag.
+func TestFollowerWithASmallLagIsReady(t *testing.T) {
+	for lag, want := range map[uint64]bool{0: true, 150: true, 200: true, 900: true, 3000: false} {
+		var c catchUp
+		start := time.Now()
+		for committed := uint64(5000); committed < 15_000; committed += 125 {
+			now, applied := start.Add(time.Duration(committed)*time.Millisecond), committed-lag
+			if c.needsSample(now) {
+				c.sample(committed, applied, now)
+			}
+			if got := c.reached(applied, now); committed >= 6000 && got != want {
+				t.Errorf("with a lag of %d ms, at entry %d: caught up = %v, want %v", lag, committed, got, want)
+				break
+			}
+		}
+	}
+}

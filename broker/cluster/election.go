@@ -43,11 +43,6 @@ func (d *depositions) countRecent() int {
 	return len(d.times)
 }
 
-// backOff doubles a timeout for each failure after the first.
-func backOff(timeout time.Duration, failures int) time.Duration {
-	return timing.Backoff{First: timeout, Max: maxBackoff * timeout}.After(max(failures, 1))
-}
-
 // leaderTimeout returns how long the members should now bear with a silent leader.
 func (m *Member) leaderTimeout() time.Duration { return m.leaderTimeoutAmong(m.answeringPeers()) }
 
@@ -56,13 +51,15 @@ func (m *Member) leaderTimeoutAmong(peers []*Status) time.Duration {
 	for _, s := range peers {
 		count += s.Deposed
 	}
-	return backOff(m.opt.ElectionTimeout, count)
+	return timing.Backoff{First: m.opt.ElectionTimeout, Max: maxBackoff * m.opt.ElectionTimeout}.After(max(count, 1))
 }
 
-// electionDuration returns how long the disks of this member and of the fastest voters that it needs may take to elect it.
-func (m *Member) electionDuration(node *raft.Raft) time.Duration {
-	others, _ := syncTimeOfFastest(countVoters(node)/2, m.answeringPeers())
-	return electionSyncs * min(max(m.syncTimes.Recent(), others), m.opt.Watchdog)
+// electionTimeout returns how long an election may take when the member has entered a number of terms since it last knew a leader.
+// Only such failures lengthen it, because a measured sync time may be out of date. It grows until it suffices for the slowest disk
+// that the watchdog allows.
+func (o *Options) electionTimeout(leaderlessTerms int) time.Duration {
+	longest := max(maxBackoff*o.ElectionTimeout, electionSyncs*o.Watchdog)
+	return timing.Backoff{First: o.ElectionTimeout, Max: longest}.After(max(leaderlessTerms, 1))
 }
 
 // An electionTimer sets the timeouts of one Raft node.
@@ -72,26 +69,27 @@ type electionTimer struct {
 	stop func() // ends the goroutine and waits for it
 
 	// lease is how long the node leads without hearing from a majority. Raft cannot change it, and refuses shorter timeouts.
-	lease   time.Duration
-	ledTerm uint64 // the last term that is known to have had a leader
+	lease time.Duration
+
+	termsAtLeader uint64 // Member.termsEntered when the node last knew a leader
 }
 
 func (m *Member) startElectionTimer(node *raft.Raft, lease time.Duration) *electionTimer {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	e := &electionTimer{m: m, node: node, stop: func() { cancel(); running.Wait() }, lease: lease, ledTerm: node.CurrentTerm()}
+	e := &electionTimer{m: m, node: node, stop: func() { cancel(); running.Wait() }, lease: lease, termsAtLeader: m.termsEntered.Load()}
 	running.Go(func() { forEach(ctx, time.Tick(m.opt.ElectionTimeout/4), func(time.Time) { e.adjust() }) })
 	return e
 }
 
 func (e *electionTimer) adjust() {
-	term := e.node.CurrentTerm()
+	terms := e.m.termsEntered.Load()
 	_, leader := e.node.LeaderWithID()
 	if leader != "" {
-		e.ledTerm = term
+		e.termsAtLeader = terms
 	}
 	silence := max(e.lease, e.m.leaderTimeout())
-	election := max(silence, backOff(e.m.opt.ElectionTimeout, int(term-e.ledTerm)), e.m.electionDuration(e.node))
+	election := max(silence, e.m.opt.electionTimeout(int(terms-e.termsAtLeader)))
 	switch {
 	case leader == "": // a member that stood now would disturb the election that is in progress
 		silence = election
