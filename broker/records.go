@@ -6,12 +6,14 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/files/format"
 	"qdrouter/internal/queuelink"
 )
 
 // The broker keeps its own records as queues that have the role queue.Counting, because every release can store and replicate those: the
 // store's id, the commit journal and its copy, the applied sections, the templates, the counters of bridges, the ledger, the owners of
 // queues and a handover. Their nodes are in core.records, where no client, template or management request looks.
+// A change to their contents needs a new version: see [format.Records].
 
 func isRecord(d *queue.Definition) bool { return d.Role == queue.Counting }
 
@@ -43,7 +45,7 @@ func (k *core) declareRecord(d queue.Definition) *amqp.Error {
 	if k.nodes[d.Name] != nil {
 		return errNotAllowed("the broker needs the name %q, which a queue has: move its messages and delete it", d.Name)
 	}
-	d.Role = queue.Counting
+	d.MakeRecord(format.First)
 	_, err := k.declare(&d)
 	return err
 }

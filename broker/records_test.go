@@ -8,6 +8,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/files/format"
 )
 
 func TestReservedNamesCannotBeCreated(t *testing.T) {
@@ -75,6 +76,25 @@ func expectOwnNames(t *testing.T, addr string, names []string) {
 		_, payload := wantPayload[*amqp.Transfer](p)
 		if got, _ := text(t, payload); got != name {
 			t.Errorf("the queue %q has the message %v", name, got)
+		}
+	}
+}
+
+func TestRecordsAreStoredWithTheirVersion(t *testing.T) {
+	dir := t.TempDir()
+	b, err := broker.New(broker.Options{Name: "b", Dir: dir})
+	mustSucceed(t, err)
+	b.ListHeader() // creates the store's id
+	mustSucceed(t, errors.Join(b.SetAppliedSections("first"), b.SetAppliedSections("second"), b.Close()))
+
+	s, err := store.Open(dir, store.Options{})
+	mustSucceed(t, err)
+	defer s.Close()
+	var state queue.State
+	mustSucceed(t, s.Load(func(ops []queue.Op) error { state.Apply(ops); return nil }))
+	for _, name := range []string{"$qd.identity", "$qd.applied-sections"} {
+		if d := state.Queue(name).Definition; d.Feed.Queue != format.First || d.Version() != format.First {
+			t.Errorf("%s has the version %d in a definition of version %d, want 1 for both", name, d.Feed.Queue, d.Version())
 		}
 	}
 }

@@ -1,7 +1,9 @@
 package queue
 
 import (
+	"encoding/json"
 	"fmt"
+	"strings"
 
 	"qdrouter/internal/files/format"
 )
@@ -38,8 +40,34 @@ func (d *Definition) UnmarshalJSON(text []byte) error {
 			return format.Unknown(what, fmt.Sprintf("value %d of %s", e.value, e.name))
 		}
 	}
+	if version := d.RecordVersion(); version > format.Records {
+		return format.Check(fmt.Sprintf("the record %q", d.Name), version, format.Records)
+	}
 	return nil
 }
+
+// recordPrefix starts the names of the broker's own records, and of the anchors of templates.
+const recordPrefix = "$qd."
+
+// RecordVersion returns the version of the contents of one of the broker's records. It is [format.First] for a record without a
+// number, and for any other queue.
+//
+// A record has its version in Feed.Queue, which releases up to 0.4.0 preserve and ignore there. An anchor needs its Feed for
+// replication, so it has the key Version in the JSON text of its template.
+func (d *Definition) RecordVersion() uint64 {
+	var content struct{ Version uint64 }
+	switch {
+	case !strings.HasPrefix(d.Name, recordPrefix):
+	case d.Role == Counting:
+		content.Version = uint64(d.Feed.Queue)
+	default:
+		_ = json.Unmarshal([]byte(d.Bridge.Source), &content) // a user's queue of an earlier release has no such text
+	}
+	return max(content.Version, format.First)
+}
+
+// MakeRecord turns the definition into that of one of the broker's records, whose contents have a version.
+func (d *Definition) MakeRecord(version uint32) { d.Role, d.Feed.Queue = Counting, ID(version) }
 
 // Version returns the lowest format version that can express ops.
 func Version(ops []Op) int {

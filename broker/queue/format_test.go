@@ -59,3 +59,32 @@ func TestNewerDefinitionsAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestRecordOfALaterVersionIsRefused(t *testing.T) {
+	record := func(version uint32) Definition {
+		d := Definition{Name: "$qd.ledger"}
+		d.MakeRecord(version)
+		return d
+	}
+	anchor := func(template string) Definition {
+		return Definition{Name: "$qd.template/t", Feed: Feed{Queue: 9}, Bridge: Bridge{Source: template}}
+	}
+	for name, c := range map[string]struct {
+		Definition
+		newer bool
+	}{
+		"without a version":  {record(0), false},
+		"current":            {record(format.Records), false},
+		"later":              {record(format.Records + 1), true},
+		"an anchor":          {anchor(`{"Prefix":"t"}`), false},
+		"a later anchor":     {anchor(`{"Version":99,"Prefix":"t"}`), true},
+		"a bridge's counter": {Definition{Name: "\x00bridge/q", Role: Counting, Feed: Feed{Bridge: "bridge", Queue: 9}}, false},
+		"a user's replica":   {Definition{Name: "$qd.mine", Role: Copy, Feed: Feed{Bridge: "bridge", Queue: 9}}, false},
+	} {
+		text, _ := json.Marshal(c.Definition)
+		err := json.Unmarshal(text, new(Definition))
+		if errors.Is(err, format.ErrNewer) != c.newer || (err != nil) != c.newer || c.Version() != format.First {
+			t.Errorf("%s: %s gives the error %v, want a refusal: %v", name, text, err, c.newer)
+		}
+	}
+}

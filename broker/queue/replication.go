@@ -27,7 +27,7 @@ const (
 )
 
 // A Feed identifies the source queue, and its log, whose sequence numbers a replicated queue uses. In a Log, Origin is the log's
-// own random id.
+// own random id. For one of the broker's records, see [Definition.RecordVersion].
 type Feed struct {
 	Bridge string // name of the Bridging queue; it is kept when a replica becomes Live
 	Origin string

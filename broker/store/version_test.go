@@ -6,7 +6,10 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+
+	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
 	"qdrouter/internal/files/format"
@@ -23,6 +26,7 @@ var newerFrames = map[string][]byte{
 	"message flag":     frameWith(frameMessage, "\x80\x04\x00\x00\x00"),
 	"definition":       frameWith(frameDeclare, `{"Version":99,"Name":"q"}`),
 	"definition field": frameWith(frameSet, `{"Name":"q","Colour":1}`),
+	"broker's record":  frameWith(frameDeclare, `{"Name":"$qd.ledger","Role":5,"Feed":{"Queue":99}}`),
 }
 
 func TestCheckTellsNewerFromDamaged(t *testing.T) {
@@ -101,5 +105,31 @@ func TestANewerCommitRaisesTheVersionOfTheFile(t *testing.T) {
 	}
 	if _, err := Open(dir, Options{}); !errors.Is(err, ErrNewer) {
 		t.Errorf("got %v, want ErrNewer", err)
+	}
+}
+
+func TestAFileWithANewerRecordIsRefusedAndKept(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	apply(t, s, declare(1, "q", true))
+	s.Close()
+	path, later := filepath.Join(dir, "queues.db"), &queue.Definition{Name: "$qd.ledger", Durable: true}
+	later.MakeRecord(format.Records + 1)
+	db, err := bbolt.Open(path, 0o600, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = db.Update(func(tx *bbolt.Tx) error {
+		return tx.Bucket(bucketQueues).Put(queueKey(2), frame(appendQueue(nil, 2, &queueRecord{Definition: later})).record())
+	})
+	if err := errors.Join(err, db.Close()); err != nil {
+		t.Fatal(err)
+	}
+	before, _ := os.ReadFile(path)
+	if _, err := Open(dir, Options{}); !errors.Is(err, ErrNewer) || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), later.Name) {
+		t.Errorf("got %v, want ErrNewer with the record's name", err)
+	}
+	if after, _ := os.ReadFile(path); !bytes.Equal(after, before) {
+		t.Error("the file has changed")
 	}
 }
