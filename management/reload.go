@@ -127,6 +127,7 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	a.reloading = true
 	release := a.directory.HoldRemovals()
 	a.reloadBrokers(&r, brokers, opened)
+	a.reloadClusters(&r, file) // before the connectors of a routerPort, whose peers must be listed
 	a.reloadEntities(&r, entities)
 	a.reloadObjects(&r, objects)
 	if len(stored) > 0 {
@@ -482,7 +483,11 @@ func (a *Agent) needRestart(file *config.Config) []string {
 			}
 			continue
 		}
-		if !slices.EqualFunc(before, after, sameSettings) {
+		same := sameSettings
+		if t.Name == "brokerCluster" {
+			same = sameExceptMemberList
+		}
+		if !slices.EqualFunc(before, after, same) {
 			left = append(left, t.ShortName())
 		}
 	}

@@ -55,15 +55,14 @@ func withVerification(settings *tls.Config, verify func(tls.ConnectionState) err
 	return c
 }
 
-// memberAddresses returns the cluster addresses of the members that the file listed at the start, and of those that have joined since.
+// memberAddresses returns the cluster addresses of the members that the file lists, and of those that have joined without being listed.
 func (s *Server) memberAddresses(name string) (addresses []string) {
 	for _, c := range s.cfg.Of("brokerCluster") {
 		m := s.Cluster(c.Str("broker"))
 		if c.Str("name") != name || m == nil {
 			continue
 		}
-		listed, _ := config.ParseMembers(c.Str("members")) // validated with the configuration
-		for _, p := range listed {
+		for _, p := range m.Listed() {
 			addresses = append(addresses, p.Address)
 		}
 		for _, other := range m.Others() {

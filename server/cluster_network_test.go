@@ -127,7 +127,7 @@ func TestRouterPortFollowsTheMembers(t *testing.T) {
 	if err := first.Reload(parse(t, strings.Replace(conf, c.member(1), c.member(1)+","+c.member(2), 1))); err != nil {
 		t.Fatal(err)
 	}
-	first.awaitLog("Not changed before a restart: brokerCluster")
+	first.awaitLog("brokerCluster/c1 members changed")
 	eventually(t, "N1 connected to N2", func() bool { return first.ConnectorStatus(c.connectorTo(2)).Status == statusSuccess })
 	if err := first.Reload(parse(t, conf)); err != nil {
 		t.Fatal(err)

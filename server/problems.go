@@ -42,7 +42,7 @@ func (s *Server) detectProblems(raise problem.Raise) {
 			store.Stats{Damaged: m.cluster.StoreStats().Damaged}.DetectProblems(name, id, raise)
 		}
 		if m.cluster != nil {
-			s.detectClusterProblems(m.cluster, raise)
+			s.detectClusterProblems(name, m.cluster, raise)
 		}
 	}
 	s.router.DetectProblems(raise)

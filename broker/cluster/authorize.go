@@ -63,7 +63,7 @@ func (m *Member) memberAddresses(h *hello) map[string]string {
 	if h.Want == wantJoin && h.Cluster != "" {
 		invited = m.invited.list()
 	}
-	for _, p := range slices.Concat(m.peers(), invited, m.opt.Members) {
+	for _, p := range slices.Concat(m.peers(), invited, m.Listed()) {
 		addresses[p.ID] = p.Address
 	}
 	return addresses

@@ -10,12 +10,13 @@ import (
 // A router that is being added cannot join before the invitation has brought it the cluster id.
 func TestInvitationAdmitsOnlyItsAnswer(t *testing.T) {
 	invited := Peer{"B", "b:1"}
-	m := &Member{opt: Options{Member: "A", Members: []Peer{{"A", "a:1"}}, Authorize: func(_ context.Context, _ net.Conn, address string) error {
+	m := &Member{opt: Options{Member: "A", Authorize: func(_ context.Context, _ net.Conn, address string) error {
 		if address != invited.Address {
 			return errors.New("the certificate is for another host")
 		}
 		return nil
 	}}}
+	m.listed.Store(newMemberList([]Peer{{"A", "a:1"}}, 0))
 	isUnlisted := func(want, cluster string) bool {
 		return errors.As(m.authorize(nil, &hello{Member: invited.ID, Cluster: cluster, Want: want}), new(unlistedError))
 	}

@@ -95,8 +95,11 @@ func (m *Member) bootstrapOrJoin() error {
 	if m.failure() != nil {
 		return nil
 	}
-	self := m.Status()
-	d, why := decideStartup(&self, m.pollAddresses(), m.opt.Size)
+	self, listed := m.Status(), m.listed.Load()
+	d, why := decideStartup(&self, m.pollAddresses(), listed.size)
+	if m.listed.Load() != listed { // the poll may have missed members of the new list
+		return nil
+	}
 	if d != actionJoin { // a join can fail repeatedly, and sets its own reason
 		m.setWhy(why)
 	}
@@ -104,7 +107,7 @@ func (m *Member) bootstrapOrJoin() error {
 	case actionRefuse:
 		return errors.New(why)
 	case actionBootstrap:
-		if err := m.bootstrap(); err != nil {
+		if err := m.bootstrap(listed.peers); err != nil {
 			return err
 		}
 		return m.startVoting(false)
@@ -126,7 +129,7 @@ const bootstrapSnapshotID = "founding"
 
 // bootstrap creates a cluster by writing an initial snapshot, as if all members had agreed on this member's store. The other
 // members then receive that snapshot.
-func (m *Member) bootstrap() error {
+func (m *Member) bootstrap(members []Peer) error {
 	var c raft.Configuration
 	founders := map[string]string{}
 	for _, s := range m.pollAddresses() {
@@ -135,7 +138,7 @@ func (m *Member) bootstrap() error {
 	m.mu.Lock()
 	m.bootstrapPeers = founders
 	m.mu.Unlock()
-	for _, p := range m.opt.Members {
+	for _, p := range members {
 		c.Servers = append(c.Servers, raft.Server{ID: raft.ServerID(p.ID), Address: raft.ServerAddress(p.Address)})
 	}
 	if err := m.fsm.setMark(mark{Cluster: rand.Text(), Index: 1, Term: 1}); err != nil { // discards any position in an earlier cluster's log

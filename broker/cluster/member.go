@@ -105,6 +105,9 @@ type Member struct {
 	joinGoal     logPosition                 // what it must reach; owned by the main loop
 	bootstrapped atomic.Bool                 // this member bootstrapped the cluster
 
+	listed      atomic.Pointer[memberList]    // replaces opt.Members and opt.Size
+	lastServers atomic.Pointer[[]raft.Server] // Raft's configuration when Raft last stopped; nil = it has not run on this data
+
 	logWrite, storeWrite writeTimer    // the current write to the Raft log and to the store
 	logSync              writeTimer    // the current sync of the Raft log
 	diskHung             atomic.Bool   // one of those is overdue
@@ -150,9 +153,6 @@ func New(o Options) (*Member, error) {
 	if o.ElectionTimeout == 0 {
 		o.ElectionTimeout = 500 * time.Millisecond
 	}
-	if o.Size == 0 {
-		o.Size = len(o.Members)
-	}
 	if o.Logf == nil {
 		o.Logf = func(string, ...any) {}
 	}
@@ -167,6 +167,7 @@ func New(o Options) (*Member, error) {
 		o.Watchdog = 5 * time.Second
 	}
 	m := &Member{opt: o, offlineOps: make(chan offlineOp, 1), epochEnded: make(chan struct{}, 1), queuesChanged: make(chan struct{}, 1), why: whyStarting}
+	m.listed.Store(newMemberList(o.Members, o.Size))
 	if m.address() == "" {
 		return nil, fmt.Errorf("member %s is not in the cluster's list of members", o.Member)
 	}
@@ -219,6 +220,7 @@ func (m *Member) openData() error {
 	m.logDamaged.Store(false)
 	m.logOutOfSpace.Store(false)
 	m.stalledEntry.Store(0)
+	m.lastServers.Store(nil)
 	m.mu.Lock()
 	m.incarnation, m.failed, m.why, m.peerStatuses = rand.Text(), nil, whyStarting, nil
 	m.bootstrapped.Store(false)

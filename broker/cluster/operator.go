@@ -94,7 +94,7 @@ func (o Operator) transfer(id string) error {
 // data is moved to a backup directory. The address may be "" if the cluster or the configuration knows it. The member still has to
 // catch up when Add returns.
 func (o Operator) Add(id, address string) error {
-	for _, p := range slices.Concat(o.m.peers(), o.m.opt.Members) {
+	for _, p := range slices.Concat(o.m.peers(), o.m.Listed()) {
 		if p.ID == id && address == "" {
 			address = p.Address
 		}

@@ -56,6 +56,18 @@ func (p *peerErrors) reasonFor(id string) string {
 	return ""
 }
 
+// isUnlisted reports whether a member of a working cluster has refused this one as unknown.
+func (p *peerErrors) isUnlisted() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, err := range p.byMember {
+		if refused, ok := errors.AsType[refusal](err); ok && refused.unlisted {
+			return true
+		}
+	}
+	return false
+}
+
 // findRemoval returns the evidence, if a refusal has any, that this member was removed. The refusal of an earlier release is none, because
 // it may come from another cluster.
 func (p *peerErrors) findRemoval() (r removal, found bool) {

@@ -1,55 +1,10 @@
 package cluster
 
 import (
-	"fmt"
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/hashicorp/raft"
 )
-
-// address returns this member's configured address, or "" if it has none.
-func (m *Member) address() string {
-	a, _ := m.ServerAddr(raft.ServerID(m.opt.Member))
-	return string(a)
-}
-
-// ServerAddr implements raft.ServerAddressProvider. It returns a member's configured address, which may have changed since the
-// member joined.
-func (m *Member) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
-	for _, p := range m.opt.Members {
-		if p.ID == string(id) {
-			return raft.ServerAddress(p.Address), nil
-		}
-	}
-	return "", fmt.Errorf("%s is not in the configuration", id)
-}
-
-// peers returns all members, including this one: from Raft's configuration, or from Options while the Raft log is empty.
-func (m *Member) peers() []Peer {
-	node := m.raft.Load()
-	if node == nil || node.LastIndex() == 0 {
-		return m.opt.Members
-	}
-	var list []Peer
-	for _, s := range raftServers(node) {
-		list = append(list, m.peerOf(s.ID, s.Address))
-	}
-	return list
-}
-
-// peerOf returns a member with its configured address or, if it has none, with logged, its address in the Raft log.
-func (m *Member) peerOf(id raft.ServerID, logged raft.ServerAddress) Peer {
-	if configured, err := m.ServerAddr(id); err == nil {
-		return Peer{string(id), string(configured)}
-	}
-	return Peer{string(id), string(logged)}
-}
-
-func hasPeer(peers []Peer, id string) bool {
-	return slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == id })
-}
 
 // pollPeers returns the statuses of the other members that answer.
 func (m *Member) pollPeers() []*Status { return m.ofOwnCluster(m.pollAddresses()) }

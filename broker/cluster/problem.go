@@ -13,16 +13,19 @@ import (
 // DetectProblems raises the problems of the cluster as this member sees it. servedElsewhere says that its router reaches another
 // member's broker, which shows that there is a leader although this member hears from none.
 func (m *Member) DetectProblems(servedElsewhere bool, raise problem.Raise) {
-	judge(m.Name(), m.Status(), m.Others(), servedElsewhere, raise)
+	judge(m.Name(), m.Status(), m.Others(), servedElsewhere || m.peerErrors.isUnlisted(), raise)
 }
 
-func judge(name string, self Status, others []Status, servedElsewhere bool, raise problem.Raise) {
+// judge raises the problems of a cluster. worksElsewhere says that the cluster has a leader, whether or not this member hears from it.
+// A member outside such a cluster reports only its own state, because the others' silence says nothing about them (QUEUE 13.8).
+func judge(name string, self Status, others []Status, worksElsewhere bool, raise problem.Raise) {
 	subject := fmt.Sprintf("%s %.8s", name, self.Cluster) // two sites may give their clusters one name
-	hasLeader := servedElsewhere || self.inService() || slices.ContainsFunc(others, func(s Status) bool { return s.inService() })
-	if !hasLeader {
+	switch {
+	case self.inService():
+	case worksElsewhere || slices.ContainsFunc(others, func(s Status) bool { return s.inService() }):
+		others = nil
+	default:
 		raise(problem.NoLeader.New(problem.Critical, subject, "The cluster %s has no leader, so its queues are unavailable: %s", name, self.Why))
-	} else if !self.inService() {
-		others = nil // it hears nothing from them, and its own state has the reason
 	}
 	for _, s := range append(others, self) {
 		if !s.inService() || s.Why != "" {

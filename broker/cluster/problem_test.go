@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"fmt"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -31,5 +33,20 @@ func TestJudge(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
+	}
+}
+
+// QUEUE 13.8
+func TestMemberThatWaitsToBeAddedReportsOnlyItself(t *testing.T) {
+	t.Parallel()
+	var answer atomic.Value
+	answer.Store(`{"Error":"unknown","Unlisted":true}`)
+	m := startMember(t, optionsWithPeer(t, t.TempDir(), scriptedPeer(t, &answer)))
+	defer m.Close()
+	m.pollPeers()
+	var got []string
+	m.DetectProblems(false, func(p problem.Problem) { got = append(got, p.Text) })
+	if len(got) != 1 || !strings.HasPrefix(got[0], "Member n2 of the cluster c is STARTING") {
+		t.Errorf("the problems are %q, want only that of n2", got)
 	}
 }

@@ -31,10 +31,12 @@ func (m *Member) resumeRaft() error {
 
 // stopRaft shuts down the Raft node, if it is running.
 func (m *Member) stopRaft() error {
-	node := m.raft.Swap(nil)
+	node := m.raft.Load()
 	if node == nil {
 		return nil
 	}
+	m.lastServers.Store(new(raftServers(node)))
+	m.raft.Store(nil)
 	m.muted.Store(true)
 	defer m.muted.Store(false)
 	ended := node.Shutdown()

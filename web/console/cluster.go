@@ -7,8 +7,10 @@ import (
 
 // Statuses of cluster members, as management reports them.
 const (
-	statusLeader = "ACTIVE"
-	statusSilent = "SILENT"
+	statusLeader  = "ACTIVE"
+	statusReady   = "READY"
+	statusCatchUp = "CATCH-UP"
+	statusSilent  = "SILENT"
 )
 
 // A clusterReport is a cluster as one of its members sees it.
@@ -67,13 +69,15 @@ func mergeClusters(routers map[string]*storage, down map[string]bool) []*cluster
 	return clusters
 }
 
-// mergeCluster describes a cluster from its best informed member: the current leader, or else any that responds.
+// mergeCluster describes a cluster from its best informed member: the current leader, one of its followers, or else any that responds.
 func mergeCluster(reports []*clusterReport, down map[string]bool) *clusterRow {
 	rank := func(c *clusterReport) int {
 		switch {
 		case down[c.router]:
 			return 0
 		case c.status == statusLeader:
+			return 3
+		case c.status == statusReady || c.status == statusCatchUp:
 			return 2
 		}
 		return 1

@@ -136,3 +136,11 @@ func TestLostRoutersAreLimited(t *testing.T) {
 		}
 	}
 }
+
+func TestFollowerDescribesAClusterBetterThanAMemberThatIsCutOff(t *testing.T) {
+	cutOff := &clusterReport{router: "A", status: "STALLED", term: 3, members: []memberRow{{ID: "C", Status: statusSilent}}}
+	follower := &clusterReport{router: "B", status: statusReady, term: 3, members: []memberRow{{ID: "C", Status: statusLeader}}}
+	if c := mergeCluster([]*clusterReport{cutOff, follower}, nil); c.Leader != "C" {
+		t.Errorf("the cluster is %+v, want the leader C", c)
+	}
+}

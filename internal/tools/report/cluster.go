@@ -23,7 +23,24 @@ func (p *routerView) printCluster(frame bool) error {
 		return nil
 	}
 	p.printTable(members.table("Cluster", shown, 0))
+	for _, name := range clustersSeenFromOutside(members) {
+		fmt.Fprintf(p.out, "This router is not in contact with the cluster %s. A SILENT member with a reason is running: ask its router for the cluster's state.\n",
+			p.safeLine(name))
+	}
 	return nil
+}
+
+// clustersSeenFromOutside returns the clusters in which the router knows no leader or follower, and is refused by a running member.
+func clustersSeenFromOutside(members *rows) (names []string) {
+	inService := map[string]bool{}
+	for m := range members.all() {
+		name := m.text("cluster")
+		inService[name] = inService[name] || isLeaderOrFollower(m.text("status"))
+		if m.text("status") == "SILENT" && m.text("reason") != "" && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return inService[name] })
 }
 
 // explainClusters adds a reason if the address is a queue or topic of a cluster that has no leader, or whose leader cannot store
