@@ -86,6 +86,7 @@ func (a *Agent) planForwarding(req *Request, origin *router.Request) (agent stri
 	}
 	path := a.locator.PathToAgent(to.router)
 	e := &envelope{origin: a.routerID, client: fmt.Sprint(req.From.Connection, " ", req.ReplyTo), router: to.router, guarded: to.guarded, agents: []string{path.Agent}}
+	e.note = a.uplinkNote(to)
 	if path.Relayed {
 		e.agents = []string{access.InteriorAgent(to.router), access.EdgeAgent(to.router)}
 	}
@@ -102,7 +103,7 @@ func (a *Agent) planForwarding(req *Request, origin *router.Request) (agent stri
 	case to.defaultBroker != "" && (path.Restricted || (path.Agent != "" && len(e.agents) == 0)): // the requester can create it only here
 		return "", nil, nil
 	case path.Agent == "":
-		return "", nil, unavailable("%s. That broker is stopped, or router %s has no route to it", where, a.routerID)
+		return "", nil, unavailable("%s", e.withNote(fmt.Sprintf("%s. That broker is stopped, or router %s has no route to it", where, a.routerID)))
 	case len(e.agents) == 0:
 		return "", nil, &Error{StatusForbidden, where + ". Managing another router needs managementScope network, and its agent among your targets"}
 	case path.Restricted:
@@ -178,10 +179,14 @@ func (a *Agent) forward(req *Request, agent string, e *envelope, settle func(amq
 			defer reply.Settle(amqp.StateAccepted)
 			resp = relayedResponse(reply.Message, e.router)
 			if destroys {
-				resp.nameRouter(e.router)
+				resp.addToSuccess("router", e.router)
+			}
+			if e.note != "" {
+				resp.addToSuccess("note", e.note)
 			}
 		case changes:
-			resp = unavailable("Router %s %s. The request may have taken effect, or may still do so when that router can be reached again", e.router, why).response()
+			text := fmt.Sprintf("Router %s %s. The request may have taken effect, or may still do so when that router can be reached again", e.router, why)
+			resp = unavailable("%s", e.withNote(text)).response()
 		default:
 			resp = unavailable("Router %s %s", e.router, why).response()
 		}
@@ -234,16 +239,16 @@ func relayedResponse(message []byte, id string) Response {
 	return resp
 }
 
-// nameRouter adds the router that has acted to the body of a relayed response, if that reports a success.
-func (r *Response) nameRouter(id string) {
+// addToSuccess adds a key to the body of a relayed response, if that reports a success.
+func (r *Response) addToSuccess(key, text string) {
 	encoded, _ := r.Body.(amqp.Raw)
 	if r.Status >= 300 || len(encoded) > maxReplyHead {
 		return
 	}
 	value, _ := encoded.Value()
 	body, isMap := value.(amqp.Map)
-	if _, named := body.Get("router"); isMap && !named { // an edge router's interior router has named it already
-		r.Body = append(body, amqp.MapEntry{Key: "router", Value: id})
+	if _, has := body.Get(key); isMap && !has { // an edge router's interior router may have added it already
+		r.Body = append(body, amqp.MapEntry{Key: key, Value: text})
 	}
 }
 
@@ -306,6 +311,15 @@ type envelope struct {
 	guarded bool     // see destination
 	agents  []string // set for an edge router's interior router: it may pass the request on to an agent with one of these addresses
 	checked bool     // see vouchesForForwarding
+	note    string   // not sent: the requester's router adds it to the answer; see uplinkNote
+}
+
+// withNote returns the text of an error, followed by the note if there is one.
+func (e *envelope) withNote(text string) string {
+	if e.note == "" {
+		return text
+	}
+	return text + ". " + e.note
 }
 
 // forwardedClient distinguishes the clients whose requests another agent has forwarded. It is "" for any other request.

@@ -215,11 +215,25 @@ func (a *Agent) warnOfAbsentTargets(e *config.Entity, reply any) any {
 	return reply
 }
 
-// hasChosenMemory reports whether the operator has given this router, which has no store, a broker of its own. Its listeners and dead
-// letters reach only that broker's queues.
+// placesLocally reports whether the setting queuePlacement turns the default placement off.
+func (a *Agent) placesLocally() bool {
+	return a.currentConfig.Router().Str("queuePlacement") == "local"
+}
+
+// uplinkNote returns what an edge router adds to its answer to a CREATE that it has placed at another router, or "" at any other router.
+func (a *Agent) uplinkNote(to *destination) string {
+	if to.defaultBroker == "" || a.startupConfig.Router().Str("mode") != "edge" {
+		return ""
+	}
+	return fmt.Sprintf("A queue or topic at router %s needs the uplink of the edge router %s. "+
+		"To create them at the edge router, set queuePlacement: local in its router section", to.router, a.routerID)
+}
+
+// hasChosenMemory reports whether the operator wants the queues of this router, which has no store, in its own memory: by queuePlacement,
+// or by giving it a broker. Its listeners and dead letters reach only that broker's queues.
 func (a *Agent) hasChosenMemory() bool {
 	isNamed := func(e *config.Entity) bool { return e.Str("name") != config.BrokerName }
-	return len(a.currentConfig.Of("broker")) > 0 || slices.ContainsFunc(a.brokers(), isNamed)
+	return a.placesLocally() || len(a.currentConfig.Of("broker")) > 0 || slices.ContainsFunc(a.brokers(), isNamed)
 }
 
 // networkHasStore reports whether any known broker has a store.

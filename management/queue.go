@@ -221,7 +221,8 @@ func (a *Agent) warnIfVolatile(req *Request, e *config.Entity, reply any) any {
 	if reply == nil || a.entity("broker/"+e.Str("broker")).config.Has("dataDir") {
 		return reply
 	}
-	if expectsStore := e.Bool("durable") || (!e.Has("durable") && !req.force && a.networkHasStore()); !expectsStore {
+	leavesChoiceOpen := !e.Has("durable") && !req.force && !a.placesLocally()
+	if expectsStore := e.Bool("durable") || (leavesChoiceOpen && a.networkHasStore()); !expectsStore {
 		return reply
 	}
 	queueName := e.Str("name")

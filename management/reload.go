@@ -142,6 +142,9 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	a.updateLists()
 	release()
 	a.removeBrokers(&r, brokers)
+	if placement := file.Router().Str("queuePlacement"); placement != a.currentConfig.Router().Str("queuePlacement") {
+		r.Done = append(r.Done, "router queuePlacement changed to "+placement)
+	}
 	a.currentConfig = file
 	if slices.ContainsFunc(stored, func(c change) bool { return c.after == nil }) {
 		a.followFile()
@@ -474,7 +477,7 @@ func (a *Agent) needRestart(file *config.Config) []string {
 				if name == "id" && !before[0].IsGiven(name) && !after[0].IsGiven(name) {
 					continue
 				}
-				if name == "messageMemory" { // the server applies this one
+				if slices.Contains(reloadedRouterAttributes, name) {
 					continue
 				}
 				if !reflect.DeepEqual(before[0].Attrs[name], after[0].Attrs[name]) {

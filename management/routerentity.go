@@ -126,15 +126,20 @@ func routerRows(a *Agent, _ viewer) table {
 	}}, routerColumns}
 }
 
-// refreshRouter adds the router's id, area, host name and current messageMemory to attrs, its configuration view. The counters are
+// reloadedRouterAttributes are the settings of the router section that a reload applies. The server applies messageMemory.
+var reloadedRouterAttributes = []string{"messageMemory", "queuePlacement"}
+
+// refreshRouter adds the router's id, area, host name and reloaded settings to attrs, its configuration view. The counters are
 // set to 0: old clients compare them with the rows of a query that shows no live types (MG 4.2).
 func refreshRouter(a *Agent, _ *entity, attrs map[string]any) {
 	attrs["id"] = a.routerID
 	attrs["area"] = area
 	attrs["hostName"] = a.hostName
-	delete(attrs, "messageMemory")
-	if s := a.currentConfig.Router().Str("messageMemory"); s != "" { // a reload changes it
-		attrs["messageMemory"] = s
+	for _, name := range reloadedRouterAttributes {
+		delete(attrs, name)
+		if s := a.currentConfig.Router().Str(name); s != "" {
+			attrs[name] = s
+		}
 	}
 	for _, counter := range []string{"addrCount", "linkCount", "nodeCount"} {
 		attrs[counter] = int64(0)

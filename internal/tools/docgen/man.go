@@ -64,7 +64,7 @@ addresses that have a queue.`)
 	r.item("SIGTERM, SIGQUIT, SIGINT", "Stop the router. The first SIGTERM drains it if the network has queues or topics; see drainOnSigterm.")
 	r.item("SIGHUP", `Reload the configuration and apply the changes that need no restart: listeners, connectors,
 addresses, link routes, autolinks, exchanges, bindings, brokers, queues, replication, TLS profiles, policy, vhosts, tracing,
-log settings and messageMemory. A warning names any change that needs a restart.
+log settings, messageMemory, queuePlacement and the members of a cluster. A warning names any change that needs a restart.
 Log files are reopened.`)
 	r.section("EXIT STATUS")
 	r.item("0", "The router was stopped by SIGTERM or SIGQUIT, or the requested information was printed. With --reload: every change is applied or in progress.")

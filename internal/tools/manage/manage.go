@@ -218,9 +218,13 @@ func (t *Task) delete(ctx context.Context, agent *client.Agent, notes io.Writer,
 	return err
 }
 
-// noteWarning repeats the warning in a reply, which is easy to miss among the attributes.
+// noteWarning repeats the warning and the note in a reply, which are easy to miss among the attributes.
 func noteWarning(done string, reply any, notes io.Writer) {
-	if entity, _ := reply.(client.Map); entity.Text("warning") != "" {
+	entity, _ := reply.(client.Map)
+	if note := entity.Text("note"); note != "" {
+		fmt.Fprintf(notes, "Note: %s\n", safetext.Escape(note))
+	}
+	if entity.Text("warning") != "" {
 		fmt.Fprintf(notes, "Warning: %s %s, but %s\n", done, safetext.Escape(cmp.Or(entity.Text("name"), entity.Text("identity"))), safetext.Escape(entity.Text("warning")))
 	}
 }
