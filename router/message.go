@@ -161,7 +161,7 @@ func (c *connReader) parseSections(m *message, complete bool) bool {
 			return true
 		}
 		m.delayed = c.remote.Load().expectsDelays && asksForDelay(m.sections.Value(m.payload))
-		if m.notes.Hops > c.r.radius()+1 && !m.in.control { // RT E57
+		if m.notes.Hops > c.r.hopLimit() && !m.in.control { // RT E57
 			m.refusal = amqp.StateReleased
 			return true
 		}

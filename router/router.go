@@ -190,6 +190,10 @@ func (r *Router) logf(module string, level Level, format string, args ...any) {
 // radius is how many hops the farthest router of the network is away (RT F52).
 func (r *Router) radius() int { return int(r.maxHops.Load()) }
 
+// hopLimit is the longest trace of a message that is not in a loop: it may name each known router once (RT F52). The radius is too low a
+// limit, because a new link lowers it while messages are in flight on the longer path.
+func (r *Router) hopLimit() int { return max(r.radius(), len(*r.nodesView.Load())) + 1 }
+
 // NextIdentity returns the next value of the counter that links and configured entities share (MG 5).
 func (r *Router) NextIdentity() uint64 { return r.identity.Add(1) }
 
