@@ -21,6 +21,7 @@ var checkedReleases = []checkedRelease{
 	{version: "0.1.0", commit: "7557758", basic: true},
 	{version: "0.2.0", commit: "86b279d"},
 	{version: "0.3.0", commit: "87f2e62d"},
+	{version: "0.4.0", commit: "17d9b453"},
 }
 
 // chosenRelease returns the release whose version or commit QDROUTER_RELEASE names, or else the one that the seed selects.
