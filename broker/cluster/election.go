@@ -43,6 +43,11 @@ func (d *depositions) countRecent() int {
 	return len(d.times)
 }
 
+// backOff doubles a timeout for each failure after the first.
+func backOff(timeout time.Duration, failures int) time.Duration {
+	return timing.Backoff{First: timeout, Max: maxBackoff * timeout}.After(max(failures, 1))
+}
+
 // leaderTimeout returns how long the members should now bear with a silent leader.
 func (m *Member) leaderTimeout() time.Duration { return m.leaderTimeoutAmong(m.answeringPeers()) }
 
@@ -51,15 +56,48 @@ func (m *Member) leaderTimeoutAmong(peers []*Status) time.Duration {
 	for _, s := range peers {
 		count += s.Deposed
 	}
-	return timing.Backoff{First: m.opt.ElectionTimeout, Max: maxBackoff * m.opt.ElectionTimeout}.After(max(count, 1))
+	return backOff(m.opt.ElectionTimeout, count)
 }
 
-// electionTimeout returns how long an election may take when the member has entered a number of terms since it last knew a leader.
-// Only such failures lengthen it, because a measured sync time may be out of date. It grows until it suffices for the slowest disk
-// that the watchdog allows.
-func (o *Options) electionTimeout(leaderlessTerms int) time.Duration {
-	longest := max(maxBackoff*o.ElectionTimeout, electionSyncs*o.Watchdog)
-	return timing.Backoff{First: o.ElectionTimeout, Max: longest}.After(max(leaderlessTerms, 1))
+// ballotDuration returns how long the disks of this member and of the fastest voters that it needs may take to elect it, by their last syncs.
+func (m *Member) ballotDuration(node *raft.Raft, peers []*Status) time.Duration {
+	others, _ := syncTimeOfFastest(countVoters(node)/2, peers)
+	return electionSyncs * min(max(m.syncTimes.Recent(), others), m.opt.Watchdog)
+}
+
+// A ballotWatch decides whether a ballot may be running. Only then does an election get time for slow disks, because a ballot's syncs renew
+// the measurement. A refused pre-vote writes nothing, so members that wait for a majority would otherwise retry at the pace of disks
+// that have long since recovered.
+type ballotWatch struct {
+	until   time.Time
+	entered map[string]uint64 // how many terms each member had entered at the last observation
+}
+
+// An observation is what a member knows of its cluster's elections at one time.
+type observation struct {
+	at        time.Time
+	hasLeader bool
+	entered   map[string]uint64 // how many terms each answering member has entered, this one included
+	silence   time.Duration     // how long followers bear with a silent leader
+	ballot    time.Duration     // see ballotDuration
+}
+
+// allowance returns how much time an election now gets for slow disks.
+func (w *ballotWatch) allowance(o observation) time.Duration {
+	for id, terms := range o.entered {
+		if before, known := w.entered[id]; known && terms > before {
+			w.until = o.at.Add(2 * o.ballot) // Raft waits for up to twice its timeout
+		}
+	}
+	w.entered = o.entered
+	if o.hasLeader {
+		// If the leader fails now, every follower notices within three timeouts, and the next poll shows the ballot.
+		w.until = o.at.Add(3*o.silence + pollInterval)
+	}
+	if o.at.After(w.until) {
+		return 0
+	}
+	return o.ballot
 }
 
 // An electionTimer sets the timeouts of one Raft node.
@@ -72,6 +110,7 @@ type electionTimer struct {
 	lease time.Duration
 
 	termsAtLeader uint64 // Member.termsEntered when the node last knew a leader
+	ballots       ballotWatch
 }
 
 func (m *Member) startElectionTimer(node *raft.Raft, lease time.Duration) *electionTimer {
@@ -83,13 +122,20 @@ func (m *Member) startElectionTimer(node *raft.Raft, lease time.Duration) *elect
 }
 
 func (e *electionTimer) adjust() {
-	terms := e.m.termsEntered.Load()
+	terms, peers := e.m.termsEntered.Load(), e.m.answeringPeers()
 	_, leader := e.node.LeaderWithID()
 	if leader != "" {
 		e.termsAtLeader = terms
 	}
-	silence := max(e.lease, e.m.leaderTimeout())
-	election := max(silence, e.m.opt.electionTimeout(int(terms-e.termsAtLeader)))
+	entered := map[string]uint64{e.m.opt.Member: terms}
+	for _, s := range peers {
+		entered[s.Member] = s.Elections
+	}
+	silence := max(e.lease, e.m.leaderTimeoutAmong(peers))
+	forDisks := e.ballots.allowance(observation{
+		at: time.Now(), hasLeader: leader != "", entered: entered, silence: silence, ballot: e.m.ballotDuration(e.node, peers),
+	})
+	election := max(silence, backOff(e.m.opt.ElectionTimeout, int(terms-e.termsAtLeader)), forDisks)
 	switch {
 	case leader == "": // a member that stood now would disturb the election that is in progress
 		silence = election

@@ -2,6 +2,7 @@ package cloud
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -44,6 +45,32 @@ func TestElectionIsQuickAfterSlowDisksHaveRecovered(t *testing.T) {
 		Start(behind)
 		expectBetween(t, "the election", timeElection(t, ahead, behind), 0, 3*time.Second)
 	})
+}
+
+// QUEUE 13.4: a timeout that only grew with each failed election would need several ballots of 12 syncs each.
+func TestSlowDisksElectALeaderInOneBallot(t *testing.T) {
+	t.Parallel()
+	for _, sync := range []time.Duration{100 * ms, 500 * ms} {
+		Simulated(t, fmt.Sprint(sync), func(t *Simulation) {
+			c, access := StartClusterAndAccess(t, QueueSection("q"))
+			p := access.Connect(t).Sender(Named, "q")
+			leader := setSyncs(c, sync, sync)
+			timeSends(p, 5)
+			var terms []uint64
+			for range 5 {
+				before := statusOf(leader).Term
+				leader.Process.Kill()
+				timeElection(t, c.Followers(leader)...)
+				Start(leader)
+				leader = c.AwaitLeader()
+				terms = append(terms, statusOf(leader).Term-before)
+				timeSends(p, 5)
+			}
+			if slices.Min(terms) != 1 { // a split vote can cost any one failover a second term
+				t.Errorf("the failovers took %v terms, want one", terms)
+			}
+		})
+	}
 }
 
 func TestFollowerWithASlowDiskBecomesReady(t *testing.T) {
