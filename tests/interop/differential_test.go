@@ -119,17 +119,20 @@ func TestRoutersAgreeWithADirectConnection(t *testing.T) {
 				v.awaitRoutes()
 			}
 			for i, p := range slices.Concat(programs, autoLinkPrograms) {
-				if p.only == "" || strings.Contains(p.only, kind) {
+				if p.runsAt(kind) {
 					t.Run(p.name, func(t *testing.T) { p.compare(t, c.visits(t, i, p.ways)) })
 				}
 			}
 			if kind == "artemis" {
 				t.Run("undeclared address", c.storeAtUndeclaredAddress)
 			}
+			t.Run("standard deployments", c.compareDeployments)
 			t.Run("restarts", c.restartEachPart)
 		})
 	}
 }
+
+func (p program) runsAt(broker string) bool { return p.only == "" || strings.Contains(p.only, broker) }
 
 func (p program) compare(t *testing.T, visits []*visit) {
 	for _, v := range visits {

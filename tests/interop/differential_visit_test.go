@@ -3,6 +3,7 @@
 package interop
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,13 +25,14 @@ type visit struct {
 	*comparison
 	way          way
 	path         int
+	entrance     int    // if set, the port of a standard deployment, which takes the place of the path
 	name         string // of the queue at the broker
 	node         node
 	queue, topic string // the client's addresses
 }
 
 func (v *visit) hostPort() string {
-	port := v.broker.Port()
+	port := cmp.Or(v.entrance, v.broker.Port())
 	if v.path > 0 {
 		port = v.routers[v.path-1].Port(v, "clients")
 	}

@@ -30,13 +30,22 @@ func addExternalQueue(r *run) {
 		n.Sections = append(n.Sections, WaypointSection(name))
 	}
 	for i := range 1 + r.random.IntN(2) {
-		b := r.ExternalBroker(standin.Options{
-			Name: fmt.Sprint("external", i), Product: Pick(r.random, standin.Artemis, standin.RabbitMQ), Defaults: standin.Settings{DeliveryLimit: 10},
-		})
-		q.brokers = append(q.brokers, b)
+		b := q.startBroker(r, fmt.Sprint("external", i))
 		operator := r.addApp(b.Name, &r.sending, func(a *app) { restartExternal(a, b) })
 		operator.node.LinkTo(b, name, Attributes{"mode": Pick(r.random, "auto", "queue"), "externalAddress": externalName})
 	}
+	q.addClients(r)
+}
+
+func (q *externalQueue) startBroker(r *run, name string) *standin.Broker {
+	b := r.ExternalBroker(standin.Options{
+		Name: name, Product: Pick(r.random, standin.Artemis, standin.RabbitMQ), Defaults: standin.Settings{DeliveryLimit: 10},
+	})
+	q.brokers = append(q.brokers, b)
+	return b
+}
+
+func (q *externalQueue) addClients(r *run) {
 	for _, kind := range SenderKinds {
 		r.addApp(fmt.Sprint("external-", kind), &r.sending, func(a *app) { q.produce(a, kind) })
 	}

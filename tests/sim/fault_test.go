@@ -20,12 +20,18 @@ type fault struct {
 	weight  int     // how often it is chosen; 0 = 1
 	closes  bool    // it ends connections at once, so routers need no time-out to notice it
 	needs   hosting // "" = any
+	onLinks bool    // it needs a link between routers
 	instant bool    // it is over once it has been injected
 	healthy bool    // it needs a network that has recovered from all other faults
 
 	// inject starts the fault at a running router, or at another that it chooses, and says where in f. It returns the function that
 	// ends the fault, or nil if the fault is not possible now.
 	inject func(r *run, n *node, f *history.Fault) (end func())
+}
+
+// isPossibleIn reports whether a layout has what the fault needs.
+func (f fault) isPossibleIn(l *layout) bool {
+	return (f.needs == "" || f.needs == l.hosting) && (!f.onLinks || len(l.links) > 0)
 }
 
 // faults is the table of faults. A new fault is a new row.
@@ -37,12 +43,12 @@ var faults = []fault{
 	{name: "drain", closes: true, orderly: true, inject: outage((*SimProcess).Drain)},
 	{name: "pause", inject: pause},
 	{name: "reload", orderly: true, instant: true, inject: reloadQueues},
-	{name: "cut", closes: true, instant: true, inject: cutLink},
-	{name: "silent link", inject: silenceLink},
-	{name: "isolate", inject: isolate},
-	{name: "delay", inject: delayLinks},
-	{name: "slow link", inject: slowLink},
-	{name: "shared link", weight: 2, healthy: true, inject: shareLink},
+	{name: "cut", onLinks: true, closes: true, instant: true, inject: cutLink},
+	{name: "silent link", onLinks: true, inject: silenceLink},
+	{name: "isolate", onLinks: true, inject: isolate},
+	{name: "delay", onLinks: true, inject: delayLinks},
+	{name: "slow link", onLinks: true, inject: slowLink},
+	{name: "shared link", onLinks: true, weight: 2, healthy: true, inject: shareLink},
 	{name: "leader transfer", weight: 3, orderly: true, needs: raftCluster, instant: true, inject: transferLeadership},
 	{name: "leader transfer", weight: 3, orderly: true, needs: threeClusters, instant: true, inject: transferLeadership},
 	{name: "switchover", weight: 3, orderly: true, needs: twoSite, instant: true, inject: switchSites},

@@ -50,6 +50,8 @@ const (
 	twoShards    hosting = "two shards"
 	// threeClusters has the clusters of SharedBrokers on the same three routers.
 	threeClusters hosting = "three clusters"
+	// externalBroker has no embedded broker. The routers that connect to the external one take the place of the layout's brokers.
+	externalBroker hosting = "an external broker"
 )
 
 // hostings are taken in turn by consecutive seeds. Each cluster costs three times as much CPU time as the rest of a run.

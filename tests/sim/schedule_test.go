@@ -61,7 +61,7 @@ func (r *run) endFault(f *history.Fault) {
 func (r *run) injectFaults() {
 	var kinds []fault
 	for _, f := range faults {
-		if f.needs == "" || f.needs == r.hosting {
+		if f.isPossibleIn(&r.layout) {
 			kinds = append(kinds, slices.Repeat([]fault{f}, max(1, f.weight))...)
 		}
 	}

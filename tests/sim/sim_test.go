@@ -62,14 +62,23 @@ func forEachSeed(t *testing.T, fixed uint64, test func(*testing.T, uint64)) {
 // simulateSeed runs one seed, and fails the test if it has a violation. The applications are those of a tenant, unless that is "".
 // extend may add to the run before it starts.
 func simulateSeed(t *testing.T, seed uint64, tenant string, extend func(*run)) {
+	simulateRun(t, seed, func(r *run) {
+		r.tenant = tenant
+		r.chooseLayout()
+		r.populate((*run).chooseWorkloads)
+		extend(r)
+	})
+}
+
+// simulateRun is simulateSeed for a run whose layout and workloads the caller chooses.
+func simulateRun(t *testing.T, seed uint64, choose func(*run)) {
 	test, _, _ := strings.Cut(t.Name(), "/")
 	random := rand.New(rand.NewPCG(seed, uint64(crc32.ChecksumIEEE([]byte(test)))))
 	latency := Pick(random, time.Millisecond, 5*time.Millisecond, 20*time.Millisecond, 50*time.Millisecond)
 	Simulate(t, latency, func(s *Simulation) {
 		s.DiskLatency = Pick(random, 0, time.Millisecond, 10*time.Millisecond)
-		r := &run{Simulation: s, seed: seed, latency: latency, random: random, history: history.New(), tenant: tenant}
-		r.choose()
-		extend(r)
+		r := &run{Simulation: s, seed: seed, latency: latency, random: random, history: history.New()}
+		choose(r)
 		r.execute()
 		all := r.history.Check()
 		if len(all) > 0 {
@@ -124,9 +133,8 @@ type run struct {
 	unsubscribed                 sync.Map // by name, when each subscription that was unsubscribed had been confirmed
 }
 
-// choose chooses a layout and workloads.
-func (r *run) choose() {
-	r.chooseLayout()
+// populate adds workloads to the run's layout.
+func (r *run) populate(addWorkloads func(*run)) {
 	r.history.Clustered = r.hosting.isClustered()
 	r.history.SeveralBrokers = r.hosting == twoShards || r.hosting == twoSite || r.hosting == threeClusters
 	for _, n := range r.nodes {
@@ -134,7 +142,7 @@ func (r *run) choose() {
 			n.appPort = n.Listen(Attributes{"multiTenant": true, "policyVhost": r.tenant})
 		}
 	}
-	r.chooseWorkloads()
+	addWorkloads(r)
 	disks := rand.New(rand.NewPCG(r.seed, 0)) // a stream of its own, so that known seeds keep their faults
 	for _, n := range r.brokers {
 		n.SyncTime.Store(int64(Pick(disks, 0, 2*time.Millisecond, 10*time.Millisecond)))

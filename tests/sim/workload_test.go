@@ -60,12 +60,7 @@ var workloads = []struct {
 		r.addProducers(production{to: queue})
 		r.addConsumers(queue, 1, &r.reading, nil)
 	}},
-	{"no broker", 1, func(r *run) {
-		service := &history.Destination{Name: "service", Kind: history.Routed}
-		r.destinations = append(r.destinations, service.Name)
-		r.addProducers(production{to: service})
-		r.addConsumers(service, 2, &r.reading, nil)
-	}},
+	{"no broker", 1, addService},
 	{"wildcards", 2, addWildcards},
 	{"declared subscription", 1, addDeclaredSubscription},
 	{"subscriber with dead connections", 1, addAbandoningSubscriber},
@@ -95,6 +90,14 @@ func (r *run) chooseWorkloads() {
 			w.add(r)
 		}
 	}
+}
+
+// addService adds senders and consumers of a plain address.
+func addService(r *run) {
+	service := &history.Destination{Name: "service", Kind: history.Routed}
+	r.destinations = append(r.destinations, service.Name)
+	r.addProducers(production{to: service})
+	r.addConsumers(service, 2, &r.reading, nil)
 }
 
 // addForwarding adds consumers that acknowledge a message and send another in one transaction.

@@ -419,8 +419,14 @@ func (r *Router) Terminate(t testing.TB) {
 // Drain drains the router through management, and waits until it has exited. It must exit with status 0.
 func (r *Router) Drain(t testing.TB) {
 	t.Helper()
+	r.DrainBy(t, func() { r.Qdmanage(t, "", "drain") })
+}
+
+// DrainBy is [Router.Drain] with the caller's way to send the request.
+func (r *Router) DrainBy(t testing.TB, request func()) {
+	t.Helper()
 	r.killed.Store(true)
-	r.Qdmanage(t, "", "drain")
+	request()
 	select {
 	case <-r.done:
 		if r.err != nil {

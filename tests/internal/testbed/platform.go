@@ -54,7 +54,11 @@ func (machine) routerSections(settings client.Attributes) string {
 
 func (m machine) start(r *Router) Process {
 	m.t.Helper()
-	p := rig.Run(m.t, exec.Command(rig.Program("qdrouterd"), "-c", r.Path))
+	program := r.Program
+	if program == "" {
+		program = rig.Program("qdrouterd")
+	}
+	p := rig.Run(m.t, exec.Command(program, "-c", r.Path))
 	rig.Eventually(m.t, client.Patience, func() bool {
 		if !p.Alive() {
 			m.t.Fatalf("router %s exited at startup", r.ID)

@@ -23,6 +23,7 @@ type Router struct {
 	ports    []int // of all listeners
 	Clients  int   // port of the normal listener
 	Path     string
+	Program  string // the qdrouterd that a process runs; "" = the one under test
 	Process  Process
 
 	// Of a simulated cluster member, as a time.Duration: how long a sync of its log takes, and by how much its clock is ahead.
@@ -169,4 +170,19 @@ func (r *Router) RemoveSection(text string) {
 	r.T.Helper()
 	r.ReplaceSection(text, "")
 	r.Reload()
+}
+
+// Drain drains the running router, and waits until it has stopped.
+func (r *Router) Drain() {
+	r.T.Helper()
+	switch p := r.Process.(type) {
+	case *SimProcess:
+		p.Drain()
+	case machineProcess:
+		p.DrainBy(r.T, func() {
+			a := r.Agent(r.T)
+			defer a.Requests.Conn.Cut()
+			a.Must("DRAIN", "router", r.ID, nil)
+		})
+	}
 }
