@@ -28,7 +28,7 @@ NPM_STAMP := node_modules/.package-lock.json
 
 .NOTPARALLEL:
 .PHONY: build console install uninstall cross run demo docs profile dist image clean help
-.PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-releases test-old-tools test-packages test-monitoring
+.PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit unit-sequential unit-concurrent system interop test-releases compare test-old-tools test-packages test-monitoring
 .PHONY: test-all simulation interop-tools
 .PHONY: fuzz fuzz-short sim soak chaos damage check bench bench-distance bench-limits bench-maintenance bench-queues bench-turns clients python-client cpp-client java proxies rabbitmq prometheus chromium
 
@@ -210,9 +210,16 @@ interop: interop-tools ## test Java clients and brokers through routers
 	mvn -q -B -f tests/interop/joram/pom.xml compile
 	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -vet=off -tags interop -count=1 -timeout 15m ./tests/interop
 
+RELEASE_TEST := QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags releases -vet=off -count=1
+
 # The demos mostly wait, so several run at a time.
-test-releases: java python-client $(NODE_CLIENTS)/$(NPM_STAMP) rabbitmq ## run each release's demos and clients against today's programs
-	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags releases -vet=off -count=1 -parallel 6 -timeout 20m ./tests/releases
+test-releases: java python-client $(NODE_CLIENTS)/$(NPM_STAMP) rabbitmq compare ## run "compare", and each release's demos and clients against today's programs
+	$(RELEASE_TEST) -parallel 6 -timeout 30m -skip '^TestDay' ./tests/releases
+
+# DEPLOYMENT=hubs selects one of single, pair, hubs and cluster.
+compare: java ## compare what applications see with today's router and with the last release's; needs an idle machine
+	mvn -q -B -f tests/interop/pom.xml compile
+	$(RELEASE_TEST) -v -timeout 0 -run '^TestDay/$(DEPLOYMENT)' ./tests/releases
 
 test-old-tools: python-client ## compare qdstat and qdmanage with those in QPID_DISPATCH_CHECKOUT
 	@[ -e "$(QPID_DISPATCH_CHECKOUT)/tools/qdstat" ] || \
@@ -260,6 +267,7 @@ else
 	$(SIMULATE) -run '^Test(LargeNetwork|ListenersAgree)$$' -sim.routers 200 -sim.scripts 300
 	$(SIMULATE) -run '^Test((Topic|Wildcards)AtRandomBrokers|LostMajorityExcusesNothing|Forwarding)$$' -sim.time 1m
 	$(SIMULATE) -run '^Test(HostileTenant|HostileEdge|AddressesReachOnlyAllowedNames|LimitedSender)$$' -sim.time 2m
+	$(SIMULATE) -run '^TestStandardDeployments$$' -sim.time 1m
 	$(SIMULATE) -v -run '^TestSimulation$$' -sim.time $(SIM)
 endif
 

@@ -15,22 +15,31 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// The release's own TestClients runs its programs for Proton, rhea and go-amqp, and has the reports that it expects. Only its files are
-// compiled, because the rest of their package imports the whole release.
+// The release's own TestClients runs its programs for Proton, rhea and go-amqp, and has the reports that it expects.
 func TestClientScenarios(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, r release) {
 		const modules = "tests/clients/node/node_modules"
 		r.link(t, modules, filepath.Join(rig.Root(), modules))
-		const stub = "package tests\n\nfunc readPage(any, string) string { panic(0) }\n" // for another test in the file of 0.1.0
-		if err := os.WriteFile(filepath.Join(r.dir, "tests/stub_test.go"), []byte(stub), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		out := r.goTest(t, "tests", "-run", "^TestClients$/"+r.distinctClients(), "-skip", liftedRefusals[r.version],
-			"tests/clients_test.go", "tests/goamqp_test.go", "tests/stub_test.go")
+		selection := []string{"-run", "^TestClients$/" + r.distinctClients(), "-skip", liftedRefusals[r.version]}
+		out := r.goTest(t, "tests", append(selection, r.clientTestSources(t)...)...)
 		if !strings.Contains(out, "--- PASS: TestClients/") {
 			t.Errorf("no client of TestClients has run:\n%s", out)
 		}
 	})
+}
+
+// clientTestSources returns the package of the release's TestClients. Before 0.4.0 that package had all system tests, so only the files
+// of this one are compiled.
+func (r release) clientTestSources(t *testing.T) []string {
+	const ownPackage = "./tests/system/clients"
+	if _, err := os.Stat(filepath.Join(r.dir, ownPackage)); err == nil {
+		return []string{ownPackage}
+	}
+	const stub = "package tests\n\nfunc readPage(any, string) string { panic(0) }\n" // for another test in the file of 0.1.0
+	if err := os.WriteFile(filepath.Join(r.dir, "tests/stub_test.go"), []byte(stub), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	return []string{"tests/clients_test.go", "tests/goamqp_test.go", "tests/stub_test.go"}
 }
 
 // liftedRefusals are, by release, the scenarios that expect the refusal of something that works today.

@@ -54,7 +54,7 @@ public final class Client {
             Map.entry("produce", a -> produce(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("collect", a -> collect(a[0], a[1], Integer.parseInt(a[2])))),
             QueueCases.commands(), TopicCases.commands(), SpringCases.commands(), Mover.commands(), Traffic.commands(), Roaming.commands(),
-            ContinuousSender.commands(), GatedConsumer.commands(), PoisonCases.commands(), TokenCases.commands()));
+            ContinuousSender.commands(), GatedConsumer.commands(), PoisonCases.commands(), TokenCases.commands(), Day.commands()));
         System.exit(0);
     }
 

@@ -1,0 +1,62 @@
+package day
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestCompare(t *testing.T) {
+	const outage = 2 * 3 * int(OutageTolerance/sendInterval) // the step has two stops and three streams
+	pause := int(PauseTolerance.Milliseconds())
+	for _, tt := range []struct {
+		name          string
+		figure        Figure
+		before, after []int // by day; the last value stays
+		worse         bool
+		days          int
+	}{
+		{"equal", Figure{crash, Queues, Repeats}, []int{2}, []int{2}, false, 1},
+		{"better", Figure{crash, Queues, Lost}, []int{2}, []int{0}, false, 1},
+		{"one more on every day", Figure{crash, Queues, Repeats}, []int{2}, []int{3}, true, MostDays},
+		{"a new kind of harm", Figure{calm, Transactions, FailedCommits}, []int{0}, []int{1}, true, MostDays},
+		{"bad luck after the change", Figure{crash, Queues, Repeats}, []int{0}, []int{1, 1, 0}, false, 3},
+		{"good luck before the change", Figure{crash, Queues, Repeats}, []int{0, 1}, []int{1}, false, 2},
+		{"a stored message is lost on one day", Figure{crash, Topics, Lost}, []int{0}, []int{1, 0}, true, MostDays},
+		{"stored messages were lost before too", Figure{crash, Topics, Lost}, []int{0, 1}, []int{2, 1}, false, 2},
+		{"a pause within the tolerance", Figure{crash, Queues, LongestPause}, []int{900}, []int{900 + pause}, false, 1},
+		{"a longer pause", Figure{crash, Queues, LongestPause}, []int{900}, []int{901 + pause}, true, MostDays},
+		{"an outage within the tolerance", Figure{crash, Multicast, Lost}, []int{5}, []int{5 + outage}, false, 1},
+		{"a longer outage", Figure{crash, Plain, FailedSends}, []int{5}, []int{6 + outage}, true, MostDays},
+		{"no tolerance without a stop", Figure{calm, Multicast, Lost}, []int{0}, []int{1}, true, MostDays},
+		{"no tolerance for a queue's sends", Figure{crash, Queues, FailedSends}, []int{0}, []int{1}, true, MostDays},
+	} {
+		days := 0
+		resultOf := func(values []int) Result {
+			if value := values[min(days, len(values))-1]; value > 0 {
+				return Result{tt.figure: value}
+			}
+			return Result{}
+		}
+		worse := Compare(nil, func(Steps) (Result, Result) {
+			days++
+			return resultOf(tt.before), resultOf(tt.after)
+		})
+		if (len(worse) > 0) != tt.worse || days != tt.days {
+			t.Errorf("%s: found %v in %d days, want worse: %v, in %d days", tt.name, worse, days, tt.worse, tt.days)
+		}
+	}
+}
+
+func TestOnlyStepsThatLookWorseAreRepeated(t *testing.T) {
+	var asked []Steps
+	worse := Compare(nil, func(steps Steps) (Result, Result) {
+		asked = append(asked, steps)
+		if steps == nil {
+			return Result{{calm, Topics, Lost}: 1}, Result{{calm, Topics, Lost}: 1, {crash, Queues, Repeats}: 1}
+		}
+		return Result{}, Result{}
+	})
+	if want := []Steps{nil, {crash.Name}}; len(worse) > 0 || !slices.EqualFunc(asked, want, slices.Equal) {
+		t.Errorf("found %v with the steps %q, want nothing with %q", worse, asked, want)
+	}
+}
