@@ -138,3 +138,29 @@ func TestNetworkSlowsAPresettledSender(t *testing.T) {
 		}
 	}
 }
+
+// Here the sender leaves only after another client has sent, so the link has stopped watching its flow.
+func TestSenderThatReconnectsAfterAPauseKeepsItsOrder(t *testing.T) {
+	t.Parallel()
+	onLayout(t, "plain", "interior", line{20 * time.Millisecond, 1000}, func(n *sites) {
+		const backlog = 100
+		in := n.sink(n.centre, "plain")
+		n.sink(n.centre, "other")
+		first, other := n.site.Connect(n.Simulation).Sender(Named, "plain"), n.site.Connect(n.Simulation).Sender(Named, "other")
+		first.AwaitCredit()
+		other.AwaitCredit()
+		for i := range backlog {
+			first.Send(Text(fmt.Sprintf("%4000d", i)), Presettled)
+		}
+		time.Sleep(100 * time.Millisecond)
+		other.Send(Text("m"), Presettled)
+		time.Sleep(100 * time.Millisecond)
+		first.Conn.Close()
+		n.site.Connect(n.Simulation).Sender(Named, "plain").Send(Text(fmt.Sprint(backlog)), Presettled)
+		for i, d := range in.Receive(backlog + 1) {
+			if got := strings.TrimSpace(d.Body()); got != fmt.Sprint(i) {
+				n.Fatalf("message %s is in place %d", got, i)
+			}
+		}
+	})
+}

@@ -273,3 +273,26 @@ func TestPresettledBurstWaitsForASlowerConsumer(t *testing.T) {
 		}
 	})
 }
+
+// The enlarged windows of a router share a quarter of its messageMemory, and each takes at most half of what is free.
+func TestClosedSendersLeaveTheirWindowsToOthers(t *testing.T) {
+	t.Parallel()
+	Simulate(t, 100*time.Microsecond, func(t *Simulation) {
+		centre := Interior(t, "C")
+		site := Interior(t, "S").Join(centre)
+		site.Settings = Attributes{"messageMemory": "4M"}
+		n := &sites{Simulation: t, site: site, centre: centre}
+		long.impose(t, simnet.Between("C", "S"))
+		Start(centre, site)
+		n.sink(centre, "a")
+		var windows []int
+		for range 3 {
+			out := site.Connect(t).Sender(Named, "a")
+			windows = append(windows, sendAll(out, 6000))
+			out.Conn.Close()
+		}
+		if first, last := windows[0], windows[2]; first < 1000 || last < first*3/4 {
+			t.Errorf("one sender after another has had the windows %v", windows)
+		}
+	})
+}

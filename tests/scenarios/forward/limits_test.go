@@ -171,3 +171,22 @@ func TestBacklogInMemoryDoesNotPassADiskQuota(t *testing.T) {
 		a.Await("queue", "acme/q", Attributes{"byteDepth": AtMost(2 << 20)})
 	})
 }
+
+// A router on the way releases a message for which it has no memory. The target sees a gap in the positions, and must take no later
+// message (QUEUE 14.3).
+func TestNoMessageOvertakesOneThatTheHubRefuses(t *testing.T) {
+	Simulated(t, "hub without memory", func(t *Simulation) {
+		n := configure(t, "edge", "interior", []string{outbox}, []string{orders})
+		n.hub.Settings = Attributes{"messageMemory": "1M"}
+		n.start()
+		heal := n.cut()
+		bodies := []string{"before", LargeBody(200_000), "after"}
+		n.source.Host().Publish("outbox", bodies...)
+		heal()
+		time.Sleep(20 * time.Second)
+		await(n.target.Host(), "orders", Attributes{"msgDepth": 1})
+		n.hub.Settings = nil
+		restart(n.hub)
+		n.expect(bodies...)
+	})
+}
