@@ -140,10 +140,15 @@ QUICK_GO := GOGC=400 $(GO)
 # Many tests wait for a timer or a disk, so more run at once than a small machine has cores. "make lint" runs go vet.
 GO_TEST := $(QUICK_GO) test -exec 'env -u GOGC' -vet=off -timeout 45m -parallel 4
 
+# The scenarios of "make test", each as PACKAGE/TEST.
+QUICK_SCENARIOS = $(shell grep '^[a-z]' tests/scenarios/quick.txt)
+QUICK_SCENARIO_TESTS = $(shell echo $(notdir $(QUICK_SCENARIOS)) | tr ' ' '|')
+
 # The first command compiles what the programs need, so that a test has only to link the one that it starts.
-test: ## test every package, real routers and some simulation seeds; needs only Go, git and make
+test: ## test every package, real routers, the quick scenarios and some simulation seeds; needs only Go, git and make
 	$(QUICK_GO) build ./...
 	@$(GO_TEST) -short -count=1 -p 4 $(call packages,./broker ./server ./router ./tests/sim ./tests/matrix ./tests/smoke,./...,./tests/system/% ./tests/scenarios/%)
+	@$(GO_TEST) -short -count=1 -p 4 -run '^($(QUICK_SCENARIO_TESTS))$$' $(addprefix ./tests/scenarios/,$(sort $(dir $(QUICK_SCENARIOS))))
 	@echo 'All quick tests have passed. "make test-all" adds lint, the race detector, the long tests, all scenarios and'
 	@echo 'simulation seeds, and real clients and brokers. It installs those as Debian packages, and enables no service.'
 

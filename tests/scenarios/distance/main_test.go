@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testkit/testsize"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/simnet"
 	. "qdrouter/tests/internal/testbed"
@@ -37,8 +38,9 @@ type sites struct {
 	paths        simnet.Paths // of the line
 }
 
+// forLayouts runs a test on each layout. The short run has only "relayed", which includes both kinds of connection.
 func forLayouts(t *testing.T, name string, l line, test func(*sites)) {
-	for _, layout := range layouts {
+	for _, layout := range testsize.Pick([]string{"relayed"}, layouts) {
 		onLayout(t, name, layout, l, test)
 	}
 }
