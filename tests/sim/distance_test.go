@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"testing"
 	"time"
 
 	. "qdrouter/tests/internal/client"
@@ -55,8 +56,15 @@ func slowLink(r *run, n *node, f *history.Fault) func() {
 
 // shareLink adds two floods to a slow link, and checks that they get equal shares, and no less than the bulk senders and the rest leave.
 func shareLink(r *run, n *node, f *history.Fault) func() {
-	const period = 30 * time.Second
 	link, rate, end := r.narrow(n, f)
+	r.compareFloods(link, rate, f)
+	return end
+}
+
+// compareFloods floods a link from one end, and reports unequal shares of its rate. The floods do not cross an uplink that stands by.
+func (r *run) compareFloods(link [2]*node, rate int, f *history.Fault) {
+	const period = 30 * time.Second
+	isCrossed := r.isInUse(link)
 	from := r.random.IntN(2)
 	var floods sync.WaitGroup
 	var got [2]int
@@ -72,10 +80,43 @@ func shareLink(r *run, n *node, f *history.Fault) func() {
 	r.wait(period)
 	floods.Wait()
 	least, share := min(got[0], got[1]), rate/(len(r.nodes)+len(got))
-	if r.harmless != nil && (least < share/2 || least < max(got[0], got[1])/2) {
+	if isCrossed && r.harmless != nil && (least < share/2 || least < max(got[0], got[1])/2) {
 		r.history.Report(history.Starved, f.Start, "two floods from %s have %v of %d bytes a second", link[from].ID, got, rate)
 	}
-	return end
+}
+
+// isInUse reports whether a link carries the messages between its two ends. An edge router uses only one of its uplinks.
+func (r *run) isInUse(link [2]*node) bool {
+	return !link[0].isEdge() || slices.ContainsFunc(link[0].Query(r, "connection", "role", "container", "active"), func(c Attributes) bool {
+		return c["role"] == "edge" && c["container"] == link[1].ID && c["active"] == true
+	})
+}
+
+// The floods take the active uplink A, where they get a tenth of the expected rate. That says nothing about the uplink C.
+func TestFloodsAreComparedOnlyOnTheActiveUplink(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]int{"A": 1, "C": 0} {
+		t.Run(name, func(t *testing.T) {
+			Simulate(t, 100*time.Millisecond, func(s *Simulation) {
+				r := &run{Simulation: s, random: rand.New(rand.NewPCG(1, 1)), history: history.New()}
+				a, b, c, edge := r.add(Interior(r, "A")), r.add(Interior(r, "B")), r.add(Interior(r, "C")), r.add(Edge(r, "edge"))
+				for _, link := range [][2]*node{{b, a}, {c, b}, {edge, a}, {edge, c}} {
+					r.connect(link[0], link[1])
+				}
+				for _, n := range []*node{a, edge, b, c} {
+					n.start()
+					time.Sleep(10 * time.Second)
+				}
+				const rate = 12_000
+				r.Network.Limit(simnet.Between("edge", "A"), rate/10)
+				r.harmless = &damage{}
+				r.compareFloods([2]*node{edge, map[string]*node{"A": a, "C": c}[name]}, rate, &history.Fault{})
+				if got := r.history.Check(); len(got) != want {
+					s.Errorf("got the violations %v, want %d", got, want)
+				}
+			})
+		})
+	}
 }
 
 // flood offers a rate of bytes for a period, and returns the rate that has arrived.
