@@ -99,7 +99,7 @@ func (r *run) aim() *node {
 // hostOf returns a router with one of a target's brokers.
 func (r *run) hostOf(t target, random *rand.Rand) *node {
 	brokers := t.with.Brokers
-	if brokers == nil {
+	if brokers == nil || t.with.Kind == history.Routed {
 		brokers = r.allBrokers()
 	}
 	return Pick(random, r.hostsOf(Pick(random, brokers...))...)

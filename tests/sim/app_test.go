@@ -70,7 +70,7 @@ func (a *app) think(most time.Duration) {
 	time.Sleep(UpTo(a.random, most))
 }
 
-// mayWait reports whether a wait that has used up its patience has a cause.
+// mayWait reports whether a wait that has used up its patience may continue. The history judges its length afterwards.
 func (a *app) mayWait() bool {
 	return !a.calm() || (a.stage == &a.sending && a.history.IsWorkedOff(a.only, Patience))
 }

@@ -133,6 +133,7 @@ func (r *run) addReader(reader *history.Reader, count int, s *stage, prepare pre
 					a.signal(attaching, reader.Of)
 					l := s.Receiver(reader.Name, selecting(reader.Colour))
 					l.ExpectAttached()
+					a.Cleanup(a.history.AddAttachment(&history.Attachment{To: reader.Of, Consumer: a.name, Router: a.node.ID}))
 					emptied = a.consume(l, reader, c)
 				}) {
 				}

@@ -239,7 +239,7 @@ func (r *run) startRouters() {
 		return
 	}
 	f := r.beginFault(&history.Fault{Kind: "cold start"})
-	r.affectAll(f, history.Offline, r.allBrokers()...)
+	r.affectAll(f, history.Offline, slices.Concat(r.allBrokers(), r.allPeers())...)
 	for _, n := range r.nodes {
 		n.running.Swap(nil).Kill()
 	}

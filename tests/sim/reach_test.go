@@ -1,13 +1,14 @@
 package sim
 
 import (
+	"maps"
 	"slices"
 
 	"qdrouter/tests/internal/history"
 )
 
-// This file works out what a fault may do to the path from each router to each broker. It uses the layout, and asks the routers only
-// which of them is a leader.
+// This file works out what a fault may do to the path from each router to each broker, and to the consumers of plain addresses. It uses
+// the layout, and asks the routers only which of them is a leader.
 
 // A damage is the part of the network that a fault takes out.
 type damage struct {
@@ -100,7 +101,37 @@ func (r *run) assess() {
 				}
 			}
 		}
+		for path, e := range r.effectsOnPeers(d) {
+			d.fault.Add(path, e)
+		}
 	}
+}
+
+// effectsOnPeers returns what a damage may do to the paths to the consumers of plain addresses.
+func (r *run) effectsOnPeers(d damage) map[history.Path]history.Effect {
+	effects := map[history.Path]history.Effect{}
+	for _, peer := range r.peers {
+		for _, n := range r.nodes {
+			isLocal := n == peer && !d.stopped && !d.paused
+			if isLocal || !r.isOnPath(d, []*node{n}, peer) {
+				continue
+			}
+			path := history.Path{Router: n.ID, Broker: history.Peer(peer.ID)}
+			effects[path] = history.Interrupted
+			if r.isOut(peer) || r.isCutOff(n, peer) {
+				effects[path] |= history.Offline
+			}
+		}
+	}
+	return effects
+}
+
+// allPeers returns the names that the history has for the routers with a consumer of a plain address.
+func (r *run) allPeers() (names []string) {
+	for _, n := range r.peers {
+		names = append(names, history.Peer(n.ID))
+	}
+	return names
 }
 
 // effect returns what a damage, with the others, may do between the clients of n and a broker at host.
@@ -139,7 +170,7 @@ func (r *run) pathsThrough(d damage) (paths []history.Path) {
 			}
 		}
 	}
-	return paths
+	return slices.AppendSeq(paths, maps.Keys(r.effectsOnPeers(d)))
 }
 
 // isOnPath reports whether a path to host that starts with the given routers passes a damage. Any path without a loop counts, because a

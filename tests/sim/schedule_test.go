@@ -24,6 +24,7 @@ const (
 type faultState struct {
 	damages      []damage     // belongs to the test's goroutine
 	harmless     *damage      // likewise; the latest fault, if that is a slow link which has met no other
+	peers        []*node      // the routers with a consumer of a plain address
 	sitesChanged bool         // a promotion was requested; it belongs to that goroutine too
 	congested    atomic.Int64 // the number of slow links
 	paddedAt     atomic.Int64 // the history.Time of the latest large message, apart from those of bulk senders

@@ -97,7 +97,10 @@ func addService(r *run) {
 	service := &history.Destination{Name: "service", Kind: history.Routed}
 	r.destinations = append(r.destinations, service.Name)
 	r.addProducers(production{to: service})
-	r.addConsumers(service, 2, &r.reading, nil)
+	for _, consumer := range r.addConsumers(service, 2, &r.reading, nil) {
+		service.Brokers = append(service.Brokers, history.Peer(consumer.node.ID))
+		r.peers = append(r.peers, consumer.node)
+	}
 }
 
 // addForwarding adds consumers that acknowledge a message and send another in one transaction.

@@ -63,7 +63,7 @@ func TestCommitAheadOfItsMessage(t *testing.T) {
 		revoked, partSent bool
 		want              Kind
 	}{
-		{"rolled back", RolledBack, true, false, ""},
+		{"rolled back without a reason", RolledBack, true, false, NeedlessRollback},
 		{"an outage has taken the credit", Committed, true, false, PartialTransaction},
 		{"the credit was used up", Committed, false, false, CommitOvertakes},
 		{"a part was sent", Committed, true, true, CommitOvertakes},

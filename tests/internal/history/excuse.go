@@ -73,11 +73,6 @@ func (c *checker) worksFrom(on route, at Time) Time {
 	return at
 }
 
-// waitedInVain reports whether a request has waited for all of its patience, on a route that may have been out for so long.
-func (c *checker) waitedInVain(on route, from, to Time, patience time.Duration) bool {
-	return min(to, c.worksFrom(on, from))-from >= patience
-}
-
 // wasCutOff reports whether the router of one of the consumers was stopped, or had no path to its broker, between two times. The broker
 // then gives that consumer's messages to others.
 func (c *checker) wasCutOff(from, to Time, receipts ...*Receipt) bool {

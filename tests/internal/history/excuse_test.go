@@ -125,21 +125,23 @@ func TestRollbackForLackOfCredit(t *testing.T) {
 func TestSlowPathExcusesOnlyAWait(t *testing.T) {
 	const long, delay = 2 * time.Minute, 200 * time.Millisecond
 	here, there := on("here", 0), on("there", 0)
+	crossed, other := []Path{{"here", "B"}}, []Path{{"there", "B"}, {"here", "C"}}
 	for name, tt := range map[string]struct {
 		fault Fault
 		wait  Time
 		want  Kind
 	}{
-		"silence":             {Fault{Effects: here, End: long}, 7 * time.Second, Stalled},
-		"delay":               {Fault{Effects: here, End: long, Delay: delay}, 7 * time.Second, ""},
-		"beyond the delay":    {Fault{Effects: here, End: long, Delay: delay}, 10 * time.Second, Stalled},
-		"delay elsewhere":     {Fault{Effects: there, End: long, Delay: delay}, 7 * time.Second, Stalled},
-		"earlier delay":       {Fault{Effects: here, End: 59 * time.Second, Delay: delay}, 7 * time.Second, Stalled},
-		"fair share":          {Fault{End: long, BusyTrip: time.Second}, 7 * time.Second, ""},
-		"beyond the share":    {Fault{End: long, BusyTrip: time.Second}, 9 * time.Second, Stalled},
-		"slow link as damage": {Fault{Effects: here, End: long, BusyTrip: time.Second}, 30 * time.Second, ""},
-		"beyond its end":      {Fault{Effects: here, End: long, BusyTrip: time.Second}, 70 * time.Second, Stalled},
-		"slow link elsewhere": {Fault{Effects: there, End: long, BusyTrip: time.Second}, 30 * time.Second, Stalled},
+		"silence":               {Fault{Effects: here, End: long}, 7 * time.Second, Stalled},
+		"delay":                 {Fault{Effects: here, End: long, Delay: delay}, 7 * time.Second, ""},
+		"beyond the delay":      {Fault{Effects: here, End: long, Delay: delay}, 10 * time.Second, Stalled},
+		"delay elsewhere":       {Fault{Effects: there, End: long, Delay: delay}, 7 * time.Second, Stalled},
+		"earlier delay":         {Fault{Effects: here, End: 59 * time.Second, Delay: delay}, 7 * time.Second, Stalled},
+		"fair share":            {Fault{End: long, BusyTrip: time.Second, Slows: crossed}, 7 * time.Second, ""},
+		"share of other routes": {Fault{End: long, BusyTrip: time.Second, Slows: other}, 7 * time.Second, Stalled},
+		"beyond the share":      {Fault{End: long, BusyTrip: time.Second, Slows: crossed}, 9 * time.Second, Stalled},
+		"slow link as damage":   {Fault{Effects: here, End: long, BusyTrip: time.Second}, 30 * time.Second, ""},
+		"beyond its end":        {Fault{Effects: here, End: long, BusyTrip: time.Second}, 70 * time.Second, Stalled},
+		"slow link elsewhere":   {Fault{Effects: there, End: long, BusyTrip: time.Second}, 30 * time.Second, Stalled},
 	} {
 		t.Run(name, func(t *testing.T) {
 			expect := func(step func(*script), want Kind) {
@@ -182,7 +184,7 @@ func TestOnlyASlowLinkOnItsRouteExcusesAnExpiredMessage(t *testing.T) {
 	}
 }
 
-func TestOnlyBusyConsumersOfAPlainAddressExcuseAWait(t *testing.T) {
+func TestOnlySendersToABusyPlainAddressKeepWaiting(t *testing.T) {
 	plain, other, queue := &Destination{Kind: Routed}, &Destination{Kind: Routed}, &Destination{Kind: Queue}
 	for name, tt := range map[string]struct {
 		to, consumed *Destination

@@ -16,27 +16,6 @@ func (c *checker) checkOutcome(s *Send) {
 	}
 }
 
-// stalled reports whether a wait for a queue or topic has lasted although its route had to work. Routers leave a path that is silent, but
-// not one that is only slow, so a detour does not shorten that wait.
-func (c *checker) stalled(on route, from, to Time) bool {
-	if (on.to.Kind != Queue && on.to.Kind != Topic) || on.to.Pauses || to-from <= stallLimit {
-		return false
-	}
-	due := c.worksFrom(on, from) + stallLimit
-	for _, f := range c.faults {
-		switch {
-		case f.Start > due || f.End < from:
-		case !f.has(Interrupted, on):
-			due += tripsPerRequest * f.BusyTrip
-		case f.BusyTrip > 0:
-			due = max(due, f.End+stallLimit)
-		default:
-			due += delaysPerRequest * f.Delay
-		}
-	}
-	return to > due
-}
-
 func (c *checker) stallKind() Kind {
 	if c.Flooded {
 		return Starved
@@ -46,14 +25,11 @@ func (c *checker) stallKind() Kind {
 
 // mayReject implements the table "When a send fails".
 func (c *checker) mayReject(s *Send) bool {
-	on, from := s.route(), s.Sent
-	if s.To.Pauses {
-		from = max(from, s.Answered-sendPatience-storeLag) // until then it may have waited for room
-	}
+	on := s.route()
 	switch {
 	case c.Flooded && strings.Contains(s.Reason, "messageMemory did not allow it to wait"):
 		return c.affected(Interrupted, on, s.Sent, s.Answered)
-	case c.waitedInVain(on, from, s.Answered, sendPatience):
+	case c.waitedInVain(on, s.Sent, s.Answered, sendPatience):
 		return s.Result == InDoubt || s.To.Kind == Temporary || strings.Contains(s.Reason, "qd:queue-unavailable")
 	case s.To.Kind == Temporary:
 		gone := s.To.CreatorLeft <= s.Answered || c.affected(Offline|MemoryLost, route{s.To.CreatorRouter, s.To}, s.Sent, s.Answered)
@@ -89,14 +65,23 @@ func (c *checker) checkCommits() {
 func (c *checker) mayRollBack(x *Transaction, r *Receipt) bool {
 	on := x.route()
 	switch {
-	case x.With.Pauses && strings.Contains(x.Reason, "is full"), slices.ContainsFunc(c.sendsIn[x], func(s *Send) bool { return s.Overtaken }):
+	case x.With.Pauses && strings.Contains(x.Reason, "is full"):
 		return true
 	case !c.keptLinks(on, x.Began, x.Ended), c.waitedInVain(on, x.Began, x.Ended, commitPatience):
 		return true
-	case x.MayBuffer && (x.OutOfCredit || c.worksFrom(on, x.Began) > x.Began) && strings.Contains(x.Reason, "may have overtaken"):
+	case strings.Contains(x.Reason, "may have overtaken") && c.mayLackCredit(x):
 		return true
 	}
 	return r != nil && c.wasCutOff(r.Arrived, x.Ended, r) // its consumer has lost the message
+}
+
+// mayLackCredit reports whether a router may fail a commit because the sender had no credit (QUEUE 5.10). It holds a commit that has
+// overtaken a message until that message follows, and gives up only after commitPatience; stalled judges that wait.
+func (c *checker) mayLackCredit(x *Transaction) bool {
+	hasOvertaken := slices.ContainsFunc(c.sendsIn[x], func(s *Send) bool { return s.Overtaken })
+	wasHeldInVain := hasOvertaken && x.Ended-x.Discharged >= commitPatience
+	beganInOutage := c.worksFrom(x.route(), x.Began) > x.Began
+	return x.MayBuffer && (x.OutOfCredit || beganInOutage || wasHeldInVain)
 }
 
 // mayDoubt reports whether no broker may have been able to tell the result of a commit.
@@ -104,13 +89,4 @@ func (c *checker) mayDoubt(x *Transaction) bool {
 	on := x.route()
 	forgot := func(f *Fault) bool { return f.has(MemoryLost, on) && !c.Clustered }
 	return c.waitedInVain(on, x.Began, x.Ended, commitPatience) || slices.ContainsFunc(c.linkLosses(on, x.Began, x.Ended), forgot)
-}
-
-// IsWorkedOff reports whether the senders of a destination, which may be nil, wait for consumers that have taken up a message in the last
-// period. Without a broker, credit and outcomes come only as fast as those work.
-func (h *History) IsWorkedOff(to *Destination, period Time) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	since := h.Now() - period
-	return to != nil && to.Kind == Routed && slices.ContainsFunc(h.receipts, func(r *Receipt) bool { return r.From.Of == to && r.Started > since })
 }

@@ -3,6 +3,7 @@ package history
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -33,8 +34,13 @@ type Fault struct {
 	Struck     Time // when it had closed its connections; 0 if it is silent, so that links may end at any time
 }
 
-// A Path leads from the clients of a router to a broker or a cluster.
+// A Path leads from the clients of a router to a broker, a cluster or a [Peer].
 type Path struct{ Router, Broker string }
+
+const peerPrefix = "the consumers at "
+
+// Peer returns the name that takes the place of a broker's in a path to a router's consumers of a plain address.
+func Peer(router string) string { return peerPrefix + router }
 
 // An Effect is a set of things that a fault may do to a path.
 type Effect uint8
@@ -68,7 +74,10 @@ func (r *Receipt) route() route     { return route{r.Router, r.From.Of} }
 func (x *Transaction) route() route { return route{x.Router, x.With} }
 
 func (r route) includes(p Path) bool {
-	return p.Router == r.router && (r.to.Brokers == nil || slices.Contains(r.to.Brokers, p.Broker))
+	if r.to.Brokers == nil {
+		return p.Router == r.router && !strings.HasPrefix(p.Broker, peerPrefix)
+	}
+	return p.Router == r.router && slices.Contains(r.to.Brokers, p.Broker)
 }
 
 // slows reports whether the fault is a slow link that may lie on a route. Its effects have the paths that another fault has added.

@@ -21,14 +21,15 @@ type History struct {
 	Flooded        bool // other clients fill the routers' memory and the links between them
 	Clustered      bool // the crash of a broker repeats no message of a durable queue or subscription
 
-	mu         sync.Mutex
-	sends      []*Send
-	readers    []*Reader
-	receipts   []*Receipt // in the order in which their processing started
-	txns       []*Transaction
-	faults     []*Fault
-	placements []placement
-	violations []Violation // those that applications noticed themselves
+	mu          sync.Mutex
+	sends       []*Send
+	readers     []*Reader
+	attachments []*Attachment // in the order of their start
+	receipts    []*Receipt    // in the order in which their processing started
+	txns        []*Transaction
+	faults      []*Fault
+	placements  []placement
+	violations  []Violation // those that applications noticed themselves
 }
 
 // New starts a history.
@@ -41,9 +42,10 @@ func (h *History) Now() Time { return time.Since(h.start) }
 type Destination struct {
 	Name      string
 	Kind      DestinationKind
-	Brokers   []string // those that host it; nil = any may
+	Brokers   []string // those that host it; nil = any may. A plain address has the [Peer] of each router with a consumer
 	Created   Time     // if an application has created it
-	Pauses    bool     // it is often full, so its senders may wait for any time
+	Pauses    bool     // it is often full, so its senders wait for its consumers
+	Bulk      bool     // its messages fill a slow link, so they may wait until that link has recovered
 	Sharded   bool     // several brokers have it, so it keeps order only within a group
 	Exclusive bool     // it has a single active consumer
 
@@ -168,6 +170,25 @@ func (h *History) AddReader(r *Reader) *Reader {
 	r.Confirmed = h.Now()
 	h.readers = append(h.readers, r)
 	return r
+}
+
+// An Attachment is the time for which a consumer had one link to a queue or a plain address.
+type Attachment struct {
+	To       *Destination
+	Consumer string
+	Router   string // the consumer's
+
+	Attached, Left Time
+}
+
+// AddAttachment records a consumer's link that has just been confirmed, and returns the function that records its end.
+func (h *History) AddAttachment(a *Attachment) (leave func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	a.Attached = h.Now()
+	a.Left = never
+	h.attachments = append(h.attachments, a)
+	return func() { a.Left = h.Now() }
 }
 
 // A Receipt is one processing of a message by a consumer.
