@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -61,6 +62,19 @@ func shareLink(r *run, n *node, f *history.Fault) func() {
 	return end
 }
 
+// floodSizes are the sizes of the two floods' messages.
+var floodSizes = [2]int{2000, 6000}
+
+// windowRate returns the most bytes a second that a configured linkCapacity lets a flood send over a slow link: one window in each round
+// trip of its three connections. The default window follows the path (RT E46a), and sets no such limit.
+func (r *run) windowRate(size int, f *history.Fault) int {
+	if r.linkCapacity == 0 {
+		return math.MaxInt
+	}
+	trip := f.BusyTrip + 2*3*r.latency
+	return int(float64(r.linkCapacity*size) / trip.Seconds())
+}
+
 // compareFloods floods a link from one end, and reports unequal shares of its rate. The floods do not cross an uplink that stands by.
 func (r *run) compareFloods(link [2]*node, rate int, f *history.Fault) {
 	const period = 30 * time.Second
@@ -68,7 +82,7 @@ func (r *run) compareFloods(link [2]*node, rate int, f *history.Fault) {
 	from := r.random.IntN(2)
 	var floods sync.WaitGroup
 	var got [2]int
-	for i, size := range []int{2000, 6000} {
+	for i, size := range floodSizes {
 		a := &app{run: r, name: fmt.Sprint("flood", i, "-", f.Start.Milliseconds()), random: rand.New(rand.NewPCG(r.random.Uint64(), 0)), retry: time.Second}
 		floods.Go(func() {
 			a.tryAtPort(link[from], link[from].Clients, func(s *Session) {
@@ -79,43 +93,10 @@ func (r *run) compareFloods(link [2]*node, rate int, f *history.Fault) {
 	}
 	r.wait(period)
 	floods.Wait()
-	least, share := min(got[0], got[1]), rate/(len(r.nodes)+len(got))
-	if isCrossed && r.harmless != nil && (least < share/2 || least < max(got[0], got[1])/2) {
+	share := max(rate/(len(r.nodes)+len(got)), got[0], got[1])
+	isStarved := func(i int) bool { return got[i] < min(share, r.windowRate(floodSizes[i], f))/2 }
+	if isCrossed && r.harmless != nil && (isStarved(0) || isStarved(1)) {
 		r.history.Report(history.Starved, f.Start, "two floods from %s have %v of %d bytes a second", link[from].ID, got, rate)
-	}
-}
-
-// isInUse reports whether a link carries the messages between its two ends. An edge router uses only one of its uplinks.
-func (r *run) isInUse(link [2]*node) bool {
-	return !link[0].isEdge() || slices.ContainsFunc(link[0].Query(r, "connection", "role", "container", "active"), func(c Attributes) bool {
-		return c["role"] == "edge" && c["container"] == link[1].ID && c["active"] == true
-	})
-}
-
-// The floods take the active uplink A, where they get a tenth of the expected rate. That says nothing about the uplink C.
-func TestFloodsAreComparedOnlyOnTheActiveUplink(t *testing.T) {
-	t.Parallel()
-	for name, want := range map[string]int{"A": 1, "C": 0} {
-		t.Run(name, func(t *testing.T) {
-			Simulate(t, 100*time.Millisecond, func(s *Simulation) {
-				r := &run{Simulation: s, random: rand.New(rand.NewPCG(1, 1)), history: history.New()}
-				a, b, c, edge := r.add(Interior(r, "A")), r.add(Interior(r, "B")), r.add(Interior(r, "C")), r.add(Edge(r, "edge"))
-				for _, link := range [][2]*node{{b, a}, {c, b}, {edge, a}, {edge, c}} {
-					r.connect(link[0], link[1])
-				}
-				for _, n := range []*node{a, edge, b, c} {
-					n.start()
-					time.Sleep(10 * time.Second)
-				}
-				const rate = 12_000
-				r.Network.Limit(simnet.Between("edge", "A"), rate/10)
-				r.harmless = &damage{}
-				r.compareFloods([2]*node{edge, map[string]*node{"A": a, "C": c}[name]}, rate, &history.Fault{})
-				if got := r.history.Check(); len(got) != want {
-					s.Errorf("got the violations %v, want %d", got, want)
-				}
-			})
-		})
 	}
 }
 
@@ -131,4 +112,48 @@ func flood(out *Sender, in *Receiver, size, rate int, period time.Duration) int 
 		}
 	}
 	return len(in.Unread()) * size / int(period.Seconds())
+}
+
+// isInUse reports whether a link carries the messages between its two ends. An edge router uses only one of its uplinks.
+func (r *run) isInUse(link [2]*node) bool {
+	return !link[0].isEdge() || slices.ContainsFunc(link[0].Query(r, "connection", "role", "container", "active"), func(c Attributes) bool {
+		return c["role"] == "edge" && c["container"] == link[1].ID && c["active"] == true
+	})
+}
+
+// The floods take the active uplink A, where they get a tenth of the expected rate. That is no violation if they are to test the uplink C,
+// or if a window of one message lets them send no more.
+func TestOnlyFloodsThatCanFillALinkAreCompared(t *testing.T) {
+	t.Parallel()
+	const rate, latency, busyTrip = 12_000, 100 * time.Millisecond, 10 * time.Second
+	for name, tt := range map[string]struct {
+		uplink       int // the index of its interior router
+		linkCapacity int
+		violations   int
+	}{
+		"active uplink":  {0, 0, 1},
+		"standby uplink": {2, 0, 0},
+		"large window":   {0, 250, 1},
+		"small window":   {0, 1, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			Simulate(t, latency, func(s *Simulation) {
+				r := &run{Simulation: s, latency: latency, random: rand.New(rand.NewPCG(1, 1)), history: history.New()}
+				a, b, c, edge := r.add(Interior(r, "A")), r.add(Interior(r, "B")), r.add(Interior(r, "C")), r.add(Edge(r, "edge"))
+				for _, link := range [][2]*node{{b, a}, {c, b}, {edge, a}, {edge, c}} {
+					r.connect(link[0], link[1])
+				}
+				for _, n := range []*node{a, edge, b, c} {
+					n.start()
+					time.Sleep(10 * time.Second)
+				}
+				r.Network.Limit(simnet.Between(edge.ID, a.ID), rate/10)
+				r.harmless, r.linkCapacity = &damage{}, tt.linkCapacity
+				r.compareFloods([2]*node{edge, r.nodes[tt.uplink]}, rate, &history.Fault{BusyTrip: busyTrip})
+				if got := r.history.Check(); len(got) != tt.violations {
+					s.Errorf("got the violations %v, want %d", got, tt.violations)
+				}
+			})
+		})
+	}
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -16,7 +17,7 @@ var variations = []struct {
 }{
 	{"small frames", setting("maxFrameSize: 2048", "listener", "connector")},
 	{"small sessions", setting("maxSessionFrames: 16", "listener", "connector")},
-	{"small link capacity", setting("linkCapacity: 20", "listener", "connector")},
+	{"small link capacity", (*run).limitLinkCapacity},
 	{"priorities", setting("priorities: 10", "queue", "queueTemplate")},
 	{"duplicate detection", setting("duplicateWindow: 100", "queue", "queueTemplate")},
 	{"little memory", (*run).limitMemory},
@@ -63,6 +64,11 @@ func setting(line string, kinds ...string) func(*run) {
 			}
 		}
 	}
+}
+
+func (r *run) limitLinkCapacity() {
+	r.linkCapacity = 20
+	setting(fmt.Sprint("linkCapacity: ", r.linkCapacity), "listener", "connector")(r)
 }
 
 func (r *run) limitMemory() {
