@@ -23,8 +23,11 @@ func (p *routerView) printCluster(frame bool) error {
 		return nil
 	}
 	p.printTable(members.table("Cluster", shown, 0))
+	if p.opts.CSV {
+		return nil
+	}
 	for _, name := range clustersSeenFromOutside(members) {
-		fmt.Fprintf(p.out, "This router is not in contact with the cluster %s. A SILENT member with a reason is running: ask its router for the cluster's state.\n",
+		fmt.Fprintf(p.out, "This router is not in contact with the cluster %s. The members that show a reason are running: run qdstat --cluster at one of them.\n",
 			p.safeLine(name))
 	}
 	return nil
@@ -53,8 +56,13 @@ func (d *diagnosis) explainClusters() {
 				continue
 			}
 			r := reason{router: s.router, option: s.targetOption(), severity: severityNormal}
+			hasLeader := d.net.hasLeader(c)
 			switch {
-			case !d.net.hasLeader(c):
+			case !hasLeader && slices.Contains(clustersSeenFromOutside(s.members), c.text("name")):
+				r.code = "no-leader"
+				r.text = fmt.Sprintf("Router %s is not in contact with the cluster %s, which serves the %s; its member is %s: %s",
+					s.router, c.text("name"), noun, c.text("status"), c.text("reason"))
+			case !hasLeader:
 				r.code, r.text = "no-leader", fmt.Sprintf("The cluster %s has no leader to serve the %s; the member at router %s is %s: %s",
 					c.text("name"), noun, s.router, c.text("status"), c.text("reason"))
 			case c.text("reason") != "" && (c.text("status") == "ACTIVE" || strings.HasPrefix(c.text("reason"), "no majority stores")):
