@@ -226,7 +226,7 @@ func (a *Agent) uplinkNote(to *destination) string {
 		return ""
 	}
 	return fmt.Sprintf("A queue or topic at router %s needs the uplink of the edge router %s. "+
-		"To create them at the edge router, set queuePlacement: local in its router section", to.router, a.routerID)
+		"To create it at the edge router instead, set queuePlacement: local in the router section there, and delete it at %[1]s if it exists", to.router, a.routerID)
 }
 
 // hasChosenMemory reports whether the operator wants the queues of this router, which has no store, in its own memory: by queuePlacement,

@@ -14,7 +14,7 @@ import (
 // MG 9.2
 func TestQueuePlacementAtAnEdgeRouter(t *testing.T) {
 	t.Parallel()
-	const advice = "needs the uplink of the edge router Site. To create them at the edge router, set queuePlacement: local"
+	const advice = "needs the uplink of the edge router Site. To create it at the edge router instead, set queuePlacement: local"
 	hub := start(t, section("router", "id: Hub", "mode: interior")+loopback("edges", "role: edge")+
 		section("broker", "dataDir: "+t.TempDir())+section("queue", "name: central"))
 	rest := listenerL + connectorTo(hub, "edges", "role: edge")
