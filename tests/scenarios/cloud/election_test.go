@@ -57,7 +57,7 @@ func TestSlowDisksElectALeaderInOneBallot(t *testing.T) {
 			leader := setSyncs(c, sync, sync)
 			timeSends(p, 5)
 			var terms []uint64
-			for range 5 {
+			for range 7 {
 				before := statusOf(leader).Term
 				leader.Process.Kill()
 				timeElection(t, c.Followers(leader)...)
@@ -66,8 +66,8 @@ func TestSlowDisksElectALeaderInOneBallot(t *testing.T) {
 				terms = append(terms, statusOf(leader).Term-before)
 				timeSends(p, 5)
 			}
-			if slices.Min(terms) != 1 { // a split vote can cost any one failover a second term
-				t.Errorf("the failovers took %v terms, want one", terms)
+			if slices.Sort(terms); terms[len(terms)/2] != 1 { // a split vote now and then costs a second term
+				t.Errorf("the failovers took %v terms, want a median of one", terms)
 			}
 		})
 	}
