@@ -17,7 +17,7 @@ var clusterTypes = []EntityType{
 			{Name: "member", Type: String,
 				Description: "id of this member. Defaults to the router id"},
 			{Name: "members", Type: String, Required: true,
-				Description: "id and cluster address of every member, including this one: n1=host:port, n2=host:port, n3=host:port. Three members tolerate one failure, and five tolerate two. A reload applies a changed list, unless this member's own address changes"},
+				Description: "id and cluster address of every member, including this one: n1=host:port, n2=host:port, n3=host:port. Three members tolerate one failure, and five tolerate two. A reload applies a changed list, unless it changes the address of a running member or this member has not joined yet"},
 			{Name: "listen", Type: String,
 				Description: "host:port on which to listen for cluster traffic. Defaults to this member's address in members"},
 			{Name: "routerPort", Type: Integer,

@@ -27,6 +27,7 @@ func TestReloadAppliesTheListOfMembers(t *testing.T) {
 	}
 	member := func(id string) string { return fmt.Sprintf("%s=127.0.0.1:%d", id, freeport.Get(t)) }
 	a, b, c := member("A"), member("B"), member("C")
+	moved := member("A")
 	ab, abc := a+","+b, a+","+b+","+c
 	r := start(t, file(a))
 	r.memberBecomes(cluster.Active, "")
@@ -40,7 +41,8 @@ func TestReloadAppliesTheListOfMembers(t *testing.T) {
 		{name: "with a size", file: file(abc, "size: 2"), listed: abc, done: true},
 		{name: "malformed", file: file(a + ",B"), listed: abc, error: `c.conf:\d+: .*members.*'B' does not have the form`},
 		{name: "without itself", file: file(b), listed: abc, error: "'A' is not among the members"},
-		{name: "own address", file: file(member("A")), listed: abc, needsRestart: "brokerCluster/c1 members (this member's own address has changed)"},
+		{name: "own address", file: file(moved), listed: abc,
+			needsRestart: fmt.Sprintf("brokerCluster/c1 members (member A is running at %s, but would be called at %s: check the list first)", a[2:], moved[2:])},
 		{name: "own id", file: file(ab, "member: B"), listed: abc, needsRestart: "brokerCluster"},
 		{name: "with another attribute", file: file(ab, "electionTimeout: 900"), listed: ab, done: true, needsRestart: "brokerCluster"},
 		{name: "the first list", file: file(a), listed: a, done: true},
@@ -97,10 +99,14 @@ func TestNewcomerDoesNotBlameTheCluster(t *testing.T) {
 			if why := a.tool(tool.Qdstat("test"), "l", "--why", "q"); blames.MatchString(why) {
 				t.Errorf("--why blames the cluster:\n%s", why)
 			}
+			const remark = "not in contact with the cluster c1"
 			for r, want := range map[*testServer]bool{a: false, b: true} {
-				if table := r.tool(tool.Qdstat("test"), "l", "--cluster"); strings.Contains(table, "not in contact with the cluster c1") != want {
+				if table := r.tool(tool.Qdstat("test"), "l", "--cluster"); strings.Contains(table, remark) != want {
 					t.Errorf("--cluster prints the following; want a remark on its view: %v\n%s", want, table)
 				}
+			}
+			if csv := b.tool(tool.Qdstat("test"), "l", "--cluster", "--csv"); strings.Contains(csv, remark) {
+				t.Errorf("--csv prints more than its rows:\n%s", csv)
 			}
 		})
 	}

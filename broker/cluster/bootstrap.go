@@ -97,9 +97,6 @@ func (m *Member) bootstrapOrJoin() error {
 	}
 	self, listed := m.Status(), m.listed.Load()
 	d, why := decideStartup(&self, m.pollAddresses(), listed.size)
-	if m.listed.Load() != listed { // the poll may have missed members of the new list
-		return nil
-	}
 	if d != actionJoin { // a join can fail repeatedly, and sets its own reason
 		m.setWhy(why)
 	}

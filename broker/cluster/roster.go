@@ -33,17 +33,39 @@ func (l *memberList) addressOf(id string) string {
 	return ""
 }
 
-// ErrOwnAddress is the error of [Member.SetListed] for a list that needs a restart.
-var ErrOwnAddress = errors.New("this member's own address has changed")
-
-// SetListed replaces [Options.Members] and [Options.Size]. It neither adds a member to a running cluster nor removes one. The member
-// listens at its own address, so the list must keep that.
+// SetListed replaces [Options.Members] and [Options.Size]. It neither adds a member to a running cluster nor removes one.
+//
+// One wrong file may reach all members at once, so SetListed refuses what could break the cluster: another address for a member that
+// answers, and any list while the list may still bootstrap a cluster. A restart applies those, one member at a time.
 func (m *Member) SetListed(members []Peer, size int) error {
-	list := newMemberList(members, size)
-	if list.addressOf(m.opt.Member) != m.address() {
-		return ErrOwnAddress
+	servers := m.servers()
+	if len(servers) == 0 {
+		return errors.New("this member has not joined its cluster yet")
 	}
-	m.listed.Store(list)
+	running := []string{m.opt.Member}
+	for _, s := range m.answeringPeers() {
+		running = append(running, s.Member)
+	}
+	next := newMemberList(members, size)
+	if err := m.listed.Load().checkAddresses(next, servers, running); err != nil {
+		return err
+	}
+	m.listed.Store(next)
+	return nil
+}
+
+// checkAddresses returns an error if the next list would give a running member another address. servers is Raft's configuration.
+func (l *memberList) checkAddresses(next *memberList, servers []raft.Server, running []string) error {
+	for _, id := range running {
+		logged := ""
+		if i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == id }); i >= 0 {
+			logged = string(servers[i].Address)
+		}
+		now, then := cmp.Or(l.addressOf(id), logged), cmp.Or(next.addressOf(id), logged)
+		if then != now && then != "" {
+			return fmt.Errorf("member %s is running at %s, but would be called at %s: check the list first", id, now, then)
+		}
+	}
 	return nil
 }
 
@@ -62,15 +84,20 @@ func (m *Member) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	return "", fmt.Errorf("%s is not in the configuration", id)
 }
 
-// peers returns all members, including this one: from the latest Raft configuration that this member has had, or else from the
-// configured list.
-func (m *Member) peers() []Peer {
-	var servers []raft.Server
+// servers returns the latest Raft configuration that this member has had. It is empty until the member has joined a cluster.
+func (m *Member) servers() []raft.Server {
 	if node := m.raft.Load(); node != nil {
-		servers = raftServers(node)
-	} else if last := m.lastServers.Load(); last != nil {
-		servers = *last
+		return raftServers(node)
 	}
+	if last := m.lastServers.Load(); last != nil {
+		return *last
+	}
+	return nil
+}
+
+// peers returns all members, including this one: from Raft's configuration, or else from the configured list.
+func (m *Member) peers() []Peer {
+	servers := m.servers()
 	if len(servers) == 0 {
 		return m.Listed()
 	}

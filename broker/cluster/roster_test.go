@@ -1,26 +1,51 @@
 package cluster
 
 import (
-	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/store"
 )
 
 // QUEUE 13.7
-func TestListIsReplacedBeforeTheBootstrap(t *testing.T) {
+func TestNewListCannotBootstrapACluster(t *testing.T) {
 	t.Parallel()
 	absent := listenLocally(t)
 	absent.Close()
 	o := optionsWithPeer(t, t.TempDir(), absent.Addr().String())
 	m := startMember(t, o)
 	defer m.Close()
-	if err := m.SetListed([]Peer{{"n2", "elsewhere:1"}}, 0); !errors.Is(err, ErrOwnAddress) || !slices.Equal(m.peers(), o.Members) {
-		t.Errorf("a new own address gives the error %v and the members %v", err, m.peers())
+	if err := m.SetListed(o.Members[1:], 0); err == nil || !slices.Equal(m.peers(), o.Members) {
+		t.Errorf("a list with only the member itself gives the error %v and the members %v", err, m.peers())
 	}
-	noError(t, m.SetListed(o.Members[1:], 0))
-	eventually(t, "a cluster of the new list", func() bool { return slices.Equal(m.Status().Members, []string{"n2"}) })
+}
+
+// QUEUE 13.7: A, B and D are running. B has moved since it joined, and the list lacks D.
+func TestNewListKeepsTheAddressesOfRunningMembers(t *testing.T) {
+	servers := []raft.Server{{ID: "A", Address: "a:1"}, {ID: "B", Address: "old:1"}, {ID: "C", Address: "c:1"}, {ID: "D", Address: "d:1"}}
+	a, b, c := Peer{"A", "a:1"}, Peer{"B", "b:1"}, Peer{"C", "c:1"}
+	for _, tt := range []struct {
+		name    string
+		next    []Peer
+		refusal string
+	}{
+		{"a new member", []Peer{a, b, c, {"E", "e:1"}}, ""},
+		{"a member that has joined", []Peer{a, b, c, {"D", "d:1"}}, ""},
+		{"a silent member moves", []Peer{a, b, {"C", "new:1"}}, ""},
+		{"a silent member is left out", []Peer{a, b}, ""},
+		{"a wrong address", []Peer{a, {"B", "b:2"}, c}, "member B is running at b:1, but would be called at b:2"},
+		{"a wrong address for a member that has joined", []Peer{a, b, c, {"D", "d:2"}}, "member D is running at d:1"},
+		{"only the outdated address of the log remains", []Peer{a, c}, "would be called at old:1"},
+	} {
+		err := newMemberList([]Peer{a, b, c}, 0).checkAddresses(newMemberList(tt.next, 0), servers, []string{"A", "B", "D"})
+		if (err == nil) != (tt.refusal == "") || !strings.Contains(fmt.Sprint(err), tt.refusal) {
+			t.Errorf("%s: got %v, want %q", tt.name, err, tt.refusal)
+		}
+	}
 }
 
 // QUEUE 13.7
