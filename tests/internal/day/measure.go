@@ -32,7 +32,9 @@ type Figure struct {
 	Measure Measure
 }
 
-func (f Figure) String() string { return fmt.Sprintf("%s, %s: %s", f.Step.Name, f.Flow.Name, f.Measure) }
+func (f Figure) String() string {
+	return fmt.Sprintf("%s, %s: %s", f.Step.Name, f.Flow.Name, f.Measure)
+}
 
 func compareFigures(a, b Figure) int {
 	return cmp.Or(a.Step.order-b.Step.order, strings.Compare(a.Flow.Name, b.Flow.Name), cmp.Compare(a.Measure, b.Measure))
