@@ -11,6 +11,13 @@ import (
 	"qdrouter/broker/queue"
 )
 
+// Each file NAME_host.go connects the broker to a deciding package. That package's tests play the host, and so cannot notice a call that
+// the broker omits. These are the contracts that the hosts must keep.
+//
+//   - quota_host.go: the usage of each user, tenant and template, and the total, equal the sums over the queues, links, transactions and
+//     records. See checkTotals.
+//   - release_host.go: a link is charged for the releases that it remembers. See checkReceiver.
+
 // CheckInvariants returns an error for each invariant of the broker's state that does not hold, or nil. It changes nothing, and may
 // be called at any time. It holds the broker's lock for a time that is proportional to the queues, links and unsettled deliveries.
 //
@@ -157,6 +164,7 @@ func (a *audit) checkReceiver(l *outLink, unsettled int) {
 	_, registered := l.n.receivers[l]
 	a.require(registered, "the link %q is not a receiver of its queue", l.e.Name)
 	a.require(l.place != nil || l.e.Credit() == 0 || l.outputBlocked || l.s.c.quiesced, "the link %q has credit, and is not ready", l.e.Name)
+	a.require(l.linkAccount.Charged() >= l.releases.Size(), "the link %q is not charged for the %d bytes of its releases", l.e.Name, l.releases.Size())
 	a.require(l.unsettled == unsettled, "the link %q counts %d unsettled deliveries and has %d", l.e.Name, l.unsettled, unsettled)
 }
 
@@ -351,7 +359,11 @@ func (a *audit) checkIndexes() {
 	for name, n := range k.records {
 		a.require(!n.q.Gone(), "the record %q is deleted", name)
 	}
-	for n := range k.forwarders {
+	for id, l := range k.movingLinks {
+		a.require(l.f.link == l, "the forwarding link %q has ended, and still counts as moving messages", id)
+	}
+	for n, f := range k.forwarders {
+		a.require(f.storing >= 0, "the queue %q waits for %d commits of its forwarding link", n.q.Definition.Name, f.storing)
 		a.require(!n.q.Gone() || k.closed || k.storeErr != nil || k.interrupted > 0, "the deleted queue %q still forwards", n.q.Definition.Name)
 	}
 	for alias, n := range k.aliases {

@@ -8,7 +8,8 @@ import (
 	"qdrouter/management/internal/sections"
 )
 
-// A sectionHost is the [sections.Host] of an agent. The agent's lock must be held.
+// A sectionHost is the [sections.Host] of an agent. The agent's lock must be held. It only reads the agent and its brokers, so it has no
+// state to conserve.
 type sectionHost struct{ a *Agent }
 
 func (h sectionHost) Define(e *config.Entity) (*queue.Definition, error) { return h.a.definitionOf(e) }

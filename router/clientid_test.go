@@ -26,7 +26,8 @@ func TestUnreadHolderKeepsItsID(t *testing.T) {
 				claim := func(p *peer) <-chan *amqp.Error {
 					verdict := make(chan *amqp.Error, 1)
 					g.r.callCore(func(r *core) {
-						r.clientIDs.NewClaim(gate.Principal{Container: "billing"}, false, connPeer{p.c}, func(e *amqp.Error) { verdict <- e }).Start()
+						p.c.in.clientID = r.clientIDs.NewClaim(gate.Principal{Container: "billing"}, false, connPeer{p.c}, func(e *amqp.Error) { verdict <- e })
+						p.c.in.clientID.Start()
 					})
 					return verdict
 				}

@@ -8,7 +8,28 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/outbox"
 )
+
+// Each file NAME_host.go connects the router to a deciding package. That package's tests play the host, and so cannot notice a call that
+// the router omits. These are the contracts that the hosts must keep. The checks are in this file and in invariants_*.go.
+//
+//   - binding_host.go: a binding and its links refer to each other, and an address counts exactly its consumers that use broker links.
+//     An external shard is marked as full only for a pause after its latest rejection, and a consumer that polls shards has a timer.
+//   - catalog_host.go: the catalog counts exactly the address configurations with Brokered.
+//   - clientid_host.go: a client's claim for an id is in the table, and ends with its connection.
+//   - deflate_host.go: a connection compresses only if both routers have agreed to that.
+//   - fair_host.go: every delivery that waits for another router has a place, and a link that is empty refers to no flow. The scheduler's
+//     counts equal the links that wait. Every sender that has left is counted as a departure.
+//   - gate_host.go: the counts that policy limits equal the peer's open links.
+//   - incident_host.go: nothing to conserve. It only adds to a history that bounds itself.
+//   - merge_host.go: nothing to conserve. Each request ends by itself, and package merge owns the rest.
+//   - meter_host.go: the meter is busy exactly while a link waits for its turn.
+//   - outbox_host.go: a connection has one buffer for each open binding of its senders. A buffer's counts equal its messages, and those
+//     are charged to their session and connection.
+//   - shardturn_host.go: a turn lists exactly the consumers and open transactions that refer to it.
+//   - txn_host.go: a transaction ends with its coordinator, has at most one discharge, and is charged for its deferred messages.
+//   - window_host.go: the use of the pool equals the sum of the enlargements of the open senders.
 
 // CheckInvariants returns an error that lists every broken invariant of the router's state, or nil. It is meant for tests: it
 // changes nothing, but holds up the core while it visits every address, link and unsettled delivery.
@@ -19,17 +40,17 @@ func (r *Router) CheckInvariants() error { return r.checkInvariants(true) }
 
 // checkInvariants is CheckInvariants. Unless idle is set, it leaves out the invariants that a running goroutine breaks for a moment.
 func (r *Router) checkInvariants(idle bool) error {
-	k := &invariantCheck{core: r.enterCore(true), idle: idle}
+	k := &invariantCheck{core: r.enterCore(true), idle: idle, endedFlows: map[any]bool{}}
 	defer k.leaveCore()
 	links, _ := r.links.all()
 	linksOf := make(map[*Conn][]*link)
 	for _, l := range links {
 		linksOf[l.conn] = append(linksOf[l.conn], l)
 	}
-	conns := r.allConns()
+	conns, buffersOf := r.allConns(), k.buffersByConn()
 	for _, c := range conns {
 		s := c.lock()
-		k.checkConn(s, linksOf[c])
+		k.checkConn(s, linksOf[c], buffersOf[c])
 		s.unlock()
 		delete(linksOf, c)
 	}
@@ -38,11 +59,17 @@ func (r *Router) checkInvariants(idle bool) error {
 			k.failf(c, "has ended, but %d of its links are registered", len(left))
 		}
 		k.checkBudgets(conns)
+		k.checkWindowPool()
+		k.checkDepartures()
+		k.checkClientIDs(conns)
+		k.checkExternalShards()
 	}
 	k.checkAddresses()
 	k.checkRoutes()
 	k.checkBindings()
+	k.checkDirectConsumers()
 	k.checkCalls()
+	k.checkCatalog()
 	return errors.Join(k.broken...)
 }
 
@@ -51,6 +78,10 @@ type invariantCheck struct {
 	*core
 	idle   bool
 	broken []error
+
+	// Sums over the connections.
+	enlargedBytes int64        // of the senders' windows
+	endedFlows    map[any]bool // the connections and sessions whose senders have left
 }
 
 // failf records a broken invariant of subject.
@@ -75,6 +106,11 @@ func (k *invariantCheck) require(holds bool, subject any, rule string) {
 	if !holds {
 		k.failf(subject, "%s", rule)
 	}
+}
+
+// requirer returns require for one subject, as the Check methods of the deciding packages take it.
+func (k *invariantCheck) requirer(subject any) func(holds bool, rule string) {
+	return func(holds bool, rule string) { k.require(holds, subject, rule) }
 }
 
 // requireCount compares a counter of subject with the number that it must equal.
@@ -147,50 +183,17 @@ func (k *invariantCheck) checkRoutes() {
 	k.requireCount("routes", "the count of neighbours", int(k.neighbours.Load()), up)
 }
 
-func (k *invariantCheck) checkBindings() {
-	holds := make(map[*addressEntry]int)
-	for name, bindings := range k.queueBindings.byName {
-		for b := range bindings {
-			k.require(b.name == name && b.State != bindstate.Closed, b, "a registered binding must have its name and be open")
-			k.require(b.client.removed == (b.State == bindstate.Leaving), b, "it must end with its link")
-			k.require(b.State != bindstate.Leaving || b.departure != nil || b.flushing || (!b.isSender() && len(b.lost) > 0), b,
-				"it must leave within a time limit, unless it has messages to send or a lost consumer link to end")
-			owner := b.client.binding
-			if b.Kind == bindstate.Anonymous {
-				owner = b.client.conn.anonymous.byLink[b.client][name]
-			}
-			k.require(owner == b || b.flushing, b, "its link must refer back to it")
-			k.require(b.State != bindstate.Waypoint || len(b.links) == 0, b, "it must not use both the waypoint and broker links")
-			k.require(b.Kind != bindstate.Relay || len(b.links) == 1, b, "a relay must have one broker link")
-			if b.entry != nil {
-				holds[b.entry]++
-			}
-			k.checkBrokerLinks(b)
-		}
+// checkConn checks the state that c's lock guards. links are its registered links, and buffers those of its open bindings.
+func (k *invariantCheck) checkConn(c *lockedConn, links []*link, buffers []*outbox.Buffer) {
+	charged := c.outputCharged + k.checkTransactions(c) + c.outboxes.Check(buffers, k.requirer(c.Conn))
+	k.checkWindows(links)
+	k.checkFairOutput(c, links)
+	k.checkCompression(c)
+	k.checkShardTurns(c, links)
+	if k.idle {
+		k.checkLeftSenders(c, links)
+		k.checkLinkCounts(c, links)
 	}
-	for a, n := range holds {
-		k.require(k.inTable(a) && a.refs-a.hops >= n, a, "its bindings must hold it in the table")
-	}
-}
-
-func (k *invariantCheck) checkBrokerLinks(b *queueBinding) {
-	for i, x := range b.links {
-		k.require(x.binding == b && !x.retired && !x.ended, b, "its broker links must be its own and in service")
-		k.require(!x.link.removed, b, "it must drop a broker link that has ended")
-		sameHost := func(y *brokerLink) bool { return y.host == x.host }
-		k.require(!slices.ContainsFunc(b.links[:i], sameHost), b, "it must have at most one broker link to each host")
-	}
-}
-
-func (k *invariantCheck) checkCalls() {
-	for c, host := range k.calls {
-		k.require(c.link != nil && !c.link.removed, host, "a watched call to it must be in progress")
-	}
-}
-
-// checkConn checks the state that c's lock guards. links are its registered links.
-func (k *invariantCheck) checkConn(c *lockedConn, links []*link) {
-	charged := c.outputCharged + k.checkTransactions(c)
 	for _, l := range links {
 		k.checkLink(l)
 		if l.in != nil {
@@ -214,22 +217,6 @@ func (k *invariantCheck) checkConn(c *lockedConn, links []*link) {
 		anonymous += len(bindings)
 	}
 	k.requireCount(c.Conn, "the count of anonymous bindings", c.anonymous.count, anonymous)
-}
-
-// checkTransactions returns the bytes that c's transactions are charged.
-func (k *invariantCheck) checkTransactions(c *lockedConn) (charged int) {
-	all := c.transactions
-	if all == nil {
-		return 0
-	}
-	all.own.Check(func(holds bool, rule string) { k.require(holds, c.Conn, rule) })
-	for open := range all.own.All {
-		t := open.(*transaction)
-		k.require(t.Sealed() || !t.coordinator.closed, c.Conn, "a transaction must end with its coordinator")
-		k.require((t.charged > 0) == (len(t.deferred) > 0), c.Conn, "a transaction must be charged for its deferred messages")
-		charged += t.charged
-	}
-	return charged
 }
 
 // checkLink checks a link whose connection is locked.

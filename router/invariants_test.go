@@ -4,9 +4,11 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/deflate"
 )
 
 // A busyRouter has an unsettled and a queued delivery, a client's link to a queue, an open transaction and another router.
@@ -90,6 +92,20 @@ func TestCheckInvariantsReportsCorruption(t *testing.T) {
 		{"its bindings must hold it in the table", func(x *busyRouter) func() { return replace(&x.binding.entry.refs, 0) }},
 		{"must be its own and in service", func(x *busyRouter) func() { return replace(&x.binding.links[0].ended, true) }},
 		{"must belong to an open binding", func(x *busyRouter) func() { return replace(&x.binding.links, nil) }},
+		{"the count of consumers with broker links is 1, want 0", func(x *busyRouter) func() { return shift(&x.binding.entry.directConsumers, int32(1)) }},
+		{"a buffer must be closed with its binding", func(x *busyRouter) func() { return replace(&x.binding.kept, nil) }},
+		{"must be listed in its shard turn", func(x *busyRouter) func() { return replace(&x.transaction.shards.turn, &shardTurn{}) }},
+		{"must have a timer", func(x *busyRouter) func() { return replace(&x.binding.client.direct.polls, true) }},
+		{"only for a pause after a rejection", func(x *busyRouter) func() {
+			shard := x.binding.links[0]
+			shard.full.Store(true)
+			shard.rejectedAt.Store(-int64(time.Minute))
+			return replace(&shard.private, true)
+		}},
+		{"senders that have left is 1, want 0", func(x *busyRouter) func() { return shift(&x.in.sess.sendersLeft, int32(1)) }},
+		{"counts 0 departures, but at least 1", func(x *busyRouter) func() { return shift(&x.in.conn.peerLeftAt, int64(1)) }},
+		{"policy counts the links", func(x *busyRouter) func() { return replace(&x.in.tally, 1) }},
+		{"compression must be agreed", func(x *busyRouter) func() { return replace(&x.in.conn.in.inflater, &deflate.Reader{}) }},
 		{"discharging exactly while", func(x *busyRouter) func() {
 			sealed := *x.transaction.Transaction
 			sealed.Seal(false)

@@ -80,6 +80,8 @@ type brokerFlow struct {
 	full       atomic.Bool // from the broker
 	othersFull atomic.Bool // from the client's router, at a relay
 
+	rejectedAt atomic.Int64 // when an external shard was last found to be full; only the invariants read it
+
 	// At the client's router, guarded by the client's connection.
 	feedsClient bool   // it leads to a consumer; set before any credit
 	numbered    uint64 // the number of a sender's latest message

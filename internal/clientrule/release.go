@@ -121,10 +121,18 @@ func (r *Releases) NoteFlow(h ReleaseHost, stops bool) {
 	}
 }
 
+// Size returns the bytes that the link is charged for the releases.
+func (r *Releases) Size() int64 {
+	if r.table == nil {
+		return 0
+	}
+	return int64(r.table.capacity) * releaseOverhead
+}
+
 // Forget drops all releases, and their charge.
 func (r *Releases) Forget(h ReleaseHost) {
 	if r.table != nil {
-		h.Charge(-int64(r.table.capacity) * releaseOverhead)
+		h.Charge(-r.Size())
 		r.table = nil
 	}
 }

@@ -276,6 +276,9 @@ func (c *Catalog) updateInUse() {
 	c.inUse.Store(len(c.hostsOfRouter) > 0 || c.brokered.Load() > 0 || c.names.KnowsBroker())
 }
 
+// Brokered returns the sum of the calls of CountBrokered.
+func (c *Catalog) Brokered() int { return int(c.brokered.Load()) }
+
 // CountBrokered handles an address configuration with Brokered that was added, with n 1, or removed, with n -1.
 func (c *Catalog) CountBrokered(n int32) {
 	c.brokered.Add(n)

@@ -110,3 +110,21 @@ func (r *Registry) moveClaims(all []*Claim) {
 		r.host.Post(func() { r.moveClaims(all[n:]) })
 	}
 }
+
+// Peers iterates over the router's clients that have a claim.
+func (r *Registry) Peers(yield func(Peer) bool) {
+	for x := range r.own {
+		if !yield(x.peer) {
+			return
+		}
+	}
+}
+
+// Check passes each invariant of the router's own claims to require.
+func (r *Registry) Check(require func(holds bool, rule string)) {
+	for x := range r.own {
+		e := r.table[x.claim.key()]
+		listed := e != nil && (e.holder == &x.claim || slices.Contains(e.waiting, &x.claim))
+		require(listed && !x.ended, "a client's claim must be in the table until it is released")
+	}
+}

@@ -38,6 +38,9 @@ func (o *Order[F]) Reset() {
 // IsMixed reports whether several flows have booked since the latest Reset. o may be nil.
 func (o *Order[F]) IsMixed() bool { return o != nil && o.mixed }
 
+// IsEmpty reports whether no flow has booked since the latest Reset.
+func (o *Order[F]) IsEmpty() bool { return o.runEnd == 0 }
+
 func (o *Order[F]) emptyMaps() {
 	o.ends, o.tails, o.left = emptied(o.ends), emptied(o.tails), emptied(o.left)
 }

@@ -201,3 +201,22 @@ func (s *Scheduler[F, L]) EndTurn(cost int64) {
 	}
 	s.shares, s.sweepAt = emptied(s.shares), 0
 }
+
+// Check recounts the links that wait, and passes each invariant to require. No turn may be in progress.
+func (s *Scheduler[F, L]) Check(require func(holds bool, rule string)) {
+	require(s.serving == nil, "a turn must be charged to its flow")
+	for i, f := range s.ready {
+		left, mixed := 0, 0
+		for j, e := range f.links {
+			require(e.share == f && e.index == j, "a link that waits must know its flow and its index")
+			if e.left {
+				left++
+			}
+			if e.head.Mixed {
+				mixed++
+			}
+		}
+		require(f.index == i && len(f.links) > 0, "a flow that waits must know its index, and have a link")
+		require(f.left == left && len(f.mixed) == mixed, "a flow's counts must equal its links")
+	}
+}

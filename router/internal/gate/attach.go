@@ -104,6 +104,13 @@ func (n *Links) AdmitClaim(who Principal) (Permit, Tally) {
 	return Permit{}, tallyClientIDs
 }
 
+// Add counts a link that has been admitted with a tally. It is for a recount.
+func (n *Links) Add(t Tally) {
+	if t != tallyNone {
+		n.counts[t]++
+	}
+}
+
 // Release stops counting a link. It clears the tally, so a second call does nothing.
 func (n *Links) Release(t *Tally) {
 	if *t != tallyNone {

@@ -67,6 +67,9 @@ func (m *Meter[U]) SetBusy(busy bool) {
 	m.busy = busy
 }
 
+// IsBusy returns the latest value of SetBusy.
+func (m *Meter[U]) IsBusy() bool { return m.busy }
+
 // Waited records bytes of a user that have waited since arrival. Before the connection was busy, they waited for something else.
 func (m *Meter[U]) Waited(user U, bytes int, arrival int64) {
 	t, wait := &m.current, m.now-max(arrival, m.busySince)

@@ -74,7 +74,8 @@ func (w *Window) MessagesIn(bytes int64) uint32 {
 	return uint32(min(max(bytes/w.presentSize(), 1), MaxMessages))
 }
 
-func (w *Window) reserved() int64 { return int64(w.extra) * int64(w.each) }
+// Reserved returns the window's part of the pool, in bytes.
+func (w *Window) Reserved() int64 { return int64(w.extra) * int64(w.each) }
 
 // Patience returns the time after which a message is no longer taken to be in transit.
 func (w *Window) Patience() time.Duration { return 3*time.Second + 4*time.Duration(w.shortest) }
@@ -127,9 +128,9 @@ func (w *Window) approach(wanted int64, p Path) {
 	extra := max(wanted-base, 0)
 	if extra+int64(w.extra) > 0 {
 		extra = max(extra, (3*int64(w.Extra())+extra)/4)
-		free := p.Budget - p.Pool.Used() + w.reserved()
+		free := p.Budget - p.Pool.Used() + w.Reserved()
 		extra = max(0, min(extra, MaxBytes/each-base, free/2/each)) // half is left to later senders
-		p.Pool.used.Add(extra*each - w.reserved())
+		p.Pool.used.Add(extra*each - w.Reserved())
 	}
 	w.extra, w.each = uint32(extra), int32(each)
 }
@@ -137,7 +138,7 @@ func (w *Window) approach(wanted int64, p Path) {
 // Reset returns the window's part of the pool, and forgets its path.
 func (w *Window) Reset(pool *Pool) {
 	if w.extra != 0 {
-		pool.used.Add(-w.reserved())
+		pool.used.Add(-w.Reserved())
 	}
 	*w = Window{}
 }

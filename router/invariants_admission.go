@@ -1,0 +1,32 @@
+package router
+
+// This file checks what peers hold because they were admitted. invariants.go lists the contracts.
+
+import (
+	"slices"
+
+	"qdrouter/router/internal/gate"
+)
+
+// checkLinkCounts recounts the links that count towards a peer's limits. The connection's reader must be idle.
+func (k *invariantCheck) checkLinkCounts(c *lockedConn, links []*link) {
+	var open gate.Links
+	for _, l := range links {
+		if !l.closed {
+			open.Add(l.tally)
+		}
+	}
+	if open != c.peerLinks {
+		k.failf(c.Conn, "policy counts the links %v, but %v are open", c.peerLinks, open)
+	}
+}
+
+// checkClientIDs compares the claims of the router's clients with its connections. A broker's connections are not visible here.
+func (k *invariantCheck) checkClientIDs(conns []*Conn) {
+	k.clientIDs.Check(k.requirer("client ids"))
+	for peer := range k.clientIDs.Peers {
+		if p, ok := peer.(connPeer); ok {
+			k.require(slices.Contains(conns, p.c), p.c, "a connection that has ended must release its client id")
+		}
+	}
+}

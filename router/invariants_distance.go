@@ -1,0 +1,80 @@
+package router
+
+// This file checks the state for long and slow links between routers. invariants.go lists the contracts.
+
+// checkWindows checks the senders among a connection's links, and adds up their enlargements.
+func (k *invariantCheck) checkWindows(links []*link) {
+	for _, l := range links {
+		if l.in != nil {
+			w := &l.in.window
+			k.require(!l.closed || w.Reserved() == 0, l, "a closed sender must return its part of the window pool")
+			k.enlargedBytes += w.Reserved()
+		}
+	}
+}
+
+func (k *invariantCheck) checkWindowPool() {
+	k.requireCount("windows", "the use of the pool", int(k.windows.Used()), int(k.enlargedBytes))
+}
+
+// checkFairOutput compares a connection's scheduler and meter with its links.
+func (k *invariantCheck) checkFairOutput(c *lockedConn, links []*link) {
+	f := c.fair
+	if f == nil {
+		return
+	}
+	f.links.Check(k.requirer(c.Conn))
+	k.require(f.serving == nil, c.Conn, "a turn must end before the connection is unlocked")
+	k.require(c.meter.IsBusy() == f.links.IsBusy(), c.Conn, "the meter must be busy exactly while a link waits for its turn")
+	for _, l := range links {
+		if l.out != nil && !l.out.isUrgent() {
+			k.checkFairLink(l.out)
+		}
+	}
+}
+
+func (k *invariantCheck) checkFairLink(out *outLink) {
+	for it := range out.queue.all() {
+		k.require(out.fair != nil && it.place.Arrival != 0, &out.link, "a delivery that waits for another router must have a place")
+		k.noteIfEnded(it.flow)
+	}
+	if l := out.fair; l != nil && l.order != nil && !out.closed {
+		k.require(out.queue.n > 0 || l.order.IsEmpty(), &out.link, "an empty link must refer to no flow")
+	}
+}
+
+// noteIfEnded records a flow whose sender has left. Its deliveries may outlast its connection.
+func (k *invariantCheck) noteIfEnded(flow flowKey) {
+	switch {
+	case flow.conn != nil && flow.conn.peerLeftAt.Load() != 0:
+		k.endedFlows[flow.conn] = true
+	case flow.conn == nil && flow.session != nil && flow.session.sendersLeft.Load() > 0:
+		k.endedFlows[flow.session] = true
+	}
+}
+
+// checkLeftSenders recounts the senders that have left a connection. Its reader must be idle.
+func (k *invariantCheck) checkLeftSenders(c *lockedConn, links []*link) {
+	k.require(!c.in.closed || c.peerLeftAt.Load() != 0, c.Conn, "the flows of a peer that has closed must have ended")
+	k.noteIfEnded(flowKey{conn: c.Conn})
+	left := map[*session]int{}
+	for _, l := range links {
+		left[l.sess] += oneIf(l.in != nil && l.in.senderLeft.Load())
+	}
+	for sess, n := range left {
+		k.requireCount(c.Conn, "a session's count of senders that have left", int(sess.sendersLeft.Load()), n)
+		k.noteIfEnded(flowKey{session: sess})
+	}
+}
+
+// checkDepartures has only a lower bound, because the router forgets a flow once its deliveries are sent.
+func (k *invariantCheck) checkDepartures() {
+	if counted := int(k.departures.Load()); counted < len(k.endedFlows) {
+		k.failf("fair queueing", "counts %d departures, but at least %d flows have ended", counted, len(k.endedFlows))
+	}
+}
+
+func (k *invariantCheck) checkCompression(c *lockedConn) {
+	compresses := c.deflater != nil || (k.idle && c.in.inflater != nil)
+	k.require(!compresses || c.remote.Load().compresses, c.Conn, "compression must be agreed")
+}
