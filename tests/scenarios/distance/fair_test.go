@@ -164,3 +164,17 @@ func TestSenderThatReconnectsAfterAPauseKeepsItsOrder(t *testing.T) {
 		}
 	})
 }
+
+func TestLateClientDoesNotClaimTheTimeBeforeIt(t *testing.T) {
+	t.Parallel()
+	slow := line{20 * time.Millisecond, 400}
+	onLayout(t, "two addresses", "interior", slow, func(n *sites) {
+		early := n.flood(n.site, n.centre, "a", 1000, 4)
+		time.Sleep(20 * time.Second)
+		late := n.flood(n.site, n.centre, "b", 1000, 4)
+		time.Sleep(time.Second)
+		if each := rates(5*time.Second, early, late); min(each[0], each[1]) < 0.4*float64(slow.bytesPerSecond()) {
+			n.Errorf("the early and the late client have %.0f bytes a second, want about half of %d each", each, slow.bytesPerSecond())
+		}
+	})
+}

@@ -1,6 +1,8 @@
 package distance
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -81,4 +83,18 @@ func TestWhyFindsTheLinkOfAnAnonymousSender(t *testing.T) {
 			n.ExpectReport(n.centre, "doctor", "warn +The network link", "FAIL|Address")
 		})
 	}
+}
+
+// MG 7.10.
+func TestAddressNamesASaturatedLinkAsItsLimit(t *testing.T) {
+	t.Parallel()
+	onLayout(t, "flood", "interior", thinLine, func(n *sites) {
+		n.flood(n.site, n.centre, "bulk", 2000, 4)
+		time.Sleep(15 * time.Second)
+		rows := n.site.Query(n.Simulation, "router.address", "name", "blockedReason")
+		i := slices.IndexFunc(rows, func(row Attributes) bool { return row["name"] == "M0bulk" })
+		if i < 0 || !strings.Contains(fmt.Sprint(rows[i]["blockedReason"]), "The network link from router S to router C is the limit") {
+			n.Errorf("the address bulk does not blame the link: %v", rows)
+		}
+	})
 }
