@@ -127,8 +127,8 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	a.reloading = true
 	release := a.directory.HoldRemovals()
 	a.reloadBrokers(&r, brokers, opened)
-	a.reloadClusters(&r, file) // before the connectors of a routerPort, whose peers must be listed
-	a.reloadEntities(&r, entities)
+	refused := a.reloadClusters(&r, file) // before the connectors of a routerPort, whose peers must be listed
+	a.reloadEntities(&r, a.postponeEndpointsOf(refused, entities))
 	a.reloadObjects(&r, objects)
 	if len(stored) > 0 {
 		a.entities.fileReadAt = a.now().UnixMilli()

@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,8 +13,9 @@ import (
 // memberListAttributes are those of a brokerCluster that a reload applies. The valid sizes depend on the number of members.
 var memberListAttributes = []string{"members", "size"}
 
-// reloadClusters gives each running member the list of members that file has for its cluster (QUEUE 13.7).
-func (a *Agent) reloadClusters(r *Reload, file *config.Config) {
+// reloadClusters gives each running member the list of members that file has for its cluster (QUEUE 13.7). It returns the names of the
+// clusters whose member has refused its list.
+func (a *Agent) reloadClusters(r *Reload, file *config.Config) (refused []string) {
 	for _, section := range file.Of("brokerCluster") {
 		identity, _ := config.Identity(section, nil)
 		e := a.entity(identity)
@@ -28,11 +30,26 @@ func (a *Agent) reloadClusters(r *Reload, file *config.Config) {
 		}
 		if err := a.server.Cluster(section.Str("broker")).SetListed(peers, int(section.Int("size"))); err != nil {
 			r.Left = append(r.Left, fmt.Sprintf("%s members (%v)", identity, err))
+			refused = append(refused, section.Str("name"))
 			continue
 		}
 		a.entities.replaceConfig(e, withMemberList(e.config, section))
 		r.Done = append(r.Done, identity+" members changed")
 	}
+	return refused
+}
+
+// postponeEndpointsOf returns the changes without those to the listeners and connectors that routerPort derives from the lists of some
+// clusters. Those must follow the list that is in use, so the next reload tries them again.
+func (a *Agent) postponeEndpointsOf(clusters []string, changes []change) (others []change) {
+	for _, c := range changes {
+		if section := cmp.Or(c.after, c.before); slices.Contains(clusters, section.Str("cluster")) {
+			a.retryLater(c)
+		} else {
+			others = append(others, c)
+		}
+	}
+	return others
 }
 
 func sameValues(x, y *config.Entity, attributes ...string) bool {

@@ -42,7 +42,7 @@ func TestReloadAppliesTheListOfMembers(t *testing.T) {
 		{name: "malformed", file: file(a + ",B"), listed: abc, error: `c.conf:\d+: .*members.*'B' does not have the form`},
 		{name: "without itself", file: file(b), listed: abc, error: "'A' is not among the members"},
 		{name: "own address", file: file(moved), listed: abc,
-			needsRestart: fmt.Sprintf("brokerCluster/c1 members (member A is running at %s, but would be called at %s: check the list first)", a[2:], moved[2:])},
+			needsRestart: fmt.Sprintf("brokerCluster/c1 members (the list moves the running member A from %s to %s: correct it, or restart the members one at a time)", a[2:], moved[2:])},
 		{name: "own id", file: file(ab, "member: B"), listed: abc, needsRestart: "brokerCluster"},
 		{name: "with another attribute", file: file(ab, "electionTimeout: 900"), listed: ab, done: true, needsRestart: "brokerCluster"},
 		{name: "the first list", file: file(a), listed: a, done: true},

@@ -156,3 +156,31 @@ func TestCheckWarnsAboutAClusterWithoutANetwork(t *testing.T) {
 		}
 	}
 }
+
+// QUEUE 13.7: the listener and connectors of a routerPort follow the list that the member uses.
+func TestRefusedListKeepsTheRouterPort(t *testing.T) {
+	t.Parallel()
+	c := newRoutedCluster(t)
+	conf := c.conf(1, 1)
+	r := start(t, conf)
+	r.memberBecomes(cluster.Active, "")
+	listening := r.Addr("c1.routers").String()
+	reload := func(members string) ReloadResult {
+		t.Helper()
+		got, err := r.reloadText(strings.Replace(conf, c.member(1), members, 1))
+		if err != nil || len(got.Failed) > 0 {
+			t.Fatalf("a reload with the members %s has the result %+v and the error %v", members, got, err)
+		}
+		return got
+	}
+	moved := strings.Replace(c.member(1), "127.0.0.1", "127.0.0.9", 1)
+	if got := reload(moved + "," + c.member(2)); len(got.Done) > 0 || len(got.Left) != 1 || r.Addr("c1.routers").String() != listening {
+		t.Errorf("a refused list has the result %+v, want only the need for a restart", got)
+	}
+	if got := reload(c.member(1) + "," + c.member(2)); !strings.Contains(fmt.Sprint(got.Done), c.connectorTo(2)) || len(got.Left) > 0 {
+		t.Errorf("the corrected list has the result %+v, want the connector to N2", got)
+	}
+	if got := r.Addr("c1.routers").String(); got != listening {
+		t.Errorf("the router listens at %s, want %s", got, listening)
+	}
+}

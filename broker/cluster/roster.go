@@ -63,7 +63,7 @@ func (l *memberList) checkAddresses(next *memberList, servers []raft.Server, run
 		}
 		now, then := cmp.Or(l.addressOf(id), logged), cmp.Or(next.addressOf(id), logged)
 		if then != now && then != "" {
-			return fmt.Errorf("member %s is running at %s, but would be called at %s: check the list first", id, now, then)
+			return fmt.Errorf("the list moves the running member %s from %s to %s: correct it, or restart the members one at a time", id, now, then)
 		}
 	}
 	return nil

@@ -37,9 +37,9 @@ func TestNewListKeepsTheAddressesOfRunningMembers(t *testing.T) {
 		{"a member that has joined", []Peer{a, b, c, {"D", "d:1"}}, ""},
 		{"a silent member moves", []Peer{a, b, {"C", "new:1"}}, ""},
 		{"a silent member is left out", []Peer{a, b}, ""},
-		{"a wrong address", []Peer{a, {"B", "b:2"}, c}, "member B is running at b:1, but would be called at b:2"},
-		{"a wrong address for a member that has joined", []Peer{a, b, c, {"D", "d:2"}}, "member D is running at d:1"},
-		{"only the outdated address of the log remains", []Peer{a, c}, "would be called at old:1"},
+		{"a wrong address", []Peer{a, {"B", "b:2"}, c}, "running member B from b:1 to b:2"},
+		{"a wrong address for a member that has joined", []Peer{a, b, c, {"D", "d:2"}}, "running member D from d:1 to d:2"},
+		{"only the outdated address of the log remains", []Peer{a, c}, "running member B from b:1 to old:1"},
 	} {
 		err := newMemberList([]Peer{a, b, c}, 0).checkAddresses(newMemberList(tt.next, 0), servers, []string{"A", "B", "D"})
 		if (err == nil) != (tt.refusal == "") || !strings.Contains(fmt.Sprint(err), tt.refusal) {

@@ -60,7 +60,7 @@ func (d *diagnosis) explainClusters() {
 			switch {
 			case !hasLeader && slices.Contains(clustersSeenFromOutside(s.members), c.text("name")):
 				r.code = "no-leader"
-				r.text = fmt.Sprintf("Router %s is not in contact with the cluster %s, which serves the %s; its member is %s: %s",
+				r.text = fmt.Sprintf("Router %s is not in contact with the cluster %s, which serves the %s; this router's member is %s: %s",
 					s.router, c.text("name"), noun, c.text("status"), c.text("reason"))
 			case !hasLeader:
 				r.code, r.text = "no-leader", fmt.Sprintf("The cluster %s has no leader to serve the %s; the member at router %s is %s: %s",
