@@ -246,8 +246,8 @@ func priorityOf(a *addressEntry, header amqp.Range, payload []byte) int {
 	return defaultPriority
 }
 
-// exceedsHopLimit reports whether a control message has travelled too far to be forwarded. The limit is higher than for data (RT
-// E57), because the message may be about to correct the network radius itself.
+// exceedsHopLimit reports whether a control message has travelled too far to be forwarded. The limit is well above the network
+// radius, because the message may be about to correct that radius. Data has another limit: see Router.hopLimit.
 func (m *message) exceedsHopLimit(r *Router) bool {
 	return m.in.control && m.notes.Hops > 2*r.radius()+4
 }

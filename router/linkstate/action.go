@@ -67,7 +67,7 @@ const (
 
 // Send asks for a control message to be sent to other routers. Its ingress and trace annotations must name this router (IR 2.14).
 //
-// The radius limit must be applied less strictly to control messages than to data (IR 5.6): a router with an outdated topology may
+// The radius must not limit control messages strictly (IR 5.6): a router with an outdated topology may
 // underestimate the radius, and would drop the messages that correct it. So a control message is never dropped at its destination,
 // and one that is in transit to a single router may have crossed 2 * radius + 4 links.
 type Send struct {
