@@ -221,8 +221,9 @@ RELEASE_TEST := QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags releases -vet=off -c
 test-releases: java python-client $(NODE_CLIENTS)/$(NPM_STAMP) rabbitmq compare ## run "compare", and each release's demos and clients against today's programs
 	$(RELEASE_TEST) -parallel 6 -timeout 30m -skip '^TestDay' ./tests/releases
 
-# DEPLOYMENT=hubs selects one of single, pair, hubs and cluster.
+# DEPLOYMENT=hubs selects one deployment.
 compare: java ## compare what applications see with today's router and with the last release's; needs an idle machine
+	$(if $(filter-out single pair hubs cluster,$(DEPLOYMENT)),$(error DEPLOYMENT must be single, pair, hubs or cluster))
 	mvn -q -B -f tests/interop/pom.xml compile
 	$(RELEASE_TEST) -v -timeout 0 -run '^TestDay/$(DEPLOYMENT)' ./tests/releases
 

@@ -22,7 +22,7 @@ func TestDayIsNoWorseThanWithTheLastRelease(t *testing.T) {
 	last, today := releases[0].buildRouter(t), day.Program{Path: rig.Program("qdrouterd")}
 	for _, kind := range standard.Kinds {
 		t.Run(string(kind), func(t *testing.T) {
-			for _, r := range compareDays(t, kind, nil, last, today) {
+			for _, r := range compareDays(t, kind, day.WholeDay, last, today) {
 				t.Errorf("worse than with %s: %v", releases[0].version, r)
 			}
 		})
@@ -42,7 +42,7 @@ func TestDayRevealsKnownRegressions(t *testing.T) {
 	} {
 		t.Run(string(kind), func(t *testing.T) {
 			step, _, _ := strings.Cut(want, ",")
-			worse := compareDays(t, kind, day.Steps{step}, before, after)
+			worse := compareDays(t, kind, step, before, after)
 			for _, r := range worse {
 				t.Log(r)
 			}
@@ -54,16 +54,16 @@ func TestDayRevealsKnownRegressions(t *testing.T) {
 }
 
 // compareDays runs the day with two routers at the same time, so that a busy machine slows both.
-func compareDays(t *testing.T, kind standard.Kind, steps day.Steps, before, after day.Program) []day.Regression {
+func compareDays(t *testing.T, kind standard.Kind, lastStep string, before, after day.Program) []day.Regression {
 	days := 0
-	return day.Compare(steps, func(steps day.Steps) (day.Result, day.Result) {
+	return day.Compare(lastStep, func(lastStep string) (day.Result, day.Result) {
 		days++
 		var results [2]day.Result
 		var running sync.WaitGroup
 		for i, program := range []day.Program{before, after} {
 			running.Go(func() {
 				t.Run(fmt.Sprint([]string{"before", "after"}[i], days), func(t *testing.T) {
-					results[i] = day.Run(t, kind, program, steps)
+					results[i] = day.Run(t, kind, program, lastStep)
 					t.Log(results[i])
 				})
 			})

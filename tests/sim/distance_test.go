@@ -65,8 +65,8 @@ func shareLink(r *run, n *node, f *history.Fault) func() {
 // floodSizes are the sizes of the two floods' messages.
 var floodSizes = [2]int{2000, 6000}
 
-// windowRate returns the most bytes a second that a configured linkCapacity lets a flood send over a slow link: one window in each round
-// trip of its three connections. The default window follows the path (RT E46a), and sets no such limit.
+// windowRate returns the bytes a second that a configured linkCapacity is sure to let a flood send over a slow link: one window in the
+// longest round trip of its three connections. The default window follows the path (RT E46a), and sets no such limit.
 func (r *run) windowRate(size int, f *history.Fault) int {
 	if r.linkCapacity == 0 {
 		return math.MaxInt
@@ -75,7 +75,8 @@ func (r *run) windowRate(size int, f *history.Fault) int {
 	return int(float64(r.linkCapacity*size) / trip.Seconds())
 }
 
-// compareFloods floods a link from one end, and reports unequal shares of its rate. The floods do not cross an uplink that stands by.
+// compareFloods floods a link from one end, and reports unequal shares of its rate. It judges nothing at an uplink that stands by,
+// which the floods do not cross.
 func (r *run) compareFloods(link [2]*node, rate int, f *history.Fault) {
 	const period = 30 * time.Second
 	isCrossed := r.isInUse(link)

@@ -3,6 +3,7 @@ package day
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 )
@@ -53,40 +54,37 @@ func (r Regression) isWorse() bool {
 	return slices.Min(r.After) > worstBefore+r.tolerance()
 }
 
-// Steps selects steps of the day by their names. nil selects all.
-type Steps []string
+// WholeDay takes the place of the name of a day's last step.
+const WholeDay = ""
 
-func (s Steps) has(name string) bool { return s == nil || slices.Contains(s, name) }
-
-// Compare returns the figures of some steps that a change has made worse. Each call of runDays runs one day before the change and one after
-// it. Compare then repeats the steps in which a figure looks worse, for up to [MostDays] days.
-func Compare(steps Steps, runDays func(Steps) (before, after Result)) (worse []Regression) {
+// Compare returns the figures that a change has made worse, up to a last step. Each call of runDays runs one day before the change and one
+// after it. While a figure looks worse, Compare repeats the day up to that figure's step, because an earlier step may be the cause.
+func Compare(last string, runDays func(last string) (before, after Result)) (worse []Regression) {
 	var before, after []Result
+	lastOrder := math.MaxInt
 	for range MostDays {
-		b, a := runDays(steps)
+		b, a := runDays(last)
 		before = append(before, b)
 		after = append(after, a)
-		worse = regressions(steps, before, after)
+		worse = slices.DeleteFunc(regressions(before, after), func(r Regression) bool { return r.Step.order > lastOrder })
 		if len(worse) == 0 {
 			break
 		}
-		steps = nil
-		for _, r := range worse {
-			steps = append(steps, r.Step.Name)
-		}
+		step := worse[len(worse)-1].Step
+		last = step.Name
+		lastOrder = step.order
 	}
 	return worse
 }
 
-// regressions returns the figures that look worse, in steps that all the days have had.
-func regressions(steps Steps, before, after []Result) (worse []Regression) {
+// regressions returns the figures that look worse, in the order of their steps.
+func regressions(before, after []Result) (worse []Regression) {
 	figures := Result{}
 	for _, result := range after {
 		maps.Copy(figures, result)
 	}
 	for _, f := range slices.SortedFunc(maps.Keys(figures), compareFigures) {
-		r := Regression{f, valuesOf(f, before), valuesOf(f, after)}
-		if steps.has(f.Step.Name) && r.isWorse() {
+		if r := (Regression{f, valuesOf(f, before), valuesOf(f, after)}); r.isWorse() {
 			worse = append(worse, r)
 		}
 	}

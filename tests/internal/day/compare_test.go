@@ -37,7 +37,7 @@ func TestCompare(t *testing.T) {
 			}
 			return Result{}
 		}
-		worse := Compare(nil, func(Steps) (Result, Result) {
+		worse := Compare(WholeDay, func(string) (Result, Result) {
 			days++
 			return resultOf(tt.before), resultOf(tt.after)
 		})
@@ -47,16 +47,19 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-func TestOnlyStepsThatLookWorseAreRepeated(t *testing.T) {
-	var asked []Steps
-	worse := Compare(nil, func(steps Steps) (Result, Result) {
-		asked = append(asked, steps)
-		if steps == nil {
-			return Result{{calm, Topics, Lost}: 1}, Result{{calm, Topics, Lost}: 1, {crash, Queues, Repeats}: 1}
+func TestDayIsRepeatedUpToTheLastStepThatLooksWorse(t *testing.T) {
+	var asked []string
+	worse := Compare(WholeDay, func(last string) (Result, Result) {
+		asked = append(asked, last)
+		switch len(asked) {
+		case 1:
+			return Result{}, Result{{calm, Queues, Repeats}: 1, {crash, Queues, Repeats}: 1}
+		case 2:
+			return Result{}, Result{{calm, Queues, Repeats}: 1}
 		}
 		return Result{}, Result{}
 	})
-	if want := []Steps{nil, {crash.Name}}; len(worse) > 0 || !slices.EqualFunc(asked, want, slices.Equal) {
-		t.Errorf("found %v with the steps %q, want nothing with %q", worse, asked, want)
+	if want := []string{WholeDay, crash.Name, calm.Name}; len(worse) > 0 || !slices.Equal(asked, want) {
+		t.Errorf("found %v in days that ended with %q, want nothing with %q", worse, asked, want)
 	}
 }

@@ -69,9 +69,7 @@ type day struct {
 	streams []stream
 	ledger  ledger
 	periods []period
-
-	selected Steps
-	planned  int // the number of steps so far, including those that were not selected
+	last    string // the name of the last step to run, or WholeDay
 }
 
 // A Program is a qdrouterd.
@@ -90,9 +88,9 @@ func (p Program) install(r *testbed.Router) {
 	}
 }
 
-// Run runs steps of the day with a program, and returns what the applications saw. The external broker of a pair is Artemis.
-func Run(t testing.TB, kind standard.Kind, program Program, steps Steps) Result {
-	d := &day{t: t, selected: steps, ledger: ledger{}}
+// Run runs the day up to a last step with a program, and returns what the applications saw. The external broker of a pair is Artemis.
+func Run(t testing.TB, kind standard.Kind, program Program, last string) Result {
+	d := &day{t: t, last: last, ledger: ledger{}}
 	d.Deployment = standard.New(t, kind, standard.Artemis(t))
 	for _, r := range d.Routers {
 		program.install(r)
@@ -151,19 +149,19 @@ func (d *day) startApplications() {
 	for i, s := range d.streams {
 		start("day-send", s.sender, s, i, sendInterval.Milliseconds())
 	}
-	for _, s := range d.streams {
-		d.require(s.sender+" has sent nothing", func() bool { return d.ledger.has(s.sender, sent) })
+	for _, s := range d.streams { // two programs that deliver nothing would look equally good
+		hasArrived := func(consumer string) bool { return len(d.ledger.times(consumer, got, marked, returned)) > 0 }
+		d.require("no message of "+s.sender+" has arrived", func() bool { return slices.ContainsFunc(s.consumers, hasArrived) })
 	}
 	d.awaitRecovery()
 }
 
-// step runs one step of the day, if it is selected.
+// step runs one step of the day, unless the last one has run.
 func (d *day) step(name string, stops int, act func()) {
-	d.planned++
-	if !d.selected.has(name) {
+	if slices.ContainsFunc(d.periods, func(p period) bool { return p.Name == d.last }) {
 		return
 	}
-	p := period{Step: Step{Name: name, order: d.planned, stops: stops, streams: len(d.Entrances)}, start: time.Now()}
+	p := period{Step: Step{Name: name, order: len(d.periods), stops: stops, streams: len(d.Entrances)}, start: time.Now()}
 	act()
 	p.end = time.Now()
 	d.periods = append(d.periods, p)
