@@ -445,3 +445,27 @@ func TestStopSendsWithheldOutcomes(t *testing.T) {
 		<-p.Ended
 	})
 }
+
+// SEC 9.5.
+func TestDrainForwardsALimitedBacklog(t *testing.T) {
+	t.Parallel()
+	for drained, senders := range map[string]int{"R": 20, "E": 1} {
+		Simulated(t, drained, func(t *Simulation) {
+			r, site, host := Interior(t, "R", append(LimitedPolicy(`"maxMessagesPerSecond": 10`), QueueSection("q"))...), Edge(t, "E"), Interior(t, "H")
+			r.WithUsers("limited")
+			site.ConnectTo(r.Listen(Attributes{"role": "edge", "policyVhost": "limited"}))
+			Start(host, r.Join(host), site)
+			consumer := host.Connect(t).Receiver("service")
+			consumer.AcceptAll()
+			for range senders {
+				l := site.Connect(t).Sender(Named, "service")
+				for _, m := range Numbered(200) {
+					l.Send(m, Presettled)
+				}
+			}
+			time.Sleep(time.Second)
+			map[string]*Router{"R": r, "E": site}[drained].Process.(*SimProcess).Drain()
+			consumer.Receive(200 * senders)
+		})
+	}
+}

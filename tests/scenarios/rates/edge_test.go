@@ -42,29 +42,6 @@ func TestLimitedEdgeRouterDropsNothing(t *testing.T) {
 	}
 }
 
-// SEC 9.5.
-func TestDrainForwardsALimitedBacklog(t *testing.T) {
-	t.Parallel()
-	for drained, senders := range map[string]int{"R": 20, "E": 1} {
-		Simulated(t, drained, func(t *Simulation) {
-			r, site, host := newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 10`), Edge(t, "E"), Interior(t, "H")
-			site.ConnectTo(r.port)
-			Start(host, r.Join(host), site)
-			consumer := host.Connect(t).Receiver("service")
-			consumer.AcceptAll()
-			for range senders {
-				l := site.Connect(t).Sender(Named, "service")
-				for _, m := range Numbered(200) {
-					l.Send(m, Presettled)
-				}
-			}
-			time.Sleep(time.Second)
-			map[string]*Router{"R": r.Router, "E": site}[drained].Process.(*SimProcess).Drain()
-			consumer.Receive(200 * senders)
-		})
-	}
-}
-
 // startThrottledEdge starts the router R, and an edge router that it limits to ten messages a second.
 func startThrottledEdge(t *Simulation) (r *limitedRouter, site *Router, consumer *Receiver) {
 	r, site = newLimitedRouter(t, "edge", `"maxMessagesPerSecond": 10`), Edge(t, "E")
