@@ -69,8 +69,9 @@ func (m *Member) ballotDuration(node *raft.Raft, peers []*Status) time.Duration 
 // the measurement. A refused pre-vote writes nothing, so members that wait for a majority would otherwise retry at the pace of disks
 // that have long since recovered.
 type ballotWatch struct {
-	until   time.Time
-	entered map[string]uint64 // how many terms each member had entered at the last observation
+	leaderAt time.Time         // when the member last knew a leader
+	ballotAt time.Time         // when a member was last seen to enter a term since then
+	entered  map[string]uint64 // how many terms each member had entered at the last observation
 }
 
 // An observation is what a member knows of its cluster's elections at one time.
@@ -86,18 +87,21 @@ type observation struct {
 func (w *ballotWatch) allowance(o observation) time.Duration {
 	for id, terms := range o.entered {
 		if before, known := w.entered[id]; known && terms > before {
-			w.until = o.at.Add(2 * o.ballot) // Raft waits for up to twice its timeout
+			w.ballotAt = o.at
 		}
 	}
 	w.entered = o.entered
 	if o.hasLeader {
-		// If the leader fails now, every follower notices within three timeouts, and the next poll shows the ballot.
-		w.until = o.at.Add(3*o.silence + pollInterval)
+		w.leaderAt = o.at
+		w.ballotAt = time.Time{}
 	}
-	if o.at.After(w.until) {
-		return 0
+	// Every follower notices the loss of the leader within three timeouts, and the next poll shows the ballot that one of them starts.
+	mayBeUnseen := o.at.Sub(w.leaderAt) <= 3*o.silence+pollInterval
+	mayStillRun := o.at.Sub(w.ballotAt) <= 2*o.ballot // Raft waits for up to twice its timeout
+	if mayBeUnseen || mayStillRun {
+		return o.ballot
 	}
-	return o.ballot
+	return 0
 }
 
 // An electionTimer sets the timeouts of one Raft node.

@@ -39,3 +39,15 @@ func TestSyncTimesCountOnlyWhileABallotMayRun(t *testing.T) {
 		}
 	}
 }
+
+// QUEUE 13.4: a member enters a term before it syncs, so only the ballot shows that the disks have become slow.
+func TestBallotGetsTheTimeThatItsOwnSyncsShow(t *testing.T) {
+	const silence, fast, slow = 500 * time.Millisecond, time.Millisecond, 24 * time.Second
+	var w ballotWatch
+	start := time.Now()
+	w.allowance(observation{start, true, map[string]uint64{"A": 1}, silence, fast})
+	w.allowance(observation{start.Add(time.Second), false, map[string]uint64{"A": 2}, silence, fast})
+	if got := w.allowance(observation{start.Add(10 * time.Second), false, map[string]uint64{"A": 2}, silence, slow}); got != slow {
+		t.Errorf("the next election gets %v, want %v", got, slow)
+	}
+}
