@@ -74,6 +74,8 @@ func (a *Agent) forgetRemoval(identity string) {
 func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	a.reloadMu.Lock()
 	defer a.reloadMu.Unlock()
+	lists := a.planLists(file)
+	file = lists.withEndpointsInUse(file, a.currentConfig)
 	a.lock()
 	unapplied := maps.Clone(a.entities.unapplied) // a new leader may change it while the objects are compared
 	a.unlock()
@@ -127,8 +129,8 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	a.reloading = true
 	release := a.directory.HoldRemovals()
 	a.reloadBrokers(&r, brokers, opened)
-	refused := a.reloadClusters(&r, file) // before the connectors of a routerPort, whose peers must be listed
-	a.reloadEntities(&r, a.postponeEndpointsOf(refused, entities))
+	a.reloadLists(&r, lists) // before the connectors of a routerPort, whose peers must be listed
+	a.reloadEntities(&r, entities)
 	a.reloadObjects(&r, objects)
 	if len(stored) > 0 {
 		a.entities.fileReadAt = a.now().UnixMilli()

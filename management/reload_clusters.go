@@ -1,7 +1,6 @@
 package management
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,43 +12,79 @@ import (
 // memberListAttributes are those of a brokerCluster that a reload applies. The valid sizes depend on the number of members.
 var memberListAttributes = []string{"members", "size"}
 
-// reloadClusters gives each running member the list of members that file has for its cluster (QUEUE 13.7). It returns the names of the
-// clusters whose member has refused its list.
-func (a *Agent) reloadClusters(r *Reload, file *config.Config) (refused []string) {
+// A listChange is a changed list of members that a running member has agreed to.
+type listChange struct {
+	cluster *entity
+	section *config.Entity
+	commit  func()
+}
+
+// A listPlan says what a reload does with the lists of members in a file (QUEUE 13.7).
+type listPlan struct {
+	changes  []listChange
+	refusals []string        // for Reload.Left
+	staying  map[string]bool // the names of the clusters whose member keeps its list, although the file has another
+}
+
+func (a *Agent) planLists(file *config.Config) listPlan {
+	a.lock()
+	defer a.unlock()
+	plan := listPlan{staying: map[string]bool{}}
 	for _, section := range file.Of("brokerCluster") {
 		identity, _ := config.Identity(section, nil)
 		e := a.entity(identity)
-		// A list is valid only for the member id and the TLS setting that it was checked with. needRestart reports a change of those.
-		if e == nil || !sameValues(e.config, section, "broker", "member", "sslProfile") || sameValues(e.config, section, memberListAttributes...) {
-			continue
+		switch {
+		case e == nil, sameValues(e.config, section, "members", "size", "member"):
+		case !sameValues(e.config, section, "broker", "member", "sslProfile"):
+			// A list is valid only for the member id and the TLS setting that it was checked with. needRestart reports a change of those.
+			plan.staying[section.Str("name")] = true
+		default:
+			commit, err := a.server.Cluster(section.Str("broker")).PrepareListed(peersOf(section), int(section.Int("size")))
+			if err != nil {
+				plan.refusals = append(plan.refusals, fmt.Sprintf("%s members (%v)", identity, err))
+				plan.staying[section.Str("name")] = true
+				continue
+			}
+			plan.changes = append(plan.changes, listChange{e, section, commit})
 		}
-		members, _ := config.ParseMembers(section.Str("members")) // validated with the configuration
-		var peers []cluster.Peer
-		for _, m := range members {
-			peers = append(peers, cluster.Peer(m))
-		}
-		if err := a.server.Cluster(section.Str("broker")).SetListed(peers, int(section.Int("size"))); err != nil {
-			r.Left = append(r.Left, fmt.Sprintf("%s members (%v)", identity, err))
-			refused = append(refused, section.Str("name"))
-			continue
-		}
-		a.entities.replaceConfig(e, withMemberList(e.config, section))
-		r.Done = append(r.Done, identity+" members changed")
 	}
-	return refused
+	return plan
 }
 
-// postponeEndpointsOf returns the changes without those to the listeners and connectors that routerPort derives from the lists of some
-// clusters. Those must follow the list that is in use, so the next reload tries them again.
-func (a *Agent) postponeEndpointsOf(clusters []string, changes []change) (others []change) {
-	for _, c := range changes {
-		if section := cmp.Or(c.after, c.before); slices.Contains(clusters, section.Str("cluster")) {
-			a.retryLater(c)
-		} else {
-			others = append(others, c)
+func peersOf(section *config.Entity) (peers []cluster.Peer) {
+	members, _ := config.ParseMembers(section.Str("members")) // validated with the configuration
+	for _, m := range members {
+		peers = append(peers, cluster.Peer(m))
+	}
+	return peers
+}
+
+// withEndpointsInUse returns the file with the listeners and connectors that routerPort derives from the lists that will be in use. For a
+// list that stays, those are the ones of the current configuration.
+func (p listPlan) withEndpointsInUse(file, current *config.Config) *config.Config {
+	if len(p.staying) == 0 {
+		return file
+	}
+	stays := func(e *config.Entity) bool { return p.staying[e.Str("cluster")] }
+	mixed := *file
+	mixed.Entities = slices.DeleteFunc(slices.Clone(file.Entities), stays)
+	for _, e := range current.Entities {
+		if stays(e) {
+			mixed.Entities = append(mixed.Entities, e)
 		}
 	}
-	return others
+	return &mixed
+}
+
+// reloadLists gives the running members their new lists.
+func (a *Agent) reloadLists(r *Reload, plan listPlan) {
+	for _, c := range plan.changes {
+		c.commit()
+		a.entities.replaceConfig(c.cluster, withMemberList(c.cluster.config, c.section))
+		identity, _ := config.Identity(c.section, nil)
+		r.Done = append(r.Done, identity+" members changed")
+	}
+	r.Left = append(r.Left, plan.refusals...)
 }
 
 func sameValues(x, y *config.Entity, attributes ...string) bool {

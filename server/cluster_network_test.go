@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -164,23 +165,21 @@ func TestRefusedListKeepsTheRouterPort(t *testing.T) {
 	conf := c.conf(1, 1)
 	r := start(t, conf)
 	r.memberBecomes(cluster.Active, "")
-	listening := r.Addr("c1.routers").String()
-	reload := func(members string) ReloadResult {
-		t.Helper()
-		got, err := r.reloadText(strings.Replace(conf, c.member(1), members, 1))
-		if err != nil || len(got.Failed) > 0 {
-			t.Fatalf("a reload with the members %s has the result %+v and the error %v", members, got, err)
+	both, moved := c.member(1)+","+c.member(2), strings.Replace(c.member(1), "127.0.0.1", "127.0.0.9", 1)+","+c.member(2)
+	for _, step := range []struct {
+		name, members string
+		done          []string
+		needsRestart  bool
+	}{
+		{"a wrong list", moved, nil, true},
+		{"the wrong list again", moved, nil, true},
+		{"the original list", c.member(1), nil, false},
+		{"another member's file", both + "\n member: N2", nil, true},
+		{"a right list", both, []string{"brokerCluster/c1 members changed", c.connectorTo(2) + " created"}, false},
+	} {
+		got, err := r.reloadText(strings.Replace(conf, c.member(1), step.members, 1))
+		if err != nil || len(got.Failed) > 0 || !slices.Equal(got.Done, step.done) || (len(got.Left) > 0) != step.needsRestart {
+			t.Errorf("%s: the result is %+v and the error %v, want the changes %q, and a restart: %v", step.name, got, err, step.done, step.needsRestart)
 		}
-		return got
-	}
-	moved := strings.Replace(c.member(1), "127.0.0.1", "127.0.0.9", 1)
-	if got := reload(moved + "," + c.member(2)); len(got.Done) > 0 || len(got.Left) != 1 || r.Addr("c1.routers").String() != listening {
-		t.Errorf("a refused list has the result %+v, want only the need for a restart", got)
-	}
-	if got := reload(c.member(1) + "," + c.member(2)); !strings.Contains(fmt.Sprint(got.Done), c.connectorTo(2)) || len(got.Left) > 0 {
-		t.Errorf("the corrected list has the result %+v, want the connector to N2", got)
-	}
-	if got := r.Addr("c1.routers").String(); got != listening {
-		t.Errorf("the router listens at %s, want %s", got, listening)
 	}
 }

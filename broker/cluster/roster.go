@@ -33,14 +33,15 @@ func (l *memberList) addressOf(id string) string {
 	return ""
 }
 
-// SetListed replaces [Options.Members] and [Options.Size]. It neither adds a member to a running cluster nor removes one.
+// PrepareListed checks a new [Options.Members] and [Options.Size], and returns the function that applies them. That neither adds a member
+// to a running cluster nor removes one.
 //
-// One wrong file may reach all members at once, so SetListed refuses what could break the cluster: another address for a member that
+// One wrong file may reach all members at once, so PrepareListed refuses what could break the cluster: another address for a member that
 // answers, and any list while the list may still bootstrap a cluster. A restart applies those, one member at a time.
-func (m *Member) SetListed(members []Peer, size int) error {
+func (m *Member) PrepareListed(members []Peer, size int) (commit func(), _ error) {
 	servers := m.servers()
 	if len(servers) == 0 {
-		return errors.New("this member has not joined its cluster yet")
+		return nil, errors.New("this member has not joined its cluster yet")
 	}
 	running := []string{m.opt.Member}
 	for _, s := range m.answeringPeers() {
@@ -48,10 +49,9 @@ func (m *Member) SetListed(members []Peer, size int) error {
 	}
 	next := newMemberList(members, size)
 	if err := m.listed.Load().checkAddresses(next, servers, running); err != nil {
-		return err
+		return nil, err
 	}
-	m.listed.Store(next)
-	return nil
+	return func() { m.listed.Store(next) }, nil
 }
 
 // checkAddresses returns an error if the next list would give a running member another address. servers is Raft's configuration.

@@ -19,7 +19,7 @@ func TestNewListCannotBootstrapACluster(t *testing.T) {
 	o := optionsWithPeer(t, t.TempDir(), absent.Addr().String())
 	m := startMember(t, o)
 	defer m.Close()
-	if err := m.SetListed(o.Members[1:], 0); err == nil || !slices.Equal(m.peers(), o.Members) {
+	if _, err := m.PrepareListed(o.Members[1:], 0); err == nil || !slices.Equal(m.peers(), o.Members) {
 		t.Errorf("a list with only the member itself gives the error %v and the members %v", err, m.peers())
 	}
 }
@@ -54,7 +54,9 @@ func TestStoppedMemberKeepsItsRaftConfiguration(t *testing.T) {
 	s := startSolo(t, t.TempDir(), store.Options{})
 	s.term(t)
 	members := s.peers()
-	noError(t, s.SetListed(append(s.Listed(), Peer{"other", "127.0.0.1:1"}), 0))
+	commit, err := s.PrepareListed(append(s.Listed(), Peer{"other", "127.0.0.1:1"}), 0)
+	noError(t, err)
+	commit()
 	if address, _ := s.ServerAddr("other"); address != "127.0.0.1:1" || !slices.Equal(s.peers(), members) {
 		t.Errorf("the listed router has the address %q, and the members are %v, want %v", address, s.peers(), members)
 	}
