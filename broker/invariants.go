@@ -16,7 +16,7 @@ import (
 //
 //   - quota_host.go: the usage of each user, tenant and template, and the total, equal the sums over the queues, links, transactions and
 //     records. See checkTotals.
-//   - release_host.go: a link is charged for the releases that it remembers. See checkReceiver.
+//   - release_host.go: a link is charged at least for the releases that it remembers. See checkReceiver.
 
 // CheckInvariants returns an error for each invariant of the broker's state that does not hold, or nil. It changes nothing, and may
 // be called at any time. It holds the broker's lock for a time that is proportional to the queues, links and unsettled deliveries.

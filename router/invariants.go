@@ -16,11 +16,13 @@ import (
 //
 //   - binding_host.go: a binding and its links refer to each other, and an address counts exactly its consumers that use broker links.
 //     An external shard is marked as full only for a pause after its latest rejection, and a consumer that polls shards has a timer.
-//   - catalog_host.go: the catalog counts exactly the address configurations with Brokered.
-//   - clientid_host.go: a client's claim for an id is in the table, and ends with its connection.
+//   - catalog_host.go: the catalog counts exactly the address configurations with Brokered. Its other calls are notices, which leave
+//     nothing to recount.
+//   - clientid_host.go: a client's claim for an id is in the table, and ends with its connection. The connections of a broker's own
+//     listener are not visible to the check.
 //   - deflate_host.go: a connection compresses only if both routers have agreed to that.
-//   - fair_host.go: every delivery that waits for another router has a place, and a link that is empty refers to no flow. The scheduler's
-//     counts equal the links that wait. Every sender that has left is counted as a departure.
+//   - fair_host.go: every delivery that waits for another router has an arrival time in the fair queue, and an empty link refers to no
+//     flow. The scheduler's counts equal the links that wait. Every sender that has left is counted as a departure.
 //   - gate_host.go: the counts that policy limits equal the peer's open links.
 //   - incident_host.go: nothing to conserve. It only adds to a history that bounds itself.
 //   - merge_host.go: nothing to conserve. Each request ends by itself, and package merge owns the rest.

@@ -35,7 +35,7 @@ func (k *invariantCheck) checkFairOutput(c *lockedConn, links []*link) {
 
 func (k *invariantCheck) checkFairLink(out *outLink) {
 	for it := range out.queue.all() {
-		k.require(out.fair != nil && it.place.Arrival != 0, &out.link, "a delivery that waits for another router must have a place")
+		k.require(out.fair != nil && it.place.Arrival != 0, &out.link, "a delivery that waits for another router must have an arrival time")
 		k.noteIfEnded(it.flow)
 	}
 	if l := out.fair; l != nil && l.order != nil && !out.closed {

@@ -99,7 +99,7 @@ func (k *invariantCheck) checkDirectConsumers() {
 	}
 }
 
-// checkExternalShards checks that the timers run which end the waits of external shards.
+// checkExternalShards checks that each full or polled external shard has a running timer.
 func (k *invariantCheck) checkExternalShards() {
 	polling := 0
 	for b := range k.allBindings {
