@@ -12,7 +12,10 @@ import (
 // memberListAttributes are those of a brokerCluster that a reload applies. The valid sizes depend on the number of members.
 var memberListAttributes = []string{"members", "size"}
 
-// A listChange is a changed list of members that a running member has agreed to.
+// endpointAttributes are those of a brokerCluster from which routerPort derives a listener and connectors.
+var endpointAttributes = []string{"members", "member", "listen", "routerPort", "sslProfile"}
+
+// A listChange is a new list of members that has passed the running member's checks, and is not applied yet.
 type listChange struct {
 	cluster *entity
 	section *config.Entity
@@ -23,30 +26,30 @@ type listChange struct {
 type listPlan struct {
 	changes  []listChange
 	refusals []string        // for Reload.Left
-	staying  map[string]bool // the names of the clusters whose member keeps its list, although the file has another
+	matching map[string]bool // the names of the running clusters whose endpointAttributes will equal those in the file
 }
 
+// planLists checks the file's lists of members. It takes the agent's lock, and changes nothing.
 func (a *Agent) planLists(file *config.Config) listPlan {
 	a.lock()
 	defer a.unlock()
-	plan := listPlan{staying: map[string]bool{}}
+	plan := listPlan{matching: map[string]bool{}}
 	for _, section := range file.Of("brokerCluster") {
 		identity, _ := config.Identity(section, nil)
 		e := a.entity(identity)
-		switch {
-		case e == nil, sameValues(e.config, section, "members", "size", "member"):
-		case !sameValues(e.config, section, "broker", "member", "sslProfile"):
-			// A list is valid only for the member id and the TLS setting that it was checked with. needRestart reports a change of those.
-			plan.staying[section.Str("name")] = true
-		default:
+		// A list is valid only for the member id and the TLS setting that it was checked with. needRestart reports a change of those.
+		if e == nil || !sameValues(e.config, section, "broker", "member", "sslProfile") {
+			continue
+		}
+		if !sameValues(e.config, section, memberListAttributes...) {
 			commit, err := a.server.Cluster(section.Str("broker")).PrepareListed(peersOf(section), int(section.Int("size")))
 			if err != nil {
 				plan.refusals = append(plan.refusals, fmt.Sprintf("%s members (%v)", identity, err))
-				plan.staying[section.Str("name")] = true
 				continue
 			}
 			plan.changes = append(plan.changes, listChange{e, section, commit})
 		}
+		plan.matching[section.Str("name")] = sameValues(withMemberList(e.config, section), section, endpointAttributes...)
 	}
 	return plan
 }
@@ -59,17 +62,17 @@ func peersOf(section *config.Entity) (peers []cluster.Peer) {
 	return peers
 }
 
-// withEndpointsInUse returns the file with the listeners and connectors that routerPort derives from the lists that will be in use. For a
-// list that stays, those are the ones of the current configuration.
+// withEndpointsInUse returns file with the routerPort listeners and connectors that fit the running clusters. Those of the file count only
+// if its section matches the running cluster. Any other cluster keeps those of the current configuration until a restart.
 func (p listPlan) withEndpointsInUse(file, current *config.Config) *config.Config {
-	if len(p.staying) == 0 {
-		return file
+	awaitsRestart := func(e *config.Entity) bool {
+		isEndpoint := e.Type.Name == "listener" || e.Type.Name == "connector"
+		return isEndpoint && e.Has("cluster") && !p.matching[e.Str("cluster")]
 	}
-	stays := func(e *config.Entity) bool { return p.staying[e.Str("cluster")] }
 	mixed := *file
-	mixed.Entities = slices.DeleteFunc(slices.Clone(file.Entities), stays)
+	mixed.Entities = slices.DeleteFunc(slices.Clone(file.Entities), awaitsRestart)
 	for _, e := range current.Entities {
-		if stays(e) {
+		if awaitsRestart(e) {
 			mixed.Entities = append(mixed.Entities, e)
 		}
 	}

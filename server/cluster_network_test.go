@@ -159,7 +159,7 @@ func TestCheckWarnsAboutAClusterWithoutANetwork(t *testing.T) {
 }
 
 // QUEUE 13.7: the listener and connectors of a routerPort follow the list that the member uses.
-func TestRefusedListKeepsTheRouterPort(t *testing.T) {
+func TestRouterPortFollowsOnlyAnAppliedList(t *testing.T) {
 	t.Parallel()
 	c := newRoutedCluster(t)
 	conf := c.conf(1, 1)
@@ -167,17 +167,19 @@ func TestRefusedListKeepsTheRouterPort(t *testing.T) {
 	r.memberBecomes(cluster.Active, "")
 	both, moved := c.member(1)+","+c.member(2), strings.Replace(c.member(1), "127.0.0.1", "127.0.0.9", 1)+","+c.member(2)
 	for _, step := range []struct {
-		name, members string
-		done          []string
-		needsRestart  bool
+		name, old, replacement string
+		done                   []string
+		needsRestart           bool
 	}{
-		{"a wrong list", moved, nil, true},
-		{"the wrong list again", moved, nil, true},
-		{"the original list", c.member(1), nil, false},
-		{"another member's file", both + "\n member: N2", nil, true},
-		{"a right list", both, []string{"brokerCluster/c1 members changed", c.connectorTo(2) + " created"}, false},
+		{"a wrong list", c.member(1), moved, nil, true},
+		{"the wrong list again", c.member(1), moved, nil, true},
+		{"the original file", "", "", nil, false},
+		{"another member's file", c.member(1), both + "\n member: N2", nil, true},
+		{"another name", "name: c1", "name: c2", nil, true},
+		{"no routerPort", fmt.Sprint("routerPort: ", c.routerPort), "", nil, true},
+		{"a right list", c.member(1), both, []string{"brokerCluster/c1 members changed", c.connectorTo(2) + " created"}, false},
 	} {
-		got, err := r.reloadText(strings.Replace(conf, c.member(1), step.members, 1))
+		got, err := r.reloadText(strings.Replace(conf, step.old, step.replacement, 1))
 		if err != nil || len(got.Failed) > 0 || !slices.Equal(got.Done, step.done) || (len(got.Left) > 0) != step.needsRestart {
 			t.Errorf("%s: the result is %+v and the error %v, want the changes %q, and a restart: %v", step.name, got, err, step.done, step.needsRestart)
 		}

@@ -70,7 +70,7 @@ func (m *Member) ballotDuration(node *raft.Raft, peers []*Status) time.Duration 
 // that have long since recovered.
 type ballotWatch struct {
 	leaderAt time.Time         // when the member last knew a leader
-	ballotAt time.Time         // when a member was last seen to enter a term since then
+	ballotAt time.Time         // when any member was last seen to enter a term; zero while a leader is known
 	entered  map[string]uint64 // how many terms each member had entered at the last observation
 }
 

@@ -33,8 +33,8 @@ func (l *memberList) addressOf(id string) string {
 	return ""
 }
 
-// PrepareListed checks a new [Options.Members] and [Options.Size], and returns the function that applies them. That neither adds a member
-// to a running cluster nor removes one.
+// PrepareListed checks a new [Options.Members] and [Options.Size], and returns the function that applies them. Applying them neither adds
+// a member to a running cluster nor removes one.
 //
 // One wrong file may reach all members at once, so PrepareListed refuses what could break the cluster: another address for a member that
 // answers, and any list while the list may still bootstrap a cluster. A restart applies those, one member at a time.
