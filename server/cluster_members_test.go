@@ -99,15 +99,6 @@ func TestNewcomerDoesNotBlameTheCluster(t *testing.T) {
 			if why := a.tool(tool.Qdstat("test"), "l", "--why", "q"); blames.MatchString(why) {
 				t.Errorf("--why blames the cluster:\n%s", why)
 			}
-			const remark = "not in contact with the cluster c1"
-			for r, want := range map[*testServer]bool{a: false, b: true} {
-				if table := r.tool(tool.Qdstat("test"), "l", "--cluster"); strings.Contains(table, remark) != want {
-					t.Errorf("--cluster prints the following; want a remark on its view: %v\n%s", want, table)
-				}
-			}
-			if csv := b.tool(tool.Qdstat("test"), "l", "--cluster", "--csv"); strings.Contains(csv, remark) {
-				t.Errorf("--csv prints more than its rows:\n%s", csv)
-			}
 		})
 	}
 }

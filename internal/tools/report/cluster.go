@@ -23,27 +23,7 @@ func (p *routerView) printCluster(frame bool) error {
 		return nil
 	}
 	p.printTable(members.table("Cluster", shown, 0))
-	if p.opts.CSV {
-		return nil
-	}
-	for _, name := range clustersSeenFromOutside(members) {
-		fmt.Fprintf(p.out, "This router is not in contact with the cluster %s. The members that show a reason are running: run qdstat --cluster at one of them.\n",
-			p.safeLine(name))
-	}
 	return nil
-}
-
-// clustersSeenFromOutside returns the clusters in which the router knows no leader or follower, and is refused by a running member.
-func clustersSeenFromOutside(members *rows) (names []string) {
-	inService := map[string]bool{}
-	for m := range members.all() {
-		name := m.text("cluster")
-		inService[name] = inService[name] || isLeaderOrFollower(m.text("status"))
-		if m.text("status") == "SILENT" && m.text("reason") != "" && !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-	return slices.DeleteFunc(names, func(name string) bool { return inService[name] })
 }
 
 // explainClusters adds a reason if the address is a queue or topic of a cluster that has no leader, or whose leader cannot store
@@ -56,13 +36,8 @@ func (d *diagnosis) explainClusters() {
 				continue
 			}
 			r := reason{router: s.router, option: s.targetOption(), severity: severityNormal}
-			hasLeader := d.net.hasLeader(c)
 			switch {
-			case !hasLeader && slices.Contains(clustersSeenFromOutside(s.members), c.text("name")):
-				r.code = "no-leader"
-				r.text = fmt.Sprintf("Router %s is not in contact with the cluster %s, which serves the %s; this router's member is %s: %s",
-					s.router, c.text("name"), noun, c.text("status"), c.text("reason"))
-			case !hasLeader:
+			case !d.net.hasLeader(c):
 				r.code, r.text = "no-leader", fmt.Sprintf("The cluster %s has no leader to serve the %s; the member at router %s is %s: %s",
 					c.text("name"), noun, s.router, c.text("status"), c.text("reason"))
 			case c.text("reason") != "" && (c.text("status") == "ACTIVE" || strings.HasPrefix(c.text("reason"), "no majority stores")):
