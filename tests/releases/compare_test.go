@@ -37,8 +37,8 @@ func TestDayRevealsKnownRegressions(t *testing.T) {
 	before, after := findRelease(t, "0.3.0").buildRouter(t), findRelease(t, "0.4.0").buildRouter(t)
 	before.Lacks = []string{"containerId"}
 	for kind, want := range map[standard.Kind]string{
-		standard.Hubs: "drain of the hubs, multicast: lost", // a drain cuts off an edge router that has a second uplink
-		standard.Pair: "calm, transactions: failed commits", // a batch arrives through both routers, and cannot commit
+		standard.Hubs: "drain of the hubs, multicast at the sites: lost",   // a drain cuts off an edge router that has a second uplink
+		standard.Pair: "calm, transactions at the routers: failed commits", // a batch arrives through both routers, and cannot commit
 	} {
 		t.Run(string(kind), func(t *testing.T) {
 			step, _, _ := strings.Cut(want, ",")

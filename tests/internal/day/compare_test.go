@@ -15,20 +15,20 @@ func TestCompare(t *testing.T) {
 		worse         bool
 		days          int
 	}{
-		{"equal", Figure{crash, Queues, Repeats}, []int{2}, []int{2}, false, 1},
-		{"better", Figure{crash, Queues, Lost}, []int{2}, []int{0}, false, 1},
-		{"one more on every day", Figure{crash, Queues, Repeats}, []int{2}, []int{3}, true, MostDays},
-		{"a new kind of harm", Figure{calm, Transactions, FailedCommits}, []int{0}, []int{1}, true, MostDays},
-		{"bad luck after the change", Figure{crash, Queues, Repeats}, []int{0}, []int{1, 1, 0}, false, 3},
-		{"good luck before the change", Figure{crash, Queues, Repeats}, []int{0, 1}, []int{1}, false, 2},
-		{"a stored message is lost on one day", Figure{crash, Topics, Lost}, []int{0}, []int{1, 0}, true, MostDays},
-		{"stored messages were lost before too", Figure{crash, Topics, Lost}, []int{0, 1}, []int{2, 1}, false, 2},
-		{"a pause within the tolerance", Figure{crash, Queues, LongestPause}, []int{900}, []int{900 + pause}, false, 1},
-		{"a longer pause", Figure{crash, Queues, LongestPause}, []int{900}, []int{901 + pause}, true, MostDays},
-		{"an outage within the tolerance", Figure{crash, Multicast, Lost}, []int{5}, []int{5 + outage}, false, 1},
-		{"a longer outage", Figure{crash, Plain, FailedSends}, []int{5}, []int{6 + outage}, true, MostDays},
-		{"no tolerance without a stop", Figure{calm, Multicast, Lost}, []int{0}, []int{1}, true, MostDays},
-		{"no tolerance for a queue's sends", Figure{crash, Queues, FailedSends}, []int{0}, []int{1}, true, MostDays},
+		{"equal", Figure{crash, Queues, "", Repeats}, []int{2}, []int{2}, false, 1},
+		{"better", Figure{crash, Queues, "", Lost}, []int{2}, []int{0}, false, 1},
+		{"one more on every day", Figure{crash, Queues, "", Repeats}, []int{2}, []int{3}, true, MostDays},
+		{"a new kind of harm", Figure{calm, Transactions, "", FailedCommits}, []int{0}, []int{1}, true, MostDays},
+		{"bad luck after the change", Figure{crash, Queues, "", Repeats}, []int{0}, []int{1, 1, 0}, false, 3},
+		{"good luck before the change", Figure{crash, Queues, "", Repeats}, []int{0, 1}, []int{1}, false, 2},
+		{"a stored message is lost on one day", Figure{crash, Topics, "", Lost}, []int{0}, []int{1, 0}, true, MostDays},
+		{"stored messages were lost before too", Figure{crash, Topics, "", Lost}, []int{0, 1}, []int{2, 1}, false, 2},
+		{"a pause within the tolerance", Figure{crash, Queues, "", LongestPause}, []int{900}, []int{900 + pause}, false, 1},
+		{"a longer pause", Figure{crash, Queues, "", LongestPause}, []int{900}, []int{901 + pause}, true, MostDays},
+		{"an outage within the tolerance", Figure{crash, Multicast, "", Lost}, []int{5}, []int{5 + outage}, false, 1},
+		{"a longer outage", Figure{crash, Plain, "", FailedSends}, []int{5}, []int{6 + outage}, true, MostDays},
+		{"no tolerance without a stop", Figure{calm, Multicast, "", Lost}, []int{0}, []int{1}, true, MostDays},
+		{"no tolerance for a queue's sends", Figure{crash, Queues, "", FailedSends}, []int{0}, []int{1}, true, MostDays},
 	} {
 		days := 0
 		resultOf := func(values []int) Result {
@@ -53,9 +53,9 @@ func TestDayIsRepeatedUpToTheLastStepThatLooksWorse(t *testing.T) {
 		asked = append(asked, last)
 		switch len(asked) {
 		case 1:
-			return Result{}, Result{{calm, Queues, Repeats}: 1, {crash, Queues, Repeats}: 1}
+			return Result{}, Result{{calm, Queues, "", Repeats}: 1, {crash, Queues, "", Repeats}: 1}
 		case 2:
-			return Result{}, Result{{calm, Queues, Repeats}: 1}
+			return Result{}, Result{{calm, Queues, "", Repeats}: 1}
 		}
 		return Result{}, Result{}
 	})

@@ -59,6 +59,7 @@ type stream struct {
 	address   string
 	sender    string
 	consumers []string
+	tierOf    map[string]string // where each of them connects
 }
 
 // A day is one run on one deployment.
@@ -115,7 +116,7 @@ func (d *day) declareStreams() {
 	for _, flow := range []Flow{Plain, Multicast, Queues, Topics, Transactions} {
 		for i := range d.Entrances {
 			address := fmt.Sprint(flow.Name, ".", i)
-			s := stream{flow: flow, address: address, sender: address + "-sender", consumers: []string{address + "-far"}}
+			s := stream{flow: flow, address: address, sender: address + "-sender", consumers: []string{address + "-far"}, tierOf: map[string]string{}}
 			if flow.copies {
 				s.consumers = append(s.consumers, address+"-near")
 			}
@@ -137,8 +138,9 @@ func (d *day) startApplications() {
 		if s.flow == Topics {
 			kind = "topic"
 		}
-		urls := standard.URLs(d.Entrances[entrance%len(d.Entrances)])
-		d.jms.Must(d.t, command, append([]any{name, s.address, kind, urls, s.flow.batch}, more...)...)
+		routers := d.Entrances[entrance%len(d.Entrances)]
+		s.tierOf[name] = d.TierOf(routers[0]).Name
+		d.jms.Must(d.t, command, append([]any{name, s.address, kind, standard.URLs(routers), s.flow.batch}, more...)...)
 	}
 	for i, s := range d.streams {
 		for j, name := range s.consumers {

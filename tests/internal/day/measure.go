@@ -25,31 +25,32 @@ const (
 	LongestPause    Measure = "longest pause"   // in milliseconds, for which a consumer has processed no new message
 )
 
-// A Figure is one measure of one flow in one step of the day.
+// A Figure is one measure of one flow in one step of the day, for the applications at one tier of the deployment.
 type Figure struct {
 	Step    Step
 	Flow    Flow
+	Tier    string // an application whose own router stops must not hide the harm to those of other routers
 	Measure Measure
 }
 
 func (f Figure) String() string {
-	return fmt.Sprintf("%s, %s: %s", f.Step.Name, f.Flow.Name, f.Measure)
+	return fmt.Sprintf("%s, %s at the %s: %s", f.Step.Name, f.Flow.Name, f.Tier, f.Measure)
 }
 
 func compareFigures(a, b Figure) int {
-	return cmp.Or(a.Step.order-b.Step.order, strings.Compare(a.Flow.Name, b.Flow.Name), cmp.Compare(a.Measure, b.Measure))
+	return cmp.Or(a.Step.order-b.Step.order, cmp.Compare(a.Flow.Name, b.Flow.Name), cmp.Compare(a.Tier, b.Tier), cmp.Compare(a.Measure, b.Measure))
 }
 
 // A Result has the figures of one day, without those that are zero.
 type Result map[Figure]int
 
-// String returns a line for each flow in each step.
+// String returns a line for each flow at each tier in each step.
 func (r Result) String() string {
 	var text strings.Builder
 	var previous Figure
 	for _, f := range slices.SortedFunc(maps.Keys(r), compareFigures) {
-		if f.Step != previous.Step || f.Flow != previous.Flow {
-			fmt.Fprintf(&text, "\n%-24s %-13s", f.Step.Name, f.Flow.Name)
+		if f.Step != previous.Step || f.Flow != previous.Flow || f.Tier != previous.Tier {
+			fmt.Fprintf(&text, "\n%-24s %-13s %-8s", f.Step.Name, f.Flow.Name, f.Tier)
 		}
 		fmt.Fprintf(&text, " %s %d;", f.Measure, r[f])
 		previous = f
@@ -63,9 +64,10 @@ type period struct {
 	start, end time.Time
 }
 
-// An account turns the events of one stream into figures.
+// An account turns the events of one application of a stream into figures.
 type account struct {
 	stream
+	tier    string // the application's
 	ledger  ledger
 	periods []period
 	result  Result
@@ -76,9 +78,9 @@ type account struct {
 func measure(l ledger, streams []stream, periods []period) Result {
 	result := Result{}
 	for _, s := range streams {
-		a := account{s, l, periods, result}
-		a.countFailures(s.sender)
+		account{s, s.tierOf[s.sender], l, periods, result}.countFailures(s.sender)
 		for _, name := range s.consumers {
+			a := account{s, s.tierOf[name], l, periods, result}
 			a.countFailures(name)
 			a.countMissing(name)
 			a.measurePauses(a.countProcessing(name))
@@ -91,7 +93,7 @@ func measure(l ledger, streams []stream, periods []period) Result {
 func (a account) count(m Measure, at time.Time) {
 	for _, p := range slices.Backward(a.periods) {
 		if !at.Before(p.start) {
-			a.result[Figure{p.Step, a.flow, m}]++
+			a.result[Figure{p.Step, a.flow, a.tier, m}]++
 			return
 		}
 	}
@@ -152,7 +154,7 @@ func (a account) countProcessing(consumer string) (progress []time.Time) {
 func (a account) measurePauses(progress []time.Time) {
 	for _, p := range a.periods {
 		within := slices.DeleteFunc(slices.Clone(progress), func(at time.Time) bool { return at.Before(p.start) || at.After(p.end) })
-		figure, previous := Figure{p.Step, a.flow, LongestPause}, p.start
+		figure, previous := Figure{p.Step, a.flow, a.tier, LongestPause}, p.start
 		for _, at := range append(within, p.end) {
 			a.result[figure] = max(a.result[figure], int(at.Sub(previous).Milliseconds()))
 			previous = at

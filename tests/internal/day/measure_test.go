@@ -22,7 +22,7 @@ func measureEvents(t *testing.T, events string, consumers ...string) Result {
 }
 
 func TestCounts(t *testing.T) {
-	in := func(s Step, m Measure) Figure { return Figure{s, Queues, m} }
+	in := func(s Step, m Measure) Figure { return Figure{s, Queues, "", m} }
 	for _, tt := range []struct {
 		name, events string
 		want         Result
@@ -49,8 +49,21 @@ func TestCounts(t *testing.T) {
 }
 
 func TestEachConsumerMustGetACopy(t *testing.T) {
-	if got := measureEvents(t, "110:sent:s:1 111:got:c:1", "c", "d", "e")[Figure{calm, Queues, Lost}]; got != 2 {
+	if got := measureEvents(t, "110:sent:s:1 111:got:c:1", "c", "d", "e")[Figure{calm, Queues, "", Lost}]; got != 2 {
 		t.Errorf("%d messages are lost, want 2", got)
+	}
+}
+
+func TestEachTierHasItsOwnFigures(t *testing.T) {
+	l := ledger{}
+	if err := l.add("110:sent:s:1 111:got:near:1 120:failed-send:s:0"); err != nil {
+		t.Fatal(err)
+	}
+	s := stream{flow: Multicast, sender: "s", consumers: []string{"near", "far"}, tierOf: map[string]string{"s": "hubs", "near": "hubs", "far": "sites"}}
+	got := measure(l, []stream{s}, twoSteps)
+	maps.DeleteFunc(got, func(f Figure, _ int) bool { return f.Measure == LongestPause })
+	if want := (Result{{calm, Multicast, "hubs", FailedSends}: 1, {calm, Multicast, "sites", Lost}: 1}); !maps.Equal(got, want) {
+		t.Errorf("got %v\nwant %v", got, want)
 	}
 }
 
@@ -65,7 +78,7 @@ func TestLongestPause(t *testing.T) {
 		{"a repeat ends no pause", "110:got:c:1 150:marked:c:1 190:got:c:2", [2]int{80, 100}},
 	} {
 		r := measureEvents(t, tt.events, "c")
-		if got := [2]int{r[Figure{calm, Queues, LongestPause}], r[Figure{crash, Queues, LongestPause}]}; got != tt.want {
+		if got := [2]int{r[Figure{calm, Queues, "", LongestPause}], r[Figure{crash, Queues, "", LongestPause}]}; got != tt.want {
 			t.Errorf("%s: the steps have pauses of %v ms, want %v", tt.name, got, tt.want)
 		}
 	}

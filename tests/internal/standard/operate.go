@@ -2,6 +2,7 @@ package standard
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"qdrouter/tests/internal/client"
@@ -50,6 +51,11 @@ func (d *Deployment) awaitAutoLinks() {
 
 func (d *Deployment) cluster() *testbed.Cluster {
 	return &testbed.Cluster{T: d.t, Members: d.Brokers}
+}
+
+// TierOf returns the tier of one of the deployment's routers.
+func (d *Deployment) TierOf(r *testbed.Router) Tier {
+	return d.Tiers[slices.IndexFunc(d.Tiers, func(tier Tier) bool { return slices.Contains(tier.Routers, r) })]
 }
 
 // RestartOrder returns the routers of a tier in the order of a rolling restart. A cluster's leader is last, as the manual advises.
