@@ -14,7 +14,7 @@ const (
 	PauseTolerance = 300 * time.Millisecond
 	// OutageTolerance is how much longer each stop of a router may make an address unreachable. A plain or multicast address stores nothing,
 	// so its lost messages and failed sends are those that were sent in that time.
-	OutageTolerance = 200 * time.Millisecond
+	OutageTolerance = 120 * time.Millisecond
 )
 
 // MostDays is how many days each program runs before a figure that stays worse is a regression. If both programs are the same, luck keeps
