@@ -44,15 +44,17 @@ func (r Regression) String() string {
 
 // isWorse reports whether the days so far show the figure as worse.
 //
-// What is in flight when a router stops is a matter of luck, so the best day after the change is compared with the worst day before it.
-// Luck never excuses the loss of a stored message, unless such messages were lost before the change too.
+// What is in flight when a router stops is a matter of luck, so the best day after the change must be worse than the worst day before it.
+// The tolerance applies to the medians. Luck never excuses the loss of a stored message, unless such messages were lost before too.
 func (r Regression) isWorse() bool {
 	worstBefore := slices.Max(r.Before)
 	if r.Flow.Stored && r.Measure == Lost && worstBefore == 0 {
 		return slices.Max(r.After) > 0
 	}
-	return slices.Min(r.After) > worstBefore+r.tolerance()
+	return slices.Min(r.After) > worstBefore && median(r.After) > median(r.Before)+r.tolerance()
 }
+
+func median(values []int) int { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
 // WholeDay takes the place of the name of a day's last step.
 const WholeDay = ""

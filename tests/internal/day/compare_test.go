@@ -27,6 +27,7 @@ func TestCompare(t *testing.T) {
 		{"a longer pause", Figure{crash, Queues, "", LongestPause}, []int{900}, []int{901 + pause}, true, MostDays},
 		{"an outage within the tolerance", Figure{crash, Multicast, "", Lost}, []int{5}, []int{5 + outage}, false, 1},
 		{"a longer outage", Figure{crash, Plain, "", FailedSends}, []int{5}, []int{6 + outage}, true, MostDays},
+		{"one long outage before the change", Figure{crash, Multicast, "", Lost}, []int{5, 5, 5 + outage, 5}, []int{6 + outage}, true, MostDays},
 		{"no tolerance without a stop", Figure{calm, Multicast, "", Lost}, []int{0}, []int{1}, true, MostDays},
 		{"no tolerance for a queue's sends", Figure{crash, Queues, "", FailedSends}, []int{0}, []int{1}, true, MostDays},
 	} {
