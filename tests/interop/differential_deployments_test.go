@@ -17,10 +17,17 @@ var portablePrograms = []string{
 	"JMS workers", "JMSContext", "transacted JMSContext", "JMS selector and browser", "Proton", "Proton transactions", "one-message workers", "large message",
 }
 
-// runsOn reports whether a program is compared on a standard deployment in front of a broker. A pair's routers take their two paths to one
-// queue for two shards, so a pair runs only the programs that need neither order nor transacted receipts.
+// programsOfAPair are those of the portable programs that a pair runs. Its routers take their two paths to one queue for two shards, which
+// reorders messages, fails transacted receipts, and can leave a worker without a message.
+var programsOfAPair = []string{"JMSContext", "large message"}
+
+// runsOn reports whether a program is compared on a standard deployment in front of a broker.
 func (p program) runsOn(kind standard.Kind, broker string) bool {
-	return slices.Contains(portablePrograms, p.name) && p.runsAt(broker) && (kind != standard.Pair || p.ways&sharded != 0)
+	names := portablePrograms
+	if kind == standard.Pair {
+		names = programsOfAPair
+	}
+	return slices.Contains(names, p.name) && p.runsAt(broker)
 }
 
 // compareDeployments runs programs at each entrance of the standard deployments, and at the broker itself. A pair is in front of this

@@ -31,15 +31,17 @@ var Kinds = []Kind{Single, Pair, Hubs, Cluster}
 
 // An ExternalBroker is the broker behind a [Pair]. The test starts it, and it must create the queues and topics or have them already.
 type ExternalBroker struct {
-	Port     int
-	Prefix   string            // what the broker wants before a queue's name, such as "/queues/"
-	AutoLink client.Attributes // further settings of the autolinks, or nil
+	Port      int
+	Prefix    string            // what the broker wants before a queue's name, such as "/queues/"
+	AutoLink  client.Attributes // further settings of the autolinks, or nil
+	Connector client.Attributes // further settings of the connectors, or nil
 }
 
 // Artemis returns the function that starts ActiveMQ Artemis for [New]. It needs the Java programs of "make interop".
 func Artemis(t testing.TB) func() ExternalBroker {
 	return func() ExternalBroker {
-		return ExternalBroker{Port: rig.StartJavaBroker(t, "artemis").Port(), Prefix: "queue://"}
+		// With one container id, Artemis finds a client's durable subscriptions through either router. ActiveMQ would refuse the second router.
+		return ExternalBroker{Port: rig.StartJavaBroker(t, "artemis").Port(), Prefix: "queue://", Connector: client.Attributes{"containerId": "pair"}}
 	}
 }
 
@@ -95,12 +97,11 @@ func (d *Deployment) configureSingle() {
 }
 
 func (d *Deployment) configurePair() {
-	d.connectAll(d.addTier("routers", "interior", "A", "B"))
+	d.connectAll(d.addTier("routers", "interior", "Pair1", "Pair2"))
 	d.Entrances = rotations(d.Routers)
-	d.AddSection(testbed.Section("connector", client.Attributes{
-		"name": connector, "role": "route-container", "host": "127.0.0.1", "port": d.external.Port,
-		"containerId": "pair", // so the broker finds a client's durable subscriptions through either router
-	}))
+	settings := client.Attributes{"name": connector, "role": "route-container", "host": "127.0.0.1", "port": d.external.Port}
+	maps.Copy(settings, d.external.Connector)
+	d.AddSection(testbed.Section("connector", settings))
 	d.addLinkRoute("$coordinator", "in")
 }
 
