@@ -12,9 +12,6 @@ import (
 // memberListAttributes are those of a brokerCluster that a reload applies. The valid sizes depend on the number of members.
 var memberListAttributes = []string{"members", "size"}
 
-// endpointAttributes are those of a brokerCluster from which routerPort derives a listener and connectors.
-var endpointAttributes = []string{"members", "member", "listen", "routerPort", "sslProfile"}
-
 // A listChange is a new list of members that has passed the running member's checks, and is not applied yet.
 type listChange struct {
 	cluster *entity
@@ -26,7 +23,7 @@ type listChange struct {
 type listPlan struct {
 	changes  []listChange
 	refusals []string        // for Reload.Left
-	matching map[string]bool // the names of the running clusters whose endpointAttributes will equal those in the file
+	matching map[string]bool // the names of the running clusters whose member id and list will be those of the file
 }
 
 // planLists checks the file's lists of members. It takes the agent's lock, and changes nothing.
@@ -37,11 +34,14 @@ func (a *Agent) planLists(file *config.Config) listPlan {
 	for _, section := range file.Of("brokerCluster") {
 		identity, _ := config.Identity(section, nil)
 		e := a.entity(identity)
-		// A list is valid only for the member id and the TLS setting that it was checked with. needRestart reports a change of those.
-		if e == nil || !sameValues(e.config, section, "broker", "member", "sslProfile") {
+		if e == nil || !sameValues(e.config, section, "member") {
 			continue
 		}
 		if !sameValues(e.config, section, memberListAttributes...) {
+			// A list is valid only for the broker and the TLS setting that it was checked with. needRestart reports a change of those.
+			if !sameValues(e.config, section, "broker", "sslProfile") {
+				continue
+			}
 			commit, err := a.server.Cluster(section.Str("broker")).PrepareListed(peersOf(section), int(section.Int("size")))
 			if err != nil {
 				plan.refusals = append(plan.refusals, fmt.Sprintf("%s members (%v)", identity, err))
@@ -49,7 +49,7 @@ func (a *Agent) planLists(file *config.Config) listPlan {
 			}
 			plan.changes = append(plan.changes, listChange{e, section, commit})
 		}
-		plan.matching[section.Str("name")] = sameValues(withMemberList(e.config, section), section, endpointAttributes...)
+		plan.matching[section.Str("name")] = true
 	}
 	return plan
 }
@@ -63,7 +63,7 @@ func peersOf(section *config.Entity) (peers []cluster.Peer) {
 }
 
 // withEndpointsInUse returns file with the routerPort listeners and connectors that fit the running clusters. Those of the file count only
-// if its section matches the running cluster. Any other cluster keeps those of the current configuration until a restart.
+// if its section has the name, member id and list in use. Any other cluster keeps those of the current configuration until a restart.
 func (p listPlan) withEndpointsInUse(file, current *config.Config) *config.Config {
 	awaitsRestart := func(e *config.Entity) bool {
 		isEndpoint := e.Type.Name == "listener" || e.Type.Name == "connector"

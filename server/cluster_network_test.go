@@ -165,6 +165,7 @@ func TestRouterPortFollowsOnlyAnAppliedList(t *testing.T) {
 	conf := c.conf(1, 1)
 	r := start(t, conf)
 	r.memberBecomes(cluster.Active, "")
+	listener := fmt.Sprintf("listener/127.0.0.1:%d:c1.routers", c.routerPort)
 	both, moved := c.member(1)+","+c.member(2), strings.Replace(c.member(1), "127.0.0.1", "127.0.0.9", 1)+","+c.member(2)
 	for _, step := range []struct {
 		name, old, replacement string
@@ -176,7 +177,8 @@ func TestRouterPortFollowsOnlyAnAppliedList(t *testing.T) {
 		{"the original file", "", "", nil, false},
 		{"another member's file", c.member(1), both + "\n member: N2", nil, true},
 		{"another name", "name: c1", "name: c2", nil, true},
-		{"no routerPort", fmt.Sprint("routerPort: ", c.routerPort), "", nil, true},
+		{"no routerPort", fmt.Sprint("routerPort: ", c.routerPort), "", []string{listener + " deleted"}, true},
+		{"a routerPort again", "", "", []string{listener + " created"}, false},
 		{"a right list", c.member(1), both, []string{"brokerCluster/c1 members changed", c.connectorTo(2) + " created"}, false},
 	} {
 		got, err := r.reloadText(strings.Replace(conf, step.old, step.replacement, 1))
