@@ -65,10 +65,13 @@ func peersOf(section *config.Entity) (peers []cluster.Peer) {
 // withEndpointsInUse returns file with the routerPort listeners and connectors that fit the running clusters. Those of the file count only
 // if its section has the name, member id and list in use. Any other cluster keeps those of the current configuration until a restart.
 func (p listPlan) withEndpointsInUse(file, current *config.Config) *config.Config {
-	awaitsRestart := func(e *config.Entity) bool {
-		isEndpoint := e.Type.Name == "listener" || e.Type.Name == "connector"
-		return isEndpoint && e.Has("cluster") && !p.matching[e.Str("cluster")]
+	isDerived := func(e *config.Entity) bool {
+		return (e.Type.Name == "listener" || e.Type.Name == "connector") && e.Has("cluster")
 	}
+	if !slices.ContainsFunc(current.Entities, isDerived) || !slices.ContainsFunc(file.Entities, isDerived) {
+		return file // A switch to or from routerPort also removes or adds hand-written endpoints, so it must be applied whole.
+	}
+	awaitsRestart := func(e *config.Entity) bool { return isDerived(e) && !p.matching[e.Str("cluster")] }
 	mixed := *file
 	mixed.Entities = slices.DeleteFunc(slices.Clone(file.Entities), awaitsRestart)
 	for _, e := range current.Entities {

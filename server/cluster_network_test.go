@@ -178,7 +178,7 @@ func TestRouterPortFollowsOnlyAnAppliedList(t *testing.T) {
 		{"another member's file", c.member(1), both + "\n member: N2", nil, true},
 		{"another name", "name: c1", "name: c2", nil, true},
 		{"no routerPort", fmt.Sprint("routerPort: ", c.routerPort), "", []string{listener + " deleted"}, true},
-		{"a routerPort again", "", "", []string{listener + " created"}, false},
+		{"a routerPort again, with a wrong list", c.member(1), "N1=127.0.0.1:1", []string{listener + " created"}, true},
 		{"a right list", c.member(1), both, []string{"brokerCluster/c1 members changed", c.connectorTo(2) + " created"}, false},
 	} {
 		got, err := r.reloadText(strings.Replace(conf, step.old, step.replacement, 1))
