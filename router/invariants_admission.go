@@ -9,6 +9,7 @@ import (
 )
 
 // checkLinkCounts recounts the links that count towards a peer's limits. The connection's reader must be idle.
+// The recount is a lower bound: a link that the router has detached leaves the registry, but counts until the peer answers the detach.
 func (k *invariantCheck) checkLinkCounts(c *lockedConn, links []*link) {
 	var open gate.Links
 	for _, l := range links {
@@ -16,7 +17,7 @@ func (k *invariantCheck) checkLinkCounts(c *lockedConn, links []*link) {
 			open.Add(l.tally)
 		}
 	}
-	if open != c.peerLinks {
+	if !c.peerLinks.Covers(open) {
 		k.failf(c.Conn, "policy counts the links %v, but %v are open", c.peerLinks, open)
 	}
 }
