@@ -23,7 +23,7 @@ import (
 //   - deflate_host.go: a connection compresses only if both routers have agreed to that.
 //   - fair_host.go: every delivery that waits for another router has an arrival time in the fair queue, and an empty link refers to no
 //     flow. The scheduler's counts equal the links that wait. Every sender that has left is counted as a departure.
-//   - gate_host.go: the counts that policy limits include each of the peer's open links.
+//   - gate_host.go: the counts that policy limits equal the peer's open links.
 //   - incident_host.go: nothing to conserve. It only adds to a history that bounds itself.
 //   - merge_host.go: nothing to conserve. Each request ends by itself, and package merge owns the rest.
 //   - meter_host.go: the meter is busy exactly while a link waits for its turn.
@@ -82,7 +82,7 @@ type invariantCheck struct {
 	broken []error
 
 	// Sums over the connections.
-	enlargedBytes int64        // of the senders' windows
+	enlargedBytes int64        // the bytes by which senders' windows are enlarged
 	endedFlows    map[any]bool // the connections and sessions whose senders have left
 }
 
@@ -194,7 +194,7 @@ func (k *invariantCheck) checkConn(c *lockedConn, links []*link, buffers []*outb
 	k.checkShardTurns(c, links)
 	if k.idle {
 		k.checkLeftSenders(c, links)
-		k.checkLinkCounts(c, links)
+		k.checkLinkCounts(c)
 	}
 	for _, l := range links {
 		k.checkLink(l)

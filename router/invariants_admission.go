@@ -5,19 +5,31 @@ package router
 import (
 	"slices"
 
+	"qdrouter/amqp"
 	"qdrouter/router/internal/gate"
 )
 
 // checkLinkCounts recounts the links that count towards a peer's limits. The connection's reader must be idle.
-// The recount is a lower bound: a link that the router has detached leaves the registry, but counts until the peer answers the detach.
-func (k *invariantCheck) checkLinkCounts(c *lockedConn, links []*link) {
+// The recount visits the sessions, because an incoming link that the router has detached leaves the registry at once, but counts until the
+// peer answers the detach.
+func (k *invariantCheck) checkLinkCounts(c *lockedConn) {
 	var open gate.Links
-	for _, l := range links {
+	count := func(l *link) {
 		if !l.closed {
 			open.Add(l.tally)
 		}
 	}
-	if !c.peerLinks.Covers(open) {
+	c.eng.Sessions(func(s *amqp.Session) {
+		s.Links(func(l *amqp.Link) {
+			switch owner := l.Owner.(type) {
+			case *inLink:
+				count(&owner.link)
+			case *outLink:
+				count(&owner.link)
+			}
+		})
+	})
+	if c.peerLinks != open {
 		k.failf(c.Conn, "policy counts the links %v, but %v are open", c.peerLinks, open)
 	}
 }

@@ -105,6 +105,11 @@ func TestCheckInvariantsReportsCorruption(t *testing.T) {
 		{"senders that have left is 1, want 0", func(x *busyRouter) func() { return shift(&x.in.sess.sendersLeft, int32(1)) }},
 		{"counts 0 departures, but at least 1", func(x *busyRouter) func() { return shift(&x.in.conn.peerLeftAt, int64(1)) }},
 		{"policy counts the links", func(x *busyRouter) func() { return replace(&x.in.tally, 1) }},
+		{"policy counts the links", func(x *busyRouter) func() {
+			leaked := x.in.conn.out.peerLinks
+			leaked.Add(1)
+			return replace(&x.in.conn.out.peerLinks, leaked)
+		}},
 		{"compression must be agreed", func(x *busyRouter) func() { return replace(&x.in.conn.in.inflater, &deflate.Reader{}) }},
 		{"discharging exactly while", func(x *busyRouter) func() {
 			sealed := *x.transaction.Transaction

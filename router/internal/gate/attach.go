@@ -111,16 +111,6 @@ func (n *Links) Add(t Tally) {
 	}
 }
 
-// Covers reports whether n counts at least as many links of each kind as another count.
-func (n *Links) Covers(other Links) bool {
-	for t, count := range other.counts {
-		if n.counts[t] < count {
-			return false
-		}
-	}
-	return true
-}
-
 // Release stops counting a link. It clears the tally, so a second call does nothing.
 func (n *Links) Release(t *Tally) {
 	if *t != tallyNone {
