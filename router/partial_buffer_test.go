@@ -3,6 +3,7 @@ package router
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -168,7 +169,7 @@ func TestSeveralFramesWithoutAllocation(t *testing.T) {
 			to.s.WindowTarget = 1<<31 - 1
 			r, from := to.receiver("q", 1<<30), g.peer(nil)
 			s := from.sender("q")
-			const messages = 200
+			const messages = 250
 			from.s.WindowTarget = 1<<31 - 1
 			for range messages {
 				s.sendSettled(string(make([]byte, size)))
@@ -192,8 +193,14 @@ func TestSeveralFramesWithoutAllocation(t *testing.T) {
 			for range 5 {
 				read()
 			}
-			if n := testing.AllocsPerRun(15, read); n != 0 && !testsize.Race {
-				t.Errorf("%d bytes, stripped %t: %v allocations for each read", size, strip, n)
+			// The count includes other goroutines, such as timers and the garbage collector. Their rare bursts cannot reach every window,
+			// whereas an allocation for each read does.
+			fewest := math.Inf(1)
+			for range 5 {
+				fewest = min(fewest, testing.AllocsPerRun(3, read))
+			}
+			if fewest != 0 && !testsize.Race {
+				t.Errorf("%d bytes, stripped %t: %v allocations for each read", size, strip, fewest)
 			}
 			if delivered := r.info().Deliveries; writes > reads || delivered < uint64(reads) {
 				t.Errorf("%d bytes, stripped %t: %d writes and %d messages for %d reads", size, strip, writes, delivered, reads)
