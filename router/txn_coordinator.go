@@ -94,7 +94,7 @@ func (x *coordinator) handleRequest(q *Request) {
 	case t == nil || t.coordinator != x || t.Sealed():
 		answer = rejection(queuelink.UnknownID, "there is no such transaction on this link")
 	default:
-		c.seal(t, request.Fail)
+		t.Seal(request.Fail)
 	}
 	x.conn.unlock()
 	if answer != nil {
@@ -103,13 +103,6 @@ func (x *coordinator) handleRequest(q *Request) {
 	}
 	t.request = req
 	t.Discharge(t.checkDeferred())
-}
-
-func (c *lockedConn) seal(t *transaction, rollback bool) {
-	t.Seal(rollback)
-	if rollback && t.Awaits() {
-		c.outboxes.ReviewPassed()
-	}
 }
 
 // answerRequest records the answer to a request, and sends all answers that no earlier request holds back. A failed commit
@@ -156,7 +149,7 @@ func (x *coordinator) close() {
 			if c.isDismissed() {
 				t.Excuse()
 			}
-			c.seal(t, true)
+			t.Seal(true)
 			abandoned = append(abandoned, t)
 		}
 	}

@@ -75,9 +75,6 @@ func (c *lockedConn) applyWork(t *txn.Transaction, host queuelink.Host, w txn.Wo
 	if w.Reach {
 		b.post(event{kind: eventCall, call: func(*core) { t.Reach(host) }})
 	}
-	if w.Unblocks {
-		c.outboxes.ReviewPassed()
-	}
 	return w.Send
 }
 
@@ -148,6 +145,15 @@ func (t *transaction) Done(committed bool, err *amqp.Error) {
 		t.request.failure = err
 		x.answerRequest(t.request, amqp.AppendRejected(nil, err))
 	}
+}
+
+// Unblock implements txn.Host.
+func (t *transaction) Unblock() {
+	t.coordinator.r.postCall(func(*core) {
+		c := t.coordinator.conn.lock()
+		defer c.unlock()
+		c.outboxes.ReviewWaiting()
+	})
 }
 
 // Queue implements txn.Path.

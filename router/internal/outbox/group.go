@@ -89,11 +89,24 @@ func (s *Buffer) hostOf(group uint64, t *txn.Transaction, hasLink func(queuelink
 	return ""
 }
 
-// ReviewPassed has the messages that wait for their shards looked at again, because a transaction with waiting work has got its broker
-// or rolls back.
-func (c *Client) ReviewPassed() {
+// AwaitsShardOf reports whether a transaction's message must wait instead of going to host, where it would fail the commit (QUEUE 5.2).
+// It waits while the transaction's broker is not known yet, or is another shard that is online. t may be nil.
+func (s *Buffer) AwaitsShardOf(t *txn.Transaction, host queuelink.Host) bool {
+	if t == nil || !s.IsSharded() || !t.MayCommit() {
+		return false
+	}
+	bound := t.Broker()
+	if bound == "" {
+		return t.AwaitsBroker()
+	}
+	return bound != host && slices.ContainsFunc(s.groups.shards, func(shard directory.Shard) bool { return shard.Host == bound })
+}
+
+// ReviewWaiting has the messages that wait for their shards looked at again, because a transaction with waiting work has got its broker
+// or can no longer commit.
+func (c *Client) ReviewWaiting() {
 	for s := range c.buffers {
-		if s.groups.passed > 0 {
+		if s.groups.passed > 0 || (s.IsSharded() && s.holding) {
 			s.wake()
 		}
 	}

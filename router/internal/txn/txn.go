@@ -41,6 +41,9 @@ type Host interface {
 	InTransit() bool
 	// Waiting says that the discharge is held up for as long as still returns true.
 	Waiting(still func() bool)
+	// Unblock has the core review the messages that wait for the transaction's broker. It is also called outside the core, and with the
+	// connection's lock held.
+	Unblock()
 	// Warnf logs a warning.
 	Warnf(format string, args ...any)
 	// Done gets the result. err is why a commit has failed, or nil.
@@ -152,6 +155,8 @@ type Transaction struct {
 	host     queuelink.Host // the broker that it is bound to; empty until it touches a node that is not temporary
 	branches []*branch
 	awaited  int // pieces of work that wait for a path
+	// unplaced is set once an acknowledgement that will bind the transaction has had to wait; see AwaitsBroker.
+	unplaced bool
 }
 
 // A branch is the work of a transaction at one broker.
@@ -178,6 +183,9 @@ func (t *Transaction) Broker() queuelink.Host {
 
 // Failure returns why the transaction can only roll back, or nil.
 func (t *Transaction) Failure() *amqp.Error { return t.failure }
+
+// MayCommit reports whether the transaction has neither failed nor been rolled back.
+func (t *Transaction) MayCommit() bool { return t.failure == nil && !t.RollingBack() }
 
 // Sealed reports whether the transaction takes no new work.
 func (t *Transaction) Sealed() bool { return t.phase >= committing }
@@ -222,6 +230,7 @@ func (t *Transaction) Seal(rollback bool) {
 	t.phase = committing
 	if rollback {
 		t.phase = rollingBack
+		t.unblock()
 	}
 }
 
@@ -233,8 +242,17 @@ func (t *Transaction) Fail(format string, args ...any) {
 }
 
 func (t *Transaction) fail(format string, args ...any) {
-	if t.failure == nil {
-		t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf(format, args...)}
+	if t.failure != nil {
+		return
+	}
+	t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf(format, args...)}
+	t.unblock()
+}
+
+// unblock lets the messages that wait for the transaction's broker go on, because it has one now or can no longer commit.
+func (t *Transaction) unblock() {
+	if t.Awaits() {
+		t.router.Unblock()
 	}
 }
 
@@ -252,10 +270,19 @@ func (t *Transaction) Interrupt(reason string) {
 // Await counts a piece of work that has no path yet. A commit waits until AddAwaited, CancelAwaited or FailAwaited has followed.
 func (t *Transaction) Await() { t.awaited++ }
 
-// AddAwaited is AddWork for such a piece, also after Seal. It runs in the core, with the connection locked.
+// AwaitAcknowledgement is Await for an acknowledgement of a message from a queue.
+func (t *Transaction) AwaitAcknowledgement(queue string) {
+	t.Await()
+	t.unplaced = t.unplaced || !queuelink.IsTemporary(queue)
+}
+
+// AwaitsBroker reports whether an acknowledgement that waits for its path has yet to bind the transaction.
+func (t *Transaction) AwaitsBroker() bool { return t.unplaced && t.host == "" }
+
+// AddAwaited is AddWork for a piece that has waited, also after Seal. It runs in the core, with the connection locked.
 func (t *Transaction) AddAwaited(host queuelink.Host, via Path) Work {
 	t.awaited--
-	if t.failure != nil || t.RollingBack() {
+	if !t.MayCommit() {
 		return Work{}
 	}
 	return t.AddWork(host, via.Queue(), via)
@@ -279,9 +306,8 @@ func (t *Transaction) endWait(reason string) {
 
 // Work says what the router must do with a piece of work. The zero value means that it must not be sent.
 type Work struct {
-	Send     bool
-	Reach    bool // it is the first for its broker, so [Transaction.Reach] must follow
-	Unblocks bool // it has chosen the broker for pieces that wait
+	Send  bool
+	Reach bool // it is the first for its broker, so [Transaction.Reach] must follow
 }
 
 // AddWork counts one transfer or acknowledgement for a broker. The first work on a node that is not temporary binds t to that broker, and such
@@ -294,13 +320,14 @@ func (t *Transaction) AddWork(host queuelink.Host, queue string, via Path) Work 
 		return Work{}
 	}
 	b := t.branchAt(host)
-	w := Work{Send: true, Reach: b == nil, Unblocks: binds && t.Awaits()}
+	w := Work{Send: true, Reach: b == nil}
 	if b == nil {
 		b = &branch{host: host, queue: queue}
 		t.branches = append(t.branches, b)
 	}
 	if binds {
 		t.host, b.queue = host, queue
+		t.unblock()
 	}
 	b.work++
 	isLatest := len(b.paths) > 0 && b.paths[len(b.paths)-1] == via

@@ -31,6 +31,7 @@ func (*world) HostsOf(string) []queuelink.Host          { return nil }
 func (*world) InTransit() bool                          { return false }
 func (*world) Delay(func()) bool                        { return false }
 func (*world) Waiting(func() bool)                      {}
+func (*world) Unblock()                                 {}
 func (*world) Warnf(string, ...any)                     {}
 
 func (w *world) Dial(to queuelink.Address, c *Control) Link {

@@ -40,3 +40,61 @@ func TestSuccessorOfATransactedConsumerEmptiesAllShards(t *testing.T) {
 		}
 	})
 }
+
+// An acknowledgement that waits for its shard also decides where the transaction's messages go (QUEUE 5.2). However that wait ends, the
+// sender's next message is not held up.
+func TestTransactionSendsToTheShardOfItsAcknowledgement(t *testing.T) {
+	t.Parallel()
+	type outage struct {
+		*GroupShards
+		txn      *Txn
+		consumer *Receiver
+	}
+	endings := map[string]struct {
+		end     func(outage)
+		commits bool
+	}{
+		"the shard returns":     {end: func(o outage) { Start(o.Shards[1]); o.txn.Commit() }, commits: true},
+		"the shard stays away":  {end: func(o outage) { o.txn.ExpectFailedCommit() }},
+		"the client rolls back": {end: func(o outage) { o.txn.Rollback() }},
+		"the consumer leaves":   {end: func(o outage) { o.consumer.Detach(); o.txn.ExpectFailedCommit() }},
+	}
+	for name, c := range endings {
+		for _, kind := range []SenderKind{Named, Anonymous} {
+			for _, grouped := range []bool{false, true} {
+				Simulated(t, fmt.Sprintf("%s, %s, grouped %t", name, kind, grouped), func(t *Simulation) {
+					n := StartGroupShards(t, Attributes{})
+					s := n.Hub.Connect(t)
+					s.Conn.Patience = time.Minute // a commit waits for 30 s
+					out, in := s.Sender(kind, "q"), s.Receiver("q")
+					out.Put(InGroup(n.Groups[1], "request"))
+					request := in.Fetch("request")
+					n.Shards[1].Process.Kill()
+					n.Hub.AwaitOffline(n.Shards[1])
+
+					reply := Durable("reply")
+					if grouped {
+						reply = InGroup(n.Groups[0], "reply")
+					}
+					x := s.Controller().Declare()
+					x.Acknowledge(request)
+					out.Send(reply, x.Enlist)
+					time.Sleep(time.Second)
+					c.end(outage{n, x, in})
+
+					ended := time.Now()
+					out.Put(InGroup(n.Groups[0], "next"))
+					if waited := time.Since(ended); waited > time.Second {
+						t.Errorf("the next message has waited for %v", waited)
+					}
+					if depth := n.Depth(0); depth != 1 {
+						t.Errorf("the other shard has %d messages, want only the next one", depth)
+					}
+					if c.commits {
+						n.Hub.ConsumeInAnyOrder("q", nil, "reply", "next")
+					}
+				})
+			}
+		}
+	}
+}
