@@ -22,7 +22,7 @@ type listChange struct {
 // A listPlan says what a reload does with the lists of members in a file (QUEUE 13.7).
 type listPlan struct {
 	changes  []listChange
-	refusals []string        // for Reload.Left
+	refusals []string        // the lists that were refused, with the reasons, as entries of Reload.Left
 	matching map[string]bool // the names of the running clusters whose member id and list will be those of the file
 }
 

@@ -62,7 +62,7 @@ func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) er
 	members, _ := config.ParseMembers(c.Str("members")) // validated with the configuration
 	listen := clusterListenAddress(c, members)
 	for _, p := range members {
-		opt.Members = append(opt.Members, cluster.Peer{ID: p.ID, Address: p.Address})
+		opt.Members = append(opt.Members, cluster.Peer(p))
 		if p.ID != opt.Member {
 			continue
 		}

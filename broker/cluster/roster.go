@@ -22,7 +22,7 @@ func newMemberList(peers []Peer, size int) *memberList {
 	return &memberList{slices.Clone(peers), cmp.Or(size, len(peers))}
 }
 
-// addressOf returns a member's address, or "" if the list is nil or lacks the member.
+// addressOf returns a member's address, or "" if the list lacks the member. A member that is opened offline has a nil list.
 func (l *memberList) addressOf(id string) string {
 	if l == nil {
 		return ""

@@ -224,7 +224,7 @@ func (d *day) finish() {
 	for left := outstanding(); left > 0 && d.poll(recoveryLimit, func() bool { return outstanding() < left }); {
 		left = outstanding()
 	}
-	time.Sleep(calmTime) // for late repeats, and for the messages of the other flows
+	time.Sleep(calmTime) // late repeats and the other flows' messages may still arrive
 	d.collect()
 }
 

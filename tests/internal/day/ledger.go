@@ -16,7 +16,7 @@ const (
 
 	// Events of a consumer's message.
 	got      = "got"      // it was processed, and any commit has succeeded
-	marked   = "marked"   // the same, for a message that is marked as redelivered
+	marked   = "marked"   // the application has processed a message that is marked as redelivered
 	returned = "returned" // its transaction was reported as rolled back
 
 	// Events without a message.
@@ -31,7 +31,7 @@ const (
 type event struct {
 	at     time.Time
 	kind   string
-	number int // of the message, counted from 1 by each sender
+	number int // the message's number, which each sender counts from 1
 }
 
 func (e event) isProcessing() bool { return e.kind == got || e.kind == marked }

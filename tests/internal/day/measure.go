@@ -22,7 +22,7 @@ const (
 	FailedCommits   Measure = "failed commits"
 	FalseRollbacks  Measure = "false rollbacks" // a message was stored or removed by a transaction that was reported as rolled back
 	Errors          Measure = "errors"          // an application had to connect again by itself
-	LongestPause    Measure = "longest pause"   // in milliseconds, for which a consumer has processed no new message
+	LongestPause    Measure = "longest pause"   // the longest time in which a consumer processed no new message, in milliseconds
 )
 
 // A Figure is one measure of one flow in one step of the day, for the applications at one tier of the deployment.
@@ -67,7 +67,7 @@ type period struct {
 // An account turns the events of one application of a stream into figures.
 type account struct {
 	stream
-	tier    string // the application's
+	tier    string // the tier of the application's router
 	ledger  ledger
 	periods []period
 	result  Result

@@ -24,12 +24,12 @@ type History struct {
 	mu          sync.Mutex
 	sends       []*Send
 	readers     []*Reader
-	attachments []*Attachment // in the order of their start
-	receipts    []*Receipt    // in the order in which their processing started
+	attachments []*Attachment // the consumers' links, in the order of their start
+	receipts    []*Receipt    // the messages received, in the order in which their processing started
 	txns        []*Transaction
 	faults      []*Fault
 	placements  []placement
-	violations  []Violation // those that applications noticed themselves
+	violations  []Violation // the violations that applications noticed themselves
 }
 
 // New starts a history.
@@ -42,7 +42,7 @@ func (h *History) Now() Time { return time.Since(h.start) }
 type Destination struct {
 	Name      string
 	Kind      DestinationKind
-	Brokers   []string // those that host it; nil = any may. A plain address has the [Peer] of each router with a consumer
+	Brokers   []string // the brokers that host the destination; nil = any may. A plain address has the [Peer] of each router with a consumer
 	Created   Time     // if an application has created it
 	Pauses    bool     // it is often full, so its senders wait for its consumers
 	Bulk      bool     // its messages fill a slow link, so they may wait until that link has recovered
@@ -176,7 +176,7 @@ func (h *History) AddReader(r *Reader) *Reader {
 type Attachment struct {
 	To       *Destination
 	Consumer string
-	Router   string // the consumer's
+	Router   string // the consumer's router
 
 	Attached, Left Time
 }
@@ -196,7 +196,7 @@ type Receipt struct {
 	ID          string
 	From        *Reader
 	Consumer    string
-	Router      string       // the consumer's
+	Router      string       // the consumer's router
 	Redelivered bool         // the message was marked as redelivered
 	Refusal     Result       // Rejected, or Modified for a failed delivery; Unknown if the consumer accepts the message
 	Discard     string       // the reason that a dead letter states

@@ -50,7 +50,7 @@ const connector = "broker"
 
 // A Tier is the routers of a deployment that have the same job.
 type Tier struct {
-	Name    string // in the plural, if there are several routers
+	Name    string // the word for its routers, such as "hubs"
 	Routers []*testbed.Router
 }
 
@@ -59,7 +59,7 @@ type Deployment struct {
 	Kind    Kind
 	Routers []*testbed.Router
 	Tiers   []Tier
-	Links   [][2]*testbed.Router // from the connector to the listener
+	Links   [][2]*testbed.Router // the connections between routers, each from the connector to the listener
 	Brokers []*testbed.Router    // the routers with an embedded broker
 
 	// Entrances has a list for each place where applications run: the routers that their clients try, in order.
@@ -67,7 +67,7 @@ type Deployment struct {
 
 	t         testing.TB
 	external  ExternalBroker
-	autoLinks []string // the names of those that each router of a pair has
+	autoLinks []string // the names of the autolinks that each router of a pair has
 	placed    int      // how often addToHosts has been called
 }
 
@@ -99,9 +99,7 @@ func (d *Deployment) configureSingle() {
 func (d *Deployment) configurePair() {
 	d.connectAll(d.addTier("routers", "interior", "Pair1", "Pair2"))
 	d.Entrances = rotations(d.Routers)
-	settings := client.Attributes{"name": connector, "role": "route-container", "host": "127.0.0.1", "port": d.external.Port}
-	maps.Copy(settings, d.external.Connector)
-	d.AddSection(testbed.Section("connector", settings))
+	d.AddSection(testbed.BrokerConnector(connector, d.external.Port, d.external.Connector))
 	d.addLinkRoute("$coordinator", "in")
 }
 

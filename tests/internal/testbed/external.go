@@ -14,8 +14,11 @@ func (s *Simulation) ExternalBroker(o standin.Options) *standin.Broker {
 }
 
 // BrokerConnector returns the section of a connector to an external broker.
-func BrokerConnector(name string, port int) string {
-	return Section("connector", client.Attributes{"name": name, "role": "route-container", "host": "127.0.0.1", "port": port})
+// settings may be nil.
+func BrokerConnector(name string, port int, settings client.Attributes) string {
+	all := client.Attributes{"name": name, "role": "route-container", "host": "127.0.0.1", "port": port}
+	maps.Copy(all, settings)
+	return Section("connector", all)
 }
 
 // WaypointSection returns the section that makes an address a waypoint.
@@ -32,5 +35,5 @@ func AutoLink(address, connection, direction string, settings client.Attributes)
 
 // LinkTo adds a connector to a broker, and an [AutoLink] in each direction.
 func (r *Router) LinkTo(b *standin.Broker, address string, settings client.Attributes) {
-	r.Sections = append(r.Sections, BrokerConnector(b.Name, b.Port), AutoLink(address, b.Name, "out", settings), AutoLink(address, b.Name, "in", settings))
+	r.Sections = append(r.Sections, BrokerConnector(b.Name, b.Port, nil), AutoLink(address, b.Name, "out", settings), AutoLink(address, b.Name, "in", settings))
 }

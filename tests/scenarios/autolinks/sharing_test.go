@@ -176,7 +176,7 @@ func TestCreationAndDeletion(t *testing.T) {
 	t.Parallel()
 	forWays(t, "", phasedWays, func(n *network) {
 		b := n.ExternalBroker(standin.Options{Name: "X", Product: standin.Artemis})
-		n.far.Sections = append(n.far.Sections, BrokerConnector("X", b.Port))
+		n.far.Sections = append(n.far.Sections, BrokerConnector("X", b.Port, nil))
 		n.start()
 		a, sender, anonymous, consumer := n.far.Agent(n), n.sender(Named), n.sender(Anonymous), n.receiver()
 		for range 2 {

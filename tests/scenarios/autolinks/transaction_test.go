@@ -15,7 +15,7 @@ import (
 func (n *network) startCoordinator(sections ...string) *Router {
 	b := Standalone(n, StoreSection(n), QueueSection(jobs))
 	b.Sections = append(b.Sections, sections...)
-	n.far.Sections = append(n.far.Sections, BrokerConnector("X", b.Listen(Attributes{"role": "broker"})), AutoLink(jobs, "X", "in", nil),
+	n.far.Sections = append(n.far.Sections, BrokerConnector("X", b.Listen(Attributes{"role": "broker"}), nil), AutoLink(jobs, "X", "in", nil),
 		AutoLink(jobs, "X", "out", nil), Section("linkRoute", Attributes{"prefix": "$coordinator", "direction": "in", "connection": "X"}))
 	Start(b)
 	n.start()

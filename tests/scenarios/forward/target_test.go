@@ -371,7 +371,7 @@ func TestExternalTarget(t *testing.T) {
 			Simulated(t, fmt.Sprint(way, "/", kind), func(t *Simulation) {
 				b := t.ExternalBroker(standin.Options{Name: "X", Product: c.product})
 				n := configure(t, kind, "interior", append([]string{c.atSource}, outboxWithDeadLetters...),
-					append([]string{QueueSection("other"), BrokerConnector("X", b.Port)}, c.atTarget...)).start()
+					append([]string{QueueSection("other"), BrokerConnector("X", b.Port, nil)}, c.atTarget...)).start()
 				n.put(0, 5)
 				n.awaitOutbox(0)
 

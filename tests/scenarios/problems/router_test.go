@@ -225,7 +225,7 @@ func TestProblemIsListedUntilItEnds(t *testing.T) {
 // startWithOneAutoLink starts a router that has clients of a waypoint, and an autolink in only one direction.
 func startWithOneAutoLink(t *Simulation, direction string, r *Router) *Router {
 	b := t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
-	r.Sections = append(r.Sections, WaypointSection("jobs"), BrokerConnector(b.Name, b.Port), AutoLink("jobs", b.Name, direction, nil))
+	r.Sections = append(r.Sections, WaypointSection("jobs"), BrokerConnector(b.Name, b.Port, nil), AutoLink("jobs", b.Name, direction, nil))
 	Start(r)
 	DialAs(t, r.Clients, "worker").Session().Receiver("jobs").AcceptAll()
 	r.Connect(t).Sender(Named, "jobs")
@@ -479,7 +479,7 @@ func TestLinkRouteInOneDirection(t *testing.T) {
 	t.Parallel()
 	Simulate(t, 0, func(t *Simulation) {
 		b := t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
-		r := Interior(t, "A", BrokerConnector(b.Name, b.Port), Section("linkRoute", Attributes{"prefix": "x", "direction": "in", "connection": b.Name}))
+		r := Interior(t, "A", BrokerConnector(b.Name, b.Port, nil), Section("linkRoute", Attributes{"prefix": "x", "direction": "in", "connection": b.Name}))
 		Start(r)
 		time.Sleep(10 * time.Second)
 		publishTen(r.Connect(t))
@@ -571,7 +571,7 @@ func TestWhoListsAnIdleConsumer(t *testing.T) {
 	} {
 		Simulated(t, name, func(t *Simulation) {
 			b := t.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ})
-			a := Interior(t, "A", BrokerConnector(b.Name, b.Port), c.sections)
+			a := Interior(t, "A", BrokerConnector(b.Name, b.Port, nil), c.sections)
 			Start(a)
 			time.Sleep(10 * time.Second)
 			a.Connect(t).Sender(Named, "q.x").Put(Text("m"))
