@@ -154,12 +154,17 @@ func (q *linkQueue) bringForward() {
 			return
 		}
 		if it := q.find(next.Position); it != nil && it.place == next.Place {
-			moved := *it
-			*it = queuedDelivery{gap: true}
-			q.gaps++
-			q.pushFront(moved)
+			q.moveToHead(it)
 		}
 	}
+}
+
+// moveToHead puts an entry before the head, which must not have started. It invalidates pointers to entries.
+func (q *linkQueue) moveToHead(it *queuedDelivery) {
+	moved := *it
+	*it = queuedDelivery{gap: true}
+	q.gaps++
+	q.pushFront(moved)
 }
 
 func (q *linkQueue) pushFront(it queuedDelivery) {

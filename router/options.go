@@ -160,6 +160,7 @@ type ConnOptions struct {
 	Cost              uint32
 	Compress          bool     // ask the other router for compression
 	RejectUndelivered bool     // senders get rejected instead of released or modified
+	StreamMessages    bool     // consumers get large messages while those arrive, whatever their library (RT F66a)
 	MultiTenant       bool     // each vhost has its own addresses
 	UniqueClientIDs   bool     // a client may ask to be the only one with its container id (QUEUE 10)
 	PolicyVhost       string   // overrides the hostname of the peer's open (CFG P4)

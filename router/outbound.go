@@ -62,7 +62,7 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
 	}
 	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.canTransfer(out) &&
-		!out.awaitsAnswer() && (!out.external || out.refusalOf(o.size(), o.state) == nil) &&
+		!out.isHalted() && (!out.external || out.refusalOf(o.size(), o.state) == nil) &&
 		(out.pair == nil || !c.mustDeferMessage(out, o.parts[0])) {
 		c.lastTag++
 		id := out.l.Send(&amqp.OutDelivery{
@@ -119,6 +119,9 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 
 // awaitsAnswer reports whether a routed link or a broker link must not send yet, because its far end has not attached (RT L7).
 func (out *outLink) awaitsAnswer() bool { return !out.up && (out.pair != nil || out.brokerLink != nil) }
+
+// isHalted reports whether the link must send nothing, whatever its credit.
+func (out *outLink) isHalted() bool { return out.interrupted || out.awaitsAnswer() }
 
 // tagOnWire returns the tag with which a delivery is sent, or nil to generate one. A client does not see the tags of queues.
 func (c *lockedConn) tagOnWire(out *outLink, tag []byte) []byte {
@@ -316,7 +319,7 @@ func (c *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queue
 // sendQueued sends from the head of a link's queue as far as credit, session window and output space allow. It then answers a
 // pending drain, and registers the link as blocked if it has to wait for window or space.
 func (c *lockedConn) sendQueued(out *outLink, b *batch) {
-	if out.awaitsAnswer() {
+	if out.isHalted() {
 		return
 	}
 	c.unblockLane(out)
@@ -324,15 +327,22 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 		defer c.eng.EndOvertake()
 	}
 	first := out.sess.s.NextOutgoingID()
+	onlyPassable := false
 	for out.queue.n > 0 {
 		if out.pair != nil && c.mustDeferCommit(out, out.queue.at(0).command) {
 			out.publishCredit(out.l.Credit())
 			return
 		}
+		if out.queue.at(0).isHeldForConsumer() && out.l.Credit() > 0 {
+			onlyPassable = c.passHeld(out, b)
+		}
 		if !c.sendHead(out, out.queue.at(0), b) {
 			break
 		}
 		c.popQueue(out)
+		if out.interrupted {
+			return
+		}
 	}
 	credit := out.l.Credit()
 	open := c.canTransfer(out) || (c.fair != nil && out.queue.n == 0 && out.sess.s.OutWindow() > 0) // an empty link gets no turn
@@ -345,7 +355,8 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 		c.offerCredit(out, b)
 		complete = out.direct.exhausted() && !out.pausesProducer()
 	}
-	if out.l.Drain && !out.drainAnswered && (out.queue.n == 0 || (credit == 0 && !out.queue.at(0).started)) {
+	nothingToSend := out.queue.n == 0 || onlyPassable || (credit == 0 && !out.queue.at(0).started)
+	if out.l.Drain && !out.drainAnswered && nothingToSend {
 		if out.drainsHere() {
 			c.answerDrainWhenQuiet(out, b.now)
 		} else if complete || credit == 0 {

@@ -35,6 +35,7 @@ type partialDelivery struct {
 	isLarge   bool           // growLarge has made buf, which does not count in connReader.partialBytes
 	forQueues bool           // an exchange may send it to queues, so it stays whole while there is memory
 	parsedLen int            // length of buf at the last attempt to parse the sections
+	parseWork int            // sum of those lengths over all attempts
 	size      int            // bytes received so far
 
 	enlisted *transaction // the transaction that counts it as work
@@ -43,6 +44,15 @@ type partialDelivery struct {
 // message returns the part received so far as a message.
 func (p *partialDelivery) message(in *inLink) message {
 	return message{in: in, id: p.id, settled: p.settled, format: p.format, state: p.state, payload: p.buf, tag: p.tag, startedAt: p.startedAt}
+}
+
+// maxParseWork is how many bytes the router parses of one message, over all attempts, before it stops trying at every frame.
+const maxParseWork = 1 << 20
+
+// isDueForParsing reports whether the message's first sections must be parsed again. Any frame may complete the sections of a stream, whose
+// sender may then pause. After maxParseWork the buffer must double first, or tiny frames would cost quadratic time.
+func (p *partialDelivery) isDueForParsing() bool {
+	return p.parseWork < maxParseWork || len(p.buf) >= min(2*p.parsedLen, streamThreshold)
 }
 
 // beginPartial registers a delivery whose first frame is not its last.
@@ -115,18 +125,21 @@ func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte,
 		}
 		return
 	}
-	if staysWhole || (len(p.buf) < streamThreshold && len(p.buf) < 2*p.parsedLen) {
+	if staysWhole || !p.isDueForParsing() {
 		return
 	}
 	p.parsedLen = len(p.buf)
+	p.parseWork += len(p.buf)
 	m := &c.b.probe
 	defer func() { *m = message{} }()
 	*m = p.message(in)
 	m.incomplete = true
 	ready := c.parseSections(m, false)
 	if ready && len(p.buf) < streamThreshold && !m.notes.Stream {
-		return // an invalid message is refused once it is complete (FC U02)
+		p.parseWork = maxParseWork // no later frame can mark the message as a stream
+		return                     // an invalid message is refused once it is complete (FC U02)
 	}
+	m.notes.Stream = m.notes.Stream || m.notes.StreamStripped // the message is streamed in any case, and its last router must not hold it
 	switch {
 	case !ready && len(p.buf) < maxMessageHeadSize:
 		return
@@ -289,7 +302,7 @@ func (c *connReader) newStream(l *leg, p *partialDelivery) *stream {
 			l.out = own
 		}
 	}
-	s := &stream{out: l.out, source: l.m.in.sess, multicast: l.a != nil && l.a.dist == Multicast, settled: l.m.settled}
+	s := &stream{out: l.out, source: l.m.in.sess, multicast: l.a != nil && l.a.dist == Multicast, settled: l.m.settled, marked: l.m.notes.Stream}
 	p.copies = append(p.copies, s)
 	return s
 }

@@ -45,6 +45,7 @@ type suspectLink struct {
 	embedded, external bool     // it leads directly to a queue of such a broker
 	blocked            *Blocked // may be nil
 	awaited            *Conn    // see link.awaitedSender
+	awaitedIsHeld      bool     // its message is held for the consumer, so other messages pass it
 	arrived            uint32
 }
 
@@ -59,6 +60,7 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 	l.conn.lock()
 	s.embedded, s.external = l.direct != nil && !l.direct.external, l.direct != nil && l.direct.external
 	s.awaited, s.arrived = l.awaitedSender()
+	s.awaitedIsHeld = s.awaited != nil && l.out.queue.at(0).isHeldForConsumer()
 	suspect = s.blocked != nil || s.awaited != nil || (s.isConsumer() && (l.counts.Rejected >= minRejections || len(l.out.ignored) > 0))
 	l.conn.unlock()
 	if !suspect {
@@ -110,10 +112,15 @@ func (s *suspectLink) judgeAwaitedSender(raise problem.Raise) {
 		return
 	}
 	idle := s.l.watch.chunks.Unchanged(s.arrived, s.now)
-	if idle >= stuckLimit {
-		raise(s.causedBy(s.awaited, problem.SenderStuck, problem.Warning,
-			"A message of %s for %s has stopped arriving halfway, and others wait behind it", s.awaited.describeSender(), s.key.Text()))
+	if idle < stuckLimit {
+		return
 	}
+	effect := "others wait behind it"
+	if s.awaitedIsHeld {
+		effect = "its consumer gets it only when it is complete"
+	}
+	raise(s.causedBy(s.awaited, problem.SenderStuck, problem.Warning,
+		"A message of %s for %s has stopped arriving halfway, and %s", s.awaited.describeSender(), s.key.Text(), effect))
 }
 
 // judgeBlockage turns the link's blockedReason into a problem.
@@ -152,16 +159,21 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 	}
 }
 
-// awaitedSender returns the source of an incomplete message that holds up others, or nil, and a measure of the link's progress. The link's
-// connection must be locked.
+// awaitedSender returns the source of an incomplete message that holds up others or is held for its consumer, or nil, and a measure of the
+// message's progress. The link's connection must be locked.
 func (l *link) awaitedSender() (sender *Conn, progress uint32) {
-	if l.out == nil || l.out.queue.n < 2 {
+	if l.out == nil || l.out.queue.n == 0 {
 		return nil, 0
 	}
-	if s := l.out.queue.at(0).stream; s != nil && s.source != nil && !s.source.streams.closed.Load() && s.awaitsChunks() {
-		return s.source.conn, s.position + uint32(s.size)
+	head := l.out.queue.at(0)
+	s := head.stream
+	if s == nil || s.source == nil || s.source.streams.closed.Load() || !s.awaitsChunks() {
+		return nil, 0
 	}
-	return nil, 0
+	if l.out.queue.n < 2 && !head.isHeldForConsumer() {
+		return nil, 0
+	}
+	return s.source.conn, head.arrivedAt + uint32(s.size)
 }
 
 func (c *Conn) describeSender() string {

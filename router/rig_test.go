@@ -338,6 +338,7 @@ func connOptions(g *rig) ConnOptions {
 	return ConnOptions{
 		ID: g.r.NextConnectionID(), Incoming: true, Host: "127.0.0.1:1", MaxFrameSize: 16384,
 		LinkCapacity: 250, StripIn: true, StripOut: true, Security: Security{User: "anonymous"},
+		StreamMessages: true, // the peer survives aborts, and tests watch messages while they arrive
 	}
 }
 

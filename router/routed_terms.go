@@ -31,14 +31,6 @@ func (out *outLink) refusalOf(size int, state amqp.Raw) amqp.Raw {
 	return nil
 }
 
-// maxHeldStream is twice RabbitMQ's default size limit.
-const maxHeldStream = 32 << 20
-
-// holdsStream reports whether a stream to a broker that stores aborted messages still waits, after the piece o.
-func (c *lockedConn) holdsStream(o *outTransfer) bool {
-	return !o.last && o.stream.size <= maxHeldStream && c.r.budget.HalfFree(o.size())
-}
-
 // isSizeRefusal reports whether an outcome must wait for the message's last frame, because go-amqp would miss it before. Policy's
 // refusal cannot wait, because it ends the connection.
 func isSizeRefusal(outcome amqp.Raw) bool {

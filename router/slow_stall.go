@@ -283,8 +283,7 @@ func (c *lockedConn) unblockPublishers(out *outLink, b *batch) {
 			c.skipCopy(out, it, b)
 		}
 		if s := it.stream; s != nil && c.exemptsStream(out, s) {
-			s.source.reduceBacklog(s.counted, b)
-			s.counted = 0
+			s.endBackpressure(b)
 		}
 	}
 	if c.isOverloaded(out, int(out.capacity)+1) {

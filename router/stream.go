@@ -21,8 +21,12 @@ type stream struct {
 	position  uint32 // in the link's queue, while the stream is queued
 	ended     bool   // the last chunk has arrived
 	aborted   bool
-	held      bool // it waits for its last chunk, and causes no backpressure; see holdsStream
 	dead      bool // this copy was abandoned; later chunks are dropped
+
+	marked  bool // the message has the annotation x-opt-qd.stream
+	hold    streamHold
+	watched bool // the timer of watchHeld runs
+	stalled bool // that timer has expired, and no chunk has arrived since it was started
 }
 
 // A chunk is buffered payload of a stream.
@@ -70,7 +74,7 @@ func (k *chunk) free() {
 func (c *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	s.buffered -= n
 	c.chargeQueued(s.out, -n)
-	if s.held {
+	if s.hold == heldForBroker {
 		return
 	}
 	if s.out.pair != nil {
@@ -120,7 +124,7 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, stream: s, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 		it.span, o.span = o.span, nil
 		c.book(o, &it, b.now)
-		s.held = out.external && c.product().StoresAborted
+		s.hold = out.holdFor(s.marked)
 		if out.passesCredit() {
 			it.tag, o.parts[2] = append([]byte{}, o.parts[2]...), nil
 		} else {
@@ -139,11 +143,10 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		return
 	}
 	s.ended, s.size = o.last, s.size+o.size()
-	if s.held && !c.holdsStream(o) {
-		s.held = false
-		c.countStreamBytes(s, s.buffered, b)
+	if s.hold != notHeld {
+		c.reviewHold(o, b)
 	}
-	if !s.held && c.sendUnbuffered(out, o, b) {
+	if s.hold == notHeld && c.sendUnbuffered(out, o, b) {
 		return
 	}
 	free := c.exemptsStream(out, s)
@@ -163,7 +166,7 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		}
 		s.buffered += len(p)
 		c.chargeQueued(out, len(p))
-		if !s.held && (out.pair != nil || !free) {
+		if s.hold != heldForBroker && (out.pair != nil || !free) {
 			c.countStreamBytes(s, len(p), b)
 		}
 	}
@@ -180,15 +183,23 @@ func (c *lockedConn) countStreamBytes(s *stream, n int, b *batch) {
 	s.source.streams.backlog.Add(int64(n))
 }
 
+// endBackpressure stops counting the buffered bytes of a stream against its sender's session window.
+func (s *stream) endBackpressure(b *batch) {
+	s.source.reduceBacklog(s.counted, b)
+	s.counted = 0
+}
+
 // awaitsChunks reports whether nothing of the stream can be sent until more of it arrives.
-func (s *stream) awaitsChunks() bool { return (s.held || len(s.chunks) == 0) && !s.ended && !s.aborted }
+func (s *stream) awaitsChunks() bool {
+	return (s.hold != notHeld || len(s.chunks) == 0) && !s.ended && !s.aborted
+}
 
 // sendUnbuffered encodes a piece of a stream straight from the read buffer, if the stream is at the head of the queue and has
 // nothing buffered. It removes the sent bytes from o.parts and reports whether all were sent. After the last piece it completes the
 // delivery and sends those queued behind it.
 func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool {
 	s := o.stream
-	if out.queue.n == 0 || out.awaitsAnswer() {
+	if out.queue.n == 0 || out.isHalted() {
 		return false
 	}
 	head := out.queue.at(0)
@@ -288,7 +299,7 @@ func (c *lockedConn) dropAborted(out *outLink, s *stream, b *batch) {
 }
 
 // abandonStream ends one queued copy of a message that is still arriving, as released, and sends the deliveries behind it. If the
-// copy has started, its receiver sees an aborted delivery. The other copies continue.
+// copy has started, its delivery is interrupted. The other copies continue.
 func (c *lockedConn) abandonStream(out *outLink, s *stream, b *batch) {
 	s.dead = true // later chunks are dropped
 	c.dropChunks(s, b)

@@ -72,6 +72,7 @@ func listenerOptions(e *config.Entity) (router.ConnOptions, error) {
 	o := connOptions(e)
 	o.Incoming = true
 	o.Listener = hostPort(e)
+	o.StreamMessages = e.Bool("streamMessages")
 	o.MultiTenant = e.Bool("multiTenant")
 	o.UniqueClientIDs = e.Bool("uniqueClientIds") && o.Role == router.RoleNormal
 	o.RejectUndelivered = e.Bool("rejectUndelivered") && o.Role == router.RoleNormal

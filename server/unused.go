@@ -20,7 +20,7 @@ var notForBrokers = []struct{ name, why string }{
 // amqpOnly are the listener attributes that apply to AMQP connections and not to HTTP requests.
 var amqpOnly = []string{
 	"maxFrameSize", "maxSessions", "maxSessionFrames", "idleTimeoutSeconds", "linkCapacity", "failoverUrls", "openProperties",
-	"messageLoggingComponents", "uniqueClientIds", "rejectUndelivered",
+	"messageLoggingComponents", "uniqueClientIds", "rejectUndelivered", "streamMessages",
 }
 
 // unusedAttributes returns a warning for each attribute of a listener or connector that has no effect. There is none
@@ -34,6 +34,8 @@ func unusedAttributes(e *config.Entity) (warnings []string) {
 	role := e.Str("role")
 	onRole := "on connections of role " + role
 	warn(e.Type.Name == "listener" && role != "normal" && e.Bool("rejectUndelivered"), "rejectUndelivered", onRole)
+	mayHoldStreams := role == "normal" || role == "route-container"
+	warn(e.Type.Name == "listener" && !mayHoldStreams && e.Bool("streamMessages"), "streamMessages", onRole)
 	if role == "broker" {
 		for _, attr := range notForBrokers {
 			warn(true, attr.name, "on a listener of role broker: "+attr.why)

@@ -120,6 +120,16 @@ var listenerCases = map[string]attributeCase{
 		d, _ := awaitFrame(x, func(*amqp.Disposition, uint16) bool { return true })
 		return strings.Contains(string(d.State), "qd:released")
 	}},
+	"streamMessages": {value: true, applied: func(x *socketTrial) bool {
+		x.attachReceiver()
+		x.attachSender("q")
+		unfinished := (&amqp.Message{Body: make([]byte, 200_000)}).Append(nil)[:160_000]
+		for part := range slices.Chunk(unfinished, 16_000) {
+			x.sendPart(part, true)
+		}
+		first, _ := awaitFrame(x, func(*amqp.Transfer, uint16) bool { return true })
+		return first.More
+	}},
 	"uniqueClientIds": {
 		value:    true,
 		sections: func(*socketTrial) string { return section("topic", "name: news") },

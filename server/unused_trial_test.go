@@ -172,9 +172,14 @@ func (x *socketTrial) attachReceiver() {
 // send sends a message to q on the sender.
 func (x *socketTrial) send() {
 	m := amqp.Message{Properties: &amqp.Properties{To: amqp.Some("q"), Subject: amqp.Some("trial")}, Body: "x"}
-	frame := m.Append(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, &amqp.Transfer{
-		DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{1}, MessageFormat: amqp.Some[uint32](0),
-	}))
+	x.sendPart(m.Append(nil), false)
+}
+
+// sendPart sends one frame of the sender's first message.
+func (x *socketTrial) sendPart(payload []byte, more bool) {
+	frame := append(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, &amqp.Transfer{
+		DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{1}, MessageFormat: amqp.Some[uint32](0), More: more,
+	}), payload...)
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)))
 	must(x.nc.Write(frame))(x.t)
 }

@@ -37,10 +37,16 @@ const protonChannelMax = 32767
 
 // AnswersBarrier reports whether the peer with this open answers [amqp.Session.Barrier] behind its buffered messages. Other libraries ignore a
 // session that the server begins, or close the connection.
-func AnswersBarrier(o *amqp.Open) bool { return o.ChannelMax == amqp.Some[uint16](protonChannelMax) }
+func AnswersBarrier(o *amqp.Open) bool { return hasProtonChannelMax(o) }
 
 // StallsAtForcedClose reports whether the peer with this open stops reading at a close with amqp:connection:forced, and reconnects only when
 // a heartbeat has failed.
-func StallsAtForcedClose(o *amqp.Open) bool {
+func StallsAtForcedClose(o *amqp.Open) bool { return hasProtonChannelMax(o) }
+
+// SurvivesAbort reports whether the peer with this open and these traits is known to discard an aborted delivery and to receive the next one.
+// Only Proton is. Qpid JMS has the same channel-max.
+func SurvivesAbort(o *amqp.Open, t Traits) bool { return hasProtonChannelMax(o) && !t.HangsOnAbort }
+
+func hasProtonChannelMax(o *amqp.Open) bool {
 	return o.ChannelMax == amqp.Some[uint16](protonChannelMax)
 }

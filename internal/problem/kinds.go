@@ -290,7 +290,7 @@ var Kinds = []Description{
 		Remedy: "correct the client or the policy"},
 	{Kind: LinkRefused, Meaning: "A sender or receiver was refused", Report: "--failures", Doctor: Strict,
 		Remedy: "correct the client's address, or the policy"},
-	{Kind: SenderStuck, Meaning: "A sender has stopped in the middle of a message, and others wait behind that", Report: "--why",
+	{Kind: SenderStuck, Meaning: "A sender has stopped in the middle of a message, and its consumer or other messages wait for the rest", Report: "--why",
 		Remedy: "repair that sender, or the network to it"},
 	{Kind: ConsumerStuck, Meaning: "An external broker, or a consumer outside the embedded brokers, does not take or settle its messages", Report: "--why", Doctor: Strict,
 		Remedy: "unless it is only slow, repair or restart that client"},

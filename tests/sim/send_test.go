@@ -68,6 +68,23 @@ func (a *app) send(l *Sender, s *history.Send, options ...SendOption) *Delivery 
 	return l.Send(m, options...)
 }
 
+// interruptMessages starts large messages, and completes none. A consumer that gets a part of one reports the abort.
+func interruptMessages(a *app, to *history.Destination) {
+	for ; !a.ending(); a.think(time.Minute) {
+		if a.congested.Load() != 0 {
+			continue
+		}
+		a.try(func(s *Session) {
+			l := s.Sender(Anonymous, to.Name)
+			d := l.Prepare(padded(Text("interrupted")))
+			a.paddedAt.Store(int64(a.history.Now()))
+			d.SendUpTo(len(d.Payload) - 1)
+			a.think(2 * time.Second)
+			Pick(a.random, d.Abort, l.Detach)()
+		})
+	}
+}
+
 func rejection(condition amqp.Symbol) history.Result {
 	if condition == "qd:send-in-doubt" {
 		return history.InDoubt

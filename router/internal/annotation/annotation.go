@@ -31,6 +31,7 @@ type Section struct {
 	UserEntries      int      // number of the user's entries
 	HasRouterEntries bool     // the section has router entries, which must be replaced or removed
 	Stream           bool
+	StreamStripped   bool // the section had KeyStream, but Parse was told to ignore the routers' entries
 
 	To, Ingress []byte
 	Requester   []byte
@@ -67,6 +68,7 @@ func (n *Section) Parse(section amqp.Raw, strip bool) *amqp.Error {
 		}
 		n.HasRouterEntries = true
 		if strip {
+			n.StreamStripped = n.StreamStripped || string(key) == KeyStream
 			continue
 		}
 		switch string(key) {

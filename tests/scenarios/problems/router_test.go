@@ -526,7 +526,7 @@ func TestListedWarningHidesNoFailure(t *testing.T) {
 	t.Parallel()
 	Simulate(t, time.Millisecond, func(t *Simulation) {
 		s := startScene(t)
-		s.b.Connect(t).Receiver("x").Grant(10)
+		DialAs(t, s.b.Clients, "consumer", AsProton).Session().Receiver("x").Grant(10)
 		s.b.Connect(t).Sender(Named, "x").Prepare(Text(LargeBody(3000000))).SendUpTo(2000000)
 		time.Sleep(time.Second)
 		s.a.Connect(t).Sender(Named, "x").Send(Text("m"))

@@ -144,7 +144,7 @@ func TestInterruptedMessageIsDeliveredAgain(t *testing.T) {
 				host, access := StartHostAndAccess(t, settings)
 				body := LargeBody(4 << 20)
 				host.Connect(t).Sender(Named, "q").Put(Durable(body))
-				r := access.Connect(t).Receiver("q", WithSenderSettleMode(mode))
+				r := DialAs(t, access.Clients, "consumer", AsProton).Session().Receiver("q", WithSenderSettleMode(mode))
 				r.Conn.Do(func() { r.SurvivesAborts = settings != nil })
 				t.Network.Delay(simnet.Between("A", "X"), 20*time.Millisecond)
 				r.Grant(5)

@@ -91,7 +91,6 @@ func TestQpidJMSLearnsOfAnAbortedDelivery(t *testing.T) {
 		body := LargeBody(4 << 20)
 		host.Publish("q", body)
 		r := DialAs(t, access.Clients, QpidJMS).Session().Receiver("q")
-		r.Conn.Do(func() { r.SurvivesAborts = true })
 		t.Network.Delay(simnet.Between("A", "X"), 20*time.Millisecond)
 		r.Grant(1)
 		r.Await("a part of the message", func() bool { return r.Partial != nil })

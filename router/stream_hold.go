@@ -1,0 +1,143 @@
+package router
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/slowconsumer"
+)
+
+// A stream is aborted when its sender or its path fails, and many receivers mishandle that. Qpid JMS and go-amqp never get another message,
+// and RabbitMQ stores the fragment. So the last router holds such a receiver's copy until it is complete (RT F66a, L38).
+
+// A streamHold says why a stream waits for its last chunk.
+type streamHold uint8
+
+const (
+	notHeld streamHold = iota
+	// heldForBroker causes no backpressure, and keeps its place in the link's queue.
+	heldForBroker
+	// heldForConsumer causes backpressure only where a stream that is not held would wait too, and other senders' messages may pass it.
+	heldForConsumer
+)
+
+// maxHeldStream is the size in bytes beyond which a stream is no longer held. It is twice RabbitMQ's default size limit.
+const maxHeldStream = 32 << 20
+
+// holdFor returns how a new stream on the link is held. marked says that its sender has asked for streaming.
+func (out *outLink) holdFor(marked bool) streamHold {
+	switch {
+	case out.external && out.conn.product().StoresAborted:
+		return heldForBroker
+	case marked, out.conn.o.StreamMessages:
+		return notHeld
+	case out.direct != nil: // bufferFrame has held the queue's message for as long as memory allowed
+		return notHeld
+	case out.endsOnAbort():
+		return heldForConsumer
+	}
+	return notHeld
+}
+
+// endsOnAbort reports whether the link is a client's consumer that may not survive an aborted delivery. A link route passes on what the
+// broker does, and ends with its path.
+func (out *outLink) endsOnAbort() bool {
+	c := out.conn
+	if !c.servesClients() || out.own != nil || out.pair != nil {
+		return false
+	}
+	peer := c.remote.Load()
+	if c.o.StreamMessages {
+		return peer.traits.HangsOnAbort
+	}
+	return !peer.survivesAbort
+}
+
+// reviewHold ends the hold of a stream that is complete after the piece o, or has become too large. All its bytes then cause backpressure.
+func (c *lockedConn) reviewHold(o *outTransfer, b *batch) {
+	s := o.stream
+	s.stalled = false
+	if !o.last && s.size <= maxHeldStream && c.r.budget.HalfFree(o.size()) {
+		return
+	}
+	s.hold = notHeld
+	if s.out.pair != nil || !c.exemptsStream(s.out, s) {
+		c.countStreamBytes(s, s.buffered-s.counted, b)
+	}
+}
+
+func (it *queuedDelivery) isHeldForConsumer() bool {
+	return it.stream != nil && it.stream.hold == heldForConsumer && !it.stream.aborted
+}
+
+// passHeld deals with the held streams at the head of a consumer's queue. It lets their senders continue, and moves the first delivery that may
+// pass them to the head. It reports whether the queue has only streams that may be passed, so that a drain need not wait for them.
+//
+// A client's next message on a link starts only after its stream has ended, so passing that stream reorders no sender. Between routers, the
+// next message takes another link and may arrive first. Such a stream is therefore passed only once it has stalled.
+func (c *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
+	for i := range out.queue.n {
+		it := out.queue.at(i)
+		if it.gap {
+			continue
+		}
+		if !it.isHeldForConsumer() {
+			out.queue.moveToHead(it)
+			return false
+		}
+		s := it.stream
+		s.endBackpressure(b)
+		if s.source.conn.o.Role.OfRouters() && !s.stalled {
+			c.watchHeld(s)
+			return false
+		}
+	}
+	return true
+}
+
+// watchHeld marks a stream as stalled unless more of it arrives within the time for which a network may pause.
+func (c *lockedConn) watchHeld(s *stream) {
+	if s.watched {
+		return
+	}
+	s.watched = true
+	size := s.size
+	review := func(c *lockedConn, b *batch) {
+		s.watched = false
+		s.stalled = s.size == size
+		if s.hold == heldForConsumer && !s.out.closed {
+			c.sendQueued(s.out, b)
+		}
+	}
+	c.r.postCall(func(r *core) {
+		r.after(slowconsumer.NetworkPause, func() { r.withConnLocked(s.out.conn, review) })
+	})
+}
+
+var (
+	errQueueMessageInterrupted = &amqp.Error{Condition: queuelink.Unavailable, Description: "the delivery of a message was interrupted, and " +
+		"the router's messageMemory was too small to hold it whole: create the consumer again"}
+	errStreamInterrupted = &amqp.Error{Condition: amqp.ErrCondDetachForced, Description: "the delivery of a message was interrupted: create " +
+		"the consumer again. The message was forwarded while it arrived, because it was too large to hold (32 MiB, or half of the router's " +
+		"messageMemory in use), or because of x-opt-qd.stream or streamMessages"}
+)
+
+// interrupt ends the delivery that the link has started to send. A consumer that may not survive an abort is detached instead, and gets no
+// further frame until then.
+func (out *outLink) interrupt() {
+	if !out.endsOnAbort() {
+		out.l.Abort(&amqp.OutDelivery{})
+		return
+	}
+	out.interrupted = true
+	err := errStreamInterrupted
+	if out.direct != nil {
+		err = errQueueMessageInterrupted
+	}
+	out.conn.r.postCall(func(r *core) {
+		if b := out.binding; b == nil {
+			r.detachReceiver(out, err)
+		} else if !b.isClosed() {
+			b.fail(err)
+		}
+	})
+}

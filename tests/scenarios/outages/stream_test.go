@@ -1,0 +1,177 @@
+package outages
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/simnet"
+	"qdrouter/tests/internal/standard"
+	"qdrouter/tests/internal/standin"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// These tests cover large messages to plain addresses (RT F59, F66a). The test client fails at an abort unless SurvivesAborts is set.
+
+const streamMark = "x-opt-qd.stream"
+
+func TestInterruptedMessageStopsNoConsumer(t *testing.T) {
+	t.Parallel()
+	faults := map[string]func(*Delivery){
+		"dies":     func(d *Delivery) { d.Link.Conn.Cut() },
+		"aborts":   (*Delivery).Abort,
+		"detaches": func(d *Delivery) { d.Link.Detach() },
+		"stalls":   func(*Delivery) {},
+	}
+	body := LargeBody(200_000)
+	for _, kind := range standard.Kinds {
+		Simulated(t, string(kind), func(t *Simulation) {
+			d := standard.New(t, kind, func() standard.ExternalBroker {
+				return standard.ExternalBroker{Port: t.ExternalBroker(standin.Options{Name: "external"}).Port}
+			})
+			d.AddSection(Section("address", Attributes{"prefix": "multicast", "distribution": "multicast"}))
+			d.Start()
+			from, to := d.Routers[0], d.Routers[len(d.Routers)-1]
+			for name, fault := range faults {
+				for _, address := range []string{"balanced." + name, "multicast." + name} {
+					in := to.Connect(t).Receiver(address)
+					in.Grant(10)
+					time.Sleep(3 * time.Second)
+					large := from.Connect(t).Sender(Named, address).Prepare(Text(body))
+					large.SendUpTo(160_000)
+					time.Sleep(time.Second)
+					healthy := from.Connect(t).Sender(Named, address)
+					healthy.Send(Text("during"))
+					fault(large)
+					healthy.Send(Text("after"))
+					in.Expect("during", "after")
+					in.ExpectOnly()
+					if name == "stalls" {
+						large.Finish()
+						Accept(in.Fetch(body))
+						large.ExpectOutcome(amqp.CodeAccepted)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestWhoGetsAStream(t *testing.T) {
+	t.Parallel()
+	type result string
+	const (
+		held     result = "the consumer sees nothing of the message"
+		aborted  result = "the consumer gets an abort"
+		detached result = "the consumer is detached"
+	)
+	type library []func(*amqp.Open)
+	proton, jms := library{AsProton}, library{AsProton, AsQpidJMS} // both have the same channel-max
+	for name, c := range map[string]struct {
+		library                   library
+		marked, setting, tooLarge bool
+		want                      result
+	}{
+		"Proton":            {library: proton, want: aborted},
+		"JMS":               {library: jms, want: held},
+		"other":             {want: held},
+		"Proton, marked":    {library: proton, marked: true, want: aborted},
+		"JMS, marked":       {library: jms, marked: true, want: detached},
+		"other, marked":     {marked: true, want: detached},
+		"JMS, setting":      {library: jms, setting: true, want: detached},
+		"other, setting":    {setting: true, want: aborted},
+		"Proton, too large": {library: proton, tooLarge: true, want: aborted},
+		"other, too large":  {tooLarge: true, want: detached},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			near, far := Interior(t, "A"), Interior(t, "B")
+			far.Settings = Attributes{"messageMemory": "16M"}
+			port := far.Listen(Attributes{"streamMessages": c.setting})
+			Start(near, far.Join(near))
+			in := DialAs(t, port, "consumer", c.library...).Session().Receiver("x")
+			in.Conn.Do(func() { in.SurvivesAborts = c.want == aborted })
+			in.Grant(10)
+			size := 200_000
+			if c.tooLarge {
+				size = 9 << 20
+			}
+			m := Text(LargeBody(size))
+			if c.marked {
+				m = Annotated(LargeBody(size), streamMark, int32(1))
+			}
+			out := near.Connect(t).Sender(Named, "x")
+			large := out.Prepare(m)
+			large.SendUpTo(size - 1000)
+			time.Sleep(time.Second)
+			if started := Locked(in.Conn, func() bool { return in.Partial != nil }); started == (c.want == held) {
+				t.Fatalf("the delivery has started: %t; want that %s", started, c.want)
+			}
+			next := far.Connect(t).Sender(Named, "x").Send(Text("next"))
+			time.Sleep(time.Second)
+			large.Abort()
+			if c.want != detached {
+				in.ExpectOnly("next")
+				return
+			}
+			if why := in.ExpectFailure(amqp.ErrCondDetachForced); !strings.Contains(why.Description, "interrupted") {
+				t.Errorf("the detach does not name the cause: %v", why)
+			}
+			next.ExpectOutcome(amqp.CodeReleased)
+		})
+	}
+}
+
+// Between routers, a later message can be complete before an earlier one. A consumer that pauses must not reorder or lose them either.
+func TestHeldMessagesKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		credit int
+		pause  time.Duration
+	}{"fast consumer": {100, 0}, "slow consumer": {1, 8 * time.Second}} {
+		Simulated(t, name, func(t *Simulation) {
+			near, far := Interior(t, "A"), Interior(t, "B")
+			Start(near, far.Join(near))
+			in, out := far.Connect(t).Receiver("x"), near.Connect(t).Sender(Named, "x")
+			defer t.Network.Limit(simnet.Between("A", "B"), 400_000)()
+			sizes := []int{3 << 20, 200_000, 1 << 20, 300_000, 10}
+			in.Grant(c.credit)
+			for _, size := range sizes {
+				out.Send(Text(LargeBody(size)))
+				time.Sleep(2 * time.Second)
+			}
+			for i, size := range sizes {
+				if got := in.Receive(1)[0].Body(); got != LargeBody(size) {
+					t.Fatalf("message %d has %d bytes, want %d", i, len(got), size)
+				}
+				time.Sleep(c.pause)
+				in.Replenish(c.credit)
+			}
+		})
+	}
+}
+
+// The first router sends its annotations in a frame of their own, whose size depends on the router's id.
+func TestStartOfAStreamCrossesRouters(t *testing.T) {
+	t.Parallel()
+	for _, length := range []int{1, 40, 120} {
+		Simulated(t, fmt.Sprint(length), func(t *Simulation) {
+			near, far := Interior(t, strings.Repeat("A", length)), Interior(t, "B")
+			port := near.Listen(Attributes{"stripAnnotations": "no"})
+			Start(near, far.Join(near))
+			in := far.Connect(t).Receiver("x")
+			in.Grant(10)
+			out := Reach(Dial(t, port).Session(), Anonymous, in)
+			for range 3 { // the later streams find a link that is attached already
+				d := out.Prepare(Annotated("unfinished", streamMark, int32(1)))
+				d.SendUpTo(len(d.Payload) - 1)
+				in.Await("the start of the stream", func() bool { return in.Partial != nil })
+				d.Finish()
+				Accept(in.Fetch("unfinished"))
+				d.ExpectOutcome(amqp.CodeAccepted)
+			}
+		})
+	}
+}
