@@ -40,8 +40,10 @@ func (s *Buffer) UseShards(shards []directory.Shard) {
 // IsSharded reports whether the queue has several shards. s may be nil.
 func (s *Buffer) IsSharded() bool { return s != nil && s.groups.shards != nil }
 
-// HasGroups reports whether the sender uses groups on a sharded queue. s may be nil.
-func (s *Buffer) HasGroups() bool { return s.IsSharded() && s.groups.used }
+// NeedsCertainShards reports whether the sender of a sharded queue uses groups, or has messages that wait for their shards. s may be nil.
+func (s *Buffer) NeedsCertainShards() bool {
+	return s.IsSharded() && (s.groups.used || s.groups.passed > 0)
+}
 
 // Passed returns the number of messages that wait for their shards.
 func (s *Buffer) Passed() int { return s.groups.passed }
@@ -63,8 +65,7 @@ func (s *Buffer) GroupOf(payload []byte, complete bool) uint64 {
 
 // HostOfNew returns the host for a new message of a group, or "" if it must wait. t may be nil.
 func (s *Buffer) HostOfNew(group uint64, t *txn.Transaction, hasLink func(queuelink.Host) bool) queuelink.Host {
-	overtakes := t != nil && t.Awaits() && s.groups.passed > 0 // one of its transaction
-	if overtakes || group == unknownGroup {
+	if group == unknownGroup {
 		return ""
 	}
 	return s.hostOf(group, t, hasLink)
@@ -89,9 +90,9 @@ func (s *Buffer) hostOf(group uint64, t *txn.Transaction, hasLink func(queuelink
 	return ""
 }
 
-// AwaitsShardOf reports whether a transaction's message must wait instead of going to host, where it would fail the commit (QUEUE 5.2).
-// It waits while the transaction's broker is not known yet, or is another shard that is online. t may be nil.
-func (s *Buffer) AwaitsShardOf(t *txn.Transaction, host queuelink.Host) bool {
+// awaitsShard reports whether a transaction's messages must wait, because the shards with links would fail its commit (QUEUE 5.2). That is
+// so while an acknowledgement has yet to bind the transaction, and while its broker is an online shard without a link. t may be nil.
+func (s *Buffer) awaitsShard(t *txn.Transaction, hasLink func(queuelink.Host) bool) bool {
 	if t == nil || !s.IsSharded() || !t.MayCommit() {
 		return false
 	}
@@ -99,14 +100,19 @@ func (s *Buffer) AwaitsShardOf(t *txn.Transaction, host queuelink.Host) bool {
 	if bound == "" {
 		return t.AwaitsBroker()
 	}
-	return bound != host && slices.ContainsFunc(s.groups.shards, func(shard directory.Shard) bool { return shard.Host == bound })
+	return !hasLink(bound) && slices.ContainsFunc(s.groups.shards, func(shard directory.Shard) bool { return shard.Host == bound })
 }
 
-// ReviewWaiting has the messages that wait for their shards looked at again, because a transaction with waiting work has got its broker
-// or can no longer commit.
+// HoldsWorkOf reports whether a new message of a transaction must wait for Resend: for its shard, or because it could overtake an earlier one.
+func (s *Buffer) HoldsWorkOf(t *txn.Transaction, hasLink func(queuelink.Host) bool) bool {
+	return s.awaitsShard(t, hasLink) || (t.Awaits() && s.groups.passed > 0)
+}
+
+// ReviewWaiting wakes the buffers whose messages wait for a shard, because a transaction with waiting work has got its broker or can no
+// longer commit.
 func (c *Client) ReviewWaiting() {
 	for s := range c.buffers {
-		if s.groups.passed > 0 || (s.IsSharded() && s.holding) {
+		if s.groups.passed > 0 {
 			s.wake()
 		}
 	}

@@ -337,6 +337,10 @@ func (p *pass) send() {
 		if k.state != waiting {
 			continue
 		}
+		if p.online && p.awaitsShard(k.txn, hasLink) {
+			p.groups.passed++
+			continue
+		}
 		var x Link
 		if t := k.txn; k.isGrouped() && !k.incomplete && (t == nil || !t.RollingBack()) {
 			if t.Broker() == "" || !passedTxns[t] {

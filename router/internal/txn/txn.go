@@ -41,8 +41,8 @@ type Host interface {
 	InTransit() bool
 	// Waiting says that the discharge is held up for as long as still returns true.
 	Waiting(still func() bool)
-	// Unblock has the core review the messages that wait for the transaction's broker. It is also called outside the core, and with the
-	// connection's lock held.
+	// Unblock has the core review the messages that wait for the transaction's broker. The caller holds the connection's lock,
+	// and may be outside the core.
 	Unblock()
 	// Warnf logs a warning.
 	Warnf(format string, args ...any)
@@ -155,8 +155,8 @@ type Transaction struct {
 	host     queuelink.Host // the broker that it is bound to; empty until it touches a node that is not temporary
 	branches []*branch
 	awaited  int // pieces of work that wait for a path
-	// unplaced is set once an acknowledgement that will bind the transaction has had to wait; see AwaitsBroker.
-	unplaced bool
+	// acknowledgementWaited is set once an acknowledgement that will bind the transaction has had to wait; see AwaitsBroker.
+	acknowledgementWaited bool
 }
 
 // A branch is the work of a transaction at one broker.
@@ -249,7 +249,7 @@ func (t *Transaction) fail(format string, args ...any) {
 	t.unblock()
 }
 
-// unblock lets the messages that wait for the transaction's broker go on, because it has one now or can no longer commit.
+// unblock resumes the messages that wait for the transaction's broker, because it has one now or can no longer commit.
 func (t *Transaction) unblock() {
 	if t.Awaits() {
 		t.router.Unblock()
@@ -273,11 +273,11 @@ func (t *Transaction) Await() { t.awaited++ }
 // AwaitAcknowledgement is Await for an acknowledgement of a message from a queue.
 func (t *Transaction) AwaitAcknowledgement(queue string) {
 	t.Await()
-	t.unplaced = t.unplaced || !queuelink.IsTemporary(queue)
+	t.acknowledgementWaited = t.acknowledgementWaited || !queuelink.IsTemporary(queue)
 }
 
 // AwaitsBroker reports whether an acknowledgement that waits for its path has yet to bind the transaction.
-func (t *Transaction) AwaitsBroker() bool { return t.unplaced && t.host == "" }
+func (t *Transaction) AwaitsBroker() bool { return t.acknowledgementWaited && t.host == "" }
 
 // AddAwaited is AddWork for a piece that has waited, also after Seal. It runs in the core, with the connection locked.
 func (t *Transaction) AddAwaited(host queuelink.Host, via Path) Work {

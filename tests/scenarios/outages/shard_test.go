@@ -41,8 +41,8 @@ func TestSuccessorOfATransactedConsumerEmptiesAllShards(t *testing.T) {
 	})
 }
 
-// An acknowledgement that waits for its shard also decides where the transaction's messages go (QUEUE 5.2). However that wait ends, the
-// sender's next message is not held up.
+// An acknowledgement that waits for its shard also decides where the transaction's messages go (QUEUE 5.2). The sender's other
+// messages are not held up.
 func TestTransactionSendsToTheShardOfItsAcknowledgement(t *testing.T) {
 	t.Parallel()
 	type outage struct {
@@ -78,14 +78,16 @@ func TestTransactionSendsToTheShardOfItsAcknowledgement(t *testing.T) {
 					}
 					x := s.Controller().Declare()
 					x.Acknowledge(request)
-					out.Send(reply, x.Enlist)
-					time.Sleep(time.Second)
+					sent := out.Send(reply, x.Enlist)
+					began := time.Now()
+					out.Put(InGroup(n.Groups[0], "next"))
+					if waited := time.Since(began); waited > time.Second {
+						t.Errorf("a message outside the transaction has waited for %v", waited)
+					}
 					c.end(outage{n, x, in})
 
-					ended := time.Now()
-					out.Put(InGroup(n.Groups[0], "next"))
-					if waited := time.Since(ended); waited > time.Second {
-						t.Errorf("the next message has waited for %v", waited)
+					if !out.Within(time.Second, sent.Answered) {
+						t.Error("the transaction has ended, but its message has no outcome")
 					}
 					if depth := n.Depth(0); depth != 1 {
 						t.Errorf("the other shard has %d messages, want only the next one", depth)
