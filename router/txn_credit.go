@@ -16,12 +16,45 @@ func (in *inLink) TransactionCredit() commitgate.Credit {
 		return commitgate.Loan
 	case in.pair != nil, in.direct != nil, in.anonymous:
 		return commitgate.Advance
-	case a == nil || in.withheld || in.toAgent: // no consumer could get a transaction's message
+	case a == nil || in.toAgent: // no consumer could get a transaction's message
 		return commitgate.None
+	case in.withheld && in.conn.out.creditStopped && a.deliverable(): // the router is sending the client away
+		return commitgate.None
+	case in.withheld:
+		return commitgate.Probe
 	case a.isVolatile():
 		return commitgate.Advance
 	}
 	return commitgate.Loan
+}
+
+// ChargeParked implements commitgate.Parker.
+func (in *inLink) ChargeParked(bytes int, startsMessage bool) bool {
+	account := &in.conn.account
+	if in.closed || account.Used.Load()+int64(bytes) > account.Budget.IncompleteLimit() || !account.Fits(bytes) {
+		return false
+	}
+	account.Charge(bytes)
+	in.parkedBytes += bytes
+	in.parkedMessages += oneIf(startsMessage)
+	return true
+}
+
+// RefundParked implements commitgate.Parker.
+func (in *inLink) RefundParked() {
+	in.conn.account.Charge(-in.parkedBytes)
+	in.parkedBytes = 0
+	in.parkedMessages = 0
+}
+
+// dropParked reports the parked messages of a link that has ended, and refunds them.
+func (in *inLink) dropParked() {
+	if in.parkedBytes == 0 {
+		return
+	}
+	in.conn.r.NoteFailure(Failure{What: MessagesDropped, Address: string(in.targetAddress), Count: uint64(in.parkedMessages),
+		Reason: "their sender has left before the address had a consumer"})
+	in.RefundParked()
 }
 
 // A workWait is the wait of a commit for messages that lack their broker's credit (QUEUE 5.5).

@@ -7,6 +7,7 @@
 package commitgate
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 
@@ -32,6 +33,10 @@ type Gate struct {
 	onDemand     bool // they rely on the barrier instead of an advance
 
 	hold *hold // nil unless a commit waits
+
+	parking       map[*sender]bool // the senders with parked messages
+	watchesParked bool             // the timer of watchParked runs
+	wakesReader   bool             // its barrier is unanswered
 }
 
 // A manner is how a client shows that it has sent all messages for which it has credit.
@@ -61,7 +66,7 @@ func Start(first *amqp.Link, host intercept.Host, traits clientrule.Traits, rate
 	}
 	c := first.Session.Conn
 	g := &Gate{
-		conn: c, host: host, rateOf: rateOf,
+		conn: c, host: host, rateOf: rateOf, parking: map[*sender]bool{},
 		senders: map[*amqp.Link]*sender{}, coordinators: map[*amqp.Link]*coordinator{first: {}},
 	}
 	c.Sessions(func(s *amqp.Session) {
@@ -102,6 +107,9 @@ func (g *Gate) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 func (g *Gate) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	if s := g.senders[l]; s != nil {
 		s.closed = !l.LocalDetached()
+		if g.parking[s] {
+			l.BeginDetach(errParkedDropped)
+		}
 	}
 	g.Next.RemoteDetach(l, d)
 }
@@ -132,10 +140,14 @@ func hasEnded(l *amqp.Link) bool { return l.RemoteDetached() || l.LocalDetached(
 // Transfer implements amqp.Handler.
 func (g *Gate) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	if c := g.coordinators[l]; c != nil { // only the reader changes the maps
+		if err := g.passParked(false); err != nil {
+			return err
+		}
 		return g.command(frame{l, *t, payload, c.request(t, payload)})
 	}
 	if s := g.senders[l]; s != nil {
 		g.Lock()
+		first := !s.arriving
 		s.noteFrame(t)
 		if l.Received() == s.latest.count && g.rateOf(l) != "" {
 			s.latest.sparse = true
@@ -144,7 +156,15 @@ func (g *Gate) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Er
 		if s.txn != "" && g.open > 0 && !s.beyond && g.advanceFor(s) == advance && s.renew(advance/4, advance) {
 			g.WriteLater(l.Session)
 		}
+		parked, earlier := g.park(s, frame{link: l, transfer: *t, payload: payload}, first)
+		if parked && l.Session.WindowLow() { // the owner renews the window only for the frames that it sees
+			l.Session.FlowDue()
+			g.WriteLater(l.Session)
+		}
 		g.Unlock()
+		if err := g.passMessages(earlier); err != nil || parked {
+			return err
+		}
 	}
 	return g.Next.Transfer(l, t, payload)
 }
@@ -166,12 +186,25 @@ func (c *coordinator) request(t *amqp.Transfer, payload []byte) *queuelink.Reque
 	return nil
 }
 
-// A frame is a transfer to a coordinator.
+// A frame is a transfer to a coordinator, or of a parked message.
 type frame struct {
 	link     *amqp.Link
 	transfer amqp.Transfer
 	payload  []byte
 	request  *queuelink.Request // that it completes, or nil
+}
+
+// clone returns a frame that does not refer to the read buffer.
+func (f frame) clone() frame {
+	f.transfer.DeliveryTag = bytes.Clone(f.transfer.DeliveryTag)
+	f.transfer.State = f.transfer.State.Clone()
+	f.payload = bytes.Clone(f.payload)
+	return f
+}
+
+// size returns the bytes that a clone takes.
+func (f frame) size() int {
+	return frameOverhead + len(f.transfer.DeliveryTag) + len(f.transfer.State) + len(f.payload)
 }
 
 // command passes a frame on, unless it must wait.
@@ -283,5 +316,8 @@ func overtaken(cause string) string {
 func (g *Gate) ignores(s *sender) bool {
 	l := s.link
 	unrelated := !s.hasWorked && (s.others > advance || (s.isBlocked() && g.rateOf(l) == ""))
+	if s.credit() == Probe {
+		unrelated = g.manner == unknown || s.parked.isFull() || s.others > advance
+	}
 	return unrelated || l.RemoteDetached() || l.Session.Ended() || (l.Attached() && s.credit() == None)
 }

@@ -1,7 +1,6 @@
 package commitgate
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
 	"time"
@@ -46,10 +45,8 @@ func (g *Gate) startHold(id string, session *amqp.Session, suspects []*sender) {
 
 // add copies a frame, and reports whether there is space for more.
 func (h *hold) add(f frame) bool {
-	t := &f.transfer
-	t.DeliveryTag, t.State, f.payload = bytes.Clone(t.DeliveryTag), t.State.Clone(), bytes.Clone(f.payload)
-	h.frames = append(h.frames, f)
-	h.size += frameOverhead + len(t.DeliveryTag) + len(t.State) + len(f.payload)
+	h.frames = append(h.frames, f.clone())
+	h.size += f.size()
 	return h.size < maxHeld
 }
 
@@ -108,6 +105,9 @@ func (g *Gate) noteAnswer(h *hold) *amqp.Error {
 
 // noteIdle handles a heartbeat, or a close, which Proton sends without an error only when its buffers are empty.
 func (g *Gate) noteIdle(cl *amqp.Close) *amqp.Error {
+	if err := g.passParked(cl != nil); err != nil {
+		return err
+	}
 	g.Lock()
 	h := g.hold
 	if h == nil || (cl != nil && cl.Error != nil) { // the end of the connection rolls it back
@@ -154,6 +154,7 @@ func (g *Gate) endHold(h *hold) {
 	g.hold = nil
 	h.timer.Stop()
 	for _, s := range h.suspects {
+		s.probe = 0
 		if s.credit() == Loan && s.txn == h.txn { // or each commit would take a sender one message past flow control
 			s.link.SetFloor(amqp.Opt[amqp.Serial]{})
 		}
@@ -163,7 +164,7 @@ func (g *Gate) endHold(h *hold) {
 // endRound releases the commit, unless more work may follow.
 func (g *Gate) endRound(h *hold) *amqp.Error {
 	g.Lock()
-	stopped := func(s *sender) bool { return !g.ignores(s) && (s.arriving || !s.link.Received().Before(s.atBarrier)) }
+	stopped := func(s *sender) bool { return !g.ignores(s) && s.mayHaveMore() }
 	failure := h.lostSender()
 	again := failure == "" && (h.worked || slices.ContainsFunc(h.suspects, stopped))
 	if again {

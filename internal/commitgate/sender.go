@@ -15,6 +15,7 @@ const (
 	None    Credit = iota // it can carry no work, and is ignored
 	Loan                  // one at a time, during a barrier
 	Advance               // its owner keeps what its destination cannot take yet
+	Probe                 // its address has no consumer, so it gets credit only during a barrier; see Parker
 )
 
 // A Sender is the Owner of a link on which the peer sends. It is asked with the connection's lock held.
@@ -42,6 +43,10 @@ type sender struct {
 	txn      string   // in that state, or ""
 	beyond   bool     // that message was beyond the owner's credit
 	arriving bool     // that message is incomplete
+
+	parked    parking
+	probe     amqp.Serial // the latest credit of the kind Probe in this hold; it doubles in each round
+	usedProbe bool        // a message has followed that credit
 }
 
 // A limit is a delivery-count at which the peer has been told to stop.
@@ -115,6 +120,7 @@ func (s *sender) noteFrame(t *amqp.Transfer) {
 	}
 	delete(s.earlier, count-1)
 	s.hasSent = true
+	s.usedProbe = true
 	if s.floor.Before(count) { // serial numbers wrap around
 		s.floor = count
 		s.link.SetFloor(amqp.Opt[amqp.Serial]{})
@@ -143,8 +149,21 @@ func (s *sender) prepareBarrier(size amqp.Serial) bool {
 		s.floor = l.Received() + 1
 		l.SetFloor(amqp.Some(s.floor))
 	}
+	if s.credit() == Probe && l.Announced() == 0 {
+		s.probe = min(max(2*s.probe, 1), maxParked)
+		s.usedProbe = false
+		s.floor = l.Received() + s.probe
+		l.SetFloor(amqp.Some(s.floor))
+	}
 	s.atBarrier = l.Received() + amqp.Serial(l.Announced())
 	return l.Attached() && l.Announced() > 0 && !l.Choked && !l.Session.Hold
+}
+
+// mayHaveMore reports whether the sender may still have buffered messages after a barrier. A sender without a consumer may have been asked to
+// drain, and then gives up all credit that it does not need.
+func (s *sender) mayHaveMore() bool {
+	hasDrained := s.credit() == Probe && !s.usedProbe
+	return s.arriving || (!s.link.Received().Before(s.atBarrier) && !hasDrained)
 }
 
 // isLost reports whether the owner has ended the link, and with it any buffered messages.

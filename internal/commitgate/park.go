@@ -1,0 +1,143 @@
+package commitgate
+
+import (
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// Only credit reveals what Proton has buffered for an address without a consumer. A message of a transaction then goes to the owner, which
+// fails the commit. Any other message would have waited in the client for a consumer, so the gate parks its frames until there is one.
+
+// A Parker is a [Sender] whose credit can be [Probe]. It is called with the connection's lock held.
+type Parker interface {
+	// ChargeParked charges the bytes of a parked frame, or reports false if there is no memory for them. At the link's end, the owner
+	// refunds them and reports the messages as dropped.
+	ChargeParked(bytes int, startsMessage bool) bool
+	// RefundParked ends all those charges.
+	RefundParked()
+}
+
+const (
+	// A sender with maxParked messages or maxParkedBytes gets no further credit, and commits ignore it.
+	maxParked      = 250
+	maxParkedBytes = 1 << 20
+	// parkPoll is how often the gate asks whether the address of parked messages has a consumer.
+	parkPoll = 250 * time.Millisecond
+)
+
+// A parking has the frames of one sender's parked messages, in order.
+type parking struct {
+	frames   []frame
+	messages int
+	bytes    int
+}
+
+func (p *parking) isFull() bool { return p.messages >= maxParked || p.bytes >= maxParkedBytes }
+
+// isInMessage reports whether the latest parked message is incomplete.
+func (p *parking) isInMessage() bool {
+	if len(p.frames) == 0 {
+		return false
+	}
+	last := &p.frames[len(p.frames)-1].transfer
+	return last.More && !last.Aborted
+}
+
+var errParkedDropped = &amqp.Error{Condition: amqp.ErrCondNotFound,
+	Description: "messages of this sender were not delivered: it has closed before its address had a consumer"}
+
+// park keeps a sender's frame if its message must wait for a consumer. first says that the frame starts a message. Otherwise it returns the
+// parked frames that must precede this one.
+func (g *Gate) park(s *sender, f frame, first bool) (parked bool, earlier []frame) {
+	p := &s.parked
+	if !s.beyond && len(p.frames) == 0 {
+		return false, nil
+	}
+	if s.credit() != Probe {
+		return false, g.unpark(s)
+	}
+	if waits := p.isInMessage() || (first && s.txn == "" && g.manner != unknown); !waits {
+		return false, nil
+	}
+	if !s.link.Owner.(Parker).ChargeParked(f.size(), first) { // the owner releases the messages, as any without a consumer
+		return false, g.unpark(s)
+	}
+	p.frames = append(p.frames, f.clone())
+	p.bytes += f.size()
+	if first {
+		p.messages++
+	}
+	g.parking[s] = true
+	g.watchParked()
+	return true, nil
+}
+
+// unpark removes and returns a sender's parked frames.
+func (g *Gate) unpark(s *sender) []frame {
+	frames := s.parked.frames
+	s.parked = parking{}
+	delete(g.parking, s)
+	if len(frames) == 0 || hasEnded(s.link) {
+		return nil
+	}
+	s.link.Owner.(Parker).RefundParked()
+	return frames
+}
+
+// watchParked polls while messages are parked. Only the reader can pass frames on, so a barrier wakes it once they have a consumer. If the
+// application answers no barrier, its next heartbeat or command does.
+func (g *Gate) watchParked() {
+	if g.watchesParked || len(g.parking) == 0 {
+		return
+	}
+	g.watchesParked = true
+	time.AfterFunc(parkPoll, func() { g.host.Do(g.pollParked) })
+}
+
+func (g *Gate) pollParked() {
+	for s := range g.parking {
+		switch {
+		case hasEnded(s.link):
+			g.unpark(s)
+		case s.credit() != Probe && !g.wakesReader && g.mayAsk():
+			g.wakesReader = s.link.Session.Barrier(g.noteWaking) == nil
+		}
+	}
+	g.watchesParked = false
+	g.watchParked()
+}
+
+// noteWaking handles the answer to the barrier of pollParked.
+func (g *Gate) noteWaking() *amqp.Error {
+	g.Lock()
+	g.wakesReader = false
+	g.Unlock()
+	return g.passParked(false)
+}
+
+// passParked gives the owner the parked messages that have a consumer now, or else all. The reader calls it without the lock.
+func (g *Gate) passParked(all bool) *amqp.Error {
+	var frames []frame
+	g.Lock()
+	for s := range g.parking {
+		if all || s.credit() != Probe {
+			frames = append(frames, g.unpark(s)...)
+		}
+	}
+	g.Unlock()
+	return g.passMessages(frames)
+}
+
+func (g *Gate) passMessages(frames []frame) *amqp.Error {
+	for i := range frames {
+		f := &frames[i]
+		if hasEnded(f.link) { // an earlier frame has made the owner detach it
+			continue
+		}
+		if err := g.Next.Transfer(f.link, &f.transfer, f.payload); err != nil {
+			return err
+		}
+	}
+	return nil
+}
