@@ -179,7 +179,7 @@ func TestWhyNamesWhatDecidesTheFateOfMessages(t *testing.T) {
 			}
 		}, "higher priority go first", "info .* higher priority go first"},
 		"half a message": {"", func(culprit, other *Session) {
-			other.Receiver("x").Grant(10)
+			other.Receiver("x").AcceptAll()
 			culprit.Sender(Named, "x").Prepare(Text(LargeBody(3000000))).SendUpTo(2000000)
 			time.Sleep(time.Second)
 			other.Sender(Named, "x").Send(Text("m"))
