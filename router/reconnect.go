@@ -18,9 +18,8 @@ type Reconnect struct {
 	Listener, User, Vhost string
 
 	PerSecond int // connections closed per second, 1..1000
-	// Reason is sent to the clients with amqp:connection:forced. If it is empty, the socket is closed without a close frame, which
-	// every library notices at once. Proton for Python stops reading after a close frame, and notices only when it has written two
-	// heartbeats.
+	// Reason is sent to the clients with amqp:connection:forced. If it is empty, Proton gets no close frame, and other libraries get
+	// a standard text. Proton for Python stops reading after a close frame, and notices only when it has written two heartbeats.
 	Reason string
 
 	// Read only.

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/internal/clientrule"
 	"qdrouter/internal/departure"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
@@ -36,7 +35,7 @@ func (r *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
 	r.connMu.Unlock()
 	v := r.visitors.get(id)
 	d := &runningDeparture{start: r.now()}
-	d.Departure = departure.Departure{Plan: plan, Closed: func() {
+	d.Departure = departure.Departure{Plan: plan, Farewell: r.farewell(), Closed: func() {
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", id)
 		if c != nil {
 			c.closedForReconnect.Store(true)
@@ -59,6 +58,14 @@ func (r *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
 		r.stepDeparture(d, 0)
 	}
 	return c != nil || v != nil
+}
+
+// farewell returns the description in the close frame of a departure that has no reason of its own.
+func (r *core) farewell() string {
+	if r.stopsBrokers {
+		return ShuttingDown
+	}
+	return "an operator has asked the client to reconnect"
 }
 
 func (r *core) stepDeparture(d *runningDeparture, waited time.Duration) {
@@ -204,7 +211,7 @@ func (h *departingConn) Cut() { h.c.wire.Cut() }
 func (c *Conn) closeAtShutdown() {
 	connHost{c}.Do(func() {
 		s := &c.out
-		if c.HasOpened() && c.o.Incoming && c.servesClients() && clientrule.StallsAtForcedClose(s.eng.Remote) &&
+		if c.HasOpened() && c.o.Incoming && c.servesClients() && c.remote.Load().traits.LeavesWithoutClose(s.eng.Remote) &&
 			!queuelink.IsRouter(c.remote.Load().properties) {
 			c.closedForReconnect.Store(true)
 			s.eng.Mute()

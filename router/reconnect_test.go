@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 
@@ -12,14 +13,12 @@ func (g *rig) client(user string) *peer {
 	return g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { o.User, o.Name, cfg.Hostname = user, "clients", "acme" })
 }
 
-// awaitClosed waits until the router has closed the connection, with the given reason or without a close frame.
+// awaitClosed waits until the router has closed the connection, with the given reason or else the standard one.
 func (p *peer) awaitClosed(reason string) {
 	p.g.t.Helper()
 	eventually(p.g.t, "the connection is closed", func() bool { p.g.run(); return p.done })
-	switch {
-	case reason == "" && p.closed != nil && p.closed.Error.Description != "connection aborted":
-		p.g.t.Errorf("closed with %v", p.closed.Error)
-	case reason != "" && (p.closed == nil || p.closed.Error.Condition != amqp.ErrCondConnectionForced || p.closed.Error.Description != reason):
+	reason = cmp.Or(reason, "an operator has asked the client to reconnect")
+	if p.closed == nil || p.closed.Error.Condition != amqp.ErrCondConnectionForced || p.closed.Error.Description != reason {
 		p.g.t.Errorf("closed with %+v", p.closed)
 	}
 	if !p.c.SeenOff() {

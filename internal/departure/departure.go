@@ -3,6 +3,7 @@
 package departure
 
 import (
+	"cmp"
 	"time"
 
 	"qdrouter/amqp"
@@ -45,7 +46,7 @@ type Peer struct {
 type Plan struct {
 	Settle time.Duration // for the client to finish its work
 	Limit  time.Duration // for a commit that has started, and for messages that keep arriving
-	Reason string        // for a close frame; "" = none, because Proton stops reading after one
+	Reason string        // for the close frame; with "", Proton gets no frame, and a half-close follows
 }
 
 const (
@@ -71,8 +72,9 @@ const (
 // A Departure is the close of one connection. It has no clock: its owner calls Step repeatedly.
 type Departure struct {
 	Plan
-	Host   Host
-	Closed func() // called within Do, when the client is sent away
+	Host     Host
+	Farewell string // for the close frame, if the plan has no reason
+	Closed   func() // called within Do, when the client is sent away
 
 	phase      phase
 	since      time.Duration // the start of the phase, or when the output was last seen unwritten after the close
@@ -177,10 +179,10 @@ func (d *Departure) enter(p Peer) {
 			p.Transactions.rejectHeld()
 		}
 		d.Closed()
-		if d.Reason == "" {
+		if d.Reason == "" && !p.IsRouter && p.Traits.LeavesWithoutClose(p.Conn.Remote) {
 			p.Conn.Mute()
 		} else {
-			p.Conn.Dismiss(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: d.Reason})
+			p.Conn.Dismiss(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: cmp.Or(d.Reason, d.Farewell)})
 		}
 	}
 }

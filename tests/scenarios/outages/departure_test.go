@@ -172,8 +172,8 @@ func TestDeparture(t *testing.T) {
 				time.AfterFunc(time.Until(at), start[cause])
 				consumed, stored := tt.run(c)
 				c.awaitClose()
-				if hasFrame := Locked(c.Conn, func() bool { return c.Conn.PeerClose != nil }); hasFrame != (cause == "expiry") {
-					t.Errorf("a close frame was sent: %v", hasFrame)
+				if Locked(c.Conn, func() bool { return c.Conn.PeerClose == nil }) {
+					t.Error("no close frame was sent")
 				}
 				if cause == "SIGTERM" || cause == "drain" {
 					<-p.Ended
@@ -218,17 +218,28 @@ func TestDurationOfSIGTERM(t *testing.T) {
 	}
 }
 
-// CFG A28: Proton would stop reading at a close frame.
-func TestImmediateStopSendsProtonNoCloseFrame(t *testing.T) {
+// CFG A28, A28a: Proton would stop reading at a close frame. Qpid JMS, which has the same channel-max, needs the frame if its own close is
+// in flight.
+func TestOnlyProtonGetsNoCloseFrame(t *testing.T) {
 	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		r := Standalone(t)
-		port := r.Listen(Attributes{})
-		Start(r)
-		c := DialAs(t, port, "proton", func(o *amqp.Open) { o.ChannelMax = amqp.Some[uint16](32767) })
-		r.Process.Terminate(t)
-		c.Await("the end of the stream", func() bool { return c.Err != nil && c.PeerClose == nil })
-	})
+	for _, tt := range []struct{ name, role, section string }{
+		{"immediate stop", "normal", ""}, {"drain", "normal", QueueSection("q")}, {"drain of a broker", "broker", QueueSection("q")},
+	} {
+		Simulated(t, tt.name, func(t *Simulation) {
+			r := Standalone(t, tt.section)
+			port := r.Listen(Attributes{"role": tt.role})
+			Start(r)
+			getsFrame := map[*Conn]bool{DialAs(t, port, "proton", AsProton): false, DialAs(t, port, QpidJMS, AsProton): true, Dial(t, port): true}
+			time.Sleep(time.Second)
+			r.Process.Terminate(t)
+			time.Sleep(time.Second)
+			for c, want := range getsFrame {
+				c.Await(fmt.Sprintf("the end of %s, with a close frame: %v", c.Container, want), func() bool {
+					return c.Err != nil && (c.PeerClose != nil) == want
+				})
+			}
+		})
+	}
 }
 
 // CFG A28b: the messages of a closed sender wait for a full queue, which a restricted edge router cannot overfill.
@@ -341,12 +352,15 @@ func TestSlowHandoverLeavesTimeForClients(t *testing.T) {
 		leader := c.AwaitLeader()
 		AwaitMesh(c.Members...)
 		leader.Publish("q", "unsettled")
-		normal := dialLeaver(t, leader.Clients)
+		normal := DialAs(t, leader.Clients, "proton", AsProton).Session()
 		normal.Receiver("q").Fetch("unsettled")
 		direct := dialLeaver(t, ports[leader])
 		direct.Sender(Named, "q").Prepare(Durable(LargeBody(50_000)), Presettled).SendUpTo(1000)
 		time.Sleep(time.Second)
 		leader.Process.Terminate(t)
+		if log := strings.Join(leader.Process.(*SimProcess).Log(), "\n"); !strings.Contains(log, "Drain finished") {
+			t.Errorf("the drain has not finished:\n%s", log)
+		}
 		normal.Conn.Await("a departure without a close frame", func() bool { return normal.Conn.Err != nil && normal.Conn.PeerClose == nil })
 	})
 }
