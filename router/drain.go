@@ -83,11 +83,10 @@ func (r *Router) BrokerClientConnections() (ids []uint64) {
 // called again to find out.
 func (r *Router) CloseGracefully(id uint64) (open bool) { return r.CloseWithin(id, commitWait) }
 
-// CloseWithin is CloseGracefully for a router that stops after limit. The client gets half of that, from 1 to 5 s, to finish its work.
+// CloseWithin is CloseGracefully for a router that stops after limit. The client gets half of that, from 1 to 5 s, to finish its work,
+// and up to three quarters to reach a commit.
 func (r *Router) CloseWithin(id uint64, limit time.Duration) (open bool) {
-	r.callCore(func(r *core) {
-		open = r.closeGracefully(id, departure.Plan{Settle: min(settleWait, max(limit/2, time.Second)), Limit: limit})
-	})
+	r.callCore(func(r *core) { open = r.closeGracefully(id, departure.Within(limit)) })
 	return open
 }
 

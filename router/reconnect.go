@@ -162,7 +162,9 @@ func (x *reconnect) closeDue() {
 			return
 		}
 		x.started++
-		x.r.closeGracefully(x.conns[0], departure.Plan{Settle: settleWait, Limit: commitWait, Reason: x.Reason})
+		plan := departure.Within(commitWait)
+		plan.Reason = x.Reason
+		x.r.closeGracefully(x.conns[0], plan)
 	}
 	x.conns, x.timer = nil, nil
 }

@@ -12,11 +12,8 @@ import (
 
 // This file connects package departure to the router.
 
-// The times of a departure.Plan, unless a deadline demands shorter ones.
-const (
-	settleWait = 5 * time.Second
-	commitWait = 35 * time.Second
-)
+// commitWait limits a departure that has no deadline of its own.
+const commitWait = 35 * time.Second
 
 // departureSteps separates the steps of a departure.
 var departureSteps = timing.Backoff{First: 5 * time.Millisecond, Max: 50 * time.Millisecond}

@@ -44,12 +44,29 @@ type Peer struct {
 
 // A Plan has the deadlines of a departure, counted from its start.
 type Plan struct {
-	Settle time.Duration // for the client to finish its work
-	Limit  time.Duration // for a commit that has started, and for messages that keep arriving
-	Reason string        // for the close frame; with "", Proton gets no frame, and a half-close follows
+	Settle   time.Duration // for the client to finish its work
+	Transact time.Duration // replaces Settle while a transaction has not reached its commit, if it is later
+	Limit    time.Duration // for a commit that has started, and for messages that keep arriving
+	Reason   string        // for the close frame; with "", Proton gets no frame, and a half-close follows
+}
+
+// Within returns the plan of a departure that must end after limit. It leaves the last quarter to the steps that follow the close.
+func Within(limit time.Duration) Plan {
+	settle := min(settleTime, max(limit/2, time.Second))
+	return Plan{Settle: settle, Transact: min(settle/2+transactionTime, limit*3/4), Limit: limit}
+}
+
+// holdAt returns the time from which no commit starts. The transaction that follows an earlier commit has the time to reach its own.
+// If Qpid JMS is closed anywhere but in a commit, it commits its prefetched messages a second time.
+func (p Plan) holdAt() time.Duration {
+	return min(p.Settle/2, max(p.Transact-transactionTime, commitGrace))
 }
 
 const (
+	settleTime      = 5 * time.Second         // the longest Plan.Settle
+	transactionTime = 5250 * time.Millisecond // from one commit to the next: 5 s of work, and the commit itself
+	commitGrace     = 500 * time.Millisecond  // in which commits start even if the plan has no time for another transaction
+
 	quietTime   = 100 * time.Millisecond // without work, after which no more is expected
 	drainTime   = 500 * time.Millisecond // for the answer to a drain
 	outcomeTime = time.Second            // after Plan.Settle, for the outcomes of the client's messages
@@ -86,17 +103,18 @@ type Departure struct {
 
 // activity is the state of a connection at one moment.
 type activity struct {
-	working    bool // a session has messages to settle or a transaction to finish, and does not wait in a held commit
-	committing bool // a coordinator owes an answer
-	sending    bool // a message of the client has no outcome yet
-	arriving   bool // or lacks its last frame
-	hasCredit  bool // a sender has not answered its drain
-	arrived    amqp.Serial
+	working     bool // a session has messages to settle or a transaction to finish, and does not wait in a held commit
+	transacting bool // such a session uses transactions
+	committing  bool // a coordinator owes an answer
+	sending     bool // a message of the client has no outcome yet
+	arriving    bool // or lacks its last frame
+	hasCredit   bool // a sender has not answered its drain
+	arrived     amqp.Serial
 }
 
 // Shorten applies the deadlines of a plan that starts at the time now, where they are earlier.
 func (d *Departure) Shorten(p Plan, now time.Duration) {
-	d.Settle, d.Limit = min(d.Settle, now+p.Settle), min(d.Limit, now+p.Limit)
+	d.Settle, d.Transact, d.Limit = min(d.Settle, now+p.Settle), min(d.Transact, now+p.Transact), min(d.Limit, now+p.Limit)
 }
 
 // Step advances the departure at the time now since its start, and reports whether it needs another call.
@@ -126,16 +144,18 @@ func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
 	if d.phase >= draining {
 		d.Host.StopCredit()
 	}
-	if d.phase >= draining || now >= d.Settle/2 {
+	if d.phase >= draining || now >= d.holdAt() {
 		p.Transactions.holdCommits()
 	}
-	waiting := p.Transactions.observe(&a, d.Host)
+	sessions := p.Transactions.observe(&a, d.Host)
 	a.sending = d.Host.IsReading()
 	p.Conn.Sessions(func(s *amqp.Session) {
 		a.arrived += s.NextIncomingID()
 		s.Links(func(l *amqp.Link) {
 			if l.Role == amqp.RoleSender {
-				a.working = a.working || (!waiting[s] && d.Host.IsBusy(l))
+				if held, transacted := sessions[s]; !held && d.Host.IsBusy(l) {
+					a.working, a.transacting = true, a.transacting || transacted
+				}
 				return
 			}
 			a.arriving = a.arriving || l.IsArriving()
@@ -145,6 +165,9 @@ func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
 	})
 	if a.working || a.committing {
 		d.quietAt = now + quietTime
+	}
+	if a.transacting && d.phase <= draining {
+		d.Settle = max(d.Settle, min(d.quietAt, d.Transact))
 	}
 	if a.arrived != d.arrived {
 		d.arrived, d.arrivedAt = a.arrived, now

@@ -122,7 +122,7 @@ func (x *Transactions) holdCommits() {
 	}
 }
 
-// observe adds the transactions to a, and returns the sessions that wait in a held commit.
+// observe adds the transactions to a, and returns for each session with a coordinator whether it waits in a held commit.
 func (x *Transactions) observe(a *activity, h Host) (waiting map[*amqp.Session]bool) {
 	if x == nil {
 		return nil
@@ -132,10 +132,11 @@ func (x *Transactions) observe(a *activity, h Host) (waiting map[*amqp.Session]b
 	for l, c := range x.byLink {
 		if !c.hasEnded() {
 			waiting[l.Session] = waiting[l.Session] || c.held.Set
-			a.working = a.working || (c.hasWork.Load() && !c.held.Set)
+			a.transacting = a.transacting || (c.hasWork.Load() && !c.held.Set)
 			a.committing = a.committing || h.IsBusy(l)
 		}
 	}
+	a.working = a.working || a.transacting
 	return waiting
 }
 

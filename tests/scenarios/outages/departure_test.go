@@ -187,6 +187,41 @@ func TestDeparture(t *testing.T) {
 	}
 }
 
+// CFG A28a: wherever the stop falls in a transaction of 5 s, Qpid JMS is closed in a commit. Otherwise it would commit its prefetch twice.
+func TestStopAwaitsTheCommitOfALongTransaction(t *testing.T) {
+	t.Parallel()
+	const length = 5 * time.Second
+	for _, cause := range []string{"SIGTERM", "drain"} {
+		for _, due := range []time.Duration{100, 700, 1500, 2400, 4900} {
+			due *= time.Millisecond
+			ForBothRoles(t, fmt.Sprint(cause, " ", due, " before a commit"), func(t *Simulation, role string) {
+				r := Standalone(t, QueueSection("in"))
+				port := r.Listen(Attributes{"role": role})
+				Start(r)
+				r.Publish("in", Numbers(0, 3)...)
+				c, p := leaver{Session: DialAs(t, port, QpidJMS).Session()}, r.Process.(*SimProcess)
+				in, controller := c.Receiver("in"), c.Controller()
+				in.Grant(3)
+				time.AfterFunc(length-due, map[string]func(){"SIGTERM": func() { p.Terminate(t) }, "drain": p.Drain}[cause])
+				for _, d := range in.Receive(3) {
+					x := controller.Declare()
+					time.Sleep(length)
+					if c.isClosed() {
+						t.Fatalf("the connection was closed in transaction %s", d.Body())
+					}
+					x.Acknowledge(d)
+					commit := controller.Send(Command(amqp.CodeDischarge, x.ID, false))
+					err := c.Conn.Wait(commit.Answered)
+					if err != nil {
+						break
+					}
+				}
+				<-p.Ended
+			})
+		}
+	}
+}
+
 // CFG A27.
 func TestDurationOfSIGTERM(t *testing.T) {
 	t.Parallel()

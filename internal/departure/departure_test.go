@@ -1,0 +1,22 @@
+package departure
+
+import (
+	"testing"
+	"time"
+)
+
+// CFG A28a.
+func TestPlanLeavesTimeForATransactionAfterTheLastCommit(t *testing.T) {
+	for limit, want := range map[time.Duration][3]int64{
+		time.Second:      {500, 1000, 750},
+		4 * time.Second:  {500, 2000, 3000},
+		8 * time.Second:  {750, 4000, 6000},
+		30 * time.Second: {2500, 5000, 7750},
+		time.Hour:        {2500, 5000, 7750},
+	} {
+		p := Within(limit)
+		if got := [3]int64{p.holdAt().Milliseconds(), p.Settle.Milliseconds(), p.Transact.Milliseconds()}; got != want {
+			t.Errorf("limit %v: holdAt, Settle and Transact are %v ms, want %v", limit, got, want)
+		}
+	}
+}
