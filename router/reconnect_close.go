@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/departure"
 	"qdrouter/internal/queuelink"
@@ -43,7 +44,7 @@ func (r *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
 		c.departure.Shorten(plan, time.Duration(d.start-c.departure.start))
 	case c != nil:
 		s := c.lock()
-		d.Host = &departingConn{connHost: connHost{c}, repliesDue: s.counts.LastDelivery + int64(departure.ReplyWait)}
+		d.Host = &departingConn{connHost: connHost{c}, startSecond: uint32(d.start / int64(time.Second)), repliesDue: s.counts.LastDelivery + int64(departure.ReplyWait)}
 		c.departure, s.leaving = d, true
 		s.unlock()
 		r.stepDeparture(d, 0)
@@ -75,14 +76,18 @@ func (r *core) stepDeparture(d *runningDeparture, waited time.Duration) {
 // departingConn is the departure.Host of a connection that the router serves. The core owns it.
 type departingConn struct {
 	connHost
-	receivers  []*outLink // that are still to be stopped
-	private    []*link    // to external brokers, that are still to be paused
-	repliesDue int64
+	receivers   []*outLink // that are still to be stopped
+	private     []*link    // to external brokers, that are still to be paused
+	startSecond uint32
+	repliesDue  int64
 }
 
 func (h *departingConn) Peer() departure.Peer {
 	c := h.c
-	return departure.Peer{Conn: c.out.eng, Transactions: c.out.interceptors.followed, Traits: c.remote.Load().traits, IsRouter: c.o.Role.OfRouters()}
+	return departure.Peer{
+		Conn: c.out.eng, Transactions: c.out.interceptors.followed, Traits: c.remote.Load().traits,
+		IsRouter: c.o.Role.OfRouters(), StopRelaying: h.stopRelaying,
+	}
 }
 
 func (h *departingConn) StopDeliveries() (inFlight bool) {
@@ -96,6 +101,7 @@ func (h *departingConn) StopDeliveries() (inFlight bool) {
 		case out == nil:
 		case out.binding != nil && queuelink.IsTemporary(out.binding.name) && h.c.r.now() < h.repliesDue:
 			inFlight = true
+		case out.relaysToEdge() && h.staysBound(out, false):
 		case out.takesFromQueue(), out.sharesAddress():
 			h.receivers = append(h.receivers, out)
 		case out.bound && !out.removed:
@@ -109,6 +115,46 @@ func (h *departingConn) StopDeliveries() (inFlight bool) {
 		h.c.r.postCall(h.pausePrivate)
 	}
 	return inFlight || len(h.receivers)+len(h.private) > 0
+}
+
+// relaysToEdge reports whether the link is a departure.EdgeLink.
+func (out *outLink) relaysToEdge() bool {
+	return out.conn.o.Role == RoleEdge && out.binding == nil && out.sharesAddress()
+}
+
+func (h *departingConn) staysBound(out *outLink, unsettledAtClose bool) bool {
+	a := out.addr
+	fromWaypoint := a.key.Class() == address.Mobile && a.key[1] != '0' && a.key[1] != address.FallbackPhase
+	return departure.EdgeLink{
+		Multicast:   a.dist == Multicast && !fromWaypoint,
+		Replaceable: fromWaypoint || len(a.fwd.Load().remotes) > 0,
+		Backlog:     out.queue.n > 0 && h.c.r.now() >= h.repliesDue,
+		Unsettled:   unsettledAtClose,
+	}.StaysBound()
+}
+
+// stopRelaying implements departure.Peer.StopRelaying.
+func (h *departingConn) stopRelaying() (inFlight bool) {
+	if h.c.o.Role != RoleEdge {
+		return false
+	}
+	if len(h.receivers) > 0 {
+		return true
+	}
+	h.c.out.forEachLink(func(l *link) {
+		out := l.out
+		if out == nil || out.binding != nil || out.pair != nil || (out.first == nil && out.queue.n == 0) {
+			return
+		}
+		inFlight = true
+		if out.relaysToEdge() && !h.staysBound(out, true) {
+			h.receivers = append(h.receivers, out)
+		}
+	})
+	if len(h.receivers) > 0 {
+		h.c.r.postCall(h.stopReceivers)
+	}
+	return inFlight
 }
 
 // needsPause reports whether the link is a private one that must be paused, because its broker would get the messages in flight twice.
@@ -178,7 +224,8 @@ func (h *departingConn) IsBusy(l *amqp.Link) bool {
 	case *inLink:
 		return k.first != nil
 	case *outLink:
-		return k.first != nil || k.queue.n > 0
+		// Deliveries to an edge router keep coming, so the close waits only for those from before the departure.
+		return k.queue.n > 0 || (k.first != nil && (!k.relaysToEdge() || k.first.d.arrivedAt <= h.startSecond))
 	}
 	return false
 }

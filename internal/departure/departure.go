@@ -40,6 +40,8 @@ type Peer struct {
 	Transactions *Transactions // may be nil
 	Traits       clientrule.Traits
 	IsRouter     bool
+	// StopRelaying stops the deliveries that an edge router gets until its close, and reports whether some are unsettled. It may be nil.
+	StopRelaying func() (inFlight bool)
 }
 
 // A Plan has the deadlines of a departure, counted from its start.
@@ -68,7 +70,7 @@ const (
 	commitGrace     = 500 * time.Millisecond  // in which commits start even if the plan has no time for another transaction
 
 	quietTime   = 100 * time.Millisecond // without work, after which no more is expected
-	drainTime   = 500 * time.Millisecond // for the answer to a drain
+	drainTime   = 500 * time.Millisecond // for the answer to a drain, and for the last outcomes of an edge router
 	outcomeTime = time.Second            // after Plan.Settle, for the outcomes of the client's messages
 	lingerTime  = time.Second            // without a transfer frame, after which a client that has not closed its end is cut
 )
@@ -108,6 +110,7 @@ type activity struct {
 	committing  bool // a coordinator owes an answer
 	sending     bool // a message of the client has no outcome yet
 	arriving    bool // or lacks its last frame
+	relaying    bool // see Peer.StopRelaying
 	hasCredit   bool // a sender has not answered its drain
 	arrived     amqp.Serial
 }
@@ -147,6 +150,7 @@ func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
 	if d.phase >= draining || now >= d.holdAt() {
 		p.Transactions.holdCommits()
 	}
+	a.relaying = d.phase == sealed && p.StopRelaying != nil && p.StopRelaying()
 	sessions := p.Transactions.observe(&a, d.Host)
 	a.sending = d.Host.IsReading()
 	p.Conn.Sessions(func(s *amqp.Session) {
@@ -186,7 +190,8 @@ func (d *Departure) isOver(a activity, p Peer, now time.Duration) bool {
 		return (finished && !a.sending && !awaitsDrain) || now >= min(d.Settle+outcomeTime/2, d.Limit)
 	case sealed:
 		progresses := a.committing || (a.arriving && now < d.arrivedAt+lingerTime)
-		return !a.sending || (!progresses && now >= d.Settle+outcomeTime) || now >= d.Limit
+		awaitsRelayed := a.relaying && now < d.since+drainTime
+		return (!a.sending && !awaitsRelayed) || (!progresses && now >= d.Settle+outcomeTime) || now >= d.Limit
 	case closed:
 		return now >= min(max(d.since, d.arrivedAt), d.Limit)+lingerTime
 	}

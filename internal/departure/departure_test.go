@@ -20,3 +20,18 @@ func TestPlanLeavesTimeForATransactionAfterTheLastCommit(t *testing.T) {
 		}
 	}
 }
+
+// CFG A28d.
+func TestEdgeLinkStaysBound(t *testing.T) {
+	for l, want := range map[EdgeLink]bool{
+		{}:                  true,
+		{Replaceable: true}: false,
+		{Backlog: true}:     false,
+		{Unsettled: true}:   false,
+		{Multicast: true, Replaceable: true, Backlog: true, Unsettled: true}: true,
+	} {
+		if got := l.StaysBound(); got != want {
+			t.Errorf("%+v stays bound: %v, want %v", l, got, want)
+		}
+	}
+}

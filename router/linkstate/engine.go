@@ -114,7 +114,7 @@ func (e *Engine) Due() time.Time {
 	if !e.computeAt.IsZero() && e.computeAt.Before(due) {
 		due = e.computeAt
 	}
-	if at := e.local.flushAt(len(e.nodes)); !at.IsZero() && at.Before(due) {
+	if at := e.local.flushAt(len(e.nodes), e.announceDelay()); !at.IsZero() && at.Before(due) {
 		due = at
 	}
 	return due
@@ -179,7 +179,7 @@ func (e *Engine) tick() {
 
 // announceIfDue announces address changes if their delay has passed, and reports whether it sent any.
 func (e *Engine) announceIfDue() bool {
-	at := e.local.flushAt(len(e.nodes))
+	at := e.local.flushAt(len(e.nodes), e.announceDelay())
 	return !at.IsZero() && !e.now.Before(at) && e.local.flush(e)
 }
 

@@ -820,7 +820,7 @@ func TestAddressChangesAreAnnouncedPromptly(t *testing.T) {
 	}
 	for others, gap := range map[int]time.Duration{1: flushDelay, 10: 200 * time.Millisecond, 50: tickInterval, 1000: tickInterval} {
 		l := localAddresses{added: []pendingChange{{}}, since: epoch, flushed: epoch}
-		if got := l.flushAt(others).Sub(epoch); got != gap {
+		if got := l.flushAt(others, flushDelay).Sub(epoch); got != gap {
 			t.Errorf("with %d routers a change is announced after %v, want %v", others, got, gap)
 		}
 	}

@@ -28,13 +28,27 @@ const flushDelay = 100 * time.Millisecond
 // update per tick, as with 1.19, and a small one gets them sooner.
 const flushGap = 20 * time.Millisecond
 
+// moveDelay replaces flushDelay while a router is about to stop. The addresses of its clients and edge routers then move, and their
+// messages take the old route until both routers have announced that.
+const moveDelay = 2 * time.Millisecond
+
+// announceDelay returns how long the oldest change waits. A large network keeps flushDelay, because the addresses that miss an early MAU
+// would wait longer for the next.
+func (e *Engine) announceDelay() time.Duration {
+	isSmall := time.Duration(len(e.nodes))*flushGap <= flushDelay
+	if isSmall && (e.noTransit || slices.ContainsFunc(e.nodes, (*node).avoidsTransit)) {
+		return moveDelay
+	}
+	return flushDelay
+}
+
 // flushAt returns when the next differential MAU is due, or the zero time if nothing has changed. others is the number of routers
 // that receive it.
-func (l *localAddresses) flushAt(others int) time.Time {
+func (l *localAddresses) flushAt(others int, delay time.Duration) time.Time {
 	if len(l.added)+len(l.deleted) == 0 {
 		return time.Time{}
 	}
-	at := l.since.Add(flushDelay)
+	at := l.since.Add(delay)
 	if next := l.flushed.Add(min(time.Duration(others)*flushGap, tickInterval)); next.After(at) {
 		return next
 	}

@@ -17,6 +17,9 @@ func (e *Engine) avoidTransit() {
 	e.sendRA()
 }
 
+// avoidsTransit reports whether the router has announced that it is about to stop.
+func (n *node) avoidsTransit() bool { return len(n.peers) > 0 && n.peers[0].Cost > transitPenalty }
+
 // advertisedPeers returns this router's link state as other routers are to see it.
 func (e *Engine) advertisedPeers() []Peer {
 	if !e.noTransit {

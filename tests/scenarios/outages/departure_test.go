@@ -222,6 +222,52 @@ func TestStopAwaitsTheCommitOfALongTransaction(t *testing.T) {
 	}
 }
 
+// CFG A28d: the failover takes less than the time between two messages, and no message is left in doubt.
+func TestDrainKeepsAnEdgeRouterReachable(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		address string
+		work    time.Duration // for each message
+		mayMiss int
+	}{{"all", 0, 1}, {"all", 100 * time.Millisecond, 1}, {"work", 0, 1}, {"work", 100 * time.Millisecond, 5}} {
+		Simulated(t, fmt.Sprint(tt.address, " ", tt.work), func(t *Simulation) {
+			multicast := Section("address", Attributes{"prefix": "all", "distribution": "multicast"})
+			source := Interior(t, "A", multicast)
+			first, second := Interior(t, "B", multicast).Join(source), Interior(t, "C", multicast).Join(source)
+			site := Edge(t, "E", multicast).Join(first, second)
+			Start(source, first, site)
+			first.AwaitNeighbours(site)
+			Start(second)
+			second.AwaitNeighbours(site)
+			in, out := site.Connect(t).Receiver(tt.address), source.Connect(t).Sender(Anonymous, tt.address)
+			in.Grant(1000)
+			time.Sleep(5 * time.Second)
+			p := first.Process.(*SimProcess)
+			time.AfterFunc(time.Second, p.Drain)
+			var sent []*Delivery
+			received := 0
+			for _, m := range Numbered(200) {
+				sent = append(sent, out.Send(m))
+				time.Sleep(10 * time.Millisecond)
+				for _, d := range in.Unread() {
+					received++
+					time.AfterFunc(tt.work, func() { Accept(d) })
+				}
+				time.Sleep(30 * time.Millisecond)
+			}
+			<-p.Ended
+			if missed := len(sent) - received; missed < 0 || missed > tt.mayMiss {
+				t.Errorf("the edge router has missed %d messages, want at most %d", missed, tt.mayMiss)
+			}
+			for i, d := range sent {
+				if got := d.Outcome(); got.Code == amqp.CodeModified && tt.address == "work" {
+					t.Errorf("message %d has the outcome %v", i, got)
+				}
+			}
+		})
+	}
+}
+
 // CFG A27.
 func TestDurationOfSIGTERM(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,15 @@
+package departure
+
+// An EdgeLink carries the messages of a plain address to an edge router that is sent away. The consumers behind it stay, and are unreachable
+// from the link's removal until the edge router has attached at its next uplink (CFG A28d).
+type EdgeLink struct {
+	Multicast   bool
+	Replaceable bool // the address has consumers at another router, or its messages wait in a broker
+	Backlog     bool // messages wait to be sent, and delay the close
+	Unsettled   bool // deliveries would lose their outcomes at the close, which is due
+}
+
+// StaysBound reports whether the link still gets new messages.
+func (l EdgeLink) StaysBound() bool {
+	return l.Multicast || !(l.Replaceable || l.Backlog || l.Unsettled)
+}
