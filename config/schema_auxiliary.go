@@ -80,7 +80,7 @@ var auxiliaryTypes = []EntityType{
 			{Name: "perSecond", Type: Integer, Wire: "int", Default: int64(10), Create: true,
 				Description: "number of connections to close per second, 1 to 1000"},
 			{Name: "reason", Type: String, Wire: "string", Nullable: true, Create: true,
-				Description: "error description to send to clients with amqp:connection:forced. If not set, Qpid Proton gets no close frame, and other libraries get a standard text"},
+				Description: "error description to send to clients with amqp:connection:forced. If not set, Qpid Proton and rhea get no close frame, and other libraries get a standard text"},
 			{Name: "connectionCount", Type: Integer, Wire: "uint",
 				Description: "number of connections selected when the entity was created. The requester's own connection is excluded"},
 			{Name: "goneCount", Type: Integer, Wire: "uint", Graph: true,

@@ -18,7 +18,7 @@ type Reconnect struct {
 	Listener, User, Vhost string
 
 	PerSecond int // connections closed per second, 1..1000
-	// Reason is sent to the clients with amqp:connection:forced. If it is empty, Proton gets no close frame, and other libraries get
+	// Reason is sent to the clients with amqp:connection:forced. If it is empty, Proton and rhea get no close frame, and other libraries get
 	// a standard text. Proton for Python stops reading after a close frame, and notices only when it has written two heartbeats.
 	Reason string
 

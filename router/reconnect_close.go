@@ -255,7 +255,7 @@ func (h *departingConn) Cut() { h.c.wire.Cut() }
 func (c *Conn) closeAtShutdown() {
 	connHost{c}.Do(func() {
 		s := &c.out
-		if c.HasOpened() && c.o.Incoming && c.servesClients() && c.remote.Load().traits.LeavesWithoutClose(s.eng.Remote) &&
+		if c.HasOpened() && c.o.Incoming && c.servesClients() && c.remote.Load().traits.IsProton(s.eng.Remote) &&
 			!queuelink.IsRouter(c.remote.Load().properties) {
 			c.closedForReconnect.Store(true)
 			s.eng.Mute()

@@ -2,6 +2,12 @@ package clientrule
 
 import "qdrouter/amqp"
 
-// LeavesWithoutClose reports whether the client with this open is sent away without a close frame. Only Proton is. Qpid JMS has the same
-// channel-max, but waits a minute for the frame if its own close is in flight.
-func (t Traits) LeavesWithoutClose(o *amqp.Open) bool { return t == Traits{} && StallsAtForcedClose(o) }
+// IsProton reports whether the client with this open is Proton. Qpid JMS has the same channel-max.
+func (t Traits) IsProton(o *amqp.Open) bool { return !t.FailsByDetach && StallsAtForcedClose(o) }
+
+// LeavesWithoutClose reports whether the client with this open is sent away without a close frame. Proton would stop reading at the frame,
+// and rhea would report an error to its application. Qpid JMS waits a minute for the frame if its own close is in flight.
+func (t Traits) LeavesWithoutClose(o *amqp.Open) bool {
+	isRhea := !o.ChannelMax.Set && !o.MaxFrameSize.Set && o.Properties.IsNull() // with its default settings
+	return t.IsProton(o) || isRhea
+}

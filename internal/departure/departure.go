@@ -49,7 +49,7 @@ type Plan struct {
 	Settle   time.Duration // for the client to finish its work
 	Transact time.Duration // replaces Settle while a transaction has not reached its commit, if it is later
 	Limit    time.Duration // for a commit that has started, and for messages that keep arriving
-	Reason   string        // for the close frame; with "", Proton gets no frame, and a half-close follows
+	Reason   string        // for the close frame; with "", Proton and rhea get no frame, and a half-close follows
 }
 
 // Within returns the plan of a departure that must end after limit. It leaves the last quarter to the steps that follow the close.

@@ -300,8 +300,8 @@ func TestDurationOfSIGTERM(t *testing.T) {
 }
 
 // CFG A28, A28a: Proton would stop reading at a close frame. Qpid JMS, which has the same channel-max, needs the frame if its own close is
-// in flight.
-func TestOnlyProtonGetsNoCloseFrame(t *testing.T) {
+// in flight. rhea reports the frame as an error, which a drain avoids.
+func TestWhichLibrariesGetACloseFrame(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ name, role, section string }{
 		{"immediate stop", "normal", ""}, {"drain", "normal", QueueSection("q")}, {"drain of a broker", "broker", QueueSection("q")},
@@ -311,6 +311,7 @@ func TestOnlyProtonGetsNoCloseFrame(t *testing.T) {
 			port := r.Listen(Attributes{"role": tt.role})
 			Start(r)
 			getsFrame := map[*Conn]bool{DialAs(t, port, "proton", AsProton): false, DialAs(t, port, QpidJMS, AsProton): true, Dial(t, port): true}
+			getsFrame[DialAs(t, port, "rhea", func(o *amqp.Open) { o.MaxFrameSize.Set = false })] = tt.name == "immediate stop"
 			time.Sleep(time.Second)
 			r.Process.Terminate(t)
 			time.Sleep(time.Second)
