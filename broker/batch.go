@@ -12,7 +12,8 @@ import (
 // A batch is a set of queue operations that take effect atomically, and the actions that follow once they have.
 type batch struct {
 	ops       []queue.Op
-	nodes     []*node // the queues that ops affect; only set for a store batch
+	copies    []queue.Op // for the store only, after ops; see writeBehind
+	nodes     []*node    // the queues that ops affect; only set for a store batch
 	messages  []queue.Message
 	accepts   []pendingAccept
 	settles   []pendingSettle
@@ -69,6 +70,7 @@ func (b *batch) newMessage() *queue.Message {
 
 // reset empties a finished batch for reuse.
 func (b *batch) reset() {
+	b.copies = nil
 	clear(b.ops)
 	clear(b.nodes)
 	clear(b.messages)
@@ -205,6 +207,7 @@ func (k *core) redefine(q *queue.Queue, change func(*queue.Definition)) {
 // submitBatches sends storeBatch to the store, unless a transaction is still being committed, and applies memoryBatch. Each is
 // replaced by a new batch. It reports whether it submitted either.
 func (k *core) submitBatches() bool {
+	k.behind.prepareBatches(k)
 	slow := !k.storeBatch.empty() && k.committingTxns == 0
 	if k.memoryBatch.empty() && !slow {
 		return false
@@ -220,7 +223,7 @@ func (k *core) submitBatches() bool {
 		k.storeBatch = k.newBatch()
 		k.progress.pending++
 		if done := func(err error) { k.commits.add(b, err) }; b.needsSync() {
-			k.store.Apply(b.ops, done)
+			k.store.Apply(append(slices.Clip(b.ops), b.copies...), done)
 		} else {
 			k.store.ApplyLazily(b.ops, done) // a sync now would only delay the next sender's commit
 		}
@@ -252,6 +255,7 @@ func (k *core) applyBatch(y yielder, b *batch) {
 	}
 	for ops := range slices.Chunk(b.ops, k.workQuantum) {
 		k.state.Apply(ops)
+		k.behind.noteRedeliveries(k, ops)
 		worked(len(ops))
 	}
 	for _, r := range b.returns {
@@ -286,6 +290,7 @@ func (k *core) abandonBatch(b *batch, err error) {
 		return
 	}
 	k.state.Abandon(b.ops)
+	k.behind.noteFailure(b.copies)
 	b.releaseNodes(k)
 	for _, r := range b.returns {
 		r.n.q.Release(r.seq, r.from, r.notHere)

@@ -185,6 +185,7 @@ func (b *Broker) recoverFrom(s Store) error {
 		return errors.Join(err, s.Close())
 	}
 	k.store, k.diskFull = s, s.Full()
+	k.behind.init()
 	b.commits.wake = make(chan struct{}, 1)
 	for _, q := range k.state.RenameHidden() {
 		k.opts.Logf("a stored queue is now named %q: its name was not valid UTF-8, and could not be told from another", q.Definition.Name)
@@ -223,12 +224,11 @@ func (b *Broker) Close() (err error) {
 		b.serving.Wait()
 		b.stopJobs()
 		b.logParkedLosses()
-		w := &stopWriter{unsure: map[queue.ID]int64{}}
 		if b.core.store != nil {
-			b.storeForRestart(w)
+			b.storeForRestart()
 			err = b.core.store.Close()
 		}
-		b.logStopLosses(w)
+		b.logStopLosses()
 		close(b.stop)
 		b.running.Wait()
 		b.bequeath()

@@ -47,6 +47,7 @@ type core struct {
 	movingLinks      map[string]*forwardLink // those to this broker, by id
 	resume           resumption
 	ledger           ledger
+	behind           writeBehind
 	replication      replication
 	discards         discardTotals
 	presettledLosses presettledLosses

@@ -77,6 +77,20 @@ func (r *reach) cover(k *core, seq queue.Seq) {
 	}
 }
 
+// coverCopies extends the reach to the last transient message that the store batch copies, because consumers get such messages without
+// waiting for the reach. The queue does not join the batch, which would make them wait. suspect is the last suspect one, or 0. r may be nil.
+func (r *reach) coverCopies(k *core, last, suspect queue.Seq) {
+	if r == nil {
+		return
+	}
+	r.proposed, r.suspects = max(r.proposed, last), max(r.suspects, suspect)
+	k.ledger.put(&r.entry)
+	k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) {
+		r.allowed = max(r.allowed, last)
+		r.n.schedule(k)
+	})
+}
+
 func (r *reach) propose(k *core, seq queue.Seq) {
 	r.proposed = seq
 	k.ledger.put(&r.entry)

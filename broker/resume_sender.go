@@ -22,7 +22,8 @@ type senderRecord struct {
 	volatile bool              // the link leads to a topic or a temporary queue, whose other messages outlast a handover
 	entry    ledgerEntry
 
-	durableQueue queue.ID // the link's queue if that is durable, so that its other messages outlast an orderly stop; otherwise 0
+	durableQueue queue.ID // the link's queue if that is durable, so that its other messages are written behind; otherwise 0
+	hasUnwritten bool     // stored lacks some of those messages
 
 	// Set once the link has ended.
 	account  quota.Account
@@ -64,6 +65,8 @@ func (in *incomingMessage) noteEnqueued(k *core, b *batch, stored bool) {
 	if (stored && b == k.storeBatch) || r.isLasting() {
 		r.stored.Add(in.number)
 		k.ledger.put(&r.entry)
+	} else {
+		k.behind.noteSender(k, r)
 	}
 }
 
@@ -80,7 +83,7 @@ func (b *batch) noteApplied() {
 	}
 }
 
-// markAllStored records that a handover or stop has stored the link's other messages too, so that its router does not send them again.
+// markAllStored records that a handover or the write-behind has stored the link's other messages too, so that its router does not send them again.
 func (r *senderRecord) markAllStored(k *core) {
 	r.stored = r.enqueued.Clone()
 	k.ledger.put(&r.entry)
@@ -160,6 +163,7 @@ func (r *senderRecord) forget(k *core) {
 	if r.isLasting() {
 		k.resume.forgetLasting(r)
 	}
+	delete(k.behind.senders, r)
 	k.quotas.Close(&r.account)
 	k.ledger.remove(&r.entry)
 }

@@ -40,6 +40,9 @@ func (b *Broker) runTicker() {
 				n.log.serveHandovers(k)
 			}
 		}
+		if !k.closed {
+			k.behind.tick()
+		}
 		k.pollForwarders()
 		for _, b := range k.replication.bridges {
 			b.poll(k)

@@ -184,7 +184,7 @@ var lifetimePolicies = []string{"manual", "delete-on-close", "delete-on-no-links
 // differs from 0.
 var queueSettings = []Attribute{
 	{Name: "durable", Type: Boolean, Wire: "boolean", Create: true,
-		Description: "whether the queue is stored on disk. All its messages then survive an orderly restart, and those with the durable flag also a crash. Defaults to true if the broker has a dataDir"},
+		Description: "whether the queue is stored on disk. All its messages then survive a restart, except that a crash may lose the last second of those without the durable flag. Defaults to true if the broker has a dataDir"},
 	{Name: "maxCount", Type: Integer, Wire: "long", Create: true, Update: true,
 		Description: "maximum number of messages in the queue. If 0 or not set, there is no limit"},
 	{Name: "maxSize", Type: Integer, Wire: "long", Create: true, Update: true, Amount: true,
@@ -220,7 +220,7 @@ var queueSettings = []Attribute{
 	{Name: "maxTtl", Type: Integer, Unit: Milliseconds, Wire: "long", Default: int64(0), Create: true, Update: true,
 		Description: "maximum time to live of new messages, including those without one, in milliseconds. 0 means no limit"},
 	{Name: "persistAll", Type: Boolean, Wire: "boolean", Default: false, Create: true, Update: true,
-		Description: "whether to store every new message on disk at once, so that it survives a crash even if its sender does not mark it as durable. The queue must be durable"},
+		Description: "whether to store every new message on disk before it is accepted, even if its sender does not mark it as durable. The queue must be durable"},
 	{Name: "singleActiveConsumer", Type: Boolean, Wire: "boolean", Default: false, Create: true, Update: true,
 		Description: "whether only one consumer at a time receives messages. The others are on standby, and one of them takes over when it leaves"},
 	{Name: "lastValueKey", Type: String, Wire: "string", Nullable: true, Create: true, Update: true,

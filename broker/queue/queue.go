@@ -400,9 +400,12 @@ func (q *Queue) Waiting(from Seq) iter.Seq2[Seq, Message] {
 
 // Transient yields the messages that are not durable, in arrival order, as if all proposed operations were applied. The caller may change
 // the queue during the iteration.
-func (q *Queue) Transient() iter.Seq2[Seq, Message] {
+func (q *Queue) Transient() iter.Seq2[Seq, Message] { return q.TransientFrom(0) }
+
+// TransientFrom is [Queue.Transient], starting at from.
+func (q *Queue) TransientFrom(from Seq) iter.Seq2[Seq, Message] {
 	return func(yield func(Seq, Message) bool) {
-		for s, ok := q.index.next(anyState, 0); ok; s, ok = q.index.next(anyState, s+1) {
+		for s, ok := q.index.next(anyState, from); ok; s, ok = q.index.next(anyState, s+1) {
 			b, i := q.index.find(s)
 			if b.entries[i].state&(durable|dequeuing) == 0 && !yield(s, q.messageAt(b, i, s)) {
 				return

@@ -15,7 +15,20 @@ import (
 // unsettled (QUEUE 9.8). Each consumer gets all of them once, in order.
 func TestOrderlyRestartsExcuseNothing(t *testing.T) {
 	t.Parallel()
-	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
+	restartUnderTraffic(t, 12, func(s *Simulation, host *Router) { host.Process.Terminate(s) })
+}
+
+// TestCrashExcusesOnlyItsLastSecond demands the same of a crash that follows the latest message by a second.
+func TestCrashExcusesOnlyItsLastSecond(t *testing.T) {
+	t.Parallel()
+	restartUnderTraffic(t, 6, func(_ *Simulation, host *Router) {
+		time.Sleep(time.Second)
+		host.Process.Kill()
+	})
+}
+
+func restartUnderTraffic(t *testing.T, seeds uint64, stop func(s *Simulation, host *Router)) {
+	forEachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		Simulate(t, 5*time.Millisecond, func(s *Simulation) {
 			s.DiskLatency = Pick(random, 0, 10*time.Millisecond)
@@ -50,7 +63,7 @@ func TestOrderlyRestartsExcuseNothing(t *testing.T) {
 				}
 				send()
 				time.Sleep(UpTo(random, 30*time.Millisecond))
-				host.Process.Terminate(s)
+				stop(s, host)
 				reset()
 				Start(host)
 				Accept(held...)

@@ -35,7 +35,7 @@ func TestLastValues(t *testing.T) {
 		producer.Put(transient)
 		r.Process.Kill()
 		Start(r)
-		r.Connect(t).Receiver("q").ExpectOnly("b1")
+		r.Connect(t).Receiver("q").ExpectOnly("b1", "a2")
 	})
 	Simulated(t, "delayed messages", func(t *Simulation) {
 		r := deploy(t, Attributes{"lastValueKey": "symbol"})

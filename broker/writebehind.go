@@ -1,0 +1,341 @@
+package broker
+
+import (
+	"slices"
+
+	"qdrouter/broker/internal/payload"
+	"qdrouter/broker/queue"
+	"qdrouter/broker/store"
+)
+
+// writeBehind gives a single broker's store a copy of each transient message that stays in a durable queue (QUEUE 9.8). The queue keeps
+// the message in memory and treats it as transient, so no client waits for the copy and no disk quota counts it. Only a restart reads it.
+//
+// A write is one commit with the new messages of all queues, the changes to earlier copies, and the ledger. A message that arrives and
+// leaves between two writes never reaches the disk.
+type writeBehind struct {
+	unwritten map[queue.ID]*seqRange     // every transient message of a durable queue outside its range has a copy
+	changes   map[messageKey]queue.Op    // the latest Dequeue or Redeliver of each copy that is out of date
+	senders   map[*senderRecord]struct{} // the records with hasUnwritten
+	failed    map[queue.ID]int64         // the number of copies that the store has failed to commit, or that a stop had no space for
+	due       bool                       // the next store batch carries a write
+	hasMore   bool                       // the bounds of the latest write have left messages out
+	inFlight  int                        // writes that the store has not finished
+}
+
+type seqRange struct{ first, last queue.Seq }
+
+type messageKey struct {
+	queue queue.ID
+	seq   queue.Seq
+}
+
+// The bounds of one write, which limit its memory and its time under the lock. The next write follows at once if they leave messages out.
+const (
+	maxWriteBytes  = 16 << 20
+	maxWriteQuanta = 32 // of messages, in equal shares, so that subscriptions get their copies of one payload in the same write
+	minWriteShare  = 16
+)
+
+// maxReferenceSize bounds the bytes on disk of a further copy of a payload.
+const maxReferenceSize = 1 << 10
+
+func (w *writeBehind) init() {
+	w.unwritten, w.changes = map[queue.ID]*seqRange{}, map[messageKey]queue.Op{}
+	w.senders, w.failed = map[*senderRecord]struct{}{}, map[queue.ID]int64{}
+}
+
+// writesBehind reports whether the broker has a working store of its own. A cluster stores every message when it arrives.
+func (k *core) writesBehind() bool { return k.store != nil && k.opts.Store == nil && k.storeErr == nil }
+
+// isDurableQueue reports whether a queue exists and is durable.
+func (k *core) isDurableQueue(id queue.ID) bool {
+	q := k.state.ByID(id)
+	return q != nil && q.Definition.Durable
+}
+
+// tick asks for a write if the store is out of date, unless it is still busy with the previous write.
+func (w *writeBehind) tick() {
+	w.due = w.due || (w.inFlight == 0 && len(w.unwritten)+len(w.changes) > 0)
+}
+
+// prepareBatches notes the operations of the batches that are about to be submitted, and adds a write to the store batch if one is due.
+func (w *writeBehind) prepareBatches(k *core) {
+	if !k.writesBehind() {
+		return
+	}
+	w.noteRemovals(k, k.memoryBatch.ops, w.noteArrivals(k, k.memoryBatch.ops))
+	if k.committingTxns > 0 {
+		return
+	}
+	if ops := k.storeBatch.ops; (w.noteArrivals(k, ops) && slices.ContainsFunc(ops, mayHaveSuccessor)) || w.due {
+		w.write(k)
+	}
+}
+
+// mayHaveSuccessor reports whether op removes a message that the same batch may move or replace. A crash must leave one of the two.
+func mayHaveSuccessor(op queue.Op) bool {
+	return op.Kind == queue.Dequeue && op.Reason != queue.Taken && op.Reason != queue.Displaced
+}
+
+// noteArrivals records the transient messages that ops add to durable queues, and reports whether there are any.
+func (w *writeBehind) noteArrivals(k *core, ops []queue.Op) (found bool) {
+	var id queue.ID
+	var r *seqRange
+	for i := range ops {
+		op := &ops[i]
+		if op.Kind != queue.Enqueue || op.Message.Durable {
+			continue
+		}
+		if op.Queue != id {
+			id, r = op.Queue, w.unwritten[op.Queue]
+			if r == nil && k.isDurableQueue(id) {
+				r = &seqRange{first: op.Seq}
+				w.unwritten[id] = r
+			}
+		}
+		if r != nil {
+			r.last, found = op.Seq, true
+		}
+	}
+	return found
+}
+
+// noteRemovals removes the copies of the messages that the memory batch dequeues. If the batch also has arrivals, it may be a move or a
+// transaction, so the removals wait for the write that has those arrivals.
+func (w *writeBehind) noteRemovals(k *core, ops []queue.Op, hasArrivals bool) {
+	var id queue.ID
+	var limit queue.Seq
+	var removals []queue.Op
+	for i := range ops {
+		op := &ops[i]
+		if op.Kind != queue.Dequeue {
+			continue
+		}
+		if op.Queue != id {
+			id, limit = op.Queue, w.copiedBelow(k, op.Queue)
+		}
+		switch {
+		case op.Seq >= limit:
+		case hasArrivals:
+			w.changes[messageKey{id, op.Seq}] = *op
+		default:
+			removals = append(removals, *op)
+		}
+	}
+	if len(removals) > 0 {
+		k.store.ApplyLazily(removals, func(error) {}) // a store that has failed reports that for the next batch too
+	}
+}
+
+// noteRedeliveries records the changes to copies among operations that have just been applied. Those of a store batch count too, because
+// a copy that was written while the batch was pending has the earlier state.
+func (w *writeBehind) noteRedeliveries(k *core, ops []queue.Op) {
+	if !k.writesBehind() {
+		return
+	}
+	for i := range ops {
+		op := &ops[i]
+		if op.Kind != queue.Redeliver || op.Seq >= w.copiedBelow(k, op.Queue) {
+			continue
+		}
+		key := messageKey{op.Queue, op.Seq}
+		if m, ok := k.state.ByID(op.Queue).Get(op.Seq); ok && !m.Durable && w.changes[key].Kind != queue.Dequeue {
+			w.changes[key] = *op
+		}
+	}
+}
+
+// copiedBelow returns the sequence number below which a queue's transient messages have copies.
+func (w *writeBehind) copiedBelow(k *core, id queue.ID) queue.Seq {
+	if r := w.unwritten[id]; r != nil {
+		return r.first
+	}
+	if !k.isDurableQueue(id) {
+		return 0
+	}
+	return k.state.ByID(id).Next()
+}
+
+// noteSender records that a link has brought a transient message.
+func (w *writeBehind) noteSender(k *core, r *senderRecord) {
+	if !r.hasUnwritten && r.durableQueue != 0 && k.writesBehind() {
+		r.hasUnwritten, w.senders[r] = true, struct{}{}
+	}
+}
+
+// write adds the changes, and the copies that fit, to the store batch.
+func (w *writeBehind) write(k *core) {
+	w.due = false
+	c := copier{share: w.share(k), payloads: map[payloadKey]uint64{}}
+	for _, op := range w.changes {
+		c.ops = append(c.ops, op)
+	}
+	w.changes = map[messageKey]queue.Op{}
+	for id, r := range w.unwritten {
+		if n := k.clientNode(id); n == nil || w.copyQueue(k, &c, n, r) {
+			delete(w.unwritten, id)
+		}
+	}
+	for r := range w.senders {
+		if id := r.durableQueue; w.failed[id] == 0 && w.unwritten[id] == nil && (!r.volatile || len(w.unwritten) == 0) { // a topic feeds any queues
+			r.hasUnwritten = false
+			r.markAllStored(k)
+			delete(w.senders, r)
+		}
+	}
+	w.hasMore = c.hasMore
+	if len(c.ops) == 0 {
+		return
+	}
+	w.inFlight++
+	k.storeBatch.copies = c.ops
+	k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) {
+		w.inFlight--
+		if w.hasMore && !k.closed { // a stop asks for its own writes
+			w.tick()
+		}
+	})
+}
+
+// share returns how many messages of each queue a write may copy. Queues with few new messages do not reduce it.
+func (w *writeBehind) share(k *core) int64 {
+	var busy int64
+	for id, r := range w.unwritten {
+		if q := k.state.ByID(id); q != nil && r.last >= r.first+minWriteShare && q.Stats().Count > minWriteShare {
+			busy++
+		}
+	}
+	return max(minWriteShare, int64(maxWriteQuanta*k.workQuantum)/max(1, busy))
+}
+
+// clientNode returns the node of a queue, or nil if that is deleted or holds no messages of clients.
+func (k *core) clientNode(id queue.ID) *node {
+	if q := k.state.ByID(id); q != nil {
+		if n := k.nodes[q.Definition.Name]; n != nil && n.q == q && n.holdsClientMessages() {
+			return n
+		}
+	}
+	return nil
+}
+
+// copyQueue copies messages from the start of r, and removes them from r. It reports whether none is left.
+func (w *writeBehind) copyQueue(k *core, c *copier, n *node, r *seqRange) (complete bool) {
+	var count int64
+	var suspect queue.Seq
+	complete = true
+	for seq, m := range n.q.TransientFrom(r.first) {
+		if seq > r.last {
+			break
+		}
+		if count == c.share || (c.size >= maxWriteBytes && c.payloads[payloadKeyOf(n, &m)] == 0) {
+			c.hasMore, complete = true, false
+			break
+		}
+		if !c.add(k, n, seq, m) {
+			if !k.closed {
+				complete = false
+				break
+			}
+			w.failed[n.q.ID]++ // a stop cannot wait for space, and smaller messages may fit
+			r.first = seq + 1
+			continue
+		}
+		if m.Suspect > 0 {
+			suspect = seq
+		}
+		r.first = seq + 1
+		count++
+	}
+	if count > 0 {
+		k.resume.reachOf(k, n).coverCopies(k, r.first-1, suspect)
+	}
+	return complete
+}
+
+// A copier collects the operations of one write.
+type copier struct {
+	ops      []queue.Op
+	size     int64                 // of the messages on disk, in bytes
+	share    int64                 // the most messages of one queue
+	payloads map[payloadKey]uint64 // the value of queue.Message.Shared for each payload of subscriptions
+	hasMore  bool                  // the bounds of the write have left messages out
+}
+
+type payloadKey struct {
+	start *byte
+	size  int
+}
+
+// payloadKeyOf identifies a payload that subscriptions may share. For any other it returns the zero value.
+func payloadKeyOf(n *node, m *queue.Message) payloadKey {
+	if n.subscription == nil || len(m.Payload) == 0 {
+		return payloadKey{}
+	}
+	return payloadKey{&m.Payload[0], len(m.Payload)}
+}
+
+// add appends the copy of a message, and reports whether the disk has space for it.
+func (c *copier) add(k *core, n *node, seq queue.Seq, m queue.Message) bool {
+	key := payloadKeyOf(n, &m)
+	m.Durable, m.Shared = true, c.payloads[key]
+	size := n.q.StoredFootprint(&m)
+	if m.Shared != 0 {
+		size = min(size, maxReferenceSize)
+	}
+	if !k.hasSpaceForCopies(c.size + size) {
+		return false
+	}
+	if key.start != nil && m.Shared == 0 {
+		m.Shared = (&publication{shared: true}).newShared(k)
+		c.payloads[key] = m.Shared
+	}
+	stored := k.storeBatch.newMessage()
+	*stored = m
+	stored.Duplicate = n.rememberedID(k, m.Payload)
+	c.ops = append(c.ops, queue.Op{Kind: queue.Enqueue, Queue: n.q.ID, Seq: seq, Message: stored})
+	c.size += size
+	return true
+}
+
+// hasSpaceForCopies reports whether the disk can take size bytes of copies. Until the broker stops, they leave twice the store's reserve
+// free, because a full disk would pause their senders.
+func (k *core) hasSpaceForCopies(size int64) bool {
+	s, ok := k.store.(*store.Store)
+	if ok && !k.closed {
+		size += s.Reserve() / 2 // Fits keeps half of the reserve, and counts each byte three times
+	}
+	return !k.diskFull && (!ok || s.Fits(size))
+}
+
+// rememberedID returns the id that the queue's duplicate window has for a payload, or 0.
+func (n *node) rememberedID(k *core, encoded []byte) uint64 {
+	if n.q.Definition.DuplicateWindow == 0 {
+		return 0
+	}
+	var m queue.Message
+	if payload.Parse(&m, encoded, false, k.now, true) != nil || !n.q.Remembers(m.Duplicate) {
+		return 0
+	}
+	return m.Duplicate
+}
+
+// noteFailure records that the store has failed to commit the operations of a write.
+func (w *writeBehind) noteFailure(ops []queue.Op) {
+	for i := range ops {
+		if ops[i].Kind == queue.Enqueue {
+			w.failed[ops[i].Queue]++
+		}
+	}
+}
+
+// countUnwritten returns how many of a durable queue's messages have no copy.
+func (w *writeBehind) countUnwritten(q *queue.Queue) int64 {
+	count := w.failed[q.ID]
+	if r := w.unwritten[q.ID]; r != nil {
+		for range q.TransientFrom(r.first) {
+			count++
+		}
+	}
+	return count
+}
