@@ -517,6 +517,12 @@ func (c *Conn) newSession() (*Session, *Error) {
 			return s, nil
 		}
 	}
+	for ch := range uint32(c.maxChan) + 1 {
+		if s := c.byLocal.get(ch); s != nil && s.endDeferred {
+			s.End(nil)
+			return c.newSession()
+		}
+	}
 	return nil, errorf(ErrCondNotAllowed, "no channel left below %d", c.maxChan)
 }
 
@@ -540,19 +546,18 @@ func (c *Conn) endSession(channel uint16, s *Session, e *End) {
 	if !s.endSent.Load() {
 		c.h.RemoteEnd(s, e)
 	}
-	if !s.endSent.Load() { // CFG R34: answer at once; the links end with the session
+	if !s.endDeferred { // CFG R34: answer at once; the links end with the session
 		s.End(nil)
+		s.freeChannel()
 	}
 	c.Kept -= s.memory
 	c.byRemote.del(uint32(channel))
-	c.byLocal.del(uint32(s.channel))
-	c.freeChan = min(c.freeChan, uint32(s.channel))
 }
 
 // Sessions calls f for every session that is not ended.
 func (c *Conn) Sessions(f func(*Session)) {
 	c.byLocal.each(func(s *Session) {
-		if _, hidden := s.Owner.(*barrier); !hidden && !s.endSent.Load() {
+		if _, hidden := s.Owner.(*barrier); !hidden && !s.endSent.Load() && !s.endDeferred {
 			f(s)
 		}
 	})

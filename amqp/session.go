@@ -27,6 +27,7 @@ type Session struct {
 	channel       uint16 // ours
 	remoteChannel uint16
 	begun         bool // the peer's begin has arrived
+	endDeferred   bool // see DeferEnd
 	memory        int  // this session's share of Conn.Kept
 	endReceived   bool
 	flowSent      bool
@@ -120,6 +121,19 @@ func (s *Session) End(err *Error) {
 	s.Conn.Prepare()
 	s.endSent.Store(true)
 	s.Conn.send(s.channel, &End{Error: err})
+	if s.endDeferred {
+		s.freeChannel()
+	}
+}
+
+// DeferEnd, called in [Handler.RemoteEnd], leaves the answer to the owner's later call of [Session.End]. The connection answers
+// earlier if a new session needs the channel.
+func (s *Session) DeferEnd() { s.endDeferred = !s.endSent.Load() }
+
+func (s *Session) freeChannel() {
+	c := s.Conn
+	c.byLocal.del(uint32(s.channel))
+	c.freeChan = min(c.freeChan, uint32(s.channel))
 }
 
 // OutWindow returns how many transfer frames the peer's window allows, or 0 if the session has ended.

@@ -369,6 +369,24 @@ func TestPeerEnd(t *testing.T) {
 	v.sendRefused(0, &Detach{Handle: 1}, ErrCondNotAllowed, "no such channel: 0")
 }
 
+func TestDeferredEndKeepsItsChannelUntilThatIsNeeded(t *testing.T) {
+	v, s := inSession(t)
+	s.DeferEnd()
+	v.peer(&End{})
+	if len(v.c.Out) > 0 || s.endSent.Load() {
+		t.Fatal("the end was answered at once")
+	}
+	v.c.maxChan = 0
+	next, err := v.c.newSession()
+	if err != nil || !s.endSent.Load() {
+		t.Fatalf("a new session gets the error %v, want the end answered", err)
+	}
+	s.End(nil)
+	if v.c.byLocal.get(0) != next {
+		t.Error("the owner's late answer has freed the channel of the next session")
+	}
+}
+
 // TestOurEnd: nothing follows our end, and frames that the peer sent before it saw our end are ignored, even invalid ones (part 2
 // §2.5.4, FC U10).
 func TestOurEnd(t *testing.T) {

@@ -126,6 +126,10 @@ func (l *outLink) confirmDetach(k *core) {
 		l.e.Detach(true, nil)
 		return
 	}
+	if l.outcomes > 0 && !queuelink.IsTemporary(l.n.q.Definition.Name) { // the client waits for the answer (QUEUE 9.9)
+		k.storeBatch.urgent = true
+		k.behind.hurryChanges(k)
+	}
 	k.ledger.waiters = append(k.ledger.waiters, l.s.whileOpen(k, func(error) { // a store that has failed would refuse the claims too
 		l.e.Detach(true, nil)
 		frameHandler{l.s.c}.chargeLinks()

@@ -59,6 +59,11 @@ func (w *writeBehind) tick() {
 	w.due = w.due || (w.inFlight == 0 && len(w.unwritten)+len(w.changes) > 0)
 }
 
+// hurryChanges has the next store batch include the removals of copies, also those that the memory batch is about to add.
+func (w *writeBehind) hurryChanges(k *core) {
+	w.due = w.due || len(w.changes)+len(k.memoryBatch.ops) > 0
+}
+
 // prepareBatches notes the operations of the batches that are about to be submitted, and adds a write to the store batch if one is due.
 func (w *writeBehind) prepareBatches(k *core) {
 	if !k.writesBehind() {

@@ -140,6 +140,7 @@ func (x *brokerLink) awaitConfirmation() bool {
 			return false
 		}
 		b.unconfirmed = append(b.unconfirmed, k)
+		k.holdAnswers()
 		closing := append(b.r.queueBindings.closing[x.address()], k)
 		b.r.queueBindings.closing[x.address()] = closing[max(0, len(closing)-queuelink.MaxFollowed):]
 	}
@@ -162,6 +163,7 @@ func (k *closingLink) end(err *amqp.Error) {
 		b.near().answerDetach(err)
 		return
 	}
+	k.releaseAnswers()
 	isThis := func(other *closingLink) bool { return other == k }
 	closing, at := b.r.queueBindings.closing, x.address()
 	if list := closing[at]; len(list) > 0 && list[0] == k { // a broker answers in order, and a hundred thousand may wait

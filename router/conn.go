@@ -77,6 +77,7 @@ type Conn struct {
 
 	packets   packetSample      // owned by the core
 	anonymous anonymousBindings // owned by the core
+	closes    pendingCloses     // owned by the core
 	routed    routedConn
 
 	timer timerEntry // owned by Router.timers
@@ -437,9 +438,12 @@ func (e frameHandler) RemoteClose(cl *amqp.Close) {
 	}
 	c.in.closed = true
 	c.notePeerLeft()
+	c.in.b.post(event{kind: eventCall, call: func(r *core) { r.connClosed(c) }})
+	if cl.Error == nil && c.out.hasConsumed && !c.isEnding() {
+		e.holdClose()
+	}
 	c.out.cutAfterFlush = true
 	c.in.b.scheduleFlush(c)
-	c.in.b.post(event{kind: eventCall, call: func(r *core) { r.connClosed(c) }})
 }
 
 // propFailoverList is the property of an open frame that lists other servers for the client (CFG L16).

@@ -219,6 +219,7 @@ func (r *core) moveFlushesTo(b *batch) {
 func (r *core) handleEvent(ev *event) {
 	switch ev.kind {
 	case eventAttach:
+		ev.link.conn.closes.makeWayFor(ev.link)
 		r.handleAttach(ev.link, ev.attach, ev.permit)
 		if l := ev.link; l.binding == nil && l.own == nil { // nothing has gone to a broker or another router
 			r.endTurn(&l.turn)
@@ -231,7 +232,7 @@ func (r *core) handleEvent(ev *event) {
 			own.notifyOwner(func(o LinkOwner) { o.Detached(ev.closed, ev.err) })
 			return
 		}
-		if ev.closed && ev.err == nil && r.unsubscribeOnClose(ev.link) {
+		if ev.err == nil && ((ev.closed && r.unsubscribeOnClose(ev.link)) || r.closeConsumer(ev.link, ev.closed)) {
 			return
 		}
 		if ev.err != nil || !ev.link.binding.answersDetachLater() {

@@ -26,7 +26,8 @@ type session struct {
 	pairing  sessionPairing
 	endError *amqp.Error // from the peer's end frame
 
-	transacted bool // the peer has attached a coordinator link in it
+	transacted  bool // the peer has attached a coordinator link in it
+	hasConsumed bool // the client has had a message in it whose acknowledgement a broker confirms
 
 	streams streamWindow
 
@@ -104,6 +105,9 @@ func (e frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 		}
 	})
 	e.closeSessionLinks(s, clientrule.OfPeer(end.Error == nil))
+	if sess, ok := s.Owner.(*session); ok && sess.hasConsumed && end.Error == nil {
+		e.holdEnd(sess)
+	}
 	e.in.b.scheduleFlush(e.Conn)
 }
 

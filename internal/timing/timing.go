@@ -38,6 +38,8 @@ const (
 	Handover = SendPatience / 2
 	// SendMemory is the least time for which a broker remembers the numbers of a link that was lost.
 	SendMemory = 10 * time.Minute
+	// ClosePatience is how long the answer to a consumer's close waits for a broker to confirm its acknowledgements.
+	ClosePatience = 2 * time.Second
 	// RetryPatience is the time within which a router attaches a broker link again (QUEUE 3.4).
 	RetryPatience = 2 * maxBrokerRetry
 

@@ -1,0 +1,137 @@
+package router
+
+import (
+	"slices"
+
+	"qdrouter/internal/queuelink"
+	"qdrouter/internal/timing"
+)
+
+// A consumer's clean detach, end or close is answered once the brokers have stored its acknowledgements (QUEUE 9.9). The client can
+// otherwise reach a broker by a faster path, take its subscription over, and get those messages again.
+
+// pendingCloses has the closing links of a client's connection whose acknowledgements are not confirmed yet, by the name of the client's
+// link. Each has the answers that wait for it. The core owns it.
+type pendingCloses map[string]map[*closingLink][]*heldAnswer
+
+// A heldAnswer is the router's answer to a detach, end or close.
+type heldAnswer struct {
+	awaited  int // closing links
+	patience *Timer
+	send     func()
+}
+
+// holdAnswers makes the client's close wait for k, if that has acknowledgements. No other connection can consume from a temporary node.
+func (k *closingLink) holdAnswers() {
+	b := k.x.binding
+	if queuelink.IsTemporary(b.name) || !slices.ContainsFunc(k.x.claims, func(c *claim) bool { return c.settled && consumes(c.state) }) {
+		return
+	}
+	c := b.client.conn
+	if c.closes == nil {
+		c.closes = pendingCloses{}
+	}
+	addToSet(c.closes, b.client.l.Name, k, nil)
+}
+
+// releaseAnswers sends the answers that wait only for k. No later answer waits for it.
+func (k *closingLink) releaseAnswers() {
+	l := k.x.binding.client
+	answers := l.conn.closes[l.l.Name][k]
+	removeFromSet(l.conn.closes, l.l.Name, k)
+	for _, a := range answers {
+		if a.awaited--; a.awaited == 0 {
+			a.patience.Stop()
+			a.send()
+		}
+	}
+}
+
+// named returns the closing links of the client's links that have the name and session of l.
+func (p pendingCloses) named(l *link) (links []*closingLink) {
+	for k := range p[l.l.Name] {
+		if k.x.binding.client.sess == l.sess {
+			links = append(links, k)
+		}
+	}
+	return links
+}
+
+// inSession returns the closing links of a session, or with nil those of all sessions.
+func (p pendingCloses) inSession(s *session) (links []*closingLink) {
+	for _, named := range p {
+		for k := range named {
+			if s == nil || k.x.binding.client.sess == s {
+				links = append(links, k)
+			}
+		}
+	}
+	return links
+}
+
+// answerAfter calls send when each of the links is confirmed or lost, and at the latest after timing.ClosePatience.
+func (r *core) answerAfter(links []*closingLink, send func()) {
+	if len(links) == 0 || r.stopping.Load() {
+		send()
+		return
+	}
+	a := &heldAnswer{awaited: len(links), send: send, patience: r.after(timing.ClosePatience, func() { releaseAnswers(links) })}
+	for _, k := range links {
+		l := k.x.binding.client
+		named := l.conn.closes[l.l.Name]
+		named[k] = append(named[k], a)
+	}
+}
+
+func releaseAnswers(links []*closingLink) {
+	for _, k := range links {
+		k.releaseAnswers()
+	}
+}
+
+// closeConsumer handles the clean detach of a link if that is a client's consumer of a queue, and reports whether it did.
+func (r *core) closeConsumer(l *link, closed bool) bool {
+	if b := l.binding; b == nil || b.isSender() || b.pendingAttach != nil || !l.conn.servesClients() {
+		return false
+	}
+	r.unbindLink(l, "Link detached", nil)
+	r.answerAfter(l.conn.closes.named(l), func() {
+		r.withConnLocked(l.conn, func(*lockedConn, *batch) { l.l.Detach(closed, nil) })
+	})
+	return true
+}
+
+// makeWayFor answers the detaches whose name or handle a new link needs. The client has not waited for those answers.
+func (p pendingCloses) makeWayFor(l *link) {
+	if len(p) == 0 {
+		return
+	}
+	releaseAnswers(p.named(l))
+	l.conn.lock()
+	hasHandle := l.l.Session.Room()
+	l.conn.unlock()
+	if !hasHandle {
+		releaseAnswers(p.inSession(l.sess))
+	}
+}
+
+// holdEnd leaves the answer to a session's clean end to the core, which first gets the ends of its links.
+func (e frameHandler) holdEnd(s *session) {
+	s.s.DeferEnd()
+	e.in.b.addLinkEvent(e.Conn, routedLinkEvent{kind: linkEventCore, ev: &event{kind: eventCall, call: func(r *core) {
+		r.answerAfter(e.closes.inSession(s), func() {
+			r.withConnLocked(e.Conn, func(*lockedConn, *batch) { s.s.End(nil) })
+		})
+	}}})
+}
+
+// holdClose returns when the connection's clean close may be answered. It releases the connection's lock while it waits.
+func (e frameHandler) holdClose() {
+	e.Unlock()
+	defer e.Lock()
+	e.in.runBatch()
+	due := make(chan struct{})
+	if e.r.postCall(func(r *core) { r.answerAfter(e.closes.inSession(nil), func() { close(due) }) }) {
+		e.in.pause(func() { <-due })
+	}
+}
