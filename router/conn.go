@@ -311,7 +311,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		peer.traits = clientrule.TraitsOf(peer.properties)
 		peer.product = external.ProductOf(peer.properties)
 	}
-	peer.survivesAbort = clientrule.SurvivesAbort(o, peer.traits)
+	peer.survivesAbort = peer.traits.IsProton(o)
 	if c.o.Role.OfRouters() {
 		peer.dispatch = peer.isDispatch()
 		for _, p := range peer.properties {
