@@ -16,7 +16,8 @@ const (
 	notHeld streamHold = iota
 	// heldForBroker causes no backpressure, and keeps its place in the link's queue.
 	heldForBroker
-	// heldForConsumer causes backpressure only where a stream that is not held would wait too, and other senders' messages may pass it.
+	// heldForConsumer causes backpressure only while its consumer lacks credit, or while it waits behind another delivery. Other senders'
+	// messages may pass it.
 	heldForConsumer
 )
 
@@ -56,7 +57,11 @@ func (out *outLink) endsOnAbort() bool {
 func (c *lockedConn) reviewHold(o *outTransfer, b *batch) {
 	s := o.stream
 	s.stalled = false
-	if !o.last && s.size <= maxHeldStream && c.r.budget.HalfFree(o.size()) {
+	hasMemory := c.r.budget.HalfFree(o.size())
+	if s.hold == heldForConsumer && c.account.Used.Load() > c.r.budget.IncompleteLimit() {
+		hasMemory = false // one client must not use up the memory that protects the others
+	}
+	if !o.last && s.size <= maxHeldStream && hasMemory {
 		return
 	}
 	s.hold = notHeld
@@ -67,6 +72,13 @@ func (c *lockedConn) reviewHold(o *outTransfer, b *batch) {
 
 func (it *queuedDelivery) isHeldForConsumer() bool {
 	return it.stream != nil && it.stream.hold == heldForConsumer && !it.stream.aborted
+}
+
+// isUnfinishedMulticast reports whether the delivery is a multicast that still arrives. Two of those must have the same order on all links,
+// or each would wait for the other, and backpressure would stop both senders.
+func (it *queuedDelivery) isUnfinishedMulticast() bool {
+	s := it.stream
+	return s != nil && s.multicast && !s.ended && !s.aborted
 }
 
 // passHeld deals with the held streams at the head of a consumer's queue. It lets their senders continue, and moves the first delivery that may
@@ -81,7 +93,9 @@ func (c *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 			continue
 		}
 		if !it.isHeldForConsumer() {
-			out.queue.moveToHead(it)
+			if !it.isUnfinishedMulticast() {
+				out.queue.moveToHead(it)
+			}
 			return false
 		}
 		s := it.stream
@@ -116,9 +130,9 @@ func (c *lockedConn) watchHeld(s *stream) {
 var (
 	errQueueMessageInterrupted = &amqp.Error{Condition: queuelink.Unavailable, Description: "the delivery of a message was interrupted, and " +
 		"the router's messageMemory was too small to hold it whole: create the consumer again"}
-	errStreamInterrupted = &amqp.Error{Condition: amqp.ErrCondDetachForced, Description: "the delivery of a message was interrupted: create " +
-		"the consumer again. The message was forwarded while it arrived, because it was too large to hold (32 MiB, or half of the router's " +
-		"messageMemory in use), or because of x-opt-qd.stream or streamMessages"}
+	errStreamInterrupted = &amqp.Error{Condition: amqp.ErrCondDetachForced, Description: "the delivery of a message was interrupted, because its " +
+		"sender or path has failed, or the consumer was too slow: create the consumer again. The router had not held the message whole, " +
+		"because it was too large (32 MiB, or messageMemory), or because of x-opt-qd.stream or streamMessages"}
 )
 
 // interrupt ends the delivery that the link has started to send. A consumer that may not survive an abort is detached instead, and gets no

@@ -96,7 +96,7 @@ func TestWhoGetsAStream(t *testing.T) {
 			in.Grant(10)
 			size := 200_000
 			if c.tooLarge {
-				size = 9 << 20
+				size = 3 << 20 // one client may hold an eighth of the memory
 			}
 			m := Text(LargeBody(size))
 			if c.marked {
@@ -174,4 +174,31 @@ func TestStartOfAStreamCrossesRouters(t *testing.T) {
 			}
 		})
 	}
+}
+
+// One consumer has started the first multicast, and the other's copy of it is held. The second must not start before it there.
+func TestUnfinishedMulticastsKeepOneOrder(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		r := Standalone(t, Section("address", Attributes{"prefix": "x", "distribution": "multicast"}))
+		Start(r)
+		consumers := []*Receiver{DialAs(t, r.Clients, "proton", AsProton).Session().Receiver("x"), r.Connect(t).Receiver("x")}
+		for _, in := range consumers {
+			in.Grant(2)
+		}
+		first, second := LargeBody(200_000), LargeBody(300_000)
+		var unfinished []*Delivery
+		for _, m := range []*amqp.Message{Text(first), Annotated(second, streamMark, int32(1))} {
+			d := r.Connect(t).Sender(Named, "x").Prepare(m)
+			d.SendUpTo(160_000)
+			unfinished = append(unfinished, d)
+			time.Sleep(time.Second)
+		}
+		for i, body := range []string{first, second} {
+			unfinished[i].Finish()
+			for _, in := range consumers {
+				in.Expect(body)
+			}
+		}
+	})
 }
