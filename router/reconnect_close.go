@@ -206,6 +206,7 @@ func (h *departingConn) stopReceivers(r *core) {
 }
 
 func (h *departingConn) StopCredit() {
+	h.c.out.interceptors.commits.ReturnParked()
 	s := &h.c.out
 	s.creditStopped = true
 	s.forEachLink(func(l *link) {
@@ -255,6 +256,7 @@ func (h *departingConn) Cut() { h.c.wire.Cut() }
 func (c *Conn) closeAtShutdown() {
 	connHost{c}.Do(func() {
 		s := &c.out
+		s.interceptors.commits.ReturnParked()
 		if c.HasOpened() && c.o.Incoming && c.servesClients() && c.remote.Load().traits.IsProton(s.eng.Remote) &&
 			!queuelink.IsRouter(c.remote.Load().properties) {
 			c.closedForReconnect.Store(true)

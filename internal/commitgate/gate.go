@@ -108,7 +108,7 @@ func (g *Gate) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	if s := g.senders[l]; s != nil {
 		s.closed = !l.LocalDetached()
 		if g.parking[s] {
-			l.BeginDetach(errParkedDropped)
+			g.returnParked(s)
 		}
 	}
 	g.Next.RemoteDetach(l, d)
@@ -140,7 +140,7 @@ func hasEnded(l *amqp.Link) bool { return l.RemoteDetached() || l.LocalDetached(
 // Transfer implements amqp.Handler.
 func (g *Gate) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	if c := g.coordinators[l]; c != nil { // only the reader changes the maps
-		if err := g.passParked(false); err != nil {
+		if err := g.passParked(); err != nil {
 			return err
 		}
 		return g.command(frame{l, *t, payload, c.request(t, payload)})

@@ -105,10 +105,13 @@ func (g *Gate) noteAnswer(h *hold) *amqp.Error {
 
 // noteIdle handles a heartbeat, or a close, which Proton sends without an error only when its buffers are empty.
 func (g *Gate) noteIdle(cl *amqp.Close) *amqp.Error {
-	if err := g.passParked(cl != nil); err != nil {
+	if err := g.passParked(); err != nil {
 		return err
 	}
 	g.Lock()
+	if cl != nil {
+		g.ReturnParked()
+	}
 	h := g.hold
 	if h == nil || (cl != nil && cl.Error != nil) { // the end of the connection rolls it back
 		g.Unlock()

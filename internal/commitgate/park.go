@@ -1,6 +1,7 @@
 package commitgate
 
 import (
+	"slices"
 	"time"
 
 	"qdrouter/amqp"
@@ -29,11 +30,23 @@ const (
 // A parking has the frames of one sender's parked messages, in order.
 type parking struct {
 	frames   []frame
-	messages int
+	messages []parkedMessage
 	bytes    int
 }
 
-func (p *parking) isFull() bool { return p.messages >= maxParked || p.bytes >= maxParkedBytes }
+type parkedMessage struct {
+	id         amqp.Serial
+	presettled bool
+}
+
+// isFull reports whether the sender gets no further credit. One presettled message is enough, because it cannot be returned to the client.
+func (p *parking) isFull() bool {
+	return len(p.messages) >= maxParked || p.bytes >= maxParkedBytes || p.hasPresettled()
+}
+
+func (p *parking) hasPresettled() bool {
+	return slices.ContainsFunc(p.messages, func(m parkedMessage) bool { return m.presettled })
+}
 
 // isInMessage reports whether the latest parked message is incomplete.
 func (p *parking) isInMessage() bool {
@@ -45,7 +58,7 @@ func (p *parking) isInMessage() bool {
 }
 
 var errParkedDropped = &amqp.Error{Condition: amqp.ErrCondNotFound,
-	Description: "messages of this sender were not delivered: it has closed before its address had a consumer"}
+	Description: "messages of this sender were not delivered: its link has ended before its address had a consumer"}
 
 // park keeps a sender's frame if its message must wait for a consumer. first says that the frame starts a message. Otherwise it returns the
 // parked frames that must precede this one.
@@ -66,7 +79,7 @@ func (g *Gate) park(s *sender, f frame, first bool) (parked bool, earlier []fram
 	p.frames = append(p.frames, f.clone())
 	p.bytes += f.size()
 	if first {
-		p.messages++
+		p.messages = append(p.messages, parkedMessage{amqp.Serial(f.transfer.DeliveryID.V), f.transfer.Settled.V})
 	}
 	g.parking[s] = true
 	g.watchParked()
@@ -83,6 +96,33 @@ func (g *Gate) unpark(s *sender) []frame {
 	}
 	s.link.Owner.(Parker).RefundParked()
 	return frames
+}
+
+// ReturnParked gives the client its parked messages back, because its connection is about to end. g may be nil.
+func (g *Gate) ReturnParked() {
+	if g == nil {
+		return
+	}
+	for s := range g.parking {
+		g.returnParked(s)
+	}
+}
+
+// returnParked releases the parked messages of a sender whose link is about to end. If an outcome cannot report them all, it detaches the
+// sender with an error instead, and the owner lists them as dropped.
+func (g *Gate) returnParked(s *sender) {
+	l := s.link
+	owner, isOpen := l.Owner.(Parker)
+	if !isOpen || s.parked.hasPresettled() || s.parked.isInMessage() {
+		l.BeginDetach(errParkedDropped)
+		return
+	}
+	for _, m := range s.parked.messages {
+		l.Session.Dispose(amqp.RoleReceiver, m.id, m.id, true, amqp.StateReleased)
+	}
+	g.conn.Prepare()
+	owner.RefundParked()
+	g.unpark(s)
 }
 
 // watchParked polls while messages are parked. Only the reader can pass frames on, so a barrier wakes it once they have a consumer. If the
@@ -113,15 +153,15 @@ func (g *Gate) noteWaking() *amqp.Error {
 	g.Lock()
 	g.wakesReader = false
 	g.Unlock()
-	return g.passParked(false)
+	return g.passParked()
 }
 
-// passParked gives the owner the parked messages that have a consumer now, or else all. The reader calls it without the lock.
-func (g *Gate) passParked(all bool) *amqp.Error {
+// passParked gives the owner the parked messages that have a consumer now. The reader calls it without the lock.
+func (g *Gate) passParked() *amqp.Error {
 	var frames []frame
 	g.Lock()
 	for s := range g.parking {
-		if all || s.credit() != Probe {
+		if s.credit() != Probe {
 			frames = append(frames, g.unpark(s)...)
 		}
 	}

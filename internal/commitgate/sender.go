@@ -15,7 +15,7 @@ const (
 	None    Credit = iota // it can carry no work, and is ignored
 	Loan                  // one at a time, during a barrier
 	Advance               // its owner keeps what its destination cannot take yet
-	Probe                 // its address has no consumer, so it gets credit only during a barrier; see Parker
+	Probe                 // its address has no consumer, so only a barrier gives it credit, which it keeps; see Parker
 )
 
 // A Sender is the Owner of a link on which the peer sends. It is asked with the connection's lock held.

@@ -40,8 +40,8 @@ func (s *Buffer) UseShards(shards []directory.Shard) {
 // IsSharded reports whether the queue has several shards. s may be nil.
 func (s *Buffer) IsSharded() bool { return s != nil && s.groups.shards != nil }
 
-// NeedsCertainShards reports whether the sender of a sharded queue uses groups, or has messages that wait for their shards. s may be nil.
-func (s *Buffer) NeedsCertainShards() bool {
+// NeedsSpecificShards reports whether the sender of a sharded queue uses groups, or has messages that wait for their shards. s may be nil.
+func (s *Buffer) NeedsSpecificShards() bool {
 	return s.IsSharded() && (s.groups.used || s.groups.passed > 0)
 }
 

@@ -93,20 +93,25 @@ func TestCommitBesideAnAddressWithoutConsumer(t *testing.T) {
 		}
 		client.router.Connect(t).Receiver("x").Fetch(body)
 	})
-	Simulated(t, "the sender closes", func(t *Simulation) {
-		client := startBufferingClient(t, "x")
-		client.waiting.Buffer(Text("other"))
-		client.commit(0)
-		client.waiting.Detach()
-		if client.waiting.PeerDetach.Error == nil {
-			t.Error("the client has not learned that its message was not delivered")
-		}
-	})
-	Simulated(t, "the connection closes", func(t *Simulation) {
-		client := startBufferingClient(t, "x")
-		other := client.waiting.Buffer(Text("other"))
-		client.commit(0)
-		client.waiting.Conn.Close()
-		other.ExpectOutcome(amqp.CodeReleased)
-	})
+	for name, end := range map[string]func(*Simulation, bufferingClient){
+		"the sender closes":     func(_ *Simulation, c bufferingClient) { c.waiting.Detach() },
+		"the connection closes": func(_ *Simulation, c bufferingClient) { c.waiting.Conn.Close() },
+		"the router stops":      func(t *Simulation, c bufferingClient) { c.router.Process.Terminate(t) },
+		"the router drains":     func(_ *Simulation, c bufferingClient) { c.router.Drain() },
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			client := startBufferingClient(t, "x")
+			other := client.waiting.Buffer(Text("other"))
+			client.commit(0)
+			end(t, client)
+			other.ExpectOutcome(amqp.CodeReleased)
+		})
+		Simulated(t, name+", presettled", func(t *Simulation) {
+			client := startBufferingClient(t, "x")
+			client.waiting.Buffer(Text("other"), Presettled)
+			client.commit(0)
+			end(t, client)
+			client.waiting.ExpectDetach(amqp.ErrCondNotFound)
+		})
+	}
 }
