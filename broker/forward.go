@@ -320,6 +320,7 @@ func (f *forwarder) store(k *core) {
 			f.n.schedule(k)
 		}
 	})
+	k.behind.hurryChanges(k)
 	k.ledger.write(k)
 }
 

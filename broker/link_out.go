@@ -186,7 +186,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 	k.lastTag++
 	d := amqp.OutDelivery{Tag: k.lastTag, RawTag: tag, Settled: l.presettled, Format: m.Format}
 	l.closeGroupIfLast(seq, &m)
-	if m.Durable { // any other must not wait for the disk; see coverCopies
+	if m.Durable { // transient messages are delivered without waiting for the reach; see coverCopies
 		l.reach.noteDelivery(k, seq)
 	}
 	after := delivery{l: l, seq: seq, durable: m.Durable}

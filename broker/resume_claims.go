@@ -28,6 +28,7 @@ type consumerResumption struct {
 	outcomes, storedOutcomes uint32
 	claimedOutcomes          uint32 // the first ones, which the granted claims have announced
 	confirming               bool   // a store batch will raise storedOutcomes
+	changedCopy              bool   // an outcome that no confirmation covers yet is for a message that was written behind
 }
 
 // A pendingConfirmation says that a link's first outcomes are stored once a batch is applied.
@@ -107,6 +108,10 @@ func (l *outLink) markTag(k *core, seq queue.Seq, m *queue.Message) []byte {
 func (l *outLink) tagOf(k *core, mark queuelink.Mark) []byte {
 	switch n := l.n; {
 	case l.outcomes == l.storedOutcomes || l.confirming:
+	case l.changedCopy:
+		l.changedCopy = false
+		l.confirming = true
+		k.behind.confirmations = append(k.behind.confirmations, pendingConfirmation{l, l.outcomes})
 	case n.pendingBatches == 0:
 		l.storedOutcomes = l.outcomes
 	default:

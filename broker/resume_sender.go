@@ -23,7 +23,7 @@ type senderRecord struct {
 	entry    ledgerEntry
 
 	durableQueue queue.ID // the link's queue if that is durable, so that its other messages are written behind; otherwise 0
-	hasUnwritten bool     // stored lacks some of those messages
+	hasUnwritten bool     // some of the link's transient messages are not yet recorded in stored
 
 	// Set once the link has ended.
 	account  quota.Account

@@ -15,7 +15,7 @@ func (b *Broker) storeForRestart() {
 	defer k.unlock()
 	for more := true; more && k.writesBehind(); more = k.behind.hasMore {
 		k.behind.due = true
-		y.unlocked(func() { responsive = responsive && b.awaitPendingBatches() }) // closing the store completes or fails the rest
+		y.unlocked(func() { responsive = responsive && b.awaitPendingBatches() }) // after one timeout, Store.Close finishes the remaining writes
 	}
 	k.resume.trimReaches(k)
 	k.resume.storeVolatile(k)

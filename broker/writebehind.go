@@ -14,13 +14,16 @@ import (
 // A write is one commit with the new messages of all queues, the changes to earlier copies, and the ledger. A message that arrives and
 // leaves between two writes never reaches the disk.
 type writeBehind struct {
-	unwritten map[queue.ID]*seqRange     // every transient message of a durable queue outside its range has a copy
+	unwritten map[queue.ID]*seqRange     // for each durable queue, the sequence numbers that still need copying
 	changes   map[messageKey]queue.Op    // the latest Dequeue or Redeliver of each copy that is out of date
 	senders   map[*senderRecord]struct{} // the records with hasUnwritten
 	failed    map[queue.ID]int64         // the number of copies that the store has failed to commit, or that a stop had no space for
 	due       bool                       // the next store batch carries a write
 	hasMore   bool                       // the bounds of the latest write have left messages out
 	inFlight  int                        // writes that the store has not finished
+
+	confirmations []pendingConfirmation // the outcomes for copies, which count as stored after the next write
+	lacksSpace    bool                  // the log has reported that the disk has no space for copies
 }
 
 type seqRange struct{ first, last queue.Seq }
@@ -33,7 +36,7 @@ type messageKey struct {
 // The bounds of one write, which limit its memory and its time under the lock. The next write follows at once if they leave messages out.
 const (
 	maxWriteBytes  = 16 << 20
-	maxWriteQuanta = 32 // of messages, in equal shares, so that subscriptions get their copies of one payload in the same write
+	maxWriteQuanta = 32 // messages, in units of workQuantum; queues get equal shares, so subscriptions store a shared payload together
 	minWriteShare  = 16
 )
 
@@ -56,7 +59,7 @@ func (k *core) isDurableQueue(id queue.ID) bool {
 
 // tick asks for a write if the store is out of date, unless it is still busy with the previous write.
 func (w *writeBehind) tick() {
-	w.due = w.due || (w.inFlight == 0 && len(w.unwritten)+len(w.changes) > 0)
+	w.due = w.due || (w.inFlight == 0 && len(w.unwritten)+len(w.changes)+len(w.confirmations) > 0)
 }
 
 // hurryChanges has the next store batch include the removals of copies, also those that the memory batch is about to add.
@@ -162,6 +165,11 @@ func (w *writeBehind) copiedBelow(k *core, id queue.ID) queue.Seq {
 	return k.state.ByID(id).Next()
 }
 
+// hasCopy reports whether the message of a delivery is transient, and has been given to the store.
+func (d *delivery) hasCopy(k *core) bool {
+	return !d.durable && k.writesBehind() && d.seq < k.behind.copiedBelow(k, d.l.n.q.ID)
+}
+
 // noteSender records that a link has brought a transient message.
 func (w *writeBehind) noteSender(k *core, r *senderRecord) {
 	if !r.hasUnwritten && r.durableQueue != 0 && k.writesBehind() {
@@ -173,23 +181,33 @@ func (w *writeBehind) noteSender(k *core, r *senderRecord) {
 func (w *writeBehind) write(k *core) {
 	w.due = false
 	c := copier{share: w.share(k), payloads: map[payloadKey]uint64{}}
-	for _, op := range w.changes {
-		c.ops = append(c.ops, op)
-	}
-	w.changes = map[messageKey]queue.Op{}
 	for id, r := range w.unwritten {
 		if n := k.clientNode(id); n == nil || w.copyQueue(k, &c, n, r) {
 			delete(w.unwritten, id)
 		}
 	}
+	for key, op := range w.changes {
+		if !c.hasMore || !mayHaveSuccessor(op) { // otherwise the successor may not be written yet
+			c.ops = append(c.ops, op)
+			delete(w.changes, key)
+		}
+	}
+	if len(w.confirmations) > 0 {
+		k.storeBatch.confirmations = append(k.storeBatch.confirmations, w.confirmations...)
+		k.storeBatch.urgent = true
+		w.confirmations = nil
+	}
 	for r := range w.senders {
-		if id := r.durableQueue; w.failed[id] == 0 && w.unwritten[id] == nil && (!r.volatile || len(w.unwritten) == 0) { // a topic feeds any queues
+		id := r.durableQueue
+		awaitsSubscriptions := r.volatile && len(w.unwritten) > 0 // a topic's messages may be in any queue
+		if w.failed[id] == 0 && w.unwritten[id] == nil && !awaitsSubscriptions {
 			r.hasUnwritten = false
 			r.markAllStored(k)
 			delete(w.senders, r)
 		}
 	}
 	w.hasMore = c.hasMore
+	w.lacksSpace = w.lacksSpace && (len(w.unwritten) > 0 || !k.hasSpaceForCopies(maxWriteBytes))
 	if len(c.ops) == 0 {
 		return
 	}
@@ -239,6 +257,7 @@ func (w *writeBehind) copyQueue(k *core, c *copier, n *node, r *seqRange) (compl
 		}
 		if !c.add(k, n, seq, m) {
 			if !k.closed {
+				w.reportLackOfSpace(k)
 				complete = false
 				break
 			}
@@ -256,6 +275,14 @@ func (w *writeBehind) copyQueue(k *core, c *copier, n *node, r *seqRange) (compl
 		k.resume.reachOf(k, n).coverCopies(k, r.first-1, suspect)
 	}
 	return complete
+}
+
+// reportLackOfSpace logs that copying has paused, once until the write-behind has caught up.
+func (w *writeBehind) reportLackOfSpace(k *core) {
+	if !w.lacksSpace {
+		k.opts.Logf("broker %s: the disk is nearly full, so a crash would lose new messages without the durable flag: free some space", k.opts.Name)
+	}
+	w.lacksSpace = true
 }
 
 // A copier collects the operations of one write.

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -93,5 +94,43 @@ func TestMessagesWithoutTheDurableFlagWaitForNoSync(t *testing.T) {
 			}
 			time.Sleep(70 * time.Millisecond)
 		}
+	})
+}
+
+// QUEUE 9.8: one write cannot hold all the moved messages, so the removals must wait for the last write.
+func TestCrashDuringALargeMoveLosesNothing(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		const count = 28
+		t.DiskLatency = 100 * time.Millisecond // for each megabyte
+		r := startWithTransientBacklog(t)
+		r.Connect(t).Sender(Named, "q").Put(slices.Repeat([]*amqp.Message{Text(LargeBody(1 << 20))}, count-2)...)
+		time.Sleep(10 * time.Second)
+		r.Agent(t).Must("MOVE", "queue", "q", Attributes{"to": "other"})
+		crashAfter(2500*time.Millisecond, r) // between the two writes
+		b := r.Process.(*SimProcess).Broker("broker")
+		source, _ := b.Queue("q")
+		target, _ := b.Queue("other")
+		if source.Count != count && target.Count != count {
+			t.Errorf("the queues have %d and %d messages, want all %d in one of them", source.Count, target.Count, count)
+		}
+	})
+}
+
+// QUEUE 9.8: the consumer's router remembers an acknowledgement until the copy is removed from the disk.
+func TestCrashRepeatsNoAcknowledgedCopy(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		host, access := StartHostAndAccess(t, nil)
+		host.Connect(t).Sender(Named, "q").Put(Text("a"), Text("b"), Text("c"), Text("d"))
+		in := access.Connect(t).Receiver("q")
+		time.Sleep(time.Second)
+		host.Process.(*SimProcess).Stalled.Store(true)
+		for _, body := range []string{"a", "b", "c"} {
+			Accept(in.Fetch(body))
+			time.Sleep(10 * time.Millisecond)
+		}
+		crashAfter(0, host)
+		in.Fetch("d")
 	})
 }
