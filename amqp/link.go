@@ -223,7 +223,8 @@ func (l *Link) Detach(closed bool, err *Error) {
 	if !l.localAttached && !l.remoteAttached && !l.localDetached.Swap(true) { // the peer never learns of it
 		delete(s.names, linkName{l.Name, l.Role})
 	}
-	if l.localDetached.Load() || !l.localAttached || s.Ended() {
+	answersBeforeEnd := l.remoteDetached && s.endDeferred && !s.endSent.Load()
+	if l.localDetached.Load() || !l.localAttached || (s.Ended() && !answersBeforeEnd) {
 		return
 	}
 	l.sendDetach(closed, err)

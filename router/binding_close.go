@@ -21,7 +21,8 @@ type heldAnswer struct {
 	send     func()
 }
 
-// holdAnswers makes the client's close wait for k, if that has acknowledgements. No other connection can consume from a temporary node.
+// holdAnswers delays the answer to the client's close until the broker has confirmed the acknowledgements of k. A temporary node is exempt,
+// because no other connection can consume from it.
 func (k *closingLink) holdAnswers() {
 	b := k.x.binding
 	if queuelink.IsTemporary(b.name) || !slices.ContainsFunc(k.x.claims, func(c *claim) bool { return c.settled && consumes(c.state) }) {

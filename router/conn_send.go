@@ -32,7 +32,7 @@ type lockedConn struct {
 	outputCharged     int       // bytes of output charged to the account
 	dead              bool      // the socket accepts no more output
 	cutAfterFlush     bool      // cut the socket once all output is written
-	hasConsumed       bool      // one of its sessions has had session.hasConsumed
+	hasConsumed       bool      // session.hasConsumed was set in a current or past session
 	lastTag           uint64    // the last delivery tag generated
 	freeDeliveries    []*delivery
 	spans             map[*delivery]*Span // trace spans of unsettled incoming deliveries

@@ -95,3 +95,22 @@ func TestHeldDetachIsAnsweredBeforeItsNameIsUsedAgain(t *testing.T) {
 		}
 	})
 }
+
+// QUEUE 9.9.
+func TestHeldDetachIsAnsweredBeforeTheEnd(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		host, access := StartHostAndAccess(t, nil)
+		host.Publish("q", "m")
+		s := access.Connect(t)
+		l := s.Receiver("q")
+		Accept(l.Fetch("m"))
+		t.SlowDown(access, 50*time.Millisecond)
+		l.SendDetach()
+		time.Sleep(10 * time.Millisecond)
+		s.End()
+		if Locked(s.Conn, func() bool { return l.PeerDetach == nil }) {
+			t.Error("the end was answered, but not the detach before it")
+		}
+	})
+}
