@@ -67,7 +67,11 @@ func (r *core) farewell() string {
 }
 
 func (r *core) stepDeparture(d *runningDeparture, waited time.Duration) {
+	hadCredit := d.GivesCredit()
 	again := d.Step(time.Duration(r.now() - d.start))
+	if hadCredit && !d.GivesCredit() { // an edge router loses the presettled messages that it gets from now until the close
+		waited = 0
+	}
 	if wait := departureSteps.Next(waited); again {
 		r.after(wait, func() { r.stepDeparture(d, wait) })
 	}
@@ -134,7 +138,7 @@ func (h *departingConn) staysBound(out *outLink, unsettledAtClose bool) bool {
 }
 
 // stopRelaying implements departure.Peer.StopRelaying.
-func (h *departingConn) stopRelaying() (inFlight bool) {
+func (h *departingConn) stopRelaying() (inProgress bool) {
 	if h.c.o.Role != RoleEdge {
 		return false
 	}
@@ -143,18 +147,15 @@ func (h *departingConn) stopRelaying() (inFlight bool) {
 	}
 	h.c.out.forEachLink(func(l *link) {
 		out := l.out
-		if out == nil || out.binding != nil || out.pair != nil || (out.first == nil && out.queue.n == 0) {
-			return
-		}
-		inFlight = true
-		if out.relaysToEdge() && !h.staysBound(out, true) {
+		if out != nil && out.relaysToEdge() && !h.staysBound(out, out.first != nil || out.queue.n > 0) {
 			h.receivers = append(h.receivers, out)
 		}
 	})
-	if len(h.receivers) > 0 {
-		h.c.r.postCall(h.stopReceivers)
+	if len(h.receivers) == 0 {
+		return false
 	}
-	return inFlight
+	h.c.r.postCall(h.stopReceivers)
+	return true
 }
 
 // needsPause reports whether the link is a private one that must be paused, because its broker would get the messages in flight twice.

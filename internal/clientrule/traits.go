@@ -13,6 +13,8 @@ type Traits struct {
 	// FailsByDetach says that it must learn of a failed commit through a detach of its coordinator link. Qpid JMS inverts a rejection: it
 	// throws "in doubt" for a rollback, and "rolled back" for any other condition. It reads them correctly in a detach.
 	FailsByDetach bool
+	// RecoversOnlyInCommit says that a transacted consumer whose connection ends outside a commit commits its prefetched messages twice.
+	RecoversOnlyInCommit bool
 	// HangsOnAbort says that a consumer waits forever for the rest of an aborted delivery.
 	HangsOnAbort bool
 	// AnswersDrain says that its senders give up their credit when asked. Those of Proton, rhea and go-amqp do not.
@@ -22,7 +24,7 @@ type Traits struct {
 }
 
 var products = map[string]Traits{
-	"QpidJMS": {WaitsForCredit: true, FailsByDetach: true, HangsOnAbort: true, AnswersDrain: true, ResendsOnlyDurable: true},
+	"QpidJMS": {WaitsForCredit: true, FailsByDetach: true, RecoversOnlyInCommit: true, HangsOnAbort: true, AnswersDrain: true, ResendsOnlyDurable: true},
 }
 
 // TraitsOf returns the traits of a peer whose open has the properties.

@@ -40,8 +40,8 @@ type Peer struct {
 	Transactions *Transactions // may be nil
 	Traits       clientrule.Traits
 	IsRouter     bool
-	// StopRelaying stops the deliveries that an edge router gets until its close, and reports whether some are unsettled. It may be nil.
-	StopRelaying func() (inFlight bool)
+	// StopRelaying stops the links to an edge router whose deliveries are unsettled, and reports whether that is in progress. It may be nil.
+	StopRelaying func() (inProgress bool)
 }
 
 // A Plan has the deadlines of a departure, counted from its start.
@@ -58,9 +58,12 @@ func Within(limit time.Duration) Plan {
 	return Plan{Settle: settle, Transact: min(settle/2+transactionTime, limit*3/4), Limit: limit}
 }
 
-// holdAt returns the time from which no commit starts. The transaction that follows an earlier commit has the time to reach its own.
-// If Qpid JMS is closed anywhere but in a commit, it commits its prefetched messages a second time.
-func (p Plan) holdAt() time.Duration {
+// holdAt returns the time from which no commit starts. For a client that must be closed within a commit, it is so early that the transaction
+// after the last commit has the time to reach its own.
+func (p Plan) holdAt(client clientrule.Traits) time.Duration {
+	if !client.RecoversOnlyInCommit {
+		return p.Settle / 2
+	}
 	return min(p.Settle/2, max(p.Transact-transactionTime, commitGrace))
 }
 
@@ -70,7 +73,7 @@ const (
 	commitGrace     = 500 * time.Millisecond  // in which commits start even if the plan has no time for another transaction
 
 	quietTime   = 100 * time.Millisecond // without work, after which no more is expected
-	drainTime   = 500 * time.Millisecond // for the answer to a drain, and for the last outcomes of an edge router
+	drainTime   = 500 * time.Millisecond // for the answer to a drain
 	outcomeTime = time.Second            // after Plan.Settle, for the outcomes of the client's messages
 	lingerTime  = time.Second            // without a transfer frame, after which a client that has not closed its end is cut
 )
@@ -110,7 +113,6 @@ type activity struct {
 	committing  bool // a coordinator owes an answer
 	sending     bool // a message of the client has no outcome yet
 	arriving    bool // or lacks its last frame
-	relaying    bool // see Peer.StopRelaying
 	hasCredit   bool // a sender has not answered its drain
 	arrived     amqp.Serial
 }
@@ -119,6 +121,9 @@ type activity struct {
 func (d *Departure) Shorten(p Plan, now time.Duration) {
 	d.Settle, d.Transact, d.Limit = min(d.Settle, now+p.Settle), min(d.Transact, now+p.Transact), min(d.Limit, now+p.Limit)
 }
+
+// GivesCredit reports whether the client's senders still get credit.
+func (d *Departure) GivesCredit() bool { return d.phase == finishing }
 
 // Step advances the departure at the time now since its start, and reports whether it needs another call.
 func (d *Departure) Step(now time.Duration) (again bool) {
@@ -147,10 +152,9 @@ func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
 	if d.phase >= draining {
 		d.Host.StopCredit()
 	}
-	if d.phase >= draining || now >= d.holdAt() {
+	if d.phase >= draining || now >= d.holdAt(p.Traits) {
 		p.Transactions.holdCommits()
 	}
-	a.relaying = d.phase == sealed && p.StopRelaying != nil && p.StopRelaying()
 	sessions := p.Transactions.observe(&a, d.Host)
 	a.sending = d.Host.IsReading()
 	p.Conn.Sessions(func(s *amqp.Session) {
@@ -184,14 +188,16 @@ func (d *Departure) isOver(a activity, p Peer, now time.Duration) bool {
 	finished := now >= d.quietAt || now >= d.Settle
 	switch d.phase {
 	case finishing:
-		return finished
+		// An edge router settles its deliveries in this phase. In a later one, its own messages would pile up without credit, and be lost.
+		isDue := finished || now >= d.Settle/2
+		stopsLinks := isDue && p.StopRelaying != nil && p.StopRelaying()
+		return finished && (!stopsLinks || now >= d.Settle)
 	case draining:
 		awaitsDrain := a.hasCredit && (p.IsRouter || p.Traits.AnswersDrain) && now < d.since+drainTime
 		return (finished && !a.sending && !awaitsDrain) || now >= min(d.Settle+outcomeTime/2, d.Limit)
 	case sealed:
 		progresses := a.committing || (a.arriving && now < d.arrivedAt+lingerTime)
-		awaitsRelayed := a.relaying && now < d.since+drainTime
-		return (!a.sending && !awaitsRelayed) || (!progresses && now >= d.Settle+outcomeTime) || now >= d.Limit
+		return !a.sending || (!progresses && now >= d.Settle+outcomeTime) || now >= d.Limit
 	case closed:
 		return now >= min(max(d.since, d.arrivedAt), d.Limit)+lingerTime
 	}
@@ -203,7 +209,7 @@ func (d *Departure) enter(p Peer) {
 	case sealed:
 		p.Conn.Seal(p.Traits.ResendsOnlyDurable)
 	case closed:
-		if !p.Traits.FailsByDetach { // Qpid JMS must stay in its commit, which it then reports as rolled back
+		if !p.Traits.RecoversOnlyInCommit { // Qpid JMS must stay in its commit, which it then reports as rolled back
 			p.Transactions.rejectHeld()
 		}
 		d.Closed()

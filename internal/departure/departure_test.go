@@ -3,6 +3,8 @@ package departure
 import (
 	"testing"
 	"time"
+
+	"qdrouter/internal/clientrule"
 )
 
 // CFG A28a.
@@ -15,7 +17,11 @@ func TestPlanLeavesTimeForATransactionAfterTheLastCommit(t *testing.T) {
 		time.Hour:        {2500, 5000, 7750},
 	} {
 		p := Within(limit)
-		if got := [3]int64{p.holdAt().Milliseconds(), p.Settle.Milliseconds(), p.Transact.Milliseconds()}; got != want {
+		if got := p.holdAt(clientrule.Traits{}); got != p.Settle/2 {
+			t.Errorf("limit %v: most clients' commits are held from %v, want %v", limit, got, p.Settle/2)
+		}
+		jms := clientrule.Traits{RecoversOnlyInCommit: true}
+		if got := [3]int64{p.holdAt(jms).Milliseconds(), p.Settle.Milliseconds(), p.Transact.Milliseconds()}; got != want {
 			t.Errorf("limit %v: holdAt, Settle and Transact are %v ms, want %v", limit, got, want)
 		}
 	}

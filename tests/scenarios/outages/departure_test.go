@@ -229,7 +229,10 @@ func TestDrainKeepsAnEdgeRouterReachable(t *testing.T) {
 		address string
 		work    time.Duration // for each message
 		mayMiss int
-	}{{"all", 0, 1}, {"all", 100 * time.Millisecond, 1}, {"work", 0, 1}, {"work", 100 * time.Millisecond, 5}} {
+	}{
+		{"all", 0, 1}, {"all", 100 * time.Millisecond, 1}, {"work", 0, 1},
+		{"work", 100 * time.Millisecond, 7}, {"work", time.Second, 30}, // new work is released while the last is finished
+	} {
 		Simulated(t, fmt.Sprint(tt.address, " ", tt.work), func(t *Simulation) {
 			multicast := Section("address", Attributes{"prefix": "all", "distribution": "multicast"})
 			source := Interior(t, "A", multicast)
@@ -241,6 +244,8 @@ func TestDrainKeepsAnEdgeRouterReachable(t *testing.T) {
 			second.AwaitNeighbours(site)
 			in, out := site.Connect(t).Receiver(tt.address), source.Connect(t).Sender(Anonymous, tt.address)
 			in.Grant(1000)
+			reports, reporter := source.Connect(t).Receiver("reports"), site.Connect(t).Sender(Anonymous, "reports")
+			reports.Grant(1000)
 			time.Sleep(5 * time.Second)
 			p := first.Process.(*SimProcess)
 			time.AfterFunc(time.Second, p.Drain)
@@ -248,6 +253,7 @@ func TestDrainKeepsAnEdgeRouterReachable(t *testing.T) {
 			received := 0
 			for _, m := range Numbered(200) {
 				sent = append(sent, out.Send(m))
+				reporter.Send(m, Presettled)
 				time.Sleep(10 * time.Millisecond)
 				for _, d := range in.Unread() {
 					received++
@@ -256,6 +262,9 @@ func TestDrainKeepsAnEdgeRouterReachable(t *testing.T) {
 				time.Sleep(30 * time.Millisecond)
 			}
 			<-p.Ended
+			if lost := len(sent) - len(reports.Unread()); lost > 1 {
+				t.Errorf("%d messages from the edge router are lost, want at most the one in flight", lost)
+			}
 			if missed := len(sent) - received; missed < 0 || missed > tt.mayMiss {
 				t.Errorf("the edge router has missed %d messages, want at most %d", missed, tt.mayMiss)
 			}
@@ -564,4 +573,26 @@ func TestDrainForwardsALimitedBacklog(t *testing.T) {
 			consumer.Receive(200 * senders)
 		})
 	}
+}
+
+// The clients of a listener of role broker can return only to the next leader.
+func TestSlowClientDoesNotDelayTheHandoverForBrokerClients(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		c, ports := NewCluster(t, []string{QueueSection("q")}), map[*Router]int{}
+		for _, r := range c.Members {
+			ports[r] = r.Listen(Attributes{"role": "broker"})
+		}
+		Start(c.Members...)
+		leader := c.AwaitLeader()
+		Dial(t, ports[leader]).Session().Sender(Named, "q").Put(Durable("never settled"))
+		leader.Connect(t).Receiver("q").Fetch("never settled")
+		p := leader.Process.(*SimProcess)
+		go p.Terminate(t)
+		time.Sleep(4 * time.Second)
+		if p.Leads("broker") {
+			t.Error("the leader still waits for the slow client")
+		}
+		<-p.Ended
+	})
 }
