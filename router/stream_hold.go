@@ -74,11 +74,11 @@ func (it *queuedDelivery) isHeldForConsumer() bool {
 	return it.stream != nil && it.stream.hold == heldForConsumer && !it.stream.aborted
 }
 
-// isUnfinishedMulticast reports whether the delivery is a multicast that still arrives. Two of those must have the same order on all links,
+// isArriving reports whether the delivery is an unfinished stream. Two of those must have the same order on all links that have copies of both,
 // or each would wait for the other, and backpressure would stop both senders.
-func (it *queuedDelivery) isUnfinishedMulticast() bool {
+func (it *queuedDelivery) isArriving() bool {
 	s := it.stream
-	return s != nil && s.multicast && !s.ended && !s.aborted
+	return s != nil && !s.ended && !s.aborted
 }
 
 // passHeld deals with the held streams at the head of a consumer's queue. It lets their senders continue, and moves the first delivery that may
@@ -93,7 +93,7 @@ func (c *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 			continue
 		}
 		if !it.isHeldForConsumer() {
-			if !it.isUnfinishedMulticast() {
+			if !it.isArriving() {
 				out.queue.moveToHead(it)
 			}
 			return false

@@ -176,29 +176,38 @@ func TestStartOfAStreamCrossesRouters(t *testing.T) {
 	}
 }
 
-// One consumer has started the first multicast, and the other's copy of it is held. The second must not start before it there.
-func TestUnfinishedMulticastsKeepOneOrder(t *testing.T) {
+// One consumer has started the first message, and the other's copy of it is held. The second must not start before it there.
+func TestUnfinishedCopiesKeepOneOrder(t *testing.T) {
 	t.Parallel()
-	Simulate(t, time.Millisecond, func(t *Simulation) {
-		r := Standalone(t, Section("address", Attributes{"prefix": "x", "distribution": "multicast"}))
-		Start(r)
-		consumers := []*Receiver{DialAs(t, r.Clients, "proton", AsProton).Session().Receiver("x"), r.Connect(t).Receiver("x")}
-		for _, in := range consumers {
-			in.Grant(2)
-		}
-		first, second := LargeBody(200_000), LargeBody(300_000)
-		var unfinished []*Delivery
-		for _, m := range []*amqp.Message{Text(first), Annotated(second, streamMark, int32(1))} {
-			d := r.Connect(t).Sender(Named, "x").Prepare(m)
-			d.SendUpTo(160_000)
-			unfinished = append(unfinished, d)
-			time.Sleep(time.Second)
-		}
-		for i, body := range []string{first, second} {
-			unfinished[i].Finish()
+	binding := func(hop string) string {
+		return Section("binding", Attributes{"name": hop, "exchangeName": "e", "bindingKey": "#", "nextHopAddress": hop})
+	}
+	for name, c := range map[string]struct{ sections, streamed, held string }{
+		"multicast": {Section("address", Attributes{"prefix": "x", "distribution": "multicast"}), "x", "x"},
+		"exchange":  {Section("exchange", Attributes{"name": "e", "address": "x"}) + binding("a") + binding("b"), "a", "b"},
+	} {
+		Simulated(t, name, func(t *Simulation) {
+			r := Standalone(t, c.sections)
+			Start(r)
+			consumers := []*Receiver{DialAs(t, r.Clients, "proton", AsProton).Session().Receiver(c.streamed), r.Connect(t).Receiver(c.held)}
 			for _, in := range consumers {
-				in.Expect(body)
+				in.Grant(2)
 			}
-		}
-	})
+			first, second := LargeBody(200_000), LargeBody(300_000)
+			var unfinished []*Delivery
+			for _, m := range []*amqp.Message{Text(first), Annotated(second, streamMark, int32(1))} {
+				m.Properties = &amqp.Properties{Subject: amqp.Some("subject")}
+				d := r.Connect(t).Sender(Named, "x").Prepare(m)
+				d.SendUpTo(160_000)
+				unfinished = append(unfinished, d)
+				time.Sleep(time.Second)
+			}
+			for i, body := range []string{first, second} {
+				unfinished[i].Finish()
+				for _, in := range consumers {
+					in.Expect(body)
+				}
+			}
+		})
+	}
 }
