@@ -108,7 +108,7 @@ func (g *Gate) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	if s := g.senders[l]; s != nil {
 		s.closed = !l.LocalDetached()
 		if g.parking[s] {
-			g.returnParked(s)
+			g.answerClosing(s)
 		}
 	}
 	g.Next.RemoteDetach(l, d)

@@ -110,7 +110,9 @@ func (g *Gate) noteIdle(cl *amqp.Close) *amqp.Error {
 	}
 	g.Lock()
 	if cl != nil {
-		g.ReturnParked()
+		for s := range g.parking {
+			g.answerClosing(s)
+		}
 	}
 	h := g.hold
 	if h == nil || (cl != nil && cl.Error != nil) { // the end of the connection rolls it back

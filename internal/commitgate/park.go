@@ -98,24 +98,30 @@ func (g *Gate) unpark(s *sender) []frame {
 	return frames
 }
 
-// ReturnParked gives the client its parked messages back, because its connection is about to end. g may be nil.
+// ReturnParked releases the parked messages of a client that the router sends away. It detaches no sender, because Proton would then close its
+// connection instead of reconnecting. g may be nil.
 func (g *Gate) ReturnParked() {
 	if g == nil {
 		return
 	}
 	for s := range g.parking {
-		g.returnParked(s)
+		g.releaseParked(s)
 	}
 }
 
-// returnParked releases the parked messages of a sender whose link is about to end. If an outcome cannot report them all, it detaches the
-// sender with an error instead, and the owner lists them as dropped.
-func (g *Gate) returnParked(s *sender) {
+// answerClosing reports the parked messages to a client that closes their sender: by their outcomes, or else by an error in the detach.
+func (g *Gate) answerClosing(s *sender) {
+	if !g.releaseParked(s) {
+		s.link.BeginDetach(errParkedDropped)
+	}
+}
+
+// releaseParked releases a sender's parked messages, unless outcomes cannot report them all. The owner then lists them as dropped.
+func (g *Gate) releaseParked(s *sender) (released bool) {
 	l := s.link
 	owner, isOpen := l.Owner.(Parker)
 	if !isOpen || s.parked.hasPresettled() || s.parked.isInMessage() {
-		l.BeginDetach(errParkedDropped)
-		return
+		return false
 	}
 	for _, m := range s.parked.messages {
 		l.Session.Dispose(amqp.RoleReceiver, m.id, m.id, true, amqp.StateReleased)
@@ -123,6 +129,7 @@ func (g *Gate) returnParked(s *sender) {
 	g.conn.Prepare()
 	owner.RefundParked()
 	g.unpark(s)
+	return true
 }
 
 // watchParked polls while messages are parked. Only the reader can pass frames on, so a barrier wakes it once they have a consumer. If the

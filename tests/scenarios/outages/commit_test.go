@@ -1,6 +1,7 @@
 package outages
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -111,7 +112,11 @@ func TestCommitBesideAnAddressWithoutConsumer(t *testing.T) {
 			client.waiting.Buffer(Text("other"), Presettled)
 			client.commit(0)
 			end(t, client)
-			client.waiting.ExpectDetach(amqp.ErrCondNotFound)
+			if strings.HasSuffix(name, "closes") {
+				client.waiting.ExpectDetach(amqp.ErrCondNotFound)
+			} else if Locked(client.waiting.Conn, func() bool { return client.waiting.PeerDetach != nil }) {
+				t.Error("the sender was detached, which keeps Proton from reconnecting")
+			}
 		})
 	}
 }
