@@ -165,9 +165,9 @@ func (w *writeBehind) copiedBelow(k *core, id queue.ID) queue.Seq {
 	return k.state.ByID(id).Next()
 }
 
-// hasCopy reports whether the message of a delivery is transient, and has been given to the store.
-func (d *delivery) hasCopy(k *core) bool {
-	return !d.durable && k.writesBehind() && d.seq < k.behind.copiedBelow(k, d.l.n.q.ID)
+// hasCopy reports whether the store has been given a copy of a transient message.
+func (w *writeBehind) hasCopy(k *core, n *node, seq queue.Seq) bool {
+	return k.writesBehind() && seq < w.copiedBelow(k, n.q.ID)
 }
 
 // noteSender records that a link has brought a transient message.
