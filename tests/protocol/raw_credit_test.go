@@ -262,7 +262,7 @@ func TestE47ConsumerLeaves(t *testing.T) {
 // RT E50: a receiver that drains.
 func TestE50ReceiverDrains(t *testing.T) {
 	start := func(t *testing.T, credit uint32) (r *rawRouter, p, consumer *rawpeer.Peer, l, in *rawpeer.Link) {
-		r = startRouter(t)
+		r = startRouter(t, withStreams)
 		p, consumer = r.session(t), r.session(t)
 		in = consumer.Receiver("q", credit)
 		l = p.Sender("q")

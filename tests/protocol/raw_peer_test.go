@@ -123,6 +123,9 @@ func withConn(change func(*router.ConnOptions)) func(*rawConfig) {
 	return func(c *rawConfig) { change(&c.conn) }
 }
 
+// withStreams sets the listener's streamMessages, for a peer that watches a message while it arrives (RT F66a).
+func withStreams(c *rawConfig) { c.conn.StreamMessages = true }
+
 // withCapacity sets the listener's linkCapacity.
 func withCapacity(n uint32) func(*rawConfig) {
 	return withConn(func(o *router.ConnOptions) { o.LinkCapacity = n })

@@ -124,7 +124,7 @@ func TestF54ReleasedAndModified(t *testing.T) {
 		})
 	}
 	t.Run("only part was sent", func(t *testing.T) {
-		x := newPair(t, 10, withConn(func(o *router.ConnOptions) { o.MaxFrameSize = 4096 }))
+		x := newPair(t, 10, withConn(func(o *router.ConnOptions) { o.MaxFrameSize = 4096 }), withStreams)
 		b, id := x.out.EncodeParts(rawpeer.Split(rawpeer.DataMessage(300_000), 4000), nil)
 		x.p.Write(b[:len(b)*2/3]...)
 		x.in.NextTransfer()
@@ -192,7 +192,7 @@ func TestF57OutcomeWhileArriving(t *testing.T) {
 		"accepted": amqp.StateAccepted, "rejected": stateRejected, "released": amqp.StateReleased,
 	} {
 		t.Run(name, func(t *testing.T) {
-			x := newPair(t, 10)
+			x := newPair(t, 10, withStreams)
 			b, id := x.out.EncodeParts(rawpeer.Split(payload, 10_000), nil)
 			x.p.Write(b[:len(b)/2]...)
 			f := x.in.NextTransfer()
@@ -261,7 +261,7 @@ func TestF66Abort(t *testing.T) {
 		}
 		name := fmt.Sprint(", settled ", settled)
 		t.Run("before anything is forwarded"+name, func(t *testing.T) {
-			x := newPair(t, 1)
+			x := newPair(t, 1, withStreams)
 			for range 20 {
 				begin(x, rawpeer.DataMessage(1000), 100)
 				abort(x)
@@ -271,7 +271,7 @@ func TestF66Abort(t *testing.T) {
 			good(t, x)
 		})
 		t.Run("with the first frame"+name, func(t *testing.T) {
-			x := newPair(t, 1)
+			x := newPair(t, 1, withStreams)
 			tr := x.out.NextDelivery()
 			tr.Settled = amqp.Some(settled)
 			tr.Aborted = true
@@ -281,7 +281,7 @@ func TestF66Abort(t *testing.T) {
 			good(t, x)
 		})
 		t.Run("while it is forwarded"+name, func(t *testing.T) {
-			x := newPair(t, 2)
+			x := newPair(t, 2, withStreams)
 			begin(x, long, 10_000)
 			x.in.NextTransfer()
 			abort(x)
@@ -293,7 +293,7 @@ func TestF66Abort(t *testing.T) {
 			good(t, x)
 		})
 		t.Run("without credit of the receiver"+name, func(t *testing.T) {
-			x := newPair(t, 0)
+			x := newPair(t, 0, withStreams)
 			begin(x, long, 10_000)
 			x.expectQuiet(t)
 			abort(x)
@@ -304,7 +304,7 @@ func TestF66Abort(t *testing.T) {
 			good(t, x)
 		})
 		t.Run("behind another in the queue"+name, func(t *testing.T) {
-			x := newPair(t, 0)
+			x := newPair(t, 0, withStreams)
 			id := x.out.Send(rawpeer.Message("first"), false)
 			begin(x, long, 10_000)
 			x.expectQuiet(t)
@@ -323,7 +323,7 @@ func TestF66Abort(t *testing.T) {
 			good(t, x)
 		})
 		t.Run("multicast, one without credit"+name, func(t *testing.T) {
-			r := startRouter(t, withDistributions(router.Balanced))
+			r := startRouter(t, withDistributions(router.Balanced), withStreams)
 			before := r.counts()
 			f := r.receiverGroup(t, "multicast/q", 2, 0, 2)
 			p := r.session(t)
@@ -362,7 +362,7 @@ func TestF66Abort(t *testing.T) {
 		// A sender that leaves in the middle of a message aborts it.
 		for _, how := range []string{"detach", "end", "close", "drop"} {
 			t.Run("the sender leaves by "+how+name, func(t *testing.T) {
-				x := newPair(t, 2)
+				x := newPair(t, 2, withStreams)
 				begin(x, long, 10_000)
 				x.in.NextTransfer()
 				switch how {
@@ -392,7 +392,7 @@ func TestF66Abort(t *testing.T) {
 		}
 	}
 	t.Run("with an outcome before the abort", func(t *testing.T) {
-		x := newPair(t, 2)
+		x := newPair(t, 2, withStreams)
 		b, id := x.out.EncodeParts(append(rawpeer.Split(long, 10_000), nil), func(_ int, t *amqp.Transfer) { t.More = true })
 		x.p.Write(b...)
 		d := x.in.NextTransfer().Body.(*amqp.Transfer)

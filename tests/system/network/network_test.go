@@ -373,7 +373,8 @@ listener {
 		in := n.RawPeer(t, n.URL("A"))
 		l := in.Sender("streams")
 		l.AwaitCredit(250)
-		frames, id := l.EncodeParts(rawpeer.Split(rawpeer.Message(strings.Repeat("s", 1<<20)), 16000), nil)
+		marked := amqp.Message{MessageAnnotations: amqp.Map{{Key: amqp.Symbol("x-opt-qd.stream"), Value: int32(1)}}, Body: strings.Repeat("s", 1<<20)}
+		frames, id := l.EncodeParts(rawpeer.Split(marked.Append(nil), 16000), nil)
 		for _, f := range frames[:len(frames)/2] {
 			in.Write(f)
 		}
