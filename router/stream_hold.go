@@ -53,15 +53,24 @@ func (out *outLink) endsOnAbort() bool {
 	return !peer.survivesAbort
 }
 
+// mayHold reports whether there is memory to hold n more bytes of a stream.
+func (c *lockedConn) mayHold(s *stream, n int) bool {
+	if s.hold == heldForConsumer {
+		if c.account.Used.Load() > c.r.budget.IncompleteLimit() { // one client must not use up the memory that protects the others
+			return false
+		}
+		if s.size <= minStreamBacklog && !s.multicast { // a stream that is not held may take as much
+			return c.account.Fits(n)
+		}
+	}
+	return s.size <= maxHeldStream && c.r.budget.HalfFree(n)
+}
+
 // reviewHold ends the hold of a stream that is complete after the piece o, or has become too large. All its bytes then cause backpressure.
 func (c *lockedConn) reviewHold(o *outTransfer, b *batch) {
 	s := o.stream
 	s.stalled = false
-	hasMemory := c.r.budget.HalfFree(o.size())
-	if s.hold == heldForConsumer && c.account.Used.Load() > c.r.budget.IncompleteLimit() {
-		hasMemory = false // one client must not use up the memory that protects the others
-	}
-	if !o.last && s.size <= maxHeldStream && hasMemory {
+	if !o.last && c.mayHold(s, o.size()) {
 		return
 	}
 	s.hold = notHeld
