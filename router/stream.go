@@ -2,9 +2,9 @@ package router
 
 import (
 	"slices"
-	"sync"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/base/bufpool"
 )
 
 // A stream is one copy of a message that is forwarded while it is still arriving (RT 2.10). The connection of its outgoing link
@@ -32,16 +32,16 @@ type stream struct {
 // A chunk is buffered payload of a stream.
 type chunk struct {
 	data   []byte
-	pooled bool // data came from chunkPool
+	pooled *bufpool.Buffer // holds data, or nil
 }
 
-// chunkPool holds the buffers of chunks.
-var chunkPool = sync.Pool{New: func() any { b := make([]byte, 0, 16384); return &b }}
+// chunkSize is the size of a pooled chunk, in bytes.
+const chunkSize = 16384
 
 // appendCopy buffers a copy of p. It extends the last chunk if possible, so that tiny frames do not take a buffer each.
 func (s *stream) appendCopy(p []byte) {
 	if n := len(s.chunks); n > 0 {
-		if k := &s.chunks[n-1]; k.pooled && len(p) <= cap(k.data)-len(k.data) {
+		if k := &s.chunks[n-1]; k.pooled != nil && len(p) <= cap(k.data)-len(k.data) {
 			k.data = append(k.data, p...)
 			return
 		}
@@ -51,22 +51,17 @@ func (s *stream) appendCopy(p []byte) {
 
 // newChunk returns a chunk with a copy of data, in a pooled buffer if data is at most 16 KiB.
 func newChunk(data []byte) chunk {
-	if len(data) > 16384 {
+	if len(data) > chunkSize {
 		return chunk{data: append([]byte(nil), data...)}
 	}
-	b := *chunkPool.Get().(*[]byte)
-	return chunk{data: append(b[:0], data...), pooled: true}
+	buffer := bufpool.Get(chunkSize)
+	return chunk{data: append(buffer.B, data...), pooled: buffer}
 }
 
-// free drops the chunk's data, and returns a pooled buffer to the pool if at least half of its capacity remains.
+// free drops the chunk's data, and returns a pooled buffer to the pool.
 func (k *chunk) free() {
-	if k.pooled {
-		b := k.data[:0]
-		if cap(b) >= 8192 {
-			chunkPool.Put(&b)
-		}
-	}
-	k.data = nil
+	k.pooled.Release()
+	*k = chunk{}
 }
 
 // releaseStreamBytes subtracts the first n buffered bytes of a stream, which were sent or dropped, from the memory charge and the
@@ -252,7 +247,6 @@ func (c *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutDe
 			return false
 		}
 		k.free()
-		s.chunks[0] = chunk{}
 		s.chunks = s.chunks[1:]
 		if last {
 			return true
