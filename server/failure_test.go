@@ -67,9 +67,8 @@ func TestReasonsAreKept(t *testing.T) {
 	}
 	wantEOF(t, nc)
 	want(router.ConnectionRefused, noTLS, func(f router.Failure) bool { return f.Where == "127.0.0.1:0" })
-	if st := r.ListenerStatus("listener/127.0.0.1:0:closed"); st.Refused != 1 {
-		t.Errorf("listener closed: %+v", st)
-	}
+	// The listener counts a refusal after the router has listed it.
+	eventually(t, "the refusal is counted", func() bool { return r.ListenerStatus("listener/127.0.0.1:0:closed").Refused == 1 })
 	if st := r.ListenerStatus("listener/127.0.0.1:" + port(taken.Addr()) + ":taken"); st.LastError != "Address already in use" {
 		t.Errorf("the listener that cannot listen: %+v", st)
 	}
