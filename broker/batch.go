@@ -12,7 +12,7 @@ import (
 // A batch is a set of queue operations that take effect atomically, and the actions that follow once they have.
 type batch struct {
 	ops       []queue.Op
-	copies    []queue.Op // for the store only, after ops; see writeBehind
+	copies    []queue.Op // the operations of writeBehind, which only the store gets, after ops
 	nodes     []*node    // the queues that ops affect; only set for a store batch
 	messages  []queue.Message
 	accepts   []pendingAccept

@@ -288,7 +288,7 @@ func (w *writeBehind) reportLackOfSpace(k *core) {
 // A copier collects the operations of one write.
 type copier struct {
 	ops      []queue.Op
-	size     int64                 // of the messages on disk, in bytes
+	size     int64                 // the bytes that the copies take on disk
 	share    int64                 // the most messages of one queue
 	payloads map[payloadKey]uint64 // the value of queue.Message.Shared for each payload of subscriptions
 	hasMore  bool                  // the bounds of the write have left messages out

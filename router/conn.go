@@ -101,7 +101,7 @@ type remotePeer struct {
 	expectsDelays     bool   // the router has offered delayed delivery at the peer's request
 	traits            clientrule.Traits
 	product           external.Product
-	survivesAbort     bool // its library is known to discard an aborted delivery
+	isProton          bool // see clientrule.Traits.IsProton
 	offersStreamLinks bool // the peer offers streaming links (IR 1.4)
 	trust             gate.Trust
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
@@ -311,7 +311,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		peer.traits = clientrule.TraitsOf(peer.properties)
 		peer.product = external.ProductOf(peer.properties)
 	}
-	peer.survivesAbort = peer.traits.IsProton(o)
+	peer.isProton = peer.traits.IsProton(o)
 	if c.o.Role.OfRouters() {
 		peer.dispatch = peer.isDispatch()
 		for _, p := range peer.properties {

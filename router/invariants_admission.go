@@ -5,7 +5,6 @@ package router
 import (
 	"slices"
 
-	"qdrouter/amqp"
 	"qdrouter/router/internal/gate"
 )
 
@@ -14,20 +13,10 @@ import (
 // peer answers the detach.
 func (k *invariantCheck) checkLinkCounts(c *lockedConn) {
 	var open gate.Links
-	count := func(l *link) {
+	c.forEachLink(func(l *link) {
 		if !l.closed {
 			open.Add(l.tally)
 		}
-	}
-	c.eng.Sessions(func(s *amqp.Session) {
-		s.Links(func(l *amqp.Link) {
-			switch owner := l.Owner.(type) {
-			case *inLink:
-				count(&owner.link)
-			case *outLink:
-				count(&owner.link)
-			}
-		})
 	})
 	if c.peerLinks != open {
 		k.failf(c.Conn, "policy counts the links %v, but %v are open", c.peerLinks, open)

@@ -45,7 +45,7 @@ type suspectLink struct {
 	embedded, external bool     // it leads directly to a queue of such a broker
 	blocked            *Blocked // may be nil
 	awaited            *Conn    // see link.awaitedSender
-	awaitedIsHeld      bool     // its message is held for the consumer, so other messages pass it
+	awaitedIsHeld      bool     // the incomplete message is held for the consumer, so other messages pass it
 	arrived            uint32
 }
 

@@ -258,7 +258,7 @@ func (c *Conn) closeAtShutdown() {
 	connHost{c}.Do(func() {
 		s := &c.out
 		s.interceptors.commits.ReturnParked()
-		if c.HasOpened() && c.o.Incoming && c.servesClients() && c.remote.Load().traits.IsProton(s.eng.Remote) &&
+		if c.HasOpened() && c.o.Incoming && c.servesClients() && c.remote.Load().isProton &&
 			!queuelink.IsRouter(c.remote.Load().properties) {
 			c.closedForReconnect.Store(true)
 			s.eng.Mute()

@@ -50,7 +50,7 @@ func (out *outLink) endsOnAbort() bool {
 	if c.o.StreamMessages {
 		return peer.traits.HangsOnAbort
 	}
-	return !peer.survivesAbort
+	return !peer.isProton // only Proton is known to survive an aborted delivery
 }
 
 // mayHold reports whether there is memory to hold n more bytes of a stream.

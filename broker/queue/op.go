@@ -121,7 +121,7 @@ const (
 // tells whether a section was edited, so a field that a section can set must keep its place.
 type Definition struct {
 	Name    string
-	Durable bool // its messages survive a restart; a crash may lose the latest transient ones
+	Durable bool // the queue's messages survive a restart; a crash may lose the latest transient ones
 
 	// Claims, in a Copy, means that the replica has requested the handover of its queue. In a Live queue, it means that the queue
 	// became live through such a handover, and so has all the source's messages.

@@ -39,20 +39,16 @@ const protonChannelMax = 32767
 
 // AnswersBarrier reports whether the peer with this open answers [amqp.Session.Barrier] behind its buffered messages. Other libraries ignore a
 // session that the server begins, or close the connection.
-func AnswersBarrier(o *amqp.Open) bool { return hasProtonChannelMax(o) }
+func AnswersBarrier(o *amqp.Open) bool { return o.ChannelMax == amqp.Some[uint16](protonChannelMax) }
 
 // IsProton reports whether the client with these traits and this open is Proton C. Qpid JMS has the same channel-max, but has traits.
 // Only Proton is known to survive an aborted delivery. It stops reading at a close with amqp:connection:forced, and then reconnects only
 // when a heartbeat has failed.
-func (t Traits) IsProton(o *amqp.Open) bool { return hasProtonChannelMax(o) && t == Traits{} }
+func (t Traits) IsProton(o *amqp.Open) bool { return AnswersBarrier(o) && t == Traits{} }
 
 // LeavesWithoutClose reports whether the client with this open is sent away without a close frame. Proton would stop reading at the frame,
 // and rhea would report an error to its application. Qpid JMS waits a minute for the frame if its own close is in flight.
 func (t Traits) LeavesWithoutClose(o *amqp.Open) bool {
 	isRhea := !o.ChannelMax.Set && !o.MaxFrameSize.Set && o.Properties.IsNull() // rhea's default open has none of these
 	return t.IsProton(o) || isRhea
-}
-
-func hasProtonChannelMax(o *amqp.Open) bool {
-	return o.ChannelMax == amqp.Some[uint16](protonChannelMax)
 }

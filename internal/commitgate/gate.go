@@ -36,7 +36,7 @@ type Gate struct {
 
 	parking       map[*sender]bool // the senders with parked messages
 	watchesParked bool             // the timer of watchParked runs
-	wakesReader   bool             // its barrier is unanswered
+	wakesReader   bool             // the client has not answered the barrier of pollParked
 }
 
 // A manner is how a client shows that it has sent all messages for which it has credit.

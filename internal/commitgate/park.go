@@ -60,8 +60,8 @@ func (p *parking) isInMessage() bool {
 var errParkedDropped = &amqp.Error{Condition: amqp.ErrCondNotFound,
 	Description: "messages of this sender were not delivered: its link has ended before its address had a consumer"}
 
-// park keeps a sender's frame if its message must wait for a consumer. first says that the frame starts a message. Otherwise it returns the
-// parked frames that must precede this one.
+// park keeps a sender's frame if the message must wait for a consumer. first says that the frame starts a message. If the frame need not
+// wait, park returns the parked frames that must precede it.
 func (g *Gate) park(s *sender, f frame, first bool) (parked bool, earlier []frame) {
 	p := &s.parked
 	if !s.beyond && len(p.frames) == 0 {
@@ -127,7 +127,7 @@ func (g *Gate) releaseParked(s *sender) (released bool) {
 		l.Session.Dispose(amqp.RoleReceiver, m.id, m.id, true, amqp.StateReleased)
 	}
 	g.conn.Prepare()
-	owner.RefundParked()
+	owner.RefundParked() // unpark refunds nothing for a link that is ending
 	g.unpark(s)
 	return true
 }

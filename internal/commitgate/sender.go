@@ -15,7 +15,7 @@ const (
 	None    Credit = iota // it can carry no work, and is ignored
 	Loan                  // one at a time, during a barrier
 	Advance               // its owner keeps what its destination cannot take yet
-	Probe                 // its address has no consumer, so only a barrier gives it credit, which it keeps; see Parker
+	Probe                 // the sender's address has no consumer, so the sender gets credit only at a barrier; see Parker
 )
 
 // A Sender is the Owner of a link on which the peer sends. It is asked with the connection's lock held.
@@ -88,10 +88,16 @@ func (g *Gate) advanceFor(s *sender) amqp.Serial {
 func (s *sender) renew(least int32, size amqp.Serial) (renewed bool) {
 	renewed = s.floor.Diff(s.link.Received()) < min(least, int32(size)) && s.credit() == Advance && !s.isBlocked()
 	if renewed {
-		s.floor, s.advanced = s.link.Received()+size, size
-		s.link.SetFloor(amqp.Some(s.floor))
+		s.advanced = size
+		s.lend(size)
 	}
 	return renewed
+}
+
+// lend gives the sender credit for so many further messages, whatever its owner grants.
+func (s *sender) lend(credit amqp.Serial) {
+	s.floor = s.link.Received() + credit
+	s.link.SetFloor(amqp.Some(s.floor))
 }
 
 func (s *sender) noteLimit(next limit, declares int, open bool) {
@@ -146,14 +152,12 @@ func (s *sender) prepareBarrier(size amqp.Serial) bool {
 	l := s.link
 	s.renew(advance/4, size)
 	if s.credit() == Loan && l.Announced() == 0 && !s.isBlocked() {
-		s.floor = l.Received() + 1
-		l.SetFloor(amqp.Some(s.floor))
+		s.lend(1)
 	}
 	if s.credit() == Probe && l.Announced() == 0 {
 		s.probe = min(max(2*s.probe, 1), maxParked)
 		s.usedProbe = false
-		s.floor = l.Received() + s.probe
-		l.SetFloor(amqp.Some(s.floor))
+		s.lend(s.probe)
 	}
 	s.atBarrier = l.Received() + amqp.Serial(l.Announced())
 	return l.Attached() && l.Announced() > 0 && !l.Choked && !l.Session.Hold

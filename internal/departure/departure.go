@@ -46,10 +46,10 @@ type Peer struct {
 
 // A Plan has the deadlines of a departure, counted from its start.
 type Plan struct {
-	Settle   time.Duration // for the client to finish its work
+	Settle   time.Duration // the deadline for the client to finish its work
 	Transact time.Duration // replaces Settle while a transaction has not reached its commit, if it is later
-	Limit    time.Duration // for a commit that has started, and for messages that keep arriving
-	Reason   string        // for the close frame; with "", Proton and rhea get no frame, and a half-close follows
+	Limit    time.Duration // the deadline for a commit that has started, and for messages that keep arriving
+	Reason   string        // the description in the close frame; with "", Proton and rhea get no frame, and a half-close follows
 }
 
 // Within returns the plan of a departure that must end after limit. It leaves the last quarter to the steps that follow the close.
@@ -95,7 +95,7 @@ const (
 type Departure struct {
 	Plan
 	Host     Host
-	Farewell string // for the close frame, if the plan has no reason
+	Farewell string // the description in the close frame, if the plan has no reason
 	Closed   func() // called within Do, when the client is sent away
 
 	phase      phase
@@ -109,7 +109,7 @@ type Departure struct {
 // activity is the state of a connection at one moment.
 type activity struct {
 	working     bool // a session has messages to settle or a transaction to finish, and does not wait in a held commit
-	transacting bool // such a session uses transactions
+	transacting bool // a working session uses transactions
 	committing  bool // a coordinator owes an answer
 	sending     bool // a message of the client has no outcome yet
 	arriving    bool // or lacks its last frame
