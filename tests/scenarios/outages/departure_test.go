@@ -231,7 +231,7 @@ func TestDrainKeepsAnEdgeRouterReachable(t *testing.T) {
 		mayMiss int
 	}{
 		{"all", 0, 1}, {"all", 100 * time.Millisecond, 1}, {"work", 0, 1},
-		{"work", 100 * time.Millisecond, 7}, {"work", time.Second, 30}, // new work is released while the last is finished
+		{"work", 100 * time.Millisecond, 5}, {"work", time.Second, 30}, // new work is released while the last is finished
 	} {
 		Simulated(t, fmt.Sprint(tt.address, " ", tt.work), func(t *Simulation) {
 			multicast := Section("address", Attributes{"prefix": "all", "distribution": "multicast"})
