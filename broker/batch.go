@@ -12,8 +12,9 @@ import (
 // A batch is a set of queue operations that take effect atomically, and the actions that follow once they have.
 type batch struct {
 	ops       []queue.Op
-	copies    []queue.Op // the operations of writeBehind, which only the store gets, after ops
-	nodes     []*node    // the queues that ops affect; only set for a store batch
+	withheld  map[messageKey]bool // the messages whose removal in ops reaches the store through writeBehind instead
+	copies    []queue.Op          // the operations of writeBehind, which only the store gets, after ops
+	nodes     []*node             // the queues that ops affect; only set for a store batch
 	messages  []queue.Message
 	accepts   []pendingAccept
 	settles   []pendingSettle
@@ -59,6 +60,16 @@ func (b *batch) needsSync() bool {
 		slices.ContainsFunc(b.ops, func(op queue.Op) bool { return op.Kind != queue.Dequeue })
 }
 
+// opsForStore returns the operations that the store commits for the batch.
+func (b *batch) opsForStore() []queue.Op {
+	ops := slices.Clip(b.ops)
+	if len(b.withheld) > 0 {
+		isWithheld := func(op queue.Op) bool { return op.Kind == queue.Dequeue && b.withheld[messageKey{op.Queue, op.Seq}] }
+		ops = slices.DeleteFunc(slices.Clone(ops), isWithheld)
+	}
+	return append(ops, b.copies...)
+}
+
 // newMessage allocates a message that lives as long as the batch. Pointers returned earlier stay valid.
 func (b *batch) newMessage() *queue.Message {
 	if len(b.messages) == cap(b.messages) {
@@ -70,6 +81,7 @@ func (b *batch) newMessage() *queue.Message {
 
 // reset empties a finished batch for reuse.
 func (b *batch) reset() {
+	b.withheld = nil
 	b.copies = nil
 	clear(b.ops)
 	clear(b.nodes)
@@ -223,7 +235,7 @@ func (k *core) submitBatches() bool {
 		k.storeBatch = k.newBatch()
 		k.progress.pending++
 		if done := func(err error) { k.commits.add(b, err) }; b.needsSync() {
-			k.store.Apply(append(slices.Clip(b.ops), b.copies...), done)
+			k.store.Apply(b.opsForStore(), done)
 		} else {
 			k.store.ApplyLazily(b.ops, done) // a sync now would only delay the next sender's commit
 		}

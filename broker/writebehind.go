@@ -76,9 +76,35 @@ func (w *writeBehind) prepareBatches(k *core) {
 	if k.committingTxns > 0 {
 		return
 	}
-	if ops := k.storeBatch.ops; (w.noteArrivals(k, ops) && slices.ContainsFunc(ops, mayHaveSuccessor)) || w.due {
+	if ops := k.storeBatch.ops; w.noteArrivals(k, ops) && slices.ContainsFunc(ops, mayHaveSuccessor) {
+		w.takeRemovals(k, k.storeBatch)
+		w.due = true
+	}
+	if w.due {
 		w.write(k)
 	}
+}
+
+// takeRemovals makes a store batch's removals of copies wait for the write that has their successors, like those of a memory batch.
+func (w *writeBehind) takeRemovals(k *core, b *batch) {
+	b.withheld = map[messageKey]bool{}
+	for _, op := range b.ops {
+		if mayHaveSuccessor(op) && w.concernsCopy(k, &op) {
+			key := messageKey{op.Queue, op.Seq}
+			w.changes[key] = op
+			b.withheld[key] = true
+		}
+	}
+}
+
+// concernsCopy reports whether the message of an operation is transient, and has been given to the store.
+func (w *writeBehind) concernsCopy(k *core, op *queue.Op) bool {
+	q := k.state.ByID(op.Queue)
+	if q == nil || op.Seq >= w.copiedBelow(k, op.Queue) {
+		return false
+	}
+	m, exists := q.Get(op.Seq)
+	return exists && !m.Durable
 }
 
 // mayHaveSuccessor reports whether op removes a message that the same batch may move or replace. A crash must leave one of the two.
@@ -144,11 +170,8 @@ func (w *writeBehind) noteRedeliveries(k *core, ops []queue.Op) {
 	}
 	for i := range ops {
 		op := &ops[i]
-		if op.Kind != queue.Redeliver || op.Seq >= w.copiedBelow(k, op.Queue) {
-			continue
-		}
 		key := messageKey{op.Queue, op.Seq}
-		if m, ok := k.state.ByID(op.Queue).Get(op.Seq); ok && !m.Durable && w.changes[key].Kind != queue.Dequeue {
+		if op.Kind == queue.Redeliver && w.concernsCopy(k, op) && w.changes[key].Kind != queue.Dequeue {
 			w.changes[key] = *op
 		}
 	}

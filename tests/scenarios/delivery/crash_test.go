@@ -117,6 +117,25 @@ func TestCrashDuringALargeMoveLosesNothing(t *testing.T) {
 	})
 }
 
+// QUEUE 9.8: a durable message makes the rest of a move use the store at once, while earlier messages still wait to be written.
+func TestCrashAfterAMixedMoveLosesNothing(t *testing.T) {
+	t.Parallel()
+	Simulate(t, time.Millisecond, func(t *Simulation) {
+		t.DiskLatency = 100 * time.Millisecond
+		r := startWithTransientBacklog(t)
+		out := r.Connect(t).Sender(Named, "q")
+		out.Put(slices.Repeat([]*amqp.Message{Text(LargeBody(1 << 20))}, 24)...)
+		out.Put(Durable("durable"), Text("last"))
+		time.Sleep(10 * time.Second)
+		r.Agent(t).Must("MOVE", "queue", "q", Attributes{"to": "other"})
+		crashAfter(0, r)
+		s := r.Connect(t)
+		if got := Bodies(slices.Concat(s.Receiver("q").Drain(100), s.Receiver("other").Drain(100))); !slices.Contains(got, "last") {
+			t.Error("the last message is in neither queue")
+		}
+	})
+}
+
 // QUEUE 9.8: the consumer's router remembers an acknowledgement until the copy is removed from the disk.
 func TestCrashRepeatsNoAcknowledgedCopy(t *testing.T) {
 	t.Parallel()
