@@ -2,7 +2,6 @@ package router
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -97,10 +96,7 @@ func (s *ExternalShard) updateHost() {
 	}
 	switch online := !s.closed && s.isDecided() && s.facts().WhyShared() == ""; {
 	case online && s.host == "":
-		node := fmt.Sprintf("%q %q %q", s.conn.ContainerID(), q.address(), q.name())
-		for number := 0; s.host == "" || all.byHost[s.host] != nil; number++ {
-			s.host = queuelink.ExternalHost(q.r.opts.ID, s.conn.brokerName(), q.forSenders(), node, number)
-		}
+		s.host = s.newHost()
 		all.byHost[s.host] = s
 		q.r.catalog.SetShard(q.name(), s.host, catalogConn{s.conn}, true)
 	case !online && s.host != "":
@@ -192,62 +188,6 @@ func (s *ExternalShard) Status() ExternalStatus {
 		status.SharedReason = "clients"
 	}
 	return status
-}
-
-// attachPrivate attaches a private link for the attach a of a broker link.
-func (s *ExternalShard) attachPrivate(x *brokerLink, a *amqp.Attach) (*Link, *amqp.Error) {
-	if x.queue != s.q.name() || a.Role != s.q.opts.Attach.Role { // policy has checked only that name
-		return nil, errNoRoute
-	}
-	onward, refusal := s.conn.product().Translate(s.q.opts.Attach, a.Source)
-	if refusal != nil {
-		return nil, refusal
-	}
-	if s.refusal != nil {
-		return nil, external.Outage(s.refusal)
-	}
-	onward.Name = privateLinkPrefix + RandomName()
-	session := func(c *lockedConn) (*session, error) { return c.routedSession(x.binding.client.sess) }
-	l, err := (&Core{s.q.r}).attachInSession(s.conn, session, onward, x)
-	switch err {
-	case nil:
-		s.links++
-		x.lastHop = s
-		return l, nil
-	case errAttachSize:
-		return nil, errAttachTooLong
-	case errConnGone:
-		return nil, errLinkLost
-	}
-	return nil, s.noteLimit(&amqp.Error{Description: err.Error()})
-}
-
-// readAnswer returns the broker's answer to a private link in the form for other routers.
-func (s *ExternalShard) readAnswer(x *brokerLink, a *amqp.Attach) (*amqp.Attach, *amqp.Error) {
-	x.link.noteTerms(a)
-	answer := &amqp.Attach{Source: a.Source, Target: a.Target, MaxMessageSize: a.MaxMessageSize}
-	if s.q.opts.RejectInDoubt {
-		answer.OfferedCapabilities = amqp.AppendSymbol(nil, queuelink.RejectInDoubt)
-	}
-	return answer, external.CheckAnswer(x.binding.requested, a.Source)
-}
-
-// readEnd returns the error for the binding of a private link that the broker has refused or ended (QUEUE 12.5).
-func (s *ExternalShard) readEnd(x *brokerLink, err *amqp.Error) *amqp.Error {
-	if x.up || s.closed {
-		return external.Outage(err)
-	}
-	switch s.conn.product().BlameOf(err, !s.q.forSenders(), x.binding.requested) {
-	case external.OfClient:
-		return err
-	case external.OfLimit:
-		return s.noteLimit(err)
-	}
-	if s.refusal == nil {
-		s.refusal = err
-		s.q.r.after(refusalPause, s.probeQueue)
-	}
-	return external.Outage(err)
 }
 
 // noteLimit handles a limit on the broker's links.

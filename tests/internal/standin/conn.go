@@ -2,6 +2,7 @@ package standin
 
 import (
 	"bufio"
+	"cmp"
 	"io"
 	"net"
 	"time"
@@ -103,12 +104,19 @@ func (c *conn) write(bytes []byte) {
 
 func (c *conn) handle(f rawpeer.Frame) {
 	s := c.sessions[f.Channel]
+	switch f.Body.(type) {
+	case *amqp.Open, *amqp.Close, *amqp.Begin:
+	default:
+		if s == nil { // the frame has crossed the broker's end of its session
+			return
+		}
+	}
 	switch p := f.Body.(type) {
 	case *amqp.Open:
 		c.frameSize = int(min(p.MaxFrameSize.Or(maxFrameSize), maxFrameSize))
 		properties := amqp.Map{{Key: amqp.Symbol("product"), Value: c.broker.Product}, {Key: amqp.Symbol("version"), Value: "4.0.0"}}
 		c.write(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, &amqp.Open{
-			ContainerID: c.broker.Name, MaxFrameSize: amqp.Some[uint32](maxFrameSize),
+			ContainerID: cmp.Or(c.broker.Container, c.broker.Name), ChannelMax: amqp.Some(c.broker.Sessions - 1), MaxFrameSize: amqp.Some[uint32](maxFrameSize),
 			IdleTimeout: amqp.Some(uint32(idleTimeout.Milliseconds() / 2)), Properties: amqp.AppendValue(nil, properties),
 		}))
 	case *amqp.Close:

@@ -164,14 +164,32 @@ func (l *link) receive(id uint32, settled bool) {
 				other.deliver(&message{Message: l.broker.node(strings.TrimPrefix(m.Properties.To.V, "/queues/")).describe()})
 			}
 		}
+	case n.Forbidden != "" && m.Body == n.Forbidden:
+		l.refuseMessage()
 	case n.Outcome != nil:
 		outcome = n.Outcome
 	default:
 		n.store(m)
 	}
-	if !settled && !l.node.Mute {
-		l.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: id, Settled: true, State: outcome})
+	confirm := func() {
+		if !settled && !l.node.Mute && !l.ended {
+			l.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: id, Settled: true, State: outcome})
+		}
 	}
+	if l.node.Delay > 0 {
+		time.AfterFunc(l.node.Delay, func() { l.broker.do(confirm) })
+	} else {
+		confirm()
+	}
+}
+
+func (l *link) refuseMessage() {
+	if !l.node.EndsSession {
+		l.detach(ErrForbidden)
+		return
+	}
+	l.session.end()
+	l.write(amqp.AppendFrame(nil, amqp.FrameAMQP, l.channel, &amqp.End{Error: ErrForbidden}))
 }
 
 func (l *link) wants(m *message) bool {

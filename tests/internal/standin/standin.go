@@ -21,9 +21,14 @@ const (
 	RabbitMQ = "RabbitMQ"
 )
 
+// ErrForbidden is the error for [Settings.Forbidden].
+var ErrForbidden = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "this message is forbidden"}
+
 // Options describe a broker.
 type Options struct {
 	Name          string // of its host and container
+	Container     string // the container id, if it is not Name
+	Sessions      uint16 // the most of one connection; 0 = no limit
 	Port          int
 	Product       string
 	CreatesTopics bool     // a missing node becomes a topic, unless the attach has the capability queue
@@ -37,14 +42,17 @@ type Settings struct {
 	DeliveryLimit  int           // a message that returns more often, for any reason, is dropped
 	Lock           time.Duration // an unsettled message returns after this time
 	MaxConsumers   int
-	MaxMessageSize uint64      // stated to senders
-	Blocks         bool        // senders get no more credit, as at a full address of Artemis
-	Outcome        amqp.Raw    // answers each message instead of storing it, as a full queue of RabbitMQ does
-	Mute           bool        // messages are stored without an answer
-	Refusal        *amqp.Error // of each new link
-	IgnoresSource  bool        // selectors and browsers are neither applied nor confirmed
-	IgnoresEcho    bool        // a request for a flow gets none
-	StaleEchoes    int         // so many of those requests get the answer to an earlier drain instead
+	MaxMessageSize uint64        // stated to senders
+	Blocks         bool          // senders get no more credit, as at a full address of Artemis
+	Outcome        amqp.Raw      // answers each message instead of storing it, as a full queue of RabbitMQ does
+	Mute           bool          // messages are stored without an answer
+	Refusal        *amqp.Error   // of each new link
+	Forbidden      string        // a message with this body ends its link with [ErrForbidden]
+	EndsSession    bool          // such a message ends its whole session instead, as at RabbitMQ
+	Delay          time.Duration // between storing a message and confirming it
+	IgnoresSource  bool          // selectors and browsers are neither applied nor confirmed
+	IgnoresEcho    bool          // a request for a flow gets none
+	StaleEchoes    int           // so many of those requests get the answer to an earlier drain instead
 }
 
 // Stats describe a node. A message is shown as its body.
