@@ -62,11 +62,13 @@ type queueBinding struct {
 	places    linePlaces     // of a client's sender
 	leavingState
 	subscriberState
-	host          queuelink.Host  // to which a relay leads, or at which a creator keeps its temporary node
-	moved         bool            // the creator has had another host
-	relaysCreator bool            // the relay leads the link that keeps a temporary node in existence
-	browser       *browser        // nil for any other link
-	anonymous     *anonymousRoute // of an anonymous sender
+	pathState
+	terms         queuelink.PrivateTerms // for the next private link
+	host          queuelink.Host         // to which a relay leads, or at which a creator keeps its temporary node
+	moved         bool                   // the creator has had another host
+	relaysCreator bool                   // the relay leads the link that keeps a temporary node in existence
+	browser       *browser               // nil for any other link
+	anonymous     *anonymousRoute        // of an anonymous sender
 }
 
 // isClosed reports whether the client no longer uses the binding.
@@ -109,6 +111,7 @@ func (r *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p 
 	l.binding, b.pendingAttach = b, a.Clone()
 	if l.out != nil && a.Source != nil {
 		b.requested, b.attachedAt = queueSourceOptions(a.Source), time.Now().UnixNano()
+		b.terms.Priorities = queuelink.ParsePrivateTerms(a.Properties).Priorities
 	}
 	b.near().prepare(a, b.name)
 	return b

@@ -71,6 +71,9 @@ func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 	where := amqp.Some(queuelink.Address{Host: host, Queue: b.name}.String())
 	c := b.client.conn
 	user := queuelink.UserProperties(c.quotaUser())
+	if b.External {
+		user = b.terms.AddTo(user)
+	}
 	if b.isSender() {
 		if b.Kind == bindstate.Creator {
 			user = b.client.topicClient(nil, queuelink.Create).Properties(b.client.conn.quotaUser())

@@ -35,7 +35,7 @@ func (b *queueBinding) browses() bool {
 	return b.requested != nil && b.requested.DistributionMode == "copy" && !b.Topic
 }
 
-// withoutRepeats leaves a browser one router for each queue that several routers are connected to.
+// withoutRepeats leaves a browser one router of those whose brokers have the same container id and address, also at different endpoints.
 func (b *queueBinding) withoutRepeats(hosts []queuelink.Host) []queuelink.Host {
 	if !b.External || !b.browses() {
 		return hosts
@@ -62,12 +62,31 @@ func (b *queueBinding) inTurn(hosts []queuelink.Host) []queuelink.Host {
 	return slices.Concat(hosts[first:], hosts[:first])
 }
 
-// externalCapabilities returns those that the reply to an attach offers. Only a relay passes on the broker's. far may be nil.
+// externalCapabilities returns those that the reply to an attach offers. A relay passes on the broker's, and a sender is offered delayed
+// delivery if all its brokers have that. far may be nil.
 func (b *queueBinding) externalCapabilities(far *amqp.Attach) amqp.Raw {
-	if far == nil || b.Kind != bindstate.Relay {
-		return nil
+	if b.Kind == bindstate.Relay {
+		return far.OfferedCapabilities
 	}
-	return far.OfferedCapabilities
+	delays := func(x *brokerLink) bool { return x.delays }
+	lacksDelays := func(x *brokerLink) bool { return x.up && !x.delays }
+	isDesired := b.pendingAttach.DesiredCapabilities.HasSymbol(queuelink.DelayedDelivery)
+	if isDesired && slices.ContainsFunc(b.links, delays) && !slices.ContainsFunc(b.links, lacksDelays) {
+		return amqp.AppendValue(nil, []amqp.Symbol{queuelink.DelayedDelivery})
+	}
+	return nil
+}
+
+// notePrivateEnd records what the unwanted end of a private link means for the binding's next link.
+func (x *brokerLink) notePrivateEnd(err *amqp.Error) {
+	switch b := x.binding; {
+	case !x.private || x.retired || b.Kind == bindstate.Relay:
+	case !x.up:
+		b.noteFailedPath(x.host)
+	case b.isSender():
+		defer b.client.conn.lock().unlock()
+		b.terms.Isolated = external.RefusalIn(err) != nil && b.kept.Len() > 0
+	}
 }
 
 // errBrowseEnded ends a browser whose private link has, because the next one would start at the head of the queue.

@@ -50,6 +50,7 @@ func (b *queueBinding) continueFlushing() {
 		b.Topic, b.Template, hosts = q.IsTopic(), q.Template, d.OnlineHosts(q, b.name, true)
 		b.External = q.IsExternal()
 		b.setExternal()
+		hosts = b.choosePaths(hosts)
 		b.useShards(q)
 	}
 	b.endLinksExcept(hosts)

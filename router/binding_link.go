@@ -37,6 +37,7 @@ type brokerLink struct {
 	// For a private link.
 	lastHop        *ExternalShard // set if its connection is that of the broker
 	rejectsInDoubt bool
+	delays         bool // the broker offers delayed delivery
 
 	// For resumption.
 	serial       uint64 // see queuelink.LinkID
@@ -87,6 +88,7 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	x.clientRouter, x.moved, x.carriesClaims = named.Router, named.Moved, named.Claims
 	link, err := x.attach(to, a)
 	if err != nil {
+		x.notePrivateEnd(err)
 		b.linkFailed(err)
 		return
 	}
@@ -137,6 +139,8 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		}
 	}
 	x.rejectsInDoubt = a.OfferedCapabilities.HasSymbol(queuelink.RejectInDoubt)
+	x.delays = a.OfferedCapabilities.HasSymbol(queuelink.DelayedDelivery)
+	delete(b.failedPaths, x.host)
 	if b.revealsForbiddenTopic(a) {
 		b.fail(gate.ErrUnauthorized)
 		return
@@ -225,6 +229,7 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 		return
 	}
 	x.failure = err
+	x.notePrivateEnd(err)
 	if x.farewell == nil && x.mayResume() {
 		x.farewell = errPathLost
 	}

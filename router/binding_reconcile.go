@@ -145,7 +145,7 @@ func (b *queueBinding) useHosts(q *directory.Name) {
 	} else {
 		b.useShards(q)
 		hosts := b.r.catalog.OnlineHosts(q, b.name, b.isSender())
-		b.useBrokerLinks(b.inTurn(b.withoutRepeats(hosts)))
+		b.useBrokerLinks(b.choosePaths(hosts))
 	}
 }
 
@@ -177,14 +177,13 @@ func (b *queueBinding) endLinksExcept(hosts []queuelink.Host) {
 	for _, x := range slices.Clone(b.links) {
 		if err := b.r.catalog.FailureOfHost(x.host, hosts); err != nil {
 			x.abandon(err)
-		} else if !slices.Contains(hosts, x.host) {
-			x.retire()
+		} else {
+			x.yieldTo(hosts)
 		}
 	}
 }
 
-// attachTo attaches a broker link to each of the hosts that has none, unless a retry is pending. A host that has come online ends that
-// pause.
+// attachTo attaches a broker link to each of the hosts that has none, unless a retry is pending. A new host ends that pause.
 func (b *queueBinding) attachTo(hosts []queuelink.Host) {
 	if b.retry != nil && slices.ContainsFunc(hosts, func(h queuelink.Host) bool { return !slices.Contains(b.hosts, h) }) {
 		b.retry.Stop()

@@ -2,6 +2,8 @@ package router
 
 import (
 	"fmt"
+	"net/netip"
+	"os"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -15,9 +17,37 @@ func (s *ExternalShard) newHost() (host queuelink.Host) {
 	q := s.q
 	node := fmt.Sprintf("%q %q %q", s.conn.ContainerID(), q.address(), q.name())
 	for number := 0; host == "" || q.r.external.byHost[host] != nil; number++ {
-		host = queuelink.ExternalHost(q.r.opts.ID, s.conn.brokerName(), q.forSenders(), node, number)
+		host = queuelink.ExternalHost(q.r.opts.ID, s.conn.brokerName(), q.forSenders(), node, s.conn.brokerEndpoint(), number)
 	}
 	return host
+}
+
+// brokerEndpoint describes where a connector has reached its broker, or returns "" for an incoming connection. A loopback address, or an
+// address at an edge router's site, may mean another broker on another machine, so the result then names this machine.
+func (c *Conn) brokerEndpoint() string {
+	reached, err := netip.ParseAddrPort(c.o.Endpoint)
+	if err != nil {
+		return ""
+	}
+	var machine string
+	if reached.Addr().IsLoopback() || c.r.opts.Mode == Edge {
+		machine, _ = os.Hostname()
+	}
+	return fmt.Sprintf("%q %q %q %v", machine, c.o.Host, c.o.Hostname, reached)
+}
+
+// privateSession returns the session for a private link of the client's session near (QUEUE 12.8). A broker may refuse a message by ending
+// its session, so senders are kept apart from consumers, unless a transaction may need both beside its coordinator.
+func (c *lockedConn) privateSession(near *session, sends, isolated bool) (*session, error) {
+	switch mayTransact := c.r.linkRoutes.hadCoordinator.Load() && !c.product().RefusesBySession; {
+	case mayTransact:
+		return c.routedSession(near)
+	case isolated:
+		return c.pairedSession(near, forSuspects)
+	case sends:
+		return c.pairedSession(near, forSenders)
+	}
+	return c.pairedSession(near, forConsumers)
 }
 
 // attachPrivate attaches a private link for the attach a of a broker link.
@@ -33,7 +63,11 @@ func (s *ExternalShard) attachPrivate(x *brokerLink, a *amqp.Attach) (*Link, *am
 		return nil, external.Outage(s.refusal)
 	}
 	onward.Name = privateLinkPrefix + RandomName()
-	session := func(c *lockedConn) (*session, error) { return c.routedSession(x.binding.client.sess) }
+	terms := queuelink.ParsePrivateTerms(a.Properties)
+	onward.Properties = queuelink.PrivateTerms{Priorities: terms.Priorities}.AddTo(nil)
+	session := func(c *lockedConn) (*session, error) {
+		return c.privateSession(x.binding.client.sess, s.q.forSenders(), terms.Isolated)
+	}
 	l, err := (&Core{s.q.r}).attachInSession(s.conn, session, onward, x)
 	switch err {
 	case nil:
@@ -52,14 +86,30 @@ func (s *ExternalShard) attachPrivate(x *brokerLink, a *amqp.Attach) (*Link, *am
 func (s *ExternalShard) readAnswer(x *brokerLink, a *amqp.Attach) (*amqp.Attach, *amqp.Error) {
 	x.link.noteTerms(a)
 	answer := &amqp.Attach{Source: a.Source, Target: a.Target, MaxMessageSize: a.MaxMessageSize}
+	var offered []amqp.Symbol
 	if s.q.opts.RejectInDoubt {
-		answer.OfferedCapabilities = amqp.AppendSymbol(nil, queuelink.RejectInDoubt)
+		offered = append(offered, queuelink.RejectInDoubt)
+	}
+	if s.q.forSenders() && s.conn.offers(queuelink.DelayedDelivery) {
+		offered = append(offered, queuelink.DelayedDelivery)
+	}
+	if offered != nil {
+		answer.OfferedCapabilities = amqp.AppendValue(nil, offered)
 	}
 	return answer, external.CheckAnswer(x.binding.requested, a.Source)
 }
 
+// offers reports whether the peer's open has offered a capability.
+func (c *Conn) offers(capability amqp.Symbol) bool {
+	defer c.unlock()
+	return c.lock().eng.Remote.OfferedCapabilities.HasSymbol(capability)
+}
+
 // readEnd returns the error for the binding of a private link that the broker has refused or ended (QUEUE 12.5).
 func (s *ExternalShard) readEnd(x *brokerLink, err *amqp.Error) *amqp.Error {
+	if x.up && s.q.forSenders() {
+		return external.EndOfSender(err)
+	}
 	if x.up || s.closed {
 		return external.Outage(err)
 	}

@@ -108,10 +108,10 @@ func (k *invariantCheck) checkExternalShards() {
 			k.require(!x.private || !x.full.Load() || !pauseIsOver, b, "an external shard must be marked as full only for a pause after a rejection")
 		}
 		b.client.conn.lock()
-		polling += oneIf(b.client.direct != nil && b.client.direct.polls)
+		polling += oneIf(b.client.direct != nil && b.client.direct.polling.dueAt != 0)
 		b.client.conn.unlock()
 	}
-	k.require(polling <= k.external.polls, "external queues", "a consumer that polls its shards must have a timer")
+	k.require(polling <= int(k.shardPolls.Load()), "external queues", "a consumer that polls its shards must have a timer")
 }
 
 // checkShardTurns follows the references between a connection's consumers, its transactions and their turns, in both directions.

@@ -147,6 +147,7 @@ type ConnOptions struct {
 	Listener string // configured host:port of the listener, for log lines
 	Hostname string // sent in our open; connectors only (CFG L8)
 	Broker   string // name of the embedded broker, if the peer is one
+	Endpoint string // ip:port that the socket has reached; connectors only
 
 	ContainerID string // sent in our open instead of the router's id; not between routers
 

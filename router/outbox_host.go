@@ -7,6 +7,7 @@ import (
 	"qdrouter/internal/directory"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/external"
 	"qdrouter/router/internal/outbox"
 	"qdrouter/router/internal/txn"
 )
@@ -48,7 +49,7 @@ func (x *brokerLink) Ended() bool { return x.ended }
 func (x *brokerLink) Loss() outbox.Loss {
 	b := x.binding
 	if x.private {
-		return outbox.Loss{Host: x.host, Final: true, Repeat: !x.rejectsInDoubt, Cause: x.failure}
+		return outbox.Loss{Host: x.host, Final: true, Repeat: !x.rejectsInDoubt, Cause: x.failure, Refusal: external.RefusalIn(x.failure)}
 	}
 	loss := outbox.Loss{Host: x.host, OtherShards: x.isAnotherShard()}
 	if x.inquiry != nil {

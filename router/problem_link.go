@@ -61,7 +61,7 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 	s.embedded, s.external = l.direct != nil && !l.direct.external, l.direct != nil && l.direct.external
 	s.awaited, s.arrived = l.awaitedSender()
 	s.awaitedIsHeld = s.awaited != nil && l.out.queue.at(0).isHeldForConsumer()
-	suspect = s.blocked != nil || s.awaited != nil || (s.isConsumer() && (l.counts.Rejected >= minRejections || len(l.out.ignored) > 0))
+	suspect = s.blocked != nil || s.awaited != nil || (s.isConsumer() && (l.counts.Rejected >= minRejections || len(l.out.ignored) > 0 || s.omitsShards()))
 	l.conn.unlock()
 	if !suspect {
 		l.watch = nil
@@ -77,6 +77,11 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 
 // isConsumer reports whether the link leads to a consumer that no embedded broker judges.
 func (s *suspectLink) isConsumer() bool { return s.l.out != nil && !s.embedded }
+
+// omitsShards reports whether the link is a transacted consumer that cannot use all the shards of its external queue.
+func (s *suspectLink) omitsShards() bool {
+	return s.external && s.l.out != nil && s.l.out.omitsShards.Load()
+}
 
 // causedBy returns a problem of the link's address that the peer of c causes. Only operators may read it.
 func (s *suspectLink) causedBy(c *Conn, kind problem.Kind, severity problem.Severity, format string, args ...any) problem.Problem {
@@ -98,6 +103,10 @@ func (s *suspectLink) judgeConsumer(raise problem.Raise) {
 	if s.isConsumer() && i.Rejected >= max(minRejections, 9*i.Accepted) {
 		raise(s.blame(problem.ConsumerRejects, problem.Warning, "Address %s: %s %v has rejected %d of %d messages",
 			name, c.peerNoun(), c.problemPeer(), i.Rejected, i.Rejected+i.Accepted))
+	}
+	if s.omitsShards() {
+		raise(s.blame(problem.ShardsOmitted, problem.Warning,
+			"Address %s: Consumer %v uses transactions, and so gets messages only from the shards on its coordinator's connection", name, c.problemPeer()))
 	}
 	if len(i.IgnoredRequests) > 0 {
 		raise(s.blame(problem.RequestIgnored, problem.Warning, "Address %s: Consumer %v has made a request (%s) that has no effect, because %[1]s is not a queue or topic",

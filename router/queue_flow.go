@@ -25,7 +25,7 @@ type directEnd struct {
 	browses  bool // its consumer would not get a released message again
 	relay    bool // the client is at another router
 	external bool // the queue is an external broker's
-	polls    bool // see pollShards
+	polling  shardPolling
 
 	browser *browser // nil for any other link
 	shards  shardState
@@ -66,8 +66,9 @@ type brokerFlow struct {
 	routed  uint32      // deliveries that in has routed here; guarded by in's connection
 
 	// For chooseLink, guarded by in's connection.
-	inBatch  int32 // deliveries that the current read or resend has routed here, which out.credit does not show yet
-	hadAmple bool  // out has had more than scarceCredit
+	inBatch    int32 // deliveries that the current read or resend has routed here, which out.credit does not show yet
+	hadAmple   bool  // out has had more than scarceCredit
+	creditWait creditWait
 
 	carriesClaims bool // its attach has announced claims, of this router or of one whose link it relays
 
@@ -186,6 +187,9 @@ func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 // exhausted reports whether every shard has used or drained the credit that it was offered.
 func (d *directEnd) exhausted() bool {
 	for _, x := range d.links {
+		if x.share.Yielding && d.dividesCredit() && !x.paused.Load() { // the next path has had no credit yet
+			return false
+		}
 		if (x.unusedOffer() > 0 && !(x.share.Overdue && d.dividesCredit())) || (d.browser != nil && (d.paused || x.paused.Load())) {
 			return false
 		}
@@ -374,6 +378,9 @@ func (d *directEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
 		if best == nil || load < least {
 			best, least = x, load
 		}
+	}
+	if best.isPrivate() {
+		return d.cheaperThan(best)
 	}
 	return best
 }

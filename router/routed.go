@@ -42,6 +42,7 @@ type routedConn struct {
 	closingTargets int                   // the closing routedTargets that lead to it
 	subscribers    map[string]*linkChain // the routed durable subscribers that lead to this connection, by name
 	trials         addressTrials
+	coordinators   []*linkPair // a client's links to external coordinators; may include ended ones
 
 	coordinates       atomic.Bool  // the router has attached a link to the peer's coordinator
 	routesCoordinator atomic.Bool  // the peer has attached a routed link to a coordinator, whose transactions the router does not know
@@ -60,7 +61,7 @@ type linkPair struct {
 	out           *outLink
 	owningAddr    string         // as management shows it (RT 6.1)
 	toCoordinator bool           // the link leads to a transaction coordinator
-	broker        queuelink.Host // the connection to that; guarded by that of in
+	broker        queuelink.Host // the connection to the coordinator's broker; the core sets it with the connection of in locked
 	toConsumer    bool           // out is the near half
 	anonymous     bool           // in is an anonymous link, which has no pair and gets the router's credit; see routedTarget
 

@@ -280,6 +280,9 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 	near.l.Attach(reply)
 	s.unlock()
 	x.answered, x.refused = true, refused
+	if near.pair != nil && !refused {
+		x.r.followCoordinator(near.pair)
+	}
 	near.putInService()
 	in, out := near, x.far.link
 	if near.in == nil {

@@ -7,12 +7,23 @@ import (
 // sessionPairing relates the sessions of the near and far halves of routed links.
 type sessionPairing struct {
 	// For the far halves.
+	use           sessionUse
 	serves        sessionKey // the session of the near halves to which this session is dedicated
 	servesSeveral bool       // it has had routed links of several near sessions since it was last empty
 
 	// For the near halves: the sessions that their far halves share with other links. Owned by the core.
 	shares []sessionKey
 }
+
+// A sessionUse says which links may share a far session. Links of different uses share one only if the connection has no free channel.
+type sessionUse uint8
+
+const (
+	forRouted    sessionUse = iota // routed links, and private links that may take part in transactions
+	forConsumers                   // the private links of other consumers
+	forSenders                     // the private links of other senders
+	forSuspects                    // the private link of one sender whose message may end the session
+)
 
 // sessionKey identifies a session within the router.
 type sessionKey struct {
@@ -42,20 +53,33 @@ func (c *lockedConn) maxRoutedSessions() int {
 // does not read a large message eventually blocks the session that delivers it, and should block only its own links. Far sessions
 // are shared when there would be too many. 1.19 uses a single session (RT E12).
 func (c *lockedConn) routedSession(near *session) (*session, error) {
+	return c.pairedSession(near, forRouted)
+}
+
+// pairedSession is routedSession among the sessions of one use.
+func (c *lockedConn) pairedSession(near *session, use sessionUse) (*session, error) {
 	list := slices.DeleteFunc(c.ownSessions[RoutedSession], func(s *session) bool { return s.s.Ended() })
 	c.ownSessions[RoutedSession] = list
 	key := near.key()
+	spare := spareChannels
+	if use == forSuspects {
+		spare /= 2
+	}
 	var shared, free, least *session
+	count := 0
 	for _, s := range list {
+		sameUse := s.pairing.use == use
+		joins := sameUse && use != forSuspects
+		count += oneIf(sameUse)
 		switch {
 		case !s.s.Room():
-		case s.pairing.serves == key:
+		case joins && s.pairing.serves == key:
 			return s, nil
-		case slices.Contains(near.pairing.shares, s.key()):
+		case joins && slices.Contains(near.pairing.shares, s.key()):
 			shared = s
 		case s.s.LinkCount() == 0:
 			free = s
-		case least == nil || s.s.LinkCount() < least.s.LinkCount():
+		case sameUse && (least == nil || s.s.LinkCount() < least.s.LinkCount()):
 			least = s
 		}
 	}
@@ -63,7 +87,7 @@ func (c *lockedConn) routedSession(near *session) (*session, error) {
 		shared.pairing.servesSeveral = true
 		return shared, nil
 	}
-	if free == nil && len(list) < c.maxRoutedSessions() && (least == nil || c.eng.FreeChannels() > spareChannels) {
+	if free == nil && count < c.maxRoutedSessions() && (least == nil || c.eng.FreeChannels() > spare) {
 		if sess, err := c.beginSession(); err == nil {
 			c.ownSessions[RoutedSession] = append(list, sess)
 			free = sess
@@ -72,6 +96,7 @@ func (c *lockedConn) routedSession(near *session) (*session, error) {
 	switch {
 	case free != nil:
 		free.pairing.serves, free.pairing.servesSeveral = key, false
+		free.pairing.use = use
 		return free, nil
 	case least != nil:
 		if len(near.pairing.shares) >= 16 { // most of these belong to connections that have ended

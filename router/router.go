@@ -41,6 +41,7 @@ type Router struct {
 	limitedLinks     atomic.Int32            // open links with rateLimited
 	limitedUntil     atomic.Int64            // see uplinkWasLimited
 	stopping         atomic.Bool             // Close has been called
+	shardPolls       atomic.Int32            // the running timers of pollShards
 	tracing          atomic.Pointer[Tracing] // nil = no spans
 
 	tableMu sync.RWMutex // guards table; the core alone writes

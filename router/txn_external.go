@@ -73,6 +73,11 @@ func (t externalTransaction) excludes(far *link) bool {
 	return t.sole && far.conn != t.coordinator.out.conn && (far.external || t.coordinator.out.external)
 }
 
+// excludesHostOf reports whether a private link is known to end at another connection than the coordinator's. x may be nil.
+func (t externalTransaction) excludesHostOf(x *brokerLink) bool {
+	return t.sole && x.isPrivate() && t.coordinator.broker != "" && !x.host.IsOn(t.coordinator.broker)
+}
+
 // routedLink returns the far half of the routed link that carries a message, or nil.
 func (m *message) routedLink() *outLink {
 	if m.in.pair != nil {
@@ -122,8 +127,12 @@ func (c *lockedConn) refusesAcknowledgement(st *deliveryCopy, state amqp.Raw, b 
 	if in == nil || st.terminal || (!in.external && out.pair == nil && !in.brokerLink.isPrivate()) {
 		return false
 	}
-	switch t := c.externalOf(state); {
-	case t.excludes(&in.link):
+	t := c.externalOf(state)
+	if in.brokerLink.isPrivate() {
+		in.brokerLink.noteTransactedAck(t.coordinator, b)
+	}
+	switch {
+	case t.excludes(&in.link), t.excludesHostOf(in.brokerLink):
 		c.failExternal(t.id, txn.SecondBroker)
 	case !in.lacksCoordinator(state):
 		return false

@@ -38,6 +38,7 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 	defer nc.Close()
 	o := out.Options
 	o.ID, o.Hostname = id, hostname
+	o.Endpoint = nc.RemoteAddr().String()
 	var isOpen atomic.Bool
 	limit := time.AfterFunc(out.Limit, func() {
 		afterUnread(nc, func() {

@@ -21,10 +21,15 @@ type Traits struct {
 	AnswersDrain bool
 	// ResendsOnlyDurable says that the send of a non-durable message returns before its outcome, and is not repeated after a reconnection.
 	ResendsOnlyDurable bool
+	// TransactsBySession says that the links of a session with a coordinator work only in its transactions, and no other link does.
+	TransactsBySession bool
 }
 
 var products = map[string]Traits{
-	"QpidJMS": {WaitsForCredit: true, FailsByDetach: true, RecoversOnlyInCommit: true, HangsOnAbort: true, AnswersDrain: true, ResendsOnlyDurable: true},
+	"QpidJMS": {
+		WaitsForCredit: true, FailsByDetach: true, RecoversOnlyInCommit: true, HangsOnAbort: true, AnswersDrain: true, ResendsOnlyDurable: true,
+		TransactsBySession: true,
+	},
 }
 
 // TraitsOf returns the traits of a peer whose open has the properties.

@@ -128,6 +128,7 @@ const (
 	ConsumerSlow      Kind = "consumer-slow"
 	ConsumerRejects   Kind = "consumer-rejects"
 	RequestIgnored    Kind = "request-ignored"
+	ShardsOmitted     Kind = "shards-omitted"
 	Unavailable       Kind = "address-unavailable"
 	NoReceiver        Kind = "no-receiver"
 	Unroutable        Kind = "unroutable"
@@ -300,6 +301,8 @@ var Kinds = []Description{
 		Remedy: "the consumer's log should have the cause"},
 	{Kind: RequestIgnored, Meaning: "A selector or subscription has no effect at an ordinary address", Report: "--why", Doctor: Strict,
 		Remedy: "selectors and durable subscriptions need a queue or a topic"},
+	{Kind: ShardsOmitted, Meaning: "A transacted consumer cannot reach all shards of an external queue", Report: "--why", Doctor: Strict,
+		Remedy: "give each shard a consumer at a router whose $coordinator route leads to that broker, or consume without transactions"},
 	{Kind: Unavailable, Meaning: "Clients wait for the broker or router of their address", Report: "--why", Common: true,
 		Remedy: "repair that broker or router, or the path to it"},
 	{Kind: NoReceiver, Meaning: "Messages are sent to an address without a queue or receiver", Report: "--why", Common: true, Doctor: Strict,

@@ -14,14 +14,33 @@ import (
 // whose autolinks may have them.
 const PrivateLinks amqp.Symbol = "qd.private-links"
 
-// ExternalHost returns the host for one autolink on one connection, as ROUTER:CONNECTION:DIRECTION:NODE:NUMBER. node identifies the
-// broker's queue, and number tells hosts apart that would be equal.
-func ExternalHost(router, connection string, forSenders bool, node string, number int) Host {
-	direction, digest := "in", sha256.Sum256([]byte(node))
+// ExternalHost returns the host for one autolink on one connection, as ROUTER:CONNECTION:DIRECTION:NODE:NUMBER. node names the
+// broker's queue, and number tells hosts apart that would be equal. Unless endpoint is "", NUMBER ends with a hyphen and its digest.
+func ExternalHost(router, connection string, forSenders bool, node, endpoint string, number int) Host {
+	direction := "in"
 	if forSenders {
 		direction = "out"
 	}
-	return Host(fmt.Sprintf("%s:%s:%x:%d", string(NewHost(router, connection)), direction, digest[:8], number))
+	host := fmt.Sprintf("%s:%s:%s:%d", string(NewHost(router, connection)), direction, shortDigest(node), number)
+	if endpoint != "" {
+		host += "-" + shortDigest(endpoint)
+	}
+	return Host(host)
+}
+
+func shortDigest(text string) string {
+	digest := sha256.Sum256([]byte(text))
+	return fmt.Sprintf("%x", digest[:8])
+}
+
+// ExternalQueue returns a text that two external hosts share only if they are known to lead to the same queue. The node alone does not
+// show that, because separate brokers often have their product's default container id.
+func (h Host) ExternalQueue() string {
+	parts := strings.Split(string(h), ":")
+	if _, endpoint, known := strings.Cut(parts[4], "-"); known {
+		return parts[3] + endpoint
+	}
+	return string(h)
 }
 
 // IsExternal reports whether the host is a result of [ExternalHost].
@@ -69,4 +88,35 @@ func WithConnection(properties amqp.Raw, connection Host) amqp.Raw {
 func CutConnection(properties amqp.Raw) (Host, amqp.Raw) {
 	fields, rest := cutProperty(properties, propertyConnection)
 	return Host(field[string](fields, 0)), rest
+}
+
+// PrivateTerms are what the client's router asks of the last hop of a private link.
+type PrivateTerms struct {
+	Isolated   bool     // the sender needs a session of its own, because one of its messages may end that session (QUEUE 12.8)
+	Priorities amqp.Map // the consumer's link properties that state its priority
+}
+
+const propertyIsolated amqp.Symbol = "qd.isolated"
+
+// ParsePrivateTerms reads link properties. Of the priorities, it keeps the integers under the keys of Artemis and RabbitMQ.
+func ParsePrivateTerms(properties amqp.Raw) (terms PrivateTerms) {
+	terms.Isolated = !Lookup(properties, propertyIsolated).IsNull()
+	for _, key := range []amqp.Symbol{"priority", "rabbitmq:priority"} {
+		switch value, _ := Lookup(properties, key).Value(); value.(type) {
+		case int8, int16, int32, int64, uint8, uint16, uint32, uint64:
+			terms.Priorities = append(terms.Priorities, amqp.MapEntry{Key: key, Value: value})
+		}
+	}
+	return terms
+}
+
+// AddTo returns link properties with the terms added.
+func (terms PrivateTerms) AddTo(properties amqp.Raw) amqp.Raw {
+	if terms.Isolated {
+		properties = withProperty(properties, propertyIsolated, true)
+	}
+	for _, priority := range terms.Priorities {
+		properties = withProperty(properties, priority.Key.(amqp.Symbol), priority.Value)
+	}
+	return properties
 }

@@ -3,6 +3,7 @@ package external
 import (
 	"cmp"
 	"slices"
+	"time"
 )
 
 // A broker counts each message that returns to it, so the shards of a queue together get no more than their consumer's credit (QUEUE 12.6).
@@ -13,6 +14,7 @@ type Share struct {
 	Unused   uint32 // the caller lowers it as messages and drained credit arrive
 	Draining bool
 	Empty    bool // the shard has given credit back, and has sent no message since
+	Yielding bool // another path replaces the link, which is drained and gets no more credit
 	Overdue  bool // it has not answered its drain in time, so its credit does not count
 
 	turn uint64 // orders the shares by when they last got their first credit
@@ -32,6 +34,12 @@ func Divide(shares []*Share, room uint32, drain bool) (poll bool) {
 		if s.Unused == 0 {
 			s.Draining, s.Overdue = false, false
 		}
+	}
+	if slices.ContainsFunc(shares, func(s *Share) bool { return s.Yielding }) {
+		for _, s := range shares { // new credit waits for the end of the move, or later messages could overtake those in flight
+			s.Draining = s.Unused > 0 && (s.Draining || s.Yielding)
+		}
+		return true
 	}
 	grant(shares, spare, drain)
 	for _, s := range shares {
@@ -82,4 +90,18 @@ func (s *Share) rank() uint64 {
 		return s.turn | 1<<63
 	}
 	return s.turn
+}
+
+// HasYielded reports whether the link can end, because no more messages are expected from it.
+func (s *Share) HasYielded() bool { return s.Yielding && (s.Unused == 0 || s.Overdue) }
+
+const (
+	minPollPause = 50 * time.Millisecond
+	maxPollPause = 3 * time.Second
+)
+
+// PollPause returns the time until a consumer tries its empty shards again. Each attempt can cost a broker a write to disk, so the pause
+// grows while the consumer is idle, and with the number of the router's polling consumers.
+func PollPause(idle time.Duration, consumers int) time.Duration {
+	return max(minPollPause, min(idle/5, maxPollPause), min(time.Duration(consumers)*time.Millisecond, time.Second))
 }

@@ -36,6 +36,7 @@ type Message struct {
 	isCopy     bool // see Arrival
 	wasSent    bool // a broker may have had it
 	presettled bool
+	suspect    bool  // it was in flight when an external broker refused a message, so it is sent alone
 	credited   bool  // see Buffer.SetOutage
 	repeats    uint8 // how often it was in doubt at an external broker
 	passed     uint8 // see PassOver

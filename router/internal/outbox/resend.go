@@ -31,6 +31,7 @@ type Loss struct {
 	Older       bool               // an earlier release is on the path, which cannot answer
 	Repeat      bool               // the broker is external, and a duplicate is better than a rejection
 	Cause       *amqp.Error        // of the end of a link to an external broker; may be nil
+	Refusal     *amqp.Error        // the error of an external broker that may have ended the link because of a message; may be nil
 	OtherShards bool               // the sender's links lead to other brokers, and this one cannot be asked
 	Deleted     *amqp.Error        // set if it has ended with its temporary node, whose enqueued messages got their outcomes before
 }
@@ -155,6 +156,8 @@ func (p *pass) settle() {
 			p.checkWaiting(k)
 		case k.via.Ended() == (k.state == sent): // the message and its link's end have not both been reported yet
 			p.await(k.via, true)
+		case k.state == sent && p.external && (k.suspect || k.via.Retired()): // no message may accompany a suspect, or overtake by a new path
+			p.blocked = true
 		case k.state == inDoubt:
 			if _, known := losses[k.via]; !known {
 				losses[k.via] = k.via.Loss()
@@ -207,8 +210,11 @@ func (p *pass) resolve(k *Message, loss Loss) {
 	case known:
 		k.state, k.wasSent = waiting, true
 		p.checkWaiting(k)
+	case loss.Refusal != nil && (k.suspect || k.presettled): // a presettled message cannot be tried alone, so its sender is told
+		p.end(k, amqp.AppendRejected(nil, loss.Refusal))
 	case loss.Repeat && !k.presettled && k.repeats < maxRepeats:
 		k.state, k.repeats = waiting, k.repeats+1
+		k.suspect = k.suspect || loss.Refusal != nil
 		p.checkWaiting(k)
 	case loss.Older:
 		p.end(k, stateFailed)
@@ -358,7 +364,7 @@ func (p *pass) send() {
 			room -= int64(k.charged)
 		}
 		lacksMemory := stays && inFlight && room < 0
-		p.blocked = p.blocked || k.incomplete || !p.online || lacksMemory
+		p.blocked = p.blocked || k.incomplete || !p.online || lacksMemory || (k.suspect && inFlight)
 		if p.blocked {
 			return
 		}
@@ -370,6 +376,7 @@ func (p *pass) send() {
 		if p.blocked {
 			return
 		}
+		p.blocked = k.suspect
 		p.transmit(k, x, stays)
 	}
 }

@@ -1,0 +1,144 @@
+package router
+
+import (
+	"maps"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/external"
+	"qdrouter/router/internal/txn"
+)
+
+// This file gives a client one private link to each external queue, and moves that link to a better path (QUEUE 12.7).
+
+// pathState is the part of a queueBinding that chooses among the paths to external queues.
+type pathState struct {
+	failedPaths      map[queuelink.Host]bool // the online hosts at which an attach has failed
+	hasTransactedAck bool                    // the consumer has acknowledged a message in a transaction
+}
+
+// choosePaths returns the online hosts to which the binding needs a link.
+func (b *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
+	if !b.External {
+		return online
+	}
+	maps.DeleteFunc(b.failedPaths, func(host queuelink.Host, _ bool) bool { return !slices.Contains(online, host) })
+	coordinators := b.client.coordinatorConnections()
+	var paths []external.Path
+	for _, host := range b.inTurn(b.withoutRepeats(online)) {
+		p := external.Path{Host: host, InUse: slices.Contains(b.hosts, host), Failed: b.failedPaths[host]}
+		if !b.browses() { // a browser must not move, because its next link would start at the head of the queue
+			p.Cost = b.costOfPath(host)
+			p.Coordinated = slices.ContainsFunc(coordinators, host.IsOn)
+		}
+		paths = append(paths, p)
+	}
+	isTransacted := b.hasTransactedAck || b.client.conn.remote.Load().traits.TransactsBySession
+	hosts, omitted := external.ChoosePaths(paths, isTransacted && !b.isSender())
+	if out := b.client.out; out != nil {
+		out.omitsShards.Store(omitted > 0)
+	}
+	return hosts
+}
+
+// costOfPath ranks an online host. An edge router knows no costs beyond its uplink, so a host of the next router wins a tie.
+func (b *queueBinding) costOfPath(host queuelink.Host) int64 {
+	next, cost := b.r.routeAndCost(host, b.name)
+	router, _ := host.Names()
+	return 2*int64(cost) + int64(oneIf(router != next.ContainerID()))
+}
+
+// noteFailedPath makes the binding try the other paths to a host's queue. Once it has returned to a failed path, all have failed, and the
+// others get a new attempt.
+func (b *queueBinding) noteFailedPath(host queuelink.Host) {
+	if b.failedPaths == nil {
+		b.failedPaths = map[queuelink.Host]bool{}
+	}
+	if b.failedPaths[host] {
+		maps.DeleteFunc(b.failedPaths, func(other queuelink.Host, _ bool) bool { return other.ExternalQueue() == host.ExternalQueue() })
+	}
+	b.failedPaths[host] = true
+}
+
+// coordinatorConnections returns the broker connections that the transactions of a client's link may take: those of the coordinators in
+// its session, or else those of the client's other coordinators.
+func (l *link) coordinatorConnections() []queuelink.Host {
+	var ofSession, others []queuelink.Host
+	for _, p := range l.conn.routed.coordinators {
+		switch {
+		case p.in.removed:
+		case p.in.sess == l.sess:
+			ofSession = append(ofSession, p.broker)
+		default:
+			others = append(others, p.broker)
+		}
+	}
+	if len(ofSession) > 0 || l.conn.remote.Load().traits.TransactsBySession {
+		return ofSession
+	}
+	return others
+}
+
+// followCoordinator moves a client's private links to the connection of its new coordinator, before that can declare a transaction.
+func (r *core) followCoordinator(p *linkPair) {
+	c := p.in.conn
+	if p.broker == "" || !c.servesClients() {
+		return
+	}
+	c.routed.coordinators = append(slices.DeleteFunc(c.routed.coordinators, func(other *linkPair) bool { return other.in.removed }), p)
+	var bindings []*queueBinding
+	c.lock().forEachLink(func(l *link) {
+		if l.binding != nil {
+			bindings = append(bindings, l.binding)
+		}
+		bindings = slices.AppendSeq(bindings, maps.Values(c.anonymous.byLink[l]))
+	})
+	c.unlock()
+	for _, b := range bindings {
+		if b.External && b.usesBrokerLinks() {
+			b.reconcile()
+		}
+	}
+}
+
+// noteTransactedAck reports a private link's first acknowledgement in a transaction to the core. The client's connection must be locked.
+func (x *brokerLink) noteTransactedAck(coordinator *linkPair, work *batch) {
+	if !x.feedsClient || x.share.transacted || coordinator == nil || coordinator.broker == "" {
+		return
+	}
+	x.share.transacted = true
+	work.post(event{kind: eventCall, call: func(*core) { x.binding.confineTo(coordinator) }})
+}
+
+// confineTo leaves a transacted consumer the queues on its coordinator's connection. Without such a queue the consumer is detached,
+// because each failed commit would cost its messages a delivery attempt.
+func (b *queueBinding) confineTo(coordinator *linkPair) {
+	if !b.usesBrokerLinks() || b.browses() {
+		return
+	}
+	b.hasTransactedAck = true
+	b.reconcile()
+	isCoordinated := func(host queuelink.Host) bool { return host.IsOn(coordinator.broker) }
+	if b.usesBrokerLinks() && !coordinator.in.removed && len(b.hosts) > 0 && !slices.ContainsFunc(b.hosts, isCoordinated) {
+		b.fail(&amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: txn.SecondBroker + ", and no autolink of this queue is on it"})
+	}
+}
+
+// yieldTo ends a link if its host is not one of the hosts. A consumer's private link first gives its credit back by a drain, because the
+// broker would count the return of a message that crosses the detach. pollShards retires that link.
+func (x *brokerLink) yieldTo(hosts []queuelink.Host) {
+	b := x.binding
+	yields := !slices.Contains(hosts, x.host)
+	holdsCredit := x.private && x.feedsClient && x.up && !b.browses()
+	if yields && (!holdsCredit || len(hosts) == 0) {
+		x.retire()
+	} else if holdsCredit {
+		b.r.withConnLocked(b.client.conn, func(c *lockedConn, work *batch) {
+			if x.share.Yielding != yields {
+				x.share.Yielding = yields
+				c.refreshDirect(b.client, work)
+			}
+		})
+	}
+}

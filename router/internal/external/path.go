@@ -1,0 +1,56 @@
+package external
+
+import (
+	"cmp"
+	"slices"
+
+	"qdrouter/internal/queuelink"
+)
+
+// A Path is one autolink through which a client can reach a queue. Routers that share one file have several paths to each queue.
+type Path struct {
+	Host        queuelink.Host
+	Cost        int64
+	InUse       bool // the client's link takes this path now
+	Coordinated bool // the client's transactions take the same connection to the broker
+	Failed      bool // the client's latest attach on this path has failed
+}
+
+// ChoosePaths returns one host for each queue (QUEUE 12.7). Of equal paths it takes the first. A transacted consumer gets only the queues
+// on its coordinator's connection, if there are any, and omitted counts the other queues.
+func ChoosePaths(paths []Path, transactedConsumer bool) (hosts []queuelink.Host, omitted int) {
+	var best []Path
+	indexOf := map[string]int{}
+	for _, p := range paths {
+		queue := p.Host.ExternalQueue()
+		if i, seen := indexOf[queue]; !seen {
+			indexOf[queue] = len(best)
+			best = append(best, p)
+		} else if comparePaths(p, best[i]) < 0 {
+			best[i] = p
+		}
+	}
+	confined := transactedConsumer && slices.ContainsFunc(best, func(p Path) bool { return p.Coordinated })
+	for _, p := range best {
+		if p.Coordinated || !confined {
+			hosts = append(hosts, p.Host)
+		}
+	}
+	return hosts, len(best) - len(hosts)
+}
+
+// comparePaths orders the paths to one queue, the best first. The coordinator's path stays first after a failure, because no commit could
+// succeed on another.
+func comparePaths(a, b Path) int {
+	return cmp.Or(trueFirst(a.Coordinated, b.Coordinated), trueFirst(!a.Failed, !b.Failed), cmp.Compare(a.Cost, b.Cost), trueFirst(a.InUse, b.InUse))
+}
+
+func trueFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
+}

@@ -1,0 +1,37 @@
+package external
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// The keys under which the end of a private link carries the broker's own error.
+const (
+	infoCondition   amqp.Symbol = "qd.refusal"
+	infoDescription amqp.Symbol = "qd.refusal-text"
+)
+
+// EndOfSender is [Outage] for a sender whose link or session the broker has ended. The result carries the cause for [RefusalIn] if a
+// message may have provoked that end (QUEUE 12.8). Older routers see only the outage.
+func EndOfSender(cause *amqp.Error) *amqp.Error {
+	end := Outage(cause)
+	switch cause.Condition {
+	case queuelink.ErrLinkLost.Condition, amqp.ErrCondDetachForced, amqp.ErrCondConnectionForced, amqp.ErrCondResourceDeleted, amqp.ErrCondNotFound:
+	default:
+		end.Info = amqp.AppendValue(nil, amqp.Map{{Key: infoCondition, Value: string(cause.Condition)}, {Key: infoDescription, Value: cause.Description}})
+	}
+	return end
+}
+
+// RefusalIn returns the error with which the broker may have refused a message, or nil after an outage. end may be nil.
+func RefusalIn(end *amqp.Error) *amqp.Error {
+	if end == nil {
+		return nil
+	}
+	condition, _ := queuelink.Lookup(end.Info, infoCondition).Text()
+	description, _ := queuelink.Lookup(end.Info, infoDescription).Text()
+	if len(condition) == 0 {
+		return nil
+	}
+	return &amqp.Error{Condition: amqp.Symbol(condition), Description: string(description)}
+}

@@ -1,0 +1,210 @@
+package autolinks
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"qdrouter/amqp"
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/standin"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// This file tests QUEUE 12.7. The routers A and B both lead to a broker, and B is the nearer one.
+var pairWays = ways[2:6]
+
+func (n *network) startPair(queue standin.Settings) *standin.Broker {
+	defer n.start()
+	b := n.addBroker("X", n.far, queue, nil)
+	n.routers[1].LinkTo(b, jobs, nil)
+	return b
+}
+
+// expectPaths checks the number of private links of one autolink at A and at B.
+func (n *network) expectPaths(autoLink string, counts ...int) {
+	n.Helper()
+	for i, count := range counts {
+		n.routers[i].Agent(n).Await("router.config.autoLink", autoLink, Attributes{"privateLinks": count})
+	}
+}
+
+// TestLinkTakesTheCheapestPath removes that path under traffic, and restores it. The move back must not disturb the clients.
+func TestLinkTakesTheCheapestPath(t *testing.T) {
+	t.Parallel()
+	for _, kind := range SenderKinds {
+		forWays(t, string(kind), pairWays, func(n *network) {
+			b, nearer := n.startPair(standin.Settings{}), n.routers[1]
+			x, whole := n.startTraffic(kind, 10*time.Millisecond), slices.Clone(nearer.Sections)
+			n.expectPaths("X.in", 0, 1)
+			n.expectPaths("X.out", 0, 1)
+			nearer.ReplaceSection(BrokerConnector("X", b.Port, nil), "")
+			nearer.Reload()
+			n.expectPaths("X.in", 1, 0)
+			x.finish()
+			x.consumer.Detach()
+
+			returns := b.Stats(jobs).Returns
+			x = n.startTraffic(kind, time.Millisecond)
+			nearer.Sections = whole
+			nearer.Reload()
+			n.expectPaths("X.in", 0, 1)
+			n.expectPaths("X.out", 0)
+			x.stop()
+			rest()
+			n.expect("consumed", Bodies(x.consumer.Unread()), Numbers(0, len(x.sent)))
+			n.expect("returns", b.Stats(jobs).Returns, returns)
+		})
+	}
+}
+
+func TestBrokersWithOneContainerIDAreShards(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", pairWays, func(n *network) {
+		for i, name := range []string{"X", "Y"} {
+			b := n.ExternalBroker(standin.Options{Name: name, Container: "0.0.0.0", Product: standin.Artemis})
+			b.Put(jobs, Number(i))
+			n.routers[i].LinkTo(b, jobs, nil)
+		}
+		n.start()
+		n.near.ConsumeInAnyOrder(jobs, nil, "0", "1")
+	})
+}
+
+// TestBatchesCommitThroughAPair has the coordinator at both routers, or only at the farther one.
+func TestBatchesCommitThroughAPair(t *testing.T) {
+	t.Parallel()
+	for _, routes := range []int{1, 2} {
+		for _, linksFirst := range []bool{false, true} {
+			forWays(t, fmt.Sprint(routes, " routes/links first ", linksFirst), pairWays, func(n *network) {
+				b := Standalone(n, StoreSection(n), QueueSection(jobs))
+				port := b.Listen(Attributes{"role": "broker"})
+				for i, r := range n.routers[:2] {
+					r.Sections = append(r.Sections, BrokerConnector("X", port, nil), AutoLink(jobs, "X", "in", nil), AutoLink(jobs, "X", "out", nil))
+					if i < routes {
+						r.Sections = append(r.Sections, Section("linkRoute", Attributes{"prefix": "$coordinator", "direction": "in", "connection": "X"}))
+					}
+				}
+				Start(b)
+				n.start()
+				s := n.near.Connect(n)
+				var controller *Controller
+				if !linksFirst {
+					controller = s.Controller()
+				}
+				in, out := s.Receiver(jobs), s.Sender(Named, jobs)
+				in.Grant(100)
+				if linksFirst {
+					controller = s.Controller()
+				}
+				x := controller.Declare()
+				x.Post(out, Numbered(40)...)
+				x.Commit()
+				for batch := range 4 {
+					x = controller.Declare()
+					for _, d := range in.Expect(Numbers(10*batch, 10*batch+10)...) {
+						x.Acknowledge(d)
+					}
+					x.Commit()
+				}
+				s.Conn.Close()
+				b.ExpectQueued(jobs)
+			})
+		}
+	}
+}
+
+// TestTransactedConsumerOfShards has a second shard that the coordinator cannot reach. Only Qpid JMS is known to transact from the start.
+func TestTransactedConsumerOfShards(t *testing.T) {
+	t.Parallel()
+	for container, failures := range map[string]int{QpidJMS: 0, "app": 1} {
+		forWays(t, container, ways, func(n *network) {
+			other := n.addBroker("Y", n.far, standin.Settings{}, nil)
+			other.Put(jobs, Text("other"))
+			b, s := n.startCoordinator(), DialAs(n, n.near.Clients, container).Session()
+			controller, l := s.Controller(), s.Receiver(jobs)
+			for range failures {
+				x := controller.Declare()
+				x.Acknowledge(l.Fetch("other"))
+				x.ExpectFailedCommit()
+			}
+			b.Publish(jobs, Numbers(0, 5)...)
+			x := controller.Declare()
+			for _, d := range l.ExpectOnly(Numbers(0, 5)...) {
+				x.Acknowledge(d)
+			}
+			x.Commit()
+			n.expect("returns", other.Stats(jobs).Returns, failures)
+			converge()
+			isOmission := func(row Attributes) bool { return row["kind"] == "shards-omitted" }
+			n.expect("the problem is listed", slices.ContainsFunc(n.near.Query(n, "problem", "kind"), isOmission), true)
+		})
+	}
+}
+
+func TestTransactedConsumerOfAnotherBrokerIsDetached(t *testing.T) {
+	everyWay(t, func(n *network) {
+		const other = jobs + ".other"
+		y := n.ExternalBroker(standin.Options{Name: "Y", Product: standin.Artemis})
+		y.Put(other, Text("input"))
+		n.far.LinkTo(y, other, nil)
+		n.startCoordinator()
+		s := n.near.Connect(n)
+		x, l := s.Controller().Declare(), s.Receiver(other)
+		x.Acknowledge(l.Fetch("input"))
+		l.ExpectFailure(amqp.ErrCondNotAllowed)
+		x.ExpectFailedCommit()
+	})
+}
+
+// TestStandbyShardWaitsItsTurn has a shard behind a high cost, which gets messages only when the cheap one stays without credit (QUEUE 12.6).
+func TestStandbyShardWaitsItsTurn(t *testing.T) {
+	t.Parallel()
+	for _, kind := range SenderKinds {
+		forWays(t, string(kind), ways[:1], func(n *network) {
+			remote := n.addRouter("B", nil)
+			remote.ConnectTo(n.far.Listen(Attributes{"role": "inter-router", "cost": 1000}))
+			standby := n.addBroker("Y", remote, standin.Settings{}, nil)
+			cheap, l := n.startWith(standin.Settings{}, nil), n.sender(kind)
+			n.expectAccepted(send(l, 0, 1000))
+			n.expect("at the standby", len(standby.Stats(jobs).Arrived), 0)
+			cheap.Set(jobs, standin.Settings{Blocks: true})
+			began := time.Now()
+			n.expectAccepted(send(l, 1000, 2000))
+			n.expectWithin(began, 2*time.Second)
+		})
+	}
+}
+
+// TestIdleConsumerPollsSeldom counts how often a credit of 1 moves between two shards (QUEUE 12.6).
+func TestIdleConsumerPollsSeldom(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", ways[:1], func(n *network) {
+		x, y := n.startShards(standin.Settings{})
+		l := n.receiver()
+		l.Grant(1)
+		time.Sleep(time.Minute)
+		moves := 0
+		for range 1000 {
+			before := x.Stats(jobs).Credit
+			time.Sleep(10 * time.Millisecond)
+			if x.Stats(jobs).Credit != before {
+				moves++
+			}
+		}
+		if moves > 8 {
+			n.Errorf("the credit has moved %d times in 10 s", moves)
+		}
+		x.Put(jobs, Number(0))
+		Accept(l.Expect("0")...)
+		for _, b := range []*standin.Broker{y, x, x} {
+			l.Grant(1)
+			time.Sleep(100 * time.Millisecond)
+			began := time.Now()
+			b.Put(jobs, Number(1))
+			Accept(l.Expect("1")...)
+			n.expectWithin(began, time.Second/4)
+		}
+	})
+}
