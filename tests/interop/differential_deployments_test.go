@@ -8,26 +8,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/Azure/go-amqp"
+
 	frames "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/standard"
+	"qdrouter/tests/internal/testbed"
 )
 
 // portablePrograms are the programs that need nothing but plain queues, and so can run on every standard deployment.
 var portablePrograms = []string{
 	"JMS workers", "JMSContext", "transacted JMSContext", "JMS selector and browser", "Proton", "Proton transactions", "one-message workers", "large message",
-}
-
-// programsOfAPair are those of the portable programs that a pair runs. Its routers take their two paths to one queue for two shards, which
-// reorders messages, fails transacted receipts, and can leave a worker without a message.
-var programsOfAPair = []string{"JMSContext", "large message"}
-
-// runsOn reports whether a program is compared on a standard deployment in front of a broker.
-func (p program) runsOn(kind standard.Kind, broker string) bool {
-	names := portablePrograms
-	if kind == standard.Pair {
-		names = programsOfAPair
-	}
-	return slices.Contains(names, p.name) && p.runsAt(broker)
+	"JMS batches",
 }
 
 // compareDeployments runs programs at each entrance of the standard deployments, and at the broker itself. A pair is in front of this
@@ -48,10 +39,16 @@ func (c *comparison) compareDeployment(t *testing.T, kind standard.Kind) {
 		}
 		return b
 	})
-	chosen := slices.DeleteFunc(slices.Concat(programs, autoLinkPrograms), func(p program) bool { return !p.runsOn(kind, c.kind) })
+	chosen := slices.DeleteFunc(slices.Concat(programs, autoLinkPrograms), func(p program) bool {
+		return !slices.Contains(portablePrograms, p.name) || !p.runsAt(c.kind)
+	})
 	var visits [][]*visit // for each program: the direct one, and one for each entrance
 	for i, p := range chosen {
 		visits = append(visits, c.visitsOfDeployment(t, d, i, p))
+	}
+	var outage *visit
+	if kind == standard.Pair {
+		outage = c.visitsOfDeployment(t, d, len(chosen), program{})[1]
 	}
 	d.Start()
 	for i, p := range chosen {
@@ -68,6 +65,42 @@ func (c *comparison) compareDeployment(t *testing.T, kind standard.Kind) {
 				}
 			}
 		})
+	}
+	if outage != nil {
+		t.Run("loss of each router", func(t *testing.T) { loseEachRouter(t, d, *outage) })
+	}
+}
+
+// loseEachRouter kills each router of a pair while its consumer holds messages. The other router must deliver those, keep its
+// sender, and commit batches if the broker has transactions.
+func loseEachRouter(t *testing.T, d *standard.Deployment, v visit) {
+	v.T = t
+	for _, routers := range d.Entrances {
+		lost, survivor := v, v
+		lost.entrance = routers[0].Clients
+		survivor.entrance = routers[1].Clients
+		sender := survivor.produce(survivor.connect(""), v.queue)
+		lost.fill(20)
+		holder := lost.consume(lost.connect(""), &amqp.ReceiverOptions{Credit: 20})
+		for range 20 {
+			lost.next(holder)
+		}
+		routers[0].Process.Kill()
+		if repeats := survivor.commands(v.jms, "collect Q 20"); repeats != "[0]" {
+			t.Errorf("%s messages came twice through the other router", repeats)
+		}
+		for i := range 20 {
+			if got := survivor.send(sender, fmt.Sprint(i)); got != "ok" {
+				t.Fatalf("a send through the other router: %s", got)
+			}
+		}
+		if v.kind == "rabbitmq" {
+			survivor.commands(v.jms, "receive Q 20 auto")
+		} else {
+			survivor.commands(v.jms, "batches Q 20")
+		}
+		testbed.Start(routers[0])
+		d.AwaitWhole()
 	}
 }
 

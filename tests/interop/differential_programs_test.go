@@ -34,6 +34,9 @@ var programs = []program{
 	{"JMS workers", "", everyWay, plainQueue, "[16 14]", inJMS("send Q 16 auto", "workers Q 14")},
 	{"JMSContext", "", everyWay, plainQueue, "[5]", inJMS("context Q 5")},
 	{"transacted JMSContext", "artemis activemq", unsharded, twoQueues, "[10 10 10 0]", inJMS("send Q 10 auto", "context-move Q Q-2 10", "receive Q-2 10 auto", "browse Q")},
+	{"JMS batches", "artemis activemq", unsharded, plainQueue, "[40 40 0]", inJMS("send Q 40 commit", "batches Q 40", "browse Q")},
+	{"JMS delivery delay", "artemis", direct | linked, plainQueue, "[0]", inJMS("overtake Q")},
+	{"consumer priority", "artemis rabbitmq", unsharded, plainQueue, "[0 1 2 3 4 5]", outranksAnother},
 	{"JMS selector and browser", "artemis activemq", unsharded, plainQueue, "[1 3 5 7 9 5 5]", inJMS("select Q", "browse Q", "browse Q")},
 	{"JMS durable subscription", "artemis", direct | routed, plainQueue, "[3 unsubscribed]", inJMS("durable T", "unsubscribe T")},
 	{"Proton", "", unsharded, plainQueue, "[5 5]", inProton("send Q 5 auto", "receive Q 5 auto")},
@@ -65,6 +68,17 @@ func deliveryCount(m *amqp.Message) uint32 {
 		return 0
 	}
 	return m.Header.DeliveryCount
+}
+
+// outranksAnother returns what a consumer with a priority gets beside an ordinary one. Its first message shows that it has its credit.
+func outranksAnother(v *visit) string {
+	priority := map[string]any{"priority": int32(5), "rabbitmq:priority": int32(5)}
+	preferred := v.consume(v.connect(""), &amqp.ReceiverOptions{Credit: 100, Properties: priority})
+	v.fill(1)
+	v.accept(preferred, 1)
+	v.consume(v.connect(""), &amqp.ReceiverOptions{Credit: 100})
+	v.fill(6)
+	return v.accept(preferred, 6)
 }
 
 func returnsMessage(v *visit) string {

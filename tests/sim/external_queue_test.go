@@ -22,7 +22,10 @@ type externalQueue struct {
 	accepted, processed sync.Map // by body
 }
 
-const externalName = "external"
+const (
+	externalName  = "external"
+	forbiddenBody = "forbidden" // the brokers refuse such a message by ending its session
+)
 
 func addExternalQueue(r *run) {
 	q, name := &externalQueue{}, r.fullName(externalName)
@@ -39,7 +42,8 @@ func addExternalQueue(r *run) {
 
 func (q *externalQueue) startBroker(r *run, name string) *standin.Broker {
 	b := r.ExternalBroker(standin.Options{
-		Name: name, Product: Pick(r.random, standin.Artemis, standin.RabbitMQ), Defaults: standin.Settings{DeliveryLimit: 10},
+		Name: name, Product: Pick(r.random, standin.Artemis, standin.RabbitMQ),
+		Defaults: standin.Settings{DeliveryLimit: 10, Forbidden: forbiddenBody, EndsSession: true},
 	})
 	q.brokers = append(q.brokers, b)
 	return b
@@ -65,7 +69,7 @@ func restartExternal(a *app, b *standin.Broker) {
 	}
 }
 
-// produce sends more than the workers take. In a calm network, each message must be accepted.
+// produce sends more than the workers take. In a calm network, each message must be accepted, also beside a forbidden one.
 func (q *externalQueue) produce(a *app, kind SenderKind) {
 	for count, done := 0, false; !done; {
 		done = a.try(func(s *Session) {
@@ -76,6 +80,9 @@ func (q *externalQueue) produce(a *app, kind SenderKind) {
 					count++
 					body := fmt.Sprint(kind, count)
 					sent[body] = l.Send(Durable(body))
+					if count%40 == 0 {
+						l.Send(Durable(forbiddenBody))
+					}
 				}
 				for body, d := range sent {
 					switch got := d.Outcome(); {

@@ -89,3 +89,56 @@ func streamPresettled(l *Sender, next int, done *atomic.Bool) int {
 	}
 	return next
 }
+
+// TestRollingRestartCommitsNothingTwice stops each router of a standard deployment under a Qpid JMS consumer with a backlog, whose
+// transactions take five seconds (CFG A28a). Exactly the messages without a successful commit remain.
+func TestRollingRestartCommitsNothingTwice(t *testing.T) {
+	t.Parallel()
+	const backlog = 10
+	for _, kind := range standard.Kinds {
+		Simulated(t, string(kind), func(s *Simulation) {
+			d := standard.New(s, kind, func() standard.ExternalBroker {
+				b := Standalone(s, StoreSection(s), QueueSection("orders"))
+				defer Start(b)
+				return standard.ExternalBroker{Port: b.Listen(Attributes{"role": "broker"})}
+			})
+			d.AddQueues("orders")
+			d.Start()
+			for _, tier := range d.Tiers {
+				for i, r := range d.RestartOrder(tier) {
+					r.Publish("orders", Numbers(0, backlog)...)
+					p := r.Process.(*SimProcess)
+					time.AfterFunc(9500*time.Millisecond-time.Duration(i)*2*time.Second, func() { p.Terminate(s) })
+					committed := commitUntilClosed(s, DialAs(s, r.Clients, QpidJMS).Session(), backlog)
+					<-p.Ended
+					Start(r)
+					d.AwaitWhole()
+					r.ExpectQueued("orders", Numbers(committed, backlog)...)
+				}
+			}
+		})
+	}
+}
+
+// commitUntilClosed consumes one message in each transaction, and returns the number of commits. The connection must end within a commit,
+// because Qpid JMS would otherwise commit its prefetched messages twice.
+func commitUntilClosed(t *Simulation, s *Session, backlog int) (committed int) {
+	controller, in := s.Controller(), s.Receiver("orders")
+	in.Grant(backlog)
+	for _, d := range in.Receive(backlog) {
+		x := controller.Declare()
+		time.Sleep(5 * time.Second)
+		if !in.Usable() {
+			t.Fatalf("the connection was closed in transaction %s", d.Body())
+		}
+		x.Acknowledge(d)
+		commit := controller.Send(Command(amqp.CodeDischarge, x.ID, false))
+		err := s.Conn.Wait(commit.Answered)
+		if err != nil {
+			break
+		}
+		commit.ExpectOutcome(amqp.CodeAccepted)
+		committed++
+	}
+	return committed
+}

@@ -38,6 +38,8 @@ public final class Client {
             Map.entry("send", a -> send(a[0], a[1], Integer.parseInt(a[2]), a[3])),
             Map.entry("receive", a -> receive(a[0], a[1], Integer.parseInt(a[2]), a[3])),
             Map.entry("move", a -> move(a[0], a[1], a[2], Integer.parseInt(a[3]), a[4])),
+            Map.entry("batches", a -> receiveBatches(a[0], a[1], Integer.parseInt(a[2]))),
+            Map.entry("overtake", a -> overtakeDelayed(a[0], a[1])),
             Map.entry("select", a -> select(a[0], a[1])),
             Map.entry("browse", a -> browse(a[0], a[1])),
             Map.entry("request", a -> request(a[0], a[1])),
@@ -111,7 +113,11 @@ public final class Client {
 
     /** Receives the messages 0 to count-1, in order. */
     private static void expect(MessageConsumer consumer, int count) throws JMSException {
-        for (int i = 0; i < count; i++) {
+        expect(consumer, 0, count);
+    }
+
+    private static void expect(MessageConsumer consumer, int from, int to) throws JMSException {
+        for (int i = from; i < to; i++) {
             String body = body(consumer.receive(LIMIT));
             if (!body.equals(String.valueOf(i))) {
                 throw new JMSException("received " + body + ", want " + i);
@@ -132,6 +138,30 @@ public final class Client {
             expect(peer.session.createConsumer(peer.session.createQueue(queue)), count);
             peer.end(how);
             return count;
+        }
+    }
+
+    /** Receives the messages 0 to count-1 in order, and commits after every tenth. */
+    private static int receiveBatches(String url, String queue, int count) throws JMSException {
+        try (Peer peer = Peer.connect(url, "commit")) {
+            MessageConsumer consumer = peer.session.createConsumer(peer.session.createQueue(queue));
+            for (int from = 0; from < count; from += 10) {
+                expect(consumer, from, from + 10);
+                peer.session.commit();
+            }
+            return count;
+        }
+    }
+
+    /** Sends a message with a long delivery delay and one without, and returns the first that arrives. */
+    private static String overtakeDelayed(String url, String queue) throws JMSException {
+        try (Peer peer = Peer.connect(url)) {
+            Destination destination = peer.session.createQueue(queue);
+            MessageProducer producer = peer.session.createProducer(destination);
+            producer.setDeliveryDelay(10L * LIMIT);
+            producer.send(peer.session.createTextMessage("delayed"));
+            peer.send(destination, 1);
+            return body(peer.session.createConsumer(destination).receive(LIMIT));
         }
     }
 
