@@ -34,13 +34,17 @@ def await_autolinks(router: sizing.Router, mode: str, private_links: int) -> Non
         time.sleep(0.2)
 
 
-def start_router(host: peers.Host, broker: peers.Broker, mode: str) -> sizing.Router:
+def start_router(
+    host: peers.Host, broker: peers.Broker, mode: str, *network: peers.Section
+) -> sizing.Router:
     """Start a router with a pair of autolinks for each of the broker's queues."""
     port = peers.free_port()
     socket = {"host": "127.0.0.1", "saslMechanisms": "ANONYMOUS"}
     connector = {"name": "b", "role": "route-container", "port": broker.port}
+    router_mode = "interior" if network else "standalone"
     sections: list[peers.Section] = [
-        ("router", {"mode": "standalone", "id": host.folder.name}),
+        ("router", {"mode": router_mode, "id": host.folder.name}),
+        *network,
         ("log", {"module": "DEFAULT", "enable": "warning+"}),
         ("listener", {**socket, "port": port}),
         ("connector", {**socket, **connector}),
@@ -59,13 +63,27 @@ def start_router(host: peers.Host, broker: peers.Broker, mode: str) -> sizing.Ro
     return router
 
 
+def start_pair(root: peers.Host, broker: peers.Broker) -> sizing.Router:
+    """Start two connected routers with the same autolinks, and return one of them."""
+    link = {"host": "127.0.0.1", "port": peers.free_port(), "role": "inter-router"}
+    start_router(root.node("first"), broker, "auto", ("listener", link))
+    return start_router(root.node("second"), broker, "auto", ("connector", link))
+
+
 def throughput(root: peers.Host, direct: peers.Broker, runs: int, scale: float) -> None:
-    router = start_router(root.node("throughput"), direct, "auto")
-    linked = replace(direct, name="autolinks", port=router.port, prefix=PREFIX)
-    print(f"\n{direct.name:24}{'direct, msg/s':32}{'autolinks':32}ratio (target: 0.9)")
+    routers = {
+        "one router": start_router(root.node("throughput"), direct, "auto"),
+        "two routers": start_pair(root, direct),
+    }
+    ways = [direct] + [
+        replace(direct, name=name, port=router.port, prefix=PREFIX)
+        for name, router in routers.items()
+    ]
+    titles = "".join(f"{title:32}" for title in ("direct, msg/s", *routers))
+    print(f"\n{direct.name:24}{titles}ratios (target: 0.9)")
     for kind in direct.kinds:
         for size in peers.SIZES:
-            cases = [peers.Case(broker, kind, size) for broker in (direct, linked)]
+            cases = [peers.Case(way, kind, size) for way in ways]
             rates = peers.measure_all(cases, runs, peers.RUN_SECONDS * scale)
             if len(rates) < len(cases):
                 raise peers.PeerError("Some runs did not complete; see above.")
@@ -74,9 +92,11 @@ def throughput(root: peers.Host, direct: peers.Broker, runs: int, scale: float) 
                 f"{median:,.0f} ({min(series):,.0f} to {max(series):,.0f})".ljust(32)
                 for median, series in zip(medians, rates.values(), strict=True)
             )
+            ratios = " ".join(f"{median / medians[0]:.2f}" for median in medians[1:])
             title = f"{kind}, {size} bytes"
-            print(f"{title:24}{cells}{medians[1] / medians[0]:.2f}", flush=True)
-    await_autolinks(router, "auto", 0)
+            print(f"{title:24}{cells}{ratios}", flush=True)
+    for router in routers.values():
+        await_autolinks(router, "auto", 0)
 
 
 def memory(root: peers.Host, broker: peers.Broker, scale: float) -> None:
