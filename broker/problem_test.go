@@ -9,6 +9,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/problem"
+	"qdrouter/internal/testkit/alloctest"
 )
 
 func TestProblemsOfTheBroker(t *testing.T) {
@@ -42,7 +43,7 @@ func TestJudgingIdleQueuesAllocatesNothing(t *testing.T) {
 		queues = append(queues, queue.Definition{Name: strconv.Itoa(i), DeadLetterAddress: "dead"})
 	}
 	b, _ := start(t, broker.Options{}, append(queues, queue.Definition{Name: "dead"})...)
-	if got := testing.AllocsPerRun(5, func() { b.DetectProblems("R", func(problem.Problem) {}) }); got > 50 {
+	if got := alloctest.Count(5, func() { b.DetectProblems("R", func(problem.Problem) {}) }); got > 50 {
 		t.Errorf("%v allocations for %d queues", got, len(queues))
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/testkit/alloctest"
 	"qdrouter/internal/testkit/testsize"
 )
 
@@ -222,7 +223,7 @@ func TestNoAllocations(t *testing.T) {
 			for range 50 * tt.senders { // the buffers of a batch grow until each destination has had its largest share
 				m.round(t)
 			}
-			if n := testing.AllocsPerRun(100, func() { m.round(t) }); n != 0 {
+			if n := alloctest.Count(100, func() { m.round(t) }); n != 0 {
 				t.Errorf("%v allocations for %d messages", n, readMessages*tt.senders)
 			}
 		})

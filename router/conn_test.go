@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testkit/alloctest"
 	"qdrouter/router/internal/frametext"
 )
 
@@ -246,7 +247,7 @@ func TestPropsText(t *testing.T) {
 		many[i] = amqp.MapEntry{Key: amqp.Symbol("key"), Value: "é"}
 	}
 	got := ""
-	if n := testing.AllocsPerRun(1, func() { got = formatProperties(many) }); n > maxLoggedProperties {
+	if n := alloctest.Count(1, func() { got = formatProperties(many) }); n > maxLoggedProperties {
 		t.Errorf("%v allocations", n)
 	}
 	if len(got) > maxLoggedProperties+10 || !strings.HasSuffix(got, "...}") {

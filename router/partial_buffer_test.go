@@ -3,13 +3,13 @@ package router
 import (
 	"encoding/binary"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"runtime"
 	"slices"
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testkit/alloctest"
 	"qdrouter/internal/testkit/testsize"
 	"qdrouter/router/internal/annotation"
 )
@@ -193,12 +193,7 @@ func TestSeveralFramesWithoutAllocation(t *testing.T) {
 			for range 5 {
 				read()
 			}
-			// The count includes other goroutines, such as timers and the garbage collector. Their rare bursts cannot reach every window,
-			// whereas an allocation for each read does.
-			fewest := math.Inf(1)
-			for range 5 {
-				fewest = min(fewest, testing.AllocsPerRun(3, read))
-			}
+			fewest := alloctest.Count(3, read)
 			if fewest != 0 && !testsize.Race {
 				t.Errorf("%d bytes, stripped %t: %v allocations for each read", size, strip, fewest)
 			}

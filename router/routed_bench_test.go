@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/testkit/alloctest"
 	"qdrouter/internal/testkit/testsize"
 )
 
@@ -61,7 +62,7 @@ func TestNoAllocationsRouted(t *testing.T) {
 		for range 50 {
 			m.round(t)
 		}
-		if n := testing.AllocsPerRun(100, func() { m.round(t) }); n != 0 {
+		if n := alloctest.Count(100, func() { m.round(t) }); n != 0 {
 			t.Errorf("settled %v: %v allocations for %d messages", settled, n, readMessages)
 		}
 		if got := m.receivers[0].next; got < 100*readMessages {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"qdrouter/internal/files/format"
+	"qdrouter/internal/testkit/alloctest"
 )
 
 func eventually(t *testing.T, what string, done func() bool) {
@@ -110,7 +111,7 @@ func TestCommonVersionFollowsARollingUpgrade(t *testing.T) {
 		t.Errorf("the newest version is refused: %v", err)
 	}
 	m.versions.saving.Lock() // as during a write to a hanging disk: the broker asks for each message, under its lock
-	if n := testing.AllocsPerRun(1000, func() { term.RequireVersion(format.Cluster, "a feature") }); n > 0 {
+	if n := alloctest.Count(1000, func() { term.RequireVersion(format.Cluster, "a feature") }); n > 0 {
 		t.Errorf("a repeated RequireVersion allocates %v times", n)
 	}
 	m.versions.saving.Unlock()
