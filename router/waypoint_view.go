@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/internal/directory"
+	"qdrouter/router/internal/bindstate"
 )
 
 // Management shows a waypoint for every queue, although few queues have one. This file derives it from the directory (QUEUE 4.4).
@@ -37,6 +38,7 @@ func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressI
 		})
 	}
 	list := r.Addresses(only...)
+	r.countRelayedConsumers(list)
 	if len(names) == 0 {
 		return list
 	}
@@ -57,6 +59,35 @@ func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressI
 		}
 	}
 	return list
+}
+
+// countRelayedConsumers adds the consumers whose private links pass this router, which no router announces. As at a waypoint, an edge
+// router with such consumers is one local subscriber. Each interior neighbour that leads to some counts as a remote router.
+func (r *Router) countRelayedConsumers(list []AddressInfo) {
+	rows := map[address.Key]*AddressInfo{}
+	var names []string
+	for i := range list {
+		if key := address.Key(list[i].Key); key.Class() == address.Mobile && r.core.catalog.IsExternal(key.Text()) {
+			rows[key], names = &list[i], append(names, key.Text())
+		}
+	}
+	r.forEachName(names, func(w *waypoints, name string) {
+		counted := map[*Conn]bool{}
+		for b := range w.r.queueBindings.byName[name] {
+			from := b.client.conn
+			if b.Kind != bindstate.Relay || !b.External || b.isSender() || b.isClosed() || counted[from] {
+				continue
+			}
+			counted[from] = true
+			switch row := rows[b.entryKey()]; {
+			case row == nil:
+			case from.o.Role == RoleEdge:
+				row.Subscribers++
+			case !slices.Contains(row.RemoteHostRouters, from.ContainerID()):
+				row.Remotes++
+			}
+		}
+	})
 }
 
 func (i *AddressInfo) addRemotes(routers ...string) {
