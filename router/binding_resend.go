@@ -68,9 +68,13 @@ func (b *queueBinding) expireAt(at int64) {
 
 // errRebound is the refusal for the waiting messages of a link that no longer leads to the queue.
 func (b *queueBinding) errRebound() *amqp.Error {
+	if b.External && b.r.catalog.HasOlderInterior() {
+		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
+			"the message was not stored: an older router has joined the network, so %q has no private links, and its messages cannot wait for the broker", b.name)}
+	}
 	if b.External {
 		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
-			"the message was not stored: the autolinks of %q were deleted, or no longer give private links", b.name)}
+			"the message was not stored: the autolinks of %q were deleted, or no longer give private links, as beside an older router", b.name)}
 	}
 	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
 		"the message was not stored: the queue or topic %q was deleted, or has become a waypoint", b.name)}

@@ -3,6 +3,7 @@ package router
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -215,12 +216,35 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	case poor:
 		return &Blocked{Code: BlockedMemory, Text: "Undelivered messages have nearly used up the router's memory for messages (messageMemory)"}
 	case a == nil:
+		if b := q.pausedByOutage(in); b != nil && awaitsCredit {
+			return b
+		}
 		return &Blocked{Code: BlockedUnsettled, Text: fmt.Sprintf("%s sent on an anonymous link and not settled", countMessages(unsettled, "was", "were"))}
 	}
 	if b := q.diagnoseConsumers(a); b != nil {
 		return b
 	}
 	return blockedRemotely(a, unsettled)
+}
+
+// pausedByOutage explains an anonymous sender whose credit is held by presettled messages for an unavailable queue, or returns nil (QUEUE 12.5).
+func (q *diagnosis) pausedByOutage(in *inLink) *Blocked {
+	var name string
+	most := 0
+	q.r.callCore(func(*core) {
+		defer in.conn.lock().unlock()
+		for _, b := range in.conn.anonymous.byLink[&in.link] {
+			if b.kept != nil && b.kept.Owned() > most && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.up }) {
+				name, most = b.name, b.kept.Owned()
+			}
+		}
+	})
+	if most == 0 {
+		return nil
+	}
+	return &Blocked{Code: BlockedBrokerDown, Connection: in.conn.o.ID, Router: q.r.opts.ID, Text: fmt.Sprintf(
+		"The anonymous sender of %v is paused for all its addresses: %d presettled messages wait for the broker of %s, which is unavailable",
+		in.conn.problemPeer(), most, name)}
 }
 
 // queueUnavailable explains a queue or topic to which a client has no broker link.

@@ -20,6 +20,7 @@ type snapshot struct {
 	schemas    schemaCache
 
 	slowedAnywhere []reason // of the slowed senders whose links have no address
+	pausedAnywhere []reason // of the anonymous senders that the outage of one queue has paused
 	slowedEdges    []string // the edge routers that their interior router slows
 }
 
@@ -279,6 +280,7 @@ func (n *snapshot) addLinks(s *routerState, links *rows) {
 	for l := range links.all() {
 		at := parseAddress(l.get("owningAddr"))
 		n.addIfSlowed(s, l, at)
+		n.addIfPaused(s, l, at)
 		if l.text("linkType") != "endpoint" || at.text == "" {
 			continue
 		}

@@ -37,6 +37,7 @@ func Why(ctx context.Context, open Open, agent, address string, opts Options, ou
 	n.sampleQueues(n.address(address))
 	n.addNameStatus(address)
 	d := n.diagnose(address)
+	d.explainPausedSenders()
 	d.addHint()
 	d.addDeclaredConsumers()
 	d.noteSlowedSenders()

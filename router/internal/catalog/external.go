@@ -215,6 +215,9 @@ func (c *Catalog) checkOlderInterior() {
 	c.setOrigin(queuelink.Record{Kind: queuelink.OlderRouter}, origin{}, (c.olderInteriors > 0 || c.host.Now() < c.olderUntil) && c.HasExternal())
 }
 
+// HasOlderInterior reports whether the network is known to have an interior router that passes no private links.
+func (c *Catalog) HasOlderInterior() bool { return c.has(queuelink.OlderRouter, "") }
+
 // olderInteriorLeft waits for its restart, so that the clients need not move twice.
 func (c *Catalog) olderInteriorLeft() {
 	c.olderInteriors--
@@ -234,7 +237,7 @@ func (c *Catalog) checkSharing(name string) {
 	if x := c.external[name]; x != nil {
 		use = c.host.WaypointUse(name)
 		ignored := c.uplinkIgnores && slices.Contains(c.originsOf(name, queuelink.ExternalOut, queuelink.ExternalIn), origin{})
-		both = c.hasUnexplained(x, name, use.Routers) || x.limited || ignored || c.has(queuelink.OlderRouter, "") || !c.host.AllowsPrivateLinks(name)
+		both = c.hasUnexplained(x, name, use.Routers) || x.limited || ignored || c.HasOlderInterior() || !c.host.AllowsPrivateLinks(name)
 		c.reviewAbsences(x, name)
 	} else if !c.has(queuelink.SharedOut, name) && !c.has(queuelink.SharedIn, name) {
 		return // only a name that was external has records to withdraw
