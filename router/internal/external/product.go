@@ -17,6 +17,11 @@ type Product struct {
 	FailsAtDisconnect   bool // deliveries that are unsettled at the orderly end of a connection count as failed (RT L34a)
 	RevokesLate         bool // an outcome can overtake a flow that closely follows another (QUEUE 12.5)
 
+	IsBroker          bool // its connection needs a [Boundary] (SEC 12.1)
+	RoutesByCC        bool // it obeys [KeyCC]; no field of a message is known to lead past the link's target at the others (SEC 12.5)
+	outcomesOnly      bool // any disposition but a receiver's outcome ends the session (SEC 12.2)
+	limitsAnnotations bool // in the outcome modified, a key without x- ends the session, and a null or float the connection (SEC 12.3)
+
 	Inspection      Inspection
 	since           int    // the first major version that has that inspection
 	ignoresSource   bool   // its queues confirm a selector or browser, and do not apply it
@@ -36,16 +41,24 @@ const (
 	ByPrefix                // only an address with topic:// is a topic
 )
 
+// brokerJ is the product of Qpid Broker-J. A build can change that name, so the property qpid.instance_name identifies it too.
+const brokerJ = "qpid"
+
 var products = map[string]Product{
-	"apache-activemq-artemis": {FindsSubscriptions: true, NoLocalByConnection: true, Inspection: ByProbe, consumerLimit: "AMQ229200"},
-	"RabbitMQ":                {RefusesBySession: true, StoresAborted: true, FailsAtDisconnect: true, RevokesLate: true, Inspection: ByManagement, since: 4, ignoresSource: true},
-	"ActiveMQ":                {StoresAborted: true, Inspection: ByPrefix, forgetsFailures: true},
-	"qdrouter-broker":         {Inspection: ByAnswer},
+	"apache-activemq-artemis": {IsBroker: true, FindsSubscriptions: true, NoLocalByConnection: true, Inspection: ByProbe, consumerLimit: "AMQ229200"},
+	"RabbitMQ": {IsBroker: true, RoutesByCC: true, outcomesOnly: true, limitsAnnotations: true,
+		RefusesBySession: true, StoresAborted: true, FailsAtDisconnect: true, RevokesLate: true, Inspection: ByManagement, since: 4, ignoresSource: true},
+	"ActiveMQ":        {IsBroker: true, StoresAborted: true, Inspection: ByPrefix, forgetsFailures: true},
+	brokerJ:           {IsBroker: true},
+	"qdrouter-broker": {Inspection: ByAnswer},
 }
 
 // ProductOf returns the product that the properties of an open name.
 func ProductOf(open amqp.Map) Product {
 	p := products[get[string](open, "product")]
+	if get[string](open, "qpid.instance_name") != "" {
+		p = products[brokerJ]
+	}
 	major, _, _ := strings.Cut(get[string](open, "version"), ".")
 	if n, _ := strconv.Atoi(major); n < p.since {
 		p.Inspection = Untested

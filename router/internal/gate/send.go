@@ -1,6 +1,8 @@
 package gate
 
 import (
+	"strings"
+
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/access"
@@ -35,6 +37,24 @@ func (who Principal) CheckSend(home *address.Home, written string) (address.Name
 		err = errTarget
 	}
 	return name, err
+}
+
+// HasLimitedTargets reports whether there is an address to which the peer may not send.
+func (who Principal) HasLimitedTargets() bool {
+	return who.Tenant != "" || (who.Rights != nil && !hasAllAfter(who.Rights.Targets, "", who.User))
+}
+
+// MaySendTo reports whether the peer may send to a network-wide name.
+func (who Principal) MaySendTo(name string) bool {
+	full, err := who.CheckTarget(strings.TrimPrefix(name, string(who.Tenant)))
+	return err == nil && full.String() == name
+}
+
+// MayUseBrokerAddress reports whether the peer's targets list an address as an external broker writes it. A tenant's cannot, because
+// they are relative to its space.
+func (who Principal) MayUseBrokerAddress(written string) bool {
+	_, err := who.CheckTarget(written)
+	return who.Tenant == "" && err == nil
 }
 
 // agentRefusal returns the setting that keeps the peer from sending to an address that names a management agent, or "". A request to another
