@@ -101,6 +101,7 @@ type remotePeer struct {
 	expectsDelays     bool   // the router has offered delayed delivery at the peer's request
 	traits            clientrule.Traits
 	product           external.Product
+	limitedTargets    bool // see gate.Principal.HasLimitedTargets
 	isProton          bool // see clientrule.Traits.IsProton
 	offersStreamLinks bool // the peer offers streaming links (IR 1.4)
 	trust             gate.Trust
@@ -365,6 +366,10 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	if c.o.Role == RoleEdge && c.r.opts.Mode != Edge {
 		peer.trust = gate.TrustOf(c.principalOf(peer))
 	}
+	if c.o.Role == RoleRouteContainer && c.servesClients() {
+		c.out.boundary = external.NewBoundary(peer.product)
+	}
+	peer.limitedTargets = c.principalOf(peer).HasLimitedTargets()
 	c.remote.Store(peer)
 	e.intercept(&admission)
 	c.r.NoteEvent(c.peerEvent(ConnectionOpened, ""))

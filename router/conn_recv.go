@@ -350,6 +350,9 @@ func (c *lockedConn) recordArrival(m *message, b *batch) {
 	in := m.in
 	c.counts.LastDelivery = b.now
 	in.counts.Deliveries++
+	if m.ccRefusal != nil && m.mayReachCCBroker() {
+		m.refusal, m.fwd = m.ccRefusal, noForwarding
+	}
 	var buffer *outbox.Buffer
 	if in.direct != nil || m.route != nil || m.state != nil {
 		buffer = c.assignBrokerLink(m, b)

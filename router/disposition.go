@@ -111,8 +111,11 @@ func (c *connReader) settlePartials(s *session, first, last amqp.Serial, state a
 // the descriptor code of state. A settled copy is added to run, which the caller must flush. From a router, an unsettled
 // disposition without a state only reports an unresponsive consumer.
 func (c *lockedConn) handleReceiverDisposition(st *deliveryCopy, state amqp.Raw, code uint64, settled bool, run *settleRun, b *batch) {
+	if code == amqp.CodeDeclared && st.out.leadsToCoordinator() && !bytes.Equal(state, st.state) {
+		c.boundary.NoteDeclared(state, st.out.id)
+	}
 	if st.isOrphan() && !settled && isTerminal(code) { // no sender is left to settle first
-		st.out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, true, nil)
+		c.dispose(st.out.sess, amqp.RoleSender, st.id, st.id, true, nil)
 		b.scheduleFlush(c.Conn)
 		settled = true
 	}
@@ -292,7 +295,7 @@ func (c *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 	if out.sess.out.Get(st.id) != st {
 		return
 	}
-	out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, e.settled, c.fitState(e.state))
+	c.dispose(out.sess, amqp.RoleSender, st.id, st.id, e.settled, c.fitState(e.state))
 	if !e.settled {
 		return
 	}
@@ -348,7 +351,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 			} else if d.arriving {
 				d.deferSettlement(amqp.RoleReceiver, r.state)
 				if !isSizeRefusal(r.state) {
-					s.s.Dispose(amqp.RoleReceiver, id, id, false, c.stateForSender(r.state, code)) // RT F57
+					c.dispose(s, amqp.RoleReceiver, id, id, false, c.stateForSender(r.state, code)) // RT F57
 				}
 				report = false
 			} else {
@@ -371,7 +374,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 			n++
 		}
 		if (!report || id == r.last) && n > 0 {
-			s.s.Dispose(amqp.RoleReceiver, start, start+amqp.Serial(n-1), r.settled, c.stateForSender(r.state, code))
+			c.dispose(s, amqp.RoleReceiver, start, start+amqp.Serial(n-1), r.settled, c.stateForSender(r.state, code))
 			n = 0
 		}
 		if id == r.last {

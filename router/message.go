@@ -32,6 +32,7 @@ type message struct {
 	span        *Span    // nil if the message is not traced
 	tag         []byte   // the delivery tag to forward, on a routed link or a path to a queue
 	refusal     amqp.Raw // if set, the outcome of a message that is refused without being routed
+	ccRefusal   amqp.Raw // becomes the refusal if a broker might obey its annotation x-cc
 	d           *delivery
 	kept        *outbox.Buffer // that has a copy, or nil
 	to          *addressEntry  // nil = unknown address
@@ -84,6 +85,9 @@ func (c *connReader) parseMessage(m *message) {
 		m.refusal = validateRouted(m.tag, m.payload)
 	} else if n := len(c.b.messages); n < 2 || !m.reuseParse(&c.b.messages[n-2]) {
 		c.parseSections(m, true)
+	}
+	if m.in.limitedTargets {
+		c.checkCC(m)
 	}
 	if m.in.toCoordinator {
 		c.noteCommit(m)

@@ -62,12 +62,15 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
 	}
 	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.canTransfer(out) &&
-		!out.isHalted() && (!out.external || out.refusalOf(o.size(), o.state) == nil) &&
+		!out.isHalted() && (!out.hasTerms() || out.refusalOf(o.size(), o.state) == nil) &&
 		(out.pair == nil || !c.mustDeferMessage(out, o.parts[0])) {
 		c.lastTag++
 		id := out.l.Send(&amqp.OutDelivery{
-			Tag: c.lastTag, RawTag: c.tagOnWire(out, tag), Format: o.format, Settled: o.settled || out.presettles, State: o.state,
+			Tag: c.lastTag, RawTag: c.tagOnWire(out, tag), Format: o.format, Settled: o.settled || out.presettles, State: c.boundary.TransferState(o.state),
 		}, o.parts[0], o.parts[1], o.parts[2])
+		if out.leadsToCoordinator() {
+			c.boundary.NoteCommand(o.parts[0])
+		}
 		out.credit.Add(-1)
 		out.noteZeroCredit(out.l.Credit(), b.now)
 		if o.copy != nil && !out.presettles {
@@ -400,7 +403,7 @@ func (c *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
 		c.abortQueued(out, it, b)
 		return true
 	}
-	if out.external && c.refuseHead(out, it, b) {
+	if out.hasTerms() && c.refuseHead(out, it, b) {
 		return true
 	}
 	if !it.started {
@@ -437,9 +440,12 @@ func (c *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
 // startDelivery fills in od and, unless the delivery has started already, starts it and tracks it as unsettled if necessary. It
 // reports whether it started the delivery; the first frame must then follow at once.
 func (c *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.OutDelivery, b *batch) (first bool) {
-	*od = amqp.OutDelivery{Format: it.format, Settled: it.settled || out.presettles, State: it.state}
+	*od = amqp.OutDelivery{Format: it.format, Settled: it.settled || out.presettles, State: c.boundary.TransferState(it.state)}
 	if it.started {
 		return false
+	}
+	if out.leadsToCoordinator() {
+		c.boundary.NoteCommand(it.data)
 	}
 	c.lastTag++
 	od.Tag, od.RawTag = c.lastTag, c.tagOnWire(out, it.tag)

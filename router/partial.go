@@ -38,6 +38,9 @@ type partialDelivery struct {
 	parseWork int            // sum of those lengths over all attempts
 	size      int            // bytes received so far
 
+	searchedLen int  // length of buf at the last search for the body; see awaitsBody
+	hasBody     bool // that search has found it
+
 	enlisted *transaction // the transaction that counts it as work
 }
 
@@ -125,7 +128,7 @@ func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte,
 		}
 		return
 	}
-	if staysWhole || !p.isDueForParsing() {
+	if staysWhole || p.awaitsBody(p.buf) || !p.isDueForParsing() {
 		return
 	}
 	p.parsedLen = len(p.buf)
@@ -178,7 +181,7 @@ func (c *connReader) startRoutedStream(in *inLink, p *partialDelivery, payload [
 	switch {
 	case len(p.tag) > amqp.MaxTag:
 		refusal = rejectTag
-	case err == amqp.ErrNeedMore && len(payload) < maxMessageHeadSize:
+	case err == amqp.ErrNeedMore && len(payload) < maxMessageHeadSize, err == nil && more && p.awaitsBody(payload):
 		if p.buf == nil {
 			p.buf, p.tag = append([]byte(nil), payload...), append([]byte{}, p.tag...)
 		}
@@ -250,6 +253,7 @@ func (c *connReader) refusePartial(in *inLink, p *partialDelivery, outcome amqp.
 // is refused or has no destination, its remaining frames are discarded and it is settled after the last.
 func (c *connReader) routePartial(p *partialDelivery, m *message) {
 	b, in := c.b, m.in
+	c.checkCC(m)
 	if c.tracing != nil {
 		c.beginSpan(m)
 	}

@@ -176,6 +176,7 @@ func (t *routedTarget) open(r *core, to *Conn, a *amqp.Attach) *amqp.Error {
 		return refusalOfAttach(err)
 	}
 	t.link = l
+	l.recordTermini(a) // checkCC needs the target before the answer
 	c.routed.openTargets++
 	in.sess.routed.Store(true)
 	r.routed.pairLink(l, &linkPair{in: in, out: l.out, anonymous: true, owningAddr: string(address.MobileKey('0', t.key.to))}, true)

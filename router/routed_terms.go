@@ -11,14 +11,23 @@ import (
 // A broker answers a message that breaks its terms by ending the session or connection, which other clients share. So the broker's router
 // refuses that message itself (RT L38).
 
-// noteTerms records the terms in the peer's attach.
+// noteTerms records the terms in the peer's attach. The peer of a private link is a broker, whatever its product.
 func (l *Link) noteTerms(a *amqp.Attach) {
-	if l.external && l.out != nil {
-		l.conn.lock()
+	if !l.external {
+		return
+	}
+	c := l.conn.lock()
+	defer c.unlock()
+	if l.out != nil {
 		l.out.sizeLimit = a.MaxMessageSize.V
-		l.conn.unlock()
+	}
+	if l.brokerLink != nil {
+		c.boundary.Enforce()
 	}
 }
+
+// hasTerms reports whether refusalOf can refuse a message. Both need the lock of the link's connection.
+func (out *outLink) hasTerms() bool { return out.external || out.conn.out.boundary.IsEnforced() }
 
 // refusalOf returns the outcome of a message that the link's peer must not get, or nil. size may be that of its first part.
 func (out *outLink) refusalOf(size int, state amqp.Raw) amqp.Raw {
@@ -27,6 +36,8 @@ func (out *outLink) refusalOf(size int, state amqp.Raw) amqp.Raw {
 		return rejectTooLong(int(out.sizeLimit))
 	case state != nil && out.lacksCoordinator(state):
 		return rejectSecondBroker
+	case state != nil && out.conn.out.boundary.LacksTransaction(state):
+		return rejectUnknownTransaction
 	}
 	return nil
 }
@@ -110,6 +121,7 @@ func passTerms(to *Conn, onward, a *amqp.Attach) {
 	}
 	onward.RcvSettleMode = amqp.Some(a.RcvSettleMode.Or(amqp.RcvSettleModeFirst))
 	onward.MaxMessageSize = amqp.Some(a.MaxMessageSize.V)
+	onward.Source = to.product().Source(onward.Source)
 	if to.product().RefusesBySession {
 		onward.MaxMessageSize.V = 0 // a longer message would end the session
 	}

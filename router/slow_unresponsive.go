@@ -192,7 +192,7 @@ func (c *lockedConn) bypassUnresponsive(out *outLink, length int64, b *batch) (s
 		case held:
 			some = true
 			c.noteSlowSettlements(out, 1, b.now)
-			out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, true, nil)
+			c.dispose(out.sess, amqp.RoleSender, st.id, st.id, true, nil)
 			b.scheduleFlush(c.Conn)
 			c.settleCopy(&run, st, 0, b.second)
 			b.reportOutcome(st, stateModifiedFailed, true)
@@ -248,7 +248,7 @@ func (c *lockedConn) advanceCredit(in *inLink, id amqp.Serial) {
 		return
 	}
 	if c.o.Role.OfRouters() {
-		in.sess.s.Dispose(amqp.RoleReceiver, id, id, false, nil)
+		c.dispose(in.sess, amqp.RoleReceiver, id, id, false, nil)
 	}
 	if !d.isMulticast && !d.creditAdvanced {
 		d.creditAdvanced = true

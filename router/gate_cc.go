@@ -1,0 +1,181 @@
+package router
+
+import (
+	"fmt"
+	"slices"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/router/internal/external"
+	"qdrouter/router/internal/gate"
+)
+
+// RabbitMQ sends a copy of a message to each routing key in its annotation x-cc, with the rights of the router's login. Only the sender's
+// router knows the sender's targets, so it checks those destinations (SEC 12.5 to 12.7).
+
+var rejectUnreadableCC = rejection(amqp.ErrCondUnauthorizedAccess, fmt.Sprintf("policy cannot check the message's destinations: the sections before "+
+	"its body must be valid and end within %d bytes, and x-cc must be a list of at most %d strings", maxMessageHeadSize, external.MaxCC))
+
+func rejectCC(key string) amqp.Raw {
+	return rejection(amqp.ErrCondUnauthorizedAccess, fmt.Sprintf(
+		"policy violation on target: the annotation x-cc names %.100q, which this router cannot match to one of the user's targets", key))
+}
+
+// checksCC reports whether the link carries the messages of a sender with limited targets, and not a broker's deliveries to its consumers.
+func (in *inLink) checksCC() bool {
+	return in.limitedTargets && !in.external && !in.fromQueue && (in.pair == nil || !in.pair.toConsumer)
+}
+
+// shortHead is the length up to which each frame of a message causes a search for its body. Beyond it the message must double first, or
+// tiny frames would cost quadratic time.
+const shortHead = 2048
+
+// awaitsBody reports whether a message must not be streamed yet, because x-cc could still follow. head is the part that has arrived.
+func (p *partialDelivery) awaitsBody(head []byte) bool {
+	if !p.in.checksCC() || p.hasBody || len(head) >= maxMessageHeadSize {
+		return false
+	}
+	if p.searchedLen <= shortHead || len(head) >= 2*p.searchedLen {
+		p.searchedLen, p.hasBody = len(head), external.ReadCC(head).HasBody
+	}
+	return !p.hasBody
+}
+
+// checkCC sets m.ccRefusal unless the sender may send to each destination in x-cc. It waits for the core if there are any.
+func (c *connReader) checkCC(m *message) {
+	if !m.in.checksCC() || m.refusal != nil {
+		return
+	}
+	cc := external.ReadCC(m.payload)
+	cc.Unreadable = cc.Unreadable || (m.incomplete && !cc.HasBody)
+	if len(cc.Keys) == 0 && !cc.Unreadable {
+		return
+	}
+	var name string
+	far, refusal := m.routedLink(), rejectUnreadableCC
+	switch {
+	case m.in.anonymous && m.to != nil:
+		name = m.to.key.Text()
+	case m.in.anonymous || far != nil:
+		name = c.remote.Load().tenant.Full(address.Plain(m.address()))
+	default:
+		name = address.Plain(m.address())
+	}
+	c.r.callCore(func(r *core) {
+		if far == nil && !r.mayHaveExternalBroker() {
+			refusal = nil
+		} else if !cc.Unreadable {
+			refusal = ccCheck{r, c.Conn, c.principal(), name}.refusalOf(cc.Keys, far)
+		}
+	})
+	m.ccRefusal = refusal
+}
+
+// mayHaveExternalBroker reports false for a standalone router without autolinks and link routes.
+func (r *core) mayHaveExternalBroker() bool {
+	return r.opts.Mode != Standalone || len(r.external.byName) > 0 || r.linkRoutes.configured.Load() > 0 || r.linkRoutes.hadDestination.Load()
+}
+
+// mayReachCCBroker reports false if every destination of a message is a peer of this router that ignores x-cc. A queue may pass the
+// message on, and a transaction chooses the destination at its commit.
+func (m *message) mayReachCCBroker() bool {
+	if far := m.routedLink(); far != nil {
+		return far.mayReachCCBroker()
+	}
+	return m.directEnd() != nil || m.state != nil || m.in.beyond != nil || m.fwd.mayReachCCBroker()
+}
+
+func (f *forwarding) mayReachCCBroker() bool {
+	return len(f.remotes) > 0 || f.exchange != nil || f.fallback != nil || slices.ContainsFunc(f.outs.appendTo(nil), (*outLink).mayReachCCBroker)
+}
+
+func (out *outLink) mayReachCCBroker() bool {
+	return !out.conn.servesClients() || out.conn.product().RoutesByCC
+}
+
+// A ccCheck translates the routing keys of one message to the network's addresses, to which policy applies. It runs in the core.
+type ccCheck struct {
+	r    *core
+	conn *Conn
+	who  gate.Principal
+	name string // the network-wide name of the message's address
+}
+
+// refusalOf returns the outcome of a message with a key that is not allowed, or nil. far is the far half of its routed link, or nil.
+func (k ccCheck) refusalOf(keys []string, far *outLink) amqp.Raw {
+	for _, node := range k.nodes(far) {
+		linked := k.autoLinkedAt(node.broker)
+		for _, key := range keys {
+			to := brokerNode{node.broker, external.AddressOfCC(node.address, key)}
+			if !k.who.MayUseBrokerAddress(to.address) && !slices.ContainsFunc(linked[to.address], k.who.MaySendTo) && !k.mayRoute(node, to) {
+				return rejectCC(key)
+			}
+		}
+	}
+	return nil
+}
+
+// A brokerNode is a queue or exchange as its broker names it.
+type brokerNode struct {
+	broker  *Conn // nil if this router is not connected to the broker
+	address string
+}
+
+// nodes returns the nodes at which a broker may obey the message's x-cc. If this router has no translation, the message's own address stands
+// for the node.
+func (k ccCheck) nodes(far *outLink) (nodes []brokerNode) {
+	if far != nil && far.external {
+		return []brokerNode{{far.conn, far.target}}
+	}
+	linked := false
+	for _, q := range k.r.external.byName[k.name] {
+		if !q.forSenders() {
+			continue
+		}
+		linked = true
+		if len(q.shards) == 0 {
+			nodes = append(nodes, brokerNode{nil, q.address()})
+		}
+		for _, s := range q.shards {
+			if s.conn.product().RoutesByCC || k.r.opts.Mode == Edge || q.entry.fwd.Load().mayReachCCBroker() {
+				nodes = append(nodes, brokerNode{s.conn, q.address()})
+			}
+		}
+	}
+	if !linked || far != nil || k.r.catalog.Lookup(k.name) != nil { // a link route or embedded queue takes precedence
+		return []brokerNode{{nil, k.name}}
+	}
+	return nodes
+}
+
+// autoLinkedAt returns the names of the out autolinks on a broker's connection, by the broker's address.
+func (k ccCheck) autoLinkedAt(broker *Conn) map[string][]string {
+	names := map[string][]string{}
+	for name, queues := range k.r.external.byName {
+		for _, q := range queues {
+			if q.forSenders() && slices.ContainsFunc(q.shards, func(s *ExternalShard) bool { return s.conn == broker }) {
+				names[q.address()] = append(names[q.address()], name)
+			}
+		}
+	}
+	return names
+}
+
+// mayRoute reports whether the sender may attach a link that is routed to the node to, with the prefixes that lead its message to from.
+func (k ccCheck) mayRoute(from, to brokerNode) bool {
+	name, ok := external.RoutedName(k.name, from.address, to.address)
+	if !ok || to.broker == nil || k.r.routed.routing == nil || !k.who.MaySendTo(name) {
+		return false
+	}
+	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(name)}}
+	for tried := map[*Conn]bool{}; ; { // the brokers of a link route take turns
+		route, _ := k.r.routed.queryRoute(k.conn, a, address.NameOf(name), SaidPlain)
+		if route == nil || tried[route.Conn] {
+			return false
+		}
+		if route.Conn == to.broker {
+			return targetAddress(route.Attach) == to.address
+		}
+		tried[route.Conn] = true
+	}
+}
