@@ -201,6 +201,9 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 	reply.MaxMessageSize.V = l.maxMessageSize()
 	if at != nil && l.conn.servesClients() {
 		s.noteBrokerless(l, at, reply, r.keepsNoTerminus(l, at))
+		if l.adoptable && l.out != nil && l.out.lateRefusal == nil && r.isWaypoint(at.key.Text()) {
+			reply.Source.Filter = nil // a shared link passes no filter to the broker (RT A24)
+		}
 	}
 	if at != nil && at.endpoint != nil && at.key.Text() == edgeTracking && a.DesiredCapabilities.HasSymbol(capDirectory) {
 		reply.OfferedCapabilities = r.edges.acceptTracking(s, a)
