@@ -313,7 +313,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		src.Address, src.DynamicNodeProperties = address, properties
 		l.filter, l.createdQueue = nil, false // the topic applies the selector
 	} else if a.DesiredCapabilities.HasSymbol(queuelink.QueueNode) {
-		r.OfferedCapabilities = queuelink.NodeCapabilities(l.n.q.Definition.SingleActiveConsumer)
+		r.OfferedCapabilities = queuelink.NodeCapabilities(l.n.q.Definition.SingleActiveConsumer, l.n.q.Definition.Lifetime == queue.Manual)
 	}
 	r.Source = src
 	if l.waypoint {

@@ -97,10 +97,10 @@ var routingTypes = []EntityType{
 			{Name: "lastError", Type: String, Wire: "string", Nullable: true, Head: "lastErr",
 				Description: "error that the broker reported when it last refused or detached the link"},
 			{Name: "capability", Type: Enum, Enum: []string{"queue", "topic"}, Wire: "string", Nullable: true, Create: true, New: true,
-				Description: "kind of node to ask the broker for, as a terminus capability. If not set, Artemis creates a missing address as a topic"},
-			{Name: "durable", Type: Boolean, Wire: "boolean", Default: false, Create: true, New: true,
+				Description: "kind of node to ask the broker for, as a terminus capability. If not set, a waypoint that is not multicast gets a queue at Artemis"},
+			{Name: "durable", Type: Boolean, Wire: "boolean", Create: true, New: true,
 				Description: "whether to ask for a durable terminus, with which RabbitMQ creates a durable queue for /queue/NAME. " +
-					"With direction in, it needs capability queue"},
+					"If not set, a waypoint's new queue is durable at RabbitMQ 4. With direction in, yes needs capability queue"},
 			{Name: "mode", Type: Enum, Enum: []string{"auto", "queue", "shared"}, Wire: "string", Default: "auto", Create: true, New: true,
 				Description: "whether each client of a waypoint gets its own link to the broker. auto: for the queues of tested brokers; " +
 					"queue: for any broker; shared: never"},
@@ -108,7 +108,7 @@ var routingTypes = []EntityType{
 				Description: "what happens to a message whose private link to the broker is lost before its outcome. resend may store it twice"},
 			{Name: "sharedReason", Type: Enum, Enum: []string{"mode", "address", "product", "topic", "node", "limit", "network", "clients"},
 				Wire: "string", Nullable: true, New: true,
-				Description: "why clients share one link to the broker. address: it is no single, balanced waypoint; product: the peer needs mode queue; " +
+				Description: "why clients share one link to the broker. address: it is multicast, or not a single waypoint; product: the peer needs mode queue; " +
 					"topic: the node is a topic or stream; node: its kind is unknown; limit: the broker allows no more links; " +
 					"network: an interior router is older, or something else serves the address too; clients: some of them cannot have private links"},
 			{Name: "privateLinks", Type: Integer, Wire: "ulong", New: true,

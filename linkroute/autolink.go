@@ -24,6 +24,7 @@ type AutoLink struct {
 	ExternalAddress string // the container's name for the address; "" = Address
 	Capability      string // of the container's terminus; "" = none
 	Durable         bool   // the container's terminus is to be durable
+	Transient       bool   // a waypoint's new queue is not durable by default
 	Mode            string // "auto", "queue" or "shared"; "" = "auto"
 	InDoubt         string // "resend" or "reject"; "" = "resend"
 	Fallback        bool
@@ -120,7 +121,7 @@ func (s *AutoLinks) add(k *router.Core, cfg AutoLink) (AutoLink, error) {
 	al := &autoLink{AutoLink: cfg, core: k, hold: hold}
 	if !cfg.Waypoint {
 		al.queue = k.AddExternalQueue(hold, router.ExternalOptions{
-			Attach: al.attachFrame(), Mode: cfg.Mode, RejectInDoubt: cfg.InDoubt == "reject", Fallback: cfg.Fallback,
+			Attach: al.attachFrame(), Mode: cfg.Mode, RejectInDoubt: cfg.InDoubt == "reject", Fallback: cfg.Fallback, Transient: cfg.Transient,
 		})
 	}
 	al.watch = &router.Watch{Connection: cfg.Connection, Container: cfg.ContainerID, Opened: al.opened, Closed: al.closed}
@@ -190,6 +191,7 @@ func (al *autoLink) row() AutoLink {
 // addShard adds the private links of one connection, which decide the status if it is the only one.
 func (al *AutoLink) addShard(s router.ExternalStatus, only bool) {
 	al.SharedReason, al.PrivateLinks = max(al.SharedReason, s.SharedReason), al.PrivateLinks+s.PrivateLinks
+	al.LastError = cmp.Or(al.LastError, s.LastError)
 	if s.Refusal != nil {
 		al.LastError = s.Refusal.Description
 	}

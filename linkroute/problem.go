@@ -45,7 +45,7 @@ func (s *AutoLinks) DetectProblems(router string, isEmbedded func(container stri
 // sharingCauses explains each sharedReason, with its remedy.
 var sharingCauses = map[string]string{
 	"mode":    "it has 'mode: shared'. If the node is a queue, remove that setting",
-	"address": "its address is not a single, balanced waypoint. If the node is a queue, set 'waypoint: yes' without distribution or fallback, or use a link route",
+	"address": "its address is multicast, or not a single waypoint. If the node is a queue, set 'waypoint: yes' without distribution or fallback, or use a link route",
 	"product": "its peer is not RabbitMQ 4, Artemis or qdrouter. If the node is a queue, set 'mode: queue'",
 	"topic":   "its node is a topic or stream, whose subscription ends with the link. Declare a queue in its place, or use a link route",
 	"node":    "the broker has not shown that private links are safe. If the node is a queue that lasts without consumers, set 'mode: queue'",

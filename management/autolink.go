@@ -114,6 +114,7 @@ func AutoLink(e *config.Entity) (linkroute.AutoLink, error) {
 		ExternalAddress: e.Str("externalAddress"),
 		Capability:      e.Str("capability"),
 		Durable:         e.Bool("durable"),
+		Transient:       e.Has("durable") && !e.Bool("durable"),
 		Mode:            e.Str("mode"),
 		InDoubt:         e.Str("inDoubt"),
 		Fallback:        e.Bool("fallback"),

@@ -9,6 +9,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 	"qdrouter/router/internal/catalog"
+	"qdrouter/router/internal/external"
 )
 
 // An autolink to an external broker's queue gives each client a private link, through the client's binding (QUEUE 12). The autolink's own,
@@ -34,6 +35,7 @@ type ExternalOptions struct {
 	Mode          string      // "auto", "queue" or "shared"
 	RejectInDoubt bool
 	Fallback      bool
+	Transient     bool // a queue that it creates need not be durable
 }
 
 // An ExternalQueue decides whether the clients of an autolink get private links. Its methods may be called only in the core.
@@ -45,6 +47,7 @@ type ExternalQueue struct {
 
 	declared   bool // it has private links, or had them when its broker was last connected
 	declaredAt int64
+	contacted  bool // a broker has answered, so the configuration alone no longer declares it
 	limited    bool // the broker has refused one for its limit on links or consumers
 }
 
@@ -82,6 +85,29 @@ func (q *ExternalQueue) address() string {
 	return cmp.Or(sourceAddress(&q.opts.Attach), targetAddress(&q.opts.Attach))
 }
 
+// asksFor reports whether the autolink is configured with a capability.
+func (q *ExternalQueue) asksFor(capability amqp.Symbol) bool {
+	return q.opts.Attach.Source.Capabilities.HasSymbol(capability) || q.opts.Attach.Target.Capabilities.HasSymbol(capability)
+}
+
+// neededNode returns what the broker is to create if the autolink's node is missing (QUEUE 12.1).
+func (q *ExternalQueue) neededNode() external.Need {
+	if cfg := q.r.configFor(q.name()); cfg == nil || cfg.Distribution == Multicast || !(cfg.changesPhase() || q.opts.Fallback) {
+		return external.AsConfigured
+	}
+	need := external.DurableQueue
+	for _, partner := range q.r.external.byName[q.name()] {
+		switch {
+		case partner.address() != q.address():
+		case partner.asksFor("topic"):
+			return external.AsConfigured
+		case partner.opts.Transient:
+			need = external.AnyQueue
+		}
+	}
+	return need
+}
+
 // isSingleWaypoint reports whether each message for the address passes one broker, and then goes to one consumer. cfg may be nil.
 func (cfg *AddressConfig) isSingleWaypoint() bool {
 	return cfg != nil && cfg.Waypoint() && !cfg.Fallback && (cfg.Distribution == Balanced || cfg.Distribution == Closest)
@@ -97,9 +123,7 @@ func waypointKey(name string, forSenders bool) address.Key {
 
 // servesWaypoint reports whether the autolink is one side of a single waypoint.
 func (q *ExternalQueue) servesWaypoint() bool {
-	cfg := q.r.configFor(q.name())
-	return !q.opts.Fallback && q.entry.key == waypointKey(q.name(), q.forSenders()) && cfg.isSingleWaypoint() &&
-		(cfg.Distribution == Balanced || q.opts.Mode == "queue") // a broker cannot choose the closest consumer
+	return !q.opts.Fallback && q.entry.key == waypointKey(q.name(), q.forSenders()) && q.r.configFor(q.name()).isSingleWaypoint()
 }
 
 // review updates the autolink after any change.
@@ -109,7 +133,9 @@ func (q *ExternalQueue) review() {
 		s.updateHost()
 		decided, private = decided || s.isDecided(), private || s.host != ""
 	}
-	expected := q.declared || q.opts.Mode == "queue" || (q.opts.Mode == "auto" && q.r.catalog.Serving(q.name(), q.forSenders()).IsExternal())
+	q.contacted = q.contacted || decided
+	presumed := !q.contacted && q.forSenders() && q.asksFor("queue")
+	expected := q.declared || q.opts.Mode == "queue" || (q.opts.Mode == "auto" && (presumed || q.r.catalog.Serving(q.name(), q.forSenders()).IsExternal()))
 	q.declare(private || (!decided && expected && q.servesWaypoint()))
 	for _, s := range q.shards {
 		s.updateSharedLink()

@@ -20,12 +20,14 @@ type ExternalShard struct {
 	shared *Link        // the latest shared link that the broker has accepted
 	answer *amqp.Attach // to its attach
 	node   external.Node
+	probed external.Node  // before the shared link was attached
 	host   queuelink.Host // set while it takes private links
 	links  int            // the number of those
 	closed bool
 
 	refusal *amqp.Error // of a private link; no other is attached until a probe has passed
 	recheck *Timer
+	watch   queueWatch
 }
 
 // Open adds a connection. need is told, perhaps repeatedly, whether the shared link is to be attached, once the broker has accepted one.
@@ -46,32 +48,21 @@ func (s *ExternalShard) facts() external.Facts {
 	return external.Facts{Mode: s.q.opts.Mode, Waypoint: s.q.servesWaypoint(), Product: s.conn.product(), Node: s.node}
 }
 
-// Prepare calls attach with the frame for a shared link, unless the shard is closed first. For a pair of autolinks it first has the queue
-// created, because a plain attach would create a topic.
-func (s *ExternalShard) Prepare(attach func(amqp.Attach)) {
-	q, f, a := s.q, s.facts(), s.q.opts.Attach
-	if f.Product.Inspection == external.ByAnswer && !q.forSenders() {
-		a.DesiredCapabilities = amqp.AppendSymbol(nil, queuelink.QueueNode)
-	}
-	if f.WhyShared() != "" || f.Product.Inspection != external.ByProbe || !s.needsQueue() {
-		attach(a)
-		return
-	}
-	s.inspect(func(external.Node) { attach(a) })
+// terms returns the attach that all links of the shard start from.
+func (s *ExternalShard) terms() amqp.Attach {
+	return s.conn.product().Terms(s.q.opts.Attach, s.q.neededNode(), s.probed)
 }
 
-func (s *ExternalShard) needsQueue() bool {
-	var sends, receives bool
-	for _, q := range s.q.r.external.byName[s.q.name()] {
-		switch {
-		case q.address() != s.q.address() || q.opts.Mode == "shared":
-		case q.forSenders():
-			sends = !q.opts.Attach.Target.Capabilities.HasSymbol("topic")
-		default:
-			receives = s.conn.product().NodeOf(q.opts.Attach.Source, nil) != external.Topic
-		}
+// Prepare calls attach with the frame for a shared link, unless the shard is closed first.
+func (s *ExternalShard) Prepare(attach func(amqp.Attach)) {
+	if q := s.q; q.asksFor("queue") || !s.conn.product().ProbesFirst(q.neededNode(), q.address()) {
+		attach(s.terms())
+		return
 	}
-	return (sends && receives) || (s.q.opts.Mode == "queue" && (sends || receives))
+	s.ask(question{address: s.q.address(), onlyQueue: true}, func(node external.Node) {
+		s.probed = node
+		attach(s.terms())
+	})
 }
 
 // Accepted takes the shared link with the broker's answer, and binds it when it is needed.
@@ -109,7 +100,7 @@ func (s *ExternalShard) updateHost() {
 func (c *Conn) brokerName() string { return cmp.Or(c.Label(), c.ContainerID()) }
 
 func (s *ExternalShard) findNode() {
-	s.node = s.conn.product().NodeOf(s.q.opts.Attach.Source, s.answer)
+	s.node = s.conn.product().NodeOf(s.terms().Source, s.answer)
 	if s.node == external.Uninspected {
 		s.inspect(s.setNode)
 	}
@@ -127,8 +118,8 @@ func (s *ExternalShard) setNode(node external.Node) {
 	}
 }
 
-// updateSharedLink binds the shared link if the waypoint needs it. Otherwise it stays attached without credit, so that a queue which ends
-// with its last consumer lasts, unless it could take the place of a client (QUEUE 12.4).
+// updateSharedLink binds the shared link if the waypoint needs it. Otherwise it detaches the link, unless the queue needs a consumer
+// (QUEUE 12.4).
 func (s *ExternalShard) updateSharedLink() {
 	if !s.isDecided() {
 		return
@@ -137,12 +128,13 @@ func (s *ExternalShard) updateSharedLink() {
 	used := s.host == "" || q.forSenders() || q.entry.reachable()
 	switch {
 	case used && !(l.bound && !l.removed) && s.host != "" && q.r.external.expectsMoves(q.entry),
-		!used && s.node != external.Queue && l.hasUnsettled():
+		!used && s.node != external.FragileQueue && l.hasUnsettled():
 		s.recheckLater()
 	case used && l.owner != nil && !l.bound:
 		l.bindEntry(q.entry, q.name(), s.answer, q.opts.Fallback)
 	default:
-		s.need(used || s.node == external.Queue)
+		s.need(used || s.node == external.FragileQueue)
+		s.watchQueue()
 	}
 	if l.owner != nil && !l.bound {
 		l.showAsUp()
@@ -173,11 +165,16 @@ type ExternalStatus struct {
 	SharedReason string // why clients use the shared link; "" = they get private links
 	PrivateLinks int
 	Refusal      *amqp.Error // for which new private links wait, or nil
+	LastError    string      // the latest reason why the queue was missing (RT A6)
 }
 
 // Status returns the shard's status.
 func (s *ExternalShard) Status() ExternalStatus {
 	q, status := s.q, ExternalStatus{Decided: s.isDecided(), SharedReason: s.facts().WhyShared(), PrivateLinks: s.links, Refusal: s.refusal}
+	status.LastError = s.watch.lastError
+	if s.isWatched() && s.links == 0 {
+		status.Refusal = cmp.Or(s.refusal, s.watch.absence)
+	}
 	switch {
 	case s.host == "":
 	case q.limited:
@@ -198,11 +195,11 @@ func (s *ExternalShard) noteLimit(err *amqp.Error) *amqp.Error {
 		q.r.logf("ROUTER_CORE", Warning, "[C%d] The clients of %q share one link until the broker's limit on links lifts: %s",
 			s.conn.o.ID, q.name(), err.Description)
 		q.r.catalog.Touch(q.name())
-		if s.links > 1 && !q.forSenders() { // fewer consumers have had private links
+		if !q.forSenders() {
 			q.r.after(limitInterval, q.liftLimit)
 		}
 	case q.limited:
-	case s.node == external.Queue: // the idle shared link makes room
+	case s.node == external.FragileQueue: // the idle shared link makes room
 		s.node = external.ExclusiveQueue
 		q.r.catalog.Touch(q.name())
 	default:
@@ -232,7 +229,7 @@ func (s *ExternalShard) probeQueue() {
 	if s.closed {
 		return
 	}
-	a := s.q.opts.Attach
+	a := s.terms()
 	a.Name = "probe." + RandomName()
 	p := &probe{closes: true, done: func(_ *amqp.Attach, refusal *amqp.Error) {
 		s.refusal = nil

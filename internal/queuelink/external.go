@@ -60,14 +60,20 @@ const (
 	QueueNode amqp.Symbol = "qd.queue"
 	// ExclusiveNode accompanies it if the queue has a single active consumer.
 	ExclusiveNode amqp.Symbol = "qd.single-active-consumer"
+	// LastingNode accompanies QueueNode if the queue has no lifetime policy, and so needs no link to keep it.
+	LastingNode amqp.Symbol = "qd.lasting"
 )
 
 // NodeCapabilities returns those for a queue.
-func NodeCapabilities(exclusive bool) amqp.Raw {
+func NodeCapabilities(exclusive, lasting bool) amqp.Raw {
+	list := []amqp.Symbol{QueueNode}
 	if exclusive {
-		return amqp.AppendValue(nil, []amqp.Symbol{QueueNode, ExclusiveNode})
+		list = append(list, ExclusiveNode)
 	}
-	return amqp.AppendSymbol(nil, QueueNode)
+	if lasting {
+		list = append(list, LastingNode)
+	}
+	return amqp.AppendValue(nil, list)
 }
 
 // IsOn reports whether an external host is on a connection, which [NewHost] names.

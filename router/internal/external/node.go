@@ -16,6 +16,7 @@ const (
 	Uninspected Node = iota
 	Unknown          // the broker has not said
 	Queue
+	FragileQueue   // it may be deleted when it has no consumer
 	ExclusiveQueue // it may serve only its first consumer, even if that has no credit
 	Topic          // or a stream: each link would get every message
 )
@@ -65,8 +66,10 @@ func (p Product) NodeOf(source *amqp.Source, answer *amqp.Attach) Node {
 		return Uninspected
 	case answer.OfferedCapabilities.HasSymbol(queuelink.ExclusiveNode):
 		return ExclusiveQueue
-	case answer.OfferedCapabilities.HasSymbol(queuelink.QueueNode):
+	case answer.OfferedCapabilities.HasSymbol(queuelink.LastingNode):
 		return Queue
+	case answer.OfferedCapabilities.HasSymbol(queuelink.QueueNode):
+		return FragileQueue
 	case answer.Source.DistributionMode == "copy":
 		return Topic
 	}
@@ -74,18 +77,27 @@ func (p Product) NodeOf(source *amqp.Source, answer *amqp.Attach) Node {
 }
 
 // ProbeAttach returns the attach for [ByProbe].
-func ProbeAttach(name, address string) amqp.Attach {
-	source := &amqp.Source{Address: amqp.Some(address), Capabilities: amqp.AppendValue(nil, []amqp.Symbol{"queue"})}
+func ProbeAttach(name, address string, capability amqp.Symbol) amqp.Attach {
+	source := &amqp.Source{Address: amqp.Some(address), Capabilities: amqp.AppendValue(nil, []amqp.Symbol{capability})}
 	return amqp.Attach{Name: name, Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}}
 }
 
-// NodeOfProbe returns what the refusal of that attach shows. refusal may be nil.
+// NodeOfProbe returns what the refusal of a probe with the capability queue shows. refusal may be nil.
 func (p Product) NodeOfProbe(refusal *amqp.Error) Node {
 	switch {
 	case refusal == nil || p.IsConsumerLimit(refusal):
 		return Queue
 	case refusal.Condition == amqp.ErrCondIllegalState:
 		return Topic
+	}
+	return Unknown
+}
+
+// NodeOfTopicProbe returns Queue if the refusal of a probe with the capability topic shows that a queue's address is not also a topic.
+// At an address of both kinds, a sender with the capability queue would miss the subscribers. refusal may be nil.
+func NodeOfTopicProbe(refusal *amqp.Error) Node {
+	if refusal != nil && refusal.Condition == amqp.ErrCondIllegalState {
+		return Queue
 	}
 	return Unknown
 }
@@ -128,15 +140,16 @@ func NodeOfReply(reply []byte) Node {
 	}
 	queue, _ := m.Body.(amqp.Map)
 	arguments := get[amqp.Map](queue, "arguments")
+	exclusive, fragile := get[bool](arguments, "x-single-active-consumer"), get[bool](queue, "auto_delete") || get[any](arguments, "x-expires") != nil
 	switch kind := get[string](queue, "type"); {
 	case kind == "stream":
 		return Topic
-	case kind != "classic" && kind != "quorum":
+	case kind != "classic" && kind != "quorum", exclusive && fragile:
 		return Unknown
-	case !get[bool](arguments, "x-single-active-consumer"):
-		return Queue
-	case get[bool](queue, "auto_delete") || get[any](arguments, "x-expires") != nil:
-		return Unknown
+	case exclusive:
+		return ExclusiveQueue
+	case fragile:
+		return FragileQueue
 	}
-	return ExclusiveQueue
+	return Queue
 }

@@ -49,8 +49,9 @@ func TestNodeOfAnAttach(t *testing.T) {
 		{products["ActiveMQ"], "q,topic://t", "queue", plain, Topic},
 		{ours, "q", "", nil, Uninspected},
 		{ours, "q", "", plain, Unknown},
-		{ours, "q", "", &amqp.Attach{OfferedCapabilities: queuelink.NodeCapabilities(false)}, Queue},
-		{ours, "q", "", &amqp.Attach{OfferedCapabilities: queuelink.NodeCapabilities(true)}, ExclusiveQueue},
+		{ours, "q", "", &amqp.Attach{OfferedCapabilities: queuelink.NodeCapabilities(false, true)}, Queue},
+		{ours, "q", "", &amqp.Attach{OfferedCapabilities: queuelink.NodeCapabilities(false, false)}, FragileQueue},
+		{ours, "q", "", &amqp.Attach{OfferedCapabilities: queuelink.NodeCapabilities(true, true)}, ExclusiveQueue},
 		{other, "q", "", &amqp.Attach{Source: browser}, Topic},
 	} {
 		source := &amqp.Source{Address: amqp.Some(c.address), Capabilities: amqp.AppendSymbol(nil, c.capability)}
@@ -98,7 +99,8 @@ func TestNodeOfReply(t *testing.T) {
 		want Node
 	}{
 		{queue("quorum", false), Queue},
-		{queue("classic", true, expires), Queue},
+		{queue("classic", true), FragileQueue},
+		{queue("quorum", false, expires), FragileQueue},
 		{queue("quorum", false, single), ExclusiveQueue},
 		{queue("classic", true, single), Unknown},
 		{queue("quorum", false, single, expires), Unknown},
@@ -109,6 +111,18 @@ func TestNodeOfReply(t *testing.T) {
 		reply := amqp.Message{BodyKind: amqp.BodyValue, Body: c.body}
 		if got := NodeOfReply(reply.Append(nil)); got != c.want {
 			t.Errorf("%v: node %d, want %d", c.body, got, c.want)
+		}
+	}
+}
+
+func TestNodeOfTopicProbe(t *testing.T) {
+	for refusal, want := range map[*amqp.Error]Node{
+		nil:                                   Unknown,
+		{Condition: amqp.ErrCondIllegalState}: Queue,
+		{Condition: amqp.ErrCondUnauthorizedAccess}: Unknown,
+	} {
+		if got := NodeOfTopicProbe(refusal); got != want {
+			t.Errorf("%v: node %d, want %d", refusal, got, want)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package external
 
 import (
 	"fmt"
+	"strings"
 	"unicode/utf8"
 
 	"qdrouter/amqp"
@@ -41,6 +42,50 @@ func SourceInForce(asked *amqp.Source) *amqp.Source {
 		s.DistributionMode = "move"
 	}
 	return s
+}
+
+// A Need is the node that an autolink's clients need, if the broker has to create it (QUEUE 12.1).
+type Need uint8
+
+// The needs. Where the autolinks of one node differ, the lowest applies.
+const (
+	AsConfigured Need = iota
+	AnyQueue
+	DurableQueue
+)
+
+// durableConfiguration is the terminus durability that keeps no state of deliveries (AMQP 1.0 part 3 §3.5.5).
+const durableConfiguration = 1
+
+var (
+	queueCapability = amqp.AppendValue(nil, []amqp.Symbol{"queue"})
+	allOutcomes     = amqp.AppendValue(nil, []amqp.Symbol{"amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"})
+)
+
+// ProbesFirst reports whether a probe must precede an autolink that has no capability. A plain attach would create a topic, and a sender
+// with the capability queue would add a queue to an existing topic. ADDRESS::QUEUE may name a subscription, and is left alone.
+func (p Product) ProbesFirst(need Need, address string) bool {
+	return p.Inspection == ByProbe && need != AsConfigured && !strings.Contains(address, "::")
+}
+
+// Terms completes the attach of an autolink. Any of its links may be the one that creates the node again, so all have these terms.
+// probed is the result of the probe of [Product.ProbesFirst].
+func (p Product) Terms(a amqp.Attach, need Need, probed Node) amqp.Attach {
+	source, target := *a.Source, *a.Target
+	a.Source, a.Target, source.Outcomes = &source, &target, allOutcomes
+	address, durable, capabilities := source.Address.V, &source.Durable, &source.Capabilities
+	if a.Role == amqp.RoleSender {
+		address, durable, capabilities = target.Address.V, &target.Durable, &target.Capabilities
+	} else if p.Inspection == ByAnswer {
+		a.DesiredCapabilities = amqp.AppendSymbol(nil, queuelink.QueueNode)
+	}
+	if probed == Queue {
+		*capabilities = queueCapability
+	}
+	if need == DurableQueue && p.Inspection == ByManagement && queueName(address) != "" { // an existing queue stays as it is
+		*durable = amqp.Some[uint32](durableConfiguration)
+	}
+	return a
 }
 
 // Translate returns the attach of a private link: that of the autolink, with the terms of a receiver's source. It has nothing of the

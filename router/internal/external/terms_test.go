@@ -101,3 +101,32 @@ func TestOnlyValidTermsReachTheBroker(t *testing.T) {
 		t.Errorf("the filter is %v", a.Source.Filter)
 	}
 }
+
+func TestTermsOfAnAutoLink(t *testing.T) {
+	for _, c := range []struct {
+		product                Product
+		address                string
+		need                   Need
+		probed                 Node
+		probes, queue, durable bool
+	}{
+		{artemis, "q", DurableQueue, Queue, true, true, false},
+		{artemis, "q", AnyQueue, Topic, true, false, false},
+		{artemis, "q", DurableQueue, Unknown, true, false, false},
+		{artemis, "q", AsConfigured, Uninspected, false, false, false},
+		{artemis, "news::q", DurableQueue, Uninspected, false, false, false},
+		{rabbit, "/queue/q", DurableQueue, Uninspected, false, false, true},
+		{rabbit, "/queue/q", AnyQueue, Uninspected, false, false, false},
+		{rabbit, "/topic/key", DurableQueue, Uninspected, false, false, false},
+		{other, "q", DurableQueue, Uninspected, false, false, false},
+	} {
+		own := amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(c.address)}, Target: &amqp.Target{}}
+		s := c.product.Terms(own, c.need, c.probed).Source
+		if s == own.Source || s.Capabilities.HasSymbol("queue") != c.queue || (s.Durable.V > 0) != c.durable || len(s.Outcomes.Symbols()) != 4 {
+			t.Errorf("%+v: source %+v", c, s)
+		}
+		if got := c.product.ProbesFirst(c.need, c.address); got != c.probes {
+			t.Errorf("%+v: probes first: %v", c, got)
+		}
+	}
+}

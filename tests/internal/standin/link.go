@@ -27,9 +27,9 @@ type link struct {
 	held                        map[uint32]*message
 
 	// For a sender.
-	manages bool
-	first   *amqp.Transfer // of an incomplete delivery
-	payload []byte
+	manages, takesRejection bool
+	first                   *amqp.Transfer // of an incomplete delivery
+	payload                 []byte
 }
 
 func (s *session) attach(a *amqp.Attach) {
@@ -40,12 +40,13 @@ func (s *session) attach(a *amqp.Attach) {
 	if l.consumes {
 		answer.Role, answer.InitialDeliveryCount = amqp.RoleSender, amqp.Some[uint32](0)
 		l.presettles = a.SndSettleMode.V == amqp.SndSettleModeSettled
-		refusal = l.findNode(a.Source.Address.V, a.Source.Capabilities)
+		refusal = l.findNode(a.Source.Address.V, a.Source.Capabilities, a.Source.Durable.V)
 		if refusal == nil {
 			refusal = l.applySource(answer.Source)
 		}
 	} else {
-		refusal = l.findNode(a.Target.Address.V, a.Target.Capabilities)
+		refusal = l.findNode(a.Target.Address.V, a.Target.Capabilities, a.Target.Durable.V)
+		l.takesRejection = a.Source != nil && a.Source.Outcomes.HasSymbol("amqp:rejected:list")
 		answer.Role, answer.MaxMessageSize = amqp.RoleReceiver, amqp.Some(l.node.MaxMessageSize)
 		l.count, l.limit = a.InitialDeliveryCount.V, a.InitialDeliveryCount.V
 	}
@@ -61,7 +62,7 @@ func (s *session) attach(a *amqp.Attach) {
 	s.send(answer)
 }
 
-func (l *link) findNode(address string, capabilities amqp.Raw) (refusal *amqp.Error) {
+func (l *link) findNode(address string, capabilities amqp.Raw, durable uint32) (refusal *amqp.Error) {
 	b, asksForQueue := l.broker, capabilities.HasSymbol("queue")
 	l.manages = b.Product == RabbitMQ && address == managementNode
 	switch {
@@ -70,6 +71,8 @@ func (l *link) findNode(address string, capabilities amqp.Raw) (refusal *amqp.Er
 		b.nodes[address] = &node{}
 	case b.CreatesTopics:
 		b.node(address).Topic = !asksForQueue
+	default:
+		b.node(address).stats.Durable = durable > 0
 	}
 	l.node = b.node(address)
 	l.node.stats.Attaches++
@@ -164,7 +167,7 @@ func (l *link) receive(id uint32, settled bool) {
 				other.deliver(&message{Message: l.broker.node(strings.TrimPrefix(m.Properties.To.V, "/queues/")).describe()})
 			}
 		}
-	case n.Forbidden != "" && m.Body == n.Forbidden:
+	case n.Forbidden != "" && m.Body == n.Forbidden, n.NeedsOutcomes && !l.takesRejection:
 		l.refuseMessage()
 	case n.Outcome != nil:
 		outcome = n.Outcome

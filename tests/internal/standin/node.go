@@ -96,5 +96,5 @@ func (n *node) describe() *amqp.Message {
 	if n.Topic {
 		kind = "stream"
 	}
-	return &amqp.Message{Body: amqp.Map{{Key: "type", Value: kind}, {Key: "arguments", Value: arguments}}}
+	return &amqp.Message{Body: amqp.Map{{Key: "type", Value: kind}, {Key: "auto_delete", Value: n.AutoDelete}, {Key: "arguments", Value: arguments}}}
 }

@@ -39,12 +39,14 @@ type Options struct {
 type Settings struct {
 	Topic          bool          // each receiver gets what arrives while it is attached
 	SingleActive   bool          // only the first consumer gets messages, even if it has no credit
+	AutoDelete     bool          // the management node says that the queue ends with its last consumer
 	DeliveryLimit  int           // a message that returns more often, for any reason, is dropped
 	Lock           time.Duration // an unsettled message returns after this time
 	MaxConsumers   int
 	MaxMessageSize uint64        // stated to senders
 	Blocks         bool          // senders get no more credit, as at a full address of Artemis
 	Outcome        amqp.Raw      // answers each message instead of storing it, as a full queue of RabbitMQ does
+	NeedsOutcomes  bool          // a sender whose source does not list rejected is detached instead of getting Outcome, as at Broker-J
 	Mute           bool          // messages are stored without an answer
 	Refusal        *amqp.Error   // of each new link
 	Forbidden      string        // a message with this body ends its link with [ErrForbidden]
@@ -58,6 +60,7 @@ type Settings struct {
 // Stats describe a node. A message is shown as its body.
 type Stats struct {
 	Topic              bool
+	Durable            bool     // the link that created the node had a durable terminus
 	Arrived            []string // all that were ever stored
 	Ready              []string
 	Dropped            []string // at the delivery limit, or rejected

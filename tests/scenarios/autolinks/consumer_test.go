@@ -200,6 +200,9 @@ func TestConsumerLimitEndsWithItsConsumers(t *testing.T) {
 			s.Receiver(jobs)
 		}
 		converge()
+		n.expectPrivateLinks("X.in", 3)
+		s.Receiver(jobs)
+		converge()
 		n.expectSharing("X.in", "limit")
 		s.Conn.Close()
 		converge()

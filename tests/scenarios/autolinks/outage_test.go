@@ -226,6 +226,30 @@ func TestModeQueueWaitsFromTheStart(t *testing.T) {
 	})
 }
 
+// TestCapabilityQueueWaitsFromTheStart also checks that the wait does not recur at a broker without private links (QUEUE 12.2).
+func TestCapabilityQueueWaitsFromTheStart(t *testing.T) {
+	t.Parallel()
+	for _, product := range []string{standin.Artemis, "other"} {
+		forWays(t, product, phasedWays, func(n *network) {
+			b := n.ExternalBroker(standin.Options{Name: "X", Product: product})
+			n.far.LinkTo(b, jobs, Attributes{"capability": "queue"})
+			b.Kill()
+			n.start()
+			named, anonymous := send(n.sender(Named), 0, 3), send(n.sender(Anonymous), 3, 6)
+			b.Start()
+			n.expectAccepted(named)
+			if product == standin.Artemis {
+				n.expectAccepted(anonymous)
+				return
+			}
+			n.expectRejected(anonymous, queuelink.Unavailable)
+			b.Kill()
+			converge()
+			n.sender(Anonymous).Send(Number(6)).ExpectOutcome(amqp.CodeReleased)
+		})
+	}
+}
+
 // TestDeclarationYieldsToASharedAutoLink restarts the broker's router without the autolinks (QUEUE 12.2).
 func TestDeclarationYieldsToASharedAutoLink(t *testing.T) {
 	t.Parallel()

@@ -22,7 +22,7 @@ func TestWhichAutoLinksArePrivate(t *testing.T) {
 	}{
 		"Artemis":             {standin.Artemis, "auto", "balanced", false, nil, nil},
 		"RabbitMQ":            {standin.RabbitMQ, "auto", "balanced", false, nil, nil},
-		"closest":             {standin.RabbitMQ, "auto", "closest", false, "address", "address"},
+		"closest":             {standin.RabbitMQ, "auto", "closest", false, nil, nil},
 		"closest, mode queue": {standin.RabbitMQ, "queue", "closest", false, nil, nil},
 		"other":               {"other", "auto", "balanced", false, "product", "product"},
 		"other, mode queue":   {"other", "queue", "balanced", false, nil, nil},

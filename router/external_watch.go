@@ -1,0 +1,87 @@
+package router
+
+import (
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/router/internal/external"
+)
+
+// A queueWatch notices the deletion of a queue at which an autolink has no link (QUEUE 12.4).
+type queueWatch struct {
+	timer     *Timer
+	absence   *amqp.Error // why the queue is missing, or nil
+	lastError string
+	forbidden bool // the broker does not allow the probe
+}
+
+const watchInterval = 5 * time.Second
+
+func (s *ExternalShard) isWatched() bool {
+	return s.host != "" && s.node == external.Queue && s.shared.owner == nil && !s.watch.forbidden
+}
+
+// watchQueue checks the queue at intervals, for as long as the shared link is detached.
+func (s *ExternalShard) watchQueue() {
+	if s.watch.timer != nil || !s.isWatched() {
+		return
+	}
+	s.watch.timer = s.q.r.after(watchInterval, func() {
+		s.watch.timer = nil
+		switch known := s.knownAbsence(); {
+		case known != nil || s.links > 0 || !s.isWatched():
+			s.setAbsence(known)
+		case s.conn.product().Inspection == external.ByManagement:
+			s.inspect(s.checkQueue)
+		default:
+			s.checkQueue(s.node)
+		}
+		s.watchQueue()
+	})
+}
+
+// knownAbsence returns the error with which the broker is refusing private links to the same node because it is missing, or nil.
+func (s *ExternalShard) knownAbsence() *amqp.Error {
+	for _, q := range s.q.r.external.byName[s.q.name()] {
+		for _, other := range q.shards {
+			if err := other.refusal; err != nil && err.Condition == amqp.ErrCondNotFound && other.conn == s.conn && q.address() == s.q.address() {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (s *ExternalShard) checkQueue(node external.Node) {
+	if node == external.FragileQueue { // the queue was replaced by one that the end of a probe would delete
+		s.setNode(node)
+	} else {
+		s.ask(question{watcher: s}, func(external.Node) {})
+	}
+}
+
+// probeExistence attaches a browser without credit, which takes no consumer's place. At RabbitMQ it also postpones an expiry that a policy
+// has set, which no inspection shows.
+func (s *ExternalShard) probeExistence(name string, done func()) {
+	if !s.isWatched() {
+		done()
+		return
+	}
+	a := s.terms()
+	a.Name, a.Source.DistributionMode = name, "copy"
+	p := &probe{closes: true, done: func(_ *amqp.Attach, refusal *amqp.Error) {
+		s.watch.forbidden = refusal != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess
+		if refusal != nil && (s.watch.forbidden || refusal == errLinkLost || s.conn.product().IsConsumerLimit(refusal)) {
+			refusal = nil
+		}
+		s.setAbsence(refusal)
+		done()
+	}}
+	p.start(s.q.r, s.conn, (*lockedConn).loneSession, a)
+}
+
+func (s *ExternalShard) setAbsence(err *amqp.Error) {
+	if s.watch.absence = err; err != nil {
+		s.watch.lastError = err.Description
+	}
+}

@@ -1,0 +1,135 @@
+package autolinks
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"qdrouter/amqp"
+	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/standin"
+	. "qdrouter/tests/internal/testbed"
+)
+
+// This file tests what an autolink asks of the broker's node, and which links it keeps there (QUEUE 12.1, 12.4).
+
+func (n *network) configureAddress(settings Attributes) {
+	for _, r := range n.routers {
+		r.ReplaceSection(waypoint, Section("address", settings))
+	}
+}
+
+func TestWhichNodeAnAutoLinkCreates(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		autoLink, address Attributes
+		queue, durable    bool // at Artemis, and at RabbitMQ
+	}{
+		"default":     {nil, nil, true, true},
+		"mode shared": {Attributes{"mode": "shared"}, nil, true, true},
+		"fallback":    {Attributes{"fallback": true}, Attributes{"prefix": jobs, "enableFallback": true}, true, true},
+		"transient":   {Attributes{"durable": false}, nil, true, false},
+		"topic":       {Attributes{"capability": "topic"}, nil, false, false},
+		"multicast":   {nil, Attributes{"prefix": jobs, "waypoint": true, "distribution": "multicast"}, false, false},
+		"no waypoint": {nil, Attributes{"prefix": jobs}, false, false},
+	} {
+		for _, order := range []string{"out in", "in out"} {
+			forWays(t, name+"/"+order, ways[:1], func(n *network) {
+				if c.address != nil {
+					n.configureAddress(c.address)
+				}
+				x := n.ExternalBroker(standin.Options{Name: "X", Product: standin.Artemis, CreatesTopics: true})
+				y := n.ExternalBroker(standin.Options{Name: "Y", Product: standin.RabbitMQ})
+				z := n.ExternalBroker(standin.Options{Name: "Z"})
+				n.start()
+				for _, b := range []*standin.Broker{x, y, z} {
+					n.far.AddSection(BrokerConnector(b.Name, b.Port, nil))
+					for direction := range strings.FieldsSeq(order) {
+						n.far.AddSection(AutoLink(jobs, b.Name, direction, c.autoLink))
+						n.far.Agent(n).Await("router.config.autoLink", b.Name+"."+direction, Attributes{"operStatus": "active", "durable": false})
+					}
+				}
+				n.expect("a queue at Artemis", !x.Stats(jobs).Topic, c.queue)
+				n.expect("durable at RabbitMQ", y.Stats(jobs).Durable, c.durable)
+				n.expect("durable at another product", z.Stats(jobs).Durable, false)
+			})
+		}
+	}
+}
+
+func TestAutoLinkOffersRejection(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"shared", "queue"} {
+		forWays(t, mode, ways[:1], func(n *network) {
+			full := amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded})
+			n.startWith(standin.Settings{Outcome: full, NeedsOutcomes: true}, Attributes{"mode": mode})
+			n.expectRejected(send(n.sender(Named), 0, 3), amqp.ErrCondResourceLimitExceeded)
+		})
+	}
+}
+
+func TestIgnoredFilterIsNotConfirmed(t *testing.T) {
+	t.Parallel()
+	const offset = amqp.Symbol("rabbitmq:stream-offset-spec")
+	for _, mode := range []string{"shared", "auto"} {
+		forWays(t, mode, phasedWays, func(n *network) {
+			n.startWith(standin.Settings{}, Attributes{"mode": mode})
+			l := n.receiver(func(a *amqp.Attach) {
+				a.Source.Filter = amqp.AppendValue(nil, amqp.Map{{Key: offset, Value: amqp.Described{Descriptor: offset, Value: "first"}}})
+			})
+			n.expect("the answer has a filter", !l.Answer.Source.Filter.IsNull(), false)
+		})
+	}
+}
+
+func TestOnlyAQueueThatNeedsAConsumerHasAnIdleLink(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		product    string
+		autoDelete bool
+		idle       int
+	}{{standin.Artemis, false, 0}, {standin.RabbitMQ, false, 0}, {standin.RabbitMQ, true, 1}} {
+		forWays(t, fmt.Sprint(c), ways[:3], func(n *network) {
+			b := n.ExternalBroker(standin.Options{Name: "X", Product: c.product, Defaults: standin.Settings{AutoDelete: c.autoDelete}})
+			n.far.LinkTo(b, jobs, nil)
+			n.start()
+			rest()
+			n.expect("consumers without a client", b.Stats(jobs).Consumers, c.idle)
+			n.expectSharing("X.in", nil)
+			n.expectNoPrefetch(b)
+			n.expect("consumers with a client", b.Stats(jobs).Consumers, c.idle+1)
+		})
+	}
+}
+
+func TestAutoLinkWithoutALinkShowsADeletedQueue(t *testing.T) {
+	t.Parallel()
+	for product, idle := range map[string]int{standin.Artemis: 0, standin.RabbitMQ: 1} {
+		forWays(t, product, ways[:1], func(n *network) {
+			b := n.ExternalBroker(standin.Options{Name: "X", Product: product})
+			n.far.LinkTo(b, jobs, nil)
+			n.start()
+			b.Set(jobs, standin.Settings{Refusal: errNoQueue})
+			n.far.Agent(n).Await("router.config.autoLink", "X.in", Attributes{"operStatus": "failed", "lastError": "no such queue"})
+			b.Set(jobs, standin.Settings{AutoDelete: true})
+			n.far.Agent(n).Await("router.config.autoLink", "X.in", Attributes{"operStatus": "active", "lastError": "no such queue"})
+			rest()
+			n.expect("consumers of the new queue", b.Stats(jobs).Consumers, idle)
+		})
+	}
+}
+
+// TestClosestWaypoint checks that its clients get private links, and stay attached when they have to share one.
+func TestClosestWaypoint(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", phasedWays, func(n *network) {
+		n.configureAddress(Attributes{"prefix": jobs, "waypoint": true, "distribution": "closest"})
+		n.expectNoPrefetch(n.startWith(standin.Settings{}, nil))
+		sender, consumer := n.sender(Named), n.receiver()
+		n.addBroker("Y", n.far, standin.Settings{}, Attributes{"mode": "shared"})
+		n.far.Reload()
+		converge()
+		consumer.ExpectUsable()
+		sender.Put(Text("shared"))
+	})
+}
