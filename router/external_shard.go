@@ -59,6 +59,10 @@ func (s *ExternalShard) Prepare(attach func(amqp.Attach)) {
 		attach(s.terms())
 		return
 	}
+	if s.q.opts.Mode == "shared" { // the shard has no other link that could create the node
+		s.inspect(func(external.Node) { attach(s.terms()) })
+		return
+	}
 	s.ask(question{address: s.q.address(), onlyQueue: true}, func(node external.Node) {
 		s.probed = node
 		attach(s.terms())
