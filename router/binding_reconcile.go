@@ -87,7 +87,7 @@ func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 	f.Shared = q != nil && len(q.Holders) > 0 && d.IsShared(q)
 	if q == nil || f.Shared {
 		v, ordinary := b.ordinaryAddress()
-		f.Unbalanced, f.Selective = ordinary && v.dist != Balanced, b.isSelective()
+		f.Unbalanced, f.Selective = ordinary && v.dist != Balanced && !(b.External && v.dist == Closest), b.isSelective()
 		f.Fed = q == nil && b.fed
 	}
 	f.Vanished = b.hasVanished(q)

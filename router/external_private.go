@@ -55,7 +55,7 @@ func (s *ExternalShard) attachPrivate(x *brokerLink, a *amqp.Attach) (*Link, *am
 	if x.queue != s.q.name() || a.Role != s.q.opts.Attach.Role { // policy has checked only that name
 		return nil, errNoRoute
 	}
-	onward, refusal := s.conn.product().Translate(s.q.opts.Attach, a.Source)
+	onward, refusal := s.conn.product().Translate(s.terms(), a.Source)
 	if refusal != nil {
 		return nil, refusal
 	}

@@ -22,7 +22,6 @@ type externalQueues struct {
 	byHost    map[queuelink.Host]*ExternalShard
 	inspected map[*Conn]*inspections
 	reviewDue bool
-	polls     int // the running timers of pollShards
 }
 
 func newExternalQueues(r *core) externalQueues {
