@@ -78,6 +78,9 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 		b.linkFailed(errNoRoute)
 		return
 	}
+	if host.IsExternal() {
+		cost = b.costOfPath(host)
+	}
 	x := &brokerLink{brokerFlow: brokerFlow{host: host, queue: b.name, cost: cost, entry: b.entry}, binding: b}
 	x.creates = to.o.Broker != "" && queuelink.IsTemporary(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
 	x.private, x.feedsClient = host.IsExternal(), b.Kind != bindstate.Relay && !b.isSender()

@@ -42,11 +42,15 @@ func (b *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
 	return hosts
 }
 
-// costOfPath ranks an online host. An edge router knows no costs beyond its uplink, so a host of the next router wins a tie.
-func (b *queueBinding) costOfPath(host queuelink.Host) int64 {
+// costOfPath returns the cost of an online external host. An edge router knows no costs beyond its uplink, and takes a host behind its
+// interior router to be one hop farther.
+func (b *queueBinding) costOfPath(host queuelink.Host) int32 {
 	next, cost := b.r.routeAndCost(host, b.name)
 	router, _ := host.Names()
-	return 2*int64(cost) + int64(oneIf(router != next.ContainerID()))
+	if b.r.opts.Mode == Edge && next.o.Role == RoleEdge && router != next.ContainerID() {
+		cost++
+	}
+	return cost
 }
 
 // noteFailedPath makes the binding try the other paths to a host's queue. Once it has returned to a failed path, all have failed, and the

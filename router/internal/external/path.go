@@ -10,7 +10,7 @@ import (
 // A Path is one autolink through which a client can reach a queue. Routers that share one file have several paths to each queue.
 type Path struct {
 	Host        queuelink.Host
-	Cost        int64
+	Cost        int32
 	InUse       bool // the client's link takes this path now
 	Coordinated bool // the client's transactions take the same connection to the broker
 	Failed      bool // the client's latest attach on this path has failed

@@ -208,3 +208,18 @@ func TestIdleConsumerPollsSeldom(t *testing.T) {
 		}
 	})
 }
+
+func TestClosestWaypointSendsToTheNearestShard(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", ways[2:5], func(n *network) {
+		for _, r := range n.routers {
+			r.ReplaceSection(waypoint, Section("address", Attributes{"prefix": jobs, "waypoint": true, "distribution": "closest"}))
+		}
+		nearest := n.addBroker("Y", n.routers[1], standin.Settings{}, nil)
+		n.startWith(standin.Settings{}, nil)
+		for _, kind := range SenderKinds {
+			n.expectAccepted(send(n.sender(kind), 0, 500))
+		}
+		n.expect("at the nearest shard", len(nearest.Stats(jobs).Arrived), 1000)
+	})
+}
