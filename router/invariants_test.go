@@ -95,7 +95,7 @@ func TestCheckInvariantsReportsCorruption(t *testing.T) {
 		{"the count of consumers with broker links is 1, want 0", func(x *busyRouter) func() { return shift(&x.binding.entry.directConsumers, int32(1)) }},
 		{"a buffer must be closed with its binding", func(x *busyRouter) func() { return replace(&x.binding.kept, nil) }},
 		{"must be listed in its shard turn", func(x *busyRouter) func() { return replace(&x.transaction.shards.turn, &shardTurn{}) }},
-		{"must have a timer", func(x *busyRouter) func() { return replace(&x.binding.client.direct.polls, true) }},
+		{"must have a timer", func(x *busyRouter) func() { return replace(&x.binding.client.direct.polling.dueAt, 1) }},
 		{"only for a pause after a rejection", func(x *busyRouter) func() {
 			shard := x.binding.links[0]
 			shard.full.Store(true)
