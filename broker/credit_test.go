@@ -64,6 +64,7 @@ func TestSendersWaitAndGoOn(t *testing.T) {
 func stopAndGo(t *testing.T, cycles int) {
 	const stop = 100
 	b, addr := start(t, broker.Options{LinkCapacity: 50}, queue.Definition{Name: "q", FlowStopCount: stop, FlowResumeCount: 50})
+	b.StopElapsedTime() // a busy machine could delay a message in flight until the broker takes its sender for idle
 	ctx, cancel := context.WithCancel(context.Background())
 	accepted := startSenders(t, ctx, addr, 50, 15)
 	defer accepted()

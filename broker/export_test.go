@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"qdrouter/broker/queue"
 )
@@ -183,4 +184,11 @@ func (b *Broker) WaitingScans() int {
 	k := b.lock()
 	defer k.unlock()
 	return len(k.scanReads.waiting)
+}
+
+// StopElapsedTime makes the broker's clock for intervals stand still, because the time since its start then overflows to a constant.
+func (b *Broker) StopElapsedTime() {
+	k := b.lock()
+	defer k.unlock()
+	k.startTime = time.Time{}
 }
