@@ -85,7 +85,7 @@ func (w *writeBehind) prepareBatches(k *core) {
 	}
 }
 
-// takeRemovals makes a store batch's removals of copies wait for the write that has their successors, like those of a memory batch.
+// takeRemovals delays the removal of a moved message's stored copy until the message is written to its new queue. b is a store batch.
 func (w *writeBehind) takeRemovals(k *core, b *batch) {
 	b.withheld = map[messageKey]bool{}
 	for _, op := range b.ops {

@@ -35,7 +35,7 @@ func (b *queueBinding) browses() bool {
 	return b.requested != nil && b.requested.DistributionMode == "copy" && !b.Topic
 }
 
-// withoutRepeats leaves a browser one router of those whose brokers have the same container id and address, also at different endpoints.
+// withoutRepeats keeps one router's hosts for each container id and address, so that a browser sees no message twice. It ignores endpoints.
 func (b *queueBinding) withoutRepeats(hosts []queuelink.Host) []queuelink.Host {
 	if !b.External || !b.browses() {
 		return hosts
@@ -77,7 +77,8 @@ func (b *queueBinding) externalCapabilities(far *amqp.Attach) amqp.Raw {
 	return nil
 }
 
-// notePrivateEnd records what the unwanted end of a private link means for the binding's next link.
+// notePrivateEnd marks the path as failed if the attach has failed. After a refused message, it requests a separate session for the
+// sender's next link.
 func (x *brokerLink) notePrivateEnd(err *amqp.Error) {
 	switch b := x.binding; {
 	case !x.private || x.retired || b.Kind == bindstate.Relay:

@@ -27,11 +27,13 @@ func (b *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
 	coordinators := b.client.coordinatorConnections()
 	var paths []external.Path
 	for _, host := range b.inTurn(b.withoutRepeats(online)) {
-		p := external.Path{Host: host, InUse: slices.Contains(b.hosts, host), Failed: b.failedPaths[host]}
-		if !b.browses() { // a browser must not move, because its next link would start at the head of the queue
+		p := external.Path{Host: host, InUse: slices.Contains(b.hosts, host) && b.hasLinkTo(host), Failed: b.failedPaths[host]}
+		// A working consumer does not move for cost, because the broker would take it for a second consumer. A browser never moves,
+		// because its next link would start at the head of the queue.
+		if b.isSender() || !p.InUse {
 			p.Cost = b.costOfPath(host)
-			p.Coordinated = slices.ContainsFunc(coordinators, host.IsOn)
 		}
+		p.Coordinated = !b.browses() && slices.ContainsFunc(coordinators, host.IsOn)
 		paths = append(paths, p)
 	}
 	isTransacted := b.hasTransactedAck || b.client.conn.remote.Load().traits.TransactsBySession
@@ -53,8 +55,8 @@ func (b *queueBinding) costOfPath(host queuelink.Host) int32 {
 	return cost
 }
 
-// noteFailedPath makes the binding try the other paths to a host's queue. Once it has returned to a failed path, all have failed, and the
-// others get a new attempt.
+// noteFailedPath records a failed attach, so that the queue's other paths are preferred. A second failure on one path means that all have
+// failed, and clears the other paths' marks.
 func (b *queueBinding) noteFailedPath(host queuelink.Host) {
 	if b.failedPaths == nil {
 		b.failedPaths = map[queuelink.Host]bool{}
@@ -84,15 +86,37 @@ func (l *link) coordinatorConnections() []queuelink.Host {
 	return others
 }
 
+// preferredRouter returns the router through which a client's new coordinator should reach its broker, so that no private link has to move:
+// that of an earlier coordinator, or else that of a consumer in its session. It returns "" if there is none.
+func (l *link) preferredRouter() (router string) {
+	if earlier := l.coordinatorConnections(); len(earlier) > 0 {
+		router, _ = earlier[0].Names()
+		return router
+	}
+	defer l.conn.lock().unlock()
+	l.sess.s.Links(func(other *amqp.Link) {
+		if out, ok := other.Owner.(*outLink); ok && out.binding != nil && out.binding.External && len(out.binding.hosts) == 1 {
+			router, _ = out.binding.hosts[0].Names()
+		}
+	})
+	return router
+}
+
 // followCoordinator moves a client's private links to the connection of its new coordinator, before that can declare a transaction.
 func (r *core) followCoordinator(p *linkPair) {
 	c := p.in.conn
 	if p.broker == "" || !c.servesClients() {
 		return
 	}
-	c.routed.coordinators = append(slices.DeleteFunc(c.routed.coordinators, func(other *linkPair) bool { return other.in.removed }), p)
+	earlier := slices.DeleteFunc(c.routed.coordinators, func(other *linkPair) bool { return other.in.removed })
+	isKnown := slices.ContainsFunc(earlier, func(other *linkPair) bool { return other.broker == p.broker })
+	onlyItsSession := isKnown || c.remote.Load().traits.TransactsBySession
+	c.routed.coordinators = append(earlier, p)
 	var bindings []*queueBinding
 	c.lock().forEachLink(func(l *link) {
+		if onlyItsSession && l.sess != p.in.sess {
+			return
+		}
 		if l.binding != nil {
 			bindings = append(bindings, l.binding)
 		}
@@ -108,14 +132,14 @@ func (r *core) followCoordinator(p *linkPair) {
 
 // noteTransactedAck reports a private link's first acknowledgement in a transaction to the core. The client's connection must be locked.
 func (x *brokerLink) noteTransactedAck(coordinator *linkPair, work *batch) {
-	if !x.feedsClient || x.share.transacted || coordinator == nil || coordinator.broker == "" {
+	if !x.feedsClient || x.share.transacted || coordinator.broker == "" {
 		return
 	}
 	x.share.transacted = true
 	work.post(event{kind: eventCall, call: func(*core) { x.binding.confineTo(coordinator) }})
 }
 
-// confineTo leaves a transacted consumer the queues on its coordinator's connection. Without such a queue the consumer is detached,
+// confineTo restricts a transacted consumer to the queues on its coordinator's connection. Without such a queue the consumer is detached,
 // because each failed commit would cost its messages a delivery attempt.
 func (b *queueBinding) confineTo(coordinator *linkPair) {
 	if !b.usesBrokerLinks() || b.browses() {
@@ -125,12 +149,12 @@ func (b *queueBinding) confineTo(coordinator *linkPair) {
 	b.reconcile()
 	isCoordinated := func(host queuelink.Host) bool { return host.IsOn(coordinator.broker) }
 	if b.usesBrokerLinks() && !coordinator.in.removed && len(b.hosts) > 0 && !slices.ContainsFunc(b.hosts, isCoordinated) {
-		b.fail(&amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: txn.SecondBroker + ", and no autolink of this queue is on it"})
+		b.fail(&amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: txn.SecondBroker + ", and this queue has no active autolink there"})
 	}
 }
 
-// yieldTo ends a link if its host is not one of the hosts. A consumer's private link first gives its credit back by a drain, because the
-// broker would count the return of a message that crosses the detach. pollShards retires that link.
+// yieldTo retires the link unless hosts contains its host. A consumer's private link is drained first, and pollShards retires it, because
+// the broker counts a message in flight at the detach as a delivery attempt.
 func (x *brokerLink) yieldTo(hosts []queuelink.Host) {
 	b := x.binding
 	yields := !slices.Contains(hosts, x.host)

@@ -54,6 +54,9 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 					}
 					code, _ = amqp.StateCode(state)
 				}
+				if ack != nil && sess.skipsUntil != 0 {
+					e.out.releaseSkipped(st, &run, e.in.b)
+				}
 				if sess.transacted && ack == nil && code == amqp.CodeAccepted && st.state == nil {
 					st.out.consumeOutsideTransactions()
 				}
@@ -339,7 +342,10 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	start, n := r.first, 0 // the range for the next disposition frame
 	for id := r.first; ; id++ {
 		d := s.in.Get(id)
-		report := d != nil
+		report := d != nil && !d.concluded
+		if report && !r.settled {
+			d.concluded = c.boundary.Concludes(r.state)
+		}
 		if d != nil && r.settled {
 			if d.kept && c.takeBack(d, r.state, b.now) {
 				report = false
@@ -350,7 +356,8 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				report = false
 			} else if d.arriving {
 				d.deferSettlement(amqp.RoleReceiver, r.state)
-				if !isSizeRefusal(r.state) {
+				if report && !isSizeRefusal(r.state) {
+					d.concluded = c.boundary.Concludes(r.state)
 					c.dispose(s, amqp.RoleReceiver, id, id, false, c.stateForSender(r.state, code)) // RT F57
 				}
 				report = false

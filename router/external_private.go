@@ -36,8 +36,8 @@ func (c *Conn) brokerEndpoint() string {
 	return fmt.Sprintf("%q %q %q %v", machine, c.o.Host, c.o.Hostname, reached)
 }
 
-// privateSession returns the session for a private link of the client's session near (QUEUE 12.8). A broker may refuse a message by ending
-// its session, so senders are kept apart from consumers, unless a transaction may need both beside its coordinator.
+// privateSession returns the broker session for a private link (QUEUE 12.8). near is the client's session. A broker may refuse a message
+// by ending its session, so senders are kept apart from consumers, unless a transaction may need both beside its coordinator.
 func (c *lockedConn) privateSession(near *session, sends, isolated bool) (*session, error) {
 	switch mayTransact := c.r.linkRoutes.hadCoordinator.Load() && !c.product().RefusesBySession; {
 	case mayTransact:
@@ -105,9 +105,18 @@ func (c *Conn) offers(capability amqp.Symbol) bool {
 	return c.lock().eng.Remote.OfferedCapabilities.HasSymbol(capability)
 }
 
+// endedWithSharedSession reports whether the peer has ended the link's session with an error, and other clients have had links there.
+func (l *Link) endedWithSharedSession() bool {
+	defer l.conn.lock().unlock()
+	return l.sess.endError != nil && l.sess.pairing.servesSeveral
+}
+
 // readEnd returns the error for the binding of a private link that the broker has refused or ended (QUEUE 12.5).
 func (s *ExternalShard) readEnd(x *brokerLink, err *amqp.Error) *amqp.Error {
 	if x.up && s.q.forSenders() {
+		if x.link.endedWithSharedSession() {
+			err = external.ErrSharedSession
+		}
 		return external.EndOfSender(err)
 	}
 	if x.up || s.closed {

@@ -106,7 +106,7 @@ func (s *outboxSink) LinkTo(host queuelink.Host) outbox.Link {
 }
 
 func (s *outboxSink) Choose(preferred queuelink.Host) outbox.Link {
-	return s.shards.chooseLink(preferred)
+	return s.shards.cheaperThan(s.shards.chooseLink(preferred))
 }
 
 func (s *outboxSink) Takes(via outbox.Link, t *txn.Transaction, grouped bool) bool {

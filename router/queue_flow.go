@@ -379,9 +379,6 @@ func (d *directEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
 			best, least = x, load
 		}
 	}
-	if best.isPrivate() {
-		return d.cheaperThan(best)
-	}
 	return best
 }
 

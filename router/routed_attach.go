@@ -49,7 +49,7 @@ func (rl *routedLinks) attach(l *link, a *amqp.Attach, p gate.Permit, said Said)
 	if rl.routing == nil || !p.IsRoutable() || rl.skipsTemplateRoute(l, a, p) {
 		return false
 	}
-	d, near := rl.queryRoute(c, a, p.Name(), said)
+	d, near := rl.queryPreferredRoute(l, a, p.Name(), said)
 	switch {
 	case d == nil:
 		return false
@@ -85,6 +85,20 @@ func (rl *routedLinks) attach(l *link, a *amqp.Attach, p gate.Permit, said Said)
 		})
 	})
 	return true
+}
+
+// queryPreferredRoute is queryRoute for a link. Among remote routers, a client's coordinator takes the one that its private links use.
+func (rl *routedLinks) queryPreferredRoute(l *link, a *amqp.Attach, name address.Name, said Said) (*RoutedLink, *amqp.Attach) {
+	if a.Coordinator != nil && l.conn.servesClients() && rl.r.catalog.HasExternal() {
+		preferred, reachable := l.preferredRouter(), rl.query.Reachable
+		rl.query.Reachable = func(router string) bool { return router == preferred && reachable(router) }
+		d, near := rl.queryRoute(l.conn, a, name, said)
+		rl.query.Reachable = reachable
+		if d == nil || d.Refusal == nil {
+			return d, near
+		}
+	}
+	return rl.queryRoute(l.conn, a, name, said)
 }
 
 // queryRoute returns the decision about an attach on c, and an attach that the caller may keep if it is routed.

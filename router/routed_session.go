@@ -61,8 +61,11 @@ func (c *lockedConn) pairedSession(near *session, use sessionUse) (*session, err
 	list := slices.DeleteFunc(c.ownSessions[RoutedSession], func(s *session) bool { return s.s.Ended() })
 	c.ownSessions[RoutedSession] = list
 	key := near.key()
-	spare := spareChannels
-	if use == forSuspects {
+	most, spare := c.maxRoutedSessions(), spareChannels
+	switch use {
+	case forConsumers, forSenders: // whichever come first must leave channels to the others
+		most = max(1, min(most, (c.eng.Channels()-spare)*2/5))
+	case forSuspects:
 		spare /= 2
 	}
 	var shared, free, least *session
@@ -87,7 +90,7 @@ func (c *lockedConn) pairedSession(near *session, use sessionUse) (*session, err
 		shared.pairing.servesSeveral = true
 		return shared, nil
 	}
-	if free == nil && count < c.maxRoutedSessions() && (least == nil || c.eng.FreeChannels() > spare) {
+	if free == nil && count < most && (least == nil || c.eng.FreeChannels() > spare) {
 		if sess, err := c.beginSession(); err == nil {
 			c.ownSessions[RoutedSession] = append(list, sess)
 			free = sess

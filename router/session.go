@@ -26,8 +26,9 @@ type session struct {
 	pairing  sessionPairing
 	endError *amqp.Error // from the peer's end frame
 
-	transacted  bool // the peer has attached a coordinator link in it
-	hasConsumed bool // the client has had a message in it whose acknowledgement a broker confirms
+	transacted  bool   // the peer has attached a coordinator link in it
+	skipsUntil  uint32 // see releaseSkipped; a second on the router's clock, or 0
+	hasConsumed bool   // the client has had a message in it whose acknowledgement a broker confirms
 
 	streams streamWindow
 

@@ -2,7 +2,9 @@ package router
 
 import (
 	"bytes"
+	"math"
 	"slices"
+	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -33,6 +35,9 @@ func (c *lockedConn) noteDeclared(d *delivery, id string) {
 		return
 	}
 	p := d.in.pair
+	if sess := d.in.sess; sess.skipsUntil == math.MaxUint32 {
+		sess.skipsUntil = uint32(time.Duration(c.r.now())/time.Second) + 1
+	}
 	c.ensureTransactions().external.Declare(id, p, func(other *linkPair) bool { return other.out.conn == p.out.conn })
 }
 
@@ -50,6 +55,22 @@ func (c *lockedConn) forgetDeclared(in *inLink) {
 	}
 	in.pair.heldCommands = nil
 	c.transactions.external.ForgetOf(in.pair)
+	if c.remote.Load().traits.TransactsBySession {
+		in.sess.skipsUntil = math.MaxUint32
+	}
+}
+
+// releaseSkipped returns the messages that Qpid JMS has consumed between the loss of its coordinator and its next transaction. The library
+// never settles those, and they would stay at their private link. It consumes in order, so an acknowledgement of a later message reveals them.
+func (c *lockedConn) releaseSkipped(acknowledged *deliveryCopy, run *settleRun, b *batch) {
+	out := acknowledged.out
+	for st := out.first; st != acknowledged; st = out.first {
+		if st.state != nil || !st.source().isPrivate() || st.d.arrivedAt >= out.sess.skipsUntil {
+			return
+		}
+		out.sess.abandoned.Add(st.id, nil)
+		c.handleReceiverDisposition(st, amqp.StateReleased, amqp.CodeReleased, true, run, b)
+	}
 }
 
 // An externalTransaction describes an open one. Without a coordinator, there is none.
@@ -128,7 +149,7 @@ func (c *lockedConn) refusesAcknowledgement(st *deliveryCopy, state amqp.Raw, b 
 		return false
 	}
 	t := c.externalOf(state)
-	if in.brokerLink.isPrivate() {
+	if t.sole && in.brokerLink.isPrivate() {
 		in.brokerLink.noteTransactedAck(t.coordinator, b)
 	}
 	switch {

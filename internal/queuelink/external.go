@@ -15,7 +15,7 @@ import (
 const PrivateLinks amqp.Symbol = "qd.private-links"
 
 // ExternalHost returns the host for one autolink on one connection, as ROUTER:CONNECTION:DIRECTION:NODE:NUMBER. node names the
-// broker's queue, and number tells hosts apart that would be equal. Unless endpoint is "", NUMBER ends with a hyphen and its digest.
+// broker's queue, and number tells hosts apart that would be equal. Unless endpoint is "", NUMBER ends with a hyphen and the digest of endpoint.
 func ExternalHost(router, connection string, forSenders bool, node, endpoint string, number int) Host {
 	direction := "in"
 	if forSenders {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/Azure/go-amqp"
 
+	frames "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -37,6 +38,7 @@ var programs = []program{
 	{"JMS batches", "artemis activemq", unsharded, plainQueue, "[40 40 0]", inJMS("send Q 40 commit", "batches Q 40", "browse Q")},
 	{"JMS delivery delay", "artemis", direct | linked, plainQueue, "[0]", inJMS("overtake Q")},
 	{"consumer priority", "artemis rabbitmq", unsharded, plainQueue, "[0 1 2 3 4 5]", outranksAnother},
+	{"outcome before its settlement", "", linked | routed, plainQueue, "[0 1 2]", settlesSeparately},
 	{"JMS selector and browser", "artemis activemq", unsharded, plainQueue, "[1 3 5 7 9 5 5]", inJMS("select Q", "browse Q", "browse Q")},
 	{"JMS durable subscription", "artemis", direct | routed, plainQueue, "[3 unsubscribed]", inJMS("durable T", "unsubscribe T")},
 	{"Proton", "", unsharded, plainQueue, "[5 5]", inProton("send Q 5 auto", "receive Q 5 auto")},
@@ -79,6 +81,24 @@ func outranksAnother(v *visit) string {
 	v.consume(v.connect(""), &amqp.ReceiverOptions{Credit: 100})
 	v.fill(6)
 	return v.accept(preferred, 6)
+}
+
+// settlesSeparately returns messages, and settles them in a second frame. That must not end the router's connection to the broker, which
+// would bring another consumer's message back.
+func settlesSeparately(v *visit) string {
+	v.fill(1)
+	v.fetch(v.connect(""))
+	v.fill(3)
+	l := frames.Dial(v, v.routers[v.path-1].Port(v, "clients")).Session().Receiver(v.queue)
+	l.Grant(3)
+	got := l.Receive(3)
+	l.Conn.Batch(func() {
+		for _, d := range got {
+			d.Update(frames.StateModified)
+			d.Settle(frames.StateModified)
+		}
+	})
+	return v.take(3)
 }
 
 func returnsMessage(v *visit) string {

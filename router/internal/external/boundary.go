@@ -109,6 +109,16 @@ func (b *Boundary) Disposition(role amqp.Role, state amqp.Raw, settled bool) (_ 
 	return stateFailed, true
 }
 
+// Concludes reports whether the broker applies a receiver's state, and then settles the delivery itself. The delivery must get no further
+// disposition, because Artemis would apply the outcome twice and close the connection.
+func (b *Boundary) Concludes(state amqp.Raw) bool {
+	if b == nil || !b.product.IsBroker {
+		return false
+	}
+	d := b.decode(state)
+	return b.LacksTransaction(state) || (!d.transacted && d.outcome != nil)
+}
+
 // Source returns the source of a routed link's attach, whose default outcome is a client's delivery state too. s may be nil.
 func (p Product) Source(s *amqp.Source) *amqp.Source {
 	if !p.IsBroker || s == nil || s.DefaultOutcome.IsNull() {

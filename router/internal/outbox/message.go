@@ -211,6 +211,9 @@ func (k *Message) Forget() {
 	} else {
 		k.next.prev = k.prev
 	}
+	if s.onTrial == k {
+		s.onTrial = nil
+	}
 	s.count--
 	s.seen.remove(k)
 	if k.credited {

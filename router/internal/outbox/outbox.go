@@ -80,6 +80,7 @@ type Buffer struct {
 	sender  Sender
 
 	first, last *Message
+	onTrial     *Message // the latest suspect that was sent, or nil
 	count       int
 	owned       int
 	drops       Drops // since the last Resend

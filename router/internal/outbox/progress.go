@@ -22,7 +22,7 @@ func (s *Buffer) after(k *Message) *Message {
 
 // isSteady reports whether only a review or the time can change what Resend has decided for a message.
 func (k *Message) isSteady() bool {
-	return !k.incomplete && (k.state == waiting || (k.state == sent && !k.via.Retired() && !k.suspect))
+	return !k.incomplete && (k.state == waiting || (k.state == sent && !k.via.Retired()))
 }
 
 func (p *progress) remove(k *Message) {

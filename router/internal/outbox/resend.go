@@ -31,7 +31,7 @@ type Loss struct {
 	Older       bool               // an earlier release is on the path, which cannot answer
 	Repeat      bool               // the broker is external, and a duplicate is better than a rejection
 	Cause       *amqp.Error        // of the end of a link to an external broker; may be nil
-	Refusal     *amqp.Error        // the error of an external broker that may have ended the link because of a message; may be nil
+	Refusal     *amqp.Error        // see external.RefusalIn; may be nil
 	OtherShards bool               // the sender's links lead to other brokers, and this one cannot be asked
 	Deleted     *amqp.Error        // set if it has ended with its temporary node, whose enqueued messages got their outcomes before
 }
@@ -139,7 +139,7 @@ func (s *Buffer) Resend(online bool, now int64, sink Sink) Result {
 	s.seen.online, s.seen.expiry = online, p.Expiry
 	p.send()
 	p.Drops, s.drops = s.drops, Drops{}
-	s.resendDue, s.holding = false, p.blocked
+	s.resendDue, s.holding = false, p.blocked || s.awaitsTrial()
 	if p.hasSent { // new messages must not overtake those that the sink has yet to pass on
 		s.hold()
 	}
@@ -156,7 +156,7 @@ func (p *pass) settle() {
 			p.checkWaiting(k)
 		case k.via.Ended() == (k.state == sent): // the message and its link's end have not both been reported yet
 			p.await(k.via, true)
-		case k.state == sent && p.external && (k.suspect || k.via.Retired()): // no message may accompany a suspect, or overtake by a new path
+		case k.state == sent && p.external && k.via.Retired(): // messages on a new path must not overtake those on the old one
 			p.blocked = true
 		case k.state == inDoubt:
 			if _, known := losses[k.via]; !known {
@@ -210,7 +210,7 @@ func (p *pass) resolve(k *Message, loss Loss) {
 	case known:
 		k.state, k.wasSent = waiting, true
 		p.checkWaiting(k)
-	case loss.Refusal != nil && (k.suspect || k.presettled): // a presettled message cannot be tried alone, so its sender is told
+	case k.takesBlame(loss.Refusal):
 		p.end(k, amqp.AppendRejected(nil, loss.Refusal))
 	case loss.Repeat && !k.presettled && k.repeats < maxRepeats:
 		k.state, k.repeats = waiting, k.repeats+1
@@ -235,6 +235,18 @@ func (p *pass) resolve(k *Message, loss Loss) {
 		}
 	}
 }
+
+// takesBlame reports whether a message in doubt is rejected with the error that has ended its link (QUEUE 12.8). A suspect was alone in
+// flight. A presettled message is never resent, and its rejection detaches a named sender, so a passing fault of the broker does not count.
+func (k *Message) takesBlame(refusal *amqp.Error) bool {
+	if refusal == nil || refusal.Condition == queuelink.SendInDoubt {
+		return false
+	}
+	return k.suspect || (k.presettled && !queuelink.IsOutage(refusal))
+}
+
+// awaitsTrial reports whether a suspect is in flight, which no other message may accompany.
+func (s *Buffer) awaitsTrial() bool { return s.onTrial != nil && s.onTrial.state == sent }
 
 // checkWaiting refuses a message that cannot wait any longer.
 func (p *pass) checkWaiting(k *Message) {
@@ -364,7 +376,7 @@ func (p *pass) send() {
 			room -= int64(k.charged)
 		}
 		lacksMemory := stays && inFlight && room < 0
-		p.blocked = p.blocked || k.incomplete || !p.online || lacksMemory || (k.suspect && inFlight)
+		p.blocked = p.blocked || k.incomplete || !p.online || lacksMemory || (k.suspect && inFlight) || p.awaitsTrial()
 		if p.blocked {
 			return
 		}
@@ -376,7 +388,9 @@ func (p *pass) send() {
 		if p.blocked {
 			return
 		}
-		p.blocked = k.suspect
+		if k.suspect {
+			p.onTrial = k
+		}
 		p.transmit(k, x, stays)
 	}
 }

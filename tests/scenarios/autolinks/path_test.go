@@ -30,7 +30,8 @@ func (n *network) expectPaths(autoLink string, counts ...int) {
 	}
 }
 
-// TestLinkTakesTheCheapestPath removes that path under traffic, and restores it. The move back must not disturb the clients.
+// TestLinkTakesTheCheapestPath removes that path under traffic, and restores it. The sender moves back in order, and the
+// consumer stays where it is.
 func TestLinkTakesTheCheapestPath(t *testing.T) {
 	t.Parallel()
 	for _, kind := range SenderKinds {
@@ -49,10 +50,10 @@ func TestLinkTakesTheCheapestPath(t *testing.T) {
 			x = n.startTraffic(kind, time.Millisecond)
 			nearer.Sections = whole
 			nearer.Reload()
-			n.expectPaths("X.in", 0, 1)
 			n.expectPaths("X.out", 0)
 			x.stop()
 			rest()
+			n.expectPaths("X.in", 1, 0)
 			n.expect("consumed", Bodies(x.consumer.Unread()), Numbers(0, len(x.sent)))
 			n.expect("returns", b.Stats(jobs).Returns, returns)
 		})
@@ -72,23 +73,67 @@ func TestBrokersWithOneContainerIDAreShards(t *testing.T) {
 	})
 }
 
+// startCoordinatedPair gives two routers autolinks to this product's broker, and so many of them a route to its coordinator.
+func (n *network) startCoordinatedPair(pair []*Router, routes int) *Router {
+	b := Standalone(n, StoreSection(n), QueueSection(jobs))
+	port := b.Listen(Attributes{"role": "broker"})
+	for i, r := range pair {
+		r.Sections = append(r.Sections, BrokerConnector("X", port, nil), AutoLink(jobs, "X", "in", nil), AutoLink(jobs, "X", "out", nil))
+		if i < routes {
+			r.Sections = append(r.Sections, Section("linkRoute", Attributes{"prefix": "$coordinator", "direction": "in", "connection": "X"}))
+		}
+	}
+	Start(b)
+	n.start()
+	return b
+}
+
+// TestCoordinatorFollowsItsClient has clients between the routers of a pair, which attach two coordinators after their first message.
+func TestCoordinatorFollowsItsClient(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", ways[3:4], func(n *network) {
+		b := n.startCoordinatedPair([]*Router{n.far, n.near}, 2)
+		b.Publish(jobs, "m")
+		for range 8 {
+			s := n.routers[1].Connect(n)
+			d, out := s.Receiver(jobs).Fetch("m"), s.Sender(Named, jobs)
+			first, second := s.Controller().Declare(), s.Controller().Declare()
+			first.Acknowledge(d)
+			first.Commit()
+			second.Post(out, Durable("m"))
+			second.Commit()
+		}
+	})
+}
+
+// TestMessagesThatQpidJMSSkipsReturn plays that library, which does not settle what it consumes after the loss of its coordinator.
+func TestMessagesThatQpidJMSSkipsReturn(t *testing.T) {
+	everyWay(t, func(n *network) {
+		b, s := n.startCoordinator(), DialAs(n, n.near.Clients, QpidJMS).Session()
+		lost, l := s.Controller().Declare().Controller, s.Receiver(jobs)
+		kill(b)()
+		converge()
+		lost.SendDetach()
+		b.Publish(jobs, Numbers(0, 3)...)
+		l.Grant(10)
+		got := l.Expect(Numbers(0, 3)...)
+		x := s.Controller().Declare()
+		x.Acknowledge(got[2])
+		x.Commit()
+		l.Expect("0", "1")
+		x = x.Controller.Declare()
+		x.Acknowledge(got[0])
+		x.ExpectFailedCommit()
+	})
+}
+
 // TestBatchesCommitThroughAPair has the coordinator at both routers, or only at the farther one.
 func TestBatchesCommitThroughAPair(t *testing.T) {
 	t.Parallel()
 	for _, routes := range []int{1, 2} {
 		for _, linksFirst := range []bool{false, true} {
 			forWays(t, fmt.Sprint(routes, " routes/links first ", linksFirst), pairWays, func(n *network) {
-				b := Standalone(n, StoreSection(n), QueueSection(jobs))
-				port := b.Listen(Attributes{"role": "broker"})
-				for i, r := range n.routers[:2] {
-					r.Sections = append(r.Sections, BrokerConnector("X", port, nil), AutoLink(jobs, "X", "in", nil), AutoLink(jobs, "X", "out", nil))
-					if i < routes {
-						r.Sections = append(r.Sections, Section("linkRoute", Attributes{"prefix": "$coordinator", "direction": "in", "connection": "X"}))
-					}
-				}
-				Start(b)
-				n.start()
-				s := n.near.Connect(n)
+				b, s := n.startCoordinatedPair(n.routers[:2], routes), n.near.Connect(n)
 				var controller *Controller
 				if !linksFirst {
 					controller = s.Controller()
@@ -172,6 +217,8 @@ func TestStandbyShardWaitsItsTurn(t *testing.T) {
 			cheap.Set(jobs, standin.Settings{Blocks: true})
 			began := time.Now()
 			n.expectAccepted(send(l, 1000, 2000))
+			n.sender(kind).Put(Text("short-lived"))
+			n.sender(Named).Put(Text(LargeBody(300_000)))
 			n.expectWithin(began, 2*time.Second)
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
 	"qdrouter/tests/internal/standin"
 )
@@ -36,6 +37,38 @@ func TestRefusedMessageTakesTheBlame(t *testing.T) {
 	}
 }
 
+func TestNoMessageAccompaniesTheLastSuspect(t *testing.T) {
+	everyWay(t, func(n *network) {
+		n.startWith(standin.Settings{Forbidden: "bad", Delay: 100 * time.Millisecond}, nil)
+		l := n.sender(Named)
+		bad, good := l.Send(Text("bad")), l.Send(Text("good"))
+		bad.ExpectOutcome(amqp.CodeRejected)
+		l.Send(Text("bad")).ExpectOutcome(amqp.CodeRejected)
+		good.ExpectOutcome(amqp.CodeAccepted)
+	})
+}
+
+// TestSharedSessionBlamesNobody has so few sessions that all senders share one, after the consumers have taken theirs.
+func TestSharedSessionBlamesNobody(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", ways[:1], func(n *network) {
+		b := n.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ, Sessions: 12})
+		n.far.LinkTo(b, jobs, nil)
+		n.start()
+		for range 20 {
+			n.receiver()
+		}
+		presettling, good, bad := n.sender(Named), n.sender(Named), n.sender(Named)
+		rest()
+		b.Set(jobs, standin.Settings{Forbidden: "bad", EndsSession: true, Delay: 100 * time.Millisecond})
+		presettling.Send(Text("presettled"), Presettled)
+		d := good.Send(Text("good"))
+		n.expectRejected([]*Delivery{bad.Send(Text("bad"))}, standin.ErrForbidden.Condition)
+		d.ExpectOutcome(amqp.CodeAccepted)
+		presettling.ExpectUsable()
+	})
+}
+
 func TestRefusalDetachesAPresettledSender(t *testing.T) {
 	everyWay(t, func(n *network) {
 		n.startWith(standin.Settings{Forbidden: "0"}, nil)
@@ -49,7 +82,7 @@ func TestRefusalDetachesAPresettledSender(t *testing.T) {
 func TestRefusalInACrowd(t *testing.T) {
 	t.Parallel()
 	forWays(t, "", []way{ways[0], ways[2]}, func(n *network) {
-		const clients = 70
+		const clients, senderSessions = 70, 22
 		b := n.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ, Sessions: 64})
 		n.far.LinkTo(b, jobs, nil)
 		n.start()
@@ -72,7 +105,7 @@ func TestRefusalInACrowd(t *testing.T) {
 			rest()
 		}
 		n.expect("returns", b.Stats(jobs).Returns, 0)
-		if repeats := len(b.Stats(jobs).Ready) - 8*(clients-1); repeats > 2 {
+		if repeats := len(b.Stats(jobs).Ready) - 8*(clients-1); repeats > clients/senderSessions {
 			n.Errorf("%d messages of other senders are repeated, want at most those that have shared the first session", repeats)
 		}
 	})
