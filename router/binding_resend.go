@@ -74,7 +74,7 @@ func (b *queueBinding) errRebound() *amqp.Error {
 	}
 	if b.External {
 		return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
-			"the message was not stored: the autolinks of %q were deleted, or no longer give private links, as beside an older router", b.name)}
+			"the message was not stored: the autolinks of %q were deleted, or no longer give private links, for example because an older router has joined", b.name)}
 	}
 	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
 		"the message was not stored: the queue or topic %q was deleted, or has become a waypoint", b.name)}

@@ -46,7 +46,7 @@ type ExternalQueue struct {
 
 	declared   bool // it has private links, or had them when its broker was last connected
 	declaredAt int64
-	contacted  bool // a broker has answered, so the configuration alone no longer declares it
+	contacted  bool // a broker has answered the autolink, so its configuration alone no longer declares the name
 	limited    bool // the broker has refused one for its limit on links or consumers
 }
 

@@ -26,7 +26,7 @@ func (l *Link) noteTerms(a *amqp.Attach) {
 	}
 }
 
-// hasTerms reports whether refusalOf can refuse a message. Both need the lock of the link's connection.
+// hasTerms reports whether refusalOf can refuse a message. The callers of both methods must hold the lock of the link's connection.
 func (out *outLink) hasTerms() bool { return out.external || out.conn.out.boundary.IsEnforced() }
 
 // refusalOf returns the outcome of a message that the link's peer must not get, or nil. size may be that of its first part.
