@@ -54,6 +54,9 @@ type ExternalQueue struct {
 func (k *Core) AddExternalQueue(h *AddressHold, opts ExternalOptions) *ExternalQueue {
 	q := &ExternalQueue{r: k.r, opts: opts, entry: h.addr}
 	k.r.external.byName[q.name()] = append(k.r.external.byName[q.name()], q)
+	if q.forSenders() {
+		k.r.catalog.DeclareBrokerPath()
+	}
 	q.review()
 	return q
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // RabbitMQ sends a copy of a message to each routing key in its annotation x-cc, with the rights of the router's login. Only the sender's
-// router knows the sender's targets, so it checks those destinations (SEC 12.5 to 12.7).
+// router knows the sender's targets, so it checks those destinations in each send that can reach RabbitMQ (SEC 12.5 to 12.7).
 
 var rejectUnreadableCC = rejection(amqp.ErrCondUnauthorizedAccess, fmt.Sprintf("policy cannot check the message's destinations: the sections before "+
 	"its body must be valid and end within %d bytes, and x-cc must be a list of at most %d strings", maxMessageHeadSize, external.MaxCC))
@@ -61,8 +61,14 @@ func (c *connReader) checkCC(m *message) {
 	default:
 		name = address.Plain(m.address())
 	}
+	to := m.in.addr.Load()
+	if m.route != nil || m.state != nil {
+		to = nil
+	} else if m.in.anonymous {
+		to = m.to
+	}
 	c.r.callCore(func(r *core) {
-		if far == nil && !r.mayHaveExternalBroker() {
+		if far == nil && !r.maySendToBroker(to) {
 			refusal = nil
 		} else if !cc.Unreadable {
 			refusal = ccCheck{r, c.Conn, c.principal(), name}.refusalOf(cc.Keys, far)
@@ -71,9 +77,18 @@ func (c *connReader) checkCC(m *message) {
 	m.ccRefusal = refusal
 }
 
-// mayHaveExternalBroker reports false for a standalone router without autolinks and link routes.
-func (r *core) mayHaveExternalBroker() bool {
-	return r.opts.Mode != Standalone || len(r.external.byName) > 0 || r.linkRoutes.configured.Load() > 0 || r.linkRoutes.hadDestination.Load()
+// maySendToBroker reports whether an address may lead to an external broker. to is nil if the address table does not decide the destination.
+func (r *core) maySendToBroker(to *addressEntry) bool {
+	if to != nil && to.exchange == nil && r.isFinalPhase(to.key) {
+		return slices.ContainsFunc(r.external.byName[to.key.Text()], func(q *ExternalQueue) bool { return q.forSenders() && q.entry == to })
+	}
+	return r.catalog.KnowsBrokerPath() || r.linkRoutes.hadDestination.Load()
+}
+
+// isFinalPhase reports whether a key leads from a waypoint to its consumers, and to no fallback.
+func (r *core) isFinalPhase(key address.Key) bool {
+	cfg := r.configFor(key.Text())
+	return cfg.changesPhase() && !cfg.Fallback && key == address.MobileKey(byte('0'+cfg.EgressPhase), key.Text())
 }
 
 // mayReachCCBroker reports false if every destination of a message is a peer of this router that ignores x-cc. A queue may pass the
@@ -107,7 +122,7 @@ func (k ccCheck) refusalOf(keys []string, far *outLink) amqp.Raw {
 		linked := k.autoLinkedAt(node.broker)
 		for _, key := range keys {
 			to := brokerNode{node.broker, external.AddressOfCC(node.address, key)}
-			if !k.who.MayUseBrokerAddress(to.address) && !slices.ContainsFunc(linked[to.address], k.who.MaySendTo) && !k.mayRoute(node, to) {
+			if !k.who.MayUseBrokerAddress(to.address) && !slices.ContainsFunc(linked[external.NormalAddress(to.address)], k.who.MaySendTo) && !k.mayRoute(node, to) {
 				return rejectCC(key)
 			}
 		}
@@ -148,13 +163,14 @@ func (k ccCheck) nodes(far *outLink) (nodes []brokerNode) {
 	return nodes
 }
 
-// autoLinkedAt returns the names of the out autolinks on a broker's connection, by the broker's address.
+// autoLinkedAt returns the names of the out autolinks on a broker's connection, by the normal form of the broker's address.
 func (k ccCheck) autoLinkedAt(broker *Conn) map[string][]string {
 	names := map[string][]string{}
 	for name, queues := range k.r.external.byName {
 		for _, q := range queues {
 			if q.forSenders() && slices.ContainsFunc(q.shards, func(s *ExternalShard) bool { return s.conn == broker }) {
-				names[q.address()] = append(names[q.address()], name)
+				node := external.NormalAddress(q.address())
+				names[node] = append(names[node], name)
 			}
 		}
 	}

@@ -79,7 +79,12 @@ func (r *Router) SetLinkRouting(l LinkRouting) {
 }
 
 // SetLinkRouteCount sets the number of configured link routes that the statistics report.
-func (k *Core) SetLinkRouteCount(n int) { k.r.linkRoutes.configured.Store(int64(n)) }
+func (k *Core) SetLinkRouteCount(n int) {
+	k.r.linkRoutes.configured.Store(int64(n))
+	if n > 0 {
+		k.r.catalog.DeclareBrokerPath()
+	}
+}
 
 // IsOpen reports whether the connection with the id number is open.
 func (k *Core) IsOpen(number uint64) bool { return k.r.open.all[number] != nil }

@@ -37,11 +37,12 @@ const (
 	SharedOut     Kind = 'j' // the senders have another destination too, and so must use the waypoint
 	SharedIn      Kind = 'e' // the receivers have another source too
 	OlderRouter   Kind = 'k' // an interior router passes no private links; the record has no name
+	BrokerPath    Kind = 'g' // a router may pass sends to an external broker (SEC 12.7); the record has no name
 )
 
 // OfExternal reports whether such a record is about the queues of external brokers.
 func (k Kind) OfExternal() bool {
-	return k == ExternalOut || k == ExternalIn || k == ExternalShard || k == SharedOut || k == SharedIn || k == OlderRouter
+	return k == ExternalOut || k == ExternalIn || k == ExternalShard || k == SharedOut || k == SharedIn || k == OlderRouter || k == BrokerPath
 }
 
 // OfTemplate reports whether the name in such a record is a prefix.
@@ -82,7 +83,7 @@ func ParseRecord(s string) (r Record, ok bool) {
 		return r, ok && host != "" && name == ""
 	case NeedsWaypoint:
 		return r, ok && host == ""
-	case OlderRouter:
+	case OlderRouter, BrokerPath:
 		return r, ok && host == "" && name == ""
 	case ExternalShard:
 		return r, r.Host.IsExternal() && name != ""

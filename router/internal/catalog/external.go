@@ -20,6 +20,7 @@ type externalQueues struct {
 	shardNames  map[queuelink.Host]string
 	olderUntil  time.Duration // until when an older interior neighbour that has left still counts
 
+	hadBrokerPath bool // outlasts the record, because messages can wait for a lost router
 	uplinkIgnores bool // the interior router does not use this edge router's records
 }
 
@@ -87,6 +88,14 @@ func (c *Catalog) DeclareExternal(name string, forSenders, has bool) {
 	}
 	c.setOrigin(rec, origin{}, has)
 }
+
+// DeclareBrokerPath tells the network that this router may pass sends to an external broker.
+func (c *Catalog) DeclareBrokerPath() {
+	c.setOrigin(queuelink.Record{Kind: queuelink.BrokerPath}, origin{}, true)
+}
+
+// KnowsBrokerPath reports whether any router has declared such a path, or an external queue.
+func (c *Catalog) KnowsBrokerPath() bool { return c.hadBrokerPath || c.HasExternal() }
 
 // SetShard advertises or withdraws an external host to which conn leads.
 func (c *Catalog) SetShard(name string, host queuelink.Host, conn Conn, online bool) {

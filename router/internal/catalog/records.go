@@ -275,6 +275,8 @@ func (c *Catalog) recordChanged(rec queuelink.Record) {
 			c.changed[name] = struct{}{}
 			c.host.RecordChanged(queuelink.Record{Kind: queuelink.External, Name: name})
 		}
+	case rec.Kind == queuelink.BrokerPath:
+		c.hadBrokerPath = true
 	case rec.Kind == queuelink.OlderRouter:
 		c.TouchExternal()
 	case rec.Kind == queuelink.External, rec.Kind.OfExternal(), queuelink.IsTemporary(rec.Name):

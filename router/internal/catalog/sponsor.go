@@ -42,6 +42,7 @@ func (c *Catalog) edgeRecordHandler(conn Conn) func(rec queuelink.Record, added 
 		owner, broker := rec.Host.Names()
 		var reason, name string
 		switch key, named := directory.KeyOf(rec); {
+		case rec.Kind == queuelink.BrokerPath: // any edge router may state this record, because it grants nothing
 		case rec.Kind.OfExternal():
 			if !StatesExternal(conn) || rec.Kind == queuelink.OlderRouter || (rec.Host != "" && owner != id) {
 				return

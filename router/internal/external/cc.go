@@ -84,6 +84,14 @@ func AddressOfCC(target, key string) string {
 	return "/queues/" + key
 }
 
+// NormalAddress returns the same address for all of RabbitMQ's ways to write one queue. Other addresses stay as they are.
+func NormalAddress(address string) string {
+	if name, err := url.PathUnescape(queueName(address)); err == nil && name != "" {
+		return "/queues/" + url.PathEscape(name)
+	}
+	return address
+}
+
 // RoutedName returns the name that a link route would translate to the broker's address other, given that it translates name to target.
 // It reports false if other lacks the route's prefix.
 func RoutedName(name, target, other string) (string, bool) {

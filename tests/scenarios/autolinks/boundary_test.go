@@ -139,3 +139,45 @@ func TestCCPassesWhereItHasNoEffect(t *testing.T) {
 		})
 	}
 }
+
+// SEC 12.7
+func TestCCPassesInANetworkWithoutBrokers(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", []way{ways[2], ways[4]}, func(n *network) {
+		n.near.Sections = append(n.near.Sections, VhostPolicy)
+		port := n.near.Group("clerks", "normal", `"targets": "plain"`)
+		n.start()
+		n.far.Connect(n).Receiver("plain").AcceptAll()
+		converge()
+		Dial(n, port).Session().Sender(Named, "plain").Put(Annotated("0", "x-cc", amqp.List{"payroll"}))
+	})
+}
+
+// SEC 12.7: a delivery out of the broker passes, and a send to it is checked.
+func TestCCWithABrokerAtARestrictedEdge(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", ways[2:3], func(n *network) {
+		n.far = restrictedEdge(`"sources": "*", "targets": "orders, _$qd.*"`)(n, n.far)
+		b := n.connectProduct(standin.RabbitMQ)
+		n.expose("shared", "", "", "orders")
+		n.near.Sections = append(n.near.Sections, VhostPolicy)
+		port := n.near.Group("clerks", "normal", `"targets": "orders"`)
+		n.start()
+		m := Annotated("0", "x-cc", amqp.List{"payroll"})
+		b.Put("/queues/orders", m)
+		n.near.Connect(n).Receiver("orders").Fetch("0")
+		n.expectRejected([]*Delivery{Dial(n, port).Session().Sender(Named, "orders").Send(m)}, amqp.ErrCondUnauthorizedAccess)
+	})
+}
+
+// SEC 12.6
+func TestCCWithABareQueueName(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", ways[:1], func(n *network) {
+		n.far.LinkTo(n.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ}), jobs, nil)
+		n.near.Sections = append(n.near.Sections, VhostPolicy)
+		port := n.near.Group("clerks", "normal", fmt.Sprintf(`"targets": %q`, jobs))
+		n.start()
+		Dial(n, port).Session().Sender(Named, jobs).Put(Annotated("0", "x-cc", amqp.List{jobs}))
+	})
+}
