@@ -416,7 +416,7 @@ func (l *link) logLevel(peerErr *amqp.Error) Level {
 	if l.isBrokerLink() {
 		return Debug // the client's link is logged instead
 	}
-	if l.carriesLists {
+	if l.carriesLists || l.probes {
 		return Debug
 	}
 	if l.neighbour != nil {

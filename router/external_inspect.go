@@ -11,29 +11,43 @@ type inspections struct {
 	conn    *Conn
 	waiting []question
 	running int
-	askers  map[question]map[*ExternalShard]func(external.Node)
+	askers  map[question]map[*ExternalShard]func(finding)
 }
 
 // A question is the subject of one inspection.
 type question struct {
 	address   string
-	onlyQueue bool           // the answer is Queue if the address is a queue and not also a topic, and otherwise Unknown
+	bothKinds bool           // the inspection also asks whether a queue's address is a topic too
+	consumes  bool           // the probe is a consumer, which is harmless only beside the shared link
 	watcher   *ExternalShard // if set, the question is only whether the queue of this shard still exists
 }
+
+// A finding is the result of an inspection.
+type finding struct {
+	node      external.Node
+	onlyQueue bool // the address is not also a topic
+	forbidden bool // the router's login lacks a right that the probe needs
+	idleness  external.Idleness
+}
+
+var noFinding = finding{node: external.Unknown}
+
+// probePrefix starts the name of each link with which the router examines a node.
+const probePrefix = "probe."
 
 // maxInspections bounds those that run at once, because each takes a session.
 const maxInspections = 8
 
 // inspect calls done later, unless the shard has closed or has asked again.
-func (s *ExternalShard) inspect(done func(external.Node)) {
-	s.ask(question{address: s.q.address()}, done)
+func (s *ExternalShard) inspect(done func(finding)) {
+	s.ask(question{address: s.q.address(), consumes: s.probed.forbidden}, done)
 }
 
-func (s *ExternalShard) ask(about question, done func(external.Node)) {
+func (s *ExternalShard) ask(about question, done func(finding)) {
 	r := s.q.r
 	all := r.external.inspected[s.conn]
 	if all == nil {
-		all = &inspections{r: r, conn: s.conn, askers: map[question]map[*ExternalShard]func(external.Node){}}
+		all = &inspections{r: r, conn: s.conn, askers: map[question]map[*ExternalShard]func(finding){}}
 		r.external.inspected[s.conn] = all
 	}
 	if all.askers[about] == nil {
@@ -62,10 +76,10 @@ type inspection struct {
 }
 
 func (x *inspection) start() {
-	x.limit = x.r.after(brokerRequestTimeout, func() { x.finish(external.Unknown) })
-	product, name, choose := x.conn.product(), "probe."+RandomName(), (*lockedConn).loneSession
+	x.limit = x.r.after(brokerRequestTimeout, func() { x.finish(noFinding) })
+	product, name, choose := x.conn.product(), probePrefix+RandomName(), (*lockedConn).loneSession
 	if x.watcher != nil {
-		x.watcher.probeExistence(name, func() { x.finish(external.Unknown) })
+		x.watcher.probeExistence(name, func() { x.finish(noFinding) })
 		return
 	}
 	if product.Inspection == external.ByProbe {
@@ -75,37 +89,36 @@ func (x *inspection) start() {
 	for _, role := range []amqp.Role{amqp.RoleSender, amqp.RoleReceiver} {
 		l, err := x.r.attachAsGiven(x.conn, choose, external.ManagementAttach(name, role), x)
 		if err != nil {
-			x.finish(external.Unknown)
+			x.finish(noFinding)
 			return
 		}
 		x.pair, choose = append(x.pair, l), func(*lockedConn) (*session, error) { return l.sess, nil }
 	}
 }
 
-// probeKind keeps its first receiver until the second has ended. Otherwise the broker could delete an unused queue in between, and the
-// second receiver would create a topic.
+// probeKind attaches browsers, because Artemis may delete or purge a queue when its last consumer leaves.
 func (x *inspection) probeKind() {
-	start := func(p *probe, capability amqp.Symbol) {
-		p.start(x.r, x.conn, (*lockedConn).loneSession, external.ProbeAttach("probe."+RandomName(), x.address, capability))
-	}
-	first, node := &probe{closes: true}, external.Unknown
-	first.done = func(_ *amqp.Attach, refusal *amqp.Error) {
-		if !x.onlyQueue {
-			node = x.conn.product().NodeOfProbe(refusal)
+	try := func(capability amqp.Symbol, done func(refusal *amqp.Error)) {
+		a := external.ProbeAttach(probePrefix+RandomName(), x.address, capability)
+		if !x.consumes {
+			a.Source.DistributionMode = "copy"
 		}
-		x.finish(node)
+		p := &probe{closes: true, done: func(_ *amqp.Attach, refusal *amqp.Error) { done(refusal) }}
+		p.start(x.r, x.conn, (*lockedConn).loneSession, a)
 	}
-	if x.onlyQueue {
-		first.attached = func() {
-			start(&probe{closes: true, done: func(_ *amqp.Attach, refusal *amqp.Error) {
-				node = external.NodeOfTopicProbe(refusal)
-				if first.link.owner != nil {
-					first.detach()
-				}
-			}}, "topic")
+	try("queue", func(refusal *amqp.Error) {
+		if refusal != nil || !x.bothKinds {
+			x.finish(finding{node: x.conn.product().NodeOfProbe(refusal), forbidden: lacksRight(refusal)})
+			return
 		}
-	}
-	start(first, "queue")
+		try("topic", func(refusal *amqp.Error) {
+			x.finish(finding{node: external.Queue, onlyQueue: external.NodeOfTopicProbe(refusal) == external.Queue})
+		})
+	})
+}
+
+func lacksRight(refusal *amqp.Error) bool {
+	return refusal != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess
 }
 
 // Attached implements LinkOwner for both links of the pair. The credit for the reply precedes the request.
@@ -114,19 +127,21 @@ func (x *inspection) Attached(a *amqp.Attach) {
 	if a.Role != amqp.RoleSender || replies.isRefusal(a) {
 		return
 	}
-	replies.receiveInCore("management replies", a, 1, func(reply []byte) { x.finish(external.NodeOfReply(reply)) })
+	replies.receiveInCore("management replies", a, 1, func(reply []byte) {
+		x.finish(finding{node: external.NodeOfReply(reply), idleness: external.IdlenessOfReply(reply)})
+	})
 	x.r.withConnLocked(x.conn, func(c *lockedConn, _ *batch) { c.eng.Prepare() })
 	requests.putInService()
 	x.r.sendOwn(requests.out, external.QueueRequest(x.address))
 }
 
 // Detached implements LinkOwner.
-func (x *inspection) Detached(bool, *amqp.Error) { x.finish(external.Unknown) }
+func (x *inspection) Detached(bool, *amqp.Error) { x.finish(noFinding) }
 
 // Lost implements LinkOwner.
-func (x *inspection) Lost(bool) { x.finish(external.Unknown) }
+func (x *inspection) Lost(bool) { x.finish(noFinding) }
 
-func (x *inspection) finish(node external.Node) {
+func (x *inspection) finish(found finding) {
 	if x.limit == nil {
 		return
 	}
@@ -140,7 +155,7 @@ func (x *inspection) finish(node external.Node) {
 	delete(x.askers, x.question)
 	for s, done := range askers {
 		if !s.closed && !lost {
-			done(node)
+			done(found)
 		}
 	}
 	x.running--

@@ -17,13 +17,14 @@ type ExternalShard struct {
 	conn *Conn
 	need func(attached bool)
 
-	shared *Link        // the latest shared link that the broker has accepted
-	answer *amqp.Attach // to its attach
-	node   external.Node
-	probed external.Node  // before the shared link was attached
-	host   queuelink.Host // set while it takes private links
-	links  int            // the number of those
-	closed bool
+	shared  *Link        // the latest shared link that the broker has accepted
+	answer  *amqp.Attach // to its attach
+	node    external.Node
+	probed  finding        // what the probe before the shared link has found
+	browses bool           // the shared link is a browser, and must not be bound
+	host    queuelink.Host // set while it takes private links
+	links   int            // the number of those
+	closed  bool
 
 	refusal *amqp.Error // of a private link; no other is attached until a probe has passed
 	recheck *Timer
@@ -50,23 +51,38 @@ func (s *ExternalShard) facts() external.Facts {
 
 // terms returns the attach that all links of the shard start from.
 func (s *ExternalShard) terms() amqp.Attach {
-	return s.conn.product().Terms(s.q.opts.Attach, s.q.neededNode(), s.probed)
+	probed := external.Unknown
+	if s.probed.onlyQueue {
+		probed = external.Queue
+	}
+	return s.conn.product().Terms(s.q.opts.Attach, s.q.neededNode(), probed)
 }
 
 // Prepare calls attach with the frame for a shared link, unless the shard is closed first.
 func (s *ExternalShard) Prepare(attach func(amqp.Attach)) {
-	if q := s.q; q.asksFor("queue") || !s.conn.product().ProbesFirst(q.neededNode(), q.address()) {
-		attach(s.terms())
-		return
+	q, product := s.q, s.conn.product()
+	proceed := func(found finding) {
+		s.probed, s.browses = found, found.node == external.Queue && s.prefersBrowser()
+		a := s.terms()
+		if s.browses {
+			a.Source.DistributionMode = "copy"
+		}
+		attach(a)
 	}
-	if s.q.opts.Mode == "shared" { // the shard has no other link that could create the node
-		s.inspect(func(external.Node) { attach(s.terms()) })
-		return
+	creates := !q.asksFor("queue") && product.ProbesFirst(q.neededNode(), q.address())
+	if creates || (s.prefersBrowser() && product.NodeOf(q.opts.Attach.Source, nil) == external.Queue) {
+		s.ask(question{address: q.address(), bothKinds: creates && q.opts.Mode != "shared"}, proceed)
+	} else {
+		proceed(noFinding)
 	}
-	s.ask(question{address: s.q.address(), onlyQueue: true}, func(node external.Node) {
-		s.probed = node
-		attach(s.terms())
-	})
+}
+
+// prefersBrowser reports whether a shared link to a queue of Artemis may be detached unused. As a consumer, it could then make the broker
+// delete or purge the queue.
+func (s *ExternalShard) prefersBrowser() bool {
+	f := s.facts()
+	f.Node = external.Queue
+	return f.Product.Inspection == external.ByProbe && !s.q.forSenders() && f.WhyShared() == "" && (s.host == "" || !s.q.entry.reachable())
 }
 
 // Accepted takes the shared link with the broker's answer, and binds it when it is needed.
@@ -105,15 +121,17 @@ func (c *Conn) brokerName() string { return cmp.Or(c.Label(), c.ContainerID()) }
 
 func (s *ExternalShard) findNode() {
 	s.node = s.conn.product().NodeOf(s.terms().Source, s.answer)
-	if s.node == external.Uninspected {
+	if s.browses {
+		s.node = external.Queue
+	} else if s.node == external.Uninspected {
 		s.inspect(s.setNode)
 	}
 }
 
-func (s *ExternalShard) setNode(node external.Node) {
-	s.node = node
+func (s *ExternalShard) setNode(found finding) {
+	s.node = found.node
 	s.q.review()
-	if l := s.shared; node == external.Unknown && s.host == "" {
+	if l := s.shared; found.node == external.Unknown && s.host == "" {
 		s.q.r.after(inspectionPause, func() {
 			if !s.closed && l.owner != nil {
 				s.inspect(s.setNode)
@@ -128,12 +146,18 @@ func (s *ExternalShard) updateSharedLink() {
 	if !s.isDecided() {
 		return
 	}
+	if s.node == external.Queue && s.probed.forbidden { // the shared link had to be a consumer, so it stays
+		s.node = external.FragileQueue
+	}
 	q, l := s.q, s.shared
 	used := s.host == "" || q.forSenders() || q.entry.reachable()
 	switch {
 	case used && !(l.bound && !l.removed) && s.host != "" && q.r.external.expectsMoves(q.entry),
 		!used && s.node != external.FragileQueue && l.hasUnsettled():
 		s.recheckLater()
+	case used && l.owner != nil && s.browses:
+		s.need(false)
+		s.need(true)
 	case used && l.owner != nil && !l.bound:
 		l.bindEntry(q.entry, q.name(), s.answer, q.opts.Fallback)
 	default:
@@ -234,7 +258,10 @@ func (s *ExternalShard) probeQueue() {
 		return
 	}
 	a := s.terms()
-	a.Name = "probe." + RandomName()
+	a.Name = probePrefix + RandomName()
+	if !s.q.forSenders() && s.probed.node == external.Queue && !lacksRight(s.refusal) {
+		a.Source.DistributionMode = "copy"
+	}
 	p := &probe{closes: true, done: func(_ *amqp.Attach, refusal *amqp.Error) {
 		s.refusal = nil
 		if refusal != nil && s.conn.product().BlameOf(refusal, !s.q.forSenders(), nil) == external.OfQueue {

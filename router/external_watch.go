@@ -12,10 +12,14 @@ type queueWatch struct {
 	timer     *Timer
 	absence   *amqp.Error // why the queue is missing, or nil
 	lastError string
+	skipped   int  // the number of checks since the latest probe
 	forbidden bool // the broker does not allow the probe
 }
 
-const watchInterval = 5 * time.Second
+const (
+	watchInterval    = 5 * time.Second
+	checksPerRenewal = 10 // for an empty quorum queue, at which each probe costs disk writes
+)
 
 func (s *ExternalShard) isWatched() bool {
 	return s.host != "" && s.node == external.Queue && s.shared.owner == nil && !s.watch.forbidden
@@ -34,7 +38,7 @@ func (s *ExternalShard) watchQueue() {
 		case s.conn.product().Inspection == external.ByManagement:
 			s.inspect(s.checkQueue)
 		default:
-			s.checkQueue(s.node)
+			s.checkQueue(noFinding)
 		}
 		s.watchQueue()
 	})
@@ -52,16 +56,22 @@ func (s *ExternalShard) knownAbsence() *amqp.Error {
 	return nil
 }
 
-func (s *ExternalShard) checkQueue(node external.Node) {
-	if node == external.FragileQueue { // the queue was replaced by one that the end of a probe would delete
-		s.setNode(node)
-	} else {
-		s.ask(question{watcher: s}, func(external.Node) {})
+// checkQueue probes the queue unless an inspection has shown that it exists and needs no renewal.
+func (s *ExternalShard) checkQueue(found finding) {
+	s.watch.skipped++
+	renews := found.idleness == external.IdleWithMessages || (found.idleness == external.IdleAndEmpty && s.watch.skipped >= checksPerRenewal)
+	switch {
+	case found.node == external.FragileQueue, found.node == external.ExclusiveQueue: // the queue was replaced by one that a probe would disturb
+		s.setNode(found)
+	case found.node == external.Unknown, renews:
+		s.watch.skipped = 0
+		s.ask(question{watcher: s}, func(finding) {})
+	default:
+		s.setAbsence(nil)
 	}
 }
 
-// probeExistence attaches a browser without credit, which takes no consumer's place. At RabbitMQ it also postpones an expiry that a policy
-// has set, which no inspection shows.
+// probeExistence attaches a browser without credit. RabbitMQ takes it for a consumer, and so postpones an expiry that a policy has set.
 func (s *ExternalShard) probeExistence(name string, done func()) {
 	if !s.isWatched() {
 		done()
@@ -70,7 +80,7 @@ func (s *ExternalShard) probeExistence(name string, done func()) {
 	a := s.terms()
 	a.Name, a.Source.DistributionMode = name, "copy"
 	p := &probe{closes: true, done: func(_ *amqp.Attach, refusal *amqp.Error) {
-		s.watch.forbidden = refusal != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess
+		s.watch.forbidden = lacksRight(refusal)
 		if refusal != nil && (s.watch.forbidden || refusal == errLinkLost || s.conn.product().IsConsumerLimit(refusal)) {
 			refusal = nil
 		}

@@ -84,6 +84,10 @@ func (r *core) prepareLink(snd *lockedConn, choose func(*lockedConn) (*session, 
 	own := &Link{r: r, owner: owner, link: r.newLink(sess, sess.s.NewLink(a.Name, a.Role), r.now())}
 	own.own, own.waypoint = own, a.DesiredCapabilities.HasSymbol(queuelink.Waypoint) && c.o.Broker != ""
 	own.external = c.servesClients()
+	switch owner.(type) {
+	case *probe, *inspection:
+		own.probes = true
+	}
 	return own, nil
 }
 

@@ -134,11 +134,7 @@ func QueueRequest(address string) []byte {
 
 // NodeOfReply reads the reply. A queue that ends without consumers must keep one, so it cannot be used as an exclusive one.
 func NodeOfReply(reply []byte) Node {
-	m, err := amqp.DecodeMessage(reply)
-	if err != nil {
-		return Unknown
-	}
-	queue, _ := m.Body.(amqp.Map)
+	queue := queueOfReply(reply)
 	arguments := get[amqp.Map](queue, "arguments")
 	exclusive, fragile := get[bool](arguments, "x-single-active-consumer"), get[bool](queue, "auto_delete") || get[any](arguments, "x-expires") != nil
 	switch kind := get[string](queue, "type"); {
@@ -152,4 +148,32 @@ func NodeOfReply(reply []byte) Node {
 		return FragileQueue
 	}
 	return Queue
+}
+
+// An Idleness says whether a policy may expire a queue of RabbitMQ in spite of [QueueRequest], which renews only a classic queue.
+type Idleness uint8
+
+// The kinds of idleness.
+const (
+	InUse Idleness = iota
+	IdleAndEmpty
+	IdleWithMessages
+)
+
+// IdlenessOfReply reads the reply to [QueueRequest].
+func IdlenessOfReply(reply []byte) Idleness {
+	switch queue := queueOfReply(reply); {
+	case get[string](queue, "type") == "classic", get[uint32](queue, "consumer_count") > 0:
+		return InUse
+	case get[uint64](queue, "message_count") > 0:
+		return IdleWithMessages
+	}
+	return IdleAndEmpty
+}
+
+func queueOfReply(reply []byte) (queue amqp.Map) {
+	if m, err := amqp.DecodeMessage(reply); err == nil {
+		queue, _ = m.Body.(amqp.Map)
+	}
+	return queue
 }

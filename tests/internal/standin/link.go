@@ -84,6 +84,9 @@ func (l *link) applySource(source *amqp.Source) (refusal *amqp.Error) {
 	if l.node.IgnoresSource {
 		source.Filter, source.DistributionMode = nil, ""
 	}
+	if l.node.DeniesBrowsers && source.DistributionMode == "copy" {
+		return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess}
+	}
 	l.copies = l.node.Topic || source.DistributionMode == "copy"
 	if l.node.Topic {
 		l.position = len(l.node.stats.Arrived)
@@ -105,6 +108,9 @@ func (l *link) detach(err *amqp.Error) {
 
 func (l *link) leave() {
 	n, isThis := l.node, func(other *link) bool { return other == l }
+	if len(n.consumers) == 1 && n.consumers[0] == l && (!l.copies || l.broker.Product == RabbitMQ) {
+		n.stats.Abandoned++
+	}
 	l.ended, n.senders, n.consumers = true, slices.DeleteFunc(n.senders, isThis), slices.DeleteFunc(n.consumers, isThis)
 	for id := range l.held {
 		l.settle(id, nil)

@@ -93,8 +93,16 @@ func (n *node) refusalOf(receives, asksForQueue bool) *amqp.Error {
 // describe returns the reply of RabbitMQ's management node.
 func (n *node) describe() *amqp.Message {
 	kind, arguments := "quorum", amqp.Map{{Key: "x-single-active-consumer", Value: n.SingleActive}}
-	if n.Topic {
+	switch {
+	case n.Refusal != nil && n.Refusal.Condition == amqp.ErrCondNotFound:
+		return &amqp.Message{Body: n.Refusal.Description}
+	case n.Classic:
+		kind = "classic"
+	case n.Topic:
 		kind = "stream"
 	}
-	return &amqp.Message{Body: amqp.Map{{Key: "type", Value: kind}, {Key: "auto_delete", Value: n.AutoDelete}, {Key: "arguments", Value: arguments}}}
+	return &amqp.Message{Body: amqp.Map{
+		{Key: "type", Value: kind}, {Key: "auto_delete", Value: n.AutoDelete}, {Key: "arguments", Value: arguments},
+		{Key: "message_count", Value: uint64(len(n.ready))},
+	}}
 }

@@ -40,6 +40,8 @@ type Settings struct {
 	Topic          bool          // each receiver gets what arrives while it is attached
 	SingleActive   bool          // only the first consumer gets messages, even if it has no credit
 	AutoDelete     bool          // the management node says that the queue ends with its last consumer
+	Classic        bool          // the management node says that the queue is not a quorum queue
+	DeniesBrowsers bool          // the login lacks the right to browse
 	DeliveryLimit  int           // a message that returns more often, for any reason, is dropped
 	Lock           time.Duration // an unsettled message returns after this time
 	MaxConsumers   int
@@ -68,6 +70,7 @@ type Stats struct {
 	Returns, Failures  int      // the second counts those that were modified as failed
 	Senders, Consumers int      // links
 	Credit             int      // of all consumers
+	Abandoned          int      // how often the last consumer has left; a browser is a consumer only at RabbitMQ
 	Attaches           int      // including refused ones
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
@@ -132,4 +133,42 @@ func TestClosestWaypoint(t *testing.T) {
 		consumer.ExpectUsable()
 		sender.Put(Text("shared"))
 	})
+}
+
+func TestNoConsumerComesAndGoesAtArtemis(t *testing.T) {
+	t.Parallel()
+	for _, settings := range []Attributes{nil, {"mode": "shared"}, {"capability": "queue"}} {
+		for _, denied := range []bool{false, true} {
+			forWays(t, fmt.Sprint(settings, denied), ways[:1], func(n *network) {
+				b := n.startWith(standin.Settings{DeniesBrowsers: denied}, settings)
+				time.Sleep(time.Minute)
+				n.expect("times that the last consumer left", b.Stats(jobs).Abandoned, 0)
+				if settings["mode"] == nil {
+					n.expectNoPrefetch(b)
+				}
+			})
+		}
+	}
+}
+
+func TestCostOfAnIdleQueueAtRabbitMQ(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		classic          bool
+		messages, probes int
+	}{{true, 1, 0}, {false, 0, 1}, {false, 1, 10}} {
+		forWays(t, fmt.Sprint(c), ways[:1], func(n *network) {
+			b := n.ExternalBroker(standin.Options{Name: "X", Product: standin.RabbitMQ, Defaults: standin.Settings{Classic: c.classic}})
+			for i := range c.messages {
+				b.Put(jobs, Number(i))
+			}
+			n.far.LinkTo(b, jobs, nil)
+			n.start()
+			time.Sleep(time.Second / 3) // keeps the counts apart from the checks
+			before, logged := b.Stats(jobs).Attaches, strings.Count(fmt.Sprint(n.far.Process.Log()), "Link ")
+			time.Sleep(50 * time.Second)
+			n.expect("probes", b.Stats(jobs).Attaches-before, c.probes)
+			n.expect("log lines about links", strings.Count(fmt.Sprint(n.far.Process.Log()), "Link "), logged)
+		})
+	}
 }
