@@ -105,7 +105,6 @@ func TestLateCCInAStream(t *testing.T) {
 			})
 			broker.onAttach = func(e *end) { e.l.Attach(&amqp.Attach{Source: e.answer.Source, Target: e.answer.Target}) }
 			g.r.SetLinkRouting(routeTo{g, broker})
-			g.r.linkRoutes.noteDestination()
 			var near, far *end
 			if to == "lr" {
 				near, far = routedSender(t, client, broker)

@@ -166,6 +166,9 @@ func (o *openConns) watchesFor(c *Conn) []*Watch {
 // broker to the queue directory. The connection's reader posts the call.
 func (r *core) connOpened(c *Conn) {
 	r.open.all[c.o.ID] = c
+	if c.o.Role == RoleRouteContainer && c.product().RoutesByCC {
+		r.catalog.DeclareBrokerPath()
+	}
 	if c.o.Role.OfRouters() {
 		r.open.routers[c] = struct{}{}
 	}

@@ -78,7 +78,7 @@ func (c *Catalog) eachRecord(body any, f func(rec queuelink.Record, added bool))
 // NeedsRecord reports whether an edge router must be sent a record. One that gets lists needs no records about their names.
 func NeedsRecord(conn Conn, rec queuelink.Record) bool {
 	if rec.Kind.OfExternal() {
-		return conn.PassesPrivateLinks() && conn.Principal().Tenant == ""
+		return conn.PassesPrivateLinks() && (conn.Principal().Tenant == "" || rec.Kind == queuelink.BrokerPath)
 	}
 	if !conn.ExchangesLists() {
 		return !rec.Kind.NeedsLists()
