@@ -216,7 +216,7 @@ func (c *lockedConn) releaseCommands(p *linkPair, b *batch) {
 		h := p.heldCommands[0]
 		p.heldCommands[0], p.heldCommands = nil, p.heldCommands[1:]
 		c.account.Charge(-len(h.payload))
-		c.vetoCommit(&h.message, h.request, b)
+		c.vetoCommit(&h.message, h.request)
 		c.r.sendCopy(&leg{m: &h.message, out: p.out}, nil, nil, b)
 	}
 }
@@ -235,7 +235,7 @@ func (c *connReader) holdCommand(m *message) bool {
 	s := c.lock()
 	defer s.unlock()
 	if len(p.heldCommands) == 0 && !s.awaitsOutcomes(request) {
-		s.vetoCommit(m, request, c.b)
+		s.vetoCommit(m, request)
 		return false
 	}
 	h := &heldCommand{*m, request}
@@ -246,8 +246,8 @@ func (c *connReader) holdCommand(m *message) bool {
 }
 
 // vetoCommit ends the router's part in a transaction, whose discharge m is about to be forwarded. If that is a commit and failExternal has
-// marked the transaction, it rewrites m as a rollback and rejects the client's delivery.
-func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request, b *batch) {
+// marked the transaction, it rewrites m as a rollback, which the client will see rejected.
+func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request) {
 	if request == nil || request.Declare || c.transactions == nil {
 		return
 	}
@@ -257,7 +257,26 @@ func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request, b *batch
 	}
 	m.payload, m.tag, m.owned = queuelink.RollbackRequest(request.ID), bytes.Clone(m.tag), true
 	if m.d != nil {
-		b.addInDisposition(m.d, rejection(queuelink.Rollback, reason), true, false)
-		m.d = &delivery{id: m.id, arrivedAt: b.second} // the coordinator's answer is discarded
+		p := m.in.pair
+		p.vetoes = slices.DeleteFunc(p.vetoes, func(v veto) bool { return m.in.sess.in.Get(v.id) == nil })
+		p.vetoes = append(p.vetoes, veto{m.id, rejection(queuelink.Rollback, reason)})
 	}
+}
+
+// A veto is the outcome of a commit that the router has turned into a rollback. The client gets it only when the broker has answered,
+// because Proton then releases its messages, and Artemis closes the connection if a release overtakes the rollback.
+type veto struct {
+	id      amqp.Serial
+	outcome amqp.Raw
+}
+
+// replacesByVeto reports whether d is a vetoed commit, and then passes the veto on in place of the coordinator's answer r.
+func (d *delivery) replacesByVeto(r *inDisposition, b *batch) bool {
+	for _, v := range d.in.pair.vetoes {
+		if v.id == d.id && !bytes.Equal(v.outcome, r.state) {
+			b.addInDisposition(d, v.outcome, r.settled, false)
+			return true
+		}
+	}
+	return false
 }
