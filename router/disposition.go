@@ -317,6 +317,9 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 		c.settleQueueCopies(r, b)
 		return
 	}
+	if len(s.vetoes) > 0 && c.applyWithVeto(r, b) {
+		return
+	}
 	if c.transactions != nil {
 		c.noteExternalOutcome(r, b)
 	}
@@ -342,9 +345,6 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	start, n := r.first, 0 // the range for the next disposition frame
 	for id := r.first; ; id++ {
 		d := s.in.Get(id)
-		if d != nil && d.in.pair != nil && d.replacesByVeto(r, b) {
-			d = nil
-		}
 		report := d != nil && !d.concluded
 		if report && !r.settled {
 			d.concluded = c.boundary.Concludes(r.state)

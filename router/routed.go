@@ -65,9 +65,7 @@ type linkPair struct {
 	toConsumer    bool           // out is the near half
 	anonymous     bool           // in is an anonymous link, which has no pair and gets the router's credit; see routedTarget
 
-	// Guarded by the in-link's connection.
-	heldCommands []*heldCommand
-	vetoes       []veto
+	heldCommands []*heldCommand // guarded by the in-link's connection
 
 	// The out-link's side sets these and signals the in-link's side with a routedLinkEvent. One event may overtake another, so the
 	// handler reads the current value here.

@@ -257,9 +257,9 @@ func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request) {
 	}
 	m.payload, m.tag, m.owned = queuelink.RollbackRequest(request.ID), bytes.Clone(m.tag), true
 	if m.d != nil {
-		p := m.in.pair
-		p.vetoes = slices.DeleteFunc(p.vetoes, func(v veto) bool { return m.in.sess.in.Get(v.id) == nil })
-		p.vetoes = append(p.vetoes, veto{m.id, rejection(queuelink.Rollback, reason)})
+		s := m.in.sess
+		s.vetoes = slices.DeleteFunc(s.vetoes, func(v veto) bool { return s.in.Get(v.id) == nil })
+		s.vetoes = append(s.vetoes, veto{m.id, rejection(queuelink.Rollback, reason)})
 	}
 }
 
@@ -270,13 +270,24 @@ type veto struct {
 	outcome amqp.Raw
 }
 
-// replacesByVeto reports whether d is a vetoed commit, and then passes the veto on in place of the coordinator's answer r.
-func (d *delivery) replacesByVeto(r *inDisposition, b *batch) bool {
-	for _, v := range d.in.pair.vetoes {
-		if v.id == d.id && !bytes.Equal(v.outcome, r.state) {
-			b.addInDisposition(d, v.outcome, r.settled, false)
-			return true
+// applyWithVeto reports whether a disposition answers a vetoed commit. It then applies the range in order, with the veto for that commit.
+func (c *lockedConn) applyWithVeto(r *inDisposition, b *batch) bool {
+	s := r.sess
+	i := slices.IndexFunc(s.vetoes, func(v veto) bool { return v.id-r.first <= r.last-r.first })
+	if i < 0 || sameRaw(s.vetoes[i].outcome, r.state) {
+		return false
+	}
+	v := s.vetoes[i]
+	if r.settled {
+		s.vetoes = slices.Delete(s.vetoes, i, i+1)
+	}
+	apply := func(first, last amqp.Serial, state amqp.Raw) {
+		if first != last+1 {
+			c.applyInDisposition(&inDisposition{s, first, last, state, r.settled, r.noPath}, b)
 		}
 	}
-	return false
+	apply(r.first, v.id-1, r.state)
+	apply(v.id, v.id, v.outcome)
+	apply(v.id+1, r.last, r.state)
+	return true
 }
