@@ -44,8 +44,6 @@ func (x *transaction) commit() {
 
 func (x *transaction) expectCommit(s *site, commits bool) {
 	s.t.Helper()
-	s.run()
-	x.far.settle(amqp.StateAccepted)
 	switch s.run(); {
 	case commits:
 		s.expect("the commands", x.far.bodies, "[commit declare]")

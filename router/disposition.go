@@ -317,9 +317,6 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 		c.settleQueueCopies(r, b)
 		return
 	}
-	if len(s.vetoes) > 0 && c.applyWithVeto(r, b) {
-		return
-	}
 	if c.transactions != nil {
 		c.noteExternalOutcome(r, b)
 	}

@@ -54,7 +54,6 @@ type session struct {
 	// Guarded by the connection's mutex.
 	client      *session // the client's session whose broker links this session carries
 	brokerLinks int
-	vetoes      []veto              // for the commits whose rollback has no answer yet
 	abandoned   queuelink.Abandoned // of the deliveries in out
 }
 

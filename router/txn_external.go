@@ -216,7 +216,7 @@ func (c *lockedConn) releaseCommands(p *linkPair, b *batch) {
 		h := p.heldCommands[0]
 		p.heldCommands[0], p.heldCommands = nil, p.heldCommands[1:]
 		c.account.Charge(-len(h.payload))
-		c.vetoCommit(&h.message, h.request)
+		c.vetoCommit(&h.message, h.request, b)
 		c.r.sendCopy(&leg{m: &h.message, out: p.out}, nil, nil, b)
 	}
 }
@@ -235,7 +235,7 @@ func (c *connReader) holdCommand(m *message) bool {
 	s := c.lock()
 	defer s.unlock()
 	if len(p.heldCommands) == 0 && !s.awaitsOutcomes(request) {
-		s.vetoCommit(m, request)
+		s.vetoCommit(m, request, c.b)
 		return false
 	}
 	h := &heldCommand{*m, request}
@@ -246,8 +246,8 @@ func (c *connReader) holdCommand(m *message) bool {
 }
 
 // vetoCommit ends the router's part in a transaction, whose discharge m is about to be forwarded. If that is a commit and failExternal has
-// marked the transaction, it rewrites m as a rollback, which the client will see rejected.
-func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request) {
+// marked the transaction, it rewrites m as a rollback and rejects the client's delivery.
+func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request, b *batch) {
 	if request == nil || request.Declare || c.transactions == nil {
 		return
 	}
@@ -257,37 +257,7 @@ func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request) {
 	}
 	m.payload, m.tag, m.owned = queuelink.RollbackRequest(request.ID), bytes.Clone(m.tag), true
 	if m.d != nil {
-		s := m.in.sess
-		s.vetoes = slices.DeleteFunc(s.vetoes, func(v veto) bool { return s.in.Get(v.id) == nil })
-		s.vetoes = append(s.vetoes, veto{m.id, rejection(queuelink.Rollback, reason)})
+		b.addInDisposition(m.d, rejection(queuelink.Rollback, reason), true, false)
+		m.d = &delivery{id: m.id, arrivedAt: b.second} // the coordinator's answer is discarded
 	}
-}
-
-// A veto is the outcome of a commit that the router has turned into a rollback. The client gets it only when the broker has answered,
-// because Proton then releases its messages, and Artemis closes the connection if a release overtakes the rollback.
-type veto struct {
-	id      amqp.Serial
-	outcome amqp.Raw
-}
-
-// applyWithVeto reports whether a disposition answers a vetoed commit. It then applies the range in order, with the veto for that commit.
-func (c *lockedConn) applyWithVeto(r *inDisposition, b *batch) bool {
-	s := r.sess
-	i := slices.IndexFunc(s.vetoes, func(v veto) bool { return v.id-r.first <= r.last-r.first })
-	if i < 0 || sameRaw(s.vetoes[i].outcome, r.state) {
-		return false
-	}
-	v := s.vetoes[i]
-	if r.settled {
-		s.vetoes = slices.Delete(s.vetoes, i, i+1)
-	}
-	apply := func(first, last amqp.Serial, state amqp.Raw) {
-		if first != last+1 {
-			c.applyInDisposition(&inDisposition{s, first, last, state, r.settled, r.noPath}, b)
-		}
-	}
-	apply(r.first, v.id-1, r.state)
-	apply(v.id, v.id, v.outcome)
-	apply(v.id+1, r.last, r.state)
-	return true
 }

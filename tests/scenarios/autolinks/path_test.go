@@ -8,7 +8,6 @@ import (
 
 	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
-	"qdrouter/tests/internal/simnet"
 	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -269,19 +268,5 @@ func TestClosestWaypointSendsToTheNearestShard(t *testing.T) {
 			n.expectAccepted(send(n.sender(kind), 0, 500))
 		}
 		n.expect("at the nearest shard", len(nearest.Stats(jobs).Arrived), 1000)
-	})
-}
-
-// TestFailedCommitAwaitsItsRollback holds up the broker. The client must not release its messages before the broker has rolled back.
-func TestFailedCommitAwaitsItsRollback(t *testing.T) {
-	everyWay(t, func(n *network) {
-		n.addBroker("Y", n.far, standin.Settings{}, nil).Put(jobs, Text("other"))
-		b, s := n.startCoordinator(), n.near.Connect(n)
-		x := s.Controller().Declare()
-		x.Acknowledge(s.Receiver(jobs).Fetch("other"))
-		began := time.Now()
-		time.AfterFunc(time.Second, n.Network.Block(simnet.Around(b.ID)))
-		x.ExpectFailedCommit()
-		n.expect("the commit has waited", time.Since(began) >= time.Second, true)
 	})
 }
