@@ -186,7 +186,7 @@ func (b *Broker) WaitingScans() int {
 	return len(k.scanReads.waiting)
 }
 
-// StopElapsedTime makes the broker's clock for intervals stand still, because the time since its start then overflows to a constant.
+// StopElapsedTime stops the clock with which the broker measures intervals. The time since a zero start time saturates at a constant.
 func (b *Broker) StopElapsedTime() {
 	k := b.lock()
 	defer k.unlock()

@@ -278,9 +278,6 @@ func (x *autoConn) setNeeded(needed bool) {
 
 func (x *autoConn) retryDue() { x.al.perform(x.al.attempts.retryDue(x.conn.Number())) }
 
-// durableConfiguration is the terminus durability that keeps no state of deliveries (AMQP 1.0 part 3 §3.5.5).
-const durableConfiguration = 1
-
 // attachFrame returns the attach of a link to the container, without its name (RT A3, A3a).
 func (al *AutoLink) attachFrame() amqp.Attach {
 	address := al.ExternalAddress
@@ -296,7 +293,7 @@ func (al *AutoLink) attachFrame() amqp.Attach {
 	}
 	var durable uint32
 	if al.Durable {
-		durable = durableConfiguration
+		durable = queuelink.DurableConfiguration
 	}
 	if al.Direction == "in" {
 		a.Role = amqp.RoleReceiver

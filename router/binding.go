@@ -63,7 +63,7 @@ type queueBinding struct {
 	leavingState
 	subscriberState
 	pathState
-	terms         queuelink.PrivateTerms // for the next private link
+	terms         queuelink.PrivateTerms // the terms with which the next private link is attached
 	host          queuelink.Host         // to which a relay leads, or at which a creator keeps its temporary node
 	moved         bool                   // the creator has had another host
 	relaysCreator bool                   // the relay leads the link that keeps a temporary node in existence

@@ -26,7 +26,7 @@ type delivery struct {
 	isMulticast    bool   // the copies are in multicast, not in single
 	creditAdvanced bool   // its credit was granted in advance
 	kept           bool   // in sessionResumption.kept
-	concluded      bool   // its broker has been sent an outcome, and gets no further disposition
+	concluded      bool   // the external broker has this delivery's outcome, and gets no further disposition
 	arriving       bool   // its last frame has yet to be handled
 
 	account   *outcomeCounts // set by countOffered; nil = none

@@ -18,7 +18,7 @@ type queueWatch struct {
 
 const (
 	watchInterval    = 5 * time.Second
-	checksPerRenewal = 10 // for an empty quorum queue, at which each probe costs disk writes
+	checksPerRenewal = 10 // an empty quorum queue is probed only at every tenth check, because a probe costs disk writes
 )
 
 func (s *ExternalShard) isWatched() bool {

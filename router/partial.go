@@ -39,7 +39,7 @@ type partialDelivery struct {
 	size      int            // bytes received so far
 
 	searchedLen int  // length of buf at the last search for the body; see awaitsBody
-	hasBody     bool // that search has found it
+	hasBody     bool // the message's body has started
 
 	enlisted *transaction // the transaction that counts it as work
 }

@@ -126,3 +126,6 @@ func (terms PrivateTerms) AddTo(properties amqp.Raw) amqp.Raw {
 	}
 	return properties
 }
+
+// DurableConfiguration is the terminus durability that keeps no state of deliveries (AMQP 1.0 part 3 §3.5.5).
+const DurableConfiguration = 1

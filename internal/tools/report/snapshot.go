@@ -20,7 +20,7 @@ type snapshot struct {
 	schemas    schemaCache
 
 	slowedAnywhere []reason // of the slowed senders whose links have no address
-	pausedAnywhere []reason // of the anonymous senders that the outage of one queue has paused
+	pausedAnywhere []reason // one reason for each anonymous sender that a queue's outage has paused
 	slowedEdges    []string // the edge routers that their interior router slows
 }
 

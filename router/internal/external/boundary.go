@@ -27,8 +27,8 @@ type decodedState struct {
 	original   amqp.Raw
 	transacted bool
 	txn        string
-	outcome    amqp.Raw // for a disposition, within the transactional state if there is one; nil = none
-	transfer   amqp.Raw // for a transfer
+	outcome    amqp.Raw // the state to write in a disposition, or nil if the client gave no valid outcome
+	transfer   amqp.Raw // the state to write in a transfer
 }
 
 // NewBoundary returns the boundary of a route-container connection, or nil for a qdrouter broker, which checks every state itself.

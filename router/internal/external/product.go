@@ -17,7 +17,7 @@ type Product struct {
 	FailsAtDisconnect   bool // deliveries that are unsettled at the orderly end of a connection count as failed (RT L34a)
 	RevokesLate         bool // an outcome can overtake a flow that closely follows another (QUEUE 12.5)
 
-	IsBroker          bool // its connection needs a [Boundary] (SEC 12.1)
+	IsBroker          bool // the product is a known broker, whose connection needs a [Boundary] (SEC 12.1)
 	RoutesByCC        bool // it obeys [KeyCC]; no field of a message is known to lead past the link's target at the others (SEC 12.5)
 	outcomesOnly      bool // any disposition but a receiver's outcome ends the session (SEC 12.2)
 	limitsAnnotations bool // in the outcome modified, a key without x- ends the session, and a null or float the connection (SEC 12.3)

@@ -54,9 +54,6 @@ const (
 	DurableQueue
 )
 
-// durableConfiguration is the terminus durability that keeps no state of deliveries (AMQP 1.0 part 3 §3.5.5).
-const durableConfiguration = 1
-
 var (
 	queueCapability = amqp.AppendValue(nil, []amqp.Symbol{"queue"})
 	allOutcomes     = amqp.AppendValue(nil, []amqp.Symbol{"amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"})
@@ -83,7 +80,7 @@ func (p Product) Terms(a amqp.Attach, need Need, probed Node) amqp.Attach {
 		*capabilities = queueCapability
 	}
 	if need == DurableQueue && p.Inspection == ByManagement && queueName(address) != "" { // an existing queue stays as it is
-		*durable = amqp.Some[uint32](durableConfiguration)
+		*durable = amqp.Some[uint32](queuelink.DurableConfiguration)
 	}
 	return a
 }
