@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -27,7 +26,7 @@ var autoLinkPrograms = []program{
 	{"workers that crash", "artemis", linked | sharded, strictQueue, "[0 1 2]", leavesWithPrefetch(crashes)},
 	{"workers that crash while they grant credit", "rabbitmq", linked | sharded, strictQueue, "[0 1 2]", crashesWhileGranting},
 	{"settle modes that the broker lacks", "", linked | sharded, plainQueue, "[ok ok ok]", asksForSettleModes},
-	{"message for which the broker detaches", "rabbitmq", linked | sharded, plainQueue, "qd:send-in-doubt", forgesUser},
+	{"message for which the broker detaches", "rabbitmq", direct | linked | sharded, plainQueue, "amqp:unauthorized-access", forgesUser},
 	{"large message", "", everyWay &^ routed, plainQueue, "[400000]", inJMS("large Q 400000")},
 	{"aborted message", "", linked, plainQueue, "[whole]", aborts},
 	{"backlog at one shard", "", sharded, plainQueue, "[0 1 2 3 4 5 6 7]", func(v *visit) string {
@@ -45,7 +44,7 @@ var autoLinkPrograms = []program{
 	{"browsers", "artemis activemq", everyWay &^ routed, plainQueue, "[6 6 6 0 0]", inJMS("send Q 6 auto", "browse Q", "browse Q", "collect Q 6", "browse Q")},
 	{"refused selectors and browsers", "rabbitmq", linked | sharded, plainQueue, "[0 1]", isRefusedItsTerms},
 	{"transacted sends", "artemis activemq", direct | sharded, plainQueue, "[4 6 6]", inJMS("send Q 4 rollback", "send Q 6 commit", "browse Q")},
-	{"transacted receipt from another shard", "artemis", sharded, plainQueue, "true [0]", acknowledgesAtSecondShard},
+	{"transacted receipt beside another shard", "artemis", sharded, plainQueue, "[3] [0 1]", commitsAtFirstShard},
 	{"topic or stream", "artemis rabbitmq", linked, topicOrStream, eachOnce, competes},
 	{"topic with a prefix", "artemis activemq", linked, topicOrStream.at(topicPrefix + "%s"), eachOnce, competes},
 	{"queue with a prefix", "artemis activemq", linked, plainQueue.at(queuePrefix + "%s"), eachOnce, competes},
@@ -258,11 +257,12 @@ func awaitAccepted(ctx context.Context, receipt amqp.SendReceipt) error {
 	return err
 }
 
-// acknowledgesAtSecondShard reports whether the commit fails, because the coordinator is at the first, and what is left.
-func acknowledgesAtSecondShard(v *visit) string {
-	v.atBroker(v.shards()[1]).fill(1)
-	_, err := v.jms.Do("receive", "amqp://"+v.hostPort(), v.queue, 1, "commit")
-	return fmt.Sprint(strings.Contains(fmt.Sprint(err), "amqp:transaction:rollback"), " ", v.take(1))
+// commitsAtFirstShard commits a batch from the coordinator's shard, and returns what is left at the other (QUEUE 12.7).
+func commitsAtFirstShard(v *visit) string {
+	other := v.atBroker(v.shards()[1])
+	other.fill(2)
+	v.atBroker(v.shards()[0]).fill(3)
+	return v.commands(v.jms, "receive Q 3 commit") + " " + other.take(2)
 }
 
 func aborts(v *visit) string {

@@ -98,6 +98,7 @@ func settlesSeparately(v *visit) string {
 			d.Settle(frames.StateModified)
 		}
 	})
+	l.Detach() // ActiveMQ keeps a modified message for the same consumer
 	return v.take(3)
 }
 

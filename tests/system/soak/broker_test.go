@@ -73,7 +73,7 @@ func TestBrokerSoak(t *testing.T) {
 		b.Start(t)
 		relinked(time.Now())
 		if rounds == 1 { // all one-time allocations are done
-			awaitPrivateLinks(n, len(flows))
+			awaitPrivateLinks(n, 1) // each client has one link, at its own router
 			early = map[string]resourceUsage{}
 			for _, id := range n.IDs {
 				early[id] = usageOf(n, id)
