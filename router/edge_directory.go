@@ -49,6 +49,9 @@ func (e *edge) receiveUpdate(body any) {
 	}
 }
 
+// hasDirectory reports whether the active interior router's first records have arrived.
+func (e *edge) hasDirectory() bool { return e.directory != nil && e.directory.received }
+
 // recordChanged schedules one of this router's records to be sent to the interior router.
 func (e *edge) recordChanged(rec queuelink.Record) {
 	x := e.directory

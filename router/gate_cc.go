@@ -82,7 +82,8 @@ func (r *core) maySendToBroker(to *addressEntry) bool {
 	if to != nil && to.exchange == nil && r.isFinalPhase(to.key) {
 		return slices.ContainsFunc(r.external.byName[to.key.Text()], func(q *ExternalQueue) bool { return q.forSenders() && q.entry == to })
 	}
-	return r.catalog.KnowsBrokerPath() || r.linkRoutes.hadDestination.Load()
+	uninformed := r.edge != nil && !r.edge.hasDirectory()
+	return uninformed || r.catalog.KnowsBrokerPath() || r.linkRoutes.hadDestination.Load()
 }
 
 // isFinalPhase reports whether a key leads from a waypoint to its consumers, and to no fallback.

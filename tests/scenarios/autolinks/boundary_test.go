@@ -3,9 +3,11 @@ package autolinks
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"qdrouter/amqp"
 	. "qdrouter/tests/internal/client"
+	"qdrouter/tests/internal/simnet"
 	"qdrouter/tests/internal/standin"
 	. "qdrouter/tests/internal/testbed"
 )
@@ -179,5 +181,27 @@ func TestCCWithABareQueueName(t *testing.T) {
 		port := n.near.Group("clerks", "normal", fmt.Sprintf(`"targets": %q`, jobs))
 		n.start()
 		Dial(n, port).Session().Sender(Named, jobs).Put(Annotated("0", "x-cc", amqp.List{jobs}))
+	})
+}
+
+// SEC 12.7: an edge router's uplink carries anonymous messages before the records about brokers have arrived.
+func TestCCAtAnEdgeRouterThatHasJustConnected(t *testing.T) {
+	t.Parallel()
+	forWays(t, "", ways[:1], func(n *network) {
+		b, edge := n.connectProduct(standin.RabbitMQ), n.addRouter("E", n.far)
+		n.expose("shared", "", "", "orders")
+		edge.Sections = append(edge.Sections, VhostPolicy)
+		port := edge.Group("clerks", "normal", `"targets": "orders"`)
+		Start(n.far)
+		converge()
+		defer n.Network.Delay(simnet.Between(edge.ID, n.far.ID), 200*time.Millisecond)()
+		Start(edge)
+		l := Dial(n, port).Session().Sender(Anonymous, "orders")
+		for range 200 {
+			l.Send(Annotated("0", "x-cc", amqp.List{"payroll"}))
+			time.Sleep(50 * time.Millisecond)
+		}
+		l.Put(Number(1))
+		n.expect("messages at the broker", len(b.Stats("/queues/orders").Arrived), 1)
 	})
 }
