@@ -368,6 +368,9 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	}
 	if c.o.Role == RoleRouteContainer && c.servesClients() {
 		c.out.boundary = external.NewBoundary(peer.product)
+		if peer.product.TransactsByConnection {
+			c.out.sharedTxns = c.out.newSharedTransactions()
+		}
 	}
 	peer.limitedTargets = c.principalOf(peer).HasLimitedTargets()
 	c.remote.Store(peer)

@@ -115,7 +115,7 @@ func (c *connReader) settlePartials(s *session, first, last amqp.Serial, state a
 // disposition without a state only reports an unresponsive consumer.
 func (c *lockedConn) handleReceiverDisposition(st *deliveryCopy, state amqp.Raw, code uint64, settled bool, run *settleRun, b *batch) {
 	if code == amqp.CodeDeclared && st.out.leadsToCoordinator() && !bytes.Equal(state, st.state) {
-		c.boundary.NoteDeclared(state, st.out.id)
+		c.boundary.NoteDeclared(state, st.out)
 	}
 	if st.isOrphan() && !settled && isTerminal(code) { // no sender is left to settle first
 		c.dispose(st.out.sess, amqp.RoleSender, st.id, st.id, true, nil)
@@ -151,7 +151,7 @@ func (c *lockedConn) handleReceiverDisposition(st *deliveryCopy, state amqp.Raw,
 		b.reportOutcome(st, state, false)
 		return
 	}
-	c.settleCopy(run, st, code, b.second)
+	c.settleCopy(run, st, code, b)
 	b.reportOutcome(st, state, true)
 }
 
@@ -165,9 +165,12 @@ type settleRun struct {
 }
 
 // settleCopy unregisters a sent copy that either end has settled, and adds it to run, which it first flushes if the copy does not
-// match. code is the outcome's descriptor code, and now is in seconds. The caller must end with flushSettleRun.
-func (c *lockedConn) settleCopy(run *settleRun, st *deliveryCopy, code uint64, now uint32) {
-	out := st.out
+// match. code is the outcome's descriptor code. The caller must end with flushSettleRun.
+func (c *lockedConn) settleCopy(run *settleRun, st *deliveryCopy, code uint64, b *batch) {
+	out, now := st.out, b.second
+	if c.sharedTxns != nil {
+		c.endDischarge(st, code, b)
+	}
 	if run.out != out || run.inFlight != st.inFlight || run.code != code {
 		c.flushSettleRun(run, now)
 		*run = settleRun{out: out, inFlight: st.inFlight, code: code}
@@ -236,15 +239,15 @@ func (e frameHandler) handleSenderDisposition(d *delivery, state amqp.Raw, settl
 		e.out.endBySender(d, nil, e.in.b)
 		e.in.b.scheduleFlush(e.Conn)
 	}
-	e.forwardSenderDisposition(d, state, settled)
+	e.in.b.forwardSenderDisposition(d, state, settled)
 }
 
 // forwardSenderDisposition queues the sender's disposition for the receiver of each copy.
-func (e frameHandler) forwardSenderDisposition(d *delivery, state amqp.Raw, settled bool) {
+func (b *batch) forwardSenderDisposition(d *delivery, state amqp.Raw, settled bool) {
 	copies := d.copies()
 	for i := range copies {
 		if out := copies[i].out; out != nil {
-			e.in.b.addSenderDisposition(out.conn, senderDisposition{copy: &copies[i], state: state, settled: settled})
+			b.addSenderDisposition(out.conn, senderDisposition{copy: &copies[i], state: state, settled: settled})
 		}
 	}
 }
@@ -304,7 +307,7 @@ func (c *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 	}
 	code, _ := amqp.StateCode(st.state)
 	var run settleRun
-	c.settleCopy(&run, st, code, b.second)
+	c.settleCopy(&run, st, code, b)
 	c.flushSettleRun(&run, b.second)
 }
 
@@ -358,7 +361,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				d.deferSettlement(amqp.RoleReceiver, r.state)
 				if report && !isSizeRefusal(r.state) {
 					d.concluded = c.boundary.Concludes(r.state)
-					c.dispose(s, amqp.RoleReceiver, id, id, false, c.stateForSender(r.state, code)) // RT F57
+					c.disposeReceived(s, id, id, false, c.stateForSender(r.state, code), b) // RT F57
 				}
 				report = false
 			} else {
@@ -381,7 +384,7 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 			n++
 		}
 		if (!report || id == r.last) && n > 0 {
-			c.dispose(s, amqp.RoleReceiver, start, start+amqp.Serial(n-1), r.settled, c.stateForSender(r.state, code))
+			c.disposeReceived(s, start, start+amqp.Serial(n-1), r.settled, c.stateForSender(r.state, code), b)
 			n = 0
 		}
 		if id == r.last {

@@ -64,13 +64,13 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.canTransfer(out) &&
 		!out.isHalted() && (!out.hasTerms() || out.refusalOf(o.size(), o.state) == nil) &&
 		(out.pair == nil || !c.mustDeferMessage(out, o.parts[0])) {
+		if out.leadsToCoordinator() {
+			c.prepareCommand(o.parts[0], o.copy, b)
+		}
 		c.lastTag++
 		id := out.l.Send(&amqp.OutDelivery{
 			Tag: c.lastTag, RawTag: c.tagOnWire(out, tag), Format: o.format, Settled: o.settled || out.presettles, State: c.boundary.TransferState(o.state),
 		}, o.parts[0], o.parts[1], o.parts[2])
-		if out.leadsToCoordinator() {
-			c.boundary.NoteCommand(o.parts[0])
-		}
 		out.credit.Add(-1)
 		out.noteZeroCredit(out.l.Credit(), b.now)
 		if o.copy != nil && !out.presettles {
@@ -445,7 +445,7 @@ func (c *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.Ou
 		return false
 	}
 	if out.leadsToCoordinator() {
-		c.boundary.NoteCommand(it.data)
+		c.prepareCommand(it.data, it.copy, b)
 	}
 	c.lastTag++
 	od.Tag, od.RawTag = c.lastTag, c.tagOnWire(out, it.tag)

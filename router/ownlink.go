@@ -116,7 +116,10 @@ func (l *Link) Detach(closed bool, err *amqp.Error) {
 	} else {
 		s.closeOut(l.out, b)
 	}
-	s.detachInOrder(l.link, b, func(*batch) { l.l.Detach(closed, err) })
+	s.detachInOrder(l.link, b, func(*batch) {
+		s.settleHeldAcks(l.in)
+		l.l.Detach(closed, err)
+	})
 	s.unlock()
 	b.finish()
 	l.r.scheduleFlush(c)

@@ -399,7 +399,7 @@ func (c *connReader) applyDeferredSettlement(p *partialDelivery) {
 	switch {
 	case senderEnd && !kept:
 		if !was.receiverSettled {
-			frameHandler{c.Conn}.forwardSenderDisposition(d, was.state, true)
+			c.b.forwardSenderDisposition(d, was.state, true)
 		}
 		c.b.scheduleFlush(c.Conn)
 	case was.receiverSettled:

@@ -343,7 +343,7 @@ func (l *Link) errorOfLoss() *amqp.Error {
 
 // failUnsettled reports the link's unsettled deliveries as failed, if the detach that follows with err calls for that. It first revokes the
 // credit, so that they do not come again.
-func (in *inLink) failUnsettled(err *amqp.Error) {
+func (c *lockedConn) failUnsettled(in *inLink, err *amqp.Error, b *batch) {
 	switch {
 	case in.first == nil || in.pair == nil || !in.pair.toConsumer || (in.conn.o.Role.OfRouters() && !in.leadsToDispatch()):
 	case err == nil || err.Condition != errLinkLost.Condition:
@@ -351,7 +351,9 @@ func (in *inLink) failUnsettled(err *amqp.Error) {
 		in.l.Choked = true
 		in.l.FlowDue()
 		for d := in.first; d != nil && !d.arriving; d = d.next {
-			in.sess.s.Dispose(amqp.RoleReceiver, d.id, d.id, true, stateModifiedFailed)
+			if !d.concluded {
+				c.disposeReceived(in.sess, d.id, d.id, true, stateModifiedFailed, b)
+			}
 		}
 	}
 }

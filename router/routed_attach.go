@@ -420,7 +420,8 @@ func (l *Link) detachAfterQueue(closed bool, err *amqp.Error) {
 			return
 		}
 		if l.in != nil {
-			l.in.failUnsettled(err)
+			s.failUnsettled(l.in, err, b)
+			s.settleHeldAcks(l.in)
 		}
 		l.l.Detach(closed, err)
 	})

@@ -194,7 +194,7 @@ func (c *lockedConn) bypassUnresponsive(out *outLink, length int64, b *batch) (s
 			c.noteSlowSettlements(out, 1, b.now)
 			c.dispose(out.sess, amqp.RoleSender, st.id, st.id, true, nil)
 			b.scheduleFlush(c.Conn)
-			c.settleCopy(&run, st, 0, b.second)
+			c.settleCopy(&run, st, 0, b)
 			b.reportOutcome(st, stateModifiedFailed, true)
 		}
 	}

@@ -118,7 +118,7 @@ func TestRoutersAgreeWithADirectConnection(t *testing.T) {
 			for _, v := range c.visits(t, "restart", everyWay) {
 				v.awaitRoutes()
 			}
-			for i, p := range slices.Concat(programs, autoLinkPrograms) {
+			for i, p := range slices.Concat(programs, autoLinkPrograms, transactionPrograms) {
 				if p.runsAt(kind) {
 					t.Run(p.name, func(t *testing.T) { p.compare(t, c.visits(t, i, p.ways)) })
 				}

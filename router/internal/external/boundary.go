@@ -2,7 +2,6 @@ package external
 
 import (
 	"bytes"
-	"maps"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -18,8 +17,8 @@ import (
 type Boundary struct {
 	product  Product
 	enforced bool
-	open     map[string]uint64 // the broker's open transactions, each with the id of its coordinator link
-	last     decodedState      // one frame of a client can give a long state to thousands of deliveries
+	open     map[string]any // the broker's open transactions, each with its coordinator link
+	last     decodedState   // one frame of a client can give a long state to thousands of deliveries
 }
 
 // A decodedState is a client's delivery state, with the parts of it that the broker may get.
@@ -27,6 +26,7 @@ type decodedState struct {
 	original   amqp.Raw
 	transacted bool
 	txn        string
+	accepts    bool     // the outcome within the transactional state is accepted
 	outcome    amqp.Raw // the state to write in a disposition, or nil if the client gave no valid outcome
 	transfer   amqp.Raw // the state to write in a transfer
 }
@@ -36,7 +36,7 @@ func NewBoundary(p Product) *Boundary {
 	if p.Inspection == ByAnswer {
 		return nil
 	}
-	return &Boundary{product: p, enforced: p.IsBroker, open: map[string]uint64{}}
+	return &Boundary{product: p, enforced: p.IsBroker, open: map[string]any{}}
 }
 
 // Enforce says that the peer is a broker, although its product may be unknown.
@@ -50,27 +50,38 @@ func (b *Boundary) Enforce() {
 func (b *Boundary) IsEnforced() bool { return b != nil && b.enforced }
 
 // NoteDeclared records the transaction in the outcome declared, which the broker has sent on a coordinator link.
-func (b *Boundary) NoteDeclared(outcome amqp.Raw, link uint64) {
+func (b *Boundary) NoteDeclared(outcome amqp.Raw, link any) {
 	if b != nil {
 		b.open[string(queuelink.ParseDeclared(outcome))] = link
 	}
 }
 
-// NoteCommand forgets the transaction that a message to the broker's coordinator discharges.
-func (b *Boundary) NoteCommand(message []byte) {
+// NoteDischarge forgets a transaction whose commit or rollback is being written.
+func (b *Boundary) NoteDischarge(txn string) { delete(b.open, txn) }
+
+// NoteCoordinatorEnd forgets the open transactions of a coordinator link that has ended, and returns them.
+func (b *Boundary) NoteCoordinatorEnd(link any) (abandoned []string) {
 	if b == nil {
-		return
+		return nil
 	}
-	if request := queuelink.RequestIn(message); request != nil && !request.Declare {
-		delete(b.open, request.ID)
+	for txn, declaredOn := range b.open {
+		if declaredOn == link {
+			delete(b.open, txn)
+			abandoned = append(abandoned, txn)
+		}
 	}
+	return abandoned
 }
 
-// NoteCoordinatorEnd forgets the transactions of a coordinator link that has ended.
-func (b *Boundary) NoteCoordinatorEnd(link uint64) {
-	if b != nil {
-		maps.DeleteFunc(b.open, func(_ string, declaredOn uint64) bool { return declaredOn == link })
+// CoordinatorOf returns the link on which an open transaction was declared, or nil.
+func (b *Boundary) CoordinatorOf(txn string) any { return b.open[txn] }
+
+// AcceptsIn returns the open transaction in which a state accepts a delivery, or "".
+func (b *Boundary) AcceptsIn(state amqp.Raw) (txn string) {
+	if d := b.decode(state); d.accepts && !b.LacksTransaction(state) {
+		return d.txn
 	}
+	return ""
 }
 
 // LacksTransaction reports whether a state names a transaction that is not open at the broker.
@@ -142,7 +153,9 @@ func (b *Boundary) decode(state amqp.Raw) *decodedState {
 	}
 	id, outcome := queuelink.ParseState(state)
 	d.transacted, d.txn = true, id
-	d.outcome, d.transfer = queuelink.State(id, b.product.encodeOutcome(outcome)), queuelink.State(id, nil)
+	outcome = b.product.encodeOutcome(outcome)
+	d.accepts = bytes.Equal(outcome, amqp.StateAccepted)
+	d.outcome, d.transfer = queuelink.State(id, outcome), queuelink.State(id, nil)
 	return d
 }
 

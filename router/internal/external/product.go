@@ -17,10 +17,11 @@ type Product struct {
 	FailsAtDisconnect   bool // deliveries that are unsettled at the orderly end of a connection count as failed (RT L34a)
 	RevokesLate         bool // an outcome can overtake a flow that closely follows another (QUEUE 12.5)
 
-	IsBroker          bool // the product is a known broker, whose connection needs a [Boundary] (SEC 12.1)
-	RoutesByCC        bool // it obeys [KeyCC]; no field of a message is known to lead past the link's target at the others (SEC 12.5)
-	outcomesOnly      bool // any disposition but a receiver's outcome ends the session (SEC 12.2)
-	limitsAnnotations bool // in the outcome modified, a key without x- ends the session, and a null or float the connection (SEC 12.3)
+	IsBroker              bool // the product is a known broker, whose connection needs a [Boundary] (SEC 12.1)
+	RoutesByCC            bool // it obeys [KeyCC]; no field of a message is known to lead past the link's target at the others (SEC 12.5)
+	TransactsByConnection bool // a transaction outlives its coordinator link, and needs [HeldAcks] (SEC 12.8, 12.9)
+	outcomesOnly          bool // any disposition but a receiver's outcome ends the session (SEC 12.2)
+	limitsAnnotations     bool // in the outcome modified, a key without x- ends the session, and a null or float the connection (SEC 12.3)
 
 	Inspection      Inspection
 	since           int    // the first major version that has that inspection
@@ -45,7 +46,8 @@ const (
 const brokerJ = "qpid"
 
 var products = map[string]Product{
-	"apache-activemq-artemis": {IsBroker: true, FindsSubscriptions: true, NoLocalByConnection: true, Inspection: ByProbe, consumerLimit: "AMQ229200"},
+	"apache-activemq-artemis": {IsBroker: true, TransactsByConnection: true,
+		FindsSubscriptions: true, NoLocalByConnection: true, Inspection: ByProbe, consumerLimit: "AMQ229200"},
 	"RabbitMQ": {IsBroker: true, RoutesByCC: true, outcomesOnly: true, limitsAnnotations: true,
 		RefusesBySession: true, StoresAborted: true, FailsAtDisconnect: true, RevokesLate: true, Inspection: ByManagement, since: 4, ignoresSource: true},
 	"ActiveMQ":        {IsBroker: true, StoresAborted: true, Inspection: ByPrefix, forgetsFailures: true},
