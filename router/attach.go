@@ -206,7 +206,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *
 		}
 	}
 	if at != nil && at.endpoint != nil && at.key.Text() == edgeTracking && a.DesiredCapabilities.HasSymbol(capDirectory) {
-		reply.OfferedCapabilities = r.edges.acceptTracking(s, a)
+		reply.OfferedCapabilities = r.withBrokerPath(r.edges.acceptTracking(s, a))
 	}
 	l.l.Attach(reply)
 	s.recordTermini(l, a)

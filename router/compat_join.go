@@ -13,7 +13,7 @@ func (j *joinState) hasExpectedDirectory() bool {
 // interior router.
 func (j *joinState) hasHeardFromAll() bool {
 	if j.r.edge != nil {
-		return j.r.edge.hasDirectory()
+		return j.r.edge.directory != nil && j.r.edge.directory.received
 	}
 	for c := range j.r.open.routers {
 		if c.o.Role == RoleInterRouter && (c.neighbour == nil || c.neighbour.id.Load() == nil) {

@@ -24,6 +24,7 @@ type edgeDirectory struct {
 	whenSent []func() // called when no record is pending or in flight
 	received bool     // an update has arrived from the interior router
 
+	hasBrokerPath bool // the interior router has offered capBrokerPath
 	searchRefused bool // see maySearchAllTopics
 }
 
@@ -35,7 +36,7 @@ func (e *edge) startDirectory(a *amqp.Attach) {
 	if due == nil {
 		return
 	}
-	e.directory = &edgeDirectory{pending: catalog.Pending{}}
+	e.directory = &edgeDirectory{pending: catalog.Pending{}, hasBrokerPath: a.OfferedCapabilities.HasSymbol(capBrokerPath)}
 	for rec := range due {
 		e.recordChanged(rec)
 	}
@@ -48,9 +49,6 @@ func (e *edge) receiveUpdate(body any) {
 		e.directory.received = true
 	}
 }
-
-// hasDirectory reports whether the active interior router's first records have arrived.
-func (e *edge) hasDirectory() bool { return e.directory != nil && e.directory.received }
 
 // recordChanged schedules one of this router's records to be sent to the interior router.
 func (e *edge) recordChanged(rec queuelink.Record) {

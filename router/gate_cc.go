@@ -82,8 +82,20 @@ func (r *core) maySendToBroker(to *addressEntry) bool {
 	if to != nil && to.exchange == nil && r.isFinalPhase(to.key) {
 		return slices.ContainsFunc(r.external.byName[to.key.Text()], func(q *ExternalQueue) bool { return q.forSenders() && q.entry == to })
 	}
-	uninformed := r.edge != nil && !r.edge.hasDirectory()
-	return uninformed || r.catalog.KnowsBrokerPath() || r.linkRoutes.hadDestination.Load()
+	viaUplink := r.edge != nil && (r.edge.directory == nil || r.edge.directory.hasBrokerPath)
+	return viaUplink || r.catalog.KnowsBrokerPath() || r.linkRoutes.hadDestination.Load()
+}
+
+// capBrokerPath tells an edge router that the network has a path to an external broker. The record that says the same arrives only after
+// the uplink has started to carry messages.
+const capBrokerPath amqp.Symbol = "qd.broker-path"
+
+// withBrokerPath adds capBrokerPath to the capabilities of an edge router's tracking link, if the network has such a path.
+func (r *core) withBrokerPath(offered amqp.Raw) amqp.Raw {
+	if !r.catalog.KnowsBrokerPath() {
+		return offered
+	}
+	return amqp.AppendValue(nil, append(offered.Symbols(), capBrokerPath))
 }
 
 // isFinalPhase reports whether a key leads from a waypoint to its consumers, and to no fallback.

@@ -21,8 +21,6 @@ type Pending map[queuelink.Record]struct{}
 func sendingOrder(rec queuelink.Record, added bool) int {
 	qualifies := rec.Kind.Qualifies()
 	switch {
-	case rec.Kind == queuelink.BrokerPath: // an edge router relies on the first update for this record (SEC 12.7)
-		return -1
 	case added && (qualifies || rec.Kind == queuelink.Temporaries), !added && rec.Kind.OfHost():
 		return 0
 	case qualifies, rec.Kind.OfHost():
@@ -35,7 +33,7 @@ func sendingOrder(rec queuelink.Record, added bool) int {
 // of those for which has is true (added), and a list of the others (removed).
 func (due Pending) takeUpdate(has func(queuelink.Record) bool) (taken []queuelink.Record, body amqp.List) {
 	added, removed, size := amqp.List{}, amqp.List{}, 0
-	for rank := -1; rank <= 2; rank++ {
+	for rank := range 3 {
 		for rec := range due {
 			if size > UpdateSize {
 				break
