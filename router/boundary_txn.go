@@ -12,30 +12,23 @@ import (
 // Artemis ties a transaction to its connection, which all clients of the router share. This file keeps one client's transaction from
 // closing that connection, and from outliving the client (SEC 12.8, 12.9).
 
-// sharedTransactions is the state of a connection to such a broker. The connection's lock guards it.
-type sharedTransactions struct {
-	acks       *external.HeldAcks[sendID]
-	discharges map[*deliveryCopy]*queuelink.Request // the unanswered commits and rollbacks that have held acknowledgements
-}
-
-func (c *lockedConn) newSharedTransactions() *sharedTransactions {
-	write := func(d sendID, state amqp.Raw, settled bool) {
+func (c *lockedConn) newHeldAcks() *external.HeldAcks[sendID] {
+	return external.NewHeldAcks(func(d sendID, state amqp.Raw, settled bool) {
 		if !d.sess.s.Ended() {
 			c.dispose(d.sess, amqp.RoleReceiver, d.id, d.id, settled, state)
 		}
-	}
-	return &sharedTransactions{external.NewHeldAcks(write), map[*deliveryCopy]*queuelink.Request{}}
+	})
 }
 
 // disposeReceived is dispose for deliveries that the peer has sent. The router confirms an acknowledgement that it holds, as the broker would.
 func (c *lockedConn) disposeReceived(s *session, first, last amqp.Serial, settled bool, state amqp.Raw, b *batch) {
-	if c.sharedTxns == nil || (settled && c.sharedTxns.acks.IsEmpty()) {
+	if c.heldAcks == nil || (settled && c.heldAcks.IsEmpty()) {
 		c.dispose(s, amqp.RoleReceiver, first, last, settled, state)
 		return
 	}
 	txn := c.boundary.AcceptsIn(state)
 	for id := first; id != last+1; id++ {
-		held := c.sharedTxns.acks.Dispose(sendID{s, id}, state, settled, txn)
+		held := c.heldAcks.Dispose(sendID{s, id}, state, settled, txn)
 		if d := s.in.Get(id); held && d != nil && !d.arriving {
 			d.senderUpdated = true
 			b.forwardSenderDisposition(d, state, false)
@@ -43,8 +36,9 @@ func (c *lockedConn) disposeReceived(s *session, first, last amqp.Serial, settle
 	}
 }
 
-// prepareCommand is called just before a message is written to a coordinator. sent is nil if the message is presettled.
-func (c *lockedConn) prepareCommand(message []byte, sent *deliveryCopy, b *batch) {
+// prepareCommand is called just before a message is written to a coordinator. If the message is a
+// commit or rollback, the connection stops accepting work for that transaction.
+func (c *lockedConn) prepareCommand(message []byte, b *batch) {
 	if c.boundary == nil {
 		return
 	}
@@ -52,46 +46,49 @@ func (c *lockedConn) prepareCommand(message []byte, sent *deliveryCopy, b *batch
 	if request == nil || request.Declare {
 		return
 	}
-	if c.sharedTxns != nil && c.sharedTxns.acks.Discharge(request.ID) {
-		c.eng.Prepare() // the acknowledgements of other sessions must precede the discharge
-		c.sharedTxns.discharges[sent] = request
-		if sent == nil {
-			c.endDischarge(sent, 0, b)
-		}
+	switch {
+	case c.heldAcks == nil:
+	case request.Fail:
+		c.heldAcks.Rollback(request.ID)
+	default:
+		c.commitHeldAcks(request.ID, b)
 	}
 	c.boundary.NoteDischarge(request.ID)
 }
 
-// endDischarge ends the transaction that a message has discharged, if any. outcome is the code of the broker's answer, or 0.
-func (c *lockedConn) endDischarge(sent *deliveryCopy, outcome uint64, b *batch) {
-	request := c.sharedTxns.discharges[sent]
-	if request == nil {
+// commitHeldAcks writes the held acknowledgements of a transaction. The broker does not answer a
+// settled acknowledgement, so the router settles the consumers' deliveries in its place.
+func (c *lockedConn) commitHeldAcks(txn string, b *batch) {
+	settled := c.heldAcks.Commit(txn)
+	if len(settled) == 0 {
 		return
 	}
-	delete(c.sharedTxns.discharges, sent)
-	c.sharedTxns.acks.End(request.ID, !request.Fail && outcome == amqp.CodeAccepted, func(d sendID, state amqp.Raw, settled bool) {
-		c.disposeReceived(d.sess, d.id, d.id, settled, state, b)
-		b.scheduleFlush(c.Conn)
-	})
+	c.eng.Prepare() // the acknowledgements of other sessions must precede the commit
+	state := queuelink.State(txn, amqp.StateAccepted)
+	for _, ack := range settled {
+		if d := ack.sess.in.Get(ack.id); d != nil {
+			c.handleSenderDisposition(d, state, true, b)
+		}
+	}
 }
 
 // settleHeldAcks writes the held acknowledgements of a link that the router is about to detach. in may be nil.
 func (c *lockedConn) settleHeldAcks(in *inLink) {
-	if c.sharedTxns == nil || in == nil {
+	if c.heldAcks == nil || in == nil {
 		return
 	}
 	for d := in.first; d != nil; d = d.next {
-		c.sharedTxns.acks.Settle(sendID{in.sess, d.id})
+		c.heldAcks.Settle(sendID{in.sess, d.id})
 	}
 }
 
 // loseHeldAcks fails the transactions whose acknowledgements can no longer be written, because the broker has ended their link.
 func (c *lockedConn) loseHeldAcks(in *inLink) {
-	if c.sharedTxns == nil {
+	if c.heldAcks == nil {
 		return
 	}
 	for d := in.first; d != nil; d = d.next {
-		txn := c.sharedTxns.acks.Drop(sendID{in.sess, d.id})
+		txn := c.heldAcks.Drop(sendID{in.sess, d.id})
 		if coordinator, open := c.boundary.CoordinatorOf(txn).(*outLink); open {
 			c.lostWorkOf(coordinator).Add(txn, workLost)
 		}
@@ -99,18 +96,13 @@ func (c *lockedConn) loseHeldAcks(in *inLink) {
 }
 
 // endCoordinator ends the transactions of a closed link to a coordinator.
-func (c *lockedConn) endCoordinator(out *outLink, b *batch) {
+func (c *lockedConn) endCoordinator(out *outLink) {
 	abandoned := c.boundary.NoteCoordinatorEnd(out)
-	if c.sharedTxns == nil {
+	if c.heldAcks == nil {
 		return
 	}
-	for sent := range c.sharedTxns.discharges {
-		if sent.out == out {
-			c.endDischarge(sent, amqp.CodeAccepted, b)
-		}
-	}
 	for _, txn := range abandoned {
-		c.sharedTxns.acks.End(txn, false, nil) // without a discharge there is nothing to replay
+		c.heldAcks.Rollback(txn)
 	}
 	if len(abandoned) > 0 {
 		c.r.postCall(func(r *core) { r.rollBackAbandoned(c.Conn, abandoned) })
@@ -130,8 +122,12 @@ func (r *core) rollBackAbandoned(broker *Conn, transactions []string) {
 	var err error
 	rollback.link, err = (&Core{r}).Attach(broker, ClientSession, attach, rollback)
 	if err != nil && err != errConnGone {
-		r.logf("ROUTER_CORE", Warning, "[C%d] Cannot roll back the transactions of a client that has left: %v", broker.o.ID, err)
+		warnOfFailedRollback(broker, err)
 	}
+}
+
+func warnOfFailedRollback(broker *Conn, cause error) {
+	broker.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot roll back the transactions of a client that has left: %v", broker.o.ID, cause)
 }
 
 // Attached implements LinkOwner.
@@ -148,7 +144,10 @@ func (x *abandonedRollback) proceed() {
 		return
 	}
 	c := l.conn.lock()
-	busy := c.transactionsInTransfer()
+	var busy map[string]bool
+	if len(x.pending) > 0 {
+		busy = c.transactionsInTransfer()
+	}
 	finished := len(x.pending) == 0 && l.out.queue.n == 0
 	c.unlock()
 	if finished {
@@ -165,7 +164,12 @@ func (x *abandonedRollback) proceed() {
 }
 
 // Detached implements LinkOwner.
-func (x *abandonedRollback) Detached(bool, *amqp.Error) { x.link.Detach(true, nil) }
+func (x *abandonedRollback) Detached(_ bool, err *amqp.Error) {
+	if err != nil {
+		warnOfFailedRollback(x.link.conn, err)
+	}
+	x.link.Detach(true, nil)
+}
 
 // Lost implements LinkOwner.
 func (x *abandonedRollback) Lost(bool) {}

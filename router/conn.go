@@ -369,7 +369,7 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	if c.o.Role == RoleRouteContainer && c.servesClients() {
 		c.out.boundary = external.NewBoundary(peer.product)
 		if peer.product.TransactsByConnection {
-			c.out.sharedTxns = c.out.newSharedTransactions()
+			c.out.heldAcks = c.out.newHeldAcks()
 		}
 	}
 	peer.limitedTargets = c.principalOf(peer).HasLimitedTargets()

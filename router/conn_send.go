@@ -24,19 +24,19 @@ type lockedConn struct {
 	*Conn
 	eng               *amqp.Conn
 	counts            ConnectionCounts
-	spare             []byte              // the output buffer not in use
-	boxes             []*[]byte           // empty pointers for putBuffer; see outputBuffers
-	writing           bool                // a goroutine is writing a buffer taken from eng.Out
-	flushDue          bool                // the connection is in its flusher's list
-	writingBytes      int                 // size of the buffer being written
-	pendingSeen       int                 // see noteCongestion
-	outputCharged     int                 // bytes of output charged to the account
-	dead              bool                // the socket accepts no more output
-	cutAfterFlush     bool                // cut the socket once all output is written
-	hasConsumed       bool                // session.hasConsumed was set in a current or past session
-	lastTag           uint64              // the last delivery tag generated
-	boundary          *external.Boundary  // nil unless the role is route-container
-	sharedTxns        *sharedTransactions // nil unless the peer is Artemis
+	spare             []byte                     // the output buffer not in use
+	boxes             []*[]byte                  // empty pointers for putBuffer; see outputBuffers
+	writing           bool                       // a goroutine is writing a buffer taken from eng.Out
+	flushDue          bool                       // the connection is in its flusher's list
+	writingBytes      int                        // size of the buffer being written
+	pendingSeen       int                        // see noteCongestion
+	outputCharged     int                        // bytes of output charged to the account
+	dead              bool                       // the socket accepts no more output
+	cutAfterFlush     bool                       // cut the socket once all output is written
+	hasConsumed       bool                       // session.hasConsumed was set in a current or past session
+	lastTag           uint64                     // the last delivery tag generated
+	boundary          *external.Boundary         // nil unless the role is route-container
+	heldAcks          *external.HeldAcks[sendID] // nil unless the peer is Artemis
 	freeDeliveries    []*delivery
 	spans             map[*delivery]*Span // trace spans of unsettled incoming deliveries
 	blockedLinks      []*outLink          // links whose queue waits for output space or session window

@@ -81,7 +81,7 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	}
 	apply := func(first, last amqp.Serial) (latest amqp.Serial, found bool) {
 		for id, x, ok := sess.in.Next(first, last); ok; id, x, ok = sess.in.Next(id+1, last) {
-			e.handleSenderDisposition(x, state, d.Settled)
+			e.out.handleSenderDisposition(x, state, d.Settled, e.in.b)
 			latest, found = id, true
 			touched++
 		}
@@ -168,9 +168,6 @@ type settleRun struct {
 // match. code is the outcome's descriptor code. The caller must end with flushSettleRun.
 func (c *lockedConn) settleCopy(run *settleRun, st *deliveryCopy, code uint64, b *batch) {
 	out, now := st.out, b.second
-	if c.sharedTxns != nil {
-		c.endDischarge(st, code, b)
-	}
 	if run.out != out || run.inFlight != st.inFlight || run.code != code {
 		c.flushSettleRun(run, now)
 		*run = settleRun{out: out, inFlight: st.inFlight, code: code}
@@ -220,8 +217,8 @@ func (c *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 
 // handleSenderDisposition forwards a sender's disposition to the receivers of a delivery (RT F71). If it is settled, the delivery
 // is unregistered and its credit returned. The settlement of a message that is still arriving is deferred.
-func (e frameHandler) handleSenderDisposition(d *delivery, state amqp.Raw, settled bool) {
-	if settled && e.out.isAwaited(d) {
+func (c *lockedConn) handleSenderDisposition(d *delivery, state amqp.Raw, settled bool, b *batch) {
+	if settled && c.isAwaited(d) {
 		return
 	}
 	if d.arriving && settled {
@@ -230,16 +227,16 @@ func (e frameHandler) handleSenderDisposition(d *delivery, state amqp.Raw, settl
 	}
 	if d.kept { // its broker must answer all the same
 		if settled {
-			e.out.endBySender(d, nil, e.in.b)
+			c.endBySender(d, nil, b)
 		}
 		return
 	}
 	d.senderUpdated = true
 	if settled {
-		e.out.endBySender(d, nil, e.in.b)
-		e.in.b.scheduleFlush(e.Conn)
+		c.endBySender(d, nil, b)
+		b.scheduleFlush(c.Conn)
 	}
-	e.in.b.forwardSenderDisposition(d, state, settled)
+	b.forwardSenderDisposition(d, state, settled)
 }
 
 // forwardSenderDisposition queues the sender's disposition for the receiver of each copy.

@@ -65,7 +65,7 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		!out.isHalted() && (!out.hasTerms() || out.refusalOf(o.size(), o.state) == nil) &&
 		(out.pair == nil || !c.mustDeferMessage(out, o.parts[0])) {
 		if out.leadsToCoordinator() {
-			c.prepareCommand(o.parts[0], o.copy, b)
+			c.prepareCommand(o.parts[0], b)
 		}
 		c.lastTag++
 		id := out.l.Send(&amqp.OutDelivery{
@@ -445,7 +445,7 @@ func (c *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.Ou
 		return false
 	}
 	if out.leadsToCoordinator() {
-		c.prepareCommand(it.data, it.copy, b)
+		c.prepareCommand(it.data, b)
 	}
 	c.lastTag++
 	od.Tag, od.RawTag = c.lastTag, c.tagOnWire(out, it.tag)

@@ -16,6 +16,10 @@ var transactionPrograms = []program{
 	endsTransaction("acknowledge close", returned),
 	endsTransaction("acknowledge detach rollback", returned),
 	endsTransaction("acknowledge rollback release detach", returned),
+	endsTransaction("acknowledge rollback detach", returned),
+	endsTransaction("acknowledge rollback crash", returned),
+	endsTransaction("acknowledge rollback declare acknowledge commit detach", consumed),
+	endsTransaction("acknowledge commit release detach", consumed),
 	endsTransaction("acknowledge settle commit detach", consumed),
 	endsTransaction("acknowledge detach commit", consumed),
 }
@@ -40,7 +44,10 @@ func endsTransaction(steps, next string) program {
 			"acknowledge": func() { d.Update(x.State(amqp.StateAccepted)); controller.Declare() },
 			"settle":      func() { x.Acknowledge(d); controller.Declare() },
 			"release":     func() { frames.Release(d) },
-			"detach":      r.Detach, "commit": x.Commit, "rollback": x.Rollback, "close": s.Conn.Close, "crash": s.Conn.Cut,
+			"declare":     func() { x = controller.Declare() },
+			"commit":      func() { x.Commit() },
+			"rollback":    func() { x.Rollback() },
+			"detach":      r.Detach, "close": s.Conn.Close, "crash": s.Conn.Cut,
 		}
 		for step := range strings.FieldsSeq(steps) {
 			actions[step]()

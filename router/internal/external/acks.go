@@ -1,103 +1,91 @@
 package external
 
 import (
+	"slices"
+
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
 )
 
-// HeldAcks makes sure that Artemis sees one disposition for a delivery in a transaction (SEC 12.8). Artemis applies an acknowledgement again
-// at each further disposition, and then closes the connection that all clients share. It also loses the message if it rolls back an
-// unsettled acknowledgement whose consumer has left.
+// HeldAcks makes sure that Artemis sees one settled disposition for a delivery in a transaction
+// (SEC 12.8). Artemis applies an unsettled acknowledgement again at each further disposition, and
+// then closes the connection that all clients share. It also loses the message if it rolls back an
+// unsettled acknowledgement whose consumer leaves.
 //
-// So an unsettled acknowledgement is held until its final form is known. It is written unsettled just before the discharge, or settled if
-// the consumer gives up the delivery first. D identifies a delivery.
+// An unsettled acknowledgement is therefore held. It is written as settled just before the commit,
+// or when the consumer gives up the delivery. A rollback discards it. D identifies a delivery.
 type HeldAcks[D comparable] struct {
-	write      func(delivery D, state amqp.Raw, settled bool)
-	byDelivery map[D]*heldAck[D]
-	byTxn      map[string][]*heldAck[D]
-}
-
-type heldAck[D comparable] struct {
-	delivery D
-	txn      string
-	written  bool // the discharge is on its way, and the broker has not answered
-
-	// The consumer's disposition since the discharge, which applies unless the transaction commits.
-	lateState   amqp.Raw
-	lateSettled bool
+	write func(delivery D, state amqp.Raw, settled bool)
+	txnOf map[D]string   // each delivery's transaction, or "" after a rollback
+	byTxn map[string][]D // each transaction's deliveries, including those that have left txnOf
 }
 
 // NewHeldAcks returns an empty set that sends its dispositions with write.
 func NewHeldAcks[D comparable](write func(delivery D, state amqp.Raw, settled bool)) *HeldAcks[D] {
-	return &HeldAcks[D]{write: write, byDelivery: map[D]*heldAck[D]{}, byTxn: map[string][]*heldAck[D]{}}
+	return &HeldAcks[D]{write: write, txnOf: map[D]string{}, byTxn: map[string][]D{}}
 }
 
-// IsEmpty reports whether no acknowledgement is held.
-func (h *HeldAcks[D]) IsEmpty() bool { return len(h.byDelivery) == 0 }
+// IsEmpty reports whether every settled disposition would be written unchanged.
+func (h *HeldAcks[D]) IsEmpty() bool { return len(h.txnOf) == 0 }
 
-// Dispose writes or holds a consumer's disposition, and reports whether it has started to hold an acknowledgement. txn is the open
-// transaction in which the state accepts the delivery, or "" for any other state.
+// Dispose writes or holds a consumer's disposition, and reports whether it has started to hold an
+// acknowledgement. txn is the open transaction in which the state accepts the delivery, or "" for
+// any other state.
 func (h *HeldAcks[D]) Dispose(delivery D, state amqp.Raw, settled bool, txn string) bool {
-	switch ack := h.byDelivery[delivery]; {
-	case ack == nil && txn != "" && !settled:
-		ack = &heldAck[D]{delivery: delivery, txn: txn}
-		h.byDelivery[delivery] = ack
-		h.byTxn[txn] = append(h.byTxn[txn], ack)
+	heldIn, wasAcknowledged := h.txnOf[delivery]
+	switch {
+	case heldIn != "":
+		if settled || txn != heldIn {
+			h.Settle(delivery)
+		}
+	case txn != "" && !settled:
+		h.txnOf[delivery] = txn
+		h.byTxn[txn] = append(h.byTxn[txn], delivery)
 		return true
-	case ack == nil:
+	default:
+		if code, _ := amqp.StateCode(state); wasAcknowledged && code == amqp.CodeReleased {
+			state = stateFailed // a rollback counts as an attempt, or a poison message would return forever
+		}
+		h.Drop(delivery)
 		h.write(delivery, state, settled)
-	case ack.written:
-		ack.lateState = state
-		ack.lateSettled = settled
-	case settled || txn != ack.txn:
-		h.Settle(delivery)
 	}
 	return false
 }
 
-// Settle writes a delivery's held acknowledgement as settled, so that a rollback returns the message to its queue.
+// Settle writes a delivery's held acknowledgement, if it has one, and forgets the delivery.
 func (h *HeldAcks[D]) Settle(delivery D) {
 	if txn := h.Drop(delivery); txn != "" {
 		h.write(delivery, queuelink.State(txn, amqp.StateAccepted), true)
 	}
 }
 
-// Drop forgets a delivery. It returns the transaction whose acknowledgement was still unwritten, or "".
+// Drop forgets a delivery. It returns the transaction of its held acknowledgement, or "".
 func (h *HeldAcks[D]) Drop(delivery D) (txn string) {
-	ack := h.byDelivery[delivery]
-	delete(h.byDelivery, delivery)
-	if ack == nil || ack.written {
-		return ""
-	}
-	return ack.txn
+	txn = h.txnOf[delivery]
+	delete(h.txnOf, delivery)
+	return txn
 }
 
-// Discharge writes the acknowledgements of a transaction whose commit or rollback follows, and reports whether End must be called.
-func (h *HeldAcks[D]) Discharge(txn string) bool {
-	if len(h.byTxn[txn]) == 0 {
-		return false
+// Commit writes the held acknowledgements of a transaction whose commit follows, and returns the
+// deliveries that it has settled.
+func (h *HeldAcks[D]) Commit(txn string) []D {
+	deliveries := h.take(txn)
+	for _, delivery := range deliveries {
+		h.Settle(delivery)
 	}
-	state := queuelink.State(txn, amqp.StateAccepted)
-	for _, ack := range h.byTxn[txn] {
-		if h.byDelivery[ack.delivery] == ack && !ack.written {
-			ack.written = true
-			h.write(ack.delivery, state, false)
-		}
-	}
-	return true
+	return deliveries
 }
 
-// End forgets a transaction. Unless it has committed, the dispositions that have followed its discharge are passed to replay.
-func (h *HeldAcks[D]) End(txn string, committed bool, replay func(delivery D, state amqp.Raw, settled bool)) {
-	acks := h.byTxn[txn]
+// Rollback discards the held acknowledgements of a transaction. The consumers keep the deliveries.
+func (h *HeldAcks[D]) Rollback(txn string) {
+	for _, delivery := range h.take(txn) {
+		h.txnOf[delivery] = ""
+	}
+}
+
+// take forgets a transaction, and returns the deliveries whose acknowledgements are still held in it.
+func (h *HeldAcks[D]) take(txn string) []D {
+	deliveries := h.byTxn[txn]
 	delete(h.byTxn, txn)
-	for _, ack := range acks {
-		if h.byDelivery[ack.delivery] != ack {
-			continue
-		}
-		delete(h.byDelivery, ack.delivery)
-		if !committed && (ack.lateState != nil || ack.lateSettled) {
-			replay(ack.delivery, ack.lateState, ack.lateSettled)
-		}
-	}
+	return slices.DeleteFunc(deliveries, func(delivery D) bool { return h.txnOf[delivery] != txn })
 }

@@ -11,25 +11,24 @@ import (
 // SEC 12.8
 func TestHeldAcks(t *testing.T) {
 	for steps, want := range map[string]string{
-		"release":                             "released settled",
-		"settle discharge commit":             "ack settled",
-		"ack ack discharge commit":            "ack",
-		"ack settle discharge commit":         "ack settled",
-		"ack release discharge rollback":      "ack settled",
-		"ack leave discharge commit":          "ack settled",
-		"ack discharge discharge commit":      "ack",
-		"ack discharge release commit":        "ack",
-		"ack discharge release rollback":      "ack released settled",
-		"ack discharge rollback release":      "ack released settled",
-		"ack discharge leave rollback":        "ack",
-		"ack rollback leave":                  "",
-		"ack lose discharge commit":           "lost:T",
-		"ack discharge release lose rollback": "ack lost:",
+		"release":                    "released settled",
+		"settle commit":              "ack settled",
+		"ack ack commit":             "ack settled",
+		"ack settle commit":          "ack settled",
+		"ack release rollback":       "ack settled",
+		"ack leave commit":           "ack settled",
+		"ack commit commit leave":    "ack settled",
+		"ack rollback release leave": "failed settled",
+		"ack rollback ack commit":    "ack settled",
+		"ack rollback settle commit": "ack settled",
+		"ack rollback leave":         "",
+		"ack lose commit":            "lost:T",
+		"ack rollback lose":          "lost:",
 	} {
 		var written []string
 		write := func(_ int, state amqp.Raw, settled bool) {
 			code, _ := amqp.StateCode(state)
-			written = append(written, map[uint64]string{amqp.CodeReleased: "released", amqp.CodeTransactionalState: "ack"}[code])
+			written = append(written, map[uint64]string{amqp.CodeReleased: "released", amqp.CodeModified: "failed", amqp.CodeTransactionalState: "ack"}[code])
 			if settled {
 				written = append(written, "settled")
 			}
@@ -45,10 +44,10 @@ func TestHeldAcks(t *testing.T) {
 				h.Settle(1)
 			case "lose":
 				written = append(written, "lost:"+h.Drop(1))
-			case "discharge":
-				h.Discharge("T")
-			case "commit", "rollback":
-				h.End("T", step == "commit", write)
+			case "commit":
+				h.Commit("T")
+			case "rollback":
+				h.Rollback("T")
 			}
 		}
 		if got := strings.Join(written, " "); got != want || !h.IsEmpty() || len(h.byTxn) > 0 {
