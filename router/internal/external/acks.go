@@ -52,10 +52,14 @@ func (h *HeldAcks[D]) Dispose(delivery D, state amqp.Raw, settled bool, txn stri
 	return false
 }
 
-// Settle writes a delivery's held acknowledgement, if it has one, and forgets the delivery.
+// Settle is for a delivery that its consumer gives up. It writes the held acknowledgement, or a
+// failed attempt if the acknowledgement has been rolled back. It ignores any other delivery.
 func (h *HeldAcks[D]) Settle(delivery D) {
+	_, wasAcknowledged := h.txnOf[delivery]
 	if txn := h.Drop(delivery); txn != "" {
 		h.write(delivery, queuelink.State(txn, amqp.StateAccepted), true)
+	} else if wasAcknowledged {
+		h.write(delivery, stateFailed, true)
 	}
 }
 

@@ -21,7 +21,7 @@ func TestHeldAcks(t *testing.T) {
 		"ack rollback release leave": "failed settled",
 		"ack rollback ack commit":    "ack settled",
 		"ack rollback settle commit": "ack settled",
-		"ack rollback leave":         "",
+		"ack rollback leave":         "failed settled",
 		"ack lose commit":            "lost:T",
 		"ack rollback lose":          "lost:",
 	} {
