@@ -274,12 +274,12 @@ func (c *lockedConn) startAnonymous(in *inLink) {
 		return
 	}
 	in.depth, in.beyond, in.toQueues = amqp.DepthProperties, c.r.uplink.address, c.servesClients()
+	in.credit.Add(in.capacity)
 	if !in.conn.r.budget.Tight() {
-		c.grantCredit(in, in.capacity)
+		c.payCredit(in, in.capacity)
 		return
 	}
-	c.grantCredit(in, in.creditPortion()) // only a portion until its destinations are known
-	in.pendingCredit = in.capacity - in.creditPortion()
+	c.payCredit(in, in.creditPortion()) // only a portion until its destinations are known
 	c.waitForMemory(in)
 }
 

@@ -128,9 +128,9 @@ func (e clientEnd) useQueue(end *directEnd) {
 		if in := l.in; in != nil {
 			was = in.addr.Swap(a)
 			if !s.creditStopped {
-				in.withheld, in.l.Draining = false, false
+				in.endWithholding()
 			}
-			in.pendingCredit, in.l.Revocable = 0, true
+			in.l.Revocable = true
 			in.resetWindow()
 			s.updateCredit(in)
 		} else {
@@ -166,10 +166,9 @@ func (e clientEnd) useTable(a *addressEntry) {
 	case in != nil:
 		in.l.Allow(0, false)
 		in.l.SetFloor(amqp.Opt[amqp.Serial]{})
-		in.advancedCredit = 0
 		in.resetWindow()
 		r.bindProducer(s, in, a)
-		in.advancedCredit = uint32(in.pending() + owned) // their credit is part of the new window
+		in.credit.Remove(uint32(in.pending() + owned)) // their credit is part of the new window
 		s.unlock()
 		r.updateEdgeProxies(a)
 	default:

@@ -6,26 +6,58 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/credit"
 )
 
-// returnCredit gives the sender n credit, less any that was advanced. It holds the credit back while the address has no consumer or
-// memory is scarce. Closed, routed and inter-router links get none, and a direct link has its credit recomputed instead.
+// The credit of an incoming link has one of these sources:
+//
+//	Link                        Source of its credit                       Code
+//	plain address or anonymous  the link's account, as its messages end    returnCredit
+//	from another router         the arrival of its messages                replenishRouterCredit
+//	routed                      the receiver at the far end, unchanged     grantRoutedCredit
+//	to or from a queue          the offers of its broker links             updateCredit
+//
+// The engine then applies two bounds, which change none of the sources. The commit gate sets a floor,
+// so that a transaction can send all its messages (package commitgate). A rate limit sets a ceiling,
+// which takes precedence (package ratelimit).
+
+// usesAccount reports whether the link is open and gets its credit from its own account.
+func (in *inLink) usesAccount() bool {
+	return in.isPacedHere() && in.direct == nil
+}
+
+// isPacedHere reports whether the end of a message frees credit on the link. A routed link only
+// relays its receiver's credit (RT L26), and another router regains credit when a message arrives.
+func (in *inLink) isPacedHere() bool { return !in.closed && !in.fromRouter && in.pair == nil }
+
+// returnCredit handles the credit of n messages that have ended. It adds the credit to the sender's
+// account and grants what is due. A link to or from a queue has its credit recomputed instead.
 func (c *lockedConn) returnCredit(in *inLink, n uint32) {
 	c.resizeWindow(in)
-	extra := min(n, in.surplusCredit)
-	in.surplusCredit -= extra
-	n = in.lendCredit(in.deductAdvancedCredit(n - extra))
-	switch {
-	case n == 0 || in.closed || in.fromRouter || in.pair != nil: // RT L26
-	case in.direct != nil:
-		c.updateCredit(in)
-	case in.withheld:
-		in.pendingCredit += n
+	if !in.usesAccount() {
+		if n > 0 && in.isPacedHere() {
+			c.updateCredit(in)
+		}
+		return
+	}
+	in.credit.Add(n)
+	window := credit.Window{Size: in.capacity, Extra: in.extraWindow(), Unused: in.l.CreditOut(), IsEdge: in.edgeConn != nil}
+	switch due := in.credit.Due(window, n); {
+	case due == 0:
 	case in.congested():
-		in.pendingCredit += n
 		c.waitForMemory(in)
 	default:
-		c.grantCredit(in, n)
+		c.payCredit(in, due)
+	}
+}
+
+// payCredit grants n credit from the sender's account.
+func (c *lockedConn) payCredit(in *inLink, n uint32) {
+	in.credit.Remove(n)
+	c.grantCredit(in, n)
+	if in.credit.Balance() < 0 && !in.window.watched {
+		in.window.watched = true
+		c.r.postCall(func(r *core) { r.watchEnlargement(in, r.now()) })
 	}
 }
 
@@ -64,13 +96,15 @@ func (c *connReader) replenishRouterCredit(in *inLink) {
 // credit is held until the address has a consumer (RT E47). A peer that once ended a session in response to a drain is not drained
 // again.
 func (c *lockedConn) withholdCredit(in *inLink, n uint32) {
-	if a := in.addr.Load(); in.closed || a == nil || in.edgeConn != nil || in.direct != nil || (!in.withheld && !a.waitIfUnreachable(in)) { // RT E48
+	a := in.addr.Load()
+	isExempt := a == nil || in.edgeConn != nil || !in.usesAccount() // an anonymous link or edge router is never drained (RT E48)
+	if isExempt || (!in.credit.IsWithheld() && !a.waitIfUnreachable(in)) {
 		c.returnCredit(in, n)
 		return
 	}
-	in.pendingCredit += in.deductAdvancedCredit(n)
-	if !in.withheld {
-		in.withheld = true
+	in.credit.Add(n)
+	if !in.credit.IsWithheld() {
+		in.credit.Hold(credit.NoConsumer)
 		if in.conn.out.rejectsDrain { // the sender uses up its remaining credit by resending
 			return
 		}
@@ -85,13 +119,17 @@ func (c *lockedConn) releaseWithheldCredit(in *inLink) {
 	if c.creditStopped {
 		return
 	}
-	in.withheld = false // the caller has removed it from the waiting list
-	in.l.Draining = false
-	n := in.pendingCredit
-	in.pendingCredit = 0
-	if n > 0 {
-		c.returnCredit(in, n)
+	in.endWithholding()
+	if in.credit.Pending() > 0 {
+		c.returnCredit(in, 0)
 	}
+}
+
+// endWithholding ends the drain of a link that has a new destination, and releases the holds that
+// concerned the previous destination.
+func (in *inLink) endWithholding() {
+	in.credit.Release(credit.NoConsumer | credit.Stopping)
+	in.l.Draining = false
 }
 
 // waitingLinks lists the links whose credit is withheld until their address has a consumer (RT E44, E47). Only these links are
@@ -189,10 +227,10 @@ func (f *forwarding) congested() bool {
 // waitForMemory puts the link on the list that grantMemoryWaiters serves, and requests a memory check. It does nothing if the link
 // is already listed.
 func (c *lockedConn) waitForMemory(in *inLink) {
-	if in.waitingForMemory {
+	if in.credit.WaitsForMemory() {
 		return
 	}
-	in.waitingForMemory = true
+	in.credit.Hold(credit.Memory)
 	r := in.conn.r
 	r.memory.mu.Lock()
 	r.memory.starved = append(r.memory.starved, in)
@@ -219,22 +257,22 @@ func (r *Router) grantMemoryWaiters() {
 	for _, in := range list {
 		c := in.conn
 		s := c.lock()
-		n := in.pendingCredit
+		n := in.credit.Pending()
 		if r.budget.Tight() {
 			n = min(n, in.creditPortion(), in.window.MessagesIn(r.budget.Share()/16))
 		}
 		switch {
-		case in.closed || in.withheld || n == 0:
-			in.waitingForMemory = false
+		case in.closed || in.credit.IsWithheld() || n == 0:
+			in.credit.Release(credit.Memory)
 		case in.congested():
 			still = append(still, in)
 		default:
-			in.pendingCredit -= n
-			s.grantCredit(in, n)
+			s.payCredit(in, n)
 			b.scheduleFlush(c)
-			in.waitingForMemory = in.pendingCredit > 0
-			if in.waitingForMemory {
+			if in.credit.Pending() > 0 {
 				still = append(still, in)
+			} else {
+				in.credit.Release(credit.Memory)
 			}
 		}
 		c.unlock()
@@ -296,8 +334,8 @@ func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 				if k.direct != nil {
 					e.in.b.scheduleFlush(e.Conn)
 				}
-			} else if k.withheld {
-				k.pendingCredit += drained
+			} else if k.credit.IsWithheld() {
+				k.credit.Add(drained)
 				k.noteZeroCredit(k.l.CreditOut(), e.in.b.now)
 			} else {
 				e.out.returnCredit(k, drained)

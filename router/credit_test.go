@@ -116,8 +116,8 @@ func TestCreditWithheld(t *testing.T) {
 		s.l.Drained()
 		g.run()
 		s.wantCredit(t, 0, true)
-		if in := s.in(); in.pendingCredit != 250 || in.l.CreditOut() != 0 {
-			t.Errorf("pending %d, out %d, want 250 and 0", in.pendingCredit, in.l.CreditOut())
+		if in := s.in(); in.credit.Pending() != 250 || in.l.CreditOut() != 0 {
+			t.Errorf("pending %d, out %d, want 250 and 0", in.credit.Pending(), in.l.CreditOut())
 		}
 
 		r = b.receiver("q", 10)

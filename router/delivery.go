@@ -166,7 +166,7 @@ func (in *inLink) unregister(d *delivery, state amqp.Raw) {
 		in.conn.out.endSpan(d, state)
 	}
 	if d.creditAdvanced {
-		in.advancedCredit++
+		in.credit.Remove(1)
 		in.advancedUnsettled.Add(-1)
 	}
 	if d.old {

@@ -166,7 +166,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		return nil // a link from another router always has credit
 	}
 	s := in.conn.lock()
-	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.l.CreditOut(), in.noCreditSince, in.waitingForMemory, in.counts.Unsettled, in.oldCount > 0
+	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.l.CreditOut(), in.noCreditSince, in.credit.WaitsForMemory(), in.counts.Unsettled, in.oldCount > 0
 	direct, unavailable := in.direct != nil, in.direct != nil && len(in.direct.links) == 0
 	toExternal := direct && in.direct.external
 	var host string // the router of the queue

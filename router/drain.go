@@ -7,6 +7,7 @@ import (
 	"qdrouter/internal/departure"
 	"qdrouter/internal/ratelimit"
 	"qdrouter/router/internal/bindstate"
+	"qdrouter/router/internal/credit"
 	"qdrouter/router/linkstate"
 )
 
@@ -107,7 +108,7 @@ func (r *Router) FlushQueues() (messages int, outcomes bool) {
 				b.client.conn.lock()
 				owns := b.isOwnSender() && b.kept.Owned() > 0
 				if b.isOwnSender() {
-					b.client.in.withheld = true
+					b.client.in.credit.Hold(credit.Stopping)
 					messages += b.kept.Len()
 				} else if b.State == bindstate.Leaving {
 					outcomes = outcomes || len(b.unconfirmed)+len(b.links) > 0 || slices.ContainsFunc(b.lost, hasClaims)

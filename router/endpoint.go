@@ -100,13 +100,22 @@ func (c *connReader) deliverLocal(l *leg, creditTo *inLink) (credited bool) {
 	}
 	c.account.Charge(kept)
 	q.Message = m.ownedPayload()
+	creditTo.countOpenRequests(1)
 	q.settle = func(state amqp.Raw) {
 		q.settle = nil
+		creditTo.countOpenRequests(-1)
 		c.account.Charge(-kept)
 		settle(state)
 	}
 	l.sub.handler(q)
 	return true
+}
+
+// countOpenRequests changes the count of the link's unanswered presettled requests. in may be nil.
+func (in *inLink) countOpenRequests(change int32) {
+	if in != nil {
+		in.openRequests.Add(change)
+	}
 }
 
 // ownedPayload returns a payload that stays valid after the read. It copies the payload unless the message already owns it.

@@ -120,7 +120,7 @@ func (c *connReader) sendToQueue(l *leg, creditTo *inLink) {
 	m, q, s := l.m, l.m.in.queueCopies, c.lock()
 	if l.copy == nil && creditTo == nil { // each one holds credit, so that the slowest queue sets the pace
 		creditTo = m.in
-		creditTo.surplusCredit++
+		creditTo.credit.Remove(1)
 	}
 	m.in, m.id, m.settled = &q.in, q.nextID, l.copy == nil
 	q.nextID++

@@ -79,8 +79,8 @@ func TestConsumerArrivesWhileWithholding(t *testing.T) {
 	batch.run()
 	batch.release()
 	g.run()
-	if in.withheld || in.pendingCredit != 0 || in.l.Draining || in.l.CreditOut() != out+1 {
-		t.Errorf("withheld %v, pending %d, draining %v, credit %d, had %d", in.withheld, in.pendingCredit, in.l.Draining, in.l.CreditOut(), out)
+	if in.credit.IsWithheld() || in.credit.Pending() != 0 || in.l.Draining || in.l.CreditOut() != out+1 {
+		t.Errorf("withheld %v, pending %d, draining %v, credit %d, had %d", in.credit.IsWithheld(), in.credit.Pending(), in.l.Draining, in.l.CreditOut(), out)
 	}
 }
 
@@ -95,8 +95,8 @@ func TestConsumerArrivesBeforeReopening(t *testing.T) {
 	s.send("1")
 	g.run()
 	in := s.in()
-	before := in.l.CreditOut() + in.pendingCredit
-	if !in.withheld {
+	before := in.l.CreditOut() + in.credit.Pending()
+	if !in.credit.IsWithheld() {
 		t.Fatal("the sender's credit is not withheld")
 	}
 	a.c.lock()
@@ -112,8 +112,8 @@ func TestConsumerArrivesBeforeReopening(t *testing.T) {
 	a.c.unlock()
 	<-fed
 	g.run()
-	if in.withheld || in.pendingCredit != 0 || in.l.Draining || in.l.CreditOut() != before+1 {
-		t.Errorf("withheld %v, pending %d, draining %v, credit %d, want %d", in.withheld, in.pendingCredit, in.l.Draining, in.l.CreditOut(), before+1)
+	if in.credit.IsWithheld() || in.credit.Pending() != 0 || in.l.Draining || in.l.CreditOut() != before+1 {
+		t.Errorf("withheld %v, pending %d, draining %v, credit %d, want %d", in.credit.IsWithheld(), in.credit.Pending(), in.l.Draining, in.l.CreditOut(), before+1)
 	}
 	s.wantCredit(t, before+1, false)
 }

@@ -20,6 +20,7 @@ import (
 //     nothing to recount.
 //   - clientid_host.go: a client's claim for an id is in the table, and ends with its connection. The connections of a broker's own
 //     listener are not visible to the check.
+//   - credit.go: a sender's unused credit, its messages in flight and its account add up to its window.
 //   - deflate_host.go: a connection compresses only if both routers have agreed to that.
 //   - fair_host.go: every delivery that waits for another router has an arrival time in the fair queue, and an empty link refers to no
 //     flow. The scheduler's counts equal the links that wait. Every sender that has left is counted as a departure.
@@ -61,6 +62,7 @@ func (r *Router) checkInvariants(idle bool) error {
 			k.failf(c, "has ended, but %d of its links are registered", len(left))
 		}
 		k.checkBudgets(conns)
+		k.checkCredit(links)
 		k.checkWindowPool()
 		k.checkDepartures()
 		k.checkClientIDs(conns)
@@ -263,8 +265,8 @@ func (k *invariantCheck) checkInLink(in *inLink) {
 	k.requireCount(l, "the count of unsettled deliveries", int(in.counts.Unsettled), unsettled)
 	k.requireCount(l, "the count of old deliveries", in.oldCount, old)
 	k.requireCount(l, "the count of deliveries with advanced credit", int(in.advancedUnsettled.Load()), advanced)
-	if in.pendingCredit > 0 && !in.closed && in.pair == nil {
-		k.require(in.withheld || in.waitingForMemory, l, "credit that is held back must wait for a consumer or for memory")
+	if in.credit.Pending() > 0 && !in.closed {
+		k.require(in.credit.IsWithheld() || in.credit.WaitsForMemory(), l, "credit that is held back must wait for a consumer or for memory")
 	}
 }
 

@@ -31,7 +31,7 @@ func (b *queueBinding) newOutbox() *outbox.Buffer {
 
 func (h outboxHost) Wake()          { h.Later(h.b.resend) }
 func (h outboxHost) Later(f func()) { h.b.r.postCall(func(*core) { f() }) }
-func (h outboxHost) Repay()         { h.b.client.in.surplusCredit++ }
+func (h outboxHost) Repay()         { h.b.client.in.credit.Remove(1) }
 func (h outboxHost) NoteScarcity()  { h.b.client.in.lastQueuedOn.Store(&h.b.client.conn.account) }
 
 func (h outboxHost) WarnOfSplit(to queuelink.Host) {

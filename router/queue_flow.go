@@ -201,7 +201,7 @@ func (d *directEnd) exhausted() bool {
 // linkCapacity. It also passes on the drain flag and records since when the link has had no credit. It skips a link that is closed
 // or whose credit is withheld.
 func (c *lockedConn) updateCredit(in *inLink) {
-	if in.closed || in.withheld {
+	if in.closed || in.credit.IsWithheld() {
 		return
 	}
 	var offered uint32

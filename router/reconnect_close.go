@@ -9,6 +9,7 @@ import (
 	"qdrouter/internal/departure"
 	"qdrouter/internal/queuelink"
 	"qdrouter/internal/timing"
+	"qdrouter/router/internal/credit"
 )
 
 // This file connects package departure to the router.
@@ -212,7 +213,7 @@ func (h *departingConn) StopCredit() {
 	s.creditStopped = true
 	s.forEachLink(func(l *link) {
 		if in := l.in; in != nil && in.pair == nil && !in.toCoordinator {
-			in.withheld = true
+			in.credit.Hold(credit.Closing)
 			if !s.rejectsDrain && !in.l.Draining && in.l.CreditOut() > 0 {
 				in.l.Draining = true
 				in.l.FlowDue()

@@ -84,6 +84,10 @@ type linkPair struct {
 	awaited          *enlistment  // for which its latest message to a coordinator had to wait
 	lostWork         *lostWork    // of a link to a coordinator that has had a message
 	waitingTransfers []*laneEntry // the link's transfers that wait for their turn in the session
+
+	// excessCredit is the receiver's credit beyond the 2^31-1 that a sender can have. The lock of the
+	// sender's connection guards it.
+	excessCredit uint32
 }
 
 // passesCredit reports whether the link is routed, and its sender has the receiver's credit.
@@ -262,11 +266,11 @@ func (c *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
 }
 
 // grantRoutedCredit gives the sender n credit from its receiver, and schedules a flow frame even if n is 0. Outstanding credit is
-// kept below 2^31, so that serial number comparison stays valid; the rest is held in in.pendingCredit.
+// kept below 2^31, so that serial number comparison stays valid; the rest is held in linkPair.excessCredit.
 func (c *lockedConn) grantRoutedCredit(in *inLink, n uint32) {
-	all := uint64(in.pendingCredit) + uint64(n)
+	all := uint64(in.pair.excessCredit) + uint64(n)
 	now := min(all, math.MaxInt32-uint64(in.l.CreditOut()))
-	in.pendingCredit = uint32(min(all-now, math.MaxUint32))
+	in.pair.excessCredit = uint32(min(all-now, math.MaxUint32))
 	if now > 0 {
 		c.grantCredit(in, uint32(now))
 	} else {

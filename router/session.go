@@ -101,7 +101,7 @@ func (e frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 		sess.endError = end.Error.Clone()
 	}
 	s.Links(func(l *amqp.Link) {
-		if in, ok := l.Owner.(*inLink); ok && in.withheld && l.CreditOut() > 0 && end.Error != nil {
+		if in, ok := l.Owner.(*inLink); ok && in.credit.IsWithheld() && l.CreditOut() > 0 && end.Error != nil {
 			e.out.rejectsDrain = true
 		}
 	})

@@ -256,11 +256,3 @@ func (c *lockedConn) advanceCredit(in *inLink, id amqp.Serial) {
 		c.returnCredit(in, 1)
 	}
 }
-
-// deductAdvancedCredit offsets n against the credit that the publisher received in advance. It reduces in.advancedCredit by the
-// amount used, and returns the rest of n.
-func (in *inLink) deductAdvancedCredit(n uint32) uint32 {
-	paid := min(n, in.advancedCredit)
-	in.advancedCredit -= paid
-	return n - paid
-}

@@ -705,8 +705,8 @@ func (w *world) check(stay []*client) {
 			in.conn.lock()
 			if !in.closed {
 				k := in.counts
-				if sum := in.l.CreditOut() + in.pendingCredit; sum != in.capacity || k.Unsettled != 0 {
-					t.Errorf("in-link %d: credit %d out and %d pending, of %d; %d unsettled", in.id, in.l.CreditOut(), in.pendingCredit, in.capacity, k.Unsettled)
+				if sum := in.l.CreditOut() + in.credit.Pending(); sum != in.capacity || k.Unsettled != 0 {
+					t.Errorf("in-link %d: credit %d out and %d pending, of %d; %d unsettled", in.id, in.l.CreditOut(), in.credit.Pending(), in.capacity, k.Unsettled)
 				}
 				if n := k.Accepted + k.Rejected + k.Released + k.Modified + k.Presettled; n > k.Deliveries {
 					t.Errorf("in-link %d: %d outcomes of %d deliveries", in.id, n, k.Deliveries)

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"qdrouter/address"
+	"qdrouter/router/internal/credit"
 	"qdrouter/router/linkstate"
 )
 
@@ -259,7 +260,8 @@ func (r *core) bindProducer(s *lockedConn, in *inLink, a *addressEntry) {
 	if (a.deliverable() && !awaitsWaypoint) || a.exchange != nil || !a.waitIfUnreachable(in) {
 		s.returnCredit(in, in.capacity)
 	} else {
-		in.pendingCredit, in.withheld = in.capacity, true
+		in.credit.Add(in.capacity)
+		in.credit.Hold(credit.NoConsumer)
 	}
 }
 

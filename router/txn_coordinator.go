@@ -63,7 +63,8 @@ func (x *linkChain) takeOverCoordinator() {
 	x.far.link.Detach(true, nil)
 	near.own = nil
 	near.conn.lock()
-	near.pair, near.in.pendingCredit = nil, 0
+	near.pair = nil
+	near.in.credit.ClearBalance()
 	near.l.Choked = false
 	near.l.Allow(0, false)
 	near.conn.unlock()

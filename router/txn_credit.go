@@ -18,9 +18,9 @@ func (in *inLink) TransactionCredit() commitgate.Credit {
 		return commitgate.Advance
 	case a == nil || in.toAgent: // no consumer could get a transaction's message
 		return commitgate.None
-	case in.withheld && in.conn.out.creditStopped && a.deliverable(): // the router is sending the client away
+	case in.credit.IsWithheld() && in.conn.out.creditStopped && a.deliverable(): // the router is sending the client away
 		return commitgate.None
-	case in.withheld:
+	case in.credit.IsWithheld():
 		return commitgate.Probe
 	case a.isVolatile():
 		return commitgate.Advance

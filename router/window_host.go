@@ -13,10 +13,9 @@ import (
 
 // senderWindow is the part of an incoming link that sizes its credit.
 type senderWindow struct {
-	window.Window        // guarded by the connection's lock
-	onward        bool   // likewise; a copy of sentOnward
-	lent          uint32 // likewise; the credit that has been given beyond the link's capacity
-	watched       bool   // likewise; see watchEnlargement
+	window.Window      // guarded by the connection's lock
+	onward        bool // likewise; a copy of sentOnward
+	watched       bool // likewise; see watchEnlargement
 
 	// size is the whole window, for the other end of broker links. It is 0 unless the path has been found to be long.
 	size atomic.Uint32
@@ -53,7 +52,7 @@ func (in *inLink) held() int {
 	if in.direct != nil {
 		return in.pending()
 	}
-	return max(in.pending(), int(in.capacity+in.window.lent)-int(in.l.CreditOut()+in.pendingCredit))
+	return max(in.pending(), int(in.capacity)-int(in.l.CreditOut())-int(in.credit.Balance()))
 }
 
 // noteArrivals tells a link's window about the messages of one read.
@@ -82,30 +81,10 @@ func (c *lockedConn) noteArrivals(in *inLink, b *batch) {
 
 // extraWindow returns how many messages beyond the link's capacity may now be in flight.
 func (in *inLink) extraWindow() uint32 {
-	if extra := in.window.Extra(); extra > 0 && !in.withheld && !in.conn.r.budget.Tight() {
+	if extra := in.window.Extra(); extra > 0 && !in.credit.IsWithheld() && !in.conn.r.budget.Tight() {
 		return extra
 	}
 	return 0
-}
-
-// lendCredit returns the credit to give when n has come back. Credit cannot be revoked, so a client never has more than its capacity unused.
-// An edge router is itself distant, and needs the whole window.
-func (in *inLink) lendCredit(n uint32) uint32 {
-	w, extra := &in.window, in.extraWindow()
-	if in.direct != nil || w.lent+extra == 0 {
-		return n
-	}
-	wanted := int64(extra)
-	if in.edgeConn == nil {
-		wanted = min(wanted, int64(in.capacity+w.lent)-int64(in.l.CreditOut()+in.pendingCredit+n))
-	}
-	change := max(max(wanted, 0)-int64(w.lent), -int64(n))
-	w.lent += uint32(change)
-	if w.lent > 0 && extra > 0 && !w.watched {
-		w.watched = true
-		in.conn.r.postCall(func(r *core) { r.watchEnlargement(in, r.now()) })
-	}
-	return n + uint32(change)
 }
 
 // watchEnlargement ends an enlargement whose messages stay with a consumer. They could fill the whole window once that has shrunk, and keep
@@ -113,7 +92,7 @@ func (in *inLink) lendCredit(n uint32) uint32 {
 func (r *core) watchEnlargement(in *inLink, lentAt int64) {
 	r.withConnLocked(in.conn, func(c *lockedConn, b *batch) {
 		w := &in.window
-		if w.lent > 0 {
+		if in.credit.Balance() < 0 {
 			lentAt = b.now
 		}
 		overdue := b.now - int64(w.Patience())
@@ -164,7 +143,7 @@ func (c *lockedConn) resizeWindow(in *inLink) {
 // resetWindow is for a link that has ended, or whose credit starts again.
 func (in *inLink) resetWindow() {
 	in.window.Reset(&in.conn.r.windows)
-	in.window.lent, in.surplusCredit = 0, 0
+	in.credit.ClearBalance()
 }
 
 // brokerRenewal is the factor by which a broker's window must exceed the sender's, because it renews credit when half is used.

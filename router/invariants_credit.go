@@ -1,0 +1,60 @@
+package router
+
+// checkCredit checks that no unit of a sender's window has been lost or duplicated: the unused
+// credit, the messages that hold credit and the account's balance add up to the link's capacity.
+// The router must be idle.
+func (k *invariantCheck) checkCredit(links []*link) {
+	presettled := k.presettledInFlight(links)
+	for _, l := range links {
+		c := l.conn.lock()
+		if in := l.in; in != nil && in.hasWindow() {
+			k.checkWindowSum(in, presettled[in]+int(in.openRequests.Load()))
+		}
+		c.unlock()
+	}
+}
+
+// hasWindow reports whether the router has given the link a window. A link that only signals by its
+// attach has none.
+func (in *inLink) hasWindow() bool { return in.usesAccount() && (in.bound || in.anonymous) }
+
+// checkWindowSum is checkCredit for one sender, whose connection is locked.
+func (k *invariantCheck) checkWindowSum(in *inLink, presettled int) {
+	unused := int(in.l.CreditOut())
+	sum := unused + in.pending() + presettled + int(in.credit.Balance())
+	missing := int(in.capacity) - sum
+	// A message that is still arriving has used its credit, but may not be registered yet.
+	isLost := missing > oneIf(in.partial != nil)
+	// A sender without unused credit may have overdrawn it, as the commit gate lets a transaction do.
+	isDuplicated := missing < 0 && unused > 0
+	if isLost || isDuplicated {
+		k.failf(&in.link, "the window must be conserved: %d unused, %d unsettled, %d presettled and a balance of %d make %d, want %d",
+			unused, in.pending(), presettled, in.credit.Balance(), sum, in.capacity)
+	}
+}
+
+// presettledInFlight counts each sender's settled messages that still hold credit, because they
+// wait for a receiver or for a broker's confirmation. It subtracts the messages whose credit an
+// outbox has returned early.
+func (k *invariantCheck) presettledInFlight(links []*link) map[*inLink]int {
+	counts := map[*inLink]int{}
+	for _, l := range links {
+		c := l.conn.lock()
+		if l.out != nil {
+			for it := range l.out.queue.all() {
+				counts[it.creditTo]++
+			}
+		}
+		c.unlock()
+	}
+	for _, bindings := range k.queueBindings.byName {
+		for b := range bindings {
+			c := b.client.conn.lock()
+			if b.kept != nil {
+				counts[b.client.in] += b.kept.Owned() - b.kept.CountCredited()
+			}
+			c.unlock()
+		}
+	}
+	return counts
+}
