@@ -9,21 +9,22 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// A history has what the counters of a node's queue do not show. A node has none until it is offered a message.
+// A history records what happened to the messages offered to a node, where the queue's own counters
+// do not show it. It is used for diagnosis, and allocated on first use.
 type history struct {
 	// Each message that was sent is parked, is in an open transaction, or is in one of the next four counts.
 	sent                                  int64
 	admitted, refused, resent, rolledBack int64
 	open                                  map[*txnQueue]struct{}
 
-	missed    int64 // copies that a subscription has not taken
-	published int64 // unlike topic.published, it ends with the node
+	missed    int64 // published messages that the subscription wanted but could not enqueue
+	published int64 // messages published to the topic; unlike topic.published, it is lost with the node
 	unmatched int64 // publishes that no subscription has wanted
 	stale     int64 // expired messages whose expiry time was before their arrival
 
-	refusal      *refusal        // the latest; nil = none lately
-	failing      *failingMessage // nil = none lately
-	unsubscribed *unsubscribes   // of a topic; nil = none lately
+	refusal      *refusal        // the latest refusal of a message; nil = none recently
+	failing      *failingMessage // a message that consumers have returned; nil = none recently
+	unsubscribed *unsubscribes   // deletions of one of the topic's durable subscriptions; nil = none recently
 	window       trafficWindow
 }
 
@@ -34,11 +35,12 @@ func (n *node) history() *history {
 	return n.past
 }
 
-// A refusal is the latest of a series, which ends after problem.Window without one.
+// A refusal summarizes a series of refused messages, with the reason and sender of the latest. The
+// series ends when no message is refused for problem.Window.
 type refusal struct {
 	why               string
 	sender            ConsumerInfo
-	first, last       int64 // values of core.elapsed
+	first, last       int64 // core.elapsed at the first and the latest refusal
 	count, sentBefore int64
 }
 
@@ -49,7 +51,7 @@ func (n *node) countSent() {
 	}
 }
 
-// countRefused follows countSent.
+// countRefused records the refusal of a message that countSent has already counted. n may be nil.
 func (n *node) countRefused(k *core, from *inLink, why *amqp.Error) {
 	if n == nil || n.log != nil {
 		return
@@ -69,7 +71,7 @@ func (n *node) countMiss() {
 	n.history().missed++
 }
 
-// countUncommitted counts a message that a transaction keeps for n.
+// countUncommitted counts a message that was sent to n in an open transaction.
 func (s *txnQueue) countUncommitted(k *core, n *node, from *inLink) {
 	s.sent++
 	if s.sent > 1 {
@@ -98,14 +100,16 @@ func (t *txn) countOutcome(committed bool) {
 	}
 }
 
-// Account returns the account of the list's first node.
+// Account returns how many messages were offered to the list's first node, and what became of them.
 func (l List) Account() problem.Account {
 	k := l.broker.lock()
 	defer k.unlock()
 	return l.nodes[0].account(k)
 }
 
-// account adds up, unless the queue is deleted, its store has failed, or a large commit is in progress.
+// account counts the messages offered to the node by what became of them. The counts add up to the
+// number offered, unless the queue is deleted, its store has failed, or a large commit is in
+// progress.
 func (n *node) account(k *core) problem.Account {
 	var h history
 	if n.past != nil {
@@ -119,7 +123,7 @@ func (n *node) account(k *core) problem.Account {
 		entered = h.published
 		c[problem.FateUnmatched], c[problem.FateMatched] = h.unmatched, h.published-h.unmatched
 	}
-	a.Offered = h.sent + h.missed + max(entered-h.admitted, 0) // the last are recovered, copied or moved here
+	a.Offered = h.sent + h.missed + max(entered-h.admitted, 0) // the last term counts messages that were recovered, copied or moved here
 
 	c[problem.FateRefused], c[problem.FateResent], c[problem.FateRolledBack] = h.refused+h.missed, h.resent, h.rolledBack
 	c[problem.FateArriving], c[problem.FateDuplicate] = int64(len(n.parked.messages)), int64(s.Duplicates)
@@ -127,7 +131,7 @@ func (n *node) account(k *core) problem.Account {
 		c[problem.FateUncommitted] += t.sent
 	}
 	aside, unsettled := int64(n.q.CountAside()), n.q.Unsettled()
-	scheduled := min(s.Scheduled, s.Count-aside-unsettled) // some may be leaving
+	scheduled := min(s.Scheduled, s.Count-aside-unsettled) // a scheduled message may also have a pending dequeue
 	c[problem.FateReady], c[problem.FateScheduled] = s.Count-aside-unsettled-scheduled, scheduled
 	c[problem.FateUnsettled], c[problem.FateLeaving], c[problem.FateReplaced] = unsettled, leaving+aside, int64(s.Replaced)
 	for reason, count := range s.Dequeued {
@@ -146,7 +150,8 @@ func (k *core) since(elapsed int64) time.Duration {
 	return time.Duration(k.elapsed-elapsed) * time.Millisecond
 }
 
-// A failingMessage is the first that consumers have returned, of those that are still in the queue. Times are values of core.elapsed.
+// A failingMessage helps to diagnose a poison message. Of the messages still in the queue, it
+// tracks the first that a consumer has returned. Times are values of core.elapsed.
 type failingMessage struct {
 	seq         queue.Seq
 	returns     uint32
@@ -157,7 +162,9 @@ type failingMessage struct {
 	loop        returnLoop
 }
 
-// A returnLoop is a series of returns of any messages, without a pause of a second and without a dequeue.
+// A returnLoop detects consumers that return messages without making progress. It counts the
+// returns of all the queue's messages, and restarts after a dequeue or a pause of more than a
+// second.
 type returnLoop struct{ returns, first, last, dequeued int64 }
 
 // countReturn records that a consumer has returned a message, or has ended without settling it.
@@ -181,15 +188,17 @@ func (n *node) countReturn(k *core, seq queue.Seq, from *outLink) {
 	f.loop.returns, f.loop.last = f.loop.returns+1, k.elapsed
 }
 
-// unsubscribes is a series of deletions of one durable subscription.
+// unsubscribes detects a client that repeatedly deletes and recreates its durable subscription, and
+// so misses messages.
 type unsubscribes struct {
 	key         subscriptionKey
 	count, last int64  // last is a value of core.elapsed
-	published   uint64 // topic.published at the latest
+	published   uint64 // topic.published at the latest deletion
 	missed      uint64 // publishes between a deletion and the next creation
 }
 
-// countUnsubscribe records that the client deletes its durable subscription. A topic follows one series at a time.
+// countUnsubscribe records that the client deletes its durable subscription. A topic tracks the
+// deletions of only one subscription at a time.
 func (s *subscription) countUnsubscribe(k *core) {
 	if s.topic.node == nil {
 		return

@@ -13,23 +13,27 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A consumer has its queue's AckTimeout for one message at a time, so the time that a message waits in the prefetch does not count
-// (QUEUE 3.12). The ticker compares each consumer's position with the previous one, which adds nothing to the cost of a delivery.
+// A queue's AckTimeout applies to one message of a consumer at a time, so the time that a message
+// waits in the prefetch buffer does not count (QUEUE 3.12). The ticker compares each consumer's
+// ackPosition with that of the previous check, which adds nothing to the cost of a delivery.
 
 // An ackClock measures for how long a consumer has made no progress.
 type ackClock struct {
-	position       ackPosition
-	since, atTick  int64     // core.elapsed and core.ticks when it was first seen there
-	enlisted       int32     // the link's acknowledgements in open transactions
-	enlistments    uint32    // counts those that have entered or left one
-	delivered      uint64    // the link's count of deliveries when position was found
-	overdueMessage queue.Seq // what the consumer was working on when it timed out; 0 = a transaction, or another link's message
+	position      ackPosition
+	since, atTick int64  // core.elapsed and core.ticks when the consumer was first seen at position
+	enlisted      int32  // the link's acknowledgements in open transactions
+	enlistments   uint32 // incremented whenever acknowledgements enter or leave a transaction
+	delivered     uint64 // the link's count of deliveries when position was found
+	// overdueMessage is the message that the consumer was processing when it timed out. It is 0 if
+	// the consumer was held up by a transaction or by another link's message.
+	overdueMessage queue.Seq
 }
 
-// An ackPosition changes when a consumer makes progress. The zero value means that it has nothing to do.
+// An ackPosition is a snapshot of a consumer that changes whenever the consumer makes progress. The
+// zero value means that the consumer has nothing to acknowledge or commit.
 type ackPosition struct {
-	seq         queue.Seq   // of the link's oldest delivery without an outcome; 0 = none
-	id          amqp.Serial // of that delivery
+	seq         queue.Seq   // the message of the link's oldest delivery without an outcome; 0 = none
+	id          amqp.Serial // the delivery id of seq
 	ahead       amqp.Serial // the session's oldest delivery: the consumers of a JMS session work in one thread
 	enlistments uint32
 	busy        bool
@@ -45,21 +49,22 @@ func (n *node) ackTimeout() time.Duration {
 	return time.Duration(n.q.Definition.AckTimeout) * time.Millisecond
 }
 
-// timesAcks reports whether the queue has consumers and limits their time.
+// timesAcks reports whether the queue has consumers to which an AckTimeout applies.
 func (n *node) timesAcks() bool {
 	return !n.forwards && n.q.Definition.AckTimeout > 0 && len(n.receivers) > 0
 }
 
-// maxAckWalk bounds the deliveries that one check of a queue visits behind the acknowledgements in transactions. Those of other links may lie
-// between them.
+// maxAckWalk bounds the deliveries that one call of checkAcks visits for consumers with open
+// transactions. To find such a consumer's oldest delivery without an outcome, the check must skip
+// those acknowledged in a transaction, and any deliveries of other links between them.
 const maxAckWalk = 1 << 18
 
-// checkAcks detaches the consumers that have exceeded the queue's AckTimeout. A waypoint's link is exempt, because it stands for many
-// clients, which would not learn of it.
+// checkAcks detaches the consumers that have exceeded the queue's AckTimeout. A waypoint's link is
+// exempt, because it serves many clients, which would not be notified of the detach.
 func (n *node) checkAcks(k *core) {
 	limit, walked := int64(n.q.Definition.AckTimeout), 0
 	defer func() { k.work += walked / 16 }()
-	for l := range n.receivers { // in a random order, so a link that is skipped gets its turn
+	for l := range n.receivers { // the order is random, so a link that is skipped is checked in a later call
 		k.work++
 		if l.waypoint || l.consumer.Browse || l.leaving || l.expectsClaims {
 			continue
@@ -103,7 +108,7 @@ func (l *outLink) ackPosition(walked *int) ackPosition {
 		if d.txn == nil {
 			at.seq, at.id = d.seq, id
 			at.ahead = l.s.progress(id)
-			if l.s.overdue.valid && l.s.overdue.next == id { // it needs its own time before it can fail
+			if l.s.overdue.valid && l.s.overdue.next == id { // a time-out has made this delivery the oldest, so it gets a full AckTimeout from now
 				at.ahead = id
 			}
 			break
@@ -112,20 +117,24 @@ func (l *outLink) ackPosition(walked *int) ackPosition {
 	return at
 }
 
-// An overdueHead records that time-outs in a row have removed a session's oldest deliveries. Only the first gives its other consumers
-// their time again, so that the wait for a hung session does not grow with their number.
+// An overdueHead keeps the time to detach all consumers of a hung session from growing with their
+// number. A time-out removes the session's oldest deliveries, which looks like progress and
+// restarts the clocks of its other consumers. The overdueHead records consecutive time-outs, so
+// that only the first has this effect.
 type overdueHead struct {
-	was, next amqp.Serial // the oldest delivery after the first and the latest of them
+	was, next amqp.Serial // the session's oldest delivery after the first time-out, and after the latest
 	valid     bool
 }
 
-// oldest returns the session's oldest unsettled delivery, given any recent one.
+// oldest returns the id of the session's oldest unsettled delivery. recent is any recent delivery
+// id, which is needed because ids wrap around.
 func (s *session) oldest(recent amqp.Serial) (id amqp.Serial, ok bool) {
 	id, _, ok = s.unsettled.Next(recent-1<<30, recent+1<<30-1)
 	return id, ok
 }
 
-// progress returns the session's oldest delivery as if there had been no repeated time-outs, given one that is unsettled.
+// progress returns the id of the session's oldest unsettled delivery, ignoring changes caused by
+// repeated time-outs; see overdueHead. unsettled is the id of any unsettled delivery.
 func (s *session) progress(unsettled amqp.Serial) amqp.Serial {
 	id, _ := s.oldest(unsettled)
 	s.overdue.valid = s.overdue.valid && id == s.overdue.next
@@ -135,7 +144,8 @@ func (s *session) progress(unsettled amqp.Serial) amqp.Serial {
 	return id
 }
 
-// noteTimeOut follows a time-out, given the result of progress before it.
+// noteTimeOut updates s.overdue after a consumer has timed out. before is the result of progress
+// before the time-out.
 func (s *session) noteTimeOut(before amqp.Serial) {
 	switch next, ok := s.oldest(before); {
 	case s.overdue.valid:
@@ -145,7 +155,8 @@ func (s *session) noteTimeOut(before amqp.Serial) {
 	}
 }
 
-// noteProgress restarts the clock of a consumer if its router says that the delivery which it is timed for is not due yet; see
+// noteProgress restarts the ackClock of each consumer that is being timed for a delivery from first
+// to last. The router has reported that these deliveries are not due yet; see
 // queuelink.StateWaiting.
 func (s *session) noteProgress(first, last amqp.Serial) {
 	for id, d, ok := s.unsettled.Next(first, last); ok; id, d, ok = s.unsettled.Next(id+1, last) {
@@ -155,8 +166,9 @@ func (s *session) noteProgress(first, last amqp.Serial) {
 	}
 }
 
-// timeOut detaches a consumer that has exceeded the AckTimeout, and returns its messages. That includes those which it has acknowledged in
-// open transactions, which can then only roll back. It does nothing while one of those is being discharged.
+// timeOut detaches a consumer that has exceeded the AckTimeout, and requeues its messages. They
+// include messages acknowledged in open transactions, which can then only roll back. It does
+// nothing while one of these transactions is being discharged.
 func (l *outLink) timeOut(k *core) {
 	txns, acks := l.enlistedAcks(k)
 	if len(acks) < int(l.acks.enlisted) {
@@ -173,7 +185,7 @@ func (l *outLink) timeOut(k *core) {
 	who := l.describe(k)
 	p := n.newProblem(k, problem.AckTimeout, problem.Warning, "Consumer %s has exceeded the ackTimeout of %d ms, and was detached", who.label(), d.AckTimeout)
 	k.opts.Problems.Note(k.listed(&problem.Finding{Problem: p, Client: who.client()}))
-	if at := l.acks.position; len(acks) == 0 && at.ahead == at.id { // otherwise it may have waited in the prefetch too
+	if at := l.acks.position; len(acks) == 0 && at.ahead == at.id { // otherwise the message may only have waited in the prefetch buffer
 		l.acks.overdueMessage = at.seq
 	}
 	l.cause = clientrule.TimedOut
@@ -181,7 +193,9 @@ func (l *outLink) timeOut(k *core) {
 	l.detachAndRollBack(k, e, txns, acks)
 }
 
-// detachAndRollBack ends a link and returns its messages in their order, with those of a result of enlistedAcks. Its transactions fail.
+// detachAndRollBack detaches the link with the error e, requeues its messages in order, and fails
+// its transactions. txns and acks are the results of enlistedAcks; the messages of acks are
+// requeued too.
 func (l *outLink) detachAndRollBack(k *core, e *amqp.Error, txns []*txn, acks []txnAck) {
 	defer l.n.suspend(k)()
 	l.detachWithError(k, e)

@@ -16,8 +16,9 @@ const (
 	maxAddedAnnotations = 64 << 10 // bytes, for one message
 	// The bounds of a queue's allowance, which is a quarter of its maxSize, in bytes.
 	minAnnotationAllowance, maxAnnotationAllowance = 4 << 10, 32 << 20
-	// maxDeadLetterAnnotations bounds all the annotations of a dead letter that keeps the added ones, in bytes. They become part of its
-	// payload, so it could otherwise grow with each replay.
+	// maxDeadLetterAnnotations bounds the total annotations of a dead letter that includes
+	// annotations from consumers, in bytes. These become part of the payload, which could otherwise
+	// grow with each replay.
 	maxDeadLetterAnnotations = 2 * maxAddedAnnotations
 )
 
@@ -29,7 +30,8 @@ func (n *node) annotationAllowance() int64 {
 	return maxAnnotationAllowance
 }
 
-// annotationLimit returns the limit that keeps the added annotations of a message from changing from old to next, or "".
+// annotationLimit describes the limit that would be exceeded if the annotations that consumers have
+// added to a message changed from old to next. It returns "" if the change is allowed.
 func (n *node) annotationLimit(k *core, old, next []byte) string {
 	growth := queue.AnnotationFootprint(next) - queue.AnnotationFootprint(old)
 	switch {
@@ -49,8 +51,10 @@ func (n *node) allowanceUsedUp() string {
 		n.q.Definition.Name, n.annotationAllowance())
 }
 
-// addAnnotations returns the annotations that a message has after an outcome with the given ones, or nil if they do not change. dropped
-// reports that a limit is the reason. The payload's own annotations are merged at delivery, because it may be only on disk.
+// addAnnotations merges given, the annotations of an outcome modified, with those that consumers
+// have already added to the message seq. merged is nil if nothing changes, and dropped reports that
+// a limit is the reason. The payload's own annotations are merged at delivery, because the payload
+// may be only on disk.
 func (n *node) addAnnotations(k *core, seq queue.Seq, given amqp.Raw) (merged []byte, dropped bool) {
 	if given.IsNull() {
 		return nil, false
@@ -73,11 +77,12 @@ func (n *node) addAnnotations(k *core, seq queue.Seq, given amqp.Raw) (merged []
 		n.countDroppedAnnotations(k, limit)
 		return nil, true
 	}
-	return bytes.Clone(merged), false // without the capacity that replaced values have taken
+	return bytes.Clone(merged), false // the copy drops the spare capacity left by replaced values
 }
 
-// deadLetterLimit returns the limit that keeps the dead letter m, which includes added bytes of annotations from consumers, out of
-// the queue of n, or "". Annotations longer than a consumer's error may only take the first half of the queue.
+// deadLetterLimit describes the limit that the dead letter m would exceed in the queue of n, or
+// returns "". m includes added bytes of annotations from consumers. If added exceeds
+// maxDescription, the dead letter must fit within half of the queue's maxSize and quotas.
 func (n *node) deadLetterLimit(k *core, m *queue.Message, added int) string {
 	d, size := n.q.Definition, int64(m.Size)
 	switch {
@@ -103,17 +108,19 @@ func (n *node) errMovedAnnotations(m *queue.Message) *amqp.Error {
 	return errLimit(n, "maxsize", n.allowanceUsedUp())
 }
 
-// countDroppedAnnotations counts a message that goes on without a consumer's annotations.
+// countDroppedAnnotations counts a message that loses a consumer's annotations because of a limit.
 func (n *node) countDroppedAnnotations(k *core, limit string) {
 	n.countDropped(k, "a message is kept without a consumer's annotations", limit)
 }
 
-// countUnannotated counts a dead letter that goes on without the annotations that describe it.
+// countUnannotated counts a dead letter that is enqueued without the annotations for its origin and
+// reason.
 func (n *node) countUnannotated(k *core, why *amqp.Error) {
 	n.countDropped(k, "a dead letter is kept without its origin and reason, so it can be moved but not replayed", why.Description)
 }
 
-// countDropped counts dropped annotations. The log gets one case a minute.
+// countDropped counts a message whose annotations were dropped. It logs at most one message a
+// minute for the whole broker.
 func (n *node) countDropped(k *core, what, limit string) {
 	count := n.q.CountDroppedAnnotations()
 	if q := &k.quotas; k.elapsed >= q.nextAnnotationLog {

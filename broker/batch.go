@@ -26,7 +26,8 @@ type batch struct {
 	confirmations []pendingConfirmation // only in a store batch; they may be added after it is submitted
 }
 
-// A pendingAccept is the outcome that a sender is due for the deliveries first to last.
+// A pendingAccept is an outcome that the broker has yet to send for a sender's deliveries first to
+// last.
 type pendingAccept struct {
 	l           *inLink
 	n           *node // the queue whose flow control may delay the outcome; nil = none
@@ -34,7 +35,8 @@ type pendingAccept struct {
 	state       amqp.Raw // nil for presettled deliveries, which only return credit
 }
 
-// A pendingSettle is the settlement that a consumer is due after it has sent an outcome without settling.
+// A pendingSettle is a settlement that the broker has yet to send to a consumer, which has sent an
+// outcome without settling.
 type pendingSettle struct {
 	s     *session
 	id    amqp.Serial
@@ -45,7 +47,7 @@ type pendingSettle struct {
 type returnedMessage struct {
 	n       *node
 	seq     queue.Seq
-	from    *queue.Consumer // the consumer that had it; nil = none
+	from    *queue.Consumer // the consumer that had acquired the message; nil = none
 	notHere bool            // undeliverable-here: that consumer must not get it again
 }
 
@@ -117,8 +119,8 @@ func (k *core) joinStoreBatch(n *node) {
 	}
 }
 
-// releaseNodes records in the batch's nodes that it is no longer pending, lifts the hold for the messages that it has returned, and
-// schedules the nodes.
+// releaseNodes records in the batch's nodes that the batch is no longer pending, and schedules
+// them. Dispatch then no longer waits for the messages that the batch has requeued.
 func (b *batch) releaseNodes(k *core) {
 	for _, c := range b.confirmations {
 		c.confirm()

@@ -18,20 +18,20 @@ import (
 // A Broker hosts queues and serves AMQP connections.
 type Broker struct {
 	opts              Options
-	elsewhere         func() (host string, port uint16, why error) // see Elsewhere
-	unavailable       error                                        // see [Unavailable]
+	elsewhere         func() (host string, port uint16, why error) // in a placeholder, returns where the queues are hosted; see Elsewhere
+	unavailable       error                                        // in a placeholder, why the store cannot be used; see [Unavailable]
 	unavailableQueues []queue.Definition
 
 	mu   sync.Mutex
 	core core // access it through lock
 
-	turn      chan struct{} // has an element while a goroutine has the turn; see lockInTurn
-	contended atomic.Bool   // a goroutine has waited for mu since the turn began
+	turn      chan struct{} // a semaphore that lets one background goroutine run at a time; see lockInTurn
+	contended atomic.Bool   // a goroutine has waited for mu since lockInTurn last took it
 
 	commits        commitQueue
 	progress       progress
 	wakeDeferred   chan struct{}  // signals that core.deferredNodes is not empty
-	wakeForwarders chan struct{}  // signals that one of them needs its destination
+	wakeForwarders chan struct{}  // signals runForwarders to look up the forwarders' destinations
 	stop           chan struct{}  // closed by Close
 	running        sync.WaitGroup // the broker's own goroutines
 	serving        sync.WaitGroup // connections and their writers
@@ -126,8 +126,9 @@ func Elsewhere(name string, where func() (host string, port uint16, why error)) 
 	return b
 }
 
-// Unavailable returns a placeholder for a broker whose store is damaged. It refuses every request. Only [Broker.Info] and a
-// backup report why, which may name files. queues are those that the store is known to have.
+// Unavailable returns a placeholder for a broker whose store is damaged. It refuses every request.
+// The error why may name files, so only [Broker.Info] and a backup report it. queues are the
+// definitions that the store is known to contain.
 func Unavailable(name string, why error, queues []queue.Definition) *Broker {
 	refusal := fmt.Errorf("the store of broker %s is damaged, so its queues are unavailable: the router's log has the details", name)
 	b := Elsewhere(name, func() (string, uint16, error) { return "", 0, refusal })
@@ -166,7 +167,7 @@ func (b *Broker) recoverFrom(s Store) error {
 	k := b.lock()
 	var left *inheritance
 	if k.cluster != nil {
-		left = inherit(k.cluster) // first, which frees the closed broker
+		left = inherit(k.cluster) // before the store is loaded, so that the closed broker's memory can be freed
 	}
 	k.state.Memory = b.opts.Memory
 	k.updateMemoryLimit()

@@ -11,13 +11,14 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// This file has what only earlier releases need: as members of the same cluster during a rolling upgrade, or as former users of the store.
-// Release 0.2.0 reads the stored formats up to version 3, and release 0.3.0 up to 4.
+// This file contains the compatibility code for earlier releases, which may run in the same cluster
+// during a rolling upgrade, or may have written the store. Release 0.2.0 reads the stored formats
+// up to version 3, and release 0.3.0 up to 4.
 
 // A versionedStore is shared with cluster members that may run an older release.
 type versionedStore interface {
 	RequireVersion(version int, feature string) error
-	RequiredVersion() int // the lowest that a member may have
+	RequiredVersion() int // the lowest format version that every member must support
 }
 
 // requireFormat returns an error that names the feature if a cluster member does not support that version of the stored formats.
@@ -61,8 +62,10 @@ func (k *core) requireFormatOf(d *queue.Definition) *amqp.Error {
 	return nil
 }
 
-// targetCheck returns a requireFormatOf for definitions that make a topic a dead-letter or expiry address. An older leader would drop those
-// messages. It must be called for each definition before that takes effect, and reads the queues at most once.
+// targetCheck returns a function that refuses a definition which makes a topic a dead-letter or
+// expiry address, unless all cluster members support that. An older leader would drop the dead
+// letters. Call the function for each definition before the definition takes effect. It scans the
+// existing queues at most once.
 func (k *core) targetCheck() func(*queue.Definition) *amqp.Error {
 	var targets map[string]bool
 	addTargets := func(d *queue.Definition) {
@@ -120,8 +123,10 @@ func (b *Broker) CheckSettings(d *queue.Definition) error {
 	return nil
 }
 
-// checkHandover drops the messages that were handed over for the binding's node if its client has gone on at a broker of release
-// 0.2.0 or earlier, which leaves the record alone. The client may have processed them, and no longer claims them.
+// checkHandover drops the messages that were handed over for the binding's node, if lapsed is set.
+// lapsed means that the client has since been served by a broker of release 0.2.0 or earlier, which
+// does not update the handover record. The client may have processed the messages, and no longer
+// claims them.
 func (b *binding) checkHandover(k *core, lapsed bool) {
 	dropped := 0
 	for seq := range b.n.q.Waiting(0) {
@@ -138,7 +143,8 @@ func (b *binding) checkHandover(k *core, lapsed bool) {
 	}
 }
 
-// logShadowed names the queues that no client can reach, because a release up to 0.2.0 has stored another spelling of the same address too.
+// logShadowed logs the queues that no client can reach, because a release up to 0.2.0 has stored a
+// second queue under another spelling of the same address.
 func (k *core) logShadowed() {
 	for _, q := range k.state.All() {
 		name := q.Definition.Name

@@ -36,7 +36,7 @@ type conn struct {
 	uplink bool  // the peer is the router that embeds this broker
 
 	supervisor   brokerconn.Supervisor // the guard, if it implements Supervisor
-	id           uint64                // see brokerconn.Settings.ID
+	id           uint64                // the connection's management identity; see brokerconn.Settings.ID
 	idleTimeout  time.Duration         // 0 = none
 	linkCapacity uint32                // the credit of each link on which the peer sends
 
@@ -52,8 +52,8 @@ type conn struct {
 	dirty         bool            // the connection is in core.dirty
 	ended         bool
 	writeFailed   bool       // a write has failed, so no more output is possible
-	reading       bool       // its reader is handling frames, and may have yielded the lock
-	heardAt       int64      // core.elapsed when it last did
+	reading       bool       // the connection's reader is handling frames, and may have yielded the lock
+	heardAt       int64      // core.elapsed when the reader last finished handling frames
 	lastReadTick  int64      // the tick of the last read
 	lastWriteTick int64      // the tick of the last write
 	blockedLinks  []*outLink // links that wait for space in the output buffer
@@ -61,16 +61,16 @@ type conn struct {
 	tenant             address.Space
 	limiter            *ratelimit.Limiter      // nil without policy
 	commits            *commitgate.Gate        // nil before the first link to the coordinator
-	followed           *departure.Transactions // likewise
-	instance           string                  // of a direct client; see queuelink.Subscriber
+	followed           *departure.Transactions // tracks the client's transactions; nil before the first link to the coordinator
+	instance           string                  // a random id for a direct client's sole connection; see queuelink.Subscriber
 	delivered          int64                   // core.elapsed+1 at the last delivery; 0 = none yet
-	repliesDue         int64                   // on core.elapsed; see awaitsReplies
-	quiesced           bool                    // its receivers get no messages
-	closedBySupervisor bool                    // or about to be; its senders get no more credit
-	cause              clientrule.Cause        // CutOff if that is because a live client has lost its id to another connection
-	hasDeadline        bool                    // see close
+	repliesDue         int64                   // core.elapsed until which a quiesced connection gets replies; see awaitsReplies
+	quiesced           bool                    // the broker has stopped delivering to the connection's consumers
+	closedBySupervisor bool                    // the supervisor has closed the connection or is about to; senders get no more credit
+	cause              clientrule.Cause        // CutOff if a live client is closed because another connection has taken its client id
+	hasDeadline        bool                    // close has set the socket's deadline
 	timedOut           bool
-	peerIsRouter       bool // its releases may be its own
+	peerIsRouter       bool // the peer is a router, so an outcome released may not come from an application
 	traits             clientrule.Traits
 }
 

@@ -20,31 +20,33 @@ import (
 // consumer that gets a message, or leaves the pool, wakes the next. The first is woken by the watch, or is the pool's
 // sentinel, which waits instead of sleeping.
 
-// readyConsumers are the ready consumers of a queue.
+// readyConsumers schedules the consumers of one queue that can be sent a message. It serves them in
+// round-robin order, and avoids polling those for which no message is available.
 type readyConsumers struct {
 	count          int
 	lastTurn       uint64
 	awake, waiting turnHeap
 	plain          pool // consumers without a selector
-	standby        pool // see [queue.Consumer.Standby]
+	standby        pool // consumers that wait to become the single active consumer; see [queue.Consumer.Standby]
 	single         bool // the queue had a single active consumer at the last dispatch
 	watch
 }
 
-// A pool is the resting consumers that can take the same messages.
+// A pool groups idle consumers that are eligible for the same messages, so that dispatch need ask
+// only one of them.
 type pool struct {
 	asleep   turnHeap
-	sentinel *outLink        // nil = none
-	scout    *queue.Consumer // see [queue.Consumer.Follow]
+	sentinel *outLink        // the member that every dispatch asks on behalf of the pool; nil = none
+	scout    *queue.Consumer // the member that has searched furthest through the queue; see [queue.Consumer.Follow]
 }
 
-// A seat is a link's place among the ready consumers.
+// A seat is the scheduling state of an outLink in its queue's readyConsumers.
 type seat struct {
-	place    *turnHeap // nil unless the link is ready
-	position int       // in place
-	turn     uint64    // the lowest goes first
-	pool     *pool     // in which it has last rested; nil once it has woken the next
-	watched  bool      // it is asleep, and counted in watch.sleepers
+	place    *turnHeap // the heap that contains the link; nil unless the link is ready
+	position int       // the link's index in place
+	turn     uint64    // the link's rank in the round-robin order; the lowest is served first
+	pool     *pool     // the pool in which the link was last idle; nil once it has woken the next member
+	watched  bool      // the link is asleep, and counted in watch.sleepers
 }
 
 // withoutSleepingSelectors yields the ready consumers, except those that are asleep with a selector or on standby. r may be nil.
@@ -63,7 +65,8 @@ func (r *readyConsumers) withoutSleepingSelectors() iter.Seq[*outLink] {
 	}
 }
 
-// move puts a link in a place. With nil, the link is no longer ready.
+// move transfers a link from its current heap, if any, to the heap to. If to is nil, the link is no
+// longer ready.
 func (r *readyConsumers) move(l *outLink, to *turnHeap) {
 	if l.place != nil {
 		heap.Remove(l.place, l.position)
@@ -77,7 +80,8 @@ func (r *readyConsumers) move(l *outLink, to *turnHeap) {
 	}
 }
 
-// wake has dispatch ask a link. One that was not ready goes behind the others.
+// wake moves a link to the awake heap, so that dispatch tries to deliver to it. A link that was not
+// ready joins the end of the round-robin order.
 func (r *readyConsumers) wake(l *outLink) {
 	if l.place == nil {
 		r.lastTurn++
@@ -88,14 +92,15 @@ func (r *readyConsumers) wake(l *outLink) {
 	}
 }
 
-// wakeFirst wakes the sleeper of a pool whose turn is next, if there is one.
+// wakeFirst wakes the pool's sleeping consumer that is next in round-robin order, if there is one.
 func (r *readyConsumers) wakeFirst(p *pool) {
 	if len(p.asleep) > 0 {
 		r.wake(p.asleep[0])
 	}
 }
 
-// endTurn puts a link that is awake behind the others.
+// endTurn moves a link that is awake to the end of the round-robin order, and wakes the next
+// consumer of its pool.
 func (r *readyConsumers) endTurn(l *outLink) {
 	r.lastTurn++
 	l.turn = r.lastTurn
@@ -111,7 +116,8 @@ func (r *readyConsumers) remove(l *outLink) {
 	}
 }
 
-// leavePool ends a link's part in answering for its pool, and wakes the next consumer for that.
+// leavePool removes a link from its pool, and wakes the pool's next consumer to look for messages
+// in its place.
 func (r *readyConsumers) leavePool(l *outLink) {
 	if p := l.pool; p != nil {
 		l.pool = nil
@@ -122,8 +128,9 @@ func (r *readyConsumers) leavePool(l *outLink) {
 	}
 }
 
-// rest puts aside a link that is awake and has got no message. exhausted says that there is none for it. Otherwise it waits for something
-// that the watcher does not see, such as a commit or a payload.
+// rest moves an awake link that got no message to the waiting heap, or puts it to sleep in its
+// pool. exhausted means that the queue has no message for the link. Otherwise the link waits for an
+// event that the watcher does not see, such as a commit or the read of a payload.
 func (r *readyConsumers) rest(l *outLink, exhausted bool) {
 	p := r.poolOf(l)
 	if l.pool != p {
@@ -149,13 +156,14 @@ func (r *readyConsumers) rest(l *outLink, exhausted bool) {
 	r.setWatched(l, selects || ownsGroups)
 }
 
-// poolOf returns the pool in which a link may rest, or nil if no other consumer can answer for it.
+// poolOf returns the pool in which an idle link may sleep. It returns nil if dispatch must ask the
+// link itself, because another consumer's result would not apply to it.
 func (r *readyConsumers) poolOf(l *outLink) *pool {
 	c := &l.consumer
 	switch {
 	case c.Browse, c.HasExclusions(), c.IsActive(), l.expectsClaims, l.leaving, len(l.follows) > 0, c.Reach != nil && l.reach == nil, l.mustSettle():
 		return nil
-	case l.forward != nil: // the others get nothing
+	case l.forward != nil: // the other consumers of a forwarding queue get no messages
 		return nil
 	case c.Standby():
 		return &r.standby
@@ -163,7 +171,8 @@ func (r *readyConsumers) poolOf(l *outLink) *pool {
 	return r.poolBySelector(l)
 }
 
-// poolBySelector returns the pool of the consumers that have a link's selector, or none. The link must not be a browser.
+// poolBySelector returns the pool of the consumers with the same selector as l, or the plain pool
+// if l has no selector. The link must not be a browser.
 func (r *readyConsumers) poolBySelector(l *outLink) *pool {
 	if l.filter != nil {
 		return &l.filter.pool.pool
@@ -171,7 +180,8 @@ func (r *readyConsumers) poolBySelector(l *outLink) *pool {
 	return &r.plain
 }
 
-// followScout lets a link whose turn begins pass the messages that others with its selector have skipped.
+// followScout advances a link that is about to be served past the messages that other consumers
+// with the same selector have already skipped.
 func (r *readyConsumers) followScout(l *outLink) {
 	if !l.consumer.Browse {
 		p := r.poolBySelector(l)
@@ -187,7 +197,7 @@ func (r *readyConsumers) forget(l *outLink) {
 	}
 }
 
-// A turnHeap is a [heap.Interface] of links by their turns.
+// A turnHeap is a [heap.Interface] of links in round-robin order, by seat.turn.
 type turnHeap []*outLink
 
 func (h *turnHeap) Len() int           { return len(*h) }
@@ -213,7 +223,7 @@ func (h *turnHeap) Pop() any {
 // A watch wakes the sleeping consumers that have a selector or own message groups. It looks at each new message once, for all of them.
 type watch struct {
 	watcher   *queue.Watcher // nil unless sleepers is above 0, or was since the last dispatch
-	sleepers  int            // with a selector or groups
+	sleepers  int            // the number of sleeping consumers that have a selector or own message groups
 	selecting int            // sleepers with a selector
 	loading   bool           // payloads are being read for the watcher
 	selectors *selectorPools // nil until a consumer has a selector
@@ -223,9 +233,9 @@ type watch struct {
 type selectorPools struct {
 	byText   map[string]*selectorPool
 	index    selector.Index[*selectorPool]
-	message  selector.Message // the one that the watcher has seen last
-	untested []*selectorPool  // its candidates that are still to be tested
-	seen     int              // messages, since wakeLaggards was last called
+	message  selector.Message // the message that the watcher returned last
+	untested []*selectorPool  // the pools whose selectors may match message, and have yet to be tested
+	seen     int              // messages examined since wakeLaggards was last called
 }
 
 // A selectorPool is the pool of the consumers that have one selector.
@@ -233,16 +243,17 @@ type selectorPool struct {
 	pool
 	selector *selector.Selector
 	members  int    // attached consumers
-	unindex  func() // removes it from the index
-	hasMasks bool   // see [queue.Consumer.Masks]
-	declined bool   // it was tested for a message and has not wanted it, since wakeLaggards was last called
+	unindex  func() // removes the pool from selectorPools.index
+	hasMasks bool   // the selector can skip messages without their payloads; see [queue.Consumer.Masks]
+	declined bool   // the selector has failed a test against a message since the last wakeLaggards
 }
 
 // laggardInterval is the number of messages between two calls of wakeLaggards.
 const laggardInterval = 1024
 
-// wakeLaggards wakes the pools that may have to read unwanted messages in order to skip them. They do so while the payloads are in memory,
-// and not when a wanted message has arrived.
+// wakeLaggards wakes the pools that may have to read unwanted messages in order to skip them. The
+// pools thus skip these messages while the payloads are still in memory, instead of reading them
+// from disk when a wanted message arrives.
 func (r *readyConsumers) wakeLaggards() {
 	for _, p := range r.selectors.byText {
 		if p.declined || !p.hasMasks {
@@ -343,7 +354,8 @@ func (r *readyConsumers) watchNext(k *core, n *node) (more bool) {
 	return true
 }
 
-// stepsPerCandidate is the cost of a test besides the selector's own steps.
+// stepsPerCandidate is the fixed cost of testing one pool's selector against a message, in selector
+// steps.
 const stepsPerCandidate = 8
 
 // testCandidates wakes the pools whose selectors match the watcher's latest message, or need too long to tell.

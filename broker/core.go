@@ -17,18 +17,18 @@ type core struct {
 	storeErr error // the store's first error; once it is set, durable queues are unusable
 	diskFull bool  // senders to durable queues get no credit until the disk has space
 	closed   bool
-	stopping bool // see FlushParked
+	stopping bool // FlushParked has been called to prepare a stop
 
-	cluster   clusterStore   // the same store, in a cluster; otherwise nil
-	undecided []commitResult // the batches that have failed there, and may yet be committed
+	cluster   clusterStore   // store, if the broker is a cluster member; otherwise nil
+	undecided []commitResult // batches that the cluster's store has reported as failed, but may still commit
 
-	withholding map[*node]struct{} // the nodes whose withheld is not nil
+	withholding map[*node]struct{} // the nodes that delay accepts for flow control, in node.withheld
 
-	hasConfiguration bool // see Options.AwaitsConfiguration
+	hasConfiguration bool // MarkConfigured has been called; see Options.AwaitsConfiguration
 
 	nodes           map[string]*node // by name; with records, exactly the queues of state that are not deleted
-	records         map[string]*node // by name; see isRecord
-	appliedInMemory string           // see Broker.SetAppliedSections
+	records         map[string]*node // the internal queues that store the broker's own records, by name; see isRecord
+	appliedInMemory string           // the argument of Broker.SetAppliedSections, if the broker has no store
 	uplink          *conn            // the connection to the hosting router; nil = none
 	aliases         map[string]*node // queues by address.Plain(name), where that differs from the name
 	index           nodeIndex
@@ -44,7 +44,7 @@ type core struct {
 
 	templates        templateSet
 	forwarders       map[*node]*forwarder
-	movingLinks      map[string]*forwardLink // those to this broker, by id
+	movingLinks      map[string]*forwardLink // the forwarding links whose target is at this broker too, by link id
 	resume           resumption
 	ledger           ledger
 	behind           writeBehind
@@ -59,14 +59,15 @@ type core struct {
 	ticks           int64   // ticker runs so far; does not advance while the process is suspended
 	presettledUntil int64   // the value of elapsed until which CheckHandover expects presettled messages
 	work            int     // roughly how many messages were processed since the lock was taken
-	workQuantum     int     // see tuning.WorkQuantum
+	workQuantum     int     // the value of work at which a long operation yields the lock; see tuning.WorkQuantum
 	interrupted     int     // operations that have released the lock through a yielder, and are not complete
 	memoryBatch     *batch  // collects operations that are applied without waiting for the store
 	storeBatch      *batch  // collects operations that are applied once the store has committed them
 	committingTxns  int     // transactions and publishes that are still being added to storeBatch, which is not submitted meanwhile
 	scheduledNodes  []*node // nodes to service before the lock is released
 	timedNodes      []*node // nodes that the ticker checks; see node.needsTicks
-	// deferredNodes have work left over from an earlier turn; see runDeferred.
+	// deferredNodes have work left that was put off so that other goroutines could take the lock.
+	// runDeferred services them.
 	deferredNodes []*node
 	freeBatches   []*batch        // empty batches for reuse
 	inService     *node           // the node that is being serviced; nil = none
@@ -96,7 +97,7 @@ func (b *Broker) runDeferred() {
 		case <-b.wakeDeferred:
 		}
 		k, y := b.lockInTurn()
-		for left := len(k.deferredNodes); left > 0; left-- { // a node that uses up the turn goes behind the others
+		for left := len(k.deferredNodes); left > 0; left-- { // a node that is deferred again goes to the end of the list
 			n := k.deferredNodes[0]
 			k.deferredNodes[0], k.deferredNodes = nil, k.deferredNodes[1:]
 			n.deferred = false

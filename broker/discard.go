@@ -12,12 +12,13 @@ import (
 // Any number of messages can expire or be rejected at once. They are discarded no faster than the store commits, so the
 // memory in use does not depend on their number.
 
-// discardState is the progress of discarding in one queue.
+// discardState tracks the expired and dead-lettered messages of one queue that have yet to reach
+// the expiry or dead-letter address.
 type discardState struct {
-	unread        []discardedMessage // acquired, and waiting for their payloads
-	held          *heldMessages      // nil unless some wait for their destination
+	unread        []discardedMessage // acquired messages whose payloads must first be read from the store
+	held          *heldMessages      // messages that wait until their destination can accept them; nil = none
 	undeliverable uint64             // messages lost because the dead-letter or expiry queue refused them
-	publishing    int32              // jobs that publish one to a topic
+	publishing    int32              // background jobs that are publishing a dead letter to a topic
 	expiring      int16              // batches of expired messages that the store has not committed yet
 	reading       bool               // the queue is in discardReads.waiting, or one of its reads is in flight
 }
@@ -32,11 +33,12 @@ type discardedMessage struct {
 type discardTotals struct {
 	reads            discardReads
 	heldDescriptions int   // bytes in the causes of all heldMessages
-	nextHoldLog      int64 // elapsed from which a wait is logged again
+	nextHoldLog      int64 // core.elapsed from which discardState.hold may log again
 	keptLoggedAt     int64 // elapsed when logKept last logged; 0 = never
 }
 
-// discardReads schedules the reads of all queues.
+// discardReads bounds the memory that all queues use to read the payloads of discarded messages
+// from the store.
 type discardReads struct {
 	waiting  []*node
 	inFlight int // bytes, from the start of a read until its messages are stored in their new queues
@@ -67,7 +69,7 @@ func (d *discardState) expire(k *core, n *node) {
 	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
 		return
 	}
-	if n.q.Definition.ExpiryAddress != "" && (n.handoverDeadline != 0 || n.isStarting(k)) { // in a handover, it may be out of reach
+	if n.q.Definition.ExpiryAddress != "" && (n.handoverDeadline != 0 || n.isStarting(k)) { // during a handover, the expiry address may be unreachable
 		return
 	}
 	expired := n.q.Expired
@@ -164,9 +166,11 @@ func (d *discardState) discard(k *core, n *node, seq queue.Seq, m *queue.Message
 	d.move(k, n, seq, m, c)
 }
 
-// move is discard for a message whose turn has come. It is deferred if the payload is only on disk, or the target cannot take it yet; see
-// hold. fail handles a move that is refused. A queue that is live at another site releases the message instead, and so does one that
-// may lack its target during its handover.
+// move sends an acquired message to its dead-letter or expiry address, without checking for earlier
+// messages that wait for that address. The move is deferred if the payload is only on disk, or the
+// target cannot accept the message yet; see hold. fail handles a move that is refused. The message
+// is released instead if the queue is live at another site, or if the target may be unavailable
+// during the queue's handover.
 func (d *discardState) move(k *core, n *node, seq queue.Seq, m *queue.Message, c *cause) {
 	k.work++
 	if n.role.Elsewhere() { // the site that has the live queue decides what happens to the message
@@ -207,24 +211,24 @@ func (d *discardState) move(k *core, n *node, seq queue.Seq, m *queue.Message, c
 	}
 	if target == n {
 		err = &amqp.Error{Description: "a queue cannot be its own dead-letter or expiry queue"}
-	} else if err == nil && target.log != nil { // it takes requests from bridges, but holds only events
+	} else if err == nil && target.log != nil { // a replication log accepts requests from bridges, but stores only events
 		err = errNotAllowed("%q is a replicationSource, not a queue", to)
 	} else if err == nil {
 		if awaited := target.topic.arrivingWildcard(k, target); awaited != nil {
 			d.hold(k, n, seq, c, untilLive(to, awaited))
-			target.schedule(k) // a template may have created it
+			target.schedule(k) // a template may just have created the target
 			return
 		}
 		err = target.checkRole(amqp.RoleSender, false)
 	}
-	if n.handoverDeadline != 0 && (err != nil || target.topic != nil) { // the target, or one of its subscriptions, may have gone ahead
+	if n.handoverDeadline != 0 && (err != nil || target.topic != nil) { // the target, or one of its subscriptions, may already have been handed over
 		n.markDelivered(k, seq, c)
 		n.q.Release(seq, nil, false)
 		return
 	}
 	if err == nil && target.topic != nil {
 		d.sendToTopic(k, n, target, seq, m, c)
-		target.schedule(k) // a template may have created it
+		target.schedule(k) // a template may just have created the target
 		return
 	}
 	if err == nil {
@@ -252,7 +256,8 @@ func (d *discardState) sendToQueue(k *core, n, target *node, seq queue.Seq, m *q
 	return n.moveMessage(k, target, seq, m, c.reason, full)
 }
 
-// fail handles an acquired message that its dead-letter or expiry address has refused. It is lost, unless its cause keeps it.
+// fail handles an acquired message that its dead-letter or expiry address has refused. It calls
+// c.ifRefused if that is set. Otherwise the message is dropped and counted as undeliverable.
 func (d *discardState) fail(k *core, n *node, seq queue.Seq, durable bool, c *cause, to string, why *amqp.Error) {
 	if c.ifRefused != nil {
 		c.ifRefused(k, c, why)

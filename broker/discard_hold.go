@@ -13,17 +13,18 @@ import (
 // A dead letter stays in its queue until its destination can take it (QUEUE 3.16). The store records only that it is suspect, so after
 // a restart or a handover it expires, or is delivered again and marked as redelivered.
 
-// heldMessages are those of one queue. Its dead-letter and expiry addresses do not wait for each other.
+// heldMessages are the dead letters of one queue that wait until their destination can accept them.
+// The dead-letter and expiry addresses have separate lines, so that neither blocks the other.
 type heldMessages struct {
 	lines    [2]heldLine
-	prunedAt int64 // core.ticks when those that the queue has lost were last removed
+	prunedAt int64 // core.ticks when the lines were last cleared of messages that have left the queue
 }
 
 // A heldLine has the acquired messages that wait for one address, oldest first.
 type heldLine struct {
-	obstacle // of the latest attempt
+	obstacle // why the latest attempt to move a message failed
 	messages []discardedMessage
-	retryAt  int64 // in ticks
+	retryAt  int64 // core.ticks before which the line is not retried
 }
 
 // An obstacle is why an address cannot take a dead letter yet.
@@ -31,13 +32,16 @@ type obstacle struct {
 	to   string
 	why  string
 	full *node // the queue that lacks space, or nil
-	// blocks predicts whether it applies to m, whose payload may be on disk. ahead are the messages that are being read for the same address.
+	// blocks predicts whether the obstacle still applies to m, whose payload may be only on disk.
+	// ahead counts the earlier messages for the same address whose payloads are being read.
 	blocks func(k *core, m queue.Message, ahead backlog) bool
 }
 
 type backlog struct{ count, size int64 }
 
-// untilLive waits for a replica or a former queue, even if it becomes stale, because an operator can still promote it.
+// untilLive returns an obstacle that lasts while awaited is a replica or a queue that was handed
+// over to another site. It lasts even if the replica becomes stale, because an operator can still
+// promote it.
 func untilLive(to string, awaited *node) obstacle {
 	why := fmt.Sprintf("%q is not live at this site until it is promoted", awaited.q.Definition.Name)
 	return obstacle{to: to, why: why, blocks: func(*core, queue.Message, backlog) bool {
@@ -59,7 +63,9 @@ func untilWithinQuota(n *node, to string, target *node, why *amqp.Error) obstacl
 	}}
 }
 
-// untilSpace waits for a queue that is too full for letter, which was made from a message of plainSize bytes.
+// untilSpace returns an obstacle that lasts while target is too full for a dead letter of n. letter
+// was made from a message of plainSize bytes, and later dead letters are assumed to grow by the
+// same amount.
 func untilSpace(n *node, to string, target *node, letter *queue.Message, plainSize uint32) obstacle {
 	growth, why := max(letter.Size, plainSize)-plainSize, errFull(target, target.q.FitsValue(letter))
 	return obstacle{to: to, why: why.Description, full: target, blocks: func(_ *core, m queue.Message, ahead backlog) bool {
@@ -80,8 +86,10 @@ func (n *node) lacksSpaceFor(m *queue.Message) bool {
 	return (most == 0 || int64(m.Size) <= most) && n.q.FitsValue(m) != queue.OK
 }
 
-// mayOverfill reports whether a dead letter of n may exceed the limits of target, because the dead letters of that wait for n in turn. It
-// goes only to a queue that is no further beyond its limits than n. Every loop has such a step, and its total stays bounded.
+// mayOverfill reports whether a dead letter of n may exceed the limits of target, to break a
+// deadlock: the dead letters of target wait, directly or through other queues, for space in n.
+// target must be no further beyond its limits than n. Every cycle of queues has such a pair, and
+// the total in the cycle stays bounded.
 func (n *node) mayOverfill(target *node) bool {
 	reached := []*node{target}
 	for i := 0; i < min(len(reached), queue.MaxDiscardHops); i++ {
@@ -109,14 +117,16 @@ func (n *node) fullness() float64 {
 	return ratio
 }
 
-// waitsFor reports whether the dead letters of n wait for a destination. A queue that cannot follow it to its site waits only for a promotion
-// that has begun, because it would otherwise fill up.
+// waitsFor reports whether the dead letters of n wait for a destination that is live at another
+// site. A queue that is not fully replicated cannot move to that site, and would fill up. It
+// therefore waits only if the destination's promotion has begun.
 func waitsFor(k *core, n, destination *node) bool {
 	return destination.q.Definition.Role.Elsewhere() && (n.q.Definition.Events == queue.AllEvents || destination.isArriving(k))
 }
 
-// awaitedDestination returns the node of a name, or else the anchor of its template, if the dead letters of n wait for it. Both sites
-// might otherwise create the queue, which stops their bridges.
+// awaitedDestination returns the node whose promotion the dead letters of n must wait for, or nil.
+// That is the node called name or, if there is none, the anchor of the template that would create
+// it. Without the wait, both sites might create the queue, which stops their bridges.
 func awaitedDestination(k *core, n *node, name address.Name) *node {
 	destination := k.lookup(name)
 	if destination == nil {
@@ -130,7 +140,8 @@ func awaitedDestination(k *core, n *node, name address.Name) *node {
 	return nil
 }
 
-// arrivingWildcard returns a wildcard that is being promoted and matches n, or nil. t may be nil.
+// arrivingWildcard returns a node that is being promoted and has wildcard subscriptions that match
+// the topic n, or nil. t may be nil.
 func (t *topic) arrivingWildcard(k *core, n *node) *node {
 	if t == nil {
 		return nil
@@ -176,7 +187,8 @@ const maxHeldDescriptions = 4 << 20
 
 var errRemovedWhileHeld = &amqp.Error{Description: "it was replaced, displaced or deleted while it waited for its destination"}
 
-// holdOrKeep is hold, unless the cause returns the message to its consumers.
+// holdOrKeep calls hold, unless c.neverWaits is set and no handover is in progress. In that case
+// c.ifRefused makes the message available to consumers again.
 func (d *discardState) holdOrKeep(k *core, n *node, seq queue.Seq, c *cause, o obstacle) {
 	if c.neverWaits && n.handoverDeadline == 0 {
 		c.ifRefused(k, c, &amqp.Error{Description: o.why})
@@ -185,7 +197,8 @@ func (d *discardState) holdOrKeep(k *core, n *node, seq queue.Seq, c *cause, o o
 	d.hold(k, n, seq, c, o)
 }
 
-// hold adds an acquired message to those that retryHeld discards. During the handover of n, it releases the message instead.
+// hold sets an acquired message aside until the obstacle o is gone and retryHeld moves the message.
+// During the handover of n, it releases the message instead.
 func (d *discardState) hold(k *core, n *node, seq queue.Seq, c *cause, o obstacle) {
 	k.work++
 	if n.handoverDeadline != 0 {
@@ -209,7 +222,7 @@ func (d *discardState) hold(k *core, n *node, seq queue.Seq, c *cause, o obstacl
 	line, before := d.held.lineFor(c), n.q.CountAside()
 	line.obstacle, line.messages = o, append(line.messages, discardedMessage{seq, c})
 	n.q.SetAside(seq)
-	if n.q.CountAside() == before { // it has waited before, so the prediction was wrong
+	if n.q.CountAside() == before { // the message was held before, so obstacle.blocks predicted wrongly
 		line.retryAt = k.ticks + 1
 	} else {
 		n.markDelivered(k, seq, c)
@@ -217,7 +230,8 @@ func (d *discardState) hold(k *core, n *node, seq queue.Seq, c *cause, o obstacl
 	n.schedule(k)
 }
 
-// markDelivered stores that a consumer has had a message, if the cause says so.
+// markDelivered records in the store that a dead-lettered message has been delivered, so that
+// another delivery is marked as redelivered. It does nothing for an expired message.
 func (n *node) markDelivered(k *core, seq queue.Seq, c *cause) {
 	if m, ok := n.q.Get(seq); ok && c.reason == queue.DeadLettered {
 		b := k.batchFor(n, m.Durable)
@@ -236,12 +250,14 @@ func (d *discardState) endHold(k *core, n *node, to string, h discardedMessage) 
 
 func (h discardedMessage) hasLeft(n *node) bool { return n.q.Gone() || n.q.Leaving(h.seq) }
 
-// holdsExpiry reports whether an expired message is held. The others need then not be acquired yet.
+// holdsExpiry reports whether an expired message waits for the expiry address. Further expired
+// messages need not be acquired until it has moved.
 func (d *discardState) holdsExpiry() bool {
 	return d.held != nil && len(d.held.lineFor(causeExpired).messages) > 0
 }
 
-// retryHeld discards the held messages that need wait no longer, oldest first, and at the pace of expiry.
+// retryHeld moves the held messages whose obstacle is gone, oldest first. Like expire, it stops
+// when the store is backlogged or a work quantum is used up.
 func (d *discardState) retryHeld(k *core, n *node) {
 	held := d.held
 	if held == nil || n.storeFailed(k) {
@@ -259,7 +275,7 @@ func (d *discardState) retryHeld(k *core, n *node) {
 				return h.hasLeft(n)
 			})
 		}
-		if !d.reading && d.publishing == 0 { // otherwise the space may be taken already
+		if !d.reading && d.publishing == 0 { // otherwise dead letters in flight may need the destination's free space
 			d.retryLine(k, n, line)
 		}
 	}

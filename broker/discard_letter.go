@@ -24,11 +24,13 @@ const (
 // A cause is why a message is discarded.
 type cause struct {
 	reason      queue.Reason
-	name        string // see DeadLetterReason
+	name        string // the value of the annotation DeadLetterReason
 	description string
 
-	ifRefused  func(k *core, c *cause, why *amqp.Error) // keeps a message that the dead-letter address does not take; nil = it is lost
-	neverWaits bool                                     // ifRefused applies even if that address may take it later
+	// ifRefused is called to retain a message that the dead-letter address refuses. If it is nil,
+	// the message is dropped.
+	ifRefused  func(k *core, c *cause, why *amqp.Error)
+	neverWaits bool // call ifRefused even if the dead-letter address may accept the message later
 }
 
 var (
@@ -78,7 +80,7 @@ func (n *node) prepareDeadLetter(k *core, target *node, m *queue.Message, c *cau
 func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
 	attempts := int64(m.DeliveryCount)
 	if c.reason == queue.DeadLettered {
-		attempts++ // the last one is not in the delivery count
+		attempts++ // the delivery count does not include the last attempt
 	}
 	payload.MarkDeadLetter(m, payload.DeadLetter{From: n.q.Definition, Reason: c.name, Description: c.description, Time: k.now, Attempts: attempts})
 }
@@ -90,7 +92,8 @@ var (
 	errRepublished = &amqp.Error{Description: "it is a dead letter already, and a subscription publishes none again, because they could multiply"}
 )
 
-// sendToTopic removes an acquired message from n, and publishes its dead letter. If the match is costly, a job does that.
+// sendToTopic removes an acquired message from n, and publishes its dead letter to topic. If
+// matching the subscriptions is costly, a background job does both.
 func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *queue.Message, c *cause) {
 	if n.subscription != nil && payload.OriginOf(m.Payload) != "" {
 		d.fail(k, n, seq, m.Durable, c, topic.q.Definition.Name, errRepublished)
@@ -115,7 +118,7 @@ func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *qu
 	}
 	d.publishing++
 	x, original, size := topic.topic.newMatch(k, topic, &letter, ""), m.Payload, int(letter.Size)+len(m.Payload)
-	k.discards.reads.inFlight += size // the job holds both, which no quota counts
+	k.discards.reads.inFlight += size // the job holds the original and the dead letter, and no quota counts them
 	k.turns.addJob(k, user, func(k *core, y yielder) {
 		complete := x.run(k, y)
 		d.publishing--
@@ -157,11 +160,11 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 		failure = errNoTaker
 	}
 	taken := false
-	spaceIsFree := true // no copy has had the chance to take the place of source in its quota
+	spaceIsFree := true // no copy has yet claimed the quota that the removal of source frees
 	for _, s := range matched {
 		k.work++
 		m := copies.copyFor(k, s)
-		if s.onDemand != nil && n.lacksTenant(k) && n.onDemand.creatorUnknown { // a promotion has kept the tenant only of the subscription
+		if s.onDemand != nil && n.lacksTenant(k) && n.onDemand.creatorUnknown { // after a promotion, the subscription's tenant is known but not that of n
 			n.adopt(k, s.onDemand.User())
 		}
 		e := s.subscription.errNoSpaceForDeadLetter(k, &m)
@@ -195,13 +198,15 @@ func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original 
 	n.schedule(k)
 }
 
-// passesQuotaTo reports whether the subscription s may have the space that m frees in n.
+// passesQuotaTo reports whether the subscription s may use the quota that is freed when m is
+// removed from n.
 func (n *node) passesQuotaTo(k *core, s *node, m *queue.Message) bool {
 	return n.sharesQuotaWith(k, s, m) && k.quotas.MayPassDisk(&n.onDemand.QueueAccount, &s.onDemand.QueueAccount, n.q.StoredFootprint(m))
 }
 
-// shrinkDeadLetter lets m, the copy for the subscription s, pass a quota if it adds little to the original, as admitDeadLetter does. It drops
-// the annotations for that if necessary. Otherwise it returns refusal.
+// shrinkDeadLetter lets m, the dead letter's copy for the subscription s, exceed a quota if it is
+// at most an eighth larger than the original message, as admitDeadLetter does. If necessary, it
+// removes the dead-letter annotations from m. It returns refusal if m is still too large.
 func (n *node) shrinkDeadLetter(k *core, copies *publication, s *node, m *queue.Message, original []byte, refusal *amqp.Error) *amqp.Error {
 	bare := publication{topic: copies.topic, m: copies.m}
 	bare.m.Payload, bare.m.Shared = original, 0
@@ -239,7 +244,9 @@ var errRepeat = &amqp.Error{Description: "it repeats a dead letter that goes rou
 
 func passesOn(d *queue.Definition) bool { return d.DeadLetterAddress != "" || d.ExpiryAddress != "" }
 
-// enterTopic adds the topic n to the path of a dead letter that the matched subscriptions want.
+// enterTopic adds the topic n to the path that a dead letter carries for loop detection. It does so
+// only if a matched subscription has a dead-letter or expiry address, and so could pass the message
+// on.
 func (n *node) enterTopic(k *core, letter *queue.Message, matched []*node) {
 	if !slices.ContainsFunc(matched, func(s *node) bool { return passesOn(s.q.Definition) }) {
 		return
@@ -248,7 +255,9 @@ func (n *node) enterTopic(k *core, letter *queue.Message, matched []*node) {
 	payload.EnterTopic(letter, n.q.Definition.Name, matched, func(s *node) string { return s.q.Definition.Name })
 }
 
-// wouldMultiply reports whether a message of s is a repeat, and an address could pass it on. s may be nil.
+// wouldMultiply reports whether moving m from the subscription s to the address to could multiply a
+// dead letter in a loop. That is so if another subscription's copy already continues the loop (see
+// payload.IsRepeat), and the destination has a dead-letter or expiry address itself. s may be nil.
 func (s *subscription) wouldMultiply(k *core, m *queue.Message, to string) bool {
 	if s == nil || !payload.IsRepeat(m.Payload, s.n.q.Definition.Name) {
 		return false
@@ -305,7 +314,8 @@ func (n *node) isStarting(k *core) bool {
 	return k.opts.AwaitsConfiguration && (!k.hasConfiguration || (k.uplink == nil && k.replication.covers(n.q)))
 }
 
-// mayLogLoss reports true at most once a minute.
+// mayLogLoss limits the log lines about the node's lost messages: it reports true at most once a
+// minute.
 func (n *node) mayLogLoss(k *core) bool {
 	if k.elapsed/1000 < int64(n.nextLossLog) {
 		return false
@@ -314,7 +324,9 @@ func (n *node) mayLogLoss(k *core) bool {
 	return true
 }
 
-// causeOfLimit returns the cause for a delivery that has used its message's last attempt. back is how the outcome would return it.
+// causeOfLimit returns the cause for discarding a message that has reached maxDeliveryAttempts. If
+// the queue's release policy forbids dropping the message, the cause requeues it as back describes
+// when it cannot be dead-lettered.
 func (d *delivery) causeOfLimit(back returnedMessage) *cause {
 	def := d.l.n.q.Definition
 	m, _ := d.l.n.q.Get(d.seq)

@@ -19,7 +19,7 @@ type filter struct {
 	detach   func()        // undoes attach
 	state    *queue.State
 	failure  *amqp.Error // set once a message has exceeded the selector's step budget; it ends the link
-	costly   bool        // a message has taken it more than a work quantum, so it runs only in turns
+	costly   bool        // one test has cost a work quantum, so the selector runs only in background work (turns.go)
 }
 
 // stepsPerMessage is how many selector steps take about as long as skipping one message.

@@ -18,47 +18,58 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// A queue with forwardTo moves its messages over one link after another (QUEUE 14). The target's broker keeps the sequence numbers that each
-// link has brought, until a later link tells it to forget them. The queue stores the id of a link before it sends on it. After any loss or
-// crash it can therefore ask which of its messages have arrived. See forward_link.go for the link, and forward_target.go for its other end.
+// A queue with forwardTo moves its messages to another address, over one link at a time (QUEUE 14).
+//
+// To avoid duplicates, the target's broker records the sequence numbers that it has enqueued from
+// each link, until a later link tells it to forget them. The source queue stores the id of a link
+// before it sends on that link. After a lost link or a crash, the source can therefore ask the
+// target which messages have arrived. This request is called an inquiry, and until it is answered
+// the messages are "in doubt".
+//
+// See forward_link.go for the sending end of the link, and forward_target.go for the receiving end.
 
-// A forwarder does that for one queue.
+// A forwarder moves the messages of one queue to its forwardTo target. It outlives its links, and
+// holds the state that is needed to retry without losing or duplicating messages.
 type forwarder struct {
 	n     *node
-	to    string // the address in force; "" while it only resolves its last link
+	to    string // the current forwardTo; "" if that was removed while messages are still in doubt
 	last  forwardRecord
-	sent  queuelink.Numbers // on the last link; empty if an earlier process has had that
+	sent  queuelink.Numbers // sequence numbers sent on the last link; empty if an earlier process attached it
 	entry ledgerEntry
 
 	link    *forwardLink // nil = none
 	storing int          // changes of last that are not committed yet; nothing is attached or sent meanwhile
-	pause   pauseState   // after a link has failed
-	why     string       // of that failure, or why there is no destination
-	nextLog int64        // core.elapsed from which that is logged again
+	pause   pauseState   // the backoff before the next attach, after a link has failed
+	why     string       // why the last link failed, or why no destination is available
+	nextLog int64        // core.elapsed from which a new value of why may be logged
 
-	unknownTarget bool // see findIdleTargets
+	unknownTarget bool // the router knows no broker for the target address; set by findIdleTargets
 
-	rejected      map[queue.Seq]struct{} // messages that stay because no dead-letter address takes them
-	rejectedWith  string                 // the queue's dead-letter address at the first of them
+	rejected      map[queue.Seq]struct{} // messages that the target has rejected and that could not be dead-lettered
+	rejectedWith  string                 // the queue's dead-letter address when the first message entered rejected
 	rejection     string
 	rejectedPause pauseState
 }
 
-// A forwardRecord describes a forwarder's last link to an embedded broker. It is the content of an entry of the ledger, as JSON.
+// A forwardRecord lets a restarted broker or a new leader ask the target which messages have
+// arrived. It describes a forwarder's last link to an embedded broker, and is stored in the ledger
+// as JSON.
 type forwardRecord struct {
-	Queue   []byte // see ownerKey
+	Queue   []byte // identifies the source queue; see ownerKey
 	To      string
 	Link    string
 	Host    queuelink.Host
 	Store   string
-	InDoubt bool      `json:",omitempty"` // the queue may have messages that the link has brought to the target
-	Until   queue.Seq `json:",omitempty"` // none from this number on, which a crash or a restore may have freed for another message; 0 = any
+	InDoubt bool `json:",omitempty"` // the queue may still contain messages that the target has enqueued from the link
+	// Until is the first sequence number that is not in doubt; 0 = no bound. After a crash or a
+	// restore, the numbers from Until on may be reused for other messages.
+	Until queue.Seq `json:",omitempty"`
 }
 
-// A pauseState spaces attempts that keep failing.
+// A pauseState is the backoff between attempts that keep failing.
 type pauseState struct {
 	length time.Duration
-	until  int64 // on core.elapsed
+	until  int64 // core.elapsed at which the next attempt may start
 }
 
 var (
@@ -71,7 +82,9 @@ func (p *pauseState) extend(k *core, b timing.Backoff) {
 	p.until = k.elapsed + p.length.Milliseconds()
 }
 
-// forwardSetBy returns the setting after a request of the tenant with an address space, or with "" of asked.User.
+// forwardSetBy returns a queue's forwarding setting after a request to change it from was to asked.
+// A new target is charged to the requester: the tenant whose addresses start with space or, if
+// space is "", asked.User. An unchanged target keeps its user.
 func forwardSetBy(space string, asked, was queue.Forward) queue.Forward {
 	switch {
 	case asked.To == was.To:
@@ -91,8 +104,10 @@ func (n *node) newForwarder(k *core) *forwarder {
 	return f
 }
 
-// checkForwarding refuses a direct consumer of a queue that forwards. That of a router stays without messages, and reply says so: only
-// the router knows whether there are other shards (QUEUE 14.10).
+// checkForwarding refuses a directly connected consumer of a queue with forwardTo. A consumer that
+// a router has attached for a client is admitted but gets no messages, and a property in reply
+// tells the router so: only the router knows whether the queue has other shards (QUEUE 14.10).
+// Browsers and waypoints are always admitted.
 func (l *outLink) checkForwarding(reply *amqp.Attach) *amqp.Error {
 	switch d := l.n.q.Definition; {
 	case d.Forward.To == "" || l.consumer.Browse || l.waypoint:
@@ -104,14 +119,15 @@ func (l *outLink) checkForwarding(reply *amqp.Attach) *amqp.Error {
 	return nil
 }
 
-// endConsumers ends the links for which checkForwarding now has another answer. Routers resume theirs.
+// endConsumers detaches the queue's consumers when forwarding starts or stops, because the result
+// of checkForwarding has changed for them. Routers reattach the links of their clients.
 func (f *forwarder) endConsumers(k *core) {
 	n := f.n
 	for l := range n.receivers {
 		switch {
 		case l.consumer.Browse || l.waypoint:
 		case l.forClient:
-			if l.unsettled > 0 { // if its router detaches it, those messages must go first
+			if l.unsettled > 0 { // if the router detaches the client, its unsettled messages must be forwarded first
 				f.pause.until = k.elapsed + forwardStall
 			}
 			l.end = pathLost
@@ -123,7 +139,8 @@ func (f *forwarder) endConsumers(k *core) {
 	}
 }
 
-// reviewForwarding makes the queue's forwarder follow its definition, role and messages.
+// reviewForwarding creates, updates or removes the queue's forwarder to match the queue's forwardTo
+// and replication role. It wakes runForwarders if the forwarder needs a link.
 func (n *node) reviewForwarding(k *core) {
 	to := n.q.Definition.Forward.To
 	if (to == "" && !n.forwards) || k.closed || n.storeFailed(k) {
@@ -166,7 +183,7 @@ func (f *forwarder) needsLink(k *core) bool {
 		k.uplink != nil && !k.uplink.ended && !k.uplink.e.CloseSent() && f.n.handoverDeadline == 0 && !f.n.storeFailed(k)
 }
 
-// pollForwarders has runForwarders make a pass.
+// pollForwarders wakes runForwarders, which then checks the destinations of the forwarders.
 func (k *core) pollForwarders() {
 	if len(k.forwarders) > 0 {
 		select {
@@ -176,7 +193,8 @@ func (k *core) pollForwarders() {
 	}
 }
 
-// forwardPassInterval bounds the time that passes over many forwarders take.
+// forwardPassInterval is the pause after each pass of runForwarders. It limits the share of time
+// that a broker with many forwarders spends on these passes.
 const forwardPassInterval = 20 * time.Millisecond
 
 // runForwarders asks the router where the forwarders' links must lead, until the broker closes.
@@ -227,10 +245,12 @@ func (f *forwarder) question() queuelink.Destination {
 	return queuelink.Destination{Name: address.Plain(f.to), Last: f.last.Host}
 }
 
-// connect attaches the next link, or notes why it cannot. A queue stays with one shard of its target while that takes messages.
+// connect attaches the forwarder's next link to the destination d, or records why it cannot.
+// Messages in doubt are resolved first. The forwarder keeps using the same shard of its target as
+// long as that shard accepts messages.
 func (f *forwarder) connect(k *core, d *queuelink.Destination) {
 	switch inDoubt := f.last.InDoubt; {
-	case inDoubt && d.Name != address.Plain(f.to) && (d.Witness == "" || f.pause.length > 0): // a former target gets one inquiry
+	case inDoubt && d.Name != address.Plain(f.to) && (d.Witness == "" || f.pause.length > 0): // a former target is asked at most once
 		f.resolve(k, nil)
 	case inDoubt && d.Witness != "":
 		f.attach(k, toInquire, d.Name, d.Witness)
@@ -253,7 +273,8 @@ func (f *forwarder) noteWait(k *core, why string) {
 	f.why = why
 }
 
-// inDoubt yields the waiting messages that the last link may have carried, if their numbers are in a set. A nil set has all.
+// inDoubt yields the waiting messages that the last link may have carried and whose sequence
+// numbers are in set. A nil set selects all messages that the link may have carried.
 func (f *forwarder) inDoubt(set *queuelink.Numbers) iter.Seq2[queue.Seq, queue.Message] {
 	ranges := func(yield func(first, last uint64) bool) { yield(1, math.MaxUint64) }
 	if set != nil {
@@ -282,8 +303,9 @@ func (f *forwarder) hasMessageInDoubt() bool {
 	return false
 }
 
-// resolve removes the messages that have arrived on the last link. If nobody can say which, arrived is nil, and all that it may have
-// carried are marked as redelivered.
+// resolve ends the doubt about the last link by dequeuing the messages in arrived, which the target
+// has enqueued. arrived is nil if that information is unavailable. Every message that the link may
+// have carried is then marked as redelivered.
 func (f *forwarder) resolve(k *core, arrived *queuelink.Numbers) {
 	n, marked := f.n, 0
 	for seq, m := range f.inDoubt(arrived) {
@@ -296,7 +318,7 @@ func (f *forwarder) resolve(k *core, arrived *queuelink.Numbers) {
 		}
 	}
 	if marked > 0 && n.role == queue.Live && !n.q.Gone() {
-		if !k.diskFull { // the queue must not wait for the space that only it can free
+		if !k.diskFull { // on a full disk, the write would wait for space that only forwarding can free
 			k.proposeOps(n, true, n.q.RecordSuspects)
 		}
 		k.logIncident(n, problem.Irregular, problem.Info, "queue %q: %v cannot say which messages have reached %q, so they may arrive twice (count: %d)",
@@ -306,7 +328,9 @@ func (f *forwarder) resolve(k *core, arrived *queuelink.Numbers) {
 	f.store(k)
 }
 
-// store commits f.last, behind the dequeues so far. A deposed leader gets no further than this.
+// store writes f.last to the ledger, after the dequeues proposed so far. The forwarder attaches and
+// sends nothing until the write is committed, which also stops a deposed cluster leader. Nothing is
+// written for a transient queue.
 func (f *forwarder) store(k *core) {
 	f.n.schedule(k)
 	if !k.hasLedger() || !f.n.q.Definition.Durable {
@@ -329,7 +353,8 @@ func (f *forwarder) appendEntry(content []byte) []byte {
 	return appendJSON(content, f.last)
 }
 
-// recoverForwarder restores what an earlier process or leader has stored.
+// recoverForwarder recreates a forwarder from the forwardRecord that an earlier process or leader
+// has stored in the ledger.
 func (k *core) recoverForwarder(content []byte) {
 	var last forwardRecord
 	if json.Unmarshal(content, &last) != nil {
@@ -342,7 +367,8 @@ func (k *core) recoverForwarder(content []byte) {
 	}
 }
 
-// reject dead-letters an acquired message that the target will not take. Otherwise it keeps the message.
+// reject dead-letters an acquired message that the target can never accept. If the queue has no
+// dead-letter address, or that address refuses the message, the message stays in the queue.
 func (f *forwarder) reject(k *core, d delivery, why *amqp.Error) {
 	c := *causeOfRejection(amqp.AppendRejected(nil, why))
 	if f.n.q.Definition.DeadLetterAddress == "" {
@@ -368,7 +394,9 @@ func (f *forwarder) keep(k *core, seq queue.Seq, why string) {
 	f.n.schedule(k)
 }
 
-// reviewRejected forgets the rejected messages that have left the queue, and has the others tried again when that is due.
+// reviewRejected removes from f.rejected the messages that have left the queue. Once the backoff
+// has passed or the dead-letter address has changed, it clears the set, so that the messages are
+// forwarded again.
 func (f *forwarder) reviewRejected(k *core) {
 	switch {
 	case len(f.rejected) == 0:
@@ -377,7 +405,7 @@ func (f *forwarder) reviewRejected(k *core) {
 		}
 	case k.elapsed >= f.rejectedPause.until || f.n.q.Definition.DeadLetterAddress != f.rejectedWith:
 		clear(f.rejected)
-		f.link.retire(k) // its consumer has passed them
+		f.link.retire(k) // the link's consumer has skipped the rejected messages, so a new link is needed
 	default:
 		looked := 0
 		for seq := range f.rejected { // each pass starts at a random place

@@ -60,7 +60,8 @@ func (a *audit) checkProposals() {
 	}
 }
 
-// checkAccounts finds a message that was offered to a queue or topic, and has no fate or two.
+// checkAccounts checks that node.account counts each message offered to a queue or topic exactly
+// once.
 func (a *audit) checkAccounts() {
 	for name, n := range a.k.nodes {
 		if a.k.storeErr == nil && !n.q.Gone() {

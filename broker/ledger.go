@@ -9,9 +9,11 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// The ledger is the record of what a broker's successor must know about links (QUEUE 9.6): the numbers that senders have had enqueued,
-// the bindings that may return, and how far delivery may have got. It is a queue whose messages are pages of entries. A changed page is
-// replaced in the next store batch, and so atomically with the messages that it describes.
+// The ledger stores what a restarted broker or a new leader needs to resume links (QUEUE 9.6): the
+// numbers of the messages enqueued from each sender, the bindings that may reattach, and how far
+// each queue may have delivered. It is an internal queue whose messages are pages of entries. A
+// changed page is replaced in the next store batch, and so atomically with the messages that it
+// describes.
 
 const (
 	ledgerName     = queuelink.InternalPrefix + "ledger"
@@ -26,11 +28,11 @@ const (
 	entryReach   entryKind = 'r'
 	entryBinding entryKind = 'b'
 
-	entryForwarded entryKind = 'f' // a sender that is a queue with forwardTo
-	entryForwarder entryKind = 'o' // such a queue
+	entryForwarded entryKind = 'f' // at the target, the senderRecord of a forwarding link
+	entryForwarder entryKind = 'o' // at the source, the forwardRecord of a queue with forwardTo
 )
 
-// A ledgerEntry is part of the value that it stores.
+// A ledgerEntry ties a value to the ledger page that stores it. The entry is a field of that value.
 type ledgerEntry struct {
 	kind  entryKind
 	value interface{ appendEntry([]byte) []byte }
@@ -39,7 +41,7 @@ type ledgerEntry struct {
 
 type ledgerPage struct {
 	entries []*ledgerEntry
-	seq     queue.Seq // of its latest message; 0 = none
+	seq     queue.Seq // the ledger message that stores the page's latest version; 0 = none
 	dirty   bool
 }
 
@@ -108,8 +110,8 @@ func (g *ledger) writePage(k *core, p *ledgerPage) {
 	p.seq = k.appendToRecord(ledgerName, page)
 }
 
-// read returns the contents of the stored entries by kind, and has their pages removed with the next write. The caller puts the
-// entries that are still needed.
+// read returns the contents of the stored entries by kind, and marks their pages for removal by the
+// next write. The caller must call put for the entries that are still needed.
 func (g *ledger) read(k *core) (map[entryKind][][]byte, error) {
 	entries := map[entryKind][][]byte{}
 	err := k.readRecord(ledgerName, func(seq queue.Seq, page []byte) {

@@ -391,7 +391,7 @@ func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	consumed = consumed && !consumer.detached
 	if consumed {
 		consumer.cause, consumer.end = clientrule.OfPeer(d.Error == nil), e.endOf(d.Error)
-		if b := consumer.binding; consumer.end == clientLost && b != nil && k.resume.isReturning(b.router) { // the relay has given up too early
+		if b := consumer.binding; consumer.end == clientLost && b != nil && k.resume.isReturning(b.router) { // the relaying router has reported the client as lost, but its router may still reconnect
 			consumer.end = pathLost
 		}
 	}

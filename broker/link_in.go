@@ -22,25 +22,25 @@ type inLink struct {
 	sender       queue.Sender // the link's credit, within the budget that the budget method returns
 	detached     bool
 	createdQueue bool // the link created its dynamic queue
-	ownsQueue    bool // and has asked for a temporary one; see checkOwner
+	ownsQueue    bool // the link asked for a temporary queue or topic; see checkOwner
 
-	forClient      bool          // a router attached it for one of its clients
+	forClient      bool          // a router attached the link for one of its clients
 	reportsFull    bool          // it is the broker link of an anonymous sender, whose flows may have the property qd.full
-	overfills      bool          // that router stops; see node_overfill.go
-	uncreatedQueue address.Name  // the queue of a broker link without n, which a limit kept from being created
+	overfills      bool          // the client's router is stopping, so messages may exceed limits; see node_overfill.go
+	uncreatedQueue address.Name  // the queue that a limit prevented the attach from creating; n is then nil
 	waypoint       bool          // the router's own link for message-routed traffic
 	client         *txnClient    // nil unless this is a router's control link
 	declared       int           // open transactions that were declared on this link
-	ownAccount     quota.Account // see payer
-	linkAccount    quota.Account // see chargeLink
-	container      string        // of the client, for the no-local filter of subscriptions
+	ownAccount     quota.Account // the account of the link's user; see payer for what is charged to it
+	linkAccount    quota.Account // is charged for the memory of the link itself; see chargeLink
+	container      string        // the client's container id, for the no-local filter of subscriptions
 	logPeer        *logPeer      // nil unless the link leads to a replicationSource
 
 	anonymous  bool // its target has no address
 	rejections queuelink.Rejections
-	tag        []byte // of an anonymous link's latest delivery
+	tag        []byte // the tag of an anonymous link's latest delivery
 
-	binding  *binding       // nil unless the link names one
+	binding  *binding       // nil unless the attach names a binding
 	record   *senderRecord  // nil unless its router numbers the messages
 	claimant string         // the binding whose claims the link carries
 	forward  *forwardSource // nil unless its sender is a queue with forwardTo
@@ -48,7 +48,7 @@ type inLink struct {
 
 	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
-	origin queuelink.Client // as outLink.client
+	origin queuelink.Client // the client behind a broker link or a link route, as far as its router has stated it
 
 	withheld []pendingAccept // accepts delayed by flow control until the link's credit is revoked
 
@@ -57,9 +57,9 @@ type inLink struct {
 	partial *partialMessage // nil between deliveries
 	state   amqp.Raw        // delivery state of the message that is arriving
 
-	// The first frame of the latest delivery decides these.
+	// The following fields are set from the first frame of the latest delivery.
 	format   uint32
-	number   uint64 // see queuelink.ParseNumber
+	number   uint64 // the sender's number for the message, or 0; see queuelink.ParseNumber
 	resent   bool
 	inCredit bool // the delivery is covered by the link's credit
 }
@@ -123,7 +123,7 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 		return nil
 	}
 	if l.partial == nil {
-		l.format, l.inCredit = t.MessageFormat.V, l.sender.InCredit() || (e.commits != nil && !el.Overdrawn()) // which may lend some
+		l.format, l.inCredit = t.MessageFormat.V, l.sender.InCredit() || (e.commits != nil && !el.Overdrawn()) // the commit gate may have lent credit beyond the budget
 		if l.anonymous {
 			l.tag = append(l.tag[:0], t.DeliveryTag[:min(len(t.DeliveryTag), amqp.MaxTag)]...)
 		}
@@ -311,7 +311,7 @@ func (l *inLink) cleanUp(k *core, y yielder) {
 	}
 	l.detached = true
 	l.s.c.notifyGuardDetach(amqp.RoleSender)
-	if l.partial != nil && !l.s.c.uplink { // a router decides that for its clients
+	if l.partial != nil && !l.s.c.uplink { // a router decides itself whether an incomplete message fails its client's transaction
 		if t, _ := l.s.c.transactionOf(k, l.state); t != nil {
 			t.fail(k, &amqp.Error{Description: queuelink.EndedInMessage})
 		}
@@ -381,13 +381,14 @@ func (l *inLink) refuseByPolicy(k *core, n *node, id amqp.Serial, settled bool, 
 	l.reject(k, id, settled, e)
 }
 
-// presettledLosses are the presettled messages that queues have refused.
+// presettledLosses counts the presettled messages that queues have refused. They are lost, because
+// their senders get no outcome.
 type presettledLosses struct {
 	count   uint64
-	nextLog int64 // on core.elapsed
+	nextLog int64 // core.elapsed from which the next loss is logged
 }
 
-// add counts such a message, and logs at most one a minute.
+// add counts a presettled message that n has refused, and logs at most one loss a minute.
 func (p *presettledLosses) add(k *core, n *node, why *amqp.Error) {
 	p.count++
 	if k.elapsed >= p.nextLog {
@@ -454,7 +455,7 @@ func (b *batch) addAccept(a pendingAccept) {
 func (a *pendingAccept) sendOrWithhold(k *core) {
 	l, n := a.l, a.n
 	stopped := n != nil && n.log == nil && !l.detached && n.mustStopSenders(k)
-	if stopped && !n.flowStopped { // a wildcard subscription does not tell its topics
+	if stopped && !n.flowStopped { // a wildcard subscription that stops its publishers does not notify the topics
 		n.updateFlow(k)
 		n.schedule(k)
 	}

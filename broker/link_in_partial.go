@@ -17,7 +17,7 @@ type partialMessage struct {
 	size     int   // bytes that have arrived
 	held     int   // bytes that are allocated and charged
 	expected int   // the size up to the end of its first body section; 0 = unknown
-	target   *node // the queue that it is for; nil = unknown
+	target   *node // the message's queue or topic; nil = unknown
 	// refusal is set when the message will be refused. Its frames are then dropped, and the outcome follows the last one.
 	refusal *amqp.Error
 }

@@ -19,21 +19,21 @@ type outLink struct {
 	n               *node
 	consumer        queue.Consumer
 	filter          *filter       // nil without a selector
-	linkAccount     quota.Account // see chargeLink
+	linkAccount     quota.Account // is charged for the memory of the link itself; see chargeLink
 	defaultOutcome  amqp.Raw      // applies if the peer settles without an outcome, or the link ends first
 	presettled      bool          // deliveries are sent settled
 	unsettled       int           // its deliveries in s.unsettled; 0 once it is detached
 	oldestUnsettled amqp.Serial   // no unsettled delivery of the link has a lower id
 	outputBlocked   bool          // waits for space in the connection's output or the session's window
 	newCredit       bool          // a flow has arrived since messages were last offered to the link
-	pauseLogged     bool          // see mustSettle
+	pauseLogged     bool          // the broker has logged that mustSettle pauses the consumer
 	detached        bool
-	cause           clientrule.Cause // final once it is detached
+	cause           clientrule.Cause // why the link ended; final once it is detached
 	end             linkEnd
 	createdQueue    bool         // the link created its dynamic queue
 	logPeer         *logPeer     // nil unless the link comes from a replicationSource
 	forward         *forwardLink // nil unless the queue has attached it for its forwardTo
-	forClient       bool         // a router attached it for one of its clients
+	forClient       bool         // a router attached the link for one of its clients
 	waypoint        bool         // the router's own link for message-routed traffic
 	resumeQueue     func()       // after the link has ended, ends the suspension of n; nil = there is none
 
@@ -41,17 +41,17 @@ type outLink struct {
 
 	releases clientrule.Releases
 	acks     ackClock
-	client   queuelink.Client // of a broker link or a link route, as far as its router has stated it
+	client   queuelink.Client // the client behind a broker link or a link route, as far as its router has stated it
 
-	since    int64    // when a subscriber attached; see claimant
-	sponsor  string   // likewise
-	instance string   // likewise
-	contest  *contest // nil = none
-	reach    *reach   // of n; nil if it has none, or the link browses
+	since    int64    // when the subscriber attached, in Unix nanoseconds; see claimant
+	sponsor  string   // the subscriber's claimant.sponsor
+	instance string   // identifies the subscriber's connection; see claimant.instance
+	contest  *contest // another client's attempt to take over the subscription; nil = none
+	reach    *reach   // the stored bound on what n may have delivered; nil if n has none, or the link browses
 	consumerResumption
 	seat
 
-	browsedShard uint64 // for the tags of a browser that can resume; otherwise 0
+	browsedShard uint64 // the shard id in the delivery tags of a browser that can resume; otherwise 0
 
 	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
@@ -60,7 +60,7 @@ type outLink struct {
 	sending         bool
 	started         bool // its first frame was sent
 	current         amqp.OutDelivery
-	unsent          [3][]byte // see payload.DeliveryParts
+	unsent          [3][]byte // the bytes left to send, in the parts that payload.DeliveryParts returns
 	currentDelivery delivery
 }
 
@@ -203,7 +203,8 @@ func (l *outLink) deliver(k *core) deliverResult {
 	return l.continueDelivery(k)
 }
 
-// prepare returns the delivery tag, or nil for a plain one, and the bytes of a message. ok is false if it is not to be sent.
+// prepare returns the delivery tag and the bytes of a message. tag is nil if the broker's tag
+// counter is to be used. ok is false if the message must not be sent.
 func (l *outLink) prepare(k *core, seq queue.Seq, m *queue.Message) (tag []byte, parts [3][]byte, ok bool) {
 	switch {
 	case l.resumes:
@@ -227,14 +228,16 @@ func (l *outLink) mustSettle() bool {
 	return excess >= 0 && int64(excess) >= l.n.q.Stats().Count
 }
 
-// closeGroupIfLast has the consumer give up the group of a message that it has acquired, if the message says so.
+// closeGroupIfLast ends the consumer's ownership of the group of an acquired message, if the
+// message is marked as the last of its group.
 func (l *outLink) closeGroupIfLast(seq queue.Seq, m *queue.Message) {
 	if m.Lacks&queue.GroupField == 0 && l.consumer.HasGroups() && payload.ClosesGroup(m.Payload) {
 		l.consumer.CloseGroup(seq)
 	}
 }
 
-// awaitMessage starts what the consumer waits for after Next has given it no message, or completes its drain.
+// awaitMessage handles a consumer for which Next has returned no message. It starts the commit or
+// the read of payloads that the consumer needs, or else completes its drain.
 func (l *outLink) awaitMessage(k *core) deliverResult {
 	switch n := l.n; {
 	case l.consumer.Exhausted() && !l.e.Drain:
@@ -364,14 +367,14 @@ func (l *outLink) cleanUp(k *core, y yielder) {
 func (l *outLink) detachConsumer(k *core) {
 	l.detached, l.cause = true, l.resolveCause(k)
 	l.s.c.notifyGuardDetach(amqp.RoleReceiver)
-	l.releases.Forget(releaseHost{l}) // an open transaction may keep the link
+	l.releases.Forget(releaseHost{l}) // frees memory now, because an open transaction may still refer to the link
 	k.quotas.Close(&l.linkAccount)
 	k.quotas.Close(&l.claimsAccount)
 	if l.binding != nil {
 		l.binding.linkEnded(k, l.end, l.linkAccount.User(), l.resumes && l.unsettled > 0)
 	}
 	n := l.n
-	if n.q.Offers() && n.pendingBatches > 0 && l.consumer.HasGroups() { // their next owner waits for its dequeues, so those must not be lazy
+	if n.q.Offers() && n.pendingBatches > 0 && l.consumer.HasGroups() { // the groups' next owner waits for this consumer's dequeues, so they must be synced now
 		k.storeBatch.urgent = true
 	}
 	n.q.Detach(&l.consumer)

@@ -79,7 +79,8 @@ func (k *core) isAdvertised(name address.Name) bool {
 	return templated && !t.Unlisted
 }
 
-// checkKind returns why the link that a attaches cannot use n, or nil. A router whose directory is behind may take it for the other kind.
+// checkKind returns an error if the attach a expects a topic and n is a queue, or the reverse. A
+// router whose queue directory is out of date may expect the wrong kind.
 func checkKind(n *node, a *amqp.Attach, forClient bool) *amqp.Error {
 	name := n.q.Definition.Name
 	if topic, stated := queuelink.ParseExpectedKind(a.Properties); forClient && stated && topic != (n.topic != nil) {
@@ -105,9 +106,11 @@ func asksForTemporary(t *amqp.Target) bool {
 	return t.Dynamic && (t.Capabilities.HasSymbol(queuelink.TemporaryQueue) || t.Capabilities.HasSymbol(queuelink.TemporaryTopic))
 }
 
-// checkOwner refuses a receiver at a temporary queue or topic that another connection has created (QUEUE 8.6). The router checks that for
-// the nodes whose names it has chosen, and only its broker links may receive from those. Another connection's dynamic source is
-// refused to restricted clients, and to the router's, whose policy the broker does not know.
+// checkOwner refuses a receiver at a temporary queue or topic that another connection has created
+// (QUEUE 8.6). If a router has chosen the node's name, the router checks the owner, so only broker
+// links may receive from the node. A queue created by another connection's dynamic source is
+// refused to clients restricted by policy, and to the router's clients, whose policy the broker
+// does not know.
 func (c *conn) checkOwner(k *core, n *node, a *amqp.Attach, forClient bool) *amqp.Error {
 	name := n.q.Definition.Name
 	if queuelink.IsOwned(name) && !forClient {

@@ -12,10 +12,11 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file has what the broker contributes to its list in the queue directory (QUEUE 2.2).
+// This file provides the data for the broker's list in the queue directory, which tells routers
+// where each queue and topic is hosted (QUEUE 2.2).
 
-// storeID returns the id of the store, or the host of a broker without one. It gives a store an id if it has none, and does not wait until
-// that is stored.
+// storeID returns the id of the store or, without a store, the name by which routers know the
+// broker. It generates an id for a store that has none, and does not wait for the commit.
 func (k *core) storeID() string {
 	if k.store == nil {
 		return string(k.host())
@@ -52,17 +53,18 @@ type Listing struct {
 	Since    int64
 	Use      directory.Use
 	Lineage  directory.Lineage
-	Orphaned bool // it is the replica of a deleted topic, and needs no entry
-	ByName   bool // a template has created it, and it needs an entry of its own
+	Orphaned bool // the node is the replica of a deleted topic, and needs no entry
+	ByName   bool // a template created the node, but clients cannot reach it through the template's entry
 }
 
-// A listingState is a condition of a node whose changes the router must hear of.
+// A listingState is a condition that affects a node's entry in the queue directory. The router must
+// be notified when it changes.
 type listingState uint8
 
 const (
 	usualListing listingState = iota
 	orphanedReplica
-	shadowedAndEmpty // see checkShadow
+	shadowedAndEmpty // another broker's name hides the node; see checkShadow
 	shadowedWithContent
 )
 
@@ -107,7 +109,8 @@ func (n *node) use() directory.Use {
 	return directory.Unused
 }
 
-// reportFirstSubscription has the router update the use of a topic, and of its template.
+// reportFirstSubscription notifies the router that the topic n has got its first subscription, so
+// that the directory entries of the topic and its template show directory.Subscribed.
 func (n *node) reportFirstSubscription(k *core) {
 	if n.q.Definition.Waypoint || n.isShadowed() || n.isListedByName(k) {
 		k.opts.Moved(n.q.Definition.Name)
@@ -117,8 +120,9 @@ func (n *node) reportFirstSubscription(k *core) {
 	}
 }
 
-// reportSubscribedReplica has the router review the listing of a topic's replica, if n is the node that gives it its first subscription.
-// Replicas arrive in any order.
+// reportSubscribedReplica asks the router to review the directory entry of a topic's replica once
+// the replica has a subscription. Replicas are created in any order, so the new node n may be the
+// topic or its first subscription.
 func (n *node) reportSubscribedReplica(k *core) {
 	if s := n.subscription; s != nil && s.topic.count() == 1 && s.topic.node != nil {
 		k.opts.Moved(s.topic.name)
@@ -174,15 +178,16 @@ func (b *Broker) DurableSubscriptions(key directory.Key) (all []queuelink.Subscr
 	return all, !k.closed
 }
 
-// A queue's next sequence number also carries two facts, which every release thus stores and replicates. Its high bits are the epoch; see
-// [queue.Queue.Epoch]. If it never has messages, as a topic or a template's record, the low bits are the time of its creation.
+// A queue's next sequence number also encodes two values, which every release thus stores and
+// replicates. The high bits are the epoch; see [queue.Queue.Epoch]. In a queue that never has
+// messages, such as a topic or a template's record, the low bits are the creation time.
 
 // firstSequence returns the sequence number that a new queue skips to, or 0.
 func (k *core) firstSequence(d *queue.Definition) (s queue.Seq) {
 	if (d.Topic.Enabled && d.Lifetime != queue.WithLink) || isAnchor(d) || strings.HasPrefix(d.Name, topicRecordPrefix) {
 		s = queue.Seq(directory.SinceOf(k.now))
 	}
-	if parent := k.parentOf(d); parent != nil { // above the messages of its namesake at a former site
+	if parent := k.parentOf(d); parent != nil { // start above the numbers that a queue of the same name used at a former site
 		s += queue.Seq(parent.q.Epoch()) * queue.EpochLength
 	}
 	return s
@@ -199,8 +204,9 @@ func (n *node) lineage() directory.Lineage {
 	return directory.Lineage{Queue: uint32(n.q.ID), Epoch: n.q.Epoch(), From: d.Feed.Origin, FromQueue: uint32(d.Feed.Queue)}
 }
 
-// fences reports whether the directory fences another site's queue whose next sequence number is next, in favour of this queue or its family.
-// One that was created again has lost its predecessor's epoch, which the directory keeps.
+// fences reports whether the queue directory prefers n, or the root of its family, to another
+// site's queue whose next sequence number is next. The directory must be asked because a recreated
+// queue has lost its predecessor's epoch, which the directory still lists.
 func (n *node) fences(k *core, next queue.Seq) bool {
 	d := n.root(k).q.Definition
 	return k.opts.ListedEpoch != nil && d.Role == queue.Live && next >= queue.EpochLength &&
@@ -236,20 +242,22 @@ func (n *node) feeder(k *core) *node {
 	return n
 }
 
-// lacksWaypoint reports whether n is a queue or topic that routers do not list for its own sake.
+// lacksWaypoint reports whether n is a queue or topic without a waypoint, which by default has no
+// directory entry of its own.
 func (n *node) lacksWaypoint() bool {
 	d := n.q.Definition
 	return !d.Waypoint && n.subscription == nil && !n.isAnchor && (d.Role == queue.Live || d.Role.Elsewhere())
 }
 
-// mayBeOfTemplate reports whether a template may have created the queue or topic, and no operator has defined it since. A store does not
-// record the former.
+// mayBeOfTemplate reports whether a template may have created the queue or topic, and no operator
+// has defined it since. The store does not record whether a template created a queue.
 func (n *node) mayBeOfTemplate() bool {
 	return n.lacksWaypoint() && (n.unclassified || (n.onDemand != nil && !n.onDemand.dynamic))
 }
 
-// belongsToTemplate is mayBeOfTemplate, but includes those that an operator has updated, and the other topics that clients reach through a
-// template. Who has defined one last decides who is charged for it, and must not change where its messages go.
+// belongsToTemplate is like mayBeOfTemplate, but also includes a template's queues and topics that
+// an operator has updated, and any other topic that clients reach through a template. An operator's
+// definition changes who is charged for a node, but must not change how its messages are routed.
 func (n *node) belongsToTemplate(k *core) bool {
 	switch {
 	case !n.lacksWaypoint():
@@ -279,7 +287,9 @@ func (n *node) creatingTemplate(k *core) *Template {
 	return n.coveringTemplate(k)
 }
 
-// removedTemplate returns the name of the record of the removed template whose leftover the queue or topic is, or "".
+// removedTemplate returns the name of the record of the removed template that the queue or topic
+// belonged to. It returns "" if there is no such template, or if a current template covers the
+// node.
 func (n *node) removedTemplate(k *core) string {
 	if k.templates.removed == nil || !n.belongsToTemplate(k) || n.coveringTemplate(k) != nil {
 		return ""
@@ -288,9 +298,10 @@ func (n *node) removedTemplate(k *core) string {
 	return record
 }
 
-// isListedByName reports whether a template's queue is live here, although no template leads clients to it here: the template is gone, is
-// shadowed, or was not promoted with it. In the first two cases, a subscribed topic is listed at all its sites, so that its publishers
-// wait during a switchover.
+// isListedByName reports whether a template's queue or topic needs a directory entry of its own. It
+// does if it is live here, but no template routes clients to it: the template is removed, is
+// shadowed, or was not promoted with it. In the first two cases, a topic with subscriptions is
+// listed at all its sites, so that its publishers wait during a switchover.
 func (n *node) isListedByName(k *core) bool {
 	d := n.q.Definition
 	if !n.belongsToTemplate(k) {
@@ -339,8 +350,10 @@ func (n *node) shadowByContent() listingState {
 	return shadowedAndEmpty
 }
 
-// isLeftover reports whether the queue or topic is deleted once it is empty and unused, because its template is gone. One that an
-// operator has defined since stays. So does a promoted topic that a wildcard matches, because its entry fences the former site's.
+// isLeftover reports whether the queue or topic is to be deleted once it is empty and unused,
+// because its template was removed. A node that an operator has defined since is retained. So is a
+// promoted topic that a wildcard subscription matches, because its directory entry fences the topic
+// at the former site.
 func (n *node) isLeftover(k *core) bool {
 	if !n.mayBeOfTemplate() || n.removedTemplate(k) == "" || k.templates.discardTargets[address.Plain(n.q.Definition.Name)] {
 		return false

@@ -103,7 +103,8 @@ func (b *Broker) executeCreation(f func(*core) (made *node, err error)) error {
 	return b.cancel(err, made.deleteIfUnused)
 }
 
-// creationResult converts the refusal of a creation for management, which needs the condition only of a limit.
+// creationResult converts the result of creating a node for a management request. Only
+// amqp:resource-limit-exceeded stays an *amqp.Error; any other refusal becomes a plain error.
 func creationResult(made *node, e *amqp.Error) (*node, error) {
 	switch {
 	case e == nil:
@@ -114,7 +115,8 @@ func creationResult(made *node, e *amqp.Error) (*node, error) {
 	return made, errors.New(e.Description)
 }
 
-// deleteIfUnused takes back the creation of a node that has no messages or subscriptions, and reports whether it is gone.
+// deleteIfUnused undoes the creation of a node, unless it has messages or subscriptions. It reports
+// whether the node is deleted.
 func (n *node) deleteIfUnused(k *core) bool {
 	if n.q.Gone() {
 		return true
@@ -126,9 +128,10 @@ func (n *node) deleteIfUnused(k *core) bool {
 	return !used
 }
 
-// Declare creates queues. If one of them is refused, it creates none. If the store fails, or a cluster refuses a dead-letter topic, some may exist.
-// Declared subscriptions must follow their topics, which then take no message without them. One that cannot be created is left out;
-// [Broker.Subscribe] says why.
+// Declare creates queues. If one of them is refused, it creates none. If the store fails, or a
+// cluster refuses a dead-letter topic, some may exist. A declared subscription must follow its
+// topic in definitions; the topic then accepts no message before the subscription exists. A
+// subscription that cannot be created is skipped, and [Broker.Subscribe] returns the reason.
 func (b *Broker) Declare(definitions ...queue.Definition) error {
 	return b.execute(func(k *core) error {
 		names := make(map[string]bool, len(definitions))
@@ -175,7 +178,7 @@ func (b *Broker) UpdateFor(space string, d queue.Definition) error {
 			return n.keepInTenant(k, space)
 		}
 		n.passToOperator(k)
-		if !d.Waypoint && n.q.Definition.Waypoint && n.role == queue.Live && k.quotas.exempt[n] == 0 { // see declareForOperator
+		if !d.Waypoint && n.q.Definition.Waypoint && n.role == queue.Live && k.quotas.exempt[n] == 0 { // without a waypoint, only a stored exemption marks the queue as the operator's
 			n.storeExemption(k, ownerIsOperator)
 		}
 		return nil
@@ -187,7 +190,8 @@ func (b *Broker) UpdateInPlace(d queue.Definition) error {
 	return b.update("", d, func(*core, *node) *amqp.Error { return nil })
 }
 
-// update calls recharge before it changes the definition.
+// update implements UpdateFor and UpdateInPlace. Before it changes the definition, it calls
+// recharge, which may charge the queue to another user or refuse the update.
 func (b *Broker) update(space string, d queue.Definition, recharge func(*core, *node) *amqp.Error) error {
 	var revert func(*core) bool
 	dropped := false
@@ -217,7 +221,7 @@ func (b *Broker) update(space string, d queue.Definition, recharge func(*core, *
 		}
 		before := n.depth()
 		done, err = n.redefine(k, d)
-		willScan := before > 0 && err == nil && d.LastValueKey != "" && d.LastValueKey != was.LastValueKey // before the definition is stored
+		willScan := before > 0 && err == nil && d.LastValueKey != "" && d.LastValueKey != was.LastValueKey // the scan for a new key may drop messages before the definition is stored
 		dropped = dropped || n.depth() < before || willScan
 		return done, err
 	})
@@ -235,8 +239,8 @@ func (n *node) redefine(k *core, d queue.Definition) (done bool, err error) {
 	return n.topic.updateSubscriptions(k, &d)
 }
 
-// definitionRestorer returns a function that gives the node its present definition and metering again, and reports whether it
-// could.
+// definitionRestorer returns a function that restores the node's present definition and quota
+// accounting, and reports whether it succeeded.
 func (n *node) definitionRestorer(k *core) func(*core) bool {
 	was, restoreMetering := *n.q.Definition, n.meteringRestorer(k)
 	return func(k *core) bool {

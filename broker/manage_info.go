@@ -25,14 +25,14 @@ type QueueInfo struct {
 	ChargedTo     string // the user whose quotas it counts against; "" = none
 	StoppedSince  int64  // Unix milliseconds at which flow control stopped the senders; 0 = not stopped
 
-	ActiveConsumer *ConsumerInfo // see queue.Definition.SingleActiveConsumer; nil = none
+	ActiveConsumer *ConsumerInfo // the single active consumer; nil = none
 
 	DeadLettersWaiting int    // messages that wait for the dead-letter or expiry address
-	DeadLetterWait     string // why they do
+	DeadLetterWait     string // why the dead letters wait
 
 	ForwardWait      string // why the messages of a queue with forwardTo wait; "" = they do not
 	ForwardRejected  int    // messages that stay because the target has rejected them
-	ForwardRejection string // the reason for the latest of those
+	ForwardRejection string // the target's reason for the latest rejection
 }
 
 // DeadLettered returns how many messages were rejected or reached the limit of delivery attempts.
@@ -41,8 +41,8 @@ func (i *QueueInfo) DeadLettered() uint64 { return i.Dequeued[queue.DeadLettered
 // Expired returns how many messages were dequeued because their TTL had passed.
 func (i *QueueInfo) Expired() uint64 { return i.Dequeued[queue.Expired] }
 
-// Declared reports whether the operator has created the queue or topic. Replicas are charged to no user, so only a waypoint tells a
-// declared one from a template's.
+// Declared reports whether the operator has created the queue or topic. Replicas are charged to no
+// user, so only its waypoint distinguishes a declared replica from one that a template created.
 func (i *QueueInfo) Declared() bool {
 	d := &i.Definition
 	return i.ChargedTo == "" && (d.Subscription.Topic == "" || d.Subscription.Declared) && (d.Waypoint || d.Role == queue.Live || d.Role == queue.Log)
@@ -98,7 +98,7 @@ func (n *node) info(k *core) QueueInfo {
 	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: len(n.senders), Undeliverable: n.discards.undeliverable}
 	i.Replica, i.ActiveConsumer = k.replicaState(n.q), n.activeConsumer(k)
 	i.DeadLettersWaiting, i.DeadLetterWait = n.discards.held.describe()
-	i.Acquired = max(i.Acquired-int64(i.DeadLettersWaiting), 0) // no consumer has those
+	i.Acquired = max(i.Acquired-int64(i.DeadLettersWaiting), 0) // waiting dead letters are acquired, but not by a consumer
 	if n.onDemand != nil {
 		i.ChargedTo = n.onDemand.User()
 	}
@@ -135,9 +135,9 @@ type ConsumerInfo struct {
 	Router          string // where the client is connected
 	Connection      uint64 // the identity of its connection at that router
 	Container, Link string
-	User            string // as for quotas, with its tenant
-	Waypoint        bool   // it stands for all clients of the queue's waypoint
-	Host            string // its network address
+	User            string // the user as named in quotas, including the tenant
+	Waypoint        bool   // the link is the queue's waypoint, which serves many clients
+	Host            string // the client's network address
 }
 
 // String names the consumer in the log.
@@ -190,7 +190,7 @@ type Kinds uint8
 
 // The kinds of nodes.
 const (
-	KindQueue Kinds = 1 << iota // one that is none of the others
+	KindQueue Kinds = 1 << iota // a plain queue
 	KindTopic
 	KindSubscription
 	KindSource // a replication log
@@ -212,10 +212,11 @@ func (n *node) kind() Kinds {
 	return KindQueue
 }
 
-// A nodeIndex has the nodes of core.nodes in order, so that a list needs no sorting, and a tenant's list no scan of the others.
+// A nodeIndex keeps the nodes of core.nodes sorted, so that listing needs no sort, and listing a
+// tenant's nodes does not scan those of other tenants.
 type nodeIndex struct {
 	byName  ordered.Set[indexedNode]
-	spelled ordered.Set[spelledNode] // those whose name differs from their address
+	spelled ordered.Set[spelledNode] // the nodes whose name differs from their plain address, such as "/orders"
 }
 
 // An indexedNode has the kind beside the node, so that a scan need not read the node.
@@ -227,7 +228,7 @@ type indexedNode struct {
 // Key implements ordered.Item.
 func (e indexedNode) Key() string { return e.node.q.Definition.Name }
 
-// A spelledNode is sorted by its address.
+// A spelledNode is an index entry that is sorted by the node's plain address instead of its name.
 type spelledNode indexedNode
 
 // Key implements ordered.Item.
@@ -296,7 +297,7 @@ func (l List) Len() int { return len(l.nodes) }
 // Slice returns the nodes from index from up to, and without, index to.
 func (l List) Slice(from, to int) List { return List{l.broker, l.nodes[from:to]} }
 
-// Queues reads the nodes as queues.
+// Queues returns the definition and statistics of each node in the list.
 func (l List) Queues() []QueueInfo {
 	list := make([]QueueInfo, 0, len(l.nodes))
 	l.each(func(k *core, n *node) { list = append(list, n.info(k)) })
@@ -318,7 +319,7 @@ func (l List) each(f func(*core, *node)) {
 type TopicInfo struct {
 	QueueInfo
 	Subscriptions int
-	Published     uint64 // messages
+	Published     uint64 // the number of messages published
 }
 
 // SubscriptionInfo is the definition and statistics of a subscription, for management.
@@ -330,7 +331,7 @@ type SubscriptionInfo struct {
 // Topics returns all topics, sorted by name.
 func (b *Broker) Topics() []TopicInfo { return b.List(KindTopic, "").Topics() }
 
-// Topics reads those of the nodes that are topics.
+// Topics returns the definition and statistics of each topic in the list.
 func (l List) Topics() (list []TopicInfo) {
 	l.each(func(k *core, n *node) {
 		if n.topic == nil {
@@ -352,7 +353,7 @@ func (b *Broker) Subscriptions() []SubscriptionInfo {
 	return b.List(KindSubscription, "").Subscriptions()
 }
 
-// Subscriptions reads those of the nodes that are subscriptions.
+// Subscriptions returns the definition and statistics of each subscription in the list.
 func (l List) Subscriptions() (list []SubscriptionInfo) {
 	l.each(func(k *core, n *node) {
 		if n.subscription == nil {

@@ -17,9 +17,9 @@ import (
 // A Selection narrows an operation to the waiting messages that meet all its conditions. The zero value selects every message.
 type Selection struct {
 	Selector    string    // a JMS selector; "" = none
-	From        queue.Seq // the lowest position
-	Position    queue.Seq // the position of the only message; 0 = any
-	Fingerprint string    // that message's [Browsed.Fingerprint]; "" = any
+	From        queue.Seq // the lowest position (sequence number) to select
+	Position    queue.Seq // selects only the message at this position; 0 = any
+	Fingerprint string    // the [Browsed.Fingerprint] that the message at Position must have; "" = any
 	Limited     bool      // the selector is a tenant's, and stops with an error after maxSelectionSteps
 }
 
@@ -31,8 +31,9 @@ const (
 	bytesPerReadStep  = 4
 )
 
-// Fingerprint tells the message from others that have had its position. Positions start again in a queue that is recreated, and
-// those of messages in memory are used again after a restart or a failover. Shards have the same positions too.
+// Fingerprint returns a hash that distinguishes the message from others with the same position.
+// Positions restart in a recreated queue, and the positions of transient messages are reused after
+// a restart or a failover. Different shards use the same positions too.
 func (m *Browsed) Fingerprint() string {
 	h := fnv.New64a()
 	fmt.Fprintln(h, m.Seq, m.Arrived, m.Size)
@@ -176,7 +177,8 @@ func (s Selection) compile() (t *selectionTest, err error) {
 	return t, err
 }
 
-// filter returns the messages that match, in the memory of chunk. With an error it returns those before the message that has caused it.
+// filter returns the messages of chunk that match, and reuses the memory of chunk. If a message
+// causes an error, it returns the matches before that message.
 func (t *selectionTest) filter(chunk []Browsed) (found []Browsed, err error) {
 	found = chunk[:0]
 	for _, m := range chunk {

@@ -26,8 +26,8 @@ func (b *Broker) Backup(ctx context.Context, h backupfile.Header, out io.Writer)
 	return s.Backup(ctx, h, out)
 }
 
-// appliedName is the record of which sections of a configuration file were applied to the store. The origin in its definition has
-// the text.
+// appliedName names the internal queue that records which sections of a configuration file were
+// applied to the store. The text is stored in Feed.Origin of the queue's definition.
 const appliedName = queuelink.InternalPrefix + "applied-sections"
 
 // AppliedSections returns the record that [Broker.SetAppliedSections] has stored, or "" if there is none.

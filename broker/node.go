@@ -11,27 +11,32 @@ type node struct {
 	q         *queue.Queue
 	lastBatch *batch // the latest store batch that involves this queue, while it is pending
 
-	// The small fields are together because an idle queue may take 2 KB in all.
-	pendingBatches      int32      // uncommitted store batches that involve this queue
-	transactions        int32      // open transactions that use the queue; they keep it from deleting itself
-	suspended           int32      // operations in progress whose partial effect consumers must not see
-	nextLossLog         int32      // the second of core.elapsed from which a lost message is logged again
-	role                queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
-	scheduled           bool       // in core.scheduledNodes
-	timed               bool       // in core.timedNodes
-	deferred            bool       // in core.deferredNodes
-	postponed           bool       // a job will service it; see postponeService
-	loading             bool       // payloads are being read for consumers
-	unclassified        bool       // it was recovered or replicated, and may be a template's; see classifyQueues
-	updatedFromTemplate bool       // a template has created it, and an operator has updated it since
-	isAnchor            bool       // it stands for a replicated template
-	forwards            bool       // it is in core.forwarders
+	// The small fields are adjacent to avoid padding, because an idle queue may use only 2 KB in
+	// all.
+	pendingBatches int32      // uncommitted store batches that involve this queue
+	transactions   int32      // open transactions that use the queue; they keep it from deleting itself
+	suspended      int32      // operations in progress whose partial effect consumers must not see
+	nextLossLog    int32      // the second of core.elapsed from which a lost message is logged again
+	role           queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
+	scheduled      bool       // in core.scheduledNodes
+	timed          bool       // in core.timedNodes
+	deferred       bool       // in core.deferredNodes
+	postponed      bool       // a background job will service the node; see postponeService
+	loading        bool       // payloads are being read for consumers
+	// unclassified is set for a recovered or replicated queue until classifyQueues has determined
+	// whether a template created it.
+	unclassified        bool
+	updatedFromTemplate bool // a template created the queue, and an operator has updated it since
+	isAnchor            bool // the node represents a replicated template, and has no links or messages
+	forwards            bool // the node has an entry in core.forwarders
 	listing             listingState
-	atHardLimit         bool // as last reported to limitWatchers
-	isOverfilled        bool // a sender may have inLink.overfills
+	atHardLimit         bool // the queue is full at a hard limit, as last reported to limitWatchers
+	isOverfilled        bool // a sender may be allowed to exceed the queue's limits; see inLink.overfills
 	flowStopped         bool // flow control has stopped the senders
-	atCommonLimit       bool // it pauses its senders, or its topic, for the memory of all queues
-	hasUnclaimedOffers  bool // a consumer has detached or was paused, so offered messages may have no consumer
+	// atCommonLimit is set while the queue pauses its senders, or its topic, because all queues
+	// together are near the broker's maxMemory.
+	atCommonLimit      bool
+	hasUnclaimedOffers bool // a consumer has detached or was paused, so offered messages may have no consumer
 
 	gone chan struct{} // closed when the queue is deleted; nil until Broker.Gone is called
 
@@ -40,26 +45,28 @@ type node struct {
 	uncommitted uncommittedBytes
 
 	onDemand *onDemand   // nil unless a client has created the queue
-	share    quota.Share // see countDeclared
+	share    quota.Share // a declared queue's part of the broker's memory usage; see countDeclared
 
 	topic        *topic        // nil unless the node is a topic
 	subscription *subscription // nil unless the queue is a subscription
 
-	absent  int32 // bindings without a broker link; they count as links for the lifetime policy
-	awaited int32 // bindings whose return or claims the consumers wait for
+	absent int32 // bindings without a broker link; they count as links for the lifetime policy
+	// awaited counts the bindings that must reattach, or claim the messages that their clients
+	// hold, before the queue delivers again.
+	awaited int32
 
 	budget        queue.Budget
 	parked        parkedMessages
 	senders       map[*queue.Sender]*inLink // exactly the attached links that send to the queue
-	limitWatchers []*inLink                 // see inLink.watchLimit
+	limitWatchers []*inLink                 // the senders to notify when atHardLimit changes; see inLink.watchLimit
 	flowChangedAt int64                     // Unix milliseconds at which flowStopped last changed
 	withheld      []pendingAccept           // accepts delayed by flow control, for senders that credit cannot stop
 
 	discards discardState
-	past     *history // see node.history
+	past     *history // counters for diagnosis; nil until node.history allocates them
 
 	receivers map[*outLink]struct{} // exactly the attached links that receive; without any, only a transaction or the store holds acquired messages
-	ready     *readyConsumers       // nil without receivers, and until one needs it
+	ready     *readyConsumers       // the consumers that have credit; allocated on first use, and nil without receivers
 	signer    *selector.Signer      // nil until a consumer has a selector
 
 	wake *wakeTimer // nil until a message is delayed
@@ -79,9 +86,10 @@ func (n *node) schedule(k *core) {
 	}
 }
 
-// service brings the node up to date after any change: it applies flow control, expires messages, issues credit to senders,
-// dispatches messages to consumers, and deletes the queue if its lifetime policy says so. A topic with many wildcards may leave that to
-// a job.
+// service brings the node up to date after any change: it applies flow control, expires messages,
+// issues credit to senders, dispatches messages to consumers, and deletes the queue if its lifetime
+// policy says so. A topic with many wildcard subscriptions may postpone this work to a background
+// job.
 func (n *node) service(k *core) {
 	if n.handoverDeadline != 0 {
 		k.replication.tryCompleteHandovers(k)
@@ -136,7 +144,8 @@ func (n *node) service(k *core) {
 	}
 }
 
-// needsTicks reports whether the node has timed work: message expiry, the acknowledgement time-out, or see needsPolling.
+// needsTicks reports whether the ticker must check the node: for message expiry, for the
+// acknowledgement time-out, or for one of the reasons of needsPolling.
 func (n *node) needsTicks() bool {
 	return !n.q.Gone() && ((n.role == queue.Live && n.q.NextExpiry() != 0) || n.timesAcks() || n.needsPolling())
 }

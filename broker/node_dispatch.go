@@ -13,14 +13,16 @@ func (n *node) suspend(k *core) (resume func()) {
 	}
 }
 
-// With more than fewConsumers ready, each gets its share of the available messages consecutively, up to maxRun. The shares are the
-// same as with one message at a time, and settlements keep their ranges (QUEUE 3.8).
+// With more than fewConsumers ready consumers, each gets its share of the available messages
+// consecutively, up to maxRun. The shares are the same as with one message at a time, and
+// consecutive deliveries can be settled as one range (QUEUE 3.8).
 const (
 	fewConsumers = 16
 	maxRun       = 32
 )
 
-// runLength is how many messages each of so many consumers may get in its turn of the next round.
+// runLength returns how many consecutive messages each consumer may get in the next round, given
+// the number of ready consumers.
 func (n *node) runLength(consumers int) int {
 	if consumers <= fewConsumers {
 		return 1
@@ -35,7 +37,7 @@ func (n *node) dispatch(k *core) {
 		return
 	}
 	r := n.ready
-	if single := n.q.Definition.SingleActiveConsumer; single != r.single { // that changes who can answer for whom
+	if single := n.q.Definition.SingleActiveConsumer; single != r.single { // the setting determines the consumers' pools, so all must be assigned again
 		r.single = single
 		for l := range n.receivers {
 			if l.place != nil {
@@ -55,8 +57,9 @@ func (n *node) dispatch(k *core) {
 	}
 }
 
-// serveAwake gives turns to the consumers until none is awake. It reports false if the work budget is used up first. The watch takes a step
-// after each turn with a message, so that sleepers get their share.
+// serveAwake delivers to the awake consumers in round-robin order until none is awake. It reports
+// false if the work budget is used up first. After each consumer that got a message, it advances
+// the watch, so that sleeping consumers get their share.
 func (r *readyConsumers) serveAwake(k *core, n *node) (done bool) {
 	run, turns := 1, 0 // turns counts down the current round
 	for watches := true; ; {
@@ -77,7 +80,7 @@ func (r *readyConsumers) serveAwake(k *core, n *node) (done bool) {
 		result := l.deliver(k)
 		for result == deliverSent {
 			sent++
-			if sent == run || l.consumer.HasGroups() { // a run would give it the next groups too
+			if sent == run || l.consumer.HasGroups() { // further messages would make this consumer the owner of the next groups too
 				break
 			}
 			result = l.deliver(k)
@@ -130,8 +133,9 @@ type wakeTimer struct {
 // maxWakeInterval bounds one wait of a wakeTimer, in milliseconds, because due times follow the wall clock, which can jump.
 const maxWakeInterval = 10_000
 
-// wakeDelayed makes the messages that are due available, removes expired ones, and sets the timer for the next. If there are more
-// than one turn can handle, it defers the node and reports false: dispatch must then wait, or later messages would overtake them.
+// wakeDelayed makes the delayed messages that are due available, removes expired ones, and sets the
+// timer for the next due time. If it reaches maxDispatchWork, it defers the node and reports false:
+// dispatch must then wait, or later messages would overtake the remaining due ones.
 func (n *node) wakeDelayed(k *core) bool {
 	next := n.q.NextWake()
 	if next != 0 && next <= k.now {

@@ -118,7 +118,9 @@ func (l *inLink) unwatchLimit() {
 	l.watcherPosition = 0
 }
 
-// setAtHardLimit reports a change to the limitWatchers. A link without credit stays among them, because no message can renew its watch.
+// setAtHardLimit records whether the queue is full at its hard limit, and reports a change to the
+// limitWatchers. When the queue has space again, links stop watching until their next message. A
+// link without credit cannot send one, so it continues to watch.
 func (n *node) setAtHardLimit(k *core, full bool) {
 	if full == n.atHardLimit {
 		return
@@ -140,8 +142,9 @@ func (l *inLink) reportFull(k *core) {
 	}
 }
 
-// setRefusable records whether every other shard is full. At a hard limit, the link's parked messages then get the outcome of the
-// limit policy.
+// setRefusable records the router's report of whether every other shard of the queue is full. If
+// so, and this shard is at its hard limit, the link's parked messages get the outcome of the limit
+// policy.
 func (l *inLink) setRefusable(k *core, refusable bool) {
 	n := l.n
 	if refusable && !l.sender.Refusable { // messages may wait at the other shards until this one is known to be full
@@ -180,12 +183,13 @@ func (n *node) revokeFromRouters(k *core) {
 	}
 }
 
-// widenWindow lets a distant router's sender have more credit, as far as its queue has space (QUEUE 3.18).
+// widenWindow raises the credit window of a sender's broker link to asked, which a router requests
+// for a path with high latency. The queue's free space still limits the credit (QUEUE 3.18).
 func (l *inLink) widenWindow(asked uint32) {
 	if !l.s.c.uplink || l.n == nil || l.record == nil || asked <= l.record.enqueued.Window {
 		return
 	}
 	l.record.enqueued.Window, l.record.stored.Window = asked, asked
-	most := cmp.Or(l.n.q.Definition.FlowStopCount, math.MaxInt64) // messages in flight pass that threshold
+	most := cmp.Or(l.n.q.Definition.FlowStopCount, math.MaxInt64) // messages in flight can overshoot the flow threshold by a whole window
 	l.sender.Capacity = max(l.sender.Capacity, min(int64(asked), most))
 }

@@ -5,8 +5,9 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// scanValues continues to read the values of the messages that a last-value queue has had since its start or promotion, or since before
-// its key was set. It reports whether it has them all; dispatch must wait until then.
+// scanValues continues to index the messages of a last-value queue by the value of their key. That
+// is needed for messages that were in the queue when it was recovered or promoted, or when its key
+// was set. It reports whether the scan is complete; dispatch must wait until then.
 func (n *node) scanValues(k *core) bool {
 	if !n.q.HasUnscanned() {
 		return true
@@ -30,7 +31,8 @@ func (n *node) scanValues(k *core) bool {
 	return false
 }
 
-// scanReads schedules the reads of all scans. No quota counts them, and each subscription reads its own copy of a payload.
+// scanReads limits the concurrent store reads of scanValues over all queues. No quota counts their
+// memory, and each subscription reads its own copy of a payload.
 type scanReads struct {
 	waiting  []*node
 	inFlight int
@@ -82,7 +84,8 @@ func (s *subscription) errNoSpaceForValue(m *queue.Message) *amqp.Error {
 	return nil
 }
 
-// A valueGrowth has the bytes that the messages of a commit add to each value of its last-value queues.
+// A valueGrowth records the bytes that a transaction's messages add for each key value of its
+// last-value queues, so that messages which replace each other count only once against quotas.
 type valueGrowth map[queueValue]int64
 
 type queueValue struct {

@@ -6,10 +6,12 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// Messages that would be lost with a router that stops may exceed a queue's maxCount, maxSize and flow thresholds (CFG A28c).
+// When a router stops, messages that wait for space in a queue could be lost with it. They may
+// therefore "overfill" the queue: exceed its maxCount, maxSize and flow thresholds (CFG A28c).
 
-// FlushParked prepares a stop. From now on, presettled messages overfill their queues instead of waiting for space, and flow control
-// withholds no outcome from a client that is sent away.
+// FlushParked prepares the broker to stop. From now on, presettled messages exceed the limits of
+// their queues instead of waiting for space, and flow control withholds no outcome from a client
+// whose connection is being closed.
 func (b *Broker) FlushParked() {
 	if b.elsewhere != nil {
 		return
@@ -39,18 +41,22 @@ func (b *Broker) Parked() (waiting int) {
 	return waiting
 }
 
-// overfill ends the wait for space of all parked messages, which keeps their order.
+// overfill lets the parked messages exceed the queue's limits. It applies to all of them, to
+// preserve their order.
 func (p *parkedMessages) overfill() {
 	for i := len(p.messages) - 1; i >= 0 && !p.messages[i].overfills; i-- {
 		p.messages[i].overfills = true
 	}
 }
 
-// awaitsQuota reports whether the oldest message waits although it needs no space.
+// awaitsQuota reports whether the oldest parked message may exceed the queue's limits, and so waits
+// for another resource, such as a quota.
 func (p *parkedMessages) awaitsQuota() bool { return len(p.messages) > 0 && p.messages[0].overfills }
 
-// takesBeyondLimits reports whether a parked message goes on without space. It must not run into a refusal that waiting might avoid, nor take
-// the quota that its user's other messages need. A subscription makes it wait for its own quotas.
+// takesBeyondLimits reports whether a parked message may be enqueued although the queue is full.
+// The message must be marked to overfill, must not risk a refusal that waiting might avoid, and
+// must leave quota for its user's other messages. The quotas of a topic's subscriptions are checked
+// when it is published.
 func (n *node) takesBeyondLimits(k *core, in *incomingMessage) bool {
 	m := &in.m
 	if !in.overfills || k.errStorage(n, m, false) != nil || !n.hasSpareMemory(k, n.q.Footprint(m)) {
@@ -59,7 +65,8 @@ func (n *node) takesBeyondLimits(k *core, in *incomingMessage) bool {
 	return n.onDemand == nil || k.store == nil || k.quotas.HasSpareDisk(n.onDemand.User(), n.q.StoredFootprint(m))
 }
 
-// startOverfill handles the flow property qd.stopping.
+// startOverfill lets the link's messages exceed the queue's limits, after its router has announced
+// with the flow property qd.stopping that it is stopping.
 func (l *inLink) startOverfill(k *core) {
 	n := l.n
 	if l.overfills || n == nil || !l.forClient || !l.s.c.uplink {
@@ -71,12 +78,13 @@ func (l *inLink) startOverfill(k *core) {
 	n.acceptDeparting(k)
 }
 
-// isDeparting reports whether the sender's router stops, and gives its client no more credit anyway.
+// isDeparting reports whether the sender's router is stopping. The client then gets no more credit,
+// so flow control need not withhold its outcomes.
 func (l *inLink) isDeparting(k *core) bool {
 	return l.overfills || (k.stopping && l.s.c.closedBySupervisor)
 }
 
-// acceptDeparting sends the withheld outcomes of the senders that depart.
+// acceptDeparting sends the withheld outcomes of the senders whose routers are stopping.
 func (n *node) acceptDeparting(k *core) {
 	n.withheld = slices.DeleteFunc(n.withheld, func(a pendingAccept) bool {
 		departs := !a.l.detached && a.l.isDeparting(k)
@@ -87,7 +95,9 @@ func (n *node) acceptDeparting(k *core) {
 	})
 }
 
-// lendCredit gives credit to the senders that overfill the queue, unless it lacks anything other than space.
+// lendCredit gives credit beyond the queue's limits to the senders whose routers are stopping. It
+// gives none while memory or disk space is short, replication is backlogged, or a handover is in
+// progress.
 func (n *node) lendCredit(k *core) {
 	if !n.isOverfilled || n.lacksResources(k) || (k.diskFull && n.q.Definition.Durable) {
 		return

@@ -22,10 +22,10 @@ type incomingMessage struct {
 	l         *inLink
 	id        amqp.Serial
 	settled   bool
-	mayWait   bool   // see inLink.mayWait
-	overfills bool   // it does not wait for space; see node_overfill.go
+	mayWait   bool   // the message may be parked at a full queue; see inLink.mayWait
+	overfills bool   // the message may exceed the queue's limits; see node_overfill.go
 	resent    bool   // an earlier process or leader may have delivered it from memory
-	number    uint64 // given by the client's router; 0 = none
+	number    uint64 // the number that the sending router or forwarder gave the message; 0 = none
 	m         queue.Message
 	pendingPublish
 }
@@ -63,7 +63,8 @@ func (n *node) parkedSize() int64 {
 	return cmp.Or(n.budget.RecentSize(), assumedSize-parkOverhead) + parkOverhead
 }
 
-// roomToWait limits the credit of the senders, so that the messages that have to wait take a sixteenth of the smallest quota.
+// roomToWait returns a limit for the senders' credit, so that the messages that may have to be
+// parked use about a sixteenth of the smallest memory quota at most.
 func (p *parkedMessages) roomToWait(k *core, n *node) int64 {
 	free, size := int64(0), n.parkedSize()
 	switch {
@@ -114,7 +115,7 @@ func (p *parkedMessages) add(k *core, n *node, a *incomingMessage) *amqp.Error {
 	size := int64(a.m.Size) + parkOverhead
 	own := k.quotas.PartOf(a.l.ownAccount.User(), p.size)
 	h := quota.QueueHeadroom
-	if n.q.Definition.Topic.Drop { // the user's own subscriptions may have used that up, and the message waits for none of them
+	if n.q.Definition.Topic.Drop { // the user's subscriptions may have used up QueueHeadroom, and must not block this topic
 		h = quota.ClientHeadroom
 	}
 	if e := k.checkMemoryWith(h, own, size); e != nil {
@@ -206,9 +207,10 @@ func (p *parkedMessages) awaitedSubscription() *node {
 	return p.messages[0].awaits
 }
 
-// leaveRestToRouters revokes the credit of the senders' broker links once the waiting messages have more than roomToWait has
-// planned, because they are larger than the earlier ones. It also does so once a paused sender is near a limit, as when many
-// nodes are paused. The routers then keep the messages that are in flight. A client could not do that.
+// leaveRestToRouters revokes the credit of the senders' broker links once the parked messages use
+// more memory than roomToWait has estimated, because they are larger than earlier messages. It also
+// does so once a paused sender is near a memory limit, as when many nodes are paused. The routers
+// then buffer the messages that are in flight, which a direct client could not do.
 func (p *parkedMessages) leaveRestToRouters(k *core, n *node, sender quota.Account) {
 	q := &k.quotas
 	nearLimit := (n.topic == nil || p.awaitedSubscription() != nil) && q.IsNearLimit(sender)
@@ -218,10 +220,11 @@ func (p *parkedMessages) leaveRestToRouters(k *core, n *node, sender quota.Accou
 	n.revokeFromRouters(k)
 }
 
-// canWaitInRouter reports whether the link's latest message lacks only the memory to wait at a full queue, and its router has a copy. After
-// the link's end, the router sends that again when the next link gets credit (QUEUE 9.3).
+// canWaitInRouter reports whether the link's latest message was refused only for lack of memory to
+// park it at a full queue, and its router has a copy. If the broker ends the link, the router
+// resends the message when the next link gets credit (QUEUE 9.3).
 func (l *inLink) canWaitInRouter(k *core, refusal *amqp.Error) bool {
 	n := l.n
-	lacksMemory := refusal.Condition == amqp.ErrCondResourceLimitExceeded && refusal.Info == nil // see errLimit and quota.MarkTooLarge
+	lacksMemory := refusal.Condition == amqp.ErrCondResourceLimitExceeded && refusal.Info == nil // the other limits set Info; see errLimit and quota.MarkTooLarge
 	return lacksMemory && n != nil && l.number != 0 && l.mayWait(n) && (n.room(k) == 0 || (n.q.Stopped() && !n.q.Definition.ByOutcome))
 }

@@ -31,7 +31,8 @@ func (n *node) readPayloads(k *core, seqs []queue.Seq, f func(*core, queue.Seq, 
 	})
 }
 
-// readOnce is one read of readPayloads. It passes then the messages that the queue has without a payload, and the store lacks.
+// readOnce makes one read attempt for readPayloads. It calls f for each result. It finally calls
+// then with the messages that still need a payload but were not found in the store.
 func (n *node) readOnce(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []byte), then func(*core, []queue.Seq)) {
 	b, id, st := k.Broker, n.q.ID, k.store
 	b.running.Go(func() {
@@ -61,7 +62,8 @@ func (n *node) readOnce(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []by
 	})
 }
 
-// awaitsPayload reports whether the queue has a message that only the store can have the payload of.
+// awaitsPayload reports whether the message seq is still in the queue and its payload is not in
+// memory.
 func (n *node) awaitsPayload(seq queue.Seq) bool {
 	m, ok := n.q.Get(seq)
 	return ok && m.Payload == nil && !n.q.Gone() && !n.q.Leaving(seq)
@@ -104,8 +106,9 @@ func (n *node) limitReadAhead(seqs []queue.Seq) []queue.Seq {
 	return seqs
 }
 
-// prefetch starts to read the payloads that a consumer needs next, unless loading is set; that stays set until they are read. missing is
-// [queue.Consumer.Missing]. It reports whether a read is in flight.
+// prefetch starts to read the payloads that a consumer needs next, unless *loading shows that a
+// read is in flight. It sets *loading until the read is complete. missing lists the messages to
+// read, as [queue.Consumer.Missing] does. The result reports whether a read is in flight.
 func (n *node) prefetch(k *core, missing func([]queue.Seq, int) []queue.Seq, loading *bool) (coming bool) {
 	if k.store == nil {
 		return false

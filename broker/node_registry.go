@@ -209,7 +209,7 @@ func (n *node) applyLifetimePolicy(k *core) {
 	links := len(n.senders) + len(n.receivers) + int(n.absent)
 	if n.topic != nil {
 		links += n.topic.count() + len(n.parked.messages)
-		if n.flowStopped && n.topic.isStoppedBySubscription(k, n) { // it withholds the outcomes of an anonymous sender
+		if n.flowStopped && n.topic.isStoppedBySubscription(k, n) { // the topic may be withholding the outcomes of an anonymous sender
 			links++
 		}
 	}
@@ -272,7 +272,8 @@ func parseLifetime(properties amqp.Raw) queue.Lifetime {
 	return queue.WithLink
 }
 
-// dynamicProperties returns the dynamic-node-properties with which the broker answers those that the creator of n has asked for.
+// dynamicProperties returns the dynamic-node-properties for the attach response to the creator of
+// n, which has requested the properties asked.
 func (n *node) dynamicProperties(asked amqp.Raw) amqp.Raw {
 	return queuelink.NodeProperties(asked, lifetimePolicies[n.q.Definition.Lifetime])
 }

@@ -60,8 +60,9 @@ type Options struct {
 	// called under the broker's lock.
 	Shadowed func(name, prefix string) bool
 
-	// TopicsBeyond, if not nil, returns the topics and topic templates under the template with a prefix whose publishes go to another
-	// broker than its own. It is called under the broker's lock.
+	// TopicsBeyond, if not nil, returns the topics and topic templates that lie within the template
+	// with the given prefix, but whose messages are routed to a different broker than the
+	// template's. It is called under the broker's lock.
 	TopicsBeyond func(prefix string) []directory.Key
 
 	// BypassedSubscriptions, if not nil, returns the declared subscriptions whose topic's publishes go to a broker that lacks them, and
@@ -72,11 +73,13 @@ type Options struct {
 	// lock.
 	ListedEpoch func(name string) uint32
 
-	// FindDestinations answers the questions of the queues that forward, and may block. Without it their messages wait.
+	// FindDestinations looks up the targets of the queues with forwardTo, and fills in the result
+	// fields of each Destination. It may block. If it is nil, no messages are forwarded.
 	FindDestinations func([]queuelink.Destination)
 
-	// Reconnecting, if not nil, reports whether a process of a router may still return to the broker, which has opened and has waited for
-	// its consumers. Without it, they get 2 seconds. It is called under the broker's lock.
+	// Reconnecting, if not nil, reports whether the given process of a router may still reconnect
+	// and resume its consumers. waited is how long the broker has waited for them since it opened.
+	// If Reconnecting is nil, the broker waits 2 seconds. It is called under the broker's lock.
 	Reconnecting func(router string, process uint64, waited time.Duration) bool
 
 	// AwaitsConfiguration keeps expired messages from moving until [Broker.MarkConfigured], because a template or a queue in memory may be their

@@ -43,7 +43,9 @@ func (b *Broker) DetectProblems(router string, raise problem.Raise) {
 	}
 }
 
-// listed returns a finding as the router's list has it.
+// listed converts a finding into an entry for the router's problem list. It adds the address and
+// the client's location to the text, and hides the entry from a tenant if it names a client outside
+// that tenant.
 func (k *core) listed(f *problem.Finding) problem.Problem {
 	p, state := f.Problem, ""
 	if f.Severity >= problem.Warning && (f.Kind == problem.QueueFull || f.Kind == problem.DeadLettersWait || f.Code == "forward-wait") {
@@ -84,9 +86,10 @@ func (k *core) detectQuotas(router string, raise problem.Raise) {
 	}
 }
 
-// findIdleTargets asks for the destinations of the queues that forward, which they do themselves only when they have messages.
+// findIdleTargets looks up the target of every forwarder, and sets unknownTarget. A forwarder
+// without messages does no lookup itself, so a wrong forwardTo would go unnoticed.
 func (k *core) findIdleTargets(y yielder) {
-	if len(k.forwarders) == 0 || k.opts.FindDestinations == nil || k.since(0) < patience { // the router learns of other brokers first
+	if len(k.forwarders) == 0 || k.opts.FindDestinations == nil || k.since(0) < patience { // after a start, the router needs time to learn of other brokers
 		return
 	}
 	var asking []*forwarder
@@ -100,7 +103,7 @@ func (k *core) findIdleTargets(y yielder) {
 	}
 }
 
-// bridgeStateWords has the states whose names do not fit into a sentence.
+// bridgeStateWords gives the wording for the bridge states whose names do not fit into a sentence.
 var bridgeStateWords = map[BridgeState]string{BridgeGap: "stopped at a gap"}
 
 func (n *node) detectReplication(k *core, router string, raise problem.Raise) {
@@ -141,7 +144,8 @@ func (n *node) newProblem(k *core, kind problem.Kind, severity problem.Severity,
 	return p
 }
 
-// logIncident logs and lists an incident of n, or with nil one that only operators may read. The caller limits the rate.
+// logIncident logs an incident of n and adds it to the problem list. If n is nil, only operators
+// may read the entry. The caller limits the rate.
 func (k *core) logIncident(n *node, kind problem.Kind, severity problem.Severity, format string, args ...any) {
 	k.opts.Logf(format, args...)
 	text := problem.Capitalize(fmt.Sprintf(format, args...))
@@ -152,13 +156,14 @@ func (k *core) logIncident(n *node, kind problem.Kind, severity problem.Severity
 	}
 }
 
-// noteReplacement lists the messages of a subscription that its client replaces, which JMS defines as their end.
+// noteReplacement adds an entry to the problem list if the subscription n still has messages when
+// its client replaces it. JMS requires that they are deleted.
 func (n *node) noteReplacement(k *core) {
 	if s, count := &n.q.Definition.Subscription, n.q.Stats().Count; count > 0 {
 		p := n.newProblem(k, problem.MessagesLost, problem.Info,
 			"The %s was deleted with %s, because its client has subscribed with another selector, topic or option",
 			problem.SubscriptionLabel("", s.Name, s.Client, false), messages(count))
-		p.Subject += " replaced" // so that it hides no other loss
+		p.Subject += " replaced" // a separate subject keeps this entry from replacing the report of another loss
 		k.opts.Problems.Note(p.Advising("unless that is intended, give each selector a subscription name of its own"))
 	}
 }

@@ -11,7 +11,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A releaseHost is the [clientrule.ReleaseHost] of a link. The broker's lock must be held.
+// A releaseHost gives package clientrule access to a link's memory quota and queue, which it needs
+// to track repeated releases. It implements [clientrule.ReleaseHost]. The broker's lock must be
+// held.
 type releaseHost struct{ l *outLink }
 
 func (h releaseHost) book() *quota.Book { return &h.l.s.c.b.core.quotas.Book }
@@ -60,8 +62,9 @@ func (d *delivery) failsByRelease(k *core, outcome amqp.Raw) bool {
 	return false
 }
 
-// canRecordRelease reports whether a message has space for its release count. At any limit some have, so that a backlog cannot keep the
-// message that causes it out of the dead-letter queue.
+// canRecordRelease reports whether the annotation limits allow adding a release count to the
+// message. The queue's first minAnnotationAllowance bytes are always allowed, so that a backlog
+// cannot prevent the dead-lettering of the message that causes it.
 func (d *delivery) canRecordRelease(k *core) bool {
 	n := d.l.n
 	m, _ := n.q.Get(d.seq)

@@ -8,24 +8,28 @@ import (
 	"qdrouter/broker/store"
 )
 
-// Costly work does not run on a connection's reader, which the clients of a router share. It runs in turns on goroutines of the
-// broker: one for each user with such work, and one for the deferred nodes. A turn lasts from taking the lock to the next yield.
+// Costly work does not run on a connection's reader, which all clients of a router share. It runs
+// on background goroutines: one for each user with such work, and one for the deferred nodes. These
+// goroutines take the broker's lock one after another. A "lock turn" lasts from taking the lock to
+// the next yield.
 
-// A job is costly work of one user.
+// A job is costly work of one user, which runs on a background goroutine with the broker's lock
+// held.
 type job func(*core, yielder)
 
-// turns holds the jobs that wait or run.
+// turns schedules the background jobs, so that one user's costly work does not block other users.
 type turns struct {
 	jobs    map[string][]job // by user, oldest first; a user is listed while its goroutine runs
 	idle    chan struct{}    // closed when jobs becomes empty
 	stopped bool             // the broker is closing or hands over, so a job does no more than it must
-	began   time.Time        // of the current turn
-	stored  int              // copies that jobs have proposed to the store since one has waited for it
-	active  bool             // the lock's holder has the turn
+	began   time.Time        // the start of the current lock turn
+	stored  int              // message copies that jobs have proposed to the store since awaitStore last waited
+	active  bool             // the lock's holder is a background goroutine that took it with lockInTurn
 }
 
-// A turn that has kept others from the lock for longTurn is followed by a pause of the same length, up to maxPause. The mutex alone
-// would give a reader only one chunk of its input for each turn.
+// A lock turn that has blocked other goroutines for longTurn is followed by a pause of the same
+// length, up to maxPause. With the mutex alone, a connection's reader could process only one chunk
+// of its input between two lock turns.
 const (
 	longTurn = 2 * time.Millisecond
 	maxPause = 50 * time.Millisecond
@@ -61,7 +65,8 @@ func (b *Broker) runJobs(user string) {
 	}
 }
 
-// lockInTurn is lockYielding after the other goroutines that wait for a turn have had theirs. unlockInTurn releases the lock.
+// lockInTurn is lockYielding for a background goroutine. It first waits for the background
+// goroutines that called it earlier. unlockInTurn releases the lock.
 func (b *Broker) lockInTurn() (*core, yielder) {
 	b.turn <- struct{}{}
 	k := b.lock()
@@ -70,7 +75,8 @@ func (b *Broker) lockInTurn() (*core, yielder) {
 	return k, yielder{k: k, inTurn: true}
 }
 
-// unlockInTurn is unlock for the holder of the turn.
+// unlockInTurn releases a lock that lockInTurn has taken, and lets the next background goroutine
+// run, after a pause if the lock was held for long.
 func (k *core) unlockInTurn() {
 	began := k.turns.began
 	k.unlock()
@@ -109,7 +115,8 @@ func awaitOrTimeOut(done <-chan struct{}) {
 	}
 }
 
-// deferSubscriptions has the scheduled subscriptions serviced in turns, if there are many.
+// deferSubscriptions leaves the scheduled subscriptions to runDeferred, if more nodes are scheduled
+// than one work quantum covers.
 func (k *core) deferSubscriptions() {
 	if len(k.scheduledNodes) <= k.workQuantum {
 		return
@@ -123,8 +130,8 @@ func (k *core) deferSubscriptions() {
 	})
 }
 
-// awaitJobs waits until no job is left, for at most diskTimeout. Presettled messages may wait for their turn, and no client would send
-// them again.
+// awaitJobs waits until no job is left, for at most diskTimeout. Presettled messages may be waiting
+// for a job to publish them, and no client would resend them.
 func (b *Broker) awaitJobs() {
 	k := b.lock()
 	idle := k.turns.idle

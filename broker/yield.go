@@ -18,7 +18,7 @@ func (b *Broker) lockYielding() (*core, yielder) {
 	return k, yielder{k: k}
 }
 
-// yielder returns the permission of the connection's reader, which took the lock to call the handler.
+// yielder returns the yielder of the connection's reader, which took the lock to call the handler.
 func (e frameHandler) yielder() yielder { return yielder{k: e.core(), reader: e.conn} }
 
 // due reports whether the lock may be released and the work quantum is used up.
@@ -39,7 +39,7 @@ func (y yielder) unlocked(f func()) {
 	}
 	answers := y.reader != nil && y.reader.dirty // the handler or the engine may write the answer after the yield
 	y.k.interrupted++
-	if y.inTurn && y.k.committingTxns == 0 { // otherwise the store's batch would wait for the turns of others
+	if y.inTurn && y.k.committingTxns == 0 { // during a commit, the store batch must not wait for other background goroutines
 		y.k.unlockInTurn()
 		f()
 		y.k.lockInTurn()
