@@ -11,14 +11,16 @@ import (
 )
 
 const (
-	hung        = 10 * time.Second // without progress, for a consumer that has messages
+	hung        = 10 * time.Second // a consumer that holds messages is stalled after this long without progress
 	oldBacklog  = 5 * time.Minute
-	maxBlamed   = 5  // consumers of one queue
-	minAttempts = 3  // of a message that keeps failing, or a client that keeps unsubscribing
-	minLoopRate = 10 // returns in a second
+	maxBlamed   = 5  // the most stalled consumers that are reported for one queue
+	minAttempts = 3  // failed deliveries of a message, or unsubscribes of a client, before they are reported
+	minLoopRate = 10 // returned messages per second from which a release loop is reported
 )
 
-// lacksConsumer reports whether the queue needs a consumer and has none. Those behind its waypoint show only by their deliveries.
+// lacksConsumer reports whether the queue needs a consumer and has none. Consumers that use the
+// queue's waypoint are not counted individually, and are detected only by their unsettled
+// deliveries.
 func (j *judgement) lacksConsumer() bool {
 	return !j.n.forwards && j.info.Consumers == 0 && j.info.Acquired == 0
 }
@@ -91,7 +93,7 @@ func (l *outLink) selectivity() int {
 
 func (j *judgement) backlog(ready int64, waited time.Duration) {
 	d, t := j.d, j.recent
-	meant := j.n.history().sent == 0 || d.Ring || d.LastValueKey != "" || d.ExpiryAddress != "" // dead letters and a subscription's copies have no sender
+	meant := j.n.history().sent == 0 || d.Ring || d.LastValueKey != "" || d.ExpiryAddress != "" // sent is 0 in dead-letter queues and subscriptions, where a backlog is expected
 	severity := onlyIf(min(waited, t.sinceDelivery) >= oldBacklog && t.sinceOffer < problem.Window, warningUnless(meant))
 	if ready > 0 && severity >= j.least {
 		j.add(problem.NoConsumer, "no-consumer", severity, "The %s has no consumer; it holds %s", j.label(), messages(ready))
@@ -99,7 +101,9 @@ func (j *judgement) backlog(ready int64, waited time.Duration) {
 	}
 }
 
-// stalledConsumer reports whether a consumer without progress holds messages up. served says that others would take them.
+// stalledConsumer adds a finding for a consumer that makes no progress, if it delays messages, and
+// reports whether it does. served means that other consumers can take the messages. ready is the
+// number of available messages, and waited the age of the oldest.
 func (j *judgement) stalledConsumer(l *outLink, served bool, ready int64, waited time.Duration) bool {
 	idle, kind, limit, role := j.k.since(l.progressAt), problem.ConsumerBlocks, patience, ""
 	switch {
@@ -136,9 +140,9 @@ func (l *outLink) allowance(othersWait bool) time.Duration {
 	switch {
 	case l.holds() == 0 && othersWait && l.consumer.IsActive():
 		return 0
-	case l.holds() == 0: // it may poll
+	case l.holds() == 0: // the client may poll, and grant credit only when it does
 		return oldBacklog
-	case l.acks.enlisted > 0: // it may commit in batches
+	case l.acks.enlisted > 0: // the client may commit in batches
 		return max(oldBacklog, timeout)
 	}
 	return timeout
@@ -154,7 +158,7 @@ func (j *judgement) withheld(l *outLink, ready int64, waited time.Duration) {
 	case j.k.since(l.progressAt) < noticeable:
 	case l.filter != nil:
 		who, lasted := l.describe(j.k), min(waited, j.k.since(l.progressAt), j.recent.sinceDelivery) >= patience
-		orphans := ready < minLosses || j.recent.sinceDelivery+patience < waited // such as replies whose requester has gone
+		orphans := ready < minLosses || j.recent.sinceDelivery+patience < waited // unmatched messages may be harmless, such as replies whose requester has gone
 		j.blame(&who, problem.Unmatched, "unmatched", onlyIf(lasted, warningUnless(orphans)), format, j.label(), messages(ready),
 			fmt.Sprintf("no selector matches them, such as %.200q of consumer %s", l.filter.text, who.label()))
 	case l.consumer.HasExclusions():

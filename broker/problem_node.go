@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	noticeable = 2 * time.Second // a shorter wait is not mentioned
-	patience   = time.Minute     // a state that may be ordinary is listed once it has lasted this long
-	minLosses  = 5               // fewer do not show that all messages are lost
+	noticeable = 2 * time.Second // a wait is reported only from this duration on
+	patience   = time.Minute     // a condition that may be normal is listed as a problem once it has lasted this long
+	minLosses  = 5               // the fewest lost or refused messages that count as a systematic problem
 )
 
 // Findings returns the problems of the list's first node, including the normal states that explain why messages wait.
@@ -39,7 +39,7 @@ type judgement struct {
 	kept   bool // the latest finding was severe enough for found
 }
 
-// judge returns the problems of a queue or topic that have at least some severity.
+// judge returns the findings about a queue or topic whose severity is least or higher.
 func (n *node) judge(k *core, least problem.Severity) []problem.Finding {
 	recent := n.recentTraffic(k) // also for a replica, whose promotion must not make old losses recent
 	if n.role != queue.Live || n.isAnchor || n.q.Gone() || n.storeFailed(k) {
@@ -89,7 +89,7 @@ func (j *judgement) blame(c *ConsumerInfo, kind problem.Kind, code string, sever
 	j.found = append(j.found, f)
 }
 
-// advise gives the latest finding a remedy of its own.
+// advise replaces the default remedy of the latest finding.
 func (j *judgement) advise(remedy string) {
 	if j.kept {
 		j.found[len(j.found)-1].Remedy = remedy
@@ -104,7 +104,7 @@ func onlyIf(condition bool, severity problem.Severity) problem.Severity {
 	return problem.Normal
 }
 
-// warningUnless returns the severity of a state that may be meant.
+// warningUnless returns Info for a condition that may be intended, and otherwise Warning.
 func warningUnless(meant bool) problem.Severity {
 	return max(problem.Info, onlyIf(!meant, problem.Warning))
 }
@@ -144,7 +144,7 @@ func (c ConsumerInfo) client() *problem.Client {
 	return &problem.Client{Router: c.Router, Connection: c.Connection, User: c.User}
 }
 
-// settings finds those that will cause trouble later.
+// settings adds findings for configuration that will cause failures later.
 func (j *judgement) settings() {
 	k, n := j.k, j.n
 	for _, target := range [...][2]string{{"deadLetterAddress", j.d.DeadLetterAddress}, {"expiryAddress", j.d.ExpiryAddress}} {
@@ -165,7 +165,7 @@ func (j *judgement) settings() {
 	}
 }
 
-// delays says when a queue that has only delayed messages continues.
+// delays adds a finding with the next due time if all messages of the queue are delayed.
 func (j *judgement) delays() {
 	if n := j.info.Scheduled; n > 0 && n == j.info.Count {
 		wait := max(j.n.q.NextWake()-j.k.now, 0) / 1000 // in seconds, because it may exceed a Duration
@@ -174,7 +174,8 @@ func (j *judgement) delays() {
 	}
 }
 
-// limit reports whether the queue has paused its senders, or refuses messages at its limit.
+// limit adds a finding, and returns true, if the queue has paused its senders or refuses messages
+// at its limit.
 func (j *judgement) limit() (full bool) {
 	i, d, severity := &j.info, j.d, problem.Warning
 	var state string
@@ -220,7 +221,8 @@ func (j *judgement) limit() (full bool) {
 	return true
 }
 
-// getsCopies reports whether the queue is fed by one with generateQueueEvents 1.
+// getsCopies reports whether a bridge fills the queue from a queue at another site that replicates
+// only its enqueues (generateQueueEvents 1).
 func (j *judgement) getsCopies() bool {
 	return slices.ContainsFunc(j.k.replication.bridges, func(b *bridge) bool { return b.follower.FeedsEnqueues(j.d.Name) })
 }
@@ -235,7 +237,8 @@ func (j *judgement) explainCopies() {
 
 var limitPolicies = [...]string{queue.Reject: "reject", queue.Release: "release", queue.Modify: "modify"}
 
-// endOfPause returns a clause with the limit behind a pause, or "".
+// endOfPause returns a clause for a finding's text that names the limit which has paused the
+// senders, or "".
 func (j *judgement) endOfPause() string {
 	d := j.d
 	switch count, size := cmp.Or(d.FlowResumeCount, d.FlowStopCount), cmp.Or(d.FlowResumeSize, d.FlowStopSize); {
@@ -281,8 +284,9 @@ func (j *judgement) transactions() {
 	}
 }
 
-// losses finds out whether nearly all recent messages have left without being consumed. That is listed for as long as an incident, and
-// remains the explanation until a message is delivered.
+// losses adds findings if nearly all recent messages have left the queue without being consumed. A
+// loss is listed as a problem for problem.Window. After that it remains as an explanation, with the
+// severity Normal, until messages are delivered again.
 func (j *judgement) losses() {
 	t, d := j.recent, j.d
 	report := func(c *ConsumerInfo, kind problem.Kind, code string, severity problem.Severity, count, current int32, what, fate string) {
@@ -299,7 +303,7 @@ func (j *judgement) losses() {
 		report(who, problem.MessagesRejected, "rejected", severity, t.rejected, t.current.rejected, "were rejected"+cause, j.fate("deadLetterAddress", d.DeadLetterAddress))
 	}
 	if t.expired > 0 {
-		planned := d.ExpiryAddress != "" || d.SetsTTL() // as for a delay queue or a dead-letter queue
+		planned := d.ExpiryAddress != "" || d.SetsTTL() // expiry is intended in a delay queue or a dead-letter queue
 		what, stale := "expired before a consumer received them", min(t.stale, t.expired)
 		if stale > 0 {
 			what += fmt.Sprintf(", and %d had already expired on arrival (absolute-expiry-time)", stale)
@@ -329,7 +333,8 @@ func (j *judgement) deadLetters() {
 	}
 }
 
-// rejecter returns the words that follow "rejected", and the client that they name, if any.
+// rejecter returns the consumer that has rejected most messages, or nil, and the words that follow
+// "were rejected" in the finding's text.
 func (j *judgement) rejecter() (*ConsumerInfo, string) {
 	if j.n.forwards {
 		return nil, " by " + j.d.Forward.To + " (forwardTo)"
@@ -397,7 +402,8 @@ func (j *judgement) unsubscribes() {
 	}
 }
 
-// selector finds a subscription that has never matched. It may be waiting for a rare event.
+// selector adds a finding for a subscription whose selector has never matched a message. The
+// severity is low, because the subscription may be waiting for a rare event.
 func (j *judgement) selector() {
 	s := j.n.subscription
 	published := s.topic.published - s.publishedBefore

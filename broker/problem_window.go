@@ -6,7 +6,8 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// traffic has the counts by which losses are judged. Only differences matter, so they may wrap.
+// traffic counts a node's arriving and departing messages, to detect systematic losses. Only
+// differences between readings matter, so the counts may wrap.
 type traffic struct {
 	arrivals
 	departures
@@ -25,10 +26,12 @@ func (d departures) unconsumed() int32 { return d.rejected + d.expired + d.dropp
 
 func (d departures) left() int32 { return d.delivered + d.unconsumed() }
 
-// A trafficWindow has the arrivals since they last worked, and likewise the departures. They work when more than a tenth of those between
-// two readings succeed. So a window has nearly only failures, and time alone does not empty it.
+// A trafficWindow measures a node's traffic since the node was last healthy, separately for
+// arrivals and departures. Either direction is healthy if more than a tenth of its messages between
+// two readings succeed. A window therefore contains almost only failures, and does not empty with
+// time alone.
 type trafficWindow struct {
-	start, seen traffic // the totals at its start, and at the latest reading
+	start, seen traffic // the totals at the start of the window, and at the latest reading
 
 	offers, deliveries problem.Watch
 	losses             [5]problem.Watch
@@ -37,7 +40,7 @@ type trafficWindow struct {
 // recentTraffic is the traffic in a window, with the time since the latest offer and delivery.
 type recentTraffic struct {
 	traffic
-	current                   traffic // without the kinds of loss whose latest is older than problem.Window
+	current                   traffic // as traffic, but 0 for each kind of loss that has not occurred for problem.Window
 	sinceOffer, sinceDelivery time.Duration
 }
 
@@ -69,7 +72,7 @@ func (n *node) recentTraffic(k *core) recentTraffic {
 	}
 	h, count := n.history(), func(fate int) int32 { return int32(a.Counts[fate]) }
 	return h.window.read(traffic{
-		arrivals{offered: int32(a.Offered) - count(problem.FateArriving) - count(problem.FateUncommitted), // those are undecided
+		arrivals{offered: int32(a.Offered) - count(problem.FateArriving) - count(problem.FateUncommitted), // parked and uncommitted messages have no result yet
 			refused: int32(h.refused), duplicates: count(problem.FateDuplicate), unmatched: int32(h.unmatched)},
 		departures{delivered: count(problem.FateDelivered) + count(problem.FateReplaced) + count(problem.FateMoved), rejected: count(problem.FateDeadLettered),
 			expired: count(problem.FateExpired), dropped: count(problem.FateDropped), lost: int32(n.discards.undeliverable), stale: int32(h.stale)},

@@ -62,19 +62,23 @@ func (b *Broker) Usage() Usage {
 	return Usage{Memory: c.Used(), MemoryLimit: c.Limit(), Queues: k.quotas.Total().Queues, Refusals: k.quotas.refusals}
 }
 
-// quotas is the part of core that applies the limits. Its book decides; the files quota_*.go say who is charged for what.
+// quotas is the part of core that enforces Limits. The embedded Book tracks usage and checks it
+// against the limits. The files quota_*.go determine which user is charged for what.
 type quotas struct {
 	quota.Book
-	limits   Limits // as they were set
+	limits   Limits // as passed to SetLimits, without defaults applied
 	refusals uint64
 
-	exempt map[*node]queue.Seq // the entries of passToOperator
-	usedBy map[*node]string    // the tenantUser that has updated an operator's queue, or used that of a user outside tenants
-	stale  bool                // the templates or roles have changed; see classifyQueues
+	exempt map[*node]queue.Seq // the operator's queues, with the positions of their entries in the record of owners
+	// usedBy connects a queue with a tenant that is not charged for it. The value is the tenantUser
+	// of the tenant that has updated an operator's queue, or has used the queue of a user without a
+	// tenant.
+	usedBy map[*node]string
+	stale  bool // the templates or roles have changed; see classifyQueues
 
 	nextLog           int64 // core.elapsed from which the next refusal is logged
-	nextAnnotationLog int64 // the same for dropped annotations
-	nextPauseLog      int64 // and for a pause at the common limit
+	nextAnnotationLog int64 // core.elapsed from which dropped annotations are logged again
+	nextPauseLog      int64 // core.elapsed from which a pause at maxMemory is logged again
 }
 
 // updateMemoryLimit recomputes the limit from the setting or the default. A small limit also shrinks the cache of stored messages.
@@ -113,12 +117,14 @@ func (k *core) checkMemoryWith(h quota.Headroom, a quota.Account, n int64) *amqp
 	return k.countRefusal(a.User(), k.quotas.CheckMemory(h, a, n))
 }
 
-// markIfBeyondQuota marks the refusal of a message if that alone exceeds a quota of the user.
+// markIfBeyondQuota marks the refusal e as permanent if a message with the usage m would exceed a
+// quota of the user even when nothing else is charged.
 func (k *core) markIfBeyondQuota(e *amqp.Error, h quota.Headroom, user string, m quota.Usage) *amqp.Error {
 	return quota.MarkTooLarge(e, k.quotas.Empty().Exceeds(h, user, m))
 }
 
-// countRefusal counts the result of a check unless it is nil, and returns it. The log gets one refusal a minute.
+// countRefusal counts the quota refusal e, unless it is nil, and returns e. It logs at most one
+// refusal a minute.
 func (k *core) countRefusal(user string, e *amqp.Error) *amqp.Error {
 	if e == nil {
 		return nil
@@ -160,7 +166,7 @@ func (c *conn) chargeLink(k *core, record *quota.Account, a *amqp.Attach, f *fil
 
 // A QuotaUsage is what one user or tenant uses of its quotas.
 type QuotaUsage struct {
-	Name         string // as in the log
+	Name         string // the user or tenant, as the log names it
 	Memory, Disk int64  // bytes
 	Queues       int
 }

@@ -13,7 +13,8 @@ import (
 
 // This file applies the quotas to a message that moves from one queue to another.
 
-// sharesQuotaWith reports whether a message m of n stays with its user or tenant, and in memory or on disk, when it moves to target.
+// sharesQuotaWith reports whether the message m is charged to the same quota after it moves from n
+// to target: to the same user or tenant, and for the same resource, memory or disk.
 func (n *node) sharesQuotaWith(k *core, target *node, m *queue.Message) bool {
 	if moved := target.asMoved(k, m); n.onDemand == nil || target.onDemand == nil || n.stores(m) != target.stores(&moved) {
 		return false
@@ -21,8 +22,9 @@ func (n *node) sharesQuotaWith(k *core, target *node, m *queue.Message) bool {
 	return n.onDemand.SharesQuotaWith(&target.onDemand.QueueAccount)
 }
 
-// admitMove returns why MOVE or REPLAY cannot take a message from n to target, or nil. A move that adds nothing to the usage of a user or
-// tenant is admitted at that one's quota too. space is that of the tenant who asks, or "".
+// admitMove returns why the management operation MOVE or REPLAY cannot move m from n to target, or
+// nil. A move that adds nothing to the usage of a user or tenant is admitted even if that quota is
+// used up. space is the address prefix of the requesting tenant, or "".
 func (n *node) admitMove(k *core, target *node, m *queue.Message, space string) *amqp.Error {
 	if space != "" && target.lacksTenant(k) {
 		target.adopt(k, tenantUser(space))
@@ -46,14 +48,15 @@ func (n *node) admitFrom(k *core, source *node, m *queue.Message) *amqp.Error {
 	return n.admitMessage(k, &moved)
 }
 
-// fitsUser reports whether a message for the on-demand queue n is within the quotas of its user, whatever its tenant has.
+// fitsUser reports whether a message for the on-demand queue n is within the quotas of the queue's
+// user. It ignores the tenant's quotas.
 func (n *node) fitsUser(k *core, m *queue.Message) bool {
 	n.updateCharge(k)
 	return k.quotas.FitsUser(&n.onDemand.QueueAccount, n.footprint(m))
 }
 
-// admitDeadLetterQueue returns why the queue that a template is about to create for a dead letter of n must not exist, or nil. A tenant
-// could otherwise create any number of them.
+// admitDeadLetterQueue returns why a template may not create the queue name for a dead letter of n,
+// or nil. Without this check, a tenant could create any number of dead-letter queues.
 func (n *node) admitDeadLetterQueue(k *core, name address.Name) *amqp.Error {
 	if k.lookup(name) != nil {
 		return nil
@@ -63,8 +66,10 @@ func (n *node) admitDeadLetterQueue(k *core, name address.Name) *amqp.Error {
 	return k.quotas.CheckExtraQueue(n.tenantUserFor(k, name.String()), t.limit(), quota.Usage{Memory: quota.EmptyQueueSize(name.String())})
 }
 
-// admitDeadLetter returns why target cannot take the dead letter m from n, or nil. One that adds little to its tenant's usage is always
-// admitted, because its wait would free nothing. Near a limit, m is replaced by the original message to keep it that way.
+// admitDeadLetter returns why quotas keep the dead letter m of n out of target, or nil. A dead
+// letter that stays within the same quota is always admitted, because waiting in n would free
+// nothing. So that it adds little usage near a limit, m is replaced by original, without
+// dead-letter annotations, if its annotations exceed an eighth of its size.
 func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original queue.Message) *amqp.Error {
 	target.adoptFrom(k, n)
 	if target.onDemand == nil {
@@ -73,7 +78,8 @@ func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original
 	n.updateCharge(k)
 	target.updateCharge(k)
 	if queuelink.TenantOf(target.onDemand.User()) == "" && !n.sharesQuotaWith(k, target, m) && target.errExcess(k, n, m) != nil {
-		// Another tenant may have filled that user's quota. If the takeover fails too, errExcess refuses the message below.
+		// Another tenant may have filled the quota of the target's user, so charge the target to
+		// the tenant of n. If that fails too, errExcess refuses the message below.
 		_ = target.takeOver(k, n.tenantUserFor(k, target.q.Definition.Name))
 	}
 	if len(payload.Annotations(m.Payload)) > int(m.Size/8) {
@@ -89,8 +95,10 @@ func (n *node) admitDeadLetter(k *core, target *node, m *queue.Message, original
 	return target.errExcess(k, n, m)
 }
 
-// errExcess returns an error if a dead letter from source would take the tenant of the on-demand queue n too far beyond a quota. If a tenant
-// has chosen the queue of a user outside tenants, that user's quotas apply. Any other is the operator's choice, and its maxSize bounds it.
+// errExcess returns an error if a dead letter from source would take the tenant of the on-demand
+// queue n too far beyond a quota. If n belongs to a user without a tenant, and a tenant has chosen
+// it as a destination, that user's quotas apply. Any other destination was chosen by the operator,
+// and only its maxSize limits it.
 func (n *node) errExcess(k *core, source *node, m *queue.Message) *amqp.Error {
 	moved := n.asMoved(k, m)
 	ofTenant := queuelink.TenantOf(n.onDemand.User()) != "" || source.tenantUserFor(k, n.q.Definition.Name) != ""
@@ -107,7 +115,8 @@ func (n *node) errExcess(k *core, source *node, m *queue.Message) *amqp.Error {
 	}
 }
 
-// errScarceMemory returns an error if a message would be in the memory of n while large queues are refused for maxMemory.
+// errScarceMemory returns an error if n would keep m in memory while the broker is so near
+// maxMemory that it refuses messages for large queues.
 func (n *node) errScarceMemory(k *core, m *queue.Message) *amqp.Error {
 	moved := n.asMoved(k, m)
 	if e := k.quotas.CheckScarcity(n.q.Footprint(m)); e != nil && !n.stores(&moved) {
@@ -123,8 +132,8 @@ func (n *node) asMoved(k *core, m *queue.Message) queue.Message {
 	return moved
 }
 
-// takesReserve reports whether the backlog of n, with more, crowds its quota. A queue that forwards leaves room for
-// its target (QUEUE 14.12).
+// takesReserve reports whether the backlog of n, increased by more, uses the reserved part of its
+// quota. A queue with forwardTo must leave that part free for its target (QUEUE 14.12).
 func (n *node) takesReserve(k *core, more quota.Usage) bool {
 	n.updateCharge(k)
 	return n.onDemand != nil && n.subscription == nil && !n.isEmpty() && k.quotas.Crowds(&n.onDemand.QueueAccount, more)

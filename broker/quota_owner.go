@@ -10,7 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file decides who is charged for a queue, and stores that.
+// This file decides which user is charged for a queue, and stores that user so that the charge
+// survives a restart.
 
 // tenantUser returns the pseudo-user that is charged for the queues of a tenant that none of its users has created through a link. space
 // is the prefix of the tenant's addresses.
@@ -33,8 +34,10 @@ func tenantUserFor(user, name string) string {
 // maxSpaceLength is the length of the longest address.Space.
 const maxSpaceLength = 256
 
-// tenantUserFor is tenantUserFor for the user who is charged for n, or else for the tenant in quotas.usedBy. A subscription has the
-// dead-letter addresses of its topic, so the topic's users count too.
+// tenantUserFor returns the tenantUser of the tenant that uses n, if name is in that tenant's
+// address space, and otherwise "". It considers the tenant in quotas.usedBy, and then the user who
+// is charged for n. A subscription has the dead-letter addresses of its topic, so the topic's users
+// count too.
 func (n *node) tenantUserFor(k *core, name string) string {
 	user := tenantUserFor(k.quotas.usedBy[n], name)
 	if user == "" && n.onDemand != nil {
@@ -53,8 +56,9 @@ func (n *node) lacksTenant(k *core) bool {
 	return d != nil && (d.creatorUnknown || (queuelink.TenantOf(d.User()) == "" && k.quotas.usedBy[n] == ""))
 }
 
-// adopt notes that a user uses an on-demand queue in its tenant's address space. A queue whose creator is unknown is then charged to that
-// tenant. One of a user outside tenants is not, but its dead letters are the tenant's.
+// adopt records that a tenant's user uses an on-demand queue in that tenant's address space. If the
+// queue's creator is unknown, the queue is then charged to the tenant. If a user without a tenant
+// created it, that user stays charged, but the queue's dead letters count as the tenant's.
 func (n *node) adopt(k *core, user string) {
 	if !n.lacksTenant(k) {
 		return
@@ -82,8 +86,9 @@ func (n *node) chargeTo(k *core, user string) {
 	n.meter(k, user, &onDemand{template: was.template, dynamic: was.dynamic})
 }
 
-// takeOver is chargeTo for a tenantUser, or returns why the queue would take that tenant too far beyond a quota. Its creator could
-// otherwise be made to create any number of them.
+// takeOver charges the queue to user, which is a tenantUser, or returns an error if that would take
+// the tenant too far beyond a quota. Each takeover frees the creator's quota, so without the check
+// the creator could be made to create any number of queues.
 func (n *node) takeOver(k *core, user string) *amqp.Error {
 	n.updateCharge(k)
 	d := n.onDemand
@@ -109,7 +114,8 @@ func (n *node) keepInTenant(k *core, space string) *amqp.Error {
 	return nil
 }
 
-// meteringRestorer returns a function that charges the queue to its present user again.
+// meteringRestorer returns a function that undoes any later change of the user who is charged for
+// the queue.
 func (n *node) meteringRestorer(k *core) func(*core) {
 	metered, updater := n.onDemand, k.quotas.usedBy[n]
 	return func(k *core) {
@@ -129,12 +135,13 @@ func (n *node) meteringRestorer(k *core) func(*core) {
 
 const ownersName = queuelink.InternalPrefix + "owners"
 
-// The kinds of entry: its first byte. The queue's key and the user follow.
+// The first byte of an entry in the record of owners is one of these kinds. The queue's ownerKey
+// and the user follow.
 const (
 	ownerOfTemplateQueue = 't'
 	ownerOfOtherQueue    = 'o'
-	ownerIsOperator      = 'x' // no user follows
-	ownerHasUpdated      = 'u' // the same, for a queue that a template has created
+	ownerIsOperator      = 'x' // the queue is exempt from quotas; the entry has no user
+	ownerHasUpdated      = 'u' // as ownerIsOperator, for a template's queue that the operator has updated
 )
 
 // ownerKeySize is the length of the result of ownerKey.
@@ -144,7 +151,8 @@ func ownerKey(q *queue.Queue) []byte {
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(nil, uint32(q.ID)), crc32.ChecksumIEEE([]byte(q.Definition.Name)))
 }
 
-// storeOwner proposes the entry of an on-demand queue, if the queue is stored and its creator is known.
+// storeOwner adds an on-demand queue to the record of owners, if the queue is stored and its
+// creator is known.
 func (n *node) storeOwner(k *core) {
 	d := n.onDemand
 	switch {
@@ -156,7 +164,8 @@ func (n *node) storeOwner(k *core) {
 	}
 }
 
-// appendOwner proposes an entry for the queue, if the queue is stored. It returns its position, or 0.
+// appendOwner proposes an entry for the queue in the record of owners, and returns the entry's
+// sequence number. It returns 0 if the queue or the record cannot be stored.
 func (n *node) appendOwner(k *core, kind byte, user string) queue.Seq {
 	if !n.q.Definition.Durable || k.store == nil || k.storeErr != nil || k.nodes[ownersName] != nil {
 		return 0
@@ -164,7 +173,8 @@ func (n *node) appendOwner(k *core, kind byte, user string) queue.Seq {
 	return k.appendToRecord(ownersName, append(append([]byte{kind}, ownerKey(n.q)...), user...))
 }
 
-// passToOperator takes a queue out of the quotas. Without an entry, a template that covers it would be charged after a restart.
+// passToOperator exempts a queue from the quotas, and stores that in the record of owners.
+// Otherwise a restart would charge the queue to a template that covers its name.
 func (n *node) passToOperator(k *core) {
 	delete(k.quotas.usedBy, n)
 	if n.onDemand == nil && !n.unclassified {
@@ -181,14 +191,17 @@ func (n *node) passToOperator(k *core) {
 	n.storeExemption(k, kind)
 }
 
-// storeExemption proposes an entry that no user follows.
+// storeExemption proposes an entry in the record of owners that exempts the queue from the quotas.
+// kind is ownerIsOperator or ownerHasUpdated.
 func (n *node) storeExemption(k *core, kind byte) {
 	if entry := n.appendOwner(k, kind, ""); entry != 0 {
 		k.quotas.exempt[n] = entry
 	}
 }
 
-// declareForOperator is declare for an operator's definition. Without a waypoint or an entry, it would pass for a template's after a restart.
+// declareForOperator creates a queue that the operator has defined. If the queue has no waypoint
+// and templates exist, it stores an exemption, so that a restart does not mistake the queue for a
+// template's.
 func (k *core) declareForOperator(d *queue.Definition) (*node, *amqp.Error) {
 	n, e := k.declare(d)
 	if e == nil && n.role == queue.Live && n.lacksWaypoint() && k.templates.Len()+len(k.templates.removed) > 0 {
@@ -197,7 +210,7 @@ func (k *core) declareForOperator(d *queue.Definition) (*node, *amqp.Error) {
 	return n, e
 }
 
-// forgetOwner proposes to remove an entry; 0 = none.
+// forgetOwner proposes to remove an entry from the record of owners. It does nothing if entry is 0.
 func (k *core) forgetOwner(entry queue.Seq) {
 	if entry != 0 && k.storeErr == nil {
 		k.records[ownersName].removeMessage(k, entry, true, queue.Taken)
@@ -229,7 +242,7 @@ func (k *core) recoverOwners() error {
 	return err
 }
 
-// ownedBy returns the node that an entry describes, or nil.
+// ownedBy returns the node that an entry in the record of owners describes, or nil.
 func (k *core) ownedBy(entry []byte) *node {
 	if len(entry) < 1+ownerKeySize {
 		return nil
@@ -237,7 +250,7 @@ func (k *core) ownedBy(entry []byte) *node {
 	return k.nodeWithKey(entry[1:][:ownerKeySize])
 }
 
-// nodeWithKey returns the node that has an ownerKey, or nil.
+// nodeWithKey returns the node whose queue has key as its ownerKey, or nil.
 func (k *core) nodeWithKey(key []byte) *node {
 	if len(key) != ownerKeySize {
 		return nil

@@ -12,17 +12,19 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file charges a queue and its messages: an on-demand one to its user, and a declared one to the common memory.
+// This file charges queues and their messages to quotas. An on-demand queue is charged to its user.
+// A declared queue counts only towards the "common memory", which is the broker's total under
+// maxMemory.
 
 // onDemand is the accounting of a queue that a client has created, as a dynamic node, as a subscription, through a template, or
 // as a tenant through management. The queue and its messages are charged to the user who created it.
 type onDemand struct {
 	quota.QueueAccount
 	template *Template // the template whose limit it counts against; nil for a dynamic queue, or if the template was deleted
-	dynamic  bool      // no template has created it
+	dynamic  bool      // the queue was not created by a template
 
-	creatorUnknown bool      // it is charged to a pseudo-user for its template or topic; see adopt
-	entry          queue.Seq // in the record of owners; 0 = none
+	creatorUnknown bool      // the queue is charged to a pseudo-user for its template or topic; see adopt
+	entry          queue.Seq // the position of the queue's entry in the record of owners; 0 = none
 }
 
 // countInTemplate adds delta to the counts of the queue's template, if it has one.
@@ -40,7 +42,7 @@ func (t *Template) limit() quota.Template {
 	return quota.Template{Prefix: t.Prefix, MaxQueues: t.MaxQueues, Topics: t.Definition.Topic.Enabled, CatchAll: t.isCatchAll()}
 }
 
-// footprint returns what a message takes in the queue.
+// footprint returns the memory and disk space that a message uses in the queue.
 func (n *node) footprint(m *queue.Message) quota.Usage {
 	return quota.Usage{Memory: n.q.Footprint(m), Disk: n.q.StoredFootprint(m)}
 }
@@ -83,7 +85,8 @@ func (n *node) startMetering(k *core, user string, t *Template) {
 	n.meter(k, user, &onDemand{template: t, dynamic: t == nil})
 }
 
-// meter is startMetering for an accounting that has no charges. It stores the owner, unless d has an entry.
+// meter installs d, which must have no charges yet, as the accounting of n, and charges the queue
+// to user. It adds the queue to the record of owners, unless d.entry is set.
 func (n *node) meter(k *core, user string, d *onDemand) {
 	n.onDemand = d
 	n.countDeclared(k)
@@ -150,7 +153,8 @@ func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
 	return e
 }
 
-// hasSpareMemory reports whether the queue is declared, or can have size more bytes within half of what its user can have.
+// hasSpareMemory reports whether the queue can grow by size bytes and stay within half of its
+// user's memory limits. It is always true for a declared queue.
 func (n *node) hasSpareMemory(k *core, size int64) bool {
 	d := n.onDemand
 	if d == nil {
@@ -160,12 +164,14 @@ func (n *node) hasSpareMemory(k *core, size int64) bool {
 	return k.quotas.HasSpareMemory(d.Memory(), size)
 }
 
-// classifyLater notes that a template or the role of a queue has changed.
+// classifyLater makes the next call of classifyQueues recount the queues, after a template or the
+// role of a queue has changed.
 func (q *quotas) classifyLater() { q.stale = true }
 
-// classifyQueues counts the queues of each template again after the templates have changed. A recovered or promoted queue without
-// a stored owner is charged to the template that covers it, unless it has a waypoint or an operator has defined it since. Such a
-// subscription is charged to its topic, within its tenant's quotas.
+// classifyQueues recounts the queues of each template after the templates have changed. A recovered
+// or promoted queue without a stored owner is charged to the template that covers it, unless it has
+// a waypoint or an operator has defined it since. A subscription without a stored owner is charged
+// to a pseudo-user for its topic, within its tenant's quotas.
 func (k *core) classifyQueues() {
 	q := &k.quotas
 	if !q.stale {
@@ -212,7 +218,9 @@ func (n *node) hasSpareDisk(k *core, size int64) bool {
 	return n.onDemand == nil || k.store == nil || k.quotas.HasSpareDisk(n.onDemand.User(), size)
 }
 
-// countDeclared brings the queue's share of the common memory up to date. A queue that cannot pause has none, or it would pause the others forever.
+// countDeclared updates how much a declared queue counts towards the broker's maxMemory. A queue
+// that cannot pause its senders counts nothing, because it could keep the other queues paused
+// forever.
 func (n *node) countDeclared(k *core) {
 	var size int64
 	if n.onDemand == nil && k.nodes[n.q.Definition.Name] == n && n.followsCommonLimit() {
@@ -232,7 +240,9 @@ func (n *node) followsCommonLimit() bool {
 	return n.role == queue.Live && n.topic == nil && n.holdsClientMessages() && !n.q.Definition.Ring && !n.q.KeepsLastValues() && !n.q.Gone()
 }
 
-// applyCommonLimit updates n.atCommonLimit. Credit does not bound bytes, so near the limit it also leaves the messages in flight to the routers.
+// applyCommonLimit sets n.atCommonLimit if the queue must pause its senders because the broker is
+// near maxMemory. Credit does not bound bytes, so very near the limit it also revokes the routers'
+// credit, which makes them buffer the messages in flight.
 func (n *node) applyCommonLimit(k *core) {
 	n.countDeclared(k)
 	c := k.commonMemory()
@@ -290,7 +300,8 @@ func (n *node) precharge(k *core, m *queue.Message) {
 	}
 }
 
-// copiesExceedQuota reports whether m alone exceeds a quota of the subscription n, with its precharged copies for the earlier ones.
+// copiesExceedQuota reports whether the copies of m for the subscription n and for the
+// subscriptions in earlier would exceed a quota of n even if nothing else were charged.
 func (n *node) copiesExceedQuota(k *core, m *queue.Message, earlier []*node) bool {
 	if n.onDemand == nil {
 		return false

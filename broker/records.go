@@ -96,7 +96,8 @@ func (k *core) hasLedger() bool {
 	return k.store != nil && k.storeErr == nil && k.nodes[ledgerName] == nil
 }
 
-// confirmLeadership makes the store batch one that a deposed leader cannot commit.
+// confirmLeadership ensures that a cluster's store batch contains a write, so that its commit
+// proves that this member is still the leader.
 func (k *core) confirmLeadership() {
 	if k.opts.Store != nil && k.hasLedger() && len(k.storeBatch.ops) == 0 {
 		seq := k.appendToRecord(ledgerName, nil)

@@ -39,7 +39,7 @@ func (c *conn) admitToLog(n *node, a *amqp.Attach, forClient bool) (*logPeer, *a
 		return nil, nil
 	}
 	p := c.logPeer(a)
-	if forClient { // it came through the queue directory, which a bridge does not use
+	if forClient { // the link came through the queue directory, which a bridge does not use
 		return nil, errNotTheBridge(n, "a queue client")
 	}
 	return p, p.authorize(n)

@@ -120,9 +120,12 @@ func (b *Broker) ResumeBridge(name string) error {
 	})
 }
 
-// Promote makes a replica live with its family, or all replicas of a bridge. While the bridge is running, the source hands the queues
-// over first, and begun counts the replicas that wait for that. Otherwise, and with force, they are live when Promote returns. Without
-// force, incomplete and stale replicas are left as they are with their families, and the error names them.
+// Promote makes a replica live, or all replicas of the bridge called name. A topic is promoted with
+// its subscriptions, and a template with its queues and topics; such a group is a family. While the
+// bridge is running, the source hands the queues over first, and begun counts the replicas that
+// wait for the handover. Otherwise, and with force, they are live when Promote returns. Without
+// force, a family with an incomplete or stale replica is not promoted, and the error names that
+// replica.
 func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 	err = b.executeOnQueue(name, func(k *core, n *node) error {
 		copies, err := n.toPromote(k, force)
@@ -139,7 +142,7 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 			}
 		}
 		for _, c := range slices.DeleteFunc(copies, func(c *node) bool { return held[c.root(k)] }) {
-			waits := k.replicaState(c.q) != ReplicaOrphaned || c.root(k) != c // the source may just have created that member again
+			waits := k.replicaState(c.q) != ReplicaOrphaned || c.root(k) != c // the source may just have recreated an orphaned member of a family
 			if feed := k.bridgeOf(c.q); !force && waits && feed != nil && feed.stats.State == BridgeRunning {
 				begun++
 				c.claim(k, feed)
@@ -152,7 +155,8 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 	return begun, err
 }
 
-// toPromote returns the queues that a promotion of n, a replica or a bridge, is about.
+// toPromote returns the nodes to promote: the family of n if n is a replica, or all its replicas if
+// n is a bridge.
 func (n *node) toPromote(k *core, force bool) (copies []*node, err error) {
 	name := n.q.Definition.Name
 	switch root := n.root(k); {
@@ -185,7 +189,8 @@ func (n *node) checkPromotion(k *core) error {
 	return nil
 }
 
-// claim adds the handover of a replica's queue to the next request of its bridge.
+// claim marks the replica n as waiting for a handover, and adds that handover to the next request
+// of its bridge, feed.
 func (n *node) claim(k *core, feed *bridge) {
 	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.Claim(ops, true) })
 	feed.nextRequest.addHandover(n.q.Definition.Name, n.q.Next())
@@ -194,8 +199,9 @@ func (n *node) claim(k *core, feed *bridge) {
 // maxCameRanges bounds [queue.Definition.Came] of a promoted replica.
 const maxCameRanges = 256
 
-// promote makes a replica live at once. The source is notified when it can be reached. hasAll means that it has handed the queue over.
-// An incomplete one continues its sync, except for the messages that it has now, which may be consumed by then.
+// promote makes a replica live at once. The source is notified when it can be reached. hasAll means
+// that the source has handed the queue over. An incomplete replica continues its sync, but skips
+// the messages that it has now, because they may have been consumed when they arrive again.
 func (n *node) promote(k *core, hasAll bool) {
 	d := *n.q.Definition
 	if d.Role == queue.Copy && d.Until != 0 {
@@ -233,16 +239,17 @@ const (
 type BridgeStats struct {
 	State      BridgeState
 	Why        string // why the bridge is not running
-	Applied    uint64 // events
+	Applied    uint64 // events that were applied
 	Duplicates uint64 // redelivered events that were dropped
 	Gaps       uint64
 	Unknown    uint64    // dequeues of messages that were not in the replica, and records for unknown queues
 	Last       queue.Seq // the source's sequence number of the last applied event
-	Lag        int64     // milliseconds from that event's creation until it was applied here
+	Lag        int64     // milliseconds from the creation of the event Last until it was applied here
 }
 
-// checkSyncUpdate returns an error if the definition d would change the replication of a queue whose successor may still lack messages:
-// during its handover, or a sync that has outlasted that.
+// checkSyncUpdate returns an error if the definition d would change the replication of a queue
+// whose promoted replica may still lack messages. That is so during the handover, and during a sync
+// that continues after the handover.
 func (n *node) checkSyncUpdate(k *core, d *queue.Definition) error {
 	was := n.q.Definition
 	syncing := was.Role == queue.Former && slices.ContainsFunc(k.replication.logs, func(l *node) bool { return l.log.hasScans() })
@@ -256,7 +263,7 @@ func (n *node) checkSyncUpdate(k *core, d *queue.Definition) error {
 // Turning it on also starts a sync of the queue's messages.
 func (n *node) announceEvents(k *core, was queue.Events) {
 	if n.q.Definition.Events != was && (n.q.Definition.Waypoint || n.isListedByName(k)) {
-		k.opts.Moved(n.q.Definition.Name) // its listing tells a replica from a shard; see lineage
+		k.opts.Moved(n.q.Definition.Name) // the queue's lineage in the directory, which tells a replica from a shard, has changed
 	}
 	switch d := n.q.Definition; {
 	case len(k.replication.logs) == 0 || d.Events == was:

@@ -31,14 +31,14 @@ type bridge struct {
 	lastProgress    int64                       // core.elapsed when an event was last applied, or the links were attached
 	gapRetries      int                         // how often the buffered events were released since an event was last applied
 	unsettled       int
-	recentSize      int           // of the larger among the latest events
+	recentSize      int           // a decaying maximum of the sizes of recent events, in bytes
 	applying        int           // deliveries whose effects the store has not committed yet
 	applied         []amqp.Serial // deliveries that are ready to be settled
 
 	nextRequest     bridgeRequest // operations still to be requested
 	sentRequest     bridgeRequest // the request in flight
 	awaitingOutcome bool          // sentRequest has no outcome yet
-	onAccepted      func(*core)   // called when the source accepts that request
+	onAccepted      func(*core)   // called when the source accepts sentRequest
 	resumeRequested bool          // an operator has asked to continue after a gap
 
 	resyncing  bool // the bridge was resumed or has asked for a resync, and the source has not started to answer
@@ -71,8 +71,9 @@ func newBridge(k *core, n *node) *bridge {
 	return b
 }
 
-// hasForcedPromotion reports whether one of the bridge's replicas was promoted without a handover. The other site's bridge may then
-// be waiting for this one, so this one must not wait for it. The events that it lacks are safe in a log that drops nothing.
+// hasForcedPromotion reports whether one of the bridge's replicas was promoted without a handover.
+// The other site's bridge may then be waiting for b, so b must not wait for that bridge. The events
+// that the other site lacks are safe as long as the log is not a ring queue.
 func (b *bridge) hasForcedPromotion(k *core) bool {
 	return slices.ContainsFunc(k.state.All(), func(q *queue.Queue) bool {
 		d := q.Definition
@@ -82,7 +83,8 @@ func (b *bridge) hasForcedPromotion(k *core) bool {
 
 func (b *bridge) settings() *queue.Bridge { return &b.n.q.Definition.Bridge }
 
-// With the default Ack, a bridge's window is bounded in bytes, so that short events can fill a long link.
+// With the default Ack setting, a bridge's window is bounded in bytes, so that small events can use
+// the bandwidth of a network link with high latency.
 const (
 	defaultAck        = 50
 	maxEventsInFlight = 4096
@@ -250,7 +252,7 @@ func (b *bridge) sendRequest(k *core) {
 	if b.s == nil || b.awaitingOutcome || b.out.Credit() == 0 {
 		return
 	}
-	b.nextRequest.dropHandovers(func(name string) bool { // it has been fenced since the request was made
+	b.nextRequest.dropHandovers(func(name string) bool { // this site has lost the queue again since the handover was requested
 		n := k.nodes[name]
 		return n != nil && (n.q.Definition.Role == queue.Former || n.handoverDeadline != 0)
 	})

@@ -98,7 +98,7 @@ func (b *bridge) handleEvent(k *core, id amqp.Serial, e replica.Event) {
 	} else {
 		a.event.Records = bytes.Clone(e.Records)
 		b.buffered[at] = a
-		if at != b.expected && len(b.buffered) > 4*defaultAck { // the search for the first is left to poll
+		if at != b.expected && len(b.buffered) > 4*defaultAck { // finding the first of many buffered events is costly, so leave that to poll
 			return
 		}
 	}
@@ -179,7 +179,7 @@ func (b *bridge) applyEvent(k *core, a *receivedEvent) error {
 		return err
 	}
 	if a.event.More {
-		if limit := k.commonMemory().Limit(); (next.Size()+int64(len(b.batchDeliveries))*8)/2 > limit { // twice the longest transaction
+		if limit := k.commonMemory().Limit(); (next.Size()+int64(len(b.batchDeliveries))*8)/2 > limit { // allow twice the size of the largest possible transaction
 			return fmt.Errorf("the broker has no memory left for a transaction of the source: raise maxMemory, which is %d bytes", limit)
 		}
 		b.batch, b.batchDeliveries = next, append(b.batchDeliveries, a.id)

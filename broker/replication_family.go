@@ -10,8 +10,9 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A topic moves between sites with its durable subscriptions, and a template with its queues and topics (QUEUE 2.12). The source hands
-// over the whole family, and the promoted site takes the members that it learns of late.
+// A topic moves between sites with its durable subscriptions, and a template with its queues and
+// topics (QUEUE 2.12). Such a group is called a family. The source hands over the whole family, and
+// the promoted site also promotes any member whose replica it creates only later.
 
 // parentOf returns the node with which a replicated queue moves: the topic of a subscription, or the anchor of a template. It returns nil
 // if there is none.
@@ -31,7 +32,8 @@ func (k *core) parentOf(d *queue.Definition) *node {
 	return nil
 }
 
-// root returns the head of the node's family.
+// root returns the topmost topic or template anchor that n moves with and that has the same
+// replication role, or n itself.
 func (n *node) root(k *core) *node {
 	if parent := k.parentOf(n.q.Definition); parent != nil && parent.q.Definition.Role == n.q.Definition.Role {
 		return parent.root(k)
@@ -66,8 +68,9 @@ func (n *node) family(k *core) (all []*node) {
 	return append(all, n)
 }
 
-// followParent moves the replica n on if it is late: its family is live here. Like any other, it asks for its handover once it is
-// complete, with its own descendants. Whatever is meant for it waits until then; see isArriving.
+// followParent starts the promotion of the replica n if its family is already live at this site.
+// Like any other replica, n requests its handover once it and its descendants are complete.
+// Messages for n wait until then; see isArriving.
 func (n *node) followParent(k *core) {
 	d, feed, state := n.q.Definition, k.bridgeOf(n.q), k.replicaState(n.q)
 	if d.Role != queue.Copy || n.storeFailed(k) {
@@ -82,10 +85,10 @@ func (n *node) followParent(k *core) {
 		if n.blocksTemplate(k) {
 			n.delete(k)
 		} else if topic != nil && d.Until == 0 && !topic.q.Definition.Claims && k.inherits(d.Feed.Bridge, topic.q.Definition) {
-			topic.schedule(k) // it may have waited for this subscription's sync
+			topic.schedule(k) // the topic may have waited for this subscription's sync
 		}
 		return
-	case topic != nil && state != ReplicaOrphaned: // it cannot wait, because its topic takes messages
+	case topic != nil && state != ReplicaOrphaned: // a subscription cannot wait for a handover, because its topic already accepts messages
 		n.promote(k, topic.q.Definition.Claims)
 		n.applyRoleChange(k)
 	case n.subscription == nil && state == ReplicaOrphaned: // the source has nothing to hand over
@@ -149,15 +152,19 @@ func (f families) HasParent(d *queue.Definition) bool { return f.k.parentOf(d) !
 func (f families) Inherits(d *queue.Definition) bool  { return f.k.inherits(f.bridge, d) }
 func (f families) IsAnchor(d *queue.Definition) bool  { return isAnchor(d) }
 
-// Yields prefers the anchor that was promoted later or, failing that, was created first. A site that cannot be followed always yields.
+// Yields reports whether this site's anchor of a template gives way to the other site's, whose next
+// sequence number is theirs. The anchor that was promoted later wins or, failing that, the one
+// created first. A site without a replication log always yields.
 func (f families) Yields(ours *queue.Queue, theirs queue.Seq, origin string) bool {
 	logs := f.k.replication.logs
 	return len(logs) == 0 || cmp.Or(cmp.Compare(ours.Next()/queue.EpochLength, theirs/queue.EpochLength), cmp.Compare(theirs, ours.Next()),
 		cmp.Compare(origin, logs[0].q.Definition.Feed.Origin)) < 0
 }
 
-// serveHandovers starts the handovers that the bridge of the log has asked for. While the contents of a member of their families are still
-// to be sent, they all wait and serve their clients, so that they are not divided between the sites. A queue that is promoted already cannot wait.
+// serveHandovers starts the handovers that the log's bridge has requested. While a sync is still
+// sending the contents of any queue in the requested families, all these handovers wait and the
+// queues serve their clients, so that they are not divided between the sites. A queue whose replica
+// is already promoted does not wait.
 func (g *replicationLog) serveHandovers(k *core) {
 	r := &g.handovers
 	if len(r.Take) == 0 {
@@ -220,7 +227,7 @@ func (x *replication) tryCompleteHandovers(k *core) {
 	busy := func(n *node) bool {
 		inFlight := n.q.Stats().Acquired > 0 || n.pendingBatches > 0 || n.budget.Reserved() > 0 ||
 			(n.topic != nil && (n.topic.hasJob || n.topic.hasEarlierMessages(n)))
-		return (inFlight && k.elapsed < n.handoverDeadline) || len(n.returns.pending) > 0 // see queue.Queue.RecordSuspects
+		return (inFlight && k.elapsed < n.handoverDeadline) || len(n.returns.pending) > 0 // pending requeues must finish even after the deadline; see queue.Queue.RecordSuspects
 	}
 	if i := slices.IndexFunc(x.handovers, busy); i >= 0 {
 		x.handovers[0], x.handovers[i] = x.handovers[i], x.handovers[0] // so that the next call finds it at once
@@ -243,8 +250,9 @@ func (x *replication) tryCompleteHandovers(k *core) {
 	x.handovers = nil
 }
 
-// completeHandover sends the outcomes that flow control has delayed, and proposes the role Former for the queue. The replica gets
-// the messages' marks in the same batch. applyRoleChange then detaches the clients.
+// completeHandover sends the outcomes that flow control has delayed, and proposes the role Former
+// for the queue. The same batch tells the replica which messages may have been delivered.
+// applyRoleChange then detaches the clients.
 func (n *node) completeHandover(k *core) {
 	n.sendWithheld(k)
 	n.handoverDeadline = 0
@@ -281,7 +289,7 @@ func (n *node) applyRoleChange(k *core) {
 	n.topic.detachSubscribers(k, n)
 	for _, c := range n.children(k) {
 		c.followParent(k)
-		if c.role != c.q.Definition.Role { // before the topic takes a message
+		if c.role != c.q.Definition.Role { // a subscription must be live before its topic accepts a message
 			c.applyRoleChange(k)
 		}
 	}

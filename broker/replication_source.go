@@ -45,7 +45,7 @@ func (x *replication) remove(k *core, n *node) {
 	if b := n.bridge; b != nil {
 		x.bridges = slices.DeleteFunc(x.bridges, func(o *bridge) bool { return o == b })
 		b.detach(k)
-		for _, q := range b.fedQueues(k) { // they are stale now; see isArriving
+		for _, q := range b.fedQueues(k) { // the bridge's replicas are stale now, so messages must stop waiting for them (isArriving)
 			if fed := k.nodes[q.Definition.Name]; fed != nil {
 				fed.schedule(k)
 			}
@@ -63,8 +63,8 @@ type replicationLog struct {
 	lostScans  bool        // a restart has ended scans of which the bridge may not have heard, so its next request starts a sync
 	lingering  bool        // dispatch is delayed; see eventLinger
 
-	handovers bridgeRequest // those that wait for a scan; see serveHandovers
-	requester string        // describes the peer that has asked for them
+	handovers bridgeRequest // requested handovers that wait for a scan; see serveHandovers
+	requester string        // describes the peer that has requested the handovers, for the log
 }
 
 func newReplicationLog(n *node) *replicationLog {
@@ -303,8 +303,9 @@ func (g *replicationLog) recordScans(k *core) {
 // hasScans reports whether contents are yet to be written to the log.
 func (g *replicationLog) hasScans() bool { return g.n.q.Definition.Until != 0 }
 
-// advanceScans lets the scans of all logs write more events than their bridges have settled, while b may be waiting for their end. After
-// a forced promotion, those bridges may be waiting for b.
+// advanceScans prevents a deadlock after a forced promotion: b may wait for this site's scans to
+// end, while the other site's bridge waits for b. It lets the scans of all logs continue although
+// their earlier events are unsettled.
 func (b *bridge) advanceScans(k *core) {
 	for _, n := range k.replication.logs {
 		if b.stats.State == BridgeWaiting && len(n.log.scans) > 0 && b.hasForcedPromotion(k) {

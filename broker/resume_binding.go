@@ -12,44 +12,50 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// A binding is a client's link at a router, as the broker sees it through one broker link after another (QUEUE 9.2). Without a broker
-// link it is absent: it keeps a node alive that ends with its links, and may hold back the deliveries of its queue.
+// A binding lets a client's link at a router survive the loss of its broker link, which is the link
+// from that router to this broker. The router attaches a new broker link with the same binding id
+// (QUEUE 9.2).
+//
+// Between two broker links the binding is "absent". It then prevents the deletion of a node that
+// ends with its links, and may hold back the deliveries of its queue.
 type binding struct {
 	id         string
 	generation uint64
 	router     routerProcess
 	n          *node
 	consumes   bool
-	creates    bool      // n ends with it
-	exclusive  bool      // the consumer has had groups or the active role
-	leaving    bool      // its client has left, so it gets no other kind of link again
-	recovered  bool      // it is from the ledger, and its router may still be reconnecting
-	handedOver queue.Seq // the last message that n has from a handover, until the binding has a link
+	creates    bool      // the binding's link created n, which is deleted when the binding ends
+	exclusive  bool      // the consumer has owned message groups or has been the single active consumer
+	leaving    bool      // the client has detached, so only links with Binding.Leaving are accepted
+	recovered  bool      // the binding was restored from the ledger, and its router may still be reconnecting
+	handedOver queue.Seq // the last message of n that a handover restored; 0 once the binding has a link
 	entry      ledgerEntry
 
-	link    fencedLink    // nil while it is absent
-	account quota.Account // charged while it is absent
+	link    fencedLink    // the current broker link; nil while the binding is absent
+	account quota.Account // is charged for the binding while it is absent
 
-	// These apply while it is in core.resume.waiting. The times are in ticks, and 0 until the router has connected.
-	awaited    bool  // counted in n.awaited
-	awaitUntil int64 // with a link, it also bounds the time for the claims; see expectsOutcomes
+	// The following fields apply while the binding is in core.resume.waiting. The times are values
+	// of core.ticks, and 0 until the broker's own router has connected.
+	awaited    bool  // n delivers nothing until the consumer resumes; counted in n.awaited
+	awaitUntil int64 // the deadline to reattach and, after that, to claim messages; see expectsOutcomes
 	keepUntil  int64
 }
 
-// A fencedLink is a link that its successor can end.
+// A fencedLink is a broker link that can be detached when a newer link of the same binding replaces
+// it.
 type fencedLink interface{ fence(*core) }
 
 // A linkEnd says why a link has ended.
 type linkEnd uint8
 
 const (
-	endedHere     linkEnd = iota // by the broker, or not yet
-	endedByRouter                // by its peer, on behalf of the client
-	pathLost                     // a successor may follow at any moment
-	clientLost                   // a router has waited for a successor in vain
+	endedHere     linkEnd = iota // the broker has ended the link, or it is still attached
+	endedByRouter                // the peer has detached the link, on behalf of the client
+	pathLost                     // the path to the client's router was lost; a replacement link may follow at any moment
+	clientLost                   // a router on the path has already waited in vain for a replacement link
 )
 
-// endOf returns the meaning of a peer's detach.
+// endOf classifies a peer's detach by its error, which may be nil.
 func (c *conn) endOf(err *amqp.Error) linkEnd {
 	switch {
 	case !c.uplink || !queuelink.IsLoss(err):
@@ -65,17 +71,17 @@ func (e linkEnd) isLoss() bool { return e == pathLost || e == clientLost }
 // resumption is the part of core that lets routers resume their links.
 type resumption struct {
 	bindings     map[string]*binding
-	waiting      map[*binding]struct{} // absent, or awaited
+	waiting      map[*binding]struct{} // the bindings that are absent or awaited
 	byRouter     map[routerAtNode]*routerConsumers
 	bursts       map[routerProcess]returnBurst
 	fences       map[string]attachFence // by router
 	senders      map[queuelink.LinkID]*senderRecord
 	lostSenders  senderList
-	endedSenders senderList                // see maxEndedSenders
-	lasting      map[string]lastingRecords // by user; see keepLasting
+	endedSenders senderList                // the records of links that ended with their temporary nodes; see maxEndedSenders
+	lasting      map[string]lastingRecords // the records of ended forwarding links, by user; see keepLasting
 	parkedLosses map[*node]struct{}        // queues that may have parked messages of lost links
 	reaches      map[*node]*reach
-	promoted     map[*node]*binding // the queues in awaitClaims, and what stands for their consumers
+	promoted     map[*node]*binding // the queues in awaitClaims, each with a placeholder binding for its former consumers
 }
 
 func (r *resumption) init() {
@@ -85,7 +91,8 @@ func (r *resumption) init() {
 	r.senders, r.parkedLosses, r.reaches = map[queuelink.LinkID]*senderRecord{}, map[*node]struct{}{}, map[*node]*reach{}
 }
 
-// claimPatience is how long a queue waits for the claims of a consumer that has returned.
+// claimPatience is how long a queue waits for a consumer that has reattached to claim the messages
+// that its client still holds.
 const claimPatience = 10 * time.Second
 
 func ticksIn(d time.Duration) int64 { return int64(d / tickInterval) }
@@ -141,7 +148,9 @@ func (r *bindingRequest) keptNode() *node {
 	return nil
 }
 
-// bind makes a link that has attached to n that of its binding, and returns the binding. The result is nil if the link has none.
+// bind makes l, which has attached to n, the current link of the requested binding, and returns
+// that binding. It resumes the absent binding or creates a new one. The result is nil if the attach
+// named no binding or n is nil.
 func (r *bindingRequest) bind(k *core, l fencedLink, n *node, creates bool) *binding {
 	if r.LinkID.Binding == "" || n == nil {
 		return nil
@@ -179,14 +188,16 @@ func (x *resumption) newBinding(id string, router routerProcess, n *node) *bindi
 	return b
 }
 
-// keepsNode reports whether the node may end with the binding's link.
+// keepsNode reports whether the end of the binding's link could delete its node, so that the
+// binding must keep the node alive while it is absent.
 func (b *binding) keepsNode() bool {
 	lifetime := b.n.q.Definition.Lifetime
 	return b.creates || (lifetime != queue.Manual && lifetime != queue.WithLink)
 }
 
-// linkEnded handles the end of the binding's link. After a loss the binding stays, and the result is true. hasMessages says that the
-// consumer may claim some.
+// linkEnded handles the end of the binding's link, and reports whether the binding stays to await a
+// new link, as it does after a loss. hasMessages means that the consumer had unsettled messages,
+// which it may claim again.
 func (b *binding) linkEnded(k *core, why linkEnd, user string, hasMessages bool) (stays bool) {
 	b.link = nil
 	stays = k.resume.bindings[b.id] == b && (why == pathLost || (why == clientLost && b.keepsNode()))
@@ -250,7 +261,9 @@ func (b *binding) stopAwaiting(k *core) {
 	}
 }
 
-// giveUpWaiting lets other consumers have the messages, groups and role of the binding. It ends an absent one that keeps no node.
+// giveUpWaiting stops holding back the queue for the binding, so that other consumers can take its
+// messages, its groups and its role as the active consumer. It also ends an absent binding that
+// does not keep its node alive.
 func (b *binding) giveUpWaiting(k *core) {
 	b.stopAwaiting(k)
 	switch {
@@ -285,7 +298,9 @@ func (b *binding) end(k *core) {
 	b.n.deleteWithCreator(k, b.creates)
 }
 
-// offerResumption adds to the answer to a link that it can be resumed, and reports whether that fits. n is a consumer's queue, or nil.
+// offerResumption adds the store's identity to the attach response reply, which tells the router
+// that the link can be resumed. It returns false, and leaves reply unchanged, if the response would
+// not fit in a frame. n is a consumer's queue, or nil for a sender.
 func offerResumption(k *core, el *amqp.Link, reply *amqp.Attach, n *node) bool {
 	store, plain := queuelink.Store{ID: k.storeID()}, reply.Properties
 	if n != nil {
@@ -301,7 +316,8 @@ func offerResumption(k *core, el *amqp.Link, reply *amqp.Attach, n *node) bool {
 
 // The rest of this file decides how long the broker waits for absent bindings (QUEUE 9.2, 9.6).
 
-// routerConnected starts the time in which absent bindings must return.
+// routerConnected starts the timers of the absent bindings once the broker's own router has
+// connected. They could not reattach earlier.
 func (x *resumption) routerConnected(k *core) {
 	for b := range x.waiting {
 		if b.awaitUntil == 0 {
@@ -350,13 +366,16 @@ func (x *resumption) expireBindings(k *core) {
 	}
 }
 
-// A returnBurst counts the links that a router has attached again without a pause of timing.ConsumerGrace.
+// A returnBurst detects a router that is still busy reattaching its links, so that its other
+// bindings get more time. It counts reattached links until there is a pause of
+// timing.ConsumerGrace.
 type returnBurst struct {
 	links  int
-	endsAt int64 // in ticks
+	endsAt int64 // core.ticks at which the burst ends unless another link reattaches
 }
 
-// largeBurst is the number of links from which a router may need longer than that for the rest.
+// largeBurst is the number of reattached links from which a router may need longer than
+// timing.ConsumerGrace for its remaining links.
 const largeBurst = 100
 
 func (x *resumption) noteReturn(k *core, r routerProcess) {

@@ -12,26 +12,30 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// consumerResumption is the part of an outLink that lets its router resume it (QUEUE 9.4).
+// consumerResumption is the part of an outLink that lets its router resume it after a loss
+// (QUEUE 9.4). For a new link, the router sends "claims", which name the messages that its client
+// has already received. The broker assigns these messages to the consumer again without resending
+// their content.
 type consumerResumption struct {
-	binding  *binding // nil unless the link names one
-	resumes  bool     // its delivery tags have marks
-	leaving  bool     // see queuelink.Binding.Leaving
-	follows  []string // see queuelink.Binding.Follows
+	binding  *binding // nil unless the attach names a binding
+	resumes  bool     // the link can be resumed, so each delivery tag contains a queuelink.Mark
+	leaving  bool     // the client has detached, and the link only brings its last outcomes
+	follows  []string // the bindings whose links must end before this link gets messages
 	inLedger bool
 
-	expectsClaims bool             // it gets no other deliveries until it has answered them
-	claims        queuelink.Claims // those that have arrived and are not answered yet
+	expectsClaims bool             // the link gets no messages until its claims have arrived and are answered
+	claims        queuelink.Claims // the claims that have arrived and are not answered yet
 	claimsAccount quota.Account
 
-	// A router keeps each outcome until it is stored. The counts may wrap around.
+	// outcomes counts the link's outcomes, and storedOutcomes those that are known to be stored.
+	// The router remembers each outcome until it is stored. The counts may wrap around.
 	outcomes, storedOutcomes uint32
-	claimedOutcomes          uint32 // the first ones, which the granted claims have announced
+	claimedOutcomes          uint32 // the granted claims for messages that the client has already accepted or rejected
 	confirming               bool   // a store batch will raise storedOutcomes
-	changedCopy              bool   // an outcome that no confirmation covers yet is for a message that was written behind
+	changedCopy              bool   // an unconfirmed outcome is for a transient message that writeBehind has stored
 }
 
-// A pendingConfirmation says that a link's first outcomes are stored once a batch is applied.
+// A pendingConfirmation raises l.storedOutcomes to outcomes once its batch is applied.
 type pendingConfirmation struct {
 	l        *outLink
 	outcomes uint32
@@ -51,7 +55,7 @@ func (l *outLink) resume(k *core, r *bindingRequest) {
 	}
 	l.inLedger = l.binding != nil && l.binding.entry.page != nil
 	if l.inLedger && l.n.q.Offers() {
-		l.consumer.Reach = new(queue.Seq) // it gets no message until a new leader would wait for it
+		l.consumer.Reach = new(queue.Seq) // deliver nothing until the binding is stored, so that a new leader would wait for it
 		k.ledger.waiters = append(k.ledger.waiters, func(err error) {
 			if err == nil {
 				l.consumer.Reach = nil
@@ -61,7 +65,8 @@ func (l *outLink) resume(k *core, r *bindingRequest) {
 	}
 }
 
-// awaitsLedger reports whether the consumer's next message waits until its binding or the queue's reach is stored, and has that done.
+// awaitsLedger reports whether the consumer's next message must wait until its binding or the
+// queue's reach is stored in the ledger. If so, it starts that write.
 func (l *outLink) awaitsLedger(k *core) bool {
 	seq := l.consumer.Beyond()
 	switch {
@@ -124,8 +129,8 @@ func (l *outLink) tagOf(k *core, mark queuelink.Mark) []byte {
 	return mark.AppendTag(k.tagBuffer[:0], uint32(l.unsettled)+1+l.outcomes-l.storedOutcomes)
 }
 
-// confirmDetach answers a router's orderly detach when the link's outcomes and the end of its binding are stored. Until then, the router
-// would bring both to a new leader.
+// confirmDetach answers a router's orderly detach once the link's outcomes and the end of its
+// binding are stored. Until it gets the answer, the router would resend both to a new leader.
 func (l *outLink) confirmDetach(k *core) {
 	if l.n.pendingBatches == 0 && (!l.inLedger || k.diskFull) {
 		l.e.Detach(true, nil)
@@ -141,8 +146,9 @@ func (l *outLink) confirmDetach(k *core) {
 	}))
 }
 
-// returnAsSuspect returns the message of a lost link to its queue. The store has what a successor needs to mark it too: its offer, or
-// the queue's reach. Another site gets the mark at the handover.
+// returnAsSuspect requeues the message of a lost link and marks it as suspect, which means possibly
+// delivered. No write is needed: after a restart or a failover, the message's stored offer or the
+// queue's reach marks it again. Another site gets the mark at the handover.
 func (d *delivery) returnAsSuspect(k *core) {
 	n := d.l.n
 	k.work++
@@ -154,7 +160,8 @@ func (d *delivery) returnAsSuspect(k *core) {
 	n.schedule(k)
 }
 
-// findClaimant returns the consumer of a binding, if that expects claims.
+// findClaimant returns the consumer link of the binding id, or an error if no such link is waiting
+// for claims.
 func (x *resumption) findClaimant(id string) (*outLink, *amqp.Error) {
 	if b := x.bindings[id]; b != nil {
 		if l, _ := b.link.(*outLink); l != nil && l.expectsClaims && len(l.claims) == 0 {
@@ -164,7 +171,8 @@ func (x *resumption) findClaimant(id string) (*outLink, *amqp.Error) {
 	return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: "no consumer of this binding expects claims"}
 }
 
-// handleClaims takes the message of a claim link, and gives its claims to the consumer that expects them. own is as for payload.Parse.
+// handleClaims parses the claims in a message that a router has sent, and passes them to the
+// consumer named by l.claimant. own means that payload may be retained without a copy.
 func (l *inLink) handleClaims(k *core, id amqp.Serial, settled bool, payload []byte, own bool) {
 	claims, malformed := queuelink.ParseClaims(payload)
 	consumer, refusal := k.resume.findClaimant(l.claimant)
@@ -182,7 +190,8 @@ func (l *inLink) handleClaims(k *core, id amqp.Serial, settled bool, payload []b
 	l.settleUnaccepted(k, id, settled, amqp.StateAccepted)
 }
 
-// takeClaims gives the consumer the groups with which its claims start. answerClaim handles the others.
+// takeClaims applies the claims for message groups, which come first in claims, and saves the
+// claims for messages for answerClaim.
 func (l *outLink) takeClaims(k *core, claims queuelink.Claims) {
 	for range queue.MaxIdleGroups {
 		if len(claims) == 0 {
@@ -205,8 +214,10 @@ func (l *outLink) takeClaims(k *core, claims queuelink.Claims) {
 	l.markReady(k)
 }
 
-// answerClaim sends a delivery without content for the next claim. It is unsettled if the consumer has the message again, and settled
-// if the message is gone or another consumer has it. A settled one names the group only if another consumer has that.
+// answerClaim answers the next claim with a delivery that has no content. The delivery is unsettled
+// if the consumer has acquired the message again. It is settled if the message is gone or another
+// consumer has acquired it. The tag of a settled answer names the message's group only if another
+// consumer now owns the group.
 func (l *outLink) answerClaim(k *core) deliverResult {
 	if len(l.claims) == 0 {
 		return deliverLater
@@ -218,7 +229,9 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 	var m queue.Message
 	ok, consumed := false, mark.Stamp&queuelink.Consumed != 0
 	returns := l.leaving && !consumed && mark.Stamp&queuelink.Enlisted == 0
-	if !returns || l.binding.awaited { // otherwise later messages would overtake it
+	// unless the queue is held back, later messages would overtake one that is claimed to be
+	// returned
+	if !returns || l.binding.awaited {
 		m, ok = l.consumer.Claim(queue.Claim{
 			Seq: seq, Arrived: mark.Arrived(), Group: mark.Group, Suspect: mark.Suspect(), Consumed: consumed, Leaving: l.leaving,
 		})
@@ -247,12 +260,13 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 func (l *outLink) endClaims(k *core) {
 	l.expectsClaims, l.claims = false, nil
 	k.quotas.Close(&l.claimsAccount)
-	if l.binding != nil && !l.leaving { // a leaving link is about to return messages, which must stay the first
+	if l.binding != nil && !l.leaving { // a leaving link is about to requeue messages, which later messages must not overtake
 		l.binding.stopAwaiting(k)
 	}
 }
 
-// resumeBrowsing starts a router's browser behind the messages that its earlier links have had (QUEUE 3.17).
+// resumeBrowsing advances a router's browser past the messages that its earlier broker links have
+// already delivered (QUEUE 3.17).
 func (l *outLink) resumeBrowsing(k *core, a *amqp.Attach) {
 	places, stated := queuelink.ParsePlaces(a.Properties)
 	if !stated {

@@ -15,8 +15,10 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// Before a planned change of leader or an orderly stop, the broker stores the messages of the volatile nodes whose bindings may return.
-// Each is a message of the record handoverName: a digest of the node's name, the message's own fields, and its payload.
+// Volatile nodes (temporary queues and non-durable subscriptions) keep their messages in memory.
+// Before a planned change of leader or an orderly stop, the broker stores the messages of the
+// volatile nodes whose bindings may reattach. Each becomes a message of the record handoverName: a
+// digest of the node's name, the message's own fields, and its payload.
 
 const handoverName = queuelink.InternalPrefix + "handover"
 
@@ -28,7 +30,7 @@ func (b *Broker) StoreVolatile() error {
 	b.stopJobs() // a later commit would add to nodes that have been stored
 	complete := b.awaitPendingBatches()
 	err := b.commitHandover(began)
-	if err == nil && !complete { // those batches are applied now
+	if err == nil && !complete { // the batches that were pending are applied now, and may have added messages
 		err = b.commitHandover(began)
 	}
 	return err
@@ -46,7 +48,7 @@ func (b *Broker) commitHandover(began time.Time) error {
 	}
 	for err == errDiskTimeout && time.Since(began) < timing.Handover {
 		err = b.execute(func(k *core) error {
-			k.confirmLeadership() // its commit follows the earlier ones
+			k.confirmLeadership() // this batch commits only after the earlier batches
 			return nil
 		})
 	}
@@ -96,7 +98,7 @@ func (x *resumption) storeVolatile(k *core) (size int) {
 	for b := range x.volatileBindings() {
 		if n := b.n; !kept[n] {
 			kept[n] = true
-			if k.records[handoverName] == nil { // it shows that a node without messages has lost none
+			if k.records[handoverName] == nil { // even an empty record shows the next broker that no messages were lost
 				k.declareHandover()
 			}
 			key := handoverKey(n)
@@ -128,7 +130,8 @@ func (x *resumption) volatileBindings() iter.Seq[*binding] {
 	}
 }
 
-// declareHandover creates the record, which names its epoch in a cluster.
+// declareHandover creates the record handoverName. In a cluster, its definition names the current
+// leader's epoch.
 func (k *core) declareHandover() {
 	d := queue.Definition{Name: handoverName, Durable: true}
 	if k.cluster != nil {
@@ -138,8 +141,9 @@ func (k *core) declareHandover() {
 	k.declareRecord(d)
 }
 
-// isStaleHandover reports whether clients may have gone on without the messages of the record. A leader of release 0.2.0 or earlier
-// leaves it alone.
+// isStaleHandover reports whether the handover record is too old to restore, because clients may
+// since have been served without its messages. A leader of release 0.2.0 or earlier neither
+// restores nor deletes the record.
 func (k *core) isStaleHandover(record *queue.Queue) bool {
 	if k.cluster != nil {
 		if previous, _ := k.cluster.Epochs(); record.Definition.Feed.Origin == strconv.FormatUint(previous, 10) {
@@ -149,7 +153,8 @@ func (k *core) isStaleHandover(record *queue.Queue) bool {
 	return k.opts.Store != nil && record.Stats().Count > 0 && k.now-record.Stats().Oldest > timing.NodeGrace.Milliseconds()
 }
 
-// handoverKey stands for the node in each of its messages, because a name can be much longer than a message.
+// handoverKey returns a digest of the node's name, which identifies the node in each message of the
+// handover record. The name itself can be much longer than a message.
 func handoverKey(n *node) string {
 	sum := sha256.Sum256([]byte(n.q.Definition.Name))
 	return string(sum[:16])
@@ -196,7 +201,9 @@ func parseHandedOver(b []byte) (key string, seq queue.Seq, m *queue.Message) {
 	return string(text), queue.Seq(v[0]), m
 }
 
-// presettledMemory is how long a presettled message counts as a sign of more, in milliseconds. Its sender may use a link for each.
+// presettledMemory is how long after a presettled message CheckHandover expects further ones, in
+// milliseconds. Checking the attached links is not enough, because a sender may attach a new link
+// for each message.
 const presettledMemory = 10 * 60 * 1000
 
 const cannotResume = "that cannot be resumed, such as a waypoint, a routed link or one behind an older router"
@@ -206,7 +213,7 @@ func (b *Broker) CheckHandover() error {
 	k := b.lock()
 	defer k.unlock()
 	switch {
-	case len(k.conns) > 1: // one is the router's
+	case len(k.conns) > 1: // the router's own connection does not count
 		return errors.New("the clients of a listener with role broker would lose their connections")
 	case k.elapsed < k.presettledUntil:
 		return errors.New("a sender has sent presettled messages lately, and the next ones could be lost")

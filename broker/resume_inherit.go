@@ -20,9 +20,10 @@ type clusterStore interface {
 	WasCommitted(result error) bool
 }
 
-// An inheritance has what a handover would have stored.
+// An inheritance carries the volatile nodes from a deposed leader's broker to the next broker in
+// the same process. It contains what a planned handover would have stored.
 type inheritance struct {
-	entries  map[entryKind][][]byte     // newer than those in the ledger
+	entries  map[entryKind][][]byte     // ledger entries that supersede the stored ones
 	messages map[string][]placedMessage // by the name of their node
 }
 
@@ -31,7 +32,9 @@ type placedMessage struct {
 	m   queue.Message
 }
 
-// bequeath leaves a broker that has closed to the next epoch, if it has volatile nodes. Empty ones count, for their senders' numbers.
+// bequeath passes a closed broker to its cluster store, so that the next epoch's broker can inherit
+// its volatile nodes, if it has any. Empty nodes count too, because their sender records prevent
+// duplicates.
 func (b *Broker) bequeath() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -41,7 +44,8 @@ func (b *Broker) bequeath() {
 	}
 }
 
-// inherit returns what the broker of the previous epoch has left in this process, or nil.
+// inherit extracts the volatile nodes' state from the broker that bequeath has left in this
+// process. It returns nil if there is none.
 func inherit(s clusterStore) *inheritance {
 	closed, _ := s.Inherit().(*Broker)
 	if closed == nil {
@@ -83,8 +87,9 @@ func (left *inheritance) entriesOf(kind entryKind) [][]byte {
 	return left.entries[kind]
 }
 
-// decide gives a batch of a closed broker the same result in memory as in the cluster. A publish or a transaction thus reaches volatile
-// and durable nodes alike.
+// decide applies or abandons a pending batch of a closed broker, depending on whether the cluster
+// has committed it. A publish or a transaction thus has the same result in volatile and in durable
+// nodes.
 func (k *core) decide(b *batch, committed bool) {
 	if committed {
 		k.state.Apply(b.ops)

@@ -8,7 +8,7 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file has what lost and returning links mean for their node.
+// This file contains the effects that lost and reattached broker links have on their node.
 
 // isVolatile reports whether n is a temporary node or a non-durable subscription.
 func (n *node) isVolatile() bool {
@@ -20,7 +20,9 @@ func (n *node) isVolatile() bool {
 // outlastsLeader reports whether the messages of n survive a planned change of leader.
 func (n *node) outlastsLeader() bool { return n.q.Definition.Durable || n.isVolatile() }
 
-// awaitClaims holds back the deliveries of a queue that was promoted, whose consumers at the former site it does not know.
+// awaitClaims holds back the deliveries of a newly promoted queue, so that the consumers from the
+// former site can reattach and claim their messages. They are unknown here, so one placeholder
+// binding represents them.
 func (n *node) awaitClaims(k *core) {
 	if k.uplink != nil && n.q.Stats().Count > 0 && k.resume.promoted[n] == nil {
 		b := &binding{n: n}
@@ -30,11 +32,14 @@ func (n *node) awaitClaims(k *core) {
 	}
 }
 
-// expectsConsumer reports whether the subscription n has a consumer whose link is lost, and who still has time to return. It is in use
-// meanwhile. The consumers of a former site are unknown, and so cannot be told from others.
+// expectsConsumer reports whether the subscription n has a consumer whose link is lost, and that
+// still has time to reattach. The subscription counts as in use meanwhile. The result is false
+// after a promotion, because the consumers of the former site cannot be distinguished from new
+// ones.
 func (n *node) expectsConsumer(k *core) bool { return n.absent > 0 && k.resume.promoted[n] == nil }
 
-// expectsOutcomes reports whether a consumer of n has returned, and still has time to bring the outcomes that it gave in the outage.
+// expectsOutcomes reports whether a consumer of n has reattached, and still has time to send the
+// outcomes that its client gave during the outage.
 func (n *node) expectsOutcomes(k *core) bool {
 	for l := range n.receivers {
 		if l.binding != nil && k.ticks < l.binding.awaitUntil && (l.expectsClaims || l.outcomes < l.claimedOutcomes) {
@@ -81,7 +86,8 @@ func (n *node) lineageNames(k *core) (names []string) {
 	return names
 }
 
-// reachCredit returns how many of the queue's messages the ready consumers could pass. It stops counting at the queue's depth.
+// reachCredit returns how many of the queue's messages the ready consumers could take or skip with
+// their current credit. It stops counting once that exceeds the available messages.
 func (n *node) reachCredit() (credit int64) {
 	const all = math.MaxInt32 // a consumer with a selector may skip any number of messages
 	if n.ready != nil && n.ready.selecting > 0 {
@@ -102,7 +108,8 @@ func (n *node) reachCredit() (credit int64) {
 	return credit
 }
 
-// markSuspect marks the messages up to limit, and reports whether there are any.
+// markSuspect marks the waiting messages up to the sequence number limit as possibly delivered, and
+// reports whether there are any.
 func (n *node) markSuspect(k *core, limit queue.Seq) bool {
 	var last queue.Seq
 	for seq := range n.q.Waiting(0) {
@@ -119,7 +126,8 @@ func (n *node) markSuspect(k *core, limit queue.Seq) bool {
 	return true
 }
 
-// keepSuspects has the next process mark the messages up to last.
+// keepSuspects extends the queue's stored reach to last, so that the messages up to last are marked
+// as possibly delivered after a restart too.
 func (n *node) keepSuspects(k *core, last queue.Seq) {
 	if r := k.resume.reachOf(k, n); r != nil {
 		r.allowed, r.proposed, r.suspects = max(r.allowed, last), max(r.proposed, last), max(r.suspects, last)

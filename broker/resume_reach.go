@@ -6,18 +6,21 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A reach is how far delivery from a single broker's durable queue may have got (QUEUE 9.5). It is stored before a consumer gets a
-// message, and after a crash the messages up to it are suspect. A cluster stores an offer for each message instead.
+// A reach lets a single broker mark redeliveries after a crash without storing each delivery
+// (QUEUE 9.5). It is an upper bound on the sequence numbers that a durable queue has delivered, and
+// is stored before a consumer gets a message. After a crash, the messages up to the bound are
+// "suspect": possibly delivered. A cluster stores an offer for each message instead.
 type reach struct {
 	n        *node
-	allowed  queue.Seq // consumers may get the messages up to this one
-	proposed queue.Seq // the value of the entry
-	suspects queue.Seq // no later message is suspect
+	allowed  queue.Seq // the highest sequence number that consumers may get
+	proposed queue.Seq // the bound that is written to the ledger, which may not be committed yet
+	suspects queue.Seq // the highest sequence number that may be marked as suspect
 	entry    ledgerEntry
 
-	// A backlog is covered in steps that start a little above the consumers' credit, and grow while the consumers are fast.
+	// step is the number of messages by which the reach advances through a backlog. It starts a
+	// little above the consumers' credit, and doubles while the consumers are fast.
 	step       queue.Seq
-	extendedAt int64 // core.elapsed
+	extendedAt int64 // core.elapsed at the latest call of extendFrom
 }
 
 const (
@@ -52,7 +55,7 @@ func (r *reach) extendFrom(k *core, seq queue.Seq, credit int) {
 	r.propose(k, min(seq+r.step-1, r.n.q.Last()))
 }
 
-// extendFor has a reach stored that covers the message for which a consumer waits.
+// extendFor proposes a reach that covers the message seq, for which the consumer l waits.
 func (r *reach) extendFor(k *core, l *outLink, seq queue.Seq) {
 	if seq > r.proposed {
 		r.extendFrom(k, seq, l.offerCredit())
@@ -77,8 +80,10 @@ func (r *reach) cover(k *core, seq queue.Seq) {
 	}
 }
 
-// coverCopies extends the reach to the last transient message that the store batch copies, because consumers get such messages without
-// waiting for the reach. The queue does not join the batch, which would make them wait. suspect is the last suspect one, or 0. r may be nil.
+// coverCopies extends the reach to last, the last transient message that writeBehind adds to the
+// store batch, because consumers get transient messages without waiting for the reach. The queue
+// does not join the batch, which would delay its transient messages. suspect is the last copied
+// message that is already suspect, or 0. r may be nil.
 func (r *reach) coverCopies(k *core, last, suspect queue.Seq) {
 	if r == nil {
 		return
@@ -129,7 +134,8 @@ func (x *resumption) forgetReach(k *core, n *node) {
 	}
 }
 
-// trimReaches lowers each reach to the messages that are suspect. No consumer may be attached.
+// trimReaches lowers each reach to the queue's last suspect message, so that a restart after an
+// orderly stop marks no later message as redelivered. No consumer may be attached.
 func (x *resumption) trimReaches(k *core) {
 	for _, r := range x.reaches {
 		r.proposed = min(r.proposed, r.suspects)

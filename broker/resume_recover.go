@@ -20,8 +20,8 @@ type storedBinding struct {
 	Exclusive  bool              `json:",omitempty"`
 	Creates    bool              `json:",omitempty"`
 	Leaving    bool              `json:",omitempty"`
-	Definition *queue.Definition `json:",omitempty"` // of a node that is not stored, and ends with its links
-	User       string            `json:",omitempty"` // who is charged for that node
+	Definition *queue.Definition `json:",omitempty"` // set for a volatile node that the binding keeps alive, so that it can be recreated
+	User       string            `json:",omitempty"` // the user who is charged for the recreated node
 }
 
 func (b *binding) appendEntry(content []byte) []byte {
@@ -35,14 +35,16 @@ func (b *binding) appendEntry(content []byte) []byte {
 	return appendJSON(content, s)
 }
 
-// recoverLedger restores what the ledger says. suspects has the queues with messages that may have been delivered. left may be nil.
+// recoverLedger restores the sender records, forwarders, reaches, bindings and volatile nodes from
+// the ledger. suspects is the set of queues with messages that may have been delivered. left, if
+// not nil, is newer state from the previous broker in this process.
 func (k *core) recoverLedger(suspects map[queue.ID]bool, left *inheritance) error {
 	entries, err := k.ledger.read(k)
 	if err != nil {
 		return err
 	}
 	for _, kind := range []entryKind{entrySender, entryForwarded} {
-		for _, content := range append(entries[kind], left.entriesOf(kind)...) { // of two, the last counts
+		for _, content := range append(entries[kind], left.entriesOf(kind)...) { // an inherited entry comes last, and replaces the stored one
 			k.resume.recoverSender(k, kind, content)
 		}
 	}
@@ -54,7 +56,7 @@ func (k *core) recoverLedger(suspects map[queue.ID]bool, left *inheritance) erro
 	}
 	var stored []storedBinding
 	nodes := len(k.nodes)
-	for _, content := range append(left.entriesOf(entryBinding), entries[entryBinding]...) { // of two, the first counts
+	for _, content := range append(left.entriesOf(entryBinding), entries[entryBinding]...) { // an inherited entry comes first, because the first for a binding wins
 		var s storedBinding
 		if json.Unmarshal(content, &s) == nil && !k.hasOutlived(&s) && k.resume.bindings[s.ID] == nil {
 			k.recoverNode(&s)
@@ -78,7 +80,8 @@ func (k *core) recoverLedger(suspects map[queue.ID]bool, left *inheritance) erro
 	return nil
 }
 
-// hasOutlived reports whether a binding has certainly ended: a single broker has restarted with its router.
+// hasOutlived reports whether a stored binding can never reattach: its client was connected to a
+// single broker's own router, which has restarted together with the broker.
 func (k *core) hasOutlived(s *storedBinding) bool {
 	return k.opts.Store == nil && s.Router == k.opts.Router
 }
@@ -121,8 +124,8 @@ func (k *core) recoverReach(content []byte, suspects map[queue.ID]bool) {
 	}
 }
 
-// recoverHandover puts the stored messages into the nodes that were created again. It adds the queues with suspect
-// messages to suspects. created is the number of those nodes.
+// recoverHandover puts the messages of the handover record into the recreated volatile nodes, whose
+// number is created. It adds the queues with possibly delivered messages to suspects.
 func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 	record := k.records[handoverName]
 	if record == nil || k.isStaleHandover(record.q) {
@@ -144,7 +147,8 @@ func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 	})
 }
 
-// placeVolatile gives a volatile node one of its earlier messages. n may be nil.
+// placeVolatile restores the message m to a recreated volatile node, under its former sequence
+// number. n may be nil.
 func (k *core) placeVolatile(n *node, seq queue.Seq, m *queue.Message, suspects map[queue.ID]bool) {
 	if n != nil && n.isVolatile() && seq != 0 {
 		k.proposeOps(n, false, func(ops []queue.Op) []queue.Op { return n.q.Place(ops, seq, m) })

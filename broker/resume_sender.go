@@ -11,23 +11,24 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// A senderRecord has the numbers of the messages that a sender's broker link has had enqueued (QUEUE 9.3). It outlives a link that is
-// lost, so that the client's router can ask which of its messages it must send again.
+// A senderRecord prevents duplicates after a sender's broker link is lost (QUEUE 9.3). The router
+// numbers the link's messages, and the record lists the numbers of those that were enqueued. It
+// outlives the link, so that the router can ask in an inquiry which messages it must resend.
 type senderRecord struct {
 	id       queuelink.LinkID
-	link     *inLink // nil once it has ended
+	link     *inLink // nil once the link has ended
 	enqueued queuelink.Numbers
-	stored   queuelink.Numbers // those whose messages outlast a restart
-	applied  queuelink.Numbers // of a volatile link in a cluster: those whose batches are applied; see inherit
-	volatile bool              // the link leads to a topic or a temporary queue, whose other messages outlast a handover
+	stored   queuelink.Numbers // the numbers of the enqueued messages that survive a restart
+	applied  queuelink.Numbers // in a cluster, if volatile is set: the numbers whose batches are applied; see inherit
+	volatile bool              // the link leads to a topic or a volatile node, whose messages in memory survive a handover
 	entry    ledgerEntry
 
-	durableQueue queue.ID // the link's queue if that is durable, so that its other messages are written behind; otherwise 0
+	durableQueue queue.ID // the link's queue if it is durable, so that writeBehind stores transient messages; or 0
 	hasUnwritten bool     // some of the link's transient messages are not yet recorded in stored
 
 	// Set once the link has ended.
 	account  quota.Account
-	forgetAt int64 // in ticks
+	forgetAt int64 // core.ticks at which the record expires
 }
 
 // senderRecordSize is the memory that the record of a lost link is charged besides its numbers, in bytes.
@@ -43,7 +44,7 @@ func (x *resumption) newSenderRecord(k *core, id queuelink.LinkID) *senderRecord
 	return r
 }
 
-// startRecord gives a link that can be resumed its record.
+// startRecord creates the senderRecord of a link that can be resumed.
 func (l *inLink) startRecord(k *core, id queuelink.LinkID) {
 	l.record = k.resume.newSenderRecord(k, id)
 	l.record.link, l.record.volatile = l, l.n != nil && (l.n.topic != nil || l.n.isVolatile())
@@ -52,7 +53,8 @@ func (l *inLink) startRecord(k *core, id queuelink.LinkID) {
 	}
 }
 
-// noteEnqueued records that a message is proposed in b. stored says that a queue stores it.
+// noteEnqueued adds the number of a message that is proposed in b to its link's senderRecord.
+// stored means that a queue writes the message to the store.
 func (in *incomingMessage) noteEnqueued(k *core, b *batch, stored bool) {
 	r := in.l.record
 	if in.number == 0 || r == nil {
@@ -70,7 +72,7 @@ func (in *incomingMessage) noteEnqueued(k *core, b *batch, stored bool) {
 	}
 }
 
-// A numberedMessage is an addition to senderRecord.applied.
+// A numberedMessage is a number to add to senderRecord.applied once its batch is applied.
 type numberedMessage struct {
 	r      *senderRecord
 	number uint64
@@ -83,7 +85,8 @@ func (b *batch) noteApplied() {
 	}
 }
 
-// markAllStored records that a handover or the write-behind has stored the link's other messages too, so that its router does not send them again.
+// markAllStored records that a handover or writeBehind has stored the link's transient messages
+// too, so that its router does not resend them.
 func (r *senderRecord) markAllStored(k *core) {
 	r.stored = r.enqueued.Clone()
 	k.ledger.put(&r.entry)
@@ -94,7 +97,7 @@ func (r *senderRecord) markAllStored(k *core) {
 func (r *senderRecord) linkEnded(k *core) {
 	l := r.link
 	r.link = nil
-	if r.isLasting() { // only its queue knows when that has stored the outcomes
+	if r.isLasting() { // retain the record: only the source queue knows when it has stored the outcomes
 		l.end = clientLost
 	}
 	if l.end != endedByRouter && l.n != nil && len(l.n.parked.messages) > 0 {
@@ -116,11 +119,12 @@ func (r *senderRecord) linkEnded(k *core) {
 	r.retain(k)
 }
 
-// maxEndedSenders bounds the records of links that have ended with their temporary nodes. That happens for every reply, so no user is
-// charged for them, unless their numbers have many gaps.
+// maxEndedSenders bounds the records of links that have ended because their temporary node was
+// deleted. That can happen for every reply, so no user is charged for such a record, unless its
+// numbers have many gaps.
 const maxEndedSenders = 4096
 
-// retain keeps the record of a lost link.
+// retain charges the record of a lost link to r.account, and keeps it for an inquiry.
 func (r *senderRecord) retain(k *core) {
 	k.quotas.Charge(&r.account, int64(senderRecordSize+len(r.id.Binding)+r.enqueued.Size()+r.stored.Size()+r.applied.Size()))
 	if r.isLasting() {
@@ -130,10 +134,11 @@ func (r *senderRecord) retain(k *core) {
 	}
 }
 
-// A senderList has records without links, oldest first. It may include forgotten ones.
+// A senderList holds the records of ended links, oldest first. It may include records that forget
+// has already removed.
 type senderList []*senderRecord
 
-// keepIn keeps a record for timing.SendMemory.
+// keepIn appends the record to list, where it expires after timing.SendMemory.
 func (r *senderRecord) keepIn(k *core, list *senderList) {
 	r.forgetAt = k.ticks + ticksIn(timing.SendMemory) + 1
 	*list = append(*list, r)
@@ -154,7 +159,7 @@ func (r *senderRecord) forget(k *core) {
 	if k.resume.senders[r.id] == r {
 		delete(k.resume.senders, r.id)
 	}
-	if r.link != nil && r.isLasting() { // it cannot go on without its record
+	if r.link != nil && r.isLasting() { // a forwarding link cannot continue without its record
 		r.link.fence(k)
 	}
 	if r.link != nil {
@@ -179,7 +184,8 @@ func (x *resumption) expireSenders(k *core) {
 	clear(x.parkedLosses)
 }
 
-// isWithdrawn reports whether a parked message must not be enqueued, because an inquiry may have found that it is not.
+// isWithdrawn reports whether a parked message must be dropped because its link was lost. An
+// inquiry may already have reported it as not enqueued, so its router will resend it.
 func (in *incomingMessage) isWithdrawn() bool {
 	return in.number != 0 && in.l.detached && in.l.end != endedByRouter
 }
@@ -207,7 +213,9 @@ func (x *resumption) recoverSender(k *core, kind entryKind, content []byte) {
 	k.ledger.put(&r.entry)
 }
 
-// answerInquiry ends the link that a router asks about, and answers with reply once the messages that it has brought are committed.
+// answerInquiry tells a router which messages of an earlier link were enqueued. It ends that link
+// if it is still attached. Once the link's messages are committed, it sends their numbers in reply,
+// the attach response of el.
 func (s *session) answerInquiry(k *core, el *amqp.Link, reply *amqp.Attach, asked queuelink.Inquiry) {
 	w, record := &waitingAttach{s: s}, k.resume.senders[asked.LinkID]
 	el.Owner = w
@@ -225,7 +233,7 @@ func (s *session) answerInquiry(k *core, el *amqp.Link, reply *amqp.Attach, aske
 		case record != nil:
 			numbers = &record.enqueued
 		}
-		if properties := reply.Properties; storeid.Related(asked.Store, k.storeID()) { // the router chooses whom to ask (QUEUE 2.14)
+		if properties := reply.Properties; storeid.Related(asked.Store, k.storeID()) { // a related store answers too, because the router chooses the broker to ask (QUEUE 2.14)
 			reply.Properties = queuelink.WithEnqueued(properties, numbers)
 			if !el.TakesAnswer(reply) {
 				reply.Properties = queuelink.WithEnqueued(nil, &queuelink.UnknownNumbers)

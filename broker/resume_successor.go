@@ -11,13 +11,14 @@ import (
 // A consumer that replaces another at the same router may reach the broker before the end of the earlier link does, over another path.
 // This file keeps it from overtaking that link's messages, and from waiting for a router process that has ended (QUEUE 9.2).
 
-// A routerProcess is one start of a router.
+// A routerProcess identifies one run of a router, from its start to its exit.
 type routerProcess struct {
 	id      string
 	process uint64
 }
 
-// A routerAtNode limits what a router's id is believed for to a node that the router may consume from.
+// A routerAtNode is the key for one router's consumers at one node. It includes the node so that a
+// peer which states a router's id can affect only nodes that it may consume from.
 type routerAtNode struct {
 	id string
 	n  *node
@@ -25,11 +26,13 @@ type routerAtNode struct {
 
 // routerConsumers are the bindings of the consumers that one router has at one node.
 type routerConsumers struct {
-	process  uint64 // the latest
+	process  uint64 // the router's latest known process
 	bindings map[*binding]struct{}
 }
 
-// joinRouter registers a new binding of a consumer. The first of a router's process displaces those of its earlier processes.
+// joinRouter adds a consumer's new binding to resumption.byRouter. If it is the first from a newer
+// process of its router, the links of the earlier processes are detached, and the queue stops
+// waiting for their absent bindings.
 func (b *binding) joinRouter(k *core) {
 	if !b.consumes {
 		return
@@ -49,7 +52,7 @@ func (b *binding) joinRouter(k *core) {
 		switch {
 		case former == b:
 		case former.link != nil:
-			former.link.fence(k) // it resumes if two running routers have one id
+			former.link.fence(k) // if two running routers share one id, the fenced link reattaches
 		default:
 			former.giveUpWaiting(k)
 		}
@@ -67,8 +70,9 @@ func (b *binding) leaveRouter(k *core) {
 	}
 }
 
-// endFormerSubscriber frees the unshared durable subscription n that a broker link asks for, if an earlier process of the same router still
-// has it over a path that has not timed out yet, or is expected to return to it. n may be nil.
+// endFormerSubscriber frees the unshared durable subscription n for the broker link asker, if an
+// earlier process of the same router still occupies it. That process may have a link over a path
+// that has not timed out yet, or an absent binding. n may be nil.
 func (x *resumption) endFormerSubscriber(k *core, asker queuelink.Binding, n *node, topic string) {
 	if n == nil || n.q.Definition.Subscription.Shared || address.Plain(n.subscription.topic.name) != topic {
 		return
@@ -89,8 +93,9 @@ func (x *resumption) endFormerSubscriber(k *core, asker queuelink.Binding, n *no
 	}
 }
 
-// markAsLeaving notes that the consumers which asker follows have closed their links, although their detaches have not arrived. Such a link
-// gets no more messages, and does not keep its subscription in use.
+// markAsLeaving records that the consumers in asker.Follows have closed their links, although their
+// detaches have not arrived. These links get no more messages, and do not keep their subscriptions
+// in use.
 func (x *resumption) markAsLeaving(asker queuelink.Binding) {
 	for _, id := range asker.Follows {
 		if b := x.bindings[id]; b != nil && b.router == (routerProcess{asker.Router, asker.Process}) {
@@ -101,7 +106,8 @@ func (x *resumption) markAsLeaving(asker queuelink.Binding) {
 	}
 }
 
-// awaitsPredecessor reports whether a link that the consumer follows is still attached to its queue.
+// awaitsPredecessor reports whether the link of a binding in l.follows is still attached to the
+// same queue. l must not overtake the messages that such a link will requeue.
 func (l *outLink) awaitsPredecessor(k *core) bool {
 	l.follows = slices.DeleteFunc(l.follows, func(id string) bool {
 		b := k.resume.bindings[id]
@@ -110,14 +116,17 @@ func (l *outLink) awaitsPredecessor(k *core) bool {
 	return len(l.follows) > 0
 }
 
-// An attach that a router has abandoned on a silent path may still arrive. One for a durable subscription could then end or replace what
-// the client has created since, so the broker refuses it (QUEUE 9.2).
+// An attach that a router has abandoned on an unresponsive path may still arrive. If it is for a
+// durable subscription, it could delete or replace a subscription that the client has created
+// since, so the broker refuses it (QUEUE 9.2).
 
-// An attachFence is the highest queuelink.Binding.Abandoned that a router's latest process has stated.
+// An attachFence recognizes late attaches that a router has abandoned. Each attach states how many
+// the router had abandoned before it (queuelink.Binding.Abandoned). The fence is the highest count
+// from the router's latest process.
 type attachFence struct {
 	process   uint64
 	abandoned uint64
-	keepUntil int64 // in ticks
+	keepUntil int64 // core.ticks at which the fence expires
 }
 
 const (
@@ -125,7 +134,8 @@ const (
 	maxFences     = 10_000
 )
 
-// passFence records the count of an attach. It reports false if the router's latest process has stated a higher one before.
+// passFence raises the router's attachFence to asker.Abandoned. It reports false if the same
+// process has already stated a higher count, which means that this attach is outdated.
 func (x *resumption) passFence(k *core, asker queuelink.Binding) bool {
 	fence, known := x.fences[asker.Router]
 	if asker.Binding == "" || asker.Process < fence.process {

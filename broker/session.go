@@ -17,9 +17,9 @@ type session struct {
 	abandoned     queuelink.Abandoned      // deliveries that have left unsettled because their link has ended
 	windowBlocked []*outLink               // links that wait for the peer's incoming window to open
 	bridge        *bridge                  // the bridge that began the session; nil if the peer did
-	forward       *forwardLink             // likewise
+	forward       *forwardLink             // the forwarding link that began the session; nil if there is none
 	overdue       overdueHead
-	transacted    bool // the peer has attached a coordinator link in it
+	transacted    bool // the peer has attached a coordinator link in the session
 
 	// Credit for the links that have no queue: anonymous, coordinator and control links.
 	budget       queue.Budget

@@ -25,8 +25,8 @@ func (b *Broker) storeForRestart() {
 // holdsClientMessages reports whether n is neither a replication log nor a bridge.
 func (n *node) holdsClientMessages() bool { return n.log == nil && n.bridge == nil }
 
-// logStopLosses names the queues whose messages end with the broker. The store must be closed. Volatile nodes end with their clients, or
-// are handed over.
+// logStopLosses logs the queues whose messages are lost when the broker stops. The store must be
+// closed. Volatile nodes are omitted, because they end with their clients or are handed over.
 func (b *Broker) logStopLosses() {
 	k := b.lock()
 	defer k.unlock()

@@ -16,27 +16,27 @@ type subscription struct {
 	n            *node
 	topic        *topic
 	audience     *audience
-	index        int                // in audience.subscriptions; -1 once it is removed
-	room         int64              // orders audience.subscriptions; see updateRoom
-	serial       uint64             // a later subscription has a higher one
-	unindex      func()             // removes it from audience.index
+	index        int                // the position in audience.subscriptions; -1 once the subscription is removed
+	room         int64              // how many more messages fit; the sort key of audience.subscriptions, set by updateRoom
+	serial       uint64             // numbers the broker's subscriptions in the order of their creation
+	unindex      func()             // removes the subscription from audience.index
 	selector     *selector.Selector // nil = every message matches
 	selectorText string
-	stopped      bool        // counted in audience.stopped
-	storing      bool        // its declaration is not committed yet
-	short        bool        // see isShortOfMemory
-	hasMissed    bool        // see mayMiss
+	stopped      bool        // the subscription stops publishers, and is counted in audience.stopped
+	storing      bool        // the subscription's creation is not committed yet
+	short        bool        // the subscription is near a quota: the latest result of isShortOfMemory
+	hasMissed    bool        // mayMiss has logged a missed message during the consumer's current absence
 	idleSince    int64       // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has or expects one
 	keepUntil    int64       // core.elapsed before which it does not expire, because a client was told to try again
 	resumedBy    *amqp.Link  // the latest direct link that attached without a source, until the subscription is idle
 	createdBy    string      // the Attempt of the attach that created it, until another link attaches; it is not stored
 	expiry       *time.Timer // nil unless it is idle and can expire
 
-	createdAt       int64  // core.elapsed
-	publishedBefore uint64 // topic.published then
+	createdAt       int64  // core.elapsed when the subscription was created or loaded
+	publishedBefore uint64 // topic.published at createdAt
 
 	backlog        quota.Backlog
-	payer          string      // the user whose budget its selector uses
+	payer          string      // the user whose budget of selector steps the subscription uses
 	missed         *amqp.Error // why it has missed a message, until a consumer is notified; it is not stored
 	nextMissReport int64       // core.elapsed from which a consumer is notified again
 }
@@ -81,7 +81,7 @@ func (s *subscription) service(k *core) {
 	if t != nil && t.parked.awaitedSubscription() == n {
 		s.topic.retryAt = 0
 	}
-	arriving := s.audience.wildcard != nil && n.isArriving(k) // a topic that it matches may be live here first
+	arriving := s.audience.wildcard != nil && n.isArriving(k) // a topic that the wildcard matches may be promoted before this subscription
 	stopped := ((n.q.Stopped() || s.short || n.atCommonLimit) && n.role == queue.Live && !s.isAbandoned()) || arriving
 	s.updateRoom()
 	if t != nil && (stopped != s.stopped || s.audience.hasCountLimit() || len(t.parked.messages) > 0) {
@@ -90,7 +90,7 @@ func (s *subscription) service(k *core) {
 	s.setStopped(stopped)
 	s.audience.wakeTopics(k)
 	inUse := len(n.receivers) > 0 || (n.expectsConsumer(k) && !s.isAbandoned())
-	if inUse || s.storing || n.role != queue.Live { // while it is stored, its consumer waits to attach
+	if inUse || s.storing || n.role != queue.Live { // while the creation is being stored, the consumer waits to attach
 		s.idleSince, s.hasMissed = 0, false
 		s.stopExpiry()
 		return
@@ -131,7 +131,8 @@ func (s *subscription) isLeftByTopic() bool {
 	return s != nil && s.topic.node != nil && s.topic.node.role.Elsewhere()
 }
 
-// isAbandoned reports whether s is a non-durable subscription that only waits for a lost link. It does not stop publishers. s may be nil.
+// isAbandoned reports whether s is a non-durable subscription that exists only for an absent
+// binding which is no longer awaited. Such a subscription does not stop publishers. s may be nil.
 func (s *subscription) isAbandoned() bool {
 	if s == nil {
 		return false
@@ -143,7 +144,8 @@ func (s *subscription) isAbandoned() bool {
 // blocksWhenFull reports whether a message may wait for space in the subscription.
 func (s *subscription) blocksWhenFull() bool { return !s.audience.drops() && !s.isAbandoned() }
 
-// mayMiss reports whether the full subscription misses a message instead of refusing it. An abandoned one warns once for each absence.
+// mayMiss reports whether a publish skips the full subscription instead of being refused. For an
+// abandoned subscription it logs a warning, once for each absence of the consumer.
 func (s *subscription) mayMiss(k *core) bool {
 	if s.audience.drops() {
 		return true
@@ -172,8 +174,9 @@ func (s *subscription) pausesForMemory() bool {
 	return s != nil && s.mayPauseForMemory() && (s.short || (s.topic.node.parked.awaitedSubscription() == s.n && !s.n.q.Stopped()))
 }
 
-// isShortOfMemory reports whether the subscription would reach into the reserve with more usage. An empty
-// one never does, so consuming always helps.
+// isShortOfMemory reports whether the subscription, with its usage increased by more, would use the
+// reserved part of a quota. It is false for an empty subscription, so consuming always ends the
+// shortage.
 func (s *subscription) isShortOfMemory(k *core, more quota.Usage) bool {
 	if !s.mayPauseForMemory() || s.n.q.Resident() == 0 {
 		return false
@@ -181,8 +184,8 @@ func (s *subscription) isShortOfMemory(k *core, more quota.Usage) bool {
 	return k.quotas.IsShort(&s.n.onDemand.QueueAccount, more, s.short) && !s.n.isEmpty()
 }
 
-// mayGetMemory reports whether a message should wait, although the subscription has no memory to spare for it. takers are all the
-// subscriptions that want it.
+// mayGetMemory reports whether a message for which the subscription lacks memory should wait,
+// because enough may become free. takers are all the subscriptions that match the message.
 func (s *subscription) mayGetMemory(k *core, in *incomingMessage, takers []*node) bool {
 	p := quota.Publish{Publisher: in.l.ownAccount.User(), Copy: s.n.chargeFor(k, &in.m)}
 	for _, taker := range takers {
@@ -194,7 +197,8 @@ func (s *subscription) mayGetMemory(k *core, in *incomingMessage, takers []*node
 	return k.quotas.MayWait(&s.n.onDemand.QueueAccount, p)
 }
 
-// lacksMemory reports whether a message must wait for the subscription. It updates the subscription's charge.
+// lacksMemory reports whether the subscription's quotas are too nearly used up for a message, and
+// may pause its topic. It updates the subscription's charge.
 func (s *subscription) lacksMemory(k *core, in *incomingMessage) bool {
 	if !s.mayPauseForMemory() {
 		return false

@@ -37,8 +37,8 @@ func connConfig(name string, s *brokerconn.Settings) amqp.ConnConfig {
 	}
 }
 
-// parseName returns the broker's name for an address that the peer has written, which includes the connection's tenant.
-// It may be past the limits only if a queue has it.
+// parseName converts an address that the peer has written into the broker's name, which includes
+// the connection's tenant. A name that is too long is accepted only if a queue of that name exists.
 func (c *conn) parseName(k *core, written string) (address.Name, *amqp.Error) {
 	_, name, err := c.tenant.Parse(written)
 	if err != nil && (err != address.ErrTooLong || k.lookup(name) == nil) {
@@ -158,7 +158,7 @@ func (s supervisedConn) StopCredit() {
 		}
 	}, func(*outLink) {})
 	if k.stopping {
-		for n := range k.withholding { // an anonymous sender may have used any
+		for n := range k.withholding { // an anonymous sender may have sent to any queue
 			n.acceptDeparting(k)
 		}
 	}

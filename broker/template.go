@@ -39,15 +39,15 @@ const (
 
 // templateSet is a broker's templates.
 type templateSet struct {
-	queuelink.Templates[*Template] // the configured ones, and the inherited ones for other prefixes
+	queuelink.Templates[*Template] // the templates in force: the configured ones, and inherited ones for other prefixes
 
-	configured map[string]*Template // by normal form of the prefix
-	inherited  map[string]*Template // the same, from anchors
+	configured map[string]*Template // the templates of this broker's configuration, by the normal form of the prefix
+	inherited  map[string]*Template // the templates read from anchors, by the normal form of the prefix
 
-	removed        map[bool]*queuelink.Templates[string] // the names of the records of templates that are gone, by whether they made topics
+	removed        map[bool]*queuelink.Templates[string] // the record names of removed templates; the key is true for topic templates
 	subscribed     map[string]bool                       // by the name of its record, whether a template's topics have had a subscription
 	volatile       map[string]bool                       // by prefix, whether a template may have created topics in memory
-	discardTargets map[string]bool                       // the dead-letter and expiry addresses, while there are such templates
+	discardTargets map[string]bool                       // all dead-letter and expiry addresses; nil unless there are removed templates
 }
 
 func (x *templateSet) init() {
@@ -73,7 +73,7 @@ func (t *Template) recordName() string {
 	return queueRecordPrefix + t.key()
 }
 
-// anchorOf returns the anchor of a template, or nil.
+// anchorOf returns the node that represents a replicated template, or nil.
 func (k *core) anchorOf(t *Template) *node {
 	if t.Unlisted || t.Definition.Events != queue.AllEvents {
 		return nil
@@ -98,7 +98,7 @@ func (b *Broker) SetTemplates(t []Template) {
 	for key := range was {
 		k.templates.putInForce(k, key)
 	}
-	if len(was) > 0 { // their queues stay reachable until ReviewTemplates
+	if len(was) > 0 { // the queues of removed templates stay reachable until ReviewTemplates
 		k.templates.findRemoved(k)
 	}
 }
@@ -111,7 +111,8 @@ func (b *Broker) AddTemplate(t Template) {
 	k.templates.putInForce(k, t.key())
 }
 
-// putInForce puts the template of a prefix in force, or removes it.
+// putInForce activates the configured template for the prefix key or, failing that, the inherited
+// one. If there is neither, it removes the prefix.
 func (x *templateSet) putInForce(k *core, key string) {
 	k.quotas.classifyLater()
 	k.topics.wildcards.forget()
@@ -149,7 +150,8 @@ func inheritTemplate(k *core, n *node) {
 	k.opts.Moved(d.Name)
 }
 
-// serviceAnchor follows the changes of an anchor. It deletes the replica of one that its site has deleted.
+// serviceAnchor updates the inherited template from its anchor n. It deletes n if n is a replica
+// whose source anchor was deleted.
 func serviceAnchor(k *core, n *node) {
 	if k.replicaState(n.q) == ReplicaOrphaned {
 		n.delete(k)
@@ -262,13 +264,13 @@ func (x *templateSet) store(k *core, t *Template) directory.Entry {
 	if x.configured[t.key()] == t {
 		origin = fromSection
 	}
-	if n := k.records[t.recordName()]; n == nil { // it fails only with the store, which is reported already
+	if n := k.records[t.recordName()]; n == nil { // this fails only if the store has failed, which is reported elsewhere
 		k.declareRecord(queue.Definition{Name: t.recordName(), Durable: k.store != nil, Feed: queue.Feed{Origin: origin}})
 	} else if n.q.Definition.Feed.Origin != origin && !n.storeFailed(k) {
 		k.redefine(n.q, func(d *queue.Definition) { d.Feed.Origin = origin })
 	}
 	if origin == fromSection && d.Events == queue.AllEvents && len(k.replication.logs)+len(k.replication.bridges) > 0 {
-		text, _ := json.Marshal(t) // strings and numbers only
+		text, _ := json.Marshal(t) // cannot fail: a Template has only strings and numbers
 		if n := k.anchorOf(t); n == nil {
 			k.declare(&queue.Definition{Name: anchorPrefix + t.key(), Durable: k.store != nil, Events: queue.AllEvents, Bridge: queue.Bridge{Source: string(text)}})
 		} else if n.role == queue.Live && n.q.Definition.Bridge.Source != string(text) && !n.storeFailed(k) {
@@ -285,8 +287,9 @@ func (x *templateSet) store(k *core, t *Template) directory.Entry {
 	return e
 }
 
-// since returns [directory.Entry.Since] for a listed template. If some of its topics may end with the broker, it is another one
-// after a restart or failover, although its record is stored.
+// since returns the creation time of a listed template, as [directory.Entry.Since]. If some of its
+// topics may exist only in memory, the template counts as newly created after a restart or
+// failover, although its record is stored.
 func (x *templateSet) since(k *core, t *Template) int64 {
 	n := cmp.Or(k.anchorOf(t), k.records[t.recordName()])
 	if n == nil {
@@ -301,7 +304,8 @@ func (x *templateSet) since(k *core, t *Template) int64 {
 	return n.since()
 }
 
-// parseRemovedRecord reads the name of a record. gone is true if it is that of a template that is no longer listed.
+// parseRemovedRecord returns the template prefix in a record's name, and whether the template
+// creates topics. gone is true if the record belongs to a template that is no longer listed.
 func (x *templateSet) parseRemovedRecord(name string) (key string, topics, gone bool) {
 	key, topics = strings.CutPrefix(name, topicRecordPrefix)
 	if !topics {

@@ -13,28 +13,29 @@ import (
 
 // A topic is a node that holds no messages. Each subscription is an ordinary queue, whose definition names the topic (QUEUE 7).
 
-// A topic is the set of subscriptions to one name. It can exist without its node, because a store or a bridge brings queues in any
-// order. A deleted node keeps its topic, which may have another node by then, so methods take the node n whose topic this is.
+// A topic is the set of subscriptions to one name. It can exist without its node, because a store
+// or a bridge creates queues in any order. A deleted node still points to its topic, whose field
+// node may have been replaced by then. Methods therefore take the caller's node as the parameter n.
 type topic struct {
 	name            string
 	node            *node // nil = none
 	own             audience
-	onlyOwn         [1]*audience // see topic.audiences
+	onlyOwn         [1]*audience // contains &own, so that topic.audiences can return it without allocating
 	wildcards       []*audience
-	limiter         *audience     // see awaitWildcard; nil = none
-	place           *list.Element // in the limiter's line
-	wokenBy         *audience     // until its turn has ended
-	passes          []*audience   // see awaitWildcard
-	publishedBefore uint64        // published at the latest service
-	published       uint64        // messages
-	subscribed      bool          // it has had a subscription since the broker was opened
-	owesRefusals    bool          // see isKnownToBeFull
-	separated       bool          // see warnIfSeparated
+	limiter         *audience     // the wildcard audience that the publishers wait for, or nil; see awaitWildcard
+	place           *list.Element // the topic's element in limiter.wildcard.waiting
+	wokenBy         *audience     // the wildcard audience that has woken the topic, until the topic has tried to publish
+	passes          []*audience   // wildcard audiences whose flow thresholds do not apply until the next publish
+	publishedBefore uint64        // the value of published when the node was last serviced
+	published       uint64        // the number of messages published
+	subscribed      bool          // the topic has had a subscription since the broker was opened
+	owesRefusals    bool          // refuseIfFull must check the parked messages; see isKnownToBeFull
+	separated       bool          // the topic is a wildcard whose replication differs from its template's
 	hasJob          bool          // a job publishes the oldest parked message
 	proposing       bool          // a message is neither parked nor in all its subscriptions yet; see proposeCopies
 	retryAt         int64         // in ticks; before then, a message that waits for memory is not tried again
 
-	nextMissLog, nextShortageLog int64 // core.elapsed from which these are logged again
+	nextMissLog, nextShortageLog int64 // core.elapsed from which a missed message, or a lack of memory, is logged again
 }
 
 // topicIndex finds a broker's topics and subscriptions.
@@ -43,8 +44,8 @@ type topicIndex struct {
 	named      map[subscriptionKey]*node
 	ending     map[subscriptionKey]*node // the durable subscriptions whose deletion is not stored yet
 	wildcards  wildcardIndex
-	bypassed   map[*node]bool // see reportBypassedSubscriptions
-	lastSerial uint64         // see subscription.serial
+	bypassed   map[*node]bool // declared subscriptions and wildcards that miss publishes routed to another broker
+	lastSerial uint64         // the latest subscription.serial that was assigned
 	lastShared uint64         // the last queue.Message.Shared
 	matched    []*node        // reusable buffer for the result of topic.matchQuickly
 }
@@ -152,12 +153,14 @@ func (t *topic) detachSubscribers(k *core, n *node) {
 	}
 }
 
-// An audience is those subscriptions of one topic that get the publishes of the same topics. Each topic has one for its own publishes.
-// A topic whose name is a wildcard has another for each grant under which clients have subscribed (QUEUE 7.11).
+// An audience groups subscriptions that are offered the same published messages, so that selector
+// matching and flow control can treat them together. Each topic has one audience for the messages
+// published to it. A topic whose name is a wildcard has another for each policy grant under which
+// clients have subscribed, because the grant limits the topics that match (QUEUE 7.11).
 type audience struct {
-	owner         *topic // has the settings of the subscriptions
+	owner         *topic // the topic that the subscriptions belong to, and whose settings they have
 	subscriptions roomHeap
-	index         selector.Index[*node] // of the subscriptions
+	index         selector.Index[*node] // finds the subscriptions whose selectors may match a message
 	stopped       int                   // subscriptions whose flow control has stopped publishers
 
 	wildcard *wildcardState // nil for a topic's own audience

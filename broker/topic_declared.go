@@ -37,7 +37,7 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription, for
 	if space != "" {
 		*creator = quota.NewAccount(tenantUser(space))
 	}
-	if forward.To != "" { // before a template's topic is created for it
+	if forward.To != "" { // check first, so that no topic is created for a subscription that is refused
 		if e := k.requireFormat(5, "the subscription setting forwardTo"); e != nil {
 			return nil, e
 		}
@@ -111,8 +111,9 @@ func (c *conn) checkDeclared(n *node, a *amqp.Attach) *amqp.Error {
 	return c.supervisor.AttachDeclared(a)
 }
 
-// errUndeclared refuses a receiver that asks for a queue of the form TOPIC::NAME, if that is only a template's topic n. For other receivers it
-// is a topic like any other name under the template.
+// errUndeclared refuses a receiver that asks for a declared subscription, TOPIC::NAME, if that name
+// has only matched a template and become the topic n. Receivers that do not ask for a queue may use
+// n like any other topic of the template.
 func errUndeclared(k *core, n *node, src *amqp.Source) *amqp.Error {
 	name := n.q.Definition.Name
 	if !queuelink.WantsDeclared(name, src) || !n.belongsToTemplate(k) {
@@ -121,8 +122,9 @@ func errUndeclared(k *core, n *node, src *amqp.Source) *amqp.Error {
 	return queuelink.NotDeclared(name)
 }
 
-// reportBypassedSubscriptions tells the operator and the consumers about declared subscriptions that have begun to miss their topic's publishes.
-// It only notes the wildcards that may do so; see beyondTemplate.
+// reportBypassedSubscriptions notifies the operator and the consumers when a declared subscription
+// starts to miss messages because they are published at another broker. Wildcards that may miss
+// messages are only added to x.bypassed; see beyondTemplate.
 func (x *topicIndex) reportBypassedSubscriptions(k *core) {
 	if k.opts.BypassedSubscriptions == nil {
 		return

@@ -18,24 +18,26 @@ const (
 	simpleSelectorSteps = 1 << 8
 )
 
-// A match finds the subscriptions that want one message.
+// A match is a search for the subscriptions that want one message. It holds the progress of the
+// search, so that a costly search can yield the broker's lock.
 type match struct {
 	m          queue.Message
 	publisher  string           // the sender's container id
-	read       selector.Message // m, for the selectors
-	audiences  []*audience      // those whose candidates are still to be found
-	lastSerial uint64           // later subscriptions do not count
+	read       selector.Message // m, parsed for the selectors
+	audiences  []*audience      // the audiences that have yet to be searched
+	lastSerial uint64           // subscriptions with a higher serial are newer than the message, and are ignored
 	untested   []*node          // the candidates that are still to be tested
-	spent      map[string]int   // steps, by subscription.payer
+	spent      map[string]int   // the selector steps used, by subscription.payer
 	matched    []*node
 	missed     []miss
 
-	copies   publication // once it is admitted
-	inJob    bool        // it is complete, and the caller of topic.publish will call proposeCopies
+	copies   publication // set once the message is admitted
+	inJob    bool        // the search is complete, and the caller of topic.publish will call proposeCopies
 	admitted bool        // topic.publish has taken the message for the subscriptions in matched
 }
 
-// A miss is a subscription whose selector has not had enough steps for a message.
+// A miss is a subscription that does not get a message because its selector has exceeded its step
+// budget.
 type miss struct {
 	n   *node
 	why *amqp.Error
@@ -47,8 +49,9 @@ func (s *subscription) isOffered(publisher string) bool {
 	return d.Role == queue.Live && !s.n.q.Gone() && !(d.Subscription.NoLocal && d.Subscription.Client == publisher)
 }
 
-// matchQuickly returns the topic's subscriptions that want a message. The result is valid until the next call. ok is false if that
-// takes more than a work quantum, or if the lock's holder has done its share of work: the message must then wait for a turn.
+// matchQuickly returns the topic's subscriptions that want a message. The result is valid until the
+// next call. ok is false if the search takes more than a work quantum, or if the lock's holder has
+// used up its work budget. A background job must then publish the message.
 func (t *topic) matchQuickly(k *core, n *node, m *queue.Message, publisher string) (matched []*node, ok bool) {
 	if k.work >= k.maxDispatchWork() || t.mustWaitForWildcards(k, n) {
 		return nil, false
@@ -152,7 +155,8 @@ var errSelectorShare = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	"the selectors of this user's subscriptions to the topic exceeded their limit of %d steps on one message: simplify them, or delete some",
 	userSelectorSteps)}
 
-// unknownPayer stands for the creator of a subscription that has no stored owner.
+// unknownPayer returns a substitute for subscription.payer, for a subscription whose creator is not
+// known.
 func unknownPayer(s *queue.Subscription) string {
 	if s.Declared && s.Tenant != "" {
 		return tenantUser(s.Tenant)
@@ -175,7 +179,8 @@ func recordMisses(k *core, misses []miss) {
 	}
 }
 
-// missReportInterval is how long the consumers of a subscription can read its stored messages before they are detached for a miss again.
+// missReportInterval is the minimum time between two detaches that report a missed message. It lets
+// the consumers read the subscription's stored messages in between.
 const missReportInterval = 10_000 // milliseconds
 
 // reportMiss detaches the consumers of a subscription that has missed a message. A link without credit stays, because a client attaches

@@ -14,10 +14,13 @@ import (
 	"qdrouter/broker/store"
 )
 
-// publish proposes a message to all the topic's matching subscriptions in one batch. If one of them has no space, the message is
-// refused and none gets it, unless Topic.Drop is set: then only that subscription is skipped. If the message is costly, or a
-// subscription is short of memory or bytes, it changes nothing and returns a result for which isWait is true. For a message with a
-// match, it leaves the copies to proposeCopies.
+// publish proposes a message to all the topic's matching subscriptions in one batch. If one of them
+// has no space, the message is refused and none gets it, unless Topic.Drop is set: then only that
+// subscription is skipped.
+//
+// If matching is costly, or a subscription is short of memory or at maxSize, publish changes
+// nothing and returns a result for which isWait is true. If a background job has set in.match,
+// publish only admits the message, and the job must call proposeCopies.
 func (t *topic) publish(k *core, n *node, in *incomingMessage) *amqp.Error {
 	matched, ok := t.takersOf(k, n, in)
 	if !ok {
@@ -94,7 +97,8 @@ func (n *node) countPublish(matched bool) {
 	}
 }
 
-// takersOf returns the subscriptions that want a message, or false if it must wait for a turn. The result is valid until the next call.
+// takersOf returns the subscriptions that want a message. ok is false if a background job must do
+// the matching. The result is valid until the next call.
 func (t *topic) takersOf(k *core, n *node, in *incomingMessage) (_ []*node, ok bool) {
 	x := in.match
 	if x == nil {
@@ -115,19 +119,20 @@ func (s *subscription) proposeCopy(k *core, b *batch, message queue.Message) {
 	*m = message
 	var v queue.Verdict
 	b.ops, v = s.n.q.Propose(b.ops, m)
-	if v == queue.FullCount || v == queue.FullSize { // it has lost the space during a yield
+	if v == queue.FullCount || v == queue.FullSize { // the subscription has filled up during a yield, but the message is already admitted
 		b.ops = s.n.q.Place(b.ops, s.n.q.Next(), m)
 	}
 	s.updateRoom()
 	s.n.schedule(k)
 }
 
-// proposeCopies completes the publish of a message that a job has had admitted. It yields as commitLarge does: the store batch is not
-// submitted until it has all the copies.
+// proposeCopies enqueues the copies of a message that topic.publish has admitted for a background
+// job. It yields as commitLarge does: the store batch is not submitted until it contains all the
+// copies.
 func (t *topic) proposeCopies(k *core, y yielder, n *node, x *match, accept pendingAccept) {
 	t.proposing = true
 	defer func() { t.proposing = false }()
-	if len(k.replication.logs) > 0 { // see discharge
+	if len(k.replication.logs) > 0 { // a bridge's request must not come between the operations and their events
 		y = neverYield
 	}
 	if k.batchForAll(x.matched, x.m.Durable) == k.storeBatch {
@@ -199,15 +204,16 @@ func (s *subscription) errNoResources(k *core, m *queue.Message, moves bool) *am
 type publication struct {
 	topic  *node
 	m      queue.Message
-	shared bool            // several subscriptions get it
-	marked []markedPayload // for wildcard subscriptions
+	shared bool            // several subscriptions get the message
+	marked []markedPayload // the payloads for wildcard subscriptions, one for each tenant
 }
 
-// A markedPayload names its topic as the clients of one tenant do.
+// A markedPayload is a payload for wildcard subscriptions. It is annotated with the topic that it
+// was published to, under the name that one tenant's clients use.
 type markedPayload struct {
 	tenant  string
 	payload []byte
-	shared  uint64 // see queue.Message.Shared
+	shared  uint64 // the queue.Message.Shared id of payload
 }
 
 // newPublication prepares the copies of m for some of the given subscriptions. It makes m durable if one of them requires that.
@@ -222,7 +228,8 @@ func newPublication(k *core, n *node, m *queue.Message, takers []*node) publicat
 	return p
 }
 
-// newShared lets the store keep a payload once for all its copies.
+// newShared returns a new id for queue.Message.Shared, which lets the store write a payload once
+// for all its copies. It returns 0 unless p.shared is set.
 func (p *publication) newShared(k *core) uint64 {
 	if !p.shared {
 		return 0
@@ -247,7 +254,9 @@ func (p *publication) copyFor(k *core, s *node) queue.Message {
 		k.work += int(m.Size >> 14)
 	}
 	m.Payload, m.Size, m.Shared = p.marked[i].payload, uint32(len(p.marked[i].payload)), p.marked[i].shared
-	if m.Duplicate != 0 { // the same id in another topic is no duplicate; a publisher must not be able to choose a topic for which it is one
+	// The same message id in another topic is not a duplicate. The hash is cryptographic, so that a
+	// publisher cannot choose a topic name that causes a collision.
+	if m.Duplicate != 0 {
 		sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, m.Duplicate), name...))
 		m.Duplicate = max(1, binary.BigEndian.Uint64(sum[:]))
 	}

@@ -171,7 +171,7 @@ func (t *topic) addSubscription(k *core, n *node, d *queue.Definition, creator *
 	if first && e == nil {
 		n.reportFirstSubscription(k)
 	}
-	n.schedule(k) // see roomToWait
+	n.schedule(k) // the publishers' credit depends on the subscriptions; see roomToWait
 	return made, e
 }
 
@@ -187,7 +187,8 @@ func (s *subscription) takesConsumerOf(asked *queue.Subscription) bool {
 	return s.isRequested(asked) && s.n.role == queue.Live && (asked.Shared || !s.n.hasConsumer())
 }
 
-// checkReplacement returns why the subscription cannot give way to asked, which has the same name, or nil (Jakarta Messaging §8.3).
+// checkReplacement returns why the subscription cannot be replaced by asked, which has the same
+// name, or nil (Jakarta Messaging §8.3).
 func (s *subscription) checkReplacement(asked *queue.Subscription) *amqp.Error {
 	old := &s.n.q.Definition.Subscription
 	switch {
@@ -276,7 +277,7 @@ func errNoSubscription(name string) *amqp.Error {
 func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.Attach, client queuelink.TopicClient, topic string) *amqp.Error {
 	n := k.topics.findDurable(client, a.Source)
 	answerWhenStored := func(n *node) *amqp.Error {
-		s.answerAfterCommit(k, el, a, n, func(a *amqp.Attach) { // a subscription that has the name by then is a later one, and stays
+		s.answerAfterCommit(k, el, a, n, func(a *amqp.Attach) { // a subscription that has this name by then is a new one, and is not deleted
 			s.answerAttach(k, el, a, k.errSubscriptionGone(client.Name))
 			s.c.notifyGuardDetach(a.Role)
 		})
@@ -316,7 +317,8 @@ func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.A
 	return answerWhenStored(n)
 }
 
-// end deletes a durable subscription. Until that is stored, no answer says that it does not exist.
+// end deletes a durable subscription. It stays in topicIndex.ending until the deletion is stored,
+// so that no router is told too early that it does not exist.
 func (s *subscription) end(k *core) {
 	key := keyOf(&s.n.q.Definition.Subscription)
 	s.countUnsubscribe(k)
@@ -330,8 +332,10 @@ func (s *subscription) end(k *core) {
 	})
 }
 
-// checkSuccessor returns why the durable subscription cannot give way to the one that a client's source asks for at topic. It returns
-// nil if it can, or is that subscription and can take a consumer. The quotas of another topic are checked when the router attaches to it.
+// checkSuccessor returns why the durable subscription s cannot be replaced by the subscription to
+// topic that the client's source describes. It returns nil if s can be replaced, or if s is the
+// requested subscription and can accept the consumer. The quotas of another topic are checked when
+// the router attaches to it.
 func (s *subscription) checkSuccessor(k *core, client queuelink.TopicClient, src *amqp.Source, topic string, who claimant) *amqp.Error {
 	asked, own := requestedSubscription(client, src), s.topic
 	asked.Topic = topic
@@ -378,24 +382,26 @@ func (l *outLink) unsubscribe(k *core) {
 // A durable subscriber that reconnects may find its subscription in use by its own dead connection. The later link then takes it over
 // (AMQP 1.0 part 2 §2.6.1, QUEUE 7.12).
 
-// A claimant is the client of a link, as far as that decides who gets a subscription.
+// A claimant describes a client that asks for a subscription, with the facts that decide whether it
+// may take the subscription over from another link.
 type claimant struct {
 	user     string
-	sponsor  string        // see queuelink.Subscriber
-	instance string        // see queuelink.Subscriber
-	since    int64         // see queuelink.Subscriber
+	sponsor  string        // distinguishes the users of a restricted edge router from all others
+	instance string        // distinguishes connections that have claimed the same client id; "" = no claim
+	since    int64         // when the client attached, in Unix nanoseconds; 0 = it takes nothing over
 	router   routerProcess // zero for a direct client
-	resumes  bool          // its router has had a link for it before
+	resumes  bool          // the link replaces a lost broker link of the same client link
 }
 
-// claimantOf returns the client of the link el, which a attaches. One that names no source only wants to unsubscribe, and takes nothing over.
-// Nor does the client of a link route, whose user is unknown.
+// claimantOf returns the client of the link el, which a attaches. A client that attaches without a
+// source only wants to unsubscribe, and takes no subscription over. Nor does the client of a link
+// route, whose user is unknown.
 func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
 	who := claimant{user: c.userOf(k, a), instance: c.instance}
 	if _, forClient := c.brokerAddress(k, a); forClient {
 		s := queuelink.ParseSubscriber(a.Properties)
 		who.sponsor, who.instance = s.Sponsor, s.Instance
-		if a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find { // see grantFor
+		if a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find { // an older relay would pass on Since unchecked; see grantFor
 			who.since = s.Since
 		}
 	} else if n := k.topics.findDurable(c.topicClient(k, a), a.Source); !c.uplink && (n == nil || n.subscription.resumedBy != el) {
@@ -417,10 +423,11 @@ func (s *subscription) yieldsTo(asked *queue.Subscription, who claimant) bool {
 	return true
 }
 
-// A contest records since when another connection with the same unique id has wanted a consumer's subscription.
+// A contest records since when another connection with the same client id has been trying to take
+// over a consumer's subscription.
 type contest struct {
 	instance string
-	since    int64 // core.elapsed
+	since    int64 // core.elapsed at the first attempt
 }
 
 // awaitsContest reports whether a takeover of the subscription has to wait, because the client may be a duplicate that is about to be closed.
@@ -450,8 +457,9 @@ func (s *subscription) wasTakenFrom(asked *queue.Subscription, who claimant) boo
 	return false
 }
 
-// mayBeOutdated reports whether the subscription was promoted without a handover, so that its replacement may not have reached this site.
-// Otherwise a link that resumes another subscription of its name is the outdated one.
+// mayBeOutdated reports whether the subscription was promoted without a handover. Its client may
+// then have replaced it at the former site, without that change being replicated. Otherwise, if a
+// resuming link asks for other settings under the same name, it is the link that is outdated.
 func (s *subscription) mayBeOutdated() bool {
 	return s.n.q.Definition.Feed.Bridge != "" && !s.n.q.Definition.Claims
 }
@@ -460,8 +468,10 @@ func (who claimant) isUserOf(l *outLink) bool {
 	return l.sponsor == who.sponsor && queuelink.PersonOf(l.linkAccount.User()) == queuelink.PersonOf(who.user)
 }
 
-// evictConsumer ends the link that the subscription has yielded. Its client may have processed the unsettled messages, so they return as
-// after a loss. Its open transactions would hold others until its dead connection times out.
+// evictConsumer detaches the subscription's consumer when a later link of the same client takes
+// over. The unsettled messages may have been processed, so they are requeued as after a lost link.
+// The consumer's open transactions are failed, because they would hold further messages until the
+// dead connection times out.
 func (s *subscription) evictConsumer(k *core, who claimant) {
 	for l := range s.n.receivers {
 		if !l.leaving {

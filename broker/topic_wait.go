@@ -7,12 +7,13 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A message to a topic is parked while it waits for a turn or for memory. It is published like any other parked message, oldest first.
+// A message to a topic is parked while it waits for a background job to publish it, or for memory.
+// Like other parked messages, such messages are handled oldest first.
 
 // A pendingPublish is the progress of a parked message to a topic.
 type pendingPublish struct {
-	awaits *node  // the subscription that has last had no memory for it; nil = none
-	match  *match // nil unless a job has started to publish it
+	awaits *node  // the subscription that lacked memory or space at the latest attempt; nil = none
+	match  *match // nil unless a background job has started to publish the message
 }
 
 // The results of topic.publish for a message that must wait. They are never sent.
@@ -24,7 +25,8 @@ var (
 // isWait reports whether the result of node.enqueue asks for the message to be parked.
 func isWait(e *amqp.Error) bool { return e == errAwaitsTurn || e == errAwaitsMemory }
 
-// isPaused reports whether unpark must leave the topic's messages alone: a job is at work, or there is no reason yet to expect memory.
+// isPaused reports whether unpark must skip the topic's messages: a background job is publishing
+// one, or the oldest waits for memory and its retry is not due.
 func (t *topic) isPaused(k *core, n *node) bool {
 	return t.hasJob || t.proposing || (n.parked.awaitedSubscription() != nil && k.ticks < t.retryAt)
 }
@@ -38,7 +40,8 @@ func (t *topic) awaitMemory(k *core, n *node, in *incomingMessage, s *node) *amq
 	return errAwaitsMemory
 }
 
-// awaitTurn has the topic's oldest parked message published by a job of the user who sent it.
+// awaitTurn schedules a background job, for the sending user, that publishes the topic's oldest
+// parked message.
 func (t *topic) awaitTurn(k *core, n *node) {
 	if t.hasJob || k.turns.stopped {
 		return
@@ -52,7 +55,8 @@ func (t *topic) awaitTurn(k *core, n *node) {
 	})
 }
 
-// publishOldest is unparkOldest for a topic, whatever the message costs. It reports whether the message has left the parked ones.
+// publishOldest publishes the topic's oldest parked message however costly that is, and yields the
+// lock at intervals. It reports whether the message is no longer parked.
 func (t *topic) publishOldest(k *core, y yielder, n *node) bool {
 	p := &n.parked
 	t.awaitProposal(y)
@@ -101,16 +105,20 @@ func (t *topic) neverParks(k *core, n *node) bool {
 	return len(t.audiences(k, n)) == 1 && t.own.drops() && t.own.index.Selectors() == 0 && len(t.own.subscriptions) <= k.workQuantum
 }
 
-// A wildcard subscription does not know its topics, so those whose publishers it limits wait in a line. They are woken one after the other
-// while it has room, so that a message's cost does not depend on their number.
+// A wildcard subscription does not know which topics it matches. The topics whose publishers it
+// stops therefore wait in a FIFO list, called its line. They are woken one at a time while the
+// subscription has space, so that the cost of a message does not depend on the number of topics.
 //
-// Two busy wildcards of one topic may never have room at the same moment. A topic that cannot use its turn at one because of the other
-// therefore gets a pass: until it has published, the first one's flow threshold does not apply to it.
+// Two busy wildcards that match one topic may never have space at the same moment. A topic that one
+// wildcard wakes, but the other still stops, therefore gets a "pass": until the topic has
+// published, the flow threshold of the first wildcard does not apply to it.
 
-// awaitWildcard follows each service of the topic n. It has n serviced again when the wildcard subscriptions that limit its publishers change.
+// awaitWildcard is called after each service of the topic n. It puts n in the line of the wildcard
+// audience that limits its publishers, so that n is serviced again when that audience has space. If
+// an audience has woken n, it wakes the next topic in that line.
 func (t *topic) awaitWildcard(k *core, n *node) {
 	a, published := t.wokenBy, t.published != t.publishedBefore
-	if a != nil && t.hasJob && !published { // its turn lasts until the job has tried
+	if a != nil && t.hasJob && !published { // do not wake the next topic until the job has tried to publish
 		return
 	}
 	t.wokenBy, t.publishedBefore = nil, t.published
@@ -124,7 +132,7 @@ func (t *topic) awaitWildcard(k *core, n *node) {
 				t.passes = append(t.passes, a)
 			}
 			t.joinLine(limiter)
-		case a != nil && limiter == a && (published || a.hasRoom()): // otherwise it has not had its turn
+		case a != nil && limiter == a && (published || a.hasRoom()): // otherwise the topic had no chance to publish, and stays first
 			a.wildcard.waiting.MoveToBack(t.place)
 		}
 	}
@@ -144,7 +152,8 @@ func (t *topic) limitingWildcard(k *core, n *node) *audience {
 	return nil
 }
 
-// joinLine moves the topic to the end of an audience's line or, with nil, out of its line.
+// joinLine moves the topic to the end of the list of topics that wait for the wildcard audience a.
+// If a is nil, the topic only leaves its current list.
 func (t *topic) joinLine(a *audience) {
 	if t.limiter != nil {
 		t.limiter.wildcard.waiting.Remove(t.place)
@@ -160,8 +169,9 @@ func (t *topic) isStoppedBy(a *audience) bool {
 	return a.stopped > 0 && (!slices.Contains(t.passes, a) || slices.ContainsFunc(a.subscriptions, func(s *node) bool { return s.subscription.refusesPasses() }))
 }
 
-// refusesPasses reports whether the subscription stops even the topics with a pass. They may use half of the space above its flow
-// thresholds, because a commit cannot wait for space.
+// refusesPasses reports whether the subscription stops even the topics that topic.passes exempts
+// from its flow thresholds. These topics may use only half of the space above the thresholds,
+// because a transaction's commit cannot wait for space.
 func (s *subscription) refusesPasses() bool {
 	d, stats := s.n.q.Definition, s.n.q.Stats()
 	pastHalf := func(value, stop, limit int64) bool { return limit > 0 && stop > 0 && value >= stop+(limit-stop)/2 }
@@ -169,7 +179,8 @@ func (s *subscription) refusesPasses() bool {
 	return arriving || s.short || s.n.atCommonLimit || pastHalf(stats.Count, d.FlowStopCount, d.MaxCount) || pastHalf(stats.Size, d.FlowStopSize, d.MaxSize)
 }
 
-// endPasses has the topic n stopped again by the wildcards for which it has a pass.
+// endPasses clears t.passes, so that the flow thresholds of all wildcard subscriptions apply to the
+// topic n again.
 func (t *topic) endPasses(k *core, n *node) {
 	if len(t.passes) > 0 {
 		t.passes = nil
@@ -194,7 +205,8 @@ func (t *topic) waitsForWildcard(k *core, s *node, copies *publication) bool {
 	return s.subscription.errNoSpace(k, &m, 1, int64(m.Size), false) != nil
 }
 
-// tightestAudience returns an audience of the topic n that must change before its publishers can go faster.
+// tightestAudience returns the audience that limits the publishers of the topic n: the one that a
+// parked message waits for, one that stops them, or else the one with the least space.
 func (t *topic) tightestAudience(k *core, n *node) *audience {
 	if s := n.parked.awaitedSubscription(); s != nil {
 		return s.subscription.audience
@@ -225,7 +237,8 @@ func (a *audience) hasRoom() bool {
 	return a.stopped == 0 && (len(a.subscriptions) == 0 || a.room() > 0)
 }
 
-// wakeNext schedules the first topic in the line, if there is room. Its service wakes the next one.
+// wakeNext schedules the first topic that waits for the wildcard audience, if the audience has
+// space. After that topic is serviced, awaitWildcard wakes the next.
 func (a *audience) wakeNext(k *core) {
 	w := a.wildcard
 	if w.due == 0 || w.waiting.Len() == 0 || !a.hasRoom() {

@@ -18,30 +18,31 @@ import (
 
 // A wildcardState is the extra state of an audience of wildcard subscriptions.
 type wildcardState struct {
-	within   string    // the text with which its topics start
-	waiting  list.List // of the topics' nodes whose publishers it limits, oldest first; see awaitWildcard
-	due      int       // how many of those are yet to be woken
+	within   string    // the prefix that policy requires of the names of matching topics
+	waiting  list.List // the nodes of the topics whose publishers wait, oldest first; see awaitWildcard
+	due      int       // how many topics in waiting have yet to be woken
 	unindex  func()
-	compared *topicsBeyond // up to which its misses are reported; nil = none
+	compared *topicsBeyond // the other brokers' topics that checkReach last compared it with; nil = none
 }
 
-// A wildcardIndex has a broker's audiences of wildcard subscriptions.
+// A wildcardIndex finds the audiences of wildcard subscriptions that match a topic's name, and
+// caches the results.
 type wildcardIndex struct {
 	patterns wildcard.Index[*audience]
 	heads    wildcard.Index[*audience] // by the words before their first wildcard, for topics whose names are too long
 	count    int
-	found    map[*node]foundAudiences // a cache, by topic
-	size     int                      // the audiences in found
+	found    map[*node]foundAudiences // caches the results of findAudiences, by the topic's node
+	size     int                      // the total number of audiences in found
 
-	beyond      map[string]*topicsBeyond // by the template's prefix
+	beyond      map[string]*topicsBeyond // the topics that other brokers serve under each template's prefix
 	lastVersion uint64
-	checkDue    bool // see reportMissingTopics
+	checkDue    bool // reportMissingTopics has scheduled a job that has not started yet
 }
 
 type foundAudiences struct {
-	definition *queue.Definition // of the topic at that time
+	definition *queue.Definition // the topic's definition when the result was cached
 	all        []*audience
-	tooLong    bool // a wildcard might match it, but its name has too many words to tell
+	tooLong    bool // a wildcard might match the topic, but its name has too many words to compare
 }
 
 // maxFoundAudiences bounds wildcardIndex.size, because every topic may match every wildcard.
@@ -83,7 +84,8 @@ func (x *wildcardIndex) dropIfEmpty(a *audience) {
 	x.forget()
 }
 
-// audiences returns those that get the publishes of the topic n, starting with its own. The caller must not modify the result.
+// audiences returns the audiences that receive the messages published to the topic n, starting with
+// the topic's own. The caller must not modify the result.
 func (t *topic) audiences(k *core, n *node) []*audience {
 	if k.topics.wildcards.count == 0 {
 		return t.onlyOwn[:]
@@ -106,7 +108,7 @@ func (t *topic) findAudiences(k *core, n *node) foundAudiences {
 		f.all = append(f.all, matchAudiences(k, &x.patterns, name, name)...)
 	default:
 		head := strings.Join(words[:queuelink.MaxWildcardWords], ".")
-		f.tooLong = x.heads.Count(head) > k.workQuantum || len(matchAudiences(k, &x.heads, head, name)) > 0 // the search does not wait for a turn
+		f.tooLong = x.heads.Count(head) > k.workQuantum || len(matchAudiences(k, &x.heads, head, name)) > 0 // this search cannot move to a background job, so a costly one counts as a match
 	}
 	x.size += len(f.all)
 	if x.found == nil || x.size > maxFoundAudiences {
@@ -118,8 +120,9 @@ func (t *topic) findAudiences(k *core, n *node) foundAudiences {
 	return f
 }
 
-// matchAudiences returns the audiences in an index that match the words of a topic's name, and may get its publishes. A topic that routers do not
-// offer goes only to wildcards of which that is true too.
+// matchAudiences returns the audiences in index whose patterns match words, and that may receive
+// the messages of the topic name. A topic that routers do not advertise matches only wildcards that
+// are not advertised either.
 func matchAudiences(k *core, index *wildcard.Index[*audience], words, name string) []*audience {
 	found, tested := index.Find(nil, words)
 	k.work += tested / 8
@@ -213,11 +216,14 @@ func (s *subscription) checkGrant(grant queuelink.Grant) *amqp.Error {
 		"was created under a policy that allows more topics than this user's sources; use another name, or have it deleted", own.Name)}
 }
 
-// Each of many topics may match many wildcards. To find or visit the audiences of such a topic is costly work, so it is done in turns
-// (see turns.go), both for the topic's messages and for its flow control.
+// Each of many topics may match many wildcards. Finding or visiting the audiences of such a topic
+// is costly, so background jobs do it (see turns.go), both for the topic's messages and for its
+// flow control.
 
-// mustWaitForWildcards reports whether the lock's holder must leave the audiences of the topic n to a job. More wildcards than a work
-// quantum need a turn. More than an eighth of that wait once the holder has done its share of work. t may be nil.
+// mustWaitForWildcards reports whether the topic n matches so many wildcards that a background job
+// must handle them. The limit is one work quantum, and does not apply in background work. Once the
+// lock's holder has used up its work budget, an eighth of that limit applies to every caller. t may
+// be nil.
 func (t *topic) mustWaitForWildcards(k *core, n *node) bool {
 	most := k.workQuantum
 	switch {
@@ -243,8 +249,9 @@ func (n *node) countWildcards(k *core) int {
 	return x.patterns.Count(address.Plain(n.q.Definition.Name))
 }
 
-// audiencesToCheck returns the audiences of the topic n that decide whether a message waits for space. It omits the wildcards if the
-// message has to wait for a turn anyway, in which they are checked.
+// audiencesToCheck returns the audiences of the topic n that decide whether a message waits for
+// space. It omits the wildcards if the message must wait for a background job anyway, which then
+// checks them.
 func (t *topic) audiencesToCheck(k *core, n *node) []*audience {
 	if !k.turns.active && k.inService != n && t.mustWaitForWildcards(k, n) {
 		return t.onlyOwn[:]
@@ -252,7 +259,9 @@ func (t *topic) audiencesToCheck(k *core, n *node) []*audience {
 	return t.audiences(k, n)
 }
 
-// isKnownToBeFull reports whether messages that may not wait must be refused now. If only a job can tell, refuseIfFull does so later.
+// isKnownToBeFull reports whether the node is full, so that messages that may not be parked must be
+// refused now. If only a background job can check a topic's wildcards, it returns false, and
+// refuseIfFull refuses the messages later.
 func (n *node) isKnownToBeFull(k *core) bool {
 	if n.room(k) == 0 {
 		return true
@@ -264,7 +273,9 @@ func (n *node) isKnownToBeFull(k *core) bool {
 	return false
 }
 
-// refuseIfFull completes isKnownToBeFull while n is serviced. Otherwise those messages would wait behind the oldest one. t may be nil.
+// refuseIfFull makes the check that isKnownToBeFull has put off. If the topic is full, it refuses
+// the parked messages that may not wait for space, which would otherwise stay behind the oldest
+// parked message. t may be nil.
 func (t *topic) refuseIfFull(k *core, n *node) {
 	if t == nil || !t.owesRefusals {
 		return
@@ -290,6 +301,6 @@ func (n *node) postponeService(k *core) {
 	}
 	k.turns.addJob(k, user, func(k *core, _ yielder) {
 		n.postponed = false
-		n.service(k) // the turn is new, so it is not postponed again
+		n.service(k) // the job starts with a fresh work budget, so the node is not postponed again
 	})
 }

@@ -14,23 +14,29 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A wildcard subscription is sure to exist only at the primary of its template, and misses what is published elsewhere. This file keeps that from
-// going unnoticed (QUEUE 7.11).
+// A wildcard subscription is guaranteed to exist only at the primary broker of its template, and
+// misses messages that are published at other brokers. This file refuses or reports the
+// subscriptions that would miss messages (QUEUE 7.11).
 
-// A topicsBeyond is one result of [Options.TopicsBeyond], prepared for comparison with many wildcards.
+// A topicsBeyond lists the topics and templates under a template's prefix that other brokers serve.
+// It is a result of [Options.TopicsBeyond], prepared for comparison with many wildcards.
 type topicsBeyond struct {
 	prefix  string
 	keys    []directory.Key
-	words   []queuelink.Words // of each key
+	words   []queuelink.Words // the name of each key, split into words
 	since   []uint64          // the version in which each key has appeared
 	version uint64            // from wildcardIndex.lastVersion
 }
 
-// maxKeysAtAttach bounds the comparisons for a new subscription, which hold the lock. With more, it may be detached instead of refused.
+// maxKeysAtAttach bounds the other brokers' topics that a new wildcard subscription is compared
+// with under the lock. A background job compares the rest, so the consumer may be detached later
+// instead of being refused.
 const maxKeysAtAttach = 1024
 
-// errBeyondReach returns why the new subscription s to the topic n would miss publishes, or nil. The copy of an existing one is only reported,
-// because a refusal would keep its consumer from its messages, or publishers waiting for a merge.
+// errBeyondReach returns an error if the new wildcard subscription s to the topic n matches topics
+// of other brokers, whose messages it would miss. isCopy means that the subscription already exists
+// at another broker. It is then reported but not refused, because a refusal would keep its consumer
+// from its messages, or leave publishers waiting for a merge.
 func (t *topic) errBeyondReach(k *core, n *node, s *queue.Subscription, isCopy bool) *amqp.Error {
 	if !s.Wildcard || followsAnotherTemplate(k, n) {
 		return nil
@@ -55,13 +61,15 @@ func (t *topic) errBeyondReach(k *core, n *node, s *queue.Subscription, isCopy b
 	return e
 }
 
-// followsAnotherTemplate reports whether the wildcard n is listed by name, and the broker that takes it over checks its reach.
+// followsAnotherTemplate reports whether the wildcard topic n is listed by name and another
+// broker's template takes it over. That broker then checks whether the wildcard misses topics.
 func followsAnotherTemplate(k *core, n *node) bool {
 	return n.isListedByName(k) && !k.topics.bypassed[n]
 }
 
-// beyondTemplate returns the topics beyond the template of the wildcard n, or nil if there are none. If n has lost its template and no other
-// takes it over, those are all topics of other brokers.
+// beyondTemplate returns the topics that other brokers serve under the template of the wildcard n,
+// or nil if there are none. If n has lost its template and no other template takes it over, it
+// returns all topics of other brokers.
 func beyondTemplate(k *core, n *node) *topicsBeyond {
 	t, x := n.coveringTemplate(k), &k.topics.wildcards
 	var prefix string
@@ -99,8 +107,9 @@ func beyondTemplate(k *core, n *node) *topicsBeyond {
 	return b
 }
 
-// missedBy explains why a wildcard cannot get all its topics that start with within, or returns nil. It ignores the keys that b has had since
-// an earlier result, which may be nil.
+// missedBy returns an error if the wildcard, limited to names that start with within, matches a
+// topic or template in b. It ignores the keys that were already present in earlier, which may be
+// nil.
 func (b *topicsBeyond) missedBy(wildcard, within string, earlier *topicsBeyond) *amqp.Error {
 	var version uint64
 	if earlier != nil && earlier.prefix == b.prefix {
@@ -128,8 +137,9 @@ func (b *topicsBeyond) missedBy(wildcard, within string, earlier *topicsBeyond) 
 // reachChecker is the pseudo-user whose job compares wildcards with other brokers' topics.
 const reachChecker = "the check of wildcards"
 
-// reportMissingTopics tells the operator and the consumers about wildcard subscriptions to which another broker has since added a topic.
-// Clients can choose many names that are costly to compare, so a job does that without the lock.
+// reportMissingTopics notifies the operator and the consumers of wildcard subscriptions that match
+// a topic which another broker has started to serve. Clients can choose many names that are costly
+// to compare, so a background job compares them without the lock.
 func (x *topicIndex) reportMissingTopics(k *core) {
 	w := &x.wildcards
 	maps.DeleteFunc(w.beyond, func(prefix string, _ *topicsBeyond) bool { return len(k.opts.TopicsBeyond(prefix)) == 0 })
@@ -147,7 +157,8 @@ func (x *topicIndex) reportMissingTopics(k *core) {
 	})
 }
 
-// checkReach logs why wildcard subscriptions have begun to miss messages, and detaches their consumers once.
+// checkReach compares the audience's wildcard with the topics that other brokers have started to
+// serve since the last check. On a match, it logs the reason and has the consumers detached once.
 func (a *audience) checkReach(k *core, y yielder) {
 	n, w := a.owner.node, a.wildcard
 	if n == nil || n.q.Definition.Role != queue.Live || k.closed {
@@ -185,8 +196,9 @@ func (t *topic) checkWildcardUpdate(k *core, n *node, d *queue.Definition) error
 	return nil
 }
 
-// warnIfSeparated logs once that n is a subscribed wildcard whose template has got another replication by an edit. The broker cannot follow
-// that by itself: both sites may have the wildcard, and their bridges would stop. t may be nil.
+// warnIfSeparated logs once if n is a wildcard with subscriptions whose generateQueueEvents differs
+// from its template's, after the template was edited. The broker cannot correct the setting itself:
+// both sites may have the wildcard, and their bridges would stop. t may be nil.
 func (t *topic) warnIfSeparated(k *core, n *node) {
 	if t == nil || len(t.wildcards) == 0 || n.role != queue.Live {
 		return

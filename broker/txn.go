@@ -18,17 +18,17 @@ type txn struct {
 	client *txnClient // the client, if a router declared it
 	payer  *quota.Account
 
-	failure       *amqp.Error // why it is rollback-only; nil = it can commit
-	work          uint64      // pieces of work that have arrived for it; see queuelink.IsWork
+	failure       *amqp.Error // why the transaction is rollback-only; nil = it can commit
+	work          uint64      // the transfers and acknowledgements that have arrived; see queuelink.IsWork
 	pendingCommit *commitRequest
 	discharging   bool
-	interrupted   bool                     // an outage has ended it
-	inTurns       bool                     // a job commits it
-	lateOutcomes  map[deliveryKey]amqp.Raw // see leaveToCommit
+	interrupted   bool                     // an outage, and not the client, has ended the transaction
+	inTurns       bool                     // a background job commits the transaction
+	lateOutcomes  map[deliveryKey]amqp.Raw // outcomes that apply if the commit fails; see leaveToCommit
 
 	messages  []*txnMessage
 	published []*txnMessage // the messages before fanOut replaced them; nil if none went to a topic
-	missed    []miss        // found by fanOut
+	missed    []miss        // the subscriptions whose selectors exceeded their budget in fanOut
 	queues    map[*node]*txnQueue
 	acks      map[deliveryKey]txnAck // nil once discharge has taken them
 	size      int64                  // bytes charged to payer
@@ -41,7 +41,8 @@ type txnQueue struct {
 	durable     bool // a message that was sent or acknowledged is durable
 	reserved    bool // the queue has reserved space for the messages
 
-	// See countUncommitted.
+	// For diagnosis, countUncommitted records the number of messages sent, and the core.elapsed and
+	// the link of the first.
 	sent, since int64
 	sender      *inLink
 }
@@ -237,7 +238,7 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 // unregister removes a discharged transaction from its owner and its queues.
 func (t *txn) unregister(k *core) {
 	for n, s := range t.queues {
-		if s.count > n.q.Room() { // their credit was renewed while the messages took no space
+		if s.count > n.q.Room() { // the senders' credit was renewed while the uncommitted messages took no space
 			n.revokeFromRouters(k)
 		}
 		n.transactions--
@@ -326,14 +327,14 @@ func (t *txn) commitLarge(k *core, y yielder, acks []txnAck, room []queue.Op) *b
 func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
 	a.l.acks.enlist(-1)
 	s, id := a.at.s, a.at.id
-	held := !a.settled && !a.l.detached // by the consumer
+	held := !a.settled && !a.l.detached // the consumer still holds the delivery
 	switch {
 	case a.settled:
 	case s.unsettled.Get(id).txn != t:
 		if held && !t.inTurns { // the consumer has given it another outcome during a yield
 			return
 		}
-		held = false // see leaveToCommit
+		held = false // the delivery was settled after the commit began; see leaveToCommit
 	case fail && held && t.lateOutcomes[a.at] == nil: // the consumer will send another outcome
 		a.txn, a.stage = nil, clientrule.AfterRollback(t.interrupted)
 		s.unsettled.Put(id, a.delivery)

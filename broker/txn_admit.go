@@ -112,7 +112,8 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 	return nil
 }
 
-// isCopy reports whether addCopies has added the message.
+// isCopy reports whether the message is a subscription's copy of a published message, made by
+// addCopies.
 func (p *txnMessage) isCopy() bool { return p.from == nil }
 
 // dropLostCopies removes the copies for the subscriptions that were deleted during a yield, or have filled up and may miss messages.
@@ -120,7 +121,7 @@ func (p *txnMessage) isCopy() bool { return p.from == nil }
 func (t *txn) dropLostCopies(k *core) {
 	lost, sentTo := map[*node]bool{}, map[*node]bool{}
 	for _, p := range t.published {
-		sentTo[p.n] = true // a message to a declared subscription is no copy
+		sentTo[p.n] = true // a message sent directly to a declared subscription is not a copy
 	}
 	for n, s := range t.queues {
 		if n.subscription == nil || sentTo[n] || s.count == 0 || n.q.Fits(s.count, s.size, s.longest) == queue.OK {

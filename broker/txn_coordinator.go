@@ -101,5 +101,6 @@ func (l *inLink) rollBackAll(k *core, y yielder) {
 	}
 }
 
-// TransactionCredit implements commitgate.Sender. A broker has no place for messages beyond a queue's credit.
+// TransactionCredit implements commitgate.Sender. It returns Loan, because a broker cannot buffer
+// messages beyond a queue's credit.
 func (l *inLink) TransactionCredit() commitgate.Credit { return commitgate.Loan }

@@ -10,7 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// commit is discharge for a commit, and passes the results to answer. A costly one becomes a job, so answer may be called later.
+// commit commits the transaction, and passes the results of discharge to answer. A costly commit
+// runs as a background job, so answer may be called later.
 func (t *txn) commit(k *core, y yielder, answer func(*batch, *amqp.Error)) {
 	if k.turns.stopped || !t.needsTurns(k) {
 		answer(t.discharge(k, y, false))
@@ -36,7 +37,8 @@ func (t *txn) commit(k *core, y yielder, answer func(*batch, *amqp.Error)) {
 	})
 }
 
-// needsTurns reports whether the commit's publishes are costly, or must follow parked messages or another commit of the same client.
+// needsTurns reports whether the commit must run as a background job: its publishes are costly, or
+// it must follow parked messages or another commit of the same client.
 func (t *txn) needsTurns(k *core) bool {
 	if t.failure != nil {
 		return false
@@ -91,8 +93,9 @@ func (t *txn) awaitEarlierMessages(k *core, y yielder) {
 	}
 }
 
-// leaveToCommit handles a disposition that has followed the commit of its delivery's transaction. That commit is a job, or on its way from a
-// router, and decides the outcome. late, if not nil, is an outcome that applies if the commit fails.
+// leaveToCommit handles a disposition that the client has sent after committing the delivery's
+// transaction. The commit is still running as a background job, or is in flight from a router, and
+// decides the outcome. late, if not nil, is an outcome that applies if the commit fails.
 func (s *session) leaveToCommit(id amqp.Serial, d delivery, settled bool, late amqp.Raw) {
 	t := d.txn
 	if settled {
@@ -103,7 +106,7 @@ func (s *session) leaveToCommit(id amqp.Serial, d delivery, settled bool, late a
 		if t.lateOutcomes == nil {
 			t.lateOutcomes = map[deliveryKey]amqp.Raw{}
 		}
-		if len(late) > txnOverhead { // nothing is charged for it
+		if len(late) > txnOverhead { // no quota is charged for a late outcome, so limit its size
 			late = queuelink.Shortened(late)
 		}
 		t.lateOutcomes[at] = late.Clone()

@@ -139,7 +139,7 @@ func (u *uncommittedBytes) check(n *node, user string, size uint32) *amqp.Error 
 		return nil
 	}
 	total := uncommitted + int64(size)
-	if !n.q.KeepsLastValues() { // there, they may replace all others
+	if !n.q.KeepsLastValues() { // in a last-value queue, the new messages may replace all existing ones
 		total += n.q.Stats().Size
 	}
 	if total <= d.MaxSize {
@@ -193,7 +193,7 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 		if t == nil || t.discharging {
 			t = s.c.openTransaction(k, name)
 		}
-		expected := (ofRouter && s.c.uplink) || d.stage != clientrule.Held || d.txn != nil // even if the transaction is unknown
+		expected := (ofRouter && s.c.uplink) || d.stage != clientrule.Held || d.txn != nil // in these cases, an unknown transaction is not an error of the peer
 		switch {
 		case t != nil && t.addAck(k, txnAck{d, deliveryKey{s, id}, state, outcome, p.Settled}, t == paid):
 			paid = t
@@ -210,7 +210,9 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 			d.rollBack(k, k.clients.wasInterrupted(name))
 		}
 	}
-	// A router's transaction needs no such check: the acknowledgement is missing from its work.
+	// Fail the transaction if it acknowledges a delivery whose link has ended. A router's
+	// transaction needs no such check, because the acknowledgement is missing from its count of
+	// work.
 	if own := s.c.txns[name]; own != nil && s.abandoned.Hit(amqp.Serial(p.First), last, found, state) {
 		own.fail(k, &amqp.Error{Description: queuelink.AbandonedReason})
 	}
@@ -242,7 +244,7 @@ func (t *txn) addAck(k *core, a txnAck, shared bool) bool {
 		t.charge(k, size)
 	}
 	if a.txn != t {
-		if a.l.mustSettle() { // this acknowledgement may let it continue
+		if a.l.mustSettle() { // the acknowledgement may let the paused consumer continue
 			a.l.n.schedule(k)
 		}
 		a.leaveTxn(a.at)

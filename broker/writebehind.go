@@ -40,7 +40,8 @@ const (
 	minWriteShare  = 16
 )
 
-// maxReferenceSize bounds the bytes on disk of a further copy of a payload.
+// maxReferenceSize bounds the bytes on disk of a message whose payload is already stored for
+// another subscription.
 const maxReferenceSize = 1 << 10
 
 func (w *writeBehind) init() {
@@ -62,7 +63,8 @@ func (w *writeBehind) tick() {
 	w.due = w.due || (w.inFlight == 0 && len(w.unwritten)+len(w.changes)+len(w.confirmations) > 0)
 }
 
-// hurryChanges has the next store batch include the removals of copies, also those that the memory batch is about to add.
+// hurryChanges makes the next store batch carry a write, so that it includes the pending removals
+// of stored copies, and those that the memory batch is about to cause.
 func (w *writeBehind) hurryChanges(k *core) {
 	w.due = w.due || len(w.changes)+len(k.memoryBatch.ops) > 0
 }
@@ -107,7 +109,8 @@ func (w *writeBehind) concernsCopy(k *core, op *queue.Op) bool {
 	return exists && !m.Durable
 }
 
-// mayHaveSuccessor reports whether op removes a message that the same batch may move or replace. A crash must leave one of the two.
+// mayHaveSuccessor reports whether op removes a message that the same batch may move or replace.
+// Either the old or the new message must survive a crash.
 func mayHaveSuccessor(op queue.Op) bool {
 	return op.Kind == queue.Dequeue && op.Reason != queue.Taken && op.Reason != queue.Displaced
 }
@@ -193,7 +196,8 @@ func (w *writeBehind) hasCopy(k *core, n *node, seq queue.Seq) bool {
 	return k.writesBehind() && seq < w.copiedBelow(k, n.q.ID)
 }
 
-// noteSender records that a link has brought a transient message.
+// noteSender records that the link of r has enqueued a transient message, so that r is updated once
+// the message is written.
 func (w *writeBehind) noteSender(k *core, r *senderRecord) {
 	if !r.hasUnwritten && r.durableQueue != 0 && k.writesBehind() {
 		r.hasUnwritten, w.senders[r] = true, struct{}{}
@@ -312,7 +316,7 @@ func (w *writeBehind) reportLackOfSpace(k *core) {
 type copier struct {
 	ops      []queue.Op
 	size     int64                 // the bytes that the copies take on disk
-	share    int64                 // the most messages of one queue
+	share    int64                 // the most messages to copy from one queue
 	payloads map[payloadKey]uint64 // the value of queue.Message.Shared for each payload of subscriptions
 	hasMore  bool                  // the bounds of the write have left messages out
 }
