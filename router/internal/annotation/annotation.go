@@ -20,7 +20,7 @@ const (
 
 	KeyExchanges = "x-opt-qd.exchanges" // These are unknown to Qpid Dispatch 1.19, which forwards them as the user's.
 	KeyRequester = "x-opt-qd.requester" // the user who sent a management request (MG 9)
-	KeyWithheld  = "x-opt-qd.withheld"  // the permissions that this user lacks
+	KeyWithheld  = "x-opt-qd.withheld"  // the permissions that the requester lacks
 	KeyUplink    = "x-opt-qd.uplink"    // the mark by which an edge router recognizes its own multicast (EDGE 3.11)
 )
 
@@ -171,7 +171,7 @@ func (n *Section) appendUser(b []byte) ([]byte, int) {
 		if !ok {
 			return b, count
 		}
-		if !isRouterKey(SymbolText(k)) { // RT F82, F83
+		if !isRouterKey(SymbolText(k)) { // the user's entries are copied unchanged (RT F82, F83)
 			b = append(append(b, k...), v...)
 			count++
 		}

@@ -28,7 +28,7 @@ type State uint8
 const (
 	New      State = iota // no decision has been made
 	Held                  // the attach waits, and is later handled from the start by another binding or none
-	Direct                // the link uses broker links, or waits for a host to come online
+	Direct                // the link uses broker links, or waits for a broker to come online
 	Waypoint              // the link is bound to the address table
 	Leaving               // broker links are attached only to complete the end of the link
 	Closed
@@ -48,12 +48,12 @@ const (
 	Searched
 )
 
-// A Node is what has last served a binding's name.
+// A Node describes the queue, topic or template that most recently served a binding's name.
 type Node struct {
 	Topic    bool // a topic, and not a queue
 	Template bool // a template, and not a declared queue or topic
 	External bool // a queue of external brokers
-	Served   bool // it still does, so the kind of the name is known
+	Served   bool // the node still serves the name, so the kind of the name is known
 }
 
 // A Machine is the part of a binding that decides its next action.
@@ -70,7 +70,7 @@ type Listing uint8
 // The listings.
 const (
 	Unlisted Listing = iota
-	Awaited          // no broker lists it, and the configuration says to wait for one
+	Awaited          // no broker lists the name, and the configuration says to wait for a broker
 	Queue
 	Topic
 	TwoKinds // a queue at one broker and a topic at another
@@ -80,12 +80,12 @@ const (
 type Facts struct {
 	Listing     Listing
 	Shared      bool // a waypoint serves the name (QUEUE 4.2)
-	Unbalanced  bool // the name is an ordinary address again, and that is not balanced
-	Vanished    bool // the name is that of a temporary node that nobody has restored in time
-	Unreachable bool // there is no route to a relay's host
+	Unbalanced  bool // the name is an ordinary address again, whose distribution is not balanced
+	Vanished    bool // the name is that of a temporary node that was not recreated in time
+	Unreachable bool // there is no route to the broker of a relayed link
 	HasLinks    bool // the binding has broker links
-	NeedsTopic  bool // the source is a subscription that a queue cannot keep
-	Fed         bool // the name was that of a declared subscription, and no ordinary address can stand in for that
+	NeedsTopic  bool // the link's source asks for a subscription, which a queue cannot provide
+	Fed         bool // the name was that of a declared subscription, which no ordinary address can replace
 	Selective   bool // the link browses or has a selector, which only a broker link supports
 }
 
@@ -96,8 +96,8 @@ type Action uint8
 const (
 	Keep            Action = iota // nothing changes
 	KeepLinks                     // the broker links stay and no others are attached, as with a removed link route (RT L4)
-	UseHosts                      // one broker link for each online host of the name
-	UseCreatingHost               // one broker link to the host of the temporary node, or to its replacement
+	UseHosts                      // attach one broker link to each online broker that hosts the name
+	UseCreatingHost               // attach one broker link to the temporary node's broker, or to its replacement
 	AwaitBroker                   // no broker link until a broker lists the name
 	AwaitOneKind                  // no broker link until the name is only a queue or only a topic
 	UseWaypoint                   // the link moves to the address table
@@ -172,8 +172,10 @@ func (m Machine) decideUnlisted(f Facts) Action {
 	return m.withoutBrokerLinks(f, FailQueueDeleted)
 }
 
-// withoutBrokerLinks moves a link to the address table. The result is failure if the link browses or has a selector, or if the address
-// that takes the queue's place is not balanced: the queue's entry in the table would keep it so.
+// withoutBrokerLinks returns the action that moves a link to the address table. It returns failure
+// instead if the link browses, has a selector or used a declared subscription. It also does so if
+// the address that replaces the queue is not balanced, because the queue's entry in the table would
+// keep it balanced.
 func (m Machine) withoutBrokerLinks(f Facts, failure Action) Action {
 	switch {
 	case m.Kind == Anonymous:

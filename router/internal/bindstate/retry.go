@@ -11,16 +11,18 @@ import (
 
 // This file decides whether a client's link outlives the end of a broker link, and when the router attaches again (QUEUE 3.4).
 
-// LockedPatience is the retry delay up to which a subscription that is in use is tried again. The detach of its last consumer may
-// still be on its way to the broker.
+// LockedPatience limits the retries at a subscription that is in use: they continue until the retry
+// delay has grown to this value. The detach of the subscription's last consumer may still be in
+// flight to the broker.
 const LockedPatience = 8 * timing.FirstBrokerRetry
 
-// Attempts is the history of a binding's broker links. The zero value has none.
+// Attempts records the failures of a binding's broker links, to decide whether and when to attach
+// again. The zero value is ready to use.
 type Attempts struct {
-	delay        time.Duration // the latest before a retry
+	delay        time.Duration // the latest result of NextDelay
 	refusedSince time.Time     // since when every link ends as not found or taken over, without an outage; zero = not so
-	hadOutage    bool          // the binding has been without a host or a link
-	stolen       bool          // no link has come up since a takeover
+	hadOutage    bool          // the binding has been without an online broker or a link
+	stolen       bool          // the subscription was taken over, and no link has come up since
 }
 
 // An End describes the end of a broker link that its binding has not asked for.
@@ -29,17 +31,18 @@ type End struct {
 	Now time.Time
 
 	Temporary    bool // the name is that of a temporary node
-	LocalCreator bool // another link at this router keeps that in existence
-	CreatorDown  bool // and is about to create it again
+	LocalCreator bool // the link that keeps the temporary node in existence is at this router too
+	CreatorDown  bool // the local creator is about to recreate the temporary node
 
 	Subscriber bool
-	Exclusive  bool // it has had its subscription, which is not shared
-	// Contest is how long it waits for a link that has taken it over. That may be the link of a duplicate client id, which an outage has
-	// admitted and which is about to be closed (QUEUE 10.5).
+	Exclusive  bool // the binding has been attached to its subscription, which is not shared
+	// Contest is how long the binding retries after another link has taken its subscription over.
+	// That link may belong to a duplicate client id, which was admitted during an outage and is
+	// about to be closed (QUEUE 10.5).
 	Contest time.Duration
 }
 
-// A Reaction is what follows from an End.
+// A Reaction is what the router does after a broker link has ended.
 type Reaction uint8
 
 // The reactions.
@@ -53,13 +56,13 @@ const (
 // Up records that a broker has accepted a link.
 func (a *Attempts) Up() { *a = Attempts{hadOutage: a.hadOutage} }
 
-// Outage records that the name has no online host.
+// Outage records that no broker for the binding's name is online.
 func (a *Attempts) Outage() { a.refusedSince, a.hadOutage = time.Time{}, true }
 
-// HadOutage reports whether the binding has ever been without a host or a link.
+// HadOutage reports whether the binding has ever been without an online broker or a link.
 func (a *Attempts) HadOutage() bool { return a.hadOutage }
 
-// NewHost starts the delays again, because a host has come online.
+// NewHost resets the retry delay, because a broker has come online.
 func (a *Attempts) NewHost() { a.delay = 0 }
 
 // NextDelay returns the time until the next attempt.
@@ -68,7 +71,8 @@ func (a *Attempts) NextDelay() time.Duration {
 	return a.delay
 }
 
-// Stolen reports whether a later link has the subscription, and with it the messages that this one may leave unsettled.
+// Stolen reports whether a later link has taken over the binding's subscription, including any
+// messages that the binding has left unsettled.
 func (a *Attempts) Stolen() bool { return a.stolen }
 
 // Ended records an End, and returns the reaction of a binding in the state m.
@@ -108,11 +112,13 @@ func (a *Attempts) survives(m Machine, e End) bool {
 	return queuelink.IsOutage(e.Err)
 }
 
-// MayPass reports whether the router tries a link for claims, or for a client that has left, again after err. That includes the limit
-// of an edge router's links.
+// MayPass reports whether err may be temporary, so that the router retries a link that carries
+// claims or serves a client that has left. That applies to outages, and to the limit on an edge
+// router's links.
 func MayPass(err *amqp.Error) bool { return queuelink.IsOutage(err) || IsLinkLimit(err) }
 
-// IsLinkLimit reports whether policy has refused a link of an edge router for their number. err may be nil.
+// IsLinkLimit reports whether policy has refused a link because an edge router has too many links.
+// err may be nil.
 func IsLinkLimit(err *amqp.Error) bool {
 	return err != nil && err.Condition == gate.ErrTooManyLinks.Condition && err.Description == gate.ErrTooManyLinks.Description
 }

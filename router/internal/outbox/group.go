@@ -14,11 +14,11 @@ import (
 // wait in the Buffer, and the messages for other shards pass them. Both kinds count against the sender's credit.
 
 type groupRouting struct {
-	shards   []directory.Shard // nil unless the queue has several
+	shards   []directory.Shard // nil unless the queue has several shards
 	stalled  []bool            // for each shard: earlier messages of its groups wait or are in doubt, so new ones must wait too
-	passed   int               // the messages that wait for a stalled shard
+	passed   int               // the number of messages that wait for a stalled shard, and that others may overtake
 	used     bool              // the sender has sent a message with a group
-	hasSplit bool              // see Host.WarnOfSplit
+	hasSplit bool              // Host.WarnOfSplit has been called
 }
 
 // unknownGroup is the group of a message whose properties have not been read.
@@ -57,13 +57,14 @@ func (s *Buffer) GroupOf(payload []byte, complete bool) uint64 {
 	switch {
 	case err == amqp.ErrNeedMore:
 		return unknownGroup
-	case err != nil: // the broker rejects it
+	case err != nil: // the broker will reject the malformed message
 		return 0
 	}
 	return min(queuelink.HashGroup(sections.GroupID(payload)), unknownGroup-1)
 }
 
-// HostOfNew returns the host for a new message of a group, or "" if it must wait. t may be nil.
+// HostOfNew returns the broker whose shard gets a new message of a group, or "" if the message must
+// wait. t is the message's transaction, or nil. hasLink reports whether the link to a broker is up.
 func (s *Buffer) HostOfNew(group uint64, t *txn.Transaction, hasLink func(queuelink.Host) bool) queuelink.Host {
 	if group == unknownGroup {
 		return ""
@@ -71,8 +72,9 @@ func (s *Buffer) HostOfNew(group uint64, t *txn.Transaction, hasLink func(queuel
 	return s.hostOf(group, t, hasLink)
 }
 
-// hostOf returns the host of a group's shard, or "" if its messages must wait. A transaction that is bound to another shard takes the
-// message there, because it could otherwise never commit.
+// hostOf returns the broker of a group's shard, or "" if the group's messages must wait. If the
+// transaction t is bound to another shard's broker, it returns that broker, because t could
+// otherwise never commit.
 func (s *Buffer) hostOf(group uint64, t *txn.Transaction, hasLink func(queuelink.Host) bool) queuelink.Host {
 	g := &s.groups
 	g.used = true
@@ -90,8 +92,9 @@ func (s *Buffer) hostOf(group uint64, t *txn.Transaction, hasLink func(queuelink
 	return ""
 }
 
-// awaitsShard reports whether a transaction's messages must wait, because the shards with links would fail its commit (QUEUE 5.2). That is
-// so while an acknowledgement has yet to bind the transaction, and while its broker is an online shard without a link. t may be nil.
+// awaitsShard reports whether the messages of t must wait, because sending them to a currently
+// linked shard could make its commit fail (QUEUE 5.2). That is so while an acknowledgement has yet
+// to bind t to a broker, and while t is bound to an online shard that has no link. t may be nil.
 func (s *Buffer) awaitsShard(t *txn.Transaction, hasLink func(queuelink.Host) bool) bool {
 	if t == nil || !s.IsSharded() || !t.MayCommit() {
 		return false
@@ -108,8 +111,8 @@ func (s *Buffer) HoldsWorkOf(t *txn.Transaction, hasLink func(queuelink.Host) bo
 	return s.awaitsShard(t, hasLink) || (t.Awaits() && s.groups.passed > 0)
 }
 
-// ReviewWaiting wakes the buffers whose messages wait for a shard, because a transaction with waiting work has got its broker or can no
-// longer commit.
+// ReviewWaiting schedules Resend for the buffers whose messages wait for a shard. Call it when a
+// transaction with waiting messages has been bound to a broker or can no longer commit.
 func (c *Client) ReviewWaiting() {
 	for s := range c.buffers {
 		if s.groups.passed > 0 {
@@ -135,7 +138,7 @@ func (k *Message) stallShard() {
 	g.stalled[directory.ShardOf(g.shards, k.group)] = true
 }
 
-// shardHost returns the host of a grouped message's shard.
+// shardHost returns the broker that hosts the shard of a grouped message.
 func (k *Message) shardHost() queuelink.Host {
 	shards := k.buffer.groups.shards
 	return shards[directory.ShardOf(shards, k.group)].Host

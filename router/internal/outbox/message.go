@@ -19,42 +19,43 @@ import (
 type state uint8
 
 const (
-	waiting state = iota // no broker has it
-	sent                 // it is on a link
+	waiting state = iota // no broker has the message
+	sent                 // the message is in flight on a link
 	inDoubt              // its link was lost before the outcome arrived
 )
 
-// A Message is an entry of a Buffer.
+// A Message is the router's copy of a client's message, which a Buffer retains so that it can be
+// sent later, or sent again.
 type Message struct {
 	prev, next *Message
 	buffer     *Buffer
 	delivery   any
 	state      state
-	incomplete bool // it is streamed, and has not arrived whole yet
-	dropped    bool // its content is not kept, so it cannot be sent again
-	owned      bool // its sender awaits no outcome
-	isCopy     bool // see Arrival
-	wasSent    bool // a broker may have had it
+	incomplete bool // the message is streamed, and its last frame has not arrived
+	dropped    bool // the content is not retained, so the message cannot be sent again
+	owned      bool // the sender awaits no outcome, so the router is responsible for the message
+	isCopy     bool // an exchange has made the message; see Arrival.IsCopy
+	wasSent    bool // the message was sent before, and a broker may have received it
 	presettled bool
 	suspect    bool  // it was in flight when an external broker refused a message, so it is sent alone
-	credited   bool  // see Buffer.SetOutage
-	repeats    uint8 // how often it was in doubt at an external broker
-	passed     uint8 // see PassOver
+	credited   bool  // the message's credit was returned to the sender early; see Buffer.SetOutage
+	repeats    uint8 // how often the message was in doubt at an external broker
+	passed     uint8 // how many shards have rejected the message; see PassOver
 	format     uint32
 	group      uint64
-	via        Link   // on which it was last sent
-	number     uint64 // on that link
+	via        Link   // the link on which the message was last sent
+	number     uint64 // the message's number on via
 	sentAt     int64  // nanoseconds on the router's clock
 	heldSince  int64
 
-	txn      *txn.Transaction // of a message that waits for its first link
+	txn      *txn.Transaction // the message's transaction, until the message is first sent
 	txnState amqp.Raw
 
 	content []byte            // the start of the message, or all of it
-	pooled  *bufpool.Buffer   // holds content, unless that is small
-	rest    []*bufpool.Buffer // of a streamed message
+	pooled  *bufpool.Buffer   // backs content if that is of a size that bufpool serves
+	rest    []*bufpool.Buffer // the further pieces of a streamed message
 	charged int
-	small   []byte // stays with the entry when that is reused
+	small   []byte // backs small content, and is reused with the Message
 }
 
 const (
@@ -63,7 +64,8 @@ const (
 	minSmallBits    = 7
 )
 
-// pools has free entries by the capacity of their small buffers: none, 128 bytes, 256 bytes and so on.
+// pools recycle Message values, by the capacity of their small buffers: none, 128 bytes, 256 bytes
+// and so on.
 var pools [7]sync.Pool
 
 // newMessage returns an entry with space for size bytes of content.
@@ -91,19 +93,21 @@ func newMessage(size int) *Message {
 	return k
 }
 
-// Delivery returns that of the message's Arrival.
+// Delivery returns the [Arrival.Delivery] with which the message was added.
 func (k *Message) Delivery() any { return k.delivery }
 
 // Via returns the link on which the message was last sent, or nil.
 func (k *Message) Via() Link { return k.via }
 
-// Sent records that the message goes to a link, on which it has a number. It appends the delivery tag to b.
+// Sent records that the message is sent on the link via, with the given number. It appends the
+// delivery tag to b and returns the result.
 func (k *Message) Sent(via Link, number uint64, now int64, b []byte) []byte {
 	k.state, k.via, k.number, k.sentAt, k.heldSince = sent, via, number, now, 0
 	return queuelink.AppendNumber(b, number, k.wasSent)
 }
 
-// Wait makes a new message wait for a link. The commit of t, which may be nil, waits for it. state is that of its transfer.
+// Wait makes a new message wait for a link. If the message belongs to a transaction t, the commit
+// of t waits for it. state is the delivery state of the message's transfer.
 func (k *Message) Wait(t *txn.Transaction, state amqp.Raw, now int64) {
 	if t != nil {
 		k.txn, k.txnState = t, state
@@ -113,7 +117,9 @@ func (k *Message) Wait(t *txn.Transaction, state amqp.Raw, now int64) {
 	k.buffer.hold()
 }
 
-// TakeBack records that the message's link has ended. unsent says that it has not left the router.
+// TakeBack records that the message's link has ended, which leaves the message in doubt. If unsent
+// reports that the message never left the router, or if it is incomplete, it waits to be sent again
+// instead.
 func (k *Message) TakeBack(unsent bool, now int64) {
 	k.state = inDoubt
 	if unsent || k.incomplete {
@@ -124,7 +130,8 @@ func (k *Message) TakeBack(unsent bool, now int64) {
 	k.buffer.hold()
 }
 
-// PassOver reports whether a message that one of so many shards has rejected may try another. TakeBack must then follow.
+// PassOver counts a rejection of the message by one of the queue's shards, and reports whether
+// another shard may be tried. If so, the caller must call TakeBack.
 func (k *Message) PassOver(shards int) bool {
 	k.passed++
 	return int(k.passed) < min(shards, math.MaxUint8) && !k.dropped
@@ -133,7 +140,7 @@ func (k *Message) PassOver(shards int) bool {
 // Own records that the message's sender awaits no outcome.
 func (k *Message) Own() {
 	k.own()
-	if !k.outlastsOutage() && !k.buffer.seen.online { // it may have a deadline now
+	if !k.outlastsOutage() && !k.buffer.seen.online { // the message may have a deadline now
 		k.buffer.review()
 	}
 }
@@ -144,13 +151,16 @@ func (k *Message) own() {
 	k.buffer.sender.Session.owned++
 }
 
-// IsOwned reports whether the router owns the message.
+// IsOwned reports whether the sender awaits no outcome, so that the router is responsible for the
+// message.
 func (k *Message) IsOwned() bool { return k.owned }
 
-// IsDurable reports whether the message's header says so, or cannot be read any more.
+// IsDurable reports whether the message's header has the durable flag. It also returns true if the
+// content was dropped.
 func (k *Message) IsDurable() bool { return k.dropped || amqp.IsDurable(k.content) }
 
-// End is Forget for a message that has an outcome.
+// End removes a message that has got its outcome, as Forget does. If the router owns the message
+// and it was not accepted, the next Resend reports it in [Result.Drops].
 func (k *Message) End(outcome amqp.Raw) {
 	if code, _ := amqp.StateCode(outcome); k.owned && code != amqp.CodeAccepted && code != amqp.CodeTransactionalState {
 		k.buffer.drops.add(outcome, k.buffer.sender.Anonymous)
@@ -159,7 +169,9 @@ func (k *Message) End(outcome amqp.Raw) {
 	k.Forget()
 }
 
-// Append adds a frame to a streamed message. A copy that is only a precaution may take the share of one connection.
+// Append adds a frame to a streamed message. The content is dropped if memory is short. If the copy
+// is retained only for a possible resend, it is also dropped once it exceeds one connection's share
+// of the memory budget.
 func (k *Message) Append(payload []byte, last bool) {
 	s := k.buffer
 	needed := k.state == waiting || k.owned
@@ -189,7 +201,8 @@ func (k *Message) Append(payload []byte, last bool) {
 	}
 }
 
-// Abort is Forget for a message that its sender has aborted. Its transaction goes on without it.
+// Abort removes a message that its sender has aborted. Unlike Forget, it does not fail the
+// message's transaction.
 func (k *Message) Abort() {
 	if t := k.txn; t != nil {
 		k.txn = nil
@@ -198,7 +211,8 @@ func (k *Message) Abort() {
 	k.Forget()
 }
 
-// Forget removes the message from its buffer and frees it. If a transaction waits for it, that fails.
+// Forget removes the message from its buffer and frees it. A transaction that waits for the message
+// fails.
 func (k *Message) Forget() {
 	s := k.buffer
 	if k.prev == nil {

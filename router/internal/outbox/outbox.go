@@ -1,11 +1,14 @@
-// Package outbox decides what happens to a client's message for a queue while it has no outcome (QUEUE 9.3).
+// Package outbox retains a client's messages for a queue until they have an outcome, so that they
+// survive the loss of a broker link (QUEUE 9.3).
 //
-// The client's router keeps a copy of the message. If its link to the broker is lost, the router asks the broker once which of that link's
-// messages it has stored, and [Buffer.Resend] settles or sends them. The broker therefore checks no message for a duplicate, and a message
-// can go to any shard unless it has a group.
+// The client's router keeps a copy of each message. If its link to the broker is lost, the router
+// asks the broker once which of that link's messages it has stored, and [Buffer.Resend] settles
+// those and resends the others. The broker therefore need not check each message for a duplicate,
+// and a message can go to any shard unless it has a group.
 //
-// Credit is a promise, so the router owns a message whose sender awaits no outcome: one that is presettled, or whose link has closed. It is
-// sent like any other, and its refusal is reported in [Result].
+// By granting credit, the router promises to take a message. It therefore "owns" a message whose
+// sender awaits no outcome, because the message is presettled or its link has closed. An owned
+// message is sent like any other, and its refusal is reported in [Result].
 //
 // The lock of the client's connection must be held for every method.
 package outbox
@@ -16,39 +19,46 @@ import (
 	"qdrouter/router/internal/budget"
 )
 
-// A Host is the router's side of a Buffer.
+// A Host provides the callbacks from a Buffer into the router.
 type Host interface {
-	// Wake has [Buffer.Resend] called in the core.
+	// Wake schedules a call of [Buffer.Resend] in the router's core.
 	Wake()
-	// Later runs f in the core, without the lock.
+	// Later runs f in the router's core, without the connection's lock.
 	Later(f func())
-	// NoteScarcity says that a message is kept while memory is scarce.
+	// NoteScarcity notifies the router that the buffer needs memory while the memory budget is
+	// tight.
 	NoteScarcity()
-	// Repay says that the credit which is about to return was in [Result.Credit].
+	// Repay cancels one credit. The sender was given it early, through [Result.Credit], so the
+	// message's outcome must not return it again.
 	Repay()
-	// WarnOfSplit says, once, that a transaction has taken a message away from its group's shard.
+	// WarnOfSplit reports that a message goes to the broker of its transaction instead of the shard
+	// of its group. It is called at most once for a buffer.
 	WarnOfSplit(to queuelink.Host)
 }
 
-// A Client has the buffers of one connection. The zero value has none.
+// A Client tracks the buffers of one client connection, so that their memory can be limited
+// together. The zero value is ready to use.
 type Client struct {
 	buffers    map[*Buffer]struct{}
-	incomplete int // the bytes of their messages that are still arriving
+	incomplete int // the bytes charged for messages that are still arriving
 }
 
-// A Session sums the buffers of one AMQP session, whose window is the last means of stopping their senders.
+// A Session sums the usage of the buffers of one AMQP session. The router closes the session's
+// window as the last means of stopping its senders.
 type Session struct {
-	bytes int // of complete messages
+	bytes int // the bytes charged for complete messages
 	owned int
 }
 
-// HasOwned reports whether the router owns one of its messages.
+// HasOwned reports whether the session's buffers contain a message whose sender awaits no outcome.
 func (s *Session) HasOwned() bool { return s.owned > 0 }
 
-// scarceSessionBytes is what a session may keep once half of the budget is used.
+// scarceSessionBytes is how many bytes a session's buffers may retain once half of the memory
+// budget is used.
 const scarceSessionBytes = 64 << 10
 
-// KeepsTooMuch reports whether the session's window must be closed.
+// KeepsTooMuch reports whether the session's buffers use so much of the memory budget that its
+// window must be closed.
 func (s *Session) KeepsTooMuch(b *budget.Budget) bool {
 	return b.Tight() && (int64(s.bytes) > b.Share() || (s.bytes > scarceSessionBytes && !b.HalfFree(0)))
 }
@@ -57,8 +67,10 @@ func (s *Session) KeepsTooMuch(b *budget.Budget) bool {
 type Sender struct {
 	Queue     string
 	Session   *Session
-	Anonymous bool // it gets its credit from the router
-	IsBroker  bool // it keeps a message that is released, which client libraries take for success
+	Anonymous bool // the link has no target address, and gets its credit from the router
+	// IsBroker is set if the sender is a broker, which retains a released message. Other senders
+	// get a rejection instead, because client libraries mistake a release for success.
+	IsBroker bool
 }
 
 // ErrNotAQueue is the refusal for a name that has turned out to be an ordinary address. Its messages are released.
@@ -72,7 +84,8 @@ func (s Sender) refusal(why *amqp.Error) amqp.Raw {
 	return amqp.AppendRejected(nil, why)
 }
 
-// A Buffer has the messages of one sender to one queue, in the order of their arrival.
+// A Buffer retains the messages from one sender to one queue until their outcomes are known, so
+// that they can wait through an outage and be resent in order.
 type Buffer struct {
 	client  *Client
 	account *budget.Account
@@ -80,17 +93,17 @@ type Buffer struct {
 	sender  Sender
 
 	first, last *Message
-	onTrial     *Message // the latest suspect that was sent, or nil
+	onTrial     *Message // the latest message that was sent alone because of Message.suspect, or nil
 	count       int
 	owned       int
-	drops       Drops // since the last Resend
+	drops       Drops // the owned messages that were refused since the last Resend
 	seen        progress
 
 	holding     bool // new messages wait behind earlier ones
-	outlasts    bool // the sender's link has ended
+	outlasts    bool // the sender's link has ended, and the buffer continues to send its messages
 	external    bool
-	freesCredit bool        // see SetOutage
-	resendDue   bool        // Wake has been called
+	freesCredit bool        // waiting messages return their credit early; see SetOutage
+	resendDue   bool        // Host.Wake has been called, and Resend has yet to finish
 	refusal     *amqp.Error // why messages cannot wait for the queue; nil = they can
 	groups      groupRouting
 }
@@ -112,8 +125,9 @@ func (s *Buffer) Close() {
 	s.account.Leave()
 }
 
-// DropCopies frees the content of the messages whose senders await an outcome. Those that wait are then refused. It returns the bytes of
-// the others.
+// DropCopies frees memory by dropping the content of the messages that are incomplete or whose
+// senders await an outcome. Any of these that wait to be sent are then refused. It returns the
+// bytes of the remaining messages, which the router owns.
 func (c *Client) DropCopies() (spared int64) {
 	for s := range c.buffers {
 		s.review()
@@ -129,18 +143,21 @@ func (c *Client) DropCopies() (spared int64) {
 	return spared
 }
 
-// CountDrop has the next Resend report a presettled message that was not added.
+// CountDrop makes the next Resend report a presettled message that was dropped without entering the
+// buffer.
 func (s *Buffer) CountDrop(reason string) {
 	s.drops.Count++
 	s.drops.Reason = reason
 	s.wake()
 }
 
-// SetExternal says whether the queue is an external broker's. A named sender's messages then wait through any outage (QUEUE 12.5).
+// SetExternal records whether the queue is at an external broker. If so, the messages of a sender
+// with a target address wait through any outage (QUEUE 12.5).
 func (s *Buffer) SetExternal(external bool) { s.external = external }
 
-// SetOutage says whether the queue is unavailable. An anonymous sender's messages for an external one then hold no credit, so that its other
-// destinations still get theirs. Resend must follow.
+// SetOutage records whether the queue is unavailable. An anonymous sender's messages for an
+// unavailable external queue return their credit early, so that the sender can still reach its
+// other destinations. The caller must then call Resend.
 func (s *Buffer) SetOutage(outage bool) {
 	if frees := outage && s.external && s.sender.Anonymous; frees != s.freesCredit {
 		s.freesCredit = frees
@@ -160,13 +177,15 @@ func (s *Buffer) IsHolding() bool { return s.holding }
 // HasWaiting reports whether Resend may have something to send.
 func (s *Buffer) HasWaiting() bool { return s.holding || s.groups.passed > 0 }
 
-// Refuse says why messages cannot wait for the queue, or with nil that they can. Resend must follow.
+// Refuse sets the error with which messages are refused instead of waiting for the queue. nil lets
+// them wait again. The caller must then call Resend.
 func (s *Buffer) Refuse(why *amqp.Error) {
 	s.refusal = why
 	s.review()
 }
 
-// Refusal returns that reason. Only the core changes it, and so needs no lock to read it.
+// Refusal returns the error that [Buffer.Refuse] has set. Only the router's core changes it, so the
+// core needs no lock to read it.
 func (s *Buffer) Refusal() *amqp.Error { return s.refusal }
 
 // RefusalOutcome returns the outcome of a new message that would have to wait, or nil if it can.
@@ -177,19 +196,22 @@ func (s *Buffer) RefusalOutcome() amqp.Raw {
 	return s.sender.refusal(s.refusal)
 }
 
-// An Arrival is a message that has arrived, or its start.
+// An Arrival describes a message, or the first part of a streamed message, for [Buffer.Keep].
 type Arrival struct {
 	Parts      [3][]byte
 	Format     uint32
-	Group      uint64 // see [Buffer.GroupOf]
+	Group      uint64 // the result of [Buffer.GroupOf]
 	Incomplete bool
-	Waits      bool // [Message.Wait] follows; otherwise [Message.Sent] does
+	Waits      bool // the caller will call [Message.Wait], and not [Message.Sent]
 	Owned      bool
-	IsCopy     bool // an exchange has made it, and may have other destinations
-	Delivery   any  // the router's; nil for presettled work of a transaction, which is kept only while it waits
+	IsCopy     bool // an exchange has made this copy, and may have other destinations
+	// Delivery is the router's state for the delivery. It is nil for a presettled message of a
+	// transaction, which is retained only until it is sent.
+	Delivery any
 }
 
-// Keep adds a message. Without memory for its content, the entry only keeps its place.
+// Keep adds a copy of a message to the end of the buffer. If there is no memory for the content,
+// the entry is a placeholder that cannot be resent.
 func (s *Buffer) Keep(a *Arrival) *Message {
 	size := len(a.Parts[0]) + len(a.Parts[1]) + len(a.Parts[2])
 	fits := s.mayKeep(size, a.Waits || a.Owned, a.Incomplete) && (!a.Owned || s.account.MayOwnMore())
@@ -216,8 +238,9 @@ func (s *Buffer) Keep(a *Arrival) *Message {
 	return k
 }
 
-// mayKeep reports whether there is memory for n more bytes of a message. A copy that is not needed is only a precaution, and
-// leaves half of the budget to others.
+// mayKeep reports whether there is memory for n more bytes of a message. needed means that the
+// message waits or is owned by the router. Otherwise the copy serves only a possible resend, and
+// must leave half of the budget free.
 func (s *Buffer) mayKeep(n int, needed, incomplete bool) bool {
 	all := s.account.Budget
 	if incomplete && int64(s.client.incomplete+n) > all.IncompleteLimit() {
@@ -241,8 +264,9 @@ func (s *Buffer) Arriving() *Message {
 	return s.last
 }
 
-// HoldForRetired makes new messages wait if an earlier one is on a link that gets no more, because that may have to go first. The core
-// calls it after each change of the links.
+// HoldForRetired makes new messages wait if an earlier message is in flight on a retired link,
+// because that message may have to be resent first. The router's core calls it after each change of
+// the links.
 func (s *Buffer) HoldForRetired() {
 	s.review()
 	for k := s.first; k != nil; k = k.next {
@@ -253,7 +277,7 @@ func (s *Buffer) HoldForRetired() {
 	}
 }
 
-// NoteCredit says that a link may take more messages. s may be nil.
+// NoteCredit schedules Resend, if messages wait, after a broker link has got credit. s may be nil.
 func (s *Buffer) NoteCredit() {
 	if s != nil && s.holding {
 		s.wake()
@@ -275,8 +299,9 @@ func (s *Buffer) wake() {
 // flushOverhead approximates the bytes that the binding, link and connection of a closed sender use while its messages wait.
 const flushOverhead = 8 << 10
 
-// Outlast reports whether a sender whose link has ended has left messages that can still be sent. Resend then follows the last, or with
-// shards each of them. It runs in the core.
+// Outlast is called when the sender's link has ended. It reports whether the buffer must stay,
+// because it has messages that can still be sent. Resend is then scheduled when the last message
+// leaves the buffer or, for a sharded queue, when any does. It runs in the router's core.
 func (s *Buffer) Outlast() bool {
 	if s.refusal != nil || s.last == nil {
 		return false

@@ -1,15 +1,16 @@
 package outbox
 
-// A progress says where Resend continues. Each arrival and each outcome of a backlog causes a call, which therefore must not look at every
-// message. The zero value starts at the first.
+// A progress records where the next Resend continues. With a backlog, Resend is called for each
+// arrival and each outcome, so it must not visit every message. The zero value starts at the first
+// message.
 type progress struct {
-	checked *Message // up to here, each message waits whole, or is on a link that is in use
-	sent    *Message // up to here, each message is on a link
-	online  bool     // when they were checked
-	expiry  int64    // none of them needs an earlier review; 0 = none does
+	checked *Message // every message up to this one is complete, and waits or is on a link that is in use
+	sent    *Message // every message up to this one is in flight on a link
+	online  bool     // whether a link was up at the last Resend
+	expiry  int64    // when the checked messages must be visited again, on the router's clock; 0 = never
 }
 
-// review has the next Resend look at all messages, after a change that may decide their fate.
+// review makes the next Resend visit all messages, after a change that may affect any of them.
 func (s *Buffer) review() { s.seen = progress{} }
 
 // after returns the message that follows k, or for nil the first.
@@ -20,7 +21,8 @@ func (s *Buffer) after(k *Message) *Message {
 	return k.next
 }
 
-// isSteady reports whether only a review or the time can change what Resend has decided for a message.
+// isSteady reports whether later calls of Resend need not check the message again, until review is
+// called or a deadline passes.
 func (k *Message) isSteady() bool {
 	return !k.incomplete && (k.state == waiting || (k.state == sent && !k.via.Retired()))
 }

@@ -13,11 +13,11 @@ import (
 	"qdrouter/router/internal/txn"
 )
 
-// A Link leads, or has led, to a broker. Its methods are called in the core.
+// A Link is a current or former link to a broker. Its methods are called in the router's core.
 type Link interface {
-	// Retired reports whether it gets no new messages.
+	// Retired reports whether the link is no longer used for new messages.
 	Retired() bool
-	// Ended reports whether it is detached or lost.
+	// Ended reports whether the link is detached or lost.
 	Ended() bool
 	// Loss describes a link that has ended.
 	Loss() Loss
@@ -26,23 +26,27 @@ type Link interface {
 // A Loss is what the router knows about the messages of a link that has ended.
 type Loss struct {
 	Host        queuelink.Host
-	Answer      *queuelink.Numbers // those that the broker has enqueued; nil until it has said so
-	Final       bool               // nothing more will be learned
+	Answer      *queuelink.Numbers // the numbers of the messages that the broker has enqueued; nil until it answers
+	Final       bool               // no further answer will arrive
 	Older       bool               // an earlier release is on the path, which cannot answer
 	Repeat      bool               // the broker is external, and a duplicate is better than a rejection
-	Cause       *amqp.Error        // of the end of a link to an external broker; may be nil
-	Refusal     *amqp.Error        // see external.RefusalIn; may be nil
+	Cause       *amqp.Error        // the error that ended a link to an external broker; may be nil
+	Refusal     *amqp.Error        // the error with which an external broker refused a message, or nil; see external.RefusalIn
 	OtherShards bool               // the sender's links lead to other brokers, and this one cannot be asked
-	Deleted     *amqp.Error        // set if it has ended with its temporary node, whose enqueued messages got their outcomes before
+	// Deleted is set if the link ended because its temporary node was deleted. The messages that
+	// were enqueued got their outcomes before that.
+	Deleted *amqp.Error
 }
 
 // A Sink carries out the decisions of one Resend.
 type Sink interface {
-	// LinkTo returns the link to a host if that is up, or nil.
+	// LinkTo returns the link to a broker, or nil if that link is not up.
 	LinkTo(queuelink.Host) Link
-	// Choose returns the link to a host if that is up, and otherwise the best one.
+	// Choose returns the link to the preferred broker if it is up, and otherwise the best available
+	// link.
 	Choose(preferred queuelink.Host) Link
-	// Takes reports whether a message need not wait for credit on a link. t may be nil.
+	// Takes reports whether a message can be sent on x now, without waiting for credit. t is the
+	// message's transaction, or nil.
 	Takes(x Link, t *txn.Transaction, grouped bool) bool
 	// Enlist calls [txn.Transaction.AddAwaited], and reports whether the message may be sent.
 	Enlist(*txn.Transaction, Link) bool
@@ -59,29 +63,30 @@ type Transfer struct {
 	Format  uint32
 	Txn     *txn.Transaction // may be nil
 	State   amqp.Raw
-	Stays   bool // it is outside a transaction
+	Stays   bool // the message stays in the buffer until its outcome; false in a transaction
 }
 
-// A Result says what must follow a Resend.
+// A Result tells the caller of Resend what to do next.
 type Result struct {
 	Awaited  []Link // the lost links whose messages have no result yet
-	Enlisted bool   // a transaction has got its message
-	Credit   uint32 // to give the sender in advance; see [Buffer.SetOutage]
+	Enlisted bool   // a message that a transaction waited for was passed to [Sink.Enlist]
+	Credit   uint32 // credit to return to the sender early; see [Buffer.SetOutage]
 	Expiry   int64  // when Resend must be called because a message has waited too long, or to check the memory; 0 = never
 
 	Drops    Drops
-	NoMemory int // messages refused for that reason
+	NoMemory int // the number of messages refused for lack of memory
 }
 
-// Drops are refused messages that the router has owned.
+// Drops counts messages that were refused and are lost, because their sender awaits no outcome.
 type Drops struct {
 	Count  int
 	Reason string
-	Detach *amqp.Error // the only way to tell their sender, or nil if it need not be told
+	Detach *amqp.Error // the error with which to detach the sender, the only way to notify it; nil = stay attached
 }
 
-// add counts a message. A sender stays attached at a full queue that is set to refuse messages, and if the message may have been stored. An
-// anonymous one has other destinations, so only the router's own lack of memory detaches it.
+// add counts a lost message, and decides whether its sender is detached. A sender stays attached at
+// a full queue that is set to refuse messages, and if the message may have been stored. An
+// anonymous sender has other destinations, so only the router's own lack of memory detaches it.
 func (d *Drops) add(outcome amqp.Raw, anonymous bool) {
 	d.Count++
 	why, _ := amqp.DecodeRejected(outcome)
@@ -124,11 +129,12 @@ type pass struct {
 	hasSent bool
 }
 
-// Resend settles the messages whose fate is known or that have waited too long, and sends those that wait unless an earlier one is in doubt.
-// online says that a link is up. It runs in the core.
+// Resend settles the messages whose result is known or that have waited too long. It then sends the
+// waiting messages, unless an earlier message is in doubt. online means that a broker link is up.
+// It runs in the router's core.
 func (s *Buffer) Resend(online bool, now int64, sink Sink) Result {
 	p := pass{Buffer: s, sink: sink, now: now, online: online}
-	s.resendDue = true // the entries that this pass frees need no other
+	s.resendDue = true // keeps the messages that this pass frees from scheduling another pass
 	clear(s.groups.stalled)
 	s.groups.passed = 0
 	if seen := s.seen; seen.checked == nil || seen.online != online || (seen.expiry != 0 && seen.expiry <= now) {
@@ -146,7 +152,8 @@ func (s *Buffer) Resend(online bool, now int64, sink Sink) Result {
 	return p.Result
 }
 
-// settle ends the messages that will not be sent, and finds out whether the others may be.
+// settle removes the messages that are stored, refused or timed out. It sets p.blocked if the
+// remaining messages must not be sent yet.
 func (p *pass) settle() {
 	losses := map[Link]Loss{}
 	for k, next := p.after(p.seen.checked), (*Message)(nil); k != nil; k = next {
@@ -154,7 +161,7 @@ func (p *pass) settle() {
 		switch {
 		case k.state == waiting:
 			p.checkWaiting(k)
-		case k.via.Ended() == (k.state == sent): // the message and its link's end have not both been reported yet
+		case k.via.Ended() == (k.state == sent): // only one of Link.Ended and TakeBack has reported the link's end so far
 			p.await(k.via, true)
 		case k.state == sent && p.external && k.via.Retired(): // messages on a new path must not overtake those on the old one
 			p.blocked = true
@@ -177,7 +184,8 @@ func (p *pass) await(x Link, blocks bool) {
 	}
 }
 
-// hasExpired reports whether a message has waited too long, and otherwise notes when it will have.
+// hasExpired reports whether a message has waited for timing.SendPatience. If not, it makes sure
+// that Resend is called by the message's deadline.
 func (p *pass) hasExpired(k *Message) bool {
 	k.heldSince = cmp.Or(k.heldSince, p.now)
 	at := k.heldSince + int64(timing.SendPatience)
@@ -187,18 +195,19 @@ func (p *pass) hasExpired(k *Message) bool {
 	return at <= p.now
 }
 
-// reviewBy has Resend look at all messages again, at that time or earlier.
+// reviewBy requests a call of Resend that visits all messages, no later than the time at.
 func (p *pass) reviewBy(at int64) { p.Expiry = min(at, cmp.Or(p.Expiry, at)) }
 
 // maxRepeats bounds how often a message in doubt is sent again, because it may be what ends the link.
 const maxRepeats = 3
 
-// resolve applies what is known about a message in doubt.
+// resolve decides from loss whether a message in doubt is accepted, resent or failed, or continues
+// to wait for the broker's answer.
 func (p *pass) resolve(k *Message, loss Loss) {
 	enqueued, known := false, false
 	if loss.Answer != nil {
 		enqueued, known = loss.Answer.Has(k.number)
-		known = known && (!loss.Answer.IsEmpty() || p.now-k.sentAt < int64(timing.SendMemory)) // or the broker may have forgotten
+		known = known && (!loss.Answer.IsEmpty() || p.now-k.sentAt < int64(timing.SendMemory)) // after SendMemory, an empty answer may mean that the broker's record has expired
 	}
 	patient := (!p.online || loss.OtherShards) && k.outlastsOutage()
 	if patient {
@@ -236,8 +245,10 @@ func (p *pass) resolve(k *Message, loss Loss) {
 	}
 }
 
-// takesBlame reports whether a message in doubt is rejected with the error that has ended its link (QUEUE 12.8). A suspect was alone in
-// flight. A presettled message is never resent, and its rejection detaches a named sender, so a passing fault of the broker does not count.
+// takesBlame reports whether a message in doubt is rejected with refusal, the error that ended its
+// link (QUEUE 12.8). A suspect message is, because it was alone in flight. A presettled message is
+// too, because it is never resent. But its rejection detaches a sender with a target address, so a
+// temporary fault of the broker is not blamed on it.
 func (k *Message) takesBlame(refusal *amqp.Error) bool {
 	if refusal == nil || refusal.Condition == queuelink.SendInDoubt {
 		return false
@@ -245,7 +256,8 @@ func (k *Message) takesBlame(refusal *amqp.Error) bool {
 	return k.suspect || (k.presettled && !queuelink.IsOutage(refusal))
 }
 
-// awaitsTrial reports whether a suspect is in flight, which no other message may accompany.
+// awaitsTrial reports whether a message is in flight alone, to find out whether it caused an
+// external broker's refusal. No other message may be sent meanwhile.
 func (s *Buffer) awaitsTrial() bool { return s.onTrial != nil && s.onTrial.state == sent }
 
 // checkWaiting refuses a message that cannot wait any longer.
@@ -273,7 +285,7 @@ func (p *pass) freeCredit(k *Message) {
 	case p.hasMemoryForOutage():
 		k.credited = true
 		p.Credit++
-	case !k.owned: // an owned one would be lost, and pauses its sender instead
+	case !k.owned: // refusing an owned message would lose it, so it retains its credit instead
 		p.refuse(k, errTooManyWait)
 		return
 	case !p.outlasts:
@@ -291,27 +303,31 @@ func (p *pass) checkDeadline(k *Message) {
 	}
 }
 
-// hasMemoryForOutage reports whether more messages may wait that no credit bounds.
+// hasMemoryForOutage reports whether there is memory for more waiting messages whose credit is
+// returned early. Credit does not limit their number.
 func (p *pass) hasMemoryForOutage() bool {
 	all := p.account.Budget
 	return int64(p.sender.Session.bytes) <= all.Share() && all.Used.Load() < all.Limit.Load()/8
 }
 
-// hasNoDeadline reports whether a message may wait for any time. It may for space in its queue. It may also through an outage if its refusal
-// would be a loss, or if it holds up only its own sender, as a lack of credit would.
+// hasNoDeadline reports whether a message outside a transaction may wait indefinitely. It may while
+// its queue is reachable and only lacks space. It may also wait through an outage if its refusal
+// would lose it, or if it blocks only its own sender, as a lack of credit would.
 func (p *pass) hasNoDeadline(k *Message) bool {
 	reachable := p.online && (!k.isGrouped() || p.sink.LinkTo(k.shardHost()) != nil)
 	pausesSender := !p.sender.Anonymous && !k.owned && (k.via == nil || p.external) && !p.online
 	return k.txn == nil && (reachable || pausesSender || k.outlastsOutage())
 }
 
-// outlastsOutage reports whether the router owns a message whose node does not end with a long outage. An exchange's copy
-// must not keep memory that its sender needs for the other destinations.
+// outlastsOutage reports whether a message is retained through an outage of any length: the router
+// owns it, and its queue is not temporary. An exchange's copy is excluded, because it would hold
+// memory that its sender needs for the other destinations.
 func (k *Message) outlastsOutage() bool {
 	return k.owned && !k.isCopy && !queuelink.IsTemporary(k.buffer.sender.Queue)
 }
 
-// refuse ends a message that waits.
+// refuse settles a waiting message with the error why, and removes it. A message that an external
+// broker may already have is reported as in doubt instead.
 func (p *pass) refuse(k *Message, why *amqp.Error) {
 	if k.repeats > 0 {
 		p.endInDoubt(k, "the link to its external broker was lost, and it could not be sent again")
@@ -323,7 +339,7 @@ func (p *pass) refuse(k *Message, why *amqp.Error) {
 	owned := k.owned
 	p.end(k, p.sender.refusal(why))
 	if owned {
-		p.drops.Reason = why.Description // a release carries none
+		p.drops.Reason = why.Description // the outcome released carries no reason
 	}
 }
 
@@ -348,7 +364,9 @@ func (p *pass) send() {
 	// A message that stays in the buffer is in memory twice until it is written. If memory is short, the next outcome continues the work.
 	memory := p.account.Budget
 	room, inFlight := memory.Limit.Load()/2-memory.Used.Load(), p.seen.sent != nil
-	passedTxns := map[*txn.Transaction]bool{} // once one of these has a broker, the next pass sends its messages there, in order
+	// passedTxns are the transactions with a message that this pass has skipped. Once such a
+	// transaction is bound to a broker, the next pass sends its messages there, in order.
+	passedTxns := map[*txn.Transaction]bool{}
 	hasLink := func(host queuelink.Host) bool { return p.sink.LinkTo(host) != nil }
 	for k, next := p.after(p.seen.sent), (*Message)(nil); k != nil; k = next {
 		next, inFlight = k.next, inFlight || k.state == sent
@@ -408,7 +426,7 @@ func (p *pass) transmit(k *Message, x Link, stays bool) {
 	p.sink.Send(k, Transfer{Link: x, Content: k.whole(), Format: k.format, Txn: t, State: k.txnState, Stays: stays})
 	if memory := p.account.Budget; !stays {
 		k.Forget()
-	} else if memory.Used.Load()+int64(k.charged) > memory.Limit.Load() { // the link's queue takes its place
+	} else if memory.Used.Load()+int64(k.charged) > memory.Limit.Load() { // there is no memory for a copy besides the one in the link's queue
 		k.dropContent()
 	}
 }
