@@ -1,9 +1,16 @@
-// Package commitgate keeps a commit from overtaking its messages (QUEUE 5.10).
+// Package commitgate keeps a client's commit from overtaking the messages of its transaction
+// (QUEUE 5.10).
 //
-// Proton buffers the messages that lack credit, and writes a commit before them. So a transaction gets its credit before it starts: the
-// flows precede the answer to its declare. A client with buffered messages then stands exactly at a limit that may be the last it knew of,
-// or in mid-message. Such a commit fails, unless the client answers a barrier. In that case it is held until the buffers are empty.
-// Such a client gets the credit only on demand, because its program may size a transaction by its credit.
+// The Proton client library buffers messages that lack credit, and writes a commit before them. The
+// gate therefore gives each sender an "advance" of credit before a transaction starts: the flows
+// precede the answer to the declare. A sender that still has buffered messages at the commit can
+// then be recognized: it is in the middle of a message, or has stopped exactly at a credit limit
+// that may be the last it knew of.
+//
+// Such a commit fails, unless the client answers a "barrier", which is a round trip that begins and
+// ends an empty session (see [amqp.Session.Barrier]). In that case the gate holds the commit until
+// the client's buffers are empty. A client that answers barriers gets the advance only when it
+// needs it, because its program may size a transaction by its credit.
 package commitgate
 
 import (
@@ -17,7 +24,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A Gate stands between a client's connection and its owner, from the first link to a coordinator. The connection's lock guards it.
+// A Gate delays or fails a client's commit that may have overtaken messages. It intercepts the
+// frames between the client's connection and its owner, the router or broker that handles them,
+// from the first link to a coordinator on. The connection's lock guards it.
 type Gate struct {
 	intercept.Next
 	conn   *amqp.Conn
@@ -29,8 +38,8 @@ type Gate struct {
 	coordinators map[*amqp.Link]*coordinator
 	sweepAt      int
 	declares     int
-	open         int  // transactions
-	onDemand     bool // they rely on the barrier instead of an advance
+	open         int  // the number of open transactions
+	onDemand     bool // the open transactions rely on barriers instead of a full advance of credit
 
 	hold *hold // nil unless a commit waits
 
@@ -39,14 +48,15 @@ type Gate struct {
 	wakesReader   bool             // the client has not answered the barrier of pollParked
 }
 
-// A manner is how a client shows that it has sent all messages for which it has credit.
+// A manner is what the gate knows about whether a client answers barriers, by which it would show
+// that it has sent all messages for which it has credit.
 type manner uint8
 
 const (
-	unknown   manner = iota // it cannot, so a doubtful commit fails
+	unknown   manner = iota // the client's library cannot answer, so a doubtful commit fails
 	untried                 // Proton, whose application may or may not answer a barrier
-	answering               // it has answered one
-	silent                  // it has ignored one, so only a heartbeat tells
+	answering               // the client has answered a barrier
+	silent                  // the client has ignored a barrier, so the gate waits for a heartbeat instead
 )
 
 func (g *Gate) mayAsk() bool {
@@ -55,11 +65,12 @@ func (g *Gate) mayAsk() bool {
 
 type coordinator struct {
 	open    int
-	command []byte // the frames so far
+	command []byte // the payload so far of a declare or discharge that has several frames
 }
 
-// Start returns the gate for the connection of a link to a coordinator, or nil if its client needs none. The reader calls it for that
-// link's attach.
+// Start installs a gate on the connection of first, its first link to a coordinator. It returns nil
+// if the client waits for credit, and so needs no gate. The connection's reader calls it when first
+// attaches.
 func Start(first *amqp.Link, host intercept.Host, traits clientrule.Traits, rateOf func(*amqp.Link) string) *Gate {
 	if traits.WaitsForCredit {
 		return nil
@@ -114,7 +125,8 @@ func (g *Gate) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	g.Next.RemoteDetach(l, d)
 }
 
-// Attached says that the owner has answered an attach. g may be nil.
+// Attached notifies the gate that the connection's owner has answered the attach of l. A sender
+// that attaches during a transaction then gets its advance of credit. g may be nil.
 func (g *Gate) Attached(l *amqp.Link) {
 	if g != nil && g.open > 0 && g.senders[l] != nil {
 		s := g.senders[l]
@@ -123,7 +135,7 @@ func (g *Gate) Attached(l *amqp.Link) {
 	}
 }
 
-// sweep forgets the links that have ended, of which the engine does not report all.
+// sweep removes the links that have ended. The AMQP engine does not report the end of every link.
 func (g *Gate) sweep() {
 	maps.DeleteFunc(g.senders, func(l *amqp.Link, _ *sender) bool { return l.RemoteDetached() || l.Session.Ended() })
 	for l, c := range g.coordinators {
@@ -191,7 +203,7 @@ type frame struct {
 	link     *amqp.Link
 	transfer amqp.Transfer
 	payload  []byte
-	request  *queuelink.Request // that it completes, or nil
+	request  *queuelink.Request // the declare or discharge that the frame completes, or nil
 }
 
 // clone returns a frame that does not refer to the read buffer.
@@ -207,7 +219,8 @@ func (f frame) size() int {
 	return frameOverhead + len(f.transfer.DeliveryTag) + len(f.transfer.State) + len(f.payload)
 }
 
-// command passes a frame on, unless it must wait.
+// command handles a frame for a coordinator. It grants credit before a declare, and checks a
+// commit. It then passes the frame to the owner, or queues it if a commit is held.
 func (g *Gate) command(f frame) *amqp.Error {
 	g.Lock()
 	switch r := f.request; {
@@ -229,7 +242,8 @@ func (g *Gate) command(f frame) *amqp.Error {
 	return nil
 }
 
-// pass gives a frame to the owner, and then counts its command: a rate limiter also raises limits at a declare.
+// pass gives a coordinator's frame to the owner, and updates the counts of transactions. It counts
+// afterwards, because a rate limiter also raises credit limits at a declare.
 func (g *Gate) pass(f frame) *amqp.Error {
 	c := g.coordinators[f.link]
 	if c == nil || hasEnded(f.link) {
@@ -252,7 +266,8 @@ func (g *Gate) giveAdvances(of *amqp.Session) {
 	g.sweep()
 	if g.open == 0 {
 		g.onDemand = g.mayAsk()
-		// The client learns of their end before it can do any work.
+		// Forget the senders that the owner has detached. The client sees those detaches before the
+		// answer to its declare, so it cannot use them in the transaction.
 		maps.DeleteFunc(g.senders, func(l *amqp.Link, _ *sender) bool { return l.LocalDetached() })
 	}
 	for _, s := range g.senders {
@@ -283,10 +298,11 @@ func (g *Gate) checkCommit(via *amqp.Link, id string) {
 	}
 }
 
-// suspects reports whether a sender may have buffered messages of a transaction. works says that its latest message is one of them, and
-// beside that it is in the session of the commit.
+// suspects reports whether the client may still have buffered messages of a transaction for the
+// sender s. works means that the sender's latest message belongs to the transaction, and beside
+// that the sender is in the same session as the commit.
 func (g *Gate) suspects(s *sender, works, beside bool) bool {
-	if g.onDemand || g.mayAsk() { // a doubt costs only a wait
+	if g.onDemand || g.mayAsk() { // with a barrier, a false suspicion costs only a wait
 		_, stopped := s.stop(0)
 		return stopped || s.arriving || (works && !beside) // another session has its own window
 	}
@@ -311,8 +327,10 @@ func overtaken(cause string) string {
 	return cause + ", so the commit may have overtaken its messages: repeat the transaction, or give it a connection of its own"
 }
 
-// ignores reports whether a sender is taken to have no buffered work. That includes one that has never had any, and whose other messages
-// have no end or no space. It would fail every commit, also those that empty its queue.
+// ignores reports whether a commit assumes that a sender has no buffered messages of its
+// transaction. That includes a sender that has never taken part in a transaction, and whose other
+// messages keep coming or are blocked by flow control. Such a sender would otherwise fail every
+// commit, including the commits that empty its queue.
 func (g *Gate) ignores(s *sender) bool {
 	l := s.link
 	unrelated := !s.hasWorked && (s.others > advance || (s.isBlocked() && g.rateOf(l) == ""))

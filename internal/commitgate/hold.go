@@ -9,29 +9,31 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A hold is a commit that waits while the client empties its buffers. In each round, the suspected senders get credit and a barrier follows.
-// The commit goes on after a round that has brought no work.
+// A hold delays a commit while the client sends its buffered messages. In each round, the suspected
+// senders get credit and a barrier follows. The commit is passed on after a round that has brought
+// no message of the transaction.
 type hold struct {
 	txn      string
-	session  *amqp.Session // of the commit
+	session  *amqp.Session // the session on which the commit arrived
 	suspects []*sender
 	frames   []frame // the commit and the later commands
 	size     int
 
 	askedAt time.Time // when the round began; zero while a suspect cannot send
-	barrier bool      // the round has one
-	awaited *sender   // the latest that could not send
-	worked  bool      // the round has brought work
+	barrier bool      // a barrier was sent in this round
+	awaited *sender   // the latest suspect that could not send; named in the error
+	worked  bool      // a message of the transaction has arrived in this round
 	timer   *time.Timer
 	workAt  time.Time
 }
 
 const (
-	// patience is how long a hold lasts without work.
+	// patience is how long a commit is held without a message of its transaction arriving.
 	patience = 30 * time.Second
-	// crossing is for how long a heartbeat may have been sent without knowledge of a round's credit.
+	// crossing is how long after the start of a round a heartbeat is ignored, because the client
+	// may have sent it before it received the round's credit.
 	crossing = 2 * time.Second
-	// maxHeld bounds the bytes of its frames.
+	// maxHeld bounds the bytes in hold.frames.
 	maxHeld       = 4 * queuelink.MaxRoutedRequest
 	frameOverhead = 256
 )
@@ -115,7 +117,7 @@ func (g *Gate) noteIdle(cl *amqp.Close) *amqp.Error {
 		}
 	}
 	h := g.hold
-	if h == nil || (cl != nil && cl.Error != nil) { // the end of the connection rolls it back
+	if h == nil || (cl != nil && cl.Error != nil) { // after a close with an error, the held transaction rolls back
 		g.Unlock()
 		return nil
 	}
@@ -147,7 +149,9 @@ func (h *hold) lostSender() string {
 	return ""
 }
 
-// giveUp drops the commands, which only the reader could pass on, and ends their links. That rolls their transactions back.
+// giveUp drops the held commands and detaches their coordinator links, which rolls their
+// transactions back. It can run on a timer, and only the connection's reader could pass the
+// commands on.
 func (g *Gate) giveUp(h *hold) {
 	for _, f := range h.frames {
 		f.link.BeginDetach(&amqp.Error{Condition: queuelink.Rollback, Description: overtaken(g.lackOfCredit(h.awaited))})
@@ -160,13 +164,14 @@ func (g *Gate) endHold(h *hold) {
 	h.timer.Stop()
 	for _, s := range h.suspects {
 		s.probe = 0
-		if s.credit() == Loan && s.txn == h.txn { // or each commit would take a sender one message past flow control
+		if s.credit() == Loan && s.txn == h.txn { // revoke the loan, or each commit would let the sender exceed flow control by one message
 			s.link.SetFloor(amqp.Opt[amqp.Serial]{})
 		}
 	}
 }
 
-// endRound releases the commit, unless more work may follow.
+// endRound starts another round if more messages of the transaction may follow, and otherwise
+// releases the commit.
 func (g *Gate) endRound(h *hold) *amqp.Error {
 	g.Lock()
 	stopped := func(s *sender) bool { return !g.ignores(s) && s.mayHaveMore() }
@@ -184,7 +189,8 @@ func (g *Gate) endRound(h *hold) *amqp.Error {
 	return g.release(h, failure)
 }
 
-// release passes the frames on. A failure other than "" makes the commit fail.
+// release ends the hold, and passes the commit and the later commands on. If failure is not "", it
+// first fails the transaction for that reason.
 func (g *Gate) release(h *hold, failure string) *amqp.Error {
 	g.Lock()
 	current := g.hold == h

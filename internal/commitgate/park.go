@@ -7,15 +7,17 @@ import (
 	"qdrouter/amqp"
 )
 
-// Only credit reveals what Proton has buffered for an address without a consumer. A message of a transaction then goes to the owner, which
-// fails the commit. Any other message would have waited in the client for a consumer, so the gate parks its frames until there is one.
+// The gate can find out what Proton has buffered for an address without a consumer only by granting
+// credit. If a message of a transaction then arrives, it goes to the connection's owner, which
+// fails the commit. Any other message would have waited in the client, so the gate buffers
+// ("parks") its frames until the address has a consumer.
 
 // A Parker is a [Sender] whose credit can be [Probe]. It is called with the connection's lock held.
 type Parker interface {
 	// ChargeParked charges the bytes of a parked frame, or reports false if there is no memory for them. At the link's end, the owner
 	// refunds them and reports the messages as dropped.
 	ChargeParked(bytes int, startsMessage bool) bool
-	// RefundParked ends all those charges.
+	// RefundParked refunds everything that ChargeParked has charged.
 	RefundParked()
 }
 
@@ -73,7 +75,7 @@ func (g *Gate) park(s *sender, f frame, first bool) (parked bool, earlier []fram
 	if waits := p.isInMessage() || (first && s.txn == "" && g.manner != unknown); !waits {
 		return false, nil
 	}
-	if !s.link.Owner.(Parker).ChargeParked(f.size(), first) { // the owner releases the messages, as any without a consumer
+	if !s.link.Owner.(Parker).ChargeParked(f.size(), first) { // without memory, pass the messages on; the owner releases them for lack of a consumer
 		return false, g.unpark(s)
 	}
 	p.frames = append(p.frames, f.clone())
@@ -116,7 +118,8 @@ func (g *Gate) answerClosing(s *sender) {
 	}
 }
 
-// releaseParked releases a sender's parked messages, unless outcomes cannot report them all. The owner then lists them as dropped.
+// releaseParked gives a sender's parked messages the outcome released, and reports whether it did.
+// It cannot if one of them is presettled or incomplete; the owner then reports them as dropped.
 func (g *Gate) releaseParked(s *sender) (released bool) {
 	l := s.link
 	owner, isOpen := l.Owner.(Parker)
@@ -132,8 +135,9 @@ func (g *Gate) releaseParked(s *sender) (released bool) {
 	return true
 }
 
-// watchParked polls while messages are parked. Only the reader can pass frames on, so a barrier wakes it once they have a consumer. If the
-// application answers no barrier, its next heartbeat or command does.
+// watchParked polls for consumers while messages are parked. Only the connection's reader can pass
+// frames on, so once there is a consumer, a barrier makes the client send a frame that wakes the
+// reader. If the client answers no barrier, its next heartbeat or command wakes the reader.
 func (g *Gate) watchParked() {
 	if g.watchesParked || len(g.parking) == 0 {
 		return
@@ -179,7 +183,7 @@ func (g *Gate) passParked() *amqp.Error {
 func (g *Gate) passMessages(frames []frame) *amqp.Error {
 	for i := range frames {
 		f := &frames[i]
-		if hasEnded(f.link) { // an earlier frame has made the owner detach it
+		if hasEnded(f.link) { // an earlier frame has made the owner detach the link
 			continue
 		}
 		if err := g.Next.Transfer(f.link, &f.transfer, f.payload); err != nil {

@@ -7,53 +7,55 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Credit says how much a sender may get beyond what its owner grants.
+// Credit says how much credit the gate may give a sender beyond what the link's owner grants.
 type Credit uint8
 
 // The kinds of credit.
 const (
-	None    Credit = iota // it can carry no work, and is ignored
-	Loan                  // one at a time, during a barrier
-	Advance               // its owner keeps what its destination cannot take yet
+	None    Credit = iota // the link cannot carry messages of a transaction, and is ignored
+	Loan                  // one credit at a time, before a barrier
+	Advance               // a full advance, because the owner buffers what the destination cannot accept yet
 	Probe                 // the sender's address has no consumer, so the sender gets credit only at a barrier; see Parker
 )
 
 // A Sender is the Owner of a link on which the peer sends. It is asked with the connection's lock held.
 type Sender interface{ TransactionCredit() Credit }
 
-// advance is the credit for a transaction. It is a prime, so that no usual batch ends exactly at a limit.
+// advance is the credit that a sender gets for a transaction. It is a prime, so that no usual batch
+// size ends exactly at the credit limit.
 const advance = 10_007
 
-// A sender is what a Gate knows about such a link.
+// A sender tracks the credit limits and messages of one link on which the client sends, to judge
+// whether the client may have buffered messages for it.
 type sender struct {
 	link      *amqp.Link
 	floor     amqp.Serial
-	atBarrier amqp.Serial // its limit at the latest
-	hasSent   bool        // since no transaction was open
-	hasWorked bool        // it has carried a message of a transaction
+	atBarrier amqp.Serial // the delivery-count limit when the latest barrier was prepared
+	hasSent   bool        // a message has arrived since the last declare that found no open transaction
+	hasWorked bool        // the link has carried a message of a transaction
 	others    int         // the messages outside transactions for which commits have waited
-	buffers   bool        // it has sent work behind a commit
-	advanced  amqp.Serial // the size of its latest advance
-	closed    bool        // the peer has detached it first
+	buffers   bool        // a message of a transaction has arrived after its commit
+	advanced  amqp.Serial // the size of the latest advance
+	closed    bool        // the client detached the link before the owner did
 
-	latest  limit                 // of the last flow
-	earlier map[amqp.Serial]limit // those that it has not passed yet
+	latest  limit                 // the limit in the latest flow
+	earlier map[amqp.Serial]limit // the limits of earlier flows that the sender has not passed yet
 
-	state    amqp.Raw // of its latest message
-	txn      string   // in that state, or ""
-	beyond   bool     // that message was beyond the owner's credit
-	arriving bool     // that message is incomplete
+	state    amqp.Raw // the transactional state of the latest message, or nil
+	txn      string   // the transaction id in state, or ""
+	beyond   bool     // the latest message exceeded the credit that the owner has granted
+	arriving bool     // the latest message is incomplete
 
 	parked    parking
 	probe     amqp.Serial // the latest credit of the kind Probe in this hold; it doubles in each round
-	usedProbe bool        // a message has followed that credit
+	usedProbe bool        // a message has arrived since probe was granted
 }
 
 // A limit is a delivery-count at which the peer has been told to stop.
 type limit struct {
 	count    amqp.Serial
 	sparse   bool // limits of its kind are so far apart that a sender seldom ends at one by chance
-	declares int  // how many had been read when another limit replaced it
+	declares int  // the value of Gate.declares when a later flow replaced this limit
 }
 
 func newSender(l *amqp.Link) *sender {
@@ -67,16 +69,19 @@ func (s *sender) credit() Credit {
 	return None
 }
 
-// overruns reports whether the link spends our credit on messages outside transactions.
+// overruns reports whether the sender spends the gate's extra credit on messages outside
+// transactions.
 func (s *sender) overruns() bool { return s.txn == "" && s.beyond && s.link.CreditOut() == 0 }
 
-// isBlocked reports whether it has done so with all that it may get. It gets no more, or flow control could not stop it.
+// isBlocked reports whether the sender has spent the largest extra credit that it can get on
+// messages outside transactions. It gets no more, because flow control could otherwise never stop
+// it.
 func (s *sender) isBlocked() bool {
 	return s.overruns() && (s.advanced == advance || s.credit() != Advance)
 }
 
-// advanceFor returns the size of a sender's advance. Where a barrier can find buffered messages, that is one credit until it has shown that
-// it needs more.
+// advanceFor returns how much credit a sender gets in advance. If a barrier can find buffered
+// messages, the advance is one credit until the sender has shown that it needs more.
 func (g *Gate) advanceFor(s *sender) amqp.Serial {
 	if g.onDemand && !s.buffers && !s.overruns() {
 		return 1
@@ -84,7 +89,8 @@ func (g *Gate) advanceFor(s *sender) amqp.Serial {
 	return advance
 }
 
-// renew gives the sender an advance of that size if less than least of the last one is left.
+// renew gives the sender an advance of size credits if fewer than min(least, size) are left of the
+// previous advance, and reports whether it did.
 func (s *sender) renew(least int32, size amqp.Serial) (renewed bool) {
 	renewed = s.floor.Diff(s.link.Received()) < min(least, int32(size)) && s.credit() == Advance && !s.isBlocked()
 	if renewed {
@@ -94,7 +100,7 @@ func (s *sender) renew(least int32, size amqp.Serial) (renewed bool) {
 	return renewed
 }
 
-// lend gives the sender credit for so many further messages, whatever its owner grants.
+// lend lets the sender send credit further messages, regardless of what the link's owner grants.
 func (s *sender) lend(credit amqp.Serial) {
 	s.floor = s.link.Received() + credit
 	s.link.SetFloor(amqp.Some(s.floor))
@@ -137,7 +143,9 @@ func (s *sender) noteFrame(t *amqp.Transfer) {
 // maxState is far above the size of a transactional state, whose id has at most 32 bytes.
 const maxState = 256
 
-// stop returns the limit at which the sender stands, if that may be the last it knows of after the answers to that many declares.
+// stop reports whether the sender has stopped exactly at a credit limit that may be the latest it
+// knows of, and returns that limit. answered is the number of declares whose answers the client has
+// seen; it then also knows of the flows that preceded them.
 func (s *sender) stop(answered int) (limit, bool) {
 	count := s.link.Received()
 	if !count.Before(s.latest.count) {
