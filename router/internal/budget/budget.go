@@ -63,8 +63,9 @@ func (a *Account) ChargeKept(n int) {
 	}
 }
 
-// MayOwnMore reports whether the router may keep a further message whose sender awaits no outcome (QUEUE 9.3). Nothing reclaims that
-// memory, so the more a tenant keeps, the more it must leave to others.
+// MayOwnMore reports whether the router may retain another message whose sender awaits no outcome
+// (QUEUE 9.3). The memory of such messages cannot be reclaimed, so the more a tenant retains, the
+// more of the budget it must leave free for others.
 func (a *Account) MayOwnMore() bool {
 	limit, used := a.Budget.Limit.Load(), a.Budget.Used.Load()
 	switch {

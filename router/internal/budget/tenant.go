@@ -10,10 +10,10 @@ type tenant struct {
 	name    string
 	used    atomic.Int64
 	kept    atomic.Int64 // the part of used that is in outboxes
-	holders int          // its connections and outboxes; guarded by the lock of tenants
+	holders int          // the number of the tenant's connections and outboxes; guarded by tenants.mu
 }
 
-// tenants has the tenants with holders.
+// tenants indexes the tenants that have a connection or an outbox.
 type tenants struct {
 	mu     sync.Mutex
 	byName map[string]*tenant
@@ -34,10 +34,11 @@ func (a *Account) Join(name string) {
 	a.tenant.holders++
 }
 
-// Retain keeps the account's tenant known for an outbox, which may outlast the connection.
+// Retain adds a reference to the account's tenant for an outbox, which may outlive the connection.
 func (a *Account) Retain() { a.addHolders(1) }
 
-// Leave undoes one Join or Retain. A tenant is forgotten with the last.
+// Leave releases the reference of one Join or Retain. The tenant is removed with its last
+// reference.
 func (a *Account) Leave() { a.addHolders(-1) }
 
 func (a *Account) addHolders(n int) {

@@ -13,7 +13,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A Host is the router. It calls the catalog, and runs its functions, from one goroutine at a time, except where a method says otherwise.
+// A Host is the router that owns the catalog; it is unrelated to [queuelink.Host], which names a
+// broker. It calls the catalog, and runs the catalog's callbacks, from one goroutine at a time,
+// except where a method says otherwise.
 type Host interface {
 	Runtime
 	Surroundings
@@ -32,7 +34,7 @@ type Host interface {
 	Changed(Change)
 }
 
-// A Runtime is the host's clock, queue and log.
+// A Runtime provides the router's clock, timers, event queue and log.
 type Runtime interface {
 	// Now returns the time since the router's start, on a clock that does not jump.
 	Now() time.Duration
@@ -43,7 +45,8 @@ type Runtime interface {
 	Noticef(format string, args ...any)
 }
 
-// Surroundings are the catalog's questions to the host. They change nothing.
+// Surroundings lets the catalog query the router's routes, links and configuration. Its methods
+// change nothing.
 type Surroundings interface {
 	// Node returns the interior router with an id, or nil.
 	Node(id string) Node
@@ -65,8 +68,8 @@ type Surroundings interface {
 
 // A Change says which names may be served differently.
 type Change struct {
-	Names map[string]struct{} // belongs to the host
-	All   bool                // so may any name that has a binding, and any host may have become unreachable
+	Names map[string]struct{} // the changed names; the router may keep and modify the map
+	All   bool                // any name with a binding may have changed, and any broker may have become unreachable
 	// MayCover, unless nil, selects the ordinary addresses that may now belong to a broker, although they are not in Names.
 	MayCover func(name string) bool
 }
@@ -95,7 +98,7 @@ type Catalog struct {
 
 	mu    *sync.RWMutex
 	names *directory.Directory
-	stop  stopFunc // of the timer that calls Reconcile at dueAt
+	stop  stopFunc // cancels the timer that schedules Reconcile at dueAt
 	dueAt int64
 
 	version  atomic.Uint32
@@ -113,13 +116,13 @@ type Catalog struct {
 	externalQueues
 	survey          topicSurvey
 	neighbours      map[string]map[Conn]struct{}            // the connections to other routers, by router id
-	olderNeighbours int                                     // those of them that exchange no lists
-	olderInteriors  int                                     // those to interior routers that pass no private links
-	confirmations   map[string]func(directory.Confirmation) // by wave
+	olderNeighbours int                                     // the number of neighbour connections that exchange no lists
+	olderInteriors  int                                     // the number of connections to interior routers that pass no private links
+	confirmations   map[string]func(directory.Confirmation) // the callbacks of pending confirmations, by id; see newWave
 	inferences      map[string]*inference                   // by queue name
 	requested       map[string]struct{}                     // the queues whose waypoints this router asks for
-	restricted      map[Conn]*waypointNeeds                 // those that restricted edge routers ask for
-	changedAt       map[queuelink.Host]time.Duration        // when hosts went offline or came online
+	restricted      map[Conn]*waypointNeeds                 // the waypoints that each restricted edge router asks for
+	changedAt       map[queuelink.Host]time.Duration        // when each broker last went offline or came online
 
 	// Pending work for the next call of Reconcile.
 	changed      map[string]struct{}
@@ -159,7 +162,7 @@ func (c *Catalog) keysInUse() map[directory.Key]bool {
 	return keys
 }
 
-// change calls f, which may change the entries of names, and schedules the consequences.
+// change calls f with the write lock held, so that f may modify c.names, and schedules Reconcile.
 func (c *Catalog) change(f func()) {
 	c.mu.Lock()
 	f()
@@ -190,7 +193,8 @@ func (c *Catalog) IsTouched(name string) bool {
 // IsSettled reports whether no reconciliation is pending.
 func (c *Catalog) IsSettled() bool { return !c.reconcileDue }
 
-// Reconcile draws the conclusions from all inputs so far, and reports them to the host.
+// Reconcile processes all inputs since its last call, and reports the affected names to
+// [Host.Changed].
 func (c *Catalog) Reconcile() {
 	c.update()
 	c.checkOlderInterior()
@@ -276,7 +280,8 @@ func (c *Catalog) updateInUse() {
 	c.inUse.Store(len(c.hostsOfRouter) > 0 || c.brokered.Load() > 0 || c.names.KnowsBroker())
 }
 
-// Brokered returns the sum of the calls of CountBrokered.
+// Brokered returns the number of address configurations with Brokered set; see
+// [Catalog.CountBrokered].
 func (c *Catalog) Brokered() int { return int(c.brokered.Load()) }
 
 // CountBrokered handles an address configuration with Brokered that was added, with n 1, or removed, with n -1.
@@ -291,13 +296,13 @@ func (c *Catalog) CountBrokered(n int32) {
 // Load adds the content of the state file. It must be called before any broker is described.
 func (c *Catalog) Load(file []byte) (err error) {
 	c.change(func() { err = c.names.Load(file) })
-	if !c.home.Edge { // the file may be from when it was one
+	if !c.home.Edge { // the file may date from when this router was an edge router
 		c.names.SetRelayed(false)
 	}
 	return err
 }
 
-// Forget is [directory.Directory.Forget].
+// Forget makes all routers forget the list of an offline broker; see [directory.Directory.Forget].
 func (c *Catalog) Forget(id directory.ID) (err error) {
 	c.change(func() { err = c.names.Forget(id) })
 	return err

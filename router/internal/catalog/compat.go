@@ -25,8 +25,9 @@ func capableRecord(router string) queuelink.Record {
 	return queuelink.Record{Kind: queuelink.Capable, Host: queuelink.NewHost(router, "")}
 }
 
-// decidesSharing reports whether an External record from an origin counts as it is. An older router may have inferred it from a stray
-// consumer, so checkExternal weighs it like one.
+// decidesSharing reports whether an External record from the origin o is authoritative. An older
+// router may have inferred the record from a stray consumer, so checkExternal treats its record
+// like an unexplained consumer.
 func (c *Catalog) decidesSharing(o origin) bool {
 	switch o.kind {
 	case originNode:
@@ -64,11 +65,11 @@ func (c *Catalog) isOlderMember(router, queue string) bool {
 	return false
 }
 
-// olderElectionTime is how long a host that has come online counts as newly elected.
+// olderElectionTime is how long a broker that has come online counts as a newly elected leader.
 const olderElectionTime = 10 * time.Second
 
-// MayBeOlderLeader reports whether an online host may have just become a cluster's leader. Members of earlier releases do not say to which
-// cluster they belong.
+// MayBeOlderLeader reports whether an online broker of an earlier release may have just become a
+// cluster's leader. Members of earlier releases do not say to which cluster they belong.
 func (c *Catalog) MayBeOlderLeader(host queuelink.Host) bool {
 	return c.names.IsOfEarlierRelease(host) && c.host.Now()-c.changedAt[host] < olderElectionTime
 }
@@ -89,13 +90,15 @@ func (s *recordSet) countLiveName(key directory.Key, live bool) {
 }
 
 const (
-	// staleGrace is the time that a host has to advertise its queues again after it comes back online.
+	// staleGrace is the time that a broker has to advertise its queues again after it comes back
+	// online.
 	staleGrace = 5 * time.Second
 	// staleSweepInterval is how often stale records are compared with the lists.
 	staleSweepInterval = time.Minute
 )
 
-// watchStale purges a host's stale records once it has been reachable for staleGrace without a break.
+// watchStale purges a broker's stale records once the broker has been reachable for staleGrace
+// without a break.
 func (c *Catalog) watchStale(host queuelink.Host) {
 	stop, hasStale := c.stale[host]
 	switch reachable := c.IsOnline(host); {
@@ -110,7 +113,8 @@ func (c *Catalog) watchStale(host queuelink.Host) {
 	}
 }
 
-// purge removes the stale records that a function selects, and returns the hosts of the others.
+// purge removes the stale records for which selected returns true. It returns the brokers that
+// still have stale records.
 func (c *Catalog) purge(selected func(queuelink.Record) bool) (left map[queuelink.Host]bool) {
 	left = map[queuelink.Host]bool{}
 	for rec, s := range c.records {

@@ -5,12 +5,12 @@
 // broker's versioned list of names until the broker or an operator says otherwise, across restarts too. Package directory compares those
 // lists. The catalog feeds it, and adds what depends on this router: its routes, its configuration and its neighbours' policies.
 //
-// Knowledge and reachability travel apart. Lists go from neighbour to neighbour, which takes milliseconds and needs no routes. Records
-// about hosts go with the routing protocol, so a failover is as fast as routing. Records about names remain for older routers, and are the
+// Names and reachability are distributed separately. Lists go from neighbour to neighbour, which takes milliseconds and needs no routes. Records
+// about brokers go with the routing protocol, so a failover is as fast as routing. Records about names remain for older routers, and are the
 // source of a list for any broker that cannot send its own. A restricted edge router is treated as such a broker, so it can state nothing
 // but names.
 //
-//   - lookup.go and temporary.go: the questions
+//   - lookup.go and temporary.go: lookups of names and routes
 //   - hosted.go, returning.go and survey.go: this router's own brokers
 //   - neighbour.go, records.go, edge.go and sponsor.go: what other routers say, and how much of it counts
 //   - waypoint.go and sharing.go: which queues need a waypoint, and whose clients must use it

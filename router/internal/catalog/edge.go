@@ -17,7 +17,9 @@ const UpdateSize = 48 << 10
 // the set is bounded by the directory.
 type Pending map[queuelink.Record]struct{}
 
-// sendingOrder ranks a change of a record, so that a peer never takes a topic for a queue, nor uses a host before it has its other records.
+// sendingOrder returns the rank, from 0 (first) to 2, in which the addition or removal of a record
+// is sent. The order ensures that a peer never mistakes a topic for a queue, nor uses a broker
+// before it has that broker's other records.
 func sendingOrder(rec queuelink.Record, added bool) int {
 	qualifies := rec.Kind.Qualifies()
 	switch {
@@ -75,7 +77,8 @@ func (c *Catalog) eachRecord(body any, f func(rec queuelink.Record, added bool))
 	}
 }
 
-// NeedsRecord reports whether an edge router must be sent a record. One that gets lists needs no records about their names.
+// NeedsRecord reports whether the edge router at conn must be sent a record. An edge router that
+// receives the brokers' lists needs no records about the names in them.
 func NeedsRecord(conn Conn, rec queuelink.Record) bool {
 	if rec.Kind.OfExternal() {
 		return conn.PassesPrivateLinks() && (conn.Principal().Tenant == "" || rec.Kind == queuelink.BrokerPath)
@@ -113,7 +116,8 @@ func (c *Catalog) UpdateForEdge(edge Conn, due Pending) amqp.List {
 	return body
 }
 
-// UplinkAnswered takes what the active interior router offers. It returns the records to report there, or nil if that has no directory.
+// UplinkAnswered records whether the active interior router has a queue directory. It returns the
+// records that this edge router must send there, or nil if there is no directory.
 func (c *Catalog) UplinkAnswered(hasDirectory bool) Pending {
 	c.changedAll, c.waypointsOnly = true, !hasDirectory
 	c.names.SetRelayed(c.host.Uplink().ExchangesLists())

@@ -18,36 +18,39 @@ type externalQueues struct {
 	external    map[string]*externalName // changed with the catalog's lock held
 	hasExternal atomic.Bool
 	shardNames  map[queuelink.Host]string
-	olderUntil  time.Duration // until when an older interior neighbour that has left still counts
+	olderUntil  time.Duration // until this time, an older interior neighbour that has disconnected still counts
 
-	hadBrokerPath bool // outlasts the record, because messages can wait for a lost router
+	hadBrokerPath bool // a BrokerPath record was seen; never cleared, as messages can wait for a lost router
 	uplinkIgnores bool // the interior router does not use this edge router's records
 }
 
 type externalName struct {
-	records    int // that declare it, or are of its shards
+	records    int // the number of records that declare the name or advertise one of its shards
 	shards     []queuelink.Host
 	doubtUntil time.Duration // when an unexplained destination starts to count; 0 = there is none
-	limited    bool          // see ShareAtEdge
+	limited    bool          // this edge router's policy allows no more private links; see ShareAtEdge
 	absences   map[queuelink.Kind]*absence
 }
 
-// An absence is a record that stays although the router that it came from is lost.
+// An absence retains an external queue's record after the router that sent it is lost, so that
+// clients wait for that router to return.
 type absence struct {
 	router         string        // "" = any uplink
-	since, missing time.Duration // when it was lost, and when it was last seen to be missing
+	since, missing time.Duration // when the router was lost, and when it was last seen to be unreachable
 }
 
-// absenceLimit ends the wait of an interior router's receivers, which cannot see a new source, for a router that does not return.
+// absenceLimit is how long an interior router's receivers wait for a lost router. They need a limit
+// because the interior router cannot see whether the name has got a new source.
 const absenceLimit = 15 * time.Minute
 
 // WaypointUse says what is bound to the waypoint of an external queue, besides clients and the autolinks that have private links.
 type WaypointUse struct {
 	Destination, Source bool
-	Routers             []Node // with any destination
+	Routers             []Node // the other routers that advertise a destination for the name
 }
 
-// Serving is [Catalog.Lookup] for a client's sender or receiver. It also finds an external queue to which that gets private links.
+// Serving is [Catalog.Lookup] for a client's sender or receiver. It also returns an external
+// broker's queue if the client gets private links to it.
 func (c *Catalog) Serving(name string, sender bool) *directory.Name {
 	q, x := c.Lookup(name), c.external[name]
 	declared, shared := queuelink.ExternalIn, queuelink.SharedIn
@@ -70,7 +73,7 @@ func (c *Catalog) has(kind queuelink.Kind, name string) bool {
 // HasExternal reports whether any external queue is known. Any goroutine may call it.
 func (c *Catalog) HasExternal() bool { return c.hasExternal.Load() }
 
-// IsExternal reports whether a name is that of one. Any goroutine may call it.
+// IsExternal reports whether name is the queue of an external broker. Any goroutine may call it.
 func (c *Catalog) IsExternal(name string) bool {
 	if !c.HasExternal() {
 		return false
@@ -94,15 +97,18 @@ func (c *Catalog) DeclareBrokerPath() {
 	c.setOrigin(queuelink.Record{Kind: queuelink.BrokerPath}, origin{}, true)
 }
 
-// KnowsBrokerPath reports whether any router has declared such a path, or an external queue.
+// KnowsBrokerPath reports whether any router has called [Catalog.DeclareBrokerPath], or has
+// declared an external queue.
 func (c *Catalog) KnowsBrokerPath() bool { return c.hadBrokerPath || c.HasExternal() }
 
-// SetShard advertises or withdraws an external host to which conn leads.
+// SetShard advertises or withdraws host, a shard of the external queue name, which is reached
+// through conn.
 func (c *Catalog) SetShard(name string, host queuelink.Host, conn Conn, online bool) {
 	c.setOrigin(queuelink.Record{Kind: queuelink.ExternalShard, Host: host, Name: name}, origin{peer: conn}, online)
 }
 
-// ShareAtEdge moves this edge router's clients of a name to the waypoint, until its next uplink. Its policy allows no more links.
+// ShareAtEdge moves this edge router's clients of a name to the waypoint, until it gets a new
+// uplink. Call it when the uplink's policy allows no more links.
 func (c *Catalog) ShareAtEdge(name string) {
 	if x := c.external[name]; x != nil {
 		x.limited = true
@@ -133,7 +139,8 @@ func StatesExternal(edge Conn) bool {
 	return edge.PassesPrivateLinks() && !who.Trust.IsConfined() && who.Tenant == ""
 }
 
-// onlineRecord returns the record that gives the route to a host.
+// onlineRecord returns the record whose origins give the route to an embedded broker or an external
+// shard.
 func (c *Catalog) onlineRecord(host queuelink.Host) queuelink.Record {
 	if name, external := c.shardNames[host]; external {
 		return queuelink.Record{Kind: queuelink.ExternalShard, Host: host, Name: name}
@@ -143,7 +150,8 @@ func (c *Catalog) onlineRecord(host queuelink.Host) queuelink.Record {
 
 func declares(k queuelink.Kind) bool { return k == queuelink.ExternalOut || k == queuelink.ExternalIn }
 
-// indexExternal is indexRecord for a record that declares a name, or is of its shard.
+// indexExternal updates c.external when a record that declares an external queue, or advertises one
+// of its shards, appears or disappears.
 func (c *Catalog) indexExternal(rec queuelink.Record, exists bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -170,7 +178,9 @@ func (c *Catalog) indexExternal(rec queuelink.Record, exists bool) {
 	c.hasExternal.Store(len(c.external) > 0)
 }
 
-// keepExternal keeps a name whose origin is lost, so that its clients wait for that router. An edge router also keeps whether it is shared.
+// keepExternal retains the record that declares an external queue when its origin is lost, so that
+// the queue's clients wait for that router. An edge router also retains the uplink's SharedOut and
+// SharedIn records.
 func (c *Catalog) keepExternal(rec queuelink.Record, from origin) {
 	x, shares := c.external[rec.Name], rec.Kind == queuelink.SharedOut || rec.Kind == queuelink.SharedIn
 	if x == nil || !(declares(rec.Kind) || (shares && from.kind == originUplink)) {
@@ -190,7 +200,8 @@ func (c *Catalog) keepExternal(rec queuelink.Record, from origin) {
 	}
 }
 
-// watchAbsence ends an absence once its router has had the time to reach its broker.
+// watchAbsence drops a retained record once its router has been back for timing.SendPatience, which
+// gives the router time to reach its broker. An interior router also drops it after absenceLimit.
 func (c *Catalog) watchAbsence(x *externalName, rec queuelink.Record, a *absence) {
 	now, n := c.host.Now(), c.host.Node(a.router)
 	if (n == nil || !isReachable(n)) && len(c.neighbours[a.router]) == 0 && c.host.Uplink() == nil {
@@ -210,7 +221,8 @@ func (c *Catalog) endAbsence(x *externalName, rec queuelink.Record) {
 	c.setOrigin(rec, origin{kind: originAbsent}, false)
 }
 
-// reviewAbsences ends those whose record has another origin again, and all if the name is no waypoint any more.
+// reviewAbsences stops retaining the records of name that have another origin again. It stops
+// retaining all of them if the configuration no longer allows private links for the name.
 func (c *Catalog) reviewAbsences(x *externalName, name string) {
 	for kind := range x.absences {
 		if len(c.originsOf(name, kind)) > 1 || !c.host.AllowsPrivateLinks(name) {
@@ -227,7 +239,9 @@ func (c *Catalog) checkOlderInterior() {
 // HasOlderInterior reports whether the network is known to have an interior router that passes no private links.
 func (c *Catalog) HasOlderInterior() bool { return c.has(queuelink.OlderRouter, "") }
 
-// olderInteriorLeft waits for its restart, so that the clients need not move twice.
+// olderInteriorLeft handles the loss of an interior neighbour that passes no private links. The
+// neighbour still counts for timing.SendPatience, so that clients need not move twice if it is only
+// restarting.
 func (c *Catalog) olderInteriorLeft() {
 	c.olderInteriors--
 	c.olderUntil = c.host.Now() + timing.SendPatience
@@ -238,8 +252,10 @@ func isOlderInterior(conn Conn) bool {
 	return conn.Principal().Role != gate.Edge && !conn.PassesPrivateLinks()
 }
 
-// checkSharing updates the records that keep a name's clients at its waypoint. This router states what is bound there. What it infers
-// holds only for itself and its edge routers.
+// checkSharing updates the SharedOut and SharedIn records, which make the clients of an external
+// queue use its waypoint instead of private links. Records caused by this router's own use of the
+// waypoint are advertised to the network. Inferred records apply only to this router and its edge
+// routers.
 func (c *Catalog) checkSharing(name string) {
 	var use WaypointUse
 	var both bool
@@ -258,7 +274,8 @@ func (c *Catalog) checkSharing(name string) {
 	c.setOrigin(in, origin{kind: originInferred}, both)
 }
 
-// hasUnexplained reports whether one of the routers has had a destination for externalGrace, and no record about it.
+// hasUnexplained reports whether, for at least externalGrace, one of routers has advertised a
+// destination for name without an ExternalOut or SharedOut record that explains it.
 func (c *Catalog) hasUnexplained(x *externalName, name string, routers []Node) bool {
 	stated := c.originsOf(name, queuelink.ExternalOut, queuelink.SharedOut)
 	if !slices.ContainsFunc(routers, func(n Node) bool {

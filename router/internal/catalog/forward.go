@@ -8,7 +8,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// FindDestination answers a queue that forwards (QUEUE 14.1). routed says that the configuration leads the name to an external broker.
+// FindDestination fills in d with the brokers to which a queue with forwardTo can send
+// (QUEUE 14.1). routed means that the configuration routes d.Name to an external broker.
 func (c *Catalog) FindDestination(d *queuelink.Destination, routed bool) {
 	var offline *directory.Holder
 	q := c.Lookup(d.Name)
@@ -38,7 +39,7 @@ func (c *Catalog) FindDestination(d *queuelink.Destination, routed bool) {
 			return
 		}
 	}
-	if offline == nil && len(d.Hosts) > 0 { // it has the restored store, or says that it has another
+	if offline == nil && len(d.Hosts) > 0 { // the current broker has a restored copy of the store, or will answer that it has not
 		d.Witness = d.Hosts[0]
 	}
 }

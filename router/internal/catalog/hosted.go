@@ -16,8 +16,8 @@ import (
 // hostedBrokers holds what this router's own brokers tell the network (QUEUE 2.2).
 type hostedBrokers struct {
 	hosted    map[string]*hostedBroker          // by name
-	standings map[hostedName]directory.Standing // those that are not zero
-	holds     int                               // see HoldRemovals
+	standings map[hostedName]directory.Standing // the results of StandingOf that are not the zero value
+	holds     int                               // the calls of HoldRemovals that are not released yet
 	autoLinks atomic.Int64
 }
 
@@ -26,21 +26,22 @@ type hostedName struct {
 	key    directory.Key
 }
 
-// A hostedBroker is the names of one of this router's brokers. The network learns of them once it has a header.
+// A hostedBroker holds the queues, topics and templates of one of this router's brokers. They are
+// advertised once Describe has set its header.
 type hostedBroker struct {
 	directory.Header
-	broker    string // its name
+	broker    string // the broker's name
 	described bool
-	states    bool // it states its list; a cluster's follower only advertises records
+	states    bool // the broker publishes its list; a cluster's follower only advertises records
 	names     map[directory.Key]directory.Entry
 	sorted    ordered.Set[ordered.Pair]                // the names that are not templates, by address.SortKey
-	removals  map[directory.Key]struct{}               // the names that stay until the last hold ends
-	claims    map[directory.Key]struct{}               // the names that have a record of their claim
-	deleted   map[directory.Key]directory.WaypointRows // see DeleteWaypointRow
+	removals  map[directory.Key]struct{}               // the names whose withdrawal HoldRemovals has delayed
+	claims    map[directory.Key]struct{}               // the topics and templates for which a record claims the published messages
+	deleted   map[directory.Key]directory.WaypointRows // waypoint rows that management reports as deleted; see DeleteWaypointRow
 	announced queuelink.Record
 	wait      *replicaWait // nil = none
 
-	olderMembers []string // see SetOlderMembers
+	olderMembers []string // the cluster members whose routers have no queue directory; see SetOlderMembers
 }
 
 func (c *Catalog) hostedBroker(name string) *hostedBroker {
@@ -54,7 +55,7 @@ func (c *Catalog) hostedBroker(name string) *hostedBroker {
 	return b
 }
 
-// IsDescribed reports whether a local broker has a header.
+// IsDescribed reports whether [Catalog.Describe] has been called for a local broker.
 func (c *Catalog) IsDescribed(broker string) bool {
 	return c.hosted[broker] != nil && c.hosted[broker].described
 }
@@ -115,7 +116,8 @@ func (c *Catalog) KeepNames(broker string, keys map[directory.Key]bool) {
 	c.listNames(b, gone)
 }
 
-// EditName has edit change a name's entry, which starts as a standby if it is not listed. The name is withdrawn unless edit returns true.
+// EditName calls edit to change a name's directory entry at a local broker. The entry of a name
+// that is not listed starts with the role Standby. The name is withdrawn unless edit returns true.
 func (c *Catalog) EditName(broker string, key directory.Key, edit func(e *directory.Entry, listed bool) (keep bool)) {
 	b := c.hostedBroker(broker)
 	e, listed := b.names[key]
@@ -166,7 +168,8 @@ func (c *Catalog) listNames(b *hostedBroker, changes map[directory.Key]*director
 	}
 }
 
-// replaceRecords changes the records of a local host from those of one entry to those of another. Either may be nil.
+// replaceRecords updates a local broker's records for key when its directory entry changes. was is
+// the old entry and is the new one; either may be nil.
 func (c *Catalog) replaceRecords(host queuelink.Host, key directory.Key, was, is *directory.Entry) {
 	var next []queuelink.Record
 	if is != nil {
@@ -186,7 +189,8 @@ func (c *Catalog) replaceRecords(host queuelink.Host, key directory.Key, was, is
 // HoldRemovals delays the withdrawal of this router's names until each call has had its [Catalog.ReleaseRemovals].
 func (c *Catalog) HoldRemovals() { c.holds++ }
 
-// ReleaseRemovals ends one hold.
+// ReleaseRemovals undoes one call of [Catalog.HoldRemovals]. The last release withdraws the delayed
+// names.
 func (c *Catalog) ReleaseRemovals() {
 	c.holds--
 	for _, b := range c.hosted {
@@ -264,19 +268,22 @@ func (c *Catalog) HostedNames(space string) (names []string) {
 	return names
 }
 
-// StandingOf returns what other brokers' lists mean for a name of one of this router's brokers.
+// StandingOf returns whether a local broker's queue or topic is replaced by another broker's, or is
+// secondary to it.
 func (c *Catalog) StandingOf(broker string, key directory.Key) (s directory.Standing) {
 	return c.standings[hostedName{broker, key}]
 }
 
-// Shadows is [directory.Directory.Shadows]. Any goroutine may call it.
+// Shadows reports whether other brokers' names hide a queue or topic that the template with the
+// given prefix has created; see [directory.Directory.Shadows]. Any goroutine may call it.
 func (c *Catalog) Shadows(name, prefix string) bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return c.names.Shadows(name, prefix)
 }
 
-// Shadowing is [directory.Directory.Shadowing] for one of this router's brokers.
+// Shadowing returns the keys that may hide topics of a local broker's templates, and for which
+// [Catalog.AddReceipts] must be called; see [directory.Directory.Shadowing].
 func (c *Catalog) Shadowing(broker string) (keys []directory.Key) {
 	if b := c.hosted[broker]; b != nil && b.states {
 		keys = c.names.Shadowing(b.ID)
@@ -284,22 +291,26 @@ func (c *Catalog) Shadowing(broker string) (keys []directory.Key) {
 	return keys
 }
 
-// AddReceipts is [directory.Directory.AddReceipts] for one of this router's brokers.
+// AddReceipts records that a local broker has listed by name the topics that keys hide; see
+// [directory.Directory.AddReceipts].
 func (c *Catalog) AddReceipts(broker string, keys []directory.Key) {
 	if b := c.hosted[broker]; b != nil && b.states {
 		c.change(func() { c.names.AddReceipts(b.ID, keys) })
 	}
 }
 
-// OwnEpoch is [directory.Directory.OwnEpoch]. Any goroutine may call it.
+// OwnEpoch returns the highest epoch with which this router's brokers list a name; see
+// [directory.Directory.OwnEpoch]. Any goroutine may call it.
 func (c *Catalog) OwnEpoch(name string) uint32 {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	return c.names.OwnEpoch(name)
 }
 
-// updateStandings updates the records of claims. It calls [Host.StandingChanged] for this router's names whose standing has changed,
-// and for the names that may have begun or ceased to shadow what a template has created. A template without a name stands for all of those.
+// updateStandings updates the records by which local brokers claim the messages published to their
+// topics. It calls [Host.StandingChanged] for the local names whose [directory.Standing] has
+// changed, and for the names that may have begun or ceased to hide a template's queue or topic. A
+// template key without a name asks the broker to review all its templates.
 func (c *Catalog) updateStandings(changes *directory.Changes) {
 	for broker, b := range c.hosted {
 		check := func(key directory.Key) {
@@ -381,7 +392,8 @@ func (c *Catalog) announceClaims(b *hostedBroker) {
 	}
 }
 
-// Merges returns the claims that can end now, each with the name of its broker.
+// Merges yields the merges that can run now, each with the name of its local broker. A merge copies
+// a topic's subscriptions to another broker, which then gets the published messages.
 func (c *Catalog) Merges() iter.Seq2[string, directory.Merge] {
 	return func(yield func(string, directory.Merge) bool) {
 		for name, b := range c.hosted {
@@ -400,7 +412,8 @@ func (c *Catalog) Merges() iter.Seq2[string, directory.Merge] {
 // IsDue reports whether a merge is still among Merges.
 func (c *Catalog) IsDue(m directory.Merge) bool { return c.names.IsDue(m) }
 
-// Yield ends the claim of a merge whose subscriptions have been copied.
+// Yield withdraws the local broker's claim to a topic's published messages, after the merge m has
+// copied the subscriptions.
 func (c *Catalog) Yield(m directory.Merge) {
 	c.change(func() { c.names.Yield(m) })
 	c.changed[m.Name] = struct{}{} // so that the next merge starts, whatever the directory has done

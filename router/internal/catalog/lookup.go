@@ -46,8 +46,9 @@ func (c *Catalog) isLocal(h directory.Holder) bool {
 	return owner == c.home.ID
 }
 
-// Route returns the cheapest connection that leads to a host, or nil if there is none. cost is 0 for a local broker, 1 over
-// an edge connection, and otherwise the cost of the route plus 1. Unless queue is "", it skips an edge router that may not host that queue.
+// Route returns the cheapest connection that leads to the broker host, or nil if there is none.
+// cost is 0 for a local broker, 1 over an edge connection, and otherwise the cost of the route plus
+// 1. Unless queue is "", it skips an edge router that may not host that queue.
 func (c *Catalog) Route(host queuelink.Host, queue string) (best Conn, cost int32) {
 	s := c.records[c.onlineRecord(host)]
 	if s == nil {
@@ -75,13 +76,14 @@ func (c *Catalog) Route(host queuelink.Host, queue string) (best Conn, cost int3
 	return best, cost
 }
 
-// IsOnline reports whether there is a route to a host.
+// IsOnline reports whether there is a route to a broker.
 func (c *Catalog) IsOnline(host queuelink.Host) bool {
 	via, _ := c.Route(host, "")
 	return via != nil
 }
 
-// OnlineHosts returns the reachable hosts to which a sender or a receiver of a name must be connected. q is what serves the name.
+// OnlineHosts returns the reachable brokers to which a sender or a receiver of name must have
+// links. q is the queue, topic or template that serves the name.
 func (c *Catalog) OnlineHosts(q *directory.Name, name string, sender bool) []queuelink.Host {
 	return slices.DeleteFunc(q.Hosts(sender), func(host queuelink.Host) bool {
 		conn, _ := c.Route(host, name)
@@ -89,7 +91,8 @@ func (c *Catalog) OnlineHosts(q *directory.Name, name string, sender bool) []que
 	})
 }
 
-// FailureOfHost returns why a link to host will get no more answers, or nil. online has the hosts that serve its name now.
+// FailureOfHost returns why a link to the broker host will get no more answers, or nil. online
+// lists the brokers that now serve the link's queue or topic.
 func (c *Catalog) FailureOfHost(host queuelink.Host, online []queuelink.Host) *amqp.Error {
 	switch {
 	case !c.IsOnline(host):
@@ -101,12 +104,13 @@ func (c *Catalog) FailureOfHost(host queuelink.Host, online []queuelink.Host) *a
 	return nil
 }
 
-// UnreachedFor returns for how long this router has not reached a holder that is offline.
+// UnreachedFor returns for how long the offline broker h has been unreachable from this router.
 func (c *Catalog) UnreachedFor(h *directory.Holder) time.Duration {
 	return time.Duration(c.now()-h.OfflineSince()) * time.Millisecond
 }
 
-// PathToAgent returns how to reach the agent of another router with a broker (MG 9.1). Its address is "" unless one of those is online.
+// PathToAgent returns how to reach the management agent of another router that has a broker
+// (MG 9.1). p.Agent is "" unless one of that router's brokers is online.
 func (c *Catalog) PathToAgent(router string) (p access.Path) {
 	n := c.host.Node(router)
 	for host := range c.hostsOfRouter[router] {
@@ -164,14 +168,15 @@ func (c *Catalog) IsListed(name string) bool {
 	return c.names.Lists(directory.Key{Name: name}) || c.BrokerOf(name) != ""
 }
 
-// IsListedAt reports whether a host has a queue or topic of that very name.
+// IsListedAt reports whether a broker lists a queue or topic by name, and not only through a
+// template.
 func (c *Catalog) IsListedAt(name string, host queuelink.Host) bool {
 	q := c.names.Resolve(name)
 	return q != nil && !q.Template && slices.ContainsFunc(q.Holders, func(h directory.Holder) bool { return h.IsAt(host) })
 }
 
-// IsOutsider reports whether a host is at a restricted edge router, and is not one of a topic's brokers. It has no say in the subscriptions
-// to that topic.
+// IsOutsider reports whether a broker is at a restricted edge router and does not host the topic.
+// Such a broker must not influence the subscriptions to that topic.
 func (c *Catalog) IsOutsider(host queuelink.Host, topic string) bool {
 	return c.names.IsSponsored(host) && !slices.ContainsFunc(c.LookupTopic(topic).Holders, func(h directory.Holder) bool {
 		return h.IsAt(host)
@@ -209,8 +214,9 @@ func (c *Catalog) IsDeclaredBeyond(peer Conn, name string) bool {
 	})
 }
 
-// PrimaryWithout returns the broker that gets the publishes for a declared subscription, if it lacks that subscription and is not the given
-// one of this router. Otherwise it returns "".
+// PrimaryWithout returns the broker that receives the messages published to a declared
+// subscription's topic, if that broker lacks the subscription. It returns "" otherwise, or if the
+// local broker called broker receives them itself or does not have the topic.
 func (c *Catalog) PrimaryWithout(broker, subscription string) (primary queuelink.Host) {
 	topic, _, _ := queuelink.SplitDeclared(subscription)
 	q, own := c.LookupTopic(topic), queuelink.NewHost(c.home.ID, broker)
@@ -223,7 +229,9 @@ func (c *Catalog) PrimaryWithout(broker, subscription string) (primary queuelink
 	return primary
 }
 
-// BypassedWithout returns another broker whose declared subscription would miss publishes if the given one of this router lacked it, or "".
+// BypassedWithout returns another broker that has the declared subscription, if the topic's
+// messages are published at the local broker called broker. That subscription would miss messages
+// unless the local broker had it too. Otherwise it returns "".
 func (c *Catalog) BypassedWithout(broker, subscription string) (other queuelink.Host) {
 	topic, _, _ := queuelink.SplitDeclared(subscription)
 	own, q := queuelink.NewHost(c.home.ID, broker), c.names.Resolve(subscription)

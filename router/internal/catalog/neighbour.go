@@ -44,7 +44,8 @@ func (c *Catalog) NeighbourOpened(conn Conn) {
 	c.checkOlderNeighbours()
 }
 
-// NeighbourClosed removes that connection, and the records that an edge router has sent on it. It is called once for each NeighbourOpened.
+// NeighbourClosed removes a connection to another router, and the records that an edge router has
+// sent on it. It is called once for each NeighbourOpened.
 func (c *Catalog) NeighbourClosed(conn Conn) {
 	removeFromSet(c.neighbours, conn.Principal().Container, conn)
 	if !conn.ExchangesLists() {
@@ -66,7 +67,8 @@ func (c *Catalog) isOwnEdge(conn Conn) bool {
 // HasLists reports whether this router has lists to send. Any goroutine may call it.
 func (c *Catalog) HasLists() bool { return c.hasLists.Load() }
 
-// BeginExchange starts the exchange of lists with a neighbour (QUEUE 2.4). The host sends the peer's messages after each change.
+// BeginExchange starts the exchange of the brokers' lists with a neighbour (QUEUE 2.4). After each
+// change, the router must send the pending messages of the returned peer.
 func (c *Catalog) BeginExchange(conn Conn, relation directory.Relation) *directory.Peer {
 	who := conn.Principal()
 	p := c.names.AddPeer(who.Container, relation, who.Trust.Sponsor())
@@ -77,20 +79,22 @@ func (c *Catalog) BeginExchange(conn Conn, relation directory.Relation) *directo
 	return p
 }
 
-// Receive handles the body of a message of an exchange. After an error the connection must be closed.
+// Receive handles the body of a neighbour's message in the exchange of lists. After an error the
+// connection must be closed.
 func (c *Catalog) Receive(from *directory.Peer, body []byte) (err error) {
 	c.change(func() { err = from.Receive(body) })
 	return err
 }
 
-// EndExchange ends an exchange.
+// EndExchange ends the exchange of lists that [Catalog.BeginExchange] has started.
 func (c *Catalog) EndExchange(p *directory.Peer) {
 	p.Close()
 	c.ScheduleReconcile()
 }
 
-// ConfirmNames prepares a wave that calls done once all reachable routers can use the names of a local broker, unless that takes longer than
-// limit. It returns nil if no wave is needed.
+// ConfirmNames returns a function that asks all reachable routers to confirm that they can use the
+// names of a local broker. done is called once they have, unless that takes longer than limit. The
+// result is nil if no confirmation is needed.
 func (c *Catalog) ConfirmNames(broker string, limit time.Duration, done func(directory.Confirmation)) (start func()) {
 	b := c.hosted[broker]
 	if b == nil || !b.states || len(c.neighbours) == 0 {
@@ -103,14 +107,16 @@ func (c *Catalog) ConfirmNames(broker string, limit time.Duration, done func(dir
 	}
 }
 
-// ConfirmMerge calls done once all routers can reach a merge's winner, unless that takes longer than limit.
+// ConfirmMerge calls done once all routers can reach the broker that the merge copies subscriptions
+// to, unless that takes longer than limit.
 func (c *Catalog) ConfirmMerge(m directory.Merge, limit time.Duration, done func()) {
 	wave := c.newWave(limit, func(directory.Confirmation) { done() })
 	c.names.ConfirmMerge(wave, m)
 	c.ScheduleReconcile()
 }
 
-// newWave returns the id for a wave. done gets its result unless it takes longer than limit, and must not change the catalog.
+// newWave returns the id for a "wave", a round of confirmations from all reachable routers. done
+// gets the result unless it takes longer than limit, and must not change the catalog.
 func (c *Catalog) newWave(limit time.Duration, done func(directory.Confirmation)) string {
 	wave := c.host.NewName()
 	c.confirmations[wave] = done

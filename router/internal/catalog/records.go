@@ -9,23 +9,24 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A recordSet has the records of the queue directory (QUEUE 2.3). Interior routers flood them as mobile addresses, and copy them to and
-// from their edge routers (edge.go). They give the routes to the hosts. Those about names are for routers that exchange no lists.
+// A recordSet holds the records of the queue directory (QUEUE 2.3). Interior routers flood records
+// as mobile addresses, and copy them to and from their edge routers (edge.go). Records about
+// brokers give the routes to them. Records about names serve the routers that exchange no lists.
 type recordSet struct {
 	records map[queuelink.Record]*recordState
 
-	hostsOfRouter    map[string]map[queuelink.Host]struct{} // the hosts of the records of kind Online, by router id
-	temporaryHosts   map[queuelink.Host]struct{}            // the hosts that create temporary nodes
-	movedTemporaries map[string]map[queuelink.Host]struct{} // the hosts of the temporary nodes that were created again elsewhere
-	lastHosts        map[string]*lastHost                   // of those nodes, shortly after their records have gone
+	hostsOfRouter    map[string]map[queuelink.Host]struct{} // the brokers with a record of kind Online, by router id
+	temporaryHosts   map[queuelink.Host]struct{}            // the brokers that create temporary nodes
+	movedTemporaries map[string]map[queuelink.Host]struct{} // the brokers at which temporary nodes were recreated, by node name
+	lastHosts        map[string]*lastHost                   // the last broker of each moved temporary node whose record has recently gone
 	liveNames        map[directory.Key]int32                // the number of records about each name that are not stale
 	size             atomic.Int32                           // len(liveNames)
 
-	sponsored    map[sponsoredHost]queuelink.Record // the record that announces each one's list
+	sponsored    map[sponsoredHost]queuelink.Record // for each broker of a restricted edge router, the record that announces its list
 	namesakes    map[Conn]*namesake
-	stale        map[queuelink.Host]stopFunc // the hosts with stale records; the timer runs while the host is reachable
+	stale        map[queuelink.Host]stopFunc // the brokers with stale records; the purge timer runs while the broker is reachable
 	staleSweep   stopFunc
-	changedHosts map[queuelink.Host]struct{} // their reachability may have changed
+	changedHosts map[queuelink.Host]struct{} // the brokers whose reachability may have changed
 }
 
 func newRecordSet() recordSet {
@@ -46,7 +47,7 @@ func newRecordSet() recordSet {
 // A recordState holds the origins from which the directory has a record.
 type recordState struct {
 	origins    []origin
-	advertised bool // to the other interior routers
+	advertised bool // this router advertises the record; see Host.Advertise
 }
 
 // An origin is one source of a record. Every queue has one, so it is kept small.
@@ -77,7 +78,7 @@ const (
 	// originStale replaces an origin that was lost rather than withdrawn. The record is still passed on, because an older router takes
 	// its removal for the deletion of the queue.
 	originStale
-	originAbsent // see keepExternal
+	originAbsent // retains an external queue's record after its origin is lost; see keepExternal
 )
 
 func isLive(o origin) bool { return o.kind != originStale }
@@ -103,7 +104,7 @@ func (c *Catalog) NodeLost(n Node) { c.originLost(origin{kind: originNode, peer:
 // Such an address stays out of the address table.
 func (c *Catalog) LearnAddress(key address.Key, n Node, has bool) bool {
 	if key.Class().LinkRoute() {
-		return queuelink.Reserved(key.Text()) // for routers without a directory
+		return queuelink.Reserved(key.Text()) // link routes to brokers are advertised only for routers without a directory
 	}
 	if key.Class() != address.Mobile || !queuelink.IsRecord(key.Text()) {
 		return false
@@ -193,7 +194,8 @@ func (c *Catalog) indexRecord(rec queuelink.Record, exists bool) {
 	}
 }
 
-// originLost handles the loss of an origin. Its hosts go offline. At an interior router, their records about names become stale.
+// originLost handles the loss of a source of records. The brokers behind it go offline. At an
+// interior router, their records about names become stale.
 func (c *Catalog) originLost(from origin) {
 	for rec, s := range c.records {
 		if !slices.Contains(s.origins, from) {
@@ -216,7 +218,8 @@ func (c *Catalog) originLost(from origin) {
 	c.scheduleStaleSweep()
 }
 
-// ReachabilityChanged reviews the hosts that n advertises as online or starting, after n has become reachable or unreachable.
+// ReachabilityChanged reviews the brokers that n advertises as online or starting, after n has
+// become reachable or unreachable.
 func (c *Catalog) ReachabilityChanged(n Node) {
 	if isReachable(n) {
 		for conn := range c.neighbours[n.ID()] {
@@ -230,7 +233,8 @@ func (c *Catalog) ReachabilityChanged(n Node) {
 	}
 }
 
-// announce replaces the record old, by which an origin announces a host's list, and returns the new one. Either is zero for none.
+// announce replaces the record old, by which an origin announces a broker's list, with the record
+// for a, and returns the new record. A zero record means none.
 func (c *Catalog) announce(old queuelink.Record, a directory.Announcement, host queuelink.Host, from origin) (rec queuelink.Record) {
 	if a.ID != "" {
 		rec = a.Record(host)
@@ -286,8 +290,9 @@ func (c *Catalog) recordChanged(rec queuelink.Record) {
 	c.ScheduleReconcile()
 }
 
-// AnnouncersOf returns how many of the hosts are at this router's edge routers, and the other interior routers that lead to one. An edge
-// router has neither, as it has no entries for the consumers of other routers.
+// AnnouncersOf returns how many of the brokers in hosts are at this router's edge routers, and the
+// ids of the other interior routers that lead to any of them. At an edge router both results are
+// empty, as it has no entries for the consumers of other routers.
 func (c *Catalog) AnnouncersOf(hosts []queuelink.Host) (edges uint32, routers []string) {
 	for _, host := range hosts {
 		s := c.records[queuelink.Record{Kind: queuelink.Online, Host: host}]

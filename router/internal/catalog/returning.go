@@ -11,16 +11,18 @@ import (
 // A broker that starts may have been replaced by a replica at another site, and its router may be the only path to that site. It therefore
 // stays offline until that site has been heard from, for a limited time (QUEUE 2.7). No other router takes part in that decision.
 
-// A replicaWait keeps one of this router's brokers offline.
+// A replicaWait keeps a local broker offline after its start, until it is known whether its
+// replicas at other sites were promoted.
 type replicaWait struct {
 	replicas *directory.ReplicaWait // nil until the broker is described
-	awaited  queuelink.Host         // one of them; "" until it is known that there is one
+	awaited  queuelink.Host         // a broker with replicas that has not been heard from; "" = none is known
 	stop     stopFunc
 	ended    func()
 }
 
-// AwaitReplicas begins a broker's wait, and calls ended at its end. finish ends it if necessary, and returns the epochs of the broker's
-// names that are replaced.
+// AwaitReplicas starts a local broker's wait for the sites that have its replicas, and calls ended
+// when the wait is over. finish ends the wait if necessary, and returns the epochs of the broker's
+// names that promoted replicas have replaced.
 func (c *Catalog) AwaitReplicas(broker string, ended func()) (finish func() map[directory.Key]uint32) {
 	b, w := c.hostedBroker(broker), &replicaWait{ended: ended}
 	b.wait = w
@@ -89,7 +91,8 @@ func (c *Catalog) endReplicaWait(b *hostedBroker) {
 	}
 }
 
-// isStarting reports whether a host says that it is in such a wait, and its router can be reached.
+// isStarting reports whether a broker advertises that it waits for the sites with its replicas, and
+// its router can be reached.
 func (c *Catalog) isStarting(host queuelink.Host) bool {
 	s := c.records[queuelink.Record{Kind: queuelink.Starting, Host: host}]
 	return s != nil && slices.ContainsFunc(s.origins, func(o origin) bool { return !o.unreachable() })

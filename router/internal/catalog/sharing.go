@@ -14,7 +14,7 @@ import (
 // Destinations are the consumers of a queue's ingress address, besides its waypoint here and the clients that are about to move to the queue.
 type Destinations struct {
 	Configured bool // an autolink or exchange, or a configuration that gives each consumer every message
-	Clients    bool // with the waypoint capability
+	Clients    bool // a client's link with the waypoint capability
 	Edges      []Conn
 	Routers    []Node
 }
@@ -32,8 +32,8 @@ func (c *Catalog) IsShared(q *directory.Name) bool {
 
 // An inference is the state of a queue whose ingress address has a destination that nothing explains.
 type inference struct {
-	stop   stopFunc // of the timer that runs for externalGrace while the queue may become shared
-	proven bool     // it has expired
+	stop   stopFunc // cancels the timer that runs for externalGrace before the queue counts as shared
+	proven bool     // the unexplained destination has lasted for externalGrace
 }
 
 // checkExternal adds or withdraws this router's External record of a queue, according to whether its ingress address has destinations

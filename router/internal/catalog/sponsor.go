@@ -48,7 +48,7 @@ func (c *Catalog) edgeRecordHandler(conn Conn) func(rec queuelink.Record, added 
 				return
 			}
 		case rec.Host != "" && (owner != id || rec.Host != queuelink.NewHost(owner, broker)), key.Name != rec.Name:
-			return // it is another router's, or not in normal form
+			return // the record is about another router's broker, or is not in normal form
 		case rec.Kind == queuelink.NeedsWaypoint && sponsor != "":
 			c.noteRestrictedNeed(conn, rec.Name, added)
 			return
@@ -56,7 +56,7 @@ func (c *Catalog) edgeRecordHandler(conn Conn) func(rec queuelink.Record, added 
 			c.setOrigin(rec, origin{kind: originEdge, peer: conn}, added)
 			return
 		case sponsor != "" && !named && rec.Kind != queuelink.Online:
-			return // it may not share a name or claim a list
+			return // a restricted edge router may not mark a name as shared, or announce a list
 		case rec.Kind == queuelink.Temporaries && rights != nil:
 			return // the limits of its group must not apply to the temporary queues of other routers' clients
 		case !added:
@@ -98,14 +98,16 @@ type sponsoredHost struct {
 	host queuelink.Host
 }
 
-// sponsorHost starts to announce a host's list. After a reconnection that list exists already, and may not change.
+// sponsorHost starts to announce the list of a restricted edge router's broker. After a
+// reconnection the list already exists, so no change to it would trigger the announcement.
 func (c *Catalog) sponsorHost(key sponsoredHost) {
 	if _, known := c.sponsored[key]; !known {
 		c.announceSponsoredHost(key)
 	}
 }
 
-// announceSponsoredHost updates the record that announces a host's list, and reports whether there is such a list.
+// announceSponsoredHost updates the record that announces the list of a restricted edge router's
+// broker, and reports whether the list exists.
 func (c *Catalog) announceSponsoredHost(key sponsoredHost) bool {
 	a, exists := c.names.Announcement(directory.Source{Host: key.host, Sponsor: sponsorOf(key.conn)}.ID())
 	c.sponsored[key] = c.announce(c.sponsored[key], a, key.host, origin{kind: originEdge, peer: key.conn})
@@ -180,7 +182,8 @@ func (c *Catalog) idConflict(conn Conn) string {
 	return ""
 }
 
-// isOnlineUnsponsored reports whether a host is online other than as the broker of a restricted edge router.
+// isOnlineUnsponsored reports whether a broker is online through a router that is not a restricted
+// edge router.
 func (c *Catalog) isOnlineUnsponsored(host queuelink.Host) bool {
 	return slices.ContainsFunc(c.records[queuelink.Record{Kind: queuelink.Online, Host: host}].origins, func(o origin) bool {
 		if o.kind != originNode {
@@ -193,7 +196,8 @@ func (c *Catalog) isOnlineUnsponsored(host queuelink.Host) bool {
 	})
 }
 
-// checkSponsorsOf calls checkNamesake for the restricted edge routers that say that a host is online.
+// checkSponsorsOf calls checkNamesake for the restricted edge routers that have sent the Online
+// record online.
 func (c *Catalog) checkSponsorsOf(online queuelink.Record) {
 	if s := c.records[online]; s != nil {
 		for _, o := range slices.Clone(s.origins) {

@@ -11,11 +11,13 @@ import (
 // A wildcard or declared subscription is not copied to every broker that gets its publishes. This file tells the brokers which ones miss
 // messages for that reason (QUEUE 7.11, 7.13).
 
-// A topicSurvey has the results of [directory.Directory.TopicsBeyond] for the templates of this router's brokers, by prefix, and that of
+// A topicSurvey finds the subscriptions of local brokers that miss messages published at other
+// brokers, and ignores short-lived results. Its maps hold the results of
+// [directory.Directory.TopicsBeyond] by template prefix, and the result of
 // [directory.Directory.BypassedSubscriptions] under bypassedKey.
 type topicSurvey struct {
 	latest  map[string][]directory.Key
-	settled map[string][]directory.Key // those of the latest two surveys; protected by Catalog.mu
+	settled map[string][]directory.Key // the keys that both of the latest two surveys have found; protected by Catalog.mu
 	due     bool
 }
 
@@ -64,8 +66,9 @@ func (c *Catalog) scheduleSurvey() {
 	})
 }
 
-// TopicsBeyond returns the topics and topic templates under the template with a prefix whose publishes have been going to another broker
-// than its own for some seconds. Any goroutine may call it. The caller must not modify the result.
+// TopicsBeyond returns the topics and topic templates that lie within the template with the given
+// prefix, but whose messages have for some seconds been routed to a different broker than the
+// template's. Any goroutine may call it. The caller must not modify the result.
 func (c *Catalog) TopicsBeyond(prefix string) []directory.Key {
 	c.mu.RLock()
 	defer c.mu.RUnlock()

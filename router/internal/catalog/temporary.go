@@ -11,9 +11,11 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// A temporary queue or topic is in no list. Its name states its first host, and it has a record only after it has moved (QUEUE 8).
+// A temporary queue or topic is in no broker's list. Its name contains the broker that first
+// created it, and it has a record only after it has moved to another broker (QUEUE 8).
 
-// temporaryNode returns the hosts of a temporary node, or nil for any other name.
+// temporaryNode returns the directory entry of a temporary node, with its online brokers. It
+// returns nil for any other name.
 func (c *Catalog) temporaryNode(name string) *directory.Name {
 	first, topic, ok := queuelink.ParseTemporaryName(name)
 	if !ok {
@@ -34,9 +36,11 @@ type lastHost struct {
 	stop stopFunc
 }
 
-// noteLastHost keeps the links of a temporary node with a host that may only be restarting, for as long as the creator would wait. The
-// node's first host may still have an earlier instance, which nobody reads. A host of an earlier release has none, and does not advertise
-// a node that returns to it.
+// noteLastHost keeps the links of a moved temporary node directed at its last broker, which may
+// only be restarting, for as long as the node's creator would wait. The broker in the node's name
+// may still have an old instance that no client reads. If that broker runs an earlier release, it
+// has no old instance and does not advertise a node that returns to it, so temporaryNode then
+// ignores the last broker.
 func (c *Catalog) noteLastHost(name string, host queuelink.Host) {
 	if earlier := c.lastHosts[name]; earlier != nil {
 		earlier.stop()
@@ -47,12 +51,13 @@ func (c *Catalog) noteLastHost(name string, host queuelink.Host) {
 	})}
 }
 
-// HasMoved reports whether a temporary node has a record, or has just had one.
+// HasMoved reports whether a temporary node is, or has recently been, advertised as recreated at
+// another broker.
 func (c *Catalog) HasMoved(name string) bool {
 	return len(c.movedTemporaries[name]) > 0 || c.lastHosts[name] != nil
 }
 
-// NearestHost returns the closest online host that creates temporary nodes, or "".
+// NearestHost returns the closest online broker that creates temporary nodes, or "".
 func (c *Catalog) NearestHost() (best queuelink.Host) {
 	var least int32
 	for host := range c.temporaryHosts {
@@ -71,7 +76,8 @@ func (c *Catalog) HostsInPlaceOf(host queuelink.Host) []queuelink.Host {
 	return slices.DeleteFunc(c.names.FellowMembers(host), func(h queuelink.Host) bool { return !c.IsOnline(h) })
 }
 
-// noteReachable records when a host goes offline or comes online. It must precede [directory.Directory.SetReachable].
+// noteReachable records when a broker goes offline or comes online. It must precede
+// [directory.Directory.SetReachable].
 func (c *Catalog) noteReachable(host queuelink.Host, reachable bool) {
 	now := c.host.Now()
 	if reachable != c.names.IsReachable(host) {
@@ -80,11 +86,12 @@ func (c *Catalog) noteReachable(host queuelink.Host, reachable bool) {
 	}
 }
 
-// OfflineFor returns for how long a host and its cluster have been offline, or a time above timing.NodeGrace.
+// OfflineFor returns for how long a broker and the other members of its cluster have been offline.
+// A result above timing.NodeGrace is not exact.
 func (c *Catalog) OfflineFor(host queuelink.Host) time.Duration {
 	var since time.Duration
 	for _, member := range append([]queuelink.Host{host}, c.names.FellowMembers(host)...) {
-		if c.names.IsReachable(member) && !c.IsOnline(member) { // noteReachable has yet to record that
+		if c.names.IsReachable(member) && !c.IsOnline(member) { // the member has just gone offline, and noteReachable has not run yet
 			return 0
 		}
 		since = max(since, c.changedAt[member])
@@ -92,7 +99,7 @@ func (c *Catalog) OfflineFor(host queuelink.Host) time.Duration {
 	return c.host.Now() - since
 }
 
-// SetMoved advertises or withdraws a temporary node that a local host has created again.
+// SetMoved advertises or withdraws a temporary node that a local broker has recreated.
 func (c *Catalog) SetMoved(name string, host queuelink.Host, has bool) {
 	c.setOrigin(queuelink.Record{Kind: queuelink.Live, Host: host, Name: name}, origin{}, has)
 }

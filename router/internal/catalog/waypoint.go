@@ -104,8 +104,9 @@ func (c *Catalog) checkWaypointUse(name string) {
 	}
 }
 
-// noteRestrictedNeed handles an n record of a restricted edge router, if the name is among its sources or targets. The record is passed
-// on only while the name is listed, which here may begin later than at the edge router.
+// noteRestrictedNeed handles a NeedsWaypoint record of a restricted edge router, if the name is
+// among its sources or targets. The record is passed on only while the name is listed, which here
+// may begin later than at the edge router.
 func (c *Catalog) noteRestrictedNeed(conn Conn, name string, added bool) {
 	if name == "" || (added && !conn.Principal().MayUseWaypoint(&c.home, name)) {
 		return

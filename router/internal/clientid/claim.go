@@ -19,22 +19,22 @@ type Peer interface {
 	Close(e *amqp.Error, silent bool)
 }
 
-// A Claim is the claim of one of the router's clients.
+// A Claim obtains and defends the client id of one connection to this router.
 type Claim struct {
 	r       *Registry
 	peer    Peer
 	claim   tableClaim
-	verdict func(*amqp.Error) // called when claim.Opening ends
+	verdict func(*amqp.Error) // admits or refuses the connection; called while it waits for the router's open
 
 	holds    bool // the table has granted the claim
-	checking bool // the client is challenged
-	strict   bool // by its own user, so that it must be heard
+	checking bool // check is finding out whether the client is alive
+	strict   bool // the challenger is the same user, so the client must send a frame to count as alive
 	ended    bool
 
 	detach       func() // ends the link to the registrar; nil = there is none
 	linkedTo     queuelink.Host
-	linkedAt     int64  // when that was attached, in Unix milliseconds
-	stopPatience func() // of the timer that runs while a new connection waits for the registrar
+	linkedAt     int64  // when the link to the registrar was attached, in Unix milliseconds
+	stopPatience func() // cancels the timer that admits a new connection if the registrar does not answer
 	stopRetry    func()
 	backoff      time.Duration
 }
@@ -98,7 +98,8 @@ const (
 	idSilent = "was taken by another connection, because this one had stopped sending heartbeats"
 )
 
-// answerFromTable is the claim's answer.
+// answerFromTable handles the decision of this router's own table: nil grants the id, a challenge
+// starts a liveness check, and any other error refuses or closes the connection.
 func (x *Claim) answerFromTable(err *amqp.Error) {
 	switch err {
 	case nil:
@@ -113,8 +114,9 @@ func (x *Claim) answerFromTable(err *amqp.Error) {
 	}
 }
 
-// register takes the claim to the registrar, unless it is there already or is not ready. A new connection that has nothing to wait for is
-// admitted. heard says that the client has just passed a check.
+// register sends the claim to the registrar, unless it is already there or is not ready. A new
+// connection is admitted at once if there is no registrar, or this router is the registrar. heard
+// means that the client has just passed a liveness check.
 func (x *Claim) register(heard bool) {
 	r, host := x.r, x.r.registrar
 	awaitsCheck := x.checking && !x.claim.Opening
@@ -175,8 +177,10 @@ func (x *Claim) answerFromRegistrar(err *amqp.Error) {
 	}
 }
 
-// check finds out whether a challenged client is alive, and then defends its id or closes its connection. It counts polls instead of
-// reading the clock, so a pause of the router is no silence of the client. Unless it is strict, a connection that lasts counts as alive.
+// check finds out whether a challenged client is alive, and then claims its id again or closes its
+// connection. It counts polls instead of reading the clock, so that a pause of the router does not
+// count as silence of the client. With strict, the client must send a frame; otherwise it is enough
+// that its connection stays open.
 func (x *Claim) check(strict bool) {
 	x.strict = x.strict || strict
 	if x.checking {

@@ -30,7 +30,8 @@ const (
 	// PollInterval is how often a connection is inspected during a contest.
 	PollInterval = 50 * time.Millisecond
 	maxBackoff   = 30 * time.Second
-	// claimsPerTurn is how many claims move to a new registrar before other events get a turn.
+	// claimsPerTurn is how many claims move to a new registrar before the router handles other
+	// events.
 	claimsPerTurn = 200
 )
 
@@ -66,8 +67,8 @@ type Registry struct {
 	host      Host
 	router    string
 	table     table
-	own       map[*Claim]struct{} // of the router's clients
-	registrar queuelink.Host      // the router of this host decides for the network; "" = none is online
+	own       map[*Claim]struct{} // the claims of this router's own clients
+	registrar queuelink.Host      // a broker whose router decides for the network; "" = none is online
 }
 
 // New returns the registry of the router with an id.
@@ -75,8 +76,9 @@ func New(router string, h Host) *Registry {
 	return &Registry{host: h, router: router, table: table{}, own: map[*Claim]struct{}{}}
 }
 
-// ChooseRegistrar chooses the lowest of the online hosts with topics, except those of restricted edge routers. If that is another one
-// than before, the claims move.
+// ChooseRegistrar makes the router of the online broker with topics that sorts first the registrar.
+// It skips the brokers of restricted edge routers. If the choice has changed, this router's claims
+// move to the new registrar.
 func (r *Registry) ChooseRegistrar(names Directory) {
 	var lowest queuelink.Host
 	for _, host := range names.TopicHosts() {

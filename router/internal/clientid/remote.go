@@ -23,8 +23,8 @@ type Link interface {
 type Remote struct {
 	r      *Registry
 	link   Link
-	claim  tableClaim // in the table of the registrar
-	detach func()     // ends the next link, at any other router
+	claim  tableClaim // the entry in the table, if this router is the registrar
+	detach func()     // ends the link towards the registrar, if this router only relays the claim
 
 	answered, ended bool
 }
@@ -56,7 +56,8 @@ func (x *Remote) Release() {
 	x.r.table.release(&x.claim)
 }
 
-// answerFromTable is the answer of the link's claim. A challenged holder keeps the id without a link until its router can have replied.
+// answerFromTable passes the table's decision to the client's router. A challenge ends the link,
+// but the holder retains the id for timing.IDDefence, so that its router can claim it again.
 func (x *Remote) answerFromTable(err *amqp.Error) {
 	if (err != queuelink.ErrIDContested && err != queuelink.ErrIDWanted) || !x.answered {
 		x.answer(err)

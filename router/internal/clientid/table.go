@@ -21,7 +21,7 @@ type tableClaim struct {
 	// of a claim that is not the holder, it has left the table. answer must not submit a claim.
 	answer func(*amqp.Error)
 
-	challenger bool // it was waiting when the holder was challenged
+	challenger bool // the claim was waiting when the holder was challenged
 }
 
 func (c *tableClaim) key() key { return key{c.Tenant, c.ID} }
@@ -32,7 +32,8 @@ type entry struct {
 	challenged bool          // the holder has yet to answer
 }
 
-// submit adds a claim. One with the holder's token takes its place and, if its client was heard, defeats the challengers.
+// submit adds a claim. A claim with the holder's token comes from the same connection, and replaces
+// the holder's claim. If its client was heard, the challengers that do not outrank it are refused.
 func (t table) submit(c *tableClaim) {
 	e := t[c.key()]
 	switch {
@@ -66,7 +67,9 @@ func (t table) release(c *tableClaim) {
 	}
 }
 
-// refuseAlike refuses the new connections of c's user that were waiting for it at a time in Unix milliseconds. They would lose as it has.
+// refuseAlike is called when the registrar has refused c. It also refuses the same user's new
+// connections that were already waiting for the id at the time at, in Unix milliseconds, because
+// they would get the same answer.
 func (t table) refuseAlike(c *tableClaim, at int64) {
 	if e := t[c.key()]; e != nil {
 		for _, x := range slices.Clone(e.waiting) {
@@ -97,8 +100,9 @@ func (e *entry) replaceHolder(c *tableClaim, reason *amqp.Error) {
 	c.answer(nil)
 }
 
-// advance answers the waiting claims until one depends on whether the holder is alive. No claim wins against another unless its own
-// client has been heard, because it may be that of a connection that the other client has lost.
+// advance answers the waiting claims until the result depends on whether the holder is alive, and
+// then challenges the holder. A claim displaces another only if its own client has been heard,
+// because it may belong to a dead connection that the same client has already replaced.
 func (e *entry) advance() {
 	for len(e.waiting) > 0 && !e.challenged {
 		switch c := e.waiting[0]; {

@@ -23,16 +23,17 @@ const (
 	headerSize  = 2
 	isBlock     = 1 << 15 // no frame starts with this bit, because it would have 2 GiB
 	isDeflated  = 1 << 14
-	maxBlock    = 1 << 14 // bytes of a body, and of the data in it
+	maxBlock    = 1 << 14 // the most bytes in a block's body, and in its uncompressed data
 	historySize = 8 << 10
 )
 
 const level = 6
 
-// ErrBadBlock ends a connection.
+// ErrBadBlock closes a connection whose peer has sent a malformed or oversized block.
 var ErrBadBlock = &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "a compressed block is damaged or too large"}
 
-// A history is the latest data of one direction.
+// A history is the latest uncompressed data of one direction, which is the dictionary for the next
+// block.
 type history []byte
 
 func (h *history) add(data []byte) {
@@ -50,7 +51,8 @@ type Sink interface {
 	Write(p []byte) (int, error)
 }
 
-// A Writer is a Sink that writes blocks to another. It never waits for more data, and is at most one block ahead of that Sink.
+// A Writer is a Sink that compresses its input into blocks, and writes them to another Sink. It
+// never waits for more data, and buffers at most one block.
 type Writer struct {
 	to      Sink
 	history history
@@ -59,7 +61,7 @@ type Writer struct {
 	left    int // bytes of a large frame that are not in a block yet
 }
 
-// NewWriter returns a Writer. It takes whole frames.
+// NewWriter returns a Writer that writes to the Sink to. Its input must consist of whole frames.
 func NewWriter(to Sink) *Writer { return &Writer{to: to} }
 
 // TakeSaved returns by how many bytes the output has been shorter than the input since the previous call.
@@ -159,7 +161,7 @@ func PlainPrefix(b []byte) (n int) {
 	return n
 }
 
-// A Reader decodes blocks. The zero value is ready for the first.
+// A Reader decodes the blocks of one connection. The zero value is ready to use.
 type Reader struct {
 	history history
 	rest    []byte // an incomplete frame

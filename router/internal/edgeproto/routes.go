@@ -18,11 +18,11 @@ type Verdict uint8
 // The verdicts.
 const (
 	Unknown   Verdict = iota
-	Plain             // the interior router has no link route for it
-	WasPlain          // it had none when the uplink was lost
-	Routed            // the interior router has a link route for it
-	WasRouted         // it had one, and has not said otherwise since
-	Missing           // it had one on an earlier uplink, and may not have learned it again yet
+	Plain             // the interior router has no link route for the link
+	WasPlain          // the interior router had no link route when the uplink was lost
+	Routed            // the interior router has a link route for the link
+	WasRouted         // a link route was known, and no interior router has reported otherwise since
+	Missing           // an earlier uplink had a link route, which the active one may not have learned yet
 )
 
 // RouteState is what an interior router reports about a link route. The values are sent on the wire.
@@ -31,8 +31,8 @@ type RouteState uint32
 // The states of a link route. An unknown value counts as RouteOfTemplate.
 const (
 	RouteRemoved    RouteState = iota
-	RouteExists                // it takes every link that it matches
-	RouteOfTemplate            // it takes only some, so a lookup must decide
+	RouteExists                // the route applies to every link that it matches
+	RouteOfTemplate            // the route applies only to some matching links, so a lookup must decide
 )
 
 // maxAnswerBytes bounds the memory of remembered answers, each of which counts as its address and answerOverhead. Beyond it, new
@@ -50,15 +50,15 @@ type Routes struct {
 	in, out  address.Patterns[[]address.Key] // several keys may spell one pattern
 	removed  map[address.Key]bool            // up to maxRemoved routes that may return
 	complete bool                            // the last list had all of the interior router's routes
-	current  bool                            // that list is from the active uplink
+	current  bool                            // the last list is from the active uplink
 
-	answers     map[Question]bool // for which a lookup has found a link route; true = stale
+	answers     map[Question]bool // the questions for which a lookup has found a link route; true = from an earlier uplink
 	answerBytes int
 }
 
 type route struct {
 	state RouteState
-	stale bool // the active uplink has not reported it
+	stale bool // the active uplink has not reported the route
 }
 
 func (t *Routes) tree(sends bool) *address.Patterns[[]address.Key] {
@@ -139,7 +139,8 @@ func (t *Routes) markAnswers(stale bool) {
 	}
 }
 
-// Answered records the answer to a lookup, unless it is negative and doubted.
+// Answered records the answer to a lookup. It ignores a negative answer while [Routes.Doubts] is
+// true for q.
 func (t *Routes) Answered(q Question, routed bool) {
 	size := len(q.Address) + answerOverhead
 	switch stale, has := t.answers[q]; {

@@ -11,17 +11,19 @@ const (
 // batchTime is how long the network should need for one batch.
 const batchTime = 2 * time.Millisecond
 
-// A Batch is how much a connection encodes ahead of its socket. No later message can overtake that, so it follows the network's speed.
+// A Batch limits how many bytes a connection encodes ahead of its socket. No later message can
+// overtake encoded bytes, so the limit adapts to the network's speed.
 type Batch struct {
 	size   int
-	used   bool // a write has needed that size since the latest Age
+	used   bool // the latest write has filled at least half of the batch; cleared by Age
 	usedAt int64
 }
 
 // batchLifetime is for how many nanoseconds a size that is not needed stays valid.
 const batchLifetime = int64(100 * time.Millisecond)
 
-// Age follows Wrote. It forgets an old size, because the network may be slower by the next burst.
+// Age resets the size if no write has needed it for batchLifetime, because the network may be
+// slower by the next burst. Call it after Wrote.
 func (b *Batch) Age(now int64) {
 	switch {
 	case b.used:
@@ -31,7 +33,7 @@ func (b *Batch) Age(now int64) {
 	}
 }
 
-// Size returns the batch in bytes.
+// Size returns the current limit, in bytes.
 func (b *Batch) Size() int { return max(b.size, MinBatch) }
 
 // Wrote records a write, and for how long it has waited for the socket.

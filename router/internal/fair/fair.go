@@ -1,21 +1,25 @@
-// Package fair decides whose data a connection between routers sends next (RT F90). It implements start-time fair queueing at two levels:
-// an [Order] sorts the deliveries within a link that several flows share, and a [Scheduler] chooses among the links that can send.
+// Package fair decides whose data a connection between routers sends next (RT F90). It implements
+// start-time fair queueing at two levels: an [Order] sorts the deliveries within a link that
+// several flows share, and a [Scheduler] chooses among the links that can send.
 //
-// Time is virtual. It advances by the [Cost] of what each busy flow has sent, and the earliest turn goes first. So busy flows get bytes in
-// proportion to their weights, a quiet flow goes next, and none can claim the time for which it was idle or blocked.
+// Time is virtual, and advances by the [Cost] of what each busy flow has sent. In this package, a
+// "turn" is a virtual start time, and the earliest turn is served first. So busy flows get bytes in
+// proportion to their weights, a quiet flow goes next, and no flow can claim the time for which it
+// was idle or blocked.
 //
-// A client that reconnects is a new flow. To keep its order, a flow never overtakes what another had left for the same destination when
-// it began.
+// A client that reconnects is a new flow. To preserve the order of its messages, a new flow never
+// overtakes the deliveries that an ended flow has left for the same destination.
 package fair
 
 import "time"
 
-// A Flow identifies what gets one share.
+// A Flow identifies a source of traffic that gets one share of the bandwidth. It is unrelated to
+// the AMQP flow frame.
 type Flow interface {
 	comparable
 	// Began returns when the flow's sender connected, or 0 if the flow has many senders.
 	Began() int64
-	// Ended returns when that sender left, or 0.
+	// Ended returns when the flow's sender disconnected, or 0.
 	Ended() int64
 }
 
@@ -49,19 +53,21 @@ func Cost(bytes int, priority uint8) int64 { return int64(bytes) << (9 - priorit
 const (
 	// headStart is how far a quiet flow starts ahead of the busy ones: 2 KiB at the default priority.
 	headStart = 2 << 10 << 5
-	// creep is how far each such start advances the clock, so that an endless series of new flows cannot stop it.
+	// creep is how far the start of a quiet flow advances the clock, so that an endless series of
+	// new flows cannot stop it.
 	creep = headStart / 16
 	// minSweep is the number of flows below which idle ones are not removed.
 	minSweep = 64
 )
 
-// A clock is the earliest turn that a flow can get.
+// A clock is the virtual time: the earliest start time that a flow can get.
 type clock int64
 
-// advance records that a turn has come.
+// advance moves the clock forward when data with the virtual start time turn is sent.
 func (c *clock) advance(turn int64) { *c = max(*c, clock(turn-headStart)) }
 
-// start returns the next turn of a flow that has used the time up to end.
+// start returns the virtual start time for the next data of a flow whose previous data finishes at
+// end.
 func (c *clock) start(end int64) int64 {
 	if end > int64(*c) {
 		return end

@@ -2,19 +2,21 @@ package fair
 
 import "maps"
 
-// An Order gives turns to the deliveries that wait in one link. They leave by turn, and those of one turn as they have arrived. The zero value
-// is empty.
+// An Order shares one link fairly among flows, by giving each waiting delivery a virtual start
+// time, its turn. Deliveries are sent in the order of their turns, and for equal turns in the order
+// of arrival. The zero value is empty.
 type Order[F Flow] struct {
 	scanTrigger
 	clock clock
 	mixed bool
 
-	// Deliveries arrive in runs of one route, which enter the maps only when they end.
+	// run is the flow and destination of the latest delivery. Consecutive deliveries usually share
+	// them, so the maps are updated only when run changes.
 	run    route[F]
-	runEnd int64 // 0 = there is no run
+	runEnd int64 // the virtual finish time of the latest delivery; 0 = none
 
-	ends    map[F]int64        // of each flow's latest delivery
-	tails   map[route[F]]int64 // the same by destination, for flows that can end
+	ends    map[F]int64        // the virtual finish time of each flow's latest delivery
+	tails   map[route[F]]int64 // as ends, but by flow and destination, and only for flows that can end
 	left    map[string]remainder
 	sweepAt int
 }
@@ -24,7 +26,8 @@ type route[F Flow] struct {
 	destination string
 }
 
-// A remainder is what ended flows have left for a destination.
+// A remainder describes the waiting deliveries that ended flows have left for a destination. Flows
+// that began after successorsAfter must not start before the virtual time end.
 type remainder struct{ end, successorsAfter int64 }
 
 // Reset forgets all flows. Any deliveries that still wait must be booked again.
@@ -45,10 +48,11 @@ func (o *Order[F]) emptyMaps() {
 	o.ends, o.tails, o.left = emptied(o.ends), emptied(o.tails), emptied(o.left)
 }
 
-// Sent records that a delivery with a turn has left.
+// Sent advances the virtual time when a delivery is sent. turn is the result of its [Order.Book].
 func (o *Order[F]) Sent(turn int64) { o.clock.advance(turn) }
 
-// Book returns the turn of a flow's next delivery. A run of short ones has one turn, so that their outcomes return in ranges.
+// Book returns the virtual start time of a flow's next delivery. Consecutive small deliveries get
+// the same time, so that they stay together and can be settled in ranges.
 func (o *Order[F]) Book(flow F, destination string, cost int64) (turn int64) {
 	next := route[F]{flow, destination}
 	if o.runEnd != 0 && next != o.run {
@@ -83,7 +87,8 @@ func (o *Order[F]) leave(r route[F], end int64) {
 	delete(o.tails, r)
 }
 
-// endBefore returns the end of the deliveries that the next one on a route must follow.
+// endBefore returns the virtual finish time of the deliveries that the next delivery of r must
+// follow.
 func (o *Order[F]) endBefore(r route[F]) int64 {
 	began := r.flow.Began()
 	scan := o.noteFlow(began)
@@ -118,7 +123,8 @@ type Place struct {
 	Arrival int64 // unique, and rising
 }
 
-// An Overtaker is a delivery at a position in a queue, which has an earlier turn than one before it.
+// An Overtaker is a queued delivery that must be sent before one that arrived earlier. Position is
+// its place in the link's queue.
 type Overtaker struct {
 	Place
 	Position uint32
@@ -130,13 +136,15 @@ func (o Overtaker) before(other Overtaker) bool {
 
 func (Overtaker) setIndex(int) {}
 
-// Overtakers lets a queue stay in the order of arrival: its next delivery is either its head or the first of these.
+// Overtakers lets a link's queue stay in the order of arrival: the next delivery to send is either
+// the queue's head or the first Overtaker.
 type Overtakers struct{ all minHeap[Overtaker] }
 
 // Add lists a delivery.
 func (s *Overtakers) Add(o Overtaker) { s.all.push(o) }
 
-// TakeBefore removes the first one if it ranks before the head. It may have left the queue since it was added.
+// TakeBefore removes and returns the first Overtaker if it ranks before the queue's head. Its
+// delivery may have left the queue since it was added.
 func (s *Overtakers) TakeBefore(head Place) (first Overtaker, ok bool) {
 	if len(s.all) == 0 || !s.all[0].before(Overtaker{Place: head}) {
 		return first, false

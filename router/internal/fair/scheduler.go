@@ -5,17 +5,19 @@ import (
 	"slices"
 )
 
-// A Scheduler chooses among the links that wait only for the connection. A link counts for the flow of its next delivery, and within a flow
-// the oldest delivery goes first. But links in which other flows may wait behind it get every second turn of the flow. The zero
-// value is empty.
+// A Scheduler shares a connection fairly among the links that wait only for that connection. A link
+// counts for the flow of its next delivery, and within a flow the oldest delivery goes first. But
+// every second time that a flow is served, it prefers a link in which deliveries of other flows may
+// wait behind its own. The zero value is empty.
 type Scheduler[F Flow, L any] struct {
-	// Contended keeps the charges while no link waits here, because links wait for a session window that they may share.
+	// Contended preserves the flows' virtual times while no link waits in the scheduler. Set it
+	// while links wait for a session window that they may share.
 	Contended bool
 	scanTrigger
 
 	clock   clock
 	shares  map[route[F]]*share[F, L] // by flow, or by destination for what ended flows have left
-	ready   minHeap[*share[F, L]]     // those with links
+	ready   minHeap[*share[F, L]]     // the shares that have waiting links
 	serving *share[F, L]
 	free    []*share[F, L]
 	sweepAt int
@@ -26,7 +28,7 @@ type Head[F Flow] struct {
 	Flow        F
 	Destination string // "" if the link has an Order
 	Arrival     int64
-	Mixed       bool // other flows may wait behind it
+	Mixed       bool // deliveries of other flows may wait behind this delivery
 }
 
 // An Entry is a link's state in a Scheduler.
@@ -34,9 +36,9 @@ type Entry[F Flow, L any] struct {
 	Link L
 
 	head  Head[F]
-	share *share[F, L] // nil unless it waits
+	share *share[F, L] // nil unless the link waits
 	index int
-	left  bool // its flow has ended
+	left  bool // the flow of the link's next delivery has ended
 }
 
 func (e *Entry[F, L]) before(other *Entry[F, L]) bool { return e.head.Arrival < other.head.Arrival }
@@ -50,11 +52,11 @@ type share[F Flow, L any] struct {
 	links minHeap[*Entry[F, L]]
 	index int
 
-	mixed     []*Entry[F, L] // those links whose head is Mixed, longest wait first
-	mixedTurn bool           // the latest turn was reserved for those
+	mixed     []*Entry[F, L] // the links whose head is Mixed, longest wait first
+	mixedTurn bool           // the share's latest turn went to a link in mixed
 
-	left            int   // links of ended flows
-	successorsAfter int64 // the earliest of those flows
+	left            int   // the number of links whose flows have ended
+	successorsAfter int64 // the earliest result of the function successorsAfter for the ended flows
 }
 
 func (s *share[F, L]) before(other *share[F, L]) bool { return s.turn < other.turn }
@@ -179,7 +181,9 @@ func (s *Scheduler[F, L]) BeginTurn() L {
 	return e.Link
 }
 
-// EndTurn charges the flow of that link, which must already wait again if it has more. All charges are forgotten once no link waits.
+// EndTurn charges cost to the flow of the link that BeginTurn has returned. If the link has more to
+// send, call Wait first. All flows' virtual times are reset once no link waits, unless Contended is
+// set.
 func (s *Scheduler[F, L]) EndTurn(cost int64) {
 	f := s.serving
 	s.serving = nil

@@ -35,7 +35,8 @@ const (
 	tallySenders
 	tallyReceivers
 
-	// These links of an edge router must not take the place of its clients' links.
+	// The following kinds of an edge router's links are counted separately, so that they do not use
+	// up the limits for its clients' links.
 	tallyLeavingSenders // for clients that have left; the same limits apply to them separately
 	tallyLeavingReceivers
 	tallyResuming // claims and inquiries
@@ -66,7 +67,7 @@ func (n *Links) Admit(h Host, who Principal, a *amqp.Attach) (Permit, Tally) {
 		tally = who.tallyOf(a)
 	}
 	others := n.counts[tally]
-	if tally == tallyResuming { // one for each other link, and maxSenders more for those that are lost
+	if tally == tallyResuming { // allow one such link for each ordinary link, and maxSenders more for lost links
 		for _, resumable := range n.counts[tallySenders:tallyResuming] {
 			others -= resumable
 		}
@@ -88,7 +89,7 @@ func (n *Links) Admit(h Host, who Principal, a *amqp.Attach) (Permit, Tally) {
 	return p, tally
 }
 
-// maxEdgeClientIDs bounds the claims of one restricted edge router.
+// maxEdgeClientIDs bounds the client ids that one restricted edge router may claim.
 const maxEdgeClientIDs = 10_000
 
 // AdmitClaim is [Links.Admit] for the link of a claim for a client id, which has a limit of its own.
@@ -104,7 +105,8 @@ func (n *Links) AdmitClaim(who Principal) (Permit, Tally) {
 	return Permit{}, tallyClientIDs
 }
 
-// Add counts a link that has been admitted with a tally. It is for a recount.
+// Add counts a link that was already admitted with the tally t. It is used to recount a peer's
+// links.
 func (n *Links) Add(t Tally) {
 	if t != tallyNone {
 		n.counts[t]++
@@ -149,7 +151,8 @@ func (who Principal) CheckAttach(a *amqp.Attach, links int) Permit {
 	return p
 }
 
-// A linkSide has the words and the settings for the links of one direction.
+// A linkSide holds the policy settings for the links of one direction, and their names for log
+// lines.
 type linkSide struct {
 	role, terminus, limitName, listName string
 	limit                               int
@@ -163,7 +166,8 @@ func (r *Rights) sideOf(a *amqp.Attach) linkSide {
 	return linkSide{"sender", "target", "maxSenders", "targets", r.MaxSenders, r.Targets}
 }
 
-// checkLinkLimit precedes all other checks of policy (RT E17).
+// checkLinkLimit refuses a link beyond maxSenders or maxReceivers. It precedes all other checks of
+// policy (RT E17).
 func (who Principal) checkLinkLimit(a *amqp.Attach, links int) *Denial {
 	if s := who.Rights.sideOf(a); s.limit > 0 && links >= s.limit {
 		return &Denial{ErrTooManyLinks, fmt.Sprintf("%s %d", s.limitName, s.limit), s.role, " based on " + s.limitName + " limit"}

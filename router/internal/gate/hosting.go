@@ -17,12 +17,13 @@ import (
 
 // Trust says how far policy limits an edge router. The zero value is full trust.
 type Trust struct {
-	confinement string // its user and group, if they limit it in any way
+	confinement string // the edge router's user and group, if policy limits it in any way; otherwise ""
 	sponsor     string
 }
 
-// TrustOf returns the trust in an edge router. One that may receive from any address and manage the network states its own lists. All its
-// interior routers must agree on that, whatever their release.
+// TrustOf returns how far an edge router is trusted. An edge router that may receive from any
+// address and manage the network publishes its brokers' lists itself; for any other, the interior
+// router writes them. All its interior routers must agree on this, whatever their release.
 func TrustOf(who Principal) Trust {
 	r := who.Rights
 	if r == nil {
@@ -47,8 +48,8 @@ func (t Trust) Sponsor() string { return t.sponsor }
 // anyWord is a word that no policy spells out, so that only a wildcard matches it.
 var anyWord = "\x00" + rand.Text()[:15]
 
-// hasAllAfter reports whether the list has every name that continues a text. A pattern may require a number of words, so it
-// tests continuations of several lengths.
+// hasAllAfter reports whether the list allows every name that starts with text. A pattern may
+// require a number of words, so it tests names of several lengths.
 func hasAllAfter(list *address.List, text, user string) bool {
 	return !slices.ContainsFunc([]int{0, 1, 2, 3, 32}, func(more int) bool {
 		return !list.Has(text+anyWord+strings.Repeat("/"+anyWord, more), user)
@@ -77,7 +78,8 @@ func hasTemplate(list *address.List, prefix, user string) bool {
 	})
 }
 
-// hasQueue reports whether the list has a queue or topic. For a declared subscription to a wildcard, it must have all the topics.
+// hasQueue reports whether the list allows a queue or topic. For a declared subscription to a
+// wildcard, the list must allow all the topics that the wildcard matches.
 func hasQueue(list *address.List, name, user string) bool {
 	if who := (Principal{User: user}); !who.allowsDeclaredWildcard(list, name) {
 		topic, _, _ := queuelink.SplitDeclared(name)
@@ -89,7 +91,8 @@ func hasQueue(list *address.List, name, user string) bool {
 	return list.Has(name, user)
 }
 
-// hostingLists returns the lists that must have a hosted name. A host both receives the name's messages and delivers them.
+// hostingLists returns the two address lists that must both allow a name for an edge router to host
+// it, because a broker both receives and delivers the name's messages.
 func (r *Rights) hostingLists() (receives, delivers *address.List) {
 	return cmp.Or(r.Hosted, r.Sources), cmp.Or(r.Hosted, r.Targets)
 }
@@ -107,7 +110,7 @@ func (who Principal) MayHost(rec queuelink.Record) bool {
 	if rec.Kind.OfTemplate() {
 		return hasTemplate(receives, rec.Name, user) && hasTemplate(delivers, rec.Name, user)
 	}
-	topic, _, declared := queuelink.SplitDeclared(rec.Name) // whoever may publish to it can fill its subscriptions
+	topic, _, declared := queuelink.SplitDeclared(rec.Name) // a peer that may publish to the topic can fill its subscriptions anyway
 	return hasQueue(receives, rec.Name, user) && (delivers.Has(rec.Name, user) || (declared && delivers.Has(topic, user)))
 }
 
@@ -120,8 +123,9 @@ func (who Principal) MayList(key directory.Key) bool {
 	return who.MayHost(rec)
 }
 
-// MayHaveLinks reports whether policy lets an edge router's broker have links for a name, which is "" for a link without a queue. The name
-// of a temporary node states the host that has created it.
+// MayHaveLinks reports whether policy lets host, an edge router's broker, have links for a name.
+// name is "" for a link without a queue. A broker may always have links for a temporary node that
+// it has created.
 func (who Principal) MayHaveLinks(host queuelink.Host, name string) bool {
 	creator, _, _ := queuelink.ParseTemporaryName(name)
 	return name == "" || name == queuelink.AnyTopic || creator == host || who.MayHost(queuelink.Record{Kind: queuelink.Live, Name: name})
@@ -142,7 +146,8 @@ func (who Principal) MayServeRoute(a *amqp.Attach, name address.Name) bool {
 	return list.Has(name.String(), who.User) || list.Has(strings.TrimPrefix(name.String(), string(who.Tenant)), who.User)
 }
 
-// MayRoute reports false if the peer is a restricted edge router whose link route with a key could take no link.
+// MayRoute reports whether the peer may declare the link route key. It is false only for a
+// restricted edge router whose policy allows no link that the route matches.
 func (who Principal) MayRoute(key address.Key) bool {
 	if !who.Trust.IsConfined() {
 		return true

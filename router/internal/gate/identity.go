@@ -53,7 +53,8 @@ func (who Principal) VouchForClaim(a *amqp.Attach, now time.Time) bool {
 	return s.checkClaim()
 }
 
-// actsFor reports whether a restricted edge router has a part in a tenant.
+// actsFor reports whether a restricted edge router may act for a tenant: it belongs to that tenant
+// or, if it has none, its sources or targets include addresses of the tenant.
 func (s *statement) actsFor(tenant string) bool {
 	space := address.Space(tenant)
 	if s.Tenant != "" {
@@ -62,7 +63,9 @@ func (s *statement) actsFor(tenant string) bool {
 	return s.Rights.Sources.Enters(space, s.User) || s.Rights.Targets.Enters(space, s.User)
 }
 
-// checkRouter refuses the name of another router, whose consumers a broker would displace. A restricted edge router chooses its own id too.
+// checkRouter refuses a binding that names another router, because a broker would displace that
+// router's consumers. A restricted edge router can choose its own id freely, so the id gets a
+// suffix derived from its user and group.
 func (s *statement) checkRouter() bool {
 	named, ok := queuelink.ParseBinding(s.attach.Properties)
 	if ok && named.Router != s.Container {
@@ -85,8 +88,9 @@ func (s *statement) checkUser() bool {
 	return tenant == "" || queuelink.IsTemporary(s.address.String()) || s.actsFor(tenant)
 }
 
-// confineSubscriber keeps a wildcard within the edge router's sources. A restricted one can neither take over from the network's users nor
-// state a future time.
+// confineSubscriber narrows the wildcard grant in an attach to the edge router's own sources. It
+// also keeps a restricted edge router from taking over the subscriptions of other users, and from
+// stating an attach time in the future.
 func (s *statement) confineSubscriber() {
 	stated := queuelink.ParseSubscriber(s.attach.Properties)
 	who := stated
@@ -103,8 +107,9 @@ func (s *statement) confineSubscriber() {
 	}
 }
 
-// checkClaim applies policy to the claim for a client id. A restricted edge router can neither act for another user nor make its client the
-// older one.
+// checkClaim applies policy to the claim for a client id. It rewrites the user and time in a
+// restricted edge router's claim, so that the router can neither act for another user nor make its
+// client's connection appear older.
 func (s *statement) checkClaim() bool {
 	claim, host, ok := queuelink.ParseIDClaim(s.attach.Properties)
 	if ok && s.Trust.IsConfined() {

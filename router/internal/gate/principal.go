@@ -25,7 +25,7 @@ type Rights struct {
 	Group                    string
 	Sources, Targets         *address.List // nil = none
 	ClientIDs                *address.List // nil = any
-	Hosted                   *address.List // nil = those that are among both Sources and Targets
+	Hosted                   *address.List // the addresses that an edge router may host; nil = those in both Sources and Targets
 	MaxSenders, MaxReceivers int           // 0 = no limit
 	MaxMessageSize           uint64
 
@@ -62,7 +62,7 @@ type Role uint8
 // The roles.
 const (
 	Client Role = iota
-	Broker      // one of this router's own
+	Broker      // one of this router's embedded brokers
 	Edge        // the other end of an edge connection
 	InterRouter
 )
@@ -77,7 +77,7 @@ type Principal struct {
 	Role            Role
 	Mark            OwnerMark
 	Trust           Trust    // the result of [TrustOf], for an edge router that has connected to this router
-	Renewal         *Renewal // nil unless it has logged in with a token
+	Renewal         *Renewal // nil unless the peer has logged in with a token
 }
 
 // A Renewal is the address to which a peer sends new tokens. No message may be routed there, because a consumer would get the token.

@@ -50,15 +50,17 @@ func (who Principal) MaySendTo(name string) bool {
 	return err == nil && full.String() == name
 }
 
-// MayUseBrokerAddress reports whether the peer's targets list an address as an external broker writes it. A tenant's cannot, because
-// they are relative to its space.
+// MayUseBrokerAddress reports whether the peer's targets allow an address in the form that an
+// external broker uses. It is false for a tenant, whose targets are relative to its address space.
 func (who Principal) MayUseBrokerAddress(written string) bool {
 	_, err := who.CheckTarget(written)
 	return who.Tenant == "" && err == nil
 }
 
-// agentRefusal returns the setting that keeps the peer from sending to an address that names a management agent, or "". A request to another
-// agent carries only the withheld permissions, and earlier releases ignore that. So only a peer that may change the whole network reaches one.
+// agentRefusal returns the setting that keeps the peer from sending to an address that names a
+// management agent, or "". A request to another router's agent carries only the permissions that
+// its user lacks, which earlier releases ignore. So only a peer that may change the whole network
+// can reach another router's agent.
 func (who Principal) agentRefusal(home *address.Home, to address.Name) (setting string) {
 	if !access.NamesAgent(to.String()) {
 		return ""

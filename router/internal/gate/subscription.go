@@ -17,8 +17,10 @@ func (who Principal) MayHoldClientID(id string) bool {
 	return r == nil || r.ClientIDs == nil || r.ClientIDs.HasText(id, who.User)
 }
 
-// checkClientID refuses a receiver that names a durable or shared subscription which policy does not give to the principal. routed says
-// that a link route takes the link. That appends the container id to the link's name, where a shared subscription's broker does not read it.
+// checkClientID refuses a receiver that names a durable or shared subscription under a client id
+// that policy does not allow. routed means that a link route takes the link. A link route appends
+// the container id to the link's name, where the broker ignores it for a shared subscription, so
+// the subscription's name is checked instead.
 func (who Principal) checkClientID(a *amqp.Attach, routed bool) *Denial {
 	if who.Rights.ClientIDs == nil || a.Role != amqp.RoleReceiver {
 		return nil
@@ -28,7 +30,7 @@ func (who Principal) checkClientID(a *amqp.Attach, routed bool) *Denial {
 		source = queuelink.ResumingSource(a)
 	}
 	client := queuelink.TopicClient{Container: who.Container, Name: queuelink.SubscriptionName(a.Name, source)}
-	if queuelink.Reserved(source.Address.V) { // an edge router's link for its client, which has no name at a queue
+	if queuelink.Reserved(source.Address.V) { // an edge router's broker link, which names its client only if it leads to a topic
 		client = queuelink.ParseTopicClient(a.Properties)
 		if client == (queuelink.TopicClient{}) {
 			return nil

@@ -44,7 +44,8 @@ var eventGroupOf = map[string]int{
 // maxEvents is how many distinct events a group holds.
 const maxEvents = 50
 
-// Occurred returns f as a [History] takes it: with its time, a count, and texts that are safe to keep. It needs no lock.
+// Occurred prepares f for a [History]: it sets the time and a count of at least 1, truncates the
+// texts and masks secrets in them. It needs no lock.
 func Occurred(f Failure, now time.Time) Failure {
 	f.Time, f.Count = now, max(f.Count, 1)
 	f.sanitize()

@@ -103,7 +103,9 @@ func (f *Failure) classify() (problem.Kind, problem.Severity) {
 			return problem.HandshakeFailed, problem.Info
 		}
 		return problem.ConnectionRefused, problem.Warning
-	case LinkRefused: // a bridge has a state of its own, a tool may ask for a router that has gone, and consumers take turns at a lock
+	// Some refusals are routine: a bridge reports its own state, a tool may ask for a router that
+	// has gone, and consumers may compete for an exclusive resource.
+	case LinkRefused:
 		if f.Host == problem.EmbeddedHost || access.NamesAgent(f.Address) || strings.HasPrefix(f.Reason, string(amqp.ErrCondResourceLocked)) {
 			return problem.LinkRefused, problem.Info
 		}
@@ -112,7 +114,8 @@ func (f *Failure) classify() (problem.Kind, problem.Severity) {
 	return problem.ConnectionFailed, problem.Info
 }
 
-// subject is the same for failures that repeat each other.
+// subject returns the key by which the problem list merges repeated failures. It omits ports, times
+// and generated container ids.
 func (f *Failure) subject() string {
 	who := problem.Peer{Host: HostOnly(f.Host), User: f.User}
 	if !looksGenerated(f.Container) {

@@ -12,7 +12,8 @@ import (
 
 // This file has the steps of one try: compare, withdraw, search and subscribe. They repeat until a comparison finds no difference.
 
-// A difference is what keeps the other broker from having the local subscriptions.
+// A difference lists the changes that the other broker needs in order to have the same
+// subscriptions as the local broker.
 type difference struct {
 	missing []queuelink.Subscription // not copied yet
 	ended   []queuelink.Subscription // copied, but no longer at the local broker
@@ -49,7 +50,7 @@ func differenceOf(all []queuelink.Subscription, copied map[queuelink.Subscriptio
 	return difference{missing, slices.Collect(maps.Keys(ended))}
 }
 
-// resolve works off a difference, one batch at a time, and then compares again.
+// resolve applies a difference to the other broker, one batch at a time, and then compares again.
 func (m *merge) resolve(d difference) {
 	next := func(err error) {
 		if err != nil {
@@ -95,8 +96,9 @@ func (m *merge) copyBatch(batch []queuelink.Subscription, done func(error)) {
 	})
 }
 
-// noteCopy adds a subscription to m.copied if the other broker has it. One is locked if a client has just created it, or if it is in use
-// at an older broker.
+// noteCopy adds a subscription to m.copied if the answer shows that the other broker has it, and
+// otherwise returns an error. An "in use" error counts as success: a client has just created the
+// subscription, or uses it at an older broker.
 func (m *merge) noteCopy(s *queuelink.Subscription, a Answer) error {
 	switch {
 	case a.Err != nil && !queuelink.IsInUse(a.Err):

@@ -1,9 +1,12 @@
-// Package merge copies the durable subscriptions of a local broker to the broker that is about to get their topic's publishes, and decides
-// when the local broker may give up its claim to those (QUEUE 7.1).
+// Package merge copies the durable subscriptions of a local broker to the broker that is about to
+// receive their topic's published messages. It decides when the local broker may withdraw its own
+// claim to these messages (QUEUE 7.1).
 //
-// A topic at several brokers has one primary, because a publish to all of them would need a distributed transaction. Ranking alone cannot
-// keep every subscription there, since brokers may have run apart. So each list says who has its subscriptions, and publishers wait while
-// the lists disagree. The copies are made over ordinary broker links, which brokers of earlier releases accept.
+// A topic at several brokers has one primary, because a publish to all of them would need a
+// distributed transaction. Ranking the brokers is not enough to have every subscription at the
+// primary, since brokers may have run while disconnected. So each broker's list says which broker
+// has its subscriptions, and publishers wait while the lists disagree. The copies are made over
+// ordinary broker links, which brokers of earlier releases accept.
 package merge
 
 import (
@@ -30,8 +33,9 @@ type Host interface {
 	After(d time.Duration, f func()) (stop func())
 	Post(f func())
 	Warnf(format string, args ...any)
-	// Subscriptions lists the durable subscriptions of a local broker; ok is false if that cannot tell now. Both the listing and read may
-	// take long, so they run on another goroutine. done runs afterwards, like a posted function.
+	// Subscriptions passes the durable subscriptions of a local broker to read; ok is false if the
+	// broker cannot list them now. Both the listing and read may take long, so they run on another
+	// goroutine. done runs afterwards, like a posted function.
 	Subscriptions(broker string, key directory.Key, read func(all []queuelink.Subscription, ok bool), done func())
 	// Dial returns the other broker of a new merge.
 	Dial(queuelink.Host) Broker
@@ -65,7 +69,9 @@ type Set struct {
 	running map[directory.Merge]*merge
 }
 
-// A merge runs until the claim has ended or no longer gives way to the same broker. It has one step in progress at a time.
+// A merge copies the subscriptions of one topic or template to another broker. It runs until the
+// local broker has withdrawn its claim, or the catalog no longer lists the merge as due. One step
+// is in progress at a time.
 type merge struct {
 	directory.Merge
 	set    *Set
@@ -75,7 +81,7 @@ type merge struct {
 
 	before  int // len(copied) at the start of this try
 	backoff time.Duration
-	failure string // of the last try
+	failure string // why the last attempt failed; "" = none has
 }
 
 // New returns an empty set.
@@ -137,7 +143,7 @@ func (m *merge) try() {
 	m.compare()
 }
 
-// finish gives up the claim.
+// finish ends the merge, and withdraws the local broker's claim to the published messages.
 func (m *merge) finish() {
 	delete(m.set.running, m.Merge)
 	m.set.catalog.Yield(m.Merge)

@@ -5,11 +5,14 @@ package meter
 import "time"
 
 const (
-	// period is how long one tally lasts. A reading covers the current tally and the previous one.
+	// period is the length of one measuring interval, whose counts a tally holds. A reading covers
+	// the current interval and the previous one.
 	period = int64(3 * time.Second)
-	// maxUsers bounds a tally. Further users count only in the totals.
+	// maxUsers bounds the users that a tally tracks individually. Further users count only in the
+	// totals.
 	maxUsers = 256
-	// longWait is more than a quiet user waits for its turn, unless the network is too slow even for that user.
+	// longWait is the delay from which a user counts as limited by the connection. A user with
+	// little traffic waits less, unless the network is too slow even for that user.
 	longWait = 250 * time.Millisecond
 )
 
@@ -24,7 +27,7 @@ type tally[U comparable] struct {
 type Meter[U comparable] struct {
 	previous, current tally[U]
 	began, now        int64
-	sent, received    int64 // in all
+	sent, received    int64 // bytes since the connection opened
 	busy              bool
 	busySince         int64
 }
@@ -34,7 +37,7 @@ func New[U comparable](now int64) *Meter[U] { return &Meter[U]{began: now, now: 
 
 // Advance sets the time of the calls that follow. It ignores an earlier time.
 func (m *Meter[U]) Advance(now int64) {
-	m.now = max(m.now, now-3*period) // nothing older remains
+	m.now = max(m.now, now-3*period) // skip the intervals that no reading covers
 	for m.now < now {
 		left := period - (m.now-m.began)%period
 		step := min(left, now-m.now)
@@ -70,7 +73,8 @@ func (m *Meter[U]) SetBusy(busy bool) {
 // IsBusy returns the latest value of SetBusy.
 func (m *Meter[U]) IsBusy() bool { return m.busy }
 
-// Waited records bytes of a user that have waited since arrival. Before the connection was busy, they waited for something else.
+// Waited records that bytes of a user are sent after waiting since arrival. Only the time since the
+// connection became busy counts, because any earlier wait had another cause.
 func (m *Meter[U]) Waited(user U, bytes int, arrival int64) {
 	t, wait := &m.current, m.now-max(arrival, m.busySince)
 	t.wait = max(t.wait, wait)
@@ -86,15 +90,15 @@ func (m *Meter[U]) Waited(user U, bytes int, arrival int64) {
 type Reading[U comparable] struct {
 	Sent, Received        int64 // bytes since the connection opened
 	SendRate, ReceiveRate int64
-	Wait                  time.Duration // the longest
-	Saturated             bool          // it sends, and has been busy for most of the time
-	Users                 map[U]Share   // nil unless it is saturated
+	Wait                  time.Duration // the longest time that a message has waited for the network
+	Saturated             bool          // the connection sends, and has been busy for most of the time
+	Users                 map[U]Share   // nil unless Saturated is set
 }
 
 // A Share is one user's part of a saturated connection.
 type Share struct {
 	Rate    int64
-	Limited bool // it has a tenth of the throughput, or waits long
+	Limited bool // the user has at least a tenth of the throughput, or has waited for longWait
 }
 
 // Read returns the present reading.

@@ -19,13 +19,14 @@ const (
 	maxSplits = 3
 )
 
-// A Turn belongs to one shard at a time.
+// A Turn records which shard may currently deliver to one transacted consumer, and which shards
+// wait to be next.
 type Turn struct {
 	current string
-	waiting []string // the other shards that have shown a message, in that order
-	run     int      // messages of the current one
-	batch   int      // acknowledgements of the latest commit
-	splits  int      // transactions since then that have needed two brokers
+	waiting []string // the other shards that have offered a message, oldest first
+	run     int      // the messages that the current shard has delivered since it became current
+	batch   int      // the number of acknowledgements in the latest commit
+	splits  int      // the transactions since the latest commit that have needed two brokers
 }
 
 // New returns a turn that belongs to a shard.
@@ -34,10 +35,11 @@ func New(shard string) Turn { return Turn{current: shard} }
 // BelongsTo reports whether a shard's messages may go to the consumer.
 func (t *Turn) BelongsTo(shard string) bool { return shard == t.current }
 
-// Count records such a message.
+// Count records that the current shard has delivered a message.
 func (t *Turn) Count() { t.run++ }
 
-// Await records a message of any other shard, which the caller must release.
+// Await records that a shard other than the current one has offered a message. The caller must
+// release that message.
 func (t *Turn) Await(shard string) {
 	if !slices.Contains(t.waiting, shard) {
 		t.waiting = append(t.waiting, shard)
@@ -47,11 +49,13 @@ func (t *Turn) Await(shard string) {
 // IsAwaited reports whether another shard has messages.
 func (t *Turn) IsAwaited() bool { return len(t.waiting) > 0 }
 
-// Advance passes an awaited turn on.
+// Advance makes the shard that has waited longest the current one. [Turn.IsAwaited] must be true.
 func (t *Turn) Advance() { t.current, t.waiting, t.run = t.waiting[0], t.waiting[1:], 0 }
 
-// Allowance returns how much credit a shard may have. One credit lets another shard show that it has messages. A run ends at a multiple of
-// the consumer's batch, because a consumer may wait for a full one before it commits.
+// Allowance returns how much credit a shard may have while the consumer has pending messages. A
+// shard that is neither current nor waiting gets one credit, so that it can show that it has
+// messages. The current shard stops at a multiple of the consumer's commit size, because a consumer
+// may wait for a full batch before it commits.
 func (t *Turn) Allowance(shard string, pending int) uint32 {
 	switch {
 	case slices.Contains(t.waiting, shard):
@@ -68,11 +72,12 @@ func (t *Turn) Allowance(shard string, pending int) uint32 {
 	return uint32((t.batch - pending%t.batch) % t.batch)
 }
 
-// NoteCommit records a commit with so many acknowledgements.
+// NoteCommit records a commit that contained batch acknowledgements.
 func (t *Turn) NoteCommit(batch int) { t.batch, t.splits = batch, 0 }
 
 // NoteSplit records a transaction that has needed two brokers.
 func (t *Turn) NoteSplit() { t.splits++ }
 
-// IsHopeless reports whether the consumer keeps doing that. Such a rollback uses up no delivery attempt, so nothing else would end the loop.
+// IsHopeless reports whether maxSplits transactions since the last commit have needed two brokers.
+// Their rollbacks use up no delivery attempt, so nothing else would end the loop.
 func (t *Turn) IsHopeless() bool { return t.splits >= maxSplits }

@@ -36,9 +36,11 @@ const (
 	StallAfter = int64(200 * time.Millisecond)
 	// UnwritableAfter is how long the session window or the socket must block a link.
 	UnwritableAfter = int64(500 * time.Millisecond)
-	// AbandonAfter is how long they must block it before unsettled deliveries are released.
+	// AbandonAfter is how long the session window or the socket must block a link before unsettled
+	// deliveries are released.
 	AbandonAfter = int64(4 * time.Second)
-	// NetworkPause is how much longer a link to a router may stand, besides four round trips.
+	// NetworkPause is the extra time for which a link to another router may be blocked, in addition
+	// to four round trips.
 	NetworkPause = 3 * time.Second
 	// PollInterval is how often a blocked link is observed before its state changes, because its socket may make progress.
 	PollInterval = int64(100 * time.Millisecond)

@@ -22,7 +22,7 @@ type Control struct {
 	host     queuelink.Host
 	link     Link
 	up       bool
-	position queuelink.Position // the latest that the broker has reported
+	position queuelink.Position // the latest position in its commit journal that the broker has reported
 
 	next    amqp.Serial
 	pending map[amqp.Serial]*discharge // commands without an answer
@@ -41,7 +41,8 @@ func (t *Transaction) Reach(host queuelink.Host) {
 	}
 }
 
-// control returns the client's control link to a host, and attaches it if necessary. It returns nil if there is no route.
+// control returns the client's control link to a broker, and attaches it if necessary. It returns
+// nil if there is no route.
 func (t *Transaction) control(host queuelink.Host) *Control {
 	if c := t.client.controls[host]; c != nil {
 		return c
@@ -61,14 +62,16 @@ func (c *Control) send(d *discharge, command *queuelink.Command) {
 	c.link.Send(c.next, command.Message())
 }
 
-// Attached takes the attach with which the broker has accepted the link.
+// Attached handles the attach with which the broker has accepted the control link, and resumes the
+// client's discharges.
 func (c *Control) Attached(a *amqp.Attach) {
 	c.up = true
 	_, c.position = queuelink.ParseProperties(a.Properties)
 	c.client.Resume()
 }
 
-// Answer takes the outcome of a command.
+// Answer handles the broker's outcome for the command with the delivery id. state is nil if the
+// link was lost.
 func (c *Control) Answer(id amqp.Serial, state amqp.Raw) {
 	if d := c.pending[id]; d != nil {
 		delete(c.pending, id)

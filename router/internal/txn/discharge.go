@@ -16,17 +16,17 @@ type discharge struct {
 	t          *Transaction
 	state      dischargeState
 	wasDelayed bool
-	lastTry    bool // no work is in transit, so the commit is not early
+	lastTry    bool // no work is in transit, so the next commit is sent without Command.Early
 
 	primary  *branch     // nil if the transaction has touched no broker
 	others   []*branch   // the other branches that have not ended yet
-	prepared int         // how many of them are prepared
+	prepared int         // how many branches in others are prepared
 	result   *amqp.Error // from dischargeFollowing on, why the primary branch did not commit, or nil
 
-	since                 queuelink.Position // of the broker's journal before the commit
+	since                 queuelink.Position // the position in the broker's commit journal before the commit
 	control               *Control           // the link on which an answer is awaited
 	asked                 []queuelink.Host   // brokers whose journal does not have the answer
-	stopRetry, stopExpiry func()             // nil unless that timer runs
+	stopRetry, stopExpiry func()             // each cancels its timer; nil if the timer has not been started
 }
 
 type dischargeState uint8
@@ -186,7 +186,7 @@ func (d *discharge) fail(outage bool, format string, args ...any) {
 // handleAnswer finishes the discharge if the broker's answer decides it. Otherwise it schedules a query for the result of the
 // commit, which is reported as in doubt after resolveTimeout. state is nil if the control link was lost.
 func (d *discharge) handleAnswer(from *Control, state amqp.Raw) {
-	if d.control != from { // it comes after resolveTimeout
+	if d.control != from { // the answer has arrived after resolveTimeout
 		return
 	}
 	d.control = nil
@@ -195,7 +195,7 @@ func (d *discharge) handleAnswer(from *Control, state amqp.Raw) {
 	switch {
 	case refusal != nil && refusal.Condition == queuelink.TooEarly && (d.state == dischargePreparing || d.state == dischargeCommitting):
 		d.state, d.lastTry, d.wasDelayed = dischargeWaiting, !d.t.router.InTransit(), false
-		d.prepared = 0 // one of those may have lost its control link since
+		d.prepared = 0 // a prepared branch may have lost its control link since
 		d.advance()
 	case d.state == dischargePreparing:
 		if code != amqp.CodeAccepted {

@@ -15,24 +15,25 @@ const (
 	EmbeddedQueue = "the transaction belongs to the coordinator of another broker, and cannot include an embedded queue"
 )
 
-// External has the transactions that external coordinators have declared for one connection. Such a coordinator does not know of the work
-// that a router has refused or lost. So each router on the way watches the outcomes of all work, and vetoes a commit that would not be
-// whole (RT L42). C identifies a link to a coordinator, and S a message. The zero value is empty.
+// External tracks the transactions that external coordinators have declared for one connection. An
+// external coordinator does not know of the work that a router has refused or lost. So each router
+// on the path watches the outcomes of all work, and vetoes a commit that would be incomplete
+// (RT L42). C identifies a link to a coordinator, and S a message. The zero value is empty.
 type External[C, S comparable] struct {
-	open map[uint64]*external[C, S] // see hashID
+	open map[uint64]*external[C, S] // by the hashID of the transaction id
 	work map[S]*external[C, S]
 
 	failed      Failures
-	toQueues    map[uint64]bool // those that have touched an embedded queue, which are never forgotten
-	allToQueues bool            // there were too many of them to remember
+	toQueues    map[uint64]bool // the transactions that have used an embedded queue; unlike failed, never evicted
+	allToQueues bool            // toQueues has overflowed, so every transaction is vetoed
 }
 
 type external[C, S comparable] struct {
 	id          string
 	coordinator C
 	ambiguous   bool        // the broker of another tenant has declared the same id
-	sends       map[S]Order // those without an outcome
-	awaited     int         // how many of them are not InOrder
+	sends       map[S]Order // the transaction's messages that have no outcome yet
+	awaited     int         // how many messages in sends are not InOrder
 }
 
 // An Order says how a message relates to its transaction's discharge.
@@ -40,9 +41,11 @@ type Order uint8
 
 // The orders.
 const (
-	InOrder Order = iota // the discharge need not wait for its outcome
-	Awaited              // it must
-	Apart                // it must, and the message takes another connection, so no later router can fail the commit for it
+	InOrder Order = iota // the discharge need not wait for the message's outcome
+	Awaited              // the discharge must wait for the message's outcome
+	// Apart is like Awaited, for a message that travels on another connection than the commit. No
+	// later router can fail the commit for it.
+	Apart
 )
 
 // maxExternal bounds the open transactions of a connection, which may be a router's.
@@ -135,7 +138,9 @@ func (all *External[C, S]) IsAwaited(send S) bool {
 	return t != nil && t.sends[send] != InOrder
 }
 
-// Answer takes the receiver's disposition of a message, and is End if that decides it. With a transactional state, the broker has.
+// Answer handles the receiver's disposition of a watched message. If the disposition is final, it
+// fails the transaction if necessary and returns the result of [External.End]. A transactional
+// state counts as final, because the broker then knows of the message.
 func (all *External[C, S]) Answer(send S, state amqp.Raw, settled bool) (coordinator C) {
 	t := all.work[send]
 	if t == nil {
@@ -153,7 +158,8 @@ func (all *External[C, S]) Answer(send S, state amqp.Raw, settled bool) (coordin
 	return all.End(send)
 }
 
-// End stops watching a message. It returns the link whose discharge may have waited for that, or the zero value.
+// End stops watching a message. It returns the coordinator link whose discharge may have waited for
+// the message, or the zero value.
 func (all *External[C, S]) End(send S) (coordinator C) {
 	t := all.work[send]
 	if t == nil {
@@ -187,18 +193,21 @@ func (all *External[C, S]) Discharge(id string) (veto string) {
 	return veto
 }
 
-// Failures has transactions that must not commit, with the reasons. Those that are never discharged must not accumulate, so it
-// forgets one after at least failureGeneration later ones. The zero value is empty.
+// Failures records the transactions that must not commit, with the reasons. Transactions that are
+// never discharged must not accumulate, so an entry is evicted after at least failureGeneration
+// later entries. The zero value is empty.
 type Failures struct {
-	recent, older map[uint64]string // see hashID
+	recent, older map[uint64]string // two generations of reasons, by the hashID of the transaction id
 }
 
-// failureGeneration exceeds the transactions of one client, because those of a router's connection belong to many.
+// failureGeneration is the size of one generation of Failures. It exceeds one client's limit on
+// transactions, because a router's connection carries those of many clients.
 const failureGeneration = 4 * queuelink.MaxTransactions
 
 var idSeed = maphash.MakeSeed()
 
-// hashID shortens a transaction id, which a peer chooses. Those of Artemis exceed the 32 bytes that AMQP allows.
+// hashID reduces a transaction id to a fixed size, because a peer chooses its length. The ids of
+// Artemis exceed the 32 bytes that AMQP allows.
 func hashID(id string) uint64 { return maphash.String(idSeed, id) }
 
 // Add records why a transaction must not commit.
@@ -209,7 +218,7 @@ func (f *Failures) Add(id, reason string) {
 	f.recent[hashID(id)] = reason
 }
 
-// IsEmpty reports whether there is no such transaction.
+// IsEmpty reports whether no failed transaction is recorded.
 func (f *Failures) IsEmpty() bool { return len(f.recent)+len(f.older) == 0 }
 
 // Reason returns why a transaction must not commit, or "".

@@ -33,11 +33,13 @@ type Host interface {
 	After(d time.Duration, f func()) (stop func())
 	// Dial attaches the link for c, or returns nil if there is no route.
 	Dial(to queuelink.Address, c *Control) Link
-	// HostsOf returns the online hosts of a queue.
+	// HostsOf returns the online brokers of a queue.
 	HostsOf(queue string) []queuelink.Host
-	// Delay reports whether work still waits in the router, and then calls resume later.
+	// Delay reports whether messages or acknowledgements of the transaction still wait in the
+	// router. If so, it calls resume later.
 	Delay(resume func()) bool
-	// InTransit follows Delay, and reports whether that work may still be on its way to a broker.
+	// InTransit reports whether the transaction's work may still be in flight to a broker. It is
+	// called after Delay.
 	InTransit() bool
 	// Waiting says that the discharge is held up for as long as still returns true.
 	Waiting(still func() bool)
@@ -59,8 +61,8 @@ type Path interface {
 
 // A Client has the transactions that the router has declared for one connection.
 type Client struct {
-	mu   sync.Locker // the connection's; guards open
-	key  string      // under which brokers know the connection
+	mu   sync.Locker // the connection's lock; guards open
+	key  string      // the key under which brokers know the connection
 	open map[string]*Transaction
 
 	// Owned by the core.
@@ -82,7 +84,8 @@ func (c *Client) Declare(router Host) *Transaction {
 	return t
 }
 
-// Find returns the Host of a transaction without a result, or nil.
+// Find returns the Host of the open transaction id, or nil. A transaction is open until its
+// discharge is done.
 func (c *Client) Find(id string) Host {
 	if t := c.open[id]; t != nil {
 		return t.router
@@ -90,10 +93,10 @@ func (c *Client) Find(id string) Host {
 	return nil
 }
 
-// Len returns the number of such transactions.
+// Len returns the number of open transactions.
 func (c *Client) Len() int { return len(c.open) }
 
-// All yields their Hosts.
+// All yields the Host of each open transaction.
 func (c *Client) All(yield func(Host) bool) {
 	for _, t := range c.open {
 		if !yield(t.router) {
@@ -129,7 +132,7 @@ func (c *Client) Check(require func(holds bool, rule string)) {
 	}
 }
 
-// A phase only advances.
+// A phase is how far a transaction has got towards its discharge. It never goes back.
 type phase uint8
 
 const (
@@ -139,7 +142,8 @@ const (
 	rollingBack
 )
 
-// A Transaction is a local transaction.
+// A Transaction is an AMQP local transaction on embedded queues, for which this router is the
+// coordinator.
 type Transaction struct {
 	id       string
 	accepted amqp.Raw
@@ -147,10 +151,10 @@ type Transaction struct {
 	router   Host
 
 	phase       phase
-	failure     *amqp.Error // why it can only roll back; once it is sealed, only the core sets that
-	interrupted bool        // its rollback is not the client's fault
-	split       bool        // it has failed because of work for a second broker
-	sharded     bool        // see NoteShards
+	failure     *amqp.Error // why the transaction can only roll back; after Seal, only the core sets it
+	interrupted bool        // a rollback is not the client's fault
+	split       bool        // the transaction has failed because of work for a second broker
+	sharded     bool        // the router has chosen the shard of an acknowledged message; see NoteShards
 
 	host     queuelink.Host // the broker that it is bound to; empty until it touches a node that is not temporary
 	branches []*branch
@@ -170,7 +174,8 @@ type branch struct {
 // ID returns the transaction's id on the wire.
 func (t *Transaction) ID() string { return t.id }
 
-// Accepted returns the state of its messages, which promises nothing until the commit.
+// Accepted returns the transactional state accepted for the transaction's messages. It promises
+// nothing until the commit.
 func (t *Transaction) Accepted() amqp.Raw { return t.accepted }
 
 // Broker returns the broker that the transaction is bound to, or "". t may be nil.
@@ -190,7 +195,7 @@ func (t *Transaction) MayCommit() bool { return t.failure == nil && !t.RollingBa
 // Sealed reports whether the transaction takes no new work.
 func (t *Transaction) Sealed() bool { return t.phase >= committing }
 
-// RollingBack reports whether its discharge is a rollback.
+// RollingBack reports whether the transaction was sealed for a rollback.
 func (t *Transaction) RollingBack() bool { return t.phase == rollingBack }
 
 // Interrupted reports whether a rollback is not the client's fault.
@@ -199,10 +204,11 @@ func (t *Transaction) Interrupted() bool { return t.interrupted || t.IsSplitBySh
 // NoteShards records that the router has chosen the broker of an acknowledged message.
 func (t *Transaction) NoteShards() { t.sharded = true }
 
-// IsSplitByShards reports whether such a transaction has failed because of work for a second broker.
+// IsSplitByShards reports whether the transaction has failed because of work for a second broker,
+// and the router had chosen one of its shards; see [Transaction.NoteShards].
 func (t *Transaction) IsSplitByShards() bool { return t.split && t.sharded }
 
-// Awaits reports whether some work waits for a path.
+// Awaits reports whether a message or acknowledgement of the transaction waits for a broker link.
 func (t *Transaction) Awaits() bool { return t.awaited > 0 }
 
 // HasBranches reports whether some work has gone to a broker.
@@ -216,7 +222,8 @@ func (t *Transaction) Paths() (all []Path) {
 	return all
 }
 
-// NoteCommit records the place of the commit among the connection's frames. Seal follows later.
+// NoteCommit records that the commit has been read, so later frames of the connection follow it.
+// Seal is called once the earlier messages are counted.
 func (t *Transaction) NoteCommit() { t.phase = max(t.phase, commitRead) }
 
 // OwnsAcknowledgements reports whether a new disposition for a delivery that is acknowledged in t must wait for the result. It could reach the
@@ -249,7 +256,8 @@ func (t *Transaction) fail(format string, args ...any) {
 	t.unblock()
 }
 
-// unblock resumes the messages that wait for the transaction's broker, because it has one now or can no longer commit.
+// unblock resumes the messages that wait for the transaction to be bound to a broker, after it has
+// been bound or can no longer commit.
 func (t *Transaction) unblock() {
 	if t.Awaits() {
 		t.router.Unblock()
@@ -259,7 +267,8 @@ func (t *Transaction) unblock() {
 // Excuse records that a rollback is not the client's fault, so that it uses up no delivery attempts.
 func (t *Transaction) Excuse() { t.interrupted = true }
 
-// Interrupt is Excuse and Fail, unless reason is "".
+// Interrupt fails the transaction through no fault of its client, as Excuse and Fail do. It does
+// nothing if reason is "".
 func (t *Transaction) Interrupt(reason string) {
 	if reason != "" {
 		t.Excuse()
@@ -267,7 +276,8 @@ func (t *Transaction) Interrupt(reason string) {
 	}
 }
 
-// Await counts a piece of work that has no path yet. A commit waits until AddAwaited, CancelAwaited or FailAwaited has followed.
+// Await counts a message or acknowledgement that has no broker link yet. A commit waits until
+// AddAwaited, CancelAwaited or FailAwaited has been called for it.
 func (t *Transaction) Await() { t.awaited++ }
 
 // AwaitAcknowledgement is Await for an acknowledgement of a message from a queue.
@@ -279,7 +289,8 @@ func (t *Transaction) AwaitAcknowledgement(queue string) {
 // AwaitsBroker reports whether an acknowledgement that waits for its path has yet to bind the transaction.
 func (t *Transaction) AwaitsBroker() bool { return t.acknowledgementWaited && t.host == "" }
 
-// AddAwaited is AddWork for a piece that has waited, also after Seal. It runs in the core, with the connection locked.
+// AddAwaited is AddWork for a message or acknowledgement that Await has counted. It may be called
+// after Seal. It runs in the core, with the connection locked.
 func (t *Transaction) AddAwaited(host queuelink.Host, via Path) Work {
 	t.awaited--
 	if !t.MayCommit() {
@@ -288,10 +299,11 @@ func (t *Transaction) AddAwaited(host queuelink.Host, via Path) Work {
 	return t.AddWork(host, via.Queue(), via)
 }
 
-// CancelAwaited takes a piece that its sender has aborted out of the transaction. It runs in the core.
+// CancelAwaited undoes Await for a message that its sender has aborted. It runs in the core.
 func (t *Transaction) CancelAwaited() { t.endWait("") }
 
-// FailAwaited fails the transaction, also after Seal, for a piece that has waited in vain. It runs in the core.
+// FailAwaited fails the transaction, even after Seal, because work that Await has counted cannot be
+// sent. It runs in the core.
 func (t *Transaction) FailAwaited(reason string) { t.endWait(reason) }
 
 func (t *Transaction) endWait(reason string) {
@@ -307,7 +319,7 @@ func (t *Transaction) endWait(reason string) {
 // Work says what the router must do with a piece of work. The zero value means that it must not be sent.
 type Work struct {
 	Send  bool
-	Reach bool // it is the first for its broker, so [Transaction.Reach] must follow
+	Reach bool // this is the first work for its broker, so the caller must call [Transaction.Reach]
 }
 
 // AddWork counts one transfer or acknowledgement for a broker. The first work on a node that is not temporary binds t to that broker, and such

@@ -2,7 +2,8 @@ package window
 
 import "sync/atomic"
 
-// A Pace counts a consumer's outcomes of this second and the last. Concurrent additions may be lost.
+// A Pace estimates a consumer's speed, by counting its outcomes in the current and the previous
+// second. Concurrent additions may be lost.
 type Pace struct{ packed atomic.Uint64 } // the second in 32 bits, and the two counts in 16 each
 
 const maxCount = 1<<16 - 1
@@ -19,7 +20,8 @@ func (p *Pace) counts(second uint32) (last, this uint64) {
 	return uint64(counts >> 16), uint64(counts & maxCount)
 }
 
-// Backlog discounts a consumer's unsettled messages by its pace (RT F24a). Those of a fast one are mostly in transit.
+// Backlog returns a consumer's unsettled messages, discounted by its speed, because a fast
+// consumer's unsettled messages are mostly in transit (RT F24a).
 func (p *Pace) Backlog(unsettled int64, second uint32) int64 {
 	const step = 250
 	last, this := p.counts(second)

@@ -25,10 +25,11 @@ const (
 // A Pool counts the bytes by which all windows of a router are enlarged.
 type Pool struct{ used atomic.Int64 }
 
-// Used returns those bytes.
+// Used returns the bytes that all windows have reserved.
 func (p *Pool) Used() int64 { return p.used.Load() }
 
-// A Window is the state of one sender. The zero value is not enlarged.
+// A Window enlarges one sender's credit so that a long round trip does not limit its rate. The zero
+// value is not enlarged.
 type Window struct {
 	extra    uint32 // messages beyond the base
 	each     int32  // the memory of one message when extra was set; the pool is charged their product
@@ -38,28 +39,30 @@ type Window struct {
 	// The counts of messages are serial numbers. One message at a time is timed.
 	arrived  uint32
 	timed    uint32
-	alone    bool  // nothing was in flight before it
-	timedAt  int64 // 0 = none is
+	alone    bool  // no earlier message was in flight when the timed message arrived
+	timedAt  int64 // when the timed message arrived; 0 = no message is being timed
 	shortest int64
 
-	// The rate is measured in rounds.
+	// The rate is measured in rounds of at least one round trip. roundDone is the count of
+	// completed messages at roundAt, the start of the current round.
 	roundDone uint32
 	roundAt   int64
 }
 
-// A Path describes what surrounds a sender.
+// A Path describes a sender's route and memory limits, for [Window.Resize].
 type Path struct {
-	Base     uint32 // its window unless that is enlarged
-	Onward   bool   // its messages go on to another router, or to a broker, whose disk may be slow
-	Upstream int64  // the round trip between it and this router; 0 = unknown
+	Base     uint32 // the sender's credit window when it is not enlarged
+	Onward   bool   // the messages continue to another router, or to a broker, whose disk may be slow
+	Upstream int64  // the round trip between the sender and this router; 0 = unknown
 	Pool     *Pool
-	Budget   int64 // for the whole pool, in bytes
+	Budget   int64 // the limit for the whole pool, in bytes
 }
 
 // Extra returns by how many messages the window is enlarged.
 func (w *Window) Extra() uint32 { return uint32(w.atPresentSize(int64(w.extra))) }
 
-// atPresentSize converts a number of the last round's messages, so that larger ones do not take more bytes.
+// atPresentSize scales a count of messages down if the mean message size has grown since the last
+// round, so that the total bytes stay the same.
 func (w *Window) atPresentSize(count int64) int64 {
 	if each := w.presentSize(); count > 0 && each > int64(w.each) {
 		return count * int64(w.each) / each
@@ -83,7 +86,8 @@ func (w *Window) Patience() time.Duration { return 3*time.Second + 4*time.Durati
 // IsFar reports whether the path is long enough for the window to grow.
 func (w *Window) IsFar() bool { return w.far }
 
-// Arrived records count new messages with a total size. With them, held messages have not returned their credit.
+// Arrived records count new messages with a total size of bytes. held is the number of messages,
+// including the new ones, whose credit has not been returned.
 func (w *Window) Arrived(count, bytes, held int, now int64) {
 	if w.timedAt == 0 {
 		w.timed, w.timedAt, w.alone = w.arrived+1, now, held <= count
@@ -92,12 +96,14 @@ func (w *Window) Arrived(count, bytes, held int, now int64) {
 	w.meanSize += (float32(bytes) - float32(count)*w.meanSize) / float32(max(held, count))
 }
 
-// IsDue reports whether to call Resize, now that pending messages lack an outcome.
+// IsDue reports whether the timed message has got its outcome, so that Resize must be called.
+// pending is the number of messages without an outcome.
 func (w *Window) IsDue(pending int) bool {
 	return w.timedAt != 0 && int32(w.arrived-uint32(pending)-w.timed) >= 0
 }
 
-// Resize completes a measurement.
+// Resize records how long the timed message took. Once a round trip has passed since the last
+// adjustment, it adapts the window to the sender's rate.
 func (w *Window) Resize(p Path, pending int, now int64) {
 	took, done := max(now-w.timedAt, 1), w.arrived-uint32(pending)
 	w.timedAt = 0
