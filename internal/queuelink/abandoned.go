@@ -54,7 +54,8 @@ func (r *Abandoned) mergeOldest(n int) {
 	r.runs = slices.Replace(r.runs, 0, n, merged)
 }
 
-// Hit reports whether a disposition of the ids first to last, of which found were unsettled, gives an abandoned delivery a new state.
+// Hit reports whether a disposition gives an abandoned delivery a new state. The disposition covers
+// the ids first to last, and found is how many of them were still unsettled.
 func (r *Abandoned) Hit(first, last amqp.Serial, found int, state amqp.Raw) bool {
 	if uint64(found) > uint64(last-first) {
 		return false

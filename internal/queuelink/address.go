@@ -9,7 +9,7 @@ import (
 // that do not know this protocol can match it as a link route prefix.
 type Host string
 
-// NewHost returns the host of a router's broker.
+// NewHost returns the Host that identifies a router's embedded broker.
 func NewHost(router, broker string) Host { return Host(escape(router) + ":" + escape(broker)) }
 
 func escape(s string) string { return strings.ReplaceAll(url.QueryEscape(s), ".", "%2E") }
@@ -17,7 +17,7 @@ func escape(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "."
 // Names returns the router id and the broker name.
 func (h Host) Names() (router, broker string) {
 	router, broker, _ = strings.Cut(string(h), ":")
-	broker, _, _ = strings.Cut(broker, ":") // see ExternalHost
+	broker, _, _ = strings.Cut(broker, ":") // drop the further parts of a result of ExternalHost
 	router, _ = url.QueryUnescape(router)
 	broker, _ = url.QueryUnescape(broker)
 	return router, broker

@@ -6,16 +6,18 @@ import "qdrouter/amqp"
 // on desired capabilities, so a broker sees it only if the whole path supports it.
 const Resume amqp.Symbol = "qd.resume"
 
-// ResumeCapabilities is the desired-capabilities field of such a link.
+// ResumeCapabilities is the encoded desired-capabilities field of a broker link that desires
+// [Resume].
 var ResumeCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{Resume}))
 
 // The conditions with which a router detaches a broker link whose client may still be attached (QUEUE 9.2).
 const (
 	PathLost   amqp.Symbol = "qd:path-lost"   // the next router may wait for the link's successor
-	ClientLost amqp.Symbol = "qd:client-lost" // a router has waited already
+	ClientLost amqp.Symbol = "qd:client-lost" // a router has already waited in vain for the link's successor
 )
 
-// IsLoss reports whether a detach has one of those conditions. err may be nil.
+// IsLoss reports whether the error of a detach has the condition [PathLost] or [ClientLost]. err
+// may be nil.
 func IsLoss(err *amqp.Error) bool {
 	return err != nil && (err.Condition == PathLost || err.Condition == ClientLost)
 }
@@ -32,16 +34,18 @@ type LinkID struct {
 // A Binding is the link property by which a broker link names the client link that it serves.
 type Binding struct {
 	LinkID
-	Generation uint64 // counts the losses; a link replaces those of lower generations
+	Generation uint64 // counts the lost broker links; a link replaces those of lower generations
 	Router     string // the id of the client's router
-	Process    uint64 // differs for each start of that router
+	Process    uint64 // differs for each start of the client's router
 	Abandoned  uint64 // how many attaches for durable subscriptions that process had abandoned without an answer
 	Claims     bool   // the consumer gets no messages until its claims have arrived
 	Leaving    bool   // the client has detached; the link only brings its last outcomes or messages, or ends its node
-	Moved      bool   // the temporary node that the link creates has been at another host
+	Moved      bool   // the temporary node that the link creates has been at another broker
 	Lapsed     bool   // the previous link could not be resumed, so a broker of an earlier release may have served the client
 
-	// Follows has up to MaxFollowed bindings of consumers that have left. This one gets no messages while the broker still has their links.
+	// Follows lists the binding ids of up to MaxFollowed consumers that have detached. The new link
+	// gets no messages while the broker still has their links, so that it cannot overtake the
+	// messages that they return.
 	Follows []string
 }
 
@@ -67,7 +71,8 @@ func WithoutBinding(properties amqp.Raw) amqp.Raw {
 	return withoutProperty(properties, propertyBinding)
 }
 
-// WithoutFollows returns link properties whose binding, if they have one, follows no other.
+// WithoutFollows returns the link properties with [Binding.Follows] cleared, if they contain a
+// binding.
 func WithoutFollows(properties amqp.Raw) amqp.Raw {
 	b, ok := ParseBinding(properties)
 	if !ok {
@@ -98,7 +103,9 @@ func ParseBinding(properties amqp.Raw) (b Binding, ok bool) {
 	return b, true
 }
 
-// A Store is the link property with which a broker agrees to resume a link. It says which brokers can answer for that link later.
+// A Store is the link property with which a broker agrees that a link can be resumed. It identifies
+// the broker's data, so that after a loss the router knows which brokers can answer an inquiry or
+// claims about the link.
 type Store struct {
 	ID       string   // the same for all members of a cluster, and after a restart
 	Lineages []string // names that the queue shares with its replicas at other sites
@@ -160,7 +167,8 @@ func IsLeaving(a *amqp.Attach, address string) bool {
 	return named.Leaving
 }
 
-// NeedsBinding reports whether a broker link would, without that property, consume or create a node for a client that has left.
+// NeedsBinding reports whether a broker link must not be attached without its [Binding] property,
+// because it would then consume messages or create a node for a client that has left.
 func NeedsBinding(a *amqp.Attach) bool {
 	named, _ := ParseBinding(a.Properties)
 	return named.Leaving && (a.Role == amqp.RoleReceiver || ParseTopicClient(a.Properties).Action == Create)

@@ -11,7 +11,7 @@ const propertyPlaces amqp.Symbol = "qd.browsed"
 
 // A Place is a browser's latest message among those of one shard and priority. It is encoded as a [Mark].
 type Place struct {
-	Shard    uint64 // see ShardID
+	Shard    uint64 // the result of ShardID
 	Priority uint8
 	Seq      uint64
 	Arrived  int64
@@ -35,13 +35,14 @@ func placeOf(m Mark) Place { return Place{m.Group, m.Suspect(), m.Seq, m.Arrived
 // AppendTag appends the delivery tag of a browsed message.
 func (p Place) AppendTag(b []byte) []byte { return p.mark().AppendTag(b, 0) }
 
-// Places are those of one browser.
+// Places records how far one browser has got in each shard and priority, so that a new broker link
+// can continue there.
 type Places []Place
 
 // maxPlaces keeps an attach within a frame.
 const maxPlaces = 320
 
-// Note records the delivery with a tag.
+// Note advances the browser's place to the message with the given delivery tag.
 func (all *Places) Note(tag []byte) {
 	mark, _ := ParseTag(tag)
 	if mark.Seq == 0 {

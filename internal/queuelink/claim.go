@@ -12,15 +12,15 @@ import (
 // A Mark identifies a message in its queue. The sequence number alone does not, because a restart or a restore may reuse it.
 type Mark struct {
 	Seq   uint64
-	Stamp uint64 // has Arrived, Suspect and the flags below
-	Group uint64 // the hash of its group; 0 = none
+	Stamp uint64 // packs the results of Arrived and Suspect, and the flags below
+	Group uint64 // the hash of the message's group; 0 = none
 }
 
 // The flags in [Mark.Stamp].
 const (
 	Claimed  uint64 = 1 << 63 // the delivery answers a claim
 	Consumed uint64 = 1 << 62 // the client has accepted or rejected the claimed message
-	Enlisted uint64 = 1 << 61 // it has given it an outcome in a transaction
+	Enlisted uint64 = 1 << 61 // the client has given the claimed message an outcome in a transaction
 )
 
 // StateSuspect is the outcome of a delivery that a client held when its router closed its connection. The broker marks the message as

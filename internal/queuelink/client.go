@@ -5,9 +5,9 @@ import "qdrouter/amqp"
 // A Client identifies the client of a broker link to an operator. Nothing is decided by it.
 type Client struct {
 	Router          string
-	Connection      uint64 // its identity in the management of Router
+	Connection      uint64 // the management identity of the client's connection at Router
 	Container, Link string
-	Host            string // its network address
+	Host            string // the client's network address
 }
 
 const propertyClient amqp.Symbol = "qd.client"

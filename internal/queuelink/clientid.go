@@ -15,18 +15,19 @@ var (
 	ErrIDInUse = &amqp.Error{Condition: "qd:client-id-in-use", Description: "another connection has the client id"}
 	// ErrIDContested asks the client's router to claim the id again once it has heard from the client.
 	ErrIDContested = &amqp.Error{Condition: "qd:client-id-contested", Description: "another connection asks for the client id"}
-	// ErrIDWanted is ErrIDContested for a client of another user, which only gets the id of a connection that has ended.
+	// ErrIDWanted replaces ErrIDContested when the challenger is another user, who gets the id only
+	// if the holder's connection has ended.
 	ErrIDWanted = &amqp.Error{Condition: "qd:client-id-wanted", Description: "another user asks for the client id"}
 )
 
 // An IDClaim is the request of one connection to be the only one with its client id.
 type IDClaim struct {
 	Tenant, ID string
-	User       string // authenticated; all other clients have one name
+	User       string // the authenticated user; all unauthenticated clients share one name
 	Token      string // identifies the connection in the network
 	Since      int64  // when the connection was opened, in Unix milliseconds
 
-	CloseExisting bool // a later connection of the same user replaces it
+	CloseExisting bool // a later connection of the same user replaces this connection
 	Opening       bool // the client waits for the router's open
 	Heard         bool // the claim answers ErrIDContested: the client is alive
 }
@@ -39,7 +40,8 @@ func (c *IDClaim) Outranks(holder *IDClaim) bool {
 	return !c.CloseExisting || c.User != holder.User
 }
 
-// Properties returns the properties of a link that takes the claim to the router of a host.
+// Properties returns the properties of a link that carries the claim to the registrar, which is the
+// router of the broker to.
 func (c *IDClaim) Properties(to Host) amqp.Raw {
 	fields := amqp.List{string(to), c.Tenant, c.ID, c.User, c.Token, c.Since, c.CloseExisting, c.Opening, c.Heard}
 	return amqp.AppendValue(nil, amqp.Map{{Key: ClientIDs, Value: fields}})

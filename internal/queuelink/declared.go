@@ -28,7 +28,8 @@ func WantsDeclared(address string, s *amqp.Source) bool {
 	return ok && s != nil && s.Capabilities.HasSymbol("queue")
 }
 
-// NotDeclared returns the refusal of a receiver at such an address if no broker has that subscription.
+// NotDeclared returns the refusal of a receiver at an address TOPIC::NAME for which no broker has a
+// declared subscription.
 func NotDeclared(address string) *amqp.Error {
 	topic, name, _ := SplitDeclared(address)
 	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
@@ -41,7 +42,9 @@ func CheckSelector(text string) error {
 	return err
 }
 
-// LacksDeclared reports whether sources that match a name still refuse it if it is a declared subscription (QUEUE 7.13).
+// LacksDeclared reports whether name has the form TOPIC::NAME and the user's sources do not allow
+// it as a declared subscription. An ordinary wildcard that matches the name is not enough
+// (QUEUE 7.13).
 func LacksDeclared(sources *address.List, name, user string) bool {
 	_, _, ok := SplitDeclared(name)
 	return ok && !sources.HasSubscription(name, user)

@@ -10,8 +10,9 @@ import (
 
 // This file has the protocol of private links to the queues of external brokers (QUEUE 12).
 
-// PrivateLinks is offered in the open of a router that passes them. An interior router also offers it on the tracking link of an edge router
-// whose autolinks may have them.
+// PrivateLinks is the capability that a router offers in its open if it relays private links. An
+// interior router also offers it on the tracking link of an edge router whose autolinks may have
+// private links.
 const PrivateLinks amqp.Symbol = "qd.private-links"
 
 // ExternalHost returns the host for one autolink on one connection, as ROUTER:CONNECTION:DIRECTION:NODE:NUMBER. node names the
@@ -54,17 +55,20 @@ func (h Host) ExternalNode() (forSenders bool, node string) {
 
 // The capabilities in the answer to an attach.
 const (
-	// RejectInDoubt is from the broker's router: a message without an outcome must not be sent again.
+	// RejectInDoubt is offered by the external broker's router: a message without an outcome must
+	// not be sent again.
 	RejectInDoubt amqp.Symbol = "qd.reject-in-doubt"
-	// QueueNode is from this product's broker, if a receiver desires it: the source is a queue.
+	// QueueNode is offered by this product's broker, if a receiver desires it: the source is a
+	// queue.
 	QueueNode amqp.Symbol = "qd.queue"
-	// ExclusiveNode accompanies it if the queue has a single active consumer.
+	// ExclusiveNode accompanies QueueNode if the queue has a single active consumer.
 	ExclusiveNode amqp.Symbol = "qd.single-active-consumer"
 	// LastingNode accompanies QueueNode if the queue has no lifetime policy, and so needs no link to keep it.
 	LastingNode amqp.Symbol = "qd.lasting"
 )
 
-// NodeCapabilities returns those for a queue.
+// NodeCapabilities returns the encoded capabilities that a broker offers for a queue: QueueNode,
+// and optionally ExclusiveNode and LastingNode.
 func NodeCapabilities(exclusive, lasting bool) amqp.Raw {
 	list := []amqp.Symbol{QueueNode}
 	if exclusive {
@@ -82,15 +86,18 @@ func (h Host) IsOn(connection Host) bool {
 	return ok && strings.HasPrefix(rest, ":")
 }
 
-// propertyConnection, in the answer of an external coordinator between routers, names the connection to its broker.
+// propertyConnection is a link property that routers add to an external coordinator's attach
+// response. It names the connection to the coordinator's broker.
 const propertyConnection amqp.Symbol = "qd.connection"
 
-// WithConnection adds that property.
+// WithConnection returns link properties that name the connection to an external coordinator's
+// broker.
 func WithConnection(properties amqp.Raw, connection Host) amqp.Raw {
 	return withProperty(properties, propertyConnection, amqp.List{string(connection)})
 }
 
-// CutConnection returns its value, or "", and the other properties.
+// CutConnection returns the connection that [WithConnection] has added, or "", and the other
+// properties.
 func CutConnection(properties amqp.Raw) (Host, amqp.Raw) {
 	fields, rest := cutProperty(properties, propertyConnection)
 	return Host(field[string](fields, 0)), rest

@@ -10,7 +10,9 @@ import (
 // hard limit. From the client's router, it means that every other online shard is.
 const propertyFull amqp.Symbol = "qd.full"
 
-// propertyStopping is a flow property of a sender's broker link. The client's router stops, and has the only copy of messages (CFG A28c).
+// propertyStopping is a flow property of a sender's broker link. It means that the client's router
+// is stopping and has the only copy of some messages, so the broker should accept them beyond the
+// queue's limits (CFG A28c).
 const propertyStopping amqp.Symbol = "qd.stopping"
 
 // ReleasedAtLimit is the outcome of limitPolicy release on a link that can be resumed. Its one field tells it from the release of a router
@@ -19,7 +21,7 @@ var ReleasedAtLimit = amqp.Raw{0, 0x53, amqp.CodeReleased, 0xc0, 2, 1, 0x41}
 
 // More flow properties of a sender's broker link.
 const (
-	propertyWindow amqp.Symbol = "qd.window" // the credit that its path needs (QUEUE 3.18)
+	propertyWindow amqp.Symbol = "qd.window" // the credit that the sender needs to fill its path (QUEUE 3.18)
 	propertyLeft   amqp.Symbol = "qd.left"   // the sender has closed, and may continue on another connection (RT F90)
 )
 

@@ -13,8 +13,10 @@ import (
 
 const propertyForward amqp.Symbol = "qd.forward"
 
-// WithForward returns the properties of such a link, or of the answer with which a broker agrees to it. origin is the [HopOf] the
-// address to which its messages were sent. In the answer to a consumer, the property says that its queue forwards.
+// WithForward adds the property that marks the link of a queue with forwardTo. The target's broker
+// repeats it in its attach response to agree. origin is the [HopOf] the address to which the source
+// queue's messages were sent. In the response to a consumer, the property means that the consumer's
+// queue forwards its messages.
 func WithForward(properties amqp.Raw, origin uint64) amqp.Raw {
 	return withProperty(properties, propertyForward, origin)
 }
@@ -31,7 +33,8 @@ func ErrForwards(queue string) *amqp.Error {
 		"%q forwards its messages, and takes no consumers: receive from the address in its forwardTo", queue)}
 }
 
-// HopOf returns what stands for an address in the path of a forwarded message.
+// HopOf returns the hash that represents an address in the path of a forwarded message, which is
+// used to detect loops.
 func HopOf(address string) uint64 {
 	sum := sha256.Sum256([]byte(address))
 	return binary.BigEndian.Uint64(sum[:])
@@ -60,14 +63,15 @@ func RefusesForNow(err *amqp.Error) bool {
 	}, err.Condition)
 }
 
-// A Destination is a broker's question where to forward to, with its router's answer.
+// A Destination is a lookup of a forwardTo target. The broker sets Name and Last, and its router
+// fills in the other fields.
 type Destination struct {
 	Name string
-	Last Host // where the latest messages went; may be ""
+	Last Host // the broker to which the last link led; may be ""
 
 	Hosts    []Host // the embedded brokers that take messages for the name now
 	External bool   // the name leads to an external broker instead
-	Witness  Host   // who can say which of those messages have arrived; "" = nobody yet
-	Why      string // is either of them missing
+	Witness  Host   // the broker that can say which messages have arrived at Last; "" = none yet
+	Why      string // the reason to report if there is no destination or no witness
 	Unknown  bool   // no embedded broker has the name
 }

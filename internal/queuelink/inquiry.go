@@ -38,13 +38,15 @@ type Numbers struct {
 	known  uint64 // the set says nothing about this number and lower ones
 	ranges []numberRange
 
-	// Window is how many of the latest numbers are kept even beyond maxRanges.
+	// Window is how many of the latest numbers the set retains even if that needs more than
+	// maxRanges ranges.
 	Window uint32
 }
 
 type numberRange struct{ first, last uint64 }
 
-// maxRanges exceeds the gaps that the messages of a link's default window can have between them.
+// maxRanges bounds the ranges of a Numbers. It exceeds the number of gaps that the messages in a
+// link's default window can have.
 const maxRanges = 256
 
 // Size returns the bytes of memory that the ranges use.
@@ -148,7 +150,8 @@ func ParseNumbers(b []byte) (s Numbers) {
 	return s
 }
 
-// An Inquiry is the link property that asks a broker for the numbers of a lost link. The link that has it carries no messages.
+// An Inquiry is the link property that asks a broker which messages of a lost link it has enqueued.
+// The broker answers in its attach, and the inquiry's link carries no messages.
 type Inquiry struct {
 	LinkID
 	Store string // the [Store.ID] that the lost link was given

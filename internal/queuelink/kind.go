@@ -5,12 +5,14 @@ import "qdrouter/amqp"
 // propertyTopic is the link property by which a broker link states whether its router takes the name for a topic (QUEUE 3.1).
 const propertyTopic amqp.Symbol = "qd.is-topic"
 
-// WithExpectedKind returns the properties of a broker link with that statement added.
+// WithExpectedKind returns the properties of a broker link, extended by whether its router expects
+// a topic or a queue.
 func WithExpectedKind(properties amqp.Raw, topic bool) amqp.Raw {
 	return withProperty(properties, propertyTopic, topic)
 }
 
-// ParseExpectedKind reads the statement. stated is false if the link makes none.
+// ParseExpectedKind reads the result of [WithExpectedKind]. stated is false if the property is
+// missing.
 func ParseExpectedKind(properties amqp.Raw) (topic, stated bool) {
 	topic, stated = property(properties, propertyTopic).(bool)
 	return topic, stated

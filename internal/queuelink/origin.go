@@ -28,10 +28,10 @@ func ParseBridgeLinkName(name string) (bridge, id string) {
 // unknown peer.
 type Origin struct {
 	Router     string // where the peer is connected; with Relayed, the router that passed the link on
-	Relayed    bool   // that router did not identify the peer
+	Relayed    bool   // Router did not identify the peer
 	Connection uint64
 	Broker     string // the peer is this embedded broker of Router
-	User, Host string // of any other peer
+	User, Host string // the user and network address of a peer that is not an embedded broker
 }
 
 // String names the peer in logs and errors.

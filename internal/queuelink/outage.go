@@ -13,7 +13,8 @@ var (
 	ErrRole     = &amqp.Error{Condition: "qd:connection-role", Description: "Link attach forbidden on inter-router connection"}
 )
 
-// IsOutage reports whether a broker link has ended with an error that may pass. err may be nil.
+// IsOutage reports whether a broker link has ended with a temporary error, so that a retry may
+// succeed. err may be nil.
 func IsOutage(err *amqp.Error) bool {
 	return err != nil && slices.Contains([]amqp.Symbol{
 		Unavailable, ErrLinkLost.Condition, ErrNoRoute.Condition, ErrRole.Condition,

@@ -18,8 +18,8 @@ func withoutProperty(properties amqp.Raw, key amqp.Symbol) amqp.Raw {
 	return amqp.AppendValue(nil, others)
 }
 
-// otherProperties returns the entries that property would not take for key. They stay encoded, so that a broker reads the same as the
-// policy has.
+// otherProperties returns all entries except those whose string or symbol key is key. The entries
+// are not decoded and encoded again, so that a broker reads exactly what policy has checked.
 func otherProperties(properties amqp.Raw, key amqp.Symbol) (others amqp.Map) {
 	it, err := amqp.IterMap(properties)
 	if err != nil {

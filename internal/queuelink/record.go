@@ -5,7 +5,7 @@ import "strings"
 // A Kind says what a directory record states.
 type Kind byte
 
-// The kinds of records.
+// The kinds of records. "The host" is the broker in [Record.Host].
 const (
 	Online   Kind = 'h' // the host accepts links; the record has no name
 	Live     Kind = 'q' // the host has the queue
@@ -19,41 +19,44 @@ const (
 	TopicTemplate Kind = 'p' // the host's template with this prefix creates topics
 	Temporaries   Kind = 'm' // the host is online and creates temporary queues and topics; the record has no name
 
-	// Routers that exchange no lists of names ignore these.
-	Serves   Kind = 'v' // the host belongs to the list of names that the record's name states
+	// Routers that exchange no lists of names ignore the following kinds.
+	Serves   Kind = 'v' // the host serves the list of names that the record's name identifies
 	Capable  Kind = 'r' // the interior router exchanges lists; the host has no broker, and the record no name
 	Starting Kind = 'a' // the host has started, and waits for the sites with its replicas; the record has no name
 
 	// NeedsWaypoint means that a router uses the queue's waypoint, or without a name that of every queue. The record has no host.
 	NeedsWaypoint Kind = 'n'
 
-	TopicClaim    Kind = 'u' // the host's topic of this name claims the publishes
-	TemplateClaim Kind = 'w' // the host's template with this prefix claims those of its topics
+	TopicClaim    Kind = 'u' // the host claims the messages published to its topic of this name
+	TemplateClaim Kind = 'w' // the host claims the messages published to the topics of its template with this prefix
 
-	// These are about the queues of external brokers (QUEUE 12.2). Only ExternalShard has a host.
+	// The following kinds describe the queues of external brokers (QUEUE 12.2). Only ExternalShard
+	// has a host.
 	ExternalOut   Kind = 'b' // an autolink gives the name's senders private links, whenever its broker is connected
-	ExternalIn    Kind = 'c' // likewise for its receivers
-	ExternalShard Kind = 'f' // the host takes those links now
+	ExternalIn    Kind = 'c' // as ExternalOut, for the name's receivers
+	ExternalShard Kind = 'f' // the host accepts private links for the name now
 	SharedOut     Kind = 'j' // the senders have another destination too, and so must use the waypoint
 	SharedIn      Kind = 'e' // the receivers have another source too
 	OlderRouter   Kind = 'k' // an interior router passes no private links; the record has no name
 	BrokerPath    Kind = 'g' // a router may pass sends to an external broker (SEC 12.7); the record has no name
 )
 
-// OfExternal reports whether such a record is about the queues of external brokers.
+// OfExternal reports whether a record of kind k is about the queues of external brokers.
 func (k Kind) OfExternal() bool {
 	return k == ExternalOut || k == ExternalIn || k == ExternalShard || k == SharedOut || k == SharedIn || k == OlderRouter || k == BrokerPath
 }
 
-// OfTemplate reports whether the name in such a record is a prefix.
+// OfTemplate reports whether the name in a record of kind k is a template's prefix.
 func (k Kind) OfTemplate() bool { return k == Template || k == TopicTemplate || k == TemplateClaim }
 
-// Qualifies reports whether such a record adds to another one, and must be sent before that.
+// Qualifies reports whether a record of kind k changes the meaning of another record, and so must
+// be sent first.
 func (k Kind) Qualifies() bool {
 	return k == Topic || k == TopicTemplate || k == TopicClaim || k == TemplateClaim || k == Serves || k == SharedOut || k == SharedIn
 }
 
-// OfHost reports whether such a record has no name, and holds only while its host is online.
+// OfHost reports whether a record of kind k has no name, and is valid only while its [Record.Host]
+// is online.
 func (k Kind) OfHost() bool { return k == Online || k == Temporaries || k == Capable }
 
 // A Record is one statement in the queue directory.

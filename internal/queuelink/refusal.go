@@ -28,7 +28,7 @@ type AnonymousMessage struct {
 	Tag        []byte
 	Settled    bool
 	Transacted bool // the commit reports the refusal
-	Reply      bool // it is for a dynamic node, whose owner may leave at any time
+	Reply      bool // the message is for a dynamic node, whose owner may leave at any time
 }
 
 // RoutingError returns the error that the sender of m gets for a refusal, and whether it must come in a detach instead of a rejection (AMQP

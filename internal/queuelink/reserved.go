@@ -9,10 +9,11 @@ import (
 // The names of a broker's internal records start with one of these.
 const (
 	InternalPrefix = "$qd."
-	counterPrefix  = "\x00" // see package replica
+	counterPrefix  = "\x00" // for the counters of replication bridges; see package replica
 )
 
-// ReservedPrefix returns the prefix that keeps a new queue or topic from having a name, or "" if there is none.
+// ReservedPrefix returns the reserved prefix that name starts with, or "". A new queue or topic
+// cannot have such a name.
 func ReservedPrefix(name string) string {
 	for _, prefix := range []string{InternalPrefix, counterPrefix} {
 		if strings.HasPrefix(address.Plain(name), prefix) {

@@ -12,8 +12,8 @@ import (
 
 // The capabilities of the AMQP JMS mapping.
 const (
-	SharedSubscriptions amqp.Symbol = "SHARED-SUBS"      // of a connection or link
-	DelayedDelivery     amqp.Symbol = "DELAYED_DELIVERY" // of a connection or link
+	SharedSubscriptions amqp.Symbol = "SHARED-SUBS"      // offered on a connection or a link
+	DelayedDelivery     amqp.Symbol = "DELAYED_DELIVERY" // offered on a connection or a link
 
 	// Inspect is a capability of a source with the action [Find]. The broker then answers without checking a replacement.
 	Inspect amqp.Symbol = "qd.inspect"
@@ -27,7 +27,7 @@ const (
 type TopicClient struct {
 	Tenant    string
 	Container string
-	Name      string // of the subscription; see [SubscriptionName]
+	Name      string // the subscription's name; see [SubscriptionName]
 	Action    Action
 	Attempt   string // identifies a durable subscriber's attach until it is answered; see [Withdraw]
 }
@@ -160,7 +160,7 @@ func SuggestsTopic(s *amqp.Source) bool {
 	return IsDurable(s) || IsShared(s) || NamesTopic(s)
 }
 
-// NotATopic returns the refusal of such a source at a queue.
+// NotATopic returns the error for a source that [NeedsTopic], but whose address is a queue.
 func NotATopic(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(
 		"%q is a queue, and a durable or shared subscription needs a topic: consume from it as a queue, or use a topic's name", name)}
@@ -261,10 +261,10 @@ type Subscription struct {
 	Client          TopicClient // without an action
 	Topic, Selector string
 	NoLocal, Shared bool
-	User            string // whose quotas it counts against
+	User            string // the user whose quotas the subscription counts against
 	Grant           Grant
-	Declared        bool // Client.Name is its address, and only Topic is set besides
-	Replica         bool // it is live at another site, and only Client is set besides
+	Declared        bool // an operator declared the subscription; only Topic and Client.Name, its address, are set
+	Replica         bool // the subscription is live at another site; only Client is set
 }
 
 // Source returns the subscription's source, without an address.

@@ -128,7 +128,8 @@ func (t *Templates[T]) Match(name string) (value T, ok bool) {
 	return t.values[best], true
 }
 
-// matchWords prefers for a wildcard the prefixes that match all its topics: "a" wins "a.#.b" from "a.*.b".
+// matchWords returns the best prefixes that match whole words of name. For a wildcard, it prefers a
+// prefix that matches all the wildcard's topics: "a.#.b" belongs to "a", and not to "a.*.b".
 func (t *Templates[T]) matchWords(name string) (alike []string, ok bool) {
 	if strings.Contains(name, "#") && address.CheckSize(name) == nil {
 		if alike, ok = t.words.MatchPattern(address.Pattern(name)); ok {

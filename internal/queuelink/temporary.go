@@ -14,8 +14,9 @@ const (
 	TemporaryTopic amqp.Symbol = "temporary-topic"
 )
 
-// TemporaryName returns the address of a temporary queue or topic. It names the host, so every router can use it at once. Like any
-// dynamic target, it has one word after the prefix. unique must not contain '~'.
+// TemporaryName returns the address of a temporary queue or topic. It contains the node's broker,
+// so every router can use it at once. Like any dynamic target, it has one word after the prefix.
+// unique must not contain '~'.
 func TemporaryName(unique string, topic bool, host Host) string {
 	kind := "~q~"
 	if topic {

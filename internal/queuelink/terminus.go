@@ -62,8 +62,8 @@ func TargetInForce(asked *amqp.Target) *amqp.Target {
 	return t
 }
 
-// NodeProperties returns the dynamic-node-properties that answer a request for some. They state the node's lifetime policy, given by its
-// descriptor, which is the only property that a node has.
+// NodeProperties returns the dynamic-node-properties for an attach response, or nil if asked is
+// null. They contain only the node's lifetime policy, whose descriptor is lifetime.
 func NodeProperties(asked amqp.Raw, lifetime uint64) amqp.Raw {
 	if asked.IsNull() {
 		return nil

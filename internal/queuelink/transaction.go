@@ -194,7 +194,8 @@ type Command struct {
 	Early bool
 }
 
-// TooEarly is the condition of that answer.
+// TooEarly is the condition with which a broker rejects a command with [Command.Early] whose work
+// has not arrived in time.
 const TooEarly amqp.Symbol = "qd:commit-too-early"
 
 // Message encodes the command.

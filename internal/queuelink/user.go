@@ -15,8 +15,9 @@ const maxUser = 128
 
 const anonymousUsers = "anonymous clients at "
 
-// User returns the name under which brokers keep a client's quotas (QUEUE 3.7). Unauthenticated clients have no name, so
-// those of one host count as one user. scope is the client's tenant or vhost, if any.
+// User returns the name under which brokers keep a client's quotas (QUEUE 3.7). Unauthenticated
+// clients have no name, so all that connect from one network host count as one user. scope is the
+// client's tenant or vhost, if any.
 func User(name, scope, host string) string {
 	user := fmt.Sprintf("user %q", name)
 	if name == "" || name == "anonymous" {
@@ -102,8 +103,10 @@ func ParseUser(properties amqp.Raw) string {
 // could carry it (RT E36).
 const propertyTenant amqp.Symbol = "qd.tenant"
 
-// Sponsored returns the properties of a restricted edge router's broker link with a user that no other peer has. sponsor names that
-// router's own user. The stated tenant stays only if the link's queue is in its space or, for one that is in none, if allowed says so.
+// Sponsored rewrites the user in the properties of a restricted edge router's broker link, so that
+// it cannot equal any other peer's user. sponsor identifies the edge router's own user. The stated
+// tenant is retained only if queue is in that tenant's address space or, for a link without a
+// queue, if allowed returns true for the tenant.
 func Sponsored(properties amqp.Raw, queue, sponsor string, allowed func(tenant string) bool) amqp.Raw {
 	stated, suffix := cmp.Or(ParseUser(properties), "clients"), sponsorMark+sponsor
 	if quoted := TenantOf(stated); quoted != "" {
@@ -117,7 +120,9 @@ func Sponsored(properties amqp.Raw, queue, sponsor string, allowed func(tenant s
 
 const sponsorMark = " behind "
 
-// Vouched returns the part of a user that no restricted edge router has chosen. A mark inside a name has a quote or a hash after it.
+// Vouched returns the part of a user name that a restricted edge router cannot choose: the suffix
+// that [Sponsored] has added or, if there is none, the whole name. A sponsorMark within a client's
+// own name is not mistaken for that suffix, because a quote or a hash follows it.
 func Vouched(user string) string {
 	name := strings.TrimSuffix(user, " of "+TenantOf(user))
 	i := strings.LastIndex(name, sponsorMark)

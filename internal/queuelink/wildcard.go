@@ -52,13 +52,14 @@ func (words Words) Matches(name Words) bool {
 	return !slices.ContainsFunc(words[w:], func(word string) bool { return word != "#" })
 }
 
-// LosesTo reports whether the template with the prefix other may get a name that a wildcard of the template own matches. other must be one
-// that its [WildcardScope] yields to.
+// LosesTo reports whether a name that the wildcard matches may belong to the template with the
+// prefix other, instead of the wildcard's template, whose prefix is own. [WildcardScope.YieldsTo]
+// must be true for other.
 func (words Words) LosesTo(own, other Words) bool {
 	if !words.overlaps(other) {
 		return false
 	}
-	exceeds := slices.Contains(words[:min(len(words), len(own))], "#") // it may match names that own does not
+	exceeds := slices.Contains(words[:min(len(words), len(own))], "#") // the wildcard may match names that own does not
 	isOpen := func(w Words) bool { return len(w) > 0 && IsOpenPrefix(w[len(w)-1]) }
 	if exceeds || slices.Contains(own, "#") || slices.Contains(other, "#") || isOpen(own) || isOpen(other) { // the first differing word does not decide
 		return true
@@ -74,7 +75,8 @@ func (words Words) LosesTo(own, other Words) bool {
 	return true
 }
 
-// overlaps reports whether a wildcard may match a name that a template covers. Its prefix is fixed, in normal form.
+// overlaps reports whether the wildcard may match a name that a template covers. fixed is the
+// template's prefix, in normal form.
 func (words Words) overlaps(fixed Words) bool {
 	for i, p := range fixed {
 		switch {
@@ -104,13 +106,15 @@ func NewWildcardScope(prefix string) *WildcardScope {
 	return s
 }
 
-// Has reports whether a topic may be in the scope. Any is, if the prefix is a pattern: the wildcard "#.a" belongs to the template "*.a".
+// Has reports whether a topic may be in the scope. If the template's prefix is a pattern, every
+// topic may be: the wildcard "#.a" belongs to the template "*.a".
 func (s *WildcardScope) Has(topic string) bool {
 	_, covered := s.template.Match(topic)
 	return covered || !s.literal
 }
 
-// YieldsTo reports whether the template with a prefix may win one of the names; see [Templates.Match].
+// YieldsTo reports whether the template with the given prefix may be the better match for a name in
+// the scope; see [Templates.Match].
 func (s *WildcardScope) YieldsTo(prefix string) bool {
 	return s.Has(prefix) || (IsOpenPrefix(s.prefix) && !IsLiteralPrefix(prefix) && len(prefix) >= len(s.prefix))
 }
@@ -126,14 +130,15 @@ func CheckDeclaredWildcard(name, space string) error {
 	return nil
 }
 
-// A Grant is what a client's policy says about a wildcard (QUEUE 7.11). One of 0 or more allows the topics that match the wildcard and start
-// with that many bytes of its text.
+// A Grant limits a wildcard subscription to the topics that the client's policy allows
+// (QUEUE 7.11). A value n >= 0 allows the topics that match the wildcard and start with the first n
+// bytes of its text.
 type Grant int
 
 // The grants that allow no wildcard subscription.
 const (
 	NoGrant Grant = -1 - iota // no router on the path has judged the wildcard
-	Denied                    // the policy lacks some of its topics
+	Denied                    // the policy does not allow all the topics that the wildcard matches
 	Literal                   // the link is for the one topic that has this name
 )
 
