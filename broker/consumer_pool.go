@@ -12,11 +12,11 @@ import (
 
 // A ready consumer has credit, and space in its connection's output. It is in one of three places:
 //
-//   - awake: dispatch asks it for a message, in the order of the turns.
-//   - waiting: it has got nothing, and the next dispatch asks it again.
+//   - awake: dispatch tries to deliver to it, in round-robin order.
+//   - waiting: it got no message, and the next dispatch tries it again.
 //   - asleep in a pool: it costs nothing until it is woken.
 //
-// The consumers of a pool can take the same messages, apart from those of their own groups, so one answer stands for all of them. A woken
+// The consumers of a pool can take the same messages, apart from those of their own groups, so dispatch need try only one of them. A woken
 // consumer that gets a message, or leaves the pool, wakes the next. The first is woken by the watch, or is the pool's
 // sentinel, which waits instead of sleeping.
 

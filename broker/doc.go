@@ -20,7 +20,7 @@
 // yielder. Such a function first takes the data that it iterates over out of the shared structures, or looks it up again after each
 // yield.
 //
-// A yield frees the lock but not the reader, and all clients of a router share one reader. Costly work therefore leaves it: a costly
+// A yield frees the lock but not the reader, and all clients of a router share one reader. Costly work therefore runs elsewhere: a costly
 // publish is parked, and it or a costly commit becomes a job of its user (turns.go). Tests set tuning.WorkQuantum to 2, so that
 // operations yield at almost every opportunity, and then call [Broker.CheckInvariants].
 //

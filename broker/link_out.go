@@ -44,7 +44,7 @@ type outLink struct {
 	client   queuelink.Client // the client behind a broker link or a link route, as far as its router has stated it
 
 	since    int64    // when the subscriber attached, in Unix nanoseconds; see claimant
-	sponsor  string   // the subscriber's claimant.sponsor
+	sponsor  string   // distinguishes a restricted edge router's subscribers; see claimant
 	instance string   // identifies the subscriber's connection; see claimant.instance
 	contest  *contest // another client's attempt to take over the subscription; nil = none
 	reach    *reach   // the stored bound on what n may have delivered; nil if n has none, or the link browses
