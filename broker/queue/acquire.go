@@ -21,8 +21,8 @@ func (q *Queue) acquire(b *block, i int, s Seq) Message {
 	return m
 }
 
-// SetAside records that no consumer has the acquired message s, although it may stay acquired for long. It then delays neither its
-// group nor the next active consumer.
+// SetAside records that the acquired message s is held by the broker and not by a consumer,
+// possibly for a long time. The message then blocks neither its group nor the next active consumer.
 func (q *Queue) SetAside(s Seq) {
 	if b, i := q.index.find(s); b == nil || b.entries[i].state&(acquired|dequeuing) != acquired {
 		return
@@ -37,7 +37,7 @@ func (q *Queue) SetAside(s Seq) {
 	}
 }
 
-// endAside undoes the count of SetAside, if there is one.
+// endAside undoes SetAside for message s, if it was set aside.
 func (q *Queue) endAside(s Seq) {
 	if q.extras != nil {
 		delete(q.extras.aside, s)

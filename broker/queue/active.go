@@ -44,7 +44,7 @@ func (q *Queue) setActive(c *Consumer, r rank) {
 		return
 	}
 	q.active = c
-	for _, other := range q.consumers { // they own groups by a claim, or if the setting was off before
+	for _, other := range q.consumers { // other consumers can own groups through a claim, or from before the setting was on
 		if other != c {
 			q.disownGroups(other)
 		}

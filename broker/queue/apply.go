@@ -1,6 +1,7 @@
 package queue
 
-// applySetFlow applies a change of the flow state. One that this queue proposed is in effect already, and is only counted off.
+// applySetFlow applies a SetFlow operation. If this queue proposed the operation, it is already in
+// effect, and only pendingFlowOps changes.
 func (q *Queue) applySetFlow(stopped bool, count uint64) {
 	if q.pendingFlowOps > 0 {
 		q.pendingFlowOps--
@@ -39,7 +40,7 @@ func (q *Queue) applyRedeliver(op *Op) {
 	e := &b.entries[i]
 	e.deliveryCount = op.DeliveryCount
 	e.state &^= offering | offered
-	if e.state&acquired == 0 { // or its consumer has claimed it since
+	if e.state&acquired == 0 { // an acquired message may have been claimed since, which has set its suspect count
 		e.setSuspect(max(e.suspect(), op.Suspect))
 	}
 	q.annotate(b, i, op.Seq, op.Annotations)

@@ -19,7 +19,8 @@ func (d *Definition) BackoffFactor() float64 {
 	return (float64(max(1, d.Backoff.Multiplier))*million + float64(d.BackoffMillionths)) / million
 }
 
-// SetBackoffFactor sets that factor, rounded to six decimal places. f must be between 1 and math.MaxUint32.
+// SetBackoffFactor sets [Definition.BackoffFactor] to f, rounded to six decimal places. f must be
+// between 1 and math.MaxUint32.
 func (d *Definition) SetBackoffFactor(f float64) {
 	n := uint64(math.Round(f * million))
 	if d.Backoff.Multiplier, d.BackoffMillionths = uint32(n/million), uint32(n%million); d.Backoff.Multiplier == 1 {

@@ -35,22 +35,23 @@ func (c *Consumer) HasLostGroup(id uint64) bool {
 	return g != nil && g.owner != nil && g.owner != c
 }
 
-// A Claim names a message that a consumer has had on an earlier link.
+// A Claim asks to give a message back to the consumer that had received it on a lost link.
 type Claim struct {
 	Seq      Seq
-	Arrived  int64  // tells the message from another that has had the same number
-	Group    uint64 // see [Queue.GroupOf]
-	Suspect  uint8  // as it was at that delivery
-	Consumed bool   // the consumer has processed it, and is about to remove it
-	Leaving  bool   // the consumer will take no other message, and so needs neither the group nor the role
+	Arrived  int64  // distinguishes the message from another that has had the same sequence number
+	Group    uint64 // the hash of the message's group; see [Queue.GroupOf]
+	Suspect  uint8  // Message.Suspect at the time of the original delivery
+	Consumed bool   // the consumer has processed the message, and is about to remove it
+	Leaving  bool   // the consumer takes no further message, and needs neither the group nor the active role
 }
 
-// A rank orders the claims to one group, or to the active role. A consumer does not learn that it has lost those, so several may claim
-// them, and the one that has had the latest message wins. The zero value is final: no claim displaces an owner once Next has given it a
-// message of the group, or has been called for it as the active consumer.
+// A rank decides between competing claims to one message group, or to the role of active consumer.
+// A consumer is not told when it loses either, so several may claim it, and the consumer that
+// received the latest message wins. The zero value is final: no claim displaces an owner once Next
+// has given it a message of the group, or has been called for it as the active consumer.
 type rank struct {
-	seq     Seq   // of the latest message that was claimed, or 0
-	arrived int64 // of the latest message, if none was claimed; at least 1
+	seq     Seq   // the latest message that the consumer has claimed, or 0
+	arrived int64 // without a claimed message, the arrival time of the consumer's latest one; at least 1
 }
 
 func (r rank) isFinal() bool { return r == rank{} }
@@ -60,8 +61,10 @@ func (r rank) yieldsTo(other rank) bool {
 	return !r.isFinal() && (r.seq < other.seq || (r.seq == other.seq && r.arrived < other.arrived))
 }
 
-// Claim acquires a message for c out of turn. It fails if the message is not available, or if another consumer has its group or the
-// active role with a final [rank], and would miss it in its order. Otherwise those go to the claim of the highest rank.
+// Claim acquires a specific message for c, regardless of the delivery order. It fails if the
+// message is not available. Unless the message is already consumed, it also fails if another
+// consumer holds its group or the active role with a final [rank], because that consumer would see
+// a gap in its order. Otherwise the group and the role go to the claim with the highest rank.
 func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	q, s := c.queue, claim.Seq
 	if q == nil || q.gone || c.Browse {
@@ -87,8 +90,8 @@ func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	return q.acquire(b, i, s), true
 }
 
-// claimedGroup returns the group of a claimed message, which is entry i of b, or 0. The claim tells what is not stored: that the message
-// has left its group.
+// claimedGroup returns the group of a claimed message, which is entry i of b, or 0. A claim without
+// a group shows that the message had left its group, which the store does not record.
 func (q *Queue) claimedGroup(b *block, i int, claim Claim) uint64 {
 	e := &b.entries[i]
 	if claim.Group == 0 && b.knownGroup(i) == 0 {

@@ -27,16 +27,16 @@ type Consumer struct {
 	cursors     *cursors            // nil for a consumer that never skips a message
 	returnsRead uint64              // how far the consumer has read queue.returnLog
 	notHere     map[Seq]struct{}    // messages that it has returned as undeliverable-here
-	excluded    Seq                 // one of notHere; while it is in the queue, the map need not be searched
+	excluded    Seq                 // one message of notHere; while it is in the queue, the map need not be searched
 	pruned      int                 // size of notHere after dequeued messages were last pruned from it
 	groups      map[*group]struct{} // the message groups that it owns
-	roleRank    rank                // of its claim, while it is the active consumer
+	roleRank    rank                // the rank of the consumer's claim, while it is the active consumer
 
-	watches   bool // it belongs to a Watcher
-	exhausted bool // see Exhausted
-	proposed  bool // see Awaits
+	watches   bool // the consumer is part of a Watcher
+	exhausted bool // the last Next found no message; see Exhausted
+	proposed  bool // the offer of the message awaited is already proposed; see Awaits
 	awaited   Seq  // the message that must be offered first; 0 = none
-	beyond    Seq  // see Beyond
+	beyond    Seq  // the message that the last Next did not acquire because of Reach; 0 = none
 }
 
 // Attach adds a consumer to the queue.
@@ -206,7 +206,8 @@ func (d *Definition) level(priority int) int {
 	return min(max(priority, low), high)
 }
 
-// Overtaken reports whether the oldest available message waits for one of a higher level.
+// Overtaken reports whether the oldest available message waits behind a message of a higher
+// priority level.
 func (q *Queue) Overtaken() bool {
 	var oldest Seq
 	level, highest := -1, -1

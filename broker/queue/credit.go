@@ -25,7 +25,7 @@ type Budget struct {
 	waiting       senderList  // senders that need more credit
 	idlers        *senderList // idle senders that lost their unused credit and wait for a new one; nil until there is one
 	probes        int32       // idle senders that hold a credit again
-	recentSize    uint32      // see NoteSize
+	recentSize    uint32      // a decaying maximum of the sizes of recent messages, in bytes
 	reserved      int64       // messages that may still arrive, in flight or within credit
 	revoked       int64       // the part of reserved that is covered only by revoked credit
 	lastIdleCheck int64       // when the senders were last checked for idleness
@@ -35,7 +35,7 @@ type Budget struct {
 // number.
 type Sender struct {
 	Capacity  int64 // bounds the sum of its credit and its unsettled messages
-	Refusable bool  // it is anonymous, and no other shard has space for its messages; see Budget.HardLimit
+	Refusable bool  // the sender is anonymous, and no other shard has space; see Budget.HardLimit
 
 	deliveryCount uint32
 	limit         uint32 // the delivery-count up to which it has credit
@@ -108,7 +108,8 @@ func (g *Budget) Received(s *Sender, now int64) {
 // NoteSize records the size of a message that has arrived, in bytes.
 func (g *Budget) NoteSize(size uint32) { g.recentSize = max(size, g.recentSize-g.recentSize/16) }
 
-// RecentSize returns the size of the larger among the latest messages, or 0 if there was none.
+// RecentSize returns a decaying maximum of the sizes of recent messages, in bytes, or 0 if none has
+// arrived.
 func (g *Budget) RecentSize() int64 { return int64(g.recentSize) }
 
 // Settled records that n messages of s were settled, which may put s on the wait list for credit.

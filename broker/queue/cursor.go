@@ -12,10 +12,11 @@ import (
 type cursor struct {
 	next    Seq
 	revisit []visit // a min-heap by seq
-	groups  int     // visits to groups in revisit
+	groups  int     // the number of visits in revisit that name a group
 }
 
-// maxGroupVisits bounds cursor.groups. Each such visit searches its whole range, so beyond this one pass over all messages is cheaper.
+// maxGroupVisits bounds cursor.groups. Each visit to a group searches its whole range, so with more
+// visits a single pass over all messages is cheaper.
 const maxGroupVisits = 128
 
 // cursors has a cursor for each priority.
@@ -87,7 +88,7 @@ func (c *Consumer) firstUnseen(at *cursors, priority int) (s Seq, result searchR
 	if s, result = k.firstRevisit(q, priority); result != notFound {
 		return s, result
 	}
-	var refusing *group // of the previous message
+	var refusing *group // the group that withheld the previous message from c, or nil
 	s, result = q.search(priority, k.next, math.MaxUint64, func(b *block, i int, s Seq) bool {
 		if !c.isRuledOut(b, i) {
 			if id := b.knownGroup(i); refusing == nil || refusing.id != id {
@@ -161,8 +162,8 @@ func (k *cursor) markSeen(s Seq, refusing *group) {
 
 // A returnLog lists the messages that became available again, for the consumers whose cursors have passed them.
 type returnLog struct {
-	readers int       // consumers that read the log, with watcher
-	watcher *Consumer // that of the queue's Watcher; nil = none
+	readers int       // the number of consumers that read the log, including watcher
+	watcher *Consumer // the consumer of the queue's Watcher; nil = none
 	from    uint64    // position of visits[0] in the log
 	visits  []visit
 }
@@ -190,7 +191,7 @@ func (r *returnLog) add(q *Queue, v visit) {
 		}
 		if known > r.from {
 			n := copy(r.visits, r.visits[known-r.from:])
-			r.from, r.visits = known, slices.Grow(r.visits[:n], n) // or the next one could trim it again
+			r.from, r.visits = known, slices.Grow(r.visits[:n], n) // spare capacity keeps the next add from trimming again
 		}
 	}
 	r.visits = append(r.visits, v)

@@ -1,18 +1,19 @@
 package queue
 
-// extras has what only few messages and queues have. A queue allocates it on first use, because an idle queue may take 2 KB in all.
+// extras holds the state that only a few queues need. A queue allocates it on first use, because an
+// idle queue may use only 2 KB in all.
 type extras struct {
-	annotations        map[Seq][]byte // of the messages whose annotations an outcome has changed
-	annotationSize     int64          // see Queue.AnnotationSize
+	annotations        map[Seq][]byte // the annotations that outcomes have added, by message
+	annotationSize     int64          // the bytes of memory that annotations use; see Queue.AnnotationSize
 	annotationsDropped uint64
-	formats            map[Seq]uint32 // of the messages whose message-format is not 0
-	aside              map[Seq]bool   // see Queue.SetAside
+	formats            map[Seq]uint32 // the message-format of each message for which it is not 0
+	aside              map[Seq]bool   // acquired messages that no consumer holds; see Queue.SetAside
 
 	lastValues *lastValues // nil until a message needs it
-	replaced   uint64      // see Stats.Replaced
+	replaced   uint64      // the number of messages dequeued with the reason Replaced
 
-	sign    func(*Message) uint64 // see Queue.SetSigner
-	signers uint32                // how often it was set; a leaf's signatures are valid if block.signed is equal
+	sign    func(*Message) uint64 // computes a message's signature; see Queue.SetSigner
+	signers uint32                // counts the calls of SetSigner; a leaf's signatures are valid if block.signed is equal
 }
 
 func (q *Queue) ensureExtras() *extras {

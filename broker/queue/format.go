@@ -66,7 +66,8 @@ func (d *Definition) RecordVersion() uint64 {
 	return max(content.Version, format.First)
 }
 
-// MakeRecord turns the definition into that of one of the broker's records, whose contents have a version.
+// MakeRecord makes d the definition of a record, an internal queue of the broker, and stores the
+// version of the record's contents in it.
 func (d *Definition) MakeRecord(version uint32) { d.Role, d.Feed.Queue = Counting, ID(version) }
 
 // Version returns the lowest format version that can express ops.

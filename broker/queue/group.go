@@ -8,21 +8,22 @@ package queue
 // MaxIdleGroups is how many groups without unsettled messages keep their consumer. Beyond that, the least recently used is forgotten.
 const MaxIdleGroups = 10_000
 
-// A group is the state of a group-id that does not admit every consumer: it has an owner, or members.
+// A group keeps the messages with one group-id at one consumer, and in order. It exists only while
+// it has an owner or members: messages that are unsettled or wait for redelivery.
 type group struct {
 	id        uint64
 	owner     *Consumer // nil = none
-	rank      rank      // of the owner's claim
+	rank      rank      // the rank of the owner's claim
 	unsettled int       // members that the owner, or a previous one, has acquired
 	blocking  int       // members that wait for redelivery, which the later ones must not overtake
 	closedAt  Seq       // the owner's latest message if that has closed the group, or 0
 
-	firstSkipped, lastSkipped Seq // of the messages that a consumer has skipped since the group last opened; 0 = none
+	firstSkipped, lastSkipped Seq // the range of messages that consumers have skipped since the group last opened; 0 = none
 
-	older, newer *group // in the ring of idle groups; nil while it has members
+	older, newer *group // neighbours in the ring of idle groups; nil while the group has members
 }
 
-// A member is a message that counts in one or both of its group's fields of these names.
+// A member is a message that counts in group.unsettled, group.blocking or both.
 type member struct {
 	group               *group
 	unsettled, blocking bool
@@ -136,8 +137,10 @@ func (q *Queue) assignGroup(c *Consumer, s Seq, id uint64) {
 	}
 }
 
-// CloseGroup gives up the group of message s, which c has acquired, once its unsettled messages have returned or are dequeued. If a further
-// message comes before that, c keeps the group: it may be waiting for that message to complete a batch. So it does if s returns.
+// CloseGroup ends c's ownership of the group of message s, which c has acquired, once the group's
+// unsettled messages are requeued or dequeued. If a further message of the group arrives before
+// that, c keeps the group, because it may be waiting for that message to complete a batch. It also
+// keeps the group if s is requeued.
 func (c *Consumer) CloseGroup(s Seq) {
 	q := c.queue
 	if q == nil || q.groups == nil {
@@ -175,8 +178,9 @@ func (q *Queue) unblockGroup(s Seq) { q.uncountMember(s, false, true) }
 // leaveGroup takes a message out of its group, if it is a member. q.groups must not be nil.
 func (q *Queue) leaveGroup(s Seq) { q.uncountMember(s, true, true) }
 
-// uncountMember records that message s is no longer unsettled, no longer blocks its group, or both. After the group's last unsettled
-// message, one that is closed or a relay's is disowned. q.groups must not be nil, and may be nil afterwards.
+// uncountMember records that message s is no longer unsettled, no longer blocks its group, or both.
+// After its last unsettled message, a group loses its owner if it is closed or the owner is a
+// Relay. q.groups must not be nil, and may be nil afterwards.
 func (q *Queue) uncountMember(s Seq, settled, unblocked bool) {
 	t := q.groups
 	m := t.members[s]

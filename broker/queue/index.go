@@ -15,7 +15,7 @@ type index struct {
 	root        *block
 	recent      *block // the leaf of the last insertion, which usually takes the next one too; may be nil
 	leaves      int32
-	labels      int32 // in all leaves
+	labels      int32 // the number of labels in all leaves
 	compactFrom Seq   // where compactNextLeaf continues
 	pool        *blockPool
 }
@@ -36,16 +36,16 @@ type entryState uint16
 
 const (
 	enqueuing entryState = 1 << iota // its Enqueue is proposed and not applied yet
-	acquired                         // a consumer has it
+	acquired                         // a consumer has acquired the message
 	dequeuing                        // its Dequeue is proposed and not applied yet
-	durable                          // see Message.Durable
-	returned                         // see Message.Returned
+	durable                          // the message is durable
+	returned                         // a consumer has acquired the message before
 	offering                         // its Offer is proposed or applied
 	offered                          // its Offer is applied
 	delayed                          // it is not due yet
 
-	lacksShift    = 8  // of Message.Lacks
-	suspectShift  = 10 // of Message.Suspect
+	lacksShift    = 8  // the position of the bits for Message.Lacks
+	suspectShift  = 10 // the position of the bits for Message.Suspect
 	priorityShift = 12
 
 	noGroup = entryState(GroupField) << lacksShift
@@ -82,13 +82,13 @@ type block struct {
 	soonest  int64                  // no available message in the block expires earlier
 	nextWake int64                  // no delayed message in the block needs waking earlier
 
-	children []*block // of an inner block, by slot
+	children []*block // only in an inner block: the child in each slot
 
 	// Only in a leaf. entries and payloads have one element for each bit that is set in allocated.
 	allocated uint64
 	entries   []entry
 	payloads  [][]byte // nil if no payload is in memory
-	labels    []label  // of the first entries; the others have the zero label
+	labels    []label  // the labels of the first entries; the other entries have the zero label
 	loaded    int      // number of payloads that are not nil
 	due       []int64  // one element for each bit that is set in has[delayedSet]
 }
@@ -151,7 +151,8 @@ func (b *block) next(set int, from Seq) (Seq, bool) {
 	return 0, false
 }
 
-// sparedFor is how long searches skip a suspect message that has expired and was spared, in milliseconds.
+// sparedFor is how long searches may skip an expired suspect message that ExpiredUnlessSuspect has
+// passed over, in milliseconds.
 const sparedFor = 100
 
 // findExpired returns an available message that has expired. If there is none, it makes soonest exact again, since removing a
@@ -386,7 +387,8 @@ func (b *block) adoptChild(below *block) {
 	b.soonest, b.nextWake = below.soonest, below.nextWake
 }
 
-// compactionsPerLeaf lets the rotation overtake the new leaves, which are still dense when it reaches them.
+// compactionsPerLeaf is how many leaves compactNextLeaf examines for each new leaf. With only one,
+// it would keep following the new leaves, which are still dense, and never return to the old ones.
 const compactionsPerLeaf = 4
 
 // compactNextLeaf shrinks the next leaf, in rotation, if it is sparse. It runs whenever a leaf is created, so the entries of

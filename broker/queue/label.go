@@ -5,7 +5,7 @@ import "math/bits"
 // A label is what has been read from a message's payload, so that consumers can skip the message without reading it again. A leaf has labels
 // only once one of its messages has a group, or was skipped by a consumer with masks. The zero value says that nothing is known.
 type label struct {
-	group uint64 // see State.GroupOf; it no longer applies once the entry has the flag noGroup
+	group uint64 // the result of State.GroupOf; ignored once the entry has the flag noGroup
 	lacks uint64 // the complement of the signature; see [Queue.SetSigner]
 }
 
@@ -95,7 +95,7 @@ type searchResult uint8
 const (
 	notFound searchResult = iota
 	found
-	paused // the state is Tired
+	paused // the work budget is used up; see State.Tired
 )
 
 // search returns the first available message of a priority, from s to last, for which stop is true. Without one, it returns the position

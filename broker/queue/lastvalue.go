@@ -10,14 +10,14 @@ type Value [16]byte
 // lastValues is the index of a last-value queue.
 type lastValues struct {
 	newest    map[Value]Seq
-	messages  map[Seq]valued // those whose value is known
-	unscanned Seq            // the first message that may be missing here; 0 = none
+	messages  map[Seq]valued // the messages whose value is known
+	unscanned Seq            // the first message that Scan has yet to read; 0 = none
 }
 
-// A valued is a message with a value.
+// A valued is the entry of one message in lastValues.
 type valued struct {
 	value    Value
-	replaced Seq // it is the newest again if this message is withdrawn; 0 = none
+	replaced Seq // the replaced message, which is the newest again if this one is withdrawn; 0 = none
 }
 
 // KeepsLastValues reports whether new messages replace older ones with the same value.
@@ -85,8 +85,9 @@ func (q *Queue) newestOf(v Value) (Seq, uint32) {
 	return 0, 0
 }
 
-// checkLimitsFor returns whether the queue has space for a message with the value v, if the one that it replaces leaves. Until the scan has
-// ended, any message may replace one, so the limits are doubled.
+// checkLimitsFor returns whether the queue has space for a message with the value v, once the
+// message that it replaces is removed. Until Scan has finished, it is unknown which message that
+// is, so the limits are doubled.
 func (q *Queue) checkLimitsFor(v Value, size uint32) Verdict {
 	if d := q.Definition; q.HasUnscanned() && d.checkLimits(max(0, q.count-d.MaxCount), max(0, q.size-d.MaxSize), size) == OK {
 		return OK
@@ -199,7 +200,8 @@ func (q *Queue) needsScan(s Seq) bool {
 	return !known && !q.Leaving(s)
 }
 
-// MissingForScan is [Consumer.Missing] for [Queue.Scan].
+// MissingForScan appends to b the messages, out of the next most, whose payloads [Queue.Scan] needs
+// from the store.
 func (q *Queue) MissingForScan(b []Seq, most int) []Seq {
 	for s, ok := q.From(q.values().unscanned); ok && most > 0; s, ok = q.From(s + 1) {
 		if blk, i := q.index.find(s); q.needsScan(s) && blk.lacksPayload(i) {

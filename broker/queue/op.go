@@ -64,14 +64,16 @@ type Message struct {
 	DeliveryCount uint32 // failed deliveries, including those before the message arrived here
 	Priority      uint8  // 0..9; 4 if the message has no priority
 	Durable       bool
-	Returned      bool   // a consumer has acquired it before; not stored
-	Suspect       uint8  // how often a consumer may have had it whose link was lost, up to MaxSuspect; those are no failed deliveries
-	Lacks         Fields // what the payload is known not to have; not stored
-	Format        uint32 // message-format of its transfer
-	Expires       int64  // Unix milliseconds; 0 = never
-	Arrived       int64  // Unix milliseconds
-	Duplicate     uint64 // hash of the id for duplicate detection; 0 = none
-	Annotations   []byte // encoded map of the message annotations that outcomes have added or changed, and of its [Delay]; nil = none
+	Returned      bool // a consumer has acquired it before; not stored
+	// Suspect counts, up to MaxSuspect, how often the message may have been delivered on a link
+	// that was then lost. These do not count as failed deliveries.
+	Suspect     uint8
+	Lacks       Fields // what the payload is known not to have; not stored
+	Format      uint32 // message-format of its transfer
+	Expires     int64  // Unix milliseconds; 0 = never
+	Arrived     int64  // Unix milliseconds
+	Duplicate   uint64 // hash of the id for duplicate detection; 0 = none
+	Annotations []byte // encoded map of the message annotations that outcomes have added or changed, and of its [Delay]; nil = none
 
 	// Shared, unless 0, marks the copies of one published message, which have the same Payload. They are enqueued by one batch, and
 	// a store may keep their payload once. The value is unique within the broker. It has no meaning after the batch is applied.
@@ -111,9 +113,9 @@ type ReleaseRule uint8
 
 // The rules.
 const (
-	CountIfDeadLettered ReleaseRule = iota // only with a dead-letter address, and a release never drops the message
-	CountNever                             // nor does the message get a redelivery delay
-	CountAlways                            // even if the message is then dropped
+	CountIfDeadLettered ReleaseRule = iota // counts only with a dead-letter address, and a release never drops the message
+	CountNever                             // never counts, and the message gets no redelivery delay
+	CountAlways                            // always counts, even if the message is then dropped
 )
 
 // A Definition is the configuration of a queue. All its numbers are absolute: percentage defaults are already resolved.
@@ -169,16 +171,17 @@ type Definition struct {
 	// A replica that was promoted without a handover keeps in Missing where a sync that it has not heard of must start.
 	// In a Log, Until is 1 while a sync is being written.
 	Missing, Until Seq `json:",omitempty"`
-	// Came lists, for a Counting queue, the ranges within [Missing, Until) whose messages have already arrived, between two gaps.
-	// For a promoted queue, it lists those that it had then; nil = unknown, so it takes none.
-	// It is a pointer so that definitions can be compared with ==.
+	// Came lists the ranges within [Missing, Until) that a sync must skip. For a Counting queue,
+	// these are the messages that have already arrived between two gaps. For a promoted queue, they
+	// are the messages that it had at its promotion; nil = unknown, so it accepts none from the
+	// sync. It is a pointer so that definitions can be compared with ==.
 	Came *[][2]Seq `json:",omitempty"`
 }
 
 // Forward is the part of a definition that makes a queue move its messages to another queue or topic.
 type Forward struct {
 	To   string // the address; "" = the queue does not forward
-	User string `json:",omitempty"` // who has set To, and whose quotas apply at the target; "" = the configuration
+	User string `json:",omitempty"` // the user who set To, whose quotas apply at the target; "" = the configuration
 }
 
 // Refusal is the outcome for a message that exceeds a queue's limit.

@@ -78,7 +78,8 @@ func (g *Budget) setActive(s *Sender, active bool) {
 	s.active = active
 }
 
-// Lend gives a sender without credit up to most, whatever space the queue has. It reports whether the caller must send a flow.
+// Lend gives up to most credits to a sender that has none, regardless of the queue's free space. It
+// reports whether the caller must send a flow.
 func (g *Budget) Lend(s *Sender, most, now int64) bool {
 	credit := min(most, s.Capacity-s.unsettled)
 	if credit <= 0 || s.credit() > 0 {

@@ -21,11 +21,11 @@ type Queue struct {
 	count       int64
 	size        int64
 	cached      int64 // bytes of stored payloads that are cached in memory
-	resident    int64 // see Resident
-	stored      int64 // see Stored
+	resident    int64 // bytes of memory that the messages use; part of Resident
+	stored      int64 // bytes of disk space that the messages use; see Stored
 	settling    int64 // messages that are both acquired and being dequeued
-	inserted    int64 // see Turnover
-	leaving     int64 // likewise
+	inserted    int64 // messages that have entered the queue, including proposed ones
+	leaving     int64 // messages whose Dequeue is proposed and not applied yet
 	stats       counters
 
 	// Changes to flow and Definition take effect when they are proposed. The counters below are the numbers of proposed SetFlow and
@@ -35,14 +35,14 @@ type Queue struct {
 	pendingSetOps  int32
 
 	extras      *extras             // nil until a message needs them
-	duplicates  *duplicateWindow    // nil without one
+	duplicates  *duplicateWindow    // nil if the queue has no duplicate window
 	proposedIDs map[uint64]struct{} // duplicate ids of proposed messages; nil without a duplicate window
 
 	consumers []*Consumer
-	active    *Consumer   // see Definition.SingleActiveConsumer; nil = none yet
+	active    *Consumer   // the single active consumer; nil = none yet
 	groups    *groupTable // nil until a message has a group
 	returnLog *returnLog  // nil until a consumer has cursors
-	heldFrom  Seq         // see Hold
+	heldFrom  Seq         // the first message that Hold withholds; 0 = none
 	offers    []Seq       // offered messages that may not have been acquired; see Unclaimed
 }
 
@@ -66,8 +66,8 @@ type Stats struct {
 	FlowStoppedCount uint64
 	Oldest           int64 // arrival time of the first message; 0 if the queue is empty
 
-	AnnotationsDropped uint64 // see [Queue.CountDroppedAnnotations]
-	Replaced           uint64 // messages dequeued for that reason, which Dequeued does not have
+	AnnotationsDropped uint64 // messages that lost the annotations of an outcome; see [Queue.CountDroppedAnnotations]
+	Replaced           uint64 // messages dequeued with the reason Replaced, which Dequeued omits
 }
 
 // counters are the fields of [Stats] that a queue does not have elsewhere.
@@ -326,7 +326,7 @@ func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int
 	}
 	if annotations == nil {
 		annotations = q.annotationsOf(s)
-	} else { // they count in AnnotationSize at once
+	} else { // new annotations count in AnnotationSize before the operation is applied
 		_, added := SplitDelay(annotations)
 		q.setAnnotations(s, added)
 	}
@@ -420,8 +420,8 @@ func (q *Queue) Expired(now int64) (Seq, bool) {
 	return q.findExpired(now, false)
 }
 
-// ExpiredUnlessSuspect is [Queue.Expired] for the messages that are not suspect. A suspect one that it passes over is hidden from both for
-// a tenth of a second.
+// ExpiredUnlessSuspect is [Queue.Expired] for the messages whose [Message.Suspect] is 0. An expired
+// suspect message that it skips may be hidden from both methods for a tenth of a second.
 func (q *Queue) ExpiredUnlessSuspect(now int64) (Seq, bool) {
 	return q.findExpired(now, true)
 }

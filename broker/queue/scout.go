@@ -14,10 +14,10 @@ func (c *Consumer) Follow(scout *Consumer) *Consumer {
 	switch {
 	case scout == nil || scout == c || scout.cursors == nil || scout.HasExclusions():
 		return c
-	case c.cursors == nil && !c.queue.HasGroups(): // it has nothing to skip
+	case c.cursors == nil && !c.queue.HasGroups(): // c has nothing to skip
 		return scout
 	}
-	scout.catchUp() // that may move it back, and c would otherwise make the same move after each call
+	scout.catchUp() // catching up may move the scout back, which c would otherwise repeat after each call
 	own, _ := c.cursors.progress()
 	theirs, visits := scout.cursors.progress()
 	switch {

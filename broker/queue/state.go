@@ -16,7 +16,8 @@ type State struct {
 	// consumers are about to get are loaded. It must be set before there are queues.
 	Memory int64
 
-	// Patience is how many messages consumers may skip between two calls of Refresh; 0 = no limit. See Tired.
+	// Patience is a work budget: how many messages consumers may skip between two calls of Refresh;
+	// 0 = no limit. See Tired.
 	Patience int
 
 	// Offers makes durable queues record each delivery before the consumer gets it. See [Queue.Offers].
@@ -28,7 +29,7 @@ type State struct {
 	// ValueOf returns the value that a payload has in a queue with that definition. With nil there are no last-value queues.
 	ValueOf func(payload []byte, d *Definition) Value
 
-	sharedValues map[sharedKey]Value // a cache
+	sharedValues map[sharedKey]Value // caches the results of Queue.ValueOfNew for the copies of a published message
 
 	skipped  int // messages skipped since Refresh
 	queues   map[ID]*Queue

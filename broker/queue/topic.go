@@ -20,7 +20,7 @@ type Subscription struct {
 
 	Declared bool   `json:",omitzero" since:"4"` // an operator has created it, and clients use it as a queue
 	Wildcard bool   `json:",omitzero" since:"4"` // it gets the messages of all topics that match Topic
-	Within   uint16 `json:",omitzero" since:"4"` // those must also start with this many bytes of Topic
+	Within   uint16 `json:",omitzero" since:"4"` // the matching topics must also start with the first Within bytes of Topic
 
 	Selector string `json:",omitempty"`
 }

@@ -22,9 +22,10 @@ func (w *Watcher) Close() {
 	r.readers--
 }
 
-// Next returns the next message, or else the consumer that owns its group. It skips a message whose group admits nobody, and returns it
-// when that has changed. The message has its payload if needsPayload is set. ok is false if there is no message, if the state is Tired, or
-// if a payload is missing (see Missing).
+// Next returns the next newly available message or, if its group has an owner, that consumer
+// instead. It skips a message whose group currently admits no consumer, and returns it once the
+// group reopens. The message has its payload if needsPayload is set. ok is false if there is no
+// message, if the state is Tired, or if a payload is missing (see Missing).
 func (w *Watcher) Next(needsPayload bool) (m Message, owner *Consumer, ok bool) {
 	c, q := &w.c, w.c.queue
 	if c.exhausted = q.gone; q.gone {
@@ -44,7 +45,7 @@ func (w *Watcher) Next(needsPayload bool) (m Message, owner *Consumer, ok bool) 
 		}
 		c.cursors[priority].markSeen(s, g)
 		if m = q.messageAt(b, i, s); needsPayload && q.extras != nil && q.extras.sign != nil && m.Payload != nil {
-			q.sign(b, i, s) // if it stays, the sleepers can skip it when they wake
+			q.sign(b, i, s) // the signature lets sleeping consumers skip the message without its payload
 		}
 		q.maybeEvict(b, i)
 		switch {

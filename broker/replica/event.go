@@ -17,7 +17,7 @@ type recordKind byte
 const (
 	kindQueue    recordKind = 'q' // length, name
 	kindDefine   recordKind = 'n' // flags 1 byte, id at the source, next sequence, length, definition as JSON
-	kindDefine3  recordKind = 'N' // the same, for a definition of version 3 or later; see Recorder.addDefinition
+	kindDefine3  recordKind = 'N' // as kindDefine, for a definition of version 3 or later; see Recorder.addDefinition
 	kindDelete   recordKind = 'x'
 	kindEnqueue  recordKind = 'm' // a message
 	kindDequeue  recordKind = '-' // first sequence, reason, number of consecutive messages

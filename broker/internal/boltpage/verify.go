@@ -72,18 +72,19 @@ func (f File) newestMeta() (newest Meta, err error) {
 	return newest, nil
 }
 
-// A branch is the parent of some pages. The root of a tree has one without a node.
+// A branch is the parent of pages that are yet to be checked. The parent of a tree's root is a
+// branch whose node is nil.
 type branch struct {
 	node  *node
 	limit []byte                  // all keys below it are less than this; nil = no limit
-	visit func(key, value []byte) // of its bucket; nil in the file's root bucket
+	visit func(key, value []byte) // gets the items of the branch's bucket; nil in the file's root bucket
 }
 
 // A reference is a page that is yet to be checked.
 type reference struct {
 	id     uint64
 	parent *branch
-	index  int // among the children of parent
+	index  int // the page's position among the children of parent
 }
 
 // bounds returns the key that the page must start with, and the limit of its keys. Both are nil for a root.
@@ -229,7 +230,7 @@ func (v *verifier) openBucket(item Item) error {
 	case b.root != 0 && b.inline == nil:
 		v.next = append(v.next, reference{id: b.root, parent: &branch{visit: visit}})
 		return nil
-	case b.root != 0 || b.inline == nil || b.inline.flags() != leafPage || native.Uint64(b.inline.data) != 0: // bbolt would free that page
+	case b.root != 0 || b.inline == nil || b.inline.flags() != leafPage || native.Uint64(b.inline.data) != 0: // bbolt would free the page whose id an inline bucket states
 		return errors.New("its header is invalid")
 	}
 	if err := b.inline.checkElements(nil, nil); err != nil {

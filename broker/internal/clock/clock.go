@@ -17,16 +17,17 @@ type reading struct{ low, high int64 }
 // unbounded agrees with any local time. Sums with it do not overflow.
 var unbounded = reading{math.MinInt64 / 2, math.MaxInt64 / 4 * 3}
 
-// A Median is one member's view of all clocks. It is safe for concurrent use.
+// A Median computes the cluster's common time at one member, from its measurements of the other
+// members' clocks. It is safe for concurrent use.
 type Median struct {
 	self   string
 	wall   func(time.Time) time.Time
 	start  time.Time
-	bounds atomic.Pointer[reading] // the local clock is the median while it is within them
-	agreed atomic.Pointer[reading] // within them it agrees with the middle clock, or with both if there are two
+	bounds atomic.Pointer[reading] // the range to which At clamps the local clock
+	agreed atomic.Pointer[reading] // the range in which the local clock agrees with the middle clock, or both; for Skew
 
 	mu     sync.Mutex
-	others map[string]reading // a member that has fallen silent keeps its last
+	others map[string]reading // by member id; a member that has fallen silent keeps its last reading
 }
 
 // New returns the view of the member self. wall, if not nil, replaces the local wall clock.
@@ -47,7 +48,8 @@ func (m *Median) clamp(now time.Time, bounds *reading) time.Time {
 	return time.Unix(0, min(max(m.wall(now).UnixNano(), bounds.low+elapsed), bounds.high+elapsed))
 }
 
-// Skew returns by how much the local clock is ahead of the common time. Two middle clocks are compared with each other.
+// Skew returns by how much the local clock is ahead of the common time. With an even number of
+// members, the two middle clocks are compared with each other.
 func (m *Median) Skew() time.Duration {
 	now := time.Now()
 	return m.wall(now).Sub(m.clamp(now, m.agreed.Load()))
@@ -67,8 +69,10 @@ func (m *Median) Report() map[string]int64 {
 	return times
 }
 
-// Learn records the report that a member has made between asked and now. What it knows of third members only fills gaps. A member of
-// an earlier release reports nothing, and is taken to agree with the local clock. Only ids for which isMember is true count from now on.
+// Learn records the [Median.Report] that the member from has made between asked and now. Its times
+// for other members are used only if there is no reading for them yet. A member of an earlier
+// release reports nothing, and is assumed to agree with the local clock. Readings for which
+// isMember is false are dropped.
 func (m *Median) Learn(from string, report map[string]int64, asked time.Time, isMember func(id string) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -82,7 +86,8 @@ func (m *Median) Learn(from string, report map[string]int64, asked time.Time, is
 	m.update()
 }
 
-// update sets the bounds. Of two middle clocks the nearer counts, so only a majority overrules the local clock.
+// update recomputes m.bounds and m.agreed. If there are two middle clocks, the one nearer to the
+// local clock counts, so only a majority overrules the local clock.
 func (m *Median) update() {
 	lows, highs := []int64{unbounded.low}, []int64{unbounded.high}
 	for _, r := range m.others {

@@ -140,7 +140,8 @@ func WithRelease(m *queue.Message) []byte {
 	return bytes.Clone(MergeAnnotations(m.Annotations, count))
 }
 
-// WithoutReleaseCount returns the other added annotations, or nil if there are none.
+// WithoutReleaseCount returns a message's added annotations without the release count, or nil if
+// none remain.
 func WithoutReleaseCount(annotations []byte) []byte {
 	if !bytes.Contains(annotations, []byte(releaseCountAnnotation)) {
 		return annotations

@@ -20,7 +20,7 @@ const (
 	DeadLetterTime        = deadLetterPrefix + "time"
 	DeadLetterAttempts    = deadLetterPrefix + "attempts"
 
-	deadLetterTopic = deadLetterPrefix + "topic" // its topicAnnotation, which a wildcard subscription to dead letters replaces
+	deadLetterTopic = deadLetterPrefix + "topic" // saves the original topicAnnotation, which a wildcard subscription to dead letters replaces
 )
 
 // A DeadLetter says from where, why and when a message is discarded.
@@ -67,8 +67,9 @@ func UnmarkDeadLetter(m *queue.Message) {
 // OriginOf returns the name of the queue that a dead letter has come from, or "" for any other payload.
 func OriginOf(payload []byte) string { return annotationText(payload, DeadLetterQueue) }
 
-// Replay makes a dead letter the message that it was, as if that were sent again: without its marks, delay, delivery count and expiry
-// time. toWildcard says that it returns to a wildcard subscription, which must see its first topic.
+// Replay turns a dead letter back into the original message, as if it were sent again: without
+// dead-letter annotations, delay, delivery count and expiry time. toWildcard means that it returns
+// to a wildcard subscription, so the annotation with its original topic is restored.
 func Replay(m *queue.Message, toWildcard bool) {
 	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
 	topic, hadTopic := queuelink.Lookup(s.MessageAnnotations.Value(m.Payload), deadLetterTopic).Text()
@@ -82,8 +83,10 @@ func Replay(m *queue.Message, toWildcard bool) {
 	Rewrite(m, nil)
 }
 
-// A loop through a topic would multiply a message by the number of subscriptions in each round. So a dead letter that returns to a topic
-// goes on only from the subscription that it has left before. The others get repeats (QUEUE 7.14).
+// A dead-letter loop through a topic would multiply a message by the number of subscriptions in
+// each round. So when a dead letter returns to a topic, only the copy in the subscription that it
+// left before may continue the loop. The copies in the other subscriptions are "repeats"
+// (QUEUE 7.14).
 
 // deadLetterPath is the message annotation with the topics that a dead letter has passed, each followed by the subscription that it has left.
 // After a return, it ends with returnMark and that subscription.
@@ -94,7 +97,8 @@ const (
 	maxPathTopics = 8
 )
 
-// pathOf returns the path of a queued payload. A sender can set that annotation, but not the origin.
+// pathOf returns the steps in a queued payload's deadLetterPath. It ignores the annotation unless
+// the message is a real dead letter: a sender can set the path, but not DeadLetterQueue.
 func pathOf(payload []byte) []string {
 	if OriginOf(payload) == "" {
 		return nil
@@ -125,7 +129,7 @@ func cutReturn(path []string) (_ []string, subscription string) {
 	return path, ""
 }
 
-// pathStep is how a path names a topic or subscription.
+// pathStep returns the hash that represents a topic or subscription in a deadLetterPath.
 func pathStep(name string) string {
 	sum := sha256.Sum256([]byte(name))
 	return hex.EncodeToString(sum[:8])
@@ -150,12 +154,13 @@ func EnterTopic[S any](letter *queue.Message, topic string, takers []S, name fun
 		}
 	}
 	if len(path) >= 2*maxPathTopics {
-		step = returnMark + step // it names no subscription, so all get repeats
+		step = returnMark + step // this mark names no subscription, so every copy is a repeat
 	}
 	setPath(letter, append(path, step))
 }
 
-// IsRepeat reports whether a payload in the named subscription is a dead letter that continues from another one.
+// IsRepeat reports whether a payload in the named subscription is a looping dead letter that only
+// another subscription's copy may pass on.
 func IsRepeat(payload []byte, subscription string) bool {
 	_, own := cutReturn(pathOf(payload))
 	return own != "" && own != pathStep(subscription)

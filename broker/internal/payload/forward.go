@@ -18,7 +18,8 @@ const (
 	maxHops = 32
 )
 
-// ForwardPath returns a copy of that annotation, or nil. [Parse] removes it.
+// ForwardPath returns a copy of the annotation that lists the addresses a message was forwarded
+// through, or nil. Call it before [Parse], which removes the annotation.
 func ForwardPath(payload []byte) []byte {
 	s, err := amqp.WalkMessage(payload, amqp.DepthMessageAnnotations, true)
 	if err != nil || !s.MessageAnnotations.Present() {
@@ -42,7 +43,8 @@ func hasHop(path []byte, hop uint64) bool {
 	return false
 }
 
-// ExtendForwardPath gives a parsed message a path with more hops.
+// ExtendForwardPath annotates a parsed message with path, extended by the hops that path does not
+// contain yet.
 func ExtendForwardPath(m *queue.Message, path []byte, hops ...uint64) {
 	for _, hop := range hops {
 		if !hasHop(path, hop) {

@@ -148,7 +148,7 @@ const maxNumberSize = 9
 // senderAnnotations is what the broker reads from the message annotations of a new message.
 type senderAnnotations struct {
 	due    int64 // Unix milliseconds; 0 = no delay
-	origin bool  // they include DeadLetterQueue or forwardPath
+	origin bool  // the annotations include DeadLetterQueue or forwardPath
 }
 
 // parseAnnotations reads the delivery time or delay, and the dead-letter origin, from a sender's message annotations. A delay

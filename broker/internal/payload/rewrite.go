@@ -87,8 +87,9 @@ func WithTopic(payload []byte, topic string) []byte {
 	return append(b, payload[rest:]...)
 }
 
-// startWithAnnotation returns the header and the message annotations of a queued payload, with one more, and where its rest begins. The
-// result has the capacity for that rest and spare bytes.
+// startWithAnnotation returns a copy of the header and the message annotations of a queued payload,
+// with the annotation key added. rest is the offset of the payload's remaining sections. b has
+// capacity for them, and for spare more bytes.
 func startWithAnnotation(payload []byte, s *amqp.Sections, key amqp.Symbol, value any, spare int) (b []byte, rest int) {
 	annotations := amqp.AppendValue(nil, amqp.Map{{Key: key, Value: value}})
 	if s.MessageAnnotations.Present() {

@@ -17,7 +17,8 @@ type Limits struct {
 	Queues, UserQueues, TenantQueues int
 }
 
-// Usage is an amount of what the limits bound. That of a message has no Disk unless the message is stored.
+// Usage is an amount of the resources that quotas limit. The usage of a message has Disk 0 unless
+// the message is stored.
 type Usage struct {
 	Memory, Disk int64 // bytes
 	Queues       int
@@ -39,7 +40,7 @@ type Book struct {
 	templates      map[templateShare]int // number of queues
 	severalTenants bool                  // two tenants have had some usage at the same time
 
-	declared int64 // bytes outside total: all Shares, and the largest backlog of each group
+	declared int64 // bytes of declared queues, not in total: all Shares, and each group's largest Backlog
 	backlogs sharedBacklogs
 }
 
@@ -143,7 +144,8 @@ func (b *Book) AssignUser(a *Account, user string) {
 	}
 }
 
-// PartOf returns an account, for checks only, with the most that a user can have of size bytes that several users have added.
+// PartOf returns a temporary account, for checks only. size is a number of bytes that several users
+// have been charged together, and the account holds the most of it that can belong to user.
 func (b *Book) PartOf(user string, size int64) Account {
 	if user != "" {
 		size = min(size, b.users.of(user).Memory)
@@ -172,7 +174,7 @@ func (b *Book) OpenQueue(user string) QueueAccount {
 	return QueueAccount{memory: NewAccount(user)}
 }
 
-// ResizeQueue charges a queue for so many bytes in all.
+// ResizeQueue sets the total bytes of memory and disk space that a queue is charged.
 func (b *Book) ResizeQueue(q *QueueAccount, memory, disk int64) {
 	b.Charge(&q.memory, memory-q.memory.charged)
 	if disk != q.disk {
@@ -207,8 +209,8 @@ func (b *Book) CountInTemplate(prefix, user string, delta int) {
 // ForgetTemplates undoes all calls of [Book.CountInTemplate].
 func (b *Book) ForgetTemplates() { clear(b.templates) }
 
-// Verify returns an error for each sum that differs from a recount. The caller has added all present usage to that empty book, and
-// passes the shares of all queues.
+// Verify returns an error for each sum in b that differs from recount, a new Book to which the
+// caller has added all present usage. shares are the Shares of all queues.
 func (b *Book) Verify(recount *Book, shares []Share) error {
 	var broken []error
 	require := func(holds bool, format string, args ...any) {

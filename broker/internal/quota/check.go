@@ -19,9 +19,9 @@ type Headroom int64
 
 // The headrooms.
 const (
-	NoHeadroom     Headroom = iota // an account with more than 1/32 of the limit, and a new queue
-	QueueHeadroom                  // a smaller queue
-	ClientHeadroom                 // a smaller client
+	NoHeadroom     Headroom = iota // for an account with more than 1/32 of the limit, and for a new queue
+	QueueHeadroom                  // for a queue with at most 1/32 of the limit
+	ClientHeadroom                 // for a client with at most 1/32 of the limit
 )
 
 // CheckMemory returns why an account cannot have n more bytes, or nil. It has the headroom h while it is small.
@@ -51,7 +51,8 @@ const (
 	brokerLimit
 )
 
-// exceeded decides CheckMemory, with the limits lowered by reserve bytes.
+// exceeded returns the limit that n more bytes for an account would exceed, by the rules of
+// CheckMemory, with the limits lowered by reserve bytes.
 func (b *Book) exceeded(h Headroom, a Account, n, reserve int64) memoryLimit {
 	limit, used := b.limits.Memory, max(b.users.of(a.user).Memory, a.charged)+n
 	if a.charged+n > limit/32 {
@@ -66,7 +67,7 @@ func (b *Book) exceeded(h Headroom, a Account, n, reserve int64) memoryLimit {
 	}
 	most := limit / 16 * (12 + int64(h))
 	if used <= limit/32 && shared.Memory+n <= limit/8 {
-		most = max(most+limit/16*2, limit/32*29) // others may have filled seven eighths, and it needs a queue to start
+		most = max(most+limit/16*2, limit/32*29) // others may have filled seven eighths, and a new user must still be able to create a queue
 	}
 	if b.total.Memory+n+reserve > most {
 		return brokerLimit
@@ -74,7 +75,7 @@ func (b *Book) exceeded(h Headroom, a Account, n, reserve int64) memoryLimit {
 	return withinLimits
 }
 
-// Usable returns how many bytes a user can have.
+// Usable returns the most bytes of memory that the user, tenant and broker limits allow a user.
 func (b *Book) Usable(user string) int64 {
 	limit := b.limits.Memory
 	if queuelink.TenantOf(user) != "" {
@@ -145,8 +146,9 @@ func (b *Book) fitsDisk(user string, n, reserve int64) bool {
 // HasSpareDisk reports whether a user can store n more bytes within half of its disk quotas.
 func (b *Book) HasSpareDisk(user string, n int64) bool { return b.fitsDisk(user, n, 50) }
 
-// commitExcess is how far a commit may take subscriptions that miss messages beyond a disk quota, in percent. It may free as much, by its
-// acknowledgements or in a ring. Those that are at the quota before the commit have got no copies.
+// commitExcess is how far, in percent, a commit may exceed a disk quota for subscriptions that drop
+// messages when full. The commit may free as much, by its acknowledgements or in a ring queue.
+// Subscriptions that are at the quota before the commit get no copies.
 const commitExcess = 100
 
 // FitsCommit reports whether a commit may store n more bytes for a user. mayMiss says that they are for a subscription that misses
@@ -162,8 +164,8 @@ func (b *Book) FitsCommit(user string, n int64, mayMiss bool) bool {
 type Template struct {
 	Prefix    string
 	MaxQueues int  // 0 = no limit
-	Topics    bool // it creates topics
-	CatchAll  bool // it covers the names of all tenants
+	Topics    bool // the template creates topics
+	CatchAll  bool // the template covers the names of all tenants
 }
 
 // queueOverhead is the memory that an empty queue takes besides its name, in bytes.
@@ -198,7 +200,8 @@ func (b *Book) CheckQueue(name, user string, t Template) *amqp.Error {
 // The users of a tenant share a second set of quotas. By default these follow the broker's limits: a tenant gets half once the broker has
 // served two tenants at a time. Until then it gets all but the last eighth, which lets another tenant start.
 
-// tenantMemory returns a tenant's quota of memory. The last eighth is kept by exceeded.
+// tenantMemory returns a tenant's quota of memory. It does not subtract the last eighth of the
+// broker's memory, which Book.exceeded reserves.
 func (b *Book) tenantMemory() int64 {
 	switch {
 	case b.limits.TenantMemory > 0:
@@ -240,7 +243,7 @@ func (b *Book) queueBounds(user string, t Template) (bounds [2]queueBound) {
 
 // A Level is how much a user or tenant has used of one quota.
 type Level struct {
-	Holder, Tenant string // as in [Book.All], and from queuelink.TenantOf
+	Holder, Tenant string // Holder is named as in [Book.All]; Tenant is a result of queuelink.TenantOf
 	Setting        string
 	Used, Limit    int64
 }

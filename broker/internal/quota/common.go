@@ -9,7 +9,8 @@ import (
 // This file keeps all queues together within maxMemory by pausing senders (QUEUE 11). The memory of declared queues is in no account, so
 // it never makes the broker refuse a consumer, a commit or a dead letter.
 
-// Common is the broker's use of maxMemory, in bytes.
+// Common is a snapshot of the memory that all queues and clients use together, in bytes. It decides
+// which queues pause their senders to stay within maxMemory.
 type Common struct {
 	limit    int64
 	used     int64 // includes declared
@@ -17,15 +18,18 @@ type Common struct {
 	queues   int
 }
 
-// Common returns the present use by a broker with so many queues.
+// Common returns the broker's present memory use. queues is its number of queues.
 func (b *Book) Common(queues int) Common {
 	return Common{limit: b.limits.Memory, used: b.total.Memory + b.declared, declared: b.declared, queues: queues}
 }
 
-// IsScarce reports whether the common limit applies. Declared queues always have an eighth, whatever clients do, and the quotas bound the rest.
+// IsScarce reports whether queues may have to pause their senders: more than half of maxMemory is
+// used, and declared queues use more than an eighth. They may always use that eighth, whatever
+// clients do, and the quotas bound the rest.
 func (c Common) IsScarce() bool { return c.declared > c.limit/8 && c.used > c.limit/2 }
 
-// IsCritical reports whether only the queues' allowances are left.
+// IsCritical reports whether more than seven eighths of maxMemory are used. The rest is reserved
+// for each queue's minimum allowance.
 func (c Common) IsCritical() bool { return c.used > c.limit/8*7 }
 
 // allowance returns what each queue may always hold, so that messages keep flowing to consumers that keep up.
@@ -49,7 +53,8 @@ func (c Common) Used() int64 { return c.used }
 // Limit returns maxMemory.
 func (c Common) Limit() int64 { return c.limit }
 
-// WithoutClients returns the use that applies to a queue with an open transaction, whose own bytes must not keep it from ending.
+// WithoutClients returns c with only the memory of declared queues counted. Use it for a queue with
+// an open transaction, whose own bytes must not keep it from finishing.
 func (c Common) WithoutClients() Common {
 	c.used = c.declared
 	return c
@@ -61,7 +66,7 @@ func (c Common) Room(size int64) int64 { return max(1, max((c.limit-c.used)/4, c
 // A Share is the memory of one declared queue.
 type Share struct{ size int64 }
 
-// ResizeShare counts so many bytes for a declared queue.
+// ResizeShare sets the bytes of memory that a declared queue counts towards maxMemory.
 func (b *Book) ResizeShare(s *Share, size int64) {
 	b.declared += size - s.size
 	s.size = size
@@ -76,7 +81,8 @@ const (
 
 type backlogGroup struct{ topic, selector string }
 
-// A Backlog is the entry of one subscription among those of its group.
+// A Backlog is the memory that one subscription shares with the others that have the same topic and
+// selector.
 type Backlog struct {
 	group *backlogSizes // nil if size is 0
 	size  int64
@@ -84,7 +90,7 @@ type Backlog struct {
 
 type backlogSizes struct {
 	key   backlogGroup
-	count map[int64]int // of subscriptions, by size
+	count map[int64]int // the number of subscriptions with each size
 }
 
 func (g *backlogSizes) largest() (most int64) {
@@ -106,7 +112,8 @@ func (g *backlogSizes) add(size int64, more int) int64 {
 
 type sharedBacklogs map[backlogGroup]*backlogSizes
 
-// replace updates an entry, and returns the change of the memory in use. It keeps five bits of a size, so that a group has few of them.
+// replace sets the size of b, and returns the change of the memory in use. It rounds the size down
+// to five significant bits, so that a group has few distinct sizes.
 func (all *sharedBacklogs) replace(b *Backlog, key backlogGroup, size int64) (change int64) {
 	dropped := max(0, bits.Len64(uint64(size))-5)
 	size = size >> dropped << dropped
@@ -134,7 +141,9 @@ func (all *sharedBacklogs) replace(b *Backlog, key backlogGroup, size int64) (ch
 	return change
 }
 
-// ResizeBacklog counts what the declared subscription q shares of size bytes, and returns the rest, which is its [Share].
+// ResizeBacklog splits size, the memory of the declared subscription q. It counts the part that q
+// shares with similar subscriptions in entry, and returns the rest, which the caller counts as the
+// [Share] of q.
 func (b *Book) ResizeBacklog(entry *Backlog, q *queue.Queue, size int64) (own int64) {
 	if size <= minSharedBacklog && entry.size == 0 {
 		return size

@@ -12,7 +12,7 @@ const deadLetterExcess = 25
 // CheckExtraQueue returns an error if one more queue, with the given usage, would take a user's tenant too far beyond a quota.
 func (b *Book) CheckExtraQueue(user string, t Template, more Usage) *amqp.Error {
 	for _, bound := range b.queueBounds(user, t) {
-		leavesNone := bound.shared > 0 && bound.used >= max(bound.most, bound.shared-bound.shared/16) // for another tenant to start
+		leavesNone := bound.shared > 0 && bound.used >= max(bound.most, bound.shared-bound.shared/16) // too few queues would be left for another tenant to start
 		if bound.most > 0 && (bound.used-bound.most >= bound.most/(100/deadLetterExcess) || leavesNone) {
 			return refusal("the tenant is beyond its limit of %d queues (%s)", bound.most, bound.setting)
 		}
@@ -26,8 +26,9 @@ func (b *Book) CheckExtraQueue(user string, t Template, more Usage) *amqp.Error 
 	return nil
 }
 
-// isFarBeyond reports whether dead letters may not take a tenant to that much memory. The bound for all tenants together is such that one
-// alone leaves another its whole default quota.
+// isFarBeyond reports whether memory, a tenant's usage in bytes, is more than even dead letters may
+// cause. The bound for all tenants together is chosen so that one tenant alone leaves another its
+// whole default quota.
 func (b *Book) isFarBeyond(memory int64) bool {
 	quota, limit := b.tenantMemory(), b.limits.Memory
 	if memory-quota > quota/100*deadLetterExcess || memory > limit/8*7 {
@@ -38,13 +39,14 @@ func (b *Book) isFarBeyond(memory int64) bool {
 	}
 	var sum int64
 	for _, u := range b.tenants {
-		sum += min(u.Memory, limit/8*7) // it may have more from a queue that has passed to it
+		sum += min(u.Memory, limit/8*7) // a tenant can have more if it has taken over a queue
 	}
 	return sum-limit > limit/2
 }
 
-// CheckDeadLetter returns an error if a tenant's dead letter would take a queue too far beyond a quota. A stored one counts only against
-// the disk quotas. If the queue's user is in no tenant, its memory has no excess.
+// CheckDeadLetter returns an error if a tenant's dead letter, with the usage m, would take the
+// queue q too far beyond a quota. A stored dead letter counts only against the disk quotas. If the
+// queue's user has no tenant, its memory quota may not be exceeded at all.
 func (b *Book) CheckDeadLetter(q *QueueAccount, m Usage) *amqp.Error {
 	switch tenant, used := b.tenantOf(q.User()); {
 	case m.Disk > 0:
@@ -81,13 +83,16 @@ func (q *QueueAccount) SharesQuotaWith(other *QueueAccount) bool {
 	return q.User() == other.User() || (tenant != "" && tenant == queuelink.TenantOf(other.User()))
 }
 
-// MayPassDisk reports whether a subscription may have the n bytes that a dead letter frees in a queue with which it shares a quota. If no
-// quota bounds the two together, it may take one whole quota of another user besides its own.
+// MayPassDisk reports whether the subscription with the account to may use the n bytes of disk
+// space that a dead letter frees in from, an account of the same user or tenant. If they have
+// different users and no tenant quota bounds them together, the subscription's user may exceed its
+// quota by one whole quota, plus deadLetterExcess.
 func (b *Book) MayPassDisk(from, to *QueueAccount, n int64) bool {
 	return from.User() == to.User() || b.limits.TenantDisk > 0 || b.fitsDisk(to.User(), n, -100-deadLetterExcess)
 }
 
-// FitsUser reports whether a message that moves to a queue is within the quotas of its user, whatever its tenant has.
+// FitsUser reports whether a message that moves to the queue q is within the quotas of the queue's
+// user. It ignores the tenant's quotas.
 func (b *Book) FitsUser(q *QueueAccount, m Usage) bool {
 	if d, exceeded := b.exceededDisk(q.User(), m.Disk, 0); exceeded && !d.ofTenant && m.Disk > 0 {
 		return false

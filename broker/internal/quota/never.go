@@ -10,7 +10,8 @@ import (
 
 const infoTooLarge amqp.Symbol = "too-large"
 
-// MarkTooLarge returns a refusal that says so in its info map, if tooLarge is set.
+// MarkTooLarge returns a copy of the refusal e whose info map says that the message alone exceeds
+// the limit, so that a retry cannot succeed. It returns e itself unless tooLarge is set.
 func MarkTooLarge(e *amqp.Error, tooLarge bool) *amqp.Error {
 	if !tooLarge || IsTooLarge(e) {
 		return e
@@ -28,8 +29,9 @@ func IsTooLarge(e *amqp.Error) bool { return !queuelink.Lookup(e.Info, infoTooLa
 // Empty returns a book with the same limits and no usage.
 func (b *Book) Empty() *Book { return &Book{limits: b.limits, severalTenants: b.severalTenants} }
 
-// Exceeds reports whether a message takes a user beyond a limit. It is for a result of [Book.Empty]. An eighth of the memory stands for
-// the links and empty queues, which no consumer frees.
+// Exceeds reports whether a message with the usage m takes a user beyond a limit. Call it on a
+// result of [Book.Empty], to find out whether the message can ever fit. It reserves an eighth of
+// the memory for links and empty queues, which no consumer frees.
 func (b *Book) Exceeds(h Headroom, user string, m Usage) bool {
 	return !b.fitsDisk(user, m.Disk, 0) || b.exceeded(h, NewAccount(user), m.Memory, b.Usable(user)/8) != withinLimits
 }

@@ -2,17 +2,21 @@ package quota
 
 import "qdrouter/internal/queuelink"
 
-// A subscription stops the publishers of a topic that may not drop messages before it reaches a memory limit or a disk quota, as it does before it
-// reaches maxSize. The reserve is for the messages in flight, which are parked: their copies would take a multiple.
+// A subscription stops the publishers of a topic that may not drop messages before it reaches a
+// memory limit or a disk quota, as it does before it reaches maxSize. The remaining part of the
+// quota is the "reserve". It holds the messages in flight, which are parked because their copies
+// would need several times the memory.
 const (
 	stopReserve   = 20 // percent of the memory that one user can have
 	resumeReserve = 30
 )
 
-// Smallest returns how many bytes of memory any user can have.
+// Smallest returns the lowest memory limit that can apply to a user, in bytes.
 func (b *Book) Smallest() int64 { return min(b.Usable(""), b.tenantMemory()) }
 
-// IsShort reports whether a subscription would reach into the reserve with more usage. wasShort is its state so far.
+// IsShort reports whether a subscription, with its usage increased by more, would have less than
+// stopReserve percent of a quota left. If wasShort, its previous result, is set, resumeReserve
+// applies instead.
 func (b *Book) IsShort(q *QueueAccount, more Usage, wasShort bool) bool {
 	reserve := int64(stopReserve)
 	if wasShort {
@@ -24,7 +28,8 @@ func (b *Book) IsShort(q *QueueAccount, more Usage, wasShort bool) bool {
 	return b.exceeded(QueueHeadroom, q.memory, more.Memory, b.Usable(q.User())/100*reserve) != withinLimits
 }
 
-// Crowds reports whether a queue with more usage would reach into the reserve, and hold more than remains free.
+// Crowds reports whether a queue, with its usage increased by more, would be near a quota (see
+// [Book.IsShort]) and hold more than remains free.
 func (b *Book) Crowds(q *QueueAccount, more Usage) bool {
 	twice := Usage{Memory: q.memory.charged + 2*more.Memory, Disk: q.disk + 2*more.Disk}
 	return b.IsShort(q, more, false) && !b.Fits(q, twice)
@@ -37,10 +42,10 @@ func (b *Book) Fits(q *QueueAccount, m Usage) bool {
 
 // A Publish is a message to a topic, as it concerns the subscriptions of one user that want it.
 type Publish struct {
-	Publisher string // a user
-	Copy      Usage  // for the subscription that lacks space
-	Copies    int64  // bytes of memory, for all of them
-	Backlog   bool   // one of them has messages
+	Publisher string // the user who sent the message
+	Copy      Usage  // the usage of the copy for the subscription that lacks space
+	Copies    int64  // the bytes of memory for the copies in all the user's matching subscriptions
+	Backlog   bool   // one of the user's matching subscriptions has messages
 }
 
 // MayWait reports whether a message should wait for a subscription that has no space to spare for it. The message is refused instead if

@@ -38,8 +38,9 @@ type header struct {
 	Durable uint64            // entries up to this index were synced; 0 = none are known to be
 	Values  map[string][]byte // Raft's term and vote
 
-	// Watermark is the id under which the watermark continues Durable. It changes whenever the log's end moves back. Earlier releases
-	// do not maintain the watermark, and drop the id.
+	// Watermark is the id that the watermark file must have to be valid. A valid watermark extends
+	// Durable. The id changes whenever the log's end moves back. Earlier releases do not maintain
+	// the watermark, and drop the id.
 	Watermark uint64 `json:",omitempty"`
 }
 

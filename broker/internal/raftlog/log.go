@@ -22,7 +22,7 @@ import (
 // A Log is an open Raft log. It is safe for concurrent use, and reads do not wait for the disk writes of appends.
 // It does not store the Extensions and AppendedAt of entries.
 type Log struct {
-	dir       string   // of the segments
+	dir       string   // the directory of the segments
 	dirFile   *os.File // open, so that a sync needs no descriptor; nil if readOnly
 	watermark diskio.Watermark
 	readOnly  bool
@@ -33,7 +33,7 @@ type Log struct {
 	out     *bufio.Writer
 
 	syncing sync.Mutex    // is held while a segment is synced, cut or deleted
-	syncErr error         // of the first sync that has failed; the kernel reports a lost write only once
+	syncErr error         // the error of the first failed sync; the kernel reports a lost write only once
 	id      uint64        // header.Watermark, which a sync reads without waiting for headerMu
 	synced  atomic.Uint64 // the last entry that is durable; 0 = none
 
@@ -350,7 +350,7 @@ func (l *Log) Confirm() error {
 	return l.setHeader(h)
 }
 
-// setHeader is called with headerMu held.
+// setHeader writes h to the header file and makes it current. The caller holds headerMu.
 func (l *Log) setHeader(h header) error {
 	err := h.write(l.headerFile)
 	if err == nil {

@@ -50,7 +50,7 @@ func (r *record) dataChecksum() uint32 { return binary.BigEndian.Uint32(r[24:]) 
 type segment struct {
 	first uint64
 	file  *os.File
-	size  int64 // of the file, including padding
+	size  int64 // the length of the file, including padding
 
 	scanned sync.Once
 	bounds  []int64 // entry first+i occupies bounds[i] to bounds[i+1]; only readable entries are listed

@@ -26,7 +26,8 @@ var commands = [...]func() any{
 	func() any { return new(raft.RequestPreVoteRequest) },
 }
 
-// maxMerged is the size in bytes at which a request takes no further ones.
+// maxMerged is the size in bytes from which no further AppendEntries requests are merged into a
+// call.
 const maxMerged = 4 << 20
 
 // A call is one or more consecutive requests that get the same answer.

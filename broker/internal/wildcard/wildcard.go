@@ -16,7 +16,7 @@ const MaxWords = 63
 
 // An Index holds items with patterns. The zero value is empty.
 type Index[T any] struct {
-	entries termindex.Index[*entry[T]] // each is listed under one of its words
+	entries termindex.Index[*entry[T]] // each pattern is indexed under one of its words
 	words   map[string]*word
 }
 
