@@ -13,12 +13,14 @@ type Follower struct {
 	State  *queue.State
 	Bridge *queue.Queue // the queue that holds the bridge's settings and position
 
-	// Ours reports whether origin is the id of a log at this site. Told reports whether the other sites have received all events of
-	// those logs, or are certain to and must not be waited for.
+	// Ours reports whether origin is the id of a replication log at this site. Told reports whether
+	// the other sites have received all events of this site's logs, or are certain to receive them
+	// and must not be waited for.
 	Ours func(origin string) bool
 	Told func() bool
 
-	// Families may be nil, if no queue moves with another.
+	// Families identifies the queues that move between sites together. It may be nil if there are
+	// no such queues.
 	Families Families
 
 	// Touch is called for each queue that the operations affect.
@@ -33,7 +35,8 @@ type Follower struct {
 	Synced              bool
 	askedForDefinitions bool // Lacks was set for an unknown queue, and no definition has arrived since
 
-	// Reintroduced lists promoted queues whose handover the bridge must request again: the source has ignored that while their replication was off.
+	// Reintroduced lists promoted queues whose handover the bridge must request again, because the
+	// source ignored the request while their replication was off.
 	Reintroduced []*queue.Queue
 
 	Unknown uint64 // dequeues of messages that were not in the replica, and records for unknown queues
@@ -42,12 +45,15 @@ type Follower struct {
 // Families tells a [Follower] about the queues that move between sites together: a topic with its subscriptions, and the anchor of a
 // template with its queues.
 type Families interface {
-	// HasParent reports whether a queue moves with another. Inherits reports whether that one is live here, by a promotion from this bridge.
+	// HasParent reports whether a queue moves between sites with a parent: a topic or a template's
+	// anchor queue. Inherits reports whether the parent is live at this site because it was
+	// promoted from a replica that this bridge fed.
 	HasParent(*queue.Definition) bool
 	Inherits(*queue.Definition) bool
 	IsAnchor(*queue.Definition) bool
-	// Yields reports whether this site's anchor becomes a replica of the one that another site has created too. theirs is the next sequence
-	// number of that one, and origin the id of its log.
+	// Yields reports whether ours, this site's anchor, should become a replica when another site
+	// has created the same anchor. theirs is the next sequence number of the other site's anchor,
+	// and origin is the id of that site's replication log.
 	Yields(ours *queue.Queue, theirs queue.Seq, origin string) bool
 }
 
@@ -57,8 +63,9 @@ func (f *Follower) isRival(q *queue.Queue) bool {
 	return f.Families != nil && f.Families.IsAnchor(d) && d.Role == queue.Live && d.Feed.Bridge != f.bridgeName()
 }
 
-// isLatecomer reports whether r defines a member of a family that was promoted here without it. q is the local queue of its name, which
-// this site has created since, or nil.
+// isLatecomer reports whether r defines a queue that this site did not have when the queue's family
+// (see [Families]) was promoted here. q is the queue of the same name that this site has created
+// since, or nil.
 func (f *Follower) isLatecomer(q *queue.Queue, r *record) bool {
 	if f.Families == nil || !f.Families.Inherits(r.definition) {
 		return false
@@ -148,10 +155,12 @@ func (f *Follower) checkCanFollow(q *queue.Queue, r *record) error {
 		if hadAll := theirs.Claims && f.wasReplicaOf(q, theirs); !hadAll && !f.Told() {
 			return fmt.Errorf("the other site has not received all of its messages yet: if the bridge there reports the same, delete the queue here")
 		}
-		if q.HasProposals() { // they would get no events if it were a replica at their commit
+		if q.HasProposals() { // The pending changes would not be replicated if q were already a replica when they commit.
 			return fmt.Errorf("its last changes are not stored yet")
 		}
-		merged := f.Families != nil && f.Families.HasParent(theirs) && uint32(r.seq/queue.EpochLength) > q.Epoch() // see adoptLatecomer
+		// If the other site created its own queue of this name after a promotion, it has merged q's
+		// messages into that queue; see adoptLatecomer.
+		merged := f.Families != nil && f.Families.HasParent(theirs) && uint32(r.seq/queue.EpochLength) > q.Epoch()
 		if q.Stats().Count > 0 && !f.wasReplicaOf(q, theirs) && !merged {
 			return fmt.Errorf("it has messages that the queue which replaced it never had: move or purge them")
 		}
@@ -208,7 +217,7 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 // A target is the local queue that a record applies to.
 type target struct {
 	q       *queue.Queue
-	counter *queue.Queue // its Counting queue if only enqueues are replicated to it, and otherwise nil
+	counter *queue.Queue // q's Counting queue if only enqueues are replicated to q; otherwise nil
 }
 
 // findTarget returns the target of the records about a queue. Its q is nil if the bridge does not feed that queue from this log.
@@ -253,7 +262,7 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 		if m, ok := q.Get(r.seq); ok {
 			op := queue.Op{Kind: queue.Redeliver, Queue: q.ID, Seq: r.seq, Annotations: r.annotations}
 			op.DeliveryCount, op.Suspect = queue.SplitCounts(r.counts)
-			if q.Definition.Role != queue.Copy { // it was promoted, and may have had failed deliveries of its own
+			if q.Definition.Role != queue.Copy { // q was promoted, and may have had failed deliveries of its own
 				op.DeliveryCount = max(op.DeliveryCount, m.DeliveryCount)
 			}
 			ops = append(ops, op)
@@ -427,7 +436,9 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 	d := *q.Definition
 	switch {
 	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName() && (d.Feed != feed || r.flags&flagNew != 0):
-		d.Feed.Queue = 0 // it was promoted and is no replica of this source queue, so their sequence numbers are unrelated
+		// q was promoted and never was a replica of this source queue, so their sequence numbers
+		// are unrelated.
+		d.Feed.Queue = 0
 		f.Touch(q)
 		ops, _ = q.Set(ops, &d)
 		return ops
@@ -442,7 +453,7 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 			f.Reintroduced = append(f.Reintroduced, q)
 		}
 		if !r.isNew() || d.Missing == 0 || d.Missing >= r.seq {
-			return ops // it was promoted
+			return ops // q was promoted and keeps its own definition
 		}
 		d.Until, d.Came = r.seq, cmp.Or(d.Came, &[][2]queue.Seq{}) // the source has taken messages while its replication was off
 		f.Touch(q)
@@ -468,14 +479,17 @@ func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue
 	d.Missing, d.Until = f.missingRange(r, 1)
 	f.Touch(q)
 	ops, _ = q.Set(ops, &d)
-	if stale { // recreate it: a purge would keep sequence numbers in use until it is stored, and the next event may need them
+	// Recreate the queue. A purge would keep the sequence numbers in use until the purge is stored,
+	// and the next event may need them.
+	if stale {
 		ops, q, _ = f.State.Declare(f.State.Delete(ops, q), &d)
 		f.Touch(q)
 	}
 	return ops
 }
 
-// isNew reports whether r defines a queue that was just created, or one from [Recorder.Introduce].
+// isNew reports whether r defines a queue that was just created, or whose replication was just
+// turned on (see [Recorder.Introduce]).
 func (r *record) isNew() bool {
 	return r.flags&flagNew != 0 || (r.flags&flagContentsFollow != 0 && r.definition.Until == r.seq && r.definition.Came == nil)
 }

@@ -4,8 +4,9 @@ import "qdrouter/broker/queue"
 
 // A queue that was promoted without a handover still takes the messages that its source sends afterwards (QUEUE 2.12).
 
-// isEnqueueOnlyPredecessor reports whether r defines the queue from which q was promoted, and which has changed to replicating only
-// enqueues without knowing that. q takes them as it takes any late message. q may be nil.
+// isEnqueueOnlyPredecessor reports whether r defines the source queue of q, where q has been
+// promoted and the source, unaware of the promotion, has switched to replicating only enqueues. q
+// accepts those enqueues like any other message that arrives after a promotion. q may be nil.
 func (f *Follower) isEnqueueOnlyPredecessor(q *queue.Queue, r *record) bool {
 	if q == nil || r.definition.Events != queue.Enqueues || r.flags&flagNew != 0 {
 		return false
@@ -14,8 +15,9 @@ func (f *Follower) isEnqueueOnlyPredecessor(q *queue.Queue, r *record) bool {
 	return d.Role == queue.Live && d.Events == queue.AllEvents && d.Feed == feed && q.Succeeds(r.seq)
 }
 
-// completePromoted applies contents to a queue that no longer follows the source. It only takes the messages that it has never had.
-// One that has been handed back since passes them on as events.
+// completePromoted applies a contents record of a sync to a queue that was promoted and no longer
+// follows the source. The queue takes only the messages that it has never had. If the queue has
+// since been handed back, it passes them on as replication events.
 func completePromoted(ops []queue.Op, q *queue.Queue, r *record, b *Batch) []queue.Op {
 	d := q.Definition
 	if d.Came == nil || r.seq > d.Missing || r.to < d.Missing {
@@ -32,8 +34,10 @@ func completePromoted(ops []queue.Op, q *queue.Queue, r *record, b *Batch) []que
 	return setMissing(ops, q, r.to, d.Until)
 }
 
-// adoptLatecomer lets the live queue q take the messages of the queue that the former site had just created or introduced under the same name. Any
-// older queue that this site lacks, or has created again, was deleted here after the promotion, and is ignored.
+// adoptLatecomer makes the live queue q accept the messages of the queue that r defines, which has
+// the same name at the formerly live site. It does so only if that site had just created the queue
+// or turned its replication on. An older queue is ignored: if this site lacks it or has created it
+// again, it was deleted here after the promotion.
 func (f *Follower) adoptLatecomer(ops []queue.Op, q *queue.Queue, r *record, feed queue.Feed) []queue.Op {
 	if !r.isNew() || !q.Succeeds(r.seq) || q.Definition.Subscription != r.definition.Subscription {
 		return ops

@@ -18,8 +18,8 @@ type Recorder struct {
 	b         []byte    // the records of the current event
 	queueID   queue.ID  // the queue of the latest records; 0 = none
 	runOffset int       // offset in b for the count of a dequeue record that can still be extended; 0 = none
-	runLast   queue.Seq // the last message of that record
-	runCount  uint64    // its number of messages
+	runLast   queue.Seq // the last message of the open dequeue record
+	runCount  uint64    // number of messages in the open dequeue record
 }
 
 // Record records the changes that ops make to the replicated queues of s.
@@ -125,9 +125,12 @@ func (r *Recorder) Define(q *queue.Queue, contents bool) {
 	}
 }
 
-// Introduce is [Recorder.Define] with contents, for a queue whose replication has been turned on. It is new to the other sites, so
-// one that has been promoted meanwhile does not take it for a queue that it has deleted. The definition says so by stating all messages as
-// missing. Earlier releases ignore that, but would take flagNew for an unrelated queue.
+// Introduce is [Recorder.Define] with contents, for a queue whose replication has just been turned
+// on. It marks the queue as new to the other sites, so that a site that was promoted meanwhile does
+// not mistake it for a queue which that site has deleted.
+//
+// The marker is a definition that lists all messages as missing. Earlier releases ignore this
+// marker, whereas they would take flagNew to mean an unrelated queue.
 func (r *Recorder) Introduce(q *queue.Queue) {
 	d := *q.Definition
 	d.Missing, d.Until, d.Came = 1, q.Next(), nil
@@ -135,8 +138,8 @@ func (r *Recorder) Introduce(q *queue.Queue) {
 	r.addDefinition(q, &d, flagContentsFollow)
 }
 
-// NotReplicated records that no queue is replicated to the replica of that name. Only a bridge that lists its replicas in its
-// requests understands this.
+// NotReplicated records that this site has no replicated queue with the given name. Only a bridge
+// that lists its replicas in its requests understands the record.
 func (r *Recorder) NotReplicated(name string) {
 	none := &queue.Queue{ID: math.MaxUint32, Definition: &queue.Definition{Name: name}}
 	r.queueID = 0

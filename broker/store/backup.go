@@ -20,7 +20,7 @@ import (
 // its backups before they would make it wait or fill the disk.
 type backup struct {
 	out       io.Writer
-	startSize int64 // of the file
+	startSize int64 // size of queues.db in bytes when the backup began
 
 	mu        sync.Mutex // held while tx is read; released during writes to out
 	tx        *bbolt.Tx
@@ -29,7 +29,9 @@ type backup struct {
 
 // backups are the running backups of a store.
 type backups struct {
-	pinned sync.RWMutex // read-locked by each backup and other long read; compaction takes it if it can
+	// pinned is read-locked by each backup and by other long reads. A compaction replaces the file
+	// only if it gets the write lock without waiting.
+	pinned sync.RWMutex
 
 	mu      sync.Mutex
 	running map[*backup]struct{}
@@ -151,7 +153,8 @@ func isBookkeeping(d *queue.Definition) bool {
 	return d.Role == queue.Bridging || d.Role == queue.Counting
 }
 
-// isBookkeepingBucket reports whether a bucket belongs to such a queue.
+// isBookkeepingBucket reports whether the named bucket belongs to a queue that is hidden from
+// operators; see isBookkeeping.
 func isBookkeepingBucket(tx *bbolt.Tx, name []byte) bool {
 	_, id, ok := parseBucketName(name)
 	if !ok {

@@ -24,7 +24,7 @@ type fileCheck struct {
 	buckets []*bucketCheck
 	queues  map[queue.ID]bool
 	pieces  pieceBalance
-	sum     uint64      // see seal.sum
+	sum     uint64      // the record sum found in the file, to be compared with seal.sum
 	damaged []recordRef // records whose checksum is wrong, and missing pieces
 	fault   error       // the first damage that is not confined to one record
 }
@@ -35,7 +35,8 @@ type pieceRef struct {
 	number uint32
 }
 
-// A pieceBalance counts how often each piece is needed, minus how often it is there.
+// A pieceBalance detects missing pieces of large messages. For each piece, it holds the number of
+// message records that need the piece minus the number of times that the piece was found.
 type pieceBalance map[pieceRef]int
 
 func (b pieceBalance) found(m messageRef, number uint32) { b[pieceRef{m, number}]-- }
@@ -168,7 +169,7 @@ func (c *fileCheck) finish() error {
 		return damagedErrorf("the file is damaged: one of its two meta pages has a wrong checksum")
 	}
 	if len(c.buckets) == 0 {
-		return nil // it is new
+		return nil // the file is new
 	}
 	seal, sealed := parseSeal(c.values, c.Txid)
 	if sealed && seal.meta != metaChecksum(c.values) {
@@ -190,7 +191,7 @@ func (c *fileCheck) finish() error {
 		c.noteFault("records are missing or outdated")
 	}
 	for p, missing := range c.pieces {
-		if name := bucketNameOf(framePiece, p.queue); missing > 0 { // a wrong bit in its key has let another message remove it
+		if name := bucketNameOf(framePiece, p.queue); missing > 0 { // A wrong bit in the piece's key may have caused it to be removed with another message.
 			c.damaged = append(c.damaged, recordRef{string(name[:]), string(pieceKey(p.seq, p.number))})
 		}
 	}

@@ -25,10 +25,10 @@ type committer struct {
 	newNames []byte // entries of namesFile for the queues that this commit declares
 
 	spilled    int64  // bytes of this commit that are written already
-	spilledSum uint32 // checksum of their frames
+	spilledSum uint32 // checksum of the frames that are written already
 
 	fileVersion   int // the format version recorded in the file
-	neededVersion int // the highest one that a commit has used
+	neededVersion int // the highest format version that a commit has used
 
 	replicated uint64 // operations of this commit that arrived already encoded
 
@@ -37,8 +37,8 @@ type committer struct {
 	checkDue          time.Time // when to measure the disk
 	lastCommit        time.Time
 	backgroundRunning bool          // a goroutine is flushing the other journal
-	backgroundDone    chan error    // receives that goroutine's result
-	checkpoints       []func(error) // checkpoints that wait for that result
+	backgroundDone    chan error    // receives the result of the background flush
+	checkpoints       []func(error) // callbacks that wait for the background flush
 }
 
 // run commits until the store is closed.
@@ -304,7 +304,9 @@ func (c *committer) appendTracked(b []byte, op *queue.Op) []byte {
 	return c.trackAppended(b, appendOp(b, op))
 }
 
-// appendTrackedQueue appends and tracks a queue's record. The tracked one shares its definition, which is a quarter of an idle queue's memory.
+// appendTrackedQueue appends the frame of a queue's record to b and tracks its effect. The record
+// kept in c.queues shares q's Definition instead of holding a copy, because a definition is a
+// quarter of an idle queue's memory.
 func (c *committer) appendTrackedQueue(b []byte, id queue.ID, q *queueRecord) []byte {
 	b = c.trackAppended(b, appendQueue(b, id, q))
 	if tracked := c.queues[id]; tracked != nil && *tracked.Definition == *q.Definition {
@@ -315,7 +317,9 @@ func (c *committer) appendTrackedQueue(b []byte, id queue.ID, q *queueRecord) []
 	return b
 }
 
-// trackAppended tracks the first frame by which longer extends b, if any, and returns longer. Further frames belong to that one.
+// trackAppended calls trackFrame for a frame that was just appended. b is the buffer before the
+// append, and longer is the buffer after it. Only the first new frame is tracked, because any
+// further frames are pieces of the same message. It returns longer.
 func (c *committer) trackAppended(b, longer []byte) []byte {
 	if len(longer) == len(b) {
 		return longer
@@ -363,7 +367,7 @@ func (c *committer) trackFrame(f frame, j *journal, at int64) error {
 	}
 	q := c.queues[id]
 	if q == nil {
-		return nil // it was deleted
+		return nil // the queue was deleted
 	}
 	qc := j.changes.forQueue(id)
 	switch f.kind() {
@@ -401,7 +405,7 @@ func (c *committer) trackFrame(f frame, j *journal, at int64) error {
 
 // close flushes and empties the journals, marks the store as cleanly closed, and closes its files.
 func (c *committer) close() error {
-	c.store.compactions.done.Wait() // Close has cancelled it
+	c.store.compactions.done.Wait() // Close has cancelled any running compaction
 	if c.failed == nil && !c.dirtySince.IsZero() {
 		c.fail(c.rotateJournals())
 	}

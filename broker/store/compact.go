@@ -17,9 +17,10 @@ import (
 const (
 	compactAbove = 32 << 20         // a smaller file is compacted only when the disk has less than the reserve
 	compactRetry = time.Minute      // the pause after a compaction that failed
-	maxYield     = 10 * time.Second // see Store.yields
+	maxYield     = 10 * time.Second // how long a compaction may be postponed to leave disk space to senders
 
-	// finishPause is how long a flush gives way to a copy that is complete, so that it can catch up with a busy store.
+	// finishPause is how long a flush initially waits for a compaction's last step, so that the
+	// copy can catch up with a busy store.
 	finishPause       = 100 * time.Millisecond
 	maxFinishAttempts = 10
 )
@@ -31,7 +32,7 @@ var (
 
 // A finishAttempt is the last step of a compaction.
 type finishAttempt struct {
-	pause time.Duration // how long a flush waits for it
+	pause time.Duration // how long a flush waits for the attempt to end
 	ended chan struct{}
 }
 
@@ -41,7 +42,9 @@ type compactions struct {
 	done    sync.WaitGroup
 	after   time.Time // no compaction starts before this; owned by the compaction while running is set
 
-	yieldingSince atomic.Pointer[time.Time] // when a compaction first yielded since the file was last replaced; nil = none has
+	// yieldingSince is when a compaction was first postponed (see Store.yields) since the file was
+	// last replaced, or nil if none was.
+	yieldingSince atomic.Pointer[time.Time]
 }
 
 // compactionDue reports whether a compaction would return enough space, and the disk has the space for it. It is false during a
@@ -55,16 +58,21 @@ func (s *Store) compactionDue() bool {
 	free, err := s.opt.Free(s.dir)
 	available := free
 	if s.copyIsSmall() {
-		available += max(0, s.file.reserved.Load()-end) // see compact
+		available += max(0, s.file.reserved.Load()-end) // compact can free the file's preallocated space
 	} else {
 		available -= s.fileReserve() // commits and a Raft log continue meanwhile
 	}
 	return err == nil && available >= compactedSize(live) && !s.yields(free)
 }
 
-// yields reports whether a compaction should be put off, and its copy discarded, because the rest of that would leave less than half of
-// the reserve free and may pause the senders. Meanwhile they may refill the file, or consumers may empty it. The first yield starts maxYield,
-// which only a compaction renews, because a snapshot or a large message may need the space of the free pages.
+// yields reports whether a compaction should be postponed and its partial copy discarded, given the
+// free bytes on the disk. That is the case if finishing the copy would leave less than half of
+// Options.Reserve free, which may pause senders. During the delay, senders may refill the file, or
+// consumers may empty it.
+//
+// Compaction is postponed for at most maxYield, because a snapshot or a large message may need the
+// space of the free pages. That period starts at the first postponement, and only a completed
+// compaction resets it.
 func (s *Store) yields(available int64) bool {
 	rest := max(0, compactedSize(s.file.live.Load())-s.file.borrowed())
 	if s.Full() || s.copyIsSmall() || available-rest >= s.opt.Reserve/2 {
@@ -108,7 +116,9 @@ func (s *Store) compactIfDue() {
 func (s *Store) compact() error {
 	f, before := s.file, s.file.end.Load()
 	if available, _ := s.opt.Free(s.dir); available < compactedSize(f.live.Load()) {
-		_ = f.trim(0) // the file has enough free pages to lend its reserve; if this fails, the copy does
+		// Free the file's preallocated space for the copy; the file has enough free pages to do
+		// without. If the trim fails, writing the copy reports the lack of space.
+		_ = f.trim(0)
 	}
 	c, err := f.beginCopy()
 	if err != nil {

@@ -15,7 +15,9 @@ import (
 const (
 	copySuffix = ".new"
 
-	copyStep       = 4 << 20  // the weight by which a step advances the copy
+	// copyStep is how much one step of a compaction copies, as a weight. The weight of a record is
+	// its size in bytes plus recordOverhead.
+	copyStep       = 4 << 20
 	recordOverhead = 128      // what a record weighs besides its bytes
 	maxChanges     = 64 << 20 // the weight of the changes that may wait for a step, which holds them in memory
 )
@@ -30,7 +32,7 @@ type changeSet struct {
 
 type changedBucket struct {
 	set     *changeSet
-	dropped bool // the bucket was deleted before the changes of keys
+	dropped bool // the bucket was deleted before the changes listed in keys
 	keys    []string
 }
 
@@ -73,8 +75,9 @@ func (b *changedBucket) drop() {
 	}
 }
 
-// A compactedCopy is a copy of a file that is written while the file changes. After each step, it equals the file of some moment
-// up to a position in the order of buckets and keys.
+// A compactedCopy is a copy of queues.db without free pages, written in steps while the original
+// keeps changing. The copy has a position in the order of buckets and keys. After each step, all
+// records before the position equal those of the original at the start of the step.
 type compactedCopy struct {
 	boltFile
 	source *dbFile
@@ -101,17 +104,20 @@ func (f *dbFile) beginCopy() (*compactedCopy, error) {
 	return &compactedCopy{boltFile: opened, source: f}, nil
 }
 
-// end deletes the copy or, if that has replaced it, the former file.
+// end finishes a compaction. It deletes the former file if the copy has replaced it, and otherwise
+// deletes the copy.
 func (c *compactedCopy) end() {
 	f := c.source
-	if !c.replaced { // else no flush may delay the return of the space, because the new file has no free pages
+	// After a replacement, f.writing is not taken: the new file has no free pages, so no flush may
+	// delay freeing the old file's space.
+	if !c.replaced {
 		f.writing.Lock()
 		f.changes = nil
 		f.writing.Unlock()
 		f.unlinked.Store(diskio.AllocatedAt(f.path + copySuffix))
-		os.Remove(f.path + copySuffix) // Open deletes it too
+		os.Remove(f.path + copySuffix) // if this fails, the next Open deletes the copy
 	}
-	c.db.Close() // it holds nothing that is needed
+	c.db.Close() // an error is harmless: the database is being discarded
 	f.unlinked.Store(0)
 }
 
@@ -134,7 +140,7 @@ func (c *compactedCopy) step() error {
 				return err
 			}
 		}
-		// The position must advance faster than messages arrive behind it.
+		// The copy must advance faster than new messages are added to the file.
 		if err := errors.Join(c.advance(from, to, copyStep+changes.weight), copyMeta(from, to)); err != nil {
 			return err
 		}
@@ -145,7 +151,8 @@ func (c *compactedCopy) step() error {
 	})
 }
 
-// takeChanges begins a read transaction. It returns it with the changes since the last call and the sum of its seal.
+// takeChanges begins a read transaction for a step of a compaction. It also returns the changes
+// since the previous call, and the file's current record sum (see seal.sum).
 func (f *dbFile) takeChanges() (tx *bbolt.Tx, changes *changeSet, sum uint64, err error) {
 	f.writing.Lock()
 	defer f.writing.Unlock()
@@ -157,7 +164,7 @@ func (f *dbFile) takeChanges() (tx *bbolt.Tx, changes *changeSet, sum uint64, er
 	return tx, changes, f.sum, err
 }
 
-// copied reports whether a record is before the position.
+// copied reports whether the copy's position has passed the given record.
 func (c *compactedCopy) copied(bucket, key []byte) bool {
 	order := bytes.Compare(bucket, c.bucket)
 	return c.complete || order < 0 || (order == 0 && bytes.Compare(key, c.key) < 0)
@@ -196,7 +203,8 @@ func (c *compactedCopy) repeat(from, to *bbolt.Tx, name []byte, change *changedB
 	return nil
 }
 
-// advance copies records of about that weight from the position on.
+// advance copies the records that follow the copy's position, until their total weight (see
+// copyStep) reaches weight or no record is left.
 func (c *compactedCopy) advance(from, to *bbolt.Tx, weight int) error {
 	if c.complete {
 		return nil

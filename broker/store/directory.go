@@ -30,7 +30,7 @@ type runState byte
 
 const (
 	stateUnknown runState = 0
-	stateOpen    runState = 'o' // they may; neither journal is empty
+	stateOpen    runState = 'o' // the journals may hold such commits; neither journal is empty
 	stateClosed  runState = 'c'
 )
 

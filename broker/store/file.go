@@ -24,8 +24,8 @@ type dbFile struct {
 	path string
 
 	writing   sync.Mutex                    // held during a write transaction; guards sum, changes and failed
-	sum       uint64                        // see seal.sum
-	changes   *changeSet                    // since the last step of the running compaction; nil = none is running
+	sum       uint64                        // the record sum to write in the next seal; see seal.sum
+	changes   *changeSet                    // changes since the running compaction's last step; nil = no compaction
 	failed    error                         // no more transactions may be written
 	finishing atomic.Pointer[finishAttempt] // nil unless a compaction is about to replace the file
 
@@ -178,7 +178,8 @@ func (f *dbFile) view(read func(*bbolt.Tx) error) error {
 	return Guarded(func() error { return f.db.View(read) })
 }
 
-// viewPinned is view for a read that may take long. It keeps a compaction from waiting for the read, which would delay the flushes.
+// viewPinned runs a read transaction that may take long. It prevents a compaction from trying to
+// replace the file meanwhile, because the compaction would wait for the read and delay the flushes.
 func (s *Store) viewPinned(read func(*bbolt.Tx) error) error {
 	s.backups.pinned.RLock()
 	defer s.backups.pinned.RUnlock()
@@ -193,7 +194,7 @@ func (f *dbFile) close() error {
 
 // measure updates end and live. No transaction may be writing.
 func (f *dbFile) measure() {
-	_ = f.view(func(tx *bbolt.Tx) error { // it reads no page
+	_ = f.view(func(tx *bbolt.Tx) error { // cannot meet damage, because no page is read
 		st := f.db.Stats()
 		f.end.Store(tx.Size())
 		f.live.Store(max(0, tx.Size()-int64(st.FreePageN+st.PendingPageN)*pageSize))
@@ -204,7 +205,8 @@ func (f *dbFile) measure() {
 // usage returns how many bytes the pages of the file take, and how many of them are in use.
 func (f *dbFile) usage() (size, live int64) { return f.end.Load(), f.live.Load() }
 
-// borrowed returns the disk space that a compaction holds until its end: that of its copy, and then that of the former file.
+// borrowed returns the bytes of disk space that a running compaction holds temporarily: first for
+// its copy, and after the replacement for the former file.
 func (f *dbFile) borrowed() int64 { return diskio.AllocatedAt(f.path+copySuffix) + f.unlinked.Load() }
 
 // reserve allocates space for the file to take pending more bytes and still have margin behind its last page. Only half

@@ -118,10 +118,10 @@ type queueFlusher struct {
 	store *Store
 	tx    *writeTx
 	queue queue.ID
-	name  string // of the queue, for the log
+	name  string // the queue's name, for the log
 	data  []byte // contents of the journal
 
-	copies  copyChanges // of all flushers of the transaction
+	copies  copyChanges // changes to payload reference counts, shared by the transaction's flushers
 	summary summary     // scratch buffer
 }
 
@@ -135,7 +135,8 @@ func (c *queueFlusher) forQueue(id queue.ID) queueFlusher {
 	return queueFlusher{store: c.store, tx: c.tx, queue: id, data: c.data, copies: c.copies}
 }
 
-// flush writes the queue's record and all its changes to the file. It first deletes a deleted queue, whose id a new one may have.
+// flush writes the queue's record and all its changes to the file. If the queue was deleted, flush
+// removes it first, because a new queue may have reused its id.
 func (c *queueFlusher) flush(qc *queueChanges) error {
 	if qc.deleted {
 		if err := c.deleteQueue(); err != nil || qc.record == nil {
@@ -164,13 +165,13 @@ func (c *queueFlusher) flush(qc *queueChanges) error {
 	return c.putDuplicateIDs(qc.ids, qc.record.Definition.DuplicateWindow)
 }
 
-// bucket returns the bucket with the records of that kind, or nil if the queue has none.
+// bucket returns the bucket with the queue's records of kind k, or nil if there is none.
 func (c *queueFlusher) bucket(k kind) *trackedBucket {
 	name := bucketNameOf(k, c.queue)
 	return c.tx.open(name[:])
 }
 
-// makeBucket is bucket, but creates the bucket if it does not exist.
+// makeBucket returns the bucket with the queue's records of kind k, and creates it if necessary.
 func (c *queueFlusher) makeBucket(k kind) (*trackedBucket, error) {
 	name := bucketNameOf(k, c.queue)
 	return c.tx.create(name[:])
@@ -188,7 +189,7 @@ func (c *queueFlusher) deleteQueue() error {
 	return err
 }
 
-// deleteBucket deletes the queue's bucket of that kind, if it exists.
+// deleteBucket deletes the bucket with the queue's records of kind k, if it exists.
 func (c *queueFlusher) deleteBucket(k kind) error {
 	name := bucketNameOf(k, c.queue)
 	return c.tx.drop(name[:])

@@ -11,7 +11,7 @@ type recordRef struct{ bucket, key string }
 
 // latentDamage tracks the records whose checksum was wrong when the store was opened, until they no longer matter.
 type latentDamage struct {
-	records []recordRef // only a flush changes it
+	records []recordRef // after Open, only a flush changes the list
 	remains atomic.Bool
 }
 
@@ -20,7 +20,8 @@ func (d *latentDamage) init(records []recordRef) {
 	d.remains.Store(len(records) > 0)
 }
 
-// prune drops records from the list up to the first that still matters, or that cannot be read.
+// prune removes records that no longer matter from the front of the list. It stops at the first
+// record that still matters or cannot be read.
 func (d *latentDamage) prune(f *dbFile) {
 	if len(d.records) == 0 {
 		return
@@ -34,7 +35,7 @@ func (d *latentDamage) prune(f *dbFile) {
 	d.remains.Store(len(d.records) > 0)
 }
 
-// matters reports whether the damaged record still exists, or may be missed.
+// matters reports whether the damaged record still exists, or a remaining message may need it.
 func (r recordRef) matters(tx *bbolt.Tx) bool {
 	k, id, _ := parseBucketName([]byte(r.bucket))
 	key, messages := []byte(r.key), bucketOf(tx, frameMessage, id)
@@ -48,7 +49,8 @@ func (r recordRef) matters(tx *bbolt.Tx) bool {
 	case k == framePiece: // a missing piece is listed under its own key
 		return record == nil && messages != nil && len(key) >= 8 && messages.Get(key[:8]) != nil
 	}
-	// The digest proves the keys of messages. Any other record may have its wrong bit in its key or kind, and so belong to any message.
+	// The keys of message records are verified by the bucket's digest. For any other record, the
+	// damage may be in its key or kind, so it may belong to any message of the queue.
 	return k != frameMessage && newCursor(messages).key != nil
 }
 

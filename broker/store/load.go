@@ -51,7 +51,7 @@ type loader struct {
 	damaged   []messageRef
 
 	headOnly bool              // only the first messages of each queue get their payloads
-	summary  summary           // of the current block
+	summary  summary           // the summary of the current block of messages
 	shared   map[uint64][]byte // the shared payloads that were read, by id; nil = do not keep them
 
 	// The buffers are a ring of batches. The batch that is being filled runs from start to n.
@@ -63,7 +63,7 @@ type loader struct {
 // loadAhead is load with the file read in another goroutine, so that reading and applying overlap.
 func (l *loader) loadAhead() error {
 	apply := l.apply
-	ready := make(chan []queue.Op, loadBuffers-2) // one more is being filled, and one applied
+	ready := make(chan []queue.Op, loadBuffers-2) // one more batch is being filled, and one is being applied
 	refused := make(chan struct{})
 	l.apply = func(ops []queue.Op) error {
 		select {
@@ -148,7 +148,7 @@ type queueReader struct {
 	messages, summaries, changes, ids cursor
 	seed                              uint32 // the checksum of the part of a message's prefix that precedes the key
 	count                             int    // messages loaded so far
-	digest                            uint64 // of those messages
+	digest                            uint64 // sum of the digests of the messages loaded so far
 }
 
 // loadMessages loads the messages of a queue, interleaved with the duplicate-detection ids of dequeued messages.

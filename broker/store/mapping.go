@@ -33,9 +33,12 @@ func adviseMapping(path string, advice uintptr) {
 // process. The caller must be in a read transaction, which keeps bbolt from remapping the file.
 func (f *dbFile) releaseMappedPages() { adviseMapping(f.path, syscall.MADV_DONTNEED) }
 
-// keepReadAhead turns read-ahead on for the mapping that bbolt is about to create, until opened is called and once more then. bbolt
-// turns it off, and then visits every page before Open returns. A file that does not fit into the page cache would be read page by
-// page, at the start and again while its queues drain.
+// keepReadAhead keeps the kernel's read-ahead on for the mapping of path that bbolt is about to
+// create. It turns read-ahead on periodically, and a last time when the caller calls opened.
+//
+// bbolt turns read-ahead off, and then visits every page before its Open returns. A file that does
+// not fit into the page cache would be read page by page, at the start and again while its queues
+// drain.
 func keepReadAhead(path string) (opened func()) {
 	done := make(chan struct{})
 	var advising sync.WaitGroup

@@ -22,7 +22,8 @@ import (
 // It is derived from the definitions, and is not synced. A commit adds the names of new queues, and a flush rewrites it.
 const namesFile = "names"
 
-// hasAddress reports whether clients may know a queue by its name. The template that has created it may be gone from the configuration.
+// hasAddress reports whether clients may address a queue by its name. It relies on the definition
+// alone, because the template that created the queue may be gone from the configuration.
 func hasAddress(d *queue.Definition) bool {
 	return (d.Role == queue.Live || d.Role.Elsewhere()) && (d.Subscription.Topic == "" || d.Subscription.Declared)
 }
@@ -89,7 +90,7 @@ func (l *nameList) discard(path string) {
 	os.Remove(path)
 }
 
-// appendName appends the entry of a queue, if that has an address.
+// appendName appends a queue's entry for namesFile to b, unless the queue has no address.
 func appendName(b []byte, d *queue.Definition) []byte {
 	if !hasAddress(d) {
 		return b
@@ -120,8 +121,9 @@ func readNames(dir string) (all map[string]queue.Definition, ok bool) {
 	return all, r.end() == nil
 }
 
-// Addresses returns the queues and topics with an address that the damaged store in dir has. Of some, only the name, kind and role are known.
-// It fails unless it can be sure to have found all.
+// Addresses returns the addressable queues and topics of the damaged store in dir. Some of the
+// definitions may contain only the name, kind and role. It returns an error unless the list is
+// certain to be complete.
 func Addresses(dir string) ([]queue.Definition, error) {
 	all, complete := readNames(dir)
 	err := scanStore(dir, &scanner{repair: true, definitionsOnly: true}, func(s *scanner) error {

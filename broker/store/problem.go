@@ -18,7 +18,8 @@ func (s Stats) DetectProblems(broker, router string, raise problem.Raise) {
 	}
 }
 
-// logIncident logs and lists a fault that leaves the store usable.
+// logIncident logs a fault that leaves the store usable, and adds it to the router's list of
+// problems.
 func (s *Store) logIncident(format string, args ...any) {
 	s.opt.Logf(format, args...)
 	s.opt.Problems.Note(problem.StoreDamaged.New(problem.Warning, s.dir, format, args...))

@@ -38,7 +38,7 @@ const (
 
 // Kinds of frames that occur only in replicated operations. The journal gets a frameQueue with the resulting state instead.
 const (
-	frameDeclare kind = 'D' // sequence: that of the queue's next message
+	frameDeclare kind = 'D' // declares a queue; the sequence is that of the queue's next message
 	frameSet     kind = 'S'
 	frameFlow    kind = 'F'
 )
@@ -263,7 +263,9 @@ type queueRecord struct {
 	Stopped      bool              `json:",omitempty"`
 	StoppedCount uint64            `json:",omitempty"`
 
-	textHash uint64 // of the text in the file from which Open has decoded it; 0 for any other record
+	// textHash is the hash of the stored JSON from which Open decoded this record, or 0 if the
+	// record did not come from Open.
+	textHash uint64
 }
 
 // appendQueue appends the frame with a queue's state. Its content is JSON, because definitions gain and lose attributes from
@@ -272,7 +274,7 @@ func appendQueue(b []byte, q queue.ID, s *queueRecord) []byte {
 	at := len(b)
 	text, err := json.Marshal(s)
 	if err != nil {
-		panic(err) // it has strings and numbers only
+		panic(err) // a queueRecord has only strings and numbers
 	}
 	return finishFrame(append(beginFrame(b, frameQueue, q, 0), text...), at)
 }

@@ -73,8 +73,12 @@ func (c *committer) replay(current, other []commit, confirmed uint64) error {
 	return nil
 }
 
-// replayJournal adds commits to j's changes, and advances the commit number. A missing or damaged commit after synced was torn by a
-// crash or power failure: neither it nor a later one was reported as durable, so the replay skips to newest. Any other is damage.
+// replayJournal adds commits to j's changes, and advances the commit number. synced is the last
+// commit known to be synced, and newest is the highest commit number seen.
+//
+// A missing or damaged commit after synced was torn by a crash or power failure. Neither it nor a
+// later commit was reported as durable, so the replay skips to newest. A missing or damaged commit
+// up to synced is reported as damage, except on a replica, which skips to newest too.
 func (c *committer) replayJournal(j *journal, commits []commit, synced, newest uint64) error {
 	s := c.store
 	for _, cm := range commits {
@@ -105,8 +109,10 @@ func (c *committer) reportLostCommits(last uint64) {
 	}
 }
 
-// replayCommit adds the frames of a commit to j's changes. If the commit was damaged after it was written, its intact frames still
-// count, and the others are reported as damage. It fails for a message whose queue was lost so, which only a salvage can recover.
+// replayCommit adds the frames of a commit to j's changes. If the commit was damaged after it was
+// written, its intact frames still count, and the others are reported as damage. It fails if the
+// damage has destroyed the definition of a message's queue, because only [Salvage] can recover that
+// message.
 func (c *committer) replayCommit(j *journal, cm commit) error {
 	at := cm.at
 	for data := cm.frames; len(data) > 0; {

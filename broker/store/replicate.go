@@ -67,7 +67,7 @@ func appendPortable(b []byte, op *queue.Op) []byte {
 		}
 		text, err := json.Marshal(op.Definition)
 		if err != nil {
-			panic(err) // it has strings and numbers only
+			panic(err) // a definition has only strings and numbers
 		}
 		return finishFrame(append(beginFrame(b, k, op.Queue, op.Seq), text...), at)
 	case queue.SetFlow:
@@ -175,7 +175,7 @@ func (s *Store) ReplicateChunks(chunks iter.Seq2[[]byte, error], mark []byte, do
 	s.enqueue(b)
 }
 
-// Mark returns the last mark that was stored; nil = none.
+// Mark returns the mark of the last [Store.Replicate] that was stored, or nil if there is none.
 func (s *Store) Mark() []byte {
 	s.journalMu.RLock()
 	defer s.journalMu.RUnlock()
@@ -232,13 +232,13 @@ func (s *Store) Digest() (sum uint64, err error) {
 type Contents struct {
 	Queues, Messages int
 	Damaged          int    // records whose checksum is wrong
-	Digest           uint64 // see [Store.Digest]
-	Incomplete       bool   // see [Store.Incomplete]
+	Digest           uint64 // hash of the queue ids and sequence numbers; see [Store.Digest]
+	Incomplete       bool   // a message was quarantined; see [Store.Incomplete]
 }
 
 // Verify reads and checks every record in the file. Unlike Load, it does not quarantine damaged messages.
 func (s *Store) Verify() (c Contents, err error) {
-	internal := false // the current queue is a record of the broker, such as the commit journal
+	internal := false // the current queue is broker bookkeeping, such as the commit journal
 	l := loader{store: s, memory: math.MaxInt64, apply: func(ops []queue.Op) error {
 		for _, op := range ops {
 			switch op.Kind {

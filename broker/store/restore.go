@@ -104,7 +104,7 @@ func checkEmpty(dir string) error {
 type builder struct {
 	db      *bbolt.DB
 	tx      *bbolt.Tx
-	name    []byte // of the current bucket
+	name    []byte // the name of the current bucket
 	pending int    // bytes of memory that tx holds, roughly
 }
 
@@ -196,7 +196,7 @@ func (b *builder) put(key, record []byte) error {
 	if err := bucket.Put(key, bytes.Clone(record)); err != nil {
 		return err
 	}
-	const overhead = 256 // of a record in a bbolt transaction
+	const overhead = 256 // approximate extra bytes per record in a bbolt transaction
 	b.pending += len(record) + overhead
 	if b.pending < maxCommitBytes {
 		return nil
