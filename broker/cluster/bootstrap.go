@@ -65,7 +65,7 @@ func decideStartup(self *Status, others []*Status, size int) (d startupAction, w
 	if exists {
 		return actionJoin, "asking to join the cluster"
 	}
-	if self.Cluster != "" && self.Applied != 1 { // at index 1, its own bootstrap was interrupted
+	if self.Cluster != "" && self.Applied != 1 { // Applied is 1 if this member's own bootstrap was interrupted
 		return actionWait, "it was part of a cluster but has no Raft log; " + recoveryAdvice(self.Member)
 	}
 	if len(owners) > 1 {

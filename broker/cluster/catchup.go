@@ -20,19 +20,21 @@ type catchUp struct {
 	mu      sync.Mutex
 	goal    uint64    // the index that the follower must have applied
 	latest  uint64    // the latest sample
-	sampled time.Time // when it was taken; zero = never
+	sampled time.Time // when latest was sampled; zero = never
 }
 
-// needsSample reports whether it is time for the next sample. A follower that is behind gets them no more often than one that has
-// caught up: each sample moves its goal, which a slow disk would never reach.
+// needsSample reports whether it is time to sample the leader's commit index again. The interval is
+// the same for a follower that is behind, because each sample moves the goal, and a slow disk would
+// never reach a goal that moved more often.
 func (c *catchUp) needsSample(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return now.Sub(c.sampled) >= sampleEvery
 }
 
-// sample records the leader's commit index and sets the next goal: the previous sample if the follower, at applied, has caught up,
-// and otherwise this one.
+// sample records committed, the leader's commit index, and sets the follower's next goal. applied
+// is the last index that the follower has applied. If the follower has caught up, the goal is the
+// previous sample; otherwise it is committed.
 func (c *catchUp) sample(committed, applied uint64, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -88,7 +90,7 @@ func (m *Member) trackLeader() {
 				continue
 			}
 		}
-		if leader.State == Active && leader.Committed > 0 { // it is 0 until a restarted leader has committed its first entry
+		if leader.State == Active && leader.Committed > 0 { // Committed is 0 until a restarted leader has committed its first entry
 			m.catchUp.sample(max(leader.Committed, leader.Applied), self.Applied, time.Now())
 		}
 	}

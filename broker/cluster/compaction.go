@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// A compactionTurn lets one member compact its store at a time. The stores are equal, so all would otherwise load their disks at the
-// same moment.
+// A compactionTurn lets only one member at a time compact its store. The stores are equal, so all
+// members would otherwise load their disks at the same moment.
 //
-// A member first claims the turn in its status. It has the turn when a later poll shows no other claim. Of two that claim it, the
+// A member that wants to compact first announces a claim in Status.Compacting. It may start when a
+// later poll shows no other member's claim. If two members claim at once, the member with the
 // higher id withdraws.
 type compactionTurn struct {
 	mu      sync.Mutex
-	wanted  time.Time // when the store last asked
+	wanted  time.Time // when the store last asked for permission to compact
 	claimed bool
 	granted bool
 	running bool

@@ -16,7 +16,8 @@ import (
 	"qdrouter/broker/store"
 )
 
-// Version is the newest version of the cluster protocol that release 0.2.0 speaks. [Member.Status] has that of this program.
+// Version is the newest version of the cluster protocol that release 0.2.0 speaks. [Member.Status]
+// reports the version that this program speaks.
 const Version = 3
 
 // The rest of this file converts the Raft log of release 0.1.0.

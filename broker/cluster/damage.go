@@ -6,21 +6,24 @@ import (
 	"slices"
 )
 
-// A damageLevel says how badly the store of a running member is damaged; 0 = no damage is known. The leadership passes only to a lower
-// level, so that it comes to rest. The numbers are part of the protocol.
+// A damageLevel says how badly the store of a running member is damaged; 0 = no damage is known. A
+// damaged leader hands over only to a member with a lower level, so that the leadership does not
+// move back and forth. The numbers are part of the protocol.
 type damageLevel int32
 
 const (
 	damagedRecords   damageLevel = 1 // single messages cannot be read
 	damagedStructure damageLevel = 2 // pages cannot be read, or have lost messages
-	damagedBeyondUse damageLevel = 3 // no broker can load it
+	damagedBeyondUse damageLevel = 3 // no broker can load the store
 )
 
 // damageLevel returns the store's level of damage. A store that has quarantined a message passes every check, but must not count as
 // intact: it could then replace the stores that still have the message.
 func (s *fsm) damageLevel() damageLevel {
 	level := damageLevel(s.damage.Load())
-	if opened := s.store.Load(); opened != nil && (opened.HasDamagedRecords() || opened.Incomplete()) { // a quarantine sets the second first
+	// The order of the checks matters: quarantining a message sets Incomplete before it clears
+	// HasDamagedRecords.
+	if opened := s.store.Load(); opened != nil && (opened.HasDamagedRecords() || opened.Incomplete()) {
 		return max(level, damagedRecords)
 	}
 	return level
@@ -34,8 +37,9 @@ func (s *fsm) isIncomplete() bool {
 // mayLackMessages reports whether other members may have messages that this one has quarantined.
 func (m *Member) mayLackMessages() bool { return m.fsm.isIncomplete() && len(m.peers()) > 1 }
 
-// publishedDigests returns recentDigests for the other members. A damaged store has random ones, because damaged members may all lack
-// the same message and must not outvote an intact one. Earlier releases would not heed Status.Damage.
+// publishedDigests returns the store's recent digests as reported to the other members. A damaged
+// store reports random digests, because damaged members may all lack the same message and must not
+// outvote an intact member. Status.Damage alone is not enough, because earlier releases ignore it.
 func (s *fsm) publishedDigests() []storeDigest {
 	digests := s.recentDigests()
 	if s.damageLevel() > 0 {
@@ -62,8 +66,10 @@ func (s *fsm) noteDamage(level damageLevel) {
 	}
 }
 
-// reviewDamage resyncs a member that runs with a damaged store. Its log is intact, so it keeps its vote until the cluster can do
-// without it. A leader first hands over to a member with less damage. If there is none, its store becomes the reference.
+// reviewDamage decides what a member with a damaged store does, given the other members' statuses.
+// A follower resyncs, but its Raft log is intact, so it keeps voting until the cluster can do
+// without it. A leader first hands over to a member with less damage. If all members are damaged,
+// the leader accepts the loss of its quarantined messages, and the others resync from its store.
 func (m *Member) reviewDamage(others []*Status) {
 	self := m.Status()
 	if mayReplaceRecords(&self, others, len(m.peers())) {
@@ -76,7 +82,8 @@ func (m *Member) reviewDamage(others []*Status) {
 	m.yieldToBetterStore(&self, others)
 }
 
-// yieldToBetterStore transfers the leadership to the member with the least damage, if that has less than this one.
+// yieldToBetterStore transfers the leadership to the follower with the least damage, if this member
+// leads and that follower's store is less damaged than this member's.
 func (m *Member) yieldToBetterStore(self *Status, others []*Status) {
 	better := slices.DeleteFunc(slices.Clone(others), func(s *Status) bool { return s.State != Ready || s.Damage >= self.Damage || s.Full })
 	if self.State == Active && len(better) > 0 && m.logThrottle.allow("damaged leader") { // each attempt interrupts the clients
@@ -102,7 +109,8 @@ func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 	return self.wantsResync() && intactLeader && inSync > members/2
 }
 
-// resyncsBefore orders two followers that want to resync. One whose damage is gone comes last, because it may have the only good store.
+// resyncsBefore reports whether s should resync before other, when both followers want to. A
+// follower whose damage is gone comes last, because it may have the only good store.
 func (s *Status) resyncsBefore(other *Status) bool {
 	if (s.Damage > 0) != (other.Damage > 0) {
 		return s.Damage > 0
@@ -113,8 +121,10 @@ func (s *Status) resyncsBefore(other *Status) bool {
 // wantsResync reports whether s is a follower whose store has or had damage.
 func (s *Status) wantsResync() bool { return s.State == Ready && (s.Damage > 0 || s.AwaitsResync) }
 
-// hasBestStore reports whether self is a leader with damaged records, and every other member is known to be damaged too. One that does
-// not answer, or is catching up, may be intact. A leader with a full disk must remain able to hand over to a damaged member.
+// hasBestStore reports whether self is a leader with damaged records, and every other member is
+// known to be damaged too. A member that does not answer, or is catching up, may be intact. The
+// result is false if the leader's disk is full, because the leader must then remain able to hand
+// over to a damaged member.
 func hasBestStore(self *Status, others []*Status, members int) bool {
 	return self.State == Active && !self.Full && self.Damage == damagedRecords && len(others) == members-1 &&
 		!slices.ContainsFunc(others, func(s *Status) bool { return s.State != Ready || s.Damage == 0 })

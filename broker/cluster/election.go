@@ -15,7 +15,8 @@ import (
 // This file adapts Raft's timeouts to slow disks and busy machines (QUEUE 13.4).
 
 const (
-	// depositionMemory is how long the loss of a leadership lengthens the timeouts, and maxBackoff by which factor at most.
+	// depositionMemory is how long an involuntary loss of the leadership keeps the election
+	// timeouts raised. maxBackoff is the largest factor by which they are raised.
 	depositionMemory = 5 * time.Minute
 	maxBackoff       = 4
 
@@ -23,8 +24,9 @@ const (
 	electionSyncs = 6 * raftlog.SyncsPerValue
 )
 
-// depositions are the times at which this process has lost the leadership without handing it over. A leader that has crashed
-// remembers none, so a failover slows down no later one.
+// depositions records when this process lost the leadership without handing it over. Repeated
+// losses raise the election timeouts. The record is only in memory, so a failover after a crash
+// does not slow down later failovers.
 type depositions struct {
 	mu    sync.Mutex
 	times []time.Time
@@ -48,7 +50,8 @@ func backOff(timeout time.Duration, failures int) time.Duration {
 	return timing.Backoff{First: timeout, Max: maxBackoff * timeout}.After(max(failures, 1))
 }
 
-// leaderTimeout returns how long the members should now bear with a silent leader.
+// leaderTimeout returns how long followers should currently wait for a silent leader before they
+// start an election.
 func (m *Member) leaderTimeout() time.Duration { return m.leaderTimeoutAmong(m.answeringPeers()) }
 
 func (m *Member) leaderTimeoutAmong(peers []*Status) time.Duration {
@@ -59,15 +62,17 @@ func (m *Member) leaderTimeoutAmong(peers []*Status) time.Duration {
 	return backOff(m.opt.ElectionTimeout, count)
 }
 
-// ballotDuration returns how long the disks of this member and of the fastest voters that it needs may take to elect it, by their last syncs.
+// ballotDuration estimates how long the disk syncs for electing this member may take. It uses the
+// recent sync times of this member and of the fastest voters that form a majority with it.
 func (m *Member) ballotDuration(node *raft.Raft, peers []*Status) time.Duration {
 	others, _ := syncTimeOfFastest(countVoters(node)/2, peers)
 	return electionSyncs * min(max(m.syncTimes.Recent(), others), m.opt.Watchdog)
 }
 
-// A ballotWatch decides whether a ballot may be running. Only then does an election get time for slow disks, because a ballot's syncs renew
-// the measurement. A refused pre-vote writes nothing, so members that wait for a majority would otherwise retry at the pace of disks
-// that have long since recovered.
+// A ballotWatch decides whether a ballot may be running: a real round of voting, as opposed to a
+// pre-vote. The election timeout is extended for slow disks only during a ballot, because a
+// ballot's syncs measure the disks again. A refused pre-vote writes nothing, so members that wait
+// for a majority would otherwise keep retrying at the pace of disks that have long since recovered.
 type ballotWatch struct {
 	leaderAt time.Time         // when the member last knew a leader
 	ballotAt time.Time         // when any member was last seen to enter a term; zero while a leader is known
@@ -79,11 +84,12 @@ type observation struct {
 	at        time.Time
 	hasLeader bool
 	entered   map[string]uint64 // how many terms each answering member has entered, this one included
-	silence   time.Duration     // how long followers bear with a silent leader
-	ballot    time.Duration     // see ballotDuration
+	silence   time.Duration     // how long followers wait for a silent leader
+	ballot    time.Duration     // how long the disk syncs of one ballot may take
 }
 
-// allowance returns how much time an election now gets for slow disks.
+// allowance records o, and returns the minimum election timeout that slow disks need: o.ballot if a
+// ballot may be running, and otherwise 0.
 func (w *ballotWatch) allowance(o observation) time.Duration {
 	for id, terms := range o.entered {
 		if before, known := w.entered[id]; known && terms > before {
@@ -141,12 +147,14 @@ func (e *electionTimer) adjust() {
 	})
 	election := max(silence, backOff(e.m.opt.ElectionTimeout, int(terms-e.termsAtLeader)), forDisks)
 	switch {
-	case leader == "": // a member that stood now would disturb the election that is in progress
+	case leader == "": // becoming a candidate now would disturb the election that is in progress
 		silence = election
 	case e.node.State() == raft.Leader:
 		silence = e.lease
 		if e.lease > e.m.opt.ElectionTimeout {
-			// Its heartbeats are then too rare for followers whose back-off has ended. Raft sends one whenever the timeout is lowered.
+			// With a long lease, the leader's heartbeats are too rare for followers whose back-off
+			// has ended. Raft sends a heartbeat whenever the timeout is lowered, so raise it
+			// briefly.
 			e.set(silence+1, election+1)
 		}
 	}
@@ -173,7 +181,8 @@ func (m *Member) noteDeposition() (needsNode bool) {
 	return true
 }
 
-// hasOutdatedLease reports whether this member is a follower whose Raft node keeps it from ending the back-off.
+// hasOutdatedLease reports whether this member is a follower whose Raft node was started with a
+// longer lease than is now needed. The node must be restarted before the timeouts can shrink.
 func (m *Member) hasOutdatedLease() bool {
 	return m.elections.lease > m.leaderTimeout() && m.Status().State == Ready
 }

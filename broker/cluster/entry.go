@@ -60,7 +60,7 @@ func (e entry) check() error {
 		}
 	}
 	if len(e) == 0 {
-		return errLogDamaged // see [guardedLog.GetLog]
+		return errLogDamaged // an empty entry is the placeholder for a damaged one; see [guardedLog.GetLog]
 	}
 	switch e.kind() {
 	case entryOpenEpoch, entryPart, entryWhole, entryDigest:
@@ -79,9 +79,9 @@ func (e entry) check() error {
 type mark struct {
 	Cluster string // random id of the cluster
 	Index   uint64 // index of the last entry that took effect
-	Term    uint64 // Raft term of that entry
+	Term    uint64 // Raft term of the entry at Index
 	Epoch   uint64 // the current epoch; entries of any other are rejected
-	Number  uint64 // sequence number of the last entry of that epoch
+	Number  uint64 // sequence number of the last applied entry of Epoch
 }
 
 func (m *mark) encode() []byte {

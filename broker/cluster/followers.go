@@ -9,21 +9,22 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// followers is what a leader knows about its replication to the other members. Raft keeps its own knowledge to itself.
+// followers tracks the progress of a leader's replication to each other member, because the Raft
+// library does not expose that progress.
 type followers struct {
 	mu   sync.Mutex
 	byID map[raft.ServerID]*follower
 }
 
 type follower struct {
-	answered time.Time // when it last answered a request; zero = the last request has failed
+	answered time.Time // when the follower last answered a request; zero = the last request failed
 	stored   uint64    // the last entry that it has confirmed
 	storedAt time.Time
 	refusing bool // it has answered that it cannot store entries
 
 	receiving bool   // a snapshot is being sent to it
 	position  uint64 // the last entry that it has, while it catches up from a snapshot; otherwise 0
-	size      int64  // of that snapshot, in bytes
+	size      int64  // size in bytes of the last snapshot sent to the follower
 }
 
 // noteStored records that a follower has accepted a request. It has caught up when it has all committed entries.
@@ -33,7 +34,7 @@ func (f *follower) noteStored(req *raft.AppendEntriesRequest) {
 		f.stored, f.storedAt, f.refusing = last, time.Now(), false
 	}
 	switch {
-	case f.position == 0 || last == 0: // the latter is a heartbeat
+	case f.position == 0 || last == 0: // last is 0 for a heartbeat
 	case last >= req.LeaderCommitIndex:
 		f.position = 0
 	default:

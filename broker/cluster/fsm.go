@@ -34,19 +34,21 @@ type fsm struct {
 
 	copyMu       sync.Mutex            // keeps two outgoing snapshots from counting on the same free space
 	copying      atomic.Int32          // outgoing snapshots that are being prepared; no entry is trimmed meanwhile
-	awaitsResync atomic.Bool           // see Status.AwaitsResync
+	awaitsResync atomic.Bool           // the store had damaged records when it was opened; see Status.AwaitsResync
 	damage       atomic.Int32          // the worst damageLevel that was noted since the store was opened
 	unusable     atomic.Pointer[error] // why a copy of the store has failed its check
 	snapshotMu   sync.Mutex            // serializes changes of snapshot.json
 
-	store         atomic.Pointer[store.Store] // nil if it could never be opened
-	mark          mark
-	applied       atomic.Pointer[mark]          // the mark that the store has committed
-	used          atomic.Pointer[mark]          // where the last epoch with operations stands, or else the mark that the store was opened with or given
-	index         atomic.Uint64                 // applied.Index
+	store   atomic.Pointer[store.Store] // nil if it could never be opened
+	mark    mark
+	applied atomic.Pointer[mark] // the mark that the store has committed
+	// used is the latest mark of the last epoch that had operations. Until there is such an epoch,
+	// it is the mark that the store was opened with or that setMark has set.
+	used          atomic.Pointer[mark]
+	index         atomic.Uint64                 // a copy of applied.Index
 	lastReceived  atomic.Uint64                 // the last entry that was passed to ApplyBatch
 	lastCompleted atomic.Uint64                 // the last entry of a batch that ApplyBatch has completed
-	id            atomic.Pointer[string]        // mark.Cluster
+	id            atomic.Pointer[string]        // a copy of mark.Cluster, for other goroutines
 	digests       atomic.Pointer[[]storeDigest] // the last few digests, oldest first
 	applyErr      error                         // the first error in applying an entry; no later entry may be applied
 
@@ -101,7 +103,7 @@ func (s *fsm) publishMark() {
 	s.noteUse(&at)
 }
 
-// noteUse moves used to a mark, unless its epoch has no operations.
+// noteUse sets s.used to at, unless the epoch of at has no operations.
 func (s *fsm) noteUse(at *mark) {
 	if at.Number > 0 {
 		s.used.Store(at)
@@ -293,7 +295,7 @@ func (s *fsm) Restore(io.ReadCloser) error {
 	if _, err := os.Stat(s.incomingPath()); err != nil {
 		return nil // the snapshot is this member's own store
 	}
-	s.store.Load().Close() // its errors do not matter, since it is replaced
+	s.store.Load().Close() // errors do not matter, because the store is being replaced
 	err := s.openStore()
 	if err == nil {
 		err = s.onRestored()

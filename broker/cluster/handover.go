@@ -34,9 +34,9 @@ func (m *Member) handOver(node *raft.Raft, id raft.ServerID) error {
 	return errNoSuccessor
 }
 
-// handOverToAny transfers the leadership, if this member has it, to the best member that answers. It prefers those that are in sync
-// and have an intact store and free space. Unless this member is leaving, the successor must not be as damaged as it is, because it
-// would hand back at once.
+// handOverToAny transfers the leadership, if this member has it, to the best member that answers.
+// It prefers members that are in sync and have an intact store and free space. Unless this member
+// is leaving, it skips damaged members that would hand the leadership straight back.
 func (m *Member) handOverToAny(node *raft.Raft, leaving bool) error {
 	if node.State() != raft.Leader {
 		return nil
@@ -54,7 +54,7 @@ func (m *Member) handOverToAny(node *raft.Raft, leaving bool) error {
 	case 0:
 		return errNoSuccessor
 	case len(others):
-		return m.handOver(node, "") // Raft knows their progress best
+		return m.handOver(node, "") // all voters qualify, and Raft knows their progress best
 	}
 	return m.handOver(node, raft.ServerID(slices.MaxFunc(fit, func(a, b Status) int { return cmp.Compare(a.Last, b.Last) }).Member))
 }
@@ -73,7 +73,7 @@ func (m *Member) checkSuccessor(node *raft.Raft, id raft.ServerID) error {
 	}
 	s, err := m.statusOf(p)
 	for end := time.Now().Add(min(2*m.opt.ElectionTimeout, enqueueTimeout)); err == nil && s.State == Stalled && time.Now().Before(end); {
-		time.Sleep(m.opt.ElectionTimeout / 20) // one that has just started has not had a heartbeat yet
+		time.Sleep(m.opt.ElectionTimeout / 20) // a member that has just started has not had a heartbeat yet
 		s, err = m.statusOf(p)
 	}
 	switch {
@@ -97,7 +97,7 @@ func (m *Member) noteRefusedEpoch(node *raft.Raft, err error) {
 		m.refusedSince = time.Time{}
 	case m.refusedSince.IsZero():
 		m.refusedSince = time.Now()
-	case time.Since(m.refusedSince) > 3*node.ReloadableConfig().ElectionTimeout: // a transfer takes at most two
+	case time.Since(m.refusedSince) > 3*node.ReloadableConfig().ElectionTimeout: // a transfer takes at most two election timeouts
 		m.refusedSince = time.Time{}
 		m.stepDown("a transfer of the leadership does not end, so no messages are accepted")
 	}

@@ -20,7 +20,7 @@ func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) 
 	promote := time.NewTicker(m.opt.ElectionTimeout / 2)
 	defer promote.Stop()
 	compared := time.Now()
-	ledTerm := uint64(0) // 0 while it is not the leader
+	ledTerm := uint64(0) // the Raft term in which this member leads; 0 while it is not the leader
 	for {
 		leads := false
 		select {
@@ -84,7 +84,7 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 			m.fail(fmt.Errorf("%w: queues.db is newer than the Raft log", errInconsistentFiles)) // no effect if the store has already reported its own failure
 			return
 		}
-		s := m.fsm.store.Load() // it has applied all entries of earlier epochs
+		s := m.fsm.store.Load() // the store has now applied all entries of earlier epochs
 		if err := s.Checkpoint(); err != nil {
 			m.fail(err)
 			return
@@ -96,7 +96,7 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 		})
 		t.previous, t.inherited = previous, m.legacy.begin(&previous, t.epoch, term)
 		m.opt.Lead(ctx, t)
-		m.legacy.end(cmp.Or(t.kept, t.inherited)) // it may have opened no broker
+		m.legacy.end(cmp.Or(t.kept, t.inherited)) // if Lead opened no broker, the inherited value is kept
 		m.opt.Logf("member %s is no longer the leader", m.opt.Member)
 		if ctx.Err() == nil { // Lead returned by itself, so this member cannot run the broker
 			m.handOverToAny(node, false)

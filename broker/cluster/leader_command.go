@@ -78,7 +78,8 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 		if err := m.checkAddress(id, address); err != nil {
 			return err
 		}
-		// It has lost its data, so it must not keep its vote. After a removal, Raft would send it a second snapshot in parallel.
+		// A joining member has lost its data, so it must not keep its vote. It is demoted rather
+		// than removed, because after a removal Raft would send it a second snapshot in parallel.
 		if isVoter(node, id) {
 			if err := m.awaitCommit(node.DemoteVoter(id, 0, enqueueTimeout)); err != nil {
 				return err
@@ -122,10 +123,10 @@ func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
 	return m.logResult(c, change, m.awaitCommit(f))
 }
 
-// logResult logs the result of a change, and returns it.
+// logResult logs whether a change of membership or leadership succeeded, and returns err.
 func (m *Member) logResult(c leaderCommand, change string, err error) error {
 	result := "done"
-	if err != nil { // it is logged too, because it may still take effect
+	if err != nil { // a failed change is logged too, because it may still take effect
 		result = err.Error()
 	}
 	m.opt.Logf("member %s: %s, requested by %s: %s", m.opt.Member, change, c.requestedBy, result)
@@ -182,7 +183,8 @@ func (m *Member) staysLeader(node *raft.Raft) bool {
 	return node.State() == raft.Leader
 }
 
-// lateElectionLimit is twice the time after which a member's watchdog takes its disk for hung, by default.
+// lateElectionLimit is how long staysLeader waits for a commit after a transfer. It is twice the
+// default of Options.Watchdog, after which a member treats its disk as hung.
 const lateElectionLimit = 10 * time.Second
 
 // prepareStop is prepareTransfer for a member that stops in any case.

@@ -9,18 +9,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A broker has some messages only in memory. They stay valid until a later epoch commits an operation, so a process that leads again can go on
-// with them, and a new leader lets it (QUEUE 13.5).
+// A broker keeps some messages only in memory, such as those of temporary queues. They stay valid
+// after the loss of the leadership, until a later epoch commits an operation. A process that leads
+// again before then can continue with them, so a new leader hands the leadership back to that
+// process (QUEUE 13.5).
 
-// A legacy is what this process has in memory of its last epoch.
+// A legacy holds the in-memory broker state from the last epoch that this process led, so that the
+// state can be reused if the process leads again.
 type legacy struct {
 	mu          sync.Mutex
 	cluster     string
-	epoch, term uint64 // epoch is 0 if there is nothing
-	value       any    // see Term.Keep; nil while the epoch runs
+	epoch, term uint64 // the epoch and Raft term that the state is from; epoch is 0 if there is none
+	value       any    // the state passed to Term.Keep; nil while the epoch runs
 }
 
-// begin records a new epoch. It returns the value of the last one, unless previous is in a later epoch.
+// begin records the start of a new epoch, and returns the value kept from this process's last
+// epoch. previous is the position of the last committed operation. If it is in a later epoch than
+// the kept value, the value is outdated and begin returns nil.
 func (l *legacy) begin(previous *mark, epoch, term uint64) (inherited any) {
 	l.dropIfBefore(previous)
 	l.mu.Lock()
@@ -30,7 +35,7 @@ func (l *legacy) begin(previous *mark, epoch, term uint64) (inherited any) {
 	return inherited
 }
 
-// end records what the epoch has left, which may be nil.
+// end stores the value to keep from the epoch that has just ended. value may be nil.
 func (l *legacy) end(value any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -49,7 +54,9 @@ func (l *legacy) dropIfBefore(at *mark) {
 	}
 }
 
-// claim returns Status.Holds. A member does not ask for a term back that it has handed over.
+// claim returns the value for Status.Holds: the epoch whose state this process holds, or 0. It
+// returns 0 if the member handed over the leadership of that epoch's term voluntarily, so that the
+// leadership is not returned to it.
 func (l *legacy) claim(resignedTerm uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,10 +66,12 @@ func (l *legacy) claim(resignedTerm uint64) uint64 {
 	return l.epoch
 }
 
-// maxReturns is how often a member returns the leadership while no epoch is in progress.
+// maxReturns limits how many times a member hands the leadership back (see returnLeadership) before
+// another epoch commits an operation.
 const maxReturns = 3
 
-// returnLeadership hands over to the member with the latest legacy, if that answers promptly.
+// returnLeadership hands the leadership back to the member that holds the most recent in-memory
+// state (see legacy), if the state is still valid and the member answers promptly.
 func (m *Member) returnLeadership(node *raft.Raft) {
 	used := m.fsm.used.Load().Epoch
 	if used != m.returnedEpoch {
@@ -84,27 +93,31 @@ func (m *Member) returnLeadership(node *raft.Raft) {
 	}
 }
 
-// Keep leaves a value for [Term.Inherit]. Options.Lead calls it before it returns, if its broker has nodes only in memory.
+// Keep saves value for [Term.Inherit] in this process's next epoch. Options.Lead calls it before
+// returning, if the broker has queues or topics that exist only in memory.
 func (t *Term) Keep(value any) { t.kept = value }
 
-// Inherit returns, once, the value that this process has kept of its last epoch. It is nil if a later one has committed an operation.
+// Inherit returns the value that this process passed to [Term.Keep] in its last epoch. It returns
+// nil if a later epoch has committed an operation, and on every call after the first.
 func (t *Term) Inherit() (value any) {
 	value, t.inherited = t.inherited, nil
 	return value
 }
 
-// Epochs returns the ids of the last epoch that has committed an operation, or 0, and of this one.
+// Epochs returns two epoch ids. previous is the last earlier epoch that committed an operation, or
+// 0 if there is none. current is the epoch of t.
 func (t *Term) Epochs() (previous, current uint64) { return t.previous.Epoch, t.epoch }
 
 // An inDoubt is the error of operations that a later leader may still commit.
 type inDoubt struct {
 	error
-	epoch, number uint64 // of their entry
+	epoch, number uint64 // the epoch and sequence number of the operations' log entry
 }
 
 func (e inDoubt) Unwrap() error { return e.error }
 
-// WasCommitted reports whether operations that had this result in the inherited epoch have taken effect.
+// WasCommitted reports whether operations of the inherited epoch (see [Term.Inherit]) have taken
+// effect. result is the error, or nil, with which [Term.Apply] completed them.
 func (t *Term) WasCommitted(result error) bool {
 	e, ok := errors.AsType[inDoubt](result)
 	return result == nil || (ok && e.epoch == t.previous.Epoch && e.number <= t.previous.Number)

@@ -23,8 +23,9 @@ type guardedLog struct {
 	m        *Member
 	onAppend func(bytes int) // called after each append
 
-	// truncated is set from the deletion of conflicting entries to the append that replaces them. Raft updates its idea of the last
-	// entry only after both. It would take later requests for entries that it has, and panic when it applies them.
+	// truncated is set from the deletion of conflicting entries until the append that replaces
+	// them. Raft updates its cached last index only after both steps. If the append failed, Raft
+	// would assume that it still had the deleted entries, and panic when it applied them.
 	truncated atomic.Bool
 }
 
@@ -99,7 +100,8 @@ func (w *guardedLog) awaitStore() error {
 	return nil
 }
 
-// DeleteRange implements raft.LogStore. Raft deletes only conflicting entries; a range from 0 is dropStaleEntries's.
+// DeleteRange implements raft.LogStore. Raft itself deletes only conflicting entries. A range that
+// starts at 0 comes from dropStaleEntries.
 func (w *guardedLog) DeleteRange(first, last uint64) error {
 	if first > 0 {
 		w.truncated.Store(true)
@@ -163,7 +165,7 @@ func (w *guardedLog) write(do func() error) error {
 // which the store rejects and which is never replicated.
 func (w *guardedLog) GetLog(index uint64, l *raft.Log) error {
 	err := w.Log.GetLog(index, l)
-	if err == raft.ErrLogNotFound && w.m.logDamaged.Load() { // see truncated
+	if err == raft.ErrLogNotFound && w.m.logDamaged.Load() { // the entry may have been deleted and never replaced; see truncated
 		*l = raft.Log{Index: index, Type: raft.LogCommand}
 		return nil
 	}

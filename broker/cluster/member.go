@@ -92,17 +92,17 @@ type Member struct {
 	clock        *clock.Median
 	depositions  depositions
 	legacy       legacy
-	syncTimes    latency.Meter // of the Raft log
-	commitTimes  latency.Meter // from Term.Apply to its result
+	syncTimes    latency.Meter // durations of the Raft log's syncs
+	commitTimes  latency.Meter // durations from Term.Apply to its result
 	logs         logReader
 	segments     atomic.Pointer[raftlog.Log] // the same log as logs, for writing; nil if it is not open
 	trimmer      *trimmer                    // runs while raft is set
-	syncer       *logSyncer                  // likewise
-	elections    *electionTimer              // likewise
+	syncer       *logSyncer                  // in use while raft is set
+	elections    *electionTimer              // runs while raft is set
 	transport    *raft.NetworkTransport      // set before raft is
 	raft         atomic.Pointer[raft.Raft]   // nil while Raft is not running
 	joining      atomic.Bool                 // the member has joined and has not caught up yet; see keyJoining
-	joinGoal     logPosition                 // what it must reach; owned by the main loop
+	joinGoal     logPosition                 // the entry that a joining member must apply; owned by the main loop
 	bootstrapped atomic.Bool                 // this member bootstrapped the cluster
 
 	listed      atomic.Pointer[memberList]    // replaces opt.Members and opt.Size
@@ -110,7 +110,7 @@ type Member struct {
 
 	logWrite, storeWrite writeTimer    // the current write to the Raft log and to the store
 	logSync              writeTimer    // the current sync of the Raft log
-	diskHung             atomic.Bool   // one of those is overdue
+	diskHung             atomic.Bool   // logWrite, storeWrite or logSync is overdue
 	stalledEntry         atomic.Uint64 // the first entry that no quorum stored in time while this member was the leader; 0 = none
 	muted                atomic.Bool   // Raft's connections send nothing, which forces a leader to step down
 	damagedApplied       atomic.Uint64 // index of a damaged log entry that is already applied; 0 = none
@@ -127,12 +127,12 @@ type Member struct {
 	transferring  atomic.Bool                   // a requested transfer of the leadership is in progress
 	successor     atomic.Pointer[raft.ServerID] // the target of the running handOver; nil = none is running
 	spread        atomic.Pointer[Spread]
-	chosenTerm    atomic.Uint64 // see IsChosen
-	termsEntered  atomic.Uint64 // see Status.Elections
-	willing       atomic.Bool   // see Status.Willing
-	resignedTerm  atomic.Uint64 // the term that it has begun to hand over; 0 = that has failed
-	returnedEpoch uint64        // the one for which returns counts; both are owned by the running epoch
-	returns       int           // see maxReturns
+	chosenTerm    atomic.Uint64 // the Raft term in which an operator chose this member as the leader
+	termsEntered  atomic.Uint64 // number of Raft terms entered since the start; see Status.Elections
+	willing       atomic.Bool   // the router would take over from a slow leader; see Status.Willing
+	resignedTerm  atomic.Uint64 // the last Raft term that this member began to hand over; reset to 0 if it stays leader
+	returnedEpoch uint64        // the last epoch with operations when returns was reset; owned by the running epoch
+	returns       int           // attempts to hand the leadership back (see maxReturns); owned by the running epoch
 	steppingDown  atomic.Bool
 	refusedSince  time.Time // since when Raft refuses to open an epoch; owned by the running epoch
 	offlineOps    chan offlineOp

@@ -131,7 +131,7 @@ func withOfflineMember(dir string, do func(*Member) error) error {
 	_, err = os.Stat(filepath.Join(dir, raftlog.HeaderFile))
 	m, hasEntries := &Member{opt: Options{Dir: dir}}, err == nil
 	m.fsm = m.newFSM(func() (*store.Store, error) { return store.Open(dir, store.Options{Replica: hasEntries}) })
-	m.fsm.fail = func(error) {} // state.broken has the error
+	m.fsm.fail = func(error) {} // fsm.applyErr records the error
 	if err := m.fsm.openStore(); err != nil {
 		return err
 	}

@@ -21,7 +21,8 @@ type Operator struct {
 // As returns the Operator for a management user.
 func (m *Member) As(user string) Operator { return Operator{m, user} }
 
-// Transfer is [Operator.Transfer] for a router's own reasons, so the new leader does not count as chosen.
+// Transfer makes the member id the leader on the router's own initiative. Unlike after
+// [Operator.Transfer], [Member.IsChosen] stays false for the new leader.
 func (m *Member) Transfer(id string) error { return m.As("").transfer(id) }
 
 // Add is [Operator.Add] without a user.
@@ -64,7 +65,9 @@ func (o Operator) Transfer(id string) error {
 	if err != nil {
 		return err
 	}
-	if s, err := o.m.statusOf(p); err == nil && s.Spread == nil && s.SyncTime == nil { // it never hands over by itself, and may not know the request
+	// A member that reports neither field runs an older release. It never hands over by itself, and
+	// may not know wantStay.
+	if s, err := o.m.statusOf(p); err == nil && s.Spread == nil && s.SyncTime == nil {
 		return nil
 	}
 	if _, err := o.m.callPeer(o.m.ctx, p, hello{Want: wantStay, User: o.user}); err != nil {
@@ -108,7 +111,7 @@ func (o Operator) Add(id, address string) error {
 // Remove takes a member out of the cluster. It stays out until it is added or its directory is empty. The request is refused if the
 // remaining members that have caught up would not be a majority.
 func (o Operator) Remove(id string) error {
-	if self := o.m.opt.Member; id != self && o.m.Status().State == Removed { // it would never learn the result
+	if self := o.m.opt.Member; id != self && o.m.Status().State == Removed { // a removed member would never learn the result
 		return fmt.Errorf("member %s was itself removed from the cluster: send the request to the router of a current member", self)
 	}
 	return o.m.askLeader(hello{Want: wantRemove, About: id, User: o.user})
@@ -137,7 +140,7 @@ func (o Operator) Stop(id string) error {
 func (o Operator) StopAll() error {
 	peers := o.m.peers()
 	err := o.m.askLeader(hello{Want: wantStopAll, User: o.user})
-	if errors.Is(err, errUnfinished) { // its handover needs the followers
+	if errors.Is(err, errUnfinished) { // the leader is still stopping, and its handover needs the followers
 		o.m.awaitNoLeader()
 	}
 	if err != nil { // there is no leader
@@ -158,7 +161,8 @@ func (o Operator) StopAll() error {
 	return nil
 }
 
-// leaderStopWait is how much longer StopAll leaves the stop to a leader that has not answered in time. It covers a handover (QUEUE 9.6).
+// leaderStopWait is how much longer StopAll waits for a leader that has not answered in time,
+// before it stops the members itself. It covers a handover (QUEUE 9.6).
 const leaderStopWait = timing.Handover
 
 // awaitNoLeader waits until no member says that it is the leader, for at most leaderStopWait.

@@ -3,31 +3,38 @@ package cluster
 import "time"
 
 const (
-	// Operations that no client waits for may wait for others to share an entry with: as long as two commits take, within these bounds.
+	// minLazyDelay and maxLazyDelay bound how long operations that no client waits for are held
+	// back, so that they can share an entry with later operations. Within these bounds, the delay
+	// is the duration of two commits.
 	minLazyDelay = 5 * time.Millisecond
 	maxLazyDelay = 250 * time.Millisecond
 
-	// An entry waits for the senders of the previous one only if that had minSiblings messages, and a sync takes minLingerSync. Timers
-	// are too coarse for faster disks.
+	// An entry waits for the senders of the previous entry only if the previous entry had at least
+	// minSiblings messages, and a sync takes at least minLingerSync. Timers are too coarse for
+	// faster disks.
 	minSiblings   = 8
 	minLingerSync = 2 * time.Millisecond
 )
 
-// A pacer decides when the waiting changes become an entry (QUEUE 13.1). An entry costs every member a sync, whatever its size.
+// A pacer decides when the waiting changes become a Raft entry (QUEUE 13.1). An entry costs every
+// member a sync, whatever its size.
 //
-// Senders that wait for each outcome would fall into two groups, each of which waits for the other's sync and then for its own. So the
-// next entry waits until the previous one is committed and its senders are back, but not for much longer than the disks are busy anyway.
+// Without pacing, senders that wait for each outcome would split into two groups, each of which
+// waits for the other group's sync and then for its own. So the next entry waits until the previous
+// entry is committed and its senders have sent again, but not for much longer than the disks are
+// busy anyway.
 type pacer struct {
-	// Of the waiting changes.
+	// These fields describe the waiting changes: when the first was added, their encoded size in
+	// bytes, and whether a client waits for any of them.
 	since  time.Time
 	size   int64
 	urgent bool
 
 	inFlight int
 	awaited  int       // messages that the senders of the last commit have yet to send
-	deadline time.Time // of the wait for both
+	deadline time.Time // when to stop waiting for entries in flight and for awaited messages
 
-	syncTime, commitTime time.Duration // the latest
+	syncTime, commitTime time.Duration // the latest measured durations of a sync and of a commit
 }
 
 // add records a change that has begun to wait.
@@ -56,14 +63,16 @@ func (p *pacer) due() time.Time {
 // take records that no change waits any more.
 func (p *pacer) take() { p.since, p.size, p.urgent = time.Time{}, 0, false }
 
-// proposed records an entry. With distant or slow followers, the entries in flight are spread over the time of a commit.
+// proposed records that an entry was submitted to Raft, and sets the deadline for the next entry.
+// With distant or slow followers, this spreads the entries in flight over the duration of a commit.
 func (p *pacer) proposed(now time.Time, syncTime time.Duration) {
 	p.inFlight++
 	p.syncTime = syncTime
 	p.deadline = now.Add(max(syncTime*3/2, p.commitTime*3/2/maxInFlight))
 }
 
-// committed records the end of an entry with that many messages.
+// committed records that an entry has its result. took is the time since the entry was proposed,
+// and messages is the number of messages in it.
 func (p *pacer) committed(now time.Time, took time.Duration, messages int) {
 	p.inFlight--
 	p.commitTime, p.awaited = took, 0

@@ -38,20 +38,22 @@ func (m *Member) dialPeer(ctx context.Context, p Peer, h hello) (net.Conn, *repl
 	}
 	if err == nil {
 		if mismatch := h.checkPeer("member "+m.opt.Member, r.versionRange, "the member at "+p.Address); mismatch != nil {
-			err = refusal{why: mismatch.Error()} // version 1 does not check
+			err = refusal{why: mismatch.Error()} // a peer with protocol version 1 does not check versions itself
 		}
 	}
 	if err == nil && h.Want == wantStatus && r.Status == nil {
 		err = errNotAMember
 	}
-	if err == nil && h.Want == wantRaft && r.author() == "" { // Raft's answers to InstallSnapshot and TimeoutNow name no member either
+	// The reply does not name its author, and neither do Raft's answers to InstallSnapshot and
+	// TimeoutNow. A status request verifies who is at the address.
+	if err == nil && h.Want == wantRaft && r.author() == "" {
 		_, err = m.callPeer(ctx, p, hello{Want: wantStatus})
 	}
 	if err != nil {
 		c.Close()
 		return nil, nil, err
 	}
-	if h.Want == wantStatus || h.Want == wantRaft { // the others can take seconds
+	if h.Want == wantStatus || h.Want == wantRaft { // other requests can take seconds, which would distort the readings
 		m.learnClocks(r, asked)
 	}
 	return c, r, nil
@@ -84,9 +86,9 @@ func exchangeHello(c net.Conn, h hello, r *reply) error {
 // A refusal is an error that another member has replied with.
 type refusal struct {
 	why        string
-	fromLeader bool   // see reply.Leads
-	unlisted   bool   // see reply.Unlisted
-	committed  uint64 // see reply.Committed
+	fromLeader bool   // the leader has refused, so the refusal is final
+	unlisted   bool   // the cluster works, and this member is not part of it
+	committed  uint64 // with unlisted: the refusing member's commit index, if it is a voter
 }
 
 func (r refusal) Error() string { return r.why }

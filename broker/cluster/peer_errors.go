@@ -68,8 +68,9 @@ func (p *peerErrors) isUnlisted() bool {
 	return false
 }
 
-// findRemoval returns the evidence, if a refusal has any, that this member was removed. The refusal of an earlier release is none, because
-// it may come from another cluster.
+// findRemoval looks among the recorded refusals for evidence that this member was removed from the
+// cluster. A refusal from an earlier release, which has no commit index, does not count, because it
+// may come from another cluster.
 func (p *peerErrors) findRemoval() (r removal, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -7,9 +7,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// An address can lead to another member than its own, as when a pod's IP address is reused. Raft credits an answer to the member that it
-// has dialled, so that one would count twice. The handshake therefore names the callee in both directions. Releases up to 0.3.0 name
-// themselves only in their status and in the headers of Raft's answers, which are checked too.
+// A member's address can lead to a different member, as when a pod's IP address is reused. Raft
+// credits an answer to the member that it has dialled, so the member that really answers would
+// count twice. Both the hello and its reply therefore name the called member. Releases up to 0.3.0
+// name themselves only in their status and in the headers of Raft's answers, which are checked too.
 
 // checkIs returns a refusal if the member that was reached is not p. An empty id on either side is unknown, and passes.
 func (p Peer) checkIs(reached string) error {

@@ -18,7 +18,7 @@ type hello struct {
 	To      string `json:",omitempty"` // the member that the caller means; "" = any
 	Want    string
 	About   string `json:",omitempty"` // member that the request applies to; "" = the caller
-	Address string `json:",omitempty"` // listening address of that member; of the leader for wantResync
+	Address string `json:",omitempty"` // listening address of the member About; for wantResync, of the leader
 	User    string `json:",omitempty"` // the management user who made the request
 	versionRange
 }
@@ -46,7 +46,7 @@ type reply struct {
 	Status    *Status          `json:",omitempty"`
 	Unlisted  bool             `json:",omitempty"` // the cluster works, and the caller is not one of its members
 	Committed uint64           `json:",omitempty"` // with Unlisted: the commit index of the replying member, if that is a voter
-	Clocks    map[string]int64 `json:",omitempty"` // see [clock.Median.Report]
+	Clocks    map[string]int64 `json:",omitempty"` // the replying member's clock readings; see [clock.Median.Report]
 	versionRange
 }
 

@@ -9,7 +9,8 @@ import (
 // pollPeers returns the statuses of the other members that answer.
 func (m *Member) pollPeers() []*Status { return m.ofOwnCluster(m.pollAddresses()) }
 
-// ofOwnCluster returns the statuses without those of another cluster that has the same name. They say nothing about this one.
+// ofOwnCluster returns a copy of all without the statuses of members that belong to a different
+// cluster with the same name.
 func (m *Member) ofOwnCluster(all []*Status) []*Status {
 	self := &Status{Cluster: m.clusterID()}
 	return slices.DeleteFunc(slices.Clone(all), func(s *Status) bool { return !s.sameCluster(self) })
@@ -41,7 +42,8 @@ func (m *Member) pollAddresses() (list []*Status) {
 	return list
 }
 
-// Probe calls whichever member is at an address, and returns the error if that has not answered within a second.
+// Probe requests the status of whichever member is at address. It returns an error unless a member
+// answers within a second.
 func (m *Member) Probe(address string) error {
 	_, err := m.statusOf(Peer{Address: address})
 	return err
@@ -77,7 +79,7 @@ func (m *Member) monitorPeers() {
 		m.reviewClock()
 		lastIndex = m.probeSlowDisks(answers, lastIndex)
 		service.check(answers)
-		if needsResync(m.failure()) && isStillMember(new(m.Status()), answers) { // its data may be the only copy, so it resyncs only if a quorum commits without it
+		if needsResync(m.failure()) && isStillMember(new(m.Status()), answers) { // The member's data may be the only copy, so it resyncs only if a quorum commits without it.
 			m.Add(m.opt.Member, "") // after an error, the next poll tries again
 		}
 		select {
@@ -122,7 +124,7 @@ func divergesFromMajority(own []storeDigest, others []*Status, members int) bool
 			}
 		}
 		for digest, times := range count {
-			if digest != n.Digest && times > max(1, members/2) { // a removed member may know of only one
+			if digest != n.Digest && times > max(1, members/2) { // at least two must agree, because members may be 1 on a removed member
 				return true
 			}
 		}

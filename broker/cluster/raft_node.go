@@ -40,10 +40,10 @@ func (m *Member) stopRaft() error {
 	m.muted.Store(true)
 	defer m.muted.Store(false)
 	ended := node.Shutdown()
-	_ = m.transport.Close() // it ends the dials in progress, and never fails
+	_ = m.transport.Close() // this ends the dials in progress, and never fails
 	m.raftConns.closeAll()  // Raft would otherwise wait for a stalled peer, for hours if it is sending a snapshot
 	err := ended.Error()
-	_ = m.syncer.awaitAll() // an error has failed the member
+	_ = m.syncer.awaitAll() // a sync error has already failed the member
 	m.trimmer.stop()
 	m.elections.stop()
 	m.releaseLogReserve()
@@ -57,10 +57,10 @@ func (m *Member) raftConfig() (*raft.Config, error) {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(m.opt.Member)
 	timeout := m.leaderTimeout()
-	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = timeout, timeout, timeout // see electionTimer
+	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = timeout, timeout, timeout // electionTimer adjusts the first two later
 	c.CommitTimeout = commitInterval
 	c.MaxAppendEntries, c.BatchApplyCh = maxAppend, true
-	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = math.MaxUint64, 1024, 5*time.Second // see trimmer
+	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = math.MaxUint64, 1024, 5*time.Second // the trimmer, not Raft, deletes old entries
 	c.NoSnapshotRestoreOnStart, c.ShutdownOnRemove = true, false
 	c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Error, DisableTime: true, Output: &raftLogWriter{m: m}})
 	return c, raft.ValidateConfig(c)

@@ -13,7 +13,7 @@ import (
 // down, and such a member would stand for election forever.
 type removal struct {
 	why       string
-	committed uint64 // commit index of the member that has reported it; 0 = not known
+	committed uint64 // commit index of the member that reported the removal; 0 = not known
 }
 
 func (r removal) Error() string { return r.why }
@@ -36,7 +36,8 @@ func isStillMember(self *Status, others []*Status) bool {
 	return !removed && slices.ContainsFunc(others, func(s *Status) bool { return s.inService() && s.Votes })
 }
 
-// isRefutedBy reports whether a peer that knows at least as much as the source of r lists self. The removal was then never committed.
+// isRefutedBy reports whether a peer still lists self as a member, although its log is at least as
+// advanced as that of the member that reported r. The removal was then never committed.
 func (r removal) isRefutedBy(self *Status, others []*Status) bool {
 	return slices.ContainsFunc(others, func(s *Status) bool {
 		return s.State != Silent && s.sameCluster(self) && slices.Contains(s.Members, self.Member) &&
@@ -59,7 +60,7 @@ const maxResumePause = 15 * time.Second
 // A serviceMonitor takes a removed member out of service, and resumes a member whose failure has passed. Only monitorPeers uses it.
 type serviceMonitor struct {
 	m          *Member
-	wasRemoved bool // in the previous poll
+	wasRemoved bool // the previous poll found evidence that the member was removed
 	pause      time.Duration
 	resumed    time.Time
 }

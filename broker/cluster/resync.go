@@ -77,7 +77,8 @@ func quarantine(dir string) (string, error) {
 	if err := os.Mkdir(folder, 0o700); err != nil {
 		return "", err
 	}
-	// After a crash in between, the log without its store is a reason to resync again.
+	// The store is moved before the log. After a crash in between, the member finds a log without
+	// its store, and resyncs again.
 	for _, name := range []string{"incoming.db", "queues.db", "journal.0", "journal.1", "confirmed", raftlog.HeaderFile, raftlog.SegmentDir, "snapshot.json"} {
 		if err := os.Rename(filepath.Join(dir, name), filepath.Join(folder, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return folder, err

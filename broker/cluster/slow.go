@@ -11,7 +11,8 @@ const (
 	slowMargin = 20 * time.Millisecond
 )
 
-// syncTimeOfFastest returns the sync time that the fastest count of the voters reach, if that many report one.
+// syncTimeOfFastest returns the longest sync time among the count fastest voters in members. known
+// is false if count is 0, or fewer than count voters report a sync time.
 func syncTimeOfFastest(count int, members []*Status) (_ time.Duration, known bool) {
 	var times []time.Duration
 	for _, s := range members {
@@ -26,14 +27,16 @@ func syncTimeOfFastest(count int, members []*Status) (_ time.Duration, known boo
 	return times[count-1], true
 }
 
-// isSlow reports whether the other members would commit much faster without waiting for a disk with that sync time.
+// isSlow reports whether a disk with the sync time own is much slower than the disks of a majority
+// formed by the other members.
 func isSlow(own time.Duration, others []*Status, voters int) bool {
 	majority, known := syncTimeOfFastest(voters/2+1, others)
 	return known && own > slowFactor*majority && own > majority+slowMargin
 }
 
-// probeSlowDisks makes the members of an idle cluster sync an empty entry while one is slow, so that its recovery shows. It returns the
-// index of the last entry, which the next call takes as before.
+// probeSlowDisks makes the members of an idle cluster sync an empty entry while any member's disk
+// counts as slow, so that the disk's recovery is noticed. It returns the index of the last entry,
+// which the caller passes to the next call as before.
 func (m *Member) probeSlowDisks(others []*Status, before uint64) (last uint64) {
 	self, node := m.Status(), m.raft.Load()
 	isSlowAndIdle := func(s *Status) bool { return s.Slow && s.Applied >= self.Last }

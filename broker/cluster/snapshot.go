@@ -32,7 +32,8 @@ type snapshotRecord struct {
 	Stored uint64 // lower bound of the store's mark, which not every entry advances; 0 = unknown
 }
 
-// snapshotChecksum is a key that Raft does not use in this file. Earlier releases refuse keys that they do not know.
+// snapshotChecksum is the key under which snapshot.json holds its checksum. It reuses a field that
+// Raft does not need in this file, because earlier releases refuse unknown keys.
 const snapshotChecksum checksumKey = "Size"
 
 func (s snapshotStore) write(at snapshotRecord) error {
@@ -213,7 +214,7 @@ func (k *snapshotSink) stageReceived() error {
 	if err := errors.Join(diskio.Sync(k.file), k.file.Close()); err != nil {
 		return err
 	}
-	if unusable != nil && !errors.Is(unusable, format.ErrNewer) { // a newer one is kept for after the upgrade
+	if unusable != nil && !errors.Is(unusable, format.ErrNewer) { // a snapshot in a newer format is kept for after the upgrade
 		return fmt.Errorf("the leader has sent an unusable snapshot: %w", unusable)
 	}
 	if at, err := parseMark(stored); err == nil {

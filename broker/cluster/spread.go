@@ -6,8 +6,8 @@ import "github.com/hashicorp/raft"
 // field names are part of the protocol.
 type Spread struct {
 	Leads  int  // the number of clusters that the router leads
-	Takes  bool `json:",omitempty"` // it is willing to lead this one
-	Claims bool `json:",omitempty"` // it is about to hand over one of its clusters, or is doing so
+	Takes  bool `json:",omitempty"` // the router is willing to lead this cluster
+	Claims bool `json:",omitempty"` // the router is handing over one of its clusters, or is about to
 }
 
 // ReportSpread sets [Status.Spread].

@@ -17,9 +17,9 @@ import (
 // A Status is a member's report about itself. Members exchange it as JSON, so the field names are part of the protocol.
 type Status struct {
 	Member, Address string
-	URL, Router     string            // where clients find it
-	Queues          string            `json:",omitempty"` // see [Options]
-	Announced       string            `json:",omitempty"` // see [Options]
+	URL, Router     string            // where clients find the member
+	Queues          string            `json:",omitempty"` // host:port of the listener that serves only the queues
+	Announced       string            `json:",omitempty"` // host:port to advertise to clients for failover
 	Cluster         string            // id of the cluster that its data belongs to; "" = none
 	Life            string            // random id of the incarnation: changes each time the member opens its data
 	State           string            // one of the constants below
@@ -44,9 +44,9 @@ type Status struct {
 	Full      bool              // its disk is nearly full
 	NoRoom    bool              `json:",omitempty"` // its disk is so full that the last entries were not stored
 
-	Damage       damageLevel `json:",omitempty"` // of the store that it runs with
+	Damage       damageLevel `json:",omitempty"` // how badly its store is damaged
 	AwaitsResync bool        `json:",omitempty"` // its store had corrupt records when it was opened, which may be gone by now
-	Intact       bool        `json:",omitempty"` // its store has passed its checks; earlier releases report neither
+	Intact       bool        `json:",omitempty"` // its store has passed its checks; earlier releases omit this and Damage
 	Compacting   bool        `json:",omitempty"` // it compacts its store, or is about to
 
 	Capacity  *int64 `json:",omitempty"` // bytes of messages that its disk can still take; nil = its release does not report them
@@ -54,14 +54,14 @@ type Status struct {
 
 	Version         int            `json:",omitempty"` // newest protocol version that it speaks; 0 = not known
 	Versions        map[string]int `json:",omitempty"` // last known versions of the other members
-	RequiredVersion int            `json:",omitempty"` // see [Member.RequireVersion]
+	RequiredVersion int            `json:",omitempty"` // lowest protocol version that the features in use need
 
 	// Releases up to 0.3.0 report none of these.
-	SyncTime   *time.Duration `json:",omitempty"` // of the latest syncs of its Raft log
-	CommitTime time.Duration  `json:",omitempty"` // of the latest commits, if it is the leader
+	SyncTime   *time.Duration `json:",omitempty"` // recent duration of a sync of its Raft log
+	CommitTime time.Duration  `json:",omitempty"` // recent duration of a commit, if it is the leader
 	Skew       time.Duration  `json:",omitempty"` // by how much its clock is ahead of the cluster's time
 	Timeout    time.Duration  `json:",omitempty"` // the election timeout with its back-off
-	Elections  uint64         `json:",omitempty"` // the terms that it has entered since its start
+	Elections  uint64         `json:",omitempty"` // number of Raft terms that it has entered since its start
 	Deposed    int            `json:",omitempty"` // how often it has lately lost the leadership without handing it over
 	Slow       bool           `json:",omitempty"` // its disk is much slower than those of a majority
 	Willing    bool           `json:",omitempty"` // its router would take over from a slow leader; unlike Spread.Takes, also with only one cluster
@@ -70,13 +70,14 @@ type Status struct {
 	Spread *Spread `json:",omitempty"` // nil = its router has one cluster, or its release does not spread leaders
 }
 
-// isUserData reports whether a queue with that role is more than one of the broker's own records.
+// isUserData reports whether a queue with role r counts as stored data, rather than as the broker's
+// internal bookkeeping.
 func isUserData(r queue.Role) bool { return r != queue.Counting }
 
 // Values of Status.State.
 const (
 	Starting = "STARTING" // looking for the other members
-	Stalled  = "STALLED"  // it has no leader, usually for lack of a quorum, or is one that cannot commit
+	Stalled  = "STALLED"  // it has no leader, usually for lack of a quorum, or it leads but cannot commit
 	CatchUp  = "CATCH-UP" // a follower that lacks committed entries or does not vote yet
 	Ready    = "READY"    // a follower that has caught up and votes
 	Active   = "ACTIVE"   // the leader

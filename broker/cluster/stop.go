@@ -13,8 +13,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// markStopped checkpoints the store and puts the member into the state Stopped. If the checkpoint fails, its error is returned and
-// becomes the member's failure. A member that has already failed only no longer resumes. Raft must not be running.
+// markStopped checkpoints the store and puts the member into the state Stopped. If the checkpoint
+// fails with an error that is not temporary, the error is returned and becomes the member's
+// failure. For a member that has already failed, markStopped only prevents it from resuming by
+// itself. Raft must not be running.
 func (m *Member) markStopped() error {
 	if failed := m.failure(); failed != nil {
 		if mayResume(failed) {
@@ -28,7 +30,7 @@ func (m *Member) markStopped() error {
 		stopped = fmt.Errorf("%w, and its store is clean", errStopped)
 	}
 	if diskio.IsTemporary(err) {
-		m.replaceFailure(errStopped) // its log has what the store lacks
+		m.replaceFailure(errStopped) // the Raft log still has the entries that the store lacks
 		return nil
 	}
 	m.replaceFailure(cmp.Or(err, stopped))

@@ -32,7 +32,7 @@ type Term struct {
 	number       uint64 // sequence number of the last entry that proposeLoop has submitted
 
 	previous        mark // where the last epoch with operations has ended
-	inherited, kept any  // see legacy; owned by Options.Lead
+	inherited, kept any  // the values of Inherit and Keep; owned by Options.Lead
 
 	wake     chan struct{} // signalled when a field under mu has changed
 	inFlight chan proposal
@@ -58,7 +58,7 @@ type change struct {
 type proposal struct {
 	entry   raft.ApplyFuture // nil if the changes have nothing to store
 	changes []change
-	number  uint64 // of that entry, or else of the previous one
+	number  uint64 // sequence number of entry or, if entry is nil, of the previous entry
 	at      time.Time
 }
 
@@ -172,7 +172,8 @@ func (t *Term) Full() bool {
 	return t.Store.Full() || space.full.Load() || space.remaining() < t.Reserve()/8
 }
 
-// Stats returns the statistics of the leader's store, which counts as full while a majority is.
+// Stats returns the statistics of the leader's store. Full is also set while too few members have
+// disk space to form a majority.
 func (t *Term) Stats() store.Stats {
 	stats := t.member.StoreStats()
 	stats.Full = stats.Full || t.member.space.full.Load()
@@ -226,7 +227,7 @@ func (t *Term) takeDue(timer *time.Timer) (due []change, closing bool) {
 
 // encodedSize returns about how many bytes the change takes in an entry.
 func (c *change) encodedSize() int64 {
-	const overhead = 64 // of most operations
+	const overhead = 64 // approximate bytes per operation, besides payload and annotations
 	return int64(overhead*len(c.ops)) + c.size
 }
 
@@ -241,8 +242,9 @@ func durableSize(ops []queue.Op) (size int64) {
 	return size
 }
 
-// proposeLarge submits the single change in one as several entries, encoding the parts as fast as they are committed. An empty
-// entry completes it.
+// proposeLarge submits a change that is too large for one entry as several entries. The slice one
+// holds exactly that change. The parts are encoded only as fast as they are committed, and a final
+// empty entry completes the change.
 func (t *Term) proposeLarge(one []change) {
 	for part := range store.EncodeOps(one[0].ops) {
 		t.proposeEntry(entryPart, part, nil)

@@ -17,7 +17,7 @@ type inbox struct {
 	ctx        context.Context // ends with the node
 	log        logReader
 	requests   chan raft.RPC
-	heartbeats chan raft.RPC // one that is answered already, and waits for Raft
+	heartbeats chan raft.RPC // holds a heartbeat that is already answered, until Raft takes it
 }
 
 // newInbox serves the incoming Raft connections until ctx ends.
@@ -92,14 +92,16 @@ func (in *inbox) answerHeartbeat(rpc raft.RPC) *raft.AppendEntriesResponse {
 	return &raft.AppendEntriesResponse{RPCHeader: header, Term: req.Term, LastLog: node.LastIndex(), Success: true}
 }
 
-// SetHeartbeatHandler implements raft.Transport, and ignores Raft's handler. That changes the term and the state outside Raft's main
-// goroutine, so a deposed leader can append entries in its successor's term (hashicorp/raft issue 695).
+// SetHeartbeatHandler implements raft.Transport, and ignores Raft's handler. The handler would
+// change the term and the state outside Raft's main goroutine, which lets a deposed leader append
+// entries in its successor's term (hashicorp/raft issue 695).
 func (transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // Consumer implements raft.Transport.
 func (t transport) Consumer() <-chan raft.RPC { return t.inbox.requests }
 
-// checkRequest returns an error if Raft must not see a request. One that fails checkOverlap also fails the member.
+// checkRequest returns an error if Raft must not see a request. A request that fails checkOverlap
+// also fails the member.
 func (m *Member) checkRequest(log logReader, rpc raft.RPC) error {
 	switch rpc.Command.(type) {
 	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest, *raft.TimeoutNowRequest:

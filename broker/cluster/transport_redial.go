@@ -55,7 +55,7 @@ func callMember[Request any, Response raft.WithRPCHeader](t *redialer, call func
 	}
 	err := p.checkIs(string(resp.GetRPCHeader().ID))
 	if err != nil {
-		t.CloseStreams() // the connection is back in the pool
+		t.CloseStreams() // the connection to the wrong member is back in the pool, so empty the pool
 	}
 	return err
 }
@@ -106,7 +106,7 @@ func (t *redialer) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req 
 	})
 	if err != nil {
 		if file, ok := data.(io.Closer); ok {
-			file.Close() // the copy would occupy the disk for the whole absence
+			file.Close() // the copy would otherwise occupy the disk until the follower is back
 		}
 		t.awaitHeartbeat(id, req.Term)
 	}

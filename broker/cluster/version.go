@@ -48,7 +48,7 @@ const (
 // A versionRecord is what a member knows about the protocol versions in its cluster.
 type versionRecord struct {
 	Format   uint64
-	Checksum uint64         // see versionsChecksum; 0 in memory
+	Checksum uint64         // the file's checksum (see checksumKey); always 0 in memory
 	Members  map[string]int // last known version, by member id
 	Required int            // highest version that a feature in use needs
 	Cluster  string         // id of the cluster that Required applies to
@@ -214,8 +214,9 @@ func (m *Member) RequireVersion(version int, feature string) error {
 	return nil
 }
 
-// learnVersions records the versions that the other members have reported, forgets former members, and saves the record, ignoring a
-// failure. What the others know of third members only fills gaps.
+// learnVersions records the versions that the other members have reported, forgets former members,
+// and saves the record, ignoring a failure. A version that one member reports for another is used
+// only if none is known yet.
 func (m *Member) learnVersions(answers []*Status) {
 	cluster := m.clusterID()
 	for _, s := range answers {
@@ -233,5 +234,5 @@ func (m *Member) learnVersions(answers []*Status) {
 		}
 	}
 	m.versions.keepOnly(m.peers())
-	m.versions.save() // a full disk is reported elsewhere, and the next survey tries again
+	m.versions.save() // a full disk is reported elsewhere, and the next poll tries again
 }

@@ -101,8 +101,9 @@ func (m *Member) runWatchdog() {
 	}
 }
 
-// noteStalledCommits reports that this leader has been unable to commit since some time, and steps down. It stays the leader while a
-// voter catches up or stores a large batch, which would otherwise start again.
+// noteStalledCommits records that this leader has committed nothing since the given time, and steps
+// down. It stays the leader while a voter catches up or stores a large batch, because a new leader
+// would have to start that work again.
 func (m *Member) noteStalledCommits(node *raft.Raft, since time.Time) {
 	m.stalledEntry.Store(max(m.stalledEntry.Load(), node.CommitIndex()+1))
 	catchesUp := func(s raft.Server) bool {

@@ -6,13 +6,15 @@ import (
 	"qdrouter/broker/internal/termindex"
 )
 
-// An Index holds items with selectors, and finds those whose required equalities a message may meet. A selector without one, such as
-// "price > 10", is found for every message. The zero value is empty.
+// An Index holds items with selectors, and narrows down which selectors must be tested against a
+// message. It indexes the equalities that each selector requires, such as "color = 'red'". A
+// selector that requires no equality, such as "price > 10", is a candidate for every message. The
+// zero value is empty.
 type Index[T any] struct {
 	items     termindex.Index[T]
 	names     vocabulary
 	selectors int
-	terms     []termindex.Term // of the latest message
+	terms     []termindex.Term // the index terms of the message of the latest Read
 }
 
 // Add adds an item, and returns the function that removes it. A nil selector matches every message.
@@ -57,7 +59,7 @@ func (x *Index[T]) Read(m *Message, payload []byte, deliveryCount uint32, expire
 		x.terms = x.names.read(x.terms, m, payload, deliveryCount, expires, maxSteps)
 	}
 	if m.more != nil {
-		slices.Sort(x.terms) // the order of the candidates must not be that of a map
+		slices.Sort(x.terms) // the order of the candidates must not depend on map iteration
 	}
 	return x.items.Count(x.terms), m.steps <= maxSteps
 }

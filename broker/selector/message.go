@@ -5,18 +5,19 @@ import "qdrouter/amqp"
 // A Message is what selectors need of an encoded message. [Index.Read] reads it once for all the selectors of an index.
 type Message struct {
 	deliveryCount uint32
-	expires       amqp.Opt[int64] // see MatchQueued
+	expires       amqp.Opt[int64] // the queued message's expiry in Unix milliseconds; see MatchQueued
 
 	ends  [amqp.DepthAll]int // by depth, the offset after its last section
 	valid amqp.Depth         // the sections of the lower depths were read, and are well-formed
-	steps int                // that the reading has taken
+	steps int                // budget steps spent on reading the message
 
 	header     [lastHeaderField + 1]amqp.Raw
 	properties [lastPropertiesField + 1]amqp.Raw
 
-	// The application properties that a selector refers to. The first ones need no allocation.
+	// few and more hold the application properties that a selector refers to. The first properties
+	// go into few, which needs no allocation.
 	few   [8]property
-	count int // of those in few
+	count int // number of properties in few
 	more  map[string]amqp.Raw
 }
 
@@ -25,13 +26,13 @@ type property struct {
 	value amqp.Raw
 }
 
-// The highest list indexes in fields.
+// The highest indexes in the header and properties lists that a selector can refer to.
 const (
 	lastHeaderField     = 3
 	lastPropertiesField = 12
 )
 
-// Cost returns the steps that the reading has taken.
+// Cost returns the number of budget steps that reading the message took.
 func (m *Message) Cost() int { return m.steps }
 
 // read reads the sections up to a depth, or as many of them as are well-formed. It keeps the application properties that are keys of wanted,
@@ -80,7 +81,7 @@ func readList(fields []amqp.Raw, list amqp.Raw) {
 	}
 }
 
-// setProperty keeps an application property. Of two with the same name, the later counts.
+// setProperty stores an application property. It replaces an earlier property with the same name.
 func (m *Message) setProperty(name []byte, v amqp.Raw) {
 	for i := range m.few[:m.count] {
 		if string(m.few[i].name) == string(name) {

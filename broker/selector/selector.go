@@ -23,12 +23,12 @@ const (
 type Selector struct {
 	root        *node
 	identifiers []identifier
-	values      []value        // of the identifiers, in the message being matched
+	values      []value        // the identifiers' values in the message being matched
 	properties  map[string]int // the indexes of the application properties in identifiers, by name
 	depth       amqp.Depth     // how many message sections it has to read
-	size        int            // see Size
+	size        int            // approximate memory use in bytes
 
-	steps, budget int // of the latest match
+	steps, budget int // steps spent and steps allowed in the latest match
 }
 
 // An identifier is the message field or property that a name refers to.
@@ -109,7 +109,8 @@ func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[
 // MatchRead is MatchQueuedWithin for a message that [Index.Read] has read while the index had the selector.
 func (s *Selector) MatchRead(m *Message, maxSteps int) bool { return s.test(m, 0, maxSteps) }
 
-// test evaluates the selector, of whose budget some steps are already spent.
+// test reports whether m matches the selector, within a budget of at most maxSteps. spent is the
+// number of steps already used to read m.
 func (s *Selector) test(m *Message, spent, maxSteps int) bool {
 	s.steps, s.budget = spent+len(s.identifiers), min(baseSteps+m.ends[s.depth], maxSteps)
 	if s.depth >= m.valid {
@@ -117,7 +118,7 @@ func (s *Selector) test(m *Message, spent, maxSteps int) bool {
 	}
 	s.load(m)
 	v := s.eval(s.root)
-	clear(s.values) // they would keep the message in memory
+	clear(s.values) // the values would keep the message in memory
 	return v.kind == kindBool && v.truth && s.steps <= s.budget
 }
 

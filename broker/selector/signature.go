@@ -9,10 +9,12 @@ import (
 
 const (
 	maxSigned   = 4  // identifiers in a signature; with more, too many messages would seem to match
-	bitsPerTerm = 8  // at most
-	maxMasks    = 16 // of one selector
+	bitsPerTerm = 8  // most bits that one value sets in a signature
+	maxMasks    = 16 // most masks that one selector may have
 
-	maxSignedName = 256 // bytes; a name outlives its selector, whose memory is no longer charged to anybody
+	// maxSignedName is the longest identifier, in bytes, that a Signer uses. The Signer keeps a
+	// name after its selector is gone, when the name's memory is no longer accounted for.
+	maxSignedName = 256
 )
 
 // A Signer summarizes a message in 64 bits, a Bloom filter of its values for a few identifiers. A queue keeps this signature, so that a
@@ -24,7 +26,7 @@ type Signer struct {
 
 type signedIdentifier struct {
 	identifier
-	users int // selectors whose masks rely on it
+	users int // number of selectors whose masks rely on the identifier
 }
 
 // Sign returns the signature of a queued message, and the steps that this has taken. The arguments are as for [Selector.MatchQueued].
@@ -44,12 +46,15 @@ func maskOf(t termindex.Term) (mask uint64) {
 	return mask
 }
 
-// Add returns masks for a selector: it can match a message only if the signature has all the bits of one of them. There are none if
-// signatures tell nothing about the selector. The masks are valid until release is called. changed reports that earlier signatures are no
-// longer valid, because they lack an identifier. Identifiers are kept after their release, for the next selector of the same form.
+// Add registers a selector and returns its masks. The selector can match a message only if the
+// message's signature has all the bits of at least one mask. There are no masks if signatures
+// cannot rule out any message for the selector. The masks are valid until release is called.
+//
+// changed reports that earlier signatures are no longer valid, because they lack an identifier that
+// was added. Identifiers are kept after their release, for the next selector of the same form.
 func (g *Signer) Add(s *Selector) (masks []uint64, release func(), changed bool) {
 	var used []string
-	for _, clause := range slices.Backward(s.clauses(s.root)) { // the last is usually the most specific
+	for _, clause := range slices.Backward(s.clauses(s.root)) { // the last clause is usually the most specific
 		if clause = distinct(clause); len(clause)*max(len(masks), 1) > maxMasks {
 			continue
 		}
@@ -103,7 +108,9 @@ func (g *Signer) find(name string) int {
 	return slices.IndexFunc(g.signed, func(s signedIdentifier) bool { return s.text == name })
 }
 
-// use counts a user of an identifier. It adds a new one, in place of an unused one if necessary, and fails if all are in use.
+// use counts one more selector that relies on the identifier n. If signatures do not cover n yet,
+// use adds it, evicting an unused identifier if necessary, and sets added. ok is false if the name
+// is too long or all maxSigned identifiers are in use.
 func (g *Signer) use(n *identifier) (ok, added bool) {
 	if len(n.text) > maxSignedName {
 		return false, false

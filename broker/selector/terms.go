@@ -16,7 +16,8 @@ type equality struct {
 	term       termindex.Term
 }
 
-// clauses returns the equalities that a condition requires: it is true only if one equality of each clause is.
+// clauses returns the equalities that the condition n requires, grouped into clauses. The condition
+// can be true only if at least one equality of each clause is true.
 func (s *Selector) clauses(n *node) [][]equality {
 	switch n.op {
 	case "name":
@@ -36,8 +37,9 @@ func (s *Selector) clauses(n *node) [][]equality {
 // maxAlternatives bounds the clauses of an OR, which may each repeat the equalities of one side.
 const maxAlternatives = 4
 
-// eitherOf returns clauses that hold if those of one side do. It pairs the sides' last clauses by position, because the alternatives of
-// a selector usually have the same form. It may modify both.
+// eitherOf returns the clauses of an OR, given the clauses of its two operands. The result holds
+// whenever all of left or all of right holds. It pairs the operands' last clauses by position,
+// because the alternatives of a selector usually have the same form. It may modify left and right.
 func eitherOf(left, right [][]equality) [][]equality {
 	if len(left) == 0 || len(right) == 0 {
 		return nil
@@ -46,7 +48,7 @@ func eitherOf(left, right [][]equality) [][]equality {
 	for i := range result {
 		back := len(result) - i
 		longer, shorter := fromEnd(left, back), fromEnd(right, back)
-		if len(longer) < len(shorter) { // otherwise each level of a nested OR would copy it
+		if len(longer) < len(shorter) { // otherwise each level of a nested OR would copy the longer clause
 			longer, shorter = shorter, longer
 		}
 		result[i] = append(longer, shorter...)
@@ -101,10 +103,11 @@ func termOf(a termindex.Attribute, v value) termindex.Term {
 	return a.Term(b[:])
 }
 
-// A vocabulary counts the uses of identifiers, by name.
+// A vocabulary counts the uses of identifiers by name, so that only the fields and properties in
+// use are extracted from a message.
 type vocabulary struct {
 	properties map[string]int // application properties
-	peak       int            // the most that it has had
+	peak       int            // the largest size of properties since the map was last rebuilt
 	fields     []fieldUses
 }
 

@@ -212,8 +212,9 @@ func (s *Selector) eval(n *node) value {
 	return s.compare(n.op, s.eval(n.args[0]), s.eval(n.args[1]))
 }
 
-// compare evaluates a comparison, and spends steps of the budget. The result is unknown if an operand is unknown, and false if
-// their types cannot be compared. Integers and floats can.
+// compare evaluates a comparison, and spends steps of the budget. The result is unknown if an
+// operand is unknown, and false if the operands' types cannot be compared. Integers and floats can
+// be compared with each other.
 func (s *Selector) compare(op string, a, b value) value {
 	s.spend(1 + min(len(a.text), len(b.text))/bytesPerStep)
 	var c int

@@ -21,7 +21,7 @@ import (
 
 // A SalvageReport lists the data that [Salvage] recovered and the data that is lost.
 type SalvageReport struct {
-	Queues []SalvagedQueue // by name
+	Queues []SalvagedQueue // sorted by name
 	Losses []string        // possible losses, other than the messages that Queues count
 	Notes  []string
 }
@@ -30,7 +30,7 @@ type SalvageReport struct {
 type SalvagedQueue struct {
 	Name          string
 	Messages      int
-	MaybeConsumed int  // of Messages: they may have left the queue before the damage
+	MaybeConsumed int  // how many of Messages may have been consumed before the damage
 	Lost          int  // messages that are known to be lost
 	MoreLost      bool // an unknown number of further messages may be lost
 }
@@ -105,19 +105,19 @@ type scanner struct {
 	sources         []io.ReaderAt // the file, then the journals
 	queues          map[queue.ID]*scannedQueue
 	report          SalvageReport
-	damage          int   // damaged places
-	newer           error // the first intact record of a newer release
+	damage          int   // number of damaged places found
+	newer           error // the error for the first intact record written by a newer release
 
 	// Set by resolvePayloads.
 	payloads *scannedQueue
-	copies   map[queue.Seq]int // by id of the payload
+	copies   map[queue.Seq]int // number of messages that refer to each shared payload, by payload id
 
 	// From the bucket "meta".
 	version     int
 	salt, mark  []byte
 	state       runState
 	lastFlushed uint64 // the last commit that the file contains
-	quarantined bool   // see Store.Incomplete
+	quarantined bool   // the store has quarantined a message; see Store.Incomplete
 
 	confirmed uint64 // the last commit that the watermark knows to be synced
 
@@ -192,7 +192,7 @@ func scanStore(dir string, s *scanner, use func(*scanner) error) error {
 		}
 	}
 	if len(s.salt) == 8 {
-		s.confirmed, _ = diskio.ReadWatermark(filepath.Join(dir, watermarkName), binary.BigEndian.Uint64(s.salt)) // it is optional
+		s.confirmed, _ = diskio.ReadWatermark(filepath.Join(dir, watermarkName), binary.BigEndian.Uint64(s.salt)) // the watermark file is optional
 	}
 	recent, old := s.readJournals(files[1:], missingJournals(dir))
 	if s.repair {
@@ -217,7 +217,7 @@ func (s *scanner) queue(id queue.ID) *scannedQueue {
 	return q
 }
 
-// usable reports whether err is nil, and remembers it if it is about a newer format.
+// usable reports whether err is nil. It keeps the first error that matches ErrNewer in s.newer.
 func (s *scanner) usable(err error) bool {
 	if s.newer == nil && errors.Is(err, ErrNewer) {
 		s.newer = err
@@ -269,7 +269,7 @@ func (s *scanner) finish() SalvageReport {
 	r := &s.report
 	s.resolvePayloads()
 	names := map[string]bool{}
-	for _, id := range slices.Backward(slices.Sorted(maps.Keys(s.queues))) { // of two with one name, the newer keeps it
+	for _, id := range slices.Backward(slices.Sorted(maps.Keys(s.queues))) { // if two queues have the same name, the newer queue keeps it
 		q := s.queues[id]
 		s.dropIncomplete(id, q)
 		if q.record == nil && len(q.messages) == 0 && len(q.lost) == 0 {
@@ -308,8 +308,9 @@ func (s *scanner) finish() SalvageReport {
 	return *r
 }
 
-// dropIncomplete replaces missing pieces of large messages by spares where possible, and drops the other such messages as lost. It
-// also updates q.last and forgets records without a message.
+// dropIncomplete checks that each large message of q has all its pieces. It replaces a missing
+// piece with a spare (see salvage_repair.go) where possible, and otherwise drops the message as
+// lost. It also updates q.last and forgets records that belong to no message.
 func (s *scanner) dropIncomplete(id queue.ID, q *scannedQueue) {
 	for seq, l := range q.messages {
 		q.last = max(q.last, seq)
@@ -398,7 +399,8 @@ func (s *scanner) writeRecords(b *builder, id queue.ID, q *scannedQueue) error {
 	return nil
 }
 
-// writeIDs writes the duplicate window. It leaves out the ids of lost messages, so that senders can repeat those.
+// writeIDs writes a queue's duplicate-detection ids. It leaves out the ids of lost messages, so
+// that senders can send those messages again.
 func writeIDs(b *builder, queueID queue.ID, q *scannedQueue) error {
 	seqs := slices.DeleteFunc(slices.Sorted(maps.Keys(q.ids)), func(seq queue.Seq) bool { return q.lost[seq] })
 	seqs = seqs[max(0, len(seqs)-q.record.Definition.DuplicateWindow):]

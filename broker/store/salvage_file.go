@@ -60,13 +60,14 @@ func (s *scanner) chooseRoot() (best rootBucket) {
 		better := r.lastFlushed() > best.lastFlushed() || (r.lastFlushed() == best.lastFlushed() && len(r.buckets) > len(best.buckets))
 		if r.hasMeta() && (better || !best.hasMeta()) {
 			best = r
-			best.holes++ // it may be only a part of a root
+			best.holes++ // the page may be only a part of a root
 		}
 	}
 	return best
 }
 
-// maxPlausibleVersion tells a newer format from a damaged version number that no seal covers.
+// maxPlausibleVersion distinguishes a newer format from damage when no seal confirms the stored
+// format version. A version at or above this limit counts as damaged.
 const maxPlausibleVersion = 100
 
 // readFile reads the records that the tree of queues.db leads to.

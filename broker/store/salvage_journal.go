@@ -53,7 +53,7 @@ func (s *scanner) readJournals(journals []boltpage.File, missing []string) (rece
 	case s.salt == nil && !s.rootMissing: // the file is new or an installed copy, and has no journals yet
 	case len(missing) > 0 && s.state != stateClosed:
 		s.journalLoss = "A journal is missing (" + strings.Join(missing, ", ") + ")."
-	case foreign && len(all) == 0 && (s.state != stateUnknown || s.mark == nil): // see checkJournal
+	case foreign && len(all) == 0 && (s.state != stateUnknown || s.mark == nil): // the same exception as in checkJournal
 		s.journalLoss = "The journals do not belong to queues.db, and were not applied."
 	case truncated && s.repair: // a crash can cause this too
 		s.journalLoss = "A journal is truncated."
@@ -123,7 +123,7 @@ func (s *scanner) replay(recent []journalCommit) {
 		synced = max(synced, cm.synced)
 	}
 	for _, cm := range recent {
-		torn := (!cm.intact || cm.number != next) && next > synced // it may have been in flight when the router stopped
+		torn := (!cm.intact || cm.number != next) && next > synced // the commit may have been in flight when the router stopped
 		if torn && !s.repair {
 			return
 		}

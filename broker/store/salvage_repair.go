@@ -53,12 +53,12 @@ func (s *scanner) repairFile(old []journalCommit) {
 			s.queue(id + 1)
 		}
 	}
-	s.queue(payloadQueue) // so that its spares are found even if its buckets are lost
+	s.queue(payloadQueue) // register payloadQueue, so that its spares are found even if its buckets are lost
 	s.findSpares(old)
 	recovered := 0
 	for id, q := range s.queues {
 		if id == payloadQueue {
-			continue // see resolvePayloads
+			continue // resolvePayloads recovers the shared payloads
 		}
 		before := len(q.messages)
 		s.fillGaps(id, q)
@@ -104,7 +104,7 @@ func (s *scanner) findSpares(old []journalCommit) {
 		for i, id := range ids { // only the checksum tells the queue of a record
 			if key, ok := verifyRecord(k, id, item.Key, item.Value); ok {
 				s.addSpare(id, key, item.Value, 0, item.At)
-				ids[0], ids[i] = id, ids[0] // its neighbours belong to the same queue
+				ids[0], ids[i] = id, ids[0] // try this queue first next time: neighbouring records belong to the same queue
 				return
 			}
 		}
@@ -164,7 +164,7 @@ func (s *scanner) fillGaps(id queue.ID, q *scannedQueue) {
 		if key.kind != frameMessage {
 			continue
 		}
-		if key.seq > last && s.rootUnproven { // it arrived after this root was written
+		if key.seq > last && s.rootUnproven { // the message arrived after this root was written
 			l.uncertain = true
 			q.messages[key.seq] = l
 		} else if key.seq > last {
@@ -202,9 +202,12 @@ func (q *scannedQueue) inGap(seq queue.Seq) bool {
 	return found
 }
 
-// proveMissing returns the messages that the gaps contained, if a likely guess matches the digest. Queues are mostly
-// consumed from the head, so each guess is the end of a list: of all numbers in the gaps, of those that left a trace,
-// or of the keys of damaged records.
+// proveMissing tries to determine exactly which messages q's gaps contained, by testing likely
+// guesses against the bucket's digest. proven is false if no guess matches.
+//
+// Queues are mostly consumed from the head, so each guess is the highest n sequence numbers of a
+// list. Three lists are tried: all numbers in the gaps; the numbers of spares and damaged records;
+// and the numbers of damaged records alone.
 func (q *scannedQueue) proveMissing(id queue.ID, last queue.Seq, spares []queue.Seq) (missing []queue.Seq, proven bool) {
 	if !q.hasBucket {
 		return nil, false

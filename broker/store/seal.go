@@ -48,8 +48,9 @@ func parseSeal(meta map[string][]byte, txid uint64) (s seal, ok bool) {
 	return seal{binary.BigEndian.Uint64(b[16:]), binary.BigEndian.Uint32(b[24:])}, ok
 }
 
-// sealedVersion returns the format version with which the contents of the bucket "meta" match their seal, or 0. It differs from the stored
-// one if that is damaged.
+// sealedVersion returns the format version for which the contents of the bucket "meta" match their
+// seal's checksum, or 0 if there is none. This recovers the version when the stored version number
+// is damaged.
 func sealedVersion(meta map[string][]byte) int {
 	s, _ := parseSeal(meta, 0)
 	if s == (seal{}) {

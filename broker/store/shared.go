@@ -27,7 +27,8 @@ var (
 	payloadIDs     atomic.Uint64
 )
 
-// isReference reports whether m is a copy in its stored form, in which Shared is the id of its payload.
+// isReference reports whether m is a stored message that refers to a shared payload instead of
+// holding one. m.Shared is then the payload's id.
 func isReference(m *queue.Message) bool { return m.Shared != 0 && m.Payload == nil && m.Size > 0 }
 
 // mayShare reports whether op enqueues a durable copy of a published message whose payload is long enough to be shared.
@@ -57,7 +58,7 @@ func SharePayloads(ops []queue.Op) []queue.Op {
 			p = &publish{payload: m.Payload}
 			publishes[m.Shared] = p
 		}
-		if !bytes.Equal(p.payload, m.Payload) { // immediate for the same slice
+		if !bytes.Equal(p.payload, m.Payload) { // takes constant time if both are the same slice
 			return nil
 		}
 		return p

@@ -10,8 +10,9 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// recordCopies is the number of copies in the file that refer to a shared payload, as a varint. It is in the file only, under
-// payloadQueue.
+// recordCopies is the kind of record that holds a shared payload's reference count: the number of
+// messages in the file that refer to the payload, as a varint. These records belong to
+// payloadQueue, and never appear in a journal.
 const recordCopies kind = 'n'
 
 func copiesRecord(id queue.Seq, n int) []byte {

@@ -56,7 +56,7 @@ const messageOverhead = 80
 
 // demandOf estimates the disk space that committing ops needs. Non-durable messages need none.
 func demandOf(ops []queue.Op) (d spaceDemand) {
-	const definition = 1024 // a usual one, as JSON
+	const definition = 1024 // bytes allowed for a typical definition, as JSON
 	for i := range ops {
 		switch op := &ops[i]; op.Kind {
 		case queue.Enqueue:
@@ -117,7 +117,8 @@ func (s *Store) checkPresence() {
 // of the flag. Space that the store's own files can reuse counts as free, as long as the disk itself has a quarter of the reserve.
 func (s *Store) checkSpace() {
 	s.checkPresence()
-	// In this order, the bytes of a compaction that ends meanwhile count twice rather than not at all.
+	// The measurements are taken in this order so that, if a compaction ends meanwhile, its bytes
+	// count twice rather than not at all.
 	_, live := s.file.usage()
 	owned := diskio.AllocatedAt(s.file.path) + diskio.AllocatedAt(s.current.file.Name()) + diskio.AllocatedAt(s.other.file.Name())
 	borrowed := s.file.borrowed()

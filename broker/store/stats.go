@@ -16,15 +16,15 @@ type Stats struct {
 	Commits                uint64
 	Ops                    uint64        // committed operations; Ops/Commits is the average per commit
 	Damaged                uint64        // records that were quarantined or skipped because their checksum was wrong
-	LatencyP50, LatencyP99 time.Duration // of commits: write and fsync
-	Full                   bool          // see [Store.Full]
+	LatencyP50, LatencyP99 time.Duration // latency of commits, including the write and the fsync
+	Full                   bool          // the store accepts no more durable messages; see [Store.Full]
 	Failed                 error         // the disk error that has failed the store, or nil
-	Deleted                bool          // one of its files has been deleted or moved, so it counts as full
+	Deleted                bool          // a file of the store was deleted or moved, so the store counts as full
 }
 
 // Stats returns the current statistics.
 func (s *Store) Stats() Stats {
-	size := dirSize(s.dir, 2) // down to the Raft log in a quarantined copy of a member's data
+	size := dirSize(s.dir, 2) // two levels reach the Raft log in a quarantined copy of a member's data
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := s.stats

@@ -40,8 +40,9 @@ type Options struct {
 	// Indexed enables [Store.Definition] and [Store.ChangedSince], which take memory for each queue.
 	Indexed bool
 
-	// CompactionTurn, if not nil, is called every second while a compaction is due, and must not block. The compaction starts when ok is
-	// true, and calls end when it has ended.
+	// CompactionTurn, if not nil, grants permission to compact the file, so that a cluster can let
+	// one member compact at a time. It is called every second while a compaction is due, and must
+	// not block. The compaction starts when ok is true, and calls end when it has ended.
 	CompactionTurn func() (end func(), ok bool)
 
 	// Logf, if not nil, receives log lines for the operator.
@@ -103,7 +104,7 @@ type Store struct {
 	dir         string
 	opt         Options
 	lock        *os.File
-	dirFile     *os.File         // open, so that a sync needs no descriptor
+	dirFile     *os.File         // the directory, kept open so that syncing it needs no new descriptor
 	watermark   diskio.Watermark // the last commit that was synced
 	file        *dbFile
 	backups     backups
@@ -111,8 +112,8 @@ type Store struct {
 	names       nameList
 	latent      latentDamage
 	declared    atomic.Uint64 // counts changes of queue definitions
-	skipped     atomic.Int64  // see Skipped
-	incomplete  atomic.Bool   // see Incomplete; each flush stores it
+	skipped     atomic.Int64  // damaged messages that the last Load skipped
+	incomplete  atomic.Bool   // a message was quarantined (see Incomplete); stored by each flush
 	wake        chan struct{} // signalled when the committer has new work
 	quit        chan struct{} // closed by StopWaiting
 	quitOnce    sync.Once
@@ -132,7 +133,7 @@ type Store struct {
 	queues    map[queue.ID]*queueRecord // current state of the durable queues; only the committer writes it
 	mark      []byte                    // the last mark that was applied
 
-	definitions definitionIndex // of queues
+	definitions definitionIndex // indexes the definitions in queues
 
 	mu      sync.Mutex // guards the fields below
 	waiting []batch
@@ -148,11 +149,11 @@ type batch struct {
 	ops             []queue.Op
 	frames          iter.Seq2[[]byte, error] // chunks of whole frames; nil = none
 	demand          spaceDemand
-	dequeuesWritten bool // see commitAcknowledgements
+	dequeuesWritten bool // commitAcknowledgements has taken the batch's dequeues out of turn
 	mark            []byte
 	damaged         []messageRef
-	lazy            bool // see ApplyLazily
-	complete        bool // see MarkComplete
+	lazy            bool // done may be called before the sync; see ApplyLazily
+	complete        bool // the batch resets Store.incomplete; see MarkComplete
 	checkpoint      bool // done is called when this and all earlier batches are flushed to the file
 	awaitsFlush     bool // done is called when no flush is running; see AfterFlush
 	done            func(error)

@@ -180,7 +180,7 @@ func (c *queueFlusher) summarizeRemovals(seqs []queue.Seq) error {
 // are written to the file. all is sorted and not empty.
 func (c *queueFlusher) summarizeAdditions(messages *trackedBucket, all []addedMessage) error {
 	if c.queue == payloadQueue {
-		return nil // Load does not list it
+		return nil // Load does not list payloadQueue, so it needs no summaries
 	}
 	first := all[0].seq
 	if key := messages.seek(nil); key != nil {

@@ -15,7 +15,7 @@ import (
 // tell a compaction what has changed.
 type writeTx struct {
 	*bbolt.Tx
-	sum     uint64     // see seal.sum
+	sum     uint64     // the record sum including this transaction's changes; see seal.sum
 	changes *changeSet // nil unless a compaction is running
 }
 
@@ -55,13 +55,14 @@ func (f *dbFile) update(write func(*writeTx) error) error {
 		return nil
 	})
 	if err != nil {
-		f.changes.abandon(err) // it lists changes that were rolled back
+		f.changes.abandon(err) // the change set lists changes that were rolled back
 	}
 	return err
 }
 
-// classifyCommitError marks an error of bbolt's Commit as that of a sync, unless it is known to come from another step. bbolt returns
-// the errors of fdatasync bare, and has published the transaction when its second one fails.
+// classifyCommitError marks an error of bbolt's Commit as a failed sync, unless the error is known
+// to come from a write or a resize. bbolt returns the errors of fdatasync without context, and has
+// already published the transaction when its second fdatasync fails.
 func classifyCommitError(err error) error {
 	if path, ok := errors.AsType[*os.PathError](err); ok && path.Op == "write" {
 		return err
@@ -72,7 +73,8 @@ func classifyCommitError(err error) error {
 	return diskio.SyncFailed(err)
 }
 
-// A trackedBucket is a bucket of a writeTx.
+// A trackedBucket wraps a bbolt bucket so that each change also updates the transaction's seal and
+// is reported to a running compaction.
 type trackedBucket struct {
 	inner  *bbolt.Bucket
 	tx     *writeTx
