@@ -95,7 +95,7 @@ run: build ## build, then start a router on 127.0.0.1:5672, or with CONF
 demo: build python-client $(filter rabbitmq,$(BROKER) $(EXAMPLE:move-queue=rabbitmq)) ## run the demo in examples/EXAMPLE
 	@BROKER=$(BROKER) examples/$(EXAMPLE)/demo.sh
 
-docs: ## regenerate docs/reference and docs/man
+docs: ## regenerate docs/reference, docs/man and the pages of limits
 	$(GO) test -count=1 -run '^TestMetricsReference$$' ./server -update-metrics
 	$(GO) run ./internal/tools/docgen
 

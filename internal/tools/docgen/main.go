@@ -1,10 +1,11 @@
-// Command docgen generates the reference pages in docs/reference and the man pages in docs/man. Its sources are the schema in
-// package config, the commands in internal/tools/tool, and the output of qdrouterd --help. Run it from the root of the repository,
-// as "make docs" does. A test fails if the committed files are out of date.
+// Command docgen generates the reference pages in docs/reference, the two pages of limits, and the man pages in docs/man. Its sources
+// are the schema in package config, limits.md.in, the commands in internal/tools/tool, and the output of qdrouterd --help. Run it from
+// the root of the repository, as "make docs" does. A test fails if the committed files are out of date.
 package main
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -58,6 +59,11 @@ func generate(root string) (map[string]string, error) {
 		return nil, fmt.Errorf("qdrouterd --help: %w", err)
 	}
 	files := referencePages()
+	limits, err := limitsPages(limitsSource)
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(files, limits)
 	metrics, err := os.ReadFile(filepath.Join(root, metricsPage))
 	if err != nil {
 		return nil, err
