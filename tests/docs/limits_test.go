@@ -135,3 +135,20 @@ func TestLimitsPageAgreesWithTheCode(t *testing.T) {
 		}
 	}
 }
+
+// The specification of queues names its tuning constants instead of repeating their values.
+func TestTuningConstantsExist(t *testing.T) {
+	folders := map[string]declarations{}
+	for _, m := range sourceName.FindAllStringSubmatch(rig.ReadFile(t, "docs/spec/queues.md"), -1) {
+		folder, name := m[1], m[2]
+		if name == strings.ToLower(name) && !strings.Contains(folder, "/") {
+			continue // a name on the wire, an entity type or a file
+		}
+		if folders[folder] == nil {
+			folders[folder] = declarationsIn(t, folder)
+		}
+		if _, ok := folders[folder][name]; !ok && name != "md" && name != "go" {
+			t.Errorf("docs/spec/queues.md names %s, which does not exist", m[0])
+		}
+	}
+}
