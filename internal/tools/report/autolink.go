@@ -28,7 +28,7 @@ func (d *diagnosis) explainPrivateConsumers() {
 		return
 	}
 	for _, e := range consumers {
-		r := e.reason("no-credit", fmt.Sprintf("Consumer %s has granted no credit for %s, so any messages wait at the external broker",
+		r := e.reason(codeNoCredit, fmt.Sprintf("Consumer %s has granted no credit for %s, so any messages wait at the external broker",
 			e.peer, problem.Age(e.zeroCreditSeconds)))
 		r.severity, r.keepOpen = severityWarning, true
 		d.add(r)
@@ -43,7 +43,7 @@ const (
 
 // hintAtMissingAutoLink explains why senders find no consumer at an address that has one, and autolinks only from its broker.
 func (d *diagnosis) hintAtMissingAutoLink(r *reason) {
-	if r.code == "no-consumer" && d.fromExternal && !d.toExternal && d.hasClient("in") && d.hasClient("out") {
+	if r.code == codeNoConsumer && d.fromExternal && !d.toExternal && d.hasClient("in") && d.hasClient("out") {
 		r.hint = problem.Capitalize(noAutoLink) + "out, which would take the messages to the broker."
 		r.next = r.option.qdstat("--autolinks").advising("unless a service is meant to take the messages, " + restoreAutoLink)
 	}
@@ -64,7 +64,7 @@ func (d *diagnosis) explainMissingAutoLink() {
 	if fault != "" || len(d.net.missing) > 0 { // --doctor reports that instead
 		level = severityNormal
 	}
-	d.add(reason{code: "mismatch", severity: level, cause: fault, router: l.router, option: l.option,
+	d.add(reason{code: codeMismatch, severity: level, cause: fault, router: l.router, option: l.option,
 		text: fmt.Sprintf("Consumer %s gets nothing from the broker of %s: %sin", l.peer, d.address, noAutoLink),
 		next: l.option.qdstat("--autolinks").advising(restoreAutoLink)})
 }

@@ -38,12 +38,12 @@ func (d *diagnosis) explainClusters() {
 			r := reason{router: s.router, option: s.targetOption(), severity: severityNormal}
 			switch {
 			case !d.net.hasLeader(c):
-				r.code, r.text = "no-leader", fmt.Sprintf("The cluster %s has no leader to serve the %s; the member at router %s is %s: %s",
+				r.code, r.text = codeNoLeader, fmt.Sprintf("The cluster %s has no leader to serve the %s; the member at router %s is %s: %s",
 					c.text("name"), noun, s.router, c.text("status"), c.text("reason"))
 			case c.text("reason") != "" && (c.text("status") == "ACTIVE" || strings.HasPrefix(c.text("reason"), "no majority stores")):
-				r.code, r.text = "not-stored", fmt.Sprintf("The member at router %s is the leader of the cluster %s, but %s", s.router, c.text("name"), c.text("reason"))
+				r.code, r.text = codeNotStored, fmt.Sprintf("The member at router %s is the leader of the cluster %s, but %s", s.router, c.text("name"), c.text("reason"))
 			case d.net.unconnectedLeader(s, c) != "":
-				r.code, r.text = "not-connected", describeUnconnected(s, c, d.net.unconnectedLeader(s, c))
+				r.code, r.text = codeNotConnected, describeUnconnected(s, c, d.net.unconnectedLeader(s, c))
 			default:
 				continue
 			}

@@ -63,11 +63,11 @@ func (e clientLink) inferReason() (reason, bool) {
 	case e.dir == "in":
 		return r, false
 	case e.undelivered > 0 && e.credit == 0 && e.unsettled == 0:
-		r.code, r.text = "no-credit", fmt.Sprintf("Consumer %s grants no credit; %d messages are waiting for it", e.peer, e.undelivered)
+		r.code, r.text = codeNoCredit, fmt.Sprintf("Consumer %s grants no credit; %d messages are waiting for it", e.peer, e.undelivered)
 	case e.undelivered > 0 || e.unsettled >= 250:
-		r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %d messages; %d more are waiting", e.peer, e.unsettled, e.undelivered)
+		r.code, r.text = codeUnsettled, fmt.Sprintf("Consumer %s has not settled %d messages; %d more are waiting", e.peer, e.unsettled, e.undelivered)
 	case e.stuck > 0:
-		r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %d messages for more than ten seconds", e.peer, e.stuck)
+		r.code, r.text = codeUnsettled, fmt.Sprintf("Consumer %s has not settled %d messages for more than ten seconds", e.peer, e.stuck)
 	default:
 		return r, false
 	}

@@ -92,7 +92,7 @@ func (d *diagnosis) explainLosses(q *queueState) {
 	}
 	left := c.dequeued - c.purged
 	allLost := mostOf(c.rejected+c.expired+c.displaced, left)
-	report := func(code string, level severity, now, total int64, what, fate string) {
+	report := func(code reasonCode, level severity, now, total int64, what, fate string) {
 		switch {
 		case allLost && now > 0:
 			d.add(q.reason(code, lossSeverity(now, level), "%d of the %s that left the %s%s %s; %s", now, problem.Messages(left), q.label(), period, what, fate))
@@ -107,25 +107,25 @@ func (d *diagnosis) explainLosses(q *queueState) {
 	} else if attempts := q.number("maxDeliveryAttempts"); attempts > 0 {
 		rejected += fmt.Sprintf(" or failed too often (maxDeliveryAttempts %d)", attempts)
 	}
-	report("rejected", severityFault, c.rejected, q.total.rejected, rejected, q.fate("deadLetterAddress"))
+	report(codeRejected, severityFault, c.rejected, q.total.rejected, rejected, q.fate("deadLetterAddress"))
 
 	expiry := severityFault
 	if q.text("expiryAddress") != "" || q.number("defaultTtl")+q.number("maxTtl") > 0 {
 		expiry = severityWarning // the operator has planned for expiry, as for a delay queue or a dead-letter queue
 	}
-	report("expired", expiry, c.expired, q.total.expired, "expired before a consumer received them", q.fate("expiryAddress"))
-	report("dropped", severityWarning, c.displaced, q.total.displaced, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
+	report(codeExpired, expiry, c.expired, q.total.expired, "expired before a consumer received them", q.fate("expiryAddress"))
+	report(codeDropped, severityWarning, c.displaced, q.total.displaced, "were dropped to make space for newer ones", "it is at its limit, where it drops the oldest")
 
 	if q.total.lostInMove > 0 {
 		d.explainLostInMove(q, allLost && c.lostInMove > 0)
 	}
 	if mostOf(c.duplicates, c.duplicates+c.enqueued) {
-		d.add(q.reason("duplicates", lossSeverity(c.duplicates, severityFault),
+		d.add(q.reason(codeDuplicates, lossSeverity(c.duplicates, severityFault),
 			"The %s discarded %d of %s%s as duplicates (duplicateWindow); each message needs its own message-id",
 			q.label(), c.duplicates, problem.Messages(c.duplicates+c.enqueued), period))
 	}
 	if s := q.sample; s != nil && s.dequeued == 0 && min(s.released, s.acquired) >= minRedeliveries {
-		d.add(q.reason("redelivered", severityFault, "Consumers of the %s release its messages and accept none: it redelivered them %d times in the last second", q.label(), s.released))
+		d.add(q.reason(codeRedelivered, severityFault, "Consumers of the %s release its messages and accept none: it redelivered them %d times in the last second", q.label(), s.released))
 	}
 }
 
@@ -153,11 +153,11 @@ func (d *diagnosis) explainLostInMove(q *queueState, continuing bool) {
 	lost := fmt.Sprintf("The %s has lost %s because its", q.label(), problem.Messages(q.total.lostInMove))
 	for _, attribute := range []string{"deadLetterAddress", "expiryAddress"} {
 		if d.net.lacksTarget(q, attribute) {
-			d.add(q.reason("undeliverable", severityFault, "%s %s %s is not a queue on broker %s", lost, attribute, q.text(attribute), q.text("broker")))
+			d.add(q.reason(codeUndeliverable, severityFault, "%s %s %s is not a queue on broker %s", lost, attribute, q.text(attribute), q.text("broker")))
 			return
 		}
 	}
-	if r := q.reason("undeliverable", severityFault, "%s dead-letter or expiry queue was full or missing, or is a topic without a matching subscription", lost); continuing {
+	if r := q.reason(codeUndeliverable, severityFault, "%s dead-letter or expiry queue was full or missing, or is a topic without a matching subscription", lost); continuing {
 		d.add(r)
 	} else {
 		d.notes = append(d.notes, r.text)

@@ -53,7 +53,7 @@ func (d *diagnosis) explainLimit(q *queueState) {
 	if d.lacksConsumer(q) {
 		state += "; it has no consumer"
 	}
-	r := q.reason("queue-full", level, "The %s is full: it holds %s (%s) and %s", q.label(), problem.Messages(depth), problem.Size(size), state)
+	r := q.reason(codeQueueFull, level, "The %s is full: it holds %s (%s) and %s", q.label(), problem.Messages(depth), problem.Size(size), state)
 	if delayed := q.number("scheduledCount"); delayed > 0 {
 		r.text += fmt.Sprintf("; the delivery of %s is scheduled for later, by a delivery time or a redelivery delay", problem.Messages(delayed))
 		if delayed > depth/2 {
@@ -75,12 +75,12 @@ func (d *diagnosis) explainBacklog() {
 		idle := q.sample != nil && q.sample.acquired == 0 && q.number("oldestAgeSeconds") >= minWaitSeconds
 		switch {
 		case d.lacksConsumer(q):
-			unconsumed = append(unconsumed, q.reason("no-consumer", severityNormal, "The %s has no consumer; it holds %s", q.label(), problem.Messages(q.ready())))
+			unconsumed = append(unconsumed, q.reason(codeNoConsumer, severityNormal, "The %s has no consumer; it holds %s", q.label(), problem.Messages(q.ready())))
 			continue
 		case idle && q.isTrue("singleActiveConsumer") && d.explainActiveConsumer(q, consumers):
 			continue
 		case idle && !q.isSubscription() && slices.ContainsFunc(consumers, func(e clientLink) bool { return e.credit > 0 }):
-			d.add(q.reason("unmatched", severityNormal, "The %s holds %s that its consumers do not get although they have credit: %s",
+			d.add(q.reason(codeUnmatched, severityNormal, "The %s holds %s that its consumers do not get although they have credit: %s",
 				q.label(), problem.Messages(q.ready()), q.withholding()))
 		}
 		backlogs = append(backlogs, q)
@@ -100,10 +100,10 @@ func (d *diagnosis) explainBacklog() {
 		if backlog == 0 {
 			continue
 		}
-		r := e.reason("no-credit", fmt.Sprintf("Consumer %s has granted no credit for %s; the backlog is %s", e.peer, problem.Age(e.zeroCreditSeconds), problem.Messages(backlog)))
+		r := e.reason(codeNoCredit, fmt.Sprintf("Consumer %s has granted no credit for %s; the backlog is %s", e.peer, problem.Age(e.zeroCreditSeconds), problem.Messages(backlog)))
 		r.severity, r.keepOpen = severityNormal, e.unsettled == 0
 		if e.unsettled > 0 {
-			r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %s, and has granted no credit for %s; the backlog is %s",
+			r.code, r.text = codeUnsettled, fmt.Sprintf("Consumer %s has not settled %s, and has granted no credit for %s; the backlog is %s",
 				e.peer, problem.Messages(e.unsettled), problem.Age(e.zeroCreditSeconds), problem.Messages(backlog))
 		}
 		d.add(r)
@@ -122,7 +122,7 @@ func (d *diagnosis) explainActiveConsumer(q *queueState, consumers []clientLink)
 		role = "may be"
 	}
 	for _, e := range starved {
-		r := e.reason("no-credit", fmt.Sprintf("Consumer %s %s the active consumer of the %s (singleActiveConsumer), and has granted no credit for %s; "+
+		r := e.reason(codeNoCredit, fmt.Sprintf("Consumer %s %s the active consumer of the %s (singleActiveConsumer), and has granted no credit for %s; "+
 			"it has %s unsettled, and the backlog is %s", e.peer, role, q.label(), problem.Age(e.zeroCreditSeconds), problem.Messages(e.unsettled), problem.Messages(q.ready())))
 		if r.severity = severityNormal; e.zeroCreditSeconds >= hungSeconds {
 			r.severity = severityWarning
@@ -162,7 +162,7 @@ func (q *queueState) withholding() string {
 func (d *diagnosis) explainWildcard(topic hostedRow) {
 	isLiteral := func(q *queueState) bool { return !q.subscription.isTrue("wildcard") }
 	if !topic.isJudged() && problem.LooksLikeWildcard(d.address) && slices.ContainsFunc(d.queues, isLiteral) && topic.number("msgTotalPublished") == 0 {
-		d.add(topic.reason("wildcard", severityWarning, "%s", problem.WildcardText(d.address)))
+		d.add(topic.reason(codeWildcard, severityWarning, "%s", problem.WildcardText(d.address)))
 	}
 }
 

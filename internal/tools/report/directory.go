@@ -19,7 +19,7 @@ func (n *snapshot) addNameStatus(address string) {
 	for _, s := range n.routers {
 		blocked, _ := n.readNameStatus(s, address).Get("blockedReason")
 		if why, ok := s.parseReason(blocked); ok {
-			if why.code == "refused" {
+			if why.code == codeRefused {
 				why.next = s.conflictStep("delete the queue or the topic")
 			}
 			found = append(found, why)
@@ -50,7 +50,7 @@ func (n *snapshot) findOwners() {
 			continue
 		}
 		for name, a := range n.addresses {
-			if slices.ContainsFunc(a.reasons, func(r reason) bool { return r.code == "broker-down" }) {
+			if slices.ContainsFunc(a.reasons, func(r reason) bool { return r.code == codeBrokerDown }) {
 				n.readNameStatus(s, name)
 			}
 		}
@@ -62,7 +62,7 @@ func (d *diagnosis) explainVolatileShard() {
 	durable := slices.IndexFunc(d.queues, func(q *queueState) bool { return q.live() && q.isTrue("durable") })
 	for _, q := range d.queues {
 		if durable >= 0 && len(d.topics) == 0 && q.live() && !q.isTrue("durable") {
-			r := q.reason("volatile", severityNormal, "The queue %s is durable at router %s, but its shard at router %s is in memory, where a restart loses accepted messages",
+			r := q.reason(codeVolatile, severityNormal, "The queue %s is durable at router %s, but its shard at router %s is in memory, where a restart loses accepted messages",
 				d.address, d.queues[durable].at.router, q.at.router) // --doctor reports the conflict
 			r.next = q.at.conflictStep("make the one in memory durable, which needs a dataDir, or delete it")
 			d.add(r)
@@ -72,7 +72,7 @@ func (d *diagnosis) explainVolatileShard() {
 
 // awaitedBroker returns the name of the offline broker that a router's reason suggests forgetting, or "".
 func (s *routerState) awaitedBroker(why reason) string {
-	if why.code != "broker-down" && why.code != "secondary-down" {
+	if why.code != codeBrokerDown && why.code != codeSecondaryDown {
 		return ""
 	}
 	for b := range s.knownBrokers.all() {

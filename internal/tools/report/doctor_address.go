@@ -61,11 +61,11 @@ func (d *diagnosis) worstReason() (worst reason, ok bool) {
 
 // hasWiderCause reports whether the address suffers from a fault that is reported once for its cluster, broker or site.
 func (d *diagnosis) hasWiderCause() bool {
-	return d.has("no-leader", "not-connected", "not-stored", "disk-full", "disk-failed", "other-site")
+	return d.has(codeNoLeader, codeNotConnected, codeNotStored, codeDiskFull, codeDiskFailed, codeOtherSite)
 }
 
 // comparisons are the codes of the reasons that only a view of several routers shows.
-var comparisons = []string{"mismatch", "older-router", "forward-shards", "not-routed"}
+var comparisons = []reasonCode{codeMismatch, codeOlderRouter, codeForwardShards, codeNotRouted}
 
 // isListed reports whether a router's list of problems covers a reason. A router lists no blockedReason that is brief, or that
 // another router causes, which may not have answered.
@@ -77,7 +77,7 @@ func (d *diagnosis) isListed(r reason) bool {
 
 func (d *diagnosis) finding(r reason) finding {
 	text := fmt.Sprintf("Address %s: %s", d.address, r.text)
-	if r.blocks() && r.severity == severityFault {
+	if r.code.blocks() && r.severity == severityFault {
 		text = fmt.Sprintf("Address %s is blocked: %s", d.address, r.text)
 	}
 	return finding{router: r.router, text: text + d.hintFor(r), next: whyStep(d.address)}
@@ -140,7 +140,7 @@ func (x *healthCheck) checkSections(reported map[string]bool) {
 			other := x.net.routers[i]
 			reported[name] = true
 			found.add(severityWarning, func() finding {
-				return finding{router: other.router, next: reason{code: "mismatch", option: other.targetOption()}.nextStep(), text: fmt.Sprintf(
+				return finding{router: other.router, next: reason{code: codeMismatch, option: other.targetOption()}.nextStep(), text: fmt.Sprintf(
 					"Routers disagree about %s: it is %s at router %s but %s at router %s", name, want, s.router, other.routing.settings(name), other.router)}
 			})
 		}

@@ -121,7 +121,7 @@ func (n *snapshot) findingOf(p *problem.Listed) finding {
 	case p.Kind == problem.NameConflict:
 		f.next = s.conflictStep(f.next.advice)
 	case (p.Kind == problem.NoReceiver || p.Kind == problem.Unroutable) && p.Address != "":
-		f.text += n.diagnose(p.Address).hintFor(reason{code: "no-consumer"})
+		f.text += n.diagnose(p.Address).hintFor(reason{code: codeNoConsumer})
 	}
 	return f
 }

@@ -104,7 +104,7 @@ func (n *snapshot) addSaturated(s *routerState, conns *rows) {
 		for _, u := range shares {
 			use.Shares = append(use.Shares, problem.Share{Address: u.address, Client: u.client.peer(), Rate: u.rate})
 		}
-		why := reason{code: "saturated", text: use.Text(), router: s.router, connection: c.text("identity"), option: s.targetOption(), severity: severityNormal, keepOpen: true}
+		why := reason{code: codeSaturated, text: use.Text(), router: s.router, connection: c.text("identity"), option: s.targetOption(), severity: severityNormal, keepOpen: true}
 		if len(shares) > 0 {
 			why.hint = use.Users() + "."
 		}
@@ -121,11 +121,11 @@ func (n *snapshot) addSaturated(s *routerState, conns *rows) {
 
 // dropNetworkSymptoms removes the reasons that a saturated connection explains. What a consumer's own router says about it stands.
 func (d *diagnosis) dropNetworkSymptoms() {
-	if !d.has("saturated") {
+	if !d.has(codeSaturated) {
 		return
 	}
 	d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool {
-		return slices.Contains([]string{"unsettled", "no-credit", "not-reading", "unmatched"}, r.code) && (r.connection == "" || r.relay)
+		return slices.Contains([]reasonCode{codeUnsettled, codeNoCredit, codeNotReading, codeUnmatched}, r.code) && (r.connection == "" || r.relay)
 	})
 }
 
@@ -133,7 +133,7 @@ func (d *diagnosis) dropNetworkSymptoms() {
 func (d *diagnosis) doubtLateRouters() {
 	for _, m := range d.net.missing {
 		for i := range d.reasons {
-			if r := &d.reasons[i]; m.late && r.code == "unsettled" && r.router == m.id && r.connection == "" && r.reporter != nil {
+			if r := &d.reasons[i]; m.late && r.code == codeUnsettled && r.router == m.id && r.connection == "" && r.reporter != nil {
 				r.severity, r.cause, r.next = max(r.severity, severityWarning), m.state()+".", r.reporter.targetOption().qdstat("--neighbours")
 			}
 		}

@@ -12,7 +12,7 @@ var addedGroupSettings = []string{"tokenGroups", "maxMessagesPerSecond", "maxByt
 // addIfSlowed records a slowed link that may concern other addresses than its own.
 func (n *snapshot) addIfSlowed(s *routerState, link row, at address) {
 	why, _ := s.blockedReason(link)
-	if why.code != "rate-limit" {
+	if why.code != codeRateLimit {
 		return
 	}
 	if at.text == "" {
@@ -39,7 +39,7 @@ func (d *diagnosis) noteSlowedSenders() {
 		seen[r.text] = true
 	}
 	for _, r := range d.net.slowedAnywhere {
-		if r.code == "saturated" {
+		if r.code == codeSaturated {
 			r.hint += " The unknown addresses may include this one"
 		} else {
 			r.hint = "It may be sending to this address"

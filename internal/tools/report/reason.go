@@ -3,7 +3,6 @@ package report
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"qdrouter/internal/problem"
@@ -13,7 +12,8 @@ import (
 // A reason explains why messages for an address are blocked or lost. It is a router's blockedReason, or is inferred from the
 // routers' configuration and counters.
 type reason struct {
-	code, text, router, connection string
+	code                     reasonCode
+	text, router, connection string
 
 	hint      string // a sentence with a likely explanation, such as a similar address
 	cause     string // a sentence that precedes text: the fault in the network that probably hides the missing end
@@ -25,7 +25,7 @@ type reason struct {
 	next      step         // replaces the suggestion for the code
 	relay     bool         // the connection leads to another router, which knows the real cause
 	keepOpen  bool         // closing the connection would affect other clients, or would not help
-	mayBeOver bool         // see listedUse
+	mayBeOver bool         // the reason is a listed problem that may have ended; see useAsRecent
 }
 
 // A severity says how --doctor reports a reason. --why reports all of them.
@@ -37,37 +37,24 @@ const (
 	severityNormal                  // an ordinary state, such as a queue without a consumer
 )
 
-// reasonOrder lists the reason codes from root cause to symptom: the first one present explains the others.
-var reasonOrder = []string{
-	"no-leader", "not-connected", "not-stored", "disk-failed", "disk-full", "copy", "broker-down", "merge-failed", "merging", "other-site",
-	"older-router", "mismatch", "forward-shards", "not-routed", "dead-letters-wait", "saturated", "forward-wait", "forward-rejected", "queue-full",
-	"messages-refused", "sender-stuck", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "forward-source",
-	"secondary-down", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "uncommitted", "unmatched",
-	"wildcard", "volatile", "no-subscription", "no-consumer", "rate-limit", "no-sender",
-}
-
 // rank returns the reason's sort key; the lowest is the root cause.
 func (r reason) rank() int {
 	if r.mayBeOver {
-		return len(reasonOrder) + 1
+		return len(reasonCodes) + 1
 	}
-	if (r.code == "unsettled" && r.connection == "") || r.relay {
-		return len(reasonOrder) // the messages were forwarded, and another router names the consumer
+	if (r.code == codeUnsettled && r.connection == "") || r.relay {
+		return len(reasonCodes) // the messages were forwarded, and another router names the consumer
 	}
-	return slices.Index(reasonOrder, r.code)
-}
-
-// blocks reports whether messages wait, as opposed to being lost or misdirected.
-func (r reason) blocks() bool {
-	return !slices.Contains([]string{"older-router", "mismatch", "ignored", "undeliverable", "rejected", "expired", "dropped", "duplicates", "redelivered", "wildcard", "volatile",
-		"forward-rejected", "forward-shards"}, r.code)
+	return r.code.rank()
 }
 
 // awaitsConsumer reports whether a missing consumer is no fault, because the messages wait in a broker.
-func (r reason) awaitsConsumer() bool { return r.code == "no-consumer" && r.severity == severityNormal }
+func (r reason) awaitsConsumer() bool {
+	return r.code == codeNoConsumer && r.severity == severityNormal
+}
 
 // isClientRefusal distinguishes a router's refusal of a client's link from a broker's refusal of an autolink.
-func (r reason) isClientRefusal() bool { return r.code == "refused" && r.connection != "" }
+func (r reason) isClientRefusal() bool { return r.code == codeRefused && r.connection != "" }
 
 // sentence returns the reason with its cause, the place where it was found, and its hint.
 func (r reason) sentence() string {
@@ -94,58 +81,58 @@ func (r reason) nextStep() step {
 		return r.next
 	}
 	switch r.code {
-	case "unsettled", "no-credit", "not-reading", "draining":
+	case codeUnsettled, codeNoCredit, codeNotReading, codeDraining:
 		if r.connection == "" || r.keepOpen {
 			return show("--clients", "")
 		}
 		return step{r.option.command("qdmanage", "update", "--type", "connection").Option("--id", r.connection).Words("adminStatus=deleted"),
 			"if the client is stuck: closes all its links, returns its unsettled messages to their queue or sender, " +
 				"and deletes its temporary queues and non-durable subscriptions"}
-	case "broker-down", "refused":
+	case codeBrokerDown, codeRefused:
 		return show("--failures", "")
-	case "rate-limit":
+	case codeRateLimit:
 		return show("--vhostgroups", problem.RateLimit.Describe().Remedy)
-	case "saturated":
+	case codeSaturated:
 		return show("--neighbours", problem.Saturated.Describe().Remedy)
-	case "merging":
+	case codeMerging:
 		return show("--log", "")
-	case "merge-failed":
+	case codeMergeFailed:
 		return r.option.qdmanage("query", "--type", "subscription")
-	case "other-site", "copy":
+	case codeOtherSite, codeCopy:
 		return show("--replication", "")
-	case "no-leader", "not-stored":
+	case codeNoLeader, codeNotStored:
 		return show("--cluster", "")
-	case "disk-full":
+	case codeDiskFull:
 		return show("--queues", "consume messages or free disk space; never delete files in dataDir")
-	case "disk-failed":
+	case codeDiskFailed:
 		return show("--log", "fix the disk, then restart the router")
-	case "queue-full":
+	case codeQueueFull:
 		return show("--queues", "add consumers, or raise the limit")
-	case "forward-source":
+	case codeForwardSource:
 		return show("--queues", "create the target, make space in it, or restore the path to it")
-	case "forward-shards":
+	case codeForwardShards:
 		return show("--queues", "give each site's queues and topics their own names")
-	case "undeliverable":
+	case codeUndeliverable:
 		return show("--log", "create that queue or a subscription on the same broker, or make space in it")
-	case "expired":
+	case codeExpired:
 		return show("--queues", "consume sooner, or raise the time to live")
-	case "dropped", "duplicates", "unmatched", "not-routed":
+	case codeDropped, codeDuplicates, codeUnmatched, codeNotRouted:
 		return show("--queues", "")
-	case "redelivered":
+	case codeRedelivered:
 		return show("--clients", "fix the consumer; maxDeliveryAttempts limits only deliveries that it reports as failed")
-	case "rejected":
+	case codeRejected:
 		return show("--clients", "the consumer's log should have the cause")
-	case "ignored":
+	case codeIgnored:
 		return show("--clients", "selectors and durable subscriptions need a queue or a topic")
-	case "older-router":
+	case codeOlderRouter:
 		return show("--clients", "connect the subscribers to an upgraded router, or upgrade the older one")
-	case "wildcard":
+	case codeWildcard:
 		return show("--topics", "unsubscribe, and subscribe again with * or # under a topicTemplate")
-	case "not-connected":
+	case codeNotConnected:
 		return show("--cluster", problem.LeaderUnreachable.Describe().Remedy)
-	case "no-subscription":
+	case codeNoSubscription:
 		return show("--topics", "")
-	case "mismatch":
+	case codeMismatch:
 		return r.option.qdmanage("query", "--type", "address").advising("give every router the same address sections; an address in use changes once all its clients have left")
 	}
 	return step{}
@@ -161,20 +148,20 @@ func (s *routerState) parseReason(blockedReason any) (reason, bool) {
 	if !ok {
 		return reason{}, false
 	}
-	why := reason{reporter: s, code: m.Text("code"), text: m.Text("text"), router: cmp.Or(m.Text("router"), s.router), connection: m.Text("connection")}
+	why := reason{reporter: s, code: reasonCode(m.Text("code")), text: m.Text("text"), router: cmp.Or(m.Text("router"), s.router), connection: m.Text("connection")}
 	why.option = cmp.Or(s.surveyed[why.router], &routerView{router: why.router}).targetOption()
 	if why.router == s.router {
 		who := s.peers[why.connection]
 		why.option, why.relay, why.keepOpen = s.targetOption(), who.router, who.broker
 	}
-	if why.code == "rate-limit" { // --doctor reports the user instead of each address
+	if why.code == codeRateLimit { // --doctor reports the user instead of each address
 		why.severity, why.relay = severityNormal, false
 		why.hint = "The limit only delays messages, and all of the user's connections to that router share it."
 	}
-	if why.code == "saturated" { // --doctor reports the connection instead of each address
+	if why.code == codeSaturated { // --doctor reports the connection instead of each address
 		why.severity, why.relay = severityNormal, false
 	}
-	if why.code == "path-lost" { // why.router is the one that cannot be reached
+	if why.code == codePathLost { // why.router is the one that cannot be reached
 		why.next = s.targetOption().qdstat("-n")
 	}
 	if why.awaited = s.awaitedBroker(why); why.awaited != "" {
@@ -184,6 +171,6 @@ func (s *routerState) parseReason(blockedReason any) (reason, bool) {
 }
 
 // reason returns a reason for which the link's peer is responsible.
-func (e clientLink) reason(code, text string) reason {
+func (e clientLink) reason(code reasonCode, text string) reason {
 	return reason{code: code, text: text, router: e.router, connection: e.connection, option: e.option, relay: e.peer.router, keepOpen: e.peer.broker}
 }

@@ -72,20 +72,20 @@ func (p *routerView) replicatedQueues() (table, error) {
 // whether the network has a live one, besides which replicas are no problem.
 func (d *diagnosis) explainReplication(served bool) {
 	level := severityNormal
-	if d.has("broker-down") { // a client is waiting for the queue
+	if d.has(codeBrokerDown) { // a client is waiting for the queue
 		level = severityFault
 	}
 	for _, q := range d.hosted() {
 		switch site := q.text("site"); {
 		case site == "live" && q.number("generateQueueEvents") != 0 && q.at.hasBlockedSource(q.text("broker")):
-			d.add(q.reason("other-site", severityNormal, "Senders are blocked because another site is not fetching the replication events of the %s at router %s", d.noun(), q.at.router))
+			d.add(q.reason(codeOtherSite, severityNormal, "Senders are blocked because another site is not fetching the replication events of the %s at router %s", d.noun(), q.at.router))
 		case served:
 		case q.isReplica():
-			r := q.reason("copy", level, "The %s at router %s is a replica: clients can use it only after it is promoted", d.noun(), q.at.router)
+			r := q.reason(codeCopy, level, "The %s at router %s is a replica: clients can use it only after it is promoted", d.noun(), q.at.router)
 			r.next = q.at.promoteStep()
 			d.add(r)
 		case site == "former":
-			d.add(q.reason("copy", level, "The %s at router %s has moved to another site, where its replica was promoted", d.noun(), q.at.router))
+			d.add(q.reason(codeCopy, level, "The %s at router %s has moved to another site, where its replica was promoted", d.noun(), q.at.router))
 		}
 	}
 }

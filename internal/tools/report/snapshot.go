@@ -102,7 +102,7 @@ func (a *addressState) hosted() []hostedRow {
 }
 
 // reason returns a reason that lies in the queue or topic.
-func (h hostedRow) reason(code string, level severity, format string, args ...any) reason {
+func (h hostedRow) reason(code reasonCode, level severity, format string, args ...any) reason {
 	return reason{code: code, text: fmt.Sprintf(format, args...), severity: level, router: h.at.router, option: h.at.targetOption()}
 }
 
@@ -269,7 +269,7 @@ func (n *snapshot) addEntries(s *routerState, addresses *rows) {
 
 // addReported records a router's blockedReason for one phase of the address.
 func (a *addressState) addReported(why reason, at address) {
-	if at.class != "mobile" || why.isClientRefusal() || (why.code == "no-consumer" && at.phase != "0") { // messages may wait in a broker for a consumer
+	if at.class != "mobile" || why.isClientRefusal() || (why.code == codeNoConsumer && at.phase != "0") { // messages may wait in a broker for a consumer
 		why.severity = severityNormal
 	}
 	a.reasons = append(a.reasons, why)

@@ -72,7 +72,7 @@ func (n *snapshot) diagnose(address string) *diagnosis {
 func (d *diagnosis) add(r reason) { d.reasons = append(d.reasons, r) }
 
 // has reports whether there is a reason with one of the codes.
-func (d *diagnosis) has(codes ...string) bool {
+func (d *diagnosis) has(codes ...reasonCode) bool {
 	return slices.ContainsFunc(d.reasons, func(r reason) bool { return slices.Contains(codes, r.code) })
 }
 
@@ -81,28 +81,28 @@ func (d *diagnosis) has(codes ...string) bool {
 func (d *diagnosis) rankReasons() {
 	senders := d.hasLink("in")
 	receivers := d.hasLink("out") || slices.ContainsFunc(d.entries, func(e addressEntry) bool { return e.remote > 0 })
-	missing := func(code, who string) {
+	missing := func(code reasonCode, who string) {
 		d.add(reason{code: code, text: "No " + who + " is attached to " + d.address, severity: severityNormal})
 	}
 	switch {
 	case len(d.queues) > 0 || slices.ContainsFunc(d.reasons, func(r reason) bool { return !r.mayBeOver }):
 	case senders && !receivers:
-		missing("no-consumer", "receiver")
+		missing(codeNoConsumer, "receiver")
 	case senders || len(d.reasons) > 0: // an anonymous sender has no link to the address
 	case receivers:
-		missing("no-sender", "sender")
+		missing(codeNoSender, "sender")
 	default:
-		missing("no-sender", "sender or receiver")
+		missing(codeNoSender, "sender or receiver")
 	}
 	slices.SortStableFunc(d.reasons, func(a, b reason) int {
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.severity, b.severity))
 	})
-	seen, inCluster := map[string]bool{}, d.has("no-leader", "not-connected")
+	seen, inCluster := map[string]bool{}, d.has(codeNoLeader, codeNotConnected)
 	d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool {
 		if inCluster && r.awaited != "" {
 			return true // it suggests forgetting a cluster that is not gone
 		}
-		key := r.code + " " + r.router + " " + r.connection
+		key := string(r.code) + " " + r.router + " " + r.connection
 		if r.awaited != "" {
 			key = "awaited " + r.awaited // each router has its own text
 		} else if r.connection == "" {
@@ -213,7 +213,7 @@ func (d *diagnosis) writeJSON(opts Options, out io.Writer) error {
 	reasons, links, queues := []any{}, []any{}, []any{}
 	for _, r := range d.reasons {
 		reasons = append(reasons, client.Map{
-			{Key: "code", Value: r.code}, {Key: "text", Value: r.text}, {Key: "router", Value: r.router}, {Key: "connection", Value: r.connection},
+			{Key: "code", Value: string(r.code)}, {Key: "text", Value: r.text}, {Key: "router", Value: r.router}, {Key: "connection", Value: r.connection},
 			{Key: "next", Value: opts.stepText(r.nextStep())}, {Key: "hint", Value: r.explanation()},
 		})
 	}

@@ -17,9 +17,9 @@ func (d *diagnosis) explainForwarders() {
 	d.explainSharedName()
 	for _, q := range d.forwarders {
 		for _, r := range q.findings() {
-			if r.code == "forward-wait" {
-				r.code, r.next = "forward-source", step{}
-			} else if r.code != "forward-rejected" {
+			if r.code == codeForwardWait {
+				r.code, r.next = codeForwardSource, step{}
+			} else if r.code != codeForwardRejected {
 				continue
 			}
 			r.severity = severityNormal
@@ -42,7 +42,7 @@ func (d *diagnosis) explainSharedName() {
 	for _, a := range shards {
 		other := slices.IndexFunc(shards, func(b hostedRow) bool { return a.at != b.at })
 		if other >= 0 && (isTopic || a.at.edge) {
-			d.add(reason{code: "forward-shards", severity: severityWarning, router: a.at.router, option: a.at.targetOption(),
+			d.add(reason{code: codeForwardShards, severity: severityWarning, router: a.at.router, option: a.at.targetOption(),
 				text: fmt.Sprintf("Routers %s and %s both have %s, so %s", a.at.router, shards[other].at.router, d.address, effect)})
 			return
 		}

@@ -28,8 +28,8 @@ func (d *diagnosis) addHint() {
 		r.cause = strings.TrimSpace(r.cause + " " + fault)
 		r.next = s.targetOption().qdstat("--failures").advising(problem.ConnectorDown.Describe().Remedy)
 	}
-	lacksSender := r.code == "no-sender" || (r.mayBeOver && len(d.queues) == 0 && !d.hasLink("in"))
-	if !lacksSender && r.code != "no-consumer" && r.code != "no-subscription" {
+	lacksSender := r.code == codeNoSender || (r.mayBeOver && len(d.queues) == 0 && !d.hasLink("in"))
+	if !lacksSender && r.code != codeNoConsumer && r.code != codeNoSubscription {
 		return
 	}
 	r.hint = d.similarAddress(!lacksSender)

@@ -34,12 +34,12 @@ func (d *diagnosis) explainReceivers() {
 			if e.peer.broker {
 				who = "Broker"
 			}
-			r := e.reason("rejected", fmt.Sprintf("%s %s has rejected %d of %s", who, e.peer, e.rejected, problem.Messages(e.rejected+e.accepted)))
+			r := e.reason(codeRejected, fmt.Sprintf("%s %s has rejected %d of %s", who, e.peer, e.rejected, problem.Messages(e.rejected+e.accepted)))
 			r.severity = lossSeverity(e.rejected, severityFault)
 			d.add(r)
 		}
 		if e.ignored != "" {
-			d.add(e.reason("ignored", fmt.Sprintf("Consumer %s has made a request (%s) that has no effect, because %s is not a queue or topic", e.peer, e.ignored, d.address)))
+			d.add(e.reason(codeIgnored, fmt.Sprintf("Consumer %s has made a request (%s) that has no effect, because %s is not a queue or topic", e.peer, e.ignored, d.address)))
 		}
 	}
 }

@@ -71,7 +71,7 @@ func (d *diagnosis) explainMismatch() {
 		if other.distribution == "multicast" {
 			e, other = other, e
 		}
-		r := reason{code: "mismatch", router: other.at.router, option: other.at.targetOption(), text: fmt.Sprintf(
+		r := reason{code: codeMismatch, router: other.at.router, option: other.at.targetOption(), text: fmt.Sprintf(
 			"Routers disagree about the distribution of %s: it is %s at router %s but %s at router %s", d.address, e.distribution, e.at.router, other.distribution, other.at.router)}
 		if e.distribution == "multicast" {
 			r.text += ", so receivers can miss messages"
@@ -97,10 +97,10 @@ func (d *diagnosis) explainPhases() {
 			}
 			// A receiver that is attached directly to an embedded queue is not in the address table, and needs no section.
 			receives := l.dir == "out" && e.local > 0 && l.phase == own.egress && own.egress != want.egress && d.countsAsSubscriber(e)
-			receives = receives && !d.has("older-router") // no section would help it
+			receives = receives && !d.has(codeOlderRouter) // no section would help it
 			sends := l.dir == "in" && l.phase == own.ingress && own.ingress != want.ingress && len(d.queues) == 0
 			if receives || sends {
-				d.add(reason{code: "mismatch", router: l.router, option: l.option, text: fmt.Sprintf(
+				d.add(reason{code: codeMismatch, router: l.router, option: l.option, text: fmt.Sprintf(
 					"Routers disagree about %s: %s, but router %s has no address section with the same waypoint, so its client %s bypasses the broker",
 					d.address, source, l.router, l.peer)})
 				break
@@ -150,7 +150,7 @@ func (d *diagnosis) explainBypassedRoute() {
 	}
 	for dir, l := range ordinary {
 		if l.isClient() && l.count == 0 {
-			d.add(reason{code: "mismatch", severity: severityWarning, router: l.router, option: l.option,
+			d.add(reason{code: codeMismatch, severity: severityWarning, router: l.router, option: l.option,
 				text: fmt.Sprintf("Client %s bypasses the broker to which the other links of %s lead: no linkRoute with direction %s matched when it attached", l.peer, d.address, dir),
 				next: l.option.qdstat("--linkroutes").advising("add that linkRoute, and let the client attach again")})
 		}

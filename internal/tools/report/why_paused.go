@@ -4,7 +4,7 @@ import "slices"
 
 // addIfPaused records an anonymous sender that the outage of one queue has paused for all addresses.
 func (n *snapshot) addIfPaused(s *routerState, link row, at address) {
-	if why, _ := s.blockedReason(link); at.text == "" && why.code == "broker-down" {
+	if why, _ := s.blockedReason(link); at.text == "" && why.code == codeBrokerDown {
 		why.hint = "It may be sending to this address. Restore the broker, or give that queue a sender of its own."
 		n.pausedAnywhere = append(n.pausedAnywhere, why)
 	}
@@ -13,7 +13,7 @@ func (n *snapshot) addIfPaused(s *routerState, link row, at address) {
 // explainPausedSenders names the paused anonymous senders as the likely cause at an address that has receivers and seems to lack a sender.
 // Elsewhere they are notes.
 func (d *diagnosis) explainPausedSenders() {
-	if d.has("no-sender") && d.hasLink("out") {
+	if d.has(codeNoSender) && d.hasLink("out") {
 		d.reasons = slices.Concat(d.net.pausedAnywhere, d.reasons)
 		return
 	}

@@ -22,7 +22,7 @@ func (h hostedRow) findings() (reasons []reason) {
 		if problem.ParseSeverity(m.Text("severity")) >= problem.Warning {
 			level = severityWarning
 		}
-		r := h.reason(m.Text("code"), level, "%s", m.Text("text"))
+		r := h.reason(reasonCode(m.Text("code")), level, "%s", m.Text("text"))
 		r.kind, r.reporter = kind, h.at
 		shown := "--queues"
 		if id := m.Text("connectionId"); id != "" && m.Text("router") != "" {
@@ -31,7 +31,7 @@ func (h hostedRow) findings() (reasons []reason) {
 		}
 		switch kind {
 		case problem.ConsumerIdle, problem.ConsumerBlocks:
-			r.keepOpen = kind == problem.ConsumerIdle && r.code == "no-credit"
+			r.keepOpen = kind == problem.ConsumerIdle && r.code == codeNoCredit
 		case problem.ForwardWaits:
 			r.next = whyStep(h.forwardTarget())
 		case problem.NoConsumer:
@@ -48,7 +48,7 @@ func (d *diagnosis) addFindings() {
 	var found []reason
 	for _, q := range d.queues {
 		found = append(found, slices.DeleteFunc(q.findings(), func(r reason) bool {
-			if r.kind == problem.ConsumerIdle && r.code == "unsettled" {
+			if r.kind == problem.ConsumerIdle && r.code == codeUnsettled {
 				_, unread := d.unreadBy(r.router, r.connection)
 				return unread
 			}
@@ -61,7 +61,7 @@ func (d *diagnosis) addFindings() {
 	d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool {
 		return slices.ContainsFunc(found, func(f reason) bool {
 			return (f.kind == problem.NoConsumer && r.awaitsConsumer() && r.reporter != nil) ||
-				(f.kind == problem.ConsumerBlocks && (r.code == "unsettled" || r.code == "no-credit") && r.router == f.router && r.connection == f.connection)
+				(f.kind == problem.ConsumerBlocks && (r.code == codeUnsettled || r.code == codeNoCredit) && r.router == f.router && r.connection == f.connection)
 		})
 	})
 	for _, r := range found {
@@ -77,46 +77,25 @@ func (d *diagnosis) addFindings() {
 // broker, which knows only that they are unsettled.
 func (a *addressState) unreadBy(router, connection string) (reason, bool) {
 	for _, r := range a.reasons {
-		if r.code == "not-reading" && r.router == router && r.connection == connection {
+		if r.code == codeNotReading && r.router == router && r.connection == connection {
 			return r, true
 		}
 	}
 	return reason{}, false
 }
 
-// A listedUse says how --why shows a listed problem. The zero value is for one that may be over: it comes first only if nothing is blocked now,
-// and is a note after a minute.
-type listedUse struct {
-	blocksAs string // the reason code of a problem that says why the address leads nowhere
-	isNote   bool
-}
-
-// listedUses has the kinds of an address's problems that no link, address or queue shows.
-var listedUses = map[problem.Kind]listedUse{
-	problem.SenderStuck:       {blocksAs: "sender-stuck"},
-	problem.ExchangeUnmatched: {blocksAs: "unmatched"},
-	problem.StaleReplyAddress: {blocksAs: "no-consumer"},
-	problem.AutoLinkShared:    {isNote: true},
-	problem.Unroutable:        {},
-	problem.ConsumerSlow:      {},
-	problem.MessagesDropped:   {},
-	problem.MessagesLost:      {},
-	problem.Irregular:         {},
-	problem.AckTimeout:        {},
-	problem.UplinkRefused:     {},
-}
-
-// addListed adds the address's problems of those kinds and of a later release's, unless a reason says the same.
+// addListed adds the problems that routers list for the address, as reasonCodes prescribes. It skips
+// a problem whose text repeats an existing reason.
 func (d *diagnosis) addListed() {
 	known := d.reasons
 	for _, p := range d.net.problemsOf[d.address] {
-		use, shown := listedUses[p.Kind]
-		if (!shown && p.Kind.Rank() > 0) || slices.ContainsFunc(known, func(r reason) bool { return strings.HasSuffix(p.Text, r.text) }) {
+		code, use := codeOfListed(p.Kind)
+		if use == useNone || slices.ContainsFunc(known, func(r reason) bool { return strings.HasSuffix(p.Text, r.text) }) {
 			continue
 		}
-		r := reason{code: cmp.Or(use.blocksAs, string(p.Kind)), text: p.Text, router: p.Router, severity: severityNormal,
-			next: step{advice: escapeInvisible(p.Remedy)}, mayBeOver: use.blocksAs == ""}
-		if use.isNote || (r.mayBeOver && !p.Last.IsZero() && d.net.opts.Now().Sub(p.Last) > time.Minute) {
+		r := reason{code: code, text: p.Text, router: p.Router, severity: severityNormal,
+			next: step{advice: escapeInvisible(p.Remedy)}, mayBeOver: use != useAsCause}
+		if use == useAsNote || (r.mayBeOver && !p.Last.IsZero() && d.net.opts.Now().Sub(p.Last) > time.Minute) {
 			d.notes = append(d.notes, strings.TrimSuffix(r.sentence(), "."))
 		} else {
 			d.add(r)

@@ -44,16 +44,16 @@ func (d *diagnosis) explainQueues() {
 // dropQueueSymptoms revises the reasons that routers report for a queue that is being served. A router sees only its own links, and
 // its own cluster member.
 func (d *diagnosis) dropQueueSymptoms() {
-	explained := d.has("queue-full", "disk-full", "disk-failed", "other-site", "not-stored")
+	explained := d.has(codeQueueFull, codeDiskFull, codeDiskFailed, codeOtherSite, codeNotStored)
 	d.reasons = slices.DeleteFunc(d.reasons, func(r reason) bool {
 		if r.kind != "" {
 			return false
 		}
-		paused := (r.code == "no-credit" || r.code == "unsettled") && (r.connection == "" || r.keepOpen)
-		return (explained && paused) || (r.code == "broker-down" && d.net.isIdleMember(r.router, d.addressState))
+		paused := (r.code == codeNoCredit || r.code == codeUnsettled) && (r.connection == "" || r.keepOpen)
+		return (explained && paused) || (r.code == codeBrokerDown && d.net.isIdleMember(r.router, d.addressState))
 	})
 	for i, r := range d.reasons {
-		if r.connection != "" && r.code != "refused" && !r.keepOpen {
+		if r.connection != "" && r.code != codeRefused && !r.keepOpen {
 			d.reasons[i].severity = max(r.severity, severityWarning) // a queue is there to let consumers be slow
 		}
 	}
@@ -69,7 +69,7 @@ func (d *diagnosis) explainDamagedStores() {
 			_, configured := d.nounAt(s, b.text("name"))
 			awaited := slices.ContainsFunc(d.reasons, func(r reason) bool { return r.awaited == s.router+":"+b.text("name") })
 			if (configured || awaited) && needsSalvage(b) {
-				d.add(reason{code: "disk-failed", router: s.router, option: s.targetOption(), severity: severityNormal, next: s.repairStep(b),
+				d.add(reason{code: codeDiskFailed, router: s.router, option: s.targetOption(), severity: severityNormal, next: s.repairStep(b),
 					text: fmt.Sprintf("Broker %s of router %s has failed: %s", b.text("name"), s.router, b.text("lastError"))})
 			}
 		}
@@ -91,7 +91,7 @@ func (d *diagnosis) explainDisk(q *queueState) {
 	}
 	for _, p := range q.at.problems {
 		if p.Kind == problem.StoreDeleted && p.Subject == q.text("broker") {
-			r := q.reason("disk-full", severityNormal, "%s", p.Text)
+			r := q.reason(codeDiskFull, severityNormal, "%s", p.Text)
 			r.next = q.at.stepFor(&p)
 			d.add(r)
 			return
@@ -99,18 +99,18 @@ func (d *diagnosis) explainDisk(q *queueState) {
 	}
 	switch b := q.broker(); b.text("state") {
 	case "full":
-		d.add(q.reason("disk-full", severityNormal, "The disk of broker %s is full, so it takes no durable messages for %s; its dataDir is %s",
+		d.add(q.reason(codeDiskFull, severityNormal, "The disk of broker %s is full, so it takes no durable messages for %s; its dataDir is %s",
 			b.text("name"), d.address, b.text("dataDir"))) // --doctor reports the broker instead of each queue
 	case "failed":
-		d.add(q.reason("disk-failed", severityNormal, "The disk of broker %s has failed: %s", b.text("name"), b.text("lastError")))
+		d.add(q.reason(codeDiskFailed, severityNormal, "The disk of broker %s has failed: %s", b.text("name"), b.text("lastError")))
 	}
 }
 
 // explainUnrouted adds a reason if clients use the name of a queue or topic that the network does not route to.
 func (d *diagnosis) explainUnrouted(q hostedRow) {
 	routed := q.number("producerCount")+q.number("consumerCount") > 0 || d.autoLinked
-	if !routed && d.has("no-consumer") {
-		d.add(q.reason("not-routed", severityFault, "The %s %s has waypoint: no and no autoLink, so messages sent to its name do not reach it", d.noun(), d.address))
+	if !routed && d.has(codeNoConsumer) {
+		d.add(q.reason(codeNotRouted, severityFault, "The %s %s has waypoint: no and no autoLink, so messages sent to its name do not reach it", d.noun(), d.address))
 	}
 }
 

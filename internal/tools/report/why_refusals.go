@@ -26,7 +26,7 @@ func refusedAddress(f client.Map) string {
 // explain a failure of the address, and is only a note. --doctor reports refusals with its own check.
 func (d *diagnosis) explainRefusals() {
 	for _, r := range d.refusals {
-		why := reason{code: "refused", text: failureText(r.failure), router: r.at.router, option: r.at.targetOption(), severity: severityNormal}
+		why := reason{code: codeRefused, text: failureText(r.failure), router: r.at.router, option: r.at.targetOption(), severity: severityNormal}
 		if d.hasClient(r.failure.Text("linkDir")) {
 			d.notes = append(d.notes, strings.TrimSuffix(why.sentence(), "."))
 		} else {

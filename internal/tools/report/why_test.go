@@ -27,7 +27,7 @@ func TestFirstReasonExplainsTheOthers(t *testing.T) {
 	for _, tt := range tests {
 		q := diagnosis{address: "a", reasons: tt.reasons, addressState: &addressState{links: tt.ends}}
 		q.rankReasons()
-		if got := q.reasons[0].code + " " + q.reasons[0].connection; got != tt.want {
+		if got := string(q.reasons[0].code) + " " + q.reasons[0].connection; got != tt.want {
 			t.Errorf("%s: first is %q, want %q", tt.name, got, tt.want)
 		}
 	}

@@ -23,7 +23,7 @@ func (d *diagnosis) explainTopic() {
 	d.explainOlderRouters()
 	d.explainWildcard(d.topics[i])
 	if !slices.ContainsFunc(d.queues, (*queueState).live) {
-		d.add(d.topics[i].reason("no-subscription", severityNormal, "The topic %s has no subscription, so messages sent to it are discarded", d.address))
+		d.add(d.topics[i].reason(codeNoSubscription, severityNormal, "The topic %s has no subscription, so messages sent to it are discarded", d.address))
 	}
 }
 
@@ -39,7 +39,7 @@ func (d *diagnosis) explainOlderRouters() {
 			return l.router == e.at.router && l.phase == e.phase && l.dir == "out" && l.isClient()
 		})
 		if i >= 0 {
-			d.add(reason{code: "older-router", router: e.at.router, option: e.at.targetOption(), text: fmt.Sprintf(
+			d.add(reason{code: codeOlderRouter, router: e.at.router, option: e.at.targetOption(), text: fmt.Sprintf(
 				"Consumer %s has no subscription to the topic %s and misses its messages, because %s", d.links[i].peer, d.address, cause)})
 		}
 	}
