@@ -40,10 +40,10 @@ const (
 // rank returns the reason's sort key; the lowest is the root cause.
 func (r reason) rank() int {
 	if r.mayBeOver {
-		return len(reasonCodes) + 1
+		return len(reasonCodes) + 2
 	}
 	if (r.code == codeUnsettled && r.connection == "") || r.relay {
-		return len(reasonCodes) // the messages were forwarded, and another router names the consumer
+		return len(reasonCodes) + 1 // the messages were forwarded, and another router names the consumer
 	}
 	return r.code.rank()
 }

@@ -153,9 +153,13 @@ var reasonCodes = []codeRule{
 	{code: codeAutoLinkShared, listed: problem.AutoLinkShared, use: useAsNote},
 }
 
-// rank returns the code's index in reasonCodes, or -1 for an unknown code.
+// rank returns the code's index in reasonCodes. An unknown code, which a later release's router may
+// send, ranks after all known codes.
 func (c reasonCode) rank() int {
-	return slices.IndexFunc(reasonCodes, func(rule codeRule) bool { return rule.code == c })
+	if i := slices.IndexFunc(reasonCodes, func(rule codeRule) bool { return rule.code == c }); i >= 0 {
+		return i
+	}
+	return len(reasonCodes)
 }
 
 // blocks reports whether messages wait, as opposed to being lost or misdirected. An unknown code
