@@ -16,17 +16,17 @@ type itemKind byte
 
 const (
 	itemHave       itemKind = iota + 1 // list id, stamp: the sender's state of a list
-	itemSummaryEnd                     // flag: the sender takes no lists
+	itemSummaryEnd                     // flag: the sender accepts no lists
 	itemBegin                          // header, stamp, time at which it was forgotten, flag: all entries follow, and not only changes
 	itemEntry                          // key, entry
 	itemRemoval                        // key
 	itemCommit                         // the list that itemBegin has started is complete
-	itemOnline                         // list id: it is online for the sender
-	itemEnd                            // the receiver has all that it lacked when the summaries were exchanged
+	itemOnline                         // list id: the sender can reach the list's broker
+	itemEnd                            // the sender has sent every list that the receiver lacked when they exchanged summaries
 	itemProbe                          // wave id, list id, version, host
-	itemAnswer                         // wave id, flag: see Confirmation.Older
+	itemAnswer                         // wave id, flag: the wave has met a router that exchanges no lists
 	itemLocal                          // only in the file, after itemCommit: flag expired, the uplinks
-	itemRestricted                     // only in the file: see Directory.restricted
+	itemRestricted                     // only in the file: this router is a restricted edge router
 )
 
 // The flags of an entry.
@@ -111,10 +111,11 @@ func appendBegin(b []byte, l *list, whole bool) []byte {
 	return appendItem(b, itemBegin, appendFlag(binary.AppendUvarint(f, uint64(l.forgottenAt)), whole))
 }
 
-// pieceSize is the approximate limit of one slice of items.
+// pieceSize is the approximate limit, in bytes, of each slice that encodeEntries returns.
 const pieceSize = 16 << 10
 
-// encodeEntries returns the items that state a list's entries for the keys of a map, or their absence.
+// encodeEntries encodes an itemEntry for each of the keys that is in l, and an itemRemoval for each
+// other key.
 func encodeEntries[V any](l *list, keys map[Key]V) (pieces [][]byte) {
 	var piece, fields []byte
 	for key := range maps.Keys(keys) {
@@ -201,7 +202,7 @@ func (r *reader) text() string { return string(r.bytes()) }
 
 func (r *reader) stamp() stamp {
 	s := stamp{r.number(), r.flag(), r.number()}
-	if s.version > math.MaxInt64 { // its broker could not get above it
+	if s.version > math.MaxInt64 { // the list's broker must be able to issue a higher version
 		r.fail()
 	}
 	return s
@@ -224,7 +225,7 @@ func (r *reader) key() Key {
 
 func (r *reader) entry() (Key, Entry) {
 	key, role, flags := r.key(), Role(r.byte()), r.byte()
-	if role > deleted { // of a later release
+	if role > deleted { // an unknown role, from a later release
 		role = Standby
 	}
 	e := Entry{

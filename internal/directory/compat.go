@@ -6,8 +6,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file has the questions that arise only with older routers: those of release 0.2.0, which have records but no lists, and those of
-// release 0.1.0 and of Qpid Dispatch, which have no directory. records.go writes the lists for their brokers, as for restricted edge routers.
+// This file supports older routers. Release 0.2.0 sends records but no lists; release 0.1.0 and
+// Qpid Dispatch have no directory. records.go derives lists from the records of older brokers, as
+// it does for restricted edge routers.
 
 // IsOfEarlierRelease reports whether a host is reachable and announces no list.
 func (d *Directory) IsOfEarlierRelease(name queuelink.Host) bool {
@@ -19,8 +20,9 @@ func (n *Name) HasOlderBroker() bool {
 	return slices.ContainsFunc(n.Holders, func(h Holder) bool { return h.older })
 }
 
-// observedEdgeID returns the ID of the list that is observed while a host announces a sponsored list. The host may have taken the id of an
-// older router, so its records must not change the list that was observed before.
+// observedEdgeID returns the ID of the list that this router derives from a host's records while
+// the host announces a sponsored list. A restricted edge router may have reused the id of an older
+// router, so its records must not change the older router's observed list.
 func observedEdgeID(h queuelink.Host) ID { return ID("records-of-edge@" + h) }
 
 // Supports reports whether a record agrees with an entry of any list.
@@ -40,7 +42,8 @@ func (d *Directory) Supports(rec queuelink.Record) bool {
 // HasTemplateRoutes reports whether [Directory.IsTemplateRoute] may be true for any prefix.
 func (d *Directory) HasTemplateRoutes() bool { return d.HasTemplates() || len(d.removedAt) > 0 }
 
-// IsTemplateRoute reports whether a link route with a prefix is taken for that of a template.
+// IsTemplateRoute reports whether a link route with this prefix is assumed to belong to a template:
+// a broker lists the template, or it was removed within routeGrace.
 func (d *Directory) IsTemplateRoute(prefix string) bool {
 	at, removed := d.removedAt[prefix]
 	return d.Lists(Key{Name: prefix, Template: true}) || (removed && d.Now()-at < routeGrace)

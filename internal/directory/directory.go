@@ -20,24 +20,26 @@ type Config struct {
 type Directory struct {
 	Config
 	lists       map[ID]*list
-	ofRouter    map[string][]*list       // by the router of their host
-	usages      map[string]usage         // of each sponsor; see ID.sponsorPart
+	ofRouter    map[string][]*list       // the lists, by the id of their host's router
+	usages      map[string]usage         // each sponsor's use of its limits, by ID.sponsorPart
 	holders     map[Key][]*list          // the lists that have an entry for a key
-	templates   queuelink.Templates[Key] // the templates that a list has, other than as a fence
-	unsponsored queuelink.Templates[Key] // those that a list has which is not sponsored
-	removedAt   map[string]int64         // by prefix, when each template has left templates, for routeGrace
-	shardGoneAt map[Key]int64            // when a broker last gave up a key that others still have
-	contested   map[Key]struct{}         // the keys that are in several lists, or whose entry meets templates
+	templates   queuelink.Templates[Key] // the templates of all lists, except entries of role deleted
+	unsponsored queuelink.Templates[Key] // the subset of templates that is in an unsponsored list
+	removedAt   map[string]int64         // when each prefix was removed from templates; kept for routeGrace
+	shardGoneAt map[Key]int64            // when a broker last removed a key that other brokers still list
+	contested   map[Key]struct{}         // the keys that are in several lists, or for which Entry.meetsTemplates is true
 	strays      strayIndex
 
-	ownLineages      map[listedKey]*ownLineage // of the owned entries that show their predecessor's, to keep its fence
-	doubtfulReceipts map[Key]struct{}          // the keys with a receipt that have changed
+	// ownLineages stores the real lineage of each recreated local queue whose entry still shows its
+	// predecessor's lineage, so that another site's queue stays fenced.
+	ownLineages      map[listedKey]*ownLineage
+	doubtfulReceipts map[Key]struct{} // changed keys whose receipts dropReceipts must check
 
 	hosts      map[queuelink.Host]*host
-	serving    map[ID][]queuelink.Host // the reachable hosts of each list, which may be unknown yet
+	serving    map[ID][]queuelink.Host // the reachable hosts of each list, even if the list itself has not arrived
 	sources    map[Source]*source
 	relayed    bool // the records of other routers' names do not arrive, because the uplink sends lists instead
-	restricted bool // this is an edge router whose latest interior router has taken no lists from it
+	restricted bool // this is an edge router whose latest interior router refused its lists
 	started    bool // this router's brokers have stated their lists
 
 	peers map[*Peer]struct{}
@@ -45,16 +47,16 @@ type Directory struct {
 
 	dirtyHosts   map[queuelink.Host]struct{}
 	dirtySources map[*source]struct{}
-	due, sweepAt int64 // 0 = never
+	due, sweepAt int64 // when the next timer and the next sweep are due; 0 = never
 	changes      Changes
 	moves        uint64
-	awaitsTopic  *bool // the result of AwaitsTopic, or nil; it is valid while changes affects no name
+	awaitsTopic  *bool // caches AwaitsTopic; nil = not computed; stale if changes.AffectNames()
 }
 
 // Changes says what has happened since the last call of [Directory.Update].
 type Changes struct {
 	Names map[string]struct{} // these names may resolve differently
-	All   bool                // so may any name
+	All   bool                // every name may resolve differently
 
 	Templates bool // a template has changed
 	Lists     bool // the result of [Directory.Save] has changed
@@ -78,7 +80,8 @@ func New(c Config) *Directory {
 	}
 }
 
-// Update draws the conclusions from the calls so far and from the time, and returns what has changed.
+// Update runs the timers that are due, recomputes the state that earlier calls have invalidated,
+// and returns the changes since the previous Update.
 func (d *Directory) Update() Changes {
 	if now := d.Now(); d.due != 0 && now >= d.due {
 		d.runTimers(now)
@@ -116,7 +119,7 @@ func (d *Directory) updateHostsAndSources() {
 // Due returns when Update must be called next, or 0 if nothing depends on the time.
 func (d *Directory) Due() int64 { return d.due }
 
-// wakeAt makes sure that runTimers is called at a time, unless that is 0. It returns the time.
+// wakeAt schedules runTimers for the time at, unless at is 0. It returns at.
 func (d *Directory) wakeAt(at int64) int64 {
 	if at != 0 && (d.due == 0 || at < d.due) {
 		d.due = at
@@ -277,7 +280,8 @@ func (d *Directory) raise(l *list) {
 	d.stamped(l)
 }
 
-// stamped passes a list with a new stamp on to the peers, and to the hosts that announce it.
+// stamped propagates a list's new stamp: it marks the list for saving and for sending to every
+// peer, and marks the list's hosts for updateHost.
 func (d *Directory) stamped(l *list) {
 	d.changes.Lists = true
 	for p := range d.peers {
@@ -290,7 +294,8 @@ func (d *Directory) stamped(l *list) {
 	}
 }
 
-// remove deletes a list without a trace.
+// remove deletes a list from this router. Unlike forget, it leaves no tombstone and notifies no
+// peer.
 func (d *Directory) remove(l *list) {
 	for key := range l.entries {
 		d.set(l, key, nil)
@@ -301,7 +306,8 @@ func (d *Directory) remove(l *list) {
 	d.changes.Lists = true
 }
 
-// askFor has the peers send a list again if theirs is higher than this router's.
+// askFor schedules this router's stamp of a list to be sent to every peer, so that a peer with a
+// higher stamp resends the list.
 func (d *Directory) askFor(id ID) {
 	for p := range d.peers {
 		p.asking[id] = struct{}{}
@@ -343,8 +349,8 @@ func (d *Directory) CountRemoteBrokers() (online, offline int) {
 	return online, offline
 }
 
-// KnowsOtherBroker reports whether it has names of a broker that is neither this router's nor in a cluster with it, and whether such a
-// broker is online.
+// KnowsOtherBroker reports whether the directory has names of a broker that is neither local nor in
+// a cluster with a local broker, and whether any of these brokers is online.
 func (d *Directory) KnowsOtherBroker() (known, online bool) {
 	own := map[ID]bool{}
 	for name, h := range d.hosts {

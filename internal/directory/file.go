@@ -30,7 +30,8 @@ func (d *Directory) Save() (s Snapshot) {
 	return s
 }
 
-// localFields encodes what only this router knows about a list. Release 0.3.0 ignores the copies.
+// localFields encodes the fields of an itemLocal: the state of a list that is saved, but not sent
+// to peers. Release 0.3.0 ignores the trailing l.copies.
 func (l *list) localFields() []byte {
 	b := appendTexts(appendFlag(nil, l.expired), l.uplinks)
 	for _, id := range l.copies {

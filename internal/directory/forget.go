@@ -17,7 +17,8 @@ const (
 
 	// memoryLifetime is how long the list of an in-memory broker stays while it is offline and has no clients.
 	memoryLifetime = day
-	// forgottenLifetime is how long routers remember that a list was forgotten. A router that is away for longer brings it back.
+	// forgottenLifetime is how long routers keep the tombstone of a forgotten list, in
+	// milliseconds. A router that is disconnected for longer reintroduces the list.
 	forgottenLifetime = 30 * day
 )
 
@@ -29,7 +30,8 @@ var (
 	ErrRestricted = errors.New("the policy of its interior router does not let this edge router forget a broker")
 )
 
-// Forget cancels the present version of an offline broker's list at all routers. Any later version counts again.
+// Forget cancels the current version of an offline broker's list at all routers, which removes its
+// names. A later version of the list restores them.
 func (d *Directory) Forget(id ID) error {
 	l := d.lists[id]
 	switch {
@@ -58,7 +60,9 @@ func (d *Directory) forget(l *list) {
 	d.stamped(l)
 }
 
-// sweep removes what has outlived its use.
+// sweep removes old tombstones, old entries of removedAt, and fences that are no longer needed. It
+// expires the offline lists that are empty, have a successor, or belong to an in-memory broker that
+// has been offline for memoryLifetime and has no clients here.
 func (d *Directory) sweep(now int64) {
 	maps.DeleteFunc(d.removedAt, func(_ string, at int64) bool { return now-at >= routeGrace })
 	var inUse map[Key]bool
@@ -73,7 +77,7 @@ func (d *Directory) sweep(now int64) {
 		}
 		return false
 	}
-	var stated []*list // and online
+	var stated []*list // the online lists that brokers have written themselves
 	for id := range d.serving {
 		if l := d.lists[id]; l != nil && l.Author == ByBroker {
 			stated = append(stated, l)
@@ -125,7 +129,8 @@ func (d *Directory) hasFence(l *list) bool {
 	return false
 }
 
-// succeeds reports whether next is online, has the host or the store of the offline list l, and has all its names.
+// succeeds reports whether next makes the offline list l redundant: next is online, was written by
+// its broker, has the same host or store as l, and contains all names of l.
 func (d *Directory) succeeds(next, l *list) bool {
 	if next == l || next.Author != ByBroker || !(next.isRelatedTo(l) || d.ListAt(l.Host) == next.ID) || !d.isOnline(next.ID) {
 		return false
@@ -154,12 +159,12 @@ type Broker struct {
 	Host         queuelink.Host
 	Online       bool
 	InMemory     bool
-	Follower     bool  // see [Directory.IsFollower]
-	Starting     bool  // see [Directory.IsStarting]
-	Private      bool  // this is a restricted edge router, and the list is one of its own that no other router has
-	OfflineSince int64 // at this router, and at the earliest its start; 0 = online
+	Follower     bool  // the list has the names that only a follower of an online cluster has
+	Starting     bool  // the broker is offline only because it waits for its replicas' sites
+	Private      bool  // the list is of a local broker at a restricted edge router, so no other router has it
+	OfflineSince int64 // when this router lost contact, at the earliest when it started; 0 = online
 	Names        int
-	Awaited      int // the names whose clients wait for this broker
+	Awaited      int // the number of names whose clients wait for this broker
 	Version      uint64
 }
 

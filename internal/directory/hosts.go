@@ -11,7 +11,8 @@ import (
 
 // This file follows which hosts are reachable, and which list each one serves (QUEUE 2.3).
 
-// An Announcement is the content of a record of kind [queuelink.Serves].
+// An Announcement says which list, and which version of it, a host belongs to. It travels in a
+// record of kind [queuelink.Serves].
 type Announcement struct {
 	ID      ID
 	Version uint64 // 0 = the host is a cluster's follower
@@ -22,7 +23,8 @@ func (a Announcement) Record(h queuelink.Host) queuelink.Record {
 	return queuelink.Record{Kind: queuelink.Serves, Host: h, Name: strconv.FormatUint(a.Version, 10) + "/" + string(a.ID)}
 }
 
-// outranks reports whether a counts instead of another announcement of its host. A sponsored list never hides one that a broker states.
+// outranks reports whether a takes precedence over o, another announcement of the same host. An
+// unsponsored list wins over a sponsored list; otherwise the higher version wins.
 func (a Announcement) outranks(o Announcement) bool {
 	return cmp.Or(compareBool(o.ID.isSponsored(), a.ID.isSponsored()), cmp.Compare(a.Version, o.Version)) > 0
 }
@@ -42,17 +44,18 @@ func (d *Directory) Announcement(id ID) (_ Announcement, ok bool) {
 	return Announcement{id, l.version}, true
 }
 
-// A host is the state of one host, while it is reachable, is starting or announces a list.
+// A host records what this router knows about one broker at one router. It exists while that broker
+// is reachable, is starting or announces a list.
 type host struct {
 	reachable bool
-	starting  bool           // see SetStarting
-	announced []Announcement // several, while one replaces another
+	starting  bool           // the broker waits for its replicas' sites; see ReplicaWait
+	announced []Announcement // the host's announcements; there are several while a new one replaces an old one
 
-	// These are the conclusions of updateHost.
+	// updateHost derives the following fields.
 	announcement Announcement
 	serves       []ID
-	current      bool // this router has the list that the host states, so its records about names say nothing new
-	stale        bool // the list that it announces has not arrived for completeAfter, as behind an older router
+	current      bool // the announced version of the list has arrived, so the host's name records are redundant
+	stale        bool // the announced list has not arrived within completeAfter, as behind an older router
 	staleAt      int64
 }
 
@@ -115,8 +118,9 @@ func (d *Directory) SetAnnounced(rec queuelink.Record, exists bool) {
 	}
 }
 
-// SetRelayed says whether this is an edge router whose interior router sends lists instead of records about names. One that does not
-// writes no sponsored list either.
+// SetRelayed records whether this is an edge router whose interior router sends lists instead of
+// records about names. An interior router that sends no lists writes no sponsored list either, so
+// false also clears the restricted state.
 func (d *Directory) SetRelayed(relayed bool) {
 	d.relayed = relayed
 	if !relayed {
@@ -167,7 +171,7 @@ func (d *Directory) updateHost(name queuelink.Host) {
 		d.review(observed)
 	}
 	l := d.lists[h.announcement.ID]
-	if l != nil && l.forgotten && h.reachable { // it was forgotten behind a partition
+	if l != nil && l.forgotten && h.reachable { // the list was forgotten during a network partition, but its broker is running
 		d.remove(l)
 		d.askFor(l.ID)
 		l = nil
@@ -217,7 +221,7 @@ func (d *Directory) supersede(observed, l *list) {
 		}
 	}
 	switch {
-	case observed.forgotten && l.Author == BySponsor: // the other routers must still learn that
+	case observed.forgotten && l.Author == BySponsor: // keep the tombstone, which the other routers must still receive
 	case len(observed.entries) == 0:
 		d.remove(observed)
 	case len(observed.entries) < before:
@@ -225,7 +229,8 @@ func (d *Directory) supersede(observed, l *list) {
 	}
 }
 
-// moveHost changes the lists that are online at a host.
+// moveHost updates d.serving for a host that served the lists in from, and now serves the lists in
+// to. A list that loses its last host goes offline.
 func (d *Directory) moveHost(name queuelink.Host, from, to []ID) {
 	d.changes.All = true
 	for _, id := range to {
@@ -248,7 +253,7 @@ func (d *Directory) moveHost(name queuelink.Host, from, to []ID) {
 		}
 		l.offlineSince, l.wasOnline = d.Now(), true
 		for p := range d.peers {
-			if p.has[id].forgotten { // that was ignored while the broker was online
+			if p.has[id].forgotten { // the peer's tombstone was ignored while the broker was online
 				p.asking[id] = struct{}{}
 			}
 		}

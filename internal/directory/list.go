@@ -30,21 +30,24 @@ type Role uint8
 // The roles.
 const (
 	Live     Role = iota
-	Draining      // it serves consumers only
-	Standby       // it is a replica, or was handed over to one
-	deleted       // it is gone, and its entry only keeps the queue that it replaced fenced
+	Draining      // the broker serves consumers only
+	Standby       // the queue is a replica, or was handed over to a replica
+	deleted       // no queue exists; the entry is only a fence or a receipt (see shadow.go)
 )
 
 // An Entry is everything that a broker states about one name.
 type Entry struct {
 	Role      Role
 	Topic     bool
-	Durable   bool  // it survives a restart of its broker
-	Exclusive bool  // it has a single active consumer
-	Since     int64 // orders the brokers of a topic or template: the lowest has had it longest
+	Durable   bool  // the queue or topic survives a restart of its broker
+	Exclusive bool  // the queue has a single active consumer
+	Since     int64 // creation time of a topic or template, in the unit of SinceOf; orders its brokers
 	Use       Use
-	CopiedTo  Ref // of a subscribed topic without a claim: the primary that has its subscriptions too
-	// OfTemplate means that a template has created it. Since is then that of the template.
+	// CopiedTo identifies the primary broker that also has this topic's subscriptions. It is set
+	// only for a subscribed topic that does not claim the publishes.
+	CopiedTo Ref
+	// OfTemplate means that a template has created the queue or topic. Since is then the template's
+	// creation time.
 	OfTemplate bool
 	Lineage
 }
@@ -52,14 +55,16 @@ type Entry struct {
 // A Lineage relates the copies of a queue that is replicated between sites. It is zero for any other queue.
 type Lineage struct {
 	Queue     uint32 // the queue's number in its store
-	Epoch     uint32 // each promotion raises it
-	FromQueue uint32 // the number of the queue that it was a replica of
-	From      string // the id of the replication log that fed it
+	Epoch     uint32 // increases with each promotion
+	FromQueue uint32 // the number of the source queue that this queue is or was a replica of
+	From      string // the id of the source queue's replication log
 }
 
 func (e *Entry) serves() bool { return e.Role == Live || e.Role == Draining }
 
-// meetsTemplates reports whether another broker's template can replace the entry, or take its publishes.
+// meetsTemplates reports whether the entry can compete with another broker's template, which may
+// replace it or receive its publishes. This applies to the topics and replicated queues that a
+// template has created.
 func (e Entry) meetsTemplates() bool { return e.OfTemplate && (e.Topic || e.Queue != 0) }
 
 // An Author says who has written a list.
@@ -75,17 +80,17 @@ const (
 // A Header describes the broker of a list.
 type Header struct {
 	ID     ID
-	Host   queuelink.Host // of a cluster: the leader that stated the list
-	Store  string         // the id of its store; "" = in memory, or unknown
+	Host   queuelink.Host // the broker and its router; for a cluster, the leader that stated the list
+	Store  string         // the id of the broker's store; "" = in memory, or unknown
 	Term   uint64         // the Raft term of a cluster's leader
 	Author Author
 
-	// Dispensable means that no client waits for the broker while another one serves the name. It has stopped and lost its contents,
-	// or it may be a cluster's follower.
+	// Dispensable means that no client waits for this broker while another broker serves the name.
+	// Either this broker has stopped and lost its contents, or it may be a cluster's follower.
 	Dispensable bool
 
-	Logs    []string // the ids and addresses of its replication logs
-	Follows []string // the addresses of the logs that its bridges follow
+	Logs    []string // the ids and addresses of the broker's replication logs
+	Follows []string // the addresses of the logs that the broker's bridges replicate from
 }
 
 func (h *Header) inMemory() bool { return h.Author == ByBroker && h.Store == "" }
@@ -98,7 +103,7 @@ func (h *Header) decidesLike(o *Header) bool {
 // A stamp identifies one state of a list. The zero value means no list.
 type stamp struct {
 	version   uint64
-	forgotten bool   // the version is cancelled
+	forgotten bool   // the version was cancelled, and the list is a tombstone
 	digest    uint64 // the sum of the entries' hashes
 }
 
@@ -118,7 +123,8 @@ func compareBool(a, b bool) int {
 	return 1
 }
 
-// A list is the names of one broker.
+// A list is the versioned set of one broker's queues, topics and templates. It is the unit that
+// routers exchange and save.
 type list struct {
 	Header
 	stamp
@@ -130,27 +136,27 @@ type list struct {
 	patterns      int // the number of templates whose prefix is not literal
 	templates     queuelink.Templates[Key]
 	history       []change // the latest changes, oldest first
-	encoded       [][]byte // the entries as records; nil until needed
+	encoded       [][]byte // caches the result of encode; nil until needed
 
-	// The rest is this router's own knowledge.
-	expired      bool             // it is forgotten at this router only
-	uplinks      []string         // at an edge router: the interior routers that have had it
-	members      []queuelink.Host // of a cluster: the hosts that have announced it
-	copies       []ID             // see noteCopies
+	// The following fields are local to this router, and are not sent to peers.
+	expired      bool             // the list is forgotten at this router only
+	uplinks      []string         // at an edge router: the interior routers known to have had the list
+	members      []queuelink.Host // the cluster members that have announced the list
+	copies       []ID             // the lists with a related store that were online at the same time as this list
 	offlineSince int64
-	movedAt      int64 // when one of its topics was last handed over or promoted; 0 = never
-	wasOnline    bool  // since this router's start, until offlineSince
+	movedAt      int64 // when a topic in the list was last handed over or promoted; 0 = never
+	wasOnline    bool  // the list has been online, and gone offline, since this router started
 
-	owned     bool          // this router's broker states it
-	shown     uint64        // the highest version of an owned list that another router has shown
-	restateAt int64         // when an owned list is raised above shown; 0 = no need
-	restated  int64         // when that last happened
-	merges    map[Key]Merge // of an owned list
+	owned     bool          // a broker of this router writes the list
+	shown     uint64        // the highest competing version of an owned list that a peer has sent
+	restateAt int64         // when to raise an owned list's version above shown; 0 = not scheduled
+	restated  int64         // when the restateAt timer last fired
+	merges    map[Key]Merge // the topics of an owned list whose subscriptions must be copied to another broker
 }
 
 // A change is one step in the history of a list.
 type change struct {
-	before uint64 // the digest
+	before uint64 // the list's digest before the change
 	key    Key
 }
 
@@ -161,7 +167,7 @@ func hashOf(key Key, e *Entry) uint64 {
 	var buffer [128]byte
 	h := fnv.New64a()
 	h.Write(appendEntry(buffer[:0], key, e))
-	x := h.Sum64() // mixed, because sums of FNV hashes of similar texts collide
+	x := h.Sum64() // the bits are mixed below, because sums of FNV hashes of similar texts collide
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31

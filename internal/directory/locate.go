@@ -8,21 +8,24 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A Location is where a broker takes management requests (MG 9.1).
+// A Location says where to send the management requests for a broker (MG 9.1).
 type Location struct {
-	Host   queuelink.Host // of a cluster: its leader
+	Host   queuelink.Host // the broker and its router; for a cluster, its leader
 	Online bool
-	Stores bool // it has a dataDir or is a cluster
+	Stores bool // the broker has a dataDir or is a cluster
 
-	Listed     bool // of a name: the broker lists it, and not only a template that matches it
-	Replicated bool // of a name: it has, or is to have, replicas at other sites
-	LostShard  bool // of a name: another broker has given it up within shardMemory
+	Listed     bool // set by Locate: the broker lists the name itself, not only a matching template
+	Replicated bool // set by Locate: the name has, or is to have, replicas at other sites
+	LostShard  bool // set by Locate: another broker has removed the name within shardMemory
 }
 
-// shardMemory is how long, in milliseconds, a request may be a repetition of the one that has deleted a shard.
+// shardMemory is how long, in milliseconds, the deletion of a shard is remembered. During that
+// time, a request may be a retry of the request that deleted the shard.
 const shardMemory = 24 * 60 * 60 * 1000
 
-// noteShardGone precedes the removal of a list's entry. Only a broker's own list counts: an observer's may be that of a cluster's member.
+// noteShardGone records the time if l is about to lose a key that another broker still lists. Call
+// it before removing the entry. Only a list that its broker wrote counts, because an observed list
+// may describe a cluster's member instead of a shard.
 func (d *Directory) noteShardGone(l *list, key Key) {
 	has := func(x *list) bool {
 		e, listed := x.entries[key]

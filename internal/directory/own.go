@@ -5,16 +5,18 @@ import "cmp"
 // This file has the lists that this router's brokers state (QUEUE 2.2).
 
 const (
-	// restateInterval limits the traffic between two brokers that state one list by mistake.
+	// restateInterval is the minimum time, in milliseconds, between two version increases that
+	// defend an owned list. It limits the traffic if two brokers write the same list by mistake.
 	restateInterval = 1000
-	// deposedPatience is how long a cluster's leader leaves the list of a later term alone. A deposed leader has stepped down by then.
+	// deposedPatience is how long, in milliseconds, a cluster's leader waits before it overrides a
+	// list from a later Raft term. A deposed leader has stepped down by then.
 	deposedPatience = 10_000
 )
 
 // State makes this router the author of a list, and replaces its header and entries in one step.
 func (d *Directory) State(h Header, entries map[Key]Entry) {
 	l := d.ensure(h)
-	if !l.owned { // its claims and receipts need a review
+	if !l.owned { // the claims and receipts of a newly owned list must be checked again
 		l.owned, d.changes.All, d.changes.Templates = true, true, true
 	}
 	d.setHeader(l, h)
@@ -42,8 +44,9 @@ func (d *Directory) Change(id ID, entries map[Key]*Entry) {
 	}
 }
 
-// setKeepingFence is set for a queue that may have replaced one at another site. That one stays fenced when its successor is deleted or
-// created again.
+// setKeepingFence stores or removes an entry like Directory.set, but preserves the old entry's
+// lineage while that fences a queue at another site. The replaced queue thus stays fenced when its
+// successor is deleted or recreated.
 func (d *Directory) setKeepingFence(l *list, key Key, e *Entry) bool {
 	if e != nil {
 		next := l.inheritUse(key, *e)
@@ -72,13 +75,15 @@ type listedKey struct {
 	Key
 }
 
-// An ownLineage is the lineage that a broker has stated for a queue whose entry shows its predecessor's.
+// An ownLineage saves the real lineage of a recreated queue while its entry shows the predecessor's
+// lineage as a fence.
 type ownLineage struct {
 	Lineage
-	restoreAt int64 // 0 while the fence is needed
+	restoreAt int64 // when to put the real lineage back; 0 while the fence is needed
 }
 
-// fenceGrace is how long a fence outlasts its need. A request to hand the queue over may still be on its way from the fenced site.
+// fenceGrace is how long, in milliseconds, a fence is kept after it is no longer needed. A handover
+// request from the fenced site may still be in flight.
 const fenceGrace = 10_000
 
 // restoreLineages gives the queues that were created again their own lineage, once their predecessors' fences are no longer needed.
@@ -117,7 +122,8 @@ func (d *Directory) Withdraw(id ID) {
 	d.forget(l)
 }
 
-// Start reports that all brokers of this router have stated their lists. Its other in-memory brokers no longer exist.
+// Start records that all brokers of this router have stated their lists. It forgets the lists of
+// this router's other in-memory brokers, which no longer exist.
 func (d *Directory) Start() {
 	d.started = true
 	for _, l := range d.lists {
@@ -131,7 +137,8 @@ func (d *Directory) forgetIfFormerlyOwn(l *list) {
 	}
 }
 
-// defend raises an owned list above a higher one that a peer has sent.
+// defend handles a peer's update of a list that this router owns. If the update has a higher stamp,
+// defend schedules a still higher version, so that the owner's content wins.
 func (d *Directory) defend(l *list, u *update) {
 	if !l.less(u.stamp) {
 		return

@@ -22,7 +22,9 @@ const (
 	Edge                     // the peer is an edge router
 )
 
-// A Peer is the exchange of lists on one connection.
+// A Peer synchronizes the lists with one neighbouring router over one connection. Each side sends a
+// summary (the stamps of its lists), then the lists that the other side lacks, an end marker, and
+// afterwards every change.
 type Peer struct {
 	// MayList, unless nil, limits the names in the lists of the peer's own brokers.
 	MayList func(Key) bool
@@ -30,24 +32,24 @@ type Peer struct {
 	d        *Directory
 	router   string
 	relation Relation
-	sponsor  string // see Source.Sponsor; not "" if the peer is restricted
+	sponsor  string // the user and group of a restricted edge router; "" for any other peer
 
 	out      [][]byte // items that wait to be sent
 	opened   bool     // this router's summary is in out, or sent
-	caughtUp bool     // so are the lists that the peer lacked, and the end marker
+	caughtUp bool     // the lists that the peer lacked, and the end marker, are in out or sent
 	pending  map[ID]struct{}
-	asking   map[ID]struct{} // lists whose stamps the peer must be told
+	asking   map[ID]struct{} // the lists whose stamps must be sent to the peer again
 
 	has          map[ID]stamp // the peer's lists, as far as this router knows
 	summarized   bool         // the peer's summary has arrived
-	informed     bool         // it had a list
+	informed     bool         // the peer is unrestricted, and its summary included a list that is not forgotten
 	takesNoLists bool
 	incoming     *update
 	ended        bool // the peer's end marker has arrived
-	online       []ID // the lists that were online for the peer then
+	online       []ID // the lists that the peer reported as online before its end marker
 
 	openWaves int    // the peer's waves that this router has not answered
-	probe     string // of a restricted peer: the wave whose answer is being timed, or ""
+	probe     string // the id of the wave for which a restricted peer's answer is being timed, or ""
 	probedAt  int64
 	slow      bool // the last timed answer was overdue
 }
@@ -76,16 +78,19 @@ func (p *Peer) Close() {
 	}
 }
 
-// Speaks reports whether the exchange has anything to say. In a network without brokers it never has.
+// Speaks reports whether the exchange is needed: either side has started it, or this router has a
+// list. It is always false in a network without brokers.
 func (p *Peer) Speaks() bool { return p.opened || p.summarized || !p.d.IsEmpty() }
 
-// Synchronized reports whether this router has had all the peer's lists.
+// Synchronized reports whether the peer has finished sending its initial lists.
 func (p *Peer) Synchronized() bool { return p.ended }
 
 // Informed reports whether the peer knew a broker when the exchange began, and has passed on what it knows.
 func (p *Peer) Informed() bool { return p.informed && !p.Withholds() }
 
-// Withholds reports whether the peer is an edge router that knows a broker of which this router has no list. It sends no such list.
+// Withholds reports whether the peer is an edge router whose summary names a list that this router
+// lacks and may need. An edge router does not forward lists that it learned from another interior
+// router.
 func (p *Peer) Withholds() bool {
 	if p.relation != Edge {
 		return false
@@ -98,8 +103,9 @@ func (p *Peer) Withholds() bool {
 	return false
 }
 
-// misses reports whether an unknown list may have names that this router lacks. That is not so if it knows the list's router or store. It
-// also takes an in-memory broker to be gone, because one without a configured id leaves a list at each restart.
+// misses reports whether the unknown list id may contain names that this router lacks. It returns
+// false if a known list has the same router or a related store. It also assumes that an in-memory
+// broker is gone, because a router without a configured id leaves a list behind at each restart.
 func (d *Directory) misses(id ID) bool {
 	store, host, _ := strings.Cut(string(id), "@")
 	if router, _ := queuelink.Host(host).Names(); store == "" || len(d.ofRouter[router]) > 0 {
@@ -185,11 +191,11 @@ func (p *Peer) lacks(l *list) bool {
 	case l.expired || p.takesNoLists:
 		return false
 	case l.forgotten:
-	case p.relation == Uplink && !l.owned && !slices.Contains(l.uplinks, p.router): // its uplinks may be in different networks
+	case p.relation == Uplink && !l.owned && !slices.Contains(l.uplinks, p.router): // an edge router's uplinks may be in different networks
 		return false
 	case l.Author == ByObserver && p.relation == Edge && !has.forgotten:
 		return has != l.stamp
-	case l.Author == ByObserver && p.relation != Edge: // the peer observes for itself, but may have started too late
+	case l.Author == ByObserver && p.relation != Edge: // the peer derives its own list, but may have started too late to see the records
 		return !known && !p.caughtUp
 	}
 	return has.less(l.stamp)
@@ -316,8 +322,8 @@ func (p *Peer) merge(u *update) {
 	}
 }
 
-// confine removes from an update the names that the peer may not list. The rest then gets the preceding version,
-// so that it never replaces its author's list.
+// confine removes from an update the names that MayList forbids. If it removes any, it lowers the
+// update's version by one, so that the reduced list never replaces the author's complete list.
 func (p *Peer) confine(u *update) {
 	if router, _ := u.Host.Names(); p.MayList == nil || router != p.router || u.forgotten {
 		return

@@ -11,24 +11,27 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file keeps a topic's publishers at a broker that has all its subscriptions (QUEUE 7.1). A broker with subscriptions either claims
-// the publishes, or names the primary that has those subscriptions too. While several claim them, publishers wait, and all but the first
-// copy their durable subscriptions to the first and then name it.
+// This file directs a topic's publishers to the primary: a broker that has all the topic's
+// subscriptions (QUEUE 7.1). A broker with subscriptions either claims the publishes, or names the
+// primary that also has its subscriptions. While several brokers claim a topic, publishers wait.
+// Each claimant but the first then merges: it copies its durable subscriptions to the first
+// claimant, and names that broker as its primary.
 
-// A Use says what a broker has done with a topic, or with the topics of a template.
+// A Use says whether a broker has had subscriptions to a topic, or to a template's topics, and
+// whether it claims the publishes.
 type Use uint8
 
-// The uses. A broker states the first two, and its router decides on the third.
+// The values of Use. A broker reports Unused or Subscribed, and its router decides on Primary.
 const (
 	Unused     Use = iota
-	Subscribed     // it has had a subscription
-	Primary        // it claims the publishes
+	Subscribed     // the topic has had a subscription at this broker
+	Primary        // the broker claims the topic's publishes
 )
 
 // A Ref identifies one broker's topic by checksums. The zero value means none.
 type Ref struct {
 	host  uint32
-	topic uint32 // of the list and the time of creation; 0 if the topic is known only from records
+	topic uint32 // checksum of the list's ID and the creation time; 0 = known only from records
 }
 
 func checksum(text string) uint32 { return max(1, crc32.ChecksumIEEE([]byte(text))) }
@@ -41,8 +44,9 @@ func (h *Holder) ref() Ref {
 	return r
 }
 
-// is reports whether r identifies the holder's topic. A host alone does so only while it is online, because it may return without its
-// subscriptions.
+// is reports whether r identifies the holder's topic. If either side lacks the topic's checksum,
+// the hosts are compared. They match only while the holder is online, because a broker may return
+// without its subscriptions.
 func (h *Holder) is(r Ref) bool {
 	own := h.ref()
 	if own.topic != 0 && r.topic != 0 {
@@ -56,8 +60,10 @@ func (h *Holder) isCopyOf(o *Holder) bool {
 	return h.wasReplicaOf(&o.Entry, o.list) || o.wasReplicaOf(&h.Entry, h.list)
 }
 
-// follows reports whether o is the primary that the holder names. A promoted copy of that may lack the last subscriptions, so the holder
-// must merge with it, but publishers do not wait for one that is offline.
+// follows reports whether o claims the topic and is the primary that h names in CopiedTo. A
+// promoted replica of that primary may lack the latest subscriptions, so h must merge with it. The
+// replica therefore counts only while h is remote and offline, so that publishers do not wait for
+// h.
 func (h *Holder) follows(o *Holder, holders []Holder) bool {
 	isPredecessor := func(p Holder) bool { return p.is(h.CopiedTo) && o.isCopyOf(&p) }
 	return o.statesClaim() && (o.is(h.CopiedTo) || (len(h.Online) == 0 && !h.list.owned && slices.ContainsFunc(holders, isPredecessor)))
@@ -79,8 +85,10 @@ func (h *Holder) succession(holders []Holder) (order int) {
 
 func (e *Entry) statesClaim() bool { return e.Use == Primary && e.serves() }
 
-// inheritUse returns an entry with the use that a list already has for the same topic. A topic that has subscriptions when it starts to
-// serve claims the publishes, because nothing says who else has them. One that is first listed as a standby has its template's claim.
+// inheritUse returns e with the Use and CopiedTo that l already records for the same topic. A topic
+// that has subscriptions when it starts to serve claims the publishes, because no other broker is
+// known to have those subscriptions. A subscribed topic that is first listed as a standby inherits
+// its template's claim.
 func (l *list) inheritUse(key Key, e Entry) Entry {
 	old := l.entries[key]
 	same := e.Topic && old.Topic && old.Since == e.Since
@@ -94,8 +102,9 @@ func (l *list) inheritUse(key Key, e Entry) Entry {
 	return e
 }
 
-// awaitSwitchover makes a replicated primary count as live and offline while none of its copies serves the topic. It is for a topic that
-// another broker serves.
+// awaitSwitchover marks a primary that has been handed over as live but offline, while none of its
+// replicas serves the topic. Publishers then wait for the promotion, instead of moving to an
+// unrelated broker that also serves the topic.
 func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 	for i := range holders {
 		primary := &holders[i]
@@ -114,8 +123,9 @@ func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 // tell a switchover from replicas whose live site was deleted or forgotten.
 const switchoverLimit = 60_000
 
-// IsSwitchingOver reports whether a site has just handed a topic or its template over, and no other site serves it yet. Their subscriptions
-// are then out of reach.
+// IsSwitchingOver reports whether a site has handed over a topic or its template within
+// switchoverLimit, and no other site serves it yet. The topic's subscriptions are unreachable
+// meanwhile.
 func (d *Directory) IsSwitchingOver(name string) bool {
 	template, matches := d.matchTemplate(name)
 	return d.isSwitchingOver(Key{Name: name}) || (matches && d.isSwitchingOver(template))
@@ -127,12 +137,13 @@ func (d *Directory) isSwitchingOver(key Key) bool {
 		if !d.hasJustMoved(l) {
 			return false
 		}
-		copies := d.copiesOf(l, key) // records state no lineage, so nothing would show the end of their switchover
+		copies := d.copiesOf(l, key) // records carry no lineage, so a switchover between observed lists would never seem to end
 		return len(copies) > 1 && !slices.ContainsFunc(copies, hasTakenOver)
 	})
 }
 
-// Moves counts the handovers and promotions of topics. A search during which it changes may have found neither site live.
+// Moves returns the number of handovers and promotions of topics so far. If the number changes
+// during a search, the search may have found neither site live.
 func (d *Directory) Moves() uint64 { return d.moves }
 
 func (d *Directory) hasJustMoved(l *list) bool {
@@ -149,8 +160,9 @@ func anyServes(holders []Holder) bool {
 	return slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() })
 }
 
-// markClaims sets Holder.claims. A broker that follows no primary any more has a claim, even before it says so. A template has the claim
-// that it has among templates.
+// markClaims sets Holder.claims for each serving holder that lists a claim, or whose named primary
+// no longer claims the topic, even if the holder's list does not show a claim yet. A holder that
+// matches only by its template keeps the value computed among the templates.
 func markClaims(holders []Holder) {
 	for i := range holders {
 		h := &holders[i]
@@ -161,9 +173,10 @@ func markClaims(holders []Holder) {
 	}
 }
 
-// rankClaims orders the holders that claim a topic, which come first, in a way on which their routers agree. Records state no lineage,
-// age or durability, so those count only if every broker has stated its list. A name gives way to a template, whose claim is for all its
-// topics, and any broker to an older one.
+// rankClaims sorts the claimants at the start of holders, in an order on which all their routers
+// agree. Brokers of an older release come first. A template precedes a topic listed by name,
+// because its claim covers all its topics. Records carry no lineage, age or durability, so these
+// criteria apply only if every claimant wrote its own list.
 func (d *Directory) rankClaims(holders []Holder) {
 	n := 0
 	for n < len(holders) && holders[n].claims {
@@ -178,7 +191,7 @@ func (d *Directory) rankClaims(holders []Holder) {
 		if order := cmp.Or(compareBool(!a.older, !b.older), compareBool(!a.byPrefix, !b.byPrefix)); order != 0 {
 			return order
 		}
-		if stated { // a promotion moves the publishes neither to the sites nor away from them
+		if stated { // a promoted replica inherits its predecessor's position as primary or secondary
 			return cmp.Or(compareBool(!a.Durable, !b.Durable), cmp.Compare(a.succession(holders[n:]), b.succession(holders[n:])))
 		}
 		return cmp.Or(compareBool(isRestricted(a), isRestricted(b)), cmp.Compare(a.Host, b.Host))
@@ -203,7 +216,8 @@ func (n *Name) OfflineClaimant() *Holder {
 	return nil
 }
 
-// IsClaimedAt reports whether a host is that of the topic's first broker, or of one of its rivals.
+// IsClaimedAt reports whether the topic's primary broker, or one of its [Name.Rivals], is online at
+// host.
 func (n *Name) IsClaimedAt(host queuelink.Host) bool {
 	return slices.ContainsFunc(append(n.Rivals(), n.Used(true)...), func(h *Holder) bool { return slices.Contains(h.Online, host) })
 }
@@ -234,8 +248,9 @@ func (d *Directory) reviewClaims() {
 	}
 }
 
-// reviewClaim has a subscribed topic of an owned list state its claim or its primary, and notes whether it must merge. It reports whether
-// that has changed the entry.
+// reviewClaim updates the entry of a subscribed topic in an owned list, so that it either claims
+// the publishes or names its primary. It records in l.merges whether the broker must merge with
+// another claimant, and reports whether the entry has changed.
 func (d *Directory) reviewClaim(l *list, key Key) bool {
 	e := l.entries[key]
 	delete(l.merges, key)
@@ -265,7 +280,8 @@ func (d *Directory) reviewClaim(l *list, key Key) bool {
 	return e != l.entries[key] && d.set(l, key, &e)
 }
 
-// A Merge is a claim of one of this router's brokers that gives way to another broker's, which is online.
+// A Merge is a task for a local broker whose claim to a topic ranks below the claim of another,
+// online broker: it must copy its durable subscriptions to the broker at To.
 type Merge struct {
 	List ID
 	Key
@@ -274,8 +290,8 @@ type Merge struct {
 	topic  Ref
 }
 
-// Merges returns the claims of an owned list that can end now. Its broker must copy their durable subscriptions, and then call
-// [Directory.Yield].
+// Merges returns the pending merges of an owned list. For each, the list's broker must copy the
+// topic's durable subscriptions, and then call [Directory.Yield].
 func (d *Directory) Merges(id ID) iter.Seq[Merge] { return maps.Values(d.lists[id].merges) }
 
 // IsDue reports whether a merge is still among [Directory.Merges].
@@ -284,7 +300,9 @@ func (d *Directory) IsDue(m Merge) bool {
 	return l != nil && l.owned && l.merges[m.Key] == m
 }
 
-// Yield ends the claim of a merge, unless that no longer gives way to the same broker.
+// Yield completes a merge: the local broker withdraws its claim, and names the winning broker as
+// its primary. The claim stays if the merge is outdated, for example because the winner has
+// changed.
 func (d *Directory) Yield(m Merge) {
 	l := d.lists[m.List]
 	if l == nil || !l.owned {
@@ -301,8 +319,10 @@ func (d *Directory) Yield(m Merge) {
 	}
 }
 
-// ConfirmMerge is [Directory.Confirm] for the list of a merge's winner, so that subscribers attach to that broker before publishers do.
-// Where routers cannot compare that list, the wave is for the other one.
+// ConfirmMerge calls [Directory.Confirm] for the list of a merge's winner, so that subscribers
+// attach to that broker before publishers do. If routers cannot compare versions of the winner's
+// list, because it is observed or this router is restricted, the merging broker's list is confirmed
+// instead.
 func (d *Directory) ConfirmMerge(id string, m Merge) {
 	if l := d.lists[m.winner]; l != nil && l.Author != ByObserver && !d.restricted {
 		d.Confirm(id, m.winner)

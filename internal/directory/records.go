@@ -10,14 +10,17 @@ import (
 
 // This file writes lists for brokers that cannot state their own, from their records about names (QUEUE 2.9, 2.10).
 
-// A Source is a host's records as they arrive in one way.
+// A Source identifies the records from which one list is derived: the records of one host, under
+// one sponsor or none.
 type Source struct {
 	Host queuelink.Host
-	// Sponsor names the user and group of the restricted edge router that has sent them. It is "" for all other records.
+	// Sponsor names the user and group of the restricted edge router that has sent the records. It
+	// is "" for all other records.
 	Sponsor string
 }
 
-// ID returns the ID of the list that is written from the records. One user's edge router thus cannot change the list of another's.
+// ID returns the ID of the list that is derived from the source's records. The ID includes the
+// sponsor, so one user's edge router cannot change another user's list.
 func (s Source) ID() ID {
 	if s.Sponsor == "" {
 		return ID("records@" + s.Host)
@@ -40,15 +43,15 @@ func (d *Directory) listOf(s Source) Header {
 	return header
 }
 
-// A Presence is what has happened to a record.
+// A Presence says whether a record exists, or else how it disappeared.
 type Presence uint8
 
 // The presences.
 const (
 	Present   Presence = iota
-	Withdrawn          // by its host's own router
-	Removed            // by another router, which may only have given up waiting for the host
-	Lost               // with the connection or route that it came by
+	Withdrawn          // the host's own router has withdrawn the record
+	Removed            // another router has removed the record, perhaps only after a timeout
+	Lost               // the connection or route that delivered the record was lost
 )
 
 // completeAfter is how long a host must be online until its records count as complete.
@@ -64,7 +67,7 @@ const (
 	kindTopic
 	kindClaim
 
-	ofTopics = kindTopic | kindClaim // these only qualify the others
+	ofTopics = kindTopic | kindClaim // these kinds state no role, and only qualify a record that does
 )
 
 var kindsOfRecords = map[queuelink.Kind]kinds{
@@ -104,7 +107,8 @@ func ClaimRecord(host queuelink.Host, key Key) queuelink.Record {
 	return queuelink.Record{Kind: queuelink.TopicClaim, Host: host, Name: key.Name}
 }
 
-// entry returns what the records say. They do not state durability, so the name is taken to have it.
+// entry converts a set of record kinds to an Entry. Records do not state durability, so the name is
+// assumed to be durable.
 func (k kinds) entry() Entry {
 	e := Entry{Role: Standby, Topic: k&ofTopics != 0, Durable: true}
 	if k&kindClaim != 0 {
@@ -118,22 +122,23 @@ func (k kinds) entry() Entry {
 	return e
 }
 
-// A source is the state of a Source.
+// A source collects the records of a Source until transcribe applies them to a list.
 type source struct {
 	Source
 	heard   map[Key]kinds
-	bytes   int              // of the names in heard
-	changed map[Key]Presence // since the last transcribe
+	bytes   int              // the sum of Key.charge over the keys in heard
+	changed map[Key]Presence // the keys whose records have changed since the last transcribe
 	all     bool             // transcribe must look at every record
-	online  bool             // of a sponsored source: its edge router says that the host is online
+	online  bool             // the restricted edge router reports the host as online; only for a sponsored source
 
-	// follower is set if the host follows a cluster whose list is known. No broker has the names that only its records have, so they
-	// are not remembered.
+	// follower is set if the host is a follower in a cluster whose list is known. No broker serves
+	// a name that appears only in a follower's records, so the name is dropped as soon as its
+	// records disappear.
 	follower bool
 
 	completeAt int64
 	complete   bool // completeAt has just passed, so names that have no record must leave the list
-	trusted    bool // it has passed, so a name without a record of kind topic is a queue
+	trusted    bool // completeAt has passed, so a name without a topic record is a queue
 }
 
 // Hear records what has happened to a record about a name or, for a sponsored source, to the record that its host is online.
@@ -173,13 +178,14 @@ func (d *Directory) source(from Source) *source {
 	return s
 }
 
-// review has all records of a source transcribed again, and restarts the wait for their completeness.
+// review schedules all records of a source for transcribe, and restarts the completeAfter timer.
 func (d *Directory) review(from Source) {
 	s := d.source(from)
 	s.all, s.complete, s.completeAt = true, false, 0
 }
 
-// reconsider has an observed entry transcribed again, because another list has changed its entry for the key.
+// reconsider schedules one key of the observed list l for transcribe, because another list has
+// changed its entry for the key.
 func (d *Directory) reconsider(l *list, key Key) {
 	if s := d.sources[Source{Host: l.Host}]; l.Author == ByObserver && s != nil && s.heard[key] != 0 && d.announcedBy(s) != nil {
 		s.noteChange(key, Present)
@@ -254,8 +260,9 @@ func (d *Directory) transcribe(s *source) {
 	d.write(s, entries)
 }
 
-// entryToList returns the entry for the records about a key, or nil if the list that the host announces makes it needless. removed
-// means that one of them has ended.
+// entryToList returns the entry to derive from the records about a key, or nil if the host's
+// announced list makes the entry redundant. removed means that a record about the key has been
+// withdrawn.
 func (d *Directory) entryToList(s *source, h *host, key Key, removed bool) *Entry {
 	var old, template Entry
 	if l := d.lists[d.listOf(s.Source).ID]; l != nil {
@@ -282,7 +289,8 @@ func (d *Directory) entryToList(s *source, h *host, key Key, removed bool) *Entr
 // SinceOf converts Unix milliseconds to the unit of [Entry.Since], hundredths of a second since 2000.
 func SinceOf(milliseconds int64) int64 { return max(1, (milliseconds-946_684_800_000)/10) }
 
-// write changes the list of a source, and creates it if it has something to say.
+// write applies entries, in which nil is a removal, to the list of a source. It creates the list if
+// there is an entry to add, or if a sponsored host is online.
 func (d *Directory) write(s *source, entries map[Key]*Entry) {
 	header := d.listOf(s.Source)
 	l, changed := d.lists[header.ID], false

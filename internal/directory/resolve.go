@@ -11,16 +11,17 @@ import (
 
 // This file decides what a name means, and which brokers its clients use (QUEUE 2.6, 2.7).
 
-// A Holder is one broker that has a name.
+// A Holder is one broker that hosts a queue, topic or template, with its entry and its
+// reachability.
 type Holder struct {
 	Entry
 	Host     queuelink.Host
-	Online   []queuelink.Host // where it can be reached; none = it is offline
-	Replaced bool             // it says that it is live, but a replica was promoted in its place; Role is Standby
-	older    bool             // it is the topic of an online broker that states no list, and so cannot merge
-	claims   bool             // see markClaims
-	external bool             // see External
-	byPrefix bool             // it has a template for a name that other brokers list
+	Online   []queuelink.Host // the hosts at which the broker is reachable; empty = offline
+	Replaced bool             // the queue is listed as live, but a replica was promoted in its place; Role is Standby
+	older    bool             // the topic is at an online broker that announces no list, and so cannot merge
+	claims   bool             // the broker claims the topic's publishes; set by markClaims
+	external bool             // the holder stands for the external brokers of a queue
+	byPrefix bool             // the entry is the broker's template, which matches a name that brokers list
 	list     *list
 	hostList ID // the list that Host announces now; a cluster's member announces its cluster's
 }
@@ -31,13 +32,16 @@ func (h *Holder) OfflineSince() int64 { return h.list.offlineSince }
 // IsFollower reports whether a holder is the follower of an online cluster whose leader lacks the name.
 func (d *Directory) IsFollower(h *Holder) bool { return d.isOfFollower(h.list) }
 
-// A Name is a queue, topic or template with the brokers that count for it. A topic's primary is first.
+// A Name is the result of resolving a queue, topic or template: the brokers that host it, in order
+// of preference. A topic's primary is first.
 type Name struct {
 	Key
 	Holders []Holder
-	// Hidden is a broker whose template may have created the topic, and that has not said so yet. Publishers and new durable subscriptions wait.
+	// Hidden is a broker whose template may have created the topic, but whose list does not show
+	// yet whether it has (see shadow.go). While Hidden is set, publishers and new durable
+	// subscriptions wait.
 	Hidden *Holder
-	Stray  *Stray // publishers wait for it too
+	Stray  *Stray // a wildcard subscription at the wrong broker; publishers wait until it is copied
 }
 
 // Covers reports whether a name is that of a queue or topic, or matches a template. live means that a broker lists the name itself
@@ -84,8 +88,8 @@ func (d *Directory) Resolve(name string) *Name {
 // isOrphaned reports whether the entry is that of a replica whose source no longer has its queue.
 func (e *Entry) isOrphaned() bool { return e.Role == Standby && e.From != "" && e.FromQueue == 0 }
 
-// OwnEpoch returns the highest epoch that this router's brokers list for a name. That of a queue that was created again may be its
-// predecessor's.
+// OwnEpoch returns the highest epoch that this router's brokers list for a name. A recreated queue
+// may still be listed with its predecessor's epoch.
 func (d *Directory) OwnEpoch(name string) (epoch uint32) {
 	key := Key{Name: name}
 	for _, l := range d.holders[key] {
@@ -122,7 +126,8 @@ func (d *Directory) resolveKey(key Key) *Name {
 	return &Name{Key: key, Holders: d.rankHolders(holders)}
 }
 
-// rankHolders removes the holders that others stand in for, and sorts the rest.
+// rankHolders removes each holder that another holder supersedes (see standsIn), marks the claims,
+// and sorts the remaining holders by preference.
 func (d *Directory) rankHolders(holders []Holder) []Holder {
 	if len(holders) < 2 {
 		markClaims(holders)
@@ -151,19 +156,21 @@ func (h *Holder) standsIn(o *Holder) bool {
 		return online && observed && slices.Contains(o.Online, h.Host)
 	case h.list.isRelatedTo(o.list), o.hostList == h.list.ID:
 		return online || o.list.version < h.list.version
-	case o.Topic && o.list.Author == BySponsor && h.list.Author == ByBroker: // o is no follower of h, and may have other subscriptions
+	case o.Topic && o.list.Author == BySponsor && h.list.Author == ByBroker: // o is not a follower of h, and may have other subscriptions
 		return false
 	}
 	return online && h.serves() && (o.list.Dispensable || (observed && h.hostList == "")) // an older router may lead the cluster that stated o
 }
 
-// fences reports whether l's queue of a key was promoted in place of o's, which still says that it is live.
+// fences reports whether the queue with this key in list l was promoted in place of the queue in
+// list o, which o still lists as serving.
 func (d *Directory) fences(l, o *list, key Key) bool {
 	a, b := l.entries[key], o.entries[key]
 	return a.Epoch > b.Epoch && a.Role != Standby && b.serves() && slices.Contains(d.copiesOf(l, key), o)
 }
 
-// copiesOf returns the lists whose queue of a key is related to l's by replication, through any number of sites.
+// copiesOf returns l, followed by the lists whose queue with this key is related to the queue in l
+// by replication, through any number of sites.
 func (d *Directory) copiesOf(l *list, key Key) []*list {
 	copies := []*list{l}
 	for i := 0; i < len(copies); i++ {
@@ -242,7 +249,8 @@ func (n *Name) OtherKind() *Holder {
 	return nil
 }
 
-// AsKind returns the name with only the brokers at which it is a topic, or with only the others.
+// AsKind returns a copy of n with only the holders of a topic or, if topic is false, only the
+// holders of a queue.
 func (n *Name) AsKind(topic bool) *Name {
 	return &Name{n.Key, slices.DeleteFunc(slices.Clone(n.Holders), func(h Holder) bool { return h.Topic != topic }), n.Hidden, n.Stray}
 }
@@ -261,8 +269,8 @@ func (n *Name) Used(sender bool) (used []*Holder) {
 	return used
 }
 
-// Hosts returns the reachable hosts to which a sender or a receiver must be connected. A publisher has none while there are [Name.Rivals],
-// a hidden broker or a stray.
+// Hosts returns the reachable hosts to which a sender or a receiver must be connected. For a
+// publisher it returns nil while the topic has [Name.Rivals], or while Hidden or Stray is set.
 func (n *Name) Hosts(sender bool) (hosts []queuelink.Host) {
 	if sender && n.IsTopic() && (len(n.Rivals()) > 0 || n.Hidden != nil || n.Stray != nil) {
 		return nil
@@ -352,11 +360,12 @@ func (d *Directory) isServed(key Key) bool {
 	})
 }
 
-// A Standing is what the other lists mean for a name of one broker. The zero value means nothing.
+// A Standing tells a broker how other brokers' lists restrict one of its queues or topics. The zero
+// value means no restriction.
 type Standing struct {
-	Replaced  bool   // see [Holder.Replaced]
-	Epoch     uint32 // of the entry that is replaced
-	Secondary bool   // it is a topic whose publishers use another broker, or wait for one
+	Replaced  bool   // a replica at another site was promoted in place of the queue
+	Epoch     uint32 // the epoch of the replaced entry
+	Secondary bool   // the topic's publishers use another broker, or are waiting for one
 }
 
 // StandingOf returns the standing of a list's entry.
@@ -385,17 +394,18 @@ func (d *Directory) StandingOf(id ID, key Key) Standing {
 // Contested returns the keys that several brokers may have.
 func (d *Directory) Contested() iter.Seq[Key] { return maps.Keys(d.contested) }
 
-// A Conflict is a name that has two meanings.
+// A Conflict is a name that two brokers define in incompatible ways.
 type Conflict struct {
 	Key
-	// OfKind means that it is a topic at one broker and a queue at the other. Otherwise it is durable at First and in memory at Second.
+	// OfKind means that the name is a topic at one broker and a queue at the other. If neither
+	// OfKind nor Unmerged is set, the name is durable at First and in memory at Second.
 	OfKind bool
-	// Unmerged means instead that it is a topic, and that Second is one of its [Name.Rivals].
+	// Unmerged means that the name is a topic, and that Second is one of its [Name.Rivals].
 	Unmerged      bool
 	First, Second Holder
 }
 
-// Conflicts returns the names that have two meanings, sorted.
+// Conflicts returns all current conflicts, sorted by name.
 func (d *Directory) Conflicts() (all []Conflict) {
 	for key := range d.contested {
 		n := d.resolveWithTemplate(key)
@@ -418,8 +428,9 @@ func (d *Directory) Conflicts() (all []Conflict) {
 	return all
 }
 
-// ConflictWith returns the conflict that a new entry at a host would cause, or nil. Its Second is the new entry, whichever of the two is
-// durable. Its key is that of a template if the new entry would take names from one whose topics have had subscriptions.
+// ConflictWith returns the conflict that a new entry at a host would cause, or nil. Second is
+// always the new entry, even if that is the durable side. If the entry would take over names from a
+// template whose topics have had subscriptions, the conflict's Key is that template's key.
 func (d *Directory) ConflictWith(host queuelink.Host, key Key, e Entry) *Conflict {
 	n := d.resolveKey(key)
 	if match, ok := d.matchTemplate(key.Name); n == nil && ok {
@@ -431,7 +442,7 @@ func (d *Directory) ConflictWith(host queuelink.Host, key Key, e Entry) *Conflic
 	for _, h := range n.Holders {
 		differs := h.Topic != e.Topic || (h.Durable && !e.Durable) || (!h.Durable && e.Durable && h.Role == Live && len(h.Online) > 0)
 		if n.Key != key {
-			differs = h.Use != Unused || (h.Topic && h.list.Author == BySponsor) // records state only a claim
+			differs = h.Use != Unused || (h.Topic && h.list.Author == BySponsor) // records show a claim, but not whether there were subscriptions
 		}
 		if differs && !h.IsAt(host) {
 			return &Conflict{Key: n.Key, OfKind: h.Topic != e.Topic, First: h, Second: Holder{Entry: e, Host: host}}
@@ -440,7 +451,7 @@ func (d *Directory) ConflictWith(host queuelink.Host, key Key, e Entry) *Conflic
 	return nil
 }
 
-// IsAt reports whether a host is that of the holder, online or not.
+// IsAt reports whether host is the holder's listed host, or a host at which the holder is online.
 func (h *Holder) IsAt(host queuelink.Host) bool {
 	return h.Host == host || slices.Contains(h.Online, host)
 }

@@ -10,11 +10,13 @@ import (
 
 // This file decides whether a broker that starts may have been replaced while it was offline (QUEUE 2.7).
 
-// listDelay is how long a wait outlasts the contact with a replica. When the route to a router returns, its old records count again before
-// its new list has arrived.
+// listDelay is how long, in milliseconds, a starting broker keeps waiting after it has made contact
+// with a replica's broker. When the route to a router returns, that router's old records become
+// valid again before its new list arrives.
 const listDelay = 1000
 
-// A ReplicaWait is the brokers that may have been promoted in place of one that starts.
+// A ReplicaWait keeps a starting broker from serving queues whose replicas were promoted while it
+// was offline. It tracks the replicas' brokers whose current lists are still awaited.
 type ReplicaWait struct {
 	d        *Directory
 	own      ID
@@ -23,11 +25,12 @@ type ReplicaWait struct {
 
 type awaitedReplica struct {
 	*list
-	until int64 // when a contact is checked again; 0 = there is none
+	until int64 // when to check the contact with the broker again; 0 = no contact
 }
 
-// AwaitReplicas begins the wait of a list's broker for those that have a replica of one of its live queues. It leaves out those that have
-// just gone offline, and all if the list itself has, as before an election.
+// AwaitReplicas starts the wait of the broker of list id for the brokers that have a replica of one
+// of its live queues. It omits brokers that have just gone offline. It waits for no broker if list
+// id is online or has just gone offline, as before a cluster's election.
 func (d *Directory) AwaitReplicas(id ID) *ReplicaWait {
 	w, l := &ReplicaWait{d: d, own: id}, d.lists[id]
 	if l == nil || len(l.Logs) == 0 || d.isOnline(id) || d.wasJustOnline(l) {
@@ -66,12 +69,12 @@ func (w *ReplicaWait) Awaited() queuelink.Host {
 	return w.replicas[0].Host
 }
 
-// SetStarting records whether a host is in such a wait, and its router can be reached.
+// SetStarting records whether a host's broker is in a [ReplicaWait] while its router is reachable.
 func (d *Directory) SetStarting(name queuelink.Host, starting bool) {
 	d.touchHost(name).starting = starting
 }
 
-// IsStarting reports whether a holder is offline only because of such a wait.
+// IsStarting reports whether a holder is offline only because it is in a [ReplicaWait].
 func (d *Directory) IsStarting(h *Holder) bool { return d.isStarting(h.list) }
 
 func (d *Directory) isStarting(l *list) bool {
@@ -83,7 +86,9 @@ func (d *Directory) wasJustOnline(l *list) bool {
 	return l.wasOnline && d.Now()-l.offlineSince < timing.ReplicaPatience.Milliseconds()
 }
 
-// hearsFrom reports whether a list would show a promotion, as far as waiting can tell. A host may be online before its list has arrived.
+// hearsFrom reports whether this router has contact with the broker of l, and either has the
+// announced version, which would show a promotion, or has stopped expecting it. Being online is not
+// enough, because the list may arrive later.
 func (d *Directory) hearsFrom(l *list) bool {
 	return (d.isStarting(l) && d.hosts[l.Host].current) || slices.ContainsFunc(d.serving[l.ID], func(name queuelink.Host) bool {
 		return d.hosts[name].current || d.hosts[name].stale

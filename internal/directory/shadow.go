@@ -6,10 +6,13 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A broker lists a template's topic only while another broker's topic or longer template shadows it, and needs time to notice that. This
-// file keeps publishers waiting until it has (QUEUE 2.12). Its list then has a receipt for the key that casts the shadow.
+// A broker does not normally list the topics that its templates create. It lists one while the
+// topic is shadowed: another broker has declared the same name, or has a longer matching template.
+// The broker needs time to notice that, and this file keeps publishers waiting meanwhile
+// (QUEUE 2.12). Once it has listed the shadowed topics, the broker adds a receipt for the shadowing
+// key to its list.
 
-// receiptMark starts the name of a receipt. No queue's name can (QUEUE 2.1).
+// receiptMark starts the name of a receipt. No queue's name can start with a zero byte (QUEUE 2.1).
 const receiptMark = "\x00"
 
 func (k Key) receipt() Key {
@@ -19,7 +22,7 @@ func (k Key) receipt() Key {
 	return Key{Name: receiptMark + "n" + k.Name}
 }
 
-// subject undoes receipt.
+// subject returns the key that the receipt k acknowledges.
 func (k Key) subject() Key { return Key{k.Name[2:], k.Name[1] == 't'} }
 
 func (k Key) isReceipt() bool { return len(k.Name) > 1 && k.Name[:1] == receiptMark }
@@ -43,7 +46,8 @@ func (d *Directory) castsShadow(key Key) bool {
 	})
 }
 
-// findHidden returns a broker that may have subscriptions to a name under a key of other brokers without listing it yet, or nil.
+// findHidden returns a broker whose template may have created the topic name with subscriptions,
+// and whose list has no receipt yet for the shadowing key. It returns nil if there is none.
 func (d *Directory) findHidden(name string, key Key) (hidden *Holder) {
 	isOthers := func(l *list) bool { return !l.owned }
 	if !d.castsShadow(key) || (d.restricted && !slices.ContainsFunc(d.holders[key], isOthers)) { // policy may keep the key from the network
@@ -63,7 +67,9 @@ func (d *Directory) findHidden(name string, key Key) (hidden *Holder) {
 	return hidden
 }
 
-// expectsReceipts reports whether a holder's receipts can arrive, and matter. Records have none.
+// expectsReceipts reports whether publishers should wait for a holder's receipts. They do not if
+// its list is derived from records, which carry no receipts, if its list fails to arrive, or if the
+// broker is offline and dispensable.
 func (d *Directory) expectsReceipts(h *Holder) bool {
 	if len(h.Online) == 0 {
 		return h.list.Author == ByBroker && !h.list.Dispensable
@@ -90,7 +96,7 @@ func (d *Directory) Shadowing(id ID) (keys []Key) {
 	return keys
 }
 
-// AddReceipts reports that the broker of an owned list has listed the topics that the keys shadow.
+// AddReceipts records that the broker of an owned list has listed the topics that the keys shadow.
 func (d *Directory) AddReceipts(id ID, keys []Key) {
 	l, changed := d.lists[id], false
 	for _, key := range keys {

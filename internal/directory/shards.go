@@ -15,8 +15,8 @@ import (
 
 // A Shard is a broker that takes the messages of a queue, together with its replicas at other sites.
 type Shard struct {
-	Key  uint64         // the same at every router, and after a restart, failover or switchover
-	Host queuelink.Host // "" = it is offline
+	Key  uint64         // identifies the shard at every router, and across a restart, failover or switchover
+	Host queuelink.Host // where the shard is reachable; "" = offline
 }
 
 // Shards returns the shards of a queue, online or not, sorted by key. It returns nil unless there are several.

@@ -9,8 +9,9 @@ import (
 
 // This file limits what restricted edge routers may add to the directory (QUEUE 2.10).
 
-// Rival returns the host of a list that shows that a restricted edge router's id belongs to another router, or "". An observed list does
-// not show that: it may be the edge router's own, from an uplink to an older router.
+// Rival checks whether a restricted edge router uses the id of another router. It returns the host
+// of a list that has this router id but not this sponsor, or "". Observed lists are ignored: they
+// may describe the edge router itself, from an uplink to an older router.
 func (d *Directory) Rival(sponsor, router string) (rival queuelink.Host) {
 	for _, l := range d.ofRouter[router] {
 		if !l.forgotten && l.Author != ByObserver && l.ID != (Source{l.Host, sponsor}).ID() {
@@ -35,13 +36,14 @@ func (d *Directory) SponsoredRecords(name queuelink.Host) (records []queuelink.R
 	return records
 }
 
-// What restricted edge routers may have in the directory, including their brokers that are offline.
+// The limits on what restricted edge routers may add to the directory. Offline brokers count too.
 const (
-	// For one edge router.
+	// These limits apply to each edge router.
 	MaxSponsoredBrokers = 64
 	MaxSponsoredNames   = 100_000
 
-	// For all edge routers of one sponsor. A forgotten broker counts for as long as routers remember that.
+	// These limits apply to all edge routers of one sponsor together. A forgotten broker counts for
+	// as long as routers keep its tombstone.
 	MaxBrokersOfSponsor   = 20_000
 	MaxNamesOfSponsor     = 250_000
 	MaxSponsoredNameBytes = 8 << 20
@@ -50,7 +52,7 @@ const (
 	MaxSponsoredHostBytes = 512
 )
 
-// A usage is what some lists take of an allowance.
+// A usage counts the brokers, names and bytes that lists contribute towards a sponsor's limits.
 type usage struct{ brokers, names, bytes int }
 
 func (u *usage) add(more usage) {
@@ -82,8 +84,8 @@ type Allowance struct {
 	d       *Directory
 	sponsor string
 	active  map[queuelink.Host]bool // the router's brokers, other than forgotten ones
-	names   int                     // theirs
-	all     usage                   // of the sponsor
+	names   int                     // the number of names at the active brokers
+	all     usage                   // the usage of all edge routers of the sponsor
 }
 
 // AllowanceOf returns the present allowance of an edge router.
@@ -146,7 +148,8 @@ func (a *Allowance) Take(rec queuelink.Record) bool {
 	return true
 }
 
-// charge returns what a name counts towards [MaxSponsoredNameBytes]. Every lookup has to match the wildcards of templates.
+// charge returns the bytes that a key counts towards [MaxSponsoredNameBytes]. A template's
+// wildcards cost extra, because every lookup has to match them.
 func (k Key) charge() int {
 	if k.Template {
 		return len(k.Name) + address.Pattern(k.Name).Cost()*(MaxSponsoredNameBytes/address.MaxCost)

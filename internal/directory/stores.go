@@ -21,7 +21,8 @@ func (d *Directory) noteCopies(l *list) {
 	}
 }
 
-// isCopyOf is symmetric, because nothing says which store is the original.
+// isCopyOf reports whether noteCopies has found the stores of l and o to be copies. The relation is
+// symmetric, because nothing shows which store is the original.
 func (l *list) isCopyOf(o *list) bool {
 	return slices.Contains(l.copies, o.ID) || slices.Contains(o.copies, l.ID)
 }

@@ -6,22 +6,27 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A wildcard subscription gets only the publishes of its own broker. A *stray* is a wildcard that a broker lists by name and claims, while
-// another broker's template covers it. This file has that template take it over before it gets publishes (QUEUE 7.11).
+// A wildcard subscription receives only the publishes of its own broker. A stray is a wildcard that
+// one broker lists by name and claims, while another broker's template covers it. This file makes
+// the template's broker take over the stray's subscriptions before that broker receives publishes
+// (QUEUE 7.11).
 
-// A Stray is a wildcard that the publishers of a template wait for.
+// A Stray is a wildcard whose subscriptions are at a broker other than the primary of the covering
+// template. The template's publishers wait until the subscriptions are copied.
 type Stray struct {
 	Wildcard string
 	At       *Holder
 }
 
-// strayIndex is valid after each [Directory.Update].
+// A strayIndex finds the strays of a template without a scan of the lists. It is valid after each
+// [Directory.Update].
 type strayIndex struct {
-	wildcards  map[string]Key              // the wildcards that a list has by name, each with the template that it is a stray of, if any
-	byTemplate map[Key]map[string]struct{} // the strays; no value is empty
+	wildcards  map[string]Key              // maps each listed wildcard to its template if it is a stray, and else to the zero Key
+	byTemplate map[Key]map[string]struct{} // the strays of each template; no set is empty
 }
 
-// noteWildcard keeps the keys of d.strays.wildcards up to date when an entry is set. findStrays removes them.
+// noteWildcard adds the key of a new wildcard entry to d.strays.wildcards. findStrays removes
+// obsolete keys.
 func (d *Directory) noteWildcard(key Key, e *Entry) {
 	if _, known := d.strays.wildcards[key.Name]; !known && e != nil && e.isWildcard(key) {
 		d.strays.wildcards[key.Name] = Key{}
@@ -33,8 +38,10 @@ func (e *Entry) isWildcard(key Key) bool {
 	return e.Topic && e.OfTemplate && !key.Template && queuelink.IsWildcard(key.Name)
 }
 
-// strayHolder returns a broker that must copy its subscriptions to a wildcard to the primary of the covering template, or nil. An older
-// broker cannot take them, nor can a site with their replicas. The network does not hear of those at a restricted edge router.
+// strayHolder returns a broker that must copy a wildcard's subscriptions to the primary of the
+// covering template, or nil. A broker of an older release cannot accept the subscriptions, nor can
+// a site that has their replicas. A restricted edge router's own wildcards are ignored, because the
+// network does not learn of them.
 func (d *Directory) strayHolder(wildcard string) *Holder {
 	n := d.resolveWithTemplate(Key{Name: wildcard})
 	template, covered := d.matchTemplate(wildcard)
@@ -52,8 +59,9 @@ func (d *Directory) strayHolder(wildcard string) *Holder {
 	return &n.Holders[i]
 }
 
-// findStrays reviews the wildcards that may resolve differently, and has this router's templates claim the publishes for their strays, so
-// that those give way. It reports whether that has changed a list.
+// findStrays checks the wildcards that may resolve differently. If a local template is the primary
+// for a stray, findStrays makes the template claim the publishes, so that the stray's broker merges
+// with it. It reports whether a list has changed.
 func (d *Directory) findStrays() (claimed bool) {
 	if d.changes.All {
 		for name := range d.strays.wildcards {

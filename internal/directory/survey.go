@@ -7,7 +7,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file finds the publishes that go to another broker than a wildcard or declared subscription (QUEUE 7.11, 7.13).
+// This file finds the wildcard and declared subscriptions that miss messages because a topic's
+// publishes go to another broker (QUEUE 7.11, 7.13).
 
 // sharingTopics returns the lists that have topics or topic templates, if there are several.
 func (d *Directory) sharingTopics() (lists []*list) {
@@ -37,17 +38,19 @@ type surveyedTemplate struct {
 	scope   *queuelink.WildcardScope
 }
 
-// AllBeyond returns the prefix under which [Directory.TopicsBeyond] has all topics of other brokers than that of a host. It has them only while
-// that broker has a wildcard without a template.
+// AllBeyond returns the special key under which the result of [Directory.TopicsBeyond] lists all
+// topics whose publishes go to a broker other than host. The key is present only while host has a
+// wildcard without a template.
 func AllBeyond(host queuelink.Host) string { return "#/" + string(host) } // no prefix in normal form has a slash
 
-// TopicsBeyond returns, for the prefix of each topic template of this router's brokers, the topics and topic templates whose publishes go to
-// another broker than its own, sorted. Its wildcard subscriptions may not get them. If a broker of an earlier release has the template, the
-// result is the template itself.
+// TopicsBeyond finds the topics that local wildcard subscriptions may miss. It maps the prefix of
+// each local topic template to the sorted topics and topic templates in its scope whose publishes
+// go to a broker other than the template's primary. If a broker of an earlier release has the
+// template, the value is the template itself.
 func (d *Directory) TopicsBeyond() map[string][]Key {
 	beyond := map[string][]Key{}
 	var byPrefix queuelink.Templates[surveyedTemplate]
-	var irregular []surveyedTemplate // those whose scope may exceed their prefix
+	var irregular []surveyedTemplate // templates whose wildcards may match topics outside the prefix
 	for key := range d.templates.All() {
 		if !slices.ContainsFunc(d.holders[key], func(l *list) bool { return l.owned && l.entries[key].Topic }) {
 			continue
@@ -107,8 +110,9 @@ func (d *Directory) takesPublishes(l *list, key Key) bool {
 	return d.Resolve(key.Name).primaryList() == l
 }
 
-// BypassedSubscriptions returns the declared subscriptions of this router's brokers whose topic's publishes go to a broker that lacks them
-// (QUEUE 7.13), and their wildcards for which [AllBeyond] counts (QUEUE 7.11), sorted.
+// BypassedSubscriptions returns the sorted keys of the local subscriptions that may miss publishes:
+// declared subscriptions that the topic's primary broker lacks (QUEUE 7.13), and wildcards without
+// a template, whose missed topics are under [AllBeyond] (QUEUE 7.11).
 func (d *Directory) BypassedSubscriptions() (keys []Key) {
 	for _, l := range d.sharingTopics() {
 		if !l.owned {

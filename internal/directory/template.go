@@ -20,7 +20,7 @@ func (d *Directory) matchTemplate(name string) (Key, bool) {
 		return Key{}, false
 	}
 	key, ok := d.templates.Match(name)
-	if ok && strings.Contains(name, "#") && !queuelink.CoversAll(key.Name, name) { // a restricted edge router's policy may lack the other topics
+	if ok && strings.Contains(name, "#") && !queuelink.CoversAll(key.Name, name) { // a restricted edge router's policy may not allow all topics that the wildcard matches
 		if other, found := d.unsponsored.Match(name); found {
 			return other, true
 		}
@@ -28,9 +28,11 @@ func (d *Directory) matchTemplate(name string) (Key, bool) {
 	return key, ok
 }
 
-// resolveWithTemplate is resolveKey with two rules for what a template has created. If no broker has declared the name, it adds the
-// brokers whose template matches it now, other than its sites: they may have it too, without listing it. And a queue that is listed only
-// because it has lost its template to another broker drains.
+// resolveWithTemplate extends resolveKey with two rules for a name that a template has created.
+// First, if no broker has declared the name, the brokers with a matching template become holders
+// too, because they may host the name without listing it. Sites with which the name is replicated
+// are excepted. Second, a queue that is listed only because another broker has taken over its name
+// or template becomes Draining.
 func (d *Directory) resolveWithTemplate(key Key) *Name {
 	n := d.resolveKey(key)
 	isLeft := func(h Holder) bool { return h.OfTemplate }
@@ -73,16 +75,18 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 	return n
 }
 
-// replicatesWith reports whether a broker's queue or topic and another's template are replicated between their two sites, or the former
-// was promoted from the template's site.
+// replicatesWith reports whether the queue or topic h and another broker's template are replicated
+// between their two sites, or h was promoted from a replica of the template's site.
 func (h *Holder) replicatesWith(template Holder) bool {
 	own, other := h.list, template.list
 	return h.Queue != 0 && (slices.Contains(other.Logs, h.From) ||
 		(template.Queue != 0 && (own.follows(other) || other.follows(own) || slices.Contains(own.Logs, template.From))))
 }
 
-// isLeftBehind reports whether a list's entry is a replicated queue or topic of a template that has since been promoted at another site. That
-// site does not list what its template has created, and this one may no longer have the template.
+// isLeftBehind reports whether an entry of l is a replicated queue or topic whose template has
+// since been promoted at another site. A comparison of entries with the same key cannot show this:
+// the promoted site does not list the names that its template has created, and l may no longer
+// contain the template.
 func (d *Directory) isLeftBehind(l *list, key Key) bool {
 	e := l.entries[key]
 	if !e.OfTemplate || e.Queue == 0 || !e.serves() {
@@ -101,7 +105,7 @@ func (d *Directory) isLeftBehind(l *list, key Key) bool {
 func (d *Directory) Shadows(name, prefix string) bool {
 	key := Key{Name: name}
 	match, _ := d.matchTemplate(name)
-	if len(match.Name) > len(prefix) || (match.Name != prefix && d.Lists(Key{Name: prefix, Template: true})) { // it may not be listed yet
+	if len(match.Name) > len(prefix) || (match.Name != prefix && d.Lists(Key{Name: prefix, Template: true})) { // the template with this prefix may not be listed yet
 		return true
 	}
 	return slices.ContainsFunc(d.holders[key], func(l *list) bool {
@@ -109,7 +113,7 @@ func (d *Directory) Shadows(name, prefix string) bool {
 		if !e.OfTemplate {
 			return e.Role != deleted
 		}
-		template := l.templateOf(name) // without one, l is another broker of this router
+		template := l.templateOf(name) // if l has no matching template, it belongs to another broker of this router
 		return e.Use == Primary && template.Topic && template.Use != Primary && (l.owned || d.isLocal(l.Host))
 	})
 }

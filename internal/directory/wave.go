@@ -8,7 +8,7 @@ type wave struct {
 	Announcement
 	parent  *Peer // nil at the router that has started the wave
 	waiting map[*Peer]struct{}
-	older   bool // a router on the way has a neighbour that exchanges no lists
+	older   bool // a router that the wave has reached has a neighbour that exchanges no lists
 	endsAt  int64
 }
 
@@ -21,14 +21,18 @@ type Confirmation struct {
 
 const (
 	waveLifetime = 5000
-	// answerPatience is the time after which the answer of a restricted edge router is overdue. It is less than a CREATE waits.
+	// answerPatience is the time, in milliseconds, after which a restricted edge router's answer to
+	// a probe is overdue. It is shorter than the time for which a management CREATE waits for the
+	// wave.
 	answerPatience = 2500
 	// maxWaves bounds the unanswered waves of a restricted edge router, and maxBacklog the items that wait for a peer.
 	maxWaves   = 16
 	maxBacklog = 1 << 14
 )
 
-// Confirm starts a wave for the present version of a list. id must be unique. [Changes.Confirmed] has the result, unless the wave times out.
+// Confirm starts a wave of probes, which finds out when all reachable routers can use the current
+// version of a list. id must be unique. The result appears in [Changes.Confirmed], unless the wave
+// times out.
 func (d *Directory) Confirm(id string, list ID) {
 	if a, ok := d.Announcement(list); ok {
 		d.startWave(id, a, d.lists[list].Host, nil)
@@ -118,6 +122,6 @@ func (d *Directory) advanceWaves() {
 		} else {
 			w.parent.queueItem(appendAnswer(nil, id, w.older))
 		}
-		d.endWave(id) // every peer has had or sent its probe
+		d.endWave(id) // no further probe is expected: every peer has received or sent one
 	}
 }

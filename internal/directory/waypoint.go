@@ -2,14 +2,15 @@ package directory
 
 import "strings"
 
-// A Waypoint describes the waypoint of a queue or topic at one of this router's brokers, whether or not that exists (QUEUE 4.4).
+// A Waypoint describes the waypoint of a queue or topic at one of this router's brokers, whether or
+// not the router has created that waypoint (QUEUE 4.4).
 type Waypoint struct {
 	Broker, Name    string
-	Out, In         bool         // see [Entry.AutoLinks]
+	Out, In         bool         // whether there is an autolink to the broker, and one from the broker
 	Active          bool         // the broker is connected to its router
 	Configured      bool         // an address configuration gives the name its phases
-	Ingress, Egress int          // the phases
-	Deleted         WaypointRows // by management requests
+	Ingress, Egress int          // the address phases of senders and of receivers
+	Deleted         WaypointRows // the rows that management requests have deleted
 }
 
 // WaypointRows is a set of the rows that management derives for a waypoint.
