@@ -1,9 +1,11 @@
-// Package ratelimit limits the rates of a user's messages, bytes, connections and attaches at one router (SEC 9). It slows the user down
-// and drops nothing.
+// Package ratelimit limits the rates of a user's messages, bytes, connections and attaches at one
+// router (SEC 9). It slows the user down and drops nothing.
 //
-// The size of a message is not known when its credit is granted, and credit may never be used. So a user pays afterwards: a link gets its
-// share of credit, its messages are charged as they arrive, and it gets more when everything up to its last message is paid for. Links
-// therefore take turns, and an idle one costs nothing.
+// The size of a message is not known when its credit is granted, and credit may never be used. So a
+// user pays afterwards: a link gets its share of credit, and its messages are charged to the user's
+// [Account] as they arrive. The account pays off the charges at the configured rate, and the link
+// gets more credit when everything up to its last message is paid for. Busy links are therefore
+// served in rotation, and an idle link costs nothing.
 package ratelimit
 
 import (
@@ -22,7 +24,7 @@ const (
 	Bytes
 	Connections
 	Attaches
-	Kinds // their number
+	Kinds // the number of kinds
 )
 
 // String returns the name of the group setting.
@@ -45,7 +47,8 @@ func (l *Limits) Describe(k Kind) string {
 type sendingRates [2]int64
 
 const (
-	// burst is the time for which an idle user saves up its rates.
+	// burst bounds an idle user's savings: the user accumulates at most this time's worth of each
+	// rate.
 	burst = time.Second
 	// recheckInterval is the longest single wait, after which a changed limit or a closing connection is noticed.
 	recheckInterval = 250 * time.Millisecond
@@ -58,7 +61,9 @@ const (
 // Delays count, by kind, how often users had to wait.
 type Delays [Kinds]atomic.Int64
 
-// A ticket has the totals that must be paid for before its holder may continue.
+// A ticket is a position in a user's queue for the limits: the account's usage totals at the time
+// of a charge. The link or attach that holds the ticket may continue once Account.paid has reached
+// these totals.
 type ticket [Kinds]float64
 
 func (t *ticket) include(other ticket) {
@@ -70,14 +75,14 @@ func (t *ticket) include(other ticket) {
 // An Account holds one user's usage, on all its connections. It is safe for concurrent use.
 type Account struct {
 	limits  atomic.Pointer[Limits]
-	senders atomic.Int64 // the user's limited links
+	senders atomic.Int64 // the number of the user's limited links, which share the savings
 
 	mu         sync.Mutex
 	delays     *Delays
-	used, paid ticket    // totals; paid grows at the rate of the limits
-	at         time.Time // of paid
+	used, paid ticket    // running totals of usage and of allowance; paid grows at the configured rates
+	at         time.Time // when paid was last updated
 	slowedAt   [Kinds]time.Time
-	loansDue   ticket // see lendFirstAnswer
+	loansDue   ticket // must be paid for before lendFirstAnswer lends credit again
 }
 
 // NewAccount returns the account of a user who has been idle.
@@ -166,7 +171,8 @@ func duration(seconds float64) time.Duration {
 	return time.Duration(min(seconds, time.Hour.Seconds()) * float64(time.Second))
 }
 
-// savings returns for how long senders have not used their rates, up to burst, and the equal share of each.
+// savings returns the user's unused allowance for sending, as a time's worth of the rates up to
+// burst, and each limited link's equal share of that time.
 func (a *Account) savings() (saved, share time.Duration) {
 	l := a.lock()
 	defer a.mu.Unlock()
@@ -179,7 +185,8 @@ func (a *Account) savings() (saved, share time.Duration) {
 	return saved, saved / time.Duration(max(a.senders.Load(), 1))
 }
 
-// noteWait records that the user is waiting. first is false if that wait has been counted.
+// noteWait records that the user is waiting for the limit k. It adds to the Delays only if first is
+// set, so that a long wait counts once.
 func (a *Account) noteWait(k Kind, first bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -200,7 +207,8 @@ func (a *Account) SlowedBy() (settings []string) {
 	return settings
 }
 
-// IsIdle reports whether a new account would allow no more than this one.
+// IsIdle reports whether the account has saved a full burst of every rate, so that replacing it
+// with a new account would gain the user nothing.
 func (a *Account) IsIdle() bool {
 	l := a.lock()
 	defer a.mu.Unlock()

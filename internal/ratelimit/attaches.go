@@ -12,13 +12,15 @@ const maxAnswersAtOnce = 100
 var errAttachAbandoned = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: "the link was detached while its attach was waiting for the user's " + Attaches.String()}
 
-// An attachQueue has a connection's attaches that wait for their turn. Only the first has been charged, so a user's connections take turns.
-// One that ends gets a refund, or clients that give up and try again would build up a debt that none of them outlasts.
+// An attachQueue holds a connection's attaches whose answers are delayed by the attach rate. Only
+// the first attach has been charged, so a user's connections are served in rotation. A connection
+// that ends gets that charge refunded. Otherwise clients that time out and retry would build up a
+// debt that none of them outlasts.
 type attachQueue struct {
-	order   list.List // of delayedAttach
+	order   list.List // the delayedAttach values, in order of arrival
 	byLink  map[*amqp.Link]*list.Element
 	ticket  ticket
-	charged bool // ticket has not been used
+	charged bool // an attach has been charged with ticket, and is not admitted yet
 }
 
 type delayedAttach struct {
@@ -33,8 +35,9 @@ func (q *attachQueue) remove(l *amqp.Link) {
 	}
 }
 
-// AdmitAttach counts an attach of the peer, and reports whether the owner may answer it now. If not, the owner must call DelayAttach. A sender
-// has no credit before that. m may be nil.
+// AdmitAttach counts an attach of the peer, and reports whether the connection's owner may answer
+// it now. If not, the owner must call DelayAttach. A limited sender gets no credit until its attach
+// is admitted. m may be nil.
 func (m *Limiter) AdmitAttach(l *amqp.Link) bool {
 	if m == nil {
 		return true
@@ -46,14 +49,15 @@ func (m *Limiter) AdmitAttach(l *amqp.Link) bool {
 	return admitted
 }
 
-// ExemptAttach is AdmitAttach for an attach that is not counted. m may be nil.
+// ExemptAttach admits an attach at once, without counting it towards the attach rate. m may be nil.
 func (m *Limiter) ExemptAttach(l *amqp.Link) {
 	if m != nil {
 		m.giveFirstCredit(l)
 	}
 }
 
-// giveFirstCredit sets the ceiling of a link whose attach is about to be answered. The owner's credit then announces it.
+// giveFirstCredit sets the first credit ceiling of a link whose attach is about to be answered. The
+// peer learns of the credit when the connection's owner grants it.
 func (m *Limiter) giveFirstCredit(l *amqp.Link) {
 	if s := m.senders[l]; s != nil {
 		if s.ticket = m.account.chargeSent(0, 0); !s.coordinator {
@@ -69,7 +73,8 @@ func (m *Limiter) giveFirstCredit(l *amqp.Link) {
 // awaitsAdmission reports whether the sender's attach waits. It gets no credit meanwhile, because maxSenders does not count it yet.
 func (m *Limiter) awaitsAdmission(s *sender) bool { return m.attaches.byLink[s.link] != nil }
 
-// DelayAttach calls answer, with the connection's lock held, when it is the link's turn, unless the link ends first.
+// DelayAttach queues an attach that AdmitAttach has not admitted. When the attach rate allows it,
+// answer is called with the connection's lock held, unless the link has ended.
 func (m *Limiter) DelayAttach(l *amqp.Link, answer func()) {
 	put(&m.attaches.byLink, l, m.attaches.order.PushBack(delayedAttach{l, answer}))
 	if s := m.senders[l]; s != nil {
@@ -77,7 +82,8 @@ func (m *Limiter) DelayAttach(l *amqp.Link, answer func()) {
 	}
 }
 
-// takeAttachTurn reports whether the next attach, that of l, may be answered. If not, it sets the timer.
+// takeAttachTurn charges the attach of l, unless it is already charged, and reports whether the
+// attach rate allows an answer now. If not, it sets the timer.
 func (m *Limiter) takeAttachTurn(l *amqp.Link) bool {
 	q := &m.attaches
 	if !m.account.limitsAttaches() {

@@ -9,20 +9,25 @@ import (
 // A receiver's drain lasts until its credit is used or returned, which a limit can stretch to hours. Qpid JMS drains its prefetch whenever a
 // receive finds no message, and closes the consumer if that takes a minute. So a long drain is ended early (SEC 9.2).
 
-// drainPatience is for how long a drain waits for a limit. It also lasts until the peer has used or returned some credit, so that its
-// receiver does not take a limited source for an empty one.
+// drainPatience is how long a rate limit may prolong a drain. The drain also continues until the
+// peer has used or returned some credit, so that the receiver does not mistake a limited source for
+// an empty source.
 const drainPatience = 5 * time.Second
 
-// A DrainOwner is the owner of a link whose drain may be that of a receiver beyond it.
+// A DrainOwner is the owner of a link that may be relaying the drain request of a downstream
+// receiver.
 type DrainOwner interface {
-	// EndDrain takes back the link's credit, of which the peer knows nothing, and reports it to that receiver as drained. The connection's
-	// lock is held.
+	// EndDrain withdraws the link's remaining credit, which has not been announced to the peer, and
+	// reports it to the downstream receiver as drained. The caller holds the connection's lock.
 	EndDrain()
 }
 
-// A drainProgress is the start of a link's drain, as of its first grant.
+// A drainProgress lets limitDrain measure the duration and progress of a drain. It records the
+// link's state at the first grant during the drain.
 type drainProgress struct {
-	limit, count amqp.Serial // a higher limit is that of the next drain; other shards may lower it
+	// limit and count are the link's delivery limit and delivery-count. A higher limit means that a
+	// new drain has started; other shards may lower the limit during a drain.
+	limit, count amqp.Serial
 	since        time.Time
 }
 

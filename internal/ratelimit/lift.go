@@ -2,22 +2,24 @@ package ratelimit
 
 import "qdrouter/amqp"
 
-// A Backlog is what peers still have to send of the messages that were waiting when their limits were lifted.
+// A Backlog counts the messages that were waiting at peers when [Limiter.Lift] removed their
+// limits, and that have yet to arrive.
 type Backlog struct {
-	Links    int // that have such messages, or have not said yet
-	Messages int // as far as it is known
-	Arrived  int // since the lift
+	Links    int // links that still have waiting messages, or whose peer has not reported a number
+	Messages int // waiting messages, as far as peers have reported them
+	Arrived  int // messages that have arrived since the limits were lifted
 }
 
 // A linkBacklog is the part of a Backlog on one link.
 type linkBacklog struct {
-	end     amqp.Opt[amqp.Serial] // the delivery-count after its last message
-	counted amqp.Serial           // the delivery-count up to which Limiter.arrived has its messages
-	asked   bool                  // an echo is outstanding
+	end     amqp.Opt[amqp.Serial] // the delivery-count after the last waiting message; unset until the peer reports
+	counted amqp.Serial           // the delivery-count up to which messages are included in Limiter.arrived
+	asked   bool                  // a flow with echo set has not been answered
 }
 
-// Lift ends the limits on sending for the rest of the connection, and adds the peer's backlog to b. Each call asks the peer again, which
-// may drop messages instead of sending them. m may be nil.
+// Lift ends the limits on sending for the rest of the connection, and adds the peer's backlog to b.
+// Each call asks the peer for its backlog again, because the peer may drop messages instead of
+// sending them. m may be nil.
 func (m *Limiter) Lift(b *Backlog) {
 	if m == nil {
 		return
@@ -46,7 +48,9 @@ func (m *Limiter) Lift(b *Backlog) {
 	b.Arrived += m.arrived
 }
 
-// noteFlow records how many messages the peer has. Those that it has got since an earlier answer do not count. x may be nil.
+// noteFlow sets the end of the backlog from the available field of the peer's flow. The end never
+// moves later, so messages that the peer has queued since an earlier flow do not count. x may be
+// nil.
 func (x *linkBacklog) noteFlow(l *amqp.Link, f *amqp.Flow) {
 	if x == nil {
 		return

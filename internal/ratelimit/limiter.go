@@ -19,22 +19,23 @@ type Limiter struct {
 	classOf func(*amqp.Attach) Class
 	lifted  atomic.Bool
 
-	// Only the reader changes these.
+	// Only the connection's reader goroutine changes the fields of this group.
 	senders map[*amqp.Link]*sender
-	classes map[*amqp.Link]Class // of the links that are not Ordinary
+	classes map[*amqp.Link]Class // the class of each link that is not Ordinary
 	sweepAt int
-	txns    *transactions // nil unless it has had a coordinator link
+	txns    *transactions // nil until the peer attaches a coordinator link
 
-	waiting  list.List            // of the senders that need credit, in the order of their tickets
-	depleted map[*sender]struct{} // may have less credit than an idle user's share
+	waiting  list.List            // the senders that wait for credit, in the order of their tickets
+	depleted map[*sender]struct{} // recently used senders, whose credit topUp restores to an idle user's share
 	attaches attachQueue
 
-	// See Lift.
+	// After Lift, backlogs tracks the links with waiting messages, and arrived counts the messages
+	// received on them.
 	backlogs map[*amqp.Link]*linkBacklog
 	arrived  int
 
 	timer      *time.Timer
-	wakeAt     time.Time // of timer; zero if it is not running
+	wakeAt     time.Time // when timer fires; zero if it is not running
 	toppedUpAt time.Time
 	slowed     slowdown
 }
@@ -44,9 +45,11 @@ type Class uint8
 
 // The classes.
 const (
-	Ordinary    Class = iota
-	Exempt            // it carries commands that reach no consumer
-	Coordinator       // it is not charged, but a transaction waits for the messages of the previous one; see transactions
+	Ordinary Class = iota
+	Exempt         // the link is not limited, because it carries commands that reach no consumer
+	// Coordinator is a link to a transaction coordinator. Its commands are not charged, but a new
+	// transaction waits until the previous transaction's messages are paid for.
+	Coordinator
 )
 
 // NewLimiter starts to limit c. Only the reader may call it, before the first attach.
@@ -60,7 +63,8 @@ func NewLimiter(c *amqp.Conn, a *Account, host intercept.Host, classOf func(*amq
 	return m
 }
 
-// put adds to a map that may be nil, as all are on a connection without limits.
+// put sets a key in a map, and allocates the map if it is nil. A connection without limits thus
+// needs no maps.
 func put[K comparable, V any](m *map[K]V, key K, value V) {
 	if *m == nil {
 		*m = map[K]V{}
@@ -81,13 +85,15 @@ func (m *Limiter) HasCeiling(l *amqp.Link) bool { return m != nil && m.senders[l
 func (m *Limiter) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if l.Role == amqp.RoleReceiver {
 		m.sweep()
-		if class := m.classOf(a); class != Ordinary && l.Owner == nil { // the answer to our attach does not decide where its messages go
+		// If we attached first, the peer's reply does not decide where the messages go, so it must
+		// not choose the class.
+		if class := m.classOf(a); class != Ordinary && l.Owner == nil {
 			if put(&m.classes, l, class); class == Coordinator && m.txns == nil {
 				m.startTransactions()
 			}
 		}
 		if rates, limited := m.rates(); limited && m.classes[l] != Exempt {
-			if m.addSender(l).rates = rates; l.Owner != nil { // the answer to our attach is not admitted
+			if m.addSender(l).rates = rates; l.Owner != nil { // a reply to our attach does not pass through AdmitAttach
 				m.WriteLater(l.Session)
 				m.giveFirstCredit(l)
 			}
@@ -207,10 +213,11 @@ func (m *Limiter) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp
 	return m.Next.Transfer(l, t, payload)
 }
 
-// noteFrame handles a transfer frame on a link that is not exempt. It counts transactions even without limits, which may come during one.
+// noteFrame charges a transfer frame on a link that is not exempt, and requests more credit. It
+// tracks transactions even without limits, because limits may be set during a transaction.
 func (m *Limiter) noteFrame(l *amqp.Link, t *amqp.Transfer, payload []byte, rates sendingRates, limited bool) {
 	s, more := m.senders[l], t.More && !t.Aborted
-	if limited && s == nil { // the limits are new
+	if limited && s == nil { // the limits were set after the link attached
 		m.WriteLater(l.Session)
 		s = m.addSender(l)
 	}
@@ -248,7 +255,8 @@ func (m *Limiter) removeSenders() {
 	}
 }
 
-// charge counts a frame of a message. more says that it is not the last.
+// charge bills the account for a transfer frame with size bytes of payload. more means that the
+// message has further frames.
 func (m *Limiter) charge(s *sender, size int, more bool, rates sendingRates) {
 	if !s.arriving {
 		m.txns.noteMessage()
@@ -269,7 +277,7 @@ func (m *Limiter) charge(s *sender, size int, more bool, rates sendingRates) {
 // LinkFlow implements amqp.Handler.
 func (m *Limiter) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	if s := m.senders[l]; s != nil {
-		f.LinkCredit.V += l.CreditOut() - l.Announced() // the owner compares it with what it has granted
+		f.LinkCredit.V += l.CreditOut() - l.Announced() // hide the ceiling: the owner compares link-credit with the credit that it granted
 		if drained > 0 && s.waiting == nil {
 			s.drained, s.ticket = true, m.account.chargeSent(0, 0)
 			if m.requestCredit(s) {

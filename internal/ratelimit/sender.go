@@ -9,14 +9,18 @@ import (
 )
 
 const (
-	// quantum is the time's worth of credit that a link gets while its user is at the limit.
+	// quantum sizes a grant while the user is at the limit: a link gets credit for the messages
+	// that the rates allow in this time.
 	quantum = 20 * time.Millisecond
-	// Beyond its share of the savings, a link gets at most growth times the messages since its last grant, and what it sends in horizon at
-	// that pace. So many links together hold little more than their user may send.
+	// growth and horizon bound a grant that exceeds the link's share of the savings. The link gets
+	// at most growth times the messages since its last grant, and at most the messages that it
+	// would send within horizon at that pace. Even many links together therefore hold little more
+	// credit than their user may use.
 	growth  = 3
 	horizon = time.Second
 
-	// Before its first message, a link is assumed to send assumedSize bytes, or so few that assumedRate messages fit into a second.
+	// Before a link's first message, its messages are assumed to have assumedSize bytes, or fewer
+	// if the byte limit would otherwise allow less than assumedRate messages a second.
 	assumedSize = 64 << 10
 	assumedRate = 16
 
@@ -26,35 +30,37 @@ const (
 	maxCredit = 1 << 14
 )
 
-// A sender is a limited link on which the peer sends. Its credit is not revoked: libraries discard what they have buffered for it when the
-// application closes, and some mistake revoked credit for unlimited credit.
+// A sender is the rate-limiting state of a link on which the peer sends. Its ceiling is the
+// delivery-count up to which the peer may get credit. Announced credit is never revoked: libraries
+// discard the messages buffered for it when the application closes, and some mistake revoked credit
+// for unlimited credit.
 type sender struct {
 	link    *amqp.Link
 	ceiling amqp.Serial
-	rates   sendingRates // for which its credit is meant
-	free    int32        // messages that are not charged, because their credit is from other rates
+	rates   sendingRates // the rates from which the current credit was computed
+	free    int32        // messages still exempt from charges, because their credit predates a change of rates
 
 	window    int32 // the credit at the last grant
 	grantedAt time.Time
-	messages  int  // since then
-	drained   bool // the peer has given up its credit since then
+	messages  int  // messages received since the last grant
+	drained   bool // the peer has returned its credit in a drain since the last grant
 
 	largest  int  // bytes of the largest recent message; 0 = unknown
 	arriving bool // a message is incomplete
-	size     int  // its bytes so far
+	size     int  // bytes received of the incomplete message
 
 	hasSent     bool
-	hasShare    bool // it counts in Account.senders
-	hasLoan     bool // see lendFirstAnswer
+	hasShare    bool // the link is counted in Account.senders
+	hasLoan     bool // the link's credit is a loan from lendFirstAnswer
 	coordinator bool // the link carries the commands of transactions
-	declared    bool // the latest of them is a declare
+	declared    bool // the latest transaction command on the link was a declare
 
 	drain drainProgress
 
 	transactedSender
 
 	ticket  ticket
-	waiting *list.Element // in Limiter.waiting, or nil
+	waiting *list.Element // the sender's element of Limiter.waiting; nil = not waiting
 	slowed  slowdown
 }
 
@@ -69,7 +75,7 @@ func (s *sender) credit() int32 { return s.ceiling.Diff(s.link.Received()) }
 
 func (s *sender) needsCredit() bool { return !s.arriving && s.credit() <= s.window/2 }
 
-// allow gives the link at least that much credit.
+// allow raises the ceiling, if necessary, so that it permits credit more messages.
 func (s *sender) allow(credit int32) {
 	if to := s.link.Received() + amqp.Serial(credit); s.ceiling.Before(to) {
 		s.ceiling = to
@@ -89,8 +95,9 @@ func (s *sender) trim() {
 	}
 }
 
-// follow notes the current rates. If they have changed, the link may use its credit free of charge: the debt could stop it for minutes.
-// started is 1 if a message has used credit that has not been counted yet.
+// follow applies the current rates r to the link. If they have changed, the link may use its
+// remaining credit free of charge, because the debt at the new rates could stall it for minutes.
+// started is 1 if a message has used credit but has not been counted yet.
 func (s *sender) follow(r sendingRates, started int32) {
 	if r != s.rates {
 		if s.rates = r; s.arriving {
@@ -115,7 +122,8 @@ func (s *sender) affordable(d time.Duration) int32 {
 	return int32(min(perSecond*max(d, 1).Seconds(), maxCredit))
 }
 
-// nextWindow returns the link's next credit. share is its part of the user's savings.
+// nextWindow returns the credit for the link's next grant, and restarts the measurement of its
+// pace. savings and share are the results of Account.savings.
 func (s *sender) nextWindow(savings, share time.Duration) int32 {
 	now := time.Now()
 	recent := float64(s.messages) * min(growth, horizon.Seconds()/max(now.Sub(s.grantedAt), 1).Seconds())

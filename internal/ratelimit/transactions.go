@@ -7,28 +7,33 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A transaction gets its credit before it starts (package commitgate), so a connection that has declared one is slowed between its
-// transactions. The senders get their usual credit at a declare, as an advance, and the coordinator link gets the credit for the next declare
-// when their messages are paid for. Ceilings are far apart and random, so that a transaction seldom ends at one by chance (SEC 9.3).
+// transactions is the state for slowing a connection between its transactions, and not within them,
+// because a transaction needs its credit before it starts (package commitgate). At a declare, the
+// senders get an advance: usualCredit, before it is paid for. The coordinator link gets the credit
+// for the next declare when the senders' messages are paid for. Ceilings are far apart and random,
+// so that a transaction seldom ends exactly at a ceiling (SEC 9.3).
 type transactions struct {
 	hasDeclares bool
-	commands    map[*amqp.Link][]byte // the start of one in several frames
-	coordinator *sender               // the latest that had to wait, or nil
+	commands    map[*amqp.Link][]byte // the frames so far of each coordinator link's incomplete command
+	coordinator *sender               // the coordinator link that most recently had to wait, or nil
 
-	start      ticket               // the user's usage before the first coordinator link
-	ticket     ticket               // of the connection's messages and attaches
-	sent, paid int                  // the connection's messages and late advances, and how many of them are known to be paid for
+	start  ticket // the user's usage before the first coordinator link
+	ticket ticket // covers all messages and attaches of the connection so far
+	// sent counts the connection's messages, plus the advances that Limiter.allow gave to new
+	// senders. paid is how many of these are known to be paid for.
+	sent, paid int
 	used       map[*sender]struct{} // the senders that have been attached or have sent since their latest advance
 }
 
 // transactedSender is the part of a sender for transactions.
 type transactedSender struct {
-	sentBefore int // transactions.sent, as of its ticket
+	sentBefore int // the value of transactions.sent when the sender got its ticket
 
 	wasAdvanced bool
 }
 
-// A connection may be this far ahead of its limits when it attaches a sender that does not have to wait.
+// A connection with transactions may run ahead of its limits by this many attaches and messages
+// before a new sender has to wait.
 const (
 	advanceOfAttaches = 16
 	advanceOfMessages = 4000
@@ -64,15 +69,16 @@ func (x *transactions) noteMessage() {
 	}
 }
 
-// allow gives a sender at least that much credit. On a connection that has declared, that is at least its usual credit, unless it is new and the
-// connection too far ahead.
+// allow raises a sender's ceiling to permit at least credit messages. Once the connection has
+// declared a transaction, the sender gets at least usualCredit, unless it has had no advance yet
+// and advanceOfMessages messages are unpaid.
 func (m *Limiter) allow(s *sender, credit int32) {
 	if !m.txns.hasDeclared() {
 		s.allow(credit)
 		return
 	}
 	if x := m.txns; !s.wasAdvanced && x.sent-x.paid < advanceOfMessages {
-		s.wasAdvanced, x.sent = true, x.sent+usualCredit // the turns of many new senders may come before any of their messages
+		s.wasAdvanced, x.sent = true, x.sent+usualCredit // count the advance now: many new senders may get credit before any message arrives
 	}
 	if usual := max(credit, usualCredit); s.wasAdvanced && usual > s.credit() {
 		credit = usual + 1 + rand.Int32N(ceilingSpread)
@@ -121,18 +127,19 @@ func (m *Limiter) noteCommand(l *amqp.Link, payload []byte) {
 	if c == nil {
 		return
 	}
-	if declares && !c.declared && c.credit() >= 0 { // for the discharge; a series of declares must wait
+	if declares && !c.declared && c.credit() >= 0 { // allow the discharge; consecutive declares must wait
 		c.allow(1)
 	}
 	c.declared = declares
 	if declares {
 		m.advanceAll()
 		m.WriteLater(l.Session)
-		l.Session.Conn.Prepare() // the credit precedes the answer
+		l.Session.Conn.Prepare() // the senders' credit must precede the answer to the declare
 	}
 }
 
-// maxRefusals bounds the cost of a declare, because the next one visits the senders that get no advance again.
+// maxRefusals is how many senders advanceAll refuses before it stops. It bounds the cost of a
+// declare, because every declare visits the refused senders again.
 const maxRefusals = 32
 
 func (m *Limiter) advanceAll() {

@@ -33,7 +33,8 @@ func (m *Limiter) stopWaiting(s *sender) {
 	}
 }
 
-// grant gives no credit for messages on a connection that is closing, so that none is in flight at its end.
+// grant raises the ceiling of a sender whose wait is over. On a closing connection only a
+// coordinator link gets credit, so that no message is in flight when the connection ends.
 func (m *Limiter) grant(s *sender) {
 	if x := m.txns; x != nil && !hasEnded(s.link) { // an ended link stops waiting before it has paid
 		x.paid = max(x.paid, s.sentBefore)
