@@ -55,7 +55,8 @@ func survives(a *amqp.Attach) bool {
 	return false
 }
 
-// withAddress returns a copy of an attach in which address has rewritten the address of the requested terminus.
+// withAddress returns a copy of an attach, with the function address applied to the address of the
+// requested terminus.
 func withAddress(a *amqp.Attach, address func(string) string) *amqp.Attach {
 	b := *a
 	if a.Role == amqp.RoleReceiver {
@@ -121,8 +122,8 @@ func tenantOfCoordinator(q *router.LinkQuery) address.Space {
 	return address.Space(queuelink.ParseTenant(q.Attach.Properties))
 }
 
-// withTenant names the tenant in the onward attach of a coordinator link if that goes to a router, and removes what a
-// client may have written there.
+// withTenant sets the tenant property in next, the onward attach of a coordinator link, if the next
+// hop is a router. It always removes a tenant property that a client has supplied.
 func withTenant(q *router.LinkQuery, next *amqp.Attach, toRouter bool) *amqp.Attach {
 	if next.Coordinator == nil {
 		return next

@@ -19,16 +19,16 @@ type AutoLink struct {
 	Address         string
 	Direction       string // "in" or "out", as this router sees it
 	Phase           int    // 0..9; -1 = the default for Direction and Fallback
-	Connection      string // at most one of Connection and ContainerID
+	Connection      string // at most one of Connection and ContainerID may be set
 	ContainerID     string
 	ExternalAddress string // the container's name for the address; "" = Address
-	Capability      string // of the container's terminus; "" = none
+	Capability      string // the capability to request for the container's terminus; "" = none
 	Durable         bool   // the container's terminus is to be durable
-	Transient       bool   // a waypoint's new queue is not durable by default
+	Transient       bool   // a queue that the autolink creates at the broker need not be durable
 	Mode            string // "auto", "queue" or "shared"; "" = "auto"
 	InDoubt         string // "resend" or "reject"; "" = "resend"
 	Fallback        bool
-	Waypoint        bool // it belongs to an embedded queue, and ignores external containers of the same id
+	Waypoint        bool // the autolink serves an embedded queue, and ignores external containers of the same id
 
 	Status    string // inactive, attaching, failed, active
 	Link      uint64 // the most recent link, 0 = none
@@ -64,18 +64,19 @@ type AutoLinks struct {
 
 	// Owned by the core.
 	list     router.Roster[*autoLink]
-	ofQueues int // those with Waypoint, which the router counts itself
+	ofQueues int // the number of autolinks with Waypoint set, which the router counts itself
 }
 
 // NewAutoLinks returns an empty set of autolinks for a router.
 func NewAutoLinks(r *router.Router) *AutoLinks { return &AutoLinks{r: r} }
 
-// autoLink performs the steps that attempts returns. The core owns it.
+// An autoLink is the runtime state of an AutoLink. It passes events to the attempts state machine,
+// and performs the resulting steps. The router's core owns it.
 type autoLink struct {
 	AutoLink
 	core     *router.Core
 	hold     *router.AddressHold
-	queue    *router.ExternalQueue // nil for that of an embedded queue
+	queue    *router.ExternalQueue // nil for the autolink of an embedded queue
 	watch    *router.Watch
 	attempts attempts
 	conns    map[uint64]*autoConn // by connection number; nil until the first opens
@@ -188,7 +189,9 @@ func (al *autoLink) row() AutoLink {
 	return row
 }
 
-// addShard adds the private links of one connection, which decide the status if it is the only one.
+// addShard adds the state of one connection's private (per-client) links to the management row al.
+// If only is set, the autolink has no other connection, so a refusal or a pending decision
+// overrides the status active.
 func (al *AutoLink) addShard(s router.ExternalStatus, only bool) {
 	al.SharedReason, al.PrivateLinks = max(al.SharedReason, s.SharedReason), al.PrivateLinks+s.PrivateLinks
 	al.LastError = cmp.Or(al.LastError, s.LastError)
@@ -333,7 +336,7 @@ func (x *autoConn) Attached(a *amqp.Attach) {
 
 // Detached implements router.LinkOwner.
 func (x *autoConn) Detached(closed bool, e *amqp.Error) {
-	x.link.Detach(closed, nil) // RT E65
+	x.link.Detach(closed, nil) // answer with the same closed flag and no error (RT E65)
 	x.link = nil
 	text := description(e)
 	x.al.perform(x.al.attempts.detached(x.conn.Number(), text))
@@ -362,7 +365,8 @@ func (x *autoConn) logFailure(text string) {
 	x.al.log("Auto Link Activation Failed. "+text, x.conn)
 }
 
-// log writes a line of RT A10.
+// log logs a change of the autolink's state, with its name and its connection or container
+// (RT A10).
 func (al *autoLink) log(text string, c *router.Conn) {
 	name := al.Name
 	if name == "" {

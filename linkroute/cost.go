@@ -2,7 +2,8 @@ package linkroute
 
 import "qdrouter/address"
 
-// patternCosts keep the distinct patterns of each LinkRoute.Owner within address.MaxCost.
+// patternCosts bounds the matching work that one user or tenant can cause. It keeps the total cost
+// of the distinct patterns of each LinkRoute.Owner within address.MaxCost.
 type patternCosts map[string]*ownerCost
 
 type ownerCost struct {

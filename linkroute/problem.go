@@ -6,11 +6,14 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// DetectProblems raises the autolinks whose broker is absent or refuses them, or whose clients share a link. router is the id of this one.
-// An embedded broker reports its own absence.
+// DetectProblems raises a problem for each autolink whose broker is disconnected or refuses it, or
+// whose clients share a link. router is this router's id. An embedded broker reports its own
+// absence.
 func (s *AutoLinks) DetectProblems(router string, isEmbedded func(container string) bool, servedElsewhere func(key string) bool, raise problem.Raise) {
 	all := s.List()
-	standby := map[string]bool{} // a container may connect to any of several routers, which shows only by what it receives
+	// standby marks the containers that seem to be connected to another router instead. The only
+	// evidence is that the addresses of all their inactive out autolinks are served elsewhere.
+	standby := map[string]bool{}
 	for _, al := range all {
 		if al.Status == "inactive" && al.Direction == "out" && al.ContainerID != "" && !al.Waypoint {
 			others, seen := standby[al.ContainerID]
@@ -31,7 +34,7 @@ func (s *AutoLinks) DetectProblems(router string, isEmbedded func(container stri
 				broker, cmp.Or(al.ExternalAddress, al.Address), router, al.LastError)
 		case al.Status == "active" && !al.Waypoint && al.SharedReason != "":
 			p = problem.AutoLinkShared.New(problem.Warning, "", "%s", problem.SharingText(al.Address, al.Direction, broker, router, sharingCauses[al.SharedReason]))
-			if al.SharedReason == "mode" { // the operator has chosen it
+			if al.SharedReason == "mode" { // the operator has configured the shared link
 				p.Severity = problem.Info
 			}
 		default:

@@ -16,24 +16,28 @@ import (
 type LinkRoute struct {
 	ID        uint64 // identity; assigned by Add
 	Name      string
-	Prefix    string // one of Prefix and Pattern
+	Prefix    string // exactly one of Prefix and Pattern must be set
 	Pattern   string
 	Direction string // "in" matches the links of senders, "out" those of receivers
 
-	Connection  string // at most one of Connection and ContainerID
+	Connection  string // at most one of Connection and ContainerID may be set
 	ContainerID string
 
-	AddExternalPrefix string // RT L14
+	AddExternalPrefix string // prepended to the address that the container sees (RT L14)
 	DelExternalPrefix string
 
-	Owner string // of a connection-scoped route: the user or tenant whose patterns share address.MaxCost; "" = no limit
+	// Owner is the user or tenant that has created a connection-scoped route. The patterns of one
+	// owner share the limit address.MaxCost; "" = no limit.
+	Owner string
 
-	NamesByClient bool // subscriptionNames is client (RT L40)
+	// NamesByClient is the setting subscriptionNames: client. A durable subscription's name then
+	// omits the edge router, so that its client can move to another router (RT L40).
+	NamesByClient bool
 
 	// If these are set, the route serves only the named replication bridge of the named embedded broker.
 	Broker, Bridge string
 
-	Embedded bool // it leads to an embedded broker, and ignores external containers of the same id
+	Embedded bool // the route leads to an embedded broker, and ignores external containers of the same id
 
 	Active bool // a connection to its container is open
 }
@@ -46,7 +50,7 @@ type LinkRoutes struct {
 
 	// Owned by the core.
 	targets map[address.Key]*routeTarget
-	trees   [2]address.Patterns[[]*routeTarget] // by direction
+	trees   [2]address.Patterns[[]*routeTarget] // the targets by pattern, indexed by direction
 	list    router.Roster[*linkRoute]           // the configured routes
 	byConn  map[uint64][]*linkRoute             // the connection-scoped routes
 	bridges map[bridgeLink]*linkRoute
@@ -302,7 +306,8 @@ func (lr *linkRoute) advertise() {
 	}
 }
 
-// log writes the line of RT L2.
+// log logs the activation or deactivation of the route, with its name and its connection or
+// container (RT L2).
 func (lr *linkRoute) log(what string, c *router.Conn) {
 	name := lr.Name
 	if name == "" {
@@ -426,7 +431,9 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 			full, spaces, ok = tenant.Full(coordinator), own, true
 		}
 	}
-	beyond := mayLeave && q.Said != router.SaidPlain && !w.dynamic && needsLookup(spaces, full) // RT L20
+	// If no local container serves the address, an edge router asks its interior router, and may
+	// route the link over the uplink (RT L20).
+	beyond := mayLeave && q.Said != router.SaidPlain && !w.dynamic && needsLookup(spaces, full)
 	switch {
 	case beyond && q.Said == router.SaidNothing:
 		return &router.RoutedLink{Ask: full}
@@ -440,7 +447,7 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	}
 	a = a.Clone()
 	q.Attach = a
-	if q.Tenant != "" { // RT E43
+	if q.Tenant != "" { // the onward address includes the tenant's prefix (RT E43)
 		if w.dynamic {
 			a = withDynamicAddress(a, full)
 		} else {

@@ -43,7 +43,7 @@ type routeTarget struct {
 	lastRemote  int            // index of the router used last; 0 = none since the costs changed (RT L17)
 	localRoutes int            // number of local link routes with this key
 
-	namingByClient int // number of those with NamesByClient
+	namingByClient int // number of local link routes with NamesByClient
 
 	// The prefixes to add and to remove on the way to a local container. They come from the first link route with the pattern (RT
 	// L6, L14).
@@ -60,7 +60,7 @@ type servingConn struct {
 // remoteRouter is another router that serves a routeTarget.
 type remoteRouter struct {
 	id    string
-	index int // 1 and up
+	index int // the router's index, from 1, which orders the round-robin
 }
 
 // addConn adds a connection for one link route. Several routes may add the same connection.
@@ -96,8 +96,9 @@ func (s *routeTarget) setRemote(id string, index int, serves bool) {
 	}
 }
 
-// choose picks the destination of a link: the local connections in turn, or else the reachable routers in turn, whatever their cost
-// (RT L16, L17). Both results are empty if there is no destination.
+// choose picks the destination of a link, round-robin among the local connections, or else among
+// the reachable routers, whatever their cost (RT L16, L17). Both results are empty if there is no
+// destination.
 func (s *routeTarget) choose(reachable func(router string) bool) (c *router.Conn, id string) {
 	if len(s.conns) > 0 {
 		first := s.conns[0]

@@ -7,7 +7,7 @@ type LinkID uint64
 // An Event is an input of the engine: Tick, LinkUp, LinkDown, Received, LocalAdded, LocalRemoved or AvoidTransit.
 type Event interface{ event() }
 
-// Tick is due at the time that Engine.Due returns.
+// Tick runs the engine's timers. The owner passes it at the time that Engine.Due returns.
 type Tick struct{}
 
 // LinkUp says that the outgoing control link of a connection is up. Cost is the effective cost
@@ -98,11 +98,11 @@ func (s Send) Address() string {
 	}
 }
 
-// RouterAdded says that another router has become known, without a route so far. It gets an R address and becomes a destination of
-// the T addresses (IR 2.9).
+// RouterAdded says that another router has become known, without a route so far. It gets a router
+// address (class R), and becomes a destination of the topological addresses (class T) (IR 2.9).
 type RouterAdded struct {
 	ID    string
-	Index int // see Node.Index
+	Index int // the router's number in a Set; see Node.Index
 }
 
 // RouterRemoved undoes RouterAdded. No route leads to or through the router any more, and no address is mapped to it.
@@ -128,13 +128,14 @@ type Node struct {
 	Out     LinkID
 	Link    LinkID // the direct connection; 0 unless it is a neighbour
 	NextHop string // "" if the router is reached directly or is unreachable
-	Cost    int64  // of the whole path
+	Cost    int64  // the sum of the link costs on the path
 	Hops    int    // links on the path; 0 until the path has been computed
-	// Origins are the indexes of the routers whose messages to it pass through here, this
-	// router's own index 0 among them (IR 3.3).
+	// Origins are the valid origins of the router ID: the indexes of the routers whose messages to
+	// it pass through the local router, including the local index 0 (IR 3.3).
 	Origins Set
-	// Inbound is the index of the neighbour from which that router's multicasts should arrive: this router's predecessor in its
-	// tree, or -1. Routers of 1.19 send duplicates over other links (IR 3.4).
+	// Inbound is the index of the neighbour from which the multicasts of the router ID should
+	// arrive: the local router's predecessor in that router's shortest-path tree, or -1. Routers of
+	// 1.19 send duplicates over other links (IR 3.4).
 	Inbound int
 }
 

@@ -23,8 +23,8 @@ type acceptedRA struct {
 	RA
 	at       time.Time
 	via      LinkID // the link on which the accepted copy arrived
-	trace    int    // of the accepted copy
-	shortest int    // the shortest trace among its relayed copies
+	trace    int    // the number of routers in the trace of the accepted copy
+	shortest int    // the length of the shortest trace among the relayed copies
 }
 
 // isCloneOf reports whether m comes from another process with the same instance (IR 1.11).
@@ -83,8 +83,9 @@ func (e *Engine) isLateCopy(n *node, arrived, last *acceptedRA) bool {
 	case age >= e.cfg.RemoteLSMaxAge/4: // whatever its path, a repeat must get through before the link state expires
 		return false
 	case lower || replaced:
-		// Either it is late, or a router without Process has restarted with the same instance, or two routers have one id. A link
-		// keeps the order of its messages, so a late copy arrives on another link than last did, or after a detour.
+		// Either the RA is late, or a router without Process has restarted with the same instance,
+		// or two routers have one id. A link keeps the order of its messages, so a late copy
+		// arrives on a link other than last.via, or after a detour.
 		otherLink := arrived.via != last.via && e.links[last.via] != nil
 		return otherLink || arrived.trace > last.trace
 	default: // a repeat takes the same path as last, or the current route

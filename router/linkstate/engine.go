@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	tickInterval = time.Second // IR 2.6
+	tickInterval = time.Second // the period of the protocol's regular work (IR 2.6)
 	// Paths are computed this long after another router's link state has changed, so that related changes are computed together.
 	// The delay grows with the size of the network, up to a tick.
 	computeDelay = 50 * time.Millisecond
-	computeSize  = 50 // each this many routers add another computeDelay
+	computeSize  = 50 // the delay grows by computeDelay for every computeSize routers
 )
 
 // Config describes the engine's router. It does not change.
@@ -40,7 +40,7 @@ type Config struct {
 type Engine struct {
 	cfg     Config
 	now     time.Time // time of the event being handled
-	actions []Action  // actions produced for that event so far
+	actions []Action  // the actions that the current event has produced so far
 
 	due        time.Time // next tick
 	computeAt  time.Time // when to compute paths before the next tick; zero = at the tick
@@ -61,20 +61,20 @@ type Engine struct {
 
 	owedRA         bool // a neighbour's link was replaced, so an RA sent on the old one may be lost
 	ownChanged     bool // peers differs from the link state that lsSeq announced
-	eager          bool // see SetEager
+	eager          bool // request addresses without waiting for an advertisement; see SetEager
 	noTransit      bool // the advertised costs include transitPenalty
 	recompute      bool
 	advertisedLoss bool // the loss of a neighbour was advertised since the last tick
 	advertisedGain bool // another change of this router's link state was advertised since the last tick
 	flux           bool
-	lastChange     time.Time // of the topology
+	lastChange     time.Time // when the paths were last recomputed after a change of the topology
 
-	radius, reportedRadius int // as computed; as last reported to the owner
+	radius, reportedRadius int // hops to the most distant router, as computed and as last reported to the owner
 	loggedCosts            string
 
 	local       localAddresses
 	dupReported bool            // another router with this router's id was reported
-	incompat    map[string]bool // ids reported for their protocol version
+	incompat    map[string]bool // the routers whose unsupported protocol version has been logged
 }
 
 // heardRouter records the latest HELLO of a router.
@@ -295,12 +295,12 @@ type NodeInfo struct {
 	Instance        int64 // 0 = not known yet
 	LinkState       []string
 	NextHop         string // "(self)" for this router, "" when reached over its own link
-	Process         uint64 // of another router; see Config.Process
+	Process         uint64 // another router's Config.Process; 0 for this router, or if unknown
 	Origins         Set    // the valid origins, by Index
 	Address         string
 	RouterLink      LinkID    // 0 = not a neighbour
 	Cost            int64     // -1 = not known
-	LastTopoChange  time.Time // of this router only; zero = none yet
+	LastTopoChange  time.Time // set only in this router's own entry; zero = no change yet
 }
 
 // Nodes returns this router and the others in the order they became known.

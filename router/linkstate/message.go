@@ -83,7 +83,8 @@ type LSU struct {
 	LinkState LinkState // ls: map
 }
 
-// LinkState is the part of an LSU that is kept.
+// LinkState lists a router's neighbours and link costs. It is the part of an LSU that receivers
+// store.
 type LinkState struct {
 	ID    string // id: string
 	Area  string // area: string
@@ -120,7 +121,7 @@ type MAU struct {
 	// Malformed is set by the decoder when add, del or exist is not a list.
 	Malformed bool
 
-	Process uint64 // as in RA
+	Process uint64 // the sender's Config.Process, carried as the correlation-id; 0 = none
 }
 
 // MAR asks a router for an absolute MAU if its sequence number is above HaveSeq (IR 2.13). id and have_seq are required.

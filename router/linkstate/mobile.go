@@ -32,8 +32,9 @@ const flushGap = 20 * time.Millisecond
 // messages take the old route until both routers have announced that.
 const moveDelay = 2 * time.Millisecond
 
-// announceDelay returns how long the oldest change waits. A large network keeps flushDelay, because the addresses that miss an early MAU
-// would wait longer for the next.
+// announceDelay returns how long the oldest address change waits to be announced. A large network
+// always uses flushDelay, because flushGap would further delay the addresses that miss an early
+// MAU.
 func (e *Engine) announceDelay() time.Duration {
 	isSmall := time.Duration(len(e.nodes))*flushGap <= flushDelay
 	if isSmall && (e.noTransit || slices.ContainsFunc(e.nodes, (*node).avoidsTransit)) {
@@ -237,9 +238,11 @@ func (e *Engine) mobileCompatible(n *node, m Message, version int64) bool {
 	return false
 }
 
-// mauReceived applies a mobile address update (MAU) to the addresses of its router, and emits RemoteAdded and RemoteRemoved (IR
-// 2.13). An invalid MAU is dropped, and so is one from another process or one that is older than the stored addresses. A differential
-// one is also dropped if it leaves a gap, for which a MAR requests an absolute MAU. 1.19 accepts it if a MAR is outstanding (IR 9.2).
+// mauReceived applies a mobile address update (MAU) to the addresses of its router, and emits
+// RemoteAdded and RemoteRemoved (IR 2.13). It drops a MAU that is invalid, comes from another
+// process, or is older than the stored addresses. It also drops a differential MAU that leaves a
+// sequence gap, and sends a MAR to request an absolute MAU. 1.19 accepts the gap if a MAR is
+// outstanding (IR 9.2).
 func (e *Engine) mauReceived(m *MAU) {
 	n := e.byID[m.ID]
 	if n == nil {

@@ -11,14 +11,15 @@ type link struct {
 	cost         int64
 	age          int       // position in the order in which links came up
 	node         *node     // the neighbour; nil until a HELLO that lists this router has arrived
-	acknowledged string    // the router whose first HELLO on this link has been answered with one that lists it
+	acknowledged string    // the id of the router whose first HELLO on this link has been answered
 	refreshed    time.Time // when the last HELLO that lists this router arrived; see also KeepAlive
 	listed       bool      // the latest HELLO lists this router
 	echoes       int       // HELLOs received with this router's own id and instance
 }
 
-// linkUp registers a control link and sends a HELLO on it at once. 1.19 waits for the next tick, so two such routers need up to
-// three ticks to become neighbours. It answers only at its ticks, but accepts a HELLO at any time.
+// linkUp registers a control link and sends a HELLO on it at once. 1.19 waits for the next tick, so
+// two 1.19 routers need up to three ticks to become neighbours. A 1.19 router answers only at its
+// ticks, but accepts a HELLO at any time.
 func (e *Engine) linkUp(ev LinkUp) {
 	e.links[ev.Link] = &link{id: ev.Link, cost: max(1, ev.Cost), age: e.nextAge()}
 	e.sendHelloOn(ev.Link)
@@ -183,8 +184,9 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	}
 }
 
-// KeepAlive counts the age of a link's latest HELLO from a later time, which may be in the future. The owner calls it when other data has
-// arrived, behind which the next HELLO may wait (IR 2.7). It does not restore what has expired.
+// KeepAlive postpones the expiry of a link's neighbour, as if its latest HELLO had arrived at the
+// time from, which may be in the future. The owner calls it when other data has arrived, behind
+// which the next HELLO may be queued (IR 2.7). It does not restore a neighbour that has expired.
 func (e *Engine) KeepAlive(id LinkID, from time.Time) {
 	l := e.links[id]
 	if l == nil {

@@ -8,48 +8,50 @@ import (
 type node struct {
 	id             string
 	index          int
-	version        int64 // -1 = not known
+	version        int64 // the router's protocol version; -1 = not known
 	instance       int64
 	instanceKnown  bool
 	formerInstance int64 // the previous instance
 	formerReturns  int   // how often the previous instance has reappeared
 
-	restartedAt time.Time // when its current process replaced another
+	restartedAt time.Time // when the router's current process replaced an earlier process
 
-	// The instance of its last LSU, if that is not the stored instance, and when the first such LSU arrived; zero = none.
+	// rival is the instance in the router's last LSU if that differs from the stored instance, or
+	// else 0. rivalAt is when the first LSU of the rival arrived.
 	rival   int64
 	rivalAt time.Time
 
 	// The connections on which the last messages of instance and of formerInstance arrived.
 	via, formerVia LinkID
 
-	links []*link // the direct links to it
+	links []*link // the direct links to the router
 	link  *link   // the link in use; nil unless it is a neighbour
 
-	peers       []Peer // its link state
-	lsSeq       int64  // 0 = none
+	peers       []Peer // the router's link state: its neighbours and link costs
+	lsSeq       int64  // the sequence number of peers; 0 = none
 	refreshedAt time.Time
 
 	ras []*acceptedRA // the last advertisement of each of its processes, most recent first
 
-	// The sequence numbers that it last advertised, and the state of the requests for them.
+	// The sequence numbers in the router's last RA, and the state of the requests for the link
+	// state and addresses that they announce.
 	raLSSeq, raMobileSeq int64
-	regressedAt          time.Time // since when those are lower than the stored ones; zero = they are not
+	regressedAt          time.Time // since when the advertised numbers are below the stored numbers; zero = they are not
 	needLSR, needMAR     bool
-	owedLSU              bool // its LSR arrived before there was a route for the answer
+	owedLSU              bool // the router's LSR arrived before there was a route for the answer
 	lsr, mar             backoff
 	eagerRequests        int       // requests that requestEagerly has caused
-	eagerAt              time.Time // when it last caused a MAR
+	eagerAt              time.Time // when requestEagerly last caused a MAR
 	marOutstanding       bool      // a MAR that an out-of-sequence MAU caused is unanswered
 
 	mobileSeq     int64
-	mobile        map[string]struct{} // the addresses for which it has consumers
-	unidentified  bool                // they include a MAU whose process is unknown
-	confirmed     bool                // an absolute MAU has agreed with them since the router restarted
-	confirmAt     time.Time           // when to request all of them, because they are in doubt; zero = they are not
+	mobile        map[string]struct{} // the addresses for which the router has consumers
+	unidentified  bool                // mobile includes the changes of a MAU whose process is unknown
+	confirmed     bool                // an absolute MAU has agreed with mobile since the router restarted
+	confirmAt     time.Time           // when to request all addresses, because mobile is in doubt; zero = no doubt
 	versionLogged bool
 
-	orphanTicks int // ticks without any evidence that it exists; never reset (IR 9.9)
+	orphanTicks int // ticks without any evidence that the router exists; never reset (IR 9.9)
 
 	// The path as last computed. Without a path, inbound is -1 and the other fields are zero.
 	nextHop *node // nil if it is reached directly or is unreachable
@@ -158,8 +160,10 @@ func (e *Engine) discardState(n *node) {
 	n.needLSR = true
 }
 
-// doubtProcess handles a message from another process of n than the current one. Messages do not show which process is live, so it
-// asks: only a live process answers an LSR. A MAU of the other process may also have arrived and been applied.
+// doubtProcess handles a message from a process of n other than the current process. Messages do
+// not show which process is live, so doubtProcess schedules an LSR, which only a live process
+// answers. It also schedules a request for the addresses if a MAU of the other process may have
+// been applied.
 func (e *Engine) doubtProcess(n *node) {
 	n.needLSR = true
 	if n.unidentified {
@@ -168,8 +172,10 @@ func (e *Engine) doubtProcess(n *node) {
 	}
 }
 
-// checkRival handles an LSU with another instance than the stored one. The first may be late, so the LSR is repeated. If the same
-// instance answers again, it is live and becomes the current one: a late RA of an exited process had replaced it, or its RAs were lost.
+// checkRival handles an LSU whose instance differs from the stored instance. The first of these
+// LSUs may be late, so the LSR is repeated. If the same instance answers again, it is live and
+// becomes the current instance: either a late RA of an exited process had replaced it, or its RAs
+// were lost.
 func (e *Engine) checkRival(n *node, m *LSU) {
 	if m.Instance != n.rival {
 		n.rival, n.rivalAt = m.Instance, e.now
@@ -301,7 +307,7 @@ func (e *Engine) checkRegression(n *node) {
 	}
 	if n.raMobileSeq < n.mobileSeq {
 		n.mobileSeq, n.needMAR = 0, true // the answer to a MAR replaces the addresses
-		if n.raMobileSeq == 0 {          // there may be no answer
+		if n.raMobileSeq == 0 {          // a router that has announced no addresses does not answer a MAR
 			e.flushMobile(n)
 		}
 	}
@@ -333,9 +339,11 @@ func (e *Engine) sendLSU(n *node) {
 	e.logf(ModuleLS, Trace, "SENT: %s", u)
 }
 
-// lsuReceived stores the link state of an LSU if it is newer than the stored one (IR 2.9). One with a different instance is dropped
-// unless checkRival confirms that instance, because its sequence number is not comparable. 1.19 accepts it. 1.19 also stores an
-// instance only for a new record, and so misses the restart of a router that it first learned of from other link states.
+// lsuReceived stores the link state of an LSU if it is newer than the stored link state (IR 2.9).
+// An LSU with a different instance is dropped unless checkRival confirms that instance, because its
+// sequence number is not comparable. 1.19 accepts that LSU. 1.19 also stores an instance only for a
+// new record, and so misses the restart of a router that it first learned of from other link
+// states.
 func (e *Engine) lsuReceived(m *LSU) {
 	if m.ID == e.cfg.ID {
 		return

@@ -6,7 +6,7 @@ const unreached = math.MaxInt64
 
 // A tree is the shortest-path tree from one origin. Slices are by router index.
 type tree struct {
-	dist []int64 // unreached if there is no path
+	dist []int64 // the cost of the path from the origin; unreached if there is no path
 	prev []int32 // predecessor; -1 for the origin and for unreached routers
 }
 
@@ -30,7 +30,7 @@ type edgeChange struct {
 //
 // After a change, only the subtrees below the changed edges are recomputed. The trees take 12 bytes for each pair of routers.
 type paths struct {
-	ids     []string // by index; "" = not in use
+	ids     []string // router ids by index; "" = the index is not in use
 	out, in [][]edge
 	trees   []tree
 	changes map[edgeKey]int64 // for each edge changed since the last update, the cost that the trees used

@@ -19,7 +19,7 @@ const (
 type backoff struct {
 	seq   int64 // the sequence number that was advertised at the time of the request
 	at    time.Time
-	since time.Time // of the first request that is unanswered
+	since time.Time // when the oldest unanswered request was sent
 	wait  time.Duration
 }
 
