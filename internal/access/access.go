@@ -16,7 +16,7 @@ type Scope uint8
 const (
 	None    Scope = iota
 	Tenant        // the client's own address space: its queues at every router, and the rest at the router that it is connected to
-	Router        // all of that router
+	Router        // everything at the router that the client is connected to
 	Network       // every router whose agent the client may send to
 )
 
@@ -28,12 +28,12 @@ func (s Scope) String() string { return ScopeNames[s] }
 // Permissions are a client's management rights.
 type Permissions struct {
 	Scope Scope
-	Space address.Space // of the client's tenant; "" for a client that is not a tenant
+	Space address.Space // the address space of the client's tenant; "" = not a tenant
 
-	Change           bool // operations other than READ, QUERY and GET-*
+	Change           bool // may use operations other than READ, QUERY and GET-*
 	CloseConnections bool
-	RouteLinks       bool // create link routes for its own connection
-	Restricted       bool // it lacks some sources or targets
+	RouteLinks       bool // may create link routes for its own connection
+	Restricted       bool // policy denies the client some sources or targets
 }
 
 // All are the permissions of a client that is subject to no policy and is not a tenant.
@@ -51,7 +51,8 @@ const (
 	SomeAddresses
 )
 
-// Withheld returns the permissions that p lacks, of those that a client with access to other routers can lack.
+// Withheld returns which of CloseConnections and RouteLinks p lacks. A client may lack these
+// although it has access to other routers.
 func (p *Permissions) Withheld() (w Withheld) {
 	if !p.CloseConnections {
 		w |= noCloseConnections
@@ -69,7 +70,8 @@ func (p *Permissions) Withhold(w Withheld) {
 	p.Restricted = p.Restricted || w&SomeAddresses != 0
 }
 
-// Narrow removes the permissions that o lacks. Of two address spaces, one must contain the other.
+// Narrow removes from p the permissions that o lacks. If both are confined to an address space, the
+// space of o must lie within the space of p; otherwise the scope becomes None.
 func (p *Permissions) Narrow(o Permissions) {
 	switch {
 	case !o.Confined():
@@ -95,7 +97,7 @@ func (p *Permissions) Owns(name string) bool {
 type Requester struct {
 	Permissions
 	User      string // "" if unknown
-	QuotaUser string // see queuelink.User; "" for the router itself
+	QuotaUser string // the name under which quotas are charged (queuelink.User); "" for the router itself
 	Host      string
 	Container string
 	// Forwarded is set for a request from a client of another router. Host and Container are then those of the
@@ -132,12 +134,13 @@ func NamesRouter(to address.Name) bool {
 	return strings.HasPrefix(to.String(), "_topo/") || strings.HasPrefix(to.String(), "_edge/")
 }
 
-// Looks reports whether a requester that may not make changes may use an operation, which is in upper case.
+// Looks reports whether an operation, given in upper case, is allowed for a read-only requester.
 func Looks(operation string) bool {
 	return operation == "READ" || operation == "QUERY" || strings.HasPrefix(operation, "GET-")
 }
 
-// Changes reports whether an operation may change something. BROWSE does not, although it needs the right to.
+// Changes reports whether an operation may change something. BROWSE changes nothing, although it
+// requires the Change permission.
 func Changes(operation string) bool {
 	operation = strings.ToUpper(operation)
 	return operation != "BROWSE" && !Looks(operation)
@@ -146,14 +149,15 @@ func Changes(operation string) bool {
 // ReplyPrefix starts the name of the local address at which an agent takes the replies to forwarded requests. The rest is random.
 const ReplyPrefix = "$_forwarded."
 
-// NamesReplies reports whether an address is such an address of a router.
+// NamesReplies reports whether to is an address at which a router's agent receives the replies to
+// forwarded requests.
 func NamesReplies(to address.Name) bool {
 	return NamesRouter(to) && strings.Contains(to.String(), "/"+ReplyPrefix)
 }
 
-// A Path leads from one agent to another.
+// A Path says how a management agent forwards a request to another router's agent.
 type Path struct {
 	Agent      string // the address to send to; "" = there is no path
-	Relayed    bool   // that is the agent of this edge router's interior router, which must pass the request on
+	Relayed    bool   // Agent belongs to this edge router's interior router, which must forward the request
 	Restricted bool   // the interior router's policy restricts this edge router
 }

@@ -24,13 +24,16 @@ type Settings struct {
 	ID            uint64        // the connection's identity in management
 }
 
-// A Supervisor is a broker's guard that also configures and manages the connection, and enforces the handshake timeout.
-// Except for Establish, its methods may be called with the broker's lock held, and must not block.
+// A Supervisor lets the router configure and manage a connection that the broker serves, and
+// enforces the handshake timeout. The connection's guard, which the broker asks to authorize the
+// client, implements it. Except for Establish, its methods may be called with the broker's lock
+// held, and must not block.
 type Supervisor interface {
 	// Settings is called once, before the client's open.
 	Settings() Settings
-	// Establish is called without the broker's lock when the guard has accepted the client's open. It may change ours, and waits for
-	// the client's id unless ending returns true. An error refuses the client.
+	// Establish is called without the broker's lock when the guard has accepted the client's open,
+	// theirs. It may change the broker's settings in ours. It waits until the client may use its
+	// client id, unless ending returns true. An error refuses the client.
 	Establish(c Conn, theirs *amqp.Open, ours *amqp.ConnConfig, ending func() bool) *amqp.Error
 	// Intercept is called when Establish has accepted the client. It returns the connection's rate limiter, or nil.
 	Intercept(*amqp.Conn, intercept.Host) *ratelimit.Limiter
@@ -38,9 +41,10 @@ type Supervisor interface {
 	Admitted(Conn) address.Space
 	// QuotaUser returns the name under which the broker keeps the quotas of an admitted client.
 	QuotaUser() string
-	// Restricted reports whether an admitted client is under policy or of a tenant.
+	// Restricted reports whether an admitted client is subject to a policy or belongs to a tenant.
 	Restricted() bool
-	// WildcardGrant returns what the policy of an admitted client says about a wildcard, which includes its tenant.
+	// WildcardGrant returns what the policy of an admitted client permits for a wildcard
+	// subscription. name includes the tenant's prefix.
 	WildcardGrant(name string) queuelink.Grant
 	// AttachDeclared applies policy to a link that the guard has allowed, and whose address is a declared subscription.
 	AttachDeclared(*amqp.Attach) *amqp.Error
@@ -65,8 +69,9 @@ type Conn interface {
 	Departure() departure.Host
 	// Quiesce stops deliveries to the client's receivers.
 	Quiesce()
-	// Close closes the connection with the error. If that is nil, it drops the connection without a close frame. After Quiesce,
-	// the messages that the client still holds have not failed.
+	// Close closes the connection with the error. If the error is nil, it drops the connection
+	// without a close frame. After Quiesce, the client's unsettled messages do not count as failed
+	// deliveries.
 	Close(*amqp.Error)
 }
 
@@ -76,7 +81,7 @@ type Link struct {
 	Name     string
 	Queue    string // "" for an anonymous sender and for a coordinator
 	Incoming bool   // the client sends
-	SlowedBy string // the rate limit for which it is waiting, or ""
+	SlowedBy string // the rate limit for which the link is waiting, or ""
 
 	Capacity, Credit uint32
 	Unsettled        uint64

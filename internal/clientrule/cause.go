@@ -7,14 +7,14 @@ type Cause uint8
 
 // The causes.
 const (
-	Failed      Cause = iota // the client has vanished or reported an error; also of a link that has not ended
-	Closed                   // the client has ended it without an error
+	Failed      Cause = iota // the client has vanished or reported an error; also the value while a link is attached
+	Closed                   // the client has closed the link without an error
 	Dismissed                // the server stops, or moves its clients away
-	CutOff                   // the server has ended it, or lost its path, while the client was working
-	Withdrawn                // the client has closed it after it was cut off
-	Unseen                   // an edge router has closed it, and none of its consumers has had the unsettled messages
-	Unexplained              // its path is lost, and has an older router that does not say whether the client has failed
-	TakenOver                // the client has attached again without closing it
+	CutOff                   // the server has ended the link, or lost its route, while the client was working
+	Withdrawn                // the link was cut off, and the client has also closed it
+	Unseen                   // an edge router has closed the link before any consumer got the unsettled messages
+	Unexplained              // the route is lost, and an older router on it does not report whether the client failed
+	TakenOver                // the client has attached again without closing the old link
 	TimedOut                 // the client has exceeded its queue's ackTimeout
 )
 
@@ -26,7 +26,8 @@ func OfPeer(orderly bool) Cause {
 	return Failed
 }
 
-// Then returns the cause of a link to which first c and then next have happened.
+// Then combines c with a later cause for the same link. The first cause other than Failed wins,
+// except that CutOff and Closed together give Withdrawn.
 func (c Cause) Then(next Cause) Cause {
 	switch {
 	case c == Failed:
@@ -42,10 +43,10 @@ type Stage uint8
 
 // The stages.
 const (
-	Held        Stage = iota // it may still have been in the prefetch
-	Overdue                  // the consumer was working on it when it timed out
-	RolledBack               // the consumer has acknowledged it in a transaction that rolled back
-	Interrupted              // the same, but an outage has caused the rollback
+	Held        Stage = iota // the delivery may still have been in the consumer's prefetch buffer
+	Overdue                  // the consumer was processing the delivery when it timed out
+	RolledBack               // the consumer has acknowledged the delivery in a transaction that rolled back
+	Interrupted              // like RolledBack, but an outage has caused the rollback
 )
 
 // AfterRollback returns the stage of a delivery whose transaction has rolled back.
@@ -61,14 +62,16 @@ type Verdict uint8
 
 // The verdicts.
 const (
-	Default Verdict = iota // it gets the link's default outcome
-	Release                // it is as if it had not been delivered
-	Suspect                // it is marked as redelivered, but keeps its delivery attempts
-	Fail                   // it has used up a delivery attempt
+	Default Verdict = iota // the message gets the link's default outcome
+	Release                // the message returns as if it had not been delivered
+	Suspect                // the message is marked as redelivered, but uses no delivery attempt
+	Fail                   // the message has used up a delivery attempt
 )
 
-// Abandon returns the verdict on a delivery that is unsettled when its link ends. Clients close with prefetched messages that the
-// application has never seen, and maintenance is not their fault. A rolled-back acknowledgement proves that it has seen the message.
+// Abandon returns the verdict on a delivery that is unsettled when its link ends. An orderly close
+// is not a failure, because clients close with prefetched messages that the application has never
+// seen. Nor is server maintenance. A rolled-back acknowledgement, however, proves that the
+// application has seen the message.
 func (c Cause) Abandon(s Stage, defaultOutcome amqp.Raw) Verdict {
 	code, _ := amqp.StateCode(defaultOutcome)
 	switch {

@@ -5,16 +5,17 @@ import (
 	"math"
 )
 
-// A release is how some clients report a failure, but also how all of them return messages that the application has not seen. It reports
-// a failure only if the same link has released the message before, and has not stopped in between (QUEUE 3.11). Where the two cannot be
-// told apart, it does not. [Releases] finds such repeats, and a [ReleasePolicy] decides what follows from one.
+// Some clients report a failure with the outcome released, but all clients also use it to return
+// messages that the application has not seen. A release counts as a failure only if the same link
+// has released the message before, and has not stopped in between (QUEUE 3.11). In doubt, it does
+// not count. [Releases] detects repeated releases, and a [ReleasePolicy] decides their effect.
 
 // A ReleasePolicy has the settings of a queue that concern releases.
 type ReleasePolicy struct {
-	Never, Always bool   // countReleases; neither is the default
+	Never, Always bool   // the setting countReleases; both are false by default
 	MaxAttempts   uint32 // maxDeliveryAttempts; 0 = no limit
-	Delays        bool   // it has a redelivery delay
-	DeadLetters   bool   // it has a dead-letter address
+	Delays        bool   // the queue has a redelivery delay
+	DeadLetters   bool   // the queue has a dead-letter address
 }
 
 // A ReleaseVerdict is what a release means for its message.
@@ -22,10 +23,10 @@ type ReleaseVerdict uint8
 
 // The verdicts on a release.
 const (
-	Uncounted         ReleaseVerdict = iota // it is no attempt, although a repeat gets the redelivery delay
-	KeptBeyondLimit                         // the same, but it would have been the last attempt if the queue had a dead-letter address
-	CountedIfRecorded                       // it is an attempt if the message has space to record that this one was a release
-	Counted                                 // it is an attempt like any failure
+	Uncounted         ReleaseVerdict = iota // not a delivery attempt, although a repeated release gets the redelivery delay
+	KeptBeyondLimit                         // like Uncounted, but with a dead-letter address it would have been the last attempt
+	CountedIfRecorded                       // a delivery attempt, if the message has space to record that it was a release
+	Counted                                 // a delivery attempt, like any failure
 )
 
 // Judge returns the verdict on a release, given the result of [Releases.Note].
@@ -43,43 +44,49 @@ func (p ReleasePolicy) Judge(repeats uint16) ReleaseVerdict {
 	return Uncounted
 }
 
-// MayDrop reports whether a message that has used its last attempt is lost if its dead-letter address refuses it. By default, only real
-// failures can drop it. failures counts its attempts without the recorded releases, and repeats is not 0 if the last one is a release.
+// MayDrop reports whether a message that has used its last delivery attempt may be dropped if its
+// dead-letter address refuses it. By default, releases never cause a drop. failures counts the
+// message's attempts without the recorded releases, and repeats is not 0 if the last attempt ended
+// in a release.
 func (p ReleasePolicy) MayDrop(failures int64, repeats uint16) bool {
 	return p.Always || (repeats == 0 && failures >= int64(p.MaxAttempts))
 }
 
-// Released describes one outcome released, and the state of its link afterwards.
+// Released describes one delivery that a consumer has released, and the state of its link
+// afterwards.
 type Released struct {
-	Message uint64 // identifies it in its queue
+	Message uint64 // identifies the message in its queue
 	Ordinal uint32 // how many outcomes the link has given before; may wrap around
 	Stage   Stage
 
-	ByApplication bool // it does not come from a router, a browser or a session with transactions
+	ByApplication bool // the release does not come from a router, a browser or a session with transactions
 	Stopping      bool // the link drains or has ended
 	Empty         bool // the link has neither credit nor another unsettled delivery
 }
 
-// A ReleaseHost is the link and queue that [Releases] belong to.
+// A ReleaseHost gives [Releases] access to its link's memory account and to its queue.
 type ReleaseHost interface {
-	// HasSpareMemory reports whether the link can easily have so many more bytes.
+	// HasSpareMemory reports whether the link can be charged this many more bytes without running
+	// short of memory.
 	HasSpareMemory(bytes int64) bool
-	// Charge adds to the link's memory. A negative number releases it.
+	// Charge adds bytes to the link's memory usage. A negative number frees memory.
 	Charge(bytes int64)
 	// IsDequeued reports whether a message has left the queue.
 	IsDequeued(message uint64) bool
 }
 
-// Releases are the messages that a link's client has released since it last stopped. The zero value has none.
+// Releases detects a client that releases the same message repeatedly. It records the messages
+// released on one link since the link last stopped, by a drain or by having no credit. The zero
+// value is empty.
 type Releases struct{ table *releaseTable }
 
 type releaseTable struct {
-	repeats      map[uint64]uint16 // by message
+	repeats      map[uint64]uint16 // for each released message, how often the release was repeated
 	capacity     int               // the most entries that repeats has had, for which the link is charged
-	untilPruning int               // first releases until dequeued messages are removed from repeats
+	untilPruning int               // calls of add that remain until dequeued messages are removed from repeats
 	latest       uint64            // the message of the latest release
-	next         uint32            // the Ordinal that follows that release
-	flowed       bool              // a flow has arrived since that release
+	next         uint32            // the Ordinal that follows the latest release
+	flowed       bool              // a flow has arrived since the latest release
 }
 
 const (
@@ -98,9 +105,11 @@ func (r *Releases) Note(h ReleaseHost, p ReleasePolicy, e Released) (repeats uin
 		r.table = &releaseTable{repeats: map[uint64]uint16{}, flowed: true}
 	}
 	t := r.table
-	// A release can overtake a flow, but a prefetch never holds one message twice.
+	// Consecutive releases of different messages, with no flow between them, may be a returned
+	// prefetch. The messages must differ: a release can overtake a flow, but a prefetch never holds
+	// one message twice.
 	if inSeries := t.next == e.Ordinal && t.latest != e.Message && !t.flowed; inSeries && e.Empty {
-		r.Forget(h) // it has returned a full prefetch, for which it needs no drain
+		r.Forget(h) // the client has stopped: with a full prefetch, it had no credit to drain
 		return 0
 	}
 	t.latest, t.next, t.flowed = e.Message, e.Ordinal+1, false
@@ -112,7 +121,8 @@ func (r *Releases) Note(h ReleaseHost, p ReleasePolicy, e Released) (repeats uin
 	return 0
 }
 
-// NoteFlow records a flow of the client. stops says that it drains, or leaves the link without credit.
+// NoteFlow records a flow frame from the client. stops means that the frame drains the link or
+// leaves it without credit, which clears the recorded releases.
 func (r *Releases) NoteFlow(h ReleaseHost, stops bool) {
 	if stops {
 		r.Forget(h)
@@ -137,8 +147,9 @@ func (r *Releases) Forget(h ReleaseHost) {
 	}
 }
 
-// add records a first release. Without memory for more entries, the messages take turns: those whose release was repeated lose theirs at
-// the next pruning.
+// add records the first release of a message, if the table has space or may grow. If the table is
+// full, the next pruning evicts the messages whose release was already repeated, so that other
+// messages can be tracked.
 func (t *releaseTable) add(h ReleaseHost, message uint64) {
 	full := len(t.repeats) == t.capacity
 	if full && (t.capacity < minReleases || h.HasSpareMemory(releaseOverhead)) {
@@ -149,7 +160,7 @@ func (t *releaseTable) add(h ReleaseHost, message uint64) {
 	t.untilPruning--
 	if t.untilPruning < 0 {
 		maps.DeleteFunc(t.repeats, func(old uint64, repeats uint16) bool { return (full && repeats > 0) || h.IsDequeued(old) })
-		for old := range t.repeats { // other consumers may hold all the rest
+		for old := range t.repeats { // evict an arbitrary entry if still full: other consumers may hold all these messages
 			if len(t.repeats) < t.capacity {
 				break
 			}

@@ -10,14 +10,16 @@ type Traits struct {
 	// WaitsForCredit says that a send returns only once it has had credit. Proton buffers the message instead, and lets a commit
 	// overtake it.
 	WaitsForCredit bool
-	// FailsByDetach says that it must learn of a failed commit through a detach of its coordinator link. Qpid JMS inverts a rejection: it
-	// throws "in doubt" for a rollback, and "rolled back" for any other condition. It reads them correctly in a detach.
+	// FailsByDetach says that the client must learn of a failed commit through a detach of its
+	// coordinator link. Qpid JMS inverts a rejection: it throws "in doubt" for a rollback, and
+	// "rolled back" for any other condition. It interprets the conditions correctly in a detach.
 	FailsByDetach bool
 	// RecoversOnlyInCommit says that a transacted consumer whose connection ends outside a commit commits its prefetched messages twice.
 	RecoversOnlyInCommit bool
 	// HangsOnAbort says that a consumer waits forever for the rest of an aborted delivery.
 	HangsOnAbort bool
-	// AnswersDrain says that its senders give up their credit when asked. Those of Proton, rhea and go-amqp do not.
+	// AnswersDrain says that the client's senders return their credit when asked to drain. The
+	// senders of Proton, rhea and go-amqp do not.
 	AnswersDrain bool
 	// ResendsOnlyDurable says that the send of a non-durable message returns before its outcome, and is not repeated after a reconnection.
 	ResendsOnlyDurable bool
@@ -51,8 +53,9 @@ func AnswersBarrier(o *amqp.Open) bool { return o.ChannelMax == amqp.Some[uint16
 // when a heartbeat has failed.
 func (t Traits) IsProton(o *amqp.Open) bool { return AnswersBarrier(o) && t == Traits{} }
 
-// LeavesWithoutClose reports whether the client with this open is sent away without a close frame. Proton would stop reading at the frame,
-// and rhea would report an error to its application. Qpid JMS waits a minute for the frame if its own close is in flight.
+// LeavesWithoutClose reports whether the client with this open should be disconnected without a
+// close frame. Proton would stop reading at the frame, and rhea would report an error to its
+// application. Qpid JMS needs the frame, and waits a minute for it if its own close is in flight.
 func (t Traits) LeavesWithoutClose(o *amqp.Open) bool {
 	isRhea := !o.ChannelMax.Set && !o.MaxFrameSize.Set && o.Properties.IsNull() // rhea's default open has none of these
 	return t.IsProton(o) || isRhea

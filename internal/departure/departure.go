@@ -10,15 +10,18 @@ import (
 	"qdrouter/internal/clientrule"
 )
 
-// A Host is the owner of a connection.
+// A Host gives a Departure control of a connection. The connection's owner, a router or a broker,
+// implements it.
 type Host interface {
-	// Do is that of intercept.Host.
+	// Do calls f with the connection's lock held, and then writes the connection's output, like
+	// intercept.Host.Do.
 	Do(f func())
 
-	// These are called within Do, and repeatedly.
+	// The methods from Peer to IsReading are called within Do, and repeatedly.
 
 	Peer() Peer
-	// StopDeliveries gives the client's receivers no new messages. It reports whether some may still be on their way.
+	// StopDeliveries gives the client's receivers no new messages. It reports whether earlier
+	// messages may still be in flight.
 	StopDeliveries() (inFlight bool)
 	// StopCredit gives the client's senders no more credit, except towards a coordinator, and asks them to drain.
 	StopCredit()
@@ -27,7 +30,7 @@ type Host interface {
 	// IsReading reports whether the reader may have deliveries that IsBusy does not show yet.
 	IsReading() bool
 
-	// These are called without the lock.
+	// CloseWrite and Cut are called without the connection's lock.
 
 	// CloseWrite half-closes the socket. It returns false instead while output remains to be written.
 	CloseWrite() bool
@@ -40,7 +43,8 @@ type Peer struct {
 	Transactions *Transactions // may be nil
 	Traits       clientrule.Traits
 	IsRouter     bool
-	// StopRelaying stops the links to an edge router whose deliveries are unsettled, and reports whether that is in progress. It may be nil.
+	// StopRelaying stops new messages on the links to an edge router that have unsettled
+	// deliveries, and reports whether the stop is still in progress. StopRelaying may be nil.
 	StopRelaying func() (inProgress bool)
 }
 
@@ -58,8 +62,9 @@ func Within(limit time.Duration) Plan {
 	return Plan{Settle: settle, Transact: min(settle/2+transactionTime, limit*3/4), Limit: limit}
 }
 
-// holdAt returns the time from which no commit starts. For a client that must be closed within a commit, it is so early that the transaction
-// after the last commit has the time to reach its own.
+// holdAt returns the time from which new commits are held back. A client with RecoversOnlyInCommit
+// must be closed while it waits in a commit. Its commits are held early enough that its next
+// transaction can reach the commit before the deadline.
 func (p Plan) holdAt(client clientrule.Traits) time.Duration {
 	if !client.RecoversOnlyInCommit {
 		return p.Settle / 2
@@ -70,12 +75,12 @@ func (p Plan) holdAt(client clientrule.Traits) time.Duration {
 const (
 	settleTime      = 5 * time.Second         // the longest Plan.Settle
 	transactionTime = 5250 * time.Millisecond // from one commit to the next: 5 s of work, and the commit itself
-	commitGrace     = 500 * time.Millisecond  // in which commits start even if the plan has no time for another transaction
+	commitGrace     = 500 * time.Millisecond  // commits pass for this long, even if the plan has no time for another transaction
 
-	quietTime   = 100 * time.Millisecond // without work, after which no more is expected
-	drainTime   = 500 * time.Millisecond // for the answer to a drain
-	outcomeTime = time.Second            // after Plan.Settle, for the outcomes of the client's messages
-	lingerTime  = time.Second            // without a transfer frame, after which a client that has not closed its end is cut
+	quietTime   = 100 * time.Millisecond // after this long without work, no more work is expected
+	drainTime   = 500 * time.Millisecond // how long to wait for the answer to a drain
+	outcomeTime = time.Second            // extra time after Plan.Settle for the outcomes of the client's messages
+	lingerTime  = time.Second            // a client that has not closed is disconnected after this long without a transfer frame
 )
 
 // ReplyWait is how long after its latest delivery a client with a dynamic or temporary address may be waiting for a reply.
@@ -85,22 +90,23 @@ type phase uint8
 
 const (
 	finishing phase = iota // the client gets no new messages
-	draining               // nor credit, and no commit starts
-	sealed                 // the messages that it will send again are discarded
-	closed                 // nothing is sent to it
+	draining               // the client also gets no credit, and new commits are held back
+	sealed                 // new messages that the client will resend after reconnecting are discarded
+	closed                 // nothing more is sent to the client
 	ended
 )
 
-// A Departure is the close of one connection. It has no clock: its owner calls Step repeatedly.
+// A Departure closes one connection in phases, so that the client can finish its work. It has no
+// clock: its owner calls Step repeatedly.
 type Departure struct {
 	Plan
 	Host     Host
 	Farewell string // the description in the close frame, if the plan has no reason
-	Closed   func() // called within Do, when the client is sent away
+	Closed   func() // called within Host.Do, just before the connection is closed
 
 	phase      phase
 	since      time.Duration // the start of the phase, or when the output was last seen unwritten after the close
-	arrivedAt  time.Duration // of the latest transfer frame
+	arrivedAt  time.Duration // when the latest transfer frame was noticed
 	quietAt    time.Duration // when the client will have been without work for quietTime
 	arrived    amqp.Serial
 	halfClosed bool
@@ -112,7 +118,7 @@ type activity struct {
 	transacting bool // a working session uses transactions
 	committing  bool // a coordinator owes an answer
 	sending     bool // a message of the client has no outcome yet
-	arriving    bool // or lacks its last frame
+	arriving    bool // a message from the client still lacks its last frame
 	hasCredit   bool // a sender has not answered its drain
 	arrived     amqp.Serial
 }
@@ -188,7 +194,8 @@ func (d *Departure) isOver(a activity, p Peer, now time.Duration) bool {
 	finished := now >= d.quietAt || now >= d.Settle
 	switch d.phase {
 	case finishing:
-		// An edge router settles its deliveries in this phase. In a later one, its own messages would pile up without credit, and be lost.
+		// An edge router must settle its deliveries in this phase. In a later phase it has no
+		// credit, so its own messages would accumulate and be lost.
 		isDue := finished || now >= d.Settle/2
 		stopsLinks := isDue && p.StopRelaying != nil && p.StopRelaying()
 		return finished && (!stopsLinks || now >= d.Settle)

@@ -1,7 +1,9 @@
 package departure
 
-// An EdgeLink carries the messages of a plain address to an edge router that is sent away. The consumers behind it stay, and are unreachable
-// from the link's removal until the edge router has attached at its next uplink (CFG A28d).
+// An EdgeLink describes a link that carries a plain address's messages to an edge router whose
+// connection is being closed, in order to decide when to stop using the link. The edge router's
+// consumers stay connected, and are unreachable from the link's removal until the edge router has
+// attached at its next uplink (CFG A28d).
 type EdgeLink struct {
 	Multicast   bool
 	Replaceable bool // the address has consumers at another router, or its messages wait in a broker

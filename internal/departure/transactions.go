@@ -9,15 +9,17 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Transactions follows the transactions of a connection, whoever coordinates them, and holds back commits during its departure. A client that
-// waits in such a commit is at the only point where both ends know the result of a cut: the transaction rolls back.
+// Transactions tracks the transactions of a connection, whichever coordinator they use, and holds
+// back commits during the connection's departure. A held commit is the only point at which both
+// ends know the result of a disconnection: the transaction rolls back.
 //
-// The connection's lock guards it, and only the reader changes its maps. The methods for a Departure accept nil.
+// The connection's lock guards Transactions, and only the reader goroutine changes its maps. The
+// methods that a Departure calls accept a nil receiver.
 type Transactions struct {
 	intercept.Next
 	byLink    map[*amqp.Link]*coordinator
 	bySession map[*amqp.Session]*coordinator
-	latest    *coordinator // gets the work of sessions that have none
+	latest    *coordinator // the newest coordinator; work on a session without a coordinator is attributed to it
 	sweepAt   int
 
 	holding bool
@@ -26,12 +28,13 @@ type Transactions struct {
 
 type coordinator struct {
 	link    *amqp.Link
-	open    int // transactions
+	open    int // the number of open transactions
 	hasWork atomic.Bool
-	held    amqp.Opt[uint32] // the delivery id of a commit; it and all later commands are discarded
+	held    amqp.Opt[uint32] // the delivery id of the held commit; that commit and all later commands are discarded
 }
 
-// Follow starts at a connection's first link to a coordinator. The reader calls it for that link's attach.
+// Follow starts to track a connection's transactions by intercepting its frames. The reader
+// goroutine calls it for the attach of the connection's first coordinator link.
 func Follow(first *amqp.Link) *Transactions {
 	x := &Transactions{byLink: map[*amqp.Link]*coordinator{}, bySession: map[*amqp.Session]*coordinator{}}
 	x.Handler = first.Session.Conn.Intercept(x)
@@ -96,7 +99,8 @@ func (x *Transactions) noteWork(s *amqp.Session, state amqp.Raw) {
 	c.hasWork.Store(c.open > 0)
 }
 
-// noteCommand handles the last frame of a command. One that cannot be read from that frame counts as a commit.
+// noteCommand counts a declare or discharge, or holds back a commit, given the command's last
+// frame. A command that cannot be decoded from that frame counts as a commit.
 func (x *Transactions) noteCommand(c *coordinator, t *amqp.Transfer, payload []byte) {
 	request, _ := queuelink.ParseRequest(payload)
 	x.Lock()

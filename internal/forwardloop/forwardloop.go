@@ -13,7 +13,7 @@ import (
 
 // A Graph says where the messages for an address go next.
 type Graph struct {
-	next      map[string][]string // from a queue to its target, and from a topic or wildcard to its subscriptions that forward
+	next      map[string][]string // maps a queue to its target, and a topic or wildcard to its forwarding subscriptions
 	isQueue   map[string]bool
 	wildcards []wildcard
 }
@@ -26,7 +26,8 @@ type wildcard struct {
 // NewGraph returns a graph without queues.
 func NewGraph() *Graph { return &Graph{next: map[string][]string{}, isQueue: map[string]bool{}} }
 
-// Add adds a queue. topic is "" unless it is a subscription, and to is "" unless it forwards.
+// Add adds the queue name. topic is its topic if the queue is a subscription, and to is its
+// forwardTo target. Either may be "".
 func (g *Graph) Add(name, topic, to string) {
 	name, topic = address.Plain(name), address.Plain(topic)
 	g.isQueue[name] = true
@@ -57,7 +58,8 @@ func (g *Graph) after(name string) []string {
 	return next
 }
 
-// Check returns an error with the shortest loop through a queue that was added with this name and target, or nil.
+// Check returns an error that describes the shortest forwarding loop through the queue name, or nil
+// if there is no loop. The queue must have been added with the target to.
 func (g *Graph) Check(name, to string) error {
 	name, to = address.Plain(name), address.Plain(to)
 	if name == "" || to == "" {

@@ -5,14 +5,16 @@ package intercept
 
 import "qdrouter/amqp"
 
-// A Host is the owner of a connection.
+// A Host gives an interceptor access to its connection. The connection's owner, a router or a
+// broker, implements it.
 type Host interface {
 	// Do calls f with the connection's lock held, and then writes its output. It does nothing if the connection has ended. The caller
 	// must hold no lock.
 	Do(f func())
 	// Closing reports whether the owner has begun to close the connection. The caller holds the lock.
 	Closing() bool
-	// FailTransaction makes the commit of the peer's transaction fail for a reason. Only the reader may call it, with the lock held.
+	// FailTransaction makes the commit of the peer's transaction id fail with the given reason.
+	// Only the connection's reader goroutine may call it, with the connection's lock held.
 	FailTransaction(id, reason string)
 }
 

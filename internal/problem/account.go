@@ -2,29 +2,30 @@ package problem
 
 import "time"
 
-// A Finding is a problem of one queue or topic, as qdstat --why shows it. It may be Normal.
+// A Finding is a problem of one queue or topic, as qdstat --why shows it. Unlike a listed problem,
+// it may have the severity Normal.
 type Finding struct {
 	Problem
-	Code string // of the reason in qdstat --why; "" = it does not explain a general failure
+	Code string // the reason code in qdstat --why; "" = only a note, which explains no general failure
 
-	Client *Client // the one that the text names; nil = none
+	Client *Client // the client that Text names; nil = none
 }
 
-// A Client is connected anywhere in the network. A field is empty if it is not known.
+// A Client identifies a client's connection at any router of the network. Unknown fields are empty.
 type Client struct {
 	Router     string
 	Connection uint64
-	User       string // as for quotas, with its tenant
+	User       string // the user name under which quotas are charged, including the tenant
 }
 
 // An Account says what has become of the messages that were offered to an address.
 type Account struct {
-	Since   time.Time // zero = unknown
-	Offered int64     // counted on arrival, so that it can be compared with the sum
+	Since   time.Time // when the counting started; zero = unknown
+	Offered int64     // messages counted on arrival, for comparison with the sum of Counts
 	Counts  [len(Fates)]int64
 }
 
-// Unexplained returns the number of messages that have no fate.
+// Unexplained returns the number of offered messages that none of the Counts includes.
 func (a *Account) Unexplained() int64 {
 	rest := a.Offered
 	for _, n := range a.Counts {
@@ -60,7 +61,8 @@ const (
 	FatePresettled
 )
 
-// Fates has the key of each count in management and JSON, and its words in a sentence.
+// Fates lists what can become of a message. Key names the count in management and JSON, and Words
+// describes it in a sentence.
 var Fates = [...]struct{ Key, Words string }{
 	FateRefused:      {"refused", "refused"},
 	FateResent:       {"resent", "left to their router to send again"},

@@ -1,12 +1,13 @@
 package problem
 
-// A Kind names a class of problems. Alert rules and scripts match these names, so a released one stays.
+// A Kind names a class of problems. Alert rules and scripts match these names, so a released name
+// must not change.
 type Kind string
 
 // A Description is what all problems of a kind have in common.
 type Description struct {
 	Kind    Kind
-	Meaning string // for the reference
+	Meaning string // describes the kind in the reference manual
 	Report  string // the option of qdstat that shows more; "" = none
 	Remedy  string
 	Common  bool // several routers may list the same subject, and tools show it once
@@ -15,7 +16,8 @@ type Description struct {
 	Threshold uint64 // an incident is listed once it has occurred this often
 }
 
-// A Rating says by how many steps qdstat --doctor raises a severity. Scripts rely on its exit status, so it is stricter than an alert.
+// A Rating says by how many levels qdstat --doctor raises a problem's severity. Scripts rely on the
+// exit status of --doctor, so it is stricter than an alert.
 type Rating uint8
 
 // The ratings.

@@ -20,28 +20,31 @@ const (
 	maxText    = 2000
 )
 
-// A detection is followed by a pause of so many times its duration, which bounds its share of a processor on a large router.
+// After the detectors have run, they pause for a multiple of the run's duration, which bounds their
+// CPU share on a large router. List.Current and List.Watch use different multiples.
 const (
 	pauseForReaders = 10
 	pauseForWatch   = 500
 	minWatchPause   = 15 * time.Second
 )
 
-// A List has the problems of one router. Any goroutine may use it. A nil List is always empty.
+// A List collects the current problems of one router. It is safe for concurrent use. A nil List is
+// always empty.
 type List struct {
 	detect func(Raise)
 
-	reading  chan struct{} // a lock for the fields below; a detector may wait for other goroutines
+	reading  chan struct{} // locks detected, ended and took; a channel, as a detector may wait for other goroutines
 	detected []Problem
 	ended    time.Time
 	took     time.Duration
 
 	mu        sync.Mutex // guards the fields below
 	incidents map[Kind][]Problem
-	held      map[string][]Problem // by source
+	held      map[string][]Problem // the conditions passed to Hold, by source
 }
 
-// NewList returns a list whose conditions detect raises. One call of detect runs at a time.
+// NewList returns a list that calls detect to find the current conditions. Calls of detect never
+// overlap.
 func NewList(detect func(Raise)) *List {
 	return &List{detect: detect, reading: make(chan struct{}, 1), incidents: map[Kind][]Problem{}, held: map[string][]Problem{}}
 }
@@ -130,12 +133,13 @@ func (l *List) conditions() ([]Problem, time.Duration) {
 		var found []Problem
 		l.detect(func(p Problem) { found = append(found, p) })
 		l.detected, l.ended = prepare(found, l.detected), time.Now()
-		l.took = min(l.ended.Sub(start), time.Second) // beyond that it has waited, and not worked
+		l.took = min(l.ended.Sub(start), time.Second) // a longer run was blocked, and not using the CPU
 	}
 	return l.detected, l.took
 }
 
-// prepare returns conditions as a list keeps them. Those that it had before keep their start.
+// prepare sorts, limits and completes newly found conditions for storage. A condition without a
+// start time inherits that of the same condition in before, or else starts now.
 func prepare(found, before []Problem) []Problem {
 	starts, now := map[key]time.Time{}, time.Now()
 	for _, p := range before {
@@ -150,15 +154,16 @@ func prepare(found, before []Problem) []Problem {
 	return found
 }
 
-// complete adds the remedy, and makes the texts safe to keep.
+// complete adds the kind's default remedy, and redacts, sanitizes and shortens the subject and the
+// text.
 func (p *Problem) complete() {
-	if safe := safetext.Valid(safetext.Redact(p.Subject)); len(safe) > maxSubject { // it must still differ from others
+	if safe := safetext.Valid(safetext.Redact(p.Subject)); len(safe) > maxSubject { // the hash keeps truncated subjects distinct
 		p.Subject = fmt.Sprintf("%s… %.4x", safetext.Truncate(safe, maxSubject-16), sha256.Sum256([]byte(safe)))
 	} else {
 		p.Subject = safe
 	}
 	p.Text = safetext.Valid(safetext.Redact(p.Text))
-	if len(p.Text) > maxText { // the cause follows the names
+	if len(p.Text) > maxText { // keep the end too, because a text states the cause after the names
 		p.Text = safetext.Truncate(p.Text, maxText/2) + "…" + safetext.Valid(p.Text[len(p.Text)-maxText/4:])
 	}
 	p.Remedy = cmp.Or(p.Remedy, p.Kind.Describe().Remedy)
@@ -176,7 +181,9 @@ func Compare(a, b Problem) int {
 	return cmp.Or(cmp.Compare(b.Severity, a.Severity), cmp.Compare(a.Kind.Rank(), b.Kind.Rank()), cmp.Compare(a.Omitted, b.Omitted), cmp.Compare(a.Subject, b.Subject))
 }
 
-// bound sorts problems, and keeps the worst of equal ones. Those beyond MaxOfKind become one entry for each kind and severity.
+// bound sorts problems, drops those of severity Normal, and keeps only the most severe of
+// duplicates. It replaces the problems beyond MaxOfKind by one summary entry for each kind and
+// severity.
 func bound(all []Problem) (kept []Problem) {
 	slices.SortStableFunc(all, Compare)
 	seen := map[key]bool{}
@@ -204,7 +211,8 @@ func bound(all []Problem) (kept []Problem) {
 	return kept
 }
 
-// sortFairly lets the address spaces take turns within each kind, so that no tenant crowds out another. Each one's worst come first.
+// sortFairly interleaves the problems of the address spaces round-robin within each kind, so that
+// no tenant crowds out another. Each space's most severe problems come first.
 func sortFairly(all []Problem) {
 	slices.SortStableFunc(all, func(a, b Problem) int { return cmp.Compare(b.Severity, a.Severity) })
 	var rounds [][]Problem

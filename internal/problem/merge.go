@@ -25,7 +25,8 @@ func Read(router string, text func(attribute string) string) Listed {
 	return Listed{p, router}
 }
 
-// Merge sorts the problems of several routers, and keeps one of those that they have in common.
+// Merge sorts the problems of several routers. If routers list the same problem, and its kind is
+// marked Common, Merge keeps only the most severe entry.
 func Merge(all []Listed) []Listed {
 	slices.SortStableFunc(all, func(a, b Listed) int { return Compare(a.Problem, b.Problem) })
 	seen := map[key]bool{}

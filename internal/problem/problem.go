@@ -19,7 +19,7 @@ type Severity uint8
 // The severities.
 const (
 	Normal   Severity = iota // an ordinary state: qdstat --why shows it, but it is not listed
-	Info                     // often harmless, or anybody can cause it: it fires no alert and fails no check
+	Info                     // often harmless, or any client can cause it: fires no alert and fails no check
 	Warning                  // it needs attention during working hours
 	Critical                 // messages are being lost, or clients cannot work
 )
@@ -40,21 +40,21 @@ func ParseSeverity(name string) Severity {
 type Problem struct {
 	Kind     Kind
 	Severity Severity
-	Subject  string // what has the problem, such as the name of a connector
+	Subject  string // the affected object, such as the name of a connector
 	Text     string // one sentence without a full stop, which names the subject
-	Remedy   string // fixed text without names, because it is pasted with commands; "" = that of the kind
+	Remedy   string // fixed text without names, because it is pasted with commands; "" = the kind's remedy
 
-	Address string // the address that it concerns; "" = none
+	Address string // the affected address; "" = none
 	Owner   string // an address or address space: the tenant that owns it may read the problem; "" = only operators
 
-	Connection   uint64 // of the client that causes it; 0 = none
-	ClientRouter string // the router of that connection; "" = the one that lists the problem
+	Connection   uint64 // the connection id of the client that causes the problem; 0 = none
+	ClientRouter string // the router of Connection; "" = the router that lists the problem
 
-	Since time.Time // zero = when the list first has it
-	Last  time.Time // of an incident's latest occurrence; zero for a condition
-	Count uint64    // of an incident's occurrences
+	Since time.Time // when the problem started; if zero, the list uses the time at which it first saw it
+	Last  time.Time // when an incident last occurred; zero for a condition
+	Count uint64    // how often an incident has occurred
 
-	Omitted int // if not 0, the entry stands for that many problems that the list has no room for
+	Omitted int // if not 0, the entry summarizes this many problems beyond MaxOfKind
 }
 
 // New returns a problem of this kind.
@@ -62,7 +62,8 @@ func (k Kind) New(severity Severity, subject, format string, args ...any) Proble
 	return Problem{Kind: k, Severity: severity, Subject: subject, Text: fmt.Sprintf(format, args...)}
 }
 
-// Of returns p as a problem of an address, whose tenant may read it. Its text must not name the clients of others.
+// Of returns p as a problem of an address, which the address's tenant may read. The text of p must
+// not name other tenants' clients.
 func (p Problem) Of(address string) Problem {
 	p.Address, p.Owner = address, address
 	return p

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// A Saturation describes a connection between routers that is the limit for its users. Rates are in bytes a second.
+// A Saturation describes a connection between routers whose bandwidth limits its traffic. Rates are
+// in bytes a second.
 type Saturation struct {
 	From, To string
 	Rate     int64
@@ -27,7 +28,8 @@ func (s Saturation) Text() string {
 	return fmt.Sprintf("The network link from router %s to router %s is the limit: it carries %s, and messages wait up to %s for it", s.From, s.To, BitRate(s.Rate), Delay(s.Delay))
 }
 
-// Users returns a sentence about its largest users, or "".
+// Users returns a sentence that names the clients and addresses with the largest shares of the
+// connection, or "" if there are no shares.
 func (s Saturation) Users() string {
 	const maxNamed = 3
 	var sum int64 // may exceed the rate, because shares are counted before they are compressed and written

@@ -8,7 +8,7 @@ import (
 
 // This file has the phrases that routers and tools share.
 
-// EmbeddedHost is the host of a peer in the router's own process.
+// EmbeddedHost replaces the network address in Peer.Host for a peer in the router's own process.
 const EmbeddedHost = "in-process"
 
 // UnknownTokenKey starts the refusal of a token whose signing key the router lacks.
@@ -78,7 +78,7 @@ func SharingText(address, direction, broker, router, cause string) string {
 	return fmt.Sprintf("The autolink for %s %s %s at router %s can lose messages: %s. Its clients share one link, because %s", address, preposition, broker, router, risk, cause)
 }
 
-// UnconnectedText describes a member's router that is not in one network with its leader's.
+// UnconnectedText describes a cluster member whose router has no route to the leader's router.
 func UnconnectedText(router, leader, cluster string) string {
 	return fmt.Sprintf("Router %s has no route to router %s, the leader of the cluster %s, so its clients cannot use the queues: "+
 		"the members replicate, but their routers have no working inter-router connection", router, leader, cluster)

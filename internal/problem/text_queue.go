@@ -47,7 +47,8 @@ func Size(n int64) string {
 	return BinarySize(n)
 }
 
-// LimitText names the settings behind a pause.
+// LimitText formats the queue limit and the flow-stop threshold that have paused a queue's senders.
+// It omits a limit of 0.
 func LimitText(limitName string, limit int64, thresholdName string, threshold int64) string {
 	if limit == 0 {
 		return fmt.Sprintf("%s %d", thresholdName, threshold)
@@ -68,7 +69,9 @@ func SubscriptionLabel(queue, name, client string, declared bool) string {
 	return "subscription " + name + " of client " + client
 }
 
-// DiscardText says what became of the messages for which a setting names the queue to.
+// DiscardText says what became of a queue's discarded messages. setting names their destination's
+// setting, such as deadLetterAddress, and to is its value. someLost means that not all messages
+// reached the destination.
 func DiscardText(setting, to string, someLost bool) string {
 	switch {
 	case to == "":
@@ -85,7 +88,8 @@ func LooksLikeWildcard(name string) bool {
 	return slices.ContainsFunc(words, func(word string) bool { return word == "*" || word == "#" || word == ">" || word == "+" })
 }
 
-// WildcardText describes the subscriptions to such a name that are no wildcards.
+// WildcardText explains that the subscriptions to name match it literally, although it looks like a
+// wildcard.
 func WildcardText(name string) string {
 	return "Subscribers of " + name + " get only messages sent to exactly that name: " +
 		"the wildcards are * and #, and a subscription that an earlier release has created has none"

@@ -17,7 +17,7 @@ import (
 // Sizes of a PROXY protocol header, in bytes.
 const (
 	maxTextHeader   = 107
-	binaryPrefix    = 16 // which ends with the length of the rest
+	binaryPrefix    = 16 // the fixed part of a binary header, which ends with the length of the rest
 	maxBinaryHeader = 4 << 10
 )
 
@@ -45,7 +45,9 @@ func AcceptBalanced(nc net.Conn) (net.Conn, error) {
 	return balanced{nc, client}, nil
 }
 
-// readHeader completes the header that starts with b. The library would read ahead, and refuses a line that arrives in parts.
+// readHeader reads and parses the PROXY header whose first bytes are in b. It collects the bytes
+// itself, because proxyproto.Read would read beyond the header, and refuses a line that arrives in
+// parts.
 func readHeader(r io.Reader, b []byte) (_ *proxyproto.Header, err error) {
 	extend := func(n int) {
 		b = append(b, make([]byte, n)...)
@@ -72,20 +74,21 @@ func readHeader(r io.Reader, b []byte) (_ *proxyproto.Header, err error) {
 	return proxyproto.Read(bufio.NewReader(bytes.NewReader(b)))
 }
 
-// clientOf returns the address that a connection counts as.
+// clientOf returns the remote address to report for a connection with the PROXY header h.
 func clientOf(h *proxyproto.Header, balancer net.Addr) net.Addr {
 	client, isTCP := h.SourceAddr.(*net.TCPAddr)
 	via, _ := balancer.(*net.TCPAddr)
 	switch {
 	case h.Command.IsLocal() || !isTCP: // an unknown client must not get the rights of the balancer's address
 		return &net.TCPAddr{IP: net.IPv4zero}
-	case client.IP.IsLoopback() && via != nil && !via.IP.IsLoopback(): // the loopback of another machine
+	case client.IP.IsLoopback() && via != nil && !via.IP.IsLoopback(): // a client on another machine's loopback interface must not count as local
 		return balancer
 	}
 	return client
 }
 
-// A balancedTCP is still a socket.TCPConn.
+// A balancedTCP reports the client's address instead of the load balancer's. It embeds
+// *net.TCPConn, so that it still implements socket.TCPConn.
 type balancedTCP struct {
 	*net.TCPConn
 	client net.Addr

@@ -1,5 +1,6 @@
-// Package tunnel has the handshakes with proxies and load balancers: HTTP CONNECT, a client's WebSocket upgrade, and the PROXY protocol.
-// None reads beyond its own end, so the connection needs no buffer afterwards. The caller limits their time.
+// Package tunnel implements the handshakes with proxies and load balancers: HTTP CONNECT, a
+// client's WebSocket upgrade, and the PROXY protocol. No handshake reads beyond its last byte, so
+// the connection needs no buffer afterwards. The caller must apply a timeout.
 package tunnel
 
 import (
@@ -19,7 +20,7 @@ import (
 	"qdrouter/internal/base/socket"
 )
 
-// maxAnswer is the most bytes of the header of an HTTP response.
+// maxAnswer is the maximum size of an HTTP response header, in bytes.
 const maxAnswer = 16 << 10
 
 var (
@@ -27,7 +28,8 @@ var (
 	errNotHTTP = errors.New("the answer is not HTTP")
 )
 
-// readUntil appends to b until that ends with one of ends.
+// readUntil appends single bytes from r to b until b ends with one of ends. It fails if b would
+// exceed limit bytes.
 func readUntil(r io.Reader, b []byte, limit int, ends ...string) ([]byte, error) {
 	for !slices.ContainsFunc(ends, func(end string) bool { return bytes.HasSuffix(b, []byte(end)) }) {
 		if len(b) >= limit {
@@ -44,7 +46,7 @@ func readUntil(r io.Reader, b []byte, limit int, ends ...string) ([]byte, error)
 // ask sends a request and reads the header of the answer. Its errors never quote the answer, which could repeat a password.
 func ask(nc net.Conn, method, target, host, headers string) (*http.Response, error) {
 	if strings.ContainsFunc(target+host, func(r rune) bool { return r <= ' ' || r > '~' }) || strings.ContainsAny(host, "/@?#") {
-		return nil, fmt.Errorf("%q is not a valid host", host) // it may come from a peer's failover list
+		return nil, fmt.Errorf("%q is not a valid host", host) // the host name may come from a peer's failover list
 	}
 	_, err := fmt.Fprintf(nc, "%s %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: qdrouter\r\n%s\r\n", method, target, host, headers)
 	head := make([]byte, len("HTTP"))
@@ -55,7 +57,7 @@ func ask(nc net.Conn, method, target, host, headers string) (*http.Response, err
 		head, err = readUntil(nc, head, maxAnswer, "\n\r\n", "\n\n")
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok {
-		err = op.Err // without the ports, so that repeated failures are equal
+		err = op.Err // omit the addresses and ports, so that repeated failures have the same text
 	}
 	if err != nil {
 		return nil, fmt.Errorf("no HTTP answer: %w", err)
