@@ -69,22 +69,22 @@ func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 		return cfg, err
 	}
 	cfg.Prefix, cfg.Pattern = address.Trim(cfg.Prefix), address.Trim(cfg.Pattern)
-	r.callCore(func(r *core) {
-		r.configMu.Lock()
-		defer r.configMu.Unlock()
-		if r.configs.Has(cfg.Name) {
+	r.callCore(func(co *core) {
+		co.configMu.Lock()
+		defer co.configMu.Unlock()
+		if co.configs.Has(cfg.Name) {
 			err = ErrNameConflict
 			return
 		}
 		kept := cfg
-		if !r.patterns.Add(pattern, &kept) {
+		if !co.patterns.Add(pattern, &kept) {
 			err = ErrDuplicate
 			return
 		}
-		cfg.ID = r.NextIdentity()
+		cfg.ID = co.NextIdentity()
 		kept.ID = cfg.ID
-		r.configs.Add(kept.ID, kept.Name, &kept)
-		r.configChanged(&kept, 1)
+		co.configs.Add(kept.ID, kept.Name, &kept)
+		co.configChanged(&kept, 1)
 	})
 	return cfg, err
 }
@@ -93,13 +93,13 @@ func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 // settings.
 func (r *Router) DeleteAddressConfig(id uint64) error {
 	err := ErrNotFound
-	r.callCore(func(r *core) {
-		r.configMu.Lock()
-		defer r.configMu.Unlock()
-		if cfg, ok := r.configs.Remove(id); ok {
+	r.callCore(func(co *core) {
+		co.configMu.Lock()
+		defer co.configMu.Unlock()
+		if cfg, ok := co.configs.Remove(id); ok {
 			pattern, _ := address.ParsePattern(cfg.Prefix, cfg.Pattern)
-			r.patterns.Remove(pattern)
-			r.configChanged(cfg, -1)
+			co.patterns.Remove(pattern)
+			co.configChanged(cfg, -1)
 			err = nil
 		}
 	})

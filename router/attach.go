@@ -14,29 +14,29 @@ import (
 
 // RemoteAttach handles the peer's attach. For a new link, it creates the router's half, applies policy and passes the attach to the
 // core. For the reply to an attach of the router's, it has the core notify the link's owner or activate the inter-router link.
-func (e frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
-	c := e.Conn
+func (fh frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
+	c := fh.Conn
 	sess := l.Session.Owner.(*session)
 	switch k := l.Owner.(type) { // the reply to the router's own attach
 	case *inLink:
 		k.skipped.Store(a.InitialDeliveryCount.V)
-		k.attachTrip.Add(e.in.b.now)
+		k.attachTrip.Add(fh.reader.b.now)
 		if k.own != nil {
-			e.in.b.post(attachedEvent(k.own, a))
+			fh.reader.b.post(attachedEvent(k.own, a))
 		} else {
-			e.in.b.post(event{kind: eventCall, call: func(r *core) { r.activateRouterInLink(k) }})
+			fh.reader.b.post(event{kind: eventCall, call: func(co *core) { co.activateRouterInLink(k) }})
 		}
 		return nil
 	case *outLink:
 		if k.own != nil {
-			e.in.b.post(attachedEvent(k.own, a))
+			fh.reader.b.post(attachedEvent(k.own, a))
 		} else {
-			e.in.b.post(event{kind: eventCall, call: func(r *core) { r.activateRouterOutLink(k) }})
+			fh.reader.b.post(event{kind: eventCall, call: func(co *core) { co.activateRouterOutLink(k) }})
 		}
 		return nil
 	}
 	sess.transacted = sess.transacted || a.Coordinator != nil
-	k := c.r.newLink(sess, l, e.in.b.now)
+	k := c.r.newLink(sess, l, fh.reader.b.now)
 	k.fallback = isFallback(a)
 	if k.out != nil {
 		k.out.presettles = a.SndSettleMode.V == amqp.SndSettleModeSettled && a.SndSettleMode.Set
@@ -44,56 +44,56 @@ func (e frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 		k.in.skipped.Store(a.InitialDeliveryCount.V)
 		k.in.rejections = queuelink.RejectionsOf(a.Source)
 	}
-	e.postAttach(event{kind: eventAttach, link: k, attach: a, permit: e.out.admitLink(k, a)})
-	return e.out.chargeLinks()
+	fh.postAttach(event{kind: eventAttach, link: k, attach: a, permit: fh.locked.admitLink(k, a)})
+	return fh.locked.chargeLinks()
 }
 
 // handleAttach refuses, routes or serves a link that a peer attached.
-func (r *core) handleAttach(l *link, a *amqp.Attach, p gate.Permit) {
+func (co *core) handleAttach(l *link, a *amqp.Attach, p gate.Permit) {
 	d := p.Denied()
 	if d == nil {
-		d = r.checkDeclared(l, p.Name().String())
+		d = co.checkDeclared(l, p.Name().String())
 	}
 	if d != nil {
-		r.refuseAttach(l, a, d.Err, d.Setting)
+		co.refuseAttach(l, a, d.Err, d.Setting)
 		return
 	}
 	if l.conn.isListLink(a) {
-		r.lists.accept(l, a)
+		co.lists.accept(l, a)
 		return
 	}
 	if l.conn.isIDLink(a) {
-		r.acceptIDLink(l, a)
+		co.acceptIDLink(l, a)
 		return
 	}
 	peer := l.conn.attachPeer()
 	t := gate.TerminusOf(a)
-	capability, refusal := peer.routerCapability(t.Capabilities, r.linkState != nil)
+	capability, refusal := peer.routerCapability(t.Capabilities, co.linkState != nil)
 	toBroker, isBrokerLink := queuelink.ParseAddress(t.Address)
 	switch {
 	case refusal != nil:
-		r.refuseAttach(l, a, refusal, "")
-	case p.IsTooLong() && !isBrokerLink && (t.Dynamic || r.catalog.Lookup(p.Name().String()) == nil):
-		r.refuseAttach(l, a, gate.InvalidAddress(address.ErrTooLong), "")
+		co.refuseAttach(l, a, refusal, "")
+	case p.IsTooLong() && !isBrokerLink && (t.Dynamic || co.catalog.Lookup(p.Name().String()) == nil):
+		co.refuseAttach(l, a, gate.InvalidAddress(address.ErrTooLong), "")
 	case !l.conn.vouchFor(a, p.Name()):
-		r.refuseAttach(l, a, gate.ErrForeignIdentity, "")
+		co.refuseAttach(l, a, gate.ErrForeignIdentity, "")
 	case capability != "":
-		r.attachRouter(l, a, capability)
+		co.attachRouter(l, a, capability)
 	case isBrokerLink:
-		r.relayToBroker(l, a, p, toBroker)
+		co.relayToBroker(l, a, p, toBroker)
 	case p.NotFound() == nil && l.conn.resumesSubscription(a):
-		r.resumeSubscription(l, a, p)
-	case !r.routed.attach(l, a, p, SaidNothing): // RT F4
-		r.attachEndpoint(l, a, p)
+		co.resumeSubscription(l, a, p)
+	case !co.routed.attach(l, a, p, SaidNothing): // RT F4
+		co.attachEndpoint(l, a, p)
 	}
 }
 
 // refuseAttach refuses a link, unless its session has ended. setting names the policy setting that is the cause, if any.
-func (r *core) refuseAttach(l *link, a *amqp.Attach, e *amqp.Error, setting string) {
-	if s := l.conn.lock(); s.dead || l.l.Session.Ended() {
-		s.unlock()
+func (co *core) refuseAttach(l *link, a *amqp.Attach, e *amqp.Error, setting string) {
+	if lc := l.conn.lock(); lc.dead || l.amqp.Session.Ended() {
+		lc.unlock()
 	} else {
-		r.refuseAndUnlock(s, l, a, e, setting)
+		co.refuseAndUnlock(lc, l, a, e, setting)
 	}
 }
 
@@ -118,53 +118,53 @@ func RandomName() string {
 }
 
 func (c *Conn) attachPeer() attachPeer {
-	return attachPeer{role: c.o.Role, controlLinkUp: c.neighbour != nil && c.neighbour.control.Load() != nil, ownerMark: c.ownerMark}
+	return attachPeer{role: c.opts.Role, controlLinkUp: c.neighbour != nil && c.neighbour.control.Load() != nil, ownerMark: c.ownerMark}
 }
 
 // attachEndpoint handles the attach of a link that is neither routed nor between routers.
-func (r *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
+func (co *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 	peer := l.conn.attachPeer()
-	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && r.catalog.InUse() {
-		r.attachCoordinator(l, a)
+	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && co.catalog.InUse() {
+		co.attachCoordinator(l, a)
 		return
 	}
 	if p.NotFound() != nil {
-		r.refuseAttach(l, a, p.NotFound(), "")
+		co.refuseAttach(l, a, p.NotFound(), "")
 		return
 	}
-	if r.createTemporary(l, a, p) {
+	if co.createTemporary(l, a, p) {
 		return
 	}
-	v := r.resolver.resolve(a, p.Name(), &peer)
+	v := co.resolver.resolve(a, p.Name(), &peer)
 	l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a)
 	if l.adoptable {
-		if r.catalog.InUse() && r.catalog.Lookup(p.Name().String()) != nil {
-			if err := r.checkStrictTopic(a, p.Name().String()); err != nil {
-				r.refuseAttach(l, a, err, "")
+		if co.catalog.InUse() && co.catalog.Lookup(p.Name().String()) != nil {
+			if err := co.checkStrictTopic(a, p.Name().String()); err != nil {
+				co.refuseAttach(l, a, err, "")
 				return
 			}
-			r.newClientBinding(l.plainKind(), l, a, p).reconcile()
+			co.newClientBinding(l.plainKind(), l, a, p).reconcile()
 			return
 		}
-		if r.catalog.HasExternal() && r.catalog.Serving(p.Name().String(), l.in != nil).IsExternal() {
-			r.newClientBinding(l.plainKind(), l, a, p).reconcile()
+		if co.catalog.HasExternal() && co.catalog.Serving(p.Name().String(), l.in != nil).IsExternal() {
+			co.newClientBinding(l.plainKind(), l, a, p).reconcile()
 			return
 		}
 		if l.out != nil {
-			if r.join.holdReceiver(l, a, p) {
+			if co.join.holdReceiver(l, a, p) {
 				return
 			}
 			l.out.requestedSource = queueSourceOptions(a.Source)
-			v.refusal = cmp.Or(v.refusal, r.refusalWithoutTopic(a.Source, v.key), r.waypoints.checkSource(l.out, a.Source, v.key))
+			v.refusal = cmp.Or(v.refusal, co.refusalWithoutTopic(a.Source, v.key), co.waypoints.checkSource(l.out, a.Source, v.key))
 		}
 	}
 	var at *addressEntry
 	switch {
 	case v.refusal != nil || v.key == "":
-	case v.mustExist && r.table[v.key] == nil:
+	case v.mustExist && co.table[v.key] == nil:
 		v.refusal = errNotFound
 	default:
-		at = r.ensureAddress(v.key, v.dist, v.priority)
+		at = co.ensureAddress(v.key, v.dist, v.priority)
 		if at.endpoint != nil && !at.endpoint.admits(l) {
 			at, v.refusal = nil, errWrongDirection
 		}
@@ -176,111 +176,111 @@ func (r *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 			a.Target.Address = amqp.Some(v.dynamicAddress)
 		}
 	}
-	r.answerAttach(l, a, at, v.refusal)
+	co.answerAttach(l, a, at, v.refusal)
 }
 
 // answerAttach replies to an attach. Unless refusal is set, it puts the link into service at the address at, or as an anonymous
 // sender if at is nil.
-func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *amqp.Error) {
-	s := l.conn.lock()
-	if s.dead || l.l.Session.Ended() {
-		s.unlock()
-		r.discardAddress(at)
+func (co *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *amqp.Error) {
+	lc := l.conn.lock()
+	if lc.dead || l.amqp.Session.Ended() {
+		lc.unlock()
+		co.discardAddress(at)
 		return
 	}
-	reply := r.attachReply(a)
-	if refusal == nil && !l.l.TakesAnswer(reply) { // an oversized reply would end the connection
+	reply := co.attachReply(a)
+	if refusal == nil && !l.amqp.TakesAnswer(reply) { // an oversized reply would end the connection
 		refusal = errReplyTooLarge
 	}
 	if refusal != nil {
-		r.refuseAndUnlock(s, l, a, refusal, "")
-		r.discardAddress(at)
+		co.refuseAndUnlock(lc, l, a, refusal, "")
+		co.discardAddress(at)
 		return
 	}
-	s.ensureOutputBuffer()
+	lc.ensureOutputBuffer()
 	reply.MaxMessageSize.V = l.maxMessageSize()
 	if at != nil && l.conn.servesClients() {
-		s.noteBrokerless(l, at, reply, r.keepsNoTerminus(l, at))
-		if l.adoptable && l.out != nil && l.out.lateRefusal == nil && r.isWaypoint(at.key.Text()) {
+		lc.noteBrokerless(l, at, reply, co.keepsNoTerminus(l, at))
+		if l.adoptable && l.out != nil && l.out.lateRefusal == nil && co.isWaypoint(at.key.Text()) {
 			reply.Source.Filter = nil // a shared link passes no filter to the broker (RT A24)
 		}
 	}
 	if at != nil && at.endpoint != nil && at.key.Text() == edgeTracking && a.DesiredCapabilities.HasSymbol(capDirectory) {
-		reply.OfferedCapabilities = r.withBrokerPath(r.edges.acceptTracking(s, a))
+		reply.OfferedCapabilities = co.withBrokerPath(co.edges.acceptTracking(lc, a))
 	}
-	l.l.Attach(reply)
-	s.recordTermini(l, a)
+	l.amqp.Attach(reply)
+	lc.recordTermini(l, a)
 	switch {
 	case l.closed: // detached meanwhile; the detach event follows
-		s.unlock()
-		r.discardAddress(at)
+		lc.unlock()
+		co.discardAddress(at)
 		return
 	case l.out != nil && at.endpoint != nil:
-		s.activateEndpointLink(l.out, at)
-		s.unlock()
+		lc.activateEndpointLink(l.out, at)
+		lc.unlock()
 	case l.out != nil:
 		if at.key.Class() == address.Edge {
 			l.kind = linkDownlink
 		}
-		r.bindConsumer(s, l.out, at)
+		co.bindConsumer(lc, l.out, at)
 	case at != nil:
 		l.in.targetAddress = []byte(targetAddress(a))
-		if s.remote.Load().tenant != "" && at.key.Class() == address.Mobile { // RT E43
+		if lc.remote.Load().tenant != "" && at.key.Class() == address.Mobile { // RT E43
 			l.in.targetAddress = []byte(at.key.Text())
 		}
 		l.in.toAgent = access.NamesAgent(targetAddress(a))
 		if at.endpoint != nil {
 			l.in.capacity = at.endpoint.credit
 		}
-		r.bindProducer(s, l.in, at)
-		s.interceptors.commits.Attached(l.l)
-		s.unlock()
-		r.edges.startTracking(l.in, at)
-		r.updateEdgeProxies(at)
+		co.bindProducer(lc, l.in, at)
+		lc.interceptors.commits.Attached(l.amqp)
+		lc.unlock()
+		co.edges.startTracking(l.in, at)
+		co.updateEdgeProxies(at)
 	default:
-		s.startAnonymous(l.in)
-		s.interceptors.commits.Attached(l.l)
-		s.unlock()
+		lc.startAnonymous(l.in)
+		lc.interceptors.commits.Attached(l.amqp)
+		lc.unlock()
 	}
 	if at != nil && at.endpoint != nil {
-		at.endpoint.attached(r, l)
+		at.endpoint.attached(co, l)
 	}
-	r.noteAttached(l, a)
+	co.noteAttached(l, a)
 }
 
 // attachRouter answers the attach of a link between routers.
-func (r *core) attachRouter(l *link, a *amqp.Attach, capability amqp.Symbol) {
-	near := r.neighbourOf(l.conn)
-	s := l.conn.lock()
-	gone := s.dead || l.l.Session.Ended()
+func (co *core) attachRouter(l *link, a *amqp.Attach, capability amqp.Symbol) {
+	near := co.neighbourOf(l.conn)
+	lc := l.conn.lock()
+	gone := lc.dead || l.amqp.Session.Ended()
 	if !gone {
-		s.initRouterLink(near, l, capability)
-		s.ensureOutputBuffer()
-		l.l.Attach(r.routerAttachReply(a))
+		lc.initRouterLink(near, l, capability)
+		lc.ensureOutputBuffer()
+		l.amqp.Attach(co.routerAttachReply(a))
 	}
-	s.unlock()
+	lc.unlock()
 	if !gone {
-		r.activateRouterLink(l)
-		r.noteAttached(l, a)
+		co.activateRouterLink(l)
+		co.noteAttached(l, a)
 	}
 }
 
 // startAnonymous puts into service an incoming link whose messages carry their own address (RT E32).
-func (c *lockedConn) startAnonymous(in *inLink) {
+func (lc *lockedConn) startAnonymous(in *inLink) {
 	in.anonymous, in.up = true, true
 	if in.edgeConn != nil { // carries many clients' messages, mostly addressed in the annotations
 		in.fromRouter = true
-		c.grantCredit(in, in.conn.routerCapacity)
+		lc.grantCredit(in, in.conn.routerCapacity)
 		return
 	}
-	in.depth, in.beyond, in.toQueues = amqp.DepthProperties, c.r.uplink.address, c.servesClients()
+	in.depth, in.beyond, in.toQueues = amqp.DepthProperties, lc.r.uplink.address, lc.servesClients()
 	in.credit.Add(in.capacity)
 	if !in.conn.r.budget.Tight() {
-		c.payCredit(in, in.capacity)
+		lc.payCredit(in, in.capacity)
 		return
 	}
-	c.payCredit(in, in.creditPortion()) // only a portion until its destinations are known
-	c.waitForMemory(in)
+	lc.payCredit(in, in.creditPortion()) // only a portion until its destinations are known
+	lc.waitForMemory(in)
 }
 
 func sourceAddress(a *amqp.Attach) string {
@@ -298,8 +298,8 @@ func targetAddress(a *amqp.Attach) string {
 }
 
 // routerAttachReply returns the reply to another router's attach: a copy with expiry policy session-end (IR 1.6).
-func (r *core) routerAttachReply(a *amqp.Attach) *amqp.Attach {
-	reply := r.attachReply(a)
+func (co *core) routerAttachReply(a *amqp.Attach) *amqp.Attach {
+	reply := co.attachReply(a)
 	reply.SndSettleMode.V = amqp.SndSettleModeMixed
 	if reply.Source != nil {
 		reply.Source.ExpiryPolicy = "session-end"
@@ -311,9 +311,9 @@ func (r *core) routerAttachReply(a *amqp.Attach) *amqp.Attach {
 }
 
 // discardAddress removes an entry, if unused, that was created for a link that did not attach. a may be nil.
-func (r *core) discardAddress(a *addressEntry) {
+func (co *core) discardAddress(a *addressEntry) {
 	if a != nil {
-		r.dropIfUnused(a)
+		co.dropIfUnused(a)
 	}
 }
 
@@ -325,8 +325,8 @@ type attachReplyBuffer struct {
 }
 
 // attachReply returns the router's reply to the peer's attach (RT E13, E14, E16). It is valid until the next call.
-func (r *core) attachReply(a *amqp.Attach) *amqp.Attach {
-	reply := &r.reply.attach
+func (co *core) attachReply(a *amqp.Attach) *amqp.Attach {
+	reply := &co.reply.attach
 	*reply = amqp.Attach{
 		SndSettleMode:  settleModeFor(a),
 		RcvSettleMode:  amqp.Some(amqp.RcvSettleModeFirst),
@@ -334,7 +334,7 @@ func (r *core) attachReply(a *amqp.Attach) *amqp.Attach {
 		Coordinator:    a.Coordinator,
 	}
 	if a.Source != nil {
-		s := &r.reply.source
+		s := &co.reply.source
 		*s = *a.Source
 		s.DefaultOutcome = nil
 		if s.ExpiryPolicy == "" {
@@ -343,7 +343,7 @@ func (r *core) attachReply(a *amqp.Attach) *amqp.Attach {
 		reply.Source = s
 	}
 	if a.Target != nil {
-		t := &r.reply.target
+		t := &co.reply.target
 		*t = *a.Target
 		if t.ExpiryPolicy == "" {
 			t.ExpiryPolicy = "session-end"
@@ -362,35 +362,35 @@ func settleModeFor(a *amqp.Attach) amqp.Opt[uint8] {
 	return amqp.Some(amqp.SndSettleModeMixed)
 }
 
-// refuseAndUnlock refuses a link, reports the refusal and unlocks s. setting names the policy setting that caused it, if any.
-func (r *core) refuseAndUnlock(s *lockedConn, l *link, a *amqp.Attach, e *amqp.Error, setting string) {
-	r.sendRefusal(s, l, a, e)
-	s.unlock()
-	r.noteRefused(l, a, e, setting)
-	r.dropLink(l)
+// refuseAndUnlock refuses a link, reports the refusal and unlocks lc. setting names the policy setting that caused it, if any.
+func (co *core) refuseAndUnlock(lc *lockedConn, l *link, a *amqp.Attach, e *amqp.Error, setting string) {
+	co.sendRefusal(lc, l, a, e)
+	lc.unlock()
+	co.noteRefused(l, a, e, setting)
+	co.dropLink(l)
 }
 
 // sendRefusal replies to an attach with a null terminus and detaches at once (RT E18).
-func (r *core) sendRefusal(s *lockedConn, l *link, a *amqp.Attach, e *amqp.Error) {
+func (co *core) sendRefusal(lc *lockedConn, l *link, a *amqp.Attach, e *amqp.Error) {
 	own := *a
 	if l.in != nil {
 		own.Target, own.Coordinator = nil, nil
 	} else {
 		own.Source = nil
 	}
-	s.markClosed(l)
-	s.ensureOutputBuffer()
-	l.l.Attach(r.attachReply(&own))
+	lc.markClosed(l)
+	lc.ensureOutputBuffer()
+	l.amqp.Attach(co.attachReply(&own))
 	if e == errWrongDirection {
 		e = nil
 	}
-	l.l.Detach(true, e)
-	l.l.Owner = nil
+	l.amqp.Detach(true, e)
+	l.amqp.Owner = nil
 }
 
 // noteAttached records that a link has entered service: it ends the turn of its attach, and logs it.
 func (r *Router) noteAttached(l *link, a *amqp.Attach) {
-	r.endTurn(&l.turn)
+	r.endAttachTurn(&l.attachTurn)
 	level := l.logLevel(nil)
 	if !r.opts.Log.Enabled("ROUTER_CORE", level) {
 		return
@@ -406,7 +406,7 @@ func (r *Router) noteAttached(l *link, a *amqp.Attach) {
 	if a.Target != nil {
 		target = terminusText(a.Target.Address, a.Target.ExpiryPolicy)
 	}
-	r.logf("ROUTER_CORE", level, "[C%d][L%d] Link attached: dir=%s source={%s} target={%s}", l.conn.o.ID, l.id, dir, source, target)
+	r.logf("ROUTER_CORE", level, "[C%d][L%d] Link attached: dir=%s source={%s} target={%s}", l.conn.opts.ID, l.id, dir, source, target)
 }
 
 // logLevel returns the level at which the link's attach and detach are logged. The links that every management tool attaches, and

@@ -366,22 +366,22 @@ func (b *batch) resumeSession(s *session) {
 
 // reportOutcome passes the state of one copy to the delivery's sender, or to the control link if the copy is a settled command.
 // state may be nil. The sender of a multicast gets only the combined outcome of all copies.
-func (b *batch) reportOutcome(st *deliveryCopy, state amqp.Raw, settled bool) {
-	d := st.d
-	if st.isUnicast() {
-		if d.in == nil && settled && st.out.direct != nil && st.out.direct.control != nil {
-			st.out.direct.control.commandSettled(st.out.conn.r, d.id, state)
+func (b *batch) reportOutcome(dc *deliveryCopy, state amqp.Raw, settled bool) {
+	d := dc.d
+	if dc.isUnicast() {
+		if d.in == nil && settled && dc.out.queueEnd != nil && dc.out.queueEnd.control != nil {
+			dc.out.queueEnd.control.commandSettled(dc.out.conn.r, d.id, state)
 		}
 		b.addInDisposition(d, state, settled, false)
 		return
 	}
 	m := d.multicast
 	decided := false
-	if !st.terminal {
+	if !dc.terminal {
 		if strengthOf(state) == strengthNone && !settled {
 			return // a multicast ignores non-terminal states (RT F37)
 		}
-		st.terminal = true
+		dc.terminal = true
 		decided = m.addOutcome(state)
 	}
 	if decided && (!settled || m.unsettled.Load() > 1) {
@@ -410,8 +410,8 @@ func (b *batch) run() {
 		w.linkEvents, s.linkEvents = s.linkEvents[:0], w.linkEvents
 		w.credits, s.credits = s.credits[:0], w.credits
 		w.resumes, s.resumes = s.resumes[:0], w.resumes
-		snd := c.lock()
-		snd.ensureOutputBuffer()
+		lc := c.lock()
+		lc.ensureOutputBuffer()
 		var done [workKinds]int
 		for _, o := range s.order {
 			from := done[o.kind]
@@ -420,19 +420,19 @@ func (b *batch) run() {
 			switch o.kind {
 			case workTransfers:
 				for i := from; i < end; i++ {
-					snd.transmit(&s.transfers[i], b)
+					lc.transmit(&s.transfers[i], b)
 				}
 			case workSenderDispositions:
 				for i := from; i < end; i++ {
-					snd.applySenderDisposition(&s.senderDispositions[i], b)
+					lc.applySenderDisposition(&s.senderDispositions[i], b)
 				}
 			case workInDispositions:
 				for i := from; i < end; i++ {
-					snd.applyInDisposition(&s.inDispositions[i], b)
+					lc.applyInDisposition(&s.inDispositions[i], b)
 				}
 			case workLinkEvents:
 				for i := from; i < end; i++ {
-					snd.handleLinkEvent(&s.linkEvents[i], b)
+					lc.handleLinkEvent(&s.linkEvents[i], b)
 				}
 			}
 		}
@@ -442,20 +442,20 @@ func (b *batch) run() {
 			}
 			switch {
 			case k.unresponsive.Set:
-				snd.advanceCredit(k.in, k.unresponsive.V)
+				lc.advanceCredit(k.in, k.unresponsive.V)
 			case k.noPath:
-				snd.withholdCredit(k.in, k.n)
+				lc.withholdCredit(k.in, k.n)
 			default:
-				snd.returnCredit(k.in, k.n)
+				lc.returnCredit(k.in, k.n)
 			}
 		}
 		for _, sess := range s.resumes {
 			sess.reopenWindow()
 		}
-		if len(snd.readyCommits)+len(snd.routes.lanes) > 0 {
-			snd.advanceLanes(b)
+		if len(lc.readyCommits)+len(lc.routes.lanes) > 0 {
+			lc.advanceLanes(b)
 		}
-		snd.flushSoonAndUnlock(b)
+		lc.flushSoonAndUnlock(b)
 		clear(s.transfers)
 		clear(s.senderDispositions)
 		clear(s.inDispositions)

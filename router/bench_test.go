@@ -241,7 +241,7 @@ func TestLongRead(t *testing.T) {
 		x.renumber()
 		x.input(t)
 	}
-	b := x.p.c.in.b
+	b := x.p.c.reader.b
 	if n := cap(b.arena); n > 1<<16 {
 		t.Errorf("%d bytes of annotations are kept", n)
 	}

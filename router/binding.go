@@ -28,7 +28,7 @@ import (
 // The core owns bindings. Package bindstate makes their decisions, and binding_host.go changes their links.
 type queueBinding struct {
 	bindstate.Machine
-	r      *core
+	core   *core
 	client *link         // the client's link; for a relay, the link from the previous router
 	name   string        // of the queue: the text of an address.Name
 	entry  *addressEntry // held for the statistics of the address; nil for a relay of a control link
@@ -37,10 +37,10 @@ type queueBinding struct {
 	permit        *gate.Permit // of that attach, in the state Held
 	requested     *amqp.Source // see queueSourceOptions; may be nil
 
-	links    []*brokerLink
-	retry    *Timer
-	attempts bindstate.Attempts
-	fed      bool // its name has been that of a declared subscription
+	links           []*brokerLink
+	retry           *Timer
+	attempts        bindstate.Attempts
+	wasSubscription bool // its name has been that of a declared subscription
 
 	id           string // see queuelink.Binding
 	serial       uint64
@@ -48,7 +48,7 @@ type queueBinding struct {
 	wasResumable bool             // its latest link that came up could be resumed
 	lapsed       bool             // that link could not
 	hadSeveral   bool             // it has had links to several brokers at once, so lapsed says nothing about any one of them
-	hosts        []queuelink.Host // the latest to which it was to attach
+	queueHosts   []queuelink.Host // the latest to which it was to attach
 	lost         []*brokerLink    // links that have ended, and whose deliveries await an inquiry or claims
 	retiring     []*brokerLink    // a consumer's latest link to each host, while that is retired and waits for outcomes
 
@@ -64,7 +64,7 @@ type queueBinding struct {
 	subscriberState
 	pathState
 	terms         queuelink.PrivateTerms // the terms with which the next private link is attached
-	host          queuelink.Host         // to which a relay leads, or at which a creator keeps its temporary node
+	queueHost     queuelink.Host         // to which a relay leads, or at which a creator keeps its temporary node
 	moved         bool                   // the creator has had another host
 	relaysCreator bool                   // the relay leads the link that keeps a temporary node in existence
 	browser       *browser               // nil for any other link
@@ -72,8 +72,8 @@ type queueBinding struct {
 }
 
 // isClosed reports whether the client no longer uses the binding.
-func (b *queueBinding) isClosed() bool {
-	return b.State == bindstate.Closed || b.State == bindstate.Leaving
+func (qb *queueBinding) isClosed() bool {
+	return qb.State == bindstate.Closed || qb.State == bindstate.Leaving
 }
 
 // isQueueClient reports whether a link may be bound to a queue; it does not check that the queue exists. Links of routers and
@@ -86,14 +86,14 @@ func isQueueClient(l *link, a *amqp.Attach) bool {
 }
 
 // newBinding creates a binding for the link near and registers it under the queue's name. It does not set near.binding.
-func (r *core) newBinding(kind bindstate.Kind, near *link, name address.Name) *queueBinding {
-	b := &queueBinding{Machine: bindstate.Machine{Kind: kind}, r: r, client: near, name: name.String()}
+func (co *core) newBinding(kind bindstate.Kind, near *link, name address.Name) *queueBinding {
+	qb := &queueBinding{Machine: bindstate.Machine{Kind: kind}, core: co, client: near, name: name.String()}
 	if near.in != nil && kind != bindstate.Relay {
-		b.kept = b.newOutbox()
-		r.queueBindings.lines.addNew(b)
+		qb.kept = qb.newOutbox()
+		co.queueBindings.lines.addNew(qb)
 	}
-	addToSet(r.queueBindings.byName, b.name, b, struct{}{})
-	return b
+	addToSet(co.queueBindings.byName, qb.name, qb, struct{}{})
+	return qb
 }
 
 // plainKind returns the kind of binding for a client's link with an ordinary target or source.
@@ -106,138 +106,138 @@ func (l *link) plainKind() bindstate.Kind {
 
 // newClientBinding creates the binding of a client's link, and keeps a copy of the attach to answer later. It attaches no broker
 // link; reconcile does.
-func (r *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p gate.Permit) *queueBinding {
-	b := r.newBinding(kind, l, p.Name())
-	l.binding, b.pendingAttach = b, a.Clone()
+func (co *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p gate.Permit) *queueBinding {
+	qb := co.newBinding(kind, l, p.Name())
+	l.binding, qb.pendingAttach = qb, a.Clone()
 	if l.out != nil && a.Source != nil {
-		b.requested, b.attachedAt = queueSourceOptions(a.Source), time.Now().UnixNano()
-		b.terms.Priorities = queuelink.ParsePrivateTerms(a.Properties).Priorities
+		qb.requested, qb.attachedAt = queueSourceOptions(a.Source), time.Now().UnixNano()
+		qb.terms.Priorities = queuelink.ParsePrivateTerms(a.Properties).Priorities
 	}
-	b.near().prepare(a, b.name)
-	return b
+	qb.near().prepare(a, qb.name)
+	return qb
 }
 
 // hold leaves the client's attach unanswered until attachAgain.
-func (b *queueBinding) hold(p gate.Permit) { b.State, b.permit = bindstate.Held, &p }
+func (qb *queueBinding) hold(p gate.Permit) { qb.State, qb.permit = bindstate.Held, &p }
 
 // attachAgain ends a binding in the state Held, and handles its client's attach as if that had just arrived.
-func (b *queueBinding) attachAgain() {
-	b.finishClose()
-	b.client.binding = nil
-	b.r.handleAttach(b.client, b.pendingAttach, *b.permit)
-	b.r.scheduleFlush(b.client.conn)
+func (qb *queueBinding) attachAgain() {
+	qb.finishClose()
+	qb.client.binding = nil
+	qb.core.handleAttach(qb.client, qb.pendingAttach, *qb.permit)
+	qb.core.scheduleFlush(qb.client.conn)
 }
 
 // isSender reports whether the client sends to the queue.
-func (b *queueBinding) isSender() bool { return b.client.in != nil }
+func (qb *queueBinding) isSender() bool { return qb.client.in != nil }
 
 // isSelective reports whether the link browses or has a selector, which the waypoint does not support.
-func (b *queueBinding) isSelective() bool {
-	if b.requested == nil {
+func (qb *queueBinding) isSelective() bool {
+	if qb.requested == nil {
 		return false
 	}
-	if b.External {
-		return external.Request(b.requested) != ""
+	if qb.External {
+		return external.Request(qb.requested) != ""
 	}
-	_, selector, _ := queuelink.SplitFilters(b.requested.Filter)
-	return selector != "" || b.requested.DistributionMode == "copy"
+	_, selector, _ := queuelink.SplitFilters(qb.requested.Filter)
+	return selector != "" || qb.requested.DistributionMode == "copy"
 }
 
 // fail refuses or detaches the client's link, or refuses the messages of an anonymous sender. For a durable subscriber that is attaching, it does so after withdrawSubscription.
-func (b *queueBinding) fail(err *amqp.Error) {
-	if b.subscribing != nil {
-		b.withdrawSubscription(err)
+func (qb *queueBinding) fail(err *amqp.Error) {
+	if qb.subscribing != nil {
+		qb.withdrawSubscription(err)
 		return
 	}
-	b.setRefusal(err)
-	if b.Kind == bindstate.Anonymous { // the next message tries again
-		b.close()
+	qb.setRefusal(err)
+	if qb.Kind == bindstate.Anonymous { // the next message tries again
+		qb.close()
 		return
 	}
-	r, l, a := b.r, b.client, b.pendingAttach
-	b.pendingAttach = nil
-	b.near().fail(a, err)
-	r.endTurn(&l.turn)
-	if a != nil && b.Kind != bindstate.Relay {
-		r.noteRefused(l, a, err, "")
+	co, l, a := qb.core, qb.client, qb.pendingAttach
+	qb.pendingAttach = nil
+	qb.near().fail(a, err)
+	co.endAttachTurn(&l.attachTurn)
+	if a != nil && qb.Kind != bindstate.Relay {
+		co.noteRefused(l, a, err, "")
 	}
-	r.unbindLink(l, "Link detached", nil)
+	co.unbindLink(l, "Link detached", nil)
 }
 
 // close ends the binding, after the client's link has ended or an anonymous sender has stopped using it.
-func (b *queueBinding) close() {
-	if b.isClosed() {
+func (qb *queueBinding) close() {
+	if qb.isClosed() {
 		return
 	}
-	r, l := b.r, b.client
-	b.flushing = b.startFlushing()
-	b.State = bindstate.Leaving
-	r.join.forget(b)
-	if b.Kind == bindstate.Creator {
-		delete(r.queueBindings.created, b.name)
+	co, l := qb.core, qb.client
+	qb.flushing = qb.startFlushing()
+	qb.State = bindstate.Leaving
+	co.join.forget(qb)
+	if qb.Kind == bindstate.Creator {
+		delete(co.queueBindings.created, qb.name)
 	}
-	b.passLeaving()
-	stays := b.flushing
+	qb.passLeaving()
+	stays := qb.flushing
 	switch {
-	case b.flushing && b.wasLost():
-		r.queueBindings.lines.addLost(b)
-	case b.flushing:
-	case b.Kind != bindstate.Relay:
-		b.stopSending()
-		stays = b.startLeaving()
-	case len(b.links) > 0:
-		b.links[0].endRelay()
+	case qb.flushing && qb.wasLost():
+		co.queueBindings.lines.addLost(qb)
+	case qb.flushing:
+	case qb.Kind != bindstate.Relay:
+		qb.stopSending()
+		stays = qb.startLeaving()
+	case len(qb.links) > 0:
+		qb.links[0].endRelay()
 	}
-	if b.Kind == bindstate.Anonymous {
-		b.anonymous.closed.Store(true)
-		l.conn.anonymous.remove(b)
+	if qb.Kind == bindstate.Anonymous {
+		qb.anonymous.closed.Store(true)
+		l.conn.anonymous.remove(qb)
 	} else {
-		b.near().release(b.pendingAttach)
+		qb.near().release(qb.pendingAttach)
 	}
-	b.pendingAttach = nil
+	qb.pendingAttach = nil
 	if stays {
-		b.limitLeaving(!b.flushing) // the outbox has the deadlines of messages
-		b.reconcile()
+		qb.limitLeaving(!qb.flushing) // the outbox has the deadlines of messages
+		qb.reconcile()
 	} else {
-		b.finishClose()
+		qb.finishClose()
 	}
 }
 
 // stopSending refuses the messages that wait in a sender's buffer.
-func (b *queueBinding) stopSending() {
-	b.flushing = false
-	if b.kept != nil && b.kept.Refusal() == nil {
-		b.setRefusal(b.errRebound())
+func (qb *queueBinding) stopSending() {
+	qb.flushing = false
+	if qb.kept != nil && qb.kept.Refusal() == nil {
+		qb.setRefusal(qb.errRebound())
 	}
 }
 
 // finishClose ends the state Leaving.
-func (b *queueBinding) finishClose() {
-	if b.State == bindstate.Closed {
+func (qb *queueBinding) finishClose() {
+	if qb.State == bindstate.Closed {
 		return
 	}
-	b.State = bindstate.Closed
-	if b.flushing {
-		b.stopSending()
+	qb.State = bindstate.Closed
+	if qb.flushing {
+		qb.stopSending()
 	}
-	if b.kept != nil {
-		b.closeOutbox()
-		b.r.queueBindings.lines.remove(b)
+	if qb.kept != nil {
+		qb.closeOutbox()
+		qb.core.queueBindings.lines.remove(qb)
 	}
-	removeFromSet(b.r.queueBindings.byName, b.name, b)
-	for _, t := range []*Timer{b.retry, b.recheck, b.idleCheck, b.departure} {
+	removeFromSet(qb.core.queueBindings.byName, qb.name, qb)
+	for _, t := range []*Timer{qb.retry, qb.recheck, qb.idleCheck, qb.departure} {
 		if t != nil {
 			t.Stop()
 		}
 	}
-	for _, x := range slices.Clone(b.links) {
-		x.retire()
+	for _, bl := range slices.Clone(qb.links) {
+		bl.retire()
 	}
-	if !b.isSender() {
-		for _, x := range slices.Clone(b.lost) {
-			x.dropClaims("the client has left, and the broker has not returned")
+	if !qb.isSender() {
+		for _, bl := range slices.Clone(qb.lost) {
+			bl.dropClaims("the client has left, and the broker has not returned")
 		}
-		b.releaseAllOutcomes()
+		qb.releaseAllOutcomes()
 	}
-	b.releaseEntry()
+	qb.releaseEntry()
 }

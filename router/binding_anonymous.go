@@ -13,20 +13,20 @@ import (
 // and a large message to one does not delay another sender. The binding ends when it has not been used for a while.
 
 // An anonymousRoute is the part of such a binding that readers use. The lock of the sender's connection guards the
-// directEnd.
+// queueEnd.
 type anonymousRoute struct {
-	directEnd
-	target *addressEntry
-	used   atomic.Uint32 // the reader's round in which it last chose the route
-	closed atomic.Bool
-	downAt atomic.Int64 // when the present outage becomes too long for an exchange, on the router's clock; 0 = there is none
-	swept  uint32       // used plus one, as of the last sweep; owned by the core
-	turn   *attachTurn  // until a broker has answered; owned by the core
+	queueEnd
+	target     *addressEntry
+	used       atomic.Uint32 // the reader's round in which it last chose the route
+	closed     atomic.Bool
+	downAt     atomic.Int64 // when the present outage becomes too long for an exchange, on the router's clock; 0 = there is none
+	swept      uint32       // used plus one, as of the last sweep; owned by the core
+	attachTurn *attachTurn  // until a broker has answered; owned by the core
 }
 
 // isAttaching reports whether the route has broker links, and none of them has an answer. The core calls it.
 func (route *anonymousRoute) isAttaching() bool {
-	return len(route.links) > 0 && !slices.ContainsFunc(route.links, func(x *brokerLink) bool { return x.up })
+	return len(route.links) > 0 && !slices.ContainsFunc(route.links, func(bl *brokerLink) bool { return bl.up })
 }
 
 // anonymousBindings holds the queue bindings of one connection's anonymous senders. The core owns it.
@@ -44,15 +44,15 @@ const (
 )
 
 // cachedRoute returns the cached route of an anonymous link for an address as the client wrote it, or nil.
-func (c *connReader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
-	if version := c.r.core.catalog.Version(); version != in.directoryVersion {
+func (cr *connReader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
+	if version := cr.r.core.catalog.Version(); version != in.directoryVersion {
 		in.directoryVersion, in.addresses, in.routes = version, nil, nil
 	}
 	route := in.routes[string(to)]
 	if route == nil {
 		return nil
 	}
-	route.used.Store(c.round) // before closed is read: see closeIfIdle
+	route.used.Store(cr.round) // before closed is read: see closeIfIdle
 	if route.closed.Load() {
 		return nil
 	}
@@ -61,16 +61,16 @@ func (c *connReader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
 
 // findRoute returns the route to the queue of an address, or nil when the address has no queue with broker links. It may wait for
 // the core, so no connection may be locked. It caches the route under to, the address as the client wrote it.
-func (c *connReader) findRoute(in *inLink, to []byte, name address.Name) (route *anonymousRoute) {
-	if d := c.r.core.catalog; !(d.InUse() && d.MayServe(name.String())) && !d.IsExternal(name.String()) {
+func (cr *connReader) findRoute(in *inLink, to []byte, name address.Name) (route *anonymousRoute) {
+	if d := cr.r.core.catalog; !(d.InUse() && d.MayServe(name.String())) && !d.IsExternal(name.String()) {
 		return nil
 	}
-	turn := c.takeTurn(attachOverhead+len(to), 1)
-	c.r.callCore(func(r *core) {
-		if route = r.bindAnonymous(&in.link, name, c.round); route != nil && route.turn == nil && route.isAttaching() {
-			route.turn = turn
+	turn := cr.takeAttachTurn(attachOverhead+len(to), 1)
+	cr.r.callCore(func(co *core) {
+		if route = co.bindAnonymous(&in.link, name, cr.round); route != nil && route.attachTurn == nil && route.isAttaching() {
+			route.attachTurn = turn
 		} else {
-			r.endTurn(&turn)
+			co.endAttachTurn(&turn)
 		}
 	})
 	if route != nil {
@@ -85,33 +85,33 @@ func (c *connReader) findRoute(in *inLink, to []byte, name address.Name) (route 
 // bindAnonymous returns the route of an anonymous link to a queue, and creates its binding if necessary. round is the current round
 // of the link's reader, which waits for the result. It returns nil if there is no such queue, if a waypoint serves the queue, or if
 // the link has ended.
-func (r *core) bindAnonymous(l *link, name address.Name, round uint32) *anonymousRoute {
-	if q := r.catalog.Serving(name.String(), true); (q == nil && !r.join.mayBeQueue(name.String())) || (q != nil && r.catalog.IsShared(q)) || l.removed {
+func (co *core) bindAnonymous(l *link, name address.Name, round uint32) *anonymousRoute {
+	if q := co.catalog.Serving(name.String(), true); (q == nil && !co.join.mayBeQueue(name.String())) || (q != nil && co.catalog.IsShared(q)) || l.removed {
 		return nil
 	}
 	s := &l.conn.anonymous
-	b := s.byLink[l][name.String()]
-	if b == nil {
+	qb := s.byLink[l][name.String()]
+	if qb == nil {
 		if s.count > 0 && s.count%maxAnonymous == 0 {
 			s.closeIdle(func(route *anonymousRoute) bool { return route.used.Load() != round })
 		}
-		b = r.newBinding(bindstate.Anonymous, l, name)
-		b.anonymous = &anonymousRoute{directEnd: directEnd{kept: b.kept}}
+		qb = co.newBinding(bindstate.Anonymous, l, name)
+		qb.anonymous = &anonymousRoute{queueEnd: queueEnd{kept: qb.kept}}
 		if s.byLink == nil {
 			s.byLink = map[*link]map[string]*queueBinding{}
 		}
-		addToSet(s.byLink, l, b.name, b)
+		addToSet(s.byLink, l, qb.name, qb)
 		s.count++
-		b.reconcile()
-		b.anonymous.target = b.entry
-		s.scheduleSweep(r)
+		qb.reconcile()
+		qb.anonymous.target = qb.entry
+		s.scheduleSweep(co)
 	}
-	b.anonymous.used.Store(round)
-	return b.anonymous
+	qb.anonymous.used.Store(round)
+	return qb.anonymous
 }
 
-func (s *anonymousBindings) remove(b *queueBinding) {
-	removeFromSet(s.byLink, b.client, b.name)
+func (s *anonymousBindings) remove(qb *queueBinding) {
+	removeFromSet(s.byLink, qb.client, qb.name)
 	s.count--
 	if s.count == 0 && s.sweep != nil {
 		s.sweep.Stop()
@@ -121,26 +121,26 @@ func (s *anonymousBindings) remove(b *queueBinding) {
 
 // scheduleSweep starts a timer that, every anonymousIdle, closes the bindings that were not used since the previous sweep. It does
 // nothing if the timer is running or there is no binding.
-func (s *anonymousBindings) scheduleSweep(r *core) {
+func (s *anonymousBindings) scheduleSweep(co *core) {
 	if s.sweep != nil || s.count == 0 {
 		return
 	}
-	s.sweep = r.after(anonymousIdle, func() {
+	s.sweep = co.after(anonymousIdle, func() {
 		s.sweep = nil
 		s.closeIdle(func(route *anonymousRoute) bool { return route.used.Load()+1 == route.swept })
 		for _, bindings := range s.byLink {
-			for _, b := range bindings {
-				b.anonymous.swept = b.anonymous.used.Load() + 1 // never 0, the value before the first sweep
+			for _, qb := range bindings {
+				qb.anonymous.swept = qb.anonymous.used.Load() + 1 // never 0, the value before the first sweep
 			}
 		}
-		s.scheduleSweep(r)
+		s.scheduleSweep(co)
 	})
 }
 
 func (s *anonymousBindings) closeIdle(unused func(*anonymousRoute) bool) {
 	for _, bindings := range s.byLink {
-		for _, b := range bindings {
-			b.closeIfIdle(unused)
+		for _, qb := range bindings {
+			qb.closeIfIdle(unused)
 		}
 	}
 }
@@ -148,17 +148,17 @@ func (s *anonymousBindings) closeIdle(unused func(*anonymousRoute) bool) {
 // closeIfIdle closes a binding that is unused and has nothing in flight, so that a later binding cannot overtake its messages. The
 // reader marks a route as used before it reads closed, and closeIfIdle sets closed before it reads the mark. A reader therefore
 // never holds a route that closes.
-func (b *queueBinding) closeIfIdle(unused func(*anonymousRoute) bool) {
-	route := b.anonymous
+func (qb *queueBinding) closeIfIdle(unused func(*anonymousRoute) bool) {
+	route := qb.anonymous
 	route.closed.Store(true)
-	b.client.conn.lock()
-	idle := unused(route) && b.kept.Len() == 0
-	b.client.conn.unlock()
-	for _, x := range b.links {
-		idle = idle && x.far().idle()
+	qb.client.conn.lock()
+	idle := unused(route) && qb.kept.Len() == 0
+	qb.client.conn.unlock()
+	for _, bl := range qb.links {
+		idle = idle && bl.far().idle()
 	}
 	if idle {
-		b.close()
+		qb.close()
 	} else {
 		route.closed.Store(false)
 	}

@@ -19,51 +19,51 @@ type browser struct {
 }
 
 // withPlaces adds a browser's places to the properties of its next broker link.
-func (b *queueBinding) withPlaces(properties amqp.Raw) amqp.Raw {
-	if b.browser == nil || b.External {
+func (qb *queueBinding) withPlaces(properties amqp.Raw) amqp.Raw {
+	if qb.browser == nil || qb.External {
 		return properties
 	}
-	defer b.client.conn.lock().unlock()
-	return b.browser.places.AddTo(properties)
+	defer qb.client.conn.lock().unlock()
+	return qb.browser.places.AddTo(properties)
 }
 
-// lacksShard reports whether b is a browser that cannot see its whole queue.
-func (b *queueBinding) lacksShard() bool {
-	return b.browser != nil && (len(b.links) == 0 || (b.Kind != bindstate.Relay && b.awaitsHost()))
+// lacksShard reports whether qb is a browser that cannot see its whole queue.
+func (qb *queueBinding) lacksShard() bool {
+	return qb.browser != nil && (len(qb.links) == 0 || (qb.Kind != bindstate.Relay && qb.awaitsHost()))
 }
 
 // limitBrowserWait detaches a browser that waits in a drain when a shard has been missing for too long.
-func (b *queueBinding) limitBrowserWait() {
-	switch w, waits := b.browser, b.lacksShard() && !b.isClosed(); {
+func (qb *queueBinding) limitBrowserWait() {
+	switch w, waits := qb.browser, qb.lacksShard() && !qb.isClosed(); {
 	case w == nil:
 	case !waits && w.deadline != nil:
 		w.deadline.Stop()
 		w.deadline = nil
 	case waits && w.deadline == nil:
-		w.deadline = b.r.after(timing.SendPatience, func() {
+		w.deadline = qb.core.after(timing.BrowsePatience, func() {
 			w.deadline = nil
-			if !b.isClosed() && b.isDraining() {
-				b.fail(&amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
-					"the browse is incomplete: a broker of the queue %q has been unavailable for %v", b.name, timing.SendPatience)})
+			if !qb.isClosed() && qb.isDraining() {
+				qb.fail(&amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
+					"the browse is incomplete: a broker of the queue %q has been unavailable for %v", qb.name, timing.BrowsePatience)})
 			}
-			b.limitBrowserWait()
+			qb.limitBrowserWait()
 		})
 	}
 }
 
-func (b *queueBinding) isDraining() bool {
-	defer b.client.conn.lock().unlock()
-	return b.client.l.Drain && !b.client.out.drainAnswered
+func (qb *queueBinding) isDraining() bool {
+	defer qb.client.conn.lock().unlock()
+	return qb.client.amqp.Drain && !qb.client.out.drainAnswered
 }
 
 // endBrowsing makes a link an ordinary one, because its name has turned out to be a topic. A JMS subscriber asks for copies too.
-func (b *queueBinding) endBrowsing() {
-	if b.browser == nil {
+func (qb *queueBinding) endBrowsing() {
+	if qb.browser == nil {
 		return
 	}
-	if b.browser.deadline != nil {
-		b.browser.deadline.Stop()
+	if qb.browser.deadline != nil {
+		qb.browser.deadline.Stop()
 	}
-	defer b.client.conn.lock().unlock()
-	b.browser, b.client.direct.browser = nil, nil
+	defer qb.client.conn.lock().unlock()
+	qb.browser, qb.client.queueEnd.browser = nil, nil
 }

@@ -20,36 +20,36 @@ type claimLink struct {
 
 // vacate prepares for a new link to host, for which the broker ends the latest one if that has an earlier generation (QUEUE 9.2). It abandons
 // such a link, so that its deliveries are claimed. It reports false while a detach awaits its answer, which leads to another attempt.
-func (b *queueBinding) vacate(host queuelink.Host) bool {
-	if slices.ContainsFunc(b.unconfirmed, func(k *closingLink) bool { return k.x.host == host }) {
+func (qb *queueBinding) vacate(host queuelink.Host) bool {
+	if slices.ContainsFunc(qb.unconfirmed, func(k *closingLink) bool { return k.x.queueHost == host }) {
 		return false
 	}
-	if i := slices.IndexFunc(b.retiring, func(x *brokerLink) bool { return x.host == host }); i >= 0 {
-		latest := b.retiring[i]
-		b.retiring = slices.Delete(b.retiring, i, i+1)
-		if latest.generation < b.generation {
+	if i := slices.IndexFunc(qb.retiring, func(bl *brokerLink) bool { return bl.queueHost == host }); i >= 0 {
+		latest := qb.retiring[i]
+		qb.retiring = slices.Delete(qb.retiring, i, i+1)
+		if latest.generation < qb.generation {
 			latest.abandon(errLinkLost)
 		}
 	}
 	return true
 }
 
-// startClaims claims the messages of the lost links whose queue the new link x leads to. x gets no other messages until that is done.
-func (x *brokerLink) startClaims() {
-	b, r := x.binding, x.binding.r
-	k := &claimLink{x: x}
-	x.claiming = k
-	for _, lost := range b.lost {
-		if x.hasMessagesOf(lost) && !b.isBeingClaimed(lost) {
+// startClaims claims the messages of the lost links whose queue the new link bl leads to. bl gets no other messages until that is done.
+func (bl *brokerLink) startClaims() {
+	qb, co := bl.binding, bl.binding.core
+	k := &claimLink{x: bl}
+	bl.claiming = k
+	for _, lost := range qb.lost {
+		if bl.hasMessagesOf(lost) && !qb.isBeingClaimed(lost) {
 			k.lost = append(k.lost, lost)
 		}
 	}
-	claims, messages := b.near().collectClaims(x, k.lost)
+	claims, messages := qb.near().collectClaims(bl, k.lost)
 	k.answered = messages == 0
-	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: x.host, Claimant: b.id}.String())}
-	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target, Properties: queuelink.UserProperties(b.client.conn.quotaUser())}
+	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: bl.queueHost, Claimant: qb.id}.String())}
+	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target, Properties: queuelink.UserProperties(qb.client.conn.quotaUser())}
 	k.call = brokerCall{settled: k.settled, failed: k.fail}
-	err := k.call.start(r, x.link.conn, new(session), a) // in the client's session, they would wait behind its messages
+	err := k.call.start(co, bl.link.conn, new(session), a) // in the client's session, they would wait behind its messages
 	if err != nil {
 		k.fail(err)
 		return
@@ -62,7 +62,7 @@ func (x *brokerLink) startClaims() {
 func (k *claimLink) limitSilence() {
 	l := k.x.link
 	received := l.sess.s.NextIncomingID()
-	k.timeout = l.r.after(l.conn.patience(brokerRequestTimeout), func() {
+	k.timeout = l.core.after(l.conn.withRoundTrips(brokerRequestTimeout), func() {
 		if k.call.link == nil && l.sess.s.NextIncomingID() != received {
 			k.limitSilence()
 		} else {
@@ -71,8 +71,8 @@ func (k *claimLink) limitSilence() {
 	})
 }
 
-func (b *queueBinding) isBeingClaimed(lost *brokerLink) bool {
-	return slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.claiming != nil && slices.Contains(x.claiming.lost, lost) })
+func (qb *queueBinding) isBeingClaimed(lost *brokerLink) bool {
+	return slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.claiming != nil && slices.Contains(bl.claiming.lost, lost) })
 }
 
 func (k *claimLink) settled(_ amqp.Serial, state amqp.Raw) {
@@ -103,8 +103,8 @@ func (k *claimLink) fail(err *amqp.Error) {
 }
 
 // completeClaims is called when the last answer has arrived.
-func (x *brokerLink) completeClaims() {
-	if k := x.claiming; k != nil {
+func (bl *brokerLink) completeClaims() {
+	if k := bl.claiming; k != nil {
 		k.answered = true
 		k.complete()
 	}
@@ -112,60 +112,60 @@ func (x *brokerLink) completeClaims() {
 
 // complete moves the client's deliveries to the new link and passes on their outcomes, once the claims are accepted and answered.
 func (k *claimLink) complete() {
-	x := k.x
-	b := x.binding
+	bl := k.x
+	qb := bl.binding
 	if !k.answered || k.call.link != nil {
 		return
 	}
 	k.close()
-	missing := b.near().resumeClaims(x)
-	x.claiming = nil
+	missing := qb.near().resumeClaims(bl)
+	bl.claiming = nil
 	for _, lost := range k.lost {
-		b.forgetLoss(lost)
+		qb.forgetLoss(lost)
 	}
-	b.warnOfMissing(missing, "the messages are gone, or another consumer has them")
-	x.enterService()
+	qb.warnOfMissing(missing, "the messages are gone, or another consumer has them")
+	bl.enterService()
 }
 
-// dropClaims gives up the claims of the lost link x.
-func (x *brokerLink) dropClaims(why string) {
-	b := x.binding
-	missing := b.near().dropClaims(x)
-	b.forgetLoss(x)
-	b.warnOfMissing(missing, why)
+// dropClaims gives up the claims of the lost link bl.
+func (bl *brokerLink) dropClaims(why string) {
+	qb := bl.binding
+	missing := qb.near().dropClaims(bl)
+	qb.forgetLoss(bl)
+	qb.warnOfMissing(missing, why)
 }
 
 // reviewClaims replaces a link that came up too early to make the claims of a lost one, and gives up those that no broker will answer.
-func (b *queueBinding) reviewClaims() {
-	if len(b.lost) == 0 || b.isClosed() {
+func (qb *queueBinding) reviewClaims() {
+	if len(qb.lost) == 0 || qb.isClosed() {
 		return
 	}
-	for _, x := range b.links {
-		if x.up && slices.ContainsFunc(b.lost, func(lost *brokerLink) bool { return x.hasMessagesOf(lost) && !b.isBeingClaimed(lost) }) {
-			x.abandon(errLinkLost) // which reviews the rest
+	for _, bl := range qb.links {
+		if bl.up && slices.ContainsFunc(qb.lost, func(lost *brokerLink) bool { return bl.hasMessagesOf(lost) && !qb.isBeingClaimed(lost) }) {
+			bl.abandon(errLinkLost) // which reviews the rest
 			return
 		}
 	}
-	if b.usesBrokerLinks() && b.mayReachMoreBrokers() {
+	if qb.usesBrokerLinks() && qb.mayReachMoreBrokers() {
 		return
 	}
-	for _, lost := range slices.Clone(b.lost) {
-		if !b.isBeingClaimed(lost) {
+	for _, lost := range slices.Clone(qb.lost) {
+		if !qb.isBeingClaimed(lost) {
 			lost.dropClaims("the broker no longer serves the link, or is of an earlier release")
 		}
 	}
 }
 
 // mayReachMoreBrokers reports whether a broker link may still come up.
-func (b *queueBinding) mayReachMoreBrokers() bool {
-	return len(b.links) == 0 || b.awaitsHost() || slices.ContainsFunc(b.links, func(x *brokerLink) bool { return !x.up })
+func (qb *queueBinding) mayReachMoreBrokers() bool {
+	return len(qb.links) == 0 || qb.awaitsHost() || slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return !bl.up })
 }
 
 // warnOfMissing reports the messages that a consumer has had and could not keep.
-func (b *queueBinding) warnOfMissing(count int, why string) {
-	if c := b.client.conn; count > 0 && !b.r.stopping.Load() {
-		b.noteFailure(ConsumerNotResumed, count, why)
-		b.r.logf("ROUTER_CORE", Warning, "[C%d][L%d] The consumer of %q could not keep %d messages through an outage, "+
-			"so they may be processed twice: %s", c.o.ID, b.client.id, b.name, count, why)
+func (qb *queueBinding) warnOfMissing(count int, why string) {
+	if c := qb.client.conn; count > 0 && !qb.core.stopping.Load() {
+		qb.noteFailure(ConsumerNotResumed, count, why)
+		qb.core.logf("ROUTER_CORE", Warning, "[C%d][L%d] The consumer of %q could not keep %d messages through an outage, "+
+			"so they may be processed twice: %s", c.opts.ID, qb.client.id, qb.name, count, why)
 	}
 }

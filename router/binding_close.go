@@ -16,33 +16,33 @@ type pendingCloses map[string]map[*closingLink][]*heldAnswer
 
 // A heldAnswer is the router's answer to a detach, end or close.
 type heldAnswer struct {
-	awaited  int // closing links
-	patience *Timer
-	send     func()
+	awaited int // closing links
+	timeout *Timer
+	send    func()
 }
 
 // holdAnswers delays the answer to the client's close until the broker has confirmed the acknowledgements of k. A temporary node is exempt,
 // because no other connection can consume from it.
 func (k *closingLink) holdAnswers() {
-	b := k.x.binding
-	if queuelink.IsTemporary(b.name) || !slices.ContainsFunc(k.x.claims, func(c *claim) bool { return c.settled && consumes(c.state) }) {
+	qb := k.x.binding
+	if queuelink.IsTemporary(qb.name) || !slices.ContainsFunc(k.x.claims, func(c *claim) bool { return c.settled && consumes(c.state) }) {
 		return
 	}
-	c := b.client.conn
+	c := qb.client.conn
 	if c.closes == nil {
 		c.closes = pendingCloses{}
 	}
-	addToSet(c.closes, b.client.l.Name, k, nil)
+	addToSet(c.closes, qb.client.amqp.Name, k, nil)
 }
 
 // releaseAnswers sends the answers that wait only for k. No later answer waits for it.
 func (k *closingLink) releaseAnswers() {
 	l := k.x.binding.client
-	answers := l.conn.closes[l.l.Name][k]
-	removeFromSet(l.conn.closes, l.l.Name, k)
+	answers := l.conn.closes[l.amqp.Name][k]
+	removeFromSet(l.conn.closes, l.amqp.Name, k)
 	for _, a := range answers {
 		if a.awaited--; a.awaited == 0 {
-			a.patience.Stop()
+			a.timeout.Stop()
 			a.send()
 		}
 	}
@@ -50,7 +50,7 @@ func (k *closingLink) releaseAnswers() {
 
 // named returns the closing links of the client's links that have the name and session of l.
 func (p pendingCloses) named(l *link) (links []*closingLink) {
-	for k := range p[l.l.Name] {
+	for k := range p[l.amqp.Name] {
 		if k.x.binding.client.sess == l.sess {
 			links = append(links, k)
 		}
@@ -71,15 +71,15 @@ func (p pendingCloses) inSession(s *session) (links []*closingLink) {
 }
 
 // answerAfter calls send when each of the links is confirmed or lost, and at the latest after timing.ClosePatience.
-func (r *core) answerAfter(links []*closingLink, send func()) {
-	if len(links) == 0 || r.stopping.Load() {
+func (co *core) answerAfter(links []*closingLink, send func()) {
+	if len(links) == 0 || co.stopping.Load() {
 		send()
 		return
 	}
-	a := &heldAnswer{awaited: len(links), send: send, patience: r.after(timing.ClosePatience, func() { releaseAnswers(links) })}
+	a := &heldAnswer{awaited: len(links), send: send, timeout: co.after(timing.ClosePatience, func() { releaseAnswers(links) })}
 	for _, k := range links {
 		l := k.x.binding.client
-		named := l.conn.closes[l.l.Name]
+		named := l.conn.closes[l.amqp.Name]
 		named[k] = append(named[k], a)
 	}
 }
@@ -91,13 +91,13 @@ func releaseAnswers(links []*closingLink) {
 }
 
 // closeConsumer handles the clean detach of a link if that is a client's consumer of a queue, and reports whether it did.
-func (r *core) closeConsumer(l *link, closed bool) bool {
-	if b := l.binding; b == nil || b.isSender() || b.pendingAttach != nil || !l.conn.servesClients() {
+func (co *core) closeConsumer(l *link, closed bool) bool {
+	if qb := l.binding; qb == nil || qb.isSender() || qb.pendingAttach != nil || !l.conn.servesClients() {
 		return false
 	}
-	r.unbindLink(l, "Link detached", nil)
-	r.answerAfter(l.conn.closes.named(l), func() {
-		r.withConnLocked(l.conn, func(*lockedConn, *batch) { l.l.Detach(closed, nil) })
+	co.unbindLink(l, "Link detached", nil)
+	co.answerAfter(l.conn.closes.named(l), func() {
+		co.withConnLocked(l.conn, func(*lockedConn, *batch) { l.amqp.Detach(closed, nil) })
 	})
 	return true
 }
@@ -109,7 +109,7 @@ func (p pendingCloses) makeWayFor(l *link) {
 	}
 	releaseAnswers(p.named(l))
 	l.conn.lock()
-	hasHandle := l.l.Session.Room()
+	hasHandle := l.amqp.Session.Room()
 	l.conn.unlock()
 	if !hasHandle {
 		releaseAnswers(p.inSession(l.sess))
@@ -117,22 +117,22 @@ func (p pendingCloses) makeWayFor(l *link) {
 }
 
 // holdEnd leaves the answer to a session's clean end to the core, which first gets the ends of its links.
-func (e frameHandler) holdEnd(s *session) {
+func (fh frameHandler) holdEnd(s *session) {
 	s.s.DeferEnd()
-	e.in.b.addLinkEvent(e.Conn, routedLinkEvent{kind: linkEventCore, ev: &event{kind: eventCall, call: func(r *core) {
-		r.answerAfter(e.closes.inSession(s), func() {
-			r.withConnLocked(e.Conn, func(*lockedConn, *batch) { s.s.End(nil) })
+	fh.reader.b.addLinkEvent(fh.Conn, routedLinkEvent{kind: linkEventCore, ev: &event{kind: eventCall, call: func(co *core) {
+		co.answerAfter(fh.closes.inSession(s), func() {
+			co.withConnLocked(fh.Conn, func(*lockedConn, *batch) { s.s.End(nil) })
 		})
 	}}})
 }
 
 // holdClose returns when the connection's clean close may be answered. It releases the connection's lock while it waits.
-func (e frameHandler) holdClose() {
-	e.Unlock()
-	defer e.Lock()
-	e.in.runBatch()
+func (fh frameHandler) holdClose() {
+	fh.Unlock()
+	defer fh.Lock()
+	fh.reader.runBatch()
 	due := make(chan struct{})
-	if e.r.postCall(func(r *core) { r.answerAfter(e.closes.inSession(nil), func() { close(due) }) }) {
-		e.in.pause(func() { <-due })
+	if fh.r.postCall(func(co *core) { co.answerAfter(fh.closes.inSession(nil), func() { close(due) }) }) {
+		fh.reader.pause(func() { <-due })
 	}
 }

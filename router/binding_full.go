@@ -15,90 +15,90 @@ import (
 // aborts when the sender on a routed link sends it a flow (IR 9.10).
 
 // passFull updates the property qd.full on the links of an anonymous sender's binding. A relay passes it on in both directions.
-func (b *queueBinding) passFull() {
-	links := b.links
-	for _, x := range links { // before full is read, so that either this call or noteFull passes on a concurrent change
-		x.hasSiblings.Store(len(links) > 1 || x.spaceAt != "")
+func (qb *queueBinding) passFull() {
+	links := qb.links
+	for _, bl := range links { // before full is read, so that either this call or noteFull passes on a concurrent change
+		bl.hasSiblings.Store(len(links) > 1 || bl.spaceAt != "")
 	}
-	for _, x := range links {
+	for _, bl := range links {
 		switch {
-		case !x.up || !b.isSender() || x.private:
-		case b.Kind == bindstate.Relay:
-			b.r.setFull(b.client, x.full.Load())
-			b.r.setFull(&x.out.link, x.othersFull.Load())
-		case b.Kind == bindstate.Anonymous:
-			x.passOthersFull(links)
+		case !bl.up || !qb.isSender() || bl.private:
+		case qb.Kind == bindstate.Relay:
+			qb.core.setFull(qb.client, bl.full.Load())
+			qb.core.setFull(&bl.out.link, bl.othersFull.Load())
+		case qb.Kind == bindstate.Anonymous:
+			bl.passOthersFull(links)
 		}
 	}
 }
 
 // passOthersFull tells the shard of an anonymous sender's broker link whether it may refuse messages, because no other online shard
 // has space. links are those of the binding.
-func (x *brokerLink) passOthersFull(links []*brokerLink) {
-	b := x.binding
-	q := b.r.catalog.Lookup(b.name)
-	if q == nil || b.r.catalog.IsShared(q) { // the binding is about to close
+func (bl *brokerLink) passOthersFull(links []*brokerLink) {
+	qb := bl.binding
+	q := qb.core.catalog.Lookup(qb.name)
+	if q == nil || qb.core.catalog.IsShared(q) { // the binding is about to close
 		return
 	}
-	hosts := b.r.catalog.OnlineHosts(q, b.name, true)
+	hosts := qb.core.catalog.OnlineHosts(q, qb.name, true)
 	i := slices.IndexFunc(hosts, func(host queuelink.Host) bool {
-		return host != x.host && !slices.ContainsFunc(links, func(y *brokerLink) bool { return y.host == host && y.full.Load() })
+		return host != bl.queueHost && !slices.ContainsFunc(links, func(y *brokerLink) bool { return y.queueHost == host && y.full.Load() })
 	})
 	switch {
 	case i >= 0:
-		x.setSpaceAt(hosts[i])
-	case x.spaceAt == "" || slices.Contains(hosts, x.spaceAt) || !b.ownsMessages():
-		x.setSpaceAt("")
-	case x.grace == nil:
-		x.grace = b.r.after(shardGrace, func() {
-			if !b.isClosed() { // otherwise the messages block no sender
-				x.setSpaceAt("")
-				b.passFull()
+		bl.setSpaceAt(hosts[i])
+	case bl.spaceAt == "" || slices.Contains(hosts, bl.spaceAt) || !qb.ownsMessages():
+		bl.setSpaceAt("")
+	case bl.grace == nil:
+		bl.grace = qb.core.after(shardGrace, func() {
+			if !qb.isClosed() { // otherwise the messages block no sender
+				bl.setSpaceAt("")
+				qb.passFull()
 			}
 		})
 	}
-	b.r.setFull(&x.out.link, x.spaceAt == "" && x.hasReported.Load())
+	qb.core.setFull(&bl.out.link, bl.spaceAt == "" && bl.hasReported.Load())
 }
 
 // shardGrace is how long the shard that had space still counts after it has gone offline, if presettled messages wait that a refusal
 // would drop. It is bounded because the shard may never return: it may be the former leader of a cluster.
 const shardGrace = 30 * time.Second
 
-func (x *brokerLink) setSpaceAt(host queuelink.Host) {
-	x.spaceAt = host
-	if x.grace != nil {
-		x.grace.Stop()
-		x.grace = nil
+func (bl *brokerLink) setSpaceAt(host queuelink.Host) {
+	bl.spaceAt = host
+	if bl.grace != nil {
+		bl.grace.Stop()
+		bl.grace = nil
 	}
 }
 
 // askToOverfill has the brokers take a sender's remaining messages although their queue is full (CFG A28c).
-func (b *queueBinding) askToOverfill() { b.setOnFlows(queuelink.SetStopping) }
+func (qb *queueBinding) askToOverfill() { qb.setOnFlows(queuelink.SetStopping) }
 
 // passLeaving tells the routers on the way if the binding's sender has closed, so that they keep its messages ahead of its next ones.
-func (b *queueBinding) passLeaving() {
-	if b.flushing || (b.Kind == bindstate.Relay && b.isSender() && b.client.in.senderLeft.Load()) {
-		b.setOnFlows(queuelink.SetLeft)
+func (qb *queueBinding) passLeaving() {
+	if qb.flushing || (qb.Kind == bindstate.Relay && qb.isSender() && qb.client.in.senderLeft.Load()) {
+		qb.setOnFlows(queuelink.SetLeft)
 	}
 }
 
 // setOnFlows gives a flow property to those broker links of a sender that can be resumed, and so cross no router of 1.19.
-func (b *queueBinding) setOnFlows(set func(*amqp.Link)) {
-	for _, x := range b.links {
-		if !x.up || !x.canResume.Load() {
+func (qb *queueBinding) setOnFlows(set func(*amqp.Link)) {
+	for _, bl := range qb.links {
+		if !bl.up || !bl.canResume.Load() {
 			continue
 		}
-		b.r.withConnLocked(x.out.conn, func(s *lockedConn, _ *batch) {
-			if !s.dead && !x.out.closed {
-				set(x.out.l)
+		qb.core.withConnLocked(bl.out.conn, func(lc *lockedConn, _ *batch) {
+			if !lc.dead && !bl.out.closed {
+				set(bl.out.amqp)
 			}
 		})
 	}
 }
 
-// relayProperties passes on the properties of a sender's flow, except qd.stopping from a restricted peer. The link has a directEnd.
+// relayProperties passes on the properties of a sender's flow, except qd.stopping from a restricted peer. The link has a queueEnd.
 func (in *inLink) relayProperties(f *amqp.Flow, b *batch) {
-	if !in.direct.relay || in.brokerLink != nil || in.closed {
+	if !in.queueEnd.relay || in.brokerLink != nil || in.closed {
 		return
 	}
 	in.window.size.Store(queuelink.WindowOf(f) / brokerRenewal)
@@ -116,7 +116,7 @@ func (in *inLink) relayProperties(f *amqp.Flow, b *batch) {
 	}
 	b.post(event{kind: eventCall, call: func(*core) {
 		peer := in.conn.remote.Load()
-		if in.binding != nil && in.conn.o.Role.OfRouters() && !peer.trust.IsConfined() && peer.tenant == "" {
+		if in.binding != nil && in.conn.opts.Role.OfRouters() && !peer.trust.IsConfined() && peer.tenant == "" {
 			in.binding.askToOverfill()
 		}
 	}})

@@ -15,225 +15,225 @@ import (
 
 // A clientEnd is the client's link, as its binding uses it. For a relay, it is the link from the previous router.
 type clientEnd struct {
-	r *core
+	core *core
 	*link
 }
 
-func (b *queueBinding) near() clientEnd { return clientEnd{b.r, b.client} }
+func (qb *queueBinding) near() clientEnd { return clientEnd{qb.core, qb.client} }
 
 // prepare readies a client's link whose attach a waits for a broker.
-func (e clientEnd) prepare(a *amqp.Attach, name string) {
-	e.conn.lock()
-	e.l.KeepCopies(routedCopies) // for the broker link and the attach
-	e.conn.unlock()
+func (ce clientEnd) prepare(a *amqp.Attach, name string) {
+	ce.conn.lock()
+	ce.amqp.KeepCopies(routedCopies) // for the broker link and the attach
+	ce.conn.unlock()
 	switch {
-	case e.in == nil:
-	case e.conn.remote.Load().tenant != "" || name == "": // RT E43
-		e.in.targetAddress = append([]byte(nil), name...)
+	case ce.in == nil:
+	case ce.conn.remote.Load().tenant != "" || name == "": // RT E43
+		ce.in.targetAddress = append([]byte(nil), name...)
 	default:
-		e.in.targetAddress = []byte(a.Target.Address.V)
+		ce.in.targetAddress = []byte(a.Target.Address.V)
 	}
 }
 
 // prepareRelay readies the incoming link of a relay.
-func (e clientEnd) prepareRelay(a *amqp.Attach, to queuelink.Address) {
-	e.in.depth, e.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
-	if to.Claimant != "" {                          // claims are no client's message; the broker's memory limits them
-		e.conn.lock()
-		e.in.sizeLimit = math.MaxInt
-		e.conn.unlock()
+func (ce clientEnd) prepareRelay(a *amqp.Attach, to queuelink.Address) {
+	ce.in.depth, ce.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
+	if to.Claimant != "" {                            // claims are no client's message; the broker's memory limits them
+		ce.conn.lock()
+		ce.in.sizeLimit = math.MaxInt
+		ce.conn.unlock()
 	}
-	e.in.keepsTags = a.DesiredCapabilities.HasSymbol(queuelink.Resume)
+	ce.in.keepsTags = a.DesiredCapabilities.HasSymbol(queuelink.Resume)
 }
 
-func (e clientEnd) takesAnswer(reply *amqp.Attach) bool {
-	defer e.conn.lock().unlock()
-	return e.l.TakesAnswer(reply)
+func (ce clientEnd) takesAnswer(reply *amqp.Attach) bool {
+	defer ce.conn.lock().unlock()
+	return ce.amqp.TakesAnswer(reply)
 }
 
 // answer sends the reply to the attach a, unless it does not fit or the link has ended. The event for that end follows.
-func (e clientEnd) answer(a, reply *amqp.Attach) (sent, fits bool) {
-	e.r.withConnLocked(e.conn, func(s *lockedConn, work *batch) {
-		ended := s.dead || e.l.Session.Ended() || e.closed
-		fits = ended || e.l.TakesAnswer(reply)
+func (ce clientEnd) answer(a, reply *amqp.Attach) (sent, fits bool) {
+	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) {
+		ended := lc.dead || ce.amqp.Session.Ended() || ce.closed
+		fits = ended || ce.amqp.TakesAnswer(reply)
 		sent = fits && !ended
 		if sent {
-			e.l.Attach(reply)
-			s.recordTermini(e.link, a)
-			e.up = true
-			s.interceptors.commits.Attached(e.l)
-			s.refreshDirect(e.link, work)
+			ce.amqp.Attach(reply)
+			lc.recordTermini(ce.link, a)
+			ce.up = true
+			lc.interceptors.commits.Attached(ce.amqp)
+			lc.refreshQueueEnd(ce.link, work)
 		}
 	})
 	return sent, fits
 }
 
 // fail refuses the pending attach a, or without one detaches the link.
-func (e clientEnd) fail(a *amqp.Attach, err *amqp.Error) {
-	r, l := e.r, e.link
-	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {
+func (ce clientEnd) fail(a *amqp.Attach, err *amqp.Error) {
+	co, l := ce.core, ce.link
+	co.withConnLocked(l.conn, func(lc *lockedConn, work *batch) {
 		switch {
-		case s.dead || l.l.Session.Ended():
+		case lc.dead || l.amqp.Session.Ended():
 		case a != nil:
-			r.sendRefusal(s, l, a, err)
+			co.sendRefusal(lc, l, a, err)
 		case l.in != nil:
-			l.l.TellAnswer = true // the reader then ends a message that is in progress
-			l.l.Detach(true, err)
+			l.amqp.TellAnswer = true // the reader then ends a message that is in progress
+			l.amqp.Detach(true, err)
 		default:
-			if d := l.direct; d != nil {
-				d.cause = clientrule.CutOff
+			if qe := l.queueEnd; qe != nil {
+				qe.cause = clientrule.CutOff
 				if err.Condition == queuelink.AckTimeout {
-					d.cause, d.overdue = clientrule.TimedOut, l.out.first
+					qe.cause, qe.overdue = clientrule.TimedOut, l.out.first
 				}
 			}
-			s.closeOut(l.out, work)
-			l.l.Detach(true, err)
+			lc.closeOut(l.out, work)
+			l.amqp.Detach(true, err)
 		}
 	})
 }
 
 // release separates a link that has ended from its binding. pending is its unanswered attach, or nil.
-func (e clientEnd) release(pending *amqp.Attach) {
-	r, l := e.r, e.link
-	r.withConnLocked(l.conn, func(s *lockedConn, _ *batch) {
-		s.clearDirect(l)
-		if pending != nil && !s.dead && !l.l.Session.Ended() { // our detach must follow an attach
-			r.sendRefusal(s, l, pending, nil)
+func (ce clientEnd) release(pending *amqp.Attach) {
+	co, l := ce.core, ce.link
+	co.withConnLocked(l.conn, func(lc *lockedConn, _ *batch) {
+		lc.clearQueueEnd(l)
+		if pending != nil && !lc.dead && !l.amqp.Session.Ended() { // our detach must follow an attach
+			co.sendRefusal(lc, l, pending, nil)
 		}
 	})
 }
 
-func (e clientEnd) answerDetach(err *amqp.Error) {
-	e.r.withConnLocked(e.conn, func(s *lockedConn, _ *batch) {
-		if !s.dead && !e.l.Session.Ended() {
-			e.l.Detach(true, err)
+func (ce clientEnd) answerDetach(err *amqp.Error) {
+	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, _ *batch) {
+		if !lc.dead && !ce.amqp.Session.Ended() {
+			ce.amqp.Detach(true, err)
 		}
 	})
 }
 
 // setCause says why a consumer will end, or with clientrule.Failed that nothing is known.
-func (e clientEnd) setCause(cause clientrule.Cause) {
-	defer e.conn.lock().unlock()
-	if e.direct != nil {
-		e.direct.cause = cause
+func (ce clientEnd) setCause(cause clientrule.Cause) {
+	defer ce.conn.lock().unlock()
+	if ce.queueEnd != nil {
+		ce.queueEnd.cause = cause
 	}
 }
 
 // useQueue takes the link out of the address table, so that its credit comes from broker links.
-func (e clientEnd) useQueue(end *directEnd) {
-	r, l, a := e.r, e.link, end.entry
+func (ce clientEnd) useQueue(end *queueEnd) {
+	co, l, a := ce.core, ce.link, end.entry
 	var was *addressEntry
-	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {
-		l.direct = end
+	co.withConnLocked(l.conn, func(lc *lockedConn, work *batch) {
+		l.queueEnd = end
 		if in := l.in; in != nil {
 			was = in.addr.Swap(a)
-			if !s.creditStopped {
+			if !lc.creditStopped {
 				in.endWithholding()
 			}
-			in.l.Revocable = true
+			in.amqp.Revocable = true
 			in.resetWindow()
-			s.updateCredit(in)
+			lc.updateCredit(in)
 		} else {
 			was, l.out.addr, l.out.ignored = l.out.addr, a, nil
 		}
 	})
 	if a != nil && l.out != nil {
-		a.directConsumers.Add(1)
+		a.queueConsumers.Add(1)
 	}
 	if !l.bound {
 		return
 	}
 	l.bound = false
 	if l.in != nil {
-		r.removeProducer(was, l.in)
+		co.removeProducer(was, l.in)
 	} else {
-		r.removeConsumer(was, l.out)
+		co.removeConsumer(was, l.out)
 	}
 }
 
 // useTable is the reverse.
-func (e clientEnd) useTable(a *addressEntry) {
-	r, l := e.r, e.link
-	s := l.conn.lock()
+func (ce clientEnd) useTable(a *addressEntry) {
+	co, l := ce.core, ce.link
+	lc := l.conn.lock()
 	owned := 0
-	if d := l.direct; d != nil && d.kept != nil {
-		owned = d.kept.Owned()
+	if qe := l.queueEnd; qe != nil && qe.kept != nil {
+		owned = qe.kept.Owned()
 	}
-	s.clearDirect(l)
+	lc.clearQueueEnd(l)
 	switch in := l.in; {
-	case l.closed || s.creditStopped:
-		s.unlock()
+	case l.closed || lc.creditStopped:
+		lc.unlock()
 	case in != nil:
-		in.l.Allow(0, false)
-		in.l.SetFloor(amqp.Opt[amqp.Serial]{})
+		in.amqp.Allow(0, false)
+		in.amqp.SetFloor(amqp.Opt[amqp.Serial]{})
 		in.resetWindow()
-		r.bindProducer(s, in, a)
+		co.bindProducer(lc, in, a)
 		in.credit.Remove(uint32(in.pending() + owned)) // their credit is part of the new window
-		s.unlock()
-		r.updateEdgeProxies(a)
+		lc.unlock()
+		co.updateEdgeProxies(a)
 	default:
-		r.bindConsumer(s, l.out, a)
+		co.bindConsumer(lc, l.out, a)
 	}
-	r.scheduleFlush(l.conn)
+	co.scheduleFlush(l.conn)
 }
 
-// clearDirect removes the state that a client's link has while it uses broker links.
-func (c *lockedConn) clearDirect(l *link) {
-	if d := l.direct; d != nil && d.consumer && d.entry != nil {
-		d.entry.directConsumers.Add(-1)
+// clearQueueEnd removes the state that a client's link has while it uses broker links.
+func (lc *lockedConn) clearQueueEnd(l *link) {
+	if qe := l.queueEnd; qe != nil && qe.consumer && qe.entry != nil {
+		qe.entry.queueConsumers.Add(-1)
 	}
 	if l.out != nil {
-		l.out.leaveTurn()
+		l.out.leaveShardTurn()
 	}
-	l.direct = nil
+	l.queueEnd = nil
 }
 
 // useLinks gives the link, or one route of an anonymous link, its broker links. kept and route may be nil.
-func (e clientEnd) useLinks(kept *outbox.Buffer, route *anonymousRoute, usable []*brokerLink, attaching bool) {
-	e.r.withConnLocked(e.conn, func(s *lockedConn, work *batch) {
+func (ce clientEnd) useLinks(kept *outbox.Buffer, route *anonymousRoute, usable []*brokerLink, attaching bool) {
+	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) {
 		if kept != nil {
 			kept.HoldForRetired()
 		}
 		if route != nil {
 			route.links = usable
-		} else if d := e.direct; d != nil {
-			d.links, d.attaching = usable, attaching
-			s.refreshDirect(e.link, work)
+		} else if qe := ce.queueEnd; qe != nil {
+			qe.links, qe.attaching = usable, attaching
+			lc.refreshQueueEnd(ce.link, work)
 		}
 	})
 }
 
 // revokeCredit takes the credit of a sender whose delivery-count is still count, and reports whether it has.
-func (e clientEnd) revokeCredit(count amqp.Serial) (idle bool) {
-	e.r.withConnLocked(e.conn, func(s *lockedConn, _ *batch) {
-		idle = e.l.Received() == count
-		if idle && e.direct != nil && !e.closed {
-			e.l.SetLimit(count)
-			s.updateCredit(e.in)
+func (ce clientEnd) revokeCredit(count amqp.Serial) (idle bool) {
+	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, _ *batch) {
+		idle = ce.amqp.Received() == count
+		if idle && ce.queueEnd != nil && !ce.closed {
+			ce.amqp.SetLimit(count)
+			lc.updateCredit(ce.in)
 		}
 	})
 	return idle
 }
 
-func (e clientEnd) cutOff(x *brokerLink) {
-	e.r.withConnLocked(e.conn, func(s *lockedConn, work *batch) { s.cutOff(x, work) })
+func (ce clientEnd) cutOff(bl *brokerLink) {
+	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) { lc.cutOff(bl, work) })
 }
 
-// collectClaims passes the claims of lost links to x, and gives that the credit for their answers.
-func (e clientEnd) collectClaims(x *brokerLink, from []*brokerLink) (claims queuelink.Claims, messages int) {
-	e.r.withConnLocked(e.conn, func(_ *lockedConn, work *batch) {
+// collectClaims passes the claims of lost links to bl, and gives that the credit for their answers.
+func (ce clientEnd) collectClaims(bl *brokerLink, from []*brokerLink) (claims queuelink.Claims, messages int) {
+	ce.core.withConnLocked(ce.conn, func(_ *lockedConn, work *batch) {
 		for _, lost := range from {
 			for group, arrived := range lost.groups {
-				x.noteGroup(group, arrived)
+				bl.noteGroup(group, arrived)
 			}
-			x.claimed = append(x.claimed, lost.claims...)
+			bl.claimed = append(bl.claimed, lost.claims...)
 		}
-		for group, arrived := range x.groups {
+		for group, arrived := range bl.groups {
 			mark := queuelink.NewMark(0, arrived, 0)
 			mark.Group = group
 			claims = claims.Add(mark)
 		}
-		for _, c := range x.claimed {
+		for _, c := range bl.claimed {
 			mark := c.mark
 			if consumes(c.state) {
 				mark.Stamp |= queuelink.Consumed
@@ -242,33 +242,33 @@ func (e clientEnd) collectClaims(x *brokerLink, from []*brokerLink) (claims queu
 			}
 			claims = claims.Add(mark)
 		}
-		messages = len(x.claimed)
-		x.publishOffer(uint32(len(x.claimed)), false, work)
+		messages = len(bl.claimed)
+		bl.publishOffer(uint32(len(bl.claimed)), false, work)
 	})
 	return claims, messages
 }
 
-// resumeClaims applies the answers that x has brought. For missing, see dropClaim.
-func (e clientEnd) resumeClaims(x *brokerLink) (missing int) {
-	e.r.withConnLocked(e.conn, func(s *lockedConn, work *batch) {
-		for _, c := range x.claimed {
+// resumeClaims applies the answers that bl has brought. For missing, see dropClaim.
+func (ce clientEnd) resumeClaims(bl *brokerLink) (missing int) {
+	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) {
+		for _, c := range bl.claimed {
 			if c.answer == nil {
-				missing += s.dropClaim(x.out, c, work)
+				missing += lc.dropClaim(bl.out, c, work)
 			} else {
-				s.resumeClaim(x, c, work)
+				lc.resumeClaim(bl, c, work)
 			}
 		}
-		x.claimed, x.answered = nil, 0
+		bl.claimed, bl.answered = nil, 0
 	})
 	return missing
 }
 
-func (e clientEnd) dropClaims(x *brokerLink) (missing int) {
-	e.r.withConnLocked(e.conn, func(s *lockedConn, work *batch) {
-		for _, c := range x.claims {
-			missing += s.dropClaim(x.out, c, work)
+func (ce clientEnd) dropClaims(bl *brokerLink) (missing int) {
+	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) {
+		for _, c := range bl.claims {
+			missing += lc.dropClaim(bl.out, c, work)
 		}
-		x.claims = nil
+		bl.claims = nil
 	})
 	return missing
 }
@@ -281,39 +281,39 @@ type linkEnd struct {
 	peerGone bool        // otherwise: the peer has stopped, or the connection is lost
 }
 
-func (e clientEnd) describeEnd() linkEnd {
-	s := e.conn.lock()
-	defer s.unlock()
-	return linkEnd{e.peerDetached, e.peerError, s.leaving, (s.dead || s.peerStopped) && !s.leaving}
+func (ce clientEnd) describeEnd() linkEnd {
+	lc := ce.conn.lock()
+	defer lc.unlock()
+	return linkEnd{ce.peerDetached, ce.peerError, lc.leaving, (lc.dead || lc.peerStopped) && !lc.leaving}
 }
 
 // A brokerEnd is the link towards a broker, as its binding uses it.
 type brokerEnd struct {
-	r *core
+	core *core
 	*brokerLink
 }
 
-func (x *brokerLink) far() brokerEnd { return brokerEnd{x.binding.r, x} }
+func (bl *brokerLink) far() brokerEnd { return brokerEnd{bl.binding.core, bl} }
 
 // start connects a link, whose attach a has been sent, to the forwarding path.
-func (e brokerEnd) start(a *amqp.Attach) {
-	x, link, b := e.brokerLink, e.link, e.binding
-	e.r.withConnLocked(link.conn, func(c *lockedConn, _ *batch) {
-		link.brokerLink = x
-		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.Kind == bindstate.Relay, external: x.private}
-		if x.lastHop != nil { // for the address's statistics
-			link.showAt(x.entry)
+func (be brokerEnd) start(a *amqp.Attach) {
+	bl, link, qb := be.brokerLink, be.link, be.binding
+	be.core.withConnLocked(link.conn, func(lc *lockedConn, _ *batch) {
+		link.brokerLink = bl
+		link.queueEnd = &queueEnd{links: []*brokerLink{bl}, relay: qb.Kind == bindstate.Relay, external: bl.private}
+		if bl.lastHop != nil { // for the address's statistics
+			link.showAt(bl.entry)
 		}
 		if link.in != nil {
-			link.in.depth, link.in.rights, link.in.fromQueue, link.l.Revocable = amqp.DepthHeader, nil, true, true
-			link.in.keepsTags, link.in.prefersWhole = a.DesiredCapabilities.HasSymbol(queuelink.Resume), x.feedsClient
+			link.in.depth, link.in.rights, link.in.fromQueue, link.amqp.Revocable = amqp.DepthHeader, nil, true, true
+			link.in.keepsTags, link.in.prefersWhole = a.DesiredCapabilities.HasSymbol(queuelink.Resume), bl.feedsClient
 			return
 		}
-		if b.kept != nil {
+		if qb.kept != nil {
 			link.out.onLoss = returnOnLoss
 		}
 		if !link.out.closed {
-			c.joinBacklog(link.out, backlogOwner(a))
+			lc.joinBacklog(link.out, backlogOwner(a))
 		}
 	})
 }
@@ -327,61 +327,61 @@ func (l *link) showAt(a *addressEntry) {
 }
 
 // leaveLossToEnds keeps a relay from settling the deliveries of a link that is private, or can be resumed.
-func (e brokerEnd) leaveLossToEnds() {
-	e.r.withConnLocked(e.out.conn, func(*lockedConn, *batch) {
-		if !e.out.closed {
-			e.out.onLoss = ignoreOnLoss
+func (be brokerEnd) leaveLossToEnds() {
+	be.core.withConnLocked(be.out.conn, func(*lockedConn, *batch) {
+		if !be.out.closed {
+			be.out.onLoss = ignoreOnLoss
 		}
 	})
 }
 
 // open lets the link carry deliveries, after the broker's attach a.
-func (e brokerEnd) open(a *amqp.Attach) {
-	e.r.withConnLocked(e.link.conn, func(s *lockedConn, work *batch) {
-		e.link.up = !e.link.closed
-		s.recordTermini(e.link.link, a)
-		s.refreshDirect(e.link.link, work)
+func (be brokerEnd) open(a *amqp.Attach) {
+	be.core.withConnLocked(be.link.conn, func(lc *lockedConn, work *batch) {
+		be.link.up = !be.link.closed
+		lc.recordTermini(be.link.link, a)
+		lc.refreshQueueEnd(be.link.link, work)
 	})
 }
 
-func (e brokerEnd) withdrawCredit() {
-	e.r.withConnLocked(e.out.conn, func(_ *lockedConn, work *batch) { e.publishOffer(e.arrived, false, work) })
+func (be brokerEnd) withdrawCredit() {
+	be.core.withConnLocked(be.out.conn, func(_ *lockedConn, work *batch) { be.publishOffer(be.arrived, false, work) })
 }
 
 // idle reports whether the link can be detached without losing a delivery or an outcome.
-func (e brokerEnd) idle() bool {
-	clientGone := e.binding.client.removed
-	if clientGone && !e.binding.isSender() {
-		return !e.holdsReturns()
+func (be brokerEnd) idle() bool {
+	clientGone := be.binding.client.removed
+	if clientGone && !be.binding.isSender() {
+		return !be.holdsReturns()
 	}
-	e.in.conn.lock()
-	routed, unsettled := e.routed, e.in.counts.Unsettled
-	awaited := !clientGone || e.private || (e.binding.kept != nil && e.binding.kept.Len() > 0)
-	e.in.conn.unlock()
-	e.out.conn.lock()
-	defer e.out.conn.unlock()
-	if !e.binding.isSender() {
+	be.in.conn.lock()
+	routed, unsettled := be.routed, be.in.counts.Unsettled
+	awaited := !clientGone || be.private || (be.binding.kept != nil && be.binding.kept.Len() > 0)
+	be.in.conn.unlock()
+	be.out.conn.lock()
+	defer be.out.conn.unlock()
+	if !be.binding.isSender() {
 		return unsettled == 0
 	}
-	return e.arrived == routed && e.out.queue.n == 0 && (!awaited || e.out.first == nil)
+	return be.arrived == routed && be.out.queue.n == 0 && (!awaited || be.out.first == nil)
 }
 
-func (e brokerEnd) sendDetach(err *amqp.Error) {
-	if e.holdsReturns() { // an abandoned link cannot wait for the confirmation
-		e.r.withConnLocked(e.in.conn, e.endRevocation)
+func (be brokerEnd) sendDetach(err *amqp.Error) {
+	if be.holdsReturns() { // an abandoned link cannot wait for the confirmation
+		be.core.withConnLocked(be.in.conn, be.endRevocation)
 	}
-	e.link.conn.lock()
-	if e.link.peerDetached { // an answer needs no reason
+	be.link.conn.lock()
+	if be.link.peerDetached { // an answer needs no reason
 		err = nil
 	}
-	e.link.conn.unlock()
-	e.link.Detach(true, err)
+	be.link.conn.unlock()
+	be.link.Detach(true, err)
 }
 
-func (r *core) setFull(l *link, full bool) {
-	r.withConnLocked(l.conn, func(s *lockedConn, _ *batch) {
-		if !s.dead && !l.closed {
-			queuelink.SetFull(l.l, full)
+func (co *core) setFull(l *link, full bool) {
+	co.withConnLocked(l.conn, func(lc *lockedConn, _ *batch) {
+		if !lc.dead && !l.closed {
+			queuelink.SetFull(l.amqp, full)
 		}
 	})
 }

@@ -22,71 +22,71 @@ type leavingState struct {
 }
 
 // limitLeaving starts the time after which the binding gives up, unless that is running, or stops it.
-func (b *queueBinding) limitLeaving(limited bool) {
+func (qb *queueBinding) limitLeaving(limited bool) {
 	switch {
-	case limited && b.departure == nil:
-		b.departure = b.r.after(timing.SendPatience, b.finishClose)
-	case !limited && b.departure != nil:
-		b.departure.Stop()
-		b.departure = nil
+	case limited && qb.departure == nil:
+		qb.departure = qb.core.after(timing.LeavePatience, qb.finishClose)
+	case !limited && qb.departure != nil:
+		qb.departure.Stop()
+		qb.departure = nil
 	}
 }
 
 // mayFlush reports whether the binding is that of a sender whose link has ended, and whose messages may outlast it.
-func (b *queueBinding) mayFlush() bool {
-	return b.kept != nil && b.Kind != bindstate.Creator && b.client.removed && !b.r.stopping.Load()
+func (qb *queueBinding) mayFlush() bool {
+	return qb.kept != nil && qb.Kind != bindstate.Creator && qb.client.removed && !qb.core.stopping.Load()
 }
 
 // continueFlushing keeps a broker link to each online host, unless they are trimmed. resend ends the binding after the last message.
-func (b *queueBinding) continueFlushing() {
-	d := b.r.catalog
-	q, _ := b.observe()
+func (qb *queueBinding) continueFlushing() {
+	d := qb.core.catalog
+	q, _ := qb.observe()
 	if q == nil || (len(q.Holders) > 0 && (d.IsShared(q) || q.OtherKind() != nil)) {
-		b.finishClose()
+		qb.finishClose()
 		return
 	}
 	var hosts []queuelink.Host
 	if len(q.Holders) > 0 {
-		b.Topic, b.Template, hosts = q.IsTopic(), q.Template, d.OnlineHosts(q, b.name, true)
-		b.External = q.IsExternal()
-		b.setExternal()
-		hosts = b.choosePaths(hosts)
-		b.useShards(q)
+		qb.Topic, qb.Template, hosts = q.IsTopic(), q.Template, d.OnlineHosts(q, qb.name, true)
+		qb.External = q.IsExternal()
+		qb.setExternal()
+		hosts = qb.choosePaths(hosts)
+		qb.useShards(q)
 	}
-	b.endLinksExcept(hosts)
-	if b.flushing && !b.trimmed {
-		b.attachTo(hosts)
+	qb.endLinksExcept(hosts)
+	if qb.flushing && !qb.trimmed {
+		qb.attachTo(hosts)
 	}
-	if b.flushing {
-		b.resend()
+	if qb.flushing {
+		qb.resend()
 	}
 }
 
 // trimLinks ends the idle links of a closed sender, which would count as producers at their shards for as long as another shard is paused.
 // It needs every shard while a message has no link, or while a shard with a hard limit must know whether the others are full.
-func (b *queueBinding) trimLinks() {
-	needsAll := len(b.lost) > 0 || b.isHoldingMessages() || slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.hasReported.Load() })
+func (qb *queueBinding) trimLinks() {
+	needsAll := len(qb.lost) > 0 || qb.isHoldingMessages() || slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.hasReported.Load() })
 	switch {
-	case needsAll && b.trimmed:
-		b.trimmed = false
-		b.reconcile()
-	case !needsAll && len(b.links) > 1:
-		b.trimmed = true
-		for _, x := range slices.Clone(b.links) {
-			if x.far().idle() {
-				x.retire()
+	case needsAll && qb.trimmed:
+		qb.trimmed = false
+		qb.reconcile()
+	case !needsAll && len(qb.links) > 1:
+		qb.trimmed = true
+		for _, bl := range slices.Clone(qb.links) {
+			if bl.far().idle() {
+				bl.retire()
 			}
 		}
 	}
 }
 
 // endFlushing drops the messages of closed senders that still wait when the router stops.
-func (r *core) endFlushing() {
-	for _, bindings := range r.queueBindings.byName {
-		for b := range bindings {
-			if b.flushing {
-				b.setRefusal(errStopping)
-				b.finishClose()
+func (co *core) endFlushing() {
+	for _, bindings := range co.queueBindings.byName {
+		for qb := range bindings {
+			if qb.flushing {
+				qb.setRefusal(errStopping)
+				qb.finishClose()
 			}
 		}
 	}
@@ -96,16 +96,16 @@ var errStopping = &amqp.Error{Condition: queuelink.Unavailable, Description: "th
 
 // startLeaving ends the broker links of a client's link that has ended, and reports whether the binding must stay: to bring a broker the
 // consumer's last outcomes, or to tell it that a node which it keeps is no longer needed.
-func (b *queueBinding) startLeaving() bool {
-	creatorLost := b.Kind == bindstate.Creator && b.wasResumable && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.up })
-	for _, x := range slices.Clone(b.links) {
-		if creatorLost || (!b.isSender() && (x.claiming != nil || (!x.up && len(b.lost) > 0))) {
-			x.abandon(errLinkLost)
+func (qb *queueBinding) startLeaving() bool {
+	creatorLost := qb.Kind == bindstate.Creator && qb.wasResumable && !slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.up })
+	for _, bl := range slices.Clone(qb.links) {
+		if creatorLost || (!qb.isSender() && (bl.claiming != nil || (!bl.up && len(qb.lost) > 0))) {
+			bl.abandon(errLinkLost)
 		} else {
-			x.retire()
+			bl.retire()
 		}
 	}
-	return !b.r.stopping.Load() && (creatorLost || (!b.isSender() && len(b.lost)+len(b.unconfirmed) > 0))
+	return !qb.core.stopping.Load() && (creatorLost || (!qb.isSender() && len(qb.lost)+len(qb.unconfirmed) > 0))
 }
 
 // A closingLink is a consumer's broker link that the router has detached in good order. The broker answers when it has stored the
@@ -115,38 +115,38 @@ type closingLink struct {
 	call brokerCall
 }
 
-// isConfirmed reports whether the end of x will be answered in that way.
-func (x *brokerLink) isConfirmed() bool { return !x.binding.isSender() && x.store.ID != "" }
+// isConfirmed reports whether the end of bl will be answered in that way.
+func (bl *brokerLink) isConfirmed() bool { return !bl.binding.isSender() && bl.store.ID != "" }
 
-// answersDetachLater reports whether a closingLink will answer the previous router's orderly detach. b may be nil.
-func (b *queueBinding) answersDetachLater() bool {
-	return b != nil && b.Kind == bindstate.Relay && len(b.links) == 1 && b.links[0].isConfirmed()
+// answersDetachLater reports whether a closingLink will answer the previous router's orderly detach. qb may be nil.
+func (qb *queueBinding) answersDetachLater() bool {
+	return qb != nil && qb.Kind == bindstate.Relay && len(qb.links) == 1 && qb.links[0].isConfirmed()
 }
 
-// awaitConfirmation follows the orderly detach of x. It reports whether anything depends on the answer, and then keeps the session.
-func (x *brokerLink) awaitConfirmation() bool {
-	b := x.binding
-	if !x.isConfirmed() {
+// awaitConfirmation follows the orderly detach of bl. It reports whether anything depends on the answer, and then keeps the session.
+func (bl *brokerLink) awaitConfirmation() bool {
+	qb := bl.binding
+	if !bl.isConfirmed() {
 		return false
 	}
-	k := &closingLink{x: x}
-	if b.Kind != bindstate.Relay {
-		b.near().cutOff(x)
+	k := &closingLink{x: bl}
+	if qb.Kind != bindstate.Relay {
+		qb.near().cutOff(bl)
 		switch {
-		case b.State == bindstate.Closed, !b.isClosed() && len(x.claims) == 0:
+		case qb.State == bindstate.Closed, !qb.isClosed() && len(bl.claims) == 0:
 			return false
-		case !b.isClosed(): // the queue has moved
-			b.generation++
-			b.lost = append(b.lost, x)
+		case !qb.isClosed(): // the queue has moved
+			qb.generation++
+			qb.lost = append(qb.lost, bl)
 			return false
 		}
-		b.unconfirmed = append(b.unconfirmed, k)
+		qb.unconfirmed = append(qb.unconfirmed, k)
 		k.holdAnswers()
-		closing := append(b.r.queueBindings.closing[x.address()], k)
-		b.r.queueBindings.closing[x.address()] = closing[max(0, len(closing)-queuelink.MaxFollowed):]
+		closing := append(qb.core.queueBindings.closing[bl.address()], k)
+		qb.core.queueBindings.closing[bl.address()] = closing[max(0, len(closing)-queuelink.MaxFollowed):]
 	}
 	k.call = brokerCall{confirmed: func() { k.finish(nil) }, failed: k.finish}
-	k.call.awaitDetach(x.link)
+	k.call.awaitDetach(bl.link)
 	k.call.limit(errLinkLost)
 	return true
 }
@@ -158,15 +158,15 @@ func (k *closingLink) finish(err *amqp.Error) {
 
 // end stops the wait. Unless err is nil, the outcomes must be claimed.
 func (k *closingLink) end(err *amqp.Error) {
-	x, b := k.x, k.x.binding
+	bl, qb := k.x, k.x.binding
 	k.call.Close()
-	if b.Kind == bindstate.Relay {
-		b.near().answerDetach(err)
+	if qb.Kind == bindstate.Relay {
+		qb.near().answerDetach(err)
 		return
 	}
 	k.releaseAnswers()
 	isThis := func(other *closingLink) bool { return other == k }
-	closing, at := b.r.queueBindings.closing, x.address()
+	closing, at := qb.core.queueBindings.closing, bl.address()
 	if list := closing[at]; len(list) > 0 && list[0] == k { // a broker answers in order, and a hundred thousand may wait
 		list[0], closing[at] = nil, list[1:]
 	} else {
@@ -175,56 +175,56 @@ func (k *closingLink) end(err *amqp.Error) {
 	if len(closing[at]) == 0 {
 		delete(closing, at)
 	}
-	b.unconfirmed = slices.DeleteFunc(b.unconfirmed, isThis)
+	qb.unconfirmed = slices.DeleteFunc(qb.unconfirmed, isThis)
 	if err != nil {
-		b.generation++ // the broker may still have the link
-		b.lost = append(b.lost, x)
-		b.visited = slices.DeleteFunc(b.visited, func(h queuelink.Host) bool { return h == x.host })
+		qb.generation++ // the broker may still have the link
+		qb.lost = append(qb.lost, bl)
+		qb.visited = slices.DeleteFunc(qb.visited, func(h queuelink.Host) bool { return h == bl.queueHost })
 	}
 }
 
 // continueLeaving attaches a link to each online host that has not had one since the client has left, as long as a broker needs one.
-func (b *queueBinding) continueLeaving() {
-	if b.flushing {
-		b.continueFlushing()
+func (qb *queueBinding) continueLeaving() {
+	if qb.flushing {
+		qb.continueFlushing()
 		return
 	}
-	d := b.r.catalog
-	q := d.Lookup(b.name)
+	d := qb.core.catalog
+	q := d.Lookup(qb.name)
 	var hosts []queuelink.Host
-	if b.Kind == bindstate.Creator {
-		hosts = d.HostsInPlaceOf(b.host)
+	if qb.Kind == bindstate.Creator {
+		hosts = d.HostsInPlaceOf(qb.queueHost)
 	} else if q != nil {
-		hosts = d.OnlineHosts(q, b.name, false)
+		hosts = d.OnlineHosts(q, qb.name, false)
 	}
-	for _, k := range slices.Clone(b.unconfirmed) {
-		if err := d.FailureOfHost(k.x.host, hosts); err != nil {
+	for _, k := range slices.Clone(qb.unconfirmed) {
+		if err := d.FailureOfHost(k.x.queueHost, hosts); err != nil {
 			k.end(err)
 		}
 	}
-	for _, x := range slices.Clone(b.links) {
-		if err := d.FailureOfHost(x.host, hosts); err != nil {
-			x.abandon(err)
+	for _, bl := range slices.Clone(qb.links) {
+		if err := d.FailureOfHost(bl.queueHost, hosts); err != nil {
+			bl.abandon(err)
 		}
 	}
-	if b.State == bindstate.Closed {
+	if qb.State == bindstate.Closed {
 		return
 	}
-	isVisited := func(h queuelink.Host) bool { return slices.Contains(b.visited, h) }
+	isVisited := func(h queuelink.Host) bool { return slices.Contains(qb.visited, h) }
 	unvisited := slices.DeleteFunc(hosts, isVisited)
-	needed := q != nil && len(b.lost) > 0 && !b.isSender() && (len(unvisited) > 0 || len(hosts) == 0 || b.hasBrokerBesides(isVisited))
-	if b.Kind == bindstate.Creator {
-		needed = len(b.visited) == 0
+	needed := q != nil && len(qb.lost) > 0 && !qb.isSender() && (len(unvisited) > 0 || len(hosts) == 0 || qb.hasBrokerBesides(isVisited))
+	if qb.Kind == bindstate.Creator {
+		needed = len(qb.visited) == 0
 	}
 	if !needed {
-		if len(b.unconfirmed) == 0 {
-			b.finishClose()
+		if len(qb.unconfirmed) == 0 {
+			qb.finishClose()
 		} else {
-			b.limitLeaving(true)
+			qb.limitLeaving(true)
 		}
 		return
 	}
 	// Outcomes wait for as long as their broker is offline. Such bindings do not accumulate, because it delivers nothing meanwhile.
-	b.limitLeaving(queuelink.IsTemporary(b.name) || q.Offline(false) == nil)
-	b.attachTo(unvisited)
+	qb.limitLeaving(queuelink.IsTemporary(qb.name) || q.Offline(false) == nil)
+	qb.attachTo(unvisited)
 }

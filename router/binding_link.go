@@ -54,8 +54,8 @@ type brokerLink struct {
 	farewell     *amqp.Error     // for its detach; nil = the client has ended the link, or the queue has moved
 }
 
-func (x *brokerLink) address() queuelink.Address {
-	return queuelink.Address{Host: x.host, Queue: x.queue}
+func (bl *brokerLink) address() queuelink.Address {
+	return queuelink.Address{Host: bl.queueHost, Queue: bl.queue}
 }
 
 // brokerLinkPrefix starts the names of broker links and control links.
@@ -66,281 +66,281 @@ const privateLinkPrefix = brokerLinkPrefix + "private."
 
 // isBrokerLink reports whether a router has attached the link for a client of a queue.
 func (l *link) isBrokerLink() bool {
-	return (l.external || !l.conn.servesClients()) && strings.HasPrefix(l.l.Name, brokerLinkPrefix)
+	return (l.external || !l.conn.servesClients()) && strings.HasPrefix(l.amqp.Name, brokerLinkPrefix)
 }
 
 // attachBrokerLink sends the attach a towards a host, and adds the new link to the binding. A failure is
 // passed to linkFailed.
-func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
-	r := b.r
-	to, cost := r.routeAndCost(host, b.name)
+func (qb *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
+	co := qb.core
+	to, cost := co.routeAndCost(host, qb.name)
 	if to == nil {
-		b.linkFailed(errNoRoute)
+		qb.linkFailed(errNoRoute)
 		return
 	}
 	if host.IsExternal() {
-		cost = b.costOfPath(host)
+		cost = qb.costOfPath(host)
 	}
-	x := &brokerLink{brokerFlow: brokerFlow{host: host, queue: b.name, cost: cost, entry: b.entry}, binding: b}
-	x.creates = to.o.Broker != "" && queuelink.IsTemporary(b.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
-	x.private, x.feedsClient = host.IsExternal(), b.Kind != bindstate.Relay && !b.isSender()
-	if b.Kind != bindstate.Relay && !x.private {
-		b.nameInAttach(x, a)
+	bl := &brokerLink{brokerFlow: brokerFlow{queueHost: host, queue: qb.name, cost: cost, entry: qb.entry}, binding: qb}
+	bl.creates = to.opts.Broker != "" && queuelink.IsTemporary(qb.name) && queuelink.ParseTopicClient(a.Properties).Action == queuelink.Create
+	bl.private, bl.feedsClient = host.IsExternal(), qb.Kind != bindstate.Relay && !qb.isSender()
+	if qb.Kind != bindstate.Relay && !bl.private {
+		qb.nameInAttach(bl, a)
 	}
 	named, _ := queuelink.ParseBinding(a.Properties)
-	x.clientRouter, x.moved, x.carriesClaims = named.Router, named.Moved, named.Claims
-	link, err := x.attach(to, a)
+	bl.clientRouter, bl.moved, bl.carriesClaims = named.Router, named.Moved, named.Claims
+	link, err := bl.attach(to, a)
 	if err != nil {
-		x.notePrivateEnd(err)
-		b.linkFailed(err)
+		bl.notePrivateEnd(err)
+		qb.linkFailed(err)
 		return
 	}
-	x.link, x.in, x.out = link, cmp.Or(b.client.in, link.in), cmp.Or(b.client.out, link.out)
-	b.links = append(b.links, x)
-	x.far().start(a)
-	b.publishLinks()
+	bl.link, bl.in, bl.out = link, cmp.Or(qb.client.in, link.in), cmp.Or(qb.client.out, link.out)
+	qb.links = append(qb.links, bl)
+	bl.far().start(a)
+	qb.publishLinks()
 }
 
-func (x *brokerLink) attach(to *Conn, a *amqp.Attach) (*Link, *amqp.Error) {
-	b := x.binding
-	if s := b.r.external.byHost[x.host]; s != nil {
-		return s.attachPrivate(x, a)
+func (bl *brokerLink) attach(to *Conn, a *amqp.Attach) (*Link, *amqp.Error) {
+	qb := bl.binding
+	if s := qb.core.external.byHost[bl.queueHost]; s != nil {
+		return s.attachPrivate(bl, a)
 	}
-	return b.r.attachToBroker(to, b.client.sess, a, x)
+	return qb.core.attachToBroker(to, qb.client.sess, a, bl)
 }
 
 // publishLinks gives the data plane the binding's current list of usable broker links, and updates their property qd.full.
-func (b *queueBinding) publishLinks() {
+func (qb *queueBinding) publishLinks() {
 	var usable []*brokerLink
-	for _, x := range b.links {
-		if (x.up && x.claiming == nil) || b.isSender() { // a sender's messages can wait in the link while it attaches
-			usable = append(usable, x)
+	for _, bl := range qb.links {
+		if (bl.up && bl.claiming == nil) || qb.isSender() { // a sender's messages can wait in the link while it attaches
+			usable = append(usable, bl)
 		}
 	}
-	b.near().useLinks(b.kept, b.anonymous, usable, len(usable) < len(b.links) || b.lacksShard())
-	b.limitBrowserWait()
-	b.passFull()
+	qb.near().useLinks(qb.kept, qb.anonymous, usable, len(usable) < len(qb.links) || qb.lacksShard())
+	qb.limitBrowserWait()
+	qb.passFull()
 }
 
 // Attached implements LinkOwner. Unless the broker has refused the link, it puts the link into service, answers the client's attach
 // and resumes the client's waiting commits. A subscriber is answered only when all its broker links are up; for a sender, see
 // replyAfterNearShards.
-func (x *brokerLink) Attached(a *amqp.Attach) {
-	if route := x.binding.anonymous; route != nil {
-		x.binding.r.endTurn(&route.turn)
+func (bl *brokerLink) Attached(a *amqp.Attach) {
+	if route := bl.binding.anonymous; route != nil {
+		bl.binding.core.endAttachTurn(&route.attachTurn)
 	}
-	if x.link.isRefusal(a) {
+	if bl.link.isRefusal(a) {
 		return // the detach with the reason follows
 	}
-	b := x.binding
-	if x.lastHop != nil {
+	qb := bl.binding
+	if bl.lastHop != nil {
 		var refusal *amqp.Error
-		a, refusal = x.lastHop.readAnswer(x, a)
+		a, refusal = bl.lastHop.readAnswer(bl, a)
 		if refusal != nil {
-			x.abandon(refusal)
+			bl.abandon(refusal)
 			return
 		}
 	}
-	x.rejectsInDoubt = a.OfferedCapabilities.HasSymbol(queuelink.RejectInDoubt)
-	x.delays = a.OfferedCapabilities.HasSymbol(queuelink.DelayedDelivery)
-	delete(b.failedPaths, x.host)
-	if b.revealsForbiddenTopic(a) {
-		b.fail(gate.ErrUnauthorized)
+	bl.rejectsInDoubt = a.OfferedCapabilities.HasSymbol(queuelink.RejectInDoubt)
+	bl.delays = a.OfferedCapabilities.HasSymbol(queuelink.DelayedDelivery)
+	delete(qb.failedPaths, bl.queueHost)
+	if qb.revealsForbiddenTopic(a) {
+		qb.fail(gate.ErrUnauthorized)
 		return
 	}
-	if !b.isSender() && !b.isClosed() && b.client.out.hasTooManyOrphans() {
-		b.fail(errTooManyOrphans)
+	if !qb.isSender() && !qb.isClosed() && qb.client.out.hasTooManyOrphans() {
+		qb.fail(errTooManyOrphans)
 		return
 	}
-	if b.attempts.Stolen() {
-		b.near().setCause(clientrule.Failed)
+	if qb.attempts.Stolen() {
+		qb.near().setCause(clientrule.Failed)
 	}
-	b.attempts.Up()
-	x.up = true
-	x.store, x.list = queuelink.ParseStore(a.Properties), b.r.catalog.Lists().ListAt(x.host)
-	b.wasResumable, b.lapsed = x.store.ID != "", x.store.ID == ""
-	b.hadSeveral = b.hadSeveral || slices.ContainsFunc(b.links, func(y *brokerLink) bool { return y.up && y != x })
-	x.canResume.Store(b.wasResumable)
-	b.passLeaving()
-	if b.Kind == bindstate.Relay && (x.store.ID != "" || x.private) {
-		x.far().leaveLossToEnds()
+	qb.attempts.Up()
+	bl.up = true
+	bl.store, bl.list = queuelink.ParseStore(a.Properties), qb.core.catalog.Lists().ListAt(bl.queueHost)
+	qb.wasResumable, qb.lapsed = bl.store.ID != "", bl.store.ID == ""
+	qb.hadSeveral = qb.hadSeveral || slices.ContainsFunc(qb.links, func(y *brokerLink) bool { return y.up && y != bl })
+	bl.canResume.Store(qb.wasResumable)
+	qb.passLeaving()
+	if qb.Kind == bindstate.Relay && (bl.store.ID != "" || bl.private) {
+		bl.far().leaveLossToEnds()
 	}
-	if x.creates && b.isSender() {
-		x.inlet = b.r.openInlet(x)
+	if bl.creates && qb.isSender() {
+		bl.inlet = qb.core.openInlet(bl)
 	}
-	x.far().open(a)
-	if x.retired {
-		b.r.resumeCommits(b.client.conn)
+	bl.far().open(a)
+	if bl.retired {
+		qb.core.resumeCommits(qb.client.conn)
 		return
 	}
-	x.answer = a
-	if x.announced && x.store.ID != "" {
-		x.startClaims()
+	bl.answer = a
+	if bl.announced && bl.store.ID != "" {
+		bl.startClaims()
 	} else {
-		x.enterService()
+		bl.enterService()
 	}
 }
 
 // enterService lets a link that is up, and has no claims left, carry the client's messages.
-func (x *brokerLink) enterService() {
-	b, a := x.binding, x.answer
-	x.answer = nil
+func (bl *brokerLink) enterService() {
+	qb, a := bl.binding, bl.answer
+	bl.answer = nil
 	_, forwards := queuelink.ParseForward(a.Properties)
 	switch {
-	case x.leaving:
-		b.visited = append(b.visited, x.host)
-		x.retire()
-		b.reconcile()
-	case b.isSubscriber():
-		b.publishLinks()
-		b.confirmSubscription(a)
-	case forwards && b.Kind != bindstate.Relay:
-		x.forwards = true
-		b.publishLinks()
-		b.replyIfUnavailable()
+	case bl.leaving:
+		qb.visited = append(qb.visited, bl.queueHost)
+		bl.retire()
+		qb.reconcile()
+	case qb.isSubscriber():
+		qb.publishLinks()
+		qb.confirmSubscription(a)
+	case forwards && qb.Kind != bindstate.Relay:
+		bl.forwards = true
+		qb.publishLinks()
+		qb.replyIfUnavailable()
 	default:
-		b.publishLinks()
-		b.replyAfterNearShards(x, a)
+		qb.publishLinks()
+		qb.replyAfterNearShards(bl, a)
 	}
-	b.reviewLosses()
-	b.r.resumeCommits(b.client.conn)
+	qb.reviewLosses()
+	qb.core.resumeCommits(qb.client.conn)
 }
 
 // Detached implements LinkOwner.
-func (x *brokerLink) Detached(_ bool, err *amqp.Error) {
+func (bl *brokerLink) Detached(_ bool, err *amqp.Error) {
 	err = cmp.Or(err, errLinkLost)
-	if x.lastHop != nil {
-		err = x.lastHop.readEnd(x, err)
+	if bl.lastHop != nil {
+		err = bl.lastHop.readEnd(bl, err)
 	}
-	x.abandon(err)
+	bl.abandon(err)
 }
 
 // Lost implements LinkOwner.
-func (x *brokerLink) Lost(connection bool) {
-	if x.lastHop != nil && !connection {
-		x.Detached(true, x.link.EndError())
+func (bl *brokerLink) Lost(connection bool) {
+	if bl.lastHop != nil && !connection {
+		bl.Detached(true, bl.link.EndError())
 		return
 	}
-	x.abandon(errLinkLost)
+	bl.abandon(errLinkLost)
 }
 
 // abandon ends the link at once, even if deliveries are in flight, and resumes the client's waiting commits. Unless the link was
 // retired or only waits for a replacement, it passes err to the binding's linkFailed.
-func (x *brokerLink) abandon(err *amqp.Error) {
-	b, retired := x.binding, x.retired
-	if x.ended {
+func (bl *brokerLink) abandon(err *amqp.Error) {
+	qb, retired := bl.binding, bl.retired
+	if bl.ended {
 		return
 	}
-	x.failure = err
-	x.notePrivateEnd(err)
-	if x.farewell == nil && x.mayResume() {
-		x.farewell = errPathLost
+	bl.failure = err
+	bl.notePrivateEnd(err)
+	if bl.farewell == nil && bl.mayResume() {
+		bl.farewell = errPathLost
 	}
-	b.generation++
-	x.stopNewDeliveries()
-	b.noteLoss(x)
-	x.detach()
+	qb.generation++
+	bl.stopNewDeliveries()
+	qb.noteLoss(bl)
+	bl.detach()
 	switch {
 	case retired:
-	case x.leaving && !bindstate.MayPass(err): // other shards may still need their claims
-		b.visited = append(b.visited, x.host)
-		b.reconcile()
-	case b.isClosed():
-		b.linkFailed(err)
-	case x.private && x.up && b.browser != nil:
-		b.fail(b.errBrowseEnded())
-	case b.subscribing.awaitsReplacement(x.host, err):
-		b.subscribing.prepared = append(b.subscribing.prepared, x.host)
-		b.confirmSubscription(nil)
-	case b.nextAttachMayReplace(x.host, err):
-		b.fail(&amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
-			"%v still has a durable subscription of this name to another topic: subscribe again to replace it", x.host)})
-	case err.Condition == amqp.ErrCondResourceDeleted && b.hasPrimaryBesides(x.host):
-		b.linkFailed(errLinkLost)
+	case bl.leaving && !bindstate.MayPass(err): // other shards may still need their claims
+		qb.visited = append(qb.visited, bl.queueHost)
+		qb.reconcile()
+	case qb.isClosed():
+		qb.linkFailed(err)
+	case bl.private && bl.up && qb.browser != nil:
+		qb.fail(qb.errBrowseEnded())
+	case qb.subscribing.awaitsReplacement(bl.queueHost, err):
+		qb.subscribing.prepared = append(qb.subscribing.prepared, bl.queueHost)
+		qb.confirmSubscription(nil)
+	case qb.nextAttachMayReplace(bl.queueHost, err):
+		qb.fail(&amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf(
+			"%v still has a durable subscription of this name to another topic: subscribe again to replace it", bl.queueHost)})
+	case err.Condition == amqp.ErrCondResourceDeleted && qb.hasPrimaryBesides(bl.queueHost):
+		qb.linkFailed(errLinkLost)
 	default:
-		b.linkFailed(err)
+		qb.linkFailed(err)
 	}
-	b.reviewLosses()
-	b.r.resumeCommits(b.client.conn)
+	qb.reviewLosses()
+	qb.core.resumeCommits(qb.client.conn)
 }
 
 // stopNewDeliveries marks the link as retired, removes it from its binding and, for a consumer, withdraws its credit. A second call
 // does nothing.
-func (x *brokerLink) stopNewDeliveries() {
-	if x.retired {
+func (bl *brokerLink) stopNewDeliveries() {
+	if bl.retired {
 		return
 	}
-	b := x.binding
-	x.retired = true
-	b.links = slices.DeleteFunc(b.links, func(y *brokerLink) bool { return y == x })
-	if !x.takesLateMessages() {
-		b.publishLinks()
+	qb := bl.binding
+	bl.retired = true
+	qb.links = slices.DeleteFunc(qb.links, func(y *brokerLink) bool { return y == bl })
+	if !bl.takesLateMessages() {
+		qb.publishLinks()
 	}
-	b.revokeWhenIdle()
-	if !b.isSender() {
-		x.far().withdrawCredit()
+	qb.revokeWhenIdle()
+	if !qb.isSender() {
+		bl.far().withdrawCredit()
 	}
-	if b.browser != nil && x.feedsClient { // the next link brings the messages that the client has not had
-		b.near().cutOff(x)
+	if qb.browser != nil && bl.feedsClient { // the next link brings the messages that the client has not had
+		qb.near().cutOff(bl)
 	}
 }
 
 // retire stops new deliveries, and detaches the link once those in flight have arrived and, if the client is still attached, are
 // settled. It does not block.
-func (x *brokerLink) retire() {
-	if x.claiming != nil { // the broker must keep the claimed messages for the next link
-		x.stopNewDeliveries()
-		x.abandon(errLinkLost)
+func (bl *brokerLink) retire() {
+	if bl.claiming != nil { // the broker must keep the claimed messages for the next link
+		bl.stopNewDeliveries()
+		bl.abandon(errLinkLost)
 		return
 	}
-	x.stopNewDeliveries()
-	x.detachWhenIdle(time.Millisecond)
-	if !x.ended && x.isConfirmed() {
-		x.binding.retiring = append(x.binding.retiring, x)
+	bl.stopNewDeliveries()
+	bl.detachWhenIdle(time.Millisecond)
+	if !bl.ended && bl.isConfirmed() {
+		bl.binding.retiring = append(bl.binding.retiring, bl)
 	}
 }
 
 // detachWhenIdle detaches the link if it is idle. Otherwise it checks again after pause, which doubles each time up to a second.
-func (x *brokerLink) detachWhenIdle(pause time.Duration) {
+func (bl *brokerLink) detachWhenIdle(pause time.Duration) {
 	switch {
-	case x.ended:
-	case x.far().idle():
-		x.detach()
+	case bl.ended:
+	case bl.far().idle():
+		bl.detach()
 	default:
-		x.binding.r.after(pause, func() { x.detachWhenIdle(timing.Backoff{Max: time.Second}.Next(pause)) })
+		bl.binding.core.after(pause, func() { bl.detachWhenIdle(timing.Backoff{Max: time.Second}.Next(pause)) })
 	}
 }
 
 // detach sends the router's detach, closes the link's inlet and releases its session, unless it has ended already. Unless it reports
 // a loss, the detach carries no error: the deliveries that a client has seen already have their outcomes, and the broker must not count
 // the unseen ones as failed.
-func (x *brokerLink) detach() {
-	if x.ended {
+func (bl *brokerLink) detach() {
+	if bl.ended {
 		return
 	}
-	x.ended = true
-	x.binding.retiring = slices.DeleteFunc(x.binding.retiring, func(y *brokerLink) bool { return y == x })
-	r, l := x.binding.r, x.link
-	if b := x.binding; !x.up && b.Kind != bindstate.Relay && b.isDurableSubscriber() {
-		r.queueBindings.noteFailedAttach(cmp.Or(x.failure, errLinkLost))
+	bl.ended = true
+	bl.binding.retiring = slices.DeleteFunc(bl.binding.retiring, func(y *brokerLink) bool { return y == bl })
+	co, l := bl.binding.core, bl.link
+	if qb := bl.binding; !bl.up && qb.Kind != bindstate.Relay && qb.isDurableSubscriber() {
+		co.queueBindings.noteFailedAttach(cmp.Or(bl.failure, errLinkLost))
 	}
-	if x.lastHop != nil {
-		x.lastHop.links--
+	if bl.lastHop != nil {
+		bl.lastHop.links--
 	}
-	if x.inlet != nil {
-		x.inlet.close()
+	if bl.inlet != nil {
+		bl.inlet.close()
 	}
-	if x.claiming != nil {
-		x.claiming.close()
-		x.claiming = nil
+	if bl.claiming != nil {
+		bl.claiming.close()
+		bl.claiming = nil
 	}
-	if grace := r.queueBindings.graces[x]; grace != nil {
+	if grace := co.queueBindings.graces[bl]; grace != nil {
 		grace.Stop()
-		delete(r.queueBindings.graces, x)
+		delete(co.queueBindings.graces, bl)
 	}
-	orderly := x.failure == nil && x.farewell == nil
-	x.far().sendDetach(x.farewell)
-	if !orderly || !x.awaitConfirmation() {
-		r.releaseSession(l.sess)
+	orderly := bl.failure == nil && bl.farewell == nil
+	bl.far().sendDetach(bl.farewell)
+	if !orderly || !bl.awaitConfirmation() {
+		co.releaseSession(l.sess)
 	}
 }

@@ -30,97 +30,97 @@ const (
 
 // takesLateMessages reports whether the link stays on the forwarding path after its end, so that ignoreOnLoss also covers the messages
 // that arrive before the relay's own detach. Without a link the relay would release them, and the client's router would not send them again.
-func (x *brokerLink) takesLateMessages() bool {
-	b := x.binding
-	return b.Kind == bindstate.Relay && b.External && b.isSender()
+func (bl *brokerLink) takesLateMessages() bool {
+	qb := bl.binding
+	return qb.Kind == bindstate.Relay && qb.External && qb.isSender()
 }
 
 // reportLoss settles a copy that the router gives up. sent says that the receiver may have all of it. The connection of its link must be
 // locked.
-func (b *batch) reportLoss(st *deliveryCopy, outcome amqp.Raw, sent bool) {
-	switch out := st.out; {
-	case out.onLoss == ignoreOnLoss && (out.closed || out.conn.out.dead):
+func (b *batch) reportLoss(dc *deliveryCopy, outcome amqp.Raw, sent bool) {
+	switch out := dc.out; {
+	case out.onLoss == ignoreOnLoss && (out.closed || out.conn.locked.dead):
 		return
 	case out.pair != nil:
 		outcome = out.routedLoss(sent)
-	case out.onLoss != returnOnLoss || !(out.closed || out.conn.out.dead):
-	case isTransactional(st.state): // the commit tells whether the broker has it
-		outcome = st.state
+	case out.onLoss != returnOnLoss || !(out.closed || out.conn.locked.dead):
+	case isTransactional(dc.state): // the commit tells whether the broker has it
+		outcome = dc.state
 	case sent:
 		outcome = stateUnanswered
 	default:
 		outcome = stateUnsent
 	}
-	b.reportOutcome(st, outcome, true)
+	b.reportOutcome(dc, outcome, true)
 }
 
 // usesBrokerLinks reports whether the client's link is attached, and not bound to the address table.
-func (b *queueBinding) usesBrokerLinks() bool { return b.State == bindstate.Direct }
+func (qb *queueBinding) usesBrokerLinks() bool { return qb.State == bindstate.Direct }
 
 // awaitsHost reports whether one of the name's brokers has no link that is up. It does not ask which are offline, because the routes, the
 // directory and the binding learn that one after the other.
-func (b *queueBinding) awaitsHost() bool {
-	return b.hasBrokerBesides(func(host queuelink.Host) bool {
-		return slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.up && x.host == host })
+func (qb *queueBinding) awaitsHost() bool {
+	return qb.hasBrokerBesides(func(host queuelink.Host) bool {
+		return slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.up && bl.queueHost == host })
 	})
 }
 
 // hasBrokerBesides reports whether the binding uses a broker that is not online at one of the selected hosts.
-func (b *queueBinding) hasBrokerBesides(selected func(queuelink.Host) bool) bool {
-	q := b.r.catalog.Lookup(b.name)
-	return q != nil && !directory.AllOnlineAt(q.AsKind(b.Topic).Used(b.isSender()), selected)
+func (qb *queueBinding) hasBrokerBesides(selected func(queuelink.Host) bool) bool {
+	q := qb.core.catalog.Lookup(qb.name)
+	return q != nil && !directory.AllOnlineAt(q.AsKind(qb.Topic).Used(qb.isSender()), selected)
 }
 
 // mayResume reports whether the broker may expect a successor of the link. It has not said otherwise.
-func (x *brokerLink) mayResume() bool { return x.store.ID != "" || (!x.up && !x.private) }
+func (bl *brokerLink) mayResume() bool { return bl.store.ID != "" || (!bl.up && !bl.private) }
 
 // noteLoss keeps a link that has ended until the fate of its deliveries is known.
-func (b *queueBinding) noteLoss(x *brokerLink) {
-	if b.Kind == bindstate.Relay || x.store.ID == "" {
+func (qb *queueBinding) noteLoss(bl *brokerLink) {
+	if qb.Kind == bindstate.Relay || bl.store.ID == "" {
 		return
 	}
-	if !b.isSender() {
-		b.near().cutOff(x)
+	if !qb.isSender() {
+		qb.near().cutOff(bl)
 	}
-	if x.claiming == nil { // otherwise it has had nothing of its own
-		b.lost = append(b.lost, x)
+	if bl.claiming == nil { // otherwise it has had nothing of its own
+		qb.lost = append(qb.lost, bl)
 	}
 }
 
-func (b *queueBinding) forgetLoss(x *brokerLink) {
-	b.lost = slices.DeleteFunc(b.lost, func(y *brokerLink) bool { return y == x })
+func (qb *queueBinding) forgetLoss(bl *brokerLink) {
+	qb.lost = slices.DeleteFunc(qb.lost, func(y *brokerLink) bool { return y == bl })
 }
 
 // noteFailure tells the operator about messages whose fate the client cannot be told.
-func (b *queueBinding) noteFailure(what string, count int, why string) {
-	c := b.client.conn
-	b.r.noteFailureOf(c.remote.Load().tenant, Failure{
-		What: what, Address: b.name, Count: uint64(count), Reason: why,
-		Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User,
+func (qb *queueBinding) noteFailure(what string, count int, why string) {
+	c := qb.client.conn
+	qb.core.noteFailureOf(c.remote.Load().tenant, Failure{
+		What: what, Address: qb.name, Count: uint64(count), Reason: why,
+		Where: c.configuredHostPort(), ConnectionID: c.opts.ID, Host: c.opts.Host, Container: c.ContainerID(), User: c.opts.User,
 	})
 }
 
 // reviewLosses continues with the deliveries of lost links after the binding's links or hosts have changed.
-func (b *queueBinding) reviewLosses() {
+func (qb *queueBinding) reviewLosses() {
 	switch {
-	case b.Kind == bindstate.Relay:
-	case !b.isSender():
-		b.reviewClaims()
-	case len(b.lost) > 0 || b.isHoldingMessages():
-		b.resend()
+	case qb.Kind == bindstate.Relay:
+	case !qb.isSender():
+		qb.reviewClaims()
+	case len(qb.lost) > 0 || qb.isHoldingMessages():
+		qb.resend()
 	}
 }
 
 // checkPaths ends the broker links that lead through a neighbour which has fallen silent, so that they move to the new route. It also
 // ends those that wait for a router which is gone.
-func (r *core) checkPaths() {
-	for _, near := range r.neighbourByLink {
-		if r.linkState.HasNeighbourOn(near.link) {
+func (co *core) checkPaths() {
+	for _, near := range co.neighbourByLink {
+		if co.linkState.HasNeighbourOn(near.link) {
 			continue
 		}
 		var silent []*Link
 		near.c.lock().forEachLink(func(l *link) {
-			if l.own != nil && strings.HasPrefix(l.l.Name, brokerLinkPrefix) {
+			if l.own != nil && strings.HasPrefix(l.amqp.Name, brokerLinkPrefix) {
 				silent = append(silent, l.own)
 			}
 		})
@@ -129,22 +129,22 @@ func (r *core) checkPaths() {
 			l.notifyOwner(func(o LinkOwner) { o.Detached(false, errLinkLost) })
 		}
 	}
-	for x := range r.queueBindings.graces {
-		x.checkGrace()
+	for bl := range co.queueBindings.graces {
+		bl.checkGrace()
 	}
 }
 
-// hasStoreOf reports whether the store that x leads to may answer for that of a lost link (QUEUE 2.14).
-func (x *brokerLink) hasStoreOf(lost *brokerLink) bool {
-	if x.host == lost.host {
-		return storeid.Related(x.store.ID, lost.store.ID)
+// hasStoreOf reports whether the store that bl leads to may answer for that of a lost link (QUEUE 2.14).
+func (bl *brokerLink) hasStoreOf(lost *brokerLink) bool {
+	if bl.queueHost == lost.queueHost {
+		return storeid.Related(bl.store.ID, lost.store.ID)
 	}
-	return x.store.ID != "" && x.store.ID == lost.store.ID && !x.binding.r.catalog.Lists().AreCopies(x.list, lost.list)
+	return bl.store.ID != "" && bl.store.ID == lost.store.ID && !bl.binding.core.catalog.Lists().AreCopies(bl.list, lost.list)
 }
 
-// hasMessagesOf reports whether x's queue has the messages of a lost link under the same numbers: it is the same queue, or a replica.
-func (x *brokerLink) hasMessagesOf(lost *brokerLink) bool {
-	return x.hasStoreOf(lost) || x.store.SharesLineage(lost.store)
+// hasMessagesOf reports whether bl's queue has the messages of a lost link under the same numbers: it is the same queue, or a replica.
+func (bl *brokerLink) hasMessagesOf(lost *brokerLink) bool {
+	return bl.hasStoreOf(lost) || bl.store.SharesLineage(lost.store)
 }
 
 // senderIdleTime is the silence after which a sender is taken to have no message in flight.
@@ -152,18 +152,18 @@ const senderIdleTime = time.Second
 
 // revokeWhenIdle is the one case in which a client loses credit: its queue is unavailable, perhaps for long, and it is not sending. Its
 // next messages are then safer with the application than in the router's memory (QUEUE 3.3).
-func (b *queueBinding) revokeWhenIdle() {
+func (qb *queueBinding) revokeWhenIdle() {
 	applies := func() bool {
-		return b.Kind == bindstate.Sender && b.usesBrokerLinks() && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.up })
+		return qb.Kind == bindstate.Sender && qb.usesBrokerLinks() && !slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.up })
 	}
-	if b.idleCheck != nil || !applies() {
+	if qb.idleCheck != nil || !applies() {
 		return
 	}
-	count := b.client.l.Received()
-	b.idleCheck = b.r.after(senderIdleTime, func() {
-		b.idleCheck = nil
-		if applies() && !b.near().revokeCredit(count) {
-			b.revokeWhenIdle()
+	count := qb.client.amqp.Received()
+	qb.idleCheck = qb.core.after(senderIdleTime, func() {
+		qb.idleCheck = nil
+		if applies() && !qb.near().revokeCredit(count) {
+			qb.revokeWhenIdle()
 		}
 	})
 }

@@ -32,11 +32,11 @@ func TestRelayLeavesALateMessageToTheClientsRouter(t *testing.T) {
 	s.edge.awaitCore()
 	s.edge.awaitFlushers() // the message is now between the routers
 	var relay *queueBinding
-	g.r.callCore(func(r *core) { // the first steps of abandon
-		for relay = range r.queueBindings.byName["q"] {
-			x := relay.links[0]
-			x.stopNewDeliveries()
-			x.detach()
+	g.r.callCore(func(co *core) { // the first steps of abandon
+		for relay = range co.queueBindings.byName["q"] {
+			bl := relay.links[0]
+			bl.stopNewDeliveries()
+			bl.detach()
 		}
 	})
 	if relay == nil {

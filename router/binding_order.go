@@ -20,40 +20,40 @@ type linePlaces struct {
 	asNew  atomic.Pointer[list.Element] // the forwarding path reads it
 }
 
-func (b *queueBinding) lineKey() lineKey {
-	return lineKey{b.name, b.client.conn.o.User, b.client.conn.remote.Load().container}
+func (qb *queueBinding) lineKey() lineKey {
+	return lineKey{qb.name, qb.client.conn.opts.User, qb.client.conn.remote.Load().container}
 }
 
 // awaitsLostSender reports whether a sender's messages must wait in its buffer. At a sharded queue, one shard would hold up the others. The
 // lock of the client's connection must be held.
-func (b *queueBinding) awaitsLostSender() bool {
-	return b.places.asNew.Load() != nil && !b.kept.IsSharded()
+func (qb *queueBinding) awaitsLostSender() bool {
+	return qb.places.asNew.Load() != nil && !qb.kept.IsSharded()
 }
 
-// addLost makes the client's later senders wait for b.
-func (all senderLines) addLost(b *queueBinding) {
-	key := b.lineKey()
+// addLost makes the client's later senders wait for qb.
+func (all senderLines) addLost(qb *queueBinding) {
+	key := qb.lineKey()
 	if all[key] == nil {
 		all[key] = list.New()
 	}
-	b.places.asLost = all[key].PushBack(b)
+	qb.places.asLost = all[key].PushBack(qb)
 }
 
 // addNew makes a new sender wait if its client has lost ones.
-func (all senderLines) addNew(b *queueBinding) {
-	if line := all[b.lineKey()]; line != nil {
-		b.places.asNew.Store(line.PushBack(b))
+func (all senderLines) addNew(qb *queueBinding) {
+	if line := all[qb.lineKey()]; line != nil {
+		qb.places.asNew.Store(line.PushBack(qb))
 	}
 }
 
 // remove takes out a binding that has ended, and resumes the senders that have waited for no other.
-func (all senderLines) remove(b *queueBinding) {
-	key := b.lineKey()
+func (all senderLines) remove(qb *queueBinding) {
+	key := qb.lineKey()
 	line := all[key]
 	if line == nil {
 		return
 	}
-	for _, place := range []*list.Element{b.places.asLost, b.places.asNew.Swap(nil)} {
+	for _, place := range []*list.Element{qb.places.asLost, qb.places.asNew.Swap(nil)} {
 		if place != nil {
 			line.Remove(place)
 		}

@@ -19,26 +19,26 @@ type pathState struct {
 }
 
 // choosePaths returns the online hosts to which the binding needs a link.
-func (b *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
-	if !b.External {
+func (qb *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
+	if !qb.External {
 		return online
 	}
-	maps.DeleteFunc(b.failedPaths, func(host queuelink.Host, _ bool) bool { return !slices.Contains(online, host) })
-	coordinators := b.client.coordinatorConnections()
+	maps.DeleteFunc(qb.failedPaths, func(host queuelink.Host, _ bool) bool { return !slices.Contains(online, host) })
+	coordinators := qb.client.coordinatorConnections()
 	var paths []external.Path
-	for _, host := range b.inTurn(b.withoutRepeats(online)) {
-		p := external.Path{Host: host, InUse: slices.Contains(b.hosts, host) && b.hasLinkTo(host), Failed: b.failedPaths[host]}
+	for _, host := range qb.inTurn(qb.withoutRepeats(online)) {
+		p := external.Path{Host: host, InUse: slices.Contains(qb.queueHosts, host) && qb.hasLinkTo(host), Failed: qb.failedPaths[host]}
 		// A working consumer does not move for cost, because the broker would take it for a second consumer. A browser never moves,
 		// because its next link would start at the head of the queue.
-		if b.isSender() || !p.InUse {
-			p.Cost = b.costOfPath(host)
+		if qb.isSender() || !p.InUse {
+			p.Cost = qb.costOfPath(host)
 		}
-		p.Coordinated = !b.browses() && slices.ContainsFunc(coordinators, host.IsOn)
+		p.Coordinated = !qb.browses() && slices.ContainsFunc(coordinators, host.IsOn)
 		paths = append(paths, p)
 	}
-	isTransacted := b.hasTransactedAck || b.client.conn.remote.Load().traits.TransactsBySession
-	hosts, omitted := external.ChoosePaths(paths, isTransacted && !b.isSender())
-	if out := b.client.out; out != nil {
+	isTransacted := qb.hasTransactedAck || qb.client.conn.remote.Load().traits.TransactsBySession
+	hosts, omitted := external.ChoosePaths(paths, isTransacted && !qb.isSender())
+	if out := qb.client.out; out != nil {
 		out.omitsShards.Store(omitted > 0)
 	}
 	return hosts
@@ -46,10 +46,10 @@ func (b *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
 
 // costOfPath returns the cost of an online external host. An edge router knows no costs beyond its uplink, and takes a host behind its
 // interior router to be one hop farther.
-func (b *queueBinding) costOfPath(host queuelink.Host) int32 {
-	next, cost := b.r.routeAndCost(host, b.name)
+func (qb *queueBinding) costOfPath(host queuelink.Host) int32 {
+	next, cost := qb.core.routeAndCost(host, qb.name)
 	router, _ := host.Names()
-	if b.r.opts.Mode == Edge && next.o.Role == RoleEdge && router != next.ContainerID() {
+	if qb.core.opts.Mode == Edge && next.opts.Role == RoleEdge && router != next.ContainerID() {
 		cost++
 	}
 	return cost
@@ -57,14 +57,14 @@ func (b *queueBinding) costOfPath(host queuelink.Host) int32 {
 
 // noteFailedPath records a failed attach, so that the queue's other paths are preferred. A second failure on one path means that all have
 // failed, and clears the other paths' marks.
-func (b *queueBinding) noteFailedPath(host queuelink.Host) {
-	if b.failedPaths == nil {
-		b.failedPaths = map[queuelink.Host]bool{}
+func (qb *queueBinding) noteFailedPath(host queuelink.Host) {
+	if qb.failedPaths == nil {
+		qb.failedPaths = map[queuelink.Host]bool{}
 	}
-	if b.failedPaths[host] {
-		maps.DeleteFunc(b.failedPaths, func(other queuelink.Host, _ bool) bool { return other.ExternalQueue() == host.ExternalQueue() })
+	if qb.failedPaths[host] {
+		maps.DeleteFunc(qb.failedPaths, func(other queuelink.Host, _ bool) bool { return other.ExternalQueue() == host.ExternalQueue() })
 	}
-	b.failedPaths[host] = true
+	qb.failedPaths[host] = true
 }
 
 // coordinatorConnections returns the broker connections that the transactions of a client's link may take: those of the coordinators in
@@ -95,15 +95,15 @@ func (l *link) preferredRouter() (router string) {
 	}
 	defer l.conn.lock().unlock()
 	l.sess.s.Links(func(other *amqp.Link) {
-		if out, ok := other.Owner.(*outLink); ok && out.binding != nil && out.binding.External && len(out.binding.hosts) == 1 {
-			router, _ = out.binding.hosts[0].Names()
+		if out, ok := other.Owner.(*outLink); ok && out.binding != nil && out.binding.External && len(out.binding.queueHosts) == 1 {
+			router, _ = out.binding.queueHosts[0].Names()
 		}
 	})
 	return router
 }
 
 // followCoordinator moves a client's private links to the connection of its new coordinator, before that can declare a transaction.
-func (r *core) followCoordinator(p *linkPair) {
+func (co *core) followCoordinator(p *linkPair) {
 	c := p.in.conn
 	if p.broker == "" || !c.servesClients() {
 		return
@@ -123,49 +123,49 @@ func (r *core) followCoordinator(p *linkPair) {
 		bindings = slices.AppendSeq(bindings, maps.Values(c.anonymous.byLink[l]))
 	})
 	c.unlock()
-	for _, b := range bindings {
-		if b.External && b.usesBrokerLinks() {
-			b.reconcile()
+	for _, qb := range bindings {
+		if qb.External && qb.usesBrokerLinks() {
+			qb.reconcile()
 		}
 	}
 }
 
 // noteTransactedAck reports a private link's first acknowledgement in a transaction to the core. The client's connection must be locked.
-func (x *brokerLink) noteTransactedAck(coordinator *linkPair, work *batch) {
-	if !x.feedsClient || x.share.transacted || coordinator.broker == "" {
+func (bl *brokerLink) noteTransactedAck(coordinator *linkPair, work *batch) {
+	if !bl.feedsClient || bl.share.transacted || coordinator.broker == "" {
 		return
 	}
-	x.share.transacted = true
-	work.post(event{kind: eventCall, call: func(*core) { x.binding.confineTo(coordinator) }})
+	bl.share.transacted = true
+	work.post(event{kind: eventCall, call: func(*core) { bl.binding.confineTo(coordinator) }})
 }
 
 // confineTo restricts a transacted consumer to the queues on its coordinator's connection. Without such a queue the consumer is detached,
 // because each failed commit would cost its messages a delivery attempt.
-func (b *queueBinding) confineTo(coordinator *linkPair) {
-	if !b.usesBrokerLinks() || b.browses() {
+func (qb *queueBinding) confineTo(coordinator *linkPair) {
+	if !qb.usesBrokerLinks() || qb.browses() {
 		return
 	}
-	b.hasTransactedAck = true
-	b.reconcile()
+	qb.hasTransactedAck = true
+	qb.reconcile()
 	isCoordinated := func(host queuelink.Host) bool { return host.IsOn(coordinator.broker) }
-	if b.usesBrokerLinks() && !coordinator.in.removed && len(b.hosts) > 0 && !slices.ContainsFunc(b.hosts, isCoordinated) {
-		b.fail(&amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: txn.SecondBroker + ", and this queue has no active autolink there"})
+	if qb.usesBrokerLinks() && !coordinator.in.removed && len(qb.queueHosts) > 0 && !slices.ContainsFunc(qb.queueHosts, isCoordinated) {
+		qb.fail(&amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: txn.SecondBroker + ", and this queue has no active autolink there"})
 	}
 }
 
 // yieldTo retires the link unless hosts contains its host. A consumer's private link is drained first, and pollShards retires it, because
 // the broker counts a message in flight at the detach as a delivery attempt.
-func (x *brokerLink) yieldTo(hosts []queuelink.Host) {
-	b := x.binding
-	yields := !slices.Contains(hosts, x.host)
-	holdsCredit := x.private && x.feedsClient && x.up && !b.browses()
+func (bl *brokerLink) yieldTo(hosts []queuelink.Host) {
+	qb := bl.binding
+	yields := !slices.Contains(hosts, bl.queueHost)
+	holdsCredit := bl.private && bl.feedsClient && bl.up && !qb.browses()
 	if yields && (!holdsCredit || len(hosts) == 0) {
-		x.retire()
+		bl.retire()
 	} else if holdsCredit {
-		b.r.withConnLocked(b.client.conn, func(c *lockedConn, work *batch) {
-			if x.share.Yielding != yields {
-				x.share.Yielding = yields
-				c.refreshDirect(b.client, work)
+		qb.core.withConnLocked(qb.client.conn, func(lc *lockedConn, work *batch) {
+			if bl.share.Yielding != yields {
+				bl.share.Yielding = yields
+				lc.refreshQueueEnd(qb.client, work)
 			}
 		})
 	}

@@ -15,55 +15,55 @@ import (
 )
 
 // reconcile updates the binding to match the directory. Package bindstate decides how.
-func (b *queueBinding) reconcile() {
-	if !b.isClosed() {
-		if d := b.r.checkDeclared(b.client, b.name); d != nil {
-			b.fail(d.Err)
+func (qb *queueBinding) reconcile() {
+	if !qb.isClosed() {
+		if d := qb.core.checkDeclared(qb.client, qb.name); d != nil {
+			qb.fail(d.Err)
 			return
 		}
 	}
-	q, facts := b.observe()
-	switch action := b.Decide(facts); action {
+	q, facts := qb.observe()
+	switch action := qb.Decide(facts); action {
 	case bindstate.Keep:
 	case bindstate.KeepLinks:
-		if b.isSubscriber() {
-			b.confirmSubscription(nil)
+		if qb.isSubscriber() {
+			qb.confirmSubscription(nil)
 		}
 	case bindstate.UseHosts:
-		b.useHosts(q)
+		qb.useHosts(q)
 	case bindstate.UseCreatingHost:
-		b.reconcileCreator()
+		qb.reconcileCreator()
 	case bindstate.AwaitBroker:
-		b.Served = false
-		b.useBrokerLinks(nil)
+		qb.Served = false
+		qb.useBrokerLinks(nil)
 	case bindstate.AwaitOneKind:
-		b.useBrokerLinks(nil)
-		b.setRefusal(b.failureOf(bindstate.FailTwoKinds, q))
+		qb.useBrokerLinks(nil)
+		qb.setRefusal(qb.failureOf(bindstate.FailTwoKinds, q))
 	case bindstate.Leave:
-		b.continueLeaving()
+		qb.continueLeaving()
 	case bindstate.UseWaypoint:
-		b.Served = false
-		b.useWaypoint()
-		b.setRefusal(b.errRebound())
-		b.reviewLosses()
+		qb.Served = false
+		qb.useWaypoint()
+		qb.setRefusal(qb.errRebound())
+		qb.reviewLosses()
 	case bindstate.Close:
-		b.close()
+		qb.close()
 	default:
-		b.fail(b.failureOf(action, q))
+		qb.fail(qb.failureOf(action, q))
 	}
 }
 
 // observe returns what serves the binding's name, which may be nil, and the facts for a decision. If the name has two kinds, a binding
 // that knows its own gets only the brokers of that one.
-func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
-	d := b.r.catalog
-	if b.Kind == bindstate.Relay {
-		return nil, bindstate.Facts{Unreachable: !d.IsOnline(b.host)}
+func (qb *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
+	d := qb.core.catalog
+	if qb.Kind == bindstate.Relay {
+		return nil, bindstate.Facts{Unreachable: !d.IsOnline(qb.queueHost)}
 	}
-	if q = d.Serving(b.name, b.isSender()); b.fed && q != nil && q.Template {
+	if q = d.Serving(qb.name, qb.isSender()); qb.wasSubscription && q != nil && q.Template {
 		q = nil // the template would replace a deleted subscription by a topic without publishers
 	}
-	if q == nil && b.Kind == bindstate.Anonymous && !b.Served && b.r.join.mayBeQueue(b.name) {
+	if q == nil && qb.Kind == bindstate.Anonymous && !qb.Served && qb.core.join.mayBeQueue(qb.name) {
 		q = &directory.Name{}
 	}
 	switch {
@@ -73,8 +73,8 @@ func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 		f.Listing = bindstate.Awaited
 	case q.OtherKind() != nil:
 		f.Listing = bindstate.TwoKinds
-		if b.KeepsKind() {
-			q = q.AsKind(b.Topic)
+		if qb.KeepsKind() {
+			q = q.AsKind(qb.Topic)
 		}
 	case q.IsTopic():
 		f.Listing = bindstate.Topic
@@ -82,43 +82,43 @@ func (b *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 		f.Listing = bindstate.Queue
 	}
 	if q != nil && !q.Template && !q.IsExternal() {
-		b.fed = b.fed || (!q.IsTopic() && d.HasTopicOf(b.name))
+		qb.wasSubscription = qb.wasSubscription || (!q.IsTopic() && d.HasTopicOf(qb.name))
 	}
 	f.Shared = q != nil && len(q.Holders) > 0 && d.IsShared(q)
 	if q == nil || f.Shared {
-		v, ordinary := b.ordinaryAddress()
-		f.Unbalanced, f.Selective = ordinary && v.dist != Balanced && !(b.External && v.dist == Closest), b.isSelective()
-		f.Fed = q == nil && b.fed
+		v, ordinary := qb.ordinaryAddress()
+		f.Unbalanced, f.Selective = ordinary && v.dist != Balanced && !(qb.External && v.dist == Closest), qb.isSelective()
+		f.Fed = q == nil && qb.wasSubscription
 	}
-	f.Vanished = b.hasVanished(q)
-	f.HasLinks = len(b.links) > 0
-	f.NeedsTopic = b.requested != nil && !q.IsExternal() && queuelink.NeedsTopic(b.requested)
+	f.Vanished = qb.hasVanished(q)
+	f.HasLinks = len(qb.links) > 0
+	f.NeedsTopic = qb.requested != nil && !q.IsExternal() && queuelink.NeedsTopic(qb.requested)
 	return q, f
 }
 
 // failureOf returns the error for an action that refuses or detaches the link. q is the result of observe.
-func (b *queueBinding) failureOf(action bindstate.Action, q *directory.Name) *amqp.Error {
+func (qb *queueBinding) failureOf(action bindstate.Action, q *directory.Name) *amqp.Error {
 	deleted := func(format string) *amqp.Error {
-		return &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf(format, b.name)}
+		return &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf(format, qb.name)}
 	}
 	switch action {
 	case bindstate.FailVanished:
 		return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
-			"the temporary queue or topic %q no longer exists: its broker has been offline for %v", b.name, timing.NodeGrace)}
+			"the temporary queue or topic %q no longer exists: its broker has been offline for %v", qb.name, timing.NodeGrace)}
 	case bindstate.FailNoRoute:
 		return errNoRoute
 	case bindstate.FailTwoKinds:
-		return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: describeTwoKinds(b.name, &q.Holders[0], q.OtherKind())}
+		return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: describeTwoKinds(qb.name, &q.Holders[0], q.OtherKind())}
 	case bindstate.FailNoLongerTopic:
 		return deleted("%q is no longer a topic")
 	case bindstate.FailNotATopic:
-		return queuelink.NotATopic(b.name)
+		return queuelink.NotATopic(qb.name)
 	case bindstate.FailShared:
 		return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
 			"selectors and browsing are not supported on %q: it is served by a waypoint, because an external broker, "+
-				"an older router or a multicast address shares the queue's name", b.name)}
+				"an older router or a multicast address shares the queue's name", qb.name)}
 	case bindstate.FailQueueDeleted:
-		if b.External {
+		if qb.External {
 			return deleted("%q no longer gives each receiver its own link to the external broker")
 		}
 		return deleted("the queue %q was deleted, or its broker forgotten")
@@ -129,110 +129,110 @@ func (b *queueBinding) failureOf(action bindstate.Action, q *directory.Name) *am
 }
 
 // useHosts binds the link to the online hosts of the queue or topic q.
-func (b *queueBinding) useHosts(q *directory.Name) {
-	if b.Topic != q.IsTopic() || b.External != q.IsExternal() { // the links were attached for the other kind
-		for _, x := range slices.Clone(b.links) {
-			x.retire()
+func (qb *queueBinding) useHosts(q *directory.Name) {
+	if qb.Topic != q.IsTopic() || qb.External != q.IsExternal() { // the links were attached for the other kind
+		for _, bl := range slices.Clone(qb.links) {
+			bl.retire()
 		}
 	}
-	if b.Topic != q.IsTopic() {
-		b.endBrowsing()
+	if qb.Topic != q.IsTopic() {
+		qb.endBrowsing()
 	}
-	b.Node = bindstate.Node{Topic: q.IsTopic(), Template: q.Template, External: q.IsExternal(), Served: true}
-	b.setExternal()
-	if b.isSubscriber() {
-		b.reconcileSubscriber(q)
+	qb.Node = bindstate.Node{Topic: q.IsTopic(), Template: q.Template, External: q.IsExternal(), Served: true}
+	qb.setExternal()
+	if qb.isSubscriber() {
+		qb.reconcileSubscriber(q)
 	} else {
-		b.useShards(q)
-		hosts := b.r.catalog.OnlineHosts(q, b.name, b.isSender())
-		b.useBrokerLinks(b.choosePaths(hosts))
+		qb.useShards(q)
+		hosts := qb.core.catalog.OnlineHosts(q, qb.name, qb.isSender())
+		qb.useBrokerLinks(qb.choosePaths(hosts))
 	}
 }
 
 // useBrokerLinks gives the link one broker link to each of the hosts, and ends those to any other host.
-func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
-	if b.State != bindstate.Direct {
-		b.leaveWaypoint()
+func (qb *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
+	if qb.State != bindstate.Direct {
+		qb.leaveWaypoint()
 	}
 	if len(hosts) == 0 {
-		b.attempts.Outage()
-		b.revokeWhenIdle()
+		qb.attempts.Outage()
+		qb.revokeWhenIdle()
 	}
-	b.noteAvailability(len(hosts) > 0)
-	b.setRefusal(nil)
-	b.endLinksExcept(hosts)
-	if !b.isClosed() {
-		b.attachTo(hosts)
+	qb.noteAvailability(len(hosts) > 0)
+	qb.setRefusal(nil)
+	qb.endLinksExcept(hosts)
+	if !qb.isClosed() {
+		qb.attachTo(hosts)
 	}
-	if b.browser != nil {
-		b.publishLinks()
+	if qb.browser != nil {
+		qb.publishLinks()
 	}
-	b.passFull() // the hosts can change while the links do not
-	b.replyIfUnavailable()
-	b.reviewLosses()
+	qb.passFull() // the hosts can change while the links do not
+	qb.replyIfUnavailable()
+	qb.reviewLosses()
 }
 
 // endLinksExcept ends the broker links to all other hosts: at once if the host is gone, and otherwise when they are idle.
-func (b *queueBinding) endLinksExcept(hosts []queuelink.Host) {
-	for _, x := range slices.Clone(b.links) {
-		if err := b.r.catalog.FailureOfHost(x.host, hosts); err != nil {
-			x.abandon(err)
+func (qb *queueBinding) endLinksExcept(hosts []queuelink.Host) {
+	for _, bl := range slices.Clone(qb.links) {
+		if err := qb.core.catalog.FailureOfHost(bl.queueHost, hosts); err != nil {
+			bl.abandon(err)
 		} else {
-			x.yieldTo(hosts)
+			bl.yieldTo(hosts)
 		}
 	}
 }
 
 // attachTo attaches a broker link to each of the hosts that has none, unless a retry is pending. A new host ends that pause.
-func (b *queueBinding) attachTo(hosts []queuelink.Host) {
-	if b.retry != nil && slices.ContainsFunc(hosts, func(h queuelink.Host) bool { return !slices.Contains(b.hosts, h) }) {
-		b.retry.Stop()
-		b.retry = nil
-		b.attempts.NewHost()
+func (qb *queueBinding) attachTo(hosts []queuelink.Host) {
+	if qb.retry != nil && slices.ContainsFunc(hosts, func(h queuelink.Host) bool { return !slices.Contains(qb.queueHosts, h) }) {
+		qb.retry.Stop()
+		qb.retry = nil
+		qb.attempts.NewHost()
 	}
-	b.hosts = hosts
-	for state, paused := b.State, b.retry != nil; len(hosts) > 0; hosts = hosts[1:] {
-		mayAttach := !paused && b.State == state && (b.Search != bindstate.Searching || b.isClosed())
-		if mayAttach && !b.hasLinkTo(hosts[0]) && b.vacate(hosts[0]) {
-			b.attachBrokerLink(hosts[0], b.brokerAttach(hosts[0]))
+	qb.queueHosts = hosts
+	for state, paused := qb.State, qb.retry != nil; len(hosts) > 0; hosts = hosts[1:] {
+		mayAttach := !paused && qb.State == state && (qb.Search != bindstate.Searching || qb.isClosed())
+		if mayAttach && !qb.hasLinkTo(hosts[0]) && qb.vacate(hosts[0]) {
+			qb.attachBrokerLink(hosts[0], qb.brokerAttach(hosts[0]))
 		}
 	}
 }
 
-func (b *queueBinding) hasLinkTo(host queuelink.Host) bool {
-	return slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == host })
+func (qb *queueBinding) hasLinkTo(host queuelink.Host) bool {
+	return slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.queueHost == host })
 }
 
 // linkFailed handles the end of a broker link that the binding did not ask for.
-func (b *queueBinding) linkFailed(err *amqp.Error) {
-	if b.External && b.Kind != bindstate.Relay && bindstate.IsLinkLimit(err) {
-		b.r.catalog.ShareAtEdge(b.name)
+func (qb *queueBinding) linkFailed(err *amqp.Error) {
+	if qb.External && qb.Kind != bindstate.Relay && bindstate.IsLinkLimit(err) {
+		qb.core.catalog.ShareAtEdge(qb.name)
 		err = errLinkLost
 	}
 	end := bindstate.End{
-		Err: err, Now: time.Now(), Temporary: queuelink.IsTemporary(b.name), LocalCreator: b.hasLocalCreator(), CreatorDown: b.awaitsLocalCreator(),
-		Subscriber: b.isSubscriber(), Exclusive: b.subscribed && (b.requested == nil || !queuelink.IsShared(b.requested)),
+		Err: err, Now: time.Now(), Temporary: queuelink.IsTemporary(qb.name), LocalCreator: qb.hasLocalCreator(), CreatorDown: qb.awaitsLocalCreator(),
+		Subscriber: qb.isSubscriber(), Exclusive: qb.subscribed && (qb.requested == nil || !queuelink.IsShared(qb.requested)),
 	}
-	if b.client.conn.remote.Load().instance != "" {
+	if qb.client.conn.remote.Load().instance != "" {
 		end.Contest = clientid.Recovery
 	}
-	reaction := b.attempts.Ended(b.Machine, end)
+	reaction := qb.attempts.Ended(qb.Machine, end)
 	if queuelink.IsTakenOver(err) {
-		b.near().setCause(clientrule.CutOff)
+		qb.near().setCause(clientrule.CutOff)
 	}
 	switch reaction {
 	case bindstate.GiveUp:
-		b.setRefusal(err)
-		b.finishClose()
+		qb.setRefusal(err)
+		qb.finishClose()
 	case bindstate.PassOn:
-		b.fail(err)
+		qb.fail(err)
 	case bindstate.Retry:
-		if b.retry == nil {
-			b.retry = b.r.after(b.attempts.NextDelay(), func() {
-				b.retry = nil
-				b.reconcile()
+		if qb.retry == nil {
+			qb.retry = qb.core.after(qb.attempts.NextDelay(), func() {
+				qb.retry = nil
+				qb.reconcile()
 			})
 		}
-		b.replyIfUnavailable()
+		qb.replyIfUnavailable()
 	}
 }

@@ -39,36 +39,36 @@ func (p *pendingSubscription) awaitsReplacement(host queuelink.Host, err *amqp.E
 }
 
 // nextAttachMayReplace reports whether a host's refusal is for a subscription to another topic that this attach has missed.
-func (b *queueBinding) nextAttachMayReplace(host queuelink.Host, err *amqp.Error) bool {
-	p := b.subscribing
-	return queuelink.IsReplacementDenied(err) && (b.subscribed || (p != nil && !slices.Contains(p.denied, host)))
+func (qb *queueBinding) nextAttachMayReplace(host queuelink.Host, err *amqp.Error) bool {
+	p := qb.subscribing
+	return queuelink.IsReplacementDenied(err) && (qb.subscribed || (p != nil && !slices.Contains(p.denied, host)))
 }
 
 // findExisting looks for the client's durable subscriptions of the link's name at all brokers, and then continues to attach to hosts.
-func (b *queueBinding) findExisting(hosts []queuelink.Host) {
-	if !b.replyFits() {
-		b.fail(errReplyTooLarge)
+func (qb *queueBinding) findExisting(hosts []queuelink.Host) {
+	if !qb.replyFits() {
+		qb.fail(errReplyTooLarge)
 		return
 	}
-	b.searchStale = false
-	b.searchBrokers(append(b.r.catalog.Lists().TopicHosts(), hosts...), b.name, func(answers brokerAnswers, outsiders []queuelink.Host) {
-		b.planSubscription(&pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}, outsiders: outsiders}, hosts, answers)
+	qb.searchStale = false
+	qb.searchBrokers(append(qb.core.catalog.Lists().TopicHosts(), hosts...), qb.name, func(answers brokerAnswers, outsiders []queuelink.Host) {
+		qb.planSubscription(&pendingSubscription{attempt: RandomName(), replaced: map[queuelink.Host]string{}, outsiders: outsiders}, hosts, answers)
 	})
 }
 
 // planSubscription completes p from the result of the search. The binding fails if a broker refuses the replacement, if the client may
 // not receive from a topic that was found, or if a copy of that subscription would outlast its end. Any other failure is only logged, so
 // that an outage of one broker does not keep subscribers from the others.
-func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelink.Host, answers brokerAnswers) {
-	d, err := b.r.catalog, answers.failure()
+func (qb *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelink.Host, answers brokerAnswers) {
+	d, err := qb.core.catalog, answers.failure()
 	if refusesReplacement(err) {
-		b.fail(err)
+		qb.fail(err)
 		return
 	}
 	for host, answer := range answers {
 		switch {
 		case answer.err != nil && answer.err.Condition == amqp.ErrCondResourceLimitExceeded && slices.Contains(hosts, host):
-			b.fail(answer.err)
+			qb.fail(answer.err)
 			return
 		case answer.failedWith(gate.ErrUnauthorized):
 			p.denied = append(p.denied, host)
@@ -78,43 +78,43 @@ func (b *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelin
 			if answer.hidden {
 				p.denied = append(p.denied, host)
 			}
-		case topicOf(answer.found) == b.name:
+		case topicOf(answer.found) == qb.name:
 			p.present = append(p.present, host)
-		case !b.client.conn.principal().MayReceiveFrom(answer.found):
-			b.fail(&amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf("link disallowed by local policy: a subscription "+
-				"with the name %q exists on a topic that is not among this user's sources; use another name or client id", b.subscriptionName())})
+		case !qb.client.conn.principal().MayReceiveFrom(answer.found):
+			qb.fail(&amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf("link disallowed by local policy: a subscription "+
+				"with the name %q exists on a topic that is not among this user's sources; use another name or client id", qb.subscriptionName())})
 			return
-		case b.pendingAttach != nil && !answers.coverTopic(d, topicOf(answer.found)):
-			b.fail(errSubscriptionUnavailable)
+		case qb.pendingAttach != nil && !answers.coverTopic(d, topicOf(answer.found)):
+			qb.fail(errSubscriptionUnavailable)
 			return
 		default:
 			p.absent = append(p.absent, host)
 			p.replaced[host] = topicOf(answer.found)
 		}
 	}
-	topic := d.LookupTopic(b.name)
+	topic := d.LookupTopic(qb.name)
 	p.existed = slices.ContainsFunc(p.present, func(host queuelink.Host) bool {
-		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, b.requested)
+		return topic.IsClaimedAt(host) && filtersAlike(answers[host].found, qb.requested)
 	})
-	if e := b.refusalOfWildcard(); e != nil && !p.existed {
-		b.fail(e)
+	if e := qb.refusalOfWildcard(); e != nil && !p.existed {
+		qb.fail(e)
 		return
 	}
-	if !p.existed && b.pendingAttach != nil && !answers.coverTopic(d, b.name) {
-		b.Search, b.searchStale = bindstate.SearchBlocked, b.searchStale || slices.ContainsFunc(hosts, answers.lacks)
-		b.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
+	if !p.existed && qb.pendingAttach != nil && !answers.coverTopic(d, qb.name) {
+		qb.Search, qb.searchStale = bindstate.SearchBlocked, qb.searchStale || slices.ContainsFunc(hosts, answers.lacks)
+		qb.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
 		return
 	}
-	b.warnOfFailedSearch(err)
-	b.subscribing = p
+	qb.warnOfFailedSearch(err)
+	qb.subscribing = p
 }
 
 // searchBrokers asks the hosts for the client's subscriptions of the link's name. topic is the one that the client asks for. Where policy
 // keeps a host from that search, it asks again for any topic of that host at which others have found one. outsiders are the restricted edge
 // routers' hosts that may not have topic.
-func (b *queueBinding) searchBrokers(hosts []queuelink.Host, topic string, done func(answers brokerAnswers, outsiders []queuelink.Host)) {
-	d, find := b.r.catalog, b.client.topicClient(b.requested, queuelink.Find)
-	b.askAndWait(find, sameTopic(hosts, topic), func(answers brokerAnswers) {
+func (qb *queueBinding) searchBrokers(hosts []queuelink.Host, topic string, done func(answers brokerAnswers, outsiders []queuelink.Host)) {
+	d, find := qb.core.catalog, qb.client.topicClient(qb.requested, queuelink.Find)
+	qb.askAndWait(find, sameTopic(hosts, topic), func(answers brokerAnswers) {
 		var outsiders []queuelink.Host
 		for host, answer := range answers {
 			if topic != queuelink.AnyTopic && answer.failedWith(errNoRoute) && d.IsOutsider(host, topic) {
@@ -133,7 +133,7 @@ func (b *queueBinding) searchBrokers(hosts []queuelink.Host, topic string, done 
 				}
 			}
 		}
-		b.askAndWait(find, again, func(more brokerAnswers) {
+		qb.askAndWait(find, again, func(more brokerAnswers) {
 			maps.Copy(answers, more)
 			done(answers, outsiders)
 		})
@@ -149,28 +149,28 @@ func filtersAlike(a, b *amqp.Source) bool {
 
 // confirmSubscription takes the next step of a subscriber's attach once all its broker links are up. The last step answers the
 // client, which must get every message that is published after that. far is a broker's answer, or nil.
-func (b *queueBinding) confirmSubscription(far *amqp.Attach) {
-	attaching := b.retry != nil || slices.ContainsFunc(b.links, func(x *brokerLink) bool { return !x.up })
-	p := b.subscribing
+func (qb *queueBinding) confirmSubscription(far *amqp.Attach) {
+	attaching := qb.retry != nil || slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return !bl.up })
+	p := qb.subscribing
 	switch {
-	case b.isClosed() || attaching || b.Search == bindstate.Searching:
+	case qb.isClosed() || attaching || qb.Search == bindstate.Searching:
 	case p != nil && len(p.present) > 0:
 		p.present = nil
-		b.reconcile()
-	case len(b.links) == 0 && (p == nil || len(p.prepared) == 0): // no host is online
+		qb.reconcile()
+	case len(qb.links) == 0 && (p == nil || len(p.prepared) == 0): // no host is online
 	case p != nil && len(p.replaced) > 0:
-		b.endReplaced(p)
-	case b.lacksBroker():
-	case p != nil && len(p.outsiders) > 0 && b.r.edge.maySearchAllTopics():
-		b.endAtOutsiders(p)
+		qb.endReplaced(p)
+	case qb.lacksBroker():
+	case p != nil && len(p.outsiders) > 0 && qb.core.edge.maySearchAllTopics():
+		qb.endAtOutsiders(p)
 	case p != nil && p.awaited > 0:
 	default:
-		b.replyToAttach(far)
-		b.subscribing = nil
-		b.subscribed = true
-		for _, x := range b.links {
-			if !slices.Contains(b.subscribedAt, x.host) {
-				b.subscribedAt = append(b.subscribedAt, x.host)
+		qb.replyToAttach(far)
+		qb.subscribing = nil
+		qb.subscribed = true
+		for _, bl := range qb.links {
+			if !slices.Contains(qb.subscribedAt, bl.queueHost) {
+				qb.subscribedAt = append(qb.subscribedAt, bl.queueHost)
 			}
 		}
 	}
@@ -181,34 +181,34 @@ const outsiderPatience = time.Second
 
 // endAtOutsiders ends the subscriptions of the link's name to other topics at p.outsiders. The attach continues when that is done, or after
 // outsiderPatience. A subscription that is found after the link has ended stays, because the client may have moved back to it.
-func (b *queueBinding) endAtOutsiders(p *pendingSubscription) {
-	hosts, src := p.outsiders, &amqp.Source{Durable: b.requested.Durable, Capabilities: b.requested.Capabilities}
+func (qb *queueBinding) endAtOutsiders(p *pendingSubscription) {
+	hosts, src := p.outsiders, &amqp.Source{Durable: qb.requested.Durable, Capabilities: qb.requested.Capabilities}
 	p.outsiders, p.awaited = nil, len(hosts)
 	setAwaited := func(left int) {
-		if p.awaited = left; left == 0 && b.subscribing == p {
-			b.confirmSubscription(nil)
+		if p.awaited = left; left == 0 && qb.subscribing == p {
+			qb.confirmSubscription(nil)
 		}
 	}
-	b.r.after(outsiderPatience, func() { setAwaited(0) })
+	qb.core.after(outsiderPatience, func() { setAwaited(0) })
 	for _, host := range hosts {
 		ask := func(action queuelink.Action, topic string, done func(brokerAnswers)) {
-			b.r.askBrokers(b.client, src, b.client.topicClient(src, action), map[queuelink.Host]string{host: topic}, done)
+			qb.core.askBrokers(qb.client, src, qb.client.topicClient(src, action), map[queuelink.Host]string{host: topic}, done)
 		}
 		finish := func(err *amqp.Error) {
-			b.warnOfRemainder(err)
+			qb.warnOfRemainder(err)
 			setAwaited(p.awaited - 1)
 		}
 		ask(queuelink.Find, queuelink.AnyTopic, func(answers brokerAnswers) {
 			switch found := answers[host].found; {
 			case found == nil:
 				if answers[host].failedWith(gate.ErrUnauthorized) {
-					b.r.edge.noteSearchRefused()
+					qb.core.edge.noteSearchRefused()
 				}
-				b.warnOfFailedSearch(answers.failure())
+				qb.warnOfFailedSearch(answers.failure())
 				finish(nil)
-			case topicOf(found) == b.name || !b.client.conn.principal().MayReceiveFrom(found):
+			case topicOf(found) == qb.name || !qb.client.conn.principal().MayReceiveFrom(found):
 				finish(nil)
-			case b.isClosed():
+			case qb.isClosed():
 				finish(&amqp.Error{Description: host.String() + " has answered after the client had left"})
 			default:
 				ask(queuelink.Unsubscribe, topicOf(found), func(answers brokerAnswers) { finish(answers.failure()) })
@@ -218,32 +218,32 @@ func (b *queueBinding) endAtOutsiders(p *pendingSubscription) {
 }
 
 // warnOfFailedSearch logs why a broker was not searched. err may be nil.
-func (b *queueBinding) warnOfFailedSearch(err *amqp.Error) {
+func (qb *queueBinding) warnOfFailedSearch(err *amqp.Error) {
 	if err != nil {
-		b.r.warnOfIrregularity("[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
-			"which would then remain until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
+		qb.core.warnOfIrregularity("[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+
+			"which would then remain until the next attach: %s", qb.client.conn.opts.ID, qb.subscriptionName(), qb.name, err.Description)
 	}
 }
 
 // warnOfRemainder logs why a subscription to another topic was not ended. err may be nil.
-func (b *queueBinding) warnOfRemainder(err *amqp.Error) {
+func (qb *queueBinding) warnOfRemainder(err *amqp.Error) {
 	if err != nil {
-		b.r.warnOfIrregularity("[C%d] The durable subscription %q to %q replaces one to another topic, "+
-			"which remains until the next attach: %s", b.client.conn.o.ID, b.subscriptionName(), b.name, err.Description)
+		qb.core.warnOfIrregularity("[C%d] The durable subscription %q to %q replaces one to another topic, "+
+			"which remains until the next attach: %s", qb.client.conn.opts.ID, qb.subscriptionName(), qb.name, err.Description)
 	}
 }
 
 // endReplaced ends the subscriptions to other topics, and then continues to attach. The binding fails if a broker refuses, or if
 // a subscription may remain at a prepared host. The primaries come last: a copy that outlasted theirs could keep its broker from merging.
-func (b *queueBinding) endReplaced(p *pendingSubscription) {
+func (qb *queueBinding) endReplaced(p *pendingSubscription) {
 	next := maps.Clone(p.replaced)
 	maps.DeleteFunc(next, func(host queuelink.Host, topic string) bool {
-		return slices.ContainsFunc(b.r.catalog.LookupTopic(topic).Used(true), func(h *directory.Holder) bool { return h.IsAt(host) })
+		return slices.ContainsFunc(qb.core.catalog.LookupTopic(topic).Used(true), func(h *directory.Holder) bool { return h.IsAt(host) })
 	})
 	if len(next) == 0 {
 		maps.Copy(next, p.replaced)
 	}
-	b.askAndWait(b.client.topicClient(b.requested, queuelink.Unsubscribe), next, func(answers brokerAnswers) {
+	qb.askAndWait(qb.client.topicClient(qb.requested, queuelink.Unsubscribe), next, func(answers brokerAnswers) {
 		for host, answer := range answers {
 			if answer.err == nil {
 				delete(p.replaced, host)
@@ -252,11 +252,11 @@ func (b *queueBinding) endReplaced(p *pendingSubscription) {
 		blocked := slices.ContainsFunc(p.prepared, func(host queuelink.Host) bool { return p.replaced[host] != "" })
 		switch err := answers.failure(); {
 		case err == nil && len(p.replaced) > 0:
-			b.endReplaced(p)
+			qb.endReplaced(p)
 		case blocked || refusesReplacement(err):
-			b.fail(err)
+			qb.fail(err)
 		default:
-			b.warnOfRemainder(err)
+			qb.warnOfRemainder(err)
 			p.replaced, p.prepared = nil, nil
 		}
 	})
@@ -264,46 +264,46 @@ func (b *queueBinding) endReplaced(p *pendingSubscription) {
 
 // withdrawSubscription asks the brokers to end the subscriptions that a failing attach has created and no other link has used. It
 // then fails the binding with err. Copies of a subscription that existed stay, because a merge may have counted on them.
-func (b *queueBinding) withdrawSubscription(err *amqp.Error) {
+func (qb *queueBinding) withdrawSubscription(err *amqp.Error) {
 	created := map[queuelink.Host]string{}
-	for _, x := range slices.Clone(b.links) {
-		if !b.subscribing.existed && slices.Contains(b.subscribing.absent, x.host) {
-			created[x.host] = b.name
+	for _, bl := range slices.Clone(qb.links) {
+		if !qb.subscribing.existed && slices.Contains(qb.subscribing.absent, bl.queueHost) {
+			created[bl.queueHost] = qb.name
 		}
-		x.retire()
+		bl.retire()
 	}
-	withdrawal := b.client.topicClient(b.requested, queuelink.Withdraw)
-	withdrawal.Attempt = b.subscribing.attempt
-	b.subscribing = nil
-	b.askAndWait(withdrawal, created, func(answers brokerAnswers) {
+	withdrawal := qb.client.topicClient(qb.requested, queuelink.Withdraw)
+	withdrawal.Attempt = qb.subscribing.attempt
+	qb.subscribing = nil
+	qb.askAndWait(withdrawal, created, func(answers brokerAnswers) {
 		if left := answers.failure(); left != nil {
-			b.r.warnOfIrregularity("[C%d] The durable subscription %q to %q was refused, but remains at one of the topic's hosts: %s",
-				b.client.conn.o.ID, b.subscriptionName(), b.name, left.Description)
+			qb.core.warnOfIrregularity("[C%d] The durable subscription %q to %q was refused, but remains at one of the topic's hosts: %s",
+				qb.client.conn.opts.ID, qb.subscriptionName(), qb.name, left.Description)
 		}
-		if answers.source(b.r.catalog) != nil {
-			b.r.warnOfIrregularity("[C%d] The durable subscription %q to %q was refused, but remains at a broker of an earlier "+
-				"release: unsubscribe it if no client uses it", b.client.conn.o.ID, b.subscriptionName(), b.name)
+		if answers.source(qb.core.catalog) != nil {
+			qb.core.warnOfIrregularity("[C%d] The durable subscription %q to %q was refused, but remains at a broker of an earlier "+
+				"release: unsubscribe it if no client uses it", qb.client.conn.opts.ID, qb.subscriptionName(), qb.name)
 		}
-		b.fail(err)
+		qb.fail(err)
 	})
 }
 
 // askAndWait is askBrokers for a binding, which does not reconcile until done has returned. It does not call done if the binding
 // has closed, or has made a later request.
-func (b *queueBinding) askAndWait(asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
-	b.Search = bindstate.Searching
-	b.requests++
-	request := b.requests
-	b.r.askBrokers(b.client, b.requested, asker, topics, func(answers brokerAnswers) {
-		if b.isClosed() || b.requests != request {
+func (qb *queueBinding) askAndWait(asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
+	qb.Search = bindstate.Searching
+	qb.requests++
+	request := qb.requests
+	qb.core.askBrokers(qb.client, qb.requested, asker, topics, func(answers brokerAnswers) {
+		if qb.isClosed() || qb.requests != request {
 			return
 		}
-		b.Search = bindstate.Searched
+		qb.Search = bindstate.Searched
 		done(answers)
-		b.reconcile()
+		qb.reconcile()
 	})
 }
 
-func (b *queueBinding) subscriptionName() string {
-	return queuelink.SubscriptionName(b.client.l.Name, b.requested)
+func (qb *queueBinding) subscriptionName() string {
+	return queuelink.SubscriptionName(qb.client.amqp.Name, qb.requested)
 }

@@ -19,17 +19,17 @@ import (
 
 // A brokerRequest is an action on a durable subscription, at one host. It is a link that ends with its answer.
 type brokerRequest struct {
-	r        *core
-	near     *session // see brokerSession
-	host     queuelink.Host
-	topic    string
-	attach   amqp.Attach
-	binding  string   // the id that it states; "" = none
-	search   amqp.Raw // the properties for fence, if the request may end a subscription
-	call     brokerCall
-	backoff  time.Duration
-	patience time.Duration // see bindstate.LockedPatience
-	done     func(*amqp.Source, *amqp.Error)
+	core           *core
+	near           *session // see brokerSession
+	queueHost      queuelink.Host
+	topic          string
+	attach         amqp.Attach
+	binding        string   // the id that it states; "" = none
+	search         amqp.Raw // the properties for fence, if the request may end a subscription
+	call           brokerCall
+	backoff        time.Duration
+	lockedPatience time.Duration // see bindstate.LockedPatience
+	done           func(*amqp.Source, *amqp.Error)
 }
 
 var errSubscriptionUnavailable = &amqp.Error{Condition: queuelink.Unavailable, Description: "the broker that keeps the subscription is unavailable; try again later"}
@@ -145,7 +145,7 @@ func sameTopic(hosts []queuelink.Host, topic string) map[queuelink.Host]string {
 
 // askBrokers sends asker's action on the client's durable subscription to each host in topics, for the topic that is given there. It calls
 // done when all have answered, which may be before it returns.
-func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
+func (co *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
 	answers := brokerAnswers{}
 	if len(topics) == 0 {
 		done(answers)
@@ -159,18 +159,18 @@ func (r *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicC
 		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
 		if asker.Action != queuelink.Find { // a search validates the request for which it is made
 			source.Filter = nil
-		} else if b := client.binding; b != nil && b.Kind == bindstate.Resumer { // it has no request yet
+		} else if qb := client.binding; qb != nil && qb.Kind == bindstate.Resumer { // it has no request yet
 			markAsInspection(source)
 		}
-		x := &brokerRequest{r: r, near: client.sess, host: host, topic: topic, patience: patience, binding: RandomName()}
+		x := &brokerRequest{core: co, near: client.sess, queueHost: host, topic: topic, lockedPatience: patience, binding: RandomName()}
 		if search := asker; asker.Action != queuelink.Find {
 			search.Action, search.Attempt = queuelink.Find, ""
 			x.search = search.Properties(client.conn.quotaUser())
 		}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(client.conn.quotaUser())}
-		x.attach.Properties = client.withSubscriber(x.attach.Properties, topic, x.host)
+		x.attach.Properties = client.withSubscriber(x.attach.Properties, topic, x.queueHost)
 		x.done = func(s *amqp.Source, err *amqp.Error) {
-			hidden := s != nil && r.catalog.IsOutsider(host, topicOf(s))
+			hidden := s != nil && co.catalog.IsOutsider(host, topicOf(s))
 			if (err != nil && err.Condition == amqp.ErrCondNotFound) || hidden {
 				s, err = nil, nil
 			}
@@ -191,32 +191,32 @@ func markAsInspection(s *amqp.Source) {
 // send attaches the request's link to the broker and starts the timeout. If there is no route or the attach fails, it calls x.done
 // at once.
 func (x *brokerRequest) send() {
-	to, _ := x.r.routeAndCost(x.host, x.topic)
+	to, _ := x.core.routeAndCost(x.queueHost, x.topic)
 	if x.binding != "" {
-		named := x.r.nameBinding(x.binding)
-		named.Follows = x.r.queueBindings.closingAt(queuelink.Address{Host: x.host, Queue: x.topic})
+		named := x.core.nameBinding(x.binding)
+		named.Follows = x.core.queueBindings.closingAt(queuelink.Address{Host: x.queueHost, Queue: x.topic})
 		x.attach.Properties = named.AddTo(x.attach.Properties)
 	}
 	x.call = brokerCall{
 		attached: func(a *amqp.Attach) { x.finish(a.Source, nil) },
 		failed:   func(err *amqp.Error) { x.finish(nil, err) },
 	}
-	if err := x.call.start(x.r, to, x.near, &x.attach); err != nil {
+	if err := x.call.start(x.core, to, x.near, &x.attach); err != nil {
 		x.done(nil, err)
 		return
 	}
-	x.call.watch(x.host)
-	x.call.limit(&amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%v has not answered for %v", x.host, brokerRequestTimeout)})
+	x.call.watch(x.queueHost)
+	x.call.limit(&amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%v has not answered for %v", x.queueHost, brokerRequestTimeout)})
 }
 
 // finish detaches the request's link and passes the result to x.done. If the subscription is in use or the request was overtaken, it sends
 // the request again instead, with a delay that doubles up to x.patience.
 func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 	x.call.Close()
-	x.r.queueBindings.noteFailedAttach(err)
+	x.core.queueBindings.noteFailedAttach(err)
 	switch {
 	case err == nil:
-	case (queuelink.IsInUse(err) || queuelink.IsOvertaken(err)) && x.backoff < x.patience:
+	case (queuelink.IsInUse(err) || queuelink.IsOvertaken(err)) && x.backoff < x.lockedPatience:
 		x.retry()
 		return
 	case x.search != nil && (queuelink.IsLoss(err) || err.Condition == errLinkLost.Condition):
@@ -228,7 +228,7 @@ func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 
 func (x *brokerRequest) retry() {
 	x.backoff = timing.BrokerRetry.Next(x.backoff)
-	x.r.after(x.backoff, x.send)
+	x.core.after(x.backoff, x.send)
 }
 
 // pathPatience is how long a request that has lost its path waits for routing to find another.
@@ -238,7 +238,7 @@ const pathPatience = time.Second
 // the loss. The request is not repeated, because it may have taken effect and the client may have subscribed again elsewhere.
 func (x *brokerRequest) fence(loss *amqp.Error) {
 	done, deadline := x.done, time.Now().Add(pathPatience)
-	x.attach.Properties, x.search, x.backoff, x.patience = x.search, nil, 0, 0
+	x.attach.Properties, x.search, x.backoff, x.lockedPatience = x.search, nil, 0, 0
 	x.done = func(_ *amqp.Source, err *amqp.Error) {
 		if (queuelink.IsLoss(err) || queuelink.IsOutage(err)) && time.Now().Before(deadline) {
 			x.retry()

@@ -32,74 +32,74 @@ func (l *link) topicClient(src *amqp.Source, action queuelink.Action) queuelink.
 	p := l.conn.remote.Load()
 	c := queuelink.TopicClient{Tenant: string(p.tenant), Container: queuelink.Identifier(p.container), Action: action}
 	if src != nil {
-		c.Name = queuelink.SubscriptionName(l.l.Name, src)
+		c.Name = queuelink.SubscriptionName(l.amqp.Name, src)
 	}
 	return c
 }
 
 // isSubscriber reports whether the link receives from a topic.
-func (b *queueBinding) isSubscriber() bool {
-	return b.Topic && !b.isSender() && b.Kind != bindstate.Relay
+func (qb *queueBinding) isSubscriber() bool {
+	return qb.Topic && !qb.isSender() && qb.Kind != bindstate.Relay
 }
 
-func (b *queueBinding) isDurableSubscriber() bool {
-	return b.isSubscriber() && b.requested != nil && queuelink.IsDurable(b.requested)
+func (qb *queueBinding) isDurableSubscriber() bool {
+	return qb.isSubscriber() && qb.requested != nil && queuelink.IsDurable(qb.requested)
 }
 
 // hasSubscribedAt reports whether the link has had its subscription at a host, or at the one whose place that has taken. Any other is of a
 // broker that has joined the topic since.
-func (b *queueBinding) hasSubscribedAt(host queuelink.Host) bool {
-	return b.subscribed && (slices.Contains(b.subscribedAt, host) || len(b.r.catalog.LookupTopic(b.name).Used(false)) == 1)
+func (qb *queueBinding) hasSubscribedAt(host queuelink.Host) bool {
+	return qb.subscribed && (slices.Contains(qb.subscribedAt, host) || len(qb.core.catalog.LookupTopic(qb.name).Used(false)) == 1)
 }
 
 // reconcileSubscriber binds a receiver to the online hosts of its topic. Its attach waits for the broker that gets the publishes. For a
 // durable subscriber, findExisting runs first.
-func (b *queueBinding) reconcileSubscriber(q *directory.Name) {
-	hosts := b.r.catalog.OnlineHosts(q, b.name, false)
+func (qb *queueBinding) reconcileSubscriber(q *directory.Name) {
+	hosts := qb.core.catalog.OnlineHosts(q, qb.name, false)
 	if q.Hidden != nil { // it is about to list the topic, and a non-durable subscription would end with its link
 		hosts = append(hosts, slices.DeleteFunc(slices.Clone(q.Hidden.Online), func(h queuelink.Host) bool {
-			return !b.hasLinkTo(h) || slices.Contains(hosts, h)
+			return !qb.hasLinkTo(h) || slices.Contains(hosts, h)
 		})...)
 	}
-	if b.Search == bindstate.SearchBlocked && b.retry == nil && (b.searchStale || !q.IsIncomplete()) { // a switchover is polled
-		b.Search = bindstate.NotSearched
+	if qb.Search == bindstate.SearchBlocked && qb.retry == nil && (qb.searchStale || !q.IsIncomplete()) { // a switchover is polled
+		qb.Search = bindstate.NotSearched
 	}
-	switch refusal := b.refusalOfWildcard(); {
-	case b.Search == bindstate.SearchBlocked, b.pendingAttach != nil && len(b.links) == 0 && q.Offline(true) != nil:
-		b.useBrokerLinks(nil)
-	case b.pendingAttach != nil && b.Template && queuelink.WantsDeclared(b.name, b.pendingAttach.Source):
-		b.fail(queuelink.NotDeclared(b.name))
-	case !b.isDurableSubscriber() && refusal != nil:
-		b.fail(refusal)
-	case b.isDurableSubscriber() && b.Search == bindstate.NotSearched && len(hosts) > 0:
-		b.findExisting(hosts)
+	switch refusal := qb.refusalOfWildcard(); {
+	case qb.Search == bindstate.SearchBlocked, qb.pendingAttach != nil && len(qb.links) == 0 && q.Offline(true) != nil:
+		qb.useBrokerLinks(nil)
+	case qb.pendingAttach != nil && qb.Template && queuelink.WantsDeclared(qb.name, qb.pendingAttach.Source):
+		qb.fail(queuelink.NotDeclared(qb.name))
+	case !qb.isDurableSubscriber() && refusal != nil:
+		qb.fail(refusal)
+	case qb.isDurableSubscriber() && qb.Search == bindstate.NotSearched && len(hosts) > 0:
+		qb.findExisting(hosts)
 	default:
-		b.useBrokerLinks(slices.DeleteFunc(hosts, b.subscribing.defers))
+		qb.useBrokerLinks(slices.DeleteFunc(hosts, qb.subscribing.defers))
 	}
 }
 
 // lacksBroker reports whether a subscriber's attach must wait for a broker to which it has no link: the one that gets the publishes or,
 // for a new durable subscription, any broker of the topic (QUEUE 7.3).
-func (b *queueBinding) lacksBroker() bool {
-	needsAll := b.subscribing != nil && !b.subscribing.existed
-	return b.pendingAttach != nil && !directory.AllOnlineAt(b.r.catalog.LookupTopic(b.name).Used(!needsAll), b.hasLinkTo)
+func (qb *queueBinding) lacksBroker() bool {
+	needsAll := qb.subscribing != nil && !qb.subscribing.existed
+	return qb.pendingAttach != nil && !directory.AllOnlineAt(qb.core.catalog.LookupTopic(qb.name).Used(!needsAll), qb.hasLinkTo)
 }
 
 // hasPrimaryBesides reports whether the link is a subscriber of a declared topic whose publishes go to another host. It then outlasts the
 // deletion of the topic at this one.
-func (b *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
-	if !b.isSubscriber() || b.Template || queuelink.IsTemporary(b.name) {
+func (qb *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
+	if !qb.isSubscriber() || qb.Template || queuelink.IsTemporary(qb.name) {
 		return false
 	}
-	primary := b.r.catalog.LookupTopic(b.name).Used(true)
+	primary := qb.core.catalog.LookupTopic(qb.name).Used(true)
 	return len(primary) > 0 && primary[0].Host != host && !slices.Contains(primary[0].Online, host)
 }
 
 // revealsForbiddenTopic reports whether a relay has found a subscription to a topic that its peer may not receive from. A peer that may
 // search all topics is allowed to learn that.
-func (b *queueBinding) revealsForbiddenTopic(answer *amqp.Attach) bool {
-	return b.Kind == bindstate.Relay && b.name != queuelink.AnyTopic && b.pendingAttach != nil && answer.Source != nil && !b.isSender() &&
-		queuelink.ParseTopicClient(b.pendingAttach.Properties).Action == queuelink.Find && !b.client.conn.principal().MayReceiveFrom(answer.Source)
+func (qb *queueBinding) revealsForbiddenTopic(answer *amqp.Attach) bool {
+	return qb.Kind == bindstate.Relay && qb.name != queuelink.AnyTopic && qb.pendingAttach != nil && answer.Source != nil && !qb.isSender() &&
+		queuelink.ParseTopicClient(qb.pendingAttach.Properties).Action == queuelink.Find && !qb.client.conn.principal().MayReceiveFrom(answer.Source)
 }
 
 // resumesSubscription reports whether an attach asks for a durable subscription by its name alone.
@@ -112,78 +112,78 @@ var errNoSubscription = &amqp.Error{Condition: amqp.ErrCondNotFound, Description
 // resumeSubscription handles an attach without a source: it searches the brokers for the durable subscription of the link's name,
 // and binds the link to its topic. It refuses the link if policy forbids the topic. If none is found, a link route may take the link. JMS
 // clients unsubscribe by such an attach and a closing detach.
-func (r *core) resumeSubscription(l *link, a *amqp.Attach, p gate.Permit) {
-	b := r.newClientBinding(bindstate.Resumer, l, a, gate.Permit{})
-	b.Topic, b.foundAt = true, map[queuelink.Host]string{}
-	b.requested = queuelink.ResumingSource(a)
-	names := r.catalog.Lists()
+func (co *core) resumeSubscription(l *link, a *amqp.Attach, p gate.Permit) {
+	qb := co.newClientBinding(bindstate.Resumer, l, a, gate.Permit{})
+	qb.Topic, qb.foundAt = true, map[queuelink.Host]string{}
+	qb.requested = queuelink.ResumingSource(a)
+	names := co.catalog.Lists()
 	moves := names.Moves()
-	b.searchBrokers(names.TopicHosts(), queuelink.AnyTopic, func(answers brokerAnswers, _ []queuelink.Host) {
-		found, err := answers.source(r.catalog), answers.failure()
+	qb.searchBrokers(names.TopicHosts(), queuelink.AnyTopic, func(answers brokerAnswers, _ []queuelink.Host) {
+		found, err := answers.source(co.catalog), answers.failure()
 		if found == nil && err == nil && (slices.ContainsFunc(names.TopicHosts(), answers.lacks) || names.AwaitsTopic() || names.Moves() != moves) {
 			err = errSubscriptionUnavailable
 		}
 		switch {
 		case found == nil && (err == nil || queuelink.IsOutage(err)):
-			b.hold(p.AfterSearch(cmp.Or(err, errNoSubscription)))
-			b.attachAgain()
+			qb.hold(p.AfterSearch(cmp.Or(err, errNoSubscription)))
+			qb.attachAgain()
 		case found == nil:
-			b.fail(err)
+			qb.fail(err)
 		case !l.conn.principal().MayReceiveFrom(found):
-			b.fail(gate.ErrUnauthorized)
+			qb.fail(gate.ErrUnauthorized)
 		default:
-			if err := answers.checkResume(r.catalog, found); err != nil {
-				b.fail(err)
+			if err := answers.checkResume(co.catalog, found); err != nil {
+				qb.fail(err)
 				return
 			}
-			removeFromSet(r.queueBindings.byName, b.name, b)
-			b.name, b.requested = topicOf(found), found
-			addToSet(r.queueBindings.byName, b.name, b, struct{}{})
+			removeFromSet(co.queueBindings.byName, qb.name, qb)
+			qb.name, qb.requested = topicOf(found), found
+			addToSet(co.queueBindings.byName, qb.name, qb, struct{}{})
 			for host, answer := range answers {
 				if s := answer.found; s != nil && l.conn.principal().MayReceiveFrom(s) {
-					b.foundAt[host] = topicOf(s)
+					qb.foundAt[host] = topicOf(s)
 				}
 			}
-			found.Address.V = strings.TrimPrefix(b.name, string(l.conn.remote.Load().tenant))
-			b.pendingAttach.Source = found
+			found.Address.V = strings.TrimPrefix(qb.name, string(l.conn.remote.Load().tenant))
+			qb.pendingAttach.Source = found
 		}
 	})
 }
 
 // unsubscribeOnClose handles a client's closing detach if that ends a durable subscription, and reports whether it did. The detach
 // is answered when the brokers have stored the deletion.
-func (r *core) unsubscribeOnClose(l *link) bool {
-	answer := clientEnd{r, l}.answerDetach
-	b := l.binding
-	if out := l.out; b == nil && l.bound && out != nil && out.requestedSource != nil && queuelink.IsDurable(out.requestedSource) && r.mayHaveUnknownTopic(out.addr) {
-		r.unbindLink(l, "Link detached", nil)
+func (co *core) unsubscribeOnClose(l *link) bool {
+	answer := clientEnd{co, l}.answerDetach
+	qb := l.binding
+	if out := l.out; qb == nil && l.bound && out != nil && out.requestedSource != nil && queuelink.IsDurable(out.requestedSource) && co.mayHaveUnknownTopic(out.addr) {
+		co.unbindLink(l, "Link detached", nil)
 		answer(errNeverConnected)
 		return true
 	}
-	if b == nil || b.isClosed() || b.pendingAttach != nil || !b.isDurableSubscriber() {
+	if qb == nil || qb.isClosed() || qb.pendingAttach != nil || !qb.isDurableSubscriber() {
 		return false
 	}
-	topics := sameTopic(r.catalog.LookupTopic(b.name).Hosts(false), b.name)
-	for _, x := range b.links { // the topic's template may be gone
-		topics[x.host] = b.name
+	topics := sameTopic(co.catalog.LookupTopic(qb.name).Hosts(false), qb.name)
+	for _, bl := range qb.links { // the topic's template may be gone
+		topics[bl.queueHost] = qb.name
 	}
-	incomplete := r.catalog.MayUndoUnsubscribe(b.name)
-	for host, name := range b.foundAt { // it may have moved from another topic while that was offline
-		if name != b.name {
-			topics[host], incomplete = name, incomplete || r.catalog.MayUndoUnsubscribe(name)
+	incomplete := co.catalog.MayUndoUnsubscribe(qb.name)
+	for host, name := range qb.foundAt { // it may have moved from another topic while that was offline
+		if name != qb.name {
+			topics[host], incomplete = name, incomplete || co.catalog.MayUndoUnsubscribe(name)
 		}
 	}
-	r.unbindLink(l, "Link detached", nil)
+	co.unbindLink(l, "Link detached", nil)
 	if len(topics) == 0 || incomplete {
 		answer(errSubscriptionUnavailable)
 		return true
 	}
-	r.askBrokers(l, b.requested, l.topicClient(b.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
+	co.askBrokers(l, qb.requested, l.topicClient(qb.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
 		maps.DeleteFunc(answers, func(host queuelink.Host, a brokerAnswer) bool { // another site's, which this edge router may not use
-			return topics[host] != b.name && a.failedWith(gate.ErrUnauthorized)
+			return topics[host] != qb.name && a.failedWith(gate.ErrUnauthorized)
 		})
 		err := answers.failure()
-		if err != nil && queuelink.IsInUse(err) && queuelink.IsShared(b.requested) && b.Kind != bindstate.Resumer {
+		if err != nil && queuelink.IsInUse(err) && queuelink.IsShared(qb.requested) && qb.Kind != bindstate.Resumer {
 			err = nil // one of several consumers has left
 		}
 		answer(err)
@@ -199,14 +199,14 @@ var errNeverConnected = &amqp.Error{Condition: queuelink.Unavailable, Descriptio
 // withSubscriber adds the [queuelink.Subscriber] of a client's link to the properties of a broker link to a topic, if that needs it.
 func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.Host) amqp.Raw {
 	s := queuelink.Subscriber{Grant: queuelink.NoGrant}
-	if b := l.binding; b != nil && !b.isClosed() && b.isDurableSubscriber() {
-		if s.Resumes, s.Stolen = b.hasSubscribedAt(host), b.attempts.Stolen(); !queuelink.IsShared(b.requested) {
-			s.Since, s.Instance = b.attachedAt, l.conn.remote.Load().instance
+	if qb := l.binding; qb != nil && !qb.isClosed() && qb.isDurableSubscriber() {
+		if s.Resumes, s.Stolen = qb.hasSubscribedAt(host), qb.attempts.Stolen(); !queuelink.IsShared(qb.requested) {
+			s.Since, s.Instance = qb.attachedAt, l.conn.remote.Load().instance
 		}
 	}
 	if who := l.conn.principal(); queuelink.IsWildcard(topic) {
-		b := l.binding
-		s.Grant, s.Copy = who.Grant(topic), b != nil && !b.isClosed() && (b.subscribed || (b.subscribing != nil && b.subscribing.existed))
+		qb := l.binding
+		s.Grant, s.Copy = who.Grant(topic), qb != nil && !qb.isClosed() && (qb.subscribed || (qb.subscribing != nil && qb.subscribing.existed))
 	} else if s.Since == 0 && !s.Resumes && !s.Stolen {
 		return properties
 	}
@@ -215,9 +215,9 @@ func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.
 
 // refusalOfWildcard returns why a subscriber's pending attach must not create a subscription, or nil. A broker of an earlier release would
 // take a wildcard for the name of one topic.
-func (b *queueBinding) refusalOfWildcard() *amqp.Error {
-	if b.pendingAttach == nil || !b.Template || !queuelink.IsWildcard(b.name) || !b.r.catalog.LookupTopic(b.name).HasOlderBroker() {
+func (qb *queueBinding) refusalOfWildcard() *amqp.Error {
+	if qb.pendingAttach == nil || !qb.Template || !queuelink.IsWildcard(qb.name) || !qb.core.catalog.LookupTopic(qb.name).HasOlderBroker() {
 		return nil
 	}
-	return queuelink.WildcardNeedsUpgrade(b.name)
+	return queuelink.WildcardNeedsUpgrade(qb.name)
 }

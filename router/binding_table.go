@@ -12,7 +12,7 @@ import (
 
 // A bindingTable has the router's bindings. The core owns it.
 type bindingTable struct {
-	r           *core
+	core        *core
 	byName      map[string]map[*queueBinding]struct{}
 	graces      map[*brokerLink]*Timer               // the links of relays that wait for a successor; see endRelay
 	created     map[string]*queueBinding             // the temporary nodes that links at this router keep in existence
@@ -23,18 +23,18 @@ type bindingTable struct {
 	abandoned   uint64 // see queuelink.Binding.Abandoned
 }
 
-func newBindingTable(r *core) bindingTable {
-	return bindingTable{r: r, lines: senderLines{}, byName: map[string]map[*queueBinding]struct{}{}, graces: map[*brokerLink]*Timer{},
+func newBindingTable(co *core) bindingTable {
+	return bindingTable{core: co, lines: senderLines{}, byName: map[string]map[*queueBinding]struct{}{}, graces: map[*brokerLink]*Timer{},
 		created: map[string]*queueBinding{}, closing: map[queuelink.Address][]*closingLink{}}
 }
 
-// reconcileNames reconciles the given queue bindings and those of each name, and adopts the names' links. After about linksPerTurn steps
+// reconcileNames reconciles the given queue bindings and those of each name, and adopts the names' links. After about linksPerStep steps
 // it posts the rest as a new event, so that it does not block the core.
 func (t *bindingTable) reconcileNames(names []string, bindings ...*queueBinding) {
 	for work := 0; len(names)+len(bindings) > 0; work++ {
 		switch {
-		case work >= linksPerTurn:
-			t.r.postCall(func(*core) { t.reconcileNames(names, bindings...) })
+		case work >= linksPerStep:
+			t.core.postCall(func(*core) { t.reconcileNames(names, bindings...) })
 			return
 		case len(bindings) > 0:
 			bindings[0].searchStale = true
@@ -50,13 +50,13 @@ func (t *bindingTable) reconcileNames(names []string, bindings ...*queueBinding)
 
 // adoptLinks binds the links that attached to a name before it was known as a queue, and returns their number.
 func (t *bindingTable) adoptLinks(name string) (count int) {
-	q := t.r.catalog.Lookup(name)
-	if q == nil && !t.r.catalog.IsExternal(name) {
+	q := t.core.catalog.Lookup(name)
+	if q == nil && !t.core.catalog.IsExternal(name) {
 		return 0
 	}
 	var links []*link
 	for phase := byte('0'); phase <= '9'; phase++ {
-		if a := t.r.table[address.MobileKey(phase, name)]; a != nil {
+		if a := t.core.table[address.MobileKey(phase, name)]; a != nil {
 			for in := range a.ins {
 				links = append(links, &in.link)
 			}
@@ -66,25 +66,25 @@ func (t *bindingTable) adoptLinks(name string) (count int) {
 		}
 	}
 	if q != nil && q.IsTopic() {
-		t.r.reportBypass(name, links)
+		t.core.reportBypass(name, links)
 	}
 	for _, l := range links {
-		denied := l.lacksDeclared && t.r.catalog.IsDeclaredBeyond(catalogConn{l.conn}, name) // reconcile detaches it
-		if !(l.adoptable || denied) || l.binding != nil || (q == nil && t.r.catalog.Serving(name, l.in != nil) == nil) {
+		denied := l.lacksDeclared && t.core.catalog.IsDeclaredBeyond(catalogConn{l.conn}, name) // reconcile detaches it
+		if !(l.adoptable || denied) || l.binding != nil || (q == nil && t.core.catalog.Serving(name, l.in != nil) == nil) {
 			continue
 		}
 		count++
-		b := t.r.newBinding(l.plainKind(), l, address.NameOf(name))
-		l.binding = b
+		qb := t.core.newBinding(l.plainKind(), l, address.NameOf(name))
+		l.binding = qb
 		if l.out != nil && l.out.requestedSource != nil {
-			b.requested = l.out.requestedSource
-			if _, _, noLocal, others := queuelink.TopicFilters(b.requested.Filter); q != nil && (others || (noLocal && !q.IsTopic())) {
-				b.fail(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
+			qb.requested = l.out.requestedSource
+			if _, _, noLocal, others := queuelink.TopicFilters(qb.requested.Filter); q != nil && (others || (noLocal && !q.IsTopic())) {
+				qb.fail(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
 					"%q has become a queue, which cannot apply this link's filter: only a selector is supported", name)})
 				continue
 			}
 		}
-		b.reconcile()
+		qb.reconcile()
 	}
 	return count
 }

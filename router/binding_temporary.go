@@ -17,7 +17,7 @@ import (
 
 // createTemporary binds a client's link to a new temporary node at the nearest broker, if the attach asks for one and a broker is
 // online or expected, and reports whether it did. It writes the node's address into a.Target.
-func (r *core) createTemporary(l *link, a *amqp.Attach, p gate.Permit) bool {
+func (co *core) createTemporary(l *link, a *amqp.Attach, p gate.Permit) bool {
 	if l.in == nil || a.Target == nil || !a.Target.Dynamic || !l.conn.servesClients() {
 		return false
 	}
@@ -25,43 +25,43 @@ func (r *core) createTemporary(l *link, a *amqp.Attach, p gate.Permit) bool {
 	if !topic && !a.Target.Capabilities.HasSymbol(queuelink.TemporaryQueue) {
 		return false
 	}
-	host := r.catalog.NearestHost()
+	host := co.catalog.NearestHost()
 	if host == "" {
-		return r.queueBindings.holdCreator(l, a, p)
+		return co.queueBindings.holdCreator(l, a, p)
 	}
 	name := queuelink.TemporaryName(l.conn.ownerMark.String()+RandomName(), topic, host)
 	p = p.ForNode(name)
 	a.Target.Address = amqp.Some("amqp:/" + name)
-	b := r.newClientBinding(bindstate.Creator, l, a, p)
-	b.host, b.Topic = host, topic
-	r.queueBindings.created[name] = b
-	b.reconcile()
+	qb := co.newClientBinding(bindstate.Creator, l, a, p)
+	qb.queueHost, qb.Topic = host, topic
+	co.queueBindings.created[name] = qb
+	qb.reconcile()
 	return true
 }
 
 // reconcileCreator keeps a temporary node in existence. If its broker stays away, the node is created again, empty, at the nearest one. It
 // does not wait for a broker that has not kept it.
-func (b *queueBinding) reconcileCreator() {
-	d := b.r.catalog
-	hosts := d.HostsInPlaceOf(b.host)
+func (qb *queueBinding) reconcileCreator() {
+	d := qb.core.catalog
+	hosts := d.HostsInPlaceOf(qb.queueHost)
 	nearest := d.NearestHost()
-	if len(hosts) == 0 && nearest != "" && (!b.wasResumable || d.MayBeOlderLeader(nearest) || b.hasWaitedFor(b.host, timing.HostPatience)) {
+	if len(hosts) == 0 && nearest != "" && (!qb.wasResumable || d.MayBeOlderLeader(nearest) || qb.hasWaitedFor(qb.queueHost, timing.HostPatience)) {
 		hosts = append(hosts, nearest)
 	}
 	if len(hosts) > 0 {
-		b.moved = b.moved || b.host != hosts[0]
-		b.host, hosts = hosts[0], hosts[:1]
+		qb.moved = qb.moved || qb.queueHost != hosts[0]
+		qb.queueHost, hosts = hosts[0], hosts[:1]
 	}
-	b.useBrokerLinks(hosts)
+	qb.useBrokerLinks(hosts)
 }
 
 // hasWaitedFor reports whether a host has been offline for that long. If not, it has the binding reconciled then.
-func (b *queueBinding) hasWaitedFor(host queuelink.Host, wait time.Duration) bool {
-	left := wait - b.r.catalog.OfflineFor(host)
-	if left > 0 && b.recheck == nil {
-		b.recheck = b.r.after(left, func() {
-			b.recheck = nil
-			b.reconcile()
+func (qb *queueBinding) hasWaitedFor(host queuelink.Host, wait time.Duration) bool {
+	left := wait - qb.core.catalog.OfflineFor(host)
+	if left > 0 && qb.recheck == nil {
+		qb.recheck = qb.core.after(left, func() {
+			qb.recheck = nil
+			qb.reconcile()
 		})
 	}
 	return left <= 0
@@ -69,47 +69,47 @@ func (b *queueBinding) hasWaitedFor(host queuelink.Host, wait time.Duration) boo
 
 // hasVanished reports whether the binding's name is that of a temporary node whose creator would have moved it to an online broker by
 // now. q is what serves the name, or nil.
-func (b *queueBinding) hasVanished(q *directory.Name) bool {
-	d := b.r.catalog
-	first, _, temporary := queuelink.ParseTemporaryName(b.name)
-	if !temporary || q == nil || len(q.Holders[0].Online) > 0 || b.r.queueBindings.created[b.name] != nil || d.HasMoved(b.name) {
+func (qb *queueBinding) hasVanished(q *directory.Name) bool {
+	d := qb.core.catalog
+	first, _, temporary := queuelink.ParseTemporaryName(qb.name)
+	if !temporary || q == nil || len(q.Holders[0].Online) > 0 || qb.core.queueBindings.created[qb.name] != nil || d.HasMoved(qb.name) {
 		return false
 	}
-	return d.NearestHost() != "" && b.hasWaitedFor(first, timing.NodeGrace)
+	return d.NearestHost() != "" && qb.hasWaitedFor(first, timing.NodeGrace)
 }
 
 // hasLocalCreator reports whether another link at this router keeps the binding's temporary node in existence.
-func (b *queueBinding) hasLocalCreator() bool {
-	return b.r.queueBindings.created[b.name] != nil && b.Kind != bindstate.Creator
+func (qb *queueBinding) hasLocalCreator() bool {
+	return qb.core.queueBindings.created[qb.name] != nil && qb.Kind != bindstate.Creator
 }
 
 // awaitsLocalCreator reports whether that link is about to create the node again.
-func (b *queueBinding) awaitsLocalCreator() bool {
-	return b.hasLocalCreator() && !slices.ContainsFunc(b.r.queueBindings.created[b.name].links, func(x *brokerLink) bool { return x.up })
+func (qb *queueBinding) awaitsLocalCreator() bool {
+	return qb.hasLocalCreator() && !slices.ContainsFunc(qb.core.queueBindings.created[qb.name].links, func(bl *brokerLink) bool { return bl.up })
 }
 
 // A temporaryInlet makes a temporary node reachable from the router that hosts it. It is a link to the node that is a consumer of
 // its address, like the autolink of a waypoint. It serves routers without a directory.
 type temporaryInlet struct {
-	r      *core
+	core   *core
 	record queuelink.Record // advertised if the node has moved
 	hold   *AddressHold
 	link   *Link // nil once it has ended
 }
 
-// openInlet holds the address of a temporary node that was created through x, and attaches the inlet's link to it. It advertises
+// openInlet holds the address of a temporary node that was created through bl, and attaches the inlet's link to it. It advertises
 // the node if that has ever left the host that its name states. It runs at the host's router. If the attach fails, the inlet has no
 // link.
-func (r *core) openInlet(x *brokerLink) *temporaryInlet {
-	t := &temporaryInlet{r: r, record: queuelink.Record{Kind: queuelink.Live, Host: x.host, Name: x.queue}}
-	if first, _, _ := queuelink.ParseTemporaryName(x.queue); first != x.host || x.moved || r.catalog.HasMoved(x.queue) {
-		r.catalog.SetMoved(t.record.Name, t.record.Host, true)
+func (co *core) openInlet(bl *brokerLink) *temporaryInlet {
+	t := &temporaryInlet{core: co, record: queuelink.Record{Kind: queuelink.Live, Host: bl.queueHost, Name: bl.queue}}
+	if first, _, _ := queuelink.ParseTemporaryName(bl.queue); first != bl.queueHost || bl.moved || co.catalog.HasMoved(bl.queue) {
+		co.catalog.SetMoved(t.record.Name, t.record.Host, true)
 	}
-	k := &Core{r}
-	t.hold = k.HoldAddress(x.queue, 0, false)
-	t.link, _ = k.Attach(x.link.conn, RoutedSession, &amqp.Attach{ // without it, broker links still reach the node
+	k := &Core{co}
+	t.hold = k.HoldAddress(bl.queue, 0, false)
+	t.link, _ = k.Attach(bl.link.conn, RoutedSession, &amqp.Attach{ // without it, broker links still reach the node
 		Name: brokerLinkPrefix + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{},
-		Target:              &amqp.Target{Address: amqp.Some(queuelink.Address{Host: x.host, Queue: x.queue}.String())},
+		Target:              &amqp.Target{Address: amqp.Some(queuelink.Address{Host: bl.queueHost, Queue: bl.queue}.String())},
 		DesiredCapabilities: amqp.AppendValue(nil, []amqp.Symbol{queuelink.Waypoint}),
 	}, t)
 	return t
@@ -139,7 +139,7 @@ func (t *temporaryInlet) detach() {
 func (t *temporaryInlet) close() {
 	t.detach()
 	t.hold.Release()
-	t.r.catalog.SetMoved(t.record.Name, t.record.Host, false)
+	t.core.catalog.SetMoved(t.record.Name, t.record.Host, false)
 }
 
 // creatorWait holds the links that ask for a temporary node while a broker starts or fails over. They would otherwise get an address that
@@ -163,7 +163,7 @@ func (t *bindingTable) expectsHost() bool {
 	if t.creators.expired {
 		return false
 	}
-	return t.creators.hadHost || t.r.catalog.ExpectsTemporaryHost()
+	return t.creators.hadHost || t.core.catalog.ExpectsTemporaryHost()
 }
 
 // holdCreator leaves an attach unanswered if a host is expected, and reports whether it has.
@@ -171,8 +171,8 @@ func (t *bindingTable) holdCreator(l *link, a *amqp.Attach, p gate.Permit) bool 
 	if !t.expectsHost() {
 		return false
 	}
-	b := t.r.newClientBinding(bindstate.Sender, l, a, gate.Permit{})
-	b.hold(p)
+	qb := t.core.newClientBinding(bindstate.Sender, l, a, gate.Permit{})
+	qb.hold(p)
 	t.reviewCreators()
 	return true
 }
@@ -180,17 +180,17 @@ func (t *bindingTable) holdCreator(l *link, a *amqp.Attach, p gate.Permit) bool 
 // reviewCreators releases the links if a host is online or none is expected, and otherwise limits their wait.
 func (t *bindingTable) reviewCreators() {
 	switch h := &t.creators; {
-	case t.r.catalog.NearestHost() != "":
+	case t.core.catalog.NearestHost() != "":
 		h.hadHost = true
 		h.restart()
 		t.releaseCreators()
 	case !t.expectsHost(): // the timeout runs on, so that a broker without temporary nodes causes only one wait
 		t.releaseCreators()
 	case h.timeout == nil:
-		h.timeout = t.r.after(timing.HostPatience, func() {
+		h.timeout = t.core.after(timing.HostPatience, func() {
 			h.expired = true
 			if t.releaseCreators() {
-				t.r.warnOfIrregularity("No broker has been online for %v. New temporary queues store no messages until one is", timing.HostPatience)
+				t.core.warnOfIrregularity("No broker has been online for %v. New temporary queues store no messages until one is", timing.HostPatience)
 			}
 		})
 	}
@@ -198,9 +198,9 @@ func (t *bindingTable) reviewCreators() {
 
 // releaseCreators handles the held attaches again, and reports whether there were any.
 func (t *bindingTable) releaseCreators() (released bool) {
-	for b := range t.byName[""] {
-		if b.State == bindstate.Held && b.isSender() {
-			b.attachAgain()
+	for qb := range t.byName[""] {
+		if qb.State == bindstate.Held && qb.isSender() {
+			qb.attachAgain()
 			released = true
 		}
 	}

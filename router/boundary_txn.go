@@ -12,23 +12,23 @@ import (
 // Artemis ties a transaction to its connection, which all clients of the router share. This file keeps one client's transaction from
 // closing that connection, and from outliving the client (SEC 12.8, 12.9).
 
-func (c *lockedConn) newHeldAcks() *external.HeldAcks[sendID] {
+func (lc *lockedConn) newHeldAcks() *external.HeldAcks[sendID] {
 	return external.NewHeldAcks(func(d sendID, state amqp.Raw, settled bool) {
 		if !d.sess.s.Ended() {
-			c.dispose(d.sess, amqp.RoleReceiver, d.id, d.id, settled, state)
+			lc.dispose(d.sess, amqp.RoleReceiver, d.id, d.id, settled, state)
 		}
 	})
 }
 
 // disposeReceived is dispose for deliveries that the peer has sent. The router confirms an acknowledgement that it holds, as the broker would.
-func (c *lockedConn) disposeReceived(s *session, first, last amqp.Serial, settled bool, state amqp.Raw, b *batch) {
-	if c.heldAcks == nil || (settled && c.heldAcks.IsEmpty()) {
-		c.dispose(s, amqp.RoleReceiver, first, last, settled, state)
+func (lc *lockedConn) disposeReceived(s *session, first, last amqp.Serial, settled bool, state amqp.Raw, b *batch) {
+	if lc.heldAcks == nil || (settled && lc.heldAcks.IsEmpty()) {
+		lc.dispose(s, amqp.RoleReceiver, first, last, settled, state)
 		return
 	}
-	txn := c.boundary.AcceptsIn(state)
+	txn := lc.boundary.AcceptsIn(state)
 	for id := first; id != last+1; id++ {
-		held := c.heldAcks.Dispose(sendID{s, id}, state, settled, txn)
+		held := lc.heldAcks.Dispose(sendID{s, id}, state, settled, txn)
 		if d := s.in.Get(id); held && d != nil && !d.arriving {
 			d.senderUpdated = true
 			b.forwardSenderDisposition(d, state, false)
@@ -38,8 +38,8 @@ func (c *lockedConn) disposeReceived(s *session, first, last amqp.Serial, settle
 
 // prepareCommand is called just before a message is written to a coordinator. If the message is a
 // commit or rollback, the connection stops accepting work for that transaction.
-func (c *lockedConn) prepareCommand(message []byte, b *batch) {
-	if c.boundary == nil {
+func (lc *lockedConn) prepareCommand(message []byte, b *batch) {
+	if lc.boundary == nil {
 		return
 	}
 	request := queuelink.RequestIn(message)
@@ -47,65 +47,65 @@ func (c *lockedConn) prepareCommand(message []byte, b *batch) {
 		return
 	}
 	switch {
-	case c.heldAcks == nil:
+	case lc.heldAcks == nil:
 	case request.Fail:
-		c.heldAcks.Rollback(request.ID)
+		lc.heldAcks.Rollback(request.ID)
 	default:
-		c.commitHeldAcks(request.ID, b)
+		lc.commitHeldAcks(request.ID, b)
 	}
-	c.boundary.NoteDischarge(request.ID)
+	lc.boundary.NoteDischarge(request.ID)
 }
 
 // commitHeldAcks writes the held acknowledgements of a transaction. The broker does not answer a
 // settled acknowledgement, so the router settles the consumers' deliveries in its place.
-func (c *lockedConn) commitHeldAcks(txn string, b *batch) {
-	settled := c.heldAcks.Commit(txn)
+func (lc *lockedConn) commitHeldAcks(txn string, b *batch) {
+	settled := lc.heldAcks.Commit(txn)
 	if len(settled) == 0 {
 		return
 	}
-	c.eng.Prepare() // the acknowledgements of other sessions must precede the commit
+	lc.eng.Prepare() // the acknowledgements of other sessions must precede the commit
 	state := queuelink.State(txn, amqp.StateAccepted)
 	for _, ack := range settled {
 		if d := ack.sess.in.Get(ack.id); d != nil {
-			c.handleSenderDisposition(d, state, true, b)
+			lc.handleSenderDisposition(d, state, true, b)
 		}
 	}
 }
 
 // settleHeldAcks writes the held acknowledgements of a link that the router is about to detach. in may be nil.
-func (c *lockedConn) settleHeldAcks(in *inLink) {
-	if c.heldAcks == nil || in == nil {
+func (lc *lockedConn) settleHeldAcks(in *inLink) {
+	if lc.heldAcks == nil || in == nil {
 		return
 	}
 	for d := in.first; d != nil; d = d.next {
-		c.heldAcks.Settle(sendID{in.sess, d.id})
+		lc.heldAcks.Settle(sendID{in.sess, d.id})
 	}
 }
 
 // loseHeldAcks fails the transactions whose acknowledgements can no longer be written, because the broker has ended their link.
-func (c *lockedConn) loseHeldAcks(in *inLink) {
-	if c.heldAcks == nil {
+func (lc *lockedConn) loseHeldAcks(in *inLink) {
+	if lc.heldAcks == nil {
 		return
 	}
 	for d := in.first; d != nil; d = d.next {
-		txn := c.heldAcks.Drop(sendID{in.sess, d.id})
-		if coordinator, open := c.boundary.CoordinatorOf(txn).(*outLink); open {
-			c.lostWorkOf(coordinator).Add(txn, workLost)
+		txn := lc.heldAcks.Drop(sendID{in.sess, d.id})
+		if coordinator, open := lc.boundary.CoordinatorOf(txn).(*outLink); open {
+			lc.lostWorkOf(coordinator).Add(txn, workLost)
 		}
 	}
 }
 
 // endCoordinator ends the transactions of a closed link to a coordinator.
-func (c *lockedConn) endCoordinator(out *outLink) {
-	abandoned := c.boundary.NoteCoordinatorEnd(out)
-	if c.heldAcks == nil {
+func (lc *lockedConn) endCoordinator(out *outLink) {
+	abandoned := lc.boundary.NoteCoordinatorEnd(out)
+	if lc.heldAcks == nil {
 		return
 	}
 	for _, txn := range abandoned {
-		c.heldAcks.Rollback(txn)
+		lc.heldAcks.Rollback(txn)
 	}
 	if len(abandoned) > 0 {
-		c.r.postCall(func(r *core) { r.rollBackAbandoned(c.Conn, abandoned) })
+		lc.r.postCall(func(co *core) { co.rollBackAbandoned(lc.Conn, abandoned) })
 	}
 }
 
@@ -116,18 +116,18 @@ type abandonedRollback struct {
 	pending []string // the ids of the transactions that have not been rolled back yet
 }
 
-func (r *core) rollBackAbandoned(broker *Conn, transactions []string) {
+func (co *core) rollBackAbandoned(broker *Conn, transactions []string) {
 	rollback := &abandonedRollback{pending: transactions}
 	attach := &amqp.Attach{Name: "rollback." + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}}
 	var err error
-	rollback.link, err = (&Core{r}).Attach(broker, ClientSession, attach, rollback)
+	rollback.link, err = (&Core{co}).Attach(broker, ClientSession, attach, rollback)
 	if err != nil && err != errConnGone {
 		warnOfFailedRollback(broker, err)
 	}
 }
 
 func warnOfFailedRollback(broker *Conn, cause error) {
-	broker.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot roll back the transactions of a client that has left: %v", broker.o.ID, cause)
+	broker.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot roll back the transactions of a client that has left: %v", broker.opts.ID, cause)
 }
 
 // Attached implements LinkOwner.
@@ -143,24 +143,24 @@ func (x *abandonedRollback) proceed() {
 	if l.owner == nil {
 		return
 	}
-	c := l.conn.lock()
+	lc := l.conn.lock()
 	var busy map[string]bool
 	if len(x.pending) > 0 {
-		busy = c.transactionsInTransfer()
+		busy = lc.transactionsInTransfer()
 	}
 	finished := len(x.pending) == 0 && l.out.queue.n == 0
-	c.unlock()
+	lc.unlock()
 	if finished {
 		l.Detach(true, nil)
 		return
 	}
 	x.pending = slices.DeleteFunc(x.pending, func(txn string) bool {
 		if !busy[txn] {
-			l.r.sendOwn(l.out, queuelink.RollbackRequest(txn))
+			l.core.sendOwn(l.out, queuelink.RollbackRequest(txn))
 		}
 		return !busy[txn]
 	})
-	l.r.after(time.Second, x.proceed)
+	l.core.after(time.Second, x.proceed)
 }
 
 // Detached implements LinkOwner.
@@ -175,9 +175,9 @@ func (x *abandonedRollback) Detached(_ bool, err *amqp.Error) {
 func (x *abandonedRollback) Lost(bool) {}
 
 // transactionsInTransfer returns the ids of the transactions that have a partly written message on the connection.
-func (c *lockedConn) transactionsInTransfer() map[string]bool {
+func (lc *lockedConn) transactionsInTransfer() map[string]bool {
 	ids := map[string]bool{}
-	c.forEachLink(func(l *link) {
+	lc.forEachLink(func(l *link) {
 		if l.out == nil || l.out.queue.n == 0 {
 			return
 		}

@@ -267,8 +267,8 @@ func (v *Visitor) unregister() {
 		reason = "asked to reconnect"
 	}
 	v.r.NoteEvent(v.event(ConnectionClosed, reason))
-	v.r.postCall(func(r *core) {
-		for x := range r.reconnects.All() {
+	v.r.postCall(func(co *core) {
+		for x := range co.reconnects.All() {
 			if x.visitors[v.o.ID] {
 				delete(x.visitors, v.o.ID)
 				x.connEnded(nil)

@@ -18,56 +18,56 @@ import (
 // DescribeBroker sets the header of one of this router's brokers, and advertises all its names in one step. With states false, the broker
 // is a cluster's follower: it names the cluster's list, if h.ID is known, and leaves that to the leader. h.Host is filled in.
 func (r *Router) DescribeBroker(broker string, h directory.Header, states bool) {
-	r.callCore(func(r *core) { r.describeBroker(broker, h, states) })
+	r.callCore(func(co *core) { co.describeBroker(broker, h, states) })
 }
 
-func (r *core) describeBroker(broker string, h directory.Header, states bool) {
-	if !r.catalog.IsDescribed(broker) {
-		r.queueBindings.creators.restart()
+func (co *core) describeBroker(broker string, h directory.Header, states bool) {
+	if !co.catalog.IsDescribed(broker) {
+		co.queueBindings.creators.restart()
 	}
-	r.catalog.Describe(broker, h, states)
+	co.catalog.Describe(broker, h, states)
 }
 
 // HoldRemovals delays the withdrawal of this router's names until release is called. A name that passes from one section to another
 // during a reload is then never missing.
 func (r *Router) HoldRemovals() (release func()) {
-	r.callCore(func(r *core) { r.catalog.HoldRemovals() })
-	return func() { r.callCore(func(r *core) { r.catalog.ReleaseRemovals() }) }
+	r.callCore(func(co *core) { co.catalog.HoldRemovals() })
+	return func() { r.callCore(func(co *core) { co.catalog.ReleaseRemovals() }) }
 }
 
 // ListName enters a queue, topic or template of one of this router's brokers in the directory, or withdraws it if e is nil.
 func (r *Router) ListName(broker string, key directory.Key, e *directory.Entry) {
-	r.callCore(func(r *core) { r.catalog.ListName(broker, key, e) })
+	r.callCore(func(co *core) { co.catalog.ListName(broker, key, e) })
 }
 
 // KeepNames withdraws the names of one of this router's brokers that are not in keys.
 func (r *Router) KeepNames(broker string, keys map[directory.Key]bool) {
-	r.callCore(func(r *core) { r.catalog.KeepNames(broker, keys) })
+	r.callCore(func(co *core) { co.catalog.KeepNames(broker, keys) })
 }
 
 // RemoveBroker makes the network forget a broker that was removed from this router.
 func (r *Router) RemoveBroker(broker string) {
-	r.callCore(func(r *core) { r.catalog.RemoveBroker(broker) })
+	r.callCore(func(co *core) { co.catalog.RemoveBroker(broker) })
 }
 
 // BrokersLoaded reports that the brokers of the configuration have been described. The router forgets its other in-memory brokers, and
 // warns about durable ones that it had before.
 func (r *Router) BrokersLoaded() {
-	r.callCore(func(r *core) {
-		r.queueBindings.creators.restart() // the time for opening the stores does not count
-		r.catalog.BrokersLoaded()
+	r.callCore(func(co *core) {
+		co.queueBindings.creators.restart() // the time for opening the stores does not count
+		co.catalog.BrokersLoaded()
 	})
 }
 
 // AnnounceStop tells the network that this router's in-memory brokers are about to lose their contents, so that no client waits for one
 // while another broker has its topic.
 func (r *Router) AnnounceStop() {
-	r.callCore(func(r *core) { r.catalog.AnnounceStop() })
+	r.callCore(func(co *core) { co.catalog.AnnounceStop() })
 }
 
 // StandingOf returns what other brokers' lists mean for a name of one of this router's brokers.
 func (r *Router) StandingOf(broker string, key directory.Key) (s directory.Standing) {
-	r.callCore(func(r *core) { s = r.catalog.StandingOf(broker, key) })
+	r.callCore(func(co *core) { s = co.catalog.StandingOf(broker, key) })
 	return s
 }
 
@@ -76,13 +76,13 @@ func (r *Router) Shadows(name, prefix string) bool { return r.core.catalog.Shado
 
 // Shadowing is [directory.Directory.Shadowing] for one of this router's brokers.
 func (r *Router) Shadowing(broker string) (keys []directory.Key) {
-	r.callCore(func(r *core) { keys = r.catalog.Shadowing(broker) })
+	r.callCore(func(co *core) { keys = co.catalog.Shadowing(broker) })
 	return keys
 }
 
 // AddReceipts is [directory.Directory.AddReceipts] for one of this router's brokers.
 func (r *Router) AddReceipts(broker string, keys []directory.Key) {
-	r.callCore(func(r *core) { r.catalog.AddReceipts(broker, keys) })
+	r.callCore(func(co *core) { co.catalog.AddReceipts(broker, keys) })
 }
 
 // OwnEpoch is [directory.Directory.OwnEpoch]. It does not wait for the core.
@@ -90,7 +90,7 @@ func (r *Router) OwnEpoch(name string) uint32 { return r.core.catalog.OwnEpoch(n
 
 // BrokerOf returns one of this router's brokers that has a name, or "".
 func (r *Router) BrokerOf(name string) (broker string) {
-	r.callCore(func(r *core) { broker = r.catalog.BrokerOf(name) })
+	r.callCore(func(co *core) { broker = co.catalog.BrokerOf(name) })
 	return broker
 }
 
@@ -124,11 +124,11 @@ func (r *Router) AdvertiseTopic(broker, name string, kind queuelink.Kind, has bo
 
 // editName has edit change a name's entry, which starts as a standby if it is not listed. The name is withdrawn unless edit returns true.
 func (r *Router) editName(broker string, key directory.Key, edit func(e *directory.Entry, listed bool) (keep bool)) {
-	r.callCore(func(r *core) {
-		if !r.catalog.IsDescribed(broker) {
-			r.describeBroker(broker, directory.Header{ID: directory.BrokerID(queuelink.NewHost(r.opts.ID, broker), "")}, true)
+	r.callCore(func(co *core) {
+		if !co.catalog.IsDescribed(broker) {
+			co.describeBroker(broker, directory.Header{ID: directory.BrokerID(queuelink.NewHost(co.opts.ID, broker), "")}, true)
 		}
-		r.catalog.EditName(broker, key, edit)
+		co.catalog.EditName(broker, key, edit)
 	})
 }
 
@@ -138,7 +138,7 @@ func (r *Router) editName(broker string, key directory.Key, edit func(e *directo
 func (r *Router) AwaitReplicas(ctx context.Context, broker string) (replaced map[directory.Key]uint32) {
 	ended := make(chan struct{})
 	var finish func() map[directory.Key]uint32
-	r.callCore(func(r *core) { finish = r.catalog.AwaitReplicas(broker, func() { close(ended) }) })
+	r.callCore(func(co *core) { finish = co.catalog.AwaitReplicas(broker, func() { close(ended) }) })
 	select {
 	case <-ended:
 	case <-ctx.Done():
@@ -162,60 +162,60 @@ func (r *Router) BypassedSubscriptions() []directory.Key {
 
 // NeedsWaypoint reports whether a router of the network uses the waypoint of a queue, or may do so.
 func (r *Router) NeedsWaypoint(name string) (needed bool) {
-	r.callCore(func(r *core) { needed = r.catalog.NeedsWaypoint(name) })
+	r.callCore(func(co *core) { needed = co.catalog.NeedsWaypoint(name) })
 	return needed
 }
 
 // DeleteWaypointRow makes [Router.HostedWaypoints] report a row as deleted, for as long as the broker lists the name.
 func (r *Router) DeleteWaypointRow(broker, name string, row directory.WaypointRows) {
-	r.callCore(func(r *core) { r.catalog.DeleteWaypointRow(broker, name, row) })
+	r.callCore(func(co *core) { co.catalog.DeleteWaypointRow(broker, name, row) })
 }
 
 // LocateName is [directory.Directory.Locate].
 func (r *Router) LocateName(name string) (all []directory.Location) {
-	r.callCore(func(r *core) { all = r.catalog.Lists().Locate(name) })
+	r.callCore(func(co *core) { all = co.catalog.Lists().Locate(name) })
 	return all
 }
 
 // LocateBrokers is [directory.Directory.Locations].
 func (r *Router) LocateBrokers(prefix string) (all []directory.Location) {
-	r.callCore(func(r *core) { all = r.catalog.Lists().Locations(prefix) })
+	r.callCore(func(co *core) { all = co.catalog.Lists().Locations(prefix) })
 	return all
 }
 
 // KnownBrokers returns the brokers whose lists this router has.
 func (r *Router) KnownBrokers() (all []directory.Broker) {
-	r.callCore(func(r *core) { all = r.catalog.Lists().Brokers() })
+	r.callCore(func(co *core) { all = co.catalog.Lists().Brokers() })
 	return all
 }
 
 // FindBroker returns one of KnownBrokers, without counting its names.
 func (r *Router) FindBroker(id directory.ID) (b directory.Broker, known bool) {
-	r.callCore(func(r *core) { b, known = r.catalog.Lists().FindBroker(id) })
+	r.callCore(func(co *core) { b, known = co.catalog.Lists().FindBroker(id) })
 	return b, known
 }
 
 // NameConflicts returns the names that have two meanings in the network.
 func (r *Router) NameConflicts() (all []directory.Conflict) {
-	r.callCore(func(r *core) { all = r.catalog.Lists().Conflicts() })
+	r.callCore(func(co *core) { all = co.catalog.Lists().Conflicts() })
 	return all
 }
 
 // ConflictWith returns the conflict that a new name at one of this router's brokers would cause, or nil.
 func (r *Router) ConflictWith(broker string, key directory.Key, e directory.Entry) (c *directory.Conflict) {
-	r.callCore(func(r *core) { c = r.catalog.Lists().ConflictWith(queuelink.NewHost(r.opts.ID, broker), key, e) })
+	r.callCore(func(co *core) { c = co.catalog.Lists().ConflictWith(queuelink.NewHost(co.opts.ID, broker), key, e) })
 	return c
 }
 
 // HasNeighbours reports whether another router is connected.
 func (r *Router) HasNeighbours() (has bool) {
-	r.callCore(func(r *core) { has = len(r.open.routers) > 0 })
+	r.callCore(func(co *core) { has = len(co.open.routers) > 0 })
 	return has
 }
 
 // SaveDirectory returns what the router's state file must have, which is nil if it needs none. ok is false once the router is closed.
 func (r *Router) SaveDirectory() (s directory.Snapshot, ok bool) {
-	r.callCore(func(r *core) { s, ok = r.catalog.Lists().Save(), true })
+	r.callCore(func(co *core) { s, ok = co.catalog.Lists().Save(), true })
 	return s, ok
 }
 
@@ -223,28 +223,28 @@ func (r *Router) SaveDirectory() (s directory.Snapshot, ok bool) {
 // nil. The name needs no client and no entry in the address table.
 func (r *Router) NameStatus(name string) (noun string, blocked *Blocked) {
 	var s nameStatus
-	r.callCore(func(r *core) { s = r.statusOf(name) })
+	r.callCore(func(co *core) { s = co.statusOf(name) })
 	return s.noun, s.blocked
 }
 
 // PathToAgent returns how to reach the agent of another router with a broker. Its address is "" unless one of those brokers is online.
 func (r *Router) PathToAgent(router string) (p access.Path) {
-	r.callCore(func(r *core) { p = r.catalog.PathToAgent(router) })
+	r.callCore(func(co *core) { p = co.catalog.PathToAgent(router) })
 	return p
 }
 
 // ForgetBroker makes all routers forget the names of a broker that is offline. The error is one of [directory.Directory.Forget].
 func (r *Router) ForgetBroker(id directory.ID) (err error) {
-	r.callCore(func(r *core) { err = r.catalog.Forget(id) })
+	r.callCore(func(co *core) { err = co.catalog.Forget(id) })
 	return err
 }
 
 // LoadDirectory gives the router the content of its state file. It must be called before any broker is described.
 func (r *Router) LoadDirectory(file []byte) (err error) {
-	r.callCore(func(r *core) {
-		err = r.catalog.Load(file)
-		r.join.noteStateFile(err == nil, len(file) == directory.MinFileSize)
-		r.catalog.Reconcile()
+	r.callCore(func(co *core) {
+		err = co.catalog.Load(file)
+		co.join.noteStateFile(err == nil, len(file) == directory.MinFileSize)
+		co.catalog.Reconcile()
 	})
 	return err
 }
@@ -253,11 +253,11 @@ func (r *Router) LoadDirectory(file []byte) (err error) {
 // gets none if that takes longer than limit. The channel is nil if no other router is connected.
 func (r *Router) ConfirmNames(broker string, limit time.Duration) <-chan directory.Confirmation {
 	var done chan directory.Confirmation
-	r.callCore(func(r *core) {
-		start := r.catalog.ConfirmNames(broker, limit, func(c directory.Confirmation) { done <- c })
+	r.callCore(func(co *core) {
+		start := co.catalog.ConfirmNames(broker, limit, func(c directory.Confirmation) { done <- c })
 		if start != nil {
 			done = make(chan directory.Confirmation, 1)
-			r.edge.afterRecords(start)
+			co.edge.afterRecords(start)
 		}
 	})
 	return done
@@ -266,20 +266,20 @@ func (r *Router) ConfirmNames(broker string, limit time.Duration) <-chan directo
 // PrimaryWithout returns the broker that gets the publishes for a declared subscription, if it lacks that subscription and is not the given
 // one of this router. Otherwise it returns "".
 func (r *Router) PrimaryWithout(broker, subscription string) (primary queuelink.Host) {
-	r.callCore(func(r *core) { primary = r.catalog.PrimaryWithout(broker, subscription) })
+	r.callCore(func(co *core) { primary = co.catalog.PrimaryWithout(broker, subscription) })
 	return primary
 }
 
 // BypassedWithout returns another broker whose declared subscription would miss publishes if the given one of this router lacked it, or "".
 func (r *Router) BypassedWithout(broker, subscription string) (other queuelink.Host) {
-	r.callCore(func(r *core) { other = r.catalog.BypassedWithout(broker, subscription) })
+	r.callCore(func(co *core) { other = co.catalog.BypassedWithout(broker, subscription) })
 	return other
 }
 
 // SetOlderMembers names the routers without a queue directory that are members of the cluster of one of this router's brokers. While one
 // of them is the leader, clients reach the cluster's queues through their waypoints.
 func (r *Router) SetOlderMembers(broker string, routers []string) {
-	r.callCore(func(r *core) { r.catalog.SetOlderMembers(broker, routers) })
+	r.callCore(func(co *core) { co.catalog.SetOlderMembers(broker, routers) })
 }
 
 // BrokerName returns the name by which management selects a broker of the network: ROUTER:BROKER.
@@ -291,24 +291,24 @@ func ForgetCommand(h queuelink.Host) string { return catalog.ForgetCommand(h) }
 // FindDestinations answers an embedded broker's questions about the targets of its queues with forwardTo. It waits for the core.
 func (r *Router) FindDestinations(all []queuelink.Destination) {
 	for some := range slices.Chunk(all, 256) {
-		r.callCore(func(r *core) {
+		r.callCore(func(co *core) {
 			for i := range some {
 				d := &some[i]
-				r.catalog.FindDestination(d, r.configFor(d.Name).changesPhase() || r.routesSenders(d.Name))
+				co.catalog.FindDestination(d, co.configFor(d.Name).changesPhase() || co.routesSenders(d.Name))
 			}
 		})
 	}
 }
 
 // routesSenders reports whether a link route other than a template's takes the senders to a name.
-func (r *core) routesSenders(name string) bool {
-	if r.edge != nil && r.edge.judge(edgeproto.Question{Address: name, Sends: true}) == edgeproto.Routed {
+func (co *core) routesSenders(name string) bool {
+	if co.edge != nil && co.edge.judge(edgeproto.Question{Address: name, Sends: true}) == edgeproto.Routed {
 		return true
 	}
-	routing, ok := r.routed.routing.(TemplateRouting)
+	routing, ok := co.routed.routing.(TemplateRouting)
 	if !ok {
 		return false
 	}
 	key, ok := routing.Matches(true, name)
-	return ok && !r.catalog.IsTemplateRoute(key)
+	return ok && !co.catalog.IsTemplateRoute(key)
 }

@@ -18,35 +18,35 @@ import (
 // catalogHost implements [catalog.Host].
 type catalogHost struct{ coreHost }
 
-func newCatalog(r *core) *catalog.Catalog {
-	return catalog.New(catalogHost{coreHost{r}}, catalog.Config{
-		Home: r.home, Interior: r.opts.Mode == Interior, Started: r.start, IsService: isEdgeService, Lock: &r.catalogMu,
+func newCatalog(co *core) *catalog.Catalog {
+	return catalog.New(catalogHost{coreHost{co}}, catalog.Config{
+		Home: co.home, Interior: co.opts.Mode == Interior, Started: co.start, IsService: isEdgeService, Lock: &co.catalogMu,
 	})
 }
 
 // Changed lists the consequences of a change of the catalog. The clients' links are updated before the neighbours are told.
 func (h catalogHost) Changed(change catalog.Change) {
-	r := h.r
+	co := h.core
 	if change.All || len(change.Names) > 0 {
-		if r.opts.Subscriptions != nil {
-			r.merges.Update()
+		if co.opts.Subscriptions != nil {
+			co.merges.Update()
 		}
-		r.clientIDs.ChooseRegistrar(r.catalog.Lists())
+		co.clientIDs.ChooseRegistrar(co.catalog.Lists())
 	}
 	for name := range change.Names {
-		r.waypoints.dropCounters(name)
+		co.waypoints.dropCounters(name)
 	}
 	if change.All {
-		r.failUnreachableCalls()
+		co.failUnreachableCalls()
 	}
 	names := h.affectedBy(change)
-	r.queueBindings.reviewCreators()
-	r.queueBindings.reconcileNames(names)
+	co.queueBindings.reviewCreators()
+	co.queueBindings.reconcileNames(names)
 	for _, name := range names {
-		r.external.review(name)
+		co.external.review(name)
 	}
-	r.lists.send()
-	r.join.update()
+	co.lists.send()
+	co.join.update()
 }
 
 // affectedBy returns the names whose links must be reconciled.
@@ -58,7 +58,7 @@ func (h catalogHost) affectedBy(change catalog.Change) []string {
 		}
 	}
 	if change.MayCover != nil {
-		for key := range h.r.table {
+		for key := range h.core.table {
 			if key.Class() == address.Mobile && change.MayCover(key.Text()) {
 				names[key.Text()] = struct{}{}
 			}
@@ -68,8 +68,8 @@ func (h catalogHost) affectedBy(change catalog.Change) []string {
 }
 
 func (h catalogHost) Advertise(rec queuelink.Record, has bool) {
-	if h.r.edge != nil {
-		h.r.edge.recordChanged(rec)
+	if h.core.edge != nil {
+		h.core.edge.recordChanged(rec)
 		return
 	}
 	keys := map[address.Key]Distribution{address.MobileKey('0', rec.String()): Balanced}
@@ -79,68 +79,68 @@ func (h catalogHost) Advertise(rec queuelink.Record, has bool) {
 	}
 	for key, dist := range keys {
 		if has {
-			h.r.stepLinkState(linkstate.LocalAdded{Key: string(key), Treatment: treatmentOf(dist)})
+			h.core.stepLinkState(linkstate.LocalAdded{Key: string(key), Treatment: treatmentOf(dist)})
 		} else {
-			h.r.stepLinkState(linkstate.LocalRemoved{Key: string(key)})
+			h.core.stepLinkState(linkstate.LocalRemoved{Key: string(key)})
 		}
 	}
 }
 
-func (h catalogHost) RecordChanged(rec queuelink.Record) { h.r.edges.reportRecord(rec) }
+func (h catalogHost) RecordChanged(rec queuelink.Record) { h.core.edges.reportRecord(rec) }
 
-func (h catalogHost) ReplicaWaitChanged() { h.r.join.updateEagerness() }
+func (h catalogHost) ReplicaWaitChanged() { h.core.join.updateEagerness() }
 
 func (h catalogHost) ListsChanged() {
-	if notify := h.r.opts.DirectoryChanged; notify != nil {
+	if notify := h.core.opts.DirectoryChanged; notify != nil {
 		notify()
 	}
 }
 
 func (h catalogHost) StandingChanged(broker string, key directory.Key) {
-	if notify := h.r.opts.StandingChanged; notify != nil {
+	if notify := h.core.opts.StandingChanged; notify != nil {
 		notify(broker, key)
 	}
 }
 
 func (h catalogHost) Node(id string) catalog.Node {
-	if n := h.r.nodes[id]; n != nil {
+	if n := h.core.nodes[id]; n != nil {
 		return n
 	}
 	return nil
 }
 
 func (h catalogHost) Uplink() catalog.Conn {
-	if c := h.r.edge.active(); c != nil {
+	if c := h.core.edge.active(); c != nil {
 		return catalogConn{c}
 	}
 	return nil
 }
 
 func (h catalogHost) Configured(name string) (brokered, unavailable bool) {
-	cfg := h.r.configFor(name)
+	cfg := h.core.configFor(name)
 	if cfg == nil {
 		return false, false
 	}
 	return cfg.Brokered, cfg.Distribution == Unavailable
 }
 
-func (h catalogHost) BoundNames() iter.Seq[string] { return maps.Keys(h.r.queueBindings.byName) }
+func (h catalogHost) BoundNames() iter.Seq[string] { return maps.Keys(h.core.queueBindings.byName) }
 
-func (h catalogHost) UsesWaypoint(name string) bool { return h.r.waypoints.hasUser(name) }
+func (h catalogHost) UsesWaypoint(name string) bool { return h.core.waypoints.hasUser(name) }
 
 func (h catalogHost) Destinations(name string) (all catalog.Destinations) {
-	ingress, _ := h.r.waypoints.phases(name)
-	a := h.r.table[address.MobileKey(ingress, name)]
+	ingress, _ := h.core.waypoints.phases(name)
+	a := h.core.table[address.MobileKey(ingress, name)]
 	if a == nil {
 		return all
 	}
-	cfg := h.r.configFor(name)
+	cfg := h.core.configFor(name)
 	copies := cfg != nil && cfg.Distribution == Multicast && cfg.IngressPhase != cfg.EgressPhase
 	all.Configured = copies || a.exchange != nil
 	for _, out := range a.outs.appendTo(nil) {
 		switch {
 		case out.waypoint || out.adoptable:
-		case out.conn.o.Role == RoleEdge:
+		case out.conn.opts.Role == RoleEdge:
 			all.Edges = append(all.Edges, catalogConn{out.conn})
 		case out.own != nil:
 			all.Configured = true
@@ -168,38 +168,38 @@ func (n *node) Route() (catalog.Conn, int32) {
 // catalogConn implements [catalog.Conn].
 type catalogConn struct{ *Conn }
 
-func (c catalogConn) Principal() gate.Principal { return c.principal() }
+func (cc catalogConn) Principal() gate.Principal { return cc.principal() }
 
-func (c catalogConn) ExchangesLists() bool { return c.exchangesLists() }
+func (cc catalogConn) ExchangesLists() bool { return cc.exchangesLists() }
 
-func (c catalogConn) PassesPrivateLinks() bool { return c.remote.Load().privateLinks }
+func (cc catalogConn) PassesPrivateLinks() bool { return cc.remote.Load().privateLinks }
 
-func (c catalogConn) NoteFailure(what, reason, name string) {
-	f := c.peerEvent(what, reason)
+func (cc catalogConn) NoteFailure(what, reason, name string) {
+	f := cc.peerEvent(what, reason)
 	f.Address = name
-	c.r.NoteFailure(f)
+	cc.r.NoteFailure(f)
 }
 
 // routeAndCost is [catalog.Catalog.Route].
-func (r *core) routeAndCost(host queuelink.Host, queue string) (*Conn, int32) {
-	via, cost := r.catalog.Route(host, queue)
-	c, _ := via.(catalogConn)
-	return c.Conn, cost
+func (co *core) routeAndCost(host queuelink.Host, queue string) (*Conn, int32) {
+	via, cost := co.catalog.Route(host, queue)
+	cc, _ := via.(catalogConn)
+	return cc.Conn, cost
 }
 
 // routeTo returns the connection that leads to a host, or nil when the host is offline or unreachable.
-func (r *core) routeTo(host queuelink.Host) *Conn {
-	c, _ := r.routeAndCost(host, "")
+func (co *core) routeTo(host queuelink.Host) *Conn {
+	c, _ := co.routeAndCost(host, "")
 	return c
 }
 
 // configChanged tells the catalog of an address configuration that was added, with n 1, or removed, with n -1.
-func (r *core) configChanged(cfg *AddressConfig, n int32) {
-	if r.queueBindings.byName[cfg.Pattern] != nil { // a deleted queue's waypoint ends after its name
-		r.catalog.Touch(cfg.Pattern)
+func (co *core) configChanged(cfg *AddressConfig, n int32) {
+	if co.queueBindings.byName[cfg.Pattern] != nil { // a deleted queue's waypoint ends after its name
+		co.catalog.Touch(cfg.Pattern)
 	}
-	r.external.configChanged()
+	co.external.configChanged()
 	if cfg.Brokered {
-		r.catalog.CountBrokered(n)
+		co.catalog.CountBrokered(n)
 	}
 }

@@ -24,7 +24,7 @@ const maxListMessage = 1 << 20
 
 // A listExchange is the exchange of lists on one connection. The core owns it.
 type listExchange struct {
-	r        *core
+	core     *core
 	conn     *Conn
 	peer     *directory.Peer
 	out      *Link // nil until this router has something to say
@@ -36,19 +36,19 @@ func (c *Conn) exchangesLists() bool { return c.remote.Load().lists }
 
 // isListLink reports whether a peer's attach is that of its sender of lists.
 func (c *Conn) isListLink(a *amqp.Attach) bool {
-	return c.o.Role.OfRouters() && a.Role == amqp.RoleSender && a.DesiredCapabilities.HasSymbol(capLists)
+	return c.opts.Role.OfRouters() && a.Role == amqp.RoleSender && a.DesiredCapabilities.HasSymbol(capLists)
 }
 
 // listExchanges has the exchanges by connection. That with another interior router begins at its open, and that with an edge router when
 // its connection becomes active.
 type listExchanges struct {
-	r      *core
+	core   *core
 	byConn map[*Conn]*listExchange
 }
 
 func (all *listExchanges) begin(c *Conn, relation directory.Relation) {
-	if r := all.r; c.exchangesLists() && all.byConn[c] == nil && r.open.all[c.o.ID] != nil {
-		all.byConn[c] = &listExchange{r: r, conn: c, peer: r.catalog.BeginExchange(catalogConn{c}, relation)}
+	if co := all.core; c.exchangesLists() && all.byConn[c] == nil && co.open.all[c.opts.ID] != nil {
+		all.byConn[c] = &listExchange{core: co, conn: c, peer: co.catalog.BeginExchange(catalogConn{c}, relation)}
 	}
 }
 
@@ -61,15 +61,15 @@ func (all *listExchanges) send() {
 func (all *listExchanges) end(c *Conn) {
 	if x := all.byConn[c]; x != nil {
 		delete(all.byConn, c)
-		all.r.catalog.EndExchange(x.peer)
+		all.core.catalog.EndExchange(x.peer)
 	}
 }
 
 // accept answers the attach of a peer's sender of lists.
 func (all *listExchanges) accept(l *link, a *amqp.Attach) {
-	r, x := all.r, all.byConn[l.conn]
+	co, x := all.core, all.byConn[l.conn]
 	if x == nil || x.receives {
-		r.answerAttach(l, a, nil, gate.ErrForbidden)
+		co.answerAttach(l, a, nil, gate.ErrForbidden)
 		return
 	}
 	x.receives, l.carriesLists, l.in.capacity = true, true, listCredit
@@ -78,19 +78,19 @@ func (all *listExchanges) accept(l *link, a *amqp.Attach) {
 	}
 	// As a multicast address, the inbox takes messages even when memory is short. The reader waits for the core, which bounds them.
 	inbox := &addressEntry{key: address.NewKey(address.Local, string(capLists)), dist: Multicast, priority: -1, pinned: true}
-	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) { r.callCore(func(*core) { x.receive(q.Message) }) }}}
-	r.storeForwarding(inbox)
-	r.answerAttach(l, a, inbox, nil)
+	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) { co.callCore(func(*core) { x.receive(q.Message) }) }}}
+	co.storeForwarding(inbox)
+	co.answerAttach(l, a, inbox, nil)
 }
 
 func (x *listExchange) receive(msg []byte) {
-	if x.r.lists.byConn[x.conn] != x {
+	if x.core.lists.byConn[x.conn] != x {
 		return
 	}
 	m, err := amqp.DecodeMessage(msg)
 	if err == nil {
 		body, _ := m.Body.([]byte)
-		err = x.r.catalog.Receive(x.peer, body)
+		err = x.core.catalog.Receive(x.peer, body)
 	}
 	if err != nil {
 		x.fail("its lists of queues cannot be read: " + err.Error())
@@ -99,9 +99,9 @@ func (x *listExchange) receive(msg []byte) {
 
 // send sends what the peer must be told, as far as there is credit. It first attaches the link, if necessary.
 func (x *listExchange) send() {
-	r := x.r
-	if x.out == nil && x.peer.Speaks() && (r.edge == nil || r.edge.directory != nil) {
-		x.out, _ = (&Core{r}).Attach(x.conn, CoreSession, &amqp.Attach{ // it fails only on a connection that is closing
+	co := x.core
+	if x.out == nil && x.peer.Speaks() && (co.edge == nil || co.edge.directory != nil) {
+		x.out, _ = (&Core{co}).Attach(x.conn, CoreSession, &amqp.Attach{ // it fails only on a connection that is closing
 			Name: "qdlists." + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{},
 			DesiredCapabilities: amqp.AppendSymbol(nil, capLists),
 		}, x)
@@ -109,8 +109,8 @@ func (x *listExchange) send() {
 			x.out.carriesLists = true
 		}
 	}
-	for x.up && x.peer.HasNext() && r.freeCredit(x.out.out) > 0 {
-		r.sendOwn(x.out.out, (&amqp.Message{BodyKind: amqp.BodyValue, Body: x.peer.Next()}).Append(nil))
+	for x.up && x.peer.HasNext() && co.freeCredit(x.out.out) > 0 {
+		co.sendOwn(x.out.out, (&amqp.Message{BodyKind: amqp.BodyValue, Body: x.peer.Next()}).Append(nil))
 	}
 }
 
@@ -119,12 +119,12 @@ func (x *listExchange) Attached(a *amqp.Attach) {
 	if x.out.isRefusal(a) {
 		return
 	}
-	s := x.conn.lock()
+	lc := x.conn.lock()
 	x.out.up = !x.out.closed
-	x.out.out.onCredit = func(*core) { x.r.catalog.ScheduleReconcile() }
-	s.unlock()
+	x.out.out.onCredit = func(*core) { x.core.catalog.ScheduleReconcile() }
+	lc.unlock()
 	x.up = true
-	x.r.catalog.ScheduleReconcile()
+	x.core.catalog.ScheduleReconcile()
 }
 
 // Detached implements LinkOwner.
@@ -145,8 +145,8 @@ func (x *listExchange) Lost(connection bool) {
 func (x *listExchange) fail(why string) {
 	c := x.conn
 	x.up = false
-	x.r.lists.end(c)
-	x.r.logf("ROUTER_CORE", Error, "[C%d] Closing the connection to router %s, because %s", c.o.ID, c.ContainerID(), why)
+	x.core.lists.end(c)
+	x.core.logf("ROUTER_CORE", Error, "[C%d] Closing the connection to router %s, because %s", c.opts.ID, c.ContainerID(), why)
 	c.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "the exchange of the lists of queues has failed"})
-	x.r.after(closeWait, c.wire.Cut)
+	x.core.after(closeWait, c.wire.Cut)
 }

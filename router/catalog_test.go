@@ -16,13 +16,13 @@ func TestEdgeBindsLinksAfterAnUplinkWithoutADirectory(t *testing.T) {
 	wantBindings := func(want int) {
 		t.Helper()
 		s.edge.run()
-		s.edge.r.callCore(func(r *core) {
-			if got := len(r.queueBindings.byName["q"]); got != want {
+		s.edge.r.callCore(func(co *core) {
+			if got := len(co.queueBindings.byName["q"]); got != want {
 				t.Errorf("%d links are bound to the queue, want %d", got, want)
 			}
 		})
 	}
-	s.edge.r.callCore(func(r *core) { r.edge.startDirectory(&amqp.Attach{}) })
+	s.edge.r.callCore(func(co *core) { co.edge.startDirectory(&amqp.Attach{}) })
 	client := s.edge.peer(nil)
 	client.receiver("q", 10)
 	client.sender("q")
@@ -42,9 +42,9 @@ func TestOlderNeighbourDoesNotEndTheFirstWait(t *testing.T) {
 			cfg.Properties = amqp.AppendValue(nil, amqp.Map{{Key: propDirectorySize, Value: int32(1)}})
 		})
 		g.run()
-		g.r.callCore(func(r *core) { // the neighbour's names have arrived
-			r.join.reached, r.join.required = r.join.expected, false
-			r.join.update()
+		g.r.callCore(func(co *core) { // the neighbour's names have arrived
+			co.join.reached, co.join.required = co.join.expected, false
+			co.join.update()
 		})
 		if got := g.r.AwaitsDirectory(); got != want {
 			t.Errorf("with a wait of %v, clients wait: %v", wait, got)

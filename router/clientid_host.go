@@ -24,7 +24,7 @@ type idHost struct{ coreHost }
 func (idHost) UnixMilli() int64 { return time.Now().UnixMilli() }
 
 func (h idHost) Forward(to queuelink.Host, claim *queuelink.IDClaim, answer func(*amqp.Error)) (detach func()) {
-	return h.r.attachIDUplink(to, claim, nil, answer)
+	return h.core.attachIDUplink(to, claim, nil, answer)
 }
 
 var errNoTopics = &amqp.Error{Description: "the network has no topics"} // not sent to the peer
@@ -44,9 +44,9 @@ func (r *Router) claimClientID(who gate.Principal, properties amqp.Map, peer cli
 	closeExisting, invalid := clientid.ParsePolicy(properties)
 	verdict := make(chan *amqp.Error, 1)
 	x := r.core.clientIDs.NewClaim(who, closeExisting, peer, func(refusal *amqp.Error) { verdict <- refusal })
-	r.postCall(func(r *core) {
+	r.postCall(func(co *core) {
 		switch {
-		case len(r.catalog.Lists().TopicHosts()) == 0 && !r.catalog.Lists().AwaitsTopic():
+		case len(co.catalog.Lists().TopicHosts()) == 0 && !co.catalog.Lists().AwaitsTopic():
 			verdict <- errNoTopics
 		case invalid != nil:
 			verdict <- invalid
@@ -89,28 +89,28 @@ func refusedByListener(refusal *amqp.Error, id string) *Disallowed {
 
 // admitClientID claims the client's id if it asks for that, and reports whether the router's open is still to be sent. It releases the
 // connection's lock while it waits. The reader handles no later frame meanwhile, so a client that is refused has had no effect.
-func (e frameHandler) admitClientID(o *amqp.Open, peer *remotePeer) (ok bool) {
-	c := e.Conn
+func (fh frameHandler) admitClientID(o *amqp.Open, peer *remotePeer) (ok bool) {
+	c := fh.Conn
 	who := c.principalOf(peer)
-	if !c.r.asksForUniqueID(o, &c.o, who) {
+	if !c.r.asksForUniqueID(o, &c.opts, who) {
 		return true
 	}
-	ours := c.out.eng.Config()
+	ours := c.locked.eng.Config()
 	var refusal *amqp.Error
-	e.Unlock()
-	c.in.pause(func() {
-		c.in.clientID, refusal = c.r.claimClientID(who, peer.properties, connPeer{c}, &ours, c.isEnding)
+	fh.Unlock()
+	c.reader.pause(func() {
+		c.reader.clientID, refusal = c.r.claimClientID(who, peer.properties, connPeer{c}, &ours, c.isEnding)
 	})
-	e.Lock()
-	if c.out.eng.CloseSent() {
+	fh.Lock()
+	if c.locked.eng.CloseSent() {
 		return false
 	}
-	c.out.eng.SetConfig(ours)
-	if c.in.clientID != nil {
+	c.locked.eng.SetConfig(ours)
+	if c.reader.clientID != nil {
 		peer.instance = RandomName() // not the token, with which a broker could take the id
 	}
 	if refusal != nil {
-		e.refuseOpen(refusedByListener(refusal, peer.container))
+		fh.refuseOpen(refusedByListener(refusal, peer.container))
 	}
 	return refusal == nil
 }
@@ -130,12 +130,12 @@ func (p connPeer) Silence() time.Duration {
 }
 
 func (p connPeer) Close(e *amqp.Error, silent bool) {
-	p.c.r.core.withConnLocked(p.c, func(s *lockedConn, _ *batch) {
-		if !s.dead && !s.eng.CloseSent() {
+	p.c.r.core.withConnLocked(p.c, func(lc *lockedConn, _ *batch) {
+		if !lc.dead && !lc.eng.CloseSent() {
 			if !silent {
-				s.cause = clientrule.CutOff
+				lc.cause = clientrule.CutOff
 			}
-			s.closeAndLinger(e, timing.CloseLinger)
+			lc.closeAndLinger(e, timing.CloseLinger)
 		}
 	})
 }
@@ -181,7 +181,7 @@ var clientIDsCapability = amqp.Raw(amqp.AppendSymbol(nil, queuelink.ClientIDs))
 
 // isIDLink reports whether a peer's attach is that of a claim.
 func (c *Conn) isIDLink(a *amqp.Attach) bool {
-	return c.o.Role.OfRouters() && a.Role == amqp.RoleSender && a.DesiredCapabilities.HasSymbol(queuelink.ClientIDs)
+	return c.opts.Role.OfRouters() && a.Role == amqp.RoleSender && a.DesiredCapabilities.HasSymbol(queuelink.ClientIDs)
 }
 
 // An idUplink is the link on which the router takes a claim one hop towards the registrar. The core owns it.
@@ -192,14 +192,14 @@ type idUplink struct {
 
 // attachIDUplink attaches the link of a claim. It returns nil if there is no route to the host, if that leads back to the connection from,
 // or if the next router is of an earlier release.
-func (r *core) attachIDUplink(host queuelink.Host, claim *queuelink.IDClaim, from *Conn, answer func(*amqp.Error)) (detach func()) {
-	to := r.routeTo(host)
+func (co *core) attachIDUplink(host queuelink.Host, claim *queuelink.IDClaim, from *Conn, answer func(*amqp.Error)) (detach func()) {
+	to := co.routeTo(host)
 	if to == nil || to == from || !to.remote.Load().takesIDClaims {
 		return nil
 	}
 	x := &idUplink{answer: answer}
 	var err error
-	x.link, err = (&Core{r}).Attach(to, ClientSession, &amqp.Attach{
+	x.link, err = (&Core{co}).Attach(to, ClientSession, &amqp.Attach{
 		Name: brokerLinkPrefix + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{},
 		DesiredCapabilities: clientIDsCapability, Properties: claim.Properties(host),
 	}, x)
@@ -225,7 +225,7 @@ func (x *idUplink) Lost(bool) { x.answer(errLinkLost) }
 
 // An idDownlink implements [clientid.Link]. The core owns it.
 type idDownlink struct {
-	r        *core
+	core     *core
 	link     *Link
 	claim    *clientid.Remote
 	answered bool
@@ -233,20 +233,20 @@ type idDownlink struct {
 
 // acceptIDLink gives another router's claim to the registry. A refusal is not recorded as a failure,
 // because the client's router knows whether it is one.
-func (r *core) acceptIDLink(l *link, a *amqp.Attach) {
+func (co *core) acceptIDLink(l *link, a *amqp.Attach) {
 	vouched := l.conn.vouchFor(a, address.Name{})
-	x := &idDownlink{r: r}
-	x.link = &Link{r: r, owner: x, link: l}
+	x := &idDownlink{core: co}
+	x.link = &Link{core: co, owner: x, link: l}
 	l.own = x.link
-	r.endTurn(&l.turn)
+	co.endAttachTurn(&l.attachTurn)
 	l.conn.lock()
-	l.l.KeepCopies(routedCopies)
+	l.amqp.KeepCopies(routedCopies)
 	l.conn.unlock()
-	x.claim = r.clientIDs.Accept(x, a.Properties, vouched)
+	x.claim = co.clientIDs.Accept(x, a.Properties, vouched)
 }
 
 func (x *idDownlink) Forward(to queuelink.Host, claim *queuelink.IDClaim, answer func(*amqp.Error)) (detach func()) {
-	return x.r.attachIDUplink(to, claim, x.link.conn, answer)
+	return x.core.attachIDUplink(to, claim, x.link.conn, answer)
 }
 
 func (x *idDownlink) Grant() {
@@ -265,9 +265,9 @@ func (x *idDownlink) reply(target *amqp.Target) {
 		return
 	}
 	x.answered = true
-	x.r.withConnLocked(x.link.conn, func(s *lockedConn, _ *batch) {
-		if l := x.link.l; !s.dead && !l.Session.Ended() {
-			l.Attach(x.r.attachReply(&amqp.Attach{Source: &amqp.Source{}, Target: target}))
+	x.core.withConnLocked(x.link.conn, func(lc *lockedConn, _ *batch) {
+		if l := x.link.amqp; !lc.dead && !l.Session.Ended() {
+			l.Attach(x.core.attachReply(&amqp.Attach{Source: &amqp.Source{}, Target: target}))
 		}
 	})
 }

@@ -25,9 +25,9 @@ func TestUnreadHolderKeepsItsID(t *testing.T) {
 				g := newRig(t, nil)
 				claim := func(p *peer) <-chan *amqp.Error {
 					verdict := make(chan *amqp.Error, 1)
-					g.r.callCore(func(r *core) {
-						p.c.in.clientID = r.clientIDs.NewClaim(gate.Principal{Container: "billing"}, false, connPeer{p.c}, func(e *amqp.Error) { verdict <- e })
-						p.c.in.clientID.Start()
+					g.r.callCore(func(co *core) {
+						p.c.reader.clientID = co.clientIDs.NewClaim(gate.Principal{Container: "billing"}, false, connPeer{p.c}, func(e *amqp.Error) { verdict <- e })
+						p.c.reader.clientID.Start()
 					})
 					return verdict
 				}
@@ -37,7 +37,7 @@ func TestUnreadHolderKeepsItsID(t *testing.T) {
 				began := time.Now()
 				refusal := <-claim(other)
 				synctest.Wait()
-				if closed := holder.c.out.eng.CloseSent(); (refusal != nil) != test.keeps || closed == test.keeps {
+				if closed := holder.c.locked.eng.CloseSent(); (refusal != nil) != test.keeps || closed == test.keeps {
 					t.Errorf("after %v the newcomer gets %v and the holder's close is %v, want the holder to keep its id: %v",
 						time.Since(began), refusal, closed, test.keeps)
 				}
@@ -53,11 +53,11 @@ func TestClaimsGoOnlyToRoutersThatTakeThem(t *testing.T) {
 		next := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) {
 			o.Role, cfg.OfferedCapabilities = RoleEdge, amqp.AppendValue(nil, offered)
 		})
-		g.r.callCore(func(r *core) {
+		g.r.callCore(func(co *core) {
 			host := queuelink.NewHost(next.c.ContainerID(), "broker")
 			online := queuelink.Record{Kind: queuelink.Online, Host: host}
-			r.catalog.ApplyEdgeUpdate(amqp.List{amqp.List{online.String()}}, catalogConn{next.c})
-			link := r.attachIDUplink(host, &queuelink.IDClaim{Token: "t"}, nil, func(*amqp.Error) {})
+			co.catalog.ApplyEdgeUpdate(amqp.List{amqp.List{online.String()}}, catalogConn{next.c})
+			link := co.attachIDUplink(host, &queuelink.IDClaim{Token: "t"}, nil, func(*amqp.Error) {})
 			if want := len(offered) == 2; (link != nil) != want {
 				t.Errorf("with the capabilities %v, a link is attached: %v, want %v", offered, link != nil, want)
 			}

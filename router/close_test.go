@@ -232,9 +232,9 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 			for i := uint32(0); !b.done && i < 20000; i++ {
 				flood(b, i)
 				b.pump()
-				snd := b.c.lock()
-				most = max(most, len(snd.eng.Out))
-				snd.unlock()
+				lc := b.c.lock()
+				most = max(most, len(lc.eng.Out))
+				lc.unlock()
 				if i%16 == 0 {
 					g.awaitCore()
 				}

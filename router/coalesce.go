@@ -98,10 +98,10 @@ func (f *flusher) run(r *Router) {
 			}
 			b := r.newBatch()
 			for _, c := range conns {
-				s := c.lock()
-				s.flushDue = false
-				s.ensureOutputBuffer()
-				s.flushAndUnlock(b)
+				lc := c.lock()
+				lc.flushDue = false
+				lc.ensureOutputBuffer()
+				lc.flushAndUnlock(b)
 			}
 			b.finish()
 			clear(conns)
@@ -129,31 +129,31 @@ const (
 )
 
 // writePolicy returns the policy for the writes that the connection's current read causes.
-func (c *connReader) writePolicy() writePolicy {
+func (cr *connReader) writePolicy() writePolicy {
 	switch {
-	case !c.coalesce:
+	case !cr.coalesce:
 		return writeAtOnce
-	case c.o.Role.OfRouters():
+	case cr.opts.Role.OfRouters():
 		return coalesceClients
 	}
 	return coalesceAll
 }
 
 // flushSoonAndUnlock is flushAndUnlock, unless the batch may leave the write to the flusher.
-func (c *lockedConn) flushSoonAndUnlock(b *batch) {
-	mayWait := b.writes == coalesceAll || (b.writes == coalesceClients && !c.o.Role.OfRouters())
-	if !mayWait || c.writing || c.dead || c.cutAfterFlush || len(c.eng.Out) >= coalesceBelow || len(c.eng.Urgent) > 0 || c.eng.CloseSent() {
-		c.flushAndUnlock(b)
+func (lc *lockedConn) flushSoonAndUnlock(b *batch) {
+	mayWait := b.writes == coalesceAll || (b.writes == coalesceClients && !lc.opts.Role.OfRouters())
+	if !mayWait || lc.writing || lc.dead || lc.cutAfterFlush || len(lc.eng.Out) >= coalesceBelow || len(lc.eng.Urgent) > 0 || lc.eng.CloseSent() {
+		lc.flushAndUnlock(b)
 		return
 	}
-	if len(c.eng.Out) == 0 { // dispositions and flows are encoded at the write, and need no buffer until then
-		c.putBuffer(c.eng.Out)
-		c.eng.Out = nil
+	if len(lc.eng.Out) == 0 { // dispositions and flows are encoded at the write, and need no buffer until then
+		lc.putBuffer(lc.eng.Out)
+		lc.eng.Out = nil
 	}
-	listed := c.flushDue
-	c.flushDue = true
-	c.unlock()
+	listed := lc.flushDue
+	lc.flushDue = true
+	lc.unlock()
 	if !listed {
-		c.shard.flusher.add(c.Conn)
+		lc.shard.flusher.add(lc.Conn)
 	}
 }

@@ -165,16 +165,16 @@ func TestControlTrafficIsNeverDelayed(t *testing.T) {
 		as := func(role Role) *Conn { return g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role = role }).c }
 		from, to := as(tt.from), as(tt.to)
 		g.pause()
-		from.in.coalesce = true
+		from.reader.coalesce = true
 		b := g.r.newBatch()
-		b.writes = from.in.writePolicy()
+		b.writes = from.reader.writePolicy()
 		b.scheduleFlush(to)
 		b.run()
-		s := to.lock()
-		if s.flushDue != tt.delayed {
-			t.Errorf("from %v to %v: delayed %t", tt.from, tt.to, s.flushDue)
+		lc := to.lock()
+		if lc.flushDue != tt.delayed {
+			t.Errorf("from %v to %v: delayed %t", tt.from, tt.to, lc.flushDue)
 		}
-		s.unlock()
+		lc.unlock()
 	}
 	g := newRig(t, nil)
 	p := g.peer(nil)

@@ -32,8 +32,8 @@ func (out *outLink) drainsHere() bool {
 	if p := out.pair; p != nil {
 		return p.toConsumer && (out.leadsToDispatch() || p.in.leadsToDispatch())
 	}
-	d := out.direct
-	return d != nil && d.consumer && (out.leadsToDispatch() || slices.ContainsFunc(d.links, func(x *brokerLink) bool { return x.in.leadsToDispatch() }))
+	qe := out.queueEnd
+	return qe != nil && qe.consumer && (out.leadsToDispatch() || slices.ContainsFunc(qe.links, func(bl *brokerLink) bool { return bl.in.leadsToDispatch() }))
 }
 
 // A quietPeriod has the state of a link at its start.
@@ -45,9 +45,9 @@ type quietPeriod struct {
 
 // isQuiet reports whether neither a delivery nor credit has passed for the quiet period, or no credit for maxDrainPeriods. Otherwise it has
 // sendQueued called again.
-func (c *lockedConn) isQuiet(out *outLink) bool {
-	last, count := out.quiet, out.l.DeliveryCount()
-	next := quietPeriod{count: count, limit: count + amqp.Serial(out.l.Credit()), number: 1}
+func (lc *lockedConn) isQuiet(out *outLink) bool {
+	last, count := out.quiet, out.amqp.DeliveryCount()
+	next := quietPeriod{count: count, limit: count + amqp.Serial(out.amqp.Credit()), number: 1}
 	switch {
 	case last == nil:
 	case !last.elapsed:
@@ -61,12 +61,12 @@ func (c *lockedConn) isQuiet(out *outLink) bool {
 	}
 	q, wait := new(next), drainQuiet+2*out.roundTrip()
 	out.quiet = q
-	c.r.postCall(func(r *core) {
-		r.after(wait, func() {
-			r.withConnLocked(out.conn, func(c *lockedConn, b *batch) {
+	lc.r.postCall(func(co *core) {
+		co.after(wait, func() {
+			co.withConnLocked(out.conn, func(lc *lockedConn, b *batch) {
 				q.elapsed = true
 				if !out.closed {
-					c.sendQueued(out, b)
+					lc.sendQueued(out, b)
 				}
 			})
 		})
@@ -76,18 +76,18 @@ func (c *lockedConn) isQuiet(out *outLink) bool {
 
 // answerDrainWhenQuiet answers a drain that ends at the link. The sender keeps its credit, and later messages wait for the
 // consumer: a stream would not send released ones again.
-func (c *lockedConn) answerDrainWhenQuiet(out *outLink, now int64) {
-	if credit := out.l.Credit(); (credit == 0 && !out.leadsToDispatch()) || c.isQuiet(out) {
+func (lc *lockedConn) answerDrainWhenQuiet(out *outLink, now int64) {
+	if credit := out.amqp.Credit(); (credit == 0 && !out.leadsToDispatch()) || lc.isQuiet(out) {
 		if out.pair != nil {
 			out.pair.creditLimit += amqp.Serial(credit)
 		}
-		c.answerDrain(out, now)
+		lc.answerDrain(out, now)
 	}
 }
 
 // detachOverSurplus sends the pending detach of a routed link whose messages have arrived after its drain, and wait for credit. Their
 // sender still has them, unless they are presettled.
-func (c *lockedConn) detachOverSurplus(out *outLink, b *batch) {
+func (lc *lockedConn) detachOverSurplus(out *outLink, b *batch) {
 	if out.pair.pendingDetach == nil {
 		return
 	}
@@ -96,7 +96,7 @@ func (c *lockedConn) detachOverSurplus(out *outLink, b *batch) {
 			return
 		}
 	}
-	c.routedQueueEmptied(out, b)
+	lc.routedQueueEmptied(out, b)
 }
 
 // roundTrip returns the longest time in which a sender behind the link has answered its attach.
@@ -105,8 +105,8 @@ func (out *outLink) roundTrip() time.Duration {
 	if out.pair != nil {
 		longest = out.pair.in.attachTrip.Load()
 	} else {
-		for _, x := range out.direct.links {
-			longest = max(longest, x.in.attachTrip.Load())
+		for _, bl := range out.queueEnd.links {
+			longest = max(longest, bl.in.attachTrip.Load())
 		}
 	}
 	return min(time.Duration(max(longest, 0)), maxDrainTrip)

@@ -6,19 +6,19 @@ package router
 // that this router's brokers had before the restart, and may not have any more. A router with a broker therefore settles for the
 // addresses of the routers that it can reach, unless it is configured to wait.
 func (j *joinState) hasExpectedDirectory() bool {
-	return (j.r.catalog.Size() >= j.expected || (j.hasBroker && !j.required)) && j.hasHeardFromAll()
+	return (j.core.catalog.Size() >= j.expected || (j.hasBroker && !j.required)) && j.hasHeardFromAll()
 }
 
 // hasHeardFromAll reports whether the addresses of all reachable routers have arrived. For an edge router, they come from its
 // interior router.
 func (j *joinState) hasHeardFromAll() bool {
-	if j.r.edge != nil {
-		return j.r.edge.directory != nil && j.r.edge.directory.received
+	if j.core.edge != nil {
+		return j.core.edge.directory != nil && j.core.edge.directory.received
 	}
-	for c := range j.r.open.routers {
-		if c.o.Role == RoleInterRouter && (c.neighbour == nil || c.neighbour.id.Load() == nil) {
+	for c := range j.core.open.routers {
+		if c.opts.Role == RoleInterRouter && (c.neighbour == nil || c.neighbour.id.Load() == nil) {
 			return false
 		}
 	}
-	return j.r.linkState == nil || j.r.linkState.Synchronized()
+	return j.core.linkState == nil || j.core.linkState.Synchronized()
 }

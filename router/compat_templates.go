@@ -20,17 +20,17 @@ type TemplateRouting interface {
 // onlyTemplateRoute reports whether the best link route for a name is that of a queue template, and the directory knows the name or
 // no template covers it. sends says whether the peer is the sender.
 func (rl *routedLinks) onlyTemplateRoute(sends bool, name string) bool {
-	return rl.matchesTemplateRoute(sends, name) && (queuelink.IsRouterName(name) || rl.r.catalog.Lookup(name) != nil)
+	return rl.matchesTemplateRoute(sends, name) && (queuelink.IsRouterName(name) || rl.core.catalog.Lookup(name) != nil)
 }
 
 // matchesTemplateRoute reports whether the best link route for a name is that of a template.
 func (rl *routedLinks) matchesTemplateRoute(sends bool, name string) bool {
 	routing, ok := rl.routing.(TemplateRouting)
-	if !ok || !rl.r.catalog.Lists().HasTemplateRoutes() {
+	if !ok || !rl.core.catalog.Lists().HasTemplateRoutes() {
 		return false
 	}
 	key, ok := routing.Matches(sends, name)
-	return ok && rl.r.catalog.IsTemplateRoute(key)
+	return ok && rl.core.catalog.IsTemplateRoute(key)
 }
 
 // skipsTemplateRoute reports whether the link route that matches an attach is a template's, and is not for that link. Such a route serves
@@ -38,7 +38,7 @@ func (rl *routedLinks) matchesTemplateRoute(sends bool, name string) bool {
 func (rl *routedLinks) skipsTemplateRoute(l *link, a *amqp.Attach, p gate.Permit) bool {
 	name := p.Name().String()
 	switch {
-	case !rl.r.catalog.Lists().HasTemplateRoutes():
+	case !rl.core.catalog.Lists().HasTemplateRoutes():
 		return false
 	case a.Coordinator != nil:
 		return l.conn.servesClients() && rl.matchesTemplateRoute(true, l.conn.remote.Load().tenant.Full(queuelink.Coordinator))

@@ -47,14 +47,14 @@ func TestFloodNeverEndsTheBrokersConnection(t *testing.T) {
 			t.Errorf("the client took %v, and %d bytes waited for the broker", took, waiting)
 		}
 
-		s := broker.c.lock()
-		s.eng.Out = make([]byte, maxOutputBytes+1)
-		if !s.checkOutputLimit() {
+		lc := broker.c.lock()
+		lc.eng.Out = make([]byte, maxOutputBytes+1)
+		if !lc.checkOutputLimit() {
 			t.Error("the broker's connection is cut for its backlog")
 		}
-		s.eng.Out = nil
-		s.chargeOutput()
-		s.unlock()
+		lc.eng.Out = nil
+		lc.chargeOutput()
+		lc.unlock()
 	})
 }
 

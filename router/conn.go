@@ -30,7 +30,7 @@ import (
 // reader goroutine. The other methods may be called from any goroutine.
 type Conn struct {
 	r              *Router
-	o              ConnOptions
+	opts           ConnOptions
 	routerCapacity uint32 // credit given on each link from another router
 	fixedCapacity  bool   // linkCapacity is configured
 	wire           Wire
@@ -67,10 +67,10 @@ type Conn struct {
 	// fixedWindow reports that sessions have an incoming window of a configured size. It is set before the first session begins.
 	fixedWindow bool
 
-	in connReader // owned by the goroutine that reads the connection
+	reader connReader // owned by the goroutine that reads the connection
 
-	mu  sync.Mutex
-	out lockedConn // guarded by mu; obtained through lock
+	mu     sync.Mutex
+	locked lockedConn // guarded by mu; obtained through lock
 
 	neighbour      *neighbour  // of an inter-router connection; owned by the core
 	reportedToEdge edgeTracker // the addresses reported to an edge router; owned by the core
@@ -129,8 +129,8 @@ const edgeCapacity = 2000
 // must call Start to send the open (CFG L9).
 func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	now := r.now()
-	c := &Conn{r: r, o: o, wire: w, createdAt: now, messageLog: frametext.ParseMessageFields(o.MessageLog), account: budget.Account{Budget: &r.budget}, linkAccount: budget.Account{Budget: &r.linkBudget}}
-	c.in.Conn, c.out.Conn = c, c
+	c := &Conn{r: r, opts: o, wire: w, createdAt: now, messageLog: frametext.ParseMessageFields(o.MessageLog), account: budget.Account{Budget: &r.budget}, linkAccount: budget.Account{Budget: &r.linkBudget}}
+	c.reader.Conn, c.locked.Conn = c, c
 	copy(c.ownerMark[:], RandomName())
 	c.shard = &r.shards[r.nextShard.Add(1)%uint64(len(r.shards))]
 	c.remote.Store(peerBeforeOpen)
@@ -138,31 +138,31 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	c.lastWrite.Store(now)
 	c.routerCapacity, c.fixedCapacity = o.LinkCapacity, o.LinkCapacity != 0
 	if o.LinkCapacity == 0 {
-		c.o.LinkCapacity, c.routerCapacity = linkCapacity, routerCapacity
+		c.opts.LinkCapacity, c.routerCapacity = linkCapacity, routerCapacity
 		if o.Role == RoleEdge {
-			c.o.LinkCapacity = edgeCapacity
+			c.opts.LinkCapacity = edgeCapacity
 		}
 	}
 	if o.Protocol == "" {
-		c.o.Protocol = "amqp"
+		c.opts.Protocol = "amqp"
 	}
 	if o.MaxSessions == 0 || o.MaxSessions > maxSessions {
-		c.o.MaxSessions = maxSessions
+		c.opts.MaxSessions = maxSessions
 	}
 	if o.Role.OfRouters() {
-		c.out.fair, c.out.probe = &fairOutput{}, &tripProbe{}
-		c.out.meter = meter.New[meteredUser](r.now())
+		c.locked.fair, c.locked.probe = &fairOutput{}, &tripProbe{}
+		c.locked.meter = meter.New[meteredUser](r.now())
 	}
 	c.fixedWindow = o.MaxSessionFrames != 0
-	c.out.eng = amqp.NewConn(amqp.ConnConfig{
+	c.locked.eng = amqp.NewConn(amqp.ConnConfig{
 		ContainerID:         cmp.Or(o.ContainerID, r.opts.ID),
 		Hostname:            o.Hostname,
 		MaxFrameSize:        max(o.MaxFrameSize, 512),
-		ChannelMax:          uint16(c.o.MaxSessions - 1),
+		ChannelMax:          uint16(c.opts.MaxSessions - 1),
 		IdleTimeout:         uint32(min(o.IdleTimeout.Milliseconds()/2, math.MaxUint32)), // RT 1.1, CFG L10
 		OfferedCapabilities: offeredCapabilities(o.Role),
 		DesiredCapabilities: desiredCapabilities(&o),
-		Properties:          r.openProperties(&c.o),
+		Properties:          r.openProperties(&c.opts),
 		SessionFrames:       o.MaxSessionFrames,
 		AllowNoTag:          o.Role != RoleNormal, // one client's message must not end a connection that many share
 	}, frameHandler{c})
@@ -216,9 +216,9 @@ func (r *Router) openProperties(o *ConnOptions) amqp.Raw {
 // Start sends the open of an outgoing connection.
 func (c *Conn) Start() {
 	b := c.r.newBatch()
-	s := c.lock()
-	s.eng.Open()
-	s.flushAndUnlock(b)
+	lc := c.lock()
+	lc.eng.Open()
+	lc.flushAndUnlock(b)
 	b.finish()
 }
 
@@ -226,17 +226,17 @@ func (c *Conn) Start() {
 // out.
 func (c *Conn) Close(e *amqp.Error) {
 	b := c.r.newBatch()
-	s := c.lock()
-	if !s.dead {
-		s.eng.Close(e)
+	lc := c.lock()
+	if !lc.dead {
+		lc.eng.Close(e)
 	}
-	s.flushAndUnlock(b)
+	lc.flushAndUnlock(b)
 	b.finish()
 }
 
 // Disallowed returns the reason why policy ended the connection, at its open or later, or nil. Only the reader goroutine may call
 // it.
-func (c *Conn) Disallowed() *Disallowed { return c.in.disallowed }
+func (c *Conn) Disallowed() *Disallowed { return c.reader.disallowed }
 
 // SeenOff reports whether the router closed the connection so that the client reconnects.
 func (c *Conn) SeenOff() bool { return c.closedForReconnect.Load() }
@@ -245,52 +245,52 @@ func (c *Conn) SeenOff() bool { return c.closedForReconnect.Load() }
 // nil while the connection is open and after a close without an error. An error passed to [Conn.Close] is not recorded. Only the
 // reader goroutine may call it.
 func (c *Conn) Error() *amqp.Error {
-	if c.in.failed != nil {
-		return c.in.failed
+	if c.reader.failed != nil {
+		return c.reader.failed
 	}
 	return c.abortReason.Load()
 }
 
 // Number returns the connection's number, which log lines show as [Cn].
-func (c *Conn) Number() uint64 { return c.o.ID }
+func (c *Conn) Number() uint64 { return c.opts.ID }
 
 // HasOpened reports whether the peer's open has been accepted.
 func (c *Conn) HasOpened() bool { return c.remote.Load() != peerBeforeOpen }
 
 // Done reports to the router that the socket is closed. All links of the connection are lost (RT 2.9).
 func (c *Conn) Done() {
-	if c.in.ended {
+	if c.reader.ended {
 		return
 	}
-	c.in.ended = true
+	c.reader.ended = true
 	c.notePeerLeft()
 	c.Begin()
-	snd := c.lock()
-	for snd.writing { // wait for the final write, on which the owner has set a deadline
-		gone := snd.endOfWrite()
-		snd.unlock()
+	lc := c.lock()
+	for lc.writing { // wait for the final write, on which the owner has set a deadline
+		gone := lc.endOfWrite()
+		lc.unlock()
 		<-gone
 		c.lock()
 	}
 	frameHandler{c}.releaseAdmission()
 	c.account.Leave()
 	c.linkAccount.Leave()
-	snd.dead = true
-	snd.interceptors.stop()
+	lc.dead = true
+	lc.interceptors.stop()
 	var lost []*amqp.Session
-	snd.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
+	lc.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
 	for _, s := range lost {
 		frameHandler{c}.closeSessionLinks(s, clientrule.Failed)
 	}
-	snd.eng.Out, snd.spare = nil, nil
-	snd.chargeOutput()
-	snd.linkAccount.Charge(-int(snd.linkAccount.Used.Load()))
-	snd.blockedLinks, snd.blockedSpare, snd.readyCommits, snd.freeDeliveries = nil, nil, nil, nil
-	snd.routes.dropLanes()
-	snd.slow.stop()
-	snd.unlock()
+	lc.eng.Out, lc.spare = nil, nil
+	lc.chargeOutput()
+	lc.linkAccount.Charge(-int(lc.linkAccount.Used.Load()))
+	lc.blockedLinks, lc.blockedSpare, lc.readyCommits, lc.freeDeliveries = nil, nil, nil, nil
+	lc.routes.dropLanes()
+	lc.slow.stop()
+	lc.unlock()
 	c.r.timers.remove(c) // a dead connection sets no further timers
-	c.in.runBatch()
+	c.reader.runBatch()
 	c.End()
 	c.r.removeConn(c, c.HasOpened())
 }
@@ -298,22 +298,22 @@ func (c *Conn) Done() {
 // RemoteOpen applies policy to the peer's open. If the peer is admitted, it records the peer's settings, sends the router's open
 // unless that was sent already, and announces the connection. It returns an error only for an invalid tenant; admitConnection,
 // admitLogin and admitClientID handle the other refusals.
-func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
-	c := e.Conn
+func (fh frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
+	c := fh.Conn
 	o = o.Clone()
-	c.out.eng.Remote = o
-	peer := &remotePeer{container: o.ContainerID, cost: max(c.o.Cost, 1), offersStreamLinks: slices.Contains(o.OfferedCapabilities.Symbols(), capStreaming)}
-	peer.lists = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(capLists)
-	peer.privateLinks = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(queuelink.PrivateLinks)
+	c.locked.eng.Remote = o
+	peer := &remotePeer{container: o.ContainerID, cost: max(c.opts.Cost, 1), offersStreamLinks: slices.Contains(o.OfferedCapabilities.Symbols(), capStreaming)}
+	peer.lists = c.opts.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(capLists)
+	peer.privateLinks = c.opts.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(queuelink.PrivateLinks)
 	peer.compresses = c.agreesToCompress(o)
-	peer.takesIDClaims = c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(queuelink.ClientIDs)
+	peer.takesIDClaims = c.opts.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(queuelink.ClientIDs)
 	if v, err := o.Properties.Value(); err == nil {
 		peer.properties, _ = v.(amqp.Map)
 		peer.traits = clientrule.TraitsOf(peer.properties)
 		peer.product = external.ProductOf(peer.properties)
 	}
 	peer.isProton = peer.traits.IsProton(o)
-	if c.o.Role.OfRouters() {
+	if c.opts.Role.OfRouters() {
 		peer.dispatch = peer.isDispatch()
 		for _, p := range peer.properties {
 			key, ok := p.Key.(amqp.Symbol)
@@ -329,12 +329,12 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 			}
 		}
 	}
-	admission := c.r.admit(&c.o, o)
-	if !e.admitConnection(o, &admission, peer) {
+	admission := c.r.admit(&c.opts, o)
+	if !fh.admitConnection(o, &admission, peer) {
 		return nil
 	}
-	peer.vhost = cmp.Or(peer.vhost, c.o.PolicyVhost, o.Hostname.V)
-	if c.o.MultiTenant && !c.o.Role.OfRouters() { // a router connection carries the traffic of many tenants
+	peer.vhost = cmp.Or(peer.vhost, c.opts.PolicyVhost, o.Hostname.V)
+	if c.opts.MultiTenant && !c.opts.Role.OfRouters() { // a router connection carries the traffic of many tenants
 		var err error
 		peer.tenant, err = address.NewSpace(peer.vhost)
 		if err != nil { // CFG U2, SEC 7.2
@@ -346,47 +346,47 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		c.linkAccount.Join(string(peer.tenant))
 	}
 	if n := o.MaxFrameSize; n.Set && n.V < amqp.MinMaxFrameSize { // CFG R27
-		c.r.logf("SERVER", Warning, "[C%d] max-frame-size %d of the peer is too small, %d is used", c.o.ID, n.V, amqp.MinMaxFrameSize)
+		c.r.logf("SERVER", Warning, "[C%d] max-frame-size %d of the peer is too small, %d is used", c.opts.ID, n.V, amqp.MinMaxFrameSize)
 	}
-	if !c.out.eng.OpenSent() {
-		peer.expectsDelays = c.out.offerBrokerCapabilities(o)
-		if ours := c.out.eng.Config(); keepVhostAtFailover(&ours, &c.o, peer.policyVhost, o.Hostname.V) {
-			c.out.eng.SetConfig(ours)
+	if !c.locked.eng.OpenSent() {
+		peer.expectsDelays = c.locked.offerBrokerCapabilities(o)
+		if ours := c.locked.eng.Config(); keepVhostAtFailover(&ours, &c.opts, peer.policyVhost, o.Hostname.V) {
+			c.locked.eng.SetConfig(ours)
 		}
-		if !e.admitLogin(&admission, peer.container) || !e.admitClientID(o, peer) {
+		if !fh.admitLogin(&admission, peer.container) || !fh.admitClientID(o, peer) {
 			return nil
 		}
-		c.out.ensureOutputBuffer()
-		c.out.eng.Open()
+		c.locked.ensureOutputBuffer()
+		c.locked.eng.Open()
 	}
 	if t := time.Duration(o.IdleTimeout.V) * time.Millisecond; t > 0 {
 		c.heartbeat.Store(int64(max(t/2, 20*time.Millisecond))) // CFG L12
 		c.r.timers.set(c, c.r.nextTick(c))
 	}
-	if c.o.Role == RoleEdge && c.r.opts.Mode != Edge {
+	if c.opts.Role == RoleEdge && c.r.opts.Mode != Edge {
 		peer.trust = gate.TrustOf(c.principalOf(peer))
 	}
-	if c.o.Role == RoleRouteContainer && c.servesClients() {
-		c.out.boundary = external.NewBoundary(peer.product)
+	if c.opts.Role == RoleRouteContainer && c.servesClients() {
+		c.locked.boundary = external.NewBoundary(peer.product)
 		if peer.product.TransactsByConnection {
-			c.out.heldAcks = c.out.newHeldAcks()
+			c.locked.heldAcks = c.locked.newHeldAcks()
 		}
 	}
 	peer.limitedTargets = c.principalOf(peer).HasLimitedTargets()
 	c.remote.Store(peer)
-	e.intercept(&admission)
+	fh.intercept(&admission)
 	c.r.NoteEvent(c.peerEvent(ConnectionOpened, ""))
-	c.in.b.scheduleFlush(c)
-	c.in.b.post(event{kind: eventCall, call: func(r *core) { r.connOpened(c) }})
-	if c.o.Role == RoleInterRouter && c.r.opts.Mode == Interior {
-		c.in.b.post(event{kind: eventCall, call: func(r *core) { r.openNeighbour(c) }})
+	c.reader.b.scheduleFlush(c)
+	c.reader.b.post(event{kind: eventCall, call: func(co *core) { co.connOpened(c) }})
+	if c.opts.Role == RoleInterRouter && c.r.opts.Mode == Interior {
+		c.reader.b.post(event{kind: eventCall, call: func(co *core) { co.openNeighbour(c) }})
 	}
 	text := func() string { return c.openedText(peer) }
-	if c.o.Opened != nil {
-		c.o.Opened(o, text) // the callback may log the new connection
+	if c.opts.Opened != nil {
+		c.opts.Opened(o, text) // the callback may log the new connection
 	}
 	if c.r.opts.Log.Enabled("ROUTER_CORE", Info) {
-		c.r.logf("ROUTER_CORE", Info, "[C%d] %s", c.o.ID, text())
+		c.r.logf("ROUTER_CORE", Info, "[C%d] %s", c.opts.ID, text())
 	}
 	return nil
 }
@@ -394,20 +394,20 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 // openedText returns the log text for an opened connection (CFG G14).
 func (c *Conn) openedText(p *remotePeer) string {
 	dir, encrypted, auth, user := "out", "no", "no", "(null)"
-	if c.o.Incoming {
+	if c.opts.Incoming {
 		dir = "in"
 	}
-	if c.o.Encrypted {
-		encrypted = c.o.SSLProto
+	if c.opts.Encrypted {
+		encrypted = c.opts.SSLProto
 	}
-	if c.o.SASL != "" {
-		auth = c.o.SASL
+	if c.opts.SASL != "" {
+		auth = c.opts.SASL
 	}
-	if c.o.User != "" {
-		user = c.o.User
+	if c.opts.User != "" {
+		user = c.opts.User
 	}
 	return fmt.Sprintf("Connection Opened: dir=%s host=%s vhost=%s encrypted=%s auth=%s user=%s container_id=%s props=%s",
-		dir, c.o.Host, p.tenant, encrypted, auth, user, p.container, formatProperties(p.properties))
+		dir, c.opts.Host, p.tenant, encrypted, auth, user, p.container, formatProperties(p.properties))
 }
 
 // maxLoggedProperties limits the text of a peer's properties in the log, in bytes.
@@ -431,27 +431,27 @@ func formatProperties(m amqp.Map) string {
 }
 
 // RemoteClose handles the peer's close: it records the error, ends all links, and has the socket cut once the output is written.
-func (e frameHandler) RemoteClose(cl *amqp.Close) {
-	c := e.Conn
-	e.releaseAdmission() // before the peer can see that its close has arrived
+func (fh frameHandler) RemoteClose(cl *amqp.Close) {
+	c := fh.Conn
+	fh.releaseAdmission() // before the peer can see that its close has arrived
 	if cl.Error != nil {
 		ce := *cl.Error
-		c.in.failed = &amqp.Error{Condition: ce.Condition, Description: ce.Description}
+		c.reader.failed = &amqp.Error{Condition: ce.Condition, Description: ce.Description}
 	}
 	var lost []*amqp.Session
-	c.out.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
-	c.out.peerStopped = cl.Error != nil && c.o.Role.OfRouters() && cl.Error.Description == ShuttingDown
+	c.locked.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
+	c.locked.peerStopped = cl.Error != nil && c.opts.Role.OfRouters() && cl.Error.Description == ShuttingDown
 	for _, s := range lost {
-		e.closeSessionLinks(s, clientrule.OfPeer(cl.Error == nil || c.out.peerStopped))
+		fh.closeSessionLinks(s, clientrule.OfPeer(cl.Error == nil || c.locked.peerStopped))
 	}
-	c.in.closed = true
+	c.reader.closed = true
 	c.notePeerLeft()
-	c.in.b.post(event{kind: eventCall, call: func(r *core) { r.connClosed(c) }})
-	if cl.Error == nil && c.out.hasConsumed && !c.isEnding() {
-		e.holdClose()
+	c.reader.b.post(event{kind: eventCall, call: func(co *core) { co.connClosed(c) }})
+	if cl.Error == nil && c.locked.hasConsumed && !c.isEnding() {
+		fh.holdClose()
 	}
-	c.out.cutAfterFlush = true
-	c.in.b.scheduleFlush(c)
+	c.locked.cutAfterFlush = true
+	c.reader.b.scheduleFlush(c)
 }
 
 // propFailoverList is the property of an open frame that lists other servers for the client (CFG L16).
@@ -483,4 +483,4 @@ func keepVhostAtFailover(ours *amqp.ConnConfig, o *ConnOptions, policyVhost, hos
 }
 
 // servesClients reports whether queues and transactions treat the peer as a client: it is neither a router nor an embedded broker.
-func (c *Conn) servesClients() bool { return !c.o.Role.OfRouters() && c.o.Broker == "" }
+func (c *Conn) servesClients() bool { return !c.opts.Role.OfRouters() && c.opts.Broker == "" }

@@ -9,11 +9,11 @@ import (
 // nextTick returns the connection's earliest deadline in nanoseconds on the router's clock, or 0 if it has none.
 func (r *Router) nextTick(c *Conn) int64 {
 	at := earlierDeadline(c.slowCheckDue.Load(), c.routed.laneDue.Load())
-	if c.o.IdleTimeout > 0 {
+	if c.opts.IdleTimeout > 0 {
 		awake := r.resumedAt.Load()
-		at = earlierDeadline(at, max(c.lastRead.Load(), awake)+int64(c.o.IdleTimeout))
+		at = earlierDeadline(at, max(c.lastRead.Load(), awake)+int64(c.opts.IdleTimeout))
 		if since := c.partialFrameSince.Load(); since != 0 {
-			at = earlierDeadline(at, max(since, awake)+frameIdleTimeouts*int64(c.o.IdleTimeout))
+			at = earlierDeadline(at, max(since, awake)+frameIdleTimeouts*int64(c.opts.IdleTimeout))
 		}
 	}
 	if hb := c.heartbeat.Load(); hb > 0 {
@@ -42,12 +42,12 @@ func (c *Conn) tick(now int64) (next int64) {
 	}
 	if hb := c.heartbeat.Load(); hb > 0 && now-c.lastWrite.Load() >= hb {
 		b := c.r.newBatch()
-		s := c.lock()
-		if !s.writing && !s.dead && !s.eng.CloseSent() {
-			s.eng.Heartbeat()
+		lc := c.lock()
+		if !lc.writing && !lc.dead && !lc.eng.CloseSent() {
+			lc.eng.Heartbeat()
 		}
 		c.lastWrite.Store(now)
-		s.flushAndUnlock(b)
+		lc.flushAndUnlock(b)
 		b.finish()
 	}
 	c.checkSlowConsumers(now)
@@ -61,7 +61,7 @@ const lateReaderGrace = 100 * time.Millisecond
 // idleTimeoutReason returns why the connection has timed out, or "" if it has not (CFG L10). Time during which the router itself
 // was suspended does not count.
 func (c *Conn) idleTimeoutReason(now int64) string {
-	idle := int64(c.o.IdleTimeout)
+	idle := int64(c.opts.IdleTimeout)
 	if idle == 0 {
 		return ""
 	}
@@ -87,11 +87,11 @@ func (c *Conn) closeTimedOut(why string, now int64) (next int64) {
 	e := &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: why}
 	c.abortReason.Store(e)
 	b := c.r.newBatch()
-	s := c.lock()
-	s.eng.Close(e)
-	stuck := s.writing
-	s.cutAfterFlush = true
-	s.flushAndUnlock(b)
+	lc := c.lock()
+	lc.eng.Close(e)
+	stuck := lc.writing
+	lc.cutAfterFlush = true
+	lc.flushAndUnlock(b)
 	b.finish()
 	if stuck {
 		c.wire.Cut()

@@ -65,7 +65,7 @@ func (r *Router) startInterceptors(c interceptedConn) (x interceptors) {
 			c.Do(func() { // waits until the reader has finished the open
 				r.logf("SERVER", Info, "[C%d] Closing the connection of user '%s': %v", c.options.ID, c.options.User, bearer.ErrExpired)
 				r.NoteFailure(c.event(tokenExpired, expiredReason))
-				r.postCall(func(r *core) { r.closeGracefully(c.options.ID, expiryPlan(c.options.Role)) })
+				r.postCall(func(co *core) { co.closeGracefully(c.options.ID, expiryPlan(c.options.Role)) })
 			})
 		}})
 		x.lease.Serve(c.engine, c.Do)
@@ -103,32 +103,32 @@ func (o *ConnOptions) offerRenewal(ours *amqp.ConnConfig, container string) *Dis
 }
 
 // admitLogin waits for the turn of the peer's user, and checks its token. It reports whether the router's open is still to be sent.
-func (e frameHandler) admitLogin(a *Admission, container string) bool {
+func (fh frameHandler) admitLogin(a *Admission, container string) bool {
 	if a.Delay > 0 {
-		e.Unlock()
-		e.in.pause(func() { ratelimit.Sleep(a.Delay, e.isEnding) })
-		e.Lock()
-		if e.out.eng.CloseSent() {
+		fh.Unlock()
+		fh.reader.pause(func() { ratelimit.Sleep(a.Delay, fh.isEnding) })
+		fh.Lock()
+		if fh.locked.eng.CloseSent() {
 			return false
 		}
 	}
-	ours := e.out.eng.Config()
-	if refusal := e.o.offerRenewal(&ours, container); refusal != nil {
-		e.refuseOpen(refusal)
+	ours := fh.locked.eng.Config()
+	if refusal := fh.opts.offerRenewal(&ours, container); refusal != nil {
+		fh.refuseOpen(refusal)
 		return false
 	}
-	e.out.eng.SetConfig(ours)
+	fh.locked.eng.SetConfig(ours)
 	return true
 }
 
 // intercept starts the interceptors of a connection that the router serves.
-func (e frameHandler) intercept(a *Admission) {
-	c := e.Conn
-	if c.o.Role == RoleEdge {
-		c.out.eng.CeilingProperties = rateLimitedProperties
+func (fh frameHandler) intercept(a *Admission) {
+	c := fh.Conn
+	if c.opts.Role == RoleEdge {
+		c.locked.eng.CeilingProperties = rateLimitedProperties
 	}
-	c.out.interceptors = c.r.startInterceptors(interceptedConn{
-		Host: connHost{c}, engine: c.out.eng, options: &c.o, admission: a, event: c.peerEvent,
+	c.locked.interceptors = c.r.startInterceptors(interceptedConn{
+		Host: connHost{c}, engine: c.locked.eng, options: &c.opts, admission: a, event: c.peerEvent,
 		classOf: c.rateClass,
 	})
 }
@@ -147,21 +147,23 @@ type connHost struct{ c *Conn }
 
 func (h connHost) Do(f func()) {
 	b := h.c.r.newBatch()
-	s := h.c.lock()
-	if !s.dead {
-		s.ensureOutputBuffer()
+	lc := h.c.lock()
+	if !lc.dead {
+		lc.ensureOutputBuffer()
 		f()
 	}
-	s.flushAndUnlock(b)
+	lc.flushAndUnlock(b)
 	b.finish()
 }
 
-func (h connHost) Closing() bool { return h.c.out.dead || h.c.out.creditStopped || h.c.isEnding() }
+func (h connHost) Closing() bool {
+	return h.c.locked.dead || h.c.locked.creditStopped || h.c.isEnding()
+}
 
 func (h connHost) FailTransaction(id, reason string) {
-	if t, ofRouter := h.c.out.findTransaction(id); t != nil {
+	if t, ofRouter := h.c.locked.findTransaction(id); t != nil {
 		t.Interrupt(reason)
 	} else if !ofRouter {
-		h.c.out.failExternal(id, reason)
+		h.c.locked.failExternal(id, reason)
 	}
 }

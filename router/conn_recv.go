@@ -33,7 +33,7 @@ type connReader struct {
 	sparePartial *partialDelivery
 	inflater     *deflate.Reader // nil until the peer sends a compressed block
 
-	lastTurn       *attachTurn
+	lastAttachTurn *attachTurn
 	congestedBytes int // added to congested connections since the last wait
 
 	tracing     *Tracing        // snapshot for the current read; nil = tracing is off
@@ -46,33 +46,33 @@ type connReader struct {
 // must follow when the socket has no more data for now. Between the two, the reader holds buffers that an idle connection does not
 // need.
 func (c *Conn) Begin() {
-	if c.in.b == nil {
-		c.in.b = c.r.newBatch()
+	if c.reader.b == nil {
+		c.reader.b = c.r.newBatch()
 	} else {
-		c.in.b.setTime(c.r.now())
+		c.reader.b.setTime(c.r.now())
 	}
-	c.lastRead.Store(c.in.b.now)
-	c.in.tracing = c.r.tracing.Load()
-	if want := c.trace.Load(); want != (c.out.eng.Trace != nil) {
-		s := c.lock()
-		s.eng.Trace = nil
+	c.lastRead.Store(c.reader.b.now)
+	c.reader.tracing = c.r.tracing.Load()
+	if want := c.trace.Load(); want != (c.locked.eng.Trace != nil) {
+		lc := c.lock()
+		lc.eng.Trace = nil
 		if want {
-			s.eng.Trace = c.traceFrame
+			lc.eng.Trace = c.traceFrame
 		}
-		s.unlock()
+		lc.unlock()
 	}
 }
 
 // End releases the buffers that Begin acquired.
 func (c *Conn) End() {
-	if c.in.b != nil {
-		c.in.b.release()
-		c.in.b = nil
+	if c.reader.b != nil {
+		c.reader.b.release()
+		c.reader.b = nil
 	}
 }
 
 // Unfinished reports whether the most recent message is incomplete. Only the reader goroutine may call it.
-func (c *Conn) Unfinished() bool { return c.in.more }
+func (c *Conn) Unfinished() bool { return c.reader.more }
 
 // ErrClosed is returned by Input after the peer's close frame.
 var ErrClosed = errors.New("connection closed")
@@ -84,7 +84,7 @@ const emptyFrameSize = 8
 // retain buf. The error is ErrClosed or an *amqp.Error. After an error the caller must stop reading; the router sends any close
 // frame and then cuts the socket.
 func (c *Conn) Input(buf []byte) (n int, err error) {
-	if !c.o.Role.OfRouters() {
+	if !c.opts.Role.OfRouters() {
 		return c.inputFrames(buf)
 	}
 	n, err = c.inputFromRouter(buf)
@@ -94,36 +94,36 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 
 // inputFrames is Input for bytes that are not compressed.
 func (c *Conn) inputFrames(buf []byte) (n int, err error) {
-	c.in.b.writes = c.in.writePolicy()
+	c.reader.b.writes = c.reader.writePolicy()
 	c.parsing.Store(true)
-	n, err = c.out.eng.Input(buf)
-	c.in.leaveReadBuffer()
+	n, err = c.locked.eng.Input(buf)
+	c.reader.leaveReadBuffer()
 	if n > emptyFrameSize {
-		c.lastNonEmptyRead.Store(c.in.b.now)
+		c.lastNonEmptyRead.Store(c.reader.b.now)
 	}
-	c.in.notePartialFrame(len(buf)-n, n > 0)
-	c.in.routeBuffered()
+	c.reader.notePartialFrame(len(buf)-n, n > 0)
+	c.reader.routeBuffered()
 	c.parsing.Store(false)
-	c.in.runBatch()
-	c.in.releaseRetained()
-	if len(c.in.b.links) > 0 {
-		c.in.renewWindows()
+	c.reader.runBatch()
+	c.reader.releaseRetained()
+	if len(c.reader.b.links) > 0 {
+		c.reader.renewWindows()
 	}
-	c.in.awaitCongested()
-	c.in.b.writes = writeAtOnce
-	c.in.b.arena = c.in.b.arena[:0] // the rewritten annotations have been sent or copied
+	c.reader.awaitCongested()
+	c.reader.b.writes = writeAtOnce
+	c.reader.b.arena = c.reader.b.arena[:0] // the rewritten annotations have been sent or copied
 	if err != nil {
 		e, ok := err.(*amqp.Error)
 		if !ok {
 			e = &amqp.Error{Condition: amqp.ErrCondInternalError, Description: err.Error()}
 		}
-		if c.out.eng.Beyond {
-			c.in.noteSessionDenied(e)
+		if c.locked.eng.Beyond {
+			c.reader.noteSessionDenied(e)
 		}
-		c.in.fail(e)
+		c.reader.fail(e)
 		return n, e
 	}
-	if c.in.closed {
+	if c.reader.closed {
 		return n, ErrClosed
 	}
 	return n, nil
@@ -131,26 +131,26 @@ func (c *Conn) inputFrames(buf []byte) (n int, err error) {
 
 // runBatch performs the work and the core events that this read has caused. Events go first, so that the core's replies share the
 // same writes. It loops because running the batch can add events, which the core must see only after that work.
-func (c *connReader) runBatch() {
-	if slices.ContainsFunc(c.b.events, c.mayDetachProxy) && c.b.hasWork() {
-		c.b.run()
+func (cr *connReader) runBatch() {
+	if slices.ContainsFunc(cr.b.events, cr.mayDetachProxy) && cr.b.hasWork() {
+		cr.b.run()
 	}
 	for {
-		if len(c.b.events) > 0 {
-			inTurns := c.b.hasLostManyLinks()
-			if c.b.detachPending || inTurns { // the reader is about to wait for the core
-				c.shard.gate.yield(&c.slot)
+		if len(cr.b.events) > 0 {
+			inTurns := cr.b.hasLostManyLinks()
+			if cr.b.detachPending || inTurns { // the reader is about to wait for the core
+				cr.shard.gate.yield(&cr.slot)
 			}
-			c.paceAttaches()
-			c.b.writes = writeAtOnce // the core may have output for other routers
+			cr.paceAttaches()
+			cr.b.writes = writeAtOnce // the core may have output for other routers
 			if inTurns {
-				c.r.submitInTurns(c.b)
+				cr.r.submitInPortions(cr.b)
 			} else {
-				c.r.submitEvents(c.b)
+				cr.r.submitEvents(cr.b)
 			}
 		}
-		c.b.run()
-		if len(c.b.events) == 0 {
+		cr.b.run()
+		if len(cr.b.events) == 0 {
 			return
 		}
 	}
@@ -158,19 +158,19 @@ func (c *connReader) runBatch() {
 
 // mayDetachProxy reports whether ev ends a consumer at an edge router. The outcomes of its deliveries must then precede the event, which
 // may detach the proxy link that they came from (EDGE 3.10).
-func (c *connReader) mayDetachProxy(ev event) bool {
-	return c.r.opts.Mode == Edge && (ev.kind == eventDetach || ev.kind == eventLost) && ev.link.out != nil && c.o.Role != RoleEdge
+func (cr *connReader) mayDetachProxy(ev event) bool {
+	return cr.r.opts.Mode == Edge && (ev.kind == eventDetach || ev.kind == eventLost) && ev.link.out != nil && cr.opts.Role != RoleEdge
 }
 
 // notePartialFrame records when the incomplete frame at the end of the input started. rest is its size so far. first reports that
 // complete frames preceded it, so it started in this read.
-func (c *connReader) notePartialFrame(rest int, first bool) {
-	since := c.partialFrameSince.Load()
+func (cr *connReader) notePartialFrame(rest int, first bool) {
+	since := cr.partialFrameSince.Load()
 	switch {
 	case rest == 0 && since != 0:
-		c.partialFrameSince.Store(0)
+		cr.partialFrameSince.Store(0)
 	case rest > 0 && (first || since == 0):
-		c.partialFrameSince.Store(c.b.now)
+		cr.partialFrameSince.Store(cr.b.now)
 	}
 }
 
@@ -178,45 +178,45 @@ func (c *connReader) notePartialFrame(rest int, first bool) {
 // it.
 func (c *Conn) Fail(e *amqp.Error) {
 	c.Begin()
-	c.in.fail(e)
+	c.reader.fail(e)
 	c.End()
 }
 
 // fail records e, sends it to the peer in a close frame, and has the socket cut once that is written.
-func (c *connReader) fail(e *amqp.Error) {
-	c.failed = e
-	s := c.lock()
-	s.eng.Close(e)
-	s.cutAfterFlush = true
-	s.flushAndUnlock(c.b)
-	c.b.run()
+func (cr *connReader) fail(e *amqp.Error) {
+	cr.failed = e
+	lc := cr.lock()
+	lc.eng.Close(e)
+	lc.cutAfterFlush = true
+	lc.flushAndUnlock(cr.b)
+	cr.b.run()
 }
 
 // frameHandler implements the callbacks through which the AMQP engine passes frames to the router.
 type frameHandler struct{ *Conn }
 
-func (e frameHandler) Lock()   { e.mu.Lock() }
-func (e frameHandler) Unlock() { e.mu.Unlock() }
+func (fh frameHandler) Lock()   { fh.mu.Lock() }
+func (fh frameHandler) Unlock() { fh.mu.Unlock() }
 
 // Flush routes the messages read so far. It does not write if only replies are pending.
-func (e frameHandler) Flush() {
-	e.in.routeBuffered()
-	if e.in.b.hasWork() {
-		e.in.b.run()
+func (fh frameHandler) Flush() {
+	fh.reader.routeBuffered()
+	if fh.reader.b.hasWork() {
+		fh.reader.b.run()
 	}
 }
 
 // Follow makes the next frame follow everything that preceded it on routed links: buffered complete messages, and detaches, which
 // the core forwards.
-func (e frameHandler) Follow(*amqp.Session) {
-	b := e.in.b
+func (fh frameHandler) Follow(*amqp.Session) {
+	b := fh.reader.b
 	if b.hasRoutedMessages {
-		e.in.routeBuffered()
+		fh.reader.routeBuffered()
 	}
 	if b.detachPending {
 		b.run() // work from before the detach goes first
 		if len(b.events) > 0 {
-			e.in.runBatch()
+			fh.reader.runBatch()
 		}
 		b.detachPending = false
 	}
@@ -228,21 +228,21 @@ const maxBatchMessages = 1024
 // Transfer handles one transfer frame. It adds a single-frame message to the batch for routeBuffered, passes other frames to
 // handlePartialFrame, and refuses a message that exceeds the link's size limit. It returns an error only if the link is not
 // attached. It runs on the reader goroutine, without the lock.
-func (e frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
-	c := e.Conn
+func (fh frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
+	c := fh.Conn
 	in, ok := l.Owner.(*inLink)
 	if !ok {
 		return &amqp.Error{Condition: amqp.ErrCondIllegalState, Description: "transfer on a link that is not attached"}
 	}
-	c.in.more = t.More
+	c.reader.more = t.More
 	in.sess.frameSize += (len(payload) - in.sess.frameSize) >> 3
 	if p := in.partial; len(payload) > in.sizeLimit || (p != nil && p.size+len(payload) > in.sizeLimit) {
-		c.in.refuseOversized(in, t)
+		c.reader.refuseOversized(in, t)
 		return nil
 	}
 	if !in.listed {
 		in.listed = true
-		c.in.b.links = append(c.in.b.links, in)
+		c.reader.b.links = append(c.reader.b.links, in)
 	}
 	p := in.partial
 	tag := t.DeliveryTag
@@ -252,10 +252,10 @@ func (e frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *
 		tag = []byte{} // forward the sender's tag even if it is empty (RT F86)
 	}
 	if in.pair != nil {
-		if c.in.b.detachPending || p != nil || t.More {
-			e.Follow(l.Session)
+		if c.reader.b.detachPending || p != nil || t.More {
+			fh.Follow(l.Session)
 		}
-		c.in.b.hasRoutedMessages = true
+		c.reader.b.hasRoutedMessages = true
 	}
 	if p == nil {
 		state, _ := relayedState(t.State) // RT F72, F73
@@ -265,70 +265,70 @@ func (e frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *
 			in.tag = append(in.tag[:0], t.DeliveryTag[:min(len(t.DeliveryTag), amqp.MaxTag)]...)
 		}
 		if t.Aborted {
-			c.in.b.refundAborted(in)
+			c.reader.b.refundAborted(in)
 			return nil
 		}
 		if !t.More {
-			m := c.in.b.addMessage()
+			m := c.reader.b.addMessage()
 			m.in, m.id, m.settled = in, amqp.Serial(t.DeliveryID.V), t.Settled.V
 			m.format, m.state, m.payload, m.tag = t.MessageFormat.V, state, payload, tag
-			c.in.parseMessage(m)
+			c.reader.parseMessage(m)
 			if in.routingError != nil {
-				c.in.failAnonymous(in, t)
+				c.reader.failAnonymous(in, t)
 			}
 			return nil
 		}
 		if in.keepsTags {
 			tag = slices.Clone(tag)
 		}
-		p = c.in.newPartial()
-		*p = partialDelivery{in: in, startedAt: c.in.b.now, id: amqp.Serial(t.DeliveryID.V), format: t.MessageFormat.V, state: state, tag: tag}
+		p = c.reader.newPartial()
+		*p = partialDelivery{in: in, startedAt: c.reader.b.now, id: amqp.Serial(t.DeliveryID.V), format: t.MessageFormat.V, state: state, tag: tag}
 		in.beginPartial(p)
 	}
-	c.in.handlePartialFrame(in, p, t, payload)
+	c.reader.handlePartialFrame(in, p, t, payload)
 	if in.routingError != nil && in.partial == nil {
-		c.in.failAnonymous(in, t)
+		c.reader.failAnonymous(in, t)
 	}
 	return nil
 }
 
 // routeBuffered routes the messages collected so far. It first registers all unsettled ones under one lock, so that no disposition
 // can arrive for an unregistered delivery.
-func (c *connReader) routeBuffered() {
-	b := c.b
+func (cr *connReader) routeBuffered() {
+	b := cr.b
 	if len(b.messages) == 0 {
 		return
 	}
-	s, direct := c.lock(), false
+	lc, direct := cr.lock(), false
 	for i := range b.messages {
 		m := &b.messages[i]
 		m.lookUpForwarding()
 		m.in.inRead++
 		m.in.window.bytesInRead += int32(len(m.payload))
-		s.recordArrival(m, b)
+		lc.recordArrival(m, b)
 		if m.via != nil {
 			m.via.inBatch++
 			direct = true
 		}
 	}
 	for i := 0; direct && i < len(b.messages); i++ {
-		if x := b.messages[i].via; x != nil {
-			x.inBatch = 0
+		if bl := b.messages[i].via; bl != nil {
+			bl.inBatch = 0
 		}
 	}
-	c.round++
+	cr.round++
 	for _, in := range b.links {
-		s.noteArrivals(in, b)
-		in.noteZeroCredit(in.l.CreditOut(), b.now)
-		if in.direct != nil && in.l.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
-			s.updateCredit(in)
-			b.scheduleFlush(c.Conn)
+		lc.noteArrivals(in, b)
+		in.noteZeroCredit(in.amqp.CreditOut(), b.now)
+		if in.queueEnd != nil && in.amqp.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
+			lc.updateCredit(in)
+			b.scheduleFlush(cr.Conn)
 		}
 	}
-	s.unlock()
+	lc.unlock()
 	for i := range b.messages {
 		m := &b.messages[i]
-		c.routeMessage(m)
+		cr.routeMessage(m)
 		if m.span != nil {
 			m.span.unref()
 		}
@@ -346,34 +346,34 @@ func (c *connReader) routeBuffered() {
 
 // recordArrival counts a message that has arrived or started to arrive, and assigns its broker link if it needs one. For an
 // unsettled message it sets m.d and registers that delivery in its session and link, which must happen before any copy is sent.
-func (c *lockedConn) recordArrival(m *message, b *batch) {
+func (lc *lockedConn) recordArrival(m *message, b *batch) {
 	in := m.in
-	c.counts.LastDelivery = b.now
+	lc.counts.LastDelivery = b.now
 	in.counts.Deliveries++
 	if m.ccRefusal != nil && m.mayReachCCBroker() {
 		m.refusal, m.fwd = m.ccRefusal, noForwarding
 	}
 	var buffer *outbox.Buffer
-	if in.direct != nil || m.route != nil || m.state != nil {
-		buffer = c.assignBrokerLink(m, b)
+	if in.queueEnd != nil || m.route != nil || m.state != nil {
+		buffer = lc.assignBrokerLink(m, b)
 	}
-	if m.state != nil && c.transactions != nil {
-		c.admitExternalWork(m)
+	if m.state != nil && lc.transactions != nil {
+		lc.admitExternalWork(m)
 	}
 	if m.settled {
 		in.counts.countPresettled(m.hasConsumer(), b.second)
 	} else {
-		c.registerDelivery(m, b)
+		lc.registerDelivery(m, b)
 	}
 	if buffer != nil {
-		c.keep(buffer, m, b)
+		lc.keep(buffer, m, b)
 	}
 }
 
-func (c *lockedConn) newDelivery(m *message, b *batch) (d *delivery) {
-	if n := len(c.freeDeliveries); n > 0 {
-		d = c.freeDeliveries[n-1]
-		c.freeDeliveries = c.freeDeliveries[:n-1]
+func (lc *lockedConn) newDelivery(m *message, b *batch) (d *delivery) {
+	if n := len(lc.freeDeliveries); n > 0 {
+		d = lc.freeDeliveries[n-1]
+		lc.freeDeliveries = lc.freeDeliveries[:n-1]
 	} else {
 		d = new(delivery)
 	}
@@ -382,8 +382,8 @@ func (c *lockedConn) newDelivery(m *message, b *batch) (d *delivery) {
 	return d
 }
 
-func (c *lockedConn) registerDelivery(m *message, b *batch) {
-	in, d := m.in, c.newDelivery(m, b)
+func (lc *lockedConn) registerDelivery(m *message, b *batch) {
+	in, d := m.in, lc.newDelivery(m, b)
 	d.prev = in.last
 	if d.prev == nil {
 		in.first = d
@@ -392,7 +392,7 @@ func (c *lockedConn) registerDelivery(m *message, b *batch) {
 	}
 	in.last, m.d = d, d
 	if m.span != nil {
-		c.attachSpan(d, m.span)
+		lc.attachSpan(d, m.span)
 	}
 	in.counts.Unsettled++
 	in.sess.inDispositionCache.invalidate(d.id)

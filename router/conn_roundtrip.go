@@ -27,31 +27,31 @@ func (p *tripProbe) start(l *amqp.Link, now int64) {
 }
 
 // timeEcho asks an edge router to answer the next flow of its link for heartbeats.
-func (c *lockedConn) timeEcho(in *inLink) {
-	if c.probe != nil && c.probe.link != in.l {
-		in.l.RequestEcho()
-		c.probe.start(in.l, c.r.now())
+func (lc *lockedConn) timeEcho(in *inLink) {
+	if lc.probe != nil && lc.probe.link != in.amqp {
+		in.amqp.RequestEcho()
+		lc.probe.start(in.amqp, lc.r.now())
 	}
 }
 
 // noteAnswer completes a measurement if a flow answers it.
-func (c *lockedConn) noteAnswer(l *amqp.Link, f *amqp.Flow, now int64) {
-	p := c.probe
+func (lc *lockedConn) noteAnswer(l *amqp.Link, f *amqp.Flow, now int64) {
+	p := lc.probe
 	if p == nil || p.link != l || (l.Role == amqp.RoleSender && amqp.Serial(f.DeliveryCount.V).Before(p.count)) {
 		return
 	}
-	took, smoothed := max(now-p.sentAt, 1), c.roundTrip.Load()
+	took, smoothed := max(now-p.sentAt, 1), lc.roundTrip.Load()
 	if p.shortest == 0 {
 		smoothed, p.shortest = took, took
 	}
 	p.link, p.shortest = nil, min(took, p.shortest+p.shortest/64) // it follows a path that has become longer
-	c.roundTrip.Store(smoothed + (took-smoothed)/4)
+	lc.roundTrip.Store(smoothed + (took-smoothed)/4)
 }
 
 // upstreamDelay returns how long credit takes to turn into a message, as far as that is known.
-func (c *lockedConn) upstreamDelay() int64 {
-	if c.probe == nil {
+func (lc *lockedConn) upstreamDelay() int64 {
+	if lc.probe == nil {
 		return 0
 	}
-	return c.probe.shortest
+	return lc.probe.shortest
 }

@@ -75,7 +75,7 @@ type lockedConn struct {
 // lock locks the connection and returns the guarded state. A goroutine holds at most one connection's lock at a time.
 func (c *Conn) lock() *lockedConn {
 	c.mu.Lock()
-	return &c.out
+	return &c.locked
 }
 
 func (c *Conn) unlock() { c.mu.Unlock() }
@@ -83,94 +83,94 @@ func (c *Conn) unlock() { c.mu.Unlock() }
 // flushAndUnlock writes the output, unless another goroutine is already writing, and unlocks. A new goroutine writes what the
 // socket does not accept at once. Freed space is filled from the link queues; the work that this causes on other connections is
 // added to b. A write error or too much unread output cuts the connection.
-func (c *lockedConn) flushAndUnlock(b *batch) {
-	if c.writing || c.dead {
-		cut := c.writing && !c.checkOutputLimit()
-		c.noteCongestion(b)
-		c.unlock()
+func (lc *lockedConn) flushAndUnlock(b *batch) {
+	if lc.writing || lc.dead {
+		cut := lc.writing && !lc.checkOutputLimit()
+		lc.noteCongestion(b)
+		lc.unlock()
 		if cut {
-			c.wire.Cut()
+			lc.wire.Cut()
 		}
 		return
 	}
 	for {
-		c.eng.Prepare()
-		out, urgent := c.eng.Out, len(c.eng.Urgent) > 0
+		lc.eng.Prepare()
+		out, urgent := lc.eng.Out, len(lc.eng.Urgent) > 0
 		if urgent { // added during the previous write
-			out, c.eng.Urgent = c.eng.Urgent, nil
+			out, lc.eng.Urgent = lc.eng.Urgent, nil
 		}
 		if len(out) == 0 {
-			cut := c.cutAfterFlush
+			cut := lc.cutAfterFlush
 			if out != nil {
-				c.eng.Out = nil
-				c.putBuffer(out)
+				lc.eng.Out = nil
+				lc.putBuffer(out)
 			}
-			if c.spare != nil {
-				c.putBuffer(c.spare)
-				c.spare = nil
+			if lc.spare != nil {
+				lc.putBuffer(lc.spare)
+				lc.spare = nil
 			}
-			c.unlock()
+			lc.unlock()
 			if cut {
-				c.wire.Cut()
+				lc.wire.Cut()
 			}
 			return
 		}
 		if !urgent {
-			c.eng.Out, c.spare = c.spare, nil
-			c.eng.OutTaken()
+			lc.eng.Out, lc.spare = lc.spare, nil
+			lc.eng.OutTaken()
 		}
-		c.writing, c.writingBytes = true, len(out)
-		sink := c.nextSink()
-		c.unlock()
+		lc.writing, lc.writingBytes = true, len(out)
+		sink := lc.nextSink()
+		lc.unlock()
 		n, err := sink.TryWrite(out)
 		if err == nil && n < len(out) {
-			c.r.writers.Add(1)
-			go c.writeBlocking(sink, out, n, c.o.Role.OfRouters() && !urgent)
+			lc.r.writers.Add(1)
+			go lc.writeBlocking(sink, out, n, lc.opts.Role.OfRouters() && !urgent)
 			return
 		}
-		c.lastWrite.Store(b.now)
-		c.lock()
-		c.endWrite()
+		lc.lastWrite.Store(b.now)
+		lc.lock()
+		lc.endWrite()
 		if err != nil {
-			c.dead = true
-			c.unlock()
-			c.wire.Cut()
+			lc.dead = true
+			lc.unlock()
+			lc.wire.Cut()
 			return
 		}
 		if !urgent {
-			c.eng.OutWritten()
+			lc.eng.OutWritten()
 		}
-		c.reuseBuffer(out)
-		c.refill(len(out), 0, b)
+		lc.reuseBuffer(out)
+		lc.refill(len(out), 0, b)
 	}
 }
 
 // refill encodes the transfers that have waited for a write of some bytes.
-func (c *lockedConn) refill(written int, waited time.Duration, b *batch) {
-	if c.fair != nil {
-		written = c.wireSize(written)
-		c.fair.batch.Wrote(written, waited)
-		c.meterBytes(written, b.now)
-		c.fair.batch.Age(b.now)
-		c.slow.writtenAt = b.now
+func (lc *lockedConn) refill(written int, waited time.Duration, b *batch) {
+	if lc.fair != nil {
+		written = lc.wireSize(written)
+		lc.fair.batch.Wrote(written, waited)
+		lc.meterBytes(written, b.now)
+		lc.fair.batch.Age(b.now)
+		lc.slow.writtenAt = b.now
 	}
-	if len(c.blockedLinks)+len(c.readyCommits)+len(c.routes.lanes) > 0 {
-		c.resumeBlockedLinks(b)
+	if len(lc.blockedLinks)+len(lc.readyCommits)+len(lc.routes.lanes) > 0 {
+		lc.resumeBlockedLinks(b)
 	}
-	if c.fair != nil {
-		c.giveTurns(b)
+	if lc.fair != nil {
+		lc.giveFairTurns(b)
 	}
 }
 
 // reuseBuffer keeps a fully written buffer for later output.
-func (c *lockedConn) reuseBuffer(out []byte) {
+func (lc *lockedConn) reuseBuffer(out []byte) {
 	switch {
-	case c.eng.Out == nil:
-		c.eng.Out = out[:0]
-	case c.spare == nil:
-		c.spare = out[:0]
+	case lc.eng.Out == nil:
+		lc.eng.Out = out[:0]
+	case lc.spare == nil:
+		lc.spare = out[:0]
 	default:
-		c.putBuffer(out)
+		lc.putBuffer(out)
 	}
 }
 
@@ -187,23 +187,23 @@ func (c *Conn) writeBlocking(sink deflate.Sink, out []byte, n int, pieces bool) 
 	}
 	b := c.r.newBatch()
 	c.lastWrite.Store(b.now)
-	s := c.lock()
+	lc := c.lock()
 	if err != nil {
-		s.endWrite()
-		s.dead = true
-		s.unlock()
+		lc.endWrite()
+		lc.dead = true
+		lc.unlock()
 		c.wire.Cut()
 	} else {
-		s.reuseBuffer(out)
+		lc.reuseBuffer(out)
 		if pieces {
-			s.eng.OutWritten()
+			lc.eng.OutWritten()
 		}
-		s.refill(len(out), time.Duration(b.now-began), b) // writing is still set, so urgent frames go first
+		lc.refill(len(out), time.Duration(b.now-began), b) // writing is still set, so urgent frames go first
 		if pieces {
-			s.eng.PrepareUrgent()
+			lc.eng.PrepareUrgent()
 		}
-		s.endWrite()
-		s.flushAndUnlock(b)
+		lc.endWrite()
+		lc.flushAndUnlock(b)
 	}
 	b.finish()
 }
@@ -224,12 +224,12 @@ func (c *Conn) writePieces(sink deflate.Sink, out []byte, n int) error {
 		}
 		n = end
 		c.lastWrite.Store(c.r.now())
-		s := c.lock()
-		s.slow.writtenAt = c.lastWrite.Load()
-		s.eng.PrepareUrgent()
-		urgent := s.eng.Urgent
-		s.eng.Urgent = nil
-		s.unlock()
+		lc := c.lock()
+		lc.slow.writtenAt = c.lastWrite.Load()
+		lc.eng.PrepareUrgent()
+		urgent := lc.eng.Urgent
+		lc.eng.Urgent = nil
+		lc.unlock()
 		if len(urgent) > 0 {
 			if _, err := sink.Write(urgent); err != nil {
 				return err
@@ -241,10 +241,10 @@ func (c *Conn) writePieces(sink deflate.Sink, out []byte, n int) error {
 
 // beginOvertake lets routing protocol messages and heartbeats bypass the output being written. If it returns true, the caller must
 // call eng.EndOvertake.
-func (c *lockedConn) beginOvertake(out *outLink) bool {
+func (lc *lockedConn) beginOvertake(out *outLink) bool {
 	// Transfers of one session must keep their order, so the other links of the heartbeats' session hold these back.
 	urgent := out.isUrgent()
-	return (urgent || out.sess.carriesHeartbeats) && c.eng.Overtake(out.sess.s, urgent && c.writing)
+	return (urgent || out.sess.carriesHeartbeats) && lc.eng.Overtake(out.sess.s, urgent && lc.writing)
 }
 
 // maxOutputBytes limits the output buffered for a peer that provokes replies but does not read. Transfers stop at outputHighWater,
@@ -257,49 +257,49 @@ const normalOutput = 4 * outputHighWater
 
 // chargeOutput charges the peer's account for unread output that exceeds the normal backlog of transfers. It returns the change in
 // the charge.
-func (c *lockedConn) chargeOutput() (more int) {
-	kept := c.writingBytes + c.eng.Pending()
-	if kept <= normalOutput || c.dead {
+func (lc *lockedConn) chargeOutput() (more int) {
+	kept := lc.writingBytes + lc.eng.Pending()
+	if kept <= normalOutput || lc.dead {
 		kept = 0
 	}
-	more = kept - c.outputCharged
-	c.outputCharged = kept
-	c.account.Charge(more)
+	more = kept - lc.outputCharged
+	lc.outputCharged = kept
+	lc.account.Charge(more)
 	return more
 }
 
 // checkOutputLimit charges the unread output to the peer's account, and reports whether it is within its limits. If not, it records
 // the error and the caller must cut the connection.
-func (c *lockedConn) checkOutputLimit() bool {
-	if c.eng.Pending() <= outputHighWater && c.outputCharged == 0 {
+func (lc *lockedConn) checkOutputLimit() bool {
+	if lc.eng.Pending() <= outputHighWater && lc.outputCharged == 0 {
 		return true
 	}
-	more := c.chargeOutput()
-	if c.o.Broker != "" || (c.eng.Pending() <= maxOutputBytes && (more <= 0 || c.account.Fits(0) || c.isTrusted())) {
+	more := lc.chargeOutput()
+	if lc.opts.Broker != "" || (lc.eng.Pending() <= maxOutputBytes && (more <= 0 || lc.account.Fits(0) || lc.isTrusted())) {
 		return true
 	}
-	c.abortReason.CompareAndSwap(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
-		Description: fmt.Sprintf("the peer does not read: %d bytes are waiting to be written", c.outputCharged)})
+	lc.abortReason.CompareAndSwap(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
+		Description: fmt.Sprintf("the peer does not read: %d bytes are waiting to be written", lc.outputCharged)})
 	return false
 }
 
 // endOfWrite returns a channel that is closed when the write in progress ends.
-func (c *lockedConn) endOfWrite() <-chan struct{} {
-	if c.writeDone == nil {
-		c.writeDone = make(chan struct{})
+func (lc *lockedConn) endOfWrite() <-chan struct{} {
+	if lc.writeDone == nil {
+		lc.writeDone = make(chan struct{})
 	}
-	return c.writeDone
+	return lc.writeDone
 }
 
 // endWrite marks the end of a write, updates the charge for unread output, and wakes the goroutines that wait for it.
-func (c *lockedConn) endWrite() {
-	c.writing, c.writingBytes, c.pendingSeen = false, 0, 0
-	if c.outputCharged != 0 {
-		c.chargeOutput()
+func (lc *lockedConn) endWrite() {
+	lc.writing, lc.writingBytes, lc.pendingSeen = false, 0, 0
+	if lc.outputCharged != 0 {
+		lc.chargeOutput()
 	}
-	if c.writeDone != nil {
-		close(c.writeDone)
-		c.writeDone = nil
+	if lc.writeDone != nil {
+		close(lc.writeDone)
+		lc.writeDone = nil
 	}
 }
 
@@ -311,14 +311,14 @@ var outputBuffers = sync.Pool{}
 const maxPooledBuffer = 1 << 20
 
 // putBuffer returns an output buffer to the pool.
-func (c *lockedConn) putBuffer(b []byte) {
+func (lc *lockedConn) putBuffer(b []byte) {
 	if cap(b) < 4096 || cap(b) > maxPooledBuffer {
 		return
 	}
 	var box *[]byte
-	if n := len(c.boxes); n > 0 {
-		box = c.boxes[n-1]
-		c.boxes = c.boxes[:n-1]
+	if n := len(lc.boxes); n > 0 {
+		box = lc.boxes[n-1]
+		lc.boxes = lc.boxes[:n-1]
 	} else {
 		box = new([]byte)
 	}
@@ -327,39 +327,39 @@ func (c *lockedConn) putBuffer(b []byte) {
 }
 
 // ensureOutputBuffer gives the engine a buffer to encode into.
-func (c *lockedConn) ensureOutputBuffer() {
-	if c.eng.Out != nil {
+func (lc *lockedConn) ensureOutputBuffer() {
+	if lc.eng.Out != nil {
 		return
 	}
-	if c.spare != nil {
-		c.eng.Out, c.spare = c.spare, nil
+	if lc.spare != nil {
+		lc.eng.Out, lc.spare = lc.spare, nil
 	} else if box, _ := outputBuffers.Get().(*[]byte); box != nil {
-		c.eng.Out = *box
+		lc.eng.Out = *box
 		*box = nil
-		if len(c.boxes) < 2 {
-			c.boxes = append(c.boxes, box)
+		if len(lc.boxes) < 2 {
+			lc.boxes = append(lc.boxes, box)
 		}
 	} else {
-		c.eng.Out = make([]byte, 0, 16384)
+		lc.eng.Out = make([]byte, 0, 16384)
 	}
 }
 
 // resumeBlockedLinks sends the deliveries that were waiting for output space or session window, and then advances the lanes.
-func (c *lockedConn) resumeBlockedLinks(b *batch) {
-	list := c.blockedLinks
-	c.blockedLinks, c.blockedSpare = c.blockedSpare, nil
+func (lc *lockedConn) resumeBlockedLinks(b *batch) {
+	list := lc.blockedLinks
+	lc.blockedLinks, lc.blockedSpare = lc.blockedSpare, nil
 	for _, out := range list {
 		out.waitingToSend = false
 		if out.fair != nil && len(list) > 1 && !out.closed && out.queue.n > 0 { // or the first would take the whole window
-			c.awaitOutput(out)
+			lc.awaitOutput(out)
 		}
 	}
 	for _, out := range list {
 		if !out.closed {
-			c.sendQueued(out, b)
+			lc.sendQueued(out, b)
 		}
 	}
 	clear(list)
-	c.blockedSpare = list[:0]
-	c.advanceLanes(b)
+	lc.blockedSpare = list[:0]
+	lc.advanceLanes(b)
 }

@@ -48,8 +48,8 @@ func TestUrgentBetweenRouters(t *testing.T) {
 	g.run()
 	r.sendDisposition(0, 0, amqp.StateAccepted, true)
 	for range 3 {
-		g.r.callCore(func(r *core) {
-			r.sendControl(linkstate.Send{Scope: linkstate.ToNeighbours, Message: &linkstate.Hello{ID: "R", Version: 1, Area: "0", Instance: 1, Seen: []string{"A"}}})
+		g.r.callCore(func(co *core) {
+			co.sendControl(linkstate.Send{Scope: linkstate.ToNeighbours, Message: &linkstate.Hello{ID: "R", Version: 1, Area: "0", Instance: 1, Seen: []string{"A"}}})
 		})
 	}
 	heard := 0

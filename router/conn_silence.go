@@ -4,13 +4,13 @@ import "time"
 
 // A time-out for another router measures silence, and allows for the round trip (IR 2.7).
 
-// patience returns how long to wait on this connection for what takes at most d on a local network. TCP needs several round trips to replace a
+// withRoundTrips returns how long to wait on this connection for what takes at most d on a local network. TCP needs several round trips to replace a
 // packet that is lost twice.
-func (c *Conn) patience(d time.Duration) time.Duration {
+func (c *Conn) withRoundTrips(d time.Duration) time.Duration {
 	return d + 4*min(c.smoothedTrip(), longestTrip)
 }
 
-// longestTrip bounds the round trip that patience allows for, because a peer can delay its answers.
+// longestTrip bounds the round trip that withRoundTrips allows for, because a peer can delay its answers.
 const longestTrip = 5 * time.Second
 
 // idleRate exceeds the bytes a second of the routing protocol on an idle connection.
@@ -21,7 +21,7 @@ func (c *Conn) helloAllowance() time.Duration {
 	if t := c.traffic(); t == nil || (!t.Saturated && t.SendRate+t.ReceiveRate < idleRate) {
 		return 0
 	}
-	return c.patience(0)
+	return c.withRoundTrips(0)
 }
 
 // A packetCounter is a Wire that knows of data which cannot be read yet: part of a TLS record, or what follows a lost packet.
@@ -35,8 +35,8 @@ type packetSample struct {
 }
 
 // heardAt returns the latest time at which data is known to have arrived. It is as exact as the interval between its calls.
-func (r *core) heardAt(c *Conn) int64 {
-	now, sample := r.now(), &c.packets
+func (co *core) heardAt(c *Conn) int64 {
+	now, sample := co.now(), &c.packets
 	if c.wire.Unread() {
 		return now
 	}

@@ -187,7 +187,7 @@ func TestHeartbeatBehindMessages(t *testing.T) {
 		tt.brings(p, s) // first, because the router may check at any time
 		g.run()
 		g.r.heartbeats.mu.Lock()
-		g.r.heartbeats.byConn[p.c.o.ID] = heartbeatState{ago, p.c.heartbeatTimeout()}
+		g.r.heartbeats.byConn[p.c.opts.ID] = heartbeatState{ago, p.c.heartbeatTimeout()}
 		g.r.heartbeats.mu.Unlock()
 		g.r.resumedAt.Store(ago)
 		g.r.heartbeats.check(g.r.now())

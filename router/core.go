@@ -68,16 +68,16 @@ func (r *Router) postEvent(ev event) bool {
 // idle, the caller acts as the core, as in submitEvents, because loading a configuration makes thousands of calls. If the router is
 // closed, it returns without running f.
 func (r *Router) callCore(f func(*core)) {
-	if k := r.enterCore(false); k != nil {
-		if _, closed := k.handleQueued(); !closed {
-			f(k)
+	if co := r.enterCore(false); co != nil {
+		if _, closed := co.handleQueued(); !closed {
+			f(co)
 		}
-		k.flushScheduled()
-		k.leaveCore()
+		co.flushScheduled()
+		co.leaveCore()
 		return
 	}
 	done := make(chan struct{})
-	if !r.postCall(func(k *core) { defer close(done); f(k) }) {
+	if !r.postCall(func(co *core) { defer close(done); f(co) }) {
 		return
 	}
 	<-done
@@ -88,9 +88,9 @@ func (r *Router) runCore() {
 	defer close(r.coreDone)
 	for range r.queue.wake {
 		for {
-			k := r.enterCore(true)
-			some, closed := k.handleQueued()
-			k.flushScheduled()
+			co := r.enterCore(true)
+			some, closed := co.handleQueued()
+			co.flushScheduled()
 			r.coreMu.Unlock() // not leaveCore: this loop checks the queue again itself
 			if some {
 				continue
@@ -104,19 +104,19 @@ func (r *Router) runCore() {
 }
 
 // handleQueued handles the events that are queued now. It reports whether there were any, and whether the queue is closed.
-func (r *core) handleQueued() (some, closed bool) {
-	r.queue.mu.Lock()
-	events := r.queue.events
-	r.queue.events, r.spareEvents = r.spareEvents[:0], nil
-	closed = r.queue.closed
-	r.queue.mu.Unlock()
+func (co *core) handleQueued() (some, closed bool) {
+	co.queue.mu.Lock()
+	events := co.queue.events
+	co.queue.events, co.spareEvents = co.spareEvents[:0], nil
+	closed = co.queue.closed
+	co.queue.mu.Unlock()
 	for i := range events {
-		r.handleEvent(&events[i])
+		co.handleEvent(&events[i])
 	}
 	some = len(events) > 0
 	clear(events)
 	if cap(events) <= 4096 {
-		r.spareEvents = events
+		co.spareEvents = events
 	}
 	return some, closed
 }
@@ -126,7 +126,7 @@ func (r *core) handleQueued() (some, closed bool) {
 // queued. The exception is the detach of a routed link: the reader waits for the core, so that the frames that it reads next cannot
 // overtake the detach. No connection may be locked.
 func (r *Router) submitEvents(b *batch) {
-	if k := r.enterCore(b.detachPending); k == nil {
+	if co := r.enterCore(b.detachPending); co == nil {
 		for i := range b.events {
 			if ev := &b.events[i]; ev.attach != nil {
 				a := ev.attach
@@ -136,11 +136,11 @@ func (r *Router) submitEvents(b *batch) {
 			r.postEvent(b.events[i])
 		}
 	} else {
-		if _, closed := k.handleQueued(); !closed {
-			k.handleReaderEvents(b.events)
+		if _, closed := co.handleQueued(); !closed {
+			co.handleReaderEvents(b.events)
 		}
-		k.moveFlushesTo(b)
-		k.leaveCore()
+		co.moveFlushesTo(b)
+		co.leaveCore()
 	}
 	clear(b.events)
 	b.events, b.detachPending = b.events[:0], false
@@ -148,23 +148,23 @@ func (r *Router) submitEvents(b *batch) {
 
 // hasLostManyLinks reports whether the end of a connection or session has caused more events than fit one turn of the core.
 func (b *batch) hasLostManyLinks() bool {
-	return len(b.events) > linksPerTurn && slices.ContainsFunc(b.events, func(ev event) bool { return ev.kind == eventLost })
+	return len(b.events) > linksPerStep && slices.ContainsFunc(b.events, func(ev event) bool { return ev.kind == eventLost })
 }
 
-// submitInTurns is submitEvents for a batch that would keep other connections waiting. The core handles their events between the turns. The
+// submitInPortions is submitEvents for a batch that would keep other connections waiting. The core handles their events between the turns. The
 // reader waits for each turn, so its own later events stay in order.
-func (r *Router) submitInTurns(b *batch) {
-	for turn := range slices.Chunk(b.events, linksPerTurn) {
-		r.callCore(func(r *core) { r.handleReaderEvents(turn) })
+func (r *Router) submitInPortions(b *batch) {
+	for turn := range slices.Chunk(b.events, linksPerStep) {
+		r.callCore(func(co *core) { co.handleReaderEvents(turn) })
 	}
 	clear(b.events)
 	b.events, b.detachPending = b.events[:0], false
 }
 
 // handleReaderEvents handles events that their reader waits for, and releases their attach frames.
-func (r *core) handleReaderEvents(events []event) {
+func (co *core) handleReaderEvents(events []event) {
 	for i := range events {
-		r.handleEvent(&events[i])
+		co.handleEvent(&events[i])
 		if a := events[i].attach; a != nil {
 			a.Release()
 		}
@@ -182,12 +182,12 @@ func (r *Router) enterCore(wait bool) *core {
 }
 
 // leaveCore releases the core, and wakes the core's goroutine if events were posted in the meantime.
-func (r *core) leaveCore() {
-	r.coreMu.Unlock()
-	r.queue.mu.Lock()
-	defer r.queue.mu.Unlock()
-	if len(r.queue.events) > 0 {
-		r.wakeCore()
+func (co *core) leaveCore() {
+	co.coreMu.Unlock()
+	co.queue.mu.Lock()
+	defer co.queue.mu.Unlock()
+	if len(co.queue.events) > 0 {
+		co.wakeCore()
 	}
 }
 
@@ -199,70 +199,70 @@ func (r *Router) wakeCore() {
 }
 
 // scheduleFlush records that the core has added to the output of c, which must be written.
-func (r *core) scheduleFlush(c *Conn) { r.toFlush[c] = struct{}{} }
+func (co *core) scheduleFlush(c *Conn) { co.toFlush[c] = struct{}{} }
 
 // flushScheduled writes the output of the connections that were passed to scheduleFlush.
-func (r *core) flushScheduled() {
-	b := r.newBatch()
-	r.moveFlushesTo(b)
+func (co *core) flushScheduled() {
+	b := co.newBatch()
+	co.moveFlushesTo(b)
 	b.finish()
 }
 
 // moveFlushesTo hands the scheduled flushes over to b.
-func (r *core) moveFlushesTo(b *batch) {
-	for c := range r.toFlush {
+func (co *core) moveFlushesTo(b *batch) {
+	for c := range co.toFlush {
 		b.scheduleFlush(c)
 	}
-	clear(r.toFlush)
+	clear(co.toFlush)
 }
 
-func (r *core) handleEvent(ev *event) {
+func (co *core) handleEvent(ev *event) {
 	switch ev.kind {
 	case eventAttach:
 		ev.link.conn.closes.makeWayFor(ev.link)
-		r.handleAttach(ev.link, ev.attach, ev.permit)
+		co.handleAttach(ev.link, ev.attach, ev.permit)
 		if l := ev.link; l.binding == nil && l.own == nil { // nothing has gone to a broker or another router
-			r.endTurn(&l.turn)
+			co.endAttachTurn(&l.attachTurn)
 		}
-		r.scheduleFlush(ev.link.conn)
+		co.scheduleFlush(ev.link.conn)
 	case eventDetach:
 		c := ev.link.conn
 		if own := ev.link.own; own != nil {
-			r.unbindLink(ev.link, "Link detached", ev.err)
+			co.unbindLink(ev.link, "Link detached", ev.err)
 			own.notifyOwner(func(o LinkOwner) { o.Detached(ev.closed, ev.err) })
 			return
 		}
-		if ev.err == nil && ((ev.closed && r.unsubscribeOnClose(ev.link)) || r.closeConsumer(ev.link, ev.closed)) {
+		if ev.err == nil && ((ev.closed && co.unsubscribeOnClose(ev.link)) || co.closeConsumer(ev.link, ev.closed)) {
 			return
 		}
 		if ev.err != nil || !ev.link.binding.answersDetachLater() {
 			c.lock()
-			ev.link.l.Detach(ev.closed, nil) // RT E65
+			ev.link.amqp.Detach(ev.closed, nil) // RT E65
 			c.unlock()
-			r.scheduleFlush(c)
+			co.scheduleFlush(c)
 		}
 		if ev.err != nil && ev.link.out != nil && ev.link.kind == linkControl {
 			f := c.peerEvent(LinkRefused, "the peer refused the router link (check that its listener has role inter-router): "+string(ev.err.Condition)+": "+ev.err.Description)
-			f.Link, f.Direction = ev.link.l.Name, "out"
-			r.recordFailure(f)
+			f.Link, f.Direction = ev.link.amqp.Name, "out"
+			co.recordFailure(f)
 			c.setProblem(problem.WrongListener, problem.Critical, "Router %s has a connector to the wrong listener of router %s, %s, which refuses links between routers: %v",
-				r.opts.ID, f.Container, f.Where, ev.err)
+				co.opts.ID, f.Container, f.Where, ev.err)
 		}
-		r.unbindLink(ev.link, "Link detached", ev.err)
+		co.unbindLink(ev.link, "Link detached", ev.err)
 	case eventLost:
-		r.unbindLink(ev.link, ev.lossText, nil)
+		co.unbindLink(ev.link, ev.lossText, nil)
 		if own := ev.link.own; own != nil {
 			own.notifyOwner(func(o LinkOwner) { o.Lost(!ev.link.sessionEnded()) })
 			own.owner = nil
 		}
 	case eventCall:
-		ev.call(r)
+		ev.call(co)
 	}
 }
 
 // unbindLink removes a link from its address and from the router, and logs its counters (RT S2). how starts the log line. said is
 // the error of the detach, or nil.
-func (r *core) unbindLink(l *link, how string, said *amqp.Error) {
+func (co *core) unbindLink(l *link, how string, said *amqp.Error) {
 	if l.removed {
 		return
 	}
@@ -272,38 +272,38 @@ func (r *core) unbindLink(l *link, how string, said *amqp.Error) {
 	l.up = false
 	k, blocked := l.counts, l.blocked
 	c.unlock()
-	r.retireLink(l, &k)
+	co.retireLink(l, &k)
 	if said != nil && l.kind != linkControl {
 		c.noteDetached(l, said)
 	}
 	if l.binding != nil {
 		l.binding.close()
 	}
-	for _, b := range c.anonymous.byLink[l] {
-		b.close()
+	for _, qb := range c.anonymous.byLink[l] {
+		qb.close()
 	}
-	r.routed.closeTargetsOf(l)
+	co.routed.closeTargetsOf(l)
 	if e := l.endpointOf(); e != nil {
-		e.detached(r, l)
+		e.detached(co, l)
 	}
 	if in := l.in; in != nil {
 		if a := in.addr.Load(); a != nil && in.bound {
-			r.removeProducer(a, in)
+			co.removeProducer(a, in)
 		}
 	} else {
 		if l.neighbour != nil {
-			r.removeRouterLink(l.out)
+			co.removeRouterLink(l.out)
 		}
 		if l.kind == linkStream {
-			s := c.lock()
-			s.streams.remove(l.out)
-			s.unlock()
+			lc := c.lock()
+			lc.streams.remove(l.out)
+			lc.unlock()
 		}
 		if l.bound {
-			r.removeConsumer(l.out.addr, l.out)
+			co.removeConsumer(l.out.addr, l.out)
 		}
 	}
-	if level := l.logLevel(said); r.opts.Log.Enabled("ROUTER_CORE", level) {
+	if level := l.logLevel(said); co.opts.Log.Enabled("ROUTER_CORE", level) {
 		yes := "no"
 		if blocked {
 			yes = "yes"
@@ -312,41 +312,41 @@ func (r *core) unbindLink(l *link, how string, said *amqp.Error) {
 		if said != nil {
 			why = fmt.Sprintf(" reason=%s: %s", said.Condition, said.Description)
 		}
-		r.logf("ROUTER_CORE", level, "[C%d][L%d] %s: del=%d presett=%d psdrop=%d acc=%d rej=%d rel=%d mod=%d delay1=%d delay10=%d blocked=%s%s",
-			c.o.ID, l.id, how, k.Deliveries, k.Presettled, k.DroppedPresettled, k.Accepted, k.Rejected, k.Released, k.Modified, k.Delayed1Sec, k.Delayed10Sec, yes, why)
+		co.logf("ROUTER_CORE", level, "[C%d][L%d] %s: del=%d presett=%d psdrop=%d acc=%d rej=%d rel=%d mod=%d delay1=%d delay10=%d blocked=%s%s",
+			c.opts.ID, l.id, how, k.Deliveries, k.Presettled, k.DroppedPresettled, k.Accepted, k.Rejected, k.Released, k.Modified, k.Delayed1Sec, k.Delayed10Sec, yes, why)
 	}
 }
 
 // coreHost is the part that the hosts of the internal packages share: the core's clock, queue and log.
-type coreHost struct{ r *core }
+type coreHost struct{ core *core }
 
-func (h coreHost) Now() time.Duration { return time.Duration(h.r.now()) }
+func (h coreHost) Now() time.Duration { return time.Duration(h.core.now()) }
 func (h coreHost) NewName() string    { return RandomName() }
-func (h coreHost) Post(f func())      { h.r.postCall(func(*core) { f() }) }
+func (h coreHost) Post(f func())      { h.core.postCall(func(*core) { f() }) }
 
-func (h coreHost) After(d time.Duration, f func()) (stop func()) { return h.r.after(d, f).Stop }
+func (h coreHost) After(d time.Duration, f func()) (stop func()) { return h.core.after(d, f).Stop }
 
 func (h coreHost) Warnf(format string, args ...any) {
-	h.r.logf("ROUTER_CORE", Warning, format, args...)
+	h.core.logf("ROUTER_CORE", Warning, format, args...)
 }
 
 func (h coreHost) Noticef(format string, args ...any) {
-	h.r.logf("ROUTER_CORE", Notice, format, args...)
+	h.core.logf("ROUTER_CORE", Notice, format, args...)
 }
 
-// linksPerTurn is how many links or addresses a long task handles before it yields the core. There may be a hundred thousand.
-const linksPerTurn = 200
+// linksPerStep is how many links or addresses a long task handles before it yields the core. There may be a hundred thousand.
+const linksPerStep = 200
 
 // withConnLocked calls f with a connection locked, then runs the work that f added to the batch, and posts its events.
-func (r *core) withConnLocked(c *Conn, f func(*lockedConn, *batch)) {
-	b := r.newBatch()
-	s := c.lock()
-	s.ensureOutputBuffer()
-	f(s, b)
-	s.unlock()
-	r.scheduleFlush(c)
+func (co *core) withConnLocked(c *Conn, f func(*lockedConn, *batch)) {
+	b := co.newBatch()
+	lc := c.lock()
+	lc.ensureOutputBuffer()
+	f(lc, b)
+	lc.unlock()
+	co.scheduleFlush(c)
 	for _, ev := range b.events {
-		r.postCall(func(r *core) { r.handleEvent(&ev) })
+		co.postCall(func(co *core) { co.handleEvent(&ev) })
 	}
 	b.events = nil
 	b.finish()

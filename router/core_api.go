@@ -12,22 +12,22 @@ import (
 // Core gives package linkroute access to the state that the core owns. Its methods, and those of the values that they return, may
 // be called only in the core: from a function passed to InCore or After, or from a callback of a Watch or a LinkOwner. Such a
 // function must not block.
-type Core struct{ r *core }
+type Core struct{ core *core }
 
 // InCore runs f in the core and waits for it to return. It must not be called from the core. After the router is closed, f does not
 // run.
-func (r *Router) InCore(f func(*Core)) { r.callCore(func(r *core) { f(&Core{r}) }) }
+func (r *Router) InCore(f func(*Core)) { r.callCore(func(co *core) { f(&Core{co}) }) }
 
 // NextIdentity returns the next value of the counter that links and configured entities share.
-func (k *Core) NextIdentity() uint64 { return k.r.NextIdentity() }
+func (k *Core) NextIdentity() uint64 { return k.core.NextIdentity() }
 
 // Logf writes to the log of the ROUTER_CORE module.
 func (k *Core) Logf(level Level, format string, args ...any) {
-	k.r.logf("ROUTER_CORE", level, format, args...)
+	k.core.logf("ROUTER_CORE", level, format, args...)
 }
 
 // SetAutoLinkCount sets the number of autolinks that the statistics report besides those of embedded queues.
-func (k *Core) SetAutoLinkCount(n int) { k.r.autoLinks.Store(uint64(n)) }
+func (k *Core) SetAutoLinkCount(n int) { k.core.autoLinks.Store(uint64(n)) }
 
 // A Watch reports connections as they open and close. One of its first three fields selects the connections. Opened is called
 // during Core.Watch for connections that are already open, and for later ones right after both open frames (RT L2). Closed is
@@ -90,24 +90,24 @@ func removeFromSet[K, E comparable, V any](m map[K]map[E]V, key K, e E) {
 // Label returns the name by which the configuration refers to a route-container connection, or "" if the name was generated (RT
 // L1).
 func (c *Conn) Label() string {
-	if strings.HasPrefix(c.o.Name, "listener/") || strings.HasPrefix(c.o.Name, "connector/") {
+	if strings.HasPrefix(c.opts.Name, "listener/") || strings.HasPrefix(c.opts.Name, "connector/") {
 		return ""
 	}
-	return c.o.Name
+	return c.opts.Name
 }
 
 // ContainerID returns the container id from the peer's open frame.
 func (c *Conn) ContainerID() string { return c.remote.Load().container }
 
 // Embedded reports whether the peer is a broker of this process.
-func (c *Conn) Embedded() bool { return c.o.Broker != "" }
+func (c *Conn) Embedded() bool { return c.opts.Broker != "" }
 
 // Role returns the role of the connection's listener or connector.
-func (c *Conn) Role() Role { return c.o.Role }
+func (c *Conn) Role() Role { return c.opts.Role }
 
 // Watch adds w and calls its Opened for each matching connection that is already open.
 func (k *Core) Watch(w *Watch) {
-	o := &k.r.open
+	o := &k.core.open
 	o.watchCount++
 	w.active, w.order = true, o.watchCount
 	switch {
@@ -127,7 +127,7 @@ func (k *Core) Watch(w *Watch) {
 
 // Unwatch removes w. Its callbacks are not called again.
 func (k *Core) Unwatch(w *Watch) {
-	o := &k.r.open
+	o := &k.core.open
 	w.active = false
 	removeFromSet(o.watchesByNumber, w.Number, w)
 	removeFromSet(o.watchesByName, w.Connection, w)
@@ -135,7 +135,7 @@ func (k *Core) Unwatch(w *Watch) {
 }
 
 func oldestFirst(conns map[uint64]*Conn) []*Conn {
-	return slices.SortedFunc(maps.Values(conns), func(a, b *Conn) int { return cmp.Compare(a.o.ID, b.o.ID) })
+	return slices.SortedFunc(maps.Values(conns), func(a, b *Conn) int { return cmp.Compare(a.opts.ID, b.opts.ID) })
 }
 
 // notifyOpened calls w.Opened for each connection while the watch is active, and remembers the connection for w.Closed.
@@ -153,8 +153,8 @@ func (w *Watch) notifyOpened(open []*Conn) {
 
 // watchesFor returns the watches that select c, in the order in which they were added.
 func (o *openConns) watchesFor(c *Conn) []*Watch {
-	list := slices.Collect(maps.Keys(o.watchesByNumber[c.o.ID]))
-	if c.o.Role == RoleRouteContainer {
+	list := slices.Collect(maps.Keys(o.watchesByNumber[c.opts.ID]))
+	if c.opts.Role == RoleRouteContainer {
 		list = slices.AppendSeq(list, maps.Keys(o.watchesByName[c.Label()]))
 		list = slices.AppendSeq(list, maps.Keys(o.watchesByContainer[c.ContainerID()]))
 	}
@@ -164,61 +164,61 @@ func (o *openConns) watchesFor(c *Conn) []*Watch {
 
 // connOpened registers an open connection and notifies its watches. It also reports an uplink to the edge logic, and an embedded
 // broker to the queue directory. The connection's reader posts the call.
-func (r *core) connOpened(c *Conn) {
-	r.open.all[c.o.ID] = c
-	if c.o.Role == RoleRouteContainer && c.product().RoutesByCC {
-		r.catalog.DeclareBrokerPath()
+func (co *core) connOpened(c *Conn) {
+	co.open.all[c.opts.ID] = c
+	if c.opts.Role == RoleRouteContainer && c.product().RoutesByCC {
+		co.catalog.DeclareBrokerPath()
 	}
-	if c.o.Role.OfRouters() {
-		r.open.routers[c] = struct{}{}
+	if c.opts.Role.OfRouters() {
+		co.open.routers[c] = struct{}{}
 	}
-	if c.o.Role == RoleRouteContainer {
-		addToSet(r.open.connsByLabel, c.Label(), c.o.ID, c)
-		addToSet(r.open.connsByContainer, c.ContainerID(), c.o.ID, c)
+	if c.opts.Role == RoleRouteContainer {
+		addToSet(co.open.connsByLabel, c.Label(), c.opts.ID, c)
+		addToSet(co.open.connsByContainer, c.ContainerID(), c.opts.ID, c)
 	}
-	if r.edge != nil && c.o.Role == RoleEdge {
-		r.edge.addUplink(c)
+	if co.edge != nil && c.opts.Role == RoleEdge {
+		co.edge.addUplink(c)
 	}
-	if c.o.Broker != "" {
-		r.catalog.BrokerChanged(c.o.Broker, catalogConn{c}, true)
+	if c.opts.Broker != "" {
+		co.catalog.BrokerChanged(c.opts.Broker, catalogConn{c}, true)
 	}
-	if c.o.Role.OfRouters() {
-		r.catalog.NeighbourOpened(catalogConn{c})
-		if c.o.Role == RoleInterRouter && r.linkState != nil {
-			r.lists.begin(c, directory.Interior)
+	if c.opts.Role.OfRouters() {
+		co.catalog.NeighbourOpened(catalogConn{c})
+		if c.opts.Role == RoleInterRouter && co.linkState != nil {
+			co.lists.begin(c, directory.Interior)
 		}
-		r.join.noteNeighbour(c)
+		co.join.noteNeighbour(c)
 	}
-	for _, w := range r.open.watchesFor(c) {
+	for _, w := range co.open.watchesFor(c) {
 		w.notifyOpened([]*Conn{c})
 	}
 }
 
 // connClosed undoes connOpened, withdraws the queue records that an edge router sent over the connection, and notifies the watches.
 // A second call for the same connection does nothing.
-func (r *core) connClosed(c *Conn) {
-	if r.open.all[c.o.ID] == nil {
+func (co *core) connClosed(c *Conn) {
+	if co.open.all[c.opts.ID] == nil {
 		return
 	}
-	delete(r.open.all, c.o.ID)
-	delete(r.open.routers, c)
-	removeFromSet(r.open.connsByLabel, c.Label(), c.o.ID)
-	removeFromSet(r.open.connsByContainer, c.ContainerID(), c.o.ID)
-	if c.o.Role.OfRouters() {
-		r.lists.end(c)
-		r.catalog.NeighbourClosed(catalogConn{c})
+	delete(co.open.all, c.opts.ID)
+	delete(co.open.routers, c)
+	removeFromSet(co.open.connsByLabel, c.Label(), c.opts.ID)
+	removeFromSet(co.open.connsByContainer, c.ContainerID(), c.opts.ID)
+	if c.opts.Role.OfRouters() {
+		co.lists.end(c)
+		co.catalog.NeighbourClosed(catalogConn{c})
 	}
-	if r.edge != nil {
-		r.edge.removeUplink(c)
+	if co.edge != nil {
+		co.edge.removeUplink(c)
 	}
-	if c.o.Broker != "" {
-		r.catalog.BrokerChanged(c.o.Broker, catalogConn{c}, false)
+	if c.opts.Broker != "" {
+		co.catalog.BrokerChanged(c.opts.Broker, catalogConn{c}, false)
 	}
-	for _, w := range r.open.watchesFor(c) {
+	for _, w := range co.open.watchesFor(c) {
 		if _, told := w.notified[c]; told && w.active {
 			delete(w.notified, c)
 			w.Closed(c)
 		}
 	}
-	delete(r.open.watchesByNumber, c.o.ID) // connection identities are never reused
+	delete(co.open.watchesByNumber, c.opts.ID) // connection identities are never reused
 }

@@ -19,7 +19,7 @@ func (l *hookedLog) Enabled(module string, level Level) bool {
 }
 
 func TestLossOfManyLinksLetsOtherEventsPass(t *testing.T) {
-	const consumers = 4 * linksPerTurn
+	const consumers = 4 * linksPerStep
 	log := &hookedLog{}
 	g := newRig(t, func(o *Options) { log.Logger, o.Log = o.Log, log })
 	p := g.peer(nil)
@@ -40,8 +40,8 @@ func TestLossOfManyLinksLetsOtherEventsPass(t *testing.T) {
 	}
 	p.die()
 	g.run()
-	if n := <-left; n < consumers-linksPerTurn {
-		t.Errorf("an event has waited for the end of %d links, want at most %d", consumers-n, linksPerTurn)
+	if n := <-left; n < consumers-linksPerStep {
+		t.Errorf("an event has waited for the end of %d links, want at most %d", consumers-n, linksPerStep)
 	}
 	g.wantNoAddress(t, "M0a")
 }

@@ -23,7 +23,7 @@ import (
 
 // usesAccount reports whether the link is open and gets its credit from its own account.
 func (in *inLink) usesAccount() bool {
-	return in.isPacedHere() && in.direct == nil
+	return in.isPacedHere() && in.queueEnd == nil
 }
 
 // isPacedHere reports whether the end of a message frees credit on the link. A routed link only
@@ -32,40 +32,40 @@ func (in *inLink) isPacedHere() bool { return !in.closed && !in.fromRouter && in
 
 // returnCredit handles the credit of n messages that have ended. It adds the credit to the sender's
 // account and grants what is due. A link to or from a queue has its credit recomputed instead.
-func (c *lockedConn) returnCredit(in *inLink, n uint32) {
-	c.resizeWindow(in)
+func (lc *lockedConn) returnCredit(in *inLink, n uint32) {
+	lc.resizeWindow(in)
 	if !in.usesAccount() {
 		if n > 0 && in.isPacedHere() {
-			c.updateCredit(in)
+			lc.updateCredit(in)
 		}
 		return
 	}
 	in.credit.Add(n)
-	window := credit.Window{Size: in.capacity, Extra: in.extraWindow(), Unused: in.l.CreditOut(), IsEdge: in.edgeConn != nil}
+	window := credit.Window{Size: in.capacity, Extra: in.extraWindow(), Unused: in.amqp.CreditOut(), IsEdge: in.edgeConn != nil}
 	switch due := in.credit.Due(window, n); {
 	case due == 0:
 	case in.congested():
-		c.waitForMemory(in)
+		lc.waitForMemory(in)
 	default:
-		c.payCredit(in, due)
+		lc.payCredit(in, due)
 	}
 }
 
 // payCredit grants n credit from the sender's account.
-func (c *lockedConn) payCredit(in *inLink, n uint32) {
+func (lc *lockedConn) payCredit(in *inLink, n uint32) {
 	in.credit.Remove(n)
-	c.grantCredit(in, n)
+	lc.grantCredit(in, n)
 	if in.credit.Balance() < 0 && !in.window.watched {
 		in.window.watched = true
-		c.r.postCall(func(r *core) { r.watchEnlargement(in, r.now()) })
+		lc.r.postCall(func(co *core) { co.watchEnlargement(in, co.now()) })
 	}
 }
 
 // grantCredit gives the sender n credit unconditionally.
-func (c *lockedConn) grantCredit(in *inLink, n uint32) {
-	in.l.Grant(n)
+func (lc *lockedConn) grantCredit(in *inLink, n uint32) {
+	in.amqp.Grant(n)
 	if in.carriesHeartbeats {
-		c.timeEcho(in)
+		lc.timeEcho(in)
 	}
 	in.noCreditSince, in.blocked = 0, false
 }
@@ -79,49 +79,49 @@ func (l *link) noteZeroCredit(credit uint32, now int64) {
 
 // replenishRouterCredit returns to another router the credit for deliveries that have started, whatever their outcome (RT E46). On
 // data links it waits until a quarter of the window is owed: each flow wakes the other router, which still has plenty of credit.
-func (c *connReader) replenishRouterCredit(in *inLink) {
-	if in.kind != linkControl && in.owedCredit < c.routerCapacity/4 {
+func (cr *connReader) replenishRouterCredit(in *inLink) {
+	if in.kind != linkControl && in.owedCredit < cr.routerCapacity/4 {
 		return
 	}
-	s := c.lock()
+	lc := cr.lock()
 	if !in.closed {
-		s.grantCredit(in, in.owedCredit)
+		lc.grantCredit(in, in.owedCredit)
 	}
-	c.unlock()
-	c.b.scheduleFlush(c.Conn)
+	cr.unlock()
+	cr.b.scheduleFlush(cr.Conn)
 	in.owedCredit = 0
 }
 
 // withholdCredit handles the credit of n deliveries that found no route on a link with a target. The sender is drained, and the
 // credit is held until the address has a consumer (RT E47). A peer that once ended a session in response to a drain is not drained
 // again.
-func (c *lockedConn) withholdCredit(in *inLink, n uint32) {
+func (lc *lockedConn) withholdCredit(in *inLink, n uint32) {
 	a := in.addr.Load()
 	isExempt := a == nil || in.edgeConn != nil || !in.usesAccount() // an anonymous link or edge router is never drained (RT E48)
 	if isExempt || (!in.credit.IsWithheld() && !a.waitIfUnreachable(in)) {
-		c.returnCredit(in, n)
+		lc.returnCredit(in, n)
 		return
 	}
 	in.credit.Add(n)
 	if !in.credit.IsWithheld() {
 		in.credit.Hold(credit.NoConsumer)
-		if in.conn.out.rejectsDrain { // the sender uses up its remaining credit by resending
+		if in.conn.locked.rejectsDrain { // the sender uses up its remaining credit by resending
 			return
 		}
-		in.l.Draining = true
-		in.l.FlowDue()
+		in.amqp.Draining = true
+		in.amqp.FlowDue()
 	}
 }
 
 // releaseWithheldCredit ends the link's drain and passes the credit that was held back to returnCredit. It does nothing if the
 // connection is about to close.
-func (c *lockedConn) releaseWithheldCredit(in *inLink) {
-	if c.creditStopped {
+func (lc *lockedConn) releaseWithheldCredit(in *inLink) {
+	if lc.creditStopped {
 		return
 	}
 	in.endWithholding()
 	if in.credit.Pending() > 0 {
-		c.returnCredit(in, 0)
+		lc.returnCredit(in, 0)
 	}
 }
 
@@ -129,7 +129,7 @@ func (c *lockedConn) releaseWithheldCredit(in *inLink) {
 // concerned the previous destination.
 func (in *inLink) endWithholding() {
 	in.credit.Release(credit.NoConsumer | credit.Stopping)
-	in.l.Draining = false
+	in.amqp.Draining = false
 }
 
 // waitingLinks lists the links whose credit is withheld until their address has a consumer (RT E44, E47). Only these links are
@@ -226,7 +226,7 @@ func (f *forwarding) congested() bool {
 
 // waitForMemory puts the link on the list that grantMemoryWaiters serves, and requests a memory check. It does nothing if the link
 // is already listed.
-func (c *lockedConn) waitForMemory(in *inLink) {
+func (lc *lockedConn) waitForMemory(in *inLink) {
 	if in.credit.WaitsForMemory() {
 		return
 	}
@@ -256,7 +256,7 @@ func (r *Router) grantMemoryWaiters() {
 	still := list[:0]
 	for _, in := range list {
 		c := in.conn
-		s := c.lock()
+		lc := c.lock()
 		n := in.credit.Pending()
 		if r.budget.Tight() {
 			n = min(n, in.creditPortion(), in.window.MessagesIn(r.budget.Share()/16))
@@ -267,7 +267,7 @@ func (r *Router) grantMemoryWaiters() {
 		case in.congested():
 			still = append(still, in)
 		default:
-			s.payCredit(in, n)
+			lc.payCredit(in, n)
 			b.scheduleFlush(c)
 			if in.credit.Pending() > 0 {
 				still = append(still, in)
@@ -286,8 +286,8 @@ func (r *Router) grantMemoryWaiters() {
 
 // LinkFlow handles a flow frame. Credit from a receiver sends the link's queued deliveries. drained is the credit that a sender has
 // given up in a drain, which is returned to it or withheld. On a routed link, both are passed on to the other side.
-func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
-	e.out.noteAnswer(l, f, e.in.b.now)
+func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
+	fh.locked.noteAnswer(l, f, fh.reader.b.now)
 	switch k := l.Owner.(type) {
 	case *outLink:
 		if k.pair == nil && queuelink.Acquires(f) {
@@ -298,67 +298,67 @@ func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		if l.Credit() > 0 {
 			k.noCreditSince, k.blocked = 0, false
 		} else if k.noCreditSince == 0 {
-			k.noCreditSince = e.in.b.now
+			k.noCreditSince = fh.reader.b.now
 		}
 		k.drainAnswered = false
-		k.noteResponse(f, e.in.b.now)
+		k.noteResponse(f, fh.reader.b.now)
 		if k.pair != nil {
-			e.out.passAcquisition(k, f, e.in.b)
-			e.out.passCredit(k, e.in.b)
+			fh.locked.passAcquisition(k, f, fh.reader.b)
+			fh.locked.passCredit(k, fh.reader.b)
 		}
-		if k.direct != nil {
-			k.direct.renew = true
-			k.noteFull(f, e.in.b)
+		if k.queueEnd != nil {
+			k.queueEnd.renew = true
+			k.noteFull(f, fh.reader.b)
 		}
 		if k.onCredit != nil && l.Credit() > 0 {
-			e.in.b.post(event{kind: eventCall, call: k.onCredit})
+			fh.reader.b.post(event{kind: eventCall, call: k.onCredit})
 		}
 		if k.up {
-			e.out.ensureOutputBuffer()
-			e.out.sendQueued(k, e.in.b)
-			e.in.b.scheduleFlush(e.Conn)
+			fh.locked.ensureOutputBuffer()
+			fh.locked.sendQueued(k, fh.reader.b)
+			fh.reader.b.scheduleFlush(fh.Conn)
 		}
 		k.reportBacklog()
 	case *inLink:
-		if k.direct != nil {
-			k.noteFull(f, e.in.b)
-			k.relayProperties(f, e.in.b)
+		if k.queueEnd != nil {
+			k.noteFull(f, fh.reader.b)
+			k.relayProperties(f, fh.reader.b)
 		}
-		if x := k.brokerLink; x != nil {
-			x.reviewRevocation(&e.out, f, e.in.b)
+		if bl := k.brokerLink; bl != nil {
+			bl.reviewRevocation(&fh.locked, f, fh.reader.b)
 		}
 		if drained > 0 {
 			k.skipped.Add(drained)
-			if k.direct != nil || k.pair != nil {
-				e.out.passDrained(k, drained, e.in.b)
-				if k.direct != nil {
-					e.in.b.scheduleFlush(e.Conn)
+			if k.queueEnd != nil || k.pair != nil {
+				fh.locked.passDrained(k, drained, fh.reader.b)
+				if k.queueEnd != nil {
+					fh.reader.b.scheduleFlush(fh.Conn)
 				}
 			} else if k.credit.IsWithheld() {
 				k.credit.Add(drained)
-				k.noteZeroCredit(k.l.CreditOut(), e.in.b.now)
+				k.noteZeroCredit(k.amqp.CreditOut(), fh.reader.b.now)
 			} else {
-				e.out.returnCredit(k, drained)
+				fh.locked.returnCredit(k, drained)
 			}
 		}
 	}
 	if f.Echo {
-		e.in.b.scheduleFlush(e.Conn)
+		fh.reader.b.scheduleFlush(fh.Conn)
 	}
 }
 
 // answerDrain uses up the remaining credit, as the peer's drain asks. The peer gets a flow even if no credit is left (RT E50).
-func (c *lockedConn) answerDrain(out *outLink, now int64) {
-	out.l.Drained()
+func (lc *lockedConn) answerDrain(out *outLink, now int64) {
+	out.amqp.Drained()
 	out.drainAnswered = true
 	out.credit.Store(0)
 	out.noteZeroCredit(0, now)
 }
 
 // passDrained tells the receiver behind a broker link or a routed link that the sender has drained n credit.
-func (c *lockedConn) passDrained(in *inLink, n uint32, b *batch) {
-	if in.direct != nil {
-		c.senderDrained(in, n, b)
+func (lc *lockedConn) passDrained(in *inLink, n uint32, b *batch) {
+	if in.queueEnd != nil {
+		lc.senderDrained(in, n, b)
 		return
 	}
 	b.addLinkEvent(in.pair.out.conn, routedLinkEvent{kind: linkEventDrained, out: in.pair.out, n: n})

@@ -116,8 +116,8 @@ func TestCreditWithheld(t *testing.T) {
 		s.l.Drained()
 		g.run()
 		s.wantCredit(t, 0, true)
-		if in := s.in(); in.credit.Pending() != 250 || in.l.CreditOut() != 0 {
-			t.Errorf("pending %d, out %d, want 250 and 0", in.credit.Pending(), in.l.CreditOut())
+		if in := s.in(); in.credit.Pending() != 250 || in.amqp.CreditOut() != 0 {
+			t.Errorf("pending %d, out %d, want 250 and 0", in.credit.Pending(), in.amqp.CreditOut())
 		}
 
 		r = b.receiver("q", 10)
@@ -345,7 +345,7 @@ func TestEcho(t *testing.T) {
 // returns visits only the senders that wait.
 func TestWaitingSenders(t *testing.T) {
 	g := newRig(t, nil)
-	const n = 2*sendersPerTurn + 10
+	const n = 2*sendersPerStep + 10
 	p := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.HandleMax = n })
 	var all []*end
 	for range n {

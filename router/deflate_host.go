@@ -18,8 +18,8 @@ func desiredCapabilities(o *ConnOptions) amqp.Raw {
 
 // agreesToCompress reports whether the peer's open switches compression on.
 func (c *Conn) agreesToCompress(o *amqp.Open) bool {
-	return c.o.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(deflate.Capability) &&
-		(c.o.Compress || o.DesiredCapabilities.HasSymbol(deflate.Capability))
+	return c.opts.Role.OfRouters() && o.OfferedCapabilities.HasSymbol(deflate.Capability) &&
+		(c.opts.Compress || o.DesiredCapabilities.HasSymbol(deflate.Capability))
 }
 
 // compression returns ConnectionTraffic.Compression.
@@ -27,36 +27,36 @@ func (c *Conn) compression() string {
 	switch {
 	case c.remote.Load().compresses:
 		return "deflate"
-	case c.o.Compress && c.HasOpened():
+	case c.opts.Compress && c.HasOpened():
 		return "unsupported"
 	}
 	return "none"
 }
 
 // nextSink returns where the next buffer is written. The first one after the agreement is plain, because it may have the router's open.
-func (c *lockedConn) nextSink() deflate.Sink {
-	if c.deflater != nil {
-		return c.deflater
+func (lc *lockedConn) nextSink() deflate.Sink {
+	if lc.deflater != nil {
+		return lc.deflater
 	}
-	if c.remote.Load().compresses {
-		c.deflater = deflate.NewWriter(c.wire)
+	if lc.remote.Load().compresses {
+		lc.deflater = deflate.NewWriter(lc.wire)
 	}
-	return c.wire
+	return lc.wire
 }
 
 // wireSize returns how many bytes the network carries for the write that has just ended.
-func (c *lockedConn) wireSize(written int) int {
-	if c.deflater == nil {
+func (lc *lockedConn) wireSize(written int) int {
+	if lc.deflater == nil {
 		return written
 	}
-	saved := min(c.deflater.TakeSaved(), written) // it includes urgent frames, and written does not
-	c.bytesSaved.Add(int64(saved))
+	saved := min(lc.deflater.TakeSaved(), written) // it includes urgent frames, and written does not
+	lc.bytesSaved.Add(int64(saved))
 	return written - saved
 }
 
 // inputFromRouter is Input for a peer that may change from frames to blocks.
 func (c *Conn) inputFromRouter(buf []byte) (int, error) {
-	if c.in.inflater != nil {
+	if c.reader.inflater != nil {
 		return c.inputBlocks(buf)
 	}
 	if c.HasOpened() && !c.remote.Load().compresses {
@@ -69,7 +69,7 @@ func (c *Conn) inputFromRouter(buf []byte) (int, error) {
 	}
 	input := c.inputFrames // which refuses a block
 	if c.remote.Load().compresses {
-		c.in.inflater, input = &deflate.Reader{}, c.inputBlocks
+		c.reader.inflater, input = &deflate.Reader{}, c.inputBlocks
 	}
 	more, err := input(buf[n:])
 	return n + more, err
@@ -77,19 +77,19 @@ func (c *Conn) inputFromRouter(buf []byte) (int, error) {
 
 func (c *Conn) inputBlocks(buf []byte) (int, error) {
 	decoded := 0
-	n, err := c.in.inflater.Input(buf, func(frames []byte) (int, error) {
+	n, err := c.reader.inflater.Input(buf, func(frames []byte) (int, error) {
 		c.Begin()
 		if len(frames) > emptyFrameSize { // a frame may span blocks
-			c.lastNonEmptyRead.Store(c.in.b.now)
+			c.lastNonEmptyRead.Store(c.reader.b.now)
 		}
 		used, err := c.inputFrames(frames)
 		decoded += used
 		return used, err
 	})
 	c.bytesSaved.Add(int64(decoded - n))
-	c.in.notePartialFrame(len(buf)-n+c.in.inflater.Held(), false)
+	c.reader.notePartialFrame(len(buf)-n+c.reader.inflater.Held(), false)
 	if err == deflate.ErrBadBlock {
-		c.in.fail(deflate.ErrBadBlock)
+		c.reader.fail(deflate.ErrBadBlock)
 	}
 	return n, err
 }

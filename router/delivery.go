@@ -79,16 +79,16 @@ func (d *delivery) copies() []deliveryCopy {
 	return d.single[:]
 }
 
-// isUnicast reports whether st is the copy of a delivery that is not a multicast.
-func (st *deliveryCopy) isUnicast() bool { return st == &st.d.single[0] }
+// isUnicast reports whether dc is the copy of a delivery that is not a multicast.
+func (dc *deliveryCopy) isUnicast() bool { return dc == &dc.d.single[0] }
 
 // maxFreeDeliveries limits the deliveries that a connection keeps for reuse.
 const maxFreeDeliveries = 2048
 
 // recycleDelivery clears and keeps for reuse a delivery to which neither side refers any more, unless it is senderUpdated or the
 // free list is full.
-func (c *lockedConn) recycleDelivery(d *delivery) {
-	if d.senderUpdated || len(c.freeDeliveries) >= maxFreeDeliveries {
+func (lc *lockedConn) recycleDelivery(d *delivery) {
+	if d.senderUpdated || len(lc.freeDeliveries) >= maxFreeDeliveries {
 		return
 	}
 	many := d.multicast
@@ -97,57 +97,57 @@ func (c *lockedConn) recycleDelivery(d *delivery) {
 		clear(many.copies)
 		d.multicast = many
 	}
-	c.freeDeliveries = append(c.freeDeliveries, d)
+	lc.freeDeliveries = append(lc.freeDeliveries, d)
 }
 
 // An unsettled delivery is both in its session's table, by id, and in its link's list. The list lets a closing link find its
 // deliveries without scanning those of the whole session. The connection's mutex guards both.
 
 // addUnsettled registers an unsettled copy whose transfer has started with this delivery id.
-func (out *outLink) addUnsettled(id amqp.Serial, st *deliveryCopy) {
-	st.id, st.started = id, true
-	st.prev = out.last
-	if st.prev == nil {
-		out.first = st
+func (out *outLink) addUnsettled(id amqp.Serial, dc *deliveryCopy) {
+	dc.id, dc.started = id, true
+	dc.prev = out.last
+	if dc.prev == nil {
+		out.first = dc
 	} else {
-		st.prev.next = st
+		dc.prev.next = dc
 	}
-	out.last = st
+	out.last = dc
 	out.counts.Unsettled++
 	out.sess.outDispositionCache.invalidate(id)
-	out.sess.out.Put(id, st)
+	out.sess.out.Put(id, dc)
 }
 
 // removeUnsettled unregisters a copy that addUnsettled registered.
-func (out *outLink) removeUnsettled(st *deliveryCopy) {
+func (out *outLink) removeUnsettled(dc *deliveryCopy) {
 	if out.hasReceipts {
-		out.endReceipt(st)
+		out.endReceipt(dc)
 	}
-	if st.silence != copyAwaited {
-		st.clearUnresponsive()
+	if dc.silence != copyAwaited {
+		dc.clearUnresponsive()
 	}
-	if st.old {
-		st.old = false
+	if dc.old {
+		dc.old = false
 		out.oldCount--
-		if out.lastOld == st {
-			out.lastOld = st.prev
+		if out.lastOld == dc {
+			out.lastOld = dc.prev
 		}
 	}
-	if st.prev == nil {
-		out.first = st.next
+	if dc.prev == nil {
+		out.first = dc.next
 	} else {
-		st.prev.next = st.next
+		dc.prev.next = dc.next
 	}
-	if st.next == nil {
-		out.last = st.prev
+	if dc.next == nil {
+		out.last = dc.prev
 	} else {
-		st.next.prev = st.prev
+		dc.next.prev = dc.prev
 	}
-	st.prev, st.next = nil, nil
+	dc.prev, dc.next = nil, nil
 	out.counts.Unsettled--
-	out.sess.out.Take(st.id)
-	if out.first == nil && out.direct != nil {
-		out.direct.shards.turn.reviewIfAwaited()
+	out.sess.out.Take(dc.id)
+	if out.first == nil && out.queueEnd != nil {
+		out.queueEnd.shards.turn.reviewIfAwaited()
 	}
 }
 
@@ -163,7 +163,7 @@ func (in *inLink) removeUnsettled(d *delivery, state amqp.Raw) {
 // unregister is removeUnsettled for a delivery that stays in its buffer.
 func (in *inLink) unregister(d *delivery, state amqp.Raw) {
 	if d.traced {
-		in.conn.out.endSpan(d, state)
+		in.conn.locked.endSpan(d, state)
 	}
 	if d.creditAdvanced {
 		in.credit.Remove(1)

@@ -456,7 +456,7 @@ func TestSenderDispositionRacesSettlement(t *testing.T) {
 		frameHandler{a.c}.Disposition(s.in().sess.s, &amqp.Disposition{Role: amqp.RoleSender, First: uint32(x.id), Settled: settled, State: stateReceived})
 		a.c.unlock() // the disposition is in the reader's batch
 		r.sendDisposition(0, 0, amqp.StateAccepted, true)
-		a.c.in.b.run()
+		a.c.reader.b.run()
 		a.c.End()
 		if !settled {
 			wantDispositions(t, []*sent{x}, "accepted settled")
@@ -594,11 +594,11 @@ func TestRepeatedDispositionIsCached(t *testing.T) {
 	say(100, received(1))
 	wantDispositions(t, list, "received 1 0")
 	out := r.out()
-	c := out.conn.lock()
-	for st := out.first; st != nil; st = st.next {
-		st.state = nil // a delivery that is visited again would be reported again
+	lc := out.conn.lock()
+	for dc := out.first; dc != nil; dc = dc.next {
+		dc.state = nil // a delivery that is visited again would be reported again
 	}
-	c.unlock()
+	lc.unlock()
 	say(100, received(1))
 	say(50, received(1))
 	wantDispositions(t, list, "received 1 0")

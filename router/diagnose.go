@@ -165,18 +165,18 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	if in.neighbour != nil || in.kind != linkEndpoint {
 		return nil // a link from another router always has credit
 	}
-	s := in.conn.lock()
-	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.l.CreditOut(), in.noCreditSince, in.credit.WaitsForMemory(), in.counts.Unsettled, in.oldCount > 0
-	direct, unavailable := in.direct != nil, in.direct != nil && len(in.direct.links) == 0
-	toExternal := direct && in.direct.external
+	lc := in.conn.lock()
+	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.amqp.CreditOut(), in.noCreditSince, in.credit.WaitsForMemory(), in.counts.Unsettled, in.oldCount > 0
+	direct, unavailable := in.queueEnd != nil, in.queueEnd != nil && len(in.queueEnd.links) == 0
+	toExternal := direct && in.queueEnd.external
 	var host string // the router of the queue
 	if direct && !unavailable {
-		host, _ = in.direct.links[0].host.Names()
+		host, _ = in.queueEnd.links[0].queueHost.Names()
 	}
-	limit := s.interceptors.limiter.LinkSlowedBy(in.l)
-	s.unlock()
+	limit := lc.interceptors.limiter.LinkSlowedBy(in.amqp)
+	lc.unlock()
 	if up && credit > 0 && !stuck && limit != "" {
-		return q.r.blockedByRate(&in.conn.o, limit)
+		return q.r.blockedByRate(&in.conn.opts, limit)
 	}
 	a := in.addr.Load()
 	if !up || (a != nil && a.endpoint != nil) || (direct && (a == nil || in.own != nil)) { // a broker link is diagnosed through its client's link
@@ -233,16 +233,16 @@ func (q *diagnosis) pausedByOutage(in *inLink) *Blocked {
 	most := 0
 	q.r.callCore(func(*core) {
 		defer in.conn.lock().unlock()
-		for _, b := range in.conn.anonymous.byLink[&in.link] {
-			if b.kept != nil && b.kept.Owned() > most && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.up }) {
-				name, most = b.name, b.kept.Owned()
+		for _, qb := range in.conn.anonymous.byLink[&in.link] {
+			if qb.kept != nil && qb.kept.Owned() > most && !slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.up }) {
+				name, most = qb.name, qb.kept.Owned()
 			}
 		}
 	})
 	if most == 0 {
 		return nil
 	}
-	return &Blocked{Code: BlockedBrokerDown, Connection: in.conn.o.ID, Router: q.r.opts.ID, Text: fmt.Sprintf(
+	return &Blocked{Code: BlockedBrokerDown, Connection: in.conn.opts.ID, Router: q.r.opts.ID, Text: fmt.Sprintf(
 		"The anonymous sender of %v is paused for all its addresses: %d presettled messages wait for the broker of %s, which is unavailable",
 		in.conn.problemPeer(), most, name)}
 }
@@ -264,7 +264,7 @@ func (q *diagnosis) describe(a *addressEntry) nameStatus {
 	name := a.key.Text()
 	status, ok := q.names[name]
 	if d := q.r.core.catalog; !ok && d.InUse() && d.MayServe(name) {
-		q.r.callCore(func(r *core) { status = r.statusOf(name) })
+		q.r.callCore(func(co *core) { status = co.statusOf(name) })
 		q.names[name] = status
 	}
 	return status
@@ -322,11 +322,11 @@ func (q *diagnosis) diagnoseConsumers(a *addressEntry) *Blocked {
 
 // privateConsumers returns this router's clients that receive from an address through private links. No broker reports on them.
 func (q *diagnosis) privateConsumers(a *addressEntry) (all []*outLink) {
-	if a.directConsumers.Load() > 0 && q.r.core.catalog.IsExternal(a.key.Text()) {
-		q.r.callCore(func(r *core) {
-			for b := range r.queueBindings.byName[a.key.Text()] {
-				if b.External && b.Kind == bindstate.Receiver && b.usesBrokerLinks() {
-					all = append(all, b.client.out)
+	if a.queueConsumers.Load() > 0 && q.r.core.catalog.IsExternal(a.key.Text()) {
+		q.r.callCore(func(co *core) {
+			for qb := range co.queueBindings.byName[a.key.Text()] {
+				if qb.External && qb.Kind == bindstate.Receiver && qb.usesBrokerLinks() {
+					all = append(all, qb.client.out)
 				}
 			}
 		})
@@ -340,8 +340,8 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	if out.kind == linkControl {
 		return nil, 0
 	}
-	s := out.conn.lock()
-	queued, unsettled, credit, draining, zeroAt := out.counts.Undelivered, out.counts.Unsettled, out.l.Credit(), out.drainAnswered, out.noCreditSince
+	lc := out.conn.lock()
+	queued, unsettled, credit, draining, zeroAt := out.counts.Undelivered, out.counts.Unsettled, out.amqp.Credit(), out.drainAnswered, out.noCreditSince
 	var queuedAt, sentAt uint32 // seconds
 	if out.queue.n > 0 {
 		head := out.queue.at(0)
@@ -357,9 +357,9 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 		sentAt = out.sess.out.Get(out.first.id).d.arrivedAt
 	}
 	windowClosed := queued > 0 && out.sess.s.OutWindow() == 0
-	a, direct := out.addr, out.direct
+	a, direct := out.addr, out.queueEnd
 	unavailable := direct != nil && a != nil && len(direct.links) == 0 && !direct.attaching
-	s.unlock()
+	lc.unlock()
 	if unavailable {
 		return q.queueUnavailable(a), 0
 	}
@@ -427,7 +427,7 @@ func (q *diagnosis) hasClient(end addressEnd) bool {
 		q.inUse = map[addressEnd]bool{}
 		links, _ := q.r.links.all()
 		for _, l := range links {
-			if l.conn.o.Role != RoleNormal {
+			if l.conn.opts.Role != RoleNormal {
 				continue
 			}
 			var a *addressEntry
@@ -449,16 +449,16 @@ func (q *diagnosis) hasClient(end addressEnd) bool {
 // blockedByPeer returns a diagnosis that names the peer of out. The first verb of the format text receives the peer's description.
 func blockedByPeer(out *outLink, code, text string, args ...any) *Blocked {
 	c := out.conn
-	args = append([]any{c.peerNoun() + " " + describePeer(c.ContainerID(), c.o.Host)}, args...)
-	return &Blocked{Code: code, Text: fmt.Sprintf(text, args...), Connection: c.o.ID, Router: c.r.opts.ID}
+	args = append([]any{c.peerNoun() + " " + describePeer(c.ContainerID(), c.opts.Host)}, args...)
+	return &Blocked{Code: code, Text: fmt.Sprintf(text, args...), Connection: c.opts.ID, Router: c.r.opts.ID}
 }
 
 // peerNoun says what the peer of an outgoing link is.
 func (c *Conn) peerNoun() string {
 	switch {
-	case c.o.Role == RoleRouteContainer:
+	case c.opts.Role == RoleRouteContainer:
 		return "Broker"
-	case c.o.Role.OfRouters():
+	case c.opts.Role.OfRouters():
 		return "Router"
 	}
 	return "Consumer"
@@ -501,11 +501,11 @@ type nameStatus struct {
 	blocked *Blocked // why its clients wait or are refused; nil = no reason in the directory
 }
 
-func (r *core) statusOf(name string) (s nameStatus) {
-	q := r.catalog.Lookup(name)
+func (co *core) statusOf(name string) (s nameStatus) {
+	q := co.catalog.Lookup(name)
 	if q == nil {
-		if r.join.isHolding(name) {
-			return nameStatus{"topic", &Blocked{Code: BlockedBrokerDown, Text: r.join.describeHold(name)}}
+		if co.join.isHolding(name) {
+			return nameStatus{"topic", &Blocked{Code: BlockedBrokerDown, Text: co.join.describeHold(name)}}
 		}
 		return s
 	}
@@ -529,11 +529,11 @@ func (r *core) statusOf(name string) (s nameStatus) {
 	case other != nil:
 		s.blocked = &Blocked{Code: BlockedRefused, Text: "The name " + describeTwoKinds(name, &q.Holders[0], other)}
 	case queuelink.IsTemporary(name):
-	case away != nil && r.catalog.Lists().IsStarting(away):
+	case away != nil && co.catalog.Lists().IsStarting(away):
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
 			"Clients of the %s %s wait for up to %v: %v has just started, and has not reached a site whose replicas may have been promoted",
 			s.noun, name, timing.ReplicaPatience, away.Host)}
-	case away != nil && r.catalog.Lists().IsFollower(away):
+	case away != nil && co.catalog.Lists().IsFollower(away):
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf("The %s %s is unavailable: %v has it, but follows a cluster whose leader does not. "+
 			"Give every member the same queues, topics and templates", s.noun, name, away.Host)}
 	case away != nil:
@@ -550,16 +550,16 @@ func (r *core) statusOf(name string) (s nameStatus) {
 		}
 		router, _ := away.Host.Names()
 		s.blocked = &Blocked{Code: code, Router: router, Text: fmt.Sprintf(
-			"The %s %s %s wait for %v, which router %s has not reached for %s"+forgetAdvice+"%s", s.noun, name, who, away.Host, r.opts.ID,
-			problem.LongAge(r.catalog.UnreachedFor(away)), ForgetCommand(away.Host))}
+			"The %s %s %s wait for %v, which router %s has not reached for %s"+forgetAdvice+"%s", s.noun, name, who, away.Host, co.opts.ID,
+			problem.LongAge(co.catalog.UnreachedFor(away)), ForgetCommand(away.Host))}
 	case q.Hidden != nil:
 		router, _ := q.Hidden.Host.Names()
 		s.blocked = &Blocked{Code: blockedMerging, Router: router, Text: fmt.Sprintf(
 			"Publishers of the topic %s wait until %v has said whether it has subscriptions under its template", name, q.Hidden.Host)}
 	case len(rivals) > 0:
-		s.blocked = r.describeMerge(name, q, rivals[0])
+		s.blocked = co.describeMerge(name, q, rivals[0])
 	case q.Stray != nil:
-		s.blocked = r.describeMerge(name, &directory.Name{Key: directory.Key{Name: q.Stray.Wildcard}, Holders: q.Holders}, q.Stray.At)
+		s.blocked = co.describeMerge(name, &directory.Name{Key: directory.Key{Name: q.Stray.Wildcard}, Holders: q.Holders}, q.Stray.At)
 	case len(q.Used(false)) == 0:
 		router, _ := q.Holders[0].Host.Names()
 		s.blocked = &Blocked{Code: BlockedBrokerDown, Router: router, Text: fmt.Sprintf(
@@ -570,8 +570,8 @@ func (r *core) statusOf(name string) (s nameStatus) {
 }
 
 // describeMerge explains why the publishers of a name wait for a rival. Only the rival's router knows why a merge fails.
-func (r *core) describeMerge(name string, q *directory.Name, rival *directory.Holder) *Blocked {
-	if why := r.merges.Failure(q.Key); why != "" {
+func (co *core) describeMerge(name string, q *directory.Name, rival *directory.Holder) *Blocked {
+	if why := co.merges.Failure(q.Key); why != "" {
 		return &Blocked{Code: blockedMergeFailed, Text: fmt.Sprintf("Publishers of the topic %s wait, because %s", name, why)}
 	}
 	router, _ := rival.Host.Names()

@@ -83,8 +83,8 @@ func TestWhyNothingArrives(t *testing.T) {
 					t.Errorf("%s: %+v, want %s: %s", who, got, tt.code, tt.text)
 					continue
 				}
-				if !tt.nobody && (got.Connection != b.c.o.ID || got.Router != "R") {
-					t.Errorf("%s: connection %d of %q, want %d of R", who, got.Connection, got.Router, b.c.o.ID)
+				if !tt.nobody && (got.Connection != b.c.opts.ID || got.Router != "R") {
+					t.Errorf("%s: connection %d of %q, want %d of R", who, got.Connection, got.Router, b.c.opts.ID)
 				}
 			}
 		})

@@ -11,7 +11,7 @@ import (
 // Disposition handles a disposition frame, in which the peer acts either as receiver of the router's deliveries or as sender of its
 // own. It relays the state and settlement of each delivery in the range to the other end. It ends the session if the peer sends too
 // many unsettled dispositions.
-func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
+func (fh frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	sess, _ := s.Owner.(*session)
 	if sess == nil {
 		return
@@ -21,51 +21,51 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	last := amqp.Serial(d.Last.Or(d.First))
 	touched := 0
 	if d.Role == amqp.RoleReceiver {
-		sess.lastResponseAt = e.in.b.now
+		sess.lastResponseAt = fh.reader.b.now
 		var verbatim amqp.Raw // a queue or broker counts a failed delivery only when the consumer says so
 		var ack *acknowledgement
 		if code == amqp.CodeModified {
 			verbatim = d.State.Clone()
 		} else if code == amqp.CodeReleased {
-			verbatim = e.releaseForQueue(sess, d.State)
-		} else if code == amqp.CodeTransactionalState && e.servesClients() {
-			ack = e.out.parseAcknowledgement(state, d.Settled)
+			verbatim = fh.releaseForQueue(sess, d.State)
+		} else if code == amqp.CodeTransactionalState && fh.servesClients() {
+			ack = fh.locked.parseAcknowledgement(state, d.Settled)
 		}
 		apply := func(first, last amqp.Serial) (latest amqp.Serial, found bool) {
 			var run settleRun
 			before := touched
-			for id, st, ok := sess.out.Next(first, last); ok; id, st, ok = sess.out.Next(id+1, last) {
+			for id, dc, ok := sess.out.Next(first, last); ok; id, dc, ok = sess.out.Next(id+1, last) {
 				latest, found = id, true
 				touched++
-				if st.state != nil && e.out.leaveToCommit(st, d, e.in.b) {
+				if dc.state != nil && fh.locked.leaveToCommit(dc, d, fh.reader.b) {
 					continue
 				}
 				state, code := state, code
-				if verbatim != nil && st.fromQueue() && (code != amqp.CodeReleased || !(st.source().isPrivate() || st.mayReturnBatch())) {
+				if verbatim != nil && dc.fromQueue() && (code != amqp.CodeReleased || !(dc.source().isPrivate() || dc.mayReturnBatch())) {
 					state = verbatim
-				} else if code == amqp.CodeModified && st.out.pair != nil {
+				} else if code == amqp.CodeModified && dc.out.pair != nil {
 					state = verbatim
-				} else if code == amqp.CodeTransactionalState && e.out.refusesAcknowledgement(st, state, e.in.b) {
+				} else if code == amqp.CodeTransactionalState && fh.locked.refusesAcknowledgement(dc, state, fh.reader.b) {
 					state, code = amqp.StateReleased, amqp.CodeReleased
 				} else if ack != nil {
-					state = e.out.enlistAcknowledgement(ack, st, e.in.b)
+					state = fh.locked.enlistAcknowledgement(ack, dc, fh.reader.b)
 					if state == nil && !d.Settled {
 						continue
 					}
 					code, _ = amqp.StateCode(state)
 				}
 				if ack != nil && sess.skipsUntil != 0 {
-					e.out.releaseSkipped(st, &run, e.in.b)
+					fh.locked.releaseSkipped(dc, &run, fh.reader.b)
 				}
-				if sess.transacted && ack == nil && code == amqp.CodeAccepted && st.state == nil {
-					st.out.consumeOutsideTransactions()
+				if sess.transacted && ack == nil && code == amqp.CodeAccepted && dc.state == nil {
+					dc.out.consumeOutsideTransactions()
 				}
-				e.reportProgress(st, state, code)
-				e.out.handleReceiverDisposition(st, state, code, d.Settled, &run, e.in.b)
+				fh.reportProgress(dc, state, code)
+				fh.locked.handleReceiverDisposition(dc, state, code, d.Settled, &run, fh.reader.b)
 			}
-			e.out.flushSettleRun(&run, e.in.b.second)
+			fh.locked.flushSettleRun(&run, fh.reader.b.second)
 			if ack != nil && sess.abandoned.Hit(first, last, touched-before, ack.state) {
-				e.out.failWork(ack.state, queuelink.AbandonedReason)
+				fh.locked.failWork(ack.state, queuelink.AbandonedReason)
 			}
 			return latest, found
 		}
@@ -74,14 +74,14 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 		} else {
 			sess.outDispositionCache.applyUncached(first, last, state, isTerminal(code), apply)
 			if !sess.outDispositionLimit.allow(touched, sess.out.Len(), sess.s.NextOutgoingID()) {
-				e.endSession(s, errTooManyDispositions)
+				fh.endSession(s, errTooManyDispositions)
 			}
 		}
 		return
 	}
 	apply := func(first, last amqp.Serial) (latest amqp.Serial, found bool) {
 		for id, x, ok := sess.in.Next(first, last); ok; id, x, ok = sess.in.Next(id+1, last) {
-			e.out.handleSenderDisposition(x, state, d.Settled, e.in.b)
+			fh.locked.handleSenderDisposition(x, state, d.Settled, fh.reader.b)
 			latest, found = id, true
 			touched++
 		}
@@ -89,17 +89,17 @@ func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	}
 	if d.Settled {
 		apply(first, last)
-		e.in.settlePartials(sess, first, last, state)
+		fh.reader.settlePartials(sess, first, last, state)
 	} else {
 		sess.inDispositionCache.applyUncached(first, last, state, false, apply)
 		if !sess.inDispositionLimit.allow(touched, sess.in.Len(), sess.s.NextIncomingID()) {
-			e.endSession(s, errTooManyDispositions)
+			fh.endSession(s, errTooManyDispositions)
 		}
 	}
 }
 
 // settlePartials records that the sender has settled deliveries that are incomplete and not yet routed (RT F67).
-func (c *connReader) settlePartials(s *session, first, last amqp.Serial, state amqp.Raw) {
+func (cr *connReader) settlePartials(s *session, first, last amqp.Serial, state amqp.Raw) {
 	for id, p, ok := s.partials.Next(first, last); ok; id, p, ok = s.partials.Next(id+1, last) {
 		if p.d == nil {
 			p.settledEarly, p.settled = true, true
@@ -113,46 +113,46 @@ func (c *connReader) settlePartials(s *session, first, last amqp.Serial, state a
 // handleReceiverDisposition applies a receiver's disposition to one copy and reports it to the sender's side (RT F70, F76). code is
 // the descriptor code of state. A settled copy is added to run, which the caller must flush. From a router, an unsettled
 // disposition without a state only reports an unresponsive consumer.
-func (c *lockedConn) handleReceiverDisposition(st *deliveryCopy, state amqp.Raw, code uint64, settled bool, run *settleRun, b *batch) {
-	if code == amqp.CodeDeclared && st.out.leadsToCoordinator() && !bytes.Equal(state, st.state) {
-		c.boundary.NoteDeclared(state, st.out)
+func (lc *lockedConn) handleReceiverDisposition(dc *deliveryCopy, state amqp.Raw, code uint64, settled bool, run *settleRun, b *batch) {
+	if code == amqp.CodeDeclared && dc.out.leadsToCoordinator() && !bytes.Equal(state, dc.state) {
+		lc.boundary.NoteDeclared(state, dc.out)
 	}
-	if st.isOrphan() && !settled && isTerminal(code) { // no sender is left to settle first
-		c.dispose(st.out.sess, amqp.RoleSender, st.id, st.id, true, nil)
-		b.scheduleFlush(c.Conn)
+	if dc.isOrphan() && !settled && isTerminal(code) { // no sender is left to settle first
+		lc.dispose(dc.out.sess, amqp.RoleSender, dc.id, dc.id, true, nil)
+		b.scheduleFlush(lc.Conn)
 		settled = true
 	}
-	if state == nil && !settled && st.out.pair == nil && c.o.Role.OfRouters() {
-		c.noteRemoteUnresponsive(st, b.now)
+	if state == nil && !settled && dc.out.pair == nil && lc.opts.Role.OfRouters() {
+		lc.noteRemoteUnresponsive(dc, b.now)
 		return
 	}
-	if st.isUnicast() {
+	if dc.isUnicast() {
 		switch {
-		case st.terminal: // the outcome is final; only settlement can follow
-			state = st.state
+		case dc.terminal: // the outcome is final; only settlement can follow
+			state = dc.state
 			code, _ = amqp.StateCode(state)
 			if !settled {
 				return
 			}
 		case isTerminal(code):
-			st.terminal, st.state = true, state
-		case !settled && code != amqp.CodeTransactionalState && st.fromQueue():
+			dc.terminal, dc.state = true, state
+		case !settled && code != amqp.CodeTransactionalState && dc.fromQueue():
 			return // a queue ignores such a state, so the delivery keeps any transactional one
 		default:
-			if !settled && string(state) == string(st.state) {
+			if !settled && string(state) == string(dc.state) {
 				return
 			}
-			st.state = state
+			dc.state = state
 		}
 	} else if code == amqp.CodeDeclared { // counts as rejected: RT F37
-		c.r.logf("ROUTER_CORE", Warning, "[C%d][L%d] Transactions are not supported for multicast messages", c.o.ID, st.out.id)
+		lc.r.logf("ROUTER_CORE", Warning, "[C%d][L%d] Transactions are not supported for multicast messages", lc.opts.ID, dc.out.id)
 	}
 	if !settled {
-		b.reportOutcome(st, state, false)
+		b.reportOutcome(dc, state, false)
 		return
 	}
-	c.settleCopy(run, st, code, b)
-	b.reportOutcome(st, state, true)
+	lc.settleCopy(run, dc, code, b)
+	b.reportOutcome(dc, state, true)
 }
 
 // A settleRun is a series of settled copies with the same link, in-flight counter and outcome. The counters that other goroutines
@@ -166,21 +166,21 @@ type settleRun struct {
 
 // settleCopy unregisters a sent copy that either end has settled, and adds it to run, which it first flushes if the copy does not
 // match. code is the outcome's descriptor code. The caller must end with flushSettleRun.
-func (c *lockedConn) settleCopy(run *settleRun, st *deliveryCopy, code uint64, b *batch) {
-	out, now := st.out, b.second
-	if run.out != out || run.inFlight != st.inFlight || run.code != code {
-		c.flushSettleRun(run, now)
-		*run = settleRun{out: out, inFlight: st.inFlight, code: code}
+func (lc *lockedConn) settleCopy(run *settleRun, dc *deliveryCopy, code uint64, b *batch) {
+	out, now := dc.out, b.second
+	if run.out != out || run.inFlight != dc.inFlight || run.code != code {
+		lc.flushSettleRun(run, now)
+		*run = settleRun{out: out, inFlight: dc.inFlight, code: code}
 	}
 	run.n++
-	if code != amqp.CodeAccepted && c.servesClients() && st.lacksSenderLink() {
-		c.r.consumerOutcomes.count(code)
+	if code != amqp.CodeAccepted && lc.servesClients() && dc.lacksSenderLink() {
+		lc.r.consumerOutcomes.count(code)
 	}
-	st.inFlight = nil
-	out.removeUnsettled(st)
-	out.counts.countDelay(now - st.d.arrivedAt)
+	dc.inFlight = nil
+	out.removeUnsettled(dc)
+	out.counts.countDelay(now - dc.d.arrivedAt)
 	if out.queue.n > 0 {
-		if head := out.queue.at(0); head.copy == st {
+		if head := out.queue.at(0); head.copy == dc {
 			head.copy = nil // the rest is still sent
 		}
 	}
@@ -198,7 +198,7 @@ func addOutcomes(counts *outcomeCounts, code uint64, n uint32) {
 
 // flushSettleRun applies a run to the load, in-flight counter and statistics of its link, and to the statistics of its address. It
 // does not reset run. now is in seconds.
-func (c *lockedConn) flushSettleRun(run *settleRun, now uint32) {
+func (lc *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 	if run.n == 0 {
 		return
 	}
@@ -209,16 +209,16 @@ func (c *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 		run.inFlight.pace.Add(run.n, now)
 	}
 	run.out.counts.countOutcome(run.code, run.n, now)
-	if a := run.out.addr; a != nil && c.servesClients() {
+	if a := run.out.addr; a != nil && lc.servesClients() {
 		addOutcomes(&a.Outcomes, run.code, run.n)
 	}
-	c.markIfIdle(run.out)
+	lc.markIfIdle(run.out)
 }
 
 // handleSenderDisposition forwards a sender's disposition to the receivers of a delivery (RT F71). If it is settled, the delivery
 // is unregistered and its credit returned. The settlement of a message that is still arriving is deferred.
-func (c *lockedConn) handleSenderDisposition(d *delivery, state amqp.Raw, settled bool, b *batch) {
-	if settled && c.isAwaited(d) {
+func (lc *lockedConn) handleSenderDisposition(d *delivery, state amqp.Raw, settled bool, b *batch) {
+	if settled && lc.isAwaited(d) {
 		return
 	}
 	if d.arriving && settled {
@@ -227,14 +227,14 @@ func (c *lockedConn) handleSenderDisposition(d *delivery, state amqp.Raw, settle
 	}
 	if d.kept { // its broker must answer all the same
 		if settled {
-			c.endBySender(d, nil, b)
+			lc.endBySender(d, nil, b)
 		}
 		return
 	}
 	d.senderUpdated = true
 	if settled {
-		c.endBySender(d, nil, b)
-		b.scheduleFlush(c.Conn)
+		lc.endBySender(d, nil, b)
+		b.scheduleFlush(lc.Conn)
 	}
 	b.forwardSenderDisposition(d, state, settled)
 }
@@ -251,89 +251,89 @@ func (b *batch) forwardSenderDisposition(d *delivery, state amqp.Raw, settled bo
 
 // applySenderDisposition passes the sender's disposition to the receiver of one copy, and unregisters the copy if it is settled. A
 // copy that is not sent yet takes the state and settlement with its transfer. On a routed link the work may wait in the session's
-// lane. c is the connection of the copy's outgoing link.
-func (c *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
-	st := e.copy
-	out := st.out
+// lane. lc is the connection of the copy's outgoing link.
+func (lc *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
+	dc := e.copy
+	out := dc.out
 	if out.closed {
 		return
 	}
-	if e.orphan && st.receipt().mark.Seq != 0 && out.sess.out.Get(st.id) == st {
-		c.cutOff(st.source(), b)
+	if e.orphan && dc.receipt().mark.Seq != 0 && out.sess.out.Get(dc.id) == dc {
+		lc.cutOff(dc.source(), b)
 		return
 	}
-	if e.orphan || (e.settled && e.state == nil && st.d.in.brokerLink != nil) { // a queue settles with an outcome; an intermediate router settles without one
-		if !c.markOrphan(st, b) {
+	if e.orphan || (e.settled && e.state == nil && dc.d.in.brokerLink != nil) { // a queue settles with an outcome; an intermediate router settles without one
+		if !lc.markOrphan(dc, b) {
 			return
 		}
 		e.settled = true
 	}
-	if st.started && out.pair != nil && c.mustWaitInLane(out.sess, true) {
+	if dc.started && out.pair != nil && lc.mustWaitInLane(out.sess, true) {
 		e := *e
-		c.appendToLane(out.sess, b, &laneEntry{canBypass: true, do: func(b *batch) { c.applySenderDisposition(&e, b) }})
+		lc.appendToLane(out.sess, b, &laneEntry{canBypass: true, do: func(b *batch) { lc.applySenderDisposition(&e, b) }})
 		return
 	}
-	if !st.started {
-		if it := out.queue.find(uint32(st.id)); it != nil && it.copy == st {
+	if !dc.started {
+		if it := out.queue.find(uint32(dc.id)); it != nil && it.copy == dc {
 			if e.state != nil {
 				it.state = e.state // sent with the transfer (RT F38, F72)
 			}
 			if e.settled {
-				st.releaseInFlight()
+				dc.releaseInFlight()
 				it.settled, it.copy = true, nil
 			}
 			return
 		}
-		if o := c.findInLane(out, st); o != nil {
+		if o := lc.findInLane(out, dc); o != nil {
 			if e.state != nil {
 				o.state = e.state
 			}
 			if e.settled {
-				st.releaseInFlight()
+				dc.releaseInFlight()
 				o.settled, o.copy = true, nil
 			}
 		}
 		return
 	}
-	if out.sess.out.Get(st.id) != st {
+	if out.sess.out.Get(dc.id) != dc {
 		return
 	}
-	c.dispose(out.sess, amqp.RoleSender, st.id, st.id, e.settled, c.fitState(e.state))
+	lc.dispose(out.sess, amqp.RoleSender, dc.id, dc.id, e.settled, lc.fitState(e.state))
 	if !e.settled {
 		return
 	}
-	code, _ := amqp.StateCode(st.state)
+	code, _ := amqp.StateCode(dc.state)
 	var run settleRun
-	c.settleCopy(&run, st, code, b)
-	c.flushSettleRun(&run, b.second)
+	lc.settleCopy(&run, dc, code, b)
+	lc.flushSettleRun(&run, b.second)
 }
 
 // applyInDisposition sends the state of deliveries r.first to r.last to their sender. If r settles them, it unregisters them and
 // returns or withholds their credit; a delivery that is still arriving is settled only after its last frame. The work may wait in
 // the session's lane.
-func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
+func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	s := r.sess
 	if s.queueCopies != nil {
-		c.settleQueueCopies(r, b)
+		lc.settleQueueCopies(r, b)
 		return
 	}
-	if c.transactions != nil {
-		c.noteExternalOutcome(r, b)
+	if lc.transactions != nil {
+		lc.noteExternalOutcome(r, b)
 	}
 	if r.settled && s.resume != nil && s.resume.outboxes.HasOwned() {
-		c.settleOwned(r, b)
+		lc.settleOwned(r, b)
 	}
-	if c.dead || s.s.Ended() {
+	if lc.dead || s.s.Ended() {
 		return
 	}
-	if c.mustWaitInLane(s, true) && !isTakenBack(r.state) {
+	if lc.mustWaitInLane(s, true) && !isTakenBack(r.state) {
 		r := *r
-		c.appendToLane(s, b, &laneEntry{canBypass: true, do: func(b *batch) { c.applyInDisposition(&r, b) }})
+		lc.appendToLane(s, b, &laneEntry{canBypass: true, do: func(b *batch) { lc.applyInDisposition(&r, b) }})
 		return
 	}
 	code, _ := amqp.StateCode(r.state)
 	if code == amqp.CodeDeclared {
-		c.noteDeclared(s.in.Get(r.first), string(queuelink.ParseDeclared(r.state)))
+		lc.noteDeclared(s.in.Get(r.first), string(queuelink.ParseDeclared(r.state)))
 	}
 	now, returns := b.second, code == amqp.CodeReleased || code == amqp.CodeModified
 	var in *inLink // link of the deliveries counted in settled
@@ -344,21 +344,21 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 		d := s.in.Get(id)
 		report := d != nil && !d.concluded
 		if report && !r.settled {
-			d.concluded = c.boundary.Concludes(r.state)
+			d.concluded = lc.boundary.Concludes(r.state)
 		}
 		if d != nil && r.settled {
-			if d.kept && c.takeBack(d, r.state, b.now) {
+			if d.kept && lc.takeBack(d, r.state, b.now) {
 				report = false
 			} else if d.mustReplace(r.state, code) {
 				b.addInDisposition(d, rejectNoMemory, true, false)
 				report = false
-			} else if c.awaitsDetach(d, r.state) || (returns && c.awaitsRevocation(d, r.state)) {
+			} else if lc.awaitsDetach(d, r.state) || (returns && lc.awaitsRevocation(d, r.state)) {
 				report = false
 			} else if d.arriving {
 				d.deferSettlement(amqp.RoleReceiver, r.state)
 				if report && !isSizeRefusal(r.state) {
-					d.concluded = c.boundary.Concludes(r.state)
-					c.disposeReceived(s, id, id, false, c.stateForSender(r.state, code), b) // RT F57
+					d.concluded = lc.boundary.Concludes(r.state)
+					lc.disposeReceived(s, id, id, false, lc.stateForSender(r.state, code), b) // RT F57
 				}
 				report = false
 			} else {
@@ -366,12 +366,12 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				k.removeUnsettled(d, r.state)
 				k.counts.countDelay(now - d.arrivedAt)
 				if k != in || d.account != account {
-					c.finishSettled(in, account, settled, code, now, r.noPath)
+					lc.finishSettled(in, account, settled, code, now, r.noPath)
 					in, account, settled = k, d.account, 0
 					in.settledTo.Store(int64(id) + 1)
 				}
 				settled++
-				c.recycleDelivery(d)
+				lc.recycleDelivery(d)
 			}
 		}
 		if report {
@@ -381,14 +381,14 @@ func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 			n++
 		}
 		if (!report || id == r.last) && n > 0 {
-			c.disposeReceived(s, start, start+amqp.Serial(n-1), r.settled, c.stateForSender(r.state, code), b)
+			lc.disposeReceived(s, start, start+amqp.Serial(n-1), r.settled, lc.stateForSender(r.state, code), b)
 			n = 0
 		}
 		if id == r.last {
 			break
 		}
 	}
-	c.finishSettled(in, account, settled, code, now, r.noPath)
+	lc.finishSettled(in, account, settled, code, now, r.noPath)
 }
 
 var (
@@ -397,30 +397,30 @@ var (
 )
 
 // stateForSender returns the state that a sender on this connection gets (RT F54).
-func (c *lockedConn) stateForSender(state amqp.Raw, code uint64) amqp.Raw {
+func (lc *lockedConn) stateForSender(state amqp.Raw, code uint64) amqp.Raw {
 	switch {
-	case code == amqp.CodeReleased && c.o.RejectUndelivered:
+	case code == amqp.CodeReleased && lc.opts.RejectUndelivered:
 		return rejectReleased
-	case code == amqp.CodeModified && c.o.RejectUndelivered:
+	case code == amqp.CodeModified && lc.opts.RejectUndelivered:
 		return rejectModified
-	case sameRaw(state, queuelink.ReleasedAtLimit) && !c.o.Role.OfRouters():
+	case sameRaw(state, queuelink.ReleasedAtLimit) && !lc.opts.Role.OfRouters():
 		return amqp.StateReleased
 	}
-	return c.fitState(state)
+	return lc.fitState(state)
 }
 
 // finishSettled counts n deliveries that the router has settled with the outcome code, and returns their credit, or with noPath
 // withholds it. now is in seconds. in may be nil if n is 0.
-func (c *lockedConn) finishSettled(in *inLink, account *outcomeCounts, n uint32, code uint64, now uint32, noPath bool) {
+func (lc *lockedConn) finishSettled(in *inLink, account *outcomeCounts, n uint32, code uint64, now uint32, noPath bool) {
 	if n == 0 {
 		return
 	}
 	in.counts.countOutcome(code, n, now)
 	addOutcomes(account, code, n)
 	if noPath {
-		c.withholdCredit(in, n)
+		lc.withholdCredit(in, n)
 	} else {
-		c.returnCredit(in, n)
+		lc.returnCredit(in, n)
 	}
 }
 

@@ -44,7 +44,7 @@
 // Each has a file prefix and its own state, in named fields:
 //
 //   - binding, for the life cycle of a client's link to a queue or topic: core.queueBindings and link.binding
-//   - queue, for the messages and credit on such a link: link.direct and brokerFlow
+//   - queue, for the messages and credit on such a link: link.queueEnd and brokerFlow
 //   - external, for private links to the queues of external brokers: core.external and brokerFlow.share
 //   - txn, for the work and commands of transactions: lockedConn.transactions
 //   - edge: core.edge and Router.uplink at an edge router; core.edges and Router.heartbeats at its interior router

@@ -15,9 +15,9 @@ import (
 
 // AvoidTransit asks the other routers to route around this one wherever they have another path. It cannot be undone.
 func (r *Router) AvoidTransit() {
-	r.callCore(func(r *core) {
-		r.stopsBrokers = true
-		r.stepLinkState(linkstate.AvoidTransit{})
+	r.callCore(func(co *core) {
+		co.stopsBrokers = true
+		co.stepLinkState(linkstate.AvoidTransit{})
 	})
 }
 
@@ -25,8 +25,8 @@ func (r *Router) AvoidTransit() {
 // were waiting for those limits, and may be called again to find out.
 func (r *Router) LiftEdgeLimits() (left ratelimit.Backlog) {
 	for _, c := range r.allConns() {
-		if c.o.Role == RoleEdge {
-			connHost{c}.Do(func() { c.out.interceptors.limiter.Lift(&left) })
+		if c.opts.Role == RoleEdge {
+			connHost{c}.Do(func() { c.locked.interceptors.limiter.Lift(&left) })
 		}
 	}
 	return left
@@ -35,9 +35,9 @@ func (r *Router) LiftEdgeLimits() (left ratelimit.Backlog) {
 // RateLimitedBacklog reports whether an interior router limits this edge router's rate, and how many messages wait here because of that.
 // They include those that wait for their queue after an outage.
 func (r *Router) RateLimitedBacklog() (count int, limited bool) {
-	r.callCore(func(r *core) {
-		limited = r.uplinkWasLimited()
-		for _, c := range r.allConns() {
+	r.callCore(func(co *core) {
+		limited = co.uplinkWasLimited()
+		for _, c := range co.allConns() {
 			c.lock().forEachLink(func(l *link) {
 				if out := l.out; out != nil && (out.rateLimited.Load() || (limited && out.backlog != nil)) {
 					count += out.queue.len()
@@ -45,12 +45,12 @@ func (r *Router) RateLimitedBacklog() (count int, limited bool) {
 			})
 			c.unlock()
 		}
-		for _, bindings := range r.queueBindings.byName {
-			for b := range bindings {
-				if limited && b.flushing {
-					b.client.conn.lock()
-					count += b.kept.Len()
-					b.client.conn.unlock()
+		for _, bindings := range co.queueBindings.byName {
+			for qb := range bindings {
+				if limited && qb.flushing {
+					qb.client.conn.lock()
+					count += qb.kept.Len()
+					qb.client.conn.unlock()
 				}
 			}
 		}
@@ -60,9 +60,9 @@ func (r *Router) RateLimitedBacklog() (count int, limited bool) {
 
 // ClientConnections returns the identities of the incoming connections of clients, brokers and edge routers, oldest first.
 func (r *Router) ClientConnections() (ids []uint64) {
-	r.callCore(func(r *core) {
-		for id, c := range r.open.all {
-			if c.o.Incoming && c.o.Role != RoleInterRouter {
+	r.callCore(func(co *core) {
+		for id, c := range co.open.all {
+			if c.opts.Incoming && c.opts.Role != RoleInterRouter {
 				ids = append(ids, id)
 			}
 		}
@@ -87,13 +87,13 @@ func (r *Router) CloseGracefully(id uint64) (open bool) { return r.CloseWithin(i
 // CloseWithin is CloseGracefully for a router that stops after limit. The client gets half of that, from 1 to 5 s, to finish its work,
 // and up to three quarters to reach a commit.
 func (r *Router) CloseWithin(id uint64, limit time.Duration) (open bool) {
-	r.callCore(func(r *core) { open = r.closeGracefully(id, departure.Within(limit)) })
+	r.callCore(func(co *core) { open = co.closeGracefully(id, departure.Within(limit)) })
 	return open
 }
 
 // ServesQueues reports whether the network has queues, and this router has clients or links that may be using them.
 func (r *Router) ServesQueues() (serves bool) {
-	r.callCore(func(r *core) { serves = len(r.queueBindings.byName) > 0 })
+	r.callCore(func(co *core) { serves = len(co.queueBindings.byName) > 0 })
 	return (r.core.catalog.InUse() || r.core.catalog.HasExternal()) && (serves || len(r.ClientConnections()) > 0)
 }
 
@@ -101,21 +101,21 @@ func (r *Router) ServesQueues() (serves bool) {
 // how many messages the brokers have not confirmed, and whether the same holds for outcomes of consumers that have left.
 // It may be called again to find out.
 func (r *Router) FlushQueues() (messages int, outcomes bool) {
-	hasClaims := func(x *brokerLink) bool { return len(x.claims) > 0 }
-	r.callCore(func(r *core) {
-		for _, bindings := range r.queueBindings.byName {
-			for b := range bindings {
-				b.client.conn.lock()
-				owns := b.isOwnSender() && b.kept.Owned() > 0
-				if b.isOwnSender() {
-					b.client.in.credit.Hold(credit.Stopping)
-					messages += b.kept.Len()
-				} else if b.State == bindstate.Leaving {
-					outcomes = outcomes || len(b.unconfirmed)+len(b.links) > 0 || slices.ContainsFunc(b.lost, hasClaims)
+	hasClaims := func(bl *brokerLink) bool { return len(bl.claims) > 0 }
+	r.callCore(func(co *core) {
+		for _, bindings := range co.queueBindings.byName {
+			for qb := range bindings {
+				qb.client.conn.lock()
+				owns := qb.isOwnSender() && qb.kept.Owned() > 0
+				if qb.isOwnSender() {
+					qb.client.in.credit.Hold(credit.Stopping)
+					messages += qb.kept.Len()
+				} else if qb.State == bindstate.Leaving {
+					outcomes = outcomes || len(qb.unconfirmed)+len(qb.links) > 0 || slices.ContainsFunc(qb.lost, hasClaims)
 				}
-				b.client.conn.unlock()
+				qb.client.conn.unlock()
 				if owns {
-					b.askToOverfill()
+					qb.askToOverfill()
 				}
 			}
 		}
@@ -124,7 +124,7 @@ func (r *Router) FlushQueues() (messages int, outcomes bool) {
 }
 
 // isOwnSender reports whether the binding may have the only copy of a message.
-func (b *queueBinding) isOwnSender() bool { return b.kept != nil && !b.client.in.isFromBroker() }
+func (qb *queueBinding) isOwnSender() bool { return qb.kept != nil && !qb.client.in.isFromBroker() }
 
 // Traffic is the activity of a set of links at one moment. The links are idle between two equal samples that are not Busy.
 type Traffic struct {
@@ -169,21 +169,21 @@ func (t *Traffic) add(l *link) {
 // so the caller repeats the call until the traffic has ended.
 func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 	for _, c := range r.allConns() {
-		if (c.servesClients() && c.o.Role != RoleRouteContainer) || (broker != "" && c.o.Broker != broker) {
+		if (c.servesClients() && c.opts.Role != RoleRouteContainer) || (broker != "" && c.opts.Broker != broker) {
 			continue
 		}
-		r.callCore(func(r *core) {
-			r.withConnLocked(c, func(s *lockedConn, b *batch) {
-				s.forEachLink(func(l *link) {
-					if l.brokerLink == nil || l.direct == nil || l.closed {
+		r.callCore(func(co *core) {
+			co.withConnLocked(c, func(lc *lockedConn, b *batch) {
+				lc.forEachLink(func(l *link) {
+					if l.brokerLink == nil || l.queueEnd == nil || l.closed {
 						return
 					}
 					t.add(l)
 					if broker == "" && l.brokerLink.binding != nil && l.brokerLink.binding.isOwnSender() {
 						return // see FlushQueues
 					}
-					if l.brokerLink.queue != "" && l.direct.paused != pause { // a control link must still carry commits
-						s.pauseBrokerLink(l, pause, b)
+					if l.brokerLink.queue != "" && l.queueEnd.paused != pause { // a control link must still carry commits
+						lc.pauseBrokerLink(l, pause, b)
 					}
 				})
 			})
@@ -199,20 +199,20 @@ func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 // releases them instead.
 func (r *Router) DetachRelayedConsumers() {
 	for _, c := range r.allConns() {
-		if !c.o.Role.OfRouters() {
+		if !c.opts.Role.OfRouters() {
 			continue
 		}
 		r.callCore(func(*core) {
 			var relayed []*brokerLink
 			c.lock().forEachLink(func(l *link) {
-				if l.in != nil && l.brokerLink != nil && l.direct != nil && l.direct.relay {
+				if l.in != nil && l.brokerLink != nil && l.queueEnd != nil && l.queueEnd.relay {
 					relayed = append(relayed, l.brokerLink)
 				}
 			})
 			c.unlock()
-			for _, x := range relayed {
-				if !x.ended {
-					x.abandon(errLinkLost)
+			for _, bl := range relayed {
+				if !bl.ended {
+					bl.abandon(errLinkLost)
 				}
 			}
 		})
@@ -220,20 +220,20 @@ func (r *Router) DetachRelayedConsumers() {
 }
 
 // pauseBrokerLink pauses or resumes one broker link. On a consumer's link, a pause revokes the credit that the queue has not used
-// yet, and a drain finds nothing. A producer is paused through refreshDirect.
-func (c *lockedConn) pauseBrokerLink(l *link, pause bool, b *batch) {
-	l.direct.paused = pause
-	if x := l.brokerLink; l.in != nil { // of a consumer, which gets time to settle the messages that it has
-		x.paused.Store(pause)
-		b.addLinkEvent(x.out.conn, routedLinkEvent{kind: linkEventOfferDrained, via: x}) // which renews the offer
+// yet, and a drain finds nothing. A producer is paused through refreshQueueEnd.
+func (lc *lockedConn) pauseBrokerLink(l *link, pause bool, b *batch) {
+	l.queueEnd.paused = pause
+	if bl := l.brokerLink; l.in != nil { // of a consumer, which gets time to settle the messages that it has
+		bl.paused.Store(pause)
+		b.addLinkEvent(bl.out.conn, routedLinkEvent{kind: linkEventOfferDrained, via: bl}) // which renews the offer
 	}
-	c.refreshDirect(l, b)
+	lc.refreshQueueEnd(l, b)
 }
 
 // pausesProducer reports whether out is a broker link whose producer is paused, by this router or one nearer to the queue.
 func (out *outLink) pausesProducer() bool {
-	d := out.direct
-	return !d.consumer && (d.paused || (out.l.Drain && out.conn.o.Role.OfRouters()))
+	qe := out.queueEnd
+	return !qe.consumer && (qe.paused || (out.amqp.Drain && out.conn.opts.Role.OfRouters()))
 }
 
 // applyProducerPause returns the part of the offered credit that a link gets. A client gets none from a paused shard. A relay gets
@@ -243,19 +243,19 @@ func (in *inLink) applyProducerPause(offered uint32) uint32 {
 		return offered // the link leads to a consumer, whose drain has its usual meaning
 	}
 	paused := false
-	for _, x := range in.direct.links {
-		if x.offer.Load()&offerDrain != 0 {
+	for _, bl := range in.queueEnd.links {
+		if bl.offer.Load()&offerDrain != 0 {
 			paused = true
-			if !in.direct.relay {
-				offered -= min(offered, x.availableCredit())
+			if !in.queueEnd.relay {
+				offered -= min(offered, bl.availableCredit())
 			}
 		}
 	}
 	// A relay that has lost its broker link stays paused until it is detached. An older router would pass on the end of the pause,
 	// but not the revoked credit, so the producer would send into the broken path.
-	if in.direct.relay && paused != in.l.Draining && len(in.direct.links) > 0 {
-		in.l.Draining = paused
-		in.l.FlowDue()
+	if in.queueEnd.relay && paused != in.amqp.Draining && len(in.queueEnd.links) > 0 {
+		in.amqp.Draining = paused
+		in.amqp.FlowDue()
 	}
 	return offered
 }

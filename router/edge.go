@@ -26,7 +26,7 @@ import (
 
 // edge is the state that only an edge router has. The core owns it.
 type edge struct {
-	r       *core
+	core    *core
 	uplinks []*Conn // connections to interior routers; the first is active: the oldest that has refused no link (EDGE 1.2)
 
 	refusals uplinkRefusals
@@ -62,12 +62,12 @@ type uplinkStatus struct {
 }
 
 // startEdge creates the state of an edge router.
-func (r *core) startEdge() {
-	r.edge = &edge{r: r, proxies: make(map[*addressEntry]*addressProxy), routes: make(map[address.Key]*routeProxy), refusals: uplinkRefusals{reasons: make(map[string]string)}}
-	r.edge.checks = make(map[addressSide]*rpcCall)
-	r.uplink.address = r.ensureAddress(address.Beyond, Closest, -1)
-	r.uplink.address.pinned = true
-	r.maxHops.Store(unknownRadius)
+func (co *core) startEdge() {
+	co.edge = &edge{core: co, proxies: make(map[*addressEntry]*addressProxy), routes: make(map[address.Key]*routeProxy), refusals: uplinkRefusals{reasons: make(map[string]string)}}
+	co.edge.checks = make(map[addressSide]*rpcCall)
+	co.uplink.address = co.ensureAddress(address.Beyond, Closest, -1)
+	co.uplink.address.pinned = true
+	co.maxHops.Store(unknownRadius)
 }
 
 // unknownRadius is the network radius that an edge router uses. It does not know the topology, so it drops no message for its hop
@@ -90,8 +90,8 @@ func (e *edge) addUplink(c *Conn) {
 	}
 	e.uplinks = append(e.uplinks, c)
 	if len(e.uplinks) == 1 {
-		e.r.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior established", c.o.ID)
-		e.r.NoteEvent(c.peerEvent(RouterReached, "the active interior router"))
+		e.core.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior established", c.opts.ID)
+		e.core.NoteEvent(c.peerEvent(RouterReached, "the active interior router"))
 		e.activate()
 		return
 	}
@@ -112,40 +112,40 @@ func (e *edge) removeUplink(c *Conn) {
 	e.markStaleReachability(c)
 	e.noteMulticastGap(c)
 	e.deactivate()
-	e.r.NoteEvent(c.peerEvent(RouterLost, "the active interior router"))
+	e.core.NoteEvent(c.peerEvent(RouterLost, "the active interior router"))
 	e.sortUsableFirst()
 	if next := e.active(); next != nil {
-		e.r.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior lost, activating alternate id=%d", c.o.ID, next.o.ID)
-		e.r.NoteEvent(next.peerEvent(RouterReached, "the active interior router"))
+		e.core.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior lost, activating alternate id=%d", c.opts.ID, next.opts.ID)
+		e.core.NoteEvent(next.peerEvent(RouterReached, "the active interior router"))
 		e.activate()
 		return
 	}
-	e.r.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior lost, no alternate connection available", c.o.ID)
+	e.core.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior lost, no alternate connection available", c.opts.ID)
 }
 
 // activate attaches the links of IR 6.2 on the active connection. The tracking link is attached before the links of addresses (EDGE
 // 1.6).
 func (e *edge) activate() {
-	r := e.r
-	r.uplink.conn.Store(e.active())
+	co := e.core
+	co.uplink.conn.Store(e.active())
 	if e.active().ContainerID() == e.stale.lostRouter { // the same router: it either never died or has restarted, so it has no stale state
 		clear(e.stale.addresses)
 	}
-	r.lists.begin(e.active(), directory.Uplink)
-	e.activatedAt = r.now()
+	co.lists.begin(e.active(), directory.Uplink)
+	e.activatedAt = co.now()
 	e.missingLinks = 0
 	e.relay = e.attachService(ClientSession, amqp.RoleSender, "", "", func(p *serviceLink, a *amqp.Attach) {
-		p.link.bindEntry(r.uplink.address, "", a, false)
+		p.link.bindEntry(co.uplink.address, "", a, false)
 	})
 	e.require(e.relay)
 	down := amqp.Raw(amqp.AppendSymbol(nil, capDownlink))
-	downlink := e.attachServiceTermini(ClientSession, amqp.RoleReceiver, &amqp.Source{Address: amqp.Some(r.opts.ID), Capabilities: down}, &amqp.Target{Capabilities: down}, func(p *serviceLink, a *amqp.Attach) {
-		s := p.link.conn.lock()
+	downlink := e.attachServiceTermini(ClientSession, amqp.RoleReceiver, &amqp.Source{Address: amqp.Some(co.opts.ID), Capabilities: down}, &amqp.Target{Capabilities: down}, func(p *serviceLink, a *amqp.Attach) {
+		lc := p.link.conn.lock()
 		if in := p.link.in; !in.closed {
 			in.kind = linkEndpoint
-			s.startAnonymous(in)
+			lc.startAnonymous(in)
 		}
-		s.unlock()
+		lc.unlock()
 	})
 	e.require(downlink)
 	tracking := e.attachService(CoreSession, amqp.RoleReceiver, edgeTracking, "", func(p *serviceLink, a *amqp.Attach) {
@@ -168,15 +168,15 @@ func (e *edge) activate() {
 	e.lookups.start(e, edgeLookup)
 	e.heartbeatSeq = 0
 	e.heartbeatLink = e.attachService(CoreSession, amqp.RoleSender, "", edgeHeartbeat, func(p *serviceLink, a *amqp.Attach) {
-		s := p.link.conn.lock()
+		lc := p.link.conn.lock()
 		p.link.out.carriesHeartbeats, p.link.out.sess.carriesHeartbeats, p.link.out.sess.s.Express = true, true, true
-		s.unlock()
+		lc.unlock()
 		p.startSending(nil)
-		p.link.conn.roundTrip.CompareAndSwap(0, r.now()-e.activatedAt) // until a heartbeat is timed
+		p.link.conn.roundTrip.CompareAndSwap(0, co.now()-e.activatedAt) // until a heartbeat is timed
 		e.lookups.stallTimeout = lookupTimeout
 		e.scheduleHeartbeat(p, time.Second)
 	})
-	for _, a := range r.table {
+	for _, a := range co.table {
 		e.reconcileAddress(a)
 	}
 	for _, x := range e.routes {
@@ -193,15 +193,15 @@ func (e *edge) require(p *serviceLink) {
 
 // deactivate discards the state of an uplink that has ended. Client attaches that wait for a lookup are resolved now (EDGE 2.4).
 func (e *edge) deactivate() {
-	e.r.uplink.conn.Store(nil)
+	e.core.uplink.conn.Store(nil)
 	e.learned.UplinkLost()
-	e.r.uplink.joined.Store(false)
-	e.r.uplink.cutOff.Store(nil)
+	e.core.uplink.joined.Store(false)
+	e.core.uplink.cutOff.Store(nil)
 	if e.heartbeatTimer != nil {
 		e.heartbeatTimer.Stop()
 	}
 	e.relay, e.heartbeatLink, e.heartbeatTimer, e.directory = nil, nil, nil, nil
-	e.r.catalog.UplinkLost()
+	e.core.catalog.UplinkLost()
 	for a, p := range e.proxies {
 		p.reset()
 		delete(e.proxies, a)
@@ -253,9 +253,9 @@ func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Sourc
 	if source.Address.V == edgeTracking {
 		a.DesiredCapabilities, a.OfferedCapabilities = trackingCapabilities, amqp.AppendSymbol(nil, capSettlesFirst)
 	}
-	link, err := (&Core{e.r}).Attach(e.active(), class, a, owner)
+	link, err := (&Core{e.core}).Attach(e.active(), class, a, owner)
 	if err != nil {
-		e.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot attach an uplink link from source %q to target %q: %v", e.active().o.ID, source.Address.V, target.Address.V, err)
+		e.core.logf("ROUTER_CORE", Warning, "[C%d] Cannot attach an uplink link from source %q to target %q: %v", e.active().opts.ID, source.Address.V, target.Address.V, err)
 		return nil
 	}
 	return link
@@ -269,7 +269,7 @@ const ownLinkPrefix = "qdlink."
 
 // isEdgeProxy reports whether an edge router has attached the link for itself, and not routed it for a client.
 func (l *link) isEdgeProxy() bool {
-	return l.conn.o.Role == RoleEdge && strings.HasPrefix(l.l.Name, ownLinkPrefix)
+	return l.conn.opts.Role == RoleEdge && strings.HasPrefix(l.amqp.Name, ownLinkPrefix)
 }
 
 // Attached implements LinkOwner.
@@ -280,7 +280,7 @@ func (p *serviceLink) Attached(a *amqp.Attach) {
 	p.onAttached(p, a)
 	if p.required {
 		p.e.missingLinks--
-		p.e.r.uplink.joined.Store(p.e.missingLinks == 0)
+		p.e.core.uplink.joined.Store(p.e.missingLinks == 0)
 	}
 }
 
@@ -293,8 +293,8 @@ func (p *serviceLink) Detached(closed bool, err *amqp.Error) {
 	}
 	c := p.link.conn
 	why = fmt.Sprintf("the interior router has refused the edge router's link %q: %s", cmp.Or(p.name, "anonymous"), why)
-	p.e.r.logf("ROUTER_CORE", Error, "[C%d] %s", c.o.ID, why)
-	c.setProblem(problem.UplinkRefused, problem.Info, "Router %s lacks a function, because %s", p.e.r.opts.ID, why)
+	p.e.core.logf("ROUTER_CORE", Error, "[C%d] %s", c.opts.ID, why)
+	c.setProblem(problem.UplinkRefused, problem.Info, "Router %s lacks a function, because %s", p.e.core.opts.ID, why)
 	p.link.Detach(closed, nil)
 	if p.onDetached != nil {
 		p.onDetached()
@@ -321,13 +321,13 @@ func (e *edge) sessionLost(l *Link) {
 
 // startSending puts a sending service link into service. credited, if not nil, is called now and whenever credit arrives.
 func (p *serviceLink) startSending(credited func()) {
-	s := p.link.conn.lock()
+	lc := p.link.conn.lock()
 	out := p.link.out
 	out.up = !out.closed
 	if credited != nil {
 		out.onCredit = func(*core) { credited() }
 	}
-	s.unlock()
+	lc.unlock()
 	if credited != nil {
 		credited()
 	}
@@ -346,13 +346,13 @@ type uplinkRefusals struct {
 // possible. It does nothing unless c is the active uplink and this is its first refusal. Policy is fixed when a connection opens
 // (CFG P4), so a retry on the same connection would fail too.
 func (e *edge) handleRefusal(c *Conn, why string) {
-	if c != e.active() || e.r.uplink.cutOff.Load() != nil {
+	if c != e.active() || e.core.uplink.cutOff.Load() != nil {
 		return
 	}
-	e.r.uplink.cutOff.Store(&why)
+	e.core.uplink.cutOff.Store(&why)
 	e.refusals.reasons[c.configuredHostPort()] = why
-	e.r.NoteFailure(Failure{What: ConnectorFailed, Reason: why, Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID()})
-	c.setProblem(problem.UplinkRefused, problem.Critical, "Router %s is cut off from the network by %s at %s: %s", e.r.opts.ID, c.ContainerID(), c.configuredHostPort(), why)
+	e.core.NoteFailure(Failure{What: ConnectorFailed, Reason: why, Where: c.configuredHostPort(), ConnectionID: c.opts.ID, Host: c.opts.Host, Container: c.ContainerID()})
+	c.setProblem(problem.UplinkRefused, problem.Critical, "Router %s is cut off from the network by %s at %s: %s", e.core.opts.ID, c.ContainerID(), c.configuredHostPort(), why)
 	e.failOverIfRefused()
 }
 
@@ -361,7 +361,7 @@ func (e *edge) handleRefusal(c *Conn, why string) {
 // would be tried in turn forever, and all links would be reattached each time.
 func (e *edge) failOverIfRefused() {
 	c := e.active()
-	if e.r.uplink.cutOff.Load() == nil || e.refusals.closing == c || !slices.ContainsFunc(e.uplinks, e.usable) {
+	if e.core.uplink.cutOff.Load() == nil || e.refusals.closing == c || !slices.ContainsFunc(e.uplinks, e.usable) {
 		return
 	}
 	e.refusals.closing = c
@@ -371,7 +371,7 @@ func (e *edge) failOverIfRefused() {
 // closeUplink closes a connection, and cuts the socket if the interior router does not answer within closeWait.
 func (e *edge) closeUplink(c *Conn, why string) {
 	c.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: why})
-	e.r.after(closeWait, func() {
+	e.core.after(closeWait, func() {
 		if slices.Contains(e.uplinks, c) {
 			c.wire.Cut()
 		}
@@ -386,8 +386,8 @@ const attachTimeout = 20 * time.Second
 // attachTimeout. The timer repeats while no other uplink is usable. Such a router may still send frames, so no idle timeout detects
 // it.
 func (e *edge) watchRequiredLinks(c *Conn) {
-	e.r.after(attachTimeout, func() {
-		if c != e.active() || e.missingLinks == 0 || e.r.uplink.cutOff.Load() != nil {
+	e.core.after(attachTimeout, func() {
+		if c != e.active() || e.missingLinks == 0 || e.core.uplink.cutOff.Load() != nil {
 			return
 		}
 		if !slices.ContainsFunc(e.uplinks, func(x *Conn) bool { return x != c && e.usable(x) }) {
@@ -395,7 +395,7 @@ func (e *edge) watchRequiredLinks(c *Conn) {
 			return
 		}
 		const why = "the interior router has not attached the links that the edge router requires"
-		e.r.logf("ROUTER_CORE", Error, "[C%d] %s", c.o.ID, why)
+		e.core.logf("ROUTER_CORE", Error, "[C%d] %s", c.opts.ID, why)
 		e.handleRefusal(c, why)
 	})
 }
@@ -438,7 +438,7 @@ const uplinkSilenceLimit = 5 * time.Second
 // grows with the round-trip time, because a retransmission on a slow network takes several round trips (EDGE 1.4).
 func (e *edge) uplinkUnresponsive() bool {
 	c := e.active()
-	return len(e.uplinks) > 1 && e.r.now()-max(e.r.heardAt(c), e.r.resumedAt.Load()) > int64(c.patience(uplinkSilenceLimit))
+	return len(e.uplinks) > 1 && e.core.now()-max(e.core.heardAt(c), e.core.resumedAt.Load()) > int64(c.withRoundTrips(uplinkSilenceLimit))
 }
 
 var errUplinkSilent = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "the interior router does not answer heartbeats"}

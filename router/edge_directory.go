@@ -31,8 +31,8 @@ type edgeDirectory struct {
 // startDirectory handles the interior router's answer on the tracking link. If it offers the directory, this router's advertised
 // records are scheduled to be sent.
 func (e *edge) startDirectory(a *amqp.Attach) {
-	e.r.catalog.UplinkTakesExternal(a.OfferedCapabilities.HasSymbol(queuelink.PrivateLinks))
-	due := e.r.catalog.UplinkAnswered(a.OfferedCapabilities.HasSymbol(capDirectory))
+	e.core.catalog.UplinkTakesExternal(a.OfferedCapabilities.HasSymbol(queuelink.PrivateLinks))
+	due := e.core.catalog.UplinkAnswered(a.OfferedCapabilities.HasSymbol(capDirectory))
 	if due == nil {
 		return
 	}
@@ -44,7 +44,7 @@ func (e *edge) startDirectory(a *amqp.Attach) {
 
 // receiveUpdate applies directory changes from the active interior router.
 func (e *edge) receiveUpdate(body any) {
-	e.r.catalog.ApplyUplinkUpdate(body)
+	e.core.catalog.ApplyUplinkUpdate(body)
 	if e.directory != nil {
 		e.directory.received = true
 	}
@@ -59,7 +59,7 @@ func (e *edge) recordChanged(rec queuelink.Record) {
 	x.pending[rec] = struct{}{}
 	if !x.sending {
 		x.sending = true
-		e.r.postCall(func(*core) { e.sendRecords(x) })
+		e.core.postCall(func(*core) { e.sendRecords(x) })
 	}
 }
 
@@ -75,7 +75,7 @@ func (e *edge) sendRecords(x *edgeDirectory) {
 		}
 		return
 	}
-	taken, body := e.r.catalog.UpdateForUplink(x.pending)
+	taken, body := e.core.catalog.UpdateForUplink(x.pending)
 	e.lookups.call(&rpcCall{timeout: routeRequestTimeout, encode: func(replyTo, id string) []byte {
 		m := amqp.Message{
 			Properties:            &amqp.Properties{ReplyTo: amqp.Some(replyTo), CorrelationID: id},

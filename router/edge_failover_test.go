@@ -157,7 +157,7 @@ func TestHeartbeatOvertakes(t *testing.T) {
 	more(outputHighWater / 4) // so that it is in the middle of a long write
 	r := s.edge.r
 	credit := func() (n int) {
-		r.callCore(func(r *core) { n = r.freeCredit(r.edge.heartbeatLink.link.out) })
+		r.callCore(func(co *core) { n = co.freeCredit(co.edge.heartbeatLink.link.out) })
 		return n
 	}
 	r.timers.postDueTimers(r.now() + int64(heartbeatInterval))
@@ -193,8 +193,8 @@ func TestHeartbeatKeepsItsSessionInOrder(t *testing.T) {
 	sender.send("blocks the socket")
 	s.edge.run()
 	r := s.edge.r
-	r.callCore(func(r *core) {
-		r.edge.lookups.call(&rpcCall{timeout: lookupTimeout, onReply: func(*amqp.Message) {}, encode: func(replyTo, id string) []byte {
+	r.callCore(func(co *core) {
+		co.edge.lookups.call(&rpcCall{timeout: lookupTimeout, onReply: func(*amqp.Message) {}, encode: func(replyTo, id string) []byte {
 			return (&lookupRequest{replyTo: replyTo, id: id, address: "other"}).encode()
 		}})
 	})
@@ -218,10 +218,10 @@ func TestNoHeartbeatOnALinkThatClosesWhenOneIsDue(t *testing.T) {
 		synctest.Wait()
 		r, e := s.edge.r, s.edge.r.core.edge
 		l, sent, b := e.heartbeatLink.link, e.heartbeatSeq, r.newBatch()
-		c := l.conn.lock()
+		lc := l.conn.lock()
 		r.timers.postDueTimers(r.now() + int64(heartbeatInterval))
-		c.closeOut(l.out, b)
-		c.unlock()
+		lc.closeOut(l.out, b)
+		lc.unlock()
 		b.finish()
 		synctest.Wait()
 		if e.heartbeatSeq != sent {

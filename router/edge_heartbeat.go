@@ -18,33 +18,33 @@ const (
 )
 
 // addHeartbeatEndpoint registers the heartbeat endpoint when the router starts.
-func (r *core) addHeartbeatEndpoint() {
+func (co *core) addHeartbeatEndpoint() {
 	say := func(l *link, what string) {
-		r.logf("ROUTER_CORE", Info, "[C%d] Client %s heartbeat server (container=%s, endpoint=%d)", l.conn.o.ID, what, l.conn.ContainerID(), l.id)
+		co.logf("ROUTER_CORE", Info, "[C%d] Client %s heartbeat server (container=%s, endpoint=%d)", l.conn.opts.ID, what, l.conn.ContainerID(), l.id)
 	}
-	r.addEndpoint(edgeHeartbeat, &endpoint{
+	co.addEndpoint(edgeHeartbeat, &endpoint{
 		credit: heartbeatCredit,
 		admits: func(l *link) bool {
 			if l.out != nil { // EDGE 6.1
-				r.logf("ROUTER_CORE", Error, "Attempt to attach to heartbeat server rejected (container=%s)", l.conn.ContainerID())
+				co.logf("ROUTER_CORE", Error, "Attempt to attach to heartbeat server rejected (container=%s)", l.conn.ContainerID())
 			}
 			return l.in != nil
 		},
-		attached: func(r *core, l *link) {
-			r.withConnLocked(l.conn, func(c *lockedConn, _ *batch) {
+		attached: func(co *core, l *link) {
+			co.withConnLocked(l.conn, func(lc *lockedConn, _ *batch) {
 				l.carriesHeartbeats = true
-				c.timeEcho(l.in)
+				lc.timeEcho(l.in)
 			})
-			r.heartbeats.watch(l.conn, true)
+			co.heartbeats.watch(l.conn, true)
 			say(l, "attached to")
 		},
-		detached: func(r *core, l *link) { r.heartbeats.watch(l.conn, false); say(l, "detached from") },
+		detached: func(co *core, l *link) { co.heartbeats.watch(l.conn, false); say(l, "detached from") },
 	}, func(q *Request) {
-		r.heartbeats.mu.Lock()
-		if b, ok := r.heartbeats.byConn[q.Connection]; ok {
-			r.heartbeats.byConn[q.Connection] = heartbeatState{r.now(), b.timeout}
+		co.heartbeats.mu.Lock()
+		if b, ok := co.heartbeats.byConn[q.Connection]; ok {
+			co.heartbeats.byConn[q.Connection] = heartbeatState{co.now(), b.timeout}
 		}
-		r.heartbeats.mu.Unlock()
+		co.heartbeats.mu.Unlock()
 		q.Settle(amqp.StateAccepted)
 	})
 }
@@ -62,8 +62,8 @@ type heartbeatState struct{ at, timeout int64 }
 // heartbeatTimeout returns how long the peer may go without a heartbeat, in nanoseconds. A packet that is lost twice can arrive ten
 // seconds late, so an edge router gets the idle timeout of its listener if that is longer (EDGE 6.2).
 func (c *Conn) heartbeatTimeout() int64 {
-	if c.o.Role == RoleEdge {
-		return int64(max(minHeartbeatTimeout, c.o.IdleTimeout))
+	if c.opts.Role == RoleEdge {
+		return int64(max(minHeartbeatTimeout, c.opts.IdleTimeout))
 	}
 	return int64(minHeartbeatTimeout)
 }
@@ -72,10 +72,10 @@ func (c *Conn) heartbeatTimeout() int64 {
 func (w *heartbeatWatch) watch(c *Conn, on bool) {
 	w.mu.Lock()
 	if on {
-		w.byConn[c.o.ID] = heartbeatState{w.r.now(), c.heartbeatTimeout()}
+		w.byConn[c.opts.ID] = heartbeatState{w.r.now(), c.heartbeatTimeout()}
 		w.r.timers.wakeLoop()
 	} else {
-		delete(w.byConn, c.o.ID)
+		delete(w.byConn, c.opts.ID)
 	}
 	w.mu.Unlock()
 }
@@ -102,7 +102,7 @@ func (w *heartbeatWatch) check(now int64) (next int64) {
 		w.r.connMu.Unlock()
 		switch {
 		case c == nil:
-		case c.wire.Unread(), c.o.Role == RoleEdge && now-c.lastNonEmptyRead.Load() <= c.heartbeatTimeout():
+		case c.wire.Unread(), c.opts.Role == RoleEdge && now-c.lastNonEmptyRead.Load() <= c.heartbeatTimeout():
 			w.watch(c, true) // the heartbeat may be unread, or queued behind a large message on a slow network
 		default:
 			w.r.logf("ROUTER_CORE", Info, "[C%d] Lost heartbeat from container %s, closing connection", id, c.ContainerID())
@@ -118,10 +118,10 @@ const heartbeatInterval = 2 * time.Second
 // scheduleHeartbeat sends a heartbeat on p after d, and then one every heartbeatInterval until p is closed or replaced. It skips a
 // heartbeat if there is no credit, and abandons an uplink that is unresponsive.
 func (e *edge) scheduleHeartbeat(p *serviceLink, d time.Duration) {
-	e.heartbeatTimer = e.r.after(d, func() {
-		c := p.link.conn.lock()
+	e.heartbeatTimer = e.core.after(d, func() {
+		lc := p.link.conn.lock()
 		closed := p.link.closed
-		c.unlock()
+		lc.unlock()
 		if e.heartbeatLink != p || closed {
 			return
 		}
@@ -129,10 +129,10 @@ func (e *edge) scheduleHeartbeat(p *serviceLink, d time.Duration) {
 			e.abandonUplink()
 			return
 		}
-		if e.r.freeCredit(p.link.out) > 0 {
+		if e.core.freeCredit(p.link.out) > 0 {
 			m := amqp.Message{BodyKind: amqp.BodyValue, Body: e.heartbeatSeq}
 			e.heartbeatSeq++
-			e.r.sendOwn(p.link.out, m.Append(nil))
+			e.core.sendOwn(p.link.out, m.Append(nil))
 		}
 		e.scheduleHeartbeat(p, heartbeatInterval)
 	})

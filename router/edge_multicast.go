@@ -10,7 +10,7 @@ import "hash/maphash"
 const uplinkBits = 24
 
 func (r *Router) uplinkMark(a *addressEntry, uplink *Conn) int64 {
-	return int64(maphash.String(r.uplink.seed, string(a.key))<<uplinkBits | uplink.o.ID%(1<<uplinkBits))
+	return int64(maphash.String(r.uplink.seed, string(a.key))<<uplinkBits | uplink.opts.ID%(1<<uplinkBits))
 }
 
 // markForUplink marks a multicast whose legs are the uplink and a local consumer.
@@ -19,7 +19,7 @@ func (r *Router) markForUplink(m *message, a *addressEntry, legs []leg) {
 		return
 	}
 	for _, l := range legs {
-		if l.out != nil && l.out.conn.o.Role == RoleEdge {
+		if l.out != nil && l.out.conn.opts.Role == RoleEdge {
 			m.notes.Uplink = r.uplinkMark(a, l.out.conn)
 			return
 		}

@@ -82,16 +82,16 @@ func (p *addressProxy) awaitBacklog() bool {
 	if p.sender.boundCount() == 0 {
 		return false
 	}
-	s := p.sender.link.conn.lock()
+	lc := p.sender.link.conn.lock()
 	out := p.sender.link.out
-	queued := out.queue.len() > 0 || (out.first != nil && p.e.r.linkRoutes.hadCoordinator.Load()) // a commit may need their outcomes
-	s.unlock()
+	queued := out.queue.len() > 0 || (out.first != nil && p.e.core.linkRoutes.hadCoordinator.Load()) // a commit may need their outcomes
+	lc.unlock()
 	if queued && !p.flushing {
 		p.flushing = true
-		p.e.r.after(backlogPollInterval, func() {
+		p.e.core.after(backlogPollInterval, func() {
 			p.flushing = false
 			if p.e.proxies[p.a] == p {
-				p.e.r.updateEdgeProxies(p.a)
+				p.e.core.updateEdgeProxies(p.a)
 			}
 		})
 	}
@@ -104,7 +104,7 @@ func (e *edge) hasProducers(a *addressEntry) bool {
 	if p := e.proxies[a]; p != nil {
 		others = p.receiver.boundCount()
 	}
-	return len(a.ins) > others || a.hops > 0 || e.r.external.declares(a, false)
+	return len(a.ins) > others || a.hops > 0 || e.core.external.declares(a, false)
 }
 
 // boundCount returns 1 if the link is bound to the local address, and otherwise 0.
@@ -136,7 +136,7 @@ func (l *proxyLink) perform(s edgeproto.Action) {
 		link.Detach(!l.p.leavesSeenMessages(link), nil) // EDGE 3.10
 		l.perform(l.Removed())
 	case edgeproto.Wait:
-		l.p.e.r.after(l.Backoff(), func() {
+		l.p.e.core.after(l.Backoff(), func() {
 			if l.p.e.proxies[l.p.a] == l.p {
 				l.perform(l.Retry())
 			}
@@ -146,7 +146,7 @@ func (l *proxyLink) perform(s edgeproto.Action) {
 
 // leavesSeenMessages reports whether the proxy's link has unsettled deliveries that consumers took along when they moved to a queue.
 func (p *addressProxy) leavesSeenMessages(l *Link) bool {
-	if l.in == nil || p.e.directory == nil || p.e.r.catalog.Serving(p.a.key.Text(), false) == nil {
+	if l.in == nil || p.e.directory == nil || p.e.core.catalog.Serving(p.a.key.Text(), false) == nil {
 		return false
 	}
 	defer l.conn.lock().unlock()
@@ -178,7 +178,7 @@ func (e *edge) phaseCapability(a *addressEntry, receiver bool) amqp.Raw {
 		return amqp.AppendSymbol(nil, gate.CapFallback)
 	}
 	usual := 0
-	if cfg := e.r.configFor(a.key.Text()); cfg != nil {
+	if cfg := e.core.configFor(a.key.Text()); cfg != nil {
 		usual = cfg.IngressPhase
 		if receiver {
 			usual = cfg.EgressPhase
@@ -211,7 +211,7 @@ func (l *proxyLink) Attached(a *amqp.Attach) {
 		l.link.putInService()
 		l.link.out.fallback = l.p.a.key[1] == address.FallbackPhase // RT F45
 		l.link.recordTermini(a)
-		l.p.e.r.noteAttached(l.link.link, a)
+		l.p.e.core.noteAttached(l.link.link, a)
 		l.p.updateBinding()
 	}
 }
@@ -226,7 +226,7 @@ func (l *proxyLink) Detached(closed bool, err *amqp.Error) {
 	link.Detach(closed, nil)
 	l.perform(l.Refused())
 	if a := l.p.a; err != nil && err.Condition == amqp.ErrCondDetachForced && !(l == &l.p.sender && a.deliverable()) { // RT L37
-		l.p.e.r.postCall(func(r *core) { r.routed.detachStrayLinks(a.strayCandidates()) })
+		l.p.e.core.postCall(func(co *core) { co.routed.detachStrayLinks(a.strayCandidates()) })
 	}
 }
 
@@ -239,7 +239,7 @@ func (l *proxyLink) Lost(connection bool) {
 
 // setReachable handles a tracking update, which says whether an address has destinations beyond this router.
 func (e *edge) setReachable(key address.Key, reachable bool) {
-	if p := e.proxies[e.r.table[key]]; p != nil {
+	if p := e.proxies[e.core.table[key]]; p != nil {
 		p.reachable = reachable
 		if !reachable {
 			delete(e.stale.addresses, p.a)
@@ -272,7 +272,7 @@ func (e *edge) markStaleReachability(lost *Conn) {
 	if e.stale.expiry != nil {
 		e.stale.expiry.Stop()
 	}
-	e.stale = staleReachability{of, lost.ContainerID(), e.r.after(stalePeriod, func() {
+	e.stale = staleReachability{of, lost.ContainerID(), e.core.after(stalePeriod, func() {
 		e.stale = staleReachability{}
 		for a := range of {
 			if p := e.proxies[a]; p != nil {
@@ -294,7 +294,7 @@ func (p *addressProxy) updateBinding() {
 		return
 	}
 	l.bound = false
-	p.e.r.removeConsumer(p.a, l.out)
+	p.e.core.removeConsumer(p.a, l.out)
 }
 
 // redirectToUplink redirects a message from an anonymous link to the interior router, because its address has no local destination
@@ -385,7 +385,7 @@ func (x *routeProxy) perform(s edgeproto.Action) {
 	case edgeproto.Remove:
 		x.sendRequest(operationDelete, amqp.Map{}, x.handleDeleteReply)
 	case edgeproto.Wait:
-		x.e.r.after(x.Backoff(), func() {
+		x.e.core.after(x.Backoff(), func() {
 			if x.e.routes[x.key] == x {
 				x.perform(x.Retry())
 			}
@@ -393,7 +393,7 @@ func (x *routeProxy) perform(s edgeproto.Action) {
 	}
 }
 
-func (x *routeProxy) name() string { return x.e.r.opts.ID + "/proxyLinkRoute/" + string(x.key) }
+func (x *routeProxy) name() string { return x.e.core.opts.ID + "/proxyLinkRoute/" + string(x.key) }
 
 // sendRequest sends a management request about the route to the interior router. answer gets the reply, or nil after a timeout or
 // the loss of the connection.
@@ -445,9 +445,9 @@ func (x *routeProxy) logFailure(m *amqp.Message, operation string) {
 		description, _ := m.ApplicationProperties.Get("statusDescription")
 		why = control.AsString(description)
 	}
-	x.e.r.opts.Problems.Note(problem.UplinkRefused.New(problem.Warning, x.name(), "The interior router has refused the %s of the link route %s: %s", operation, x.name(), why))
+	x.e.core.opts.Problems.Note(problem.UplinkRefused.New(problem.Warning, x.name(), "The interior router has refused the %s of the link route %s: %s", operation, x.name(), why))
 	if why != x.lastFailure {
 		x.lastFailure = why
-		x.e.r.logf("ROUTER_CORE", Error, "link route proxy %s failed with error: %s, name=%s", operation, why, x.name())
+		x.e.core.logf("ROUTER_CORE", Error, "link route proxy %s failed with error: %s, name=%s", operation, why, x.name())
 	}
 }

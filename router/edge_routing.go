@@ -61,7 +61,7 @@ func (x edgeRouting) Matches(sends bool, name string) (address.Key, bool) {
 // judge returns the verdict of the learned routes, except where this router knows better.
 func (e *edge) judge(q edgeproto.Question) edgeproto.Verdict {
 	v, key := e.learned.Judge(q)
-	switch d := e.r.catalog; {
+	switch d := e.core.catalog; {
 	case key != "" && d.IsTemplateRoute(key) && (queuelink.IsRouterName(q.Address) || d.Lookup(q.Address) != nil):
 		return edgeproto.Plain
 	case v == edgeproto.Routed && e.routes[key] != nil: // it may be this router's own proxy, which is being deleted
@@ -73,7 +73,7 @@ func (e *edge) judge(q edgeproto.Question) edgeproto.Verdict {
 // refusesUnanswered reports whether an attach with the verdict v is refused when no lookup decides it. Transactions on embedded
 // queues need no uplink, so their coordinator stays available.
 func (e *edge) refusesUnanswered(v edgeproto.Verdict, a *amqp.Attach) bool {
-	return v != edgeproto.Unknown && v != edgeproto.Plain && v != edgeproto.WasPlain && (a.Coordinator == nil || !e.r.catalog.InUse())
+	return v != edgeproto.Unknown && v != edgeproto.Plain && v != edgeproto.WasPlain && (a.Coordinator == nil || !e.core.catalog.InUse())
 }
 
 // staleRoutePeriod is how long the routes of an earlier uplink are kept. An interior router that has restarted needs time to learn
@@ -90,7 +90,7 @@ func (e *edge) startLearning(a *amqp.Attach) {
 
 func (e *edge) expireStaleRoutes() {
 	c := e.active()
-	e.r.after(staleRoutePeriod, func() {
+	e.core.after(staleRoutePeriod, func() {
 		if c == e.active() {
 			e.learned.DropStale()
 		}
@@ -103,7 +103,7 @@ func (e *edge) learnRoutes(report routeReport) {
 	for key, state := range report.states {
 		returned = e.learned.Set(key, state) || returned
 		if state == edgeproto.RouteExists {
-			e.r.linkRoutes.noteDestination()
+			e.core.linkRoutes.noteDestination()
 		}
 	}
 	first := !report.more && !e.learned.Current()
@@ -126,7 +126,7 @@ const (
 // A pendingAttach is a client's link that waits for the interior router to say whether it is link-routed. Frames that the client
 // sends in the meantime are kept (EDGE 2.2).
 type pendingAttach struct {
-	r         *core
+	core      *core
 	l         *link
 	attach    *amqp.Attach
 	permit    gate.Permit
@@ -137,7 +137,7 @@ type pendingAttach struct {
 // lookupUplink returns the connection on which the interior router is asked about the links of c, or nil if it is not asked (EDGE
 // 2.1).
 func (e *edge) lookupUplink(c *Conn) *Conn {
-	if e == nil || c.o.Role == RoleEdge || !e.lookups.ready() {
+	if e == nil || c.opts.Role == RoleEdge || !e.lookups.ready() {
 		return nil
 	}
 	return e.active()
@@ -145,8 +145,8 @@ func (e *edge) lookupUplink(c *Conn) *Conn {
 
 // startLookup asks the interior router whether a link to address is link-routed. The attach is answered when the reply arrives.
 func (e *edge) startLookup(l *link, a *amqp.Attach, p gate.Permit, address string) {
-	x := &pendingAttach{r: e.r, l: l, attach: a.Clone(), permit: p, question: edgeproto.Question{Address: address, Sends: l.in != nil}}
-	l.own = &Link{r: e.r, owner: x, link: l}
+	x := &pendingAttach{core: e.core, l: l, attach: a.Clone(), permit: p, question: edgeproto.Question{Address: address, Sends: l.in != nil}}
+	l.own = &Link{core: e.core, owner: x, link: l}
 	e.lookups.call(e.newLookup(x.question, lookupTimeout, x.resume))
 }
 
@@ -160,7 +160,7 @@ func (e *edge) newLookup(q edgeproto.Question, timeout time.Duration, onReply fu
 			known, _ := decodeLookupReply(m)
 			e.learned.Answered(q, known)
 			if known {
-				e.r.linkRoutes.noteDestination()
+				e.core.linkRoutes.noteDestination()
 			}
 		}
 		onReply(m)
@@ -177,25 +177,25 @@ func (x *pendingAttach) resume(m *amqp.Message) {
 	if m != nil {
 		known, served = decodeLookupReply(m)
 	}
-	r, l := x.r, x.l
+	co, l := x.core, x.l
 	l.own = nil
 	said := SaidPlain
 	if served {
 		said = SaidRouted
 	}
 	switch {
-	case (m == nil || r.edge.learned.Doubts(x.question)) && r.edge.refusesUnanswered(r.edge.judge(x.question), x.attach):
-		r.refuseAttach(l, x.attach, errRouteCutOff, "")
+	case (m == nil || co.edge.learned.Doubts(x.question)) && co.edge.refusesUnanswered(co.edge.judge(x.question), x.attach):
+		co.refuseAttach(l, x.attach, errRouteCutOff, "")
 	case known && !served:
-		r.refuseAttach(l, x.attach, errNoRoute, "")
-	case !r.routed.attach(l, x.attach, x.permit, said):
+		co.refuseAttach(l, x.attach, errNoRoute, "")
+	case !co.routed.attach(l, x.attach, x.permit, said):
 		if m != nil {
-			r.edge.answeredPlain = x.question
+			co.edge.answeredPlain = x.question
 		}
-		r.attachEndpoint(l, x.attach, x.permit)
-		r.edge.answeredPlain = edgeproto.Question{}
+		co.attachEndpoint(l, x.attach, x.permit)
+		co.edge.answeredPlain = edgeproto.Question{}
 	}
-	r.scheduleFlush(l.conn)
+	co.scheduleFlush(l.conn)
 }
 
 // Attached implements LinkOwner.
@@ -204,12 +204,12 @@ func (x *pendingAttach) Attached(*amqp.Attach) {}
 // Detached implements LinkOwner. The client has given up, and its attach must be answered before its detach.
 func (x *pendingAttach) Detached(bool, *amqp.Error) {
 	x.cancelled = true
-	s := x.l.conn.lock()
-	if !s.dead && !x.l.l.Session.Ended() {
-		x.r.sendRefusal(s, x.l, x.attach, nil)
+	lc := x.l.conn.lock()
+	if !lc.dead && !x.l.amqp.Session.Ended() {
+		x.core.sendRefusal(lc, x.l, x.attach, nil)
 	}
-	s.unlock()
-	x.r.scheduleFlush(x.l.conn)
+	lc.unlock()
+	x.core.scheduleFlush(x.l.conn)
 }
 
 // Lost implements LinkOwner.
@@ -259,7 +259,7 @@ func (s addressSide) clients() iter.Seq[*link] {
 // needsConfirmation reports whether s has clients, and an address that the interior router decides about.
 func (e *edge) needsConfirmation(s addressSide) bool {
 	text := s.a.key.Text()
-	if e.r.routed.routing == nil || strings.HasPrefix(text, "_") || strings.HasPrefix(text, address.Temporary) || e.r.catalog.Lookup(text) != nil {
+	if e.core.routed.routing == nil || strings.HasPrefix(text, "_") || strings.HasPrefix(text, address.Temporary) || e.core.catalog.Lookup(text) != nil {
 		return false
 	}
 	for range s.clients() {
@@ -304,7 +304,7 @@ func (e *edge) confirm(s addressSide) bool {
 // endCheck has the address reconciled in a later turn, because the uplink may be in the middle of a failover.
 func (e *edge) endCheck(s addressSide) {
 	delete(e.checks, s)
-	e.r.postCall(func(r *core) { r.updateEdgeProxies(s.a) })
+	e.core.postCall(func(co *core) { co.updateEdgeProxies(s.a) })
 }
 
 // reviewClients applies newly learned routes to the attached clients. A proxy link that the interior router had attached before it
@@ -333,16 +333,16 @@ func (e *edge) detachMisrouted(s addressSide) {
 		links = slices.Collect(s.clients())
 	}
 	*s.confirmed(), e.checks[s] = false, nil
-	e.detachInTurns(s, links)
+	e.detachInPortions(s, links)
 }
 
-func (e *edge) detachInTurns(s addressSide, links []*link) {
+func (e *edge) detachInPortions(s addressSide, links []*link) {
 	for i, l := range links {
-		if i == linksPerTurn {
-			e.r.postCall(func(*core) { e.detachInTurns(s, links[i:]) })
+		if i == linksPerStep {
+			e.core.postCall(func(*core) { e.detachInPortions(s, links[i:]) })
 			return
 		}
-		e.r.routed.tellToReattach(l, func() bool { return !l.removed && !l.l.Session.Ended() })
+		e.core.routed.tellToReattach(l, func() bool { return !l.removed && !l.amqp.Session.Ended() })
 	}
 	e.endCheck(s)
 }

@@ -12,9 +12,9 @@ import (
 // TestEdgeSettlesBeforeDetach: an interior router that takes unsettled deliveries for failed ones gets their outcomes first (EDGE 3.10).
 func TestEdgeSettlesBeforeDetach(t *testing.T) {
 	s := newSite(t, 1)
-	c := s.connect(0).ends[1].c.lock()
-	c.edgeSettlesFirst = false // as in older releases
-	c.unlock()
+	lc := s.connect(0).ends[1].c.lock()
+	lc.edgeSettlesFirst = false // as in older releases
+	lc.unlock()
 	rcv, snd := s.edge.peer(nil).receiver("q", 1), s.interiors[0].peer(nil).sender("q")
 	snd.send("seen")
 	unseen := []*sent{snd.send("a"), snd.send("b")}
@@ -47,9 +47,9 @@ func TestEdgeLearnsManyRoutes(t *testing.T) {
 		}
 	})
 	s.connect(0)
-	s.edge.r.callCore(func(r *core) {
+	s.edge.r.callCore(func(co *core) {
 		for _, name := range names {
-			in, out := r.edge.judge(edgeproto.Question{Address: name, Sends: true}), r.edge.judge(edgeproto.Question{Address: name})
+			in, out := co.edge.judge(edgeproto.Question{Address: name, Sends: true}), co.edge.judge(edgeproto.Question{Address: name})
 			if in != edgeproto.Routed || out != edgeproto.Plain {
 				t.Errorf("%s: verdicts %d and %d, want routed senders and plain receivers", name, in, out)
 				return

@@ -98,9 +98,9 @@ func (x *rpcClient) watchForStall() {
 	}
 	heard, timeout := x.replies, x.stallTimeout
 	if x.out != nil {
-		timeout = x.out.conn.patience(timeout)
+		timeout = x.out.conn.withRoundTrips(timeout)
 	}
-	x.stallTimer = x.e.r.after(timeout, func() {
+	x.stallTimer = x.e.core.after(timeout, func() {
 		x.stallTimer = nil
 		if x.replies == heard {
 			x.failWaiting()
@@ -114,8 +114,8 @@ func (x *rpcClient) sendWaiting() {
 	if !x.ready() || len(x.waiting) == 0 {
 		return
 	}
-	b := x.e.r.newBatch()
-	free, n := x.e.r.freeCredit(x.out), 0
+	b := x.e.core.newBatch()
+	free, n := x.e.core.freeCredit(x.out), 0
 	for ; n < len(x.waiting) && free > 0; n++ {
 		c := x.waiting[n]
 		x.waiting[n] = nil
@@ -125,7 +125,7 @@ func (x *rpcClient) sendWaiting() {
 		x.lastID++
 		c.id = strconv.FormatUint(x.lastID, 10)
 		x.sent[c.id] = c
-		c.timer = x.e.r.after(x.out.conn.patience(c.timeout), func() { x.finishCall(c, nil) })
+		c.timer = x.e.core.after(x.out.conn.withRoundTrips(c.timeout), func() { x.finishCall(c, nil) })
 		b.sendOwn(x.out, c.encode(x.replyTo, c.id))
 		free--
 	}

@@ -19,7 +19,7 @@ import (
 // An edgeServer provides those services. The core owns it. Its state for each edge router is in Conn.reportedToEdge, and that for each
 // address in addressEntry.tracking.
 type edgeServer struct {
-	r         *core
+	core      *core
 	routeKeys map[address.Key]struct{} // the link routes that it reports
 }
 
@@ -38,14 +38,14 @@ const lookupCredit = 32
 // start registers the endpoints for address tracking and address lookup.
 func (srv *edgeServer) start() {
 	srv.routeKeys = map[address.Key]struct{}{}
-	srv.r.addEndpoint(edgeTracking, &endpoint{
-		admits: func(l *link) bool { return l.out != nil && l.conn.o.Role == RoleEdge },
+	srv.core.addEndpoint(edgeTracking, &endpoint{
+		admits: func(l *link) bool { return l.out != nil && l.conn.opts.Role == RoleEdge },
 		attached: func(_ *core, l *link) {
 			t := &l.conn.reportedToEdge
 			t.out = l.out
-			s := l.conn.lock()
+			lc := l.conn.lock()
 			l.out.onCredit = func(*core) { srv.sendTrackingUpdates(t) }
-			s.unlock()
+			lc.unlock()
 			srv.sendTrackingUpdates(t)
 		},
 		detached: func(_ *core, l *link) {
@@ -55,12 +55,12 @@ func (srv *edgeServer) start() {
 		},
 	}, nil)
 	nothing := func(*core, *link) {}
-	srv.r.addEndpoint(edgeLookup, &endpoint{
+	srv.core.addEndpoint(edgeLookup, &endpoint{
 		credit:   lookupCredit,
-		admits:   func(l *link) bool { return l.in != nil && l.conn.o.Role == RoleEdge },
+		admits:   func(l *link) bool { return l.in != nil && l.conn.opts.Role == RoleEdge },
 		attached: nothing, detached: nothing,
 	}, func(q *Request) {
-		if !srv.r.postCall(func(*core) { srv.handleLookup(q) }) {
+		if !srv.core.postCall(func(*core) { srv.handleLookup(q) }) {
 			q.Settle(amqp.StateReleased)
 		}
 	})
@@ -106,7 +106,7 @@ type edgeTracker struct {
 // startTracking starts to report the reachability of a, if in is a sender of an edge router.
 func (srv *edgeServer) startTracking(in *inLink, a *addressEntry) {
 	c := in.conn
-	if c.o.Role != RoleEdge || srv.r.edge != nil || a.key.Class() != address.Mobile || len(a.subs) > 0 || a.endpoint != nil { // EDGE 3.3
+	if c.opts.Role != RoleEdge || srv.core.edge != nil || a.key.Class() != address.Mobile || len(a.subs) > 0 || a.endpoint != nil { // EDGE 3.3
 		return
 	}
 	f := a.tracking.senders[c]
@@ -140,7 +140,7 @@ func (srv *edgeServer) stopTracking(in *inLink, a *addressEntry) {
 
 // countReceivers adds n to the number of receivers of a that the edge router at out has.
 func (srv *edgeServer) countReceivers(out *outLink, a *addressEntry, n int) {
-	if srv.r.edge != nil {
+	if srv.core.edge != nil {
 		return // this router is the edge router
 	}
 	c := out.conn
@@ -186,9 +186,9 @@ func (srv *edgeServer) updateTracking(a *addressEntry) {
 func (srv *edgeServer) queueTrackingUpdate(c *Conn, f *trackedAddress) {
 	was := f.reachable
 	f.reachable = f.a.tracking.hasDestination && f.a.tracking.soleEdge != c
-	if f.reachable && !was && srv.r.external.expectsMoves(f.a) { // the edge router cannot see that (QUEUE 12.4)
+	if f.reachable && !was && srv.core.external.expectsMoves(f.a) { // the edge router cannot see that (QUEUE 12.4)
 		f.reachable = false
-		srv.r.after(joinDelay, func() {
+		srv.core.after(joinDelay, func() {
 			if f.senders > 0 {
 				srv.queueTrackingUpdate(c, f)
 			}
@@ -206,8 +206,8 @@ func (srv *edgeServer) sendTrackingUpdates(t *edgeTracker) {
 	if t.out == nil || (len(t.pending)+len(t.records) == 0 && !t.routes.due()) {
 		return
 	}
-	b := srv.r.newBatch()
-	free := srv.sendRoutes(t, srv.r.freeCredit(t.out), b)
+	b := srv.core.newBatch()
+	free := srv.sendRoutes(t, srv.core.freeCredit(t.out), b)
 	free = srv.sendRecords(t, free, b) // before the updates, so that a queue is known before its waypoint
 	n := 0
 	for ; n < len(t.pending) && free > 0; n++ {
@@ -234,13 +234,13 @@ const duplicateEdgeDelay = 30 * time.Second
 // destinations. Two edge routers then have the same id, as happens when a site's configuration is copied, and replies to the
 // clients of one may go to the other. If again is set, the duplicate must be confirmed by a second check.
 func (srv *edgeServer) checkDuplicate(a *addressEntry, again bool) {
-	srv.r.after(duplicateEdgeDelay, func() {
+	srv.core.after(duplicateEdgeDelay, func() {
 		switch id := a.key.Text(); {
-		case srv.r.table[a.key] != a || srv.r.pathsToEdge(id) < 2:
+		case srv.core.table[a.key] != a || srv.core.pathsToEdge(id) < 2:
 		case again:
 			srv.checkDuplicate(a, false)
 		default:
-			srv.r.NoteFailure(Failure{What: DuplicateRouter, Container: id,
+			srv.core.NoteFailure(Failure{What: DuplicateRouter, Container: id,
 				Reason: fmt.Sprintf("two edge routers have the id %s: replies for the clients of one may go to the other; give each a unique id", id)})
 		}
 	})
@@ -260,13 +260,13 @@ func (srv *edgeServer) handleLookup(q *Request) {
 		return
 	}
 	known, served := false, false
-	c := srv.r.open.all[q.Connection]
+	c := srv.core.open.all[q.Connection]
 	hasDirectory := c != nil && c.reportedToEdge.records != nil
 	name := address.NameOf(x.address).String()
-	if srv.r.routed.routing != nil && address.CheckSize(name) == nil && !(hasDirectory && srv.r.routed.onlyTemplateRoute(x.sends, name)) {
-		known, served = srv.r.routed.routing.Serves(x.sends, name, srv.r.reachableRouter) // EDGE 2.10
+	if srv.core.routed.routing != nil && address.CheckSize(name) == nil && !(hasDirectory && srv.core.routed.onlyTemplateRoute(x.sends, name)) {
+		known, served = srv.core.routed.routing.Serves(x.sends, name, srv.core.reachableRouter) // EDGE 2.10
 	}
-	srv.r.answer(q, x.replyTo, x.encodeReply(known, served))
+	srv.core.answer(q, x.replyTo, x.encodeReply(known, served))
 }
 
 var rejectLookup = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: "the message is not a valid address lookup request"}))
@@ -277,20 +277,20 @@ func isEdgeService(text string) bool { return strings.HasPrefix(text, queuelink.
 // offerDirectory marks all directory records as pending for an edge router that has asked for them, and so subscribes it to
 // changes. It sends nothing itself.
 func (srv *edgeServer) offerDirectory(c *Conn) {
-	c.reportedToEdge.records = srv.r.catalog.RecordsFor(catalogConn{c})
-	srv.r.lists.begin(c, directory.Edge)
+	c.reportedToEdge.records = srv.core.catalog.RecordsFor(catalogConn{c})
+	srv.core.lists.begin(c, directory.Edge)
 }
 
 // reportRecord schedules a record to be sent to the edge routers of this interior router.
 func (srv *edgeServer) reportRecord(rec queuelink.Record) {
-	if srv.r.edge != nil {
+	if srv.core.edge != nil {
 		return
 	}
-	for c := range srv.r.open.routers {
+	for c := range srv.core.open.routers {
 		if t := &c.reportedToEdge; t.records != nil && catalog.NeedsRecord(catalogConn{c}, rec) {
 			t.records[rec] = struct{}{}
 			if len(t.records) == 1 {
-				srv.r.postCall(func(*core) { srv.sendTrackingUpdates(t) })
+				srv.core.postCall(func(*core) { srv.sendTrackingUpdates(t) })
 			}
 		}
 	}
@@ -300,7 +300,7 @@ func (srv *edgeServer) reportRecord(rec queuelink.Record) {
 // sent.
 func (srv *edgeServer) sendRecords(t *edgeTracker, free int, b *batch) int {
 	for ; free > 0 && len(t.records) > 0; free-- {
-		body := srv.r.catalog.UpdateForEdge(catalogConn{t.out.conn}, t.records)
+		body := srv.core.catalog.UpdateForEdge(catalogConn{t.out.conn}, t.records)
 		b.sendOwn(t.out, (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil))
 		if len(t.records) == 0 {
 			t.records = catalog.Pending{} // a map keeps the space of its largest size
@@ -315,11 +315,11 @@ func (srv *edgeServer) receiveRecords(q *Request) bool {
 	if err != nil || m.Properties == nil || intProperty(m, "opcode") != directoryOpcode {
 		return false
 	}
-	if c := srv.r.open.all[q.Connection]; c != nil {
-		srv.r.catalog.ApplyEdgeUpdate(m.Body, catalogConn{c})
+	if c := srv.core.open.all[q.Connection]; c != nil {
+		srv.core.catalog.ApplyEdgeUpdate(m.Body, catalogConn{c})
 	}
 	reply := lookupRequest{replyTo: m.Properties.ReplyTo.V, id: m.Properties.CorrelationID}
-	srv.r.answer(q, reply.replyTo, reply.encodeReply(true, true))
+	srv.core.answer(q, reply.replyTo, reply.encodeReply(true, true))
 	return true
 }
 
@@ -337,22 +337,22 @@ type routeFeed struct {
 	complete bool                     // it may use every address, so no route is withheld
 }
 
-// acceptTracking subscribes the edge router at c to what the attach of its tracking link asks for. It returns the capabilities to offer.
-func (srv *edgeServer) acceptTracking(c *lockedConn, a *amqp.Attach) amqp.Raw {
-	c.edgeSettlesFirst = a.OfferedCapabilities.HasSymbol(capSettlesFirst)
-	srv.offerDirectory(c.Conn)
-	peer := c.remote.Load()
+// acceptTracking subscribes the edge router at lc to what the attach of its tracking link asks for. It returns the capabilities to offer.
+func (srv *edgeServer) acceptTracking(lc *lockedConn, a *amqp.Attach) amqp.Raw {
+	lc.edgeSettlesFirst = a.OfferedCapabilities.HasSymbol(capSettlesFirst)
+	srv.offerDirectory(lc.Conn)
+	peer := lc.remote.Load()
 	if !a.DesiredCapabilities.HasSymbol(capLinkRoutes) || peer.tenant != "" {
 		return directoryCapability
 	}
-	f := &routeFeed{pending: map[address.Key]struct{}{}, complete: c.principal().UsesAll()}
-	c.reportedToEdge.routes = f
+	f := &routeFeed{pending: map[address.Key]struct{}{}, complete: lc.principal().UsesAll()}
+	lc.reportedToEdge.routes = f
 	for key := range srv.routeKeys {
-		if f.includes(c.Conn, key) {
+		if f.includes(lc.Conn, key) {
 			f.pending[key] = struct{}{}
 		}
 	}
-	if catalog.StatesExternal(catalogConn{c.Conn}) {
+	if catalog.StatesExternal(catalogConn{lc.Conn}) {
 		return amqp.AppendValue(nil, append(amqp.Raw(trackingCapabilities).Symbols(), queuelink.PrivateLinks))
 	}
 	return trackingCapabilities
@@ -367,21 +367,21 @@ func (f *routeFeed) includes(c *Conn, key address.Key) bool {
 func (srv *edgeServer) reportRoute(a *addressEntry) {
 	_, existed := srv.routeKeys[a.key]
 	switch exists := a.refs > 0 || len(a.remotes) > 0; {
-	case srv.r.opts.Mode != Interior || exists == existed || queuelink.Reserved(a.key.Text()):
+	case srv.core.opts.Mode != Interior || exists == existed || queuelink.Reserved(a.key.Text()):
 		return
 	case exists:
 		srv.routeKeys[a.key] = struct{}{}
 	default:
 		delete(srv.routeKeys, a.key)
 	}
-	for c := range srv.r.open.routers {
+	for c := range srv.core.open.routers {
 		t := &c.reportedToEdge
 		if t.routes == nil || !t.routes.includes(c, a.key) {
 			continue
 		}
 		if t.routes.pending == nil {
 			t.routes.pending = map[address.Key]struct{}{}
-			srv.r.postCall(func(*core) { srv.sendTrackingUpdates(t) })
+			srv.core.postCall(func(*core) { srv.sendTrackingUpdates(t) })
 		}
 		t.routes.pending[a.key] = struct{}{}
 	}
@@ -415,7 +415,7 @@ func (srv *edgeServer) routeState(key address.Key) edgeproto.RouteState {
 	if _, exists := srv.routeKeys[key]; !exists {
 		return edgeproto.RouteRemoved
 	}
-	if srv.r.catalog.IsTemplateRoute(key) {
+	if srv.core.catalog.IsTemplateRoute(key) {
 		return edgeproto.RouteOfTemplate
 	}
 	return edgeproto.RouteExists

@@ -491,7 +491,7 @@ func TestEdgeStrays(t *testing.T) {
 	here, interior := s.edge.peer(nil), s.interiors[0]
 	for _, e := range []*end{here.sender("lr.in"), here.receiver("lr.out", 1)} {
 		key := address.MobileKey('0', map[bool]string{true: "lr.in", false: "lr.out"}[e.l.Role == amqp.RoleSender])
-		interior.r.callCore(func(r *core) { r.routed.detachStray(r.table[key].strayCandidates()[0]) })
+		interior.r.callCore(func(co *core) { co.routed.detachStray(co.table[key].strayCandidates()[0]) })
 		s.edge.run()
 		if e.detach == nil || e.detach.Error == nil || e.detach.Error.Condition != amqp.ErrCondDetachForced {
 			t.Errorf("%s: detach %+v", key, e.detach)
@@ -518,9 +518,9 @@ func TestAttachWithoutAnswer(t *testing.T) {
 		r := s.edge.r
 		r.SetLinkRouting(lookupRouting{})
 		s.connect(0).ends[1].deaf = true
-		r.callCore(func(r *core) {
-			r.edge.learned.Unlisted() // as with an older interior router
-			r.edge.active().roundTrip.Store(int64(line))
+		r.callCore(func(co *core) {
+			co.edge.learned.Unlisted() // as with an older interior router
+			co.edge.active().roundTrip.Store(int64(line))
 		})
 		client := s.edge.peer(nil)
 		var ends []*end

@@ -43,19 +43,19 @@ func (r *Router) Subscribe(name string, local bool, handler func(*Request)) (can
 		key = address.NewKey(address.Local, name)
 	}
 	var s *subscriber
-	r.callCore(func(r *core) {
-		a := r.ensureAddress(key, Closest, -1)
+	r.callCore(func(co *core) {
+		a := co.ensureAddress(key, Closest, -1)
 		s = &subscriber{addr: a, handler: handler}
 		a.subs = append(a.subs[:len(a.subs):len(a.subs)], s)
-		r.publishAddress(a)
+		co.publishAddress(a)
 	})
 	return func() {
-		r.callCore(func(r *core) {
+		r.callCore(func(co *core) {
 			a := s.addr
 			if i := slices.Index(a.subs, s); i >= 0 {
 				a.subs = slices.Delete(slices.Clone(a.subs), i, i+1)
-				r.publishAddress(a)
-				r.dropIfUnused(a)
+				co.publishAddress(a)
+				co.dropIfUnused(a)
 			}
 		})
 	}
@@ -69,20 +69,20 @@ const requestReserve = 4 << 10
 // charged to the publisher's memory account until the subscriber calls Request.Settle; a presettled one then returns one credit to
 // creditTo, which may be nil. A message that does not fit in the account is refused instead. It reports whether it has taken over
 // the return of that credit.
-func (c *connReader) deliverLocal(l *leg, creditTo *inLink) (credited bool) {
+func (cr *connReader) deliverLocal(l *leg, creditTo *inLink) (credited bool) {
 	m := l.m
 	l.sub.addr.ToContainer.Add(1)
-	q := &Request{Connection: c.o.ID, From: c.requester(m), conn: c.Conn}
+	q := &Request{Connection: cr.opts.ID, From: cr.requester(m), conn: cr.Conn}
 	if l.a.dist == Multicast || l.a.dist == Flood {
 		q.Message = m.ownedPayload()
 		l.sub.handler(q)
 		if m.d != nil {
-			c.b.reportOutcome(l.copy, amqp.StateAccepted, true)
+			cr.b.reportOutcome(l.copy, amqp.StateAccepted, true)
 		}
 		return false
 	}
 	kept := len(m.payload) + queuedOverhead
-	d, r := m.d, c.r
+	d, r := m.d, cr.r
 	settle := func(state amqp.Raw) {
 		b := r.newBatch()
 		switch {
@@ -93,18 +93,18 @@ func (c *connReader) deliverLocal(l *leg, creditTo *inLink) (credited bool) {
 		}
 		b.finish()
 	}
-	if !c.account.Fits(kept) && c.account.Used.Load()+int64(kept) > requestReserve {
+	if !cr.account.Fits(kept) && cr.account.Used.Load()+int64(kept) > requestReserve {
 		r.countMemoryRefusal()
 		settle(memoryRefusal(m.in))
 		return true
 	}
-	c.account.Charge(kept)
+	cr.account.Charge(kept)
 	q.Message = m.ownedPayload()
 	creditTo.countOpenRequests(1)
 	q.settle = func(state amqp.Raw) {
 		q.settle = nil
 		creditTo.countOpenRequests(-1)
-		c.account.Charge(-kept)
+		cr.account.Charge(-kept)
 		settle(state)
 	}
 	l.sub.handler(q)
@@ -198,24 +198,24 @@ type endpoint struct {
 
 // addEndpoint registers an endpoint at the address name, and returns the table entry, which is pinned. take, if not nil, receives
 // the messages that are sent to it.
-func (r *core) addEndpoint(name string, e *endpoint, take func(*Request)) *addressEntry {
-	a := r.ensureAddress(address.MobileKey('0', name), Closest, -1)
+func (co *core) addEndpoint(name string, e *endpoint, take func(*Request)) *addressEntry {
+	a := co.ensureAddress(address.MobileKey('0', name), Closest, -1)
 	a.endpoint, a.pinned = e, true
 	if take != nil {
 		a.subs = append(a.subs, &subscriber{addr: a, handler: take})
 	}
-	r.publishAddress(a)
+	co.publishAddress(a)
 	return a
 }
 
 // activateEndpointLink puts an out-link into service at the endpoint's address a, and answers a pending drain.
-func (c *lockedConn) activateEndpointLink(out *outLink, a *addressEntry) {
+func (lc *lockedConn) activateEndpointLink(out *outLink, a *addressEntry) {
 	out.addr, out.up = a, true
-	if out.l.Credit() > 0 {
+	if out.amqp.Credit() > 0 {
 		out.noCreditSince = 0
 	}
-	if out.l.Drain {
-		c.answerDrain(out, c.r.now())
+	if out.amqp.Drain {
+		lc.answerDrain(out, lc.r.now())
 	}
 }
 
@@ -242,19 +242,19 @@ func (b *batch) sendOwn(out *outLink, msg []byte) {
 }
 
 // sendOwn sends a presettled message of the core on out at once.
-func (r *core) sendOwn(out *outLink, msg []byte) {
-	b := r.newBatch()
+func (co *core) sendOwn(out *outLink, msg []byte) {
+	b := co.newBatch()
 	b.sendOwn(out, msg)
 	b.finish()
 }
 
 // freeCredit returns the link credit of out that is not yet taken by queued or unsettled deliveries. It may be negative, and is 0
 // if the link is closed. It locks the link's connection.
-func (r *core) freeCredit(out *outLink) int {
-	s := out.conn.lock()
-	defer s.unlock()
-	if out.closed || s.dead {
+func (co *core) freeCredit(out *outLink) int {
+	lc := out.conn.lock()
+	defer lc.unlock()
+	if out.closed || lc.dead {
 		return 0
 	}
-	return int(min(out.l.Credit(), 1<<30)) - int(out.load.Load())
+	return int(min(out.amqp.Credit(), 1<<30)) - int(out.load.Load())
 }

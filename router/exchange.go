@@ -58,7 +58,7 @@ var (
 
 // An exchangeTable has the router's exchanges. The core owns it.
 type exchangeTable struct {
-	r         *core
+	core      *core
 	all       Roster[*exchange]
 	byAddress map[string]*exchange // as configured
 	bindings  Roster[*binding]     // of all exchanges; names are unique only within an exchange
@@ -98,21 +98,21 @@ func (c *Binding) route() bindingRoute { return bindingRoute{c.Key, c.NextHop, c
 // publish publishes a new view of x to the readers.
 func (t *exchangeTable) publish(x *exchange) {
 	x.view = &exchangeView{x: x, bindings: x.bindings, alternate: x.alternate}
-	t.r.publishAddress(x.addr)
+	t.core.publishAddress(x.addr)
 }
 
 // acquireHop returns the next hop for an address as written in the configuration, or false if the address is invalid. It creates
 // the table entry if necessary, keeps it until releaseHop, and updates the edge proxies.
 func (t *exchangeTable) acquireHop(written string, phase int) (*hop, bool) {
-	key, ok := t.r.home.Key(written, '0'+byte(phase))
+	key, ok := t.core.home.Key(written, '0'+byte(phase))
 	if !ok {
 		return nil, false
 	}
-	h := &hop{addr: t.r.configuredEntry(key), to: []byte(written), phase: byte(phase)}
+	h := &hop{addr: t.core.configuredEntry(key), to: []byte(written), phase: byte(phase)}
 	h.addr.refs++
 	h.addr.hops++
-	t.r.waypoints.addNextHop(h.addr)
-	t.r.updateEdgeProxies(h.addr)
+	t.core.waypoints.addNextHop(h.addr)
+	t.core.updateEdgeProxies(h.addr)
 	return h, true
 }
 
@@ -122,10 +122,10 @@ func (t *exchangeTable) releaseHop(h *hop) {
 		h.addr.refs--
 		h.addr.hops--
 		if h.addr.hops == 0 {
-			t.r.waypoints.removeNextHop(h.addr)
+			t.core.waypoints.removeNextHop(h.addr)
 		}
-		t.r.updateEdgeProxies(h.addr)
-		t.r.dropIfUnused(h.addr)
+		t.core.updateEdgeProxies(h.addr)
+		t.core.dropIfUnused(h.addr)
 	}
 }
 
@@ -140,12 +140,12 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 		return cfg, ErrExchangeAddress
 	}
 	err := ErrForbidden // the router is closing
-	r.callCore(func(r *core) {
-		if r.exchanges.byAddress[cfg.Address] != nil {
+	r.callCore(func(co *core) {
+		if co.exchanges.byAddress[cfg.Address] != nil {
 			err = ErrSameAddress
 			return
 		}
-		if r.exchanges.all.Has(cfg.Name) {
+		if co.exchanges.all.Has(cfg.Name) {
 			err = ErrSameExchange
 			return
 		}
@@ -153,25 +153,25 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 			err = ErrExchangePhase
 			return
 		}
-		a := r.configuredEntry(key)
+		a := co.configuredEntry(key)
 		if a.exchange != nil { // the same address, spelled differently
 			err = ErrSameAddress
 			return
 		}
-		cfg.ID = r.NextIdentity()
+		cfg.ID = co.NextIdentity()
 		x := &exchange{cfg: cfg, addr: a, names: map[string]struct{}{}, routes: map[bindingRoute]struct{}{}}
 		if cfg.Alternate != "" {
-			x.alternate, _ = r.exchanges.acquireHop(cfg.Alternate, cfg.AlternatePhase)
+			x.alternate, _ = co.exchanges.acquireHop(cfg.Alternate, cfg.AlternatePhase)
 		}
 		a.exchange = x
-		r.exchanges.all.Add(cfg.ID, cfg.Name, x)
-		r.exchanges.byAddress[cfg.Address] = x
-		r.exchanges.publish(x)
-		r.setLocalDestination(a, true)
-		r.updateEdgeProxies(a)
-		if !r.exchanges.warned {
-			r.exchanges.warned = true
-			r.logf("AGENT", Warning, "Exchanges and bindings are EXPERIMENTAL: what they do may change in a later version") // RT X8
+		co.exchanges.all.Add(cfg.ID, cfg.Name, x)
+		co.exchanges.byAddress[cfg.Address] = x
+		co.exchanges.publish(x)
+		co.setLocalDestination(a, true)
+		co.updateEdgeProxies(a)
+		if !co.exchanges.warned {
+			co.exchanges.warned = true
+			co.logf("AGENT", Warning, "Exchanges and bindings are EXPERIMENTAL: what they do may change in a later version") // RT X8
 		}
 		err = nil
 	})
@@ -181,33 +181,33 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 // DeleteExchange removes an exchange and its bindings, or returns ErrNotFound. Its address becomes an ordinary address (RT X8).
 func (r *Router) DeleteExchange(id uint64) error {
 	err := ErrNotFound
-	r.callCore(func(r *core) {
-		x, ok := r.exchanges.all.Remove(id)
+	r.callCore(func(co *core) {
+		x, ok := co.exchanges.all.Remove(id)
 		if !ok {
 			return
 		}
 		err = nil
-		delete(r.exchanges.byAddress, x.cfg.Address)
+		delete(co.exchanges.byAddress, x.cfg.Address)
 		x.addr.exchange = nil
-		r.publishAddress(x.addr)
-		r.setLocalDestination(x.addr, x.addr.outs.len() > 0)
-		r.updateEdgeProxies(x.addr)
+		co.publishAddress(x.addr)
+		co.setLocalDestination(x.addr, x.addr.outs.len() > 0)
+		co.updateEdgeProxies(x.addr)
 		for _, y := range x.bindings {
 			if !y.deleted.Load() {
-				r.exchanges.bindings.Remove(y.cfg.ID)
-				r.exchanges.releaseHop(y.hop)
+				co.exchanges.bindings.Remove(y.cfg.ID)
+				co.exchanges.releaseHop(y.hop)
 			}
 		}
-		r.exchanges.releaseHop(x.alternate)
-		r.dropIfUnused(x.addr)
+		co.exchanges.releaseHop(x.alternate)
+		co.dropIfUnused(x.addr)
 	})
 	return err
 }
 
 // Exchanges returns the exchanges in order of creation, or only those with the given identities.
 func (r *Router) Exchanges(only ...uint64) (list []Exchange) {
-	r.callCore(func(r *core) {
-		for x := range r.exchanges.all.Those(only) {
+	r.callCore(func(co *core) {
+		for x := range co.exchanges.all.Those(only) {
 			e := x.cfg
 			e.Bindings = uint32(len(x.bindings) - x.deleted)
 			e.Received, e.Dropped = x.received.Load(), x.dropped.Load()
@@ -227,8 +227,8 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 		cfg.Key = address.AnyTokens
 	}
 	err := ErrForbidden // the router is closing
-	r.callCore(func(r *core) {
-		x, ok := r.exchanges.all.Named(cfg.Exchange)
+	r.callCore(func(co *core) {
+		x, ok := co.exchanges.all.Named(cfg.Exchange)
 		if !ok {
 			err = ErrUnknownExchange
 			return
@@ -236,20 +236,20 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 		if err = x.validateBinding(&cfg); err != nil {
 			return
 		}
-		h, ok := r.exchanges.acquireHop(cfg.NextHop, cfg.NextHopPhase)
+		h, ok := co.exchanges.acquireHop(cfg.NextHop, cfg.NextHopPhase)
 		if !ok {
 			err = ErrNoNextHop
 			return
 		}
-		cfg.ID = r.NextIdentity()
+		cfg.ID = co.NextIdentity()
 		y := &binding{cfg: cfg, x: x, hop: h}
 		x.bindings = append(x.bindings, y) // safe: each view keeps its own slice length
 		if cfg.Name != "" {
 			x.names[cfg.Name] = struct{}{}
 		}
 		x.routes[cfg.route()] = struct{}{}
-		r.exchanges.bindings.Add(cfg.ID, "", y)
-		r.exchanges.publish(x)
+		co.exchanges.bindings.Add(cfg.ID, "", y)
+		co.exchanges.publish(x)
 	})
 	return cfg, err
 }
@@ -276,8 +276,8 @@ func (x *exchange) validateBinding(cfg *Binding) error {
 // DeleteBinding removes a binding, or returns ErrNotFound.
 func (r *Router) DeleteBinding(id uint64) error {
 	err := ErrNotFound
-	r.callCore(func(r *core) {
-		y, ok := r.exchanges.bindings.Remove(id)
+	r.callCore(func(co *core) {
+		y, ok := co.exchanges.bindings.Remove(id)
 		if !ok {
 			return
 		}
@@ -296,8 +296,8 @@ func (r *Router) DeleteBinding(id uint64) error {
 			}
 			x.bindings, x.deleted = left, 0
 		}
-		r.exchanges.publish(x)
-		r.exchanges.releaseHop(y.hop)
+		co.exchanges.publish(x)
+		co.exchanges.releaseHop(y.hop)
 	})
 	return err
 }
@@ -309,14 +309,14 @@ func (r *Router) Bindings(only ...uint64) (list []Binding) {
 		e.Matched = y.matched.Load()
 		list = append(list, e)
 	}
-	r.callCore(func(r *core) {
+	r.callCore(func(co *core) {
 		if len(only) > 0 {
-			for y := range r.exchanges.bindings.Those(only) {
+			for y := range co.exchanges.bindings.Those(only) {
 				add(y)
 			}
 			return
 		}
-		for x := range r.exchanges.all.All() {
+		for x := range co.exchanges.all.All() {
 			for _, y := range x.bindings {
 				if !y.deleted.Load() {
 					add(y)

@@ -88,8 +88,8 @@ type exchangeWalk struct {
 // routeThroughExchange appends the legs on which m leaves the exchange at its address. A message that is forwarded counts as
 // accepted (RT X5), unless it goes to embedded queues. If one of those is down, nothing is sent, so that
 // the sender can repeat the message without causing duplicates.
-func (c *connReader) routeThroughExchange(m *message, legs []leg) []leg {
-	p := exchangeWalk{connReader: c, legs: legs, d: m.d}
+func (cr *connReader) routeThroughExchange(m *message, legs []leg) []leg {
+	p := exchangeWalk{connReader: cr, legs: legs, d: m.d}
 	p.readSubject(m)
 	sent := p.enterExchange(m, m.to, m.fwd)
 	switch {
@@ -144,7 +144,7 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 		}
 		sent = p.addLegs(&direct, a, f)
 	}
-	toRouter := a.dist != Multicast && slices.ContainsFunc(p.legs[first:], func(l leg) bool { return l.out != nil && l.out.conn.o.Role.OfRouters() })
+	toRouter := a.dist != Multicast && slices.ContainsFunc(p.legs[first:], func(l leg) bool { return l.out != nil && l.out.conn.opts.Role.OfRouters() })
 	if p.hasSubject {
 		for _, h := range v.match(p.subject) {
 			forwarded := p.sendToHop(m, h)

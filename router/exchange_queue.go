@@ -32,34 +32,34 @@ type queueCopy struct {
 }
 
 // noteAvailability tells an exchange whether the binding's queue has a host. The outage may be older than the binding.
-func (b *queueBinding) noteAvailability(available bool) {
-	switch route := b.anonymous; {
+func (qb *queueBinding) noteAvailability(available bool) {
+	switch route := qb.anonymous; {
 	case route == nil:
 	case available:
 		route.downAt.Store(0)
 	default:
-		route.downAt.CompareAndSwap(0, max(b.r.now()+int64(timing.SendPatience-b.outageSoFar()), 1))
+		route.downAt.CompareAndSwap(0, max(qb.core.now()+int64(timing.SendPatience-qb.outageSoFar()), 1))
 	}
 }
 
 // outageSoFar returns the time since the last of the queue's live brokers went offline, or 0 if none has.
-func (b *queueBinding) outageSoFar() (shortest time.Duration) {
-	q, found := b.r.catalog.Lookup(b.name), false
-	for i := 0; q != nil && !queuelink.IsTemporary(b.name) && i < len(q.Holders); i++ {
+func (qb *queueBinding) outageSoFar() (shortest time.Duration) {
+	q, found := qb.core.catalog.Lookup(qb.name), false
+	for i := 0; q != nil && !queuelink.IsTemporary(qb.name) && i < len(q.Holders); i++ {
 		h := &q.Holders[i]
-		if h.Role == directory.Live && len(h.Online) == 0 && (!found || b.r.catalog.UnreachedFor(h) < shortest) {
-			shortest, found = b.r.catalog.UnreachedFor(h), true
+		if h.Role == directory.Live && len(h.Online) == 0 && (!found || qb.core.catalog.UnreachedFor(h) < shortest) {
+			shortest, found = qb.core.catalog.UnreachedFor(h), true
 		}
 	}
 	return shortest
 }
 
 // admitCopy reports whether a route takes a copy. It records the loss of a presettled one.
-func (c *connReader) admitCopy(route *anonymousRoute, settled bool) bool {
+func (cr *connReader) admitCopy(route *anonymousRoute, settled bool) bool {
 	downAt := route.downAt.Load()
-	admitted := downAt == 0 || c.b.now < downAt
+	admitted := downAt == 0 || cr.b.now < downAt
 	if settled && !admitted {
-		defer c.lock().unlock()
+		defer cr.lock().unlock()
 		route.kept.CountDrop("an exchange skips the queue, which has been unavailable for too long")
 	}
 	return admitted
@@ -69,7 +69,7 @@ func (in *inLink) ensureQueueCopies() *queueCopies {
 	if in.queueCopies == nil {
 		q := &queueCopies{}
 		q.sess.conn, q.sess.s, q.sess.queueCopies = in.conn, in.sess.s, q
-		q.in.conn, q.in.l, q.in.sess, q.in.fromRouter, q.in.closed = in.conn, in.l, &q.sess, in.isFromBroker(), true
+		q.in.conn, q.in.amqp, q.in.sess, q.in.fromRouter, q.in.closed = in.conn, in.amqp, &q.sess, in.isFromBroker(), true
 		in.queueCopies = q
 	}
 	return in.queueCopies
@@ -89,20 +89,20 @@ func (h *hop) mayBeQueue(r *Router) bool {
 
 // routeToHop returns the route for a copy of m, or nil if that must use the address table. No credit would bound the presettled messages of
 // another router while they wait.
-func (c *connReader) routeToHop(m *message, settled bool, h *hop) (route *anonymousRoute) {
-	if m.incomplete || m.state != nil || m.in.conn != c.Conn || m.in.sess == nil || (settled && !c.servesClients()) || !h.mayBeQueue(c.r) {
+func (cr *connReader) routeToHop(m *message, settled bool, h *hop) (route *anonymousRoute) {
+	if m.incomplete || m.state != nil || m.in.conn != cr.Conn || m.in.sess == nil || (settled && !cr.servesClients()) || !h.mayBeQueue(cr.r) {
 		return nil
 	}
 	cache := &m.in.ensureQueueCopies().in
-	route = c.cachedRoute(cache, h.to)
+	route = cr.cachedRoute(cache, h.to)
 	if route != nil || cache.addresses[string(h.to)] != nil {
 		return route
 	}
 	l := &m.in.link
-	c.r.callCore(func(r *core) {
+	cr.r.callCore(func(co *core) {
 		takesMessages := func(holder directory.Holder) bool { return holder.Role != directory.Draining }
-		if q := r.catalog.Lookup(h.addr.key.Text()); q != nil && (len(q.Holders) == 0 || slices.ContainsFunc(q.Holders, takesMessages)) {
-			route = r.bindAnonymous(l, address.NameOf(h.addr.key.Text()), c.round)
+		if q := co.catalog.Lookup(h.addr.key.Text()); q != nil && (len(q.Holders) == 0 || slices.ContainsFunc(q.Holders, takesMessages)) {
+			route = co.bindAnonymous(l, address.NameOf(h.addr.key.Text()), cr.round)
 		}
 	})
 	if cache.routes == nil || len(cache.routes) >= maxAnonymous {
@@ -116,8 +116,8 @@ func (c *connReader) routeToHop(m *message, settled bool, h *hop) (route *anonym
 }
 
 // sendToQueue sends or keeps the copy for a leg whose message has such a route.
-func (c *connReader) sendToQueue(l *leg, creditTo *inLink) {
-	m, q, s := l.m, l.m.in.queueCopies, c.lock()
+func (cr *connReader) sendToQueue(l *leg, creditTo *inLink) {
+	m, q, lc := l.m, l.m.in.queueCopies, cr.lock()
 	if l.copy == nil && creditTo == nil { // each one holds credit, so that the slowest queue sets the pace
 		creditTo = m.in
 		creditTo.credit.Remove(1)
@@ -125,28 +125,28 @@ func (c *connReader) sendToQueue(l *leg, creditTo *inLink) {
 	m.in, m.id, m.settled = &q.in, q.nextID, l.copy == nil
 	q.nextID++
 	entry := queueCopy{of: l.copy, creditTo: creditTo}
-	if buffer := s.assignBrokerLink(m, c.b); buffer == nil {
-		entry.finish(m.refusal, c.b)
+	if buffer := lc.assignBrokerLink(m, cr.b); buffer == nil {
+		entry.finish(m.refusal, cr.b)
 	} else {
 		if !m.settled {
-			m.d = s.newDelivery(m, c.b)
+			m.d = lc.newDelivery(m, cr.b)
 		}
-		s.keep(buffer, m, c.b)
+		lc.keep(buffer, m, cr.b)
 		entry.d = m.d
 		q.pending.Put(m.id, entry)
 	}
-	s.unlock()
+	lc.unlock()
 	if m.via != nil {
-		c.r.sendCopy(&leg{m: m, out: m.via.out}, nil, nil, c.b)
+		cr.r.sendCopy(&leg{m: m, out: m.via.out}, nil, nil, cr.b)
 	}
 }
 
 // settleQueueCopies is applyInDisposition for the session of a queueCopies.
-func (c *lockedConn) settleQueueCopies(r *inDisposition, b *batch) {
+func (lc *lockedConn) settleQueueCopies(r *inDisposition, b *batch) {
 	pending := &r.sess.queueCopies.pending
 	for id := r.first; r.settled && id != r.last+1; id++ {
 		d, outcome := pending.Get(id).d, r.state
-		if d == nil || (d.kept && c.takeBack(d, outcome, b.now)) {
+		if d == nil || (d.kept && lc.takeBack(d, outcome, b.now)) {
 			continue
 		}
 		if d.kept {

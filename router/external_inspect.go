@@ -7,7 +7,7 @@ import (
 
 // inspections ask the broker of one connection what kind of node an address is (QUEUE 12.1). The core owns them.
 type inspections struct {
-	r       *core
+	core    *core
 	conn    *Conn
 	waiting []question
 	running int
@@ -44,11 +44,11 @@ func (s *ExternalShard) inspect(done func(finding)) {
 }
 
 func (s *ExternalShard) ask(about question, done func(finding)) {
-	r := s.q.r
-	all := r.external.inspected[s.conn]
+	co := s.q.core
+	all := co.external.inspected[s.conn]
 	if all == nil {
-		all = &inspections{r: r, conn: s.conn, askers: map[question]map[*ExternalShard]func(finding){}}
-		r.external.inspected[s.conn] = all
+		all = &inspections{core: co, conn: s.conn, askers: map[question]map[*ExternalShard]func(finding){}}
+		co.external.inspected[s.conn] = all
 	}
 	if all.askers[about] == nil {
 		all.waiting = append(all.waiting, about)
@@ -61,10 +61,10 @@ func (all *inspections) startWaiting() {
 	for all.running < maxInspections && len(all.waiting) > 0 {
 		x := &inspection{inspections: all, question: all.waiting[0]}
 		all.waiting, all.running = all.waiting[1:], all.running+1
-		all.r.postCall(func(*core) { x.start() })
+		all.core.postCall(func(*core) { x.start() })
 	}
 	if all.running == 0 {
-		delete(all.r.external.inspected, all.conn)
+		delete(all.core.external.inspected, all.conn)
 	}
 }
 
@@ -76,7 +76,7 @@ type inspection struct {
 }
 
 func (x *inspection) start() {
-	x.limit = x.r.after(brokerRequestTimeout, func() { x.finish(noFinding) })
+	x.limit = x.core.after(brokerRequestTimeout, func() { x.finish(noFinding) })
 	product, name, choose := x.conn.product(), probePrefix+RandomName(), (*lockedConn).loneSession
 	if x.watcher != nil {
 		x.watcher.probeExistence(name, func() { x.finish(noFinding) })
@@ -87,7 +87,7 @@ func (x *inspection) start() {
 		return
 	}
 	for _, role := range []amqp.Role{amqp.RoleSender, amqp.RoleReceiver} {
-		l, err := x.r.attachAsGiven(x.conn, choose, external.ManagementAttach(name, role), x)
+		l, err := x.core.attachAsGiven(x.conn, choose, external.ManagementAttach(name, role), x)
 		if err != nil {
 			x.finish(noFinding)
 			return
@@ -104,7 +104,7 @@ func (x *inspection) probeKind() {
 			a.Source.DistributionMode = "copy"
 		}
 		p := &probe{closes: true, done: func(_ *amqp.Attach, refusal *amqp.Error) { done(refusal) }}
-		p.start(x.r, x.conn, (*lockedConn).loneSession, a)
+		p.start(x.core, x.conn, (*lockedConn).loneSession, a)
 	}
 	try("queue", func(refusal *amqp.Error) {
 		if refusal != nil || !x.bothKinds {
@@ -130,9 +130,9 @@ func (x *inspection) Attached(a *amqp.Attach) {
 	replies.receiveInCore("management replies", a, 1, func(reply []byte) {
 		x.finish(finding{node: external.NodeOfReply(reply), idleness: external.IdlenessOfReply(reply)})
 	})
-	x.r.withConnLocked(x.conn, func(c *lockedConn, _ *batch) { c.eng.Prepare() })
+	x.core.withConnLocked(x.conn, func(lc *lockedConn, _ *batch) { lc.eng.Prepare() })
 	requests.putInService()
-	x.r.sendOwn(requests.out, external.QueueRequest(x.address))
+	x.core.sendOwn(requests.out, external.QueueRequest(x.address))
 }
 
 // Detached implements LinkOwner.

@@ -16,8 +16,8 @@ import (
 func (s *ExternalShard) newHost() (host queuelink.Host) {
 	q := s.q
 	node := fmt.Sprintf("%q %q %q", s.conn.ContainerID(), q.address(), q.name())
-	for number := 0; host == "" || q.r.external.byHost[host] != nil; number++ {
-		host = queuelink.ExternalHost(q.r.opts.ID, s.conn.brokerName(), q.forSenders(), node, s.conn.brokerEndpoint(), number)
+	for number := 0; host == "" || q.core.external.byHost[host] != nil; number++ {
+		host = queuelink.ExternalHost(q.core.opts.ID, s.conn.brokerName(), q.forSenders(), node, s.conn.brokerEndpoint(), number)
 	}
 	return host
 }
@@ -25,7 +25,7 @@ func (s *ExternalShard) newHost() (host queuelink.Host) {
 // brokerEndpoint describes where a connector has reached its broker, or returns "" for an incoming connection. A loopback address, or an
 // address at an edge router's site, may mean another broker on another machine, so the result then names this machine.
 func (c *Conn) brokerEndpoint() string {
-	reached, err := netip.ParseAddrPort(c.o.Endpoint)
+	reached, err := netip.ParseAddrPort(c.opts.Endpoint)
 	if err != nil {
 		return ""
 	}
@@ -33,26 +33,26 @@ func (c *Conn) brokerEndpoint() string {
 	if reached.Addr().IsLoopback() || c.r.opts.Mode == Edge {
 		machine, _ = os.Hostname()
 	}
-	return fmt.Sprintf("%q %q %q %v", machine, c.o.Host, c.o.Hostname, reached)
+	return fmt.Sprintf("%q %q %q %v", machine, c.opts.Host, c.opts.Hostname, reached)
 }
 
 // privateSession returns the broker session for a private link (QUEUE 12.8). near is the client's session. A broker may refuse a message
 // by ending its session, so senders are kept apart from consumers, unless a transaction may need both beside its coordinator.
-func (c *lockedConn) privateSession(near *session, sends, isolated bool) (*session, error) {
-	switch mayTransact := c.r.linkRoutes.hadCoordinator.Load() && !c.product().RefusesBySession; {
+func (lc *lockedConn) privateSession(near *session, sends, isolated bool) (*session, error) {
+	switch mayTransact := lc.r.linkRoutes.hadCoordinator.Load() && !lc.product().RefusesBySession; {
 	case mayTransact:
-		return c.routedSession(near)
+		return lc.routedSession(near)
 	case isolated:
-		return c.pairedSession(near, forSuspects)
+		return lc.pairedSession(near, forSuspects)
 	case sends:
-		return c.pairedSession(near, forSenders)
+		return lc.pairedSession(near, forSenders)
 	}
-	return c.pairedSession(near, forConsumers)
+	return lc.pairedSession(near, forConsumers)
 }
 
 // attachPrivate attaches a private link for the attach a of a broker link.
-func (s *ExternalShard) attachPrivate(x *brokerLink, a *amqp.Attach) (*Link, *amqp.Error) {
-	if x.queue != s.q.name() || a.Role != s.q.opts.Attach.Role { // policy has checked only that name
+func (s *ExternalShard) attachPrivate(bl *brokerLink, a *amqp.Attach) (*Link, *amqp.Error) {
+	if bl.queue != s.q.name() || a.Role != s.q.opts.Attach.Role { // policy has checked only that name
 		return nil, errNoRoute
 	}
 	onward, refusal := s.conn.product().Translate(s.terms(), a.Source)
@@ -65,14 +65,14 @@ func (s *ExternalShard) attachPrivate(x *brokerLink, a *amqp.Attach) (*Link, *am
 	onward.Name = privateLinkPrefix + RandomName()
 	terms := queuelink.ParsePrivateTerms(a.Properties)
 	onward.Properties = queuelink.PrivateTerms{Priorities: terms.Priorities}.AddTo(nil)
-	session := func(c *lockedConn) (*session, error) {
-		return c.privateSession(x.binding.client.sess, s.q.forSenders(), terms.Isolated)
+	session := func(lc *lockedConn) (*session, error) {
+		return lc.privateSession(bl.binding.client.sess, s.q.forSenders(), terms.Isolated)
 	}
-	l, err := (&Core{s.q.r}).attachInSession(s.conn, session, onward, x)
+	l, err := (&Core{s.q.core}).attachInSession(s.conn, session, onward, bl)
 	switch err {
 	case nil:
 		s.links++
-		x.lastHop = s
+		bl.lastHop = s
 		return l, nil
 	case errAttachSize:
 		return nil, errAttachTooLong
@@ -83,8 +83,8 @@ func (s *ExternalShard) attachPrivate(x *brokerLink, a *amqp.Attach) (*Link, *am
 }
 
 // readAnswer returns the broker's answer to a private link in the form for other routers.
-func (s *ExternalShard) readAnswer(x *brokerLink, a *amqp.Attach) (*amqp.Attach, *amqp.Error) {
-	x.link.noteTerms(a)
+func (s *ExternalShard) readAnswer(bl *brokerLink, a *amqp.Attach) (*amqp.Attach, *amqp.Error) {
+	bl.link.noteTerms(a)
 	answer := &amqp.Attach{Source: a.Source, Target: a.Target, MaxMessageSize: a.MaxMessageSize}
 	var offered []amqp.Symbol
 	if s.q.opts.RejectInDoubt {
@@ -96,7 +96,7 @@ func (s *ExternalShard) readAnswer(x *brokerLink, a *amqp.Attach) (*amqp.Attach,
 	if offered != nil {
 		answer.OfferedCapabilities = amqp.AppendValue(nil, offered)
 	}
-	return answer, external.CheckAnswer(x.binding.requested, a.Source)
+	return answer, external.CheckAnswer(bl.binding.requested, a.Source)
 }
 
 // offers reports whether the peer's open has offered a capability.
@@ -112,17 +112,17 @@ func (l *Link) endedWithSharedSession() bool {
 }
 
 // readEnd returns the error for the binding of a private link that the broker has refused or ended (QUEUE 12.5).
-func (s *ExternalShard) readEnd(x *brokerLink, err *amqp.Error) *amqp.Error {
-	if x.up && s.q.forSenders() {
-		if x.link.endedWithSharedSession() {
+func (s *ExternalShard) readEnd(bl *brokerLink, err *amqp.Error) *amqp.Error {
+	if bl.up && s.q.forSenders() {
+		if bl.link.endedWithSharedSession() {
 			err = external.ErrSharedSession
 		}
 		return external.EndOfSender(err)
 	}
-	if x.up || s.closed {
+	if bl.up || s.closed {
 		return external.Outage(err)
 	}
-	switch s.conn.product().BlameOf(err, !s.q.forSenders(), x.binding.requested) {
+	switch s.conn.product().BlameOf(err, !s.q.forSenders(), bl.binding.requested) {
 	case external.OfClient:
 		return err
 	case external.OfLimit:
@@ -130,7 +130,7 @@ func (s *ExternalShard) readEnd(x *brokerLink, err *amqp.Error) *amqp.Error {
 	}
 	if s.refusal == nil {
 		s.refusal = err
-		s.q.r.after(refusalPause, s.probeQueue)
+		s.q.core.after(refusalPause, s.probeQueue)
 	}
 	return external.Outage(err)
 }

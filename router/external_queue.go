@@ -17,15 +17,15 @@ import (
 
 // externalQueues has those of this router's autolinks. The core owns it.
 type externalQueues struct {
-	r         *core
+	core      *core
 	byName    map[string][]*ExternalQueue
 	byHost    map[queuelink.Host]*ExternalShard
 	inspected map[*Conn]*inspections
 	reviewDue bool
 }
 
-func newExternalQueues(r *core) externalQueues {
-	return externalQueues{r: r, byName: map[string][]*ExternalQueue{}, byHost: map[queuelink.Host]*ExternalShard{}, inspected: map[*Conn]*inspections{}}
+func newExternalQueues(co *core) externalQueues {
+	return externalQueues{core: co, byName: map[string][]*ExternalQueue{}, byHost: map[queuelink.Host]*ExternalShard{}, inspected: map[*Conn]*inspections{}}
 }
 
 // ExternalOptions describe an autolink.
@@ -39,7 +39,7 @@ type ExternalOptions struct {
 
 // An ExternalQueue decides whether the clients of an autolink get private links. Its methods may be called only in the core.
 type ExternalQueue struct {
-	r      *core
+	core   *core
 	opts   ExternalOptions
 	entry  *addressEntry
 	shards []*ExternalShard
@@ -52,10 +52,10 @@ type ExternalQueue struct {
 
 // AddExternalQueue adds an autolink for an address.
 func (k *Core) AddExternalQueue(h *AddressHold, opts ExternalOptions) *ExternalQueue {
-	q := &ExternalQueue{r: k.r, opts: opts, entry: h.addr}
-	k.r.external.byName[q.name()] = append(k.r.external.byName[q.name()], q)
+	q := &ExternalQueue{core: k.core, opts: opts, entry: h.addr}
+	k.core.external.byName[q.name()] = append(k.core.external.byName[q.name()], q)
 	if q.forSenders() {
-		k.r.catalog.DeclareBrokerPath()
+		k.core.catalog.DeclareBrokerPath()
 	}
 	q.review()
 	return q
@@ -69,9 +69,9 @@ func (q *ExternalQueue) Remove() {
 		q.shards[0].Close()
 	}
 	if q.declared { // a reload may be about to add it again
-		q.r.after(replacementWait, func() { q.declare(false) })
+		q.core.after(replacementWait, func() { q.declare(false) })
 	}
-	all := q.r.external.byName
+	all := q.core.external.byName
 	all[q.name()] = slices.DeleteFunc(all[q.name()], func(other *ExternalQueue) bool { return other == q })
 	if len(all[q.name()]) == 0 {
 		delete(all, q.name())
@@ -94,11 +94,11 @@ func (q *ExternalQueue) asksFor(capability amqp.Symbol) bool {
 
 // neededNode returns what the broker is to create if the autolink's node is missing (QUEUE 12.1).
 func (q *ExternalQueue) neededNode() external.Need {
-	if cfg := q.r.configFor(q.name()); cfg == nil || cfg.Distribution == Multicast || !(cfg.changesPhase() || q.opts.Fallback) {
+	if cfg := q.core.configFor(q.name()); cfg == nil || cfg.Distribution == Multicast || !(cfg.changesPhase() || q.opts.Fallback) {
 		return external.AsConfigured
 	}
 	need := external.DurableQueue
-	for _, partner := range q.r.external.byName[q.name()] {
+	for _, partner := range q.core.external.byName[q.name()] {
 		switch {
 		case partner.address() != q.address():
 		case partner.asksFor("topic"):
@@ -125,7 +125,7 @@ func waypointKey(name string, forSenders bool) address.Key {
 
 // servesWaypoint reports whether the autolink is one side of a single waypoint.
 func (q *ExternalQueue) servesWaypoint() bool {
-	return !q.opts.Fallback && q.entry.key == waypointKey(q.name(), q.forSenders()) && q.r.configFor(q.name()).isSingleWaypoint()
+	return !q.opts.Fallback && q.entry.key == waypointKey(q.name(), q.forSenders()) && q.core.configFor(q.name()).isSingleWaypoint()
 }
 
 // review updates the autolink after any change.
@@ -133,11 +133,11 @@ func (q *ExternalQueue) review() {
 	decided, private := false, false
 	for _, s := range q.shards {
 		s.updateHost()
-		decided, private = decided || s.isDecided(), private || s.host != ""
+		decided, private = decided || s.isDecided(), private || s.queueHost != ""
 	}
 	q.contacted = q.contacted || decided
 	presumed := !q.contacted && q.forSenders() && q.asksFor("queue")
-	expected := q.declared || q.opts.Mode == "queue" || (q.opts.Mode == "auto" && (presumed || q.r.catalog.Serving(q.name(), q.forSenders()).IsExternal()))
+	expected := q.declared || q.opts.Mode == "queue" || (q.opts.Mode == "auto" && (presumed || q.core.catalog.Serving(q.name(), q.forSenders()).IsExternal()))
 	q.declare(private || (!decided && expected && q.servesWaypoint()))
 	for _, s := range q.shards {
 		s.updateSharedLink()
@@ -147,21 +147,21 @@ func (q *ExternalQueue) review() {
 // expectsMoves reports whether the consumers of an address may be clients that are about to get private links, because the declaration or
 // their router is new.
 func (all *externalQueues) expectsMoves(a *addressEntry) bool {
-	r, name := all.r, a.key.Text()
-	isNew := func(q *ExternalQueue) bool { return q.entry == a && r.now()-q.declaredAt < joiningFor }
-	return r.catalog.IsExternal(name) && a.key == waypointKey(name, false) && r.catalog.Serving(name, false).IsExternal() &&
-		(slices.ContainsFunc(all.byName[name], isNew) || r.waypoints.hasJoiningConsumer(a))
+	co, name := all.core, a.key.Text()
+	isNew := func(q *ExternalQueue) bool { return q.entry == a && co.now()-q.declaredAt < joiningFor }
+	return co.catalog.IsExternal(name) && a.key == waypointKey(name, false) && co.catalog.Serving(name, false).IsExternal() &&
+		(slices.ContainsFunc(all.byName[name], isNew) || co.waypoints.hasJoiningConsumer(a))
 }
 
 func (q *ExternalQueue) declare(declared bool) {
 	if q.declared == declared {
 		return
 	}
-	q.declared, q.declaredAt = declared, q.r.now()
-	q.r.catalog.DeclareExternal(q.name(), q.forSenders(), q.r.external.declares(q.entry, q.forSenders()))
-	q.r.catalog.Touch(q.name())
+	q.declared, q.declaredAt = declared, q.core.now()
+	q.core.catalog.DeclareExternal(q.name(), q.forSenders(), q.core.external.declares(q.entry, q.forSenders()))
+	q.core.catalog.Touch(q.name())
 	if !q.entry.removed.Load() {
-		q.r.updateEdgeProxies(q.entry)
+		q.core.updateEdgeProxies(q.entry)
 	}
 }
 
@@ -174,23 +174,23 @@ func (all *externalQueues) declares(a *addressEntry, forSenders bool) bool {
 
 // linkChanged handles a link that was bound to an address, or removed from it.
 func (all *externalQueues) linkChanged(a *addressEntry, l *link) {
-	if all.r.catalog.HasExternal() && (all.staysAtWaypoint(l, a.key.Text()) || (l.out != nil && a.outs.len() <= 1)) {
+	if all.core.catalog.HasExternal() && (all.staysAtWaypoint(l, a.key.Text()) || (l.out != nil && a.outs.len() <= 1)) {
 		all.entryChanged(a)
 	}
 }
 
 // staysAtWaypoint is false for a client that can get private links, and for the link of an edge router that speaks for itself.
 func (all *externalQueues) staysAtWaypoint(l *link, name string) bool {
-	if l.conn.o.Role == RoleEdge {
-		return all.r.edge == nil && !catalog.StatesExternal(catalogConn{l.conn})
+	if l.conn.opts.Role == RoleEdge {
+		return all.core.edge == nil && !catalog.StatesExternal(catalogConn{l.conn})
 	}
 	return !l.adoptable || !all.allowsPrivateLinks(name)
 }
 
 // entryChanged handles any other change of an address's sources or destinations.
 func (all *externalQueues) entryChanged(a *addressEntry) {
-	if a.key.Class() == address.Mobile && all.r.catalog.IsExternal(a.key.Text()) {
-		all.r.catalog.Touch(a.key.Text())
+	if a.key.Class() == address.Mobile && all.core.catalog.IsExternal(a.key.Text()) {
+		all.core.catalog.Touch(a.key.Text())
 	}
 }
 
@@ -202,43 +202,43 @@ func (all *externalQueues) review(name string) {
 
 // configChanged handles a change of the address configuration.
 func (all *externalQueues) configChanged() {
-	if all.reviewDue || (len(all.byName) == 0 && !all.r.catalog.HasExternal()) {
+	if all.reviewDue || (len(all.byName) == 0 && !all.core.catalog.HasExternal()) {
 		return
 	}
 	all.reviewDue = true
-	all.r.postCall(func(r *core) {
+	all.core.postCall(func(co *core) {
 		all.reviewDue = false
 		for name := range all.byName {
 			all.review(name)
 		}
-		r.catalog.TouchExternal()
+		co.catalog.TouchExternal()
 	})
 }
 
 // allowsPrivateLinks is true at an edge router without a configuration, which leaves the phases to its interior router.
 func (all *externalQueues) allowsPrivateLinks(name string) bool {
-	cfg := all.r.configFor(name)
-	return cfg.isSingleWaypoint() || (cfg == nil && all.r.edge != nil && all.r.opts.DefaultDistribution == Balanced)
+	cfg := all.core.configFor(name)
+	return cfg.isSingleWaypoint() || (cfg == nil && all.core.edge != nil && all.core.opts.DefaultDistribution == Balanced)
 }
 
 // AllowsPrivateLinks implements [catalog.Host].
 func (h catalogHost) AllowsPrivateLinks(name string) bool {
-	return h.r.external.allowsPrivateLinks(name)
+	return h.core.external.allowsPrivateLinks(name)
 }
 
 // WaypointUse implements [catalog.Host].
 func (h catalogHost) WaypointUse(name string) (use catalog.WaypointUse) {
-	queues := h.r.external.byName[name]
+	queues := h.core.external.byName[name]
 	isOther := func(l *link) bool {
-		return h.r.external.staysAtWaypoint(l, name) && !slices.ContainsFunc(queues, func(q *ExternalQueue) bool { return q.replaces(l) })
+		return h.core.external.staysAtWaypoint(l, name) && !slices.ContainsFunc(queues, func(q *ExternalQueue) bool { return q.replaces(l) })
 	}
-	if a := h.r.table[waypointKey(name, true)]; a != nil {
+	if a := h.core.table[waypointKey(name, true)]; a != nil {
 		use.Destination = a.exchange != nil || slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return isOther(&out.link) })
 		for _, n := range a.remotes {
 			use.Routers = append(use.Routers, n)
 		}
 	}
-	if a := h.r.table[waypointKey(name, false)]; a != nil {
+	if a := h.core.table[waypointKey(name, false)]; a != nil {
 		use.Source = a.hops > 0
 		for in := range a.ins {
 			use.Source = use.Source || isOther(&in.link)
@@ -254,5 +254,5 @@ func (h catalogHost) WaypointUse(name string) (use catalog.WaypointUse) {
 
 // replaces reports whether private links stand in for a shared link.
 func (q *ExternalQueue) replaces(l *link) bool {
-	return slices.ContainsFunc(q.shards, func(s *ExternalShard) bool { return s.host != "" && s.shared != nil && s.shared.link == l })
+	return slices.ContainsFunc(q.shards, func(s *ExternalShard) bool { return s.queueHost != "" && s.shared != nil && s.shared.link == l })
 }

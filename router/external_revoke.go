@@ -20,51 +20,51 @@ type revocation struct {
 }
 
 // awaitsRevocation reports whether it has taken over the settlement of a delivery.
-func (c *lockedConn) awaitsRevocation(d *delivery, state amqp.Raw) bool {
-	x := d.in.brokerLink
-	if x == nil || !x.revocation.unconfirmed {
+func (lc *lockedConn) awaitsRevocation(d *delivery, state amqp.Raw) bool {
+	bl := d.in.brokerLink
+	if bl == nil || !bl.revocation.unconfirmed {
 		return false
 	}
-	if len(x.revocation.returns) == 0 {
-		c.r.postCall(func(r *core) {
-			x.revocation.timer = r.after(revocationPatience, func() { r.withConnLocked(x.in.conn, x.endRevocation) })
+	if len(bl.revocation.returns) == 0 {
+		lc.r.postCall(func(co *core) {
+			bl.revocation.timer = co.after(revocationPatience, func() { co.withConnLocked(bl.in.conn, bl.endRevocation) })
 		})
 	}
-	x.in.l.RequestEcho()
-	x.revocation.returns = append(x.revocation.returns, inDisposition{sess: x.in.sess, first: d.id, last: d.id, state: state, settled: true})
+	bl.in.amqp.RequestEcho()
+	bl.revocation.returns = append(bl.revocation.returns, inDisposition{sess: bl.in.sess, first: d.id, last: d.id, state: state, settled: true})
 	return true
 }
 
 // reviewRevocation handles a flow of the broker.
-func (x *brokerFlow) reviewRevocation(c *lockedConn, f *amqp.Flow, b *batch) {
+func (x *brokerFlow) reviewRevocation(lc *lockedConn, f *amqp.Flow, b *batch) {
 	switch {
 	case len(x.revocation.returns) == 0:
-	case f.Drain && !x.in.l.Draining: // it answers an earlier drain, and our next flow would replace the request
-		x.in.l.RequestEcho()
-		b.scheduleFlush(c.Conn)
+	case f.Drain && !x.in.amqp.Draining: // it answers an earlier drain, and our next flow would replace the request
+		x.in.amqp.RequestEcho()
+		b.scheduleFlush(lc.Conn)
 	case f.LinkCredit == amqp.Some[uint32](0):
-		x.endRevocation(c, b)
+		x.endRevocation(lc, b)
 	}
 }
 
 // endRevocation sends the outcomes that have waited.
-func (x *brokerFlow) endRevocation(c *lockedConn, b *batch) {
+func (x *brokerFlow) endRevocation(lc *lockedConn, b *batch) {
 	returns := x.revocation.returns
 	x.revocation.unconfirmed, x.revocation.returns = false, nil
 	if len(returns) > 0 {
-		c.r.postCall(func(*core) { x.revocation.timer.Stop() })
+		lc.r.postCall(func(*core) { x.revocation.timer.Stop() })
 	}
 	for i := range returns {
-		c.applyInDisposition(&returns[i], b)
-		b.scheduleFlush(c.Conn)
+		lc.applyInDisposition(&returns[i], b)
+		b.scheduleFlush(lc.Conn)
 	}
 }
 
 // holdsReturns reports whether the link's detach must wait for such outcomes.
-func (e brokerEnd) holdsReturns() bool {
-	if !e.private {
+func (be brokerEnd) holdsReturns() bool {
+	if !be.private {
 		return false
 	}
-	defer e.in.conn.lock().unlock()
-	return len(e.revocation.returns) > 0
+	defer be.in.conn.lock().unlock()
+	return len(be.revocation.returns) > 0
 }

@@ -17,14 +17,14 @@ type ExternalShard struct {
 	conn *Conn
 	need func(attached bool)
 
-	shared  *Link        // the latest shared link that the broker has accepted
-	answer  *amqp.Attach // to its attach
-	node    external.Node
-	probed  finding        // what the probe before the shared link has found
-	browses bool           // the shared link is a browser, and must not be bound
-	host    queuelink.Host // set while it takes private links
-	links   int            // the number of those
-	closed  bool
+	shared    *Link        // the latest shared link that the broker has accepted
+	answer    *amqp.Attach // to its attach
+	node      external.Node
+	probed    finding        // what the probe before the shared link has found
+	browses   bool           // the shared link is a browser, and must not be bound
+	queueHost queuelink.Host // set while it takes private links
+	links     int            // the number of those
+	closed    bool
 
 	refusal *amqp.Error // of a private link; no other is attached until a probe has passed
 	recheck *Timer
@@ -82,14 +82,14 @@ func (s *ExternalShard) Prepare(attach func(amqp.Attach)) {
 func (s *ExternalShard) prefersBrowser() bool {
 	f := s.facts()
 	f.Node = external.Queue
-	return f.Product.Inspection == external.ByProbe && !s.q.forSenders() && f.WhyShared() == "" && (s.host == "" || !s.q.entry.reachable())
+	return f.Product.Inspection == external.ByProbe && !s.q.forSenders() && f.WhyShared() == "" && (s.queueHost == "" || !s.q.entry.reachable())
 }
 
 // Accepted takes the shared link with the broker's answer, and binds it when it is needed.
 func (s *ExternalShard) Accepted(l *Link, answer *amqp.Attach) {
 	s.shared, s.answer = l, answer
 	l.recordTermini(answer)
-	if s.host == "" { // the node may have been replaced
+	if s.queueHost == "" { // the node may have been replaced
 		s.node = external.Uninspected
 	}
 	s.q.review()
@@ -101,19 +101,19 @@ func (s *ExternalShard) isDecided() bool {
 
 // updateHost inspects the node if necessary, and advertises the shard while it takes private links.
 func (s *ExternalShard) updateHost() {
-	q, all := s.q, &s.q.r.external
+	q, all := s.q, &s.q.core.external
 	if s.shared != nil && s.shared.owner != nil && !s.closed && !s.isDecided() {
 		s.findNode()
 	}
 	switch online := !s.closed && s.isDecided() && s.facts().WhyShared() == ""; {
-	case online && s.host == "":
-		s.host = s.newHost()
-		all.byHost[s.host] = s
-		q.r.catalog.SetShard(q.name(), s.host, catalogConn{s.conn}, true)
-	case !online && s.host != "":
-		delete(all.byHost, s.host)
-		q.r.catalog.SetShard(q.name(), s.host, catalogConn{s.conn}, false)
-		s.host = ""
+	case online && s.queueHost == "":
+		s.queueHost = s.newHost()
+		all.byHost[s.queueHost] = s
+		q.core.catalog.SetShard(q.name(), s.queueHost, catalogConn{s.conn}, true)
+	case !online && s.queueHost != "":
+		delete(all.byHost, s.queueHost)
+		q.core.catalog.SetShard(q.name(), s.queueHost, catalogConn{s.conn}, false)
+		s.queueHost = ""
 	}
 }
 
@@ -131,8 +131,8 @@ func (s *ExternalShard) findNode() {
 func (s *ExternalShard) setNode(found finding) {
 	s.node = found.node
 	s.q.review()
-	if l := s.shared; found.node == external.Unknown && s.host == "" {
-		s.q.r.after(inspectionPause, func() {
+	if l := s.shared; found.node == external.Unknown && s.queueHost == "" {
+		s.q.core.after(inspectionPause, func() {
 			if !s.closed && l.owner != nil {
 				s.inspect(s.setNode)
 			}
@@ -150,9 +150,9 @@ func (s *ExternalShard) updateSharedLink() {
 		s.node = external.FragileQueue
 	}
 	q, l := s.q, s.shared
-	used := s.host == "" || q.forSenders() || q.entry.reachable()
+	used := s.queueHost == "" || q.forSenders() || q.entry.reachable()
 	switch {
-	case used && !(l.bound && !l.removed) && s.host != "" && q.r.external.expectsMoves(q.entry),
+	case used && !(l.bound && !l.removed) && s.queueHost != "" && q.core.external.expectsMoves(q.entry),
 		!used && s.node != external.FragileQueue && l.hasUnsettled():
 		s.recheckLater()
 	case used && l.owner != nil && s.browses:
@@ -167,7 +167,7 @@ func (s *ExternalShard) updateSharedLink() {
 	if l.owner != nil && !l.bound {
 		l.showAsUp()
 	} else if l.owner != nil && !used { // its credit would fetch messages only to return them
-		q.r.withConnLocked(s.conn, func(c *lockedConn, _ *batch) { c.withholdCredit(l.in, 0) })
+		q.core.withConnLocked(s.conn, func(lc *lockedConn, _ *batch) { lc.withholdCredit(l.in, 0) })
 	}
 }
 
@@ -178,7 +178,7 @@ func (l *Link) hasUnsettled() bool {
 
 func (s *ExternalShard) recheckLater() {
 	if s.recheck == nil {
-		s.recheck = s.q.r.after(time.Second/2, func() {
+		s.recheck = s.q.core.after(time.Second/2, func() {
 			s.recheck = nil
 			if !s.closed {
 				s.q.review()
@@ -204,12 +204,12 @@ func (s *ExternalShard) Status() ExternalStatus {
 		status.Refusal = cmp.Or(s.refusal, s.watch.absence)
 	}
 	switch {
-	case s.host == "":
+	case s.queueHost == "":
 	case q.limited:
 		status.SharedReason = "limit"
-	case !q.r.catalog.Serving(q.name(), q.forSenders()).IsExternal():
+	case !q.core.catalog.Serving(q.name(), q.forSenders()).IsExternal():
 		status.SharedReason = "network"
-	case !q.forSenders() && s.shared.bound && q.entry.reachable(), q.forSenders() && q.r.edge == nil && len(q.entry.ins) > 0:
+	case !q.forSenders() && s.shared.bound && q.entry.reachable(), q.forSenders() && q.core.edge == nil && len(q.entry.ins) > 0:
 		status.SharedReason = "clients"
 	}
 	return status
@@ -220,16 +220,16 @@ func (s *ExternalShard) noteLimit(err *amqp.Error) *amqp.Error {
 	switch q := s.q; {
 	case q.opts.Mode != "queue" && !q.limited:
 		q.limited = true
-		q.r.logf("ROUTER_CORE", Warning, "[C%d] The clients of %q share one link until the broker's limit on links lifts: %s",
-			s.conn.o.ID, q.name(), err.Description)
-		q.r.catalog.Touch(q.name())
+		q.core.logf("ROUTER_CORE", Warning, "[C%d] The clients of %q share one link until the broker's limit on links lifts: %s",
+			s.conn.opts.ID, q.name(), err.Description)
+		q.core.catalog.Touch(q.name())
 		if !q.forSenders() {
-			q.r.after(limitInterval, q.liftLimit)
+			q.core.after(limitInterval, q.liftLimit)
 		}
 	case q.limited:
 	case s.node == external.FragileQueue: // the idle shared link makes room
 		s.node = external.ExclusiveQueue
-		q.r.catalog.Touch(q.name())
+		q.core.catalog.Touch(q.name())
 	default:
 		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: err.Description}
 	}
@@ -245,11 +245,11 @@ const (
 // liftLimit allows private links again once all consumers have left.
 func (q *ExternalQueue) liftLimit() {
 	if q.entry.reachable() && len(q.shards) > 0 {
-		q.r.after(limitInterval, q.liftLimit)
+		q.core.after(limitInterval, q.liftLimit)
 		return
 	}
 	q.limited = false
-	q.r.catalog.Touch(q.name())
+	q.core.catalog.Touch(q.name())
 }
 
 // probeQueue attaches in place of all the clients that wait, in a session that the broker may end.
@@ -266,8 +266,8 @@ func (s *ExternalShard) probeQueue() {
 		s.refusal = nil
 		if refusal != nil && s.conn.product().BlameOf(refusal, !s.q.forSenders(), nil) == external.OfQueue {
 			s.refusal = refusal
-			s.q.r.after(refusalPause, s.probeQueue)
+			s.q.core.after(refusalPause, s.probeQueue)
 		}
 	}}
-	p.start(s.q.r, s.conn, (*lockedConn).loneSession, a)
+	p.start(s.q.core, s.conn, (*lockedConn).loneSession, a)
 }

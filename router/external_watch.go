@@ -22,7 +22,7 @@ const (
 )
 
 func (s *ExternalShard) isWatched() bool {
-	return s.host != "" && s.node == external.Queue && s.shared.owner == nil && !s.watch.forbidden
+	return s.queueHost != "" && s.node == external.Queue && s.shared.owner == nil && !s.watch.forbidden
 }
 
 // watchQueue checks the queue at intervals, for as long as the shared link is detached.
@@ -30,7 +30,7 @@ func (s *ExternalShard) watchQueue() {
 	if s.watch.timer != nil || !s.isWatched() {
 		return
 	}
-	s.watch.timer = s.q.r.after(watchInterval, func() {
+	s.watch.timer = s.q.core.after(watchInterval, func() {
 		s.watch.timer = nil
 		switch known := s.knownAbsence(); {
 		case known != nil || s.links > 0 || !s.isWatched():
@@ -46,7 +46,7 @@ func (s *ExternalShard) watchQueue() {
 
 // knownAbsence returns the error with which the broker is refusing private links to the same node because it is missing, or nil.
 func (s *ExternalShard) knownAbsence() *amqp.Error {
-	for _, q := range s.q.r.external.byName[s.q.name()] {
+	for _, q := range s.q.core.external.byName[s.q.name()] {
 		for _, other := range q.shards {
 			if err := other.refusal; err != nil && err.Condition == amqp.ErrCondNotFound && other.conn == s.conn && q.address() == s.q.address() {
 				return err
@@ -87,7 +87,7 @@ func (s *ExternalShard) probeExistence(name string, done func()) {
 		s.setAbsence(refusal)
 		done()
 	}}
-	p.start(s.q.r, s.conn, (*lockedConn).loneSession, a)
+	p.start(s.q.core, s.conn, (*lockedConn).loneSession, a)
 }
 
 func (s *ExternalShard) setAbsence(err *amqp.Error) {

@@ -17,40 +17,40 @@ type leg struct {
 }
 
 // routeMessage forwards a complete message to its destinations. If it has none, the router settles or drops it.
-func (c *connReader) routeMessage(m *message) {
-	if m.held || (m.in.pair != nil && m.in.pair.toCoordinator && c.holdCommand(m)) {
+func (cr *connReader) routeMessage(m *message) {
+	if m.held || (m.in.pair != nil && m.in.pair.toCoordinator && cr.holdCommand(m)) {
 		return
 	}
-	legs := c.planLegs(m, c.b.legs[:0])
+	legs := cr.planLegs(m, cr.b.legs[:0])
 	if m.state != nil {
-		c.trackExternalWork(m, legs)
+		cr.trackExternalWork(m, legs)
 	}
 	if m.span != nil {
 		m.span.recordLegs(m, legs)
 	}
 	if len(legs) == 0 {
-		c.countFailure(m)
-		c.settleUnroutable(m.in, m.d, m.routingFailure())
+		cr.countFailure(m)
+		cr.settleUnroutable(m.in, m.d, m.routingFailure())
 		return
 	}
-	c.sendCopies(m, legs, nil)
+	cr.sendCopies(m, legs, nil)
 	if m.viaExchange && m.d != nil {
-		c.b.addInDisposition(m.d, amqp.StateAccepted, true, false)
+		cr.b.addInDisposition(m.d, amqp.StateAccepted, true, false)
 	}
-	if len(legs) > len(c.b.legs) {
-		c.b.legs = legs // keep the grown slice; routeBuffered clears it
+	if len(legs) > len(cr.b.legs) {
+		cr.b.legs = legs // keep the grown slice; routeBuffered clears it
 	}
 }
 
 // planLegs appends the destinations of a message, which may be incomplete: the consumers of its address, the bindings of an
 // exchange, or else the fallback, to which it redirects m (RT F43). It updates the address's counters. A refused message gets no
 // destination, and on a routed link its credit is refunded.
-func (c *connReader) planLegs(m *message, legs []leg) []leg {
+func (cr *connReader) planLegs(m *message, legs []leg) []leg {
 	a, f := m.to, m.fwd
 	switch {
 	case m.refusal != nil:
 		if m.in.pair != nil { // the receiver will not see it, so its credit is unused
-			c.b.refundRoutedCredit(m.in)
+			cr.b.refundRoutedCredit(m.in)
 		}
 		return legs
 	case m.in.pair != nil:
@@ -61,14 +61,14 @@ func (c *connReader) planLegs(m *message, legs []leg) []leg {
 		return append(legs, leg{m: m, out: m.via.out})
 	case a == nil: // unknown address
 		return legs
-	case a.dist == Multicast && c.r.isDuplicate(m, a):
+	case a.dist == Multicast && cr.r.isDuplicate(m, a):
 		return legs // released is the weakest outcome, so it cannot override those of the other copies
 	case f.exchange == nil, m.notes.Exchanges == annotation.Evaluated:
-		legs = c.r.distribute(m, a, f, legs)
+		legs = cr.r.distribute(m, a, f, legs)
 	case f.paths() == 0:
 		f.exchange.countDropped()
 	default:
-		legs = c.routeThroughExchange(m, legs)
+		legs = cr.routeThroughExchange(m, legs)
 	}
 	if len(legs) == 0 {
 		h := m.usableFallback()
@@ -76,15 +76,15 @@ func (c *connReader) planLegs(m *message, legs []leg) []leg {
 			return legs
 		}
 		m.redirectTo(h)
-		legs = c.r.distribute(m, h.addr, h.addr.fwd.Load(), legs)
+		legs = cr.r.distribute(m, h.addr, h.addr.fwd.Load(), legs)
 		if len(legs) == 0 {
 			return legs
 		}
 		a.RedirectedToFallback.Add(1)
-		c.r.redirected.Add(1)
+		cr.r.redirected.Add(1)
 	}
-	c.countIngress(m.in, a)
-	c.countOffered(m, a)
+	cr.countIngress(m.in, a)
+	cr.countOffered(m, a)
 	return legs
 }
 
@@ -113,53 +113,53 @@ func (r *Router) distribute(m *message, a *addressEntry, f *forwarding, legs []l
 
 // sendCopies sends a message to each destination, and arranges the return of a presettled message's credit. p is non-nil for a
 // message of several frames that is streamed.
-func (c *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
+func (cr *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	var creditTo *inLink // for a presettled message: regains its credit when the first copy has been sent
 	if m.d == nil && m.in.pair == nil && (m.via == nil || m.in.anonymous || m.rationed) {
 		creditTo = m.in
-		if len(legs) > 1 && c.r.opts.Mode == Edge {
+		if len(legs) > 1 && cr.r.opts.Mode == Edge {
 			rateLimitedFirst(legs)
 		}
 	}
 	for i := range legs {
 		l := &legs[i]
 		if l.out == nil && l.m.route != nil {
-			c.sendToQueue(l, creditTo)
+			cr.sendToQueue(l, creditTo)
 			creditTo = nil
 			continue
 		}
 		if l.sub != nil {
-			if c.deliverLocal(l, creditTo) {
+			if cr.deliverLocal(l, creditTo) {
 				creditTo = nil
 			}
 			continue
 		}
 		var s *stream
 		if p != nil {
-			s = c.newStream(l, p)
+			s = cr.newStream(l, p)
 		}
-		if l.out.conn.o.Role.OfRouters() && !m.in.window.sentOnward {
+		if l.out.conn.opts.Role.OfRouters() && !m.in.window.sentOnward {
 			m.in.window.sentOnward = true
 		}
-		c.r.sendCopy(l, s, creditTo, c.b)
+		cr.r.sendCopy(l, s, creditTo, cr.b)
 		creditTo = nil
 	}
 	if creditTo != nil {
-		c.b.returnCredit(creditTo, false)
+		cr.b.returnCredit(creditTo, false)
 	}
 }
 
 // countOffered enters a message in the account of a, which may be nil. At most one router counts it, and then also its outcome: that of the
 // sender, or the interior router where it is sure that an edge router has not.
-func (c *connReader) countOffered(m *message, a *addressEntry) {
+func (cr *connReader) countOffered(m *message, a *addressEntry) {
 	if a == nil {
 		return
 	}
-	fromUplink := m.in.anonymous && c.o.Role == RoleEdge && c.r.opts.Mode == Interior && m.notes.To == nil && a.dist != Multicast
-	if !c.servesClients() && !fromUplink {
+	fromUplink := m.in.anonymous && cr.opts.Role == RoleEdge && cr.r.opts.Mode == Interior && m.notes.To == nil && a.dist != Multicast
+	if !cr.servesClients() && !fromUplink {
 		return
 	}
-	counts := c.b.countsFor(a)
+	counts := cr.b.countsFor(a)
 	counts.offered++
 	if m.d == nil || m.d.in == nil {
 		counts.presettled++
@@ -169,14 +169,14 @@ func (c *connReader) countOffered(m *message, a *addressEntry) {
 }
 
 // countIngress counts a delivery that an endpoint sent to an address (RT 6.2).
-func (c *connReader) countIngress(in *inLink, a *addressEntry) {
-	if in.neighbour != nil || c.o.Broker != "" {
+func (cr *connReader) countIngress(in *inLink, a *addressEntry) {
+	if in.neighbour != nil || cr.opts.Broker != "" {
 		return
 	}
 	if !in.fallback { // RT F44
-		c.b.countsFor(a).addIngress(c.o.Role)
+		cr.b.countsFor(a).addIngress(cr.opts.Role)
 	}
-	if c.o.Role == RoleRouteContainer {
+	if cr.opts.Role == RoleRouteContainer {
 		a.IngressRouteContainer.Add(1)
 	}
 }
@@ -189,13 +189,13 @@ type routingFailure struct {
 }
 
 // countFailure counts and lists a message that has no destination, unless a transaction has taken it.
-func (c *connReader) countFailure(m *message) {
+func (cr *connReader) countFailure(m *message) {
 	code, _ := amqp.StateCode(m.routingFailure().outcome)
 	if code == amqp.CodeTransactionalState {
 		return
 	}
-	c.countOffered(m, m.to)
-	c.noteUnroutable(m, code == amqp.CodeRejected)
+	cr.countOffered(m, m.to)
+	cr.noteUnroutable(m, code == amqp.CodeRejected)
 	if m.to != nil && m.d != nil {
 		addOutcomes(&m.to.Outcomes, code, 1)
 	}
@@ -212,14 +212,14 @@ func (m *message) routingFailure() routingFailure {
 
 // settleUnroutable releases, rejects or drops a message that has no destination, and returns or withholds its credit, as l says. d
 // is nil for a presettled message.
-func (c *connReader) settleUnroutable(in *inLink, d *delivery, l routingFailure) {
+func (cr *connReader) settleUnroutable(in *inLink, d *delivery, l routingFailure) {
 	switch {
 	case d != nil:
-		c.b.addInDisposition(d, l.outcome, true, l.noPath)
+		cr.b.addInDisposition(d, l.outcome, true, l.noPath)
 	case l.dropped:
-		c.b.dropPresettled(in)
+		cr.b.dropPresettled(in)
 	default:
-		c.b.returnCredit(in, l.noPath)
+		cr.b.returnCredit(in, l.noPath)
 	}
 }
 
@@ -281,27 +281,27 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 		o.span = m.span
 	}
 	if m.d != nil {
-		st := l.copy
-		if st == nil {
-			st = &m.d.single[0]
+		dc := l.copy
+		if dc == nil {
+			dc = &m.d.single[0]
 		}
-		o.copy, st.d, st.out = st, m.d, out
+		o.copy, dc.d, dc.out = dc, m.d, out
 		if l.inFlight != nil {
 			l.inFlight.Add(1)
-			st.inFlight = l.inFlight
+			dc.inFlight = l.inFlight
 		}
 	} else {
 		o.creditTo = creditTo
 	}
 	switch {
 	case m.via != nil:
-		r.composeDirect(m, o, b)
+		r.composeForQueue(m, o, b)
 		return
 	case a == nil: // a routed link forwards the message unchanged (RT 3.7)
 		o.owned = m.owned
 		o.parts[0], o.parts[2] = m.payload, m.tag
 		return
-	case out.conn.o.Broker != "": // the message is counted when a consumer gets it
+	case out.conn.opts.Broker != "": // the message is counted when a consumer gets it
 	case out.neighbour == nil: // RT F100
 		if m.in.fromRouter {
 			o.ingressRouter = int32(m.ingressRouter(r))
@@ -309,7 +309,7 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 		if !out.fallback { // RT F45
 			b.countsFor(a).egress++
 		}
-		if out.conn.o.Role == RoleRouteContainer {
+		if out.conn.opts.Role == RoleRouteContainer {
 			a.EgressRouteContainer.Add(1)
 		}
 	case !m.in.control:
@@ -342,7 +342,7 @@ func (m *message) redirectTo(h *hop) { m.redirected, m.notes.To, m.notes.Phase =
 // composeCopy fills in o.parts with a copy of m for an outgoing link: either the unchanged message, or the message with a rewritten
 // annotations section. That section is built in b.arena or cached on the incoming link.
 func (r *Router) composeCopy(m *message, out *outLink, o *outTransfer, b *batch) {
-	strip := out.conn.o.StripOut
+	strip := out.conn.opts.StripOut
 	if strip && !m.notes.HasRouterEntries && (m.notes.UserEntries > 0 || !m.sections.Present()) {
 		o.parts[0] = m.payload
 		o.owned = m.owned

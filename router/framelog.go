@@ -14,7 +14,7 @@ func (c *Conn) traceFrame(out bool, channel uint16, p amqp.Performative, payload
 	if out {
 		arrow = "->"
 	}
-	text := fmt.Sprintf("[C%d]:FRAME: %d %s ", c.o.ID, channel, arrow)
+	text := fmt.Sprintf("[C%d]:FRAME: %d %s ", c.opts.ID, channel, arrow)
 	if p == nil {
 		text += "(EMPTY FRAME)"
 	} else {
@@ -62,7 +62,7 @@ func (r *Router) SetProtocolTrace(on bool) {
 func (r *Router) applyProtocolTrace(c *Conn) {
 	if r.traceAll.Load() {
 		c.trace.Store(true)
-		c.out.eng.Trace = c.traceFrame
+		c.locked.eng.Trace = c.traceFrame
 	}
 }
 
@@ -88,5 +88,5 @@ func (c *Conn) logMessage(verb, link, source, target string, payload []byte, com
 		return
 	}
 	c.r.logf("MESSAGE", Trace, "[C%d]: %s Message{%s} on link '%s' (%s -> %s)",
-		c.o.ID, verb, c.messageLog.Format(payload, &s), link, source, target)
+		c.opts.ID, verb, c.messageLog.Format(payload, &s), link, source, target)
 }

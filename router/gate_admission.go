@@ -146,85 +146,85 @@ func (d *Disallowed) Unwrap() error { return d.Told }
 // admitConnection applies the decision a about the peer's open, stores it in said, and reports whether the peer is admitted. On an
 // incoming connection it runs before the router's open is sent, and sets the limits in that frame. A refused peer is logged,
 // receives an open and a close, and has closeWait to answer (CFG P11).
-func (e frameHandler) admitConnection(o *amqp.Open, a *Admission, said *remotePeer) (ok bool) {
-	c := e.Conn
+func (fh frameHandler) admitConnection(o *amqp.Open, a *Admission, said *remotePeer) (ok bool) {
+	c := fh.Conn
 	said.vhost, said.rights, said.denials, said.maxSessions = a.Vhost, a.Rights, a.Denials, a.MaxSessions
 	said.policyVhost = a.Vhost
-	e.in.leavePolicy = a.Leave
-	if !e.out.eng.OpenSent() {
-		e.out.applyLimits(a)
+	fh.reader.leavePolicy = a.Leave
+	if !fh.locked.eng.OpenSent() {
+		fh.locked.applyLimits(a)
 	}
 	if a.Refused == "" {
 		return true
 	}
-	if c.o.Incoming {
-		c.r.logDeniedOpen(&c.o, a, o)
+	if c.opts.Incoming {
+		c.r.logDeniedOpen(&c.opts, a, o)
 	} else {
-		c.r.logf("POLICY", Error, "[C%d] Failed to find policyVhost settings for connection '%d', policyVhost: '%s'", c.o.ID, c.o.ID, c.o.PolicyVhost)
+		c.r.logf("POLICY", Error, "[C%d] Failed to find policyVhost settings for connection '%d', policyVhost: '%s'", c.opts.ID, c.opts.ID, c.opts.PolicyVhost)
 	}
-	e.refuseOpen(&Disallowed{a.refusal(), a.Refused, o.ContainerID})
+	fh.refuseOpen(&Disallowed{a.refusal(), a.Refused, o.ContainerID})
 	return false
 }
 
 // refuseOpen sends the router's open, unless that was sent already, and a close with the reason.
-func (e frameHandler) refuseOpen(why *Disallowed) {
-	e.in.disallowed = why
-	if !e.out.eng.OpenSent() {
-		e.out.ensureOutputBuffer()
-		e.out.eng.Open()
+func (fh frameHandler) refuseOpen(why *Disallowed) {
+	fh.reader.disallowed = why
+	if !fh.locked.eng.OpenSent() {
+		fh.locked.ensureOutputBuffer()
+		fh.locked.eng.Open()
 	}
-	e.out.closeAndLinger(why.Told, closeWait)
-	e.in.b.scheduleFlush(e.Conn)
+	fh.locked.closeAndLinger(why.Told, closeWait)
+	fh.reader.b.scheduleFlush(fh.Conn)
 }
 
 // applyLimits sets the limits of the peer's group in the router's open frame.
-func (c *lockedConn) applyLimits(a *Admission) {
-	cfg := c.eng.Config()
+func (lc *lockedConn) applyLimits(a *Admission) {
+	cfg := lc.eng.Config()
 	a.applyLimits(&cfg)
-	c.eng.SetConfig(cfg)
-	c.fixedWindow = cfg.SessionFrames != 0
+	lc.eng.SetConfig(cfg)
+	lc.fixedWindow = cfg.SessionFrames != 0
 }
 
 // releaseAdmission gives up the client id, and tells policy, once, that the connection no longer counts towards its limits. The denial
 // counts in the log line are those of the whole vhost (SEC 6.1).
-func (e frameHandler) releaseAdmission() {
-	e.r.releaseClientID(e.in.clientID)
-	e.in.clientID = nil
-	if e.in.leavePolicy == nil {
+func (fh frameHandler) releaseAdmission() {
+	fh.r.releaseClientID(fh.reader.clientID)
+	fh.reader.clientID = nil
+	if fh.reader.leavePolicy == nil {
 		return
 	}
-	e.in.leavePolicy()
-	e.in.leavePolicy = nil
-	d := e.remote.Load().denials
-	if d == nil || !e.r.opts.Log.Enabled("POLICY", Debug) {
+	fh.reader.leavePolicy()
+	fh.reader.leavePolicy = nil
+	d := fh.remote.Load().denials
+	if d == nil || !fh.r.opts.Log.Enabled("POLICY", Debug) {
 		return
 	}
-	senders, receivers := e.out.peerLinks.Counts()
+	senders, receivers := fh.locked.peerLinks.Counts()
 	sessions := 0
-	e.out.eng.Sessions(func(*amqp.Session) { sessions++ })
-	e.r.logf("POLICY", Debug, "[C%d] Connection '%s' closed with resources n_sessions=%d, n_senders=%d, n_receivers=%d, "+
+	fh.locked.eng.Sessions(func(*amqp.Session) { sessions++ })
+	fh.r.logf("POLICY", Debug, "[C%d] Connection '%s' closed with resources n_sessions=%d, n_senders=%d, n_receivers=%d, "+
 		"sessions_denied=%d, senders_denied=%d, receivers_denied=%d, max_message_size_denied:%d",
-		e.o.ID, e.o.Host, sessions, senders, receivers,
+		fh.opts.ID, fh.opts.Host, sessions, senders, receivers,
 		d.Sessions.Load(), d.Senders.Load(), d.Receivers.Load(), d.Messages.Load())
 }
 
 // noteSessionDenied records that the peer has exceeded channel-max, if its group set that limit. The violation has already closed
 // the connection (CFG R17).
-func (c *connReader) noteSessionDenied(e *amqp.Error) {
-	if p := c.remote.Load(); p.maxSessions > 0 && p.rights != nil {
-		c.disallowed = &Disallowed{e, fmt.Sprintf("maxSessions %d of %s", p.maxSessions, p.rights.Group), p.container}
+func (cr *connReader) noteSessionDenied(e *amqp.Error) {
+	if p := cr.remote.Load(); p.maxSessions > 0 && p.rights != nil {
+		cr.disallowed = &Disallowed{e, fmt.Sprintf("maxSessions %d of %s", p.maxSessions, p.rights.Group), p.container}
 		p.denials.count(deniedSessions)
-		c.r.logf("POLICY", Info, "[C%d] DENY AMQP Begin Session due to session limit. user: '%s', rhost: '%s', vhost: '%s', maxSessions %d",
-			c.o.ID, c.o.User, incident.HostOnly(c.o.Host), p.vhost, p.maxSessions)
+		cr.r.logf("POLICY", Info, "[C%d] DENY AMQP Begin Session due to session limit. user: '%s', rhost: '%s', vhost: '%s', maxSessions %d",
+			cr.opts.ID, cr.opts.User, incident.HostOnly(cr.opts.Host), p.vhost, p.maxSessions)
 	}
 }
 
 // closeAndLinger sends a close frame with e and sets the connection's timer, without blocking. The reader then discards the peer's
 // frames until it answers or wait has passed. This ensures that a peer that is still sending receives the error.
-func (c *lockedConn) closeAndLinger(e *amqp.Error, wait time.Duration) {
-	c.eng.Close(e)
-	c.abortReason.Store(e)
-	c.r.timers.set(c.Conn, c.r.now()+int64(wait))
+func (lc *lockedConn) closeAndLinger(e *amqp.Error, wait time.Duration) {
+	lc.eng.Close(e)
+	lc.abortReason.Store(e)
+	lc.r.timers.set(lc.Conn, lc.r.now()+int64(wait))
 }
 
 // applyLimits sets the limits of the peer's group in the configuration of the local open frame.

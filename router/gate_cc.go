@@ -42,7 +42,7 @@ func (p *partialDelivery) awaitsBody(head []byte) bool {
 }
 
 // checkCC sets m.ccRefusal unless the sender may send to each destination in x-cc. It waits for the core if there are any.
-func (c *connReader) checkCC(m *message) {
+func (cr *connReader) checkCC(m *message) {
 	if !m.in.checksCC() || m.refusal != nil {
 		return
 	}
@@ -57,7 +57,7 @@ func (c *connReader) checkCC(m *message) {
 	case m.in.anonymous && m.to != nil:
 		name = m.to.key.Text()
 	case m.in.anonymous || far != nil:
-		name = c.remote.Load().tenant.Full(address.Plain(m.address()))
+		name = cr.remote.Load().tenant.Full(address.Plain(m.address()))
 	default:
 		name = address.Plain(m.address())
 	}
@@ -67,23 +67,23 @@ func (c *connReader) checkCC(m *message) {
 	} else if m.in.anonymous {
 		to = m.to
 	}
-	c.r.callCore(func(r *core) {
-		if far == nil && !r.maySendToBroker(to) {
+	cr.r.callCore(func(co *core) {
+		if far == nil && !co.maySendToBroker(to) {
 			refusal = nil
 		} else if !cc.Unreadable {
-			refusal = ccCheck{r, c.Conn, c.principal(), name}.refusalOf(cc.Keys, far)
+			refusal = ccCheck{co, cr.Conn, cr.principal(), name}.refusalOf(cc.Keys, far)
 		}
 	})
 	m.ccRefusal = refusal
 }
 
 // maySendToBroker reports whether an address may lead to an external broker. to is nil if the address table does not decide the destination.
-func (r *core) maySendToBroker(to *addressEntry) bool {
-	if to != nil && to.exchange == nil && r.isFinalPhase(to.key) {
-		return slices.ContainsFunc(r.external.byName[to.key.Text()], func(q *ExternalQueue) bool { return q.forSenders() && q.entry == to })
+func (co *core) maySendToBroker(to *addressEntry) bool {
+	if to != nil && to.exchange == nil && co.isFinalPhase(to.key) {
+		return slices.ContainsFunc(co.external.byName[to.key.Text()], func(q *ExternalQueue) bool { return q.forSenders() && q.entry == to })
 	}
-	viaUplink := r.edge != nil && (r.edge.directory == nil || r.edge.directory.hasBrokerPath)
-	return viaUplink || r.catalog.KnowsBrokerPath() || r.linkRoutes.hadDestination.Load()
+	viaUplink := co.edge != nil && (co.edge.directory == nil || co.edge.directory.hasBrokerPath)
+	return viaUplink || co.catalog.KnowsBrokerPath() || co.linkRoutes.hadDestination.Load()
 }
 
 // capBrokerPath tells an edge router that the network has a path to an external broker. The record that says the same arrives only after
@@ -91,16 +91,16 @@ func (r *core) maySendToBroker(to *addressEntry) bool {
 const capBrokerPath amqp.Symbol = "qd.broker-path"
 
 // withBrokerPath adds capBrokerPath to the capabilities of an edge router's tracking link, if the network has such a path.
-func (r *core) withBrokerPath(offered amqp.Raw) amqp.Raw {
-	if !r.catalog.KnowsBrokerPath() {
+func (co *core) withBrokerPath(offered amqp.Raw) amqp.Raw {
+	if !co.catalog.KnowsBrokerPath() {
 		return offered
 	}
 	return amqp.AppendValue(nil, append(offered.Symbols(), capBrokerPath))
 }
 
 // isFinalPhase reports whether a key leads from a waypoint to its consumers, and to no fallback.
-func (r *core) isFinalPhase(key address.Key) bool {
-	cfg := r.configFor(key.Text())
+func (co *core) isFinalPhase(key address.Key) bool {
+	cfg := co.configFor(key.Text())
 	return cfg.changesPhase() && !cfg.Fallback && key == address.MobileKey(byte('0'+cfg.EgressPhase), key.Text())
 }
 
@@ -110,7 +110,7 @@ func (m *message) mayReachCCBroker() bool {
 	if far := m.routedLink(); far != nil {
 		return far.mayReachCCBroker()
 	}
-	return m.directEnd() != nil || m.state != nil || m.in.beyond != nil || m.fwd.mayReachCCBroker()
+	return m.queueEnd() != nil || m.state != nil || m.in.beyond != nil || m.fwd.mayReachCCBroker()
 }
 
 func (f *forwarding) mayReachCCBroker() bool {
@@ -123,7 +123,7 @@ func (out *outLink) mayReachCCBroker() bool {
 
 // A ccCheck translates the routing keys of one message to the network's addresses, to which policy applies. It runs in the core.
 type ccCheck struct {
-	r    *core
+	core *core
 	conn *Conn
 	who  gate.Principal
 	name string // the network-wide name of the message's address
@@ -156,7 +156,7 @@ func (k ccCheck) nodes(far *outLink) (nodes []brokerNode) {
 		return []brokerNode{{far.conn, far.target}}
 	}
 	linked := false
-	for _, q := range k.r.external.byName[k.name] {
+	for _, q := range k.core.external.byName[k.name] {
 		if !q.forSenders() {
 			continue
 		}
@@ -165,12 +165,12 @@ func (k ccCheck) nodes(far *outLink) (nodes []brokerNode) {
 			nodes = append(nodes, brokerNode{nil, q.address()})
 		}
 		for _, s := range q.shards {
-			if s.conn.product().RoutesByCC || k.r.opts.Mode == Edge || q.entry.fwd.Load().mayReachCCBroker() {
+			if s.conn.product().RoutesByCC || k.core.opts.Mode == Edge || q.entry.fwd.Load().mayReachCCBroker() {
 				nodes = append(nodes, brokerNode{s.conn, q.address()})
 			}
 		}
 	}
-	if !linked || far != nil || k.r.catalog.Lookup(k.name) != nil { // a link route or embedded queue takes precedence
+	if !linked || far != nil || k.core.catalog.Lookup(k.name) != nil { // a link route or embedded queue takes precedence
 		return []brokerNode{{nil, k.name}}
 	}
 	return nodes
@@ -179,7 +179,7 @@ func (k ccCheck) nodes(far *outLink) (nodes []brokerNode) {
 // autoLinkedAt returns the names of the out autolinks on a broker's connection, by the normal form of the broker's address.
 func (k ccCheck) autoLinkedAt(broker *Conn) map[string][]string {
 	names := map[string][]string{}
-	for name, queues := range k.r.external.byName {
+	for name, queues := range k.core.external.byName {
 		for _, q := range queues {
 			if q.forSenders() && slices.ContainsFunc(q.shards, func(s *ExternalShard) bool { return s.conn == broker }) {
 				node := external.NormalAddress(q.address())
@@ -193,12 +193,12 @@ func (k ccCheck) autoLinkedAt(broker *Conn) map[string][]string {
 // mayRoute reports whether the sender may attach a link that is routed to the node to, with the prefixes that lead its message to from.
 func (k ccCheck) mayRoute(from, to brokerNode) bool {
 	name, ok := external.RoutedName(k.name, from.address, to.address)
-	if !ok || to.broker == nil || k.r.routed.routing == nil || !k.who.MaySendTo(name) {
+	if !ok || to.broker == nil || k.core.routed.routing == nil || !k.who.MaySendTo(name) {
 		return false
 	}
 	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(name)}}
 	for tried := map[*Conn]bool{}; ; { // the brokers of a link route take turns
-		route, _ := k.r.routed.queryRoute(k.conn, a, address.NameOf(name), SaidPlain)
+		route, _ := k.core.routed.queryRoute(k.conn, a, address.NameOf(name), SaidPlain)
 		if route == nil || tried[route.Conn] {
 			return false
 		}

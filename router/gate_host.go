@@ -46,15 +46,15 @@ func (c *Conn) principal() gate.Principal { return c.principalOf(c.remote.Load()
 // principalOf is principal for a peer whose open may not have been accepted yet.
 func (c *Conn) principalOf(p *remotePeer) gate.Principal {
 	who := gate.Principal{
-		Rights: (*gate.Rights)(p.rights), Tenant: p.tenant, User: c.o.User, Container: p.container,
-		Mark: c.ownerMark, Trust: p.trust, Renewal: c.o.renewal(),
+		Rights: (*gate.Rights)(p.rights), Tenant: p.tenant, User: c.opts.User, Container: p.container,
+		Mark: c.ownerMark, Trust: p.trust, Renewal: c.opts.renewal(),
 	}
 	switch {
-	case c.o.Role == RoleEdge:
+	case c.opts.Role == RoleEdge:
 		who.Role = gate.Edge
-	case c.o.Role == RoleInterRouter:
+	case c.opts.Role == RoleInterRouter:
 		who.Role = gate.InterRouter
-	case c.o.Broker != "":
+	case c.opts.Broker != "":
 		who.Role = gate.Broker
 	}
 	return who
@@ -74,17 +74,17 @@ func (c *Conn) sponsor() string { return c.remote.Load().trust.Sponsor() }
 
 // admitLink is the gate for a link that the peer attaches. It counts an allowed link of a restricted peer, and logs a denial by policy. The
 // gate is in the reader because that sees attaches and detaches in the peer's order, while the core may lag.
-func (c *lockedConn) admitLink(l *link, a *amqp.Attach) (p gate.Permit) {
+func (lc *lockedConn) admitLink(l *link, a *amqp.Attach) (p gate.Permit) {
 	switch {
-	case c.isListLink(a): // the directory checks each entry
-	case c.isIDLink(a):
-		p, l.tally = c.peerLinks.AdmitClaim(c.principal())
+	case lc.isListLink(a): // the directory checks each entry
+	case lc.isIDLink(a):
+		p, l.tally = lc.peerLinks.AdmitClaim(lc.principal())
 	default:
-		p, l.tally = c.peerLinks.Admit(gateHost{c.Conn}, c.principal(), a)
+		p, l.tally = lc.peerLinks.Admit(gateHost{lc.Conn}, lc.principal(), a)
 	}
 	l.lacksDeclared = p.LacksDeclared()
 	if d := p.Denied(); d != nil && d.Setting != "" {
-		c.logDenial(a.Role, d)
+		lc.logDenial(a.Role, d)
 	}
 	return p
 }
@@ -92,7 +92,7 @@ func (c *lockedConn) admitLink(l *link, a *amqp.Attach) (p gate.Permit) {
 // logDenial logs and counts a link that policy has refused. peers is the peer's role on the link.
 func (c *Conn) logDenial(peers amqp.Role, d *gate.Denial) {
 	peer := c.remote.Load()
-	c.r.logDeniedLink(&c.o, peer.vhost, peer.denials, peers, d)
+	c.r.logDeniedLink(&c.opts, peer.vhost, peer.denials, peers, d)
 }
 
 // logDeniedLink logs a link that policy has refused, and counts it in denials. peers is the peer's role on the link.
@@ -106,8 +106,8 @@ func (r *Router) logDeniedLink(o *ConnOptions, vhost string, denials *Denials, p
 }
 
 // checkDeclared returns and logs the denial of a link to a name, or returns nil.
-func (r *core) checkDeclared(l *link, name string) *gate.Denial {
-	if !l.lacksDeclared || !r.catalog.IsDeclaredBeyond(catalogConn{l.conn}, name) {
+func (co *core) checkDeclared(l *link, name string) *gate.Denial {
+	if !l.lacksDeclared || !co.catalog.IsDeclaredBeyond(catalogConn{l.conn}, name) {
 		return nil
 	}
 	d := gate.DenyDeclared(name)
@@ -118,7 +118,7 @@ func (r *core) checkDeclared(l *link, name string) *gate.Denial {
 // vouchFor reports whether the peer may state the identities in an attach, which it may rewrite; see [gate.Principal.Vouch].
 func (c *Conn) vouchFor(a *amqp.Attach, name address.Name) bool {
 	switch {
-	case c.o.Role != RoleEdge || c.r.opts.Mode != Interior:
+	case c.opts.Role != RoleEdge || c.r.opts.Mode != Interior:
 		return true
 	case c.isIDLink(a):
 		return c.principal().VouchForClaim(a, time.Now())
@@ -132,7 +132,7 @@ func (c *Conn) MayRoute(key address.Key) bool { return c.principal().MayRoute(ke
 // quotaUser returns the name under which brokers keep the quotas of the connection's client.
 func (c *Conn) quotaUser() string {
 	p := c.remote.Load()
-	return queuelink.User(c.o.User, cmp.Or(string(p.tenant), p.policyVhost), incident.HostOnly(c.o.Host))
+	return queuelink.User(c.opts.User, cmp.Or(string(p.tenant), p.policyVhost), incident.HostOnly(c.opts.Host))
 }
 
 // applyRights makes the in-link check each message against r.
@@ -154,12 +154,12 @@ var (
 
 // checkUserID returns the outcome rejected if the message's user-id cannot be decoded, or is set and is not the connection's user.
 // Otherwise it returns nil (CFG U6, RT E55).
-func (c *connReader) checkUserID(s *amqp.Sections, payload []byte) amqp.Raw {
+func (cr *connReader) checkUserID(s *amqp.Sections, payload []byte) amqp.Raw {
 	id, _, err := s.UserID(payload)
 	switch {
 	case err != nil:
 		return rejectInvalidMessage
-	case len(id) > 0 && string(id) != c.o.User:
+	case len(id) > 0 && string(id) != cr.opts.User:
 		return rejectUserID
 	}
 	return nil
@@ -167,19 +167,19 @@ func (c *connReader) checkUserID(s *amqp.Sections, payload []byte) amqp.Raw {
 
 // refuseOversized closes the connection of a peer whose message exceeds maxMessageSize. The message is rejected, receivers that
 // have part of it see it aborted, and no further frames are handled (CFG P22, RT F68).
-func (c *connReader) refuseOversized(in *inLink, t *amqp.Transfer) {
-	c.routeBuffered() // forward the earlier messages of this read first
-	c.b.run()
-	p := c.remote.Load()
+func (cr *connReader) refuseOversized(in *inLink, t *amqp.Transfer) {
+	cr.routeBuffered() // forward the earlier messages of this read first
+	cr.b.run()
+	p := cr.remote.Load()
 	p.denials.count(deniedMessages)
-	c.disallowed = &Disallowed{errOversized, fmt.Sprintf("maxMessageSize %d of %s", in.sizeLimit, p.rights.Group), p.container}
-	c.r.logf("POLICY", Warning, "[C%d][L%d] DENY AMQP Transfer maxMessageSize exceeded: %s", c.o.ID, in.id, c.disallowed.Why)
+	cr.disallowed = &Disallowed{errOversized, fmt.Sprintf("maxMessageSize %d of %s", in.sizeLimit, p.rights.Group), p.container}
+	cr.r.logf("POLICY", Warning, "[C%d][L%d] DENY AMQP Transfer maxMessageSize exceeded: %s", cr.opts.ID, in.id, cr.disallowed.Why)
 	gone := in.partial != nil && (in.partial.copies != nil || in.partial.discard) // the start of the message has been routed and counted
-	s := c.lock()
+	lc := cr.lock()
 	id := amqp.Serial(t.DeliveryID.V)
 	d := in.sess.in.Get(id)
-	decided := in.l.LocalDetached() || in.deferred[d].receiverSettled // the sender already has an outcome
-	frameHandler{c.Conn}.closeIn(in)
+	decided := in.amqp.LocalDetached() || in.deferred[d].receiverSettled // the sender already has an outcome
+	frameHandler{cr.Conn}.closeIn(in)
 	if !gone {
 		in.counts.Deliveries++
 	}
@@ -187,10 +187,10 @@ func (c *connReader) refuseOversized(in *inLink, t *amqp.Transfer) {
 		in.counts.Rejected++
 		in.sess.s.Dispose(amqp.RoleReceiver, id, id, true, rejectOversized)
 	}
-	in.l.Detach(true, nil)
-	s.closeAndLinger(errOversized, closeWait)
-	s.unlock()
-	c.b.scheduleFlush(c.Conn)
+	in.amqp.Detach(true, nil)
+	lc.closeAndLinger(errOversized, closeWait)
+	lc.unlock()
+	cr.b.scheduleFlush(cr.Conn)
 }
 
 var errOversized = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "Message size exceeded"}

@@ -41,13 +41,13 @@ func (r *Router) RightsOf(connection uint64) *Rights {
 // requester describes the sender of a message for a subscriber in this process.
 func (c *Conn) requester(m *message) *access.Requester {
 	p := c.remote.Load()
-	q := &access.Requester{Permissions: p.rights.Permissions(p.tenant), User: c.o.User, Host: c.o.Host, Container: p.container, Directed: c.isDirected(m)}
+	q := &access.Requester{Permissions: p.rights.Permissions(p.tenant), User: c.opts.User, Host: c.opts.Host, Container: p.container, Directed: c.isDirected(m)}
 	q.QuotaUser, q.Restricted = c.quotaUser(), !c.principal().UsesAll()
-	if c.o.Role.OfRouters() {
+	if c.opts.Role.OfRouters() {
 		q.Forwarded, q.User = true, string(m.notes.Requester)
 		q.Withhold(access.Withheld(m.notes.Withheld))
 		if !q.Restricted { // a restricted edge router must not choose who is charged
-			q.QuotaUser = queuelink.User(q.User, "", incident.HostOnly(c.o.Host))
+			q.QuotaUser = queuelink.User(q.User, "", incident.HostOnly(c.opts.Host))
 		}
 	}
 	return q
@@ -57,8 +57,8 @@ func (c *Conn) requester(m *message) *access.Requester {
 // the permissions that policy withholds from it. An edge router that policy restricts withholds its own too.
 func (c *Conn) signRequest(notes *annotation.Section) {
 	p := c.remote.Load()
-	if !c.o.Role.OfRouters() {
-		notes.Requester, notes.Withheld = []byte(cmp.Or(c.o.User, "anonymous")), 0
+	if !c.opts.Role.OfRouters() {
+		notes.Requester, notes.Withheld = []byte(cmp.Or(c.opts.User, "anonymous")), 0
 	}
 	may := p.rights.Permissions(p.tenant)
 	notes.Withheld |= uint8(may.Withheld())
@@ -140,5 +140,5 @@ func (q *Request) HasTarget(to string) bool {
 
 // isDirected reports whether a message for an agent names that agent's router, or comes from another router.
 func (c *Conn) isDirected(m *message) bool {
-	return c.o.Role.OfRouters() || access.NamesRouter(address.NameOf(string(m.in.targetAddress)))
+	return c.opts.Role.OfRouters() || access.NamesRouter(address.NameOf(string(m.in.targetAddress)))
 }

@@ -31,14 +31,14 @@ func TestLinkClosesAfterBeingChosen(t *testing.T) {
 			s := a.sender("q")
 			out := r.out()
 			x := s.transfer(&amqp.OutDelivery{Settled: settled}, bigMessage(length))
-			snd := b.c.lock()
+			lc := b.c.lock()
 			done := make(chan struct{})
 			go func() { a.pump(); close(done) }() // chooses the link and waits for the lock
-			eventually(t, "the delivery", func() bool { return g.r.Connections(a.c.o.ID)[0].LastDelivery != 0 })
+			eventually(t, "the delivery", func() bool { return g.r.Connections(a.c.opts.ID)[0].LastDelivery != 0 })
 			pause()
 			batch := g.r.newBatch()
-			snd.closeOut(out, batch) // as the reader does with a detach
-			snd.unlock()
+			lc.closeOut(out, batch) // as the reader does with a detach
+			lc.unlock()
 			batch.run()
 			batch.release()
 			<-done
@@ -67,20 +67,20 @@ func TestConsumerArrivesWhileWithholding(t *testing.T) {
 	in := a.sender("q").in()
 	r.close()
 	batch := g.r.newBatch()
-	s := a.c.lock()
+	lc := a.c.lock()
 	m := &message{in: in, fwd: noForwarding}
-	s.recordArrival(m, batch)
-	s.unlock()
-	out := in.l.CreditOut()
-	a.c.in.b = batch
-	a.c.in.settleUnroutable(in, m.d, m.routingFailure())
-	a.c.in.b = nil
+	lc.recordArrival(m, batch)
+	lc.unlock()
+	out := in.amqp.CreditOut()
+	a.c.reader.b = batch
+	a.c.reader.settleUnroutable(in, m.d, m.routingFailure())
+	a.c.reader.b = nil
 	b.receiver("q", 1)
 	batch.run()
 	batch.release()
 	g.run()
-	if in.credit.IsWithheld() || in.credit.Pending() != 0 || in.l.Draining || in.l.CreditOut() != out+1 {
-		t.Errorf("withheld %v, pending %d, draining %v, credit %d, had %d", in.credit.IsWithheld(), in.credit.Pending(), in.l.Draining, in.l.CreditOut(), out)
+	if in.credit.IsWithheld() || in.credit.Pending() != 0 || in.amqp.Draining || in.amqp.CreditOut() != out+1 {
+		t.Errorf("withheld %v, pending %d, draining %v, credit %d, had %d", in.credit.IsWithheld(), in.credit.Pending(), in.amqp.Draining, in.amqp.CreditOut(), out)
 	}
 }
 
@@ -95,7 +95,7 @@ func TestConsumerArrivesBeforeReopening(t *testing.T) {
 	s.send("1")
 	g.run()
 	in := s.in()
-	before := in.l.CreditOut() + in.credit.Pending()
+	before := in.amqp.CreditOut() + in.credit.Pending()
 	if !in.credit.IsWithheld() {
 		t.Fatal("the sender's credit is not withheld")
 	}
@@ -108,12 +108,12 @@ func TestConsumerArrivesBeforeReopening(t *testing.T) {
 	go func() { defer close(fed); b.feed() }()
 	eventually(t, "the consumer", func() bool { return in.addr.Load().reachable() })
 	pause()
-	in.conn.out.withholdCredit(in, 1) // because of an earlier delivery's outcome
+	in.conn.locked.withholdCredit(in, 1) // because of an earlier delivery's outcome
 	a.c.unlock()
 	<-fed
 	g.run()
-	if in.credit.IsWithheld() || in.credit.Pending() != 0 || in.l.Draining || in.l.CreditOut() != before+1 {
-		t.Errorf("withheld %v, pending %d, draining %v, credit %d, want %d", in.credit.IsWithheld(), in.credit.Pending(), in.l.Draining, in.l.CreditOut(), before+1)
+	if in.credit.IsWithheld() || in.credit.Pending() != 0 || in.amqp.Draining || in.amqp.CreditOut() != before+1 {
+		t.Errorf("withheld %v, pending %d, draining %v, credit %d, want %d", in.credit.IsWithheld(), in.credit.Pending(), in.amqp.Draining, in.amqp.CreditOut(), before+1)
 	}
 	s.wantCredit(t, before+1, false)
 }
@@ -212,12 +212,12 @@ func TestBothEndsSettle(t *testing.T) {
 			x := s.send("1")
 			g.run()
 			say := func(p *peer, sess *session, role amqp.Role, id amqp.Serial) *batch {
-				p.c.in.b = g.r.newBatch()
+				p.c.reader.b = g.r.newBatch()
 				p.c.lock()
 				frameHandler{p.c}.Disposition(sess.s, &amqp.Disposition{Role: role, First: uint32(id), Settled: true, State: amqp.StateAccepted})
 				p.c.unlock()
-				batch := p.c.in.b
-				p.c.in.b = nil
+				batch := p.c.reader.b
+				p.c.reader.b = nil
 				return batch
 			}
 			batches := []*batch{
@@ -256,12 +256,12 @@ func TestMulticastDecidedAndSettled(t *testing.T) {
 		list[0].sendDisposition(0, 0, amqp.StateAccepted, false)
 		say := func(r *end, state amqp.Raw, settled bool) *batch {
 			p := r.p
-			p.c.in.b = g.r.newBatch()
+			p.c.reader.b = g.r.newBatch()
 			p.c.lock()
 			frameHandler{p.c}.Disposition(r.out().sess.s, &amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(r.got[0].id), Settled: settled, State: state})
 			p.c.unlock()
-			batch := p.c.in.b
-			p.c.in.b = nil
+			batch := p.c.reader.b
+			p.c.reader.b = nil
 			return batch
 		}
 		// The second copy completes the outcome, and the first is settled before that is reported.
@@ -319,11 +319,11 @@ func TestWindowReopensAfterBacklogRace(t *testing.T) {
 	c := a.c
 	c.Begin()
 	defer c.End()
-	c.in.b.links = append(c.in.b.links, in)
+	c.reader.b.links = append(c.reader.b.links, in)
 	sess.streams.backlog.Store(minStreamBacklog + 1)
 	c.lock() // as a goroutine that sends on a link of this connection does
 	done := make(chan struct{})
-	go func() { c.in.renewWindows(); close(done) }()
+	go func() { c.reader.renewWindows(); close(done) }()
 	pause()
 	sess.streams.backlog.Store(0)
 	b := g.r.newBatch()

@@ -84,9 +84,9 @@ func (r *Router) trimHeap(now int64) {
 // freeCachedMemory drops the free lists and pools, and returns their memory to the operating system.
 func (r *Router) freeCachedMemory() {
 	for _, c := range r.allConns() {
-		snd := c.lock()
-		snd.freeDeliveries = nil
-		snd.unlock()
+		lc := c.lock()
+		lc.freeDeliveries = nil
+		lc.unlock()
 	}
 	runtime.GC() // a sync.Pool is emptied only by the second collection
 	debug.FreeOSMemory()
@@ -99,15 +99,15 @@ func (r *Router) shrinkMaps() {
 	r.connMu.Lock()
 	r.conns = compactCopy(r.conns)
 	r.connMu.Unlock()
-	r.callCore(func(r *core) {
-		if r.droppedEntries > len(r.table) { // otherwise copying costs more than it gains
-			table := compactCopy(r.table)
-			r.tableMu.Lock()
-			r.table, r.droppedEntries = table, 0
-			r.tableMu.Unlock()
+	r.callCore(func(co *core) {
+		if co.droppedEntries > len(co.table) { // otherwise copying costs more than it gains
+			table := compactCopy(co.table)
+			co.tableMu.Lock()
+			co.table, co.droppedEntries = table, 0
+			co.tableMu.Unlock()
 		}
-		r.open.all = compactCopy(r.open.all)
-		r.toFlush = compactCopy(r.toFlush) // keeps the entries of this round, which are not yet published
+		co.open.all = compactCopy(co.open.all)
+		co.toFlush = compactCopy(co.toFlush) // keeps the entries of this round, which are not yet published
 	})
 }
 

@@ -44,7 +44,7 @@ func TestNothingHoldsAConnection(t *testing.T) {
 			caps := amqp.Raw(amqp.AppendSymbol(nil, capRouterData))
 			p.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Capabilities: caps}, Target: &amqp.Target{Capabilities: caps}}).l.Grant(1000)
 			g.run()
-			g.r.callCore(func(r *core) { r.mapAddress("M0q", r.nodes["A"], 0) })
+			g.r.callCore(func(co *core) { co.mapAddress("M0q", co.nodes["A"], 0) })
 			stays.sendN(100)
 			g.run()
 			if got := len(p.ends[len(p.ends)-1].got); got == 0 {

@@ -134,27 +134,27 @@ func (r *Router) Events() (all []Event, lost uint64) {
 
 // peerEvent returns an event that describes the peer of c.
 func (c *Conn) peerEvent(what, reason string) Failure {
-	return Failure{What: what, Reason: reason, Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}
+	return Failure{What: what, Reason: reason, Where: c.configuredHostPort(), ConnectionID: c.opts.ID, Host: c.opts.Host, Container: c.ContainerID(), User: c.opts.User}
 }
 
 // configuredHostPort returns the host:port of the connection's listener or connector, as configured.
 func (c *Conn) configuredHostPort() string {
-	if c.o.Incoming {
-		return c.o.Listener
+	if c.opts.Incoming {
+		return c.opts.Listener
 	}
-	return c.o.Host
+	return c.opts.Host
 }
 
 // noteRefused records a refused link. setting names the policy setting that refused it, or is "".
 func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting string) {
-	r.endTurn(&l.turn)
+	r.endAttachTurn(&l.attachTurn)
 	c, reason, direction := l.conn, e.Description, "in"
 	if e.Condition != "" {
 		reason = e.Error()
 	}
-	misdirected := e == gate.ErrForbidden && c.o.Incoming
+	misdirected := e == gate.ErrForbidden && c.opts.Incoming
 	if misdirected {
-		reason += fmt.Sprintf(" (the peer is a router, but this listener has role %s)", c.o.Role)
+		reason += fmt.Sprintf(" (the peer is a router, but this listener has role %s)", c.opts.Role)
 	}
 	if rights := c.remote.Load().rights; setting != "" && rights != nil {
 		reason += ": " + setting + " of " + rights.Group
@@ -163,14 +163,14 @@ func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting str
 		direction = "out"
 	}
 	f := c.peerEvent(LinkRefused, reason)
-	f.Link, f.Direction, f.Address = l.l.Name, direction, gate.TerminusOf(a).Address
+	f.Link, f.Direction, f.Address = l.amqp.Name, direction, gate.TerminusOf(a).Address
 	if !misdirected {
 		r.noteFailureOf(c.remote.Load().tenant, f)
 		return
 	}
 	r.recordFailure(f)
 	c.setProblem(problem.WrongListener, problem.Warning, "Router %s has a connector to the wrong listener of router %s, %s (the peer is a router, but this listener has role %s)",
-		f.Container, r.opts.ID, f.Where, c.o.Role)
+		f.Container, r.opts.ID, f.Where, c.opts.Role)
 }
 
 // closeReason returns why the connection ended, or "" after an orderly close by the peer. Only the reader may call it.
@@ -182,7 +182,7 @@ func (c *Conn) closeReason() string {
 		return "closed by management request"
 	case c.SeenOff():
 		return "asked to reconnect"
-	case !c.in.closed:
+	case !c.reader.closed:
 		return "the peer disconnected without a close frame"
 	}
 	return ""
@@ -191,7 +191,7 @@ func (c *Conn) closeReason() string {
 // noteDetached records the event of a link that was detached with an error.
 func (c *Conn) noteDetached(l *link, said *amqp.Error) {
 	f := c.peerEvent(LinkDetached, said.Error())
-	f.Link, f.Direction = l.l.Name, "in"
+	f.Link, f.Direction = l.amqp.Name, "in"
 	var a *addressEntry
 	if l.in != nil {
 		a = l.in.addr.Load()
@@ -205,7 +205,7 @@ func (c *Conn) noteDetached(l *link, said *amqp.Error) {
 }
 
 // noteReachability records the event of a router becoming reachable or unreachable.
-func (r *core) noteReachability(n *node) {
+func (co *core) noteReachability(n *node) {
 	f := Failure{What: RouterLost, Container: n.id, Reason: "no route to it"}
 	switch rt := n.route.Load(); {
 	case rt.via == nil:
@@ -214,5 +214,5 @@ func (r *core) noteReachability(n *node) {
 	default:
 		f.What, f.Reason = RouterReached, fmt.Sprintf("through %s, cost %d", rt.info.NextHop, rt.cost)
 	}
-	r.NoteEvent(f)
+	co.NoteEvent(f)
 }

@@ -17,36 +17,36 @@ import (
 const helloName = "qdhello"
 
 // startRouting starts the routing protocol of an interior router, or the uplink logic of an edge router.
-func (r *core) startRouting() {
+func (co *core) startRouting() {
 	empty := knownNodes{}
-	r.nodesView.Store(&empty)
-	r.nodes = make(map[string]*node)
-	r.neighbourByLink = make(map[linkstate.LinkID]*neighbour)
-	if r.opts.Mode == Edge {
-		r.startEdge()
+	co.nodesView.Store(&empty)
+	co.nodes = make(map[string]*node)
+	co.neighbourByLink = make(map[linkstate.LinkID]*neighbour)
+	if co.opts.Mode == Edge {
+		co.startEdge()
 	}
-	if r.opts.Mode != Interior {
+	if co.opts.Mode != Interior {
 		return
 	}
-	r.edges.start()
-	cfg := r.opts.Net
+	co.edges.start()
+	cfg := co.opts.Net
 	// The instance number is the next full second (IR 2.3), and no HELLO is sent before it. If the router starts twice within one
 	// second, only the later process is therefore ever known by that number (IR 2.11).
-	cfg.Start = r.start.Add(time.Second - time.Duration(r.start.Nanosecond()))
-	cfg.ID, cfg.Instance, cfg.Process = r.opts.ID, cfg.Start.Unix(), uint64(r.start.UnixNano())
+	cfg.Start = co.start.Add(time.Second - time.Duration(co.start.Nanosecond()))
+	cfg.ID, cfg.Instance, cfg.Process = co.opts.ID, cfg.Start.Unix(), uint64(co.start.UnixNano())
 	cfg.Enabled = func(m linkstate.Module, l linkstate.Level) bool {
-		return r.opts.Log.Enabled(string(m), l)
+		return co.opts.Log.Enabled(string(m), l)
 	}
-	r.linkState = linkstate.New(cfg)
-	r.logf("ROUTER", Info, "Router Engine Instantiated: id=%s instance=%d", cfg.ID, cfg.Instance)
+	co.linkState = linkstate.New(cfg)
+	co.logf("ROUTER", Info, "Router Engine Instantiated: id=%s instance=%d", cfg.ID, cfg.Instance)
 	local := func(name string, class address.Class, dist Distribution) {
-		a := r.ensureAddress(address.NewKey(class, name), dist, -1)
+		a := co.ensureAddress(address.NewKey(class, name), dist, -1)
 		a.controlOnly, a.pinned = true, true
-		a.subs = append(a.subs, &subscriber{addr: a, handler: func(q *Request) { r.receiveControl(q, a) }})
+		a.subs = append(a.subs, &subscriber{addr: a, handler: func(q *Request) { co.receiveControl(q, a) }})
 		if class == address.Topological {
-			r.floodAddresses = append(r.floodAddresses, a)
+			co.floodAddresses = append(co.floodAddresses, a)
 		}
-		r.publishAddress(a)
+		co.publishAddress(a)
 	}
 	local(helloName, address.Local, Flood)
 	local("qdrouter", address.Local, Flood)
@@ -73,13 +73,13 @@ func (r *Router) receiveControl(q *Request, a *addressEntry) {
 		}
 	}
 	ev := linkstate.Received{Link: linkstate.LinkID(q.Connection), Message: m, Trace: in.notes.Hops}
-	r.postCall(func(r *core) {
-		r.currentControl = &in
-		r.stepLinkState(ev)
+	r.postCall(func(co *core) {
+		co.currentControl = &in
+		co.stepLinkState(ev)
 		if a.key.Class() == address.Topological && a.dist == Multicast {
-			r.relayAddressUpdate(a)
+			co.relayAddressUpdate(a)
 		}
-		r.currentControl = nil
+		co.currentControl = nil
 	})
 }
 
@@ -92,14 +92,14 @@ type receivedControl struct {
 
 // relayAdvertisement floods the router advertisement that was just received to the neighbours that are next hops and are not in its
 // trace (IR 2.14). An advertisement without message annotations is not relayed.
-func (r *core) relayAdvertisement() {
-	in := r.currentControl
+func (co *core) relayAdvertisement() {
+	in := co.currentControl
 	if in == nil || !in.section.Present() {
 		return
 	}
-	r.floodControl(r.floodAddresses[0], in.reannotated(r.node), func(via *neighbour) bool {
+	co.floodControl(co.floodAddresses[0], in.reannotated(co.node), func(via *neighbour) bool {
 		id := via.id.Load()
-		return id == nil || !in.notes.TraceContains([]byte(r.opts.Area+"/"+*id))
+		return id == nil || !in.notes.TraceContains([]byte(co.opts.Area+"/"+*id))
 	})
 }
 
@@ -113,15 +113,15 @@ func (in *receivedControl) reannotated(node string) []byte {
 // relayAddressUpdate multicasts the mobile address update (MAU) that was just received to the next hops. The core does this after
 // it has applied the update: a router that learns of a consumer may send to it at once, and this router must know the consumer by
 // then (IR 2.13).
-func (r *core) relayAddressUpdate(a *addressEntry) {
-	in := r.currentControl
+func (co *core) relayAddressUpdate(a *addressEntry) {
+	in := co.currentControl
 	m := &message{in: &inLink{control: true}, notes: in.notes}
-	if !in.section.Present() || m.exceedsHopLimit(r.Router) {
+	if !in.section.Present() || m.exceedsHopLimit(co.Router) {
 		return
 	}
-	b := r.newBatch()
-	msg := in.reannotated(r.node)
-	for _, l := range r.appendNextHops(m, a, a.fwd.Load(), nil, 0) {
+	b := co.newBatch()
+	msg := in.reannotated(co.node)
+	for _, l := range co.appendNextHops(m, a, a.fwd.Load(), nil, 0) {
 		b.addControl(l.out.neighbour, msg)
 		a.Transit.Add(1)
 	}
@@ -130,10 +130,10 @@ func (r *core) relayAddressUpdate(a *addressEntry) {
 
 // floodControl sends a control message for address a once to each neighbour that is a next hop. to, if not nil, filters the
 // neighbours.
-func (r *core) floodControl(a *addressEntry, msg []byte, to func(*neighbour) bool) {
-	b := r.newBatch()
+func (co *core) floodControl(a *addressEntry, msg []byte, to func(*neighbour) bool) {
+	b := co.newBatch()
 	seen := make(map[*neighbour]bool)
-	for _, n := range r.nodes {
+	for _, n := range co.nodes {
 		via := n.route.Load().via
 		if via == nil || seen[via] {
 			continue
@@ -157,94 +157,94 @@ func (b *batch) addControl(via *neighbour, msg []byte) {
 }
 
 // stepLinkState passes an event to the link-state engine and performs the resulting actions.
-func (r *core) stepLinkState(ev linkstate.Event) {
-	if r.linkState == nil {
+func (co *core) stepLinkState(ev linkstate.Event) {
+	if co.linkState == nil {
 		return
 	}
-	actions := r.linkState.Step(time.Now(), ev, nil)
+	actions := co.linkState.Step(time.Now(), ev, nil)
 	for _, a := range actions {
-		r.performAction(a)
+		co.performAction(a)
 	}
-	if r.joining() {
-		r.join.update()
+	if co.joining() {
+		co.join.update()
 	}
-	r.scheduleLinkState()
+	co.scheduleLinkState()
 }
 
 // tickLinkState tells the engine which neighbours are alive, and runs its tick.
-func (r *core) tickLinkState() {
-	for id, near := range r.neighbourByLink {
-		r.linkState.KeepAlive(id, r.start.Add(time.Duration(r.heardAt(near.c))+near.c.helloAllowance()))
+func (co *core) tickLinkState() {
+	for id, near := range co.neighbourByLink {
+		co.linkState.KeepAlive(id, co.start.Add(time.Duration(co.heardAt(near.c))+near.c.helloAllowance()))
 	}
-	r.stepLinkState(linkstate.Tick{})
+	co.stepLinkState(linkstate.Tick{})
 }
 
 // scheduleLinkState sets the timer for the engine's next tick. Any step may change that time.
-func (r *core) scheduleLinkState() {
-	due := max(int64(r.linkState.Due().Sub(r.start)), 0) + 1 // on the router's clock
-	if r.timers.linkStateDue.Swap(due) != due {
-		r.timers.wakeLoop()
+func (co *core) scheduleLinkState() {
+	due := max(int64(co.linkState.Due().Sub(co.start)), 0) + 1 // on the router's clock
+	if co.timers.linkStateDue.Swap(due) != due {
+		co.timers.wakeLoop()
 	}
 }
 
-func (r *core) performAction(a linkstate.Action) {
+func (co *core) performAction(a linkstate.Action) {
 	switch a := a.(type) {
 	case linkstate.Send:
-		r.sendControl(a)
+		co.sendControl(a)
 	case linkstate.Relay:
-		r.relayAdvertisement()
+		co.relayAdvertisement()
 	case linkstate.RouterAdded:
-		r.addNode(a.ID, a.Index)
+		co.addNode(a.ID, a.Index)
 	case linkstate.RouterRemoved:
-		r.removeNode(a.ID)
+		co.removeNode(a.ID)
 	case linkstate.RoutesChanged:
 		for i := range a.Routes {
-			r.applyRoute(&a.Routes[i])
+			co.applyRoute(&a.Routes[i])
 		}
-		r.maxHops.Store(int32(a.Radius))
-		if r.routed.routing != nil {
-			r.routed.routing.CostsChanged()
+		co.maxHops.Store(int32(a.Radius))
+		if co.routed.routing != nil {
+			co.routed.routing.CostsChanged()
 		}
-		r.postCall((*core).checkPaths)
+		co.postCall((*core).checkPaths)
 	case linkstate.RemoteAdded:
-		if n := r.nodes[a.Router]; n != nil && !r.catalog.LearnAddress(address.Key(a.Key), n, true) {
-			r.mapAddress(address.Key(a.Key), n, a.Hint)
+		if n := co.nodes[a.Router]; n != nil && !co.catalog.LearnAddress(address.Key(a.Key), n, true) {
+			co.mapAddress(address.Key(a.Key), n, a.Hint)
 		}
 	case linkstate.RemoteRemoved:
-		if n := r.nodes[a.Router]; n != nil && !r.catalog.LearnAddress(address.Key(a.Key), n, false) {
-			r.unmapAddress(address.Key(a.Key), n)
+		if n := co.nodes[a.Router]; n != nil && !co.catalog.LearnAddress(address.Key(a.Key), n, false) {
+			co.unmapAddress(address.Key(a.Key), n)
 		}
 	case linkstate.RemotesFlushed:
-		if n := r.nodes[a.Router]; n != nil {
-			r.catalog.NodeLost(n)
+		if n := co.nodes[a.Router]; n != nil {
+			co.catalog.NodeLost(n)
 			for key := range n.mapped {
-				r.unmapAddress(key, n)
+				co.unmapAddress(key, n)
 			}
 		}
 	case linkstate.Duplicate:
-		r.NoteFailure(Failure{What: DuplicateRouter, Container: a.ID,
-			Reason: fmt.Sprintf("two routers have the id %s: %s and %s", a.ID, r.describeSource(a.One), r.describeSource(a.Other))})
+		co.NoteFailure(Failure{What: DuplicateRouter, Container: a.ID,
+			Reason: fmt.Sprintf("two routers have the id %s: %s and %s", a.ID, co.describeSource(a.One), co.describeSource(a.Other))})
 	case linkstate.Log:
-		r.logf(string(a.Module), a.Level, "%s", a.Text)
+		co.logf(string(a.Module), a.Level, "%s", a.Text)
 	}
 }
 
 // describeSource describes, for an operator, the router whose messages arrive on the connection id.
-func (r *core) describeSource(id linkstate.LinkID) string {
-	switch near := r.neighbourByLink[id]; {
+func (co *core) describeSource(id linkstate.LinkID) string {
+	switch near := co.neighbourByLink[id]; {
 	case id == 0:
 		return "this router"
 	case near == nil:
 		return "one whose connection has closed"
 	default:
-		return "one reached through " + near.c.o.Host
+		return "one reached through " + near.c.opts.Host
 	}
 }
 
 // applyRoute stores a route that the link-state engine has computed, and ignores one to an unknown router. If the router is a
 // neighbour, it also records its id and index with the direct connection.
-func (r *core) applyRoute(info *linkstate.Node) {
-	n := r.nodes[info.ID]
+func (co *core) applyRoute(info *linkstate.Node) {
+	n := co.nodes[info.ID]
 	if n == nil {
 		return
 	}
@@ -253,39 +253,39 @@ func (r *core) applyRoute(info *linkstate.Node) {
 		rt.origins = linkstate.Set{1}
 	}
 	if info.Reachable() {
-		rt.via = r.neighbourByLink[info.Out]
+		rt.via = co.neighbourByLink[info.Out]
 	}
 	if info.Link != 0 {
-		if near := r.neighbourByLink[info.Link]; near != nil {
+		if near := co.neighbourByLink[info.Link]; near != nil {
 			near.id.Store(&n.id)
 			near.index.Store(int32(n.index))
 		}
 	}
-	r.setNodeRoute(n, rt)
+	co.setNodeRoute(n, rt)
 }
 
 // sendControl sends a control message on the control links that its scope selects (IR 2.14).
-func (r *core) sendControl(s linkstate.Send) {
-	msg := control.Encode(s.Address(), s.Message, r.node)
-	key, _ := r.home.Key(s.Address(), '0')
-	a := r.table[key]
+func (co *core) sendControl(s linkstate.Send) {
+	msg := control.Encode(s.Address(), s.Message, co.node)
+	key, _ := co.home.Key(s.Address(), '0')
+	a := co.table[key]
 	if a == nil { // the addressed router has just been removed
 		return
 	}
 	a.FromContainer.Add(1)
 	switch s.Scope {
 	case linkstate.ToAll, linkstate.ToAllMobile:
-		r.floodControl(a, msg, nil)
+		co.floodControl(a, msg, nil)
 		return
 	}
-	b := r.newBatch()
+	b := co.newBatch()
 	if s.Scope == linkstate.ToNeighbours {
-		for id, via := range r.neighbourByLink {
+		for id, via := range co.neighbourByLink {
 			if s.Link == 0 || s.Link == id {
 				b.addControl(via, msg)
 			}
 		}
-	} else if n := r.nodes[s.Router]; n != nil {
+	} else if n := co.nodes[s.Router]; n != nil {
 		if via := n.route.Load().via; via != nil {
 			b.addControl(via, msg)
 			a.Transit.Add(1)
@@ -344,40 +344,40 @@ const routerCapacity = window.MaxMessages
 
 // openNeighbour registers a new inter-router connection. The end that opened the connection attaches the links: control first, then
 // data by priority, each pair in its own session (IR 1.5).
-func (r *core) openNeighbour(c *Conn) {
-	near := r.neighbourOf(c)
-	if !c.o.Incoming {
-		snd := c.lock()
+func (co *core) openNeighbour(c *Conn) {
+	near := co.neighbourOf(c)
+	if !c.opts.Incoming {
+		lc := c.lock()
 		for i := -1; i < priorities; i++ {
 			kind := linkData
 			if i < 0 {
 				kind = linkControl
 			}
-			s, err := snd.eng.Begin()
-			if err != nil || snd.dead {
+			s, err := lc.eng.Begin()
+			if err != nil || lc.dead {
 				break
 			}
-			sess := snd.newSession(s)
-			snd.attachRouterLink(near, sess, amqp.RoleReceiver, kind)
-			snd.attachRouterLink(near, sess, amqp.RoleSender, kind)
+			sess := lc.newSession(s)
+			lc.attachRouterLink(near, sess, amqp.RoleReceiver, kind)
+			lc.attachRouterLink(near, sess, amqp.RoleSender, kind)
 		}
-		snd.unlock()
+		lc.unlock()
 	}
-	r.scheduleFlush(c)
+	co.scheduleFlush(c)
 }
 
 // neighbourOf returns the neighbour of an inter-router connection, and creates it if necessary.
-func (r *core) neighbourOf(c *Conn) *neighbour {
+func (co *core) neighbourOf(c *Conn) *neighbour {
 	if c.neighbour == nil {
-		c.neighbour = &neighbour{c: c, link: linkstate.LinkID(c.o.ID)}
-		r.neighbourByLink[c.neighbour.link] = c.neighbour
+		c.neighbour = &neighbour{c: c, link: linkstate.LinkID(c.opts.ID)}
+		co.neighbourByLink[c.neighbour.link] = c.neighbour
 	}
 	return c.neighbour
 }
 
 // attachRouterLink attaches one link to another router. It returns the out-link if role is sender, and otherwise nil. near is nil
 // on an edge connection, which gets only outgoing streaming links this way.
-func (c *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp.Role, kind linkKind) *outLink {
+func (lc *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp.Role, kind linkKind) *outLink {
 	capability := capRouterData
 	if kind == linkControl {
 		capability = capRouter
@@ -397,27 +397,27 @@ func (c *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp.
 		MaxMessageSize: amqp.Some(uint64(0)),
 	}
 	a.Source, a.Target = term()
-	k := c.r.newLink(sess, l, c.r.now())
+	k := lc.r.newLink(sess, l, lc.r.now())
 	if k.out != nil && kind == linkStream { // even where the peer has fewer data links (IR 1.5)
 		k.neighbour, k.kind, k.priority = near, kind, defaultPriority
 		sess.s.Express = true
 	} else {
-		c.initRouterLink(near, k, capability)
+		lc.initRouterLink(near, k, capability)
 	}
 	l.Attach(a)
 	return k.out
 }
 
 // initRouterLink marks l as an inter-router link, and assigns its kind and priority.
-func (c *lockedConn) initRouterLink(n *neighbour, l *link, capability amqp.Symbol) {
+func (lc *lockedConn) initRouterLink(n *neighbour, l *link, capability amqp.Symbol) {
 	if l.in != nil {
-		c.initRouterInLink(n, l.in, capability)
+		lc.initRouterInLink(n, l.in, capability)
 	} else {
-		c.initRouterOutLink(n, l.out, capability)
+		lc.initRouterOutLink(n, l.out, capability)
 	}
 }
 
-func (c *lockedConn) initRouterInLink(n *neighbour, in *inLink, capability amqp.Symbol) {
+func (lc *lockedConn) initRouterInLink(n *neighbour, in *inLink, capability amqp.Symbol) {
 	in.anonymous, in.fromRouter, in.neighbour = true, true, n
 	in.sess.s.Express = true
 	in.sess.routerLinks++
@@ -436,7 +436,7 @@ func (c *lockedConn) initRouterInLink(n *neighbour, in *inLink, capability amqp.
 }
 
 // initRouterOutLink is initRouterLink for an out-link. Any link after the ten data links is a streaming link.
-func (c *lockedConn) initRouterOutLink(n *neighbour, out *outLink, capability amqp.Symbol) {
+func (lc *lockedConn) initRouterOutLink(n *neighbour, out *outLink, capability amqp.Symbol) {
 	out.neighbour = n
 	out.sess.s.Express = true
 	switch {
@@ -451,34 +451,34 @@ func (c *lockedConn) initRouterOutLink(n *neighbour, out *outLink, capability am
 }
 
 // activateRouterLink puts an inter-router link into service once both ends are attached.
-func (r *core) activateRouterLink(l *link) {
+func (co *core) activateRouterLink(l *link) {
 	if l.in != nil {
-		r.activateRouterInLink(l.in)
+		co.activateRouterInLink(l.in)
 	} else {
-		r.activateRouterOutLink(l.out)
+		co.activateRouterOutLink(l.out)
 	}
 }
 
-func (r *core) activateRouterInLink(in *inLink) {
+func (co *core) activateRouterInLink(in *inLink) {
 	c := in.conn
-	s := c.lock()
+	lc := c.lock()
 	if !in.closed {
 		in.up = true
-		s.grantCredit(in, c.routerCapacity)
+		lc.grantCredit(in, c.routerCapacity)
 	}
 	c.unlock()
-	r.scheduleFlush(c)
+	co.scheduleFlush(c)
 }
 
-func (r *core) activateRouterOutLink(out *outLink) {
+func (co *core) activateRouterOutLink(out *outLink) {
 	c := out.conn
-	s := c.lock()
+	lc := c.lock()
 	closed := out.closed
 	if !closed {
 		out.up = true
-		out.publishCredit(out.l.Credit())
+		out.publishCredit(out.amqp.Credit())
 	}
-	s.unlock()
+	lc.unlock()
 	if closed {
 		return
 	}
@@ -487,29 +487,29 @@ func (r *core) activateRouterOutLink(out *outLink) {
 	case linkControl:
 		near.control.Store(out)
 		near.up = true
-		r.neighbours.Add(1)
-		r.stepLinkState(linkstate.LinkUp{Link: near.link, Cost: int64(c.remote.Load().cost)})
+		co.neighbours.Add(1)
+		co.stepLinkState(linkstate.LinkUp{Link: near.link, Cost: int64(c.remote.Load().cost)})
 	case linkData:
 		near.data[out.priority].Store(out)
 	case linkStream:
-		b := r.newBatch()
+		b := co.newBatch()
 		c.lock()
-		s.sendQueued(out, b)
-		s.unlock()
+		lc.sendQueued(out, b)
+		lc.unlock()
 		b.finish()
 	}
-	r.scheduleFlush(c)
+	co.scheduleFlush(c)
 }
 
 // removeRouterLink removes an out-link from its neighbour. The loss of the control link is reported to the link-state engine.
-func (r *core) removeRouterLink(out *outLink) {
+func (co *core) removeRouterLink(out *outLink) {
 	near := out.neighbour
 	switch out.kind {
 	case linkControl:
 		if near.control.CompareAndSwap(out, nil) && near.up {
 			near.up = false
-			r.neighbours.Add(-1)
-			r.stepLinkState(linkstate.LinkDown{Link: near.link})
+			co.neighbours.Add(-1)
+			co.stepLinkState(linkstate.LinkDown{Link: near.link})
 		}
 	case linkData:
 		near.data[out.priority].CompareAndSwap(out, nil)
@@ -517,14 +517,14 @@ func (r *core) removeRouterLink(out *outLink) {
 }
 
 // closeNeighbour removes the neighbour of a connection that has ended.
-func (r *core) closeNeighbour(c *Conn) {
+func (co *core) closeNeighbour(c *Conn) {
 	if c.neighbour == nil {
 		return
 	}
 	if c.neighbour.up {
 		c.neighbour.up = false
-		r.neighbours.Add(-1)
-		r.stepLinkState(linkstate.LinkDown{Link: c.neighbour.link})
+		co.neighbours.Add(-1)
+		co.stepLinkState(linkstate.LinkDown{Link: c.neighbour.link})
 	}
-	delete(r.neighbourByLink, c.neighbour.link)
+	delete(co.neighbourByLink, c.neighbour.link)
 }

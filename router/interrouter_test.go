@@ -57,8 +57,8 @@ func (g *rig) awaitRoutesToAB() {
 	eventually(g.t, "routes to both neighbours", func() bool {
 		g.run()
 		ok := false
-		g.r.callCore(func(r *core) {
-			x, y := r.nodes["A"], r.nodes["B"]
+		g.r.callCore(func(co *core) {
+			x, y := co.nodes["A"], co.nodes["B"]
 			ok = x != nil && y != nil && !x.unreachable() && !y.unreachable() && y.route.Load().origins.Has(x.index)
 		})
 		return ok
@@ -191,8 +191,8 @@ func TestControlCounts(t *testing.T) {
 	a, _ := g.routerPeer("A")
 	g.routerPeer("B")
 	g.awaitRoutesToAB()
-	g.r.callCore(func(r *core) {
-		r.sendControl(linkstate.Send{Scope: linkstate.ToNeighbours, Message: &linkstate.Hello{ID: "R"}})
+	g.r.callCore(func(co *core) {
+		co.sendControl(linkstate.Send{Scope: linkstate.ToNeighbours, Message: &linkstate.Hello{ID: "R"}})
 	})
 	if x := g.addressInfo("Lqdhello"); x.Subscribers != 2 || x.FromContainer.Load() == 0 || x.Transit.Load() != 0 {
 		t.Errorf("qdhello: %d receivers, %d sent, %d through", x.Subscribers, x.FromContainer.Load(), x.Transit.Load())

@@ -52,9 +52,9 @@ func (r *Router) checkInvariants(idle bool) error {
 	}
 	conns, buffersOf := r.allConns(), k.buffersByConn()
 	for _, c := range conns {
-		s := c.lock()
-		k.checkConn(s, linksOf[c], buffersOf[c])
-		s.unlock()
+		lc := c.lock()
+		k.checkConn(lc, linksOf[c], buffersOf[c])
+		lc.unlock()
 		delete(linksOf, c)
 	}
 	if idle {
@@ -71,7 +71,7 @@ func (r *Router) checkInvariants(idle bool) error {
 	k.checkAddresses()
 	k.checkRoutes()
 	k.checkBindings()
-	k.checkDirectConsumers()
+	k.checkQueueConsumers()
 	k.checkCalls()
 	k.checkCatalog()
 	return errors.Join(k.broken...)
@@ -92,15 +92,15 @@ type invariantCheck struct {
 func (k *invariantCheck) failf(subject any, format string, args ...any) {
 	switch s := subject.(type) {
 	case *Conn:
-		subject = fmt.Sprintf("[C%d]", s.o.ID)
+		subject = fmt.Sprintf("[C%d]", s.opts.ID)
 	case *link:
-		subject = fmt.Sprintf("[C%d][L%d]", s.conn.o.ID, s.id)
+		subject = fmt.Sprintf("[C%d][L%d]", s.conn.opts.ID, s.id)
 	case *addressEntry:
 		subject = fmt.Sprintf("address %q", s.key)
 	case *node:
 		subject = "router " + s.id
 	case *queueBinding:
-		subject = fmt.Sprintf("[C%d][L%d] binding to %q", s.client.conn.o.ID, s.client.id, s.name)
+		subject = fmt.Sprintf("[C%d][L%d] binding to %q", s.client.conn.opts.ID, s.client.id, s.name)
 	}
 	k.broken = append(k.broken, fmt.Errorf("%v: %s", subject, fmt.Sprintf(format, args...)))
 }
@@ -187,57 +187,57 @@ func (k *invariantCheck) checkRoutes() {
 	k.requireCount("routes", "the count of neighbours", int(k.neighbours.Load()), up)
 }
 
-// checkConn checks the state that c's lock guards. links are its registered links, and buffers those of its open bindings.
-func (k *invariantCheck) checkConn(c *lockedConn, links []*link, buffers []*outbox.Buffer) {
-	charged := c.outputCharged + k.checkTransactions(c) + c.outboxes.Check(buffers, k.requirer(c.Conn))
+// checkConn checks the state that lc's lock guards. links are its registered links, and buffers those of its open bindings.
+func (k *invariantCheck) checkConn(lc *lockedConn, links []*link, buffers []*outbox.Buffer) {
+	charged := lc.outputCharged + k.checkTransactions(lc) + lc.outboxes.Check(buffers, k.requirer(lc.Conn))
 	k.checkWindows(links)
-	k.checkFairOutput(c, links)
-	k.checkCompression(c)
-	k.checkShardTurns(c, links)
+	k.checkFairOutput(lc, links)
+	k.checkCompression(lc)
+	k.checkShardTurns(lc, links)
 	if k.idle {
-		k.checkLeftSenders(c, links)
-		k.checkLinkCounts(c)
+		k.checkLeftSenders(lc, links)
+		k.checkLinkCounts(lc)
 	}
 	for _, l := range links {
 		k.checkLink(l)
 		if l.in != nil {
 			k.checkInLink(l.in)
 		} else {
-			k.checkOutLink(c, l.out)
+			k.checkOutLink(lc, l.out)
 			charged += l.out.queuedBytes
 		}
 	}
-	c.eng.Sessions(func(s *amqp.Session) {
+	lc.eng.Sessions(func(s *amqp.Session) {
 		if sess, ok := s.Owner.(*session); ok {
 			k.checkSession(sess)
 		}
 	})
 	// The account is also charged for requests and incomplete messages, which other goroutines own.
-	if used := c.account.Used.Load(); used < int64(charged) {
-		k.failf(c.Conn, "is charged %d bytes, but holds at least %d", used, charged)
+	if used := lc.account.Used.Load(); used < int64(charged) {
+		k.failf(lc.Conn, "is charged %d bytes, but holds at least %d", used, charged)
 	}
 	anonymous := 0
-	for _, bindings := range c.anonymous.byLink {
+	for _, bindings := range lc.anonymous.byLink {
 		anonymous += len(bindings)
 	}
-	k.requireCount(c.Conn, "the count of anonymous bindings", c.anonymous.count, anonymous)
+	k.requireCount(lc.Conn, "the count of anonymous bindings", lc.anonymous.count, anonymous)
 }
 
 // checkLink checks a link whose connection is locked.
 func (k *invariantCheck) checkLink(l *link) {
 	k.require(!l.removed, l, "a removed link must leave the registry")
-	k.require(!l.bound || l.direct == nil, l, "a link must not use both the address table and broker links")
-	if b := l.binding; b != nil {
-		_, registered := k.queueBindings.byName[b.name][b]
+	k.require(!l.bound || l.queueEnd == nil, l, "a link must not use both the address table and broker links")
+	if qb := l.binding; qb != nil {
+		_, registered := k.queueBindings.byName[qb.name][qb]
 		k.require(registered, l, "its binding must be registered")
-		if l.direct != nil {
-			for _, x := range l.direct.links {
-				k.require(slices.Contains(b.links, x), l, "its deliveries must use the broker links of its binding")
+		if l.queueEnd != nil {
+			for _, bl := range l.queueEnd.links {
+				k.require(slices.Contains(qb.links, bl), l, "its deliveries must use the broker links of its binding")
 			}
 		}
 	}
-	if x := l.brokerLink; x != nil && !x.retired {
-		k.require(x.binding.State != bindstate.Closed && slices.Contains(x.binding.links, x), l, "a broker link in service must belong to an open binding")
+	if bl := l.brokerLink; bl != nil && !bl.retired {
+		k.require(bl.binding.State != bindstate.Closed && slices.Contains(bl.binding.links, bl), l, "a broker link in service must belong to an open binding")
 	}
 	if l.closed {
 		k.require(l.counts.Unsettled == 0 && l.counts.Undelivered == 0, l, "a closed link must have no deliveries")
@@ -270,7 +270,7 @@ func (k *invariantCheck) checkInLink(in *inLink) {
 	}
 }
 
-func (k *invariantCheck) checkOutLink(c *lockedConn, out *outLink) {
+func (k *invariantCheck) checkOutLink(lc *lockedConn, out *outLink) {
 	l := &out.link
 	if out.bound {
 		a := out.addr
@@ -279,11 +279,11 @@ func (k *invariantCheck) checkOutLink(c *lockedConn, out *outLink) {
 	}
 	unsettled, old := 0, 0
 	var prev *deliveryCopy
-	for st := out.first; st != nil && st.prev == prev; st = st.next {
-		k.require(st.out == out && out.sess.out.Get(st.id) == st, l, "an unsettled delivery must be in its session's table")
+	for dc := out.first; dc != nil && dc.prev == prev; dc = dc.next {
+		k.require(dc.out == out && out.sess.out.Get(dc.id) == dc, l, "an unsettled delivery must be in its session's table")
 		unsettled++
-		old += oneIf(st.old)
-		prev = st
+		old += oneIf(dc.old)
+		prev = dc
 	}
 	k.require(out.last == prev, l, "the list of unsettled deliveries must be linked in both directions")
 	k.requireCount(l, "the count of unsettled deliveries", int(out.counts.Unsettled), unsettled)
@@ -308,8 +308,8 @@ func (k *invariantCheck) checkOutLink(c *lockedConn, out *outLink) {
 	if k.idle {
 		k.requireCount(l, "the load", int(out.load.Load()), load)
 	}
-	if queued > 0 && streams == 0 && out.up && out.l.Credit() > 0 && k.idle {
-		k.require(out.awaitsTurn() || slices.Contains(c.blockedLinks, out), l, "a queued delivery that has credit must wait for output space")
+	if queued > 0 && streams == 0 && out.up && out.amqp.Credit() > 0 && k.idle {
+		k.require(out.awaitsFairTurn() || slices.Contains(lc.blockedLinks, out), l, "a queued delivery that has credit must wait for output space")
 	}
 }
 
@@ -320,8 +320,8 @@ func (k *invariantCheck) checkSession(sess *session) {
 		k.require(listed, sess.conn, "a received delivery in a session's table must be in its link's list")
 		return true
 	})
-	sess.out.All(func(_ amqp.Serial, st *deliveryCopy) bool {
-		listed := st.out != nil && (st.prev != nil || st.out.first == st)
+	sess.out.All(func(_ amqp.Serial, dc *deliveryCopy) bool {
+		listed := dc.out != nil && (dc.prev != nil || dc.out.first == dc)
 		k.require(listed, sess.conn, "a sent delivery in a session's table must be in its link's list")
 		return true
 	})

@@ -11,15 +11,15 @@ import (
 // checkLinkCounts recounts the links that count towards a peer's limits. The connection's reader must be idle.
 // The recount visits the sessions, because an incoming link that the router has detached leaves the registry at once, but counts until the
 // peer answers the detach.
-func (k *invariantCheck) checkLinkCounts(c *lockedConn) {
+func (k *invariantCheck) checkLinkCounts(lc *lockedConn) {
 	var open gate.Links
-	c.forEachLink(func(l *link) {
+	lc.forEachLink(func(l *link) {
 		if !l.closed {
 			open.Add(l.tally)
 		}
 	})
-	if c.peerLinks != open {
-		k.failf(c.Conn, "policy counts the links %v, but %v are open", c.peerLinks, open)
+	if lc.peerLinks != open {
+		k.failf(lc.Conn, "policy counts the links %v, but %v are open", lc.peerLinks, open)
 	}
 }
 

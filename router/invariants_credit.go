@@ -6,11 +6,11 @@ package router
 func (k *invariantCheck) checkCredit(links []*link) {
 	presettled := k.presettledInFlight(links)
 	for _, l := range links {
-		c := l.conn.lock()
+		lc := l.conn.lock()
 		if in := l.in; in != nil && in.hasWindow() {
 			k.checkWindowSum(in, presettled[in]+int(in.openRequests.Load()))
 		}
-		c.unlock()
+		lc.unlock()
 	}
 }
 
@@ -20,7 +20,7 @@ func (in *inLink) hasWindow() bool { return in.usesAccount() && (in.bound || in.
 
 // checkWindowSum is checkCredit for one sender, whose connection is locked.
 func (k *invariantCheck) checkWindowSum(in *inLink, presettled int) {
-	unused := int(in.l.CreditOut())
+	unused := int(in.amqp.CreditOut())
 	sum := unused + in.pending() + presettled + int(in.credit.Balance())
 	missing := int(in.capacity) - sum
 	// A message that is still arriving has used its credit, but may not be registered yet.
@@ -39,21 +39,21 @@ func (k *invariantCheck) checkWindowSum(in *inLink, presettled int) {
 func (k *invariantCheck) presettledInFlight(links []*link) map[*inLink]int {
 	counts := map[*inLink]int{}
 	for _, l := range links {
-		c := l.conn.lock()
+		lc := l.conn.lock()
 		if l.out != nil {
 			for it := range l.out.queue.all() {
 				counts[it.creditTo]++
 			}
 		}
-		c.unlock()
+		lc.unlock()
 	}
 	for _, bindings := range k.queueBindings.byName {
-		for b := range bindings {
-			c := b.client.conn.lock()
-			if b.kept != nil {
-				counts[b.client.in] += b.kept.Owned() - b.kept.CountCredited()
+		for qb := range bindings {
+			lc := qb.client.conn.lock()
+			if qb.kept != nil {
+				counts[qb.client.in] += qb.kept.Owned() - qb.kept.CountCredited()
 			}
-			c.unlock()
+			lc.unlock()
 		}
 	}
 	return counts

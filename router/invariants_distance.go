@@ -18,14 +18,14 @@ func (k *invariantCheck) checkWindowPool() {
 }
 
 // checkFairOutput compares a connection's scheduler and meter with its links.
-func (k *invariantCheck) checkFairOutput(c *lockedConn, links []*link) {
-	f := c.fair
+func (k *invariantCheck) checkFairOutput(lc *lockedConn, links []*link) {
+	f := lc.fair
 	if f == nil {
 		return
 	}
-	f.links.Check(k.requirer(c.Conn))
-	k.require(f.serving == nil, c.Conn, "a turn must end before the connection is unlocked")
-	k.require(c.meter.IsBusy() == f.links.IsBusy(), c.Conn, "the meter must be busy exactly while a link waits for its turn")
+	f.links.Check(k.requirer(lc.Conn))
+	k.require(f.serving == nil, lc.Conn, "a turn must end before the connection is unlocked")
+	k.require(lc.meter.IsBusy() == f.links.IsBusy(), lc.Conn, "the meter must be busy exactly while a link waits for its turn")
 	for _, l := range links {
 		if l.out != nil && !l.out.isUrgent() {
 			k.checkFairLink(l.out)
@@ -54,15 +54,15 @@ func (k *invariantCheck) noteIfEnded(flow flowKey) {
 }
 
 // checkLeftSenders recounts the senders that have left a connection. Its reader must be idle.
-func (k *invariantCheck) checkLeftSenders(c *lockedConn, links []*link) {
-	k.require(!c.in.closed || c.peerLeftAt.Load() != 0, c.Conn, "the flows of a peer that has closed must have ended")
-	k.noteIfEnded(flowKey{conn: c.Conn})
+func (k *invariantCheck) checkLeftSenders(lc *lockedConn, links []*link) {
+	k.require(!lc.reader.closed || lc.peerLeftAt.Load() != 0, lc.Conn, "the flows of a peer that has closed must have ended")
+	k.noteIfEnded(flowKey{conn: lc.Conn})
 	left := map[*session]int{}
 	for _, l := range links {
 		left[l.sess] += oneIf(l.in != nil && l.in.senderLeft.Load())
 	}
 	for sess, n := range left {
-		k.requireCount(c.Conn, "a session's count of senders that have left", int(sess.sendersLeft.Load()), n)
+		k.requireCount(lc.Conn, "a session's count of senders that have left", int(sess.sendersLeft.Load()), n)
 		k.noteIfEnded(flowKey{session: sess})
 	}
 }
@@ -74,7 +74,7 @@ func (k *invariantCheck) checkDepartures() {
 	}
 }
 
-func (k *invariantCheck) checkCompression(c *lockedConn) {
-	compresses := c.deflater != nil || (k.idle && c.in.inflater != nil)
-	k.require(!compresses || c.remote.Load().compresses, c.Conn, "compression must be agreed")
+func (k *invariantCheck) checkCompression(lc *lockedConn) {
+	compresses := lc.deflater != nil || (k.idle && lc.reader.inflater != nil)
+	k.require(!compresses || lc.remote.Load().compresses, lc.Conn, "compression must be agreed")
 }

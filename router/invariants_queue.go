@@ -12,22 +12,22 @@ import (
 func (k *invariantCheck) checkBindings() {
 	holds := make(map[*addressEntry]int)
 	for name, bindings := range k.queueBindings.byName {
-		for b := range bindings {
-			k.require(b.name == name && b.State != bindstate.Closed, b, "a registered binding must have its name and be open")
-			k.require(b.client.removed == (b.State == bindstate.Leaving), b, "it must end with its link")
-			k.require(b.State != bindstate.Leaving || b.departure != nil || b.flushing || (!b.isSender() && len(b.lost) > 0), b,
+		for qb := range bindings {
+			k.require(qb.name == name && qb.State != bindstate.Closed, qb, "a registered binding must have its name and be open")
+			k.require(qb.client.removed == (qb.State == bindstate.Leaving), qb, "it must end with its link")
+			k.require(qb.State != bindstate.Leaving || qb.departure != nil || qb.flushing || (!qb.isSender() && len(qb.lost) > 0), qb,
 				"it must leave within a time limit, unless it has messages to send or a lost consumer link to end")
-			owner := b.client.binding
-			if b.Kind == bindstate.Anonymous {
-				owner = b.client.conn.anonymous.byLink[b.client][name]
+			owner := qb.client.binding
+			if qb.Kind == bindstate.Anonymous {
+				owner = qb.client.conn.anonymous.byLink[qb.client][name]
 			}
-			k.require(owner == b || b.flushing, b, "its link must refer back to it")
-			k.require(b.State != bindstate.Waypoint || len(b.links) == 0, b, "it must not use both the waypoint and broker links")
-			k.require(b.Kind != bindstate.Relay || len(b.links) == 1, b, "a relay must have one broker link")
-			if b.entry != nil {
-				holds[b.entry]++
+			k.require(owner == qb || qb.flushing, qb, "its link must refer back to it")
+			k.require(qb.State != bindstate.Waypoint || len(qb.links) == 0, qb, "it must not use both the waypoint and broker links")
+			k.require(qb.Kind != bindstate.Relay || len(qb.links) == 1, qb, "a relay must have one broker link")
+			if qb.entry != nil {
+				holds[qb.entry]++
 			}
-			k.checkBrokerLinks(b)
+			k.checkBrokerLinks(qb)
 		}
 	}
 	for a, n := range holds {
@@ -35,32 +35,32 @@ func (k *invariantCheck) checkBindings() {
 	}
 }
 
-func (k *invariantCheck) checkBrokerLinks(b *queueBinding) {
-	for i, x := range b.links {
-		k.require(x.binding == b && !x.retired && !x.ended, b, "its broker links must be its own and in service")
-		k.require(!x.link.removed, b, "it must drop a broker link that has ended")
-		sameHost := func(y *brokerLink) bool { return y.host == x.host }
-		k.require(!slices.ContainsFunc(b.links[:i], sameHost), b, "it must have at most one broker link to each host")
+func (k *invariantCheck) checkBrokerLinks(qb *queueBinding) {
+	for i, bl := range qb.links {
+		k.require(bl.binding == qb && !bl.retired && !bl.ended, qb, "its broker links must be its own and in service")
+		k.require(!bl.link.removed, qb, "it must drop a broker link that has ended")
+		sameHost := func(y *brokerLink) bool { return y.queueHost == bl.queueHost }
+		k.require(!slices.ContainsFunc(qb.links[:i], sameHost), qb, "it must have at most one broker link to each host")
 	}
 }
 
 func (k *invariantCheck) checkCalls() {
-	for c, host := range k.calls {
-		k.require(c.link != nil && !c.link.removed, host, "a watched call to it must be in progress")
+	for call, host := range k.calls {
+		k.require(call.link != nil && !call.link.removed, host, "a watched call to it must be in progress")
 	}
 }
 
-// checkTransactions returns the bytes that c's transactions are charged.
-func (k *invariantCheck) checkTransactions(c *lockedConn) (charged int) {
-	all := c.transactions
+// checkTransactions returns the bytes that lc's transactions are charged.
+func (k *invariantCheck) checkTransactions(lc *lockedConn) (charged int) {
+	all := lc.transactions
 	if all == nil {
 		return 0
 	}
-	all.own.Check(k.requirer(c.Conn))
+	all.own.Check(k.requirer(lc.Conn))
 	for open := range all.own.All {
 		t := open.(*transaction)
-		k.require(t.Sealed() || !t.coordinator.closed, c.Conn, "a transaction must end with its coordinator")
-		k.require((t.charged > 0) == (len(t.deferred) > 0), c.Conn, "a transaction must be charged for its deferred messages")
+		k.require(t.Sealed() || !t.coordinator.closed, lc.Conn, "a transaction must end with its coordinator")
+		k.require((t.charged > 0) == (len(t.deferred) > 0), lc.Conn, "a transaction must be charged for its deferred messages")
 		charged += t.charged
 	}
 	return charged
@@ -69,8 +69,8 @@ func (k *invariantCheck) checkTransactions(c *lockedConn) (charged int) {
 // allBindings iterates over the bindings that are not closed.
 func (k *invariantCheck) allBindings(yield func(*queueBinding) bool) {
 	for _, bindings := range k.queueBindings.byName {
-		for b := range bindings {
-			if !yield(b) {
+		for qb := range bindings {
+			if !yield(qb) {
 				return
 			}
 		}
@@ -79,66 +79,66 @@ func (k *invariantCheck) allBindings(yield func(*queueBinding) bool) {
 
 func (k *invariantCheck) buffersByConn() map[*Conn][]*outbox.Buffer {
 	buffers := map[*Conn][]*outbox.Buffer{}
-	for b := range k.allBindings {
-		if b.kept != nil {
-			buffers[b.client.conn] = append(buffers[b.client.conn], b.kept)
+	for qb := range k.allBindings {
+		if qb.kept != nil {
+			buffers[qb.client.conn] = append(buffers[qb.client.conn], qb.kept)
 		}
 	}
 	return buffers
 }
 
-func (k *invariantCheck) checkDirectConsumers() {
+func (k *invariantCheck) checkQueueConsumers() {
 	consumers := map[*addressEntry]int{}
-	for b := range k.allBindings {
-		if d := b.client.direct; d != nil && d.consumer {
-			consumers[d.entry]++
+	for qb := range k.allBindings {
+		if qe := qb.client.queueEnd; qe != nil && qe.consumer {
+			consumers[qe.entry]++
 		}
 	}
 	for _, a := range k.table {
-		k.requireCount(a, "the count of consumers with broker links", int(a.directConsumers.Load()), consumers[a])
+		k.requireCount(a, "the count of consumers with broker links", int(a.queueConsumers.Load()), consumers[a])
 	}
 }
 
 // checkExternalShards checks that each full or polled external shard has a running timer.
 func (k *invariantCheck) checkExternalShards() {
 	polling := 0
-	for b := range k.allBindings {
-		for _, x := range b.links {
-			pauseIsOver := k.now()-x.rejectedAt.Load() > int64(2*fullPause) // the margin is for the timer's own call
-			k.require(!x.private || !x.full.Load() || !pauseIsOver, b, "an external shard must be marked as full only for a pause after a rejection")
+	for qb := range k.allBindings {
+		for _, bl := range qb.links {
+			pauseIsOver := k.now()-bl.rejectedAt.Load() > int64(2*fullPause) // the margin is for the timer's own call
+			k.require(!bl.private || !bl.full.Load() || !pauseIsOver, qb, "an external shard must be marked as full only for a pause after a rejection")
 		}
-		b.client.conn.lock()
-		polling += oneIf(b.client.direct != nil && b.client.direct.polling.dueAt != 0)
-		b.client.conn.unlock()
+		qb.client.conn.lock()
+		polling += oneIf(qb.client.queueEnd != nil && qb.client.queueEnd.polling.dueAt != 0)
+		qb.client.conn.unlock()
 	}
 	k.require(polling <= int(k.shardPolls.Load()), "external queues", "a consumer that polls its shards must have a timer")
 }
 
 // checkShardTurns follows the references between a connection's consumers, its transactions and their turns, in both directions.
-func (k *invariantCheck) checkShardTurns(c *lockedConn, links []*link) {
+func (k *invariantCheck) checkShardTurns(lc *lockedConn, links []*link) {
 	turns, open := map[*shardTurn]bool{}, map[*transaction]bool{}
 	for _, l := range links {
-		if d := l.direct; d != nil && d.shards.turn != nil {
-			turns[d.shards.turn] = true
-			k.require(slices.Contains(d.shards.turn.consumers, l.out), l, "a consumer must be listed in its shard turn")
+		if qe := l.queueEnd; qe != nil && qe.shards.turn != nil {
+			turns[qe.shards.turn] = true
+			k.require(slices.Contains(qe.shards.turn.consumers, l.out), l, "a consumer must be listed in its shard turn")
 		}
 	}
-	if c.transactions != nil {
-		for host := range c.transactions.own.All {
+	if lc.transactions != nil {
+		for host := range lc.transactions.own.All {
 			t := host.(*transaction)
 			open[t] = true
 			if turn := t.shards.turn; turn != nil {
 				turns[turn] = true
-				k.require(slices.Contains(turn.open, t), c.Conn, "an open transaction must be listed in its shard turn")
+				k.require(slices.Contains(turn.open, t), lc.Conn, "an open transaction must be listed in its shard turn")
 			}
 		}
 	}
 	for turn := range turns {
 		for _, out := range turn.consumers {
-			k.require(out.direct != nil && out.direct.shards.turn == turn, &out.link, "a consumer that has left a shard turn must not be listed in it")
+			k.require(out.queueEnd != nil && out.queueEnd.shards.turn == turn, &out.link, "a consumer that has left a shard turn must not be listed in it")
 		}
 		for _, t := range turn.open {
-			k.require(open[t] && t.shards.turn == turn, c.Conn, "a transaction that has ended must not hold a shard turn")
+			k.require(open[t] && t.shards.turn == turn, lc.Conn, "a transaction that has ended must not hold a shard turn")
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // A busyRouter has an unsettled and a queued delivery, a client's link to a queue, an open transaction and another router.
 type busyRouter struct {
-	r           *core
+	core        *core
 	in          *inLink
 	out         *outLink
 	binding     *queueBinding
@@ -37,15 +37,15 @@ func newBusyRouter(t *testing.T) *busyRouter {
 	control.transfer(&amqp.OutDelivery{}, []byte("\x00\x53\x77\x00\x53\x31\x45")) // a declare
 	g.run()
 
-	x := &busyRouter{r: &g.r.core, in: sender.in(), out: receiver.out()}
-	g.r.callCore(func(r *core) {
-		r.addNode("B", 1)
-		x.node = r.nodes["B"]
-		r.mapAddress("M0a", x.node, -1)
-		for b := range r.queueBindings.byName["q"] {
-			x.binding = b
+	x := &busyRouter{core: &g.r.core, in: sender.in(), out: receiver.out()}
+	g.r.callCore(func(co *core) {
+		co.addNode("B", 1)
+		x.node = co.nodes["B"]
+		co.mapAddress("M0a", x.node, -1)
+		for qb := range co.queueBindings.byName["q"] {
+			x.binding = qb
 		}
-		for open := range toQueue.p.c.out.transactions.own.All {
+		for open := range toQueue.p.c.locked.transactions.own.All {
 			x.transaction = open.(*transaction)
 		}
 	})
@@ -75,7 +75,7 @@ func TestCheckInvariantsReportsCorruption(t *testing.T) {
 		{"the forwarding set must have its consumers", func(x *busyRouter) func() { return replace(&x.out.addr.outs, consumerSet{}) }},
 		{"a remote destination must be a known router", func(x *busyRouter) func() { return replace(&x.node.mapped, nil) }},
 		{"router B: its index must be unique", func(x *busyRouter) func() { return replace(&x.node.index, 0) }},
-		{"the count of neighbours is 1, want 0", func(x *busyRouter) func() { return shift(&x.r.neighbours, int32(1)) }},
+		{"the count of neighbours is 1, want 0", func(x *busyRouter) func() { return shift(&x.core.neighbours, int32(1)) }},
 		{"a removed link must leave the registry", func(x *busyRouter) func() { return replace(&x.in.removed, true) }},
 		{"a closed link must have no deliveries", func(x *busyRouter) func() { return replace(&x.out.closed, true) }},
 		{"credit that is held back must wait", func(x *busyRouter) func() { x.in.credit.Add(1); return func() { x.in.credit.Remove(1) } }},
@@ -88,16 +88,16 @@ func TestCheckInvariantsReportsCorruption(t *testing.T) {
 		{"the load is 3, want 2", func(x *busyRouter) func() { return shift(&x.out.load, int32(1)) }},
 		{"the charge for the queue is 0", func(x *busyRouter) func() { return replace(&x.out.queuedBytes, 0) }},
 		{"but holds at least", func(x *busyRouter) func() { return shift(&x.out.conn.account.Used, int64(-1)) }},
-		{"the charge for messages", func(x *busyRouter) func() { return shift(&x.r.budget.Used, int64(-1)) }},
-		{"the charge for links", func(x *busyRouter) func() { return shift(&x.r.linkBudget.Used, int64(1)) }},
+		{"the charge for messages", func(x *busyRouter) func() { return shift(&x.core.budget.Used, int64(-1)) }},
+		{"the charge for links", func(x *busyRouter) func() { return shift(&x.core.linkBudget.Used, int64(1)) }},
 		{"its link must refer back to it", func(x *busyRouter) func() { return replace(&x.binding.client.binding, nil) }},
 		{"its bindings must hold it in the table", func(x *busyRouter) func() { return replace(&x.binding.entry.refs, 0) }},
 		{"must be its own and in service", func(x *busyRouter) func() { return replace(&x.binding.links[0].ended, true) }},
 		{"must belong to an open binding", func(x *busyRouter) func() { return replace(&x.binding.links, nil) }},
-		{"the count of consumers with broker links is 1, want 0", func(x *busyRouter) func() { return shift(&x.binding.entry.directConsumers, int32(1)) }},
+		{"the count of consumers with broker links is 1, want 0", func(x *busyRouter) func() { return shift(&x.binding.entry.queueConsumers, int32(1)) }},
 		{"a buffer must be closed with its binding", func(x *busyRouter) func() { return replace(&x.binding.kept, nil) }},
 		{"must be listed in its shard turn", func(x *busyRouter) func() { return replace(&x.transaction.shards.turn, &shardTurn{}) }},
-		{"must have a timer", func(x *busyRouter) func() { return replace(&x.binding.client.direct.polling.dueAt, 1) }},
+		{"must have a timer", func(x *busyRouter) func() { return replace(&x.binding.client.queueEnd.polling.dueAt, 1) }},
 		{"only for a pause after a rejection", func(x *busyRouter) func() {
 			shard := x.binding.links[0]
 			shard.full.Store(true)
@@ -108,11 +108,11 @@ func TestCheckInvariantsReportsCorruption(t *testing.T) {
 		{"counts 0 departures, but at least 1", func(x *busyRouter) func() { return shift(&x.in.conn.peerLeftAt, int64(1)) }},
 		{"policy counts the links", func(x *busyRouter) func() { return replace(&x.in.tally, 1) }},
 		{"policy counts the links", func(x *busyRouter) func() {
-			leaked := x.in.conn.out.peerLinks
+			leaked := x.in.conn.locked.peerLinks
 			leaked.Add(1)
-			return replace(&x.in.conn.out.peerLinks, leaked)
+			return replace(&x.in.conn.locked.peerLinks, leaked)
 		}},
-		{"compression must be agreed", func(x *busyRouter) func() { return replace(&x.in.conn.in.inflater, &deflate.Reader{}) }},
+		{"compression must be agreed", func(x *busyRouter) func() { return replace(&x.in.conn.reader.inflater, &deflate.Reader{}) }},
 		{"discharging exactly while", func(x *busyRouter) func() {
 			sealed := *x.transaction.Transaction
 			sealed.Seal(false)
@@ -124,11 +124,11 @@ func TestCheckInvariantsReportsCorruption(t *testing.T) {
 		x := newBusyRouter(t)
 		synctest.Wait()
 		for _, tt := range tests {
-			if err := x.r.CheckInvariants(); err != nil {
+			if err := x.core.CheckInvariants(); err != nil {
 				t.Fatalf("without corruption: %v", err)
 			}
 			undo := tt.corrupt(x)
-			err := x.r.CheckInvariants()
+			err := x.core.CheckInvariants()
 			undo()
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want %q", err, tt.want)

@@ -34,7 +34,7 @@ const (
 
 // joinState decides whether new clients must wait for the queue directory. The core owns it, except for the atomic fields.
 type joinState struct {
-	r *core
+	core *core
 
 	active    bool            // from StartJoin until the time limit
 	dialling  map[string]bool // the connectors to other routers, by host and port, whose first attempt has not ended
@@ -67,27 +67,27 @@ type joinState struct {
 // has the ConnOptions.Host of each connector to another router. If wait is positive, clients wait up to that long for the first
 // neighbour that knows a queue. Otherwise they wait for a first neighbour only if the router remembers another router's broker.
 func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Duration) {
-	r.callCore(func(r *core) {
-		j := &r.join
+	r.callCore(func(co *core) {
+		j := &co.join
 		j.active, j.hasBroker, j.required, j.dialling = true, hasBroker, wait > 0, map[string]bool{}
 		j.isolated = len(connectors) > 0
-		j.remembers, _ = r.catalog.Lists().KnowsOtherBroker()
+		j.remembers, _ = co.catalog.Lists().KnowsOtherBroker()
 		j.ignorant, j.patient = !j.remembers, wait > 0
 		for _, c := range connectors {
 			j.dialling[c] = true
 		}
-		r.after(timing.JoinLimit, func() {
+		co.after(timing.JoinLimit, func() {
 			j.ignorant = false
 			j.update()
 		})
-		r.after(firstAttemptLimit, func() {
+		co.after(firstAttemptLimit, func() {
 			clear(j.dialling)
 			j.update()
 		})
 		if wait <= 0 {
 			wait = timing.JoinLimit
 		}
-		r.after(wait, func() { j.abandon(wait) })
+		co.after(wait, func() { j.abandon(wait) })
 		j.update()
 	})
 }
@@ -95,9 +95,9 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 // ConnectorAttemptEnded reports that a connector that was passed to [Router.StartJoin] has failed or lost its connection.
 func (r *Router) ConnectorAttemptEnded(connector string) {
 	if r.joining() {
-		r.postCall(func(r *core) {
-			delete(r.join.dialling, connector)
-			r.join.update()
+		r.postCall(func(co *core) {
+			delete(co.join.dialling, connector)
+			co.join.update()
 		})
 	}
 }
@@ -131,16 +131,16 @@ func (j *joinState) noteNeighbour(c *Conn) {
 	if !j.active {
 		return
 	}
-	if !c.o.Incoming {
-		delete(j.dialling, c.o.Host)
+	if !c.opts.Incoming {
+		delete(j.dialling, c.opts.Host)
 	}
 	v, _ := c.remote.Load().properties.Get(propDirectorySize)
 	size, _ := v.(int32)
 	if !c.exchangesLists() {
 		j.expected, j.remembers = max(j.expected, size), false
-		j.upgraded = j.upgraded || (size > 0 && c.o.Incoming)
+		j.upgraded = j.upgraded || (size > 0 && c.opts.Incoming)
 	}
-	if size == sizeAwaited && !j.r.catalog.InUse() && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
+	if size == sizeAwaited && !j.core.catalog.InUse() && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
 		j.required = true
 	}
 	j.update()
@@ -153,11 +153,11 @@ func (j *joinState) update() {
 	}
 	catchingUp := j.ignorant && j.patient && j.upgraded // an older router does not know what lies behind this one
 	informed := false                                   // by a neighbour that would remember the network's names
-	for c := range j.r.open.routers {
-		x := j.r.lists.byConn[c]
+	for c := range j.core.open.routers {
+		x := j.core.lists.byConn[c]
 		informed = informed || (x != nil && c.sponsor() == "")
 		switch _, hasLists := c.remote.Load().properties.Get(capLists); {
-		case c.sponsor() != "" || (c.o.Role == RoleEdge && x == nil): // a restricted edge router and a standby uplink send no lists
+		case c.sponsor() != "" || (c.opts.Role == RoleEdge && x == nil): // a restricted edge router and a standby uplink send no lists
 		case x == nil || !x.peer.Synchronized():
 			catchingUp = catchingUp || hasLists
 		default:
@@ -166,7 +166,7 @@ func (j *joinState) update() {
 		}
 	}
 	if j.remembers || j.required {
-		if _, online := j.r.catalog.Lists().KnowsOtherBroker(); online {
+		if _, online := j.core.catalog.Lists().KnowsOtherBroker(); online {
 			j.remembers, j.required = false, false
 		}
 	}
@@ -176,7 +176,7 @@ func (j *joinState) update() {
 	pending := int32(0)
 	if j.expected > j.reached {
 		pending = j.expected
-	} else if catchingUp || j.required || j.remembers || j.r.waypoints.awaitsNextHop() {
+	} else if catchingUp || j.required || j.remembers || j.core.waypoints.awaitsNextHop() {
 		pending = sizeAwaited
 	}
 	j.setPending(pending)
@@ -193,16 +193,16 @@ func (j *joinState) setPending(size int32) {
 
 // updateEagerness speeds up the exchange of addresses while new clients wait for the directory, or a broker for its replicas.
 func (j *joinState) updateEagerness() {
-	eager := j.pendingSize.Load() != 0 || j.r.catalog.AwaitsReplicas()
-	if j.r.linkState != nil {
-		j.r.linkState.SetEager(eager)
+	eager := j.pendingSize.Load() != 0 || j.core.catalog.AwaitsReplicas()
+	if j.core.linkState != nil {
+		j.core.linkState.SetEager(eager)
 	}
 }
 
 // abandon ends the period of waiting, and warns if clients were still waiting after limit.
 func (j *joinState) abandon(limit time.Duration) {
 	missing := ""
-	switch size := j.r.catalog.Size(); {
+	switch size := j.core.catalog.Size(); {
 	case j.expected > j.reached && size < j.expected:
 		missing = fmt.Sprintf("this router knows %d of the network's %d queues and topics", size, j.expected)
 	case j.required:
@@ -211,7 +211,7 @@ func (j *joinState) abandon(limit time.Duration) {
 		missing = "no other router has connected, so this one knows only the queues and topics from before its start"
 	}
 	if missing != "" {
-		j.r.warnOfIrregularity("Admitting clients after %v, although %s. Messages to an unknown queue or topic go straight to its "+
+		j.core.warnOfIrregularity("Admitting clients after %v, although %s. Messages to an unknown queue or topic go straight to its "+
 			"consumers at this router. Check that the routers that host them are up and connected", limit, missing)
 	}
 	j.active = false
@@ -237,24 +237,24 @@ func (j *joinState) setGate(wait bool) {
 
 // ExpectNeighbours tells the router that it has a listener for other routers. It must follow [Router.StartJoin].
 func (r *Router) ExpectNeighbours() {
-	r.callCore(func(r *core) {
-		j := &r.join
+	r.callCore(func(co *core) {
+		j := &co.join
 		j.holdsSubscribers = !j.hasLists
-		r.after(timing.RedialLimit, func() {
+		co.after(timing.RedialLimit, func() {
 			if !j.upgraded {
 				j.stopHoldingSubscribers()
 			}
 		})
-		r.after(timing.JoinLimit, j.stopHoldingSubscribers)
+		co.after(timing.JoinLimit, j.stopHoldingSubscribers)
 	})
 }
 
 // ExpectQueues tells a router with neighbours that its network has embedded queues. If it has no state file, anonymous messages without a
 // destination then wait for a broker at first, instead of being released (QUEUE 2.11). It must follow [Router.StartJoin].
 func (r *Router) ExpectQueues() {
-	r.callCore(func(r *core) {
-		if !r.join.hasFile {
-			r.join.releaseMessages(timing.JoinLimit)
+	r.callCore(func(co *core) {
+		if !co.join.hasFile {
+			co.join.releaseMessages(timing.JoinLimit)
 		}
 	})
 }
@@ -262,36 +262,36 @@ func (r *Router) ExpectQueues() {
 // releaseMessages releases the held messages whose address has got a consumer. It repeats that for the time left, and then releases all.
 func (j *joinState) releaseMessages(left time.Duration) {
 	j.holdsMessages.Store(left > 0)
-	for name, bindings := range j.r.queueBindings.byName {
-		for b := range bindings {
-			if b.Kind == bindstate.Anonymous && j.r.catalog.Serving(name, true) == nil && (left <= 0 || (b.entry != nil && b.entry.deliverable())) {
-				b.setRefusal(outbox.ErrNotAQueue)
-				b.reconcile()
+	for name, bindings := range j.core.queueBindings.byName {
+		for qb := range bindings {
+			if qb.Kind == bindstate.Anonymous && j.core.catalog.Serving(name, true) == nil && (left <= 0 || (qb.entry != nil && qb.entry.deliverable())) {
+				qb.setRefusal(outbox.ErrNotAQueue)
+				qb.reconcile()
 			}
 		}
 	}
 	if left > 0 {
-		j.r.after(heldMessageInterval, func() { j.releaseMessages(left - heldMessageInterval) })
+		j.core.after(heldMessageInterval, func() { j.releaseMessages(left - heldMessageInterval) })
 	}
 }
 
 // mayBeQueue reports whether anonymous messages wait for a name that no broker lists.
 func (j *joinState) mayBeQueue(name string) bool {
-	return j.holdsMessages.Load() && j.r.configFor(name) == nil && j.r.opts.DefaultDistribution != Multicast
+	return j.holdsMessages.Load() && j.core.configFor(name) == nil && j.core.opts.DefaultDistribution != Multicast
 }
 
 // holdUnroutable gives a client's anonymous message without a destination a route on which it waits, if mayBeQueue says so. The route is
 // not cached, so the next message reaches a consumer that has attached meanwhile.
-func (c *connReader) holdUnroutable(m *message, s *amqp.Sections) {
+func (cr *connReader) holdUnroutable(m *message, s *amqp.Sections) {
 	if m.route != nil || m.routed != nil || m.refusal != nil || (m.to != nil && m.to.deliverable()) {
 		return
 	}
 	to, _, _ := s.To(m.payload)
-	name, _ := c.principal().CheckSend(&c.r.home, string(to))
-	if key, ok := c.r.home.KeyOf(name, '0'); !ok || isDynamic(key) {
+	name, _ := cr.principal().CheckSend(&cr.r.home, string(to))
+	if key, ok := cr.r.home.KeyOf(name, '0'); !ok || isDynamic(key) {
 		return
 	}
-	c.r.callCore(func(r *core) { m.route = r.bindAnonymous(&m.in.link, name, c.round) })
+	cr.r.callCore(func(co *core) { m.route = co.bindAnonymous(&m.in.link, name, cr.round) })
 	if m.route != nil {
 		m.to = m.route.target
 	}
@@ -300,16 +300,16 @@ func (c *connReader) holdUnroutable(m *message, s *amqp.Sections) {
 // HoldReceivers leaves the receivers of all unknown addresses unanswered, for a cluster's member that has no data yet. One call of release
 // ends that, and says whether the router now knows the cluster's names.
 func (r *Router) HoldReceivers() (release func(known bool)) {
-	r.callCore(func(r *core) { r.join.emptyMembers++ })
+	r.callCore(func(co *core) { co.join.emptyMembers++ })
 	return func(known bool) {
-		r.callCore(func(r *core) {
-			r.catalog.Reconcile()
-			if !known && len(r.join.held) > 0 {
-				r.warnOfIrregularity("Admitting receivers, although this member has not learned the queues and topics of its cluster. " +
+		r.callCore(func(co *core) {
+			co.catalog.Reconcile()
+			if !known && len(co.join.held) > 0 {
+				co.warnOfIrregularity("Admitting receivers, although this member has not learned the queues and topics of its cluster. " +
 					"Messages to an unknown one go straight to its consumers")
 			}
-			r.join.emptyMembers--
-			r.join.releaseReceivers()
+			co.join.emptyMembers--
+			co.join.releaseReceivers()
 		})
 	}
 }
@@ -321,20 +321,20 @@ func (j *joinState) holds(subscriber bool) bool {
 
 // holdReceiver leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.
 func (j *joinState) holdReceiver(l *link, a *amqp.Attach, p gate.Permit) bool {
-	subscriber := queuelink.SuggestsTopic(a.Source) && j.r.configFor(p.Name().String()) == nil && j.r.opts.DefaultDistribution == Balanced
+	subscriber := queuelink.SuggestsTopic(a.Source) && j.core.configFor(p.Name().String()) == nil && j.core.opts.DefaultDistribution == Balanced
 	if !j.holds(subscriber) {
 		return false
 	}
-	b := j.r.newClientBinding(bindstate.Receiver, l, a, p)
-	b.hold(p)
-	j.held[b] = subscriber
+	qb := j.core.newClientBinding(bindstate.Receiver, l, a, p)
+	qb.hold(p)
+	j.held[qb] = subscriber
 	return true
 }
 
 // isHolding reports whether holdReceiver holds one of that name.
 func (j *joinState) isHolding(name string) bool {
-	for b := range j.r.queueBindings.byName[name] {
-		if b.State == bindstate.Held {
+	for qb := range j.core.queueBindings.byName[name] {
+		if qb.State == bindstate.Held {
 			return true
 		}
 	}
@@ -343,9 +343,9 @@ func (j *joinState) isHolding(name string) bool {
 
 func (j *joinState) describeHold(name string) string {
 	if j.emptyMembers > 0 {
-		return fmt.Sprintf("Receivers of %s wait after the start of router %s, until the leader of its cluster says whether it is a queue or topic", name, j.r.opts.ID)
+		return fmt.Sprintf("Receivers of %s wait after the start of router %s, until the leader of its cluster says whether it is a queue or topic", name, j.core.opts.ID)
 	}
-	return fmt.Sprintf("Subscribers of %s wait for up to %v after the start of router %s, until another router says whether it is a topic", name, timing.JoinLimit, j.r.opts.ID)
+	return fmt.Sprintf("Subscribers of %s wait for up to %v after the start of router %s, until another router says whether it is a topic", name, timing.JoinLimit, j.core.opts.ID)
 }
 
 func (j *joinState) stopHoldingSubscribers() {
@@ -355,12 +355,12 @@ func (j *joinState) stopHoldingSubscribers() {
 
 // releaseReceivers handles the attaches that need not be held any longer.
 func (j *joinState) releaseReceivers() {
-	for b, subscriber := range j.held {
-		if j.holds(subscriber) && j.r.catalog.Lookup(b.name) == nil {
+	for qb, subscriber := range j.held {
+		if j.holds(subscriber) && j.core.catalog.Lookup(qb.name) == nil {
 			continue
 		}
-		delete(j.held, b)
-		b.attachAgain()
+		delete(j.held, qb)
+		qb.attachAgain()
 	}
 }
 
@@ -370,4 +370,4 @@ func (j *joinState) noteStateFile(loaded, empty bool) {
 }
 
 // forget drops a binding that has closed.
-func (j *joinState) forget(b *queueBinding) { delete(j.held, b) }
+func (j *joinState) forget(qb *queueBinding) { delete(j.held, qb) }

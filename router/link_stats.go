@@ -116,7 +116,7 @@ func (r *Router) scanStuckDeliveries(now int64) {
 // takes the connection's lock.
 func (r *Router) scanLink(l *link, before uint32, now int64) {
 	c := l.conn
-	s := c.lock()
+	lc := c.lock()
 	for l.markOld(before) {
 		c.unlock() // lets waiting goroutines use the connection
 		c.lock()
@@ -124,46 +124,46 @@ func (r *Router) scanLink(l *link, before uint32, now int64) {
 	was, without := l.counts.Stuck, false
 	if in := l.in; in != nil {
 		l.counts.Stuck = uint64(in.oldCount)
-		without = in.up && in.l.CreditOut() == 0
+		without = in.up && in.amqp.CreditOut() == 0
 	} else {
 		out := l.out
 		l.counts.Stuck = uint64(out.oldCount + out.queue.oldCount)
-		without = out.up && out.l.Credit() == 0
+		without = out.up && out.amqp.Credit() == 0
 	}
-	s.updateBlocked(l, without, now)
+	lc.updateBlocked(l, without, now)
 	whose := ""
 	if was == 0 && l.counts.Stuck > 0 {
-		whose = s.describeLink(l)
+		whose = lc.describeLink(l)
 	}
 	c.unlock()
 	if whose != "" {
 		r.logf("ROUTER_CORE", Info, "[C%d][L%d] Stuck delivery: At least one delivery on this link has been undelivered/unsettled for more than %d seconds%s",
-			c.o.ID, l.id, r.stuckAfter(), whose)
+			c.opts.ID, l.id, r.stuckAfter(), whose)
 	}
 }
 
 // describeLink identifies a link and its peer for a log line. It uses the address of the attach, because the core may not have
 // resolved the link yet.
-func (c *lockedConn) describeLink(l *link) string {
+func (lc *lockedConn) describeLink(l *link) string {
 	var address string
 	if l.in != nil {
 		address = string(l.in.targetAddress)
 	} else {
 		address = l.out.source
 	}
-	return fmt.Sprintf(": address=%s container=%s host=%s", address, c.ContainerID(), c.o.Host)
+	return fmt.Sprintf(": address=%s container=%s host=%s", address, lc.ContainerID(), lc.opts.Host)
 }
 
 // updateBlocked sets whether the link counts as blocked, which it does after stuckAfter seconds without credit, and logs when it
 // becomes so. without is true if it has no credit now.
-func (c *lockedConn) updateBlocked(l *link, without bool, now int64) {
+func (lc *lockedConn) updateBlocked(l *link, without bool, now int64) {
 	if !without || l.noCreditSince == 0 || l.waypoint || l.brokerLink != nil { // a waypoint is often idle; a broker link mirrors its client's
 		l.blocked = false
 		return
 	}
-	if n := (now - l.noCreditSince) / 1e9; n > int64(c.r.stuckAfter()) {
+	if n := (now - l.noCreditSince) / 1e9; n > int64(lc.r.stuckAfter()) {
 		if !l.blocked {
-			c.r.logf("ROUTER_CORE", Info, "[C%d][L%d] Link blocked with zero credit for %d seconds%s", c.o.ID, l.id, n, c.describeLink(l))
+			lc.r.logf("ROUTER_CORE", Info, "[C%d][L%d] Link blocked with zero credit for %d seconds%s", lc.opts.ID, l.id, n, lc.describeLink(l))
 		}
 		l.blocked = true
 	}
@@ -189,17 +189,17 @@ func (out *outLink) markOld(before uint32) (more bool) {
 	if out.queue.markOld(before) {
 		return true
 	}
-	st := out.first
+	dc := out.first
 	if out.lastOld != nil {
-		st = out.lastOld.next
+		dc = out.lastOld.next
 	}
 	for range scanBatchSize {
-		if st == nil || out.sess.out.Get(st.id).d.arrivedAt >= before {
+		if dc == nil || out.sess.out.Get(dc.id).d.arrivedAt >= before {
 			return false
 		}
-		st.old, out.lastOld = true, st
+		dc.old, out.lastOld = true, dc
 		out.oldCount++
-		st = st.next
+		dc = dc.next
 	}
 	return true
 }
@@ -244,7 +244,7 @@ func (o *consumerOutcomes) addTo(s *RouterStats) {
 
 // lacksSenderLink reports whether a copy for a client has arrived on an internal link, which counts no outcomes. Unlike fromQueue, that
 // includes a waypoint at this router, and omits a link route to another router's broker. The client's connection must be locked.
-func (st *deliveryCopy) lacksSenderLink() bool {
-	in := st.d.in
-	return st.out.direct.leadsToEmbedded() || (in != nil && in.conn != nil && in.conn.o.Broker != "")
+func (dc *deliveryCopy) lacksSenderLink() bool {
+	in := dc.d.in
+	return dc.out.queueEnd.leadsToEmbedded() || (in != nil && in.conn != nil && in.conn.opts.Broker != "")
 }

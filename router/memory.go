@@ -52,14 +52,14 @@ func memoryRefusal(in *inLink) amqp.Raw {
 
 // isFromBroker reports whether the link's messages may come from a broker.
 func (in *inLink) isFromBroker() bool {
-	return in.fromRouter || in.own != nil || in.conn.o.Role == RoleRouteContainer
+	return in.fromRouter || in.own != nil || in.conn.opts.Role == RoleRouteContainer
 }
 
 // memoryRefusal returns the outcome of one copy for which there is no memory. A copy of a multicast gets the weakest outcome,
 // because other consumers may receive theirs (RT F36).
 func (o *outTransfer) memoryRefusal() amqp.Raw {
-	if st := o.copy; st != nil && st.isUnicast() && st.d.in != nil {
-		return memoryRefusal(st.d.in)
+	if dc := o.copy; dc != nil && dc.isUnicast() && dc.d.in != nil {
+		return memoryRefusal(dc.d.in)
 	}
 	return amqp.StateReleased
 }
@@ -67,25 +67,25 @@ func (o *outTransfer) memoryRefusal() amqp.Raw {
 // canQueue reports whether there is memory to queue a message for the peer, and counts a refusal if not. While memory is tight, it
 // also records the link's backlog in the sender's lastQueuedOn. Control messages are always queued: they are few, and routing depends
 // on them.
-func (c *lockedConn) canQueue(o *outTransfer) bool {
-	if !c.r.budget.Tight() || o.out.kind == linkControl || o.fromOutbox {
+func (lc *lockedConn) canQueue(o *outTransfer) bool {
+	if !lc.r.budget.Tight() || o.out.kind == linkControl || o.fromOutbox {
 		return true
 	}
-	if d := o.out.direct; d != nil && (d.consumer || d.relay || d.control != nil) { // bounded by the credit, see offerCredit
+	if qe := o.out.queueEnd; qe != nil && (qe.consumer || qe.relay || qe.control != nil) { // bounded by the credit, see offerCredit
 		return true
 	}
 	in := o.creditTo
 	if o.copy != nil {
 		in = o.copy.d.in
 	}
-	account := c.backlogOf(o.out)
+	account := lc.backlogOf(o.out)
 	if in != nil {
 		in.lastQueuedOn.Store(account)
 	}
 	if account.Fits(o.size()) {
 		return true
 	}
-	c.r.countMemoryRefusal()
+	lc.r.countMemoryRefusal()
 	return false
 }
 
@@ -202,7 +202,7 @@ func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 	f := Failure{What: MessagesRefused, Count: n, Reason: string(amqp.ErrCondResourceLimitExceeded) + ": " + noMemory}
 	whose := ""
 	if most != nil {
-		f.Where, f.ConnectionID, f.Host, f.Container, f.User = most.configuredHostPort(), most.o.ID, most.o.Host, most.ContainerID(), most.o.User
+		f.Where, f.ConnectionID, f.Host, f.Container, f.User = most.configuredHostPort(), most.opts.ID, most.opts.Host, most.ContainerID(), most.opts.User
 		whose = fmt.Sprintf("; the largest user is [C%d] from %s, container %s, with %d MiB", f.ConnectionID, f.Host, f.Container, kept>>20)
 	}
 	r.NoteFailure(f)
@@ -219,11 +219,11 @@ func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b := r.newBatch()
 	kept, n := c.account.Used.Load(), 0
-	snd := c.lock()
-	spared := snd.outboxes.DropCopies()
-	much := r.budget.ReclaimThreshold(len(snd.backlogs))
+	lc := c.lock()
+	spared := lc.outboxes.DropCopies()
+	much := r.budget.ReclaimThreshold(len(lc.backlogs))
 	var large []*outLink // all are chosen before a backlog shrinks
-	snd.eng.Sessions(func(s *amqp.Session) {
+	lc.eng.Sessions(func(s *amqp.Session) {
 		s.Links(func(l *amqp.Link) {
 			switch out, ok := l.Owner.(*outLink); {
 			case !ok || out.pair != nil || out.kind == linkControl:
@@ -236,7 +236,7 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	})
 	for _, out := range large {
 		dropped := 0
-		n += snd.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
+		n += lc.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
 			if it.tag != nil && out.onLoss == returnOnLoss { // the router may own it; see brokerLink.takes for the bound
 				spared += int64(it.size())
 				return false
@@ -246,16 +246,16 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 			}
 			return !it.started
 		})
-		snd.noteDropped(out, dropped, noMemory)
-		snd.refreshDirect(&out.link, b)
+		lc.noteDropped(out, dropped, noMemory)
+		lc.refreshQueueEnd(&out.link, b)
 	}
-	snd.unlock()
+	lc.unlock()
 	b.finish()
 	if n > 0 {
-		r.logf("ROUTER_CORE", Warning, "[C%d] Returned %d unsent messages (%d MiB) to their senders: %s", c.o.ID, n, kept>>20, noMemory)
+		r.logf("ROUTER_CORE", Warning, "[C%d] Returned %d unsent messages (%d MiB) to their senders: %s", c.opts.ID, n, kept>>20, noMemory)
 	}
 	kept = c.account.Used.Load() - spared
-	if kept > r.budget.Share() && c.o.Broker == "" {
+	if kept > r.budget.Share() && c.opts.Broker == "" {
 		r.timers.set(c, c.closeTimedOut(fmt.Sprintf("this connection holds %d MiB of unsent or incomplete messages, and %s", kept>>20, noMemory), now))
 	}
 }
@@ -263,14 +263,14 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 // chargeLinks charges the connection for its sessions and links. When the budget for links is exhausted, it returns an error that
 // closes a client above its share. Refusing the link would not help, because it stays in memory until the client detaches it.
 // A restricted edge router has many clients, so it is closed only if it holds most of the budget, and leaves none for the others.
-func (c *lockedConn) chargeLinks() *amqp.Error {
-	more := c.eng.Kept - int(c.linkAccount.Used.Load())
-	c.linkAccount.Charge(more)
-	switch all := c.linkAccount.Budget; {
-	case more <= 0 || c.linkAccount.Fits(0):
-	case c.o.Role == RoleNormal:
+func (lc *lockedConn) chargeLinks() *amqp.Error {
+	more := lc.eng.Kept - int(lc.linkAccount.Used.Load())
+	lc.linkAccount.Charge(more)
+	switch all := lc.linkAccount.Budget; {
+	case more <= 0 || lc.linkAccount.Fits(0):
+	case lc.opts.Role == RoleNormal:
 		return errLinkMemory
-	case c.sponsor() != "" && all.Used.Load() > all.Limit.Load() && c.linkAccount.Used.Load() > all.Limit.Load()/2:
+	case lc.sponsor() != "" && all.Used.Load() > all.Limit.Load() && lc.linkAccount.Used.Load() > all.Limit.Load()/2:
 		return errEdgeLinkMemory
 	}
 	return nil

@@ -101,7 +101,7 @@ func TestMemoryFull(t *testing.T) {
 		}
 		return i >= 0 && f.Count >= 6
 	})
-	if f.ConnectionID != hoarder.p.c.o.ID || !strings.Contains(f.Reason, "messageMemory") {
+	if f.ConnectionID != hoarder.p.c.opts.ID || !strings.Contains(f.Reason, "messageMemory") {
 		t.Errorf("recorded failure %+v, want one that names the connection and messageMemory", f)
 	}
 }
@@ -322,13 +322,13 @@ func TestTableShrinks(t *testing.T) {
 		return int64(m.HeapAlloc)
 	}
 	before := inUse()
-	g.r.callCore(func(r *core) {
+	g.r.callCore(func(co *core) {
 		var all []*addressEntry
 		for i := range 100_000 {
-			all = append(all, r.ensureAddress(address.MobileKey('0', strconv.Itoa(i)), Balanced, -1))
+			all = append(all, co.ensureAddress(address.MobileKey('0', strconv.Itoa(i)), Balanced, -1))
 		}
 		for _, a := range all {
-			r.dropIfUnused(a)
+			co.dropIfUnused(a)
 		}
 	})
 	g.r.shrinkMaps()

@@ -13,33 +13,33 @@ type mergeHost struct{ coreHost }
 // Subscriptions starts a goroutine, because the core must not wait for a broker's lock.
 func (h mergeHost) Subscriptions(broker string, key directory.Key, read func([]queuelink.Subscription, bool), done func()) {
 	go func() {
-		read(h.r.opts.Subscriptions(broker, key))
+		read(h.core.opts.Subscriptions(broker, key))
 		h.Post(done)
 	}()
 }
 
 func (h mergeHost) Dial(to queuelink.Host) merge.Broker {
-	return &mergeTarget{r: h.r, host: to, attempt: RandomName(), near: &session{}}
+	return &mergeTarget{core: h.core, queueHost: to, attempt: RandomName(), near: &session{}}
 }
 
 // A mergeTarget implements [merge.Broker].
 type mergeTarget struct {
-	r       *core
-	host    queuelink.Host
-	attempt string   // see queuelink.TopicClient
-	near    *session // only identifies the session of its links; see brokerSession
+	core      *core
+	queueHost queuelink.Host
+	attempt   string   // see queuelink.TopicClient
+	near      *session // only identifies the session of its links; see brokerSession
 }
 
 func (m *mergeTarget) Ask(s *queuelink.Subscription, action queuelink.Action, done func(merge.Answer)) {
 	source, asker := s.Source(), s.Client
-	source.Address = amqp.Some(queuelink.Address{Host: m.host, Queue: s.Topic}.String())
+	source.Address = amqp.Some(queuelink.Address{Host: m.queueHost, Queue: s.Topic}.String())
 	asker.Action = action
 	if action == queuelink.Find {
 		markAsInspection(source)
 	} else {
 		asker.Attempt = m.attempt
 	}
-	x := &brokerRequest{r: m.r, near: m.near, host: m.host, topic: s.Topic}
+	x := &brokerRequest{core: m.core, near: m.near, queueHost: m.queueHost, topic: s.Topic}
 	x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(s.User)}
 	if queuelink.IsWildcard(s.Topic) {
 		x.attach.Properties = queuelink.Subscriber{Grant: s.Grant, Copy: true}.AddTo(x.attach.Properties)

@@ -24,7 +24,7 @@ type message struct {
 	redirected  bool // forwarded to another address than it was sent to; notes has that address
 	delayed     bool // asks for a delay that the router has offered, and so needs a broker
 	held        bool // it waits in kept
-	rationed    bool // see directEnd.rationed
+	rationed    bool // see queueEnd.rationed
 	viaExchange bool // went through an exchange, so the router accepts it (RT X5)
 	state       amqp.Raw
 	payload     []byte
@@ -63,7 +63,7 @@ func (m *message) lookUpForwarding() {
 		m.to = m.in.addr.Load()
 	}
 	m.fwd, m.excludedConn = noForwarding, m.in.edgeConn
-	if m.delayed && m.refusal == nil && !m.directEnd().leadsToEmbedded() {
+	if m.delayed && m.refusal == nil && !m.queueEnd().leadsToEmbedded() {
 		m.refusal = rejectDelayed
 	}
 	if m.route != nil {
@@ -80,27 +80,27 @@ func (m *message) lookUpForwarding() {
 // parseMessage extracts the routing information of a complete message, or sets m.refusal, and traces and logs the message if that
 // is enabled. The message is routed with the rest of the read; if the batch is full, parseMessage routes and runs the batch at
 // once.
-func (c *connReader) parseMessage(m *message) {
+func (cr *connReader) parseMessage(m *message) {
 	if m.in.pair != nil {
 		m.refusal = validateRouted(m.tag, m.payload)
-	} else if n := len(c.b.messages); n < 2 || !m.reuseParse(&c.b.messages[n-2]) {
-		c.parseSections(m, true)
+	} else if n := len(cr.b.messages); n < 2 || !m.reuseParse(&cr.b.messages[n-2]) {
+		cr.parseSections(m, true)
 	}
 	if m.in.limitedTargets {
-		c.checkCC(m)
+		cr.checkCC(m)
 	}
 	if m.in.toCoordinator {
-		c.noteCommit(m)
+		cr.noteCommit(m)
 	}
-	if c.tracing != nil {
-		c.beginSpan(m)
+	if cr.tracing != nil {
+		cr.beginSpan(m)
 	}
-	if c.messageLog != 0 {
-		c.logMessage("Received", m.in.l.Name, m.in.source, string(m.in.targetAddress), m.payload, true)
+	if cr.messageLog != 0 {
+		cr.logMessage("Received", m.in.amqp.Name, m.in.source, string(m.in.targetAddress), m.payload, true)
 	}
-	if len(c.b.messages) >= maxBatchMessages {
-		c.routeBuffered()
-		c.b.run()
+	if len(cr.b.messages) >= maxBatchMessages {
+		cr.routeBuffered()
+		cr.b.run()
 	}
 }
 
@@ -135,7 +135,7 @@ func validateRouted(tag, payload []byte) amqp.Raw {
 // parseSections parses the sections that routing needs into m, and resolves the address of an anonymous message. complete says that
 // the whole message has arrived. It reports false if more must arrive first. It sets m.refusal if the message is invalid, is not
 // permitted, or has travelled too many hops.
-func (c *connReader) parseSections(m *message, complete bool) bool {
+func (cr *connReader) parseSections(m *message, complete bool) bool {
 	if !m.in.anonymous && amqp.BeginsBehind(m.payload, m.in.depth) {
 		return true
 	}
@@ -148,7 +148,7 @@ func (c *connReader) parseSections(m *message, complete bool) bool {
 		return true
 	}
 	if m.in.rights != nil && !m.in.rights.UserIDProxy {
-		m.refusal = c.checkUserID(&s, m.payload)
+		m.refusal = cr.checkUserID(&s, m.payload)
 		if m.refusal != nil {
 			m.noteRoutingError(&s)
 			return true
@@ -157,15 +157,15 @@ func (c *connReader) parseSections(m *message, complete bool) bool {
 	m.header, m.sections = s.Header, s.MessageAnnotations
 	m.insertAt = max(s.Header.End, s.DeliveryAnnotations.End)
 	if m.sections.Present() {
-		if e := m.notes.Parse(m.sections.Value(m.payload), c.o.StripIn); e != nil { // RT E56
+		if e := m.notes.Parse(m.sections.Value(m.payload), cr.opts.StripIn); e != nil { // RT E56
 			m.refusal = amqp.AppendRejected(nil, e)
 			if complete || len(m.payload) >= streamThreshold || m.notes.Stream { // otherwise it is parsed again later, and logged then
-				c.r.logf("ROUTER", Warning, "[C%d][L%d] Message rejected - invalid MA section: %s", c.o.ID, m.in.id, e.Description) // CFG R30
+				cr.r.logf("ROUTER", Warning, "[C%d][L%d] Message rejected - invalid MA section: %s", cr.opts.ID, m.in.id, e.Description) // CFG R30
 			}
 			return true
 		}
-		m.delayed = c.remote.Load().expectsDelays && asksForDelay(m.sections.Value(m.payload))
-		if m.notes.Hops > c.r.hopLimit() && !m.in.control { // RT E57
+		m.delayed = cr.remote.Load().expectsDelays && asksForDelay(m.sections.Value(m.payload))
+		if m.notes.Hops > cr.r.hopLimit() && !m.in.control { // RT E57
 			m.refusal = amqp.StateReleased
 			return true
 		}
@@ -180,12 +180,12 @@ func (c *connReader) parseSections(m *message, complete bool) bool {
 			}
 		}
 		byProperty := m.notes.To == nil
-		c.resolveAnonymous(m, &s)
+		cr.resolveAnonymous(m, &s)
 		if byProperty && m.mayTakeLinkRoute() {
-			c.routeAnonymous(m, &s)
+			cr.routeAnonymous(m, &s)
 		}
-		if byProperty && m.in.toQueues && c.r.core.join.holdsMessages.Load() {
-			c.holdUnroutable(m, &s)
+		if byProperty && m.in.toQueues && cr.r.core.join.holdsMessages.Load() {
+			cr.holdUnroutable(m, &s)
 		}
 		if m.refusal != nil {
 			m.noteRoutingError(&s)
@@ -197,7 +197,7 @@ func (c *connReader) parseSections(m *message, complete bool) bool {
 // resolveAnonymous sets m.to, and m.route for a queue, for a message on an anonymous link, and caches the result on the link (RT
 // F2, E58, E60). It sets m.refusal if the address is missing, invalid, forbidden or unavailable. For an unknown address m.to stays
 // nil.
-func (c *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
+func (cr *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 	to, phase := m.notes.To, m.notes.Phase
 	if to == nil {
 		var ok bool
@@ -216,7 +216,7 @@ func (c *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 	}
 	in := m.in
 	if in.toQueues && phase == 0 {
-		m.route = c.cachedRoute(in, to)
+		m.route = cr.cachedRoute(in, to)
 		if m.route != nil {
 			m.to = m.route.target
 			return
@@ -226,36 +226,36 @@ func (c *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 		m.to = a
 		return
 	}
-	name, err := c.principal().CheckSend(&c.r.home, string(to))
+	name, err := cr.principal().CheckSend(&cr.r.home, string(to))
 	if err != nil {
 		m.refusal = amqp.AppendRejected(nil, err)
 		return
 	}
 	toAgent := access.NamesAgent(name.String())
 	if toAgent {
-		c.signRequest(&m.notes)
+		cr.signRequest(&m.notes)
 	}
-	key, ok := c.r.home.KeyOf(name, '0'+phase)
+	key, ok := cr.r.home.KeyOf(name, '0'+phase)
 	if !ok {
 		m.refusal = rejectNoAddress
 		return
 	}
-	if in.beyond != nil && key.Class() == address.Mobile && c.remote.Load().tenant != "" {
+	if in.beyond != nil && key.Class() == address.Mobile && cr.remote.Load().tenant != "" {
 		m.notes.To = []byte(name.String()) // EDGE 2.7
 	}
 	if in.toQueues && phase == 0 && key.Class() == address.Mobile {
-		m.route = c.findRoute(in, to, name)
+		m.route = cr.findRoute(in, to, name)
 		if m.route != nil {
 			m.to = m.route.target
 			return
 		}
 	}
-	a := c.r.lookup(key)
+	a := cr.r.lookup(key)
 	if a != nil && a.endpoint != nil {
 		return
 	}
 	if a == nil {
-		if !m.in.fromRouter && c.r.distributionOf(key) == Unavailable { // RT E61
+		if !m.in.fromRouter && cr.r.distributionOf(key) == Unavailable { // RT E61
 			m.refusal = rejectUnavailable
 		}
 		return
@@ -306,17 +306,17 @@ func isDynamicAddress(to []byte) bool {
 
 // failAnonymous detaches a link with its routingError, unless t has aborted the message. The link's other messages are still delivered,
 // because their sends have returned.
-func (c *connReader) failAnonymous(in *inLink, t *amqp.Transfer) {
+func (cr *connReader) failAnonymous(in *inLink, t *amqp.Transfer) {
 	err := in.routingError
 	in.routingError = nil
 	if t.Aborted {
 		return
 	}
-	c.routeBuffered()
-	c.b.run()
-	s := c.lock()
-	in.l.BeginDetach(err)
-	s.unlock()
-	c.b.scheduleFlush(c.Conn)
-	c.r.logf("ROUTER_CORE", Info, "[C%d] link %q detached: %v", c.o.ID, in.l.Name, err)
+	cr.routeBuffered()
+	cr.b.run()
+	lc := cr.lock()
+	in.amqp.BeginDetach(err)
+	lc.unlock()
+	cr.b.scheduleFlush(cr.Conn)
+	cr.r.logf("ROUTER_CORE", Info, "[C%d] link %q detached: %v", cr.opts.ID, in.amqp.Name, err)
 }

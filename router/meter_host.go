@@ -41,7 +41,7 @@ type meteredUser struct {
 // userOf returns whom a queued delivery counts for.
 func (out *outLink) userOf(it *queuedDelivery) (u meteredUser) {
 	from := it.flow.conn
-	if from != nil && from.o.Role == RoleNormal {
+	if from != nil && from.opts.Role == RoleNormal {
 		u.client = from
 	}
 	switch {
@@ -59,39 +59,39 @@ func (out *outLink) userOf(it *queuedDelivery) (u meteredUser) {
 }
 
 // meterBytes brings the meter up to date.
-func (c *lockedConn) meterBytes(written int, now int64) {
-	c.meter.Advance(now)
-	c.meter.Count(int64(written), c.unmetered.Swap(0))
+func (lc *lockedConn) meterBytes(written int, now int64) {
+	lc.meter.Advance(now)
+	lc.meter.Count(int64(written), lc.unmetered.Swap(0))
 }
 
 // meterWait is called before a link waits for its turn.
-func (c *lockedConn) meterWait() {
-	if c.fair.serving == nil && !c.fair.links.IsBusy() {
-		c.meter.Advance(c.r.now())
-		c.meter.SetBusy(true)
+func (lc *lockedConn) meterWait() {
+	if lc.fair.serving == nil && !lc.fair.links.IsBusy() {
+		lc.meter.Advance(lc.r.now())
+		lc.meter.SetBusy(true)
 	}
 }
 
 // traffic returns nil unless the peer is a router. It locks the connection.
 func (c *Conn) traffic() *ConnectionTraffic {
-	if !c.o.Role.OfRouters() {
+	if !c.opts.Role.OfRouters() {
 		return nil
 	}
-	s := c.lock()
-	s.meterBytes(0, c.r.now())
-	for e := range s.fair.links.All { // on a very slow network, their turns are rare
+	lc := c.lock()
+	lc.meterBytes(0, c.r.now())
+	for e := range lc.fair.links.All { // on a very slow network, their turns are rare
 		if out := e.Link; out.queue.n > 0 {
-			s.meter.Waited(out.userOf(out.queue.at(0)), 0, out.queue.at(0).place.Arrival)
+			lc.meter.Waited(out.userOf(out.queue.at(0)), 0, out.queue.at(0).place.Arrival)
 		}
 	}
-	m := s.meter.Read()
-	s.unlock()
+	m := lc.meter.Read()
+	lc.unlock()
 	t := &ConnectionTraffic{RoundTrip: c.smoothedTrip(), QueueingDelay: m.Wait, Sent: m.Sent, Received: m.Received,
 		SendRate: m.SendRate, ReceiveRate: m.ReceiveRate, Saturated: m.Saturated, Compression: c.compression(), Saved: c.bytesSaved.Load()}
 	for u, part := range m.Users {
 		share := TrafficShare{Address: u.address, Rate: part.Rate, Limited: part.Limited}
 		if u.client != nil {
-			share.Container, share.User, share.Host = u.client.ContainerID(), u.client.o.User, u.client.o.Host
+			share.Container, share.User, share.Host = u.client.ContainerID(), u.client.opts.User, u.client.opts.Host
 		}
 		t.Shares = append(t.Shares, share)
 	}
@@ -112,10 +112,10 @@ func (q *diagnosis) blameNetwork(key string, b *Blocked) *Blocked {
 		q.limits = q.r.limitsByAddress()
 	}
 	c := q.limits[name]
-	if c == nil || (b != nil && b.Connection != 0 && b.Connection != c.o.ID) {
+	if c == nil || (b != nil && b.Connection != 0 && b.Connection != c.opts.ID) {
 		return b
 	}
-	return &Blocked{Code: blockedSaturated, Connection: c.o.ID, Router: q.r.opts.ID,
+	return &Blocked{Code: blockedSaturated, Connection: c.opts.ID, Router: q.r.opts.ID,
 		Text: fmt.Sprintf("The network link from router %s to router %s is the limit", q.r.opts.ID, c.ContainerID())}
 }
 

@@ -93,73 +93,73 @@ func (n *node) unreachable() bool { return n.route.Load().via == nil }
 
 // setNodeRoute stores the route to n. If n becomes reachable or unreachable, it reports the change, also to the queue directory,
 // and publishes again every address for which n is a destination.
-func (r *core) setNodeRoute(n *node, rt *nodeRoute) {
+func (co *core) setNodeRoute(n *node, rt *nodeRoute) {
 	was := n.unreachable()
 	n.route.Store(rt)
 	if n.unreachable() == was {
 		return
 	}
 	if was {
-		n.reachedAt = r.now()
+		n.reachedAt = co.now()
 	}
-	r.noteReachability(n)
-	r.catalog.ReachabilityChanged(n)
-	r.publishAddress(n.addr)
-	for _, a := range r.floodAddresses {
-		r.publishAddress(a)
+	co.noteReachability(n)
+	co.catalog.ReachabilityChanged(n)
+	co.publishAddress(n.addr)
+	for _, a := range co.floodAddresses {
+		co.publishAddress(a)
 	}
 	for key := range n.mapped {
-		r.publishAddress(r.table[key])
+		co.publishAddress(co.table[key])
 	}
 }
 
 // addNode adds another router, with no route yet, and its R address. It also makes the router a destination of the flood addresses.
-func (r *core) addNode(id string, index int) {
+func (co *core) addNode(id string, index int) {
 	n := &node{id: id, index: index, mapped: make(map[address.Key]struct{})}
 	n.route.Store(noRoute)
-	n.addr = r.ensureAddress(address.NewKey(address.Router, id), Closest, -1)
+	n.addr = co.ensureAddress(address.NewKey(address.Router, id), Closest, -1)
 	n.addr.pinned = true
 	n.addr.remotes = []*node{n}
-	r.publishAddress(n.addr)
-	r.nodes[id] = n
-	r.publishNodes()
-	for _, a := range r.floodAddresses {
+	co.publishAddress(n.addr)
+	co.nodes[id] = n
+	co.publishNodes()
+	for _, a := range co.floodAddresses {
 		a.remotes = append(a.remotes[:len(a.remotes):len(a.remotes)], n)
-		r.publishAddress(a)
+		co.publishAddress(a)
 	}
 }
 
 // removeNode removes a router, if it is known, with its queue directory records and its place among the destinations of its R
 // address and the flood addresses. Its other addresses must have been unmapped.
-func (r *core) removeNode(id string) {
-	n := r.nodes[id]
+func (co *core) removeNode(id string) {
+	n := co.nodes[id]
 	if n == nil {
 		return
 	}
-	delete(r.nodes, id)
-	r.catalog.NodeLost(n)
-	r.publishNodes()
+	delete(co.nodes, id)
+	co.catalog.NodeLost(n)
+	co.publishNodes()
 	n.route.Store(noRoute)
-	for _, a := range append(r.floodAddresses[:len(r.floodAddresses):len(r.floodAddresses)], n.addr) {
-		r.removeRemote(a, n)
-		r.publishAddress(a)
+	for _, a := range append(co.floodAddresses[:len(co.floodAddresses):len(co.floodAddresses)], n.addr) {
+		co.removeRemote(a, n)
+		co.publishAddress(a)
 	}
 	n.addr.pinned = false
-	r.dropIfUnused(n.addr)
+	co.dropIfUnused(n.addr)
 }
 
-// publishNodes replaces the readers' snapshot with a copy of r.nodes.
-func (r *core) publishNodes() {
-	k := make(knownNodes, len(r.nodes))
-	for id, n := range r.nodes {
+// publishNodes replaces the readers' snapshot with a copy of co.nodes.
+func (co *core) publishNodes() {
+	k := make(knownNodes, len(co.nodes))
+	for id, n := range co.nodes {
 		k[id] = n
 	}
-	r.nodesView.Store(&k)
+	co.nodesView.Store(&k)
 }
 
 // removeRemote removes n from the remote destinations of a, and reports whether it was one. It copies the slice, which readers
 // share.
-func (r *core) removeRemote(a *addressEntry, n *node) bool {
+func (co *core) removeRemote(a *addressEntry, n *node) bool {
 	for i, x := range a.remotes {
 		if x == n {
 			remotes := make([]*node, 0, len(a.remotes)-1)
@@ -174,14 +174,14 @@ func (r *core) removeRemote(a *addressEntry, n *node) bool {
 // mapAddress records that router n has consumers of an address (IR 2.13), creates the entry if necessary, and notifies link
 // routing. hint is the distribution that n announced; a local configuration overrides it. An address that is configured as
 // unavailable is ignored.
-func (r *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
+func (co *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	dist, hinted := distributionFrom(hint)
 	if !hinted {
-		dist = r.opts.DefaultDistribution
+		dist = co.opts.DefaultDistribution
 	}
 	priority := int32(-1)
 	if key.Class() == address.Mobile {
-		if cfg := r.configFor(key.Text()); cfg != nil {
+		if cfg := co.configFor(key.Text()); cfg != nil {
 			if cfg.Distribution == Unavailable {
 				return
 			}
@@ -194,7 +194,7 @@ func (r *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	if dist == Unavailable || (key.Class() == address.Mobile && key[1] == address.FallbackPhase) {
 		dist = Balanced // RT F6, F42
 	}
-	a := r.ensureAddress(key, dist, priority)
+	a := co.ensureAddress(key, dist, priority)
 	for _, x := range a.remotes {
 		if x == n {
 			return
@@ -202,32 +202,32 @@ func (r *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	}
 	a.remotes = append(a.remotes[:len(a.remotes):len(a.remotes)], n)
 	n.mapped[key] = struct{}{}
-	r.publishAddress(a)
-	r.routed.notifyLinkRouting(a, n, true)
+	co.publishAddress(a)
+	co.routed.notifyLinkRouting(a, n, true)
 }
 
 // unmapAddress records that router n no longer has consumers of an address, notifies link routing, and drops the entry if it is now
 // unused.
-func (r *core) unmapAddress(key address.Key, n *node) {
+func (co *core) unmapAddress(key address.Key, n *node) {
 	delete(n.mapped, key)
-	a := r.table[key]
-	if a == nil || !r.removeRemote(a, n) {
+	a := co.table[key]
+	if a == nil || !co.removeRemote(a, n) {
 		return
 	}
-	r.routed.notifyLinkRouting(a, n, false)
-	r.publishAddress(a)
-	r.dropIfUnused(a)
+	co.routed.notifyLinkRouting(a, n, false)
+	co.publishAddress(a)
+	co.dropIfUnused(a)
 }
 
 // reachableRouter reports whether there is a route to the router id.
-func (r *core) reachableRouter(id string) bool {
-	n := r.nodes[id]
+func (co *core) reachableRouter(id string) bool {
+	n := co.nodes[id]
 	return n != nil && !n.unreachable()
 }
 
 // nextHop returns the connection that leads to a router, nil when there is none.
-func (r *core) nextHop(id string) *Conn {
-	if n := r.nodes[id]; n != nil {
+func (co *core) nextHop(id string) *Conn {
+	if n := co.nodes[id]; n != nil {
 		if via := n.route.Load().via; via != nil {
 			return via.c
 		}

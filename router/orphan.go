@@ -14,13 +14,13 @@ import (
 // router settles the copy at once and forgets it. Any other orphan is settled when its receiver gives an outcome. The settlement
 // never repeats that outcome, because a receiver that settles second would take it for the sender's confirmation.
 
-func (st *deliveryCopy) isOrphan() bool { return st.silence == copyOrphaned }
+func (dc *deliveryCopy) isOrphan() bool { return dc.silence == copyOrphaned }
 
-func (st *deliveryCopy) setOrphaned() {
-	if st.silence == copyReported {
-		st.clearUnresponsive()
+func (dc *deliveryCopy) setOrphaned() {
+	if dc.silence == copyReported {
+		dc.clearUnresponsive()
 	}
-	st.silence = copyOrphaned
+	dc.silence = copyOrphaned
 }
 
 // maxOrphans bounds the orphans with which a consumer gets another broker link. No broker counts them, so takeovers or deletions of its queue
@@ -35,15 +35,15 @@ func (out *outLink) hasTooManyOrphans() bool {
 	out.conn.lock()
 	defer out.conn.unlock()
 	count := 0
-	for st := out.first; st != nil && count <= maxOrphans; st = st.next {
-		count += oneIf(st.isOrphan())
+	for dc := out.first; dc != nil && count <= maxOrphans; dc = dc.next {
+		count += oneIf(dc.isOrphan())
 	}
 	return count > maxOrphans
 }
 
 // orphanDeliveries removes the unsettled deliveries of an in-link and queues the orphaning of their copies; multicast copies are
 // settled as modified instead. If the deliveries have copies, only the reader may call it.
-func (c *lockedConn) orphanDeliveries(in *inLink, b *batch) {
+func (lc *lockedConn) orphanDeliveries(in *inLink, b *batch) {
 	for in.first != nil {
 		d := in.first
 		in.removeUnsettled(d, nil)
@@ -65,46 +65,46 @@ func (c *lockedConn) orphanDeliveries(in *inLink, b *batch) {
 
 // markOrphan marks a copy whose in-link has ended as an orphan, and reports whether it is to be settled now. It drops an unsent
 // copy that came from a queue, and adds a sent one that is to be settled to the session's abandoned ids.
-func (c *lockedConn) markOrphan(st *deliveryCopy, b *batch) bool {
-	in, out := st.d.in, st.out
-	if st.started && out.sess.out.Get(st.id) != st { // the receiver has settled it meanwhile
+func (lc *lockedConn) markOrphan(dc *deliveryCopy, b *batch) bool {
+	in, out := dc.d.in, dc.out
+	if dc.started && out.sess.out.Get(dc.id) != dc { // the receiver has settled it meanwhile
 		return false
 	}
-	st.setOrphaned()
+	dc.setOrphaned()
 	if in.brokerLink.isPrivate() { // an acknowledgement may not have reached the broker
-		c.failWork(st.state, queuelink.AbandonedReason)
+		lc.failWork(dc.state, queuelink.AbandonedReason)
 	}
 	switch {
 	case in.brokerLink == nil:
-		return st.terminal || (in.conn.o.Role.OfRouters() && out.direct == nil)
-	case !st.started:
-		c.dropUnsent(st, b) // the queue delivers it again
+		return dc.terminal || (in.conn.opts.Role.OfRouters() && out.queueEnd == nil)
+	case !dc.started:
+		lc.dropUnsent(dc, b) // the queue delivers it again
 		return false
-	case out.direct != nil && out.direct.relay: // the client's router decides, when the link is detached
+	case out.queueEnd != nil && out.queueEnd.relay: // the client's router decides, when the link is detached
 		return false
-	case c.transactions != nil && !st.terminal:
+	case lc.transactions != nil && !dc.terminal:
 		// Qpid JMS does not acknowledge a delivery that is settled, so its transaction would commit without it.
 		return false
 	}
-	out.sess.abandoned.Add(st.id, nil)
+	out.sess.abandoned.Add(dc.id, nil)
 	return true
 }
 
 // dropUnsent removes a copy from its link's queue, if it is there, and releases its memory and load. It reports no outcome. A
 // delivery to a presettling consumer that has begun stays, because nothing else can follow its first frames.
-func (c *lockedConn) dropUnsent(st *deliveryCopy, b *batch) {
-	out := st.out
-	it := out.queue.find(uint32(st.id))
-	if it == nil || it.copy != st || it.started {
+func (lc *lockedConn) dropUnsent(dc *deliveryCopy, b *batch) {
+	out := dc.out
+	it := out.queue.find(uint32(dc.id))
+	if it == nil || it.copy != dc || it.started {
 		return
 	}
 	if s := it.stream; s != nil {
-		c.discardStream(s, b)
+		lc.discardStream(s, b)
 	}
-	c.releaseQueued(out, it)
+	lc.releaseQueued(out, it)
 	out.queue.remove(it)
 	out.noteRemoved(true)
 	out.counts.Undelivered--
-	out.releaseLoad(st)
-	c.refreshDirect(&out.link, b)
+	out.releaseLoad(dc)
+	lc.refreshQueueEnd(&out.link, b)
 }

@@ -10,7 +10,7 @@ import (
 
 // transmit sends as much of a copy as flow control allows and queues the rest. On a routed link it preserves the order of the
 // session.
-func (c *lockedConn) transmit(o *outTransfer, b *batch) {
+func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 	if o.ingressRouter != 0 {
 		o.out.countIngressRouter(int(o.ingressRouter))
 	}
@@ -19,28 +19,28 @@ func (c *lockedConn) transmit(o *outTransfer, b *batch) {
 		o.via.share.Empty = false
 		o.via.askForWindow()
 	} else if o.out.lateRefusal != nil {
-		c.refuseLate(o.out, b)
+		lc.refuseLate(o.out, b)
 	}
 	if o.state != nil && o.out.closed {
-		c.noteLateWork(o.out, o.state)
+		lc.noteLateWork(o.out, o.state)
 	}
 	if p := o.out.pair; p != nil && p.toCoordinator { // a commit must not overtake the pending acknowledgements of other sessions
-		c.eng.Prepare()
+		lc.eng.Prepare()
 	}
 	switch out := o.out; {
-	case o.via != nil && o.via.feedsClient && c.intercept(o, b):
-	case out.pair != nil && !out.closed && c.mustWaitInLane(out.sess, false):
-		c.deferTransfer(o, b)
+	case o.via != nil && o.via.feedsClient && lc.intercept(o, b):
+	case out.pair != nil && !out.closed && lc.mustWaitInLane(out.sess, false):
+		lc.deferTransfer(o, b)
 	case o.kind != transferWhole:
-		c.transmitStream(o, b)
-	case c.beginOvertake(out):
-		c.transmitWhole(o, b)
-		c.eng.EndOvertake()
+		lc.transmitStream(o, b)
+	case lc.beginOvertake(out):
+		lc.transmitWhole(o, b)
+		lc.eng.EndOvertake()
 	default:
-		c.transmitWhole(o, b)
+		lc.transmitWhole(o, b)
 	}
 	if o.via != nil {
-		c.afterDirectTransmit(o.out, b)
+		lc.afterQueueTransmit(o.out, b)
 	}
 	if o.span != nil { // the span was not passed on to a queue
 		o.span.unref()
@@ -48,50 +48,50 @@ func (c *lockedConn) transmit(o *outTransfer, b *batch) {
 }
 
 // transmitWhole is transmit for a complete message. It abandons the copy if the link has closed or there is no memory to queue it.
-func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
+func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	out := o.out
-	if out.closed || (out.pair != nil && out.pair.pendingDetach != nil) || c.dead {
-		c.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
+	if out.closed || (out.pair != nil && out.pair.pendingDetach != nil) || lc.dead {
+		lc.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
 		return
 	}
 	tag := o.tag
 	if out.pair != nil {
 		tag, o.parts[2] = o.parts[2], nil
 	}
-	if c.messageLog != 0 {
-		c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
+	if lc.messageLog != 0 {
+		lc.logMessage("Sent", out.amqp.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
 	}
-	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.canTransfer(out) &&
+	if out.queue.n == 0 && out.amqp.Credit() > 0 && out.amqp.Fits(o.size()) && lc.canTransfer(out) &&
 		!out.isHalted() && (!out.hasTerms() || out.refusalOf(o.size(), o.state) == nil) &&
-		(out.pair == nil || !c.mustDeferMessage(out, o.parts[0])) {
+		(out.pair == nil || !lc.mustDeferMessage(out, o.parts[0])) {
 		if out.leadsToCoordinator() {
-			c.prepareCommand(o.parts[0], b)
+			lc.prepareCommand(o.parts[0], b)
 		}
-		c.lastTag++
-		id := out.l.Send(&amqp.OutDelivery{
-			Tag: c.lastTag, RawTag: c.tagOnWire(out, tag), Format: o.format, Settled: o.settled || out.presettles, State: c.boundary.TransferState(o.state),
+		lc.lastTag++
+		id := out.amqp.Send(&amqp.OutDelivery{
+			Tag: lc.lastTag, RawTag: lc.tagOnWire(out, tag), Format: o.format, Settled: o.settled || out.presettles, State: lc.boundary.TransferState(o.state),
 		}, o.parts[0], o.parts[1], o.parts[2])
 		out.credit.Add(-1)
-		out.noteZeroCredit(out.l.Credit(), b.now)
+		out.noteZeroCredit(out.amqp.Credit(), b.now)
 		if o.copy != nil && !out.presettles {
 			out.addUnsettled(id, o.copy)
 		}
 		if o.tag != nil && o.via.feedsClient {
-			c.noteReceipt(out, o.copy, o.tag)
+			lc.noteReceipt(out, o.copy, o.tag)
 		}
-		c.finishSend(out, o.copy, o.settled, o.creditTo, o.arrivedAt, b)
+		lc.finishSend(out, o.copy, o.settled, o.creditTo, o.arrivedAt, b)
 		return
 	}
-	if !out.passesCredit() && !c.canQueue(o) {
-		c.noteLateWork(out, o.state)
-		c.abandonCopy(o.copy, o.creditTo, o.settled, out, o.memoryRefusal(), b)
-		c.refreshDirect(&out.link, b) // the message has not used its credit
+	if !out.passesCredit() && !lc.canQueue(o) {
+		lc.noteLateWork(out, o.state)
+		lc.abandonCopy(o.copy, o.creditTo, o.settled, out, o.memoryRefusal(), b)
+		lc.refreshQueueEnd(&out.link, b) // the message has not used its credit
 		return
 	}
 	it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, data: o.parts[0], tag: tag, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 	it.span, o.span = o.span, nil
 	it.own = o.own
-	c.book(o, &it, b.now)
+	lc.book(o, &it, b.now)
 	if o.tag != nil {
 		it.tag, tag = slices.Clone(o.tag), nil
 	}
@@ -101,7 +101,7 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	switch {
 	case o.owned && contiguous:
 	case pooled && contiguous && out.queue.n == 0:
-		c.sendThenEnqueue(out, it, b)
+		lc.sendThenEnqueue(out, it, b)
 		return
 	case pooled:
 		it.copyToPooled(o.parts[:]...)
@@ -113,11 +113,11 @@ func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 			it.tag = data[size:]
 		}
 	}
-	c.enqueue(out, it, b)
+	lc.enqueue(out, it, b)
 	if out.pair != nil {
-		c.addRoutedBacklog(out, len(it.data), b)
+		lc.addRoutedBacklog(out, len(it.data), b)
 	}
-	c.sendQueued(out, b)
+	lc.sendQueued(out, b)
 }
 
 // awaitsAnswer reports whether a routed link or a broker link must not send yet, because its far end has not attached (RT L7).
@@ -127,8 +127,8 @@ func (out *outLink) awaitsAnswer() bool { return !out.up && (out.pair != nil || 
 func (out *outLink) isHalted() bool { return out.interrupted || out.awaitsAnswer() }
 
 // tagOnWire returns the tag with which a delivery is sent, or nil to generate one. A client does not see the tags of queues.
-func (c *lockedConn) tagOnWire(out *outLink, tag []byte) []byte {
-	if tag != nil && out.pair == nil && c.servesClients() {
+func (lc *lockedConn) tagOnWire(out *outLink, tag []byte) []byte {
+	if tag != nil && out.pair == nil && lc.servesClients() {
 		return nil
 	}
 	return tag
@@ -136,73 +136,73 @@ func (c *lockedConn) tagOnWire(out *outLink, tag []byte) []byte {
 
 // sendThenEnqueue sends a message of several frames straight from borrowed bytes, and copies only the part that has to wait. The
 // link's queue must be empty.
-func (c *lockedConn) sendThenEnqueue(out *outLink, it queuedDelivery, b *batch) {
+func (lc *lockedConn) sendThenEnqueue(out *outLink, it queuedDelivery, b *batch) {
 	it.data = slices.Clip(it.data)
-	c.enqueue(out, it, b)
-	c.sendQueued(out, b)
+	lc.enqueue(out, it, b)
+	lc.sendQueued(out, b)
 	if out.queue.n == 0 {
 		return
 	}
 	rest := out.queue.at(0)
 	rest.copyToPooled(rest.data)
-	c.chargeQueued(out, rest.size()-rest.charged)
+	lc.chargeQueued(out, rest.size()-rest.charged)
 	rest.charged = rest.size()
 }
 
 // canTransfer reports whether a link can send a transfer now: the peer's session window is open and the output has space for it.
-func (c *lockedConn) canTransfer(out *outLink) bool {
-	return out.sess.s.OutWindow() > 0 && c.outputSpace(out) > 0
+func (lc *lockedConn) canTransfer(out *outLink) bool {
+	return out.sess.s.OutWindow() > 0 && lc.outputSpace(out) > 0
 }
 
-func (c *lockedConn) outputSpace(out *outLink) int { return c.outputLimit(out) - len(c.eng.Out) }
+func (lc *lockedConn) outputSpace(out *outLink) int { return lc.outputLimit(out) - len(lc.eng.Out) }
 
 // finishSend accounts for a delivery whose last frame has been encoded. A presettled one (settled) returns credit to creditTo,
-// which may be nil. On a link that presettles, the copy st is reported as accepted. Otherwise the consumer is watched for an
+// which may be nil. On a link that presettles, the copy dc is reported as accepted. Otherwise the consumer is watched for an
 // outcome. at is the arrival time, in seconds on the router's clock.
-func (c *lockedConn) finishSend(out *outLink, st *deliveryCopy, settled bool, creditTo *inLink, at uint32, b *batch) {
+func (lc *lockedConn) finishSend(out *outLink, dc *deliveryCopy, settled bool, creditTo *inLink, at uint32, b *batch) {
 	out.counts.Deliveries++
-	c.counts.LastDelivery = b.now
+	lc.counts.LastDelivery = b.now
 	switch {
 	case settled:
-		if out.isUrgent() && c.probe != nil {
-			c.probe.start(out.l, b.now)
+		if out.isUrgent() && lc.probe != nil {
+			lc.probe.start(out.amqp, b.now)
 		}
-		out.releaseLoad(st)
+		out.releaseLoad(dc)
 		out.counts.countPresettled(true, b.second)
 		out.counts.countDelay(b.second - at)
 		if creditTo != nil {
 			b.returnCredit(creditTo, false)
 		}
-	case st != nil && out.presettles: // RT F75
-		out.releaseLoad(st)
+	case dc != nil && out.presettles: // RT F75
+		out.releaseLoad(dc)
 		out.counts.countOutcome(amqp.CodeAccepted, 1, b.second)
 		out.counts.countDelay(b.second - at)
-		b.reportOutcome(st, amqp.StateAccepted, true)
-	case st != nil && out.response.suspectSince == 0 && !c.o.Role.OfRouters():
-		c.watchUnresponsive(out, st, b.now)
+		b.reportOutcome(dc, amqp.StateAccepted, true)
+	case dc != nil && out.response.suspectSince == 0 && !lc.opts.Role.OfRouters():
+		lc.watchUnresponsive(out, dc, b.now)
 	}
 }
 
 // abandonCopy ends a copy that cannot be sent, for example because its link has closed (RT 2.9) or there is no memory to queue it.
-// It returns credit to creditTo. A presettled copy (settled) is counted as dropped; otherwise st is settled with outcome. st and
+// It returns credit to creditTo. A presettled copy (settled) is counted as dropped; otherwise dc is settled with outcome. dc and
 // creditTo may be nil.
-func (c *lockedConn) abandonCopy(st *deliveryCopy, creditTo *inLink, settled bool, out *outLink, outcome amqp.Raw, b *batch) {
-	out.releaseLoad(st)
+func (lc *lockedConn) abandonCopy(dc *deliveryCopy, creditTo *inLink, settled bool, out *outLink, outcome amqp.Raw, b *batch) {
+	out.releaseLoad(dc)
 	if creditTo != nil {
 		b.returnCredit(creditTo, false)
 	}
 	if settled {
 		out.counts.DroppedPresettled++
-		c.r.droppedLate.Add(1)
+		lc.r.droppedLate.Add(1)
 		if out.pair != nil && !out.pair.toConsumer {
 			out.reportDrop(outcome)
 		}
 		return
 	}
-	if st != nil && sameRaw(outcome, amqp.StateReleased) {
-		b.reportLoss(st, outcome, false)
-	} else if st != nil {
-		b.reportOutcome(st, outcome, true)
+	if dc != nil && sameRaw(outcome, amqp.StateReleased) {
+		b.reportLoss(dc, outcome, false)
+	} else if dc != nil {
+		b.reportOutcome(dc, outcome, true)
 	}
 }
 
@@ -211,11 +211,11 @@ func (c *lockedConn) abandonCopy(st *deliveryCopy, creditTo *inLink, settled boo
 // overload drops the older deliveries (RT F93). Overload applies from the start to deliveries that hold no credit: further copies
 // of a multicast, this router's own messages, and those from other routers, which regain their credit on receipt (RT E46). Until the
 // link stalls, only those count and only those are dropped.
-func (c *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
-	if c.canSkipCopy(out) && it.skippable() {
-		c.skipCopy(out, &it, b)
+func (lc *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
+	if lc.canSkipCopy(out) && it.skippable() {
+		lc.skipCopy(out, &it, b)
 	}
-	if it.settled && out.pair == nil && out.direct == nil { // RT L30
+	if it.settled && out.pair == nil && out.queueEnd == nil { // RT L30
 		limit := int(out.capacity)
 		switch {
 		case it.creditTo != nil && it.creditTo.fromRouter:
@@ -224,41 +224,41 @@ func (c *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 			b.returnCredit(it.creditTo, false)
 			it.creditTo = nil
 		}
-		if (it.relayed || it.own || c.o.Role.OfRouters()) && !out.isStalled() {
+		if (it.relayed || it.own || lc.opts.Role.OfRouters()) && !out.isStalled() {
 			limit = max(limit, overloadFromRouters)
 		}
 		if it.creditTo != nil {
 			if !out.stall.watched {
-				c.watchForStall(out, b.now+stallAfter)
+				lc.watchForStall(out, b.now+stallAfter)
 			}
-		} else if c.isOverloaded(out, limit) && (out.isStalled() || c.isOverloadedWithoutCredit(out, limit)) {
-			c.dropOverload(out, b)
+		} else if lc.isOverloaded(out, limit) && (out.isStalled() || lc.isOverloadedWithoutCredit(out, limit)) {
+			lc.dropOverload(out, b)
 		}
 	}
 	if it.span != nil {
-		it.span.beginWait(out, c.waitReason(out), b.now)
+		it.span.beginWait(out, lc.waitReason(out), b.now)
 	}
 	it.charged = it.size()
-	c.chargeQueued(out, it.charged)
+	lc.chargeQueued(out, it.charged)
 	if out.pair != nil {
-		c.enlistQueued(out, &it)
+		lc.enlistQueued(out, &it)
 	}
 	out.queue.push(it)
 	out.counts.Undelivered++
 }
 
 // chargeQueued adds n, which may be negative, to the bytes charged for the link's queue.
-func (c *lockedConn) chargeQueued(out *outLink, n int) {
+func (lc *lockedConn) chargeQueued(out *outLink, n int) {
 	out.queuedBytes += n
 	if out.backlog != nil {
 		out.backlog.Used.Add(int64(n))
 	}
-	c.account.Charge(n)
+	lc.account.Charge(n)
 }
 
 // releaseQueued frees the memory charge, buffer and span of a delivery that leaves the queue for any reason.
-func (c *lockedConn) releaseQueued(out *outLink, it *queuedDelivery) {
-	c.chargeQueued(out, -it.charged)
+func (lc *lockedConn) releaseQueued(out *outLink, it *queuedDelivery) {
+	lc.chargeQueued(out, -it.charged)
 	it.pooled.Release()
 	it.pooled = nil
 	if it.span != nil {
@@ -267,36 +267,36 @@ func (c *lockedConn) releaseQueued(out *outLink, it *queuedDelivery) {
 }
 
 // popQueue removes the delivery at the head of a link's queue and frees its resources. A streaming link may become idle.
-func (c *lockedConn) popQueue(out *outLink) {
+func (lc *lockedConn) popQueue(out *outLink) {
 	it := out.queue.at(0)
-	c.releaseQueued(out, it)
-	c.delist(out, it.enlisted)
+	lc.releaseQueued(out, it)
+	lc.delist(out, it.enlisted)
 	out.stall.noteDequeued(out.queuedBytes)
 	out.fair.noteSent(it)
 	out.queue.pop()
 	out.noteRemoved(false)
 	out.counts.Undelivered--
-	c.markIfIdle(out)
+	lc.markIfIdle(out)
 }
 
 // dropOverload drops the queued deliveries that hold no credit, except the one at the head. Multicast copies that were settled on the
 // consumer's behalf are dropped only once the link is abandoned.
-func (c *lockedConn) dropOverload(out *outLink, b *batch) {
+func (lc *lockedConn) dropOverload(out *outLink, b *batch) {
 	head := true
-	dropped := c.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
+	dropped := lc.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
 		first := head
 		head = false
 		return !first && !it.holdsCredit() && !it.started && (!it.waived || out.slowState() == slowconsumer.Abandoned)
 	})
 	if dropped > 0 {
-		c.noteSlowConsumer(out, slowDropReason, b.now)
+		lc.noteSlowConsumer(out, slowDropReason, b.now)
 	}
 	out.postponeOverloadScan()
 }
 
 // removeQueuedIf removes the queued deliveries for which unwanted returns true, and returns their number. unwanted must not select
 // a delivery that has started. Presettled deliveries are dropped; the others are released.
-func (c *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queuedDelivery) bool) (n int) {
+func (lc *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queuedDelivery) bool) (n int) {
 	old := out.queue
 	out.queue = linkQueue{}
 	for it := range old.all() {
@@ -305,15 +305,15 @@ func (c *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queue
 			continue
 		}
 		if s := it.stream; s != nil {
-			c.discardStream(s, b)
+			lc.discardStream(s, b)
 		}
 		n++
-		c.releaseQueued(out, it)
+		lc.releaseQueued(out, it)
 		out.counts.Undelivered--
 		if it.settled {
 			out.counts.Presettled++
 		}
-		c.abandonCopy(it.copy, it.creditTo, it.settled, out, amqp.StateReleased, b)
+		lc.abandonCopy(it.copy, it.creditTo, it.settled, out, amqp.StateReleased, b)
 	}
 	out.noteRemoved(n > 0)
 	return n
@@ -321,54 +321,54 @@ func (c *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queue
 
 // sendQueued sends from the head of a link's queue as far as credit, session window and output space allow. It then answers a
 // pending drain, and registers the link as blocked if it has to wait for window or space.
-func (c *lockedConn) sendQueued(out *outLink, b *batch) {
+func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 	if out.isHalted() {
 		return
 	}
-	c.unblockLane(out)
-	if c.beginOvertake(out) {
-		defer c.eng.EndOvertake()
+	lc.unblockLane(out)
+	if lc.beginOvertake(out) {
+		defer lc.eng.EndOvertake()
 	}
 	first := out.sess.s.NextOutgoingID()
 	onlyPassable := false
 	for out.queue.n > 0 {
-		if out.pair != nil && c.mustDeferCommit(out, out.queue.at(0).command) {
-			out.publishCredit(out.l.Credit())
+		if out.pair != nil && lc.mustDeferCommit(out, out.queue.at(0).command) {
+			out.publishCredit(out.amqp.Credit())
 			return
 		}
-		if out.queue.at(0).isHeldForConsumer() && out.l.Credit() > 0 {
-			onlyPassable = c.passHeld(out, b)
+		if out.queue.at(0).isHeldForConsumer() && out.amqp.Credit() > 0 {
+			onlyPassable = lc.passHeld(out, b)
 		}
-		if !c.sendHead(out, out.queue.at(0), b) {
+		if !lc.sendHead(out, out.queue.at(0), b) {
 			break
 		}
-		c.popQueue(out)
+		lc.popQueue(out)
 		if out.interrupted {
 			return
 		}
 	}
-	credit := out.l.Credit()
-	open := c.canTransfer(out) || (c.fair != nil && out.queue.n == 0 && out.sess.s.OutWindow() > 0) // an empty link gets no turn
+	credit := out.amqp.Credit()
+	open := lc.canTransfer(out) || (lc.fair != nil && out.queue.n == 0 && out.sess.s.OutWindow() > 0) // an empty link gets no turn
 	if open || out.sess.s.NextOutgoingID() != first {
 		out.stall.resume((open && credit > 0) || out.sess.s.NextOutgoingID() != first)
 	}
 	out.publishCredit(credit)
 	complete := !out.passesCredit() // no further message can arrive to use the remaining credit
-	if out.direct != nil {
-		c.offerCredit(out, b)
-		complete = out.direct.exhausted() && !out.pausesProducer()
+	if out.queueEnd != nil {
+		lc.offerCredit(out, b)
+		complete = out.queueEnd.exhausted() && !out.pausesProducer()
 	}
 	nothingToSend := out.queue.n == 0 || onlyPassable || (credit == 0 && !out.queue.at(0).started)
-	if out.l.Drain && !out.drainAnswered && nothingToSend {
+	if out.amqp.Drain && !out.drainAnswered && nothingToSend {
 		if out.drainsHere() {
-			c.answerDrainWhenQuiet(out, b.now)
+			lc.answerDrainWhenQuiet(out, b.now)
 		} else if complete || credit == 0 {
-			c.answerDrain(out, b.now)
+			lc.answerDrain(out, b.now)
 		}
 	}
 	if out.queue.n == 0 {
 		if out.pair != nil {
-			c.routedQueueEmptied(out, b)
+			lc.routedQueueEmptied(out, b)
 		}
 		if credit == 0 || !out.isStalled() {
 			return
@@ -376,10 +376,10 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 	} else {
 		head := out.queue.at(0)
 		if credit == 0 && !head.started {
-			if out.direct != nil && out.direct.consumer {
-				c.watchForStall(out, b.now+stallAfter)
+			if out.queueEnd != nil && out.queueEnd.consumer {
+				lc.watchForStall(out, b.now+stallAfter)
 			} else if out.drainsHere() {
-				c.detachOverSurplus(out, b)
+				lc.detachOverSurplus(out, b)
 			}
 			return // LinkFlow calls sendQueued again
 		}
@@ -387,70 +387,70 @@ func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 			return // wait for more of the message
 		}
 		if out.pair == nil {
-			c.noteBlocked(out, b.now)
+			lc.noteBlocked(out, b.now)
 		}
 	}
 	if out.pair != nil {
-		c.blockLane(out)
+		lc.blockLane(out)
 	}
-	c.awaitOutput(out)
+	lc.awaitOutput(out)
 }
 
 // sendHead sends as much as possible of it, the delivery at the head of a queue, and reports whether it is completely sent or
 // aborted. The caller then removes it from the queue.
-func (c *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
+func (lc *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
 	if it.stream != nil && it.stream.aborted {
-		c.abortQueued(out, it, b)
+		lc.abortQueued(out, it, b)
 		return true
 	}
-	if out.hasTerms() && c.refuseHead(out, it, b) {
+	if out.hasTerms() && lc.refuseHead(out, it, b) {
 		return true
 	}
 	if !it.started {
-		if out.l.Credit() == 0 {
+		if out.amqp.Credit() == 0 {
 			return false
 		}
 		if it.stream != nil && it.stream.awaitsChunks() {
 			return false
 		}
 	}
-	if !c.canTransfer(out) {
+	if !lc.canTransfer(out) {
 		return false
 	}
 	var od amqp.OutDelivery
-	first := c.startDelivery(out, it, &od, b)
+	first := lc.startDelivery(out, it, &od, b)
 	if it.stream != nil {
-		if !c.sendChunks(out, it, &od, first, b) {
+		if !lc.sendChunks(out, it, &od, first, b) {
 			return false
 		}
 	} else {
-		n, began := out.l.SendFrames(&od, first, true, it.data, c.outputSpace(out))
+		n, began := out.amqp.SendFrames(&od, first, true, it.data, lc.outputSpace(out))
 		it.data = it.data[n:]
 		if out.pair != nil {
-			c.addRoutedBacklog(out, -n, b)
+			lc.addRoutedBacklog(out, -n, b)
 		}
 		if len(it.data) > 0 || !began {
 			return false
 		}
 	}
-	c.finishSend(out, it.copy, it.settled, it.creditTo, it.arrivedAt, b)
+	lc.finishSend(out, it.copy, it.settled, it.creditTo, it.arrivedAt, b)
 	return true
 }
 
 // startDelivery fills in od and, unless the delivery has started already, starts it and tracks it as unsettled if necessary. It
 // reports whether it started the delivery; the first frame must then follow at once.
-func (c *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.OutDelivery, b *batch) (first bool) {
-	*od = amqp.OutDelivery{Format: it.format, Settled: it.settled || out.presettles, State: c.boundary.TransferState(it.state)}
+func (lc *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.OutDelivery, b *batch) (first bool) {
+	*od = amqp.OutDelivery{Format: it.format, Settled: it.settled || out.presettles, State: lc.boundary.TransferState(it.state)}
 	if it.started {
 		return false
 	}
 	if out.leadsToCoordinator() {
-		c.prepareCommand(it.data, b)
+		lc.prepareCommand(it.data, b)
 	}
-	c.lastTag++
-	od.Tag, od.RawTag = c.lastTag, c.tagOnWire(out, it.tag)
-	id := out.l.Start(od)
-	out.noteZeroCredit(out.l.Credit(), b.now)
+	lc.lastTag++
+	od.Tag, od.RawTag = lc.lastTag, lc.tagOnWire(out, it.tag)
+	id := out.amqp.Start(od)
+	out.noteZeroCredit(out.amqp.Credit(), b.now)
 	it.started = true
 	if it.span != nil {
 		it.span.endWait(out, b.now)
@@ -459,7 +459,7 @@ func (c *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.Ou
 		out.addUnsettled(id, it.copy)
 	}
 	if it.tag != nil && od.RawTag == nil {
-		c.noteReceipt(out, it.copy, it.tag)
+		lc.noteReceipt(out, it.copy, it.tag)
 	}
 	return true
 }

@@ -17,74 +17,74 @@ import (
 // outboxHost implements outbox.Host.
 type outboxHost struct{ b *queueBinding }
 
-func (b *queueBinding) newOutbox() *outbox.Buffer {
-	c, in := b.client.conn.lock(), b.client.in
-	defer c.unlock()
+func (qb *queueBinding) newOutbox() *outbox.Buffer {
+	lc, in := qb.client.conn.lock(), qb.client.in
+	defer lc.unlock()
 	session := &outbox.Session{} // an exchange's copies must not close the window of a session that many senders share
-	if c.servesClients() {
+	if lc.servesClients() {
 		session = &in.sess.resumption().outboxes
 	}
-	return c.outboxes.NewBuffer(&c.account, outboxHost{b}, outbox.Sender{
-		Queue: b.name, Session: session, Anonymous: b.Kind == bindstate.Anonymous, IsBroker: in.isFromBroker(),
+	return lc.outboxes.NewBuffer(&lc.account, outboxHost{qb}, outbox.Sender{
+		Queue: qb.name, Session: session, Anonymous: qb.Kind == bindstate.Anonymous, IsBroker: in.isFromBroker(),
 	})
 }
 
 func (h outboxHost) Wake()          { h.Later(h.b.resend) }
-func (h outboxHost) Later(f func()) { h.b.r.postCall(func(*core) { f() }) }
+func (h outboxHost) Later(f func()) { h.b.core.postCall(func(*core) { f() }) }
 func (h outboxHost) Repay()         { h.b.client.in.credit.Remove(1) }
 func (h outboxHost) NoteScarcity()  { h.b.client.in.lastQueuedOn.Store(&h.b.client.conn.account) }
 
 func (h outboxHost) WarnOfSplit(to queuelink.Host) {
-	h.b.r.warnOfIrregularity("[C%d][L%d] A transaction at %v has sent a message there whose group belongs to another shard of %q, "+
-		"so the group may be out of order: use a transaction for each group", h.b.client.conn.o.ID, h.b.client.id, to, h.b.name)
+	h.b.core.warnOfIrregularity("[C%d][L%d] A transaction at %v has sent a message there whose group belongs to another shard of %q, "+
+		"so the group may be out of order: use a transaction for each group", h.b.client.conn.opts.ID, h.b.client.id, to, h.b.name)
 }
 
 // Retired implements outbox.Link.
-func (x *brokerLink) Retired() bool { return x.retired }
+func (bl *brokerLink) Retired() bool { return bl.retired }
 
 // Ended implements outbox.Link.
-func (x *brokerLink) Ended() bool { return x.ended }
+func (bl *brokerLink) Ended() bool { return bl.ended }
 
 // Loss implements outbox.Link.
-func (x *brokerLink) Loss() outbox.Loss {
-	b := x.binding
-	if x.private {
-		return outbox.Loss{Host: x.host, Final: true, Repeat: !x.rejectsInDoubt, Cause: x.failure, Refusal: external.RefusalIn(x.failure)}
+func (bl *brokerLink) Loss() outbox.Loss {
+	qb := bl.binding
+	if bl.private {
+		return outbox.Loss{Host: bl.queueHost, Final: true, Repeat: !bl.rejectsInDoubt, Cause: bl.failure, Refusal: external.RefusalIn(bl.failure)}
 	}
-	loss := outbox.Loss{Host: x.host, OtherShards: x.isAnotherShard()}
-	if x.inquiry != nil {
-		loss.Answer = x.inquiry.answer
+	loss := outbox.Loss{Host: bl.queueHost, OtherShards: bl.isAnotherShard()}
+	if bl.inquiry != nil {
+		loss.Answer = bl.inquiry.answer
 	}
-	loss.Final = loss.Answer != nil || (loss.OtherShards && !b.awaitsHost())
-	loss.Older = x.store.ID == "" || (loss.Final && b.hasOlderLink())
-	if x.failure != nil && x.failure.Condition == amqp.ErrCondResourceDeleted && queuelink.IsTemporary(b.name) {
-		loss.Deleted = x.failure
+	loss.Final = loss.Answer != nil || (loss.OtherShards && !qb.awaitsHost())
+	loss.Older = bl.store.ID == "" || (loss.Final && qb.hasOlderLink())
+	if bl.failure != nil && bl.failure.Condition == amqp.ErrCondResourceDeleted && queuelink.IsTemporary(qb.name) {
+		loss.Deleted = bl.failure
 	}
 	return loss
 }
 
 // resendBuffer calls [outbox.Buffer.Resend] with the links that are up, and also reports whether no message is left.
-func (b *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
-	b.r.withConnLocked(b.client.conn, func(c *lockedConn, work *batch) {
-		sink := &outboxSink{c: c, b: b, work: work}
-		sink.shards.links = slices.DeleteFunc(slices.Clone(b.links), func(x *brokerLink) bool { return !x.up || x.outClosed.Load() })
-		b.kept.SetOutage(len(sink.shards.links) == 0 && b.attempts.HadOutage())
-		result = b.kept.Resend(len(sink.shards.links) > 0, work.now, sink)
-		empty = b.kept.Len() == 0
+func (qb *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
+	qb.core.withConnLocked(qb.client.conn, func(lc *lockedConn, work *batch) {
+		sink := &outboxSink{c: lc, b: qb, work: work}
+		sink.shards.links = slices.DeleteFunc(slices.Clone(qb.links), func(bl *brokerLink) bool { return !bl.up || bl.outClosed.Load() })
+		qb.kept.SetOutage(len(sink.shards.links) == 0 && qb.attempts.HadOutage())
+		result = qb.kept.Resend(len(sink.shards.links) > 0, work.now, sink)
+		empty = qb.kept.Len() == 0
 		if result.Credit > 0 {
-			c.returnCredit(b.client.in, result.Credit)
+			lc.returnCredit(qb.client.in, result.Credit)
 		}
-		if in := b.client.in; result.Drops.Detach != nil && c.servesClients() && !in.closed && (b.kept.Refusal() == nil || b.External) {
-			in.l.BeginDetach(result.Drops.Detach)
+		if in := qb.client.in; result.Drops.Detach != nil && lc.servesClients() && !in.closed && (qb.kept.Refusal() == nil || qb.External) {
+			in.amqp.BeginDetach(result.Drops.Detach)
 		}
 		for range result.NoMemory {
-			c.r.countMemoryRefusal()
+			lc.r.countMemoryRefusal()
 		}
-		for _, x := range b.links {
-			x.inBatch = 0
+		for _, bl := range qb.links {
+			bl.inBatch = 0
 		}
-		if !b.kept.IsHolding() && b.client.direct != nil {
-			c.updateCredit(b.client.in)
+		if !qb.kept.IsHolding() && qb.client.queueEnd != nil {
+			lc.updateCredit(qb.client.in)
 		}
 	})
 	return result, empty
@@ -95,12 +95,12 @@ type outboxSink struct {
 	c      *lockedConn // the client's
 	b      *queueBinding
 	work   *batch
-	shards directEnd
+	shards queueEnd
 }
 
 func (s *outboxSink) LinkTo(host queuelink.Host) outbox.Link {
-	if x := s.shards.linkTo(host); x != nil {
-		return x
+	if bl := s.shards.linkTo(host); bl != nil {
+		return bl
 	}
 	return nil
 }
@@ -118,32 +118,32 @@ func (s *outboxSink) Enlist(t *txn.Transaction, via outbox.Link) bool {
 }
 
 func (s *outboxSink) Send(k *outbox.Message, t outbox.Transfer) {
-	x := t.Link.(*brokerLink)
+	bl := t.Link.(*brokerLink)
 	d, _ := k.Delivery().(*delivery)
 	if k.IsOwned() && !t.Stays {
 		takeDelivery(k)
 		d = nil
 	}
-	x.routed++
-	x.inBatch++
-	x.out.load.Add(1)
+	bl.routed++
+	bl.inBatch++
+	bl.out.load.Add(1)
 	if k.Via() == nil {
-		x.countDelivery(s.work)
+		bl.countDelivery(s.work)
 	}
-	o := s.work.addTransfer(x.out.conn)
-	o.out, o.via, o.format, o.state, o.arrivedAt = x.out, x, t.Format, t.State, s.work.second
-	o.from = x.in.sess
+	o := s.work.addTransfer(bl.out.conn)
+	o.out, o.via, o.format, o.state, o.arrivedAt = bl.out, bl, t.Format, t.State, s.work.second
+	o.from = bl.in.sess
 	o.parts[0], o.owned, o.fromOutbox, o.settled = t.Content, true, true, d == nil
 	if d == nil {
-		if x.in.anonymous {
-			o.creditTo = x.in
+		if bl.in.anonymous {
+			o.creditTo = bl.in
 		}
 		return
 	}
 	o.copy = &d.single[0]
-	o.copy.d, o.copy.out = d, x.out
+	o.copy.d, o.copy.out = d, bl.out
 	if t.Stays {
-		o.tag = x.number(k, s.work)
+		o.tag = bl.number(k, s.work)
 	} else {
 		o.copy.state = t.Txn.Accepted() // see reportLoss
 		d.takeKept()
@@ -164,51 +164,51 @@ func (s *outboxSink) Settle(k *outbox.Message, outcome amqp.Raw) {
 }
 
 // useShards tells a sender's buffer the shards of q, which serves its name.
-func (b *queueBinding) useShards(q *directory.Name) {
-	if b.kept != nil {
-		shards := b.r.catalog.Lists().Shards(q)
-		defer b.client.conn.lock().unlock()
-		b.kept.UseShards(shards)
+func (qb *queueBinding) useShards(q *directory.Name) {
+	if qb.kept != nil {
+		shards := qb.core.catalog.Lists().Shards(q)
+		defer qb.client.conn.lock().unlock()
+		qb.kept.UseShards(shards)
 	}
 }
 
-func (b *queueBinding) isHoldingMessages() bool {
-	defer b.client.conn.lock().unlock()
-	return b.kept.HasWaiting()
+func (qb *queueBinding) isHoldingMessages() bool {
+	defer qb.client.conn.lock().unlock()
+	return qb.kept.HasWaiting()
 }
 
 // setRefusal says why the messages of a sender cannot wait for its queue, or with nil that they can.
-func (b *queueBinding) setRefusal(why *amqp.Error) {
-	if b.kept == nil || b.kept.Refusal() == why {
+func (qb *queueBinding) setRefusal(why *amqp.Error) {
+	if qb.kept == nil || qb.kept.Refusal() == why {
 		return
 	}
-	b.client.conn.lock()
-	b.kept.Refuse(why)
-	b.client.conn.unlock()
-	b.resend()
+	qb.client.conn.lock()
+	qb.kept.Refuse(why)
+	qb.client.conn.unlock()
+	qb.resend()
 }
 
-func (b *queueBinding) closeOutbox() {
-	defer b.client.conn.lock().unlock()
-	b.kept.Close()
+func (qb *queueBinding) closeOutbox() {
+	defer qb.client.conn.lock().unlock()
+	qb.kept.Close()
 }
 
 // startFlushing reports whether a sender whose link has ended has left messages that can still be sent.
-func (b *queueBinding) startFlushing() bool {
-	if !b.mayFlush() || !b.usesBrokerLinks() {
+func (qb *queueBinding) startFlushing() bool {
+	if !qb.mayFlush() || !qb.usesBrokerLinks() {
 		return false
 	}
-	defer b.client.conn.lock().unlock()
-	return b.kept.Outlast()
+	defer qb.client.conn.lock().unlock()
+	return qb.kept.Outlast()
 }
 
-func (b *queueBinding) ownsMessages() bool {
-	defer b.client.conn.lock().unlock()
-	return b.kept.Owned() > 0
+func (qb *queueBinding) ownsMessages() bool {
+	defer qb.client.conn.lock().unlock()
+	return qb.kept.Owned() > 0
 }
 
 // wasLost reports whether a client's sender has ended other than by an orderly close.
-func (b *queueBinding) wasLost() bool {
-	defer b.client.conn.lock().unlock()
-	return b.client.conn.servesClients() && !b.client.in.leftInOrder()
+func (qb *queueBinding) wasLost() bool {
+	defer qb.client.conn.lock().unlock()
+	return qb.client.conn.servesClients() && !qb.client.in.leftInOrder()
 }

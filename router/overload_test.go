@@ -127,7 +127,7 @@ func TestOverloadAtTheStall(t *testing.T) {
 		}
 		b.stall()
 		r.grant(1000)
-		if b.c.slowCheckDue.Load() != 0 || len(b.c.out.slow.stalls) != 0 {
+		if b.c.slowCheckDue.Load() != 0 || len(b.c.locked.slow.stalls) != 0 {
 			t.Error("a stall check is still pending for the connection")
 		}
 
@@ -349,9 +349,9 @@ func TestOwnMessagePassesALastingBacklog(t *testing.T) {
 			edge.w.acceptMore(64 << 10)
 			synctest.Wait()
 			feed(1)
-			c := edge.c.lock()
-			n := len(c.eng.Out)
-			c.unlock()
+			lc := edge.c.lock()
+			n := len(lc.eng.Out)
+			lc.unlock()
 			if n > outputHighWater+64<<10 {
 				t.Fatalf("a flood of the router's messages passes the limit: the output has %d bytes", n)
 			}

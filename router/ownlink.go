@@ -24,7 +24,7 @@ type LinkOwner interface {
 
 // Link is a link that the router attached. Its methods may be called only in the core.
 type Link struct {
-	r     *core
+	core  *core
 	owner LinkOwner // nil once no more callbacks are to be made
 	*link
 }
@@ -39,50 +39,50 @@ var (
 // modes and the initial delivery count (RT L10), and adds a random suffix to a.Name if the name is in use. The link is not in
 // service until the owner binds it. After an error there is no link and no attach has been sent.
 func (k *Core) Attach(c *Conn, class SessionClass, a *amqp.Attach, owner LinkOwner) (*Link, error) {
-	return k.attachInSession(c, func(s *lockedConn) (*session, error) { return s.classSession(class) }, a, owner)
+	return k.attachInSession(c, func(lc *lockedConn) (*session, error) { return lc.classSession(class) }, a, owner)
 }
 
 // attachInSession is Attach in the session that choose returns.
 func (k *Core) attachInSession(c *Conn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
 	a.SndSettleMode, a.RcvSettleMode = amqp.Some(amqp.SndSettleModeMixed), amqp.Some(amqp.RcvSettleModeFirst)
 	a.MaxMessageSize = amqp.Some(uint64(0))
-	return k.r.attachAsGiven(c, choose, a, owner)
+	return k.core.attachAsGiven(c, choose, a, owner)
 }
 
 // attachAsGiven is attachInSession with the settle modes and size limit of a.
-func (r *core) attachAsGiven(c *Conn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
-	snd := c.lock()
-	defer snd.unlock()
-	own, err := r.prepareLink(snd, choose, a, owner)
+func (co *core) attachAsGiven(c *Conn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
+	lc := c.lock()
+	defer lc.unlock()
+	own, err := co.prepareLink(lc, choose, a, owner)
 	if err == nil {
-		own.l.Attach(a)
-		r.scheduleFlush(c)
+		own.amqp.Attach(a)
+		co.scheduleFlush(c)
 	}
 	return own, err
 }
 
 // prepareLink returns a link whose attach a has not been sent yet.
-func (r *core) prepareLink(snd *lockedConn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
-	c := snd.Conn
-	if snd.dead || !c.HasOpened() || snd.eng.CloseSent() || snd.eng.CloseReceived() {
+func (co *core) prepareLink(lc *lockedConn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
+	c := lc.Conn
+	if lc.dead || !c.HasOpened() || lc.eng.CloseSent() || lc.eng.CloseReceived() {
 		return nil, errConnGone
 	}
-	snd.ensureOutputBuffer()
-	sess, err := choose(snd)
+	lc.ensureOutputBuffer()
+	sess, err := choose(lc)
 	if err != nil {
 		return nil, err
 	}
-	for name := a.Name; snd.hasOwnLink(a.Name, a.Role); {
+	for name := a.Name; lc.hasOwnLink(a.Name, a.Role); {
 		// The name can be in use if two peers have the same container id, or if a peer reconnects before its old connection is seen
 		// to be lost. A second link with that name would end the connection (RT E8) or steal the first link, in any session (AMQP
 		// part 2 §2.6.1).
 		a.Name = name + "@" + RandomName()
 	}
-	if !snd.eng.TakesAttach(a) { // an oversized attach would end the connection, or lose part of the request
+	if !lc.eng.TakesAttach(a) { // an oversized attach would end the connection, or lose part of the request
 		return nil, errAttachSize
 	}
-	own := &Link{r: r, owner: owner, link: r.newLink(sess, sess.s.NewLink(a.Name, a.Role), r.now())}
-	own.own, own.waypoint = own, a.DesiredCapabilities.HasSymbol(queuelink.Waypoint) && c.o.Broker != ""
+	own := &Link{core: co, owner: owner, link: co.newLink(sess, sess.s.NewLink(a.Name, a.Role), co.now())}
+	own.own, own.waypoint = own, a.DesiredCapabilities.HasSymbol(queuelink.Waypoint) && c.opts.Broker != ""
 	own.external = c.servesClients()
 	switch owner.(type) {
 	case *probe, *inspection:
@@ -108,29 +108,29 @@ func (l *Link) Conn() *Conn { return l.conn }
 func (l *Link) Detach(closed bool, err *amqp.Error) {
 	l.owner = nil
 	c := l.conn
-	b := l.r.newBatch()
-	s := c.lock()
+	b := l.core.newBatch()
+	lc := c.lock()
 	if l.in != nil {
 		// The reader owns any partly received message, and aborts it when the peer's detach arrives.
-		l.in.l.TellAnswer = true
+		l.in.amqp.TellAnswer = true
 	} else {
-		s.closeOut(l.out, b)
+		lc.closeOut(l.out, b)
 	}
-	s.detachInOrder(l.link, b, func(*batch) {
-		s.settleHeldAcks(l.in)
-		l.l.Detach(closed, err)
+	lc.detachInOrder(l.link, b, func(*batch) {
+		lc.settleHeldAcks(l.in)
+		l.amqp.Detach(closed, err)
 	})
-	s.unlock()
+	lc.unlock()
 	b.finish()
-	l.r.scheduleFlush(c)
-	l.r.unbindLink(l.link, "Link detached", nil)
+	l.core.scheduleFlush(c)
+	l.core.unbindLink(l.link, "Link detached", nil)
 }
 
 // detachInOrder runs detach now, or queues it behind the frames that wait in the link's session.
-func (c *lockedConn) detachInOrder(l *link, b *batch, detach func(*batch)) {
+func (lc *lockedConn) detachInOrder(l *link, b *batch, detach func(*batch)) {
 	passes := l.out == nil || l.pair == nil || len(l.out.pair.waitingTransfers) == 0
-	if s := l.sess; c.mustWaitInLane(s, passes) {
-		c.appendToLane(s, b, &laneEntry{canBypass: passes, do: detach})
+	if s := l.sess; lc.mustWaitInLane(s, passes) {
+		lc.appendToLane(s, b, &laneEntry{canBypass: passes, do: detach})
 		return
 	}
 	detach(b)
@@ -138,7 +138,7 @@ func (c *lockedConn) detachInOrder(l *link, b *batch, detach func(*batch)) {
 
 // An AddressHold keeps an entry in the address table.
 type AddressHold struct {
-	r    *core
+	core *core
 	addr *addressEntry
 }
 
@@ -150,18 +150,18 @@ func (k *Core) HoldAddress(written string, phase int, fallback bool) *AddressHol
 	if fallback {
 		digit = address.FallbackPhase // RT F42
 	}
-	key, ok := k.r.home.Key(written, digit)
+	key, ok := k.core.home.Key(written, digit)
 	if !ok || key.Class() != address.Mobile {
 		return nil
 	}
 	dist, priority := Balanced, int32(-1)
-	if cfg := k.r.configFor(key.Text()); cfg != nil {
+	if cfg := k.core.configFor(key.Text()); cfg != nil {
 		priority = int32(cfg.Priority)
 		if cfg.Distribution != Unavailable && !fallback {
 			dist = cfg.Distribution
 		}
 	}
-	h := &AddressHold{r: k.r, addr: k.r.ensureAddress(key, dist, priority)}
+	h := &AddressHold{core: k.core, addr: k.core.ensureAddress(key, dist, priority)}
 	h.addr.refs++
 	return h
 }
@@ -172,7 +172,7 @@ func (h *AddressHold) Text() string { return h.addr.key.Text() }
 // Release releases the entry. Links that are bound to it stay bound.
 func (h *AddressHold) Release() {
 	h.addr.refs--
-	h.r.dropIfUnused(h.addr)
+	h.core.dropIfUnused(h.addr)
 }
 
 // Bind puts an attached link into service as an ordinary producer or consumer of an address (RT A11, A12), or of its fallback (RT
@@ -184,7 +184,7 @@ func (l *Link) Bind(h *AddressHold, a *amqp.Attach, fallback bool) {
 // bindEntry is Bind for a table entry. Messages that arrive on the link are addressed to text. A link that has closed is not bound.
 func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback bool) {
 	c := l.conn
-	s := c.lock()
+	lc := c.lock()
 	if l.in != nil {
 		if l.in.closed {
 			c.unlock()
@@ -192,11 +192,11 @@ func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback
 		}
 		l.in.targetAddress = []byte(text) // the router's name for the address, not the container's (RT F1)
 		l.in.source, l.in.fallback = sourceAddress(a), fallback
-		l.r.bindProducer(s, l.in, to)
+		l.core.bindProducer(lc, l.in, to)
 		c.unlock()
-		l.r.updateEdgeProxies(to)
-		l.r.scheduleFlush(c)
-		l.r.noteAttached(l.link, a)
+		l.core.updateEdgeProxies(to)
+		l.core.scheduleFlush(c)
+		l.core.noteAttached(l.link, a)
 		return
 	}
 	l.out.presettles = a.SndSettleMode.Set && a.SndSettleMode.V == amqp.SndSettleModeSettled // RT F75
@@ -205,19 +205,19 @@ func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback
 	c.unlock()
 	l.noteTerms(a)
 	if l.addAsConsumer(to) {
-		l.r.noteAttached(l.link, a)
+		l.core.noteAttached(l.link, a)
 	}
 }
 
 // addAsConsumer makes an out-link a consumer of an address. It returns false if the link has closed.
 func (l *Link) addAsConsumer(to *addressEntry) bool {
-	s := l.conn.lock()
+	lc := l.conn.lock()
 	if l.out.closed {
-		s.unlock()
+		lc.unlock()
 		return false
 	}
-	l.r.bindConsumer(s, l.out, to)
-	l.r.scheduleFlush(l.conn)
+	l.core.bindConsumer(lc, l.out, to)
+	l.core.scheduleFlush(l.conn)
 	return true
 }
 
@@ -259,34 +259,34 @@ const (
 
 // hasOwnLink reports whether one of the router's own sessions has a link with this name and role, including one that is still
 // detaching.
-func (c *lockedConn) hasOwnLink(name string, role amqp.Role) bool {
+func (lc *lockedConn) hasOwnLink(name string, role amqp.Role) bool {
 	has := func(s *session) bool { return !s.s.Ended() && s.s.HasLink(name, role) }
-	for _, list := range c.ownSessions {
+	for _, list := range lc.ownSessions {
 		if slices.ContainsFunc(list, has) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(c.dedicatedSessions, has)
+	return slices.ContainsFunc(lc.dedicatedSessions, has)
 }
 
 // classSession returns a session of the class that has a free handle, and begins one if necessary. If lone sessions have used up
 // the peer's channels, it returns one of those. It fails if none of them has a free handle either.
-func (c *lockedConn) classSession(class SessionClass) (*session, error) {
+func (lc *lockedConn) classSession(class SessionClass) (*session, error) {
 	if class == LoneSession {
-		return c.loneSession()
+		return lc.loneSession()
 	}
-	c.ownSessions[class] = slices.DeleteFunc(c.ownSessions[class], func(s *session) bool { return s.s.Ended() })
-	for _, s := range c.ownSessions[class] {
+	lc.ownSessions[class] = slices.DeleteFunc(lc.ownSessions[class], func(s *session) bool { return s.s.Ended() })
+	for _, s := range lc.ownSessions[class] {
 		if s.s.Room() {
 			return s, nil
 		}
 	}
-	sess, err := c.beginSession()
+	sess, err := lc.beginSession()
 	if err == nil {
-		c.ownSessions[class] = append(c.ownSessions[class], sess)
+		lc.ownSessions[class] = append(lc.ownSessions[class], sess)
 		return sess, nil
 	}
-	for _, s := range c.dedicatedSessions {
+	for _, s := range lc.dedicatedSessions {
 		if !s.s.Ended() && s.s.Room() {
 			return s, nil
 		}
@@ -296,9 +296,9 @@ func (c *lockedConn) classSession(class SessionClass) (*session, error) {
 
 // loneSession returns a session without links: an earlier lone session whose link has ended, or a new one. If the only free
 // channels are those reserved for the session classes, it returns the shared client session.
-func (c *lockedConn) loneSession() (*session, error) {
-	c.dedicatedSessions = slices.DeleteFunc(c.dedicatedSessions, func(s *session) bool { return s.s.Ended() })
-	for _, s := range c.dedicatedSessions {
+func (lc *lockedConn) loneSession() (*session, error) {
+	lc.dedicatedSessions = slices.DeleteFunc(lc.dedicatedSessions, func(s *session) bool { return s.s.Ended() })
+	for _, s := range lc.dedicatedSessions {
 		used := false
 		s.s.Links(func(*amqp.Link) { used = true })
 		if !used {
@@ -306,32 +306,32 @@ func (c *lockedConn) loneSession() (*session, error) {
 		}
 	}
 	kept := 0
-	for class, list := range c.ownSessions {
-		if SessionClass(class) == CoreSession && c.o.Role != RoleEdge {
+	for class, list := range lc.ownSessions {
+		if SessionClass(class) == CoreSession && lc.opts.Role != RoleEdge {
 			continue
 		}
 		if !slices.ContainsFunc(list, func(s *session) bool { return !s.s.Ended() }) {
 			kept++
 		}
 	}
-	if c.eng.FreeChannels() <= kept {
-		return c.classSession(ClientSession)
+	if lc.eng.FreeChannels() <= kept {
+		return lc.classSession(ClientSession)
 	}
-	sess, err := c.beginSession()
+	sess, err := lc.beginSession()
 	if err != nil {
 		return nil, err
 	}
-	c.dedicatedSessions = append(c.dedicatedSessions, sess)
+	lc.dedicatedSessions = append(lc.dedicatedSessions, sess)
 	return sess, nil
 }
 
 // beginSession begins a session for links that the router attaches.
-func (c *lockedConn) beginSession() (*session, error) {
-	s, err := c.eng.Begin()
+func (lc *lockedConn) beginSession() (*session, error) {
+	s, err := lc.eng.Begin()
 	if err != nil {
 		return nil, err
 	}
-	return c.newSession(s), nil
+	return lc.newSession(s), nil
 }
 
 func (c *Conn) hasOwnReceiver(name string) bool {
@@ -346,19 +346,19 @@ func (l *Link) isRefusal(a *amqp.Attach) bool {
 
 // putInService marks the link as up and sends the transfers that are already queued.
 func (l *Link) putInService() {
-	b := l.r.newBatch()
+	b := l.core.newBatch()
 	c := l.conn
-	s := c.lock()
+	lc := c.lock()
 	if l.in != nil {
 		l.in.up = !l.in.closed
 	} else if !l.out.closed {
 		l.out.up = true
-		s.ensureOutputBuffer()
-		s.sendQueued(l.out, b)
+		lc.ensureOutputBuffer()
+		lc.sendQueued(l.out, b)
 	}
-	s.unlock()
+	lc.unlock()
 	b.finish()
-	l.r.scheduleFlush(c)
+	l.core.scheduleFlush(c)
 }
 
 // showAsUp makes management show a link that carries nothing as up, and not as blocked for its lack of credit.
@@ -370,14 +370,14 @@ func (l *Link) showAsUp() {
 
 // receiveInCore puts a receiver into service. The core calls read for each message.
 func (l *Link) receiveInCore(name string, a *amqp.Attach, credit uint32, read func(msg []byte)) {
-	r := l.r
+	co := l.core
 	inbox := &addressEntry{key: address.NewKey(address.Local, name), dist: Closest, priority: -1, pinned: true} // not in the address table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
-		if !r.postCall(func(*core) { read(q.Message); q.Settle(amqp.StateAccepted) }) {
+		if !co.postCall(func(*core) { read(q.Message); q.Settle(amqp.StateAccepted) }) {
 			q.Settle(amqp.StateReleased)
 		}
 	}}}
-	r.storeForwarding(inbox)
+	co.storeForwarding(inbox)
 	l.in.capacity = credit
 	l.bindEntry(inbox, name, a, false)
 }

@@ -60,60 +60,60 @@ func (c *Conn) isPaced() bool { return c.servesClients() || c.sponsor() != "" }
 
 // isEnding reports whether the router has begun to close the connection, so that its reader must not wait.
 func (c *Conn) isEnding() bool {
-	return c.r.stopping.Load() || c.killed.Load() || c.out.eng.CloseSent()
+	return c.r.stopping.Load() || c.killed.Load() || c.locked.eng.CloseSent()
 }
 
 // paceAttaches waits until the client may attach the links among the batch's events, and charges them to its user.
-func (c *connReader) paceAttaches() {
-	if !c.isPaced() {
+func (cr *connReader) paceAttaches() {
+	if !cr.isPaced() {
 		return
 	}
 	cost, count := 0, 0
-	for i := range c.b.events {
-		if ev := &c.b.events[i]; ev.kind == eventAttach {
+	for i := range cr.b.events {
+		if ev := &cr.b.events[i]; ev.kind == eventAttach {
 			cost, count = cost+attachOverhead+ev.attach.VariableSize(), count+1
 		}
 	}
 	if count == 0 {
 		return
 	}
-	turn := c.takeTurn(cost/count, count)
-	for i := range c.b.events {
-		if ev := &c.b.events[i]; ev.kind == eventAttach {
-			ev.link.turn = turn
+	turn := cr.takeAttachTurn(cost/count, count)
+	for i := range cr.b.events {
+		if ev := &cr.b.events[i]; ev.kind == eventAttach {
+			ev.link.attachTurn = turn
 		}
 	}
 }
 
-// takeTurn waits until the user's window has space, and charges count attaches to it. A user's readers are served in order. No connection
+// takeAttachTurn waits until the user's window has space, and charges count attaches to it. A user's readers are served in order. No connection
 // may be locked.
-func (c *connReader) takeTurn(each, count int) *attachTurn {
-	all := &c.r.attachWindows
-	user := c.quotaUser()
+func (cr *connReader) takeAttachTurn(each, count int) *attachTurn {
+	all := &cr.r.attachWindows
+	user := cr.quotaUser()
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	now := c.r.now()
+	now := cr.r.now()
 	w := all.windowOf(user, now)
-	if (w.isFull(now) || w.readers > 0) && (each*count > smallTurn || c.lastTurn.counts(now)) {
+	if (w.isFull(now) || w.readers > 0) && (each*count > smallTurn || cr.lastAttachTurn.counts(now)) {
 		w.readers++
 		all.mu.Unlock()
-		c.pause(func() { c.awaitSpace(w) })
+		cr.pause(func() { cr.awaitSpace(w) })
 		w.readers--
 		<-w.queue
 	}
 	w.cost[0] += each * count
-	c.lastTurn = &attachTurn{w, w.period, each, count}
-	return c.lastTurn
+	cr.lastAttachTurn = &attachTurn{w, w.period, each, count}
+	return cr.lastAttachTurn
 }
 
 // awaitSpace returns when the reader is first in line and the window has space, or its connection is ending. It returns with the windows
 // locked and with the queue's token.
-func (c *connReader) awaitSpace(w *userWindow) {
-	all := &c.r.attachWindows
+func (cr *connReader) awaitSpace(w *userWindow) {
+	all := &cr.r.attachWindows
 	w.queue <- struct{}{}
-	for all.mu.Lock(); w.isFull(c.r.now()) && !c.isEnding(); all.mu.Lock() {
+	for all.mu.Lock(); w.isFull(cr.r.now()) && !cr.isEnding(); all.mu.Lock() {
 		all.mu.Unlock()
-		expiry := time.NewTimer(attachPeriod - time.Duration(c.r.now())%attachPeriod)
+		expiry := time.NewTimer(attachPeriod - time.Duration(cr.r.now())%attachPeriod)
 		select {
 		case <-w.freed:
 		case <-expiry.C:
@@ -123,13 +123,13 @@ func (c *connReader) awaitSpace(w *userWindow) {
 }
 
 // pause calls wait, during which the reader leaves its place to other readers, and its peer does not count as silent.
-func (c *connReader) pause(wait func()) {
-	c.shard.gate.yield(&c.slot)
-	c.paused.Store(true)
+func (cr *connReader) pause(wait func()) {
+	cr.shard.gate.yield(&cr.slot)
+	cr.paused.Store(true)
 	wait()
-	c.b.setTime(c.r.now())
-	c.lastRead.Store(c.b.now)
-	c.paused.Store(false)
+	cr.b.setTime(cr.r.now())
+	cr.lastRead.Store(cr.b.now)
+	cr.paused.Store(false)
 }
 
 // windowOf returns the window of a user, and creates it if necessary.
@@ -167,8 +167,8 @@ func (w *userWindow) isFull(now int64) bool {
 	return w.cost[0]+w.cost[1] >= attachWindow
 }
 
-// endTurn frees the part of the window that an answered attach has taken, and sets *turn to nil. That may be nil already.
-func (r *Router) endTurn(turn **attachTurn) {
+// endAttachTurn frees the part of the window that an answered attach has taken, and sets *turn to nil. That may be nil already.
+func (r *Router) endAttachTurn(turn **attachTurn) {
 	t := *turn
 	if t == nil {
 		return
@@ -206,53 +206,53 @@ type congestion struct {
 }
 
 // isCongested reports whether the connection is shared by clients and its peer is far behind.
-func (c *lockedConn) isCongested() bool {
-	return c.writing && c.eng.Pending() > congestedOutput && !c.dead && c.o.Role != RoleNormal
+func (lc *lockedConn) isCongested() bool {
+	return lc.writing && lc.eng.Pending() > congestedOutput && !lc.dead && lc.opts.Role != RoleNormal
 }
 
 // noteCongestion attributes to a batch the output that was added since the last call, if the connection is congested.
-func (c *lockedConn) noteCongestion(b *batch) {
-	added := c.eng.Pending() - c.pendingSeen
-	c.pendingSeen += added
-	if added > 0 && c.isCongested() {
-		b.congestion = congestion{c.Conn, b.congestion.bytes + added}
+func (lc *lockedConn) noteCongestion(b *batch) {
+	added := lc.eng.Pending() - lc.pendingSeen
+	lc.pendingSeen += added
+	if added > 0 && lc.isCongested() {
+		b.congestion = congestion{lc.Conn, b.congestion.bytes + added}
 	}
 }
 
 // isTrusted reports whether the peer is an embedded broker or an interior router. Unlike other peers, it does not stop reading on purpose.
 func (c *Conn) isTrusted() bool {
-	return c.o.Broker != "" || c.o.Role == RoleInterRouter || c.isUplink()
+	return c.opts.Broker != "" || c.opts.Role == RoleInterRouter || c.isUplink()
 }
 
 // awaitCongested slows a reader that keeps adding to a congested connection. It waits for a trusted peer until that has caught up, and
 // for any other once. The reader of a router serves many clients and the routing protocol, so it waits only once, and only for a trusted
 // peer. That of an embedded broker never waits, since the broker's output would grow instead.
-func (c *connReader) awaitCongested() {
-	to := c.b.congestion.to
-	c.congestedBytes += c.b.congestion.bytes
-	c.b.congestion = (congestion{})
-	if to == nil || c.congestedBytes < congestionQuantum {
+func (cr *connReader) awaitCongested() {
+	to := cr.b.congestion.to
+	cr.congestedBytes += cr.b.congestion.bytes
+	cr.b.congestion = (congestion{})
+	if to == nil || cr.congestedBytes < congestionQuantum {
 		return
 	}
-	c.congestedBytes = 0
-	if to == c.Conn || c.o.Broker != "" || (!c.isPaced() && !to.isTrusted()) {
+	cr.congestedBytes = 0
+	if to == cr.Conn || cr.opts.Broker != "" || (!cr.isPaced() && !to.isTrusted()) {
 		return
 	}
-	c.pause(func() {
-		for to.awaitWrite(congestionPause) && c.isPaced() && to.isTrusted() && !c.isEnding() {
+	cr.pause(func() {
+		for to.awaitWrite(congestionPause) && cr.isPaced() && to.isTrusted() && !cr.isEnding() {
 		}
 	})
 }
 
 // awaitWrite waits, for at most limit, until a congested connection has ended its current write. It reports whether it was congested.
 func (c *Conn) awaitWrite(limit time.Duration) bool {
-	s := c.lock()
-	if !s.isCongested() {
-		s.unlock()
+	lc := c.lock()
+	if !lc.isCongested() {
+		lc.unlock()
 		return false
 	}
-	written := s.endOfWrite()
-	s.unlock()
+	written := lc.endOfWrite()
+	lc.unlock()
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
@@ -264,11 +264,11 @@ func (c *Conn) awaitWrite(limit time.Duration) bool {
 
 // fitState returns the state for a disposition. One frame can give a long state to thousands of deliveries that each need a frame on this
 // connection, so a congested one gets it without annotations, and with only the start of an error.
-func (c *lockedConn) fitState(state amqp.Raw) amqp.Raw {
-	if len(state) <= maxShortOutcome || c.eng.Pending() <= congestedOutput || c.o.Role == RoleNormal {
+func (lc *lockedConn) fitState(state amqp.Raw) amqp.Raw {
+	if len(state) <= maxShortOutcome || lc.eng.Pending() <= congestedOutput || lc.opts.Role == RoleNormal {
 		return state
 	}
-	c.r.logf("ROUTER_CORE", Warning, "[C%d] The connection is congested, so a delivery state of %d bytes is shortened", c.o.ID, len(state))
+	lc.r.logf("ROUTER_CORE", Warning, "[C%d] The connection is congested, so a delivery state of %d bytes is shortened", lc.opts.ID, len(state))
 	switch code, _ := amqp.StateCode(state); {
 	case code == amqp.CodeRejected:
 		e, _ := amqp.StateFields(state)

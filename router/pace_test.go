@@ -27,9 +27,9 @@ func (p *peer) ownQueue(word string) string {
 }
 
 func (p *peer) unwritten() int {
-	s := p.c.lock()
-	defer s.unlock()
-	return s.writingBytes + s.eng.Pending()
+	lc := p.c.lock()
+	defer lc.unlock()
+	return lc.writingBytes + lc.eng.Pending()
 }
 
 func asUser(name string) func(*ConnOptions, *amqp.ConnConfig) {

@@ -72,59 +72,59 @@ func (in *inLink) endPartial() {
 
 // handlePartialFrame handles one frame of a delivery that has several: it forwards, buffers or discards the payload according to
 // the state of p, or ends an aborted delivery. It lifts the session's window for a long message.
-func (c *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp.Transfer, payload []byte) {
+func (cr *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp.Transfer, payload []byte) {
 	p.settled = p.settledEarly || t.Settled.V
 	p.size += len(payload)
 	if p.size > longMessageSize && !in.sess.unlimitedWindow {
-		c.liftWindow(in.sess)
+		cr.liftWindow(in.sess)
 	}
 	switch {
 	case p.copies != nil:
-		c.continueStream(in, p, t, payload)
+		cr.continueStream(in, p, t, payload)
 	case p.discard:
 		if !t.More || t.Aborted {
 			in.endPartial()
-			c.finishDiscard(in, p, t.Aborted)
+			cr.finishDiscard(in, p, t.Aborted)
 		}
 	case t.Aborted:
 		in.endPartial()
-		c.freePartial(p)
-		c.b.refundAborted(in)
+		cr.freePartial(p)
+		cr.b.refundAborted(in)
 	case in.pair != nil && in.pair.toCoordinator && len(p.tag) <= amqp.MaxTag: // the router may have to hold or veto a commit
 		if p.sizeLimit == 0 {
 			p.sizeLimit, p.tag = queuelink.MaxRoutedRequest, bytes.Clone(p.tag)
 		}
-		c.bufferFrame(in, p, payload, t.More)
+		cr.bufferFrame(in, p, payload, t.More)
 	case in.pair != nil:
-		c.startRoutedStream(in, p, payload, t.More)
+		cr.startRoutedStream(in, p, payload, t.More)
 	default:
-		c.bufferFrame(in, p, payload, t.More)
+		cr.bufferFrame(in, p, payload, t.More)
 	}
 }
 
 // bufferFrame buffers one frame of a message. It adds a complete message to the batch, and starts to stream one that is long enough
 // (RT F59). It refuses a message that exceeds the available memory or its bufferedSizeLimit. more is the frame's more flag.
-func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte, more bool) {
-	staysWhole := (in.prefersWhole || p.forQueues) && (len(p.buf) < streamThreshold || c.growLarge(p, len(payload)))
-	if !c.appendPart(in, p, payload, more) {
-		c.refusePartial(in, p, c.noMemoryOutcome(in, p, len(payload)), more)
+func (cr *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte, more bool) {
+	staysWhole := (in.prefersWhole || p.forQueues) && (len(p.buf) < streamThreshold || cr.growLarge(p, len(payload)))
+	if !cr.appendPart(in, p, payload, more) {
+		cr.refusePartial(in, p, cr.noMemoryOutcome(in, p, len(payload)), more)
 		return
 	}
 	if !more {
 		in.endPartial()
-		m := c.b.addMessage()
-		c.moveToMessage(p, m)
-		c.parseMessage(m)
-		if len(c.b.retained) > 0 && (c.partialBytes+pooledPartialSize > pooledPartialLimit || c.r.budget.Tight()) { // the next message needs a buffer
-			c.routeBuffered()
-			c.b.run()
-			c.releaseRetained()
+		m := cr.b.addMessage()
+		cr.moveToMessage(p, m)
+		cr.parseMessage(m)
+		if len(cr.b.retained) > 0 && (cr.partialBytes+pooledPartialSize > pooledPartialLimit || cr.r.budget.Tight()) { // the next message needs a buffer
+			cr.routeBuffered()
+			cr.b.run()
+			cr.releaseRetained()
 		}
 		return
 	}
 	if p.sizeLimit > 0 {
 		if len(p.buf) > p.sizeLimit {
-			c.refusePartial(in, p, rejectTooLong(p.sizeLimit), true)
+			cr.refusePartial(in, p, rejectTooLong(p.sizeLimit), true)
 		}
 		return
 	}
@@ -133,11 +133,11 @@ func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte,
 	}
 	p.parsedLen = len(p.buf)
 	p.parseWork += len(p.buf)
-	m := &c.b.probe
+	m := &cr.b.probe
 	defer func() { *m = message{} }()
 	*m = p.message(in)
 	m.incomplete = true
-	ready := c.parseSections(m, false)
+	ready := cr.parseSections(m, false)
 	if ready && len(p.buf) < streamThreshold && !m.notes.Stream {
 		p.parseWork = maxParseWork // no later frame can mark the message as a stream
 		return                     // an invalid message is refused once it is complete (FC U02)
@@ -156,22 +156,22 @@ func (c *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte,
 	if p.sizeLimit > 0 {
 		return
 	}
-	if x := m.fwd.exchange; x != nil && !p.forQueues && x.feedsQueue(c.r) {
+	if x := m.fwd.exchange; x != nil && !p.forQueues && x.feedsQueue(cr.r) {
 		p.forQueues = true
 		return
 	}
 	if x := m.fwd.exchange; x != nil && !new(exchangeWalk).readSubject(m) && len(p.buf) < maxMessageHeadSize {
 		return
 	}
-	c.routeBuffered() // earlier messages of this link go first
-	c.routePartial(p, m)
-	c.b.run()
-	c.freePartial(p)
+	cr.routeBuffered() // earlier messages of this link go first
+	cr.routePartial(p, m)
+	cr.b.run()
+	cr.freePartial(p)
 }
 
 // startRoutedStream buffers the frames of a message on a routed link until its header has arrived, and then starts to forward it
 // (RT F59). It refuses a message that is malformed or whose delivery tag is too long.
-func (c *connReader) startRoutedStream(in *inLink, p *partialDelivery, payload []byte, more bool) {
+func (cr *connReader) startRoutedStream(in *inLink, p *partialDelivery, payload []byte, more bool) {
 	if p.buf != nil {
 		p.buf = append(p.buf, payload...)
 		payload = p.buf
@@ -189,18 +189,18 @@ func (c *connReader) startRoutedStream(in *inLink, p *partialDelivery, payload [
 	case err != nil && (!more || payload[0] == 0): // a payload with no sections is streamed as it is
 		refusal = rejectInvalidMessage
 	}
-	c.routeBuffered() // earlier messages of this link go first
+	cr.routeBuffered() // earlier messages of this link go first
 	m := p.message(in)
 	m.payload, m.owned, m.incomplete, m.refusal = payload, p.buf != nil, more, refusal
 	m.lookUpForwarding()
-	c.routePartial(p, &m)
+	cr.routePartial(p, &m)
 	p.buf, p.tag = nil, nil
 }
 
 // noMemoryOutcome returns the outcome for a message that has no space for n more bytes. If even an idle router would refuse the
 // message, the outcome says so, because resending cannot help. Otherwise it counts a memory refusal.
-func (c *connReader) noMemoryOutcome(in *inLink, p *partialDelivery, n int) amqp.Raw {
-	outcome, size, limit := memoryRefusal(in), len(p.buf)+n, c.r.partialLimit(p)
+func (cr *connReader) noMemoryOutcome(in *inLink, p *partialDelivery, n int) amqp.Raw {
+	outcome, size, limit := memoryRefusal(in), len(p.buf)+n, cr.r.partialLimit(p)
 	switch {
 	case p.sizeLimit == 0 || !bytes.Equal(outcome, rejectNoMemory):
 	case size > p.sizeLimit:
@@ -209,7 +209,7 @@ func (c *connReader) noMemoryOutcome(in *inLink, p *partialDelivery, n int) amqp
 		return amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(
 			"a message to this address is held until it is complete, and the router's messageMemory allows %d bytes for that", limit)})
 	}
-	c.r.countMemoryRefusal()
+	cr.r.countMemoryRefusal()
 	return outcome
 }
 
@@ -240,35 +240,35 @@ func rejectTooLong(limit int) amqp.Raw {
 }
 
 // refusePartial refuses a message that would take too much memory, and discards its remaining frames.
-func (c *connReader) refusePartial(in *inLink, p *partialDelivery, outcome amqp.Raw, more bool) {
-	c.routeBuffered() // earlier messages of this link go first
+func (cr *connReader) refusePartial(in *inLink, p *partialDelivery, outcome amqp.Raw, more bool) {
+	cr.routeBuffered() // earlier messages of this link go first
 	m := p.message(in)
 	m.incomplete, m.refusal = more, outcome
 	m.lookUpForwarding()
-	c.routePartial(p, &m)
-	c.freePartial(p)
+	cr.routePartial(p, &m)
+	cr.freePartial(p)
 }
 
 // routePartial registers a message of several frames, chooses its destinations, and sends them m, the part received so far. If it
 // is refused or has no destination, its remaining frames are discarded and it is settled after the last.
-func (c *connReader) routePartial(p *partialDelivery, m *message) {
-	b, in := c.b, m.in
-	c.checkCC(m)
-	if c.tracing != nil {
-		c.beginSpan(m)
+func (cr *connReader) routePartial(p *partialDelivery, m *message) {
+	b, in := cr.b, m.in
+	cr.checkCC(m)
+	if cr.tracing != nil {
+		cr.beginSpan(m)
 	}
-	s := c.lock()
-	s.recordArrival(m, b)
+	lc := cr.lock()
+	lc.recordArrival(m, b)
 	p.d, p.enlisted = m.d, m.enlisted
-	in.noteZeroCredit(in.l.CreditOut(), b.now)
-	s.unlock()
+	in.noteZeroCredit(in.amqp.CreditOut(), b.now)
+	lc.unlock()
 	if !m.incomplete {
 		in.endPartial()
 	}
-	if c.messageLog != 0 {
-		c.logMessage("Received", in.l.Name, in.source, string(in.targetAddress), m.payload, !m.incomplete)
+	if cr.messageLog != 0 {
+		cr.logMessage("Received", in.amqp.Name, in.source, string(in.targetAddress), m.payload, !m.incomplete)
 	}
-	legs := c.planLegs(m, nil)
+	legs := cr.planLegs(m, nil)
 	if m.span != nil {
 		m.span.recordLegs(m, legs)
 		defer m.span.unref()
@@ -279,28 +279,28 @@ func (c *connReader) routePartial(p *partialDelivery, m *message) {
 		return
 	}
 	if m.state != nil {
-		c.trackExternalWork(m, legs)
+		cr.trackExternalWork(m, legs)
 	}
 	if len(legs) == 0 {
-		c.countFailure(m)
+		cr.countFailure(m)
 		p.discard, p.failure = true, m.routingFailure()
 		if !m.incomplete {
-			c.finishDiscard(in, p, false)
+			cr.finishDiscard(in, p, false)
 		}
 		return
 	}
 	if m.viaExchange && m.d != nil { // the sender gets the outcome after the last frame
-		c.lock()
+		cr.lock()
 		m.d.deferSettlement(amqp.RoleReceiver, amqp.StateAccepted)
-		c.unlock()
+		cr.unlock()
 	}
 	in.sess.streams.noteStart()
-	c.sendCopies(m, legs, p)
+	cr.sendCopies(m, legs, p)
 }
 
 // newStream creates the stream for one destination and adds it to p.copies. A stream to another router gets a dedicated link if
 // possible, which replaces l.out, so that it blocks no other message (RT F60).
-func (c *connReader) newStream(l *leg, p *partialDelivery) *stream {
+func (cr *connReader) newStream(l *leg, p *partialDelivery) *stream {
 	if l.out.needsStreamLink(l.a) {
 		if own := l.out.conn.acquireStreamLink(l.out.neighbour); own != nil {
 			l.out = own
@@ -317,28 +317,28 @@ func (out *outLink) needsStreamLink(a *addressEntry) bool {
 	if out.neighbour != nil {
 		return offered || a.dist != Balanced
 	}
-	return offered && a != nil && out.conn.o.Role == RoleEdge
+	return offered && a != nil && out.conn.opts.Role == RoleEdge
 }
 
 // continueStream forwards one more frame to each copy, or aborts the copies if t is aborted. The last frame ends the partial
 // delivery and applies any deferred settlement.
-func (c *connReader) continueStream(in *inLink, p *partialDelivery, t *amqp.Transfer, payload []byte) {
-	b := c.b
+func (cr *connReader) continueStream(in *inLink, p *partialDelivery, t *amqp.Transfer, payload []byte) {
+	b := cr.b
 	if t.Aborted {
 		in.endPartial()
-		c.abortStream(p)
-		c.withdrawTransfer(p)
+		cr.abortStream(p)
+		cr.withdrawTransfer(p)
 		if p.kept != nil {
-			c.lock().abortKept(p, b)
-			c.unlock()
+			cr.lock().abortKept(p, b)
+			cr.unlock()
 		}
-		c.forgetAborted(in, p)
+		cr.forgetAborted(in, p)
 		return
 	}
 	in.sess.streams.noteLength(p.size)
 	if p.kept != nil {
-		c.lock().keepFrame(p.kept, payload, !t.More)
-		c.unlock()
+		cr.lock().keepFrame(p.kept, payload, !t.More)
+		cr.unlock()
 	}
 	for _, s := range p.copies {
 		o := b.addTransfer(s.out.conn)
@@ -347,78 +347,78 @@ func (c *connReader) continueStream(in *inLink, p *partialDelivery, t *amqp.Tran
 	}
 	if !t.More {
 		in.endPartial()
-		c.applyDeferredSettlement(p) // before the receivers can see the end and answer
+		cr.applyDeferredSettlement(p) // before the receivers can see the end and answer
 	}
 }
 
 // abortStream adds to the batch an abort for each copy of p.
-func (c *connReader) abortStream(p *partialDelivery) {
+func (cr *connReader) abortStream(p *partialDelivery) {
 	for _, s := range p.copies {
-		o := c.b.addTransfer(s.out.conn)
+		o := cr.b.addTransfer(s.out.conn)
 		*o = outTransfer{kind: transferChunk, out: s.out, stream: s, aborted: true}
 	}
 }
 
 // forgetAborted unregisters an aborted delivery and returns its credit.
-func (c *connReader) forgetAborted(in *inLink, p *partialDelivery) {
+func (cr *connReader) forgetAborted(in *inLink, p *partialDelivery) {
 	if p.d == nil {
 		if p.copies == nil {
-			c.b.returnCredit(in, false)
+			cr.b.returnCredit(in, false)
 		}
 		return // a presettled stream's credit is returned by the link that queued it
 	}
-	c.lock().endExternalWork(in.sess, p.id, c.b)
+	cr.lock().endExternalWork(in.sess, p.id, cr.b)
 	if in.sess.in.Get(p.id) == p.d {
 		in.removeUnsettled(p.d, nil)
 	}
 	delete(in.deferred, p.d)
-	c.unlock()
-	c.b.returnCredit(in, false)
+	cr.unlock()
+	cr.b.returnCredit(in, false)
 }
 
 // applyDeferredSettlement acts on a settlement that occurred while the message was still arriving (RT F57, F67). The sender's
 // settlement unregisters the delivery, returns its credit and is passed on to the receivers. A receiver's is passed on to the
 // sender.
-func (c *connReader) applyDeferredSettlement(p *partialDelivery) {
+func (cr *connReader) applyDeferredSettlement(p *partialDelivery) {
 	d := p.d
 	if d == nil {
 		return
 	}
-	s := c.lock()
+	lc := cr.lock()
 	was := d.takeDeferred()
 	d.arriving = false
-	senderEnd := (was.senderSettled || p.settled) && !s.isAwaited(d)
+	senderEnd := (was.senderSettled || p.settled) && !lc.isAwaited(d)
 	if senderEnd && d.in.sess.in.Get(d.id) == d {
-		s.endBySender(d, was.state, c.b)
+		lc.endBySender(d, was.state, cr.b)
 		if p.settled { // a later frame made it presettled
-			d.in.counts.countPresettled(true, c.b.second)
+			d.in.counts.countPresettled(true, cr.b.second)
 		}
 	}
 	kept := d.kept
-	c.unlock()
+	cr.unlock()
 	switch {
 	case senderEnd && !kept:
 		if !was.receiverSettled {
-			c.b.forwardSenderDisposition(d, was.state, true)
+			cr.b.forwardSenderDisposition(d, was.state, true)
 		}
-		c.b.scheduleFlush(c.Conn)
+		cr.b.scheduleFlush(cr.Conn)
 	case was.receiverSettled:
-		c.b.addInDisposition(d, was.state, true, false)
+		cr.b.addInDisposition(d, was.state, true, false)
 	}
 }
 
 // finishDiscard settles a discarded message after its last frame, according to p.failure. An aborted one is only unregistered, and
 // its credit returned.
-func (c *connReader) finishDiscard(in *inLink, p *partialDelivery, aborted bool) {
+func (cr *connReader) finishDiscard(in *inLink, p *partialDelivery, aborted bool) {
 	if aborted {
-		c.forgetAborted(in, p)
+		cr.forgetAborted(in, p)
 		return
 	}
 	if p.d != nil {
-		c.lock()
+		cr.lock()
 		p.d.takeDeferred()
 		p.d.arriving = false
-		c.unlock()
+		cr.unlock()
 	}
-	c.settleUnroutable(in, p.d, p.failure)
+	cr.settleUnroutable(in, p.d, p.failure)
 }

@@ -37,11 +37,11 @@ type retainedBuffer struct {
 }
 
 // appendPart adds a frame's payload to a message, and reports false if there is no memory for it. more is the transfer's more flag.
-func (c *connReader) appendPart(in *inLink, p *partialDelivery, payload []byte, more bool) bool {
-	if c.joinInPlace(in, p, payload, more) {
+func (cr *connReader) appendPart(in *inLink, p *partialDelivery, payload []byte, more bool) bool {
+	if cr.joinInPlace(in, p, payload, more) {
 		return true
 	}
-	if (c.joining.in == in || len(p.buf)+len(payload) > cap(p.buf)) && !c.growBuffer(in, p, len(payload), more) {
+	if (cr.joining.in == in || len(p.buf)+len(payload) > cap(p.buf)) && !cr.growBuffer(in, p, len(payload), more) {
 		return false
 	}
 	p.buf = append(p.buf, payload...)
@@ -50,91 +50,91 @@ func (c *connReader) appendPart(in *inLink, p *partialDelivery, payload []byte, 
 
 // joinInPlace leaves a first frame's payload in the read buffer, and moves that of a later frame over its frame header.
 // It reports false if the payload has to be copied out instead.
-func (c *connReader) joinInPlace(in *inLink, p *partialDelivery, payload []byte, more bool) bool {
-	j := &c.joining
-	from, ok := c.offsetOf(payload)
+func (cr *connReader) joinInPlace(in *inLink, p *partialDelivery, payload []byte, more bool) bool {
+	j := &cr.joining
+	from, ok := cr.offsetOf(payload)
 	switch {
 	case !ok:
 		return false
 	case j.in == nil && p.buf == nil && more && len(payload) >= bufpool.Min:
 		*j = inPlaceMessage{in: in, start: from, end: from + len(payload), frameEnd: from + len(payload)}
 	case j.in == in && j.frameEnd+amqp.FrameHeaderSize <= from &&
-		j.frameEnd+int(binary.BigEndian.Uint32(c.borrowed[j.frameEnd:])) == from+len(payload):
+		j.frameEnd+int(binary.BigEndian.Uint32(cr.borrowed[j.frameEnd:])) == from+len(payload):
 		// This is the very next frame. Any frame in between may still be referred to, and must not be overwritten.
-		j.end += copy(c.borrowed[j.end:], payload)
+		j.end += copy(cr.borrowed[j.end:], payload)
 		j.frameEnd = from + len(payload)
 	default:
 		return false
 	}
-	p.buf = c.borrowed[j.start:j.end:j.end]
+	p.buf = cr.borrowed[j.start:j.end:j.end]
 	return true
 }
 
 // offsetOf returns where a payload starts in the borrowed read buffer, if it is there.
-func (c *connReader) offsetOf(payload []byte) (offset int, ok bool) {
-	if c.borrowed == nil || len(payload) == 0 {
+func (cr *connReader) offsetOf(payload []byte) (offset int, ok bool) {
+	if cr.borrowed == nil || len(payload) == 0 {
 		return 0, false
 	}
-	at := uintptr(unsafe.Pointer(&payload[0])) - uintptr(unsafe.Pointer(c.borrowed))
+	at := uintptr(unsafe.Pointer(&payload[0])) - uintptr(unsafe.Pointer(cr.borrowed))
 	return int(at), at < readBufferSize
 }
 
 // leaveReadBuffer copies an incomplete message out of the read buffer, at the end of a read. It refuses the message if there is no
 // memory.
-func (c *connReader) leaveReadBuffer() {
-	if in := c.joining.in; in != nil && !c.growBuffer(in, in.partial, 0, true) {
-		c.refusePartial(in, in.partial, c.noMemoryOutcome(in, in.partial, 0), true)
+func (cr *connReader) leaveReadBuffer() {
+	if in := cr.joining.in; in != nil && !cr.growBuffer(in, in.partial, 0, true) {
+		cr.refusePartial(in, in.partial, cr.noMemoryOutcome(in, in.partial, 0), true)
 	}
 }
 
 // growBuffer moves a message to a buffer with space for n more bytes and charges it to the peer, or reports false if there is no
 // memory. more says that further frames follow. It doubles the capacity, within the message's limits, because append grows a long
 // slice by only a quarter.
-func (c *connReader) growBuffer(in *inLink, p *partialDelivery, n int, more bool) bool {
+func (cr *connReader) growBuffer(in *inLink, p *partialDelivery, n int, more bool) bool {
 	need := len(p.buf) + n
-	first := p.buf == nil || c.joining.in == in
+	first := p.buf == nil || cr.joining.in == in
 	var pooled *bufpool.Buffer
 	var buf []byte
-	if first && (more || p.buf != nil) && need >= bufpool.Min && need <= pooledPartialSize && c.partialBytes < pooledPartialLimit && c.canChargePartial(p, pooledPartialSize) {
+	if first && (more || p.buf != nil) && need >= bufpool.Min && need <= pooledPartialSize && cr.partialBytes < pooledPartialLimit && cr.canChargePartial(p, pooledPartialSize) {
 		pooled = bufpool.Get(pooledPartialSize)
 		buf = pooled.B
 	} else {
 		size := 2 * cap(p.buf)
 		if p.sizeLimit > 0 && !in.control {
-			size = int(min(int64(size), int64(p.sizeLimit), c.r.partialLimit(p)))
+			size = int(min(int64(size), int64(p.sizeLimit), cr.r.partialLimit(p)))
 		}
 		size = max(size, need)
 		if p.buf == nil {
 			size = 2*n + 64
 		}
-		if !in.control && !c.canChargePartial(p, size-p.charged) {
+		if !in.control && !cr.canChargePartial(p, size-p.charged) {
 			return false
 		}
 		buf = make([]byte, 0, size)
 	}
 	buf = appendPieces(buf, p.buf)
-	c.dropBuffer(p)
+	cr.dropBuffer(p)
 	p.buf, p.pooled = buf, pooled
-	c.chargeBuffer(p)
+	cr.chargeBuffer(p)
 	return true
 }
 
 // growLarge makes space for n more bytes of a message that could be streamed, and reports whether it may stay in its buffer after those.
 // Such buffers leave half of the router's memory to other messages.
-func (c *connReader) growLarge(p *partialDelivery, n int) (stays bool) {
+func (cr *connReader) growLarge(p *partialDelivery, n int) (stays bool) {
 	need := len(p.buf) + n
 	if need <= cap(p.buf) {
 		return true
 	}
 	size := max(need, len(p.buf)*3/2)
-	stays = int64(size) <= c.r.budget.IncompleteLimit() && c.r.budget.HalfFree(size-p.charged)
+	stays = int64(size) <= cr.r.budget.IncompleteLimit() && cr.r.budget.HalfFree(size-p.charged)
 	if !stays {
 		size = need
 	}
 	buf := appendPieces(make([]byte, 0, size), p.buf)
-	c.freePartial(p)
+	cr.freePartial(p)
 	p.buf, p.isLarge = buf, true
-	c.chargeBuffer(p)
+	cr.chargeBuffer(p)
 	return stays
 }
 
@@ -150,18 +150,18 @@ func appendPieces(b, p []byte) []byte {
 }
 
 // chargeBuffer updates the peer's charge to the current capacity of p's buffer.
-func (c *connReader) chargeBuffer(p *partialDelivery) {
+func (cr *connReader) chargeBuffer(p *partialDelivery) {
 	if n := cap(p.buf) - p.charged; p.isLarge {
-		c.account.Charge(n)
+		cr.account.Charge(n)
 	} else {
-		c.chargePartialBytes(n)
+		cr.chargePartialBytes(n)
 	}
 	p.charged = cap(p.buf)
 }
 
-func (c *connReader) chargePartialBytes(n int) {
-	c.partialBytes += n
-	c.account.Charge(n)
+func (cr *connReader) chargePartialBytes(n int) {
+	cr.partialBytes += n
+	cr.account.Charge(n)
 }
 
 // canChargePartial reports whether the connection may hold n more bytes of incomplete messages. One from a queue is never refused,
@@ -169,27 +169,27 @@ func (c *connReader) chargePartialBytes(n int) {
 //
 // Another router interleaves the messages of many clients, so each has a share of its own. Those of a restricted edge router have one
 // together. The rest of such a connection's account is mostly the backlog in the opposite direction, which other clients have caused.
-func (c *connReader) canChargePartial(p *partialDelivery, n int) bool {
+func (cr *connReader) canChargePartial(p *partialDelivery, n int) bool {
 	used := int64(p.charged)
 	switch {
-	case !c.o.Role.OfRouters():
-		used = c.account.Used.Load()
-	case c.sponsor() != "":
-		used = int64(c.partialBytes)
+	case !cr.opts.Role.OfRouters():
+		used = cr.account.Used.Load()
+	case cr.sponsor() != "":
+		used = int64(cr.partialBytes)
 	}
-	return p.in.fromQueue || (c.account.FitsPart(used, n) && int64(c.partialBytes+n) <= c.r.partialLimit(p))
+	return p.in.fromQueue || (cr.account.FitsPart(used, n) && int64(cr.partialBytes+n) <= cr.r.partialLimit(p))
 }
 
 // freePartial frees p's buffer and its charge.
-func (c *connReader) freePartial(p *partialDelivery) {
-	c.dropBuffer(p)
-	c.chargeBuffer(p)
+func (cr *connReader) freePartial(p *partialDelivery) {
+	cr.dropBuffer(p)
+	cr.chargeBuffer(p)
 }
 
 // dropBuffer releases p's buffer, or ends its joining in the read buffer. It leaves the charge unchanged.
-func (c *connReader) dropBuffer(p *partialDelivery) {
-	if p.in == c.joining.in {
-		c.joining.in = nil
+func (cr *connReader) dropBuffer(p *partialDelivery) {
+	if p.in == cr.joining.in {
+		cr.joining.in = nil
 	}
 	p.pooled.Release()
 	p.buf, p.pooled = nil, nil
@@ -197,35 +197,35 @@ func (c *connReader) dropBuffer(p *partialDelivery) {
 
 // moveToMessage overwrites m with the complete message in p, then clears p and keeps it for reuse, so the caller must not use p
 // again. Unless m owns the bytes, they stay valid only until releaseRetained or the end of the read.
-func (c *connReader) moveToMessage(p *partialDelivery, m *message) {
+func (cr *connReader) moveToMessage(p *partialDelivery, m *message) {
 	*m = p.message(p.in)
 	switch {
-	case c.joining.in == p.in:
-		c.joining.in = nil
+	case cr.joining.in == p.in:
+		cr.joining.in = nil
 	case p.pooled != nil:
-		c.b.retained = append(c.b.retained, retainedBuffer{p.pooled, p.charged})
+		cr.b.retained = append(cr.b.retained, retainedBuffer{p.pooled, p.charged})
 	default:
 		m.owned = true
-		c.freePartial(p)
+		cr.freePartial(p)
 	}
 	*p = partialDelivery{}
-	c.sparePartial = p
+	cr.sparePartial = p
 }
 
 // releaseRetained frees the buffers of complete messages. They must have been routed, and the batch run.
-func (c *connReader) releaseRetained() {
-	for _, g := range c.b.retained {
-		c.chargePartialBytes(-g.charged)
+func (cr *connReader) releaseRetained() {
+	for _, g := range cr.b.retained {
+		cr.chargePartialBytes(-g.charged)
 		g.buffer.Release()
 	}
-	clear(c.b.retained)
-	c.b.retained = c.b.retained[:0]
+	clear(cr.b.retained)
+	cr.b.retained = cr.b.retained[:0]
 }
 
 // newPartial returns an empty partial.
-func (c *connReader) newPartial() *partialDelivery {
-	p := c.sparePartial
-	c.sparePartial = nil
+func (cr *connReader) newPartial() *partialDelivery {
+	p := cr.sparePartial
+	cr.sparePartial = nil
 	if p == nil {
 		p = new(partialDelivery)
 	}

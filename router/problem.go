@@ -36,7 +36,7 @@ func (r *Router) DetectProblems(raise problem.Raise) {
 			raise(awaitedBroker(&b))
 		}
 	}
-	r.callCore(func(r *core) { r.exchanges.detectProblems(raise) })
+	r.callCore(func(co *core) { co.exchanges.detectProblems(raise) })
 	r.detectLinkProblems(raise)
 }
 
@@ -59,19 +59,19 @@ func (t *exchangeTable) detectProblems(raise problem.Raise) {
 // Its library knows the limit, so the router sees no attempt.
 func (c *Conn) detectSessionLimit(raise problem.Raise) {
 	peer := c.remote.Load()
-	if c.o.Role != RoleNormal {
+	if c.opts.Role != RoleNormal {
 		return
 	}
-	limit, used := cmp.Or(peer.maxSessions, c.o.MaxSessions), uint32(0)
+	limit, used := cmp.Or(peer.maxSessions, c.opts.MaxSessions), uint32(0)
 	if limit == 1 || limit >= maxSessions { // every client would be listed, or none
 		return
 	}
 	c.lock().eng.Sessions(func(*amqp.Session) { used++ })
 	c.unlock()
 	if used >= limit {
-		p := problem.SessionLimit.New(problem.Info, "user "+c.o.User, "Client %v has %d sessions, and can begin no more (maxSessions); its user may have more such connections",
+		p := problem.SessionLimit.New(problem.Info, "user "+c.opts.User, "Client %v has %d sessions, and can begin no more (maxSessions); its user may have more such connections",
 			c.problemPeer(), used)
-		p.Owner, p.Connection = string(peer.tenant), c.o.ID
+		p.Owner, p.Connection = string(peer.tenant), c.opts.ID
 		raise(p)
 	}
 }
@@ -99,9 +99,9 @@ func (e *edge) noteMulticastGap(lost *Conn) {
 		}
 	}
 	if len(names) > 0 {
-		e.r.opts.Problems.Note(problem.MulticastGap.New(problem.Info, e.r.opts.ID,
+		e.core.opts.Problems.Note(problem.MulticastGap.New(problem.Info, e.core.opts.ID,
 			"Edge router %s lost its connection to router %s, so the consumers of multicast addresses such as %s may have missed or repeated messages",
-			e.r.opts.ID, lost.ContainerID(), slices.Min(names)))
+			e.core.opts.ID, lost.ContainerID(), slices.Min(names)))
 	}
 }
 
@@ -143,7 +143,7 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 // noteCut records that a connection between routers has ended without a close frame.
 func (c *Conn) noteCut() {
 	r, peer := c.r, c.ContainerID()
-	if c.o.Role == RoleEdge && c.o.Incoming {
+	if c.opts.Role == RoleEdge && c.opts.Incoming {
 		r.NoteEvent(c.peerEvent(RouterLost, "edge router "+peer+": "+c.closeReason()))
 	}
 	r.opts.Problems.Note(problem.RouterFlaps.New(problem.Warning, min(r.opts.ID, peer)+" "+max(r.opts.ID, peer),

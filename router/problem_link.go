@@ -58,7 +58,7 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 		s.blocked, _ = q.diagnoseReceiver(l.out)
 	}
 	l.conn.lock()
-	s.embedded, s.external = l.direct != nil && !l.direct.external, l.direct != nil && l.direct.external
+	s.embedded, s.external = l.queueEnd != nil && !l.queueEnd.external, l.queueEnd != nil && l.queueEnd.external
 	s.awaited, s.arrived = l.awaitedSender()
 	s.awaitedIsHeld = s.awaited != nil && l.out.queue.at(0).isHeldForConsumer()
 	suspect = s.blocked != nil || s.awaited != nil || (s.isConsumer() && (l.counts.Rejected >= minRejections || len(l.out.ignored) > 0 || s.omitsShards()))
@@ -85,8 +85,8 @@ func (s *suspectLink) omitsShards() bool {
 
 // causedBy returns a problem of the link's address that the peer of c causes. Only operators may read it.
 func (s *suspectLink) causedBy(c *Conn, kind problem.Kind, severity problem.Severity, format string, args ...any) problem.Problem {
-	p := kind.New(severity, fmt.Sprintf("%s, connection %d", s.key.Text(), c.o.ID), format, args...)
-	p.Address, p.Connection = s.key.Text(), c.o.ID
+	p := kind.New(severity, fmt.Sprintf("%s, connection %d", s.key.Text(), c.opts.ID), format, args...)
+	p.Address, p.Connection = s.key.Text(), c.opts.ID
 	return p
 }
 
@@ -160,7 +160,7 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 			raise(s.blame(problem.ConsumerStuck, problem.Warning, "Address %s: %s", name, text))
 		case l.out != nil:
 			raise(s.blame(problem.ConsumerStuck, problem.Critical, "Address %s is blocked: %s", name, text))
-		case s.external || (i.Peer != 0 && l.conn.o.Role == RoleNormal):
+		case s.external || (i.Peer != 0 && l.conn.opts.Role == RoleNormal):
 			blocked(problem.ConsumerStuck, problem.Critical)
 		}
 	default:
@@ -186,12 +186,12 @@ func (l *link) awaitedSender() (sender *Conn, progress uint32) {
 }
 
 func (c *Conn) describeSender() string {
-	if c.o.Role.OfRouters() {
+	if c.opts.Role.OfRouters() {
 		return "a client behind router " + c.ContainerID()
 	}
 	return c.problemPeer().String()
 }
 
 func (c *Conn) problemPeer() problem.Peer {
-	return problem.Peer{Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}
+	return problem.Peer{Host: c.opts.Host, Container: c.ContainerID(), User: c.opts.User}
 }

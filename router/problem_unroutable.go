@@ -17,17 +17,17 @@ const unroutableInterval = int64(100 * time.Millisecond)
 
 // noteUnroutable lists a failure that leaves no state in a link or address: a client's message is rejected, or has no destination on an
 // anonymous link.
-func (c *connReader) noteUnroutable(m *message, rejected bool) {
-	next, misaddressed := &c.r.incidents.nextUnroutable, m.in.anonymous && (m.to == nil || !m.to.deliverable())
-	if (!misaddressed && (!rejected || m.in.neighbour != nil)) || m.in.control || c.r.now() < next.Load() {
+func (cr *connReader) noteUnroutable(m *message, rejected bool) {
+	next, misaddressed := &cr.r.incidents.nextUnroutable, m.in.anonymous && (m.to == nil || !m.to.deliverable())
+	if (!misaddressed && (!rejected || m.in.neighbour != nil)) || m.in.control || cr.r.now() < next.Load() {
 		return
 	}
-	next.Store(c.r.now() + unroutableInterval)
-	tenant, name, why := c.remote.Load().tenant, "", "no receiver is attached to it"
+	next.Store(cr.r.now() + unroutableInterval)
+	tenant, name, why := cr.remote.Load().tenant, "", "no receiver is attached to it"
 	switch {
 	case m.in.anonymous:
 		to := m.notes.To
-		if to == nil || !c.o.Role.OfRouters() {
+		if to == nil || !cr.opts.Role.OfRouters() {
 			sections, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, !m.incomplete) // an invalid message has no address
 			to, _, _ = sections.To(m.payload)
 		}
@@ -47,24 +47,24 @@ func (c *connReader) noteUnroutable(m *message, rejected bool) {
 		name, target = "", "temporary reply addresses"
 	case temporary:
 		kind = problem.StaleReplyAddress
-	case strings.HasPrefix(name, "_"), !c.isAddressedBySender(m, name):
+	case strings.HasPrefix(name, "_"), !cr.isAddressedBySender(m, name):
 		return
 	}
-	p := kind.New(problem.Info, cmp.Or(name, tenant.Full(target)), "Messages of %s for %s are not delivered: %s", c.describeSender(), target, why)
-	p.Address, p.Owner, p.Connection = name, string(tenant), c.o.ID
-	c.r.opts.Problems.Note(p.Advising(incident.RemedyFor(why)))
+	p := kind.New(problem.Info, cmp.Or(name, tenant.Full(target)), "Messages of %s for %s are not delivered: %s", cr.describeSender(), target, why)
+	p.Address, p.Owner, p.Connection = name, string(tenant), cr.opts.ID
+	cr.r.opts.Problems.Note(p.Advising(incident.RemedyFor(why)))
 }
 
 // isAddressedBySender reports whether m is here because its sender chose the address name, and not because a router expected a receiver or
 // made a copy. An edge router annotates a tenant's message with its full address (EDGE 2.7).
-func (c *connReader) isAddressedBySender(m *message, name string) bool {
+func (cr *connReader) isAddressedBySender(m *message, name string) bool {
 	switch {
 	case m.in.neighbour != nil:
 		return false
 	case m.notes.To == nil:
 		return true
-	case c.o.Role != RoleEdge:
+	case cr.opts.Role != RoleEdge:
 		return string(m.notes.To) == name
 	}
-	return c.o.Incoming && m.in.anonymous && m.notes.Phase == 0 && c.r.distributionOf(address.MobileKey('0', name)) != Multicast
+	return cr.opts.Incoming && m.in.anonymous && m.notes.Phase == 0 && cr.r.distributionOf(address.MobileKey('0', name)) != Multicast
 }

@@ -18,11 +18,11 @@ func backlogOwner(a *amqp.Attach) string {
 }
 
 // backlogOf returns the account by which the queue of a link is judged.
-func (c *lockedConn) backlogOf(out *outLink) *budget.Account {
+func (lc *lockedConn) backlogOf(out *outLink) *budget.Account {
 	if out.backlog != nil {
 		return &out.backlog.Account
 	}
-	return &c.account
+	return &lc.account
 }
 
 // A backlog is the sum for one owner. Its account is not charged, because the connection's is.
@@ -33,22 +33,22 @@ type backlog struct {
 }
 
 // joinBacklog makes a sender's broker link count towards its owner. Its queue must be empty.
-func (c *lockedConn) joinBacklog(out *outLink, owner string) {
-	if c.backlogs == nil {
-		c.backlogs = map[string]*backlog{}
+func (lc *lockedConn) joinBacklog(out *outLink, owner string) {
+	if lc.backlogs == nil {
+		lc.backlogs = map[string]*backlog{}
 	}
-	if c.backlogs[owner] == nil {
-		c.backlogs[owner] = &backlog{Account: budget.Account{Budget: &c.r.budget}, owner: owner}
+	if lc.backlogs[owner] == nil {
+		lc.backlogs[owner] = &backlog{Account: budget.Account{Budget: &lc.r.budget}, owner: owner}
 	}
-	out.backlog = c.backlogs[owner]
+	out.backlog = lc.backlogs[owner]
 	out.backlog.links++
 }
 
 // leaveBacklog undoes joinBacklog for a link whose queue is empty.
-func (c *lockedConn) leaveBacklog(out *outLink) {
+func (lc *lockedConn) leaveBacklog(out *outLink) {
 	if all := out.backlog; all != nil {
 		if all.links--; all.links == 0 {
-			delete(c.backlogs, all.owner)
+			delete(lc.backlogs, all.owner)
 		}
 		out.backlog = nil
 	}
@@ -60,18 +60,18 @@ func (out *outLink) isUnrecoverable(it *queuedDelivery) bool {
 	if out.backlog == nil {
 		return it.settled && out.rateLimited.Load()
 	}
-	return it.settled || (it.copy != nil && !out.direct.relay && it.copy.isOrphan())
+	return it.settled || (it.copy != nil && !out.queueEnd.relay && it.copy.isOrphan())
 }
 
 const notSent = "they had not been sent when the link to their broker ended"
 
 // noteDropped records that a link has dropped unrecoverable messages.
-func (c *lockedConn) noteDropped(out *outLink, count int, why string) {
+func (lc *lockedConn) noteDropped(out *outLink, count int, why string) {
 	switch {
 	case count == 0:
 	case out.backlog != nil:
-		c.r.NoteFailure(Failure{What: MessagesDropped, Address: out.brokerLink.queue, Count: uint64(count), Reason: why})
+		lc.r.NoteFailure(Failure{What: MessagesDropped, Address: out.brokerLink.queue, Count: uint64(count), Reason: why})
 	default:
-		c.r.NoteFailure(Failure{What: MessagesDropped, Address: out.target, Count: uint64(count), Reason: "they could not wait any longer for the interior router's rate limit"})
+		lc.r.NoteFailure(Failure{What: MessagesDropped, Address: out.target, Count: uint64(count), Reason: "they could not wait any longer for the interior router's rate limit"})
 	}
 }

@@ -14,8 +14,8 @@ import (
 // connections, so the out-link publishes an absolute limit for each broker link, and the in-link derives its credit from the latest limits.
 // Unlike an increment, a limit can be lowered, and can be given to a new broker link.
 
-// A directEnd is the state of a link on such a path: a client's link, or a broker link. Its connection's lock guards it.
-type directEnd struct {
+// A queueEnd is the state of a link on such a path: a client's link, or a broker link. Its connection's lock guards it.
+type queueEnd struct {
 	links     []*brokerLink // a broker link has itself here
 	attaching bool          // more broker links are about to join
 	next      int           // rotates among shards of equal load
@@ -49,12 +49,12 @@ type directEnd struct {
 
 // A brokerFlow is the part of a brokerLink that readers use. Messages pass from in to out; one of the two is the client's link.
 type brokerFlow struct {
-	host  queuelink.Host
-	queue string
-	cost  int32         // of the route to the host
-	entry *addressEntry // counts the deliveries; nil for a relayed control link
-	in    *inLink
-	out   *outLink
+	queueHost queuelink.Host
+	queue     string
+	cost      int32         // of the route to the host
+	entry     *addressEntry // counts the deliveries; nil for a relayed control link
+	in        *inLink
+	out       *outLink
 
 	private    bool // the host is external
 	revocation revocation
@@ -104,16 +104,16 @@ const (
 )
 
 // publishOffer sets the limit and the drain flag, and notifies the incoming link if they changed.
-func (x *brokerLink) publishOffer(limit uint32, drain bool, b *batch) {
-	if amqp.Serial(x.mostOffered).Before(amqp.Serial(limit)) {
-		x.mostOffered = limit
+func (bl *brokerLink) publishOffer(limit uint32, drain bool, b *batch) {
+	if amqp.Serial(bl.mostOffered).Before(amqp.Serial(limit)) {
+		bl.mostOffered = limit
 	}
 	offer := uint64(limit)
 	if drain {
 		offer |= offerDrain
 	}
-	if x.offer.Swap(offer) != offer {
-		b.addLinkEvent(x.in.conn, routedLinkEvent{kind: linkEventOffer, in: x.in, via: x})
+	if bl.offer.Swap(offer) != offer {
+		b.addLinkEvent(bl.in.conn, routedLinkEvent{kind: linkEventOffer, in: bl.in, via: bl})
 	}
 }
 
@@ -122,111 +122,111 @@ func (x *brokerFlow) availableCredit() uint32 {
 	return uint32(max(int32(uint32(x.offer.Load())-x.routed), 0))
 }
 
-// refreshDirect passes credit on after a link, or the set of its broker links, has changed.
-func (c *lockedConn) refreshDirect(l *link, b *batch) {
+// refreshQueueEnd passes credit on after a link, or the set of its broker links, has changed.
+func (lc *lockedConn) refreshQueueEnd(l *link, b *batch) {
 	switch {
-	case l.direct == nil || l.closed || !l.up:
+	case l.queueEnd == nil || l.closed || !l.up:
 	case l.in != nil:
-		c.updateCredit(l.in)
+		lc.updateCredit(l.in)
 	default:
-		l.direct.renew = true
-		c.sendQueued(l.out, b)
+		l.queueEnd.renew = true
+		lc.sendQueued(l.out, b)
 	}
 }
 
 // offerCredit offers the credit that an outgoing link's queue does not need to the links that feed it. Each embedded shard gets all of it,
 // so that a consumer never waits at an empty shard; returnUnsent gives the surplus back.
-func (c *lockedConn) offerCredit(out *outLink, b *batch) {
-	d := out.direct
-	if d.consumer || d.relay { // a client's own window is small enough, and some clients mishandle revoked credit
-		choked := out.queuedBytes > routedHighWater || (d.choked && out.queuedBytes > routedLowWater)
-		d.renew = d.renew || (d.choked && !choked)
-		d.choked = choked
+func (lc *lockedConn) offerCredit(out *outLink, b *batch) {
+	qe := out.queueEnd
+	if qe.consumer || qe.relay { // a client's own window is small enough, and some clients mishandle revoked credit
+		choked := out.queuedBytes > routedHighWater || (qe.choked && out.queuedBytes > routedLowWater)
+		qe.renew = qe.renew || (qe.choked && !choked)
+		qe.choked = choked
 	}
 	waiting := int64(out.queue.len())
 	if waiting > 0 && out.queue.at(0).started {
 		waiting--
 	}
-	credit := int64(out.l.Credit())
+	credit := int64(out.amqp.Credit())
 	room := uint32(min(max(credit-waiting, 0), maxOffer))
-	if d.drainsForPause() && !d.choked && !out.closed {
-		x := d.links[0]
-		x.publishOffer(x.arrived+min(room, x.unusedOffer()), true, b)
+	if qe.drainsForPause() && !qe.choked && !out.closed {
+		bl := qe.links[0]
+		bl.publishOffer(bl.arrived+min(room, bl.unusedOffer()), true, b)
 		return
 	}
-	if d.choked || (d.paused && d.consumer) || out.closed {
+	if qe.choked || (qe.paused && qe.consumer) || out.closed {
 		room = 0
 	}
 	var backlog uint32 // a sender's messages that wait for the broker's credit; see limitByGroups
-	if !d.consumer && !d.relay {
+	if !qe.consumer && !qe.relay {
 		backlog = uint32(max(waiting-credit, 0))
 	}
-	drain := out.l.Drain && d.consumer && !out.drainsHere()
-	if d.dividesCredit() {
+	drain := out.amqp.Drain && qe.consumer && !out.drainsHere()
+	if qe.dividesCredit() {
 		out.divideCredit(room, drain, b)
 		return
 	}
-	if out.takesTurns() {
-		out.offerInTurn(room, drain, b)
+	if out.takesShardTurns() {
+		out.offerInShardTurn(room, drain, b)
 		return
 	}
-	for _, x := range d.links {
-		limit := x.arrived + room - backlog
-		if x.paused.Load() {
-			limit = x.arrived
-		} else if amqp.Serial(limit).Before(amqp.Serial(x.mostOffered)) && d.consumer && !out.closed && x.in.leadsToDispatch() {
-			limit = x.mostOffered
-		} else if was := uint32(x.offer.Load()); drain && !d.renew && amqp.Serial(was).Before(amqp.Serial(limit)) {
+	for _, bl := range qe.links {
+		limit := bl.arrived + room - backlog
+		if bl.paused.Load() {
+			limit = bl.arrived
+		} else if amqp.Serial(limit).Before(amqp.Serial(bl.mostOffered)) && qe.consumer && !out.closed && bl.in.leadsToDispatch() {
+			limit = bl.mostOffered
+		} else if was := uint32(bl.offer.Load()); drain && !qe.renew && amqp.Serial(was).Before(amqp.Serial(limit)) {
 			limit = was // a shard that has drained its share gets no more
 		}
-		x.publishOffer(limit, drain || out.pausesProducer(), b)
+		bl.publishOffer(limit, drain || out.pausesProducer(), b)
 	}
-	d.renew = false
+	qe.renew = false
 }
 
 // exhausted reports whether every shard has used or drained the credit that it was offered.
-func (d *directEnd) exhausted() bool {
-	for _, x := range d.links {
-		if x.share.Yielding && d.dividesCredit() && !x.paused.Load() { // the next path has had no credit yet
+func (qe *queueEnd) exhausted() bool {
+	for _, bl := range qe.links {
+		if bl.share.Yielding && qe.dividesCredit() && !bl.paused.Load() { // the next path has had no credit yet
 			return false
 		}
-		if (x.unusedOffer() > 0 && !(x.share.Overdue && d.dividesCredit())) || (d.browser != nil && (d.paused || x.paused.Load())) {
+		if (bl.unusedOffer() > 0 && !(bl.share.Overdue && qe.dividesCredit())) || (qe.browser != nil && (qe.paused || bl.paused.Load())) {
 			return false
 		}
 	}
-	return !d.attaching && !d.choked && !d.shards.turn.isChanging()
+	return !qe.attaching && !qe.choked && !qe.shards.turn.isChanging()
 }
 
 // updateCredit sets the credit of an incoming link to the credit on offer, reduced by a producer pause or the listener's
 // linkCapacity. It also passes on the drain flag and records since when the link has had no credit. It skips a link that is closed
 // or whose credit is withheld.
-func (c *lockedConn) updateCredit(in *inLink) {
+func (lc *lockedConn) updateCredit(in *inLink) {
 	if in.closed || in.credit.IsWithheld() {
 		return
 	}
 	var offered uint32
-	for _, x := range in.direct.links {
-		offered = min(offered+x.availableCredit(), maxOffer)
+	for _, bl := range in.queueEnd.links {
+		offered = min(offered+bl.availableCredit(), maxOffer)
 	}
-	credit := in.direct.limitByGroups(in.applyProducerPause(offered))
-	if in.direct.kept != nil {
-		credit = c.promisedCredit(in, credit)
+	credit := in.queueEnd.limitByGroups(in.applyProducerPause(offered))
+	if in.queueEnd.kept != nil {
+		credit = lc.promisedCredit(in, credit)
 	}
 	if !in.up {
 		credit = 0
 	}
-	in.direct.rationed = credit < offered
-	in.l.SetLimit(in.usedCredit() + amqp.Serial(credit))
-	if x := in.brokerLink; x != nil {
-		if drain := x.offer.Load()&offerDrain != 0 && in.up; drain != in.l.Draining {
-			in.l.Draining = drain
-			in.l.FlowDue()
+	in.queueEnd.rationed = credit < offered
+	in.amqp.SetLimit(in.usedCredit() + amqp.Serial(credit))
+	if bl := in.brokerLink; bl != nil {
+		if drain := bl.offer.Load()&offerDrain != 0 && in.up; drain != in.amqp.Draining {
+			in.amqp.Draining = drain
+			in.amqp.FlowDue()
 		}
 	}
 	if credit > 0 {
 		in.noCreditSince, in.blocked = 0, false
 	} else if in.noCreditSince == 0 {
-		in.noCreditSince = c.r.now()
+		in.noCreditSince = lc.r.now()
 	}
 }
 
@@ -239,15 +239,15 @@ func (in *inLink) usedCredit() amqp.Serial {
 func (x *brokerFlow) isPaused() bool { return x.offer.Load()&offerDrain != 0 }
 
 // senderDrained reports to the outgoing link that a broker has drained n credit, and updates the credit of in.
-func (c *lockedConn) senderDrained(in *inLink, n uint32, b *batch) {
-	if x := in.brokerLink; x != nil {
-		x.routed += n
-		b.drained = append(b.drained, routedLinkEvent{kind: linkEventOfferDrained, via: x, n: n})
+func (lc *lockedConn) senderDrained(in *inLink, n uint32, b *batch) {
+	if bl := in.brokerLink; bl != nil {
+		bl.routed += n
+		b.drained = append(b.drained, routedLinkEvent{kind: linkEventOfferDrained, via: bl, n: n})
 	}
 	if len(b.messages) == 0 {
 		b.flushDrained()
 	}
-	c.updateCredit(in)
+	lc.updateCredit(in)
 }
 
 // flushDrained reports drained credit once the messages of the same read are routed. Ahead of them, it could complete the drain of a consumer
@@ -261,79 +261,79 @@ func (b *batch) flushDrained() {
 }
 
 // applyOfferEvent handles an event from the other end of a broker link: a new offer, or drained credit.
-func (c *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
+func (lc *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 	if w.kind == linkEventOffer {
 		w.via.binding.kept.NoteCredit()
-		before := w.in.l.Limit()
-		if w.in.direct != nil {
-			c.updateCredit(w.in)
+		before := w.in.amqp.Limit()
+		if w.in.queueEnd != nil {
+			lc.updateCredit(w.in)
 		}
-		if w.via.private && w.in.l.Limit().Before(before) { // a later outcome would overtake the flow, and its message would come again
-			c.eng.Prepare()
-			w.via.revocation.unconfirmed = w.in.external && w.in.l.CreditOut() == 0 && c.product().RevokesLate
-		} else if w.via.revocation.unconfirmed && w.in.l.CreditOut() > 0 {
-			w.via.endRevocation(c, b)
+		if w.via.private && w.in.amqp.Limit().Before(before) { // a later outcome would overtake the flow, and its message would come again
+			lc.eng.Prepare()
+			w.via.revocation.unconfirmed = w.in.external && w.in.amqp.CreditOut() == 0 && lc.product().RevokesLate
+		} else if w.via.revocation.unconfirmed && w.in.amqp.CreditOut() > 0 {
+			w.via.endRevocation(lc, b)
 		}
 		return
 	}
 	w.via.arrived += w.n
 	w.via.share.Empty = w.n > 0
-	if out := w.via.out; out.direct != nil && out.up && !out.closed {
-		c.sendQueued(out, b)
+	if out := w.via.out; out.queueEnd != nil && out.up && !out.closed {
+		lc.sendQueued(out, b)
 	}
 }
 
-// afterDirectTransmit calls sendQueued to update the offers after a delivery has come through a broker link. That is needed only
+// afterQueueTransmit calls sendQueued to update the offers after a delivery has come through a broker link. That is needed only
 // with several shards or a pending drain.
-func (c *lockedConn) afterDirectTransmit(out *outLink, b *batch) {
-	if d := out.direct; d != nil && out.up && !out.closed && (len(d.links) > 1 || d.shards.turn != nil || (out.l.Drain && !out.drainAnswered)) {
-		c.sendQueued(out, b)
+func (lc *lockedConn) afterQueueTransmit(out *outLink, b *batch) {
+	if qe := out.queueEnd; qe != nil && out.up && !out.closed && (len(qe.links) > 1 || qe.shards.turn != nil || (out.amqp.Drain && !out.drainAnswered)) {
+		lc.sendQueued(out, b)
 	}
 }
 
-// directEnd returns that of the message's route or link, or nil.
-func (m *message) directEnd() *directEnd {
+// queueEnd returns that of the message's route or link, or nil.
+func (m *message) queueEnd() *queueEnd {
 	if m.route != nil {
-		return &m.route.directEnd
+		return &m.route.queueEnd
 	}
-	return m.in.direct
+	return m.in.queueEnd
 }
 
-// leadsToEmbedded is false if d is nil.
-func (d *directEnd) leadsToEmbedded() bool { return d != nil && !d.external }
+// leadsToEmbedded is false if qe is nil.
+func (qe *queueEnd) leadsToEmbedded() bool { return qe != nil && !qe.external }
 
 // assignBrokerLink enlists a message in its transaction, if any. On a path to a queue it also disables normal forwarding, sets
 // m.via to the chosen broker link (nil if m is refused or held), and uses one credit of that link. It returns the buffer that must keep
 // the message, or nil.
-func (c *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
-	d := m.directEnd()
+func (lc *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
+	qe := m.queueEnd()
 	var t *transaction
-	if m.state != nil && c.servesClients() {
-		t = c.transactionOf(m, d.leadsToEmbedded())
+	if m.state != nil && lc.servesClients() {
+		t = lc.transactionOf(m, qe.leadsToEmbedded())
 	}
-	isExternalWork := d != nil && d.external && d.kept != nil && isTransactional(m.state)
+	isExternalWork := qe != nil && qe.external && qe.kept != nil && isTransactional(m.state)
 	if isExternalWork {
-		m.fwd, m.rationed = noForwarding, d.rationed
+		m.fwd, m.rationed = noForwarding, qe.rationed
 		if t == nil && m.refusal == nil {
-			m.via, m.refusal = c.linkForWork(d, m.state)
+			m.via, m.refusal = lc.linkForWork(qe, m.state)
 		}
-	} else if d != nil {
-		m.fwd, m.rationed = noForwarding, d.rationed
+	} else if qe != nil {
+		m.fwd, m.rationed = noForwarding, qe.rationed
 		if m.refusal == nil {
-			m.via = d.linkFor(m, t.decider())
+			m.via = qe.linkFor(m, t.decider())
 		}
 		switch {
-		case m.refusal != nil, m.via != nil, d.kept == nil:
-		case d.kept.Refusal() != nil:
-			m.refusal = d.kept.RefusalOutcome()
+		case m.refusal != nil, m.via != nil, qe.kept == nil:
+		case qe.kept.Refusal() != nil:
+			m.refusal = qe.kept.RefusalOutcome()
 		case t != nil && t.Failure() != nil: // enlistTransfer answers it
 		default:
 			m.held, m.enlisted = true, t
-			return d.kept
+			return qe.kept
 		}
 	}
 	if t != nil {
-		c.enlistTransfer(t, m, d.leadsToEmbedded(), b)
+		lc.enlistTransfer(t, m, qe.leadsToEmbedded(), b)
 	}
 	if m.via == nil {
 		return nil
@@ -342,49 +342,49 @@ func (c *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
 	if t != nil || isExternalWork || (m.settled && m.state != nil) {
 		return nil
 	}
-	return d.kept
+	return qe.kept
 }
 
 // chooseLink returns the broker link for the next message, or nil. A transaction stays with its bound broker. Other messages are balanced
 // over the shards by load and cost, as on a balanced address (RT F22). Those of one read stay with a shard that has credit, also beyond
 // that credit unless it is scarce: the shard is about to renew it, whereas another may be paused or cut off.
-func (d *directEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
-	if len(d.links) == 1 {
-		return d.links[0]
+func (qe *queueEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
+	if len(qe.links) == 1 {
+		return qe.links[0]
 	}
-	d.next++
+	qe.next++
 	var least int64
-	for i := range d.links {
-		x := d.links[(d.next+i)%len(d.links)]
-		if bound == x.host {
-			return x
+	for i := range qe.links {
+		bl := qe.links[(qe.next+i)%len(qe.links)]
+		if bound == bl.queueHost {
+			return bl
 		}
-		load := int64(x.cost)
-		if x.entry.dist == Closest {
+		load := int64(bl.cost)
+		if bl.entry.dist == Closest {
 			load <<= 20
 		}
-		load += int64(x.out.load.Load())
-		credit := x.out.credit.Load()
-		if x.hadAmple = x.hadAmple || credit > scarceCredit; !x.hadAmple {
-			credit -= x.inBatch
+		load += int64(bl.out.load.Load())
+		credit := bl.out.credit.Load()
+		if bl.hadAmple = bl.hadAmple || credit > scarceCredit; !bl.hadAmple {
+			credit -= bl.inBatch
 		}
-		if x.full.Load() {
+		if bl.full.Load() {
 			load += 1 << 61
-		} else if !x.takes(nil, false) {
-			load += 3<<59 + int64(x.inBatch)
+		} else if !bl.takes(nil, false) {
+			load += 3<<59 + int64(bl.inBatch)
 		} else if credit <= 0 {
-			load += 1<<60 + int64(x.inBatch)
+			load += 1<<60 + int64(bl.inBatch)
 		}
 		if best == nil || load < least {
-			best, least = x, load
+			best, least = bl, load
 		}
 	}
 	return best
 }
 
-// composeDirect fills in o, the copy of a message that passes through a broker link, and counts it for the address. It strips the
+// composeForQueue fills in o, the copy of a message that passes through a broker link, and counts it for the address. It strips the
 // router's annotations, which a queue does not store.
-func (r *Router) composeDirect(m *message, o *outTransfer, b *batch) {
+func (r *Router) composeForQueue(m *message, o *outTransfer, b *batch) {
 	o.via, o.tag = m.via, m.tag
 	m.via.countDelivery(b)
 	if m.enlisted != nil && o.copy != nil {
@@ -412,18 +412,18 @@ func (x *brokerFlow) countDelivery(b *batch) {
 	}
 	counts := b.countsFor(x.entry)
 	from, to := x.in.conn, x.out.conn
-	if x.private && from.o.Role == RoleRouteContainer {
+	if x.private && from.opts.Role == RoleRouteContainer {
 		x.entry.IngressRouteContainer.Add(1)
 	}
-	if x.private && to.o.Role == RoleRouteContainer {
+	if x.private && to.opts.Role == RoleRouteContainer {
 		x.entry.EgressRouteContainer.Add(1)
 	}
-	if from.servesClients() || (x.private && from.o.Role == RoleEdge) {
-		counts.addIngress(from.o.Role)
+	if from.servesClients() || (x.private && from.opts.Role == RoleEdge) {
+		counts.addIngress(from.opts.Role)
 	}
-	if to.servesClients() || (x.private && to.o.Role == RoleEdge) {
+	if to.servesClients() || (x.private && to.opts.Role == RoleEdge) {
 		counts.egress++
-	} else if x.out.conn.o.Role.OfRouters() {
+	} else if x.out.conn.opts.Role.OfRouters() {
 		counts.transit++
 	}
 }
@@ -431,19 +431,19 @@ func (x *brokerFlow) countDelivery(b *batch) {
 // returnUnsent releases messages to their queue that have waited stallAfter for a consumer without credit. They were in flight when
 // it revoked the credit, or another shard has used it. It returns the time of the next check, in nanoseconds on the router's clock,
 // or 0 for none. An external broker's messages wait longer, because it would count their return.
-func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
-	if d := out.direct; !d.consumer || d.browses || out.noCreditSince == 0 {
+func (lc *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
+	if qe := out.queueEnd; !qe.consumer || qe.browses || out.noCreditSince == 0 {
 		return 0
 	}
 	due := out.noCreditSince + stallAfter
-	if out.direct.external {
+	if out.queueEnd.external {
 		due += int64(surplusPatience)
 	}
 	if now < due {
 		return due
 	}
-	c.removeQueuedIf(out, b, func(it *queuedDelivery) bool { return !it.started && !it.settled && !it.mayBeOvertaken() })
-	c.offerCredit(out, b)
+	lc.removeQueuedIf(out, b, func(it *queuedDelivery) bool { return !it.started && !it.settled && !it.mayBeOvertaken() })
+	lc.offerCredit(out, b)
 	return 0
 }
 
@@ -453,37 +453,37 @@ func (it *queuedDelivery) mayBeOvertaken() bool {
 	if mark, _ := queuelink.ParseTag(it.tag); mark.Group == 0 {
 		return false
 	}
-	x := it.copy.d.in.brokerLink
-	return x == nil || amqp.Serial(x.arrived).Before(amqp.Serial(x.mostOffered))
+	bl := it.copy.d.in.brokerLink
+	return bl == nil || amqp.Serial(bl.arrived).Before(amqp.Serial(bl.mostOffered))
 }
 
 // fromQueue reports whether a copy comes straight from an embedded queue: through a broker link or a link route.
-func (st *deliveryCopy) fromQueue() bool {
-	return st.out.host != "" || (st.d.in != nil && st.d.in.brokerLink != nil)
+func (dc *deliveryCopy) fromQueue() bool {
+	return dc.out.queueHost != "" || (dc.d.in != nil && dc.d.in.brokerLink != nil)
 }
 
-// noteFull records the property qd.full of a flow on a link with a directEnd, and has the core pass on a change if another link needs it.
+// noteFull records the property qd.full of a flow on a link with a queueEnd, and has the core pass on a change if another link needs it.
 func (l *link) noteFull(f *amqp.Flow, b *batch) {
-	var x *brokerLink
+	var bl *brokerLink
 	var flag *atomic.Bool
-	switch d := l.direct; {
-	case d.external:
+	switch qe := l.queueEnd; {
+	case qe.external:
 		return
 	case l.out != nil && l.brokerLink != nil:
-		x = l.brokerLink
-		flag = &x.full
-	case l.in != nil && d.relay && len(d.links) > 0:
-		x = d.links[0]
-		flag = &x.othersFull
+		bl = l.brokerLink
+		flag = &bl.full
+	case l.in != nil && qe.relay && len(qe.links) > 0:
+		bl = qe.links[0]
+		flag = &bl.othersFull
 	default:
 		return
 	}
 	if full := queuelink.IsFull(f); full != flag.Load() {
 		flag.Store(full)
-		first := !x.hasReported.Swap(true)
-		if !first && !l.direct.relay && !x.hasSiblings.Load() { // after the store: see passFull
+		first := !bl.hasReported.Swap(true)
+		if !first && !l.queueEnd.relay && !bl.hasSiblings.Load() { // after the store: see passFull
 			return
 		}
-		b.post(event{kind: eventCall, call: func(*core) { x.binding.passFull() }})
+		b.post(event{kind: eventCall, call: func(*core) { bl.binding.passFull() }})
 	}
 }

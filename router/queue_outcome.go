@@ -14,7 +14,7 @@ import (
 // releaseForQueue returns the state that a queue gets for a release that has arrived in sess, or nil for the usual one. A transacted
 // session releases its prefetch at each rollback, which says nothing about those messages.
 func (c *Conn) releaseForQueue(sess *session, state amqp.Raw) amqp.Raw {
-	if c.o.Role.OfRouters() && !bytes.Equal(state, queuelink.StateClientReleased) {
+	if c.opts.Role.OfRouters() && !bytes.Equal(state, queuelink.StateClientReleased) {
 		return nil
 	}
 	if c.servesClients() && (sess.transacted || queuelink.IsRouter(c.remote.Load().properties)) {
@@ -25,14 +25,14 @@ func (c *Conn) releaseForQueue(sess *session, state amqp.Raw) amqp.Raw {
 
 // mayReturnBatch is called for each release of a copy. It reports whether a consumer of several shards has no credit, and has held other
 // messages with this one. No shard could tell whether it returns them all, because more may wait in the router.
-func (st *deliveryCopy) mayReturnBatch() bool {
-	out, d := st.out, st.out.direct
-	if d == nil || len(d.links) < 2 || out.l.Credit() > 0 {
+func (dc *deliveryCopy) mayReturnBatch() bool {
+	out, qe := dc.out, dc.out.queueEnd
+	if qe == nil || len(qe.links) < 2 || out.amqp.Credit() > 0 {
 		return false
 	}
 	latest := uint64(out.last.id) + 1
-	alone := out.first == out.last && d.heldAtRelease != latest
-	d.heldAtRelease = latest
+	alone := out.first == out.last && qe.heldAtRelease != latest
+	qe.heldAtRelease = latest
 	return !alone
 }
 
@@ -42,35 +42,35 @@ const progressInterval = int64(250 * time.Millisecond)
 // reportProgress is called with each state that a receiver gives a copy. If a client has dealt with a message, it tells the brokers that
 // do not see this that their later messages wait behind that one. For a session's oldest message, that includes those of its other
 // consumers, which may share a thread. A relay passes such a report on.
-func (e frameHandler) reportProgress(st *deliveryCopy, state amqp.Raw, code uint64) {
-	d, sess, b := st.out.direct, st.out.sess, e.in.b
+func (fh frameHandler) reportProgress(dc *deliveryCopy, state amqp.Raw, code uint64) {
+	qe, sess, b := dc.out.queueEnd, dc.out.sess, fh.reader.b
 	switch {
-	case d != nil && d.consumer && d.relay:
-		if code == amqp.CodeReceived && !st.terminal {
-			b.reportOutcome(st, state, false)
+	case qe != nil && qe.consumer && qe.relay:
+		if code == amqp.CodeReceived && !dc.terminal {
+			b.reportOutcome(dc, state, false)
 		}
 	case !isTerminal(code) && code != amqp.CodeTransactionalState:
-	case sess.resume != nil && b.now-sess.resume.reportedAt >= progressInterval && e.servesClients() && st.isOldestOfSession():
-		b.reportAllWaiting(sess, st)
-	case d != nil && b.now-d.reportedAt >= progressInterval:
-		d.reportedAt = b.now
-		b.reportWaiting(st.next, st)
+	case sess.resume != nil && b.now-sess.resume.reportedAt >= progressInterval && fh.servesClients() && dc.isOldestOfSession():
+		b.reportAllWaiting(sess, dc)
+	case qe != nil && b.now-qe.reportedAt >= progressInterval:
+		qe.reportedAt = b.now
+		b.reportWaiting(dc.next, dc)
 	}
 }
 
 // reportInTransit tells a broker that its next message for a consumer waits for the network. It returns when to do so again, or 0.
 func (b *batch) reportInTransit(out *outLink) (next int64) {
-	d := out.direct
-	if !d.consumer || d.external || !out.awaitsTurn() || out.queue.n == 0 {
+	qe := out.queueEnd
+	if !qe.consumer || qe.external || !out.awaitsFairTurn() || out.queue.n == 0 {
 		return 0
 	}
-	if b.now-d.reportedAt >= progressInterval {
-		d.reportedAt = b.now
-		if st := out.queue.at(0).copy; st != nil && st.state == nil {
-			b.reportOutcome(st, queuelink.StateWaiting(uint64(b.now)), false)
+	if b.now-qe.reportedAt >= progressInterval {
+		qe.reportedAt = b.now
+		if dc := out.queue.at(0).copy; dc != nil && dc.state == nil {
+			b.reportOutcome(dc, queuelink.StateWaiting(uint64(b.now)), false)
 		}
 	}
-	return d.reportedAt + progressInterval
+	return qe.reportedAt + progressInterval
 }
 
 // reportAllWaiting is reportWaiting for all consumers of a session.
@@ -83,27 +83,27 @@ func (b *batch) reportAllWaiting(sess *session, done *deliveryCopy) {
 	})
 }
 
-func (st *deliveryCopy) isOldestOfSession() bool {
-	_, _, older := st.out.sess.out.Next(st.id-1<<30, st.id-1)
+func (dc *deliveryCopy) isOldestOfSession() bool {
+	_, _, older := dc.out.sess.out.Next(dc.id-1<<30, dc.id-1)
 	return !older
 }
 
 // reportWaiting tells each broker of a consumer that its next delivery waits behind done, unless it can tell that from the outcome
 // of done. The search starts at first. Either may be nil.
 func (b *batch) reportWaiting(first, done *deliveryCopy) {
-	if first == nil || first.out.direct == nil || !first.out.direct.consumer || first.out.direct.external {
+	if first == nil || first.out.queueEnd == nil || !first.out.queueEnd.consumer || first.out.queueEnd.external {
 		return
 	}
-	untold := append(make([]*brokerLink, 0, 8), first.out.direct.links...)
+	untold := append(make([]*brokerLink, 0, 8), first.out.queueEnd.links...)
 	if done != nil && done.source() != nil && !done.isOrphan() {
 		source := done.source()
 		inOrder := done.out.sess.resume == nil || !done.out.sess.resume.reordered
-		untold = slices.DeleteFunc(untold, func(x *brokerLink) bool { return x == source || (inOrder && x.host == source.host) })
+		untold = slices.DeleteFunc(untold, func(bl *brokerLink) bool { return bl == source || (inOrder && bl.queueHost == source.queueHost) })
 	}
-	for st := first; st != nil && len(untold) > 0; st = st.next {
-		if i := slices.Index(untold, st.source()); i >= 0 && st.state == nil {
+	for dc := first; dc != nil && len(untold) > 0; dc = dc.next {
+		if i := slices.Index(untold, dc.source()); i >= 0 && dc.state == nil {
 			untold = slices.Delete(untold, i, i+1)
-			b.reportOutcome(st, queuelink.StateWaiting(uint64(b.now)), false)
+			b.reportOutcome(dc, queuelink.StateWaiting(uint64(b.now)), false)
 		}
 	}
 }

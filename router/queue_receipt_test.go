@@ -10,12 +10,12 @@ import (
 
 // The broker never reports an outcome as stored.
 func TestRememberedOutcomesAreBounded(t *testing.T) {
-	r := &brokerLink{binding: &queueBinding{}}
+	bl := &brokerLink{binding: &queueBinding{}}
 	for range 3 * maxKeptOutcomes {
-		r.noteOutcome(queuelink.Mark{Seq: 1}, amqp.StateAccepted)
-		r.forgetOutcomes(math.MaxInt32)
+		bl.noteOutcome(queuelink.Mark{Seq: 1}, amqp.StateAccepted)
+		bl.forgetOutcomes(math.MaxInt32)
 	}
-	if kept := len(r.outcomes) - r.stored; kept != maxKeptOutcomes || r.stored > kept {
-		t.Errorf("%d outcomes are kept behind %d stored ones, want %d", kept, r.stored, maxKeptOutcomes)
+	if kept := len(bl.outcomes) - bl.stored; kept != maxKeptOutcomes || bl.stored > kept {
+		t.Errorf("%d outcomes are kept behind %d stored ones, want %d", kept, bl.stored, maxKeptOutcomes)
 	}
 }

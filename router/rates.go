@@ -31,7 +31,7 @@ func clientRateClass(a *amqp.Attach, traits clientrule.Traits) ratelimit.Class {
 
 // rateClass classifies a sender of the peer. The links of an edge router's own protocols are exempt.
 func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
-	if c.o.Role != RoleEdge {
+	if c.opts.Role != RoleEdge {
 		return clientRateClass(a, c.remote.Load().traits)
 	}
 	t := gate.TerminusOf(a)
@@ -45,7 +45,7 @@ func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 
 // ClaimWindow implements ratelimit.ClaimReceiver.
 func (in *inLink) ClaimWindow() uint32 {
-	if x := in.brokerLink; x != nil && x.carriesClaims {
+	if bl := in.brokerLink; bl != nil && bl.carriesClaims {
 		return in.capacity
 	}
 	return 0
@@ -53,40 +53,40 @@ func (in *inLink) ClaimWindow() uint32 {
 
 // EndDrain implements ratelimit.DrainOwner. It leaves alone a drain that is the router's own.
 func (in *inLink) EndDrain() {
-	if in.closed || (in.pair == nil && (in.brokerLink == nil || in.direct == nil)) {
+	if in.closed || (in.pair == nil && (in.brokerLink == nil || in.queueEnd == nil)) {
 		return
 	}
-	r, rest := in.conn.r, in.l.CreditOut()
+	r, rest := in.conn.r, in.amqp.CreditOut()
 	b := r.newBatch()
-	in.l.SetLimit(in.l.Received())
-	in.conn.out.passDrained(in, rest, b)
+	in.amqp.SetLimit(in.amqp.Received())
+	in.conn.locked.passDrained(in, rest, b)
 	r.postCall(func(*core) { b.finish() }) // it locks other connections
 }
 
 // postAttach passes a peer's attach to the core, now or when its user's rate allows it. An edge router gives up links that get no answer.
-func (e frameHandler) postAttach(ev event) {
-	if ev.attach.Coordinator != nil && e.servesClients() && e.out.interceptors.followed == nil {
-		e.out.interceptors.followed = departure.Follow(ev.link.l) // first, so that it gets a commit only when the gate has passed it
-		e.out.interceptors.commits = commitgate.Start(ev.link.l, connHost{e.Conn}, e.remote.Load().traits, e.out.interceptors.limiter.LimitOf)
+func (fh frameHandler) postAttach(ev event) {
+	if ev.attach.Coordinator != nil && fh.servesClients() && fh.locked.interceptors.followed == nil {
+		fh.locked.interceptors.followed = departure.Follow(ev.link.amqp) // first, so that it gets a commit only when the gate has passed it
+		fh.locked.interceptors.commits = commitgate.Start(ev.link.amqp, connHost{fh.Conn}, fh.remote.Load().traits, fh.locked.interceptors.limiter.LimitOf)
 	}
-	limiter := e.out.interceptors.limiter
-	if e.o.Role == RoleEdge {
-		limiter.ExemptAttach(ev.link.l)
+	limiter := fh.locked.interceptors.limiter
+	if fh.opts.Role == RoleEdge {
+		limiter.ExemptAttach(ev.link.amqp)
 	}
-	if e.o.Role == RoleEdge || limiter.AdmitAttach(ev.link.l) {
-		e.in.b.post(ev)
+	if fh.opts.Role == RoleEdge || limiter.AdmitAttach(ev.link.amqp) {
+		fh.reader.b.post(ev)
 		return
 	}
 	delayed, awaited := ev, 2 // its turn, and the earlier events of this read
 	delayed.attach = ev.attach.Clone()
-	arrive := func(r *core) {
+	arrive := func(co *core) {
 		awaited--
 		if awaited == 0 {
-			r.handleEvent(&delayed)
+			co.handleEvent(&delayed)
 		}
 	}
-	e.in.b.post(event{kind: eventCall, call: arrive})
-	limiter.DelayAttach(ev.link.l, func() { e.r.postCall(arrive) })
+	fh.reader.b.post(event{kind: eventCall, call: arrive})
+	limiter.DelayAttach(ev.link.amqp, func() { fh.r.postCall(arrive) })
 }
 
 // propRateLimited is a flow property with which an interior router tells an edge router that more credit will follow (SEC 9.5).
@@ -95,7 +95,7 @@ const propRateLimited amqp.Symbol = "qd.rate-limited"
 var rateLimitedProperties amqp.Raw = amqp.AppendValue(nil, amqp.Map{{Key: propRateLimited, Value: true}})
 
 // isUplink reports whether this is an edge router, and the peer an interior router.
-func (c *Conn) isUplink() bool { return c.o.Role == RoleEdge && c.r.opts.Mode == Edge }
+func (c *Conn) isUplink() bool { return c.opts.Role == RoleEdge && c.r.opts.Mode == Edge }
 
 // noteRateLimit records propRateLimited of a flow from this edge router's interior router. It stays in effect for the backlog that the
 // limit has caused, which the end of the limit would otherwise expose to the rules for slow consumers.
@@ -131,7 +131,7 @@ func (r *Router) uplinkWasLimited() bool {
 // reportBacklog puts the length of the link's queue into any answer to an interior router's flow, for [Router.LiftEdgeLimits].
 func (out *outLink) reportBacklog() {
 	if out.conn.isUplink() {
-		out.l.Available = amqp.Some(uint32(out.queue.len()))
+		out.amqp.Available = amqp.Some(uint32(out.queue.len()))
 	}
 }
 

@@ -40,17 +40,17 @@ func newShards(r *Router) []shard {
 // connections have been read. ReturnBuffer must follow before the caller waits for the socket.
 func (c *Conn) BorrowBuffer() []byte {
 	// Other routers must be heard in time, and one read of a broker serves many clients. Both are few.
-	urgent := c.o.Role == RoleInterRouter || c.o.Broker != ""
-	c.in.coalesce = c.shard.gate.enter(&c.in.slot, urgent, c.r.now(), c.shard.flusher.pending.Load())
-	c.in.borrowed = readBuffers.Get().(*[readBufferSize]byte)
-	return c.in.borrowed[:]
+	urgent := c.opts.Role == RoleInterRouter || c.opts.Broker != ""
+	c.reader.coalesce = c.shard.gate.enter(&c.reader.slot, urgent, c.r.now(), c.shard.flusher.pending.Load())
+	c.reader.borrowed = readBuffers.Get().(*[readBufferSize]byte)
+	return c.reader.borrowed[:]
 }
 
 // ReturnBuffer gives back the buffer of BorrowBuffer.
 func (c *Conn) ReturnBuffer() {
-	readBuffers.Put(c.in.borrowed)
-	c.in.borrowed, c.in.coalesce = nil, false
-	c.shard.gate.leave(&c.in.slot, c.r.now())
+	readBuffers.Put(c.reader.borrowed)
+	c.reader.borrowed, c.reader.coalesce = nil, false
+	c.shard.gate.leave(&c.reader.slot, c.r.now())
 }
 
 // BufferWanted reports whether another connection is waiting for a buffer. A reader whose socket never runs dry then returns its

@@ -39,7 +39,7 @@ var (
 // reconnect is the runtime state of a Reconnect. The core owns it.
 type reconnect struct {
 	Reconnect
-	r         *core
+	core      *core
 	conns     []uint64        // connections still to be closed, oldest first
 	visitors  map[uint64]bool // selected broker clients that are still open
 	startedAt int64
@@ -55,35 +55,35 @@ func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 		return cfg, ErrPerSecond
 	}
 	err := ErrForbidden // the router is closing
-	r.callCore(func(r *core) {
-		if r.reconnects.Has(cfg.Name) {
+	r.callCore(func(co *core) {
+		if co.reconnects.Has(cfg.Name) {
 			err = ErrNameConflict
 			return
 		}
-		if !r.makeSpaceForReconnect() {
+		if !co.makeSpaceForReconnect() {
 			err = ErrReconnects
 			return
 		}
 		err = nil
-		cfg.ID = r.NextIdentity()
-		x := &reconnect{Reconnect: cfg, r: r, startedAt: r.now(), visitors: map[uint64]bool{}}
-		for _, c := range r.open.all {
-			if c.o.ID != by && x.selects(&c.o, c.remote.Load().vhost) {
-				x.conns = append(x.conns, c.o.ID)
-				w := &Watch{Number: c.o.ID, Opened: func(*Conn) {}, Closed: x.connEnded}
+		cfg.ID = co.NextIdentity()
+		x := &reconnect{Reconnect: cfg, core: co, startedAt: co.now(), visitors: map[uint64]bool{}}
+		for _, c := range co.open.all {
+			if c.opts.ID != by && x.selects(&c.opts, c.remote.Load().vhost) {
+				x.conns = append(x.conns, c.opts.ID)
+				w := &Watch{Number: c.opts.ID, Opened: func(*Conn) {}, Closed: x.connEnded}
 				x.watches = append(x.watches, w)
-				(&Core{r}).Watch(w)
+				(&Core{co}).Watch(w)
 			}
 		}
-		for _, v := range r.visitors.all() {
+		for _, v := range co.visitors.all() {
 			if x.selects(&v.o, v.vhost) {
 				x.conns, x.visitors[v.o.ID] = append(x.conns, v.o.ID), true
 			}
 		}
 		slices.Sort(x.conns)
 		x.Connections = uint32(len(x.conns))
-		r.reconnects.Add(x.ID, x.Name, x)
-		r.logf("ROUTER_CORE", Info, "Reconnect started for %d client connections", x.Connections)
+		co.reconnects.Add(x.ID, x.Name, x)
+		co.logf("ROUTER_CORE", Info, "Reconnect started for %d client connections", x.Connections)
 		x.closeDue()
 		cfg = x.Reconnect
 	})
@@ -91,13 +91,13 @@ func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 }
 
 // makeSpaceForReconnect evicts the oldest finished reconnect if maxReconnects is reached. It reports whether another can be added.
-func (r *core) makeSpaceForReconnect() bool {
-	if r.reconnects.Len() < maxReconnects {
+func (co *core) makeSpaceForReconnect() bool {
+	if co.reconnects.Len() < maxReconnects {
 		return true
 	}
-	for x := range r.reconnects.All() {
+	for x := range co.reconnects.All() {
 		if x.Gone == x.Connections {
-			r.reconnects.Remove(x.ID)
+			co.reconnects.Remove(x.ID)
 			return true
 		}
 	}
@@ -107,8 +107,8 @@ func (r *core) makeSpaceForReconnect() bool {
 // DeleteReconnect cancels and removes a reconnect. Clients that it has not reached yet stay connected.
 func (r *Router) DeleteReconnect(id uint64) error {
 	err := ErrNotFound
-	r.callCore(func(r *core) {
-		x, ok := r.reconnects.Remove(id)
+	r.callCore(func(co *core) {
+		x, ok := co.reconnects.Remove(id)
 		if !ok {
 			return
 		}
@@ -117,7 +117,7 @@ func (r *Router) DeleteReconnect(id uint64) error {
 			x.timer.Stop()
 		}
 		for _, w := range x.watches {
-			(&Core{r}).Unwatch(w)
+			(&Core{co}).Unwatch(w)
 		}
 	})
 	return err
@@ -125,8 +125,8 @@ func (r *Router) DeleteReconnect(id uint64) error {
 
 // Reconnects returns the reconnects in order of creation.
 func (r *Router) Reconnects() (list []Reconnect) {
-	r.callCore(func(r *core) {
-		for x := range r.reconnects.All() {
+	r.callCore(func(co *core) {
+		for x := range co.reconnects.All() {
 			list = append(list, x.Reconnect)
 		}
 	})
@@ -145,26 +145,26 @@ func (x *reconnect) connEnded(*Conn) {
 	x.Gone++
 	if x.Gone == x.Connections {
 		x.watches = nil
-		x.r.logf("ROUTER_CORE", Info, "Reconnect finished: all %d client connections have closed", x.Connections)
+		x.core.logf("ROUTER_CORE", Info, "Reconnect finished: all %d client connections have closed", x.Connections)
 	}
 }
 
 // closeDue starts closing the connections that the rate allows by now, and schedules itself for the next.
 func (x *reconnect) closeDue() {
 	every := int64(time.Second) / int64(x.PerSecond)
-	for due := 1 + int((x.r.now()-x.startedAt)/every); len(x.conns) > 0; x.conns = x.conns[1:] {
-		c, v := x.r.open.all[x.conns[0]], x.r.visitors.get(x.conns[0])
+	for due := 1 + int((x.core.now()-x.startedAt)/every); len(x.conns) > 0; x.conns = x.conns[1:] {
+		c, v := x.core.open.all[x.conns[0]], x.core.visitors.get(x.conns[0])
 		if c == nil && v == nil {
 			continue // the connection has already ended
 		}
 		if x.started == due {
-			x.timer = x.r.after(time.Duration(x.startedAt+int64(due)*every-x.r.now()), x.closeDue)
+			x.timer = x.core.after(time.Duration(x.startedAt+int64(due)*every-x.core.now()), x.closeDue)
 			return
 		}
 		x.started++
 		plan := departure.Within(commitWait)
 		plan.Reason = x.Reason
-		x.r.closeGracefully(x.conns[0], plan)
+		x.core.closeGracefully(x.conns[0], plan)
 	}
 	x.conns, x.timer = nil, nil
 }

@@ -28,14 +28,14 @@ type runningDeparture struct {
 
 // closeGracefully starts the departure of a connection at either kind of listener, or shortens one that has started. It reports whether the
 // connection is open.
-func (r *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
-	r.connMu.Lock()
-	c := r.conns[id] // a token may expire before the core has heard of the open
-	r.connMu.Unlock()
-	v := r.visitors.get(id)
-	d := &runningDeparture{start: r.now()}
-	d.Departure = departure.Departure{Plan: plan, Farewell: r.farewell(), Closed: func() {
-		r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", id)
+func (co *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
+	co.connMu.Lock()
+	c := co.conns[id] // a token may expire before the core has heard of the open
+	co.connMu.Unlock()
+	v := co.visitors.get(id)
+	d := &runningDeparture{start: co.now()}
+	d.Departure = departure.Departure{Plan: plan, Farewell: co.farewell(), Closed: func() {
+		co.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", id)
 		if c != nil {
 			c.closedForReconnect.Store(true)
 		}
@@ -44,37 +44,37 @@ func (r *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
 	case c != nil && c.departure != nil:
 		c.departure.Shorten(plan, time.Duration(d.start-c.departure.start))
 	case c != nil:
-		s := c.lock()
-		d.Host = &departingConn{connHost: connHost{c}, startSecond: uint32(d.start / int64(time.Second)), repliesDue: s.counts.LastDelivery + int64(departure.ReplyWait)}
-		c.departure, s.leaving = d, true
-		s.unlock()
-		r.stepDeparture(d, 0)
+		lc := c.lock()
+		d.Host = &departingConn{connHost: connHost{c}, startSecond: uint32(d.start / int64(time.Second)), repliesDue: lc.counts.LastDelivery + int64(departure.ReplyWait)}
+		c.departure, lc.leaving = d, true
+		lc.unlock()
+		co.stepDeparture(d, 0)
 	case v != nil && v.departure != nil:
 		v.departure.Shorten(plan, time.Duration(d.start-v.departure.start))
 	case v != nil:
 		d.Host, v.departure = v.conn.Departure(), d
 		v.leaving.Store(true)
-		r.stepDeparture(d, 0)
+		co.stepDeparture(d, 0)
 	}
 	return c != nil || v != nil
 }
 
 // farewell returns the description in the close frame of a departure that has no reason of its own.
-func (r *core) farewell() string {
-	if r.stopsBrokers {
+func (co *core) farewell() string {
+	if co.stopsBrokers {
 		return ShuttingDown
 	}
 	return "an operator has asked the client to reconnect"
 }
 
-func (r *core) stepDeparture(d *runningDeparture, waited time.Duration) {
+func (co *core) stepDeparture(d *runningDeparture, waited time.Duration) {
 	hadCredit := d.GivesCredit()
-	again := d.Step(time.Duration(r.now() - d.start))
+	again := d.Step(time.Duration(co.now() - d.start))
 	if hadCredit && !d.GivesCredit() { // an edge router loses the presettled messages that it gets from now until the close
 		waited = 0
 	}
 	if wait := departureSteps.Next(waited); again {
-		r.after(wait, func() { r.stepDeparture(d, wait) })
+		co.after(wait, func() { co.stepDeparture(d, wait) })
 	}
 }
 
@@ -90,8 +90,8 @@ type departingConn struct {
 func (h *departingConn) Peer() departure.Peer {
 	c := h.c
 	return departure.Peer{
-		Conn: c.out.eng, Transactions: c.out.interceptors.followed, Traits: c.remote.Load().traits,
-		IsRouter: c.o.Role.OfRouters(), StopRelaying: h.stopRelaying,
+		Conn: c.locked.eng, Transactions: c.locked.interceptors.followed, Traits: c.remote.Load().traits,
+		IsRouter: c.opts.Role.OfRouters(), StopRelaying: h.stopRelaying,
 	}
 }
 
@@ -99,7 +99,7 @@ func (h *departingConn) StopDeliveries() (inFlight bool) {
 	if len(h.receivers)+len(h.private) > 0 {
 		return true
 	}
-	h.c.out.forEachLink(func(l *link) {
+	h.c.locked.forEachLink(func(l *link) {
 		switch out := l.out; {
 		case l.needsPause():
 			h.private = append(h.private, l)
@@ -124,7 +124,7 @@ func (h *departingConn) StopDeliveries() (inFlight bool) {
 
 // relaysToEdge reports whether the link is a departure.EdgeLink.
 func (out *outLink) relaysToEdge() bool {
-	return out.conn.o.Role == RoleEdge && out.binding == nil && out.sharesAddress()
+	return out.conn.opts.Role == RoleEdge && out.binding == nil && out.sharesAddress()
 }
 
 func (h *departingConn) staysBound(out *outLink, unsettledAtClose bool) bool {
@@ -140,13 +140,13 @@ func (h *departingConn) staysBound(out *outLink, unsettledAtClose bool) bool {
 
 // stopRelaying implements departure.Peer.StopRelaying.
 func (h *departingConn) stopRelaying() (inProgress bool) {
-	if h.c.o.Role != RoleEdge {
+	if h.c.opts.Role != RoleEdge {
 		return false
 	}
 	if len(h.receivers) > 0 {
 		return true
 	}
-	h.c.out.forEachLink(func(l *link) {
+	h.c.locked.forEachLink(func(l *link) {
 		out := l.out
 		if out != nil && out.relaysToEdge() && !h.staysBound(out, out.first != nil || out.queue.n > 0) {
 			h.receivers = append(h.receivers, out)
@@ -162,15 +162,15 @@ func (h *departingConn) stopRelaying() (inProgress bool) {
 // needsPause reports whether the link is a private one that must be paused, because its broker would get the messages in flight twice.
 // For the own senders of a router that stops, see FlushQueues.
 func (l *link) needsPause() bool {
-	x := l.brokerLink
-	return x.isPrivate() && !l.closed && !l.direct.paused && !(x.binding.r.stopsBrokers && x.binding.isOwnSender())
+	bl := l.brokerLink
+	return bl.isPrivate() && !l.closed && !l.queueEnd.paused && !(bl.binding.core.stopsBrokers && bl.binding.isOwnSender())
 }
 
-func (h *departingConn) pausePrivate(r *core) {
-	r.withConnLocked(h.c, func(s *lockedConn, b *batch) {
+func (h *departingConn) pausePrivate(co *core) {
+	co.withConnLocked(h.c, func(lc *lockedConn, b *batch) {
 		for _, l := range h.private {
 			if l.needsPause() {
-				s.pauseBrokerLink(l, true, b)
+				lc.pauseBrokerLink(l, true, b)
 			}
 		}
 	})
@@ -178,7 +178,7 @@ func (h *departingConn) pausePrivate(r *core) {
 }
 
 func (out *outLink) takesFromQueue() bool {
-	return out.binding != nil && out.direct != nil && !out.direct.paused
+	return out.binding != nil && out.queueEnd != nil && !out.queueEnd.paused
 }
 
 // sharesAddress reports whether other consumers can take the link's messages. At a dynamic source, the client may be waiting for replies.
@@ -186,37 +186,37 @@ func (out *outLink) sharesAddress() bool {
 	return out.bound && !out.removed && !out.addr.isDynamicSource()
 }
 
-// stopReceivers pauses receivers or removes them from their addresses, linksPerTurn at a time, because there may be a hundred thousand.
-func (h *departingConn) stopReceivers(r *core) {
-	n := min(len(h.receivers), linksPerTurn)
+// stopReceivers pauses receivers or removes them from their addresses, linksPerStep at a time, because there may be a hundred thousand.
+func (h *departingConn) stopReceivers(co *core) {
+	n := min(len(h.receivers), linksPerStep)
 	for _, out := range h.receivers[:n] {
-		r.withConnLocked(h.c, func(s *lockedConn, b *batch) {
+		co.withConnLocked(h.c, func(lc *lockedConn, b *batch) {
 			if out.takesFromQueue() {
-				out.direct.paused = true
-				s.refreshDirect(&out.link, b)
+				out.queueEnd.paused = true
+				lc.refreshQueueEnd(&out.link, b)
 			}
 		})
 		if out.sharesAddress() {
 			out.bound = false
-			r.removeConsumer(out.addr, out)
+			co.removeConsumer(out.addr, out)
 		}
 	}
 	h.receivers = h.receivers[n:]
 	if len(h.receivers) > 0 {
-		r.postCall(h.stopReceivers)
+		co.postCall(h.stopReceivers)
 	}
 }
 
 func (h *departingConn) StopCredit() {
-	h.c.out.interceptors.commits.ReturnParked()
-	s := &h.c.out
-	s.creditStopped = true
-	s.forEachLink(func(l *link) {
+	h.c.locked.interceptors.commits.ReturnParked()
+	lc := &h.c.locked
+	lc.creditStopped = true
+	lc.forEachLink(func(l *link) {
 		if in := l.in; in != nil && in.pair == nil && !in.toCoordinator {
 			in.credit.Hold(credit.Closing)
-			if !s.rejectsDrain && !in.l.Draining && in.l.CreditOut() > 0 {
-				in.l.Draining = true
-				in.l.FlowDue()
+			if !lc.rejectsDrain && !in.amqp.Draining && in.amqp.CreditOut() > 0 {
+				in.amqp.Draining = true
+				in.amqp.FlowDue()
 			}
 		}
 	})
@@ -236,9 +236,9 @@ func (h *departingConn) IsBusy(l *amqp.Link) bool {
 func (h *departingConn) IsReading() bool { return h.c.parsing.Load() }
 
 func (h *departingConn) CloseWrite() bool {
-	s := h.c.lock()
-	written := !s.writing && len(s.eng.Out) == 0
-	s.unlock()
+	lc := h.c.lock()
+	written := !lc.writing && len(lc.eng.Out) == 0
+	lc.unlock()
 	if !written {
 		return false
 	}
@@ -257,21 +257,21 @@ func (h *departingConn) Cut() { h.c.wire.Cut() }
 // closeAtShutdown ends a connection at once (CFG A28).
 func (c *Conn) closeAtShutdown() {
 	connHost{c}.Do(func() {
-		s := &c.out
-		s.interceptors.commits.ReturnParked()
-		if c.HasOpened() && c.o.Incoming && c.servesClients() && c.remote.Load().isProton &&
+		lc := &c.locked
+		lc.interceptors.commits.ReturnParked()
+		if c.HasOpened() && c.opts.Incoming && c.servesClients() && c.remote.Load().isProton &&
 			!queuelink.IsRouter(c.remote.Load().properties) {
 			c.closedForReconnect.Store(true)
-			s.eng.Mute()
-			s.cutAfterFlush = true
+			lc.eng.Mute()
+			lc.cutAfterFlush = true
 		}
-		s.eng.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: ShuttingDown})
+		lc.eng.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: ShuttingDown})
 	})
 }
 
 // forEachLink calls f for each link of the connection.
-func (c *lockedConn) forEachLink(f func(*link)) {
-	c.eng.Sessions(func(s *amqp.Session) {
+func (lc *lockedConn) forEachLink(f func(*link)) {
+	lc.eng.Sessions(func(s *amqp.Session) {
 		s.Links(func(l *amqp.Link) {
 			switch k := l.Owner.(type) {
 			case *inLink:

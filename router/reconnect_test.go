@@ -103,7 +103,7 @@ func TestReconnectSelection(t *testing.T) {
 			g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Incoming = false }),
 		}
 		tt.of.PerSecond = 1000
-		x, err := g.r.AddReconnect(tt.of, stay[0].c.o.ID)
+		x, err := g.r.AddReconnect(tt.of, stay[0].c.opts.ID)
 		if err != nil || int(x.Connections) != tt.want {
 			t.Errorf("%s: selected %d connections, want %d; %v", tt.name, x.Connections, tt.want, err)
 		}

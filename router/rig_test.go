@@ -76,7 +76,7 @@ func (g *rig) close() {
 	}
 	for _, p := range g.peers {
 		if n := p.c.account.Used.Load(); n != 0 {
-			g.t.Errorf("%d bytes are still charged to [C%d]", n, p.c.o.ID)
+			g.t.Errorf("%d bytes are still charged to [C%d]", n, p.c.opts.ID)
 		}
 	}
 }
@@ -418,14 +418,14 @@ func readOnce(c *Conn, data []byte, busy bool) (used int, err error) {
 	if busy && len(data) <= readBufferSize {
 		buf := c.BorrowBuffer()
 		defer c.ReturnBuffer()
-		c.in.coalesce = true
+		c.reader.coalesce = true
 		data = buf[:copy(buf, data)]
 		defer clear(data)
 	}
 	c.Begin()
 	defer c.End()
 	used, err = c.Input(data)
-	if n := len(c.in.b.events); n > 0 {
+	if n := len(c.reader.b.events); n > 0 {
 		panic(fmt.Sprintf("a read has left %d events in its batch", n))
 	}
 	return used, err
@@ -466,9 +466,9 @@ func (p *peer) awaitWriter() { awaitWriter(p.g.t, p.c, p.w) }
 
 func awaitWriter(t testing.TB, c *Conn, w *wire) {
 	eventually(t, "the writer to finish", func() bool {
-		s := c.lock()
-		defer s.unlock()
-		return !s.writing || w.full()
+		lc := c.lock()
+		defer lc.unlock()
+		return !lc.writing || w.full()
 	})
 }
 
@@ -495,9 +495,9 @@ func (p *peer) die() {
 
 // gone reports whether the router has seen the end of the connection. Any goroutine may call it.
 func (p *peer) gone() bool {
-	s := p.c.lock()
-	defer s.unlock()
-	return s.dead
+	lc := p.c.lock()
+	defer lc.unlock()
+	return lc.dead
 }
 
 func (p *peer) Lock()                { p.mu.Lock() }
@@ -805,7 +805,7 @@ func wantBodies(t *testing.T, e *end, want ...string) {
 // in returns the router's half of a link that the peer sends on.
 func (e *end) in() *inLink {
 	for _, x := range e.p.g.links() {
-		if x.in != nil && x.in.conn == e.p.c && x.in.l.Name == e.l.Name {
+		if x.in != nil && x.in.conn == e.p.c && x.in.amqp.Name == e.l.Name {
 			return x.in
 		}
 	}
@@ -815,7 +815,7 @@ func (e *end) in() *inLink {
 // out returns the router's half of a link that the peer receives on.
 func (e *end) out() *outLink {
 	for _, x := range e.p.g.links() {
-		if x.out != nil && x.out.conn == e.p.c && x.out.l.Name == e.l.Name {
+		if x.out != nil && x.out.conn == e.p.c && x.out.amqp.Name == e.l.Name {
 			return x.out
 		}
 	}
@@ -831,7 +831,7 @@ func (g *rig) links() []*link {
 func (e *end) info() LinkInfo {
 	e.p.g.t.Helper()
 	for _, i := range e.p.g.r.Links() {
-		if i.ConnectionID == e.p.c.o.ID && i.Name == e.l.Name && i.Incoming == (e.l.Role == amqp.RoleSender) {
+		if i.ConnectionID == e.p.c.opts.ID && i.Name == e.l.Name && i.Incoming == (e.l.Role == amqp.RoleSender) {
 			return i
 		}
 	}

@@ -21,7 +21,7 @@ import (
 
 // routedLinks attaches and detaches routed links. The core owns it.
 type routedLinks struct {
-	r       *core
+	core    *core
 	routing LinkRouting // nil without link routes
 	query   LinkQuery
 	strays  strayScan
@@ -143,7 +143,7 @@ func (b *batch) postOutLinkEnd(ev event) {
 		b.addLinkEvent(p.in.conn, routedLinkEvent{kind: linkEventCore, ev: new(ev)})
 		return
 	}
-	if ev.link.direct != nil {
+	if ev.link.queueEnd != nil {
 		b.addLinkEvent(ev.link.conn, routedLinkEvent{kind: linkEventCore, ev: new(ev)})
 		return
 	}
@@ -167,7 +167,7 @@ func (b *batch) refundAborted(in *inLink) {
 }
 
 // addRoutedBacklog adds n bytes, which may be negative, to the backlog of a routed link, and applies or releases backpressure.
-func (c *lockedConn) addRoutedBacklog(out *outLink, n int, b *batch) {
+func (lc *lockedConn) addRoutedBacklog(out *outLink, n int, b *batch) {
 	if n == 0 {
 		return
 	}
@@ -190,27 +190,27 @@ func (c *lockedConn) addRoutedBacklog(out *outLink, n int, b *batch) {
 
 // passCredit forwards a receiver's flow frame to the sender: the credit that the sender does not have yet, and the drain flag (RT
 // L26, L27). A decrease of credit is not forwarded (RT E53).
-func (c *lockedConn) passCredit(out *outLink, b *batch) {
+func (lc *lockedConn) passCredit(out *outLink, b *batch) {
 	in := out.pair.in
-	passed := uint32(out.pair.creditLimit - out.l.DeliveryCount()) // credit that was passed on and is still unused
-	credit := out.l.Credit()
+	passed := uint32(out.pair.creditLimit - out.amqp.DeliveryCount()) // credit that was passed on and is still unused
+	credit := out.amqp.Credit()
 	n := credit - min(credit, passed)
 	out.pair.creditLimit += amqp.Serial(n)
-	drain := out.l.Drain && !out.drainsHere()
+	drain := out.amqp.Drain && !out.drainsHere()
 	if was := out.pair.drain.Swap(drain); n > 0 || drain || was {
 		b.addLinkEvent(in.conn, routedLinkEvent{kind: linkEventFlow, in: in, n: n})
 	}
 }
 
 // passAcquisition forwards the properties of a receiver's flow that starts, changes or ends transactional acquisition (RT L26).
-func (c *lockedConn) passAcquisition(out *outLink, f *amqp.Flow, b *batch) {
+func (lc *lockedConn) passAcquisition(out *outLink, f *amqp.Flow, b *batch) {
 	var properties *amqp.Raw
 	if queuelink.Acquires(f) {
 		properties = new(f.Properties.Clone())
 	}
 	if p := out.pair; properties != p.acquisition.Load() {
 		p.acquisition.Store(properties)
-		if out.l.Credit() <= uint32(p.creditLimit-out.l.DeliveryCount()) { // otherwise they go with the new credit
+		if out.amqp.Credit() <= uint32(p.creditLimit-out.amqp.DeliveryCount()) { // otherwise they go with the new credit
 			b.addLinkEvent(p.in.conn, routedLinkEvent{kind: linkEventFlow, in: p.in})
 		}
 	}
@@ -230,19 +230,19 @@ func (w *routedLinkEvent) ordering() (s *session, passes bool) {
 
 // handleLinkEvent handles an event from the other half of a routed link or from a broker link. An event that must not overtake
 // blocked transfers is queued in its session's lane instead.
-func (c *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
-	if s, passes := w.ordering(); s != nil && c.mustWaitInLane(s, passes) {
+func (lc *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
+	if s, passes := w.ordering(); s != nil && lc.mustWaitInLane(s, passes) {
 		w := *w
-		c.appendToLane(s, b, &laneEntry{canBypass: passes, do: func(b *batch) { c.handleLinkEvent(&w, b) }})
+		lc.appendToLane(s, b, &laneEntry{canBypass: passes, do: func(b *batch) { lc.handleLinkEvent(&w, b) }})
 		return
 	}
 	switch w.kind {
 	case linkEventOffer, linkEventOfferDrained:
-		c.applyOfferEvent(w, b)
+		lc.applyOfferEvent(w, b)
 		return
 	case linkEventDrained:
 		w.out.pair.drainedCredit += w.n
-		c.sendQueued(w.out, b)
+		lc.sendQueued(w.out, b)
 		return
 	case linkEventCore:
 		b.post(*w.ev) // after the link's earlier events
@@ -255,43 +255,43 @@ func (c *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
 	}
 	switch w.kind {
 	case linkEventChoke:
-		in.l.Choked = in.pair.choked.Load() && !in.leadsToDispatch()
-		in.l.FlowDue()
+		in.amqp.Choked = in.pair.choked.Load() && !in.leadsToDispatch()
+		in.amqp.FlowDue()
 	case linkEventFlow:
-		in.l.Draining, in.l.FlowProperties = in.pair.drain.Load(), in.pair.acquisition.Load()
-		c.grantRoutedCredit(in, w.n)
+		in.amqp.Draining, in.amqp.FlowProperties = in.pair.drain.Load(), in.pair.acquisition.Load()
+		lc.grantRoutedCredit(in, w.n)
 	case linkEventRefund:
-		c.grantRoutedCredit(in, w.n)
+		lc.grantRoutedCredit(in, w.n)
 	}
 }
 
 // grantRoutedCredit gives the sender n credit from its receiver, and schedules a flow frame even if n is 0. Outstanding credit is
 // kept below 2^31, so that serial number comparison stays valid; the rest is held in linkPair.excessCredit.
-func (c *lockedConn) grantRoutedCredit(in *inLink, n uint32) {
+func (lc *lockedConn) grantRoutedCredit(in *inLink, n uint32) {
 	all := uint64(in.pair.excessCredit) + uint64(n)
-	now := min(all, math.MaxInt32-uint64(in.l.CreditOut()))
+	now := min(all, math.MaxInt32-uint64(in.amqp.CreditOut()))
 	in.pair.excessCredit = uint32(min(all-now, math.MaxUint32))
 	if now > 0 {
-		c.grantCredit(in, uint32(now))
+		lc.grantCredit(in, uint32(now))
 	} else {
-		in.l.FlowDue()
+		in.amqp.FlowDue()
 	}
 }
 
 // routedQueueEmptied sends the drain reply and the detach that were waiting for the queue of a routed link to empty. The detach
 // also takes the link out of service.
-func (c *lockedConn) routedQueueEmptied(out *outLink, b *batch) {
+func (lc *lockedConn) routedQueueEmptied(out *outLink, b *batch) {
 	if out.pair.drainedCredit > 0 {
-		n := min(out.pair.drainedCredit, out.l.Credit())
+		n := min(out.pair.drainedCredit, out.amqp.Credit())
 		out.pair.creditLimit -= amqp.Serial(out.pair.drainedCredit - n) // credit that the receiver had revoked (RT E53)
 		out.pair.drainedCredit = 0
-		out.l.DrainedBy(n)
-		out.drainAnswered = out.l.Credit() == 0
-		out.noteZeroCredit(out.l.Credit(), b.now)
+		out.amqp.DrainedBy(n)
+		out.drainAnswered = out.amqp.Credit() == 0
+		out.noteZeroCredit(out.amqp.Credit(), b.now)
 	}
 	if e := out.pair.pendingDetach; e != nil {
-		c.closeOut(out, b)
-		out.l.Detach(e.Closed, e.Error)
+		lc.closeOut(out, b)
+		out.amqp.Detach(e.Closed, e.Error)
 	}
 }
 
@@ -325,10 +325,10 @@ func (out *outLink) routedLoss(sent bool) amqp.Raw {
 }
 
 // awaitsDetach reports whether a sender must not get an outcome, because the detach that follows tells it more.
-func (c *lockedConn) awaitsDetach(d *delivery, state amqp.Raw) bool {
+func (lc *lockedConn) awaitsDetach(d *delivery, state amqp.Raw) bool {
 	p := d.in.pair
 	return p != nil && (bytes.Equal(state, stateLinkEnded) ||
-		(p.toCoordinator && bytes.Equal(state, stateCommandInDoubt) && c.remote.Load().traits.FailsByDetach))
+		(p.toCoordinator && bytes.Equal(state, stateCommandInDoubt) && lc.remote.Load().traits.FailsByDetach))
 }
 
 const infoOrderly amqp.Symbol = "qd.orderly"
@@ -347,16 +347,16 @@ func (l *Link) errorOfLoss() *amqp.Error {
 
 // failUnsettled reports the link's unsettled deliveries as failed, if the detach that follows with err calls for that. It first revokes the
 // credit, so that they do not come again.
-func (c *lockedConn) failUnsettled(in *inLink, err *amqp.Error, b *batch) {
+func (lc *lockedConn) failUnsettled(in *inLink, err *amqp.Error, b *batch) {
 	switch {
-	case in.first == nil || in.pair == nil || !in.pair.toConsumer || (in.conn.o.Role.OfRouters() && !in.leadsToDispatch()):
+	case in.first == nil || in.pair == nil || !in.pair.toConsumer || (in.conn.opts.Role.OfRouters() && !in.leadsToDispatch()):
 	case err == nil || err.Condition != errLinkLost.Condition:
 	case queuelink.Lookup(err.Info, infoOrderly).IsNull() || in.conn.product().FailsAtDisconnect:
-		in.l.Choked = true
-		in.l.FlowDue()
+		in.amqp.Choked = true
+		in.amqp.FlowDue()
 		for d := in.first; d != nil && !d.arriving; d = d.next {
 			if !d.concluded {
-				c.disposeReceived(in.sess, d.id, d.id, true, stateModifiedFailed, b)
+				lc.disposeReceived(in.sess, d.id, d.id, true, stateModifiedFailed, b)
 			}
 		}
 	}

@@ -47,26 +47,26 @@ func (m *message) mayTakeLinkRoute() bool {
 }
 
 // routeAnonymous sets m.routed or m.refusal if a link route matches the message's address. It may wait for the core, and for a lookup.
-func (c *connReader) routeAnonymous(m *message, s *amqp.Sections) {
+func (cr *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 	in := m.in
 	to, _, _ := s.To(m.payload)
-	if in.notRoutedAt != c.b.second || len(in.notRouted) >= maxAnonymous {
-		in.notRouted, in.notRoutedAt = nil, c.b.second
+	if in.notRoutedAt != cr.b.second || len(in.notRouted) >= maxAnonymous {
+		in.notRouted, in.notRoutedAt = nil, cr.b.second
 	}
-	enlisted := isTransactional(m.state) && c.routed.routesCoordinator.Load()
+	enlisted := isTransactional(m.state) && cr.routed.routesCoordinator.Load()
 	question := maphash.Bytes(hashSeed, to) + uint64(oneIf(enlisted))
 	if in.notRouted[question] || isDynamicAddress(to) {
 		return
 	}
 	key := targetKey{in, string(to), destinationKind(m.sections.Value(m.payload))}
-	t := c.lock().routes.targets[key]
+	t := cr.lock().routes.targets[key]
 	if t != nil {
-		t.usedIn = c.round
+		t.usedIn = cr.round
 	}
-	c.unlock()
+	cr.unlock()
 	var refusal *amqp.Error
 	if t == nil {
-		t, refusal = c.openRoutedTarget(key, enlisted)
+		t, refusal = cr.openRoutedTarget(key, enlisted)
 	}
 	switch {
 	case t != nil:
@@ -92,11 +92,11 @@ func destinationKind(annotations amqp.Raw) amqp.Symbol {
 
 // openRoutedTarget does what the attach of a sender to the address would, if that is link-routed. Both results are nil otherwise.
 // Only the work of an external transaction, which needs the uplink anyway, waits for a lookup.
-func (c *connReader) openRoutedTarget(key targetKey, enlisted bool) (t *routedTarget, refusal *amqp.Error) {
+func (cr *connReader) openRoutedTarget(key targetKey, enlisted bool) (t *routedTarget, refusal *amqp.Error) {
 	var reply chan *amqp.Message
-	c.r.callCore(func(r *core) {
-		t, refusal = r.routed.attachTarget(key, c.round, func(q edgeproto.Question) bool {
-			e, answer := r.edge, make(chan *amqp.Message, 1)
+	cr.r.callCore(func(co *core) {
+		t, refusal = co.routed.attachTarget(key, cr.round, func(q edgeproto.Question) bool {
+			e, answer := co.edge, make(chan *amqp.Message, 1)
 			known := e.judge(q) == edgeproto.WasRouted
 			if known || enlisted { // the answer also corrects what is known
 				e.lookups.call(e.newLookup(q, lookupTimeout, func(m *amqp.Message) { answer <- m }))
@@ -113,14 +113,14 @@ func (c *connReader) openRoutedTarget(key targetKey, enlisted bool) (t *routedTa
 	var m *amqp.Message
 	select {
 	case m = <-reply:
-	case <-c.r.coreDone:
+	case <-cr.r.coreDone:
 	}
 	if m == nil {
 		return nil, errRouteCutOff
 	}
 	known, _ := decodeLookupReply(m)
-	c.r.callCore(func(r *core) {
-		t, refusal = r.routed.attachTarget(key, c.round, func(edgeproto.Question) bool { return known })
+	cr.r.callCore(func(co *core) {
+		t, refusal = co.routed.attachTarget(key, cr.round, func(edgeproto.Question) bool { return known })
 	})
 	return t, refusal
 }
@@ -155,22 +155,22 @@ func (rl *routedLinks) attachTarget(key targetKey, round uint32, isRouted func(e
 	rl.markOrigin(c, a, d)
 	passTerms(to, d.Attach, a)
 	t := &routedTarget{key: key, usedIn: round}
-	if refusal := t.open(rl.r, to, d.Attach); refusal != nil {
+	if refusal := t.open(rl.core, to, d.Attach); refusal != nil {
 		return nil, refusal
 	}
 	return t, nil
 }
 
 // open creates the target's link, on which messages wait until the broker has answered a.
-func (t *routedTarget) open(r *core, to *Conn, a *amqp.Attach) *amqp.Error {
+func (t *routedTarget) open(co *core, to *Conn, a *amqp.Attach) *amqp.Error {
 	in, c := t.key.in, t.key.in.conn
 	if c.routed.openTargets >= keptRoutedTargets { // the messages of this round are not in any load yet
-		r.routed.closeTargets(c, func(o *routedTarget) bool { return o.usedIn != t.usedIn && o.link.out.load.Load() == 0 })
+		co.routed.closeTargets(c, func(o *routedTarget) bool { return o.usedIn != t.usedIn && o.link.out.load.Load() == 0 })
 	}
 	if c.routed.openTargets >= maxRoutedTargets {
 		return errTooManyTargets
 	}
-	l, err := r.prepareLink(to.lock(), func(s *lockedConn) (*session, error) { return s.routedSession(in.sess) }, a, t)
+	l, err := co.prepareLink(to.lock(), func(lc *lockedConn) (*session, error) { return lc.routedSession(in.sess) }, a, t)
 	to.unlock()
 	if err != nil {
 		return refusalOfAttach(err)
@@ -179,21 +179,21 @@ func (t *routedTarget) open(r *core, to *Conn, a *amqp.Attach) *amqp.Error {
 	l.recordTermini(a) // checkCC needs the target before the answer
 	c.routed.openTargets++
 	in.sess.routed.Store(true)
-	r.routed.pairLink(l, &linkPair{in: in, out: l.out, anonymous: true, owningAddr: string(address.MobileKey('0', t.key.to))}, true)
-	s := c.lock()
-	if s.routes.targets == nil {
-		s.routes.targets = map[targetKey]*routedTarget{}
+	co.routed.pairLink(l, &linkPair{in: in, out: l.out, anonymous: true, owningAddr: string(address.MobileKey('0', t.key.to))}, true)
+	lc := c.lock()
+	if lc.routes.targets == nil {
+		lc.routes.targets = map[targetKey]*routedTarget{}
 	}
-	s.routes.targets[t.key] = t
-	s.unlock()
-	r.routed.tryAddress(to, a, func() bool { return t.ended }, func(refusal *amqp.Error) {
-		r.withConnLocked(to, func(s *lockedConn, _ *batch) {
-			if s.dead || l.sess.s.Ended() || l.closed {
+	lc.routes.targets[t.key] = t
+	lc.unlock()
+	co.routed.tryAddress(to, a, func() bool { return t.ended }, func(refusal *amqp.Error) {
+		co.withConnLocked(to, func(lc *lockedConn, _ *batch) {
+			if lc.dead || l.sess.s.Ended() || l.closed {
 				refusal = cmp.Or(refusal, errLinkLost)
 			}
 			l.peerError = refusal
 			if refusal == nil {
-				l.l.Attach(a)
+				l.amqp.Attach(a)
 			}
 		})
 		if refusal != nil && !t.ended {
@@ -205,8 +205,8 @@ func (t *routedTarget) open(r *core, to *Conn, a *amqp.Attach) *amqp.Error {
 
 // isMessageRouted reports whether anonymous messages to a name stay in the address table although a link route may match it.
 func (rl *routedLinks) isMessageRouted(name address.Name) bool {
-	key, ok := rl.r.home.KeyOf(name, '0')
-	return !ok || isDynamic(key) || rl.r.isWaypoint(key.Text()) || rl.r.catalog.Lookup(name.String()) != nil
+	key, ok := rl.core.home.KeyOf(name, '0')
+	return !ok || isDynamic(key) || rl.core.isWaypoint(key.Text()) || rl.core.catalog.Lookup(name.String()) != nil
 }
 
 // closeTargetsOf closes the targets of a link that has ended.
@@ -219,14 +219,14 @@ func (rl *routedLinks) closeTargetsOf(l *link) {
 // closeTargets detaches the selected targets of a connection's senders, after their waiting messages.
 func (rl *routedLinks) closeTargets(c *Conn, selected func(*routedTarget) bool) {
 	var closing []*routedTarget
-	s := c.lock()
-	for key, t := range s.routes.targets {
+	lc := c.lock()
+	for key, t := range lc.routes.targets {
 		if selected(t) {
 			closing = append(closing, t)
-			delete(s.routes.targets, key)
+			delete(lc.routes.targets, key)
 		}
 	}
-	s.unlock()
+	lc.unlock()
 	for _, t := range closing {
 		to := t.link.conn
 		t.closing = true
@@ -259,15 +259,15 @@ func (t *routedTarget) Lost(bool) { t.end(t.link.noteLoss(t.link.up)) }
 
 // end forgets the target, so that the next message attaches another. If presettled messages are lost, it detaches their sender.
 func (t *routedTarget) end(err *amqp.Error) {
-	r, in, out := t.link.r, t.key.in, t.link.out
+	co, in, out := t.link.core, t.key.in, t.link.out
 	if t.ended {
 		return
 	}
 	t.ended = true
 	in.conn.routed.openTargets--
 	out.conn.routed.closingTargets -= oneIf(t.closing)
-	if s := in.conn.lock(); s.routes.targets[t.key] == t {
-		delete(s.routes.targets, t.key)
+	if lc := in.conn.lock(); lc.routes.targets[t.key] == t {
+		delete(lc.routes.targets, t.key)
 	}
 	in.conn.unlock()
 	out.conn.lock()
@@ -277,7 +277,7 @@ func (t *routedTarget) end(err *amqp.Error) {
 	}
 	out.conn.unlock()
 	if dropped > 0 {
-		r.NoteFailure(Failure{What: MessagesDropped, Address: t.key.to, Count: dropped, Reason: why.Error()})
-		r.routed.detachSender(in, why)
+		co.NoteFailure(Failure{What: MessagesDropped, Address: t.key.to, Count: dropped, Reason: why.Error()})
+		co.routed.detachSender(in, why)
 	}
 }

@@ -73,33 +73,33 @@ type RoutedLink struct {
 
 // SetLinkRouting enables link routing. It must be called before the first connection.
 func (r *Router) SetLinkRouting(l LinkRouting) {
-	r.callCore(func(r *core) {
-		r.routed.routing, r.routed.query.Reachable = r.edge.withLearnedRoutes(l), r.reachableRouter
+	r.callCore(func(co *core) {
+		co.routed.routing, co.routed.query.Reachable = co.edge.withLearnedRoutes(l), co.reachableRouter
 	})
 }
 
 // SetLinkRouteCount sets the number of configured link routes that the statistics report.
 func (k *Core) SetLinkRouteCount(n int) {
-	k.r.linkRoutes.configured.Store(int64(n))
+	k.core.linkRoutes.configured.Store(int64(n))
 	if n > 0 {
-		k.r.catalog.DeclareBrokerPath()
+		k.core.catalog.DeclareBrokerPath()
 	}
 }
 
 // IsOpen reports whether the connection with the id number is open.
-func (k *Core) IsOpen(number uint64) bool { return k.r.open.all[number] != nil }
+func (k *Core) IsOpen(number uint64) bool { return k.core.open.all[number] != nil }
 
 // A RouteHold keeps the entry of a link route's address in the address table.
 type RouteHold struct {
-	r    *core
+	core *core
 	addr *addressEntry
 }
 
 // HoldRoute keeps a link route's address in the address table until Release.
 func (k *Core) HoldRoute(key address.Key) *RouteHold {
-	h := &RouteHold{r: k.r, addr: k.r.ensureAddress(key, LinkBalanced, -1)}
+	h := &RouteHold{core: k.core, addr: k.core.ensureAddress(key, LinkBalanced, -1)}
 	h.addr.refs++
-	k.r.edges.reportRoute(h.addr)
+	k.core.edges.reportRoute(h.addr)
 	return h
 }
 
@@ -108,9 +108,9 @@ func (k *Core) HoldRoute(key address.Key) *RouteHold {
 func (h *RouteHold) Serve(connections int) {
 	was := h.addr.containers.Swap(int32(connections))
 	if (was > 0) != (connections > 0) {
-		h.r.setLocalDestination(h.addr, connections > 0)
+		h.core.setLocalDestination(h.addr, connections > 0)
 		if connections > 0 {
-			h.r.routed.routeAppeared()
+			h.core.routed.routeAppeared()
 		}
 	}
 }
@@ -119,14 +119,14 @@ func (h *RouteHold) Serve(connections int) {
 func (h *RouteHold) Release() {
 	h.Serve(0)
 	h.addr.refs--
-	h.r.edges.reportRoute(h.addr)
-	h.r.dropIfUnused(h.addr)
+	h.core.edges.reportRoute(h.addr)
+	h.core.dropIfUnused(h.addr)
 }
 
 // notifyLinkRouting tells link routing that router n has started or stopped serving a, if a is a link route's address.
 func (rl *routedLinks) notifyLinkRouting(a *addressEntry, n *node, serves bool) {
 	if a.key.Class().LinkRoute() && rl.routing != nil {
 		rl.routing.Learned(a.key, n.id, n.index, serves)
-		rl.r.edges.reportRoute(a)
+		rl.core.edges.reportRoute(a)
 	}
 }

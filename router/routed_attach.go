@@ -15,7 +15,7 @@ import (
 // The router detaches each half once, with the closed flag and error of the other half's peer (RT L31): the first detach is passed
 // on, and its answer is passed back.
 type linkChain struct {
-	r            *core
+	core         *core
 	near, far    chainHalf
 	attach       *amqp.Attach // the near peer's attach; nil once the link is established
 	answer       func(*amqp.Attach) *amqp.Attach
@@ -54,15 +54,15 @@ func (rl *routedLinks) attach(l *link, a *amqp.Attach, p gate.Permit, said Said)
 	case d == nil:
 		return false
 	case d.Ask != "":
-		rl.r.edge.startLookup(l, near, p, d.Ask)
+		rl.core.edge.startLookup(l, near, p, d.Ask)
 		return true
 	case p.DeniedIfRouted() != nil:
 		c.logDenial(a.Role, p.DeniedIfRouted())
-		rl.r.refuseAttach(l, a, p.DeniedIfRouted().Err, p.DeniedIfRouted().Setting)
+		rl.core.refuseAttach(l, a, p.DeniedIfRouted().Err, p.DeniedIfRouted().Setting)
 		return true
 	}
-	x := &linkChain{r: rl.r, attach: near, answer: d.Answer, survives: d.Survives || namesSubscription(near)}
-	x.near = chainHalf{chain: x, link: &Link{r: rl.r, owner: &x.near, link: l}}
+	x := &linkChain{core: rl.core, attach: near, answer: d.Answer, survives: d.Survives || namesSubscription(near)}
+	x.near = chainHalf{chain: x, link: &Link{core: rl.core, owner: &x.near, link: l}}
 	x.far = chainHalf{chain: x, lost: true}
 	to, refusal := rl.destinationOf(d)
 	if refusal == nil {
@@ -89,7 +89,7 @@ func (rl *routedLinks) attach(l *link, a *amqp.Attach, p gate.Permit, said Said)
 
 // queryPreferredRoute is queryRoute for a link. Among remote routers, a client's coordinator takes the one that its private links use.
 func (rl *routedLinks) queryPreferredRoute(l *link, a *amqp.Attach, name address.Name, said Said) (*RoutedLink, *amqp.Attach) {
-	if a.Coordinator != nil && l.conn.servesClients() && rl.r.catalog.HasExternal() {
+	if a.Coordinator != nil && l.conn.servesClients() && rl.core.catalog.HasExternal() {
 		preferred, reachable := l.preferredRouter(), rl.query.Reachable
 		rl.query.Reachable = func(router string) bool { return router == preferred && reachable(router) }
 		d, near := rl.queryRoute(l.conn, a, name, said)
@@ -104,8 +104,8 @@ func (rl *routedLinks) queryPreferredRoute(l *link, a *amqp.Attach, name address
 // queryRoute returns the decision about an attach on c, and an attach that the caller may keep if it is routed.
 func (rl *routedLinks) queryRoute(c *Conn, a *amqp.Attach, name address.Name, said Said) (*RoutedLink, *amqp.Attach) {
 	q := &rl.query // reused, so that attaches that are not routed allocate nothing
-	q.Attach, q.Name, q.Container, q.Tenant, q.InterRouter = a, name, c.ContainerID(), c.remote.Load().tenant, c.o.Role == RoleInterRouter
-	q.Uplink, q.Said, q.FromRouter, q.Broker = rl.r.edge.lookupUplink(c), said, c.o.Role.OfRouters(), c.o.Broker
+	q.Attach, q.Name, q.Container, q.Tenant, q.InterRouter = a, name, c.ContainerID(), c.remote.Load().tenant, c.opts.Role == RoleInterRouter
+	q.Uplink, q.Said, q.FromRouter, q.Broker = rl.core.edge.lookupUplink(c), said, c.opts.Role.OfRouters(), c.opts.Broker
 	d := rl.routing.Route(q)
 	near := q.Attach
 	q.Attach, q.Uplink = nil, nil
@@ -121,7 +121,7 @@ func (rl *routedLinks) destinationOf(d *RoutedLink) (*Conn, *amqp.Error) {
 	if d.Refusal != nil || d.Conn != nil {
 		return d.Conn, d.Refusal
 	}
-	if to := rl.r.nextHop(d.Router); to != nil {
+	if to := rl.core.nextHop(d.Router); to != nil {
 		return to, nil
 	}
 	return nil, errNoRoute
@@ -137,8 +137,8 @@ func (x *linkChain) giveUp(refusal *amqp.Error) {
 	if l := x.near.link.link; !x.hasPeerLeft() {
 		l.own = nil
 		x.refuse(true, refusal)
-		x.r.noteRefused(l, x.attach, refusal, "")
-		x.r.dropLink(l)
+		x.core.noteRefused(l, x.attach, refusal, "")
+		x.core.dropLink(l)
 	}
 	x.trial.end()
 	x.releaseSubscription()
@@ -152,8 +152,8 @@ func refusalOfAttach(err error) *amqp.Error {
 	return errNoRoute
 }
 
-func (x *linkChain) farSession(s *lockedConn) (*session, error) {
-	return s.routedSession(x.near.link.sess)
+func (x *linkChain) farSession(lc *lockedConn) (*session, error) {
+	return lc.routedSession(x.near.link.sess)
 }
 
 // routedCopies is the memory that a routed link needs in addition to its near half, counted in links: the far half, and the
@@ -168,9 +168,9 @@ func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 	if sess.s.LinkCount() == 1 { // this is the session's only link, so its earlier far sessions no longer matter
 		sess.pairing.shares = nil
 	}
-	near.l.KeepCopies(routedCopies) // the peer's next attach or begin checks the total
+	near.amqp.KeepCopies(routedCopies) // the peer's next attach or begin checks the total
 	near.conn.unlock()
-	far, err := x.r.attachAsGiven(to, x.farSession, onward, &x.far)
+	far, err := x.core.attachAsGiven(to, x.farSession, onward, &x.far)
 	if err != nil {
 		x.giveUp(refusalOfAttach(err))
 		return
@@ -180,7 +180,7 @@ func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 	if p.toCoordinator {
 		near.conn.routed.routesCoordinator.Store(true)
 		to.routed.coordinates.Store(true)
-		x.r.linkRoutes.hadCoordinator.Store(true) // it may be a tenant's
+		x.core.linkRoutes.hadCoordinator.Store(true) // it may be a tenant's
 	}
 	written := targetAddress(x.attach)
 	if near.out != nil {
@@ -191,20 +191,20 @@ func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 		p.owningAddr = string(address.MobileKey('0', written))
 	}
 	if near.in != nil { // pair the in-link first, because pairing the out-link passes credit to it
-		x.r.routed.pairLink(near, p, false)
-		x.r.routed.pairLink(far, p, true)
+		x.core.routed.pairLink(near, p, false)
+		x.core.routed.pairLink(far, p, true)
 	} else {
-		x.r.routed.pairLink(far, p, true)
-		x.r.routed.pairLink(near, p, false)
+		x.core.routed.pairLink(far, p, true)
+		x.core.routed.pairLink(near, p, false)
 	}
 }
 
 // pairLink makes l one half of p, and passes on any credit that its peer has already given (RT L13). far is true for the half that
 // this router attached.
 func (rl *routedLinks) pairLink(l *Link, p *linkPair, far bool) {
-	b := rl.r.newBatch()
+	b := rl.core.newBatch()
 	c := l.conn
-	s := c.lock()
+	lc := c.lock()
 	l.sess.s.Ordered = true
 	if l.in != nil {
 		l.in.pair = p
@@ -213,12 +213,12 @@ func (rl *routedLinks) pairLink(l *Link, p *linkPair, far bool) {
 			l.in.capacity = 0 // RT L30
 		}
 	} else {
-		l.out.pair, p.creditLimit = p, l.out.l.DeliveryCount()
+		l.out.pair, p.creditLimit = p, l.out.amqp.DeliveryCount()
 		if far {
 			l.out.capacity = 0
 		}
 		if !l.out.closed {
-			s.passCredit(l.out, b)
+			lc.passCredit(l.out, b)
 		}
 	}
 	c.unlock()
@@ -231,23 +231,23 @@ func (x *linkChain) refuse(closed bool, err *amqp.Error) {
 	own := *x.attach
 	near := x.near.link
 	c := near.conn
-	b := x.r.newBatch()
-	s := c.lock()
+	b := x.core.newBatch()
+	lc := c.lock()
 	if near.in != nil {
 		own.Target, own.Coordinator = nil, nil
-		s.markClosed(&near.in.link)
+		lc.markClosed(&near.in.link)
 	} else {
 		own.Source = nil
-		s.closeOut(near.out, b)
+		lc.closeOut(near.out, b)
 	}
-	if l := near.l; !s.dead && !l.Session.Ended() {
-		l.Attach(x.r.attachReply(&own))
+	if l := near.amqp; !lc.dead && !l.Session.Ended() {
+		l.Attach(x.core.attachReply(&own))
 		l.Detach(closed, err)
 		l.Owner = nil
 	}
-	s.unlock()
+	lc.unlock()
 	b.finish()
-	x.r.scheduleFlush(c)
+	x.core.scheduleFlush(c)
 }
 
 // Attached implements LinkOwner. The far end has answered, so the near peer is answered and the link enters service (RT L8). If the
@@ -273,37 +273,37 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 	reply.Unsettled, reply.IncompleteUnsettled = nil, false
 	near.recordTermini(x.attach)
 	x.far.link.recordTermini(a)
-	s := c.lock()
-	if s.dead || near.l.Session.Ended() {
-		s.unlock()
+	lc := c.lock()
+	if lc.dead || near.amqp.Session.Ended() {
+		lc.unlock()
 		return
 	}
 	refused := (near.in != nil && reply.Target == nil && reply.Coordinator == nil) || (near.out != nil && reply.Source == nil)
-	reply.Name = near.l.Name
+	reply.Name = near.amqp.Name
 	if near.pair != nil && near.pair.toCoordinator {
 		near.pair.locateCoordinator(reply)
 	}
-	if !refused && !s.eng.TakesAttach(reply) { // as for the far half in attachFar
-		s.unlock()
+	if !refused && !lc.eng.TakesAttach(reply) { // as for the far half in attachFar
+		lc.unlock()
 		x.near.sendDetach(true, errAnswerTooLong)
-		x.r.noteRefused(x.near.link.link, x.attach, errAnswerTooLong, "")
+		x.core.noteRefused(x.near.link.link, x.attach, errAnswerTooLong, "")
 		x.far.sendDetach(true, errAnswerTooLong)
 		return
 	}
-	near.host = host
-	near.l.Attach(reply)
-	s.unlock()
+	near.queueHost = host
+	near.amqp.Attach(reply)
+	lc.unlock()
 	x.answered, x.refused = true, refused
 	if near.pair != nil && !refused {
-		x.r.followCoordinator(near.pair)
+		x.core.followCoordinator(near.pair)
 	}
 	near.putInService()
 	in, out := near, x.far.link
 	if near.in == nil {
 		in, out = out, in
 	}
-	x.r.noteAttached(in.link, x.attach)
-	x.r.noteAttached(out.link, x.attach)
+	x.core.noteAttached(in.link, x.attach)
+	x.core.noteAttached(out.link, x.attach)
 	x.answer = nil
 	if !refused { // free the attach, which may be as large as a frame, because the link may live long
 		x.attach = nil
@@ -314,14 +314,14 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 func (h *chainHalf) Detached(closed bool, err *amqp.Error) {
 	h.peerDetached = true
 	defer h.chain.noteEnd()
-	if h.link.l.LocalDetached() {
+	if h.link.amqp.LocalDetached() {
 		h.detachSent = true // by the chain, or by the engine after a protocol violation
 		if h == &h.chain.near && !h.chain.answered {
 			h.chain.refuse(true, nil) // that detach cannot be sent before an attach
 		}
 	}
 	if h == &h.chain.far && !h.chain.near.detachSent && err != nil && h.chain.refused {
-		h.chain.r.noteRefused(h.chain.near.link.link, h.chain.attach, err, "")
+		h.chain.core.noteRefused(h.chain.near.link.link, h.chain.attach, err, "")
 	}
 	o := h.other()
 	if !o.lost && !o.detachSent {
@@ -348,7 +348,7 @@ func (h *chainHalf) Lost(bool) {
 		x.trial.end()
 		err := h.link.noteLoss(x.answered)
 		if !x.answered && err != errLinkLost {
-			x.r.noteRefused(o.link.link, x.attach, err, "")
+			x.core.noteRefused(o.link.link, x.attach, err, "")
 		}
 		o.sendDetach(true, err)
 	}
@@ -395,7 +395,7 @@ func (h *chainHalf) sendDetach(closed bool, err *amqp.Error) {
 	switch x := h.chain; {
 	case h == &x.near && !x.answered:
 		x.refuse(closed, err)
-		x.r.unbindLink(h.link.link, "Link detached", nil)
+		x.core.unbindLink(h.link.link, "Link detached", nil)
 	case h.peerDetached:
 		h.link.Detach(closed, err)
 	default:
@@ -406,28 +406,28 @@ func (h *chainHalf) sendDetach(closed bool, err *amqp.Error) {
 // detachAfterQueue sends a detach after the queued transfers. The owner is notified of the peer's answer.
 func (l *Link) detachAfterQueue(closed bool, err *amqp.Error) {
 	c := l.conn
-	b := l.r.newBatch()
-	s := c.lock()
-	l.l.TellAnswer = true
-	s.detachInOrder(l.link, b, func(b *batch) {
+	b := l.core.newBatch()
+	lc := c.lock()
+	l.amqp.TellAnswer = true
+	lc.detachInOrder(l.link, b, func(b *batch) {
 		if l.out != nil && !l.out.closed {
 			l.out.pair.pendingDetach = &amqp.Detach{Closed: closed, Error: err}
 			if l.out.queue.n == 0 {
-				s.routedQueueEmptied(l.out, b)
+				lc.routedQueueEmptied(l.out, b)
 			} else if l.out.drainsHere() {
-				s.sendQueued(l.out, b)
+				lc.sendQueued(l.out, b)
 			}
 			return
 		}
 		if l.in != nil {
-			s.failUnsettled(l.in, err, b)
-			s.settleHeldAcks(l.in)
+			lc.failUnsettled(l.in, err, b)
+			lc.settleHeldAcks(l.in)
 		}
-		l.l.Detach(closed, err)
+		l.amqp.Detach(closed, err)
 	})
-	s.unlock()
+	lc.unlock()
 	b.finish()
-	l.r.scheduleFlush(c)
+	l.core.scheduleFlush(c)
 }
 
 // sendPendingDetach sends at once a detach that is waiting for the queue to empty.
@@ -437,10 +437,10 @@ func (l *Link) sendPendingDetach() {
 	}
 	l.conn.lock()
 	if e := l.out.pair.pendingDetach; e != nil {
-		l.out.l.Detach(e.Closed, e.Error)
+		l.out.amqp.Detach(e.Closed, e.Error)
 	}
 	l.conn.unlock()
-	l.r.scheduleFlush(l.conn)
+	l.core.scheduleFlush(l.conn)
 }
 
 // markOrigin tells an embedded broker which client attached a routed link (QUEUE 6). a is the attach of the peer of c.
@@ -453,14 +453,14 @@ func (rl *routedLinks) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 	next := d.Attach
 	origin, rest := queuelink.CutOrigin(next.Properties)
 	next.Properties = rest
-	toRouter := d.Conn == nil || d.Conn.o.Role.OfRouters()
-	if !toRouter && d.Conn.o.Broker == "" {
+	toRouter := d.Conn == nil || d.Conn.opts.Role.OfRouters()
+	if !toRouter && d.Conn.opts.Broker == "" {
 		return
 	}
 	name := a.Name
 	switch {
-	case !c.o.Role.OfRouters():
-		origin, name = rl.r.clientOrigin(&c.o), strings.ReplaceAll(next.Name, "@", "|")
+	case !c.opts.Role.OfRouters():
+		origin, name = rl.core.clientOrigin(&c.opts), strings.ReplaceAll(next.Name, "@", "|")
 	case strings.Contains(name, "@") || origin.Router == "":
 		origin = queuelink.Origin{Router: c.ContainerID(), Relayed: true}
 	}

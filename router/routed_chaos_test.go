@@ -300,13 +300,13 @@ func chaos(t *testing.T, seed uint64) {
 		if p.done {
 			continue
 		}
-		snd := p.c.lock()
-		snd.eng.Sessions(func(s *amqp.Session) {
+		lc := p.c.lock()
+		lc.eng.Sessions(func(s *amqp.Session) {
 			if k, ok := s.Owner.(*session); ok && (k.in.Len()+k.out.Len() != 0 || k.streams.backlog.Load() != 0) {
 				t.Errorf("a session of the container has %d incoming and %d outgoing unsettled deliveries and a backlog of %d bytes, want none", k.in.Len(), k.out.Len(), k.streams.backlog.Load())
 			}
 			s.Links(func(l *amqp.Link) { t.Errorf("a link of the container's session is left: %s", l.Name) })
 		})
-		snd.unlock()
+		lc.unlock()
 	}
 }

@@ -28,78 +28,78 @@ type enlistment struct {
 }
 
 // mustDeferMessage is mustDeferCommit for a message that has not been queued.
-func (c *lockedConn) mustDeferMessage(out *outLink, message []byte) bool {
-	return out.pair.toCoordinator && (!c.lostWorkOf(out).IsEmpty() || len(c.enlisted) > 0) && c.mustDeferCommit(out, queuelink.RequestIn(message))
+func (lc *lockedConn) mustDeferMessage(out *outLink, message []byte) bool {
+	return out.pair.toCoordinator && (!lc.lostWorkOf(out).IsEmpty() || len(lc.enlisted) > 0) && lc.mustDeferCommit(out, queuelink.RequestIn(message))
 }
 
 // enlistQueued counts a queued delivery if it is part of a transaction, and parses a command.
-func (c *lockedConn) enlistQueued(out *outLink, it *queuedDelivery) {
-	if it.enlisted = c.enlistDelivery(out, it.state); out.pair.toCoordinator {
+func (lc *lockedConn) enlistQueued(out *outLink, it *queuedDelivery) {
+	if it.enlisted = lc.enlistDelivery(out, it.state); out.pair.toCoordinator {
 		it.command = queuelink.RequestIn(it.data)
 	}
 }
 
 // enlistDelivery counts a delivery with a state that waits in a routed link or its lane. It returns nil unless that is the work of a
 // transaction. A command is none, or it would wait for itself.
-func (c *lockedConn) enlistDelivery(out *outLink, state amqp.Raw) *enlistment {
+func (lc *lockedConn) enlistDelivery(out *outLink, state amqp.Raw) *enlistment {
 	if state == nil || !isTransactional(state) || out.pair.toCoordinator {
 		return nil
 	}
 	id, _ := queuelink.ParseState(state)
-	c.enlist(enlistmentKey{session: out.pair.in.sess})
-	return c.enlist(enlistmentKey{conn: out.pair.in.conn, txn: id})
+	lc.enlist(enlistmentKey{session: out.pair.in.sess})
+	return lc.enlist(enlistmentKey{conn: out.pair.in.conn, txn: id})
 }
 
-func (c *lockedConn) enlist(key enlistmentKey) *enlistment {
-	if c.enlisted == nil {
-		c.enlisted = map[enlistmentKey]*enlistment{}
+func (lc *lockedConn) enlist(key enlistmentKey) *enlistment {
+	if lc.enlisted == nil {
+		lc.enlisted = map[enlistmentKey]*enlistment{}
 	}
-	e := c.enlisted[key]
+	e := lc.enlisted[key]
 	if e == nil {
 		e = &enlistment{key: key}
-		c.enlisted[key] = e
+		lc.enlisted[key] = e
 	}
 	e.queued++
 	return e
 }
 
 // delist undoes enlistDelivery, which has returned enlisted. After the last delivery, the waiting commits may be sent.
-func (c *lockedConn) delist(out *outLink, enlisted *enlistment) {
+func (lc *lockedConn) delist(out *outLink, enlisted *enlistment) {
 	if enlisted == nil {
 		return
 	}
-	for _, e := range [...]*enlistment{enlisted, c.enlisted[enlistmentKey{session: out.pair.in.sess}]} {
+	for _, e := range [...]*enlistment{enlisted, lc.enlisted[enlistmentKey{session: out.pair.in.sess}]} {
 		if e.queued--; e.queued == 0 {
-			delete(c.enlisted, e.key)
-			c.readyCommits = slices.AppendSeq(c.readyCommits, maps.Keys(e.commits))
+			delete(lc.enlisted, e.key)
+			lc.readyCommits = slices.AppendSeq(lc.readyCommits, maps.Keys(e.commits))
 		}
 	}
 }
 
 // mustDeferCommit reports whether the routed link out leads to a coordinator, and its next message must wait for transactional deliveries
 // on other links. It then registers the link, until delist makes it ready.
-func (c *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) bool {
+func (lc *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) bool {
 	if !out.pair.toCoordinator {
 		return false
 	}
-	in, lost := out.pair.in, c.lostWorkOf(out)
+	in, lost := out.pair.in, lc.lostWorkOf(out)
 	key := enlistmentKey{session: in.sess}
 	switch {
 	case command == nil:
 	case command.Declare:
 		return false
 	case !command.Fail && lost.Reason(command.ID) != "":
-		c.r.postCall(func(r *core) { r.refuseCommit(out, command.ID) })
+		lc.r.postCall(func(co *core) { co.refuseCommit(out, command.ID) })
 		return true
 	default:
 		lost.Remove(command.ID)
 		key = enlistmentKey{conn: in.conn, txn: command.ID}
 	}
-	e := c.enlisted[key]
+	e := lc.enlisted[key]
 	if e == nil {
 		return false
 	}
-	if c.forgetCommit(out); e.commits == nil {
+	if lc.forgetCommit(out); e.commits == nil {
 		e.commits = map[*outLink]struct{}{}
 	}
 	e.commits[out], out.pair.awaited = struct{}{}, e
@@ -114,34 +114,34 @@ type lostWork struct {
 }
 
 // noteLateWork records the transaction, if any, of a delivery that a routed link will not send. It ignores other links.
-func (c *lockedConn) noteLateWork(out *outLink, state amqp.Raw) {
+func (lc *lockedConn) noteLateWork(out *outLink, state amqp.Raw) {
 	if out.pair == nil {
 		return
 	}
-	if w := c.lostWork[out.pair.in.conn]; w != nil && isTransactional(state) {
+	if w := lc.lostWork[out.pair.in.conn]; w != nil && isTransactional(state) {
 		id, _ := queuelink.ParseState(state)
 		w.Add(id, workLost)
 	}
 }
 
 // lostWorkOf returns the record for a link to a coordinator, which joins it at its first message.
-func (c *lockedConn) lostWorkOf(out *outLink) *lostWork {
+func (lc *lockedConn) lostWorkOf(out *outLink) *lostWork {
 	p := out.pair
 	if p.lostWork == nil {
-		if c.lostWork == nil {
-			c.lostWork = map[*Conn]*lostWork{}
+		if lc.lostWork == nil {
+			lc.lostWork = map[*Conn]*lostWork{}
 		}
-		p.lostWork = cmp.Or(c.lostWork[p.in.conn], &lostWork{})
-		c.lostWork[p.in.conn] = p.lostWork
+		p.lostWork = cmp.Or(lc.lostWork[p.in.conn], &lostWork{})
+		lc.lostWork[p.in.conn] = p.lostWork
 		p.lostWork.links++
 	}
 	return p.lostWork
 }
 
 // noteLostWork records the transactions of the deliveries that a closing routed link has not sent.
-func (c *lockedConn) noteLostWork(out *outLink) {
+func (lc *lockedConn) noteLostWork(out *outLink) {
 	p := out.pair
-	w := c.lostWork[p.in.conn]
+	w := lc.lostWork[p.in.conn]
 	if w == nil {
 		return
 	}
@@ -152,16 +152,16 @@ func (c *lockedConn) noteLostWork(out *outLink) {
 	}
 	if p.lostWork != nil {
 		if w.links--; w.links == 0 {
-			delete(c.lostWork, p.in.conn)
+			delete(lc.lostWork, p.in.conn)
 		}
 	}
 }
 
 // refuseCommit ends a link to a coordinator instead of sending a commit whose work is lost, so that the broker rolls back.
-func (r *core) refuseCommit(out *outLink, id string) {
-	r.withConnLocked(out.conn, func(c *lockedConn, b *batch) {
+func (co *core) refuseCommit(out *outLink, id string) {
+	co.withConnLocked(out.conn, func(lc *lockedConn, b *batch) {
 		out.pair.lostWork.Remove(id)
-		c.closeOut(out, b)
+		lc.closeOut(out, b)
 	})
 	if out.own == nil {
 		return
@@ -180,20 +180,20 @@ const workLost = "a message of the transaction was refused, or its link ended be
 
 var errWorkLost = &amqp.Error{Condition: queuelink.Rollback, Description: workLost}
 
-func (c *lockedConn) sendReadyCommits(b *batch) {
-	for len(c.readyCommits) > 0 {
-		list := c.readyCommits
-		c.readyCommits = nil
+func (lc *lockedConn) sendReadyCommits(b *batch) {
+	for len(lc.readyCommits) > 0 {
+		list := lc.readyCommits
+		lc.readyCommits = nil
 		for _, out := range list {
 			if !out.closed {
-				c.sendQueued(out, b)
+				lc.sendQueued(out, b)
 			}
 		}
 	}
 }
 
 // forgetCommit undoes mustDeferCommit.
-func (c *lockedConn) forgetCommit(out *outLink) {
+func (lc *lockedConn) forgetCommit(out *outLink) {
 	if e := out.pair.awaited; e != nil {
 		delete(e.commits, out)
 	}

@@ -190,9 +190,9 @@ func TestRoutedCommitInTwoFramesWaits(t *testing.T) {
 func TestRoutedCommitWaitsForALane(t *testing.T) {
 	x := newRoutedTransaction(t)
 	block := func(n int) { // stands for another link whose transfer waits for the session window
-		c := x.container.c.lock()
-		defer c.unlock()
-		c.forEachLink(func(l *link) {
+		lc := x.container.c.lock()
+		defer lc.unlock()
+		lc.forEachLink(func(l *link) {
 			if l.pair != nil && !l.pair.toCoordinator {
 				l.sess.lane.blockers += n
 			}

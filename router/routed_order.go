@@ -36,13 +36,13 @@ const (
 )
 
 // blockLane records that the link's next transfer waits for window or output space.
-func (c *lockedConn) blockLane(out *outLink) {
+func (lc *lockedConn) blockLane(out *outLink) {
 	out.blocksLane = true
 	out.sess.lane.blockers++
 }
 
 // unblockLane records that the link no longer blocks its session's lane.
-func (c *lockedConn) unblockLane(out *outLink) {
+func (lc *lockedConn) unblockLane(out *outLink) {
 	if out.blocksLane {
 		out.blocksLane = false
 		out.sess.lane.blockers--
@@ -53,35 +53,35 @@ func (c *lockedConn) unblockLane(out *outLink) {
 func (o *routedOutput) dropLanes() { o.lanes = nil }
 
 // mustWaitInLane reports whether the session's next frame has to wait in the lane. passes is true for a frame that needs no window.
-func (c *lockedConn) mustWaitInLane(s *session, passes bool) bool {
+func (lc *lockedConn) mustWaitInLane(s *session, passes bool) bool {
 	l := &s.lane
-	return (l.blockers > 0 || len(l.entries) > 0 || s.s.AbortWaits()) && !l.running && !(passes && l.bypassing) && !c.dead && !s.s.Ended()
+	return (l.blockers > 0 || len(l.entries) > 0 || s.s.AbortWaits()) && !l.running && !(passes && l.bypassing) && !lc.dead && !s.s.Ended()
 }
 
 // appendToLane adds an entry at the end of the session's lane, and starts the laneWait timer if the lane was idle. If more than
 // laneMax dispositions and flows then wait, it sends them at once.
-func (c *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
+func (lc *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
 	l := &s.lane
 	if !l.listed {
 		l.listed, l.progressAt = true, b.now
-		c.routes.lanes = append(c.routes.lanes, s)
-		if c.routed.laneDue.CompareAndSwap(0, b.now+laneWait) {
-			c.r.timers.wakeBy(c.Conn, b.now+laneWait)
+		lc.routes.lanes = append(lc.routes.lanes, s)
+		if lc.routed.laneDue.CompareAndSwap(0, b.now+laneWait) {
+			lc.r.timers.wakeBy(lc.Conn, b.now+laneWait)
 		}
 	}
 	l.entries = append(l.entries, t)
 	if t.canBypass {
 		l.bypassable++
 		if l.bypassable > laneMax {
-			c.bypassLane(s, b)
+			lc.bypassLane(s, b)
 		}
 	}
 }
 
 // deferTransfer puts a message on a routed link, or a part of one, into the lane. It copies bytes that o does not own, takes over
 // o's span, and charges the transfer as queued until it is sent.
-func (c *lockedConn) deferTransfer(o *outTransfer, b *batch) {
-	c.fair.stamp(o, b.now)
+func (lc *lockedConn) deferTransfer(o *outTransfer, b *batch) {
+	lc.fair.stamp(o, b.now)
 	cp, out, n := *o, o.out, len(o.parts[0])
 	o.span = nil // cp takes over the span
 	if !o.owned {
@@ -94,42 +94,42 @@ func (c *lockedConn) deferTransfer(o *outTransfer, b *batch) {
 	if o.kind != transferChunk {
 		out.counts.Undelivered++
 	}
-	c.addRoutedBacklog(out, n, b)
+	lc.addRoutedBacklog(out, n, b)
 	kept := n + queuedOverhead
-	c.chargeQueued(out, kept)
+	lc.chargeQueued(out, kept)
 	t := &laneEntry{transfer: &cp}
 	if n := len(out.pair.waitingTransfers); o.copy != nil {
 		t.id = o.copy.d.id
 	} else if n > 0 {
 		t.id = out.pair.waitingTransfers[n-1].id
 	}
-	enlisted := c.enlistDelivery(out, o.state)
+	enlisted := lc.enlistDelivery(out, o.state)
 	t.do = func(b *batch) {
-		defer c.delist(out, enlisted)
-		c.chargeQueued(out, -kept)
+		defer lc.delist(out, enlisted)
+		lc.chargeQueued(out, -kept)
 		if !out.closed { // otherwise closing the link has reset these counts
 			out.pair.waitingTransfers = out.pair.waitingTransfers[1:]
 			if cp.kind != transferChunk {
 				out.counts.Undelivered--
 			}
 		}
-		c.transmit(&cp, b)
+		lc.transmit(&cp, b)
 		if !out.closed {
-			c.addRoutedBacklog(out, -n, b)
+			lc.addRoutedBacklog(out, -n, b)
 		}
 	}
 	out.pair.waitingTransfers = append(out.pair.waitingTransfers, t)
-	c.appendToLane(out.sess, b, t)
+	lc.appendToLane(out.sess, b, t)
 }
 
 // findInLane returns the first transfer of a delivery that waits in the lane, or nil. It relies on ids ascending within a link.
-func (c *lockedConn) findInLane(out *outLink, st *deliveryCopy) *outTransfer {
+func (lc *lockedConn) findInLane(out *outLink, dc *deliveryCopy) *outTransfer {
 	if out.pair == nil {
 		return nil
 	}
-	i, _ := slices.BinarySearchFunc(out.pair.waitingTransfers, st.d.id, func(t *laneEntry, id amqp.Serial) int { return int(t.id.Diff(id)) })
-	for ; i < len(out.pair.waitingTransfers) && out.pair.waitingTransfers[i].id == st.d.id; i++ {
-		if o := out.pair.waitingTransfers[i].transfer; o.copy == st {
+	i, _ := slices.BinarySearchFunc(out.pair.waitingTransfers, dc.d.id, func(t *laneEntry, id amqp.Serial) int { return int(t.id.Diff(id)) })
+	for ; i < len(out.pair.waitingTransfers) && out.pair.waitingTransfers[i].id == dc.d.id; i++ {
+		if o := out.pair.waitingTransfers[i].transfer; o.copy == dc {
 			return o
 		}
 	}
@@ -137,7 +137,7 @@ func (c *lockedConn) findInLane(out *outLink, st *deliveryCopy) *outTransfer {
 }
 
 // releaseLaneEntries runs the lane entries of a closed link at once, which releases their deliveries.
-func (c *lockedConn) releaseLaneEntries(out *outLink, b *batch) {
+func (lc *lockedConn) releaseLaneEntries(out *outLink, b *batch) {
 	for _, t := range out.pair.waitingTransfers {
 		do := t.do
 		t.do = nil
@@ -148,7 +148,7 @@ func (c *lockedConn) releaseLaneEntries(out *outLink, b *batch) {
 
 // bypassLane sends the lane's dispositions and flows ahead of its blocked transfers. Later ones also bypass the lane until
 // transfers move again.
-func (c *lockedConn) bypassLane(s *session, b *batch) {
+func (lc *lockedConn) bypassLane(s *session, b *batch) {
 	l := &s.lane
 	l.bypassing, l.running, l.bypassable = true, true, 0
 	kept := l.entries[:0]
@@ -170,54 +170,54 @@ func (c *Conn) expireLaneWaits(now int64) {
 		return
 	}
 	b := c.r.newBatch()
-	snd := c.lock()
-	snd.ensureOutputBuffer()
+	lc := c.lock()
+	lc.ensureOutputBuffer()
 	c.routed.laneDue.Store(0)
-	for _, s := range snd.routes.lanes {
+	for _, s := range lc.routes.lanes {
 		switch l := &s.lane; {
 		case l.bypassing:
 		case now-l.progressAt >= laneWait:
-			snd.bypassLane(s, b)
+			lc.bypassLane(s, b)
 		default:
 			c.routed.laneDue.Store(now + laneWait)
 		}
 	}
 	b.scheduleFlush(c)
-	snd.unlock()
+	lc.unlock()
 	b.finish()
 }
 
 // advanceLanes sends the commits that no longer have to wait, then runs the entries of each lane in order until the lane blocks
 // again.
-func (c *lockedConn) advanceLanes(b *batch) {
-	c.sendReadyCommits(b)
-	if len(c.routes.lanes) == 0 {
+func (lc *lockedConn) advanceLanes(b *batch) {
+	lc.sendReadyCommits(b)
+	if len(lc.routes.lanes) == 0 {
 		return
 	}
-	defer c.sendReadyCommits(b) // they may have waited for the entries
-	lanes := c.routes.lanes
-	c.routes.lanes = nil
-	c.routed.laneDue.Store(0)
+	defer lc.sendReadyCommits(b) // they may have waited for the entries
+	lanes := lc.routes.lanes
+	lc.routes.lanes = nil
+	lc.routed.laneDue.Store(0)
 	for _, s := range lanes {
 		l := &s.lane
-		c.advanceLane(s, b)
+		lc.advanceLane(s, b)
 		if len(l.entries) == 0 && !l.bypassing {
 			l.entries, l.listed = nil, false
 			continue
 		}
-		c.routes.lanes = append(c.routes.lanes, s)
-		if due := c.routed.laneDue.Load(); !l.bypassing && (due == 0 || l.progressAt+laneWait < due) {
-			c.routed.laneDue.Store(l.progressAt + laneWait)
+		lc.routes.lanes = append(lc.routes.lanes, s)
+		if due := lc.routed.laneDue.Load(); !l.bypassing && (due == 0 || l.progressAt+laneWait < due) {
+			lc.routed.laneDue.Store(l.progressAt + laneWait)
 		}
 	}
 }
 
 // advanceLane runs the entries of one lane. It stays listed.
-func (c *lockedConn) advanceLane(s *session, b *batch) {
+func (lc *lockedConn) advanceLane(s *session, b *batch) {
 	l := &s.lane
 	l.running = true
 	n := 0
-	for n < len(l.entries) && ((l.blockers == 0 && !s.s.AbortWaits()) || c.dead || s.s.Ended()) {
+	for n < len(l.entries) && ((l.blockers == 0 && !s.s.AbortWaits()) || lc.dead || s.s.Ended()) {
 		t := l.entries[n]
 		l.entries[n] = nil
 		n++

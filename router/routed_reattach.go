@@ -30,10 +30,10 @@ type strayScan struct {
 
 // routeAppeared schedules a full scan, because a link route has gained its first destination.
 func (rl *routedLinks) routeAppeared() {
-	rl.r.linkRoutes.noteDestination()
-	rl.r.postCall(func(*core) { // when link routing knows the route too
+	rl.core.linkRoutes.noteDestination()
+	rl.core.postCall(func(*core) { // when link routing knows the route too
 		if rl.routing != nil && rl.routeServes(true, queuelink.Coordinator) {
-			rl.r.linkRoutes.hadCoordinator.Store(true)
+			rl.core.linkRoutes.hadCoordinator.Store(true)
 		}
 	})
 	rl.strays.all = true
@@ -54,7 +54,7 @@ func (rl *routedLinks) consumersGone(a *addressEntry) {
 
 func (rl *routedLinks) scheduleStrayScan() {
 	if rl.routing != nil && rl.strays.timer == nil {
-		rl.strays.timer = rl.r.after(strayDelay, rl.scanForStrays)
+		rl.strays.timer = rl.core.after(strayDelay, rl.scanForStrays)
 	}
 }
 
@@ -63,16 +63,16 @@ func (rl *routedLinks) scanForStrays() {
 	look := rl.strays
 	rl.strays = strayScan{}
 	if look.all {
-		rl.detachStraysOf(slices.Collect(maps.Values(rl.r.table)), nil)
+		rl.detachStraysOf(slices.Collect(maps.Values(rl.core.table)), nil)
 	} else {
 		rl.detachStraysOf(slices.Collect(maps.Keys(look.addresses)), nil)
 	}
 }
 
-// detachStraysOf detaches the strays of the addresses in list. After linksPerTurn steps it posts the rest to the core and returns.
+// detachStraysOf detaches the strays of the addresses in list. After linksPerStep steps it posts the rest to the core and returns.
 // links are the remaining links of list[0], or nil if that address has not been started.
 func (rl *routedLinks) detachStraysOf(list []*addressEntry, links []*link) {
-	for range linksPerTurn {
+	for range linksPerStep {
 		if len(list) == 0 {
 			return
 		}
@@ -89,7 +89,7 @@ func (rl *routedLinks) detachStraysOf(list []*addressEntry, links []*link) {
 			list, links = list[1:], nil
 		}
 	}
-	rl.r.postCall(func(*core) { rl.detachStraysOf(list, links) })
+	rl.core.postCall(func(*core) { rl.detachStraysOf(list, links) })
 }
 
 // hasStrays reports whether a has senders but no consumer, or consumers but no sender, and such links would now be link-routed.
@@ -109,7 +109,7 @@ func (rl *routedLinks) hasStrays(a *addressEntry) bool {
 
 // routeServes reports whether a link to the address text would now be routed to a destination. sends is true for a client's sender.
 func (rl *routedLinks) routeServes(sends bool, text string) bool {
-	_, now := rl.routing.Serves(sends, text, rl.r.reachableRouter)
+	_, now := rl.routing.Serves(sends, text, rl.core.reachableRouter)
 	return now
 }
 
@@ -137,21 +137,21 @@ func (rl *routedLinks) detachStray(l *link) {
 
 // tellToReattach detaches l with errStray if applies says so. It calls that with the link's connection locked.
 func (rl *routedLinks) tellToReattach(l *link, applies func() bool) {
-	b := rl.r.newBatch()
-	s := l.conn.lock()
-	stray := !s.dead && applies()
+	b := rl.core.newBatch()
+	lc := l.conn.lock()
+	stray := !lc.dead && applies()
 	if stray {
 		if l.in != nil {
-			l.l.TellAnswer = true // the reader owns any partly received message, and aborts it when the peer answers
+			l.amqp.TellAnswer = true // the reader owns any partly received message, and aborts it when the peer answers
 		} else {
-			s.closeOut(l.out, b)
+			lc.closeOut(l.out, b)
 		}
-		l.l.Detach(true, errStray)
+		l.amqp.Detach(true, errStray)
 	}
-	s.unlock()
+	lc.unlock()
 	if stray {
-		rl.r.unbindLink(l, "Link detached", errStray)
-		rl.r.scheduleFlush(l.conn)
+		rl.core.unbindLink(l, "Link detached", errStray)
+		rl.core.scheduleFlush(l.conn)
 	}
 	b.finish()
 }
@@ -169,12 +169,12 @@ func (rl *routedLinks) movesToQueue(l *link) bool {
 }
 
 // detachStrayLinks detaches client links that have no counterpart, after the interior router has found that a link route now covers
-// their address. It yields the core after every linksPerTurn links.
+// their address. It yields the core after every linksPerStep links.
 func (rl *routedLinks) detachStrayLinks(links []*link) {
-	for _, l := range links[:min(len(links), linksPerTurn)] {
+	for _, l := range links[:min(len(links), linksPerStep)] {
 		rl.detachStray(l)
 	}
-	if len(links) > linksPerTurn {
-		rl.r.postCall(func(*core) { rl.detachStrayLinks(links[linksPerTurn:]) })
+	if len(links) > linksPerStep {
+		rl.core.postCall(func(*core) { rl.detachStrayLinks(links[linksPerStep:]) })
 	}
 }

@@ -20,13 +20,13 @@ func (s *serving) Learned(address.Key, string, int, bool)              {}
 // L37).
 func TestManyStrays(t *testing.T) {
 	for _, senders := range []bool{true, false} {
-		for _, addresses := range []int{1, 2 * linksPerTurn} {
+		for _, addresses := range []int{1, 2 * linksPerStep} {
 			t.Run(fmt.Sprint(senders, " ", addresses), func(t *testing.T) {
 				g := newRig(t, nil)
 				routing := &serving{true}
 				g.r.SetLinkRouting(routing)
 				p := g.peer(nil)
-				for i := range 2 * linksPerTurn {
+				for i := range 2 * linksPerStep {
 					if name := fmt.Sprint("q", i%addresses); senders {
 						p.attach(amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Target: target(name)})
 					} else {
@@ -44,18 +44,18 @@ func TestManyStrays(t *testing.T) {
 					return n
 				}
 				turn := func(more bool) {
-					g.r.callCore(func(r *core) {
-						r.routed.strays.all, routing.all = true, true
-						r.routed.scanForStrays()
+					g.r.callCore(func(co *core) {
+						co.routed.strays.all, routing.all = true, true
+						co.routed.scanForStrays()
 						routing.all = more
 					})
 				}
 				turn(false)
-				if n := detached(); n == 0 || n > linksPerTurn {
+				if n := detached(); n == 0 || n > linksPerStep {
 					t.Errorf("%d detached in one turn of the core", n)
 				}
 				turn(true)
-				if n := detached(); n != 2*linksPerTurn {
+				if n := detached(); n != 2*linksPerStep {
 					t.Errorf("%d detached in the end", n)
 				}
 			})
@@ -73,9 +73,9 @@ func TestStrayHalfSent(t *testing.T) {
 	g.run()
 	in := s.in()
 	r.close()
-	g.r.callCore(func(r *core) {
-		r.routed.strays.all, routing.all = true, true
-		r.routed.scanForStrays()
+	g.r.callCore(func(co *core) {
+		co.routed.strays.all, routing.all = true, true
+		co.routed.scanForStrays()
 	})
 	if in.partial == nil {
 		t.Error("the core discarded the partial message, which the reader owns")

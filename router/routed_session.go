@@ -31,7 +31,7 @@ type sessionKey struct {
 	channel uint16
 }
 
-func (s *session) key() sessionKey { return sessionKey{s.conn.o.ID, s.s.Channel()} }
+func (s *session) key() sessionKey { return sessionKey{s.conn.opts.ID, s.s.Channel()} }
 
 // A connection to a container has at most routedSessions sessions for routed links, and leaves spareChannels channels for other sessions.
 const (
@@ -41,9 +41,9 @@ const (
 
 // maxRoutedSessions is higher between routers, where clients that share a session wait for each other's messages (RT F90). These sessions
 // never end, so most channels are left to broker links and to the peer.
-func (c *lockedConn) maxRoutedSessions() int {
-	if c.o.Role.OfRouters() {
-		return max(routedSessions, c.eng.Channels()/8)
+func (lc *lockedConn) maxRoutedSessions() int {
+	if lc.opts.Role.OfRouters() {
+		return max(routedSessions, lc.eng.Channels()/8)
 	}
 	return routedSessions
 }
@@ -52,19 +52,19 @@ func (c *lockedConn) maxRoutedSessions() int {
 // session share a far session, which transactions may require. Links of different near sessions are kept apart: a receiver that
 // does not read a large message eventually blocks the session that delivers it, and should block only its own links. Far sessions
 // are shared when there would be too many. 1.19 uses a single session (RT E12).
-func (c *lockedConn) routedSession(near *session) (*session, error) {
-	return c.pairedSession(near, forRouted)
+func (lc *lockedConn) routedSession(near *session) (*session, error) {
+	return lc.pairedSession(near, forRouted)
 }
 
 // pairedSession is routedSession among the sessions of one use.
-func (c *lockedConn) pairedSession(near *session, use sessionUse) (*session, error) {
-	list := slices.DeleteFunc(c.ownSessions[RoutedSession], func(s *session) bool { return s.s.Ended() })
-	c.ownSessions[RoutedSession] = list
+func (lc *lockedConn) pairedSession(near *session, use sessionUse) (*session, error) {
+	list := slices.DeleteFunc(lc.ownSessions[RoutedSession], func(s *session) bool { return s.s.Ended() })
+	lc.ownSessions[RoutedSession] = list
 	key := near.key()
-	most, spare := c.maxRoutedSessions(), spareChannels
+	most, spare := lc.maxRoutedSessions(), spareChannels
 	switch use {
 	case forConsumers, forSenders: // whichever come first must leave channels to the others
-		most = max(1, min(most, (c.eng.Channels()-spare)*2/5))
+		most = max(1, min(most, (lc.eng.Channels()-spare)*2/5))
 	case forSuspects:
 		spare /= 2
 	}
@@ -90,9 +90,9 @@ func (c *lockedConn) pairedSession(near *session, use sessionUse) (*session, err
 		shared.pairing.servesSeveral = true
 		return shared, nil
 	}
-	if free == nil && count < most && (least == nil || c.eng.FreeChannels() > spare) {
-		if sess, err := c.beginSession(); err == nil {
-			c.ownSessions[RoutedSession] = append(list, sess)
+	if free == nil && count < most && (least == nil || lc.eng.FreeChannels() > spare) {
+		if sess, err := lc.beginSession(); err == nil {
+			lc.ownSessions[RoutedSession] = append(list, sess)
 			free = sess
 		}
 	}
@@ -108,13 +108,13 @@ func (c *lockedConn) pairedSession(near *session, use sessionUse) (*session, err
 		near.pairing.shares, least.pairing.servesSeveral = append(near.pairing.shares, least.key()), true
 		return least, nil
 	}
-	return c.classSession(RoutedSession)
+	return lc.classSession(RoutedSession)
 }
 
 // sharesRoutedSessions reports whether some routed links of different near sessions share a session, or the next would.
-func (c *lockedConn) sharesRoutedSessions() bool {
+func (lc *lockedConn) sharesRoutedSessions() bool {
 	used := 0
-	for _, s := range c.ownSessions[RoutedSession] {
+	for _, s := range lc.ownSessions[RoutedSession] {
 		if !s.s.Ended() && s.s.LinkCount() > 0 {
 			used++
 			if s.pairing.servesSeveral {
@@ -122,5 +122,5 @@ func (c *lockedConn) sharesRoutedSessions() bool {
 			}
 		}
 	}
-	return used >= c.maxRoutedSessions() || (used > 0 && c.eng.FreeChannels() <= spareChannels)
+	return used >= lc.maxRoutedSessions() || (used > 0 && lc.eng.FreeChannels() <= spareChannels)
 }

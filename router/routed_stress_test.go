@@ -186,9 +186,9 @@ func TestRoutedStress(t *testing.T) {
 	for _, l := range g.links() {
 		t.Errorf("a link is left: %+v", l)
 	}
-	snd := container.c.lock()
-	defer snd.unlock()
-	snd.eng.Sessions(func(s *amqp.Session) {
+	lc := container.c.lock()
+	defer lc.unlock()
+	lc.eng.Sessions(func(s *amqp.Session) {
 		if k := s.Owner.(*session); k.in.Len()+k.out.Len() != 0 || k.streams.backlog.Load() != 0 {
 			t.Errorf("a session of the container has %d incoming and %d outgoing unsettled deliveries and a backlog of %d bytes, want none", k.in.Len(), k.out.Len(), k.streams.backlog.Load())
 		}

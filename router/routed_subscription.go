@@ -38,7 +38,7 @@ type subscriptionHold struct {
 
 // nameSubscription calls next once the onward attach has its final name, or refuses the link.
 func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
-	onward, fromClient := d.Attach, !x.near.link.conn.o.Role.OfRouters()
+	onward, fromClient := d.Attach, !x.near.link.conn.opts.Role.OfRouters()
 	parts, rest := queuelink.CutNameParts(onward.Properties)
 	onward.Properties = rest
 	if !namesSubscription(x.attach) {
@@ -49,13 +49,13 @@ func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
 	if fromClient {
 		parts, written = queuelink.NameParts{Link: len(written), Client: len(onward.Name)}, onward.Name
 	}
-	if (fromClient && x.r.opts.Mode != Edge) || !x.near.link.conn.principal().OwnsNames(parts, written) {
+	if (fromClient && x.core.opts.Mode != Edge) || !x.near.link.conn.principal().OwnsNames(parts, written) {
 		parts = queuelink.NameParts{}
 	}
 	name, known := onward.Name, []string(nil)
 	switch client, legacy, ok := parts.Names(onward.Name); {
 	case !ok:
-	case to.o.Role.OfRouters():
+	case to.opts.Role.OfRouters():
 		onward.Properties = parts.AddTo(rest)
 	case client == name:
 	case d.NamesByClient:
@@ -120,7 +120,7 @@ func (x *linkChain) findSubscription(to *Conn, onward *amqp.Attach, names []stri
 			x.findSubscription(to, onward, nil, next)
 		}
 	}}
-	p.start(x.r, to, x.farSession, amqp.Attach{Name: names[0], Role: amqp.RoleReceiver, Target: &amqp.Target{}})
+	p.start(x.core, to, x.farSession, amqp.Attach{Name: names[0], Role: amqp.RoleReceiver, Target: &amqp.Target{}})
 }
 
 func selectorOf(s *amqp.Source) string {

@@ -16,18 +16,18 @@ func (l *Link) noteTerms(a *amqp.Attach) {
 	if !l.external {
 		return
 	}
-	c := l.conn.lock()
-	defer c.unlock()
+	lc := l.conn.lock()
+	defer lc.unlock()
 	if l.out != nil {
 		l.out.sizeLimit = a.MaxMessageSize.V
 	}
 	if l.brokerLink != nil {
-		c.boundary.Enforce()
+		lc.boundary.Enforce()
 	}
 }
 
 // hasTerms reports whether refusalOf can refuse a message. The callers of both methods must hold the lock of the link's connection.
-func (out *outLink) hasTerms() bool { return out.external || out.conn.out.boundary.IsEnforced() }
+func (out *outLink) hasTerms() bool { return out.external || out.conn.locked.boundary.IsEnforced() }
 
 // refusalOf returns the outcome of a message that the link's peer must not get, or nil. size may be that of its first part.
 func (out *outLink) refusalOf(size int, state amqp.Raw) amqp.Raw {
@@ -36,7 +36,7 @@ func (out *outLink) refusalOf(size int, state amqp.Raw) amqp.Raw {
 		return rejectTooLong(int(out.sizeLimit))
 	case state != nil && out.lacksCoordinator(state):
 		return rejectSecondBroker
-	case state != nil && out.conn.out.boundary.LacksTransaction(state):
+	case state != nil && out.conn.locked.boundary.LacksTransaction(state):
 		return rejectUnknownTransaction
 	}
 	return nil
@@ -60,7 +60,7 @@ func (l *link) lacksCoordinator(state amqp.Raw) bool {
 }
 
 // refuseHead ends the delivery at the head of a link's queue if refusalOf says so, and reports that. The caller then removes it.
-func (c *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) bool {
+func (lc *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) bool {
 	size := len(it.data)
 	if it.stream != nil {
 		size = it.stream.size
@@ -70,22 +70,22 @@ func (c *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) bool
 		return false
 	}
 	if s := it.stream; s != nil {
-		c.discardStream(s, b)
+		lc.discardStream(s, b)
 	}
 	if it.started {
 		out.abortStarted(it)
 	}
 	if it.copy != nil || it.settled { // otherwise the receiver has settled it
-		c.abandonCopy(it.copy, it.creditTo, it.settled, out, outcome, b)
+		lc.abandonCopy(it.copy, it.creditTo, it.settled, out, outcome, b)
 	}
 	if why, _ := amqp.DecodeRejected(outcome); it.settled {
-		c.r.NoteFailure(Failure{What: MessagesDropped, Address: out.target, Count: 1, Reason: why.Description})
+		lc.r.NoteFailure(Failure{What: MessagesDropped, Address: out.target, Count: 1, Reason: why.Description})
 	}
 	if out.pair == nil {
 		return true
 	}
-	c.addRoutedBacklog(out, -len(it.data), b)
-	c.noteLateWork(out, it.state)
+	lc.addRoutedBacklog(out, -len(it.data), b)
+	lc.noteLateWork(out, it.state)
 	if !it.started {
 		b.refundRoutedCredit(out.pair.in)
 	}
@@ -100,14 +100,14 @@ func (out *outLink) reportDrop(outcome amqp.Raw) {
 		why = cmp.Or(out.peerError, errLinkLost)
 	}
 	if why != nil {
-		out.conn.r.postCall(func(r *core) { r.routed.detachSender(out.pair.in, why) })
+		out.conn.r.postCall(func(co *core) { co.routed.detachSender(out.pair.in, why) })
 	}
 }
 
 // detachSender detaches a routed or anonymous sender with an error, unless the link has ended.
 func (rl *routedLinks) detachSender(in *inLink, err *amqp.Error) {
 	if in.own == nil {
-		rl.r.withConnLocked(in.conn, func(*lockedConn, *batch) { in.l.BeginDetach(err) })
+		rl.core.withConnLocked(in.conn, func(*lockedConn, *batch) { in.amqp.BeginDetach(err) })
 	} else if h, routed := in.own.owner.(*chainHalf); routed && !h.detachSent {
 		h.sendDetach(true, err)
 	}

@@ -26,7 +26,7 @@ const (
 
 // A trial is the probe of one attach.
 type trial struct {
-	r         *core
+	core      *core
 	to        *Conn
 	attach    amqp.Attach
 	abandoned func() bool
@@ -48,7 +48,7 @@ func trialKey(a *amqp.Attach) uint64 {
 func (rl *routedLinks) needsTrial(c *Conn, a *amqp.Attach) bool {
 	all := &c.routed.trials
 	if !c.servesClients() || !(all.endsSessions || c.product().RefusesBySession) || gate.TerminusOf(a).Address == "" ||
-		(rl.r.now() < all.expiresAt && all.accepted[trialKey(a)]) {
+		(rl.core.now() < all.expiresAt && all.accepted[trialKey(a)]) {
 		return false
 	}
 	defer c.unlock()
@@ -62,7 +62,7 @@ func (rl *routedLinks) tryAddress(to *Conn, a *amqp.Attach, abandoned func() boo
 		decide(nil)
 		return nil
 	}
-	t := &trial{r: rl.r, to: to, attach: *a, abandoned: abandoned, decide: decide}
+	t := &trial{core: rl.core, to: to, attach: *a, abandoned: abandoned, decide: decide}
 	to.routed.trials.waiting = append(to.routed.trials.waiting, t)
 	if len(to.routed.trials.waiting) == 1 {
 		t.start()
@@ -71,24 +71,24 @@ func (rl *routedLinks) tryAddress(to *Conn, a *amqp.Attach, abandoned func() boo
 }
 
 func (t *trial) start() {
-	t.limit = t.r.after(trialLimit, t.yield)
+	t.limit = t.core.after(trialLimit, t.yield)
 	t.probe = probe{closes: true, attached: t.pass, done: func(_ *amqp.Attach, refusal *amqp.Error) {
 		t.yield()
 		if t.probe.answer == nil {
 			t.decide(refusal)
 		}
 	}}
-	if t.abandoned() || !t.r.routed.needsTrial(t.to, &t.attach) {
+	if t.abandoned() || !t.core.routed.needsTrial(t.to, &t.attach) {
 		t.probe.done(nil, nil)
 		return
 	}
 	t.attach.Name = "trial." + RandomName()
-	t.probe.start(t.r, t.to, (*lockedConn).loneSession, t.attach)
+	t.probe.start(t.core, t.to, (*lockedConn).loneSession, t.attach)
 }
 
 func (t *trial) pass() {
 	all := &t.to.routed.trials
-	if now := t.r.now(); all.accepted == nil || now >= all.expiresAt {
+	if now := t.core.now(); all.accepted == nil || now >= all.expiresAt {
 		all.accepted, all.expiresAt = map[uint64]bool{}, now+int64(trialValidity)
 	}
 	all.accepted[trialKey(&t.attach)] = true
@@ -116,7 +116,7 @@ func (t *trial) yield() {
 	all.waiting[0], all.waiting = nil, all.waiting[1:]
 	if len(all.waiting) > 0 {
 		next := all.waiting[0]
-		t.r.postCall(func(*core) { next.start() })
+		t.core.postCall(func(*core) { next.start() })
 	}
 }
 
@@ -129,9 +129,9 @@ type probe struct {
 	done     func(answer *amqp.Attach, refusal *amqp.Error) // gets one of the two, when the link's name is free again
 }
 
-func (p *probe) start(r *core, to *Conn, session func(*lockedConn) (*session, error), a amqp.Attach) {
+func (p *probe) start(co *core, to *Conn, session func(*lockedConn) (*session, error), a amqp.Attach) {
 	var err error
-	p.link, err = r.attachAsGiven(to, session, &a, p)
+	p.link, err = co.attachAsGiven(to, session, &a, p)
 	if err != nil {
 		p.done(nil, refusalOfAttach(err))
 	}
@@ -152,16 +152,16 @@ func (p *probe) Attached(a *amqp.Attach) {
 
 func (p *probe) detach() {
 	l := p.link
-	l.r.withConnLocked(l.conn, func(*lockedConn, *batch) {
-		l.l.TellAnswer = true
-		l.l.Detach(p.closes, nil)
+	l.core.withConnLocked(l.conn, func(*lockedConn, *batch) {
+		l.amqp.TellAnswer = true
+		l.amqp.Detach(p.closes, nil)
 	})
 }
 
 // Detached implements LinkOwner.
 func (p *probe) Detached(closed bool, err *amqp.Error) {
 	p.link.owner = nil
-	p.link.r.withConnLocked(p.link.conn, func(*lockedConn, *batch) { p.link.l.Detach(closed, nil) })
+	p.link.core.withConnLocked(p.link.conn, func(*lockedConn, *batch) { p.link.amqp.Detach(closed, nil) })
 	if p.answer != nil && err == nil {
 		p.done(p.answer, nil)
 	} else {

@@ -165,21 +165,21 @@ func New(o Options) *Router {
 }
 
 // init creates the parts of the core.
-func (r *core) init(router *Router) {
-	r.Router, r.toFlush = router, make(map[*Conn]struct{})
-	r.resolver = attachResolver{home: r.home, defaultDist: r.opts.DefaultDistribution, config: r.configFor, newName: RandomName}
-	r.open.init()
-	r.queueBindings, r.calls = newBindingTable(r), map[*brokerCall]queuelink.Host{}
-	r.catalog = newCatalog(r)
-	r.lists = listExchanges{r: r, byConn: map[*Conn]*listExchange{}}
-	r.waypoints = newWaypoints(r)
-	r.external = newExternalQueues(r)
-	r.clientIDs = clientid.New(r.opts.ID, idHost{coreHost{r}})
-	r.merges = merge.New(mergeHost{coreHost{r}}, r.catalog)
-	r.exchanges = exchangeTable{r: r, byAddress: map[string]*exchange{}}
-	r.join = joinState{r: r, held: map[*queueBinding]bool{}}
-	r.edges = edgeServer{r: r}
-	r.routed = routedLinks{r: r}
+func (co *core) init(router *Router) {
+	co.Router, co.toFlush = router, make(map[*Conn]struct{})
+	co.resolver = attachResolver{home: co.home, defaultDist: co.opts.DefaultDistribution, config: co.configFor, newName: RandomName}
+	co.open.init()
+	co.queueBindings, co.calls = newBindingTable(co), map[*brokerCall]queuelink.Host{}
+	co.catalog = newCatalog(co)
+	co.lists = listExchanges{core: co, byConn: map[*Conn]*listExchange{}}
+	co.waypoints = newWaypoints(co)
+	co.external = newExternalQueues(co)
+	co.clientIDs = clientid.New(co.opts.ID, idHost{coreHost{co}})
+	co.merges = merge.New(mergeHost{coreHost{co}}, co.catalog)
+	co.exchanges = exchangeTable{core: co, byAddress: map[string]*exchange{}}
+	co.join = joinState{core: co, held: map[*queueBinding]bool{}}
+	co.edges = edgeServer{core: co}
+	co.routed = routedLinks{core: co}
 }
 
 func (r *Router) logf(module string, level Level, format string, args ...any) {
@@ -206,7 +206,7 @@ func (r *Router) addConn(c *Conn) {
 	r.connMu.Lock()
 	closed := r.closed
 	if !closed {
-		r.conns[c.o.ID] = c
+		r.conns[c.opts.ID] = c
 	}
 	r.connMu.Unlock()
 	if closed { // Close does not wait for this one
@@ -218,19 +218,19 @@ func (r *Router) addConn(c *Conn) {
 // the core. Removing the last connection lets a waiting Close continue.
 func (r *Router) removeConn(c *Conn, opened bool) {
 	if opened {
-		r.logf("ROUTER_CORE", Info, "[C%d] Connection Closed", c.o.ID)
+		r.logf("ROUTER_CORE", Info, "[C%d] Connection Closed", c.opts.ID)
 		r.NoteEvent(c.peerEvent(ConnectionClosed, c.closeReason()))
-		if c.o.Role.OfRouters() && !c.in.closed {
+		if c.opts.Role.OfRouters() && !c.reader.closed {
 			c.noteCut()
 		}
-		r.postCall(func(r *core) { r.connClosed(c) })
-		if c.o.Role == RoleInterRouter {
-			r.postCall(func(r *core) { r.closeNeighbour(c) })
+		r.postCall(func(co *core) { co.connClosed(c) })
+		if c.opts.Role == RoleInterRouter {
+			r.postCall(func(co *core) { co.closeNeighbour(c) })
 		}
 	}
 	r.connMu.Lock()
-	_, known := r.conns[c.o.ID]
-	delete(r.conns, c.o.ID)
+	_, known := r.conns[c.opts.ID]
+	delete(r.conns, c.opts.ID)
 	last := known && r.closed && len(r.conns) == 0
 	r.connMu.Unlock()
 	if last {
@@ -250,7 +250,7 @@ func (r *Router) allConns(only ...uint64) (list []*Conn) {
 		list = slices.Collect(maps.Values(r.conns))
 	}
 	r.connMu.Unlock()
-	slices.SortFunc(list, func(a, b *Conn) int { return cmp.Compare(a.o.ID, b.o.ID) })
+	slices.SortFunc(list, func(a, b *Conn) int { return cmp.Compare(a.opts.ID, b.opts.ID) })
 	return list
 }
 
@@ -274,7 +274,7 @@ func (r *Router) Close() {
 	r.connMu.Unlock()
 	if n > 0 {
 		for _, c := range r.allConns() {
-			r.logf("SERVER", Info, "[C%d] Closing connection on shutdown", c.o.ID)
+			r.logf("SERVER", Info, "[C%d] Closing connection on shutdown", c.opts.ID)
 			c.closeAtShutdown()
 		}
 		t := time.NewTimer(closeWait)
@@ -323,7 +323,7 @@ func (r *Router) KillConnection(id, by uint64) error {
 	if c == nil {
 		return r.killVisitor(id, by)
 	}
-	if c.o.Role == RoleInterRouter {
+	if c.opts.Role == RoleInterRouter {
 		return ErrForbidden
 	}
 	c.killed.Store(true)

@@ -58,63 +58,63 @@ type session struct {
 }
 
 // newSession creates the router's half of a session. liftWindow explains the window that it gets if none is configured (RT E9).
-func (c *lockedConn) newSession(s *amqp.Session) *session {
-	sess := &session{conn: c.Conn, s: s, beganAt: c.r.now(), frameSize: 256, unlimitedWindow: c.o.Role.OfRouters()} // routers may be far apart
+func (lc *lockedConn) newSession(s *amqp.Session) *session {
+	sess := &session{conn: lc.Conn, s: s, beganAt: lc.r.now(), frameSize: 256, unlimitedWindow: lc.opts.Role.OfRouters()} // routers may be far apart
 	s.Owner = sess
 	switch {
-	case c.fixedWindow:
+	case lc.fixedWindow:
 	case sess.unlimitedWindow:
 		s.WindowTarget = amqp.UnlimitedWindow
 	default:
 		s.WindowTarget = minWindowFrames
-		s.FirstWindow = firstWindowBytes / c.eng.Config().MaxFrameSize
+		s.FirstWindow = firstWindowBytes / lc.eng.Config().MaxFrameSize
 	}
 	return sess
 }
 
 // RemoteBegin creates the router's half of a session that the peer begins, and charges its memory. It returns an error, which
 // closes the connection, if a client exceeds its share of the memory for links.
-func (e frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
+func (fh frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 	if s.Owner == nil { // otherwise the router began it
-		e.out.newSession(s)
+		fh.locked.newSession(s)
 	}
-	e.in.b.scheduleFlush(e.Conn)
-	return e.out.chargeLinks()
+	fh.reader.b.scheduleFlush(fh.Conn)
+	return fh.locked.chargeLinks()
 }
 
 // SessionFlow sends the deliveries that were waiting for the session window.
-func (e frameHandler) SessionFlow(*amqp.Session) {
-	if len(e.out.blockedLinks)+len(e.out.routes.lanes) > 0 {
-		e.out.ensureOutputBuffer()
-		e.out.resumeBlockedLinks(e.in.b)
-		if e.out.fair != nil {
-			e.out.giveTurns(e.in.b)
+func (fh frameHandler) SessionFlow(*amqp.Session) {
+	if len(fh.locked.blockedLinks)+len(fh.locked.routes.lanes) > 0 {
+		fh.locked.ensureOutputBuffer()
+		fh.locked.resumeBlockedLinks(fh.reader.b)
+		if fh.locked.fair != nil {
+			fh.locked.giveFairTurns(fh.reader.b)
 		}
 	}
-	e.in.b.scheduleFlush(e.Conn)
+	fh.reader.b.scheduleFlush(fh.Conn)
 }
 
 // RemoteEnd records the peer's error and takes the session's links out of service. If the peer ends with an error while a withheld
 // link still has credit, the connection is marked as one that rejects drain requests.
-func (e frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
+func (fh frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	if sess, ok := s.Owner.(*session); ok {
 		sess.endError = end.Error.Clone()
 	}
 	s.Links(func(l *amqp.Link) {
 		if in, ok := l.Owner.(*inLink); ok && in.credit.IsWithheld() && l.CreditOut() > 0 && end.Error != nil {
-			e.out.rejectsDrain = true
+			fh.locked.rejectsDrain = true
 		}
 	})
-	e.closeSessionLinks(s, clientrule.OfPeer(end.Error == nil))
+	fh.closeSessionLinks(s, clientrule.OfPeer(end.Error == nil))
 	if sess, ok := s.Owner.(*session); ok && sess.hasConsumed && end.Error == nil {
-		e.holdEnd(sess)
+		fh.holdEnd(sess)
 	}
-	e.in.b.scheduleFlush(e.Conn)
+	fh.reader.b.scheduleFlush(fh.Conn)
 }
 
 // endSession closes the links of a session and ends it with an error.
-func (e frameHandler) endSession(s *amqp.Session, err *amqp.Error) {
-	e.closeSessionLinks(s, clientrule.Failed)
+func (fh frameHandler) endSession(s *amqp.Session, err *amqp.Error) {
+	fh.closeSessionLinks(s, clientrule.Failed)
 	s.End(err)
-	e.in.b.scheduleFlush(e.Conn)
+	fh.reader.b.scheduleFlush(fh.Conn)
 }

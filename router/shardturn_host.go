@@ -36,51 +36,51 @@ type shardWork struct {
 }
 
 // shard identifies the link's broker, also after a change of leader.
-func (x *brokerLink) shard() string { return cmp.Or(x.store.ID, string(x.host)) }
+func (bl *brokerLink) shard() string { return cmp.Or(bl.store.ID, string(bl.queueHost)) }
 
-// takesTurns reports whether a link with a directEnd is a transacted consumer of several shards.
-func (out *outLink) takesTurns() bool {
-	d := out.direct
-	if d.shards.turn != nil || len(d.links) < 2 {
-		return d.shards.turn != nil
+// takesShardTurns reports whether a link with a queueEnd is a transacted consumer of several shards.
+func (out *outLink) takesShardTurns() bool {
+	qe := out.queueEnd
+	if qe.shards.turn != nil || len(qe.links) < 2 {
+		return qe.shards.turn != nil
 	}
-	return !d.browses && !d.external && !out.presettles && (d.shards.inside || (out.sess.transacted && !d.shards.outside))
+	return !qe.browses && !qe.external && !out.presettles && (qe.shards.inside || (out.sess.transacted && !qe.shards.outside))
 }
 
-func (out *outLink) ensureTurn() *shardTurn {
-	d := out.direct
-	if d.shards.turn == nil {
-		first := slices.MaxFunc(d.links, func(x, y *brokerLink) int { return cmp.Compare(x.mostOffered, y.mostOffered) })
-		d.shards.turn = &shardTurn{Turn: shardturn.New(first.shard()), conn: out.conn, consumers: []*outLink{out}}
+func (out *outLink) ensureShardTurn() *shardTurn {
+	qe := out.queueEnd
+	if qe.shards.turn == nil {
+		first := slices.MaxFunc(qe.links, func(bl, y *brokerLink) int { return cmp.Compare(bl.mostOffered, y.mostOffered) })
+		qe.shards.turn = &shardTurn{Turn: shardturn.New(first.shard()), conn: out.conn, consumers: []*outLink{out}}
 	}
-	return d.shards.turn
+	return qe.shards.turn
 }
 
-func (out *outLink) leaveTurn() {
-	if d := out.direct; d != nil && d.shards.turn != nil {
-		t := d.shards.turn
-		d.shards.turn, t.consumers = nil, slices.DeleteFunc(t.consumers, func(other *outLink) bool { return other == out })
+func (out *outLink) leaveShardTurn() {
+	if qe := out.queueEnd; qe != nil && qe.shards.turn != nil {
+		t := qe.shards.turn
+		qe.shards.turn, t.consumers = nil, slices.DeleteFunc(t.consumers, func(other *outLink) bool { return other == out })
 		t.review(out)
 	}
 }
 
 // consumeOutsideTransactions exempts a consumer that only shares its session with transactions.
 func (out *outLink) consumeOutsideTransactions() {
-	if d := out.direct; d != nil {
-		out.leaveTurn()
-		d.shards = shardState{outside: true}
+	if qe := out.queueEnd; qe != nil {
+		out.leaveShardTurn()
+		qe.shards = shardState{outside: true}
 	}
 }
 
 // blocksOnPresumption reports whether a shard waits for a consumer that takes turns only because of its session.
 func (out *outLink) blocksOnPresumption() bool {
-	d := out.direct
-	return d != nil && !d.shards.inside && d.shards.turn != nil && d.shards.turn.IsAwaited() && d.shards.turn.pending() > 0
+	qe := out.queueEnd
+	return qe != nil && !qe.shards.inside && qe.shards.turn != nil && qe.shards.turn.IsAwaited() && qe.shards.turn.pending() > 0
 }
 
 // limitPresumedTurn exempts such a consumer after a while, because it may want more messages before it accepts any.
 func (out *outLink) limitPresumedTurn() {
-	state := &out.direct.shards
+	state := &out.queueEnd.shards
 	if state.timed || !out.blocksOnPresumption() {
 		return
 	}
@@ -91,27 +91,27 @@ func (out *outLink) limitPresumedTurn() {
 			out.consumeOutsideTransactions()
 		}
 	}
-	out.conn.r.postCall(func(r *core) {
-		r.after(shardturn.FirstAcknowledgementWait, func() { r.withConnLocked(out.conn, expire) })
+	out.conn.r.postCall(func(co *core) {
+		co.after(shardturn.FirstAcknowledgementWait, func() { co.withConnLocked(out.conn, expire) })
 	})
 }
 
-// hasTurn reports whether the link's messages may go to its consumer.
-func (x *brokerLink) hasTurn() bool {
-	d := x.out.direct
-	return d == nil || d.shards.turn == nil || d.shards.turn.BelongsTo(x.shard())
+// hasShardTurn reports whether the link's messages may go to its consumer.
+func (bl *brokerLink) hasShardTurn() bool {
+	qe := bl.out.queueEnd
+	return qe == nil || qe.shards.turn == nil || qe.shards.turn.BelongsTo(bl.shard())
 }
 
-func (x *brokerLink) awaitTurn() {
-	t := x.out.direct.shards.turn
-	t.Await(x.shard())
+func (bl *brokerLink) awaitShardTurn() {
+	t := bl.out.queueEnd.shards.turn
+	t.Await(bl.shard())
 	t.review()
 }
 
-// countInTurn counts a message for the consumer. d may be nil.
-func (d *directEnd) countInTurn() {
-	if d != nil && d.shards.turn != nil {
-		d.shards.turn.Count()
+// countInShardTurn counts a message for the consumer. qe may be nil.
+func (qe *queueEnd) countInShardTurn() {
+	if qe != nil && qe.shards.turn != nil {
+		qe.shards.turn.Count()
 	}
 }
 
@@ -133,14 +133,14 @@ func (t *shardTurn) isChanging() bool { return t != nil && t.IsAwaited() && t.pe
 func (t *shardTurn) isUsedUp() bool {
 	available, offered := false, false
 	for _, out := range t.consumers {
-		for _, x := range out.direct.links {
-			if !x.hasTurn() || x.paused.Load() {
+		for _, bl := range out.queueEnd.links {
+			if !bl.hasShardTurn() || bl.paused.Load() {
 				continue
 			}
-			if x.unusedOffer() > 0 {
+			if bl.unusedOffer() > 0 {
 				return false
 			}
-			available, offered = true, offered || out.direct.shards.offered
+			available, offered = true, offered || out.queueEnd.shards.offered
 		}
 	}
 	return offered || !available
@@ -150,35 +150,35 @@ func (x *brokerFlow) unusedOffer() uint32 {
 	return uint32(max(int32(uint32(x.offer.Load())-x.arrived), 0))
 }
 
-// offerInTurn is the rest of offerCredit for a consumer that takes turns. Credit beyond a shard's allowance is drained instead of
+// offerInShardTurn is the rest of offerCredit for a consumer that takes turns. Credit beyond a shard's allowance is drained instead of
 // revoked, so that no message is in flight when the turn ends.
-func (out *outLink) offerInTurn(room uint32, drain bool, b *batch) {
-	d, t := out.direct, out.ensureTurn()
+func (out *outLink) offerInShardTurn(room uint32, drain bool, b *batch) {
+	qe, t := out.queueEnd, out.ensureShardTurn()
 	for t.isChanging() && t.isUsedUp() {
 		t.Advance()
 		for _, other := range t.consumers {
-			other.direct.shards.offered, other.direct.renew = false, true
+			other.queueEnd.shards.offered, other.queueEnd.renew = false, true
 		}
 		t.review()
 	}
 	out.limitPresumedTurn()
 	pending := t.pending()
-	for _, x := range d.links {
-		allowance, credit := t.Allowance(x.shard(), pending), x.unusedOffer()
-		if !x.in.leadsToDispatch() || out.closed {
+	for _, bl := range qe.links {
+		allowance, credit := t.Allowance(bl.shard(), pending), bl.unusedOffer()
+		if !bl.in.leadsToDispatch() || out.closed {
 			credit = min(credit, room)
 		}
 		switch {
-		case x.paused.Load():
+		case bl.paused.Load():
 			credit = 0
-		case x.hasTurn() && !d.shards.offered:
-			credit, d.shards.offered = max(credit, room), room > 0
-		case !drain || d.renew: // a shard that has drained its share gets no more
+		case bl.hasShardTurn() && !qe.shards.offered:
+			credit, qe.shards.offered = max(credit, room), room > 0
+		case !drain || qe.renew: // a shard that has drained its share gets no more
 			credit = max(credit, min(room, allowance))
 		}
-		x.publishOffer(x.arrived+credit, drain || credit > allowance, b)
+		bl.publishOffer(bl.arrived+credit, drain || credit > allowance, b)
 	}
-	d.renew = false
+	qe.renew = false
 }
 
 // reviewIfAwaited is review after fewer messages have become pending. t may be nil.
@@ -194,11 +194,11 @@ func (t *shardTurn) review(left ...*outLink) {
 		return
 	}
 	t.reviewDue = true
-	t.conn.r.postCall(func(r *core) {
-		r.withConnLocked(t.conn, func(c *lockedConn, b *batch) {
+	t.conn.r.postCall(func(co *core) {
+		co.withConnLocked(t.conn, func(lc *lockedConn, b *batch) {
 			t.reviewDue = false
 			for _, out := range append(left, t.consumers...) {
-				c.refreshDirect(&out.link, b)
+				lc.refreshQueueEnd(&out.link, b)
 			}
 		})
 	})
@@ -206,14 +206,14 @@ func (t *shardTurn) review(left ...*outLink) {
 
 // noteAcknowledgement keeps a consumer at its shard until the transaction has ended.
 func (t *transaction) noteAcknowledgement(out *outLink, settled bool) {
-	if out.direct == nil {
+	if out.queueEnd == nil {
 		return
 	}
-	out.direct.shards.inside = true
-	if !out.takesTurns() {
+	out.queueEnd.shards.inside = true
+	if !out.takesShardTurns() {
 		return
 	}
-	switch turn := out.ensureTurn(); t.shards.turn {
+	switch turn := out.ensureShardTurn(); t.shards.turn {
 	case turn:
 	case nil:
 		t.NoteShards()
@@ -227,7 +227,7 @@ func (t *transaction) noteAcknowledgement(out *outLink, settled bool) {
 
 func (t *shardTurn) absorb(other *shardTurn) {
 	for _, out := range other.consumers {
-		out.direct.shards.turn = t
+		out.queueEnd.shards.turn = t
 	}
 	for _, open := range other.open {
 		open.shards.turn = t

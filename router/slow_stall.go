@@ -87,69 +87,69 @@ const (
 
 // overloadByteLimit returns how many bytes of presettled deliveries may be queued. A link that is still flowing gets more, because
 // it will catch up with a burst. So does the only consumer of an address during a short pause, unless memory is tight.
-func (c *lockedConn) overloadByteLimit(out *outLink) int {
-	pauses := out.slowState() == slowconsumer.Unwritable && !out.stall.othersFlowing && !c.r.budget.Tight()
+func (lc *lockedConn) overloadByteLimit(out *outLink) int {
+	pauses := out.slowState() == slowconsumer.Unwritable && !out.stall.othersFlowing && !lc.r.budget.Tight()
 	if out.isStalled() && !pauses {
 		return overloadBytes
 	}
-	return max(overloadBytes, int(c.r.budget.Limit.Load()/12))
+	return max(overloadBytes, int(lc.r.budget.Limit.Load()/12))
 }
 
 // observe describes a link whose queue is not empty.
-func (c *lockedConn) observe(out *outLink) slowconsumer.Observation {
+func (lc *lockedConn) observe(out *outLink) slowconsumer.Observation {
 	o := slowconsumer.Observation{NextScan: out.stall.nextQueueScan, ToRouter: out.neighbour != nil}
 	if !out.queue.at(0).started && !out.rateLimited.Load() && out.noCreditSince != 0 {
-		o.NoCreditSince = out.noCreditSince + c.networkPatience()
+		o.NoCreditSince = out.noCreditSince + lc.networkPatience()
 	}
 	if out.stall.blockedAt != 0 {
-		o.BlockedSince = c.blockedSince(out)
+		o.BlockedSince = lc.blockedSince(out)
 	}
 	return o
 }
 
 // blockedSince returns from when a link counts as blocked, which may be in the future. Socket space is freed in steps of a megabyte, so
 // the kernel's count of unacknowledged bytes is used as well. A link that waits for its turn is not blocked while the connection moves.
-func (c *lockedConn) blockedSince(out *outLink) int64 {
-	since := max(out.stall.blockedAt, c.slow.socketProgressAt)
-	if out.awaitsTurn() {
-		since = max(since, c.slow.writtenAt)
+func (lc *lockedConn) blockedSince(out *outLink) int64 {
+	since := max(out.stall.blockedAt, lc.slow.socketProgressAt)
+	if out.awaitsFairTurn() {
+		since = max(since, lc.slow.writtenAt)
 	}
-	return since + c.networkPatience()
+	return since + lc.networkPatience()
 }
 
 // networkPatience returns for how long a link may stand because of the network, and not of a consumer. A router deals with its own slow
 // consumers.
-func (c *lockedConn) networkPatience() int64 {
-	if !c.o.Role.OfRouters() {
+func (lc *lockedConn) networkPatience() int64 {
+	if !lc.opts.Role.OfRouters() {
 		return 0
 	}
-	return int64(c.patience(slowconsumer.NetworkPause))
+	return int64(lc.withRoundTrips(slowconsumer.NetworkPause))
 }
 
 // noteBlocked records that the session window or the socket blocks the link's queue.
-func (c *lockedConn) noteBlocked(out *outLink, now int64) {
+func (lc *lockedConn) noteBlocked(out *outLink, now int64) {
 	if out.stall.blockedAt == 0 {
 		out.stall.blockedAt = now
 	}
 	if !out.stall.watched {
-		c.watchForStall(out, now+slowPollInterval)
+		lc.watchForStall(out, now+slowPollInterval)
 	}
 }
 
 // watchForStall schedules a check of the link at that time or earlier.
-func (c *lockedConn) watchForStall(out *outLink, at int64) {
+func (lc *lockedConn) watchForStall(out *outLink, at int64) {
 	if !out.stall.watched {
 		out.stall.watched = true
-		c.slow.stalls = append(c.slow.stalls, out)
+		lc.slow.stalls = append(lc.slow.stalls, out)
 	}
-	c.scheduleSlowCheck(at)
+	lc.scheduleSlowCheck(at)
 }
 
 // scheduleSlowCheck makes checkSlowConsumers run no later than at.
-func (c *lockedConn) scheduleSlowCheck(at int64) {
-	if next := c.slowCheckDue.Load(); next == 0 || at < next {
-		c.slowCheckDue.Store(at)
-		c.r.timers.wakeBy(c.Conn, at)
+func (lc *lockedConn) scheduleSlowCheck(at int64) {
+	if next := lc.slowCheckDue.Load(); next == 0 || at < next {
+		lc.slowCheckDue.Store(at)
+		lc.r.timers.wakeBy(lc.Conn, at)
 	}
 }
 
@@ -159,44 +159,44 @@ func (c *Conn) checkSlowConsumers(now int64) {
 		return
 	}
 	b := c.r.newBatch()
-	s := c.lock()
-	if s.writing {
-		if n := s.wire.Untaken(); n != s.slow.unackedBytes {
-			s.slow.unackedBytes, s.slow.socketProgressAt = n, now
+	lc := c.lock()
+	if lc.writing {
+		if n := lc.wire.Untaken(); n != lc.slow.unackedBytes {
+			lc.slow.unackedBytes, lc.slow.socketProgressAt = n, now
 		}
 	}
-	kept, next := s.slow.stalls[:0], s.checkSuspects(now, b)
-	for _, out := range s.slow.stalls {
-		at := s.checkStall(out, now, b)
+	kept, next := lc.slow.stalls[:0], lc.checkSuspects(now, b)
+	for _, out := range lc.slow.stalls {
+		at := lc.checkStall(out, now, b)
 		out.stall.watched = at != 0
 		if !out.stall.watched {
 			continue
 		}
 		kept, next = append(kept, out), earlierDeadline(next, at)
 	}
-	clear(s.slow.stalls[len(kept):])
-	s.slow.stalls = kept
+	clear(lc.slow.stalls[len(kept):])
+	lc.slow.stalls = kept
 	c.slowCheckDue.Store(next)
-	s.unlock()
+	lc.unlock()
 	b.finish()
 }
 
 // checkStall advances the state of one link and acts on it. It returns the time of the next check, or 0 if none is needed.
-func (c *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) {
+func (lc *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) {
 	if out.closed || out.queue.n == 0 {
 		return 0
 	}
-	if out.direct != nil { // the publisher of a queue's link has no other use for the credit
-		return earlierDeadline(c.returnUnsent(out, now, b), b.reportInTransit(out))
+	if out.queueEnd != nil { // the publisher of a queue's link has no other use for the credit
+		return earlierDeadline(lc.returnUnsent(out, now, b), b.reportInTransit(out))
 	}
-	before, observed := out.slowState(), c.observe(out)
+	before, observed := out.slowState(), lc.observe(out)
 	decision := before.Step(now, observed)
 	out.stall.state.Store(uint32(decision.State))
 	if decision.ScanQueue && !observed.ToRouter {
 		out.stall.othersFlowing = out.addr != nil && out.addr.fwd.Load().hasFlowingConsumer()
 	}
 	if before == slowconsumer.Flowing && decision.State != before {
-		c.enterStalled(out, b)
+		lc.enterStalled(out, b)
 	}
 	if !decision.ScanQueue {
 		return decision.NextStep
@@ -205,12 +205,12 @@ func (c *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) 
 		if decision.State == slowconsumer.Abandoned && before != slowconsumer.Abandoned {
 			out.stall.undroppable = 0 // skipped copies can be dropped from now on
 		}
-		c.unblockPublishers(out, b)
+		lc.unblockPublishers(out, b)
 	}
 	out.stall.nextQueueScan = now + scanCostPerDelivery*int64(out.queue.n)
 	if now-observed.BlockedSince >= abandonAfter || out.stall.othersFlowing {
-		if n := c.releaseUnsent(out, now, b); n > 0 {
-			c.noteSlowSettlements(out, n, b.now)
+		if n := lc.releaseUnsent(out, now, b); n > 0 {
+			lc.noteSlowSettlements(out, n, b.now)
 			return out.stall.nextQueueScan + releaseInterval
 		}
 	}
@@ -219,7 +219,7 @@ func (c *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) 
 
 // enterStalled returns the credit of the queued presettled deliveries of a link that has just stalled, and drops those that exceed the
 // limits.
-func (c *lockedConn) enterStalled(out *outLink, b *batch) {
+func (lc *lockedConn) enterStalled(out *outLink, b *batch) {
 	out.stall.undroppable = 0
 	for it := range out.queue.all() {
 		if it.settled && it.creditTo != nil {
@@ -227,8 +227,8 @@ func (c *lockedConn) enterStalled(out *outLink, b *batch) {
 			it.creditTo = nil
 		}
 	}
-	if c.isOverloaded(out, int(out.capacity)+1) {
-		c.dropOverload(out, b)
+	if lc.isOverloaded(out, int(out.capacity)+1) {
+		lc.dropOverload(out, b)
 	}
 }
 
@@ -239,55 +239,55 @@ func (r *Router) SlowConsumerSettlements() uint64 { return r.slowSettlements.Loa
 const slowEventInterval = int64(10 * time.Second)
 
 // noteSlowSettlements records that the router has settled n deliveries on behalf of the link's consumer.
-func (c *lockedConn) noteSlowSettlements(out *outLink, n int, now int64) {
-	c.r.slowSettlements.Add(uint64(n))
-	c.noteSlowConsumer(out, "the consumer does not read or settle, so the router settles its deliveries to unblock the senders", now)
+func (lc *lockedConn) noteSlowSettlements(out *outLink, n int, now int64) {
+	lc.r.slowSettlements.Add(uint64(n))
+	lc.noteSlowConsumer(out, "the consumer does not read or settle, so the router settles its deliveries to unblock the senders", now)
 }
 
 const slowDropReason = "the consumer does not keep up, so the router drops presettled messages or multicast copies for it"
 
 // noteSlowConsumer records a SlowConsumer event, unless the link has a recent one.
-func (c *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
+func (lc *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
 	if now < out.stall.nextSlowEvent {
 		return
 	}
 	out.stall.nextSlowEvent = now + slowEventInterval
-	f := c.peerEvent(SlowConsumer, reason)
-	f.Link, f.Direction, f.Address = out.l.Name, "out", out.source
-	c.r.NoteEvent(f)
-	c.r.opts.Problems.Note((*incident.Failure)(&f).Problem(c.remote.Load().tenant))
+	f := lc.peerEvent(SlowConsumer, reason)
+	f.Link, f.Direction, f.Address = out.amqp.Name, "out", out.source
+	lc.r.NoteEvent(f)
+	lc.r.opts.Problems.Note((*incident.Failure)(&f).Problem(lc.remote.Load().tenant))
 }
 
 // canSkipCopy reports whether a multicast may be settled without this consumer's outcome (RT F36a). The link must be unwritable and
 // must not lead to a broker, and another consumer must be receiving. Until the link is abandoned there must also be space to queue
 // the copy, so that a short pause loses nothing.
-func (c *lockedConn) canSkipCopy(out *outLink) bool {
+func (lc *lockedConn) canSkipCopy(out *outLink) bool {
 	state := out.slowState()
-	return state >= slowconsumer.Unwritable && out.stall.othersFlowing && !out.leadsToBroker() && (state == slowconsumer.Abandoned || c.canQueueMore(out))
+	return state >= slowconsumer.Unwritable && out.stall.othersFlowing && !out.leadsToBroker() && (state == slowconsumer.Abandoned || lc.canQueueMore(out))
 }
 
 // canQueueMore reports whether the link can queue deliveries beyond its publishers' credit without dropping any.
-func (c *lockedConn) canQueueMore(out *outLink) bool {
-	return out.queuedBytes < overloadBytes && !c.r.budget.Tight()
+func (lc *lockedConn) canQueueMore(out *outLink) bool {
+	return out.queuedBytes < overloadBytes && !lc.r.budget.Tight()
 }
 
 // exemptsStream reports whether the queued part of a streamed message no longer counts against its publisher's session window.
-func (c *lockedConn) exemptsStream(out *outLink, s *stream) bool {
-	return (out.slowState() >= slowconsumer.Unwritable && s.settled) || (s.multicast && c.canSkipCopy(out))
+func (lc *lockedConn) exemptsStream(out *outLink, s *stream) bool {
+	return (out.slowState() >= slowconsumer.Unwritable && s.settled) || (s.multicast && lc.canSkipCopy(out))
 }
 
 // unblockPublishers settles the copies and exempts the streams that an unwritable link holds up.
-func (c *lockedConn) unblockPublishers(out *outLink, b *batch) {
+func (lc *lockedConn) unblockPublishers(out *outLink, b *batch) {
 	for it := range out.queue.all() {
-		if c.canSkipCopy(out) && it.skippable() {
-			c.skipCopy(out, it, b)
+		if lc.canSkipCopy(out) && it.skippable() {
+			lc.skipCopy(out, it, b)
 		}
-		if s := it.stream; s != nil && c.exemptsStream(out, s) {
+		if s := it.stream; s != nil && lc.exemptsStream(out, s) {
 			s.endBackpressure(b)
 		}
 	}
-	if c.isOverloaded(out, int(out.capacity)+1) {
-		c.dropOverload(out, b)
+	if lc.isOverloaded(out, int(out.capacity)+1) {
+		lc.dropOverload(out, b)
 	}
 }
 
@@ -297,12 +297,12 @@ func (it *queuedDelivery) skippable() bool {
 }
 
 // skipCopy settles a queued copy for its publisher (RT F36a). The copy stays in the queue as a presettled delivery.
-func (c *lockedConn) skipCopy(out *outLink, it *queuedDelivery, b *batch) {
-	c.noteSlowSettlements(out, 1, b.now)
-	st := it.copy
-	st.releaseInFlight()
+func (lc *lockedConn) skipCopy(out *outLink, it *queuedDelivery, b *batch) {
+	lc.noteSlowSettlements(out, 1, b.now)
+	dc := it.copy
+	dc.releaseInFlight()
 	it.settled, it.waived, it.copy = true, true, nil
-	b.reportOutcome(st, stateModifiedFailed, true)
+	b.reportOutcome(dc, stateModifiedFailed, true)
 }
 
 // hasFlowingConsumer reports whether a consumer of the address is receiving. It samples only the first few local links.
@@ -316,14 +316,14 @@ func (f *forwarding) hasFlowingConsumer() bool {
 }
 
 // exceedsStreamLimit reports whether n more bytes of an exempt stream are too much to queue.
-func (c *lockedConn) exceedsStreamLimit(out *outLink, n int) bool {
-	return out.queuedBytes+n > max(maxStreamBacklog, c.overloadByteLimit(out)) || !c.account.Fits(n)
+func (lc *lockedConn) exceedsStreamLimit(out *outLink, n int) bool {
+	return out.queuedBytes+n > max(maxStreamBacklog, lc.overloadByteLimit(out)) || !lc.account.Fits(n)
 }
 
 // isOverloaded reports whether the queue has most deliveries or more, or exceeds overloadByteLimit without its head, and may
 // contain deliveries to drop. After a scan that could not shorten the queue, it must grow by a quarter or by half of
 // overloadBytes before the next, which keeps the cost per delivery low.
-func (c *lockedConn) isOverloaded(out *outLink, most int) bool {
+func (lc *lockedConn) isOverloaded(out *outLink, most int) bool {
 	n := out.queue.len()
 	if n-out.stall.undroppable < max(1, out.stall.undroppable/4) && out.queuedBytes-out.stall.scannedBytes < overloadBytes/2 {
 		return false
@@ -331,31 +331,31 @@ func (c *lockedConn) isOverloaded(out *outLink, most int) bool {
 	if n >= most {
 		return true
 	}
-	bound := c.overloadByteLimit(out)
+	bound := lc.overloadByteLimit(out)
 	return out.queuedBytes > bound && out.queuedBytes-out.queue.at(0).bytes() > bound
 }
 
 // releaseUnsent releases the unsent deliveries of a blocked link whose publishers cannot continue, and returns their number.
 // Deliveries from another router wait twice as long, because the state of their publisher is unknown here.
-func (c *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
-	return c.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
+func (lc *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
+	return lc.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
 		if it.started || it.settled || it.copy == nil || it.copy.d.in == nil {
 			return false
 		}
-		in, stood := it.copy.d.in, now-c.blockedSince(out)
+		in, stood := it.copy.d.in, now-lc.blockedSince(out)
 		switch {
 		case !it.copy.isUnicast() && (stood < abandonAfter || out.leadsToBroker()): // a released copy of a multicast is not sent again
 			return false
-		case in.conn.o.Role.OfRouters():
+		case in.conn.opts.Role.OfRouters():
 			return out.stall.othersFlowing || !it.copy.isUnicast() || stood >= 2*abandonAfter
 		}
-		return in.l.CreditOut() == 0 || in.sess.streams.closed.Load()
+		return in.amqp.CreditOut() == 0 || in.sess.streams.closed.Load()
 	})
 }
 
 // isOverloadedWithoutCredit reports whether the deliveries that hold no credit exceed the limits of isOverloaded by themselves. While
 // one of them is from this or another router, the larger limit applies to all. If they do not, it postpones the next scan.
-func (c *lockedConn) isOverloadedWithoutCredit(out *outLink, most int) bool {
+func (lc *lockedConn) isOverloadedWithoutCredit(out *outLink, most int) bool {
 	n, bytes := out.queue.len(), out.queuedBytes
 	for it := range out.queue.all() {
 		if it.holdsCredit() {
@@ -364,7 +364,7 @@ func (c *lockedConn) isOverloadedWithoutCredit(out *outLink, most int) bool {
 			most = max(most, overloadFromRouters)
 		}
 	}
-	if n >= most || bytes > c.overloadByteLimit(out) {
+	if n >= most || bytes > lc.overloadByteLimit(out) {
 		return true
 	}
 	out.postponeOverloadScan()

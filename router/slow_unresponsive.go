@@ -52,79 +52,79 @@ const (
 
 // canBlockOtherConsumers reports whether waiting for this copy can keep its publisher from sending to other consumers. A balanced
 // address cannot, because it prefers less loaded consumers; but the address of a publisher on another router is unknown.
-func (st *deliveryCopy) canBlockOtherConsumers() bool {
-	in := st.d.in
-	if in == nil || st.out.pair != nil || in.brokerLink != nil || st.out.direct != nil || (!st.isUnicast() && st.out.leadsToBroker()) {
+func (dc *deliveryCopy) canBlockOtherConsumers() bool {
+	in := dc.d.in
+	if in == nil || dc.out.pair != nil || in.brokerLink != nil || dc.out.queueEnd != nil || (!dc.isUnicast() && dc.out.leadsToBroker()) {
 		return false
 	}
 	a := in.addr.Load()
-	return a == nil || a.dist != Balanced || in.edgeConn != nil || !st.isUnicast()
+	return a == nil || a.dist != Balanced || in.edgeConn != nil || !dc.isUnicast()
 }
 
 // leadsToBroker reports whether the link's peer is a broker. Its copy of a multicast is always awaited, because the publisher takes
 // "accepted" to mean "stored".
-func (out *outLink) leadsToBroker() bool { return out.conn.o.Role == RoleRouteContainer }
+func (out *outLink) leadsToBroker() bool { return out.conn.opts.Role == RoleRouteContainer }
 
 // fewUnsettled deliveries are assumed not to block a publisher on another router, whose credit is unknown here.
 const fewUnsettled = linkCapacity / 16
 
 // watchUnresponsive starts checking the link if the copy that was just sent can block its publisher.
-func (c *lockedConn) watchUnresponsive(out *outLink, st *deliveryCopy, now int64) {
-	if st.canBlockOtherConsumers() && (!st.d.in.conn.o.Role.OfRouters() || out.sess.out.Len() > fewUnsettled) {
-		c.addSuspect(out, now, roundUpToPoll(now+unwritableAfter))
+func (lc *lockedConn) watchUnresponsive(out *outLink, dc *deliveryCopy, now int64) {
+	if dc.canBlockOtherConsumers() && (!dc.d.in.conn.opts.Role.OfRouters() || out.sess.out.Len() > fewUnsettled) {
+		lc.addSuspect(out, now, roundUpToPoll(now+unwritableAfter))
 	}
 }
 
 // addSuspect schedules a responsiveness check of the link no later than due.
-func (c *lockedConn) addSuspect(out *outLink, now, due int64) {
+func (lc *lockedConn) addSuspect(out *outLink, now, due int64) {
 	if out.response.suspectSince == 0 {
 		out.response.suspectSince = now
-		c.slow.suspects = append(c.slow.suspects, out)
+		lc.slow.suspects = append(lc.slow.suspects, out)
 	}
 	out.response.nextCheck = earlierDeadline(out.response.nextCheck, due)
-	c.scheduleSlowCheck(due)
+	lc.scheduleSlowCheck(due)
 }
 
 // roundUpToPoll rounds a time up to the poll interval, so that many links are checked together.
 func roundUpToPoll(at int64) int64 { return at + slowPollInterval - at%slowPollInterval }
 
 // noteRemoteUnresponsive handles another router's notice that the consumer of a copy is unresponsive.
-func (c *lockedConn) noteRemoteUnresponsive(st *deliveryCopy, now int64) {
-	if st.markUnresponsive() {
-		st.out.response.bypassedAt = now
-		c.addSuspect(st.out, now, now+minBypassInterval)
+func (lc *lockedConn) noteRemoteUnresponsive(dc *deliveryCopy, now int64) {
+	if dc.markUnresponsive() {
+		dc.out.response.bypassedAt = now
+		lc.addSuspect(dc.out, now, now+minBypassInterval)
 	}
 }
 
 // markUnresponsive records that the copy's consumer is unresponsive. It reports whether that is new and can affect a publisher.
-func (st *deliveryCopy) markUnresponsive() bool {
-	if st.silence != copyAwaited || !st.canBlockOtherConsumers() {
+func (dc *deliveryCopy) markUnresponsive() bool {
+	if dc.silence != copyAwaited || !dc.canBlockOtherConsumers() {
 		return false
 	}
-	st.silence = copyUnresponsive
-	if !st.isUnicast() {
-		st.d.multicast.unresponsive.Add(1)
+	dc.silence = copyUnresponsive
+	if !dc.isUnicast() {
+		dc.d.multicast.unresponsive.Add(1)
 	}
 	return true
 }
 
-// clearUnresponsive undoes the accounting of markUnresponsive and reportUnresponsive. It does not reset st.silence, and must be
+// clearUnresponsive undoes the accounting of markUnresponsive and reportUnresponsive. It does not reset dc.silence, and must be
 // called only for a copy that was marked.
-func (st *deliveryCopy) clearUnresponsive() {
-	if st.silence == copyReported {
-		st.out.conn.account.Charge(-advancedDeliveryBytes)
+func (dc *deliveryCopy) clearUnresponsive() {
+	if dc.silence == copyReported {
+		dc.out.conn.account.Charge(-advancedDeliveryBytes)
 	}
-	if !st.isUnicast() {
-		st.d.multicast.unresponsive.Add(-1)
+	if !dc.isUnicast() {
+		dc.d.multicast.unresponsive.Add(-1)
 	}
 }
 
 // checkSuspects checks the suspect links that are due, and returns the time of the next check, or 0 if there is none.
-func (c *lockedConn) checkSuspects(now int64, b *batch) (next int64) {
-	kept := c.slow.suspects[:0]
-	for _, out := range c.slow.suspects {
+func (lc *lockedConn) checkSuspects(now int64, b *batch) (next int64) {
+	kept := lc.slow.suspects[:0]
+	for _, out := range lc.slow.suspects {
 		if now >= out.response.nextCheck {
-			out.response.nextCheck = c.checkResponsiveness(out, now, b)
+			out.response.nextCheck = lc.checkResponsiveness(out, now, b)
 		}
 		if out.response.nextCheck == 0 {
 			out.response.suspectSince = 0
@@ -132,29 +132,29 @@ func (c *lockedConn) checkSuspects(now int64, b *batch) (next int64) {
 		}
 		kept, next = append(kept, out), earlierDeadline(next, out.response.nextCheck)
 	}
-	clear(c.slow.suspects[len(kept):])
-	c.slow.suspects = kept
+	clear(lc.slow.suspects[len(kept):])
+	lc.slow.suspects = kept
 	return next
 }
 
 // checkResponsiveness checks one link and returns the time of its next check, or 0 if it is no longer a suspect. The link is
 // checked more often while publishers are bypassing it.
-func (c *lockedConn) checkResponsiveness(out *outLink, now int64, b *batch) (next int64) {
+func (lc *lockedConn) checkResponsiveness(out *outLink, now int64, b *batch) (next int64) {
 	since, passed := max(out.response.suspectSince, out.sess.lastResponseAt), false
 	switch {
 	case out.closed, out.first == nil && out.queue.n == 0 && now-out.response.bypassedAt > unwritableAfter:
 		return 0
-	case c.o.Role.OfRouters():
-		passed = c.bypassUnresponsive(out, now-out.response.suspectSince, b)
-	case out.response.confirmedCount == out.l.DeliveryCount():
+	case lc.opts.Role.OfRouters():
+		passed = lc.bypassUnresponsive(out, now-out.response.suspectSince, b)
+	case out.response.confirmedCount == out.amqp.DeliveryCount():
 		return 0
 	case now-since < unwritableAfter:
 		return roundUpToPoll(since + unwritableAfter)
-	case out.l.Credit() > 0:
-		passed = c.bypassUnresponsive(out, now-since, b)
+	case out.amqp.Credit() > 0:
+		passed = lc.bypassUnresponsive(out, now-since, b)
 	case out.response.bypassedAt > since: // its credit ran out while it was unresponsive
-		passed = c.bypassUnresponsive(out, now-since, b)
-		passed = c.bypassQueued(out, b) || passed
+		passed = lc.bypassUnresponsive(out, now-since, b)
+		passed = lc.bypassQueued(out, b) || passed
 	}
 	if passed {
 		out.response.bypassedAt = now
@@ -168,49 +168,49 @@ func (c *lockedConn) checkResponsiveness(out *outLink, now int64, b *batch) (nex
 
 // bypassUnresponsive unblocks the publishers of the deliveries sent on a link that has been unresponsive for length nanoseconds. It
 // reports whether it unblocked any.
-func (c *lockedConn) bypassUnresponsive(out *outLink, length int64, b *batch) (some bool) {
+func (lc *lockedConn) bypassUnresponsive(out *outLink, length int64, b *batch) (some bool) {
 	unsettled := out.counts.Unsettled
 	heldAfar := (length >= abandonAfter && unsettled > fewUnsettled) || unsettled >= uint64(min(out.capacity, linkCapacity))
 	var run settleRun
 	for next := out.first; next != nil; {
-		st := next
-		next = st.next
-		if !c.o.Role.OfRouters() {
-			st.markUnresponsive()
+		dc := next
+		next = dc.next
+		if !lc.opts.Role.OfRouters() {
+			dc.markUnresponsive()
 		}
-		if st.silence == copyAwaited || st.isOrphan() || st.terminal || (out.queue.n > 0 && out.queue.at(0).copy == st) {
+		if dc.silence == copyAwaited || dc.isOrphan() || dc.terminal || (out.queue.n > 0 && out.queue.at(0).copy == dc) {
 			continue
 		}
-		d := st.d
-		afar := d.in.conn.o.Role.OfRouters()
-		held := d.in.l.CreditOut() <= uint32(d.in.advancedUnsettled.Load()) || (afar && heldAfar)
+		d := dc.d
+		afar := d.in.conn.opts.Role.OfRouters()
+		held := d.in.amqp.CreditOut() <= uint32(d.in.advancedUnsettled.Load()) || (afar && heldAfar)
 		switch {
-		case st.isUnicast():
-			some = ((afar || (held && d.laterOneIsSettled())) && c.reportUnresponsive(st, b)) || some
+		case dc.isUnicast():
+			some = ((afar || (held && d.laterOneIsSettled())) && lc.reportUnresponsive(dc, b)) || some
 		case !d.multicast.hasFinalOutcome():
-			some = (afar && d.multicast.unresponsive.Load() >= d.multicast.unsettled.Load() && c.reportUnresponsive(st, b)) || some
+			some = (afar && d.multicast.unresponsive.Load() >= d.multicast.unsettled.Load() && lc.reportUnresponsive(dc, b)) || some
 		case held:
 			some = true
-			c.noteSlowSettlements(out, 1, b.now)
-			c.dispose(out.sess, amqp.RoleSender, st.id, st.id, true, nil)
-			b.scheduleFlush(c.Conn)
-			c.settleCopy(&run, st, 0, b)
-			b.reportOutcome(st, stateModifiedFailed, true)
+			lc.noteSlowSettlements(out, 1, b.now)
+			lc.dispose(out.sess, amqp.RoleSender, dc.id, dc.id, true, nil)
+			b.scheduleFlush(lc.Conn)
+			lc.settleCopy(&run, dc, 0, b)
+			b.reportOutcome(dc, stateModifiedFailed, true)
 		}
 	}
-	c.flushSettleRun(&run, b.second)
+	lc.flushSettleRun(&run, b.second)
 	return some
 }
 
 // bypassQueued settles the queued copies of multicasts that another consumer has accepted or rejected, and reports whether there
 // were any. It does nothing if the link may queue no more (see canQueueMore).
-func (c *lockedConn) bypassQueued(out *outLink, b *batch) (some bool) {
-	if !c.canQueueMore(out) {
+func (lc *lockedConn) bypassQueued(out *outLink, b *batch) (some bool) {
+	if !lc.canQueueMore(out) {
 		return false
 	}
 	for it := range out.queue.all() {
 		if it.skippable() && it.copy.d.multicast.hasFinalOutcome() {
-			c.skipCopy(out, it, b)
+			lc.skipCopy(out, it, b)
 			some = true
 		}
 	}
@@ -228,31 +228,31 @@ func (d *delivery) laterOneIsSettled() bool {
 
 // reportUnresponsive notifies the incoming link that a delivery waits only for unresponsive consumers, and reports whether it did.
 // It does so once, and not while memory is scarce or this connection holds more than its share.
-func (c *lockedConn) reportUnresponsive(st *deliveryCopy, b *batch) bool {
-	if st.silence == copyReported || c.r.budget.Tight() || c.account.Used.Load() >= c.r.budget.Share() {
+func (lc *lockedConn) reportUnresponsive(dc *deliveryCopy, b *batch) bool {
+	if dc.silence == copyReported || lc.r.budget.Tight() || lc.account.Used.Load() >= lc.r.budget.Share() {
 		return false
 	}
-	st.silence = copyReported
-	c.account.Charge(advancedDeliveryBytes)
-	w := b.workFor(st.d.in.conn)
-	w.credits = append(w.credits, inCredit{in: st.d.in, unresponsive: amqp.Some(st.d.id)})
+	dc.silence = copyReported
+	lc.account.Charge(advancedDeliveryBytes)
+	w := b.workFor(dc.d.in.conn)
+	w.credits = append(w.credits, inCredit{in: dc.d.in, unresponsive: amqp.Some(dc.d.id)})
 	return true
 }
 
 // advanceCredit handles the notice from reportUnresponsive on the incoming connection. It forwards the notice if the peer is a
 // router, and returns the credit of delivery id early unless that is a multicast. It does nothing if the delivery has ended
 // meanwhile.
-func (c *lockedConn) advanceCredit(in *inLink, id amqp.Serial) {
+func (lc *lockedConn) advanceCredit(in *inLink, id amqp.Serial) {
 	d := in.sess.in.Get(id)
 	if d == nil {
 		return
 	}
-	if c.o.Role.OfRouters() {
-		c.dispose(in.sess, amqp.RoleReceiver, id, id, false, nil)
+	if lc.opts.Role.OfRouters() {
+		lc.dispose(in.sess, amqp.RoleReceiver, id, id, false, nil)
 	}
 	if !d.isMulticast && !d.creditAdvanced {
 		d.creditAdvanced = true
 		in.advancedUnsettled.Add(1)
-		c.returnCredit(in, 1)
+		lc.returnCredit(in, 1)
 	}
 }

@@ -78,7 +78,7 @@ func (r *Router) SetTracing(t *Tracing) { r.tracing.Store(t) }
 
 // beginSpan gives m a span if it has a sampled trace context. At maxOpenSpans it only counts the message as missed. The reader
 // holds the first reference, and must unref it.
-func (c *connReader) beginSpan(m *message) {
+func (cr *connReader) beginSpan(m *message) {
 	if m.in.seenUnsampled(m.payload) || amqp.BeginsBehind(m.payload, amqp.DepthApplicationProperties) {
 		return
 	}
@@ -87,7 +87,7 @@ func (c *connReader) beginSpan(m *message) {
 		return
 	}
 	context, ok := findTraceContext(m.payload, &s)
-	t := c.tracing
+	t := cr.tracing
 	if !ok || !t.samples(context.Trace) {
 		return
 	}
@@ -102,7 +102,7 @@ func (c *connReader) beginSpan(m *message) {
 	}
 	*span = Span{
 		TraceContext: context, Address: span.Address, Hop: m.notes.Hops, To: span.To[:0],
-		router: c.r, tracing: t, began: cmp.Or(m.startedAt, c.b.now), refs: 1,
+		router: cr.r, tracing: t, began: cmp.Or(m.startedAt, cr.b.now), refs: 1,
 	}
 	m.span = span
 }
@@ -183,33 +183,33 @@ func (s *Span) endWait(out *outLink, now int64) {
 }
 
 // waitReason returns why a copy cannot be sent on out now.
-func (c *lockedConn) waitReason(out *outLink) string {
+func (lc *lockedConn) waitReason(out *outLink) string {
 	switch {
 	case out.pair != nil && !out.up:
 		return "the link is not attached yet"
-	case out.l.Credit() == 0:
+	case out.amqp.Credit() == 0:
 		return "no credit"
 	case out.sess.s.OutWindow() == 0:
 		return "the session window is closed"
-	case c.outputSpace(out) <= 0:
+	case lc.outputSpace(out) <= 0:
 		return "the receiver reads its connection too slowly"
 	}
 	return "queued behind earlier messages"
 }
 
 // attachSpan keeps a reference to the span of d until d is settled.
-func (c *lockedConn) attachSpan(d *delivery, s *Span) {
-	if c.spans == nil {
-		c.spans = map[*delivery]*Span{}
+func (lc *lockedConn) attachSpan(d *delivery, s *Span) {
+	if lc.spans == nil {
+		lc.spans = map[*delivery]*Span{}
 	}
 	s.ref()
-	d.traced, c.spans[d] = true, s
+	d.traced, lc.spans[d] = true, s
 }
 
 // endSpan records the outcome of d and drops its reference to the span. state is nil if there is no outcome.
-func (c *lockedConn) endSpan(d *delivery, state amqp.Raw) {
-	s := c.spans[d]
-	delete(c.spans, d)
+func (lc *lockedConn) endSpan(d *delivery, state amqp.Raw) {
+	s := lc.spans[d]
+	delete(lc.spans, d)
 	d.traced = false
 	s.mu.Lock()
 	switch code, _ := amqp.StateCode(state); code {

@@ -55,14 +55,14 @@ func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 	s.Rejected += k.Rejected
 	s.Released += k.Released
 	s.Modified += k.Modified
-	if in.neighbour != nil || (in.conn.o.Role == RoleInterRouter && in.isBrokerLink()) {
+	if in.neighbour != nil || (in.conn.opts.Role == RoleInterRouter && in.isBrokerLink()) {
 		return
 	}
 	s.Presettled += k.Presettled
 	if !in.fallback { // RT F44
 		s.Ingress += k.Deliveries
 	}
-	if in.conn.o.Role == RoleRouteContainer && in.pair == nil {
+	if in.conn.opts.Role == RoleRouteContainer && in.pair == nil {
 		s.IngressRouteContainer += k.Deliveries
 	}
 }
@@ -70,10 +70,10 @@ func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 // addOut adds the counters k of an outgoing link. Its deliveries count as transit towards another router, not at all on a control
 // link or towards an embedded broker, and otherwise as egress.
 func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
-	role := out.conn.o.Role
+	role := out.conn.opts.Role
 	s.Stuck += k.Stuck
 	switch {
-	case out.kind == linkControl, out.conn.o.Broker != "", out.carriesLists:
+	case out.kind == linkControl, out.conn.opts.Broker != "", out.carriesLists:
 		return
 	case out.neighbour != nil || (role == RoleInterRouter && (out.pair != nil || out.isBrokerLink())) || out.isInternal():
 		s.Transit += k.Deliveries
@@ -93,7 +93,7 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 // isInternal reports whether the router has a link for its queues rather than for a client: it leads to an embedded broker, stands for
 // a client's link on the way to one, or carries the queue directory.
 func (l *link) isInternal() bool {
-	return l.conn.o.Broker != "" || (l.isBrokerLink() && !strings.HasPrefix(l.l.Name, privateLinkPrefix)) || l.carriesLists
+	return l.conn.opts.Broker != "" || (l.isBrokerLink() && !strings.HasPrefix(l.amqp.Name, privateLinkPrefix)) || l.carriesLists
 }
 
 // addTotals adds the delivery counts of o.
@@ -215,14 +215,14 @@ func (r *Router) Connections(only ...uint64) []ConnectionInfo {
 		if p == peerBeforeOpen {
 			continue
 		}
-		s := c.lock()
-		counts, slowedBy, expires := s.counts, s.interceptors.limiter.SlowedBy(), s.interceptors.lease.Expires()
-		s.unlock()
+		lc := c.lock()
+		counts, slowedBy, expires := lc.counts, lc.interceptors.limiter.SlowedBy(), lc.interceptors.lease.Expires()
+		lc.unlock()
 		now := r.now()
 		list = append(list, ConnectionInfo{
-			ID: c.o.ID, Host: c.o.Host, Role: c.o.Role, Incoming: c.o.Incoming, Container: p.container,
-			Security: c.o.Security, Properties: p.properties, Tenant: string(p.tenant), Opened: true,
-			Active: r.opts.Mode != Edge || c.o.Role != RoleEdge || c == r.uplink.conn.Load(), // EDGE 1.5
+			ID: c.opts.ID, Host: c.opts.Host, Role: c.opts.Role, Incoming: c.opts.Incoming, Container: p.container,
+			Security: c.opts.Security, Properties: p.properties, Tenant: string(p.tenant), Opened: true,
+			Active: r.opts.Mode != Edge || c.opts.Role != RoleEdge || c == r.uplink.conn.Load(), // EDGE 1.5
 
 			Closing: c.killed.Load(), Trace: c.trace.Load(), SlowedBy: slowedBy, TokenExpires: expires,
 			UptimeSeconds: uint32((now - c.createdAt) / 1e9), ConnectionCounts: counts, Now: now, Traffic: c.traffic(),
@@ -294,10 +294,10 @@ func (k *linkCounts) fillInfo(i *LinkInfo, now int64) {
 
 // info returns the link's management row at now, in nanoseconds on the router's clock. It locks the link's connection.
 func (l *link) info(now int64) LinkInfo {
-	s := l.conn.lock()
-	defer s.unlock()
-	i := LinkInfo{ID: l.id, Name: l.l.Name, ConnectionID: l.conn.o.ID, Type: l.kind.String(), Priority: defaultPriority, Up: l.up, Internal: l.isInternal()}
-	i.EdgeProxy = l.conn.o.Role == RoleEdge && !l.isBrokerLink()
+	lc := l.conn.lock()
+	defer lc.unlock()
+	i := LinkInfo{ID: l.id, Name: l.amqp.Name, ConnectionID: l.conn.opts.ID, Type: l.kind.String(), Priority: defaultPriority, Up: l.up, Internal: l.isInternal()}
+	i.EdgeProxy = l.conn.opts.Role == RoleEdge && !l.isBrokerLink()
 	if l.neighbour != nil {
 		i.Priority = l.priority
 	} else if l.kind == linkStream {
@@ -305,9 +305,9 @@ func (l *link) info(now int64) LinkInfo {
 	}
 	l.counts.fillInfo(&i, now)
 	if l.in != nil {
-		s.fillInLinkInfo(l.in, &i)
+		lc.fillInLinkInfo(l.in, &i)
 	} else {
-		s.fillOutLinkInfo(l.out, &i)
+		lc.fillOutLinkInfo(l.out, &i)
 		i.IgnoredRequests = l.out.ignored
 	}
 	if i.CreditAvailable == 0 && l.noCreditSince != 0 {
@@ -316,7 +316,7 @@ func (l *link) info(now int64) LinkInfo {
 	return i
 }
 
-func (c *lockedConn) fillInLinkInfo(in *inLink, i *LinkInfo) {
+func (lc *lockedConn) fillInLinkInfo(in *inLink, i *LinkInfo) {
 	i.Incoming, i.Capacity = true, in.capacity
 	if a := in.addr.Load(); a != nil {
 		i.OwningAddr = string(a.key)
@@ -325,14 +325,14 @@ func (c *lockedConn) fillInLinkInfo(in *inLink, i *LinkInfo) {
 		i.Peer, i.OwningAddr = p.out.id, p.owningAddr
 	}
 	if in.up {
-		i.CreditAvailable = in.l.Announced()
+		i.CreditAvailable = in.amqp.Announced()
 	}
 }
 
 // fillOutLinkInfo sets the fields of i that are specific to an outgoing link. The counters must be set already: entry 0 of the
 // ingress histogram is derived from them.
-func (c *lockedConn) fillOutLinkInfo(out *outLink, i *LinkInfo) {
-	i.Capacity, i.CreditAvailable = uint32(out.capacity), out.l.Credit()
+func (lc *lockedConn) fillOutLinkInfo(out *outLink, i *LinkInfo) {
+	i.Capacity, i.CreditAvailable = uint32(out.capacity), out.amqp.Credit()
 	if out.addr != nil {
 		i.OwningAddr = string(out.addr.key)
 	}
@@ -410,7 +410,7 @@ func (r *Router) Addresses(only ...string) []AddressInfo {
 			remotes = append(remotes, n.id)
 		}
 		list[i] = AddressInfo{
-			Key: string(a.key), Distribution: a.dist, InProcess: uint32(len(f.subs)), Subscribers: uint32(f.outs.len()) + uint32(a.directConsumers.Load()),
+			Key: string(a.key), Distribution: a.dist, InProcess: uint32(len(f.subs)), Subscribers: uint32(f.outs.len()) + uint32(a.queueConsumers.Load()),
 			Remotes: uint32(len(remotes)), RemoteHostRouters: remotes, Containers: uint32(a.containers.Load()),
 			AddressCounts: &a.AddressCounts, Priority: a.priority, diagnosis: asked, entry: a,
 		}
@@ -459,11 +459,11 @@ type NodeInfo struct {
 // none (IR 2.18).
 func (r *Router) Nodes() []NodeInfo {
 	var list []NodeInfo
-	r.callCore(func(r *core) {
-		if r.linkState == nil {
+	r.callCore(func(co *core) {
+		if co.linkState == nil {
 			return
 		}
-		for _, n := range r.linkState.Nodes() {
+		for _, n := range co.linkState.Nodes() {
 			i := NodeInfo{
 				ID: n.ID, ProtocolVersion: n.ProtocolVersion, Instance: n.Instance, LinkState: n.LinkState, NextHop: n.NextHop,
 				Origins: n.Origins, Address: n.Address, RouterLink: -1, Cost: n.Cost, Index: int64(n.Index), Process: n.Process,

@@ -101,12 +101,12 @@ func TestZeroCreditSince(t *testing.T) {
 	in := s.in()
 	want := func(when string, inWithout, outWithout bool) {
 		t.Helper()
-		if got := in.noCreditSince != 0; got != inWithout || in.l.CreditOut() == 0 != inWithout {
-			t.Errorf("%s: the in-link has credit %d, zeroAt %d", when, in.l.CreditOut(), in.noCreditSince)
+		if got := in.noCreditSince != 0; got != inWithout || in.amqp.CreditOut() == 0 != inWithout {
+			t.Errorf("%s: the in-link has credit %d, zeroAt %d", when, in.amqp.CreditOut(), in.noCreditSince)
 		}
 		for _, x := range g.links() {
-			if out := x.out; out != nil && (out.noCreditSince != 0 != outWithout || out.l.Credit() == 0 != outWithout) {
-				t.Errorf("%s: the out-link has credit %d, zeroAt %d", when, out.l.Credit(), out.noCreditSince)
+			if out := x.out; out != nil && (out.noCreditSince != 0 != outWithout || out.amqp.Credit() == 0 != outWithout) {
+				t.Errorf("%s: the out-link has credit %d, zeroAt %d", when, out.amqp.Credit(), out.noCreditSince)
 			}
 		}
 	}

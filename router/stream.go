@@ -66,14 +66,14 @@ func (k *chunk) free() {
 
 // releaseStreamBytes subtracts the first n buffered bytes of a stream, which were sent or dropped, from the memory charge and the
 // backlog. That may reopen the sender's session window.
-func (c *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
+func (lc *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	s.buffered -= n
-	c.chargeQueued(s.out, -n)
+	lc.chargeQueued(s.out, -n)
 	if s.hold == heldForBroker {
 		return
 	}
 	if s.out.pair != nil {
-		c.addRoutedBacklog(s.out, -n, b)
+		lc.addRoutedBacklog(s.out, -n, b)
 		return
 	}
 	if more := s.counted - s.buffered; more > 0 {
@@ -83,14 +83,14 @@ func (c *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 }
 
 // discardStream frees what a stream has buffered, and makes it ignore the rest of its message.
-func (c *lockedConn) discardStream(s *stream, b *batch) {
+func (lc *lockedConn) discardStream(s *stream, b *batch) {
 	s.dead = true
-	c.dropChunks(s, b)
+	lc.dropChunks(s, b)
 }
 
 // dropChunks discards the buffered payload of a stream.
-func (c *lockedConn) dropChunks(s *stream, b *batch) {
-	c.releaseStreamBytes(s, s.buffered, b)
+func (lc *lockedConn) dropChunks(s *stream, b *batch) {
+	lc.releaseStreamBytes(s, s.buffered, b)
 	for i := range s.chunks {
 		s.chunks[i].free()
 	}
@@ -99,55 +99,55 @@ func (c *lockedConn) dropChunks(s *stream, b *batch) {
 
 // transmitStream sends or buffers one piece of a stream. The first piece queues the delivery on its link, and an aborted piece
 // aborts it. The copy is abandoned if the link has closed, or if it is exempt from backpressure and exceeds the stream limit.
-func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
+func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	out, s := o.out, o.stream
 	if o.last || o.aborted {
 		out.pooled.streaming = false
-		defer c.markIfIdle(out)
+		defer lc.markIfIdle(out)
 	}
 	if s.dead {
 		return
 	}
-	if out.closed || c.dead {
+	if out.closed || lc.dead {
 		s.dead = true
 		if o.kind == transferStreamStart { // otherwise closeOut handles the queued delivery
-			c.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
+			lc.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
 		}
 		return
 	}
 	if o.kind == transferStreamStart {
 		it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, stream: s, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 		it.span, o.span = o.span, nil
-		c.book(o, &it, b.now)
+		lc.book(o, &it, b.now)
 		s.hold = out.holdFor(s.marked)
 		if out.passesCredit() {
 			it.tag, o.parts[2] = append([]byte{}, o.parts[2]...), nil
 		} else {
 			it.tag = slices.Clone(o.tag)
 		}
-		if c.messageLog != 0 {
-			c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), o.last)
+		if lc.messageLog != 0 {
+			lc.logMessage("Sent", out.amqp.Name, out.source, out.target, slices.Concat(o.parts[:]...), o.last)
 		}
-		c.enqueue(out, it, b)
+		lc.enqueue(out, it, b)
 	}
 	if o.aborted {
 		s.aborted = true
-		c.sendQueued(out, b)
-		c.dropAborted(out, s, b)
-		c.refreshDirect(&out.link, b)
+		lc.sendQueued(out, b)
+		lc.dropAborted(out, s, b)
+		lc.refreshQueueEnd(&out.link, b)
 		return
 	}
 	s.ended, s.size = o.last, s.size+o.size()
 	if s.hold != notHeld {
-		c.reviewHold(o, b)
+		lc.reviewHold(o, b)
 	}
-	if s.hold == notHeld && c.sendUnbuffered(out, o, b) {
+	if s.hold == notHeld && lc.sendUnbuffered(out, o, b) {
 		return
 	}
-	free := c.exemptsStream(out, s)
-	if free && c.exceedsStreamLimit(out, o.size()) {
-		c.noteSlowConsumer(out, slowDropReason, b.now)
-		c.abandonStream(out, s, b)
+	free := lc.exemptsStream(out, s)
+	if free && lc.exceedsStreamLimit(out, o.size()) {
+		lc.noteSlowConsumer(out, slowDropReason, b.now)
+		lc.abandonStream(out, s, b)
 		return
 	}
 	for i, p := range o.parts {
@@ -160,18 +160,18 @@ func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 			s.appendCopy(p)
 		}
 		s.buffered += len(p)
-		c.chargeQueued(out, len(p))
+		lc.chargeQueued(out, len(p))
 		if s.hold != heldForBroker && (out.pair != nil || !free) {
-			c.countStreamBytes(s, len(p), b)
+			lc.countStreamBytes(s, len(p), b)
 		}
 	}
-	c.sendQueued(out, b)
+	lc.sendQueued(out, b)
 }
 
 // countStreamBytes makes the newest n buffered bytes of a stream cause backpressure.
-func (c *lockedConn) countStreamBytes(s *stream, n int, b *batch) {
+func (lc *lockedConn) countStreamBytes(s *stream, n int, b *batch) {
 	if s.out.pair != nil {
-		c.addRoutedBacklog(s.out, n, b)
+		lc.addRoutedBacklog(s.out, n, b)
 		return
 	}
 	s.counted += n
@@ -192,14 +192,14 @@ func (s *stream) awaitsChunks() bool {
 // sendUnbuffered encodes a piece of a stream straight from the read buffer, if the stream is at the head of the queue and has
 // nothing buffered. It removes the sent bytes from o.parts and reports whether all were sent. After the last piece it completes the
 // delivery and sends those queued behind it.
-func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool {
+func (lc *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool {
 	s := o.stream
 	if out.queue.n == 0 || out.isHalted() {
 		return false
 	}
 	head := out.queue.at(0)
-	if head.stream != s || len(s.chunks) != 0 || (!head.started && out.l.Credit() == 0) ||
-		!c.canTransfer(out) || out.refusalOf(s.size, head.state) != nil {
+	if head.stream != s || len(s.chunks) != 0 || (!head.started && out.amqp.Credit() == 0) ||
+		!lc.canTransfer(out) || out.refusalOf(s.size, head.state) != nil {
 		return false
 	}
 	final := -1
@@ -212,12 +212,12 @@ func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool
 		return false
 	}
 	var od amqp.OutDelivery
-	first := c.startDelivery(out, head, &od, b)
+	first := lc.startDelivery(out, head, &od, b)
 	for i := range o.parts[:final+1] {
 		if len(o.parts[i]) == 0 {
 			continue
 		}
-		n, began := out.l.SendFrames(&od, first, s.ended && i == final, o.parts[i], c.outputSpace(out))
+		n, began := out.amqp.SendFrames(&od, first, s.ended && i == final, o.parts[i], lc.outputSpace(out))
 		first = first && !began
 		o.parts[i] = o.parts[i][n:]
 		if len(o.parts[i]) > 0 || !began {
@@ -225,23 +225,23 @@ func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool
 		}
 	}
 	if s.ended {
-		c.finishSend(out, head.copy, head.settled, head.creditTo, head.arrivedAt, b)
-		c.popQueue(out)
-		c.sendQueued(out, b)
+		lc.finishSend(out, head.copy, head.settled, head.creditTo, head.arrivedAt, b)
+		lc.popQueue(out)
+		lc.sendQueued(out, b)
 	}
 	return true
 }
 
 // sendChunks sends as many buffered chunks of a stream as it can, frees them, and reports whether the stream's last frame has been
 // sent. first says that no frame of the delivery has been sent yet.
-func (c *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutDelivery, first bool, b *batch) bool {
+func (lc *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutDelivery, first bool, b *batch) bool {
 	s := it.stream
 	for len(s.chunks) > 0 {
 		k := &s.chunks[0]
 		last := s.ended && len(s.chunks) == 1
-		n, began := out.l.SendFrames(od, first, last, k.data, c.outputSpace(out))
+		n, began := out.amqp.SendFrames(od, first, last, k.data, lc.outputSpace(out))
 		first = first && !began
-		c.releaseStreamBytes(s, n, b)
+		lc.releaseStreamBytes(s, n, b)
 		k.data = k.data[n:]
 		if len(k.data) > 0 || !began {
 			return false
@@ -255,17 +255,17 @@ func (c *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutDe
 	if !s.ended {
 		return false
 	}
-	_, began := out.l.SendFrames(od, first, true, nil, c.outputSpace(out))
+	_, began := out.amqp.SendFrames(od, first, true, nil, lc.outputSpace(out))
 	return began
 }
 
 // abortQueued ends a stream that its sender aborted: it drops the chunks, and releases the load and the credit. If the stream had
 // not started, the receiver sees nothing of it (RT F66). The caller removes it from the queue.
-func (c *lockedConn) abortQueued(out *outLink, it *queuedDelivery, b *batch) {
+func (lc *lockedConn) abortQueued(out *outLink, it *queuedDelivery, b *batch) {
 	if it.copy != nil || it.settled { // otherwise the load was released when the receiver settled
 		out.releaseLoad(it.copy)
 	}
-	c.dropChunks(it.stream, b)
+	lc.dropChunks(it.stream, b)
 	if it.creditTo != nil {
 		b.returnCredit(it.creditTo, false)
 	}
@@ -279,14 +279,14 @@ func (c *lockedConn) abortQueued(out *outLink, it *queuedDelivery, b *batch) {
 }
 
 // dropAborted removes an aborted stream that waits behind others in the queue.
-func (c *lockedConn) dropAborted(out *outLink, s *stream, b *batch) {
+func (lc *lockedConn) dropAborted(out *outLink, s *stream, b *batch) {
 	it := out.queue.find(s.position)
 	if it == nil || it.stream != s || it.started {
 		return
 	}
-	c.abortQueued(out, it, b)
-	c.releaseQueued(out, it)
-	c.delist(out, it.enlisted)
+	lc.abortQueued(out, it, b)
+	lc.releaseQueued(out, it)
+	lc.delist(out, it.enlisted)
 	out.queue.remove(it)
 	out.noteRemoved(true)
 	out.counts.Undelivered--
@@ -294,15 +294,15 @@ func (c *lockedConn) dropAborted(out *outLink, s *stream, b *batch) {
 
 // abandonStream ends one queued copy of a message that is still arriving, as released, and sends the deliveries behind it. If the
 // copy has started, its delivery is interrupted. The other copies continue.
-func (c *lockedConn) abandonStream(out *outLink, s *stream, b *batch) {
+func (lc *lockedConn) abandonStream(out *outLink, s *stream, b *batch) {
 	s.dead = true // later chunks are dropped
-	c.dropChunks(s, b)
+	lc.dropChunks(s, b)
 	it := out.queue.find(s.position)
 	gone := *it
 	if it.started {
 		out.abortStarted(it)
 	}
-	c.releaseQueued(out, it)
+	lc.releaseQueued(out, it)
 	out.queue.remove(it)
 	out.noteRemoved(true)
 	out.counts.Undelivered--
@@ -310,7 +310,7 @@ func (c *lockedConn) abandonStream(out *outLink, s *stream, b *batch) {
 		out.counts.Presettled++
 	}
 	if gone.copy != nil || gone.settled { // otherwise the receiver has settled it
-		c.abandonCopy(gone.copy, gone.creditTo, gone.settled, out, amqp.StateReleased, b)
+		lc.abandonCopy(gone.copy, gone.creditTo, gone.settled, out, amqp.StateReleased, b)
 	}
-	c.sendQueued(out, b)
+	lc.sendQueued(out, b)
 }

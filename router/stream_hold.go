@@ -29,9 +29,9 @@ func (out *outLink) holdFor(marked bool) streamHold {
 	switch {
 	case out.external && out.conn.product().StoresAborted:
 		return heldForBroker
-	case marked, out.conn.o.StreamMessages:
+	case marked, out.conn.opts.StreamMessages:
 		return notHeld
-	case out.direct != nil: // bufferFrame has held the queue's message for as long as memory allowed
+	case out.queueEnd != nil: // bufferFrame has held the queue's message for as long as memory allowed
 		return notHeld
 	case out.endsOnAbort():
 		return heldForConsumer
@@ -47,35 +47,35 @@ func (out *outLink) endsOnAbort() bool {
 		return false
 	}
 	peer := c.remote.Load()
-	if c.o.StreamMessages {
+	if c.opts.StreamMessages {
 		return peer.traits.HangsOnAbort
 	}
 	return !peer.isProton // only Proton is known to survive an aborted delivery
 }
 
 // mayHold reports whether there is memory to hold n more bytes of a stream.
-func (c *lockedConn) mayHold(s *stream, n int) bool {
+func (lc *lockedConn) mayHold(s *stream, n int) bool {
 	if s.hold == heldForConsumer {
-		if c.account.Used.Load() > c.r.budget.IncompleteLimit() { // one client must not use up the memory that protects the others
+		if lc.account.Used.Load() > lc.r.budget.IncompleteLimit() { // one client must not use up the memory that protects the others
 			return false
 		}
 		if s.size <= minStreamBacklog && !s.multicast { // a stream that is not held may take as much
-			return c.account.Fits(n)
+			return lc.account.Fits(n)
 		}
 	}
-	return s.size <= maxHeldStream && c.r.budget.HalfFree(n)
+	return s.size <= maxHeldStream && lc.r.budget.HalfFree(n)
 }
 
 // reviewHold ends the hold of a stream that is complete after the piece o, or has become too large. All its bytes then cause backpressure.
-func (c *lockedConn) reviewHold(o *outTransfer, b *batch) {
+func (lc *lockedConn) reviewHold(o *outTransfer, b *batch) {
 	s := o.stream
 	s.stalled = false
-	if !o.last && c.mayHold(s, o.size()) {
+	if !o.last && lc.mayHold(s, o.size()) {
 		return
 	}
 	s.hold = notHeld
-	if s.out.pair != nil || !c.exemptsStream(s.out, s) {
-		c.countStreamBytes(s, s.buffered-s.counted, b)
+	if s.out.pair != nil || !lc.exemptsStream(s.out, s) {
+		lc.countStreamBytes(s, s.buffered-s.counted, b)
 	}
 }
 
@@ -95,7 +95,7 @@ func (it *queuedDelivery) isArriving() bool {
 //
 // A client's next message on a link starts only after its stream has ended, so passing that stream reorders no sender. Between routers, the
 // next message takes another link and may arrive first. Such a stream is therefore passed only once it has stalled.
-func (c *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
+func (lc *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 	for i := range out.queue.n {
 		it := out.queue.at(i)
 		if it.gap {
@@ -109,8 +109,8 @@ func (c *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 		}
 		s := it.stream
 		s.endBackpressure(b)
-		if s.source.conn.o.Role.OfRouters() && !s.stalled {
-			c.watchHeld(s)
+		if s.source.conn.opts.Role.OfRouters() && !s.stalled {
+			lc.watchHeld(s)
 			return false
 		}
 	}
@@ -118,21 +118,21 @@ func (c *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 }
 
 // watchHeld marks a stream as stalled unless more of it arrives within the time for which a network may pause.
-func (c *lockedConn) watchHeld(s *stream) {
+func (lc *lockedConn) watchHeld(s *stream) {
 	if s.watched {
 		return
 	}
 	s.watched = true
 	size := s.size
-	review := func(c *lockedConn, b *batch) {
+	review := func(lc *lockedConn, b *batch) {
 		s.watched = false
 		s.stalled = s.size == size
 		if s.hold == heldForConsumer && !s.out.closed {
-			c.sendQueued(s.out, b)
+			lc.sendQueued(s.out, b)
 		}
 	}
-	c.r.postCall(func(r *core) {
-		r.after(slowconsumer.NetworkPause, func() { r.withConnLocked(s.out.conn, review) })
+	lc.r.postCall(func(co *core) {
+		co.after(slowconsumer.NetworkPause, func() { co.withConnLocked(s.out.conn, review) })
 	})
 }
 
@@ -148,19 +148,19 @@ var (
 // further frame until then.
 func (out *outLink) interrupt() {
 	if !out.endsOnAbort() {
-		out.l.Abort(&amqp.OutDelivery{})
+		out.amqp.Abort(&amqp.OutDelivery{})
 		return
 	}
 	out.interrupted = true
 	err := errStreamInterrupted
-	if out.direct != nil {
+	if out.queueEnd != nil {
 		err = errQueueMessageInterrupted
 	}
-	out.conn.r.postCall(func(r *core) {
-		if b := out.binding; b == nil {
-			r.detachReceiver(out, err)
-		} else if !b.isClosed() {
-			b.fail(err)
+	out.conn.r.postCall(func(co *core) {
+		if qb := out.binding; qb == nil {
+			co.detachReceiver(out, err)
+		} else if !qb.isClosed() {
+			qb.fail(err)
 		}
 	})
 }

@@ -48,33 +48,33 @@ func (l *streamLinks) take() *outLink {
 // acquireStreamLink reserves a link to another router for one streamed message: an idle one, or else a new one. It returns nil if
 // the connection has ended or no session can be begun. near is nil on an edge connection. No connection may be locked.
 func (c *Conn) acquireStreamLink(near *neighbour) *outLink {
-	s := c.lock()
-	defer s.unlock()
-	return s.reserveStreamLink(near)
+	lc := c.lock()
+	defer lc.unlock()
+	return lc.reserveStreamLink(near)
 }
 
 // ownStreamLink is acquireStreamLink for this router's own large messages, which the next router streams too (RT F60). No credit
 // limits them, so they all use one link: its session window holds them back, and overload drops the excess.
 func (c *Conn) ownStreamLink(near *neighbour) *outLink {
-	s := c.lock()
-	defer s.unlock()
-	if l := &s.streams; l.own == nil || l.own.closed {
-		l.own = s.reserveStreamLink(near)
+	lc := c.lock()
+	defer lc.unlock()
+	if l := &lc.streams; l.own == nil || l.own.closed {
+		l.own = lc.reserveStreamLink(near)
 	}
-	return s.streams.own
+	return lc.streams.own
 }
 
-func (c *lockedConn) reserveStreamLink(near *neighbour) *outLink {
-	if c.dead {
+func (lc *lockedConn) reserveStreamLink(near *neighbour) *outLink {
+	if lc.dead {
 		return nil
 	}
-	out := c.streams.take()
+	out := lc.streams.take()
 	if out == nil {
-		sess := c.streamSession()
+		sess := lc.streamSession()
 		if sess == nil {
 			return nil
 		}
-		out = c.attachRouterLink(near, sess, amqp.RoleSender, linkStream)
+		out = lc.attachRouterLink(near, sess, amqp.RoleSender, linkStream)
 	}
 	out.pooled.streaming, out.pooled.idle = true, false
 	return out
@@ -82,17 +82,17 @@ func (c *lockedConn) reserveStreamLink(near *neighbour) *outLink {
 
 // streamSession returns the session for a new streaming link, or nil if none can be begun. Half of the connection's channels are
 // left to the peer, which attaches such links too.
-func (c *lockedConn) streamSession() *session {
-	own := c.eng.FreeChannels() > c.eng.Channels()/2
-	if l := &c.streams; !own && l.shared != nil && !l.shared.s.Ended() {
+func (lc *lockedConn) streamSession() *session {
+	own := lc.eng.FreeChannels() > lc.eng.Channels()/2
+	if l := &lc.streams; !own && l.shared != nil && !l.shared.s.Ended() {
 		return l.shared
 	}
-	sess, err := c.beginSession()
+	sess, err := lc.beginSession()
 	if err != nil {
 		return nil
 	}
 	if !own {
-		c.streams.shared = sess
+		lc.streams.shared = sess
 	}
 	return sess
 }
@@ -102,36 +102,36 @@ func (c *lockedConn) streamSession() *session {
 const maxIdleStreamLinks = 128
 
 // closeIdleStreamLinks closes up to ten idle links beyond maxIdleStreamLinks on each connection to a router, longest idle first.
-func (r *core) closeIdleStreamLinks() {
+func (co *core) closeIdleStreamLinks() {
 	keep := maxIdleStreamLinks
-	if r.opts.TestHooks {
+	if co.opts.TestHooks {
 		keep = 2
 	}
-	for c := range r.open.routers {
-		b := r.newBatch()
-		snd := c.lock()
-		for l, n := &snd.streams, 0; n < 10 && len(l.idle) > keep; n++ {
+	for c := range co.open.routers {
+		b := co.newBatch()
+		lc := c.lock()
+		for l, n := &lc.streams, 0; n < 10 && len(l.idle) > keep; n++ {
 			out := l.idle[0]
 			l.idle = l.idle[1:]
-			snd.closeOut(out, b)
-			out.l.Detach(true, nil) // RT E67
+			lc.closeOut(out, b)
+			out.amqp.Detach(true, nil) // RT E67
 			if out.sess != l.shared {
 				out.sess.s.End(nil)
 			}
-			r.postEvent(event{kind: eventLost, link: &out.link, lossText: "Link detached"})
+			co.postEvent(event{kind: eventLost, link: &out.link, lossText: "Link detached"})
 		}
-		snd.unlock()
+		lc.unlock()
 		b.scheduleFlush(c)
 		b.finish()
 	}
 }
 
 // markIfIdle makes a streaming link available for reuse if it has nothing arriving, queued or unsettled.
-func (c *lockedConn) markIfIdle(out *outLink) {
+func (lc *lockedConn) markIfIdle(out *outLink) {
 	if out.kind != linkStream || out.pooled.streaming || out.pooled.idle || out.closed || out.queue.n > 0 || out.counts.Unsettled > 0 {
 		return
 	}
 	out.pooled.idle = true
-	l := &out.conn.out.streams
+	l := &out.conn.locked.streams
 	l.idle = append(l.idle, out)
 }

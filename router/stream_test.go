@@ -629,13 +629,13 @@ func TestStreamingLinkReturns(t *testing.T) {
 			near := &neighbour{c: b.c}
 			b.c.remote.Store(&remotePeer{offersStreamLinks: true})
 			out.kind, out.neighbour = linkStream, near // as on a connection to another router
-			out.conn.out.markIfIdle(out)
+			out.conn.locked.markIfIdle(out)
 			defer func() { out.kind, out.neighbour = linkEndpoint, nil }()
 			x := s.start(&amqp.OutDelivery{})
 			x.more(bigMessage(200000))
 			g.run()
-			if len(b.c.out.streams.idle) != 0 || len(r.got) != 1 {
-				t.Fatalf("idle %v, got %d", b.c.out.streams.idle, len(r.got))
+			if len(b.c.locked.streams.idle) != 0 || len(r.got) != 1 {
+				t.Fatalf("idle %v, got %d", b.c.locked.streams.idle, len(r.got))
 			}
 			in := s.in()
 			end(x)
@@ -653,13 +653,13 @@ func TestStreamingLinkReturns(t *testing.T) {
 			<-done
 			g.run()
 			if way == "last" {
-				if len(b.c.out.streams.idle) != 0 {
+				if len(b.c.locked.streams.idle) != 0 {
 					t.Error("the streaming link is idle although the receiver has not settled")
 				}
 				r.sendDisposition(0, 0, amqp.StateAccepted, true)
 			}
-			if !slices.Equal(b.c.out.streams.idle, []*outLink{out}) {
-				t.Errorf("idle %v", b.c.out.streams.idle)
+			if !slices.Equal(b.c.locked.streams.idle, []*outLink{out}) {
+				t.Errorf("idle %v", b.c.locked.streams.idle)
 			}
 		})
 	}

@@ -72,23 +72,23 @@ func (s *session) closeWindow() {
 }
 
 // checkOutboxes closes the window of a session whose senders have more credit than there is memory for (QUEUE 3.3).
-func (c *connReader) checkOutboxes(s *session) {
-	defer c.lock().unlock()
-	if s.resume != nil && !s.streams.keepsTooMuch && s.resume.outboxes.KeepsTooMuch(&c.r.budget) {
+func (cr *connReader) checkOutboxes(s *session) {
+	defer cr.lock().unlock()
+	if s.resume != nil && !s.streams.keepsTooMuch && s.resume.outboxes.KeepsTooMuch(&cr.r.budget) {
 		s.streams.keepsTooMuch = true
 		s.closeWindow()
-		c.b.scheduleFlush(c.Conn)
-		c.r.postCall(func(r *core) { r.awaitOutboxes(s, 0) })
+		cr.b.scheduleFlush(cr.Conn)
+		cr.r.postCall(func(co *core) { co.awaitOutboxes(s, 0) })
 	}
 }
 
 // awaitOutboxes reopens that window. It polls, because any other client may free the memory.
-func (r *core) awaitOutboxes(s *session, pause time.Duration) {
+func (co *core) awaitOutboxes(s *session, pause time.Duration) {
 	pause = timing.Backoff{First: time.Millisecond, Max: 250 * time.Millisecond}.Next(pause)
-	r.withConnLocked(s.conn, func(c *lockedConn, _ *batch) {
-		s.streams.keepsTooMuch = !c.dead && !s.s.Ended() && s.resume.outboxes.KeepsTooMuch(&r.budget)
+	co.withConnLocked(s.conn, func(lc *lockedConn, _ *batch) {
+		s.streams.keepsTooMuch = !lc.dead && !s.s.Ended() && s.resume.outboxes.KeepsTooMuch(&co.budget)
 		if s.streams.keepsTooMuch {
-			r.after(pause, func() { r.awaitOutboxes(s, pause) })
+			co.after(pause, func() { co.awaitOutboxes(s, pause) })
 		} else if s.streams.backlog.Load() <= s.backlogLimit()/2 {
 			s.reopenWindow()
 		}
@@ -107,43 +107,43 @@ func (s *session) reopenWindow() {
 	}
 }
 
-// renewWindows checks the sessions of the links in c.b.links. It sends a flow for each whose window is half used, and closes the
+// renewWindows checks the sessions of the links in cr.b.links. It sends a flow for each whose window is half used, and closes the
 // window of those with too large a stream backlog (RT F63). It also returns credit to other routers. It then empties the list and
 // runs the batch.
-func (c *connReader) renewWindows() {
-	for i, in := range c.b.links {
+func (cr *connReader) renewWindows() {
+	for i, in := range cr.b.links {
 		s := in.sess
-		if c.r.budget.Tight() {
-			c.checkOutboxes(s)
+		if cr.r.budget.Tight() {
+			cr.checkOutboxes(s)
 		}
 		switch held := s.streams.backlog.Load(); {
 		case s.streams.closed.Load():
-			c.enforceClosedWindow(s, held)
+			cr.enforceClosedWindow(s, held)
 		case held > 0 && held > s.backlogLimit():
-			c.lock()
+			cr.lock()
 			s.closeWindow()
-			c.unlock()
-			c.b.scheduleFlush(c.Conn)
+			cr.unlock()
+			cr.b.scheduleFlush(cr.Conn)
 			if s.streams.backlog.Load() <= s.backlogLimit()/2 { // the backlog shrank meanwhile, and no other goroutine will reopen the window
-				c.b.resumeSession(s)
+				cr.b.resumeSession(s)
 			}
 		case s.s.WindowLow():
-			c.lock()
-			if !c.fixedWindow && !s.unlimitedWindow {
+			cr.lock()
+			if !cr.fixedWindow && !s.unlimitedWindow {
 				s.s.WindowTarget = uint32(max(windowBytes/max(s.frameSize, 1), minWindowFrames))
 			}
 			s.s.FlowDue()
-			c.unlock()
-			c.b.scheduleFlush(c.Conn)
+			cr.unlock()
+			cr.b.scheduleFlush(cr.Conn)
 		}
 		if in.owedCredit > 0 {
-			c.replenishRouterCredit(in)
+			cr.replenishRouterCredit(in)
 		}
 		in.listed = false
-		c.b.links[i] = nil
+		cr.b.links[i] = nil
 	}
-	c.b.links = c.b.links[:0]
-	c.runBatch()
+	cr.b.links = cr.b.links[:0]
+	cr.runBatch()
 }
 
 // liftWindow gives an unlimited window to a session that carries a long message.
@@ -151,31 +151,31 @@ func (c *connReader) renewWindows() {
 // A window of a few megabytes keeps in-flight data in the CPU caches: 1 MB messages cost a third more without it. But Proton
 // clients move the whole unsent rest of a message each time the window opens. So the first window fits most messages, though no
 // more, because a burst has to be buffered. A session that has sent a long message is no longer limited.
-func (c *connReader) liftWindow(s *session) {
+func (cr *connReader) liftWindow(s *session) {
 	s.unlimitedWindow = true
-	if c.fixedWindow {
+	if cr.fixedWindow {
 		return
 	}
-	c.lock()
+	cr.lock()
 	s.s.WindowTarget = amqp.UnlimitedWindow
 	s.s.FlowDue()
-	c.unlock()
-	c.b.scheduleFlush(c.Conn)
+	cr.unlock()
+	cr.b.scheduleFlush(cr.Conn)
 }
 
 // enforceClosedWindow handles transfers on a session whose window is closed. They were either in flight already or come from a peer
 // that ignores the window. The session is ended if held, its stream backlog in bytes, is excessive and memory is exhausted.
 // Otherwise a peer that has passed the window gets another flow.
-func (c *connReader) enforceClosedWindow(s *session, held int64) {
-	c.lock()
-	if held > maxStreamBacklog && c.r.budget.Full() && !s.s.Ended() {
-		c.r.logf("ROUTER_CORE", Warning, "[C%d] Session ended: memory is exhausted and %d bytes from the session are waiting for slow receivers", c.o.ID, held)
-		frameHandler{c.Conn}.endSession(s.s, errClosedWindow)
+func (cr *connReader) enforceClosedWindow(s *session, held int64) {
+	cr.lock()
+	if held > maxStreamBacklog && cr.r.budget.Full() && !s.s.Ended() {
+		cr.r.logf("ROUTER_CORE", Warning, "[C%d] Session ended: memory is exhausted and %d bytes from the session are waiting for slow receivers", cr.opts.ID, held)
+		frameHandler{cr.Conn}.endSession(s.s, errClosedWindow)
 	} else if s.s.HoldPassed() {
 		s.s.FlowDue()
-		c.b.scheduleFlush(c.Conn)
+		cr.b.scheduleFlush(cr.Conn)
 	}
-	c.unlock()
+	cr.unlock()
 }
 
 // errClosedWindow ends a session whose peer kept sending after its window was closed.

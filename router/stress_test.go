@@ -649,9 +649,9 @@ func (w *world) quiesce(stay []*client) {
 		busy := false
 		for _, p := range stay {
 			p.calm()
-			s := p.c.lock()
-			busy = busy || s.writing
-			s.unlock()
+			lc := p.c.lock()
+			busy = busy || lc.writing
+			lc.unlock()
 		}
 		links, _ := w.r.links.all()
 		for _, e := range links {
@@ -705,8 +705,8 @@ func (w *world) check(stay []*client) {
 			in.conn.lock()
 			if !in.closed {
 				k := in.counts
-				if sum := in.l.CreditOut() + in.credit.Pending(); sum != in.capacity || k.Unsettled != 0 {
-					t.Errorf("in-link %d: credit %d out and %d pending, of %d; %d unsettled", in.id, in.l.CreditOut(), in.credit.Pending(), in.capacity, k.Unsettled)
+				if sum := in.amqp.CreditOut() + in.credit.Pending(); sum != in.capacity || k.Unsettled != 0 {
+					t.Errorf("in-link %d: credit %d out and %d pending, of %d; %d unsettled", in.id, in.amqp.CreditOut(), in.credit.Pending(), in.capacity, k.Unsettled)
 				}
 				if n := k.Accepted + k.Rejected + k.Released + k.Modified + k.Presettled; n > k.Deliveries {
 					t.Errorf("in-link %d: %d outcomes of %d deliveries", in.id, n, k.Deliveries)
@@ -723,14 +723,14 @@ func (w *world) check(stay []*client) {
 		}
 	}
 	for c := range live {
-		snd := c.lock()
-		snd.eng.Sessions(func(s *amqp.Session) {
+		lc := c.lock()
+		lc.eng.Sessions(func(s *amqp.Session) {
 			sess := s.Owner.(*session)
 			if sess.streams.backlog.Load() != 0 || s.Hold || sess.streams.closed.Load() || sess.in.Len() != 0 || sess.out.Len() != 0 {
 				t.Errorf("session: %d held, Hold %v, %d in, %d out", sess.streams.backlog.Load(), s.Hold, sess.in.Len(), sess.out.Len())
 			}
 		})
-		snd.unlock()
+		lc.unlock()
 	}
 }
 

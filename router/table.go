@@ -25,11 +25,11 @@ type addressEntry struct {
 
 	AddressCounts
 
-	containers      atomic.Int32 // connections that serve a link route
-	directConsumers atomic.Int32 // clients that receive from the queue of this name through broker links
-	controlOnly     bool         // accepts messages only from control links (RT E42)
-	waiting         waitingLinks
-	outstanding     sync.Map // neighbour.index to *remoteLoad: unsettled deliveries sent to that neighbour (RT F25)
+	containers     atomic.Int32 // connections that serve a link route
+	queueConsumers atomic.Int32 // clients that receive from the queue of this name through broker links
+	controlOnly    bool         // accepts messages only from control links (RT E42)
+	waiting        waitingLinks
+	outstanding    sync.Map // neighbour.index to *remoteLoad: unsettled deliveries sent to that neighbour (RT F25)
 
 	// Owned by the core.
 	outs    consumerSet
@@ -104,20 +104,20 @@ func fixedDistribution(key address.Key) (Distribution, bool) {
 
 // ensureAddress returns the table entry of key. If there is none, it creates one with the given distribution and priority (-1 =
 // none), and its fallback entry if one is configured. A fixedDistribution overrides dist.
-func (r *core) ensureAddress(key address.Key, dist Distribution, priority int32) *addressEntry {
-	if a := r.table[key]; a != nil {
+func (co *core) ensureAddress(key address.Key, dist Distribution, priority int32) *addressEntry {
+	if a := co.table[key]; a != nil {
 		return a
 	}
 	if always, ok := fixedDistribution(key); ok {
 		dist = always
 	}
-	r.entrySeq++
-	a := &addressEntry{key: key, dist: dist, priority: priority, order: r.entrySeq}
+	co.entrySeq++
+	a := &addressEntry{key: key, dist: dist, priority: priority, order: co.entrySeq}
 	a.fwd.Store(noForwarding)
-	r.tableMu.Lock()
-	r.table[key] = a
-	r.tableMu.Unlock()
-	r.createFallback(a)
+	co.tableMu.Lock()
+	co.table[key] = a
+	co.tableMu.Unlock()
+	co.createFallback(a)
 	return a
 }
 
@@ -125,17 +125,17 @@ func (r *core) ensureAddress(key address.Key, dist Distribution, priority int32)
 // table, to which the address's forwarding set points.
 
 // createFallback creates the fallback entry of a new address that is configured to have one (RT F42).
-func (r *core) createFallback(a *addressEntry) {
+func (co *core) createFallback(a *addressEntry) {
 	if a.key.Class() != address.Mobile || a.key[1] != '0' {
 		return
 	}
-	cfg := r.configFor(a.key.Text())
+	cfg := co.configFor(a.key.Text())
 	if cfg == nil || !cfg.Fallback {
 		return
 	}
-	a.fallback = r.ensureAddress(address.MobileKey(address.FallbackPhase, a.key.Text()), Balanced, int32(cfg.Priority))
+	a.fallback = co.ensureAddress(address.MobileKey(address.FallbackPhase, a.key.Text()), Balanced, int32(cfg.Priority))
 	a.fallback.fallbackFor = a
-	r.storeForwarding(a)
+	co.storeForwarding(a)
 }
 
 // inUse reports whether anything refers to the entry.
@@ -146,24 +146,24 @@ func (a *addressEntry) inUse() bool {
 }
 
 // dropIfUnused removes an entry that nothing refers to any more, and then its fallback entry if that is unused too (RT F7).
-func (r *core) dropIfUnused(a *addressEntry) {
-	if a.inUse() || a.removed.Load() || r.waypoints.keepsCounters(a) {
+func (co *core) dropIfUnused(a *addressEntry) {
+	if a.inUse() || a.removed.Load() || co.waypoints.keepsCounters(a) {
 		return
 	}
 	a.removed.Store(true)
-	r.droppedEntries++
-	r.tableMu.Lock()
-	delete(r.table, a.key)
-	r.tableMu.Unlock()
+	co.droppedEntries++
+	co.tableMu.Lock()
+	delete(co.table, a.key)
+	co.tableMu.Unlock()
 	if f := a.fallback; f != nil {
 		f.fallbackFor = nil
-		r.dropIfUnused(f)
+		co.dropIfUnused(f)
 	}
 }
 
 // storeForwarding builds the forwarding set of a, makes it visible to readers, and notifies the queue directory. An unreachable
 // router is not a destination, but its addresses stay mapped in case it returns (IR 9.3).
-func (r *core) storeForwarding(a *addressEntry) {
+func (co *core) storeForwarding(a *addressEntry) {
 	f := &forwarding{outs: a.outs, subs: a.subs, remotes: a.remotes}
 	if slices.ContainsFunc(a.remotes, (*node).unreachable) {
 		f.remotes = nil
@@ -185,200 +185,200 @@ func (r *core) storeForwarding(a *addressEntry) {
 		}
 	}
 	was := a.fwd.Swap(f)
-	r.waypoints.destinationsChanged(a)
+	co.waypoints.destinationsChanged(a)
 	if was == nil || was.outs.len() == f.outs.len() { // otherwise linkChanged follows
-		r.external.entryChanged(a)
+		co.external.entryChanged(a)
 	}
 }
 
 // publishAddress calls storeForwarding and updates the edge routers that track a. If a has become reachable, it resumes its senders
 // and, for a link route, calls routeAppeared. If it has become unreachable, it calls consumersGone.
-func (r *core) publishAddress(a *addressEntry) {
+func (co *core) publishAddress(a *addressEntry) {
 	was := a.reachable()
-	r.storeForwarding(a)
-	r.resumeIfReachable(a, was)
+	co.storeForwarding(a)
+	co.resumeIfReachable(a, was)
 	if a.tracking.senders != nil {
-		r.edges.updateTracking(a)
+		co.edges.updateTracking(a)
 	}
 	switch now := a.reachable(); {
 	case was && !now:
-		r.routed.consumersGone(a)
+		co.routed.consumersGone(a)
 	case now && !was && a.key.Class().LinkRoute():
-		r.routed.routeAppeared()
+		co.routed.routeAppeared()
 	}
 }
 
 // resumeIfReachable gives withheld credit to the senders of a, and of the address whose fallback it is, if a has just become
 // reachable (RT E45). was is its reachability before the change. If waypoints.delays applies, it resumes the senders of a after
 // joinDelay instead.
-func (r *core) resumeIfReachable(a *addressEntry, was bool) {
+func (co *core) resumeIfReachable(a *addressEntry, was bool) {
 	if was || !a.reachable() {
 		return
 	}
-	if r.waypoints.delays(a) {
-		r.after(joinDelay, func() { r.resumeSenders(a) })
+	if co.waypoints.delays(a) {
+		co.after(joinDelay, func() { co.resumeSenders(a) })
 		return
 	}
-	r.resumeSenders(a)
+	co.resumeSenders(a)
 	if a.fallbackFor != nil {
-		r.resumeSenders(a.fallbackFor)
+		co.resumeSenders(a.fallbackFor)
 	}
 }
 
-// resumeSenders gives the senders of a their withheld credit, if a is deliverable. It resumes sendersPerTurn links and posts a call
+// resumeSenders gives the senders of a their withheld credit, if a is deliverable. It resumes sendersPerStep links and posts a call
 // for the rest, because there may be a hundred thousand. It postpones all of them while a queue of that name has a pending change.
-func (r *core) resumeSenders(a *addressEntry) {
+func (co *core) resumeSenders(a *addressEntry) {
 	if !a.deliverable() { // no longer deliverable
 		return
 	}
-	if r.catalog.IsTouched(a.key.Text()) { // the senders may be about to move to a queue, and would lose the credit again
-		r.postCall(func(r *core) { r.resumeSenders(a) })
+	if co.catalog.IsTouched(a.key.Text()) { // the senders may be about to move to a queue, and would lose the credit again
+		co.postCall(func(co *core) { co.resumeSenders(a) })
 		return
 	}
-	links, more := a.waiting.take(sendersPerTurn)
+	links, more := a.waiting.take(sendersPerStep)
 	for _, in := range links {
 		c := in.conn
-		s := c.lock()
-		s.releaseWithheldCredit(in)
+		lc := c.lock()
+		lc.releaseWithheldCredit(in)
 		c.unlock()
-		r.scheduleFlush(c)
+		co.scheduleFlush(c)
 	}
 	if more {
-		r.postCall(func(r *core) { r.resumeSenders(a) })
+		co.postCall(func(co *core) { co.resumeSenders(a) })
 	}
 }
 
-const sendersPerTurn = 1000
+const sendersPerStep = 1000
 
 // bindProducer binds an in-link to its address. The sender gets credit once the address has a destination (RT E44).
-func (r *core) bindProducer(s *lockedConn, in *inLink, a *addressEntry) {
+func (co *core) bindProducer(lc *lockedConn, in *inLink, a *addressEntry) {
 	in.up, in.bound = true, true
 	in.addr.Store(a)
-	r.addProducer(a, in)
-	r.waypoints.linkBound(&in.link, a)
-	awaitsWaypoint := in.fallback && r.catalog.IsNamed(a.key) // the fallback does not take its messages meanwhile
+	co.addProducer(a, in)
+	co.waypoints.linkBound(&in.link, a)
+	awaitsWaypoint := in.fallback && co.catalog.IsNamed(a.key) // the fallback does not take its messages meanwhile
 	if (a.deliverable() && !awaitsWaypoint) || a.exchange != nil || !a.waitIfUnreachable(in) {
-		s.returnCredit(in, in.capacity)
+		lc.returnCredit(in, in.capacity)
 	} else {
 		in.credit.Add(in.capacity)
 		in.credit.Hold(credit.NoConsumer)
 	}
 }
 
-// bindConsumer binds an out-link to its address and unlocks s. It then resumes the address's senders and notifies the network.
-func (r *core) bindConsumer(s *lockedConn, out *outLink, a *addressEntry) {
+// bindConsumer binds an out-link to its address and unlocks lc. It then resumes the address's senders and notifies the network.
+func (co *core) bindConsumer(lc *lockedConn, out *outLink, a *addressEntry) {
 	out.addr = a
 	out.up, out.bound = true, true
 	was := a.reachable()
 	a.outs = a.outs.with(out)
-	if out.conn.o.Role == RoleEdge {
-		r.edges.countReceivers(out, a, 1)
+	if out.conn.opts.Role == RoleEdge {
+		co.edges.countReceivers(out, a, 1)
 		if a.key.Class() == address.Edge {
-			r.edges.checkDuplicate(a, true)
+			co.edges.checkDuplicate(a, true)
 		}
 	}
-	r.storeForwarding(a) // before the peer can see the router's attach
-	credit := out.l.Credit()
+	co.storeForwarding(a) // before the peer can see the router's attach
+	credit := out.amqp.Credit()
 	out.publishCredit(credit)
 	if credit > 0 {
 		out.noCreditSince = 0
 	}
-	if out.l.Drain {
-		s.answerDrain(out, r.now())
+	if out.amqp.Drain {
+		lc.answerDrain(out, co.now())
 	}
-	s.unlock()
-	r.waypoints.linkBound(&out.link, a)
-	r.external.linkChanged(a, &out.link)
+	lc.unlock()
+	co.waypoints.linkBound(&out.link, a)
+	co.external.linkChanged(a, &out.link)
 	if a.tracking.senders != nil {
-		r.edges.updateTracking(a)
+		co.edges.updateTracking(a)
 	}
-	r.resumeIfReachable(a, was)
+	co.resumeIfReachable(a, was)
 	if a.outs.len() == 1 {
-		r.setLocalDestination(a, true)
+		co.setLocalDestination(a, true)
 	}
-	r.updateEdgeProxies(a)
+	co.updateEdgeProxies(a)
 }
 
-func (r *core) addProducer(a *addressEntry, in *inLink) {
+func (co *core) addProducer(a *addressEntry, in *inLink) {
 	if a.ins == nil {
 		a.ins = make(map[*inLink]struct{})
 	}
 	a.ins[in] = struct{}{}
-	r.external.linkChanged(a, &in.link)
+	co.external.linkChanged(a, &in.link)
 }
 
 // removeProducer unbinds an in-link from a, updates the edge proxies, and drops the entry if it is now unused.
-func (r *core) removeProducer(a *addressEntry, in *inLink) {
+func (co *core) removeProducer(a *addressEntry, in *inLink) {
 	delete(a.ins, in)
-	r.external.linkChanged(a, &in.link)
+	co.external.linkChanged(a, &in.link)
 	a.waiting.remove(in)
-	r.edges.stopTracking(in, a)
-	r.updateEdgeProxies(a)
-	r.dropIfUnused(a)
+	co.edges.stopTracking(in, a)
+	co.updateEdgeProxies(a)
+	co.dropIfUnused(a)
 }
 
 // removeConsumer unbinds an out-link from a and publishes the change. It notifies the network if that was the last local consumer,
 // updates the edge proxies, and drops the entry if it is now unused.
-func (r *core) removeConsumer(a *addressEntry, out *outLink) {
+func (co *core) removeConsumer(a *addressEntry, out *outLink) {
 	a.outs = a.outs.without(out)
-	r.external.linkChanged(a, &out.link)
-	if out.conn.o.Role == RoleEdge {
-		r.edges.countReceivers(out, a, -1)
+	co.external.linkChanged(a, &out.link)
+	if out.conn.opts.Role == RoleEdge {
+		co.edges.countReceivers(out, a, -1)
 	}
-	r.publishAddress(a)
+	co.publishAddress(a)
 	if a.outs.len() == 0 {
-		r.setLocalDestination(a, false)
+		co.setLocalDestination(a, false)
 	}
-	r.updateEdgeProxies(a)
-	r.dropIfUnused(a)
+	co.updateEdgeProxies(a)
+	co.dropIfUnused(a)
 }
 
 // setLocalDestination tells the network that an address has gained its first local consumer (has is true) or lost its last (IR
 // 2.12). An exchange counts as a consumer. Endpoints, and addresses that routers do not synchronize, are not advertised.
-func (r *core) setLocalDestination(a *addressEntry, has bool) {
+func (co *core) setLocalDestination(a *addressEntry, has bool) {
 	has = has || a.exchange != nil // RT X6
 	if !a.key.Synced() || a.endpoint != nil {
 		return
 	}
-	if r.edge != nil && a.key.Class().LinkRoute() {
-		r.edge.setRouteServed(a.key, has)
+	if co.edge != nil && a.key.Class().LinkRoute() {
+		co.edge.setRouteServed(a.key, has)
 		return
 	}
-	if r.linkState == nil || has == a.advertised {
+	if co.linkState == nil || has == a.advertised {
 		return
 	}
 	a.advertised = has
 	if has {
-		r.stepLinkState(linkstate.LocalAdded{Key: string(a.key), Treatment: treatmentOf(a.dist)})
+		co.stepLinkState(linkstate.LocalAdded{Key: string(a.key), Treatment: treatmentOf(a.dist)})
 	} else {
-		r.stepLinkState(linkstate.LocalRemoved{Key: string(a.key)})
+		co.stepLinkState(linkstate.LocalRemoved{Key: string(a.key)})
 	}
 }
 
 // updateEdgeProxies makes an edge router reconcile its proxy links after the producers or consumers of a have changed.
-func (r *core) updateEdgeProxies(a *addressEntry) {
-	if r.edge == nil || r.edge.active() == nil {
+func (co *core) updateEdgeProxies(a *addressEntry) {
+	if co.edge == nil || co.edge.active() == nil {
 		return
 	}
-	r.edge.reconcileAddress(a)
+	co.edge.reconcileAddress(a)
 	if a.fallback != nil {
-		r.edge.reconcileAddress(a.fallback)
+		co.edge.reconcileAddress(a.fallback)
 	}
 }
 
 // configuredEntry returns the table entry for an address that the configuration refers to, and creates it if necessary. An address
 // that would be unavailable becomes balanced (RT A2).
-func (r *core) configuredEntry(key address.Key) *addressEntry {
-	dist, priority := r.opts.DefaultDistribution, int32(-1)
+func (co *core) configuredEntry(key address.Key) *addressEntry {
+	dist, priority := co.opts.DefaultDistribution, int32(-1)
 	if key.Class() == address.Mobile {
-		if cfg := r.configFor(key.Text()); cfg != nil {
+		if cfg := co.configFor(key.Text()); cfg != nil {
 			dist, priority = cfg.Distribution, int32(cfg.Priority)
 		}
 	}
 	if dist == Unavailable {
 		dist = Balanced
 	}
-	return r.ensureAddress(key, dist, priority)
+	return co.ensureAddress(key, dist, priority)
 }
 
 // consumerSet holds the out-links of an address, in chunks. It is immutable for readers. The core derives new sets by with and

@@ -31,14 +31,14 @@ type Timer struct {
 }
 
 // After runs f on the core when d has passed.
-func (k *Core) After(d time.Duration, f func()) *Timer { return k.r.after(d, f) }
+func (k *Core) After(d time.Duration, f func()) *Timer { return k.core.after(d, f) }
 
 // after runs f on the core when d has passed.
-func (r *core) after(d time.Duration, f func()) *Timer {
-	t := &r.timers
-	x := &Timer{r: r.Router, f: f}
+func (co *core) after(d time.Duration, f func()) *Timer {
+	t := &co.timers
+	x := &Timer{r: co.Router, f: f}
 	t.mu.Lock()
-	t.coreTimers.schedule(x, r.now()+int64(d))
+	t.coreTimers.schedule(x, co.now()+int64(d))
 	first := t.coreTimers[0] == x
 	t.mu.Unlock()
 	if first {

@@ -35,20 +35,20 @@ func ignoredRequests(s *amqp.Source) (list []string) {
 
 // refusalWithoutTopic returns why a source that needs a topic cannot attach to an ordinary address, or nil (QUEUE 7.9). A network
 // without brokers refuses none.
-func (r *core) refusalWithoutTopic(s *amqp.Source, key address.Key) *amqp.Error {
-	if !r.catalog.InUse() {
+func (co *core) refusalWithoutTopic(s *amqp.Source, key address.Key) *amqp.Error {
+	if !co.catalog.InUse() {
 		return nil
 	}
-	if queuelink.WantsDeclared(key.Text(), s) && r.namesSubscription(key.Text()) {
+	if queuelink.WantsDeclared(key.Text(), s) && co.namesSubscription(key.Text()) {
 		return queuelink.NotDeclared(key.Text())
 	}
 	wildcard := queuelink.SuggestsTopic(s) && queuelink.IsWildcard(key.Text())
 	if !wildcard && !queuelink.NeedsTopic(s) {
 		return nil
 	}
-	cfg, entry := r.configFor(key.Text()), r.table[key]
+	cfg, entry := co.configFor(key.Text()), co.table[key]
 	kind := "shared"
-	switch configured := cfg != nil || r.opts.DefaultDistribution == Multicast || (entry != nil && (entry.exchange != nil || entry.refs > 0)); {
+	switch configured := cfg != nil || co.opts.DefaultDistribution == Multicast || (entry != nil && (entry.exchange != nil || entry.refs > 0)); {
 	case cfg != nil && cfg.IngressPhase != cfg.EgressPhase: // an external broker is behind it
 		return nil
 	case queuelink.IsShared(s):
@@ -65,23 +65,23 @@ func (r *core) refusalWithoutTopic(s *amqp.Source, key address.Key) *amqp.Error 
 }
 
 // mayHaveUnknownTopic reports whether an address is a waypoint at a router that has yet to connect to its network for the first time.
-func (r *core) mayHaveUnknownTopic(at *addressEntry) bool {
-	if !r.join.isolated || r.catalog.InUse() || at.key.Class() != address.Mobile {
+func (co *core) mayHaveUnknownTopic(at *addressEntry) bool {
+	if !co.join.isolated || co.catalog.InUse() || at.key.Class() != address.Mobile {
 		return false
 	}
-	cfg := r.configFor(at.key.Text())
+	cfg := co.configFor(at.key.Text())
 	return cfg != nil && cfg.IngressPhase != cfg.EgressPhase
 }
 
 // keepsNoTerminus reports whether the answer to a client's attach at an ordinary address must state no durability. Where no broker
 // can be meant, the request is echoed as by 1.19.
-func (r *core) keepsNoTerminus(l *link, at *addressEntry) bool {
-	return at.dist == Multicast || at.exchange != nil || (l.out != nil && (r.catalog.InUse() || r.mayHaveUnknownTopic(at)))
+func (co *core) keepsNoTerminus(l *link, at *addressEntry) bool {
+	return at.dist == Multicast || at.exchange != nil || (l.out != nil && (co.catalog.InUse() || co.mayHaveUnknownTopic(at)))
 }
 
 // noteBrokerless records the ignored requests of a client's link at an address, and states the properties of a dynamic node in the reply.
 // With volatile, it also removes the other requests that have no effect from the router's terminus (RT E14).
-func (c *lockedConn) noteBrokerless(l *link, at *addressEntry, reply *amqp.Attach, volatile bool) {
+func (lc *lockedConn) noteBrokerless(l *link, at *addressEntry, reply *amqp.Attach, volatile bool) {
 	disclaim := func(durable *amqp.Opt[uint32], expiry *amqp.Symbol) {
 		if volatile && (durable.V != 0 || *expiry == "never") {
 			*durable, *expiry = amqp.Opt[uint32]{}, amqp.ExpiryLinkDetach
@@ -133,14 +133,14 @@ var brokerCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{
 
 // offerBrokerCapabilities adds the capabilities of embedded brokers to the router's open, if the network has one and the client asks
 // for them. It reports whether the client may now expect delayed delivery.
-func (c *lockedConn) offerBrokerCapabilities(o *amqp.Open) (delays bool) {
+func (lc *lockedConn) offerBrokerCapabilities(o *amqp.Open) (delays bool) {
 	delays = o.DesiredCapabilities.HasSymbol(queuelink.DelayedDelivery)
-	if c.o.Role != RoleNormal || !c.r.core.catalog.InUse() || !(delays || o.DesiredCapabilities.HasSymbol(queuelink.SharedSubscriptions)) {
+	if lc.opts.Role != RoleNormal || !lc.r.core.catalog.InUse() || !(delays || o.DesiredCapabilities.HasSymbol(queuelink.SharedSubscriptions)) {
 		return false
 	}
-	cfg := c.eng.Config()
+	cfg := lc.eng.Config()
 	cfg.OfferedCapabilities = brokerCapabilities
-	c.eng.SetConfig(cfg)
+	lc.eng.SetConfig(cfg)
 	return delays
 }
 
@@ -164,12 +164,12 @@ func asksForDelay(annotations amqp.Raw) bool {
 var rejectDelayed = rejection(amqp.ErrCondNotImplemented, "delayed delivery needs an embedded queue or topic, and the message's address is neither")
 
 // namesSubscription reports whether an address has the form TOPIC::NAME for a known topic, and is not configured as anything else.
-func (r *core) namesSubscription(name string) bool {
-	return r.catalog.HasTopicOf(name) && r.configFor(name) == nil
+func (co *core) namesSubscription(name string) bool {
+	return co.catalog.HasTopicOf(name) && co.configFor(name) == nil
 }
 
 // reportBypass logs and records the messages that links received from an ordinary address before it was known as a topic (QUEUE 2.11).
-func (r *core) reportBypass(name string, links []*link) {
+func (co *core) reportBypass(name string, links []*link) {
 	var delivered uint64
 	for _, l := range links {
 		if l.out != nil && l.adoptable && l.binding == nil {
@@ -183,6 +183,6 @@ func (r *core) reportBypass(name string, links []*link) {
 	}
 	reason := fmt.Sprintf("this router delivered messages directly before it knew the topic (count: %d), so the other subscriptions lack them. "+
 		"Unless the topic is new, give this router a stateDir, or an address section with brokered: yes", delivered)
-	r.logf("ROUTER_CORE", Warning, "Topic %q bypassed: %s", name, reason)
-	r.NoteFailure(Failure{What: TopicBypassed, Address: name, Reason: reason})
+	co.logf("ROUTER_CORE", Warning, "Topic %q bypassed: %s", name, reason)
+	co.NoteFailure(Failure{What: TopicBypassed, Address: name, Reason: reason})
 }

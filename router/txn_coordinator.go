@@ -11,7 +11,7 @@ import (
 
 // A coordinator serves a client's link to the transaction coordinator. The core owns it.
 type coordinator struct {
-	r            *core
+	core         *core
 	conn         *Conn
 	link         *link
 	transactions *txn.Client
@@ -30,30 +30,30 @@ type coordinatorRequest struct {
 var coordinatorKey = address.NewKey(address.Local, queuelink.Coordinator)
 
 // attachCoordinator creates a coordinator for the client's link l, routes the link's messages to it, and answers the attach a.
-func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
-	x := &coordinator{r: r, conn: l.conn, link: l}
+func (co *core) attachCoordinator(l *link, a *amqp.Attach) {
+	x := &coordinator{core: co, conn: l.conn, link: l}
 	l.in.toCoordinator = true
 	inbox := &addressEntry{key: coordinatorKey, dist: Closest, priority: -1, pinned: true} // in no table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
-		if !r.postCall(func(*core) { x.handleRequest(q) }) {
+		if !co.postCall(func(*core) { x.handleRequest(q) }) {
 			q.Settle(amqp.StateReleased)
 		}
 	}}}
 	inbox.endpoint = &endpoint{
 		credit: l.in.capacity,
 		attached: func(*core, *link) {
-			s := l.conn.lock()
-			x.transactions = s.ensureTransactions().own
-			s.unlock()
+			lc := l.conn.lock()
+			x.transactions = lc.ensureTransactions().own
+			lc.unlock()
 			x.transactions.AddCoordinators(1)
 		},
 		// Requests that arrived before the detach are already in the core's queue.
-		detached: func(r *core, _ *link) { r.postCall(func(*core) { x.close() }) },
+		detached: func(co *core, _ *link) { co.postCall(func(*core) { x.close() }) },
 	}
-	r.storeForwarding(inbox)
+	co.storeForwarding(inbox)
 	own := *a
 	own.Coordinator = &amqp.Coordinator{Capabilities: queuelink.CoordinatorCapabilities}
-	r.answerAttach(l, &own, inbox, nil)
+	co.answerAttach(l, &own, inbox, nil)
 }
 
 // takeOverCoordinator replaces a routed link to an embedded broker's coordinator with the router's own coordinator, which alone
@@ -65,11 +65,11 @@ func (x *linkChain) takeOverCoordinator() {
 	near.conn.lock()
 	near.pair = nil
 	near.in.credit.ClearBalance()
-	near.l.Choked = false
-	near.l.Allow(0, false)
+	near.amqp.Choked = false
+	near.amqp.Allow(0, false)
 	near.conn.unlock()
-	x.r.attachCoordinator(near, x.attach)
-	x.r.scheduleFlush(near.conn)
+	x.core.attachCoordinator(near, x.attach)
+	x.core.scheduleFlush(near.conn)
 }
 
 // handleRequest handles a declare or a discharge from the client.
@@ -81,9 +81,9 @@ func (x *coordinator) handleRequest(q *Request) {
 		x.answerRequest(req, amqp.AppendRejected(nil, err))
 		return
 	}
-	c := x.conn.lock()
+	lc := x.conn.lock()
 	open := x.transactions.Len()
-	t, _ := c.findTransaction(request.ID)
+	t, _ := lc.findTransaction(request.ID)
 	var answer amqp.Raw
 	switch {
 	case request.Declare && (open >= queuelink.MaxTransactions || x.closed):
@@ -131,12 +131,12 @@ func (x *coordinator) detach(err *amqp.Error) {
 		return
 	}
 	x.closed = true
-	x.r.withConnLocked(x.conn, func(s *lockedConn, b *batch) {
-		s.orphanDeliveries(l.in, b)
-		l.l.TellAnswer = true
-		l.l.Detach(true, err)
+	x.core.withConnLocked(x.conn, func(lc *lockedConn, b *batch) {
+		lc.orphanDeliveries(l.in, b)
+		l.amqp.TellAnswer = true
+		l.amqp.Detach(true, err)
 	})
-	x.r.unbindLink(l, "Link detached", nil)
+	x.core.unbindLink(l, "Link detached", nil)
 }
 
 // close marks the coordinator as closed and rolls back the transactions that the client has left open. It closes the connection's
@@ -144,10 +144,10 @@ func (x *coordinator) detach(err *amqp.Error) {
 func (x *coordinator) close() {
 	x.closed = true
 	var abandoned []*transaction
-	c := x.conn.lock()
+	lc := x.conn.lock()
 	for open := range x.transactions.All {
 		if t := open.(*transaction); t.coordinator == x && !t.Sealed() {
-			if c.isDismissed() {
+			if lc.isDismissed() {
 				t.Excuse()
 			}
 			t.Seal(true)

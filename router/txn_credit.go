@@ -14,11 +14,11 @@ func (in *inLink) TransactionCredit() commitgate.Credit {
 	switch a := in.addr.Load(); {
 	case in.pair != nil && !in.pair.out.rateLimited.Load():
 		return commitgate.Loan
-	case in.pair != nil, in.direct != nil, in.anonymous:
+	case in.pair != nil, in.queueEnd != nil, in.anonymous:
 		return commitgate.Advance
 	case a == nil || in.toAgent: // no consumer could get a transaction's message
 		return commitgate.None
-	case in.credit.IsWithheld() && in.conn.out.creditStopped && a.deliverable(): // the router is sending the client away
+	case in.credit.IsWithheld() && in.conn.locked.creditStopped && a.deliverable(): // the router is sending the client away
 		return commitgate.None
 	case in.credit.IsWithheld():
 		return commitgate.Probe
@@ -66,48 +66,48 @@ type workWait struct {
 
 // Delay implements txn.Host.
 func (t *transaction) Delay(resume func()) bool {
-	r, w := t.coordinator.r, &t.workWait
+	co, w := t.coordinator.core, &t.workWait
 	if t.coordinator.closed || t.RollingBack() || t.Failure() != nil {
 		return false
 	}
 	if w.ends == nil {
-		w.ends, w.since = map[*brokerLink]uint32{}, r.now()
+		w.ends, w.since = map[*brokerLink]uint32{}, co.now()
 		t.coordinator.conn.lock()
 		for _, path := range t.Paths() {
-			if x := path.(*brokerLink); x.binding.isSender() {
-				w.ends[x] = x.routed
+			if bl := path.(*brokerLink); bl.binding.isSender() {
+				w.ends[bl] = bl.routed
 			}
 		}
 		t.coordinator.conn.unlock()
 	}
-	waited := time.Duration(r.now() - w.since)
-	for x, end := range w.ends {
-		if !x.lacksCreditFor(end) {
+	waited := time.Duration(co.now() - w.since)
+	for bl, end := range w.ends {
+		if !bl.lacksCreditFor(end) {
 			continue
 		}
 		if w.poll != nil {
 			w.poll.Stop()
 		}
-		w.poll = r.after(min(max(waited/8, time.Millisecond), time.Second), resume)
+		w.poll = co.after(min(max(waited/8, time.Millisecond), time.Second), resume)
 		return true
 	}
 	return false
 }
 
 // lacksCreditFor reports whether a sender's link needs more credit to have sent count messages.
-func (x *brokerLink) lacksCreditFor(count uint32) bool {
-	defer x.out.conn.lock().unlock()
-	unsent := x.out.queue.len()
-	if unsent > 0 && x.out.queue.at(0).started {
+func (bl *brokerLink) lacksCreditFor(count uint32) bool {
+	defer bl.out.conn.lock().unlock()
+	unsent := bl.out.queue.len()
+	if unsent > 0 && bl.out.queue.at(0).started {
 		unsent--
 	}
-	return !x.out.closed && int64(int32(count-x.arrived))+int64(unsent) > int64(x.out.l.Credit())
+	return !bl.out.closed && int64(int32(count-bl.arrived))+int64(unsent) > int64(bl.out.amqp.Credit())
 }
 
 // InTransit implements txn.Host.
 func (t *transaction) InTransit() bool {
-	for x, end := range t.workWait.ends {
-		if x.isCarrying(end) {
+	for bl, end := range t.workWait.ends {
+		if bl.isCarrying(end) {
 			return !t.coordinator.closed
 		}
 	}
@@ -116,18 +116,18 @@ func (t *transaction) InTransit() bool {
 
 // isCarrying reports whether one of the first count messages of a sender's link is unsent or unsettled. One that is still incomplete
 // does not count, because its sender may never finish it.
-func (x *brokerLink) isCarrying(count uint32) bool {
-	defer x.out.conn.lock().unlock()
-	out := x.out
+func (bl *brokerLink) isCarrying(count uint32) bool {
+	defer bl.out.conn.lock().unlock()
+	out := bl.out
 	pending := int64(out.queue.len()) + int64(out.counts.Unsettled)
 	if out.queue.n > 0 {
 		head := out.queue.at(0)
 		if head.copy != nil && head.copy == out.last { // it is both
 			pending--
 		}
-		if head.stream != nil && !head.stream.ended && x.arrived == count {
+		if head.stream != nil && !head.stream.ended && bl.arrived == count {
 			pending--
 		}
 	}
-	return !out.closed && pending > int64(int32(x.arrived-count))
+	return !out.closed && pending > int64(int32(bl.arrived-count))
 }

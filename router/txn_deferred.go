@@ -28,10 +28,10 @@ func (m *message) mustBeWhole() bool {
 
 // deferMessage keeps a copy of m for the commit, and charges it to the connection. It fails the transaction instead if a dynamic
 // address has no consumer, m is incomplete, or memory is short.
-func (c *lockedConn) deferMessage(t *transaction, m *message) {
+func (lc *lockedConn) deferMessage(t *transaction, m *message) {
 	x := &deferredMessage{address: m.address(), format: m.format}
 	size := len(m.payload) + 4*queuedOverhead
-	key, _ := c.r.home.Key(x.address, '0')
+	key, _ := lc.r.home.Key(x.address, '0')
 	if key != "" && isDynamic(key) {
 		x.dynamicEntry = m.to
 		if !m.hasConsumer() {
@@ -39,7 +39,7 @@ func (c *lockedConn) deferMessage(t *transaction, m *message) {
 			return
 		}
 	}
-	if m.incomplete || !c.account.Fits(size) {
+	if m.incomplete || !lc.account.Fits(size) {
 		t.Fail("a message to %q cannot be kept until the commit: %s", x.address, noMemory)
 		return
 	}
@@ -47,7 +47,7 @@ func (c *lockedConn) deferMessage(t *transaction, m *message) {
 	x.in = &inLink{link: link{conn: in.conn}, anonymous: in.anonymous, depth: in.depth, targetAddress: in.targetAddress, toAgent: in.toAgent, beyond: in.beyond}
 	x.in.addr.Store(in.addr.Load())
 	x.payload = bytes.Clone(m.payload)
-	c.account.Charge(size)
+	lc.account.Charge(size)
 	t.charged += size
 	t.deferred = append(t.deferred, x)
 }
@@ -64,17 +64,17 @@ func (t *transaction) checkDeferred() string {
 
 // endDeferred forwards the deferred messages of a transaction if it has committed, and otherwise drops them. Either way it refunds
 // their memory to c.
-func (r *core) endDeferred(c *Conn, t *transaction, committed bool) {
+func (co *core) endDeferred(c *Conn, t *transaction, committed bool) {
 	deferred := t.deferred
 	c.account.Charge(-t.charged)
 	t.deferred, t.charged = nil, 0
 	if !committed || len(deferred) == 0 {
 		return
 	}
-	from := &connReader{Conn: c, b: r.newBatch()}
+	from := &connReader{Conn: c, b: co.newBatch()}
 	for _, x := range deferred {
 		if a := x.in.addr.Load(); a != nil && a.removed.Load() {
-			x.in.addr.Store(r.table[a.key])
+			x.in.addr.Store(co.table[a.key])
 		}
 		// Unsettled, so that a burst waits for its consumers' credit instead of being dropped.
 		m := &message{in: x.in, format: x.format, payload: x.payload, owned: true, d: &delivery{arrivedAt: from.b.second}}

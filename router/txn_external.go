@@ -30,46 +30,46 @@ type heldCommand struct {
 }
 
 // noteDeclared records the transaction with which a coordinator has answered d. d may be nil.
-func (c *lockedConn) noteDeclared(d *delivery, id string) {
+func (lc *lockedConn) noteDeclared(d *delivery, id string) {
 	if d == nil || d.in.pair == nil || !d.in.pair.toCoordinator {
 		return
 	}
 	p := d.in.pair
 	if sess := d.in.sess; sess.skipsUntil == math.MaxUint32 {
-		sess.skipsUntil = uint32(time.Duration(c.r.now())/time.Second) + 1
+		sess.skipsUntil = uint32(time.Duration(lc.r.now())/time.Second) + 1
 	}
-	c.ensureTransactions().external.Declare(id, p, func(other *linkPair) bool { return other.out.conn == p.out.conn })
+	lc.ensureTransactions().external.Declare(id, p, func(other *linkPair) bool { return other.out.conn == p.out.conn })
 }
 
-func (c *lockedConn) failExternal(id, reason string) {
-	c.ensureTransactions().external.Fail(id, reason)
+func (lc *lockedConn) failExternal(id, reason string) {
+	lc.ensureTransactions().external.Fail(id, reason)
 }
 
 // forgetDeclared forgets the transactions and held commands of a link that has ended. Its coordinator rolls them back.
-func (c *lockedConn) forgetDeclared(in *inLink) {
-	if in.pair == nil || !in.pair.toCoordinator || c.transactions == nil {
+func (lc *lockedConn) forgetDeclared(in *inLink) {
+	if in.pair == nil || !in.pair.toCoordinator || lc.transactions == nil {
 		return
 	}
 	for _, h := range in.pair.heldCommands {
-		c.account.Charge(-len(h.payload))
+		lc.account.Charge(-len(h.payload))
 	}
 	in.pair.heldCommands = nil
-	c.transactions.external.ForgetOf(in.pair)
-	if c.remote.Load().traits.TransactsBySession {
+	lc.transactions.external.ForgetOf(in.pair)
+	if lc.remote.Load().traits.TransactsBySession {
 		in.sess.skipsUntil = math.MaxUint32
 	}
 }
 
 // releaseSkipped returns the messages that Qpid JMS has consumed between the loss of its coordinator and its next transaction. The library
 // never settles those, and they would stay at their private link. It consumes in order, so an acknowledgement of a later message reveals them.
-func (c *lockedConn) releaseSkipped(acknowledged *deliveryCopy, run *settleRun, b *batch) {
+func (lc *lockedConn) releaseSkipped(acknowledged *deliveryCopy, run *settleRun, b *batch) {
 	out := acknowledged.out
-	for st := out.first; st != acknowledged; st = out.first {
-		if st.state != nil || !st.source().isPrivate() || st.d.arrivedAt >= out.sess.skipsUntil {
+	for dc := out.first; dc != acknowledged; dc = out.first {
+		if dc.state != nil || !dc.source().isPrivate() || dc.d.arrivedAt >= out.sess.skipsUntil {
 			return
 		}
-		out.sess.abandoned.Add(st.id, nil)
-		c.handleReceiverDisposition(st, amqp.StateReleased, amqp.CodeReleased, true, run, b)
+		out.sess.abandoned.Add(dc.id, nil)
+		lc.handleReceiverDisposition(dc, amqp.StateReleased, amqp.CodeReleased, true, run, b)
 	}
 }
 
@@ -80,10 +80,10 @@ type externalTransaction struct {
 	sole        bool // no other broker has declared the id
 }
 
-func (c *lockedConn) externalOf(state amqp.Raw) (t externalTransaction) {
-	if c.transactions != nil && !c.transactions.external.IsEmpty() && isTransactional(state) {
+func (lc *lockedConn) externalOf(state amqp.Raw) (t externalTransaction) {
+	if lc.transactions != nil && !lc.transactions.external.IsEmpty() && isTransactional(state) {
 		t.id, _ = queuelink.ParseState(state)
-		t.coordinator, t.sole = c.transactions.external.Coordinator(t.id)
+		t.coordinator, t.sole = lc.transactions.external.Coordinator(t.id)
 	}
 	return t
 }
@@ -94,9 +94,9 @@ func (t externalTransaction) excludes(far *link) bool {
 	return t.sole && far.conn != t.coordinator.out.conn && (far.external || t.coordinator.out.external)
 }
 
-// excludesHostOf reports whether a private link is known to end at another connection than the coordinator's. x may be nil.
-func (t externalTransaction) excludesHostOf(x *brokerLink) bool {
-	return t.sole && x.isPrivate() && t.coordinator.broker != "" && !x.host.IsOn(t.coordinator.broker)
+// excludesHostOf reports whether a private link is known to end at another connection than the coordinator's. bl may be nil.
+func (t externalTransaction) excludesHostOf(bl *brokerLink) bool {
+	return t.sole && bl.isPrivate() && t.coordinator.broker != "" && !bl.queueHost.IsOn(t.coordinator.broker)
 }
 
 // routedLink returns the far half of the routed link that carries a message, or nil.
@@ -109,8 +109,8 @@ func (m *message) routedLink() *outLink {
 
 // admitExternalWork refuses transactional work on a routed link that leads away from its coordinator. Work whose outcome the commit awaits
 // travels unsettled.
-func (c *lockedConn) admitExternalWork(m *message) {
-	switch t, out := c.externalOf(m.state), m.routedLink(); {
+func (lc *lockedConn) admitExternalWork(m *message) {
+	switch t, out := lc.externalOf(m.state), m.routedLink(); {
 	case t.coordinator == nil || m.refusal != nil || m.isWatchedElsewhere():
 	case out != nil && t.excludes(&out.link):
 		m.refusal = rejectSecondBroker
@@ -137,50 +137,50 @@ func (m *message) orderIn(t externalTransaction) txn.Order {
 }
 
 // isAwaited reports whether a discharge needs a delivery's outcome. Its sender's settlement is then ignored.
-func (c *lockedConn) isAwaited(d *delivery) bool {
-	return c.transactions != nil && c.transactions.external.IsAwaited(sendID{d.in.sess, d.id})
+func (lc *lockedConn) isAwaited(d *delivery) bool {
+	return lc.transactions != nil && lc.transactions.external.IsAwaited(sendID{d.in.sess, d.id})
 }
 
 // refusesAcknowledgement reports whether a transactional state would go to a second broker. It then fails the transaction, or detaches the
 // consumer if the coordinator's link does not pass this router.
-func (c *lockedConn) refusesAcknowledgement(st *deliveryCopy, state amqp.Raw, b *batch) bool {
-	in, out := st.d.in, st.out
-	if in == nil || st.terminal || (!in.external && out.pair == nil && !in.brokerLink.isPrivate()) {
+func (lc *lockedConn) refusesAcknowledgement(dc *deliveryCopy, state amqp.Raw, b *batch) bool {
+	in, out := dc.d.in, dc.out
+	if in == nil || dc.terminal || (!in.external && out.pair == nil && !in.brokerLink.isPrivate()) {
 		return false
 	}
-	t := c.externalOf(state)
+	t := lc.externalOf(state)
 	if t.sole && in.brokerLink.isPrivate() {
 		in.brokerLink.noteTransactedAck(t.coordinator, b)
 	}
 	switch {
 	case t.excludes(&in.link), t.excludesHostOf(in.brokerLink):
-		c.failExternal(t.id, txn.SecondBroker)
+		lc.failExternal(t.id, txn.SecondBroker)
 	case !in.lacksCoordinator(state):
 		return false
 	case out.pair != nil:
 		err := &amqp.Error{Condition: queuelink.UnknownID, Description: txn.SecondBroker}
-		b.postOutLinkEnd(event{kind: eventCall, link: &out.link, call: func(r *core) { r.detachReceiver(out, err) }})
+		b.postOutLinkEnd(event{kind: eventCall, link: &out.link, call: func(co *core) { co.detachReceiver(out, err) }})
 	}
 	return true
 }
 
 // trackExternalWork fails the external transaction, if any, of a message without a destination, and otherwise watches for its outcome.
 // A multicast needs no subscriber.
-func (c *connReader) trackExternalWork(m *message, legs []leg) {
-	if !c.routed.routesCoordinator.Load() || m.isWatchedElsewhere() {
+func (cr *connReader) trackExternalWork(m *message, legs []leg) {
+	if !cr.routed.routesCoordinator.Load() || m.isWatchedElsewhere() {
 		return
 	}
 	if m.routedLink() == nil && m.refusal == nil && m.isVolatile() && !isDynamicAddress([]byte(m.address())) && !m.leadsToBroker() {
 		return
 	}
-	s := c.lock()
-	defer s.unlock()
-	switch t := s.externalOf(m.state); {
+	lc := cr.lock()
+	defer lc.unlock()
+	switch t := lc.externalOf(m.state); {
 	case t.coordinator == nil:
 	case len(legs) == 0:
-		s.transactions.external.Refuse(t.id, m.routingFailure().outcome)
+		lc.transactions.external.Refuse(t.id, m.routingFailure().outcome)
 	case m.d != nil:
-		s.transactions.external.Watch(t.id, sendID{m.in.sess, m.id}, m.orderIn(t))
+		lc.transactions.external.Watch(t.id, sendID{m.in.sess, m.id}, m.orderIn(t))
 	}
 }
 
@@ -196,62 +196,62 @@ func (m *message) leadsToBroker() bool {
 }
 
 // noteExternalOutcome passes on the answer r to watched work.
-func (c *lockedConn) noteExternalOutcome(r *inDisposition, b *batch) {
-	all := &c.transactions.external
+func (lc *lockedConn) noteExternalOutcome(r *inDisposition, b *batch) {
+	all := &lc.transactions.external
 	for id := r.first; id != r.last+1 && !all.IsEmpty(); id++ {
-		c.releaseCommands(all.Answer(sendID{r.sess, id}, r.state, r.settled), b)
+		lc.releaseCommands(all.Answer(sendID{r.sess, id}, r.state, r.settled), b)
 	}
 }
 
 // endExternalWork stops watching a delivery that will get no outcome.
-func (c *lockedConn) endExternalWork(sess *session, id amqp.Serial, b *batch) {
-	if c.transactions != nil {
-		c.releaseCommands(c.transactions.external.End(sendID{sess, id}), b)
+func (lc *lockedConn) endExternalWork(sess *session, id amqp.Serial, b *batch) {
+	if lc.transactions != nil {
+		lc.releaseCommands(lc.transactions.external.End(sendID{sess, id}), b)
 	}
 }
 
 // releaseCommands sends the held commands of a link that need wait no longer. p may be nil.
-func (c *lockedConn) releaseCommands(p *linkPair, b *batch) {
-	for p != nil && len(p.heldCommands) > 0 && !c.awaitsOutcomes(p.heldCommands[0].request) {
+func (lc *lockedConn) releaseCommands(p *linkPair, b *batch) {
+	for p != nil && len(p.heldCommands) > 0 && !lc.awaitsOutcomes(p.heldCommands[0].request) {
 		h := p.heldCommands[0]
 		p.heldCommands[0], p.heldCommands = nil, p.heldCommands[1:]
-		c.account.Charge(-len(h.payload))
-		c.vetoCommit(&h.message, h.request, b)
-		c.r.sendCopy(&leg{m: &h.message, out: p.out}, nil, nil, b)
+		lc.account.Charge(-len(h.payload))
+		lc.vetoCommit(&h.message, h.request, b)
+		lc.r.sendCopy(&leg{m: &h.message, out: p.out}, nil, nil, b)
 	}
 }
 
 // awaitsOutcomes reports whether a request discharges a transaction whose work is in flight.
-func (c *lockedConn) awaitsOutcomes(request *queuelink.Request) bool {
-	return request != nil && !request.Declare && c.transactions != nil && c.transactions.external.Awaits(request.ID)
+func (lc *lockedConn) awaitsOutcomes(request *queuelink.Request) bool {
+	return request != nil && !request.Declare && lc.transactions != nil && lc.transactions.external.Awaits(request.ID)
 }
 
 // holdCommand reports whether a message to an external coordinator must wait, and then keeps it. Otherwise it applies vetoCommit.
-func (c *connReader) holdCommand(m *message) bool {
+func (cr *connReader) holdCommand(m *message) bool {
 	if m.refusal != nil {
 		return false
 	}
 	p, request := m.in.pair, queuelink.RequestIn(m.payload)
-	s := c.lock()
-	defer s.unlock()
-	if len(p.heldCommands) == 0 && !s.awaitsOutcomes(request) {
-		s.vetoCommit(m, request, c.b)
+	lc := cr.lock()
+	defer lc.unlock()
+	if len(p.heldCommands) == 0 && !lc.awaitsOutcomes(request) {
+		lc.vetoCommit(m, request, cr.b)
 		return false
 	}
 	h := &heldCommand{*m, request}
 	h.payload, h.tag, h.owned, h.span = bytes.Clone(m.payload), bytes.Clone(m.tag), true, nil
 	p.heldCommands = append(p.heldCommands, h)
-	s.account.Charge(len(h.payload))
+	lc.account.Charge(len(h.payload))
 	return true
 }
 
 // vetoCommit ends the router's part in a transaction, whose discharge m is about to be forwarded. If that is a commit and failExternal has
 // marked the transaction, it rewrites m as a rollback and rejects the client's delivery.
-func (c *lockedConn) vetoCommit(m *message, request *queuelink.Request, b *batch) {
-	if request == nil || request.Declare || c.transactions == nil {
+func (lc *lockedConn) vetoCommit(m *message, request *queuelink.Request, b *batch) {
+	if request == nil || request.Declare || lc.transactions == nil {
 		return
 	}
-	reason := c.transactions.external.Discharge(request.ID)
+	reason := lc.transactions.external.Discharge(request.ID)
 	if request.Fail || reason == "" {
 		return
 	}

@@ -17,11 +17,11 @@ type connTransactions struct {
 	external txn.External[*linkPair, sendID]
 }
 
-func (c *lockedConn) ensureTransactions() *connTransactions {
-	if c.transactions == nil {
-		c.transactions = &connTransactions{own: txn.NewClient(&c.mu)}
+func (lc *lockedConn) ensureTransactions() *connTransactions {
+	if lc.transactions == nil {
+		lc.transactions = &connTransactions{own: txn.NewClient(&lc.mu)}
 	}
-	return c.transactions
+	return lc.transactions
 }
 
 // A transaction is the router's side of a txn.Transaction, and its txn.Host. The connection's lock guards it until it is sealed.
@@ -48,30 +48,30 @@ func (t *transaction) decider() *txn.Transaction {
 
 // findTransaction returns the connection's transaction with an id, or nil. ofRouter reports whether the id is of the
 // kind that routers declare.
-func (c *lockedConn) findTransaction(id string) (t *transaction, ofRouter bool) {
+func (lc *lockedConn) findTransaction(id string) (t *transaction, ofRouter bool) {
 	_, ofRouter = queuelink.ClientOf(id)
-	if c.transactions != nil {
-		t, _ = c.transactions.own.Find(id).(*transaction)
+	if lc.transactions != nil {
+		t, _ = lc.transactions.own.Find(id).(*transaction)
 	}
 	return t, ofRouter
 }
 
 // addWork counts a piece of work for a broker link, and reports whether it may be sent.
-func (c *lockedConn) addWork(t *transaction, via *brokerLink, b *batch) bool {
-	return c.applyWork(t.Transaction, via.host, t.AddWork(via.host, via.queue, via), b)
+func (lc *lockedConn) addWork(t *transaction, via *brokerLink, b *batch) bool {
+	return lc.applyWork(t.Transaction, via.queueHost, t.AddWork(via.queueHost, via.queue, via), b)
 }
 
 // addRoutedWork is addWork for a link route to an embedded queue.
-func (c *lockedConn) addRoutedWork(t *transaction, host queuelink.Host, queue string, b *batch) bool {
-	return c.applyWork(t.Transaction, host, t.AddWork(host, address.Plain(queue), nil), b)
+func (lc *lockedConn) addRoutedWork(t *transaction, host queuelink.Host, queue string, b *batch) bool {
+	return lc.applyWork(t.Transaction, host, t.AddWork(host, address.Plain(queue), nil), b)
 }
 
 // addAwaitedWork is addWork for a piece that has waited for its link. It runs in the core.
-func (c *lockedConn) addAwaitedWork(t *txn.Transaction, via *brokerLink, b *batch) bool {
-	return c.applyWork(t, via.host, t.AddAwaited(via.host, via), b)
+func (lc *lockedConn) addAwaitedWork(t *txn.Transaction, via *brokerLink, b *batch) bool {
+	return lc.applyWork(t, via.queueHost, t.AddAwaited(via.queueHost, via), b)
 }
 
-func (c *lockedConn) applyWork(t *txn.Transaction, host queuelink.Host, w txn.Work, b *batch) bool {
+func (lc *lockedConn) applyWork(t *txn.Transaction, host queuelink.Host, w txn.Work, b *batch) bool {
 	if w.Reach {
 		b.post(event{kind: eventCall, call: func(*core) { t.Reach(host) }})
 	}
@@ -79,36 +79,36 @@ func (c *lockedConn) applyWork(t *txn.Transaction, host queuelink.Host, w txn.Wo
 }
 
 // resumeCommits continues the discharges of a connection after one of its links has attached or failed.
-func (r *core) resumeCommits(c *Conn) {
-	s := c.lock()
-	all := s.transactions
-	s.unlock()
+func (co *core) resumeCommits(c *Conn) {
+	lc := c.lock()
+	all := lc.transactions
+	lc.unlock()
 	if all != nil {
 		all.own.Resume()
 	}
 }
 
 func (t *transaction) After(d time.Duration, f func()) func() {
-	return t.coordinator.r.after(d, f).Stop
+	return t.coordinator.core.after(d, f).Stop
 }
 
 func (t *transaction) Warnf(format string, args ...any) {
-	t.coordinator.r.warnOfIrregularity(format, args...)
+	t.coordinator.core.warnOfIrregularity(format, args...)
 }
 
 func (t *transaction) HostsOf(queue string) []queuelink.Host {
-	r := t.coordinator.r
-	if q := r.catalog.Lookup(queue); q != nil {
-		return r.catalog.OnlineHosts(q, queue, false)
+	co := t.coordinator.core
+	if q := co.catalog.Lookup(queue); q != nil {
+		return co.catalog.OnlineHosts(q, queue, false)
 	}
 	return nil
 }
 
 func (t *transaction) Dial(at queuelink.Address, control *txn.Control) txn.Link {
-	r := t.coordinator.r
+	co := t.coordinator.core
 	call := &brokerCall{attached: control.Attached, settled: control.Answer, failed: control.Fail}
 	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(at.String())}}
-	if call.start(r, r.routeTo(at.Host), t.coordinator.link.sess, a) != nil {
+	if call.start(co, co.routeTo(at.Host), t.coordinator.link.sess, a) != nil {
 		return nil
 	}
 	call.watch(at.Host)
@@ -118,11 +118,11 @@ func (t *transaction) Dial(at queuelink.Address, control *txn.Control) txn.Link 
 // Waiting keeps telling the brokers that the messages of the client's session are not due.
 func (t *transaction) Waiting(still func() bool) {
 	x := t.coordinator
-	x.r.after(time.Duration(progressInterval), func() {
+	x.core.after(time.Duration(progressInterval), func() {
 		if !still() || x.closed {
 			return
 		}
-		x.r.withConnLocked(x.conn, func(_ *lockedConn, b *batch) {
+		x.core.withConnLocked(x.conn, func(_ *lockedConn, b *batch) {
 			if sess := x.link.sess; sess.resume != nil && b.now-sess.resume.reportedAt >= progressInterval {
 				b.reportAllWaiting(sess, nil)
 			}
@@ -136,7 +136,7 @@ func (t *transaction) Done(committed bool, err *amqp.Error) {
 	x := t.coordinator
 	t.applyLateDispositions()
 	t.endShardWork(committed)
-	x.r.endDeferred(x.conn, t, committed)
+	x.core.endDeferred(x.conn, t, committed)
 	switch {
 	case t.request == nil:
 	case err == nil || t.RollingBack():
@@ -149,17 +149,17 @@ func (t *transaction) Done(committed bool, err *amqp.Error) {
 
 // Unblock implements txn.Host.
 func (t *transaction) Unblock() {
-	t.coordinator.r.postCall(func(*core) {
-		c := t.coordinator.conn.lock()
-		defer c.unlock()
-		c.outboxes.ReviewWaiting()
+	t.coordinator.core.postCall(func(*core) {
+		lc := t.coordinator.conn.lock()
+		defer lc.unlock()
+		lc.outboxes.ReviewWaiting()
 	})
 }
 
 // Queue implements txn.Path.
-func (x *brokerLink) Queue() string { return x.queue }
+func (bl *brokerLink) Queue() string { return bl.queue }
 
 // Status implements txn.Path.
-func (x *brokerLink) Status() (attaching bool, failure *amqp.Error) {
-	return !x.up && !x.ended, x.failure
+func (bl *brokerLink) Status() (attaching bool, failure *amqp.Error) {
+	return !bl.up && !bl.ended, bl.failure
 }

@@ -22,42 +22,42 @@ type lateDisposition struct {
 const maxLateOutcome = 256
 
 // noteCommit is called for a request to the router's coordinator, before the next frame is read.
-func (c *connReader) noteCommit(m *message) {
+func (cr *connReader) noteCommit(m *message) {
 	request, err := queuelink.ParseRequest(m.payload)
 	if err != nil || request.Declare || request.Fail || m.refusal != nil {
 		return
 	}
-	defer c.unlock()
-	if t, _ := c.lock().findTransaction(request.ID); t != nil && t.coordinator.link == &m.in.link {
+	defer cr.unlock()
+	if t, _ := cr.lock().findTransaction(request.ID); t != nil && t.coordinator.link == &m.in.link {
 		t.NoteCommit()
 	}
 }
 
 // commitOf returns the transaction whose commit owns the copy, or nil.
-func (c *lockedConn) commitOf(st *deliveryCopy) *transaction {
-	if c.transactions == nil || !isTransactional(st.state) {
+func (lc *lockedConn) commitOf(dc *deliveryCopy) *transaction {
+	if lc.transactions == nil || !isTransactional(dc.state) {
 		return nil
 	}
-	id, _ := queuelink.ParseState(st.state)
-	if t, _ := c.findTransaction(id); t != nil && t.OwnsAcknowledgements() {
+	id, _ := queuelink.ParseState(dc.state)
+	if t, _ := lc.findTransaction(id); t != nil && t.OwnsAcknowledgements() {
 		return t
 	}
 	return nil
 }
 
 // leaveToCommit reports whether a commit owns the copy, and then handles its receiver's disposition d.
-func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition, b *batch) bool {
-	t := c.commitOf(st)
-	if t == nil || bytes.Equal(d.State, st.state) {
+func (lc *lockedConn) leaveToCommit(dc *deliveryCopy, d *amqp.Disposition, b *batch) bool {
+	t := lc.commitOf(dc)
+	if t == nil || bytes.Equal(d.State, dc.state) {
 		return false
 	}
-	at := sendID{st.out.sess, st.id}
+	at := sendID{dc.out.sess, dc.id}
 	late := t.late[at]
 	late.settled = late.settled || d.Settled
 	switch code, _ := amqp.StateCode(d.State); {
 	case code == amqp.CodeTransactionalState:
 		if other, _ := queuelink.ParseState(d.State); other != t.ID() {
-			c.failWork(d.State, queuelink.OwnedByCommit)
+			lc.failWork(d.State, queuelink.OwnedByCommit)
 		}
 		if d.Settled && late.outcome == nil {
 			late.outcome = stateModifiedFailed // as after a rollback, whatever the link's default outcome is
@@ -68,8 +68,8 @@ func (c *lockedConn) leaveToCommit(st *deliveryCopy, d *amqp.Disposition, b *bat
 	default:
 		late.outcome = d.State.Clone()
 	}
-	if late.outcome != nil && t.late[at].outcome == nil && st.fromQueue() {
-		b.reportOutcome(st, queuelink.LateState(late.outcome), false)
+	if late.outcome != nil && t.late[at].outcome == nil && dc.fromQueue() {
+		b.reportOutcome(dc, queuelink.LateState(late.outcome), false)
 	}
 	if t.late == nil {
 		t.late = map[sendID]lateDisposition{}
@@ -84,14 +84,14 @@ func (t *transaction) applyLateDispositions() {
 		return
 	}
 	x := t.coordinator
-	x.r.withConnLocked(x.conn, func(c *lockedConn, b *batch) {
+	x.core.withConnLocked(x.conn, func(lc *lockedConn, b *batch) {
 		var run settleRun
 		for _, at := range slices.SortedFunc(maps.Keys(t.late), func(a, b sendID) int { return int(a.id.Diff(b.id)) }) {
-			if st, late := at.sess.out.Get(at.id), t.late[at]; st != nil {
+			if dc, late := at.sess.out.Get(at.id), t.late[at]; dc != nil {
 				code, _ := amqp.StateCode(late.outcome)
-				c.handleReceiverDisposition(st, late.outcome, code, late.settled, &run, b)
+				lc.handleReceiverDisposition(dc, late.outcome, code, late.settled, &run, b)
 			}
 		}
-		c.flushSettleRun(&run, b.second)
+		lc.flushSettleRun(&run, b.second)
 	})
 }

@@ -17,32 +17,32 @@ import (
 
 // waypoints is this router's own use of waypoints. The core owns it, except for waitingBytes.
 type waypoints struct {
-	r            *core
+	core         *core
 	nextHops     map[*addressEntry]struct{} // of this router's exchanges
 	waiting      map[string][]func()        // by queue name, in order: each sends one of this router's own messages
 	waitingBytes atomic.Int64               // of those messages
 }
 
-func newWaypoints(r *core) waypoints {
-	return waypoints{r: r, nextHops: map[*addressEntry]struct{}{}, waiting: map[string][]func(){}}
+func newWaypoints(co *core) waypoints {
+	return waypoints{core: co, nextHops: map[*addressEntry]struct{}{}, waiting: map[string][]func(){}}
 }
 
 // addNextHop notes that an exchange forwards to an address, until removeNextHop.
 func (w *waypoints) addNextHop(a *addressEntry) {
 	w.nextHops[a] = struct{}{}
-	w.r.external.entryChanged(a)
+	w.core.external.entryChanged(a)
 	w.entryUsed(a)
 }
 
 func (w *waypoints) removeNextHop(a *addressEntry) {
 	delete(w.nextHops, a)
-	w.r.external.entryChanged(a)
+	w.core.external.entryChanged(a)
 }
 
 // phases returns the phases of a queue's waypoint as ASCII digits: those of its address configuration if they differ, or
 // else '0' and '1'.
 func (w *waypoints) phases(name string) (ingress, egress byte) {
-	if cfg := w.r.configFor(name); cfg != nil && cfg.IngressPhase != cfg.EgressPhase {
+	if cfg := w.core.configFor(name); cfg != nil && cfg.IngressPhase != cfg.EgressPhase {
 		return '0' + byte(cfg.IngressPhase), '0' + byte(cfg.EgressPhase)
 	}
 	return '0', '1'
@@ -58,41 +58,41 @@ const (
 // consumer. A router that is joining may offer a browser there, or a consumer with a selector, which it is about to move to the
 // queue. The waypoint would consume messages for them.
 func (w *waypoints) delays(a *addressEntry) bool {
-	if !w.r.catalog.IsNamed(a.key) {
+	if !w.core.catalog.IsNamed(a.key) {
 		return false
 	}
-	if _, egress := w.phases(a.key.Text()); a.key[1] != egress || w.r.catalog.IsShared(w.r.catalog.Lists().Resolve(a.key.Text())) {
+	if _, egress := w.phases(a.key.Text()); a.key[1] != egress || w.core.catalog.IsShared(w.core.catalog.Lists().Resolve(a.key.Text())) {
 		return false
 	}
 	return w.hasJoiningConsumer(a)
 }
 
 func (w *waypoints) hasJoiningConsumer(a *addressEntry) bool {
-	since := w.r.now() - joiningFor
+	since := w.core.now() - joiningFor
 	return slices.ContainsFunc(a.remotes, func(n *node) bool { return n.reachedAt > since }) ||
-		slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return out.conn.o.Role == RoleEdge && out.conn.createdAt > since })
+		slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return out.conn.opts.Role == RoleEdge && out.conn.createdAt > since })
 }
 
 // destinationsChanged marks a queue as changed and schedules a reconciliation, if a is the queue's ingress address.
 func (w *waypoints) destinationsChanged(a *addressEntry) {
-	if !w.r.catalog.IsNamed(a.key) {
+	if !w.core.catalog.IsNamed(a.key) {
 		return
 	}
 	if ingress, _ := w.phases(a.key.Text()); a.key[1] == ingress {
-		w.r.catalog.Touch(a.key.Text())
+		w.core.catalog.Touch(a.key.Text())
 	}
 }
 
 // keepsCounters reports whether an unused entry stays in the table, because it has counted the clients' messages of a listed queue or topic.
 func (w *waypoints) keepsCounters(a *addressEntry) bool {
-	return (a.Ingress.Load() > 0 || a.Egress.Load() > 0) && w.r.catalog.IsNamed(a.key)
+	return (a.Ingress.Load() > 0 || a.Egress.Load() > 0) && w.core.catalog.IsNamed(a.key)
 }
 
 // dropCounters removes the entries that keepsCounters no longer keeps.
 func (w *waypoints) dropCounters(name string) {
 	for phase := byte('0'); phase <= '9'; phase++ {
-		if a := w.r.table[address.MobileKey(phase, name)]; a != nil {
-			w.r.dropIfUnused(a)
+		if a := w.core.table[address.MobileKey(phase, name)]; a != nil {
+			w.core.dropIfUnused(a)
 		}
 	}
 }
@@ -107,7 +107,7 @@ const (
 // usesWaypoint reports whether a link that is bound to a queue's address stays there. The links of another router stand for its own users,
 // for which that router asks itself.
 func (l *link) usesWaypoint() bool {
-	return !l.adoptable && !l.waypoint && l.binding == nil && !l.conn.o.Role.OfRouters()
+	return !l.adoptable && !l.waypoint && l.binding == nil && !l.conn.opts.Role.OfRouters()
 }
 
 // linkBound handles a link that was bound to an address.
@@ -119,8 +119,8 @@ func (w *waypoints) linkBound(l *link, a *addressEntry) {
 
 // entryUsed schedules a request for the waypoint, if the address is a queue's.
 func (w *waypoints) entryUsed(a *addressEntry) {
-	if w.r.catalog.IsNamed(a.key) && !w.r.catalog.AsksForWaypoint(a.key.Text()) {
-		w.r.catalog.Touch(a.key.Text())
+	if w.core.catalog.IsNamed(a.key) && !w.core.catalog.AsksForWaypoint(a.key.Text()) {
+		w.core.catalog.Touch(a.key.Text())
 	}
 }
 
@@ -128,26 +128,26 @@ func (w *waypoints) entryUsed(a *addressEntry) {
 // before the bindings exist. reached reports whether those that are online can be reached.
 func (r *Router) PrepareNextHops(bindings []Binding) (reached func() bool, release func()) {
 	var hops []*hop
-	r.callCore(func(r *core) {
+	r.callCore(func(co *core) {
 		for _, b := range bindings {
-			if !address.IsPhase(b.NextHopPhase) || !r.catalog.IsListed(address.Plain(b.NextHop)) {
+			if !address.IsPhase(b.NextHopPhase) || !co.catalog.IsListed(address.Plain(b.NextHop)) {
 				continue
 			}
-			if h, ok := r.exchanges.acquireHop(b.NextHop, b.NextHopPhase); ok {
+			if h, ok := co.exchanges.acquireHop(b.NextHop, b.NextHopPhase); ok {
 				hops = append(hops, h)
 			}
 		}
 	})
 	reached = func() (all bool) {
-		r.callCore(func(r *core) {
-			all = !slices.ContainsFunc(hops, func(h *hop) bool { return r.waypoints.isMissing(h.addr) })
+		r.callCore(func(co *core) {
+			all = !slices.ContainsFunc(hops, func(h *hop) bool { return co.waypoints.isMissing(h.addr) })
 		})
 		return all
 	}
 	return reached, func() {
-		r.callCore(func(r *core) {
+		r.callCore(func(co *core) {
 			for _, h := range hops {
-				r.exchanges.releaseHop(h)
+				co.exchanges.releaseHop(h)
 			}
 		})
 	}
@@ -156,7 +156,7 @@ func (r *Router) PrepareNextHops(bindings []Binding) (reached func() bool, relea
 // awaitsNextHop reports whether an exchange of this router forwards to an online queue that it cannot reach yet.
 func (w *waypoints) awaitsNextHop() bool {
 	for a := range w.nextHops {
-		if !a.reachable() && w.r.catalog.IsNamed(a.key) && w.r.catalog.AsksForWaypoint(a.key.Text()) && w.isMissing(a) {
+		if !a.reachable() && w.core.catalog.IsNamed(a.key) && w.core.catalog.AsksForWaypoint(a.key.Text()) && w.isMissing(a) {
 			return true
 		}
 	}
@@ -168,7 +168,7 @@ func (w *waypoints) isMissing(a *addressEntry) bool {
 	if _, egress := w.phases(a.key.Text()); a.reachable() || a.key[1] == egress {
 		return false
 	}
-	q := w.r.catalog.Lists().Resolve(a.key.Text())
+	q := w.core.catalog.Lists().Resolve(a.key.Text())
 	return q != nil && len(q.Hosts(true)) > 0
 }
 
@@ -185,16 +185,16 @@ func (r *Router) RequestWaypointsUnder(cfg AddressConfig) map[string][]string {
 		return nil
 	}
 	names := map[string][]string{}
-	r.callCore(func(r *core) { names = r.catalog.RequestWaypointsUnder(pattern) })
+	r.callCore(func(co *core) { names = co.catalog.RequestWaypointsUnder(pattern) })
 	return names
 }
 
 func (w *waypoints) hasUser(name string) bool {
-	if cfg := w.r.configFor(name); (cfg != nil && cfg.changesRouting()) || (cfg == nil && w.r.opts.DefaultDistribution != Balanced) {
+	if cfg := w.core.configFor(name); (cfg != nil && cfg.changesRouting()) || (cfg == nil && w.core.opts.DefaultDistribution != Balanced) {
 		return true // its settings apply to the entries of the waypoint
 	}
 	for phase := byte('0'); phase <= '9'; phase++ {
-		a := w.r.table[address.MobileKey(phase, name)]
+		a := w.core.table[address.MobileKey(phase, name)]
 		if a == nil {
 			continue
 		}
@@ -214,7 +214,7 @@ func (w *waypoints) hasUser(name string) bool {
 // behind the earlier ones, once the queue has a waypoint. It reports false if it has not taken the message.
 func (r *Router) awaitWaypoint(to string, name address.Name, msg []byte) bool {
 	w, size := &r.core.waypoints, int64(len(msg)+queuedOverhead)
-	if _, live := w.r.catalog.QueueAt(address.MobileKey('0', name.String())); !live {
+	if _, live := w.core.catalog.QueueAt(address.MobileKey('0', name.String())); !live {
 		return false
 	}
 	if w.waitingBytes.Add(size) > maxWaitingBytes {
@@ -227,7 +227,7 @@ func (r *Router) awaitWaypoint(to string, name address.Name, msg []byte) bool {
 			w.waitingBytes.Add(-size)
 		})
 		if len(w.waiting[name.String()]) == 1 {
-			w.r.catalog.RequestWaypoint(name.String())
+			w.core.catalog.RequestWaypoint(name.String())
 			w.sendWaiting(name, r.now()+int64(waypointPatience))
 		}
 	})
@@ -236,8 +236,8 @@ func (r *Router) awaitWaypoint(to string, name address.Name, msg []byte) bool {
 
 // sendWaiting sends the messages that wait for a queue as soon as it can be reached, or at the deadline.
 func (w *waypoints) sendWaiting(name address.Name, deadline int64) {
-	if a := w.r.entryAt(name); (a == nil || !a.reachable()) && w.r.now() < deadline {
-		w.r.after(waypointPollInterval, func() { w.sendWaiting(name, deadline) })
+	if a := w.core.entryAt(name); (a == nil || !a.reachable()) && w.core.now() < deadline {
+		w.core.after(waypointPollInterval, func() { w.sendWaiting(name, deadline) })
 		return
 	}
 	waiting := w.waiting[name.String()]
@@ -255,7 +255,7 @@ func (w *waypoints) refusalOfSource(s *amqp.Source, key address.Key) *amqp.Error
 	if request == "" {
 		return nil
 	}
-	switch cfg := w.r.configFor(key.Text()); {
+	switch cfg := w.core.configFor(key.Text()); {
 	case !cfg.changesPhase():
 		return nil
 	case request == external.Browsing && (cfg.Distribution == Multicast || queuelink.SuggestsTopic(s)): // the node may be a topic
@@ -270,7 +270,7 @@ func (w *waypoints) refusalOfSource(s *amqp.Source, key address.Key) *amqp.Error
 // the router has no neighbour, and no autolink for the address. The refusal then waits for the link's first message.
 func (w *waypoints) checkSource(out *outLink, s *amqp.Source, key address.Key) *amqp.Error {
 	refusal := w.refusalOfSource(s, key)
-	if a := w.r.table[key]; w.r.opts.Mode == Standalone || len(w.r.open.routers) > 0 || (a != nil && a.refs > 0) {
+	if a := w.core.table[key]; w.core.opts.Mode == Standalone || len(w.core.open.routers) > 0 || (a != nil && a.refs > 0) {
 		return refusal
 	}
 	out.lateRefusal = refusal
@@ -278,9 +278,9 @@ func (w *waypoints) checkSource(out *outLink, s *amqp.Source, key address.Key) *
 }
 
 // refuseLate ends a link that checkSource has let through, unless a queue has adopted it.
-func (c *lockedConn) refuseLate(out *outLink, b *batch) {
-	if out.direct == nil && !out.closed {
-		c.closeOut(out, b)
-		c.r.postCall(func(r *core) { r.detachReceiver(out, out.lateRefusal) })
+func (lc *lockedConn) refuseLate(out *outLink, b *batch) {
+	if out.queueEnd == nil && !out.closed {
+		lc.closeOut(out, b)
+		lc.r.postCall(func(co *core) { co.detachReceiver(out, out.lateRefusal) })
 	}
 }

@@ -10,14 +10,14 @@ import (
 
 // Management shows a waypoint for every queue, although few queues have one. This file derives it from the directory (QUEUE 4.4).
 
-// namesPerTurn is the number of names that one call of the core describes, so that other events pass between the calls.
-const namesPerTurn = 500
+// namesPerStep is the number of names that one call of the core describes, so that other events pass between the calls.
+const namesPerStep = 500
 
 // HostedWaypoints describes the waypoints of this router's queues and topics with the given names. Without names, it describes at least
 // those in an address space, which may be "".
 func (r *Router) HostedWaypoints(space string, names ...string) (all []directory.Waypoint) {
 	if len(names) == 0 {
-		r.callCore(func(r *core) { names = r.catalog.HostedNames(space) })
+		r.callCore(func(co *core) { names = co.catalog.HostedNames(space) })
 	}
 	all = make([]directory.Waypoint, 0, len(names))
 	r.forEachName(names, func(w *waypoints, name string) { all = append(all, w.hosted(name)...) })
@@ -33,8 +33,8 @@ func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressI
 		}
 	}
 	if len(only) == 0 {
-		r.callCore(func(r *core) {
-			names = append(r.catalog.Lists().NamesWithPrefix(space), r.catalog.HostedNames(space)...)
+		r.callCore(func(co *core) {
+			names = append(co.catalog.Lists().NamesWithPrefix(space), co.catalog.HostedNames(space)...)
 		})
 	}
 	list := r.Addresses(only...)
@@ -73,15 +73,15 @@ func (r *Router) countRelayedConsumers(list []AddressInfo) {
 	}
 	r.forEachName(names, func(w *waypoints, name string) {
 		counted := map[*Conn]bool{}
-		for b := range w.r.queueBindings.byName[name] {
-			from := b.client.conn
-			if b.Kind != bindstate.Relay || !b.External || b.isSender() || b.isClosed() || counted[from] {
+		for qb := range w.core.queueBindings.byName[name] {
+			from := qb.client.conn
+			if qb.Kind != bindstate.Relay || !qb.External || qb.isSender() || qb.isClosed() || counted[from] {
 				continue
 			}
 			counted[from] = true
-			switch row := rows[b.entryKey()]; {
+			switch row := rows[qb.entryKey()]; {
 			case row == nil:
-			case from.o.Role == RoleEdge:
+			case from.opts.Role == RoleEdge:
 				row.Subscribers++
 			case !slices.Contains(row.RemoteHostRouters, from.ContainerID()):
 				row.Remotes++
@@ -101,10 +101,10 @@ func (i *AddressInfo) addRemotes(routers ...string) {
 
 // forEachName calls f in the core for each distinct name, in sorted order.
 func (r *Router) forEachName(names []string, f func(w *waypoints, name string)) {
-	for turn := range slices.Chunk(slices.Compact(slices.Sorted(slices.Values(names))), namesPerTurn) {
-		r.callCore(func(r *core) {
+	for turn := range slices.Chunk(slices.Compact(slices.Sorted(slices.Values(names))), namesPerStep) {
+		r.callCore(func(co *core) {
 			for _, name := range turn {
-				f(&r.waypoints, name)
+				f(&co.waypoints, name)
 			}
 		})
 	}
@@ -121,10 +121,10 @@ func (w *waypoints) appendAddresses(list []AddressInfo, name string, none *Addre
 			ingress.Subscribers++
 		}
 	}
-	if q := w.r.catalog.Lists().Resolve(name); q != nil {
+	if q := w.core.catalog.Lists().Resolve(name); q != nil {
 		for _, h := range q.Used(false) {
-			out, in := h.AutoLinks(q.Key, w.r.catalog.Lists().IsSecondary(h, q.Key))
-			edges, routers := w.r.catalog.AnnouncersOf(h.Online)
+			out, in := h.AutoLinks(q.Key, w.core.catalog.Lists().IsSecondary(h, q.Key))
+			edges, routers := w.core.catalog.AnnouncersOf(h.Online)
 			hasEgress = hasEgress || (in && edges > 0)
 			if out {
 				ingress.Subscribers += edges
@@ -146,9 +146,9 @@ func (w *waypoints) appendAddresses(list []AddressInfo, name string, none *Addre
 
 // hosted describes the waypoint of a name at each of this router's brokers that serves it.
 func (w *waypoints) hosted(name string) []directory.Waypoint {
-	all := w.r.catalog.HostedWaypoints(name)
+	all := w.core.catalog.HostedWaypoints(name)
 	for i := range all {
-		cfg := w.r.configFor(name)
+		cfg := w.core.configFor(name)
 		ingress, egress := w.phases(name)
 		all[i].Configured = cfg != nil && cfg.IngressPhase != cfg.EgressPhase
 		all[i].Ingress, all[i].Egress = int(ingress-'0'), int(egress-'0')

@@ -29,54 +29,54 @@ type senderWindow struct {
 // small, because a prefetch can use up its delivery attempts.
 func (in *inLink) adaptsWindow() bool {
 	c := in.conn
-	return !c.fixedCapacity && c.o.Role != RoleRouteContainer && in.capacity == c.o.LinkCapacity && !in.fromRouter && in.pair == nil && !in.closed &&
-		uint32(in.advancedUnsettled.Load()) < in.capacity/2 && (in.direct == nil || in.direct.kept != nil)
+	return !c.fixedCapacity && c.opts.Role != RoleRouteContainer && in.capacity == c.opts.LinkCapacity && !in.fromRouter && in.pair == nil && !in.closed &&
+		uint32(in.advancedUnsettled.Load()) < in.capacity/2 && (in.queueEnd == nil || in.queueEnd.kept != nil)
 }
 
 // mayHaveLargeWindow reports whether RT F24a applies to a message.
 func (m *message) mayHaveLargeWindow() bool {
-	return m.d != nil && (m.in.conn.o.Role.OfRouters() || m.in.window.size.Load() != 0)
+	return m.d != nil && (m.in.conn.opts.Role.OfRouters() || m.in.window.size.Load() != 0)
 }
 
 // pending returns the number of the link's messages that lack an outcome, and whose credit has not been returned early.
 func (in *inLink) pending() int {
 	n := int(in.counts.Unsettled) - int(in.advancedUnsettled.Load())
-	if in.direct != nil && in.direct.kept != nil {
-		n += in.direct.kept.Owned()
+	if in.queueEnd != nil && in.queueEnd.kept != nil {
+		n += in.queueEnd.kept.Owned()
 	}
 	return n
 }
 
 // held returns the number of its messages that hold credit. That includes presettled ones which wait.
 func (in *inLink) held() int {
-	if in.direct != nil {
+	if in.queueEnd != nil {
 		return in.pending()
 	}
-	return max(in.pending(), int(in.capacity)-int(in.l.CreditOut())-int(in.credit.Balance()))
+	return max(in.pending(), int(in.capacity)-int(in.amqp.CreditOut())-int(in.credit.Balance()))
 }
 
 // noteArrivals tells a link's window about the messages of one read.
-func (c *lockedConn) noteArrivals(in *inLink, b *batch) {
+func (lc *lockedConn) noteArrivals(in *inLink, b *batch) {
 	w := &in.window
 	bytes := int(w.bytesInRead)
 	w.bytesInRead, w.onward = 0, w.sentOnward
-	if c.fixedCapacity && w.onward && in.capacity > brokerWindow && c.servesClients() {
+	if lc.fixedCapacity && w.onward && in.capacity > brokerWindow && lc.servesClients() {
 		w.size.Store(in.capacity)
 	}
 	if in.inRead == 0 || !in.adaptsWindow() {
 		return
 	}
 	w.Arrived(in.inRead, bytes, in.held(), b.now)
-	c.resizeWindow(in)
+	lc.resizeWindow(in)
 	if in.extraWindow() == 0 {
 		return
 	}
-	if in.direct != nil {
-		c.updateCredit(in)
+	if in.queueEnd != nil {
+		lc.updateCredit(in)
 	} else {
-		c.returnCredit(in, 0)
+		lc.returnCredit(in, 0)
 	}
-	b.scheduleFlush(c.Conn)
+	b.scheduleFlush(lc.Conn)
 }
 
 // extraWindow returns how many messages beyond the link's capacity may now be in flight.
@@ -89,21 +89,21 @@ func (in *inLink) extraWindow() uint32 {
 
 // watchEnlargement ends an enlargement whose messages stay with a consumer. They could fill the whole window once that has shrunk, and keep
 // the sender from its other consumers. lentAt is when the link was last seen with lent credit.
-func (r *core) watchEnlargement(in *inLink, lentAt int64) {
-	r.withConnLocked(in.conn, func(c *lockedConn, b *batch) {
+func (co *core) watchEnlargement(in *inLink, lentAt int64) {
+	co.withConnLocked(in.conn, func(lc *lockedConn, b *batch) {
 		w := &in.window
 		if in.credit.Balance() < 0 {
 			lentAt = b.now
 		}
 		overdue := b.now - int64(w.Patience())
-		w.watched = !in.closed && in.direct == nil && lentAt+int64(3*time.Second) > overdue
+		w.watched = !in.closed && in.queueEnd == nil && lentAt+int64(3*time.Second) > overdue
 		switch {
 		case !w.watched:
 		case in.hasUnsettledFrom(overdue, in.capacity/2):
 			w.watched = false
-			c.endEnlargement(in)
+			lc.endEnlargement(in)
 		default:
-			r.after(time.Second, func() { r.watchEnlargement(in, lentAt) })
+			co.after(time.Second, func() { co.watchEnlargement(in, lentAt) })
 		}
 	})
 }
@@ -117,24 +117,24 @@ func (in *inLink) hasUnsettledFrom(before int64, count uint32) bool {
 }
 
 // endEnlargement gives the sender a new window of the ordinary size. The messages in flight return no credit.
-func (c *lockedConn) endEnlargement(in *inLink) {
+func (lc *lockedConn) endEnlargement(in *inLink) {
 	count := in.pending()
 	for d := in.first; d != nil; d = d.next {
 		d.creditAdvanced = true
 	}
 	in.advancedUnsettled.Add(int32(count))
-	in.window.Reset(&c.r.windows)
-	c.returnCredit(in, uint32(count))
+	in.window.Reset(&lc.r.windows)
+	lc.returnCredit(in, uint32(count))
 }
 
 // resizeWindow ends a measurement if one is due.
-func (c *lockedConn) resizeWindow(in *inLink) {
+func (lc *lockedConn) resizeWindow(in *inLink) {
 	w := &in.window
 	if !in.adaptsWindow() || !w.IsDue(in.pending()) {
 		return
 	}
-	path := window.Path{Base: in.capacity, Onward: w.onward || in.direct != nil, Upstream: c.upstreamDelay(), Pool: &c.r.windows, Budget: c.r.budget.Limit.Load() / 4}
-	w.Resize(path, in.pending(), c.r.now())
+	path := window.Path{Base: in.capacity, Onward: w.onward || in.queueEnd != nil, Upstream: lc.upstreamDelay(), Pool: &lc.r.windows, Budget: lc.r.budget.Limit.Load() / 4}
+	w.Resize(path, in.pending(), lc.r.now())
 	if w.IsFar() || w.size.Load() != 0 {
 		w.size.Store(path.Base + w.Extra())
 	}
@@ -153,10 +153,10 @@ const brokerRenewal = 2
 const maxQueueWindow = queuelink.MaxWindow / brokerRenewal
 
 // askForWindow tells the broker of a sender's link if that needs more credit (QUEUE 3.18). The link's outgoing connection must be locked.
-func (x *brokerLink) askForWindow() {
-	needed := brokerRenewal * min(x.in.window.size.Load(), maxQueueWindow)
-	if needed > x.askedWindow && x.out.brokerLink == x && !x.out.closed && x.canResume.Load() {
-		x.askedWindow = 1 << bits.Len32(needed-1)
-		queuelink.SetWindow(x.out.l, x.askedWindow)
+func (bl *brokerLink) askForWindow() {
+	needed := brokerRenewal * min(bl.in.window.size.Load(), maxQueueWindow)
+	if needed > bl.askedWindow && bl.out.brokerLink == bl && !bl.out.closed && bl.canResume.Load() {
+		bl.askedWindow = 1 << bits.Len32(needed-1)
+		queuelink.SetWindow(bl.out.amqp, bl.askedWindow)
 	}
 }

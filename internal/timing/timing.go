@@ -34,6 +34,14 @@ const (
 	HostPatience = 45 * time.Second
 	// SendPatience is how long a router holds a message that no broker takes or answers for.
 	SendPatience = time.Minute
+	// BrowsePatience is how long a browser's drain waits for an unavailable shard of its queue.
+	BrowsePatience = SendPatience
+	// LeavePatience limits how long a router keeps the broker links of a client's link that has closed.
+	LeavePatience = SendPatience
+	// AbsentBrokerPatience is how long a router that has returned may take to reach its external broker.
+	AbsentBrokerPatience = SendPatience
+	// OlderInteriorMemory is how long an interior neighbour without private links still counts after it has left.
+	OlderInteriorMemory = SendPatience
 	// Handover is how long a leader may take to store what it has in memory. The next one must open before routers give up their messages.
 	Handover = SendPatience / 2
 	// SendMemory is the least time for which a broker remembers the numbers of a link that was lost.

@@ -200,7 +200,7 @@ func (c *Catalog) keepExternal(rec queuelink.Record, from origin) {
 	}
 }
 
-// watchAbsence drops a retained record once its router has been back for timing.SendPatience, which
+// watchAbsence drops a retained record once its router has been back for timing.AbsentBrokerPatience, which
 // gives the router time to reach its broker. An interior router also drops it after absenceLimit.
 func (c *Catalog) watchAbsence(x *externalName, rec queuelink.Record, a *absence) {
 	now, n := c.host.Now(), c.host.Node(a.router)
@@ -209,10 +209,10 @@ func (c *Catalog) watchAbsence(x *externalName, rec queuelink.Record, a *absence
 	}
 	switch {
 	case x.absences[rec.Kind] != a:
-	case now-a.missing > timing.SendPatience, !c.home.Edge && now-a.since > absenceLimit:
+	case now-a.missing > timing.AbsentBrokerPatience, !c.home.Edge && now-a.since > absenceLimit:
 		c.endAbsence(x, rec)
 	default:
-		c.host.After(timing.SendPatience/12, func() { c.watchAbsence(x, rec, a) })
+		c.host.After(timing.AbsentBrokerPatience/12, func() { c.watchAbsence(x, rec, a) })
 	}
 }
 
@@ -240,12 +240,12 @@ func (c *Catalog) checkOlderInterior() {
 func (c *Catalog) HasOlderInterior() bool { return c.has(queuelink.OlderRouter, "") }
 
 // olderInteriorLeft handles the loss of an interior neighbour that passes no private links. The
-// neighbour still counts for timing.SendPatience, so that clients need not move twice if it is only
+// neighbour still counts for timing.OlderInteriorMemory, so that clients need not move twice if it is only
 // restarting.
 func (c *Catalog) olderInteriorLeft() {
 	c.olderInteriors--
-	c.olderUntil = c.host.Now() + timing.SendPatience
-	c.host.After(timing.SendPatience, c.checkOlderInterior)
+	c.olderUntil = c.host.Now() + timing.OlderInteriorMemory
+	c.host.After(timing.OlderInteriorMemory, c.checkOlderInterior)
 }
 
 func isOlderInterior(conn Conn) bool {
