@@ -21,14 +21,14 @@ func (fh frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	case *inLink:
 		k.skipped.Store(a.InitialDeliveryCount.V)
 		k.attachTrip.Add(fh.reader.b.now)
-		if k.own != nil {
+		if k.hasOwner() {
 			fh.reader.b.post(attachedEvent(k.own, a))
 		} else {
 			fh.reader.b.post(event{kind: eventCall, call: func(co *core) { co.activateRouterInLink(k) }})
 		}
 		return nil
 	case *outLink:
-		if k.own != nil {
+		if k.hasOwner() {
 			fh.reader.b.post(attachedEvent(k.own, a))
 		} else {
 			fh.reader.b.post(event{kind: eventCall, call: func(co *core) { co.activateRouterOutLink(k) }})
@@ -268,7 +268,7 @@ func (co *core) attachRouter(l *link, a *amqp.Attach, capability amqp.Symbol) {
 // startAnonymous puts into service an incoming link whose messages carry their own address (RT E32).
 func (lc *lockedConn) startAnonymous(in *inLink) {
 	in.anonymous, in.up = true, true
-	if in.edgeConn != nil { // carries many clients' messages, mostly addressed in the annotations
+	if in.isOnEdgeConn() { // carries many clients' messages, mostly addressed in the annotations
 		in.fromRouter = true
 		lc.grantCredit(in, in.conn.routerCapacity)
 		return
@@ -419,7 +419,7 @@ func (l *link) logLevel(peerErr *amqp.Error) Level {
 	if l.carriesLists || l.probes {
 		return Debug
 	}
-	if l.neighbour != nil {
+	if l.isInterRouter() {
 		if peerErr != nil && l.kind == linkControl {
 			return Info
 		}

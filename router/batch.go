@@ -369,7 +369,7 @@ func (b *batch) resumeSession(s *session) {
 func (b *batch) reportOutcome(dc *deliveryCopy, state amqp.Raw, settled bool) {
 	d := dc.d
 	if dc.isUnicast() {
-		if d.in == nil && settled && dc.out.queueEnd != nil && dc.out.queueEnd.control != nil {
+		if d.in == nil && settled && dc.out.usesQueue() && dc.out.queueEnd.control != nil {
 			dc.out.queueEnd.control.commandSettled(dc.out.conn.r, d.id, state)
 		}
 		b.addInDisposition(d, state, settled, false)

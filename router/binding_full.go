@@ -98,7 +98,7 @@ func (qb *queueBinding) setOnFlows(set func(*amqp.Link)) {
 
 // relayProperties passes on the properties of a sender's flow, except qd.stopping from a restricted peer. The link has a queueEnd.
 func (in *inLink) relayProperties(f *amqp.Flow, b *batch) {
-	if !in.queueEnd.relay || in.brokerLink != nil || in.closed {
+	if !in.queueEnd.relay || in.leadsToBroker() || in.closed {
 		return
 	}
 	in.window.size.Store(queuelink.WindowOf(f) / brokerRenewal)
@@ -106,7 +106,7 @@ func (in *inLink) relayProperties(f *amqp.Flow, b *batch) {
 		in.senderLeft.Store(true)
 		in.sess.noteSenderLeft(b.now)
 		b.post(event{kind: eventCall, call: func(*core) {
-			if in.binding != nil {
+			if in.hasBinding() {
 				in.binding.passLeaving()
 			}
 		}})
@@ -116,7 +116,7 @@ func (in *inLink) relayProperties(f *amqp.Flow, b *batch) {
 	}
 	b.post(event{kind: eventCall, call: func(*core) {
 		peer := in.conn.remote.Load()
-		if in.binding != nil && in.conn.opts.Role.OfRouters() && !peer.trust.IsConfined() && peer.tenant == "" {
+		if in.hasBinding() && in.conn.opts.Role.OfRouters() && !peer.trust.IsConfined() && peer.tenant == "" {
 			in.binding.askToOverfill()
 		}
 	}})

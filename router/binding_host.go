@@ -114,7 +114,7 @@ func (ce clientEnd) answerDetach(err *amqp.Error) {
 // setCause says why a consumer will end, or with clientrule.Failed that nothing is known.
 func (ce clientEnd) setCause(cause clientrule.Cause) {
 	defer ce.conn.lock().unlock()
-	if ce.queueEnd != nil {
+	if ce.usesQueue() {
 		ce.queueEnd.cause = cause
 	}
 }
@@ -207,7 +207,7 @@ func (ce clientEnd) useLinks(kept *outbox.Buffer, route *anonymousRoute, usable 
 func (ce clientEnd) revokeCredit(count amqp.Serial) (idle bool) {
 	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, _ *batch) {
 		idle = ce.amqp.Received() == count
-		if idle && ce.queueEnd != nil && !ce.closed {
+		if idle && ce.usesQueue() && !ce.closed {
 			ce.amqp.SetLimit(count)
 			lc.updateCredit(ce.in)
 		}

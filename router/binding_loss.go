@@ -41,7 +41,7 @@ func (b *batch) reportLoss(dc *deliveryCopy, outcome amqp.Raw, sent bool) {
 	switch out := dc.out; {
 	case out.onLoss == ignoreOnLoss && (out.closed || out.conn.locked.dead):
 		return
-	case out.pair != nil:
+	case out.isRouted():
 		outcome = out.routedLoss(sent)
 	case out.onLoss != returnOnLoss || !(out.closed || out.conn.locked.dead):
 	case isTransactional(dc.state): // the commit tells whether the broker has it
@@ -120,7 +120,7 @@ func (co *core) checkPaths() {
 		}
 		var silent []*Link
 		near.c.lock().forEachLink(func(l *link) {
-			if l.own != nil && strings.HasPrefix(l.amqp.Name, brokerLinkPrefix) {
+			if l.hasOwner() && strings.HasPrefix(l.amqp.Name, brokerLinkPrefix) {
 				silent = append(silent, l.own)
 			}
 		})

@@ -95,7 +95,7 @@ func (l *link) preferredRouter() (router string) {
 	}
 	defer l.conn.lock().unlock()
 	l.sess.s.Links(func(other *amqp.Link) {
-		if out, ok := other.Owner.(*outLink); ok && out.binding != nil && out.binding.External && len(out.binding.queueHosts) == 1 {
+		if out, ok := other.Owner.(*outLink); ok && out.hasBinding() && out.binding.External && len(out.binding.queueHosts) == 1 {
 			router, _ = out.binding.queueHosts[0].Names()
 		}
 	})
@@ -117,7 +117,7 @@ func (co *core) followCoordinator(p *linkPair) {
 		if onlyItsSession && l.sess != p.in.sess {
 			return
 		}
-		if l.binding != nil {
+		if l.hasBinding() {
 			bindings = append(bindings, l.binding)
 		}
 		bindings = slices.AppendSeq(bindings, maps.Values(c.anonymous.byLink[l]))

@@ -70,7 +70,7 @@ func (t *bindingTable) adoptLinks(name string) (count int) {
 	}
 	for _, l := range links {
 		denied := l.lacksDeclared && t.core.catalog.IsDeclaredBeyond(catalogConn{l.conn}, name) // reconcile detaches it
-		if !(l.adoptable || denied) || l.binding != nil || (q == nil && t.core.catalog.Serving(name, l.in != nil) == nil) {
+		if !(l.adoptable || denied) || l.hasBinding() || (q == nil && t.core.catalog.Serving(name, l.in != nil) == nil) {
 			continue
 		}
 		count++

@@ -17,4 +17,4 @@ func (lc *lockedConn) dispose(s *session, role amqp.Role, first, last amqp.Seria
 	}
 }
 
-func (out *outLink) leadsToCoordinator() bool { return out.pair != nil && out.pair.toCoordinator }
+func (out *outLink) leadsToCoordinator() bool { return out.isRouted() && out.pair.toCoordinator }

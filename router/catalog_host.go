@@ -142,7 +142,7 @@ func (h catalogHost) Destinations(name string) (all catalog.Destinations) {
 		case out.waypoint || out.adoptable:
 		case out.conn.opts.Role == RoleEdge:
 			all.Edges = append(all.Edges, catalogConn{out.conn})
-		case out.own != nil:
+		case out.hasOwner():
 			all.Configured = true
 		default:
 			all.Clients = true

@@ -78,7 +78,7 @@ func (lc *lockedConn) isQuiet(out *outLink) bool {
 // consumer: a stream would not send released ones again.
 func (lc *lockedConn) answerDrainWhenQuiet(out *outLink, now int64) {
 	if credit := out.amqp.Credit(); (credit == 0 && !out.leadsToDispatch()) || lc.isQuiet(out) {
-		if out.pair != nil {
+		if out.isRouted() {
 			out.pair.creditLimit += amqp.Serial(credit)
 		}
 		lc.answerDrain(out, now)
@@ -102,7 +102,7 @@ func (lc *lockedConn) detachOverSurplus(out *outLink, b *batch) {
 // roundTrip returns the longest time in which a sender behind the link has answered its attach.
 func (out *outLink) roundTrip() time.Duration {
 	var longest int64
-	if out.pair != nil {
+	if out.isRouted() {
 		longest = out.pair.in.attachTrip.Load()
 	} else {
 		for _, bl := range out.queueEnd.links {

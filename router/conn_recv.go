@@ -246,12 +246,12 @@ func (fh frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) 
 	}
 	p := in.partial
 	tag := t.DeliveryTag
-	if in.pair == nil && (!in.keepsTags || len(tag) > amqp.MaxTag) {
+	if !in.isRouted() && (!in.keepsTags || len(tag) > amqp.MaxTag) {
 		tag = nil
-	} else if in.pair != nil && tag == nil {
+	} else if in.isRouted() && tag == nil {
 		tag = []byte{} // forward the sender's tag even if it is empty (RT F86)
 	}
-	if in.pair != nil {
+	if in.isRouted() {
 		if c.reader.b.detachPending || p != nil || t.More {
 			fh.Follow(l.Session)
 		}
@@ -320,7 +320,7 @@ func (cr *connReader) routeBuffered() {
 	for _, in := range b.links {
 		lc.noteArrivals(in, b)
 		in.noteZeroCredit(in.amqp.CreditOut(), b.now)
-		if in.queueEnd != nil && in.amqp.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
+		if in.usesQueue() && in.amqp.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
 			lc.updateCredit(in)
 			b.scheduleFlush(cr.Conn)
 		}
@@ -354,7 +354,7 @@ func (lc *lockedConn) recordArrival(m *message, b *batch) {
 		m.refusal, m.fwd = m.ccRefusal, noForwarding
 	}
 	var buffer *outbox.Buffer
-	if in.queueEnd != nil || m.route != nil || m.state != nil {
+	if in.usesQueue() || m.route != nil || m.state != nil {
 		buffer = lc.assignBrokerLink(m, b)
 	}
 	if m.state != nil && lc.transactions != nil {

@@ -221,7 +221,7 @@ func (co *core) handleEvent(ev *event) {
 	case eventAttach:
 		ev.link.conn.closes.makeWayFor(ev.link)
 		co.handleAttach(ev.link, ev.attach, ev.permit)
-		if l := ev.link; l.binding == nil && l.own == nil { // nothing has gone to a broker or another router
+		if l := ev.link; !l.hasBinding() && !l.hasOwner() { // nothing has gone to a broker or another router
 			co.endAttachTurn(&l.attachTurn)
 		}
 		co.scheduleFlush(ev.link.conn)
@@ -276,7 +276,7 @@ func (co *core) unbindLink(l *link, how string, said *amqp.Error) {
 	if said != nil && l.kind != linkControl {
 		c.noteDetached(l, said)
 	}
-	if l.binding != nil {
+	if l.hasBinding() {
 		l.binding.close()
 	}
 	for _, qb := range c.anonymous.byLink[l] {
@@ -291,7 +291,7 @@ func (co *core) unbindLink(l *link, how string, said *amqp.Error) {
 			co.removeProducer(a, in)
 		}
 	} else {
-		if l.neighbour != nil {
+		if l.isInterRouter() {
 			co.removeRouterLink(l.out)
 		}
 		if l.kind == linkStream {

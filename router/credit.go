@@ -23,12 +23,12 @@ import (
 
 // usesAccount reports whether the link is open and gets its credit from its own account.
 func (in *inLink) usesAccount() bool {
-	return in.isPacedHere() && in.queueEnd == nil
+	return in.isPacedHere() && !in.usesQueue()
 }
 
 // isPacedHere reports whether the end of a message frees credit on the link. A routed link only
 // relays its receiver's credit (RT L26), and another router regains credit when a message arrives.
-func (in *inLink) isPacedHere() bool { return !in.closed && !in.fromRouter && in.pair == nil }
+func (in *inLink) isPacedHere() bool { return !in.closed && !in.fromRouter && !in.isRouted() }
 
 // returnCredit handles the credit of n messages that have ended. It adds the credit to the sender's
 // account and grants what is due. A link to or from a queue has its credit recomputed instead.
@@ -41,7 +41,7 @@ func (lc *lockedConn) returnCredit(in *inLink, n uint32) {
 		return
 	}
 	in.credit.Add(n)
-	window := credit.Window{Size: in.capacity, Extra: in.extraWindow(), Unused: in.amqp.CreditOut(), IsEdge: in.edgeConn != nil}
+	window := credit.Window{Size: in.capacity, Extra: in.extraWindow(), Unused: in.amqp.CreditOut(), IsEdge: in.isOnEdgeConn()}
 	switch due := in.credit.Due(window, n); {
 	case due == 0:
 	case in.congested():
@@ -97,7 +97,7 @@ func (cr *connReader) replenishRouterCredit(in *inLink) {
 // again.
 func (lc *lockedConn) withholdCredit(in *inLink, n uint32) {
 	a := in.addr.Load()
-	isExempt := a == nil || in.edgeConn != nil || !in.usesAccount() // an anonymous link or edge router is never drained (RT E48)
+	isExempt := a == nil || in.isOnEdgeConn() || !in.usesAccount() // an anonymous link or edge router is never drained (RT E48)
 	if isExempt || (!in.credit.IsWithheld() && !a.waitIfUnreachable(in)) {
 		lc.returnCredit(in, n)
 		return
@@ -290,7 +290,7 @@ func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	fh.locked.noteAnswer(l, f, fh.reader.b.now)
 	switch k := l.Owner.(type) {
 	case *outLink:
-		if k.pair == nil && queuelink.Acquires(f) {
+		if !k.isRouted() && queuelink.Acquires(f) {
 			l.Fail(queuelink.ErrAcquisition)
 			return
 		}
@@ -302,11 +302,11 @@ func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		}
 		k.drainAnswered = false
 		k.noteResponse(f, fh.reader.b.now)
-		if k.pair != nil {
+		if k.isRouted() {
 			fh.locked.passAcquisition(k, f, fh.reader.b)
 			fh.locked.passCredit(k, fh.reader.b)
 		}
-		if k.queueEnd != nil {
+		if k.usesQueue() {
 			k.queueEnd.renew = true
 			k.noteFull(f, fh.reader.b)
 		}
@@ -320,7 +320,7 @@ func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		}
 		k.reportBacklog()
 	case *inLink:
-		if k.queueEnd != nil {
+		if k.usesQueue() {
 			k.noteFull(f, fh.reader.b)
 			k.relayProperties(f, fh.reader.b)
 		}
@@ -329,9 +329,9 @@ func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		}
 		if drained > 0 {
 			k.skipped.Add(drained)
-			if k.queueEnd != nil || k.pair != nil {
+			if k.usesQueue() || k.isRouted() {
 				fh.locked.passDrained(k, drained, fh.reader.b)
-				if k.queueEnd != nil {
+				if k.usesQueue() {
 					fh.reader.b.scheduleFlush(fh.Conn)
 				}
 			} else if k.credit.IsWithheld() {
@@ -357,7 +357,7 @@ func (lc *lockedConn) answerDrain(out *outLink, now int64) {
 
 // passDrained tells the receiver behind a broker link or a routed link that the sender has drained n credit.
 func (lc *lockedConn) passDrained(in *inLink, n uint32, b *batch) {
-	if in.queueEnd != nil {
+	if in.usesQueue() {
 		lc.senderDrained(in, n, b)
 		return
 	}

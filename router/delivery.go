@@ -146,7 +146,7 @@ func (out *outLink) removeUnsettled(dc *deliveryCopy) {
 	dc.prev, dc.next = nil, nil
 	out.counts.Unsettled--
 	out.sess.out.Take(dc.id)
-	if out.first == nil && out.queueEnd != nil {
+	if out.first == nil && out.usesQueue() {
 		out.queueEnd.shards.turn.reviewIfAwaited()
 	}
 }

@@ -143,7 +143,7 @@ func (q *diagnosis) longestBlockedSender(a *addressEntry) *inLink {
 	since := map[*addressEntry]int64{}
 	links, _ := q.r.links.all()
 	for _, l := range links {
-		if l.in == nil || l.neighbour != nil {
+		if l.in == nil || l.isInterRouter() {
 			continue
 		}
 		l.conn.lock()
@@ -162,12 +162,12 @@ func (q *diagnosis) longestBlockedSender(a *addressEntry) *inLink {
 
 // diagnoseSender returns why the peer of an in-link cannot send, or why its messages are not settled, or nil.
 func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
-	if in.neighbour != nil || in.kind != linkEndpoint {
+	if in.isInterRouter() || in.kind != linkEndpoint {
 		return nil // a link from another router always has credit
 	}
 	lc := in.conn.lock()
 	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.amqp.CreditOut(), in.noCreditSince, in.credit.WaitsForMemory(), in.counts.Unsettled, in.oldCount > 0
-	direct, unavailable := in.queueEnd != nil, in.queueEnd != nil && len(in.queueEnd.links) == 0
+	direct, unavailable := in.usesQueue(), in.usesQueue() && len(in.queueEnd.links) == 0
 	toExternal := direct && in.queueEnd.external
 	var host string // the router of the queue
 	if direct && !unavailable {
@@ -179,7 +179,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		return q.r.blockedByRate(&in.conn.opts, limit)
 	}
 	a := in.addr.Load()
-	if !up || (a != nil && a.endpoint != nil) || (direct && (a == nil || in.own != nil)) { // a broker link is diagnosed through its client's link
+	if !up || (a != nil && a.endpoint != nil) || (direct && (a == nil || in.hasOwner())) { // a broker link is diagnosed through its client's link
 		return nil
 	}
 	awaitsCredit := credit == 0 && zeroAt != 0 && q.since(zeroAt) >= minBlockedTime
@@ -198,7 +198,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	case direct:
 		return nil
 	}
-	if in.pair == nil && a != nil && a.exchange == nil && !a.deliverable() {
+	if !in.isRouted() && a != nil && a.exchange == nil && !a.deliverable() {
 		if in.waypoint { // the queue's consumers have links of their own
 			return nil
 		}
@@ -208,7 +208,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		return nil
 	}
 	switch {
-	case in.pair != nil:
+	case in.isRouted():
 		if b, _ := q.diagnoseReceiver(in.pair.out); b != nil || credit > 0 {
 			return b
 		}

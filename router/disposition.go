@@ -43,7 +43,7 @@ func (fh frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 				state, code := state, code
 				if verbatim != nil && dc.fromQueue() && (code != amqp.CodeReleased || !(dc.source().isPrivate() || dc.mayReturnBatch())) {
 					state = verbatim
-				} else if code == amqp.CodeModified && dc.out.pair != nil {
+				} else if code == amqp.CodeModified && dc.out.isRouted() {
 					state = verbatim
 				} else if code == amqp.CodeTransactionalState && fh.locked.refusesAcknowledgement(dc, state, fh.reader.b) {
 					state, code = amqp.StateReleased, amqp.CodeReleased
@@ -122,7 +122,7 @@ func (lc *lockedConn) handleReceiverDisposition(dc *deliveryCopy, state amqp.Raw
 		b.scheduleFlush(lc.Conn)
 		settled = true
 	}
-	if state == nil && !settled && dc.out.pair == nil && lc.opts.Role.OfRouters() {
+	if state == nil && !settled && !dc.out.isRouted() && lc.opts.Role.OfRouters() {
 		lc.noteRemoteUnresponsive(dc, b.now)
 		return
 	}
@@ -262,13 +262,13 @@ func (lc *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 		lc.cutOff(dc.source(), b)
 		return
 	}
-	if e.orphan || (e.settled && e.state == nil && dc.d.in.brokerLink != nil) { // a queue settles with an outcome; an intermediate router settles without one
+	if e.orphan || (e.settled && e.state == nil && dc.d.in.leadsToBroker()) { // a queue settles with an outcome; an intermediate router settles without one
 		if !lc.markOrphan(dc, b) {
 			return
 		}
 		e.settled = true
 	}
-	if dc.started && out.pair != nil && lc.mustWaitInLane(out.sess, true) {
+	if dc.started && out.isRouted() && lc.mustWaitInLane(out.sess, true) {
 		e := *e
 		lc.appendToLane(out.sess, b, &laneEntry{canBypass: true, do: func(b *batch) { lc.applySenderDisposition(&e, b) }})
 		return

@@ -175,7 +175,7 @@ func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 		r.callCore(func(co *core) {
 			co.withConnLocked(c, func(lc *lockedConn, b *batch) {
 				lc.forEachLink(func(l *link) {
-					if l.brokerLink == nil || l.queueEnd == nil || l.closed {
+					if !l.leadsToBroker() || !l.usesQueue() || l.closed {
 						return
 					}
 					t.add(l)
@@ -205,7 +205,7 @@ func (r *Router) DetachRelayedConsumers() {
 		r.callCore(func(*core) {
 			var relayed []*brokerLink
 			c.lock().forEachLink(func(l *link) {
-				if l.in != nil && l.brokerLink != nil && l.queueEnd != nil && l.queueEnd.relay {
+				if l.in != nil && l.leadsToBroker() && l.usesQueue() && l.queueEnd.relay {
 					relayed = append(relayed, l.brokerLink)
 				}
 			})
@@ -239,7 +239,7 @@ func (out *outLink) pausesProducer() bool {
 // applyProducerPause returns the part of the offered credit that a link gets. A client gets none from a paused shard. A relay gets
 // all of it, and passes the pause on by setting the drain flag of its link.
 func (in *inLink) applyProducerPause(offered uint32) uint32 {
-	if in.brokerLink != nil {
+	if in.leadsToBroker() {
 		return offered // the link leads to a consumer, whose drain has its usual meaning
 	}
 	paused := false

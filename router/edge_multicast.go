@@ -28,7 +28,7 @@ func (r *Router) markForUplink(m *message, a *addressEntry, legs []leg) {
 
 // hasReturned reports whether m has arrived on one uplink with the mark of another.
 func (r *Router) hasReturned(m *message, a *addressEntry) bool {
-	if m.notes.Uplink == 0 || m.in.edgeConn == nil {
+	if m.notes.Uplink == 0 || !m.in.isOnEdgeConn() {
 		return false
 	}
 	current := r.uplinkMark(a, m.in.edgeConn)

@@ -239,7 +239,7 @@ func (s addressSide) confirmed() *bool {
 // clients yields the links of the side that a link route could have taken.
 func (s addressSide) clients() iter.Seq[*link] {
 	return func(yield func(*link) bool) {
-		visit := func(l *link) bool { return l.own != nil || !l.conn.servesClients() || yield(l) }
+		visit := func(l *link) bool { return l.hasOwner() || !l.conn.servesClients() || yield(l) }
 		if !s.sends {
 			for i := range s.a.outs.len() {
 				if !visit(&s.a.outs.at(i).link) {

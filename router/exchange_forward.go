@@ -181,7 +181,7 @@ func (p *exchangeWalk) sendToHop(m *message, h *hop) bool {
 	next.redirectTo(h)
 	next.notes.HasIngress, next.notes.Ingress = false, nil
 	next.notes.Trace, next.notes.Hops, next.notes.Uplink = nil, 0, 0
-	if m.in.fromRouter || m.in.edgeConn != nil {
+	if m.in.fromRouter || m.in.isOnEdgeConn() {
 		next.notes.Exchanges++
 	}
 	f := h.addr.fwd.Load()

@@ -18,7 +18,7 @@ type leg struct {
 
 // routeMessage forwards a complete message to its destinations. If it has none, the router settles or drops it.
 func (cr *connReader) routeMessage(m *message) {
-	if m.held || (m.in.pair != nil && m.in.pair.toCoordinator && cr.holdCommand(m)) {
+	if m.held || (m.in.isRouted() && m.in.pair.toCoordinator && cr.holdCommand(m)) {
 		return
 	}
 	legs := cr.planLegs(m, cr.b.legs[:0])
@@ -49,11 +49,11 @@ func (cr *connReader) planLegs(m *message, legs []leg) []leg {
 	a, f := m.to, m.fwd
 	switch {
 	case m.refusal != nil:
-		if m.in.pair != nil { // the receiver will not see it, so its credit is unused
+		if m.in.isRouted() { // the receiver will not see it, so its credit is unused
 			cr.b.refundRoutedCredit(m.in)
 		}
 		return legs
-	case m.in.pair != nil:
+	case m.in.isRouted():
 		return append(legs, leg{m: m, out: m.in.pair.out})
 	case m.routed != nil:
 		return append(legs, leg{m: m, out: m.routed})
@@ -115,7 +115,7 @@ func (r *Router) distribute(m *message, a *addressEntry, f *forwarding, legs []l
 // message of several frames that is streamed.
 func (cr *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	var creditTo *inLink // for a presettled message: regains its credit when the first copy has been sent
-	if m.d == nil && m.in.pair == nil && (m.via == nil || m.in.anonymous || m.rationed) {
+	if m.d == nil && !m.in.isRouted() && (m.via == nil || m.in.anonymous || m.rationed) {
 		creditTo = m.in
 		if len(legs) > 1 && cr.r.opts.Mode == Edge {
 			rateLimitedFirst(legs)
@@ -170,7 +170,7 @@ func (cr *connReader) countOffered(m *message, a *addressEntry) {
 
 // countIngress counts a delivery that an endpoint sent to an address (RT 6.2).
 func (cr *connReader) countIngress(in *inLink, a *addressEntry) {
-	if in.neighbour != nil || cr.opts.Broker != "" {
+	if in.isInterRouter() || cr.opts.Broker != "" {
 		return
 	}
 	if !in.fallback { // RT F44
@@ -302,7 +302,7 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 		o.parts[0], o.parts[2] = m.payload, m.tag
 		return
 	case out.conn.opts.Broker != "": // the message is counted when a consumer gets it
-	case out.neighbour == nil: // RT F100
+	case !out.isInterRouter(): // RT F100
 		if m.in.fromRouter {
 			o.ingressRouter = int32(m.ingressRouter(r))
 		}
@@ -320,7 +320,7 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 
 // hasConsumer reports whether the message has a possible destination, including the fallback.
 func (m *message) hasConsumer() bool {
-	if m.in.pair != nil || m.routed != nil {
+	if m.in.isRouted() || m.routed != nil {
 		return m.refusal == nil
 	}
 	return m.via != nil || m.held || m.fwd.paths() > 0 || m.usableFallback() != nil

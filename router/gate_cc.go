@@ -23,7 +23,7 @@ func rejectCC(key string) amqp.Raw {
 
 // checksCC reports whether the link carries the messages of a sender with limited targets, and not a broker's deliveries to its consumers.
 func (in *inLink) checksCC() bool {
-	return in.limitedTargets && !in.external && !in.fromQueue && (in.pair == nil || !in.pair.toConsumer)
+	return in.limitedTargets && !in.external && !in.fromQueue && (!in.isRouted() || !in.pair.toConsumer)
 }
 
 // shortHead is the length up to which each frame of a message causes a search for its body. Beyond it the message must double first, or

@@ -226,11 +226,11 @@ func (k *invariantCheck) checkConn(lc *lockedConn, links []*link, buffers []*out
 // checkLink checks a link whose connection is locked.
 func (k *invariantCheck) checkLink(l *link) {
 	k.require(!l.removed, l, "a removed link must leave the registry")
-	k.require(!l.bound || l.queueEnd == nil, l, "a link must not use both the address table and broker links")
+	k.require(!l.bound || !l.usesQueue(), l, "a link must not use both the address table and broker links")
 	if qb := l.binding; qb != nil {
 		_, registered := k.queueBindings.byName[qb.name][qb]
 		k.require(registered, l, "its binding must be registered")
-		if l.queueEnd != nil {
+		if l.usesQueue() {
 			for _, bl := range l.queueEnd.links {
 				k.require(slices.Contains(qb.links, bl), l, "its deliveries must use the broker links of its binding")
 			}
@@ -298,7 +298,7 @@ func (k *invariantCheck) checkOutLink(lc *lockedConn, out *outLink) {
 		load += oneIf(it.settled || (it.copy != nil && !listed))
 	}
 	k.requireCount(l, "the length of the queue", out.queue.len(), queued)
-	if out.pair != nil { // the transfers of a routed link may also wait in the session's lane
+	if out.isRouted() { // the transfers of a routed link may also wait in the session's lane
 		return
 	}
 	k.requireCount(l, "the count of undelivered deliveries", int(out.counts.Undelivered), queued)

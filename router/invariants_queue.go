@@ -108,7 +108,7 @@ func (k *invariantCheck) checkExternalShards() {
 			k.require(!bl.private || !bl.full.Load() || !pauseIsOver, qb, "an external shard must be marked as full only for a pause after a rejection")
 		}
 		qb.client.conn.lock()
-		polling += oneIf(qb.client.queueEnd != nil && qb.client.queueEnd.polling.dueAt != 0)
+		polling += oneIf(qb.client.usesQueue() && qb.client.queueEnd.polling.dueAt != 0)
 		qb.client.conn.unlock()
 	}
 	k.require(polling <= int(k.shardPolls.Load()), "external queues", "a consumer that polls its shards must have a timer")
@@ -135,7 +135,7 @@ func (k *invariantCheck) checkShardTurns(lc *lockedConn, links []*link) {
 	}
 	for turn := range turns {
 		for _, out := range turn.consumers {
-			k.require(out.queueEnd != nil && out.queueEnd.shards.turn == turn, &out.link, "a consumer that has left a shard turn must not be listed in it")
+			k.require(out.usesQueue() && out.queueEnd.shards.turn == turn, &out.link, "a consumer that has left a shard turn must not be listed in it")
 		}
 		for _, t := range turn.open {
 			k.require(open[t] && t.shards.turn == turn, lc.Conn, "a transaction that has ended must not hold a shard turn")

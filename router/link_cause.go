@@ -16,7 +16,7 @@ func (l *link) noteCause(cause clientrule.Cause) {
 
 // causeOfDetach returns the cause that a receiver's detach states (EDGE 3.10).
 func (lc *lockedConn) causeOfDetach(out *outLink, d *amqp.Detach) clientrule.Cause {
-	isProxy := lc.edgeSettlesFirst && out.isEdgeProxy() && out.pair == nil && out.queueEnd == nil
+	isProxy := lc.edgeSettlesFirst && out.isEdgeProxy() && !out.isRouted() && !out.usesQueue()
 	if isProxy && d.Closed && d.Error == nil {
 		return clientrule.Unseen
 	}
@@ -25,7 +25,7 @@ func (lc *lockedConn) causeOfDetach(out *outLink, d *amqp.Detach) clientrule.Cau
 
 // resolveCause adds to what the peer has stated about the end of a link what the router has done.
 func (lc *lockedConn) resolveCause(out *outLink) {
-	if out.queueEnd != nil {
+	if out.usesQueue() {
 		out.cause = out.queueEnd.cause.Then(out.cause)
 	}
 	out.cause = out.cause.Then(lc.cause)

@@ -157,7 +157,7 @@ func (lc *lockedConn) describeLink(l *link) string {
 // updateBlocked sets whether the link counts as blocked, which it does after stuckAfter seconds without credit, and logs when it
 // becomes so. without is true if it has no credit now.
 func (lc *lockedConn) updateBlocked(l *link, without bool, now int64) {
-	if !without || l.noCreditSince == 0 || l.waypoint || l.brokerLink != nil { // a waypoint is often idle; a broker link mirrors its client's
+	if !without || l.noCreditSince == 0 || l.waypoint || l.leadsToBroker() { // a waypoint is often idle; a broker link mirrors its client's
 		l.blocked = false
 		return
 	}

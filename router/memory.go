@@ -44,7 +44,7 @@ const noMemory = budget.Exhausted
 // broker would dead-letter a rejected message, and may hold its only copy, so its message is released. So is that of another
 // router, which may have come from a broker. A commit is never released, which Proton takes for success.
 func memoryRefusal(in *inLink) amqp.Raw {
-	if in.isFromBroker() && (in.pair == nil || !in.pair.toCoordinator) {
+	if in.isFromBroker() && (!in.isRouted() || !in.pair.toCoordinator) {
 		return amqp.StateReleased
 	}
 	return rejectNoMemory
@@ -52,7 +52,7 @@ func memoryRefusal(in *inLink) amqp.Raw {
 
 // isFromBroker reports whether the link's messages may come from a broker.
 func (in *inLink) isFromBroker() bool {
-	return in.fromRouter || in.own != nil || in.conn.opts.Role == RoleRouteContainer
+	return in.fromRouter || in.hasOwner() || in.conn.opts.Role == RoleRouteContainer
 }
 
 // memoryRefusal returns the outcome of one copy for which there is no memory. A copy of a multicast gets the weakest outcome,
@@ -226,7 +226,7 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	lc.eng.Sessions(func(s *amqp.Session) {
 		s.Links(func(l *amqp.Link) {
 			switch out, ok := l.Owner.(*outLink); {
-			case !ok || out.pair != nil || out.kind == linkControl:
+			case !ok || out.isRouted() || out.kind == linkControl:
 			case out.backlog != nil && out.backlog.Used.Load() <= much:
 				spared += int64(out.queuedBytes)
 			default:

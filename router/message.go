@@ -81,7 +81,7 @@ func (m *message) lookUpForwarding() {
 // is enabled. The message is routed with the rest of the read; if the batch is full, parseMessage routes and runs the batch at
 // once.
 func (cr *connReader) parseMessage(m *message) {
-	if m.in.pair != nil {
+	if m.in.isRouted() {
 		m.refusal = validateRouted(m.tag, m.payload)
 	} else if n := len(cr.b.messages); n < 2 || !m.reuseParse(&cr.b.messages[n-2]) {
 		cr.parseSections(m, true)

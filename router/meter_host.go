@@ -47,9 +47,9 @@ func (out *outLink) userOf(it *queuedDelivery) (u meteredUser) {
 	switch {
 	case it.address != nil:
 		u.address, _ = address.ProgramName(string(it.address.key))
-	case out.brokerLink != nil:
+	case out.leadsToBroker():
 		u.address = out.brokerLink.queue
-	case out.pair != nil:
+	case out.isRouted():
 		u.address = out.pair.address()
 	}
 	if to, ok := queuelink.ParseAddress(cmp.Or(u.address, out.source)); ok {

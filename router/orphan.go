@@ -47,7 +47,7 @@ func (lc *lockedConn) orphanDeliveries(in *inLink, b *batch) {
 	for in.first != nil {
 		d := in.first
 		in.removeUnsettled(d, nil)
-		if d.arriving || in.pair != nil { // the copies are aborted, or their link is detached
+		if d.arriving || in.isRouted() { // the copies are aborted, or their link is detached
 			continue
 		}
 		copies := d.copies()
@@ -75,12 +75,12 @@ func (lc *lockedConn) markOrphan(dc *deliveryCopy, b *batch) bool {
 		lc.failWork(dc.state, queuelink.AbandonedReason)
 	}
 	switch {
-	case in.brokerLink == nil:
-		return dc.terminal || (in.conn.opts.Role.OfRouters() && out.queueEnd == nil)
+	case !in.leadsToBroker():
+		return dc.terminal || (in.conn.opts.Role.OfRouters() && !out.usesQueue())
 	case !dc.started:
 		lc.dropUnsent(dc, b) // the queue delivers it again
 		return false
-	case out.queueEnd != nil && out.queueEnd.relay: // the client's router decides, when the link is detached
+	case out.usesQueue() && out.queueEnd.relay: // the client's router decides, when the link is detached
 		return false
 	case lc.transactions != nil && !dc.terminal:
 		// Qpid JMS does not acknowledge a delivery that is settled, so its transaction would commit without it.

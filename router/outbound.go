@@ -29,7 +29,7 @@ func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 	}
 	switch out := o.out; {
 	case o.via != nil && o.via.feedsClient && lc.intercept(o, b):
-	case out.pair != nil && !out.closed && lc.mustWaitInLane(out.sess, false):
+	case out.isRouted() && !out.closed && lc.mustWaitInLane(out.sess, false):
 		lc.deferTransfer(o, b)
 	case o.kind != transferWhole:
 		lc.transmitStream(o, b)
@@ -50,12 +50,12 @@ func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 // transmitWhole is transmit for a complete message. It abandons the copy if the link has closed or there is no memory to queue it.
 func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	out := o.out
-	if out.closed || (out.pair != nil && out.pair.pendingDetach != nil) || lc.dead {
+	if out.closed || (out.isRouted() && out.pair.pendingDetach != nil) || lc.dead {
 		lc.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
 		return
 	}
 	tag := o.tag
-	if out.pair != nil {
+	if out.isRouted() {
 		tag, o.parts[2] = o.parts[2], nil
 	}
 	if lc.messageLog != 0 {
@@ -63,7 +63,7 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	}
 	if out.queue.n == 0 && out.amqp.Credit() > 0 && out.amqp.Fits(o.size()) && lc.canTransfer(out) &&
 		!out.isHalted() && (!out.hasTerms() || out.refusalOf(o.size(), o.state) == nil) &&
-		(out.pair == nil || !lc.mustDeferMessage(out, o.parts[0])) {
+		(!out.isRouted() || !lc.mustDeferMessage(out, o.parts[0])) {
 		if out.leadsToCoordinator() {
 			lc.prepareCommand(o.parts[0], b)
 		}
@@ -97,7 +97,7 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	}
 	size := o.size()
 	contiguous := size == len(o.parts[0])
-	pooled := out.pair == nil && size >= bufpool.Min && size <= bufpool.Max
+	pooled := !out.isRouted() && size >= bufpool.Min && size <= bufpool.Max
 	switch {
 	case o.owned && contiguous:
 	case pooled && contiguous && out.queue.n == 0:
@@ -114,21 +114,21 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		}
 	}
 	lc.enqueue(out, it, b)
-	if out.pair != nil {
+	if out.isRouted() {
 		lc.addRoutedBacklog(out, len(it.data), b)
 	}
 	lc.sendQueued(out, b)
 }
 
 // awaitsAnswer reports whether a routed link or a broker link must not send yet, because its far end has not attached (RT L7).
-func (out *outLink) awaitsAnswer() bool { return !out.up && (out.pair != nil || out.brokerLink != nil) }
+func (out *outLink) awaitsAnswer() bool { return !out.up && (out.isRouted() || out.leadsToBroker()) }
 
 // isHalted reports whether the link must send nothing, whatever its credit.
 func (out *outLink) isHalted() bool { return out.interrupted || out.awaitsAnswer() }
 
 // tagOnWire returns the tag with which a delivery is sent, or nil to generate one. A client does not see the tags of queues.
 func (lc *lockedConn) tagOnWire(out *outLink, tag []byte) []byte {
-	if tag != nil && out.pair == nil && lc.servesClients() {
+	if tag != nil && !out.isRouted() && lc.servesClients() {
 		return nil
 	}
 	return tag
@@ -194,7 +194,7 @@ func (lc *lockedConn) abandonCopy(dc *deliveryCopy, creditTo *inLink, settled bo
 	if settled {
 		out.counts.DroppedPresettled++
 		lc.r.droppedLate.Add(1)
-		if out.pair != nil && !out.pair.toConsumer {
+		if out.isRouted() && !out.pair.toConsumer {
 			out.reportDrop(outcome)
 		}
 		return
@@ -215,7 +215,7 @@ func (lc *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 	if lc.canSkipCopy(out) && it.skippable() {
 		lc.skipCopy(out, &it, b)
 	}
-	if it.settled && out.pair == nil && out.queueEnd == nil { // RT L30
+	if it.settled && !out.isRouted() && !out.usesQueue() { // RT L30
 		limit := int(out.capacity)
 		switch {
 		case it.creditTo != nil && it.creditTo.fromRouter:
@@ -240,7 +240,7 @@ func (lc *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 	}
 	it.charged = it.size()
 	lc.chargeQueued(out, it.charged)
-	if out.pair != nil {
+	if out.isRouted() {
 		lc.enlistQueued(out, &it)
 	}
 	out.queue.push(it)
@@ -332,7 +332,7 @@ func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 	first := out.sess.s.NextOutgoingID()
 	onlyPassable := false
 	for out.queue.n > 0 {
-		if out.pair != nil && lc.mustDeferCommit(out, out.queue.at(0).command) {
+		if out.isRouted() && lc.mustDeferCommit(out, out.queue.at(0).command) {
 			out.publishCredit(out.amqp.Credit())
 			return
 		}
@@ -354,7 +354,7 @@ func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 	}
 	out.publishCredit(credit)
 	complete := !out.passesCredit() // no further message can arrive to use the remaining credit
-	if out.queueEnd != nil {
+	if out.usesQueue() {
 		lc.offerCredit(out, b)
 		complete = out.queueEnd.exhausted() && !out.pausesProducer()
 	}
@@ -367,7 +367,7 @@ func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 		}
 	}
 	if out.queue.n == 0 {
-		if out.pair != nil {
+		if out.isRouted() {
 			lc.routedQueueEmptied(out, b)
 		}
 		if credit == 0 || !out.isStalled() {
@@ -376,7 +376,7 @@ func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 	} else {
 		head := out.queue.at(0)
 		if credit == 0 && !head.started {
-			if out.queueEnd != nil && out.queueEnd.consumer {
+			if out.usesQueue() && out.queueEnd.consumer {
 				lc.watchForStall(out, b.now+stallAfter)
 			} else if out.drainsHere() {
 				lc.detachOverSurplus(out, b)
@@ -386,11 +386,11 @@ func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 		if head.stream != nil && head.stream.awaitsChunks() {
 			return // wait for more of the message
 		}
-		if out.pair == nil {
+		if !out.isRouted() {
 			lc.noteBlocked(out, b.now)
 		}
 	}
-	if out.pair != nil {
+	if out.isRouted() {
 		lc.blockLane(out)
 	}
 	lc.awaitOutput(out)
@@ -426,7 +426,7 @@ func (lc *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool 
 	} else {
 		n, began := out.amqp.SendFrames(&od, first, true, it.data, lc.outputSpace(out))
 		it.data = it.data[n:]
-		if out.pair != nil {
+		if out.isRouted() {
 			lc.addRoutedBacklog(out, -n, b)
 		}
 		if len(it.data) > 0 || !began {

@@ -83,7 +83,7 @@ func (qb *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
 		for _, bl := range qb.links {
 			bl.inBatch = 0
 		}
-		if !qb.kept.IsHolding() && qb.client.queueEnd != nil {
+		if !qb.kept.IsHolding() && qb.client.usesQueue() {
 			lc.updateCredit(qb.client.in)
 		}
 	})

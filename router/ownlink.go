@@ -128,7 +128,7 @@ func (l *Link) Detach(closed bool, err *amqp.Error) {
 
 // detachInOrder runs detach now, or queues it behind the frames that wait in the link's session.
 func (lc *lockedConn) detachInOrder(l *link, b *batch, detach func(*batch)) {
-	passes := l.out == nil || l.pair == nil || len(l.out.pair.waitingTransfers) == 0
+	passes := l.out == nil || !l.isRouted() || len(l.out.pair.waitingTransfers) == 0
 	if s := l.sess; lc.mustWaitInLane(s, passes) {
 		lc.appendToLane(s, b, &laneEntry{canBypass: passes, do: detach})
 		return

@@ -90,12 +90,12 @@ func (cr *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp
 		in.endPartial()
 		cr.freePartial(p)
 		cr.b.refundAborted(in)
-	case in.pair != nil && in.pair.toCoordinator && len(p.tag) <= amqp.MaxTag: // the router may have to hold or veto a commit
+	case in.isRouted() && in.pair.toCoordinator && len(p.tag) <= amqp.MaxTag: // the router may have to hold or veto a commit
 		if p.sizeLimit == 0 {
 			p.sizeLimit, p.tag = queuelink.MaxRoutedRequest, bytes.Clone(p.tag)
 		}
 		cr.bufferFrame(in, p, payload, t.More)
-	case in.pair != nil:
+	case in.isRouted():
 		cr.startRoutedStream(in, p, payload, t.More)
 	default:
 		cr.bufferFrame(in, p, payload, t.More)
@@ -314,7 +314,7 @@ func (cr *connReader) newStream(l *leg, p *partialDelivery) *stream {
 // needsStreamLink reports whether a stream to address a gets a dedicated link instead of out (IR 1.8).
 func (out *outLink) needsStreamLink(a *addressEntry) bool {
 	offered := out.conn.remote.Load().offersStreamLinks
-	if out.neighbour != nil {
+	if out.isInterRouter() {
 		return offered || a.dist != Balanced
 	}
 	return offered && a != nil && out.conn.opts.Role == RoleEdge

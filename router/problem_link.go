@@ -58,7 +58,7 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 		s.blocked, _ = q.diagnoseReceiver(l.out)
 	}
 	l.conn.lock()
-	s.embedded, s.external = l.queueEnd != nil && !l.queueEnd.external, l.queueEnd != nil && l.queueEnd.external
+	s.embedded, s.external = l.usesQueue() && !l.queueEnd.external, l.usesQueue() && l.queueEnd.external
 	s.awaited, s.arrived = l.awaitedSender()
 	s.awaitedIsHeld = s.awaited != nil && l.out.queue.at(0).isHeldForConsumer()
 	suspect = s.blocked != nil || s.awaited != nil || (s.isConsumer() && (l.counts.Rejected >= minRejections || len(l.out.ignored) > 0 || s.omitsShards()))

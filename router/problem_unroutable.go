@@ -19,7 +19,7 @@ const unroutableInterval = int64(100 * time.Millisecond)
 // anonymous link.
 func (cr *connReader) noteUnroutable(m *message, rejected bool) {
 	next, misaddressed := &cr.r.incidents.nextUnroutable, m.in.anonymous && (m.to == nil || !m.to.deliverable())
-	if (!misaddressed && (!rejected || m.in.neighbour != nil)) || m.in.control || cr.r.now() < next.Load() {
+	if (!misaddressed && (!rejected || m.in.isInterRouter())) || m.in.control || cr.r.now() < next.Load() {
 		return
 	}
 	next.Store(cr.r.now() + unroutableInterval)
@@ -59,7 +59,7 @@ func (cr *connReader) noteUnroutable(m *message, rejected bool) {
 // made a copy. An edge router annotates a tenant's message with its full address (EDGE 2.7).
 func (cr *connReader) isAddressedBySender(m *message, name string) bool {
 	switch {
-	case m.in.neighbour != nil:
+	case m.in.isInterRouter():
 		return false
 	case m.notes.To == nil:
 		return true

@@ -125,7 +125,7 @@ func (x *brokerFlow) availableCredit() uint32 {
 // refreshQueueEnd passes credit on after a link, or the set of its broker links, has changed.
 func (lc *lockedConn) refreshQueueEnd(l *link, b *batch) {
 	switch {
-	case l.queueEnd == nil || l.closed || !l.up:
+	case !l.usesQueue() || l.closed || !l.up:
 	case l.in != nil:
 		lc.updateCredit(l.in)
 	default:
@@ -265,7 +265,7 @@ func (lc *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 	if w.kind == linkEventOffer {
 		w.via.binding.kept.NoteCredit()
 		before := w.in.amqp.Limit()
-		if w.in.queueEnd != nil {
+		if w.in.usesQueue() {
 			lc.updateCredit(w.in)
 		}
 		if w.via.private && w.in.amqp.Limit().Before(before) { // a later outcome would overtake the flow, and its message would come again
@@ -278,7 +278,7 @@ func (lc *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 	}
 	w.via.arrived += w.n
 	w.via.share.Empty = w.n > 0
-	if out := w.via.out; out.queueEnd != nil && out.up && !out.closed {
+	if out := w.via.out; out.usesQueue() && out.up && !out.closed {
 		lc.sendQueued(out, b)
 	}
 }
@@ -459,7 +459,7 @@ func (it *queuedDelivery) mayBeOvertaken() bool {
 
 // fromQueue reports whether a copy comes straight from an embedded queue: through a broker link or a link route.
 func (dc *deliveryCopy) fromQueue() bool {
-	return dc.out.queueHost != "" || (dc.d.in != nil && dc.d.in.brokerLink != nil)
+	return dc.out.queueHost != "" || (dc.d.in != nil && dc.d.in.leadsToBroker())
 }
 
 // noteFull records the property qd.full of a flow on a link with a queueEnd, and has the core pass on a change if another link needs it.
@@ -469,7 +469,7 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 	switch qe := l.queueEnd; {
 	case qe.external:
 		return
-	case l.out != nil && l.brokerLink != nil:
+	case l.out != nil && l.leadsToBroker():
 		bl = l.brokerLink
 		flag = &bl.full
 	case l.in != nil && qe.relay && len(qe.links) > 0:

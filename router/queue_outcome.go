@@ -91,7 +91,7 @@ func (dc *deliveryCopy) isOldestOfSession() bool {
 // reportWaiting tells each broker of a consumer that its next delivery waits behind done, unless it can tell that from the outcome
 // of done. The search starts at first. Either may be nil.
 func (b *batch) reportWaiting(first, done *deliveryCopy) {
-	if first == nil || first.out.queueEnd == nil || !first.out.queueEnd.consumer || first.out.queueEnd.external {
+	if first == nil || !first.out.usesQueue() || !first.out.queueEnd.consumer || first.out.queueEnd.external {
 		return
 	}
 	untold := append(make([]*brokerLink, 0, 8), first.out.queueEnd.links...)

@@ -53,7 +53,7 @@ func (in *inLink) ClaimWindow() uint32 {
 
 // EndDrain implements ratelimit.DrainOwner. It leaves alone a drain that is the router's own.
 func (in *inLink) EndDrain() {
-	if in.closed || (in.pair == nil && (in.brokerLink == nil || in.queueEnd == nil)) {
+	if in.closed || (!in.isRouted() && (!in.leadsToBroker() || !in.usesQueue())) {
 		return
 	}
 	r, rest := in.conn.r, in.amqp.CreditOut()

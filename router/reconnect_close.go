@@ -104,7 +104,7 @@ func (h *departingConn) StopDeliveries() (inFlight bool) {
 		case l.needsPause():
 			h.private = append(h.private, l)
 		case out == nil:
-		case out.binding != nil && queuelink.IsTemporary(out.binding.name) && h.c.r.now() < h.repliesDue:
+		case out.hasBinding() && queuelink.IsTemporary(out.binding.name) && h.c.r.now() < h.repliesDue:
 			inFlight = true
 		case out.relaysToEdge() && h.staysBound(out, false):
 		case out.takesFromQueue(), out.sharesAddress():
@@ -124,7 +124,7 @@ func (h *departingConn) StopDeliveries() (inFlight bool) {
 
 // relaysToEdge reports whether the link is a departure.EdgeLink.
 func (out *outLink) relaysToEdge() bool {
-	return out.conn.opts.Role == RoleEdge && out.binding == nil && out.sharesAddress()
+	return out.conn.opts.Role == RoleEdge && !out.hasBinding() && out.sharesAddress()
 }
 
 func (h *departingConn) staysBound(out *outLink, unsettledAtClose bool) bool {
@@ -178,7 +178,7 @@ func (h *departingConn) pausePrivate(co *core) {
 }
 
 func (out *outLink) takesFromQueue() bool {
-	return out.binding != nil && out.queueEnd != nil && !out.queueEnd.paused
+	return out.hasBinding() && out.usesQueue() && !out.queueEnd.paused
 }
 
 // sharesAddress reports whether other consumers can take the link's messages. At a dynamic source, the client may be waiting for replies.
@@ -212,7 +212,7 @@ func (h *departingConn) StopCredit() {
 	lc := &h.c.locked
 	lc.creditStopped = true
 	lc.forEachLink(func(l *link) {
-		if in := l.in; in != nil && in.pair == nil && !in.toCoordinator {
+		if in := l.in; in != nil && !in.isRouted() && !in.toCoordinator {
 			in.credit.Hold(credit.Closing)
 			if !lc.rejectsDrain && !in.amqp.Draining && in.amqp.CreditOut() > 0 {
 				in.amqp.Draining = true

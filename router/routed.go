@@ -91,7 +91,7 @@ type linkPair struct {
 }
 
 // passesCredit reports whether the link is routed, and its sender has the receiver's credit.
-func (out *outLink) passesCredit() bool { return out.pair != nil && !out.pair.anonymous }
+func (out *outLink) passesCredit() bool { return out.isRouted() && !out.pair.anonymous }
 
 // Limits on the backlog of a routed link, in bytes. The receiver's credit limits the number of messages but not their size. Above
 // routedHighWater the sender's credit is suspended, and at routedLowWater it is restored. Bytes beyond the high-water mark were in
@@ -143,7 +143,7 @@ func (b *batch) postOutLinkEnd(ev event) {
 		b.addLinkEvent(p.in.conn, routedLinkEvent{kind: linkEventCore, ev: new(ev)})
 		return
 	}
-	if ev.link.queueEnd != nil {
+	if ev.link.usesQueue() {
 		b.addLinkEvent(ev.link.conn, routedLinkEvent{kind: linkEventCore, ev: new(ev)})
 		return
 	}
@@ -159,7 +159,7 @@ func (b *batch) refundRoutedCredit(in *inLink) {
 // in.skipped.
 func (b *batch) refundAborted(in *inLink) {
 	in.skipped.Add(1)
-	if in.pair != nil {
+	if in.isRouted() {
 		b.refundRoutedCredit(in)
 	} else {
 		b.returnCredit(in, false)
@@ -250,7 +250,7 @@ func (lc *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
 		return
 	}
 	in := w.in
-	if in.closed || in.pair == nil { // see takeOverCoordinator
+	if in.closed || !in.isRouted() { // see takeOverCoordinator
 		return
 	}
 	switch w.kind {
@@ -339,7 +339,7 @@ var errLeftInOrder = &amqp.Error{Condition: errLinkLost.Condition, Description: 
 // errorOfLoss returns the error to pass on for a near half that has ended with its session or connection.
 func (l *Link) errorOfLoss() *amqp.Error {
 	defer l.conn.lock().unlock()
-	if l.pair != nil && l.pair.toConsumer && l.cause != clientrule.Failed {
+	if l.isRouted() && l.pair.toConsumer && l.cause != clientrule.Failed {
 		return errLeftInOrder
 	}
 	return errLinkLost
@@ -349,7 +349,7 @@ func (l *Link) errorOfLoss() *amqp.Error {
 // credit, so that they do not come again.
 func (lc *lockedConn) failUnsettled(in *inLink, err *amqp.Error, b *batch) {
 	switch {
-	case in.first == nil || in.pair == nil || !in.pair.toConsumer || (in.conn.opts.Role.OfRouters() && !in.leadsToDispatch()):
+	case in.first == nil || !in.isRouted() || !in.pair.toConsumer || (in.conn.opts.Role.OfRouters() && !in.leadsToDispatch()):
 	case err == nil || err.Condition != errLinkLost.Condition:
 	case queuelink.Lookup(err.Info, infoOrderly).IsNull() || in.conn.product().FailsAtDisconnect:
 		in.amqp.Choked = true

@@ -280,7 +280,7 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 	}
 	refused := (near.in != nil && reply.Target == nil && reply.Coordinator == nil) || (near.out != nil && reply.Source == nil)
 	reply.Name = near.amqp.Name
-	if near.pair != nil && near.pair.toCoordinator {
+	if near.isRouted() && near.pair.toCoordinator {
 		near.pair.locateCoordinator(reply)
 	}
 	if !refused && !lc.eng.TakesAttach(reply) { // as for the far half in attachFar
@@ -294,7 +294,7 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 	near.amqp.Attach(reply)
 	lc.unlock()
 	x.answered, x.refused = true, refused
-	if near.pair != nil && !refused {
+	if near.isRouted() && !refused {
 		x.core.followCoordinator(near.pair)
 	}
 	near.putInService()
@@ -432,7 +432,7 @@ func (l *Link) detachAfterQueue(closed bool, err *amqp.Error) {
 
 // sendPendingDetach sends at once a detach that is waiting for the queue to empty.
 func (l *Link) sendPendingDetach() {
-	if l.out == nil || l.pair == nil {
+	if l.out == nil || !l.isRouted() {
 		return
 	}
 	l.conn.lock()

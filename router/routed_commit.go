@@ -115,7 +115,7 @@ type lostWork struct {
 
 // noteLateWork records the transaction, if any, of a delivery that a routed link will not send. It ignores other links.
 func (lc *lockedConn) noteLateWork(out *outLink, state amqp.Raw) {
-	if out.pair == nil {
+	if !out.isRouted() {
 		return
 	}
 	if w := lc.lostWork[out.pair.in.conn]; w != nil && isTransactional(state) {
@@ -163,7 +163,7 @@ func (co *core) refuseCommit(out *outLink, id string) {
 		out.pair.lostWork.Remove(id)
 		lc.closeOut(out, b)
 	})
-	if out.own == nil {
+	if !out.hasOwner() {
 		return
 	}
 	if h, routed := out.own.owner.(*chainHalf); routed {

@@ -193,7 +193,7 @@ func TestRoutedCommitWaitsForALane(t *testing.T) {
 		lc := x.container.c.lock()
 		defer lc.unlock()
 		lc.forEachLink(func(l *link) {
-			if l.pair != nil && !l.pair.toCoordinator {
+			if l.isRouted() && !l.pair.toCoordinator {
 				l.sess.lane.blockers += n
 			}
 		})

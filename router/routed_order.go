@@ -124,7 +124,7 @@ func (lc *lockedConn) deferTransfer(o *outTransfer, b *batch) {
 
 // findInLane returns the first transfer of a delivery that waits in the lane, or nil. It relies on ids ascending within a link.
 func (lc *lockedConn) findInLane(out *outLink, dc *deliveryCopy) *outTransfer {
-	if out.pair == nil {
+	if !out.isRouted() {
 		return nil
 	}
 	i, _ := slices.BinarySearchFunc(out.pair.waitingTransfers, dc.d.id, func(t *laneEntry, id amqp.Serial) int { return int(t.id.Diff(id)) })

@@ -21,7 +21,7 @@ func (l *Link) noteTerms(a *amqp.Attach) {
 	if l.out != nil {
 		l.out.sizeLimit = a.MaxMessageSize.V
 	}
-	if l.brokerLink != nil {
+	if l.leadsToBroker() {
 		lc.boundary.Enforce()
 	}
 }
@@ -81,7 +81,7 @@ func (lc *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) boo
 	if why, _ := amqp.DecodeRejected(outcome); it.settled {
 		lc.r.NoteFailure(Failure{What: MessagesDropped, Address: out.target, Count: 1, Reason: why.Description})
 	}
-	if out.pair == nil {
+	if !out.isRouted() {
 		return true
 	}
 	lc.addRoutedBacklog(out, -len(it.data), b)
@@ -106,7 +106,7 @@ func (out *outLink) reportDrop(outcome amqp.Raw) {
 
 // detachSender detaches a routed or anonymous sender with an error, unless the link has ended.
 func (rl *routedLinks) detachSender(in *inLink, err *amqp.Error) {
-	if in.own == nil {
+	if !in.hasOwner() {
 		rl.core.withConnLocked(in.conn, func(*lockedConn, *batch) { in.amqp.BeginDetach(err) })
 	} else if h, routed := in.own.owner.(*chainHalf); routed && !h.detachSent {
 		h.sendDetach(true, err)

@@ -206,7 +206,7 @@ func (t *shardTurn) review(left ...*outLink) {
 
 // noteAcknowledgement keeps a consumer at its shard until the transaction has ended.
 func (t *transaction) noteAcknowledgement(out *outLink, settled bool) {
-	if out.queueEnd == nil {
+	if !out.usesQueue() {
 		return
 	}
 	out.queueEnd.shards.inside = true

@@ -97,7 +97,7 @@ func (lc *lockedConn) overloadByteLimit(out *outLink) int {
 
 // observe describes a link whose queue is not empty.
 func (lc *lockedConn) observe(out *outLink) slowconsumer.Observation {
-	o := slowconsumer.Observation{NextScan: out.stall.nextQueueScan, ToRouter: out.neighbour != nil}
+	o := slowconsumer.Observation{NextScan: out.stall.nextQueueScan, ToRouter: out.isInterRouter()}
 	if !out.queue.at(0).started && !out.rateLimited.Load() && out.noCreditSince != 0 {
 		o.NoCreditSince = out.noCreditSince + lc.networkPatience()
 	}
@@ -186,7 +186,7 @@ func (lc *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64)
 	if out.closed || out.queue.n == 0 {
 		return 0
 	}
-	if out.queueEnd != nil { // the publisher of a queue's link has no other use for the credit
+	if out.usesQueue() { // the publisher of a queue's link has no other use for the credit
 		return earlierDeadline(lc.returnUnsent(out, now, b), b.reportInTransit(out))
 	}
 	before, observed := out.slowState(), lc.observe(out)

@@ -54,11 +54,11 @@ const (
 // address cannot, because it prefers less loaded consumers; but the address of a publisher on another router is unknown.
 func (dc *deliveryCopy) canBlockOtherConsumers() bool {
 	in := dc.d.in
-	if in == nil || dc.out.pair != nil || in.brokerLink != nil || dc.out.queueEnd != nil || (!dc.isUnicast() && dc.out.leadsToBroker()) {
+	if in == nil || dc.out.isRouted() || in.leadsToBroker() || dc.out.usesQueue() || (!dc.isUnicast() && dc.out.leadsToBroker()) {
 		return false
 	}
 	a := in.addr.Load()
-	return a == nil || a.dist != Balanced || in.edgeConn != nil || !dc.isUnicast()
+	return a == nil || a.dist != Balanced || in.isOnEdgeConn() || !dc.isUnicast()
 }
 
 // leadsToBroker reports whether the link's peer is a broker. Its copy of a multicast is always awaited, because the publisher takes

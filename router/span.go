@@ -185,7 +185,7 @@ func (s *Span) endWait(out *outLink, now int64) {
 // waitReason returns why a copy cannot be sent on out now.
 func (lc *lockedConn) waitReason(out *outLink) string {
 	switch {
-	case out.pair != nil && !out.up:
+	case out.isRouted() && !out.up:
 		return "the link is not attached yet"
 	case out.amqp.Credit() == 0:
 		return "no credit"

@@ -55,14 +55,14 @@ func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 	s.Rejected += k.Rejected
 	s.Released += k.Released
 	s.Modified += k.Modified
-	if in.neighbour != nil || (in.conn.opts.Role == RoleInterRouter && in.isBrokerLink()) {
+	if in.isInterRouter() || (in.conn.opts.Role == RoleInterRouter && in.isBrokerLink()) {
 		return
 	}
 	s.Presettled += k.Presettled
 	if !in.fallback { // RT F44
 		s.Ingress += k.Deliveries
 	}
-	if in.conn.opts.Role == RoleRouteContainer && in.pair == nil {
+	if in.conn.opts.Role == RoleRouteContainer && !in.isRouted() {
 		s.IngressRouteContainer += k.Deliveries
 	}
 }
@@ -75,14 +75,14 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	switch {
 	case out.kind == linkControl, out.conn.opts.Broker != "", out.carriesLists:
 		return
-	case out.neighbour != nil || (role == RoleInterRouter && (out.pair != nil || out.isBrokerLink())) || out.isInternal():
+	case out.isInterRouter() || (role == RoleInterRouter && (out.isRouted() || out.isBrokerLink())) || out.isInternal():
 		s.Transit += k.Deliveries
 		return
 	}
 	if !out.fallback { // RT F45
 		s.Egress += k.Deliveries
 	}
-	if out.pair != nil {
+	if out.isRouted() {
 		return
 	}
 	if role == RoleRouteContainer {
@@ -298,7 +298,7 @@ func (l *link) info(now int64) LinkInfo {
 	defer lc.unlock()
 	i := LinkInfo{ID: l.id, Name: l.amqp.Name, ConnectionID: l.conn.opts.ID, Type: l.kind.String(), Priority: defaultPriority, Up: l.up, Internal: l.isInternal()}
 	i.EdgeProxy = l.conn.opts.Role == RoleEdge && !l.isBrokerLink()
-	if l.neighbour != nil {
+	if l.isInterRouter() {
 		i.Priority = l.priority
 	} else if l.kind == linkStream {
 		i.Type = linkEndpoint.String()

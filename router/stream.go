@@ -72,7 +72,7 @@ func (lc *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	if s.hold == heldForBroker {
 		return
 	}
-	if s.out.pair != nil {
+	if s.out.isRouted() {
 		lc.addRoutedBacklog(s.out, -n, b)
 		return
 	}
@@ -161,7 +161,7 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 		}
 		s.buffered += len(p)
 		lc.chargeQueued(out, len(p))
-		if s.hold != heldForBroker && (out.pair != nil || !free) {
+		if s.hold != heldForBroker && (out.isRouted() || !free) {
 			lc.countStreamBytes(s, len(p), b)
 		}
 	}
@@ -170,7 +170,7 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 
 // countStreamBytes makes the newest n buffered bytes of a stream cause backpressure.
 func (lc *lockedConn) countStreamBytes(s *stream, n int, b *batch) {
-	if s.out.pair != nil {
+	if s.out.isRouted() {
 		lc.addRoutedBacklog(s.out, n, b)
 		return
 	}
@@ -270,7 +270,7 @@ func (lc *lockedConn) abortQueued(out *outLink, it *queuedDelivery, b *batch) {
 		b.returnCredit(it.creditTo, false)
 	}
 	if !it.started {
-		if out.pair != nil { // the receiver keeps its credit, and so must the sender
+		if out.isRouted() { // the receiver keeps its credit, and so must the sender
 			b.refundRoutedCredit(out.pair.in)
 		}
 		return

@@ -31,7 +31,7 @@ func (out *outLink) holdFor(marked bool) streamHold {
 		return heldForBroker
 	case marked, out.conn.opts.StreamMessages:
 		return notHeld
-	case out.queueEnd != nil: // bufferFrame has held the queue's message for as long as memory allowed
+	case out.usesQueue(): // bufferFrame has held the queue's message for as long as memory allowed
 		return notHeld
 	case out.endsOnAbort():
 		return heldForConsumer
@@ -43,7 +43,7 @@ func (out *outLink) holdFor(marked bool) streamHold {
 // broker does, and ends with its path.
 func (out *outLink) endsOnAbort() bool {
 	c := out.conn
-	if !c.servesClients() || out.own != nil || out.pair != nil {
+	if !c.servesClients() || out.hasOwner() || out.isRouted() {
 		return false
 	}
 	peer := c.remote.Load()
@@ -74,7 +74,7 @@ func (lc *lockedConn) reviewHold(o *outTransfer, b *batch) {
 		return
 	}
 	s.hold = notHeld
-	if s.out.pair != nil || !lc.exemptsStream(s.out, s) {
+	if s.out.isRouted() || !lc.exemptsStream(s.out, s) {
 		lc.countStreamBytes(s, s.buffered-s.counted, b)
 	}
 }
@@ -153,7 +153,7 @@ func (out *outLink) interrupt() {
 	}
 	out.interrupted = true
 	err := errStreamInterrupted
-	if out.queueEnd != nil {
+	if out.usesQueue() {
 		err = errQueueMessageInterrupted
 	}
 	out.conn.r.postCall(func(co *core) {

@@ -172,7 +172,7 @@ func (co *core) namesSubscription(name string) bool {
 func (co *core) reportBypass(name string, links []*link) {
 	var delivered uint64
 	for _, l := range links {
-		if l.out != nil && l.adoptable && l.binding == nil {
+		if l.out != nil && l.adoptable && !l.hasBinding() {
 			l.conn.lock()
 			delivered += l.out.counts.Deliveries
 			l.conn.unlock()

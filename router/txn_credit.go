@@ -12,9 +12,9 @@ import (
 // TransactionCredit implements commitgate.Sender.
 func (in *inLink) TransactionCredit() commitgate.Credit {
 	switch a := in.addr.Load(); {
-	case in.pair != nil && !in.pair.out.rateLimited.Load():
+	case in.isRouted() && !in.pair.out.rateLimited.Load():
 		return commitgate.Loan
-	case in.pair != nil, in.queueEnd != nil, in.anonymous:
+	case in.isRouted(), in.usesQueue(), in.anonymous:
 		return commitgate.Advance
 	case a == nil || in.toAgent: // no consumer could get a transaction's message
 		return commitgate.None

@@ -31,7 +31,7 @@ type heldCommand struct {
 
 // noteDeclared records the transaction with which a coordinator has answered d. d may be nil.
 func (lc *lockedConn) noteDeclared(d *delivery, id string) {
-	if d == nil || d.in.pair == nil || !d.in.pair.toCoordinator {
+	if d == nil || !d.in.isRouted() || !d.in.pair.toCoordinator {
 		return
 	}
 	p := d.in.pair
@@ -47,7 +47,7 @@ func (lc *lockedConn) failExternal(id, reason string) {
 
 // forgetDeclared forgets the transactions and held commands of a link that has ended. Its coordinator rolls them back.
 func (lc *lockedConn) forgetDeclared(in *inLink) {
-	if in.pair == nil || !in.pair.toCoordinator || lc.transactions == nil {
+	if !in.isRouted() || !in.pair.toCoordinator || lc.transactions == nil {
 		return
 	}
 	for _, h := range in.pair.heldCommands {
@@ -101,7 +101,7 @@ func (t externalTransaction) excludesHostOf(bl *brokerLink) bool {
 
 // routedLink returns the far half of the routed link that carries a message, or nil.
 func (m *message) routedLink() *outLink {
-	if m.in.pair != nil {
+	if m.in.isRouted() {
 		return m.in.pair.out
 	}
 	return m.routed
@@ -145,7 +145,7 @@ func (lc *lockedConn) isAwaited(d *delivery) bool {
 // consumer if the coordinator's link does not pass this router.
 func (lc *lockedConn) refusesAcknowledgement(dc *deliveryCopy, state amqp.Raw, b *batch) bool {
 	in, out := dc.d.in, dc.out
-	if in == nil || dc.terminal || (!in.external && out.pair == nil && !in.brokerLink.isPrivate()) {
+	if in == nil || dc.terminal || (!in.external && !out.isRouted() && !in.brokerLink.isPrivate()) {
 		return false
 	}
 	t := lc.externalOf(state)
@@ -157,7 +157,7 @@ func (lc *lockedConn) refusesAcknowledgement(dc *deliveryCopy, state amqp.Raw, b
 		lc.failExternal(t.id, txn.SecondBroker)
 	case !in.lacksCoordinator(state):
 		return false
-	case out.pair != nil:
+	case out.isRouted():
 		err := &amqp.Error{Condition: queuelink.UnknownID, Description: txn.SecondBroker}
 		b.postOutLinkEnd(event{kind: eventCall, link: &out.link, call: func(co *core) { co.detachReceiver(out, err) }})
 	}

@@ -107,7 +107,7 @@ const (
 // usesWaypoint reports whether a link that is bound to a queue's address stays there. The links of another router stand for its own users,
 // for which that router asks itself.
 func (l *link) usesWaypoint() bool {
-	return !l.adoptable && !l.waypoint && l.binding == nil && !l.conn.opts.Role.OfRouters()
+	return !l.adoptable && !l.waypoint && !l.hasBinding() && !l.conn.opts.Role.OfRouters()
 }
 
 // linkBound handles a link that was bound to an address.
@@ -279,7 +279,7 @@ func (w *waypoints) checkSource(out *outLink, s *amqp.Source, key address.Key) *
 
 // refuseLate ends a link that checkSource has let through, unless a queue has adopted it.
 func (lc *lockedConn) refuseLate(out *outLink, b *batch) {
-	if out.queueEnd == nil && !out.closed {
+	if !out.usesQueue() && !out.closed {
 		lc.closeOut(out, b)
 		lc.r.postCall(func(co *core) { co.detachReceiver(out, out.lateRefusal) })
 	}

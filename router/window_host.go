@@ -29,8 +29,8 @@ type senderWindow struct {
 // small, because a prefetch can use up its delivery attempts.
 func (in *inLink) adaptsWindow() bool {
 	c := in.conn
-	return !c.fixedCapacity && c.opts.Role != RoleRouteContainer && in.capacity == c.opts.LinkCapacity && !in.fromRouter && in.pair == nil && !in.closed &&
-		uint32(in.advancedUnsettled.Load()) < in.capacity/2 && (in.queueEnd == nil || in.queueEnd.kept != nil)
+	return !c.fixedCapacity && c.opts.Role != RoleRouteContainer && in.capacity == c.opts.LinkCapacity && !in.fromRouter && !in.isRouted() && !in.closed &&
+		uint32(in.advancedUnsettled.Load()) < in.capacity/2 && (!in.usesQueue() || in.queueEnd.kept != nil)
 }
 
 // mayHaveLargeWindow reports whether RT F24a applies to a message.
@@ -41,7 +41,7 @@ func (m *message) mayHaveLargeWindow() bool {
 // pending returns the number of the link's messages that lack an outcome, and whose credit has not been returned early.
 func (in *inLink) pending() int {
 	n := int(in.counts.Unsettled) - int(in.advancedUnsettled.Load())
-	if in.queueEnd != nil && in.queueEnd.kept != nil {
+	if in.usesQueue() && in.queueEnd.kept != nil {
 		n += in.queueEnd.kept.Owned()
 	}
 	return n
@@ -49,7 +49,7 @@ func (in *inLink) pending() int {
 
 // held returns the number of its messages that hold credit. That includes presettled ones which wait.
 func (in *inLink) held() int {
-	if in.queueEnd != nil {
+	if in.usesQueue() {
 		return in.pending()
 	}
 	return max(in.pending(), int(in.capacity)-int(in.amqp.CreditOut())-int(in.credit.Balance()))
@@ -71,7 +71,7 @@ func (lc *lockedConn) noteArrivals(in *inLink, b *batch) {
 	if in.extraWindow() == 0 {
 		return
 	}
-	if in.queueEnd != nil {
+	if in.usesQueue() {
 		lc.updateCredit(in)
 	} else {
 		lc.returnCredit(in, 0)
@@ -96,7 +96,7 @@ func (co *core) watchEnlargement(in *inLink, lentAt int64) {
 			lentAt = b.now
 		}
 		overdue := b.now - int64(w.Patience())
-		w.watched = !in.closed && in.queueEnd == nil && lentAt+int64(3*time.Second) > overdue
+		w.watched = !in.closed && !in.usesQueue() && lentAt+int64(3*time.Second) > overdue
 		switch {
 		case !w.watched:
 		case in.hasUnsettledFrom(overdue, in.capacity/2):
@@ -133,7 +133,7 @@ func (lc *lockedConn) resizeWindow(in *inLink) {
 	if !in.adaptsWindow() || !w.IsDue(in.pending()) {
 		return
 	}
-	path := window.Path{Base: in.capacity, Onward: w.onward || in.queueEnd != nil, Upstream: lc.upstreamDelay(), Pool: &lc.r.windows, Budget: lc.r.budget.Limit.Load() / 4}
+	path := window.Path{Base: in.capacity, Onward: w.onward || in.usesQueue(), Upstream: lc.upstreamDelay(), Pool: &lc.r.windows, Budget: lc.r.budget.Limit.Load() / 4}
 	w.Resize(path, in.pending(), lc.r.now())
 	if w.IsFar() || w.size.Load() != 0 {
 		w.size.Store(path.Base + w.Extra())
