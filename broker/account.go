@@ -179,13 +179,15 @@ func (n *node) countReturn(k *core, seq queue.Seq, from *outLink) {
 	}
 	if f.seq == seq {
 		f.returns, f.last, f.consumer = f.returns+1, k.elapsed, from.describe(k)
-		f.ended, f.cause = from.detached, from.cause
+		f.ended = from.detached
+		f.cause = from.cause
 	}
 	inserted, _ := n.q.Turnover()
 	if dequeued := inserted - n.q.Stats().Count; f.loop.returns == 0 || dequeued != f.loop.dequeued || k.since(f.loop.last) > time.Second {
 		f.loop = returnLoop{first: k.elapsed, dequeued: dequeued}
 	}
-	f.loop.returns, f.loop.last = f.loop.returns+1, k.elapsed
+	f.loop.returns = f.loop.returns + 1
+	f.loop.last = k.elapsed
 }
 
 // unsubscribes detects a client that repeatedly deletes and recreates its durable subscription, and
@@ -207,7 +209,9 @@ func (s *subscription) countUnsubscribe(k *core) {
 	switch u := h.unsubscribed; {
 	case u != nil && u.key == key:
 		u.missed += s.publishedBefore - min(u.published, s.publishedBefore)
-		u.count, u.last, u.published = u.count+1, k.elapsed, s.topic.published
+		u.count = u.count + 1
+		u.last = k.elapsed
+		u.published = s.topic.published
 	case u == nil || k.since(u.last) >= patience:
 		h.unsubscribed = &unsubscribes{key: key, count: 1, last: k.elapsed, published: s.topic.published}
 	}

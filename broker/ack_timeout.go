@@ -106,7 +106,8 @@ func (l *outLink) ackPosition(walked *int) ackPosition {
 			l.oldestUnsettled = id
 		}
 		if d.txn == nil {
-			at.seq, at.id = d.seq, id
+			at.seq = d.seq
+			at.id = id
 			at.ahead = l.s.progress(id)
 			if l.s.overdue.valid && l.s.overdue.next == id { // a time-out has made this delivery the oldest, so it gets a full AckTimeout from now
 				at.ahead = id
@@ -149,7 +150,8 @@ func (s *session) progress(unsettled amqp.Serial) amqp.Serial {
 func (s *session) noteTimeOut(before amqp.Serial) {
 	switch next, ok := s.oldest(before); {
 	case s.overdue.valid:
-		s.overdue.next, s.overdue.valid = next, ok
+		s.overdue.next = next
+		s.overdue.valid = ok
 	case ok && next != before:
 		s.overdue = overdueHead{was: next, next: next, valid: true}
 	}

@@ -94,9 +94,16 @@ func (b *batch) reset() {
 	clear(b.callbacks)
 	clear(b.confirmations)
 	clear(b.numbered)
-	b.confirmations, b.numbered, b.urgent = b.confirmations[:0], b.numbered[:0], false
-	b.ops, b.nodes, b.messages, b.accepts = b.ops[:0], b.nodes[:0], b.messages[:0], b.accepts[:0]
-	b.settles, b.returns, b.callbacks = b.settles[:0], b.returns[:0], b.callbacks[:0]
+	b.confirmations = b.confirmations[:0]
+	b.numbered = b.numbered[:0]
+	b.urgent = false
+	b.ops = b.ops[:0]
+	b.nodes = b.nodes[:0]
+	b.messages = b.messages[:0]
+	b.accepts = b.accepts[:0]
+	b.settles = b.settles[:0]
+	b.returns = b.returns[:0]
+	b.callbacks = b.callbacks[:0]
 }
 
 // batchFor returns the batch for the next operation on a queue; if that is storeBatch, it marks n as pending in it. A transient

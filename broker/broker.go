@@ -73,15 +73,18 @@ func New(o Options) (*Broker, error) {
 	k.clients = txnClients{byKey: map[string]*txnClient{}}
 	k.records = map[string]*node{}
 	k.movingLinks = map[string]*forwardLink{}
-	k.forwarders, b.wakeForwarders = map[*node]*forwarder{}, make(chan struct{}, 1)
+	k.forwarders = map[*node]*forwarder{}
+	b.wakeForwarders = make(chan struct{}, 1)
 	k.resume.init()
 	k.ledger = ledger{filling: map[entryKind]*ledgerPage{}}
 	k.templates.init()
-	k.memoryBatch, k.storeBatch = &batch{}, &batch{}
+	k.memoryBatch = &batch{}
+	k.storeBatch = &batch{}
 	k.startTime = time.Now()
 	k.workQuantum = tuning.WorkQuantum
 	b.excessUnsettled = maxExcessUnsettled
-	k.state.Patience, k.state.Offers = k.workQuantum, o.Store != nil
+	k.state.Patience = k.workQuantum
+	k.state.Offers = o.Store != nil
 	k.state.GroupOf = payload.GroupOf
 	k.state.ValueOf = func(encoded []byte, d *queue.Definition) queue.Value {
 		k.work += len(encoded) >> 14
@@ -120,7 +123,8 @@ func New(o Options) (*Broker, error) {
 func Elsewhere(name string, where func() (host string, port uint16, why error)) *Broker {
 	b := &Broker{opts: Options{Name: name, Logf: func(string, ...any) {}}, elsewhere: where}
 	b.core.Broker, b.core.closed, b.core.nodes, b.core.conns = b, true, map[string]*node{}, map[*conn]struct{}{}
-	b.core.memoryBatch, b.core.storeBatch = &batch{}, &batch{}
+	b.core.memoryBatch = &batch{}
+	b.core.storeBatch = &batch{}
 	b.core.workQuantum = tuning.WorkQuantum
 	b.core.templates.init()
 	return b
@@ -132,7 +136,8 @@ func Elsewhere(name string, where func() (host string, port uint16, why error)) 
 func Unavailable(name string, why error, queues []queue.Definition) *Broker {
 	refusal := fmt.Errorf("the store of broker %s is damaged, so its queues are unavailable: the router's log has the details", name)
 	b := Elsewhere(name, func() (string, uint16, error) { return "", 0, refusal })
-	b.unavailable, b.unavailableQueues = why, queues
+	b.unavailable = why
+	b.unavailableQueues = queues
 	return b
 }
 

@@ -79,7 +79,9 @@ func newConn(b *Broker, nc net.Conn, guard Guard) *conn {
 	c.supervisor, _ = guard.(brokerconn.Supervisor)
 	c.wire.blockingReads = guard != nil
 	s := c.settings()
-	c.id, c.idleTimeout, c.linkCapacity = s.ID, s.IdleTimeout, s.LinkCapacity
+	c.id = s.ID
+	c.idleTimeout = s.IdleTimeout
+	c.linkCapacity = s.LinkCapacity
 	c.e = amqp.NewConn(connConfig(b.opts.Name, &s), frameHandler{c})
 	return c
 }
@@ -157,7 +159,8 @@ func (c *conn) processFrames(b []byte) (n int, err error) {
 	}
 	c.reading = true
 	n, err = c.e.Input(b)
-	c.reading, c.heardAt = false, k.elapsed
+	c.reading = false
+	c.heardAt = k.elapsed
 	if err == nil && c.e.CloseReceived() {
 		err = errClosedByPeer
 	}

@@ -40,7 +40,8 @@ func (c *conn) takeOutput() (out []byte, ok bool) {
 		c.writeState.Store(writerPending)
 	}
 	c.e.Prepare()
-	out, c.e.Out = c.e.Out, nil
+	out = c.e.Out
+	c.e.Out = nil
 	c.lastWriteTick = c.b.core.ticks
 	return out, true
 }

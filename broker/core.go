@@ -83,7 +83,8 @@ func (b *Broker) lock() *core {
 		b.mu.Lock()
 	}
 	b.core.readClock()
-	b.core.work, b.core.turns.active = 0, false
+	b.core.work = 0
+	b.core.turns.active = false
 	b.core.state.Refresh()
 	return &b.core
 }

@@ -120,7 +120,8 @@ func (d *discardState) startReads(k *core, n *node) {
 // If the queue is deleted, the store has failed or the broker is closed, it only clears the list.
 func (d *discardState) startRead(k *core, n *node) {
 	if n.q.Gone() || n.storeFailed(k) || k.closed {
-		d.unread, d.reading = nil, false
+		d.unread = nil
+		d.reading = false
 		return
 	}
 	var seqs []queue.Seq

@@ -102,7 +102,8 @@ func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *qu
 	letter := *m
 	n.prepareDeadLetter(k, topic, &letter, c)
 	k.work += int(letter.Size >> 14) // for copying the payload
-	letter.Arrived, letter.Duplicate = k.now, 0
+	letter.Arrived = k.now
+	letter.Duplicate = 0
 	if e := topic.prepareMessage(k, &letter); e != nil {
 		d.fail(k, n, seq, m.Durable, c, topic.q.Definition.Name, e)
 		return
@@ -209,7 +210,8 @@ func (n *node) passesQuotaTo(k *core, s *node, m *queue.Message) bool {
 // removes the dead-letter annotations from m. It returns refusal if m is still too large.
 func (n *node) shrinkDeadLetter(k *core, copies *publication, s *node, m *queue.Message, original []byte, refusal *amqp.Error) *amqp.Error {
 	bare := publication{topic: copies.topic, m: copies.m}
-	bare.m.Payload, bare.m.Shared = original, 0
+	bare.m.Payload = original
+	bare.m.Shared = 0
 	payload.UnmarkDeadLetter(&bare.m)
 	k.work += int(bare.m.Size >> 14)
 	most := int64(bare.m.Size) * 9 / 8
@@ -336,6 +338,7 @@ func (d *delivery) causeOfLimit(back returnedMessage) *cause {
 	}
 	c := *causeDeliveryLimit
 	p := &postponement{back, d.durable, d.repeatedReleases == 0, max(def.MaxDeliveryAttempts, uint32(d.repeatedReleases))}
-	c.ifRefused, c.neverWaits = p.keepRefused, true
+	c.ifRefused = p.keepRefused
+	c.neverWaits = true
 	return &c
 }

@@ -52,7 +52,9 @@ func (f *filter) attach(n *node, c *queue.Consumer) {
 			return signature
 		})
 	}
-	c.Match, c.Masks, f.detach = f.match, masks, release
+	c.Match = f.match
+	c.Masks = masks
+	f.detach = release
 	if !c.Browse {
 		w := &n.consumers().watch
 		w.join(f, masks != nil)

@@ -91,7 +91,8 @@ func (g *ledger) write(k *core) {
 	}
 	clear(g.dirty)
 	g.dirty = g.dirty[:0]
-	k.storeBatch.callbacks, g.waiters = append(k.storeBatch.callbacks, g.waiters...), nil
+	k.storeBatch.callbacks = append(k.storeBatch.callbacks, g.waiters...)
+	g.waiters = nil
 }
 
 func (g *ledger) writePage(k *core, p *ledgerPage) {

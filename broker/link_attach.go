@@ -90,7 +90,8 @@ func (s *session) answerAttach(k *core, el *amqp.Link, a *amqp.Attach, denial *a
 	}
 	if refusal != nil {
 		if el.Role == amqp.RoleReceiver {
-			r.Target, r.Coordinator = nil, nil
+			r.Target = nil
+			r.Coordinator = nil
 		} else {
 			r.Source = nil
 		}
@@ -140,7 +141,8 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	l.sender.Capacity = int64(s.c.linkCapacity)
 	switch {
 	case a.Coordinator != nil:
-		l.control, s.transacted = true, true
+		l.control = true
+		s.transacted = true
 		r.Coordinator = &amqp.Coordinator{Capabilities: queuelink.CoordinatorCapabilities}
 	case a.Target == nil:
 		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link has no target"}
@@ -298,7 +300,8 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	}
 	if topic := l.n; topic.topic != nil {
 		who := s.c.claimantOf(k, el, a)
-		who.resumes, who.router = bound.Generation > 0, routerProcess{bound.Router, bound.Process}
+		who.resumes = bound.Generation > 0
+		who.router = routerProcess{bound.Router, bound.Process}
 		l.since, l.sponsor, l.instance = cmp.Or(who.since, time.Now().UnixNano()), who.sponsor, who.instance
 		if l.n, err = topic.topic.subscribe(k, topic, s.c, a, who, &l.linkAccount, bound.keptNode()); err != nil {
 			return err

@@ -136,7 +136,8 @@ func (p *partialMessage) assemble(y yielder) []byte {
 // release drops the buffered parts and refunds their memory to payer.
 func (p *partialMessage) release(k *core, payer *quota.Account) {
 	k.quotas.Charge(payer, -int64(p.held))
-	p.parts, p.held = nil, 0
+	p.parts = nil
+	p.held = 0
 }
 
 // dropPartial drops the link's partial message, if it has one.

@@ -66,7 +66,8 @@ type outLink struct {
 
 // attachConsumer adds the link to its queue.
 func (l *outLink) attachConsumer(k *core) {
-	l.consumer.Owner, l.progressAt = l, k.elapsed
+	l.consumer.Owner = l
+	l.progressAt = k.elapsed
 	l.n.q.Attach(&l.consumer)
 	if l.n.receivers == nil {
 		l.n.receivers = map[*outLink]struct{}{}
@@ -278,7 +279,8 @@ func (l *outLink) continueDelivery(k *core) deliverResult {
 			return deliverSent // the next call of deliver finds out whether the output or the window is full
 		}
 	}
-	l.sending, l.unsent = false, [3][]byte{}
+	l.sending = false
+	l.unsent = [3][]byte{}
 	if l.presettled {
 		l.removePresettled(k, l.currentDelivery)
 	}
@@ -339,7 +341,8 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 		}
 	case *outLink:
 		el.Available = amqp.Some(uint32(min(l.n.q.Available(), 1<<31)))
-		l.newCredit, l.consumer.Relay = true, l.waypoint || l.n.forwards
+		l.newCredit = true
+		l.consumer.Relay = l.waypoint || l.n.forwards
 		l.releases.NoteFlow(releaseHost{l}, l.e.Drain || l.e.Credit() == 0)
 		l.markReady(k)
 		if f.Drain && el.Credit() == 0 {

@@ -269,7 +269,8 @@ func (n *node) depth() int64 {
 func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
 	was := n.q.Definition // an update keeps the replication state
 	d.Feed, d.Missing, d.Until, d.Came, d.Claims = was.Feed, was.Missing, was.Until, was.Came, was.Claims
-	d.Bridge.Behind, d.Bridge.Run = was.Bridge.Behind, was.Bridge.Run
+	d.Bridge.Behind = was.Bridge.Behind
+	d.Bridge.Run = was.Bridge.Run
 	d.Role = was.Role
 	if d == *n.q.Definition {
 		return true, nil

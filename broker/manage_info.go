@@ -108,9 +108,11 @@ func (n *node) info(k *core) QueueInfo {
 	i.Producers -= int(n.waypoints.producers)
 	i.Consumers -= int(n.waypoints.consumers)
 	if i.FlowStopped || n.atCommonLimit || n.parked.awaitsBytes(n) {
-		i.FlowStopped, i.StoppedSince = true, n.flowChangedAt
+		i.FlowStopped = true
+		i.StoppedSince = n.flowChangedAt
 	} else if n.subscription.pausesForMemory() {
-		i.FlowStopped, i.StoppedSince = true, n.subscription.topic.node.flowChangedAt
+		i.FlowStopped = true
+		i.StoppedSince = n.subscription.topic.node.flowChangedAt
 	}
 	return i
 }
@@ -341,7 +343,8 @@ func (l List) Topics() (list []TopicInfo) {
 		i.FlowStopped = n.flowStopped
 		for _, s := range n.topic.all() {
 			stats := s.q.Stats()
-			i.Count, i.Size = i.Count+stats.Count, i.Size+stats.Size
+			i.Count = i.Count + stats.Count
+			i.Size = i.Size + stats.Size
 		}
 		list = append(list, i)
 	})

@@ -73,7 +73,8 @@ func (b *Broker) takeSelected(name string, s Selection, most int, take taker) (c
 				if !waiting || (f.Payload == nil && f.Size > 0) {
 					continue
 				}
-				m.Payload, offered = f.Payload, true
+				m.Payload = f.Payload
+				offered = true
 				taken, err := take(k, n, f.Seq, &m)
 				if taken {
 					count++

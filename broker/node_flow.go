@@ -22,7 +22,8 @@ func (n *node) lacksResources(k *core) bool {
 // updateFlow stops or resumes the senders.
 func (n *node) updateFlow(k *core) {
 	if stopped := n.mustStopSenders(k); stopped != n.flowStopped {
-		n.flowStopped, n.flowChangedAt = stopped, k.now
+		n.flowStopped = stopped
+		n.flowChangedAt = k.now
 		k.opts.Flow(n.q.Definition.Name, stopped)
 		if !stopped {
 			n.sendWithheld(k)

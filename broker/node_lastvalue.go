@@ -22,7 +22,8 @@ func (n *node) scanValues(k *core) bool {
 		return true
 	case missing:
 		if !n.loading {
-			n.loading, k.scanReads.waiting = true, append(k.scanReads.waiting, n)
+			n.loading = true
+			k.scanReads.waiting = append(k.scanReads.waiting, n)
 			k.scanReads.start(k)
 		}
 	default:

@@ -72,7 +72,8 @@ func (l *inLink) startOverfill(k *core) {
 	if l.overfills || n == nil || !l.forClient || !l.s.c.uplink {
 		return
 	}
-	l.overfills, n.isOverfilled = true, true
+	l.overfills = true
+	n.isOverfilled = true
 	n.parked.overfill()
 	l.sendWithheld(k)
 	n.acceptDeparting(k)

@@ -249,7 +249,10 @@ func (k *core) createTemporary(chosen address.Name, creator *quota.Account, r *b
 		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%q already exists", name)}
 	}
 	d := k.opts.Dynamic
-	d.Name, d.Durable, d.Lifetime, d.Topic.Enabled = name, false, queue.WithLink, topic
+	d.Name = name
+	d.Durable = false
+	d.Lifetime = queue.WithLink
+	d.Topic.Enabled = topic
 	return k.createOnDemand(&d, nil, creator)
 }
 

@@ -182,7 +182,8 @@ func (n *node) passToOperator(k *core) {
 	}
 	declared, kind := n.onDemand == nil && n.q.Definition.Waypoint, byte(ownerIsOperator)
 	if n.mayBeOfTemplate() && (n.onDemand != nil || n.coveringTemplate(k) != nil || n.removedTemplate(k) != "") {
-		n.updatedFromTemplate, kind = true, ownerHasUpdated
+		n.updatedFromTemplate = true
+		kind = ownerHasUpdated
 	}
 	n.stopMetering(k)
 	if n.role != queue.Live || declared {
@@ -226,7 +227,8 @@ func (k *core) recoverOwners() error {
 			obsolete = append(obsolete, seq)
 			return
 		}
-		n.unclassified, k.quotas.stale = false, true
+		n.unclassified = false
+		k.quotas.stale = true
 		if entry[0] == ownerIsOperator || entry[0] == ownerHasUpdated {
 			k.quotas.exempt[n], n.updatedFromTemplate = seq, entry[0] == ownerHasUpdated
 			return

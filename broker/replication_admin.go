@@ -112,7 +112,9 @@ func (b *Broker) ResumeBridge(name string) error {
 			return fmt.Errorf("%q is not a bridge", name)
 		}
 		if n.bridge.stats.State == BridgeGap {
-			n.bridge.resumeRequested, n.bridge.resyncing, n.bridge.retryAt = true, true, 0
+			n.bridge.resumeRequested = true
+			n.bridge.resyncing = true
+			n.bridge.retryAt = 0
 			n.bridge.setState(k, BridgeConnecting, "")
 			n.bridge.poll(k)
 		}

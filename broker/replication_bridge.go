@@ -195,13 +195,18 @@ func (b *bridge) detach(k *core) {
 		return
 	}
 	s := b.s
-	b.s, b.in, b.out, b.awaitingOutcome, b.unreadable = nil, nil, nil, false, false
+	b.s = nil
+	b.in = nil
+	b.out = nil
+	b.awaitingOutcome = false
+	b.unreadable = false
 	b.nextRequest.merge(&b.sentRequest)
 	b.sentRequest = bridgeRequest{}
 	clear(b.buffered)
 	b.batch, b.batchDeliveries, b.frames, b.applied, b.unsettled, b.applying = replica.Batch{}, nil, nil, nil, 0, 0
 	if b.onAccepted != nil { // the request that recovers from a gap was not answered, so repeat it
-		b.onAccepted, b.resumeRequested = nil, true
+		b.onAccepted = nil
+		b.resumeRequested = true
 	}
 	b.retryAt = k.elapsed + bridgeRetryDelay
 	if !s.c.ended {
@@ -225,7 +230,8 @@ func (b *bridge) setState(k *core, s BridgeState, why string) {
 	if why != "" && why != b.stats.Why {
 		k.opts.Logf("bridge %s: %s: %s", b.n.q.Definition.Name, s, why)
 	}
-	b.stats.State, b.stats.Why = s, why
+	b.stats.State = s
+	b.stats.Why = why
 }
 
 // remoteDetached ends the session and schedules a retry, because the peer has refused or detached a link. e may be nil.

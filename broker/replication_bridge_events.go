@@ -56,7 +56,8 @@ func (b *bridge) handleTransfer(k *core, t *amqp.Transfer, payload []byte) {
 		return
 	}
 	// Any outcome but released could delete the message, so it stays unsettled until the link ends.
-	b.unreadable, b.lastProgress = true, k.elapsed
+	b.unreadable = true
+	b.lastProgress = k.elapsed
 	if b.stats.State != BridgeGap {
 		b.setState(k, BridgeWaiting, fmt.Sprintf("a message from %s cannot be read, and is left there: %v", b.settings().Source, err))
 	}
@@ -109,9 +110,11 @@ func (b *bridge) handleEvent(k *core, id amqp.Serial, e replica.Event) {
 func (b *bridge) advanceExpected(k *core) {
 	delete(b.buffered, b.expected)
 	b.expected++
-	b.lastProgress, b.gapRetries = k.elapsed, 0
+	b.lastProgress = k.elapsed
+	b.gapRetries = 0
 	if b.resumeRequested && !b.syncRequested() { // the missing events have come after all
-		b.resumeRequested, b.resyncing = false, false
+		b.resumeRequested = false
+		b.resyncing = false
 	}
 }
 
@@ -206,14 +209,17 @@ func (b *bridge) applyEvent(k *core, a *receivedEvent) error {
 	}
 	b.follower.Reintroduced = nil
 	if b.follower.Lacks {
-		b.follower.Lacks, b.nextRequest.Define = false, true
+		b.follower.Lacks = false
+		b.nextRequest.Define = true
 		b.sendRequest(k)
 	}
 	if b.follower.Synced {
-		b.follower.Synced, b.resyncing = false, false
+		b.follower.Synced = false
+		b.resyncing = false
 	}
 	if b.follower.Needs {
-		b.follower.Needs, b.nextRequest.Sync = false, true
+		b.follower.Needs = false
+		b.nextRequest.Sync = true
 		b.sendRequest(k)
 	}
 	b.n.schedule(k)
@@ -229,7 +235,8 @@ func (b *bridge) applyEvent(k *core, a *receivedEvent) error {
 		eventBatchPool.Put(&next)
 		b.applying -= len(ids)
 		b.stats.Applied += uint64(len(ids))
-		b.stats.Last, b.stats.Lag = last, max(0, k.now-made)
+		b.stats.Last = last
+		b.stats.Lag = max(0, k.now-made)
 		b.acknowledge(k, ids...)
 	})
 	return nil
@@ -350,7 +357,10 @@ func (b *bridge) handleGap(k *core, why string) {
 	}
 	k.logIncident(nil, problem.Irregular, problem.Info, "bridge %s: %s; the bridge continues", b.n.q.Definition.Name, why)
 	resync := b.resumeRequested || on == queue.GapResynced
-	b.nextRequest.Define, b.nextRequest.Sync, b.resumeRequested, b.resyncing = true, resync, false, resync
+	b.nextRequest.Define = true
+	b.nextRequest.Sync = resync
+	b.resumeRequested = false
+	b.resyncing = resync
 	b.onAccepted = func(k *core) {
 		if logRestarted {
 			b.startAtFirstBuffered(k)

@@ -33,7 +33,9 @@ type bridgeRequest struct {
 
 // merge adds the operations of o to r.
 func (r *bridgeRequest) merge(o *bridgeRequest) {
-	r.Hello, r.Define, r.Sync = r.Hello || o.Hello, r.Define || o.Define, r.Sync || o.Sync
+	r.Hello = r.Hello || o.Hello
+	r.Define = r.Define || o.Define
+	r.Sync = r.Sync || o.Sync
 	for _, name := range o.Take {
 		r.addHandover(name, o.Next[name])
 	}

@@ -85,8 +85,10 @@ type resumption struct {
 }
 
 func (r *resumption) init() {
-	r.promoted, r.lasting = map[*node]*binding{}, map[string]lastingRecords{}
-	r.bursts, r.fences = map[routerProcess]returnBurst{}, map[string]attachFence{}
+	r.promoted = map[*node]*binding{}
+	r.lasting = map[string]lastingRecords{}
+	r.bursts = map[routerProcess]returnBurst{}
+	r.fences = map[string]attachFence{}
 	r.bindings, r.waiting, r.byRouter = map[string]*binding{}, map[*binding]struct{}{}, map[routerAtNode]*routerConsumers{}
 	r.senders, r.parkedLosses, r.reaches = map[queuelink.LinkID]*senderRecord{}, map[*node]struct{}{}, map[*node]*reach{}
 }
@@ -167,7 +169,11 @@ func (r *bindingRequest) bind(k *core, l fencedLink, n *node, creates bool) *bin
 		_, b.consumes = l.(*outLink)
 		b.joinRouter(k)
 	}
-	b.link, b.generation, b.creates, b.leaving, b.recovered = l, r.Generation, creates, r.Leaving, false
+	b.link = l
+	b.generation = r.Generation
+	b.creates = creates
+	b.leaving = r.Leaving
+	b.recovered = false
 	if r.Generation > 0 {
 		k.resume.noteReturn(k, b.router)
 	}
@@ -232,7 +238,8 @@ func (b *binding) setAbsent(k *core, absent bool) {
 	b.n.absent++
 	k.quotas.Charge(&b.account, linkOverhead)
 	k.resume.waiting[b] = struct{}{}
-	b.awaitUntil, b.keepUntil = 0, 0
+	b.awaitUntil = 0
+	b.keepUntil = 0
 	if k.uplink != nil && !k.uplink.ended && !k.uplink.e.CloseSent() {
 		b.startTimers(k)
 	}

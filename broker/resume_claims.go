@@ -46,7 +46,9 @@ func (c pendingConfirmation) confirm() { c.l.storedOutcomes, c.l.confirming = c.
 // resume applies the binding of a consumer's broker link, which has attached to its queue.
 func (l *outLink) resume(k *core, r *bindingRequest) {
 	r.Claims = r.Claims && r.resumes
-	l.resumes, l.leaving, l.expectsClaims = r.resumes, r.Leaving, r.Claims
+	l.resumes = r.resumes
+	l.leaving = r.Leaving
+	l.expectsClaims = r.Claims
 	l.claimsAccount = quota.NewAccount(l.linkAccount.User())
 	l.follows = r.Follows
 	l.binding = r.bind(k, l, l.n, false)
@@ -258,7 +260,8 @@ func (l *outLink) answerClaim(k *core) deliverResult {
 }
 
 func (l *outLink) endClaims(k *core) {
-	l.expectsClaims, l.claims = false, nil
+	l.expectsClaims = false
+	l.claims = nil
 	k.quotas.Close(&l.claimsAccount)
 	if l.binding != nil && !l.leaving { // a leaving link is about to requeue messages, which later messages must not overtake
 		l.binding.stopAwaiting(k)

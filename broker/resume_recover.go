@@ -101,7 +101,11 @@ func (k *core) recoverBinding(s *storedBinding, suspects map[queue.ID]bool) {
 		return
 	}
 	b := k.resume.newBinding(s.ID, routerProcess{s.Router, s.Process}, n)
-	b.generation, b.consumes, b.exclusive, b.creates, b.leaving = s.Generation, s.Consumes, s.Exclusive, s.Creates, s.Leaving
+	b.generation = s.Generation
+	b.consumes = s.Consumes
+	b.exclusive = s.Exclusive
+	b.creates = s.Creates
+	b.leaving = s.Leaving
 	b.recovered = true
 	if n.isVolatile() && b.keepsNode() {
 		b.handedOver = n.q.Last()

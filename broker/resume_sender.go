@@ -163,7 +163,8 @@ func (r *senderRecord) forget(k *core) {
 		r.link.fence(k)
 	}
 	if r.link != nil {
-		r.link.record, r.link = nil, nil
+		r.link.record = nil
+		r.link = nil
 	}
 	if r.isLasting() {
 		k.resume.forgetLasting(r)

@@ -91,12 +91,14 @@ func (s *subscription) service(k *core) {
 	s.audience.wakeTopics(k)
 	inUse := len(n.receivers) > 0 || (n.expectsConsumer(k) && !s.isAbandoned())
 	if inUse || s.storing || n.role != queue.Live { // while the creation is being stored, the consumer waits to attach
-		s.idleSince, s.hasMissed = 0, false
+		s.idleSince = 0
+		s.hasMissed = false
 		s.stopExpiry()
 		return
 	}
 	if s.idleSince == 0 {
-		s.idleSince, s.resumedBy = k.elapsed+1, nil
+		s.idleSince = k.elapsed + 1
+		s.resumedBy = nil
 	}
 	if t == nil || t.q.Definition.Topic.ExpirySeconds == 0 || !n.isClientSubscription() || s.expiry != nil || n.expectsConsumer(k) || k.closed || n.storeFailed(k) {
 		return

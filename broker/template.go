@@ -320,7 +320,8 @@ func (x *templateSet) parseRemovedRecord(name string) (key string, topics, gone 
 
 // findRemoved computes removed and discardTargets.
 func (x *templateSet) findRemoved(k *core) {
-	x.removed, x.discardTargets = nil, nil
+	x.removed = nil
+	x.discardTargets = nil
 	for name := range k.records {
 		key, topics, gone := x.parseRemovedRecord(name)
 		if !gone {

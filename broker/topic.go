@@ -187,7 +187,8 @@ func (s *subscription) indexSelector() {
 	if s.unindex != nil {
 		s.unindex()
 	}
-	s.selector, s.selectorText = nil, d.Selector
+	s.selector = nil
+	s.selectorText = d.Selector
 	if d.Selector != "" {
 		s.selector, _ = selector.Parse(d.Selector) // it was checked when the subscription was created
 	}

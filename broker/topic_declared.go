@@ -55,7 +55,8 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription, for
 		return nil, errNotAllowed("the topic %q is live at another site: declare the subscription there", s.Topic)
 	}
 	n.schedule(k)
-	s.Topic, s.Tenant = n.q.Definition.Name, space
+	s.Topic = n.q.Definition.Name
+	s.Tenant = space
 	if err := queuelink.CheckDeclaredWildcard(s.Topic, space); err != nil {
 		return nil, errNotAllowed("%v", err)
 	}

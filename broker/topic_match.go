@@ -68,7 +68,8 @@ func (t *topic) matchQuickly(k *core, n *node, m *queue.Message, publisher strin
 			return nil, false
 		}
 		candidates := a.index.Candidates(matched)
-		k.topics.matched, matched = candidates, candidates[:len(matched)]
+		k.topics.matched = candidates
+		matched = candidates[:len(matched)]
 		for _, s := range candidates[len(matched):] {
 			k.work++
 			wanted := s.subscription.isOffered(publisher)
@@ -192,7 +193,8 @@ func (s *subscription) reportMiss(k *core) {
 	why := s.missed
 	for l := range s.n.receivers {
 		if l.e.Credit() > 0 && !l.leaving {
-			s.missed, s.nextMissReport = nil, k.elapsed+missReportInterval
+			s.missed = nil
+			s.nextMissReport = k.elapsed + missReportInterval
 			l.detachWithError(k, &amqp.Error{Condition: why.Condition, Description: "the subscription has missed a message, because " + why.Description})
 		}
 	}

@@ -253,7 +253,9 @@ func (p *publication) copyFor(k *core, s *node) queue.Message {
 		p.marked = append(p.marked, markedPayload{tenant, payload.WithTopic(m.Payload, strings.TrimPrefix(name, tenant)), p.newShared(k)})
 		k.work += int(m.Size >> 14)
 	}
-	m.Payload, m.Size, m.Shared = p.marked[i].payload, uint32(len(p.marked[i].payload)), p.marked[i].shared
+	m.Payload = p.marked[i].payload
+	m.Size = uint32(len(p.marked[i].payload))
+	m.Shared = p.marked[i].shared
 	// The same message id in another topic is not a duplicate. The hash is cryptographic, so that a
 	// publisher cannot choose a topic name that causes a collision.
 	if m.Duplicate != 0 {

@@ -178,7 +178,8 @@ func (t *topic) addSubscription(k *core, n *node, d *queue.Definition, creator *
 // isRequested reports whether s is the subscription that a client asks for. The client does not say whether it is a wildcard.
 func (s *subscription) isRequested(asked *queue.Subscription) bool {
 	own := s.n.q.Definition.Subscription
-	own.Wildcard, own.Within = asked.Wildcard, asked.Within
+	own.Wildcard = asked.Wildcard
+	own.Within = asked.Within
 	return own == *asked
 }
 
@@ -400,7 +401,8 @@ func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
 	who := claimant{user: c.userOf(k, a), instance: c.instance}
 	if _, forClient := c.brokerAddress(k, a); forClient {
 		s := queuelink.ParseSubscriber(a.Properties)
-		who.sponsor, who.instance = s.Sponsor, s.Instance
+		who.sponsor = s.Sponsor
+		who.instance = s.Instance
 		if a.DesiredCapabilities.HasSymbol(queuelink.Resume) || c.topicClient(k, a).Action == queuelink.Find { // an older relay would pass on Since unchecked; see grantFor
 			who.since = s.Since
 		}

@@ -36,7 +36,8 @@ func (t *topic) awaitMemory(k *core, n *node, in *incomingMessage, s *node) *amq
 	if in.awaits == nil {
 		n.schedule(k) // to stop the publishers
 	}
-	in.awaits, t.retryAt = s, k.ticks+1
+	in.awaits = s
+	t.retryAt = k.ticks + 1
 	return errAwaitsMemory
 }
 
@@ -121,7 +122,8 @@ func (t *topic) awaitWildcard(k *core, n *node) {
 	if a != nil && t.hasJob && !published { // do not wake the next topic until the job has tried to publish
 		return
 	}
-	t.wokenBy, t.publishedBefore = nil, t.published
+	t.wokenBy = nil
+	t.publishedBefore = t.published
 	if published {
 		t.endPasses(k, n)
 	}
@@ -158,7 +160,8 @@ func (t *topic) joinLine(a *audience) {
 	if t.limiter != nil {
 		t.limiter.wildcard.waiting.Remove(t.place)
 	}
-	t.limiter, t.place = a, nil
+	t.limiter = a
+	t.place = nil
 	if a != nil {
 		t.place = a.wildcard.waiting.PushBack(t.node)
 	}
@@ -247,7 +250,8 @@ func (a *audience) wakeNext(k *core) {
 	n, _ := w.waiting.Front().Value.(*node)
 	if t := n.topic; t.wokenBy == nil {
 		w.due--
-		t.wokenBy, t.retryAt = a, 0
+		t.wokenBy = a
+		t.retryAt = 0
 		n.schedule(k)
 	}
 }

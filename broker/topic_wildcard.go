@@ -112,7 +112,8 @@ func (t *topic) findAudiences(k *core, n *node) foundAudiences {
 	}
 	x.size += len(f.all)
 	if x.found == nil || x.size > maxFoundAudiences {
-		x.found, x.size = map[*node]foundAudiences{}, len(f.all)
+		x.found = map[*node]foundAudiences{}
+		x.size = len(f.all)
 	}
 	if !n.q.Gone() {
 		x.found[n] = f

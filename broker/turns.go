@@ -38,7 +38,8 @@ const (
 // addJob has j run after the user's earlier jobs.
 func (t *turns) addJob(k *core, user string, j job) {
 	if len(t.jobs) == 0 {
-		t.jobs, t.idle = map[string][]job{}, make(chan struct{})
+		t.jobs = map[string][]job{}
+		t.idle = make(chan struct{})
 	}
 	if _, running := t.jobs[user]; !running {
 		k.running.Go(func() { k.runJobs(user) })

@@ -191,7 +191,9 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 	for n, s := range t.queues {
 		n.parked.unpark(k, n) // parked messages arrived first
 		if e := k.replication.errBacklog(n); !fail && s.count > 0 && e != nil {
-			fail, err, e.Condition = true, e, queuelink.Rollback
+			fail = true
+			err = e
+			e.Condition = queuelink.Rollback
 		}
 		if !fail && n.storeFailed(k) {
 			fail, err = true, &amqp.Error{Condition: queuelink.Rollback, Description: k.errStoreFailed().Description}
@@ -202,7 +204,9 @@ func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Erro
 	}
 	if !fail {
 		if e := t.admitToDisk(k); e != nil {
-			fail, err, e.Condition = true, e, queuelink.Rollback
+			fail = true
+			err = e
+			e.Condition = queuelink.Rollback
 		}
 	}
 	switch {

@@ -21,7 +21,9 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 	publishes := false
 	for n, s := range t.queues {
 		if n.topic != nil && s.count > 0 {
-			publishes, s.count, s.size = true, 0, 0
+			publishes = true
+			s.count = 0
+			s.size = 0
 		}
 	}
 	if !publishes {
@@ -106,7 +108,9 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 			precharged[d.User()] += footprint
 		}
 		s := t.useQueue(n, m.Durable)
-		s.count, s.size, s.longest = count, size, max(s.longest, m.Size)
+		s.count = count
+		s.size = size
+		s.longest = max(s.longest, m.Size)
 		t.messages = append(t.messages, &txnMessage{n: n, m: m})
 	}
 	return nil
@@ -188,7 +192,8 @@ func (t *txn) applyDiskQuotas(k *core) *amqp.Error {
 			return false
 		}
 		s := t.queues[p.n]
-		s.count, s.size = s.count-1, s.size-int64(p.m.Size)
+		s.count = s.count - 1
+		s.size = s.size - int64(p.m.Size)
 		p.n.countMiss()
 		return true
 	})

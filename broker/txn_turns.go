@@ -20,7 +20,9 @@ func (t *txn) commit(k *core, y yielder, answer func(*batch, *amqp.Error)) {
 	own := new(quota.NewAccount(t.payer.User())) // the payer's connection may end first
 	k.quotas.Charge(t.payer, -t.size)
 	k.quotas.Charge(own, t.size)
-	t.payer, t.discharging, t.inTurns = own, true, true
+	t.payer = own
+	t.discharging = true
+	t.inTurns = true
 	k.openTxns--
 	k.interrupted++
 	k.turns.addJob(k, own.User(), func(k *core, y yielder) {

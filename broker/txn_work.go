@@ -127,7 +127,9 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	t.messages = append(t.messages, &txnMessage{n: n, m: m, from: from})
 	s := t.useQueue(n, m.Durable)
 	s.countUncommitted(k, n, from)
-	s.count, s.size, s.longest = s.count+1, s.size+int64(m.Size), max(s.longest, m.Size)
+	s.count = s.count + 1
+	s.size = s.size + int64(m.Size)
+	s.longest = max(s.longest, m.Size)
 	return nil
 }
 

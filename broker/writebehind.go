@@ -45,8 +45,10 @@ const (
 const maxReferenceSize = 1 << 10
 
 func (w *writeBehind) init() {
-	w.unwritten, w.changes = map[queue.ID]*seqRange{}, map[messageKey]queue.Op{}
-	w.senders, w.failed = map[*senderRecord]struct{}{}, map[queue.ID]int64{}
+	w.unwritten = map[queue.ID]*seqRange{}
+	w.changes = map[messageKey]queue.Op{}
+	w.senders = map[*senderRecord]struct{}{}
+	w.failed = map[queue.ID]int64{}
 }
 
 // writesBehind reports whether the broker has a working store of its own. A cluster stores every message when it arrives.
@@ -132,7 +134,8 @@ func (w *writeBehind) noteArrivals(k *core, ops []queue.Op) (found bool) {
 			}
 		}
 		if r != nil {
-			r.last, found = op.Seq, true
+			r.last = op.Seq
+			found = true
 		}
 	}
 	return found
@@ -279,7 +282,8 @@ func (w *writeBehind) copyQueue(k *core, c *copier, n *node, r *seqRange) (compl
 			break
 		}
 		if count == c.share || (c.size >= maxWriteBytes && c.payloads[payloadKeyOf(n, &m)] == 0) {
-			c.hasMore, complete = true, false
+			c.hasMore = true
+			complete = false
 			break
 		}
 		if !c.add(k, n, seq, m) {
@@ -337,7 +341,8 @@ func payloadKeyOf(n *node, m *queue.Message) payloadKey {
 // add appends the copy of a message, and reports whether the disk has space for it.
 func (c *copier) add(k *core, n *node, seq queue.Seq, m queue.Message) bool {
 	key := payloadKeyOf(n, &m)
-	m.Durable, m.Shared = true, c.payloads[key]
+	m.Durable = true
+	m.Shared = c.payloads[key]
 	size := n.q.StoredFootprint(&m)
 	if m.Shared != 0 {
 		size = min(size, maxReferenceSize)

@@ -166,7 +166,8 @@ func (co *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 	default:
 		at = co.ensureAddress(v.key, v.dist, v.priority)
 		if at.endpoint != nil && !at.endpoint.admits(l) {
-			at, v.refusal = nil, errWrongDirection
+			at = nil
+			v.refusal = errWrongDirection
 		}
 	}
 	if v.dynamicAddress != "" {
@@ -267,7 +268,8 @@ func (co *core) attachRouter(l *link, a *amqp.Attach, capability amqp.Symbol) {
 
 // startAnonymous puts into service an incoming link whose messages carry their own address (RT E32).
 func (lc *lockedConn) startAnonymous(in *inLink) {
-	in.anonymous, in.up = true, true
+	in.anonymous = true
+	in.up = true
 	if in.isOnEdgeConn() { // carries many clients' messages, mostly addressed in the annotations
 		in.fromRouter = true
 		lc.grantCredit(in, in.conn.routerCapacity)
@@ -374,7 +376,8 @@ func (co *core) refuseAndUnlock(lc *lockedConn, l *link, a *amqp.Attach, e *amqp
 func (co *core) sendRefusal(lc *lockedConn, l *link, a *amqp.Attach, e *amqp.Error) {
 	own := *a
 	if l.in != nil {
-		own.Target, own.Coordinator = nil, nil
+		own.Target = nil
+		own.Coordinator = nil
 	} else {
 		own.Source = nil
 	}

@@ -108,7 +108,8 @@ func (j *attachResolver) resolveAddress(name address.Name, capabilities []amqp.S
 	v := attachDecision{key: key, dist: j.defaultDist, priority: -1}
 	phase := byte(0)
 	if cfg := j.config(text); cfg != nil {
-		v.dist, v.priority = cfg.Distribution, int32(cfg.Priority)
+		v.dist = cfg.Distribution
+		v.priority = int32(cfg.Priority)
 		phase = byte(cfg.IngressPhase)
 		if receiver {
 			phase = byte(cfg.EgressPhase)

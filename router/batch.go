@@ -206,7 +206,8 @@ func (b *batch) release() {
 		b.work[i].c = nil
 	}
 	b.used = 0
-	b.detachPending, b.congestion = false, congestion{}
+	b.detachPending = false
+	b.congestion = congestion{}
 	clear(b.workIndex)
 	b.arena = b.arena[:0]
 	batchPool.Put(b)

@@ -46,7 +46,9 @@ const (
 // cachedRoute returns the cached route of an anonymous link for an address as the client wrote it, or nil.
 func (cr *connReader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
 	if version := cr.r.core.catalog.Version(); version != in.directoryVersion {
-		in.directoryVersion, in.addresses, in.routes = version, nil, nil
+		in.directoryVersion = version
+		in.addresses = nil
+		in.routes = nil
 	}
 	route := in.routes[string(to)]
 	if route == nil {

@@ -42,10 +42,12 @@ func (qb *queueBinding) nameInAttach(bl *brokerLink, a *amqp.Attach) {
 		qb.id = RandomName()
 	}
 	qb.serial++
-	bl.serial, bl.generation = qb.serial, qb.generation
+	bl.serial = qb.serial
+	bl.generation = qb.generation
 	bl.announced, bl.leaving = bl.feedsClient && len(qb.lost) > 0, qb.isClosed() && !qb.flushing
 	named := qb.core.nameBinding(qb.id)
-	named.Serial, named.Generation = bl.serial, qb.generation
+	named.Serial = bl.serial
+	named.Generation = qb.generation
 	named.Claims, named.Leaving, named.Moved, named.Lapsed = bl.announced, qb.isClosed(), qb.moved, qb.lapsed && !qb.hadSeveral
 	if bl.feedsClient && !qb.isClosed() {
 		named.Follows = qb.core.queueBindings.closingAt(bl.address())
@@ -119,7 +121,9 @@ func (qb *queueBinding) attachReply(far *amqp.Attach) *amqp.Attach {
 	reply.OfferedCapabilities = queuelink.OfferedOnLink(a)
 	switch {
 	case qb.Kind == bindstate.Relay:
-		reply.Source, reply.Target, reply.Properties = far.Source, far.Target, far.Properties
+		reply.Source = far.Source
+		reply.Target = far.Target
+		reply.Properties = far.Properties
 	case l.in != nil && qb.Topic:
 		reply.Target = queuelink.TopicTargetInForce(a.Target)
 	case l.in != nil:

@@ -65,5 +65,6 @@ func (qb *queueBinding) endBrowsing() {
 		qb.browser.deadline.Stop()
 	}
 	defer qb.client.conn.lock().unlock()
-	qb.browser, qb.client.queueEnd.browser = nil, nil
+	qb.browser = nil
+	qb.client.queueEnd.browser = nil
 }

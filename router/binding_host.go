@@ -83,7 +83,8 @@ func (ce clientEnd) fail(a *amqp.Attach, err *amqp.Error) {
 			if qe := l.queueEnd; qe != nil {
 				qe.cause = clientrule.CutOff
 				if err.Condition == queuelink.AckTimeout {
-					qe.cause, qe.overdue = clientrule.TimedOut, l.out.first
+					qe.cause = clientrule.TimedOut
+					qe.overdue = l.out.first
 				}
 			}
 			lc.closeOut(l.out, work)
@@ -134,7 +135,9 @@ func (ce clientEnd) useQueue(end *queueEnd) {
 			in.resetWindow()
 			lc.updateCredit(in)
 		} else {
-			was, l.out.addr, l.out.ignored = l.out.addr, a, nil
+			was = l.out.addr
+			l.out.addr = a
+			l.out.ignored = nil
 		}
 	})
 	if a != nil && l.out != nil {
@@ -197,7 +200,8 @@ func (ce clientEnd) useLinks(kept *outbox.Buffer, route *anonymousRoute, usable 
 		if route != nil {
 			route.links = usable
 		} else if qe := ce.queueEnd; qe != nil {
-			qe.links, qe.attaching = usable, attaching
+			qe.links = usable
+			qe.attaching = attaching
 			lc.refreshQueueEnd(ce.link, work)
 		}
 	})
@@ -258,7 +262,8 @@ func (ce clientEnd) resumeClaims(bl *brokerLink) (missing int) {
 				lc.resumeClaim(bl, c, work)
 			}
 		}
-		bl.claimed, bl.answered = nil, 0
+		bl.claimed = nil
+		bl.answered = 0
 	})
 	return missing
 }
@@ -305,7 +310,10 @@ func (be brokerEnd) start(a *amqp.Attach) {
 			link.showAt(bl.entry)
 		}
 		if link.in != nil {
-			link.in.depth, link.in.rights, link.in.fromQueue, link.amqp.Revocable = amqp.DepthHeader, nil, true, true
+			link.in.depth = amqp.DepthHeader
+			link.in.rights = nil
+			link.in.fromQueue = true
+			link.amqp.Revocable = true
 			link.in.keepsTags, link.in.prefersWhole = a.DesiredCapabilities.HasSymbol(queuelink.Resume), bl.feedsClient
 			return
 		}

@@ -88,7 +88,9 @@ func (qb *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 		qb.nameInAttach(bl, a)
 	}
 	named, _ := queuelink.ParseBinding(a.Properties)
-	bl.clientRouter, bl.moved, bl.carriesClaims = named.Router, named.Moved, named.Claims
+	bl.clientRouter = named.Router
+	bl.moved = named.Moved
+	bl.carriesClaims = named.Claims
 	link, err := bl.attach(to, a)
 	if err != nil {
 		bl.notePrivateEnd(err)
@@ -158,7 +160,8 @@ func (bl *brokerLink) Attached(a *amqp.Attach) {
 	qb.attempts.Up()
 	bl.up = true
 	bl.store, bl.list = queuelink.ParseStore(a.Properties), qb.core.catalog.Lists().ListAt(bl.queueHost)
-	qb.wasResumable, qb.lapsed = bl.store.ID != "", bl.store.ID == ""
+	qb.wasResumable = bl.store.ID != ""
+	qb.lapsed = bl.store.ID == ""
 	qb.hadSeveral = qb.hadSeveral || slices.ContainsFunc(qb.links, func(y *brokerLink) bool { return y.up && y != bl })
 	bl.canResume.Store(qb.wasResumable)
 	qb.passLeaving()

@@ -183,7 +183,8 @@ const outsiderPatience = time.Second
 // outsiderPatience. A subscription that is found after the link has ended stays, because the client may have moved back to it.
 func (qb *queueBinding) endAtOutsiders(p *pendingSubscription) {
 	hosts, src := p.outsiders, &amqp.Source{Durable: qb.requested.Durable, Capabilities: qb.requested.Capabilities}
-	p.outsiders, p.awaited = nil, len(hosts)
+	p.outsiders = nil
+	p.awaited = len(hosts)
 	setAwaited := func(left int) {
 		if p.awaited = left; left == 0 && qb.subscribing == p {
 			qb.confirmSubscription(nil)
@@ -257,7 +258,8 @@ func (qb *queueBinding) endReplaced(p *pendingSubscription) {
 			qb.fail(err)
 		default:
 			qb.warnOfRemainder(err)
-			p.replaced, p.prepared = nil, nil
+			p.replaced = nil
+			p.prepared = nil
 		}
 	})
 }

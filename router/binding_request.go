@@ -164,7 +164,8 @@ func (co *core) askBrokers(client *link, src *amqp.Source, asker queuelink.Topic
 		}
 		x := &brokerRequest{core: co, near: client.sess, queueHost: host, topic: topic, lockedPatience: patience, binding: RandomName()}
 		if search := asker; asker.Action != queuelink.Find {
-			search.Action, search.Attempt = queuelink.Find, ""
+			search.Action = queuelink.Find
+			search.Attempt = ""
 			x.search = search.Properties(client.conn.quotaUser())
 		}
 		x.attach = amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: asker.Properties(client.conn.quotaUser())}
@@ -238,7 +239,10 @@ const pathPatience = time.Second
 // the loss. The request is not repeated, because it may have taken effect and the client may have subscribed again elsewhere.
 func (x *brokerRequest) fence(loss *amqp.Error) {
 	done, deadline := x.done, time.Now().Add(pathPatience)
-	x.attach.Properties, x.search, x.backoff, x.lockedPatience = x.search, nil, 0, 0
+	x.attach.Properties = x.search
+	x.search = nil
+	x.backoff = 0
+	x.lockedPatience = 0
 	x.done = func(_ *amqp.Source, err *amqp.Error) {
 		if (queuelink.IsLoss(err) || queuelink.IsOutage(err)) && time.Now().Before(deadline) {
 			x.retry()

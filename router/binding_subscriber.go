@@ -114,7 +114,8 @@ var errNoSubscription = &amqp.Error{Condition: amqp.ErrCondNotFound, Description
 // clients unsubscribe by such an attach and a closing detach.
 func (co *core) resumeSubscription(l *link, a *amqp.Attach, p gate.Permit) {
 	qb := co.newClientBinding(bindstate.Resumer, l, a, gate.Permit{})
-	qb.Topic, qb.foundAt = true, map[queuelink.Host]string{}
+	qb.Topic = true
+	qb.foundAt = map[queuelink.Host]string{}
 	qb.requested = queuelink.ResumingSource(a)
 	names := co.catalog.Lists()
 	moves := names.Moves()

@@ -33,7 +33,8 @@ func (co *core) createTemporary(l *link, a *amqp.Attach, p gate.Permit) bool {
 	p = p.ForNode(name)
 	a.Target.Address = amqp.Some("amqp:/" + name)
 	qb := co.newClientBinding(bindstate.Creator, l, a, p)
-	qb.queueHost, qb.Topic = host, topic
+	qb.queueHost = host
+	qb.Topic = topic
 	co.queueBindings.created[name] = qb
 	qb.reconcile()
 	return true
@@ -50,7 +51,8 @@ func (qb *queueBinding) reconcileCreator() {
 	}
 	if len(hosts) > 0 {
 		qb.moved = qb.moved || qb.queueHost != hosts[0]
-		qb.queueHost, hosts = hosts[0], hosts[:1]
+		qb.queueHost = hosts[0]
+		hosts = hosts[:1]
 	}
 	qb.useBrokerLinks(hosts)
 }
@@ -155,7 +157,8 @@ func (h *creatorWait) restart() {
 	if h.timeout != nil {
 		h.timeout.Stop()
 	}
-	h.expired, h.timeout = false, nil
+	h.expired = false
+	h.timeout = nil
 }
 
 // expectsHost reports whether a broker that creates temporary nodes is worth waiting for.

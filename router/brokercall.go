@@ -60,10 +60,14 @@ func (call *brokerCall) Send(id amqp.Serial, message []byte) {
 	b, out := call.link.core.newBatch(), call.link.out
 	sent := &delivery{id: id, arrivedAt: b.second}
 	dc := &sent.single[0]
-	dc.d, dc.out = sent, out
+	dc.d = sent
+	dc.out = out
 	out.load.Add(1)
 	o := b.addTransfer(out.conn)
-	o.owned, o.out, o.copy, o.arrivedAt = true, out, dc, b.second
+	o.owned = true
+	o.out = out
+	o.copy = dc
+	o.arrivedAt = b.second
 	o.parts[0], o.from = message, call.near
 	b.finish()
 }
@@ -86,7 +90,8 @@ func (call *brokerCall) Close() {
 	if call.timer != nil {
 		call.timer.Stop()
 	}
-	call.link, call.timer = nil, nil
+	call.link = nil
+	call.timer = nil
 	delete(l.core.calls, call)
 	if call.confirmed == nil {
 		l.Detach(true, nil)
@@ -145,7 +150,8 @@ func (co *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Li
 			if queuelink.NeedsBinding(a) || queuelink.ResumesAnother(a) {
 				return nil, errAttachSize
 			}
-			a.Properties, a.DesiredCapabilities = queuelink.WithoutSubscriber(queuelink.WithoutBinding(a.Properties)), nil
+			a.Properties = queuelink.WithoutSubscriber(queuelink.WithoutBinding(a.Properties))
+			a.DesiredCapabilities = nil
 		}
 		if !lc.eng.CarriesWhole(a) && queuelink.ParseUser(a.Properties) != "" { // it would escape that user's quotas
 			return nil, errAttachSize

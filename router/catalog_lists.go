@@ -72,7 +72,9 @@ func (all *listExchanges) accept(l *link, a *amqp.Attach) {
 		co.answerAttach(l, a, nil, gate.ErrForbidden)
 		return
 	}
-	x.receives, l.carriesLists, l.in.capacity = true, true, listCredit
+	x.receives = true
+	l.carriesLists = true
+	l.in.capacity = listCredit
 	if l.in.rights != nil { // the policy's limit is for clients' messages
 		l.in.sizeLimit = maxListMessage
 	}

@@ -114,7 +114,8 @@ func (f *flusher) run(r *Router) {
 func (f *flusher) take(spare []*Conn) (conns []*Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	conns, f.conns = f.conns, spare[:0]
+	conns = f.conns
+	f.conns = spare[:0]
 	f.pending.Store(len(conns) > 0)
 	return conns
 }

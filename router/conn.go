@@ -136,9 +136,11 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	c.remote.Store(peerBeforeOpen)
 	c.lastRead.Store(now)
 	c.lastWrite.Store(now)
-	c.routerCapacity, c.fixedCapacity = o.LinkCapacity, o.LinkCapacity != 0
+	c.routerCapacity = o.LinkCapacity
+	c.fixedCapacity = o.LinkCapacity != 0
 	if o.LinkCapacity == 0 {
-		c.opts.LinkCapacity, c.routerCapacity = linkCapacity, routerCapacity
+		c.opts.LinkCapacity = linkCapacity
+		c.routerCapacity = routerCapacity
 		if o.Role == RoleEdge {
 			c.opts.LinkCapacity = edgeCapacity
 		}
@@ -150,7 +152,8 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 		c.opts.MaxSessions = maxSessions
 	}
 	if o.Role.OfRouters() {
-		c.locked.fair, c.locked.probe = &fairOutput{}, &tripProbe{}
+		c.locked.fair = &fairOutput{}
+		c.locked.probe = &tripProbe{}
 		c.locked.meter = meter.New[meteredUser](r.now())
 	}
 	c.fixedWindow = o.MaxSessionFrames != 0
@@ -282,10 +285,14 @@ func (c *Conn) Done() {
 	for _, s := range lost {
 		frameHandler{c}.closeSessionLinks(s, clientrule.Failed)
 	}
-	lc.eng.Out, lc.spare = nil, nil
+	lc.eng.Out = nil
+	lc.spare = nil
 	lc.chargeOutput()
 	lc.linkAccount.Charge(-int(lc.linkAccount.Used.Load()))
-	lc.blockedLinks, lc.blockedSpare, lc.readyCommits, lc.freeDeliveries = nil, nil, nil, nil
+	lc.blockedLinks = nil
+	lc.blockedSpare = nil
+	lc.readyCommits = nil
+	lc.freeDeliveries = nil
 	lc.routes.dropLanes()
 	lc.slow.stop()
 	lc.unlock()

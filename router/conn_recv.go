@@ -270,8 +270,13 @@ func (fh frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) 
 		}
 		if !t.More {
 			m := c.reader.b.addMessage()
-			m.in, m.id, m.settled = in, amqp.Serial(t.DeliveryID.V), t.Settled.V
-			m.format, m.state, m.payload, m.tag = t.MessageFormat.V, state, payload, tag
+			m.in = in
+			m.id = amqp.Serial(t.DeliveryID.V)
+			m.settled = t.Settled.V
+			m.format = t.MessageFormat.V
+			m.state = state
+			m.payload = payload
+			m.tag = tag
 			c.reader.parseMessage(m)
 			if in.routingError != nil {
 				c.reader.failAnonymous(in, t)
@@ -335,13 +340,18 @@ func (cr *connReader) routeBuffered() {
 	}
 	for _, in := range b.links {
 		in.inRead = 0
-		in.runLeft, in.balanced = 0, 0
-		in.runTo, in.runAddr, in.runInFlight = nil, nil, nil
+		in.runLeft = 0
+		in.balanced = 0
+		in.runTo = nil
+		in.runAddr = nil
+		in.runInFlight = nil
 	}
 	b.flushDrained()
 	clear(b.messages)
 	clear(b.legs)
-	b.messages, b.legs, b.hasRoutedMessages = b.messages[:0], b.legs[:0], false
+	b.messages = b.messages[:0]
+	b.legs = b.legs[:0]
+	b.hasRoutedMessages = false
 }
 
 // recordArrival counts a message that has arrived or started to arrive, and assigns its broker link if it needs one. For an
@@ -351,7 +361,8 @@ func (lc *lockedConn) recordArrival(m *message, b *batch) {
 	lc.counts.LastDelivery = b.now
 	in.counts.Deliveries++
 	if m.ccRefusal != nil && m.mayReachCCBroker() {
-		m.refusal, m.fwd = m.ccRefusal, noForwarding
+		m.refusal = m.ccRefusal
+		m.fwd = noForwarding
 	}
 	var buffer *outbox.Buffer
 	if in.usesQueue() || m.route != nil || m.state != nil {
@@ -377,7 +388,9 @@ func (lc *lockedConn) newDelivery(m *message, b *batch) (d *delivery) {
 	} else {
 		d = new(delivery)
 	}
-	d.in, d.id, d.arrivedAt = m.in, m.id, b.second
+	d.in = m.in
+	d.id = m.id
+	d.arrivedAt = b.second
 	d.arriving = m.incomplete
 	return d
 }
@@ -390,7 +403,8 @@ func (lc *lockedConn) registerDelivery(m *message, b *batch) {
 	} else {
 		d.prev.next = d
 	}
-	in.last, m.d = d, d
+	in.last = d
+	m.d = d
 	if m.span != nil {
 		lc.attachSpan(d, m.span)
 	}

@@ -42,7 +42,8 @@ func (lc *lockedConn) noteAnswer(l *amqp.Link, f *amqp.Flow, now int64) {
 	}
 	took, smoothed := max(now-p.sentAt, 1), lc.roundTrip.Load()
 	if p.shortest == 0 {
-		smoothed, p.shortest = took, took
+		smoothed = took
+		p.shortest = took
 	}
 	p.link, p.shortest = nil, min(took, p.shortest+p.shortest/64) // it follows a path that has become longer
 	lc.roundTrip.Store(smoothed + (took-smoothed)/4)

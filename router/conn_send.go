@@ -97,7 +97,8 @@ func (lc *lockedConn) flushAndUnlock(b *batch) {
 		lc.eng.Prepare()
 		out, urgent := lc.eng.Out, len(lc.eng.Urgent) > 0
 		if urgent { // added during the previous write
-			out, lc.eng.Urgent = lc.eng.Urgent, nil
+			out = lc.eng.Urgent
+			lc.eng.Urgent = nil
 		}
 		if len(out) == 0 {
 			cut := lc.cutAfterFlush
@@ -116,10 +117,12 @@ func (lc *lockedConn) flushAndUnlock(b *batch) {
 			return
 		}
 		if !urgent {
-			lc.eng.Out, lc.spare = lc.spare, nil
+			lc.eng.Out = lc.spare
+			lc.spare = nil
 			lc.eng.OutTaken()
 		}
-		lc.writing, lc.writingBytes = true, len(out)
+		lc.writing = true
+		lc.writingBytes = len(out)
 		sink := lc.nextSink()
 		lc.unlock()
 		n, err := sink.TryWrite(out)
@@ -293,7 +296,9 @@ func (lc *lockedConn) endOfWrite() <-chan struct{} {
 
 // endWrite marks the end of a write, updates the charge for unread output, and wakes the goroutines that wait for it.
 func (lc *lockedConn) endWrite() {
-	lc.writing, lc.writingBytes, lc.pendingSeen = false, 0, 0
+	lc.writing = false
+	lc.writingBytes = 0
+	lc.pendingSeen = 0
 	if lc.outputCharged != 0 {
 		lc.chargeOutput()
 	}
@@ -332,7 +337,8 @@ func (lc *lockedConn) ensureOutputBuffer() {
 		return
 	}
 	if lc.spare != nil {
-		lc.eng.Out, lc.spare = lc.spare, nil
+		lc.eng.Out = lc.spare
+		lc.spare = nil
 	} else if box, _ := outputBuffers.Get().(*[]byte); box != nil {
 		lc.eng.Out = *box
 		*box = nil
@@ -347,7 +353,8 @@ func (lc *lockedConn) ensureOutputBuffer() {
 // resumeBlockedLinks sends the deliveries that were waiting for output space or session window, and then advances the lanes.
 func (lc *lockedConn) resumeBlockedLinks(b *batch) {
 	list := lc.blockedLinks
-	lc.blockedLinks, lc.blockedSpare = lc.blockedSpare, nil
+	lc.blockedLinks = lc.blockedSpare
+	lc.blockedSpare = nil
 	for _, out := range list {
 		out.waitingToSend = false
 		if out.fair != nil && len(list) > 1 && !out.closed && out.queue.n > 0 { // or the first would take the whole window

@@ -45,7 +45,8 @@ func (co *core) heardAt(c *Conn) int64 {
 		return c.lastRead.Load()
 	}
 	if count := counter.PacketsReceived(); count != sample.count {
-		sample.count, sample.changedAfter = count, sample.takenAt
+		sample.count = count
+		sample.changedAfter = sample.takenAt
 	}
 	sample.takenAt = now
 	return max(c.lastRead.Load(), sample.changedAfter)

@@ -107,7 +107,8 @@ func (r *Router) runCore() {
 func (co *core) handleQueued() (some, closed bool) {
 	co.queue.mu.Lock()
 	events := co.queue.events
-	co.queue.events, co.spareEvents = co.spareEvents[:0], nil
+	co.queue.events = co.spareEvents[:0]
+	co.spareEvents = nil
 	closed = co.queue.closed
 	co.queue.mu.Unlock()
 	for i := range events {
@@ -143,7 +144,8 @@ func (r *Router) submitEvents(b *batch) {
 		co.leaveCore()
 	}
 	clear(b.events)
-	b.events, b.detachPending = b.events[:0], false
+	b.events = b.events[:0]
+	b.detachPending = false
 }
 
 // hasLostManyLinks reports whether the end of a connection or session has caused more events than fit one turn of the core.
@@ -158,7 +160,8 @@ func (r *Router) submitInPortions(b *batch) {
 		r.callCore(func(co *core) { co.handleReaderEvents(turn) })
 	}
 	clear(b.events)
-	b.events, b.detachPending = b.events[:0], false
+	b.events = b.events[:0]
+	b.detachPending = false
 }
 
 // handleReaderEvents handles events that their reader waits for, and releases their attach frames.
@@ -243,7 +246,8 @@ func (co *core) handleEvent(ev *event) {
 		}
 		if ev.err != nil && ev.link.out != nil && ev.link.kind == linkControl {
 			f := c.peerEvent(LinkRefused, "the peer refused the router link (check that its listener has role inter-router): "+string(ev.err.Condition)+": "+ev.err.Description)
-			f.Link, f.Direction = ev.link.amqp.Name, "out"
+			f.Link = ev.link.amqp.Name
+			f.Direction = "out"
 			co.recordFailure(f)
 			c.setProblem(problem.WrongListener, problem.Critical, "Router %s has a connector to the wrong listener of router %s, %s, which refuses links between routers: %v",
 				co.opts.ID, f.Container, f.Where, ev.err)

@@ -109,7 +109,8 @@ func (c *Conn) Role() Role { return c.opts.Role }
 func (k *Core) Watch(w *Watch) {
 	o := &k.core.open
 	o.watchCount++
-	w.active, w.order = true, o.watchCount
+	w.active = true
+	w.order = o.watchCount
 	switch {
 	case w.Number != 0:
 		addToSet(o.watchesByNumber, w.Number, w, struct{}{})

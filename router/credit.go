@@ -67,7 +67,8 @@ func (lc *lockedConn) grantCredit(in *inLink, n uint32) {
 	if in.carriesHeartbeats {
 		lc.timeEcho(in)
 	}
-	in.noCreditSince, in.blocked = 0, false
+	in.noCreditSince = 0
+	in.blocked = false
 }
 
 // noteZeroCredit records the time at which the sending end of the link ran out of credit, if it has.
@@ -181,7 +182,8 @@ func (w *waitingLinks) remove(in *inLink) {
 	moved := w.links[last]
 	w.links[in.waitingIndex-1], moved.waitingIndex = moved, in.waitingIndex
 	w.links[last] = nil
-	w.links, in.waitingIndex = w.links[:last], 0
+	w.links = w.links[:last]
+	in.waitingIndex = 0
 }
 
 // congested reports whether memory is scarce and the link's messages would only add to a large backlog.
@@ -296,7 +298,8 @@ func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		}
 		k.noteRateLimit(f)
 		if l.Credit() > 0 {
-			k.noCreditSince, k.blocked = 0, false
+			k.noCreditSince = 0
+			k.blocked = false
 		} else if k.noCreditSince == 0 {
 			k.noCreditSince = fh.reader.b.now
 		}

@@ -69,7 +69,8 @@ func (c *Conn) inputFromRouter(buf []byte) (int, error) {
 	}
 	input := c.inputFrames // which refuses a block
 	if c.remote.Load().compresses {
-		c.reader.inflater, input = &deflate.Reader{}, c.inputBlocks
+		c.reader.inflater = &deflate.Reader{}
+		input = c.inputBlocks
 	}
 	more, err := input(buf[n:])
 	return n + more, err

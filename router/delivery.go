@@ -105,7 +105,8 @@ func (lc *lockedConn) recycleDelivery(d *delivery) {
 
 // addUnsettled registers an unsettled copy whose transfer has started with this delivery id.
 func (out *outLink) addUnsettled(id amqp.Serial, dc *deliveryCopy) {
-	dc.id, dc.started = id, true
+	dc.id = id
+	dc.started = true
 	dc.prev = out.last
 	if dc.prev == nil {
 		out.first = dc
@@ -143,7 +144,8 @@ func (out *outLink) removeUnsettled(dc *deliveryCopy) {
 	} else {
 		dc.next.prev = dc.prev
 	}
-	dc.prev, dc.next = nil, nil
+	dc.prev = nil
+	dc.next = nil
 	out.counts.Unsettled--
 	out.sess.out.Take(dc.id)
 	if out.first == nil && out.usesQueue() {
@@ -186,7 +188,8 @@ func (in *inLink) unregister(d *delivery, state amqp.Raw) {
 	} else {
 		d.next.prev = d.prev
 	}
-	d.prev, d.next = nil, nil
+	d.prev = nil
+	d.next = nil
 	in.counts.Unsettled--
 	in.sess.in.Take(d.id)
 }

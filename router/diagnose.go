@@ -129,7 +129,8 @@ func (q *diagnosis) diagnoseAddress(a *addressEntry) *Blocked {
 // brokerOutage returns the outage of the address's broker, or nil.
 func (q *diagnosis) brokerOutage(a *addressEntry) *Blocked {
 	if ask := q.r.opts.Outages; ask != nil && !q.haveOutages {
-		q.outages, q.haveOutages = ask(), true
+		q.outages = ask()
+		q.haveOutages = true
 	}
 	return q.outages[string(a.key)]
 }

@@ -102,7 +102,8 @@ func (fh frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 func (cr *connReader) settlePartials(s *session, first, last amqp.Serial, state amqp.Raw) {
 	for id, p, ok := s.partials.Next(first, last); ok; id, p, ok = s.partials.Next(id+1, last) {
 		if p.d == nil {
-			p.settledEarly, p.settled = true, true
+			p.settledEarly = true
+			p.settled = true
 			if state != nil && p.copies == nil {
 				p.state = state
 			}
@@ -135,7 +136,8 @@ func (lc *lockedConn) handleReceiverDisposition(dc *deliveryCopy, state amqp.Raw
 				return
 			}
 		case isTerminal(code):
-			dc.terminal, dc.state = true, state
+			dc.terminal = true
+			dc.state = state
 		case !settled && code != amqp.CodeTransactionalState && dc.fromQueue():
 			return // a queue ignores such a state, so the delivery keeps any transactional one
 		default:
@@ -280,7 +282,8 @@ func (lc *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 			}
 			if e.settled {
 				dc.releaseInFlight()
-				it.settled, it.copy = true, nil
+				it.settled = true
+				it.copy = nil
 			}
 			return
 		}
@@ -290,7 +293,8 @@ func (lc *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 			}
 			if e.settled {
 				dc.releaseInFlight()
-				o.settled, o.copy = true, nil
+				o.settled = true
+				o.copy = nil
 			}
 		}
 		return
@@ -519,7 +523,8 @@ func (p *dispositionLimit) allow(touched, unsettled int, next amqp.Serial) bool 
 		return true
 	}
 	if !p.started {
-		p.left, p.started = updatesPerDelivery*unsettled, true
+		p.left = updatesPerDelivery * unsettled
+		p.started = true
 	}
 	p.left = min(p.left+updatesPerDelivery*int(uint32(next-p.next)), updatesPerDelivery*unsettled) - touched
 	p.next = next

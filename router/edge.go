@@ -169,7 +169,9 @@ func (e *edge) activate() {
 	e.heartbeatSeq = 0
 	e.heartbeatLink = e.attachService(CoreSession, amqp.RoleSender, "", edgeHeartbeat, func(p *serviceLink, a *amqp.Attach) {
 		lc := p.link.conn.lock()
-		p.link.out.carriesHeartbeats, p.link.out.sess.carriesHeartbeats, p.link.out.sess.s.Express = true, true, true
+		p.link.out.carriesHeartbeats = true
+		p.link.out.sess.carriesHeartbeats = true
+		p.link.out.sess.s.Express = true
 		lc.unlock()
 		p.startSending(nil)
 		p.link.conn.roundTrip.CompareAndSwap(0, co.now()-e.activatedAt) // until a heartbeat is timed
@@ -200,7 +202,10 @@ func (e *edge) deactivate() {
 	if e.heartbeatTimer != nil {
 		e.heartbeatTimer.Stop()
 	}
-	e.relay, e.heartbeatLink, e.heartbeatTimer, e.directory = nil, nil, nil, nil
+	e.relay = nil
+	e.heartbeatLink = nil
+	e.heartbeatTimer = nil
+	e.directory = nil
 	e.core.catalog.UplinkLost()
 	for a, p := range e.proxies {
 		p.reset()

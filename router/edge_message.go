@@ -64,7 +64,8 @@ func decodeLookupRequest(msg []byte) (x lookupRequest, ok bool) {
 	if len(body) < 2 || intProperty(m, "version") != lookupVersion || intProperty(m, "opcode") != lookupOpcode {
 		return x, false
 	}
-	x.replyTo, x.id = m.Properties.ReplyTo.V, m.Properties.CorrelationID
+	x.replyTo = m.Properties.ReplyTo.V
+	x.id = m.Properties.CorrelationID
 	x.address, ok = body[0].(string)
 	sends, isBool := body[1].(bool)
 	x.sends = sends

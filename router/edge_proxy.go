@@ -308,7 +308,9 @@ func (m *message) redirectToUplink() {
 	if m.to != nil && m.to.key.Class() == address.Mobile && m.in.conn.remote.Load().tenant != "" { // EDGE 2.7
 		m.notes.To = []byte(m.to.key.Text())
 	}
-	m.to, m.fwd, m.redirected = up, f, true
+	m.to = up
+	m.fwd = f
+	m.redirected = true
 }
 
 // addUplinkLeg adds the uplink to the legs of a multicast, legs[start:], unless one of them already uses that connection.
@@ -420,7 +422,8 @@ func (x *routeProxy) handleCreateReply(m *amqp.Message) {
 	} else {
 		body, _ := m.Body.(amqp.Map)
 		id, _ := body.Get("identity")
-		x.identity, x.lastFailure = control.AsString(id), ""
+		x.identity = control.AsString(id)
+		x.lastFailure = ""
 		x.perform(x.Created())
 	}
 	x.dropIfIdle()

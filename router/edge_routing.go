@@ -39,7 +39,8 @@ func (x edgeRouting) Route(q *LinkQuery) *RoutedLink {
 	}
 	switch v := x.e.judge(edgeproto.Question{Address: d.Ask, Sends: q.Attach.Role == amqp.RoleSender}); {
 	case v == edgeproto.Routed:
-		q.Uplink, q.Said = x.e.active(), SaidRouted
+		q.Uplink = x.e.active()
+		q.Said = SaidRouted
 	case q.Uplink != nil && (v == edgeproto.Unknown || v == edgeproto.WasRouted):
 		return d
 	case x.e.refusesUnanswered(v, q.Attach):

@@ -64,7 +64,9 @@ func (x *rpcClient) ready() bool { return x.out != nil && x.replyTo != "" && !x.
 // stop fails all requests, because the connection has ended.
 func (x *rpcClient) stop() {
 	sent := x.sent
-	x.sent, x.out, x.replyTo = nil, nil, ""
+	x.sent = nil
+	x.out = nil
+	x.replyTo = ""
 	for _, c := range sent {
 		c.finish(nil)
 	}

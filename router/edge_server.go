@@ -167,7 +167,8 @@ func (srv *edgeServer) updateTracking(a *addressEntry) {
 	}
 	any, was := len(f.subs) == 0 && (f.paths() > 0 || a.exchange != nil), t.soleEdge // EDGE 3.3
 	changed := any != t.hasDestination
-	t.hasDestination, t.soleEdge = any, alone
+	t.hasDestination = any
+	t.soleEdge = alone
 	if changed {
 		for c, x := range t.senders {
 			srv.queueTrackingUpdate(c, x)
@@ -214,7 +215,8 @@ func (srv *edgeServer) sendTrackingUpdates(t *edgeTracker) {
 		f := t.pending[n]
 		f.queued = false
 		if f.needsUpdate() {
-			f.reported, f.lastReported = true, f.reachable
+			f.reported = true
+			f.lastReported = f.reachable
 			b.sendOwn(t.out, encodeTrackingUpdate(f.a.key, f.reachable))
 			free--
 		}

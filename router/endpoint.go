@@ -200,7 +200,8 @@ type endpoint struct {
 // the messages that are sent to it.
 func (co *core) addEndpoint(name string, e *endpoint, take func(*Request)) *addressEntry {
 	a := co.ensureAddress(address.MobileKey('0', name), Closest, -1)
-	a.endpoint, a.pinned = e, true
+	a.endpoint = e
+	a.pinned = true
 	if take != nil {
 		a.subs = append(a.subs, &subscriber{addr: a, handler: take})
 	}
@@ -210,7 +211,8 @@ func (co *core) addEndpoint(name string, e *endpoint, take func(*Request)) *addr
 
 // activateEndpointLink puts an out-link into service at the endpoint's address a, and answers a pending drain.
 func (lc *lockedConn) activateEndpointLink(out *outLink, a *addressEntry) {
-	out.addr, out.up = a, true
+	out.addr = a
+	out.up = true
 	if out.amqp.Credit() > 0 {
 		out.noCreditSince = 0
 	}
@@ -237,7 +239,11 @@ func (l *link) endpointOf() *endpoint {
 func (b *batch) sendOwn(out *outLink, msg []byte) {
 	out.load.Add(1)
 	o := b.addTransfer(out.conn)
-	o.settled, o.owned, o.own, o.out, o.arrivedAt = true, true, true, out, b.second
+	o.settled = true
+	o.owned = true
+	o.own = true
+	o.out = out
+	o.arrivedAt = b.second
 	o.parts[0] = msg
 }
 

@@ -294,7 +294,8 @@ func (r *Router) DeleteBinding(id uint64) error {
 					left = append(left, y)
 				}
 			}
-			x.bindings, x.deleted = left, 0
+			x.bindings = left
+			x.deleted = 0
 		}
 		co.exchanges.publish(x)
 		co.exchanges.releaseHop(y.hop)

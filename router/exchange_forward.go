@@ -177,10 +177,15 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 // an embedded queue. sendToHop reports whether the hop has a destination.
 func (p *exchangeWalk) sendToHop(m *message, h *hop) bool {
 	next := *m
-	next.d, next.settled, next.excludedConn = nil, true, nil
+	next.d = nil
+	next.settled = true
+	next.excludedConn = nil
 	next.redirectTo(h)
-	next.notes.HasIngress, next.notes.Ingress = false, nil
-	next.notes.Trace, next.notes.Hops, next.notes.Uplink = nil, 0, 0
+	next.notes.HasIngress = false
+	next.notes.Ingress = nil
+	next.notes.Trace = nil
+	next.notes.Hops = 0
+	next.notes.Uplink = 0
 	if m.in.fromRouter || m.in.isOnEdgeConn() {
 		next.notes.Exchanges++
 	}
@@ -234,7 +239,8 @@ func (p *exchangeWalk) addQueueLegs(m *message, a *addressEntry, f *forwarding) 
 		next := *m
 		next.d = nil // awaitQueues registers the copies of all queues together
 		p.queueLegs = p.r.distribute(&next, a, f, p.queueLegs)
-		next.d, next.settled = p.d, false
+		next.d = p.d
+		next.settled = false
 	}
 	sent = len(p.queueLegs) > n
 	p.queueDown = p.queueDown || (live && !sent)

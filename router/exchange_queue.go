@@ -68,7 +68,9 @@ func (cr *connReader) admitCopy(route *anonymousRoute, settled bool) bool {
 func (in *inLink) ensureQueueCopies() *queueCopies {
 	if in.queueCopies == nil {
 		q := &queueCopies{}
-		q.sess.conn, q.sess.s, q.sess.queueCopies = in.conn, in.sess.s, q
+		q.sess.conn = in.conn
+		q.sess.s = in.sess.s
+		q.sess.queueCopies = q
 		q.in.conn, q.in.amqp, q.in.sess, q.in.fromRouter, q.in.closed = in.conn, in.amqp, &q.sess, in.isFromBroker(), true
 		in.queueCopies = q
 	}
@@ -122,7 +124,9 @@ func (cr *connReader) sendToQueue(l *leg, creditTo *inLink) {
 		creditTo = m.in
 		creditTo.credit.Remove(1)
 	}
-	m.in, m.id, m.settled = &q.in, q.nextID, l.copy == nil
+	m.in = &q.in
+	m.id = q.nextID
+	m.settled = l.copy == nil
 	q.nextID++
 	entry := queueCopy{of: l.copy, creditTo: creditTo}
 	if buffer := lc.assignBrokerLink(m, cr.b); buffer == nil {

@@ -50,7 +50,8 @@ func (x *brokerFlow) reviewRevocation(lc *lockedConn, f *amqp.Flow, b *batch) {
 // endRevocation sends the outcomes that have waited.
 func (x *brokerFlow) endRevocation(lc *lockedConn, b *batch) {
 	returns := x.revocation.returns
-	x.revocation.unconfirmed, x.revocation.returns = false, nil
+	x.revocation.unconfirmed = false
+	x.revocation.returns = nil
 	if len(returns) > 0 {
 		lc.r.postCall(func(*core) { x.revocation.timer.Stop() })
 	}

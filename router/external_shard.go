@@ -87,7 +87,8 @@ func (s *ExternalShard) prefersBrowser() bool {
 
 // Accepted takes the shared link with the broker's answer, and binds it when it is needed.
 func (s *ExternalShard) Accepted(l *Link, answer *amqp.Attach) {
-	s.shared, s.answer = l, answer
+	s.shared = l
+	s.answer = answer
 	l.recordTermini(answer)
 	if s.queueHost == "" { // the node may have been replaced
 		s.node = external.Uninspected

@@ -78,7 +78,8 @@ func (s *ExternalShard) probeExistence(name string, done func()) {
 		return
 	}
 	a := s.terms()
-	a.Name, a.Source.DistributionMode = name, "copy"
+	a.Name = name
+	a.Source.DistributionMode = "copy"
 	p := &probe{closes: true, done: func(_ *amqp.Attach, refusal *amqp.Error) {
 		s.watch.forbidden = lacksRight(refusal)
 		if refusal != nil && (s.watch.forbidden || refusal == errLinkLost || s.conn.product().IsConsumerLimit(refusal)) {

@@ -268,13 +268,20 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 	m, a, out := l.m, l.a, l.out
 	out.load.Add(1)
 	o := b.addTransfer(out.conn)
-	o.settled, o.out, o.format, o.arrivedAt = m.settled, out, m.format, b.second
-	o.own, o.from, o.address = m.in.conn == nil, m.in.sess, a
+	o.settled = m.settled
+	o.out = out
+	o.format = m.format
+	o.arrivedAt = b.second
+	o.own = m.in.conn == nil
+	o.from = m.in.sess
+	o.address = a
 	if m.state != nil {
 		o.state = m.state
 	}
 	if s != nil {
-		o.kind, o.stream, o.last = transferStreamStart, s, !m.incomplete
+		o.kind = transferStreamStart
+		o.stream = s
+		o.last = !m.incomplete
 	}
 	if m.span != nil {
 		m.span.ref()
@@ -285,7 +292,9 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 		if dc == nil {
 			dc = &m.d.single[0]
 		}
-		o.copy, dc.d, dc.out = dc, m.d, out
+		o.copy = dc
+		dc.d = m.d
+		dc.out = out
 		if l.inFlight != nil {
 			l.inFlight.Add(1)
 			dc.inFlight = l.inFlight

@@ -149,7 +149,11 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 			}
 		}
 	}
-	in.runLeft, in.backlogRun, in.runTo, in.runAddr, in.runInFlight = 0, false, best, a, track
+	in.runLeft = 0
+	in.backlogRun = false
+	in.runTo = best
+	in.runAddr = a
+	in.runInFlight = track
 	if eligible > 0 && (len(f.remotes) == 0 || (n == 0 && len(f.remotes) == 1)) {
 		in.runLeft = max(1, min(maxRun, in.inRead/(4*eligible))) - 1
 	}
@@ -193,7 +197,8 @@ func (in *inLink) lengthenRun(consumers, load int, eligible bool) {
 		run = min(run, int(in.runTo.capacity)-load)
 	}
 	if run > in.runLeft+1 {
-		in.runLeft, in.backlogRun = run-1, true
+		in.runLeft = run - 1
+		in.backlogRun = true
 	}
 }
 

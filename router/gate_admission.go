@@ -148,7 +148,10 @@ func (d *Disallowed) Unwrap() error { return d.Told }
 // receives an open and a close, and has closeWait to answer (CFG P11).
 func (fh frameHandler) admitConnection(o *amqp.Open, a *Admission, said *remotePeer) (ok bool) {
 	c := fh.Conn
-	said.vhost, said.rights, said.denials, said.maxSessions = a.Vhost, a.Rights, a.Denials, a.MaxSessions
+	said.vhost = a.Vhost
+	said.rights = a.Rights
+	said.denials = a.Denials
+	said.maxSessions = a.MaxSessions
 	said.policyVhost = a.Vhost
 	fh.reader.leavePolicy = a.Leave
 	if !fh.locked.eng.OpenSent() {

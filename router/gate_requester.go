@@ -44,7 +44,8 @@ func (c *Conn) requester(m *message) *access.Requester {
 	q := &access.Requester{Permissions: p.rights.Permissions(p.tenant), User: c.opts.User, Host: c.opts.Host, Container: p.container, Directed: c.isDirected(m)}
 	q.QuotaUser, q.Restricted = c.quotaUser(), !c.principal().UsesAll()
 	if c.opts.Role.OfRouters() {
-		q.Forwarded, q.User = true, string(m.notes.Requester)
+		q.Forwarded = true
+		q.User = string(m.notes.Requester)
 		q.Withhold(access.Withheld(m.notes.Withheld))
 		if !q.Restricted { // a restricted edge router must not choose who is charged
 			q.QuotaUser = queuelink.User(q.User, "", incident.HostOnly(c.opts.Host))
@@ -58,7 +59,8 @@ func (c *Conn) requester(m *message) *access.Requester {
 func (c *Conn) signRequest(notes *annotation.Section) {
 	p := c.remote.Load()
 	if !c.opts.Role.OfRouters() {
-		notes.Requester, notes.Withheld = []byte(cmp.Or(c.opts.User, "anonymous")), 0
+		notes.Requester = []byte(cmp.Or(c.opts.User, "anonymous"))
+		notes.Withheld = 0
 	}
 	may := p.rights.Permissions(p.tenant)
 	notes.Withheld |= uint8(may.Withheld())

@@ -37,7 +37,8 @@ type heapTrimmer struct {
 // messages, and gone counts the links that have ended. Each call starts a new interval for measuring the allocation rate.
 func (t *heapTrimmer) due(now, took int64, heap, allocated uint64, kept, gone int64) bool {
 	since, news := now-t.lastCheck, allocated-t.allocated
-	t.lastCheck, t.allocated = now, allocated
+	t.lastCheck = now
+	t.allocated = allocated
 	busy, much := float64(news)/float64(since)*1e9 > busyAllocRate, heap/4
 	if heap <= smallHeap {
 		busy, much = news > heap/2, heap/16 // keeps the memory graph of an idle router flat
@@ -103,7 +104,8 @@ func (r *Router) shrinkMaps() {
 		if co.droppedEntries > len(co.table) { // otherwise copying costs more than it gains
 			table := compactCopy(co.table)
 			co.tableMu.Lock()
-			co.table, co.droppedEntries = table, 0
+			co.table = table
+			co.droppedEntries = 0
 			co.tableMu.Unlock()
 		}
 		co.open.all = compactCopy(co.open.all)

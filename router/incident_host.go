@@ -191,12 +191,14 @@ func (c *Conn) closeReason() string {
 // noteDetached records the event of a link that was detached with an error.
 func (c *Conn) noteDetached(l *link, said *amqp.Error) {
 	f := c.peerEvent(LinkDetached, said.Error())
-	f.Link, f.Direction = l.amqp.Name, "in"
+	f.Link = l.amqp.Name
+	f.Direction = "in"
 	var a *addressEntry
 	if l.in != nil {
 		a = l.in.addr.Load()
 	} else {
-		f.Direction, a = "out", l.out.addr
+		f.Direction = "out"
+		a = l.out.addr
 	}
 	if a != nil {
 		f.Address = a.key.Text()

@@ -41,7 +41,8 @@ func (co *core) startRouting() {
 	co.logf("ROUTER", Info, "Router Engine Instantiated: id=%s instance=%d", cfg.ID, cfg.Instance)
 	local := func(name string, class address.Class, dist Distribution) {
 		a := co.ensureAddress(address.NewKey(class, name), dist, -1)
-		a.controlOnly, a.pinned = true, true
+		a.controlOnly = true
+		a.pinned = true
 		a.subs = append(a.subs, &subscriber{addr: a, handler: func(q *Request) { co.receiveControl(q, a) }})
 		if class == address.Topological {
 			co.floodAddresses = append(co.floodAddresses, a)
@@ -399,7 +400,9 @@ func (lc *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp
 	a.Source, a.Target = term()
 	k := lc.r.newLink(sess, l, lc.r.now())
 	if k.out != nil && kind == linkStream { // even where the peer has fewer data links (IR 1.5)
-		k.neighbour, k.kind, k.priority = near, kind, defaultPriority
+		k.neighbour = near
+		k.kind = kind
+		k.priority = defaultPriority
 		sess.s.Express = true
 	} else {
 		lc.initRouterLink(near, k, capability)
@@ -418,7 +421,9 @@ func (lc *lockedConn) initRouterLink(n *neighbour, l *link, capability amqp.Symb
 }
 
 func (lc *lockedConn) initRouterInLink(n *neighbour, in *inLink, capability amqp.Symbol) {
-	in.anonymous, in.fromRouter, in.neighbour = true, true, n
+	in.anonymous = true
+	in.fromRouter = true
+	in.neighbour = n
 	in.sess.s.Express = true
 	in.sess.routerLinks++
 	in.sess.shared.Store(in.sess.routerLinks > 1)
@@ -426,9 +431,11 @@ func (lc *lockedConn) initRouterInLink(n *neighbour, in *inLink, capability amqp
 	in.kind = linkStream
 	switch {
 	case in.control:
-		in.kind, in.priority = linkControl, priorities-1
+		in.kind = linkControl
+		in.priority = priorities - 1
 	case n.ins < priorities:
-		in.kind, in.priority = linkData, uint32(n.ins)
+		in.kind = linkData
+		in.priority = uint32(n.ins)
 		n.ins++
 	default:
 		in.priority = defaultPriority
@@ -441,12 +448,15 @@ func (lc *lockedConn) initRouterOutLink(n *neighbour, out *outLink, capability a
 	out.sess.s.Express = true
 	switch {
 	case capability == capRouter:
-		out.kind, out.priority = linkControl, priorities-1
+		out.kind = linkControl
+		out.priority = priorities - 1
 	case n.outs < priorities:
-		out.kind, out.priority = linkData, uint32(n.outs)
+		out.kind = linkData
+		out.priority = uint32(n.outs)
 		n.outs++
 	default:
-		out.kind, out.priority = linkStream, defaultPriority
+		out.kind = linkStream
+		out.priority = defaultPriority
 	}
 }
 

@@ -69,10 +69,14 @@ type joinState struct {
 func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Duration) {
 	r.callCore(func(co *core) {
 		j := &co.join
-		j.active, j.hasBroker, j.required, j.dialling = true, hasBroker, wait > 0, map[string]bool{}
+		j.active = true
+		j.hasBroker = hasBroker
+		j.required = wait > 0
+		j.dialling = map[string]bool{}
 		j.isolated = len(connectors) > 0
 		j.remembers, _ = co.catalog.Lists().KnowsOtherBroker()
-		j.ignorant, j.patient = !j.remembers, wait > 0
+		j.ignorant = !j.remembers
+		j.patient = wait > 0
 		for _, c := range connectors {
 			j.dialling[c] = true
 		}
@@ -137,7 +141,8 @@ func (j *joinState) noteNeighbour(c *Conn) {
 	v, _ := c.remote.Load().properties.Get(propDirectorySize)
 	size, _ := v.(int32)
 	if !c.exchangesLists() {
-		j.expected, j.remembers = max(j.expected, size), false
+		j.expected = max(j.expected, size)
+		j.remembers = false
 		j.upgraded = j.upgraded || (size > 0 && c.opts.Incoming)
 	}
 	if size == sizeAwaited && !j.core.catalog.InUse() && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
@@ -167,11 +172,13 @@ func (j *joinState) update() {
 	}
 	if j.remembers || j.required {
 		if _, online := j.core.catalog.Lists().KnowsOtherBroker(); online {
-			j.remembers, j.required = false, false
+			j.remembers = false
+			j.required = false
 		}
 	}
 	if j.expected > j.reached && j.hasExpectedDirectory() {
-		j.reached, j.required = j.expected, false
+		j.reached = j.expected
+		j.required = false
 	}
 	pending := int32(0)
 	if j.expected > j.reached {
@@ -366,7 +373,8 @@ func (j *joinState) releaseReceivers() {
 
 // noteStateFile records whether the router has loaded a state file, and whether that was empty.
 func (j *joinState) noteStateFile(loaded, empty bool) {
-	j.hasFile, j.hasLists = loaded, loaded && !empty
+	j.hasFile = loaded
+	j.hasLists = loaded && !empty
 }
 
 // forget drops a binding that has closed.

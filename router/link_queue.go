@@ -187,7 +187,8 @@ func (q *linkQueue) resize(size int) {
 	for i := range q.n {
 		ring[i] = *q.at(i)
 	}
-	q.ring, q.head = ring, 0
+	q.ring = ring
+	q.head = 0
 }
 
 // setPosition stores the entry's position in the copy and the stream that refer to it.
@@ -221,7 +222,10 @@ func (q *linkQueue) pop() {
 	switch { // no limit counts the free slots
 	case !q.shrinks:
 	case q.n == 0:
-		q.ring, q.head, q.shrinks, q.overtakers = nil, 0, false, nil
+		q.ring = nil
+		q.head = 0
+		q.shrinks = false
+		q.overtakers = nil
 	case q.n <= len(q.ring)/8:
 		q.resize(len(q.ring) / 4)
 	}

@@ -197,7 +197,8 @@ func (out *outLink) markOld(before uint32) (more bool) {
 		if dc == nil || out.sess.out.Get(dc.id).d.arrivedAt >= before {
 			return false
 		}
-		dc.old, out.lastOld = true, dc
+		dc.old = true
+		out.lastOld = dc
 		out.oldCount++
 		dc = dc.next
 	}
@@ -214,7 +215,8 @@ func (in *inLink) markOld(before uint32) (more bool) {
 		if d == nil || d.arrivedAt >= before {
 			return false
 		}
-		d.old, in.lastOld = true, d
+		d.old = true
+		in.lastOld = d
 		in.oldCount++
 		d = d.next
 	}

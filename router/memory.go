@@ -210,7 +210,8 @@ func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 		return
 	}
 	r.logf("ROUTER_CORE", Warning, "%d messages refused: %s, %d MiB%s", m.unlogged, noMemory, r.budget.Limit.Load()>>20, whose)
-	m.lastLogged, m.unlogged = now, 0
+	m.lastLogged = now
+	m.unlogged = 0
 }
 
 // reclaimMemory releases a connection's unsent messages to their publishers and drops the presettled ones, except on routed links,

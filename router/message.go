@@ -62,7 +62,8 @@ func (m *message) lookUpForwarding() {
 	if !m.in.anonymous {
 		m.to = m.in.addr.Load()
 	}
-	m.fwd, m.excludedConn = noForwarding, m.in.edgeConn
+	m.fwd = noForwarding
+	m.excludedConn = m.in.edgeConn
 	if m.delayed && m.refusal == nil && !m.queueEnd().leadsToEmbedded() {
 		m.refusal = rejectDelayed
 	}
@@ -114,7 +115,8 @@ func (m *message) reuseParse(before *message) bool {
 		return false
 	}
 	m.header, m.sections, m.insertAt, m.notes, m.to = before.header, before.sections, before.insertAt, before.notes, before.to
-	m.route, m.delayed = before.route, before.delayed
+	m.route = before.route
+	m.delayed = before.delayed
 	return true
 }
 

@@ -89,11 +89,13 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 		return
 	}
 	it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, data: o.parts[0], tag: tag, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
-	it.span, o.span = o.span, nil
+	it.span = o.span
+	o.span = nil
 	it.own = o.own
 	lc.book(o, &it, b.now)
 	if o.tag != nil {
-		it.tag, tag = slices.Clone(o.tag), nil
+		it.tag = slices.Clone(o.tag)
+		tag = nil
 	}
 	size := o.size()
 	contiguous := size == len(o.parts[0])
@@ -219,7 +221,8 @@ func (lc *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 		limit := int(out.capacity)
 		switch {
 		case it.creditTo != nil && it.creditTo.fromRouter:
-			it.creditTo, it.relayed = nil, true
+			it.creditTo = nil
+			it.relayed = true
 		case it.creditTo != nil && out.isStalled():
 			b.returnCredit(it.creditTo, false)
 			it.creditTo = nil

@@ -131,7 +131,11 @@ func (s *outboxSink) Send(k *outbox.Message, t outbox.Transfer) {
 		bl.countDelivery(s.work)
 	}
 	o := s.work.addTransfer(bl.out.conn)
-	o.out, o.via, o.format, o.state, o.arrivedAt = bl.out, bl, t.Format, t.State, s.work.second
+	o.out = bl.out
+	o.via = bl
+	o.format = t.Format
+	o.state = t.State
+	o.arrivedAt = s.work.second
 	o.from = bl.in.sess
 	o.parts[0], o.owned, o.fromOutbox, o.settled = t.Content, true, true, d == nil
 	if d == nil {
@@ -141,7 +145,8 @@ func (s *outboxSink) Send(k *outbox.Message, t outbox.Transfer) {
 		return
 	}
 	o.copy = &d.single[0]
-	o.copy.d, o.copy.out = d, bl.out
+	o.copy.d = d
+	o.copy.out = bl.out
 	if t.Stays {
 		o.tag = bl.number(k, s.work)
 	} else {

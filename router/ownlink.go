@@ -365,7 +365,8 @@ func (l *Link) putInService() {
 func (l *Link) showAsUp() {
 	l.conn.lock()
 	defer l.conn.unlock()
-	l.up, l.noCreditSince = !l.closed, 0
+	l.up = !l.closed
+	l.noCreditSince = 0
 }
 
 // receiveInCore puts a receiver into service. The core calls read for each message.

@@ -145,7 +145,8 @@ func (all *attachWindows) windowOf(user string, now int64) *userWindow {
 				inUse[name] = w
 			}
 		}
-		all.byUser, all.sweepAt = inUse, 2*len(inUse)+64
+		all.byUser = inUse
+		all.sweepAt = 2*len(inUse) + 64
 	}
 	w := &userWindow{queue: make(chan struct{}, 1), freed: make(chan struct{}, 1)}
 	all.byUser[user] = w
@@ -156,9 +157,11 @@ func (all *attachWindows) windowOf(user string, now int64) *userWindow {
 func (w *userWindow) advance(now int64) {
 	switch period := now / int64(attachPeriod); {
 	case period == w.period+1:
-		w.period, w.cost = period, [2]int{0, w.cost[0]}
+		w.period = period
+		w.cost = [2]int{0, w.cost[0]}
 	case period > w.period:
-		w.period, w.cost = period, [2]int{}
+		w.period = period
+		w.cost = [2]int{}
 	}
 }
 

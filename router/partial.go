@@ -191,10 +191,14 @@ func (cr *connReader) startRoutedStream(in *inLink, p *partialDelivery, payload 
 	}
 	cr.routeBuffered() // earlier messages of this link go first
 	m := p.message(in)
-	m.payload, m.owned, m.incomplete, m.refusal = payload, p.buf != nil, more, refusal
+	m.payload = payload
+	m.owned = p.buf != nil
+	m.incomplete = more
+	m.refusal = refusal
 	m.lookUpForwarding()
 	cr.routePartial(p, &m)
-	p.buf, p.tag = nil, nil
+	p.buf = nil
+	p.tag = nil
 }
 
 // noMemoryOutcome returns the outcome for a message that has no space for n more bytes. If even an idle router would refuse the
@@ -243,7 +247,8 @@ func rejectTooLong(limit int) amqp.Raw {
 func (cr *connReader) refusePartial(in *inLink, p *partialDelivery, outcome amqp.Raw, more bool) {
 	cr.routeBuffered() // earlier messages of this link go first
 	m := p.message(in)
-	m.incomplete, m.refusal = more, outcome
+	m.incomplete = more
+	m.refusal = outcome
 	m.lookUpForwarding()
 	cr.routePartial(p, &m)
 	cr.freePartial(p)
@@ -259,7 +264,8 @@ func (cr *connReader) routePartial(p *partialDelivery, m *message) {
 	}
 	lc := cr.lock()
 	lc.recordArrival(m, b)
-	p.d, p.enlisted = m.d, m.enlisted
+	p.d = m.d
+	p.enlisted = m.enlisted
 	in.noteZeroCredit(in.amqp.CreditOut(), b.now)
 	lc.unlock()
 	if !m.incomplete {

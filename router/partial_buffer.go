@@ -114,7 +114,8 @@ func (cr *connReader) growBuffer(in *inLink, p *partialDelivery, n int, more boo
 	}
 	buf = appendPieces(buf, p.buf)
 	cr.dropBuffer(p)
-	p.buf, p.pooled = buf, pooled
+	p.buf = buf
+	p.pooled = pooled
 	cr.chargeBuffer(p)
 	return true
 }
@@ -133,7 +134,8 @@ func (cr *connReader) growLarge(p *partialDelivery, n int) (stays bool) {
 	}
 	buf := appendPieces(make([]byte, 0, size), p.buf)
 	cr.freePartial(p)
-	p.buf, p.isLarge = buf, true
+	p.buf = buf
+	p.isLarge = true
 	cr.chargeBuffer(p)
 	return stays
 }
@@ -192,7 +194,8 @@ func (cr *connReader) dropBuffer(p *partialDelivery) {
 		cr.joining.in = nil
 	}
 	p.pooled.Release()
-	p.buf, p.pooled = nil, nil
+	p.buf = nil
+	p.pooled = nil
 }
 
 // moveToMessage overwrites m with the complete message in p, then clears p and keeps it for reuse, so the caller must not use p

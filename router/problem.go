@@ -71,7 +71,8 @@ func (c *Conn) detectSessionLimit(raise problem.Raise) {
 	if used >= limit {
 		p := problem.SessionLimit.New(problem.Info, "user "+c.opts.User, "Client %v has %d sessions, and can begin no more (maxSessions); its user may have more such connections",
 			c.problemPeer(), used)
-		p.Owner, p.Connection = string(peer.tenant), c.opts.ID
+		p.Owner = string(peer.tenant)
+		p.Connection = c.opts.ID
 		raise(p)
 	}
 }

@@ -51,7 +51,9 @@ func (cr *connReader) noteUnroutable(m *message, rejected bool) {
 		return
 	}
 	p := kind.New(problem.Info, cmp.Or(name, tenant.Full(target)), "Messages of %s for %s are not delivered: %s", cr.describeSender(), target, why)
-	p.Address, p.Owner, p.Connection = name, string(tenant), cr.opts.ID
+	p.Address = name
+	p.Owner = string(tenant)
+	p.Connection = cr.opts.ID
 	cr.r.opts.Problems.Note(p.Advising(incident.RemedyFor(why)))
 }
 

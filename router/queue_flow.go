@@ -224,7 +224,8 @@ func (lc *lockedConn) updateCredit(in *inLink) {
 		}
 	}
 	if credit > 0 {
-		in.noCreditSince, in.blocked = 0, false
+		in.noCreditSince = 0
+		in.blocked = false
 	} else if in.noCreditSince == 0 {
 		in.noCreditSince = lc.r.now()
 	}
@@ -313,12 +314,14 @@ func (lc *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
 	}
 	isExternalWork := qe != nil && qe.external && qe.kept != nil && isTransactional(m.state)
 	if isExternalWork {
-		m.fwd, m.rationed = noForwarding, qe.rationed
+		m.fwd = noForwarding
+		m.rationed = qe.rationed
 		if t == nil && m.refusal == nil {
 			m.via, m.refusal = lc.linkForWork(qe, m.state)
 		}
 	} else if qe != nil {
-		m.fwd, m.rationed = noForwarding, qe.rationed
+		m.fwd = noForwarding
+		m.rationed = qe.rationed
 		if m.refusal == nil {
 			m.via = qe.linkFor(m, t.decider())
 		}
@@ -328,7 +331,8 @@ func (lc *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
 			m.refusal = qe.kept.RefusalOutcome()
 		case t != nil && t.Failure() != nil: // enlistTransfer answers it
 		default:
-			m.held, m.enlisted = true, t
+			m.held = true
+			m.enlisted = t
 			return qe.kept
 		}
 	}
@@ -385,7 +389,8 @@ func (qe *queueEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
 // composeForQueue fills in o, the copy of a message that passes through a broker link, and counts it for the address. It strips the
 // router's annotations, which a queue does not store.
 func (r *Router) composeForQueue(m *message, o *outTransfer, b *batch) {
-	o.via, o.tag = m.via, m.tag
+	o.via = m.via
+	o.tag = m.tag
 	m.via.countDelivery(b)
 	if m.enlisted != nil && o.copy != nil {
 		o.copy.state = m.enlisted.Accepted() // see reportLoss

@@ -49,7 +49,8 @@ func (c *Conn) BorrowBuffer() []byte {
 // ReturnBuffer gives back the buffer of BorrowBuffer.
 func (c *Conn) ReturnBuffer() {
 	readBuffers.Put(c.reader.borrowed)
-	c.reader.borrowed, c.reader.coalesce = nil, false
+	c.reader.borrowed = nil
+	c.reader.coalesce = false
 	c.shard.gate.leave(&c.reader.slot, c.r.now())
 }
 
@@ -128,7 +129,8 @@ func (g *readGate) hasFreeSlot() bool { return g.held[0]+g.held[1] < g.limit }
 
 // take gives s a slot of the current period. The caller holds g.mu.
 func (g *readGate) take(s *readSlot) {
-	s.counted, s.period = true, g.period
+	s.counted = true
+	s.period = g.period
 	g.held[0]++
 }
 
@@ -167,7 +169,8 @@ func (g *readGate) enqueue(s *readSlot) {
 func (g *readGate) admit() {
 	for g.first != nil && g.hasFreeSlot() {
 		s := g.first
-		g.first, s.next = s.next, nil
+		g.first = s.next
+		s.next = nil
 		if g.first == nil {
 			g.last = nil
 		}

@@ -166,5 +166,6 @@ func (x *reconnect) closeDue() {
 		plan.Reason = x.Reason
 		x.core.closeGracefully(x.conns[0], plan)
 	}
-	x.conns, x.timer = nil, nil
+	x.conns = nil
+	x.timer = nil
 }

@@ -46,7 +46,8 @@ func (co *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
 	case c != nil:
 		lc := c.lock()
 		d.Host = &departingConn{connHost: connHost{c}, startSecond: uint32(d.start / int64(time.Second)), repliesDue: lc.counts.LastDelivery + int64(departure.ReplyWait)}
-		c.departure, lc.leaving = d, true
+		c.departure = d
+		lc.leaving = true
 		lc.unlock()
 		co.stepDeparture(d, 0)
 	case v != nil && v.departure != nil:

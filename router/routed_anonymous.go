@@ -51,7 +51,8 @@ func (cr *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 	in := m.in
 	to, _, _ := s.To(m.payload)
 	if in.notRoutedAt != cr.b.second || len(in.notRouted) >= maxAnonymous {
-		in.notRouted, in.notRoutedAt = nil, cr.b.second
+		in.notRouted = nil
+		in.notRoutedAt = cr.b.second
 	}
 	enlisted := isTransactional(m.state) && cr.routed.routesCoordinator.Load()
 	question := maphash.Bytes(hashSeed, to) + uint64(oneIf(enlisted))
@@ -70,7 +71,9 @@ func (cr *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 	}
 	switch {
 	case t != nil:
-		m.routed, m.to, m.refusal = t.link.out, nil, nil
+		m.routed = t.link.out
+		m.to = nil
+		m.refusal = nil
 	case refusal != nil:
 		m.refusal = amqp.AppendRejected(nil, refusal)
 	case in.notRouted == nil:

@@ -108,7 +108,8 @@ func (rl *routedLinks) queryRoute(c *Conn, a *amqp.Attach, name address.Name, sa
 	q.Uplink, q.Said, q.FromRouter, q.Broker = rl.core.edge.lookupUplink(c), said, c.opts.Role.OfRouters(), c.opts.Broker
 	d := rl.routing.Route(q)
 	near := q.Attach
-	q.Attach, q.Uplink = nil, nil
+	q.Attach = nil
+	q.Uplink = nil
 	if d != nil && d.Conn != nil && !d.Conn.principal().MayServeRoute(a, name) {
 		catalogConn{d.Conn}.NoteFailure(LinkRefused, "the edge router's link route is ignored for an address that its policy does not allow", name.String())
 		return nil, a
@@ -175,7 +176,8 @@ func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 		x.giveUp(refusalOfAttach(err))
 		return
 	}
-	x.far.link, x.far.lost = far, false
+	x.far.link = far
+	x.far.lost = false
 	p := &linkPair{in: near.in, out: far.out, toCoordinator: x.attach.Coordinator != nil}
 	if p.toCoordinator {
 		near.conn.routed.routesCoordinator.Store(true)
@@ -184,7 +186,9 @@ func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 	}
 	written := targetAddress(x.attach)
 	if near.out != nil {
-		p.in, p.out, p.toConsumer = far.in, near.out, true
+		p.in = far.in
+		p.out = near.out
+		p.toConsumer = true
 		written = sourceAddress(x.attach)
 	}
 	if written != "" {
@@ -234,7 +238,8 @@ func (x *linkChain) refuse(closed bool, err *amqp.Error) {
 	b := x.core.newBatch()
 	lc := c.lock()
 	if near.in != nil {
-		own.Target, own.Coordinator = nil, nil
+		own.Target = nil
+		own.Coordinator = nil
 		lc.markClosed(&near.in.link)
 	} else {
 		own.Source = nil
@@ -270,7 +275,8 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 	}
 	reply := x.answer(a)
 	answerTerms(reply, x.attach, a, near.maxMessageSize())
-	reply.Unsettled, reply.IncompleteUnsettled = nil, false
+	reply.Unsettled = nil
+	reply.IncompleteUnsettled = false
 	near.recordTermini(x.attach)
 	x.far.link.recordTermini(a)
 	lc := c.lock()
@@ -293,7 +299,8 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 	near.queueHost = host
 	near.amqp.Attach(reply)
 	lc.unlock()
-	x.answered, x.refused = true, refused
+	x.answered = true
+	x.refused = refused
 	if near.isRouted() && !refused {
 		x.core.followCoordinator(near.pair)
 	}
@@ -358,7 +365,8 @@ func (h *chainHalf) Lost(bool) {
 func (l *Link) noteLoss(answered bool) *amqp.Error {
 	defer l.conn.lock().unlock()
 	if !answered && l.sess.endError != nil {
-		l.conn.routed.trials.endsSessions, l.conn.routed.trials.accepted = true, nil
+		l.conn.routed.trials.endsSessions = true
+		l.conn.routed.trials.accepted = nil
 	}
 	return l.sess.reasonOfLoss(answered)
 }

@@ -63,7 +63,8 @@ func (lc *lockedConn) mustWaitInLane(s *session, passes bool) bool {
 func (lc *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
 	l := &s.lane
 	if !l.listed {
-		l.listed, l.progressAt = true, b.now
+		l.listed = true
+		l.progressAt = b.now
 		lc.routes.lanes = append(lc.routes.lanes, s)
 		if lc.routed.laneDue.CompareAndSwap(0, b.now+laneWait) {
 			lc.r.timers.wakeBy(lc.Conn, b.now+laneWait)
@@ -150,7 +151,9 @@ func (lc *lockedConn) releaseLaneEntries(out *outLink, b *batch) {
 // transfers move again.
 func (lc *lockedConn) bypassLane(s *session, b *batch) {
 	l := &s.lane
-	l.bypassing, l.running, l.bypassable = true, true, 0
+	l.bypassing = true
+	l.running = true
+	l.bypassable = 0
 	kept := l.entries[:0]
 	for _, t := range l.entries {
 		if t.canBypass {
@@ -160,7 +163,8 @@ func (lc *lockedConn) bypassLane(s *session, b *batch) {
 		}
 	}
 	clear(l.entries[len(kept):])
-	l.entries, l.running = kept, false
+	l.entries = kept
+	l.running = false
 }
 
 // expireLaneWaits calls bypassLane for each lane that has made no progress for laneWait, and flushes the output. The caller must
@@ -202,7 +206,8 @@ func (lc *lockedConn) advanceLanes(b *batch) {
 		l := &s.lane
 		lc.advanceLane(s, b)
 		if len(l.entries) == 0 && !l.bypassing {
-			l.entries, l.listed = nil, false
+			l.entries = nil
+			l.listed = false
 			continue
 		}
 		lc.routes.lanes = append(lc.routes.lanes, s)
@@ -230,7 +235,8 @@ func (lc *lockedConn) advanceLane(s *session, b *batch) {
 	}
 	l.running = false
 	if n > 0 || l.blockers == 0 {
-		l.bypassing, l.progressAt = false, b.now
+		l.bypassing = false
+		l.progressAt = b.now
 	}
 	l.entries = l.entries[n:]
 }

@@ -105,7 +105,8 @@ func (lc *lockedConn) pairedSession(near *session, use sessionUse) (*session, er
 		if len(near.pairing.shares) >= 16 { // most of these belong to connections that have ended
 			near.pairing.shares = near.pairing.shares[:0]
 		}
-		near.pairing.shares, least.pairing.servesSeveral = append(near.pairing.shares, least.key()), true
+		near.pairing.shares = append(near.pairing.shares, least.key())
+		least.pairing.servesSeveral = true
 		return least, nil
 	}
 	return lc.classSession(RoutedSession)

@@ -89,7 +89,8 @@ func (t *trial) start() {
 func (t *trial) pass() {
 	all := &t.to.routed.trials
 	if now := t.core.now(); all.accepted == nil || now >= all.expiresAt {
-		all.accepted, all.expiresAt = map[uint64]bool{}, now+int64(trialValidity)
+		all.accepted = map[uint64]bool{}
+		all.expiresAt = now + int64(trialValidity)
 	}
 	all.accepted[trialKey(&t.attach)] = true
 	t.decide(nil)

@@ -157,7 +157,8 @@ func (out *outLink) offerInShardTurn(room uint32, drain bool, b *batch) {
 	for t.isChanging() && t.isUsedUp() {
 		t.Advance()
 		for _, other := range t.consumers {
-			other.queueEnd.shards.offered, other.queueEnd.renew = false, true
+			other.queueEnd.shards.offered = false
+			other.queueEnd.renew = true
 		}
 		t.review()
 	}
@@ -217,7 +218,8 @@ func (t *transaction) noteAcknowledgement(out *outLink, settled bool) {
 	case turn:
 	case nil:
 		t.NoteShards()
-		t.shards.turn, turn.open = turn, append(turn.open, t)
+		t.shards.turn = turn
+		turn.open = append(turn.open, t)
 	default:
 		t.shards.turn.absorb(turn)
 	}
@@ -233,7 +235,8 @@ func (t *shardTurn) absorb(other *shardTurn) {
 		open.shards.turn = t
 	}
 	t.consumers, t.open = append(t.consumers, other.consumers...), append(t.open, other.open...)
-	other.consumers, other.open = nil, nil
+	other.consumers = nil
+	other.open = nil
 	t.review()
 }
 

@@ -162,7 +162,8 @@ func (c *Conn) checkSlowConsumers(now int64) {
 	lc := c.lock()
 	if lc.writing {
 		if n := lc.wire.Untaken(); n != lc.slow.unackedBytes {
-			lc.slow.unackedBytes, lc.slow.socketProgressAt = n, now
+			lc.slow.unackedBytes = n
+			lc.slow.socketProgressAt = now
 		}
 	}
 	kept, next := lc.slow.stalls[:0], lc.checkSuspects(now, b)
@@ -253,7 +254,9 @@ func (lc *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
 	}
 	out.stall.nextSlowEvent = now + slowEventInterval
 	f := lc.peerEvent(SlowConsumer, reason)
-	f.Link, f.Direction, f.Address = out.amqp.Name, "out", out.source
+	f.Link = out.amqp.Name
+	f.Direction = "out"
+	f.Address = out.source
 	lc.r.NoteEvent(f)
 	lc.r.opts.Problems.Note((*incident.Failure)(&f).Problem(lc.remote.Load().tenant))
 }
@@ -301,7 +304,9 @@ func (lc *lockedConn) skipCopy(out *outLink, it *queuedDelivery, b *batch) {
 	lc.noteSlowSettlements(out, 1, b.now)
 	dc := it.copy
 	dc.releaseInFlight()
-	it.settled, it.waived, it.copy = true, true, nil
+	it.settled = true
+	it.waived = true
+	it.copy = nil
 	b.reportOutcome(dc, stateModifiedFailed, true)
 }
 

@@ -176,7 +176,8 @@ func (s *Span) endWait(out *outLink, now int64) {
 	to := out.conn.remote.Load().container
 	for i := range s.Waits {
 		if w := &s.Waits[i]; !w.ended && w.For == to {
-			w.ended, w.Took = true, time.Duration(now-s.began)-w.After
+			w.ended = true
+			w.Took = time.Duration(now-s.began) - w.After
 			return
 		}
 	}

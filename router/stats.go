@@ -280,7 +280,8 @@ func (r *Router) Links(only ...uint64) []LinkInfo {
 	asked := r.newDiagnosis(now)
 	for i, l := range links {
 		list[i] = l.info(now)
-		list[i].diagnosis, list[i].link = asked, l
+		list[i].diagnosis = asked
+		list[i].link = l
 	}
 	return r.withVisitorLinks(list, only)
 }
@@ -317,12 +318,14 @@ func (l *link) info(now int64) LinkInfo {
 }
 
 func (lc *lockedConn) fillInLinkInfo(in *inLink, i *LinkInfo) {
-	i.Incoming, i.Capacity = true, in.capacity
+	i.Incoming = true
+	i.Capacity = in.capacity
 	if a := in.addr.Load(); a != nil {
 		i.OwningAddr = string(a.key)
 	}
 	if p := in.pair; p != nil {
-		i.Peer, i.OwningAddr = p.out.id, p.owningAddr
+		i.Peer = p.out.id
+		i.OwningAddr = p.owningAddr
 	}
 	if in.up {
 		i.CreditAvailable = in.amqp.Announced()
@@ -337,7 +340,8 @@ func (lc *lockedConn) fillOutLinkInfo(out *outLink, i *LinkInfo) {
 		i.OwningAddr = string(out.addr.key)
 	}
 	if p := out.pair; p != nil {
-		i.Peer, i.OwningAddr = p.in.id, p.owningAddr
+		i.Peer = p.in.id
+		i.OwningAddr = p.owningAddr
 	}
 	i.IngressHistogram = append([]uint64{}, out.ingressCounts...)
 	here := i.Presettled + i.Accepted + i.Rejected + i.Released + i.Modified

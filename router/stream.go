@@ -117,7 +117,8 @@ func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	}
 	if o.kind == transferStreamStart {
 		it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, stream: s, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
-		it.span, o.span = o.span, nil
+		it.span = o.span
+		o.span = nil
 		lc.book(o, &it, b.now)
 		s.hold = out.holdFor(s.marked)
 		if out.passesCredit() {

@@ -76,7 +76,8 @@ func (lc *lockedConn) reserveStreamLink(near *neighbour) *outLink {
 		}
 		out = lc.attachRouterLink(near, sess, amqp.RoleSender, linkStream)
 	}
-	out.pooled.streaming, out.pooled.idle = true, false
+	out.pooled.streaming = true
+	out.pooled.idle = false
 	return out
 }
 

@@ -179,7 +179,8 @@ func (co *core) storeForwarding(a *addressEntry) {
 		f.fallback = &hop{addr: a.fallback, to: []byte(a.key.Text()), phase: address.FallbackPhase - '0'}
 	}
 	if x := a.exchange; x != nil {
-		f.exchange, f.exchangePaths = x.view, len(x.bindings)-x.deleted
+		f.exchange = x.view
+		f.exchangePaths = len(x.bindings) - x.deleted
 		if x.alternate != nil {
 			f.exchangePaths++
 		}
@@ -252,7 +253,8 @@ const sendersPerStep = 1000
 
 // bindProducer binds an in-link to its address. The sender gets credit once the address has a destination (RT E44).
 func (co *core) bindProducer(lc *lockedConn, in *inLink, a *addressEntry) {
-	in.up, in.bound = true, true
+	in.up = true
+	in.bound = true
 	in.addr.Store(a)
 	co.addProducer(a, in)
 	co.waypoints.linkBound(&in.link, a)
@@ -268,7 +270,8 @@ func (co *core) bindProducer(lc *lockedConn, in *inLink, a *addressEntry) {
 // bindConsumer binds an out-link to its address and unlocks lc. It then resumes the address's senders and notifies the network.
 func (co *core) bindConsumer(lc *lockedConn, out *outLink, a *addressEntry) {
 	out.addr = a
-	out.up, out.bound = true, true
+	out.up = true
+	out.bound = true
 	was := a.reachable()
 	a.outs = a.outs.with(out)
 	if out.conn.opts.Role == RoleEdge {

@@ -67,7 +67,8 @@ func (t *transaction) checkDeferred() string {
 func (co *core) endDeferred(c *Conn, t *transaction, committed bool) {
 	deferred := t.deferred
 	c.account.Charge(-t.charged)
-	t.deferred, t.charged = nil, 0
+	t.deferred = nil
+	t.charged = 0
 	if !committed || len(deferred) == 0 {
 		return
 	}

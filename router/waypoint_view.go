@@ -151,7 +151,8 @@ func (w *waypoints) hosted(name string) []directory.Waypoint {
 		cfg := w.core.configFor(name)
 		ingress, egress := w.phases(name)
 		all[i].Configured = cfg != nil && cfg.IngressPhase != cfg.EgressPhase
-		all[i].Ingress, all[i].Egress = int(ingress-'0'), int(egress-'0')
+		all[i].Ingress = int(ingress - '0')
+		all[i].Egress = int(egress - '0')
 	}
 	return all
 }

@@ -59,7 +59,8 @@ func (in *inLink) held() int {
 func (lc *lockedConn) noteArrivals(in *inLink, b *batch) {
 	w := &in.window
 	bytes := int(w.bytesInRead)
-	w.bytesInRead, w.onward = 0, w.sentOnward
+	w.bytesInRead = 0
+	w.onward = w.sentOnward
 	if lc.fixedCapacity && w.onward && in.capacity > brokerWindow && lc.servesClients() {
 		w.size.Store(in.capacity)
 	}
