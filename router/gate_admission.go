@@ -21,11 +21,13 @@ type Rights struct {
 	Group            string        // names the vhost and group, so that errors can tell an operator what to change
 	Sources, Targets *address.List // the addresses that the peer may receive from and send to; nil = none (CFG P16)
 
-	// ClientIDs are the container ids under which the peer may have durable and shared subscriptions, and the names that it may give to
-	// those without one; nil = any.
+	// ClientIDs are the container ids under which the peer may have durable and shared
+	// subscriptions, and the names that it may give to subscriptions without a container id; nil =
+	// any.
 	ClientIDs *address.List
 
-	// Hosted are the names that an edge router may host; nil = those that are among both Sources and Targets.
+	// Hosted are the names of the queues and topics that an edge router may host; nil = the names
+	// that are in both Sources and Targets.
 	Hosted *address.List
 
 	MaxSenders, MaxReceivers int    // concurrent links that the peer may attach; 0 = no limit (CFG P18)
@@ -76,7 +78,7 @@ func (r *Router) admit(o *ConnOptions, theirs *amqp.Open) Admission {
 // An Admission is the policy decision about an Opening: refused, or admitted with rights.
 type Admission struct {
 	Refused string // the reason, naming the limit; "" = admitted. The peer learns only that it was refused.
-	TooFast bool   // the reason is the user's rate of connections, so the peer is told to try again
+	TooFast bool   // the user has exceeded its connection rate, so the peer is asked to retry
 
 	// Vhost is the vhost that the connection belongs to, and with multiTenant also its tenant (CFG U2). It is "" if vhost policy is
 	// off.
@@ -87,8 +89,8 @@ type Admission struct {
 	// These override the listener's settings in the router's open frame, unless they are 0. SessionWindow is in bytes.
 	MaxFrameSize, MaxSessions, SessionWindow uint32
 
-	Rates *ratelimit.Account // of the peer's user; nil = no limits, now or later
-	Delay time.Duration      // of the router's open, for the user's rate of connections
+	Rates *ratelimit.Account // the rate limits of the peer's user; nil = no limits, now or later
+	Delay time.Duration      // how long to delay the router's open, to enforce the user's connection rate
 
 	// PermitsToken, if not nil, returns an error if a new token would not give the peer its present group.
 	PermitsToken func(*bearer.Identity) error
@@ -119,7 +121,8 @@ func deniedMessages(d *Denials) *atomic.Int64  { return &d.Messages }
 // ErrDisallowed is the error that the peer of a refused connection receives (CFG P11).
 var ErrDisallowed = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "connection disallowed by local policy"}
 
-// errConnectsTooFast has the only condition after which Proton and rhea connect again (SEC 9.4).
+// errConnectsTooFast refuses a user that has exceeded its connection rate. Its condition is the
+// only one after which Proton and rhea reconnect (SEC 9.4).
 var errConnectsTooFast = &amqp.Error{Condition: amqp.ErrCondConnectionForced,
 	Description: "the user has exceeded its " + ratelimit.Connections.String() + ": connect again later"}
 
@@ -188,8 +191,9 @@ func (lc *lockedConn) applyLimits(a *Admission) {
 	lc.fixedWindow = cfg.SessionFrames != 0
 }
 
-// releaseAdmission gives up the client id, and tells policy, once, that the connection no longer counts towards its limits. The denial
-// counts in the log line are those of the whole vhost (SEC 6.1).
+// releaseAdmission releases the connection's client id, and notifies policy, once, that the
+// connection no longer counts towards its limits. The denial counts in the log line cover the whole
+// vhost (SEC 6.1).
 func (fh frameHandler) releaseAdmission() {
 	fh.r.releaseClientID(fh.reader.clientID)
 	fh.reader.clientID = nil

@@ -10,8 +10,10 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// RabbitMQ sends a copy of a message to each routing key in its annotation x-cc, with the rights of the router's login. Only the sender's
-// router knows the sender's targets, so it checks those destinations in each send that can reach RabbitMQ (SEC 12.5 to 12.7).
+// RabbitMQ sends a copy of a message to each routing key in the annotation x-cc, with the rights of
+// the router's login. A sender could thus bypass policy. Only the sender's router knows the
+// sender's allowed targets, so that router checks the x-cc of every message that can reach RabbitMQ
+// (SEC 12.5 to 12.7).
 
 var rejectUnreadableCC = rejection(amqp.ErrCondUnauthorizedAccess, fmt.Sprintf("policy cannot check the message's destinations: the sections before "+
 	"its body must be valid and end within %d bytes, and x-cc must be a list of at most %d strings", maxMessageHeadSize, external.MaxCC))
@@ -21,13 +23,15 @@ func rejectCC(key string) amqp.Raw {
 		"policy violation on target: the annotation x-cc names %.100q, which this router cannot match to one of the user's targets", key))
 }
 
-// checksCC reports whether the link carries the messages of a sender with limited targets, and not a broker's deliveries to its consumers.
+// checksCC reports whether x-cc must be checked in the link's messages. That applies to a sender
+// whose targets policy limits, but not to a broker's deliveries to its consumers.
 func (in *inLink) checksCC() bool {
 	return in.limitedTargets && !in.external && !in.fromQueue && (!in.isRouted() || !in.pair.toConsumer)
 }
 
-// shortHead is the length up to which each frame of a message causes a search for its body. Beyond it the message must double first, or
-// tiny frames would cost quadratic time.
+// shortHead is the length in bytes up to which an incomplete message is searched for its body after
+// every frame. A longer message must double in length between searches, or tiny frames would cost
+// quadratic time.
 const shortHead = 2048
 
 // awaitsBody reports whether a message must not be streamed yet, because x-cc could still follow. head is the part that has arrived.
@@ -41,7 +45,8 @@ func (p *partialDelivery) awaitsBody(head []byte) bool {
 	return !p.hasBody
 }
 
-// checkCC sets m.ccRefusal unless the sender may send to each destination in x-cc. It waits for the core if there are any.
+// checkCC sets m.ccRefusal unless the sender may send to each destination in x-cc. It blocks on a
+// call to the core if x-cc is unreadable or names a destination.
 func (cr *connReader) checkCC(m *message) {
 	if !m.in.checksCC() || m.refusal != nil {
 		return
@@ -86,8 +91,9 @@ func (co *core) maySendToBroker(to *addressEntry) bool {
 	return viaUplink || co.catalog.KnowsBrokerPath() || co.linkRoutes.hadDestination.Load()
 }
 
-// capBrokerPath tells an edge router that the network has a path to an external broker. The record that says the same arrives only after
-// the uplink has started to carry messages.
+// capBrokerPath tells an edge router that the network has a path to an external broker. The queue
+// directory has the same information, but arrives only after the uplink has started to carry
+// messages.
 const capBrokerPath amqp.Symbol = "qd.broker-path"
 
 // withBrokerPath adds capBrokerPath to the capabilities of an edge router's tracking link, if the network has such a path.
@@ -104,8 +110,9 @@ func (co *core) isFinalPhase(key address.Key) bool {
 	return cfg.changesPhase() && !cfg.Fallback && key == address.MobileKey(byte('0'+cfg.EgressPhase), key.Text())
 }
 
-// mayReachCCBroker reports false if every destination of a message is a peer of this router that ignores x-cc. A queue may pass the
-// message on, and a transaction chooses the destination at its commit.
+// mayReachCCBroker reports whether a message may reach a broker that obeys x-cc. It is false only
+// if every destination is a peer of this router that ignores x-cc. It is true for a queue, which
+// may forward the message, and for a transaction, which chooses the destination at its commit.
 func (m *message) mayReachCCBroker() bool {
 	if far := m.routedLink(); far != nil {
 		return far.mayReachCCBroker()
@@ -129,7 +136,8 @@ type ccCheck struct {
 	name string // the network-wide name of the message's address
 }
 
-// refusalOf returns the outcome of a message with a key that is not allowed, or nil. far is the far half of its routed link, or nil.
+// refusalOf returns the outcome rejected if policy forbids one of the routing keys, and otherwise
+// nil. far is the outgoing half of the message's routed link, or nil.
 func (k ccCheck) refusalOf(keys []string, far *outLink) amqp.Raw {
 	for _, node := range k.nodes(far) {
 		linked := k.autoLinkedAt(node.broker)
@@ -190,14 +198,16 @@ func (k ccCheck) autoLinkedAt(broker *Conn) map[string][]string {
 	return names
 }
 
-// mayRoute reports whether the sender may attach a link that is routed to the node to, with the prefixes that lead its message to from.
+// mayRoute reports whether the sender could reach the node "to" through a link route that it is
+// allowed to use. The address to check is derived with the prefix translation that leads its
+// message to the node "from".
 func (k ccCheck) mayRoute(from, to brokerNode) bool {
 	name, ok := external.RoutedName(k.name, from.address, to.address)
 	if !ok || to.broker == nil || k.core.routed.routing == nil || !k.who.MaySendTo(name) {
 		return false
 	}
 	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(name)}}
-	for tried := map[*Conn]bool{}; ; { // the brokers of a link route take turns
+	for tried := map[*Conn]bool{}; ; { // successive queries rotate through the link route's brokers
 		route, _ := k.core.routed.queryRoute(k.conn, a, address.NameOf(name), SaidPlain)
 		if route == nil || tried[route.Conn] {
 			return false

@@ -69,11 +69,13 @@ func (o *ConnOptions) renewal() *gate.Renewal {
 	return tokenRenewal
 }
 
-// sponsor is "" unless the peer is a restricted edge router; see [gate.Trust.Sponsor].
+// sponsor returns [gate.Trust.Sponsor] for the peer, which is "" unless the peer is an edge router
+// that policy restricts.
 func (c *Conn) sponsor() string { return c.remote.Load().trust.Sponsor() }
 
-// admitLink is the gate for a link that the peer attaches. It counts an allowed link of a restricted peer, and logs a denial by policy. The
-// gate is in the reader because that sees attaches and detaches in the peer's order, while the core may lag.
+// admitLink decides whether the peer may attach a link. It counts an allowed link towards a
+// restricted peer's limits, and logs a denial by policy. It runs in the reader, which sees attaches
+// and detaches in the peer's order, whereas the core may lag.
 func (lc *lockedConn) admitLink(l *link, a *amqp.Attach) (p gate.Permit) {
 	switch {
 	case lc.isListLink(a): // the directory checks each entry
@@ -105,7 +107,8 @@ func (r *Router) logDeniedLink(o *ConnOptions, vhost string, denials *Denials, p
 	r.logf("POLICY", Info, "[C%d] DENY AMQP Attach %s for user '%s', rhost '%s', vhost '%s'%s", o.ID, d.LogSubject, o.User, incident.HostOnly(o.Host), vhost, d.LogSuffix)
 }
 
-// checkDeclared returns and logs the denial of a link to a name, or returns nil.
+// checkDeclared returns and logs a denial if name is a declared subscription that policy does not
+// let the link use. Otherwise it returns nil.
 func (co *core) checkDeclared(l *link, name string) *gate.Denial {
 	if !l.lacksDeclared || !co.catalog.IsDeclaredBeyond(catalogConn{l.conn}, name) {
 		return nil
@@ -126,7 +129,8 @@ func (c *Conn) vouchFor(a *amqp.Attach, name address.Name) bool {
 	return c.principal().Vouch(a, name, time.Now())
 }
 
-// MayRoute reports false if the peer is a restricted edge router whose link route with a key could take no link.
+// MayRoute reports whether the peer may be a destination of the link route with the given key. It
+// is false for a restricted edge router whose policy allows no link that the route matches.
 func (c *Conn) MayRoute(key address.Key) bool { return c.principal().MayRoute(key) }
 
 // quotaUser returns the name under which brokers keep the quotas of the connection's client.

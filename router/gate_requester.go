@@ -54,8 +54,10 @@ func (c *Conn) requester(m *message) *access.Requester {
 	return q
 }
 
-// signRequest adds to a message for an agent what the agent of another router cannot know: the client's user name for the audit log, and
-// the permissions that policy withholds from it. An edge router that policy restricts withholds its own too.
+// signRequest annotates a management request with two facts that another router's agent cannot
+// know: the client's user name, for the audit log, and the permissions that policy withholds from
+// the client. If the request comes from a restricted edge router, the permissions that the edge
+// router lacks are withheld too.
 func (c *Conn) signRequest(notes *annotation.Section) {
 	p := c.remote.Load()
 	if !c.opts.Role.OfRouters() {
@@ -112,7 +114,9 @@ func (r *Router) answer(q *Request, to string, reply []byte) {
 		return
 	case send == nil:
 		r.Send(to, reply)
-	default: // a rate limit does not count these requests, so even its targets get no reply
+	// Rate limits do not count these requests, so a restricted requester gets the reply only on its
+	// own connection, even if the address is among its targets.
+	default:
 		r.sendVia(to, q.conn.remote.Load().tenant.Qualify(address.NameOf(to)), reply, q.conn)
 	}
 	q.Settle(amqp.StateAccepted)

@@ -18,10 +18,10 @@ const (
 	LinkRefused        = incident.LinkRefused        // the router answered an attach with a detach
 	ConnectionRefused  = incident.ConnectionRefused  // refused before or at its open frame
 	ConnectionFailed   = incident.ConnectionFailed   // ended with an error after its open
-	ConnectorFailed    = incident.ConnectorFailed    // a connection attempt failed, or the connection that it made
+	ConnectorFailed    = incident.ConnectorFailed    // a connector's attempt or its established connection failed
 	DuplicateRouter    = incident.DuplicateRouter    // two routers have the id that is in Container
 	MessagesRefused    = incident.MessagesRefused    // message memory ran out; the connection is the one that held the most
-	ConsumerNotResumed = incident.ConsumerNotResumed // messages that a consumer holds did not stay its own through an outage
+	ConsumerNotResumed = incident.ConsumerNotResumed // a consumer lost its hold on unsettled messages during an outage
 	MessagesDropped    = incident.MessagesDropped    // presettled messages, or those of a closed sender, could not wait for their queue
 	TopicBypassed      = incident.TopicBypassed      // messages went straight to consumers before the router knew that the address is a topic
 )
@@ -30,24 +30,24 @@ const (
 const (
 	ConnectionOpened  = incident.ConnectionOpened
 	ConnectionClosed  = incident.ConnectionClosed
-	LinkDetached      = incident.LinkDetached // with an error, by either end
+	LinkDetached      = incident.LinkDetached // either end detached a link with an error
 	RouterStarted     = incident.RouterStarted
 	RouterReached     = incident.RouterReached
 	RouterLost        = incident.RouterLost
-	QueueStopped      = incident.QueueStopped // its senders are blocked
+	QueueStopped      = incident.QueueStopped // a queue blocks its senders
 	QueueResumed      = incident.QueueResumed
 	BrokerWarning     = incident.BrokerWarning
-	SlowConsumer      = incident.SlowConsumer // the router has settled or dropped deliveries on its behalf
+	SlowConsumer      = incident.SlowConsumer // the router has settled or dropped deliveries on a consumer's behalf
 	RequestedChange   = incident.RequestedChange
 	ConfigurationRead = incident.ConfigurationRead
 	CertificateRead   = incident.CertificateRead // a new certificate replaced the old one
-	ProfileWarning    = incident.ProfileWarning  // about the certificates or other files of an sslProfile
+	ProfileWarning    = incident.ProfileWarning  // a problem with the certificates or other files of an sslProfile
 )
 
 // A Failure describes a refusal or failure and its reason. A field that is unknown or does not apply is empty.
 type Failure struct {
 	What         string
-	Time         time.Time // of the latest occurrence
+	Time         time.Time // the time of the latest occurrence
 	Count        uint64    // occurrences; those that differ only in the client's port or link name are merged
 	Reason       string    // the error condition and description that were sent or received
 	Where        string    // host:port of the listener or connector as configured
@@ -72,27 +72,28 @@ type Event struct {
 	Failure        // the kind of event and the peer involved
 }
 
-// incidents is the router's history, which any goroutine may use.
+// incidents holds the router's history of events and failures. Any goroutine may use it under mu.
 type incidents struct {
 	mu      sync.Mutex
 	history incident.History
 
-	nextUnroutable atomic.Int64 // see noteUnroutable
+	nextUnroutable atomic.Int64 // the earliest time at which noteUnroutable records another message
 }
 
 // NoteFailure records a failure that happens now in the event history, the counters and the recent failures. A Count above 1 stands
 // for that many occurrences, but adds only 1 to a counter.
 func (r *Router) NoteFailure(f Failure) { r.noteFailureOf("", f) }
 
-// noteFailureOf is NoteFailure for a client whose tenant may read the problem.
+// noteFailureOf is NoteFailure for a failure of a tenant's client. The resulting problem is visible
+// to that tenant.
 func (r *Router) noteFailureOf(tenant address.Space, f Failure) {
 	r.opts.Problems.Note(r.recordFailure(f).Problem(tenant))
 }
 
-// recordFailure adds a failure to the history only.
+// recordFailure adds a failure to the history without reporting a problem.
 func (r *Router) recordFailure(f Failure) *incident.Failure {
 	entry := incident.Occurred(incident.Failure(f), time.Now())
-	if f.What == MessagesDropped && r.stopping.Load() { // no query will show it
+	if f.What == MessagesDropped && r.stopping.Load() { // log it, because the history can no longer be queried
 		r.logf("ROUTER_CORE", Warning, "%d messages to %q are dropped at the shutdown: %s", entry.Count, entry.Address, entry.Reason)
 	}
 	r.incidents.mu.Lock()

@@ -399,7 +399,9 @@ func (lc *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp
 	}
 	a.Source, a.Target = term()
 	k := lc.r.newLink(sess, l, lc.r.now())
-	if k.out != nil && kind == linkStream { // even where the peer has fewer data links (IR 1.5)
+	// Set the kind explicitly: if the peer has attached fewer data links than there are priorities,
+	// initRouterLink would make this a data link (IR 1.5).
+	if k.out != nil && kind == linkStream {
 		k.neighbour = near
 		k.kind = kind
 		k.priority = defaultPriority

@@ -112,7 +112,8 @@ func (k *invariantCheck) require(holds bool, subject any, rule string) {
 	}
 }
 
-// requirer returns require for one subject, as the Check methods of the deciding packages take it.
+// requirer binds require to one subject, in the form that the Check methods of the internal
+// packages expect.
 func (k *invariantCheck) requirer(subject any) func(holds bool, rule string) {
 	return func(holds bool, rule string) { k.require(holds, subject, rule) }
 }
@@ -187,7 +188,8 @@ func (k *invariantCheck) checkRoutes() {
 	k.requireCount("routes", "the count of neighbours", int(k.neighbours.Load()), up)
 }
 
-// checkConn checks the state that lc's lock guards. links are its registered links, and buffers those of its open bindings.
+// checkConn checks the state that a connection's lock guards. links are the connection's registered
+// links, and buffers are the outbox buffers of its open bindings.
 func (k *invariantCheck) checkConn(lc *lockedConn, links []*link, buffers []*outbox.Buffer) {
 	charged := lc.outputCharged + k.checkTransactions(lc) + lc.outboxes.Check(buffers, k.requirer(lc.Conn))
 	k.checkWindows(links)

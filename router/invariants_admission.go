@@ -1,6 +1,7 @@
 package router
 
-// This file checks what peers hold because they were admitted. invariants.go lists the contracts.
+// This file checks the link counts and client ids of admitted peers. invariants.go lists the
+// contracts.
 
 import (
 	"slices"

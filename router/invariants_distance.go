@@ -2,7 +2,8 @@ package router
 
 // This file checks the state for long and slow links between routers. invariants.go lists the contracts.
 
-// checkWindows checks the senders among a connection's links, and adds up their enlargements.
+// checkWindows checks the credit windows of a connection's senders, and adds the bytes that they
+// have reserved from the window pool to k.enlargedBytes.
 func (k *invariantCheck) checkWindows(links []*link) {
 	for _, l := range links {
 		if l.in != nil {
@@ -67,7 +68,8 @@ func (k *invariantCheck) checkLeftSenders(lc *lockedConn, links []*link) {
 	}
 }
 
-// checkDepartures has only a lower bound, because the router forgets a flow once its deliveries are sent.
+// checkDepartures checks the router's count of ended fair-queueing flows. It can check only a lower
+// bound, because the router forgets a flow once its deliveries are sent.
 func (k *invariantCheck) checkDepartures() {
 	if counted := int(k.departures.Load()); counted < len(k.endedFlows) {
 		k.failf("fair queueing", "counts %d departures, but at least %d flows have ended", counted, len(k.endedFlows))

@@ -50,7 +50,8 @@ func (k *invariantCheck) checkCalls() {
 	}
 }
 
-// checkTransactions returns the bytes that lc's transactions are charged.
+// checkTransactions checks a connection's open transactions, and returns the bytes charged for
+// them.
 func (k *invariantCheck) checkTransactions(lc *lockedConn) (charged int) {
 	all := lc.transactions
 	if all == nil {
@@ -104,7 +105,7 @@ func (k *invariantCheck) checkExternalShards() {
 	polling := 0
 	for qb := range k.allBindings {
 		for _, bl := range qb.links {
-			pauseIsOver := k.now()-bl.rejectedAt.Load() > int64(2*fullPause) // the margin is for the timer's own call
+			pauseIsOver := k.now()-bl.rejectedAt.Load() > int64(2*fullPause) // doubled, to leave the timer time to run
 			k.require(!bl.private || !bl.full.Load() || !pauseIsOver, qb, "an external shard must be marked as full only for a pause after a rejection")
 		}
 		qb.client.conn.lock()
@@ -114,7 +115,8 @@ func (k *invariantCheck) checkExternalShards() {
 	k.require(polling <= int(k.shardPolls.Load()), "external queues", "a consumer that polls its shards must have a timer")
 }
 
-// checkShardTurns follows the references between a connection's consumers, its transactions and their turns, in both directions.
+// checkShardTurns checks that a connection's consumers and transactions, and their shard turns,
+// refer to each other.
 func (k *invariantCheck) checkShardTurns(lc *lockedConn, links []*link) {
 	turns, open := map[*shardTurn]bool{}, map[*transaction]bool{}
 	for _, l := range links {

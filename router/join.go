@@ -14,12 +14,15 @@ import (
 	"qdrouter/router/internal/outbox"
 )
 
-// A router that has just started knows only the queues and topics in its state file. It would treat newer ones as ordinary addresses, and
-// it has no routes to any. New clients therefore wait until it has caught up with its neighbours (QUEUE 2.11). A network without embedded
-// queues delays them only for its connectors' first attempts.
+// A router that has just started knows only the queues and topics in its state file, and has no
+// routes to them. It would treat newer queues and topics as ordinary addresses. New clients
+// therefore wait until the router has learned the queue directory from its neighbours (QUEUE 2.11).
+// In a network without embedded queues, clients wait only for the first connection attempts of the
+// router's connectors.
 
-// propDirectorySize is the property of a router's open that states how many names have live records. Only routers that
-// exchange no lists wait for that number.
+// propDirectorySize is the property of a router's open that states how many names have live records
+// in its queue directory. A starting router waits for that many names only if it exchanges no
+// directory lists with the neighbour.
 const propDirectorySize amqp.Symbol = "qd.queue-directory-size"
 
 // sizeAwaited is the value of propDirectorySize from a router that expects queues and knows none yet.
@@ -36,23 +39,23 @@ const (
 type joinState struct {
 	core *core
 
-	active    bool            // from StartJoin until the time limit
+	active    bool            // set from StartJoin until the time limit of the wait
 	dialling  map[string]bool // the connectors to other routers, by host and port, whose first attempt has not ended
 	hasBroker bool            // the router has an embedded broker
-	isolated  bool            // it has connectors to other routers, and has had no neighbour since its start
-	remembers bool            // its state file names a broker of another router, and no neighbour has answered yet
-	ignorant  bool            // it has started without names of another router's broker, less than timing.JoinLimit ago
-	upgraded  bool            // an older router with queues has connected to this one, as others may yet do
+	isolated  bool            // the router has connectors to other routers, but has had no neighbour yet
+	remembers bool            // the state file names another router's broker, and no neighbour has answered yet
+	ignorant  bool            // the router started less than timing.JoinLimit ago, knowing no other router's broker
+	upgraded  bool            // a router of an older version with queues has connected, so more may follow
 	patient   bool            // joinWaitSeconds is set
 	required  bool            // the configuration or a neighbour says to expect queues, and none has been reported yet
 	expected  int32           // the largest directory size that an older neighbour has announced
 	reached   int32           // the value of expected when the directory was last found complete
 
-	hasFile          bool                   // it has loaded a state file
-	hasLists         bool                   // that file was not empty
-	emptyMembers     int                    // see Router.HoldReceivers
-	holdsSubscribers bool                   // see holdReceiver
-	held             map[*queueBinding]bool // the held receivers; true = it looks like a subscriber
+	hasFile          bool                   // the router has loaded a state file
+	hasLists         bool                   // the state file was not empty
+	emptyMembers     int                    // cluster members without data, for which Router.HoldReceivers holds receivers
+	holdsSubscribers bool                   // receivers that look like subscribers of an unknown topic are held
+	held             map[*queueBinding]bool // receivers whose attach is left unanswered; true = looks like a subscriber
 
 	// pendingSize is what this router waits for: a directory size, sizeAwaited, or 0 for nothing. It is announced to neighbours,
 	// which may be starting too.
@@ -129,7 +132,8 @@ func (r *Router) directorySize() int32 {
 	return cmp.Or(max(r.core.catalog.Size(), pending), pending)
 }
 
-// noteNeighbour takes what the open of another router says about its directory.
+// noteNeighbour records a new connection to another router, and the directory size in that router's
+// open.
 func (j *joinState) noteNeighbour(c *Conn) {
 	j.isolated = false
 	if !j.active {
@@ -145,7 +149,9 @@ func (j *joinState) noteNeighbour(c *Conn) {
 		j.remembers = false
 		j.upgraded = j.upgraded || (size > 0 && c.opts.Incoming)
 	}
-	if size == sizeAwaited && !j.core.catalog.InUse() && !j.hasBroker { // with a broker, this may be the router that the neighbour waits for
+	// A router with a broker does not join the wait: it may be the router that the neighbour waits
+	// for.
+	if size == sizeAwaited && !j.core.catalog.InUse() && !j.hasBroker {
 		j.required = true
 	}
 	j.update()
@@ -156,8 +162,8 @@ func (j *joinState) update() {
 	if !j.active {
 		return
 	}
-	catchingUp := j.ignorant && j.patient && j.upgraded // an older router does not know what lies behind this one
-	informed := false                                   // by a neighbour that would remember the network's names
+	catchingUp := j.ignorant && j.patient && j.upgraded // A neighbour of an older version does not know the queues on the other side of this router.
+	informed := false                                   // set if there is a neighbour that would remember the network's queues and topics
 	for c := range j.core.open.routers {
 		x := j.core.lists.byConn[c]
 		informed = informed || (x != nil && c.sponsor() == "")
@@ -192,7 +198,7 @@ func (j *joinState) update() {
 	j.releaseReceivers()
 }
 
-// setPending sets joinState.pendingSize.
+// setPending sets pendingSize, and adjusts the pace of the address exchange to it.
 func (j *joinState) setPending(size int32) {
 	j.pendingSize.Store(size)
 	j.updateEagerness()
@@ -266,7 +272,9 @@ func (r *Router) ExpectQueues() {
 	})
 }
 
-// releaseMessages releases the held messages whose address has got a consumer. It repeats that for the time left, and then releases all.
+// releaseMessages releases the held anonymous messages whose address now has a consumer. It repeats
+// every heldMessageInterval until the duration left has passed, and then releases all messages
+// whose address no broker serves.
 func (j *joinState) releaseMessages(left time.Duration) {
 	j.holdsMessages.Store(left > 0)
 	for name, bindings := range j.core.queueBindings.byName {
@@ -282,7 +290,8 @@ func (j *joinState) releaseMessages(left time.Duration) {
 	}
 }
 
-// mayBeQueue reports whether anonymous messages wait for a name that no broker lists.
+// mayBeQueue reports whether a name that no broker lists may still turn out to be a queue, so that
+// anonymous messages to it must wait.
 func (j *joinState) mayBeQueue(name string) bool {
 	return j.holdsMessages.Load() && j.core.configFor(name) == nil && j.core.opts.DefaultDistribution != Multicast
 }
@@ -304,8 +313,9 @@ func (cr *connReader) holdUnroutable(m *message, s *amqp.Sections) {
 	}
 }
 
-// HoldReceivers leaves the receivers of all unknown addresses unanswered, for a cluster's member that has no data yet. One call of release
-// ends that, and says whether the router now knows the cluster's names.
+// HoldReceivers leaves the attaches of receivers for unknown addresses unanswered, on behalf of a
+// cluster member that has no data yet. The caller must call release once to end the hold. known
+// states whether the router has learned the cluster's queues and topics by then.
 func (r *Router) HoldReceivers() (release func(known bool)) {
 	r.callCore(func(co *core) { co.join.emptyMembers++ })
 	return func(known bool) {
@@ -321,7 +331,8 @@ func (r *Router) HoldReceivers() (release func(known bool)) {
 	}
 }
 
-// holds reports whether the receiver of an unknown address waits.
+// holds reports whether the attach of a receiver for an unknown address must wait. subscriber is
+// set if the receiver looks like a topic's subscriber.
 func (j *joinState) holds(subscriber bool) bool {
 	return (subscriber && j.holdsSubscribers) || j.emptyMembers > 0
 }
@@ -338,7 +349,7 @@ func (j *joinState) holdReceiver(l *link, a *amqp.Attach, p gate.Permit) bool {
 	return true
 }
 
-// isHolding reports whether holdReceiver holds one of that name.
+// isHolding reports whether holdReceiver is holding a receiver for the address name.
 func (j *joinState) isHolding(name string) bool {
 	for qb := range j.core.queueBindings.byName[name] {
 		if qb.State == bindstate.Held {

@@ -6,7 +6,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file finds the cause of a link's end. Package clientrule decides what follows from it.
+// This file determines why a link has ended. Package clientrule decides what that cause means for
+// the link's unsettled messages.
 
 func (l *link) noteCause(cause clientrule.Cause) {
 	if !l.closed {
@@ -23,7 +24,8 @@ func (lc *lockedConn) causeOfDetach(out *outLink, d *amqp.Detach) clientrule.Cau
 	return clientrule.OfPeer(d.Error == nil)
 }
 
-// resolveCause adds to what the peer has stated about the end of a link what the router has done.
+// resolveCause sets the final cause of a link's end. It combines the cause that the peer has stated
+// with the router's own reasons for ending the link or its connection.
 func (lc *lockedConn) resolveCause(out *outLink) {
 	if out.usesQueue() {
 		out.cause = out.queueEnd.cause.Then(out.cause)
@@ -47,7 +49,9 @@ func (dc *deliveryCopy) abandonedOutcome() amqp.Raw {
 	if isTransactional(dc.state) {
 		return nil
 	}
-	if dc.source().isPrivate() { // the broker takes it back at the detach, as from a direct client that closes its link
+	// An external broker requeues the message at the detach, as it would for a directly connected
+	// client that closes its link.
+	if dc.source().isPrivate() {
 		if dc.out.cause == clientrule.Failed && dc.out.conn.servesClients() {
 			return stateModifiedFailed
 		}
@@ -65,7 +69,7 @@ func (dc *deliveryCopy) abandonedOutcome() amqp.Raw {
 		return outcome
 	case verdict == clientrule.Fail:
 		return stateModifiedFailed
-	case verdict == clientrule.Suspect && dc.receipt().mark.Seq != 0: // otherwise its broker does not know that outcome
+	case verdict == clientrule.Suspect && dc.receipt().mark.Seq != 0: // a broker that sends no marks does not know StateSuspect
 		return queuelink.StateSuspect
 	}
 	return amqp.StateReleased

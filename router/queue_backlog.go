@@ -8,16 +8,20 @@ import (
 	"qdrouter/router/internal/budget"
 )
 
-// All senders to queues share the connection that leads to a broker. The messages that wait for it are therefore also summed by tenant, or
-// by user where there is none. That sum, not the connection's, decides who is slowed down, refused or reclaimed when memory is short.
+// All senders to queues share the connection that leads to a broker, so that connection's memory
+// account cannot show which sender is responsible for a backlog. The waiting messages are therefore
+// also summed by owner: the tenant, or the user if there is no tenant. When memory is short, the
+// owner's sum decides whose messages are slowed down, refused or reclaimed.
 
-// backlogOwner returns the owner of the messages that are sent on a broker link with this attach.
+// backlogOwner returns the tenant or user to whom the messages of a broker link are attributed,
+// given the link's attach.
 func backlogOwner(a *amqp.Attach) string {
 	user := queuelink.ParseUser(a.Properties)
 	return cmp.Or(queuelink.TenantOf(user), user, "unknown")
 }
 
-// backlogOf returns the account by which the queue of a link is judged.
+// backlogOf returns the account that memory limits are checked against for a link's queued
+// messages: the owner's backlog for a sender's broker link, and otherwise the connection's account.
 func (lc *lockedConn) backlogOf(out *outLink) *budget.Account {
 	if out.backlog != nil {
 		return &out.backlog.Account
@@ -25,14 +29,17 @@ func (lc *lockedConn) backlogOf(out *outLink) *budget.Account {
 	return &lc.account
 }
 
-// A backlog is the sum for one owner. Its account is not charged, because the connection's is.
+// A backlog sums the bytes that one tenant or user has queued on a connection's broker links. It
+// adds nothing to the router's budget, because the connection's account is charged for the same
+// bytes.
 type backlog struct {
 	budget.Account
 	owner string
 	links int
 }
 
-// joinBacklog makes a sender's broker link count towards its owner. Its queue must be empty.
+// joinBacklog makes a sender's broker link count towards the backlog of owner. The link's queue
+// must be empty.
 func (lc *lockedConn) joinBacklog(out *outLink, owner string) {
 	if lc.backlogs == nil {
 		lc.backlogs = map[string]*backlog{}
@@ -54,7 +61,8 @@ func (lc *lockedConn) leaveBacklog(out *outLink) {
 	}
 }
 
-// isUnrecoverable reports whether no sender will learn that a message was not sent, which waits in a sender's broker link or for a rate
+// isUnrecoverable reports whether a queued message would be lost without its sender's knowledge if
+// it were dropped. It considers only messages that wait in a sender's broker link or for a rate
 // limit.
 func (out *outLink) isUnrecoverable(it *queuedDelivery) bool {
 	if out.backlog == nil {

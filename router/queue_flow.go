@@ -9,54 +9,69 @@ import (
 	"qdrouter/router/internal/outbox"
 )
 
-// On a path to an embedded queue the router adds no credit of its own (QUEUE 3.3). The sender gets exactly what the
-// receiver offers, and loses it when the receiver revokes it, unless it is a client. The two ends are on different
-// connections, so the out-link publishes an absolute limit for each broker link, and the in-link derives its credit from the latest limits.
-// Unlike an increment, a limit can be lowered, and can be given to a new broker link.
+// This file passes messages and credit between a client's link and its broker links, which lead to
+// the shards of a queue.
+//
+// On a path to an embedded queue the router adds no credit of its own (QUEUE 3.3). The sending peer
+// gets exactly the credit that the receiving peer grants. Revoked credit is also revoked from the
+// sending peer, unless that peer is a client.
+//
+// The two peers are on different connections. The out-link therefore publishes an "offer" for each
+// broker link: the delivery count up to which it has credit. The in-link derives its credit from
+// the latest offers. Unlike an increment, such an absolute limit can be lowered, and can be given
+// to a new broker link.
 
-// A queueEnd is the state of a link on such a path: a client's link, or a broker link. Its connection's lock guards it.
+// A queueEnd lets a link exchange messages and credit with a queue without the address table. Both
+// a client's link to a queue and each of its broker links have a queueEnd. The lock of the link's
+// connection guards it.
 type queueEnd struct {
-	links     []*brokerLink // a broker link has itself here
+	links     []*brokerLink // a client's broker links; a broker link lists only itself
 	attaching bool          // more broker links are about to join
-	next      int           // rotates among shards of equal load
-	entry     *addressEntry // of a client's link
+	next      int           // where chooseLink starts, so that shards of equal load are used in rotation
+	entry     *addressEntry // the queue's address; set for a client's link
 
 	consumer bool // the link delivers from a queue towards a client
-	browses  bool // its consumer would not get a released message again
+	browses  bool // the consumer only browses, and would not get a released message again
 	relay    bool // the client is at another router
 	external bool // the queue is an external broker's
 	polling  shardPolling
 
-	browser *browser // nil for any other link
+	browser *browser // nil unless the link browses the queue
 	shards  shardState
 
-	renew  bool // the next offer follows a new request from the receiver
-	choked bool // too many bytes are queued in the link
-	paused bool // the router is about to close the connection, or to give up the queue
+	renew  bool // the receiver has made a new request, so the next offer may rise during a drain
+	choked bool // too many bytes are queued in the link, so no credit is offered
+	paused bool // the router is about to close the connection, or to hand over the queue
 
 	cause   clientrule.Cause // why the binding has ended the consumer, or is about to
-	overdue *deliveryCopy    // its oldest one at a time-out, or nil
+	overdue *deliveryCopy    // the consumer's oldest unsettled delivery when it timed out, or nil
 
-	reportedAt    int64  // see reportProgress
-	heldAtRelease uint64 // 1 plus the id of the latest unsettled delivery, at the last release; see mayReturnBatch
+	reportedAt int64 // when brokers were last notified of the consumer's progress; see reportProgress
+	// heldAtRelease is 1 plus the id of the newest delivery that was unsettled at the consumer's
+	// previous release. mayReturnBatch recognizes the last release of a batch by it.
+	heldAtRelease uint64
 
-	defaultOutcome amqp.Raw       // of a consumer's source
+	defaultOutcome amqp.Raw       // the default-outcome in a consumer's source
 	control        *brokerCall    // set if the router sends its own messages on the link
-	kept           *outbox.Buffer // of a client's sender
+	kept           *outbox.Buffer // retains a client sender's messages until they have an outcome
 
-	rationed bool // an incoming link has less credit than is on offer, so no new offer may follow when it has used that
+	// rationed is set while an incoming link has less credit than is on offer. The link cannot then
+	// rely on a new offer to replenish its credit.
+	rationed bool
 }
 
-// A brokerFlow is the part of a brokerLink that readers use. Messages pass from in to out; one of the two is the client's link.
+// A brokerFlow is the data-plane part of a brokerLink: the state with which connection readers pass
+// messages and credit between a client and one shard. Messages pass from in to out; one of these is
+// the client's link.
 type brokerFlow struct {
 	queueHost queuelink.Host
 	queue     string
-	cost      int32         // of the route to the host
+	cost      int32         // the cost of the route to queueHost
 	entry     *addressEntry // counts the deliveries; nil for a relayed control link
 	in        *inLink
 	out       *outLink
 
-	private    bool // the host is external
+	private    bool // the link leads to an external broker
 	revocation revocation
 
 	// Both ends count deliveries from zero. offer holds the count up to which out has credit, and the offerDrain flag.
@@ -67,30 +82,32 @@ type brokerFlow struct {
 
 	// For chooseLink, guarded by in's connection.
 	inBatch    int32 // deliveries that the current read or resend has routed here, which out.credit does not show yet
-	hadAmple   bool  // out has had more than scarceCredit
+	hadAmple   bool  // out's credit has exceeded scarceCredit at some time
 	creditWait creditWait
 
-	carriesClaims bool // its attach has announced claims, of this router or of one whose link it relays
+	// carriesClaims is set if the link's attach has announced claims, made by this router or by a
+	// router whose link it relays.
+	carriesClaims bool
 
 	// Guarded by out's connection.
 	mostOffered uint32 // the highest count in offer so far
-	askedWindow uint32 // see askForWindow
+	askedWindow uint32 // the largest credit window that askForWindow has requested from the broker
 	share       creditShare
 
 	// The flow property qd.full, as the readers have last seen it.
-	full       atomic.Bool // from the broker
-	othersFull atomic.Bool // from the client's router, at a relay
+	full       atomic.Bool // the broker reports that this shard is full
+	othersFull atomic.Bool // at a relay: the client's router reports that the other shards are full
 
 	rejectedAt atomic.Int64 // when an external shard was last found to be full; only the invariants read it
 
 	// At the client's router, guarded by the client's connection.
-	feedsClient bool   // it leads to a consumer; set before any credit
-	numbered    uint64 // the number of a sender's latest message
+	feedsClient bool   // the link delivers to a client's consumer; set before any credit
+	numbered    uint64 // the sequence number of the latest message sent on a sender's link
 	consumerRecord
 
-	outClosed   atomic.Bool // of a client's sender: out has ended, which the core may not know yet
-	canResume   atomic.Bool // store has an id
-	hasReported atomic.Bool // a flow has had the property
+	outClosed   atomic.Bool // on a client sender's link: out has ended, which the core may not know yet
+	canResume   atomic.Bool // the broker has identified its store, so the link can be resumed after a loss
+	hasReported atomic.Bool // a flow frame has changed full or othersFull at least once
 	hasSiblings atomic.Bool // the binding has or had other broker links, so the core needs each change of full
 }
 
@@ -99,11 +116,13 @@ const (
 	maxOffer   = 1 << 30
 	// brokerWindow is the most credit that an embedded broker gives a sender, unless it is asked for more.
 	brokerWindow = 250
-	// scarceCredit marks a shard that is near its limit: one whose link has never had more.
+	// scarceCredit identifies a shard that is near its size limit: the shard's link has never had
+	// more than this credit.
 	scarceCredit = brokerWindow / 4
 )
 
-// publishOffer sets the limit and the drain flag, and notifies the incoming link if they changed.
+// publishOffer offers the incoming link credit up to the delivery count limit, with the drain flag.
+// It notifies the incoming link if the offer has changed.
 func (bl *brokerLink) publishOffer(limit uint32, drain bool, b *batch) {
 	if amqp.Serial(bl.mostOffered).Before(amqp.Serial(limit)) {
 		bl.mostOffered = limit
@@ -134,11 +153,14 @@ func (lc *lockedConn) refreshQueueEnd(l *link, b *batch) {
 	}
 }
 
-// offerCredit offers the credit that an outgoing link's queue does not need to the links that feed it. Each embedded shard gets all of it,
-// so that a consumer never waits at an empty shard; returnUnsent gives the surplus back.
+// offerCredit offers an outgoing link's credit, less what its queued deliveries need, to the links
+// that feed it. Each embedded shard is offered the whole amount, so that a consumer never waits at
+// an empty shard. If the shards together send too many messages, returnUnsent releases the surplus.
 func (lc *lockedConn) offerCredit(out *outLink, b *batch) {
 	qe := out.queueEnd
-	if qe.consumer || qe.relay { // a client's own window is small enough, and some clients mishandle revoked credit
+	// A local client's sender is never choked: its window is small enough, and some clients
+	// mishandle revoked credit.
+	if qe.consumer || qe.relay {
 		choked := out.queuedBytes > routedHighWater || (qe.choked && out.queuedBytes > routedLowWater)
 		qe.renew = qe.renew || (qe.choked && !choked)
 		qe.choked = choked
@@ -251,8 +273,9 @@ func (lc *lockedConn) senderDrained(in *inLink, n uint32, b *batch) {
 	lc.updateCredit(in)
 }
 
-// flushDrained reports drained credit once the messages of the same read are routed. Ahead of them, it could complete the drain of a consumer
-// whose offer another shard has lowered.
+// flushDrained reports drained credit to the outgoing links. The messages of the same read must
+// have been routed: a report that overtook them could complete a consumer's drain too early, if
+// another shard's deliveries have lowered the offer.
 func (b *batch) flushDrained() {
 	for _, e := range b.drained {
 		b.addLinkEvent(e.via.out.conn, e)
@@ -269,7 +292,9 @@ func (lc *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 		if w.in.usesQueue() {
 			lc.updateCredit(w.in)
 		}
-		if w.via.private && w.in.amqp.Limit().Before(before) { // a later outcome would overtake the flow, and its message would come again
+		// Encode the flow that revokes credit at once. Otherwise a later outcome would overtake the
+		// flow, and the external broker would deliver that message here again.
+		if w.via.private && w.in.amqp.Limit().Before(before) {
 			lc.eng.Prepare()
 			w.via.revocation.unconfirmed = w.in.external && w.in.amqp.CreditOut() == 0 && lc.product().RevokesLate
 		} else if w.via.revocation.unconfirmed && w.in.amqp.CreditOut() > 0 {
@@ -292,7 +317,8 @@ func (lc *lockedConn) afterQueueTransmit(out *outLink, b *batch) {
 	}
 }
 
-// queueEnd returns that of the message's route or link, or nil.
+// queueEnd returns the queueEnd of the message's anonymous route, or else of its incoming link. It
+// is nil unless the message is on a path to or from a queue.
 func (m *message) queueEnd() *queueEnd {
 	if m.route != nil {
 		return &m.route.queueEnd
@@ -300,7 +326,8 @@ func (m *message) queueEnd() *queueEnd {
 	return m.in.queueEnd
 }
 
-// leadsToEmbedded is false if qe is nil.
+// leadsToEmbedded reports whether the link's queue is in an embedded broker. It is false if qe is
+// nil.
 func (qe *queueEnd) leadsToEmbedded() bool { return qe != nil && !qe.external }
 
 // assignBrokerLink enlists a message in its transaction, if any. On a path to a queue it also disables normal forwarding, sets
@@ -329,7 +356,7 @@ func (lc *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
 		case m.refusal != nil, m.via != nil, qe.kept == nil:
 		case qe.kept.Refusal() != nil:
 			m.refusal = qe.kept.RefusalOutcome()
-		case t != nil && t.Failure() != nil: // enlistTransfer answers it
+		case t != nil && t.Failure() != nil: // the transaction has failed; enlistTransfer answers the message
 		default:
 			m.held = true
 			m.enlisted = t
@@ -349,9 +376,13 @@ func (lc *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
 	return qe.kept
 }
 
-// chooseLink returns the broker link for the next message, or nil. A transaction stays with its bound broker. Other messages are balanced
-// over the shards by load and cost, as on a balanced address (RT F22). Those of one read stay with a shard that has credit, also beyond
-// that credit unless it is scarce: the shard is about to renew it, whereas another may be paused or cut off.
+// chooseLink returns the broker link for the next message, or nil if there is none. bound is the
+// broker of the message's transaction, if any, and is preferred.
+//
+// Other messages are balanced over the shards by load and cost, as on a balanced address (RT F22).
+// The messages of one read may exceed a shard's remaining credit, unless the shard is near its size
+// limit (scarceCredit). A shard with credit is about to renew it, whereas a shard without credit
+// may be paused or unreachable.
 func (qe *queueEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
 	if len(qe.links) == 1 {
 		return qe.links[0]
@@ -393,7 +424,7 @@ func (r *Router) composeForQueue(m *message, o *outTransfer, b *batch) {
 	o.tag = m.tag
 	m.via.countDelivery(b)
 	if m.enlisted != nil && o.copy != nil {
-		o.copy.state = m.enlisted.Accepted() // see reportLoss
+		o.copy.state = m.enlisted.Accepted() // reportLoss needs this state if the broker link ends
 	}
 	if m.notes.HasRouterEntries {
 		o.parts = m.strippedParts(b)
@@ -409,8 +440,9 @@ func (m *message) strippedParts(b *batch) [3][]byte {
 	return [3][]byte{m.payload[:m.sections.Start], b.arena[start:len(b.arena):len(b.arena)], m.payload[m.sections.End:]}
 }
 
-// countDelivery counts a message for the address of the link's queue: as ingress at its sender's router, and as egress at its consumer's.
-// A private link counts as the waypoint would.
+// countDelivery counts a message for the queue's address: as ingress at the sender's router, and as
+// egress at the consumer's router. A private link to an external broker increments the same
+// counters as the waypoint's autolink would.
 func (x *brokerFlow) countDelivery(b *batch) {
 	if x.entry == nil {
 		return
@@ -433,9 +465,12 @@ func (x *brokerFlow) countDelivery(b *batch) {
 	}
 }
 
-// returnUnsent releases messages to their queue that have waited stallAfter for a consumer without credit. They were in flight when
-// it revoked the credit, or another shard has used it. It returns the time of the next check, in nanoseconds on the router's clock,
-// or 0 for none. An external broker's messages wait longer, because it would count their return.
+// returnUnsent releases a consumer's unsent messages back to their queue once the consumer has had
+// no credit for stallAfter. Such messages were in flight when the consumer revoked its credit, or
+// another shard has used that credit. An external broker's messages wait longer, because the broker
+// would count the release as a delivery attempt.
+//
+// It returns the time of the next check, in nanoseconds on the router's clock, or 0 for none.
 func (lc *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
 	if qe := out.queueEnd; !qe.consumer || qe.browses || out.noCreditSince == 0 {
 		return 0
@@ -452,8 +487,9 @@ func (lc *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int6
 	return 0
 }
 
-// mayBeOvertaken reports whether a queue's message has a group whose next message may be in flight, because its broker has not used all
-// the credit that it has ever had. That one would be delivered first if this one returned to the queue.
+// mayBeOvertaken reports whether releasing a message to its queue could break the order of its
+// message group. That is the case while the broker has not used all the credit that it was ever
+// offered: the group's next message may be in flight, and would be delivered first.
 func (it *queuedDelivery) mayBeOvertaken() bool {
 	if mark, _ := queuelink.ParseTag(it.tag); mark.Group == 0 {
 		return false
@@ -467,7 +503,8 @@ func (dc *deliveryCopy) fromQueue() bool {
 	return dc.out.queueHost != "" || (dc.d.in != nil && dc.d.in.leadsToBroker())
 }
 
-// noteFull records the property qd.full of a flow on a link with a queueEnd, and has the core pass on a change if another link needs it.
+// noteFull records the property qd.full of a flow frame on a link that uses a queue. If the value
+// has changed and another link needs it, the core is asked to pass it on.
 func (l *link) noteFull(f *amqp.Flow, b *batch) {
 	var bl *brokerLink
 	var flag *atomic.Bool
@@ -486,7 +523,9 @@ func (l *link) noteFull(f *amqp.Flow, b *batch) {
 	if full := queuelink.IsFull(f); full != flag.Load() {
 		flag.Store(full)
 		first := !bl.hasReported.Swap(true)
-		if !first && !l.queueEnd.relay && !bl.hasSiblings.Load() { // after the store: see passFull
+		// hasSiblings is read after the store, and passFull uses the opposite order, so a
+		// concurrent change is never missed by both.
+		if !first && !l.queueEnd.relay && !bl.hasSiblings.Load() {
 			return
 		}
 		b.post(event{kind: eventCall, call: func(*core) { bl.binding.passFull() }})

@@ -11,8 +11,10 @@ import (
 
 // This file tells a queue what only the client's router can know about a consumer's outcomes (QUEUE 3.11, 3.12).
 
-// releaseForQueue returns the state that a queue gets for a release that has arrived in sess, or nil for the usual one. A transacted
-// session releases its prefetch at each rollback, which says nothing about those messages.
+// releaseForQueue returns the state that tells a queue that the client itself has released a
+// message in sess, or nil if a plain release is to be passed on. Releases in a transacted session
+// are plain: such a session releases its prefetch at each rollback, which says nothing about the
+// messages.
 func (c *Conn) releaseForQueue(sess *session, state amqp.Raw) amqp.Raw {
 	if c.opts.Role.OfRouters() && !bytes.Equal(state, queuelink.StateClientReleased) {
 		return nil
@@ -23,8 +25,10 @@ func (c *Conn) releaseForQueue(sess *session, state amqp.Raw) amqp.Raw {
 	return queuelink.StateClientReleased
 }
 
-// mayReturnBatch is called for each release of a copy. It reports whether a consumer of several shards has no credit, and has held other
-// messages with this one. No shard could tell whether it returns them all, because more may wait in the router.
+// mayReturnBatch reports whether a released copy may be part of a batch that the consumer returns:
+// the consumer uses several shards, has no credit, and has held other messages together with this
+// copy. No shard could detect that by itself, because more messages may wait in the router. It must
+// be called for each release, because it updates queueEnd.heldAtRelease.
 func (dc *deliveryCopy) mayReturnBatch() bool {
 	out, qe := dc.out, dc.out.queueEnd
 	if qe == nil || len(qe.links) < 2 || out.amqp.Credit() > 0 {
@@ -39,9 +43,13 @@ func (dc *deliveryCopy) mayReturnBatch() bool {
 // progressInterval is the least time between two reports of the progress of a consumer, or of a session.
 const progressInterval = int64(250 * time.Millisecond)
 
-// reportProgress is called with each state that a receiver gives a copy. If a client has dealt with a message, it tells the brokers that
-// do not see this that their later messages wait behind that one. For a session's oldest message, that includes those of its other
-// consumers, which may share a thread. A relay passes such a report on.
+// reportProgress shows brokers that a consumer is still working, although their own messages are
+// unsettled. It is called with each state that a receiver gives a copy.
+//
+// When a client has processed a message, the brokers that do not see the outcome are notified that
+// their messages wait behind it. If the message is the session's oldest, so are the brokers of the
+// session's other consumers, which may share a thread in the client. A relaying router passes these
+// reports on.
 func (fh frameHandler) reportProgress(dc *deliveryCopy, state amqp.Raw, code uint64) {
 	qe, sess, b := dc.out.queueEnd, dc.out.sess, fh.reader.b
 	switch {
@@ -58,7 +66,8 @@ func (fh frameHandler) reportProgress(dc *deliveryCopy, state amqp.Raw, code uin
 	}
 }
 
-// reportInTransit tells a broker that its next message for a consumer waits for the network. It returns when to do so again, or 0.
+// reportInTransit notifies an embedded broker that its next message for a consumer waits for a busy
+// connection between routers. It returns the time at which to repeat the report, or 0.
 func (b *batch) reportInTransit(out *outLink) (next int64) {
 	qe := out.queueEnd
 	if !qe.consumer || qe.external || !out.awaitsFairTurn() || out.queue.n == 0 {
@@ -88,8 +97,10 @@ func (dc *deliveryCopy) isOldestOfSession() bool {
 	return !older
 }
 
-// reportWaiting tells each broker of a consumer that its next delivery waits behind done, unless it can tell that from the outcome
-// of done. The search starts at first. Either may be nil.
+// reportWaiting notifies each broker of a consumer that the broker's next delivery waits behind
+// done, which the client has just processed. Brokers that can infer this from the outcome of done
+// are skipped. first is the unsettled delivery at which the search starts. first and done may be
+// nil.
 func (b *batch) reportWaiting(first, done *deliveryCopy) {
 	if first == nil || !first.out.usesQueue() || !first.out.queueEnd.consumer || first.out.queueEnd.external {
 		return
