@@ -30,27 +30,28 @@ const queuedOverhead = 256
 
 // A queuedDelivery is one delivery in the queue of an outgoing link.
 type queuedDelivery struct {
-	copy      *deliveryCopy // nil if settled
-	state     amqp.Raw
-	data      []byte          // the unsent rest of a complete message
-	pooled    *bufpool.Buffer // holds data, or nil
-	tag       []byte          // nil = generate one
-	stream    *stream
-	span      *Span              // nil if the message is not traced
-	creditTo  *inLink            // regains one credit when this delivery leaves the queue
-	enlisted  *enlistment        // of its transaction, on a routed link
-	command   *queuelink.Request // on a routed link to a coordinator; nil for any other message
-	flow      flowKey            // on a connection to a router, as are address, place and priority
+	copy     *deliveryCopy // nil if settled
+	state    amqp.Raw
+	data     []byte          // the unsent rest of a complete message
+	pooled   *bufpool.Buffer // holds data, or nil
+	tag      []byte          // nil = generate one
+	stream   *stream
+	span     *Span              // nil if the message is not traced
+	creditTo *inLink            // regains one credit when this delivery leaves the queue
+	enlisted *enlistment        // the transaction in which the delivery is enlisted, on a routed link
+	command  *queuelink.Request // a declare or discharge on a routed link to a coordinator; otherwise nil
+	// flow, address, place and priority are for fair queueing, on a connection to a router.
+	flow      flowKey
 	address   *addressEntry
 	place     fair.Place
 	charged   int // bytes charged to the receiver's account
 	format    uint32
 	arrivedAt uint32
 	priority  uint8
-	settled   bool // is sent settled
+	settled   bool // the delivery is sent presettled
 	waived    bool // arrived unsettled; the router settled it on the consumer's behalf (RT F36a)
-	relayed   bool // is presettled and has come from another router
-	own       bool // originates at this router
+	relayed   bool // the delivery is presettled and has come from another router
+	own       bool // the message originates at this router
 	started   bool
 	old       bool // counted in linkQueue.oldCount
 	gap       bool // removed from the queue; all other fields are zero
@@ -69,21 +70,24 @@ func (it *queuedDelivery) bytes() int {
 	return it.charged
 }
 
-// linkQueue is a ring of deliveries in their order of arrival, except that the one with the earliest turn moves to the head.
-// A deliveryCopy or stream finds its entry by position. Removing an entry from the middle
-// leaves a gap; the head is never a gap. The ring is compacted when more than half of it is gaps.
+// A linkQueue holds the deliveries that an outgoing link cannot send yet. It is a ring in order of
+// arrival, except that fair queueing moves the entry with the earliest virtual start time
+// (place.Turn) to the head.
+//
+// A deliveryCopy or stream finds its entry by position. Removing an entry from the middle leaves a
+// gap; the head is never a gap. The ring is compacted when more than half of it is gaps.
 type linkQueue struct {
 	ring       []queuedDelivery
 	head       int
-	n          int // entries and gaps
+	n          int // slots in use, including gaps
 	gaps       int
 	base       uint32 // position of the head
 	shrinks    bool   // the ring has been large since the queue was last empty
-	oldCount   int    // entries known to be old
+	oldCount   int    // entries that markOld has found old enough to count as stuck
 	ageChecked int    // slots from the head that markOld has checked
 
 	latestTurn int64
-	overtakers *fair.Overtakers // nil until there is one
+	overtakers *fair.Overtakers // entries that are due before an earlier arrival; nil until first needed
 }
 
 // len returns the number of entries. It is 0 exactly when n is 0.
@@ -146,7 +150,8 @@ func (q *linkQueue) push(it queuedDelivery) {
 	q.bringForward()
 }
 
-// bringForward moves the entry with the earliest turn to the head, unless the head has started.
+// bringForward moves the entry with the earliest virtual start time to the head, unless the head is
+// partly sent.
 func (q *linkQueue) bringForward() {
 	for q.overtakers != nil && q.n > 0 && !q.at(0).started {
 		next, ok := q.overtakers.TakeBefore(q.at(0).place)
@@ -219,7 +224,7 @@ func (q *linkQueue) pop() {
 		q.advanceHead()
 	}
 	q.shrinks = q.shrinks || len(q.ring) > 1024
-	switch { // no limit counts the free slots
+	switch { // Shrink a large ring, because no memory limit counts its free slots.
 	case !q.shrinks:
 	case q.n == 0:
 		q.ring = nil

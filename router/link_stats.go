@@ -157,7 +157,9 @@ func (lc *lockedConn) describeLink(l *link) string {
 // updateBlocked sets whether the link counts as blocked, which it does after stuckAfter seconds without credit, and logs when it
 // becomes so. without is true if it has no credit now.
 func (lc *lockedConn) updateBlocked(l *link, without bool, now int64) {
-	if !without || l.noCreditSince == 0 || l.waypoint || l.leadsToBroker() { // a waypoint is often idle; a broker link mirrors its client's
+	// A waypoint link is often idle, and a broker link only mirrors the credit of its client's
+	// link, so neither counts as blocked.
+	if !without || l.noCreditSince == 0 || l.waypoint || l.leadsToBroker() {
 		l.blocked = false
 		return
 	}
@@ -223,8 +225,9 @@ func (in *inLink) markOld(before uint32) (more bool) {
 	return true
 }
 
-// consumerOutcomes counts the outcomes that this router's clients give to the messages of queues. No sender's link sees them. It omits
-// accepted, as which each of those messages has been counted at its sender (QUEUE 4.1).
+// consumerOutcomes counts the outcomes that this router's clients give to messages from queues. The
+// router's totals would miss them, because they reach no sender's link. Accepted is omitted: each
+// such message was already counted as accepted at its sender (QUEUE 4.1).
 type consumerOutcomes struct{ rejected, released, modified atomic.Uint64 }
 
 func (o *consumerOutcomes) count(code uint64) {
@@ -244,8 +247,9 @@ func (o *consumerOutcomes) addTo(s *RouterStats) {
 	s.Modified += o.modified.Load()
 }
 
-// lacksSenderLink reports whether a copy for a client has arrived on an internal link, which counts no outcomes. Unlike fromQueue, that
-// includes a waypoint at this router, and omits a link route to another router's broker. The client's connection must be locked.
+// lacksSenderLink reports whether a copy for a client has arrived on an internal link, which counts
+// no outcomes. Unlike fromQueue, it is true for a waypoint at this router, and false for a link
+// route to another router's broker. The client's connection must be locked.
 func (dc *deliveryCopy) lacksSenderLink() bool {
 	in := dc.d.in
 	return dc.out.queueEnd.leadsToEmbedded() || (in != nil && in.conn != nil && in.conn.opts.Broker != "")

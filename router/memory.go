@@ -40,9 +40,11 @@ var rejectNoMemory = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 
 const noMemory = budget.Exhausted
 
-// memoryRefusal returns the outcome of a message for which there is no memory. A client's message is rejected with the reason. A
-// broker would dead-letter a rejected message, and may hold its only copy, so its message is released. So is that of another
-// router, which may have come from a broker. A commit is never released, which Proton takes for success.
+// memoryRefusal returns the outcome of a message for which there is no memory. A client's message
+// is rejected with the reason. A broker's message is released, because the broker may hold the only
+// copy and would dead-letter a rejected message. Another router's message is released too, because
+// it may have come from a broker. A commit is never released, because Proton treats that as
+// success.
 func memoryRefusal(in *inLink) amqp.Raw {
 	if in.isFromBroker() && (!in.isRouted() || !in.pair.toCoordinator) {
 		return amqp.StateReleased
@@ -71,7 +73,7 @@ func (lc *lockedConn) canQueue(o *outTransfer) bool {
 	if !lc.r.budget.Tight() || o.out.kind == linkControl || o.fromOutbox {
 		return true
 	}
-	if qe := o.out.queueEnd; qe != nil && (qe.consumer || qe.relay || qe.control != nil) { // bounded by the credit, see offerCredit
+	if qe := o.out.queueEnd; qe != nil && (qe.consumer || qe.relay || qe.control != nil) { // offerCredit already bounds this link's queue
 		return true
 	}
 	in := o.creditTo
@@ -214,16 +216,17 @@ func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 	m.unlogged = 0
 }
 
-// reclaimMemory releases a connection's unsent messages to their publishers and drops the presettled ones, except on routed links,
-// control links and those with a small [backlog]. If the connection still holds more than its share, for example in partial messages, it is closed, unless its
-// peer is an embedded broker.
+// reclaimMemory releases a connection's unsent messages to their publishers and drops the
+// presettled messages. It spares routed links, control links and links whose [backlog] is small. If
+// the connection then still holds more than its share, for example in partial messages, it is
+// closed, unless its peer is an embedded broker.
 func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b := r.newBatch()
 	kept, n := c.account.Used.Load(), 0
 	lc := c.lock()
 	spared := lc.outboxes.DropCopies()
 	much := r.budget.ReclaimThreshold(len(lc.backlogs))
-	var large []*outLink // all are chosen before a backlog shrinks
+	var large []*outLink // chosen first, because reclaiming one link shrinks a backlog that others share
 	lc.eng.Sessions(func(s *amqp.Session) {
 		s.Links(func(l *amqp.Link) {
 			switch out, ok := l.Owner.(*outLink); {
@@ -238,7 +241,9 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	for _, out := range large {
 		dropped := 0
 		n += lc.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
-			if it.tag != nil && out.onLoss == returnOnLoss { // the router may own it; see brokerLink.takes for the bound
+			// Spare a message from an outbox, whose sender may be unable to resend it.
+			// brokerLink.takes bounds such messages.
+			if it.tag != nil && out.onLoss == returnOnLoss {
 				spared += int64(it.size())
 				return false
 			}

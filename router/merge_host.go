@@ -10,7 +10,8 @@ import (
 // mergeHost implements [merge.Host].
 type mergeHost struct{ coreHost }
 
-// Subscriptions starts a goroutine, because the core must not wait for a broker's lock.
+// Subscriptions reads a topic's durable subscriptions from a local broker, and then runs done in
+// the core. It uses a goroutine, because the core must not wait for a broker's lock.
 func (h mergeHost) Subscriptions(broker string, key directory.Key, read func([]queuelink.Subscription, bool), done func()) {
 	go func() {
 		read(h.core.opts.Subscriptions(broker, key))
@@ -22,12 +23,13 @@ func (h mergeHost) Dial(to queuelink.Host) merge.Broker {
 	return &mergeTarget{core: h.core, queueHost: to, attempt: RandomName(), near: &session{}}
 }
 
-// A mergeTarget implements [merge.Broker].
+// A mergeTarget sends the subscription requests of package merge to one broker. It implements
+// [merge.Broker].
 type mergeTarget struct {
 	core      *core
 	queueHost queuelink.Host
-	attempt   string   // see queuelink.TopicClient
-	near      *session // only identifies the session of its links; see brokerSession
+	attempt   string   // a random id, sent with the requests as queuelink.TopicClient.Attempt
+	near      *session // a placeholder for a client's session, by which brokerSession groups the links
 }
 
 func (m *mergeTarget) Ask(s *queuelink.Subscription, action queuelink.Action, done func(merge.Answer)) {
@@ -51,7 +53,8 @@ func (m *mergeTarget) Ask(s *queuelink.Subscription, action queuelink.Action, do
 	x.send()
 }
 
-// selectsLike reports whether the source that a broker has found gets the messages of s, for the same consumers.
+// selectsLike reports whether the source of a subscription that a broker has found matches s in
+// topic, filters and sharing.
 func selectsLike(found *amqp.Source, s *queuelink.Subscription) bool {
 	return topicOf(found) == s.Topic && filtersAlike(found, s.Source()) && queuelink.IsShared(found) == s.Shared
 }

@@ -19,7 +19,7 @@ type ConnectionTraffic struct {
 	Sent, Received        int64          // bytes since the connection opened
 	SendRate, ReceiveRate int64          // bytes a second
 	Saturated             bool           // messages have waited for the network for most of the time
-	Shares                []TrafficShare // of a saturated connection, largest first
+	Shares                []TrafficShare // the users of a saturated connection, largest share first
 	Compression           string         // "deflate", "none", or "unsupported" by the peer
 	Saved                 int64          // bytes that compression has taken off Sent and Received
 }
@@ -29,7 +29,7 @@ type TrafficShare struct {
 	Address               string // "" = unknown
 	Container, User, Host string // "" unless the client is at this router
 	Rate                  int64  // bytes a second
-	Limited               bool   // the connection slows it
+	Limited               bool   // the connection's bandwidth slows this traffic
 }
 
 // A meteredUser is the key of a TrafficShare.
@@ -38,7 +38,7 @@ type meteredUser struct {
 	address string
 }
 
-// userOf returns whom a queued delivery counts for.
+// userOf returns the client and address to which the meter attributes a queued delivery.
 func (out *outLink) userOf(it *queuedDelivery) (u meteredUser) {
 	from := it.flow.conn
 	if from != nil && from.opts.Role == RoleNormal {
@@ -58,13 +58,15 @@ func (out *outLink) userOf(it *queuedDelivery) (u meteredUser) {
 	return u
 }
 
-// meterBytes brings the meter up to date.
+// meterBytes advances the meter to now, and adds the bytes written and the bytes received since the
+// last call.
 func (lc *lockedConn) meterBytes(written int, now int64) {
 	lc.meter.Advance(now)
 	lc.meter.Count(int64(written), lc.unmetered.Swap(0))
 }
 
-// meterWait is called before a link waits for its turn.
+// meterWait marks the meter as busy when the first link starts to wait for a fair turn. It must be
+// called before the link enters the scheduler.
 func (lc *lockedConn) meterWait() {
 	if lc.fair.serving == nil && !lc.fair.links.IsBusy() {
 		lc.meter.Advance(lc.r.now())
@@ -72,14 +74,16 @@ func (lc *lockedConn) meterWait() {
 	}
 }
 
-// traffic returns nil unless the peer is a router. It locks the connection.
+// traffic returns the recent traffic on a connection to another router, or nil for any other
+// connection. It locks the connection.
 func (c *Conn) traffic() *ConnectionTraffic {
 	if !c.opts.Role.OfRouters() {
 		return nil
 	}
 	lc := c.lock()
 	lc.meterBytes(0, c.r.now())
-	for e := range lc.fair.links.All { // on a very slow network, their turns are rare
+	// Count the links that are still waiting: on a very slow network, they rarely get a fair turn.
+	for e := range lc.fair.links.All {
 		if out := e.Link; out.queue.n > 0 {
 			lc.meter.Waited(out.userOf(out.queue.at(0)), 0, out.queue.at(0).place.Arrival)
 		}
@@ -101,8 +105,10 @@ func (c *Conn) traffic() *ConnectionTraffic {
 	return t
 }
 
-// blameNetwork returns the saturated connection that limits an address, unless b, which may be nil, is more than a symptom of that.
-// Tenants read the text, so it says nothing about the connection's other users.
+// blameNetwork refines b, the reason why an address is blocked. If a saturated connection limits
+// the address, and b is nil or only a symptom of the saturation, the result names that connection.
+// Otherwise the result is b. Tenants read the text, so it says nothing about the connection's other
+// users.
 func (q *diagnosis) blameNetwork(key string, b *Blocked) *Blocked {
 	name, ok := address.ProgramName(key)
 	if !ok || (b != nil && b.Code != BlockedUnsettled && b.Code != BlockedNoCredit && b.Code != BlockedNotReading) {

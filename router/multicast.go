@@ -11,10 +11,11 @@ import (
 // settles the delivery.
 type multicast struct {
 	copies []deliveryCopy
-	// Both start at the number of copies, before the first copy is handed over.
+	// undecided counts the copies without an outcome, and unsettled the copies that are not
+	// settled. Both are set to the number of copies before the first copy is handed over.
 	undecided, unsettled atomic.Int32
 	unresponsive         atomic.Int32  // unsettled copies whose consumers are unresponsive
-	strongest            atomic.Uint32 // a strength constant
+	strongest            atomic.Uint32 // the strongest outcome so far, as a strength constant
 
 	queues *queueOutcomes // replaces strongest for the copies that an exchange sends to queues; usually nil
 }
@@ -130,7 +131,7 @@ func (r *Router) appendNextHops(m *message, a *addressEntry, f *forwarding, legs
 	if a.dist == Multicast && m.notes.HasIngress {
 		var ok bool
 		if origin, ok = r.routerIndex(m.notes.Ingress); !ok {
-			return legs // RT F33
+			return legs // the paths from an unknown ingress router are not known (RT F33)
 		}
 	}
 	if m.notes.Hops > 0 && m.notes.TraceContains([]byte(r.node)) {
@@ -159,8 +160,10 @@ next:
 	return legs
 }
 
-// isDuplicate reports whether m is a multicast that did not arrive by the shortest path from its origin. Routers of 1.19 send such
-// duplicates where there is more than one path (IR 3.4, 5.6). At an edge router, it is one that has returned.
+// isDuplicate reports whether m is a multicast that did not arrive by the shortest path from its
+// origin. Routers of 1.19 send such duplicates where there is more than one path (IR 3.4, 5.6). At
+// an edge router, a duplicate is a multicast that the edge router itself has sent and that has come
+// back.
 func (r *Router) isDuplicate(m *message, a *addressEntry) bool {
 	if r.opts.Mode == Edge {
 		return r.hasReturned(m, a)

@@ -12,7 +12,7 @@ import (
 type node struct {
 	id    string
 	index int           // 1 and up; this router is 0
-	addr  *addressEntry // its R address
+	addr  *addressEntry // the address of class R, by which messages reach this router
 	route atomic.Pointer[nodeRoute]
 
 	// Owned by the core.
@@ -192,7 +192,7 @@ func (co *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 		dist = LinkBalanced
 	}
 	if dist == Unavailable || (key.Class() == address.Mobile && key[1] == address.FallbackPhase) {
-		dist = Balanced // RT F6, F42
+		dist = Balanced // an unavailable or fallback address with consumers is balanced (RT F6, F42)
 	}
 	a := co.ensureAddress(key, dist, priority)
 	for _, x := range a.remotes {

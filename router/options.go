@@ -104,7 +104,7 @@ type Logger interface {
 // Options are the fixed properties of one router.
 type Options struct {
 	ID                  string // container id and node name
-	Area                string // "0"
+	Area                string // the routing area, "0"
 	Mode                Mode
 	Version             string // reported in open properties and to management
 	Metadata            string
@@ -112,7 +112,7 @@ type Options struct {
 	DefaultDistribution Distribution
 	TestHooks           bool  // the -T switch: short sweep intervals (RT S4)
 	StrictTopics        bool  // a queue refuses every receiver with the capability topic (QUEUE 7.9)
-	MessageMemory       int64 // see SetMessageMemory
+	MessageMemory       int64 // bytes of messages that the router may retain; see SetMessageMemory
 	Log                 Logger
 	Net                 linkstate.Config // timers of the router protocol; interior routers only
 
@@ -127,8 +127,9 @@ type Options struct {
 	// Problems, if not nil, gets the router's incidents. Its detector should call [Router.DetectProblems].
 	Problems *problem.List
 
-	// DirectoryChanged, if not nil, is called when the result of [Router.SaveDirectory] has changed, and StandingChanged when that of
-	// [Router.StandingOf] has. They must not block or call the router.
+	// DirectoryChanged, if not nil, is called when the result of [Router.SaveDirectory] has
+	// changed. StandingChanged, if not nil, is called when the result of [Router.StandingOf] has
+	// changed. Neither may block or call the router.
 	DirectoryChanged func()
 	StandingChanged  func(broker string, key directory.Key)
 
@@ -142,7 +143,9 @@ type ConnOptions struct {
 	ID       uint64 // the n of [Cn], from NextConnectionID
 	Incoming bool
 	Role     Role
-	Name     string // of the listener or connector; generated names are no labels (RT L1)
+	// Name is the name of the listener or connector. Link routes and autolinks cannot refer to a
+	// generated name (RT L1).
+	Name     string
 	Host     string // peer as shown to operators: ip:port, or the configured host:port when outgoing
 	Listener string // configured host:port of the listener, for log lines
 	Hostname string // sent in our open; connectors only (CFG L8)
@@ -161,18 +164,18 @@ type ConnOptions struct {
 	Cost              uint32
 	Compress          bool     // ask the other router for compression
 	RejectUndelivered bool     // senders get rejected instead of released or modified
-	StreamMessages    bool     // consumers get large messages while those arrive, whatever their library (RT F66a)
+	StreamMessages    bool     // stream large messages to consumers, whatever their client library (RT F66a)
 	MultiTenant       bool     // each vhost has its own addresses
 	UniqueClientIDs   bool     // a client may ask to be the only one with its container id (QUEUE 10)
 	PolicyVhost       string   // overrides the hostname of the peer's open (CFG P4)
-	Grants            *Grants  // from the service that authenticated the peer
+	Grants            *Grants  // the addresses allowed by the service that authenticated the peer
 	OpenProperties    amqp.Map // appended to the router's own open properties (RT E2)
 	Failover          amqp.List
 	MoreFailover      func() amqp.List // if not nil, called for each connection; its entries precede Failover
-	MessageLog        string           // messageLoggingComponents
+	MessageLog        string           // the message fields to log: the setting messageLoggingComponents
 
 	Token    *bearer.Login  // set if the peer has logged in with a token
-	OwnToken *bearer.Source // set if the router has
+	OwnToken *bearer.Source // set if the router has logged in to the peer with a token
 
 	Protocol string // "amqp"
 	Security

@@ -23,14 +23,16 @@ func (dc *deliveryCopy) setOrphaned() {
 	dc.silence = copyOrphaned
 }
 
-// maxOrphans bounds the orphans with which a consumer gets another broker link. No broker counts them, so takeovers or deletions of its queue
-// could otherwise accumulate any number (QUEUE 3.14).
+// maxOrphans is the most orphaned deliveries that a consumer may hold and still get a new broker
+// link. No broker counts orphans, so repeated takeovers or deletions of the queue could otherwise
+// accumulate any number (QUEUE 3.14).
 const maxOrphans = 10_000
 
 var errTooManyOrphans = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: fmt.Sprintf("the consumer has not settled over %d deliveries from before an outage, a takeover or a deletion of its queue", maxOrphans)}
 
-// hasTooManyOrphans locks the link's connection.
+// hasTooManyOrphans reports whether the link has more than maxOrphans unsettled orphans. It locks
+// the link's connection.
 func (out *outLink) hasTooManyOrphans() bool {
 	out.conn.lock()
 	defer out.conn.unlock()
@@ -63,8 +65,9 @@ func (lc *lockedConn) orphanDeliveries(in *inLink, b *batch) {
 	}
 }
 
-// markOrphan marks a copy whose in-link has ended as an orphan, and reports whether it is to be settled now. It drops an unsent
-// copy that came from a queue, and adds a sent one that is to be settled to the session's abandoned ids.
+// markOrphan marks a copy whose in-link has ended as an orphan, and reports whether the copy is to
+// be settled now. A copy from a queue is dropped if it is unsent. If it was sent and is to be
+// settled, its id is added to the session's abandoned ids.
 func (lc *lockedConn) markOrphan(dc *deliveryCopy, b *batch) bool {
 	in, out := dc.d.in, dc.out
 	if dc.started && out.sess.out.Get(dc.id) != dc { // the receiver has settled it meanwhile

@@ -63,7 +63,9 @@ func (bl *brokerLink) Loss() outbox.Loss {
 	return loss
 }
 
-// resendBuffer calls [outbox.Buffer.Resend] with the links that are up, and also reports whether no message is left.
+// resendBuffer sends or settles the messages that wait in a sender's outbox, by calling
+// [outbox.Buffer.Resend] with the broker links that are up. empty reports whether the outbox is now
+// empty.
 func (qb *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
 	qb.core.withConnLocked(qb.client.conn, func(lc *lockedConn, work *batch) {
 		sink := &outboxSink{c: lc, b: qb, work: work}
@@ -90,9 +92,10 @@ func (qb *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
 	return result, empty
 }
 
-// outboxSink implements outbox.Sink.
+// outboxSink sends and settles messages on behalf of one call of [outbox.Buffer.Resend]. It
+// implements outbox.Sink.
 type outboxSink struct {
-	c      *lockedConn // the client's
+	c      *lockedConn // the client's connection
 	b      *queueBinding
 	work   *batch
 	shards queueEnd
@@ -150,7 +153,7 @@ func (s *outboxSink) Send(k *outbox.Message, t outbox.Transfer) {
 	if t.Stays {
 		o.tag = bl.number(k, s.work)
 	} else {
-		o.copy.state = t.Txn.Accepted() // see reportLoss
+		o.copy.state = t.Txn.Accepted() // reportLoss needs this state if the broker link ends
 		d.takeKept()
 	}
 }
@@ -168,7 +171,8 @@ func (s *outboxSink) Settle(k *outbox.Message, outcome amqp.Raw) {
 	}
 }
 
-// useShards tells a sender's buffer the shards of q, which serves its name.
+// useShards gives a sender's outbox the current shards of q, the directory entry that serves the
+// sender's address.
 func (qb *queueBinding) useShards(q *directory.Name) {
 	if qb.kept != nil {
 		shards := qb.core.catalog.Lists().Shards(q)
@@ -182,7 +186,8 @@ func (qb *queueBinding) isHoldingMessages() bool {
 	return qb.kept.HasWaiting()
 }
 
-// setRefusal says why the messages of a sender cannot wait for its queue, or with nil that they can.
+// setRefusal sets the error with which a sender's messages are refused instead of waiting for their
+// queue. nil lets them wait again.
 func (qb *queueBinding) setRefusal(why *amqp.Error) {
 	if qb.kept == nil || qb.kept.Refusal() == why {
 		return
@@ -198,7 +203,8 @@ func (qb *queueBinding) closeOutbox() {
 	qb.kept.Close()
 }
 
-// startFlushing reports whether a sender whose link has ended has left messages that can still be sent.
+// startFlushing lets the outbox of a sender outlive the sender's link, which has ended. It reports
+// whether the outbox has messages that can still be sent.
 func (qb *queueBinding) startFlushing() bool {
 	if !qb.mayFlush() || !qb.usesBrokerLinks() {
 		return false

@@ -148,7 +148,7 @@ type AddressHold struct {
 func (k *Core) HoldAddress(written string, phase int, fallback bool) *AddressHold {
 	digit := byte('0' + phase)
 	if fallback {
-		digit = address.FallbackPhase // RT F42
+		digit = address.FallbackPhase // a fallback is a separate phase of the address (RT F42)
 	}
 	key, ok := k.core.home.Key(written, digit)
 	if !ok || key.Class() != address.Mobile {
@@ -199,7 +199,8 @@ func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback
 		l.core.noteAttached(l.link, a)
 		return
 	}
-	l.out.presettles = a.SndSettleMode.Set && a.SndSettleMode.V == amqp.SndSettleModeSettled // RT F75
+	// A receiver may ask for presettled deliveries (RT F75).
+	l.out.presettles = a.SndSettleMode.Set && a.SndSettleMode.V == amqp.SndSettleModeSettled
 	l.out.fallback = fallback
 	l.out.source, l.out.target = sourceAddress(a), targetAddress(a)
 	c.unlock()
@@ -269,8 +270,9 @@ func (lc *lockedConn) hasOwnLink(name string, role amqp.Role) bool {
 	return slices.ContainsFunc(lc.dedicatedSessions, has)
 }
 
-// classSession returns a session of the class that has a free handle, and begins one if necessary. If lone sessions have used up
-// the peer's channels, it returns one of those. It fails if none of them has a free handle either.
+// classSession returns a session of the class that has a free handle, and begins a session if
+// necessary. If sessions of class LoneSession have used up the peer's channels, it returns such a
+// session. It fails if none of them has a free handle either.
 func (lc *lockedConn) classSession(class SessionClass) (*session, error) {
 	if class == LoneSession {
 		return lc.loneSession()

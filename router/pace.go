@@ -9,23 +9,26 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// All clients share the connections to brokers and to other routers. Transfers on them are bounded by credit, but attaches
-// are not. So the router slows the reader of a client that sends them faster than the far end takes them (QUEUE 3.9).
+// All clients share the connections to brokers and to other routers. Credit bounds the transfers on
+// these connections, but nothing in AMQP bounds attaches. The router therefore slows the reader of
+// a client that attaches links faster than they are answered (QUEUE 3.9).
 
 const (
 	// attachWindow is the cost, in bytes, of a user's unanswered attaches at which its next attaches wait. It keeps the work that the
 	// user has queued at a broker, ahead of other users' messages, to a few milliseconds.
 	attachWindow = 128 << 10
-	// attachOverhead is the cost of an attach besides its texts.
+	// attachOverhead is the cost of an attach in bytes, in addition to its variable-length fields.
 	attachOverhead = 512
-	// smallTurn is the cost up to which a connection without unanswered attaches need not wait. A reader that waits holds its read buffer,
-	// and a user may have thousands of connections that attach a link each.
+	// smallTurn is the cost of one read's attaches up to which a connection without unanswered
+	// attaches need not wait. A waiting reader holds its read buffer, and a user may have thousands
+	// of connections that attach one link each.
 	smallTurn = 4 << 10
 	// attachPeriod bounds how long an unanswered attach counts: for the rest of its period, and the next.
 	attachPeriod = 250 * time.Millisecond
 )
 
-// attachWindows has the windows of the users who have attached links lately.
+// attachWindows limits the unanswered attaches of each user. It holds a userWindow for every user
+// that has attached links recently.
 type attachWindows struct {
 	mu      sync.Mutex // guards the map and all windows
 	byUser  map[string]*userWindow
@@ -36,13 +39,14 @@ type attachWindows struct {
 // still counts, because the broker has to handle it.
 type userWindow struct {
 	period  int64
-	cost    [2]int        // of the attaches of this period, and of the previous one
-	readers int           // that wait, or are about to add their cost
+	cost    [2]int        // the cost of unanswered attaches from this period and the previous period
+	readers int           // the number of readers that wait, or are about to add their cost
 	queue   chan struct{} // holds a token while a reader is first in line
-	freed   chan struct{} // wakes that reader
+	freed   chan struct{} // wakes the first reader in line when an attach is answered
 }
 
-// An attachTurn is the charge for the attaches of one read, which each have an equal part of it.
+// An attachTurn records what the attaches of one read have been charged in their user's window, so
+// that each answer can refund an equal part.
 type attachTurn struct {
 	window *userWindow
 	period int64
@@ -50,12 +54,13 @@ type attachTurn struct {
 	left   int // attaches without an answer
 }
 
-// counts reports whether any part of the turn is still charged. t may be nil.
+// counts reports whether any of t's attaches is still charged to the user's window. t may be nil.
 func (t *attachTurn) counts(now int64) bool {
 	return t != nil && t.left > 0 && now/int64(attachPeriod)-t.period < 2
 }
 
-// isPaced reports whether the peer is a client or a restricted edge router. Other routers slow their own clients.
+// isPaced reports whether the router slows the peer when it floods a shared connection. That
+// applies to clients and restricted edge routers. Other routers slow their own clients.
 func (c *Conn) isPaced() bool { return c.servesClients() || c.sponsor() != "" }
 
 // isEnding reports whether the router has begun to close the connection, so that its reader must not wait.
@@ -106,8 +111,8 @@ func (cr *connReader) takeAttachTurn(each, count int) *attachTurn {
 	return cr.lastAttachTurn
 }
 
-// awaitSpace returns when the reader is first in line and the window has space, or its connection is ending. It returns with the windows
-// locked and with the queue's token.
+// awaitSpace blocks until the reader is first in line, and either the user's window has space or
+// the connection is ending. It returns with attachWindows.mu locked and its token still in w.queue.
 func (cr *connReader) awaitSpace(w *userWindow) {
 	all := &cr.r.attachWindows
 	w.queue <- struct{}{}
@@ -122,7 +127,8 @@ func (cr *connReader) awaitSpace(w *userWindow) {
 	}
 }
 
-// pause calls wait, during which the reader leaves its place to other readers, and its peer does not count as silent.
+// pause calls the blocking function wait. It first yields the reader's slot at the read gate, and
+// the time spent does not count towards the peer's idle timeout.
 func (cr *connReader) pause(wait func()) {
 	cr.shard.gate.yield(&cr.slot)
 	cr.paused.Store(true)
@@ -170,7 +176,8 @@ func (w *userWindow) isFull(now int64) bool {
 	return w.cost[0]+w.cost[1] >= attachWindow
 }
 
-// endAttachTurn frees the part of the window that an answered attach has taken, and sets *turn to nil. That may be nil already.
+// endAttachTurn refunds an answered attach to its user's window, and sets *turn to nil. It does
+// nothing if *turn is already nil.
 func (r *Router) endAttachTurn(turn **attachTurn) {
 	t := *turn
 	if t == nil {
@@ -204,7 +211,7 @@ const (
 
 // congestion records the output that a batch has added to congested connections.
 type congestion struct {
-	to    *Conn // the last of them
+	to    *Conn // the congested connection to which the batch has added most recently
 	bytes int
 }
 
@@ -227,9 +234,12 @@ func (c *Conn) isTrusted() bool {
 	return c.opts.Broker != "" || c.opts.Role == RoleInterRouter || c.isUplink()
 }
 
-// awaitCongested slows a reader that keeps adding to a congested connection. It waits for a trusted peer until that has caught up, and
-// for any other once. The reader of a router serves many clients and the routing protocol, so it waits only once, and only for a trusted
-// peer. That of an embedded broker never waits, since the broker's output would grow instead.
+// awaitCongested slows a reader that keeps adding output to a congested connection.
+//
+// A client's reader waits until the congestion ends if the congested connection's peer is trusted,
+// and otherwise for at most one congestionPause. A router's reader serves many clients and the
+// routing protocol, so it waits only once, and only for a trusted peer. An embedded broker's reader
+// never waits, because the broker's output would grow instead.
 func (cr *connReader) awaitCongested() {
 	to := cr.b.congestion.to
 	cr.congestedBytes += cr.b.congestion.bytes
@@ -265,8 +275,10 @@ func (c *Conn) awaitWrite(limit time.Duration) bool {
 	return true
 }
 
-// fitState returns the state for a disposition. One frame can give a long state to thousands of deliveries that each need a frame on this
-// connection, so a congested one gets it without annotations, and with only the start of an error.
+// fitState returns the state to send in a disposition, shortened if this is a congested shared
+// connection. One incoming frame can give a long state to thousands of deliveries that each need
+// their own frame here. A shortened state has no annotations, and only the start of an error's
+// description.
 func (lc *lockedConn) fitState(state amqp.Raw) amqp.Raw {
 	if len(state) <= maxShortOutcome || lc.eng.Pending() <= congestedOutput || lc.opts.Role == RoleNormal {
 		return state

@@ -22,26 +22,26 @@ type partialDelivery struct {
 	startedAt int64 // arrival of the first frame, on the router's clock
 	format    uint32
 	state     amqp.Raw
-	tag       []byte          // on a routed link, until it is forwarded
+	tag       []byte          // the delivery tag, retained on a routed link until the message is forwarded
 	buf       []byte          // the payload so far, until the message is routed
 	pooled    *bufpool.Buffer // holds buf, or nil
 	d         *delivery
 	copies    []*stream      // set once the message is streamed
-	kept      *outbox.Buffer // to which its frames are added, or nil
+	kept      *outbox.Buffer // the outbox that retains a copy of the frames, or nil
 	discard   bool           // the message has no destination; drop its remaining frames
-	failure   routingFailure // set with discard
+	failure   routingFailure // why the message is discarded; set with discard
 	sizeLimit int            // size limit if it must be complete before it is forwarded (RT F62); otherwise 0
 	charged   int            // bytes charged to the connection's account
-	isLarge   bool           // growLarge has made buf, which does not count in connReader.partialBytes
-	forQueues bool           // an exchange may send it to queues, so it stays whole while there is memory
+	isLarge   bool           // growLarge has allocated buf, so it does not count in connReader.partialBytes
+	forQueues bool           // an exchange may send the message to queues, so it is buffered while memory allows
 	parsedLen int            // length of buf at the last attempt to parse the sections
-	parseWork int            // sum of those lengths over all attempts
+	parseWork int            // sum of parsedLen over all attempts
 	size      int            // bytes received so far
 
 	searchedLen int  // length of buf at the last search for the body; see awaitsBody
 	hasBody     bool // the message's body has started
 
-	enlisted *transaction // the transaction that counts it as work
+	enlisted *transaction // the transaction that counts the message as its work, or nil
 }
 
 // message returns the part received so far as a message.
@@ -281,7 +281,7 @@ func (cr *connReader) routePartial(p *partialDelivery, m *message) {
 	}
 	p.kept = m.kept
 	if m.held {
-		p.copies, p.enlisted = []*stream{}, nil // it is not work of its transaction yet
+		p.copies, p.enlisted = []*stream{}, nil // a held message is not enlisted in its transaction yet
 		return
 	}
 	if m.state != nil {

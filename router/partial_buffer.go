@@ -23,11 +23,12 @@ const pooledPartialSize = streamThreshold + 65536
 // their contents.
 const pooledPartialLimit = 1 << 20
 
-// An inPlaceMessage is the one message whose frames are being joined in the read buffer.
+// An inPlaceMessage locates a message whose frames are being joined inside the read buffer, which
+// saves copying them to another buffer. A reader has at most one at a time.
 type inPlaceMessage struct {
-	in         *inLink // nil if there is none
-	start, end int     // of the message so far
-	frameEnd   int     // of its last frame, as it arrived
+	in         *inLink // the message's link; nil if no message is being joined
+	start, end int     // offsets of the joined payload in the read buffer
+	frameEnd   int     // offset at which the message's latest frame ended, before its payload was moved
 }
 
 // A retainedBuffer is the pooled buffer of a complete message, which is in use until the batch has run.
@@ -48,8 +49,9 @@ func (cr *connReader) appendPart(in *inLink, p *partialDelivery, payload []byte,
 	return true
 }
 
-// joinInPlace leaves a first frame's payload in the read buffer, and moves that of a later frame over its frame header.
-// It reports false if the payload has to be copied out instead.
+// joinInPlace adds a frame to a message inside the read buffer. The first frame's payload stays
+// where it is. A later frame's payload is moved back over its frame header, to follow the previous
+// payload. It reports false if the payload has to be copied out instead.
 func (cr *connReader) joinInPlace(in *inLink, p *partialDelivery, payload []byte, more bool) bool {
 	j := &cr.joining
 	from, ok := cr.offsetOf(payload)
@@ -120,8 +122,9 @@ func (cr *connReader) growBuffer(in *inLink, p *partialDelivery, n int, more boo
 	return true
 }
 
-// growLarge makes space for n more bytes of a message that could be streamed, and reports whether it may stay in its buffer after those.
-// Such buffers leave half of the router's memory to other messages.
+// growLarge makes space for n more bytes of a message that is long enough to stream but is
+// preferably forwarded whole. It reports whether the message may stay buffered after these bytes;
+// if not, it must be streamed. Such buffers leave half of messageMemory to other messages.
 func (cr *connReader) growLarge(p *partialDelivery, n int) (stays bool) {
 	need := len(p.buf) + n
 	if need <= cap(p.buf) {
@@ -166,11 +169,14 @@ func (cr *connReader) chargePartialBytes(n int) {
 	cr.account.Charge(n)
 }
 
-// canChargePartial reports whether the connection may hold n more bytes of incomplete messages. One from a queue is never refused,
-// because later ones would overtake it. Its link has only one, which is streamed if it grows.
+// canChargePartial reports whether the connection may hold n more bytes of incomplete messages. A
+// message from a queue is never refused, because later messages would overtake it. That is safe
+// because its link has only one incomplete message, which is streamed if it grows.
 //
-// Another router interleaves the messages of many clients, so each has a share of its own. Those of a restricted edge router have one
-// together. The rest of such a connection's account is mostly the backlog in the opposite direction, which other clients have caused.
+// Another router interleaves the messages of many clients, so each message gets its own share of
+// memory. The incomplete messages of a restricted edge router get one share together. The rest of a
+// router connection's account is ignored: it is mostly the backlog in the opposite direction, which
+// other clients have caused.
 func (cr *connReader) canChargePartial(p *partialDelivery, n int) bool {
 	used := int64(p.charged)
 	switch {
@@ -225,7 +231,7 @@ func (cr *connReader) releaseRetained() {
 	cr.b.retained = cr.b.retained[:0]
 }
 
-// newPartial returns an empty partial.
+// newPartial returns an empty partialDelivery, reusing the reader's spare if it has one.
 func (cr *connReader) newPartial() *partialDelivery {
 	p := cr.sparePartial
 	cr.sparePartial = nil

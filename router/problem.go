@@ -16,7 +16,8 @@ import (
 
 // This file finds the problems of the router and its neighbours, and problem_link.go those of its clients (MG 18).
 
-// DetectProblems raises the router's current problems. It must not be called from the core, or twice at a time.
+// DetectProblems calls raise for each of the router's current problems. It must not be called from
+// the core, or concurrently.
 func (r *Router) DetectProblems(raise problem.Raise) {
 	for _, c := range r.allConns() {
 		if p := c.problem.Load(); p != nil {
@@ -40,7 +41,8 @@ func (r *Router) DetectProblems(raise problem.Raise) {
 	r.detectLinkProblems(raise)
 }
 
-// detectProblems raises the exchanges whose bindings match nothing. One that drops only some subjects is a filter.
+// detectProblems raises a problem for each exchange that drops messages and whose bindings have
+// never matched. An exchange that drops only some subjects is assumed to filter on purpose.
 func (t *exchangeTable) detectProblems(raise problem.Raise) {
 	const minDropped = 5
 	for x := range t.all.All() {
@@ -55,8 +57,9 @@ func (t *exchangeTable) detectProblems(raise problem.Raise) {
 	}
 }
 
-// detectSessionLimit raises a client that can begin no further session; the list keeps one for each user.
-// Its library knows the limit, so the router sees no attempt.
+// detectSessionLimit raises a problem if a client has reached maxSessions. The problem list keeps
+// one entry for each user. Sessions must be counted because the client's library knows the limit,
+// so the router never sees a failed attempt.
 func (c *Conn) detectSessionLimit(raise problem.Raise) {
 	peer := c.remote.Load()
 	if c.opts.Role != RoleNormal {
@@ -77,21 +80,24 @@ func (c *Conn) detectSessionLimit(raise problem.Raise) {
 	}
 }
 
-// setProblem gives the connection a problem that lasts as long as it does, unless it has a worse one.
+// setProblem records a problem that lasts until the connection ends. It does not replace a problem
+// of equal or higher severity.
 func (c *Conn) setProblem(kind problem.Kind, severity problem.Severity, format string, args ...any) {
 	if was := c.problem.Load(); was == nil || was.Severity < severity {
 		c.problem.Store(new(kind.New(severity, c.ContainerID(), format, args...).From(time.Now())))
 	}
 }
 
-// warnOfIrregularity logs and lists an incident in which the router could not keep a guarantee.
+// warnOfIrregularity logs an incident in which the router could not keep a guarantee, and adds it
+// to the problem list.
 func (r *Router) warnOfIrregularity(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	r.logf("ROUTER_CORE", Warning, "%s", text)
 	r.opts.Problems.Note(problem.Irregular.New(problem.Info, text, "%s", text))
 }
 
-// noteMulticastGap lists the loss of an uplink that served multicast consumers. Neither they nor the senders learn of it (EDGE 3.11).
+// noteMulticastGap adds a problem if a lost uplink served multicast consumers. They may have missed
+// messages, and neither they nor the senders are notified (EDGE 3.11).
 func (e *edge) noteMulticastGap(lost *Conn) {
 	var names []string
 	for a, p := range e.proxies {
@@ -114,8 +120,9 @@ func (c *Conn) saturation(t *ConnectionTraffic) problem.Problem {
 	return problem.Saturated.New(problem.Warning, c.ContainerID(), "%s", strings.TrimSuffix(use.Text()+". "+use.Users(), ". "))
 }
 
-// detectLostRouters raises the routers that have recently disappeared and have not returned, and the edge routers that still share an id.
-// Nothing says whether an absent router is meant to return.
+// detectLostRouters raises a problem for each router that has recently disappeared and has not
+// returned, and for edge routers that still share an id. Older losses are omitted, because the
+// router cannot know whether an absent router is meant to return.
 func (r *Router) detectLostRouters(raise problem.Raise) {
 	reachable := map[string]bool{}
 	for _, n := range r.Nodes() {
@@ -151,7 +158,7 @@ func (c *Conn) noteCut() {
 		"Router %s keeps losing its connection to router %s", r.opts.ID, peer))
 }
 
-// pathsToEdge returns at how many places an edge router with an id is connected.
+// pathsToEdge returns the number of local links and remote routers that lead to the edge router id.
 func (r *Router) pathsToEdge(id string) int {
 	a := r.lookup(address.NewKey(address.Edge, id))
 	if a == nil {

@@ -18,8 +18,9 @@ const stuckLimit = 30 * time.Second
 // A linkWatch measures how long a link has waited without progress.
 type linkWatch struct{ settlements, chunks problem.Watch }
 
-// detectLinkProblems raises what keeps the clients and external brokers of this router from working. Where the cause is another router's
-// client or an embedded broker, that raises it.
+// detectLinkProblems raises the problems that block this router's clients and external brokers. If
+// the cause is at another router or in an embedded broker, that router or broker raises the problem
+// instead.
 func (r *Router) detectLinkProblems(raise problem.Raise) {
 	links, _ := r.links.all()
 	q := r.newDiagnosis(r.now())
@@ -42,14 +43,15 @@ type suspectLink struct {
 	key  address.Key
 	now  time.Duration
 
-	embedded, external bool     // it leads directly to a queue of such a broker
-	blocked            *Blocked // may be nil
-	awaited            *Conn    // see link.awaitedSender
+	embedded, external bool     // the link uses a queue of an embedded or an external broker
+	blocked            *Blocked // why the link is blocked, or nil
+	awaited            *Conn    // the sender of the incomplete message that the link waits for, or nil
 	awaitedIsHeld      bool     // the incomplete message is held for the consumer, so other messages pass it
 	arrived            uint32
 }
 
-// inspect reads a link's state, and stops early for a healthy one. A link has a watch only while it is suspect.
+// inspect reads a link's state and reports whether the link may have a problem. It creates l.watch
+// for a suspect link, and clears it for a healthy link.
 func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 	s = suspectLink{l: l, now: time.Duration(q.now)}
 	if l.in != nil {
@@ -75,7 +77,8 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 	return s, s.key != "" && (s.key.Class() == address.Mobile || s.info.Peer != 0)
 }
 
-// isConsumer reports whether the link leads to a consumer that no embedded broker judges.
+// isConsumer reports whether the link leads to a consumer whose problems the router must detect. An
+// embedded broker detects the problems of its own consumers.
 func (s *suspectLink) isConsumer() bool { return s.l.out != nil && !s.embedded }
 
 // omitsShards reports whether the link is a transacted consumer that cannot use all the shards of its external queue.
@@ -97,7 +100,8 @@ func (s *suspectLink) blame(kind problem.Kind, severity problem.Severity, format
 	return p
 }
 
-// judgeConsumer finds one that rejects nearly everything, or has asked for what the address cannot do.
+// judgeConsumer raises a problem for a consumer that rejects nearly every message, cannot use all
+// shards of its queue, or has requested a feature that its address lacks.
 func (s *suspectLink) judgeConsumer(raise problem.Raise) {
 	c, i, name := s.l.conn, &s.info, s.key.Text()
 	if s.isConsumer() && i.Rejected >= max(minRejections, 9*i.Accepted) {
@@ -114,7 +118,8 @@ func (s *suspectLink) judgeConsumer(raise problem.Raise) {
 	}
 }
 
-// judgeAwaitedSender finds a sender whose incomplete message is all that holds the link up.
+// judgeAwaitedSender raises a problem for a sender that has stalled in the middle of a message, if
+// nothing else blocks the receiver's link.
 func (s *suspectLink) judgeAwaitedSender(raise problem.Raise) {
 	if s.awaited == nil || s.blocked != nil {
 		s.l.watch.chunks = problem.Watch{}
@@ -139,13 +144,15 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 		l.watch.settlements = problem.Watch{}
 		return
 	}
-	text, _, _ := strings.Cut(s.blocked.Text, forgetAdvice) // only a tool that sees all routers can tell whether that is safe
+	// Omit the advice to forget a broker. Only a tool that sees all routers can tell whether
+	// following it is safe.
+	text, _, _ := strings.Cut(s.blocked.Text, forgetAdvice)
 	blocked := func(kind problem.Kind, severity problem.Severity) {
 		raise(kind.New(severity, name, "Address %s is blocked: %s", name, text).Of(name))
 	}
-	firstPhase := s.key == address.MobileKey('0', name) // in a later one, the messages wait at a broker
+	firstPhase := s.key == address.MobileKey('0', name) // in a later phase, the messages wait at a broker
 	switch s.blocked.Code {
-	case blockedRateLimit, BlockedMemory: // raised for the user or the router
+	case blockedRateLimit, BlockedMemory: // reported for the user or the router, not for each link
 	case BlockedNoConsumer:
 		if firstPhase {
 			blocked(problem.NoReceiver, problem.Warning)
@@ -154,7 +161,7 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 		idle := l.watch.settlements.Unchanged(uint32(i.Presettled+i.Accepted+i.Rejected+i.Released+i.Modified), s.now)
 		switch ofQueue, _ := l.conn.r.core.catalog.QueueAt(s.key); {
 		case idle < stuckLimit, s.embedded: // only the broker knows how slow its consumers may be
-		case l.out != nil && ofQueue && (i.Peer != 0 || !firstPhase): // a broker cannot name it behind a link route or a waypoint
+		case l.out != nil && ofQueue && (i.Peer != 0 || !firstPhase): // a link route or waypoint hides the consumer from the broker
 			raise(s.blame(problem.ConsumerIdle, problem.Warning, "Address %s: %s", name, text))
 		case l.out != nil && (s.external || i.Peer != 0 || !firstPhase): // a broker keeps the other messages
 			raise(s.blame(problem.ConsumerStuck, problem.Warning, "Address %s: %s", name, text))
@@ -168,8 +175,10 @@ func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 	}
 }
 
-// awaitedSender returns the source of an incomplete message that holds up others or is held for its consumer, or nil, and a measure of the
-// message's progress. The link's connection must be locked.
+// awaitedSender returns the connection that is sending the incomplete message at the head of the
+// link's queue, if that message blocks other messages or is held until it is complete. Otherwise it
+// returns nil. progress changes whenever more of the message arrives. The link's connection must be
+// locked.
 func (l *link) awaitedSender() (sender *Conn, progress uint32) {
 	if l.out == nil || l.out.queue.n == 0 {
 		return nil, 0

@@ -12,11 +12,13 @@ import (
 	"qdrouter/router/internal/incident"
 )
 
-// unroutableInterval bounds the work of noteUnroutable, which therefore sees only some of many messages.
+// unroutableInterval is the least time between two messages that noteUnroutable examines. It bounds
+// the cost of a flood of unroutable messages.
 const unroutableInterval = int64(100 * time.Millisecond)
 
-// noteUnroutable lists a failure that leaves no state in a link or address: a client's message is rejected, or has no destination on an
-// anonymous link.
+// noteUnroutable adds a problem for a client's message that is rejected, or that has no destination
+// on an anonymous link. Such a failure leaves no state in a link or address for DetectProblems to
+// find.
 func (cr *connReader) noteUnroutable(m *message, rejected bool) {
 	next, misaddressed := &cr.r.incidents.nextUnroutable, m.in.anonymous && (m.to == nil || !m.to.deliverable())
 	if (!misaddressed && (!rejected || m.in.isInterRouter())) || m.in.control || cr.r.now() < next.Load() {

@@ -15,10 +15,12 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// This file has the router's own part of rate limits (SEC 9).
+// This file applies the rate limits of package ratelimit to the router's links, and signals the
+// limits to edge routers (SEC 9).
 
-// clientRateClass classifies a sender of a client. Qpid JMS waits for credit in a transaction, and its commit
-// would wait for the next declare.
+// clientRateClass returns the rate-limit class of a client's sender. The coordinator link of a
+// library that waits for credit in a transaction, such as Qpid JMS, is exempt: its commit would
+// otherwise wait for the next declare.
 func clientRateClass(a *amqp.Attach, traits clientrule.Traits) ratelimit.Class {
 	switch {
 	case a.Coordinator == nil:
@@ -29,7 +31,8 @@ func clientRateClass(a *amqp.Attach, traits clientrule.Traits) ratelimit.Class {
 	return ratelimit.Coordinator
 }
 
-// rateClass classifies a sender of the peer. The links of an edge router's own protocols are exempt.
+// rateClass returns the rate-limit class of a sender that the peer attaches. The links of an edge
+// router's own protocols are exempt.
 func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 	if c.opts.Role != RoleEdge {
 		return clientRateClass(a, c.remote.Load().traits)
@@ -43,7 +46,8 @@ func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 	return ratelimit.Ordinary
 }
 
-// ClaimWindow implements ratelimit.ClaimReceiver.
+// ClaimWindow returns the link's capacity if it is a broker link that carries a resuming consumer's
+// claims, and otherwise 0. It implements ratelimit.ClaimReceiver.
 func (in *inLink) ClaimWindow() uint32 {
 	if bl := in.brokerLink; bl != nil && bl.carriesClaims {
 		return in.capacity
@@ -51,7 +55,9 @@ func (in *inLink) ClaimWindow() uint32 {
 	return 0
 }
 
-// EndDrain implements ratelimit.DrainOwner. It leaves alone a drain that is the router's own.
+// EndDrain completes a drain that the router relays for a receiver, as if the sender had drained
+// its remaining credit. It ignores a drain that the router itself has requested. It implements
+// ratelimit.DrainOwner.
 func (in *inLink) EndDrain() {
 	if in.closed || (!in.isRouted() && (!in.leadsToBroker() || !in.usesQueue())) {
 		return
@@ -60,13 +66,17 @@ func (in *inLink) EndDrain() {
 	b := r.newBatch()
 	in.amqp.SetLimit(in.amqp.Received())
 	in.conn.locked.passDrained(in, rest, b)
-	r.postCall(func(*core) { b.finish() }) // it locks other connections
+	r.postCall(func(*core) { b.finish() }) // deferred, because finish locks other connections
 }
 
-// postAttach passes a peer's attach to the core, now or when its user's rate allows it. An edge router gives up links that get no answer.
+// postAttach passes a peer's attach to the core, now or when its user's rate limit allows. An edge
+// router's attach is never delayed, because an edge router abandons links that get no answer. A
+// client's first coordinator link also installs the interceptors for transactions.
 func (fh frameHandler) postAttach(ev event) {
 	if ev.attach.Coordinator != nil && fh.servesClients() && fh.locked.interceptors.followed == nil {
-		fh.locked.interceptors.followed = departure.Follow(ev.link.amqp) // first, so that it gets a commit only when the gate has passed it
+		// The follower is installed first, so that it sees a commit only after the commit gate has
+		// passed it.
+		fh.locked.interceptors.followed = departure.Follow(ev.link.amqp)
 		fh.locked.interceptors.commits = commitgate.Start(ev.link.amqp, connHost{fh.Conn}, fh.remote.Load().traits, fh.locked.interceptors.limiter.LimitOf)
 	}
 	limiter := fh.locked.interceptors.limiter
@@ -77,7 +87,9 @@ func (fh frameHandler) postAttach(ev event) {
 		fh.reader.b.post(ev)
 		return
 	}
-	delayed, awaited := ev, 2 // its turn, and the earlier events of this read
+	// The attach waits for two calls of arrive: one from the rate limiter, and one after the
+	// earlier events of this read.
+	delayed, awaited := ev, 2
 	delayed.attach = ev.attach.Clone()
 	arrive := func(co *core) {
 		awaited--
@@ -97,8 +109,9 @@ var rateLimitedProperties amqp.Raw = amqp.AppendValue(nil, amqp.Map{{Key: propRa
 // isUplink reports whether this is an edge router, and the peer an interior router.
 func (c *Conn) isUplink() bool { return c.opts.Role == RoleEdge && c.r.opts.Mode == Edge }
 
-// noteRateLimit records propRateLimited of a flow from this edge router's interior router. It stays in effect for the backlog that the
-// limit has caused, which the end of the limit would otherwise expose to the rules for slow consumers.
+// noteRateLimit records whether a flow frame on an edge router's uplink has propRateLimited. The
+// link counts as limited until its queue is empty. Otherwise the rules for slow consumers would
+// apply to the backlog as soon as the limit ended.
 func (out *outLink) noteRateLimit(f *amqp.Flow) {
 	if !out.conn.isUplink() || out.closed {
 		return
@@ -120,7 +133,8 @@ func (r *Router) endLinkLimit() {
 	r.limitedLinks.Add(-1)
 }
 
-// limitedFor is how long after its last rate-limited link an edge router counts as limited. It outlasts the wait for a queue.
+// limitedFor is how long an edge router counts as rate-limited after its last link has stopped
+// being limited. It exceeds the time for which a message may wait for its queue.
 const limitedFor = 2 * timing.SendPatience
 
 // uplinkWasLimited reports whether this edge router has a rate-limited link, or has recently had one.

@@ -21,7 +21,7 @@ var readBuffers = sync.Pool{New: func() any { return new([readBufferSize]byte) }
 type shard struct {
 	gate    readGate
 	flusher flusher
-	_       [64]byte // keeps neighbours off one cache line
+	_       [64]byte // padding, so that adjacent shards share no cache line
 }
 
 // newShards creates one shard for every cpusPerShard CPUs, and starts their flushers.
@@ -39,7 +39,8 @@ func newShards(r *Router) []shard {
 // may rearrange the part of it that Input consumes, and may delay the writes that Input causes until other ready
 // connections have been read. ReturnBuffer must follow before the caller waits for the socket.
 func (c *Conn) BorrowBuffer() []byte {
-	// Other routers must be heard in time, and one read of a broker serves many clients. Both are few.
+	// Routers and embedded brokers never wait: a router's HELLOs must be read in time, and one read
+	// from a broker serves many clients. There are few such connections.
 	urgent := c.opts.Role == RoleInterRouter || c.opts.Broker != ""
 	c.reader.coalesce = c.shard.gate.enter(&c.reader.slot, urgent, c.r.now(), c.shard.flusher.pending.Load())
 	c.reader.borrowed = readBuffers.Get().(*[readBufferSize]byte)
@@ -73,7 +74,7 @@ type readGate struct {
 	limit       int
 	held        [2]int // slots taken in this period, and in the one before
 	period      uint64
-	first, last *readSlot // waiting, in order of arrival
+	first, last *readSlot // list of waiting readers, in order of arrival
 	timer       *time.Timer
 	timerArmed  bool
 

@@ -12,25 +12,28 @@ import (
 	"qdrouter/router/internal/credit"
 )
 
-// This file connects package departure to the router.
+// This file closes a connection gracefully, so that its client can reconnect without losing work.
+// Package departure decides the steps of such a "departure".
 
-// commitWait limits a departure that has no deadline of its own.
+// commitWait is the time limit of a graceful close that has no deadline of its own.
 const commitWait = 35 * time.Second
 
-// departureSteps separates the steps of a departure.
+// departureSteps is the delay between two steps of a graceful close.
 var departureSteps = timing.Backoff{First: 5 * time.Millisecond, Max: 50 * time.Millisecond}
 
-// A runningDeparture belongs to the core.
+// A runningDeparture is a graceful close in progress, with its start time on the router's clock.
+// The core owns it.
 type runningDeparture struct {
 	departure.Departure
 	start int64
 }
 
-// closeGracefully starts the departure of a connection at either kind of listener, or shortens one that has started. It reports whether the
-// connection is open.
+// closeGracefully starts the graceful close of a connection, at a router's listener or at a
+// listener of role broker. If a graceful close is in progress, plan may shorten it. It reports
+// whether the connection is open.
 func (co *core) closeGracefully(id uint64, plan departure.Plan) (open bool) {
 	co.connMu.Lock()
-	c := co.conns[id] // a token may expire before the core has heard of the open
+	c := co.conns[id] // Not co.open: a token may expire before the core has handled the connection's open.
 	co.connMu.Unlock()
 	v := co.visitors.get(id)
 	d := &runningDeparture{start: co.now()}
@@ -71,7 +74,9 @@ func (co *core) farewell() string {
 func (co *core) stepDeparture(d *runningDeparture, waited time.Duration) {
 	hadCredit := d.GivesCredit()
 	again := d.Step(time.Duration(co.now() - d.start))
-	if hadCredit && !d.GivesCredit() { // an edge router loses the presettled messages that it gets from now until the close
+	// Restart the backoff: an edge router loses the presettled messages that it receives from now
+	// until the close.
+	if hadCredit && !d.GivesCredit() {
 		waited = 0
 	}
 	if wait := departureSteps.Next(waited); again {
@@ -82,8 +87,8 @@ func (co *core) stepDeparture(d *runningDeparture, waited time.Duration) {
 // departingConn is the departure.Host of a connection that the router serves. The core owns it.
 type departingConn struct {
 	connHost
-	receivers   []*outLink // that are still to be stopped
-	private     []*link    // to external brokers, that are still to be paused
+	receivers   []*outLink // receivers that stopReceivers has yet to stop
+	private     []*link    // links to external brokers that pausePrivate has yet to pause
 	startSecond uint32
 	repliesDue  int64
 }
@@ -123,7 +128,9 @@ func (h *departingConn) StopDeliveries() (inFlight bool) {
 	return inFlight || len(h.receivers)+len(h.private) > 0
 }
 
-// relaysToEdge reports whether the link is a departure.EdgeLink.
+// relaysToEdge reports whether the link carries an ordinary address's messages to the other end of
+// an edge connection. departure.EdgeLink decides whether such a link stays bound during a graceful
+// close.
 func (out *outLink) relaysToEdge() bool {
 	return out.conn.opts.Role == RoleEdge && !out.hasBinding() && out.sharesAddress()
 }
@@ -139,7 +146,8 @@ func (h *departingConn) staysBound(out *outLink, unsettledAtClose bool) bool {
 	}.StaysBound()
 }
 
-// stopRelaying implements departure.Peer.StopRelaying.
+// stopRelaying unbinds the links of an edge connection that must not stay bound until the close,
+// and reports whether that is still in progress. It implements departure.Peer.StopRelaying.
 func (h *departingConn) stopRelaying() (inProgress bool) {
 	if h.c.opts.Role != RoleEdge {
 		return false
@@ -160,8 +168,9 @@ func (h *departingConn) stopRelaying() (inProgress bool) {
 	return true
 }
 
-// needsPause reports whether the link is a private one that must be paused, because its broker would get the messages in flight twice.
-// For the own senders of a router that stops, see FlushQueues.
+// needsPause reports whether the link is a private link to an external broker that must be paused
+// before the close. Otherwise the broker would get the messages in flight twice. While the router
+// stops, FlushQueues handles the senders at this router instead.
 func (l *link) needsPause() bool {
 	bl := l.brokerLink
 	return bl.isPrivate() && !l.closed && !l.queueEnd.paused && !(bl.binding.core.stopsBrokers && bl.binding.isOwnSender())
@@ -228,7 +237,8 @@ func (h *departingConn) IsBusy(l *amqp.Link) bool {
 	case *inLink:
 		return k.first != nil
 	case *outLink:
-		// Deliveries to an edge router keep coming, so the close waits only for those from before the departure.
+		// Deliveries to an edge router keep arriving, so only deliveries from before the start of
+		// the graceful close are awaited.
 		return k.queue.n > 0 || (k.first != nil && (!k.relaysToEdge() || k.first.d.arrivedAt <= h.startSecond))
 	}
 	return false
