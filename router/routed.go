@@ -11,12 +11,15 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A routed link is two links on two connections, paired for life. Transfers that arrive on one leave on the other, and dispositions
-// and credit travel back (RT 3.7). The router issues no credit of its own on such a link, and reads no further into a message than
-// its header.
+// A routed link is two links on two connections, paired for life. The "near half" is the link that
+// a peer has attached, and the "far half" is the link that this router attaches towards the
+// destination. Transfers that arrive on one half leave on the other, and dispositions and credit
+// travel back (RT 3.7). The router issues no credit of its own on such a link, and reads no further
+// into a message than its header.
 //
-// The core asks package linkroute about each attach, attaches the other half, and replies when the far end has replied (routed_attach.go).
-// From then on the two readers relay everything but detaches. What a peer does on the routed links of one session is forwarded in order
+// The core asks package linkroute about each attach, attaches the far half, and replies when the
+// far end has replied (routed_attach.go). From then on the two readers relay everything but
+// detaches. A peer's frames on the routed links of one session are forwarded in order
 // (routed_order.go), so a commit follows the acknowledgements that belong to it.
 
 // routedLinks attaches and detaches routed links. The core owns it.
@@ -27,19 +30,19 @@ type routedLinks struct {
 	strays  strayScan
 }
 
-// linkRouteStatus is what any goroutine may know about link routes.
+// linkRouteStatus summarizes the link routes for goroutines other than the core.
 type linkRouteStatus struct {
-	configured     atomic.Int64 // their number at this router
-	hadDestination atomic.Bool  // one of them has had a destination
-	hadCoordinator atomic.Bool  // the network has had one to an external coordinator
+	configured     atomic.Int64 // the number of link routes configured at this router
+	hadDestination atomic.Bool  // a link route has had a destination at some time
+	hadCoordinator atomic.Bool  // the network has had a link route to an external coordinator
 }
 
 func (s *linkRouteStatus) noteDestination() { s.hadDestination.Store(true) }
 
 // routedConn is the part of a connection that concerns routed links. The core owns it, except for the atomic fields.
 type routedConn struct {
-	openTargets    int                   // the routedTargets of its senders that have not ended
-	closingTargets int                   // the closing routedTargets that lead to it
+	openTargets    int                   // routedTargets of this connection's senders that have not ended
+	closingTargets int                   // closing routedTargets that lead to this connection
 	subscribers    map[string]*linkChain // the routed durable subscribers that lead to this connection, by name
 	trials         addressTrials
 	coordinators   []*linkPair // a client's links to external coordinators; may include ended ones
@@ -49,21 +52,26 @@ type routedConn struct {
 	laneDue           atomic.Int64 // when expireLaneWaits must run next; 0 = never
 }
 
-// routedOutput is the part that the connection's lock guards.
+// routedOutput is a connection's data-plane state for routed links. The connection's lock guards
+// it.
 type routedOutput struct {
 	lanes   []*session                  // sessions whose lane has waiting entries
-	targets map[targetKey]*routedTarget // of the peer's anonymous links
+	targets map[targetKey]*routedTarget // the far halves that carry the peer's anonymous messages
 }
 
 // linkPair is the data-plane state that the two halves of a routed link share.
 type linkPair struct {
 	in            *inLink
 	out           *outLink
-	owningAddr    string         // as management shows it (RT 6.1)
-	toCoordinator bool           // the link leads to a transaction coordinator
-	broker        queuelink.Host // the connection to the coordinator's broker; the core sets it with the connection of in locked
-	toConsumer    bool           // out is the near half
-	anonymous     bool           // in is an anonymous link, which has no pair and gets the router's credit; see routedTarget
+	owningAddr    string // the address key that management shows for the link (RT 6.1)
+	toCoordinator bool   // the link leads to a transaction coordinator
+	// broker identifies the connection to the coordinator's broker, if known. The core sets it with
+	// the in-link's connection locked.
+	broker     queuelink.Host
+	toConsumer bool // the link was attached by a receiver, so out is the near half
+	// anonymous is set for the pair of a routedTarget. in is then a client's anonymous link, whose
+	// own pair field is nil and whose credit comes from the router.
+	anonymous bool
 
 	heldCommands []*heldCommand // guarded by the in-link's connection
 
@@ -79,11 +87,11 @@ type linkPair struct {
 	drainedCredit    uint32       // credit that the sender has drained; it is reported to the receiver once the queue is empty
 	backlog          int          // bytes in the out-link's queue
 	excess           int          // the part of the backlog above routedHighWater, which counts against the sender's session
-	unsent           uint64       // unsettled anonymous messages that it has given up
+	unsent           uint64       // unsettled anonymous messages that were still unsent when the link ended
 	pendingDetach    *amqp.Detach // the detach to send once the queue is empty
-	awaited          *enlistment  // for which its latest message to a coordinator had to wait
-	lostWork         *lostWork    // of a link to a coordinator that has had a message
-	waitingTransfers []*laneEntry // the link's transfers that wait for their turn in the session
+	awaited          *enlistment  // the queued work that the latest message to a coordinator had to wait for
+	lostWork         *lostWork    // transactions that must not commit; set at a coordinator link's first message
+	waitingTransfers []*laneEntry // the link's transfers that wait in the session's lane
 
 	// excessCredit is the receiver's credit beyond the 2^31-1 that a sender can have. The lock of the
 	// sender's connection guards it.
@@ -106,14 +114,15 @@ const (
 var rejectTag = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 	Condition: amqp.ErrCondInvalidField, Description: "delivery tag length exceeded"}))
 
-// A routedLinkEvent passes news from one half of a routed link to the other, which is on another connection.
+// A routedLinkEvent notifies one half of a routed link or broker link of a change at the other
+// half, which is on another connection and under another lock.
 type routedLinkEvent struct {
 	kind linkEventKind
-	in   *inLink  // for the first three kinds
+	in   *inLink  // for linkEventFlow, linkEventRefund, linkEventChoke and linkEventOffer
 	out  *outLink // for linkEventDrained
 	n    uint32
 	ev   *event      // for linkEventCore
-	via  *brokerLink // for the two offer kinds
+	via  *brokerLink // for linkEventOffer and linkEventOfferDrained
 }
 
 type linkEventKind uint8
@@ -210,7 +219,7 @@ func (lc *lockedConn) passAcquisition(out *outLink, f *amqp.Flow, b *batch) {
 	}
 	if p := out.pair; properties != p.acquisition.Load() {
 		p.acquisition.Store(properties)
-		if out.amqp.Credit() <= uint32(p.creditLimit-out.amqp.DeliveryCount()) { // otherwise they go with the new credit
+		if out.amqp.Credit() <= uint32(p.creditLimit-out.amqp.DeliveryCount()) { // otherwise passCredit sends the properties with the new credit
 			b.addLinkEvent(p.in.conn, routedLinkEvent{kind: linkEventFlow, in: p.in})
 		}
 	}
@@ -250,7 +259,7 @@ func (lc *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
 		return
 	}
 	in := w.in
-	if in.closed || !in.isRouted() { // see takeOverCoordinator
+	if in.closed || !in.isRouted() { // takeOverCoordinator may have unpaired the link
 		return
 	}
 	switch w.kind {
@@ -295,14 +304,17 @@ func (lc *lockedConn) routedQueueEmptied(out *outLink, b *batch) {
 	}
 }
 
-// The deliveries that are unsettled when a routed link ends get no outcome on the way. As on a direct connection, the detach tells their sender
-// (RT L34). A broker cannot see that a consumer's connection has ended, so its router acts on that (RT L34a).
+// The router invents no outcome for the deliveries that are unsettled when a routed link ends. As
+// on a direct connection, their sender learns of the failure from the detach (RT L34). But a broker
+// cannot see that a consumer's connection has ended, so the broker's router reports that consumer's
+// deliveries as failed (RT L34a).
 
-// stateLinkEnded fails a delivery's transaction, and is never sent; see awaitsDetach.
+// stateLinkEnded is the internal outcome of a delivery whose routed link has ended. It fails the
+// delivery's transaction, and awaitsDetach keeps it from being sent.
 var stateLinkEnded = rejection(errLinkLost.Condition, "its link has ended")
 
-// routedLoss returns the outcome of a delivery whose routed link has ended. sent says that the receiver may have all of it. The link's
-// connection must be locked.
+// routedLoss returns the outcome of a delivery whose routed link has ended. sent is true if the
+// receiver may have the whole message. The link's connection must be locked.
 func (out *outLink) routedLoss(sent bool) amqp.Raw {
 	p := out.pair
 	switch {
@@ -311,7 +323,7 @@ func (out *outLink) routedLoss(sent bool) amqp.Raw {
 	case p.toCoordinator:
 		return stateCommandUnsent
 	case sent && p.pendingDetach != nil && !p.toConsumer && !out.peerDetached:
-		return nil // its sender has closed the link after it
+		return nil // the sender closed the link after sending the message
 	case !p.anonymous:
 		return stateLinkEnded
 	}
@@ -324,7 +336,8 @@ func (out *outLink) routedLoss(sent bool) amqp.Raw {
 	return amqp.AppendRejected(nil, why)
 }
 
-// awaitsDetach reports whether a sender must not get an outcome, because the detach that follows tells it more.
+// awaitsDetach reports whether the outcome state must be withheld from a routed sender, because the
+// detach that follows describes the failure better.
 func (lc *lockedConn) awaitsDetach(d *delivery, state amqp.Raw) bool {
 	p := d.in.pair
 	return p != nil && (bytes.Equal(state, stateLinkEnded) ||
@@ -345,8 +358,10 @@ func (l *Link) errorOfLoss() *amqp.Error {
 	return errLinkLost
 }
 
-// failUnsettled reports the link's unsettled deliveries as failed, if the detach that follows with err calls for that. It first revokes the
-// credit, so that they do not come again.
+// failUnsettled settles a broker's deliveries on a routed link as failed, if err, the error of the
+// coming detach, shows that the consumer's session or connection has ended. After an orderly end it
+// does so only if the broker would do the same for a direct client. It first revokes the link's
+// credit, so that the broker does not redeliver on this link.
 func (lc *lockedConn) failUnsettled(in *inLink, err *amqp.Error, b *batch) {
 	switch {
 	case in.first == nil || !in.isRouted() || !in.pair.toConsumer || (in.conn.opts.Role.OfRouters() && !in.leadsToDispatch()):

@@ -14,26 +14,29 @@ import (
 // An anonymous sender gets the far half of a routed link for each link-routed address that it sends to (RT L41). Its messages then keep
 // their order with the session's routed links and commits.
 
-// A routedTarget is such a far half. The core owns it.
+// A routedTarget carries one anonymous sender's messages to one link-routed address. It is the far
+// half of a routed link whose near half is the anonymous link. The core owns it.
 type routedTarget struct {
 	key     targetKey
 	link    *Link
 	ended   bool
-	closing bool // its detach follows its messages
+	closing bool // the detach is sent once the queued messages have been sent
 
-	usedIn uint32 // the latest round of the sender's reader that has chosen it; guarded by the sender's connection
+	// usedIn is the latest connReader.round in which a message was routed to the target. The lock
+	// of the sender's connection guards it.
+	usedIn uint32
 }
 
 type targetKey struct {
 	in   *inLink
-	to   string      // as the client wrote it
-	kind amqp.Symbol // the capability of its target, or ""
+	to   string      // the address as the client wrote it
+	kind amqp.Symbol // the capability for the far half's target, such as "queue"; or ""
 }
 
 const (
-	keptRoutedTargets = 256  // of one connection, beyond which the idle ones are closed
-	maxRoutedTargets  = 1024 // with those that are closing
-	maxClosingTargets = 4096 // to one connection, whose messages outlast their senders
+	keptRoutedTargets = 256  // targets of one sending connection beyond which idle targets are closed
+	maxRoutedTargets  = 1024 // limit for one sending connection, including targets that are closing
+	maxClosingTargets = 4096 // limit on closing targets to one connection, which outlive their senders
 )
 
 var errTooManyTargets = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
@@ -83,8 +86,9 @@ func (cr *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 	}
 }
 
-// destinationKind returns the capability with which JMS would attach to the destination of a message with these annotations. Artemis
-// creates a topic without it.
+// destinationKind returns the target capability with which JMS would attach to a message's
+// destination, given the message's annotations. Without the capability, Artemis would create a
+// topic.
 func destinationKind(annotations amqp.Raw) amqp.Symbol {
 	kinds := [...]amqp.Symbol{"queue", "topic", "temporary-queue", "temporary-topic"}
 	if i, ok := queuelink.Lookup(annotations, "x-opt-jms-dest").Int(); ok && i >= 0 && i < int64(len(kinds)) {
@@ -93,15 +97,18 @@ func destinationKind(annotations amqp.Raw) amqp.Symbol {
 	return ""
 }
 
-// openRoutedTarget does what the attach of a sender to the address would, if that is link-routed. Both results are nil otherwise.
-// Only the work of an external transaction, which needs the uplink anyway, waits for a lookup.
+// openRoutedTarget creates the routedTarget for an address, with the checks that a sender's attach
+// would get. Both results are nil if the address is not link-routed.
+//
+// enlisted is true for a message in an external broker's transaction. At an edge router, only such
+// a message waits for an address lookup, because its transaction needs the uplink anyway.
 func (cr *connReader) openRoutedTarget(key targetKey, enlisted bool) (t *routedTarget, refusal *amqp.Error) {
 	var reply chan *amqp.Message
 	cr.r.callCore(func(co *core) {
 		t, refusal = co.routed.attachTarget(key, cr.round, func(q edgeproto.Question) bool {
 			e, answer := co.edge, make(chan *amqp.Message, 1)
 			known := e.judge(q) == edgeproto.WasRouted
-			if known || enlisted { // the answer also corrects what is known
+			if known || enlisted { // for a known route, the answer only refreshes the cache
 				e.lookups.call(e.newLookup(q, lookupTimeout, func(m *amqp.Message) { answer <- m }))
 			}
 			if enlisted && !known {
@@ -128,7 +135,9 @@ func (cr *connReader) openRoutedTarget(key targetKey, enlisted bool) (t *routedT
 	return t, refusal
 }
 
-// attachTarget is the core's part of openRoutedTarget, whose reader is in the given round. isRouted stands in for a lookup.
+// attachTarget is the part of openRoutedTarget that runs in the core. round is the reader's current
+// round. At an edge router, isRouted answers in place of the interior router whether the address is
+// link-routed.
 func (rl *routedLinks) attachTarget(key targetKey, round uint32, isRouted func(edgeproto.Question) bool) (*routedTarget, *amqp.Error) {
 	in, c := key.in, key.in.conn
 	a := &amqp.Attach{Name: "anonymous." + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(key.to)}}
@@ -167,7 +176,9 @@ func (rl *routedLinks) attachTarget(key targetKey, round uint32, isRouted func(e
 // open creates the target's link, on which messages wait until the broker has answered a.
 func (t *routedTarget) open(co *core, to *Conn, a *amqp.Attach) *amqp.Error {
 	in, c := t.key.in, t.key.in.conn
-	if c.routed.openTargets >= keptRoutedTargets { // the messages of this round are not in any load yet
+	// Close the idle targets. A target used in this round is not idle, although its load does not
+	// count those messages yet.
+	if c.routed.openTargets >= keptRoutedTargets {
 		co.routed.closeTargets(c, func(o *routedTarget) bool { return o.usedIn != t.usedIn && o.link.out.load.Load() == 0 })
 	}
 	if c.routed.openTargets >= maxRoutedTargets {
@@ -244,7 +255,7 @@ func (rl *routedLinks) closeTargets(c *Conn, selected func(*routedTarget) bool) 
 
 // Attached implements LinkOwner.
 func (t *routedTarget) Attached(a *amqp.Attach) {
-	if a.Target != nil { // otherwise the messages wait for the reason
+	if a.Target != nil { // after a refusal, the messages wait for the error in the detach
 		t.link.recordTermini(a)
 		t.link.noteTerms(a)
 		t.link.putInService()
@@ -275,7 +286,7 @@ func (t *routedTarget) end(err *amqp.Error) {
 	in.conn.unlock()
 	out.conn.lock()
 	dropped, why := out.counts.DroppedPresettled, cmp.Or(err, out.sess.reasonOfLoss(false))
-	if in.removed { // it gets no outcomes
+	if in.removed { // a sender that has left gets no outcomes, so its unsent messages are lost too
 		dropped += out.pair.unsent
 	}
 	out.conn.unlock()

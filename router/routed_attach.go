@@ -20,10 +20,10 @@ type linkChain struct {
 	attach       *amqp.Attach // the near peer's attach; nil once the link is established
 	answer       func(*amqp.Attach) *amqp.Attach
 	answered     bool // the router's attach has been sent to the near peer
-	refused      bool // that attach had no terminus, so the far end's detach will follow
+	refused      bool // the router's attach had no terminus, so the far end's detach will follow
 	survives     bool
-	trial        *trial            // may be nil
-	subscription *subscriptionHold // nil unless it is a durable subscriber's
+	trial        *trial            // the trial attach that preceded the far half, or nil
+	subscription *subscriptionHold // reserves the link name of a durable subscriber; otherwise nil
 }
 
 // chainHalf is one of the two links of a linkChain.
@@ -87,7 +87,8 @@ func (rl *routedLinks) attach(l *link, a *amqp.Attach, p gate.Permit, said Said)
 	return true
 }
 
-// queryPreferredRoute is queryRoute for a link. Among remote routers, a client's coordinator takes the one that its private links use.
+// queryPreferredRoute calls queryRoute for a link. If several remote routers serve the route, a
+// client's coordinator link prefers the router that the client's private links use.
 func (rl *routedLinks) queryPreferredRoute(l *link, a *amqp.Attach, name address.Name, said Said) (*RoutedLink, *amqp.Attach) {
 	if a.Coordinator != nil && l.conn.servesClients() && rl.core.catalog.HasExternal() {
 		preferred, reachable := l.preferredRouter(), rl.query.Reachable
@@ -117,7 +118,8 @@ func (rl *routedLinks) queryRoute(c *Conn, a *amqp.Attach, name address.Name, sa
 	return d, near
 }
 
-// destinationOf returns the connection on which a routed link goes on, or else its refusal.
+// destinationOf returns the connection on which to attach a routed link's far half, or the error
+// with which to refuse the link.
 func (rl *routedLinks) destinationOf(d *RoutedLink) (*Conn, *amqp.Error) {
 	if d.Refusal != nil || d.Conn != nil {
 		return d.Conn, d.Refusal
@@ -182,7 +184,7 @@ func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 	if p.toCoordinator {
 		near.conn.routed.routesCoordinator.Store(true)
 		to.routed.coordinates.Store(true)
-		x.core.linkRoutes.hadCoordinator.Store(true) // it may be a tenant's
+		x.core.linkRoutes.hadCoordinator.Store(true) // routeAppeared does not detect a tenant's coordinator
 	}
 	written := targetAddress(x.attach)
 	if near.out != nil {
@@ -214,7 +216,7 @@ func (rl *routedLinks) pairLink(l *Link, p *linkPair, far bool) {
 		l.in.pair = p
 		l.in.sess.routed.Store(true)
 		if far {
-			l.in.capacity = 0 // RT L30
+			l.in.capacity = 0 // the router adds no credit of its own to a routed link (RT L30)
 		}
 	} else {
 		l.out.pair, p.creditLimit = p, l.out.amqp.DeliveryCount()
@@ -289,7 +291,7 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 	if near.isRouted() && near.pair.toCoordinator {
 		near.pair.locateCoordinator(reply)
 	}
-	if !refused && !lc.eng.TakesAttach(reply) { // as for the far half in attachFar
+	if !refused && !lc.eng.TakesAttach(reply) { // the answer exceeds the near peer's frame size
 		lc.unlock()
 		x.near.sendDetach(true, errAnswerTooLong)
 		x.core.noteRefused(x.near.link.link, x.attach, errAnswerTooLong, "")
@@ -322,7 +324,7 @@ func (h *chainHalf) Detached(closed bool, err *amqp.Error) {
 	h.peerDetached = true
 	defer h.chain.noteEnd()
 	if h.link.amqp.LocalDetached() {
-		h.detachSent = true // by the chain, or by the engine after a protocol violation
+		h.detachSent = true // the chain has sent it, or the engine after a protocol violation
 		if h == &h.chain.near && !h.chain.answered {
 			h.chain.refuse(true, nil) // that detach cannot be sent before an attach
 		}
@@ -361,7 +363,9 @@ func (h *chainHalf) Lost(bool) {
 	}
 }
 
-// noteLoss returns reasonOfLoss for a far half, and notes a broker that has refused it by ending the session.
+// noteLoss returns the error for a far half that has ended with its session or connection. If the
+// broker has ended the session instead of answering the attach, it enables addressTrials for the
+// connection.
 func (l *Link) noteLoss(answered bool) *amqp.Error {
 	defer l.conn.lock().unlock()
 	if !answered && l.sess.endError != nil {
@@ -371,8 +375,10 @@ func (l *Link) noteLoss(answered bool) *amqp.Error {
 	return l.sess.reasonOfLoss(answered)
 }
 
-// reasonOfLoss returns the error for a routed link that has ended with its far session. RabbitMQ refuses a link by ending its session. The
-// error of a shared session may be about another client, and stays hidden. The connection must be locked.
+// reasonOfLoss returns the error for a routed link that has ended with its far session. It passes
+// on the session's error, because RabbitMQ refuses a link by ending the session. The error of a
+// shared session stays hidden, because it may concern another client. The connection must be
+// locked.
 func (s *session) reasonOfLoss(answered bool) *amqp.Error {
 	switch {
 	case s.endError == nil || s.pairing.servesSeveral:

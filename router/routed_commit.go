@@ -13,18 +13,20 @@ import (
 // A transactional delivery that waits for link credit may be overtaken by other deliveries, but not by the discharge of its transaction. A
 // message to a coordinator that the router cannot parse waits until no such delivery from the same session is queued.
 
-// An enlistmentKey names a client's session, or a transaction of its connection.
+// An enlistmentKey selects transactional deliveries: either all from one incoming session, or those
+// of one transaction on an incoming connection.
 type enlistmentKey struct {
 	session *session
 	conn    *Conn
 	txn     string
 }
 
-// An enlistment counts the transactional deliveries of its key that are queued on a connection.
+// An enlistment keeps a discharge from overtaking its transaction's messages. It counts the
+// deliveries that match its key and are queued on an outgoing connection.
 type enlistment struct {
 	key     enlistmentKey
 	queued  int
-	commits map[*outLink]struct{} // links to coordinators that wait for them
+	commits map[*outLink]struct{} // coordinator links that wait until queued is 0
 }
 
 // mustDeferMessage is mustDeferCommit for a message that has not been queued.
@@ -32,15 +34,17 @@ func (lc *lockedConn) mustDeferMessage(out *outLink, message []byte) bool {
 	return out.pair.toCoordinator && (!lc.lostWorkOf(out).IsEmpty() || len(lc.enlisted) > 0) && lc.mustDeferCommit(out, queuelink.RequestIn(message))
 }
 
-// enlistQueued counts a queued delivery if it is part of a transaction, and parses a command.
+// enlistQueued counts a queued delivery if it is part of a transaction. On a link to a coordinator,
+// it parses the declare or discharge into it.command.
 func (lc *lockedConn) enlistQueued(out *outLink, it *queuedDelivery) {
 	if it.enlisted = lc.enlistDelivery(out, it.state); out.pair.toCoordinator {
 		it.command = queuelink.RequestIn(it.data)
 	}
 }
 
-// enlistDelivery counts a delivery with a state that waits in a routed link or its lane. It returns nil unless that is the work of a
-// transaction. A command is none, or it would wait for itself.
+// enlistDelivery counts a transactional delivery that waits in a routed link or its lane, and
+// returns its transaction's enlistment. It returns nil for any other delivery, and for a message to
+// a coordinator, which would otherwise wait for itself.
 func (lc *lockedConn) enlistDelivery(out *outLink, state amqp.Raw) *enlistment {
 	if state == nil || !isTransactional(state) || out.pair.toCoordinator {
 		return nil
@@ -63,7 +67,8 @@ func (lc *lockedConn) enlist(key enlistmentKey) *enlistment {
 	return e
 }
 
-// delist undoes enlistDelivery, which has returned enlisted. After the last delivery, the waiting commits may be sent.
+// delist undoes enlistDelivery, given its result. When an enlistment has no deliveries left, its
+// waiting commits become ready to send.
 func (lc *lockedConn) delist(out *outLink, enlisted *enlistment) {
 	if enlisted == nil {
 		return
@@ -106,8 +111,10 @@ func (lc *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) 
 	return true
 }
 
-// lostWork has the transactions of another connection whose queued deliveries have been dropped on this one. Their broker knows nothing of
-// that. It lasts as long as that connection has a link to a coordinator here.
+// lostWork keeps a broker from committing an incomplete transaction. It lists the transactions of
+// one incoming connection that have had a queued delivery dropped on this outgoing connection,
+// which the broker cannot know. It exists while the incoming connection has a coordinator link that
+// leads here.
 type lostWork struct {
 	txn.Failures
 	links int
@@ -124,7 +131,8 @@ func (lc *lockedConn) noteLateWork(out *outLink, state amqp.Raw) {
 	}
 }
 
-// lostWorkOf returns the record for a link to a coordinator, which joins it at its first message.
+// lostWorkOf returns the lostWork record of a link to a coordinator. The first call for a link
+// creates the record if necessary, and counts the link in it.
 func (lc *lockedConn) lostWorkOf(out *outLink) *lostWork {
 	p := out.pair
 	if p.lostWork == nil {
@@ -172,7 +180,7 @@ func (co *core) refuseCommit(out *outLink, id string) {
 				half.sendDetach(true, errWorkLost)
 			}
 		}
-		h.link.sendPendingDetach() // of a client that has left
+		h.link.sendPendingDetach() // a client that has left may have a detach waiting
 	}
 }
 
@@ -192,7 +200,8 @@ func (lc *lockedConn) sendReadyCommits(b *batch) {
 	}
 }
 
-// forgetCommit undoes mustDeferCommit.
+// forgetCommit removes a coordinator link from the enlistment in which mustDeferCommit has
+// registered it.
 func (lc *lockedConn) forgetCommit(out *outLink) {
 	if e := out.pair.awaited; e != nil {
 		delete(e.commits, out)

@@ -16,7 +16,7 @@ type lane struct {
 	blockers   int // outgoing links whose next transfer waits for window or output space
 	entries    []*laneEntry
 	bypassable int   // entries that need no window
-	bypassing  bool  // such entries bypass the lane until transfers move again
+	bypassing  bool  // entries that need no window bypass the lane until transfers move again
 	running    bool  // an entry is being run, and must not be queued again
 	listed     bool  // in routedOutput.lanes
 	progressAt int64 // time of the last progress, in nanoseconds on the router's clock
@@ -198,7 +198,7 @@ func (lc *lockedConn) advanceLanes(b *batch) {
 	if len(lc.routes.lanes) == 0 {
 		return
 	}
-	defer lc.sendReadyCommits(b) // they may have waited for the entries
+	defer lc.sendReadyCommits(b) // commits may have been waiting for the lanes' entries
 	lanes := lc.routes.lanes
 	lc.routes.lanes = nil
 	lc.routed.laneDue.Store(0)
@@ -217,7 +217,8 @@ func (lc *lockedConn) advanceLanes(b *batch) {
 	}
 }
 
-// advanceLane runs the entries of one lane. It stays listed.
+// advanceLane runs the entries of a session's lane until the lane is empty or blocked. The session
+// stays in routedOutput.lanes.
 func (lc *lockedConn) advanceLane(s *session, b *batch) {
 	l := &s.lane
 	l.running = true

@@ -31,7 +31,7 @@ type strayScan struct {
 // routeAppeared schedules a full scan, because a link route has gained its first destination.
 func (rl *routedLinks) routeAppeared() {
 	rl.core.linkRoutes.noteDestination()
-	rl.core.postCall(func(*core) { // when link routing knows the route too
+	rl.core.postCall(func(*core) { // deferred until link routing knows the route too
 		if rl.routing != nil && rl.routeServes(true, queuelink.Coordinator) {
 			rl.core.linkRoutes.hadCoordinator.Store(true)
 		}
@@ -135,7 +135,8 @@ func (rl *routedLinks) detachStray(l *link) {
 	})
 }
 
-// tellToReattach detaches l with errStray if applies says so. It calls that with the link's connection locked.
+// tellToReattach detaches l with errStray if applies returns true. applies is called with the
+// link's connection locked.
 func (rl *routedLinks) tellToReattach(l *link, applies func() bool) {
 	b := rl.core.newBatch()
 	lc := l.conn.lock()

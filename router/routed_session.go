@@ -6,12 +6,13 @@ import (
 
 // sessionPairing relates the sessions of the near and far halves of routed links.
 type sessionPairing struct {
-	// For the far halves.
+	// use, serves and servesSeveral are set in a session that has far halves.
 	use           sessionUse
 	serves        sessionKey // the session of the near halves to which this session is dedicated
-	servesSeveral bool       // it has had routed links of several near sessions since it was last empty
+	servesSeveral bool       // links of several near sessions have shared this session since it was last empty
 
-	// For the near halves: the sessions that their far halves share with other links. Owned by the core.
+	// shares is set in a session that has near halves. It lists the far sessions that its links
+	// share with other near sessions. The core owns it.
 	shares []sessionKey
 }
 
@@ -39,8 +40,9 @@ const (
 	spareChannels  = 8
 )
 
-// maxRoutedSessions is higher between routers, where clients that share a session wait for each other's messages (RT F90). These sessions
-// never end, so most channels are left to broker links and to the peer.
+// maxRoutedSessions returns how many sessions the connection may use for routed links. The limit is
+// higher between routers, where clients that share a session wait for each other's messages
+// (RT F90). These sessions never end, so most channels are left to broker links and to the peer.
 func (lc *lockedConn) maxRoutedSessions() int {
 	if lc.opts.Role.OfRouters() {
 		return max(routedSessions, lc.eng.Channels()/8)
@@ -63,7 +65,7 @@ func (lc *lockedConn) pairedSession(near *session, use sessionUse) (*session, er
 	key := near.key()
 	most, spare := lc.maxRoutedSessions(), spareChannels
 	switch use {
-	case forConsumers, forSenders: // whichever come first must leave channels to the others
+	case forConsumers, forSenders: // neither use may take the channels that the other uses need
 		most = max(1, min(most, (lc.eng.Channels()-spare)*2/5))
 	case forSuspects:
 		spare /= 2

@@ -7,14 +7,16 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// An external broker knows a durable subscription by the name of its link. So such a link never gets a random suffix, and the broker's router
-// prefers a name under which the subscription exists (RT L40).
+// An external broker identifies a durable subscription by the name of its link. Such a link
+// therefore never gets a random suffix. If the subscription may exist under several names, the
+// broker's router looks for the existing name (RT L40).
 
 var errSubscriptionInUse = &amqp.Error{Condition: amqp.ErrCondResourceLocked,
 	Description: "another link of this client id uses the durable subscription: attach again when its connection has ended"}
 
-// namesSubscription reports whether the name of a peer's link identifies a durable subscription. JMS leaves out the source to find one.
-// Brokers ignore what follows a "|" in the name of a shared one.
+// namesSubscription reports whether the name of a peer's link identifies a durable subscription.
+// That includes a receiver without a source, with which JMS looks up a subscription. It excludes a
+// shared subscription with "|" in its name, because brokers ignore the rest of that name.
 func namesSubscription(a *amqp.Attach) bool {
 	s := a.Source
 	switch {
@@ -28,12 +30,13 @@ func namesSubscription(a *amqp.Attach) bool {
 	return s.ExpiryPolicy == amqp.ExpiryNever || s.Capabilities.HasSymbol("topic")
 }
 
-// A subscriptionHold is a chain's entry in routedConn.subscribers.
+// A subscriptionHold reserves a durable subscription's link name on a broker's connection for one
+// linkChain. It describes the chain's entry in routedConn.subscribers.
 type subscriptionHold struct {
 	to        *Conn
 	name      string
-	successor *linkChain // waits for the broker to answer this chain's detach
-	resume    func()     // of the successor
+	successor *linkChain // the next chain with this name; waits until the broker answers the detach
+	resume    func()     // continues the successor's attach
 }
 
 // nameSubscription calls next once the onward attach has its final name, or refuses the link.
@@ -70,7 +73,8 @@ func (x *linkChain) nameSubscription(to *Conn, d *RoutedLink, next func()) {
 	x.holdSubscription(to, name, func() { x.findSubscription(to, onward, known, next) })
 }
 
-// holdSubscription calls next when the chain is the only one with a name on a connection, or refuses the link.
+// holdSubscription reserves a link name on a connection for the chain, and then calls next. If
+// another chain holds the name, it waits if that chain is ending, and otherwise refuses the link.
 func (x *linkChain) holdSubscription(to *Conn, name string, next func()) {
 	holder := to.routed.subscribers[name]
 	if holder == nil {
@@ -96,8 +100,11 @@ func (x *linkChain) releaseSubscription() {
 	}
 }
 
-// findSubscription gives the onward attach the first of the names under which the broker has its subscription, if any, and calls next. The last
-// name is that of 1.19. It lacks the client id, and a resumption with another selector would empty its subscription.
+// findSubscription probes the broker for the subscription under each of names, gives the onward
+// attach the first name that exists, if any, and calls next.
+//
+// The last name is the name that 1.19 uses, which lacks the client id. It is accepted only if the
+// selectors match, because resuming with another selector would empty the subscription.
 func (x *linkChain) findSubscription(to *Conn, onward *amqp.Attach, names []string, next func()) {
 	legacy := len(names) == 1
 	switch {

@@ -8,10 +8,13 @@ import (
 	"qdrouter/router/internal/external"
 )
 
-// A broker answers a message that breaks its terms by ending the session or connection, which other clients share. So the broker's router
-// refuses that message itself (RT L38).
+// A link's "terms" are its conditions, such as the size limit and the settle modes. An external
+// broker answers a message that violates them by ending the session or connection, which other
+// clients share. The broker's router therefore refuses such a message itself (RT L38).
 
-// noteTerms records the terms in the peer's attach. The peer of a private link is a broker, whatever its product.
+// noteTerms records the size limit in an external peer's attach. For a private link it also enables
+// the connection's checks of delivery states, because the peer is then a broker even if its product
+// is unknown.
 func (l *Link) noteTerms(a *amqp.Attach) {
 	if !l.external {
 		return
@@ -29,7 +32,8 @@ func (l *Link) noteTerms(a *amqp.Attach) {
 // hasTerms reports whether refusalOf can refuse a message. The callers of both methods must hold the lock of the link's connection.
 func (out *outLink) hasTerms() bool { return out.external || out.conn.locked.boundary.IsEnforced() }
 
-// refusalOf returns the outcome of a message that the link's peer must not get, or nil. size may be that of its first part.
+// refusalOf returns the rejection for a message that violates the peer's terms, or nil. For a
+// streamed message, size is the number of bytes received so far.
 func (out *outLink) refusalOf(size int, state amqp.Raw) amqp.Raw {
 	switch {
 	case out.sizeLimit > 0 && uint64(size) > out.sizeLimit:
@@ -42,8 +46,9 @@ func (out *outLink) refusalOf(size int, state amqp.Raw) amqp.Raw {
 	return nil
 }
 
-// isSizeRefusal reports whether an outcome must wait for the message's last frame, because go-amqp would miss it before. Policy's
-// refusal cannot wait, because it ends the connection.
+// isSizeRefusal reports whether an outcome rejects a message as too large, and so must wait for the
+// message's last frame: go-amqp would miss an earlier outcome. A refusal by policy is excluded; it
+// cannot wait, because it ends the connection.
 func isSizeRefusal(outcome amqp.Raw) bool {
 	e, _ := amqp.DecodeRejected(outcome)
 	return e != nil && e.Condition == amqp.ErrCondMessageSizeExceeded && e.Description != errOversized.Description
@@ -59,7 +64,8 @@ func (l *link) lacksCoordinator(state amqp.Raw) bool {
 	return !ofRouter
 }
 
-// refuseHead ends the delivery at the head of a link's queue if refusalOf says so, and reports that. The caller then removes it.
+// refuseHead rejects the delivery at the head of a link's queue if it violates the peer's terms,
+// and reports whether it did. The caller must then remove the delivery from the queue.
 func (lc *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) bool {
 	size := len(it.data)
 	if it.stream != nil {
@@ -92,8 +98,9 @@ func (lc *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) boo
 	return true
 }
 
-// reportDrop detaches the sender of a presettled message that a routed link has dropped, because nothing else can tell it. outcome is what
-// an unsettled message would get. A named sender whose far half has ended gets that half's detach instead.
+// reportDrop detaches the sender of a presettled message that a routed link has dropped, because a
+// detach is the only way to notify it. outcome is what an unsettled message would get. A
+// non-anonymous sender whose far half has ended gets the far half's detach instead.
 func (out *outLink) reportDrop(outcome amqp.Raw) {
 	why, _ := amqp.DecodeRejected(outcome)
 	if why == nil && out.pair.anonymous {
@@ -116,7 +123,7 @@ func (rl *routedLinks) detachSender(in *inLink, err *amqp.Error) {
 // passTerms gives the onward attach of a routed link the settle modes and size limit of the peer's attach (RT L10).
 func passTerms(to *Conn, onward, a *amqp.Attach) {
 	onward.SndSettleMode = amqp.Some(a.SndSettleMode.Or(amqp.SndSettleModeMixed))
-	if to.remote.Load().dispatch { // it would settle messages that may have to return
+	if to.remote.Load().dispatch { // Qpid Dispatch would settle messages that may have to be released
 		onward.SndSettleMode.V = amqp.SndSettleModeMixed
 	}
 	onward.RcvSettleMode = amqp.Some(a.RcvSettleMode.Or(amqp.RcvSettleModeFirst))
@@ -130,8 +137,9 @@ func passTerms(to *Conn, onward, a *amqp.Attach) {
 var errNoLocal = &amqp.Error{Condition: amqp.ErrCondNotImplemented,
 	Description: "no-local is not supported through a link route: the broker would withhold the messages of all the router's clients. Use a selector"}
 
-// checkFilters returns the refusal of an attach whose filters the peer would misapply, or nil. A durable subscription would lose its backlog
-// with the filter, so it is let through (RT L9a).
+// checkFilters returns the refusal of an attach whose no-local filter the broker would misapply, or
+// nil. A durable subscription is allowed, because removing its filter would discard its backlog
+// (RT L9a).
 func (c *Conn) checkFilters(a *amqp.Attach) *amqp.Error {
 	if a.Role == amqp.RoleReceiver && !namesSubscription(a) && c.product().NoLocalByConnection {
 		if _, _, noLocal, _ := queuelink.TopicFilters(a.Source.Filter); noLocal {

@@ -10,21 +10,22 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// addressTrials keep a broker that refuses a link by ending its session from ending other clients' links. While clients have to share
-// sessions, each attach is first tried in a session of its own, one at a time (RT L39).
+// addressTrials protects clients from a broker that refuses a link by ending its session, which
+// would also end other clients' links. While clients have to share sessions, each attach is first
+// tried in a separate session, one attach at a time (RT L39).
 type addressTrials struct {
-	endsSessions bool            // the broker has refused a link in that way
-	accepted     map[uint64]bool // by trialKey
-	expiresAt    int64           // of accepted
-	waiting      []*trial        // the first one is running
+	endsSessions bool            // the broker has refused a link by ending its session
+	accepted     map[uint64]bool // attaches that have passed a trial, by trialKey
+	expiresAt    int64           // when the entries of accepted expire, on the router's clock
+	waiting      []*trial        // unfinished trials; the first is running
 }
 
 const (
-	trialValidity = 2 * time.Second  // a queue may be deleted at any time
-	trialLimit    = 10 * time.Second // after which the next trial starts
+	trialValidity = 2 * time.Second  // how long a passed trial counts; short, because a queue may be deleted
+	trialLimit    = 10 * time.Second // how long an unfinished trial delays the next
 )
 
-// A trial is the probe of one attach.
+// A trial tests in a separate session whether a broker accepts an attach.
 type trial struct {
 	core      *core
 	to        *Conn
@@ -55,8 +56,10 @@ func (rl *routedLinks) needsTrial(c *Conn, a *amqp.Attach) bool {
 	return c.lock().sharesRoutedSessions()
 }
 
-// tryAddress calls decide once, with the broker's refusal or nil. The caller ends the returned trial when a receiver's own link has been
-// answered, because the broker may delete a queue whose last consumer leaves.
+// tryAddress runs a trial of the attach if one is needed, and calls decide once, with the broker's
+// refusal or nil. It returns the trial, or nil. For a receiver, the caller must end the trial, but
+// only after the real link has been answered: the broker may delete a queue whose last consumer
+// leaves.
 func (rl *routedLinks) tryAddress(to *Conn, a *amqp.Attach, abandoned func() bool, decide func(*amqp.Error)) *trial {
 	if !rl.needsTrial(to, a) {
 		decide(nil)
@@ -124,10 +127,12 @@ func (t *trial) yield() {
 // A probe is a link without credit, with which the router learns how a broker answers an attach.
 type probe struct {
 	link     *Link
-	closes   bool // its detach ends the terminus
+	closes   bool // the probe's detach has the closed flag, which ends the terminus
 	answer   *amqp.Attach
-	attached func()                                         // if set, it is called at the answer, and the link stays until detach is called
-	done     func(answer *amqp.Attach, refusal *amqp.Error) // gets one of the two, when the link's name is free again
+	attached func() // if set, it is called at the answer, and the link stays until detach is called
+	// done is called with either the broker's attach or its refusal, once the link's name is free
+	// again.
+	done func(answer *amqp.Attach, refusal *amqp.Error)
 }
 
 func (p *probe) start(co *core, to *Conn, session func(*lockedConn) (*session, error), a amqp.Attach) {

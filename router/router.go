@@ -33,13 +33,13 @@ type Router struct {
 	endedLinks       atomic.Int64  // links that have ended since the last heap trim
 	redirected       atomic.Uint64 // deliveries that took a fallback
 	droppedLate      atomic.Uint64 // presettled deliveries dropped at an out-link
-	departures       atomic.Int64  // flows that have ended (RT F90)
+	departures       atomic.Int64  // fair-queueing flows whose sender has left (RT F90)
 	slowSettlements  atomic.Uint64 // deliveries that the router settled on behalf of a slow consumer
 	autoLinks        atomic.Uint64 // number of autolinks, except those of queues
 	consumerOutcomes consumerOutcomes
 	traceAll         atomic.Bool
 	limitedLinks     atomic.Int32            // open links with rateLimited
-	limitedUntil     atomic.Int64            // see uplinkWasLimited
+	limitedUntil     atomic.Int64            // until when an edge router still counts as rate-limited; see limitedFor
 	stopping         atomic.Bool             // Close has been called
 	shardPolls       atomic.Int32            // the running timers of pollShards
 	tracing          atomic.Pointer[Tracing] // nil = no spans
@@ -47,7 +47,7 @@ type Router struct {
 	tableMu sync.RWMutex // guards table; the core alone writes
 	table   map[address.Key]*addressEntry
 
-	catalogMu sync.RWMutex // see catalog.Config.Lock
+	catalogMu sync.RWMutex // guards the catalog's data that other goroutines read; see catalog.Config.Lock
 
 	configMu sync.RWMutex // guards configs and patterns; the core alone writes
 	configs  Roster[*AddressConfig]
@@ -115,12 +115,12 @@ type core struct {
 	routed         routedLinks
 	edges          edgeServer
 	edge           *edge            // nil unless this is an edge router
-	catalog        *catalog.Catalog // set once; other goroutines may call the methods that say so
+	catalog        *catalog.Catalog // the queue directory; set once; only methods documented so are safe outside the core
 	lists          listExchanges
 	waypoints      waypoints
 	external       externalQueues
 	queueBindings  bindingTable
-	calls          map[*brokerCall]queuelink.Host // those that fail when their host becomes unreachable
+	calls          map[*brokerCall]queuelink.Host // calls in progress that must fail if their broker becomes unreachable
 	stopsBrokers   bool                           // the router and its brokers are about to stop
 	clientIDs      *clientid.Registry
 	merges         *merge.Set
@@ -209,7 +209,7 @@ func (r *Router) addConn(c *Conn) {
 		r.conns[c.opts.ID] = c
 	}
 	r.connMu.Unlock()
-	if closed { // Close does not wait for this one
+	if closed { // Close does not wait for an unregistered connection
 		c.wire.Cut()
 	}
 }

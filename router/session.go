@@ -26,24 +26,27 @@ type session struct {
 	pairing  sessionPairing
 	endError *amqp.Error // from the peer's end frame
 
-	transacted  bool   // the peer has attached a coordinator link in it
-	skipsUntil  uint32 // see releaseSkipped; a second on the router's clock, or 0
-	hasConsumed bool   // the client has had a message in it whose acknowledgement a broker confirms
+	transacted bool // the peer has attached a coordinator link in this session
+	// skipsUntil is a second on the router's clock, or 0. Qpid JMS may have consumed earlier
+	// deliveries without a transaction, and releaseSkipped releases them.
+	skipsUntil  uint32
+	hasConsumed bool // the client has received a message whose acknowledgement a broker confirms
 
 	streams streamWindow
 
-	// For a flow in transit; see flowKey.
+	// The start and end of the session's fair-queueing flow, for traffic that this router relays;
+	// see flowKey.
 	beganAt      int64
 	sendersLeft  atomic.Int32 // relayed broker links whose sender has closed
-	senderLeftAt atomic.Int64 // of the first of those
+	senderLeftAt atomic.Int64 // when sendersLeft last rose from 0
 
-	queueCopies *queueCopies // set if the session is part of that
+	queueCopies *queueCopies // set if this is the internal session for an exchange's copies to queues
 
 	// frameSize is a running mean of the payload of incoming transfers, kept by the reader.
 	frameSize       int
-	unlimitedWindow bool // see liftWindow; owned by the reader
+	unlimitedWindow bool // the router does not limit the incoming window (liftWindow); owned by the reader
 
-	// Guarded by the connection's mutex; see lane.
+	// lane keeps the frames of routed links in order. The connection's mutex guards it.
 	lane lane
 
 	carriesHeartbeats bool        // has the link for an edge router's heartbeats
@@ -54,7 +57,7 @@ type session struct {
 	// Guarded by the connection's mutex.
 	client      *session // the client's session whose broker links this session carries
 	brokerLinks int
-	abandoned   queuelink.Abandoned // of the deliveries in out
+	abandoned   queuelink.Abandoned // sent deliveries that ended before their consumer settled them
 }
 
 // newSession creates the router's half of a session. liftWindow explains the window that it gets if none is configured (RT E9).

@@ -8,28 +8,33 @@ import (
 	"qdrouter/router/internal/shardturn"
 )
 
-// This file connects package shardturn to a client's consumers. The lock of their connection guards it.
+// A transaction can use only one broker, so a transacted consumer of a sharded queue receives from
+// one shard at a time. That shard has the "shard turn". This file applies the decisions of package
+// shardturn to a client's consumers. The lock of the client's connection guards the state.
 
-// A shardTurn is that of one consumer, or of those that a transaction has used together. Others do not share it, because the unread
-// prefetch of one would keep them all at its shard.
+// A shardTurn selects the shard that may deliver to one consumer, or to several consumers that a
+// transaction has used together. Unrelated consumers do not share a shardTurn, because the unread
+// prefetch of one consumer would keep them all at its shard.
 type shardTurn struct {
 	shardturn.Turn
 	conn      *Conn
 	consumers []*outLink
-	open      []*transaction // with acknowledgements of theirs
+	open      []*transaction // open transactions that have acknowledged messages of these consumers
 	reviewDue bool
 }
 
-// shardState is a consumer's part.
+// shardState is a consumer's state for shard turns.
 type shardState struct {
 	turn    *shardTurn // nil = all shards deliver at once
-	offered bool       // the shard has had all the consumer's credit in this turn
-	// Whether its latest acknowledgement was inside or outside a transaction. Before the first, its session decides.
+	offered bool       // the current shard has been offered all the consumer's credit in this turn
+	// inside and outside record whether the consumer's latest acknowledgement was in a transaction.
+	// Before the first acknowledgement both are false, and session.transacted decides.
 	inside, outside bool
-	timed           bool // see limitPresumedTurn
+	timed           bool // the timer of limitPresumedTurn is running
 }
 
-// shardWork is a transaction's part.
+// shardWork records the shard turn that a transaction holds, and counts the transaction's
+// acknowledgements.
 type shardWork struct {
 	turn                  *shardTurn
 	acknowledged, settled int
@@ -64,7 +69,8 @@ func (out *outLink) leaveShardTurn() {
 	}
 }
 
-// consumeOutsideTransactions exempts a consumer that only shares its session with transactions.
+// consumeOutsideTransactions exempts a consumer from shard turns, because it uses no transactions
+// although its session does.
 func (out *outLink) consumeOutsideTransactions() {
 	if qe := out.queueEnd; qe != nil {
 		out.leaveShardTurn()
@@ -72,13 +78,16 @@ func (out *outLink) consumeOutsideTransactions() {
 	}
 }
 
-// blocksOnPresumption reports whether a shard waits for a consumer that takes turns only because of its session.
+// blocksOnPresumption reports whether a shard is waiting because of a consumer that is only
+// presumed to be transacted: its session has a coordinator, but it has not acknowledged in a
+// transaction.
 func (out *outLink) blocksOnPresumption() bool {
 	qe := out.queueEnd
 	return qe != nil && !qe.shards.inside && qe.shards.turn != nil && qe.shards.turn.IsAwaited() && qe.shards.turn.pending() > 0
 }
 
-// limitPresumedTurn exempts such a consumer after a while, because it may want more messages before it accepts any.
+// limitPresumedTurn exempts a consumer from shard turns if blocksOnPresumption still holds after
+// shardturn.FirstAcknowledgementWait. The consumer may want more messages before it accepts any.
 func (out *outLink) limitPresumedTurn() {
 	state := &out.queueEnd.shards
 	if state.timed || !out.blocksOnPresumption() {
@@ -108,7 +117,8 @@ func (bl *brokerLink) awaitShardTurn() {
 	t.review()
 }
 
-// countInShardTurn counts a message for the consumer. qe may be nil.
+// countInShardTurn counts a delivered message towards the consumer's current shard turn, if any. qe
+// may be nil.
 func (qe *queueEnd) countInShardTurn() {
 	if qe != nil && qe.shards.turn != nil {
 		qe.shards.turn.Count()
@@ -126,10 +136,12 @@ func (t *shardTurn) pending() (n int) {
 	return max(n, len(t.open))
 }
 
-// isChanging reports whether the turn waits only for its shard. t may be nil.
+// isChanging reports whether another shard is waiting and no message is pending, so that the turn
+// can pass once the current shard has no credit left. t may be nil.
 func (t *shardTurn) isChanging() bool { return t != nil && t.IsAwaited() && t.pending() == 0 }
 
-// isUsedUp reports whether the shard is unavailable, or has had credit and has none left.
+// isUsedUp reports whether the current shard is unavailable, or has used or drained all the credit
+// that it was offered.
 func (t *shardTurn) isUsedUp() bool {
 	available, offered := false, false
 	for _, out := range t.consumers {
@@ -150,8 +162,9 @@ func (x *brokerFlow) unusedOffer() uint32 {
 	return uint32(max(int32(uint32(x.offer.Load())-x.arrived), 0))
 }
 
-// offerInShardTurn is the rest of offerCredit for a consumer that takes turns. Credit beyond a shard's allowance is drained instead of
-// revoked, so that no message is in flight when the turn ends.
+// offerInShardTurn completes offerCredit for a consumer that uses shard turns. room is the credit
+// to offer. Credit beyond a shard's allowance is drained instead of revoked, so that no message is
+// in flight when the turn ends.
 func (out *outLink) offerInShardTurn(room uint32, drain bool, b *batch) {
 	qe, t := out.queueEnd, out.ensureShardTurn()
 	for t.isChanging() && t.isUsedUp() {
@@ -182,14 +195,16 @@ func (out *outLink) offerInShardTurn(room uint32, drain bool, b *batch) {
 	qe.renew = false
 }
 
-// reviewIfAwaited is review after fewer messages have become pending. t may be nil.
+// reviewIfAwaited calls review if another shard waits for the turn. It is used after the number of
+// pending messages has fallen. t may be nil.
 func (t *shardTurn) reviewIfAwaited() {
 	if t != nil && t.IsAwaited() {
 		t.review()
 	}
 }
 
-// review has the core update the offers of the turn's consumers, and of those that have left it.
+// review asks the core to update the credit offers of the turn's consumers, and of the former
+// consumers in left.
 func (t *shardTurn) review(left ...*outLink) {
 	if t.reviewDue && len(left) == 0 {
 		return
@@ -240,7 +255,9 @@ func (t *shardTurn) absorb(other *shardTurn) {
 	t.review()
 }
 
-// endShardWork ends what noteAcknowledgement has started, and detaches consumers that cannot commit. It runs in the core, and takes the lock.
+// endShardWork releases the shard turn of a transaction that has ended. It detaches consumers whose
+// transactions keep failing because they span several brokers. It runs in the core, and locks the
+// client's connection.
 func (t *transaction) endShardWork(committed bool) {
 	var hopeless []*outLink
 	t.coordinator.conn.lock()

@@ -55,7 +55,7 @@ type stallTracker struct {
 	nextQueueScan int64 // the queue is not scanned again before this time
 	nextSlowEvent int64 // no SlowConsumer event is recorded before this time
 	undroppable   int   // number of deliveries at the head of the queue that an overload could not drop
-	scannedBytes  int   // the least queuedBytes since that overload
+	scannedBytes  int   // the lowest queuedBytes since the last overload scan
 }
 
 func (out *outLink) slowState() slowconsumer.State { return slowconsumer.State(out.stall.state.Load()) }
@@ -95,7 +95,8 @@ func (lc *lockedConn) overloadByteLimit(out *outLink) int {
 	return max(overloadBytes, int(lc.r.budget.Limit.Load()/12))
 }
 
-// observe describes a link whose queue is not empty.
+// observe returns the facts from which package slowconsumer decides a link's state. The link's
+// queue must not be empty.
 func (lc *lockedConn) observe(out *outLink) slowconsumer.Observation {
 	o := slowconsumer.Observation{NextScan: out.stall.nextQueueScan, ToRouter: out.isInterRouter()}
 	if !out.queue.at(0).started && !out.rateLimited.Load() && out.noCreditSince != 0 {
@@ -107,8 +108,10 @@ func (lc *lockedConn) observe(out *outLink) slowconsumer.Observation {
 	return o
 }
 
-// blockedSince returns from when a link counts as blocked, which may be in the future. Socket space is freed in steps of a megabyte, so
-// the kernel's count of unacknowledged bytes is used as well. A link that waits for its turn is not blocked while the connection moves.
+// blockedSince returns the time from which a link counts as blocked, which may be in the future.
+// Socket space is freed in steps of a megabyte, so a change in the kernel's count of unacknowledged
+// bytes also counts as progress. A link that waits for a fair turn is not blocked while its
+// connection writes data.
 func (lc *lockedConn) blockedSince(out *outLink) int64 {
 	since := max(out.stall.blockedAt, lc.slow.socketProgressAt)
 	if out.awaitsFairTurn() {
@@ -117,8 +120,9 @@ func (lc *lockedConn) blockedSince(out *outLink) int64 {
 	return since + lc.networkPatience()
 }
 
-// networkPatience returns for how long a link may stand because of the network, and not of a consumer. A router deals with its own slow
-// consumers.
+// networkPatience returns the nanoseconds for which a link to another router may make no progress
+// before it can count as slow. The other router handles its own slow consumers, so a short pause is
+// attributed to the network. The result is 0 for any other peer.
 func (lc *lockedConn) networkPatience() int64 {
 	if !lc.opts.Role.OfRouters() {
 		return 0
@@ -279,7 +283,9 @@ func (lc *lockedConn) exemptsStream(out *outLink, s *stream) bool {
 	return (out.slowState() >= slowconsumer.Unwritable && s.settled) || (s.multicast && lc.canSkipCopy(out))
 }
 
-// unblockPublishers settles the copies and exempts the streams that an unwritable link holds up.
+// unblockPublishers lets the publishers of an unwritable link continue. It settles the queued
+// multicast copies that may be skipped, ends the backpressure of exempt streams, and drops any
+// overload.
 func (lc *lockedConn) unblockPublishers(out *outLink, b *batch) {
 	for it := range out.queue.all() {
 		if lc.canSkipCopy(out) && it.skippable() {
@@ -358,8 +364,10 @@ func (lc *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
 	})
 }
 
-// isOverloadedWithoutCredit reports whether the deliveries that hold no credit exceed the limits of isOverloaded by themselves. While
-// one of them is from this or another router, the larger limit applies to all. If they do not, it postpones the next scan.
+// isOverloadedWithoutCredit reports whether the queued deliveries that hold no credit exceed the
+// limits of isOverloaded by themselves. If any of them comes from this or another router, the
+// larger limit overloadFromRouters applies to all. If the link is not overloaded, the next scan is
+// postponed.
 func (lc *lockedConn) isOverloadedWithoutCredit(out *outLink, most int) bool {
 	n, bytes := out.queue.len(), out.queuedBytes
 	for it := range out.queue.all() {

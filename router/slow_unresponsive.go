@@ -65,7 +65,8 @@ func (dc *deliveryCopy) canBlockOtherConsumers() bool {
 // "accepted" to mean "stored".
 func (out *outLink) leadsToBroker() bool { return out.conn.opts.Role == RoleRouteContainer }
 
-// fewUnsettled deliveries are assumed not to block a publisher on another router, whose credit is unknown here.
+// fewUnsettled is the number of unsettled deliveries that are assumed not to block a publisher on
+// another router, whose credit is unknown here.
 const fewUnsettled = linkCapacity / 16
 
 // watchUnresponsive starts checking the link if the copy that was just sent can block its publisher.

@@ -59,7 +59,7 @@ func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 		return
 	}
 	s.Presettled += k.Presettled
-	if !in.fallback { // RT F44
+	if !in.fallback { // a fallback link's deliveries do not count as ingress (RT F44)
 		s.Ingress += k.Deliveries
 	}
 	if in.conn.opts.Role == RoleRouteContainer && !in.isRouted() {
@@ -79,7 +79,7 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 		s.Transit += k.Deliveries
 		return
 	}
-	if !out.fallback { // RT F45
+	if !out.fallback { // a fallback link's deliveries do not count as egress (RT F45)
 		s.Egress += k.Deliveries
 	}
 	if out.isRouted() {
@@ -90,8 +90,9 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	}
 }
 
-// isInternal reports whether the router has a link for its queues rather than for a client: it leads to an embedded broker, stands for
-// a client's link on the way to one, or carries the queue directory.
+// isInternal reports whether the link serves the router's queues instead of a client: it is on an
+// embedded broker's connection, is a broker link towards an embedded broker, or carries the queue
+// directory.
 func (l *link) isInternal() bool {
 	return l.conn.opts.Broker != "" || (l.isBrokerLink() && !strings.HasPrefix(l.amqp.Name, privateLinkPrefix)) || l.carriesLists
 }
@@ -222,7 +223,8 @@ func (r *Router) Connections(only ...uint64) []ConnectionInfo {
 		list = append(list, ConnectionInfo{
 			ID: c.opts.ID, Host: c.opts.Host, Role: c.opts.Role, Incoming: c.opts.Incoming, Container: p.container,
 			Security: c.opts.Security, Properties: p.properties, Tenant: string(p.tenant), Opened: true,
-			Active: r.opts.Mode != Edge || c.opts.Role != RoleEdge || c == r.uplink.conn.Load(), // EDGE 1.5
+			// Of an edge router's uplinks, only the one in use is active (EDGE 1.5).
+			Active: r.opts.Mode != Edge || c.opts.Role != RoleEdge || c == r.uplink.conn.Load(),
 
 			Closing: c.killed.Load(), Trace: c.trace.Load(), SlowedBy: slowedBy, TokenExpires: expires,
 			UptimeSeconds: uint32((now - c.createdAt) / 1e9), ConnectionCounts: counts, Now: now, Traffic: c.traffic(),
@@ -240,7 +242,7 @@ type LinkInfo struct {
 	Incoming     bool   // linkDir in
 	OwningAddr   string // address key; "" for anonymous
 	Capacity     uint32
-	Peer         uint64 // 0 = none
+	Peer         uint64 // the id of a routed link's other half; 0 = none
 
 	LinkCounts
 	IngressHistogram  []uint64 // by router index, without trailing zeros; nil = null
@@ -249,13 +251,13 @@ type LinkInfo struct {
 	CreditAvailable   uint32
 	ZeroCreditSeconds uint32
 	Up                bool
-	Internal          bool     // see link.isInternal
-	EdgeProxy         bool     // it stands for the clients beyond a connection of role edge
+	Internal          bool     // the link serves embedded queues or their directory, not a client
+	EdgeProxy         bool     // the link represents the clients beyond a connection of role edge
 	IgnoredRequests   []string // what the receiver has asked for that has no effect at its address
 
-	diagnosis *diagnosis // for Blocked
+	diagnosis *diagnosis // computes the result of Blocked
 	link      *link
-	slowed    *Blocked // of a link at a listener of role broker, which has no diagnosis
+	slowed    *Blocked // replaces diagnosis for a link at a listener of role broker
 }
 
 // LinkCounts are the counters that a link keeps and management shows unchanged.
@@ -263,7 +265,7 @@ type LinkCounts struct {
 	Undelivered, Unsettled                                                            uint64 // current values
 	Deliveries, Presettled, DroppedPresettled, Accepted, Rejected, Released, Modified uint64
 	Delayed1Sec, Delayed10Sec                                                         uint64
-	Stuck                                                                             uint64 // as of the last sweep
+	Stuck                                                                             uint64 // stuck deliveries at the last periodic scan
 }
 
 // Links returns all links, oldest first, or only those with the given identities.
@@ -370,7 +372,7 @@ type AddressInfo struct {
 	Tracked            int64
 	Priority           int32 // -1 = none
 
-	diagnosis *diagnosis // for Blocked
+	diagnosis *diagnosis // computes the result of Blocked
 	entry     *addressEntry
 }
 
@@ -378,7 +380,7 @@ type AddressInfo struct {
 type AddressCounts struct {
 	Ingress, Egress, Transit, ToContainer, FromContainer atomic.Uint64
 	IngressRouteContainer, EgressRouteContainer          atomic.Uint64
-	RedirectedToFallback                                 atomic.Uint64 // RT F43
+	RedirectedToFallback                                 atomic.Uint64 // deliveries sent to the address's fallback (RT F43)
 
 	// Outcomes counts accepted, rejected, released and modified. It includes the outcomes that local clients gave, and those that
 	// this router gave to messages that reached no consumer.
@@ -386,9 +388,10 @@ type AddressCounts struct {
 
 	EdgeIngress atomic.Uint64 // the part of Ingress from connections of role edge, which another router has counted too
 
-	// Offered counts the messages of local clients to an ordinary address, even without a consumer, and Presettled those that get no outcome.
+	// Offered counts the messages that local clients send to an ordinary address, even without a
+	// consumer. Presettled counts the offered messages that get no outcome.
 	Offered, Presettled atomic.Uint64
-	SenderOutcomes      [4]atomic.Uint64 // of the others, in the order of Outcomes
+	SenderOutcomes      [4]atomic.Uint64 // outcomes of the other offered messages, indexed like Outcomes
 }
 
 // Addresses returns the address table in order of creation, or only the entries with the given keys.

@@ -18,7 +18,7 @@ type stream struct {
 	counted   int // the newest of the buffered bytes, which count against source
 	multicast bool
 	settled   bool   // the message arrived presettled
-	position  uint32 // in the link's queue, while the stream is queued
+	position  uint32 // the position in the link's queue, while the stream is queued
 	ended     bool   // the last chunk has arrived
 	aborted   bool
 	dead      bool // this copy was abandoned; later chunks are dropped
@@ -26,7 +26,7 @@ type stream struct {
 	marked  bool // the message has the annotation x-opt-qd.stream
 	hold    streamHold
 	watched bool // the timer of watchHeld runs
-	stalled bool // that timer has expired, and no chunk has arrived since it was started
+	stalled bool // no chunk has arrived since watchHeld's timer started, and the timer has expired
 }
 
 // A chunk is buffered payload of a stream.

@@ -14,10 +14,12 @@ type streamHold uint8
 
 const (
 	notHeld streamHold = iota
-	// heldForBroker causes no backpressure, and keeps its place in the link's queue.
+	// heldForBroker protects a broker that would store an aborted message. The stream causes no
+	// backpressure, and keeps its place in the link's queue.
 	heldForBroker
-	// heldForConsumer causes backpressure only while its consumer lacks credit, or while it waits behind another delivery. Other senders'
-	// messages may pass it.
+	// heldForConsumer protects a client that may not survive an abort. The stream causes
+	// backpressure only while its consumer lacks credit, or while it waits behind another delivery.
+	// Other senders' messages may pass it.
 	heldForConsumer
 )
 
@@ -39,8 +41,9 @@ func (out *outLink) holdFor(marked bool) streamHold {
 	return notHeld
 }
 
-// endsOnAbort reports whether the link is a client's consumer that may not survive an aborted delivery. A link route passes on what the
-// broker does, and ends with its path.
+// endsOnAbort reports whether the link leads to a client's consumer that may not survive an aborted
+// delivery. It is false for a routed link, which relays the broker's behaviour unchanged and is
+// detached when its path fails.
 func (out *outLink) endsOnAbort() bool {
 	c := out.conn
 	if !c.servesClients() || out.hasOwner() || out.isRouted() {
@@ -59,7 +62,7 @@ func (lc *lockedConn) mayHold(s *stream, n int) bool {
 		if lc.account.Used.Load() > lc.r.budget.IncompleteLimit() { // one client must not use up the memory that protects the others
 			return false
 		}
-		if s.size <= minStreamBacklog && !s.multicast { // a stream that is not held may take as much
+		if s.size <= minStreamBacklog && !s.multicast { // a stream may buffer this much even if it is not held
 			return lc.account.Fits(n)
 		}
 	}
@@ -83,8 +86,9 @@ func (it *queuedDelivery) isHeldForConsumer() bool {
 	return it.stream != nil && it.stream.hold == heldForConsumer && !it.stream.aborted
 }
 
-// isArriving reports whether the delivery is an unfinished stream. Two of those must have the same order on all links that have copies of both,
-// or each would wait for the other, and backpressure would stop both senders.
+// isArriving reports whether the delivery is an unfinished stream. Two unfinished streams must have
+// the same order on all links that have copies of both. Otherwise each would wait for the other,
+// and backpressure would stop both senders.
 func (it *queuedDelivery) isArriving() bool {
 	s := it.stream
 	return s != nil && !s.ended && !s.aborted

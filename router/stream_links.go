@@ -12,10 +12,10 @@ import (
 type streamLinks struct {
 	idle   []*outLink // links with nothing queued or unsettled, longest idle first
 	shared *session
-	own    *outLink // never idle; see ownStreamLink
+	own    *outLink // the link for the router's own large messages; never in idle
 }
 
-// pooledLink is the state of a link in that pool.
+// pooledLink is the state of a link in a connection's streamLinks pool.
 type pooledLink struct {
 	streaming bool // a streaming link whose current message is still arriving
 	idle      bool // in streamLinks.idle
@@ -115,7 +115,7 @@ func (co *core) closeIdleStreamLinks() {
 			out := l.idle[0]
 			l.idle = l.idle[1:]
 			lc.closeOut(out, b)
-			out.amqp.Detach(true, nil) // RT E67
+			out.amqp.Detach(true, nil) // a streaming link is closed without an error (RT E67)
 			if out.sess != l.shared {
 				out.sess.s.End(nil)
 			}

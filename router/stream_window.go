@@ -14,9 +14,11 @@ type streamWindow struct {
 	// backlogLimit the incoming window is closed; at half of that it reopens.
 	backlog atomic.Int64
 	longest atomic.Int64 // bytes received of the longest stream since the backlog was last empty
-	closed  atomic.Bool  // written with the mutex held, together with s.Hold
+	closed  atomic.Bool  // the window is closed; written with the connection locked, together with s.Hold
 
-	keepsTooMuch bool // it is also closed for messages that wait for their queues; guarded by the mutex
+	// keepsTooMuch is set while the window is closed because the session's outboxes use too much
+	// memory. The connection's lock guards it.
+	keepsTooMuch bool
 }
 
 // noteStart records that a stream begins to arrive.
@@ -82,7 +84,8 @@ func (cr *connReader) checkOutboxes(s *session) {
 	}
 }
 
-// awaitOutboxes reopens that window. It polls, because any other client may free the memory.
+// awaitOutboxes reopens a session window that checkOutboxes has closed, once there is memory. It
+// polls, because any other client may free the memory. pause is the previous polling interval.
 func (co *core) awaitOutboxes(s *session, pause time.Duration) {
 	pause = timing.Backoff{First: time.Millisecond, Max: 250 * time.Millisecond}.Next(pause)
 	co.withConnLocked(s.conn, func(lc *lockedConn, _ *batch) {

@@ -10,7 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// An address without a broker keeps nothing and filters nothing. This file keeps the router from promising otherwise.
+// An address without a broker stores no messages and applies no filters. This file ensures that the
+// router's answers to attaches do not promise such features.
 
 // ignoredRequests names what a receiver's source asks for that has no effect without a broker.
 func ignoredRequests(s *amqp.Source) (list []string) {
@@ -49,7 +50,7 @@ func (co *core) refusalWithoutTopic(s *amqp.Source, key address.Key) *amqp.Error
 	cfg, entry := co.configFor(key.Text()), co.table[key]
 	kind := "shared"
 	switch configured := cfg != nil || co.opts.DefaultDistribution == Multicast || (entry != nil && (entry.exchange != nil || entry.refs > 0)); {
-	case cfg != nil && cfg.IngressPhase != cfg.EgressPhase: // an external broker is behind it
+	case cfg != nil && cfg.IngressPhase != cfg.EgressPhase: // the address is the waypoint of an external broker
 		return nil
 	case queuelink.IsShared(s):
 	case configured:
@@ -73,14 +74,17 @@ func (co *core) mayHaveUnknownTopic(at *addressEntry) bool {
 	return cfg != nil && cfg.IngressPhase != cfg.EgressPhase
 }
 
-// keepsNoTerminus reports whether the answer to a client's attach at an ordinary address must state no durability. Where no broker
-// can be meant, the request is echoed as by 1.19.
+// keepsNoTerminus reports whether the answer to a client's attach at an ordinary address must state
+// that the terminus is not durable. In other cases the client cannot be expecting an embedded
+// broker, and its request is echoed as 1.19 does.
 func (co *core) keepsNoTerminus(l *link, at *addressEntry) bool {
 	return at.dist == Multicast || at.exchange != nil || (l.out != nil && (co.catalog.InUse() || co.mayHaveUnknownTopic(at)))
 }
 
-// noteBrokerless records the ignored requests of a client's link at an address, and states the properties of a dynamic node in the reply.
-// With volatile, it also removes the other requests that have no effect from the router's terminus (RT E14).
+// noteBrokerless adjusts the reply to a client's attach at an address without a broker. It records
+// the requests that are ignored, and states the properties of a dynamic node. If volatile is set,
+// it also removes durability, filters and sharing from the router's terminus, because they have no
+// effect (RT E14).
 func (lc *lockedConn) noteBrokerless(l *link, at *addressEntry, reply *amqp.Attach, volatile bool) {
 	disclaim := func(durable *amqp.Opt[uint32], expiry *amqp.Symbol) {
 		if volatile && (durable.V != 0 || *expiry == "never") {

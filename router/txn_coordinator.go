@@ -24,7 +24,7 @@ type coordinator struct {
 type coordinatorRequest struct {
 	*Request
 	answer  amqp.Raw    // nil until it is known
-	failure *amqp.Error // of a commit
+	failure *amqp.Error // why a commit has failed, or nil
 }
 
 var coordinatorKey = address.NewKey(address.Local, queuelink.Coordinator)
@@ -33,7 +33,7 @@ var coordinatorKey = address.NewKey(address.Local, queuelink.Coordinator)
 func (co *core) attachCoordinator(l *link, a *amqp.Attach) {
 	x := &coordinator{core: co, conn: l.conn, link: l}
 	l.in.toCoordinator = true
-	inbox := &addressEntry{key: coordinatorKey, dist: Closest, priority: -1, pinned: true} // in no table
+	inbox := &addressEntry{key: coordinatorKey, dist: Closest, priority: -1, pinned: true} // not in the address table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
 		if !co.postCall(func(*core) { x.handleRequest(q) }) {
 			q.Settle(amqp.StateReleased)

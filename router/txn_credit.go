@@ -6,10 +6,12 @@ import (
 	"qdrouter/internal/commitgate"
 )
 
-// A transaction's senders get more credit than their queues offer (package commitgate). This file says which senders, and makes the commit
-// wait for the messages that they have sent with it.
+// Package commitgate gives the senders of a transaction more credit than their queues offer. This
+// file decides which senders get such credit, and makes a commit wait for the messages that were
+// sent with it.
 
-// TransactionCredit implements commitgate.Sender.
+// TransactionCredit returns the kind of extra credit that the sender may get in a transaction. It
+// implements commitgate.Sender.
 func (in *inLink) TransactionCredit() commitgate.Credit {
 	switch a := in.addr.Load(); {
 	case in.isRouted() && !in.pair.out.rateLimited.Load():
@@ -18,7 +20,7 @@ func (in *inLink) TransactionCredit() commitgate.Credit {
 		return commitgate.Advance
 	case a == nil || in.toAgent: // no consumer could get a transaction's message
 		return commitgate.None
-	case in.credit.IsWithheld() && in.conn.locked.creditStopped && a.deliverable(): // the router is sending the client away
+	case in.credit.IsWithheld() && in.conn.locked.creditStopped && a.deliverable(): // the connection is closing gracefully
 		return commitgate.None
 	case in.credit.IsWithheld():
 		return commitgate.Probe
@@ -28,7 +30,9 @@ func (in *inLink) TransactionCredit() commitgate.Credit {
 	return commitgate.Loan
 }
 
-// ChargeParked implements commitgate.Parker.
+// ChargeParked charges the connection for bytes that the commit gate holds until the address has a
+// consumer. It reports false if the link has closed or memory is short. It implements
+// commitgate.Parker.
 func (in *inLink) ChargeParked(bytes int, startsMessage bool) bool {
 	account := &in.conn.account
 	if in.closed || account.Used.Load()+int64(bytes) > account.Budget.IncompleteLimit() || !account.Fits(bytes) {
@@ -40,7 +44,7 @@ func (in *inLink) ChargeParked(bytes int, startsMessage bool) bool {
 	return true
 }
 
-// RefundParked implements commitgate.Parker.
+// RefundParked refunds all charges of ChargeParked. It implements commitgate.Parker.
 func (in *inLink) RefundParked() {
 	in.conn.account.Charge(-in.parkedBytes)
 	in.parkedBytes = 0
@@ -64,7 +68,8 @@ type workWait struct {
 	poll  *Timer
 }
 
-// Delay implements txn.Host.
+// Delay reports whether the commit must wait because some of its messages lack their broker's
+// credit. If so, it schedules resume for another check. It implements txn.Host.
 func (t *transaction) Delay(resume func()) bool {
 	co, w := t.coordinator.core, &t.workWait
 	if t.coordinator.closed || t.RollingBack() || t.Failure() != nil {
@@ -94,7 +99,8 @@ func (t *transaction) Delay(resume func()) bool {
 	return false
 }
 
-// lacksCreditFor reports whether a sender's link needs more credit to have sent count messages.
+// lacksCreditFor reports whether a sender's broker link lacks the credit to send all of its first
+// count messages. It locks the link's connection.
 func (bl *brokerLink) lacksCreditFor(count uint32) bool {
 	defer bl.out.conn.lock().unlock()
 	unsent := bl.out.queue.len()
@@ -104,7 +110,8 @@ func (bl *brokerLink) lacksCreditFor(count uint32) bool {
 	return !bl.out.closed && int64(int32(count-bl.arrived))+int64(unsent) > int64(bl.out.amqp.Credit())
 }
 
-// InTransit implements txn.Host.
+// InTransit reports whether messages that preceded the commit are still unsent or unsettled on
+// their broker links. It is false once the coordinator has closed. It implements txn.Host.
 func (t *transaction) InTransit() bool {
 	for bl, end := range t.workWait.ends {
 		if bl.isCarrying(end) {
@@ -114,15 +121,16 @@ func (t *transaction) InTransit() bool {
 	return false
 }
 
-// isCarrying reports whether one of the first count messages of a sender's link is unsent or unsettled. One that is still incomplete
-// does not count, because its sender may never finish it.
+// isCarrying reports whether any of the first count messages of a sender's broker link is unsent or
+// unsettled. A message that is still arriving does not count, because its sender may never finish
+// it.
 func (bl *brokerLink) isCarrying(count uint32) bool {
 	defer bl.out.conn.lock().unlock()
 	out := bl.out
 	pending := int64(out.queue.len()) + int64(out.counts.Unsettled)
 	if out.queue.n > 0 {
 		head := out.queue.at(0)
-		if head.copy != nil && head.copy == out.last { // it is both
+		if head.copy != nil && head.copy == out.last { // a partly sent delivery is both queued and unsettled
 			pending--
 		}
 		if head.stream != nil && !head.stream.ended && bl.arrived == count {

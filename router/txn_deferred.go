@@ -9,7 +9,7 @@ import (
 // A deferredMessage was sent in a transaction to a multicast or dynamic address. No broker stores such a message, so the
 // router holds it and forwards it after the commit (QUEUE 5.4).
 type deferredMessage struct {
-	in           *inLink       // stands for the client's link, which may be gone by then
+	in           *inLink       // a stand-in for the client's link, which may end before the commit
 	dynamicEntry *addressEntry // the entry of a dynamic address, which must still have its consumer at the commit
 	address      string
 	format       uint32

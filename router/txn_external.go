@@ -12,8 +12,10 @@ import (
 	"qdrouter/router/internal/txn"
 )
 
-// A commit at an external broker is whole or fails (RT L42). Work on a routed link that shares the coordinator's connection stays in order with
-// the commit; see routed_commit.go. This file watches the outcomes of all work, at each router on the way to the coordinator.
+// A commit at an external broker must apply all of the transaction's messages and acknowledgements
+// (its "work"), or fail (RT L42). Work on a routed link that shares the coordinator's connection
+// stays in order with the commit; see routed_commit.go. This file watches the outcomes of all work,
+// at each router on the route to the coordinator.
 
 var rejectSecondBroker = rejection(queuelink.UnknownID, txn.SecondBroker)
 
@@ -60,8 +62,10 @@ func (lc *lockedConn) forgetDeclared(in *inLink) {
 	}
 }
 
-// releaseSkipped returns the messages that Qpid JMS has consumed between the loss of its coordinator and its next transaction. The library
-// never settles those, and they would stay at their private link. It consumes in order, so an acknowledgement of a later message reveals them.
+// releaseSkipped releases the messages that Qpid JMS has consumed between the loss of its
+// coordinator and its next transaction. The library never settles these messages, so they would
+// stay unsettled on their private link. It consumes in order, so the acknowledgement of a later
+// message reveals them.
 func (lc *lockedConn) releaseSkipped(acknowledged *deliveryCopy, run *settleRun, b *batch) {
 	out := acknowledged.out
 	for dc := out.first; dc != acknowledged; dc = out.first {
@@ -73,7 +77,8 @@ func (lc *lockedConn) releaseSkipped(acknowledged *deliveryCopy, run *settleRun,
 	}
 }
 
-// An externalTransaction describes an open one. Without a coordinator, there is none.
+// An externalTransaction is the result of looking up a transaction that was declared at an external
+// broker. coordinator is nil if no such transaction is open.
 type externalTransaction struct {
 	id          string
 	coordinator *linkPair
@@ -88,8 +93,9 @@ func (lc *lockedConn) externalOf(state amqp.Raw) (t externalTransaction) {
 	return t
 }
 
-// excludes reports whether a link that the router has attached cannot end at the coordinator's connection. Two paths through other routers
-// may meet again.
+// excludes reports whether the link far, which the router has attached, cannot take part in the
+// transaction because it does not end at the coordinator's connection. It is false if both lead to
+// other routers, because their paths may meet again.
 func (t externalTransaction) excludes(far *link) bool {
 	return t.sole && far.conn != t.coordinator.out.conn && (far.external || t.coordinator.out.external)
 }
@@ -119,13 +125,16 @@ func (lc *lockedConn) admitExternalWork(m *message) {
 	}
 }
 
-// isWatchedElsewhere reports whether a message is for an embedded queue, or is on a private link that this router relays.
+// isWatchedElsewhere reports whether this file need not track a message's outcome: the message is
+// for an embedded queue, or is on a private link that this router only relays.
 func (m *message) isWatchedElsewhere() bool {
 	return m.via != nil && !(m.via.private && m.in.conn.servesClients())
 }
 
-// orderIn returns whether the discharge of t must wait for the message's outcome. An ordinary consumer may settle only after the commit, and
-// a router's orphans get no outcome.
+// orderIn returns how the discharge of t is ordered with the message: whether it must wait for the
+// message's outcome. It never waits for an ordinary consumer, which may settle only after the
+// commit. Nor does it wait for a message-routed delivery from another router, which gets no outcome
+// if it is orphaned.
 func (m *message) orderIn(t externalTransaction) txn.Order {
 	switch out := m.routedLink(); {
 	case out != nil && out.conn != t.coordinator.out.conn:
@@ -195,7 +204,8 @@ func (m *message) leadsToBroker() bool {
 		(m.fwd != nil && slices.ContainsFunc(m.fwd.outs.appendTo(nil), func(out *outLink) bool { return out.external }))
 }
 
-// noteExternalOutcome passes on the answer r to watched work.
+// noteExternalOutcome records the disposition r for watched messages of external transactions, and
+// sends the commits that were waiting for it.
 func (lc *lockedConn) noteExternalOutcome(r *inDisposition, b *batch) {
 	all := &lc.transactions.external
 	for id := r.first; id != r.last+1 && !all.IsEmpty(); id++ {
@@ -226,7 +236,8 @@ func (lc *lockedConn) awaitsOutcomes(request *queuelink.Request) bool {
 	return request != nil && !request.Declare && lc.transactions != nil && lc.transactions.external.Awaits(request.ID)
 }
 
-// holdCommand reports whether a message to an external coordinator must wait, and then keeps it. Otherwise it applies vetoCommit.
+// holdCommand holds a message to an external coordinator if it must wait for outcomes or behind an
+// earlier held message, and reports whether it did. Otherwise it applies vetoCommit.
 func (cr *connReader) holdCommand(m *message) bool {
 	if m.refusal != nil {
 		return false

@@ -11,7 +11,8 @@ import (
 
 // This file connects package txn to the router.
 
-// connTransactions has the transactions of one connection.
+// connTransactions holds the open transactions of one connection: those declared at the router's
+// own coordinator, and those declared at external brokers.
 type connTransactions struct {
 	own      *txn.Client
 	external txn.External[*linkPair, sendID]
@@ -24,18 +25,20 @@ func (lc *lockedConn) ensureTransactions() *connTransactions {
 	return lc.transactions
 }
 
-// A transaction is the router's side of a txn.Transaction, and its txn.Host. The connection's lock guards it until it is sealed.
+// A transaction is the router's state for a transaction that a client has declared at the router's
+// coordinator. It implements txn.Host for the embedded txn.Transaction, which makes the decisions.
+// The connection's lock guards it until it is sealed, at the start of its discharge.
 type transaction struct {
 	*txn.Transaction
 	coordinator *coordinator
 	streamed    map[*inLink]queuelink.Host // where the latest streamed message of each link goes
 	deferred    []*deferredMessage
 	charged     int                 // bytes charged to the connection for the deferred messages
-	request     *coordinatorRequest // its discharge; nil if the client has detached
+	request     *coordinatorRequest // the client's discharge; nil if the client has detached instead
 	workWait    workWait
 	late        map[sendID]lateDisposition // guarded by the connection's lock, also after the seal
 
-	shards shardWork // likewise
+	shards shardWork // guarded by the connection's lock, also after the seal
 }
 
 // decider returns the txn.Transaction of t, which may be nil.
@@ -56,7 +59,8 @@ func (lc *lockedConn) findTransaction(id string) (t *transaction, ofRouter bool)
 	return t, ofRouter
 }
 
-// addWork counts a piece of work for a broker link, and reports whether it may be sent.
+// addWork adds to t a message or acknowledgement that uses the broker link via, and reports whether
+// it may be sent.
 func (lc *lockedConn) addWork(t *transaction, via *brokerLink, b *batch) bool {
 	return lc.applyWork(t.Transaction, via.queueHost, t.AddWork(via.queueHost, via.queue, via), b)
 }
@@ -66,7 +70,8 @@ func (lc *lockedConn) addRoutedWork(t *transaction, host queuelink.Host, queue s
 	return lc.applyWork(t.Transaction, host, t.AddWork(host, address.Plain(queue), nil), b)
 }
 
-// addAwaitedWork is addWork for a piece that has waited for its link. It runs in the core.
+// addAwaitedWork is addWork for a message or acknowledgement that has waited for a broker link. It
+// runs in the core.
 func (lc *lockedConn) addAwaitedWork(t *txn.Transaction, via *brokerLink, b *batch) bool {
 	return lc.applyWork(t, via.queueHost, t.AddAwaited(via.queueHost, via), b)
 }
@@ -115,7 +120,9 @@ func (t *transaction) Dial(at queuelink.Address, control *txn.Control) txn.Link 
 	return call
 }
 
-// Waiting keeps telling the brokers that the messages of the client's session are not due.
+// Waiting reports progress to the brokers of the session's consumers every progressInterval, for as
+// long as still returns true. Their unsettled messages then do not become overdue while the client
+// waits for the discharge.
 func (t *transaction) Waiting(still func() bool) {
 	x := t.coordinator
 	x.core.after(time.Duration(progressInterval), func() {
@@ -131,7 +138,8 @@ func (t *transaction) Waiting(still func() bool) {
 	})
 }
 
-// Done ends the deferred work, and answers the client. A rollback that it has asked for is accepted whatever the result is.
+// Done completes the transaction's deferred work, and answers the client's discharge. A rollback
+// that the client has requested is accepted whatever the result is.
 func (t *transaction) Done(committed bool, err *amqp.Error) {
 	x := t.coordinator
 	t.applyLateDispositions()
@@ -147,7 +155,8 @@ func (t *transaction) Done(committed bool, err *amqp.Error) {
 	}
 }
 
-// Unblock implements txn.Host.
+// Unblock makes the connection's outboxes reconsider their waiting messages. It implements
+// txn.Host.
 func (t *transaction) Unblock() {
 	t.coordinator.core.postCall(func(*core) {
 		lc := t.coordinator.conn.lock()

@@ -9,19 +9,25 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A commit goes through the core and a control link, and a disposition straight to its broker. So an outcome that follows a commit is
-// marked, and the broker holds it until the result. The router repeats it then, because an older broker or router ignores the marked state.
+// A commit passes through the core and a control link, whereas a disposition goes straight to its
+// broker and can overtake the commit. An outcome that the client sends after a commit is therefore
+// marked as late, and the broker holds it until the commit has a result. The router then repeats
+// the outcome, because an older broker or router ignores the marked state.
 
-// A lateDisposition has followed the commit of the transaction in which its delivery is acknowledged. It matters if the commit fails.
+// A lateDisposition is a client's disposition for a delivery that it has acknowledged in a
+// transaction whose commit is in progress. It takes effect only if the commit fails.
 type lateDisposition struct {
 	outcome amqp.Raw // may be nil
 	settled bool
 }
 
-// maxLateOutcome is the size above which such an outcome is shortened, because nothing is charged for it.
+// maxLateOutcome is the size in bytes above which the outcome of a lateDisposition is shortened,
+// because its memory is not charged.
 const maxLateOutcome = 256
 
-// noteCommit is called for a request to the router's coordinator, before the next frame is read.
+// noteCommit marks a transaction as committing if m, a request to the router's coordinator, is its
+// commit. It runs before the next frame is handled, so that later dispositions are recognized as
+// late.
 func (cr *connReader) noteCommit(m *message) {
 	request, err := queuelink.ParseRequest(m.payload)
 	if err != nil || request.Declare || request.Fail || m.refusal != nil {
@@ -33,7 +39,8 @@ func (cr *connReader) noteCommit(m *message) {
 	}
 }
 
-// commitOf returns the transaction whose commit owns the copy, or nil.
+// commitOf returns the transaction that has acknowledged the copy if its commit is in progress, and
+// otherwise nil.
 func (lc *lockedConn) commitOf(dc *deliveryCopy) *transaction {
 	if lc.transactions == nil || !isTransactional(dc.state) {
 		return nil
@@ -45,7 +52,8 @@ func (lc *lockedConn) commitOf(dc *deliveryCopy) *transaction {
 	return nil
 }
 
-// leaveToCommit reports whether a commit owns the copy, and then handles its receiver's disposition d.
+// leaveToCommit records d as a late disposition if a committing transaction has acknowledged the
+// copy. It reports whether it has handled d.
 func (lc *lockedConn) leaveToCommit(dc *deliveryCopy, d *amqp.Disposition, b *batch) bool {
 	t := lc.commitOf(dc)
 	if t == nil || bytes.Equal(d.State, dc.state) {
@@ -78,7 +86,8 @@ func (lc *lockedConn) leaveToCommit(dc *deliveryCopy, d *amqp.Disposition, b *ba
 	return true
 }
 
-// applyLateDispositions repeats them in the order of their deliveries, when the transaction has its result and can no longer be found.
+// applyLateDispositions applies the transaction's late dispositions in delivery order. It is called
+// when the transaction has its result and findTransaction no longer returns it.
 func (t *transaction) applyLateDispositions() {
 	if len(t.late) == 0 {
 		return

@@ -12,15 +12,19 @@ import (
 	"qdrouter/router/internal/external"
 )
 
-// A queue's waypoint is its pair of entries in the address table, for whatever cannot use broker links (QUEUE 4). The catalog decides which
-// queues need one. This file tells it what uses those entries, and makes this router's own messages wait for them.
+// A queue's waypoint is its pair of entries in the address table: an ingress phase that leads to
+// the queue, and an egress phase that leads from it. It serves the senders and receivers that
+// cannot use broker links (QUEUE 4). The catalog decides which queues need a waypoint. This file
+// reports the users of the entries to the catalog, and makes this router's own messages wait until
+// a waypoint exists.
 
-// waypoints is this router's own use of waypoints. The core owns it, except for waitingBytes.
+// waypoints tracks the exchanges and messages of this router that need a queue's waypoint. The core
+// owns it, except for waitingBytes.
 type waypoints struct {
 	core         *core
-	nextHops     map[*addressEntry]struct{} // of this router's exchanges
+	nextHops     map[*addressEntry]struct{} // the addresses to which this router's exchanges forward
 	waiting      map[string][]func()        // by queue name, in order: each sends one of this router's own messages
-	waitingBytes atomic.Int64               // of those messages
+	waitingBytes atomic.Int64               // the size of the messages in waiting
 }
 
 func newWaypoints(co *core) waypoints {
@@ -104,13 +108,14 @@ const (
 	maxWaitingBytes      = 32 << 20
 )
 
-// usesWaypoint reports whether a link that is bound to a queue's address stays there. The links of another router stand for its own users,
-// for which that router asks itself.
+// usesWaypoint reports whether a link that is bound to a queue's address needs the waypoint,
+// because it cannot move to broker links. A link from another router does not count: that router
+// requests the waypoint for its own users.
 func (l *link) usesWaypoint() bool {
 	return !l.adoptable && !l.waypoint && !l.hasBinding() && !l.conn.opts.Role.OfRouters()
 }
 
-// linkBound handles a link that was bound to an address.
+// linkBound requests a queue's waypoint if a link that was just bound to its address needs it.
 func (w *waypoints) linkBound(l *link, a *addressEntry) {
 	if l.usesWaypoint() {
 		w.entryUsed(a)
@@ -124,8 +129,9 @@ func (w *waypoints) entryUsed(a *addressEntry) {
 	}
 }
 
-// PrepareNextHops treats the next hops of bindings as in use until release is called, so that the queues among them get their waypoints
-// before the bindings exist. reached reports whether those that are online can be reached.
+// PrepareNextHops treats the next hops of exchange bindings as in use until release is called, so
+// that the queues among them get their waypoints before the bindings exist. reached reports whether
+// all of these queues that are online have become reachable.
 func (r *Router) PrepareNextHops(bindings []Binding) (reached func() bool, release func()) {
 	var hops []*hop
 	r.callCore(func(co *core) {
@@ -172,13 +178,16 @@ func (w *waypoints) isMissing(a *addressEntry) bool {
 	return q != nil && len(q.Hosts(true)) > 0
 }
 
-// changesRouting reports whether a configuration does more than an ordinary address, or may have the pattern of a waypoint's own.
+// changesRouting reports whether an address configuration differs from the defaults in
+// distribution, phases or fallback, or has a pattern, which may equal the pattern of a waypoint's
+// own configuration.
 func (cfg *AddressConfig) changesRouting() bool {
 	return cfg.Distribution != Balanced || cfg.IngressPhase != 0 || cfg.EgressPhase != 0 || cfg.Fallback || cfg.Pattern != ""
 }
 
-// RequestWaypointsUnder asks for the waypoints of this router's queues that an address configuration will match, and returns the names
-// of those that had not been asked for, by broker. A waypoint that exists first keeps its own configuration.
+// RequestWaypointsUnder requests the waypoints of this router's queues that a new address
+// configuration will match. It returns the names of the newly requested queues, by broker. A
+// waypoint that exists before the configuration is added keeps its own configuration.
 func (r *Router) RequestWaypointsUnder(cfg AddressConfig) map[string][]string {
 	pattern, err := address.ParsePattern(cfg.Prefix, cfg.Pattern)
 	if err != nil || !cfg.changesRouting() {
@@ -191,7 +200,7 @@ func (r *Router) RequestWaypointsUnder(cfg AddressConfig) map[string][]string {
 
 func (w *waypoints) hasUser(name string) bool {
 	if cfg := w.core.configFor(name); (cfg != nil && cfg.changesRouting()) || (cfg == nil && w.core.opts.DefaultDistribution != Balanced) {
-		return true // its settings apply to the entries of the waypoint
+		return true // the address settings apply to the entries of the waypoint
 	}
 	for phase := byte('0'); phase <= '9'; phase++ {
 		a := w.core.table[address.MobileKey(phase, name)]
@@ -266,8 +275,10 @@ func (w *waypoints) refusalOfSource(s *amqp.Source, key address.Key) *amqp.Error
 		request, key.Text())}
 }
 
-// checkSource returns refusalOfSource, unless the address may yet turn out to be an embedded queue or topic, which would adopt the link:
-// the router has no neighbour, and no autolink for the address. The refusal then waits for the link's first message.
+// checkSource returns the result of refusalOfSource, unless the address may still turn out to be an
+// embedded queue or topic, which would adopt the link. That is possible while a router in a network
+// has no neighbour, and no autolink for the address. The refusal is then stored in out.lateRefusal
+// until the link's first message.
 func (w *waypoints) checkSource(out *outLink, s *amqp.Source, key address.Key) *amqp.Error {
 	refusal := w.refusalOfSource(s, key)
 	if a := w.core.table[key]; w.core.opts.Mode == Standalone || len(w.core.open.routers) > 0 || (a != nil && a.refs > 0) {
@@ -277,7 +288,8 @@ func (w *waypoints) checkSource(out *outLink, s *amqp.Source, key address.Key) *
 	return nil
 }
 
-// refuseLate ends a link that checkSource has let through, unless a queue has adopted it.
+// refuseLate detaches a link with the refusal that checkSource has postponed, unless a queue has
+// adopted the link.
 func (lc *lockedConn) refuseLate(out *outLink, b *batch) {
 	if !out.usesQueue() && !out.closed {
 		lc.closeOut(out, b)

@@ -8,13 +8,15 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// Management shows a waypoint for every queue, although few queues have one. This file derives it from the directory (QUEUE 4.4).
+// Management shows a waypoint for every queue, although few queues really have a waypoint. This
+// file derives the management rows from the queue directory (QUEUE 4.4).
 
 // namesPerStep is the number of names that one call of the core describes, so that other events pass between the calls.
 const namesPerStep = 500
 
-// HostedWaypoints describes the waypoints of this router's queues and topics with the given names. Without names, it describes at least
-// those in an address space, which may be "".
+// HostedWaypoints describes the waypoints of this router's queues and topics with the given names.
+// Without names, it describes at least the queues and topics in the address space space, which may
+// be "".
 func (r *Router) HostedWaypoints(space string, names ...string) (all []directory.Waypoint) {
 	if len(names) == 0 {
 		r.callCore(func(co *core) { names = co.catalog.HostedNames(space) })
@@ -52,7 +54,7 @@ func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressI
 	list = slices.Grow(list, len(derived))
 	for _, a := range derived {
 		if i, exists := index[a.Key]; exists {
-			list[i].Subscribers = max(list[i].Subscribers, a.Subscribers) // the waypoint may exist
+			list[i].Subscribers = max(list[i].Subscribers, a.Subscribers) // not a sum: a real waypoint is already counted
 			list[i].addRemotes(a.RemoteHostRouters...)
 		} else if len(only) == 0 || slices.Contains(only, a.Key) {
 			list = append(list, a)
@@ -61,8 +63,10 @@ func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressI
 	return list
 }
 
-// countRelayedConsumers adds the consumers whose private links pass this router, which no router announces. As at a waypoint, an edge
-// router with such consumers is one local subscriber. Each interior neighbour that leads to some counts as a remote router.
+// countRelayedConsumers adds to list the consumers of external queues whose private links pass
+// through this router, because no router announces them. As at a waypoint, an edge router with such
+// consumers counts as one local subscriber, and an interior neighbour that leads to any counts as
+// one remote router.
 func (r *Router) countRelayedConsumers(list []AddressInfo) {
 	rows := map[address.Key]*AddressInfo{}
 	var names []string

@@ -1,6 +1,7 @@
 package router
 
-// This file connects package window to the credit of senders (RT E46a).
+// This file enlarges a sender's credit window beyond its link's capacity when the round trip to its
+// consumers is long. Package window decides the size (RT E46a).
 
 import (
 	"math/bits"
@@ -14,10 +15,12 @@ import (
 // senderWindow is the part of an incoming link that sizes its credit.
 type senderWindow struct {
 	window.Window      // guarded by the connection's lock
-	onward        bool // likewise; a copy of sentOnward
-	watched       bool // likewise; see watchEnlargement
+	onward        bool // a copy of sentOnward; guarded by the connection's lock
+	watched       bool // the timer of watchEnlargement is running; guarded by the connection's lock
 
-	// size is the whole window, for the other end of broker links. It is 0 unless the path has been found to be long.
+	// size is the whole window in messages, published for the connections of the sender's broker
+	// links. It is 0 unless the path has been found to be long, or a large linkCapacity is
+	// configured.
 	size atomic.Uint32
 
 	// Owned by the reader.
@@ -25,15 +28,18 @@ type senderWindow struct {
 	bytesInRead int32
 }
 
-// adaptsWindow reports whether this router chooses the window of a link, and no linkCapacity is configured. That of a broker stays
-// small, because a prefetch can use up its delivery attempts.
+// adaptsWindow reports whether the router may resize the link's credit window. It may if the credit
+// is the router's own and no linkCapacity is configured. A broker's window stays small, because
+// prefetching can use up its messages' delivery attempts.
 func (in *inLink) adaptsWindow() bool {
 	c := in.conn
 	return !c.fixedCapacity && c.opts.Role != RoleRouteContainer && in.capacity == c.opts.LinkCapacity && !in.fromRouter && !in.isRouted() && !in.closed &&
 		uint32(in.advancedUnsettled.Load()) < in.capacity/2 && (!in.usesQueue() || in.queueEnd.kept != nil)
 }
 
-// mayHaveLargeWindow reports whether RT F24a applies to a message.
+// mayHaveLargeWindow reports whether a message is unsettled and its sender may have an enlarged
+// window, which balancing must allow for (RT F24a). The window of a sender at another router is
+// unknown.
 func (m *message) mayHaveLargeWindow() bool {
 	return m.d != nil && (m.in.conn.opts.Role.OfRouters() || m.in.window.size.Load() != 0)
 }
@@ -47,7 +53,8 @@ func (in *inLink) pending() int {
 	return n
 }
 
-// held returns the number of its messages that hold credit. That includes presettled ones which wait.
+// held returns the number of the link's messages whose credit has not been returned, including
+// presettled messages that are still queued.
 func (in *inLink) held() int {
 	if in.usesQueue() {
 		return in.pending()
@@ -88,8 +95,10 @@ func (in *inLink) extraWindow() uint32 {
 	return 0
 }
 
-// watchEnlargement ends an enlargement whose messages stay with a consumer. They could fill the whole window once that has shrunk, and keep
-// the sender from its other consumers. lentAt is when the link was last seen with lent credit.
+// watchEnlargement checks every second whether a consumer leaves the messages of an enlarged window
+// unsettled, and then ends the enlargement. Once the window has shrunk, these messages could fill
+// it and keep the sender from reaching its other consumers. lentAt is when the link was last seen
+// with credit beyond its capacity.
 func (co *core) watchEnlargement(in *inLink, lentAt int64) {
 	co.withConnLocked(in.conn, func(lc *lockedConn, b *batch) {
 		w := &in.window
@@ -128,7 +137,7 @@ func (lc *lockedConn) endEnlargement(in *inLink) {
 	lc.returnCredit(in, uint32(count))
 }
 
-// resizeWindow ends a measurement if one is due.
+// resizeWindow recomputes the link's credit window if its current measurement is complete.
 func (lc *lockedConn) resizeWindow(in *inLink) {
 	w := &in.window
 	if !in.adaptsWindow() || !w.IsDue(in.pending()) {
@@ -141,7 +150,8 @@ func (lc *lockedConn) resizeWindow(in *inLink) {
 	}
 }
 
-// resetWindow is for a link that has ended, or whose credit starts again.
+// resetWindow cancels the window's enlargement and clears the credit balance, for a link that has
+// ended or whose credit restarts.
 func (in *inLink) resetWindow() {
 	in.window.Reset(&in.conn.r.windows)
 	in.credit.ClearBalance()
@@ -153,7 +163,8 @@ const brokerRenewal = 2
 // maxQueueWindow is the most messages that a sender has in flight to a queue.
 const maxQueueWindow = queuelink.MaxWindow / brokerRenewal
 
-// askForWindow tells the broker of a sender's link if that needs more credit (QUEUE 3.18). The link's outgoing connection must be locked.
+// askForWindow asks the broker for a larger credit window if the sender's window has outgrown the
+// last request (QUEUE 3.18). The broker link's outgoing connection must be locked.
 func (bl *brokerLink) askForWindow() {
 	needed := brokerRenewal * min(bl.in.window.size.Load(), maxQueueWindow)
 	if needed > bl.askedWindow && bl.out.brokerLink == bl && !bl.out.closed && bl.canResume.Load() {
