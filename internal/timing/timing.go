@@ -1,20 +1,24 @@
-// Package timing has the times that depend on each other across packages, and the back-off between attempts. A time that only one
-// package knows stays there. TestTimesOutlastWhatTheyWaitFor has the relations that are not derived here.
+// Package timing defines the timeouts that depend on each other across packages, and the backoff
+// between attempts. A timeout that only one package uses stays in that package.
+// TestTimesOutlastWhatTheyWaitFor checks the relations that the definitions here do not express.
 package timing
 
 import "time"
 
-// Connecting again.
+// Timeouts for reconnecting after a start or a lost connection.
 const (
-	// ConnectorDelay is the longest wait of a connector between two attempts, and EdgeConnectorDelay that of an edge router's.
+	// ConnectorDelay is a connector's longest wait between two attempts. EdgeConnectorDelay is the
+	// same limit for an edge router's connector.
 	ConnectorDelay     = 5 * time.Second
 	EdgeConnectorDelay = 8 * time.Second
 	// RedialInterval is the longest time without a new connection request to a host that does not answer. The kernel's own retries become
 	// half a minute apart, and a router that starts does not wait that long for its neighbours (QUEUE 2.7, 2.11).
 	RedialInterval = 4 * time.Second
-	// RedialLimit is the time after its start by which the connectors of the other interior routers have tried a router again.
+	// RedialLimit is the time after a router's start by which the connectors of all other interior
+	// routers have retried it.
 	RedialLimit = ConnectorDelay + time.Second
-	// JoinLimit is the time after the start at which clients stop waiting for the network, unless a longer one is configured.
+	// JoinLimit is how long after its start a router makes new clients wait for the queue
+	// directory, unless joinWaitSeconds is configured.
 	JoinLimit = 10 * time.Second
 	// ReplicaPatience is how long a broker that has started waits for the sites with its replicas.
 	ReplicaPatience = 15 * time.Second
@@ -22,17 +26,20 @@ const (
 
 // Resuming a link to a queue (QUEUE 9).
 const (
-	// ConsumerGrace is how long a consumer's messages, groups and active role wait for it after a loss.
+	// ConsumerGrace is how long a broker reserves a consumer's messages, message groups and active
+	// role after the consumer's link is lost.
 	ConsumerGrace = 2 * time.Second
-	// ReconnectGrace replaces it at a broker that has just opened, if the consumer's router must first connect or find another path.
-	// It starts again whenever another router becomes reachable, up to MaxReconnectGrace.
+	// ReconnectGrace replaces ConsumerGrace at a broker that has just opened, if the consumer's
+	// router must first connect or find another path. The period restarts whenever another router
+	// becomes reachable, up to MaxReconnectGrace.
 	ReconnectGrace    = 10 * time.Second
 	MaxReconnectGrace = 30 * time.Second
 	// NodeGrace is how long a temporary node or a non-durable subscription outlives the loss of its last broker link.
 	NodeGrace = time.Minute
 	// HostPatience is how long a temporary node waits for its broker, or for a new leader, before it moves to another broker.
 	HostPatience = 45 * time.Second
-	// SendPatience is how long a router holds a message that no broker takes or answers for.
+	// SendPatience is how long a router holds a client's message while no broker accepts it or
+	// reports its outcome.
 	SendPatience = time.Minute
 	// BrowsePatience is how long a browser's drain waits for an unavailable shard of its queue.
 	BrowsePatience = SendPatience
@@ -40,11 +47,14 @@ const (
 	LeavePatience = SendPatience
 	// AbsentBrokerPatience is how long a router that has returned may take to reach its external broker.
 	AbsentBrokerPatience = SendPatience
-	// OlderInteriorMemory is how long an interior neighbour without private links still counts after it has left.
+	// OlderInteriorMemory is how long a router remembers an interior neighbour that does not
+	// support private links, after that neighbour has disconnected.
 	OlderInteriorMemory = SendPatience
-	// Handover is how long a leader may take to store what it has in memory. The next one must open before routers give up their messages.
+	// Handover is how long a leader that steps down may take to store its in-memory state. The next
+	// leader must open before routers abandon their held messages, after SendPatience.
 	Handover = SendPatience / 2
-	// SendMemory is the least time for which a broker remembers the numbers of a link that was lost.
+	// SendMemory is the least time for which a broker remembers which message numbers it has
+	// received on a sender's lost link.
 	SendMemory = 10 * time.Minute
 	// ClosePatience is how long the answer to a consumer's close waits for a broker to confirm its acknowledgements.
 	ClosePatience = 2 * time.Second
@@ -56,15 +66,15 @@ const (
 	maxBrokerRetry   = 2 * time.Second
 )
 
-// BrokerRetry separates a router's attempts to reach a broker.
+// BrokerRetry is the backoff between a router's attempts to reach a broker.
 var BrokerRetry = Backoff{First: FirstBrokerRetry, Max: maxBrokerRetry}
 
-// Contesting a client id (QUEUE 10).
+// Timeouts for deciding which of two connections keeps a unique client id (QUEUE 10).
 const (
 	// IDHeartbeat is the longest idle timeout that a router announces to a client with a unique id. Heartbeats are the only sign of life
 	// that every library gives: Qpid JMS answers neither a flow with echo nor a begin, and go-amqp ends the connection at a begin.
 	IDHeartbeat = 2 * time.Second
-	// IDSilence is how long a challenged client may be silent.
+	// IDSilence is how long a client may be silent after another connection has claimed its id.
 	IDSilence = IDHeartbeat + 500*time.Millisecond
 	// IDDefence is how long the registrar keeps an id for a holder whose link it has detached with a challenge.
 	IDDefence = IDSilence + time.Second
@@ -77,7 +87,8 @@ const (
 // ClockTolerance is the error of a cluster member's clock beyond which the log and the tools report it.
 const ClockTolerance = 2 * time.Second
 
-// CloseLinger is the time between a close frame and the cut of the socket, for which some libraries wait.
+// CloseLinger is the delay between sending a close frame and closing the socket. Some client
+// libraries wait for the socket to close.
 const CloseLinger = 200 * time.Millisecond
 
 // A Backoff is a delay that doubles with each failure.

@@ -52,8 +52,9 @@ func (h *HeldAcks[D]) Dispose(delivery D, state amqp.Raw, settled bool, txn stri
 	return false
 }
 
-// Settle is for a delivery that its consumer gives up. It writes the held acknowledgement, or a
-// failed attempt if the acknowledgement has been rolled back. It ignores any other delivery.
+// Settle ends a delivery that its consumer has settled or abandoned. It writes the held
+// acknowledgement, or a failed attempt if the acknowledgement has been rolled back. It ignores a
+// delivery that was not acknowledged.
 func (h *HeldAcks[D]) Settle(delivery D) {
 	_, wasAcknowledged := h.txnOf[delivery]
 	if txn := h.Drop(delivery); txn != "" {

@@ -18,7 +18,7 @@ type Boundary struct {
 	product  Product
 	enforced bool
 	open     map[string]any // the broker's open transactions, each with its coordinator link
-	last     decodedState   // one frame of a client can give a long state to thousands of deliveries
+	last     decodedState   // caches decode: one frame can give a long state to thousands of deliveries
 }
 
 // A decodedState is a client's delivery state, with the parts of it that the broker may get.
@@ -39,7 +39,8 @@ func NewBoundary(p Product) *Boundary {
 	return &Boundary{product: p, enforced: p.IsBroker, open: map[string]any{}}
 }
 
-// Enforce says that the peer is a broker, although its product may be unknown.
+// Enforce turns the checks on for a peer that is known to be a broker, although its product may be
+// unknown.
 func (b *Boundary) Enforce() {
 	if b != nil {
 		b.enforced = true
@@ -130,7 +131,8 @@ func (b *Boundary) Concludes(state amqp.Raw) bool {
 	return b.LacksTransaction(state) || (!d.transacted && d.outcome != nil)
 }
 
-// Source returns the source of a routed link's attach, whose default outcome is a client's delivery state too. s may be nil.
+// Source returns the source to send to the broker in a routed link's attach. Its default outcome
+// comes from a client, and so is sanitized like a delivery state. s may be nil.
 func (p Product) Source(s *amqp.Source) *amqp.Source {
 	if !p.IsBroker || s == nil || s.DefaultOutcome.IsNull() {
 		return s
@@ -195,7 +197,8 @@ func (p Product) takesAnnotation(key string, value any) bool {
 	return !p.limitsAnnotations || strings.HasPrefix(key, "x-")
 }
 
-// encodeFields returns a map with the plain entries of another that are wanted, or nil if there are none. Its keys are distinct symbols.
+// encodeFields re-encodes the map fields with only the entries that pass isPlain and wanted. The
+// keys of the result are distinct symbols. It returns nil if no entry is left.
 func encodeFields(fields amqp.Raw, wanted func(key string, value any) bool) amqp.Raw {
 	decoded, _ := fields.Value()
 	all, _ := decoded.(amqp.Map)

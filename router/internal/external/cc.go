@@ -13,10 +13,10 @@ const KeyCC = "x-cc"
 // MaxCC is how many routing keys of one message the router checks.
 const MaxCC = 64
 
-// CC is what the sections before a message's body say about copies.
+// CC holds the routing keys that [ReadCC] has found in a message's x-cc annotations.
 type CC struct {
 	Keys       []string
-	Unreadable bool // a broker might find other keys
+	Unreadable bool // the keys could not all be read, so a broker might find others
 	HasBody    bool // the body has started, so more bytes cannot change the result
 }
 

@@ -6,22 +6,24 @@ import (
 	"time"
 )
 
-// A broker counts each message that returns to it, so the shards of a queue together get no more than their consumer's credit (QUEUE 12.6).
-// Credit moves only by a drain, because a revocation can cross a message.
+// An external broker counts each released message as a delivery attempt. The shards of a queue
+// therefore get no more credit in total than their consumer has granted (QUEUE 12.6). Credit moves
+// between shards only by a drain, because a revocation can cross a message in flight.
 
-// A Share is one shard's part of that credit.
+// A Share is the part of a consumer's credit that one shard of an external queue holds.
 type Share struct {
-	Unused   uint32 // the caller lowers it as messages and drained credit arrive
+	Unused   uint32 // the shard's credit; the caller lowers it as messages and drained credit arrive
 	Draining bool
 	Empty    bool // the shard has given credit back, and has sent no message since
 	Yielding bool // another path replaces the link, which is drained and gets no more credit
-	Overdue  bool // it has not answered its drain in time, so its credit does not count
+	Overdue  bool // the shard has not answered its drain in time, so its credit does not count
 
-	turn uint64 // orders the shares by when they last got their first credit
+	turn uint64 // orders the shares by when their credit last rose from zero
 }
 
-// Divide updates the shares for a consumer that has room for so many messages, and may have asked for a drain. poll means that a shard is
-// left without credit. The caller must then clear Empty for such shards after a while, and call it again.
+// Divide distributes a consumer's credit, room, among the shares. drain is the consumer's drain
+// flag. poll is true if a shard is left without credit or a drain is outstanding. After a pause,
+// the caller must then clear Empty for the shards without credit, and call Divide again.
 func Divide(shares []*Share, room uint32, drain bool) (poll bool) {
 	spare := room
 	for _, s := range shares {
@@ -54,7 +56,9 @@ func Divide(shares []*Share, room uint32, drain bool) (poll bool) {
 	return poll
 }
 
-// grant gives each shard one credit, first those that may have messages and have waited longest. Those share the rest.
+// grant distributes spare credit. Each shard without credit first gets one credit, starting with
+// the non-empty shards that have waited longest. The rest evens out the credit of the non-empty
+// shards, or of all shards if all are empty.
 func grant(shares []*Share, spare uint32, drain bool) {
 	var latest uint64
 	takers := make([]*Share, 0, 8)

@@ -8,28 +8,31 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A Node is what a broker has at the source of an autolink.
+// A Node is the kind of AMQP node, such as a queue or a topic, that an external broker has at the
+// source of an autolink.
 type Node uint8
 
-// The nodes.
+// The kinds of node.
 const (
 	Uninspected Node = iota
-	Unknown          // the broker has not said
+	Unknown          // the inspection did not reveal the kind
 	Queue
-	FragileQueue   // it may be deleted when it has no consumer
-	ExclusiveQueue // it may serve only its first consumer, even if that has no credit
-	Topic          // or a stream: each link would get every message
+	FragileQueue   // a queue that may be deleted when it has no consumer
+	ExclusiveQueue // a queue that may serve only its first consumer, even one without credit
+	Topic          // a topic or a stream: each link would get every message
 )
 
-// Facts describe an autolink on one connection.
+// Facts describe an autolink on one connection. They decide whether each client gets a private link
+// to the broker, or all clients share the autolink.
 type Facts struct {
 	Mode     string // "auto", "queue" or "shared"
-	Waypoint bool   // it is one side of a single waypoint, without multicast or fallback
+	Waypoint bool   // the autolink is one side of a single waypoint, without multicast or fallback
 	Product  Product
 	Node     Node
 }
 
-// WhyShared returns why its clients get no private links, or "". Management shows these words.
+// WhyShared returns the reason why the autolink's clients must share it, or "" if they get private
+// links. Management shows the result verbatim.
 func (f Facts) WhyShared() string {
 	switch {
 	case f.Mode == "shared":
@@ -47,7 +50,8 @@ func (f Facts) WhyShared() string {
 	return ""
 }
 
-// NodeOf returns the node as far as the attach of a receiver and its answer show it. answer may be nil.
+// NodeOf returns the kind of node, as far as a receiver's source and the broker's answering attach
+// reveal it. answer may be nil.
 func (p Product) NodeOf(source *amqp.Source, answer *amqp.Attach) Node {
 	switch address := source.Address.V; {
 	case p.Inspection == ByManagement && queueName(address) == "":
@@ -82,7 +86,8 @@ func ProbeAttach(name, address string, capability amqp.Symbol) amqp.Attach {
 	return amqp.Attach{Name: name, Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}}
 }
 
-// NodeOfProbe returns what the refusal of a probe with the capability queue shows. refusal may be nil.
+// NodeOfProbe returns the kind of node, given the broker's refusal of a probe with the capability
+// queue. refusal is nil if the probe was accepted.
 func (p Product) NodeOfProbe(refusal *amqp.Error) Node {
 	switch {
 	case refusal == nil || p.IsConsumerLimit(refusal):
@@ -124,7 +129,8 @@ func ManagementAttach(name string, role amqp.Role) *amqp.Attach {
 	}
 }
 
-// QueueRequest returns the message that asks that node about the queue of an address.
+// QueueRequest returns the message that asks RabbitMQ's management node to describe the queue at an
+// address.
 func QueueRequest(address string) []byte {
 	m := amqp.Message{BodyKind: amqp.BodyValue, Properties: &amqp.Properties{
 		MessageID: "queue", To: amqp.Some("/queues/" + queueName(address)), Subject: amqp.Some("GET"), ReplyTo: amqp.Some("$me"),
@@ -132,7 +138,9 @@ func QueueRequest(address string) []byte {
 	return m.Append(nil)
 }
 
-// NodeOfReply reads the reply. A queue that ends without consumers must keep one, so it cannot be used as an exclusive one.
+// NodeOfReply returns the kind of node from the reply to [QueueRequest]. A queue that is both
+// exclusive and fragile is Unknown: it needs a permanent consumer to survive, and that consumer
+// would exclude all others.
 func NodeOfReply(reply []byte) Node {
 	queue := queueOfReply(reply)
 	arguments := get[amqp.Map](queue, "arguments")
@@ -150,7 +158,8 @@ func NodeOfReply(reply []byte) Node {
 	return Queue
 }
 
-// An Idleness says whether a policy may expire a queue of RabbitMQ in spite of [QueueRequest], which renews only a classic queue.
+// An Idleness says whether a RabbitMQ queue is at risk from an expiry policy. [QueueRequest] resets
+// the expiry of a classic queue only, so any other queue is idle while it has no consumer.
 type Idleness uint8
 
 // The kinds of idleness.
@@ -160,7 +169,7 @@ const (
 	IdleWithMessages
 )
 
-// IdlenessOfReply reads the reply to [QueueRequest].
+// IdlenessOfReply returns a queue's idleness from the reply to [QueueRequest].
 func IdlenessOfReply(reply []byte) Idleness {
 	switch queue := queueOfReply(reply); {
 	case get[string](queue, "type") == "classic", get[uint32](queue, "consumer_count") > 0:

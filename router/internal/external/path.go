@@ -7,7 +7,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A Path is one autolink through which a client can reach a queue. Routers that share one file have several paths to each queue.
+// A Path is one autolink through which a client can reach an external queue. A queue has several
+// paths if several routers have the same autolink, as when they share a configuration file.
 type Path struct {
 	Host        queuelink.Host
 	Cost        int32
@@ -16,8 +17,9 @@ type Path struct {
 	Failed      bool // the client's latest attach on this path has failed
 }
 
-// ChoosePaths returns one host for each queue (QUEUE 12.7). Of equal paths it takes the first. A transacted consumer gets only the queues
-// on its coordinator's connection, if there are any, and omitted counts the other queues.
+// ChoosePaths returns the Host of the best path to each queue (QUEUE 12.7). Among equal paths it
+// chooses the first. A transacted consumer gets only the queues on its coordinator's connection, if
+// there are any, and omitted counts the other queues.
 func ChoosePaths(paths []Path, transactedConsumer bool) (hosts []queuelink.Host, omitted int) {
 	var best []Path
 	indexOf := map[string]int{}

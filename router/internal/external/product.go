@@ -1,4 +1,6 @@
-// Package external has what is known about external brokers, and the decisions about private links to their queues (QUEUE 12).
+// Package external describes the behaviour of external brokers, such as RabbitMQ and Artemis, and
+// makes the decisions about private links to their queues (QUEUE 12). A private link is a link that
+// the router attaches to the broker for one client, instead of sharing an autolink.
 package external
 
 import (
@@ -8,37 +10,48 @@ import (
 	"qdrouter/amqp"
 )
 
-// A Product is what tests have shown about a broker. The zero value is for any other peer.
+// A Product describes the behaviour of a broker product that the router must allow for, as tests
+// have shown it. The zero value stands for an unknown peer.
 type Product struct {
-	FindsSubscriptions  bool // it answers a receiver without a source, and keeps the subscription (RT L40)
-	RefusesBySession    bool // it refuses a link by ending the session (RT L39)
-	StoresAborted       bool // it takes the first part of an aborted delivery for a message, or stalls after it (RT L38)
-	NoLocalByConnection bool // it applies the no-local filter to all messages from the router (RT L9a)
+	// FindsSubscriptions is set if the broker answers a receiver without a source by looking up its
+	// subscription, and keeps the subscription (RT L40).
+	FindsSubscriptions bool
+	RefusesBySession   bool // the broker refuses a link by ending the session (RT L39)
+	// StoresAborted is set if the broker stores the first part of an aborted delivery as a message,
+	// or stalls after the abort (RT L38).
+	StoresAborted       bool
+	NoLocalByConnection bool // the broker applies no-local to all messages from the router (RT L9a)
 	FailsAtDisconnect   bool // deliveries that are unsettled at the orderly end of a connection count as failed (RT L34a)
 	RevokesLate         bool // an outcome can overtake a flow that closely follows another (QUEUE 12.5)
 
-	IsBroker              bool // the product is a known broker, whose connection needs a [Boundary] (SEC 12.1)
-	RoutesByCC            bool // it obeys [KeyCC]; no field of a message is known to lead past the link's target at the others (SEC 12.5)
+	IsBroker bool // the product is a known broker, whose connection needs a [Boundary] (SEC 12.1)
+	// RoutesByCC is set if the broker obeys [KeyCC]. At other products, no message field is known
+	// to route a message beyond the link's target (SEC 12.5).
+	RoutesByCC            bool
 	TransactsByConnection bool // a transaction outlives its coordinator link, and needs [HeldAcks] (SEC 12.8, 12.9)
 	outcomesOnly          bool // any disposition but a receiver's outcome ends the session (SEC 12.2)
-	limitsAnnotations     bool // in the outcome modified, a key without x- ends the session, and a null or float the connection (SEC 12.3)
+	// limitsAnnotations is set if the broker restricts the annotations in the outcome modified: a
+	// key without "x-" ends the session, and a null or float value ends the connection (SEC 12.3).
+	limitsAnnotations bool
 
-	Inspection      Inspection
-	since           int    // the first major version that has that inspection
-	ignoresSource   bool   // its queues confirm a selector or browser, and do not apply it
-	forgetsFailures bool   // the count of a failed delivery ends with its link, so only the shared link marks it as redelivered
-	consumerLimit   string // in the description of a refusal for a limit on consumers
+	Inspection    Inspection
+	since         int  // the first major version that supports Inspection
+	ignoresSource bool // the broker's queues confirm a selector or browser, but do not apply it
+	// forgetsFailures is set if the broker forgets a failed delivery when its link ends. Only the
+	// shared autolink then marks the message as redelivered.
+	forgetsFailures bool
+	consumerLimit   string // text that identifies a refusal caused by a limit on consumers
 }
 
 // An Inspection is how the router tells a broker's queues from its topics and streams.
 type Inspection uint8
 
-// The inspections.
+// The methods of inspection.
 const (
 	Untested     Inspection = iota
 	ByProbe                 // a topic refuses a receiver with the capability queue, which also creates a missing queue
-	ByManagement            // see [QueueRequest]
-	ByAnswer                // see queuelink.QueueNode
+	ByManagement            // ask RabbitMQ's management node with [QueueRequest]
+	ByAnswer                // the broker's attach offers a capability such as queuelink.QueueNode
 	ByPrefix                // only an address with topic:// is a topic
 )
 
@@ -78,7 +91,8 @@ func get[T any](m amqp.Map, key string) T {
 	return value
 }
 
-// IsConsumerLimit reports whether a receiver was refused because of the others.
+// IsConsumerLimit reports whether a receiver was refused because the queue allows no further
+// consumer.
 func (p Product) IsConsumerLimit(err *amqp.Error) bool {
 	return err.Condition == amqp.ErrCondResourceLimitExceeded || err.Condition == amqp.ErrCondResourceLocked ||
 		(p.consumerLimit != "" && strings.Contains(err.Description, p.consumerLimit))

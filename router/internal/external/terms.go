@@ -9,7 +9,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Browses reports whether a client's source is a browser. A JMS subscriber asks for copies too.
+// Browses reports whether a client's source asks to browse a queue. A topic's source is excluded,
+// because a JMS subscriber also sets the distribution mode copy.
 func Browses(s *amqp.Source) bool { return s.DistributionMode == "copy" && !queuelink.NamesTopic(s) }
 
 // The results of [Request].
@@ -18,7 +19,8 @@ const (
 	Browsing  = "browsing"
 )
 
-// Request names what a client's source asks for that would destroy messages if it were ignored, or returns "". s may be nil.
+// Request returns Selecting or Browsing if a client's source asks for that feature, and otherwise
+// "". Ignoring either request would destroy messages. s may be nil.
 func Request(s *amqp.Source) string {
 	switch {
 	case s == nil:
@@ -44,7 +46,8 @@ func SourceInForce(asked *amqp.Source) *amqp.Source {
 	return s
 }
 
-// A Need is the node that an autolink's clients need, if the broker has to create it (QUEUE 12.1).
+// A Need is the kind of node that an autolink's clients need, if the broker has to create the node
+// (QUEUE 12.1).
 type Need uint8
 
 // The needs. Where the autolinks of one node differ, the lowest applies.
@@ -65,7 +68,8 @@ func (p Product) ProbesFirst(need Need, address string) bool {
 	return p.Inspection == ByProbe && need != AsConfigured && !strings.Contains(address, "::")
 }
 
-// Terms completes the attach of an autolink. Any of its links may be the one that creates the node again, so all have these terms.
+// Terms completes an autolink's attach with the outcomes, capabilities and durability that the
+// broker needs. Any link of the autolink may recreate the node, so all of them use these terms.
 // probed is the result of the probe of [Product.ProbesFirst].
 func (p Product) Terms(a amqp.Attach, need Need, probed Node) amqp.Attach {
 	source, target := *a.Source, *a.Target
@@ -85,8 +89,12 @@ func (p Product) Terms(a amqp.Attach, need Need, probed Node) amqp.Attach {
 	return a
 }
 
-// Translate returns the attach of a private link: that of the autolink, with the terms of a receiver's source. It has nothing of the
-// protocol between routers, and none of the client's bytes: a broker closes the whole connection if it cannot decode an attach.
+// Translate returns the attach of a private link: the autolink's attach, with the selector,
+// distribution mode and default outcome of the receiver's source asked. It returns an error if the
+// broker cannot serve that source.
+//
+// The attach contains nothing of the protocol between routers, and no bytes that the client has
+// encoded: a broker closes the whole connection if it cannot decode an attach.
 func (p Product) Translate(autoLink amqp.Attach, asked *amqp.Source) (*amqp.Attach, *amqp.Error) {
 	autoLink.DesiredCapabilities = nil
 	if autoLink.Role == amqp.RoleSender {
@@ -140,17 +148,18 @@ func unsupported(request string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: request + " is not supported by the external broker of this queue"}
 }
 
-// A Blame says whom the refusal of a private link concerns.
+// A Blame says which clients are affected when a broker refuses a private link.
 type Blame uint8
 
-// The blames.
+// The scopes of a refusal.
 const (
-	OfQueue  Blame = iota // every client, so they all wait
-	OfLimit               // the consumers beyond the broker's limit
-	OfClient              // the one with these terms
+	OfQueue  Blame = iota // the queue is unavailable, so all its clients wait
+	OfLimit               // only the consumers beyond the broker's limit are refused
+	OfClient              // only this client is refused, for its selector or its request to browse
 )
 
-// BlameOf judges the refusal of a link. asked may be nil.
+// BlameOf returns which clients a broker's refusal of a link affects. asked is the client's source,
+// or nil.
 func (p Product) BlameOf(err *amqp.Error, receives bool, asked *amqp.Source) Blame {
 	switch {
 	case receives && p.IsConsumerLimit(err):
@@ -161,7 +170,8 @@ func (p Product) BlameOf(err *amqp.Error, receives bool, asked *amqp.Source) Bla
 	return OfQueue
 }
 
-// Outage returns the error after which the client's router attaches again.
+// Outage wraps the cause of a private link's end in an error that makes the client's router
+// reattach the link.
 func Outage(cause *amqp.Error) *amqp.Error {
 	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprint("the link to the external broker has ended: ", cause)}
 }
