@@ -11,8 +11,9 @@ import (
 	"qdrouter/router/internal/outbox"
 )
 
-// Each file NAME_host.go connects the router to a deciding package. That package's tests play the host, and so cannot notice a call that
-// the router omits. These are the contracts that the hosts must keep. The checks are in this file and in invariants_*.go.
+// Each file NAME_host.go connects the router to an internal package that makes decisions. The
+// package's tests use a fake router, and so cannot notice a call that the real router omits. This
+// file and invariants_*.go therefore check the following contracts.
 //
 //   - binding_host.go: a binding and its links refer to each other, and an address counts exactly its consumers that use broker links.
 //     An external shard is marked as full only for a pause after its latest rejection, and a consumer that polls shards has a timer.
@@ -27,10 +28,10 @@ import (
 //   - gate_host.go: the counts that policy limits equal the peer's open links.
 //   - incident_host.go: nothing to conserve. It only adds to a history that bounds itself.
 //   - merge_host.go: nothing to conserve. Each request ends by itself, and package merge owns the rest.
-//   - meter_host.go: the meter is busy exactly while a link waits for its turn.
+//   - meter_host.go: the meter is busy exactly while a link waits for a fair turn.
 //   - outbox_host.go: a connection has one buffer for each open binding of its senders. A buffer's counts equal its messages, and those
 //     are charged to their session and connection.
-//   - shardturn_host.go: a turn lists exactly the consumers and open transactions that refer to it.
+//   - shardturn_host.go: a shard turn lists exactly the consumers and open transactions that refer to it.
 //   - txn_host.go: a transaction ends with its coordinator, has at most one discharge, and is charged for its deferred messages.
 //   - window_host.go: the use of the pool equals the sum of the enlargements of the open senders.
 

@@ -14,7 +14,7 @@ import (
 //   - a pooled buffer, for a message that starts with a large frame. Its capacity is charged to the sender's account.
 //   - an allocated buffer that grows by doubling. Its capacity is charged in the same way.
 //
-// A large message to a queue's consumer then moves to a buffer of growLarge.
+// A large message to a queue's consumer then moves to a buffer that growLarge allocates.
 
 // pooledPartialSize is the size of a pooled buffer. It fits a message at the streaming threshold plus the frame that crosses it.
 const pooledPartialSize = streamThreshold + 65536

@@ -216,7 +216,7 @@ func (rl *routedLinks) pairLink(l *Link, p *linkPair, far bool) {
 		l.in.pair = p
 		l.in.sess.routed.Store(true)
 		if far {
-			l.in.capacity = 0 // the router adds no credit of its own to a routed link (RT L30)
+			l.in.capacity = 0 // the overload limits do not apply to a routed link (RT L30)
 		}
 	} else {
 		l.out.pair, p.creditLimit = p, l.out.amqp.DeliveryCount()

@@ -75,8 +75,8 @@ func (co *core) mayHaveUnknownTopic(at *addressEntry) bool {
 }
 
 // keepsNoTerminus reports whether the answer to a client's attach at an ordinary address must state
-// that the terminus is not durable. In other cases the client cannot be expecting an embedded
-// broker, and its request is echoed as 1.19 does.
+// that the terminus is not durable. That applies to multicast addresses, exchanges, and receivers
+// in a network that may have embedded brokers. Any other request is echoed, as 1.19 does.
 func (co *core) keepsNoTerminus(l *link, at *addressEntry) bool {
 	return at.dist == Multicast || at.exchange != nil || (l.out != nil && (co.catalog.InUse() || co.mayHaveUnknownTopic(at)))
 }
