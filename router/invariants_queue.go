@@ -15,7 +15,8 @@ func (k *invariantCheck) checkBindings() {
 		for qb := range bindings {
 			k.require(qb.name == name && qb.State != bindstate.Closed, qb, "a registered binding must have its name and be open")
 			k.require(qb.client.removed == (qb.State == bindstate.Leaving), qb, "it must end with its link")
-			k.require(qb.State != bindstate.Leaving || qb.departure != nil || qb.flushing || (!qb.isSender() && len(qb.lost) > 0), qb,
+			hasLostConsumerLink := !qb.isSender() && len(qb.lost) > 0
+			k.require(qb.State != bindstate.Leaving || qb.departure != nil || qb.flushing || hasLostConsumerLink, qb,
 				"it must leave within a time limit, unless it has messages to send or a lost consumer link to end")
 			owner := qb.client.binding
 			if qb.Kind == bindstate.Anonymous {

@@ -279,7 +279,8 @@ func (j *joinState) releaseMessages(left time.Duration) {
 	j.holdsMessages.Store(left > 0)
 	for name, bindings := range j.core.queueBindings.byName {
 		for qb := range bindings {
-			if qb.Kind == bindstate.Anonymous && j.core.catalog.Serving(name, true) == nil && (left <= 0 || (qb.entry != nil && qb.entry.deliverable())) {
+			awaitsBroker := qb.Kind == bindstate.Anonymous && j.core.catalog.Serving(name, true) == nil
+			if awaitsBroker && (left <= 0 || (qb.entry != nil && qb.entry.deliverable())) {
 				qb.setRefusal(outbox.ErrNotAQueue)
 				qb.reconcile()
 			}
@@ -299,7 +300,8 @@ func (j *joinState) mayBeQueue(name string) bool {
 // holdUnroutable gives a client's anonymous message without a destination a route on which it waits, if mayBeQueue says so. The route is
 // not cached, so the next message reaches a consumer that has attached meanwhile.
 func (cr *connReader) holdUnroutable(m *message, s *amqp.Sections) {
-	if m.route != nil || m.routed != nil || m.refusal != nil || (m.to != nil && m.to.deliverable()) {
+	isDecided := m.route != nil || m.routed != nil || m.refusal != nil
+	if isDecided || (m.to != nil && m.to.deliverable()) {
 		return
 	}
 	to, _, _ := s.To(m.payload)

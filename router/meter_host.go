@@ -111,7 +111,8 @@ func (c *Conn) traffic() *ConnectionTraffic {
 // users.
 func (q *diagnosis) blameNetwork(key string, b *Blocked) *Blocked {
 	name, ok := address.ProgramName(key)
-	if !ok || (b != nil && b.Code != BlockedUnsettled && b.Code != BlockedNoCredit && b.Code != BlockedNotReading) {
+	hasOtherCause := b != nil && b.Code != BlockedUnsettled && b.Code != BlockedNoCredit && b.Code != BlockedNotReading
+	if !ok || hasOtherCause {
 		return b
 	}
 	if q.limits == nil {

@@ -76,7 +76,9 @@ func (qb *queueBinding) resendBuffer() (result outbox.Result, empty bool) {
 		if result.Credit > 0 {
 			lc.returnCredit(qb.client.in, result.Credit)
 		}
-		if in := qb.client.in; result.Drops.Detach != nil && lc.servesClients() && !in.closed && (qb.kept.Refusal() == nil || qb.External) {
+		in := qb.client.in
+		hasDropsToReport := result.Drops.Detach != nil && lc.servesClients() && !in.closed
+		if hasDropsToReport && (qb.kept.Refusal() == nil || qb.External) {
 			in.amqp.BeginDetach(result.Drops.Detach)
 		}
 		for range result.NoMemory {

@@ -97,7 +97,9 @@ func (cr *connReader) growBuffer(in *inLink, p *partialDelivery, n int, more boo
 	first := p.buf == nil || cr.joining.in == in
 	var pooled *bufpool.Buffer
 	var buf []byte
-	if first && (more || p.buf != nil) && need >= bufpool.Min && need <= pooledPartialSize && cr.partialBytes < pooledPartialLimit && cr.canChargePartial(p, pooledPartialSize) {
+	startsBuffering := first && (more || p.buf != nil)
+	suitsPool := startsBuffering && need >= bufpool.Min && need <= pooledPartialSize
+	if suitsPool && cr.partialBytes < pooledPartialLimit && cr.canChargePartial(p, pooledPartialSize) {
 		pooled = bufpool.Get(pooledPartialSize)
 		buf = pooled.B
 	} else {

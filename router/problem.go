@@ -134,10 +134,11 @@ func (r *Router) detectLostRouters(raise problem.Raise) {
 		lost := func(severity problem.Severity, whom string) {
 			raise(problem.RouterLost.New(severity, e.Container, "Router %s has lost %s", r.opts.ID, whom).From(e.Time))
 		}
+		isRecentLoss := e.What == RouterLost && r.opts.Mode != Edge && time.Since(e.Time) < problem.Window
 		switch {
 		case e.What == DuplicateRouter && r.pathsToEdge(e.Container) > 1:
 			raise(problem.DuplicateRouter.New(problem.Critical, e.Container, "%s", problem.Capitalize(e.Reason)).From(e.Time))
-		case e.What != RouterLost || r.opts.Mode == Edge || time.Since(e.Time) >= problem.Window || reached || r.pathsToEdge(e.Container) > 0:
+		case !isRecentLoss || reached || r.pathsToEdge(e.Container) > 0:
 		case e.ConnectionID != 0:
 			lost(problem.Warning, e.Reason)
 		case known:

@@ -63,7 +63,7 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 	s.embedded, s.external = l.usesQueue() && !l.queueEnd.external, l.usesQueue() && l.queueEnd.external
 	s.awaited, s.arrived = l.awaitedSender()
 	s.awaitedIsHeld = s.awaited != nil && l.out.queue.at(0).isHeldForConsumer()
-	suspect = s.blocked != nil || s.awaited != nil || (s.isConsumer() && (l.counts.Rejected >= minRejections || len(l.out.ignored) > 0 || s.omitsShards()))
+	suspect = s.blocked != nil || s.awaited != nil || s.mayHaveConsumerProblem()
 	l.conn.unlock()
 	if !suspect {
 		l.watch = nil
@@ -75,6 +75,12 @@ func (q *diagnosis) inspect(l *link) (s suspectLink, suspect bool) {
 	s.info = l.info(q.now)
 	s.key = address.Key(s.info.OwningAddr)
 	return s, s.key != "" && (s.key.Class() == address.Mobile || s.info.Peer != 0)
+}
+
+// mayHaveConsumerProblem reports whether judgeConsumer needs to examine the link. The link's
+// connection must be locked.
+func (s *suspectLink) mayHaveConsumerProblem() bool {
+	return s.isConsumer() && (s.l.counts.Rejected >= minRejections || len(s.l.out.ignored) > 0 || s.omitsShards())
 }
 
 // isConsumer reports whether the link leads to a consumer whose problems the router must detect. An

@@ -21,7 +21,8 @@ const unroutableInterval = int64(100 * time.Millisecond)
 // find.
 func (cr *connReader) noteUnroutable(m *message, rejected bool) {
 	next, misaddressed := &cr.r.incidents.nextUnroutable, m.in.anonymous && (m.to == nil || !m.to.deliverable())
-	if (!misaddressed && (!rejected || m.in.isInterRouter())) || m.in.control || cr.r.now() < next.Load() {
+	isReportable := misaddressed || (rejected && !m.in.isInterRouter())
+	if !isReportable || m.in.control || cr.r.now() < next.Load() {
 		return
 	}
 	next.Store(cr.r.now() + unroutableInterval)

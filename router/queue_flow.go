@@ -212,11 +212,18 @@ func (qe *queueEnd) exhausted() bool {
 		if bl.share.Yielding && qe.dividesCredit() && !bl.paused.Load() { // the next path has had no credit yet
 			return false
 		}
-		if (bl.unusedOffer() > 0 && !(bl.share.Overdue && qe.dividesCredit())) || (qe.browser != nil && (qe.paused || bl.paused.Load())) {
+		holdsCredit := bl.unusedOffer() > 0 && !(bl.share.Overdue && qe.dividesCredit())
+		if holdsCredit || qe.browsesPausedShard(bl) {
 			return false
 		}
 	}
 	return !qe.attaching && !qe.choked && !qe.shards.turn.isChanging()
+}
+
+// browsesPausedShard reports whether the link is a browser that gets no messages from bl because of
+// a pause.
+func (qe *queueEnd) browsesPausedShard(bl *brokerLink) bool {
+	return qe.browser != nil && (qe.paused || bl.paused.Load())
 }
 
 // updateCredit sets the credit of an incoming link to the credit on offer, reduced by a producer pause or the listener's
@@ -312,7 +319,12 @@ func (lc *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 // afterQueueTransmit calls sendQueued to update the offers after a delivery has come through a broker link. That is needed only
 // with several shards or a pending drain.
 func (lc *lockedConn) afterQueueTransmit(out *outLink, b *batch) {
-	if qe := out.queueEnd; qe != nil && out.up && !out.closed && (len(qe.links) > 1 || qe.shards.turn != nil || (out.amqp.Drain && !out.drainAnswered)) {
+	qe := out.queueEnd
+	if qe == nil || !out.up || out.closed {
+		return
+	}
+	isSharded := len(qe.links) > 1 || qe.shards.turn != nil
+	if isSharded || (out.amqp.Drain && !out.drainAnswered) {
 		lc.sendQueued(out, b)
 	}
 }

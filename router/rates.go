@@ -40,7 +40,8 @@ func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 	t := gate.TerminusOf(a)
 	to, isBrokerLink := queuelink.ParseAddress(t.Address)
 	toEndpoint := (t.Address == edgeHeartbeat || t.Address == edgeLookup) && len(t.Capabilities) == 0 // a capability may select another phase
-	if a.Coordinator != nil || c.isListLink(a) || c.isIDLink(a) || (!t.Dynamic && (toEndpoint || (isBrokerLink && to.Queue == ""))) {
+	toControlAddress := !t.Dynamic && (toEndpoint || (isBrokerLink && to.Queue == ""))
+	if a.Coordinator != nil || c.isListLink(a) || c.isIDLink(a) || toControlAddress {
 		return ratelimit.Exempt
 	}
 	return ratelimit.Ordinary

@@ -135,9 +135,11 @@ func (r *Router) Reconnects() (list []Reconnect) {
 
 // selects reports whether the reconnect covers a connection.
 func (x *reconnect) selects(o *ConnOptions, vhost string) bool {
-	return o.Incoming && (o.Role == RoleNormal || o.Role == RoleRouteContainer) &&
-		(x.Listener == "" || x.Listener == o.Name || x.Listener == o.Listener) && (x.User == "" || x.User == o.User) &&
-		(x.Vhost == "" || x.Vhost == vhost)
+	isClient := o.Incoming && (o.Role == RoleNormal || o.Role == RoleRouteContainer)
+	matchesListener := x.Listener == "" || x.Listener == o.Name || x.Listener == o.Listener
+	matchesUser := x.User == "" || x.User == o.User
+	matchesVhost := x.Vhost == "" || x.Vhost == vhost
+	return isClient && matchesListener && matchesUser && matchesVhost
 }
 
 // connEnded counts a selected connection that has ended, and logs the end of the reconnect after the last one.

@@ -173,7 +173,8 @@ func (h *departingConn) stopRelaying() (inProgress bool) {
 // stops, FlushQueues handles the senders at this router instead.
 func (l *link) needsPause() bool {
 	bl := l.brokerLink
-	return bl.isPrivate() && !l.closed && !l.queueEnd.paused && !(bl.binding.core.stopsBrokers && bl.binding.isOwnSender())
+	isActivePrivate := bl.isPrivate() && !l.closed && !l.queueEnd.paused
+	return isActivePrivate && !(bl.binding.core.stopsBrokers && bl.binding.isOwnSender())
 }
 
 func (h *departingConn) pausePrivate(co *core) {
@@ -270,7 +271,8 @@ func (c *Conn) closeAtShutdown() {
 	connHost{c}.Do(func() {
 		lc := &c.locked
 		lc.interceptors.commits.ReturnParked()
-		if c.HasOpened() && c.opts.Incoming && c.servesClients() && c.remote.Load().isProton &&
+		isOpenClient := c.HasOpened() && c.opts.Incoming && c.servesClients()
+		if isOpenClient && c.remote.Load().isProton &&
 			!queuelink.IsRouter(c.remote.Load().properties) {
 			c.closedForReconnect.Store(true)
 			lc.eng.Mute()

@@ -363,8 +363,9 @@ func (l *Link) errorOfLoss() *amqp.Error {
 // does so only if the broker would do the same for a direct client. It first revokes the link's
 // credit, so that the broker does not redeliver on this link.
 func (lc *lockedConn) failUnsettled(in *inLink, err *amqp.Error, b *batch) {
+	awaitsRoutedConsumer := in.first != nil && in.isRouted() && in.pair.toConsumer
 	switch {
-	case in.first == nil || !in.isRouted() || !in.pair.toConsumer || (in.conn.opts.Role.OfRouters() && !in.leadsToDispatch()):
+	case !awaitsRoutedConsumer || (in.conn.opts.Role.OfRouters() && !in.leadsToDispatch()):
 	case err == nil || err.Condition != errLinkLost.Condition:
 	case queuelink.Lookup(err.Info, infoOrderly).IsNull() || in.conn.product().FailsAtDisconnect:
 		in.amqp.Choked = true

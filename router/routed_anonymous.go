@@ -45,8 +45,9 @@ var errTooManyTargets = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded
 // mayTakeLinkRoute reports whether message routing has no destination for a client's anonymous message, and there may be a link route.
 func (m *message) mayTakeLinkRoute() bool {
 	r := m.in.conn.r
-	return m.in.toQueues && m.route == nil && (m.refusal == nil || sameRaw(m.refusal, rejectUnavailable)) &&
-		(m.to == nil || !m.to.deliverable()) && (r.linkRoutes.hadDestination.Load() || r.linkRoutes.configured.Load() > 0)
+	isUndecided := m.in.toQueues && m.route == nil && (m.refusal == nil || sameRaw(m.refusal, rejectUnavailable))
+	lacksDestination := isUndecided && (m.to == nil || !m.to.deliverable())
+	return lacksDestination && (r.linkRoutes.hadDestination.Load() || r.linkRoutes.configured.Load() > 0)
 }
 
 // routeAnonymous sets m.routed or m.refusal if a link route matches the message's address. It may wait for the core, and for a lookup.
@@ -146,8 +147,11 @@ func (rl *routedLinks) attachTarget(key targetKey, round uint32, isRouted func(e
 	}
 	who := c.principal()
 	p := who.CheckAttach(a, 0)
-	if rl.routing == nil || in.removed || p.Denied() != nil || who.CheckReserved(gateHost{c}, a, p.Name()) != nil || rl.isMessageRouted(p.Name()) ||
-		rl.skipsTemplateRoute(&in.link, a, p) {
+	if rl.routing == nil || in.removed {
+		return nil, nil
+	}
+	isForbidden := p.Denied() != nil || who.CheckReserved(gateHost{c}, a, p.Name()) != nil
+	if isForbidden || rl.isMessageRouted(p.Name()) || rl.skipsTemplateRoute(&in.link, a, p) {
 		return nil, nil
 	}
 	d, a := rl.queryRoute(c, a, p.Name(), SaidNothing)

@@ -55,7 +55,9 @@ func (o *routedOutput) dropLanes() { o.lanes = nil }
 // mustWaitInLane reports whether the session's next frame has to wait in the lane. passes is true for a frame that needs no window.
 func (lc *lockedConn) mustWaitInLane(s *session, passes bool) bool {
 	l := &s.lane
-	return (l.blockers > 0 || len(l.entries) > 0 || s.s.AbortWaits()) && !l.running && !(passes && l.bypassing) && !lc.dead && !s.s.Ended()
+	isBlocked := l.blockers > 0 || len(l.entries) > 0 || s.s.AbortWaits()
+	blocksFrame := isBlocked && !l.running && !(passes && l.bypassing)
+	return blocksFrame && !lc.dead && !s.s.Ended()
 }
 
 // appendToLane adds an entry at the end of the session's lane, and starts the laneWait timer if the lane was idle. If more than
@@ -223,7 +225,7 @@ func (lc *lockedConn) advanceLane(s *session, b *batch) {
 	l := &s.lane
 	l.running = true
 	n := 0
-	for n < len(l.entries) && ((l.blockers == 0 && !s.s.AbortWaits()) || lc.dead || s.s.Ended()) {
+	for n < len(l.entries) && lc.mayRunLaneEntry(s) {
 		t := l.entries[n]
 		l.entries[n] = nil
 		n++
@@ -240,4 +242,10 @@ func (lc *lockedConn) advanceLane(s *session, b *batch) {
 		l.progressAt = b.now
 	}
 	l.entries = l.entries[n:]
+}
+
+// mayRunLaneEntry reports whether the next entry of a session's lane may run: nothing blocks the
+// lane, or the session or its connection has ended.
+func (lc *lockedConn) mayRunLaneEntry(s *session) bool {
+	return (s.lane.blockers == 0 && !s.s.AbortWaits()) || lc.dead || s.s.Ended()
 }

@@ -131,7 +131,8 @@ func (a *addressEntry) strayCandidates() []*link {
 // fallback receiver, and a receiver that has had deliveries.
 func (rl *routedLinks) detachStray(l *link) {
 	rl.tellToReattach(l, func() bool {
-		return !rl.movesToQueue(l) && !l.hasOwner() && !l.closed && (l.in != nil || (!l.fallback && l.counts.Deliveries == 0))
+		isDetachable := !rl.movesToQueue(l) && !l.hasOwner() && !l.closed
+		return isDetachable && (l.in != nil || (!l.fallback && l.counts.Deliveries == 0))
 	})
 }
 

@@ -48,7 +48,8 @@ func trialKey(a *amqp.Attach) uint64 {
 
 func (rl *routedLinks) needsTrial(c *Conn, a *amqp.Attach) bool {
 	all := &c.routed.trials
-	if !c.servesClients() || !(all.endsSessions || c.product().RefusesBySession) || gate.TerminusOf(a).Address == "" ||
+	refusesBySession := c.servesClients() && (all.endsSessions || c.product().RefusesBySession)
+	if !refusesBySession || gate.TerminusOf(a).Address == "" ||
 		(rl.core.now() < all.expiresAt && all.accepted[trialKey(a)]) {
 		return false
 	}

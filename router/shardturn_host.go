@@ -49,7 +49,13 @@ func (out *outLink) takesShardTurns() bool {
 	if qe.shards.turn != nil || len(qe.links) < 2 {
 		return qe.shards.turn != nil
 	}
-	return !qe.browses && !qe.external && !out.presettles && (qe.shards.inside || (out.sess.transacted && !qe.shards.outside))
+	return !qe.browses && !qe.external && !out.presettles && qe.shards.countsAsTransacted(out.sess)
+}
+
+// countsAsTransacted reports whether a consumer in sess is known or presumed to acknowledge in
+// transactions.
+func (s *shardState) countsAsTransacted(sess *session) bool {
+	return s.inside || (sess.transacted && !s.outside)
 }
 
 func (out *outLink) ensureShardTurn() *shardTurn {

@@ -270,7 +270,8 @@ func (lc *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
 // the copy, so that a short pause loses nothing.
 func (lc *lockedConn) canSkipCopy(out *outLink) bool {
 	state := out.slowState()
-	return state >= slowconsumer.Unwritable && out.stall.othersFlowing && !out.leadsToBroker() && (state == slowconsumer.Abandoned || lc.canQueueMore(out))
+	blocksOthers := state >= slowconsumer.Unwritable && out.stall.othersFlowing
+	return blocksOthers && !out.leadsToBroker() && (state == slowconsumer.Abandoned || lc.canQueueMore(out))
 }
 
 // canQueueMore reports whether the link can queue deliveries beyond its publishers' credit without dropping any.

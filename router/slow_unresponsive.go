@@ -54,7 +54,11 @@ const (
 // address cannot, because it prefers less loaded consumers; but the address of a publisher on another router is unknown.
 func (dc *deliveryCopy) canBlockOtherConsumers() bool {
 	in := dc.d.in
-	if in == nil || dc.out.isRouted() || in.leadsToBroker() || dc.out.usesQueue() || (!dc.isUnicast() && dc.out.leadsToBroker()) {
+	if in == nil {
+		return false
+	}
+	hasFixedConsumer := dc.out.isRouted() || in.leadsToBroker() || dc.out.usesQueue()
+	if hasFixedConsumer || (!dc.isUnicast() && dc.out.leadsToBroker()) {
 		return false
 	}
 	a := in.addr.Load()
@@ -179,7 +183,8 @@ func (lc *lockedConn) bypassUnresponsive(out *outLink, length int64, b *batch) (
 		if !lc.opts.Role.OfRouters() {
 			dc.markUnresponsive()
 		}
-		if dc.silence == copyAwaited || dc.isOrphan() || dc.terminal || (out.queue.n > 0 && out.queue.at(0).copy == dc) {
+		needsNoBypass := dc.silence == copyAwaited || dc.isOrphan() || dc.terminal
+		if needsNoBypass || (out.queue.n > 0 && out.queue.at(0).copy == dc) {
 			continue
 		}
 		d := dc.d
@@ -187,7 +192,8 @@ func (lc *lockedConn) bypassUnresponsive(out *outLink, length int64, b *batch) (
 		held := d.in.amqp.CreditOut() <= uint32(d.in.advancedUnsettled.Load()) || (afar && heldAfar)
 		switch {
 		case dc.isUnicast():
-			some = ((afar || (held && d.laterOneIsSettled())) && lc.reportUnresponsive(dc, b)) || some
+			mayBlockPublisher := afar || (held && d.laterOneIsSettled())
+			some = (mayBlockPublisher && lc.reportUnresponsive(dc, b)) || some
 		case !d.multicast.hasFinalOutcome():
 			some = (afar && d.multicast.unresponsive.Load() >= d.multicast.unsettled.Load() && lc.reportUnresponsive(dc, b)) || some
 		case held:

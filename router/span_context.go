@@ -121,7 +121,11 @@ const parentLength = len("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-0
 // parseTraceparent reads version-trace-parent-flags, in hexadecimal. It returns false if s is invalid or not sampled.
 func (c *TraceContext) parseTraceparent(s []byte) bool {
 	const n = parentLength
-	if len(s) < n || s[2] != '-' || s[35] != '-' || s[52] != '-' || (len(s) > n && (s[n] != '-' || string(s[:2]) == "00")) || string(s[:2]) == "ff" {
+	if len(s) < n || s[2] != '-' || s[35] != '-' || s[52] != '-' {
+		return false
+	}
+	hasInvalidSuffix := len(s) > n && (s[n] != '-' || string(s[:2]) == "00")
+	if hasInvalidSuffix || string(s[:2]) == "ff" {
 		return false
 	}
 	return isSampled(s[n-1]) && c.decodeIDs(s[3:35], s[36:52])

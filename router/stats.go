@@ -75,7 +75,7 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	switch {
 	case out.kind == linkControl, out.conn.opts.Broker != "", out.carriesLists:
 		return
-	case out.isInterRouter() || (role == RoleInterRouter && (out.isRouted() || out.isBrokerLink())) || out.isInternal():
+	case out.countsAsTransit():
 		s.Transit += k.Deliveries
 		return
 	}
@@ -88,6 +88,12 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	if role == RoleRouteContainer {
 		s.EgressRouteContainer += k.Deliveries
 	}
+}
+
+// countsAsTransit reports whether the link's deliveries stay within the network of routers.
+func (out *outLink) countsAsTransit() bool {
+	toInterior := out.conn.opts.Role == RoleInterRouter
+	return out.isInterRouter() || (toInterior && (out.isRouted() || out.isBrokerLink())) || out.isInternal()
 }
 
 // isInternal reports whether the link serves the router's queues instead of a client: it is on an

@@ -199,8 +199,9 @@ func (lc *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) boo
 		return false
 	}
 	head := out.queue.at(0)
-	if head.stream != s || len(s.chunks) != 0 || (!head.started && out.amqp.Credit() == 0) ||
-		!lc.canTransfer(out) || out.refusalOf(s.size, head.state) != nil {
+	isNext := head.stream == s && len(s.chunks) == 0
+	isReady := isNext && (head.started || out.amqp.Credit() != 0)
+	if !isReady || !lc.canTransfer(out) || out.refusalOf(s.size, head.state) != nil {
 		return false
 	}
 	final := -1

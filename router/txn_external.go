@@ -154,7 +154,11 @@ func (lc *lockedConn) isAwaited(d *delivery) bool {
 // consumer if the coordinator's link does not pass this router.
 func (lc *lockedConn) refusesAcknowledgement(dc *deliveryCopy, state amqp.Raw, b *batch) bool {
 	in, out := dc.d.in, dc.out
-	if in == nil || dc.terminal || (!in.external && !out.isRouted() && !in.brokerLink.isPrivate()) {
+	if in == nil || dc.terminal {
+		return false
+	}
+	mayBeFromExternal := in.external || out.isRouted() || in.brokerLink.isPrivate()
+	if !mayBeFromExternal {
 		return false
 	}
 	t := lc.externalOf(state)
@@ -179,7 +183,9 @@ func (cr *connReader) trackExternalWork(m *message, legs []leg) {
 	if !cr.routed.routesCoordinator.Load() || m.isWatchedElsewhere() {
 		return
 	}
-	if m.routedLink() == nil && m.refusal == nil && m.isVolatile() && !isDynamicAddress([]byte(m.address())) && !m.leadsToBroker() {
+	isMessageRouted := m.routedLink() == nil && m.refusal == nil
+	isMulticast := isMessageRouted && m.isVolatile() && !isDynamicAddress([]byte(m.address()))
+	if isMulticast && !m.leadsToBroker() {
 		return
 	}
 	lc := cr.lock()

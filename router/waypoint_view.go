@@ -79,7 +79,8 @@ func (r *Router) countRelayedConsumers(list []AddressInfo) {
 		counted := map[*Conn]bool{}
 		for qb := range w.core.queueBindings.byName[name] {
 			from := qb.client.conn
-			if qb.Kind != bindstate.Relay || !qb.External || qb.isSender() || qb.isClosed() || counted[from] {
+			relaysExternalConsumer := qb.Kind == bindstate.Relay && qb.External && !qb.isSender()
+			if !relaysExternalConsumer || qb.isClosed() || counted[from] {
 				continue
 			}
 			counted[from] = true

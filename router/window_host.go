@@ -33,8 +33,12 @@ type senderWindow struct {
 // prefetching can use up its messages' delivery attempts.
 func (in *inLink) adaptsWindow() bool {
 	c := in.conn
-	return !c.fixedCapacity && c.opts.Role != RoleRouteContainer && in.capacity == c.opts.LinkCapacity && !in.fromRouter && !in.isRouted() && !in.closed &&
-		uint32(in.advancedUnsettled.Load()) < in.capacity/2 && (!in.usesQueue() || in.queueEnd.kept != nil)
+	hasDefaultWindow := !c.fixedCapacity && c.opts.Role != RoleRouteContainer && in.capacity == c.opts.LinkCapacity
+	if !hasDefaultWindow || in.fromRouter || in.isRouted() || in.closed {
+		return false
+	}
+	fewAreAdvanced := uint32(in.advancedUnsettled.Load()) < in.capacity/2
+	return fewAreAdvanced && (!in.usesQueue() || in.queueEnd.kept != nil)
 }
 
 // mayHaveLargeWindow reports whether a message is unsettled and its sender may have an enlarged
