@@ -271,7 +271,7 @@ func (lc *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
 func (lc *lockedConn) canSkipCopy(out *outLink) bool {
 	state := out.slowState()
 	blocksOthers := state >= slowconsumer.Unwritable && out.stall.othersFlowing
-	return blocksOthers && !out.leadsToBroker() && (state == slowconsumer.Abandoned || lc.canQueueMore(out))
+	return blocksOthers && !out.peerIsRouteContainer() && (state == slowconsumer.Abandoned || lc.canQueueMore(out))
 }
 
 // canQueueMore reports whether the link can queue deliveries beyond its publishers' credit without dropping any.
@@ -356,7 +356,7 @@ func (lc *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
 		}
 		in, stood := it.copy.d.in, now-lc.blockedSince(out)
 		switch {
-		case !it.copy.isUnicast() && (stood < abandonAfter || out.leadsToBroker()): // a released copy of a multicast is not sent again
+		case !it.copy.isUnicast() && (stood < abandonAfter || out.peerIsRouteContainer()): // a released copy of a multicast is not sent again
 			return false
 		case in.conn.opts.Role.OfRouters():
 			return out.stall.othersFlowing || !it.copy.isUnicast() || stood >= 2*abandonAfter

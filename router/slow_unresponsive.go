@@ -58,16 +58,16 @@ func (dc *deliveryCopy) canBlockOtherConsumers() bool {
 		return false
 	}
 	hasFixedConsumer := dc.out.isRouted() || in.leadsToBroker() || dc.out.usesQueue()
-	if hasFixedConsumer || (!dc.isUnicast() && dc.out.leadsToBroker()) {
+	if hasFixedConsumer || (!dc.isUnicast() && dc.out.peerIsRouteContainer()) {
 		return false
 	}
 	a := in.addr.Load()
 	return a == nil || a.dist != Balanced || in.isOnEdgeConn() || !dc.isUnicast()
 }
 
-// leadsToBroker reports whether the link's peer is a broker. Its copy of a multicast is always awaited, because the publisher takes
+// peerIsRouteContainer reports whether the link's peer is a broker. Its copy of a multicast is always awaited, because the publisher takes
 // "accepted" to mean "stored".
-func (out *outLink) leadsToBroker() bool { return out.conn.opts.Role == RoleRouteContainer }
+func (out *outLink) peerIsRouteContainer() bool { return out.conn.opts.Role == RoleRouteContainer }
 
 // fewUnsettled is the number of unsettled deliveries that are assumed not to block a publisher on
 // another router, whose credit is unknown here.

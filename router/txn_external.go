@@ -139,7 +139,7 @@ func (m *message) orderIn(t externalTransaction) txn.Order {
 	switch out := m.routedLink(); {
 	case out != nil && out.conn != t.coordinator.out.conn:
 		return txn.Apart
-	case out != nil && out.pair.anonymous, out == nil && m.in.conn.servesClients() && m.leadsToBroker():
+	case out != nil && out.pair.anonymous, out == nil && m.in.conn.servesClients() && m.goesToWaypointOrAutoLink():
 		return txn.Awaited
 	}
 	return txn.InOrder
@@ -185,7 +185,7 @@ func (cr *connReader) trackExternalWork(m *message, legs []leg) {
 	}
 	isMessageRouted := m.routedLink() == nil && m.refusal == nil
 	isMulticast := isMessageRouted && m.isVolatile() && !isDynamicAddress([]byte(m.address()))
-	if isMulticast && !m.leadsToBroker() {
+	if isMulticast && !m.goesToWaypointOrAutoLink() {
 		return
 	}
 	lc := cr.lock()
@@ -199,8 +199,8 @@ func (cr *connReader) trackExternalWork(m *message, legs []leg) {
 	}
 }
 
-// leadsToBroker reports whether a message that is not link-routed goes to a waypoint or to an autolink.
-func (m *message) leadsToBroker() bool {
+// goesToWaypointOrAutoLink reports whether a message that is not link-routed goes to a waypoint or to an autolink.
+func (m *message) goesToWaypointOrAutoLink() bool {
 	c := m.in.conn
 	name := address.NameOf(m.address())
 	if m.in.anonymous {
