@@ -15,7 +15,7 @@ import (
 // to the same batch.
 type batch struct {
 	work      []connWork
-	used      int
+	used      int           // the number of elements of work that are in use
 	pending   []int         // indexes into work of the connections that run must visit
 	workIndex map[*Conn]int // indexes into work; used only above fewConnections
 	now       int64         // nanoseconds on the router's clock
@@ -25,10 +25,10 @@ type batch struct {
 
 	// Scratch space of the reader that uses the batch.
 	messages          []message
-	hasRoutedMessages bool              // messages includes some from routed links
-	events            []event           // for the core; they may alias the read buffer
-	links             []*inLink         // with messages in this read
-	drained           []routedLinkEvent // that must follow messages
+	hasRoutedMessages bool              // at least one of messages arrived on a routed link
+	events            []event           // events for the core, which may alias the read buffer
+	links             []*inLink         // the links that have received transfers in this read
+	drained           []routedLinkEvent // reports of drained credit, deferred until messages has been routed
 	legs              []leg
 	arena             []byte // rewritten annotations; valid until the read or the batch is done
 	scratch           connWork
@@ -45,7 +45,7 @@ type batch struct {
 // in which they were added, as routed links require. The router's own credit and window updates come last.
 type connWork struct {
 	c                  *Conn
-	queued             bool // in batch.pending
+	queued             bool // this work's index is in batch.pending
 	order              []workSegment
 	transfers          []outTransfer
 	senderDispositions []senderDisposition
@@ -71,7 +71,8 @@ func (p *addressCounts) addIngress(from Role) {
 	}
 }
 
-// countsFor returns the accumulator for an address, after flushing that of the previous address.
+// countsFor returns the batch's accumulator for an address. The batch has only one, so the counts
+// of a different address are flushed first.
 func (b *batch) countsFor(a *addressEntry) *addressCounts {
 	if b.counts.a != a {
 		b.flushCounts()
@@ -95,6 +96,7 @@ func (b *batch) flushCounts() {
 	}
 }
 
+// A workKind names one of the ordered lists in connWork.
 type workKind uint8
 
 const (
@@ -105,7 +107,8 @@ const (
 	workKinds
 )
 
-// A workSegment stands for the next n elements of one of the lists in connWork.
+// A workSegment records the order of work across the lists in connWork. It stands for the next n
+// elements of the list that kind names.
 type workSegment struct {
 	kind workKind
 	n    int
@@ -134,21 +137,21 @@ type outTransfer struct {
 	settled       bool
 	owned         bool // parts[0] is not in a read buffer and may be retained
 	own           bool // the message originates at this router
-	fromOutbox    bool // which has allowed for its memory
+	fromOutbox    bool // the message comes from a sender's outbox, which has accounted for its memory
 	last          bool // transferStreamStart, transferChunk: the message ends here
 	aborted       bool
 	out           *outLink
-	from          *session      // in which the message has arrived; nil for the router's own
+	from          *session      // the session in which the message arrived; nil for the router's own
 	address       *addressEntry // nil on a routed link or a path to a queue
 	copy          *deliveryCopy // nil when settled
 	creditTo      *inLink       // regains one credit when this presettled copy has been sent
-	arrival       int64         // see fairOutput.stamp
+	arrival       int64         // when the copy first had to wait, for fair queueing between routers
 	format        uint32
 	arrivedAt     uint32 // second of arrival, on the router's clock
 	ingressRouter int32  // for a copy to a client, the index of its ingress router; 0 = this router
 	state         amqp.Raw
-	parts         [3][]byte // on a routed link, the last part is the delivery tag
-	tag           []byte    // that identifies a message to or from a queue
+	parts         [3][]byte // the message's bytes, in order; on a routed link, the last part is the delivery tag
+	tag           []byte    // the delivery tag that identifies a message to or from a queue
 	stream        *stream
 	via           *brokerLink // the broker link that counts this transfer
 	span          *Span       // nil if the message is not traced
@@ -167,11 +170,13 @@ type inDisposition struct {
 
 // An inCredit is credit to be returned to the sender on an incoming link.
 type inCredit struct {
-	in           *inLink
-	n            uint32
-	noPath       bool
-	dropped      bool                  // count the deliveries as dropped
-	unresponsive amqp.Opt[amqp.Serial] // if set, no credit: report that this delivery waits for unresponsive consumers
+	in      *inLink
+	n       uint32
+	noPath  bool
+	dropped bool // count the deliveries as dropped
+	// unresponsive, if set, replaces n. It is the id of a delivery that waits only for unresponsive
+	// consumers, to be passed to advanceCredit.
+	unresponsive amqp.Opt[amqp.Serial]
 }
 
 // A senderDisposition is the sender's disposition of a delivery, to be passed to the receiver of one copy (RT F70, F71).
@@ -200,7 +205,7 @@ func (b *batch) finish() {
 // release returns the batch to the pool.
 func (b *batch) release() {
 	if cap(b.messages) > 8192 || cap(b.arena) > 1<<20 || len(b.work) > 1024 {
-		return // grown by a rare load: leave it to the collector
+		return // do not pool an unusually large batch
 	}
 	for i := range b.work[:b.used] {
 		b.work[i].c = nil
@@ -286,7 +291,7 @@ func (b *batch) addTransfer(c *Conn) *outTransfer {
 	return &w.transfers[len(w.transfers)-1]
 }
 
-// addMessage appends a zeroed message to those of the current read.
+// addMessage appends a zeroed message to b.messages and returns it.
 func (b *batch) addMessage() *message {
 	n := len(b.messages)
 	if n < cap(b.messages) {
@@ -365,8 +370,9 @@ func (b *batch) resumeSession(s *session) {
 	w.resumes = append(w.resumes, s)
 }
 
-// reportOutcome passes the state of one copy to the delivery's sender, or to the control link if the copy is a settled command.
-// state may be nil. The sender of a multicast gets only the combined outcome of all copies.
+// reportOutcome passes the state of one copy to the delivery's sender. If the router itself has
+// sent the message to a broker, the settlement goes to its brokerCall. state may be nil. The sender
+// of a multicast gets only the combined outcome of all copies.
 func (b *batch) reportOutcome(dc *deliveryCopy, state amqp.Raw, settled bool) {
 	d := dc.d
 	if dc.isUnicast() {

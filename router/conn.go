@@ -32,11 +32,11 @@ type Conn struct {
 	r              *Router
 	opts           ConnOptions
 	routerCapacity uint32 // credit given on each link from another router
-	fixedCapacity  bool   // linkCapacity is configured
+	fixedCapacity  bool   // the capacity is configured, and not a default
 	wire           Wire
 	shard          *shard
-	createdAt      int64 // nanoseconds on the router's clock
-	ownerMark      gate.OwnerMark
+	createdAt      int64          // nanoseconds on the router's clock
+	ownerMark      gate.OwnerMark // starts the names of the connection's temporary nodes
 
 	messageLog  frametext.MessageFields
 	linkAccount budget.Account // charged for the connection's sessions and links
@@ -46,20 +46,20 @@ type Conn struct {
 	lastRead           atomic.Int64 // nanoseconds on the router's clock
 	lastNonEmptyRead   atomic.Int64 // like lastRead, but ignores reads of a lone heartbeat frame
 	lastWrite          atomic.Int64
-	roundTrip          atomic.Int64               // to a router, smoothed, in nanoseconds; 0 = unknown
-	unmetered          atomic.Int64               // bytes from a router that the meter has not counted yet
-	bytesSaved         atomic.Int64               // by compression, in both directions
-	trace              atomic.Bool                // log every frame
-	heartbeat          atomic.Int64               // longest allowed gap between outgoing frames, in nanoseconds; 0 = no limit
-	partialFrameSince  atomic.Int64               // when the incomplete incoming frame started; 0 = there is none
-	abortReason        atomic.Pointer[amqp.Error] // the timeout or limit that made the router end the connection
-	killed             atomic.Bool
-	problem            atomic.Pointer[problem.Problem] // see setProblem
-	peerLeftAt         atomic.Int64                    // 0 while messages can arrive
-	paused             atomic.Bool                     // the reader waits for its turn; see connReader.pause
+	roundTrip          atomic.Int64                    // smoothed round-trip time to a peer router, in nanoseconds; 0 = unknown
+	unmetered          atomic.Int64                    // bytes from a router that the meter has not counted yet
+	bytesSaved         atomic.Int64                    // bytes that compression has saved, in both directions
+	trace              atomic.Bool                     // log every frame
+	heartbeat          atomic.Int64                    // longest allowed gap between outgoing frames, in nanoseconds; 0 = no limit
+	partialFrameSince  atomic.Int64                    // when the incomplete incoming frame started; 0 = there is none
+	abortReason        atomic.Pointer[amqp.Error]      // the timeout or limit that made the router end the connection
+	killed             atomic.Bool                     // a management request has closed the connection
+	problem            atomic.Pointer[problem.Problem] // the worst lasting problem to report to the operator, or nil
+	peerLeftAt         atomic.Int64                    // when the peer closed or was lost; 0 while messages can arrive
+	paused             atomic.Bool                     // the router has paused the reader, so the peer does not count as silent
 	parsing            atomic.Bool                     // the reader may have deliveries that their links do not list yet
 	closedForReconnect atomic.Bool                     // closed so that the client reconnects
-	departure          *runningDeparture               // nil until it starts; owned by the core
+	departure          *runningDeparture               // the router's graceful close, nil until it starts; owned by the core
 	slowCheckDue       atomic.Int64                    // when checkSlowConsumers must run next; 0 = never
 
 	remote atomic.Pointer[remotePeer] // peerBeforeOpen until the peer's open is accepted
@@ -72,7 +72,7 @@ type Conn struct {
 	mu     sync.Mutex
 	locked lockedConn // guarded by mu; obtained through lock
 
-	neighbour      *neighbour  // of an inter-router connection; owned by the core
+	neighbour      *neighbour  // the peer of an inter-router connection, or nil; owned by the core
 	reportedToEdge edgeTracker // the addresses reported to an edge router; owned by the core
 
 	packets   packetSample      // owned by the core
@@ -84,7 +84,7 @@ type Conn struct {
 
 	// Owned by the timer goroutine.
 	chargedAtLastCheck    int64 // the account's balance when the memory budget was last found full
-	checksWithoutProgress int   // consecutive checks at which that balance had not fallen
+	checksWithoutProgress int   // consecutive checks at which the account's balance had not fallen
 }
 
 // remotePeer holds the contents of the peer's open frame and the policy that applies to the peer. It is immutable.
@@ -94,23 +94,23 @@ type remotePeer struct {
 	vhost             string
 	policyVhost       string   // vhost if a policy admitted the peer, otherwise ""; the peer cannot forge it
 	rights            *Rights  // nil = unrestricted
-	denials           *Denials // set together with rights
+	denials           *Denials // counts the refusals by policy; set together with rights
 	maxSessions       uint32   // limit from policy; 0 = the listener's limit
 	tenant            address.Space
 	cost              uint32 // the larger of the two ends' costs (RT E3)
 	expectsDelays     bool   // the router has offered delayed delivery at the peer's request
 	traits            clientrule.Traits
 	product           external.Product
-	limitedTargets    bool // see gate.Principal.HasLimitedTargets
-	isProton          bool // see clientrule.Traits.IsProton
+	limitedTargets    bool // policy forbids the peer to send to some address
+	isProton          bool // the peer's library is Qpid Proton C
 	offersStreamLinks bool // the peer offers streaming links (IR 1.4)
 	trust             gate.Trust
 	lists             bool   // the peer is a router that exchanges lists of queues (QUEUE 2.4)
-	privateLinks      bool   // it passes private links to external brokers (QUEUE 12.2)
+	privateLinks      bool   // the peer is a router that relays private links to external brokers (QUEUE 12.2)
 	compresses        bool   // both ends have agreed on compression (RT F90b)
-	dispatch          bool   // the peer is a router of Qpid Dispatch
-	takesIDClaims     bool   // the peer is a router that takes claims for client ids (QUEUE 10.3)
-	instance          string // see queuelink.Subscriber
+	dispatch          bool   // the peer is a Qpid Dispatch router
+	takesIDClaims     bool   // the peer is a router that accepts claims for client ids (QUEUE 10.3)
+	instance          string // distinguishes the connections that claim one client id; "" = no claim
 }
 
 // peerBeforeOpen is the value of Conn.remote until the peer's open is accepted.
@@ -122,7 +122,8 @@ const maxSessions = 32768
 // linkCapacity is the default credit window of an incoming link.
 const linkCapacity = 250
 
-// edgeCapacity replaces that on an edge connection, where one link carries all clients of an address.
+// edgeCapacity is the default credit window on an edge connection. It is larger than linkCapacity
+// because one link carries the messages of all clients of an address.
 const edgeCapacity = 2000
 
 // NewConn adds a connection that has completed the AMQP header exchange. It sends nothing: for an outgoing connection, the caller
@@ -162,12 +163,12 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 		Hostname:            o.Hostname,
 		MaxFrameSize:        max(o.MaxFrameSize, 512),
 		ChannelMax:          uint16(c.opts.MaxSessions - 1),
-		IdleTimeout:         uint32(min(o.IdleTimeout.Milliseconds()/2, math.MaxUint32)), // RT 1.1, CFG L10
+		IdleTimeout:         uint32(min(o.IdleTimeout.Milliseconds()/2, math.MaxUint32)), // advertise half of the enforced timeout (RT 1.1, CFG L10)
 		OfferedCapabilities: offeredCapabilities(o.Role),
 		DesiredCapabilities: desiredCapabilities(&o),
 		Properties:          r.openProperties(&c.opts),
 		SessionFrames:       o.MaxSessionFrames,
-		AllowNoTag:          o.Role != RoleNormal, // one client's message must not end a connection that many share
+		AllowNoTag:          o.Role != RoleNormal, // one client's message must not end a shared connection
 	}, frameHandler{c})
 	r.applyProtocolTrace(c)
 	r.addConn(c)
@@ -177,7 +178,8 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 
 var openCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY", capStreaming}))
 
-// offeredCapabilities returns the capabilities of the router's open on a connection with a role.
+// offeredCapabilities returns the capabilities that the router's open frame offers on a connection
+// with the given role.
 func offeredCapabilities(role Role) amqp.Raw {
 	if role.OfRouters() {
 		return routerCapabilities
@@ -225,8 +227,8 @@ func (c *Conn) Start() {
 	b.finish()
 }
 
-// Close sends a close frame with the error e, which may be nil. The socket is cut when the peer has answered or the transport times
-// out.
+// Close sends a close frame with the error e, which may be nil. The socket is closed when the peer
+// has answered or the transport times out.
 func (c *Conn) Close(e *amqp.Error) {
 	b := c.r.newBatch()
 	lc := c.lock()
@@ -244,9 +246,10 @@ func (c *Conn) Disallowed() *Disallowed { return c.reader.disallowed }
 // SeenOff reports whether the router closed the connection so that the client reconnects.
 func (c *Conn) SeenOff() bool { return c.closedForReconnect.Load() }
 
-// Error returns the error that ended the connection: that of the peer's close, a protocol error, or the reason for an abort. It is
-// nil while the connection is open and after a close without an error. An error passed to [Conn.Close] is not recorded. Only the
-// reader goroutine may call it.
+// Error returns the error that ended the connection: the error in the peer's close frame, a
+// protocol error, or the reason for an abort. It is nil while the connection is open and after a
+// close without an error. An error passed to [Conn.Close] is not recorded. Only the reader
+// goroutine may call it.
 func (c *Conn) Error() *amqp.Error {
 	if c.reader.failed != nil {
 		return c.reader.failed
@@ -344,7 +347,7 @@ func (fh frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	if c.opts.MultiTenant && !c.opts.Role.OfRouters() { // a router connection carries the traffic of many tenants
 		var err error
 		peer.tenant, err = address.NewSpace(peer.vhost)
-		if err != nil { // CFG U2, SEC 7.2
+		if err != nil { // the vhost is not a valid tenant name (CFG U2, SEC 7.2)
 			return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 		}
 	}
@@ -352,7 +355,7 @@ func (fh frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		c.account.Join(string(peer.tenant))
 		c.linkAccount.Join(string(peer.tenant))
 	}
-	if n := o.MaxFrameSize; n.Set && n.V < amqp.MinMaxFrameSize { // CFG R27
+	if n := o.MaxFrameSize; n.Set && n.V < amqp.MinMaxFrameSize { // tolerated, although AMQP forbids it (CFG R27)
 		c.r.logf("SERVER", Warning, "[C%d] max-frame-size %d of the peer is too small, %d is used", c.opts.ID, n.V, amqp.MinMaxFrameSize)
 	}
 	if !c.locked.eng.OpenSent() {
@@ -367,7 +370,7 @@ func (fh frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 		c.locked.eng.Open()
 	}
 	if t := time.Duration(o.IdleTimeout.V) * time.Millisecond; t > 0 {
-		c.heartbeat.Store(int64(max(t/2, 20*time.Millisecond))) // CFG L12
+		c.heartbeat.Store(int64(max(t/2, 20*time.Millisecond))) // two heartbeats per timeout of the peer (CFG L12)
 		c.r.timers.set(c, c.r.nextTick(c))
 	}
 	if c.opts.Role == RoleEdge && c.r.opts.Mode != Edge {
@@ -437,10 +440,12 @@ func formatProperties(m amqp.Map) string {
 	return string(append(s, '}'))
 }
 
-// RemoteClose handles the peer's close: it records the error, ends all links, and has the socket cut once the output is written.
+// RemoteClose handles the peer's close frame. It records the error, ends all links, and arranges
+// for the socket to be closed once the output is written. After a clean close by a queue's
+// consumer, it blocks in holdClose while the brokers store the acknowledgements.
 func (fh frameHandler) RemoteClose(cl *amqp.Close) {
 	c := fh.Conn
-	fh.releaseAdmission() // before the peer can see that its close has arrived
+	fh.releaseAdmission() // free the policy's connection slot before the peer sees the reply
 	if cl.Error != nil {
 		ce := *cl.Error
 		c.reader.failed = &amqp.Error{Condition: ce.Condition, Description: ce.Description}
@@ -464,9 +469,13 @@ func (fh frameHandler) RemoteClose(cl *amqp.Close) {
 // propFailoverList is the property of an open frame that lists other servers for the client (CFG L16).
 const propFailoverList amqp.Symbol = "failover-server-list"
 
-// keepVhostAtFailover adds the hostname of a client's open to each entry of the failover list in ours, if that hostname selects its
-// vhost or tenant. A client otherwise opens its next connection with the other server's name, and so enters another vhost.
-// policyVhost is the vhost whose policy applies to the client, or "". It reports whether it changed ours.
+// keepVhostAtFailover keeps a client in its vhost when it fails over to another server. The client
+// would otherwise send that server's name as the hostname of its next open frame, and so enter
+// another vhost.
+//
+// If the client's hostname selects its vhost or tenant, the function adds it to each entry without
+// a hostname in the failover list of ours, the router's open frame. policyVhost is the vhost whose
+// policy applies to the client, or "". The result is true if ours was rewritten.
 func keepVhostAtFailover(ours *amqp.ConnConfig, o *ConnOptions, policyVhost, hostname string) bool {
 	if hostname == "" || o.PolicyVhost != "" || (!o.MultiTenant && policyVhost == "") {
 		return false

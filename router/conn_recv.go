@@ -12,10 +12,11 @@ import (
 
 // connReader holds the state that only the connection's reader goroutine may use.
 //
-// Messages that arrive together are forwarded together, because locking and writing to a destination for each message would cost
-// more than everything else. Input runs the engine over all bytes read, while Transfer only collects the messages. routeBuffered
-// then registers them and chooses their destinations, and runBatch visits each destination once. Follow does this early where
-// routed links require it to preserve order.
+// Messages that arrive together are forwarded together, because locking and writing to a
+// destination for each message would cost more than everything else. Input runs the engine over all
+// bytes read, while Transfer only collects the messages. routeBuffered then registers them and
+// chooses their destinations, and runBatch visits each destination once. Where routed links need
+// the order of frames preserved, Follow takes these steps before the end of the read.
 type connReader struct {
 	*Conn
 	b            *batch
@@ -27,14 +28,14 @@ type connReader struct {
 	round        uint32 // counts the calls of routeBuffered that had messages
 
 	slot         readSlot
-	borrowed     *[readBufferSize]byte // between BorrowBuffer and ReturnBuffer
-	coalesce     bool                  // the shard was busy at BorrowBuffer
+	borrowed     *[readBufferSize]byte // the read buffer, between BorrowBuffer and ReturnBuffer
+	coalesce     bool                  // the shard was busy at BorrowBuffer, so small writes may be combined
 	joining      inPlaceMessage
 	sparePartial *partialDelivery
 	inflater     *deflate.Reader // nil until the peer sends a compressed block
 
 	lastAttachTurn *attachTurn
-	congestedBytes int // added to congested connections since the last wait
+	congestedBytes int // output that this reader has added to congested connections since it last waited
 
 	tracing     *Tracing        // snapshot for the current read; nil = tracing is off
 	disallowed  *Disallowed     // policy has ended the connection
@@ -80,9 +81,9 @@ var ErrClosed = errors.New("connection closed")
 // emptyFrameSize is the size of a heartbeat frame, in bytes.
 const emptyFrameSize = 8
 
-// Input processes the complete frames at the start of buf, forwards their messages, and returns their total size. It does not
-// retain buf. The error is ErrClosed or an *amqp.Error. After an error the caller must stop reading; the router sends any close
-// frame and then cuts the socket.
+// Input processes the complete frames at the start of buf, forwards their messages, and returns
+// their total size. It does not retain buf. The error is ErrClosed or an *amqp.Error. After an
+// error the caller must stop reading; the router sends any close frame and then closes the socket.
 func (c *Conn) Input(buf []byte) (n int, err error) {
 	if !c.opts.Role.OfRouters() {
 		return c.inputFrames(buf)
@@ -182,7 +183,8 @@ func (c *Conn) Fail(e *amqp.Error) {
 	c.End()
 }
 
-// fail records e, sends it to the peer in a close frame, and has the socket cut once that is written.
+// fail records e, sends it to the peer in a close frame, and closes the socket once the frame is
+// written.
 func (cr *connReader) fail(e *amqp.Error) {
 	cr.failed = e
 	lc := cr.lock()
@@ -206,8 +208,8 @@ func (fh frameHandler) Flush() {
 	}
 }
 
-// Follow makes the next frame follow everything that preceded it on routed links: buffered complete messages, and detaches, which
-// the core forwards.
+// Follow preserves the order of frames on routed links. Before the next frame is handled, it routes
+// the buffered messages of routed links and lets the core forward any pending detach.
 func (fh frameHandler) Follow(*amqp.Session) {
 	b := fh.reader.b
 	if b.hasRoutedMessages {
@@ -258,7 +260,7 @@ func (fh frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) 
 		c.reader.b.hasRoutedMessages = true
 	}
 	if p == nil {
-		state, _ := relayedState(t.State) // RT F72, F73
+		state, _ := relayedState(t.State) // the transfer's state is forwarded with the message (RT F72, F73)
 		if in.fromRouter {
 			in.owedCredit++
 		} else if in.toQueues {
@@ -381,6 +383,7 @@ func (lc *lockedConn) recordArrival(m *message, b *batch) {
 	}
 }
 
+// newDelivery returns an unregistered delivery for m, from the free list if possible.
 func (lc *lockedConn) newDelivery(m *message, b *batch) (d *delivery) {
 	if n := len(lc.freeDeliveries); n > 0 {
 		d = lc.freeDeliveries[n-1]
@@ -395,6 +398,8 @@ func (lc *lockedConn) newDelivery(m *message, b *batch) (d *delivery) {
 	return d
 }
 
+// registerDelivery sets m.d to a new delivery, and adds it to the unsettled deliveries of its link
+// and session.
 func (lc *lockedConn) registerDelivery(m *message, b *batch) {
 	in, d := m.in, lc.newDelivery(m, b)
 	d.prev = in.last

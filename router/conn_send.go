@@ -22,54 +22,54 @@ import (
 // instead must call batch.scheduleFlush if it has produced output.
 type lockedConn struct {
 	*Conn
-	eng               *amqp.Conn
+	eng               *amqp.Conn // the AMQP engine
 	counts            ConnectionCounts
 	spare             []byte                     // the output buffer not in use
 	boxes             []*[]byte                  // empty pointers for putBuffer; see outputBuffers
 	writing           bool                       // a goroutine is writing a buffer taken from eng.Out
 	flushDue          bool                       // the connection is in its flusher's list
 	writingBytes      int                        // size of the buffer being written
-	pendingSeen       int                        // see noteCongestion
+	pendingSeen       int                        // eng.Pending() at the last call of noteCongestion
 	outputCharged     int                        // bytes of output charged to the account
 	dead              bool                       // the socket accepts no more output
-	cutAfterFlush     bool                       // cut the socket once all output is written
-	hasConsumed       bool                       // session.hasConsumed was set in a current or past session
+	cutAfterFlush     bool                       // close the socket once all output is written
+	hasConsumed       bool                       // the client has had a message whose acknowledgement a broker confirms
 	lastTag           uint64                     // the last delivery tag generated
-	boundary          *external.Boundary         // nil unless the role is route-container
-	heldAcks          *external.HeldAcks[sendID] // nil unless the peer is Artemis
+	boundary          *external.Boundary         // filters states for an external broker; nil unless the role is route-container
+	heldAcks          *external.HeldAcks[sendID] // transactional acknowledgements held until the commit; nil unless the peer is Artemis
 	freeDeliveries    []*delivery
 	spans             map[*delivery]*Span // trace spans of unsettled incoming deliveries
 	blockedLinks      []*outLink          // links whose queue waits for output space or session window
 	blockedSpare      []*outLink          // an empty slice, swapped with blockedLinks to avoid allocation
 	routes            routedOutput
-	enlisted          map[enlistmentKey]*enlistment // see mustDeferCommit
-	lostWork          map[*Conn]*lostWork           // by client
+	enlisted          map[enlistmentKey]*enlistment // queued transactional deliveries that a commit must not overtake
+	lostWork          map[*Conn]*lostWork           // transactions whose deliveries were dropped here, by client connection
 	readyCommits      []*outLink                    // links to coordinators whose commit no longer has to wait
 	ownSessions       [sessionClasses][]*session    // sessions that the router began; may include ended ones
 	dedicatedSessions []*session                    // sessions dedicated to a single link
-	streams           streamLinks                   // to another router
+	streams           streamLinks                   // the pool of streaming links to another router
 	peerLinks         gate.Links                    // the peer's links that count towards its limits
-	leaving           bool                          // its departure has started
+	leaving           bool                          // the router has started to close the connection gracefully
 	creditStopped     bool                          // the peer's senders get no more credit
 	peerStopped       bool                          // the peer is a router, and has closed the connection because it shuts down
 	rejectsDrain      bool                          // the peer ended a session when asked to drain a link
 	slow              slowWatch
-	cause             clientrule.Cause // CutOff once a live client has lost its id to another connection
-	edgeSettlesFirst  bool             // the peer is an edge router that follows EDGE 3.10
-	writeDone         chan struct{}    // see endOfWrite
+	cause             clientrule.Cause // CutOff once another connection has taken over the client id of this live client
+	edgeSettlesFirst  bool             // the peer is an edge router that settles before it closes a proxy link (EDGE 3.10)
+	writeDone         chan struct{}    // closed when the current write ends; nil if no goroutine waits
 
 	interceptors interceptors
 	deflater     *deflate.Writer // nil without compression; used by the goroutine that is writing
 
-	// These are nil unless the peer is a router.
+	// Fair queueing, round-trip timing and usage metering. All are nil unless the peer is a router.
 	fair  *fairOutput
 	probe *tripProbe
 	meter *meter.Meter[meteredUser]
 
-	brokerSessions map[*session]*session // keyed by the client session that each serves
-	backlogs       map[string]*backlog   // by owner
+	brokerSessions map[*session]*session // the sessions of broker links, by the client session that each serves
+	backlogs       map[string]*backlog   // the memory queued on senders' broker links, by tenant or user
 	outboxes       outbox.Client
-	transactions   *connTransactions // nil until the peer uses one
+	transactions   *connTransactions // nil until the peer uses a transaction
 }
 
 // lock locks the connection and returns the guarded state. A goroutine holds at most one connection's lock at a time.
@@ -80,9 +80,10 @@ func (c *Conn) lock() *lockedConn {
 
 func (c *Conn) unlock() { c.mu.Unlock() }
 
-// flushAndUnlock writes the output, unless another goroutine is already writing, and unlocks. A new goroutine writes what the
-// socket does not accept at once. Freed space is filled from the link queues; the work that this causes on other connections is
-// added to b. A write error or too much unread output cuts the connection.
+// flushAndUnlock writes the output, unless another goroutine is already writing, and unlocks. A new
+// goroutine writes what the socket does not accept at once. Freed space is filled from the link
+// queues; the work that this causes on other connections is added to b. A write error or too much
+// unread output closes the socket.
 func (lc *lockedConn) flushAndUnlock(b *batch) {
 	if lc.writing || lc.dead {
 		cut := lc.writing && !lc.checkOutputLimit()
@@ -96,7 +97,7 @@ func (lc *lockedConn) flushAndUnlock(b *batch) {
 	for {
 		lc.eng.Prepare()
 		out, urgent := lc.eng.Out, len(lc.eng.Urgent) > 0
-		if urgent { // added during the previous write
+		if urgent { // urgent frames were added during the previous write
 			out = lc.eng.Urgent
 			lc.eng.Urgent = nil
 		}
@@ -148,7 +149,8 @@ func (lc *lockedConn) flushAndUnlock(b *batch) {
 	}
 }
 
-// refill encodes the transfers that have waited for a write of some bytes.
+// refill encodes waiting transfers into the output space that a write has freed. written is the
+// size of the write, and waited is how long it blocked.
 func (lc *lockedConn) refill(written int, waited time.Duration, b *batch) {
 	if lc.fair != nil {
 		written = lc.wireSize(written)
@@ -177,8 +179,9 @@ func (lc *lockedConn) reuseBuffer(out []byte) {
 	}
 }
 
-// writeBlocking is the writer goroutine. It writes out[n:], which the socket did not accept at once, and then flushes later output.
-// If pieces is set, urgent frames are interleaved with out. A write error cuts the connection.
+// writeBlocking is the writer goroutine. It writes out[n:], which the socket did not accept at
+// once, and then flushes later output. If pieces is set, urgent frames are interleaved with out. A
+// write error closes the socket.
 func (c *Conn) writeBlocking(sink deflate.Sink, out []byte, n int, pieces bool) {
 	defer c.r.writers.Done()
 	var err error
@@ -217,7 +220,7 @@ const writePieceSize = 16 << 10
 // writePieces writes out[n:] and inserts urgent frames at frame boundaries. Another router declares a neighbour lost if it does not
 // hear from it in time, however slow the network is.
 func (c *Conn) writePieces(sink deflate.Sink, out []byte, n int) error {
-	end := 0 // of a frame
+	end := 0 // always a frame boundary in out
 	for n < len(out) {
 		for end < len(out) && end < n+writePieceSize {
 			end += int(binary.BigEndian.Uint32(out[end:]))
@@ -245,17 +248,21 @@ func (c *Conn) writePieces(sink deflate.Sink, out []byte, n int) error {
 // beginOvertake lets routing protocol messages and heartbeats bypass the output being written. If it returns true, the caller must
 // call eng.EndOvertake.
 func (lc *lockedConn) beginOvertake(out *outLink) bool {
-	// Transfers of one session must keep their order, so the other links of the heartbeats' session hold these back.
+	// Transfers of one session must keep their order, so a transfer on another link of the
+	// heartbeats' session keeps later heartbeats from overtaking.
 	urgent := out.isUrgent()
 	return (urgent || out.sess.carriesHeartbeats) && lc.eng.Overtake(out.sess.s, urgent && lc.writing)
 }
 
-// maxOutputBytes limits the output buffered for a peer that provokes replies but does not read. Transfers stop at outputHighWater,
-// and dispositions are bounded by the session window, which is not renewed until a flow can be written. But attaches and ends must
-// be answered. Beyond the limit the connection is cut. That to an embedded broker never is: the clients that fill it are slowed.
+// maxOutputBytes limits the output buffered for a peer that provokes replies but does not read.
+// Transfers stop at outputHighWater, and dispositions are bounded by the session window, which is
+// not renewed until a flow can be written. But attaches and ends must be answered. Beyond the limit
+// the socket is closed. A connection to an embedded broker is exempt: the clients that fill it are
+// slowed instead.
 const maxOutputBytes = 32 << 20
 
-// normalOutput is the backlog of transfers that a peer which reads can have: two buffers and a large frame.
+// normalOutput is the unwritten output, in bytes, that transfers to a healthy peer can cause: two
+// buffers and a large frame.
 const normalOutput = 4 * outputHighWater
 
 // chargeOutput charges the peer's account for unread output that exceeds the normal backlog of transfers. It returns the change in
@@ -357,7 +364,7 @@ func (lc *lockedConn) resumeBlockedLinks(b *batch) {
 	lc.blockedSpare = nil
 	for _, out := range list {
 		out.waitingToSend = false
-		if out.fair != nil && len(list) > 1 && !out.closed && out.queue.n > 0 { // or the first would take the whole window
+		if out.fair != nil && len(list) > 1 && !out.closed && out.queue.n > 0 { // queue for a fair share, or the first link would use the whole window
 			lc.awaitOutput(out)
 		}
 	}

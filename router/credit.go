@@ -17,6 +17,10 @@ import (
 //	routed                      the receiver at the far end, unchanged     grantRoutedCredit
 //	to or from a queue          the offers of its broker links             updateCredit
 //
+// "From another router" means inLink.fromRouter: an inter-router link, or an anonymous link on an
+// edge connection. An edge router's proxy link for one address uses its account. So does a client's
+// anonymous link, even for messages to queues.
+//
 // The engine then applies two bounds, which change none of the sources. The commit gate sets a floor,
 // so that a transaction can send all its messages (package commitgate). A rate limit sets a ceiling,
 // which takes precedence (package ratelimit).
@@ -93,9 +97,10 @@ func (cr *connReader) replenishRouterCredit(in *inLink) {
 	in.owedCredit = 0
 }
 
-// withholdCredit handles the credit of n deliveries that found no route on a link with a target. The sender is drained, and the
-// credit is held until the address has a consumer (RT E47). A peer that once ended a session in response to a drain is not drained
-// again.
+// withholdCredit handles the credit of n deliveries that found no route on a link with a target.
+// The sender is drained, and the credit is held until the address has a consumer (RT E47). A peer
+// that once ended a session in response to a drain is not drained again. The credit is returned as
+// usual if the link is exempt, or if the address has become reachable.
 func (lc *lockedConn) withholdCredit(in *inLink, n uint32) {
 	a := in.addr.Load()
 	isExempt := a == nil || in.isOnEdgeConn() || !in.usesAccount() // an anonymous link or edge router is never drained (RT E48)
@@ -243,8 +248,9 @@ func (lc *lockedConn) waitForMemory(in *inLink) {
 // creditPortion is the credit that a link gets at a time while memory is scarce.
 func (in *inLink) creditPortion() uint32 { return max(1, in.capacity/16) }
 
-// grantMemoryWaiters gives credit to senders that wait for memory and are no longer congested. While memory is scarce, each gets
-// only one portion. That is limited in bytes too, or else the sender of the largest messages would fill most of the backlog.
+// grantMemoryWaiters gives credit to senders that wait for memory and are no longer congested.
+// While memory is scarce, each gets at most its creditPortion. The portion is limited in bytes too,
+// or else the sender of the largest messages would fill most of the backlog.
 func (r *Router) grantMemoryWaiters() {
 	m := &r.memory
 	m.mu.Lock()

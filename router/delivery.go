@@ -22,14 +22,14 @@ type delivery struct {
 	arrivedAt      uint32 // second of arrival, on the router's clock
 	senderUpdated  bool   // a sender's disposition may be in flight to the receivers, so never recycle
 	old            bool   // counted in inLink.oldCount
-	traced         bool   // in lockedConn.spans
+	traced         bool   // the delivery has a span in lockedConn.spans
 	isMulticast    bool   // the copies are in multicast, not in single
-	creditAdvanced bool   // its credit was granted in advance
-	kept           bool   // in sessionResumption.kept
+	creditAdvanced bool   // the sender has regained this delivery's credit before its settlement
+	kept           bool   // the sender's outbox retains the message; see sessionResumption.kept
 	concluded      bool   // the external broker has this delivery's outcome, and gets no further disposition
-	arriving       bool   // its last frame has yet to be handled
+	arriving       bool   // the message's last frame has yet to be handled
 
-	account   *outcomeCounts // set by countOffered; nil = none
+	account   *outcomeCounts // the address's counters for the sender's outcome, or nil; set by countOffered
 	multicast *multicast     // retained when the delivery is recycled
 	single    [1]deliveryCopy
 }
@@ -57,8 +57,9 @@ func (d *delivery) takeDeferred() deferredSettlement {
 	return was
 }
 
-// deliveryCopy is the state of one copy of a delivery. The connection of its outgoing link guards it, except that the incoming
-// link's reader sets out before it hands the copy over.
+// A deliveryCopy tracks a delivery on one outgoing link, so that the receiver's outcome can be
+// passed to the sender. The lock of that link's connection guards it, except that the incoming
+// link's reader initializes the copy before handing it over.
 type deliveryCopy struct {
 	d          *delivery
 	out        *outLink
@@ -85,8 +86,8 @@ func (dc *deliveryCopy) isUnicast() bool { return dc == &dc.d.single[0] }
 // maxFreeDeliveries limits the deliveries that a connection keeps for reuse.
 const maxFreeDeliveries = 2048
 
-// recycleDelivery clears and keeps for reuse a delivery to which neither side refers any more, unless it is senderUpdated or the
-// free list is full.
+// recycleDelivery puts a delivery to which neither side refers any more on the free list. It does
+// nothing if the list is full, or if a sender's disposition in some batch may still refer to d.
 func (lc *lockedConn) recycleDelivery(d *delivery) {
 	if d.senderUpdated || len(lc.freeDeliveries) >= maxFreeDeliveries {
 		return
@@ -162,7 +163,7 @@ func (in *inLink) removeUnsettled(d *delivery, state amqp.Raw) {
 	in.unregister(d, state)
 }
 
-// unregister is removeUnsettled for a delivery that stays in its buffer.
+// unregister does the work of removeUnsettled, but leaves the message in the sender's outbox.
 func (in *inLink) unregister(d *delivery, state amqp.Raw) {
 	if d.traced {
 		in.conn.locked.endSpan(d, state)

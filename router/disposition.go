@@ -22,7 +22,7 @@ func (fh frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	touched := 0
 	if d.Role == amqp.RoleReceiver {
 		sess.lastResponseAt = fh.reader.b.now
-		var verbatim amqp.Raw // a queue or broker counts a failed delivery only when the consumer says so
+		var verbatim amqp.Raw // the state for a queue or broker, which counts a failure only if the consumer reports one
 		var ack *acknowledgement
 		if code == amqp.CodeModified {
 			verbatim = d.State.Clone()
@@ -146,7 +146,7 @@ func (lc *lockedConn) handleReceiverDisposition(dc *deliveryCopy, state amqp.Raw
 			}
 			dc.state = state
 		}
-	} else if code == amqp.CodeDeclared { // counts as rejected: RT F37
+	} else if code == amqp.CodeDeclared { // a multicast treats this state as rejected (RT F37)
 		lc.r.logf("ROUTER_CORE", Warning, "[C%d][L%d] Transactions are not supported for multicast messages", lc.opts.ID, dc.out.id)
 	}
 	if !settled {
@@ -183,7 +183,7 @@ func (lc *lockedConn) settleCopy(run *settleRun, dc *deliveryCopy, code uint64, 
 	out.counts.countDelay(now - dc.d.arrivedAt)
 	if out.queue.n > 0 {
 		if head := out.queue.at(0); head.copy == dc {
-			head.copy = nil // the rest is still sent
+			head.copy = nil // the rest of the partly sent message is still sent
 		}
 	}
 }
@@ -227,7 +227,7 @@ func (lc *lockedConn) handleSenderDisposition(d *delivery, state amqp.Raw, settl
 		d.deferSettlement(amqp.RoleSender, state) // acted on when the message is complete (RT F67)
 		return
 	}
-	if d.kept { // its broker must answer all the same
+	if d.kept { // the outbox still needs the broker's outcome, so nothing is forwarded
 		if settled {
 			lc.endBySender(d, nil, b)
 		}
@@ -251,9 +251,10 @@ func (b *batch) forwardSenderDisposition(d *delivery, state amqp.Raw, settled bo
 	}
 }
 
-// applySenderDisposition passes the sender's disposition to the receiver of one copy, and unregisters the copy if it is settled. A
-// copy that is not sent yet takes the state and settlement with its transfer. On a routed link the work may wait in the session's
-// lane. lc is the connection of the copy's outgoing link.
+// applySenderDisposition passes the sender's disposition to the receiver of one copy, and
+// unregisters the copy if it is settled. If the copy is not sent yet, its transfer will carry the
+// state and settlement. On a routed link the work may wait in the session's lane. lc is the
+// connection of the copy's outgoing link.
 func (lc *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 	dc := e.copy
 	out := dc.out
@@ -264,7 +265,9 @@ func (lc *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 		lc.cutOff(dc.source(), b)
 		return
 	}
-	if e.orphan || (e.settled && e.state == nil && dc.d.in.leadsToBroker()) { // a queue settles with an outcome; an intermediate router settles without one
+	// A queue always settles with an outcome. On a broker link, a settlement without one comes from
+	// an intermediate router, and orphans the copy too.
+	if e.orphan || (e.settled && e.state == nil && dc.d.in.leadsToBroker()) {
 		if !lc.markOrphan(dc, b) {
 			return
 		}
@@ -362,7 +365,7 @@ func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 				d.deferSettlement(amqp.RoleReceiver, r.state)
 				if report && !isSizeRefusal(r.state) {
 					d.concluded = lc.boundary.Concludes(r.state)
-					lc.disposeReceived(s, id, id, false, lc.stateForSender(r.state, code), b) // RT F57
+					lc.disposeReceived(s, id, id, false, lc.stateForSender(r.state, code), b) // report the outcome now, and settle after the last frame (RT F57)
 				}
 				report = false
 			} else {
@@ -400,7 +403,9 @@ var (
 	rejectModified = rejection("qd:modified", "the delivery of the message failed, but a consumer may have received it")
 )
 
-// stateForSender returns the state that a sender on this connection gets (RT F54).
+// stateForSender returns the form of a state that a sender on this connection gets. With the option
+// RejectUndelivered, released and modified become rejections (RT F54). Only routers see the mark of
+// a release at a queue's limit. code is the descriptor code of state.
 func (lc *lockedConn) stateForSender(state amqp.Raw, code uint64) amqp.Raw {
 	switch {
 	case code == amqp.CodeReleased && lc.opts.RejectUndelivered:

@@ -1,6 +1,68 @@
 // Package router is the forwarding core: the address table, links, deliveries, distributions, credit and settlement (RT sections 1,
 // 2 and 6).
 //
+// # Reading order
+//
+// These files are the path of a plain message, from a sender to a receiver and back:
+//
+//   - conn.go opens and closes a connection.
+//   - link.go defines incoming and outgoing links, and takes them out of service.
+//   - table.go maintains the address table, and publishes each address's destinations.
+//   - conn_recv.go collects the messages of one socket read.
+//   - message.go parses a message and resolves its address.
+//   - delivery.go tracks an unsettled delivery and its copies.
+//   - forward.go selects the destinations, and composes a copy for each.
+//   - forward_balance.go picks one consumer of a closest or balanced address.
+//   - batch.go carries copies, dispositions and credit to other connections.
+//   - outbound.go encodes a copy, or queues it on its link.
+//   - conn_send.go writes the output to the socket.
+//   - disposition.go relays outcomes and settlement.
+//   - credit.go returns credit to the sender, or withholds it.
+//
+// link_kind.go lists the kinds of link and their predicates, such as isRouted and usesQueue. On a
+// first reading, skip the branches that these predicates guard.
+//
+// # Terms
+//
+// References such as RT F21 and QUEUE 3.4 name rules in docs/spec. "1.19" is Qpid Dispatch 1.19,
+// whose routers can be part of the network. The comments on forwarding use these terms:
+//
+//   - engine: the protocol state machine of one connection, an [amqp.Conn].
+//   - reader: the goroutine that reads a connection. A read is the input of one [Conn.Input] call.
+//   - in-link, out-link: a link on which the router receives, and one on which it sends.
+//   - copy: a message on one out-link. A multicast has several.
+//   - stream: a message that is forwarded while it is still arriving.
+//   - orphan: an unsettled copy whose in-link has ended.
+//   - neighbour: a directly connected interior router.
+//   - uplink: an edge router's connection to an interior router.
+//   - proxy link: a link on the uplink that stands for an address's local senders or receivers.
+//   - routed link: one half of a link route, which pairs two links instead of routing each message.
+//   - lane: the frames of a session with routed links that wait, in order, behind a blocked transfer.
+//   - waypoint: a node, usually a queue, between an address's senders and receivers. The two sides
+//     are separate entries of the address table, distinguished by a digit, the phase.
+//   - cut: to close a connection's socket.
+//   - the router's clock: the monotonic time since the router's start.
+//
+// The comments on queues and topics add these:
+//
+//   - embedded broker: a broker in a router's process. An external broker is another product.
+//   - queue host: the routable name of an embedded broker or an external queue, a [queuelink.Host].
+//   - directory: the network's record of which brokers have which names, with one list per broker.
+//     The catalog answers this router's lookups in it.
+//   - shard: one broker's part of a queue that several brokers host. Shards of connections,
+//     described below, are unrelated.
+//   - primary: the broker that receives the messages that are published to a topic.
+//   - binding: a queueBinding, which connects a client's link to a queue or topic. The bindings of
+//     an exchange are unrelated.
+//   - broker link: a link that a binding attaches towards one queue host.
+//   - private link: a broker link that leads to an external broker.
+//   - relay: a binding at an intermediate router, which extends a broker link by one hop.
+//   - offer: the credit that the receiving side of a broker link makes available to its sending side.
+//   - outbox: the buffer that retains a sender's messages until their queue has settled them.
+//   - receipt: the identity of a queue's message that a consumer has not settled.
+//   - claim: a consumer's request to keep a message that it received on a lost broker link.
+//   - creator: the client's link that keeps a temporary queue or topic in existence.
+//
 // # Control plane and data plane
 //
 // The core owns the address table, the links that are bound to addresses, and the address configuration. One goroutine at a time
@@ -38,10 +100,30 @@
 // most one connection is locked at a time. Work for other connections, such as settlements and credit, is recorded in a batch and
 // done after the lock is released.
 //
+// Each of the main types has one receiver name, so that a method's body shows its context too:
+//
+//	co       core          runs as the core
+//	cr       connReader    runs on the connection's reader
+//	lc       lockedConn    holds the connection's lock
+//	fh       frameHandler  is called by the engine on the reader, with the lock held
+//	                       except in Transfer, Flush and Follow
+//	r, c     Router, Conn  implies no lock or goroutine
+//	b        batch         belongs to one goroutine
+//	m        message       belongs to the goroutine that routes it
+//	l        link          see the headings of the fields
+//	in       inLink        see the headings of the fields
+//	out      outLink       see the headings of the fields
+//	d        delivery      is guarded by the in-link's connection
+//	dc       deliveryCopy  is guarded by the out-link's connection
+//	qb       queueBinding  is owned by the core
+//	bl       brokerLink    is owned by the core, except for its brokerFlow
+//	qe       queueEnd      is guarded by its link's connection
+//
 // # Rooms
 //
-// The packages under internal make decisions, and a file NAME_host.go connects those that need a host. The rooms forward, and stay here.
-// Each has a file prefix and its own state, in named fields:
+// Decisions that need no access to links are made in the packages under internal. A file
+// NAME_host.go connects such a package to the router. Features that take part in forwarding stay in
+// this package. Each is a room: a group of files with one prefix, and its own state in named fields:
 //
 //   - binding, for the life cycle of a client's link to a queue or topic: core.queueBindings and link.binding
 //   - queue, for the messages and credit on such a link: link.queueEnd and brokerFlow
@@ -55,5 +137,5 @@
 //   - slow, for slow consumers: lockedConn.slow, outLink.stall and outLink.response
 //   - exchange, waypoint and join: core.exchanges, core.waypoints and core.join
 //
-// The files compat_*.go have what only older routers need.
+// The files compat_*.go contain the code that only older routers need.
 package router

@@ -6,10 +6,11 @@ import (
 	"qdrouter/router/internal/annotation"
 )
 
-// A leg is one destination of a message: an outgoing link, an in-process subscriber, or the route to a queue in an exchange's copy.
+// A leg is one destination of a message: an outgoing link, an in-process subscriber, or a queue
+// that an exchange has selected. For such a queue, out and sub are nil and m.route is set.
 type leg struct {
-	m        *message      // the message to send; an exchange replaces the one received
-	a        *addressEntry // nil on a routed link
+	m        *message      // the message to send; after an exchange, not the message that was received
+	a        *addressEntry // nil on a routed link or a path to a queue
 	out      *outLink
 	sub      *subscriber   // set instead of out for an in-process subscriber
 	copy     *deliveryCopy // set for an unsettled multicast
@@ -149,8 +150,9 @@ func (cr *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	}
 }
 
-// countOffered enters a message in the account of a, which may be nil. At most one router counts it, and then also its outcome: that of the
-// sender, or the interior router where it is sure that an edge router has not.
+// countOffered counts m as offered to the address a, which may be nil, and arranges for its outcome
+// to be counted there too. At most one router in the network counts a message: the sender's router,
+// or an interior router that is certain that the sender's edge router has not counted it.
 func (cr *connReader) countOffered(m *message, a *addressEntry) {
 	if a == nil {
 		return
@@ -173,7 +175,7 @@ func (cr *connReader) countIngress(in *inLink, a *addressEntry) {
 	if in.isInterRouter() || cr.opts.Broker != "" {
 		return
 	}
-	if !in.fallback { // RT F44
+	if !in.fallback { // messages from a fallback destination do not count as ingress (RT F44)
 		cr.b.countsFor(a).addIngress(cr.opts.Role)
 	}
 	if cr.opts.Role == RoleRouteContainer {
@@ -188,7 +190,8 @@ type routingFailure struct {
 	dropped bool // there are consumers but none is reachable now; a presettled message counts as dropped (RT E49)
 }
 
-// countFailure counts and lists a message that has no destination, unless a transaction has taken it.
+// countFailure counts a message that has no destination, and records it as unroutable for the
+// operator. It skips a message whose outcome is a transactional state.
 func (cr *connReader) countFailure(m *message) {
 	code, _ := amqp.StateCode(m.routingFailure().outcome)
 	if code == amqp.CodeTransactionalState {
@@ -232,7 +235,8 @@ func (m *message) linkTo(via *neighbour, a *addressEntry) *outLink {
 	return via.dataLink(priorityOf(a, m.header, m.payload))
 }
 
-// priorityOf returns the address's priority if it has one, otherwise that of the message's header (RT F87, F88). a may be nil.
+// priorityOf returns the priority with which a message travels between routers: the address's if it
+// has one, otherwise the message header's, otherwise the default (RT F87, F88). a may be nil.
 func priorityOf(a *addressEntry, header amqp.Range, payload []byte) int {
 	if a != nil && a.priority >= 0 {
 		return int(a.priority)
@@ -311,11 +315,11 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 		o.parts[0], o.parts[2] = m.payload, m.tag
 		return
 	case out.conn.opts.Broker != "": // the message is counted when a consumer gets it
-	case !out.isInterRouter(): // RT F100
+	case !out.isInterRouter(): // the message leaves the network here (RT F100)
 		if m.in.fromRouter {
 			o.ingressRouter = int32(m.ingressRouter(r))
 		}
-		if !out.fallback { // RT F45
+		if !out.fallback { // deliveries to a fallback destination do not count as egress (RT F45)
 			b.countsFor(a).egress++
 		}
 		if out.conn.opts.Role == RoleRouteContainer {
@@ -361,7 +365,7 @@ func (r *Router) composeCopy(m *message, out *outLink, o *outTransfer, b *batch)
 		m.in.conn.signRequest(&m.notes)
 	}
 	if in := m.in; !strip && in.conn != nil && !in.anonymous && !m.redirected && !m.sections.Present() &&
-		m.notes.Exchanges == 0 && m.notes.Uplink == 0 { // identical for every such message of the link
+		m.notes.Exchanges == 0 && m.notes.Uplink == 0 { // the annotations depend only on the link, so they can be cached
 		if in.cachedAnnotations == nil {
 			to, phase := m.outgoingAddress()
 			in.cachedAnnotations = m.notes.AppendAnnotated(nil, to, phase, r.node)
@@ -399,7 +403,7 @@ func (m *message) outgoingAddress() (to []byte, phase byte) {
 		return m.in.targetAddress, phase
 	}
 	if a != nil && a.key.Class() == address.Mobile && m.in.conn.remote.Load().tenant != "" {
-		return []byte(a.key.Text()), phase // RT E43
+		return []byte(a.key.Text()), phase // the address with its tenant prefix (RT E43)
 	}
 	return m.notes.To, phase // if nil, the message's own "to" field applies
 }

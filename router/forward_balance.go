@@ -66,11 +66,17 @@ func (r *Router) closestRemote(m *message, a *addressEntry, f *forwarding) *outL
 	return nil
 }
 
-// chooseBalanced returns the link to the consumer of a balanced address, or nil if there is none, and the in-flight counter if that
-// consumer is remote. It picks the link with the fewest undelivered and unsettled deliveries (RT F21, F24), comparing only a sample
-// of many links (F26b). The load of a remote router is the number of deliveries in flight to its next hop plus the path cost (F22).
-// Within one read it may keep its choice in m.in for a run of messages, so that dispositions cover ranges (RT F26a). It does not do
-// so where costs have to be compared for each message.
+// chooseBalanced picks the destination of a message to a balanced address. It returns the outgoing
+// link, or nil if there is none, and the in-flight counter if the consumer is remote.
+//
+// It picks the link with the lowest load, which is the number of undelivered and unsettled
+// deliveries, and prefers links that are eligible; see weigh (RT F21, F24). Among many links it
+// compares only a sample (RT F26b). The load of a remote router is the number of deliveries in
+// flight to its next hop plus the path cost (RT F22).
+//
+// Within one read it may reuse its choice, stored in m.in, for a run of messages, so that
+// dispositions cover ranges (RT F26a). It starts no run where path costs have to be compared for
+// each message.
 func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*outLink, *remoteLoad) {
 	in := m.in
 	if f.outs.len() == 1 && len(f.remotes) == 0 {
@@ -95,7 +101,7 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 	if n > 0 {
 		k := int(a.next.Load()) % n
 		looked, limit := 0, min(n, maxSearchedLinks)
-		var chunk []*outLink // from the k-th on
+		var chunk []*outLink // link k and the later links of its chunk
 		for looked < limit && (looked < maxComparedLinks || !bestFits) {
 			if len(chunk) == 0 {
 				if k == n {
@@ -122,7 +128,7 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 				}
 			}
 		}
-		if idle || looked < n { // RT F26, F26b
+		if idle || looked < n { // the next search starts where this search stopped (RT F26, F26b)
 			a.next.Store(uint32(k)) // n wraps around to the first link
 		}
 		eligible += n - looked // links that were not examined count as eligible
@@ -163,7 +169,8 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 	return best, track
 }
 
-// capacityOf returns the capacity that balancing assumes for a link.
+// capacityOf returns the capacity that balancing assumes for a link. If the sender's window may be
+// enlarged, a capacity that is not configured counts as at most linkCapacity.
 func (m *message) capacityOf(out *outLink) int64 {
 	if out.capacity > linkCapacity && !out.conn.fixedCapacity && m.mayHaveLargeWindow() {
 		return linkCapacity
@@ -171,7 +178,10 @@ func (m *message) capacityOf(out *outLink) int64 {
 	return int64(out.capacity)
 }
 
-// weigh returns the value of a candidate with that load, and whether it is eligible (RT F21, F24a).
+// weigh returns the value by which balancing compares a link with the given load; the lowest wins.
+// The link is eligible if it is below its capacity and not stalled (RT F21). If the sender's window
+// may be enlarged for a long path, a load beyond the capacity is discounted by the consumer's
+// speed, because a fast consumer's messages are mostly in transit (RT F24a).
 func (m *message) weigh(out *outLink, load int64, pace *window.Pace) (value int64, eligible bool) {
 	switch capacity := m.capacityOf(out); {
 	case out.isStalled():
@@ -183,15 +193,15 @@ func (m *message) weigh(out *outLink, load int64, pace *window.Pace) (value int6
 	return load, false
 }
 
-// lengthenRun raises in.runLeft, so that more deliveries in a row go to in.runTo, where that leaves the consumers' shares fair.
-// Settlements then keep their ranges, and fewer consumers are compared (RT F26c). load is that of in.runTo; eligible means that it
-// is below its capacity and not stalled.
+// lengthenRun raises in.runLeft, so that more deliveries in a row go to in.runTo, provided that the
+// consumers' shares stay fair. Settlements then cover longer ranges, and fewer consumers are
+// compared (RT F26c). load and eligible describe in.runTo; see weigh.
 func (in *inLink) lengthenRun(consumers, load int, eligible bool) {
-	// Each consumer would get this many of the read anyway.
+	// Each consumer would get share messages of this read anyway.
 	if share := min(maxRun, in.inRead/consumers); share > 1 && in.balanced <= in.inRead-in.inRead%(share*consumers) {
 		in.runLeft = max(in.runLeft, share-1)
 	}
-	// The least loaded consumer has a backlog, so all have one.
+	// If the least loaded consumer has a backlog, so do the others, and a run leaves none idle.
 	run := min(maxRun, load/2)
 	if eligible && load < int(in.runTo.capacity) {
 		run = min(run, int(in.runTo.capacity)-load)
@@ -209,13 +219,15 @@ const (
 	maxSearchedLinks = 1024
 )
 
-// fewConsumers is the number of consumers up to which a read has enough messages for all, so runs are not lengthened (RT F26c).
+// fewConsumers is the number of consumers up to which runs are not lengthened, because one read has
+// enough messages for all of them (RT F26c).
 const fewConsumers = 16
 
 // maxRun limits the consecutive deliveries of one read that go to the same consumer (RT F26a).
 const maxRun = 32
 
-// A remoteLoad counts the unsettled deliveries of one address to a neighbour.
+// A remoteLoad counts the unsettled deliveries of one address to a neighbour. Balancing cannot use
+// the load of the inter-router link, which all addresses share.
 type remoteLoad struct {
 	atomic.Int64
 	pace window.Pace

@@ -11,10 +11,13 @@ package router
 //	routed        one half of a link route                        isRouted, hasOwner
 //	queue client  a client's link to a queue, or a relayed link   hasBinding, usesQueue
 //	broker link   continues a queue client towards one broker     leadsToBroker, usesQueue, hasOwner
-//	broker call   the router's own requests to a broker           usesQueue, hasOwner
+//	broker call   the router's own requests to a broker           hasOwner, usesQueue
 //
-// A queue client lacks usesQueue while it uses the queue's waypoint in the address table. Every kind
-// but inter-router can be on an edge connection.
+// A queue client lacks usesQueue while its attach is held, and while it is bound to the address
+// table, as at the queue's waypoint. A broker call has usesQueue only if it sends messages. An
+// anonymous sender stays plain even if it sends to queues, because its bindings are in
+// Conn.anonymous. At an edge router, a client's link has an owner while its address is looked up.
+// Every kind but inter-router can be on an edge connection.
 
 // isInterRouter reports whether the link is a control, data or stream link between interior routers.
 func (l *link) isInterRouter() bool { return l.neighbour != nil }
@@ -41,7 +44,8 @@ func (l *link) leadsToBroker() bool { return l.brokerLink != nil }
 // isOnEdgeConn reports whether the link's connection joins an edge router and its interior router.
 func (in *inLink) isOnEdgeConn() bool { return in.edgeConn != nil }
 
-// linkKind is the purpose of a link: to an endpoint, or one of the kinds of link between routers.
+// A linkKind is a link's type in the inter-router protocol and in management. It is not the kind in
+// the table above: every link is a linkEndpoint, except inter-router links and edge downlinks.
 type linkKind uint8
 
 const (

@@ -21,28 +21,28 @@ type message struct {
 	settled     bool
 	incomplete  bool // more frames will follow
 	owned       bool // payload is not in a read buffer
-	redirected  bool // forwarded to another address than it was sent to; notes has that address
-	delayed     bool // asks for a delay that the router has offered, and so needs a broker
-	held        bool // it waits in kept
-	rationed    bool // see queueEnd.rationed
-	viaExchange bool // went through an exchange, so the router accepts it (RT X5)
+	redirected  bool // the message goes to another address than it was sent to, which is in notes.To
+	delayed     bool // the message asks for delayed delivery, and so needs a broker
+	held        bool // the message waits in the outbox kept, and is not routed now
+	rationed    bool // the sender has less credit than its queue offers, so credit must be returned here
+	viaExchange bool // the message went through an exchange, so the router accepts it (RT X5)
 	state       amqp.Raw
 	payload     []byte
-	startedAt   int64    // arrival of the first frame, on the router's clock; 0 = now
-	span        *Span    // nil if the message is not traced
-	tag         []byte   // the delivery tag to forward, on a routed link or a path to a queue
-	refusal     amqp.Raw // if set, the outcome of a message that is refused without being routed
-	ccRefusal   amqp.Raw // becomes the refusal if a broker might obey its annotation x-cc
-	d           *delivery
-	kept        *outbox.Buffer // that has a copy, or nil
+	startedAt   int64          // arrival of the first frame, on the router's clock; 0 = now
+	span        *Span          // nil if the message is not traced
+	tag         []byte         // the delivery tag to forward, on a routed link or a path to a queue
+	refusal     amqp.Raw       // if set, the outcome of a message that is refused without being routed
+	ccRefusal   amqp.Raw       // becomes the refusal if a broker might obey its annotation x-cc
+	d           *delivery      // nil if the message is presettled
+	kept        *outbox.Buffer // the sender's outbox, if it retains a copy of the message
 	to          *addressEntry  // nil = unknown address
 	fwd         *forwarding
 
-	route    *anonymousRoute // of an anonymous message to a queue
-	routed   *outLink        // of an anonymous message to a link-routed address
-	via      *brokerLink     // the broker link on which it leaves or arrived
-	enlisted *transaction    // the transaction that counts it as work
-	group    uint64          // of a client's message to a queue; see outbox.Buffer.GroupOf
+	route    *anonymousRoute // the route of an anonymous message to a queue, or nil
+	routed   *outLink        // the link for an anonymous message to a link-routed address, or nil
+	via      *brokerLink     // the broker link on which the message leaves or arrived, or nil
+	enlisted *transaction    // the transaction that counts the message as work, or nil
+	group    uint64          // the hash of the group-id of a client's message to a sharded queue; 0 = none
 
 	// excludedConn is the connection on which the message must not be sent, or nil. A message never returns over the edge
 	// connection on which it arrived (RT F50). The copies that an exchange makes are new messages in this respect.
@@ -50,9 +50,9 @@ type message struct {
 
 	// Results of parseMessage; not set on routed links.
 	header   amqp.Range
-	sections amqp.Range // of the message annotations
-	insertAt int        // where annotations belong when there are none
-	notes    annotation.Section
+	sections amqp.Range         // the position of the message-annotations section in payload
+	insertAt int                // where annotations belong when there are none
+	notes    annotation.Section // the parsed message annotations
 }
 
 // lookUpForwarding sets the message's address, forwarding set and excluded connection. On an anonymous link m.to is already set. It
@@ -120,7 +120,8 @@ func (m *message) reuseParse(before *message) bool {
 	return true
 }
 
-// validateRouted returns the rejection for an invalid message on a routed link, or nil (RT E54, E62).
+// validateRouted returns the rejection for a message on a routed link whose tag is too long or
+// whose start is malformed, and otherwise nil (RT E54, E62).
 func validateRouted(tag, payload []byte) amqp.Raw {
 	if len(tag) > amqp.MaxTag {
 		return rejectTag
@@ -145,7 +146,7 @@ func (cr *connReader) parseSections(m *message, complete bool) bool {
 	if err == amqp.ErrNeedMore {
 		return false
 	}
-	if err != nil { // RT E54
+	if err != nil { // malformed sections (RT E54)
 		m.refusal = rejectInvalidMessage
 		return true
 	}
@@ -159,15 +160,16 @@ func (cr *connReader) parseSections(m *message, complete bool) bool {
 	m.header, m.sections = s.Header, s.MessageAnnotations
 	m.insertAt = max(s.Header.End, s.DeliveryAnnotations.End)
 	if m.sections.Present() {
-		if e := m.notes.Parse(m.sections.Value(m.payload), cr.opts.StripIn); e != nil { // RT E56
+		if e := m.notes.Parse(m.sections.Value(m.payload), cr.opts.StripIn); e != nil { // malformed annotations (RT E56)
 			m.refusal = amqp.AppendRejected(nil, e)
 			if complete || len(m.payload) >= streamThreshold || m.notes.Stream { // otherwise it is parsed again later, and logged then
-				cr.r.logf("ROUTER", Warning, "[C%d][L%d] Message rejected - invalid MA section: %s", cr.opts.ID, m.in.id, e.Description) // CFG R30
+				// Warn the operator as well as the sender (CFG R30).
+				cr.r.logf("ROUTER", Warning, "[C%d][L%d] Message rejected - invalid MA section: %s", cr.opts.ID, m.in.id, e.Description)
 			}
 			return true
 		}
 		m.delayed = cr.remote.Load().expectsDelays && asksForDelay(m.sections.Value(m.payload))
-		if m.notes.Hops > cr.r.hopLimit() && !m.in.control { // RT E57
+		if m.notes.Hops > cr.r.hopLimit() && !m.in.control { // the message is probably in a routing loop (RT E57)
 			m.refusal = amqp.StateReleased
 			return true
 		}
@@ -243,7 +245,7 @@ func (cr *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 		return
 	}
 	if in.beyond != nil && key.Class() == address.Mobile && cr.remote.Load().tenant != "" {
-		m.notes.To = []byte(name.String()) // EDGE 2.7
+		m.notes.To = []byte(name.String()) // pass the name with its tenant prefix to the interior router (EDGE 2.7)
 	}
 	if in.toQueues && phase == 0 && key.Class() == address.Mobile {
 		m.route = cr.findRoute(in, to, name)
@@ -257,7 +259,7 @@ func (cr *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 		return
 	}
 	if a == nil {
-		if !m.in.fromRouter && cr.r.distributionOf(key) == Unavailable { // RT E61
+		if !m.in.fromRouter && cr.r.distributionOf(key) == Unavailable { // reject the message instead of releasing it (RT E61)
 			m.refusal = rejectUnavailable
 		}
 		return
@@ -280,9 +282,9 @@ var rejectNoAddress = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 var rejectUnavailable = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 	Condition: amqp.ErrCondNotFound, Description: "Deliveries cannot be sent to an unavailable address"}))
 
-// The following functions tell a client's anonymous sender why a message cannot be routed, also if it cannot get a rejection (RT E60a).
-
-// noteRoutingError completes the refusal of a message, whose sections are s, and decides whether it ends the link.
+// noteRoutingError tells a client's anonymous sender why the rejected message m cannot be routed
+// (RT E60a). It adds details to m.refusal. If the sender cannot receive a rejection, it may set the
+// link's routingError, so that a detach reports the reason. s is the message's sections.
 func (m *message) noteRoutingError(s *amqp.Sections) {
 	in := m.in
 	refusal, _ := amqp.DecodeRejected(m.refusal)
@@ -295,19 +297,21 @@ func (m *message) noteRoutingError(s *amqp.Sections) {
 	})
 	m.refusal = amqp.AppendRejected(nil, err)
 	if detach {
-		in.routingError, m.settled = err, true // it gets no outcome
+		in.routingError, m.settled = err, true // the detach replaces the message's outcome
 	}
 }
 
-// isDynamicAddress reports whether an address has the form of those that routers generate (RT E33, E34).
+// isDynamicAddress reports whether an address has the form that routers generate for a dynamic
+// source or target (RT E33, E34).
 func isDynamicAddress(to []byte) bool {
 	last := to[bytes.LastIndexByte(to, '/')+1:]
 	ofRouter := bytes.Contains(to, []byte("_topo/")) || bytes.Contains(to, []byte("_edge/"))
 	return bytes.HasPrefix(last, []byte(address.Temporary)) || (ofRouter && bytes.HasPrefix(last, []byte(tempSourcePrefix)))
 }
 
-// failAnonymous detaches a link with its routingError, unless t has aborted the message. The link's other messages are still delivered,
-// because their sends have returned.
+// failAnonymous detaches an anonymous link with its routingError, unless the transfer t has aborted
+// the unroutable message. The link's other messages are still delivered, because the application
+// regards them as sent.
 func (cr *connReader) failAnonymous(in *inLink, t *amqp.Transfer) {
 	err := in.routingError
 	in.routingError = nil

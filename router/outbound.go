@@ -42,7 +42,7 @@ func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 	if o.via != nil {
 		lc.afterQueueTransmit(o.out, b)
 	}
-	if o.span != nil { // the span was not passed on to a queue
+	if o.span != nil { // no queued delivery has taken over the span
 		o.span.unref()
 	}
 }
@@ -128,7 +128,8 @@ func (out *outLink) awaitsAnswer() bool { return !out.up && (out.isRouted() || o
 // isHalted reports whether the link must send nothing, whatever its credit.
 func (out *outLink) isHalted() bool { return out.interrupted || out.awaitsAnswer() }
 
-// tagOnWire returns the tag with which a delivery is sent, or nil to generate one. A client does not see the tags of queues.
+// tagOnWire returns the tag with which a delivery is sent, or nil to generate one. The tags with
+// which a queue identifies its messages are not passed to clients.
 func (lc *lockedConn) tagOnWire(out *outLink, tag []byte) []byte {
 	if tag != nil && !out.isRouted() && lc.servesClients() {
 		return nil
@@ -136,8 +137,8 @@ func (lc *lockedConn) tagOnWire(out *outLink, tag []byte) []byte {
 	return tag
 }
 
-// sendThenEnqueue sends a message of several frames straight from borrowed bytes, and copies only the part that has to wait. The
-// link's queue must be empty.
+// sendThenEnqueue sends a message of several frames straight from it.data, which it must not
+// retain, and copies only the part that has to wait. The link's queue must be empty.
 func (lc *lockedConn) sendThenEnqueue(out *outLink, it queuedDelivery, b *batch) {
 	it.data = slices.Clip(it.data)
 	lc.enqueue(out, it, b)
@@ -156,10 +157,13 @@ func (lc *lockedConn) canTransfer(out *outLink) bool {
 	return out.sess.s.OutWindow() > 0 && lc.outputSpace(out) > 0
 }
 
+// outputSpace returns how many more bytes the link may add to the output buffer. The result may be
+// negative.
 func (lc *lockedConn) outputSpace(out *outLink) int { return lc.outputLimit(out) - len(lc.eng.Out) }
 
-// finishSend accounts for a delivery whose last frame has been encoded. A presettled one (settled) returns credit to creditTo,
-// which may be nil. On a link that presettles, the copy dc is reported as accepted. Otherwise the consumer is watched for an
+// finishSend accounts for a delivery whose last frame has been encoded. If settled is true, the
+// delivery was presettled and its credit returns to creditTo, which may be nil. On a link that
+// presettles, the copy dc is reported as accepted. Otherwise the consumer is watched for an
 // outcome. at is the arrival time, in seconds on the router's clock.
 func (lc *lockedConn) finishSend(out *outLink, dc *deliveryCopy, settled bool, creditTo *inLink, at uint32, b *batch) {
 	out.counts.Deliveries++
@@ -175,7 +179,7 @@ func (lc *lockedConn) finishSend(out *outLink, dc *deliveryCopy, settled bool, c
 		if creditTo != nil {
 			b.returnCredit(creditTo, false)
 		}
-	case dc != nil && out.presettles: // RT F75
+	case dc != nil && out.presettles: // the receiver will send no outcome (RT F75)
 		out.releaseLoad(dc)
 		out.counts.countOutcome(amqp.CodeAccepted, 1, b.second)
 		out.counts.countDelay(b.second - at)
@@ -208,16 +212,20 @@ func (lc *lockedConn) abandonCopy(dc *deliveryCopy, creditTo *inLink, settled bo
 	}
 }
 
-// enqueue appends a delivery to the link's queue and charges the connection for its memory. A queued presettled delivery holds its
-// sender's credit, so a consumer that is merely behind applies backpressure. Once the link has stalled, the credit is returned and
-// overload drops the older deliveries (RT F93). Overload applies from the start to deliveries that hold no credit: further copies
-// of a multicast, this router's own messages, and those from other routers, which regain their credit on receipt (RT E46). Until the
-// link stalls, only those count and only those are dropped.
+// enqueue appends a delivery to the link's queue and charges the connection for its memory.
+//
+// A queued presettled delivery holds its sender's credit, so a consumer that is merely behind
+// applies backpressure. Once the link has stalled, the credit is returned, and older deliveries are
+// dropped whenever the queue is overloaded (RT F93).
+//
+// Some presettled deliveries hold no credit: further copies of a multicast, this router's own
+// messages, and messages from other routers, which regain their credit on receipt (RT E46). Until
+// the link stalls, only these deliveries count towards overload and can be dropped.
 func (lc *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 	if lc.canSkipCopy(out) && it.skippable() {
 		lc.skipCopy(out, &it, b)
 	}
-	if it.settled && !out.isRouted() && !out.usesQueue() { // RT L30
+	if it.settled && !out.isRouted() && !out.usesQueue() { // links with end-to-end credit never drop for overload (RT L30)
 		limit := int(out.capacity)
 		switch {
 		case it.creditTo != nil && it.creditTo.fromRouter:
@@ -351,7 +359,7 @@ func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 		}
 	}
 	credit := out.amqp.Credit()
-	open := lc.canTransfer(out) || (lc.fair != nil && out.queue.n == 0 && out.sess.s.OutWindow() > 0) // an empty link gets no turn
+	open := lc.canTransfer(out) || (lc.fair != nil && out.queue.n == 0 && out.sess.s.OutWindow() > 0) // fair queueing gives a link with an empty queue no output space
 	if open || out.sess.s.NextOutgoingID() != first {
 		out.stall.resume((open && credit > 0) || out.sess.s.NextOutgoingID() != first)
 	}
@@ -399,8 +407,9 @@ func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 	lc.awaitOutput(out)
 }
 
-// sendHead sends as much as possible of it, the delivery at the head of a queue, and reports whether it is completely sent or
-// aborted. The caller then removes it from the queue.
+// sendHead sends as much as possible of the delivery at the head of a link's queue. It reports
+// whether the delivery is completely sent, aborted or refused; the caller then removes it from the
+// queue.
 func (lc *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
 	if it.stream != nil && it.stream.aborted {
 		lc.abortQueued(out, it, b)

@@ -10,17 +10,18 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// addressEntry is one entry of the address table.
+// An addressEntry is one entry of the address table. It connects the senders of an address to its
+// destinations: the core maintains the destinations, and publishes them to readers in fwd.
 type addressEntry struct {
 	key      address.Key
 	dist     Distribution
-	priority int32 // 0..9, -1 = none
-	order    uint64
+	priority int32     // 0..9, -1 = none
+	order    uint64    // rises with each new entry; management lists entries in this order
 	endpoint *endpoint // the router service at this address, or nil
 
 	// Read by every reader that forwards to the address.
 	fwd     atomic.Pointer[forwarding]
-	next    atomic.Uint32 // rotates over consumers
+	next    atomic.Uint32 // the round-robin position among the destinations
 	removed atomic.Bool   // no longer in the table; look the key up again
 
 	AddressCounts
@@ -29,7 +30,7 @@ type addressEntry struct {
 	queueConsumers atomic.Int32 // clients that receive from the queue of this name through broker links
 	controlOnly    bool         // accepts messages only from control links (RT E42)
 	waiting        waitingLinks
-	outstanding    sync.Map // neighbour.index to *remoteLoad: unsettled deliveries sent to that neighbour (RT F25)
+	outstanding    sync.Map // maps neighbour.index to the *remoteLoad of that neighbour (RT F25)
 
 	// Owned by the core.
 	outs    consumerSet
@@ -38,7 +39,7 @@ type addressEntry struct {
 	pinned  bool // stays in the table even when unused
 	ins     map[*inLink]struct{}
 
-	fallback    *addressEntry // takes the messages that this address has no consumer for (RT F42)
+	fallback    *addressEntry // receives the messages for which this address has no consumer (RT F42)
 	fallbackFor *addressEntry // the address whose fallback this is
 	advertised  bool          // advertised to the network as having a local destination
 	tracking    addressTracking
@@ -47,19 +48,21 @@ type addressEntry struct {
 	hops        int // the part of refs that comes from exchanges
 }
 
-// forwarding is the forwarding set: the destinations of an address. It is immutable.
+// A forwarding is a forwarding set: a snapshot of the destinations of an address. It is immutable,
+// so that readers can route messages without a lock.
 type forwarding struct {
-	outs        consumerSet
-	subs        []*subscriber
-	remotes     []*node
-	unreachable []*node // routers that have consumers but are unreachable
+	outs        consumerSet   // local consumers
+	subs        []*subscriber // subscribers in this process
+	remotes     []*node       // reachable routers that have consumers
+	unreachable []*node       // routers that have consumers but are unreachable
 
 	exchange      *exchangeView // the exchange at this address, usually nil
 	exchangePaths int           // number of the exchange's bindings, plus one for an alternate
 	fallback      *hop          // used when there is no other destination; usually nil
 }
 
-// hop is another address to which messages are forwarded, with their values for x-opt-qd.to and x-opt-qd.phase.
+// A hop is another address to which messages are redirected, such as a fallback. to and phase are
+// the values for the annotations x-opt-qd.to and x-opt-qd.phase of the redirected messages.
 type hop struct {
 	addr  *addressEntry
 	to    []byte
@@ -161,8 +164,9 @@ func (co *core) dropIfUnused(a *addressEntry) {
 	}
 }
 
-// storeForwarding builds the forwarding set of a, makes it visible to readers, and notifies the queue directory. An unreachable
-// router is not a destination, but its addresses stay mapped in case it returns (IR 9.3).
+// storeForwarding builds the forwarding set of a, makes it visible to readers, and notifies the
+// waypoints and external queues. An unreachable router is not a destination, but its addresses stay
+// mapped in case it returns (IR 9.3).
 func (co *core) storeForwarding(a *addressEntry) {
 	f := &forwarding{outs: a.outs, subs: a.subs, remotes: a.remotes}
 	if slices.ContainsFunc(a.remotes, (*node).unreachable) {
@@ -187,7 +191,7 @@ func (co *core) storeForwarding(a *addressEntry) {
 	}
 	was := a.fwd.Swap(f)
 	co.waypoints.destinationsChanged(a)
-	if was == nil || was.outs.len() == f.outs.len() { // otherwise linkChanged follows
+	if was == nil || was.outs.len() == f.outs.len() { // otherwise the caller reports the change through linkChanged
 		co.external.entryChanged(a)
 	}
 }
@@ -209,9 +213,10 @@ func (co *core) publishAddress(a *addressEntry) {
 	}
 }
 
-// resumeIfReachable gives withheld credit to the senders of a, and of the address whose fallback it is, if a has just become
-// reachable (RT E45). was is its reachability before the change. If waypoints.delays applies, it resumes the senders of a after
-// joinDelay instead.
+// resumeIfReachable gives withheld credit to the senders of a, and of the address whose fallback it
+// is, if a has just become reachable (RT E45). was is its reachability before the change. A queue's
+// waypoint resumes only after joinDelay if a joining router may still move the new consumer to the
+// queue; see waypoints.delays.
 func (co *core) resumeIfReachable(a *addressEntry, was bool) {
 	if was || !a.reachable() {
 		return
@@ -229,7 +234,7 @@ func (co *core) resumeIfReachable(a *addressEntry, was bool) {
 // resumeSenders gives the senders of a their withheld credit, if a is deliverable. It resumes sendersPerStep links and posts a call
 // for the rest, because there may be a hundred thousand. It postpones all of them while a queue of that name has a pending change.
 func (co *core) resumeSenders(a *addressEntry) {
-	if !a.deliverable() { // no longer deliverable
+	if !a.deliverable() {
 		return
 	}
 	if co.catalog.IsTouched(a.key.Text()) { // the senders may be about to move to a queue, and would lose the credit again
@@ -258,7 +263,7 @@ func (co *core) bindProducer(lc *lockedConn, in *inLink, a *addressEntry) {
 	in.addr.Store(a)
 	co.addProducer(a, in)
 	co.waypoints.linkBound(&in.link, a)
-	awaitsWaypoint := in.fallback && co.catalog.IsNamed(a.key) // the fallback does not take its messages meanwhile
+	awaitsWaypoint := in.fallback && co.catalog.IsNamed(a.key) // the messages are for a queue, and must not go to the fallback
 	if (a.deliverable() && !awaitsWaypoint) || a.exchange != nil || !a.waitIfUnreachable(in) {
 		lc.returnCredit(in, in.capacity)
 	} else {
@@ -280,7 +285,7 @@ func (co *core) bindConsumer(lc *lockedConn, out *outLink, a *addressEntry) {
 			co.edges.checkDuplicate(a, true)
 		}
 	}
-	co.storeForwarding(a) // before the peer can see the router's attach
+	co.storeForwarding(a) // publish the consumer before the peer can see the router's attach
 	credit := out.amqp.Credit()
 	out.publishCredit(credit)
 	if credit > 0 {
@@ -339,7 +344,7 @@ func (co *core) removeConsumer(a *addressEntry, out *outLink) {
 // setLocalDestination tells the network that an address has gained its first local consumer (has is true) or lost its last (IR
 // 2.12). An exchange counts as a consumer. Endpoints, and addresses that routers do not synchronize, are not advertised.
 func (co *core) setLocalDestination(a *addressEntry, has bool) {
-	has = has || a.exchange != nil // RT X6
+	has = has || a.exchange != nil // an exchange counts as a consumer (RT X6)
 	if !a.key.Synced() || a.endpoint != nil {
 		return
 	}
