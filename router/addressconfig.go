@@ -2,11 +2,12 @@ package router
 
 import "qdrouter/address"
 
-// AddressConfig is one router.config.address (RT 2.2, MG 7.5).
+// AddressConfig holds the settings for the addresses that match a prefix or pattern. It is the
+// management entity router.config.address (RT 2.2, MG 7.5).
 type AddressConfig struct {
 	ID           uint64 // identity; assigned by AddAddressConfig
 	Name         string
-	Prefix       string // one of Prefix and Pattern
+	Prefix       string // exactly one of Prefix and Pattern is set
 	Pattern      string
 	Distribution Distribution
 	IngressPhase int // 0..9
@@ -16,7 +17,7 @@ type AddressConfig struct {
 	Brokered     bool // clients wait for an embedded queue or topic, instead of using an ordinary address
 }
 
-// Waypoint reports whether the phases are those of a waypoint.
+// Waypoint reports whether senders use phase 0 and receivers phase 1, as at a waypoint.
 func (a *AddressConfig) Waypoint() bool { return a.IngressPhase == 0 && a.EgressPhase == 1 }
 
 // configFor returns the best matching address configuration, or nil (RT F4).

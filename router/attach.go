@@ -83,7 +83,7 @@ func (co *core) handleAttach(l *link, a *amqp.Attach, p gate.Permit) {
 		co.relayToBroker(l, a, p, toBroker)
 	case p.NotFound() == nil && l.conn.resumesSubscription(a):
 		co.resumeSubscription(l, a, p)
-	case !co.routed.attach(l, a, p, SaidNothing): // RT F4
+	case !co.routed.attach(l, a, p, SaidNothing): // link routes take precedence over addresses (RT F4)
 		co.attachEndpoint(l, a, p)
 	}
 }
@@ -226,7 +226,7 @@ func (co *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal 
 		co.bindConsumer(lc, l.out, at)
 	case at != nil:
 		l.in.targetAddress = []byte(targetAddress(a))
-		if lc.remote.Load().tenant != "" && at.key.Class() == address.Mobile { // RT E43
+		if lc.remote.Load().tenant != "" && at.key.Class() == address.Mobile { // include the tenant prefix (RT E43)
 			l.in.targetAddress = []byte(at.key.Text())
 		}
 		l.in.toAgent = access.NamesAgent(targetAddress(a))
@@ -391,7 +391,8 @@ func (co *core) sendRefusal(lc *lockedConn, l *link, a *amqp.Attach, e *amqp.Err
 	l.amqp.Owner = nil
 }
 
-// noteAttached records that a link has entered service: it ends the turn of its attach, and logs it.
+// noteAttached logs that a link has entered service, and stops counting its attach towards the
+// pacing of attaches.
 func (r *Router) noteAttached(l *link, a *amqp.Attach) {
 	r.endAttachTurn(&l.attachTurn)
 	level := l.logLevel(nil)

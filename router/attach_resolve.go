@@ -25,7 +25,7 @@ type attachResolver struct {
 	home        address.Home
 	defaultDist Distribution                     // for addresses with no configuration
 	config      func(text string) *AddressConfig // the best match, nil for none (RT F4)
-	newName     func() string                    // for dynamic nodes
+	newName     func() string                    // generates the name of a dynamic node
 }
 
 // attachPeer holds the properties of a connection that affect an attach.
@@ -38,9 +38,9 @@ type attachPeer struct {
 // An attachDecision refuses a link, binds it to an entry of the address table, or, with an empty key, makes it anonymous.
 type attachDecision struct {
 	refusal        *amqp.Error
-	key            address.Key  // of the entry; "" = none
-	dist           Distribution // for a new entry
-	priority       int32        // for a new entry; -1 = none
+	key            address.Key  // the key of the address entry; "" = none
+	dist           Distribution // the distribution, if the entry has to be created
+	priority       int32        // the priority, if the entry has to be created; -1 = none
 	mustExist      bool         // the entry must exist already (RT E31)
 	dynamicAddress string       // the generated address of a dynamic node
 }
@@ -70,16 +70,16 @@ func (j *attachResolver) resolve(a *amqp.Attach, name address.Name, p *attachPee
 	t := gate.TerminusOf(a)
 	receiver := a.Role == amqp.RoleReceiver
 	switch {
-	case t.Address != "" && (p.role == RoleInterRouter || (p.role == RoleEdge && j.home.Edge)): // RT L12b
+	case t.Address != "" && (p.role == RoleInterRouter || (p.role == RoleEdge && j.home.Edge)): // a routed attach that no link route has matched here (RT L12b)
 		return refusalDecision(errNoRoute)
-	case a.Coordinator != nil: // RT E21
+	case a.Coordinator != nil: // no link route leads to a coordinator (RT E21)
 		return refusalDecision(errNoCoordinator)
-	case receiver && p.role == RoleEdge && t.Address != "" && slices.Contains(t.Capabilities, capDownlink): // IR 6.2
+	case receiver && p.role == RoleEdge && t.Address != "" && slices.Contains(t.Capabilities, capDownlink): // an edge router's downlink (IR 6.2)
 		return attachDecision{key: address.NewKey(address.Edge, t.Address), dist: Balanced, priority: -1}
-	case t.Dynamic && receiver: // RT E33
+	case t.Dynamic && receiver: // a dynamic source is local to this router (RT E33)
 		name := tempSourcePrefix + j.newName()
 		return attachDecision{key: address.NewKey(address.Local, name), dist: Balanced, priority: -1, dynamicAddress: j.home.Own(name)}
-	case t.Dynamic: // RT E34
+	case t.Dynamic: // a dynamic target gets a mobile address (RT E34)
 		name := address.Temporary + j.newName()
 		if slices.Contains(t.Capabilities, queuelink.TemporaryQueue) || slices.Contains(t.Capabilities, queuelink.TemporaryTopic) {
 			name = queuelink.BrokerlessName(p.ownerMark.String() + j.newName())
@@ -91,7 +91,7 @@ func (j *attachResolver) resolve(a *amqp.Attach, name address.Name, p *attachPee
 		return v
 	case t.Address == "" && receiver:
 		return refusalDecision(errNoRoute)
-	case t.Address == "": // RT E32
+	case t.Address == "": // an anonymous sender (RT E32)
 		return attachDecision{}
 	}
 	return j.resolveAddress(name, t.Capabilities, p.role, receiver)
@@ -101,7 +101,7 @@ func (j *attachResolver) resolve(a *amqp.Attach, name address.Name, p *attachPee
 // the peer receives. It refuses an address that has no key, and a receiver at a router's address.
 func (j *attachResolver) resolveAddress(name address.Name, capabilities []amqp.Symbol, role Role, receiver bool) attachDecision {
 	key, ok := j.home.KeyOf(name, '0')
-	if !ok || (receiver && (key.Class() == address.Router || key.Class() == address.Edge || key == address.Beyond)) { // RT E20
+	if !ok || (receiver && (key.Class() == address.Router || key.Class() == address.Edge || key == address.Beyond)) { // a peer must not receive a router's messages (RT E20)
 		return refusalDecision(errNoRoute)
 	}
 	text, mobile := name.String(), key.Class() == address.Mobile
@@ -115,7 +115,7 @@ func (j *attachResolver) resolveAddress(name address.Name, capabilities []amqp.S
 			phase = byte(cfg.EgressPhase)
 		}
 	}
-	if slices.Contains(capabilities, queuelink.TemporaryTopic) && strings.HasPrefix(text, address.Temporary) && v.dist != Unavailable { // no broker keeps it
+	if slices.Contains(capabilities, queuelink.TemporaryTopic) && strings.HasPrefix(text, address.Temporary) && v.dist != Unavailable { // a temporary topic without a broker
 		v.dist = Multicast
 	}
 	if n, ok := waypointPhase(capabilities, receiver); ok {
@@ -123,9 +123,9 @@ func (j *attachResolver) resolveAddress(name address.Name, capabilities []amqp.S
 	}
 	phase += '0'
 	if (receiver || role == RoleEdge) && mobile && slices.Contains(capabilities, gate.CapFallback) {
-		phase = address.FallbackPhase // IR 4.3
+		phase = address.FallbackPhase // a fallback destination has its own phase (IR 4.3)
 		if v.dist != Unavailable {
-			v.dist = Balanced // RT F42
+			v.dist = Balanced // a fallback ignores the configured distribution (RT F42)
 		}
 	}
 	if mobile && phase != '0' {

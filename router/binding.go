@@ -13,62 +13,66 @@ import (
 	"qdrouter/router/internal/outbox"
 )
 
-// A queueBinding connects a client's link to a queue (QUEUE 3). It keeps one broker link for each shard that is online, and
-// outlives them: the client's link stays attached through failovers and restarts. When the queue is deleted or shares its name with
-// an external destination, the binding moves the link to the waypoint, and later back.
+// A queueBinding connects a client's link to a queue (QUEUE 3). It maintains one broker link for
+// each shard that is online, and outlives them: the client's link stays attached through failovers
+// and restarts. When the queue is deleted or shares its name with an external destination, the
+// binding moves the link to the waypoint, and later back.
 //
-// The client's link stays an ordinary link, so policy applies to it and it can move. That is why a binding is not a routed link, whose halves
-// are paired for life. Broker links have addresses under a prefix for each broker, so a queue's name is never matched as a pattern, and
-// routers of 1.19 forward them as one link route.
+// The client's link stays an ordinary link, so policy applies to it and it can move. That is why a
+// binding is not a routed link, whose halves are paired for life. Broker links have addresses under
+// a prefix for each broker, so a queue's name is never matched as a pattern, and 1.19 routers
+// forward them as one link route.
 //
-// A relay is a binding at an intermediate router. It has one broker link and ends with it. Only the two ends of the path keep what is needed
-// after a loss: a sender's copies (package outbox) and a consumer's claims (binding_claim.go). The broker grants a claim by an empty
+// A relay is a binding at an intermediate router. It has one broker link and ends with it. Only the
+// two ends of the path hold the state for recovering from a lost link: a sender's messages (package
+// outbox) and a consumer's claims (binding_claim.go). The broker grants a claim by sending an empty
 // delivery, so outcomes and transactions then take their usual path.
 //
-// The core owns bindings. Package bindstate makes their decisions, and binding_host.go changes their links.
+// The core owns bindings. Package bindstate makes their decisions, and binding_host.go changes
+// their links.
 type queueBinding struct {
 	bindstate.Machine
 	core   *core
 	client *link         // the client's link; for a relay, the link from the previous router
-	name   string        // of the queue: the text of an address.Name
+	name   string        // the queue's name, as the text of an address.Name
 	entry  *addressEntry // held for the statistics of the address; nil for a relay of a control link
 
-	pendingAttach *amqp.Attach // nil once it has been answered
-	permit        *gate.Permit // of that attach, in the state Held
-	requested     *amqp.Source // see queueSourceOptions; may be nil
+	pendingAttach *amqp.Attach // the client's attach; nil once it has been answered
+	permit        *gate.Permit // policy's decision on pendingAttach, in the state Held
+	requested     *amqp.Source // the options of the client's source that a queue or topic may apply, or nil
 
 	links           []*brokerLink
 	retry           *Timer
 	attempts        bindstate.Attempts
-	wasSubscription bool // its name has been that of a declared subscription
+	wasSubscription bool // name has referred to a declared subscription
 
-	id           string // see queuelink.Binding
+	id           string // identifies the binding to brokers, across all its broker links
 	serial       uint64
 	generation   uint64
-	wasResumable bool             // its latest link that came up could be resumed
-	lapsed       bool             // that link could not
-	hadSeveral   bool             // it has had links to several brokers at once, so lapsed says nothing about any one of them
-	queueHosts   []queuelink.Host // the latest to which it was to attach
+	wasResumable bool             // the latest broker link that came up supports resumption
+	lapsed       bool             // the latest broker link that came up does not support resumption
+	hadSeveral   bool             // links to several brokers have been up at once, so lapsed describes no single broker
+	queueHosts   []queuelink.Host // the queue hosts in the latest call of attachTo
 	lost         []*brokerLink    // links that have ended, and whose deliveries await an inquiry or claims
-	retiring     []*brokerLink    // a consumer's latest link to each host, while that is retired and waits for outcomes
+	retiring     []*brokerLink    // a consumer's latest link to each queue host, while it is retired and awaits outcomes
 
-	// The rest depends on the kind.
-	kept      *outbox.Buffer // of a client's sender
-	expiry    *Timer         // for the messages that wait in it
-	expiryAt  int64          // when that is due
-	idleCheck *Timer         // see revokeWhenIdle
-	recheck   *Timer         // runs while the host of a temporary node is offline
-	outcomes  outcomeMemory  // of a client's consumer
-	places    linePlaces     // of a client's sender
+	// The remaining fields apply only to some kinds of binding.
+	kept      *outbox.Buffer // the outbox of a client's sender
+	expiry    *Timer         // expires the messages that wait in the outbox
+	expiryAt  int64          // when expiry fires, on the router's clock
+	idleCheck *Timer         // revokes an idle sender's credit while its queue is unavailable
+	recheck   *Timer         // runs while the broker of a temporary node is offline
+	outcomes  outcomeMemory  // the memory charged for a consumer's remembered outcomes
+	places    linePlaces     // a sender's positions in senderLines
 	leavingState
 	subscriberState
 	pathState
 	terms         queuelink.PrivateTerms // the terms with which the next private link is attached
-	queueHost     queuelink.Host         // to which a relay leads, or at which a creator keeps its temporary node
-	moved         bool                   // the creator has had another host
-	relaysCreator bool                   // the relay leads the link that keeps a temporary node in existence
-	browser       *browser               // nil for any other link
-	anonymous     *anonymousRoute        // of an anonymous sender
+	queueHost     queuelink.Host         // the broker to which a relay leads, or which hosts a creator's temporary node
+	moved         bool                   // the creator's temporary node has been at another broker
+	relaysCreator bool                   // the relayed link keeps a temporary node in existence
+	browser       *browser               // nil unless the link browses the queue
+	anonymous     *anonymousRoute        // nil unless the client's link is an anonymous sender
 }
 
 // isClosed reports whether the client no longer uses the binding.
@@ -120,7 +124,8 @@ func (co *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p
 // hold leaves the client's attach unanswered until attachAgain.
 func (qb *queueBinding) hold(p gate.Permit) { qb.State, qb.permit = bindstate.Held, &p }
 
-// attachAgain ends a binding in the state Held, and handles its client's attach as if that had just arrived.
+// attachAgain ends a binding in the state Held, and handles the client's attach again from the
+// start.
 func (qb *queueBinding) attachAgain() {
 	qb.finishClose()
 	qb.client.binding = nil
@@ -143,7 +148,9 @@ func (qb *queueBinding) isSelective() bool {
 	return selector != "" || qb.requested.DistributionMode == "copy"
 }
 
-// fail refuses or detaches the client's link, or refuses the messages of an anonymous sender. For a durable subscriber that is attaching, it does so after withdrawSubscription.
+// fail refuses or detaches the client's link, or refuses the messages of an anonymous sender. For a
+// durable subscriber that is attaching, it first withdraws the subscriptions that the attach has
+// created.
 func (qb *queueBinding) fail(err *amqp.Error) {
 	if qb.subscribing != nil {
 		qb.withdrawSubscription(err)
@@ -196,14 +203,14 @@ func (qb *queueBinding) close() {
 	}
 	qb.pendingAttach = nil
 	if stays {
-		qb.limitLeaving(!qb.flushing) // the outbox has the deadlines of messages
+		qb.limitLeaving(!qb.flushing) // flushing needs no limit, because each message in the outbox expires
 		qb.reconcile()
 	} else {
 		qb.finishClose()
 	}
 }
 
-// stopSending refuses the messages that wait in a sender's buffer.
+// stopSending refuses the messages that wait in a sender's outbox.
 func (qb *queueBinding) stopSending() {
 	qb.flushing = false
 	if qb.kept != nil && qb.kept.Refusal() == nil {
@@ -211,7 +218,8 @@ func (qb *queueBinding) stopSending() {
 	}
 }
 
-// finishClose ends the state Leaving.
+// finishClose moves the binding to the state Closed. It unregisters the binding, retires its broker
+// links, and releases its outbox, timers, claims and address entry. A second call does nothing.
 func (qb *queueBinding) finishClose() {
 	if qb.State == bindstate.Closed {
 		return

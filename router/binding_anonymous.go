@@ -12,19 +12,23 @@ import (
 // An anonymous sender gets a binding for each queue that it sends to (QUEUE 3.5), so each queue has its own flow control
 // and a large message to one does not delay another sender. The binding ends when it has not been used for a while.
 
-// An anonymousRoute is the part of such a binding that readers use. The lock of the sender's connection guards the
-// queueEnd.
+// An anonymousRoute lets a reader forward an anonymous sender's messages to one queue without
+// calling the core. It is part of the sender's binding to that queue. The lock of the sender's
+// connection guards the queueEnd.
 type anonymousRoute struct {
 	queueEnd
-	target     *addressEntry
-	used       atomic.Uint32 // the reader's round in which it last chose the route
-	closed     atomic.Bool
-	downAt     atomic.Int64 // when the present outage becomes too long for an exchange, on the router's clock; 0 = there is none
-	swept      uint32       // used plus one, as of the last sweep; owned by the core
-	attachTurn *attachTurn  // until a broker has answered; owned by the core
+	target *addressEntry
+	used   atomic.Uint32 // the value of connReader.round when the reader last chose the route
+	closed atomic.Bool
+	// downAt is when an exchange stops waiting for the unavailable queue, on the router's clock. It
+	// is 0 if there is no outage.
+	downAt     atomic.Int64
+	swept      uint32      // used plus one, as of the last sweep; owned by the core
+	attachTurn *attachTurn // paces the route's creation until a broker has answered; owned by the core
 }
 
-// isAttaching reports whether the route has broker links, and none of them has an answer. The core calls it.
+// isAttaching reports whether the route has broker links, and no broker has answered their attaches
+// yet. The core calls it.
 func (route *anonymousRoute) isAttaching() bool {
 	return len(route.links) > 0 && !slices.ContainsFunc(route.links, func(bl *brokerLink) bool { return bl.up })
 }

@@ -12,7 +12,8 @@ import (
 	"qdrouter/router/internal/external"
 )
 
-// This file has the attach frames of a binding: those of its broker links, and the answer to its client (QUEUE 3.1, 3.2).
+// This file builds the attach frames of a binding's broker links, and the reply to its client's
+// attach (QUEUE 3.1, 3.2).
 
 // queueSourceOptions returns the fields of a source that a queue or topic may apply, or nil if none is set.
 func queueSourceOptions(s *amqp.Source) *amqp.Source {
@@ -55,14 +56,16 @@ func (qb *queueBinding) nameInAttach(bl *brokerLink, a *amqp.Attach) {
 	a.Properties, a.DesiredCapabilities = named.AddTo(a.Properties), queuelink.ResumeCapabilities
 }
 
-// nameBinding returns the link property for a binding of this process.
+// nameBinding returns the link property that identifies the binding id, and this router process, to
+// a broker.
 func (co *core) nameBinding(id string) *queuelink.Binding {
 	return &queuelink.Binding{
 		LinkID: queuelink.LinkID{Binding: id}, Router: co.opts.ID, Process: uint64(co.start.UnixNano()), Abandoned: co.queueBindings.abandoned,
 	}
 }
 
-// plainAttach returns the attach frame for a sender to host that creates nothing.
+// plainAttach returns the attach frame of a sender to the binding's queue at host. Unlike
+// brokerAttach, it never asks the broker to create a temporary node.
 func (qb *queueBinding) plainAttach(host queuelink.Host) *amqp.Attach {
 	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: host, Queue: qb.name}.String())}
 	return &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target, Properties: queuelink.UserProperties(qb.client.conn.quotaUser())}
@@ -105,7 +108,9 @@ func (qb *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: qb.withKind(qb.withPlaces(user))}
 }
 
-// withKind adds the kind of the name to a broker link's properties. A template may cover a stored queue of the other kind.
+// withKind adds to a broker link's properties whether the router expects a queue or a topic. It
+// adds nothing for a name from a template, because a template may match a stored node of the other
+// kind.
 func (qb *queueBinding) withKind(properties amqp.Raw) amqp.Raw {
 	if qb.Template {
 		return properties
@@ -140,13 +145,16 @@ func (qb *queueBinding) attachReply(far *amqp.Attach) *amqp.Attach {
 	if qb.External {
 		reply.OfferedCapabilities = qb.externalCapabilities(far)
 	}
-	if far != nil && qb.isSender() && (qb.External || qb.Kind == bindstate.Relay) { // a queue that forwards must not send what would close a connection on its path
+	// Pass on the size limit, so that a forwarding queue sends no message that would close a
+	// connection on its path.
+	if far != nil && qb.isSender() && (qb.External || qb.Kind == bindstate.Relay) {
 		reply.MaxMessageSize.V = lowerSizeLimit(far.MaxMessageSize.V, reply.MaxMessageSize.V)
 	}
 	return reply
 }
 
-// replyFits reports whether the client can take the reply to its pending attach, if there is one.
+// replyFits reports whether the reply to the pending attach fits into the client's frame size. It
+// is true if no attach is pending.
 func (qb *queueBinding) replyFits() bool {
 	return qb.pendingAttach == nil || qb.near().takesAnswer(qb.attachReply(nil))
 }
@@ -165,11 +173,12 @@ func (qb *queueBinding) replyToAttach(far *amqp.Attach) {
 	}
 }
 
-// shardPatience is how long the answer to a sender waits for further shards.
+// shardPatience is how long the reply to a sender's attach waits for further shards to attach.
 const shardPatience = 100 * time.Millisecond
 
-// replyAfterNearShards is replyToAttach for the answer far of the link bl. A sender first waits for the shards that are no farther away
-// than that one, because its first messages would otherwise all go to the shard that has answered first (QUEUE 3.2).
+// replyAfterNearShards replies to the client's attach after a broker has answered bl with far. A
+// sender first waits, for at most shardPatience, for the shards that cost no more than bl's. Its
+// first messages would otherwise all go to the shard that has answered first (QUEUE 3.2).
 func (qb *queueBinding) replyAfterNearShards(bl *brokerLink, far *amqp.Attach) {
 	awaited := func(y *brokerLink) bool { return !y.up && y.cost <= bl.cost }
 	if qb.Kind == bindstate.Sender && qb.pendingAttach != nil && slices.ContainsFunc(qb.links, awaited) {
@@ -179,8 +188,10 @@ func (qb *queueBinding) replyAfterNearShards(bl *brokerLink, far *amqp.Attach) {
 	qb.replyToAttach(far)
 }
 
-// replyIfUnavailable answers the pending attach if no broker link may carry messages: the client need not wait for a queue that is
-// unavailable. A receiver does wait for a topic, and for a name that may turn out to be one. It fails if every shard forwards (QUEUE 14.10).
+// replyIfUnavailable answers the pending attach if no broker link may carry messages: the client
+// need not wait for a queue that is unavailable. A receiver does wait for a topic, and for a name
+// that may turn out to be a topic. A receiver fails if every shard forwards its messages elsewhere
+// (QUEUE 14.10).
 func (qb *queueBinding) replyIfUnavailable() {
 	switch {
 	case qb.isSubscriber():
@@ -194,7 +205,8 @@ func (qb *queueBinding) replyIfUnavailable() {
 	}
 }
 
-// checkStrictTopic applies [Options.StrictTopics] to an attach for a name of the directory.
+// checkStrictTopic returns an error if [Options.StrictTopics] is set and a receiver asks for a
+// topic, but the directory lists name as a queue.
 func (co *core) checkStrictTopic(a *amqp.Attach, name string) *amqp.Error {
 	if !co.opts.StrictTopics || a.Role != amqp.RoleReceiver || a.Source == nil || !queuelink.NamesTopic(a.Source) {
 		return nil

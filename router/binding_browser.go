@@ -9,16 +9,16 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// A browser takes a completed drain for the end of its queue. Its drain therefore waits for every shard, and its next broker link
-// continues behind the messages that it has had (QUEUE 3.17).
-
-// A browser is the state of such a link, also at a relay.
+// A browser holds the state of a link that reads a queue without consuming, at the client's router
+// or at a relay. The client interprets a completed drain as the end of the queue. The drain
+// therefore waits for every shard, and a new broker link continues after the messages that the
+// client has received (QUEUE 3.17).
 type browser struct {
-	places   queuelink.Places // guarded by the client's connection
+	places   queuelink.Places // the position reached in each shard; guarded by the client's connection
 	deadline *Timer           // runs while a shard is missing; owned by the core
 }
 
-// withPlaces adds a browser's places to the properties of its next broker link.
+// withPlaces adds a browser's positions in the queue to the properties of its next broker link.
 func (qb *queueBinding) withPlaces(properties amqp.Raw) amqp.Raw {
 	if qb.browser == nil || qb.External {
 		return properties
@@ -56,7 +56,8 @@ func (qb *queueBinding) isDraining() bool {
 	return qb.client.amqp.Drain && !qb.client.out.drainAnswered
 }
 
-// endBrowsing makes a link an ordinary one, because its name has turned out to be a topic. A JMS subscriber asks for copies too.
+// endBrowsing stops treating the link as a browser, because its name has turned out to be a topic.
+// A JMS subscriber requests the distribution mode "copy", as a browser does.
 func (qb *queueBinding) endBrowsing() {
 	if qb.browser == nil {
 		return

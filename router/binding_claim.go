@@ -9,17 +9,20 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// A claimLink brings a consumer's claims to the broker (QUEUE 9.4). It carries one message. The core owns it.
+// A claimLink lets a consumer keep the messages that it received on lost broker links. It sends the
+// broker one message that lists them as claims (QUEUE 9.4). The core owns it.
 type claimLink struct {
-	x        *brokerLink // the consumer's, on which the answers arrive
+	x        *brokerLink // the consumer's new broker link, on which the broker answers each claim
 	lost     []*brokerLink
 	call     brokerCall // ends when the broker has accepted the claims
-	timeout  *Timer     // also for the answers
+	timeout  *Timer     // limits the wait for both the acceptance and the answers
 	answered bool
 }
 
-// vacate prepares for a new link to host, for which the broker ends the latest one if that has an earlier generation (QUEUE 9.2). It abandons
-// such a link, so that its deliveries are claimed. It reports false while a detach awaits its answer, which leads to another attempt.
+// vacate prepares for a new broker link to host, and reports whether it may be attached now. The
+// broker will end a retiring link of an earlier generation when the new link arrives (QUEUE 9.2),
+// so vacate abandons the retiring link in order to claim its deliveries. The result is false while
+// a detach at host is unconfirmed; the confirmation triggers another attempt.
 func (qb *queueBinding) vacate(host queuelink.Host) bool {
 	if slices.ContainsFunc(qb.unconfirmed, func(k *closingLink) bool { return k.x.queueHost == host }) {
 		return false
@@ -34,7 +37,8 @@ func (qb *queueBinding) vacate(host queuelink.Host) bool {
 	return true
 }
 
-// startClaims claims the messages of the lost links whose queue the new link bl leads to. bl gets no other messages until that is done.
+// startClaims claims the messages of the lost links that led to the same queue as the new link bl.
+// bl gets no other messages until the claims are answered.
 func (bl *brokerLink) startClaims() {
 	qb, co := bl.binding, bl.binding.core
 	k := &claimLink{x: bl}
@@ -49,7 +53,7 @@ func (bl *brokerLink) startClaims() {
 	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: bl.queueHost, Claimant: qb.id}.String())}
 	a := &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target, Properties: queuelink.UserProperties(qb.client.conn.quotaUser())}
 	k.call = brokerCall{settled: k.settled, failed: k.fail}
-	err := k.call.start(co, bl.link.conn, new(session), a) // in the client's session, they would wait behind its messages
+	err := k.call.start(co, bl.link.conn, new(session), a) // a new session, so that the claims do not wait behind the client's messages
 	if err != nil {
 		k.fail(err)
 		return
@@ -58,7 +62,9 @@ func (bl *brokerLink) startClaims() {
 	k.call.Send(1, claims.Message())
 }
 
-// limitSilence fails the claims once the consumer's session gets nothing. The answers wait behind the messages for its other consumers.
+// limitSilence starts the timeout of the claims. Once the broker has accepted them, the timeout
+// restarts as long as transfers arrive in the consumer's session, because the answers may be queued
+// behind the messages for other consumers.
 func (k *claimLink) limitSilence() {
 	l := k.x.link
 	received := l.sess.s.NextIncomingID()
@@ -92,7 +98,8 @@ func (k *claimLink) close() {
 	k.call.Close()
 }
 
-// fail replaces the consumer's link. Unless err may pass, the next one claims nothing.
+// fail abandons the consumer's broker link, so that the binding attaches a new link. It also drops
+// the claims, unless err may be temporary.
 func (k *claimLink) fail(err *amqp.Error) {
 	if !bindstate.MayPass(err) {
 		for _, lost := range k.lost {
@@ -102,7 +109,7 @@ func (k *claimLink) fail(err *amqp.Error) {
 	k.x.abandon(errLinkLost)
 }
 
-// completeClaims is called when the last answer has arrived.
+// completeClaims records that the broker has answered the last claim on bl.
 func (bl *brokerLink) completeClaims() {
 	if k := bl.claiming; k != nil {
 		k.answered = true
@@ -127,7 +134,8 @@ func (k *claimLink) complete() {
 	bl.enterService()
 }
 
-// dropClaims gives up the claims of the lost link bl.
+// dropClaims abandons the claims of the lost link bl, and warns of possible duplicates with the
+// reason why.
 func (bl *brokerLink) dropClaims(why string) {
 	qb := bl.binding
 	missing := qb.near().dropClaims(bl)
@@ -135,14 +143,16 @@ func (bl *brokerLink) dropClaims(why string) {
 	qb.warnOfMissing(missing, why)
 }
 
-// reviewClaims replaces a link that came up too early to make the claims of a lost one, and gives up those that no broker will answer.
+// reviewClaims handles the lost links whose messages are not being claimed. It replaces a broker
+// link that could claim them but came up before the loss, and drops the claims that no broker will
+// answer.
 func (qb *queueBinding) reviewClaims() {
 	if len(qb.lost) == 0 || qb.isClosed() {
 		return
 	}
 	for _, bl := range qb.links {
 		if bl.up && slices.ContainsFunc(qb.lost, func(lost *brokerLink) bool { return bl.hasMessagesOf(lost) && !qb.isBeingClaimed(lost) }) {
-			bl.abandon(errLinkLost) // which reviews the rest
+			bl.abandon(errLinkLost) // abandon calls reviewClaims again for the other links
 			return
 		}
 	}
@@ -161,7 +171,8 @@ func (qb *queueBinding) mayReachMoreBrokers() bool {
 	return len(qb.links) == 0 || qb.awaitsHost() || slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return !bl.up })
 }
 
-// warnOfMissing reports the messages that a consumer has had and could not keep.
+// warnOfMissing reports to the operator that a consumer could not claim count messages, which may
+// therefore be processed twice.
 func (qb *queueBinding) warnOfMissing(count int, why string) {
 	if c := qb.client.conn; count > 0 && !qb.core.stopping.Load() {
 		qb.noteFailure(ConsumerNotResumed, count, why)

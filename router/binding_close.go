@@ -10,13 +10,15 @@ import (
 // A consumer's clean detach, end or close is answered once the brokers have stored its acknowledgements (QUEUE 9.9). The client can
 // otherwise reach a broker by a faster path, take its subscription over, and get those messages again.
 
-// pendingCloses has the closing links of a client's connection whose acknowledgements are not confirmed yet, by the name of the client's
-// link. Each has the answers that wait for it. The core owns it.
+// pendingCloses tracks the closed consumers of one connection whose acknowledgements no broker has
+// confirmed yet. It maps the name of the client's link to its closing broker links, and each of
+// these to the replies that wait for it. The core owns it.
 type pendingCloses map[string]map[*closingLink][]*heldAnswer
 
-// A heldAnswer is the router's answer to a detach, end or close.
+// A heldAnswer is the router's reply to a detach, end or close, delayed until the brokers have
+// confirmed the client's acknowledgements.
 type heldAnswer struct {
-	awaited int // closing links
+	awaited int // the number of closing links that are still unconfirmed
 	timeout *Timer
 	send    func()
 }
@@ -102,7 +104,8 @@ func (co *core) closeConsumer(l *link, closed bool) bool {
 	return true
 }
 
-// makeWayFor answers the detaches whose name or handle a new link needs. The client has not waited for those answers.
+// makeWayFor sends the delayed detach replies of the links whose name or handle the new link l
+// needs. The client has attached l without waiting for these replies.
 func (p pendingCloses) makeWayFor(l *link) {
 	if len(p) == 0 {
 		return
@@ -116,7 +119,8 @@ func (p pendingCloses) makeWayFor(l *link) {
 	}
 }
 
-// holdEnd leaves the answer to a session's clean end to the core, which first gets the ends of its links.
+// holdEnd delays the reply to a session's clean end until its consumers' acknowledgements are
+// confirmed. The core sends the reply, after it has handled the ends of the session's links.
 func (fh frameHandler) holdEnd(s *session) {
 	s.s.DeferEnd()
 	fh.reader.b.addLinkEvent(fh.Conn, routedLinkEvent{kind: linkEventCore, ev: &event{kind: eventCall, call: func(co *core) {

@@ -12,7 +12,8 @@ import (
 	"qdrouter/router/internal/external"
 )
 
-// This file has what differs in a binding to the queue of an external broker, which cannot resume a link (QUEUE 12.5).
+// This file handles the special cases of a binding to the queue of an external broker, which cannot
+// resume a link (QUEUE 12.5).
 
 // setExternal tells the forwarding path which kind of broker serves the binding.
 func (qb *queueBinding) setExternal() {
@@ -35,7 +36,9 @@ func (qb *queueBinding) browses() bool {
 	return qb.requested != nil && qb.requested.DistributionMode == "copy" && !qb.Topic
 }
 
-// withoutRepeats keeps one router's hosts for each container id and address, so that a browser sees no message twice. It ignores endpoints.
+// withoutRepeats filters the queue hosts of an external browser, so that it sees no message twice.
+// If several routers reach the same container id and address, only one router's queue hosts remain,
+// preferably those in use. The brokers' network endpoints are not compared.
 func (qb *queueBinding) withoutRepeats(hosts []queuelink.Host) []queuelink.Host {
 	if !qb.External || !qb.browses() {
 		return hosts
@@ -53,7 +56,8 @@ func (qb *queueBinding) withoutRepeats(hosts []queuelink.Host) []queuelink.Host 
 	return slices.DeleteFunc(hosts, isRepeat)
 }
 
-// inTurn rotates the external hosts of a sender, whose first and perhaps only message takes the first link with credit.
+// inTurn rotates the external queue hosts of a sender by a random amount. This spreads short-lived
+// senders over the brokers, because a sender's first message uses the first link with credit.
 func (qb *queueBinding) inTurn(hosts []queuelink.Host) []queuelink.Host {
 	if !qb.External || !qb.isSender() || len(hosts) < 2 {
 		return hosts
@@ -62,8 +66,9 @@ func (qb *queueBinding) inTurn(hosts []queuelink.Host) []queuelink.Host {
 	return slices.Concat(hosts[first:], hosts[:first])
 }
 
-// externalCapabilities returns those that the reply to an attach offers. A relay passes on the broker's, and a sender is offered delayed
-// delivery if all its brokers have that. far may be nil.
+// externalCapabilities returns the capabilities to offer in the reply to the pending attach. A
+// relay copies them from far, the broker's reply; otherwise far may be nil. A client is offered
+// delayed delivery if it asks and all its attached brokers support it.
 func (qb *queueBinding) externalCapabilities(far *amqp.Attach) amqp.Raw {
 	if qb.Kind == bindstate.Relay {
 		return far.OfferedCapabilities
@@ -77,8 +82,9 @@ func (qb *queueBinding) externalCapabilities(far *amqp.Attach) amqp.Raw {
 	return nil
 }
 
-// notePrivateEnd marks the path as failed if the attach has failed. After a refused message, it requests a separate session for the
-// sender's next link.
+// notePrivateEnd handles the unexpected end of a private link. If the attach has failed, it marks
+// the path as failed. After a refused message, it requests a separate session for the sender's next
+// link.
 func (bl *brokerLink) notePrivateEnd(err *amqp.Error) {
 	switch qb := bl.binding; {
 	case !bl.private || bl.retired || qb.Kind == bindstate.Relay:
@@ -90,7 +96,8 @@ func (bl *brokerLink) notePrivateEnd(err *amqp.Error) {
 	}
 }
 
-// errBrowseEnded ends a browser whose private link has, because the next one would start at the head of the queue.
+// errBrowseEnded returns the error that detaches a browser whose private link has ended. A new
+// private link would start again at the head of the queue.
 func (qb *queueBinding) errBrowseEnded() *amqp.Error {
 	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the browse is incomplete: the link to a broker of %q has ended", qb.name)}
 }

@@ -9,10 +9,13 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// A shard with a hard limit may refuse an anonymous sender's message only if no other shard has space (QUEUE 3.5). A lack of credit
-// does not show that, so each broker reports when it is full, and the client's router tells each broker when all the others are.
-// It does so only on a link that has brought a report, which shows that every router on the path knows the property. A router of 1.19
-// aborts when the sender on a routed link sends it a flow (IR 9.10).
+// A shard with a hard limit may refuse an anonymous sender's message only if no other shard has
+// space (QUEUE 3.5). A lack of credit does not prove that a shard is full. So each broker reports
+// when it is full, and the client's router tells each broker when all the others are.
+//
+// The router sends this notice only on a link on which it has received a report, which proves that
+// every router on the path knows the property. A 1.19 router aborts when the sender on a routed
+// link sends it a flow (IR 9.10).
 
 // passFull updates the property qd.full on the links of an anonymous sender's binding. A relay passes it on in both directions.
 func (qb *queueBinding) passFull() {
@@ -72,17 +75,20 @@ func (bl *brokerLink) setSpaceAt(host queuelink.Host) {
 	}
 }
 
-// askToOverfill has the brokers take a sender's remaining messages although their queue is full (CFG A28c).
+// askToOverfill asks the brokers to accept a sender's remaining messages even if their queue is
+// full, because the sender's router is stopping (CFG A28c).
 func (qb *queueBinding) askToOverfill() { qb.setOnFlows(queuelink.SetStopping) }
 
-// passLeaving tells the routers on the way if the binding's sender has closed, so that they keep its messages ahead of its next ones.
+// passLeaving notifies the routers on the path if the binding's sender has closed, so that the
+// client's later messages do not overtake this sender's remaining messages.
 func (qb *queueBinding) passLeaving() {
 	if qb.flushing || (qb.Kind == bindstate.Relay && qb.isSender() && qb.client.in.senderLeft.Load()) {
 		qb.setOnFlows(queuelink.SetLeft)
 	}
 }
 
-// setOnFlows gives a flow property to those broker links of a sender that can be resumed, and so cross no router of 1.19.
+// setOnFlows calls set, which adds a flow property, on each of a sender's broker links that can be
+// resumed. Only these links are known to cross no 1.19 router.
 func (qb *queueBinding) setOnFlows(set func(*amqp.Link)) {
 	for _, bl := range qb.links {
 		if !bl.up || !bl.canResume.Load() {
@@ -96,7 +102,8 @@ func (qb *queueBinding) setOnFlows(set func(*amqp.Link)) {
 	}
 }
 
-// relayProperties passes on the properties of a sender's flow, except qd.stopping from a restricted peer. The link has a queueEnd.
+// relayProperties passes the properties of a sender's flow through a relay, except qd.stopping from
+// a restricted peer. in.queueEnd must not be nil.
 func (in *inLink) relayProperties(f *amqp.Flow, b *batch) {
 	if !in.queueEnd.relay || in.leadsToBroker() || in.closed {
 		return

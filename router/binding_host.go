@@ -10,10 +10,11 @@ import (
 	"qdrouter/router/internal/outbox"
 )
 
-// This file has the operations with which a binding changes its links. They run in the core, and lock the link's connection. Those on a
-// sender's buffer are in outbox_host.go.
+// This file contains the operations with which a binding changes its links. They run in the core,
+// and lock the link's connection. The operations on a sender's outbox are in outbox_host.go.
 
-// A clientEnd is the client's link, as its binding uses it. For a relay, it is the link from the previous router.
+// A clientEnd provides a binding's operations on the client's link. For a relay, that is the link
+// from the previous router.
 type clientEnd struct {
 	core *core
 	*link
@@ -21,14 +22,14 @@ type clientEnd struct {
 
 func (qb *queueBinding) near() clientEnd { return clientEnd{qb.core, qb.client} }
 
-// prepare readies a client's link whose attach a waits for a broker.
+// prepare sets up a client's link to the queue name, while its attach a waits for a broker.
 func (ce clientEnd) prepare(a *amqp.Attach, name string) {
 	ce.conn.lock()
-	ce.amqp.KeepCopies(routedCopies) // for the broker link and the attach
+	ce.amqp.KeepCopies(routedCopies) // account for the memory of the broker link and the stored attach
 	ce.conn.unlock()
 	switch {
 	case ce.in == nil:
-	case ce.conn.remote.Load().tenant != "" || name == "": // RT E43
+	case ce.conn.remote.Load().tenant != "" || name == "": // the name includes the tenant prefix (RT E43)
 		ce.in.targetAddress = append([]byte(nil), name...)
 	default:
 		ce.in.targetAddress = []byte(a.Target.Address.V)
@@ -38,7 +39,7 @@ func (ce clientEnd) prepare(a *amqp.Attach, name string) {
 // prepareRelay readies the incoming link of a relay.
 func (ce clientEnd) prepareRelay(a *amqp.Attach, to queuelink.Address) {
 	ce.in.depth, ce.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
-	if to.Claimant != "" {                            // claims are no client's message; the broker's memory limits them
+	if to.Claimant != "" {                            // the clients' size limit does not apply to claims; the broker's memory limits them
 		ce.conn.lock()
 		ce.in.sizeLimit = math.MaxInt
 		ce.conn.unlock()
@@ -51,7 +52,8 @@ func (ce clientEnd) takesAnswer(reply *amqp.Attach) bool {
 	return ce.amqp.TakesAnswer(reply)
 }
 
-// answer sends the reply to the attach a, unless it does not fit or the link has ended. The event for that end follows.
+// answer sends the reply to the attach a, unless the reply exceeds the peer's frame size or the
+// link has ended. For an ended link fits is true, and a later event reports the end to the core.
 func (ce clientEnd) answer(a, reply *amqp.Attach) (sent, fits bool) {
 	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) {
 		ended := lc.dead || ce.amqp.Session.Ended() || ce.closed
@@ -68,7 +70,7 @@ func (ce clientEnd) answer(a, reply *amqp.Attach) (sent, fits bool) {
 	return sent, fits
 }
 
-// fail refuses the pending attach a, or without one detaches the link.
+// fail refuses the pending attach a with err. If a is nil, it detaches the link instead.
 func (ce clientEnd) fail(a *amqp.Attach, err *amqp.Error) {
 	co, l := ce.core, ce.link
 	co.withConnLocked(l.conn, func(lc *lockedConn, work *batch) {
@@ -112,7 +114,8 @@ func (ce clientEnd) answerDetach(err *amqp.Error) {
 	})
 }
 
-// setCause says why a consumer will end, or with clientrule.Failed that nothing is known.
+// setCause records why a consumer's link is about to end. clientrule.Failed means that the cause is
+// unknown.
 func (ce clientEnd) setCause(cause clientrule.Cause) {
 	defer ce.conn.lock().unlock()
 	if ce.usesQueue() {
@@ -154,7 +157,8 @@ func (ce clientEnd) useQueue(end *queueEnd) {
 	}
 }
 
-// useTable is the reverse.
+// useTable binds the link to the address entry a, so that it no longer uses broker links. It is the
+// reverse of useQueue.
 func (ce clientEnd) useTable(a *addressEntry) {
 	co, l := ce.core, ce.link
 	lc := l.conn.lock()
@@ -171,7 +175,7 @@ func (ce clientEnd) useTable(a *addressEntry) {
 		in.amqp.SetFloor(amqp.Opt[amqp.Serial]{})
 		in.resetWindow()
 		co.bindProducer(lc, in, a)
-		in.credit.Remove(uint32(in.pending() + owned)) // their credit is part of the new window
+		in.credit.Remove(uint32(in.pending() + owned)) // the messages in flight count towards the new window
 		lc.unlock()
 		co.updateEdgeProxies(a)
 	default:
@@ -191,7 +195,9 @@ func (lc *lockedConn) clearQueueEnd(l *link) {
 	l.queueEnd = nil
 }
 
-// useLinks gives the link, or one route of an anonymous link, its broker links. kept and route may be nil.
+// useLinks publishes the usable broker links to the forwarding path: in route for an anonymous
+// sender, and otherwise in the link's queueEnd. attaching says that more links are expected. kept
+// and route may be nil.
 func (ce clientEnd) useLinks(kept *outbox.Buffer, route *anonymousRoute, usable []*brokerLink, attaching bool) {
 	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) {
 		if kept != nil {
@@ -207,7 +213,8 @@ func (ce clientEnd) useLinks(kept *outbox.Buffer, route *anonymousRoute, usable 
 	})
 }
 
-// revokeCredit takes the credit of a sender whose delivery-count is still count, and reports whether it has.
+// revokeCredit revokes a sender's credit if the sender is idle, which means that its delivery-count
+// still equals count.
 func (ce clientEnd) revokeCredit(count amqp.Serial) (idle bool) {
 	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, _ *batch) {
 		idle = ce.amqp.Received() == count
@@ -223,7 +230,8 @@ func (ce clientEnd) cutOff(bl *brokerLink) {
 	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) { lc.cutOff(bl, work) })
 }
 
-// collectClaims passes the claims of lost links to bl, and gives that the credit for their answers.
+// collectClaims copies the claims of the lost links in from to bl, and gives bl one credit for each
+// answer. It returns the encoded claims and the number of claimed messages.
 func (ce clientEnd) collectClaims(bl *brokerLink, from []*brokerLink) (claims queuelink.Claims, messages int) {
 	ce.core.withConnLocked(ce.conn, func(_ *lockedConn, work *batch) {
 		for _, lost := range from {
@@ -252,7 +260,8 @@ func (ce clientEnd) collectClaims(bl *brokerLink, from []*brokerLink) (claims qu
 	return claims, messages
 }
 
-// resumeClaims applies the answers that bl has brought. For missing, see dropClaim.
+// resumeClaims resumes the deliveries whose claims the broker has granted on bl, and drops the
+// other claims. missing is the number of messages that may now be processed twice.
 func (ce clientEnd) resumeClaims(bl *brokerLink) (missing int) {
 	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) {
 		for _, c := range bl.claimed {
@@ -280,10 +289,10 @@ func (ce clientEnd) dropClaims(bl *brokerLink) (missing int) {
 
 // A linkEnd says how a link has ended.
 type linkEnd struct {
-	detached bool        // by the peer
-	err      *amqp.Error // in that detach
+	detached bool        // the peer has sent a detach
+	err      *amqp.Error // the error in the peer's detach
 	leaving  bool        // this router is closing the connection
-	peerGone bool        // otherwise: the peer has stopped, or the connection is lost
+	peerGone bool        // the peer has stopped or the connection is lost, and leaving is false
 }
 
 func (ce clientEnd) describeEnd() linkEnd {
@@ -292,7 +301,7 @@ func (ce clientEnd) describeEnd() linkEnd {
 	return linkEnd{ce.peerDetached, ce.peerError, lc.leaving, (lc.dead || lc.peerStopped) && !lc.leaving}
 }
 
-// A brokerEnd is the link towards a broker, as its binding uses it.
+// A brokerEnd provides a binding's operations on one of its broker links.
 type brokerEnd struct {
 	core *core
 	*brokerLink
@@ -334,7 +343,8 @@ func (l *link) showAt(a *addressEntry) {
 	}
 }
 
-// leaveLossToEnds keeps a relay from settling the deliveries of a link that is private, or can be resumed.
+// leaveLossToEnds keeps a relay from settling the unsettled deliveries when its outgoing link ends.
+// On a private or resumable path, the client's router and the broker resolve them.
 func (be brokerEnd) leaveLossToEnds() {
 	be.core.withConnLocked(be.out.conn, func(*lockedConn, *batch) {
 		if !be.out.closed {
@@ -375,11 +385,11 @@ func (be brokerEnd) idle() bool {
 }
 
 func (be brokerEnd) sendDetach(err *amqp.Error) {
-	if be.holdsReturns() { // an abandoned link cannot wait for the confirmation
+	if be.holdsReturns() { // an abandoned link cannot wait for the broker to confirm revoked credit
 		be.core.withConnLocked(be.in.conn, be.endRevocation)
 	}
 	be.link.conn.lock()
-	if be.link.peerDetached { // an answer needs no reason
+	if be.link.peerDetached { // the reply to a detach needs no error
 		err = nil
 	}
 	be.link.conn.unlock()

@@ -9,19 +9,21 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// This file has what remains to do for a client's link that has ended: a sender's messages that wait, a consumer's outcomes that may not
-// be stored, and a temporary node (QUEUE 9.2).
+// This file finishes the work of a client's link that has ended. It delivers a sender's waiting
+// messages, makes sure that a consumer's outcomes are stored, and ends a temporary node
+// (QUEUE 9.2).
 
 // leavingState is the part of a queueBinding for the state [bindstate.Leaving].
 type leavingState struct {
-	unconfirmed []*closingLink   // their broker may not have stored their outcomes, or heard of their end
-	visited     []queuelink.Host // they have had a link since the client has left
+	unconfirmed []*closingLink   // detached links whose broker may not have seen the detach or stored the outcomes
+	visited     []queuelink.Host // the queue hosts that have answered a new link since the client left
 	departure   *Timer
 	flushing    bool // the sender has left messages that wait for their queue
-	trimmed     bool // see trimLinks
+	trimmed     bool // trimLinks has ended the idle broker links, which are not to be attached again
 }
 
-// limitLeaving starts the time after which the binding gives up, unless that is running, or stops it.
+// limitLeaving starts or stops the timer that closes the binding after timing.LeavePatience. It
+// does not restart a running timer.
 func (qb *queueBinding) limitLeaving(limited bool) {
 	switch {
 	case limited && qb.departure == nil:
@@ -32,12 +34,15 @@ func (qb *queueBinding) limitLeaving(limited bool) {
 	}
 }
 
-// mayFlush reports whether the binding is that of a sender whose link has ended, and whose messages may outlast it.
+// mayFlush reports whether the binding belongs to a sender whose link has ended, and may still
+// deliver the messages in its outbox.
 func (qb *queueBinding) mayFlush() bool {
 	return qb.kept != nil && qb.Kind != bindstate.Creator && qb.client.removed && !qb.core.stopping.Load()
 }
 
-// continueFlushing keeps a broker link to each online host, unless they are trimmed. resend ends the binding after the last message.
+// continueFlushing sends a closed sender's remaining messages. It maintains a broker link to each
+// online queue host, unless trimLinks has ended the idle links. resend closes the binding after the
+// last message.
 func (qb *queueBinding) continueFlushing() {
 	d := qb.core.catalog
 	q, _ := qb.observe()
@@ -62,8 +67,9 @@ func (qb *queueBinding) continueFlushing() {
 	}
 }
 
-// trimLinks ends the idle links of a closed sender, which would count as producers at their shards for as long as another shard is paused.
-// It needs every shard while a message has no link, or while a shard with a hard limit must know whether the others are full.
+// trimLinks ends the idle broker links of a closed sender, which would count as producers at their
+// shards for as long as another shard is paused. It keeps or restores all links while a message is
+// not assigned to a link, or while a shard with a hard limit must know whether the others are full.
 func (qb *queueBinding) trimLinks() {
 	needsAll := len(qb.lost) > 0 || qb.isHoldingMessages() || slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.hasReported.Load() })
 	switch {
@@ -94,8 +100,9 @@ func (co *core) endFlushing() {
 
 var errStopping = &amqp.Error{Condition: queuelink.Unavailable, Description: "the message was not stored: the router has stopped"}
 
-// startLeaving ends the broker links of a client's link that has ended, and reports whether the binding must stay: to bring a broker the
-// consumer's last outcomes, or to tell it that a node which it keeps is no longer needed.
+// startLeaving ends the broker links of a client's link that has ended. It reports whether the
+// binding must stay, either to deliver the consumer's last outcomes or to tell a broker that a
+// temporary node is no longer needed.
 func (qb *queueBinding) startLeaving() bool {
 	creatorLost := qb.Kind == bindstate.Creator && qb.wasResumable && !slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.up })
 	for _, bl := range slices.Clone(qb.links) {
@@ -108,14 +115,16 @@ func (qb *queueBinding) startLeaving() bool {
 	return !qb.core.stopping.Load() && (creatorLost || (!qb.isSender() && len(qb.lost)+len(qb.unconfirmed) > 0))
 }
 
-// A closingLink is a consumer's broker link that the router has detached in good order. The broker answers when it has stored the
-// outcomes, and a relay when it has that answer.
+// A closingLink waits for the reply to the clean detach of a consumer's broker link. The reply
+// confirms the consumer's outcomes: the broker sends it once they are stored, and a relay once it
+// has the broker's reply.
 type closingLink struct {
 	x    *brokerLink
 	call brokerCall
 }
 
-// isConfirmed reports whether the end of bl will be answered in that way.
+// isConfirmed reports whether the reply to a clean detach of bl will confirm that its outcomes are
+// stored. This is the case for a consumer's link that can be resumed.
 func (bl *brokerLink) isConfirmed() bool { return !bl.binding.isSender() && bl.store.ID != "" }
 
 // answersDetachLater reports whether a closingLink will answer the previous router's orderly detach. qb may be nil.
@@ -123,7 +132,8 @@ func (qb *queueBinding) answersDetachLater() bool {
 	return qb != nil && qb.Kind == bindstate.Relay && len(qb.links) == 1 && qb.links[0].isConfirmed()
 }
 
-// awaitConfirmation follows the orderly detach of bl. It reports whether anything depends on the answer, and then keeps the session.
+// awaitConfirmation is called after the clean detach of bl. If the broker's reply is needed, it
+// creates a closingLink, which takes over the release of the session, and returns true.
 func (bl *brokerLink) awaitConfirmation() bool {
 	qb := bl.binding
 	if !bl.isConfirmed() {
@@ -156,7 +166,9 @@ func (k *closingLink) finish(err *amqp.Error) {
 	k.x.binding.reconcile()
 }
 
-// end stops the wait. Unless err is nil, the outcomes must be claimed.
+// end stops waiting for the broker's confirmation. A relay passes err to the previous router. At
+// the client's router, an error marks the link as lost, so that its outcomes are sent again with
+// claims.
 func (k *closingLink) end(err *amqp.Error) {
 	bl, qb := k.x, k.x.binding
 	k.call.Close()
@@ -183,7 +195,9 @@ func (k *closingLink) end(err *amqp.Error) {
 	}
 }
 
-// continueLeaving attaches a link to each online host that has not had one since the client has left, as long as a broker needs one.
+// continueLeaving advances a binding whose client has left. While a broker still needs the last
+// outcomes or the end of a temporary node, it attaches a link to each online queue host that is not
+// in qb.visited. It closes the binding when no work remains.
 func (qb *queueBinding) continueLeaving() {
 	if qb.flushing {
 		qb.continueFlushing()
@@ -224,7 +238,8 @@ func (qb *queueBinding) continueLeaving() {
 		}
 		return
 	}
-	// Outcomes wait for as long as their broker is offline. Such bindings do not accumulate, because it delivers nothing meanwhile.
+	// Outcomes wait for as long as their broker is offline. The waiting bindings do not accumulate,
+	// because an offline broker delivers nothing.
 	qb.limitLeaving(queuelink.IsTemporary(qb.name) || q.Offline(false) == nil)
 	qb.attachTo(unvisited)
 }

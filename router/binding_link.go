@@ -16,42 +16,42 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// A brokerLink is the link that a router attaches towards a broker for one client link. The core owns its life cycle, which
-// is all but the brokerFlow.
+// A brokerLink is the link that a router attaches towards a broker for one client link. The core
+// owns all its fields except the brokerFlow, which readers use.
 type brokerLink struct {
 	brokerFlow
 
 	binding *queueBinding
 	link    *Link
-	up      bool            // the broker has answered
-	retired bool            // it gets no new deliveries, and is detached when it is idle
-	ended   bool            // it is detached or lost
-	creates bool            // it keeps a temporary node of this router's broker in existence
-	inlet   *temporaryInlet // set while that node exists
-	failure *amqp.Error     // why it ended, unless it was retired first
+	up      bool            // the broker has accepted the attach
+	retired bool            // the link gets no new deliveries, and is detached when it is idle
+	ended   bool            // the link is detached or lost
+	creates bool            // the link keeps a temporary node of this router's broker in existence
+	inlet   *temporaryInlet // set while the temporary node that the link has created exists
+	failure *amqp.Error     // why the link was abandoned; nil after a clean end
 	spaceAt queuelink.Host  // another shard that has space for an anonymous sender's messages; "" = none
 	grace   *Timer          // runs while spaceAt is offline; see shardGrace
 
-	forwards bool // its shard has forwardTo, and gives a consumer nothing
+	forwards bool // the link's shard has forwardTo, and so delivers nothing to consumers
 
 	// For a private link.
-	lastHop        *ExternalShard // set if its connection is that of the broker
+	lastHop        *ExternalShard // set if the link is on the external broker's own connection
 	rejectsInDoubt bool
 	delays         bool // the broker offers delayed delivery
 
 	// For resumption.
-	serial       uint64 // see queuelink.LinkID
+	serial       uint64 // numbers the links of one binding
 	generation   uint64
-	store        queuelink.Store // the id is "" unless the link can be resumed; constant once the link is up
-	list         directory.ID    // of the host when the link came up
-	announced    bool            // its attach has announced claims
-	leaving      bool            // it was attached after the client had left
-	answer       *amqp.Attach    // the broker's, until the link is in service
-	claiming     *claimLink      // set until its claims are answered
-	inquiry      *inquiry        // about a sender's link that was lost
-	clientRouter string          // see queuelink.Binding
-	moved        bool            // likewise
-	farewell     *amqp.Error     // for its detach; nil = the client has ended the link, or the queue has moved
+	store        queuelink.Store // the broker's store; its ID is "" unless the link can be resumed; constant once up
+	list         directory.ID    // the queue host's list in the directory when the link came up
+	announced    bool            // the link's attach has announced that claims will follow
+	leaving      bool            // the link was attached after the client had left
+	answer       *amqp.Attach    // the broker's attach, until the link is in service
+	claiming     *claimLink      // set until the broker has answered the link's claims
+	inquiry      *inquiry        // asks which messages were enqueued, after a sender's link was lost
+	clientRouter string          // the id of the client's router
+	moved        bool            // the temporary node that the link creates has been at another broker
+	farewell     *amqp.Error     // the error for the detach; nil = the client has ended the link, or the queue has moved
 }
 
 func (bl *brokerLink) address() queuelink.Address {
@@ -61,7 +61,7 @@ func (bl *brokerLink) address() queuelink.Address {
 // brokerLinkPrefix starts the names of broker links and control links.
 const brokerLinkPrefix = "qdqueue."
 
-// privateLinkPrefix starts those that lead to an external broker.
+// privateLinkPrefix starts the names of the broker links that lead to an external broker.
 const privateLinkPrefix = brokerLinkPrefix + "private."
 
 // isBrokerLink reports whether a router has attached the link for a client of a queue.
@@ -69,8 +69,8 @@ func (l *link) isBrokerLink() bool {
 	return (l.external || !l.conn.servesClients()) && strings.HasPrefix(l.amqp.Name, brokerLinkPrefix)
 }
 
-// attachBrokerLink sends the attach a towards a host, and adds the new link to the binding. A failure is
-// passed to linkFailed.
+// attachBrokerLink sends the attach a towards a queue host, and adds the new link to the binding. A
+// failure is passed to linkFailed.
 func (qb *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	co := qb.core
 	to, cost := co.routeAndCost(host, qb.name)
@@ -283,7 +283,7 @@ func (bl *brokerLink) stopNewDeliveries() {
 	if !qb.isSender() {
 		bl.far().withdrawCredit()
 	}
-	if qb.browser != nil && bl.feedsClient { // the next link brings the messages that the client has not had
+	if qb.browser != nil && bl.feedsClient { // the next link delivers the messages that the client has not received
 		qb.near().cutOff(bl)
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// This file has what senders, consumers and relays have in common when a broker link is lost (QUEUE 9.2).
+// This file contains the handling of a lost broker link that senders, consumers and relays share
+// (QUEUE 9.2).
 
 var (
 	errPathLost   = &amqp.Error{Condition: queuelink.PathLost, Description: "the link's path was lost"}
@@ -23,9 +24,9 @@ var (
 type lossPolicy uint8
 
 const (
-	settleOnLoss lossPolicy = iota // they get an outcome from this router
-	returnOnLoss                   // they return to their outbox.Buffer
-	ignoreOnLoss                   // the two ends of the path resolve them
+	settleOnLoss lossPolicy = iota // this router gives the deliveries an outcome
+	returnOnLoss                   // the deliveries return to their sender's outbox
+	ignoreOnLoss                   // the client's router and the broker resolve the deliveries
 )
 
 // takesLateMessages reports whether the link stays on the forwarding path after its end, so that ignoreOnLoss also covers the messages
@@ -35,8 +36,9 @@ func (bl *brokerLink) takesLateMessages() bool {
 	return qb.Kind == bindstate.Relay && qb.External && qb.isSender()
 }
 
-// reportLoss settles a copy that the router gives up. sent says that the receiver may have all of it. The connection of its link must be
-// locked.
+// reportLoss settles a copy that will get no outcome from its receiver. It uses outcome, unless the
+// link is routed or its lossPolicy decides otherwise. sent says that the receiver may have the
+// whole message. The connection of the copy's link must be locked.
 func (b *batch) reportLoss(dc *deliveryCopy, outcome amqp.Raw, sent bool) {
 	switch out := dc.out; {
 	case out.onLoss == ignoreOnLoss && (out.closed || out.conn.locked.dead):
@@ -44,7 +46,7 @@ func (b *batch) reportLoss(dc *deliveryCopy, outcome amqp.Raw, sent bool) {
 	case out.isRouted():
 		outcome = out.routedLoss(sent)
 	case out.onLoss != returnOnLoss || !(out.closed || out.conn.locked.dead):
-	case isTransactional(dc.state): // the commit tells whether the broker has it
+	case isTransactional(dc.state): // the commit will show whether the broker has the message
 		outcome = dc.state
 	case sent:
 		outcome = stateUnanswered
@@ -57,24 +59,28 @@ func (b *batch) reportLoss(dc *deliveryCopy, outcome amqp.Raw, sent bool) {
 // usesBrokerLinks reports whether the client's link is attached, and not bound to the address table.
 func (qb *queueBinding) usesBrokerLinks() bool { return qb.State == bindstate.Direct }
 
-// awaitsHost reports whether one of the name's brokers has no link that is up. It does not ask which are offline, because the routes, the
-// directory and the binding learn that one after the other.
+// awaitsHost reports whether one of the queue's brokers has no broker link that is up. It does not
+// check which brokers are offline, because the routes, the directory and the binding learn of an
+// outage at different times.
 func (qb *queueBinding) awaitsHost() bool {
 	return qb.hasBrokerBesides(func(host queuelink.Host) bool {
 		return slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.up && bl.queueHost == host })
 	})
 }
 
-// hasBrokerBesides reports whether the binding uses a broker that is not online at one of the selected hosts.
+// hasBrokerBesides reports whether the binding needs a broker that is not online at any queue host
+// for which selected returns true.
 func (qb *queueBinding) hasBrokerBesides(selected func(queuelink.Host) bool) bool {
 	q := qb.core.catalog.Lookup(qb.name)
 	return q != nil && !directory.AllOnlineAt(q.AsKind(qb.Topic).Used(qb.isSender()), selected)
 }
 
-// mayResume reports whether the broker may expect a successor of the link. It has not said otherwise.
+// mayResume reports whether the broker may expect a new link to resume bl: it has offered
+// resumption, or it is an embedded broker that has not answered yet.
 func (bl *brokerLink) mayResume() bool { return bl.store.ID != "" || (!bl.up && !bl.private) }
 
-// noteLoss keeps a link that has ended until the fate of its deliveries is known.
+// noteLoss adds an ended link that can be resumed to qb.lost, where it stays until its deliveries
+// are resolved. It does nothing at a relay.
 func (qb *queueBinding) noteLoss(bl *brokerLink) {
 	if qb.Kind == bindstate.Relay || bl.store.ID == "" {
 		return
@@ -82,7 +88,7 @@ func (qb *queueBinding) noteLoss(bl *brokerLink) {
 	if !qb.isSender() {
 		qb.near().cutOff(bl)
 	}
-	if bl.claiming == nil { // otherwise it has had nothing of its own
+	if bl.claiming == nil { // a link that was still claiming has no deliveries of its own
 		qb.lost = append(qb.lost, bl)
 	}
 }
@@ -91,7 +97,8 @@ func (qb *queueBinding) forgetLoss(bl *brokerLink) {
 	qb.lost = slices.DeleteFunc(qb.lost, func(y *brokerLink) bool { return y == bl })
 }
 
-// noteFailure tells the operator about messages whose fate the client cannot be told.
+// noteFailure records a failure of count messages for the operator, because the client cannot be
+// notified.
 func (qb *queueBinding) noteFailure(what string, count int, why string) {
 	c := qb.client.conn
 	qb.core.noteFailureOf(c.remote.Load().tenant, Failure{
@@ -100,7 +107,8 @@ func (qb *queueBinding) noteFailure(what string, count int, why string) {
 	})
 }
 
-// reviewLosses continues with the deliveries of lost links after the binding's links or hosts have changed.
+// reviewLosses tries again to claim or resend the deliveries of lost links, after the binding's
+// links or queue hosts have changed.
 func (qb *queueBinding) reviewLosses() {
 	switch {
 	case qb.Kind == bindstate.Relay:
@@ -111,8 +119,9 @@ func (qb *queueBinding) reviewLosses() {
 	}
 }
 
-// checkPaths ends the broker links that lead through a neighbour which has fallen silent, so that they move to the new route. It also
-// ends those that wait for a router which is gone.
+// checkPaths ends the broker links that lead through a neighbour which has fallen silent, so that
+// they move to the new route. It also ends the grace period of relayed links whose client's router
+// is unreachable.
 func (co *core) checkPaths() {
 	for _, near := range co.neighbourByLink {
 		if co.linkState.HasNeighbourOn(near.link) {
@@ -134,7 +143,8 @@ func (co *core) checkPaths() {
 	}
 }
 
-// hasStoreOf reports whether the store that bl leads to may answer for that of a lost link (QUEUE 2.14).
+// hasStoreOf reports whether bl leads to the same message store as a lost link, or to a related
+// store that may answer for it (QUEUE 2.14).
 func (bl *brokerLink) hasStoreOf(lost *brokerLink) bool {
 	if bl.queueHost == lost.queueHost {
 		return storeid.Related(bl.store.ID, lost.store.ID)
@@ -150,8 +160,9 @@ func (bl *brokerLink) hasMessagesOf(lost *brokerLink) bool {
 // senderIdleTime is the silence after which a sender is taken to have no message in flight.
 const senderIdleTime = time.Second
 
-// revokeWhenIdle is the one case in which a client loses credit: its queue is unavailable, perhaps for long, and it is not sending. Its
-// next messages are then safer with the application than in the router's memory (QUEUE 3.3).
+// revokeWhenIdle revokes a sender's credit once it has been idle for senderIdleTime while its queue
+// is unavailable. The outage may be long, so the next messages are safer with the application than
+// in the router's memory (QUEUE 3.3). A queue's client loses credit in no other case.
 func (qb *queueBinding) revokeWhenIdle() {
 	applies := func() bool {
 		return qb.Kind == bindstate.Sender && qb.usesBrokerLinks() && !slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.up })

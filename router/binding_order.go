@@ -5,16 +5,20 @@ import (
 	"sync/atomic"
 )
 
-// A library that reconnects continues its application's producer on a new link. That link's messages wait until those that the lost link has
-// left in this router have their outcomes (QUEUE 9.3).
+// A client library that reconnects continues its application's producer on a new link. To preserve
+// their order, the new link's messages wait until the lost link's messages in this router have
+// their outcomes (QUEUE 9.3).
 
-// senderLines has, for each client and queue, the lost senders that have left messages and the new senders behind them, in the order of
-// those events. The first of a line is a lost one. The core owns it.
+// senderLines keeps a reconnected sender from overtaking its lost predecessor. For each client and
+// queue it holds a line of bindings: lost senders that still have messages, and new senders, in the
+// order in which they were lost or attached. A line always starts with a lost sender. The core owns
+// it.
 type senderLines map[lineKey]*list.List
 
 type lineKey struct{ queue, user, container string }
 
-// linePlaces is the part of a queueBinding for senderLines. A sender that is lost while it waits has two places.
+// linePlaces holds a binding's elements in senderLines. A new sender that is lost while it waits is
+// in the line twice.
 type linePlaces struct {
 	asLost *list.Element
 	asNew  atomic.Pointer[list.Element] // the forwarding path reads it
@@ -24,8 +28,9 @@ func (qb *queueBinding) lineKey() lineKey {
 	return lineKey{qb.name, qb.client.conn.opts.User, qb.client.conn.remote.Load().container}
 }
 
-// awaitsLostSender reports whether a sender's messages must wait in its buffer. At a sharded queue, one shard would hold up the others. The
-// lock of the client's connection must be held.
+// awaitsLostSender reports whether a sender's messages must wait in its outbox for a lost sender's
+// messages. They never wait at a sharded queue, where one shard would block the others. The lock of
+// the client's connection must be held.
 func (qb *queueBinding) awaitsLostSender() bool {
 	return qb.places.asNew.Load() != nil && !qb.kept.IsSharded()
 }
@@ -39,14 +44,15 @@ func (all senderLines) addLost(qb *queueBinding) {
 	qb.places.asLost = all[key].PushBack(qb)
 }
 
-// addNew makes a new sender wait if its client has lost ones.
+// addNew makes a new sender wait if its client has lost senders to the same queue.
 func (all senderLines) addNew(qb *queueBinding) {
 	if line := all[qb.lineKey()]; line != nil {
 		qb.places.asNew.Store(line.PushBack(qb))
 	}
 }
 
-// remove takes out a binding that has ended, and resumes the senders that have waited for no other.
+// remove removes an ended binding from its line, and resumes the senders that no longer have a lost
+// sender ahead of them.
 func (all senderLines) remove(qb *queueBinding) {
 	key := qb.lineKey()
 	line := all[key]

@@ -14,11 +14,12 @@ import (
 
 // pathState is the part of a queueBinding that chooses among the paths to external queues.
 type pathState struct {
-	failedPaths      map[queuelink.Host]bool // the online hosts at which an attach has failed
+	failedPaths      map[queuelink.Host]bool // the online queue hosts at which an attach has failed
 	hasTransactedAck bool                    // the consumer has acknowledged a message in a transaction
 }
 
-// choosePaths returns the online hosts to which the binding needs a link.
+// choosePaths returns the online queue hosts to which the binding needs a link. For embedded
+// brokers, these are all of them.
 func (qb *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
 	if !qb.External {
 		return online
@@ -28,8 +29,9 @@ func (qb *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
 	var paths []external.Path
 	for _, host := range qb.inTurn(qb.withoutRepeats(online)) {
 		p := external.Path{Host: host, InUse: slices.Contains(qb.queueHosts, host) && qb.hasLinkTo(host), Failed: qb.failedPaths[host]}
-		// A working consumer does not move for cost, because the broker would take it for a second consumer. A browser never moves,
-		// because its next link would start at the head of the queue.
+		// A working consumer does not move to a cheaper path, because the broker would see a second
+		// consumer. A browser never moves, because its next link would start at the head of the
+		// queue.
 		if qb.isSender() || !p.InUse {
 			p.Cost = qb.costOfPath(host)
 		}
@@ -44,8 +46,9 @@ func (qb *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
 	return hosts
 }
 
-// costOfPath returns the cost of an online external host. An edge router knows no costs beyond its uplink, and takes a host behind its
-// interior router to be one hop farther.
+// costOfPath returns the routing cost to an external queue host, which must be online. An edge
+// router knows no costs beyond its uplink, and adds one for a queue host that is not at its own
+// interior router.
 func (qb *queueBinding) costOfPath(host queuelink.Host) int32 {
 	next, cost := qb.core.routeAndCost(host, qb.name)
 	router, _ := host.Names()
@@ -67,8 +70,9 @@ func (qb *queueBinding) noteFailedPath(host queuelink.Host) {
 	qb.failedPaths[host] = true
 }
 
-// coordinatorConnections returns the broker connections that the transactions of a client's link may take: those of the coordinators in
-// its session, or else those of the client's other coordinators.
+// coordinatorConnections returns the broker connections on which the transactions of a client's
+// link may run. It uses the coordinators in the link's session. If there are none, and the client's
+// transactions can span sessions, it uses the client's other coordinators.
 func (l *link) coordinatorConnections() []queuelink.Host {
 	var ofSession, others []queuelink.Host
 	for _, p := range l.conn.routed.coordinators {
@@ -86,8 +90,10 @@ func (l *link) coordinatorConnections() []queuelink.Host {
 	return others
 }
 
-// preferredRouter returns the router through which a client's new coordinator should reach its broker, so that no private link has to move:
-// that of an earlier coordinator, or else that of a consumer in its session. It returns "" if there is none.
+// preferredRouter returns the router through which a client's new coordinator should reach its
+// broker, so that no private link has to move. It picks the router that an earlier coordinator
+// uses, or else the router that a consumer in the same session uses. It returns "" if there is
+// none.
 func (l *link) preferredRouter() (router string) {
 	if earlier := l.coordinatorConnections(); len(earlier) > 0 {
 		router, _ = earlier[0].Names()
@@ -102,7 +108,8 @@ func (l *link) preferredRouter() (router string) {
 	return router
 }
 
-// followCoordinator moves a client's private links to the connection of its new coordinator, before that can declare a transaction.
+// followCoordinator moves a client's private links to the broker connection of its new coordinator
+// p, before the client can declare a transaction.
 func (co *core) followCoordinator(p *linkPair) {
 	c := p.in.conn
 	if p.broker == "" || !c.servesClients() {
@@ -153,8 +160,9 @@ func (qb *queueBinding) confineTo(coordinator *linkPair) {
 	}
 }
 
-// yieldTo retires the link unless hosts contains its host. A consumer's private link is drained first, and pollShards retires it, because
-// the broker counts a message in flight at the detach as a delivery attempt.
+// yieldTo retires the link unless hosts contains its queue host. A consumer's private link is
+// drained first, and pollShards retires it, because the broker counts a message in flight at the
+// detach as a delivery attempt.
 func (bl *brokerLink) yieldTo(hosts []queuelink.Host) {
 	qb := bl.binding
 	yields := !slices.Contains(hosts, bl.queueHost)

@@ -53,8 +53,9 @@ func (qb *queueBinding) reconcile() {
 	}
 }
 
-// observe returns what serves the binding's name, which may be nil, and the facts for a decision. If the name has two kinds, a binding
-// that knows its own gets only the brokers of that one.
+// observe returns the directory's entry for the binding's name, which may be nil, and the facts
+// that package bindstate needs. If the name is both a queue and a topic, and the binding already
+// uses one kind, the entry lists only the brokers of that kind.
 func (qb *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 	d := qb.core.catalog
 	if qb.Kind == bindstate.Relay {
@@ -128,7 +129,7 @@ func (qb *queueBinding) failureOf(action bindstate.Action, q *directory.Name) *a
 	return errLinkLost
 }
 
-// useHosts binds the link to the online hosts of the queue or topic q.
+// useHosts binds the link to the online brokers of the queue or topic q.
 func (qb *queueBinding) useHosts(q *directory.Name) {
 	if qb.Topic != q.IsTopic() || qb.External != q.IsExternal() { // the links were attached for the other kind
 		for _, bl := range slices.Clone(qb.links) {
@@ -149,7 +150,8 @@ func (qb *queueBinding) useHosts(q *directory.Name) {
 	}
 }
 
-// useBrokerLinks gives the link one broker link to each of the hosts, and ends those to any other host.
+// useBrokerLinks gives the client's link one broker link to each queue host in hosts, and ends its
+// other broker links.
 func (qb *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	if qb.State != bindstate.Direct {
 		qb.leaveWaypoint()
@@ -167,12 +169,13 @@ func (qb *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	if qb.browser != nil {
 		qb.publishLinks()
 	}
-	qb.passFull() // the hosts can change while the links do not
+	qb.passFull() // the queue hosts can change while the links do not
 	qb.replyIfUnavailable()
 	qb.reviewLosses()
 }
 
-// endLinksExcept ends the broker links to all other hosts: at once if the host is gone, and otherwise when they are idle.
+// endLinksExcept ends each broker link whose queue host is not in hosts: at once if the queue host
+// is gone, and otherwise when the link is idle.
 func (qb *queueBinding) endLinksExcept(hosts []queuelink.Host) {
 	for _, bl := range slices.Clone(qb.links) {
 		if err := qb.core.catalog.FailureOfHost(bl.queueHost, hosts); err != nil {
@@ -183,7 +186,8 @@ func (qb *queueBinding) endLinksExcept(hosts []queuelink.Host) {
 	}
 }
 
-// attachTo attaches a broker link to each of the hosts that has none, unless a retry is pending. A new host ends that pause.
+// attachTo attaches a broker link to each queue host in hosts that has none, unless the binding is
+// waiting to retry. A queue host that is new since the last call cancels the wait.
 func (qb *queueBinding) attachTo(hosts []queuelink.Host) {
 	if qb.retry != nil && slices.ContainsFunc(hosts, func(h queuelink.Host) bool { return !slices.Contains(qb.queueHosts, h) }) {
 		qb.retry.Stop()

@@ -10,7 +10,8 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// relayToBroker extends a broker link by one hop towards its broker. Another router has attached it, or a queue that forwards.
+// relayToBroker extends the broker link l by one hop towards its broker. The peer is another
+// router, or a queue that forwards its messages.
 func (co *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queuelink.Address) {
 	qb := co.newBinding(bindstate.Relay, l, p.Name())
 	to.Queue = qb.name
@@ -54,9 +55,10 @@ func (qb *queueBinding) hasCreatorBeside() bool {
 	return false
 }
 
-// endRelay ends the broker link of a relay whose previous link has ended. If that was lost, a consumer's link stays for
-// timing.ConsumerGrace, so that the broker keeps its messages, groups and role for the successor. The wait is here, because only
-// routing can tell a router that is gone from a path that has changed.
+// endRelay ends the broker link of a relay whose link from the previous router has ended. After a
+// loss, a consumer's broker link stays for timing.ConsumerGrace, so that the broker reserves its
+// messages, groups and role for the link that resumes it. The router waits, and not the broker,
+// because only routing can distinguish a router that is gone from a path that has changed.
 func (bl *brokerLink) endRelay() {
 	co, near := bl.binding.core, bl.binding.client
 	end := bl.binding.near().describeEnd()
@@ -80,7 +82,7 @@ func (bl *brokerLink) endRelay() {
 	default:
 		bl.stopNewDeliveries()
 		grace := timing.ConsumerGrace
-		if near.conn.abortReason.Load() == errUplinkSilent { // the other end notices that later
+		if near.conn.abortReason.Load() == errUplinkSilent { // the other router detects the dead uplink later
 			grace += max(0, time.Duration(near.conn.lastRead.Load()+near.conn.heartbeatTimeout()-co.now())) + heartbeatInterval
 		} else if brokerStops { // the edge router may have no other uplink, and returns after the restart
 			grace = timing.NodeGrace
@@ -90,7 +92,8 @@ func (bl *brokerLink) endRelay() {
 	}
 }
 
-// checkGrace ends the wait for a successor if the client's router is unreachable.
+// checkGrace ends the grace period that endRelay has started, if the client's router is
+// unreachable.
 func (bl *brokerLink) checkGrace() {
 	if n := bl.binding.core.nodes[bl.clientRouter]; n != nil && n.unreachable() {
 		bl.endGrace()
@@ -99,7 +102,7 @@ func (bl *brokerLink) checkGrace() {
 
 func (bl *brokerLink) endGrace() {
 	bl.farewell = errClientLost
-	if bl.binding.core.stopping.Load() { // it is this router that goes away
+	if bl.binding.core.stopping.Load() { // the client is not lost; this router is stopping
 		bl.farewell = errPathLost
 	}
 	bl.detach()

@@ -13,32 +13,37 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// A pendingSubscription is a durable subscriber's attach between the search and the answer. Its steps that can be undone come
-// before those that delete messages, so that a refused attach changes nothing (QUEUE 7.6).
+// A pendingSubscription tracks a durable subscriber's attach, from the search for existing
+// subscriptions of its name until the reply. The steps that can be undone come before the steps
+// that delete messages, so that a refused attach changes nothing (QUEUE 7.6).
 type pendingSubscription struct {
-	attempt  string                    // see queuelink.TopicClient
+	attempt  string                    // identifies this attach to brokers, so that it can be withdrawn
 	existed  bool                      // the topic's primary, or a broker that is merging with it, has the subscription as it is requested
-	absent   []queuelink.Host          // hosts without a subscription of the name to the topic
-	present  []queuelink.Host          // hosts with one, which an attach may replace; they wait until the others have answered
-	denied   []queuelink.Host          // hosts that may have one which policy hides
-	replaced map[queuelink.Host]string // the other topics to which hosts have a subscription of the name, until those are ended
-	prepared []queuelink.Host          // hosts in replaced that have found the attach valid; they wait until replaced is ended
+	absent   []queuelink.Host          // brokers that have no subscription of this name to the topic
+	present  []queuelink.Host          // brokers whose subscription the attach may replace; attached after the others answer
+	denied   []queuelink.Host          // brokers at which policy may hide a subscription of this name
+	replaced map[queuelink.Host]string // by broker, another topic whose subscription of this name has yet to be ended
+	prepared []queuelink.Host          // brokers in replaced that found the attach valid; attached again after endReplaced
 
-	outsiders []queuelink.Host // see searchBrokers; they are searched last, and cannot refuse the attach
-	awaited   int              // the number of those that the answer waits for
+	// outsiders are the brokers at restricted edge routers that do not host the topic. They are
+	// searched last, and cannot refuse the attach.
+	outsiders []queuelink.Host
+	awaited   int // the number of outsiders for which the reply still waits
 }
 
-// defers reports whether a host gets no broker link yet. p may be nil.
+// defers reports whether the broker link to a queue host must wait for a later step. p may be nil.
 func (p *pendingSubscription) defers(host queuelink.Host) bool {
 	return p != nil && (slices.Contains(p.present, host) || slices.Contains(p.prepared, host))
 }
 
-// awaitsReplacement reports whether a host's refusal only means that its subscription to another topic must end first. p may be nil.
+// awaitsReplacement reports whether a broker's refusal err only means that its subscription to
+// another topic must end first. p may be nil.
 func (p *pendingSubscription) awaitsReplacement(host queuelink.Host, err *amqp.Error) bool {
 	return p != nil && p.replaced[host] != "" && queuelink.IsReplacementDenied(err)
 }
 
-// nextAttachMayReplace reports whether a host's refusal is for a subscription to another topic that this attach has missed.
+// nextAttachMayReplace reports whether a broker's refusal err is due to a subscription to another
+// topic that the search has missed, and that a new attach could replace.
 func (qb *queueBinding) nextAttachMayReplace(host queuelink.Host, err *amqp.Error) bool {
 	p := qb.subscribing
 	return queuelink.IsReplacementDenied(err) && (qb.subscribed || (p != nil && !slices.Contains(p.denied, host)))
@@ -102,16 +107,18 @@ func (qb *queueBinding) planSubscription(p *pendingSubscription, hosts []queueli
 	}
 	if !p.existed && qb.pendingAttach != nil && !answers.coverTopic(d, qb.name) {
 		qb.Search, qb.searchStale = bindstate.SearchBlocked, qb.searchStale || slices.ContainsFunc(hosts, answers.lacks)
-		qb.linkFailed(errSubscriptionUnavailable) // for the delay before the next search
+		qb.linkFailed(errSubscriptionUnavailable) // schedules the next search after a delay
 		return
 	}
 	qb.warnOfFailedSearch(err)
 	qb.subscribing = p
 }
 
-// searchBrokers asks the hosts for the client's subscriptions of the link's name. topic is the one that the client asks for. Where policy
-// keeps a host from that search, it asks again for any topic of that host at which others have found one. outsiders are the restricted edge
-// routers' hosts that may not have topic.
+// searchBrokers asks the brokers in hosts for the client's subscriptions of the link's name, and
+// passes the answers to done. topic is the topic that the client requests. If policy denies the
+// search at a broker, and another broker reports a subscription to a topic that the first also
+// hosts, the search is repeated there for the reported topic. outsiders are the brokers at
+// restricted edge routers that do not host topic.
 func (qb *queueBinding) searchBrokers(hosts []queuelink.Host, topic string, done func(answers brokerAnswers, outsiders []queuelink.Host)) {
 	d, find := qb.core.catalog, qb.client.topicClient(qb.requested, queuelink.Find)
 	qb.askAndWait(find, sameTopic(hosts, topic), func(answers brokerAnswers) {
@@ -147,8 +154,9 @@ func filtersAlike(a, b *amqp.Source) bool {
 	return selector == otherSelector && noLocal == otherNoLocal
 }
 
-// confirmSubscription takes the next step of a subscriber's attach once all its broker links are up. The last step answers the
-// client, which must get every message that is published after that. far is a broker's answer, or nil.
+// confirmSubscription takes the next step of a subscriber's attach once all its broker links are
+// up. The reply to the client comes last, because the client must get every message that is
+// published after the reply. far is a broker's attach, or nil.
 func (qb *queueBinding) confirmSubscription(far *amqp.Attach) {
 	attaching := qb.retry != nil || slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return !bl.up })
 	p := qb.subscribing
@@ -157,7 +165,7 @@ func (qb *queueBinding) confirmSubscription(far *amqp.Attach) {
 	case p != nil && len(p.present) > 0:
 		p.present = nil
 		qb.reconcile()
-	case len(qb.links) == 0 && (p == nil || len(p.prepared) == 0): // no host is online
+	case len(qb.links) == 0 && (p == nil || len(p.prepared) == 0): // no broker is online
 	case p != nil && len(p.replaced) > 0:
 		qb.endReplaced(p)
 	case qb.lacksBroker():
@@ -176,7 +184,8 @@ func (qb *queueBinding) confirmSubscription(far *amqp.Attach) {
 	}
 }
 
-// outsiderPatience is how long a restricted edge router can delay a subscription to a topic that it may not have.
+// outsiderPatience is how long a subscriber's attach waits for the brokers at restricted edge
+// routers that do not host its topic.
 const outsiderPatience = time.Second
 
 // endAtOutsiders ends the subscriptions of the link's name to other topics at p.outsiders. The attach continues when that is done, or after
@@ -234,8 +243,10 @@ func (qb *queueBinding) warnOfRemainder(err *amqp.Error) {
 	}
 }
 
-// endReplaced ends the subscriptions to other topics, and then continues to attach. The binding fails if a broker refuses, or if
-// a subscription may remain at a prepared host. The primaries come last: a copy that outlasted theirs could keep its broker from merging.
+// endReplaced ends the subscriptions to other topics in p.replaced, and then continues to attach.
+// The binding fails if a broker refuses, or if a subscription may remain at a broker in p.prepared.
+// The topics' primaries are asked last, because a copy of a subscription that outlasted the
+// primary's could keep its broker from merging.
 func (qb *queueBinding) endReplaced(p *pendingSubscription) {
 	next := maps.Clone(p.replaced)
 	maps.DeleteFunc(next, func(host queuelink.Host, topic string) bool {
@@ -290,8 +301,8 @@ func (qb *queueBinding) withdrawSubscription(err *amqp.Error) {
 	})
 }
 
-// askAndWait is askBrokers for a binding, which does not reconcile until done has returned. It does not call done if the binding
-// has closed, or has made a later request.
+// askAndWait calls askBrokers, and suspends the binding's attach until done has returned. It does
+// not block. It does not call done if the binding has closed, or has made a later request.
 func (qb *queueBinding) askAndWait(asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
 	qb.Search = bindstate.Searching
 	qb.requests++

@@ -17,18 +17,19 @@ import (
 
 // This file asks brokers about a durable subscription, and evaluates their answers (QUEUE 7.4).
 
-// A brokerRequest is an action on a durable subscription, at one host. It is a link that ends with its answer.
+// A brokerRequest asks one broker to find, end or withdraw a durable subscription. The request is
+// an attach. The broker answers it, and the link is then detached.
 type brokerRequest struct {
 	core           *core
-	near           *session // see brokerSession
+	near           *session // the client's session, which selects the session towards the broker
 	queueHost      queuelink.Host
 	topic          string
 	attach         amqp.Attach
-	binding        string   // the id that it states; "" = none
-	search         amqp.Raw // the properties for fence, if the request may end a subscription
+	binding        string   // the binding id in the request's attach; "" = none
+	search         amqp.Raw // the link properties of the search that fence sends; nil if the request is a search
 	call           brokerCall
 	backoff        time.Duration
-	lockedPatience time.Duration // see bindstate.LockedPatience
+	lockedPatience time.Duration // the backoff at which retries stop while the subscription is in use
 	done           func(*amqp.Source, *amqp.Error)
 }
 
@@ -38,7 +39,7 @@ var errSubscriptionUnavailable = &amqp.Error{Condition: queuelink.Unavailable, D
 type brokerAnswer struct {
 	found  *amqp.Source
 	err    *amqp.Error
-	hidden bool // it has one that does not count; see catalog.Catalog.IsOutsider
+	hidden bool // the broker has a subscription, which is ignored; see catalog.Catalog.IsOutsider
 }
 
 func (a brokerAnswer) failedWith(err *amqp.Error) bool {
@@ -50,8 +51,9 @@ type brokerAnswers map[queuelink.Host]brokerAnswer
 // topicOf returns the topic of a subscription that a broker has found.
 func topicOf(found *amqp.Source) string { return address.Plain(found.Address.V) }
 
-// source returns a source that one of the brokers has found, or nil. It prefers that of a primary, which has decided what the subscription
-// gets, and of those one that is not at a restricted edge router.
+// source returns the source of a subscription that a broker has found, or nil. It prefers the
+// answer of a topic's primary, which has decided which messages the subscription gets. Among
+// primaries, it prefers a broker that is not at a restricted edge router.
 func (answers brokerAnswers) source(d *catalog.Catalog) (found *amqp.Source) {
 	best := -1
 	for _, host := range slices.Sorted(maps.Keys(answers)) {
@@ -71,8 +73,10 @@ func (answers brokerAnswers) source(d *catalog.Catalog) (found *amqp.Source) {
 	return found
 }
 
-// checkResume returns why an attach with a source that was found could replace a better subscription of its name, or nil. The primary
-// of its topic must have answered. If that lacks the subscription, all the other brokers must have answered alike.
+// checkResume returns an error if attaching with the source found could replace a more
+// authoritative subscription of the same name. The topic's primary must have answered. If the
+// primary lacks the subscription, all the topic's brokers must have answered, and their
+// subscriptions' filters must agree.
 func (answers brokerAnswers) checkResume(d *catalog.Catalog, found *amqp.Source) *amqp.Error {
 	for _, primary := range d.LookupTopic(topicOf(found)).Used(true) {
 		if !answers.cover([]*directory.Holder{primary}) {
@@ -96,7 +100,7 @@ func (answers brokerAnswers) checkResume(d *catalog.Catalog, found *amqp.Source)
 	return nil
 }
 
-// lacks reports whether a host was not asked, or could not be reached.
+// lacks reports whether a queue host was not asked, or could not be reached.
 func (answers brokerAnswers) lacks(host queuelink.Host) bool {
 	answer, asked := answers[host]
 	return !asked || queuelink.IsOutage(answer.err)
@@ -107,13 +111,14 @@ func (answers brokerAnswers) cover(brokers []*directory.Holder) bool {
 	return directory.AllOnlineAt(brokers, func(host queuelink.Host) bool { return !answers.lacks(host) })
 }
 
-// coverTopic is cover for all brokers that may have subscriptions to a topic.
+// coverTopic reports whether all brokers that may have subscriptions to a topic are online and have
+// answered.
 func (answers brokerAnswers) coverTopic(d *catalog.Catalog, topic string) bool {
 	return !d.HidesSubscriptions(topic) && answers.cover(d.LookupTopic(topic).Used(false))
 }
 
-// failure returns one of the errors, or nil. A refusal takes precedence over an outage. A host that cannot be reached is
-// [queuelink.Unavailable], which tells a client to try again.
+// failure returns one of the brokers' errors, or nil. A refusal takes precedence over an outage. An
+// unreachable broker is reported as [queuelink.Unavailable], which tells a client to try again.
 func (answers brokerAnswers) failure() (err *amqp.Error) {
 	for host, answer := range answers {
 		switch {
@@ -143,23 +148,24 @@ func sameTopic(hosts []queuelink.Host, topic string) map[queuelink.Host]string {
 	return topics
 }
 
-// askBrokers sends asker's action on the client's durable subscription to each host in topics, for the topic that is given there. It calls
-// done when all have answered, which may be before it returns.
+// askBrokers requests asker.Action on the client's durable subscription from several brokers.
+// topics maps each queue host to the topic to ask about. done is called when all have answered,
+// which may be before askBrokers returns.
 func (co *core) askBrokers(client *link, src *amqp.Source, asker queuelink.TopicClient, topics map[queuelink.Host]string, done func(brokerAnswers)) {
 	answers := brokerAnswers{}
 	if len(topics) == 0 {
 		done(answers)
 	}
 	patience := bindstate.LockedPatience
-	if asker.Action != queuelink.Find { // each consumer that closes a shared subscription in use waits for this
+	if asker.Action != queuelink.Find { // the retries delay each consumer that closes a shared subscription in use
 		patience /= 2
 	}
 	for host, topic := range topics {
 		source := queuelink.TopicSourceInForce(src)
 		source.Address = amqp.Some(queuelink.Address{Host: host, Queue: topic}.String())
-		if asker.Action != queuelink.Find { // a search validates the request for which it is made
+		if asker.Action != queuelink.Find { // only a search needs the filter, which the broker validates
 			source.Filter = nil
-		} else if qb := client.binding; qb != nil && qb.Kind == bindstate.Resumer { // it has no request yet
+		} else if qb := client.binding; qb != nil && qb.Kind == bindstate.Resumer { // the client has sent no source to validate
 			markAsInspection(source)
 		}
 		x := &brokerRequest{core: co, near: client.sess, queueHost: host, topic: topic, lockedPatience: patience, binding: RandomName()}
@@ -210,8 +216,9 @@ func (x *brokerRequest) send() {
 	x.call.limit(&amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("%v has not answered for %v", x.queueHost, brokerRequestTimeout)})
 }
 
-// finish detaches the request's link and passes the result to x.done. If the subscription is in use or the request was overtaken, it sends
-// the request again instead, with a delay that doubles up to x.patience.
+// finish detaches the request's link and passes the result to x.done. If the subscription is in use
+// or the request was overtaken, it sends the request again instead, with a delay that doubles up to
+// x.lockedPatience. A lost request that may end a subscription goes to fence.
 func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 	x.call.Close()
 	x.core.queueBindings.noteFailedAttach(err)
@@ -235,8 +242,10 @@ func (x *brokerRequest) retry() {
 // pathPatience is how long a request that has lost its path waits for routing to find another.
 const pathPatience = time.Second
 
-// fence turns a request that has lost its path into a search, after which the broker refuses the copy on that path. The client then gets
-// the loss. The request is not repeated, because it may have taken effect and the client may have subscribed again elsewhere.
+// fence keeps a request whose path was lost from taking effect later. It sends a search, after
+// which the broker refuses the original request, and then reports loss to the client. The request
+// is not repeated, because it may have taken effect and the client may have subscribed again
+// elsewhere.
 func (x *brokerRequest) fence(loss *amqp.Error) {
 	done, deadline := x.done, time.Now().Add(pathPatience)
 	x.attach.Properties = x.search

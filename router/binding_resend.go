@@ -12,7 +12,8 @@ import (
 	"qdrouter/router/internal/outbox"
 )
 
-// resend has a sender's buffer send or settle its messages, and asks the brokers about those in doubt (QUEUE 9.3).
+// resend sends or settles the messages in a sender's outbox, and asks the brokers whether they have
+// enqueued the messages of lost links (QUEUE 9.3).
 func (qb *queueBinding) resend() {
 	result, empty := qb.resendBuffer()
 	if result.Drops.Count > 0 {
@@ -51,7 +52,8 @@ func (qb *queueBinding) reportDrops(drops outbox.Drops) {
 	}
 }
 
-// expireAt schedules resend for a time on the router's clock, unless that is 0 or an earlier call is scheduled.
+// expireAt schedules resend for the time at on the router's clock, unless an earlier call is
+// scheduled. An at of 0 cancels the scheduled call.
 func (qb *queueBinding) expireAt(at int64) {
 	if qb.expiry != nil && (at == 0 || at < qb.expiryAt) {
 		qb.expiry.Stop()
@@ -85,15 +87,16 @@ func (qb *queueBinding) hasOlderLink() bool {
 	return slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.up && bl.store.ID == "" })
 }
 
-// An inquiry asks a broker which messages of a lost link it has enqueued. It is a link that ends with its answer.
+// An inquiry asks a broker which messages of a lost link it has enqueued, so that only the others
+// are sent again. The question is an attach. The broker answers it, and the link is then detached.
 type inquiry struct {
 	lost    *brokerLink
 	call    brokerCall
-	beside  *brokerLink // the link that has shown which host to ask; nil = the lost link's host is asked
+	beside  *brokerLink // the successor link whose queue host is asked; nil = the lost link's is asked
 	timer   *Timer      // ends the attempt, or the pause after it
 	backoff time.Duration
 	answer  *queuelink.Numbers
-	refused bool // the lost link's host has another store now
+	refused bool // the lost link's queue host has another store now
 }
 
 // successor returns the binding's link to the store that the lost link bl has led to, or nil.
@@ -104,14 +107,16 @@ func (bl *brokerLink) successor() *brokerLink {
 	return nil
 }
 
-// isAnotherShard reports whether the binding's links lead to other brokers, while that of the lost link bl cannot be asked.
+// isAnotherShard reports whether the broker of the lost link bl cannot be asked, while the binding
+// has links to other brokers and all of them are up.
 func (bl *brokerLink) isAnotherShard() bool {
 	qb := bl.binding
 	mayAsk := bl.successor() != nil || (qb.core.catalog.IsOnline(bl.queueHost) && (bl.inquiry == nil || !bl.inquiry.refused))
 	return !mayAsk && len(qb.links) > 0 && !slices.ContainsFunc(qb.links, func(y *brokerLink) bool { return !y.up })
 }
 
-// inquire asks for the numbers of the lost link bl, unless an attempt is in progress that is as good as a new one.
+// inquire asks which messages of the lost link bl were enqueued. It does nothing if the answer is
+// known. An attempt that is pending or was refused is repeated only for a successor link.
 func (bl *brokerLink) inquire() {
 	bl.inquiry = cmp.Or(bl.inquiry, &inquiry{lost: bl})
 	q, qb, successor := bl.inquiry, bl.binding, bl.successor()
@@ -135,7 +140,7 @@ func (bl *brokerLink) inquire() {
 	q.timer = qb.core.after(to.withRoundTrips(brokerRequestTimeout), q.pause)
 }
 
-// endInquiry ends the current attempt.
+// endInquiry cancels the current attempt and the timer of the link's inquiry, if it has any.
 func (bl *brokerLink) endInquiry() {
 	q := bl.inquiry
 	if q == nil {

@@ -13,18 +13,19 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// A client's link to a topic has a queueBinding, as a link to a queue has. The broker keeps the subscription. This file has what the
-// client's router adds: the client's identity, and finding and ending durable subscriptions under the client's policy (QUEUE 7).
+// A client's link to a topic uses a queueBinding, as a link to a queue does. The broker stores the
+// subscription. The client's router, in this file, supplies the client's identity, and finds and
+// ends durable subscriptions under the client's policy (QUEUE 7).
 
 // subscriberState is the part of a queueBinding that only a topic's receiver uses.
 type subscriberState struct {
-	attachedAt   int64                     // see queuelink.Subscriber
-	searchStale  bool                      // the directory has changed since the search began, or a host of the topic has not answered it
-	subscribed   bool                      // all online hosts have had the subscription
-	subscribedAt []queuelink.Host          // every host that has had it
+	attachedAt   int64                     // when the client attached, in Unix nanoseconds
+	searchStale  bool                      // the directory has changed since the search began, or a broker has not answered
+	subscribed   bool                      // all online brokers have confirmed the subscription
+	subscribedAt []queuelink.Host          // every queue host that has confirmed the subscription
 	requests     int                       // counts the calls of askAndWait
-	subscribing  *pendingSubscription      // of a durable subscriber, from the search until it is subscribed
-	foundAt      map[queuelink.Host]string // for an attach without a source: the topic of each host's subscription of its name
+	subscribing  *pendingSubscription      // a durable subscriber's progress, from the search until it is subscribed
+	foundAt      map[queuelink.Host]string // for an attach without a source, the subscription's topic at each broker
 }
 
 // topicClient returns the identity with which a client's link asks the broker for action. src is nil for a sender.
@@ -46,22 +47,25 @@ func (qb *queueBinding) isDurableSubscriber() bool {
 	return qb.isSubscriber() && qb.requested != nil && queuelink.IsDurable(qb.requested)
 }
 
-// hasSubscribedAt reports whether the link has had its subscription at a host, or at the one whose place that has taken. Any other is of a
-// broker that has joined the topic since.
+// hasSubscribedAt reports whether the link has already subscribed at a queue host, or at its
+// predecessor if the topic has only one broker. It is false for a broker that has joined the topic
+// since.
 func (qb *queueBinding) hasSubscribedAt(host queuelink.Host) bool {
 	return qb.subscribed && (slices.Contains(qb.subscribedAt, host) || len(qb.core.catalog.LookupTopic(qb.name).Used(false)) == 1)
 }
 
-// reconcileSubscriber binds a receiver to the online hosts of its topic. Its attach waits for the broker that gets the publishes. For a
-// durable subscriber, findExisting runs first.
+// reconcileSubscriber binds a receiver to the online brokers of its topic q. The attach waits for
+// the topic's primary. For a durable subscriber, findExisting runs first.
 func (qb *queueBinding) reconcileSubscriber(q *directory.Name) {
 	hosts := qb.core.catalog.OnlineHosts(q, qb.name, false)
-	if q.Hidden != nil { // it is about to list the topic, and a non-durable subscription would end with its link
+	// Keep the links to the hidden broker. It is about to list the topic, and a non-durable
+	// subscription would end with its link.
+	if q.Hidden != nil {
 		hosts = append(hosts, slices.DeleteFunc(slices.Clone(q.Hidden.Online), func(h queuelink.Host) bool {
 			return !qb.hasLinkTo(h) || slices.Contains(hosts, h)
 		})...)
 	}
-	if qb.Search == bindstate.SearchBlocked && qb.retry == nil && (qb.searchStale || !q.IsIncomplete()) { // a switchover is polled
+	if qb.Search == bindstate.SearchBlocked && qb.retry == nil && (qb.searchStale || !q.IsIncomplete()) { // repeat the search, which also polls for the end of a switchover
 		qb.Search = bindstate.NotSearched
 	}
 	switch refusal := qb.refusalOfWildcard(); {
@@ -78,15 +82,15 @@ func (qb *queueBinding) reconcileSubscriber(q *directory.Name) {
 	}
 }
 
-// lacksBroker reports whether a subscriber's attach must wait for a broker to which it has no link: the one that gets the publishes or,
-// for a new durable subscription, any broker of the topic (QUEUE 7.3).
+// lacksBroker reports whether a subscriber's attach must wait for a broker to which it has no link:
+// the topic's primary or, for a new durable subscription, any broker of the topic (QUEUE 7.3).
 func (qb *queueBinding) lacksBroker() bool {
 	needsAll := qb.subscribing != nil && !qb.subscribing.existed
 	return qb.pendingAttach != nil && !directory.AllOnlineAt(qb.core.catalog.LookupTopic(qb.name).Used(!needsAll), qb.hasLinkTo)
 }
 
-// hasPrimaryBesides reports whether the link is a subscriber of a declared topic whose publishes go to another host. It then outlasts the
-// deletion of the topic at this one.
+// hasPrimaryBesides reports whether the link subscribes to a declared topic whose primary is not at
+// host. The subscriber then survives the deletion of the topic at host.
 func (qb *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
 	if !qb.isSubscriber() || qb.Template || queuelink.IsTemporary(qb.name) {
 		return false
@@ -169,7 +173,7 @@ func (co *core) unsubscribeOnClose(l *link) bool {
 		topics[bl.queueHost] = qb.name
 	}
 	incomplete := co.catalog.MayUndoUnsubscribe(qb.name)
-	for host, name := range qb.foundAt { // it may have moved from another topic while that was offline
+	for host, name := range qb.foundAt { // the subscription may have moved from another topic whose broker was offline
 		if name != qb.name {
 			topics[host], incomplete = name, incomplete || co.catalog.MayUndoUnsubscribe(name)
 		}
@@ -180,7 +184,7 @@ func (co *core) unsubscribeOnClose(l *link) bool {
 		return true
 	}
 	co.askBrokers(l, qb.requested, l.topicClient(qb.requested, queuelink.Unsubscribe), topics, func(answers brokerAnswers) {
-		maps.DeleteFunc(answers, func(host queuelink.Host, a brokerAnswer) bool { // another site's, which this edge router may not use
+		maps.DeleteFunc(answers, func(host queuelink.Host, a brokerAnswer) bool { // ignore another site's topic, which this edge router may not use
 			return topics[host] != qb.name && a.failedWith(gate.ErrUnauthorized)
 		})
 		err := answers.failure()
@@ -214,8 +218,8 @@ func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.
 	return s.AddTo(properties)
 }
 
-// refusalOfWildcard returns why a subscriber's pending attach must not create a subscription, or nil. A broker of an earlier release would
-// take a wildcard for the name of one topic.
+// refusalOfWildcard returns an error if a pending attach subscribes to a wildcard and one of the
+// brokers runs an earlier release, which would treat the wildcard as the name of a single topic.
 func (qb *queueBinding) refusalOfWildcard() *amqp.Error {
 	if qb.pendingAttach == nil || !qb.Template || !queuelink.IsWildcard(qb.name) || !qb.core.catalog.LookupTopic(qb.name).HasOlderBroker() {
 		return nil

@@ -10,7 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A bindingTable has the router's bindings. The core owns it.
+// A bindingTable indexes the router's queue bindings, so that a change in the directory reaches the
+// affected links. The core owns it.
 type bindingTable struct {
 	core        *core
 	byName      map[string]map[*queueBinding]struct{}
@@ -18,9 +19,9 @@ type bindingTable struct {
 	created     map[string]*queueBinding             // the temporary nodes that links at this router keep in existence
 	closing     map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
 	lines       senderLines
-	nextDropLog int64 // on the router's clock
+	nextDropLog int64 // the earliest time for the next warning of dropped messages, on the router's clock
 	creators    creatorWait
-	abandoned   uint64 // see queuelink.Binding.Abandoned
+	abandoned   uint64 // counts the attaches for durable subscriptions that were abandoned without an answer
 }
 
 func newBindingTable(co *core) bindingTable {
@@ -89,7 +90,8 @@ func (t *bindingTable) adoptLinks(name string) (count int) {
 	return count
 }
 
-// closingAt returns the bindings whose links to a queue or topic a new consumer follows.
+// closingAt returns the binding ids of the consumers that are still detaching from a queue or
+// topic. A new consumer names them, so that it does not overtake the messages that they return.
 func (t *bindingTable) closingAt(at queuelink.Address) (ids []string) {
 	for _, k := range t.closing[at] {
 		ids = append(ids, k.x.binding.id)

@@ -12,8 +12,8 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// A temporary queue or topic is a node at an embedded broker that ends with the client's link that created it (QUEUE 8). Its name
-// states its first host, so it needs no directory record.
+// A temporary queue or topic is a node at an embedded broker that ends with the client's link that
+// created it (QUEUE 8). Its name contains its first queue host, so it needs no directory record.
 
 // createTemporary binds a client's link to a new temporary node at the nearest broker, if the attach asks for one and a broker is
 // online or expected, and reports whether it did. It writes the node's address into a.Target.
@@ -40,8 +40,9 @@ func (co *core) createTemporary(l *link, a *amqp.Attach, p gate.Permit) bool {
 	return true
 }
 
-// reconcileCreator keeps a temporary node in existence. If its broker stays away, the node is created again, empty, at the nearest one. It
-// does not wait for a broker that has not kept it.
+// reconcileCreator keeps a temporary node in existence. If its broker stays offline for
+// timing.HostPatience, the node is created again, empty, at the nearest broker. There is no wait if
+// the broker cannot have preserved the node.
 func (qb *queueBinding) reconcileCreator() {
 	d := qb.core.catalog
 	hosts := d.HostsInPlaceOf(qb.queueHost)
@@ -57,7 +58,8 @@ func (qb *queueBinding) reconcileCreator() {
 	qb.useBrokerLinks(hosts)
 }
 
-// hasWaitedFor reports whether a host has been offline for that long. If not, it has the binding reconciled then.
+// hasWaitedFor reports whether a queue host has been offline for at least wait. If not, it
+// schedules reconcile for the end of the wait.
 func (qb *queueBinding) hasWaitedFor(host queuelink.Host, wait time.Duration) bool {
 	left := wait - qb.core.catalog.OfflineFor(host)
 	if left > 0 && qb.recheck == nil {
@@ -69,8 +71,9 @@ func (qb *queueBinding) hasWaitedFor(host queuelink.Host, wait time.Duration) bo
 	return left <= 0
 }
 
-// hasVanished reports whether the binding's name is that of a temporary node whose creator would have moved it to an online broker by
-// now. q is what serves the name, or nil.
+// hasVanished reports whether the binding refers to a temporary node that no longer exists: its
+// broker has been offline for so long that a live creator would have moved the node. q is the
+// directory's entry for the name, or nil.
 func (qb *queueBinding) hasVanished(q *directory.Name) bool {
 	d := qb.core.catalog
 	first, _, temporary := queuelink.ParseTemporaryName(qb.name)
@@ -85,13 +88,15 @@ func (qb *queueBinding) hasLocalCreator() bool {
 	return qb.core.queueBindings.created[qb.name] != nil && qb.Kind != bindstate.Creator
 }
 
-// awaitsLocalCreator reports whether that link is about to create the node again.
+// awaitsLocalCreator reports whether the creator of the binding's temporary node is at this router,
+// and is about to create the node again.
 func (qb *queueBinding) awaitsLocalCreator() bool {
 	return qb.hasLocalCreator() && !slices.ContainsFunc(qb.core.queueBindings.created[qb.name].links, func(bl *brokerLink) bool { return bl.up })
 }
 
-// A temporaryInlet makes a temporary node reachable from the router that hosts it. It is a link to the node that is a consumer of
-// its address, like the autolink of a waypoint. It serves routers without a directory.
+// A temporaryInlet lets routers without a directory send to a temporary node. It is a link from the
+// hosting router to the node, bound as a consumer of the node's address like the autolink of a
+// waypoint.
 type temporaryInlet struct {
 	core   *core
 	record queuelink.Record // advertised if the node has moved
@@ -99,9 +104,9 @@ type temporaryInlet struct {
 	link   *Link // nil once it has ended
 }
 
-// openInlet holds the address of a temporary node that was created through bl, and attaches the inlet's link to it. It advertises
-// the node if that has ever left the host that its name states. It runs at the host's router. If the attach fails, the inlet has no
-// link.
+// openInlet holds the address of a temporary node that was created through bl, and attaches the
+// inlet's link to it. It advertises a node that has ever left the queue host in its name. It runs
+// at the broker's router. If the attach fails, the inlet has no link.
 func (co *core) openInlet(bl *brokerLink) *temporaryInlet {
 	t := &temporaryInlet{core: co, record: queuelink.Record{Kind: queuelink.Live, Host: bl.queueHost, Name: bl.queue}}
 	if first, _, _ := queuelink.ParseTemporaryName(bl.queue); first != bl.queueHost || bl.moved || co.catalog.HasMoved(bl.queue) {
@@ -109,7 +114,7 @@ func (co *core) openInlet(bl *brokerLink) *temporaryInlet {
 	}
 	k := &Core{co}
 	t.hold = k.HoldAddress(bl.queue, 0, false)
-	t.link, _ = k.Attach(bl.link.conn, RoutedSession, &amqp.Attach{ // without it, broker links still reach the node
+	t.link, _ = k.Attach(bl.link.conn, RoutedSession, &amqp.Attach{ // after an error, broker links still reach the node
 		Name: brokerLinkPrefix + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{},
 		Target:              &amqp.Target{Address: amqp.Some(queuelink.Address{Host: bl.queueHost, Queue: bl.queue}.String())},
 		DesiredCapabilities: amqp.AppendValue(nil, []amqp.Symbol{queuelink.Waypoint}),
@@ -144,15 +149,17 @@ func (t *temporaryInlet) close() {
 	t.core.catalog.SetMoved(t.record.Name, t.record.Host, false)
 }
 
-// creatorWait holds the links that ask for a temporary node while a broker starts or fails over. They would otherwise get an address that
-// stores nothing (QUEUE 8.1). Their bindings have no name yet.
+// creatorWait times the wait of links that ask for a temporary node while a broker starts or fails
+// over. Without the wait they would get an address that stores nothing (QUEUE 8.1). Their bindings
+// are registered under the empty name.
 type creatorWait struct {
-	hadHost bool // one has been online since the router's start
-	expired bool // none has come online within timing.HostPatience
+	hadHost bool // a broker for temporary nodes has been online since the router's start
+	expired bool // no broker has come online within timing.HostPatience
 	timeout *Timer
 }
 
-// restart gives the next host the whole of timing.HostPatience.
+// restart resets the timeout, so that the next wait for a broker lasts the whole of
+// timing.HostPatience.
 func (h *creatorWait) restart() {
 	if h.timeout != nil {
 		h.timeout.Stop()
@@ -169,7 +176,8 @@ func (t *bindingTable) expectsHost() bool {
 	return t.creators.hadHost || t.core.catalog.ExpectsTemporaryHost()
 }
 
-// holdCreator leaves an attach unanswered if a host is expected, and reports whether it has.
+// holdCreator leaves the attach for a temporary node unanswered if a broker is expected to come
+// online, and reports whether it did.
 func (t *bindingTable) holdCreator(l *link, a *amqp.Attach, p gate.Permit) bool {
 	if !t.expectsHost() {
 		return false
@@ -180,7 +188,8 @@ func (t *bindingTable) holdCreator(l *link, a *amqp.Attach, p gate.Permit) bool 
 	return true
 }
 
-// reviewCreators releases the links if a host is online or none is expected, and otherwise limits their wait.
+// reviewCreators resumes the attaches that holdCreator has held, if a broker is online or none is
+// expected. Otherwise it starts the timeout of their wait.
 func (t *bindingTable) reviewCreators() {
 	switch h := &t.creators; {
 	case t.core.catalog.NearestHost() != "":

@@ -21,7 +21,8 @@ func (qb *queueBinding) ordinaryAddress() (v attachDecision, ok bool) {
 	return v, v.refusal == nil && !v.mustExist && v.key.Text() == qb.name && (cfg == nil || cfg.IngressPhase == cfg.EgressPhase)
 }
 
-// entryKey returns the key of the link's side of the queue's waypoint, or that of its ordinary address once the queue is gone.
+// entryKey returns the address key for the client's link: its side of the queue's waypoint, or the
+// ordinary address once the queue is gone.
 func (qb *queueBinding) entryKey() address.Key {
 	if v, ok := qb.ordinaryAddress(); ok {
 		return v.key
@@ -88,7 +89,7 @@ func (qb *queueBinding) useWaypoint() {
 	for _, bl := range slices.Clone(qb.links) {
 		bl.retire()
 	}
-	if qb.client.bound { // it may be at the wrong phase
+	if qb.client.bound { // the link may be bound at the wrong phase
 		qb.leaveWaypoint()
 	}
 	qb.replyToAttach(nil)

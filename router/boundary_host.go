@@ -5,8 +5,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Every delivery state for an external broker passes its connection's external.Boundary here, as the frame is written. The rule therefore
-// covers every kind of link, and clients at any router (SEC 12.1).
+// Every delivery state for an external broker is filtered by its connection's external.Boundary as
+// the frame is written. The filter therefore covers every kind of link, and clients at any router
+// (SEC 12.1).
 
 var rejectUnknownTransaction = rejection(queuelink.UnknownID, "the message's transaction is not open at its external broker")
 

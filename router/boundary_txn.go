@@ -20,7 +20,9 @@ func (lc *lockedConn) newHeldAcks() *external.HeldAcks[sendID] {
 	})
 }
 
-// disposeReceived is dispose for deliveries that the peer has sent. The router confirms an acknowledgement that it holds, as the broker would.
+// disposeReceived sends a disposition for deliveries that the peer has sent. A transactional
+// acknowledgement for Artemis may be held until the commit; the router then confirms it to the
+// consumer, as the broker would.
 func (lc *lockedConn) disposeReceived(s *session, first, last amqp.Serial, settled bool, state amqp.Raw, b *batch) {
 	if lc.heldAcks == nil || (settled && lc.heldAcks.IsEmpty()) {
 		lc.dispose(s, amqp.RoleReceiver, first, last, settled, state)

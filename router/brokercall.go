@@ -8,22 +8,24 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A brokerCall is a link on which the router asks a broker something for itself. The core owns it, and runs its functions.
+// A brokerCall is a link on which the router makes a request of its own to a broker. The core owns
+// it, and runs its callbacks.
 type brokerCall struct {
 	attached  func(*amqp.Attach)          // the broker has accepted the link; may be nil
-	settled   func(amqp.Serial, amqp.Raw) // it has answered a message; nil if the call sends none
+	settled   func(amqp.Serial, amqp.Raw) // the broker has settled a message; nil if the call sends none
 	failed    func(*amqp.Error)           // the call has ended by a refusal, a loss or a time-out
 	confirmed func()                      // the broker has answered the detach; see awaitDetach
 
 	link  *Link    // nil unless the call is in progress
-	near  *session // of the client for which the router asks, or nil
+	near  *session // the session of the client on whose behalf the router asks, or nil
 	timer *Timer
 }
 
 // brokerRequestTimeout bounds the wait for a broker's answer.
 const brokerRequestTimeout = 10 * time.Second
 
-// start sends the attach on the connection to; see attachToBroker. After an error, none of the call's functions runs.
+// start sends the attach on the connection to; see attachToBroker. After an error, none of the
+// callbacks runs.
 func (call *brokerCall) start(co *core, to *Conn, near *session, a *amqp.Attach) (err *amqp.Error) {
 	if to == nil {
 		return errNoRoute
@@ -36,10 +38,11 @@ func (call *brokerCall) start(co *core, to *Conn, near *session, a *amqp.Attach)
 	return err
 }
 
-// awaitDetach takes over a link that the router has detached, with its session.
+// awaitDetach waits for the broker's reply on a link that the router has detached. The call becomes
+// the link's owner, and releases its session.
 func (call *brokerCall) awaitDetach(l *Link) { call.link, l.owner = l, call }
 
-// watch fails the call when its host becomes unreachable.
+// watch makes the call fail when the queue host becomes unreachable.
 func (call *brokerCall) watch(host queuelink.Host) { call.link.core.calls[call] = host }
 
 // limit fails the call with err after brokerRequestTimeout.
@@ -81,7 +84,7 @@ func (call *brokerCall) commandSettled(r *Router, id amqp.Serial, state amqp.Raw
 	})
 }
 
-// Close ends the call, if it is in progress. None of its functions runs afterwards.
+// Close ends the call, if it is in progress. None of its callbacks runs afterwards.
 func (call *brokerCall) Close() {
 	l := call.link
 	if l == nil {
@@ -105,7 +108,8 @@ func (call *brokerCall) fail(err *amqp.Error) {
 	call.failed(err)
 }
 
-// Attached implements LinkOwner. After a refusal, the detach has the reason.
+// Attached implements LinkOwner. It ignores a refusal, because the detach that follows carries the
+// reason.
 func (call *brokerCall) Attached(a *amqp.Attach) {
 	if call.link.isRefusal(a) {
 		return
@@ -146,14 +150,14 @@ func (co *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Li
 		if !lc.eng.CarriesWhole(a) {
 			a.Properties = queuelink.WithoutFollows(a.Properties)
 		}
-		if !lc.eng.CarriesWhole(a) { // all properties would be dropped, and the others may fit without resumption
+		if !lc.eng.CarriesWhole(a) { // drop resumption, or the oversized attach would lose all its properties
 			if queuelink.NeedsBinding(a) || queuelink.ResumesAnother(a) {
 				return nil, errAttachSize
 			}
 			a.Properties = queuelink.WithoutSubscriber(queuelink.WithoutBinding(a.Properties))
 			a.DesiredCapabilities = nil
 		}
-		if !lc.eng.CarriesWhole(a) && queuelink.ParseUser(a.Properties) != "" { // it would escape that user's quotas
+		if !lc.eng.CarriesWhole(a) && queuelink.ParseUser(a.Properties) != "" { // without its properties, the link would escape the user's quotas
 			return nil, errAttachSize
 		}
 		chosen, err = lc.brokerSession(near)

@@ -29,7 +29,7 @@ type Visitor struct {
 	disallowed *Disallowed
 	clientID   *clientid.Claim // set if the peer has a unique client id
 
-	// These do not change once management can see the connection.
+	// These fields do not change once management can see the connection.
 	interceptors interceptors
 	properties   amqp.Map
 	vhost        string
@@ -114,7 +114,7 @@ func (v *Visitor) refuse(a *amqp.Attach, d *gate.Denial) *amqp.Error {
 	return d.Err
 }
 
-// Restricted reports whether the peer is under policy or of a tenant.
+// Restricted reports whether a policy applies to the peer, or the peer belongs to a tenant.
 func (v *Visitor) Restricted() bool { return v.principal().IsRestricted() }
 
 func (v *Visitor) principal() gate.Principal {
@@ -167,7 +167,8 @@ func (v *Visitor) AttachDeclared(a *amqp.Attach) *amqp.Error {
 	return nil
 }
 
-// WildcardGrant returns what the policy of an admitted client says about a wildcard, which includes its tenant.
+// WildcardGrant returns the permission that an admitted client's policy gives for the topics that
+// match the wildcard name. name includes the tenant prefix.
 func (v *Visitor) WildcardGrant(name string) queuelink.Grant {
 	who := v.principal()
 	return who.Grant(name)
