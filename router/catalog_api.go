@@ -15,8 +15,10 @@ import (
 
 // This file lets the server and the management agent use the catalog from outside the core.
 
-// DescribeBroker sets the header of one of this router's brokers, and advertises all its names in one step. With states false, the broker
-// is a cluster's follower: it names the cluster's list, if h.ID is known, and leaves that to the leader. h.Host is filled in.
+// DescribeBroker sets the directory header of one of this router's brokers, and advertises all its
+// names in one step. If states is false, the broker is a cluster's follower: it only refers to the
+// cluster's list of names, if h.ID is known, and the leader publishes the list. h.Host is filled
+// in.
 func (r *Router) DescribeBroker(broker string, h directory.Header, states bool) {
 	r.callCore(func(co *core) { co.describeBroker(broker, h, states) })
 }
@@ -28,8 +30,8 @@ func (co *core) describeBroker(broker string, h directory.Header, states bool) {
 	co.catalog.Describe(broker, h, states)
 }
 
-// HoldRemovals delays the withdrawal of this router's names until release is called. A name that passes from one section to another
-// during a reload is then never missing.
+// HoldRemovals delays the withdrawal of this router's names until release is called. A name that
+// moves from one configuration section to another during a reload is then never missing.
 func (r *Router) HoldRemovals() (release func()) {
 	r.callCore(func(co *core) { co.catalog.HoldRemovals() })
 	return func() { r.callCore(func(co *core) { co.catalog.ReleaseRemovals() }) }
@@ -59,43 +61,49 @@ func (r *Router) BrokersLoaded() {
 	})
 }
 
-// AnnounceStop tells the network that this router's in-memory brokers are about to lose their contents, so that no client waits for one
-// while another broker has its topic.
+// AnnounceStop tells the network that this router's in-memory brokers are about to lose their
+// contents, so that clients do not wait for them if another broker hosts the same topic.
 func (r *Router) AnnounceStop() {
 	r.callCore(func(co *core) { co.catalog.AnnounceStop() })
 }
 
-// StandingOf returns what other brokers' lists mean for a name of one of this router's brokers.
+// StandingOf returns how other brokers' lists restrict a queue or topic of one of this router's
+// brokers.
 func (r *Router) StandingOf(broker string, key directory.Key) (s directory.Standing) {
 	r.callCore(func(co *core) { s = co.catalog.StandingOf(broker, key) })
 	return s
 }
 
-// Shadows is [directory.Directory.Shadows]. It does not wait for the core.
+// Shadows reports whether other brokers' names hide a queue or topic that the template with the
+// given prefix has created; see [directory.Directory.Shadows]. It does not wait for the core.
 func (r *Router) Shadows(name, prefix string) bool { return r.core.catalog.Shadows(name, prefix) }
 
-// Shadowing is [directory.Directory.Shadowing] for one of this router's brokers.
+// Shadowing returns the keys that may hide topics of a local broker's templates, and for which
+// [Router.AddReceipts] must be called; see [directory.Directory.Shadowing].
 func (r *Router) Shadowing(broker string) (keys []directory.Key) {
 	r.callCore(func(co *core) { keys = co.catalog.Shadowing(broker) })
 	return keys
 }
 
-// AddReceipts is [directory.Directory.AddReceipts] for one of this router's brokers.
+// AddReceipts records that a local broker has listed by name the topics that keys hide; see
+// [directory.Directory.AddReceipts].
 func (r *Router) AddReceipts(broker string, keys []directory.Key) {
 	r.callCore(func(co *core) { co.catalog.AddReceipts(broker, keys) })
 }
 
-// OwnEpoch is [directory.Directory.OwnEpoch]. It does not wait for the core.
+// OwnEpoch returns the highest epoch with which this router's brokers list a name; see
+// [directory.Directory.OwnEpoch]. It does not wait for the core.
 func (r *Router) OwnEpoch(name string) uint32 { return r.core.catalog.OwnEpoch(name) }
 
-// BrokerOf returns one of this router's brokers that has a name, or "".
+// BrokerOf returns a broker of this router that hosts the queue or topic name, or "".
 func (r *Router) BrokerOf(name string) (broker string) {
 	r.callCore(func(co *core) { broker = co.catalog.BrokerOf(name) })
 	return broker
 }
 
-// AdvertiseQueue advertises a queue of one of this router's brokers to the network. kind is Live, Draining or Standby; 0 withdraws
-// the queue. A broker that [Router.DescribeBroker] has not described counts as one in memory.
+// AdvertiseQueue advertises a queue of one of this router's brokers to the network. kind is Live,
+// Draining or Standby; 0 withdraws the queue. A broker that [Router.DescribeBroker] has not
+// described counts as an in-memory broker.
 func (r *Router) AdvertiseQueue(broker, name string, kind queuelink.Kind) {
 	role := map[queuelink.Kind]directory.Role{queuelink.Draining: directory.Draining, queuelink.Standby: directory.Standby}[kind]
 	r.editName(broker, directory.Key{Name: address.Plain(name)}, func(e *directory.Entry, _ bool) bool {
@@ -122,7 +130,8 @@ func (r *Router) AdvertiseTopic(broker, name string, kind queuelink.Kind, has bo
 	})
 }
 
-// editName has edit change a name's entry, which starts as a standby if it is not listed. The name is withdrawn unless edit returns true.
+// editName calls edit to change a name's directory entry, which starts as a standby if it is not
+// listed. The name is withdrawn unless edit returns true.
 func (r *Router) editName(broker string, key directory.Key, edit func(e *directory.Entry, listed bool) (keep bool)) {
 	r.callCore(func(co *core) {
 		if !co.catalog.IsDescribed(broker) {
@@ -132,9 +141,10 @@ func (r *Router) editName(broker string, key directory.Key, edit func(e *directo
 	})
 }
 
-// AwaitReplicas blocks while one of this router's brokers must not serve clients, because a replica may have been promoted in its place.
-// That takes 15 s at most, and ends with ctx. It returns the epochs of the broker's names that are replaced. Calls for one broker must not
-// overlap.
+// AwaitReplicas blocks while one of this router's brokers must not serve clients, because a replica
+// may have been promoted in its place. It returns after at most 15 s, or when ctx is done. The
+// result has the epochs of the broker's names that a replica has replaced. Calls for one broker
+// must not overlap.
 func (r *Router) AwaitReplicas(ctx context.Context, broker string) (replaced map[directory.Key]uint32) {
 	ended := make(chan struct{})
 	var finish func() map[directory.Key]uint32
@@ -149,13 +159,16 @@ func (r *Router) AwaitReplicas(ctx context.Context, broker string) (replaced map
 	return replaced
 }
 
-// TopicsBeyond returns the topics and topic templates under the template with a prefix whose publishes have been going to another broker
-// than its own for some seconds. It does not wait for the core. The caller must not modify the result.
+// TopicsBeyond returns the topics and topic templates that lie within the template with the given
+// prefix, but whose messages have for some seconds been routed to a different broker than the
+// template's. It does not wait for the core. The caller must not modify the result.
 func (r *Router) TopicsBeyond(prefix string) []directory.Key {
 	return r.core.catalog.TopicsBeyond(prefix)
 }
 
-// BypassedSubscriptions is [Router.TopicsBeyond] for the declared subscriptions whose topic's publishes go to a broker that lacks them.
+// BypassedSubscriptions returns the local subscriptions that may miss messages, because their
+// topic's messages go to a broker that lacks them. It does not wait for the core. The caller must
+// not modify the result.
 func (r *Router) BypassedSubscriptions() []directory.Key {
 	return r.core.catalog.BypassedSubscriptions()
 }
@@ -171,25 +184,27 @@ func (r *Router) DeleteWaypointRow(broker, name string, row directory.WaypointRo
 	r.callCore(func(co *core) { co.catalog.DeleteWaypointRow(broker, name, row) })
 }
 
-// LocateName is [directory.Directory.Locate].
+// LocateName returns the brokers that serve a name, directly or through a template. If there are
+// none, it returns the brokers with a replica.
 func (r *Router) LocateName(name string) (all []directory.Location) {
 	r.callCore(func(co *core) { all = co.catalog.Lists().Locate(name) })
 	return all
 }
 
-// LocateBrokers is [directory.Directory.Locations].
+// LocateBrokers returns the brokers that are online or list names. With a prefix, it returns only
+// the brokers that may have a name with that prefix.
 func (r *Router) LocateBrokers(prefix string) (all []directory.Location) {
 	r.callCore(func(co *core) { all = co.catalog.Lists().Locations(prefix) })
 	return all
 }
 
-// KnownBrokers returns the brokers whose lists this router has.
+// KnownBrokers returns the brokers in this router's directory.
 func (r *Router) KnownBrokers() (all []directory.Broker) {
 	r.callCore(func(co *core) { all = co.catalog.Lists().Brokers() })
 	return all
 }
 
-// FindBroker returns one of KnownBrokers, without counting its names.
+// FindBroker returns the broker with the given id from the directory, without counting its names.
 func (r *Router) FindBroker(id directory.ID) (b directory.Broker, known bool) {
 	r.callCore(func(co *core) { b, known = co.catalog.Lists().FindBroker(id) })
 	return b, known
@@ -213,27 +228,31 @@ func (r *Router) HasNeighbours() (has bool) {
 	return has
 }
 
-// SaveDirectory returns what the router's state file must have, which is nil if it needs none. ok is false once the router is closed.
+// SaveDirectory returns the snapshot to store in the router's state file, or nil if no file is
+// needed. ok is false once the router is closed.
 func (r *Router) SaveDirectory() (s directory.Snapshot, ok bool) {
 	r.callCore(func(co *core) { s, ok = co.catalog.Lists().Save(), true })
 	return s, ok
 }
 
-// NameStatus returns "queue" or "topic" for a name that the directory covers, or else "", and why its clients wait or are refused, or
-// nil. The name needs no client and no entry in the address table.
+// NameStatus describes a name for diagnosis. noun is "queue" or "topic", or "" if the directory
+// does not cover the name. blocked is why the name's clients wait or are refused, or nil. The name
+// needs no client and no entry in the address table.
 func (r *Router) NameStatus(name string) (noun string, blocked *Blocked) {
 	var s nameStatus
 	r.callCore(func(co *core) { s = co.statusOf(name) })
 	return s.noun, s.blocked
 }
 
-// PathToAgent returns how to reach the agent of another router with a broker. Its address is "" unless one of those brokers is online.
+// PathToAgent returns how to reach the management agent of another router that has a broker. The
+// path's address is "" unless one of that router's brokers is online.
 func (r *Router) PathToAgent(router string) (p access.Path) {
 	r.callCore(func(co *core) { p = co.catalog.PathToAgent(router) })
 	return p
 }
 
-// ForgetBroker makes all routers forget the names of a broker that is offline. The error is one of [directory.Directory.Forget].
+// ForgetBroker makes all routers forget the names of a broker that is offline. It returns the
+// errors of [directory.Directory.Forget].
 func (r *Router) ForgetBroker(id directory.ID) (err error) {
 	r.callCore(func(co *core) { err = co.catalog.Forget(id) })
 	return err
@@ -263,14 +282,16 @@ func (r *Router) ConfirmNames(broker string, limit time.Duration) <-chan directo
 	return done
 }
 
-// PrimaryWithout returns the broker that gets the publishes for a declared subscription, if it lacks that subscription and is not the given
-// one of this router. Otherwise it returns "".
+// PrimaryWithout returns the broker that receives the published messages of a declared
+// subscription's topic, if it lacks the subscription and is not the given local broker. Otherwise
+// it returns "".
 func (r *Router) PrimaryWithout(broker, subscription string) (primary queuelink.Host) {
 	r.callCore(func(co *core) { primary = co.catalog.PrimaryWithout(broker, subscription) })
 	return primary
 }
 
-// BypassedWithout returns another broker whose declared subscription would miss publishes if the given one of this router lacked it, or "".
+// BypassedWithout returns another broker whose copy of a declared subscription would miss messages
+// if the given local broker lacked the subscription, or "".
 func (r *Router) BypassedWithout(broker, subscription string) (other queuelink.Host) {
 	r.callCore(func(co *core) { other = co.catalog.BypassedWithout(broker, subscription) })
 	return other
@@ -300,7 +321,8 @@ func (r *Router) FindDestinations(all []queuelink.Destination) {
 	}
 }
 
-// routesSenders reports whether a link route other than a template's takes the senders to a name.
+// routesSenders reports whether senders to name are link-routed. The link routes of queue templates
+// do not count.
 func (co *core) routesSenders(name string) bool {
 	if co.edge != nil && co.edge.judge(edgeproto.Question{Address: name, Sends: true}) == edgeproto.Routed {
 		return true

@@ -24,7 +24,8 @@ func newCatalog(co *core) *catalog.Catalog {
 	})
 }
 
-// Changed lists the consequences of a change of the catalog. The clients' links are updated before the neighbours are told.
+// Changed applies a change of the catalog to the rest of the router. The clients' links are updated
+// before the neighbours are notified.
 func (h catalogHost) Changed(change catalog.Change) {
 	co := h.core
 	if change.All || len(change.Names) > 0 {
@@ -180,22 +181,25 @@ func (cc catalogConn) NoteFailure(what, reason, name string) {
 	cc.r.NoteFailure(f)
 }
 
-// routeAndCost is [catalog.Catalog.Route].
+// routeAndCost returns the connection that leads towards a queue at a queue host, and the route's
+// cost. The connection is nil if there is no route; see [catalog.Catalog.Route].
 func (co *core) routeAndCost(host queuelink.Host, queue string) (*Conn, int32) {
 	via, cost := co.catalog.Route(host, queue)
 	cc, _ := via.(catalogConn)
 	return cc.Conn, cost
 }
 
-// routeTo returns the connection that leads to a host, or nil when the host is offline or unreachable.
+// routeTo returns the connection that leads to a queue host, or nil if the queue host is offline or
+// unreachable.
 func (co *core) routeTo(host queuelink.Host) *Conn {
 	c, _ := co.routeAndCost(host, "")
 	return c
 }
 
-// configChanged tells the catalog of an address configuration that was added, with n 1, or removed, with n -1.
+// configChanged notifies the catalog and the external queues that an address configuration was
+// added (n is 1) or removed (n is -1).
 func (co *core) configChanged(cfg *AddressConfig, n int32) {
-	if co.queueBindings.byName[cfg.Pattern] != nil { // a deleted queue's waypoint ends after its name
+	if co.queueBindings.byName[cfg.Pattern] != nil { // a deleted queue's waypoint is removed later than its directory entry
 		co.catalog.Touch(cfg.Pattern)
 	}
 	co.external.configChanged()

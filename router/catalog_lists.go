@@ -9,38 +9,43 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// Neighbouring routers exchange the brokers' lists of names on one link in each direction (QUEUE 2.4). A router attaches its sender when it
-// first has something to say, so a network without brokers has no such links.
+// Neighbouring routers exchange the brokers' lists of names on one link in each direction
+// (QUEUE 2.4). A router attaches its sender only when it has something to send, so a network
+// without brokers has no such links.
 
-// capLists is offered in the open of a router that exchanges lists, and desired by its link. As a property of the open, it says that the
-// router has lists.
+// capLists has three uses. As a capability of an open frame, it says that the router can exchange
+// lists. As a property of the open, it says that the router has lists. As a desired capability of
+// an attach, it marks the link that carries them.
 const capLists amqp.Symbol = "qd.queue-lists"
 
-// listCredit is the credit window of such a link. It is small, so that a long list does not delay the routing protocol on a slow network.
+// listCredit is the credit window of a link that carries lists. It is small, so that a long list
+// does not delay the routing protocol on a slow network.
 const listCredit = 8
 
-// maxListMessage bounds a message on the link from a peer under a policy, in bytes.
+// maxListMessage limits the size of a list message from a peer to which a policy applies, in bytes.
 const maxListMessage = 1 << 20
 
-// A listExchange is the exchange of lists on one connection. The core owns it.
+// A listExchange synchronizes the brokers' lists of names with the router on one connection. The
+// core owns it.
 type listExchange struct {
 	core     *core
 	conn     *Conn
 	peer     *directory.Peer
-	out      *Link // nil until this router has something to say
-	up       bool  // the peer has attached out
+	out      *Link // this router's sender; nil until there is something to send
+	up       bool  // the peer has answered the attach of out
 	receives bool  // the peer has attached its sender
 }
 
 func (c *Conn) exchangesLists() bool { return c.remote.Load().lists }
 
-// isListLink reports whether a peer's attach is that of its sender of lists.
+// isListLink reports whether a is the attach of the link on which a peer router sends its lists.
 func (c *Conn) isListLink(a *amqp.Attach) bool {
 	return c.opts.Role.OfRouters() && a.Role == amqp.RoleSender && a.DesiredCapabilities.HasSymbol(capLists)
 }
 
-// listExchanges has the exchanges by connection. That with another interior router begins at its open, and that with an edge router when
-// its connection becomes active.
+// listExchanges holds the listExchange of each connection. An exchange between interior routers
+// starts when the connection opens, and an exchange with an edge router when the connection becomes
+// its active uplink.
 type listExchanges struct {
 	core   *core
 	byConn map[*Conn]*listExchange
@@ -78,7 +83,8 @@ func (all *listExchanges) accept(l *link, a *amqp.Attach) {
 	if l.in.rights != nil { // the policy's limit is for clients' messages
 		l.in.sizeLimit = maxListMessage
 	}
-	// As a multicast address, the inbox takes messages even when memory is short. The reader waits for the core, which bounds them.
+	// As a multicast address, the inbox accepts messages even when memory is scarce. They cannot
+	// accumulate, because the reader waits until the core has handled each.
 	inbox := &addressEntry{key: address.NewKey(address.Local, string(capLists)), dist: Multicast, priority: -1, pinned: true}
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) { co.callCore(func(*core) { x.receive(q.Message) }) }}}
 	co.storeForwarding(inbox)
@@ -99,11 +105,12 @@ func (x *listExchange) receive(msg []byte) {
 	}
 }
 
-// send sends what the peer must be told, as far as there is credit. It first attaches the link, if necessary.
+// send sends the pending list updates to the peer, as far as there is credit. It first attaches the
+// link, if necessary.
 func (x *listExchange) send() {
 	co := x.core
 	if x.out == nil && x.peer.Speaks() && (co.edge == nil || co.edge.directory != nil) {
-		x.out, _ = (&Core{co}).Attach(x.conn, CoreSession, &amqp.Attach{ // it fails only on a connection that is closing
+		x.out, _ = (&Core{co}).Attach(x.conn, CoreSession, &amqp.Attach{ // Attach fails only on a connection that is closing
 			Name: "qdlists." + RandomName(), Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{},
 			DesiredCapabilities: amqp.AppendSymbol(nil, capLists),
 		}, x)

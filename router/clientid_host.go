@@ -16,7 +16,8 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// This file connects package clientid, which decides which connection has an id, to clients' connections and to other routers.
+// This file connects package clientid, which decides which connection may use a client id, to
+// clients' connections and to other routers.
 
 // idHost implements [clientid.Host].
 type idHost struct{ coreHost }
@@ -29,14 +30,17 @@ func (h idHost) Forward(to queuelink.Host, claim *queuelink.IDClaim, answer func
 
 var errNoTopics = &amqp.Error{Description: "the network has no topics"} // not sent to the peer
 
-// asksForUniqueID reports whether a client wants to be the only one with its id, and may be. A client whose policy lacks the id is
-// admitted without it, because Qpid JMS also asks for the ids that it generates.
+// asksForUniqueID reports whether a client requests exclusive use of its container id, and the
+// listener and policy allow that. A client whose policy does not cover the id is admitted without
+// exclusivity, because Qpid JMS also requests it for generated ids.
 func (r *Router) asksForUniqueID(o *amqp.Open, listener *ConnOptions, who gate.Principal) bool {
 	return listener.UniqueClientIDs && r.core.catalog.InUse() && clientid.IsDesired(o) && who.MayHoldClientID(o.ContainerID)
 }
 
-// claimClientID waits until the client may use its id, or ending returns true, and states the result in ours. It returns the id, which the
-// caller must release, or the refusal, or neither if the id is not kept unique. No lock may be held.
+// claimClientID waits until the client's claim to its id is decided, or ending returns true. It
+// writes the decision into ours, the router's open frame. It returns the claim, which the caller
+// must release, or the refusal, or neither if uniqueness is not enforced for the id. No lock may be
+// held.
 func (r *Router) claimClientID(who gate.Principal, properties amqp.Map, peer clientid.Peer, ours *amqp.ConnConfig, ending func() bool) (*clientid.Claim, *amqp.Error) {
 	if len(who.Tenant)+len(who.Container) > clientid.MaxLength {
 		return nil, nil
@@ -75,14 +79,16 @@ func (r *Router) claimClientID(who gate.Principal, properties amqp.Map, peer cli
 	}
 }
 
-// releaseClientID gives up the id of a connection that has ended. It may be called from any goroutine, and x may be nil.
+// releaseClientID releases the client id of a connection that has ended. It may be called from any
+// goroutine, and x may be nil.
 func (r *Router) releaseClientID(x *clientid.Claim) {
 	if x != nil {
 		r.postCall(func(*core) { x.Release() })
 	}
 }
 
-// refusedByListener returns the reason for the operator why a client's request for a unique id was refused.
+// refusedByListener describes the refusal of a unique client id for the operator, naming the
+// listener's setting.
 func refusedByListener(refusal *amqp.Error, id string) *Disallowed {
 	return &Disallowed{refusal, "uniqueClientIds of the listener", id}
 }
@@ -107,7 +113,7 @@ func (fh frameHandler) admitClientID(o *amqp.Open, peer *remotePeer) (ok bool) {
 	}
 	c.locked.eng.SetConfig(ours)
 	if c.reader.clientID != nil {
-		peer.instance = RandomName() // not the token, with which a broker could take the id
+		peer.instance = RandomName() // not the claim's token, with which a broker could take over the id
 	}
 	if refusal != nil {
 		fh.refuseOpen(refusedByListener(refusal, peer.container))
@@ -140,9 +146,11 @@ func (p connPeer) Close(e *amqp.Error, silent bool) {
 	})
 }
 
-// Establish waits for the turn of the client's user, checks its token, and claims its id if it asks for that. This may take several seconds.
-// It is called after Open has admitted the client, without the broker's lock. If it returns an error, the broker sends its open and then a
-// close with that error.
+// Establish completes a client's login: it waits out any delay that the user's connection rate
+// limit imposes, checks the token, and claims the client id if the client requests a unique id.
+// This may take several seconds. It is called after Open has admitted the client, without the
+// broker's lock. If it returns an error, the broker sends its open and then a close with that
+// error.
 func (v *Visitor) Establish(c brokerconn.Conn, o *amqp.Open, ours *amqp.ConnConfig, ending func() bool) (refusal *amqp.Error) {
 	ratelimit.Sleep(v.admission.Delay, ending)
 	v.disallowed = v.o.offerRenewal(ours, v.container)
@@ -174,24 +182,26 @@ func (p visitorPeer) Close(e *amqp.Error, silent bool) {
 	p.Conn.Close(e)
 }
 
-// A claim for a client id travels to the registrar as a chain of links without credit (QUEUE 10.3). The answer to the attach grants it, and
-// a detach ends it.
+// A claim for a client id travels to the registrar, the router that decides it, as a chain of links
+// without credit (QUEUE 10.3). The reply to the attach grants the claim, and a detach ends it.
 
 var clientIDsCapability = amqp.Raw(amqp.AppendSymbol(nil, queuelink.ClientIDs))
 
-// isIDLink reports whether a peer's attach is that of a claim.
+// isIDLink reports whether a peer router's attach carries a claim for a client id.
 func (c *Conn) isIDLink(a *amqp.Attach) bool {
 	return c.opts.Role.OfRouters() && a.Role == amqp.RoleSender && a.DesiredCapabilities.HasSymbol(queuelink.ClientIDs)
 }
 
-// An idUplink is the link on which the router takes a claim one hop towards the registrar. The core owns it.
+// An idUplink is the link on which the router forwards a claim for a client id one hop towards the
+// registrar. The core owns it.
 type idUplink struct {
 	link   *Link
-	answer func(*amqp.Error) // nil = granted; after an error, the owner must call detach
+	answer func(*amqp.Error) // called with nil if the claim is granted; after an error, the owner must call detach
 }
 
-// attachIDUplink attaches the link of a claim. It returns nil if there is no route to the host, if that leads back to the connection from,
-// or if the next router is of an earlier release.
+// attachIDUplink forwards a claim towards the registrar's queue host, and returns the function that
+// withdraws it. It returns nil if there is no route, if the route leads back to the connection
+// from, if the next router runs an earlier release, or if the attach fails.
 func (co *core) attachIDUplink(host queuelink.Host, claim *queuelink.IDClaim, from *Conn, answer func(*amqp.Error)) (detach func()) {
 	to := co.routeTo(host)
 	if to == nil || to == from || !to.remote.Load().takesIDClaims {
@@ -223,7 +233,8 @@ func (x *idUplink) Detached(_ bool, err *amqp.Error) { x.answer(cmp.Or(err, errL
 // Lost implements LinkOwner.
 func (x *idUplink) Lost(bool) { x.answer(errLinkLost) }
 
-// An idDownlink implements [clientid.Link]. The core owns it.
+// An idDownlink is the link on which another router has sent a claim for a client id. It implements
+// [clientid.Link]. The core owns it.
 type idDownlink struct {
 	core     *core
 	link     *Link
@@ -231,8 +242,9 @@ type idDownlink struct {
 	answered bool
 }
 
-// acceptIDLink gives another router's claim to the registry. A refusal is not recorded as a failure,
-// because the client's router knows whether it is one.
+// acceptIDLink passes another router's claim for a client id to the registry. A refusal is not
+// recorded as a failure here, because only the client's router knows whether the client is
+// affected.
 func (co *core) acceptIDLink(l *link, a *amqp.Attach) {
 	vouched := l.conn.vouchFor(a, address.Name{})
 	x := &idDownlink{core: co}

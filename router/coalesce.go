@@ -23,9 +23,9 @@ const (
 // A loadMeter tells whether a shard is busy. The lock of its readGate guards it.
 type loadMeter struct {
 	reading     int   // readers that have a buffer or wait for one
-	lastEnd     int64 // when one last finished
+	lastEnd     int64 // when a reader last finished, in nanoseconds
 	burst       uint64
-	connections int // read in this burst
+	connections int // the number of different connections read in this burst
 }
 
 // begin notes the start of a read by s and reports whether the shard is busy. now is in nanoseconds. flushing says that the flusher
@@ -51,7 +51,7 @@ func (m *loadMeter) end(now int64) {
 
 // A flusher writes the output that readers have left in its shard's connections.
 type flusher struct {
-	pending       atomic.Bool // it has been woken and has not finished; changed under mu
+	pending       atomic.Bool // the flusher has been woken and has not finished; changed under mu
 	wake          chan struct{}
 	quit, stopped chan struct{}
 
@@ -125,7 +125,7 @@ type writePolicy uint8
 
 const (
 	writeAtOnce     writePolicy = iota
-	coalesceClients             // for a read of another router, which may hold control traffic to pass on or answer
+	coalesceClients             // only writes to clients wait, because a router's input may include control traffic
 	coalesceAll
 )
 

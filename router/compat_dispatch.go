@@ -8,17 +8,19 @@ import (
 	"qdrouter/amqp"
 )
 
-// On a routed link, Qpid Dispatch 1.19 aborts if the answer to a drain crosses new credit, and forgets messages for which it once lacked
-// credit. So its credit only grows, and its neighbour answers a drain when the link has been quiet (IR 9.10).
+// On a routed link, Qpid Dispatch 1.19 aborts if the answer to a drain crosses new credit, and
+// forgets messages for which it once lacked credit. So the credit that a 1.19 router sees only
+// grows, and the router next to it answers a drain itself once the link has been quiet (IR 9.10).
 
-// A drain is answered after drainQuiet plus twice the round trip to the sender, which counts up to maxDrainTrip.
+// A quiet period lasts drainQuiet plus twice the round trip to the sender. The round trip is capped
+// at maxDrainTrip.
 const (
 	drainQuiet      = 100 * time.Millisecond
 	maxDrainTrip    = 2 * time.Second
-	maxDrainPeriods = 3 // after which it is answered although messages keep arriving
+	maxDrainPeriods = 3 // after this many periods, a drain is answered even if messages keep arriving
 )
 
-// isDispatch reports whether the open of another router is that of Qpid Dispatch.
+// isDispatch reports whether a peer router's open frame identifies it as Qpid Dispatch.
 func (p *remotePeer) isDispatch() bool {
 	v, _ := p.properties.Get(amqp.Symbol("version"))
 	version, _ := v.(string)
@@ -27,7 +29,8 @@ func (p *remotePeer) isDispatch() bool {
 
 func (l *link) leadsToDispatch() bool { return l.conn.remote.Load().dispatch }
 
-// drainsHere reports whether a consumer's drain ends at this link.
+// drainsHere reports whether this router answers a consumer's drain itself instead of forwarding
+// it, because the previous or next hop is Qpid Dispatch.
 func (out *outLink) drainsHere() bool {
 	if p := out.pair; p != nil {
 		return p.toConsumer && (out.leadsToDispatch() || p.in.leadsToDispatch())
@@ -36,15 +39,17 @@ func (out *outLink) drainsHere() bool {
 	return qe != nil && qe.consumer && (out.leadsToDispatch() || slices.ContainsFunc(qe.links, func(bl *brokerLink) bool { return bl.in.leadsToDispatch() }))
 }
 
-// A quietPeriod has the state of a link at its start.
+// A quietPeriod detects that a draining link is idle. It records the link's delivery-count and
+// credit limit at the start of the period, for comparison at the end.
 type quietPeriod struct {
 	count, limit amqp.Serial
-	number       int // among the periods with that limit
+	number       int // counts the consecutive periods with the same limit, from 1
 	elapsed      bool
 }
 
-// isQuiet reports whether neither a delivery nor credit has passed for the quiet period, or no credit for maxDrainPeriods. Otherwise it has
-// sendQueued called again.
+// isQuiet reports whether the link has had neither a delivery nor new credit for one quiet period,
+// or no new credit for maxDrainPeriods. If not, it makes sure that a period is running, at whose
+// end sendQueued is called again.
 func (lc *lockedConn) isQuiet(out *outLink) bool {
 	last, count := out.quiet, out.amqp.DeliveryCount()
 	next := quietPeriod{count: count, limit: count + amqp.Serial(out.amqp.Credit()), number: 1}
@@ -74,8 +79,9 @@ func (lc *lockedConn) isQuiet(out *outLink) bool {
 	return false
 }
 
-// answerDrainWhenQuiet answers a drain that ends at the link. The sender keeps its credit, and later messages wait for the
-// consumer: a stream would not send released ones again.
+// answerDrainWhenQuiet answers a drain that this router does not forward, once the link is quiet.
+// The sender keeps its credit. Later messages wait here for the consumer, because a broker's stream
+// would not redeliver released messages.
 func (lc *lockedConn) answerDrainWhenQuiet(out *outLink, now int64) {
 	if credit := out.amqp.Credit(); (credit == 0 && !out.leadsToDispatch()) || lc.isQuiet(out) {
 		if out.isRouted() {
@@ -85,8 +91,9 @@ func (lc *lockedConn) answerDrainWhenQuiet(out *outLink, now int64) {
 	}
 }
 
-// detachOverSurplus sends the pending detach of a routed link whose messages have arrived after its drain, and wait for credit. Their
-// sender still has them, unless they are presettled.
+// detachOverSurplus sends the pending detach of a routed link whose queued messages arrived after
+// its drain, and so have no credit. The sender still has these messages. If one of them is
+// presettled, and would be lost, the detach keeps waiting.
 func (lc *lockedConn) detachOverSurplus(out *outLink, b *batch) {
 	if out.pair.pendingDetach == nil {
 		return
@@ -99,7 +106,8 @@ func (lc *lockedConn) detachOverSurplus(out *outLink, b *batch) {
 	lc.routedQueueEmptied(out, b)
 }
 
-// roundTrip returns the longest time in which a sender behind the link has answered its attach.
+// roundTrip estimates the round trip to the senders that feed the link, as the longest time that
+// one of them took to answer its attach. The result is at most maxDrainTrip.
 func (out *outLink) roundTrip() time.Duration {
 	var longest int64
 	if out.isRouted() {

@@ -1,10 +1,12 @@
 package router
 
-// A router of release 0.2.0 exchanges no lists. At a start, it and its neighbours count records to tell whether they have caught up.
+// A router of release 0.2.0 exchanges no lists. When such a router or its neighbour starts, it
+// counts directory records to tell whether it has caught up.
 
-// hasExpectedDirectory reports whether the directory is as complete as that of the older neighbours. A neighbour's count may include names
-// that this router's brokers had before the restart, and may not have any more. A router with a broker therefore settles for the
-// addresses of the routers that it can reach, unless it is configured to wait.
+// hasExpectedDirectory reports whether the directory is as complete as the older neighbours'
+// directories. A neighbour's count may include names that this router's brokers had before the
+// restart, and may not have any more. A router with a broker therefore waits only for the addresses
+// of all reachable routers, unless its configuration requires the full wait.
 func (j *joinState) hasExpectedDirectory() bool {
 	return (j.core.catalog.Size() >= j.expected || (j.hasBroker && !j.required)) && j.hasHeardFromAll()
 }

@@ -26,7 +26,7 @@ var expiredReason = bearer.ErrExpired.Error() + ": connect again with a new toke
 
 // expiryPlan returns the deadlines of a connection whose token has expired (SEC 8.5).
 func expiryPlan(role Role) departure.Plan {
-	if role == RoleInterRouter { // its traffic never pauses
+	if role == RoleInterRouter { // traffic between routers never pauses, so there is nothing to wait for
 		return departure.Plan{Reason: expiredReason}
 	}
 	return departure.Plan{Settle: time.Second, Limit: 3 * time.Second, Reason: expiredReason}
@@ -35,8 +35,8 @@ func expiryPlan(role Role) departure.Plan {
 // interceptors see the frames of a connection before its owner does. Each is nil if the connection does not need it.
 type interceptors struct {
 	limiter      *ratelimit.Limiter      // guarded by the connection's lock
-	commits      *commitgate.Gate        // likewise
-	followed     *departure.Transactions // likewise
+	commits      *commitgate.Gate        // guarded by the connection's lock
+	followed     *departure.Transactions // guarded by the connection's lock
 	lease        *bearer.Lease
 	stopRenewing context.CancelFunc
 }
@@ -51,13 +51,14 @@ type interceptedConn struct {
 	event     func(what, reason string) Failure
 }
 
-// startInterceptors is called by the reader, with the connection's lock held.
+// startInterceptors starts the rate limiter, token expiry and token renewal that a connection
+// needs. The reader calls it with the connection's lock held.
 func (r *Router) startInterceptors(c interceptedConn) (x interceptors) {
 	refused := func(err error) {
 		r.logf("SERVER", Info, "[C%d] The token was not renewed: %v", c.options.ID, err)
 		r.NoteFailure(c.event(renewalRefused, err.Error()))
 	}
-	if rates := c.admission.Rates; rates != nil { // first, so that it does not see renewals
+	if rates := c.admission.Rates; rates != nil { // installed first, so that the limiter does not see token renewals
 		x.limiter = ratelimit.NewLimiter(c.engine, rates, c.Host, c.classOf)
 	}
 	if login := c.options.Token; login != nil {
@@ -80,7 +81,8 @@ func (r *Router) startInterceptors(c interceptedConn) (x interceptors) {
 	return x
 }
 
-// stop is called with the connection's lock held.
+// stop ends the rate limiter, the token's lease and its renewal. The connection's lock must be
+// held.
 func (x *interceptors) stop() {
 	x.limiter.Close()
 	x.lease.Close()
@@ -102,7 +104,9 @@ func (o *ConnOptions) offerRenewal(ours *amqp.ConnConfig, container string) *Dis
 	return nil
 }
 
-// admitLogin waits for the turn of the peer's user, and checks its token. It reports whether the router's open is still to be sent.
+// admitLogin waits out any delay that the user's connection rate limit imposes, with the lock
+// released, and refuses a peer whose token has expired. It reports whether the router's open is
+// still to be sent.
 func (fh frameHandler) admitLogin(a *Admission, container string) bool {
 	if a.Delay > 0 {
 		fh.Unlock()

@@ -6,14 +6,16 @@ import (
 	"qdrouter/amqp"
 )
 
-// A tripProbe measures the round trip of a connection between routers (RT F90a). Every router returns the credit of a HELLO or an edge
-// router's heartbeat at once, so one of those is timed. The receiver of heartbeats asks for an echo instead. None of these frames waits for a
-// turn, so the time includes only the queues of the kernel and the network. The connection's lock guards it.
+// A tripProbe measures the round trip of a connection between routers (RT F90a). Every router
+// returns the credit of a HELLO or an edge router's heartbeat at once, so the sender times such a
+// message. The receiver of heartbeats times a flow with an echo request instead. These frames
+// bypass fair queueing, so the time includes only the queues of the kernel and the network. The
+// connection's lock guards the probe.
 type tripProbe struct {
-	link     *amqp.Link // whose next flow may be the answer; nil = none is awaited
+	link     *amqp.Link // the link whose next flow may be the answer; nil = no measurement is running
 	count    amqp.Serial
 	sentAt   int64
-	shortest int64 // of the recent round trips; 0 = unknown
+	shortest int64 // the shortest recent round trip, in nanoseconds; 0 = unknown
 }
 
 // smoothedTrip returns the smoothed round trip to another router, or 0 if it is unknown.
@@ -34,7 +36,7 @@ func (lc *lockedConn) timeEcho(in *inLink) {
 	}
 }
 
-// noteAnswer completes a measurement if a flow answers it.
+// noteAnswer updates the connection's round-trip time if f is the flow that the tripProbe awaits.
 func (lc *lockedConn) noteAnswer(l *amqp.Link, f *amqp.Flow, now int64) {
 	p := lc.probe
 	if p == nil || p.link != l || (l.Role == amqp.RoleSender && amqp.Serial(f.DeliveryCount.V).Before(p.count)) {
@@ -45,11 +47,12 @@ func (lc *lockedConn) noteAnswer(l *amqp.Link, f *amqp.Flow, now int64) {
 		smoothed = took
 		p.shortest = took
 	}
-	p.link, p.shortest = nil, min(took, p.shortest+p.shortest/64) // it follows a path that has become longer
+	p.link, p.shortest = nil, min(took, p.shortest+p.shortest/64) // the minimum rises slowly, in case the path has become longer
 	lc.roundTrip.Store(smoothed + (took-smoothed)/4)
 }
 
-// upstreamDelay returns how long credit takes to turn into a message, as far as that is known.
+// upstreamDelay returns the minimum time between granting credit to a peer router and receiving a
+// message for it, in nanoseconds. It returns 0 if the time is unknown.
 func (lc *lockedConn) upstreamDelay() int64 {
 	if lc.probe == nil {
 		return 0

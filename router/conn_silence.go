@@ -4,8 +4,8 @@ import "time"
 
 // A time-out for another router measures silence, and allows for the round trip (IR 2.7).
 
-// withRoundTrips returns how long to wait on this connection for what takes at most d on a local network. TCP needs several round trips to replace a
-// packet that is lost twice.
+// withRoundTrips extends d, a timeout that suits a local network, by four round trips of this
+// connection. TCP needs several round trips to retransmit a packet that is lost twice.
 func (c *Conn) withRoundTrips(d time.Duration) time.Duration {
 	return d + 4*min(c.smoothedTrip(), longestTrip)
 }
@@ -13,10 +13,12 @@ func (c *Conn) withRoundTrips(d time.Duration) time.Duration {
 // longestTrip bounds the round trip that withRoundTrips allows for, because a peer can delay its answers.
 const longestTrip = 5 * time.Second
 
-// idleRate exceeds the bytes a second of the routing protocol on an idle connection.
+// idleRate is the traffic, in bytes per second, below which a connection counts as idle. The
+// routing protocol alone stays below it.
 const idleRate = 2000
 
-// helloAllowance returns what is added to helloMaxAgeSeconds. A HELLO waits for no other packets on an idle connection. It locks the connection.
+// helloAllowance returns the time to add to helloMaxAgeSeconds for this neighbour. It is 0 on an
+// idle connection, where no other packets delay a HELLO. It locks the connection.
 func (c *Conn) helloAllowance() time.Duration {
 	if t := c.traffic(); t == nil || (!t.Saturated && t.SendRate+t.ReceiveRate < idleRate) {
 		return 0
@@ -24,7 +26,8 @@ func (c *Conn) helloAllowance() time.Duration {
 	return c.withRoundTrips(0)
 }
 
-// A packetCounter is a Wire that knows of data which cannot be read yet: part of a TLS record, or what follows a lost packet.
+// A packetCounter is a Wire that counts received packets. The count shows that the peer is alive
+// even while its data cannot be read yet, as within a TLS record or after a lost packet.
 type packetCounter interface{ PacketsReceived() uint32 }
 
 // A packetSample is the latest count of a packetCounter.

@@ -29,7 +29,7 @@ type event struct {
 	kind     eventKind
 	link     *link
 	attach   *amqp.Attach // valid until the event has been handled
-	permit   gate.Permit  // for the attach
+	permit   gate.Permit  // policy's decision on attach
 	closed   bool         // the closed flag of the peer's detach
 	err      *amqp.Error  // the error of the peer's detach
 	lossText string       // for eventLost: the start of the log line
@@ -148,13 +148,15 @@ func (r *Router) submitEvents(b *batch) {
 	b.detachPending = false
 }
 
-// hasLostManyLinks reports whether the end of a connection or session has caused more events than fit one turn of the core.
+// hasLostManyLinks reports whether the end of a connection or session has caused more events than
+// the core should handle in one step.
 func (b *batch) hasLostManyLinks() bool {
 	return len(b.events) > linksPerStep && slices.ContainsFunc(b.events, func(ev event) bool { return ev.kind == eventLost })
 }
 
-// submitInPortions is submitEvents for a batch that would keep other connections waiting. The core handles their events between the turns. The
-// reader waits for each turn, so its own later events stay in order.
+// submitInPortions passes a large number of events to the core, linksPerStep at a time, so that the
+// core can serve other connections in between. The reader waits for each portion, so its own later
+// events stay in order.
 func (r *Router) submitInPortions(b *batch) {
 	for turn := range slices.Chunk(b.events, linksPerStep) {
 		r.callCore(func(co *core) { co.handleReaderEvents(turn) })
@@ -240,7 +242,7 @@ func (co *core) handleEvent(ev *event) {
 		}
 		if ev.err != nil || !ev.link.binding.answersDetachLater() {
 			c.lock()
-			ev.link.amqp.Detach(ev.closed, nil) // RT E65
+			ev.link.amqp.Detach(ev.closed, nil) // the reply repeats the peer's closed flag (RT E65)
 			c.unlock()
 			co.scheduleFlush(c)
 		}
@@ -321,7 +323,8 @@ func (co *core) unbindLink(l *link, how string, said *amqp.Error) {
 	}
 }
 
-// coreHost is the part that the hosts of the internal packages share: the core's clock, queue and log.
+// coreHost implements the methods that the Host interfaces of the internal packages share: the
+// core's clock, event queue and log.
 type coreHost struct{ core *core }
 
 func (h coreHost) Now() time.Duration { return time.Duration(h.core.now()) }

@@ -22,7 +22,8 @@ func (c *Conn) agreesToCompress(o *amqp.Open) bool {
 		(c.opts.Compress || o.DesiredCapabilities.HasSymbol(deflate.Capability))
 }
 
-// compression returns ConnectionTraffic.Compression.
+// compression returns the connection's compression state, as management shows it in
+// ConnectionTraffic.Compression.
 func (c *Conn) compression() string {
 	switch {
 	case c.remote.Load().compresses:
@@ -33,7 +34,8 @@ func (c *Conn) compression() string {
 	return "none"
 }
 
-// nextSink returns where the next buffer is written. The first one after the agreement is plain, because it may have the router's open.
+// nextSink returns the writer for the next output buffer: the compressor or the socket. The first
+// buffer after compression is agreed is not compressed, because it may contain the router's open.
 func (lc *lockedConn) nextSink() deflate.Sink {
 	if lc.deflater != nil {
 		return lc.deflater
@@ -49,12 +51,13 @@ func (lc *lockedConn) wireSize(written int) int {
 	if lc.deflater == nil {
 		return written
 	}
-	saved := min(lc.deflater.TakeSaved(), written) // it includes urgent frames, and written does not
+	saved := min(lc.deflater.TakeSaved(), written) // the saving includes urgent frames, and written does not
 	lc.bytesSaved.Add(int64(saved))
 	return written - saved
 }
 
-// inputFromRouter is Input for a peer that may change from frames to blocks.
+// inputFromRouter implements Input for a peer router, which may switch from plain frames to
+// compressed blocks.
 func (c *Conn) inputFromRouter(buf []byte) (int, error) {
 	if c.reader.inflater != nil {
 		return c.inputBlocks(buf)
@@ -67,7 +70,7 @@ func (c *Conn) inputFromRouter(buf []byte) (int, error) {
 	if err != nil || plain == len(buf) {
 		return n, err
 	}
-	input := c.inputFrames // which refuses a block
+	input := c.inputFrames // without an agreement, a compressed block fails as an invalid frame
 	if c.remote.Load().compresses {
 		c.reader.inflater = &deflate.Reader{}
 		input = c.inputBlocks

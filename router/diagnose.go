@@ -34,7 +34,7 @@ const (
 	blockedRateLimit     = "rate-limit"     // the sender's user is at a rate limit of its group
 	blockedSaturated     = "saturated"      // a connection between routers is the limit
 	blockedMerging       = "merging"        // a topic's publishers wait until one of its brokers has all its subscriptions
-	blockedMergeFailed   = "merge-failed"   // that broker has refused one of them
+	blockedMergeFailed   = "merge-failed"   // the broker into which a topic is merged has refused a subscription
 	blockedSecondaryDown = "secondary-down" // a topic takes publishes, but one of its brokers is offline
 )
 
@@ -42,7 +42,7 @@ const (
 type Blocked struct {
 	Code       string
 	Text       string // a sentence, without a full stop, that names the responsible peer
-	Connection uint64 // that peer's connection at this router; 0 = no single peer, or one at another router
+	Connection uint64 // the responsible peer's connection; 0 = no single peer, or it is at another router
 	Router     string // the id of the router that the peer is connected to; "" = no single peer
 }
 
@@ -65,7 +65,7 @@ type diagnosis struct {
 	limits    map[string]*Conn           // result of limitsByAddress
 
 	refusals    map[addressEnd]*Blocked
-	inUse       map[addressEnd]bool // a client of this router is attached there
+	inUse       map[addressEnd]bool // the address ends to which a client of this router is attached
 	outages     map[string]*Blocked
 	haveOutages bool // Options.Outages has been called
 }
@@ -119,7 +119,7 @@ func (q *diagnosis) diagnoseAddress(a *addressEntry) *Blocked {
 		return b
 	}
 	if in := q.longestBlockedSender(a); in != nil {
-		if b := q.diagnoseSender(in); b != nil && b.Code != blockedRateLimit { // that concerns a user, not the address
+		if b := q.diagnoseSender(in); b != nil && b.Code != blockedRateLimit { // a rate limit concerns a user, not the address
 			return b
 		}
 	}
@@ -393,8 +393,8 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	return blockedByPeer(out, BlockedNoCredit, "%s has given no credit for %s; %s for it", problem.LongAge(q.since(zeroAt)), countMessages(queued, "waits", "wait")), queued
 }
 
-// recentRefusal explains a link to the address that was refused within refusalWindow, or returns nil. A refusal blocks the address
-// only if no other link does the work of the refused one.
+// recentRefusal explains a link to the address that was refused within refusalWindow, or returns
+// nil. A refusal counts only if the address has no other link in the same direction.
 func (q *diagnosis) recentRefusal(a *addressEntry) *Blocked {
 	if q.refusals == nil {
 		q.refusals = map[addressEnd]*Blocked{}
@@ -454,7 +454,7 @@ func blockedByPeer(out *outLink, code, text string, args ...any) *Blocked {
 	return &Blocked{Code: code, Text: fmt.Sprintf(text, args...), Connection: c.opts.ID, Router: c.r.opts.ID}
 }
 
-// peerNoun says what the peer of an outgoing link is.
+// peerNoun returns the word for the peer of an outgoing link in a diagnosis.
 func (c *Conn) peerNoun() string {
 	switch {
 	case c.opts.Role == RoleRouteContainer:
@@ -465,7 +465,7 @@ func (c *Conn) peerNoun() string {
 	return "Consumer"
 }
 
-// describePeer names a peer by its container id, if it has one, and its host.
+// describePeer names a peer by its container id, if it has one, and its network address.
 func describePeer(container, host string) string {
 	if container == "" {
 		return "at " + host
@@ -499,7 +499,7 @@ const forgetAdvice = ". If that broker is gone permanently, run: "
 // A nameStatus is what the directory says about an address, for a diagnosis.
 type nameStatus struct {
 	noun    string   // "queue" or "topic"; "" = neither
-	blocked *Blocked // why its clients wait or are refused; nil = no reason in the directory
+	blocked *Blocked // why the address's clients wait or are refused; nil = no reason in the directory
 }
 
 func (co *core) statusOf(name string) (s nameStatus) {
@@ -570,7 +570,9 @@ func (co *core) statusOf(name string) (s nameStatus) {
 	return s
 }
 
-// describeMerge explains why the publishers of a name wait for a rival. Only the rival's router knows why a merge fails.
+// describeMerge explains why the publishers of a topic wait for rival, another broker that must
+// first copy its subscriptions to the topic's primary. Only the rival's router knows why a merge
+// fails.
 func (co *core) describeMerge(name string, q *directory.Name, rival *directory.Holder) *Blocked {
 	if why := co.merges.Failure(q.Key); why != "" {
 		return &Blocked{Code: blockedMergeFailed, Text: fmt.Sprintf("Publishers of the topic %s wait, because %s", name, why)}

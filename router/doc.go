@@ -57,7 +57,7 @@
 //   - broker link: a link that a binding attaches towards one queue host.
 //   - private link: a broker link that leads to an external broker.
 //   - relay: a binding at an intermediate router, which extends a broker link by one hop.
-//   - offer: the credit that the receiving side of a broker link makes available to its sending side.
+//   - offer: the delivery limit that a receiver's credit allows on one broker link.
 //   - outbox: the buffer that retains a sender's messages until their queue has settled them.
 //   - receipt: the identity of a queue's message that a consumer has not settled.
 //   - claim: a consumer's request to keep a message that it received on a lost broker link.

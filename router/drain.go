@@ -21,8 +21,9 @@ func (r *Router) AvoidTransit() {
 	})
 }
 
-// LiftEdgeLimits ends the rate limits of the edge routers that are connected. It returns what they still have to send of the messages that
-// were waiting for those limits, and may be called again to find out.
+// LiftEdgeLimits ends the rate limits of the connected edge routers. It returns the backlog that
+// the limits had caused and that the edge routers have yet to send. Call it again to poll the
+// backlog.
 func (r *Router) LiftEdgeLimits() (left ratelimit.Backlog) {
 	for _, c := range r.allConns() {
 		if c.opts.Role == RoleEdge {
@@ -32,8 +33,9 @@ func (r *Router) LiftEdgeLimits() (left ratelimit.Backlog) {
 	return left
 }
 
-// RateLimitedBacklog reports whether an interior router limits this edge router's rate, and how many messages wait here because of that.
-// They include those that wait for their queue after an outage.
+// RateLimitedBacklog returns the number of messages that wait at this edge router because an
+// interior router limits its rate, and whether such a limit applies. The count includes messages
+// that wait for their queue after an outage.
 func (r *Router) RateLimitedBacklog() (count int, limited bool) {
 	r.callCore(func(co *core) {
 		limited = co.uplinkWasLimited()
@@ -72,7 +74,8 @@ func (r *Router) ClientConnections() (ids []uint64) {
 	return ids
 }
 
-// BrokerClientConnections returns those of ClientConnections that are at a listener of role broker.
+// BrokerClientConnections returns the identities of the connections at listeners of role broker.
+// They are a subset of [Router.ClientConnections].
 func (r *Router) BrokerClientConnections() (ids []uint64) {
 	for _, v := range r.visitors.all() {
 		ids = append(ids, v.o.ID)
@@ -80,12 +83,13 @@ func (r *Router) BrokerClientConnections() (ids []uint64) {
 	return ids
 }
 
-// CloseGracefully starts to close a connection as a [Reconnect] does. It reports whether the connection is still open, and may be
-// called again to find out.
+// CloseGracefully starts to close a connection as a [Reconnect] does, and reports whether the
+// connection is still open. Call it again to poll.
 func (r *Router) CloseGracefully(id uint64) (open bool) { return r.CloseWithin(id, commitWait) }
 
-// CloseWithin is CloseGracefully for a router that stops after limit. The client gets half of that, from 1 to 5 s, to finish its work,
-// and up to three quarters to reach a commit.
+// CloseWithin is like [Router.CloseGracefully], for a router that stops after limit. The client
+// gets half of limit, from 1 to 5 s, to finish its work, and up to three quarters to reach a
+// commit.
 func (r *Router) CloseWithin(id uint64, limit time.Duration) (open bool) {
 	r.callCore(func(co *core) { open = co.closeGracefully(id, departure.Within(limit)) })
 	return open
@@ -97,9 +101,9 @@ func (r *Router) ServesQueues() (serves bool) {
 	return (r.core.catalog.InUse() || r.core.catalog.HasExternal()) && (serves || len(r.ClientConnections()) > 0)
 }
 
-// FlushQueues gives this router's own senders to queues no more credit, and lets the messages that it owns overfill their queues. It returns
-// how many messages the brokers have not confirmed, and whether the same holds for outcomes of consumers that have left.
-// It may be called again to find out.
+// FlushQueues stops the credit of local senders to queues, and lets the messages that only this
+// router still holds exceed their queues' limits. It returns how many messages the brokers have not
+// confirmed, and whether outcomes of departed consumers are unconfirmed too. Call it again to poll.
 func (r *Router) FlushQueues() (messages int, outcomes bool) {
 	hasClaims := func(bl *brokerLink) bool { return len(bl.claims) > 0 }
 	r.callCore(func(co *core) {
@@ -130,7 +134,7 @@ func (qb *queueBinding) isOwnSender() bool { return qb.kept != nil && !qb.client
 type Traffic struct {
 	Busy       bool   // a delivery is queued or unsettled
 	Queued     int    // deliveries that wait to be sent
-	Deliveries uint64 // so far
+	Deliveries uint64 // the total number of deliveries on the links so far
 }
 
 // Traffic samples all links, except those of the routing protocol.
@@ -157,12 +161,13 @@ func (t *Traffic) add(l *link) {
 	}
 }
 
-// A message that is on its way to a queue when the path ends is released or modified, which a JMS producer gets as an exception.
-// A router that is about to give up a queue, or a path to one, therefore pauses the producers first.
+// A message that is in flight to a queue when the path ends is released or modified, which a JMS
+// producer gets as an exception. A router that is about to hand over a queue, or to stop relaying
+// to one, therefore pauses the producers first.
 //
-// Revoking the credit of the whole path would strand the messages that cross the revocation: they would wait at a router until the
-// path ends. So only the client loses its credit. The links between routers keep theirs, and carry the pause as a drain flag that is
-// not answered.
+// Revoking the credit of the whole path would strand the messages that cross the revocation: they
+// would wait at a router until the path ends. So only the client loses its credit. The links
+// between routers keep theirs, and carry the pause as a drain flag that is not answered.
 
 // PauseQueues stops or resumes the flow between clients anywhere in the network and the named embedded broker, and returns the
 // traffic of those links. The name "" selects all paths to queues that cross this router. Links that attach later are not affected,
@@ -180,7 +185,7 @@ func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 					}
 					t.add(l)
 					if broker == "" && l.brokerLink.binding != nil && l.brokerLink.binding.isOwnSender() {
-						return // see FlushQueues
+						return // FlushQueues stops local senders, and needs their links
 					}
 					if l.brokerLink.queue != "" && l.queueEnd.paused != pause { // a control link must still carry commits
 						lc.pauseBrokerLink(l, pause, b)
@@ -223,9 +228,9 @@ func (r *Router) DetachRelayedConsumers() {
 // yet, and a drain finds nothing. A producer is paused through refreshQueueEnd.
 func (lc *lockedConn) pauseBrokerLink(l *link, pause bool, b *batch) {
 	l.queueEnd.paused = pause
-	if bl := l.brokerLink; l.in != nil { // of a consumer, which gets time to settle the messages that it has
+	if bl := l.brokerLink; l.in != nil { // a consumer's link; the consumer gets time to settle its messages
 		bl.paused.Store(pause)
-		b.addLinkEvent(bl.out.conn, routedLinkEvent{kind: linkEventOfferDrained, via: bl}) // which renews the offer
+		b.addLinkEvent(bl.out.conn, routedLinkEvent{kind: linkEventOfferDrained, via: bl}) // makes the consumer's side renew its offer
 	}
 	lc.refreshQueueEnd(l, b)
 }

@@ -20,9 +20,13 @@ import (
 // others stand by. On the uplink the edge router behaves much like a client: it has a link for each address that its own clients
 // use, and several service links for itself (IR 6, EDGE 1).
 
-// The files edge*.go keep at the interior router a link for each address and a route for each broker that the edge router needs. Each is an
-// edgeproto.Reconciler, which compares the desired state with the last answer. To the data plane, such a link is an ordinary one. The
-// interior router's side is in edge_server.go. It reports the network's link routes, so an attach needs no round trip (edge_routing.go).
+// The edge router maintains, at its interior router, a proxy link for each address in use and a
+// link route for each route that it serves. An edgeproto.Reconciler drives each of them, by
+// comparing the desired state with the interior router's last answer. To the data plane, a proxy
+// link is an ordinary link.
+//
+// The interior router's side is in edge_server.go. It reports the network's link routes, so that a
+// client's attach needs no round trip (edge_routing.go).
 
 // edge is the state that only an edge router has. The core owns it.
 type edge struct {
@@ -46,19 +50,19 @@ type edge struct {
 	stale   staleReachability
 
 	learned       edgeproto.Routes         // the network's link routes; they outlast the uplink
-	checks        map[addressSide]*rpcCall // the lookups of confirm; nil while the clients are being detached
-	answeredPlain edgeproto.Question       // set while a link is bound for which a lookup has found no link route
+	checks        map[addressSide]*rpcCall // the running lookups of confirm; a nil value while the clients are being detached
+	answeredPlain edgeproto.Question       // the lookup that has just found no link route, while its link is being bound
 
 	directory *edgeDirectory // nil unless the active interior router has a queue directory
 }
 
-// uplinkStatus is the part of that state which any goroutine may read.
+// uplinkStatus is the part of an edge router's state that any goroutine may read.
 type uplinkStatus struct {
 	conn    atomic.Pointer[Conn]   // the active connection to an interior router
 	joined  atomic.Bool            // the uplink has all required links
 	cutOff  atomic.Pointer[string] // why the uplink is unusable; nil if no link was refused
 	address *addressEntry          // the address that stands for all destinations beyond this router; set once
-	seed    maphash.Seed           // of uplinkMark; set once
+	seed    maphash.Seed           // the hash seed of uplinkMark; set once
 }
 
 // startEdge creates the state of an edge router.
@@ -98,7 +102,8 @@ func (e *edge) addUplink(c *Conn) {
 	e.failOverIfRefused()
 }
 
-// removeUplink handles the end of a connection to an interior router. If that was the active one, it fails over to the next.
+// removeUplink handles the end of a connection to an interior router. If c was the active uplink,
+// it fails over to the next connection.
 func (e *edge) removeUplink(c *Conn) {
 	i := slices.Index(e.uplinks, c)
 	if i < 0 {
@@ -123,8 +128,8 @@ func (e *edge) removeUplink(c *Conn) {
 	e.core.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior lost, no alternate connection available", c.opts.ID)
 }
 
-// activate attaches the links of IR 6.2 on the active connection. The tracking link is attached before the links of addresses (EDGE
-// 1.6).
+// activate attaches the service links (IR 6.2) and the proxy links on the active connection, and
+// requests the proxy link routes. The tracking link is attached before the proxy links (EDGE 1.6).
 func (e *edge) activate() {
 	co := e.core
 	co.uplink.conn.Store(e.active())
@@ -174,7 +179,7 @@ func (e *edge) activate() {
 		p.link.out.sess.s.Express = true
 		lc.unlock()
 		p.startSending(nil)
-		p.link.conn.roundTrip.CompareAndSwap(0, co.now()-e.activatedAt) // until a heartbeat is timed
+		p.link.conn.roundTrip.CompareAndSwap(0, co.now()-e.activatedAt) // an estimate until a heartbeat is timed
 		e.lookups.stallTimeout = lookupTimeout
 		e.scheduleHeartbeat(p, time.Second)
 	})
@@ -226,7 +231,7 @@ type serviceLink struct {
 	link       *Link
 	onAttached func(*serviceLink, *amqp.Attach) // called when the interior router has attached its end
 	onDetached func()                           // may be nil
-	required   bool                             // see edge.require
+	required   bool                             // without this link, local clients are cut off from the network
 }
 
 // attachService attaches a service link between two addresses. An empty address is left unset. ready is called when the interior

@@ -25,7 +25,7 @@ type edgeDirectory struct {
 	received bool     // an update has arrived from the interior router
 
 	hasBrokerPath bool // the interior router has offered capBrokerPath
-	searchRefused bool // see maySearchAllTopics
+	searchRefused bool // the interior router's policy has refused a search of all topics
 }
 
 // startDirectory handles the interior router's answer on the tracking link. If it offers the directory, this router's advertised
@@ -93,7 +93,8 @@ func (e *edge) sendRecords(x *edgeDirectory) {
 	}})
 }
 
-// afterRecords calls f once the interior router has this router's records, from which it may write a list. e may be nil.
+// afterRecords calls f once the interior router has received this router's directory records, from
+// which it may build a broker's list. If e is nil or no record is pending, it calls f at once.
 func (e *edge) afterRecords(f func()) {
 	if e != nil && e.directory != nil && e.directory.sending {
 		e.directory.whenSent = append(e.directory.whenSent, func() { e.afterRecords(f) })
@@ -102,12 +103,15 @@ func (e *edge) afterRecords(f func()) {
 	f()
 }
 
-// maySearchAllTopics reports false at an edge router whose interior router has refused [queuelink.AnyTopic]. It would log each further try.
+// maySearchAllTopics reports whether to search for subscriptions with [queuelink.AnyTopic]. It is
+// false once the interior router has refused such a search, because that router would log each
+// further attempt. e may be nil.
 func (e *edge) maySearchAllTopics() bool {
 	return e == nil || e.directory == nil || !e.directory.searchRefused
 }
 
-// noteSearchRefused records that the interior router's policy has refused such a search. e may be nil.
+// noteSearchRefused records that the interior router's policy has refused a search of all topics. e
+// may be nil.
 func (e *edge) noteSearchRefused() {
 	if e != nil && e.directory != nil {
 		e.directory.searchRefused = true

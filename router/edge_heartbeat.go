@@ -25,7 +25,7 @@ func (co *core) addHeartbeatEndpoint() {
 	co.addEndpoint(edgeHeartbeat, &endpoint{
 		credit: heartbeatCredit,
 		admits: func(l *link) bool {
-			if l.out != nil { // EDGE 6.1
+			if l.out != nil { // only senders may attach (EDGE 6.1)
 				co.logf("ROUTER_CORE", Error, "Attempt to attach to heartbeat server rejected (container=%s)", l.conn.ContainerID())
 			}
 			return l.in != nil
@@ -49,7 +49,8 @@ func (co *core) addHeartbeatEndpoint() {
 	})
 }
 
-// A heartbeatWatch has the connections that must send heartbeats.
+// A heartbeatWatch detects dead edge routers, by timing the heartbeats of each connection that has
+// attached to the heartbeat endpoint.
 type heartbeatWatch struct {
 	r      *Router
 	mu     sync.Mutex // guards byConn

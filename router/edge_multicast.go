@@ -2,9 +2,11 @@ package router
 
 import "hash/maphash"
 
-// A multicast that left on one uplink can return on the next, whose interior router does not know where it came from. So the edge router
-// marks those that its own consumers have received (EDGE 3.11). Older routers show the mark to their clients, which may send it again. It
-// therefore applies only to one address, and only after a change of uplink.
+// A multicast that left on one uplink can return on the next, whose interior router does not know
+// where it came from. To avoid duplicates, the edge router marks the multicasts that its own
+// consumers have received (EDGE 3.11). Older routers show the mark to their clients, which may send
+// it again with a new message. A mark therefore applies only to one address, and only after a
+// change of uplink.
 
 // uplinkBits is the number of low bits of a mark that identify the connection. The others identify the router and the address.
 const uplinkBits = 24
@@ -26,7 +28,8 @@ func (r *Router) markForUplink(m *message, a *addressEntry, legs []leg) {
 	}
 }
 
-// hasReturned reports whether m has arrived on one uplink with the mark of another.
+// hasReturned reports whether the multicast m is a duplicate: this edge router sent it to the
+// address a on another uplink than the one on which it has arrived.
 func (r *Router) hasReturned(m *message, a *addressEntry) bool {
 	if m.notes.Uplink == 0 || !m.in.isOnEdgeConn() {
 		return false

@@ -35,14 +35,14 @@ type proxyLink struct {
 // reconcileAddress attaches or detaches the proxy links of a to match its local producers and consumers.
 func (e *edge) reconcileAddress(a *addressEntry) {
 	if a.key.Class() != address.Mobile || a.endpoint != nil || len(a.subs) > 0 || isEdgeService(a.key.Text()) {
-		return // IR 6.3, EDGE 3.1
+		return // only clients' mobile addresses get proxies (IR 6.3, EDGE 3.1)
 	}
 	p := e.proxies[a]
 	others := 0 // the proxy's own sender does not count as a local consumer
 	if p != nil {
 		others = p.sender.boundCount()
 	}
-	consumers := a.outs.len() > others || a.exchange != nil // EDGE 3.7
+	consumers := a.outs.len() > others || a.exchange != nil // an exchange counts as a consumer (EDGE 3.7)
 	producers := e.hasProducers(a) || (a.fallbackFor != nil && e.hasProducers(a.fallbackFor))
 	if p == nil {
 		if !consumers && !producers {
@@ -54,7 +54,7 @@ func (e *edge) reconcileAddress(a *addressEntry) {
 	}
 	p.receiver.perform(p.receiver.Want(p.receiver.mayServe(consumers)))
 	p.sender.perform(p.sender.Want(p.sender.mayServe(producers) || p.awaitBacklog()))
-	if !consumers && e.stale.addresses[a] { // without a local consumer, a doubtful destination is the best there is
+	if !consumers && e.stale.addresses[a] { // without a local consumer, a doubtful destination is better than none
 		delete(e.stale.addresses, a)
 		p.updateBinding()
 	}
@@ -63,7 +63,9 @@ func (e *edge) reconcileAddress(a *addressEntry) {
 	}
 }
 
-// mayServe reports whether the link is needed and may be attached (EDGE 2.13). A confirmation ends with the need.
+// mayServe reports whether the proxy link is needed and may be attached. A new link needs
+// confirmation that its address is not link-routed (EDGE 2.13). The confirmation is discarded when
+// the link is no longer needed.
 func (l *proxyLink) mayServe(needed bool) bool {
 	s := addressSide{l.p.a, l == &l.p.sender}
 	if !needed {
@@ -84,7 +86,7 @@ func (p *addressProxy) awaitBacklog() bool {
 	}
 	lc := p.sender.link.conn.lock()
 	out := p.sender.link.out
-	queued := out.queue.len() > 0 || (out.first != nil && p.e.core.linkRoutes.hadCoordinator.Load()) // a commit may need their outcomes
+	queued := out.queue.len() > 0 || (out.first != nil && p.e.core.linkRoutes.hadCoordinator.Load()) // a commit may need the outcomes of unsettled deliveries
 	lc.unlock()
 	if queued && !p.flushing {
 		p.flushing = true
@@ -133,7 +135,7 @@ func (l *proxyLink) perform(s edgeproto.Action) {
 		if l == &l.p.sender {
 			l.p.reachable = false
 		}
-		link.Detach(!l.p.leavesSeenMessages(link), nil) // EDGE 3.10
+		link.Detach(!l.p.leavesSeenMessages(link), nil) // a closing detach says that no consumer has seen the unsettled deliveries (EDGE 3.10)
 		l.perform(l.Removed())
 	case edgeproto.Wait:
 		l.p.e.core.after(l.Backoff(), func() {
@@ -144,7 +146,8 @@ func (l *proxyLink) perform(s edgeproto.Action) {
 	}
 }
 
-// leavesSeenMessages reports whether the proxy's link has unsettled deliveries that consumers took along when they moved to a queue.
+// leavesSeenMessages reports whether the proxy receiver l has unsettled deliveries that may be at
+// consumers which have since moved to a queue.
 func (p *addressProxy) leavesSeenMessages(l *Link) bool {
 	if l.in == nil || p.e.directory == nil || p.e.core.catalog.Serving(p.a.key.Text(), false) == nil {
 		return false
@@ -209,7 +212,7 @@ func (l *proxyLink) Attached(a *amqp.Attach) {
 		l.link.bindEntry(l.p.a, l.p.a.key.Text(), a, false)
 	default:
 		l.link.putInService()
-		l.link.out.fallback = l.p.a.key[1] == address.FallbackPhase // RT F45
+		l.link.out.fallback = l.p.a.key[1] == address.FallbackPhase // keeps fallback deliveries out of the egress count (RT F45)
 		l.link.recordTermini(a)
 		l.p.e.core.noteAttached(l.link.link, a)
 		l.p.updateBinding()
@@ -225,7 +228,7 @@ func (l *proxyLink) Detached(closed bool, err *amqp.Error) {
 	}
 	link.Detach(closed, nil)
 	l.perform(l.Refused())
-	if a := l.p.a; err != nil && err.Condition == amqp.ErrCondDetachForced && !(l == &l.p.sender && a.deliverable()) { // RT L37
+	if a := l.p.a; err != nil && err.Condition == amqp.ErrCondDetachForced && !(l == &l.p.sender && a.deliverable()) { // a link route may now cover the address (RT L37)
 		l.p.e.core.postCall(func(co *core) { co.routed.detachStrayLinks(a.strayCandidates()) })
 	}
 }
@@ -305,7 +308,7 @@ func (m *message) redirectToUplink() {
 	if f.paths() == 0 {
 		return
 	}
-	if m.to != nil && m.to.key.Class() == address.Mobile && m.in.conn.remote.Load().tenant != "" { // EDGE 2.7
+	if m.to != nil && m.to.key.Class() == address.Mobile && m.in.conn.remote.Load().tenant != "" { // forward the address with its tenant prefix (EDGE 2.7)
 		m.notes.To = []byte(m.to.key.Text())
 	}
 	m.to = up

@@ -13,7 +13,8 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// edgeRouting adds the link routes that an edge router has learned to its own (EDGE 2.12).
+// edgeRouting is the LinkRouting of an edge router. It combines the router's own link routes with
+// the routes learned from the interior router (EDGE 2.12).
 type edgeRouting struct {
 	LinkRouting
 	e *edge
@@ -59,13 +60,15 @@ func (x edgeRouting) Matches(sends bool, name string) (address.Key, bool) {
 	return "", false
 }
 
-// judge returns the verdict of the learned routes, except where this router knows better.
+// judge returns whether the learned routes make an address link-routed. It ignores a template's
+// route for a name that the directory serves, and distrusts a route that this router itself has
+// proxied.
 func (e *edge) judge(q edgeproto.Question) edgeproto.Verdict {
 	v, key := e.learned.Judge(q)
 	switch d := e.core.catalog; {
 	case key != "" && d.IsTemplateRoute(key) && (queuelink.IsRouterName(q.Address) || d.Lookup(q.Address) != nil):
 		return edgeproto.Plain
-	case v == edgeproto.Routed && e.routes[key] != nil: // it may be this router's own proxy, which is being deleted
+	case v == edgeproto.Routed && e.routes[key] != nil: // the route may be this router's own proxy, which is being deleted
 		return edgeproto.WasRouted
 	}
 	return v
@@ -118,7 +121,8 @@ func (e *edge) learnRoutes(report routeReport) {
 // A link of a local client may match a link route elsewhere in the network. If the learned routes do not decide that, the edge
 // router asks the interior router before it answers the attach (IR 6.6).
 
-// Timeouts for address lookups and for link route management requests. Conn.patience adds to them.
+// Timeouts for address lookups and for link route management requests. Conn.withRoundTrips extends
+// them.
 const (
 	lookupTimeout       = 3 * time.Second
 	routeRequestTimeout = 10 * time.Second
@@ -151,7 +155,8 @@ func (e *edge) startLookup(l *link, a *amqp.Attach, p gate.Permit, address strin
 	e.lookups.call(e.newLookup(x.question, lookupTimeout, x.resume))
 }
 
-// newLookup returns the request that asks q. Its answer is remembered.
+// newLookup returns a request that asks the interior router q. The answer is recorded in e.learned
+// before onReply is called.
 func (e *edge) newLookup(q edgeproto.Question, timeout time.Duration, onReply func(*amqp.Message)) *rpcCall {
 	return &rpcCall{timeout: timeout, encode: func(replyTo, id string) []byte {
 		request := lookupRequest{replyTo: replyTo, id: id, address: q.Address, sends: q.Sends}
@@ -237,7 +242,8 @@ func (s addressSide) confirmed() *bool {
 	return &s.a.tracking.receiversConfirmed
 }
 
-// clients yields the links of the side that a link route could have taken.
+// clients yields the clients' links on this side of the address, to which a link route could have
+// applied.
 func (s addressSide) clients() iter.Seq[*link] {
 	return func(yield func(*link) bool) {
 		visit := func(l *link) bool { return l.hasOwner() || !l.conn.servesClients() || yield(l) }
@@ -257,7 +263,8 @@ func (s addressSide) clients() iter.Seq[*link] {
 	}
 }
 
-// needsConfirmation reports whether s has clients, and an address that the interior router decides about.
+// needsConfirmation reports whether s has clients, and its address could be link-routed at the
+// interior router.
 func (e *edge) needsConfirmation(s addressSide) bool {
 	text := s.a.key.Text()
 	if e.core.routed.routing == nil || strings.HasPrefix(text, "_") || strings.HasPrefix(text, address.Temporary) || e.core.catalog.Lookup(text) != nil {
@@ -269,10 +276,12 @@ func (e *edge) needsConfirmation(s addressSide) bool {
 	return false
 }
 
-// confirmTimeout is when a lookup for attached clients is repeated. It is long, because a late answer is still needed.
+// confirmTimeout is the time after which an unanswered lookup for attached clients is repeated. It
+// is long, because a late answer is still needed.
 const confirmTimeout = time.Minute
 
-// confirm reports whether s may have a proxy link. If not, a check is in progress, which ends by reconciling the address.
+// confirm reports whether s may have a proxy link, which requires that its address is not
+// link-routed. After a false result a check is in progress, which ends by reconciling the address.
 func (e *edge) confirm(s addressSide) bool {
 	if *s.confirmed() || !e.needsConfirmation(s) {
 		return true
@@ -302,15 +311,21 @@ func (e *edge) confirm(s addressSide) bool {
 	return false
 }
 
-// endCheck has the address reconciled in a later turn, because the uplink may be in the middle of a failover.
+// endCheck ends the check of s, and reconciles its address in a later core event, because the
+// uplink may be in the middle of a failover.
 func (e *edge) endCheck(s addressSide) {
 	delete(e.checks, s)
 	e.core.postCall(func(co *core) { co.updateEdgeProxies(s.a) })
 }
 
-// reviewClients applies newly learned routes to the attached clients. A proxy link that the interior router had attached before it
-// reported a route is an ordinary link, and RT L37 applies to it. all overrides that, for a route that has returned with its
-// broker, and for the first report on an uplink, which says nothing about that order.
+// reviewClients applies newly learned routes to the attached clients, and detaches the clients
+// whose address is link-routed. It skips a proxy link that the interior router had attached before
+// it reported the route: that is an ordinary link, which the interior router detaches if necessary
+// (RT L37).
+//
+// If all is set, no proxy link is skipped. This is for a route that has returned with its broker,
+// and for the first report on an uplink, which does not show whether the route or the link came
+// first.
 func (e *edge) reviewClients(all bool) {
 	for s, lookup := range e.checks {
 		if lookup != nil && e.judge(s.question()) == edgeproto.Plain {

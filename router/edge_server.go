@@ -16,11 +16,12 @@ import (
 // This file has the services that an interior router provides to its edge routers (IR 6). In other respects an edge router is
 // treated as a client: it has a link for each address that its own clients use.
 
-// An edgeServer provides those services. The core owns it. Its state for each edge router is in Conn.reportedToEdge, and that for each
-// address in addressEntry.tracking.
+// An edgeServer provides an interior router's services to its edge routers: address tracking,
+// address lookup, and reports of link routes and directory records. The core owns it. Its state per
+// edge router is in Conn.reportedToEdge, and its state per address in addressEntry.tracking.
 type edgeServer struct {
 	core      *core
-	routeKeys map[address.Key]struct{} // the link routes that it reports
+	routeKeys map[address.Key]struct{} // the link routes that are reported to edge routers
 }
 
 // capDownlink marks the link on which an edge router receives messages that are addressed to the edge router itself (IR 6.2).
@@ -76,7 +77,7 @@ type addressTracking struct {
 	soleEdge       *Conn                     // the edge router that has all destinations of the address, if there is one
 	hasDestination bool
 
-	sendersConfirmed, receiversConfirmed bool // at an edge router: see edge.confirm
+	sendersConfirmed, receiversConfirmed bool // at an edge router: the address is known not to be link-routed
 }
 
 // A trackedAddress is the reachability of one address, as reported to one edge router.
@@ -89,8 +90,8 @@ type trackedAddress struct {
 	queued       bool // in edgeTracker.pending
 }
 
-// needsUpdate reports whether an update must be sent. The first update is always sent, because one about an earlier link to the
-// address may still be in flight.
+// needsUpdate reports whether an update must be sent. The first update is always sent, because an
+// update for an earlier link to the address may still be in flight.
 func (f *trackedAddress) needsUpdate() bool { return !f.reported || f.reachable != f.lastReported }
 
 // edgeTracker holds the updates that wait to be sent to one edge router. Several changes of an address become one update, so the
@@ -100,13 +101,13 @@ type edgeTracker struct {
 	pending []*trackedAddress
 
 	records catalog.Pending // nil unless the edge router has asked for the queue directory
-	routes  *routeFeed      // nil unless it gets the link routes
+	routes  *routeFeed      // nil unless the edge router receives reports of link routes
 }
 
 // startTracking starts to report the reachability of a, if in is a sender of an edge router.
 func (srv *edgeServer) startTracking(in *inLink, a *addressEntry) {
 	c := in.conn
-	if c.opts.Role != RoleEdge || srv.core.edge != nil || a.key.Class() != address.Mobile || len(a.subs) > 0 || a.endpoint != nil { // EDGE 3.3
+	if c.opts.Role != RoleEdge || srv.core.edge != nil || a.key.Class() != address.Mobile || len(a.subs) > 0 || a.endpoint != nil { // the router's own services are not tracked (EDGE 3.3)
 		return
 	}
 	f := a.tracking.senders[c]
@@ -165,7 +166,7 @@ func (srv *edgeServer) updateTracking(a *addressEntry) {
 			}
 		}
 	}
-	any, was := len(f.subs) == 0 && (f.paths() > 0 || a.exchange != nil), t.soleEdge // EDGE 3.3
+	any, was := len(f.subs) == 0 && (f.paths() > 0 || a.exchange != nil), t.soleEdge // an address with an in-process subscriber is never reported as reachable (EDGE 3.3)
 	changed := any != t.hasDestination
 	t.hasDestination = any
 	t.soleEdge = alone
@@ -187,7 +188,7 @@ func (srv *edgeServer) updateTracking(a *addressEntry) {
 func (srv *edgeServer) queueTrackingUpdate(c *Conn, f *trackedAddress) {
 	was := f.reachable
 	f.reachable = f.a.tracking.hasDestination && f.a.tracking.soleEdge != c
-	if f.reachable && !was && srv.core.external.expectsMoves(f.a) { // the edge router cannot see that (QUEUE 12.4)
+	if f.reachable && !was && srv.core.external.expectsMoves(f.a) { // the consumers may be about to move to private links (QUEUE 12.4)
 		f.reachable = false
 		srv.core.after(joinDelay, func() {
 			if f.senders > 0 {
@@ -257,7 +258,7 @@ func (srv *edgeServer) handleLookup(q *Request) {
 	if !ok && srv.receiveRecords(q) {
 		return
 	}
-	if !ok { // EDGE 2.9
+	if !ok { // an invalid request is rejected, and gets no reply (EDGE 2.9)
 		q.Settle(rejectLookup)
 		return
 	}
@@ -266,7 +267,7 @@ func (srv *edgeServer) handleLookup(q *Request) {
 	hasDirectory := c != nil && c.reportedToEdge.records != nil
 	name := address.NameOf(x.address).String()
 	if srv.core.routed.routing != nil && address.CheckSize(name) == nil && !(hasDirectory && srv.core.routed.onlyTemplateRoute(x.sends, name)) {
-		known, served = srv.core.routed.routing.Serves(x.sends, name, srv.core.reachableRouter) // EDGE 2.10
+		known, served = srv.core.routed.routing.Serves(x.sends, name, srv.core.reachableRouter) // only destinations at reachable routers count (EDGE 2.10)
 	}
 	srv.core.answer(q, x.replyTo, x.encodeReply(known, served))
 }
@@ -330,16 +331,18 @@ func (srv *edgeServer) receiveRecords(q *Request) bool {
 // Capabilities of the tracking link.
 const (
 	capLinkRoutes   amqp.Symbol = "qd.link-routes"           // the edge router asks for the link routes, or the interior router offers them
-	capSettlesFirst amqp.Symbol = "qd.settles-before-detach" // the edge router follows EDGE 3.10
+	capSettlesFirst amqp.Symbol = "qd.settles-before-detach" // the edge router settles deliveries before it closes a proxy link (EDGE 3.10)
 )
 
-// A routeFeed is the state of the reports to one edge router.
+// A routeFeed tracks which link routes have yet to be reported to one edge router.
 type routeFeed struct {
-	pending  map[address.Key]struct{} // the routes whose state it has not been sent; nil if no report is due
-	complete bool                     // it may use every address, so no route is withheld
+	pending  map[address.Key]struct{} // the routes whose current state has not been sent; nil if no report is due
+	complete bool                     // the edge router may use every address, so no route is withheld
 }
 
-// acceptTracking subscribes the edge router at lc to what the attach of its tracking link asks for. It returns the capabilities to offer.
+// acceptTracking handles the attach a of an edge router's tracking link. It subscribes the edge
+// router to the directory and, if requested and allowed, to the link routes. It returns the
+// capabilities to offer.
 func (srv *edgeServer) acceptTracking(lc *lockedConn, a *amqp.Attach) amqp.Raw {
 	lc.edgeSettlesFirst = a.OfferedCapabilities.HasSymbol(capSettlesFirst)
 	srv.offerDirectory(lc.Conn)

@@ -139,8 +139,8 @@ func (r *Router) entryAt(name address.Name) *addressEntry {
 	return r.lookup(key)
 }
 
-// sendVia is Send for an address in both its forms. If only is not nil, it sends the message only to a consumer on that connection, and
-// drops it if there is none.
+// sendVia implements Send. to is the address as written, and name is its parsed form. If only is
+// not nil, the message goes only to a consumer on that connection, and is dropped if there is none.
 func (r *Router) sendVia(to string, name address.Name, msg []byte, only *Conn) {
 	a := r.entryAt(name)
 	mayWait := a == nil || !a.reachable() || r.core.waypoints.waitingBytes.Load() > 0
@@ -150,7 +150,8 @@ func (r *Router) sendVia(to string, name address.Name, msg []byte, only *Conn) {
 	r.sendToEntry(a, to, msg, only)
 }
 
-// sendToEntry is sendVia for the address's table entry, which may be nil.
+// sendToEntry sends a message for sendVia to the destinations of the entry a. It drops the message
+// if a is nil.
 func (r *Router) sendToEntry(a *addressEntry, to string, msg []byte, only *Conn) {
 	if a == nil || a.controlOnly {
 		return

@@ -60,9 +60,9 @@ var (
 type exchangeTable struct {
 	core      *core
 	all       Roster[*exchange]
-	byAddress map[string]*exchange // as configured
-	bindings  Roster[*binding]     // of all exchanges; names are unique only within an exchange
-	warned    bool                 // that exchanges are experimental
+	byAddress map[string]*exchange // keyed by the address as the configuration spells it
+	bindings  Roster[*binding]     // the bindings of all exchanges; names are unique only within an exchange
+	warned    bool                 // the warning that exchanges are experimental has been logged
 }
 
 // exchange is the runtime state of an Exchange. The core owns all fields except the counters.
@@ -171,7 +171,7 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 		co.updateEdgeProxies(a)
 		if !co.exchanges.warned {
 			co.exchanges.warned = true
-			co.logf("AGENT", Warning, "Exchanges and bindings are EXPERIMENTAL: what they do may change in a later version") // RT X8
+			co.logf("AGENT", Warning, "Exchanges and bindings are EXPERIMENTAL: what they do may change in a later version") // logged once (RT X8)
 		}
 		err = nil
 	})

@@ -80,7 +80,7 @@ type exchangeWalk struct {
 	path       []*exchange // the exchanges on the current path, which are not entered again
 	legs       []leg       // the result: the copies to send
 
-	d         *delivery // of the sender; nil if the message is presettled
+	d         *delivery // the sender's delivery; nil if the message is presettled
 	queueLegs []leg     // the copies whose outcomes the sender waits for
 	queueDown bool      // one of the destinations is an embedded queue that cannot be reached
 }
@@ -149,7 +149,7 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 		for _, h := range v.match(p.subject) {
 			forwarded := p.sendToHop(m, h)
 			sent = sent || forwarded
-			if forwarded && toRouter { // which may have the same exchange
+			if forwarded && toRouter { // the next router may have the same exchange, and must not apply it again
 				direct.notes.Exchanges = annotation.Evaluated
 			}
 		}
@@ -253,15 +253,18 @@ func (p *exchangeWalk) awaitQueues(others bool) {
 	p.d.multicast.queues = &queueOutcomes{delivered: others}
 }
 
-// queueOutcomes combines the outcomes of the copies that an exchange has sent to queues. Unlike in a multicast, one refusal decides.
+// queueOutcomes combines the outcomes of the copies that an exchange has sent to queues. Unlike a
+// multicast, the delivery fails if any one copy is refused.
 type queueOutcomes struct {
 	mu        sync.Mutex
-	rejection amqp.Raw // the first one, with the queue's reason
+	rejection amqp.Raw // the first rejection, with the queue's reason
 	refused   bool     // a copy has an outcome other than accepted
 	delivered bool     // a destination has the message, or may have it
 }
 
-// outcomeOfCopy keeps the refusal of one copy from saying that no destination has the message.
+// outcomeOfCopy adapts a queue's rejection of one copy, which must not suggest that no destination
+// has the message. A rejection for an unavailable queue becomes released, and other rejections are
+// reworded to refer to one copy.
 func outcomeOfCopy(state amqp.Raw) amqp.Raw {
 	if code, _ := amqp.StateCode(state); code != amqp.CodeRejected {
 		return state

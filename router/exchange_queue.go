@@ -11,13 +11,16 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// An exchange sends to an embedded queue as an anonymous sender does, through a binding of the link that has brought the message (RT X5a).
-// Such a copy therefore waits through an outage, and is stored once. One message can have several, so they get delivery ids of their own, on
-// a link and session that exist only in the router.
+// An exchange sends to an embedded queue as an anonymous sender does, through a queueBinding of the
+// link on which the message arrived (RT X5a). The copy therefore waits through an outage, and is
+// stored once.
 //
-// A full queue pauses the sender. One that has been unavailable for timing.SendPatience gets no copies until it is back.
+// A full queue pauses the sender. A queue that has been unavailable for timing.SendPatience gets no
+// copies until it is available again.
 
-// queueCopies has those copies of one incoming link. The lock of its connection guards the ids.
+// queueCopies tracks the copies that exchanges have sent to queues for one incoming link. One
+// message can have several copies, so they get delivery ids of their own, on a link and session
+// that exist only in the router. The lock of the link's connection guards the ids.
 type queueCopies struct {
 	in      inLink
 	sess    session
@@ -27,11 +30,12 @@ type queueCopies struct {
 
 type queueCopy struct {
 	d        *delivery
-	of       *deliveryCopy // in the sender's delivery; nil if that is presettled
+	of       *deliveryCopy // the matching copy of the sender's delivery; nil if the message is presettled
 	creditTo *inLink       // set if the copy is presettled, and so holds its sender's credit
 }
 
-// noteAvailability tells an exchange whether the binding's queue has a host. The outage may be older than the binding.
+// noteAvailability records for exchanges whether the binding's queue has an online broker. The
+// deadline of an outage counts from its start, which may be before the binding was created.
 func (qb *queueBinding) noteAvailability(available bool) {
 	switch route := qb.anonymous; {
 	case route == nil:
@@ -54,7 +58,8 @@ func (qb *queueBinding) outageSoFar() (shortest time.Duration) {
 	return shortest
 }
 
-// admitCopy reports whether a route takes a copy. It records the loss of a presettled one.
+// admitCopy reports whether an exchange may send a copy on a route, which it may unless the queue
+// has been unavailable for too long. A refused presettled copy is counted as dropped.
 func (cr *connReader) admitCopy(route *anonymousRoute, settled bool) bool {
 	downAt := route.downAt.Load()
 	admitted := downAt == 0 || cr.b.now < downAt
@@ -89,8 +94,9 @@ func (h *hop) mayBeQueue(r *Router) bool {
 	return d.InUse() && h.phase == 0 && h.addr.key.Class() == address.Mobile && d.MayServe(h.addr.key.Text())
 }
 
-// routeToHop returns the route for a copy of m, or nil if that must use the address table. No credit would bound the presettled messages of
-// another router while they wait.
+// routeToHop returns the route to the queue at h for a copy of m, or nil if the copy must use the
+// address table. Presettled messages from another router always use the table, because no credit
+// would bound them while they wait.
 func (cr *connReader) routeToHop(m *message, settled bool, h *hop) (route *anonymousRoute) {
 	if m.incomplete || m.state != nil || m.in.conn != cr.Conn || m.in.sess == nil || (settled && !cr.servesClients()) || !h.mayBeQueue(cr.r) {
 		return nil
@@ -117,10 +123,11 @@ func (cr *connReader) routeToHop(m *message, settled bool, h *hop) (route *anony
 	return route
 }
 
-// sendToQueue sends or keeps the copy for a leg whose message has such a route.
+// sendToQueue passes an exchange's copy to the queue of l.m.route. The copy is retained in the
+// outbox, and sent at once if a broker link is available.
 func (cr *connReader) sendToQueue(l *leg, creditTo *inLink) {
 	m, q, lc := l.m, l.m.in.queueCopies, cr.lock()
-	if l.copy == nil && creditTo == nil { // each one holds credit, so that the slowest queue sets the pace
+	if l.copy == nil && creditTo == nil { // every presettled copy holds credit, so that the slowest queue sets the pace
 		creditTo = m.in
 		creditTo.credit.Remove(1)
 	}
@@ -145,7 +152,8 @@ func (cr *connReader) sendToQueue(l *leg, creditTo *inLink) {
 	}
 }
 
-// settleQueueCopies is applyInDisposition for the session of a queueCopies.
+// settleQueueCopies applies the queues' outcomes to an exchange's copies. It replaces
+// applyInDisposition for the session of a queueCopies.
 func (lc *lockedConn) settleQueueCopies(r *inDisposition, b *batch) {
 	pending := &r.sess.queueCopies.pending
 	for id := r.first; r.settled && id != r.last+1; id++ {

@@ -5,7 +5,9 @@ import (
 	"qdrouter/router/internal/external"
 )
 
-// inspections ask the broker of one connection what kind of node an address is (QUEUE 12.1). The core owns them.
+// inspections schedules the questions to the external broker on one connection about what kind of
+// node an address is (QUEUE 12.1). Shards with the same question share one inspection. The core
+// owns it.
 type inspections struct {
 	core    *core
 	conn    *Conn
@@ -18,7 +20,7 @@ type inspections struct {
 type question struct {
 	address   string
 	bothKinds bool           // the inspection also asks whether a queue's address is a topic too
-	consumes  bool           // the probe is a consumer, which is harmless only beside the shared link
+	consumes  bool           // the probe is a consumer, which is harmless only while the shared link is attached
 	watcher   *ExternalShard // if set, the question is only whether the queue of this shard still exists
 }
 
@@ -35,10 +37,11 @@ var noFinding = finding{node: external.Unknown}
 // probePrefix starts the name of each link with which the router examines a node.
 const probePrefix = "probe."
 
-// maxInspections bounds those that run at once, because each takes a session.
+// maxInspections limits the concurrent inspections on one connection, because each needs a session.
 const maxInspections = 8
 
-// inspect calls done later, unless the shard has closed or has asked again.
+// inspect asks the broker what kind of node the shard's address is. It calls done later with the
+// result, unless the shard has closed or has asked again.
 func (s *ExternalShard) inspect(done func(finding)) {
 	s.ask(question{address: s.q.address(), consumes: s.probed.forbidden}, done)
 }
@@ -69,11 +72,13 @@ func (all *inspections) startWaiting() {
 	}
 }
 
+// An inspection answers one question, with probe links or a request to the broker's management
+// node.
 type inspection struct {
 	*inspections
 	question
-	limit *Timer  // nil once it has finished
-	pair  []*Link // to the management node: the sender, and the receiver
+	limit *Timer  // the timeout; nil once the inspection has finished
+	pair  []*Link // the sender and the receiver to the broker's management node
 }
 
 func (x *inspection) start() {
@@ -97,7 +102,9 @@ func (x *inspection) start() {
 	}
 }
 
-// probeKind attaches browsers, because Artemis may delete or purge a queue when its last consumer leaves.
+// probeKind finds the kind of node by attaching to it as a queue and, if x.bothKinds is set, as a
+// topic. Unless x.consumes is set the probes are browsers, because Artemis may delete or purge a
+// queue when its last consumer leaves.
 func (x *inspection) probeKind() {
 	try := func(capability amqp.Symbol, done func(refusal *amqp.Error)) {
 		a := external.ProbeAttach(probePrefix+RandomName(), x.address, capability)

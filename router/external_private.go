@@ -12,7 +12,7 @@ import (
 
 // This file has the last hop of a private link, on the connection to its external broker (QUEUE 12.5).
 
-// newHost returns an unused host for the shard.
+// newHost returns an unused queue host name for the shard.
 func (s *ExternalShard) newHost() (host queuelink.Host) {
 	q := s.q
 	node := fmt.Sprintf("%q %q %q", s.conn.ContainerID(), q.address(), q.name())
@@ -52,7 +52,7 @@ func (lc *lockedConn) privateSession(near *session, sends, isolated bool) (*sess
 
 // attachPrivate attaches a private link for the attach a of a broker link.
 func (s *ExternalShard) attachPrivate(bl *brokerLink, a *amqp.Attach) (*Link, *amqp.Error) {
-	if bl.queue != s.q.name() || a.Role != s.q.opts.Attach.Role { // policy has checked only that name
+	if bl.queue != s.q.name() || a.Role != s.q.opts.Attach.Role { // policy has checked the link only against bl.queue
 		return nil, errNoRoute
 	}
 	onward, refusal := s.conn.product().Translate(s.terms(), a.Source)
@@ -82,7 +82,8 @@ func (s *ExternalShard) attachPrivate(bl *brokerLink, a *amqp.Attach) (*Link, *a
 	return nil, s.noteLimit(&amqp.Error{Description: err.Error()})
 }
 
-// readAnswer returns the broker's answer to a private link in the form for other routers.
+// readAnswer converts the external broker's reply to a private link's attach into the form that
+// routers pass on. It also returns an error if the reply does not honour the requested source.
 func (s *ExternalShard) readAnswer(bl *brokerLink, a *amqp.Attach) (*amqp.Attach, *amqp.Error) {
 	bl.link.noteTerms(a)
 	answer := &amqp.Attach{Source: a.Source, Target: a.Target, MaxMessageSize: a.MaxMessageSize}
@@ -111,7 +112,9 @@ func (l *Link) endedWithSharedSession() bool {
 	return l.sess.endError != nil && l.sess.pairing.servesSeveral
 }
 
-// readEnd returns the error for the binding of a private link that the broker has refused or ended (QUEUE 12.5).
+// readEnd translates err, with which the broker has refused or ended a private link, into the error
+// for the link's binding (QUEUE 12.5). A refusal that concerns the queue itself also suspends new
+// private links until probeQueue succeeds.
 func (s *ExternalShard) readEnd(bl *brokerLink, err *amqp.Error) *amqp.Error {
 	if bl.up && s.q.forSenders() {
 		if bl.link.endedWithSharedSession() {

@@ -12,10 +12,11 @@ import (
 	"qdrouter/router/internal/external"
 )
 
-// An autolink to an external broker's queue gives each client a private link, through the client's binding (QUEUE 12). The autolink's own,
-// shared link remains for whatever uses the waypoint. This file has an autolink's part in the directory.
+// An autolink to an external broker's queue gives each client a private link, through the client's
+// binding (QUEUE 12). The autolink's own link, called the shared link, remains for the traffic that
+// uses the waypoint. This file declares such autolinks in the directory.
 
-// externalQueues has those of this router's autolinks. The core owns it.
+// externalQueues indexes this router's autolinks to external brokers. The core owns it.
 type externalQueues struct {
 	core      *core
 	byName    map[string][]*ExternalQueue
@@ -30,11 +31,11 @@ func newExternalQueues(co *core) externalQueues {
 
 // ExternalOptions describe an autolink.
 type ExternalOptions struct {
-	Attach        amqp.Attach // of its shared link, without a name
+	Attach        amqp.Attach // the attach frame of the shared link, without a name
 	Mode          string      // "auto", "queue" or "shared"
 	RejectInDoubt bool
 	Fallback      bool
-	Transient     bool // a queue that it creates need not be durable
+	Transient     bool // a queue that the autolink creates need not be durable
 }
 
 // An ExternalQueue decides whether the clients of an autolink get private links. Its methods may be called only in the core.
@@ -44,10 +45,10 @@ type ExternalQueue struct {
 	entry  *addressEntry
 	shards []*ExternalShard
 
-	declared   bool // it has private links, or had them when its broker was last connected
+	declared   bool // the directory lists the name as offering private links, even during an outage
 	declaredAt int64
 	contacted  bool // a broker has answered the autolink, so its configuration alone no longer declares the name
-	limited    bool // the broker has refused one for its limit on links or consumers
+	limited    bool // the broker has refused a private link because of its limit on links or consumers
 }
 
 // AddExternalQueue adds an autolink for an address.
@@ -61,6 +62,7 @@ func (k *Core) AddExternalQueue(h *AddressHold, opts ExternalOptions) *ExternalQ
 	return q
 }
 
+// replacementWait is how long a removed autolink stays declared in the directory.
 const replacementWait = 2 * time.Second
 
 // Remove ends the autolink's private links.
@@ -68,7 +70,7 @@ func (q *ExternalQueue) Remove() {
 	for len(q.shards) > 0 {
 		q.shards[0].Close()
 	}
-	if q.declared { // a reload may be about to add it again
+	if q.declared { // a reload may be about to add the autolink again
 		q.core.after(replacementWait, func() { q.declare(false) })
 	}
 	all := q.core.external.byName
@@ -128,7 +130,8 @@ func (q *ExternalQueue) servesWaypoint() bool {
 	return !q.opts.Fallback && q.entry.key == waypointKey(q.name(), q.forSenders()) && q.core.configFor(q.name()).isSingleWaypoint()
 }
 
-// review updates the autolink after any change.
+// review decides again whether the autolink offers private links, and updates the directory and the
+// shared links to match.
 func (q *ExternalQueue) review() {
 	decided, private := false, false
 	for _, s := range q.shards {
@@ -179,7 +182,9 @@ func (all *externalQueues) linkChanged(a *addressEntry, l *link) {
 	}
 }
 
-// staysAtWaypoint is false for a client that can get private links, and for the link of an edge router that speaks for itself.
+// staysAtWaypoint reports whether a link counts as a user of the waypoint of name. A client that
+// can get private links does not. Nor does an uplink's link at an edge router, or the link of an
+// edge router that reports its own use of external queues.
 func (all *externalQueues) staysAtWaypoint(l *link, name string) bool {
 	if l.conn.opts.Role == RoleEdge {
 		return all.core.edge == nil && !catalog.StatesExternal(catalogConn{l.conn})
@@ -187,7 +192,8 @@ func (all *externalQueues) staysAtWaypoint(l *link, name string) bool {
 	return !l.adoptable || !all.allowsPrivateLinks(name)
 }
 
-// entryChanged handles any other change of an address's sources or destinations.
+// entryChanged makes the catalog review an external queue after the sources or destinations of its
+// address have changed.
 func (all *externalQueues) entryChanged(a *addressEntry) {
 	if a.key.Class() == address.Mobile && all.core.catalog.IsExternal(a.key.Text()) {
 		all.core.catalog.Touch(a.key.Text())
@@ -200,7 +206,8 @@ func (all *externalQueues) review(name string) {
 	}
 }
 
-// configChanged handles a change of the address configuration.
+// configChanged schedules a review of all external queues after a change of the address
+// configuration.
 func (all *externalQueues) configChanged() {
 	if all.reviewDue || (len(all.byName) == 0 && !all.core.catalog.HasExternal()) {
 		return
@@ -215,7 +222,9 @@ func (all *externalQueues) configChanged() {
 	})
 }
 
-// allowsPrivateLinks is true at an edge router without a configuration, which leaves the phases to its interior router.
+// allowsPrivateLinks reports whether the address configuration permits private links for name,
+// which must be a single waypoint. An edge router without a configuration for name permits them if
+// its default distribution is balanced, because it leaves the phases to its interior router.
 func (all *externalQueues) allowsPrivateLinks(name string) bool {
 	cfg := all.core.configFor(name)
 	return cfg.isSingleWaypoint() || (cfg == nil && all.core.edge != nil && all.core.opts.DefaultDistribution == Balanced)
@@ -252,7 +261,7 @@ func (h catalogHost) WaypointUse(name string) (use catalog.WaypointUse) {
 	return use
 }
 
-// replaces reports whether private links stand in for a shared link.
+// replaces reports whether l is the shared link of one of q's shards that offers private links.
 func (q *ExternalQueue) replaces(l *link) bool {
 	return slices.ContainsFunc(q.shards, func(s *ExternalShard) bool { return s.queueHost != "" && s.shared != nil && s.shared.link == l })
 }

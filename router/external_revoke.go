@@ -6,20 +6,22 @@ import (
 	"qdrouter/amqp"
 )
 
-// A broker that applies a revocation late would send a returned message again to the consumer that has just left, and count a second
-// attempt at the detach. So those outcomes wait until it has confirmed the revocation (QUEUE 12.5).
-
-// revocationPatience bounds that wait.
+// revocationPatience is how long outcomes wait for an external broker to confirm that a link's
+// credit is revoked.
 const revocationPatience = time.Second
 
-// A revocation is that state of a private link. The lock of the broker's connection guards it.
+// A revocation delays the released and modified outcomes on a private link until the broker has
+// confirmed that the link's credit is revoked (QUEUE 12.5). A broker that applies the revocation
+// late would otherwise send a returned message again to the consumer that has just left, and count
+// a second delivery attempt at the detach. The lock of the broker's connection guards it.
 type revocation struct {
 	unconfirmed bool
-	returns     []inDisposition // that wait
-	timer       *Timer          // runs while there are some; belongs to the core
+	returns     []inDisposition // the outcomes that wait for the confirmation
+	timer       *Timer          // runs while returns is not empty; owned by the core
 }
 
-// awaitsRevocation reports whether it has taken over the settlement of a delivery.
+// awaitsRevocation defers the settlement of d with state if the revocation of its link's credit is
+// unconfirmed, and reports whether it did.
 func (lc *lockedConn) awaitsRevocation(d *delivery, state amqp.Raw) bool {
 	bl := d.in.brokerLink
 	if bl == nil || !bl.revocation.unconfirmed {
@@ -35,11 +37,12 @@ func (lc *lockedConn) awaitsRevocation(d *delivery, state amqp.Raw) bool {
 	return true
 }
 
-// reviewRevocation handles a flow of the broker.
+// reviewRevocation sends the deferred outcomes if the broker's flow f confirms that the link has no
+// credit.
 func (x *brokerFlow) reviewRevocation(lc *lockedConn, f *amqp.Flow, b *batch) {
 	switch {
 	case len(x.revocation.returns) == 0:
-	case f.Drain && !x.in.amqp.Draining: // it answers an earlier drain, and our next flow would replace the request
+	case f.Drain && !x.in.amqp.Draining: // f answers an earlier drain, and our next flow would replace the echo request
 		x.in.amqp.RequestEcho()
 		b.scheduleFlush(lc.Conn)
 	case f.LinkCredit == amqp.Some[uint32](0):
@@ -47,7 +50,7 @@ func (x *brokerFlow) reviewRevocation(lc *lockedConn, f *amqp.Flow, b *batch) {
 	}
 }
 
-// endRevocation sends the outcomes that have waited.
+// endRevocation stops waiting for the broker's confirmation, and sends the deferred outcomes.
 func (x *brokerFlow) endRevocation(lc *lockedConn, b *batch) {
 	returns := x.revocation.returns
 	x.revocation.unconfirmed = false
@@ -61,7 +64,8 @@ func (x *brokerFlow) endRevocation(lc *lockedConn, b *batch) {
 	}
 }
 
-// holdsReturns reports whether the link's detach must wait for such outcomes.
+// holdsReturns reports whether a revocation is deferring outcomes on the link, which must be sent
+// before its detach.
 func (be brokerEnd) holdsReturns() bool {
 	if !be.private {
 		return false

@@ -18,27 +18,28 @@ type ExternalShard struct {
 	need func(attached bool)
 
 	shared    *Link        // the latest shared link that the broker has accepted
-	answer    *amqp.Attach // to its attach
+	answer    *amqp.Attach // the broker's reply to the attach of shared
 	node      external.Node
-	probed    finding        // what the probe before the shared link has found
+	probed    finding        // the result of the probe that preceded the shared link
 	browses   bool           // the shared link is a browser, and must not be bound
-	queueHost queuelink.Host // set while it takes private links
-	links     int            // the number of those
+	queueHost queuelink.Host // set while the shard accepts private links
+	links     int            // the number of private links
 	closed    bool
 
-	refusal *amqp.Error // of a private link; no other is attached until a probe has passed
+	refusal *amqp.Error // the broker's refusal of a private link; none is attached until a probe succeeds
 	recheck *Timer
 	watch   queueWatch
 }
 
-// Open adds a connection. need is told, perhaps repeatedly, whether the shared link is to be attached, once the broker has accepted one.
+// Open adds a connection to the autolink, and returns its shard. Once the broker has accepted a
+// shared link, need is called, perhaps repeatedly, with whether the shared link is to be attached.
 func (q *ExternalQueue) Open(c *Conn, need func(attached bool)) *ExternalShard {
 	s := &ExternalShard{q: q, conn: c, need: need}
 	q.shards = append(q.shards, s)
 	return s
 }
 
-// Close removes the connection.
+// Close removes the shard from its autolink, and withdraws it from the directory.
 func (s *ExternalShard) Close() {
 	s.closed = true
 	s.q.shards = slices.DeleteFunc(s.q.shards, func(other *ExternalShard) bool { return other == s })
@@ -77,15 +78,17 @@ func (s *ExternalShard) Prepare(attach func(amqp.Attach)) {
 	}
 }
 
-// prefersBrowser reports whether a shared link to a queue of Artemis may be detached unused. As a consumer, it could then make the broker
-// delete or purge the queue.
+// prefersBrowser reports whether the shared link to an Artemis queue should be a browser, because
+// it may be detached unused. The detach of a consumer could make the broker delete or purge the
+// queue.
 func (s *ExternalShard) prefersBrowser() bool {
 	f := s.facts()
 	f.Node = external.Queue
 	return f.Product.Inspection == external.ByProbe && !s.q.forSenders() && f.WhyShared() == "" && (s.queueHost == "" || !s.q.entry.reachable())
 }
 
-// Accepted takes the shared link with the broker's answer, and binds it when it is needed.
+// Accepted records that the broker has accepted the shared link l with answer. The shard binds the
+// link to its address when the waypoint needs it.
 func (s *ExternalShard) Accepted(l *Link, answer *amqp.Attach) {
 	s.shared = l
 	s.answer = answer
@@ -100,7 +103,8 @@ func (s *ExternalShard) isDecided() bool {
 	return s.shared != nil && (s.q.forSenders() || s.node != external.Uninspected || s.facts().WhyShared() != "")
 }
 
-// updateHost inspects the node if necessary, and advertises the shard while it takes private links.
+// updateHost inspects the node if necessary, and advertises the shard as a queue host while it
+// accepts private links.
 func (s *ExternalShard) updateHost() {
 	q, all := s.q, &s.q.core.external
 	if s.shared != nil && s.shared.owner != nil && !s.closed && !s.isDecided() {
@@ -167,7 +171,7 @@ func (s *ExternalShard) updateSharedLink() {
 	}
 	if l.owner != nil && !l.bound {
 		l.showAsUp()
-	} else if l.owner != nil && !used { // its credit would fetch messages only to return them
+	} else if l.owner != nil && !used { // an unused link's credit would fetch messages only to return them
 		q.core.withConnLocked(s.conn, func(lc *lockedConn, _ *batch) { lc.withholdCredit(l.in, 0) })
 	}
 }
@@ -193,7 +197,7 @@ type ExternalStatus struct {
 	Decided      bool
 	SharedReason string // why clients use the shared link; "" = they get private links
 	PrivateLinks int
-	Refusal      *amqp.Error // for which new private links wait, or nil
+	Refusal      *amqp.Error // the broker's refusal that keeps new private links waiting, or nil
 	LastError    string      // the latest reason why the queue was missing (RT A6)
 }
 
@@ -216,7 +220,9 @@ func (s *ExternalShard) Status() ExternalStatus {
 	return status
 }
 
-// noteLimit handles a limit on the broker's links.
+// noteLimit handles a private link that has failed at the broker's limit on links or consumers, and
+// returns the error for its binding. If the mode allows it, the clients fall back to the shared
+// link.
 func (s *ExternalShard) noteLimit(err *amqp.Error) *amqp.Error {
 	switch q := s.q; {
 	case q.opts.Mode != "queue" && !q.limited:
@@ -228,7 +234,7 @@ func (s *ExternalShard) noteLimit(err *amqp.Error) *amqp.Error {
 			q.core.after(limitInterval, q.liftLimit)
 		}
 	case q.limited:
-	case s.node == external.FragileQueue: // the idle shared link makes room
+	case s.node == external.FragileQueue: // detaching the idle shared link frees a place for the client
 		s.node = external.ExclusiveQueue
 		q.core.catalog.Touch(q.name())
 	default:
@@ -240,7 +246,7 @@ func (s *ExternalShard) noteLimit(err *amqp.Error) *amqp.Error {
 const (
 	refusalPause    = time.Second
 	limitInterval   = 10 * time.Second
-	inspectionPause = time.Minute // after one without a result
+	inspectionPause = time.Minute // the delay before an inconclusive inspection is repeated
 )
 
 // liftLimit allows private links again once all consumers have left.
@@ -253,7 +259,9 @@ func (q *ExternalQueue) liftLimit() {
 	q.core.catalog.Touch(q.name())
 }
 
-// probeQueue attaches in place of all the clients that wait, in a session that the broker may end.
+// probeQueue tests whether the broker accepts links to the queue again, on behalf of all waiting
+// clients. It repeats every refusalPause while the queue is refused. The probe has its own session,
+// because the broker may end it.
 func (s *ExternalShard) probeQueue() {
 	if s.closed {
 		return

@@ -7,7 +7,8 @@ import (
 	"qdrouter/router/internal/external"
 )
 
-// A queueWatch notices the deletion of a queue at which an autolink has no link (QUEUE 12.4).
+// A queueWatch detects the deletion of an external queue while the autolink has no link to it, and
+// so would get no detach (QUEUE 12.4).
 type queueWatch struct {
 	timer     *Timer
 	absence   *amqp.Error // why the queue is missing, or nil
@@ -56,7 +57,8 @@ func (s *ExternalShard) knownAbsence() *amqp.Error {
 	return nil
 }
 
-// checkQueue probes the queue unless an inspection has shown that it exists and needs no renewal.
+// checkQueue probes the queue, unless the inspection's result found shows that the queue exists and
+// needs no probe to postpone its expiry.
 func (s *ExternalShard) checkQueue(found finding) {
 	s.watch.skipped++
 	renews := found.idleness == external.IdleWithMessages || (found.idleness == external.IdleAndEmpty && s.watch.skipped >= checksPerRenewal)
@@ -71,7 +73,8 @@ func (s *ExternalShard) checkQueue(found finding) {
 	}
 }
 
-// probeExistence attaches a browser without credit. RabbitMQ takes it for a consumer, and so postpones an expiry that a policy has set.
+// probeExistence checks that the queue exists, by attaching a browser without credit. RabbitMQ
+// treats the browser as a consumer, and so postpones an expiry that a policy has set.
 func (s *ExternalShard) probeExistence(name string, done func()) {
 	if !s.isWatched() {
 		done()
