@@ -267,7 +267,7 @@ func (srv *edgeServer) handleLookup(q *Request) {
 	hasDirectory := c != nil && c.reportedToEdge.records != nil
 	name := address.NameOf(x.address).String()
 	if srv.core.routed.routing != nil && address.CheckSize(name) == nil && !(hasDirectory && srv.core.routed.onlyTemplateRoute(x.sends, name)) {
-		known, served = srv.core.routed.routing.Serves(x.sends, name, srv.core.reachableRouter) // only destinations at reachable routers count (EDGE 2.10)
+		known, served = srv.core.routed.routing.Serves(x.sends, name, srv.core.reachableRouter) // match the normalised name, not the address as written (EDGE 2.10)
 	}
 	srv.core.answer(q, x.replyTo, x.encodeReply(known, served))
 }
