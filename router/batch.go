@@ -328,7 +328,8 @@ func (b *batch) addInDisposition(d *delivery, state amqp.Raw, settled, noPath bo
 	sess := d.in.sess
 	if n := len(w.inDispositions); n > 0 && w.order[len(w.order)-1].kind == workInDispositions {
 		r := &w.inDispositions[n-1]
-		if r.sess == sess && r.last+1 == d.id && r.settled == settled && r.noPath == noPath && sameRaw(r.state, state) {
+		isNextInRange := r.sess == sess && r.last+1 == d.id
+		if isNextInRange && r.settled == settled && r.noPath == noPath && sameRaw(r.state, state) {
 			r.last = d.id
 			return
 		}
@@ -376,7 +377,8 @@ func (b *batch) resumeSession(s *session) {
 func (b *batch) reportOutcome(dc *deliveryCopy, state amqp.Raw, settled bool) {
 	d := dc.d
 	if dc.isUnicast() {
-		if d.in == nil && settled && dc.out.usesQueue() && dc.out.queueEnd.control != nil {
+		settlesOwnMessage := d.in == nil && settled
+		if settlesOwnMessage && dc.out.usesQueue() && dc.out.queueEnd.control != nil {
 			dc.out.queueEnd.control.commandSettled(dc.out.conn.r, d.id, state)
 		}
 		b.addInDisposition(d, state, settled, false)

@@ -92,7 +92,10 @@ func (cr *connReader) findRoute(in *inLink, to []byte, name address.Name) (route
 // of the link's reader, which waits for the result. It returns nil if there is no such queue, if a waypoint serves the queue, or if
 // the link has ended.
 func (co *core) bindAnonymous(l *link, name address.Name, round uint32) *anonymousRoute {
-	if q := co.catalog.Serving(name.String(), true); (q == nil && !co.join.mayBeQueue(name.String())) || (q != nil && co.catalog.IsShared(q)) || l.removed {
+	q := co.catalog.Serving(name.String(), true)
+	isNotQueue := q == nil && !co.join.mayBeQueue(name.String())
+	usesWaypoint := q != nil && co.catalog.IsShared(q)
+	if isNotQueue || usesWaypoint || l.removed {
 		return nil
 	}
 	s := &l.conn.anonymous

@@ -106,7 +106,8 @@ var errStopping = &amqp.Error{Condition: queuelink.Unavailable, Description: "th
 func (qb *queueBinding) startLeaving() bool {
 	creatorLost := qb.Kind == bindstate.Creator && qb.wasResumable && !slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.up })
 	for _, bl := range slices.Clone(qb.links) {
-		if creatorLost || (!qb.isSender() && (bl.claiming != nil || (!bl.up && len(qb.lost) > 0))) {
+		hasClaimsPending := !qb.isSender() && (bl.claiming != nil || (!bl.up && len(qb.lost) > 0))
+		if creatorLost || hasClaimsPending {
 			bl.abandon(errLinkLost)
 		} else {
 			bl.retire()
@@ -226,7 +227,8 @@ func (qb *queueBinding) continueLeaving() {
 	}
 	isVisited := func(h queuelink.Host) bool { return slices.Contains(qb.visited, h) }
 	unvisited := slices.DeleteFunc(hosts, isVisited)
-	needed := q != nil && len(qb.lost) > 0 && !qb.isSender() && (len(unvisited) > 0 || len(hosts) == 0 || qb.hasBrokerBesides(isVisited))
+	hasOutcomesToDeliver := q != nil && len(qb.lost) > 0 && !qb.isSender()
+	needed := hasOutcomesToDeliver && (len(unvisited) > 0 || len(hosts) == 0 || qb.hasBrokerBesides(isVisited))
 	if qb.Kind == bindstate.Creator {
 		needed = len(qb.visited) == 0
 	}

@@ -120,7 +120,9 @@ func (bl *brokerLink) isAnotherShard() bool {
 func (bl *brokerLink) inquire() {
 	bl.inquiry = cmp.Or(bl.inquiry, &inquiry{lost: bl})
 	q, qb, successor := bl.inquiry, bl.binding, bl.successor()
-	if q.answer != nil || (q.timer != nil && (successor == nil || successor == q.beside)) || (q.refused && successor == nil) {
+	isPending := q.timer != nil && (successor == nil || successor == q.beside)
+	hasNoBrokerToAsk := q.refused && successor == nil
+	if q.answer != nil || isPending || hasNoBrokerToAsk {
 		return
 	}
 	bl.endInquiry()

@@ -102,7 +102,8 @@ func (qb *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
 // revealsForbiddenTopic reports whether a relay has found a subscription to a topic that its peer may not receive from. A peer that may
 // search all topics is allowed to learn that.
 func (qb *queueBinding) revealsForbiddenTopic(answer *amqp.Attach) bool {
-	return qb.Kind == bindstate.Relay && qb.name != queuelink.AnyTopic && qb.pendingAttach != nil && answer.Source != nil && !qb.isSender() &&
+	relaysAttachToOneTopic := qb.Kind == bindstate.Relay && qb.name != queuelink.AnyTopic && qb.pendingAttach != nil
+	return relaysAttachToOneTopic && answer.Source != nil && !qb.isSender() &&
 		queuelink.ParseTopicClient(qb.pendingAttach.Properties).Action == queuelink.Find && !qb.client.conn.principal().MayReceiveFrom(answer.Source)
 }
 
@@ -125,7 +126,8 @@ func (co *core) resumeSubscription(l *link, a *amqp.Attach, p gate.Permit) {
 	moves := names.Moves()
 	qb.searchBrokers(names.TopicHosts(), queuelink.AnyTopic, func(answers brokerAnswers, _ []queuelink.Host) {
 		found, err := answers.source(co.catalog), answers.failure()
-		if found == nil && err == nil && (slices.ContainsFunc(names.TopicHosts(), answers.lacks) || names.AwaitsTopic() || names.Moves() != moves) {
+		mayHaveMissedIt := found == nil && err == nil && (slices.ContainsFunc(names.TopicHosts(), answers.lacks) || names.AwaitsTopic() || names.Moves() != moves)
+		if mayHaveMissedIt {
 			err = errSubscriptionUnavailable
 		}
 		switch {
@@ -160,7 +162,9 @@ func (co *core) resumeSubscription(l *link, a *amqp.Attach, p gate.Permit) {
 func (co *core) unsubscribeOnClose(l *link) bool {
 	answer := clientEnd{co, l}.answerDetach
 	qb := l.binding
-	if out := l.out; qb == nil && l.bound && out != nil && out.requestedSource != nil && queuelink.IsDurable(out.requestedSource) && co.mayHaveUnknownTopic(out.addr) {
+	out := l.out
+	isPlainReceiver := qb == nil && l.bound && out != nil
+	if isPlainReceiver && out.requestedSource != nil && queuelink.IsDurable(out.requestedSource) && co.mayHaveUnknownTopic(out.addr) {
 		co.unbindLink(l, "Link detached", nil)
 		answer(errNeverConnected)
 		return true
@@ -211,7 +215,8 @@ func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.
 	}
 	if who := l.conn.principal(); queuelink.IsWildcard(topic) {
 		qb := l.binding
-		s.Grant, s.Copy = who.Grant(topic), qb != nil && !qb.isClosed() && (qb.subscribed || (qb.subscribing != nil && qb.subscribing.existed))
+		isOpen := qb != nil && !qb.isClosed()
+		s.Grant, s.Copy = who.Grant(topic), isOpen && (qb.subscribed || (qb.subscribing != nil && qb.subscribing.existed))
 	} else if s.Since == 0 && !s.Resumes && !s.Stolen {
 		return properties
 	}

@@ -71,7 +71,8 @@ func (t *bindingTable) adoptLinks(name string) (count int) {
 	}
 	for _, l := range links {
 		denied := l.lacksDeclared && t.core.catalog.IsDeclaredBeyond(catalogConn{l.conn}, name) // reconcile detaches it
-		if !(l.adoptable || denied) || l.hasBinding() || (q == nil && t.core.catalog.Serving(name, l.in != nil) == nil) {
+		needsBinding := (l.adoptable || denied) && !l.hasBinding()
+		if !needsBinding || (q == nil && t.core.catalog.Serving(name, l.in != nil) == nil) {
 			continue
 		}
 		count++

@@ -47,7 +47,8 @@ func (qb *queueBinding) reconcileCreator() {
 	d := qb.core.catalog
 	hosts := d.HostsInPlaceOf(qb.queueHost)
 	nearest := d.NearestHost()
-	if len(hosts) == 0 && nearest != "" && (!qb.wasResumable || d.MayBeOlderLeader(nearest) || qb.hasWaitedFor(qb.queueHost, timing.HostPatience)) {
+	couldMove := len(hosts) == 0 && nearest != ""
+	if couldMove && (!qb.wasResumable || d.MayBeOlderLeader(nearest) || qb.hasWaitedFor(qb.queueHost, timing.HostPatience)) {
 		hosts = append(hosts, nearest)
 	}
 	if len(hosts) > 0 {
@@ -77,7 +78,8 @@ func (qb *queueBinding) hasWaitedFor(host queuelink.Host, wait time.Duration) bo
 func (qb *queueBinding) hasVanished(q *directory.Name) bool {
 	d := qb.core.catalog
 	first, _, temporary := queuelink.ParseTemporaryName(qb.name)
-	if !temporary || q == nil || len(q.Holders[0].Online) > 0 || qb.core.queueBindings.created[qb.name] != nil || d.HasMoved(qb.name) {
+	isOfflineNode := temporary && q != nil && len(q.Holders[0].Online) == 0
+	if !isOfflineNode || qb.core.queueBindings.created[qb.name] != nil || d.HasMoved(qb.name) {
 		return false
 	}
 	return d.NearestHost() != "" && qb.hasWaitedFor(first, timing.NodeGrace)

@@ -18,7 +18,8 @@ func (qb *queueBinding) ordinaryAddress() (v attachDecision, ok bool) {
 	}
 	cfg := co.configFor(qb.name)
 	v = co.resolver.resolveAddress(address.NameOf(qb.name), nil, RoleNormal, !qb.isSender())
-	return v, v.refusal == nil && !v.mustExist && v.key.Text() == qb.name && (cfg == nil || cfg.IngressPhase == cfg.EgressPhase)
+	isAvailable := v.refusal == nil && !v.mustExist
+	return v, isAvailable && v.key.Text() == qb.name && !cfg.changesPhase()
 }
 
 // entryKey returns the address key for the client's link: its side of the queue's waypoint, or the

@@ -143,7 +143,7 @@ func (cr *connReader) writePolicy() writePolicy {
 // flushSoonAndUnlock is flushAndUnlock, unless the batch may leave the write to the flusher.
 func (lc *lockedConn) flushSoonAndUnlock(b *batch) {
 	mayWait := b.writes == coalesceAll || (b.writes == coalesceClients && !lc.opts.Role.OfRouters())
-	if !mayWait || lc.writing || lc.dead || lc.cutAfterFlush || len(lc.eng.Out) >= coalesceBelow || len(lc.eng.Urgent) > 0 || lc.eng.CloseSent() {
+	if !mayWait || lc.bypassesFlusher() {
 		lc.flushAndUnlock(b)
 		return
 	}
@@ -157,4 +157,10 @@ func (lc *lockedConn) flushSoonAndUnlock(b *batch) {
 	if !listed {
 		lc.shard.flusher.add(lc.Conn)
 	}
+}
+
+// bypassesFlusher reports whether the connection's output must not be left to the flusher: a write
+// is in progress, the connection is ending, or the output is large or urgent.
+func (lc *lockedConn) bypassesFlusher() bool {
+	return lc.writing || lc.dead || lc.cutAfterFlush || len(lc.eng.Out) >= coalesceBelow || len(lc.eng.Urgent) > 0 || lc.eng.CloseSent()
 }

@@ -477,7 +477,8 @@ const propFailoverList amqp.Symbol = "failover-server-list"
 // a hostname in the failover list of ours, the router's open frame. policyVhost is the vhost whose
 // policy applies to the client, or "". The result is true if ours was rewritten.
 func keepVhostAtFailover(ours *amqp.ConnConfig, o *ConnOptions, policyVhost, hostname string) bool {
-	if hostname == "" || o.PolicyVhost != "" || (!o.MultiTenant && policyVhost == "") {
+	hostnameSelectsVhost := o.PolicyVhost == "" && (o.MultiTenant || policyVhost != "")
+	if hostname == "" || !hostnameSelectsVhost {
 		return false
 	}
 	decoded, _ := ours.Properties.Value()

@@ -160,7 +160,12 @@ func (cr *connReader) runBatch() {
 // mayDetachProxy reports whether ev ends a consumer at an edge router. The outcomes of its deliveries must then precede the event, which
 // may detach the proxy link that they came from (EDGE 3.10).
 func (cr *connReader) mayDetachProxy(ev event) bool {
-	return cr.r.opts.Mode == Edge && (ev.kind == eventDetach || ev.kind == eventLost) && ev.link.out != nil && cr.opts.Role != RoleEdge
+	return cr.r.opts.Mode == Edge && ev.endsOutLink() && cr.opts.Role != RoleEdge
+}
+
+// endsOutLink reports whether the event is the detach or loss of an outgoing link.
+func (ev *event) endsOutLink() bool {
+	return (ev.kind == eventDetach || ev.kind == eventLost) && ev.link.out != nil
 }
 
 // notePartialFrame records when the incomplete frame at the end of the input started. rest is its size so far. first reports that

@@ -285,7 +285,11 @@ func (lc *lockedConn) checkOutputLimit() bool {
 		return true
 	}
 	more := lc.chargeOutput()
-	if lc.opts.Broker != "" || (lc.eng.Pending() <= maxOutputBytes && (more <= 0 || lc.account.Fits(0) || lc.isTrusted())) {
+	if lc.Embedded() {
+		return true
+	}
+	withinLimits := lc.eng.Pending() <= maxOutputBytes && (more <= 0 || lc.account.Fits(0) || lc.isTrusted())
+	if withinLimits {
 		return true
 	}
 	lc.abortReason.CompareAndSwap(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
@@ -364,7 +368,8 @@ func (lc *lockedConn) resumeBlockedLinks(b *batch) {
 	lc.blockedSpare = nil
 	for _, out := range list {
 		out.waitingToSend = false
-		if out.fair != nil && len(list) > 1 && !out.closed && out.queue.n > 0 { // queue for a fair share, or the first link would use the whole window
+		competesForWindow := out.fair != nil && len(list) > 1
+		if competesForWindow && !out.closed && out.queue.n > 0 { // queue for a fair share, or the first link would use the whole window
 			lc.awaitOutput(out)
 		}
 	}

@@ -41,7 +41,8 @@ func (fh frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 					continue
 				}
 				state, code := state, code
-				if verbatim != nil && dc.fromQueue() && (code != amqp.CodeReleased || !(dc.source().isPrivate() || dc.mayReturnBatch())) {
+				queueNeedsVerbatim := verbatim != nil && dc.fromQueue() && (code != amqp.CodeReleased || !(dc.source().isPrivate() || dc.mayReturnBatch()))
+				if queueNeedsVerbatim {
 					state = verbatim
 				} else if code == amqp.CodeModified && dc.out.isRouted() {
 					state = verbatim
@@ -57,7 +58,8 @@ func (fh frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 				if ack != nil && sess.skipsUntil != 0 {
 					fh.locked.releaseSkipped(dc, &run, fh.reader.b)
 				}
-				if sess.transacted && ack == nil && code == amqp.CodeAccepted && dc.state == nil {
+				acceptedOutsideTransaction := sess.transacted && ack == nil && code == amqp.CodeAccepted && dc.state == nil
+				if acceptedOutsideTransaction {
 					dc.out.consumeOutsideTransactions()
 				}
 				fh.reportProgress(dc, state, code)
@@ -123,7 +125,8 @@ func (lc *lockedConn) handleReceiverDisposition(dc *deliveryCopy, state amqp.Raw
 		b.scheduleFlush(lc.Conn)
 		settled = true
 	}
-	if state == nil && !settled && !dc.out.isRouted() && lc.opts.Role.OfRouters() {
+	reportsUnresponsive := state == nil && !settled && !dc.out.isRouted() && lc.opts.Role.OfRouters()
+	if reportsUnresponsive {
 		lc.noteRemoteUnresponsive(dc, b.now)
 		return
 	}
@@ -479,7 +482,8 @@ type dispositionCache struct {
 // state is an outcome. apply returns the last delivery that it found.
 func (s *dispositionCache) applyUncached(first, last amqp.Serial, state amqp.Raw, final bool, apply func(first, last amqp.Serial) (latest amqp.Serial, found bool)) {
 	next := s.first + amqp.Serial(s.n)
-	known := s.n > 0 && s.n < 1<<30 && (s.final || !final && bytes.Equal(s.state, state))
+	hasRange := s.n > 0 && s.n < 1<<30
+	known := hasRange && (s.final || !final && bytes.Equal(s.state, state))
 	if !known || next.Before(first) || (last + 1).Before(s.first) {
 		if latest, found := apply(first, last); found {
 			*s = dispositionCache{first, uint32(latest-first) + 1, state, final}

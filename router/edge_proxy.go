@@ -268,7 +268,8 @@ const stalePeriod = 65 * time.Second
 func (e *edge) markStaleReachability(lost *Conn) {
 	of := make(map[*addressEntry]bool)
 	for a, p := range e.proxies {
-		if a.dist != Multicast && p.receiver.Wanted() && (e.stale.addresses[a] || (p.sender.Present() && !p.reachable)) {
+		hasOnlyLocalConsumers := p.receiver.Wanted() && (e.stale.addresses[a] || (p.sender.Present() && !p.reachable))
+		if a.dist != Multicast && hasOnlyLocalConsumers {
 			of[a] = true
 		}
 	}
@@ -289,7 +290,8 @@ func (e *edge) markStaleReachability(lost *Conn) {
 // it otherwise. It does nothing while the address is listed in staleReachability.
 func (p *addressProxy) updateBinding() {
 	l := p.sender.link
-	if l == nil || l.removed || !p.sender.Present() || l.bound == p.reachable || p.e.stale.addresses[p.a] {
+	isAttached := l != nil && !l.removed && p.sender.Present()
+	if !isAttached || l.bound == p.reachable || p.e.stale.addresses[p.a] {
 		return
 	}
 	if p.reachable {

@@ -77,7 +77,8 @@ func (e *edge) judge(q edgeproto.Question) edgeproto.Verdict {
 // refusesUnanswered reports whether an attach with the verdict v is refused when no lookup decides it. Transactions on embedded
 // queues need no uplink, so their coordinator stays available.
 func (e *edge) refusesUnanswered(v edgeproto.Verdict, a *amqp.Attach) bool {
-	return v != edgeproto.Unknown && v != edgeproto.Plain && v != edgeproto.WasPlain && (a.Coordinator == nil || !e.core.catalog.InUse())
+	mayBeRouted := v != edgeproto.Unknown && v != edgeproto.Plain && v != edgeproto.WasPlain
+	return mayBeRouted && (a.Coordinator == nil || !e.core.catalog.InUse())
 }
 
 // staleRoutePeriod is how long the routes of an earlier uplink are kept. An interior router that has restarted needs time to learn

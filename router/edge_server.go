@@ -107,7 +107,8 @@ type edgeTracker struct {
 // startTracking starts to report the reachability of a, if in is a sender of an edge router.
 func (srv *edgeServer) startTracking(in *inLink, a *addressEntry) {
 	c := in.conn
-	if c.opts.Role != RoleEdge || srv.core.edge != nil || a.key.Class() != address.Mobile || len(a.subs) > 0 || a.endpoint != nil { // the router's own services are not tracked (EDGE 3.3)
+	fromEdgeRouter := c.opts.Role == RoleEdge && srv.core.edge == nil
+	if !fromEdgeRouter || a.key.Class() != address.Mobile || len(a.subs) > 0 || a.endpoint != nil { // the router's own services are not tracked (EDGE 3.3)
 		return
 	}
 	f := a.tracking.senders[c]

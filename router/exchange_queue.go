@@ -98,7 +98,8 @@ func (h *hop) mayBeQueue(r *Router) bool {
 // address table. Presettled messages from another router always use the table, because no credit
 // would bound them while they wait.
 func (cr *connReader) routeToHop(m *message, settled bool, h *hop) (route *anonymousRoute) {
-	if m.incomplete || m.state != nil || m.in.conn != cr.Conn || m.in.sess == nil || (settled && !cr.servesClients()) || !h.mayBeQueue(cr.r) {
+	suitsOutbox := !m.incomplete && m.state == nil && m.in.conn == cr.Conn && m.in.sess != nil
+	if !suitsOutbox || (settled && !cr.servesClients()) || !h.mayBeQueue(cr.r) {
 		return nil
 	}
 	cache := &m.in.ensureQueueCopies().in

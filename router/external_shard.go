@@ -84,7 +84,8 @@ func (s *ExternalShard) Prepare(attach func(amqp.Attach)) {
 func (s *ExternalShard) prefersBrowser() bool {
 	f := s.facts()
 	f.Node = external.Queue
-	return f.Product.Inspection == external.ByProbe && !s.q.forSenders() && f.WhyShared() == "" && (s.queueHost == "" || !s.q.entry.reachable())
+	mayStayUnused := s.queueHost == "" || !s.q.entry.reachable()
+	return f.Product.Inspection == external.ByProbe && !s.q.forSenders() && f.WhyShared() == "" && mayStayUnused
 }
 
 // Accepted records that the broker has accepted the shared link l with answer. The shard binds the

@@ -116,7 +116,8 @@ func (r *Router) distribute(m *message, a *addressEntry, f *forwarding, legs []l
 // message of several frames that is streamed.
 func (cr *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	var creditTo *inLink // for a presettled message: regains its credit when the first copy has been sent
-	if m.d == nil && !m.in.isRouted() && (m.via == nil || m.in.anonymous || m.rationed) {
+	returnsCreditWhenSent := m.d == nil && !m.in.isRouted() && (m.via == nil || m.in.anonymous || m.rationed)
+	if returnsCreditWhenSent {
 		creditTo = m.in
 		if len(legs) > 1 && cr.r.opts.Mode == Edge {
 			rateLimitedFirst(legs)
@@ -157,7 +158,8 @@ func (cr *connReader) countOffered(m *message, a *addressEntry) {
 	if a == nil {
 		return
 	}
-	fromUplink := m.in.anonymous && cr.opts.Role == RoleEdge && cr.r.opts.Mode == Interior && m.notes.To == nil && a.dist != Multicast
+	fromEdgeRelay := m.in.anonymous && cr.opts.Role == RoleEdge && cr.r.opts.Mode == Interior
+	fromUplink := fromEdgeRelay && m.notes.To == nil && a.dist != Multicast
 	if !cr.servesClients() && !fromUplink {
 		return
 	}
@@ -356,7 +358,8 @@ func (m *message) redirectTo(h *hop) { m.redirected, m.notes.To, m.notes.Phase =
 // annotations section. That section is built in b.arena or cached on the incoming link.
 func (r *Router) composeCopy(m *message, out *outLink, o *outTransfer, b *batch) {
 	strip := out.conn.opts.StripOut
-	if strip && !m.notes.HasRouterEntries && (m.notes.UserEntries > 0 || !m.sections.Present()) {
+	alreadyStripped := strip && !m.notes.HasRouterEntries && (m.notes.UserEntries > 0 || !m.sections.Present())
+	if alreadyStripped {
 		o.parts[0] = m.payload
 		o.owned = m.owned
 		return
@@ -364,8 +367,7 @@ func (r *Router) composeCopy(m *message, out *outLink, o *outTransfer, b *batch)
 	if m.in.toAgent {
 		m.in.conn.signRequest(&m.notes)
 	}
-	if in := m.in; !strip && in.conn != nil && !in.anonymous && !m.redirected && !m.sections.Present() &&
-		m.notes.Exchanges == 0 && m.notes.Uplink == 0 { // the annotations depend only on the link, so they can be cached
+	if in := m.in; !strip && m.usesLinkAnnotations() { // the annotations depend only on the link, so they can be cached
 		if in.cachedAnnotations == nil {
 			to, phase := m.outgoingAddress()
 			in.cachedAnnotations = m.notes.AppendAnnotated(nil, to, phase, r.node)
@@ -385,6 +387,13 @@ func (r *Router) composeCopy(m *message, out *outLink, o *outTransfer, b *batch)
 		head, tail = m.sections.Start, m.sections.End
 	}
 	o.parts[0], o.parts[1], o.parts[2] = m.payload[:head], b.arena[start:len(b.arena):len(b.arena)], m.payload[tail:]
+}
+
+// usesLinkAnnotations reports whether m goes to its link's target and has no annotations of its
+// own, so that its outgoing annotations depend only on the link.
+func (m *message) usesLinkAnnotations() bool {
+	toLinkTarget := m.in.conn != nil && !m.in.anonymous && !m.redirected
+	return toLinkTarget && !m.sections.Present() && m.notes.Exchanges == 0 && m.notes.Uplink == 0
 }
 
 // outgoingAddress returns the x-opt-qd.to and x-opt-qd.phase of an outgoing copy (RT F1, F2).

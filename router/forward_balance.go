@@ -87,7 +87,9 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 	}
 	in.balanced++
 	if in.runLeft > 0 && in.runTo != nil && in.runAddr == a {
-		if out := in.runTo; (in.backlogRun || (out.credit.Load() > 0 && int64(out.load.Load()) < m.capacityOf(out))) && !out.isStalled() {
+		out := in.runTo
+		acceptsMore := in.backlogRun || (out.credit.Load() > 0 && int64(out.load.Load()) < m.capacityOf(out))
+		if acceptsMore && !out.isStalled() {
 			in.runLeft--
 			return out, in.runInFlight
 		}
@@ -120,7 +122,7 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 			if fits {
 				eligible++
 			}
-			if best == nil || (fits && !bestFits) || (fits == bestFits && load < least) {
+			if best == nil || isBetterConsumer(load, fits, least, bestFits) {
 				best, least, bestFits = out, load, fits
 				if load == 0 && fits {
 					idle = true
@@ -150,7 +152,7 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 				eligible++
 			}
 			load += int64(rt.cost)
-			if best == nil || (fits && !bestFits) || (fits == bestFits && load < least) {
+			if best == nil || isBetterConsumer(load, fits, least, bestFits) {
 				best, track, least, bestFits = out, inFlight, load, fits
 			}
 		}
@@ -160,13 +162,20 @@ func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*ou
 	in.runTo = best
 	in.runAddr = a
 	in.runInFlight = track
-	if eligible > 0 && (len(f.remotes) == 0 || (n == 0 && len(f.remotes) == 1)) {
+	costsAreEqual := len(f.remotes) == 0 || (n == 0 && len(f.remotes) == 1)
+	if eligible > 0 && costsAreEqual {
 		in.runLeft = max(1, min(maxRun, in.inRead/(4*eligible))) - 1
 	}
 	if n > fewConsumers && best != nil && len(f.remotes) == 0 {
 		in.lengthenRun(n, int(best.load.Load()), bestFits)
 	}
 	return best, track
+}
+
+// isBetterConsumer reports whether balancing prefers a candidate to the best link so far. A link
+// that is eligible (fits) beats a link that is not. Otherwise the lower load wins.
+func isBetterConsumer(load int64, fits bool, bestLoad int64, bestFits bool) bool {
+	return (fits && !bestFits) || (fits == bestFits && load < bestLoad)
 }
 
 // capacityOf returns the capacity that balancing assumes for a link. If the sender's window may be

@@ -73,7 +73,8 @@ func (m *message) lookUpForwarding() {
 	if m.to != nil && m.refusal == nil && (!m.to.controlOnly || m.in.control) {
 		m.fwd = m.to.fwd.Load()
 	}
-	if m.in.beyond != nil && m.routed == nil && m.refusal == nil && m.fwd.paths() == 0 {
+	mayUseUplink := m.in.beyond != nil && m.routed == nil && m.refusal == nil
+	if mayUseUplink && m.fwd.paths() == 0 {
 		m.redirectToUplink()
 	}
 }
@@ -110,8 +111,12 @@ func (cr *connReader) parseMessage(m *message) {
 // work.
 func (m *message) reuseParse(before *message) bool {
 	in := m.in
-	if !before.sections.Present() || before.in != in || before.refusal != nil || in.depth != amqp.DepthMessageAnnotations ||
-		(in.anonymous && before.notes.To == nil) || !bytes.HasPrefix(m.payload, before.payload[:before.sections.End]) {
+	isReusable := before.sections.Present() && before.in == in && before.refusal == nil
+	if !isReusable {
+		return false
+	}
+	prefixDecidesRoute := in.depth == amqp.DepthMessageAnnotations && (!in.anonymous || before.notes.To != nil)
+	if !prefixDecidesRoute || !bytes.HasPrefix(m.payload, before.payload[:before.sections.End]) {
 		return false
 	}
 	m.header, m.sections, m.insertAt, m.notes, m.to = before.header, before.sections, before.insertAt, before.notes, before.to

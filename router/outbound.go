@@ -50,7 +50,8 @@ func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 // transmitWhole is transmit for a complete message. It abandons the copy if the link has closed or there is no memory to queue it.
 func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	out := o.out
-	if out.closed || (out.isRouted() && out.pair.pendingDetach != nil) || lc.dead {
+	linkIsEnding := out.closed || (out.isRouted() && out.pair.pendingDetach != nil)
+	if linkIsEnding || lc.dead {
 		lc.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
 		return
 	}
@@ -61,9 +62,9 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	if lc.messageLog != 0 {
 		lc.logMessage("Sent", out.amqp.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
 	}
-	if out.queue.n == 0 && out.amqp.Credit() > 0 && out.amqp.Fits(o.size()) && lc.canTransfer(out) &&
-		!out.isHalted() && (!out.hasTerms() || out.refusalOf(o.size(), o.state) == nil) &&
-		(!out.isRouted() || !lc.mustDeferMessage(out, o.parts[0])) {
+	fitsNow := out.queue.n == 0 && out.amqp.Credit() > 0 && out.amqp.Fits(o.size()) && lc.canTransfer(out)
+	maySendNow := fitsNow && !out.isHalted() && (!out.hasTerms() || out.refusalOf(o.size(), o.state) == nil)
+	if maySendNow && (!out.isRouted() || !lc.mustDeferMessage(out, o.parts[0])) {
 		if out.leadsToCoordinator() {
 			lc.prepareCommand(o.parts[0], b)
 		}
@@ -235,7 +236,8 @@ func (lc *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
 			b.returnCredit(it.creditTo, false)
 			it.creditTo = nil
 		}
-		if (it.relayed || it.own || lc.opts.Role.OfRouters()) && !out.isStalled() {
+		isRouterTraffic := it.relayed || it.own || lc.opts.Role.OfRouters()
+		if isRouterTraffic && !out.isStalled() {
 			limit = max(limit, overloadFromRouters)
 		}
 		if it.creditTo != nil {

@@ -264,7 +264,8 @@ func (co *core) bindProducer(lc *lockedConn, in *inLink, a *addressEntry) {
 	co.addProducer(a, in)
 	co.waypoints.linkBound(&in.link, a)
 	awaitsWaypoint := in.fallback && co.catalog.IsNamed(a.key) // the messages are for a queue, and must not go to the fallback
-	if (a.deliverable() && !awaitsWaypoint) || a.exchange != nil || !a.waitIfUnreachable(in) {
+	acceptsMessages := (a.deliverable() && !awaitsWaypoint) || a.exchange != nil
+	if acceptsMessages || !a.waitIfUnreachable(in) {
 		lc.returnCredit(in, in.capacity)
 	} else {
 		in.credit.Add(in.capacity)
