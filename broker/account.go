@@ -12,7 +12,8 @@ import (
 // A history records what happened to the messages offered to a node, where the queue's own counters
 // do not show it. It is used for diagnosis, and allocated on first use.
 type history struct {
-	// Each message that was sent is parked, is in an open transaction, or is in one of the next four counts.
+	// Each message that was sent is parked, is in an open transaction, or is in one of the next
+	// four counts.
 	sent                                  int64
 	admitted, refused, resent, rolledBack int64
 	open                                  map[*txnQueue]struct{}

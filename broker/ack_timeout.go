@@ -82,7 +82,8 @@ func (n *node) checkAcks(k *core) {
 	}
 }
 
-// ackPosition returns the consumer's present position. It may advance oldestUnsettled, and adds the deliveries that it visits to walked.
+// ackPosition returns the consumer's present position. It may advance oldestUnsettled, and adds the
+// deliveries that it visits to walked.
 func (l *outLink) ackPosition(walked *int) ackPosition {
 	if l.unsettled == 0 && l.acks.enlisted == 0 {
 		return ackPosition{}
@@ -212,7 +213,8 @@ func (l *outLink) detachAndRollBack(k *core, e *amqp.Error, txns []*txn, acks []
 	}
 }
 
-// enlistedAcks returns the link's acknowledgements in the transactions that are not being discharged, and those transactions.
+// enlistedAcks returns the link's acknowledgements in the transactions that are not being
+// discharged, and those transactions.
 func (l *outLink) enlistedAcks(k *core) (txns []*txn, acks []txnAck) {
 	if l.acks.enlisted == 0 {
 		return nil, nil

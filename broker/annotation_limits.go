@@ -9,8 +9,9 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// The annotations that consumers add with the outcome modified stay in memory. They have an allowance of their own, apart from the space
-// for messages, so that a consumer cannot make a queue refuse its senders. Beyond it, the rest of the outcome still applies.
+// The annotations that consumers add with the outcome modified stay in memory. They have an
+// allowance of their own, apart from the space for messages, so that a consumer cannot make a queue
+// refuse its senders. Beyond it, the rest of the outcome still applies.
 
 const (
 	maxAddedAnnotations = 64 << 10 // bytes, for one message
@@ -99,7 +100,8 @@ func (n *node) deadLetterLimit(k *core, m *queue.Message, added int) string {
 	return ""
 }
 
-// errMovedAnnotations returns why the queue has no space for the added annotations of a message that is moved to it, or nil.
+// errMovedAnnotations returns why the queue has no space for the added annotations of a message
+// that is moved to it, or nil.
 func (n *node) errMovedAnnotations(m *queue.Message) *amqp.Error {
 	_, added := queue.SplitDelay(m.Annotations)
 	if used := n.q.AnnotationSize(); payload.WithoutReleaseCount(added) == nil || used == 0 || used+queue.AnnotationFootprint(added) <= n.annotationAllowance() {

@@ -9,7 +9,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A batch is a set of queue operations that take effect atomically, and the actions that follow once they have.
+// A batch is a set of queue operations that take effect atomically, and the actions that follow
+// once they have.
 type batch struct {
 	ops       []queue.Op
 	withheld  map[messageKey]bool // the messages whose removal in ops reaches the store through writeBehind instead
@@ -55,8 +56,8 @@ func (b *batch) empty() bool {
 	return !b.urgent && len(b.ops)+len(b.accepts)+len(b.settles)+len(b.returns)+len(b.callbacks) == 0
 }
 
-// needsSync reports whether a peer or caller waits for the batch to be on disk. None does if the batch only dequeues messages that
-// their consumers have already settled.
+// needsSync reports whether a peer or caller waits for the batch to be on disk. None does if the
+// batch only dequeues messages that their consumers have already settled.
 func (b *batch) needsSync() bool {
 	return b.urgent || len(b.accepts)+len(b.settles)+len(b.returns)+len(b.callbacks) > 0 ||
 		slices.ContainsFunc(b.ops, func(op queue.Op) bool { return op.Kind != queue.Dequeue })
@@ -72,7 +73,8 @@ func (b *batch) opsForStore() []queue.Op {
 	return append(ops, b.copies...)
 }
 
-// newMessage allocates a message that lives as long as the batch. Pointers returned earlier stay valid.
+// newMessage allocates a message that lives as long as the batch. Pointers returned earlier stay
+// valid.
 func (b *batch) newMessage() *queue.Message {
 	if len(b.messages) == cap(b.messages) {
 		b.messages = make([]queue.Message, 0, min(max(8, 2*cap(b.messages)), 1024))
@@ -106,9 +108,10 @@ func (b *batch) reset() {
 	b.callbacks = b.callbacks[:0]
 }
 
-// batchFor returns the batch for the next operation on a queue; if that is storeBatch, it marks n as pending in it. A transient
-// operation goes into memoryBatch, unless the queue is replicated or has a pending store batch: operations must be applied in the
-// order in which they were proposed. See also mayReplaceStored.
+// batchFor returns the batch for the next operation on a queue; if that is storeBatch, it marks n
+// as pending in it. A transient operation goes into memoryBatch, unless the queue is replicated or
+// has a pending store batch: operations must be applied in the order in which they were proposed.
+// See also mayReplaceStored.
 func (k *core) batchFor(n *node, durable bool) *batch {
 	if k.store == nil || (!(durable && n.q.Definition.Durable) && n.pendingBatches == 0 && !k.replication.covers(n.q) && !n.mayReplaceStored()) {
 		return k.memoryBatch
@@ -142,7 +145,8 @@ func (b *batch) releaseNodes(k *core) {
 	}
 }
 
-// proposeOps calls propose to append operations on n to the batch that batchFor selects, schedules n, and returns that batch.
+// proposeOps calls propose to append operations on n to the batch that batchFor selects, schedules
+// n, and returns that batch.
 func (k *core) proposeOps(n *node, durable bool, propose func([]queue.Op) []queue.Op) *batch {
 	b := k.batchFor(n, durable)
 	b.ops = propose(b.ops)
@@ -160,7 +164,8 @@ func (k *core) newBatch() *batch {
 	return &batch{}
 }
 
-// recycleBatch resets a finished batch and keeps it for newBatch, unless it is very large or enough are kept.
+// recycleBatch resets a finished batch and keeps it for newBatch, unless it is very large or enough
+// are kept.
 func (k *core) recycleBatch(b *batch) {
 	if len(k.freeBatches) < 16 && cap(b.ops) <= 8192 {
 		b.reset()
@@ -192,7 +197,8 @@ func (k *core) batchForAll(nodes []*node, durable bool) *batch {
 	return k.memoryBatch
 }
 
-// replicationBatch returns the batch for replication changes that do not accompany a client's operation.
+// replicationBatch returns the batch for replication changes that do not accompany a client's
+// operation.
 func (k *core) replicationBatch() *batch {
 	if k.store != nil {
 		return k.storeBatch
@@ -200,8 +206,9 @@ func (k *core) replicationBatch() *batch {
 	return k.memoryBatch
 }
 
-// joinReplicationBatch records that the replication batch affects q, and schedules q's node. For a queue that is new, or that
-// replaces a deleted one of the same name, it creates the node and calls Options.Moved.
+// joinReplicationBatch records that the replication batch affects q, and schedules q's node. For a
+// queue that is new, or that replaces a deleted one of the same name, it creates the node and calls
+// Options.Moved.
 func (k *core) joinReplicationBatch(q *queue.Queue) {
 	n := k.registryOf(q)[q.Definition.Name]
 	if n == nil || n.q != q {
@@ -217,7 +224,8 @@ func (k *core) joinReplicationBatch(q *queue.Queue) {
 	n.schedule(k)
 }
 
-// redefine applies change to a copy of q's definition, and proposes the result in the replication batch.
+// redefine applies change to a copy of q's definition, and proposes the result in the replication
+// batch.
 func (k *core) redefine(q *queue.Queue, change func(*queue.Definition)) {
 	d, b := *q.Definition, k.replicationBatch()
 	change(&d)
@@ -225,8 +233,8 @@ func (k *core) redefine(q *queue.Queue, change func(*queue.Definition)) {
 	b.ops, _ = q.Set(b.ops, &d)
 }
 
-// submitBatches sends storeBatch to the store, unless a transaction is still being committed, and applies memoryBatch. Each is
-// replaced by a new batch. It reports whether it submitted either.
+// submitBatches sends storeBatch to the store, unless a transaction is still being committed, and
+// applies memoryBatch. Each is replaced by a new batch. It reports whether it submitted either.
 func (k *core) submitBatches() bool {
 	k.behind.prepareBatches(k)
 	slow := !k.storeBatch.empty() && k.committingTxns == 0
@@ -259,8 +267,9 @@ func (k *core) submitBatches() bool {
 	return true
 }
 
-// applyBatch applies a batch's operations, requeues its returned messages, sends its outcomes, runs its callbacks and recycles it.
-// A long batch yields the lock at intervals; dispatch from its queues is suspended meanwhile, so consumers never see part of it.
+// applyBatch applies a batch's operations, requeues its returned messages, sends its outcomes, runs
+// its callbacks and recycles it. A long batch yields the lock at intervals; dispatch from its
+// queues is suspended meanwhile, so consumers never see part of it.
 func (k *core) applyBatch(y yielder, b *batch) {
 	long := len(b.ops)+len(b.returns) > k.maxDispatchWork()
 	if long {
@@ -299,9 +308,10 @@ func (k *core) applyBatch(y yielder, b *batch) {
 	k.recycleBatch(b)
 }
 
-// abandonBatch handles a batch that the store has failed to commit. Its enqueues and dequeues are undone, also in transient queues,
-// so a transaction that involves a durable queue takes effect nowhere. Senders get a rejection, and the callbacks get the store's
-// error. In a cluster, only the callbacks run.
+// abandonBatch handles a batch that the store has failed to commit. Its enqueues and dequeues are
+// undone, also in transient queues, so a transaction that involves a durable queue takes effect
+// nowhere. Senders get a rejection, and the callbacks get the store's error. In a cluster, only the
+// callbacks run.
 func (k *core) abandonBatch(b *batch, err error) {
 	if k.opts.Store != nil { // in a cluster, peers get no outcome: only the new leader knows whether the batch was committed
 		k.undecided = append(k.undecided, commitResult{b, err})
@@ -352,7 +362,8 @@ type commitResult struct {
 	err error
 }
 
-// add queues the result of a batch's commit and wakes applyCommitted. The store calls it in the order of the batches.
+// add queues the result of a batch's commit and wakes applyCommitted. The store calls it in the
+// order of the batches.
 func (c *commitQueue) add(b *batch, err error) {
 	c.mu.Lock()
 	c.done = append(c.done, commitResult{b, err})
@@ -363,8 +374,9 @@ func (c *commitQueue) add(b *batch, err error) {
 	}
 }
 
-// applyCommitted applies committed batches until the broker closes. It takes all finished batches at once, while the store writes
-// the next ones. A failed commit fails the store, and its batch is abandoned.
+// applyCommitted applies committed batches until the broker closes. It takes all finished batches
+// at once, while the store writes the next ones. A failed commit fails the store, and its batch is
+// abandoned.
 func (b *Broker) applyCommitted() {
 	var spare []commitResult
 	for {
@@ -397,9 +409,10 @@ func (b *Broker) applyCommitted() {
 	}
 }
 
-// failStore records the store's first error and makes the durable queues unusable, because the contents of the disk are now
-// unknown. Their links are detached, and senders stay responsible for the messages that were not accepted. Transient queues keep
-// working. In a cluster it closes all connections instead.
+// failStore records the store's first error and makes the durable queues unusable, because the
+// contents of the disk are now unknown. Their links are detached, and senders stay responsible for
+// the messages that were not accepted. Transient queues keep working. In a cluster it closes all
+// connections instead.
 func (k *core) failStore(err error) {
 	if k.storeErr != nil {
 		return

@@ -118,8 +118,9 @@ func New(o Options) (*Broker, error) {
 	return b, nil
 }
 
-// Elsewhere returns a placeholder for a broker whose queues are hosted by another cluster member. It has no queues, and refuses
-// every request with the error that where returns. A client that connects is redirected to host and port, unless host is "".
+// Elsewhere returns a placeholder for a broker whose queues are hosted by another cluster member.
+// It has no queues, and refuses every request with the error that where returns. A client that
+// connects is redirected to host and port, unless host is "".
 func Elsewhere(name string, where func() (host string, port uint16, why error)) *Broker {
 	b := &Broker{opts: Options{Name: name, Logf: func(string, ...any) {}}, elsewhere: where}
 	b.core.Broker, b.core.closed, b.core.nodes, b.core.conns = b, true, map[string]*node{}, map[*conn]struct{}{}
@@ -153,8 +154,9 @@ func (b *Broker) Where() error {
 	return why
 }
 
-// redirectError returns the error for a peer that connects to a placeholder. It repeats the hostname of the peer's open, which selects
-// its vhost and tenant: without it, a client would send the leader's name (AMQP 1.0 part 2 §2.8.16).
+// redirectError returns the error for a peer that connects to a placeholder. It repeats the
+// hostname of the peer's open, which selects its vhost and tenant: without it, a client would send
+// the leader's name (AMQP 1.0 part 2 §2.8.16).
 func (b *Broker) redirectError(hostname string) *amqp.Error {
 	host, port, why := b.elsewhere()
 	if host == "" {
@@ -167,7 +169,8 @@ func (b *Broker) redirectError(hostname string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondConnectionRedirect, Description: why.Error(), Info: amqp.AppendValue(nil, info)}
 }
 
-// recoverFrom loads the queues of a store and starts to use it. It closes the store if loading fails.
+// recoverFrom loads the queues of a store and starts to use it. It closes the store if loading
+// fails.
 func (b *Broker) recoverFrom(s Store) error {
 	k := b.lock()
 	var left *inheritance
@@ -211,8 +214,9 @@ func (b *Broker) recoverFrom(s Store) error {
 	return nil
 }
 
-// Close sends a close frame on every connection and waits for the connections to end. It then stores the transient messages of durable
-// queues, and closes the store, which first commits its pending batches.
+// Close sends a close frame on every connection and waits for the connections to end. It then
+// stores the transient messages of durable queues, and closes the store, which first commits its
+// pending batches.
 func (b *Broker) Close() (err error) {
 	if b.elsewhere != nil {
 		return nil

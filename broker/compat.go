@@ -21,8 +21,9 @@ type versionedStore interface {
 	RequiredVersion() int // the lowest format version that every member must support
 }
 
-// requireFormat returns an error that names the feature if a cluster member does not support that version of the stored formats.
-// Without a cluster it returns nil. Call it before using a feature that needs the version.
+// requireFormat returns an error that names the feature if a cluster member does not support that
+// version of the stored formats. Without a cluster it returns nil. Call it before using a feature
+// that needs the version.
 func (k *core) requireFormat(version int, feature string) *amqp.Error {
 	s, ok := k.store.(versionedStore)
 	if !ok {
@@ -34,8 +35,8 @@ func (k *core) requireFormat(version int, feature string) *amqp.Error {
 	return nil
 }
 
-// requireFormatOf returns an error if a durable queue, topic or template has a setting that a cluster member does not support; see
-// requireFormat.
+// requireFormatOf returns an error if a durable queue, topic or template has a setting that a
+// cluster member does not support; see requireFormat.
 func (k *core) requireFormatOf(d *queue.Definition) *amqp.Error {
 	if !d.Durable { // the other members never see a transient queue
 		return nil
@@ -113,7 +114,8 @@ func (k *core) isTopicName(text string) bool {
 	return ok && t.Definition.Topic.Enabled
 }
 
-// CheckSettings returns why the broker's cluster cannot have a queue with this definition yet, or nil.
+// CheckSettings returns why the broker's cluster cannot have a queue with this definition yet, or
+// nil.
 func (b *Broker) CheckSettings(d *queue.Definition) error {
 	k := b.lock()
 	defer k.unlock()

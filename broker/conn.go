@@ -86,9 +86,9 @@ func newConn(b *Broker, nc net.Conn, guard Guard) *conn {
 	return c
 }
 
-// run reads the connection until it ends. It then releases its sessions and its account, notifies the guard, and waits for the last
-// writes. An *amqp.Error from the read is sent in a close frame. It returns nil after an orderly close, EOF, or a close by the
-// supervisor.
+// run reads the connection until it ends. It then releases its sessions and its account, notifies
+// the guard, and waits for the last writes. An *amqp.Error from the read is sent in a close frame.
+// It returns nil after an orderly close, EOF, or a close by the supervisor.
 func (c *conn) run() error {
 	err := c.wire.read(c.input)
 	k, y := c.b.lockYielding()
@@ -130,7 +130,8 @@ var errIdleTimeout = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, D
 // errClosedByPeer stops the read loop after the peer's close frame.
 var errClosedByPeer = errors.New("closed")
 
-// inputChunk is roughly how many bytes of a read are processed before the broker's lock is released for other goroutines.
+// inputChunk is roughly how many bytes of a read are processed before the broker's lock is released
+// for other goroutines.
 const inputChunk = 32 << 10
 
 // input processes the complete frames of one read, in chunks, and returns the bytes consumed.
@@ -148,8 +149,9 @@ func (c *conn) input(b []byte) (n int, err error) {
 	return n, err
 }
 
-// processFrames takes the broker's lock, passes b to the AMQP engine, and returns the bytes consumed. The error is errClosedByPeer
-// after the peer's close frame, and net.ErrClosed if the connection has ended.
+// processFrames takes the broker's lock, passes b to the AMQP engine, and returns the bytes
+// consumed. The error is errClosedByPeer after the peer's close frame, and net.ErrClosed if the
+// connection has ended.
 func (c *conn) processFrames(b []byte) (n int, err error) {
 	k := c.b.lock()
 	defer k.unlock()
@@ -167,7 +169,8 @@ func (c *conn) processFrames(b []byte) (n int, err error) {
 	return n, err
 }
 
-// close sends a close frame with e, and sets a deadline so that the connection ends even if the peer does not answer.
+// close sends a close frame with e, and sets a deadline so that the connection ends even if the
+// peer does not answer.
 func (c *conn) close(k *core, e *amqp.Error) {
 	if c.ended {
 		return
@@ -183,7 +186,8 @@ func (c *conn) close(k *core, e *amqp.Error) {
 // abort ends the connection without a close frame, by letting its deadline expire.
 func (c *conn) abort() { c.wire.nc.SetDeadline(time.Now()) }
 
-// keepAlive closes a connection that has exceeded its idle timeout, and sends a heartbeat if the peer needs one.
+// keepAlive closes a connection that has exceeded its idle timeout, and sends a heartbeat if the
+// peer needs one.
 func (c *conn) keepAlive(k *core) {
 	if c.idleTimeout > 0 && c.e.OpenSent() && !c.e.CloseSent() && time.Duration(k.ticks-c.lastReadTick)*tickInterval > c.idleTimeout {
 		c.timedOut = true

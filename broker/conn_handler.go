@@ -10,8 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// frameHandler receives the callbacks of the AMQP engine. They run on the connection's reader, which holds the broker's lock, so
-// Lock, Unlock, Flush and Follow have nothing to do.
+// frameHandler receives the callbacks of the AMQP engine. They run on the connection's reader,
+// which holds the broker's lock, so Lock, Unlock, Flush and Follow have nothing to do.
 type frameHandler struct{ *conn }
 
 func (frameHandler) Lock() {}
@@ -24,8 +24,9 @@ func (frameHandler) Follow(*amqp.Session) {}
 
 func (e frameHandler) core() *core { return &e.b.core }
 
-// RemoteOpen clears the handshake deadline and answers the peer's open. It returns the guard's refusal, or nil. An admitted
-// connection is registered with its supervisor. The router's connection becomes the broker's uplink, and the bridges are polled.
+// RemoteOpen clears the handshake deadline and answers the peer's open. It returns the guard's
+// refusal, or nil. An admitted connection is registered with its supervisor. The router's
+// connection becomes the broker's uplink, and the bridges are polled.
 func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	if e.b.elsewhere != nil {
 		e.conn.close(e.core(), e.b.redirectError(o.Hostname.V))
@@ -72,7 +73,8 @@ func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	return refusal
 }
 
-// RemoteClose answers the peer's close and releases its sessions. A close that answers the broker's own does not count as orderly.
+// RemoteClose answers the peer's close and releases its sessions. A close that answers the broker's
+// own does not count as orderly.
 func (e frameHandler) RemoteClose(cl *amqp.Close) {
 	k := e.core()
 	orderly := cl.Error == nil && !e.e.CloseSent()
@@ -81,8 +83,8 @@ func (e frameHandler) RemoteClose(cl *amqp.Close) {
 	e.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).cleanUp(k, e.yielder(), orderly) })
 }
 
-// RemoteBegin creates the broker's state for a session that the peer begins. It returns an error if there is no memory for the
-// session.
+// RemoteBegin creates the broker's state for a session that the peer begins. It returns an error if
+// there is no memory for the session.
 func (e frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 	if s.Owner != nil {
 		return nil // the broker began this session
@@ -99,8 +101,9 @@ func (e frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	s.Owner.(*session).cleanUp(k, e.yielder(), end.Error == nil)
 }
 
-// chargeLinks updates a direct client's memory charge for its sessions and links. If an increase does not fit, it charges nothing
-// and returns the refusal. The router's links are charged to their users instead.
+// chargeLinks updates a direct client's memory charge for its sessions and links. If an increase
+// does not fit, it charges nothing and returns the refusal. The router's links are charged to their
+// users instead.
 func (e frameHandler) chargeLinks() *amqp.Error {
 	if e.uplink {
 		return nil

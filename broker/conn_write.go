@@ -2,15 +2,16 @@ package broker
 
 import "sync"
 
-// States of conn.writeState. writerPending tells the active writer to check for more output before it goes idle.
+// States of conn.writeState. writerPending tells the active writer to check for more output before
+// it goes idle.
 const (
 	writerIdle uint32 = iota
 	writerActive
 	writerPending
 )
 
-// markDirty gives the connection an output buffer and schedules it to be written when the broker's lock is released. Call it before
-// generating frames.
+// markDirty gives the connection an output buffer and schedules it to be written when the broker's
+// lock is released. Call it before generating frames.
 func (c *conn) markDirty(k *core) {
 	if !c.dirty && !c.writeFailed {
 		c.dirty = true
@@ -23,9 +24,10 @@ func (c *conn) markDirty(k *core) {
 
 var outputBuffers = sync.Pool{New: func() any { b := make([]byte, 0, 32<<10); return &b }}
 
-// takeOutput makes the caller the connection's writer and returns the pending output, which the caller must pass to write. If
-// another goroutine is writing, it flags the output for that one and returns false; it then aborts the connection if the output
-// exceeds maxPendingOutput, unless it is the router's. The caller holds the broker's lock.
+// takeOutput makes the caller the connection's writer and returns the pending output, which the
+// caller must pass to write. If another goroutine is writing, it flags the output for that one and
+// returns false; it then aborts the connection if the output exceeds maxPendingOutput, unless it is
+// the router's. The caller holds the broker's lock.
 func (c *conn) takeOutput() (out []byte, ok bool) {
 	for !c.writeState.CompareAndSwap(writerIdle, writerActive) {
 		if c.writeState.Load() == writerPending || c.writeState.CompareAndSwap(writerActive, writerPending) {
@@ -46,8 +48,8 @@ func (c *conn) takeOutput() (out []byte, ok bool) {
 	return out, true
 }
 
-// write sends out, which came from takeOutput, and then any output that was generated meanwhile. It does not block: if the socket
-// is full, a new goroutine continues.
+// write sends out, which came from takeOutput, and then any output that was generated meanwhile. It
+// does not block: if the socket is full, a new goroutine continues.
 func (c *conn) write(out []byte) {
 	for {
 		n, err := 0, error(nil)
@@ -71,9 +73,10 @@ func (c *conn) write(out []byte) {
 	}
 }
 
-// finishWrite recycles the written buffer and releases the writer role. If err, the result of the write, is not nil, it aborts the
-// connection. Otherwise, if more output is pending or links are waiting for buffer space, it resumes them under the broker's lock
-// and writes any output of other connections. If ok is true, the caller is the writer again and must write out.
+// finishWrite recycles the written buffer and releases the writer role. If err, the result of the
+// write, is not nil, it aborts the connection. Otherwise, if more output is pending or links are
+// waiting for buffer space, it resumes them under the broker's lock and writes any output of other
+// connections. If ok is true, the caller is the writer again and must write out.
 func (c *conn) finishWrite(written []byte, err error) (out []byte, ok bool) {
 	defer c.writers.Done()
 	if cap(written) > 0 && cap(written) <= 1<<20 {

@@ -16,9 +16,10 @@ import (
 //   - waiting: it got no message, and the next dispatch tries it again.
 //   - asleep in a pool: it costs nothing until it is woken.
 //
-// The consumers of a pool can take the same messages, apart from those of their own groups, so dispatch need try only one of them. A woken
-// consumer that gets a message, or leaves the pool, wakes the next. The first is woken by the watch, or is the pool's
-// sentinel, which waits instead of sleeping.
+// The consumers of a pool can take the same messages, apart from those of their own groups, so
+// dispatch need try only one of them. A woken consumer that gets a message, or leaves the pool,
+// wakes the next. The first is woken by the watch, or is the pool's sentinel, which waits instead
+// of sleeping.
 
 // readyConsumers schedules the consumers of one queue that can be sent a message. It serves them in
 // round-robin order, and avoids polling those for which no message is available.
@@ -49,7 +50,8 @@ type seat struct {
 	watched  bool      // the link is asleep, and counted in watch.sleepers
 }
 
-// withoutSleepingSelectors yields the ready consumers, except those that are asleep with a selector or on standby. r may be nil.
+// withoutSleepingSelectors yields the ready consumers, except those that are asleep with a selector
+// or on standby. r may be nil.
 func (r *readyConsumers) withoutSleepingSelectors() iter.Seq[*outLink] {
 	return func(yield func(*outLink) bool) {
 		if r == nil {
@@ -220,7 +222,8 @@ func (h *turnHeap) Pop() any {
 	return nil
 }
 
-// A watch wakes the sleeping consumers that have a selector or own message groups. It looks at each new message once, for all of them.
+// A watch wakes the sleeping consumers that have a selector or own message groups. It looks at each
+// new message once, for all of them.
 type watch struct {
 	watcher   *queue.Watcher // nil unless sleepers is above 0, or was since the last dispatch
 	sleepers  int            // the number of sleeping consumers that have a selector or own message groups
@@ -318,7 +321,8 @@ func (w *watch) endIfUnused() {
 	}
 }
 
-// watchNext wakes the consumers that may want the next new message, in about a work quantum at most. It reports whether there is more to do.
+// watchNext wakes the consumers that may want the next new message, in about a work quantum at
+// most. It reports whether there is more to do.
 func (r *readyConsumers) watchNext(k *core, n *node) (more bool) {
 	if r.sleepers == 0 {
 		return false
@@ -358,7 +362,8 @@ func (r *readyConsumers) watchNext(k *core, n *node) (more bool) {
 // steps.
 const stepsPerCandidate = 8
 
-// testCandidates wakes the pools whose selectors match the watcher's latest message, or need too long to tell.
+// testCandidates wakes the pools whose selectors match the watcher's latest message, or need too
+// long to tell.
 func (r *readyConsumers) testCandidates(k *core) {
 	x, spent := r.selectors, 0
 	for len(x.untested) > 0 && spent < k.workQuantum*stepsPerMessage {

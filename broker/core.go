@@ -7,9 +7,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// core is the state that the broker's lock guards. Work that the lock holder schedules in it is completed by unlock. The invariants
-// beside the fields, here and in the types that it refers to, hold whenever the lock is free and interrupted is 0; see
-// [Broker.CheckInvariants].
+// core is the state that the broker's lock guards. Work that the lock holder schedules in it is
+// completed by unlock. The invariants beside the fields, here and in the types that it refers to,
+// hold whenever the lock is free and interrupted is 0; see [Broker.CheckInvariants].
 type core struct {
 	*Broker
 	state    queue.State
@@ -76,7 +76,8 @@ type core struct {
 	dirty         []*conn // connections that may have output to write
 }
 
-// lock takes the broker's lock, reads the clock, resets the work counters, and returns the guarded state.
+// lock takes the broker's lock, reads the clock, resets the work counters, and returns the guarded
+// state.
 func (b *Broker) lock() *core {
 	if !b.mu.TryLock() {
 		b.contended.Store(true)
@@ -124,7 +125,8 @@ func (k *core) readClock() {
 	k.now = now.UnixMilli()
 }
 
-// unlock submits the collected batches, services the scheduled nodes, releases the lock, and then writes the resulting output.
+// unlock submits the collected batches, services the scheduled nodes, releases the lock, and then
+// writes the resulting output.
 func (k *core) unlock() {
 	var few [4]pendingWrite
 	for _, o := range k.unlockAndTakeOutput(few[:0]) {
@@ -132,7 +134,8 @@ func (k *core) unlock() {
 	}
 }
 
-// unlockAndTakeOutput is unlock for a caller that does the writing itself. It appends the pending writes to outputs.
+// unlockAndTakeOutput is unlock for a caller that does the writing itself. It appends the pending
+// writes to outputs.
 func (k *core) unlockAndTakeOutput(outputs []pendingWrite) []pendingWrite {
 	k.serviceScheduled()
 	for i, c := range k.dirty {
@@ -147,7 +150,8 @@ func (k *core) unlockAndTakeOutput(outputs []pendingWrite) []pendingWrite {
 	return outputs
 }
 
-// serviceScheduled submits the collected batches and services the scheduled nodes, until neither is left.
+// serviceScheduled submits the collected batches and services the scheduled nodes, until neither is
+// left.
 func (k *core) serviceScheduled() {
 	for k.submitBatches() || len(k.scheduledNodes) > 0 {
 		busy := k.scheduledNodes
@@ -162,16 +166,18 @@ func (k *core) serviceScheduled() {
 	}
 }
 
-// A pendingWrite is output that was taken from a connection. Its holder is the connection's only writer and must write it.
+// A pendingWrite is output that was taken from a connection. Its holder is the connection's only
+// writer and must write it.
 type pendingWrite struct {
 	conn *conn
 	data []byte
 }
 
-// maxDispatchWork is the amount of work after which dispatch is deferred until the lock has been yielded. It is more than one read
-// from a socket can cause, so the messages of one read are normally delivered at once.
+// maxDispatchWork is the amount of work after which dispatch is deferred until the lock has been
+// yielded. It is more than one read from a socket can cause, so the messages of one read are
+// normally delivered at once.
 func (k *core) maxDispatchWork() int { return 8 * k.workQuantum }
 
-// chunkMessages is how many messages a bulk operation handles before it releases the lock. A management request waits for each
-// chunk to be stored before it starts the next.
+// chunkMessages is how many messages a bulk operation handles before it releases the lock. A
+// management request waits for each chunk to be stored before it starts the next.
 func (k *core) chunkMessages() int { return 4 * k.workQuantum }

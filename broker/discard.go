@@ -9,8 +9,8 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// Any number of messages can expire or be rejected at once. They are discarded no faster than the store commits, so the
-// memory in use does not depend on their number.
+// Any number of messages can expire or be rejected at once. They are discarded no faster than the
+// store commits, so the memory in use does not depend on their number.
 
 // discardState tracks the expired and dead-lettered messages of one queue that have yet to reach
 // the expiry or dead-letter address.
@@ -56,15 +56,17 @@ func (d *discardState) backlogged(k *core) bool {
 	return d.expiring >= maxExpiring || len(d.unread)+int(d.publishing) >= k.chunkMessages()
 }
 
-// MarkConfigured reports that the broker has its templates and queues; see [Options.AwaitsConfiguration].
+// MarkConfigured reports that the broker has its templates and queues; see
+// [Options.AwaitsConfiguration].
 func (b *Broker) MarkConfigured() {
 	k := b.lock()
 	defer k.unlock()
 	k.hasConfiguration = true
 }
 
-// expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is used up. A replica expires
-// nothing: its source site does. While the queue waits for a consumer, suspect messages do not expire.
+// expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is
+// used up. A replica expires nothing: its source site does. While the queue waits for a consumer,
+// suspect messages do not expire.
 func (d *discardState) expire(k *core, n *node) {
 	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
 		return
@@ -91,8 +93,8 @@ func (d *discardState) expire(k *core, n *node) {
 	}
 }
 
-// expireLater defers the rest of the expiry. If the queue has joined storeBatch, that batch counts in discards.expiring until the
-// store has finished it.
+// expireLater defers the rest of the expiry. If the queue has joined storeBatch, that batch counts
+// in discards.expiring until the store has finished it.
 func (d *discardState) expireLater(k *core, n *node) {
 	n.deferService(k)
 	if n.lastBatch == k.storeBatch {
@@ -101,8 +103,8 @@ func (d *discardState) expireLater(k *core, n *node) {
 	}
 }
 
-// startReads adds the queue to the waiting list if it has unread messages. It then starts reads for the waiting queues, oldest
-// first, up to maxDiscardReads.
+// startReads adds the queue to the waiting list if it has unread messages. It then starts reads for
+// the waiting queues, oldest first, up to maxDiscardReads.
 func (d *discardState) startReads(k *core, n *node) {
 	all := &k.discards.reads
 	if len(d.unread) > 0 && !d.reading {
@@ -116,8 +118,9 @@ func (d *discardState) startReads(k *core, n *node) {
 	}
 }
 
-// startRead reads the payloads of a chunk of the oldest unread messages in the background, and then discards those messages.
-// If the queue is deleted, the store has failed or the broker is closed, it only clears the list.
+// startRead reads the payloads of a chunk of the oldest unread messages in the background, and then
+// discards those messages. If the queue is deleted, the store has failed or the broker is closed,
+// it only clears the list.
 func (d *discardState) startRead(k *core, n *node) {
 	if n.q.Gone() || n.storeFailed(k) || k.closed {
 		d.unread = nil
@@ -154,8 +157,9 @@ func (d *discardState) startRead(k *core, n *node) {
 	})
 }
 
-// discard removes an acquired message from the queue. Depending on the cause, it moves the message to the dead-letter or expiry
-// address, if the queue has one, behind those that wait for that address.
+// discard removes an acquired message from the queue. Depending on the cause, it moves the message
+// to the dead-letter or expiry address, if the queue has one, behind those that wait for that
+// address.
 func (d *discardState) discard(k *core, n *node, seq queue.Seq, m *queue.Message, c *cause) {
 	if c == causeExpired && m.Expires < m.Arrived {
 		n.history().stale++
@@ -268,8 +272,8 @@ func (d *discardState) fail(k *core, n *node, seq queue.Seq, durable bool, c *ca
 	n.removeMessage(k, seq, durable, c.reason)
 }
 
-// countUndeliverable counts a message that is lost because its dead-letter or expiry queue refused it. It logs at most one such
-// loss a minute.
+// countUndeliverable counts a message that is lost because its dead-letter or expiry queue refused
+// it. It logs at most one such loss a minute.
 func (d *discardState) countUndeliverable(k *core, n *node, to string, why *amqp.Error) {
 	d.undeliverable++
 	if n.mayLogLoss(k) {
@@ -280,14 +284,16 @@ func (d *discardState) countUndeliverable(k *core, n *node, to string, why *amqp
 
 var errNoDeadLetterAddress = &amqp.Error{Description: "the queue has no dead-letter address"}
 
-// keepRefused returns a message to its queue because its dead-letter address has not taken it. Its next failure tries the move again.
+// keepRefused returns a message to its queue because its dead-letter address has not taken it. Its
+// next failure tries the move again.
 func (p *postponement) keepRefused(k *core, _ *cause, why *amqp.Error) {
 	k.discards.logKept(k, p.n, why)
 	p.apply(k)
 	p.n.schedule(k)
 }
 
-// logKept logs, at most once a minute, that a released message stays in its queue beyond the delivery limit.
+// logKept logs, at most once a minute, that a released message stays in its queue beyond the
+// delivery limit.
 func (x *discardTotals) logKept(k *core, n *node, why *amqp.Error) {
 	if x.keptLoggedAt == 0 || k.elapsed-x.keptLoggedAt >= 60_000 {
 		x.keptLoggedAt = max(k.elapsed, 1)

@@ -10,8 +10,9 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A dead letter stays in its queue until its destination can take it (QUEUE 3.16). The store records only that it is suspect, so after
-// a restart or a handover it expires, or is delivered again and marked as redelivered.
+// A dead letter stays in its queue until its destination can take it (QUEUE 3.16). The store
+// records only that it is suspect, so after a restart or a handover it expires, or is delivered
+// again and marked as redelivered.
 
 // heldMessages are the dead letters of one queue that wait until their destination can accept them.
 // The dead-letter and expiry addresses have separate lines, so that neither blocks the other.

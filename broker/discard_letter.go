@@ -12,7 +12,8 @@ import (
 	"qdrouter/internal/base/safetext"
 )
 
-// The message annotations of a message that was moved to a dead-letter or expiry queue: x-opt-dead-letter-queue and so on.
+// The message annotations of a message that was moved to a dead-letter or expiry queue:
+// x-opt-dead-letter-queue and so on.
 const (
 	DeadLetterQueue       = payload.DeadLetterQueue       // name of the queue that it came from
 	DeadLetterReason      = payload.DeadLetterReason      // rejected, delivery-limit or expired
@@ -57,8 +58,8 @@ func causeOfRejection(outcome amqp.Raw) *cause {
 	return &c
 }
 
-// prepareDeadLetter turns a message of n into its dead letter for target. It leaves out the annotations that consumers have added if
-// they are beyond a limit.
+// prepareDeadLetter turns a message of n into its dead letter for target. It leaves out the
+// annotations that consumers have added if they are beyond a limit.
 func (n *node) prepareDeadLetter(k *core, target *node, m *queue.Message, c *cause) {
 	plain := *m
 	n.markDeadLetter(k, m, c)
@@ -85,7 +86,8 @@ func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
 	payload.MarkDeadLetter(m, payload.DeadLetter{From: n.q.Definition, Reason: c.name, Description: c.description, Time: k.now, Attempts: attempts})
 }
 
-// A dead-letter or expiry address may be a topic. A dead letter waits for a full subscription as a publisher does (QUEUE 7.14).
+// A dead-letter or expiry address may be a topic. A dead letter waits for a full subscription as a
+// publisher does (QUEUE 7.14).
 
 var (
 	errNoTaker     = &amqp.Error{Description: "no subscription of that topic wants it"}
@@ -137,8 +139,9 @@ func (d *discardState) sendToTopic(k *core, n, topic *node, seq queue.Seq, m *qu
 	})
 }
 
-// publish removes a message from n and proposes its dead letter to the subscriptions that want it, in one batch. The message
-// counts as undeliverable unless they all get it. original is the payload that it has in n.
+// publish removes a message from n and proposes its dead letter to the subscriptions that want it,
+// in one batch. The message counts as undeliverable unless they all get it. original is the payload
+// that it has in n.
 func (d *discardState) publish(k *core, n, topic *node, seq queue.Seq, original []byte, letter *queue.Message, c *cause, matched []*node) {
 	matched = slices.DeleteFunc(matched, func(s *node) bool { return s == n })
 	topic.enterTopic(k, letter, matched)
@@ -226,12 +229,14 @@ func (n *node) shrinkDeadLetter(k *core, copies *publication, s *node, m *queue.
 	return nil
 }
 
-// hasSpaceFor reports whether a message is within the limits of the subscription, apart from quotas.
+// hasSpaceFor reports whether a message is within the limits of the subscription, apart from
+// quotas.
 func (s *subscription) hasSpaceFor(m *queue.Message) bool {
 	return s.n.q.Fits(1, int64(m.Size), m.Size) == queue.OK && (!s.n.q.KeepsLastValues() || s.n.q.FitsValue(m) == queue.OK)
 }
 
-// errNoSpaceForDeadLetter is errNoSpace for a dead letter, which may take the subscription's user beyond a quota.
+// errNoSpaceForDeadLetter is errNoSpace for a dead letter, which may take the subscription's user
+// beyond a quota.
 func (s *subscription) errNoSpaceForDeadLetter(k *core, m *queue.Message) *amqp.Error {
 	if d := s.n.onDemand; d != nil && s.hasSpaceFor(m) {
 		s.n.updateCharge(k)
@@ -268,7 +273,8 @@ func (s *subscription) wouldMultiply(k *core, m *queue.Message, to string) bool 
 	return d != nil && passesOn(d)
 }
 
-// definitionAt returns the definition of the queue or topic at an address, or else that of its template, or nil.
+// definitionAt returns the definition of the queue or topic at an address, or else that of its
+// template, or nil.
 func (k *core) definitionAt(name string) *queue.Definition {
 	if name == "" {
 		return nil
@@ -290,8 +296,9 @@ func (n *node) discardAddress(c *cause) string {
 	return n.q.Definition.DeadLetterAddress
 }
 
-// expiresEndlessly reports whether a message in the queue d would expire from one queue to the next without end, because each gives
-// it a new TTL. Templates can form such a loop, which no check of a single definition finds. So can any subscriptions of a topic.
+// expiresEndlessly reports whether a message in the queue d would expire from one queue to the next
+// without end, because each gives it a new TTL. Templates can form such a loop, which no check of a
+// single definition finds. So can any subscriptions of a topic.
 func (k *core) expiresEndlessly(d *queue.Definition) bool {
 	name, ofTopic := d.Name, d.Subscription.Topic != ""
 	for range queue.MaxDiscardHops {
@@ -310,8 +317,9 @@ func (k *core) expiresEndlessly(d *queue.Definition) bool {
 	return true
 }
 
-// isStarting reports whether it is too early to move the queue's expired messages. Their destination may not be configured yet. Until
-// the router has connected, another site may also turn out to have the live queue (QUEUE 2.7).
+// isStarting reports whether it is too early to move the queue's expired messages. Their
+// destination may not be configured yet. Until the router has connected, another site may also turn
+// out to have the live queue (QUEUE 2.7).
 func (n *node) isStarting(k *core) bool {
 	return k.opts.AwaitsConfiguration && (!k.hasConfiguration || (k.uplink == nil && k.replication.covers(n.q)))
 }

@@ -19,8 +19,9 @@ type delivery struct {
 	txn              *txn             // the transaction that its outcome belongs to, and that has it in acks; nil = none
 }
 
-// Disposition handles the outcomes that a consumer sends, and on a bridge's session the outcome of its request. It may yield the
-// lock. A sender's dispositions are ignored, because the broker settles each incoming message when it sends the outcome.
+// Disposition handles the outcomes that a consumer sends, and on a bridge's session the outcome of
+// its request. It may yield the lock. A sender's dispositions are ignored, because the broker
+// settles each incoming message when it sends the outcome.
 func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 	if d.Role == amqp.RoleSender {
 		return
@@ -105,8 +106,9 @@ func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 	}
 }
 
-// loadForDeadLetter reads the payload from the store if the outcome may dead-letter the message. The move is then part of the batch
-// that the consumer's settlement waits for. It reads only if it may release the lock meanwhile, and no dead letter waits for a job.
+// loadForDeadLetter reads the payload from the store if the outcome may dead-letter the message.
+// The move is then part of the batch that the consumer's settlement waits for. It reads only if it
+// may release the lock meanwhile, and no dead letter waits for a job.
 func (d *delivery) loadForDeadLetter(k *core, y yielder, outcome amqp.Raw) {
 	n := d.l.n
 	if n.q.Definition.DeadLetterAddress == "" || d.l.consumer.Browse || y == neverYield || n.discards.publishing > 0 {
@@ -137,8 +139,8 @@ func readPayload(y yielder, s Store, id queue.ID, seq queue.Seq) (payload []byte
 	return payload, found, err
 }
 
-// applyOutcome removes, requeues or dead-letters the message (AMQP 1.0 part 3 §3.4). If answer is not nil, the delivery is settled
-// once that change is applied.
+// applyOutcome removes, requeues or dead-letters the message (AMQP 1.0 part 3 §3.4). If answer is
+// not nil, the delivery is settled once that change is applied.
 func (d *delivery) applyOutcome(k *core, outcome amqp.Raw, answer *pendingSettle) {
 	k.work++
 	n := d.l.n
@@ -175,8 +177,9 @@ func (d *delivery) applyOutcome(k *core, outcome amqp.Raw, answer *pendingSettle
 	n.schedule(k)
 }
 
-// discard passes the message to discardState.discard, which dead-letters or drops it, and returns the batch that does so. Even for a
-// transient message, that is the store's batch if the dead-letter queue stores it.
+// discard passes the message to discardState.discard, which dead-letters or drops it, and returns
+// the batch that does so. Even for a transient message, that is the store's batch if the
+// dead-letter queue stores it.
 func (d *delivery) discard(k *core, c *cause) *batch {
 	n := d.l.n
 	if m, ok := n.q.Get(d.seq); ok {

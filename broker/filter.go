@@ -25,8 +25,8 @@ type filter struct {
 // stepsPerMessage is how many selector steps take about as long as skipping one message.
 const stepsPerMessage = 64
 
-// newFilter returns the filter for the selector in a source's filter set, or nil when every message matches. An empty
-// selector is the same as none (Jakarta Messaging §3.8.1.1).
+// newFilter returns the filter for the selector in a source's filter set, or nil when every message
+// matches. An empty selector is the same as none (Jakarta Messaging §3.8.1.1).
 func newFilter(state *queue.State, filters amqp.Raw) (*filter, *amqp.Error) {
 	_, text, _ := queuelink.SplitFilters(filters)
 	if strings.TrimSpace(text) == "" {
@@ -65,8 +65,9 @@ func (f *filter) attach(n *node, c *queue.Consumer) {
 	}
 }
 
-// match reports whether the selector accepts a message. If the test exceeds its step budget, match sets f.failure and matches
-// nothing from then on. Its cost counts towards the work after which the broker's lock is released.
+// match reports whether the selector accepts a message. If the test exceeds its step budget, match
+// sets f.failure and matches nothing from then on. Its cost counts towards the work after which the
+// broker's lock is released.
 func (f *filter) match(m *queue.Message) bool {
 	if f.failure != nil {
 		return false

@@ -11,17 +11,21 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// Each file NAME_host.go connects the broker to a deciding package. That package's tests play the host, and so cannot notice a call that
-// the broker omits. These are the contracts that the hosts must keep.
+// Each file NAME_host.go connects the broker to a deciding package. That package's tests play the
+// host, and so cannot notice a call that the broker omits. These are the contracts that the hosts
+// must keep.
 //
-//   - quota_host.go: the usage of each user, tenant and template, and the total, equal the sums over the queues, links, transactions and
-//     records. See checkTotals.
-//   - release_host.go: a link is charged at least for the releases that it remembers. See checkReceiver.
+//   - quota_host.go: the usage of each user, tenant and template, and the total, equal the sums
+//     over the queues, links, transactions and records. See checkTotals.
+//   - release_host.go: a link is charged at least for the releases that it remembers. See
+//     checkReceiver.
 
-// CheckInvariants returns an error for each invariant of the broker's state that does not hold, or nil. It changes nothing, and may
-// be called at any time. It holds the broker's lock for a time that is proportional to the queues, links and unsettled deliveries.
+// CheckInvariants returns an error for each invariant of the broker's state that does not hold, or
+// nil. It changes nothing, and may be called at any time. It holds the broker's lock for a time
+// that is proportional to the queues, links and unsettled deliveries.
 //
-// While a long operation is in progress, it omits the checks of totals, which include state that only the operation can reach.
+// While a long operation is in progress, it omits the checks of totals, which include state that
+// only the operation can reach.
 func (b *Broker) CheckInvariants() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -275,7 +279,8 @@ func (a *audit) checkNode(name string, n *node) {
 	}
 }
 
-// checkReadyConsumers recounts a queue's ready consumers, and checks that something will wake each that is asleep.
+// checkReadyConsumers recounts a queue's ready consumers, and checks that something will wake each
+// that is asleep.
 func (a *audit) checkReadyConsumers(name string, n *node) {
 	r, ready, sleepers, selecting := n.ready, 0, 0, 0
 	answers := map[*pool]bool{}

@@ -15,8 +15,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// RemoteAttach answers a peer's attach, unless the broker initiated the link. A refusal is an attach without the broker's terminus,
-// followed by a detach with the error (AMQP 1.0 part 2 §2.6.3). The result is not that refusal but the error of chargeLinks.
+// RemoteAttach answers a peer's attach, unless the broker initiated the link. A refusal is an
+// attach without the broker's terminus, followed by a detach with the error (AMQP 1.0 part 2
+// §2.6.3). The result is not that refusal but the error of chargeLinks.
 func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	k := e.core()
 	e.markDirty(k)
@@ -51,7 +52,8 @@ func (s *session) checkAndAnswer(k *core, el *amqp.Link, a *amqp.Attach) {
 	s.answerAttach(k, el, a, denial)
 }
 
-// applyEarlyFlow lets a consumer use the credit that it gave while its attach was waiting for the answer.
+// applyEarlyFlow lets a consumer use the credit that it gave while its attach was waiting for the
+// answer.
 func applyEarlyFlow(k *core, el *amqp.Link) {
 	if l, ok := el.Owner.(*outLink); ok && !l.detached {
 		l.newCredit = true
@@ -59,8 +61,8 @@ func applyEarlyFlow(k *core, el *amqp.Link) {
 	}
 }
 
-// answerAttach answers the attach a by attaching or refusing the link el. denial is the guard's refusal, or nil if it allows the
-// link.
+// answerAttach answers the attach a by attaching or refusing the link el. denial is the guard's
+// refusal, or nil if it allows the link.
 func (s *session) answerAttach(k *core, el *amqp.Link, a *amqp.Attach, denial *amqp.Error) {
 	e := s.c
 	r := &amqp.Attach{SndSettleMode: a.SndSettleMode, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator}
@@ -122,8 +124,9 @@ func (c *conn) maxMessageSize() uint64 {
 	return most
 }
 
-// attachIn attaches a link on which the peer sends, and creates its queue if necessary. a is the peer's attach, and r the response,
-// which it completes and sends. If it returns a refusal, it has sent nothing.
+// attachIn attaches a link on which the peer sends, and creates its queue if necessary. a is the
+// peer's attach, and r the response, which it completes and sends. If it returns a refusal, it has
+// sent nothing.
 func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
 	user := quota.NewAccount(s.c.userOf(k, a))
 	l := &inLink{s: s, e: el, id: s.c.nextLinkID(), ownAccount: user, linkAccount: user}
@@ -222,9 +225,9 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	return nil
 }
 
-// attachOut attaches a link on which the peer receives, and creates its queue or topic subscription if necessary. a is the peer's
-// attach, and r the response, which it completes and sends. If a subscription is still being stored, the response follows its
-// commit. The caller sends a refusal.
+// attachOut attaches a link on which the peer receives, and creates its queue or topic subscription
+// if necessary. a is the peer's attach, and r the response, which it completes and sends. If a
+// subscription is still being stored, the response follows its commit. The caller sends a refusal.
 func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
 	if a.Source == nil && len(k.topics.byName) == 0 && k.templates.Len() == 0 { // it cannot be meant to resume a subscription
 		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link has no source"}
@@ -342,11 +345,13 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	return nil
 }
 
-// stateFailed is the outcome modified with delivery-failed. It is the default outcome of a consumer's link.
+// stateFailed is the outcome modified with delivery-failed. It is the default outcome of a
+// consumer's link.
 var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 
-// resolveTerminus returns the queue or topic at the broker's end of the link that a attaches. On behalf of creator, it creates a
-// dynamic node, one that a template covers, or a temporary one if a router's action is Create.
+// resolveTerminus returns the queue or topic at the broker's end of the link that a attaches. On
+// behalf of creator, it creates a dynamic node, one that a template covers, or a temporary one if a
+// router's action is Create.
 func (c *conn) resolveTerminus(k *core, creator *quota.Account, a *amqp.Attach, action queuelink.Action, r *bindingRequest) (*node, *amqp.Error) {
 	var dynamic bool
 	var properties, capabilities amqp.Raw
@@ -376,8 +381,8 @@ func (c *conn) resolveTerminus(k *core, creator *quota.Account, a *amqp.Attach, 
 	return k.createOnDemand(&d, nil, creator)
 }
 
-// RemoteDetach releases a link that the peer has detached, and answers the detach. A consumer's closing detach without an error
-// also unsubscribes it.
+// RemoteDetach releases a link that the peer has detached, and answers the detach. A consumer's
+// closing detach without an error also unsubscribes it.
 func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	k := e.core()
 	e.markDirty(k)

@@ -13,7 +13,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// An inLink is a link on which the peer sends: to one queue, to the address in each message, or to the transaction coordinator.
+// An inLink is a link on which the peer sends: to one queue, to the address in each message, or to
+// the transaction coordinator.
 type inLink struct {
 	s            *session
 	e            *amqp.Link
@@ -72,8 +73,8 @@ func (l *inLink) payer() *quota.Account {
 	return &l.s.c.account
 }
 
-// grantUnboundCredit issues credit to the session's links that have no queue. Only their unsettled deliveries limit it. It does
-// nothing if l has a queue.
+// grantUnboundCredit issues credit to the session's links that have no queue. Only their unsettled
+// deliveries limit it. It does nothing if l has a queue.
 func (l *inLink) grantUnboundCredit(k *core) {
 	if l.n == nil && !l.detached {
 		for _, s := range l.s.budget.Balance(nil, 1<<62, false, k.elapsed) {
@@ -82,8 +83,8 @@ func (l *inLink) grantUnboundCredit(k *core) {
 	}
 }
 
-// sendCredit sends a flow with the link's credit, which a closing connection renews only for a control link. With echo, the flow asks the
-// peer to reply.
+// sendCredit sends a flow with the link's credit, which a closing connection renews only for a
+// control link. With echo, the flow asks the peer to reply.
 func (l *inLink) sendCredit(k *core, echo bool) {
 	credit := l.sender.Credit()
 	if l.partial != nil && credit > 0 {
@@ -96,8 +97,8 @@ func (l *inLink) sendCredit(k *core, echo bool) {
 	l.e.Allow(credit, echo)
 }
 
-// Transfer handles one frame of an incoming message, and processes the message after its last frame. A message that exceeds the
-// maximum size detaches the link. The result is always nil.
+// Transfer handles one frame of an incoming message, and processes the message after its last
+// frame. A message that exceeds the maximum size detaches the link. The result is always nil.
 func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	k, y := e.core(), e.yielder()
 	if el.Session.WindowLow() {
@@ -175,7 +176,8 @@ func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) 
 	return nil
 }
 
-// budget returns the source of the link's credit: the budget of its queue, or that of its session if it has no queue.
+// budget returns the source of the link's credit: the budget of its queue, or that of its session
+// if it has no queue.
 func (l *inLink) budget() *queue.Budget {
 	if l.n != nil {
 		return &l.n.budget
@@ -183,8 +185,8 @@ func (l *inLink) budget() *queue.Budget {
 	return &l.s.budget
 }
 
-// countReceived counts one delivery against the link's credit, and sends the withheld outcomes with the last. It schedules a flow if the
-// peer has exceeded its credit.
+// countReceived counts one delivery against the link's credit, and sends the withheld outcomes with
+// the last. It schedules a flow if the peer has exceeded its credit.
 func (l *inLink) countReceived(k *core) {
 	l.budget().Received(&l.sender, k.elapsed)
 	if l.sender.Credit() == 0 {
@@ -197,7 +199,8 @@ func (l *inLink) countReceived(k *core) {
 	}
 }
 
-// returnCredit records that n deliveries are settled, so the peer can get credit for as many again if there is space.
+// returnCredit records that n deliveries are settled, so the peer can get credit for as many again
+// if there is space.
 func (l *inLink) returnCredit(k *core, n int64) {
 	if l.detached {
 		return
@@ -210,9 +213,9 @@ func (l *inLink) returnCredit(k *core, n int64) {
 	}
 }
 
-// handleMessage passes a complete message to the coordinator, a replication log, a transaction, a topic or a queue, or refuses it.
-// A refusal also fails the message's transaction. p is nil if the message had one frame, whose payload still belongs to the
-// connection's reader.
+// handleMessage passes a complete message to the coordinator, a replication log, a transaction, a
+// topic or a queue, or refuses it. A refusal also fails the message's transaction. p is nil if the
+// message had one frame, whose payload still belongs to the connection's reader.
 func (l *inLink) handleMessage(k *core, y yielder, t *amqp.Transfer, payload []byte, p *partialMessage) {
 	l.countReceived(k)
 	l.counts.Delivery(t.Settled.V)
@@ -273,8 +276,9 @@ func (l *inLink) handleMessage(k *core, y yielder, t *amqp.Transfer, payload []b
 	}
 }
 
-// resolveRecipient returns the queue for a message on a link that has none: uncreatedQueue if that is set, or else the queue that
-// the message's to field names. It may create the queue. The error is the refusal for the message, which may come from the guard.
+// resolveRecipient returns the queue for a message on a link that has none: uncreatedQueue if that
+// is set, or else the queue that the message's to field names. It may create the queue. The error
+// is the refusal for the message, which may come from the guard.
 func (l *inLink) resolveRecipient(k *core, payload []byte) (*node, *amqp.Error) {
 	if !l.uncreatedQueue.IsZero() {
 		return k.findForClient(l.uncreatedQueue, &l.ownAccount)
@@ -303,8 +307,8 @@ func (l *inLink) resolveRecipient(k *core, payload []byte) (*node, *amqp.Error) 
 	return k.findOrCreate(name, &l.ownAccount)
 }
 
-// cleanUp releases the state of a link that has ended, and rolls back the transactions that depend on it. It deletes a
-// delete-on-close queue that the link created. A second call does nothing.
+// cleanUp releases the state of a link that has ended, and rolls back the transactions that depend
+// on it. It deletes a delete-on-close queue that the link created. A second call does nothing.
 func (l *inLink) cleanUp(k *core, y yielder) {
 	if l.detached {
 		return
@@ -339,7 +343,8 @@ func (l *inLink) cleanUp(k *core, y yielder) {
 	}
 }
 
-// detachWithError cleans the link up and sends a closing detach with e. It fails the transaction of a partly received message.
+// detachWithError cleans the link up and sends a closing detach with e. It fails the transaction of
+// a partly received message.
 func (l *inLink) detachWithError(k *core, e *amqp.Error) {
 	if t, _ := l.s.c.transactionOf(k, l.state); t != nil { // the transaction of a partly received message
 		t.fail(k, e)
@@ -361,7 +366,8 @@ func (l *inLink) limitOutcome(n *node) amqp.Raw {
 	return amqp.StateReleased
 }
 
-// refuseByPolicy refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
+// refuseByPolicy refuses a message for n, which may be nil. At a limit, the queue's limit policy
+// selects the outcome.
 func (l *inLink) refuseByPolicy(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
 	n.countRefused(k, l, e)
 	if settled && n != nil {
@@ -398,7 +404,8 @@ func (p *presettledLosses) add(k *core, n *node, why *amqp.Error) {
 	}
 }
 
-// refuseUnroutable rejects a message of an anonymous link for which there is no queue, or detaches the link.
+// refuseUnroutable rejects a message of an anonymous link for which there is no queue, or detaches
+// the link.
 func (l *inLink) refuseUnroutable(k *core, id amqp.Serial, m queuelink.AnonymousMessage, refusal *amqp.Error) {
 	if err, detach := l.rejections.RoutingError(refusal, m); detach {
 		l.s.c.markDirty(k)
@@ -419,7 +426,8 @@ func isReply(k *core, payload []byte) bool {
 	return bytes.HasPrefix(to, []byte(k.opts.Dynamic.Name)) || bytes.Contains(to, []byte(address.Temporary))
 }
 
-// reject rejects a message. It detaches a coordinator link whose source does not support that outcome (AMQP 1.0 part 4 §4.2, §4.3).
+// reject rejects a message. It detaches a coordinator link whose source does not support that
+// outcome (AMQP 1.0 part 4 §4.2, §4.3).
 func (l *inLink) reject(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
 	if l.control && l.rejections == queuelink.RejectionsUnsupported && !l.detached {
 		l.detachWithError(k, e)
@@ -428,8 +436,8 @@ func (l *inLink) reject(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
 	l.settleUnaccepted(k, id, settled, amqp.AppendRejected(nil, e))
 }
 
-// settleUnaccepted settles a message that the broker does not keep, and returns its credit. A presettled message is dropped without
-// an outcome.
+// settleUnaccepted settles a message that the broker does not keep, and returns its credit. A
+// presettled message is dropped without an outcome.
 func (l *inLink) settleUnaccepted(k *core, id amqp.Serial, settled bool, outcome amqp.Raw) {
 	if !settled {
 		l.counts.Outcome(outcome, 1)
@@ -438,7 +446,8 @@ func (l *inLink) settleUnaccepted(k *core, id amqp.Serial, settled bool, outcome
 	l.returnCredit(k, 1)
 }
 
-// addAccept adds an outcome to the batch, and merges it with the previous one if their deliveries are consecutive.
+// addAccept adds an outcome to the batch, and merges it with the previous one if their deliveries
+// are consecutive.
 func (b *batch) addAccept(a pendingAccept) {
 	if i := len(b.accepts) - 1; i >= 0 {
 		last := &b.accepts[i]
@@ -450,8 +459,9 @@ func (b *batch) addAccept(a pendingAccept) {
 	b.accepts = append(b.accepts, a)
 }
 
-// sendOrWithhold sends the outcome, unless flow control has stopped the queue. A sender with credit then waits for it until that
-// credit is revoked. A sender that credit does not stop (an anonymous link, or a ByOutcome queue) waits until flow resumes.
+// sendOrWithhold sends the outcome, unless flow control has stopped the queue. A sender with credit
+// then waits for it until that credit is revoked. A sender that credit does not stop (an anonymous
+// link, or a ByOutcome queue) waits until flow resumes.
 func (a *pendingAccept) sendOrWithhold(k *core) {
 	l, n := a.l, a.n
 	stopped := n != nil && n.log == nil && !l.detached && n.mustStopSenders(k)

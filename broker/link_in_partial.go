@@ -18,15 +18,16 @@ type partialMessage struct {
 	held     int   // bytes that are allocated and charged
 	expected int   // the size up to the end of its first body section; 0 = unknown
 	target   *node // the message's queue or topic; nil = unknown
-	// refusal is set when the message will be refused. Its frames are then dropped, and the outcome follows the last one.
+	// refusal is set when the message will be refused. Its frames are then dropped, and the outcome
+	// follows the last one.
 	refusal *amqp.Error
 }
 
 // longMessage is the size, in bytes, from which a message is copied without the broker's lock.
 const longMessage = 256 << 10
 
-// newPartial returns an empty partial message, with the size and target that the payload of the first frame shows, if any. It does
-// not add that frame.
+// newPartial returns an empty partial message, with the size and target that the payload of the
+// first frame shows, if any. It does not add that frame.
 func (l *inLink) newPartial(k *core, first []byte) *partialMessage {
 	p := &partialMessage{target: l.n, expected: expectedSize(first)}
 	if l.n == nil && !l.control && l.claimant == "" {
@@ -35,8 +36,8 @@ func (l *inLink) newPartial(k *core, first []byte) *partialMessage {
 	return p
 }
 
-// expectedSize returns the offset in the message at which the first body section ends. It returns 0 unless the first frame shows a
-// binary or string body with a 32-bit length.
+// expectedSize returns the offset in the message at which the first body section ends. It returns 0
+// unless the first frame shows a binary or string body with a 32-bit length.
 func expectedSize(first []byte) int {
 	s, err := amqp.WalkMessage(first, amqp.DepthApplicationProperties, false)
 	if err != nil || len(first) < s.End+8 {
@@ -49,8 +50,9 @@ func expectedSize(first []byte) int {
 	return 0
 }
 
-// addFrame adds a frame's payload to the link's partial message. If the message is too large or memory is short, it sets the
-// message's refusal and frees its parts; lack of memory also detaches a direct client's link.
+// addFrame adds a frame's payload to the link's partial message. If the message is too large or
+// memory is short, it sets the message's refusal and frees its parts; lack of memory also detaches
+// a direct client's link.
 func (l *inLink) addFrame(k *core, y yielder, payload []byte) {
 	p := l.partial
 	p.size += len(payload)
@@ -71,8 +73,9 @@ func (l *inLink) addFrame(k *core, y yielder, payload []byte) {
 	}
 }
 
-// checkSize returns the refusal for a message that its queue could not take even when empty, or nil. The queue counts a refusal at
-// its size limit. The check allows for a frame of delivery annotations, which the queue does not keep.
+// checkSize returns the refusal for a message that its queue could not take even when empty, or
+// nil. The queue counts a refusal at its size limit. The check allows for a frame of delivery
+// annotations, which the queue does not keep.
 func (p *partialMessage) checkSize() *amqp.Error {
 	size := int64(max(p.size, p.expected))
 	if n := p.target; n != nil && n.log == nil && n.q.Definition.MaxSize > 0 && size-defaultMaxFrameSize > n.q.Definition.MaxSize {
@@ -85,9 +88,10 @@ func (p *partialMessage) checkSize() *amqp.Error {
 	return nil
 }
 
-// bufferFrame copies a frame and charges its memory, or returns the refusal if there is none. Once an
-// eighth of a long message has arrived, it allocates the expected size, so that the message is not held twice at the end. Waiting
-// until then keeps a peer from allocating memory by a mere announcement.
+// bufferFrame copies a frame and charges its memory, or returns the refusal if there is none. Once
+// an eighth of a long message has arrived, it allocates the expected size, so that the message is
+// not held twice at the end. Waiting until then keeps a peer from allocating memory by a mere
+// announcement.
 func (l *inLink) bufferFrame(k *core, y yielder, payload []byte) *amqp.Error {
 	p := l.partial
 	if last := len(p.parts) - 1; last >= 0 && p.size <= p.held {
@@ -109,8 +113,8 @@ func (l *inLink) bufferFrame(k *core, y yielder, payload []byte) *amqp.Error {
 	return nil
 }
 
-// concat copies the parts into one buffer of the given capacity. Only the connection's reader uses the parts, so the lock is
-// released while a long message is copied.
+// concat copies the parts into one buffer of the given capacity. Only the connection's reader uses
+// the parts, so the lock is released while a long message is copied.
 func (p *partialMessage) concat(y yielder, capacity int) (whole []byte) {
 	if capacity < longMessage {
 		y = neverYield

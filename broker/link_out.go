@@ -76,7 +76,8 @@ func (l *outLink) attachConsumer(k *core) {
 	l.n.schedule(k)
 }
 
-// markReady wakes the link among its queue's ready consumers if it can send, and schedules the queue.
+// markReady wakes the link among its queue's ready consumers if it can send, and schedules the
+// queue.
 func (l *outLink) markReady(k *core) {
 	switch {
 	case !l.outputBlocked && !l.detached && (l.e.Credit() > 0 || l.sending):
@@ -98,8 +99,9 @@ const (
 	deliverDeferred                // the work budget is used up; try again after yielding the lock
 )
 
-// deliver sends the consumer's next message, or as much of it as the output has space for. It also returns deliverSent after it has
-// discarded an expired message instead. If no message is available, it starts a prefetch or completes a drain.
+// deliver sends the consumer's next message, or as much of it as the output has space for. It also
+// returns deliverSent after it has discarded an expired message instead. If no message is
+// available, it starts a prefetch or completes a drain.
 func (l *outLink) deliver(k *core) deliverResult {
 	if l.detached {
 		return deliverBlocked
@@ -218,12 +220,13 @@ func (l *outLink) prepare(k *core, seq queue.Seq, m *queue.Message) (tag []byte,
 	return tag, payload.DeliveryParts(m, k.now), true
 }
 
-// maxExcessUnsettled is how far a consumer's unsettled deliveries may exceed the depth of its queue. The queue's limits do not bound the
-// deliveries whose messages have left it: those that were replaced, dropped by a ring queue, or removed behind a browser.
+// maxExcessUnsettled is how far a consumer's unsettled deliveries may exceed the depth of its
+// queue. The queue's limits do not bound the deliveries whose messages have left it: those that
+// were replaced, dropped by a ring queue, or removed behind a browser.
 const maxExcessUnsettled = 50_000
 
-// mustSettle reports whether the consumer gets no more messages until it settles some (QUEUE 3.14). Acknowledgements in a transaction
-// do not count, because the transaction is charged for them.
+// mustSettle reports whether the consumer gets no more messages until it settles some (QUEUE 3.14).
+// Acknowledgements in a transaction do not count, because the transaction is charged for them.
 func (l *outLink) mustSettle() bool {
 	excess := l.unsettled - int(l.acks.enlisted) - l.s.c.b.excessUnsettled
 	return excess >= 0 && int64(excess) >= l.n.q.Stats().Count
@@ -253,7 +256,8 @@ func (l *outLink) awaitMessage(k *core) deliverResult {
 	return l.completeDrain(k)
 }
 
-// completeDrain answers the drain of a consumer for which no message is available, if it has asked for one.
+// completeDrain answers the drain of a consumer for which no message is available, if it has asked
+// for one.
 func (l *outLink) completeDrain(k *core) deliverResult {
 	if !l.e.Drain {
 		return deliverLater
@@ -263,8 +267,8 @@ func (l *outLink) completeDrain(k *core) deliverResult {
 	return deliverBlocked
 }
 
-// continueDelivery sends more frames of a multi-frame delivery. It always returns deliverSent; l.sending says whether frames
-// remain.
+// continueDelivery sends more frames of a multi-frame delivery. It always returns deliverSent;
+// l.sending says whether frames remain.
 func (l *outLink) continueDelivery(k *core) deliverResult {
 	l.s.c.markDirty(k)
 	for i := range l.unsent {
@@ -357,7 +361,8 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 	}
 }
 
-// cleanUp detaches the consumer of a link that has ended, and gives its unsettled deliveries their default outcome.
+// cleanUp detaches the consumer of a link that has ended, and gives its unsettled deliveries their
+// default outcome.
 func (l *outLink) cleanUp(k *core, y yielder) {
 	if !l.detached {
 		l.detachConsumer(k)
@@ -365,8 +370,9 @@ func (l *outLink) cleanUp(k *core, y yielder) {
 	}
 }
 
-// detachConsumer removes the consumer from its queue. The caller must then call requeueUnsettled; until then, the queue delivers
-// nothing. The link's unsettled messages need not be in the queue's order, so any of them may be the next one.
+// detachConsumer removes the consumer from its queue. The caller must then call requeueUnsettled;
+// until then, the queue delivers nothing. The link's unsettled messages need not be in the queue's
+// order, so any of them may be the next one.
 func (l *outLink) detachConsumer(k *core) {
 	l.detached, l.cause = true, l.resolveCause(k)
 	l.s.c.notifyGuardDetach(amqp.RoleReceiver)
@@ -401,8 +407,9 @@ func (l *outLink) detachConsumer(k *core) {
 	}
 }
 
-// requeueUnsettled gives the link's unsettled deliveries their default outcome, oldest first. Deliveries of other ended links of
-// the session are handled in the same pass, which keeps them in order.
+// requeueUnsettled gives the link's unsettled deliveries their default outcome, oldest first.
+// Deliveries of other ended links of the session are handled in the same pass, which keeps them in
+// order.
 func (l *outLink) requeueUnsettled(k *core, y yielder) {
 	for next := l.oldestUnsettled; l.unsettled > 0; {
 		id, d, ok := l.s.unsettled.Next(next, next+1<<31-1)

@@ -13,9 +13,9 @@ import (
 // host returns the name by which routers know the broker.
 func (k *core) host() queuelink.Host { return queuelink.NewHost(k.opts.Router, k.opts.Name) }
 
-// brokerAddress reads the address of a link's terminus. forClient reports that a router has attached the link for one of
-// its clients (QUEUE 3); any other address is the name of a queue. A dynamic terminus has no address: a link route would
-// pass on one that policy has not checked.
+// brokerAddress reads the address of a link's terminus. forClient reports that a router has
+// attached the link for one of its clients (QUEUE 3); any other address is the name of a queue. A
+// dynamic terminus has no address: a link route would pass on one that policy has not checked.
 func (c *conn) brokerAddress(k *core, a *amqp.Attach) (_ queuelink.Address, forClient bool) {
 	var written string
 	if s := a.Source; a.Role == amqp.RoleReceiver && s != nil && !s.Dynamic {
@@ -29,12 +29,14 @@ func (c *conn) brokerAddress(k *core, a *amqp.Attach) (_ queuelink.Address, forC
 	return queuelink.Address{Queue: written}, false
 }
 
-// routedUser is the pseudo-user that is charged for all clients that reach the broker without a broker link.
+// routedUser is the pseudo-user that is charged for all clients that reach the broker without a
+// broker link.
 const routedUser = "the clients of link routes and waypoints"
 
-// userOf returns the user whose quotas a new link uses: the connection's user or, on the router's connection, the user that a
-// broker link names, or else routedUser. Only a router can attach a broker link, so the user property is trusted only there; a link
-// route passes on whatever properties its client has set.
+// userOf returns the user whose quotas a new link uses: the connection's user or, on the router's
+// connection, the user that a broker link names, or else routedUser. Only a router can attach a
+// broker link, so the user property is trusted only there; a link route passes on whatever
+// properties its client has set.
 func (c *conn) userOf(k *core, a *amqp.Attach) string {
 	if !c.uplink {
 		return c.account.User()
@@ -55,8 +57,9 @@ func isAnonymousSender(a *amqp.Attach) bool {
 	return a.Source != nil && a.Source.Capabilities.HasSymbol(queuelink.AnonymousSender)
 }
 
-// findForClient is findOrCreate for a router's client, which reaches only the queues and templates that the router advertises. Any
-// other name gives queuelink.Unavailable. A temporary queue is never created: a missing one gives amqp:not-found.
+// findForClient is findOrCreate for a router's client, which reaches only the queues and templates
+// that the router advertises. Any other name gives queuelink.Unavailable. A temporary queue is
+// never created: a missing one gives amqp:not-found.
 func (k *core) findForClient(name address.Name, creator *quota.Account) (*node, *amqp.Error) {
 	if _, _, temporary := queuelink.ParseTemporaryName(name.String()); temporary {
 		if n := k.lookup(name); n != nil {
@@ -70,7 +73,8 @@ func (k *core) findForClient(name address.Name, creator *quota.Account) (*node, 
 	return k.findOrCreate(name, creator)
 }
 
-// isAdvertised reports whether the router offers a name to its clients, as that of a queue or topic or through a template.
+// isAdvertised reports whether the router offers a name to its clients, as that of a queue or topic
+// or through a template.
 func (k *core) isAdvertised(name address.Name) bool {
 	if n := k.lookup(name); n != nil && (n.q.Definition.Waypoint || n.isListedByName(k)) {
 		return true
@@ -92,8 +96,8 @@ func checkKind(n *node, a *amqp.Attach, forClient bool) *amqp.Error {
 	return nil
 }
 
-// asTemporary returns a copy of e with the condition queuelink.Unavailable, so that the client's router keeps the link and tries
-// again. It returns e itself if e is nil or forClient is false.
+// asTemporary returns a copy of e with the condition queuelink.Unavailable, so that the client's
+// router keeps the link and tries again. It returns e itself if e is nil or forClient is false.
 func asTemporary(e *amqp.Error, forClient bool) *amqp.Error {
 	if e == nil || !forClient {
 		return e

@@ -131,8 +131,8 @@ func (n *node) reportSubscribedReplica(k *core) {
 	}
 }
 
-// DurableSubscriptions returns the durable subscriptions of a topic, or of the topics that routers reach through a template. ok is false
-// if the broker is closed or is not its cluster's leader.
+// DurableSubscriptions returns the durable subscriptions of a topic, or of the topics that routers
+// reach through a template. ok is false if the broker is closed or is not its cluster's leader.
 func (b *Broker) DurableSubscriptions(key directory.Key) (all []queuelink.Subscription, ok bool) {
 	if b.Where() != nil {
 		return nil, false
@@ -193,7 +193,8 @@ func (k *core) firstSequence(d *queue.Definition) (s queue.Seq) {
 	return s
 }
 
-// since returns the time of a topic's creation, as [directory.Entry.Since]. It is about 0 if an earlier release has created it.
+// since returns the time of a topic's creation, as [directory.Entry.Since]. It is about 0 if an
+// earlier release has created it.
 func (n *node) since() int64 { return int64(n.q.Last() % queue.EpochLength) }
 
 func (n *node) lineage() directory.Lineage {
@@ -213,8 +214,9 @@ func (n *node) fences(k *core, next queue.Seq) bool {
 		k.opts.ListedEpoch(address.Plain(d.Name)) > max(uint32(next/queue.EpochLength), n.root(k).q.Epoch())
 }
 
-// Demote hands over a queue, topic or template whose replica at another site was promoted in its place, as if that site had asked for it.
-// It does nothing if the queue has been promoted beyond epoch since, or is no longer replicated, because the other site would lack its latest messages.
+// Demote hands over a queue, topic or template whose replica at another site was promoted in its
+// place, as if that site had asked for it. It does nothing if the queue has been promoted beyond
+// epoch since, or is no longer replicated, because the other site would lack its latest messages.
 func (b *Broker) Demote(key directory.Key, epoch uint32) {
 	k := b.lock()
 	defer k.unlock()
@@ -230,8 +232,8 @@ func (b *Broker) Demote(key directory.Key, epoch uint32) {
 	}
 }
 
-// feeder returns the node that must not stay live without n, because n would miss its messages: the topic of a subscription, or the
-// template of a wildcard. Otherwise it returns n.
+// feeder returns the node that must not stay live without n, because n would miss its messages: the
+// topic of a subscription, or the template of a wildcard. Otherwise it returns n.
 func (n *node) feeder(k *core) *node {
 	switch s := n.subscription; {
 	case n.q.Definition.Subscription.Wildcard || (n.topic != nil && len(n.topic.wildcards) > 0):
@@ -279,7 +281,8 @@ func (n *node) coveringTemplate(k *core) *Template {
 	return nil
 }
 
-// creatingTemplate is coveringTemplate for a queue or topic that belongs to the template. It returns nil for any other.
+// creatingTemplate is coveringTemplate for a queue or topic that belongs to the template. It
+// returns nil for any other.
 func (n *node) creatingTemplate(k *core) *Template {
 	if !n.belongsToTemplate(k) {
 		return nil
@@ -324,8 +327,8 @@ func (n *node) isListedByName(k *core) bool {
 	return d.Feed.Bridge != "" && (anchor == nil || anchor.q.Definition.Feed.Bridge == "")
 }
 
-// checkShadow asks the router whether other brokers' names hide a template's queue or topic. It is then listed by name while it has content:
-// a queue's messages, or a topic's subscriptions.
+// checkShadow asks the router whether other brokers' names hide a template's queue or topic. It is
+// then listed by name while it has content: a queue's messages, or a topic's subscriptions.
 func (n *node) checkShadow(k *core) {
 	if n.isShadowed() {
 		n.listing = usualListing
@@ -335,7 +338,8 @@ func (n *node) checkShadow(k *core) {
 	}
 }
 
-// followContent has the router list or withdraw a shadowed queue or topic that has got its first content or lost its last.
+// followContent has the router list or withdraw a shadowed queue or topic that has got its first
+// content or lost its last.
 func (n *node) followContent(k *core) {
 	if n.isShadowed() && n.listing != n.shadowByContent() {
 		n.listing = n.shadowByContent()

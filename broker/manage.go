@@ -11,9 +11,9 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// execute calls f with the lock held, waits until the operations that it has proposed are applied, and returns f's error or the
-// store's. It fails without calling f if the broker is closed or runs elsewhere. After diskTimeout it returns an error, but the
-// operations may still take effect.
+// execute calls f with the lock held, waits until the operations that it has proposed are applied,
+// and returns f's error or the store's. It fails without calling f if the broker is closed or runs
+// elsewhere. After diskTimeout it returns an error, but the operations may still take effect.
 func (b *Broker) execute(f func(*core) error) error {
 	if err := b.Where(); err != nil {
 		return err
@@ -50,8 +50,9 @@ var (
 	errCancelled   = fmt.Errorf("the disk of the broker is full or has not answered for %v, so the request was cancelled", diskTimeout)
 )
 
-// cancel calls revert to take back a request that has failed with err after it had proposed operations, and returns the error to
-// report. revert reports whether it could do that without losing messages. Its operations are stored after those of the request.
+// cancel calls revert to take back a request that has failed with err after it had proposed
+// operations, and returns the error to report. revert reports whether it could do that without
+// losing messages. Its operations are stored after those of the request.
 func (b *Broker) cancel(err error, revert func(*core) bool) error {
 	k := b.lock()
 	defer k.unlock()
@@ -75,11 +76,13 @@ func (b *Broker) executeOnQueue(name string, f func(*core, *node) error) error {
 	})
 }
 
-// Create creates one queue. If the store fails or does not answer, the queue is deleted again, unless clients have already used it.
+// Create creates one queue. If the store fails or does not answer, the queue is deleted again,
+// unless clients have already used it.
 func (b *Broker) Create(d queue.Definition) error { return b.CreateFor("", d) }
 
-// CreateFor is [Broker.Create] for the tenant whose addresses start with space, or with "" for the operator. A tenant's queue counts
-// against its quotas. At a limit, the error is an *amqp.Error with the condition amqp:resource-limit-exceeded.
+// CreateFor is [Broker.Create] for the tenant whose addresses start with space, or with "" for the
+// operator. A tenant's queue counts against its quotas. At a limit, the error is an *amqp.Error
+// with the condition amqp:resource-limit-exceeded.
 func (b *Broker) CreateFor(space string, d queue.Definition) error {
 	d.Forward = forwardSetBy(space, d.Forward, queue.Forward{})
 	return b.executeCreation(func(k *core) (*node, error) {
@@ -90,7 +93,8 @@ func (b *Broker) CreateFor(space string, d queue.Definition) error {
 	})
 }
 
-// executeCreation is execute for a request that may create a node, which is deleted again if the request fails.
+// executeCreation is execute for a request that may create a node, which is deleted again if the
+// request fails.
 func (b *Broker) executeCreation(f func(*core) (made *node, err error)) error {
 	var made *node
 	err := b.execute(func(k *core) (err error) {
@@ -164,14 +168,16 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 	})
 }
 
-// Update changes the definition of a queue, or of a topic and its subscriptions. The queue keeps its messages, except that a ring
-// queue drops the oldest to fit lower limits. Its durability cannot change. If the store fails or does not answer, the previous
-// definition is restored, unless messages were dropped.
+// Update changes the definition of a queue, or of a topic and its subscriptions. The queue keeps
+// its messages, except that a ring queue drops the oldest to fit lower limits. Its durability
+// cannot change. If the store fails or does not answer, the previous definition is restored, unless
+// messages were dropped.
 func (b *Broker) Update(d queue.Definition) error { return b.UpdateFor("", d) }
 
-// UpdateFor is [Broker.Update] for the tenant whose addresses start with space, or with "" for the operator. The operator's update takes
-// a queue out of the quotas. After a tenant's, an on-demand queue counts against that tenant. If it does not fit there, the error is as
-// for [Broker.CreateFor].
+// UpdateFor is [Broker.Update] for the tenant whose addresses start with space, or with "" for the
+// operator. The operator's update takes a queue out of the quotas. After a tenant's, an on-demand
+// queue counts against that tenant. If it does not fit there, the error is as for
+// [Broker.CreateFor].
 func (b *Broker) UpdateFor(space string, d queue.Definition) error {
 	return b.update(space, d, func(k *core, n *node) *amqp.Error {
 		if space != "" {
@@ -264,8 +270,9 @@ func (n *node) depth() int64 {
 	return count
 }
 
-// update proposes a new definition, and adjusts the queue's bridge, log consumers and replication to it. A ring queue is first
-// trimmed to the new limits, one chunk for each call, so update must be called until it is done.
+// update proposes a new definition, and adjusts the queue's bridge, log consumers and replication
+// to it. A ring queue is first trimmed to the new limits, one chunk for each call, so update must
+// be called until it is done.
 func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
 	was := n.q.Definition // an update keeps the replication state
 	d.Feed, d.Missing, d.Until, d.Came, d.Claims = was.Feed, was.Missing, was.Until, was.Came, was.Claims
@@ -306,8 +313,9 @@ func (b *Broker) executeInChunks(name string, f func(*core, *node) (done bool, e
 	}
 }
 
-// Delete deletes a queue and its messages, or a topic. With ifEmpty the queue must have no messages, and with ifUnused no links.
-// For a topic, ifEmpty requires empty subscriptions, and ifUnused that there are none.
+// Delete deletes a queue and its messages, or a topic. With ifEmpty the queue must have no
+// messages, and with ifUnused no links. For a topic, ifEmpty requires empty subscriptions, and
+// ifUnused that there are none.
 func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if ifEmpty && k.mayLackMessages(n.q) {
@@ -367,8 +375,8 @@ func (b *Broker) RetireTopic(name string) error {
 	})
 }
 
-// ResumeFlow resumes a queue's stopped senders although the queue is not below its resume threshold yet. The next message above the
-// stop threshold stops them again.
+// ResumeFlow resumes a queue's stopped senders although the queue is not below its resume threshold
+// yet. The next message above the stop threshold stops them again.
 func (b *Broker) ResumeFlow(name string) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if n.subscription.pausesForMemory() {

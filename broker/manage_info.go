@@ -20,7 +20,8 @@ type QueueInfo struct {
 	queue.Stats
 	Producers int
 	Replica   ReplicaState
-	// Undeliverable is how many messages were lost because their dead-letter or expiry address could never take them.
+	// Undeliverable is how many messages were lost because their dead-letter or expiry address
+	// could never take them.
 	Undeliverable uint64
 	ChargedTo     string // the user whose quotas it counts against; "" = none
 	StoppedSince  int64  // Unix milliseconds at which flow control stopped the senders; 0 = not stopped
@@ -93,7 +94,8 @@ func (n *node) publicInfo(k *core) (i QueueInfo, ok bool) {
 	return n.info(k), true
 }
 
-// info returns the queue's definition and statistics. Waypoint links do not count as producers or consumers.
+// info returns the queue's definition and statistics. Waypoint links do not count as producers or
+// consumers.
 func (n *node) info(k *core) QueueInfo {
 	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: len(n.senders), Undeliverable: n.discards.undeliverable}
 	i.Replica, i.ActiveConsumer = k.replicaState(n.q), n.activeConsumer(k)
@@ -117,8 +119,8 @@ func (n *node) info(k *core) QueueInfo {
 	return i
 }
 
-// Gone returns a channel that is closed when the queue is deleted or the broker closes. If there is no such queue, the channel is
-// already closed.
+// Gone returns a channel that is closed when the queue is deleted or the broker closes. If there is
+// no such queue, the channel is already closed.
 func (b *Broker) Gone(name string) <-chan struct{} {
 	k := b.lock()
 	defer k.unlock()
@@ -132,7 +134,8 @@ func (b *Broker) Gone(name string) <-chan struct{} {
 	return n.gone
 }
 
-// ConsumerInfo identifies a consumer to an operator. A field is empty if the broker does not know it.
+// ConsumerInfo identifies a consumer to an operator. A field is empty if the broker does not know
+// it.
 type ConsumerInfo struct {
 	Router          string // where the client is connected
 	Connection      uint64 // the identity of its connection at that router
@@ -187,7 +190,8 @@ func (n *node) activeConsumer(k *core) *ConsumerInfo {
 	return &info
 }
 
-// Kinds is a set of the kinds of nodes that management lists. Bridges and internal queues have no kind.
+// Kinds is a set of the kinds of nodes that management lists. Bridges and internal queues have no
+// kind.
 type Kinds uint8
 
 // The kinds of nodes.
@@ -251,8 +255,8 @@ func (x *nodeIndex) remove(name string) {
 	x.spelled.Delete(spelledKey(name))
 }
 
-// A List is a selection of a broker's nodes, sorted by name. Its members are fixed, and their statistics are read on request. A node that
-// has been deleted meanwhile has no messages.
+// A List is a selection of a broker's nodes, sorted by name. Its members are fixed, and their
+// statistics are read on request. A node that has been deleted meanwhile has no messages.
 type List struct {
 	broker *Broker
 	nodes  []*node
@@ -283,7 +287,8 @@ func (b *Broker) List(kinds Kinds, prefix string) List {
 	return l
 }
 
-// ListOne returns a list of the node with exactly that name. It is empty unless the node exists and has one of the kinds.
+// ListOne returns a list of the node with exactly that name. It is empty unless the node exists and
+// has one of the kinds.
 func (b *Broker) ListOne(kinds Kinds, name string) List {
 	k := b.lock()
 	defer k.unlock()
@@ -306,7 +311,8 @@ func (l List) Queues() []QueueInfo {
 	return list
 }
 
-// each calls f for the nodes in order. It holds the broker's lock, and yields it at intervals between calls.
+// each calls f for the nodes in order. It holds the broker's lock, and yields it at intervals
+// between calls.
 func (l List) each(f func(*core, *node)) {
 	k, y := l.broker.lockYielding()
 	defer k.unlock()
@@ -317,7 +323,8 @@ func (l List) each(f func(*core, *node)) {
 	}
 }
 
-// TopicInfo is the definition and statistics of a topic, for management. Count and Size are the sums over its subscriptions.
+// TopicInfo is the definition and statistics of a topic, for management. Count and Size are the
+// sums over its subscriptions.
 type TopicInfo struct {
 	QueueInfo
 	Subscriptions int

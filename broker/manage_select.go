@@ -11,10 +11,11 @@ import (
 	"qdrouter/broker/selector"
 )
 
-// This file finds the messages that a management request selects. It reads them in chunks, and tests them without the lock. Payloads
-// from the store do not enter the cache.
+// This file finds the messages that a management request selects. It reads them in chunks, and
+// tests them without the lock. Payloads from the store do not enter the cache.
 
-// A Selection narrows an operation to the waiting messages that meet all its conditions. The zero value selects every message.
+// A Selection narrows an operation to the waiting messages that meet all its conditions. The zero
+// value selects every message.
 type Selection struct {
 	Selector    string    // a JMS selector; "" = none
 	From        queue.Seq // the lowest position (sequence number) to select
@@ -23,8 +24,9 @@ type Selection struct {
 	Limited     bool      // the selector is a tenant's, and stops with an error after maxSelectionSteps
 }
 
-// maxSelectionSteps bounds the work of a tenant's selector in one request, because other requests wait for it. Besides the selector's
-// own steps, each message costs stepsPerRead, and one step for every bytesPerReadStep bytes.
+// maxSelectionSteps bounds the work of a tenant's selector in one request, because other requests
+// wait for it. Besides the selector's own steps, each message costs stepsPerRead, and one step for
+// every bytesPerReadStep bytes.
 const (
 	maxSelectionSteps = 1 << 24
 	stepsPerRead      = 256
@@ -41,8 +43,8 @@ func (m *Browsed) Fingerprint() string {
 	return fmt.Sprintf("%016x", h.Sum64())
 }
 
-// BrowseSelected calls f, without the lock, for each selected message in arrival order until f returns false. Payloads are as in
-// [Broker.Browse].
+// BrowseSelected calls f, without the lock, for each selected message in arrival order until f
+// returns false. Payloads are as in [Broker.Browse].
 func (b *Broker) BrowseSelected(name string, s Selection, f func(*Browsed) (more bool)) error {
 	return b.scan(name, s, func(_ *node, found []Browsed) (bool, error) {
 		for i := range found {
@@ -57,7 +59,8 @@ func (b *Broker) BrowseSelected(name string, s Selection, f func(*Browsed) (more
 // A taker removes a message from n, and reports whether it has.
 type taker func(k *core, n *node, seq queue.Seq, m *queue.Message) (taken bool, err error)
 
-// takeSelected is moveEach for a selection. It leaves out damaged messages, and those that consumers have acquired since the scan.
+// takeSelected is moveEach for a selection. It leaves out damaged messages, and those that
+// consumers have acquired since the scan.
 func (b *Broker) takeSelected(name string, s Selection, most int, take taker) (count int, err error) {
 	offered := false
 	err = b.scan(name, s, func(scanned *node, found []Browsed) (bool, error) {
@@ -101,8 +104,8 @@ func errNoMessageAt(position queue.Seq) error {
 	return fmt.Errorf("no matching message is waiting at position %d: it may have been removed, or a consumer may have it", position)
 }
 
-// scan calls f, without the lock, with each chunk of the selected messages that were in the queue at the start. It stops when f fails or
-// wants no more.
+// scan calls f, without the lock, with each chunk of the selected messages that were in the queue
+// at the start. It stops when f fails or wants no more.
 func (b *Broker) scan(name string, s Selection, f func(n *node, found []Browsed) (more bool, err error)) error {
 	test, err := s.compile()
 	if err != nil {
@@ -141,7 +144,8 @@ func (b *Broker) scan(name string, s Selection, f func(n *node, found []Browsed)
 	return nil
 }
 
-// readChunk returns the first waiting messages from next to last, up to chunkMessages and about readAheadBytes.
+// readChunk returns the first waiting messages from next to last, up to chunkMessages and about
+// readAheadBytes.
 func (b *Broker) readChunk(n *node, next, last queue.Seq) (chunk []Browsed, err error) {
 	k := b.lock()
 	if k.closed {

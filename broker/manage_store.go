@@ -11,8 +11,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Backup writes a backup of the store in [Options.Dir], with every durable message that was accepted before the call and is not
-// consumed yet. It fails if the broker has no store of its own. A cluster is backed up through its member instead.
+// Backup writes a backup of the store in [Options.Dir], with every durable message that was
+// accepted before the call and is not consumed yet. It fails if the broker has no store of its own.
+// A cluster is backed up through its member instead.
 func (b *Broker) Backup(ctx context.Context, h backupfile.Header, out io.Writer) error {
 	if b.unavailable != nil {
 		return b.unavailable
@@ -30,7 +31,8 @@ func (b *Broker) Backup(ctx context.Context, h backupfile.Header, out io.Writer)
 // applied to the store. The text is stored in Feed.Origin of the queue's definition.
 const appliedName = queuelink.InternalPrefix + "applied-sections"
 
-// AppliedSections returns the record that [Broker.SetAppliedSections] has stored, or "" if there is none.
+// AppliedSections returns the record that [Broker.SetAppliedSections] has stored, or "" if there is
+// none.
 func (b *Broker) AppliedSections() string {
 	k := b.lock()
 	defer k.unlock()
@@ -40,7 +42,8 @@ func (b *Broker) AppliedSections() string {
 	return k.appliedInMemory
 }
 
-// AppliedSectionsIn is [Broker.AppliedSections] for the definitions in the store of a cluster's follower.
+// AppliedSectionsIn is [Broker.AppliedSections] for the definitions in the store of a cluster's
+// follower.
 func AppliedSectionsIn(stored []queue.Definition) string {
 	for i := range stored {
 		if d := &stored[i]; d.Name == appliedName && isRecord(d) {
@@ -53,8 +56,9 @@ func AppliedSectionsIn(stored []queue.Definition) string {
 // IsAppliedSections reports whether name is that of the definition which [AppliedSectionsIn] reads.
 func IsAppliedSections(name string) bool { return name == appliedName }
 
-// SetAppliedSections stores the caller's record of the configuration that it has applied, and waits for the commit. The broker does
-// not interpret the record. A broker without a store keeps it in memory.
+// SetAppliedSections stores the caller's record of the configuration that it has applied, and waits
+// for the commit. The broker does not interpret the record. A broker without a store keeps it in
+// memory.
 func (b *Broker) SetAppliedSections(record string) error {
 	return b.execute(func(k *core) error {
 		switch n := k.records[appliedName]; {

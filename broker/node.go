@@ -150,16 +150,17 @@ func (n *node) needsTicks() bool {
 	return !n.q.Gone() && ((n.role == queue.Live && n.q.NextExpiry() != 0) || n.timesAcks() || n.needsPolling())
 }
 
-// needsPolling reports whether the node is serviced at every tick: for a handover deadline, for credit to rebalance, for memory that
-// other queues may release, for the destination of a dead letter, or to report a missed message.
+// needsPolling reports whether the node is serviced at every tick: for a handover deadline, for
+// credit to rebalance, for memory that other queues may release, for the destination of a dead
+// letter, or to report a missed message.
 func (n *node) needsPolling() bool {
 	s := n.subscription
 	return n.handoverDeadline != 0 || n.atCommonLimit || n.budget.Waits() || n.parked.awaitedSubscription() != nil || n.discards.held != nil ||
 		n.parked.awaitsQuota() || (s != nil && (s.short || (s.missed != nil && len(n.receivers) > 0)))
 }
 
-// removeMessage proposes to dequeue a message, schedules the node, and returns the batch that holds the operation. durable says
-// whether the message is durable.
+// removeMessage proposes to dequeue a message, schedules the node, and returns the batch that holds
+// the operation. durable says whether the message is durable.
 func (n *node) removeMessage(k *core, seq queue.Seq, durable bool, r queue.Reason) *batch {
 	b := k.batchFor(n, durable)
 	b.ops = n.q.Remove(b.ops, seq, r)
@@ -167,7 +168,8 @@ func (n *node) removeMessage(k *core, seq queue.Seq, durable bool, r queue.Reaso
 	return b
 }
 
-// deferService has the node serviced again after other goroutines have had a chance to take the lock.
+// deferService has the node serviced again after other goroutines have had a chance to take the
+// lock.
 func (n *node) deferService(k *core) {
 	if n.deferred {
 		return
@@ -180,7 +182,8 @@ func (n *node) deferService(k *core) {
 	}
 }
 
-// storeFailed reports whether the queue is durable and the store has failed, so that its contents are unknown.
+// storeFailed reports whether the queue is durable and the store has failed, so that its contents
+// are unknown.
 func (n *node) storeFailed(k *core) bool { return k.storeErr != nil && n.q.Definition.Durable }
 
 func (n *node) isEmpty() bool { return n.q.Stats().Count == 0 }

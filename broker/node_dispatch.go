@@ -4,7 +4,8 @@ import (
 	"time"
 )
 
-// suspend stops dispatch to the queue's consumers until resume is called, once and with the lock held. Suspensions nest.
+// suspend stops dispatch to the queue's consumers until resume is called, once and with the lock
+// held. Suspensions nest.
 func (n *node) suspend(k *core) (resume func()) {
 	n.suspended++
 	return func() {
@@ -30,8 +31,9 @@ func (n *node) runLength(consumers int) int {
 	return int(min(max(n.q.Available()/int64(consumers), 1), maxRun))
 }
 
-// dispatch delivers messages to the ready consumers in turn, until no messages are left, no consumer can take one, or the rest of the work
-// is deferred. It asks only the consumers that are awake or waiting. It does nothing during a handover or a suspension.
+// dispatch delivers messages to the ready consumers in turn, until no messages are left, no
+// consumer can take one, or the rest of the work is deferred. It asks only the consumers that are
+// awake or waiting. It does nothing during a handover or a suspension.
 func (n *node) dispatch(k *core) {
 	if n.handoverDeadline != 0 || n.suspended > 0 || !n.scanValues(k) || !n.wakeDelayed(k) || n.ready == nil {
 		return
@@ -115,8 +117,8 @@ func (n *node) consumers() *readyConsumers {
 	return n.ready
 }
 
-// yieldSuspended is yieldIfDue for use while a run of messages is requeued. Dispatch is suspended meanwhile, because newer messages
-// would overtake the rest of the run.
+// yieldSuspended is yieldIfDue for use while a run of messages is requeued. Dispatch is suspended
+// meanwhile, because newer messages would overtake the rest of the run.
 func (n *node) yieldSuspended(k *core, y yielder) {
 	if y.due() {
 		defer n.suspend(k)()
@@ -130,7 +132,8 @@ type wakeTimer struct {
 	due   int64 // the due time that it is set for, in Unix milliseconds; 0 = it has fired
 }
 
-// maxWakeInterval bounds one wait of a wakeTimer, in milliseconds, because due times follow the wall clock, which can jump.
+// maxWakeInterval bounds one wait of a wakeTimer, in milliseconds, because due times follow the
+// wall clock, which can jump.
 const maxWakeInterval = 10_000
 
 // wakeDelayed makes the delayed messages that are due available, removes expired ones, and sets the
@@ -154,8 +157,8 @@ func (n *node) wakeDelayed(k *core) bool {
 	return true
 }
 
-// setWakeTimer has the node scheduled at due, in Unix milliseconds, or after maxWakeInterval if that is sooner. It replaces the
-// previous setting.
+// setWakeTimer has the node scheduled at due, in Unix milliseconds, or after maxWakeInterval if
+// that is sooner. It replaces the previous setting.
 func (n *node) setWakeTimer(k *core, due int64) {
 	wait := time.Duration(min(due-k.now, maxWakeInterval)) * time.Millisecond
 	if n.wake != nil {

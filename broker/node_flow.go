@@ -8,8 +8,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// mustStopSenders reports whether senders have to wait: the queue is above its flow threshold, memory is short, a replication log is
-// backlogged, or a handover is in progress. A topic follows its subscriptions.
+// mustStopSenders reports whether senders have to wait: the queue is above its flow threshold,
+// memory is short, a replication log is backlogged, or a handover is in progress. A topic follows
+// its subscriptions.
 func (n *node) mustStopSenders(k *core) bool {
 	return n.q.Stopped() || n.parked.awaitsBytes(n) || n.lacksResources(k) || n.topic.isStoppedBySubscription(k, n)
 }
@@ -34,7 +35,8 @@ func (n *node) updateFlow(k *core) {
 	}
 }
 
-// intake returns for how many messages the queue has room, how much credit it can give for them, and whether it must give none.
+// intake returns for how many messages the queue has room, how much credit it can give for them,
+// and whether it must give none.
 func (n *node) intake(k *core) (room, credit int64, stopped bool) {
 	d := n.q.Definition
 	stopped = (n.flowStopped && !d.ByOutcome && n.log == nil) || (k.diskFull && d.Durable) // requests to a replication log take no space
@@ -42,7 +44,8 @@ func (n *node) intake(k *core) (room, credit int64, stopped bool) {
 	return room, min(room, n.roomInMemory(k), n.parked.roomToWait(k, n)), stopped
 }
 
-// balanceCredit issues and revokes the credit of the queue's senders, and reports to them when it reaches or leaves a hard limit.
+// balanceCredit issues and revokes the credit of the queue's senders, and reports to them when it
+// reaches or leaves a hard limit.
 func (n *node) balanceCredit(k *core) {
 	n.budget.HardLimit = n.hasHardLimit()
 	room, credit, stopped := n.intake(k)
@@ -60,7 +63,8 @@ func (n *node) balanceCredit(k *core) {
 	n.lendToMoves(k)
 }
 
-// withhold delays an accept until flow control resumes. Accepts for detached senders may be dropped.
+// withhold delays an accept until flow control resumes. Accepts for detached senders may be
+// dropped.
 func (n *node) withhold(k *core, a *pendingAccept) {
 	if k.withholding == nil {
 		k.withholding = map[*node]struct{}{}
@@ -72,7 +76,8 @@ func (n *node) withhold(k *core, a *pendingAccept) {
 	n.withheld = append(n.withheld, *a)
 }
 
-// sendWithheld sends all outcomes that flow control has delayed, both the queue's and those of its senders' links.
+// sendWithheld sends all outcomes that flow control has delayed, both the queue's and those of its
+// senders' links.
 func (n *node) sendWithheld(k *core) {
 	withheld := n.withheld
 	n.withheld = nil
@@ -85,19 +90,22 @@ func (n *node) sendWithheld(k *core) {
 	}
 }
 
-// hasHardLimit reports whether the queue has a maxCount and is set never to pause its senders by count.
+// hasHardLimit reports whether the queue has a maxCount and is set never to pause its senders by
+// count.
 func (n *node) hasHardLimit() bool {
 	d := n.q.Definition
 	return d.MaxCount > 0 && d.FlowStopCount == 0
 }
 
-// mayWait reports whether the link's latest message may wait for space in n, instead of getting the outcome of its limit policy.
+// mayWait reports whether the link's latest message may wait for space in n, instead of getting the
+// outcome of its limit policy.
 func (l *inLink) mayWait(n *node) bool {
 	return l.forward != nil || (l.inCredit && !(l.sender.Refusable && n.hasHardLimit()))
 }
 
-// watchLimit has the broker link of an anonymous sender notified when its queue is at the hard limit, now or later, and once more
-// when the queue has space again. Other links are not notified, so idle senders add no cost to a message (QUEUE 3.5).
+// watchLimit has the broker link of an anonymous sender notified when its queue is at the hard
+// limit, now or later, and once more when the queue has space again. Other links are not notified,
+// so idle senders add no cost to a message (QUEUE 3.5).
 func (l *inLink) watchLimit(k *core) {
 	if l.reportsFull && l.watcherPosition == 0 {
 		l.n.limitWatchers = append(l.n.limitWatchers, l)
@@ -161,7 +169,8 @@ func (l *inLink) setRefusable(k *core, refusable bool) {
 	}
 }
 
-// room returns how many more messages the node takes. For a topic, that is the space in its fullest subscription; see audiencesToCheck.
+// room returns how many more messages the node takes. For a topic, that is the space in its fullest
+// subscription; see audiencesToCheck.
 func (n *node) room(k *core) int64 {
 	if n.topic == nil {
 		return n.q.Room()
@@ -173,7 +182,8 @@ func (n *node) room(k *core) int64 {
 	return room
 }
 
-// revokeFromRouters revokes the credit of the senders' broker links, although messages may be in flight.
+// revokeFromRouters revokes the credit of the senders' broker links, although messages may be in
+// flight.
 func (n *node) revokeFromRouters(k *core) {
 	k.work += len(n.senders) / 64
 	for _, l := range n.senders {

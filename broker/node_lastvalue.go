@@ -67,14 +67,16 @@ func (r *scanReads) start(k *core) {
 // mayReplaceStored reports whether any new message, even a transient one, may dequeue a stored one.
 func (n *node) mayReplaceStored() bool { return n.q.KeepsLastValues() && n.q.Stored() > 0 }
 
-// replacesLarger reports whether a message takes no more memory and disk space than one that it replaces in a last-value queue.
+// replacesLarger reports whether a message takes no more memory and disk space than one that it
+// replaces in a last-value queue.
 func (n *node) replacesLarger(m *queue.Message) bool {
 	old, ok := n.q.Replaces(m)
 	return ok && n.q.Footprint(m) <= n.q.Footprint(&old) && n.q.StoredFootprint(m) <= n.q.StoredFootprint(&old)
 }
 
-// errNoSpaceForValue returns why a subscription that keeps last values has no space for a message, or nil. A queue finds that out when the
-// message is proposed, but a topic must know it before it proposes any copy. s may be nil.
+// errNoSpaceForValue returns why a subscription that keeps last values has no space for a message,
+// or nil. A queue finds that out when the message is proposed, but a topic must know it before it
+// proposes any copy. s may be nil.
 func (s *subscription) errNoSpaceForValue(m *queue.Message) *amqp.Error {
 	if s == nil {
 		return nil

@@ -28,7 +28,8 @@ func (b *Broker) FlushParked() {
 	}
 }
 
-// Parked returns the number of presettled messages that wait for space, and would be lost with the broker.
+// Parked returns the number of presettled messages that wait for space, and would be lost with the
+// broker.
 func (b *Broker) Parked() (waiting int) {
 	if b.elsewhere != nil {
 		return 0

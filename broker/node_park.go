@@ -11,11 +11,13 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// A queue's senders may together hold more credit than the queue has space for, so that idle senders block no other. A
-// message that arrives within its sender's credit at a queue that is at maxCount or maxSize is parked: it stays in memory, without
-// an outcome, until there is space. No credit is issued meanwhile. The credit of an anonymous sender does not follow any
-// queue, but its parked messages are unsettled and so use it up. A queue with a hard limit parks the messages of an anonymous sender
-// only while another shard has space. A topic has further reasons to park a message; see topic_wait.go.
+// A queue's senders may together hold more credit than the queue has space for, so that idle
+// senders block no other. A message that arrives within its sender's credit at a queue that is at
+// maxCount or maxSize is parked: it stays in memory, without an outcome, until there is space. No
+// credit is issued meanwhile. The credit of an anonymous sender does not follow any queue, but its
+// parked messages are unsettled and so use it up. A queue with a hard limit parks the messages of
+// an anonymous sender only while another shard has space. A topic has further reasons to park a
+// message; see topic_wait.go.
 
 // An incomingMessage has arrived from a sender and is not in its queue yet.
 type incomingMessage struct {
@@ -30,7 +32,8 @@ type incomingMessage struct {
 	pendingPublish
 }
 
-// parkedMessages holds the parked messages of a queue, oldest first. They outlive their links, as enqueued messages do.
+// parkedMessages holds the parked messages of a queue, oldest first. They outlive their links, as
+// enqueued messages do.
 type parkedMessages struct {
 	size     int64 // bytes; each message is charged to the user who sent it
 	messages []incomingMessage
@@ -42,15 +45,16 @@ const parkOverhead = 256
 // mustPark reports whether a message within credit has to wait for space.
 func (n *node) mustPark(k *core, m *queue.Message) bool { return n.room(k) == 0 || n.parksForSize(m) }
 
-// parksForSize reports whether a message waits at the queue's maxSize. Without flow control it is refused instead, unless the queue is a
-// non-durable subscription whose consumer may never return.
+// parksForSize reports whether a message waits at the queue's maxSize. Without flow control it is
+// refused instead, unless the queue is a non-durable subscription whose consumer may never return.
 func (n *node) parksForSize(m *queue.Message) bool {
 	d, size := n.q.Definition, int64(m.Size)
 	pauses := d.FlowStopSize > 0 || (n.awaited > 0 && n.subscription != nil && n.isVolatile())
 	return pauses && size <= d.MaxSize && n.q.Fits(1, size, m.Size) == queue.FullSize
 }
 
-// awaitsBytes reports whether the oldest message waits at maxSize. A large one can do so below the flow threshold.
+// awaitsBytes reports whether the oldest message waits at maxSize. A large one can do so below the
+// flow threshold.
 func (p *parkedMessages) awaitsBytes(n *node) bool {
 	return len(p.messages) > 0 && n.parksForSize(&p.messages[0].m)
 }
@@ -81,7 +85,8 @@ func (p *parkedMessages) roomToWait(k *core, n *node) int64 {
 	return max(free/size+k.quotas.Smallest()/16/size, 1)
 }
 
-// charge adds size bytes to the parked total and to the quota usage of the user who sent a. A negative size refunds them.
+// charge adds size bytes to the parked total and to the quota usage of the user who sent a. A
+// negative size refunds them.
 func (p *parkedMessages) charge(k *core, a *incomingMessage, size int64) {
 	p.size += size
 	k.quotas.Add(a.l.ownAccount.User(), quota.Usage{Memory: size})
@@ -109,8 +114,8 @@ func (p *parkedMessages) refuse(k *core, n *node, selects func(*incomingMessage)
 	})
 }
 
-// add keeps a copy of a until the queue has space, charges its memory to the sender's user, and schedules the node. It returns an
-// error, and parks nothing, if a memory limit would be exceeded.
+// add keeps a copy of a until the queue has space, charges its memory to the sender's user, and
+// schedules the node. It returns an error, and parks nothing, if a memory limit would be exceeded.
 func (p *parkedMessages) add(k *core, n *node, a *incomingMessage) *amqp.Error {
 	size := int64(a.m.Size) + parkOverhead
 	own := k.quotas.PartOf(a.l.ownAccount.User(), p.size)
@@ -132,8 +137,9 @@ func (p *parkedMessages) add(k *core, n *node, a *incomingMessage) *amqp.Error {
 	return nil
 }
 
-// unpark enqueues, or for a topic publishes, as many parked messages as there is space for. A full disk or a replication backlog
-// also stops it. It refuses all of them when the queue no longer takes messages.
+// unpark enqueues, or for a topic publishes, as many parked messages as there is space for. A full
+// disk or a replication backlog also stops it. It refuses all of them when the queue no longer
+// takes messages.
 func (p *parkedMessages) unpark(k *core, n *node) {
 	if len(p.messages) == 0 {
 		return
@@ -154,8 +160,8 @@ func (p *parkedMessages) unpark(k *core, n *node) {
 	}
 }
 
-// unparkOldest enqueues, refuses or drops the oldest parked message. If that must wait, done is false, and wait is the result of
-// topic.publish, if any.
+// unparkOldest enqueues, refuses or drops the oldest parked message. If that must wait, done is
+// false, and wait is the result of topic.publish, if any.
 func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.Error) {
 	a := &p.messages[0]
 	refusal := n.closedToSenders(k)
@@ -199,7 +205,8 @@ func (p *parkedMessages) dropWithdrawn(k *core, n *node) {
 	})
 }
 
-// awaitedSubscription returns the subscription for whose memory the topic's oldest parked message waits, or nil.
+// awaitedSubscription returns the subscription for whose memory the topic's oldest parked message
+// waits, or nil.
 func (p *parkedMessages) awaitedSubscription() *node {
 	if len(p.messages) == 0 {
 		return nil

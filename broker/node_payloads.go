@@ -8,11 +8,12 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// readPayloads reads payloads from the store in a new goroutine. With the lock held, it calls f for each result (nil if damaged),
-// calls then, and schedules n. After a read error it fails the store and does not call then.
+// readPayloads reads payloads from the store in a new goroutine. With the lock held, it calls f for
+// each result (nil if damaged), calls then, and schedules n. After a read error it fails the store
+// and does not call then.
 //
-// A message that the store lacks counts as damaged, because it would be requested forever. One miss may be a race with other work, so
-// such a message is read a second time.
+// A message that the store lacks counts as damaged, because it would be requested forever. One miss
+// may be a race with other work, so such a message is read a second time.
 func (n *node) readPayloads(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []byte), then func()) {
 	n.readOnce(k, seqs, f, func(k *core, missing []queue.Seq) {
 		if len(missing) == 0 {
@@ -69,7 +70,8 @@ func (n *node) awaitsPayload(seq queue.Seq) bool {
 	return ok && m.Payload == nil && !n.q.Gone() && !n.q.Leaving(seq)
 }
 
-// mayLackMessages reports whether another cluster member may have messages of a queue that this one's damaged store lacks.
+// mayLackMessages reports whether another cluster member may have messages of a queue that this
+// one's damaged store lacks.
 func (k *core) mayLackMessages(q *queue.Queue) bool {
 	replica, ok := k.store.(interface{ MayLackMessages() bool })
 	return ok && q.Definition.Durable && replica.MayLackMessages()
@@ -78,8 +80,8 @@ func (k *core) mayLackMessages(q *queue.Queue) bool {
 // isKnownEmpty reports whether the queue can be deleted without the loss of a message.
 func (n *node) isKnownEmpty(k *core) bool { return n.isEmpty() && !k.mayLackMessages(n.q) }
 
-// giveUpOn logs that a message that the store lacks is lost. If another cluster member can serve it, it fails the store instead and
-// returns false.
+// giveUpOn logs that a message that the store lacks is lost. If another cluster member can serve
+// it, it fails the store instead and returns false.
 func (n *node) giveUpOn(k *core, seq queue.Seq) bool {
 	err := fmt.Errorf("%w: the store lacks message %d of queue %q", store.ErrDamaged, seq, n.q.Definition.Name)
 	if replica, ok := k.store.(interface{ StepDownDamaged(error) bool }); ok && replica.StepDownDamaged(err) {
@@ -90,10 +92,12 @@ func (n *node) giveUpOn(k *core, seq queue.Seq) bool {
 	return true
 }
 
-// readAheadBytes bounds the payloads that are read from the store at once. A single message may exceed it.
+// readAheadBytes bounds the payloads that are read from the store at once. A single message may
+// exceed it.
 const readAheadBytes = 4 << 20
 
-// limitReadAhead returns the longest prefix of seqs that fits in readAheadBytes, and at least one message.
+// limitReadAhead returns the longest prefix of seqs that fits in readAheadBytes, and at least one
+// message.
 func (n *node) limitReadAhead(seqs []queue.Seq) []queue.Seq {
 	size := 0
 	for i, seq := range seqs {
@@ -125,7 +129,8 @@ func (n *node) prefetch(k *core, missing func([]queue.Seq, int) []queue.Seq, loa
 	return true
 }
 
-// restorePayload gives a message the payload that the store has read. A nil payload removes the message.
+// restorePayload gives a message the payload that the store has read. A nil payload removes the
+// message.
 func (n *node) restorePayload(k *core, seq queue.Seq, payload []byte) {
 	if payload == nil {
 		n.removeMessage(k, seq, true, queue.Purged) // the store found it damaged and has quarantined it

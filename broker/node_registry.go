@@ -12,8 +12,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// addNode creates and registers the node of a queue, in place of any with the same name. It also sets up the queue's replication
-// log or bridge, if it has that role.
+// addNode creates and registers the node of a queue, in place of any with the same name. It also
+// sets up the queue's replication log or bridge, if it has that role.
 func (k *core) addNode(q *queue.Queue) *node {
 	n := &node{q: q, role: q.Definition.Role, unclassified: true}
 	n.budget.Overcommit = true
@@ -41,7 +41,8 @@ func (k *core) addNode(q *queue.Queue) *node {
 	return n
 }
 
-// removeNode unregisters the node of a deleted queue, stops its metering and detaches its bridge, if it has one.
+// removeNode unregisters the node of a deleted queue, stops its metering and detaches its bridge,
+// if it has one.
 func (k *core) removeNode(n *node) {
 	n.stopMetering(k)
 	k.resume.forgetReach(k, n)
@@ -60,13 +61,14 @@ func (k *core) removeNode(n *node) {
 	k.replication.remove(k, n)
 }
 
-// lookup returns the queue or topic with a name, or nil. Its definition may spell the name in another way, such as "/orders".
+// lookup returns the queue or topic with a name, or nil. Its definition may spell the name in
+// another way, such as "/orders".
 func (k *core) lookup(name address.Name) *node {
 	return cmp.Or(k.nodes[name.String()], k.aliases[name.String()])
 }
 
-// lookupConfigured is lookup for the text of a definition or a management request. Stored queues can differ only in their spelling, so
-// the exact text comes first.
+// lookupConfigured is lookup for the text of a definition or a management request. Stored queues
+// can differ only in their spelling, so the exact text comes first.
 func (k *core) lookupConfigured(text string) *node {
 	if n := k.nodes[text]; n != nil {
 		return n
@@ -74,8 +76,9 @@ func (k *core) lookupConfigured(text string) *node {
 	return k.lookup(address.NameOf(text))
 }
 
-// findOrCreate returns the node of a name, and creates it if a template matches. creator is nil when the broker itself needs a
-// node. With a creator, the queue of a client's subscription is refused. See also createOnDemand.
+// findOrCreate returns the node of a name, and creates it if a template matches. creator is nil
+// when the broker itself needs a node. With a creator, the queue of a client's subscription is
+// refused. See also createOnDemand.
 func (k *core) findOrCreate(wanted address.Name, creator *quota.Account) (*node, *amqp.Error) {
 	name := wanted.String()
 	switch n := k.lookup(wanted); {
@@ -104,7 +107,8 @@ func (k *core) findOrCreate(wanted address.Name, creator *quota.Account) (*node,
 	return k.createOnDemand(&d, t, creator)
 }
 
-// checkDefinition returns why the broker cannot create a queue, or nil. It does not check whether the name is in use.
+// checkDefinition returns why the broker cannot create a queue, or nil. It does not check whether
+// the name is in use.
 func (k *core) checkDefinition(d *queue.Definition) *amqp.Error {
 	if e := cmp.Or(checkName(d), k.requireFormatOf(d)); e != nil {
 		return e
@@ -118,8 +122,8 @@ func (k *core) checkDefinition(d *queue.Definition) *amqp.Error {
 	return nil
 }
 
-// declare creates a queue, and announces the existing queues to it if it is a replication log. It can be used at once, before the
-// store has committed it.
+// declare creates a queue, and announces the existing queues to it if it is a replication log. It
+// can be used at once, before the store has committed it.
 func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 	if e := k.checkDefinition(d); e != nil {
 		return nil, e
@@ -167,7 +171,8 @@ func (n *node) notifyDeleted(k *core) {
 	n.detachLinks(k, &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the %s %q was deleted", kind, n.q.Definition.Name)})
 }
 
-// signalGone closes the channel that [Broker.Gone] has returned, and stops the expiry timer of a subscription.
+// signalGone closes the channel that [Broker.Gone] has returned, and stops the expiry timer of a
+// subscription.
 func (n *node) signalGone() {
 	if n.subscription != nil {
 		n.subscription.stopExpiry()
@@ -188,16 +193,17 @@ func (n *node) detachLinks(k *core, reason *amqp.Error) {
 	}
 }
 
-// deleteWithCreator deletes a dynamic queue with the delete-on-close policy when the link that created it ends. made reports
-// whether the ending link is that one.
+// deleteWithCreator deletes a dynamic queue with the delete-on-close policy when the link that
+// created it ends. made reports whether the ending link is that one.
 func (n *node) deleteWithCreator(k *core, made bool) {
 	if made && n.q.Definition.Lifetime == queue.WithLink && !n.q.Gone() {
 		n.delete(k)
 	}
 }
 
-// applyLifetimePolicy deletes the queue if its lifetime is over (AMQP 1.0 part 3 §3.5.10 to §3.5.13). It does nothing if the queue
-// is not live, is suspended, is used by an open transaction, or its store has failed. deleteWithCreator handles delete-on-close.
+// applyLifetimePolicy deletes the queue if its lifetime is over (AMQP 1.0 part 3 §3.5.10 to
+// §3.5.13). It does nothing if the queue is not live, is suspended, is used by an open transaction,
+// or its store has failed. deleteWithCreator handles delete-on-close.
 func (n *node) applyLifetimePolicy(k *core) {
 	if n.q.Gone() || n.storeFailed(k) {
 		return
@@ -233,8 +239,8 @@ func (k *core) uniqueName(prefix string) string {
 	return fmt.Sprintf("%s%x-%d", prefix, k.startMillis, k.nameCounter)
 }
 
-// createTemporary creates a temporary queue or topic under the name that the client's router has chosen, unless the link's binding has
-// kept it (QUEUE 8).
+// createTemporary creates a temporary queue or topic under the name that the client's router has
+// chosen, unless the link's binding has kept it (QUEUE 8).
 func (k *core) createTemporary(chosen address.Name, creator *quota.Account, r *bindingRequest) (*node, *amqp.Error) {
 	name := chosen.String()
 	_, topic, ok := queuelink.ParseTemporaryName(name)
@@ -256,7 +262,8 @@ func (k *core) createTemporary(chosen address.Name, creator *quota.Account, r *b
 	return k.createOnDemand(&d, nil, creator)
 }
 
-// lifetimePolicies has the descriptors of the lifetimes of dynamic nodes (AMQP 1.0 part 3 §3.5.10 to §3.5.13).
+// lifetimePolicies has the descriptors of the lifetimes of dynamic nodes (AMQP 1.0 part 3 §3.5.10
+// to §3.5.13).
 var lifetimePolicies = map[queue.Lifetime]uint64{
 	queue.WithLink:               amqp.CodeDeleteOnClose,
 	queue.WithoutLinks:           amqp.CodeDeleteOnNoLinks,
@@ -264,7 +271,8 @@ var lifetimePolicies = map[queue.Lifetime]uint64{
 	queue.WithoutLinksOrMessages: amqp.CodeDeleteOnNoLinksOrMessages,
 }
 
-// parseLifetime reads the lifetime-policy of dynamic-node-properties. A missing or unknown policy gives WithLink.
+// parseLifetime reads the lifetime-policy of dynamic-node-properties. A missing or unknown policy
+// gives WithLink.
 func parseLifetime(properties amqp.Raw) queue.Lifetime {
 	code, _ := amqp.StateCode(queuelink.Lookup(properties, "lifetime-policy"))
 	for lifetime, descriptor := range lifetimePolicies {

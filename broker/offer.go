@@ -2,7 +2,8 @@ package broker
 
 import "qdrouter/broker/queue"
 
-// offerCredit returns the total credit of the ready consumers that can take any message, up to most.
+// offerCredit returns the total credit of the ready consumers that can take any message, up to
+// most.
 func (n *node) offerCredit(most int) (sum int) {
 	for l := range n.ready.withoutSleepingSelectors() {
 		if !l.consumer.Browse && l.consumer.Match == nil && !l.consumer.Standby() {
@@ -21,8 +22,8 @@ func (n *node) mostOffers() int { return int(min(n.q.Stats().Count, queue.MostOf
 // offerCredit returns the link's credit, up to queue.MostOffered.
 func (l *outLink) offerCredit() int { return int(min(l.e.Credit(), queue.MostOffered)) }
 
-// proposeOffers records in the store which messages the consumer is about to get; see [queue.Queue.Offers]. It reports whether the
-// consumer has to wait for an offer to be committed.
+// proposeOffers records in the store which messages the consumer is about to get; see
+// [queue.Queue.Offers]. It reports whether the consumer has to wait for an offer to be committed.
 func (l *outLink) proposeOffers(k *core) bool {
 	awaits, proposed := l.consumer.Awaits()
 	if awaits && (!proposed || l.newCredit) {
@@ -41,7 +42,8 @@ func (l *outLink) proposeOffers(k *core) bool {
 	return awaits
 }
 
-// offerNewMessages adds offers for the batch's own new messages if consumers have credit for them, which saves a commit.
+// offerNewMessages adds offers for the batch's own new messages if consumers have credit for them,
+// which saves a commit.
 func (b *batch) offerNewMessages() {
 	for _, n := range b.nodes {
 		if n.q.Offers() {
@@ -50,8 +52,9 @@ func (b *batch) offerNewMessages() {
 	}
 }
 
-// RetractOffers prepares a planned change of leader, after the consumers' credit has been revoked. It stores that the messages which
-// were about to be sent have not been, so that the next leader does not mark them as redelivered.
+// RetractOffers prepares a planned change of leader, after the consumers' credit has been revoked.
+// It stores that the messages which were about to be sent have not been, so that the next leader
+// does not mark them as redelivered.
 func (b *Broker) RetractOffers() error {
 	return b.execute(func(k *core) error {
 		k.retractAllOffers()
@@ -66,8 +69,8 @@ func (k *core) retractAllOffers() {
 	}
 }
 
-// retractOffers withdraws the offers of messages that were never sent, once no consumer has credit and no batch of the queue is
-// pending. A new leader would mark them as redelivered.
+// retractOffers withdraws the offers of messages that were never sent, once no consumer has credit
+// and no batch of the queue is pending. A new leader would mark them as redelivered.
 func (n *node) retractOffers(k *core) {
 	if !n.hasUnclaimedOffers || n.pendingBatches > 0 || k.closed {
 		return

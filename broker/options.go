@@ -13,16 +13,19 @@ import (
 // Options configure a broker. Only Name is required.
 type Options struct {
 	Name string // AMQP container id
-	// Router is the id of the router that hosts the broker. If it is set, the broker serves the links that routers attach on behalf
-	// of their clients (docs/spec/queues.md).
+	// Router is the id of the router that hosts the broker. If it is set, the broker serves the
+	// links that routers attach on behalf of their clients (docs/spec/queues.md).
 	Router string
 
-	// Dir is the data directory for durable queues. Without it, all queues are lost when the process exits.
+	// Dir is the data directory for durable queues. Without it, all queues are lost when the
+	// process exits.
 	Dir string
-	// Store, if not nil, replaces the store in Dir, and is closed with the broker. It receives every message sent to a durable
-	// queue, even one that is not marked durable, and records each delivery before the consumer gets it.
+	// Store, if not nil, replaces the store in Dir, and is closed with the broker. It receives
+	// every message sent to a durable queue, even one that is not marked durable, and records each
+	// delivery before the consumer gets it.
 	Store Store
-	// Interval, if not 0, lets the broker accept messages before they are synced to disk, and bounds the delay of the sync.
+	// Interval, if not 0, lets the broker accept messages before they are synced to disk, and
+	// bounds the delay of the sync.
 	Interval time.Duration
 	// Memory is how many bytes of stored messages are also cached in memory; 0 = 64 MiB.
 	Memory int64
@@ -35,13 +38,16 @@ type Options struct {
 	IdleTimeout time.Duration
 	// PeerMemory is the default of [Limits.Memory], in bytes; 0 = 512 MiB.
 	PeerMemory int64
-	// DefaultMemory, if not nil, replaces PeerMemory by a default that may change over time. It must not block.
+	// DefaultMemory, if not nil, replaces PeerMemory by a default that may change over time. It
+	// must not block.
 	DefaultMemory func() int64
 
-	// Dynamic is the definition of dynamic queues. Its Name is the prefix of their generated names; "" = "dynamic/".
+	// Dynamic is the definition of dynamic queues. Its Name is the prefix of their generated names;
+	// "" = "dynamic/".
 	Dynamic queue.Definition
 
-	// Fault and Free are passed to [store.Options]. Tests use them to simulate a failing or full disk.
+	// Fault and Free are passed to [store.Options]. Tests use them to simulate a failing or full
+	// disk.
 	Fault func(store.Step) error
 	Free  func(dir string) (int64, error)
 
@@ -49,15 +55,17 @@ type Options struct {
 	Logf func(format string, args ...any)
 	// Problems, if not nil, gets the broker's incidents.
 	Problems *problem.List
-	// Flow, if not nil, is called when flow control stops or resumes a queue's senders. It must not block or call the broker.
+	// Flow, if not nil, is called when flow control stops or resumes a queue's senders. It must not
+	// block or call the broker.
 	Flow func(queue string, stopped bool)
-	// Moved, if not nil, is called when a queue's replication role may have changed, as when it is handed over to another site or
-	// promoted here. It is also called when a template's anchor has changed, and when a declared subscription or a queue
-	// with [Listing.ByName] is deleted. It must not block or call the broker.
+	// Moved, if not nil, is called when a queue's replication role may have changed, as when it is
+	// handed over to another site or promoted here. It is also called when a template's anchor has
+	// changed, and when a declared subscription or a queue with [Listing.ByName] is deleted. It
+	// must not block or call the broker.
 	Moved func(queue string)
 
-	// Shadowed, if not nil, reports whether other brokers' names hide a queue or topic that the template with a prefix has created. It is
-	// called under the broker's lock.
+	// Shadowed, if not nil, reports whether other brokers' names hide a queue or topic that the
+	// template with a prefix has created. It is called under the broker's lock.
 	Shadowed func(name, prefix string) bool
 
 	// TopicsBeyond, if not nil, returns the topics and topic templates that lie within the template
@@ -65,12 +73,13 @@ type Options struct {
 	// template's. It is called under the broker's lock.
 	TopicsBeyond func(prefix string) []directory.Key
 
-	// BypassedSubscriptions, if not nil, returns the declared subscriptions whose topic's publishes go to a broker that lacks them, and
-	// the wildcards that have lost their template. It is called under the broker's lock.
+	// BypassedSubscriptions, if not nil, returns the declared subscriptions whose topic's publishes
+	// go to a broker that lacks them, and the wildcards that have lost their template. It is called
+	// under the broker's lock.
 	BypassedSubscriptions func() []directory.Key
 
-	// ListedEpoch, if not nil, returns the epoch with which the queue directory lists a name of this broker. It is called under the broker's
-	// lock.
+	// ListedEpoch, if not nil, returns the epoch with which the queue directory lists a name of
+	// this broker. It is called under the broker's lock.
 	ListedEpoch func(name string) uint32
 
 	// FindDestinations looks up the targets of the queues with forwardTo, and fills in the result
@@ -82,8 +91,9 @@ type Options struct {
 	// If Reconnecting is nil, the broker waits 2 seconds. It is called under the broker's lock.
 	Reconnecting func(router string, process uint64, waited time.Duration) bool
 
-	// AwaitsConfiguration keeps expired messages from moving until [Broker.MarkConfigured], because a template or a queue in memory may be their
-	// destination. Those of a replicated queue also wait until the router has connected.
+	// AwaitsConfiguration keeps expired messages from moving until [Broker.MarkConfigured], because
+	// a template or a queue in memory may be their destination. Those of a replicated queue also
+	// wait until the router has connected.
 	AwaitsConfiguration bool
 }
 

@@ -13,9 +13,11 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file finds the problems of the broker as a whole, and problem_node.go those of a queue or topic (MG 18).
+// This file finds the problems of the broker as a whole, and problem_node.go those of a queue or
+// topic (MG 18).
 
-// DetectProblems raises the broker's current problems. router is the id of its router. A cluster's follower has none.
+// DetectProblems raises the broker's current problems. router is the id of its router. A cluster's
+// follower has none.
 func (b *Broker) DetectProblems(router string, raise problem.Raise) {
 	name := b.opts.Name
 	b.Info().Store.DetectProblems(name, router, raise)

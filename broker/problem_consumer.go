@@ -134,7 +134,8 @@ func (j *judgement) stalledConsumer(l *outLink, served bool, ready int64, waited
 	return true
 }
 
-// allowance returns for how long a healthy consumer in this state may make no progress, or 0 if that is not known.
+// allowance returns for how long a healthy consumer in this state may make no progress, or 0 if
+// that is not known.
 func (l *outLink) allowance(othersWait bool) time.Duration {
 	timeout := l.n.ackTimeout()
 	switch {
@@ -148,7 +149,8 @@ func (l *outLink) allowance(othersWait bool) time.Duration {
 	return timeout
 }
 
-// withheld explains why the least selective of the consumers that have credit gets none of the ready messages.
+// withheld explains why the least selective of the consumers that have credit gets none of the
+// ready messages.
 func (j *judgement) withheld(l *outLink, ready int64, waited time.Duration) {
 	const format = "The %s holds %s that its consumers do not get although they have credit: %s"
 	switch {

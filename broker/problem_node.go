@@ -20,7 +20,8 @@ const (
 	minLosses  = 5               // the fewest lost or refused messages that count as a systematic problem
 )
 
-// Findings returns the problems of the list's first node, including the normal states that explain why messages wait.
+// Findings returns the problems of the list's first node, including the normal states that explain
+// why messages wait.
 func (l List) Findings() []problem.Finding {
 	k := l.broker.lock()
 	defer k.unlock()
@@ -227,7 +228,8 @@ func (j *judgement) getsCopies() bool {
 	return slices.ContainsFunc(j.k.replication.bridges, func(b *bridge) bool { return b.follower.FeedsEnqueues(j.d.Name) })
 }
 
-// explainCopies adds to the latest finding, which is about a backlog, that the messages come from another site.
+// explainCopies adds to the latest finding, which is about a backlog, that the messages come from
+// another site.
 func (j *judgement) explainCopies() {
 	if j.kept && j.getsCopies() {
 		j.found[len(j.found)-1].Text += "; a bridge fills it with copies that stay when the other site consumes its own (generateQueueEvents 1)"
@@ -384,7 +386,8 @@ func (j *judgement) topic() {
 	}
 }
 
-// unsubscribes finds a durable subscription that misses messages because its client keeps deleting it.
+// unsubscribes finds a durable subscription that misses messages because its client keeps deleting
+// it.
 func (j *judgement) unsubscribes() {
 	switch u := j.n.past.unsubscribed; {
 	case u == nil:

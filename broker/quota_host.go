@@ -14,18 +14,22 @@ import (
 
 // Limits bound the memory and queues that clients can use.
 type Limits struct {
-	// Memory bounds, in bytes, open transactions, incomplete messages, links, and the on-demand queues with the messages
-	// that they keep in memory. Declared queues count too, but only pause senders. 0 = the default from the broker's [Options].
+	// Memory bounds, in bytes, open transactions, incomplete messages, links, and the on-demand
+	// queues with the messages that they keep in memory. Declared queues count too, but only pause
+	// senders. 0 = the default from the broker's [Options].
 	Memory int64
 	// UserMemory is how much of Memory one user may have; 0 = half.
 	UserMemory int64
-	// Queues and UserQueues bound the number of on-demand queues, for all users and for one; 0 = no limit. An on-demand
-	// queue is a dynamic one, a subscription, or one that a template or a tenant has created.
+	// Queues and UserQueues bound the number of on-demand queues, for all users and for one; 0 = no
+	// limit. An on-demand queue is a dynamic one, a subscription, or one that a template or a
+	// tenant has created.
 	Queues, UserQueues int
-	// TenantMemory and TenantQueues are UserMemory and UserQueues for all the users of a tenant; 0 = a share of Memory or Queues.
+	// TenantMemory and TenantQueues are UserMemory and UserQueues for all the users of a tenant; 0
+	// = a share of Memory or Queues.
 	TenantMemory int64
 	TenantQueues int
-	// UserDisk and TenantDisk bound, in bytes, the stored messages in the on-demand queues of a user and of a tenant; 0 = no limit.
+	// UserDisk and TenantDisk bound, in bytes, the stored messages in the on-demand queues of a
+	// user and of a tenant; 0 = no limit.
 	UserDisk, TenantDisk int64
 	// DeliveryDelay is how long a sender may delay a message, in milliseconds; 0 = no limit.
 	DeliveryDelay int64
@@ -81,7 +85,8 @@ type quotas struct {
 	nextPauseLog      int64 // core.elapsed from which a pause at maxMemory is logged again
 }
 
-// updateMemoryLimit recomputes the limit from the setting or the default. A small limit also shrinks the cache of stored messages.
+// updateMemoryLimit recomputes the limit from the setting or the default. A small limit also
+// shrinks the cache of stored messages.
 func (k *core) updateMemoryLimit() {
 	l := &k.quotas.limits
 	limit := l.Memory
@@ -100,7 +105,8 @@ func (k *core) updateMemoryLimit() {
 
 func (k *core) commonMemory() quota.Common { return k.quotas.Common(len(k.nodes)) }
 
-// closeIfRefused closes the account if *refusal is set. It takes a pointer so that it can be deferred on a named result.
+// closeIfRefused closes the account if *refusal is set. It takes a pointer so that it can be
+// deferred on a named result.
 func (q *quotas) closeIfRefused(a *quota.Account, refusal **amqp.Error) {
 	if *refusal != nil {
 		q.Close(a)
@@ -141,8 +147,9 @@ func (k *core) countRefusal(user string, e *amqp.Error) *amqp.Error {
 // linkOverhead is the memory that a link takes besides its names and its selector, in bytes.
 const linkOverhead = 1024
 
-// chargeLink charges the memory of a new link to record, or returns why the link is refused. For a direct client or a waypoint it
-// charges only its default outcome and the selector in f, which may be nil. chargeLinks covers the rest for a direct client.
+// chargeLink charges the memory of a new link to record, or returns why the link is refused. For a
+// direct client or a waypoint it charges only its default outcome and the selector in f, which may
+// be nil. chargeLinks covers the rest for a direct client.
 func (c *conn) chargeLink(k *core, record *quota.Account, a *amqp.Attach, f *filter) *amqp.Error {
 	size := 0
 	if c.uplink && !c.isWaypoint(a) {
@@ -171,10 +178,12 @@ type QuotaUsage struct {
 	Queues       int
 }
 
-// maxListedQuotas is how many users and tenants [Broker.QuotaUsage] lists for each of the three quotas.
+// maxListedQuotas is how many users and tenants [Broker.QuotaUsage] lists for each of the three
+// quotas.
 const maxListedQuotas = 20
 
-// QuotaUsage returns the users and tenants that use the most memory, disk space or queues, sorted by name.
+// QuotaUsage returns the users and tenants that use the most memory, disk space or queues, sorted
+// by name.
 func (b *Broker) QuotaUsage() []QuotaUsage {
 	k := b.lock()
 	k.classifyQueues()

@@ -36,7 +36,8 @@ func (n *node) admitMove(k *core, target *node, m *queue.Message, space string) 
 	return target.admitFrom(k, n, m)
 }
 
-// admitFrom is admitMessage for a message that leaves the queue source, which is nil for a new message.
+// admitFrom is admitMessage for a message that leaves the queue source, which is nil for a new
+// message.
 func (n *node) admitFrom(k *core, source *node, m *queue.Message) *amqp.Error {
 	if source == nil {
 		return n.admitMessage(k, m)
@@ -139,7 +140,8 @@ func (n *node) takesReserve(k *core, more quota.Usage) bool {
 	return n.onDemand != nil && n.subscription == nil && !n.isEmpty() && k.quotas.Crowds(&n.onDemand.QueueAccount, more)
 }
 
-// checkRoomToForward refuses to start forwarding to one of the broker's topics if the backlog of n leaves no quota for the copies.
+// checkRoomToForward refuses to start forwarding to one of the broker's topics if the backlog of n
+// leaves no quota for the copies.
 func (n *node) checkRoomToForward(k *core, to string) *amqp.Error {
 	if target := k.lookupConfigured(to); n.forwards || target == nil || target.topic == nil || !n.takesReserve(k, quota.Usage{}) {
 		return nil

@@ -13,11 +13,12 @@ import (
 // This file decides which user is charged for a queue, and stores that user so that the charge
 // survives a restart.
 
-// tenantUser returns the pseudo-user that is charged for the queues of a tenant that none of its users has created through a link. space
-// is the prefix of the tenant's addresses.
+// tenantUser returns the pseudo-user that is charged for the queues of a tenant that none of its
+// users has created through a link. space is the prefix of the tenant's addresses.
 func tenantUser(space string) string { return queuelink.InTenant("the queues", space) }
 
-// tenantUserFor returns the tenantUser of a user's tenant if name is in that tenant's address space, and otherwise "".
+// tenantUserFor returns the tenantUser of a user's tenant if name is in that tenant's address
+// space, and otherwise "".
 func tenantUserFor(user, name string) string {
 	tenant := queuelink.TenantOf(user)
 	for i := 0; tenant != "" && i < min(len(name), maxSpaceLength); i++ {
@@ -99,8 +100,8 @@ func (n *node) takeOver(k *core, user string) *amqp.Error {
 	return nil
 }
 
-// keepInTenant makes sure that an on-demand queue is charged to the tenant with that address space, or to one of its users. It returns the
-// error of takeOver.
+// keepInTenant makes sure that an on-demand queue is charged to the tenant with that address space,
+// or to one of its users. It returns the error of takeOver.
 func (n *node) keepInTenant(k *core, space string) *amqp.Error {
 	k.classifyQueues()
 	if user := tenantUser(space); n.onDemand == nil {
@@ -130,8 +131,9 @@ func (n *node) meteringRestorer(k *core) func(*core) {
 	}
 }
 
-// The record of owners says who is charged for each durable on-demand queue. It has one message for each, which is stored in the batch that
-// declares the queue. An earlier release keeps the record but does not update it, so an entry names its queue by both id and name.
+// The record of owners says who is charged for each durable on-demand queue. It has one message for
+// each, which is stored in the batch that declares the queue. An earlier release keeps the record
+// but does not update it, so an entry names its queue by both id and name.
 
 const ownersName = queuelink.InternalPrefix + "owners"
 
@@ -218,7 +220,8 @@ func (k *core) forgetOwner(entry queue.Seq) {
 	}
 }
 
-// recoverOwners charges the queues that have just been loaded to their owners, and removes the entries that have no queue.
+// recoverOwners charges the queues that have just been loaded to their owners, and removes the
+// entries that have no queue.
 func (k *core) recoverOwners() error {
 	var obsolete []queue.Seq
 	err := k.readRecord(ownersName, func(seq queue.Seq, entry []byte) {

@@ -16,8 +16,9 @@ import (
 // A declared queue counts only towards the "common memory", which is the broker's total under
 // maxMemory.
 
-// onDemand is the accounting of a queue that a client has created, as a dynamic node, as a subscription, through a template, or
-// as a tenant through management. The queue and its messages are charged to the user who created it.
+// onDemand is the accounting of a queue that a client has created, as a dynamic node, as a
+// subscription, through a template, or as a tenant through management. The queue and its messages
+// are charged to the user who created it.
 type onDemand struct {
 	quota.QueueAccount
 	template *Template // the template whose limit it counts against; nil for a dynamic queue, or if the template was deleted
@@ -47,9 +48,9 @@ func (n *node) footprint(m *queue.Message) quota.Usage {
 	return quota.Usage{Memory: n.q.Footprint(m), Disk: n.q.StoredFootprint(m)}
 }
 
-// createOnDemand creates a queue for a client and charges it to the creator's user, or returns the refusal. t is nil for a dynamic
-// queue. creator is nil for a dead-letter or expiry queue, which is charged to t. Its messages would be lost, so only
-// admitDeadLetterQueue limits it.
+// createOnDemand creates a queue for a client and charges it to the creator's user, or returns the
+// refusal. t is nil for a dynamic queue. creator is nil for a dead-letter or expiry queue, which is
+// charged to t. Its messages would be lost, so only admitDeadLetterQueue limits it.
 func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *quota.Account) (*node, *amqp.Error) {
 	k.classifyQueues()
 	if creator != nil {
@@ -68,8 +69,9 @@ func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *quota.A
 	return n, e
 }
 
-// admitQueue returns the refusal if one more queue would exceed a limit of the user, the tenant, the template or the broker, or the
-// memory limit; otherwise nil. Refusals are counted and logged. t may be nil.
+// admitQueue returns the refusal if one more queue would exceed a limit of the user, the tenant,
+// the template or the broker, or the memory limit; otherwise nil. Refusals are counted and logged.
+// t may be nil.
 func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 	return k.countRefusal(user, k.quotas.CheckQueue(name, user, t.limit()))
 }
@@ -79,8 +81,8 @@ func (n *node) meterForTemplate(k *core, t *Template) {
 	n.meter(k, fmt.Sprintf("the queues of template %q", t.Prefix), &onDemand{template: t, creatorUnknown: true})
 }
 
-// startMetering makes n an on-demand queue: it counts the queue against the user and the template, and charges its memory to the
-// user. t is nil unless a template has created the queue.
+// startMetering makes n an on-demand queue: it counts the queue against the user and the template,
+// and charges its memory to the user. t is nil unless a template has created the queue.
 func (n *node) startMetering(k *core, user string, t *Template) {
 	n.meter(k, user, &onDemand{template: t, dynamic: t == nil})
 }
@@ -98,7 +100,8 @@ func (n *node) meter(k *core, user string, d *onDemand) {
 	n.updateCharge(k)
 }
 
-// stopMetering releases the charges of a queue that is deleted, or that an operator has defined explicitly.
+// stopMetering releases the charges of a queue that is deleted, or that an operator has defined
+// explicitly.
 func (n *node) stopMetering(k *core) {
 	n.unclassified = false
 	k.forgetOwner(k.quotas.exempt[n])
@@ -130,8 +133,8 @@ func (n *node) updateCharge(k *core) {
 	}
 }
 
-// admitMessage updates the charges of an on-demand queue, and returns the refusal if there is no memory or disk quota for m. It returns
-// nil if m fits, and for any other queue.
+// admitMessage updates the charges of an on-demand queue, and returns the refusal if there is no
+// memory or disk quota for m. It returns nil if m fits, and for any other queue.
 func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
 	if n.q.KeepsLastValues() {
 		if e := n.subscription.errNoSpaceForValue(m); e != nil || n.onDemand == nil || n.replacesLarger(m) {
@@ -213,7 +216,8 @@ func (n *node) errDiskQuota(k *core, size int64) *amqp.Error {
 	return k.markIfBeyondQuota(e, quota.QueueHeadroom, n.onDemand.User(), quota.Usage{Disk: size})
 }
 
-// hasSpareDisk reports whether the queue is declared, or can store size more bytes within half of its disk quotas.
+// hasSpareDisk reports whether the queue is declared, or can store size more bytes within half of
+// its disk quotas.
 func (n *node) hasSpareDisk(k *core, size int64) bool {
 	return n.onDemand == nil || k.store == nil || k.quotas.HasSpareDisk(n.onDemand.User(), size)
 }
@@ -232,7 +236,8 @@ func (n *node) countDeclared(k *core) {
 	k.quotas.ResizeShare(&n.share, size)
 }
 
-// followsCommonLimit reports whether n may pause senders for memory. A queue that drops or replaces messages instead may never shrink.
+// followsCommonLimit reports whether n may pause senders for memory. A queue that drops or replaces
+// messages instead may never shrink.
 func (n *node) followsCommonLimit() bool {
 	if s := n.subscription; s != nil && (s.topic.node == nil || s.topic.node.q.Definition.Topic.Drop) {
 		return false
@@ -270,7 +275,8 @@ func (n *node) applyCommonLimit(k *core) {
 	}
 }
 
-// roomInMemory limits the credit of a queue's senders while memory is scarce, to about a quarter of what is free.
+// roomInMemory limits the credit of a queue's senders while memory is scarce, to about a quarter of
+// what is free.
 func (n *node) roomInMemory(k *core) int64 {
 	c := k.commonMemory()
 	if !c.IsScarce() || !n.followsCommonLimit() {
@@ -291,8 +297,9 @@ func (n *node) chargeFor(k *core, m *queue.Message) quota.Usage {
 	return n.footprint(m)
 }
 
-// precharge charges a subscription for a message that it is about to get, so that the memory checks for the message's other copies
-// include this one. The next updateCharge replaces that amount by the real one.
+// precharge charges a subscription for a message that it is about to get, so that the memory checks
+// for the message's other copies include this one. The next updateCharge replaces that amount by
+// the real one.
 func (n *node) precharge(k *core, m *queue.Message) {
 	if d := n.onDemand; d != nil {
 		used := d.Usage()
@@ -322,7 +329,8 @@ func (k *core) updateCharges(subscriptions []*node) {
 	}
 }
 
-// admitSelector returns the refusal if an account has no memory for the selector text in place of former.
+// admitSelector returns the refusal if an account has no memory for the selector text in place of
+// former.
 func (k *core) admitSelector(a quota.Account, former, text string) *amqp.Error {
 	if growth := selectorSize(text) - selectorSize(former); growth > 0 {
 		return k.checkMemoryWith(quota.NoHeadroom, a, growth)

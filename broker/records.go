@@ -10,9 +10,10 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// The broker keeps its own records as queues that have the role queue.Counting, because every release can store and replicate those: the
-// store's id, the commit journal and its copy, the applied sections, the templates, the counters of bridges, the ledger, the owners of
-// queues and a handover. Their nodes are in core.records, where no client, template or management request looks.
+// The broker keeps its own records as queues that have the role queue.Counting, because every
+// release can store and replicate those: the store's id, the commit journal and its copy, the
+// applied sections, the templates, the counters of bridges, the ledger, the owners of queues and a
+// handover. Their nodes are in core.records, where no client, template or management request looks.
 // A change to their contents needs a new version: see [format.Records].
 
 func isRecord(d *queue.Definition) bool { return d.Role == queue.Counting }
@@ -25,8 +26,9 @@ func (k *core) registryOf(q *queue.Queue) map[string]*node {
 	return k.nodes
 }
 
-// checkName returns why a new queue or topic cannot have its name, or nil. One that an earlier release has stored under a reserved name
-// stays usable, and such a topic can have new subscriptions.
+// checkName returns why a new queue or topic cannot have its name, or nil. One that an earlier
+// release has stored under a reserved name stays usable, and such a topic can have new
+// subscriptions.
 func checkName(d *queue.Definition) *amqp.Error {
 	if isRecord(d) || isAnchor(d) || (d.Subscription.Topic != "" && !d.Subscription.Declared) {
 		return nil
@@ -40,7 +42,8 @@ func checkName(d *queue.Definition) *amqp.Error {
 	return nil
 }
 
-// declareRecord creates a record. It fails if an earlier release has stored a user's queue under its name.
+// declareRecord creates a record. It fails if an earlier release has stored a user's queue under
+// its name.
 func (k *core) declareRecord(d queue.Definition) *amqp.Error {
 	if k.nodes[d.Name] != nil {
 		return errNotAllowed("the broker needs the name %q, which a queue has: move its messages and delete it", d.Name)
@@ -50,7 +53,8 @@ func (k *core) declareRecord(d queue.Definition) *amqp.Error {
 	return err
 }
 
-// appendToRecord adds a message to the store batch, for a record whose name no user's queue has. It creates the record if necessary.
+// appendToRecord adds a message to the store batch, for a record whose name no user's queue has. It
+// creates the record if necessary.
 func (k *core) appendToRecord(name string, content []byte) queue.Seq {
 	if k.records[name] == nil {
 		k.declareRecord(queue.Definition{Name: name, Durable: true})
@@ -63,7 +67,8 @@ func (k *core) appendToRecord(name string, content []byte) queue.Seq {
 	return seq
 }
 
-// readRecord calls f with each message of a record that has just been loaded, in no particular order. A damaged one is empty.
+// readRecord calls f with each message of a record that has just been loaded, in no particular
+// order. A damaged one is empty.
 func (k *core) readRecord(name string, f func(queue.Seq, []byte)) error {
 	n := k.records[name]
 	if n == nil {
@@ -91,7 +96,8 @@ func (k *core) deleteRecord(name string) {
 	}
 }
 
-// hasLedger reports whether entries are stored. An earlier release may have stored a user's queue under the ledger's name.
+// hasLedger reports whether entries are stored. An earlier release may have stored a user's queue
+// under the ledger's name.
 func (k *core) hasLedger() bool {
 	return k.store != nil && k.storeErr == nil && k.nodes[ledgerName] == nil
 }

@@ -33,7 +33,8 @@ func releasePolicyOf(d *queue.Definition) clientrule.ReleasePolicy {
 	}
 }
 
-// isClientRelease reports whether a release comes from an application that takes part in no transaction.
+// isClientRelease reports whether a release comes from an application that takes part in no
+// transaction.
 func (s *session) isClientRelease(state amqp.Raw) bool {
 	if s.c.uplink {
 		return bytes.Equal(state, queuelink.StateClientReleased)
@@ -41,8 +42,8 @@ func (s *session) isClientRelease(state amqp.Raw) bool {
 	return !s.transacted && !s.c.peerIsRouter
 }
 
-// failsByRelease records the outcome released, and reports whether it counts as a failed delivery. The delivery must no longer count as
-// unsettled, and its outcome is applied next.
+// failsByRelease records the outcome released, and reports whether it counts as a failed delivery.
+// The delivery must no longer count as unsettled, and its outcome is applied next.
 func (d *delivery) failsByRelease(k *core, outcome amqp.Raw) bool {
 	l, policy := d.l, releasePolicyOf(d.l.n.q.Definition)
 	d.repeatedReleases = l.releases.Note(releaseHost{l}, policy, clientrule.Released{

@@ -32,8 +32,9 @@ func (c *conn) logPeer(a *amqp.Attach) *logPeer {
 	return p
 }
 
-// admitToLog returns an error if n is a replicationSource to which the link may not attach. Otherwise it returns the link's peer,
-// or nil if n is not a replicationSource. forClient means that a router attached the link for a client, which is always refused.
+// admitToLog returns an error if n is a replicationSource to which the link may not attach.
+// Otherwise it returns the link's peer, or nil if n is not a replicationSource. forClient means
+// that a router attached the link for a client, which is always refused.
 func (c *conn) admitToLog(n *node, a *amqp.Attach, forClient bool) (*logPeer, *amqp.Error) {
 	if n.log == nil {
 		return nil, nil
@@ -45,8 +46,8 @@ func (c *conn) admitToLog(n *node, a *amqp.Attach, forClient bool) (*logPeer, *a
 	return p, p.authorize(n)
 }
 
-// authorize returns an error unless the peer matches the bridgeUser or bridgeRouter of the source n. A source without them admits
-// any peer.
+// authorize returns an error unless the peer matches the bridgeUser or bridgeRouter of the source
+// n. A source without them admits any peer.
 func (p *logPeer) authorize(n *node) *amqp.Error {
 	switch access := n.q.Definition.Access; {
 	case access == queue.Access{}:
@@ -59,8 +60,9 @@ func (p *logPeer) authorize(n *node) *amqp.Error {
 	return errNotTheBridge(n, p.String()+", which its bridgeRouter and bridgeUser do not name")
 }
 
-// authorizeHandover returns an error if the peer, which has passed authorize, may not request the handover of queues. If the source
-// does not name its bridge, only the peer that is receiving its events may. A broker without a router allows any peer.
+// authorizeHandover returns an error if the peer, which has passed authorize, may not request the
+// handover of queues. If the source does not name its bridge, only the peer that is receiving its
+// events may. A broker without a router allows any peer.
 func (p *logPeer) authorizeHandover(k *core, n *node) *amqp.Error {
 	if n.q.Definition.Access != (queue.Access{}) || k.opts.Router == "" {
 		return nil

@@ -92,7 +92,8 @@ func (b *Broker) Bridges() (list []BridgeInfo) {
 	return list
 }
 
-// StaleReplicas counts the replicas in state [ReplicaStale], including those whose bridge was deleted.
+// StaleReplicas counts the replicas in state [ReplicaStale], including those whose bridge was
+// deleted.
 func (b *Broker) StaleReplicas() (count int) {
 	k := b.lock()
 	defer k.unlock()
@@ -104,8 +105,8 @@ func (b *Broker) StaleReplicas() (count int) {
 	return count
 }
 
-// ResumeBridge restarts a bridge that has stopped at a gap. Its replicas are resynced from the source. It does nothing to a bridge
-// in any other state.
+// ResumeBridge restarts a bridge that has stopped at a gap. Its replicas are resynced from the
+// source. It does nothing to a bridge in any other state.
 func (b *Broker) ResumeBridge(name string) error {
 	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if n.bridge == nil {
@@ -261,8 +262,8 @@ func (n *node) checkSyncUpdate(k *core, d *queue.Definition) error {
 	return nil
 }
 
-// announceEvents tells the other sites that an update has turned a queue's replication on or off. was is the previous setting.
-// Turning it on also starts a sync of the queue's messages.
+// announceEvents tells the other sites that an update has turned a queue's replication on or off.
+// was is the previous setting. Turning it on also starts a sync of the queue's messages.
 func (n *node) announceEvents(k *core, was queue.Events) {
 	if n.q.Definition.Events != was && (n.q.Definition.Waypoint || n.isListedByName(k)) {
 		k.opts.Moved(n.q.Definition.Name) // the queue's lineage in the directory, which tells a replica from a shard, has changed

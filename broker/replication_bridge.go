@@ -10,9 +10,10 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A bridge consumes the events of a replication log at another site and applies them to the local replicas. It attaches its own
-// links through the hosting router. Its position in the log is the sequence number of its own (empty) queue. That number is stored
-// in the same batch as the effects of each event, so a redelivered event is recognized as a duplicate.
+// A bridge consumes the events of a replication log at another site and applies them to the local
+// replicas. It attaches its own links through the hosting router. Its position in the log is the
+// sequence number of its own (empty) queue. That number is stored in the same batch as the effects
+// of each event, so a redelivered event is recognized as a duplicate.
 type bridge struct {
 	n        *node
 	follower replica.Follower
@@ -100,7 +101,8 @@ func (b *bridge) window() int {
 	return min(max(batches, eventWindowBytes/b.recentSize), maxEventsInFlight)
 }
 
-// noteEventSize records the size of an event, and revokes credit that was given for much shorter ones.
+// noteEventSize records the size of an event, and revokes credit that was given for much shorter
+// ones.
 func (b *bridge) noteEventSize(k *core, size int) {
 	b.recentSize = max(size, b.recentSize-b.recentSize/16)
 	if int(b.in.CreditOut()) > 2*b.window() {
@@ -123,8 +125,9 @@ type brokerInitiatedLink interface {
 
 func (*bridge) remoteAttached(*core, *amqp.Attach) {}
 
-// poll does the bridge's periodic work: it attaches the links, retries events that had to wait, and checks for gaps and unanswered
-// requests. After an unreadable event it detaches the links, so that the event is fetched again.
+// poll does the bridge's periodic work: it attaches the links, retries events that had to wait, and
+// checks for gaps and unanswered requests. After an unreadable event it detaches the links, so that
+// the event is fetched again.
 func (b *bridge) poll(k *core) {
 	if b.s == nil {
 		if k.uplink != nil && k.elapsed >= b.retryAt && (b.stats.State != BridgeGap || len(b.nextRequest.Take) > 0) {
@@ -154,8 +157,8 @@ func (b *bridge) poll(k *core) {
 	}
 }
 
-// attach begins a session with the bridge's two links on the uplink, grants credit and prepares the first request. If the session
-// cannot begin, it schedules a retry.
+// attach begins a session with the bridge's two links on the uplink, grants credit and prepares the
+// first request. If the session cannot begin, it schedules a retry.
 func (b *bridge) attach(k *core) {
 	c := k.uplink
 	c.markDirty(k)
@@ -188,8 +191,9 @@ func (b *bridge) attach(k *core) {
 	}
 }
 
-// detach ends the bridge's session, if it has one, and drops the buffered events, which the source will redeliver. A request in
-// flight becomes pending again. poll may attach again after bridgeRetryDelay.
+// detach ends the bridge's session, if it has one, and drops the buffered events, which the source
+// will redeliver. A request in flight becomes pending again. poll may attach again after
+// bridgeRetryDelay.
 func (b *bridge) detach(k *core) {
 	if b.s == nil {
 		return
@@ -215,8 +219,8 @@ func (b *bridge) detach(k *core) {
 	}
 }
 
-// retryLater detaches the links until bridgeRetryDelay has passed. Unless the bridge is stopped at a gap, its state becomes
-// BridgeConnecting with the reason why.
+// retryLater detaches the links until bridgeRetryDelay has passed. Unless the bridge is stopped at
+// a gap, its state becomes BridgeConnecting with the reason why.
 func (b *bridge) retryLater(k *core, why string) {
 	b.detach(k)
 	b.retryAt = k.elapsed + bridgeRetryDelay
@@ -234,7 +238,8 @@ func (b *bridge) setState(k *core, s BridgeState, why string) {
 	b.stats.Why = why
 }
 
-// remoteDetached ends the session and schedules a retry, because the peer has refused or detached a link. e may be nil.
+// remoteDetached ends the session and schedules a retry, because the peer has refused or detached a
+// link. e may be nil.
 func (b *bridge) remoteDetached(k *core, e *amqp.Error) {
 	why := "the link to " + b.settings().Source + " was detached"
 	if e != nil {
@@ -243,7 +248,8 @@ func (b *bridge) remoteDetached(k *core, e *amqp.Error) {
 	b.retryLater(k, why)
 }
 
-// cleanUp resets the bridge when a link has ended with its session or connection. The next poll may attach again without a delay.
+// cleanUp resets the bridge when a link has ended with its session or connection. The next poll may
+// attach again without a delay.
 func (b *bridge) cleanUp(k *core, _ yielder) {
 	if b.s != nil {
 		b.retryLater(k, "the connection to the router was lost")
@@ -280,9 +286,10 @@ func (b *bridge) sendRequest(k *core) {
 	b.out.Send(&amqp.OutDelivery{Tag: k.lastTag}, b.sentRequest.encode(), nil, nil)
 }
 
-// handleRequestOutcome handles the source's outcome for the request in flight, and ignores a non-terminal state. After accepted,
-// the bridge calls onAccepted, applies the buffered events and sends the next request; if it is stopped at a gap, it detaches
-// instead. Any other outcome detaches it for a retry.
+// handleRequestOutcome handles the source's outcome for the request in flight, and ignores a
+// non-terminal state. After accepted, the bridge calls onAccepted, applies the buffered events and
+// sends the next request; if it is stopped at a gap, it detaches instead. Any other outcome
+// detaches it for a retry.
 func (b *bridge) handleRequestOutcome(k *core, state amqp.Raw) {
 	code, _ := amqp.StateCode(state)
 	if !b.awaitingOutcome || code < amqp.CodeAccepted || code > amqp.CodeModified {

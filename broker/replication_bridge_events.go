@@ -20,8 +20,9 @@ type receivedEvent struct {
 	event replica.Event
 }
 
-// handleTransfer collects one frame of an event, and passes the complete event to handleEvent. If memory is short or the bridge's
-// own request comes back, the bridge retries later. After an unreadable message it ignores further transfers.
+// handleTransfer collects one frame of an event, and passes the complete event to handleEvent. If
+// memory is short or the bridge's own request comes back, the bridge retries later. After an
+// unreadable message it ignores further transfers.
 func (b *bridge) handleTransfer(k *core, t *amqp.Transfer, payload []byte) {
 	if b.s == nil || b.unreadable {
 		return
@@ -71,9 +72,10 @@ func parseEvent(payload []byte) (replica.Event, error) {
 	return replica.Parse(body)
 }
 
-// handleEvent applies an event if it is the next one, acknowledges and drops it if it is a duplicate, and buffers it otherwise. It
-// then applies the buffered events that are due. It may first adopt the event's log as the bridge's origin, or invalidate the
-// origin if the source's run has changed.
+// handleEvent applies an event if it is the next one, acknowledges and drops it if it is a
+// duplicate, and buffers it otherwise. It then applies the buffered events that are due. It may
+// first adopt the event's log as the bridge's origin, or invalidate the origin if the source's run
+// has changed.
 func (b *bridge) handleEvent(k *core, id amqp.Serial, e replica.Event) {
 	d := b.n.q.Definition
 	if d.Feed.Origin == "" && !b.syncRequested() {
@@ -118,7 +120,8 @@ func (b *bridge) advanceExpected(k *core) {
 	}
 }
 
-// firstBuffered returns the buffered event with the lowest sequence number, and that number. ok is false if none is buffered.
+// firstBuffered returns the buffered event with the lowest sequence number, and that number. ok is
+// false if none is buffered.
 func (b *bridge) firstBuffered() (at queue.Seq, a receivedEvent, ok bool) {
 	if len(b.buffered) == 0 {
 		return 0, a, false
@@ -127,8 +130,9 @@ func (b *bridge) firstBuffered() (at queue.Seq, a receivedEvent, ok bool) {
 	return at, b.buffered[at], true
 }
 
-// applyBuffered applies the buffered events that are next in sequence. If one fails, the bridge enters BridgeWaiting; it returns to
-// BridgeRunning once they succeed. A first event from another log is handled as a gap.
+// applyBuffered applies the buffered events that are next in sequence. If one fails, the bridge
+// enters BridgeWaiting; it returns to BridgeRunning once they succeed. A first event from another
+// log is handled as a gap.
 func (b *bridge) applyBuffered(k *core) {
 	if b.s == nil || len(b.buffered) == 0 {
 		return
@@ -167,9 +171,10 @@ func (b *bridge) applyBuffered(k *core) {
 // eventBatchPool holds empty batches. "make bench-queues BENCH=sites" shows what it saves.
 var eventBatchPool = sync.Pool{New: func() any { return new(replica.Batch) }}
 
-// applyEvent proposes the operations of an event, and acknowledges its delivery once they are committed. An event that the next one
-// continues is kept until its batch is complete. It asks the source for definitions or a sync if the replicas need them. After an
-// error nothing is proposed, and the caller retries the event later.
+// applyEvent proposes the operations of an event, and acknowledges its delivery once they are
+// committed. An event that the next one continues is kept until its batch is complete. It asks the
+// source for definitions or a sync if the replicas need them. After an error nothing is proposed,
+// and the caller retries the event later.
 func (b *bridge) applyEvent(k *core, a *receivedEvent) error {
 	if k.diskFull && b.n.q.Definition.Durable {
 		return errors.New("the disk of the broker is full")
@@ -242,8 +247,9 @@ func (b *bridge) applyEvent(k *core, a *receivedEvent) error {
 	return nil
 }
 
-// acknowledge marks deliveries as ready to settle. Once as many as the bridge's Ack setting are ready, or no more are being
-// applied, it accepts them in ranges of up to that size and replenishes the link's credit.
+// acknowledge marks deliveries as ready to settle. Once as many as the bridge's Ack setting are
+// ready, or no more are being applied, it accepts them in ranges of up to that size and replenishes
+// the link's credit.
 func (b *bridge) acknowledge(k *core, ids ...amqp.Serial) {
 	b.applied = append(b.applied, ids...)
 	if most := max(1, b.settings().Ack); len(b.applied) < most && b.applying > 0 {
@@ -289,12 +295,13 @@ func (b *bridge) adoptLog(k *core, e *replica.Event) {
 	b.expected = b.n.q.Next()
 }
 
-// sameRun reports whether e comes from the same broker process as the last applied event. If so, sequence numbers identify the same
-// messages, even when e is from a different log.
+// sameRun reports whether e comes from the same broker process as the last applied event. If so,
+// sequence numbers identify the same messages, even when e is from a different log.
 func (b *bridge) sameRun(e *replica.Event) bool { return e.Run != 0 && e.Run == b.settings().Run }
 
-// invalidateOrigin handles a source that has a different event at the sequence number last applied here: the source was restored
-// from older data and has since reached that number again. Changing the stored origin makes it count as a different log.
+// invalidateOrigin handles a source that has a different event at the sequence number last applied
+// here: the source was restored from older data and has since reached that number again. Changing
+// the stored origin makes it count as a different log.
 func (b *bridge) invalidateOrigin(k *core) {
 	for _, q := range append(b.fedQueues(k), b.n.q) {
 		k.redefine(q, func(d *queue.Definition) { d.Feed.Origin += " as it was" })
@@ -309,7 +316,8 @@ func (b *bridge) fedQueues(k *core) []*queue.Queue {
 	})
 }
 
-// startAtFirstBuffered adopts the log of the first buffered event, and gives the buffered events their local sequence numbers.
+// startAtFirstBuffered adopts the log of the first buffered event, and gives the buffered events
+// their local sequence numbers.
 func (b *bridge) startAtFirstBuffered(k *core) {
 	_, a, _ := b.firstBuffered()
 	b.adoptLog(k, &a.event)
@@ -320,8 +328,8 @@ func (b *bridge) startAtFirstBuffered(k *core) {
 	}
 }
 
-// handleMissingEvent releases the buffered events, so that the source redelivers all events in order. After maxGapRetries attempts
-// it declares a gap.
+// handleMissingEvent releases the buffered events, so that the source redelivers all events in
+// order. After maxGapRetries attempts it declares a gap.
 func (b *bridge) handleMissingEvent(k *core) {
 	b.gapRetries++
 	if b.gapRetries > maxGapRetries {
@@ -338,9 +346,10 @@ func (b *bridge) handleMissingEvent(k *core) {
 	b.replenishCredit(k)
 }
 
-// handleGap applies the bridge's gap policy: it stops the bridge, skips the missing events, or asks for a resync. If the source's
-// log has changed, the policy that skips stops the bridge instead. It does nothing while another request to the source is pending.
-// why describes the gap to the operator.
+// handleGap applies the bridge's gap policy: it stops the bridge, skips the missing events, or asks
+// for a resync. If the source's log has changed, the policy that skips stops the bridge instead. It
+// does nothing while another request to the source is pending. why describes the gap to the
+// operator.
 func (b *bridge) handleGap(k *core, why string) {
 	if b.awaitingOutcome || b.nextRequest.Sync || b.nextRequest.Define || len(b.nextRequest.Take) > 0 {
 		return // recovery is in progress, or another request must reach the source first

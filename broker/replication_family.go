@@ -14,8 +14,8 @@ import (
 // topics (QUEUE 2.12). Such a group is called a family. The source hands over the whole family, and
 // the promoted site also promotes any member whose replica it creates only later.
 
-// parentOf returns the node with which a replicated queue moves: the topic of a subscription, or the anchor of a template. It returns nil
-// if there is none.
+// parentOf returns the node with which a replicated queue moves: the topic of a subscription, or
+// the anchor of a template. It returns nil if there is none.
 func (k *core) parentOf(d *queue.Definition) *node {
 	if d.Events != queue.AllEvents || (d.Waypoint && !d.Subscription.Declared) || isAnchor(d) {
 		return nil
@@ -58,7 +58,8 @@ func (n *node) children(k *core) (all []*node) {
 	return all
 }
 
-// family returns the node's descendants that have its role, and then the node. A topic thus comes after its subscriptions.
+// family returns the node's descendants that have its role, and then the node. A topic thus comes
+// after its subscriptions.
 func (n *node) family(k *core) (all []*node) {
 	for _, c := range n.children(k) {
 		if c.q.Definition.Role == n.q.Definition.Role {
@@ -110,8 +111,9 @@ func (n *node) followParent(k *core) {
 	}
 }
 
-// isArriving reports whether n is a replica that becomes live without a further command: it or its family has been promoted, or
-// waits for a handover. The publishers of a wildcard's topics wait for such a replica, and so do dead letters.
+// isArriving reports whether n is a replica that becomes live without a further command: it or its
+// family has been promoted, or waits for a handover. The publishers of a wildcard's topics wait for
+// such a replica, and so do dead letters.
 func (n *node) isArriving(k *core) bool {
 	d := n.q.Definition
 	if d.Role != queue.Copy || n.q.Gone() || k.replicaState(n.q) == ReplicaStale {
@@ -124,7 +126,8 @@ func (n *node) isArriving(k *core) bool {
 	return parent != nil && parent.isArriving(k)
 }
 
-// blocksTemplate reports whether n is the empty replica of a deleted queue or topic, whose name a template would create here.
+// blocksTemplate reports whether n is the empty replica of a deleted queue or topic, whose name a
+// template would create here.
 func (n *node) blocksTemplate(k *core) bool {
 	if k.replicaState(n.q) != ReplicaOrphaned || n.subscription != nil || n.isAnchor || (n.topic != nil && n.topic.count() > 0) {
 		return false
@@ -133,7 +136,8 @@ func (n *node) blocksTemplate(k *core) bool {
 	return ok && !t.Unlisted && k.checkTemplateSite(t) == nil
 }
 
-// inherits reports whether a queue belongs to a family that is live here because it was promoted from a bridge.
+// inherits reports whether a queue belongs to a family that is live here because it was promoted
+// from a bridge.
 func (k *core) inherits(bridge string, d *queue.Definition) bool {
 	parent := k.parentOf(d)
 	if parent == nil || parent.q.Definition.Role != queue.Live {
@@ -193,7 +197,8 @@ func (g *replicationLog) serveHandovers(k *core) {
 	}
 }
 
-// checkJoin returns an error if the definition d would add n to a family that has left this site, or is leaving it.
+// checkJoin returns an error if the definition d would add n to a family that has left this site,
+// or is leaving it.
 func (n *node) checkJoin(k *core, d *queue.Definition) error {
 	if parent := k.parentOf(d); parent != nil && k.parentOf(n.q.Definition) == nil && n.role == queue.Live &&
 		(parent.role == queue.Former || parent.handoverDeadline != 0) {
@@ -202,8 +207,9 @@ func (n *node) checkJoin(k *core, d *queue.Definition) error {
 	return nil
 }
 
-// startHandover starts to hand the queue and its family over to their replicas. The handover completes once the deliveries in flight to and from its
-// clients are settled, so that none of them is duplicated.
+// startHandover starts to hand the queue and its family over to their replicas. The handover
+// completes once the deliveries in flight to and from its clients are settled, so that none of them
+// is duplicated.
 func (n *node) startHandover(k *core, requester string) {
 	if n.q.Definition.Role != queue.Live || n.handoverDeadline != 0 {
 		return
@@ -218,11 +224,13 @@ func (n *node) startHandover(k *core, requester string) {
 	}
 }
 
-// handoverTimeout is how many milliseconds clients have to settle their deliveries during a handover.
+// handoverTimeout is how many milliseconds clients have to settle their deliveries during a
+// handover.
 const handoverTimeout = 5000
 
-// tryCompleteHandovers completes the handovers once no deliveries are in flight, or their deadlines have passed. They all complete
-// together, because one queue may be the dead-letter queue of another.
+// tryCompleteHandovers completes the handovers once no deliveries are in flight, or their deadlines
+// have passed. They all complete together, because one queue may be the dead-letter queue of
+// another.
 func (x *replication) tryCompleteHandovers(k *core) {
 	busy := func(n *node) bool {
 		inFlight := n.q.Stats().Acquired > 0 || n.pendingBatches > 0 || n.budget.Reserved() > 0 ||
@@ -260,8 +268,8 @@ func (n *node) completeHandover(k *core) {
 	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(n.q.RecordSuspects(ops), queue.Former) })
 }
 
-// applyRoleChange adopts the role in the queue's definition after a handover or promotion, and detaches the links that the new role
-// does not allow.
+// applyRoleChange adopts the role in the queue's definition after a handover or promotion, and
+// detaches the links that the new role does not allow.
 func (n *node) applyRoleChange(k *core) {
 	n.role = n.q.Definition.Role
 	if n.role == queue.Live {
@@ -296,8 +304,8 @@ func (n *node) applyRoleChange(k *core) {
 	k.opts.Moved(n.q.Definition.Name)
 }
 
-// checkRole returns why the queue's replication role does not allow a link on which the peer has the given role, or nil. Browsing
-// is allowed on every queue except internal ones.
+// checkRole returns why the queue's replication role does not allow a link on which the peer has
+// the given role, or nil. Browsing is allowed on every queue except internal ones.
 func (n *node) checkRole(role amqp.Role, browse bool) *amqp.Error {
 	d := n.q.Definition
 	switch {

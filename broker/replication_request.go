@@ -11,11 +11,13 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// requestVersion is the highest version of a bridge's request that this release reads and writes. Version 1 has no
-// version field and no Replicas. Its readers ignore both, so a bridge can send version 2 to any source.
+// requestVersion is the highest version of a bridge's request that this release reads and writes.
+// Version 1 has no version field and no Replicas. Its readers ignore both, so a bridge can send
+// version 2 to any source.
 const requestVersion = 2
 
-// A bridgeRequest is a request from a bridge to its replicationSource. It is sent as JSON in the body of a message.
+// A bridgeRequest is a request from a bridge to its replicationSource. It is sent as JSON in the
+// body of a message.
 type bridgeRequest struct {
 	Hello  bool     `json:"hello,omitempty"`  // asks only for an outcome, which shows that the source is reachable
 	Define bool     `json:"define,omitempty"` // asks for the definitions of the queues
@@ -27,7 +29,8 @@ type bridgeRequest struct {
 	Origin string    `json:"origin,omitempty"` // the id of the log that the bridge follows
 	Had    queue.Seq `json:"had,omitempty"`    // the last event that the bridge has applied
 
-	// Replicas are the queues that the bridge follows. The source reports those that it no longer replicates.
+	// Replicas are the queues that the bridge follows. The source reports those that it no longer
+	// replicates.
 	Replicas []string `json:"replicas,omitempty" since:"2"`
 }
 
@@ -41,8 +44,8 @@ func (r *bridgeRequest) merge(o *bridgeRequest) {
 	}
 }
 
-// addHandover adds the handover of a queue to the request. next, the replica's next sequence number, lets the source ignore a late
-// request for a queue that was promoted since.
+// addHandover adds the handover of a queue to the request. next, the replica's next sequence
+// number, lets the source ignore a late request for a queue that was promoted since.
 func (r *bridgeRequest) addHandover(name string, next queue.Seq) {
 	if r.Next == nil {
 		r.Next = map[string]queue.Seq{}
@@ -70,7 +73,8 @@ func (r *bridgeRequest) encode() []byte {
 	return (&amqp.Message{Header: &amqp.Header{Durable: true}, Body: text}).Append(nil)
 }
 
-// parseRequest reads a request from a message. It fails if the message is malformed, has a newer version or has no known operation.
+// parseRequest reads a request from a message. It fails if the message is malformed, has a newer
+// version or has no known operation.
 func parseRequest(payload []byte) (r bridgeRequest, err error) {
 	body, err := binaryBody(payload)
 	if err == nil {
@@ -82,8 +86,8 @@ func parseRequest(payload []byte) (r bridgeRequest, err error) {
 	return r, err
 }
 
-// binaryBody returns the bytes of a message's first body section, or an error if that is not binary. Events are data sections, and
-// requests AMQP values.
+// binaryBody returns the bytes of a message's first body section, or an error if that is not
+// binary. Events are data sections, and requests AMQP values.
 func binaryBody(payload []byte) ([]byte, error) {
 	s, err := amqp.WalkMessage(payload, amqp.DepthAll, true)
 	if err != nil {

@@ -53,8 +53,9 @@ func (x *replication) remove(k *core, n *node) {
 	}
 }
 
-// A replicationLog is the extra state of a node whose queue holds the events of a replicationSource. It tracks the scans that copy
-// the contents of queues into the log when a bridge asks for a sync.
+// A replicationLog is the extra state of a node whose queue holds the events of a
+// replicationSource. It tracks the scans that copy the contents of queues into the log when a
+// bridge asks for a sync.
 type replicationLog struct {
 	n          *node
 	scans      []syncScan
@@ -73,14 +74,15 @@ func newReplicationLog(n *node) *replicationLog {
 	return g
 }
 
-// eventLinger is how long events are collected after the bridge has caught up. Sent one by one, each would cost a socket write, a
-// commit at the other site, a disposition and a commit here, which is more than its messages cost. A single event after a pause is
-// sent at once, and so is a backlog.
+// eventLinger is how long events are collected after the bridge has caught up. Sent one by one,
+// each would cost a socket write, a commit at the other site, a disposition and a commit here,
+// which is more than its messages cost. A single event after a pause is sent at once, and so is a
+// backlog.
 const eventLinger = 5 * time.Millisecond
 
-// dispatch is node.dispatch for a replication log. Once it has sent events and no backlog remains, it pauses dispatch for
-// eventLinger and sets a timer that schedules the node. A running scan, or a log at a sixteenth of its maxSize, overrides the
-// pause.
+// dispatch is node.dispatch for a replication log. Once it has sent events and no backlog remains,
+// it pauses dispatch for eventLinger and sets a timer that schedules the node. A running scan, or a
+// log at a sixteenth of its maxSize, overrides the pause.
 func (g *replicationLog) dispatch(k *core) {
 	before := g.n.q.Stats()
 	if most := g.n.q.Definition.MaxSize; g.lingering && len(g.scans) == 0 && (most == 0 || before.Size < most/16) {
@@ -120,8 +122,8 @@ func (x *replication) recordEvents(k *core, b *batch) {
 // writeEvents enqueues the recorder's pending events in all replication logs.
 func (x *replication) writeEvents(k *core, b *batch) { x.writeEventsTo(k, b, x.logs) }
 
-// writeEventsTo takes the recorder's pending events, adds operations to b that enqueue them in each of logs, and schedules those
-// nodes. An event is enqueued even if the log is full.
+// writeEventsTo takes the recorder's pending events, adds operations to b that enqueue them in each
+// of logs, and schedules those nodes. An event is enqueued even if the log is full.
 func (x *replication) writeEventsTo(k *core, b *batch, logs []*node) {
 	parts := x.recorder.Take()
 	for i, records := range parts {
@@ -170,8 +172,8 @@ func (x *replication) blocks(n *node) bool {
 	return false
 }
 
-// errBacklog returns an error if the queue is replicated and a replication log is full. It also refuses senders that got their
-// credit before the queue was blocked.
+// errBacklog returns an error if the queue is replicated and a replication log is full. It also
+// refuses senders that got their credit before the queue was blocked.
 func (x *replication) errBacklog(n *node) *amqp.Error {
 	for _, l := range x.logs {
 		if d := l.q.Definition; l.q.Full(1) && x.covers(n.q) {
@@ -181,7 +183,8 @@ func (x *replication) errBacklog(n *node) *amqp.Error {
 	return nil
 }
 
-// scheduleQueues schedules all replicated queues, after a log has started or stopped blocking their senders.
+// scheduleQueues schedules all replicated queues, after a log has started or stopped blocking their
+// senders.
 func (x *replication) scheduleQueues(k *core) {
 	for _, n := range k.nodes {
 		if x.covers(n.q) {
@@ -190,9 +193,10 @@ func (x *replication) scheduleQueues(k *core) {
 	}
 }
 
-// handleBridgeRequest authorizes and carries out a bridge's request to the replicationSource n: it announces queues, starts syncs
-// and starts handovers. If the bridge is ahead of the log, the log gets a new origin. The delivery id is accepted when the batch
-// commits. It returns an error, and changes nothing, if the request is unauthorized, malformed or transactional.
+// handleBridgeRequest authorizes and carries out a bridge's request to the replicationSource n: it
+// announces queues, starts syncs and starts handovers. If the bridge is ahead of the log, the log
+// gets a new origin. The delivery id is accepted when the batch commits. It returns an error, and
+// changes nothing, if the request is unauthorized, malformed or transactional.
 func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, transactional bool, payload []byte) *amqp.Error {
 	peer := l.logPeer
 	if peer == nil { // an anonymous sender
@@ -253,7 +257,8 @@ func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, 
 	return nil
 }
 
-// announceQueues writes the definitions of the replicated queues to all logs. With contents, it also starts to copy their messages.
+// announceQueues writes the definitions of the replicated queues to all logs. With contents, it
+// also starts to copy their messages.
 func (g *replicationLog) announceQueues(k *core, contents bool) {
 	for _, q := range k.state.All() {
 		if k.replication.covers(q) {
@@ -289,7 +294,8 @@ const (
 	scanEventBytes = 64 << 10 // bytes of messages in one event
 )
 
-// recordScans stores whether the log has scans, because a restart ends them; see [queue.Definition.Until].
+// recordScans stores whether the log has scans, because a restart ends them; see
+// [queue.Definition.Until].
 func (g *replicationLog) recordScans(k *core) {
 	switch has := len(g.scans) > 0 || g.lostScans; {
 	case has == g.hasScans() || g.n.q.Gone():
@@ -315,8 +321,8 @@ func (b *bridge) advanceScans(k *core) {
 	}
 }
 
-// continueSync copies more queue contents into the log, as long as the bridge keeps up. It pauses while the log is over a quarter
-// full, to leave space for live events.
+// continueSync copies more queue contents into the log, as long as the bridge keeps up. It pauses
+// while the log is over a quarter full, to leave space for live events.
 func (g *replicationLog) continueSync(k *core) {
 	if len(g.scans) == 0 {
 		return

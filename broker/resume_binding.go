@@ -111,7 +111,8 @@ func (l *outLink) fence(k *core) {
 	l.detachWithError(k, errReplaced)
 }
 
-// A bindingRequest is what the attach of a broker link says about its binding. The zero value is for any other link.
+// A bindingRequest is what the attach of a broker link says about its binding. The zero value is
+// for any other link.
 type bindingRequest struct {
 	queuelink.Binding
 	resumes bool     // the whole path can resume the link
@@ -221,8 +222,8 @@ func (b *binding) linkEnded(k *core, why linkEnd, user string, hasMessages bool)
 	return stays
 }
 
-// isWorthAwaiting reports whether the node must wait for a consumer whose link is lost. A non-durable subscription would otherwise no longer
-// stop its publishers; see isAbandoned.
+// isWorthAwaiting reports whether the node must wait for a consumer whose link is lost. A
+// non-durable subscription would otherwise no longer stop its publishers; see isAbandoned.
 func (b *binding) isWorthAwaiting(hasMessages bool) bool {
 	return b.consumes && (hasMessages || b.exclusive || (b.n.subscription != nil && b.n.isVolatile()))
 }

@@ -103,7 +103,8 @@ func errNothingLeft(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("the link has nothing left at %q", name)}
 }
 
-// markTag returns the delivery tag of a message on a link that can be resumed. It is valid until the next call.
+// markTag returns the delivery tag of a message on a link that can be resumed. It is valid until
+// the next call.
 func (l *outLink) markTag(k *core, seq queue.Seq, m *queue.Message) []byte {
 	mark := queuelink.NewMark(uint64(seq), m.Arrived, m.Suspect)
 	if l.n.q.HasGroups() {

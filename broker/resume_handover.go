@@ -22,9 +22,10 @@ import (
 
 const handoverName = queuelink.InternalPrefix + "handover"
 
-// StoreVolatile prepares a planned change of leader. It stores the messages of temporary queues and non-durable subscriptions for the next
-// leader, and which messages were never sent. The router must be disconnected. If the leadership stays, call [Broker.DiscardVolatile].
-// An error means that there are such nodes, and that their messages may not be stored.
+// StoreVolatile prepares a planned change of leader. It stores the messages of temporary queues and
+// non-durable subscriptions for the next leader, and which messages were never sent. The router
+// must be disconnected. If the leadership stays, call [Broker.DiscardVolatile]. An error means that
+// there are such nodes, and that their messages may not be stored.
 func (b *Broker) StoreVolatile() error {
 	began := time.Now()
 	b.stopJobs() // a later commit would add to nodes that have been stored
@@ -58,8 +59,8 @@ func (b *Broker) commitHandover(began time.Time) error {
 	return err
 }
 
-// awaitPendingBatches waits until the store batches that were submitted are applied, for at most diskTimeout. They may have messages of
-// volatile nodes too.
+// awaitPendingBatches waits until the store batches that were submitted are applied, for at most
+// diskTimeout. They may have messages of volatile nodes too.
 func (b *Broker) awaitPendingBatches() (complete bool) {
 	applied := make(chan struct{})
 	k := b.lock()
@@ -79,7 +80,8 @@ func (b *Broker) awaitPendingBatches() (complete bool) {
 	}
 }
 
-// DiscardVolatile undoes [Broker.StoreVolatile], so that a later leader does not restore messages that have been consumed since.
+// DiscardVolatile undoes [Broker.StoreVolatile], so that a later leader does not restore messages
+// that have been consumed since.
 func (b *Broker) DiscardVolatile() error {
 	return b.execute(func(k *core) error {
 		k.turns.resumeJobs(k)
@@ -88,7 +90,8 @@ func (b *Broker) DiscardVolatile() error {
 	})
 }
 
-// storeVolatile proposes the record of the handover, and returns about its size in bytes, or 0 if no node needs it.
+// storeVolatile proposes the record of the handover, and returns about its size in bytes, or 0 if
+// no node needs it.
 func (x *resumption) storeVolatile(k *core) (size int) {
 	if !k.hasLedger() || k.diskFull || k.nodes[handoverName] != nil {
 		return 0
@@ -208,7 +211,8 @@ const presettledMemory = 10 * 60 * 1000
 
 const cannotResume = "that cannot be resumed, such as a waypoint, a routed link or one behind an older router"
 
-// CheckHandover returns an error if a planned change of leader could lose or repeat messages, or end a client's link.
+// CheckHandover returns an error if a planned change of leader could lose or repeat messages, or
+// end a client's link.
 func (b *Broker) CheckHandover() error {
 	k := b.lock()
 	defer k.unlock()

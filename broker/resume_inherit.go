@@ -8,8 +8,8 @@ import (
 	"qdrouter/broker/store"
 )
 
-// A leader that is deposed cannot store a handover. If its process leads the next epoch too, the new broker takes the volatile nodes
-// from the closed one instead (QUEUE 13.5).
+// A leader that is deposed cannot store a handover. If its process leads the next epoch too, the
+// new broker takes the volatile nodes from the closed one instead (QUEUE 13.5).
 
 // A clusterStore is the store of one epoch of a cluster. cluster.Term documents the methods.
 type clusterStore interface {

@@ -49,7 +49,8 @@ func (n *node) expectsOutcomes(k *core) bool {
 	return false
 }
 
-// AbsentConsumers returns how many consumers of a queue have lost their links in an outage, and still have time to return.
+// AbsentConsumers returns how many consumers of a queue have lost their links in an outage, and
+// still have time to return.
 func (b *Broker) AbsentConsumers(name string) (count int) {
 	k := b.lock()
 	defer k.unlock()

@@ -26,11 +26,13 @@ type reach struct {
 const (
 	reachMargin  = 64 // messages beyond the credit, so that consumers seldom wait for the disk
 	maxReachStep = 1 << 14
-	// fastReachInterval is the time in milliseconds within which consumers must use up a step for the next one to be larger.
+	// fastReachInterval is the time in milliseconds within which consumers must use up a step for
+	// the next one to be larger.
 	fastReachInterval = 100
 )
 
-// reachOf returns the reach of a queue, which it creates if necessary. It returns nil if the queue needs none.
+// reachOf returns the reach of a queue, which it creates if necessary. It returns nil if the queue
+// needs none.
 func (x *resumption) reachOf(k *core, n *node) *reach {
 	if k.opts.Store != nil || !k.hasLedger() || !n.q.Definition.Durable || n.role != queue.Live {
 		return nil
@@ -44,7 +46,8 @@ func (x *resumption) reachOf(k *core, n *node) *reach {
 	return r
 }
 
-// extendFrom proposes a reach that covers seq and the next step. credit is that of the consumer which needs the message.
+// extendFrom proposes a reach that covers seq and the next step. credit is that of the consumer
+// which needs the message.
 func (r *reach) extendFrom(k *core, seq queue.Seq, credit int) {
 	if r.step > 0 && k.elapsed-r.extendedAt < fastReachInterval {
 		r.step = min(2*r.step, maxReachStep)
@@ -107,7 +110,8 @@ func (r *reach) propose(k *core, seq queue.Seq) {
 	k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { r.allowed = max(r.allowed, seq) })
 }
 
-// extendReaches covers the new messages of the store batch as far as consumers have credit for them, which saves a commit.
+// extendReaches covers the new messages of the store batch as far as consumers have credit for
+// them, which saves a commit.
 func (x *resumption) extendReaches(k *core) {
 	for _, n := range k.storeBatch.nodes {
 		r := x.reaches[n]

@@ -7,7 +7,8 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// This file stores bindings, and restores them and their temporary nodes in a new leader or a restarted broker (QUEUE 9.6).
+// This file stores bindings, and restores them and their temporary nodes in a new leader or a
+// restarted broker (QUEUE 9.6).
 
 // A storedBinding is the content of a binding's entry in the ledger, as JSON.
 type storedBinding struct {
@@ -118,7 +119,8 @@ func (k *core) recoverBinding(s *storedBinding, suspects map[queue.ID]bool) {
 	k.ledger.put(&b.entry)
 }
 
-// recoverReach marks the messages that an earlier process may have delivered, and adds their queue to suspects if there are any.
+// recoverReach marks the messages that an earlier process may have delivered, and adds their queue
+// to suspects if there are any.
 func (k *core) recoverReach(content []byte, suspects map[queue.ID]bool) {
 	id, content := cutUvarint(content)
 	limit, _ := cutUvarint(content)

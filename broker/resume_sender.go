@@ -31,7 +31,8 @@ type senderRecord struct {
 	forgetAt int64 // core.ticks at which the record expires
 }
 
-// senderRecordSize is the memory that the record of a lost link is charged besides its numbers, in bytes.
+// senderRecordSize is the memory that the record of a lost link is charged besides its numbers, in
+// bytes.
 const senderRecordSize = 256
 
 func (x *resumption) newSenderRecord(k *core, id queuelink.LinkID) *senderRecord {
@@ -92,8 +93,8 @@ func (r *senderRecord) markAllStored(k *core) {
 	k.ledger.put(&r.entry)
 }
 
-// linkEnded forgets the record if the router has closed its link, and otherwise keeps it for an inquiry. The link's parked messages are
-// then dropped, because the router still has them.
+// linkEnded forgets the record if the router has closed its link, and otherwise keeps it for an
+// inquiry. The link's parked messages are then dropped, because the router still has them.
 func (r *senderRecord) linkEnded(k *core) {
 	l := r.link
 	r.link = nil
@@ -174,7 +175,8 @@ func (r *senderRecord) forget(k *core) {
 	k.ledger.remove(&r.entry)
 }
 
-// expireSenders forgets the records that no router can ask for any more, and frees the parked messages of lost links.
+// expireSenders forgets the records that no router can ask for any more, and frees the parked
+// messages of lost links.
 func (x *resumption) expireSenders(k *core) {
 	x.lostSenders.expire(k)
 	x.endedSenders.expire(k)

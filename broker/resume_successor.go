@@ -8,8 +8,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A consumer that replaces another at the same router may reach the broker before the end of the earlier link does, over another path.
-// This file keeps it from overtaking that link's messages, and from waiting for a router process that has ended (QUEUE 9.2).
+// A consumer that replaces another at the same router may reach the broker before the end of the
+// earlier link does, over another path. This file keeps it from overtaking that link's messages,
+// and from waiting for a router process that has ended (QUEUE 9.2).
 
 // A routerProcess identifies one run of a router, from its start to its exit.
 type routerProcess struct {

@@ -14,8 +14,8 @@ import (
 	"qdrouter/internal/brokerconn"
 )
 
-// A Guard enforces policy for one peer. It is called with the broker's lock held and must not block. Its errors are sent to the
-// peer.
+// A Guard enforces policy for one peer. It is called with the broker's lock held and must not
+// block. Its errors are sent to the peer.
 type Guard interface {
 	Open(theirs *amqp.Open, ours *amqp.ConnConfig) *amqp.Error // an error ends the connection
 	Leave()                                                    // the connection has ended; called even if Open refused it
@@ -27,23 +27,24 @@ type Guard interface {
 	Message(payload []byte, to string) *amqp.Error // to is the message's address on an anonymous link, and "" otherwise
 }
 
-// Serve runs a connection until it ends, and closes nc. The peer must start with a protocol header. A peer that asks for SASL is
-// admitted as anonymous, so the caller must authenticate it beforehand if that matters. guard decides what the peer may do; nil
-// allows everything. When ctx ends, the broker sends a close frame. Serve returns the error that ended the connection, or nil after
-// an orderly close.
+// Serve runs a connection until it ends, and closes nc. The peer must start with a protocol header.
+// A peer that asks for SASL is admitted as anonymous, so the caller must authenticate it beforehand
+// if that matters. guard decides what the peer may do; nil allows everything. When ctx ends, the
+// broker sends a close frame. Serve returns the error that ended the connection, or nil after an
+// orderly close.
 func (b *Broker) Serve(ctx context.Context, nc net.Conn, guard Guard) error {
 	return b.serve(ctx, nc, guard, false)
 }
 
-// Join is Serve for the connection to the hosting router. No policy applies to that connection, and bridges use it to reach other
-// sites.
+// Join is Serve for the connection to the hosting router. No policy applies to that connection, and
+// bridges use it to reach other sites.
 func (b *Broker) Join(ctx context.Context, nc net.Conn) error {
 	b.storeJournal()
 	return b.serve(ctx, nc, nil, true)
 }
 
-// serve implements Serve and Join. uplink says that the peer is the hosting router. It returns net.ErrClosed if the broker is
-// closed.
+// serve implements Serve and Join. uplink says that the peer is the hosting router. It returns
+// net.ErrClosed if the broker is closed.
 func (b *Broker) serve(ctx context.Context, nc net.Conn, guard Guard, uplink bool) error {
 	defer nc.Close()
 	k := b.lock()
@@ -88,8 +89,9 @@ type wire struct {
 	polled socket.Socket // nil unless nc is a pipe or an operating system socket
 	writer tryWriter     // nil if every write may block
 
-	// blockingReads selects socket.ReadBlocking even for a polled socket. It is set for guarded clients, because the
-	// broker ends a connection through its deadline, and a polled loop misses that while the peer keeps sending.
+	// blockingReads selects socket.ReadBlocking even for a polled socket. It is set for guarded
+	// clients, because the broker ends a connection through its deadline, and a polled loop misses
+	// that while the peer keeps sending.
 	blockingReads bool
 }
 
@@ -124,7 +126,8 @@ func (w *wire) read(input socket.InputFunc) error {
 	return socket.ReadPolled(w.polled, input)
 }
 
-// exchangeHeaders runs the handshake up to the AMQP protocol header, with SASL if the peer starts it (AMQP 1.0 part 2 §2.2).
+// exchangeHeaders runs the handshake up to the AMQP protocol header, with SASL if the peer starts
+// it (AMQP 1.0 part 2 §2.2).
 func exchangeHeaders(nc net.Conn) error {
 	h, err := readHeader(nc)
 	if err != nil {
@@ -152,8 +155,8 @@ func readHeader(nc net.Conn) (h amqp.ProtocolHeader, err error) {
 	return h, err
 }
 
-// acceptAnonymous runs a SASL exchange that offers only ANONYMOUS. Any authentication is done by the listener, before the
-// connection reaches the broker.
+// acceptAnonymous runs a SASL exchange that offers only ANONYMOUS. Any authentication is done by
+// the listener, before the connection reaches the broker.
 func acceptAnonymous(nc net.Conn) error {
 	server := sasl.NewServer(sasl.Offer{sasl.OfferAnonymous()})
 	out := server.Start(amqp.HeaderSASL[:])

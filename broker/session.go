@@ -26,8 +26,8 @@ type session struct {
 	unboundLinks map[*queue.Sender]*inLink
 }
 
-// settle sends a disposition that settles the deliveries first to last with the given state. It does nothing if the session or
-// connection has ended.
+// settle sends a disposition that settles the deliveries first to last with the given state. It
+// does nothing if the session or connection has ended.
 func (s *session) settle(k *core, role amqp.Role, first, last amqp.Serial, state amqp.Raw) {
 	if s.c.ended || s.e.Ended() {
 		return
@@ -36,10 +36,12 @@ func (s *session) settle(k *core, role amqp.Role, first, last amqp.Serial, state
 	s.e.Dispose(role, first, last, true, state)
 }
 
-// cleanUp releases the links of a session that has ended. Incoming links come first, which rolls back their transactions. The
-// consumers' messages are then requeued in one pass. orderly reports that the peer has ended the session without an error.
+// cleanUp releases the links of a session that has ended. Incoming links come first, which rolls
+// back their transactions. The consumers' messages are then requeued in one pass. orderly reports
+// that the peer has ended the session without an error.
 func (s *session) cleanUp(k *core, y yielder, orderly bool) {
-	// A router reports the failures of its clients by outcomes. When its connection ends, it is stopping or failing over.
+	// A router reports the failures of its clients by outcomes. When its connection ends, it is
+	// stopping or failing over.
 	orderly = orderly || s.c.uplink
 	var in []*inLink
 	var out []*outLink
@@ -76,13 +78,15 @@ func (s *session) cleanUp(k *core, y yielder, orderly bool) {
 	}
 }
 
-// afterCommit calls answer with the store's result when the pending operations on n are applied, unless the connection ends first.
+// afterCommit calls answer with the store's result when the pending operations on n are applied,
+// unless the connection ends first.
 func (s *session) afterCommit(k *core, n *node, answer func(error)) {
 	b := k.batchFor(n, true)
 	b.callbacks = append(b.callbacks, s.whileOpen(k, answer))
 }
 
-// whileOpen returns a batch's callback that calls answer if the session's connection can still send.
+// whileOpen returns a batch's callback that calls answer if the session's connection can still
+// send.
 func (s *session) whileOpen(k *core, answer func(error)) func(error) {
 	return func(err error) {
 		if s.c.ended || s.c.e.CloseSent() || (err != nil && k.opts.Store != nil) { // a cluster member closes its connections
@@ -93,13 +97,15 @@ func (s *session) whileOpen(k *core, answer func(error)) func(error) {
 	}
 }
 
-// A waitingAttach is the owner of a link whose attach is answered once a subscription's creation or deletion is stored.
+// A waitingAttach is the owner of a link whose attach is answered once a subscription's creation or
+// deletion is stored.
 type waitingAttach struct {
 	s     *session
 	ended bool
 }
 
-// answerAfterCommit calls answer with a copy of the attach a when the pending operations on n are applied, unless the link ends first.
+// answerAfterCommit calls answer with a copy of the attach a when the pending operations on n are
+// applied, unless the link ends first.
 func (s *session) answerAfterCommit(k *core, el *amqp.Link, a *amqp.Attach, n *node, answer func(*amqp.Attach)) {
 	w, a := &waitingAttach{s: s}, a.Clone()
 	el.Owner = w

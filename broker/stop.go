@@ -1,11 +1,13 @@
 package broker
 
-// This file stores what a single broker has only in memory when it stops, and reports the messages that it cannot keep (QUEUE 9.8).
+// This file stores what a single broker has only in memory when it stops, and reports the messages
+// that it cannot keep (QUEUE 9.8).
 
 // maxLoggedLosses is how many queues the log names at a stop.
 const maxLoggedLosses = 100
 
-// storeForRestart lets the write-behind catch up, and stores what a single broker needs to resume the links that it has just lost.
+// storeForRestart lets the write-behind catch up, and stores what a single broker needs to resume
+// the links that it has just lost.
 func (b *Broker) storeForRestart() {
 	if b.opts.Store != nil {
 		return

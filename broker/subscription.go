@@ -58,8 +58,9 @@ func (s *subscription) stopExpiry() {
 	}
 }
 
-// service passes a subscription's flow state on to its topic, and starts or stops its expiry timer. It deletes the
-// subscription if it is an orphaned replica, or has had no consumer for the topic's ExpirySeconds.
+// service passes a subscription's flow state on to its topic, and starts or stops its expiry timer.
+// It deletes the subscription if it is an orphaned replica, or has had no consumer for the topic's
+// ExpirySeconds.
 func (s *subscription) service(k *core) {
 	n := s.n
 	if s.index < 0 {
@@ -128,7 +129,8 @@ func (s *subscription) serviceAfter(k *core, delay time.Duration) {
 	})
 }
 
-// isLeftByTopic reports whether s is a subscription whose topic has moved to another site, to which its consumers return. s may be nil.
+// isLeftByTopic reports whether s is a subscription whose topic has moved to another site, to which
+// its consumers return. s may be nil.
 func (s *subscription) isLeftByTopic() bool {
 	return s != nil && s.topic.node != nil && s.topic.node.role.Elsewhere()
 }
@@ -160,7 +162,8 @@ func (s *subscription) mayMiss(k *core) bool {
 	return s.isAbandoned()
 }
 
-// isSkippedWhenFull reports whether s is a subscription of a topic that drops messages. s may be nil.
+// isSkippedWhenFull reports whether s is a subscription of a topic that drops messages. s may be
+// nil.
 func (s *subscription) isSkippedWhenFull() bool {
 	return s != nil && s.topic.node != nil && s.topic.node.q.Definition.Topic.Drop
 }
@@ -171,7 +174,8 @@ func (s *subscription) mayPauseForMemory() bool {
 	return s.n.onDemand != nil && t != nil && !t.q.Definition.Topic.Drop && s.n.role == queue.Live && !s.isAbandoned()
 }
 
-// pausesForMemory reports whether s is a subscription that has paused its topic for lack of memory. s may be nil.
+// pausesForMemory reports whether s is a subscription that has paused its topic for lack of memory.
+// s may be nil.
 func (s *subscription) pausesForMemory() bool {
 	return s != nil && s.mayPauseForMemory() && (s.short || (s.topic.node.parked.awaitedSubscription() == s.n && !s.n.q.Stopped()))
 }
@@ -210,7 +214,8 @@ func (s *subscription) lacksMemory(k *core, in *incomingMessage) bool {
 	return s.isShortOfMemory(k, more) || !k.quotas.Fits(&s.n.onDemand.QueueAccount, more)
 }
 
-// logShortage names a subscription that has paused its topic for lack of memory or disk quota, once a minute for each topic.
+// logShortage names a subscription that has paused its topic for lack of memory or disk quota, once
+// a minute for each topic.
 func (s *subscription) logShortage(k *core) {
 	if t := s.topic; k.elapsed >= t.nextShortageLog {
 		t.nextShortageLog = k.elapsed + 60_000

@@ -47,7 +47,8 @@ func (c *conn) parseName(k *core, written string) (address.Name, *amqp.Error) {
 	return name, nil
 }
 
-// nextLinkID allocates a management identity for a link. It returns 0 if the connection has no supervisor.
+// nextLinkID allocates a management identity for a link. It returns 0 if the connection has no
+// supervisor.
 func (c *conn) nextLinkID() uint64 {
 	if c.supervisor == nil {
 		return 0
@@ -68,7 +69,8 @@ func (c *conn) eachLink(in func(*inLink), out func(*outLink)) {
 	})
 }
 
-// isDismissed reports whether the connection of a direct client ends through no fault of that client.
+// isDismissed reports whether the connection of a direct client ends through no fault of that
+// client.
 func (c *conn) isDismissed(k *core) bool {
 	return !c.uplink && (k.closed || (c.quiesced && c.closedBySupervisor) || (c.supervisor != nil && c.supervisor.IsStopping()))
 }
@@ -97,7 +99,8 @@ func (s supervisedConn) Links() (list []brokerconn.Link) {
 	return list
 }
 
-// LastDelivery returns when a message last passed in either direction, or the zero time if none has.
+// LastDelivery returns when a message last passed in either direction, or the zero time if none
+// has.
 func (s supervisedConn) LastDelivery() time.Time {
 	k := s.c.b.lock()
 	defer k.unlock()
@@ -107,7 +110,8 @@ func (s supervisedConn) LastDelivery() time.Time {
 	return k.startTime.Add(time.Duration(s.c.delivered-1) * time.Millisecond)
 }
 
-// Silence returns the time since the client was last heard, or the longest duration if the connection is closing.
+// Silence returns the time since the client was last heard, or the longest duration if the
+// connection is closing.
 func (s supervisedConn) Silence() time.Duration {
 	k := s.c.b.lock()
 	defer k.unlock()
@@ -139,7 +143,8 @@ func (s supervisedConn) StopDeliveries() (inFlight bool) {
 	return inFlight
 }
 
-// awaitsReplies reports whether a link of a departing client still gets messages, because its queue is dynamic or temporary.
+// awaitsReplies reports whether a link of a departing client still gets messages, because its queue
+// is dynamic or temporary.
 func (l *outLink) awaitsReplies(k *core) bool {
 	if c := l.s.c; k.elapsed >= c.repliesDue || c.closedBySupervisor || l.n == nil {
 		return false

@@ -24,16 +24,18 @@ type Template struct {
 
 // The broker stores two things about a listed template (QUEUE 2.12):
 //
-//   - A record, which outlives the template for as long as its queues do. Those are then leftovers: routers list them by name, and each
-//     is deleted once it is empty and unused.
-//   - If its queues are replicated, an anchor: a replicated queue without messages, whose Bridge.Source has the template as JSON. The
-//     template is live where its anchor is, so it moves between sites as a queue does.
+//   - A record, which outlives the template for as long as its queues do. Those are then leftovers:
+//     routers list them by name, and each is deleted once it is empty and unused.
+//   - If its queues are replicated, an anchor: a replicated queue without messages, whose
+//     Bridge.Source has the template as JSON. The template is live where its anchor is, so it moves
+//     between sites as a queue does.
 const (
 	anchorPrefix      = queuelink.InternalPrefix + "template/"
 	queueRecordPrefix = queuelink.InternalPrefix + "queue-template/"
 	topicRecordPrefix = queuelink.InternalPrefix + "topic-template/"
 
-	// fromSection is the origin in the record of a template that this broker was configured with, and has not inherited from an anchor.
+	// fromSection is the origin in the record of a template that this broker was configured with,
+	// and has not inherited from an anchor.
 	fromSection = "section"
 )
 
@@ -84,8 +86,8 @@ func (k *core) anchorOf(t *Template) *node {
 	return nil
 }
 
-// SetTemplates replaces the templates by which queues are created on first use. A prefix matches whole words, and the longest match
-// wins.
+// SetTemplates replaces the templates by which queues are created on first use. A prefix matches
+// whole words, and the longest match wins.
 func (b *Broker) SetTemplates(t []Template) {
 	k := b.lock()
 	defer k.unlock()
@@ -129,7 +131,8 @@ func (x *templateSet) putInForce(k *core, key string) {
 	}
 }
 
-// inheritTemplate reads the template of an anchor that is new, changed or deleted, and has the router list it.
+// inheritTemplate reads the template of an anchor that is new, changed or deleted, and has the
+// router list it.
 func inheritTemplate(k *core, n *node) {
 	d := n.q.Definition
 	key, t := strings.TrimPrefix(d.Name, anchorPrefix), new(Template)
@@ -160,14 +163,17 @@ func serviceAnchor(k *core, n *node) {
 	}
 }
 
-// AnchorName returns the name of the queue that stands for a replicated template, given the normal form of its prefix.
+// AnchorName returns the name of the queue that stands for a replicated template, given the normal
+// form of its prefix.
 func AnchorName(prefix string) string { return anchorPrefix + prefix }
 
-// IsTemplateAnchor reports whether a name that [Options.Moved] reports stands for a template. [Broker.ReviewTemplates] must then be called.
+// IsTemplateAnchor reports whether a name that [Options.Moved] reports stands for a template.
+// [Broker.ReviewTemplates] must then be called.
 func IsTemplateAnchor(name string) bool { return strings.HasPrefix(name, anchorPrefix) }
 
-// ReviewTemplates brings the broker's records and anchors up to date with its templates. It returns the directory's entries for the
-// templates, and the queues that templates have created and that must be listed by name. It does not wait for the store.
+// ReviewTemplates brings the broker's records and anchors up to date with its templates. It returns
+// the directory's entries for the templates, and the queues that templates have created and that
+// must be listed by name. It does not wait for the store.
 func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry, byName []queue.Definition) {
 	k := b.lock()
 	defer k.unlock()
@@ -225,7 +231,8 @@ func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry,
 	return templates, byName
 }
 
-// noteVolatileTopics marks the templates that cover a topic in memory, which another template may have created.
+// noteVolatileTopics marks the templates that cover a topic in memory, which another template may
+// have created.
 func (x *templateSet) noteVolatileTopics(k *core) {
 	for _, topic := range k.topics.byName {
 		if n := topic.node; n != nil && !n.q.Definition.Durable {
@@ -236,7 +243,8 @@ func (x *templateSet) noteVolatileTopics(k *core) {
 	}
 }
 
-// noteSubscribed notes that a topic of the template has a subscription, and reports whether it is the first.
+// noteSubscribed notes that a topic of the template has a subscription, and reports whether it is
+// the first.
 func (x *templateSet) noteSubscribed(t *Template) (first bool) {
 	if x.subscribed == nil {
 		x.subscribed = map[string]bool{}
@@ -246,7 +254,8 @@ func (x *templateSet) noteSubscribed(t *Template) (first bool) {
 	return first
 }
 
-// dropAnchorIfUnwanted deletes a live anchor whose template this broker's configuration no longer replicates.
+// dropAnchorIfUnwanted deletes a live anchor whose template this broker's configuration no longer
+// replicates.
 func (x *templateSet) dropAnchorIfUnwanted(k *core, key string) {
 	n, t := k.nodes[anchorPrefix+key], x.configured[key]
 	if n.role != queue.Live || n.storeFailed(k) {
@@ -258,7 +267,8 @@ func (x *templateSet) dropAnchorIfUnwanted(k *core, key string) {
 	}
 }
 
-// store creates or updates the record and the anchor of a listed template, and returns its entry in the directory.
+// store creates or updates the record and the anchor of a listed template, and returns its entry in
+// the directory.
 func (x *templateSet) store(k *core, t *Template) directory.Entry {
 	d, origin := &t.Definition, ""
 	if x.configured[t.key()] == t {

@@ -9,7 +9,8 @@ import (
 // tickInterval is the period of the broker's timer checks.
 const tickInterval = 250 * time.Millisecond
 
-// runTicker does the periodic work until the broker closes: heartbeats, timeouts, expiry and disk space checks.
+// runTicker does the periodic work until the broker closes: heartbeats, timeouts, expiry and disk
+// space checks.
 func (b *Broker) runTicker() {
 	t := time.NewTicker(tickInterval)
 	defer t.Stop()
@@ -51,8 +52,8 @@ func (b *Broker) runTicker() {
 	}
 }
 
-// checkTimedNodes schedules the nodes that have an expired message or need polling, and checks their consumers. It drops the
-// nodes that no longer need ticks from the list.
+// checkTimedNodes schedules the nodes that have an expired message or need polling, and checks
+// their consumers. It drops the nodes that no longer need ticks from the list.
 func (k *core) checkTimedNodes(y yielder) {
 	for i := 0; i < len(k.timedNodes); {
 		n := k.timedNodes[i]
@@ -86,8 +87,8 @@ type progress struct {
 	finished bool // the store has finished a batch since the last tick
 }
 
-// note updates the times that Stalled checks, at each tick. Waiting for disk space is not a stall. Neither is waiting for a
-// cluster's quorum, which the member handles by stepping down as leader.
+// note updates the times that Stalled checks, at each tick. Waiting for disk space is not a stall.
+// Neither is waiting for a cluster's quorum, which the member handles by stepping down as leader.
 func (p *progress) note(k *core) {
 	p.locked.Store(k.elapsed)
 	if p.pending == 0 || p.finished || k.diskFull || k.opts.Store != nil {
@@ -96,8 +97,9 @@ func (p *progress) note(k *core) {
 	p.finished = false
 }
 
-// Stalled returns an error if the broker has made no progress for longer than limit: one operation holds its lock, or its disk does
-// not finish a commit. It never blocks. A closed broker, or a placeholder from [Elsewhere], is not stalled.
+// Stalled returns an error if the broker has made no progress for longer than limit: one operation
+// holds its lock, or its disk does not finish a commit. It never blocks. A closed broker, or a
+// placeholder from [Elsewhere], is not stalled.
 func (b *Broker) Stalled(limit time.Duration) error {
 	if b.elsewhere != nil {
 		return nil

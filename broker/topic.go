@@ -11,7 +11,8 @@ import (
 	"qdrouter/broker/selector"
 )
 
-// A topic is a node that holds no messages. Each subscription is an ordinary queue, whose definition names the topic (QUEUE 7).
+// A topic is a node that holds no messages. Each subscription is an ordinary queue, whose
+// definition names the topic (QUEUE 7).
 
 // A topic is the set of subscriptions to one name. It can exist without its node, because a store
 // or a bridge creates queues in any order. A deleted node still points to its topic, whose field
@@ -84,8 +85,8 @@ func (x *topicIndex) add(k *core, n *node) {
 	}
 }
 
-// remove undoes add. For a subscription, it also stops the expiry timer and schedules the topic's node. A topic that is left
-// without node and subscriptions is dropped.
+// remove undoes add. For a subscription, it also stops the expiry timer and schedules the topic's
+// node. A topic that is left without node and subscriptions is dropped.
 func (x *topicIndex) remove(k *core, n *node) {
 	t := n.topic
 	if t != nil && t.node == n {
@@ -119,8 +120,9 @@ func (t *topic) deleteSubscriptions(k *core) {
 	}
 }
 
-// updateSubscriptions gives a topic's subscriptions the settings of its new definition d, and restarts their expiry timers. It
-// stops at the first update that fails or is not done. Unless it fails, call it again until it is done.
+// updateSubscriptions gives a topic's subscriptions the settings of its new definition d, and
+// restarts their expiry timers. It stops at the first update that fails or is not done. Unless it
+// fails, call it again until it is done.
 func (t *topic) updateSubscriptions(k *core, d *queue.Definition) (done bool, err error) {
 	for _, s := range t.all() {
 		s.subscription.stopExpiry()
@@ -136,8 +138,8 @@ func (t *topic) updateSubscriptions(k *core, d *queue.Definition) (done bool, er
 	return true, nil
 }
 
-// detachSubscribers ends the non-durable subscriptions of a topic that has moved to another site. The durable ones move with it.
-// t may be nil.
+// detachSubscribers ends the non-durable subscriptions of a topic that has moved to another site.
+// The durable ones move with it. t may be nil.
 func (t *topic) detachSubscribers(k *core, n *node) {
 	e := n.checkRole(amqp.RoleReceiver, false)
 	if t == nil || e == nil {
@@ -181,7 +183,8 @@ func (a *audience) remove(s *subscription) {
 	s.setStopped(false)
 }
 
-// indexSelector enters the subscription in its audience's index, with the selector that its definition has now.
+// indexSelector enters the subscription in its audience's index, with the selector that its
+// definition has now.
 func (s *subscription) indexSelector() {
 	d := &s.n.q.Definition.Subscription
 	if s.unindex != nil {
@@ -198,7 +201,8 @@ func (s *subscription) indexSelector() {
 // drops reports whether a full subscription misses messages.
 func (a *audience) drops() bool { return a.owner.node != nil && a.owner.node.q.Definition.Topic.Drop }
 
-// setStopped records whether the subscription stops publishers, and updates its audience's count of such subscriptions.
+// setStopped records whether the subscription stops publishers, and updates its audience's count of
+// such subscriptions.
 func (s *subscription) setStopped(stopped bool) {
 	if stopped && !s.stopped {
 		s.audience.stopped++
@@ -226,7 +230,8 @@ func (t *topic) count() int {
 	return count
 }
 
-// isStoppedBySubscription reports whether n is a topic whose publishers must wait for a subscription. t may be nil.
+// isStoppedBySubscription reports whether n is a topic whose publishers must wait for a
+// subscription. t may be nil.
 func (t *topic) isStoppedBySubscription(k *core, n *node) bool {
 	if t == nil || n.q.Gone() {
 		return false
@@ -254,8 +259,8 @@ func (a *audience) room() int64 {
 	return min(a.owner.node.q.Room(), a.subscriptions[0].subscription.room)
 }
 
-// updateRoom moves the subscription to its place in its audience's heap. Code that adds messages calls it at once, because the next
-// publish may come before s is serviced. s may be nil.
+// updateRoom moves the subscription to its place in its audience's heap. Code that adds messages
+// calls it at once, because the next publish may come before s is serviced. s may be nil.
 func (s *subscription) updateRoom() {
 	room := int64(math.MaxInt64)
 	if s == nil || s.index < 0 {
@@ -270,7 +275,8 @@ func (s *subscription) updateRoom() {
 	}
 }
 
-// A roomHeap is a [heap.Interface] of subscriptions, with the fullest first. Their order changes whenever one is serviced.
+// A roomHeap is a [heap.Interface] of subscriptions, with the fullest first. Their order changes
+// whenever one is serviced.
 type roomHeap []*node
 
 func (h *roomHeap) Len() int { return len(*h) }

@@ -11,9 +11,11 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A declared subscription is a listed queue named TOPIC::NAME that its topic feeds. Clients use it as they use any queue (QUEUE 7.13).
+// A declared subscription is a listed queue named TOPIC::NAME that its topic feeds. Clients use it
+// as they use any queue (QUEUE 7.13).
 
-// declarer is the pseudo-user that is charged for a template's topic which the operator's subscription has created.
+// declarer is the pseudo-user that is charged for a template's topic which the operator's
+// subscription has created.
 const declarer = "the topics of declared subscriptions"
 
 // Subscribe is [Broker.SubscribeAndForward] for a subscription that does not forward.
@@ -21,8 +23,8 @@ func (b *Broker) Subscribe(space, name string, s queue.Subscription) error {
 	return b.SubscribeAndForward(space, name, s, queue.Forward{})
 }
 
-// SubscribeAndForward declares the subscription s under a name, or gives an existing one its selector and the address that it forwards to.
-// space is as for [Broker.CreateFor].
+// SubscribeAndForward declares the subscription s under a name, or gives an existing one its
+// selector and the address that it forwards to. space is as for [Broker.CreateFor].
 func (b *Broker) SubscribeAndForward(space, name string, s queue.Subscription, to queue.Forward) error {
 	return b.executeCreation(func(k *core) (*node, error) {
 		if n := k.lookupConfigured(name); n != nil {
@@ -76,7 +78,8 @@ func (k *core) declareSubscription(space, name string, s queue.Subscription, for
 	return n.topic.addSubscription(k, n, &d, creator)
 }
 
-// changeSubscription gives the declared subscription n another selector for later messages, or another address to forward to.
+// changeSubscription gives the declared subscription n another selector for later messages, or
+// another address to forward to.
 func changeSubscription(k *core, n *node, text string, forward queue.Forward) error {
 	d := *n.q.Definition
 	switch {
@@ -104,7 +107,8 @@ func changeSubscription(k *core, n *node, text string, forward queue.Forward) er
 	return err
 }
 
-// checkDeclared returns why policy refuses a direct client's receiver at n, if that is a declared subscription.
+// checkDeclared returns why policy refuses a direct client's receiver at n, if that is a declared
+// subscription.
 func (c *conn) checkDeclared(n *node, a *amqp.Attach) *amqp.Error {
 	if c.supervisor == nil || !n.q.Definition.Subscription.Declared {
 		return nil

@@ -11,8 +11,8 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// The selectors of one user's subscriptions to a topic share a budget for each message. Once it is spent, each of the user's remaining
-// selectors gets only enough steps for a simple one.
+// The selectors of one user's subscriptions to a topic share a budget for each message. Once it is
+// spent, each of the user's remaining selectors gets only enough steps for a simple one.
 const (
 	userSelectorSteps   = 1 << 25
 	simpleSelectorSteps = 1 << 8
@@ -43,7 +43,8 @@ type miss struct {
 	why *amqp.Error
 }
 
-// isOffered reports whether the subscription may get a message from the given container, if its selector agrees.
+// isOffered reports whether the subscription may get a message from the given container, if its
+// selector agrees.
 func (s *subscription) isOffered(publisher string) bool {
 	d := s.n.q.Definition // n.role lags behind a promotion
 	return d.Role == queue.Live && !s.n.q.Gone() && !(d.Subscription.NoLocal && d.Subscription.Client == publisher)
@@ -100,8 +101,9 @@ func (t *topic) newMatch(k *core, n *node, m *queue.Message, publisher string) *
 // omitAfter leaves out the subscriptions that were created after the one with that serial.
 func (x *match) omitAfter(serial uint64) { x.lastSerial = serial }
 
-// run tests the subscriptions, and reports false if the broker has stopped its jobs first. Several goroutines may run the same match.
-// A subscription that it has matched may be deleted during a yield.
+// run tests the subscriptions, and reports false if the broker has stopped its jobs first. Several
+// goroutines may run the same match. A subscription that it has matched may be deleted during a
+// yield.
 func (x *match) run(k *core, y yielder) (complete bool) {
 	for len(x.untested)+len(x.audiences) > 0 && !k.turns.stopped {
 		k.work++
@@ -120,7 +122,8 @@ func (x *match) run(k *core, y yielder) (complete bool) {
 	return len(x.untested)+len(x.audiences) == 0
 }
 
-// readFor reads the message for the selectors of an audience, and finds the subscriptions that are to be tested.
+// readFor reads the message for the selectors of an audience, and finds the subscriptions that are
+// to be tested.
 func (x *match) readFor(k *core, a *audience) {
 	x.read = selector.Message{}
 	visits, _ := a.index.Read(&x.read, x.m.Payload, x.m.DeliveryCount, a.expiryOf(&x.m), math.MaxInt)
@@ -165,8 +168,8 @@ func unknownPayer(s *queue.Subscription) string {
 	return s.Tenant + "\x00" + cmp.Or(s.Client, s.Name)
 }
 
-// recordMisses counts a published message as refused by the subscriptions that have missed it, and has their consumers notified. The log
-// gets one miss a minute for each topic.
+// recordMisses counts a published message as refused by the subscriptions that have missed it, and
+// has their consumers notified. The log gets one miss a minute for each topic.
 func recordMisses(k *core, misses []miss) {
 	for _, m := range misses {
 		s := m.n.subscription
@@ -184,8 +187,8 @@ func recordMisses(k *core, misses []miss) {
 // the consumers read the subscription's stored messages in between.
 const missReportInterval = 10_000 // milliseconds
 
-// reportMiss detaches the consumers of a subscription that has missed a message. A link without credit stays, because a client attaches
-// one to unsubscribe.
+// reportMiss detaches the consumers of a subscription that has missed a message. A link without
+// credit stays, because a client attaches one to unsubscribe.
 func (s *subscription) reportMiss(k *core) {
 	if s.missed == nil || k.elapsed < s.nextMissReport {
 		return

@@ -152,8 +152,9 @@ func (t *topic) proposeCopies(k *core, y yielder, n *node, x *match, accept pend
 	k.batchForAll(x.matched, x.m.Durable).addAccept(accept)
 }
 
-// errFanOut returns why the disk cannot take the copies of a message for the given subscriptions, or why there is no memory for
-// their replication events, which repeat the payload for each copy. Otherwise it returns nil.
+// errFanOut returns why the disk cannot take the copies of a message for the given subscriptions,
+// or why there is no memory for their replication events, which repeat the payload for each copy.
+// Otherwise it returns nil.
 func errFanOut(k *core, n *node, in *incomingMessage, subscriptions []*node) *amqp.Error {
 	if len(subscriptions) < 2 {
 		return nil
@@ -179,7 +180,8 @@ func errFanOut(k *core, n *node, in *incomingMessage, subscriptions []*node) *am
 	return k.errDisk(n, store.FanOutSize(len(in.m.Payload), stored)+events)
 }
 
-// errNoSpace returns why a subscription cannot take count messages of size bytes in all, of which m is the last, or nil.
+// errNoSpace returns why a subscription cannot take count messages of size bytes in all, of which m
+// is the last, or nil.
 func (s *subscription) errNoSpace(k *core, m *queue.Message, count, size int64, moves bool) *amqp.Error {
 	if m.Duplicate != 0 && s.n.q.Remembers(m.Duplicate) {
 		return nil
@@ -216,7 +218,8 @@ type markedPayload struct {
 	shared  uint64 // the queue.Message.Shared id of payload
 }
 
-// newPublication prepares the copies of m for some of the given subscriptions. It makes m durable if one of them requires that.
+// newPublication prepares the copies of m for some of the given subscriptions. It makes m durable
+// if one of them requires that.
 func newPublication(k *core, n *node, m *queue.Message, takers []*node) publication {
 	if k.topics.wildcards.count+len(k.forwarders) > 0 && !m.Durable {
 		m.Durable = slices.ContainsFunc(takers, func(s *node) bool {
@@ -238,8 +241,8 @@ func (p *publication) newShared(k *core) uint64 {
 	return k.topics.lastShared
 }
 
-// copyFor returns the message for the subscription s, with its TTL. A wildcard subscription has the settings of another topic than the
-// publisher's.
+// copyFor returns the message for the subscription s, with its TTL. A wildcard subscription has the
+// settings of another topic than the publisher's.
 func (p *publication) copyFor(k *core, s *node) queue.Message {
 	m, d := p.m, s.q.Definition
 	d.LimitTTL(&m)

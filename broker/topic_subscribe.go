@@ -17,8 +17,8 @@ import (
 
 var escapeNamePart = strings.NewReplacer("%", "%25", "/", "%2F").Replace
 
-// subscriptionQueueName returns the name for the queue of a new subscription. A durable one has the same name at every site. old is the
-// subscription that it replaces, or nil.
+// subscriptionQueueName returns the name for the queue of a new subscription. A durable one has the
+// same name at every site. old is the subscription that it replaces, or nil.
 func (k *core) subscriptionQueueName(s *queue.Subscription, old *node) string {
 	name := s.Topic + queuelink.SubscriptionMark + escapeNamePart(s.Client) + "/"
 	if !s.Durable {
@@ -47,7 +47,8 @@ func (c *conn) topicClient(k *core, a *amqp.Attach) queuelink.TopicClient {
 	return client
 }
 
-// requestedSubscription returns the subscription that a client asks for with a source, without its topic.
+// requestedSubscription returns the subscription that a client asks for with a source, without its
+// topic.
 func requestedSubscription(client queuelink.TopicClient, src *amqp.Source) queue.Subscription {
 	s := queue.Subscription{Tenant: client.Tenant, Client: client.Container, Durable: queuelink.IsDurable(src), Shared: queuelink.IsShared(src)}
 	_, s.Selector, s.NoLocal, _ = queuelink.TopicFilters(src.Filter)
@@ -69,7 +70,8 @@ func (x *topicIndex) findDurable(client queuelink.TopicClient, src *amqp.Source)
 	return x.named[keyOf(&s)]
 }
 
-// durableSource returns the source that describes the durable subscription to a client. written is the address to put in it.
+// durableSource returns the source that describes the durable subscription to a client. written is
+// the address to put in it.
 func (s *subscription) durableSource(written string) *amqp.Source {
 	own := &s.n.q.Definition.Subscription
 	src := queuelink.DurableSource(own.Selector, own.NoLocal, own.Shared, own.Shared && own.Client == "")
@@ -77,9 +79,10 @@ func (s *subscription) durableSource(written string) *amqp.Source {
 	return src
 }
 
-// subscribe returns the subscription to the topic n that a receiver asks for, and creates it if necessary. An existing subscription
-// with the same name but other settings is deleted with its messages and replaced, unless the request is refused. kept is the node that
-// the link's binding has kept alive, or nil.
+// subscribe returns the subscription to the topic n that a receiver asks for, and creates it if
+// necessary. An existing subscription with the same name but other settings is deleted with its
+// messages and replaced, unless the request is refused. kept is the node that the link's binding
+// has kept alive, or nil.
 func (t *topic) subscribe(k *core, n *node, c *conn, a *amqp.Attach, who claimant, creator *quota.Account, kept *node) (*node, *amqp.Error) {
 	client := c.topicClient(k, a)
 	s := requestedSubscription(client, a.Source)
@@ -141,7 +144,8 @@ func (t *topic) subscribe(k *core, n *node, c *conn, a *amqp.Attach, who claiman
 		if e := old.subscription.admitSuccessor(k, &d, creator.User()); e != nil {
 			return nil, e
 		}
-		// This check is the last, because a router takes its refusal to mean that the attach is valid otherwise (QUEUE 7.6).
+		// This check is the last, because a router takes its refusal to mean that the attach is
+		// valid otherwise (QUEUE 7.6).
 		if was := old.subscription.topic.name; s.Durable && was != s.Topic && (!c.mayReceive(a, was) || old.subscription.checkGrant(c.grantFor(k, a, was)) != nil) {
 			return nil, queuelink.DenyReplacement(s.Name)
 		}
@@ -160,7 +164,8 @@ func (t *topic) subscribe(k *core, n *node, c *conn, a *amqp.Attach, who claiman
 	return made, nil
 }
 
-// addSubscription creates a subscription to the topic n. creator is nil for the operator, whose queues count against no quota.
+// addSubscription creates a subscription to the topic n. creator is nil for the operator, whose
+// queues count against no quota.
 func (t *topic) addSubscription(k *core, n *node, d *queue.Definition, creator *quota.Account) (made *node, e *amqp.Error) {
 	first := !t.subscribed
 	if creator == nil {
@@ -175,7 +180,8 @@ func (t *topic) addSubscription(k *core, n *node, d *queue.Definition, creator *
 	return made, e
 }
 
-// isRequested reports whether s is the subscription that a client asks for. The client does not say whether it is a wildcard.
+// isRequested reports whether s is the subscription that a client asks for. The client does not say
+// whether it is a wildcard.
 func (s *subscription) isRequested(asked *queue.Subscription) bool {
 	own := s.n.q.Definition.Subscription
 	own.Wildcard = asked.Wildcard
@@ -183,7 +189,8 @@ func (s *subscription) isRequested(asked *queue.Subscription) bool {
 	return own == *asked
 }
 
-// takesConsumerOf reports whether s is the subscription that a client asks for, and can take another consumer.
+// takesConsumerOf reports whether s is the subscription that a client asks for, and can take
+// another consumer.
 func (s *subscription) takesConsumerOf(asked *queue.Subscription) bool {
 	return s.isRequested(asked) && s.n.role == queue.Live && (asked.Shared || !s.n.hasConsumer())
 }
@@ -212,7 +219,8 @@ func (s *subscription) checkReplacement(asked *queue.Subscription) *amqp.Error {
 	return nil
 }
 
-// admitSuccessor returns why createOnDemand would refuse the queue d even after the subscription is deleted, or nil.
+// admitSuccessor returns why createOnDemand would refuse the queue d even after the subscription is
+// deleted, or nil.
 func (s *subscription) admitSuccessor(k *core, d *queue.Definition, user string) *amqp.Error {
 	k.classifyQueues()
 	if own := s.n.onDemand; own != nil {
@@ -226,9 +234,10 @@ func errSubscriptionInUse(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondResourceLocked, Description: fmt.Sprintf("the subscription %q has an active consumer", name)}
 }
 
-// mayReceive reports whether policy would let the peer attach a to topic instead of its own address. It asks the guard, which
-// counts the trial link in place of a and records a refusal like any other. It returns false on a router's connection: the broker
-// does not know the policy of a router's client, whose router ends the old subscription itself.
+// mayReceive reports whether policy would let the peer attach a to topic instead of its own
+// address. It asks the guard, which counts the trial link in place of a and records a refusal like
+// any other. It returns false on a router's connection: the broker does not know the policy of a
+// router's client, whose router ends the old subscription itself.
 func (c *conn) mayReceive(a *amqp.Attach, topic string) bool {
 	if c.uplink || c.guard == nil {
 		return !c.uplink
@@ -242,8 +251,9 @@ func (c *conn) mayReceive(a *amqp.Attach, topic string) bool {
 	return allowed
 }
 
-// resumeSubscription handles a direct client that resumes a durable subscription by attaching a receiver without a source. It
-// returns a copy of a with the subscription's source, and records el in resumedBy. In any other case it returns a.
+// resumeSubscription handles a direct client that resumes a durable subscription by attaching a
+// receiver without a source. It returns a copy of a with the subscription's source, and records el
+// in resumedBy. In any other case it returns a.
 func (c *conn) resumeSubscription(k *core, el *amqp.Link, a *amqp.Attach) *amqp.Attach {
 	if a.Role != amqp.RoleReceiver || a.Source != nil || c.uplink {
 		return a
@@ -259,7 +269,8 @@ func (c *conn) resumeSubscription(k *core, el *amqp.Link, a *amqp.Attach) *amqp.
 	return &resumed
 }
 
-// errSubscriptionGone reports that a durable subscription does not exist, unless a failed store may still have it.
+// errSubscriptionGone reports that a durable subscription does not exist, unless a failed store may
+// still have it.
 func (k *core) errSubscriptionGone(name string) *amqp.Error {
 	if k.storeErr != nil {
 		return k.errStoreFailed()
@@ -271,10 +282,12 @@ func errNoSubscription(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("there is no durable subscription %q", name)}
 }
 
-// answerSubscriptionRequest carries out the action of a router's link that transfers no messages (QUEUE 7.4). For Find, it answers
-// a with r and the durable subscription's source, unless the client asks for other settings and may not replace the subscription.
-// For Unsubscribe, it deletes the subscription, and answers once that is stored. For Withdraw, it does the same if the client's attach
-// has created the subscription and no other link has attached to it. An error refuses the link.
+// answerSubscriptionRequest carries out the action of a router's link that transfers no messages
+// (QUEUE 7.4). For Find, it answers a with r and the durable subscription's source, unless the
+// client asks for other settings and may not replace the subscription. For Unsubscribe, it deletes
+// the subscription, and answers once that is stored. For Withdraw, it does the same if the client's
+// attach has created the subscription and no other link has attached to it. An error refuses the
+// link.
 func (s *session) answerSubscriptionRequest(k *core, el *amqp.Link, a, r *amqp.Attach, client queuelink.TopicClient, topic string) *amqp.Error {
 	n := k.topics.findDurable(client, a.Source)
 	answerWhenStored := func(n *node) *amqp.Error {
@@ -354,9 +367,10 @@ func (s *subscription) checkSuccessor(k *core, client queuelink.TopicClient, src
 	return s.admitSuccessor(k, &d, who.user)
 }
 
-// unsubscribe answers a consumer's closing detach, and first deletes its durable subscription and stores that. If other consumers use
-// the subscription, it stays; that is an error only if the link attached without a source (see resumeSubscription). A router's client
-// unsubscribes by a separate request, because routers close broker links for other reasons too.
+// unsubscribe answers a consumer's closing detach, and first deletes its durable subscription and
+// stores that. If other consumers use the subscription, it stays; that is an error only if the link
+// attached without a source (see resumeSubscription). A router's client unsubscribes by a separate
+// request, because routers close broker links for other reasons too.
 func (l *outLink) unsubscribe(k *core) {
 	n := l.n
 	var failure *amqp.Error
@@ -380,8 +394,8 @@ func (l *outLink) unsubscribe(k *core) {
 	l.e.Detach(true, failure)
 }
 
-// A durable subscriber that reconnects may find its subscription in use by its own dead connection. The later link then takes it over
-// (AMQP 1.0 part 2 §2.6.1, QUEUE 7.12).
+// A durable subscriber that reconnects may find its subscription in use by its own dead connection.
+// The later link then takes it over (AMQP 1.0 part 2 §2.6.1, QUEUE 7.12).
 
 // A claimant describes a client that asks for a subscription, with the facts that decide whether it
 // may take the subscription over from another link.
@@ -412,7 +426,8 @@ func (c *conn) claimantOf(k *core, el *amqp.Link, a *amqp.Attach) claimant {
 	return who
 }
 
-// yieldsTo reports whether s is the subscription that a client asks for, and its only consumer is an earlier link of the same client.
+// yieldsTo reports whether s is the subscription that a client asks for, and its only consumer is
+// an earlier link of the same client.
 func (s *subscription) yieldsTo(asked *queue.Subscription, who claimant) bool {
 	if !asked.Durable || asked.Shared || who.since == 0 || !s.isRequested(asked) || s.n.role != queue.Live {
 		return false
@@ -432,7 +447,8 @@ type contest struct {
 	since    int64 // core.elapsed at the first attempt
 }
 
-// awaitsContest reports whether a takeover of the subscription has to wait, because the client may be a duplicate that is about to be closed.
+// awaitsContest reports whether a takeover of the subscription has to wait, because the client may
+// be a duplicate that is about to be closed.
 func (s *subscription) awaitsContest(k *core, who claimant) bool {
 	for l := range s.n.receivers {
 		if l.leaving || l.instance == "" || who.instance == "" || l.instance == who.instance {
@@ -446,7 +462,8 @@ func (s *subscription) awaitsContest(k *core, who claimant) bool {
 	return false
 }
 
-// wasTakenFrom reports whether a later link of a client has taken the subscription over while the router of its earlier one was cut off.
+// wasTakenFrom reports whether a later link of a client has taken the subscription over while the
+// router of its earlier one was cut off.
 func (s *subscription) wasTakenFrom(asked *queue.Subscription, who claimant) bool {
 	if !who.resumes || who.since == 0 || !s.isRequested(asked) {
 		return false

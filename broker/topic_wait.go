@@ -31,7 +31,8 @@ func (t *topic) isPaused(k *core, n *node) bool {
 	return t.hasJob || t.proposing || (n.parked.awaitedSubscription() != nil && k.ticks < t.retryAt)
 }
 
-// awaitMemory records that a message to the topic waits for memory or space in the subscription s. It is tried again when s changes, and at each tick.
+// awaitMemory records that a message to the topic waits for memory or space in the subscription s.
+// It is tried again when s changes, and at each tick.
 func (t *topic) awaitMemory(k *core, n *node, in *incomingMessage, s *node) *amqp.Error {
 	if in.awaits == nil {
 		n.schedule(k) // to stop the publishers
@@ -96,7 +97,8 @@ func (t *topic) awaitProposal(y yielder) {
 	}
 }
 
-// hasEarlierMessages reports whether n is a topic with messages that a new one must not overtake. t may be nil.
+// hasEarlierMessages reports whether n is a topic with messages that a new one must not overtake. t
+// may be nil.
 func (t *topic) hasEarlierMessages(n *node) bool {
 	return t != nil && (len(n.parked.messages) > 0 || t.proposing)
 }
@@ -143,7 +145,8 @@ func (t *topic) awaitWildcard(k *core, n *node) {
 	}
 }
 
-// limitingWildcard returns the audience of wildcard subscriptions for which the publishers of the topic n wait, or nil.
+// limitingWildcard returns the audience of wildcard subscriptions for which the publishers of the
+// topic n wait, or nil.
 func (t *topic) limitingWildcard(k *core, n *node) *audience {
 	if k.topics.wildcards.count == 0 || n.q.Gone() || !(n.flowStopped || n.atHardLimit || n.budget.Waits() || len(n.parked.messages) > 0) {
 		return nil
@@ -191,8 +194,9 @@ func (t *topic) endPasses(k *core, n *node) {
 	}
 }
 
-// waitsForWildcard reports whether a copy of a message to the topic must wait for s, if that is a wildcard subscription. The idle
-// publishers of its many topics keep their credit while it is stopped, and could together exceed its limit.
+// waitsForWildcard reports whether a copy of a message to the topic must wait for s, if that is a
+// wildcard subscription. The idle publishers of its many topics keep their credit while it is
+// stopped, and could together exceed its limit.
 func (t *topic) waitsForWildcard(k *core, s *node, copies *publication) bool {
 	switch a := s.subscription.audience; {
 	case a.wildcard == nil:

@@ -13,8 +13,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A wildcard subscription belongs to a template's topic whose name is the wildcard, so it is stored, listed, replicated and merged like any
-// other. This file finds the wildcard subscriptions that a topic's publishes go to (QUEUE 7.11).
+// A wildcard subscription belongs to a template's topic whose name is the wildcard, so it is
+// stored, listed, replicated and merged like any other. This file finds the wildcard subscriptions
+// that a topic's publishes go to (QUEUE 7.11).
 
 // A wildcardState is the extra state of an audience of wildcard subscriptions.
 type wildcardState struct {
@@ -146,8 +147,8 @@ func (n *node) hasLongName() bool {
 		len(queuelink.WordsOf(address.Plain(name))) > queuelink.MaxWildcardWords
 }
 
-// errUnmatchable refuses a message to a topic whose name is too long to compare it with the wildcards. It returns nil for any other node.
-// t may be nil.
+// errUnmatchable refuses a message to a topic whose name is too long to compare it with the
+// wildcards. It returns nil for any other node. t may be nil.
 func (t *topic) errUnmatchable(k *core, n *node) *amqp.Error {
 	if t == nil || k.topics.wildcards.count == 0 {
 		return nil
@@ -158,8 +159,8 @@ func (t *topic) errUnmatchable(k *core, n *node) *amqp.Error {
 	return errNotAllowed("a wildcard subscription may cover this topic, so its name may have at most %d words", queuelink.MaxWildcardWords)
 }
 
-// isWildcard reports whether new subscriptions to the topic n are wildcard subscriptions: it belongs to a template, and its name has a
-// wildcard after the subscriber's tenant.
+// isWildcard reports whether new subscriptions to the topic n are wildcard subscriptions: it
+// belongs to a template, and its name has a wildcard after the subscriber's tenant.
 func (n *node) isWildcard(k *core, tenant string) bool {
 	return queuelink.IsWildcard(strings.TrimPrefix(n.q.Definition.Name, tenant)) && n.belongsToTemplate(k)
 }
@@ -189,7 +190,8 @@ func errGrant(grant queuelink.Grant, name string) *amqp.Error {
 	return nil
 }
 
-// setWildcard makes the new subscription s to the topic n a wildcard subscription if it is one, or returns why it cannot be.
+// setWildcard makes the new subscription s to the topic n a wildcard subscription if it is one, or
+// returns why it cannot be.
 func (n *node) setWildcard(k *core, s *queue.Subscription, grant queuelink.Grant) *amqp.Error {
 	if !n.isWildcard(k, s.Tenant) || grant == queuelink.Literal {
 		return nil
@@ -204,7 +206,8 @@ func (n *node) setWildcard(k *core, s *queue.Subscription, grant queuelink.Grant
 	return k.requireFormat(4, "wildcard subscriptions")
 }
 
-// checkGrant returns why a client with a grant may not receive from the existing subscription, or nil.
+// checkGrant returns why a client with a grant may not receive from the existing subscription, or
+// nil.
 func (s *subscription) checkGrant(grant queuelink.Grant) *amqp.Error {
 	own := &s.n.q.Definition.Subscription
 	if !own.Wildcard {
@@ -238,7 +241,8 @@ func (t *topic) mustWaitForWildcards(k *core, n *node) bool {
 	return k.topics.wildcards.count > most && n.countWildcards(k) > most
 }
 
-// countWildcards returns how many wildcards topic.audiences has to return or to test. Its own cost does not depend on their number.
+// countWildcards returns how many wildcards topic.audiences has to return or to test. Its own cost
+// does not depend on their number.
 func (n *node) countWildcards(k *core) int {
 	x := &k.topics.wildcards
 	if f := x.found[n]; f.definition == n.q.Definition {
@@ -287,8 +291,9 @@ func (t *topic) refuseIfFull(k *core, n *node) {
 	}
 }
 
-// postponeService has the topic n serviced by a job. Unlike a deferred node, a job delays only its own user's work, and a broker that stops
-// waits for it, so the topic's parked messages are not lost.
+// postponeService has the topic n serviced by a job. Unlike a deferred node, a job delays only its
+// own user's work, and a broker that stops waits for it, so the topic's parked messages are not
+// lost.
 func (n *node) postponeService(k *core) {
 	if n.postponed {
 		return

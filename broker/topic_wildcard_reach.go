@@ -182,10 +182,11 @@ func (a *audience) checkReach(k *core, y yielder) {
 	}
 }
 
-// A wildcard must move between sites with its template, or it misses the publishes at the other site (QUEUE 7.11).
+// A wildcard must move between sites with its template, or it misses the publishes at the other
+// site (QUEUE 7.11).
 
-// checkWildcardUpdate returns an error if the definition d would separate the wildcard n from its template. It returns nil for any other node.
-// t may be nil.
+// checkWildcardUpdate returns an error if the definition d would separate the wildcard n from its
+// template. It returns nil for any other node. t may be nil.
 func (t *topic) checkWildcardUpdate(k *core, n *node, d *queue.Definition) error {
 	if t == nil || d.Events == n.q.Definition.Events || !n.isWildcard(k, "") {
 		return nil

@@ -89,10 +89,12 @@ func (k *core) unlockInTurn() {
 	<-k.turn
 }
 
-// maxStoredCopies is how many copies of messages jobs may propose before one waits for the store. It is half of what fills a journal.
+// maxStoredCopies is how many copies of messages jobs may propose before one waits for the store.
+// It is half of what fills a journal.
 const maxStoredCopies = 1 << 13
 
-// awaitStore lets the store catch up with the jobs, for at most diskTimeout. Its backlog would delay the commits of all users.
+// awaitStore lets the store catch up with the jobs, for at most diskTimeout. Its backlog would
+// delay the commits of all users.
 func (t *turns) awaitStore(k *core, y yielder) {
 	if t.stored < maxStoredCopies || t.stopped {
 		return
@@ -142,7 +144,8 @@ func (b *Broker) awaitJobs() {
 	}
 }
 
-// stopJobs ends the jobs, after awaitJobs. Commits that are left roll back, and publishes stay parked.
+// stopJobs ends the jobs, after awaitJobs. Commits that are left roll back, and publishes stay
+// parked.
 func (b *Broker) stopJobs() {
 	b.awaitJobs()
 	k := b.lock()
@@ -164,7 +167,8 @@ func (t *turns) resumeJobs(k *core) {
 	}
 }
 
-// logParkedLosses logs how many presettled messages are lost with a broker that has no connections and no jobs left.
+// logParkedLosses logs how many presettled messages are lost with a broker that has no connections
+// and no jobs left.
 func (b *Broker) logParkedLosses() {
 	k, lost := b.lock(), 0
 	defer k.unlock()

@@ -11,7 +11,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A txn is an open transaction (AMQP 1.0 part 4). Its work takes effect as one batch when it commits.
+// A txn is an open transaction (AMQP 1.0 part 4). Its work takes effect as one batch when it
+// commits.
 type txn struct {
 	id     string
 	l      *inLink    // the coordinator link, if the broker declared it; the transaction ends with that link
@@ -47,8 +48,8 @@ type txnQueue struct {
 	sender      *inLink
 }
 
-// useQueue records that the transaction sends or acknowledges a message of n, and returns its totals for n. The first use
-// increments n.transactions.
+// useQueue records that the transaction sends or acknowledges a message of n, and returns its
+// totals for n. The first use increments n.transactions.
 func (t *txn) useQueue(n *node, durable bool) *txnQueue {
 	s := t.queues[n]
 	if s == nil {
@@ -84,7 +85,8 @@ type txnAck struct {
 	settled bool // the consumer has already settled the delivery
 }
 
-// txnOverhead is the memory that a transaction, or one piece of work in it, takes besides messages, in bytes.
+// txnOverhead is the memory that a transaction, or one piece of work in it, takes besides messages,
+// in bytes.
 const txnOverhead = 512
 
 // newTxn returns a new transaction, counts it as open, and charges its overhead to payer.
@@ -95,8 +97,8 @@ func newTxn(k *core, id string, payer *quota.Account) *txn {
 	return t
 }
 
-// fail makes the transaction rollback-only and drops its messages at once. It does nothing if cause is nil, or if the transaction
-// has already failed or is being discharged.
+// fail makes the transaction rollback-only and drops its messages at once. It does nothing if cause
+// is nil, or if the transaction has already failed or is being discharged.
 func (t *txn) fail(k *core, cause *amqp.Error) {
 	if cause == nil || t.failure != nil || t.discharging {
 		return
@@ -119,17 +121,19 @@ func (t *txn) releaseSpace() {
 	}
 }
 
-// charge adds n bytes to the transaction's size and to its payer's account. A negative n releases them.
+// charge adds n bytes to the transaction's size and to its payer's account. A negative n releases
+// them.
 func (t *txn) charge(k *core, n int64) {
 	t.size += n
 	k.quotas.Charge(t.payer, n)
 }
 
-// isLarge reports whether discharging the transaction with that many acknowledgements takes more than one work quantum.
+// isLarge reports whether discharging the transaction with that many acknowledgements takes more
+// than one work quantum.
 func (t *txn) isLarge(k *core, acks int) bool { return len(t.messages)+acks > k.workQuantum }
 
-// takeAcks removes the acknowledgements from the transaction, so that nothing else can change them, and returns them in the order of
-// their delivery ids.
+// takeAcks removes the acknowledgements from the transaction, so that nothing else can change them,
+// and returns them in the order of their delivery ids.
 func (t *txn) takeAcks(k *core, y yielder) (acks []txnAck) {
 	taken := t.acks
 	t.acks = nil
@@ -146,7 +150,8 @@ func (t *txn) takeAcks(k *core, y yielder) (acks []txnAck) {
 	return acks
 }
 
-// prepareCommit loads the payloads that the commit may dead-letter. For a large transaction, it returns a buffer for the operations.
+// prepareCommit loads the payloads that the commit may dead-letter. For a large transaction, it
+// returns a buffer for the operations.
 func (t *txn) prepareCommit(k *core, y yielder, acks []txnAck) (room []queue.Op) {
 	if t.isLarge(k, len(acks)) {
 		size := len(t.messages) + len(acks) + k.maxDispatchWork()
@@ -160,8 +165,9 @@ func (t *txn) prepareCommit(k *core, y yielder, acks []txnAck) (room []queue.Op)
 	return room
 }
 
-// discharge commits the transaction atomically, or with fail rolls it back, and unregisters it. A commit that is not possible, as
-// when the messages do not all fit, becomes a rollback, and the error says why. The caller adds its response to the returned batch.
+// discharge commits the transaction atomically, or with fail rolls it back, and unregisters it. A
+// commit that is not possible, as when the messages do not all fit, becomes a rollback, and the
+// error says why. The caller adds its response to the returned batch.
 func (t *txn) discharge(k *core, y yielder, fail bool) (b *batch, err *amqp.Error) {
 	t.discharging = true
 	defer t.unregister(k)
@@ -256,8 +262,8 @@ func (t *txn) unregister(k *core) {
 	t.l.declared--
 }
 
-// fits reports whether the queues have space for all the transaction's messages, even if none is a duplicate. For a last-value
-// queue, only proposing them can tell.
+// fits reports whether the queues have space for all the transaction's messages, even if none is a
+// duplicate. For a last-value queue, only proposing them can tell.
 func (t *txn) fits() bool {
 	for n, s := range t.queues {
 		if s.count > 0 && (n.q.KeepsLastValues() || n.q.Fits(s.count, s.size, s.longest) != queue.OK) {
@@ -267,8 +273,8 @@ func (t *txn) fits() bool {
 	return true
 }
 
-// proposeMessages proposes all the transaction's messages to their queues. If a queue refuses one, it withdraws them all and
-// returns a rollback error.
+// proposeMessages proposes all the transaction's messages to their queues. If a queue refuses one,
+// it withdraws them all and returns a rollback error.
 func (t *txn) proposeMessages(k *core, b *batch) *amqp.Error {
 	start := len(b.ops)
 	for _, p := range t.messages {
@@ -287,9 +293,9 @@ func (t *txn) proposeMessages(k *core, b *batch) *amqp.Error {
 	return nil
 }
 
-// commitLarge commits a large transaction that fits, yielding the lock at intervals, and returns its batch. room comes from
-// prepareCommit. The commit is still atomic: its queues reserve space and suspend dispatch, and the store batch is not
-// submitted until the whole transaction is in it.
+// commitLarge commits a large transaction that fits, yielding the lock at intervals, and returns
+// its batch. room comes from prepareCommit. The commit is still atomic: its queues reserve space
+// and suspend dispatch, and the store batch is not submitted until the whole transaction is in it.
 func (t *txn) commitLarge(k *core, y yielder, acks []txnAck, room []queue.Op) *batch {
 	if b := t.selectBatch(k); b == k.storeBatch {
 		b.ops = append(room, b.ops...)
@@ -326,8 +332,8 @@ func (t *txn) commitLarge(k *core, y yielder, acks []txnAck, room []queue.Op) *b
 	return t.selectBatch(k)
 }
 
-// finishAck applies the outcome that a delivery has in the transaction, or with fail rolls it back: a delivery that the consumer
-// still holds stays unsettled, and any other returns to its queue.
+// finishAck applies the outcome that a delivery has in the transaction, or with fail rolls it back:
+// a delivery that the consumer still holds stays unsettled, and any other returns to its queue.
 func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
 	a.l.acks.enlist(-1)
 	s, id := a.at.s, a.at.id
@@ -361,8 +367,8 @@ func (t *txn) finishAck(k *core, a *txnAck, fail bool) {
 	}
 }
 
-// selectBatch returns the one batch for all the transaction's queues: the store batch if any of them needs it, in which case they
-// all join it.
+// selectBatch returns the one batch for all the transaction's queues: the store batch if any of
+// them needs it, in which case they all join it.
 func (t *txn) selectBatch(k *core) *batch {
 	for n, s := range t.queues {
 		if k.batchFor(n, s.durable) == k.storeBatch {

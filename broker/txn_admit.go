@@ -10,13 +10,15 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// At its commit, a transaction's publishes become copies for the subscriptions, and all its messages are checked against the disk.
+// At its commit, a transaction's publishes become copies for the subscriptions, and all its
+// messages are checked against the disk.
 
-// copyOverhead is the memory that one subscription's copy of a message takes during a commit, in bytes.
+// copyOverhead is the memory that one subscription's copy of a message takes during a commit, in
+// bytes.
 const copyOverhead = 256
 
-// fanOut replaces each of the transaction's messages to a topic by its copies, so the subscriptions that exist at the commit get
-// them. After an error the transaction must roll back.
+// fanOut replaces each of the transaction's messages to a topic by its copies, so the subscriptions
+// that exist at the commit get them. After an error the transaction must roll back.
 func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 	publishes := false
 	for n, s := range t.queues {
@@ -74,9 +76,9 @@ func (t *txn) fanOut(k *core, y yielder) *amqp.Error {
 	return nil
 }
 
-// addCopies adds one copy of a published message to the transaction for each matching subscription. It fails if the topic was
-// deleted, or if a subscription has no space and Topic.Drop is not set. It charges each copy to the subscription's user, and adds
-// that amount to precharged.
+// addCopies adds one copy of a published message to the transaction for each matching subscription.
+// It fails if the topic was deleted, or if a subscription has no space and Topic.Drop is not set.
+// It charges each copy to the subscription's user, and adds that amount to precharged.
 func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, precharged map[string]int64, values valueGrowth) *amqp.Error {
 	if p.n.q.Gone() {
 		return &amqp.Error{Description: fmt.Sprintf("the topic %q was deleted", p.n.q.Definition.Name)}
@@ -120,8 +122,8 @@ func (t *txn) addCopies(k *core, y yielder, p *txnMessage, matched []*node, prec
 // addCopies.
 func (p *txnMessage) isCopy() bool { return p.from == nil }
 
-// dropLostCopies removes the copies for the subscriptions that were deleted during a yield, or have filled up and may miss messages.
-// They must not fail the commit.
+// dropLostCopies removes the copies for the subscriptions that were deleted during a yield, or have
+// filled up and may miss messages. They must not fail the commit.
 func (t *txn) dropLostCopies(k *core) {
 	lost, sentTo := map[*node]bool{}, map[*node]bool{}
 	for _, p := range t.published {
@@ -143,7 +145,8 @@ func (t *txn) dropLostCopies(k *core) {
 	}
 }
 
-// countCommitted counts the messages of a committed transaction in their queues and topics, and in the subscriptions that have missed them.
+// countCommitted counts the messages of a committed transaction in their queues and topics, and in
+// the subscriptions that have missed them.
 func (t *txn) countCommitted(k *core) {
 	t.countOutcome(true)
 	recordMisses(k, t.missed)
@@ -154,7 +157,8 @@ func (t *txn) countCommitted(k *core) {
 	}
 }
 
-// admitToDisk returns why the disk or a disk quota cannot take the messages of the transaction, or nil; see applyDiskQuotas.
+// admitToDisk returns why the disk or a disk quota cannot take the messages of the transaction, or
+// nil; see applyDiskQuotas.
 func (t *txn) admitToDisk(k *core) *amqp.Error {
 	var size int64
 	var target *node
@@ -172,8 +176,9 @@ func (t *txn) admitToDisk(k *core) *amqp.Error {
 	return t.applyDiskQuotas(k)
 }
 
-// applyDiskQuotas returns why the transaction's messages together exceed a disk quota, or nil. A subscription that may miss messages
-// does not fail a commit: its copies come last, and the oldest that do not fit are removed.
+// applyDiskQuotas returns why the transaction's messages together exceed a disk quota, or nil. A
+// subscription that may miss messages does not fail a commit: its copies come last, and the oldest
+// that do not fit are removed.
 func (t *txn) applyDiskQuotas(k *core) *amqp.Error {
 	if !k.quotas.LimitsDisk() || k.store == nil {
 		return nil
@@ -207,7 +212,8 @@ type diskReservation struct {
 	values valueGrowth
 }
 
-// add reserves the space that m needs in n beyond a message that it replaces, if that fits; see [quota.Book.FitsCommit].
+// add reserves the space that m needs in n beyond a message that it replaces, if that fits; see
+// [quota.Book.FitsCommit].
 func (r *diskReservation) add(k *core, n *node, m *queue.Message, mayMiss bool) (ok bool) {
 	if n.onDemand == nil || !n.stores(m) || (m.Duplicate != 0 && n.q.Remembers(m.Duplicate)) {
 		return true

@@ -11,9 +11,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// handleTxnCommand executes a declare or discharge sent to the broker's own coordinator, or a command on a router's control link.
-// id and settled describe its delivery. A discharge is accepted when its batch takes effect. An error rejects the delivery or, see
-// failByDetach, ends the link.
+// handleTxnCommand executes a declare or discharge sent to the broker's own coordinator, or a
+// command on a router's control link. id and settled describe its delivery. A discharge is accepted
+// when its batch takes effect. An error rejects the delivery or, see failByDetach, ends the link.
 func (l *inLink) handleTxnCommand(k *core, y yielder, id amqp.Serial, settled bool, payload []byte) {
 	if l.client != nil {
 		l.handleClientCommand(k, y, id, payload)
@@ -51,7 +51,8 @@ func (t *txn) interrupt(k *core, reason string) {
 	t.fail(k, &amqp.Error{Description: reason})
 }
 
-// failByDetach detaches the link with err if the client learns of a failed commit only that way, and reports whether it did.
+// failByDetach detaches the link with err if the client learns of a failed commit only that way,
+// and reports whether it did.
 func (l *inLink) failByDetach(k *core, err *amqp.Error) bool {
 	if !l.s.c.traits.FailsByDetach {
 		return false
@@ -60,8 +61,9 @@ func (l *inLink) failByDetach(k *core, err *amqp.Error) bool {
 	return true
 }
 
-// declareTxn starts a transaction, settles the delivery id with the outcome declared, and returns its credit. At the limit of
-// transactions or memory it returns an error, which the caller must send.
+// declareTxn starts a transaction, settles the delivery id with the outcome declared, and returns
+// its credit. At the limit of transactions or memory it returns an error, which the caller must
+// send.
 func (l *inLink) declareTxn(k *core, id amqp.Serial) *amqp.Error {
 	c := l.s.c
 	open := len(c.txns)
@@ -86,8 +88,8 @@ func (l *inLink) declareTxn(k *core, id amqp.Serial) *amqp.Error {
 	return nil
 }
 
-// rollBackAll rolls back the transactions of a coordinator link or control link that has ended, except those that are being
-// discharged.
+// rollBackAll rolls back the transactions of a coordinator link or control link that has ended,
+// except those that are being discharged.
 func (l *inLink) rollBackAll(k *core, y yielder) {
 	if c := l.client; c != nil {
 		c.loseControlLink(k, y)

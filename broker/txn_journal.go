@@ -10,9 +10,10 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A commitJournal lets a router learn the result of a commit whose answer was lost (QUEUE 5.6). It is a record: each commit enqueues
-// and dequeues an empty message in its own batch, which leaves the transaction id in the queue's duplicate window. A cluster
-// replicates the journal like any queue, so a new leader can answer for the old one. A single broker keeps it in memory, because
+// A commitJournal lets a router learn the result of a commit whose answer was lost (QUEUE 5.6). It
+// is a record: each commit enqueues and dequeues an empty message in its own batch, which leaves
+// the transaction id in the queue's duplicate window. A cluster replicates the journal like any
+// queue, so a new leader can answer for the old one. A single broker keeps it in memory, because
 // storing it would make every commit wait for the disk, and saves a copy at an orderly stop.
 type commitJournal struct{ n *node }
 
@@ -39,8 +40,9 @@ func (k *core) declareJournal(id string) *amqp.Error {
 	})
 }
 
-// saveJournal stores the journal of a single broker that has no connections left, unless the result of a commit is still open. The record
-// has one message: the journal's id, its last sequence number, and its entries.
+// saveJournal stores the journal of a single broker that has no connections left, unless the result
+// of a commit is still open. The record has one message: the journal's id, its last sequence
+// number, and its entries.
 func (k *core) saveJournal() {
 	n := k.records[journalName]
 	if n == nil || n.pendingBatches > 0 || !k.hasLedger() || k.diskFull || k.nodes[savedJournalName] != nil {
@@ -53,7 +55,8 @@ func (k *core) saveJournal() {
 	k.appendToRecord(savedJournalName, content)
 }
 
-// recoverJournal undoes saveJournal. It deletes the record, which would otherwise report later commits as rolled back after a crash.
+// recoverJournal undoes saveJournal. It deletes the record, which would otherwise report later
+// commits as rolled back after a crash.
 func (k *core) recoverJournal() error {
 	defer k.deleteRecord(savedJournalName)
 	return k.readRecord(savedJournalName, func(_ queue.Seq, content []byte) {
@@ -72,9 +75,9 @@ func (k *core) recoverJournal() error {
 	})
 }
 
-// storeJournal creates the journal of a clustered broker and waits until it is stored; errors are ignored. This must precede any
-// router learning a position in it: if the leader died with the journal not stored yet, its successor could not answer for the
-// first commits.
+// storeJournal creates the journal of a clustered broker and waits until it is stored; errors are
+// ignored. This must precede any router learning a position in it: if the leader died with the
+// journal not stored yet, its successor could not answer for the first commits.
 func (b *Broker) storeJournal() {
 	if b.opts.Store != nil && b.opts.Router != "" {
 		_ = b.execute(func(k *core) error { // a failure shows again when a control link attaches
@@ -90,15 +93,16 @@ func (j commitJournal) position() queuelink.Position {
 	return queuelink.NewPosition(q.Definition.Feed.Origin, uint64(q.Next()))
 }
 
-// addJournalEntry adds the journal entry of a router's transaction to the batch that commits it. Other transactions get no entry.
+// addJournalEntry adds the journal entry of a router's transaction to the batch that commits it.
+// Other transactions get no entry.
 func (t *txn) addJournalEntry(k *core, b *batch) {
 	if t.client != nil {
 		k.journal().addEntry(k, b, payload.DuplicateID([]byte(t.id)))
 	}
 }
 
-// addEntry adds to b the enqueue and dequeue of an empty message, which leaves id in the journal's duplicate window. With id
-// 0 it only forces a write.
+// addEntry adds to b the enqueue and dequeue of an empty message, which leaves id in the journal's
+// duplicate window. With id 0 it only forces a write.
 func (j commitJournal) addEntry(k *core, b *batch, id uint64) {
 	q := j.n.q
 	m := b.newMessage()
@@ -108,9 +112,10 @@ func (j commitJournal) addEntry(k *core, b *batch, id uint64) {
 	b.ops = q.Remove(b.ops, seq, queue.Taken)
 }
 
-// resolveInDoubt answers a router's question, delivery id, whether the transaction c.ID has committed: with declared if it has, and
-// otherwise with a rejection that says Rollback or InDoubt. The answer follows a write to the journal, so it comes after every
-// earlier commit is stored, and a deposed leader cannot give it.
+// resolveInDoubt answers a router's question, delivery id, whether the transaction c.ID has
+// committed: with declared if it has, and otherwise with a rejection that says Rollback or InDoubt.
+// The answer follows a write to the journal, so it comes after every earlier commit is stored, and
+// a deposed leader cannot give it.
 func (l *inLink) resolveInDoubt(k *core, id amqp.Serial, c *queuelink.Command) {
 	j := k.journal()
 	n := j.n

@@ -70,8 +70,9 @@ func (t *txn) followsJob() bool {
 	return t.l.declared > 1 && slices.ContainsFunc(slices.Collect(maps.Values(t.l.s.c.txns)), func(o *txn) bool { return o.inTurns && o.l == t.l })
 }
 
-// awaitEarlierMessages publishes the messages that are parked in the transaction's topics. It makes the transaction fail if it would
-// overtake a message from one of its own links that waits for space.
+// awaitEarlierMessages publishes the messages that are parked in the transaction's topics. It makes
+// the transaction fail if it would overtake a message from one of its own links that waits for
+// space.
 func (t *txn) awaitEarlierMessages(k *core, y yielder) {
 	links := map[*inLink]bool{}
 	for _, p := range t.messages {

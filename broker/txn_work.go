@@ -10,8 +10,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// transactionOf returns the open transaction that a delivery state names. Both results are nil when the state is not
-// transactional. A transaction that a router has declared starts here with its first piece of work.
+// transactionOf returns the open transaction that a delivery state names. Both results are nil when
+// the state is not transactional. A transaction that a router has declared starts here with its
+// first piece of work.
 func (c *conn) transactionOf(k *core, state amqp.Raw) (*txn, *amqp.Error) {
 	if code, _ := amqp.StateCode(state); code != amqp.CodeTransactionalState {
 		return nil, nil
@@ -23,7 +24,8 @@ func (c *conn) transactionOf(k *core, state amqp.Raw) (*txn, *amqp.Error) {
 	return nil, unknownTxn(id)
 }
 
-// openTransaction is transactionOf for an id. It returns nil if the transaction is unknown or is being discharged.
+// openTransaction is transactionOf for an id. It returns nil if the transaction is unknown or is
+// being discharged.
 func (c *conn) openTransaction(k *core, id string) *txn {
 	t := c.txns[id]
 	if t == nil && c.uplink {
@@ -35,8 +37,9 @@ func (c *conn) openTransaction(k *core, id string) *txn {
 	return t
 }
 
-// bypassesTransaction reports whether a message for n, whose transaction is unknown here, is enqueued outside that transaction. That
-// is so for a reply to a temporary node in the transaction of an external coordinator (QUEUE 8.5).
+// bypassesTransaction reports whether a message for n, whose transaction is unknown here, is
+// enqueued outside that transaction. That is so for a reply to a temporary node in the transaction
+// of an external coordinator (QUEUE 8.5).
 func (l *inLink) bypassesTransaction(n *node, state amqp.Raw) bool {
 	id, _ := queuelink.ParseState(state)
 	_, ofRouter := queuelink.ClientOf(id)
@@ -48,7 +51,8 @@ func unknownTxn(id string) *amqp.Error {
 	return &amqp.Error{Condition: queuelink.UnknownID, Description: fmt.Sprintf("there is no transaction with the id 0x%x on this connection", id)}
 }
 
-// Discarded fails the transaction of a message that was sent on a link which the broker had detached.
+// Discarded fails the transaction of a message that was sent on a link which the broker had
+// detached.
 func (e frameHandler) Discarded(state amqp.Raw) {
 	k := e.core()
 	if t, _ := e.transactionOf(k, state); t != nil {
@@ -57,9 +61,9 @@ func (e frameHandler) Discarded(state amqp.Raw) {
 	}
 }
 
-// sendInTxn adds a message for n to a transaction, and accepts it provisionally. If t has already failed, the message is accepted
-// but dropped. If own is set, it may keep and modify payload. The caller must count the work in t and, if an error is returned,
-// refuse the delivery and fail t.
+// sendInTxn adds a message for n to a transaction, and accepts it provisionally. If t has already
+// failed, the message is accepted but dropped. If own is set, it may keep and modify payload. The
+// caller must count the work in t and, if an error is returned, refuse the delivery and fail t.
 func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
 	k.quotas.AssignUser(t.payer, l.ownAccount.User())
 	n.budget.NoteSize(uint32(len(payload)))
@@ -82,8 +86,8 @@ func (l *inLink) acceptInTxn(k *core, n *node, id amqp.Serial, settled bool, txn
 	a.sendOrWithhold(k)
 }
 
-// dropIfRolledBack accepts and drops a message of a router's transaction that has rolled back, and reports whether it does. The rollback
-// may have taken a shorter path.
+// dropIfRolledBack accepts and drops a message of a router's transaction that has rolled back, and
+// reports whether it does. The rollback may have taken a shorter path.
 func (l *inLink) dropIfRolledBack(k *core, n *node, id amqp.Serial, settled bool, state amqp.Raw) bool {
 	txnID, _ := queuelink.ParseState(state)
 	if !l.s.c.uplink || !k.clients.wasAborted(txnID) {
@@ -94,7 +98,8 @@ func (l *inLink) dropIfRolledBack(k *core, n *node, id amqp.Serial, settled bool
 	return true
 }
 
-// addMessage checks a message against the limits, and keeps it for the commit. If own is set, it may keep and modify encoded.
+// addMessage checks a message against the limits, and keeps it for the commit. If own is set, it
+// may keep and modify encoded.
 func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own bool) *amqp.Error {
 	var m queue.Message
 	if err := payload.Parse(&m, encoded, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
@@ -133,8 +138,9 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	return nil
 }
 
-// check returns why a user's transaction cannot send a message of that size to the queue, or nil. Only the user's own
-// uncommitted messages count against maxSize, so a transaction that never ends takes no space from other users.
+// check returns why a user's transaction cannot send a message of that size to the queue, or nil.
+// Only the user's own uncommitted messages count against maxSize, so a transaction that never ends
+// takes no space from other users.
 func (u *uncommittedBytes) check(n *node, user string, size uint32) *amqp.Error {
 	d, uncommitted := n.q.Definition, (*u)[user]
 	if d.MaxSize == 0 || d.Ring {
@@ -166,9 +172,10 @@ func (u *uncommittedBytes) add(user string, size int64) {
 	}
 }
 
-// ackInTxn adds the outcomes in a transactional disposition to their transaction. If a direct client names an unknown transaction,
-// its link is detached, unless the delivery was acknowledged in a transaction before. If the transaction cannot take an outcome, a
-// settled delivery is requeued as failed and an unsettled one stays with the consumer.
+// ackInTxn adds the outcomes in a transactional disposition to their transaction. If a direct
+// client names an unknown transaction, its link is detached, unless the delivery was acknowledged
+// in a transaction before. If the transaction cannot take an outcome, a settled delivery is
+// requeued as failed and an unsettled one stays with the consumer.
 func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 	name, outcome := queuelink.ParseState(p.State)
 	_, ofRouter := queuelink.ClientOf(name)
@@ -223,9 +230,10 @@ func (s *session) ackInTxn(k *core, y yielder, p *amqp.Disposition) {
 	}
 }
 
-// addAck records the outcome of one delivery, in place of any earlier one, and counts the work. A nil outcome means the link's default.
-// A settled delivery is also removed from the session's unsettled deliveries. If there is no memory for the outcome, it fails the
-// transaction and reports false. shared means that the transaction is already charged for a.state.
+// addAck records the outcome of one delivery, in place of any earlier one, and counts the work. A
+// nil outcome means the link's default. A settled delivery is also removed from the session's
+// unsettled deliveries. If there is no memory for the outcome, it fails the transaction and reports
+// false. shared means that the transaction is already charged for a.state.
 func (t *txn) addAck(k *core, a txnAck, shared bool) bool {
 	if a.txn != t || queuelink.IsWork(t.acks[a.at].state, a.state) {
 		t.work++
@@ -275,7 +283,8 @@ func (d *delivery) stateInTxn(at deliveryKey) amqp.Raw {
 	return d.txn.acks[at].state
 }
 
-// leaveTxn removes the delivery's outcome from its transaction, if it has one. It does not clear d.txn.
+// leaveTxn removes the delivery's outcome from its transaction, if it has one. It does not clear
+// d.txn.
 func (d *delivery) leaveTxn(at deliveryKey) {
 	if d.txn == nil {
 		return

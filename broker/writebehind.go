@@ -8,11 +8,12 @@ import (
 	"qdrouter/broker/store"
 )
 
-// writeBehind gives a single broker's store a copy of each transient message that stays in a durable queue (QUEUE 9.8). The queue keeps
-// the message in memory and treats it as transient, so no client waits for the copy and no disk quota counts it. Only a restart reads it.
+// writeBehind gives a single broker's store a copy of each transient message that stays in a
+// durable queue (QUEUE 9.8). The queue keeps the message in memory and treats it as transient, so
+// no client waits for the copy and no disk quota counts it. Only a restart reads it.
 //
-// A write is one commit with the new messages of all queues, the changes to earlier copies, and the ledger. A message that arrives and
-// leaves between two writes never reaches the disk.
+// A write is one commit with the new messages of all queues, the changes to earlier copies, and the
+// ledger. A message that arrives and leaves between two writes never reaches the disk.
 type writeBehind struct {
 	unwritten map[queue.ID]*seqRange     // for each durable queue, the sequence numbers that still need copying
 	changes   map[messageKey]queue.Op    // the latest Dequeue or Redeliver of each copy that is out of date
@@ -33,7 +34,8 @@ type messageKey struct {
 	seq   queue.Seq
 }
 
-// The bounds of one write, which limit its memory and its time under the lock. The next write follows at once if they leave messages out.
+// The bounds of one write, which limit its memory and its time under the lock. The next write
+// follows at once if they leave messages out.
 const (
 	maxWriteBytes  = 16 << 20
 	maxWriteQuanta = 32 // messages, in units of workQuantum; queues get equal shares, so subscriptions store a shared payload together
@@ -51,7 +53,8 @@ func (w *writeBehind) init() {
 	w.failed = map[queue.ID]int64{}
 }
 
-// writesBehind reports whether the broker has a working store of its own. A cluster stores every message when it arrives.
+// writesBehind reports whether the broker has a working store of its own. A cluster stores every
+// message when it arrives.
 func (k *core) writesBehind() bool { return k.store != nil && k.opts.Store == nil && k.storeErr == nil }
 
 // isDurableQueue reports whether a queue exists and is durable.
@@ -60,7 +63,8 @@ func (k *core) isDurableQueue(id queue.ID) bool {
 	return q != nil && q.Definition.Durable
 }
 
-// tick asks for a write if the store is out of date, unless it is still busy with the previous write.
+// tick asks for a write if the store is out of date, unless it is still busy with the previous
+// write.
 func (w *writeBehind) tick() {
 	w.due = w.due || (w.inFlight == 0 && len(w.unwritten)+len(w.changes)+len(w.confirmations) > 0)
 }
@@ -71,7 +75,8 @@ func (w *writeBehind) hurryChanges(k *core) {
 	w.due = w.due || len(w.changes)+len(k.memoryBatch.ops) > 0
 }
 
-// prepareBatches notes the operations of the batches that are about to be submitted, and adds a write to the store batch if one is due.
+// prepareBatches notes the operations of the batches that are about to be submitted, and adds a
+// write to the store batch if one is due.
 func (w *writeBehind) prepareBatches(k *core) {
 	if !k.writesBehind() {
 		return
@@ -89,7 +94,8 @@ func (w *writeBehind) prepareBatches(k *core) {
 	}
 }
 
-// takeRemovals delays the removal of a moved message's stored copy until the message is written to its new queue. b is a store batch.
+// takeRemovals delays the removal of a moved message's stored copy until the message is written to
+// its new queue. b is a store batch.
 func (w *writeBehind) takeRemovals(k *core, b *batch) {
 	b.withheld = map[messageKey]bool{}
 	for _, op := range b.ops {
@@ -101,7 +107,8 @@ func (w *writeBehind) takeRemovals(k *core, b *batch) {
 	}
 }
 
-// concernsCopy reports whether the message of an operation is transient, and has been given to the store.
+// concernsCopy reports whether the message of an operation is transient, and has been given to the
+// store.
 func (w *writeBehind) concernsCopy(k *core, op *queue.Op) bool {
 	q := k.state.ByID(op.Queue)
 	if q == nil || op.Seq >= w.copiedBelow(k, op.Queue) {
@@ -117,7 +124,8 @@ func mayHaveSuccessor(op queue.Op) bool {
 	return op.Kind == queue.Dequeue && op.Reason != queue.Taken && op.Reason != queue.Displaced
 }
 
-// noteArrivals records the transient messages that ops add to durable queues, and reports whether there are any.
+// noteArrivals records the transient messages that ops add to durable queues, and reports whether
+// there are any.
 func (w *writeBehind) noteArrivals(k *core, ops []queue.Op) (found bool) {
 	var id queue.ID
 	var r *seqRange
@@ -141,8 +149,9 @@ func (w *writeBehind) noteArrivals(k *core, ops []queue.Op) (found bool) {
 	return found
 }
 
-// noteRemovals removes the copies of the messages that the memory batch dequeues. If the batch also has arrivals, it may be a move or a
-// transaction, so the removals wait for the write that has those arrivals.
+// noteRemovals removes the copies of the messages that the memory batch dequeues. If the batch also
+// has arrivals, it may be a move or a transaction, so the removals wait for the write that has
+// those arrivals.
 func (w *writeBehind) noteRemovals(k *core, ops []queue.Op, hasArrivals bool) {
 	var id queue.ID
 	var limit queue.Seq
@@ -168,8 +177,9 @@ func (w *writeBehind) noteRemovals(k *core, ops []queue.Op, hasArrivals bool) {
 	}
 }
 
-// noteRedeliveries records the changes to copies among operations that have just been applied. Those of a store batch count too, because
-// a copy that was written while the batch was pending has the earlier state.
+// noteRedeliveries records the changes to copies among operations that have just been applied.
+// Those of a store batch count too, because a copy that was written while the batch was pending has
+// the earlier state.
 func (w *writeBehind) noteRedeliveries(k *core, ops []queue.Op) {
 	if !k.writesBehind() {
 		return
@@ -251,7 +261,8 @@ func (w *writeBehind) write(k *core) {
 	})
 }
 
-// share returns how many messages of each queue a write may copy. Queues with few new messages do not reduce it.
+// share returns how many messages of each queue a write may copy. Queues with few new messages do
+// not reduce it.
 func (w *writeBehind) share(k *core) int64 {
 	var busy int64
 	for id, r := range w.unwritten {
@@ -262,7 +273,8 @@ func (w *writeBehind) share(k *core) int64 {
 	return max(minWriteShare, int64(maxWriteQuanta*k.workQuantum)/max(1, busy))
 }
 
-// clientNode returns the node of a queue, or nil if that is deleted or holds no messages of clients.
+// clientNode returns the node of a queue, or nil if that is deleted or holds no messages of
+// clients.
 func (k *core) clientNode(id queue.ID) *node {
 	if q := k.state.ByID(id); q != nil {
 		if n := k.nodes[q.Definition.Name]; n != nil && n.q == q && n.holdsClientMessages() {
@@ -272,7 +284,8 @@ func (k *core) clientNode(id queue.ID) *node {
 	return nil
 }
 
-// copyQueue copies messages from the start of r, and removes them from r. It reports whether none is left.
+// copyQueue copies messages from the start of r, and removes them from r. It reports whether none
+// is left.
 func (w *writeBehind) copyQueue(k *core, c *copier, n *node, r *seqRange) (complete bool) {
 	var count int64
 	var suspect queue.Seq
@@ -330,7 +343,8 @@ type payloadKey struct {
 	size  int
 }
 
-// payloadKeyOf identifies a payload that subscriptions may share. For any other it returns the zero value.
+// payloadKeyOf identifies a payload that subscriptions may share. For any other it returns the zero
+// value.
 func payloadKeyOf(n *node, m *queue.Message) payloadKey {
 	if n.subscription == nil || len(m.Payload) == 0 {
 		return payloadKey{}
@@ -362,8 +376,8 @@ func (c *copier) add(k *core, n *node, seq queue.Seq, m queue.Message) bool {
 	return true
 }
 
-// hasSpaceForCopies reports whether the disk can take size bytes of copies. Until the broker stops, they leave twice the store's reserve
-// free, because a full disk would pause their senders.
+// hasSpaceForCopies reports whether the disk can take size bytes of copies. Until the broker stops,
+// they leave twice the store's reserve free, because a full disk would pause their senders.
 func (k *core) hasSpaceForCopies(size int64) bool {
 	s, ok := k.store.(*store.Store)
 	if ok && !k.closed {

@@ -1,8 +1,9 @@
 package broker
 
-// A yielder is the permission to release the broker's lock in the middle of an operation. Only the function that took the lock has
-// one to pass on, so a function without a yielder among its parameters runs without interruption. Any state may change during a
-// call that is given a yielder, and the batches collected before it may have been submitted.
+// A yielder is the permission to release the broker's lock in the middle of an operation. Only the
+// function that took the lock has one to pass on, so a function without a yielder among its
+// parameters runs without interruption. Any state may change during a call that is given a yielder,
+// and the batches collected before it may have been submitted.
 type yielder struct {
 	k      *core
 	reader *conn // the connection whose frame is being handled; nil = none

@@ -10,8 +10,9 @@ import (
 	"qdrouter/router"
 )
 
-// Special addresses. Link routes match a transaction coordinator as $coordinator (RT E36). $subscription is an extension: it stands
-// for a receiver without a source, with which JMS deletes a durable subscription (RT L12a).
+// Special addresses. Link routes match a transaction coordinator as $coordinator (RT E36).
+// $subscription is an extension: it stands for a receiver without a source, with which JMS deletes
+// a durable subscription (RT L12a).
 const (
 	coordinator  = queuelink.Coordinator
 	subscription = queuelink.AnyTopic
@@ -73,7 +74,8 @@ func withAddress(a *amqp.Attach, address func(string) string) *amqp.Attach {
 	return &b
 }
 
-// withDynamicAddress returns a copy of an attach with another address in the dynamic node properties.
+// withDynamicAddress returns a copy of an attach with another address in the dynamic node
+// properties.
 func withDynamicAddress(a *amqp.Attach, address string) *amqp.Attach {
 	b := *a
 	properties := func(r amqp.Raw) amqp.Raw {
@@ -97,8 +99,8 @@ func withDynamicAddress(a *amqp.Attach, address string) *amqp.Attach {
 	return &b
 }
 
-// onwardAttach returns the attach for the next hop (RT L9, L11). It has the peer's termini, capabilities and properties, but not
-// the fields that each hop sets for itself (RT L10).
+// onwardAttach returns the attach for the next hop (RT L9, L11). It has the peer's termini,
+// capabilities and properties, but not the fields that each hop sets for itself (RT L10).
 func onwardAttach(q *router.LinkQuery, a *amqp.Attach) *amqp.Attach {
 	name := a.Name
 	if !q.InterRouter {
@@ -114,7 +116,8 @@ func onwardAttach(q *router.LinkQuery, a *amqp.Attach) *amqp.Attach {
 	}
 }
 
-// tenantOfCoordinator returns the tenant that another router has named for a coordinator link, or "".
+// tenantOfCoordinator returns the tenant that another router has named for a coordinator link, or
+// "".
 func tenantOfCoordinator(q *router.LinkQuery) address.Space {
 	if q.Attach.Coordinator == nil || !q.FromRouter {
 		return ""
@@ -136,9 +139,10 @@ func withTenant(q *router.LinkQuery, next *amqp.Attach, toRouter bool) *amqp.Att
 	return next
 }
 
-// replyBuilder returns the function that builds the reply to the peer from the far end's attach. The reply has the far end's
-// termini, with the address translated back to the form that the peer used. A refusal lacks the requested terminus, but the peer's
-// own terminus is always echoed (RT E18). here is true if the far end is a container at this router.
+// replyBuilder returns the function that builds the reply to the peer from the far end's attach.
+// The reply has the far end's termini, with the address translated back to the form that the peer
+// used. A refusal lacks the requested terminus, but the peer's own terminus is always echoed
+// (RT E18). here is true if the far end is a container at this router.
 func replyBuilder(q *router.LinkQuery, w attachRequest, sp *routeTarget, here bool) func(*amqp.Attach) *amqp.Attach {
 	a, tenant, full := q.Attach, q.Tenant, q.Name.String()
 	sp = &routeTarget{addPrefix: sp.addPrefix, delPrefix: sp.delPrefix} // copy the prefixes, which may change before the reply

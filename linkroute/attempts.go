@@ -27,8 +27,9 @@ const (
 	laterRetry = 5 * time.Second
 )
 
-// attempts is the state machine that decides when an autolink attaches. It has one link for each matching connection, identified by
-// number. Each method takes an event and returns the steps to perform.
+// attempts is the state machine that decides when an autolink attaches. It has one link for each
+// matching connection, identified by number. Each method takes an event and returns the steps to
+// perform.
 type attempts struct {
 	failedOnce bool
 	alone      bool   // attach in a session that no other link shares
@@ -100,7 +101,8 @@ func (a *attempts) closed(conn uint64) []step {
 	return nil
 }
 
-// attached handles the container's attach. named is true if the requested terminus has an address, which a refusal lacks.
+// attached handles the container's attach. named is true if the requested terminus has an address,
+// which a refusal lacks.
 func (a *attempts) attached(conn uint64, named bool) []step {
 	x := a.find(conn)
 	if x == nil || x.state != attaching || !named {
@@ -110,7 +112,8 @@ func (a *attempts) attached(conn uint64, named bool) []step {
 	return []step{{kind: stepBind, conn: conn}}
 }
 
-// detached handles a link that the container has detached or refused. text is the error description, or "" (RT A4, A5).
+// detached handles a link that the container has detached or refused. text is the error
+// description, or "" (RT A4, A5).
 func (a *attempts) detached(conn uint64, text string) []step {
 	x := a.find(conn)
 	if x == nil || (x.state != attaching && x.state != active) {
@@ -125,8 +128,9 @@ func (a *attempts) detached(conn uint64, text string) []step {
 	return []step{{kind: stepRetry, conn: conn, after: after}}
 }
 
-// sessionEnded handles the end of the link's session; text is as for detached. Some brokers refuse an attach by ending the session,
-// with all its other links. A link that had not been answered may be the cause, so it gets its own session from now on.
+// sessionEnded handles the end of the link's session; text is as for detached. Some brokers refuse
+// an attach by ending the session, with all its other links. A link that had not been answered may
+// be the cause, so it gets its own session from now on.
 func (a *attempts) sessionEnded(conn uint64, text string) []step {
 	if x := a.find(conn); x != nil && x.state == attaching {
 		a.alone = true

@@ -58,7 +58,8 @@ func (al *AutoLink) Key() string {
 	return string(address.MobileKey(phase, al.Address))
 }
 
-// AutoLinks are the autolinks of one router. Its methods may be called from any goroutine, but not in the core.
+// AutoLinks are the autolinks of one router. Its methods may be called from any goroutine, but not
+// in the core.
 type AutoLinks struct {
 	r *router.Router
 
@@ -82,8 +83,8 @@ type autoLink struct {
 	conns    map[uint64]*autoConn // by connection number; nil until the first opens
 }
 
-// autoConn is one connection of an autolink. It owns at most one link, because an attempt starts only after the previous one has
-// ended.
+// autoConn is one connection of an autolink. It owns at most one link, because an attempt starts
+// only after the previous one has ended.
 type autoConn struct {
 	al    *autoLink
 	conn  *router.Conn
@@ -267,7 +268,8 @@ func (al *autoLink) perform(steps []step) {
 	}
 }
 
-// setNeeded detaches an active link that nothing uses, or attaches it again. The autolink stays active meanwhile.
+// setNeeded detaches an active link that nothing uses, or attaches it again. The autolink stays
+// active meanwhile.
 func (x *autoConn) setNeeded(needed bool) {
 	switch {
 	case needed && x.idle != 0:
@@ -343,7 +345,8 @@ func (x *autoConn) Detached(closed bool, e *amqp.Error) {
 	x.logFailure(text)
 }
 
-// Lost implements router.LinkOwner. The loss of the connection is handled by autoLink.closed, which is called next.
+// Lost implements router.LinkOwner. The loss of the connection is handled by autoLink.closed, which
+// is called next.
 func (x *autoConn) Lost(connection bool) {
 	text := description(x.link.EndError())
 	x.link = nil

@@ -5,14 +5,15 @@ import (
 	"qdrouter/router"
 )
 
-// A bridgeLink is one of the two links of a replication bridge in an embedded broker of this router.
+// A bridgeLink is one of the two links of a replication bridge in an embedded broker of this
+// router.
 type bridgeLink struct {
 	broker, bridge string
 	direction      direction
 }
 
-// addForBridge creates a link route that serves one bridge. Its routeTarget is in neither the patterns nor the address table, so no
-// client matches it and no other router learns of it.
+// addForBridge creates a link route that serves one bridge. Its routeTarget is in neither the
+// patterns nor the address table, so no client matches it and no other router learns of it.
 func (s *LinkRoutes) addForBridge(k *router.Core, cfg LinkRoute, d direction) *linkRoute {
 	cfg.ID = k.NextIdentity()
 	lr := &linkRoute{LinkRoute: cfg, core: k, target: &routeTarget{}}

@@ -12,7 +12,8 @@ import (
 	"qdrouter/router"
 )
 
-// LinkRoute is one router.config.linkRoute or router.connection.linkRoute: its configuration and its state (RT 3.1, 3.6).
+// LinkRoute is one router.config.linkRoute or router.connection.linkRoute: its configuration and
+// its state (RT 3.1, 3.6).
 type LinkRoute struct {
 	ID        uint64 // identity; assigned by Add
 	Name      string
@@ -34,7 +35,8 @@ type LinkRoute struct {
 	// omits the edge router, so that its client can move to another router (RT L40).
 	NamesByClient bool
 
-	// If these are set, the route serves only the named replication bridge of the named embedded broker.
+	// If these are set, the route serves only the named replication bridge of the named embedded
+	// broker.
 	Broker, Bridge string
 
 	Embedded bool // the route leads to an embedded broker, and ignores external containers of the same id
@@ -42,8 +44,8 @@ type LinkRoute struct {
 	Active bool // a connection to its container is open
 }
 
-// LinkRoutes are the link routes of one router, and those that it has learned from other routers. Its methods may be called from
-// any goroutine, but not in the core.
+// LinkRoutes are the link routes of one router, and those that it has learned from other routers.
+// Its methods may be called from any goroutine, but not in the core.
 type LinkRoutes struct {
 	r         *router.Router
 	resumable bool
@@ -57,7 +59,8 @@ type LinkRoutes struct {
 	costs   patternCosts
 }
 
-// NewLinkRoutes enables link routing, without any routes. If resumable is set, termini may outlive their connection (RT E23).
+// NewLinkRoutes enables link routing, without any routes. If resumable is set, termini may outlive
+// their connection (RT E23).
 func NewLinkRoutes(r *router.Router, resumable bool) *LinkRoutes {
 	s := &LinkRoutes{r: r, resumable: resumable, targets: make(map[address.Key]*routeTarget), byConn: make(map[uint64][]*linkRoute),
 		bridges: make(map[bridgeLink]*linkRoute), costs: patternCosts{}}
@@ -74,7 +77,8 @@ type linkRoute struct {
 	conns  []*router.Conn // the open connections to its container
 }
 
-// Add checks and activates a link route. The result has its identity, its trimmed prefix or pattern, and its state.
+// Add checks and activates a link route. The result has its identity, its trimmed prefix or
+// pattern, and its state.
 func (s *LinkRoutes) Add(cfg LinkRoute) (LinkRoute, error) {
 	if cfg.Connection != "" && cfg.ContainerID != "" {
 		return cfg, ErrBothSelectors
@@ -113,8 +117,8 @@ func (s *LinkRoutes) Add(cfg LinkRoute) (LinkRoute, error) {
 
 var errNotHosted = errors.New("a restricted edge router may route only senders to its sources and receivers from its targets, or else its hostedAddresses")
 
-// AddFor creates a link route that leads to one connection of any role, and lasts until that connection closes (RT 3.6). It uses
-// only Name, Pattern, Direction and Owner of cfg.
+// AddFor creates a link route that leads to one connection of any role, and lasts until that
+// connection closes (RT 3.6). It uses only Name, Pattern, Direction and Owner of cfg.
 func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error) {
 	if cfg.Pattern == "" {
 		return cfg, ErrNoPattern
@@ -229,8 +233,8 @@ func (s *LinkRoutes) Delete(id uint64) error {
 	return err
 }
 
-// DeleteFor removes a connection-scoped link route. It succeeds if the connection has ended, which has already removed the route
-// (RT L24).
+// DeleteFor removes a connection-scoped link route. It succeeds if the connection has ended, which
+// has already removed the route (RT L24).
 func (s *LinkRoutes) DeleteFor(connection, id uint64) error {
 	var err error
 	s.r.InCore(func(k *router.Core) {
@@ -251,7 +255,8 @@ func (s *LinkRoutes) DeleteFor(connection, id uint64) error {
 	return err
 }
 
-// List returns the configured link routes in order of creation, or only those with the given identities.
+// List returns the configured link routes in order of creation, or only those with the given
+// identities.
 func (s *LinkRoutes) List(only ...uint64) (list []LinkRoute) {
 	s.r.InCore(func(*router.Core) { list = rows(slices.Collect(s.list.Those(only))) })
 	return list
@@ -320,7 +325,8 @@ func (lr *linkRoute) log(what string, c *router.Conn) {
 	lr.core.Logf(router.Info, "%s '%s' on %s %s", what, name, by, key)
 }
 
-// treeFor returns the pattern tree and the pattern under which key is stored. The tree is nil if key is not a link route's.
+// treeFor returns the pattern tree and the pattern under which key is stored. The tree is nil if
+// key is not a link route's.
 func (s *LinkRoutes) treeFor(key address.Key) (*address.Patterns[[]*routeTarget], address.Pattern) {
 	isIn, pattern, ok := key.Route()
 	switch {
@@ -469,8 +475,8 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 		NamesByClient: sp.namingByClient > 0}
 }
 
-// needsLookup reports whether an edge router should ask its interior router about an address, which is the case if no local
-// container serves it.
+// needsLookup reports whether an edge router should ask its interior router about an address, which
+// is the case if no local container serves it.
 func needsLookup(spaces []*routeTarget, address string) bool {
 	switch {
 	case slices.ContainsFunc(spaces, func(sp *routeTarget) bool { return len(sp.conns) > 0 }):

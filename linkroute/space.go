@@ -9,8 +9,8 @@ import (
 	"qdrouter/router"
 )
 
-// direction is the direction of a link's messages, as seen by the router that the client attached to. The clients of an "in" route
-// are senders.
+// direction is the direction of a link's messages, as seen by the router that the client attached
+// to. The clients of an "in" route are senders.
 type direction uint8
 
 const (
@@ -35,7 +35,8 @@ func (d direction) String() string {
 	return "out"
 }
 
-// A routeTarget holds the destinations for one link route key: local connections, and other routers that serve the key.
+// A routeTarget holds the destinations for one link route key: local connections, and other routers
+// that serve the key.
 type routeTarget struct {
 	key         address.Key
 	conns       []servingConn  // in round-robin order, the next one first (RT L16)
@@ -45,8 +46,8 @@ type routeTarget struct {
 
 	namingByClient int // number of local link routes with NamesByClient
 
-	// The prefixes to add and to remove on the way to a local container. They come from the first link route with the pattern (RT
-	// L6, L14).
+	// The prefixes to add and to remove on the way to a local container. They come from the first
+	// link route with the pattern (RT L6, L14).
 	addPrefix, delPrefix string
 	table                *router.RouteHold // nil while there is no local link route
 }
@@ -116,8 +117,8 @@ func (s *routeTarget) choose(reachable func(router string) bool) (c *router.Conn
 	return nil, ""
 }
 
-// chooseAmong is choose for targets that have the same pattern in different spellings. It prefers local connections. sp is nil if
-// there is no destination.
+// chooseAmong is choose for targets that have the same pattern in different spellings. It prefers
+// local connections. sp is nil if there is no destination.
 func chooseAmong(spaces []*routeTarget, reachable func(router string) bool) (sp *routeTarget, c *router.Conn, id string) {
 	for _, local := range []bool{true, false} {
 		for _, sp := range spaces {
@@ -140,7 +141,8 @@ func (s *routeTarget) toExternal(address string) string {
 	return s.addPrefix + address
 }
 
-// fromExternal translates the address in a container's reply back. was is the address that was passed to toExternal.
+// fromExternal translates the address in a container's reply back. was is the address that was
+// passed to toExternal.
 func (s *routeTarget) fromExternal(address, was string) string {
 	if s.addPrefix != "" && len(address) > len(s.addPrefix) {
 		address = strings.TrimPrefix(address, s.addPrefix)

@@ -38,7 +38,8 @@ func (r *Router) distributionOf(key address.Key) Distribution {
 	return r.opts.DefaultDistribution
 }
 
-// AddressConfigs returns the configured addresses in order of creation, or only those with the given identities.
+// AddressConfigs returns the configured addresses in order of creation, or only those with the
+// given identities.
 func (r *Router) AddressConfigs(only ...uint64) []AddressConfig {
 	r.configMu.RLock()
 	defer r.configMu.RUnlock()
@@ -57,9 +58,9 @@ func (r *Router) AddressConfigOf(text string) (cfg AddressConfig, ok bool) {
 	return cfg, false
 }
 
-// AddAddressConfig checks and adds an address configuration (RT F8 to F13). It applies only to addresses that enter the table
-// afterwards. The result has its identity and its normalised text. The error is ErrNameConflict or ErrDuplicate if the name or the
-// pattern is in use.
+// AddAddressConfig checks and adds an address configuration (RT F8 to F13). It applies only to
+// addresses that enter the table afterwards. The result has its identity and its normalised text.
+// The error is ErrNameConflict or ErrDuplicate if the name or the pattern is in use.
 func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 	settings := address.Settings{
 		Prefix: cfg.Prefix, Pattern: cfg.Pattern, IngressPhase: cfg.IngressPhase, EgressPhase: cfg.EgressPhase,
@@ -90,8 +91,8 @@ func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 	return cfg, err
 }
 
-// DeleteAddressConfig removes an address configuration, or returns ErrNotFound. Addresses that are already in the table keep their
-// settings.
+// DeleteAddressConfig removes an address configuration, or returns ErrNotFound. Addresses that are
+// already in the table keep their settings.
 func (r *Router) DeleteAddressConfig(id uint64) error {
 	err := ErrNotFound
 	r.callCore(func(co *core) {
@@ -107,7 +108,8 @@ func (r *Router) DeleteAddressConfig(id uint64) error {
 	return err
 }
 
-// changesPhase reports whether the address's senders and receivers meet only through a waypoint. a may be nil.
+// changesPhase reports whether the address's senders and receivers meet only through a waypoint. a
+// may be nil.
 func (a *AddressConfig) changesPhase() bool { return a != nil && a.IngressPhase != a.EgressPhase }
 
 func (r *Router) isWaypoint(text string) bool { return r.configFor(text).changesPhase() }

@@ -12,8 +12,9 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// RemoteAttach handles the peer's attach. For a new link, it creates the router's half, applies policy and passes the attach to the
-// core. For the reply to an attach of the router's, it has the core notify the link's owner or activate the inter-router link.
+// RemoteAttach handles the peer's attach. For a new link, it creates the router's half, applies
+// policy and passes the attach to the core. For the reply to an attach of the router's, it has the
+// core notify the link's owner or activate the inter-router link.
 func (fh frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	c := fh.Conn
 	sess := l.Session.Owner.(*session)
@@ -88,7 +89,8 @@ func (co *core) handleAttach(l *link, a *amqp.Attach, p gate.Permit) {
 	}
 }
 
-// refuseAttach refuses a link, unless its session has ended. setting names the policy setting that is the cause, if any.
+// refuseAttach refuses a link, unless its session has ended. setting names the policy setting that
+// is the cause, if any.
 func (co *core) refuseAttach(l *link, a *amqp.Attach, e *amqp.Error, setting string) {
 	if lc := l.conn.lock(); lc.dead || l.amqp.Session.Ended() {
 		lc.unlock()
@@ -180,8 +182,8 @@ func (co *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 	co.answerAttach(l, a, at, v.refusal)
 }
 
-// answerAttach replies to an attach. Unless refusal is set, it puts the link into service at the address at, or as an anonymous
-// sender if at is nil.
+// answerAttach replies to an attach. Unless refusal is set, it puts the link into service at the
+// address at, or as an anonymous sender if at is nil.
 func (co *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *amqp.Error) {
 	lc := l.conn.lock()
 	if lc.dead || l.amqp.Session.Ended() {
@@ -266,7 +268,8 @@ func (co *core) attachRouter(l *link, a *amqp.Attach, capability amqp.Symbol) {
 	}
 }
 
-// startAnonymous puts into service an incoming link whose messages carry their own address (RT E32).
+// startAnonymous puts into service an incoming link whose messages carry their own address
+// (RT E32).
 func (lc *lockedConn) startAnonymous(in *inLink) {
 	in.anonymous = true
 	in.up = true
@@ -299,7 +302,8 @@ func targetAddress(a *amqp.Attach) string {
 	return a.Target.Address.V
 }
 
-// routerAttachReply returns the reply to another router's attach: a copy with expiry policy session-end (IR 1.6).
+// routerAttachReply returns the reply to another router's attach: a copy with expiry policy
+// session-end (IR 1.6).
 func (co *core) routerAttachReply(a *amqp.Attach) *amqp.Attach {
 	reply := co.attachReply(a)
 	reply.SndSettleMode.V = amqp.SndSettleModeMixed
@@ -312,7 +316,8 @@ func (co *core) routerAttachReply(a *amqp.Attach) *amqp.Attach {
 	return reply
 }
 
-// discardAddress removes an entry, if unused, that was created for a link that did not attach. a may be nil.
+// discardAddress removes an entry, if unused, that was created for a link that did not attach. a
+// may be nil.
 func (co *core) discardAddress(a *addressEntry) {
 	if a != nil {
 		co.dropIfUnused(a)
@@ -326,7 +331,8 @@ type attachReplyBuffer struct {
 	target amqp.Target
 }
 
-// attachReply returns the router's reply to the peer's attach (RT E13, E14, E16). It is valid until the next call.
+// attachReply returns the router's reply to the peer's attach (RT E13, E14, E16). It is valid until
+// the next call.
 func (co *core) attachReply(a *amqp.Attach) *amqp.Attach {
 	reply := &co.reply.attach
 	*reply = amqp.Attach{
@@ -355,8 +361,9 @@ func (co *core) attachReply(a *amqp.Attach) *amqp.Attach {
 	return reply
 }
 
-// settleModeFor returns the sender settle mode in force on a link that a peer attaches (RT E13). A sender chooses its
-// own. For a receiver the router can settle everything (RT F75), but cannot keep other senders from settling.
+// settleModeFor returns the sender settle mode in force on a link that a peer attaches (RT E13). A
+// sender chooses its own. For a receiver the router can settle everything (RT F75), but cannot keep
+// other senders from settling.
 func settleModeFor(a *amqp.Attach) amqp.Opt[uint8] {
 	if mode := a.SndSettleMode; mode.Set && (mode.V == amqp.SndSettleModeSettled || (mode.V == amqp.SndSettleModeUnsettled && a.Role == amqp.RoleSender)) {
 		return mode
@@ -364,7 +371,8 @@ func settleModeFor(a *amqp.Attach) amqp.Opt[uint8] {
 	return amqp.Some(amqp.SndSettleModeMixed)
 }
 
-// refuseAndUnlock refuses a link, reports the refusal and unlocks lc. setting names the policy setting that caused it, if any.
+// refuseAndUnlock refuses a link, reports the refusal and unlocks lc. setting names the policy
+// setting that caused it, if any.
 func (co *core) refuseAndUnlock(lc *lockedConn, l *link, a *amqp.Attach, e *amqp.Error, setting string) {
 	co.sendRefusal(lc, l, a, e)
 	lc.unlock()
@@ -413,9 +421,9 @@ func (r *Router) noteAttached(l *link, a *amqp.Attach) {
 	r.logf("ROUTER_CORE", level, "[C%d][L%d] Link attached: dir=%s source={%s} target={%s}", l.conn.opts.ID, l.id, dir, source, target)
 }
 
-// logLevel returns the level at which the link's attach and detach are logged. The links that every management tool attaches, and
-// the twenty or more between two routers, add nothing to the connection's log line. They are logged at debug level unless the peer
-// gave an error (CFG G15).
+// logLevel returns the level at which the link's attach and detach are logged. The links that every
+// management tool attaches, and the twenty or more between two routers, add nothing to the
+// connection's log line. They are logged at debug level unless the peer gave an error (CFG G15).
 func (l *link) logLevel(peerErr *amqp.Error) Level {
 	if l.isBrokerLink() {
 		return Debug // the client's link is logged instead

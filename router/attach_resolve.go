@@ -19,8 +19,8 @@ var (
 	errRole = queuelink.ErrRole
 )
 
-// An attachResolver decides how to handle an attach, without side effects. With the same configuration, the same attach from the
-// same attachPeer gets the same decision.
+// An attachResolver decides how to handle an attach, without side effects. With the same
+// configuration, the same attach from the same attachPeer gets the same decision.
 type attachResolver struct {
 	home        address.Home
 	defaultDist Distribution                     // for addresses with no configuration
@@ -35,7 +35,8 @@ type attachPeer struct {
 	ownerMark     gate.OwnerMark
 }
 
-// An attachDecision refuses a link, binds it to an entry of the address table, or, with an empty key, makes it anonymous.
+// An attachDecision refuses a link, binds it to an entry of the address table, or, with an empty
+// key, makes it anonymous.
 type attachDecision struct {
 	refusal        *amqp.Error
 	key            address.Key  // the key of the address entry; "" = none
@@ -47,8 +48,9 @@ type attachDecision struct {
 
 func refusalDecision(e *amqp.Error) attachDecision { return attachDecision{refusal: e} }
 
-// routerCapability returns the capability that marks an inter-router link, or "" for other links. It returns an error if this
-// connection does not allow the link (RT E24, E25, IR 1.9). interior says whether this router is an interior router.
+// routerCapability returns the capability that marks an inter-router link, or "" for other links.
+// It returns an error if this connection does not allow the link (RT E24, E25, IR 1.9). interior
+// says whether this router is an interior router.
 func (p *attachPeer) routerCapability(capabilities []amqp.Symbol, interior bool) (amqp.Symbol, *amqp.Error) {
 	for _, s := range capabilities {
 		if s == capRouter || s == capRouterData {
@@ -64,8 +66,9 @@ func (p *attachPeer) routerCapability(capabilities []amqp.Symbol, interior bool)
 	return "", nil
 }
 
-// resolve decides whether a link that is neither routed nor between routers is refused, anonymous, or bound to an address (RT E17).
-// name is from the link's permit. It generates the address of a dynamic terminus.
+// resolve decides whether a link that is neither routed nor between routers is refused, anonymous,
+// or bound to an address (RT E17). name is from the link's permit. It generates the address of a
+// dynamic terminus.
 func (j *attachResolver) resolve(a *amqp.Attach, name address.Name, p *attachPeer) attachDecision {
 	t := gate.TerminusOf(a)
 	receiver := a.Role == amqp.RoleReceiver
@@ -97,8 +100,9 @@ func (j *attachResolver) resolve(a *amqp.Attach, name address.Name, p *attachPee
 	return j.resolveAddress(name, t.Capabilities, p.role, receiver)
 }
 
-// resolveAddress finds the table key and settings for the address of a terminus (RT F4 to F6, E19, E30, E31). receiver says whether
-// the peer receives. It refuses an address that has no key, and a receiver at a router's address.
+// resolveAddress finds the table key and settings for the address of a terminus (RT F4 to F6, E19,
+// E30, E31). receiver says whether the peer receives. It refuses an address that has no key, and a
+// receiver at a router's address.
 func (j *attachResolver) resolveAddress(name address.Name, capabilities []amqp.Symbol, role Role, receiver bool) attachDecision {
 	key, ok := j.home.KeyOf(name, '0')
 	if !ok || (receiver && (key.Class() == address.Router || key.Class() == address.Edge || key == address.Beyond)) { // a peer must not receive a router's messages (RT E20)
@@ -136,8 +140,9 @@ func (j *attachResolver) resolveAddress(name address.Name, capabilities []amqp.S
 	return v
 }
 
-// waypointPhase returns the phase number that a waypoint capability asks for, or false if there is no such capability (RT E37).
-// qd.waypoint.N means phase N for a sender and N-1 for a receiver; N is 1 by default.
+// waypointPhase returns the phase number that a waypoint capability asks for, or false if there is
+// no such capability (RT E37). qd.waypoint.N means phase N for a sender and N-1 for a receiver; N
+// is 1 by default.
 func waypointPhase(capabilities []amqp.Symbol, receiver bool) (byte, bool) {
 	for _, s := range capabilities {
 		n := byte(1)
@@ -155,8 +160,8 @@ func waypointPhase(capabilities []amqp.Symbol, receiver bool) (byte, bool) {
 	return 0, false
 }
 
-// isFallback reports whether the peer attached a link with the fallback capability (RT F44, F45). An anonymous sender cannot have
-// it.
+// isFallback reports whether the peer attached a link with the fallback capability (RT F44, F45).
+// An anonymous sender cannot have it.
 func isFallback(a *amqp.Attach) bool {
 	t := gate.TerminusOf(a)
 	return (a.Role == amqp.RoleReceiver || t.Address != "") && slices.Contains(t.Capabilities, gate.CapFallback)

@@ -7,12 +7,13 @@ import (
 	"qdrouter/amqp"
 )
 
-// A batch collects the work that handling one connection causes on other connections: copies to send, dispositions and credit. It
-// exists because no goroutine may lock two connections at once, which could deadlock.
+// A batch collects the work that handling one connection causes on other connections: copies to
+// send, dispositions and credit. It exists because no goroutine may lock two connections at once,
+// which could deadlock.
 //
-// A batch belongs to one goroutine. That goroutine gets it from newBatch, adds work with or without a lock held, calls run with no
-// lock held, and returns it with release. run locks each connection once for all its pending work; any work that results is added
-// to the same batch.
+// A batch belongs to one goroutine. That goroutine gets it from newBatch, adds work with or without
+// a lock held, calls run with no lock held, and returns it with release. run locks each connection
+// once for all its pending work; any work that results is added to the same batch.
 type batch struct {
 	work      []connWork
 	used      int           // the number of elements of work that are in use
@@ -36,13 +37,15 @@ type batch struct {
 	congestion        congestion
 	probe             message // the start of a message that may become a stream
 
-	// detachPending reports that a link has detached in a session with routed links and the core has not yet handled it. The detach
-	// must be forwarded before any later frame (see frameHandler.Follow).
+	// detachPending reports that a link has detached in a session with routed links and the core
+	// has not yet handled it. The detach must be forwarded before any later frame (see
+	// frameHandler.Follow).
 	detachPending bool
 }
 
-// connWork is a batch's pending work for one connection. Transfers, dispositions and routed link events are performed in the order
-// in which they were added, as routed links require. The router's own credit and window updates come last.
+// connWork is a batch's pending work for one connection. Transfers, dispositions and routed link
+// events are performed in the order in which they were added, as routed links require. The router's
+// own credit and window updates come last.
 type connWork struct {
 	c                  *Conn
 	queued             bool // this work's index is in batch.pending
@@ -55,8 +58,9 @@ type connWork struct {
 	resumes            []*session
 }
 
-// addressCounts accumulates the delivery counts of one address within a batch. All readers share the address's counters, and
-// updating them for each delivery would cost more in cache misses than choosing a consumer.
+// addressCounts accumulates the delivery counts of one address within a batch. All readers share
+// the address's counters, and updating them for each delivery would cost more in cache misses than
+// choosing a consumer.
 type addressCounts struct {
 	a                        *addressEntry
 	ingress, egress, transit uint64
@@ -179,7 +183,8 @@ type inCredit struct {
 	unresponsive amqp.Opt[amqp.Serial]
 }
 
-// A senderDisposition is the sender's disposition of a delivery, to be passed to the receiver of one copy (RT F70, F71).
+// A senderDisposition is the sender's disposition of a delivery, to be passed to the receiver of
+// one copy (RT F70, F71).
 type senderDisposition struct {
 	copy    *deliveryCopy
 	state   amqp.Raw
@@ -278,8 +283,8 @@ func (b *batch) indexWork(i int) {
 	b.workIndex[b.work[i].c] = i
 }
 
-// addTransfer appends a zeroed outTransfer for a connection; the caller must fill it in at once. It is built in place because
-// copying so large a struct would cost more than processing it.
+// addTransfer appends a zeroed outTransfer for a connection; the caller must fill it in at once. It
+// is built in place because copying so large a struct would cost more than processing it.
 func (b *batch) addTransfer(c *Conn) *outTransfer {
 	w := b.workFor(c)
 	w.recordOrder(workTransfers)
@@ -318,8 +323,8 @@ func (b *batch) hasWork() bool {
 // scheduleFlush makes run visit a connection and write its output.
 func (b *batch) scheduleFlush(c *Conn) { b.workFor(c) }
 
-// addInDisposition queues a disposition for the sender of d, unless d has no incoming link. It extends the previous range where
-// possible. With noPath, the sender's credit is withheld.
+// addInDisposition queues a disposition for the sender of d, unless d has no incoming link. It
+// extends the previous range where possible. With noPath, the sender's credit is withheld.
 func (b *batch) addInDisposition(d *delivery, state amqp.Raw, settled, noPath bool) {
 	if d.in == nil {
 		return
@@ -338,7 +343,8 @@ func (b *batch) addInDisposition(d *delivery, state amqp.Raw, settled, noPath bo
 	w.inDispositions = append(w.inDispositions, inDisposition{sess, d.id, d.id, state, settled, noPath})
 }
 
-// sameRaw reports whether a and b are the same slice, or both empty. It does not compare their bytes.
+// sameRaw reports whether a and b are the same slice, or both empty. It does not compare their
+// bytes.
 func sameRaw(a, b amqp.Raw) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }
@@ -353,7 +359,8 @@ func (b *batch) returnCredit(in *inLink, noPath bool) {
 	w.credits = append(w.credits, inCredit{in: in, n: 1, noPath: noPath})
 }
 
-// dropPresettled counts a presettled delivery that reached no consumer as dropped, and returns its credit.
+// dropPresettled counts a presettled delivery that reached no consumer as dropped, and returns its
+// credit.
 func (b *batch) dropPresettled(in *inLink) {
 	w := b.workFor(in.conn)
 	w.credits = append(w.credits, inCredit{in: in, n: 1, dropped: true})

@@ -80,16 +80,18 @@ func (qb *queueBinding) isClosed() bool {
 	return qb.State == bindstate.Closed || qb.State == bindstate.Leaving
 }
 
-// isQueueClient reports whether a link may be bound to a queue; it does not check that the queue exists. Links of routers and
-// embedded brokers may not, nor may anonymous and dynamic links. A client that asks for a waypoint phase or for the fallback acts
-// as a broker itself, and is excluded too.
+// isQueueClient reports whether a link may be bound to a queue; it does not check that the queue
+// exists. Links of routers and embedded brokers may not, nor may anonymous and dynamic links. A
+// client that asks for a waypoint phase or for the fallback acts as a broker itself, and is
+// excluded too.
 func isQueueClient(l *link, a *amqp.Attach) bool {
 	t := gate.TerminusOf(a)
 	_, phased := waypointPhase(t.Capabilities, l.out != nil)
 	return l.conn.servesClients() && t.Address != "" && !t.Dynamic && !phased && !l.fallback
 }
 
-// newBinding creates a binding for the link near and registers it under the queue's name. It does not set near.binding.
+// newBinding creates a binding for the link near and registers it under the queue's name. It does
+// not set near.binding.
 func (co *core) newBinding(kind bindstate.Kind, near *link, name address.Name) *queueBinding {
 	qb := &queueBinding{Machine: bindstate.Machine{Kind: kind}, core: co, client: near, name: name.String()}
 	if near.in != nil && kind != bindstate.Relay {
@@ -108,8 +110,8 @@ func (l *link) plainKind() bindstate.Kind {
 	return bindstate.Receiver
 }
 
-// newClientBinding creates the binding of a client's link, and keeps a copy of the attach to answer later. It attaches no broker
-// link; reconcile does.
+// newClientBinding creates the binding of a client's link, and keeps a copy of the attach to answer
+// later. It attaches no broker link; reconcile does.
 func (co *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p gate.Permit) *queueBinding {
 	qb := co.newBinding(kind, l, p.Name())
 	l.binding, qb.pendingAttach = qb, a.Clone()
@@ -136,7 +138,8 @@ func (qb *queueBinding) attachAgain() {
 // isSender reports whether the client sends to the queue.
 func (qb *queueBinding) isSender() bool { return qb.client.in != nil }
 
-// isSelective reports whether the link browses or has a selector, which the waypoint does not support.
+// isSelective reports whether the link browses or has a selector, which the waypoint does not
+// support.
 func (qb *queueBinding) isSelective() bool {
 	if qb.requested == nil {
 		return false
@@ -171,7 +174,8 @@ func (qb *queueBinding) fail(err *amqp.Error) {
 	co.unbindLink(l, "Link detached", nil)
 }
 
-// close ends the binding, after the client's link has ended or an anonymous sender has stopped using it.
+// close ends the binding, after the client's link has ended or an anonymous sender has stopped
+// using it.
 func (qb *queueBinding) close() {
 	if qb.isClosed() {
 		return

@@ -9,8 +9,9 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// An anonymous sender gets a binding for each queue that it sends to (QUEUE 3.5), so each queue has its own flow control
-// and a large message to one does not delay another sender. The binding ends when it has not been used for a while.
+// An anonymous sender gets a binding for each queue that it sends to (QUEUE 3.5), so each queue has
+// its own flow control and a large message to one does not delay another sender. The binding ends
+// when it has not been used for a while.
 
 // An anonymousRoute lets a reader forward an anonymous sender's messages to one queue without
 // calling the core. It is part of the sender's binding to that queue. The lock of the sender's
@@ -33,7 +34,8 @@ func (route *anonymousRoute) isAttaching() bool {
 	return len(route.links) > 0 && !slices.ContainsFunc(route.links, func(bl *brokerLink) bool { return bl.up })
 }
 
-// anonymousBindings holds the queue bindings of one connection's anonymous senders. The core owns it.
+// anonymousBindings holds the queue bindings of one connection's anonymous senders. The core owns
+// it.
 type anonymousBindings struct {
 	byLink map[*link]map[string]*queueBinding
 	count  int
@@ -47,7 +49,8 @@ const (
 	maxAnonymous = 1024
 )
 
-// cachedRoute returns the cached route of an anonymous link for an address as the client wrote it, or nil.
+// cachedRoute returns the cached route of an anonymous link for an address as the client wrote it,
+// or nil.
 func (cr *connReader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
 	if version := cr.r.core.catalog.Version(); version != in.directoryVersion {
 		in.directoryVersion = version
@@ -65,8 +68,9 @@ func (cr *connReader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
 	return route
 }
 
-// findRoute returns the route to the queue of an address, or nil when the address has no queue with broker links. It may wait for
-// the core, so no connection may be locked. It caches the route under to, the address as the client wrote it.
+// findRoute returns the route to the queue of an address, or nil when the address has no queue with
+// broker links. It may wait for the core, so no connection may be locked. It caches the route under
+// to, the address as the client wrote it.
 func (cr *connReader) findRoute(in *inLink, to []byte, name address.Name) (route *anonymousRoute) {
 	if d := cr.r.core.catalog; !(d.InUse() && d.MayServe(name.String())) && !d.IsExternal(name.String()) {
 		return nil
@@ -88,9 +92,9 @@ func (cr *connReader) findRoute(in *inLink, to []byte, name address.Name) (route
 	return route
 }
 
-// bindAnonymous returns the route of an anonymous link to a queue, and creates its binding if necessary. round is the current round
-// of the link's reader, which waits for the result. It returns nil if there is no such queue, if a waypoint serves the queue, or if
-// the link has ended.
+// bindAnonymous returns the route of an anonymous link to a queue, and creates its binding if
+// necessary. round is the current round of the link's reader, which waits for the result. It
+// returns nil if there is no such queue, if a waypoint serves the queue, or if the link has ended.
 func (co *core) bindAnonymous(l *link, name address.Name, round uint32) *anonymousRoute {
 	q := co.catalog.Serving(name.String(), true)
 	isNotQueue := q == nil && !co.join.mayBeQueue(name.String())
@@ -128,8 +132,8 @@ func (s *anonymousBindings) remove(qb *queueBinding) {
 	}
 }
 
-// scheduleSweep starts a timer that, every anonymousIdle, closes the bindings that were not used since the previous sweep. It does
-// nothing if the timer is running or there is no binding.
+// scheduleSweep starts a timer that, every anonymousIdle, closes the bindings that were not used
+// since the previous sweep. It does nothing if the timer is running or there is no binding.
 func (s *anonymousBindings) scheduleSweep(co *core) {
 	if s.sweep != nil || s.count == 0 {
 		return
@@ -154,9 +158,10 @@ func (s *anonymousBindings) closeIdle(unused func(*anonymousRoute) bool) {
 	}
 }
 
-// closeIfIdle closes a binding that is unused and has nothing in flight, so that a later binding cannot overtake its messages. The
-// reader marks a route as used before it reads closed, and closeIfIdle sets closed before it reads the mark. A reader therefore
-// never holds a route that closes.
+// closeIfIdle closes a binding that is unused and has nothing in flight, so that a later binding
+// cannot overtake its messages. The reader marks a route as used before it reads closed, and
+// closeIfIdle sets closed before it reads the mark. A reader therefore never holds a route that
+// closes.
 func (qb *queueBinding) closeIfIdle(unused func(*anonymousRoute) bool) {
 	route := qb.anonymous
 	route.closed.Store(true)

@@ -15,7 +15,8 @@ import (
 // This file builds the attach frames of a binding's broker links, and the reply to its client's
 // attach (QUEUE 3.1, 3.2).
 
-// queueSourceOptions returns the fields of a source that a queue or topic may apply, or nil if none is set.
+// queueSourceOptions returns the fields of a source that a queue or topic may apply, or nil if none
+// is set.
 func queueSourceOptions(s *amqp.Source) *amqp.Source {
 	if s.Filter.IsNull() && s.DistributionMode != "copy" && s.DefaultOutcome.IsNull() && !queuelink.IsDurable(s) && !queuelink.IsShared(s) {
 		return nil
@@ -37,7 +38,8 @@ func (qb *queueBinding) sourceInForce(asked *amqp.Source) *amqp.Source {
 	return queuelink.SourceInForce(asked)
 }
 
-// nameInAttach adds the binding's identity to the attach of its new link bl, and asks for resumption (QUEUE 9.1).
+// nameInAttach adds the binding's identity to the attach of its new link bl, and asks for
+// resumption (QUEUE 9.1).
 func (qb *queueBinding) nameInAttach(bl *brokerLink, a *amqp.Attach) {
 	if qb.id == "" {
 		qb.id = RandomName()
@@ -118,8 +120,8 @@ func (qb *queueBinding) withKind(properties amqp.Raw) amqp.Raw {
 	return queuelink.WithExpectedKind(properties, qb.Topic)
 }
 
-// attachReply returns the reply to the pending attach. far is the reply that a broker link has received, or nil. A relay needs far,
-// and passes on its termini and properties.
+// attachReply returns the reply to the pending attach. far is the reply that a broker link has
+// received, or nil. A relay needs far, and passes on its termini and properties.
 func (qb *queueBinding) attachReply(far *amqp.Attach) *amqp.Attach {
 	a, l := qb.pendingAttach, qb.client
 	reply := qb.core.attachReply(a)
@@ -159,7 +161,8 @@ func (qb *queueBinding) replyFits() bool {
 	return qb.pendingAttach == nil || qb.near().takesAnswer(qb.attachReply(nil))
 }
 
-// replyToAttach sends attachReply if an attach is pending, and fails the link if the reply is too large.
+// replyToAttach sends attachReply if an attach is pending, and fails the link if the reply is too
+// large.
 func (qb *queueBinding) replyToAttach(far *amqp.Attach) {
 	a, l, co := qb.pendingAttach, qb.client, qb.core
 	if a == nil {

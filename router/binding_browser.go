@@ -32,7 +32,8 @@ func (qb *queueBinding) lacksShard() bool {
 	return qb.browser != nil && (len(qb.links) == 0 || (qb.Kind != bindstate.Relay && qb.awaitsHost()))
 }
 
-// limitBrowserWait detaches a browser that waits in a drain when a shard has been missing for too long.
+// limitBrowserWait detaches a browser that waits in a drain when a shard has been missing for too
+// long.
 func (qb *queueBinding) limitBrowserWait() {
 	switch w, waits := qb.browser, qb.lacksShard() && !qb.isClosed(); {
 	case w == nil:

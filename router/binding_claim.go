@@ -117,7 +117,8 @@ func (bl *brokerLink) completeClaims() {
 	}
 }
 
-// complete moves the client's deliveries to the new link and passes on their outcomes, once the claims are accepted and answered.
+// complete moves the client's deliveries to the new link and passes on their outcomes, once the
+// claims are accepted and answered.
 func (k *claimLink) complete() {
 	bl := k.x
 	qb := bl.binding

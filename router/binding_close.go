@@ -7,8 +7,9 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// A consumer's clean detach, end or close is answered once the brokers have stored its acknowledgements (QUEUE 9.9). The client can
-// otherwise reach a broker by a faster path, take its subscription over, and get those messages again.
+// A consumer's clean detach, end or close is answered once the brokers have stored its
+// acknowledgements (QUEUE 9.9). The client can otherwise reach a broker by a faster path, take its
+// subscription over, and get those messages again.
 
 // pendingCloses tracks the closed consumers of one connection whose acknowledgements no broker has
 // confirmed yet. It maps the name of the client's link to its closing broker links, and each of
@@ -23,8 +24,9 @@ type heldAnswer struct {
 	send    func()
 }
 
-// holdAnswers delays the answer to the client's close until the broker has confirmed the acknowledgements of k. A temporary node is exempt,
-// because no other connection can consume from it.
+// holdAnswers delays the answer to the client's close until the broker has confirmed the
+// acknowledgements of k. A temporary node is exempt, because no other connection can consume from
+// it.
 func (k *closingLink) holdAnswers() {
 	qb := k.x.binding
 	if queuelink.IsTemporary(qb.name) || !slices.ContainsFunc(k.x.claims, func(c *claim) bool { return c.settled && consumes(c.state) }) {
@@ -72,7 +74,8 @@ func (p pendingCloses) inSession(s *session) (links []*closingLink) {
 	return links
 }
 
-// answerAfter calls send when each of the links is confirmed or lost, and at the latest after timing.ClosePatience.
+// answerAfter calls send when each of the links is confirmed or lost, and at the latest after
+// timing.ClosePatience.
 func (co *core) answerAfter(links []*closingLink, send func()) {
 	if len(links) == 0 || co.stopping.Load() {
 		send()
@@ -92,7 +95,8 @@ func releaseAnswers(links []*closingLink) {
 	}
 }
 
-// closeConsumer handles the clean detach of a link if that is a client's consumer of a queue, and reports whether it did.
+// closeConsumer handles the clean detach of a link if that is a client's consumer of a queue, and
+// reports whether it did.
 func (co *core) closeConsumer(l *link, closed bool) bool {
 	if qb := l.binding; qb == nil || qb.isSender() || qb.pendingAttach != nil || !l.conn.servesClients() {
 		return false
@@ -130,7 +134,8 @@ func (fh frameHandler) holdEnd(s *session) {
 	}}})
 }
 
-// holdClose returns when the connection's clean close may be answered. It releases the connection's lock while it waits.
+// holdClose returns when the connection's clean close may be answered. It releases the connection's
+// lock while it waits.
 func (fh frameHandler) holdClose() {
 	fh.Unlock()
 	defer fh.Lock()

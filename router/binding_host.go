@@ -95,7 +95,8 @@ func (ce clientEnd) fail(a *amqp.Attach, err *amqp.Error) {
 	})
 }
 
-// release separates a link that has ended from its binding. pending is its unanswered attach, or nil.
+// release separates a link that has ended from its binding. pending is its unanswered attach, or
+// nil.
 func (ce clientEnd) release(pending *amqp.Attach) {
 	co, l := ce.core, ce.link
 	co.withConnLocked(l.conn, func(lc *lockedConn, _ *batch) {

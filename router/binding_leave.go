@@ -128,7 +128,8 @@ type closingLink struct {
 // stored. This is the case for a consumer's link that can be resumed.
 func (bl *brokerLink) isConfirmed() bool { return !bl.binding.isSender() && bl.store.ID != "" }
 
-// answersDetachLater reports whether a closingLink will answer the previous router's orderly detach. qb may be nil.
+// answersDetachLater reports whether a closingLink will answer the previous router's orderly
+// detach. qb may be nil.
 func (qb *queueBinding) answersDetachLater() bool {
 	return qb != nil && qb.Kind == bindstate.Relay && len(qb.links) == 1 && qb.links[0].isConfirmed()
 }

@@ -111,7 +111,8 @@ func (bl *brokerLink) attach(to *Conn, a *amqp.Attach) (*Link, *amqp.Error) {
 	return qb.core.attachToBroker(to, qb.client.sess, a, bl)
 }
 
-// publishLinks gives the data plane the binding's current list of usable broker links, and updates their property qd.full.
+// publishLinks gives the data plane the binding's current list of usable broker links, and updates
+// their property qd.full.
 func (qb *queueBinding) publishLinks() {
 	var usable []*brokerLink
 	for _, bl := range qb.links {
@@ -124,9 +125,9 @@ func (qb *queueBinding) publishLinks() {
 	qb.passFull()
 }
 
-// Attached implements LinkOwner. Unless the broker has refused the link, it puts the link into service, answers the client's attach
-// and resumes the client's waiting commits. A subscriber is answered only when all its broker links are up; for a sender, see
-// replyAfterNearShards.
+// Attached implements LinkOwner. Unless the broker has refused the link, it puts the link into
+// service, answers the client's attach and resumes the client's waiting commits. A subscriber is
+// answered only when all its broker links are up; for a sender, see replyAfterNearShards.
 func (bl *brokerLink) Attached(a *amqp.Attach) {
 	if route := bl.binding.anonymous; route != nil {
 		bl.binding.core.endAttachTurn(&route.attachTurn)
@@ -227,8 +228,9 @@ func (bl *brokerLink) Lost(connection bool) {
 	bl.abandon(errLinkLost)
 }
 
-// abandon ends the link at once, even if deliveries are in flight, and resumes the client's waiting commits. Unless the link was
-// retired or only waits for a replacement, it passes err to the binding's linkFailed.
+// abandon ends the link at once, even if deliveries are in flight, and resumes the client's waiting
+// commits. Unless the link was retired or only waits for a replacement, it passes err to the
+// binding's linkFailed.
 func (bl *brokerLink) abandon(err *amqp.Error) {
 	qb, retired := bl.binding, bl.retired
 	if bl.ended {
@@ -267,8 +269,8 @@ func (bl *brokerLink) abandon(err *amqp.Error) {
 	qb.core.resumeCommits(qb.client.conn)
 }
 
-// stopNewDeliveries marks the link as retired, removes it from its binding and, for a consumer, withdraws its credit. A second call
-// does nothing.
+// stopNewDeliveries marks the link as retired, removes it from its binding and, for a consumer,
+// withdraws its credit. A second call does nothing.
 func (bl *brokerLink) stopNewDeliveries() {
 	if bl.retired {
 		return
@@ -288,8 +290,8 @@ func (bl *brokerLink) stopNewDeliveries() {
 	}
 }
 
-// retire stops new deliveries, and detaches the link once those in flight have arrived and, if the client is still attached, are
-// settled. It does not block.
+// retire stops new deliveries, and detaches the link once those in flight have arrived and, if the
+// client is still attached, are settled. It does not block.
 func (bl *brokerLink) retire() {
 	if bl.claiming != nil { // the broker must keep the claimed messages for the next link
 		bl.stopNewDeliveries()
@@ -303,7 +305,8 @@ func (bl *brokerLink) retire() {
 	}
 }
 
-// detachWhenIdle detaches the link if it is idle. Otherwise it checks again after pause, which doubles each time up to a second.
+// detachWhenIdle detaches the link if it is idle. Otherwise it checks again after pause, which
+// doubles each time up to a second.
 func (bl *brokerLink) detachWhenIdle(pause time.Duration) {
 	switch {
 	case bl.ended:
@@ -314,9 +317,10 @@ func (bl *brokerLink) detachWhenIdle(pause time.Duration) {
 	}
 }
 
-// detach sends the router's detach, closes the link's inlet and releases its session, unless it has ended already. Unless it reports
-// a loss, the detach carries no error: the deliveries that a client has seen already have their outcomes, and the broker must not count
-// the unseen ones as failed.
+// detach sends the router's detach, closes the link's inlet and releases its session, unless it has
+// ended already. Unless it reports a loss, the detach carries no error: the deliveries that a
+// client has seen already have their outcomes, and the broker must not count the unseen ones as
+// failed.
 func (bl *brokerLink) detach() {
 	if bl.ended {
 		return

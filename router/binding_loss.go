@@ -29,8 +29,9 @@ const (
 	ignoreOnLoss                   // the client's router and the broker resolve the deliveries
 )
 
-// takesLateMessages reports whether the link stays on the forwarding path after its end, so that ignoreOnLoss also covers the messages
-// that arrive before the relay's own detach. Without a link the relay would release them, and the client's router would not send them again.
+// takesLateMessages reports whether the link stays on the forwarding path after its end, so that
+// ignoreOnLoss also covers the messages that arrive before the relay's own detach. Without a link
+// the relay would release them, and the client's router would not send them again.
 func (bl *brokerLink) takesLateMessages() bool {
 	qb := bl.binding
 	return qb.Kind == bindstate.Relay && qb.External && qb.isSender()
@@ -56,7 +57,8 @@ func (b *batch) reportLoss(dc *deliveryCopy, outcome amqp.Raw, sent bool) {
 	b.reportOutcome(dc, outcome, true)
 }
 
-// usesBrokerLinks reports whether the client's link is attached, and not bound to the address table.
+// usesBrokerLinks reports whether the client's link is attached, and not bound to the address
+// table.
 func (qb *queueBinding) usesBrokerLinks() bool { return qb.State == bindstate.Direct }
 
 // awaitsHost reports whether one of the queue's brokers has no broker link that is up. It does not
@@ -152,7 +154,8 @@ func (bl *brokerLink) hasStoreOf(lost *brokerLink) bool {
 	return bl.store.ID != "" && bl.store.ID == lost.store.ID && !bl.binding.core.catalog.Lists().AreCopies(bl.list, lost.list)
 }
 
-// hasMessagesOf reports whether bl's queue has the messages of a lost link under the same numbers: it is the same queue, or a replica.
+// hasMessagesOf reports whether bl's queue has the messages of a lost link under the same numbers:
+// it is the same queue, or a replica.
 func (bl *brokerLink) hasMessagesOf(lost *brokerLink) bool {
 	return bl.hasStoreOf(lost) || bl.store.SharesLineage(lost.store)
 }

@@ -10,7 +10,8 @@ import (
 	"qdrouter/router/internal/txn"
 )
 
-// This file gives a client one private link to each external queue, and moves that link to a better path (QUEUE 12.7).
+// This file gives a client one private link to each external queue, and moves that link to a better
+// path (QUEUE 12.7).
 
 // pathState is the part of a queueBinding that chooses among the paths to external queues.
 type pathState struct {
@@ -58,8 +59,8 @@ func (qb *queueBinding) costOfPath(host queuelink.Host) int32 {
 	return cost
 }
 
-// noteFailedPath records a failed attach, so that the queue's other paths are preferred. A second failure on one path means that all have
-// failed, and clears the other paths' marks.
+// noteFailedPath records a failed attach, so that the queue's other paths are preferred. A second
+// failure on one path means that all have failed, and clears the other paths' marks.
 func (qb *queueBinding) noteFailedPath(host queuelink.Host) {
 	if qb.failedPaths == nil {
 		qb.failedPaths = map[queuelink.Host]bool{}
@@ -137,7 +138,8 @@ func (co *core) followCoordinator(p *linkPair) {
 	}
 }
 
-// noteTransactedAck reports a private link's first acknowledgement in a transaction to the core. The client's connection must be locked.
+// noteTransactedAck reports a private link's first acknowledgement in a transaction to the core.
+// The client's connection must be locked.
 func (bl *brokerLink) noteTransactedAck(coordinator *linkPair, work *batch) {
 	if !bl.feedsClient || bl.share.transacted || coordinator.broker == "" {
 		return
@@ -146,8 +148,9 @@ func (bl *brokerLink) noteTransactedAck(coordinator *linkPair, work *batch) {
 	work.post(event{kind: eventCall, call: func(*core) { bl.binding.confineTo(coordinator) }})
 }
 
-// confineTo restricts a transacted consumer to the queues on its coordinator's connection. Without such a queue the consumer is detached,
-// because each failed commit would cost its messages a delivery attempt.
+// confineTo restricts a transacted consumer to the queues on its coordinator's connection. Without
+// such a queue the consumer is detached, because each failed commit would cost its messages a
+// delivery attempt.
 func (qb *queueBinding) confineTo(coordinator *linkPair) {
 	if !qb.usesBrokerLinks() || qb.browses() {
 		return

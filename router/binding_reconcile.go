@@ -97,7 +97,8 @@ func (qb *queueBinding) observe() (q *directory.Name, f bindstate.Facts) {
 	return q, f
 }
 
-// failureOf returns the error for an action that refuses or detaches the link. q is the result of observe.
+// failureOf returns the error for an action that refuses or detaches the link. q is the result of
+// observe.
 func (qb *queueBinding) failureOf(action bindstate.Action, q *directory.Name) *amqp.Error {
 	deleted := func(format string) *amqp.Error {
 		return &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf(format, qb.name)}

@@ -45,7 +45,8 @@ func (co *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queueli
 	qb.attachBrokerLink(to.Host, next)
 }
 
-// hasCreatorBeside reports whether the relay's connection also has the link that has created its temporary node (QUEUE 8.6).
+// hasCreatorBeside reports whether the relay's connection also has the link that has created its
+// temporary node (QUEUE 8.6).
 func (qb *queueBinding) hasCreatorBeside() bool {
 	for other := range qb.core.queueBindings.byName[qb.name] {
 		if other.relaysCreator && other.client.conn == qb.client.conn && other.queueHost == qb.queueHost && other.pendingAttach == nil {

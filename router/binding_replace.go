@@ -49,7 +49,8 @@ func (qb *queueBinding) nextAttachMayReplace(host queuelink.Host, err *amqp.Erro
 	return queuelink.IsReplacementDenied(err) && (qb.subscribed || (p != nil && !slices.Contains(p.denied, host)))
 }
 
-// findExisting looks for the client's durable subscriptions of the link's name at all brokers, and then continues to attach to hosts.
+// findExisting looks for the client's durable subscriptions of the link's name at all brokers, and
+// then continues to attach to hosts.
 func (qb *queueBinding) findExisting(hosts []queuelink.Host) {
 	if !qb.replyFits() {
 		qb.fail(errReplyTooLarge)
@@ -61,9 +62,10 @@ func (qb *queueBinding) findExisting(hosts []queuelink.Host) {
 	})
 }
 
-// planSubscription completes p from the result of the search. The binding fails if a broker refuses the replacement, if the client may
-// not receive from a topic that was found, or if a copy of that subscription would outlast its end. Any other failure is only logged, so
-// that an outage of one broker does not keep subscribers from the others.
+// planSubscription completes p from the result of the search. The binding fails if a broker refuses
+// the replacement, if the client may not receive from a topic that was found, or if a copy of that
+// subscription would outlast its end. Any other failure is only logged, so that an outage of one
+// broker does not keep subscribers from the others.
 func (qb *queueBinding) planSubscription(p *pendingSubscription, hosts []queuelink.Host, answers brokerAnswers) {
 	d, err := qb.core.catalog, answers.failure()
 	if refusesReplacement(err) {
@@ -188,8 +190,9 @@ func (qb *queueBinding) confirmSubscription(far *amqp.Attach) {
 // routers that do not host its topic.
 const outsiderPatience = time.Second
 
-// endAtOutsiders ends the subscriptions of the link's name to other topics at p.outsiders. The attach continues when that is done, or after
-// outsiderPatience. A subscription that is found after the link has ended stays, because the client may have moved back to it.
+// endAtOutsiders ends the subscriptions of the link's name to other topics at p.outsiders. The
+// attach continues when that is done, or after outsiderPatience. A subscription that is found after
+// the link has ended stays, because the client may have moved back to it.
 func (qb *queueBinding) endAtOutsiders(p *pendingSubscription) {
 	hosts, src := p.outsiders, &amqp.Source{Durable: qb.requested.Durable, Capabilities: qb.requested.Capabilities}
 	p.outsiders = nil
@@ -275,8 +278,9 @@ func (qb *queueBinding) endReplaced(p *pendingSubscription) {
 	})
 }
 
-// withdrawSubscription asks the brokers to end the subscriptions that a failing attach has created and no other link has used. It
-// then fails the binding with err. Copies of a subscription that existed stay, because a merge may have counted on them.
+// withdrawSubscription asks the brokers to end the subscriptions that a failing attach has created
+// and no other link has used. It then fails the binding with err. Copies of a subscription that
+// existed stay, because a merge may have counted on them.
 func (qb *queueBinding) withdrawSubscription(err *amqp.Error) {
 	created := map[queuelink.Host]string{}
 	for _, bl := range slices.Clone(qb.links) {

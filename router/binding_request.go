@@ -35,7 +35,8 @@ type brokerRequest struct {
 
 var errSubscriptionUnavailable = &amqp.Error{Condition: queuelink.Unavailable, Description: "the broker that keeps the subscription is unavailable; try again later"}
 
-// A brokerAnswer is the result of a brokerRequest. found and err are nil if the broker has no such subscription.
+// A brokerAnswer is the result of a brokerRequest. found and err are nil if the broker has no such
+// subscription.
 type brokerAnswer struct {
 	found  *amqp.Source
 	err    *amqp.Error
@@ -134,7 +135,8 @@ func (answers brokerAnswers) failure() (err *amqp.Error) {
 	return err
 }
 
-// refusesReplacement reports whether a broker has refused to end or replace a subscription. err may be nil.
+// refusesReplacement reports whether a broker has refused to end or replace a subscription. err may
+// be nil.
 func refusesReplacement(err *amqp.Error) bool {
 	return err != nil && (queuelink.IsInUse(err) || err.Condition == amqp.ErrCondNotAllowed || err.Condition == amqp.ErrCondInvalidField)
 }
@@ -195,8 +197,8 @@ func markAsInspection(s *amqp.Source) {
 	s.Capabilities = amqp.AppendValue(nil, append(s.Capabilities.Symbols(), queuelink.Inspect))
 }
 
-// send attaches the request's link to the broker and starts the timeout. If there is no route or the attach fails, it calls x.done
-// at once.
+// send attaches the request's link to the broker and starts the timeout. If there is no route or
+// the attach fails, it calls x.done at once.
 func (x *brokerRequest) send() {
 	to, _ := x.core.routeAndCost(x.queueHost, x.topic)
 	if x.binding != "" {

@@ -43,7 +43,8 @@ func (qb *queueBinding) resend() {
 	}
 }
 
-// reportDrops records refused messages whose sender gets no outcome, and logs at most one line a minute.
+// reportDrops records refused messages whose sender gets no outcome, and logs at most one line a
+// minute.
 func (qb *queueBinding) reportDrops(drops outbox.Drops) {
 	qb.noteFailure(MessagesDropped, drops.Count, drops.Reason)
 	if all, now := &qb.core.queueBindings, qb.core.now(); now >= all.nextDropLog {

@@ -28,7 +28,8 @@ type subscriberState struct {
 	foundAt      map[queuelink.Host]string // for an attach without a source, the subscription's topic at each broker
 }
 
-// topicClient returns the identity with which a client's link asks the broker for action. src is nil for a sender.
+// topicClient returns the identity with which a client's link asks the broker for action. src is
+// nil for a sender.
 func (l *link) topicClient(src *amqp.Source, action queuelink.Action) queuelink.TopicClient {
 	p := l.conn.remote.Load()
 	c := queuelink.TopicClient{Tenant: string(p.tenant), Container: queuelink.Identifier(p.container), Action: action}
@@ -99,8 +100,8 @@ func (qb *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
 	return len(primary) > 0 && primary[0].Host != host && !slices.Contains(primary[0].Online, host)
 }
 
-// revealsForbiddenTopic reports whether a relay has found a subscription to a topic that its peer may not receive from. A peer that may
-// search all topics is allowed to learn that.
+// revealsForbiddenTopic reports whether a relay has found a subscription to a topic that its peer
+// may not receive from. A peer that may search all topics is allowed to learn that.
 func (qb *queueBinding) revealsForbiddenTopic(answer *amqp.Attach) bool {
 	relaysAttachToOneTopic := qb.Kind == bindstate.Relay && qb.name != queuelink.AnyTopic && qb.pendingAttach != nil
 	return relaysAttachToOneTopic && answer.Source != nil && !qb.isSender() &&
@@ -114,9 +115,10 @@ func (c *Conn) resumesSubscription(a *amqp.Attach) bool {
 
 var errNoSubscription = &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the link has no source, and no durable subscription has its name"}
 
-// resumeSubscription handles an attach without a source: it searches the brokers for the durable subscription of the link's name,
-// and binds the link to its topic. It refuses the link if policy forbids the topic. If none is found, a link route may take the link. JMS
-// clients unsubscribe by such an attach and a closing detach.
+// resumeSubscription handles an attach without a source: it searches the brokers for the durable
+// subscription of the link's name, and binds the link to its topic. It refuses the link if policy
+// forbids the topic. If none is found, a link route may take the link. JMS clients unsubscribe by
+// such an attach and a closing detach.
 func (co *core) resumeSubscription(l *link, a *amqp.Attach, p gate.Permit) {
 	qb := co.newClientBinding(bindstate.Resumer, l, a, gate.Permit{})
 	qb.Topic = true
@@ -157,8 +159,8 @@ func (co *core) resumeSubscription(l *link, a *amqp.Attach, p gate.Permit) {
 	})
 }
 
-// unsubscribeOnClose handles a client's closing detach if that ends a durable subscription, and reports whether it did. The detach
-// is answered when the brokers have stored the deletion.
+// unsubscribeOnClose handles a client's closing detach if that ends a durable subscription, and
+// reports whether it did. The detach is answered when the brokers have stored the deletion.
 func (co *core) unsubscribeOnClose(l *link) bool {
 	answer := clientEnd{co, l}.answerDetach
 	qb := l.binding
@@ -203,9 +205,11 @@ func (co *core) unsubscribeOnClose(l *link) bool {
 var errNeverConnected = &amqp.Error{Condition: queuelink.Unavailable, Description: "no subscription was ended: " +
 	"this router has not connected to its network yet, and does not know whether the address is a topic"}
 
-// The broker matches a wildcard against its topics, and knows no policy. So the client's router states what the policy allows (QUEUE 7.11).
+// The broker matches a wildcard against its topics, and knows no policy. So the client's router
+// states what the policy allows (QUEUE 7.11).
 
-// withSubscriber adds the [queuelink.Subscriber] of a client's link to the properties of a broker link to a topic, if that needs it.
+// withSubscriber adds the [queuelink.Subscriber] of a client's link to the properties of a broker
+// link to a topic, if that needs it.
 func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.Host) amqp.Raw {
 	s := queuelink.Subscriber{Grant: queuelink.NoGrant}
 	if qb := l.binding; qb != nil && !qb.isClosed() && qb.isDurableSubscriber() {

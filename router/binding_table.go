@@ -29,8 +29,9 @@ func newBindingTable(co *core) bindingTable {
 		created: map[string]*queueBinding{}, closing: map[queuelink.Address][]*closingLink{}}
 }
 
-// reconcileNames reconciles the given queue bindings and those of each name, and adopts the names' links. After about linksPerStep steps
-// it posts the rest as a new event, so that it does not block the core.
+// reconcileNames reconciles the given queue bindings and those of each name, and adopts the names'
+// links. After about linksPerStep steps it posts the rest as a new event, so that it does not block
+// the core.
 func (t *bindingTable) reconcileNames(names []string, bindings ...*queueBinding) {
 	for work := 0; len(names)+len(bindings) > 0; work++ {
 		switch {
@@ -49,7 +50,8 @@ func (t *bindingTable) reconcileNames(names []string, bindings ...*queueBinding)
 	}
 }
 
-// adoptLinks binds the links that attached to a name before it was known as a queue, and returns their number.
+// adoptLinks binds the links that attached to a name before it was known as a queue, and returns
+// their number.
 func (t *bindingTable) adoptLinks(name string) (count int) {
 	q := t.core.catalog.Lookup(name)
 	if q == nil && !t.core.catalog.IsExternal(name) {
@@ -100,7 +102,8 @@ func (t *bindingTable) closingAt(at queuelink.Address) (ids []string) {
 	return ids
 }
 
-// noteFailedAttach counts an attach for a durable subscription that has ended with err, if it may still reach its broker. err may be nil.
+// noteFailedAttach counts an attach for a durable subscription that has ended with err, if it may
+// still reach its broker. err may be nil.
 func (t *bindingTable) noteFailedAttach(err *amqp.Error) {
 	if queuelink.IsLoss(err) || (queuelink.IsOutage(err) && !queuelink.IsInUse(err) && !queuelink.IsOvertaken(err)) {
 		t.abandoned++

@@ -15,8 +15,9 @@ import (
 // A temporary queue or topic is a node at an embedded broker that ends with the client's link that
 // created it (QUEUE 8). Its name contains its first queue host, so it needs no directory record.
 
-// createTemporary binds a client's link to a new temporary node at the nearest broker, if the attach asks for one and a broker is
-// online or expected, and reports whether it did. It writes the node's address into a.Target.
+// createTemporary binds a client's link to a new temporary node at the nearest broker, if the
+// attach asks for one and a broker is online or expected, and reports whether it did. It writes the
+// node's address into a.Target.
 func (co *core) createTemporary(l *link, a *amqp.Attach, p gate.Permit) bool {
 	if l.in == nil || a.Target == nil || !a.Target.Dynamic || !l.conn.servesClients() {
 		return false
@@ -85,7 +86,8 @@ func (qb *queueBinding) hasVanished(q *directory.Name) bool {
 	return d.NearestHost() != "" && qb.hasWaitedFor(first, timing.NodeGrace)
 }
 
-// hasLocalCreator reports whether another link at this router keeps the binding's temporary node in existence.
+// hasLocalCreator reports whether another link at this router keeps the binding's temporary node in
+// existence.
 func (qb *queueBinding) hasLocalCreator() bool {
 	return qb.core.queueBindings.created[qb.name] != nil && qb.Kind != bindstate.Creator
 }
@@ -124,7 +126,8 @@ func (co *core) openInlet(bl *brokerLink) *temporaryInlet {
 	return t
 }
 
-// Attached implements LinkOwner. It binds the link to the node's address, unless the broker has refused it.
+// Attached implements LinkOwner. It binds the link to the node's address, unless the broker has
+// refused it.
 func (t *temporaryInlet) Attached(a *amqp.Attach) {
 	if !t.link.isRefusal(a) {
 		t.link.Bind(t.hold, a, false)

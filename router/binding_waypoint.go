@@ -7,10 +7,11 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// This file moves a binding's link into and out of the address table (QUEUE 4.3), and keeps the entry that has its statistics.
+// This file moves a binding's link into and out of the address table (QUEUE 4.3), and keeps the
+// entry that has its statistics.
 
-// ordinaryAddress returns how a new link to the name would be attached. ok is true if no queue, template or waypoint has the name any
-// more, and the address is available.
+// ordinaryAddress returns how a new link to the name would be attached. ok is true if no queue,
+// template or waypoint has the name any more, and the address is available.
 func (qb *queueBinding) ordinaryAddress() (v attachDecision, ok bool) {
 	co := qb.core
 	if qb.Kind == bindstate.Relay || qb.Template || co.catalog.MayServe(qb.name) {
@@ -35,7 +36,8 @@ func (qb *queueBinding) entryKey() address.Key {
 	return address.MobileKey(phase, qb.name)
 }
 
-// holdEntry returns the address entry that has the link's statistics, and pins it in the table until releaseEntry.
+// holdEntry returns the address entry that has the link's statistics, and pins it in the table
+// until releaseEntry.
 func (qb *queueBinding) holdEntry() *addressEntry {
 	key := qb.entryKey()
 	if qb.entry != nil && qb.entry.key == key {
@@ -59,7 +61,8 @@ func (qb *queueBinding) releaseEntry() {
 	}
 }
 
-// leaveWaypoint removes the link from the address table, so that its credit comes from broker links.
+// leaveWaypoint removes the link from the address table, so that its credit comes from broker
+// links.
 func (qb *queueBinding) leaveWaypoint() {
 	var a *addressEntry // the address that management shows for the link
 	if qb.name != "" {

@@ -11,7 +11,8 @@ import (
 
 var rejectUnknownTransaction = rejection(queuelink.UnknownID, "the message's transaction is not open at its external broker")
 
-// dispose sends a disposition for the deliveries first to last, unless the peer is a broker that must not get it.
+// dispose sends a disposition for the deliveries first to last, unless the peer is a broker that
+// must not get it.
 func (lc *lockedConn) dispose(s *session, role amqp.Role, first, last amqp.Serial, settled bool, state amqp.Raw) {
 	if state, send := lc.boundary.Disposition(role, state, settled); send {
 		s.s.Dispose(role, first, last, settled, state)

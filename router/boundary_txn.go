@@ -9,8 +9,9 @@ import (
 	"qdrouter/router/internal/external"
 )
 
-// Artemis ties a transaction to its connection, which all clients of the router share. This file keeps one client's transaction from
-// closing that connection, and from outliving the client (SEC 12.8, 12.9).
+// Artemis ties a transaction to its connection, which all clients of the router share. This file
+// keeps one client's transaction from closing that connection, and from outliving the client
+// (SEC 12.8, 12.9).
 
 func (lc *lockedConn) newHeldAcks() *external.HeldAcks[sendID] {
 	return external.NewHeldAcks(func(d sendID, state amqp.Raw, settled bool) {
@@ -74,7 +75,8 @@ func (lc *lockedConn) commitHeldAcks(txn string, b *batch) {
 	}
 }
 
-// settleHeldAcks writes the held acknowledgements of a link that the router is about to detach. in may be nil.
+// settleHeldAcks writes the held acknowledgements of a link that the router is about to detach. in
+// may be nil.
 func (lc *lockedConn) settleHeldAcks(in *inLink) {
 	if lc.heldAcks == nil || in == nil {
 		return
@@ -84,7 +86,8 @@ func (lc *lockedConn) settleHeldAcks(in *inLink) {
 	}
 }
 
-// loseHeldAcks fails the transactions whose acknowledgements can no longer be written, because the broker has ended their link.
+// loseHeldAcks fails the transactions whose acknowledgements can no longer be written, because the
+// broker has ended their link.
 func (lc *lockedConn) loseHeldAcks(in *inLink) {
 	if lc.heldAcks == nil {
 		return
@@ -111,8 +114,9 @@ func (lc *lockedConn) endCoordinator(out *outLink) {
 	}
 }
 
-// An abandonedRollback rolls back the transactions of a client that has left. It attaches its own link to the coordinator, because the
-// client's link may have ended, and because the broker has read the client's last messages once it answers that attach.
+// An abandonedRollback rolls back the transactions of a client that has left. It attaches its own
+// link to the coordinator, because the client's link may have ended, and because the broker has
+// read the client's last messages once it answers that attach.
 type abandonedRollback struct {
 	link    *Link
 	pending []string // the ids of the transactions that have not been rolled back yet
@@ -138,8 +142,9 @@ func (x *abandonedRollback) Attached(*amqp.Attach) {
 	x.proceed()
 }
 
-// proceed sends the rollbacks that are due, and detaches the link once all are written. A transaction waits while one of its messages is
-// partly written, because the broker would close the connection at that message's last frame.
+// proceed sends the rollbacks that are due, and detaches the link once all are written. A
+// transaction waits while one of its messages is partly written, because the broker would close the
+// connection at that message's last frame.
 func (x *abandonedRollback) proceed() {
 	l := x.link
 	if l.owner == nil {
@@ -176,7 +181,8 @@ func (x *abandonedRollback) Detached(_ bool, err *amqp.Error) {
 // Lost implements LinkOwner.
 func (x *abandonedRollback) Lost(bool) {}
 
-// transactionsInTransfer returns the ids of the transactions that have a partly written message on the connection.
+// transactionsInTransfer returns the ids of the transactions that have a partly written message on
+// the connection.
 func (lc *lockedConn) transactionsInTransfer() map[string]bool {
 	ids := map[string]bool{}
 	lc.forEachLink(func(l *link) {

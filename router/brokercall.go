@@ -75,7 +75,8 @@ func (call *brokerCall) Send(id amqp.Serial, message []byte) {
 	b.finish()
 }
 
-// commandSettled passes the outcome of a message to the core. It is called with the link's connection locked.
+// commandSettled passes the outcome of a message to the core. It is called with the link's
+// connection locked.
 func (call *brokerCall) commandSettled(r *Router, id amqp.Serial, state amqp.Raw) {
 	r.postCall(func(*core) {
 		if call.link != nil {
@@ -135,8 +136,9 @@ func (call *brokerCall) Detached(_ bool, err *amqp.Error) {
 // Lost implements LinkOwner.
 func (call *brokerCall) Lost(bool) { call.fail(errLinkLost) }
 
-// attachToBroker attaches a router-owned link on the connection to, in the session that is dedicated to the client's session near.
-// It overwrites a.Name with a generated name. The caller must call releaseSession when the link ends.
+// attachToBroker attaches a router-owned link on the connection to, in the session that is
+// dedicated to the client's session near. It overwrites a.Name with a generated name. The caller
+// must call releaseSession when the link ends.
 func (co *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner LinkOwner) (*Link, *amqp.Error) {
 	a.Name = brokerLinkPrefix + RandomName()
 	if bl, _ := owner.(*brokerLink); bl.isPrivate() {
@@ -175,9 +177,10 @@ func (co *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Li
 	return nil, errNoRoute
 }
 
-// brokerSession returns the session for one more broker link of the client's session near, begins it if necessary, and counts the
-// link. Each client session gets its own, so that a client which stops reading a large message blocks no other. Half of the
-// channels are left to the peer; beyond that, clients share a session.
+// brokerSession returns the session for one more broker link of the client's session near, begins
+// it if necessary, and counts the link. Each client session gets its own, so that a client which
+// stops reading a large message blocks no other. Half of the channels are left to the peer; beyond
+// that, clients share a session.
 func (lc *lockedConn) brokerSession(near *session) (*session, error) {
 	s := lc.brokerSessions[near]
 	if s == nil || s.s.Ended() || !s.s.Room() {

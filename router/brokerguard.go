@@ -17,8 +17,9 @@ import (
 	"qdrouter/router/internal/incident"
 )
 
-// A Visitor is a client of a listener of role broker, whose connection the broker serves instead of the router. Policy applies to
-// it as to the router's clients, with queues as addresses. The broker calls its methods, one at a time, to enforce that policy.
+// A Visitor is a client of a listener of role broker, whose connection the broker serves instead of
+// the router. Policy applies to it as to the router's clients, with queues as addresses. The broker
+// calls its methods, one at a time, to enforce that policy.
 type Visitor struct {
 	r         *Router
 	o         ConnOptions
@@ -44,8 +45,8 @@ type Visitor struct {
 // NewVisitor returns the Visitor for a connection whose peer has not sent its open frame yet.
 func (r *Router) NewVisitor(o *ConnOptions) *Visitor { return &Visitor{r: r, o: *o} }
 
-// Open applies policy to the peer's open, and sets the limits of its group in ours. If it returns an error, the broker sends its
-// open and then a close with that error.
+// Open applies policy to the peer's open, and sets the limits of its group in ours. If it returns
+// an error, the broker sends its open and then a close with that error.
 func (v *Visitor) Open(o *amqp.Open, ours *amqp.ConnConfig) *amqp.Error {
 	v.container = o.ContainerID
 	v.admission = v.r.admit(&v.o, o)
@@ -69,8 +70,8 @@ func (v *Visitor) Open(o *amqp.Open, ours *amqp.ConnConfig) *amqp.Error {
 	return nil
 }
 
-// Refused returns the reason why policy or Establish refused the peer, or nil. Other errors of Open are not reported. It is called
-// after the connection has ended.
+// Refused returns the reason why policy or Establish refused the peer, or nil. Other errors of Open
+// are not reported. It is called after the connection has ended.
 func (v *Visitor) Refused() error {
 	if v.disallowed == nil {
 		return nil
@@ -139,7 +140,8 @@ func (v *Visitor) MaxMessageSize() uint64 {
 	return v.admission.Rights.MaxMessageSize
 }
 
-// Message applies policy to a message. to is the message's own address on an anonymous link, and otherwise "".
+// Message applies policy to a message. to is the message's own address on an anonymous link, and
+// otherwise "".
 func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
 	who := v.principal()
 	if (who.Rights != nil || who.Renewal != nil) && to != "" {
@@ -159,7 +161,8 @@ func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
 	return nil
 }
 
-// AttachDeclared applies policy to a link that Attach has allowed, and whose address the broker knows as a declared subscription.
+// AttachDeclared applies policy to a link that Attach has allowed, and whose address the broker
+// knows as a declared subscription.
 func (v *Visitor) AttachDeclared(a *amqp.Attach) *amqp.Error {
 	if v.principal().LacksDeclared(a) {
 		return v.refuse(a, gate.DenyDeclared(gate.RequestedAddress(a)))
@@ -179,15 +182,15 @@ func (v *Visitor) QuotaUser() string {
 	return queuelink.User(v.o.User, cmp.Or(string(v.tenant), v.admission.Vhost), incident.HostOnly(v.o.Host))
 }
 
-// RoleBroker is the role that management shows for the clients of a listener of role broker. The router has no
-// connections of this role, so ParseRole does not return it.
+// RoleBroker is the role that management shows for the clients of a listener of role broker. The
+// router has no connections of this role, so ParseRole does not return it.
 const RoleBroker Role = 255
 
 // errVisitorTrace refuses the frame trace of a connection that a broker serves.
 var errVisitorTrace = error(wireText("Protocol trace is not supported on a listener of role broker"))
 
-// visitorSet holds the open connections of listeners of role broker. The broker calls in with its lock held, so that lock must not
-// be taken under mu.
+// visitorSet holds the open connections of listeners of role broker. The broker calls in with its
+// lock held, so that lock must not be taken under mu.
 type visitorSet struct {
 	mu   sync.Mutex
 	byID map[uint64]*Visitor
@@ -244,8 +247,8 @@ func (v *Visitor) Settings() brokerconn.Settings {
 	}
 }
 
-// Admitted makes the connection visible to management, records the event that it opened, and returns the address space of its
-// tenant.
+// Admitted makes the connection visible to management, records the event that it opened, and
+// returns the address space of its tenant.
 func (v *Visitor) Admitted(c brokerconn.Conn) address.Space {
 	v.conn, v.openedAt = c, v.r.now()
 	v.r.visitors.add(v)
@@ -256,8 +259,8 @@ func (v *Visitor) Admitted(c brokerconn.Conn) address.Space {
 // NextLinkID returns the identity of a new link.
 func (v *Visitor) NextLinkID() uint64 { return v.r.NextIdentity() }
 
-// unregister removes a connection that has ended from management, records the event that it closed, and notifies the reconnects
-// that wait for it.
+// unregister removes a connection that has ended from management, records the event that it closed,
+// and notifies the reconnects that wait for it.
 func (v *Visitor) unregister() {
 	v.r.visitors.remove(v)
 	reason := ""
@@ -283,8 +286,8 @@ func (v *Visitor) event(what, reason string) Failure {
 	return Failure{What: what, Reason: reason, Where: v.o.Listener, ConnectionID: v.o.ID, Host: v.o.Host, Container: v.container, User: v.o.User}
 }
 
-// withVisitors adds the rows of visitors to list, the router's own connections, oldest first. If only is not empty, it adds just
-// the visitors with those identities.
+// withVisitors adds the rows of visitors to list, the router's own connections, oldest first. If
+// only is not empty, it adds just the visitors with those identities.
 func (r *Router) withVisitors(list []ConnectionInfo, only []uint64) []ConnectionInfo {
 	own := len(list)
 	for _, v := range r.visitors.all(only...) {
@@ -306,8 +309,8 @@ func (r *Router) withVisitors(list []ConnectionInfo, only []uint64) []Connection
 	return list
 }
 
-// withVisitorLinks adds the rows of visitors' links to list, the router's own links, oldest first. If only is not empty, it adds
-// just the links with those identities.
+// withVisitorLinks adds the rows of visitors' links to list, the router's own links, oldest first.
+// If only is not empty, it adds just the links with those identities.
 func (r *Router) withVisitorLinks(list []LinkInfo, only []uint64) []LinkInfo {
 	own := len(list)
 	if len(only) > 0 && own == len(only) {
@@ -352,8 +355,8 @@ func (s *RouterStats) addVisitors(all []*Visitor) {
 // IsStopping reports whether the router is shutting down.
 func (v *Visitor) IsStopping() bool { return v.r.stopping.Load() }
 
-// killVisitor closes the connection of the visitor id at the request of the connection by. It returns ErrNotFound if there is no
-// such visitor.
+// killVisitor closes the connection of the visitor id at the request of the connection by. It
+// returns ErrNotFound if there is no such visitor.
 func (r *Router) killVisitor(id, by uint64) error {
 	v := r.visitors.get(id)
 	if v == nil {

@@ -37,7 +37,8 @@ func (r *Router) HoldRemovals() (release func()) {
 	return func() { r.callCore(func(co *core) { co.catalog.ReleaseRemovals() }) }
 }
 
-// ListName enters a queue, topic or template of one of this router's brokers in the directory, or withdraws it if e is nil.
+// ListName enters a queue, topic or template of one of this router's brokers in the directory, or
+// withdraws it if e is nil.
 func (r *Router) ListName(broker string, key directory.Key, e *directory.Entry) {
 	r.callCore(func(co *core) { co.catalog.ListName(broker, key, e) })
 }
@@ -52,8 +53,8 @@ func (r *Router) RemoveBroker(broker string) {
 	r.callCore(func(co *core) { co.catalog.RemoveBroker(broker) })
 }
 
-// BrokersLoaded reports that the brokers of the configuration have been described. The router forgets its other in-memory brokers, and
-// warns about durable ones that it had before.
+// BrokersLoaded reports that the brokers of the configuration have been described. The router
+// forgets its other in-memory brokers, and warns about durable ones that it had before.
 func (r *Router) BrokersLoaded() {
 	r.callCore(func(co *core) {
 		co.queueBindings.creators.restart() // the time for opening the stores does not count
@@ -112,7 +113,8 @@ func (r *Router) AdvertiseQueue(broker, name string, kind queuelink.Kind) {
 	})
 }
 
-// AdvertiseTemplate advertises a queue template of one of this router's brokers if has is set, and withdraws it otherwise.
+// AdvertiseTemplate advertises a queue template of one of this router's brokers if has is set, and
+// withdraws it otherwise.
 func (r *Router) AdvertiseTemplate(broker, prefix string, has bool) {
 	r.editName(broker, directory.Key{Name: queuelink.TemplatePrefix(prefix), Template: true}, func(e *directory.Entry, _ bool) bool {
 		e.Role = directory.Live
@@ -120,8 +122,9 @@ func (r *Router) AdvertiseTemplate(broker, prefix string, has bool) {
 	})
 }
 
-// AdvertiseTopic announces, or with has false withdraws, that a name of one of this router's brokers is a topic; kind is Topic or
-// TopicTemplate. The announcement must precede that of [Router.AdvertiseQueue] or [Router.AdvertiseTemplate], and outlast it.
+// AdvertiseTopic announces, or with has false withdraws, that a name of one of this router's
+// brokers is a topic; kind is Topic or TopicTemplate. The announcement must precede that of
+// [Router.AdvertiseQueue] or [Router.AdvertiseTemplate], and outlast it.
 func (r *Router) AdvertiseTopic(broker, name string, kind queuelink.Kind, has bool) {
 	key, _ := directory.KeyOf(queuelink.Record{Kind: kind, Name: address.Plain(name)})
 	r.editName(broker, key, func(e *directory.Entry, listed bool) bool {
@@ -179,7 +182,8 @@ func (r *Router) NeedsWaypoint(name string) (needed bool) {
 	return needed
 }
 
-// DeleteWaypointRow makes [Router.HostedWaypoints] report a row as deleted, for as long as the broker lists the name.
+// DeleteWaypointRow makes [Router.HostedWaypoints] report a row as deleted, for as long as the
+// broker lists the name.
 func (r *Router) DeleteWaypointRow(broker, name string, row directory.WaypointRows) {
 	r.callCore(func(co *core) { co.catalog.DeleteWaypointRow(broker, name, row) })
 }
@@ -216,7 +220,8 @@ func (r *Router) NameConflicts() (all []directory.Conflict) {
 	return all
 }
 
-// ConflictWith returns the conflict that a new name at one of this router's brokers would cause, or nil.
+// ConflictWith returns the conflict that a new name at one of this router's brokers would cause, or
+// nil.
 func (r *Router) ConflictWith(broker string, key directory.Key, e directory.Entry) (c *directory.Conflict) {
 	r.callCore(func(co *core) { c = co.catalog.Lists().ConflictWith(queuelink.NewHost(co.opts.ID, broker), key, e) })
 	return c
@@ -258,7 +263,8 @@ func (r *Router) ForgetBroker(id directory.ID) (err error) {
 	return err
 }
 
-// LoadDirectory gives the router the content of its state file. It must be called before any broker is described.
+// LoadDirectory gives the router the content of its state file. It must be called before any broker
+// is described.
 func (r *Router) LoadDirectory(file []byte) (err error) {
 	r.callCore(func(co *core) {
 		err = co.catalog.Load(file)
@@ -268,8 +274,9 @@ func (r *Router) LoadDirectory(file []byte) (err error) {
 	return err
 }
 
-// ConfirmNames returns a channel that gets a value once all reachable routers can use the present names of one of this router's brokers. It
-// gets none if that takes longer than limit. The channel is nil if no other router is connected.
+// ConfirmNames returns a channel that gets a value once all reachable routers can use the present
+// names of one of this router's brokers. It gets none if that takes longer than limit. The channel
+// is nil if no other router is connected.
 func (r *Router) ConfirmNames(broker string, limit time.Duration) <-chan directory.Confirmation {
 	var done chan directory.Confirmation
 	r.callCore(func(co *core) {
@@ -297,8 +304,9 @@ func (r *Router) BypassedWithout(broker, subscription string) (other queuelink.H
 	return other
 }
 
-// SetOlderMembers names the routers without a queue directory that are members of the cluster of one of this router's brokers. While one
-// of them is the leader, clients reach the cluster's queues through their waypoints.
+// SetOlderMembers names the routers without a queue directory that are members of the cluster of
+// one of this router's brokers. While one of them is the leader, clients reach the cluster's queues
+// through their waypoints.
 func (r *Router) SetOlderMembers(broker string, routers []string) {
 	r.callCore(func(co *core) { co.catalog.SetOlderMembers(broker, routers) })
 }
@@ -309,7 +317,8 @@ func BrokerName(h queuelink.Host) string { return catalog.BrokerName(h) }
 // ForgetCommand returns the command that forgets a broker.
 func ForgetCommand(h queuelink.Host) string { return catalog.ForgetCommand(h) }
 
-// FindDestinations answers an embedded broker's questions about the targets of its queues with forwardTo. It waits for the core.
+// FindDestinations answers an embedded broker's questions about the targets of its queues with
+// forwardTo. It waits for the core.
 func (r *Router) FindDestinations(all []queuelink.Destination) {
 	for some := range slices.Chunk(all, 256) {
 		r.callCore(func(co *core) {

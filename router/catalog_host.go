@@ -13,7 +13,8 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// This file connects package catalog, which decides which broker has a name, to the router's routes, address table and links.
+// This file connects package catalog, which decides which broker has a name, to the router's
+// routes, address table and links.
 
 // catalogHost implements [catalog.Host].
 type catalogHost struct{ coreHost }

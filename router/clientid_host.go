@@ -93,8 +93,9 @@ func refusedByListener(refusal *amqp.Error, id string) *Disallowed {
 	return &Disallowed{refusal, "uniqueClientIds of the listener", id}
 }
 
-// admitClientID claims the client's id if it asks for that, and reports whether the router's open is still to be sent. It releases the
-// connection's lock while it waits. The reader handles no later frame meanwhile, so a client that is refused has had no effect.
+// admitClientID claims the client's id if it asks for that, and reports whether the router's open
+// is still to be sent. It releases the connection's lock while it waits. The reader handles no
+// later frame meanwhile, so a client that is refused has had no effect.
 func (fh frameHandler) admitClientID(o *amqp.Open, peer *remotePeer) (ok bool) {
 	c := fh.Conn
 	who := c.principalOf(peer)

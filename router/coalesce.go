@@ -7,12 +7,14 @@ import (
 	"time"
 )
 
-// With many active connections, each read yields only a message or two for each destination, and system calls take most
-// of the time. A busy shard therefore leaves small outputs to its flusher, which writes them after the other ready
-// connections have been read. A shard that is not busy writes at once, so latency at low rates is not affected.
+// With many active connections, each read yields only a message or two for each destination, and
+// system calls take most of the time. A busy shard therefore leaves small outputs to its flusher,
+// which writes them after the other ready connections have been read. A shard that is not busy
+// writes at once, so latency at low rates is not affected.
 
 const (
-	// A shard is busy once it has read busyConnections different connections with no pause longer than burstGap.
+	// A shard is busy once it has read busyConnections different connections with no pause longer
+	// than burstGap.
 	busyConnections = 12
 	burstGap        = int64(5 * time.Microsecond)
 
@@ -28,8 +30,8 @@ type loadMeter struct {
 	connections int // the number of different connections read in this burst
 }
 
-// begin notes the start of a read by s and reports whether the shard is busy. now is in nanoseconds. flushing says that the flusher
-// is at work, which does not count as a pause.
+// begin notes the start of a read by s and reports whether the shard is busy. now is in
+// nanoseconds. flushing says that the flusher is at work, which does not count as a pause.
 func (m *loadMeter) begin(s *readSlot, now int64, flushing bool) (busy bool) {
 	if m.reading == 0 && !flushing && now-m.lastEnd > burstGap {
 		m.burst++
@@ -64,7 +66,8 @@ func (f *flusher) start(r *Router) {
 	go f.run(r)
 }
 
-// stop ends the flusher's goroutine and waits for it. Call it when the router has no connections left.
+// stop ends the flusher's goroutine and waits for it. Call it when the router has no connections
+// left.
 func (f *flusher) stop() {
 	close(f.quit)
 	<-f.stopped
@@ -80,7 +83,8 @@ func (f *flusher) add(c *Conn) {
 	}
 }
 
-// run is the flusher's goroutine. It writes the output of the queued connections until stop is called.
+// run is the flusher's goroutine. It writes the output of the queued connections until stop is
+// called.
 func (f *flusher) run(r *Router) {
 	defer close(f.stopped)
 	var conns []*Conn
@@ -109,8 +113,8 @@ func (f *flusher) run(r *Router) {
 	}
 }
 
-// take removes and returns the queued connections, and reuses spare as the new queue. If there are none, it marks the flusher as
-// idle.
+// take removes and returns the queued connections, and reuses spare as the new queue. If there are
+// none, it marks the flusher as idle.
 func (f *flusher) take(spare []*Conn) (conns []*Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -11,8 +11,8 @@ func (j *joinState) hasExpectedDirectory() bool {
 	return (j.core.catalog.Size() >= j.expected || (j.hasBroker && !j.required)) && j.hasHeardFromAll()
 }
 
-// hasHeardFromAll reports whether the addresses of all reachable routers have arrived. For an edge router, they come from its
-// interior router.
+// hasHeardFromAll reports whether the addresses of all reachable routers have arrived. For an edge
+// router, they come from its interior router.
 func (j *joinState) hasHeardFromAll() bool {
 	if j.core.edge != nil {
 		return j.core.edge.directory != nil && j.core.edge.directory.received

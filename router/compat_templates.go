@@ -7,18 +7,19 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// Routers without a directory (release 0.1.0 and Qpid Dispatch) reach the queues of a template through link routes. This file keeps the
-// links of other routers from taking those routes.
+// Routers without a directory (release 0.1.0 and Qpid Dispatch) reach the queues of a template
+// through link routes. This file keeps the links of other routers from taking those routes.
 
-// A TemplateRouting is a [LinkRouting] that can say which link route an address matches. The link routes of a queue
-// template serve only routers without a directory, and the core needs to tell them from configured ones.
+// A TemplateRouting is a [LinkRouting] that can say which link route an address matches. The link
+// routes of a queue template serve only routers without a directory, and the core needs to tell
+// them from configured ones.
 type TemplateRouting interface {
 	// Matches returns the key of the best link route for the address.
 	Matches(sends bool, address string) (key address.Key, ok bool)
 }
 
-// onlyTemplateRoute reports whether the best link route for a name is that of a queue template, and the directory knows the name or
-// no template covers it. sends says whether the peer is the sender.
+// onlyTemplateRoute reports whether the best link route for a name is that of a queue template, and
+// the directory knows the name or no template covers it. sends says whether the peer is the sender.
 func (rl *routedLinks) onlyTemplateRoute(sends bool, name string) bool {
 	return rl.matchesTemplateRoute(sends, name) && (queuelink.IsRouterName(name) || rl.core.catalog.Lookup(name) != nil)
 }
@@ -33,8 +34,8 @@ func (rl *routedLinks) matchesTemplateRoute(sends bool, name string) bool {
 	return ok && rl.core.catalog.IsTemplateRoute(key)
 }
 
-// skipsTemplateRoute reports whether the link route that matches an attach is a template's, and is not for that link. Such a route serves
-// only the clients of routers without a directory.
+// skipsTemplateRoute reports whether the link route that matches an attach is a template's, and is
+// not for that link. Such a route serves only the clients of routers without a directory.
 func (rl *routedLinks) skipsTemplateRoute(l *link, a *amqp.Attach, p gate.Permit) bool {
 	name := p.Name().String()
 	switch {

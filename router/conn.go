@@ -23,11 +23,12 @@ import (
 	"qdrouter/router/internal/meter"
 )
 
-// Conn is one AMQP connection, from the end of the protocol header exchange. Its owner in package transport passes it the bytes
-// read from the socket, and learns only when to stop reading.
+// Conn is one AMQP connection, from the end of the protocol header exchange. Its owner in package
+// transport passes it the bytes read from the socket, and learns only when to stop reading.
 //
-// Begin, Input, End, Unfinished, Fail, Done, Error, Disallowed, the read buffer methods and the Opened callback run on the owner's
-// reader goroutine. The other methods may be called from any goroutine.
+// Begin, Input, End, Unfinished, Fail, Done, Error, Disallowed, the read buffer methods and the
+// Opened callback run on the owner's reader goroutine. The other methods may be called from any
+// goroutine.
 type Conn struct {
 	r              *Router
 	opts           ConnOptions
@@ -64,7 +65,8 @@ type Conn struct {
 
 	remote atomic.Pointer[remotePeer] // peerBeforeOpen until the peer's open is accepted
 
-	// fixedWindow reports that sessions have an incoming window of a configured size. It is set before the first session begins.
+	// fixedWindow reports that sessions have an incoming window of a configured size. It is set
+	// before the first session begins.
 	fixedWindow bool
 
 	reader connReader // owned by the goroutine that reads the connection
@@ -87,7 +89,8 @@ type Conn struct {
 	checksWithoutProgress int   // consecutive checks at which the account's balance had not fallen
 }
 
-// remotePeer holds the contents of the peer's open frame and the policy that applies to the peer. It is immutable.
+// remotePeer holds the contents of the peer's open frame and the policy that applies to the peer.
+// It is immutable.
 type remotePeer struct {
 	container         string
 	properties        amqp.Map
@@ -126,8 +129,8 @@ const linkCapacity = 250
 // because one link carries the messages of all clients of an address.
 const edgeCapacity = 2000
 
-// NewConn adds a connection that has completed the AMQP header exchange. It sends nothing: for an outgoing connection, the caller
-// must call Start to send the open (CFG L9).
+// NewConn adds a connection that has completed the AMQP header exchange. It sends nothing: for an
+// outgoing connection, the caller must call Start to send the open (CFG L9).
 func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	now := r.now()
 	c := &Conn{r: r, opts: o, wire: w, createdAt: now, messageLog: frametext.ParseMessageFields(o.MessageLog), account: budget.Account{Budget: &r.budget}, linkAccount: budget.Account{Budget: &r.linkBudget}}
@@ -239,8 +242,8 @@ func (c *Conn) Close(e *amqp.Error) {
 	b.finish()
 }
 
-// Disallowed returns the reason why policy ended the connection, at its open or later, or nil. Only the reader goroutine may call
-// it.
+// Disallowed returns the reason why policy ended the connection, at its open or later, or nil. Only
+// the reader goroutine may call it.
 func (c *Conn) Disallowed() *Disallowed { return c.reader.disallowed }
 
 // SeenOff reports whether the router closed the connection so that the client reconnects.
@@ -263,7 +266,8 @@ func (c *Conn) Number() uint64 { return c.opts.ID }
 // HasOpened reports whether the peer's open has been accepted.
 func (c *Conn) HasOpened() bool { return c.remote.Load() != peerBeforeOpen }
 
-// Done reports to the router that the socket is closed. All links of the connection are lost (RT 2.9).
+// Done reports to the router that the socket is closed. All links of the connection are lost
+// (RT 2.9).
 func (c *Conn) Done() {
 	if c.reader.ended {
 		return
@@ -305,9 +309,10 @@ func (c *Conn) Done() {
 	c.r.removeConn(c, c.HasOpened())
 }
 
-// RemoteOpen applies policy to the peer's open. If the peer is admitted, it records the peer's settings, sends the router's open
-// unless that was sent already, and announces the connection. It returns an error only for an invalid tenant; admitConnection,
-// admitLogin and admitClientID handle the other refusals.
+// RemoteOpen applies policy to the peer's open. If the peer is admitted, it records the peer's
+// settings, sends the router's open unless that was sent already, and announces the connection. It
+// returns an error only for an invalid tenant; admitConnection, admitLogin and admitClientID handle
+// the other refusals.
 func (fh frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	c := fh.Conn
 	o = o.Clone()
@@ -466,7 +471,8 @@ func (fh frameHandler) RemoteClose(cl *amqp.Close) {
 	c.reader.b.scheduleFlush(c)
 }
 
-// propFailoverList is the property of an open frame that lists other servers for the client (CFG L16).
+// propFailoverList is the property of an open frame that lists other servers for the client
+// (CFG L16).
 const propFailoverList amqp.Symbol = "failover-server-list"
 
 // keepVhostAtFailover keeps a client in its vhost when it fails over to another server. The client
@@ -499,5 +505,6 @@ func keepVhostAtFailover(ours *amqp.ConnConfig, o *ConnOptions, policyVhost, hos
 	return true
 }
 
-// servesClients reports whether queues and transactions treat the peer as a client: it is neither a router nor an embedded broker.
+// servesClients reports whether queues and transactions treat the peer as a client: it is neither a
+// router nor an embedded broker.
 func (c *Conn) servesClients() bool { return !c.opts.Role.OfRouters() && c.opts.Broker == "" }

@@ -6,7 +6,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// nextTick returns the connection's earliest deadline in nanoseconds on the router's clock, or 0 if it has none.
+// nextTick returns the connection's earliest deadline in nanoseconds on the router's clock, or 0 if
+// it has none.
 func (r *Router) nextTick(c *Conn) int64 {
 	at := earlierDeadline(c.slowCheckDue.Load(), c.routed.laneDue.Load())
 	if c.opts.IdleTimeout > 0 {
@@ -22,16 +23,18 @@ func (r *Router) nextTick(c *Conn) int64 {
 	return at
 }
 
-// tick handles the connection's deadlines: it closes a connection that has timed out, sends a heartbeat if one is due, checks for
-// slow consumers and expires lane waits. It returns the next deadline, or 0 for none. Times are nanoseconds on the router's clock.
+// tick handles the connection's deadlines: it closes a connection that has timed out, sends a
+// heartbeat if one is due, checks for slow consumers and expires lane waits. It returns the next
+// deadline, or 0 for none. Times are nanoseconds on the router's clock.
 func (c *Conn) tick(now int64) (next int64) {
 	if c.abortReason.Load() != nil { // the close frame was not written in time
 		c.wire.Cut()
 		return 0
 	}
 	if why := c.idleTimeoutReason(now); why != "" {
-		// Unread data means that this router is late, not the peer. The reader records the time before it empties the socket, so
-		// the timeout is checked again after the socket is found empty.
+		// Unread data means that this router is late, not the peer. The reader records the time
+		// before it empties the socket, so the timeout is checked again after the socket is found
+		// empty.
 		if c.wire.Unread() {
 			return now + int64(lateReaderGrace)
 		}
@@ -58,8 +61,8 @@ func (c *Conn) tick(now int64) (next int64) {
 // lateReaderGrace postpones the idle timeout of a connection whose socket has unread data.
 const lateReaderGrace = 100 * time.Millisecond
 
-// idleTimeoutReason returns why the connection has timed out, or "" if it has not (CFG L10). Time during which the router itself
-// was suspended does not count.
+// idleTimeoutReason returns why the connection has timed out, or "" if it has not (CFG L10). Time
+// during which the router itself was suspended does not count.
 func (c *Conn) idleTimeoutReason(now int64) string {
 	idle := int64(c.opts.IdleTimeout)
 	if idle == 0 {
@@ -81,8 +84,8 @@ func (c *Conn) idleTimeoutReason(now int64) string {
 // frameIdleTimeouts is the number of idle timeouts within which a frame must be complete (CFG R33).
 const frameIdleTimeouts = 10
 
-// closeTimedOut sends a close frame and drops the socket without waiting for the peer's reply (CFG L10). It returns the deadline
-// for writing that frame.
+// closeTimedOut sends a close frame and drops the socket without waiting for the peer's reply
+// (CFG L10). It returns the deadline for writing that frame.
 func (c *Conn) closeTimedOut(why string, now int64) (next int64) {
 	e := &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: why}
 	c.abortReason.Store(e)

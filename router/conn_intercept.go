@@ -13,7 +13,8 @@ import (
 	"qdrouter/internal/ratelimit"
 )
 
-// This file connects tokens and rate limits to the connections of the router and of its brokers (SEC 8, 9).
+// This file connects tokens and rate limits to the connections of the router and of its brokers
+// (SEC 8, 9).
 
 // The kinds of [Failure] about tokens.
 const (
@@ -21,7 +22,8 @@ const (
 	renewalRefused = "renewal refused"
 )
 
-// expiredReason is sent with amqp:connection:forced. After amqp:unauthorized-access, client libraries would not reconnect.
+// expiredReason is sent with amqp:connection:forced. After amqp:unauthorized-access, client
+// libraries would not reconnect.
 var expiredReason = bearer.ErrExpired.Error() + ": connect again with a new token, or renew it in time at the address " + bearer.Node
 
 // expiryPlan returns the deadlines of a connection whose token has expired (SEC 8.5).
@@ -32,7 +34,8 @@ func expiryPlan(role Role) departure.Plan {
 	return departure.Plan{Settle: time.Second, Limit: 3 * time.Second, Reason: expiredReason}
 }
 
-// interceptors see the frames of a connection before its owner does. Each is nil if the connection does not need it.
+// interceptors see the frames of a connection before its owner does. Each is nil if the connection
+// does not need it.
 type interceptors struct {
 	limiter      *ratelimit.Limiter      // guarded by the connection's lock
 	commits      *commitgate.Gate        // guarded by the connection's lock
@@ -91,8 +94,8 @@ func (x *interceptors) stop() {
 	}
 }
 
-// offerRenewal adds the capability for renewals to our open if the peer has logged in with a token. It returns the refusal of a peer whose
-// token has expired since then, or nil.
+// offerRenewal adds the capability for renewals to our open if the peer has logged in with a token.
+// It returns the refusal of a peer whose token has expired since then, or nil.
 func (o *ConnOptions) offerRenewal(ours *amqp.ConnConfig, container string) *Disallowed {
 	switch {
 	case o.Token == nil:

@@ -43,9 +43,9 @@ type connReader struct {
 	clientID    *clientid.Claim // set while the connection has a unique client id
 }
 
-// Begin prepares the connection for a burst of Input calls: it records the time of the read and applies changed trace settings. End
-// must follow when the socket has no more data for now. Between the two, the reader holds buffers that an idle connection does not
-// need.
+// Begin prepares the connection for a burst of Input calls: it records the time of the read and
+// applies changed trace settings. End must follow when the socket has no more data for now. Between
+// the two, the reader holds buffers that an idle connection does not need.
 func (c *Conn) Begin() {
 	if c.reader.b == nil {
 		c.reader.b = c.r.newBatch()
@@ -72,7 +72,8 @@ func (c *Conn) End() {
 	}
 }
 
-// Unfinished reports whether the most recent message is incomplete. Only the reader goroutine may call it.
+// Unfinished reports whether the most recent message is incomplete. Only the reader goroutine may
+// call it.
 func (c *Conn) Unfinished() bool { return c.reader.more }
 
 // ErrClosed is returned by Input after the peer's close frame.
@@ -130,8 +131,9 @@ func (c *Conn) inputFrames(buf []byte) (n int, err error) {
 	return n, nil
 }
 
-// runBatch performs the work and the core events that this read has caused. Events go first, so that the core's replies share the
-// same writes. It loops because running the batch can add events, which the core must see only after that work.
+// runBatch performs the work and the core events that this read has caused. Events go first, so
+// that the core's replies share the same writes. It loops because running the batch can add events,
+// which the core must see only after that work.
 func (cr *connReader) runBatch() {
 	if slices.ContainsFunc(cr.b.events, cr.mayDetachProxy) && cr.b.hasWork() {
 		cr.b.run()
@@ -157,8 +159,9 @@ func (cr *connReader) runBatch() {
 	}
 }
 
-// mayDetachProxy reports whether ev ends a consumer at an edge router. The outcomes of its deliveries must then precede the event, which
-// may detach the proxy link that they came from (EDGE 3.10).
+// mayDetachProxy reports whether ev ends a consumer at an edge router. The outcomes of its
+// deliveries must then precede the event, which may detach the proxy link that they came from
+// (EDGE 3.10).
 func (cr *connReader) mayDetachProxy(ev event) bool {
 	return cr.r.opts.Mode == Edge && ev.endsOutLink() && cr.opts.Role != RoleEdge
 }
@@ -168,8 +171,8 @@ func (ev *event) endsOutLink() bool {
 	return (ev.kind == eventDetach || ev.kind == eventLost) && ev.link.out != nil
 }
 
-// notePartialFrame records when the incomplete frame at the end of the input started. rest is its size so far. first reports that
-// complete frames preceded it, so it started in this read.
+// notePartialFrame records when the incomplete frame at the end of the input started. rest is its
+// size so far. first reports that complete frames preceded it, so it started in this read.
 func (cr *connReader) notePartialFrame(rest int, first bool) {
 	since := cr.partialFrameSince.Load()
 	switch {
@@ -180,8 +183,8 @@ func (cr *connReader) notePartialFrame(rest int, first bool) {
 	}
 }
 
-// Fail closes the connection and sends the peer an error from the layer below the AMQP engine. Only the reader goroutine may call
-// it.
+// Fail closes the connection and sends the peer an error from the layer below the AMQP engine. Only
+// the reader goroutine may call it.
 func (c *Conn) Fail(e *amqp.Error) {
 	c.Begin()
 	c.reader.fail(e)
@@ -232,9 +235,10 @@ func (fh frameHandler) Follow(*amqp.Session) {
 // maxBatchMessages limits the messages that are parsed before they are routed.
 const maxBatchMessages = 1024
 
-// Transfer handles one transfer frame. It adds a single-frame message to the batch for routeBuffered, passes other frames to
-// handlePartialFrame, and refuses a message that exceeds the link's size limit. It returns an error only if the link is not
-// attached. It runs on the reader goroutine, without the lock.
+// Transfer handles one transfer frame. It adds a single-frame message to the batch for
+// routeBuffered, passes other frames to handlePartialFrame, and refuses a message that exceeds the
+// link's size limit. It returns an error only if the link is not attached. It runs on the reader
+// goroutine, without the lock.
 func (fh frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	c := fh.Conn
 	in, ok := l.Owner.(*inLink)
@@ -304,8 +308,8 @@ func (fh frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) 
 	return nil
 }
 
-// routeBuffered routes the messages collected so far. It first registers all unsettled ones under one lock, so that no disposition
-// can arrive for an unregistered delivery.
+// routeBuffered routes the messages collected so far. It first registers all unsettled ones under
+// one lock, so that no disposition can arrive for an unregistered delivery.
 func (cr *connReader) routeBuffered() {
 	b := cr.b
 	if len(b.messages) == 0 {
@@ -361,8 +365,9 @@ func (cr *connReader) routeBuffered() {
 	b.hasRoutedMessages = false
 }
 
-// recordArrival counts a message that has arrived or started to arrive, and assigns its broker link if it needs one. For an
-// unsettled message it sets m.d and registers that delivery in its session and link, which must happen before any copy is sent.
+// recordArrival counts a message that has arrived or started to arrive, and assigns its broker link
+// if it needs one. For an unsettled message it sets m.d and registers that delivery in its session
+// and link, which must happen before any copy is sent.
 func (lc *lockedConn) recordArrival(m *message, b *batch) {
 	in := m.in
 	lc.counts.LastDelivery = b.now

@@ -17,9 +17,10 @@ import (
 
 // lockedConn holds the state that the connection's lock guards. Conn.lock returns it.
 //
-// A goroutine that has output for the peer sends it directly, so no other goroutine needs to be woken. It calls lock, then
-// ensureOutputBuffer, encodes with transmit or a similar method, and ends with flushAndUnlock. A goroutine that ends with unlock
-// instead must call batch.scheduleFlush if it has produced output.
+// A goroutine that has output for the peer sends it directly, so no other goroutine needs to be
+// woken. It calls lock, then ensureOutputBuffer, encodes with transmit or a similar method, and
+// ends with flushAndUnlock. A goroutine that ends with unlock instead must call batch.scheduleFlush
+// if it has produced output.
 type lockedConn struct {
 	*Conn
 	eng               *amqp.Conn // the AMQP engine
@@ -72,7 +73,8 @@ type lockedConn struct {
 	transactions   *connTransactions // nil until the peer uses a transaction
 }
 
-// lock locks the connection and returns the guarded state. A goroutine holds at most one connection's lock at a time.
+// lock locks the connection and returns the guarded state. A goroutine holds at most one
+// connection's lock at a time.
 func (c *Conn) lock() *lockedConn {
 	c.mu.Lock()
 	return &c.locked
@@ -217,8 +219,8 @@ func (c *Conn) writeBlocking(sink deflate.Sink, out []byte, n int, pieces bool) 
 // writePieceSize is the number of bytes written between two checks for urgent frames.
 const writePieceSize = 16 << 10
 
-// writePieces writes out[n:] and inserts urgent frames at frame boundaries. Another router declares a neighbour lost if it does not
-// hear from it in time, however slow the network is.
+// writePieces writes out[n:] and inserts urgent frames at frame boundaries. Another router declares
+// a neighbour lost if it does not hear from it in time, however slow the network is.
 func (c *Conn) writePieces(sink deflate.Sink, out []byte, n int) error {
 	end := 0 // always a frame boundary in out
 	for n < len(out) {
@@ -245,8 +247,8 @@ func (c *Conn) writePieces(sink deflate.Sink, out []byte, n int) error {
 	return nil
 }
 
-// beginOvertake lets routing protocol messages and heartbeats bypass the output being written. If it returns true, the caller must
-// call eng.EndOvertake.
+// beginOvertake lets routing protocol messages and heartbeats bypass the output being written. If
+// it returns true, the caller must call eng.EndOvertake.
 func (lc *lockedConn) beginOvertake(out *outLink) bool {
 	// Transfers of one session must keep their order, so a transfer on another link of the
 	// heartbeats' session keeps later heartbeats from overtaking.
@@ -265,8 +267,8 @@ const maxOutputBytes = 32 << 20
 // buffers and a large frame.
 const normalOutput = 4 * outputHighWater
 
-// chargeOutput charges the peer's account for unread output that exceeds the normal backlog of transfers. It returns the change in
-// the charge.
+// chargeOutput charges the peer's account for unread output that exceeds the normal backlog of
+// transfers. It returns the change in the charge.
 func (lc *lockedConn) chargeOutput() (more int) {
 	kept := lc.writingBytes + lc.eng.Pending()
 	if kept <= normalOutput || lc.dead {
@@ -278,8 +280,8 @@ func (lc *lockedConn) chargeOutput() (more int) {
 	return more
 }
 
-// checkOutputLimit charges the unread output to the peer's account, and reports whether it is within its limits. If not, it records
-// the error and the caller must cut the connection.
+// checkOutputLimit charges the unread output to the peer's account, and reports whether it is
+// within its limits. If not, it records the error and the caller must cut the connection.
 func (lc *lockedConn) checkOutputLimit() bool {
 	if lc.eng.Pending() <= outputHighWater && lc.outputCharged == 0 {
 		return true
@@ -305,7 +307,8 @@ func (lc *lockedConn) endOfWrite() <-chan struct{} {
 	return lc.writeDone
 }
 
-// endWrite marks the end of a write, updates the charge for unread output, and wakes the goroutines that wait for it.
+// endWrite marks the end of a write, updates the charge for unread output, and wakes the goroutines
+// that wait for it.
 func (lc *lockedConn) endWrite() {
 	lc.writing = false
 	lc.writingBytes = 0
@@ -319,8 +322,8 @@ func (lc *lockedConn) endWrite() {
 	}
 }
 
-// outputBuffers pools output buffers, so that idle connections hold none. A connection keeps the emptied *[]byte in boxes, so that
-// getting and putting a buffer allocates nothing.
+// outputBuffers pools output buffers, so that idle connections hold none. A connection keeps the
+// emptied *[]byte in boxes, so that getting and putting a buffer allocates nothing.
 var outputBuffers = sync.Pool{}
 
 // maxPooledBuffer keeps rare large buffers out of the pool.
@@ -361,7 +364,8 @@ func (lc *lockedConn) ensureOutputBuffer() {
 	}
 }
 
-// resumeBlockedLinks sends the deliveries that were waiting for output space or session window, and then advances the lanes.
+// resumeBlockedLinks sends the deliveries that were waiting for output space or session window, and
+// then advances the lanes.
 func (lc *lockedConn) resumeBlockedLinks(b *batch) {
 	list := lc.blockedLinks
 	lc.blockedLinks = lc.blockedSpare

@@ -10,7 +10,8 @@ func (c *Conn) withRoundTrips(d time.Duration) time.Duration {
 	return d + 4*min(c.smoothedTrip(), longestTrip)
 }
 
-// longestTrip bounds the round trip that withRoundTrips allows for, because a peer can delay its answers.
+// longestTrip bounds the round trip that withRoundTrips allows for, because a peer can delay its
+// answers.
 const longestTrip = 5 * time.Second
 
 // idleRate is the traffic, in bytes per second, below which a connection counts as idle. The
@@ -37,7 +38,8 @@ type packetSample struct {
 	changedAfter int64
 }
 
-// heardAt returns the latest time at which data is known to have arrived. It is as exact as the interval between its calls.
+// heardAt returns the latest time at which data is known to have arrived. It is as exact as the
+// interval between its calls.
 func (co *core) heardAt(c *Conn) int64 {
 	now, sample := co.now(), &c.packets
 	if c.wire.Unread() {

@@ -11,9 +11,9 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// The core handles events in order, and is the only writer of the address table and the state around it. One goroutine at a time
-// acts as the core: the goroutine that New starts, or a reader or other caller that finds the core idle. A *core is the proof that
-// the caller holds coreMu.
+// The core handles events in order, and is the only writer of the address table and the state
+// around it. One goroutine at a time acts as the core: the goroutine that New starts, or a reader
+// or other caller that finds the core idle. A *core is the proof that the caller holds coreMu.
 
 type eventKind uint8
 
@@ -36,7 +36,8 @@ type event struct {
 	call     func(*core)
 }
 
-// eventQueue holds the events that wait for the core. It needs no limit of its own, because the number of attached links bounds it.
+// eventQueue holds the events that wait for the core. It needs no limit of its own, because the
+// number of attached links bounds it.
 type eventQueue struct {
 	mu     sync.Mutex
 	events []event
@@ -64,9 +65,10 @@ func (r *Router) postEvent(ev event) bool {
 	return true
 }
 
-// callCore runs f in the core and waits for it. It must not be called from the core or with a connection locked. If the core is
-// idle, the caller acts as the core, as in submitEvents, because loading a configuration makes thousands of calls. If the router is
-// closed, it returns without running f.
+// callCore runs f in the core and waits for it. It must not be called from the core or with a
+// connection locked. If the core is idle, the caller acts as the core, as in submitEvents, because
+// loading a configuration makes thousands of calls. If the router is closed, it returns without
+// running f.
 func (r *Router) callCore(f func(*core)) {
 	if co := r.enterCore(false); co != nil {
 		if _, closed := co.handleQueued(); !closed {
@@ -103,7 +105,8 @@ func (r *Router) runCore() {
 	}
 }
 
-// handleQueued handles the events that are queued now. It reports whether there were any, and whether the queue is closed.
+// handleQueued handles the events that are queued now. It reports whether there were any, and
+// whether the queue is closed.
 func (co *core) handleQueued() (some, closed bool) {
 	co.queue.mu.Lock()
 	events := co.queue.events
@@ -122,10 +125,11 @@ func (co *core) handleQueued() (some, closed bool) {
 	return some, closed
 }
 
-// submitEvents passes the events that a reader has collected in b to the core. If the core is idle, the reader acts as the core:
-// waking another thread costs more than the work, and the replies would be written one by one. If the core is busy, the events are
-// queued. The exception is the detach of a routed link: the reader waits for the core, so that the frames that it reads next cannot
-// overtake the detach. No connection may be locked.
+// submitEvents passes the events that a reader has collected in b to the core. If the core is idle,
+// the reader acts as the core: waking another thread costs more than the work, and the replies
+// would be written one by one. If the core is busy, the events are queued. The exception is the
+// detach of a routed link: the reader waits for the core, so that the frames that it reads next
+// cannot overtake the detach. No connection may be locked.
 func (r *Router) submitEvents(b *batch) {
 	if co := r.enterCore(b.detachPending); co == nil {
 		for i := range b.events {
@@ -176,7 +180,8 @@ func (co *core) handleReaderEvents(events []event) {
 	}
 }
 
-// enterCore makes the caller the core. If the core is busy, it blocks when wait is set and otherwise returns nil.
+// enterCore makes the caller the core. If the core is busy, it blocks when wait is set and
+// otherwise returns nil.
 func (r *Router) enterCore(wait bool) *core {
 	if wait {
 		r.coreMu.Lock()
@@ -186,7 +191,8 @@ func (r *Router) enterCore(wait bool) *core {
 	return &r.core
 }
 
-// leaveCore releases the core, and wakes the core's goroutine if events were posted in the meantime.
+// leaveCore releases the core, and wakes the core's goroutine if events were posted in the
+// meantime.
 func (co *core) leaveCore() {
 	co.coreMu.Unlock()
 	co.queue.mu.Lock()
@@ -266,8 +272,8 @@ func (co *core) handleEvent(ev *event) {
 	}
 }
 
-// unbindLink removes a link from its address and from the router, and logs its counters (RT S2). how starts the log line. said is
-// the error of the detach, or nil.
+// unbindLink removes a link from its address and from the router, and logs its counters (RT S2).
+// how starts the log line. said is the error of the detach, or nil.
 func (co *core) unbindLink(l *link, how string, said *amqp.Error) {
 	if l.removed {
 		return
@@ -341,10 +347,12 @@ func (h coreHost) Noticef(format string, args ...any) {
 	h.core.logf("ROUTER_CORE", Notice, format, args...)
 }
 
-// linksPerStep is how many links or addresses a long task handles before it yields the core. There may be a hundred thousand.
+// linksPerStep is how many links or addresses a long task handles before it yields the core. There
+// may be a hundred thousand.
 const linksPerStep = 200
 
-// withConnLocked calls f with a connection locked, then runs the work that f added to the batch, and posts its events.
+// withConnLocked calls f with a connection locked, then runs the work that f added to the batch,
+// and posts its events.
 func (co *core) withConnLocked(c *Conn, f func(*lockedConn, *batch)) {
 	b := co.newBatch()
 	lc := c.lock()

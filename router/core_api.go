@@ -9,13 +9,13 @@ import (
 	"qdrouter/internal/directory"
 )
 
-// Core gives package linkroute access to the state that the core owns. Its methods, and those of the values that they return, may
-// be called only in the core: from a function passed to InCore or After, or from a callback of a Watch or a LinkOwner. Such a
-// function must not block.
+// Core gives package linkroute access to the state that the core owns. Its methods, and those of
+// the values that they return, may be called only in the core: from a function passed to InCore or
+// After, or from a callback of a Watch or a LinkOwner. Such a function must not block.
 type Core struct{ core *core }
 
-// InCore runs f in the core and waits for it to return. It must not be called from the core. After the router is closed, f does not
-// run.
+// InCore runs f in the core and waits for it to return. It must not be called from the core. After
+// the router is closed, f does not run.
 func (r *Router) InCore(f func(*Core)) { r.callCore(func(co *core) { f(&Core{co}) }) }
 
 // NextIdentity returns the next value of the counter that links and configured entities share.
@@ -26,12 +26,14 @@ func (k *Core) Logf(level Level, format string, args ...any) {
 	k.core.logf("ROUTER_CORE", level, format, args...)
 }
 
-// SetAutoLinkCount sets the number of autolinks that the statistics report besides those of embedded queues.
+// SetAutoLinkCount sets the number of autolinks that the statistics report besides those of
+// embedded queues.
 func (k *Core) SetAutoLinkCount(n int) { k.core.autoLinks.Store(uint64(n)) }
 
-// A Watch reports connections as they open and close. One of its first three fields selects the connections. Opened is called
-// during Core.Watch for connections that are already open, and for later ones right after both open frames (RT L2). Closed is
-// called when a connection that was passed to Opened has ended, after the owners of its links have been notified.
+// A Watch reports connections as they open and close. One of its first three fields selects the
+// connections. Opened is called during Core.Watch for connections that are already open, and for
+// later ones right after both open frames (RT L2). Closed is called when a connection that was
+// passed to Opened has ended, after the owners of its links have been notified.
 type Watch struct {
 	Connection string // selects route-container connections by the configured name of their listener or connector
 	Container  string // selects route-container connections by the peer's container id
@@ -87,8 +89,8 @@ func removeFromSet[K, E comparable, V any](m map[K]map[E]V, key K, e E) {
 	}
 }
 
-// Label returns the name by which the configuration refers to a route-container connection, or "" if the name was generated (RT
-// L1).
+// Label returns the name by which the configuration refers to a route-container connection, or ""
+// if the name was generated (RT L1).
 func (c *Conn) Label() string {
 	if strings.HasPrefix(c.opts.Name, "listener/") || strings.HasPrefix(c.opts.Name, "connector/") {
 		return ""
@@ -139,7 +141,8 @@ func oldestFirst(conns map[uint64]*Conn) []*Conn {
 	return slices.SortedFunc(maps.Values(conns), func(a, b *Conn) int { return cmp.Compare(a.opts.ID, b.opts.ID) })
 }
 
-// notifyOpened calls w.Opened for each connection while the watch is active, and remembers the connection for w.Closed.
+// notifyOpened calls w.Opened for each connection while the watch is active, and remembers the
+// connection for w.Closed.
 func (w *Watch) notifyOpened(open []*Conn) {
 	for _, c := range open {
 		if w.active {
@@ -163,8 +166,9 @@ func (o *openConns) watchesFor(c *Conn) []*Watch {
 	return list
 }
 
-// connOpened registers an open connection and notifies its watches. It also reports an uplink to the edge logic, and an embedded
-// broker to the queue directory. The connection's reader posts the call.
+// connOpened registers an open connection and notifies its watches. It also reports an uplink to
+// the edge logic, and an embedded broker to the queue directory. The connection's reader posts the
+// call.
 func (co *core) connOpened(c *Conn) {
 	co.open.all[c.opts.ID] = c
 	if c.opts.Role == RoleRouteContainer && c.product().RoutesByCC {
@@ -195,8 +199,8 @@ func (co *core) connOpened(c *Conn) {
 	}
 }
 
-// connClosed undoes connOpened, withdraws the queue records that an edge router sent over the connection, and notifies the watches.
-// A second call for the same connection does nothing.
+// connClosed undoes connOpened, withdraws the queue records that an edge router sent over the
+// connection, and notifies the watches. A second call for the same connection does nothing.
 func (co *core) connClosed(c *Conn) {
 	if co.open.all[c.opts.ID] == nil {
 		return

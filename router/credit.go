@@ -21,9 +21,9 @@ import (
 // edge connection. An edge router's proxy link for one address uses its account. So does a client's
 // anonymous link, even for messages to queues.
 //
-// The engine then applies two bounds, which change none of the sources. The commit gate sets a floor,
-// so that a transaction can send all its messages (package commitgate). A rate limit sets a ceiling,
-// which takes precedence (package ratelimit).
+// The engine then applies two bounds, which change none of the sources. The commit gate sets a
+// floor, so that a transaction can send all its messages (package commitgate). A rate limit sets a
+// ceiling, which takes precedence (package ratelimit).
 
 // usesAccount reports whether the link is open and gets its credit from its own account.
 func (in *inLink) usesAccount() bool {
@@ -75,15 +75,17 @@ func (lc *lockedConn) grantCredit(in *inLink, n uint32) {
 	in.blocked = false
 }
 
-// noteZeroCredit records the time at which the sending end of the link ran out of credit, if it has.
+// noteZeroCredit records the time at which the sending end of the link ran out of credit, if it
+// has.
 func (l *link) noteZeroCredit(credit uint32, now int64) {
 	if l.noCreditSince == 0 && credit == 0 {
 		l.noCreditSince = now
 	}
 }
 
-// replenishRouterCredit returns to another router the credit for deliveries that have started, whatever their outcome (RT E46). On
-// data links it waits until a quarter of the window is owed: each flow wakes the other router, which still has plenty of credit.
+// replenishRouterCredit returns to another router the credit for deliveries that have started,
+// whatever their outcome (RT E46). On data links it waits until a quarter of the window is owed:
+// each flow wakes the other router, which still has plenty of credit.
 func (cr *connReader) replenishRouterCredit(in *inLink) {
 	if in.kind != linkControl && in.owedCredit < cr.routerCapacity/4 {
 		return
@@ -119,8 +121,8 @@ func (lc *lockedConn) withholdCredit(in *inLink, n uint32) {
 	}
 }
 
-// releaseWithheldCredit ends the link's drain and passes the credit that was held back to returnCredit. It does nothing if the
-// connection is about to close.
+// releaseWithheldCredit ends the link's drain and passes the credit that was held back to
+// returnCredit. It does nothing if the connection is about to close.
 func (lc *lockedConn) releaseWithheldCredit(in *inLink) {
 	if lc.creditStopped {
 		return
@@ -138,15 +140,17 @@ func (in *inLink) endWithholding() {
 	in.amqp.Draining = false
 }
 
-// waitingLinks lists the links whose credit is withheld until their address has a consumer (RT E44, E47). Only these links are
-// visited when a consumer attaches, so consumers that come and go cost the other senders nothing.
+// waitingLinks lists the links whose credit is withheld until their address has a consumer (RT E44,
+// E47). Only these links are visited when a consumer attaches, so consumers that come and go cost
+// the other senders nothing.
 type waitingLinks struct {
 	mu    sync.Mutex // may be taken while a connection is locked, never the reverse
 	links []*inLink
 }
 
-// waitIfUnreachable adds a link to the waiting list and returns true, unless the address is reachable by now. The core makes an
-// address reachable before it empties the list, so no link is left behind.
+// waitIfUnreachable adds a link to the waiting list and returns true, unless the address is
+// reachable by now. The core makes an address reachable before it empties the list, so no link is
+// left behind.
 func (a *addressEntry) waitIfUnreachable(in *inLink) bool {
 	w := &a.waiting
 	w.mu.Lock()
@@ -191,7 +195,8 @@ func (w *waitingLinks) remove(in *inLink) {
 	in.waitingIndex = 0
 }
 
-// congested reports whether memory is scarce and the link's messages would only add to a large backlog.
+// congested reports whether memory is scarce and the link's messages would only add to a large
+// backlog.
 func (in *inLink) congested() bool {
 	if !in.conn.r.budget.Tight() {
 		return false
@@ -205,7 +210,8 @@ func (in *inLink) congested() bool {
 	return last != nil && last.OverShare()
 }
 
-// congested reports whether every destination has a large backlog. It samples at most maxComparedLinks local consumers.
+// congested reports whether every destination has a large backlog. It samples at most
+// maxComparedLinks local consumers.
 func (f *forwarding) congested() bool {
 	if len(f.subs) > 0 {
 		return false
@@ -231,8 +237,8 @@ func (f *forwarding) congested() bool {
 	return some
 }
 
-// waitForMemory puts the link on the list that grantMemoryWaiters serves, and requests a memory check. It does nothing if the link
-// is already listed.
+// waitForMemory puts the link on the list that grantMemoryWaiters serves, and requests a memory
+// check. It does nothing if the link is already listed.
 func (lc *lockedConn) waitForMemory(in *inLink) {
 	if in.credit.WaitsForMemory() {
 		return
@@ -292,8 +298,9 @@ func (r *Router) grantMemoryWaiters() {
 	m.mu.Unlock()
 }
 
-// LinkFlow handles a flow frame. Credit from a receiver sends the link's queued deliveries. drained is the credit that a sender has
-// given up in a drain, which is returned to it or withheld. On a routed link, both are passed on to the other side.
+// LinkFlow handles a flow frame. Credit from a receiver sends the link's queued deliveries. drained
+// is the credit that a sender has given up in a drain, which is returned to it or withheld. On a
+// routed link, both are passed on to the other side.
 func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	fh.locked.noteAnswer(l, f, fh.reader.b.now)
 	switch k := l.Owner.(type) {
@@ -356,7 +363,8 @@ func (fh frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	}
 }
 
-// answerDrain uses up the remaining credit, as the peer's drain asks. The peer gets a flow even if no credit is left (RT E50).
+// answerDrain uses up the remaining credit, as the peer's drain asks. The peer gets a flow even if
+// no credit is left (RT E50).
 func (lc *lockedConn) answerDrain(out *outLink, now int64) {
 	out.amqp.Drained()
 	out.drainAnswered = true
@@ -364,7 +372,8 @@ func (lc *lockedConn) answerDrain(out *outLink, now int64) {
 	out.noteZeroCredit(0, now)
 }
 
-// passDrained tells the receiver behind a broker link or a routed link that the sender has drained n credit.
+// passDrained tells the receiver behind a broker link or a routed link that the sender has drained
+// n credit.
 func (lc *lockedConn) passDrained(in *inLink, n uint32, b *batch) {
 	if in.usesQueue() {
 		lc.senderDrained(in, n, b)

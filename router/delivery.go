@@ -4,13 +4,13 @@ import (
 	"qdrouter/amqp"
 )
 
-// A delivery is an unsettled delivery that the router has received and forwards as one or more copies. The incoming side holds it
-// in session.in. The outgoing side holds each copy in a link queue or in session.out. Once both sides have let go of it, it is
-// recycled or garbage collected.
+// A delivery is an unsettled delivery that the router has received and forwards as one or more
+// copies. The incoming side holds it in session.in. The outgoing side holds each copy in a link
+// queue or in session.out. Once both sides have let go of it, it is recycled or garbage collected.
 //
-// Life cycle: recordArrival registers it before any receiver can answer. outLink.addUnsettled registers a copy when sending starts,
-// and removeUnsettled drops the copy when the receiver settles. A batch carries the outcome back, and applyInDisposition settles
-// the delivery.
+// Life cycle: recordArrival registers it before any receiver can answer. outLink.addUnsettled
+// registers a copy when sending starts, and removeUnsettled drops the copy when the receiver
+// settles. A batch carries the outcome back, and applyInDisposition settles the delivery.
 //
 // A delivery with a single copy fills two cache lines, which move between CPUs as it is handled.
 type delivery struct {
@@ -101,8 +101,9 @@ func (lc *lockedConn) recycleDelivery(d *delivery) {
 	lc.freeDeliveries = append(lc.freeDeliveries, d)
 }
 
-// An unsettled delivery is both in its session's table, by id, and in its link's list. The list lets a closing link find its
-// deliveries without scanning those of the whole session. The connection's mutex guards both.
+// An unsettled delivery is both in its session's table, by id, and in its link's list. The list
+// lets a closing link find its deliveries without scanning those of the whole session. The
+// connection's mutex guards both.
 
 // addUnsettled registers an unsettled copy whose transfer has started with this delivery id.
 func (out *outLink) addUnsettled(id amqp.Serial, dc *deliveryCopy) {
@@ -154,8 +155,8 @@ func (out *outLink) removeUnsettled(dc *deliveryCopy) {
 	}
 }
 
-// removeUnsettled unregisters a delivery that recordArrival registered, ends its tracing span, and accounts for credit that was
-// granted in advance. state is its outcome, or nil if it has none.
+// removeUnsettled unregisters a delivery that recordArrival registered, ends its tracing span, and
+// accounts for credit that was granted in advance. state is its outcome, or nil if it has none.
 func (in *inLink) removeUnsettled(d *delivery, state amqp.Raw) {
 	if d.kept {
 		d.takeKept().Forget()

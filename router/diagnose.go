@@ -16,8 +16,8 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// The reason why messages are blocked is worked out on request, from state that links and addresses keep anyway. Diagnosis
-// therefore costs forwarding nothing.
+// The reason why messages are blocked is worked out on request, from state that links and addresses
+// keep anyway. Diagnosis therefore costs forwarding nothing.
 
 // Codes of [Blocked].
 const (
@@ -38,7 +38,8 @@ const (
 	blockedSecondaryDown = "secondary-down" // a topic takes publishes, but one of its brokers is offline
 )
 
-// Blocked explains why messages wait on a link or at an address, and names the peer that is responsible.
+// Blocked explains why messages wait on a link or at an address, and names the peer that is
+// responsible.
 type Blocked struct {
 	Code       string
 	Text       string // a sentence, without a full stop, that names the responsible peer
@@ -52,8 +53,8 @@ const minBlockedTime = time.Second
 // refusalWindow is how long a refused link is reported. Clients retry more often than that.
 const refusalWindow = time.Minute
 
-// A diagnosis explains the rows of one management request, and caches its results for each address. Any goroutine may use it,
-// through the Blocked methods of those rows, with no connection locked.
+// A diagnosis explains the rows of one management request, and caches its results for each address.
+// Any goroutine may use it, through the Blocked methods of those rows, with no connection locked.
 type diagnosis struct {
 	r   *Router
 	now int64
@@ -135,7 +136,8 @@ func (q *diagnosis) brokerOutage(a *addressEntry) *Blocked {
 	return q.outages[string(a.key)]
 }
 
-// longestBlockedSender returns the sender to a that has been without credit for longest, or nil if a has no sender.
+// longestBlockedSender returns the sender to a that has been without credit for longest, or nil if
+// a has no sender.
 func (q *diagnosis) longestBlockedSender(a *addressEntry) *inLink {
 	if q.senders != nil {
 		return q.senders[a]
@@ -161,7 +163,8 @@ func (q *diagnosis) longestBlockedSender(a *addressEntry) *inLink {
 	return q.senders[a]
 }
 
-// diagnoseSender returns why the peer of an in-link cannot send, or why its messages are not settled, or nil.
+// diagnoseSender returns why the peer of an in-link cannot send, or why its messages are not
+// settled, or nil.
 func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	if in.isInterRouter() || in.kind != linkEndpoint {
 		return nil // a link from another router always has credit
@@ -228,7 +231,8 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	return blockedRemotely(a, unsettled)
 }
 
-// pausedByOutage explains an anonymous sender whose credit is held by presettled messages for an unavailable queue, or returns nil (QUEUE 12.5).
+// pausedByOutage explains an anonymous sender whose credit is held by presettled messages for an
+// unavailable queue, or returns nil (QUEUE 12.5).
 func (q *diagnosis) pausedByOutage(in *inLink) *Blocked {
 	var name string
 	most := 0
@@ -282,8 +286,8 @@ func blockedNoConsumer(a *addressEntry) *Blocked {
 	return &Blocked{Code: BlockedNoConsumer, Text: "No receiver is attached to " + a.key.Text()}
 }
 
-// blockedRemotely explains unsettled messages that were forwarded to other routers, which know the details. It returns nil if none
-// is unsettled or a has no remote consumer.
+// blockedRemotely explains unsettled messages that were forwarded to other routers, which know the
+// details. It returns nil if none is unsettled or a has no remote consumer.
 func blockedRemotely(a *addressEntry, unsettled uint64) *Blocked {
 	f := a.fwd.Load()
 	if unsettled == 0 || len(f.remotes) == 0 {
@@ -299,7 +303,8 @@ func blockedRemotely(a *addressEntry, unsettled uint64) *Blocked {
 	}
 }
 
-// diagnoseConsumers returns the diagnosis of the local consumer of a that blocks the most messages, or nil.
+// diagnoseConsumers returns the diagnosis of the local consumer of a that blocks the most messages,
+// or nil.
 func (q *diagnosis) diagnoseConsumers(a *addressEntry) *Blocked {
 	worst, ok := q.byAddress[a]
 	if ok {
@@ -321,7 +326,8 @@ func (q *diagnosis) diagnoseConsumers(a *addressEntry) *Blocked {
 	return worst
 }
 
-// privateConsumers returns this router's clients that receive from an address through private links. No broker reports on them.
+// privateConsumers returns this router's clients that receive from an address through private
+// links. No broker reports on them.
 func (q *diagnosis) privateConsumers(a *addressEntry) (all []*outLink) {
 	if a.queueConsumers.Load() > 0 && q.r.core.catalog.IsExternal(a.key.Text()) {
 		q.r.callCore(func(co *core) {
@@ -335,8 +341,9 @@ func (q *diagnosis) privateConsumers(a *addressEntry) (all []*outLink) {
 	return all
 }
 
-// diagnoseReceiver returns why messages wait on an out-link, and how many do. It returns nil if the link is not blocked, or only
-// briefly (see minBlockedTime). For a consumer whose queue is unavailable, it returns that reason and 0.
+// diagnoseReceiver returns why messages wait on an out-link, and how many do. It returns nil if the
+// link is not blocked, or only briefly (see minBlockedTime). For a consumer whose queue is
+// unavailable, it returns that reason and 0.
 func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	if out.kind == linkControl {
 		return nil, 0
@@ -421,8 +428,8 @@ func (q *diagnosis) recentRefusal(a *addressEntry) *Blocked {
 	return nil
 }
 
-// hasClient reports whether a client of this router has a link to that end of an address. It scans the links, because the address
-// table has neither senders nor the receivers of embedded queues.
+// hasClient reports whether a client of this router has a link to that end of an address. It scans
+// the links, because the address table has neither senders nor the receivers of embedded queues.
 func (q *diagnosis) hasClient(end addressEnd) bool {
 	if q.inUse == nil {
 		q.inUse = map[addressEnd]bool{}
@@ -447,7 +454,8 @@ func (q *diagnosis) hasClient(end addressEnd) bool {
 	return q.inUse[end]
 }
 
-// blockedByPeer returns a diagnosis that names the peer of out. The first verb of the format text receives the peer's description.
+// blockedByPeer returns a diagnosis that names the peer of out. The first verb of the format text
+// receives the peer's description.
 func blockedByPeer(out *outLink, code, text string, args ...any) *Blocked {
 	c := out.conn
 	args = append([]any{c.peerNoun() + " " + describePeer(c.ContainerID(), c.opts.Host)}, args...)

@@ -8,9 +8,10 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Disposition handles a disposition frame, in which the peer acts either as receiver of the router's deliveries or as sender of its
-// own. It relays the state and settlement of each delivery in the range to the other end. It ends the session if the peer sends too
-// many unsettled dispositions.
+// Disposition handles a disposition frame, in which the peer acts either as receiver of the
+// router's deliveries or as sender of its own. It relays the state and settlement of each delivery
+// in the range to the other end. It ends the session if the peer sends too many unsettled
+// dispositions.
 func (fh frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	sess, _ := s.Owner.(*session)
 	if sess == nil {
@@ -100,7 +101,8 @@ func (fh frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	}
 }
 
-// settlePartials records that the sender has settled deliveries that are incomplete and not yet routed (RT F67).
+// settlePartials records that the sender has settled deliveries that are incomplete and not yet
+// routed (RT F67).
 func (cr *connReader) settlePartials(s *session, first, last amqp.Serial, state amqp.Raw) {
 	for id, p, ok := s.partials.Next(first, last); ok; id, p, ok = s.partials.Next(id+1, last) {
 		if p.d == nil {
@@ -113,9 +115,10 @@ func (cr *connReader) settlePartials(s *session, first, last amqp.Serial, state 
 	}
 }
 
-// handleReceiverDisposition applies a receiver's disposition to one copy and reports it to the sender's side (RT F70, F76). code is
-// the descriptor code of state. A settled copy is added to run, which the caller must flush. From a router, an unsettled
-// disposition without a state only reports an unresponsive consumer.
+// handleReceiverDisposition applies a receiver's disposition to one copy and reports it to the
+// sender's side (RT F70, F76). code is the descriptor code of state. A settled copy is added to
+// run, which the caller must flush. From a router, an unsettled disposition without a state only
+// reports an unresponsive consumer.
 func (lc *lockedConn) handleReceiverDisposition(dc *deliveryCopy, state amqp.Raw, code uint64, settled bool, run *settleRun, b *batch) {
 	if code == amqp.CodeDeclared && dc.out.leadsToCoordinator() && !bytes.Equal(state, dc.state) {
 		lc.boundary.NoteDeclared(state, dc.out)
@@ -160,8 +163,8 @@ func (lc *lockedConn) handleReceiverDisposition(dc *deliveryCopy, state amqp.Raw
 	b.reportOutcome(dc, state, true)
 }
 
-// A settleRun is a series of settled copies with the same link, in-flight counter and outcome. The counters that other goroutines
-// read for balancing are updated once for the whole run.
+// A settleRun is a series of settled copies with the same link, in-flight counter and outcome. The
+// counters that other goroutines read for balancing are updated once for the whole run.
 type settleRun struct {
 	out      *outLink
 	inFlight *remoteLoad
@@ -169,8 +172,9 @@ type settleRun struct {
 	n        uint32
 }
 
-// settleCopy unregisters a sent copy that either end has settled, and adds it to run, which it first flushes if the copy does not
-// match. code is the outcome's descriptor code. The caller must end with flushSettleRun.
+// settleCopy unregisters a sent copy that either end has settled, and adds it to run, which it
+// first flushes if the copy does not match. code is the outcome's descriptor code. The caller must
+// end with flushSettleRun.
 func (lc *lockedConn) settleCopy(run *settleRun, dc *deliveryCopy, code uint64, b *batch) {
 	out, now := dc.out, b.second
 	if run.out != out || run.inFlight != dc.inFlight || run.code != code {
@@ -194,15 +198,16 @@ func (lc *lockedConn) settleCopy(run *settleRun, dc *deliveryCopy, code uint64, 
 // outcomeCounts has a counter for each terminal outcome, in the order of their codes.
 type outcomeCounts = [4]atomic.Uint64
 
-// addOutcomes counts n messages with the outcome code. It ignores nil counts, and a code that is not a terminal outcome.
+// addOutcomes counts n messages with the outcome code. It ignores nil counts, and a code that is
+// not a terminal outcome.
 func addOutcomes(counts *outcomeCounts, code uint64, n uint32) {
 	if i := code - amqp.CodeAccepted; counts != nil && i < uint64(len(counts)) {
 		counts[i].Add(uint64(n))
 	}
 }
 
-// flushSettleRun applies a run to the load, in-flight counter and statistics of its link, and to the statistics of its address. It
-// does not reset run. now is in seconds.
+// flushSettleRun applies a run to the load, in-flight counter and statistics of its link, and to
+// the statistics of its address. It does not reset run. now is in seconds.
 func (lc *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 	if run.n == 0 {
 		return
@@ -220,8 +225,9 @@ func (lc *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 	lc.markIfIdle(run.out)
 }
 
-// handleSenderDisposition forwards a sender's disposition to the receivers of a delivery (RT F71). If it is settled, the delivery
-// is unregistered and its credit returned. The settlement of a message that is still arriving is deferred.
+// handleSenderDisposition forwards a sender's disposition to the receivers of a delivery (RT F71).
+// If it is settled, the delivery is unregistered and its credit returned. The settlement of a
+// message that is still arriving is deferred.
 func (lc *lockedConn) handleSenderDisposition(d *delivery, state amqp.Raw, settled bool, b *batch) {
 	if settled && lc.isAwaited(d) {
 		return
@@ -318,9 +324,9 @@ func (lc *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 	lc.flushSettleRun(&run, b.second)
 }
 
-// applyInDisposition sends the state of deliveries r.first to r.last to their sender. If r settles them, it unregisters them and
-// returns or withholds their credit; a delivery that is still arriving is settled only after its last frame. The work may wait in
-// the session's lane.
+// applyInDisposition sends the state of deliveries r.first to r.last to their sender. If r settles
+// them, it unregisters them and returns or withholds their credit; a delivery that is still
+// arriving is settled only after its last frame. The work may wait in the session's lane.
 func (lc *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	s := r.sess
 	if s.queueCopies != nil {
@@ -421,8 +427,8 @@ func (lc *lockedConn) stateForSender(state amqp.Raw, code uint64) amqp.Raw {
 	return lc.fitState(state)
 }
 
-// finishSettled counts n deliveries that the router has settled with the outcome code, and returns their credit, or with noPath
-// withholds it. now is in seconds. in may be nil if n is 0.
+// finishSettled counts n deliveries that the router has settled with the outcome code, and returns
+// their credit, or with noPath withholds it. now is in seconds. in may be nil if n is 0.
 func (lc *lockedConn) finishSettled(in *inLink, account *outcomeCounts, n uint32, code uint64, now uint32, noPath bool) {
 	if n == 0 {
 		return
@@ -441,8 +447,9 @@ func isTerminal(code uint64) bool {
 	return code >= amqp.CodeAccepted && code <= amqp.CodeModified
 }
 
-// relayedState returns a delivery state as it is forwarded to the other side, and its descriptor code (RT F72 to F74). A modified
-// outcome always gets delivery-failed. A nil state gives nil and 0. The result shares no memory with the input.
+// relayedState returns a delivery state as it is forwarded to the other side, and its descriptor
+// code (RT F72 to F74). A modified outcome always gets delivery-failed. A nil state gives nil
+// and 0. The result shares no memory with the input.
 func relayedState(state amqp.Raw) (out amqp.Raw, code uint64) {
 	if state == nil {
 		return nil, 0
@@ -469,8 +476,9 @@ func relayedState(state amqp.Raw) (out amqp.Raw, code uint64) {
 	return append(amqp.Raw(nil), state...), code
 }
 
-// dispositionCache remembers the peer's latest unsettled disposition of a range of deliveries. Repeating it changes nothing, and
-// must not cost a visit to each delivery: one 30-byte frame can cover 100,000. The zero value is empty.
+// dispositionCache remembers the peer's latest unsettled disposition of a range of deliveries.
+// Repeating it changes nothing, and must not cost a visit to each delivery: one 30-byte frame can
+// cover 100,000. The zero value is empty.
 type dispositionCache struct {
 	first amqp.Serial
 	n     uint32 // length of the range
@@ -478,8 +486,9 @@ type dispositionCache struct {
 	final bool // state is an outcome, so later states are ignored (RT F76)
 }
 
-// applyUncached calls apply for the parts of first..last that may not have this state yet, and updates the cache. final says that
-// state is an outcome. apply returns the last delivery that it found.
+// applyUncached calls apply for the parts of first..last that may not have this state yet, and
+// updates the cache. final says that state is an outcome. apply returns the last delivery that it
+// found.
 func (s *dispositionCache) applyUncached(first, last amqp.Serial, state amqp.Raw, final bool, apply func(first, last amqp.Serial) (latest amqp.Serial, found bool)) {
 	next := s.first + amqp.Serial(s.n)
 	hasRange := s.n > 0 && s.n < 1<<30
@@ -511,9 +520,10 @@ func (s *dispositionCache) invalidate(id amqp.Serial) {
 	}
 }
 
-// dispositionLimit caps the work that a peer can cause with dispositions that do not settle: one 30-byte frame can cover 100,000
-// deliveries, and the next can give them another state. Each delivery allows updatesPerDelivery such updates, which is more than
-// any client needs. Frames that touch few deliveries are not counted.
+// dispositionLimit caps the work that a peer can cause with dispositions that do not settle: one
+// 30-byte frame can cover 100,000 deliveries, and the next can give them another state. Each
+// delivery allows updatesPerDelivery such updates, which is more than any client needs. Frames that
+// touch few deliveries are not counted.
 type dispositionLimit struct {
 	left    int
 	next    amqp.Serial // the transfer id up to which updates have been credited
@@ -525,8 +535,9 @@ const (
 	uncountedUpdates   = 64 // a frame that touches at most this many deliveries is not counted
 )
 
-// allow charges a disposition for the deliveries that it touched, and reports whether the peer is within its limit. unsettled is
-// the session's number of unsettled deliveries, which caps the allowance, and next is the id of its next transfer.
+// allow charges a disposition for the deliveries that it touched, and reports whether the peer is
+// within its limit. unsettled is the session's number of unsettled deliveries, which caps the
+// allowance, and next is the id of its next transfer.
 func (p *dispositionLimit) allow(touched, unsettled int, next amqp.Serial) bool {
 	if touched <= uncountedUpdates {
 		return true

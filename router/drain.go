@@ -13,7 +13,8 @@ import (
 
 // This file has the steps by which a server empties its router before it stops.
 
-// AvoidTransit asks the other routers to route around this one wherever they have another path. It cannot be undone.
+// AvoidTransit asks the other routers to route around this one wherever they have another path. It
+// cannot be undone.
 func (r *Router) AvoidTransit() {
 	r.callCore(func(co *core) {
 		co.stopsBrokers = true
@@ -60,7 +61,8 @@ func (r *Router) RateLimitedBacklog() (count int, limited bool) {
 	return count, limited || count > 0
 }
 
-// ClientConnections returns the identities of the incoming connections of clients, brokers and edge routers, oldest first.
+// ClientConnections returns the identities of the incoming connections of clients, brokers and edge
+// routers, oldest first.
 func (r *Router) ClientConnections() (ids []uint64) {
 	r.callCore(func(co *core) {
 		for id, c := range co.open.all {
@@ -95,7 +97,8 @@ func (r *Router) CloseWithin(id uint64, limit time.Duration) (open bool) {
 	return open
 }
 
-// ServesQueues reports whether the network has queues, and this router has clients or links that may be using them.
+// ServesQueues reports whether the network has queues, and this router has clients or links that
+// may be using them.
 func (r *Router) ServesQueues() (serves bool) {
 	r.callCore(func(co *core) { serves = len(co.queueBindings.byName) > 0 })
 	return (r.core.catalog.InUse() || r.core.catalog.HasExternal()) && (serves || len(r.ClientConnections()) > 0)
@@ -130,7 +133,8 @@ func (r *Router) FlushQueues() (messages int, outcomes bool) {
 // isOwnSender reports whether the binding may have the only copy of a message.
 func (qb *queueBinding) isOwnSender() bool { return qb.kept != nil && !qb.client.in.isFromBroker() }
 
-// Traffic is the activity of a set of links at one moment. The links are idle between two equal samples that are not Busy.
+// Traffic is the activity of a set of links at one moment. The links are idle between two equal
+// samples that are not Busy.
 type Traffic struct {
 	Busy       bool   // a delivery is queued or unsettled
 	Queued     int    // deliveries that wait to be sent
@@ -169,9 +173,10 @@ func (t *Traffic) add(l *link) {
 // would wait at a router until the path ends. So only the client loses its credit. The links
 // between routers keep theirs, and carry the pause as a drain flag that is not answered.
 
-// PauseQueues stops or resumes the flow between clients anywhere in the network and the named embedded broker, and returns the
-// traffic of those links. The name "" selects all paths to queues that cross this router. Links that attach later are not affected,
-// so the caller repeats the call until the traffic has ended.
+// PauseQueues stops or resumes the flow between clients anywhere in the network and the named
+// embedded broker, and returns the traffic of those links. The name "" selects all paths to queues
+// that cross this router. Links that attach later are not affected, so the caller repeats the call
+// until the traffic has ended.
 func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 	for _, c := range r.allConns() {
 		if (c.servesClients() && c.opts.Role != RoleRouteContainer) || (broker != "" && c.opts.Broker != broker) {
@@ -197,11 +202,12 @@ func (r *Router) PauseQueues(broker string, pause bool) (t Traffic) {
 	return t
 }
 
-// DetachRelayedConsumers ends the broker links that this router relays for consumers at other routers, which then attach again.
+// DetachRelayedConsumers ends the broker links that this router relays for consumers at other
+// routers, which then attach again.
 //
-// An older router nearer to the queue keeps taking messages for a paused consumer, and reports the end of its connection to this
-// router as an error. The queue would count those messages as failed deliveries, and might dead-letter them. An orderly detach
-// releases them instead.
+// An older router nearer to the queue keeps taking messages for a paused consumer, and reports the
+// end of its connection to this router as an error. The queue would count those messages as failed
+// deliveries, and might dead-letter them. An orderly detach releases them instead.
 func (r *Router) DetachRelayedConsumers() {
 	for _, c := range r.allConns() {
 		if !c.opts.Role.OfRouters() {
@@ -224,8 +230,9 @@ func (r *Router) DetachRelayedConsumers() {
 	}
 }
 
-// pauseBrokerLink pauses or resumes one broker link. On a consumer's link, a pause revokes the credit that the queue has not used
-// yet, and a drain finds nothing. A producer is paused through refreshQueueEnd.
+// pauseBrokerLink pauses or resumes one broker link. On a consumer's link, a pause revokes the
+// credit that the queue has not used yet, and a drain finds nothing. A producer is paused through
+// refreshQueueEnd.
 func (lc *lockedConn) pauseBrokerLink(l *link, pause bool, b *batch) {
 	l.queueEnd.paused = pause
 	if bl := l.brokerLink; l.in != nil { // a consumer's link; the consumer gets time to settle its messages
@@ -235,14 +242,16 @@ func (lc *lockedConn) pauseBrokerLink(l *link, pause bool, b *batch) {
 	lc.refreshQueueEnd(l, b)
 }
 
-// pausesProducer reports whether out is a broker link whose producer is paused, by this router or one nearer to the queue.
+// pausesProducer reports whether out is a broker link whose producer is paused, by this router or
+// one nearer to the queue.
 func (out *outLink) pausesProducer() bool {
 	qe := out.queueEnd
 	return !qe.consumer && (qe.paused || (out.amqp.Drain && out.conn.opts.Role.OfRouters()))
 }
 
-// applyProducerPause returns the part of the offered credit that a link gets. A client gets none from a paused shard. A relay gets
-// all of it, and passes the pause on by setting the drain flag of its link.
+// applyProducerPause returns the part of the offered credit that a link gets. A client gets none
+// from a paused shard. A relay gets all of it, and passes the pause on by setting the drain flag of
+// its link.
 func (in *inLink) applyProducerPause(offered uint32) uint32 {
 	if in.leadsToBroker() {
 		return offered // the link leads to a consumer, whose drain has its usual meaning
@@ -256,8 +265,9 @@ func (in *inLink) applyProducerPause(offered uint32) uint32 {
 			}
 		}
 	}
-	// A relay that has lost its broker link stays paused until it is detached. An older router would pass on the end of the pause,
-	// but not the revoked credit, so the producer would send into the broken path.
+	// A relay that has lost its broker link stays paused until it is detached. An older router
+	// would pass on the end of the pause, but not the revoked credit, so the producer would send
+	// into the broken path.
 	if in.queueEnd.relay && paused != in.amqp.Draining && len(in.queueEnd.links) > 0 {
 		in.amqp.Draining = paused
 		in.amqp.FlowDue()

@@ -16,9 +16,10 @@ import (
 	"qdrouter/router/internal/edgeproto"
 )
 
-// An edge router takes no part in the routing protocol. One of its connections to interior routers is active (the uplink), and the
-// others stand by. On the uplink the edge router behaves much like a client: it has a link for each address that its own clients
-// use, and several service links for itself (IR 6, EDGE 1).
+// An edge router takes no part in the routing protocol. One of its connections to interior routers
+// is active (the uplink), and the others stand by. On the uplink the edge router behaves much like
+// a client: it has a link for each address that its own clients use, and several service links for
+// itself (IR 6, EDGE 1).
 
 // The edge router maintains, at its interior router, a proxy link for each address in use and a
 // link route for each route that it serves. An edgeproto.Reconciler drives each of them, by
@@ -74,8 +75,8 @@ func (co *core) startEdge() {
 	co.maxHops.Store(unknownRadius)
 }
 
-// unknownRadius is the network radius that an edge router uses. It does not know the topology, so it drops no message for its hop
-// count.
+// unknownRadius is the network radius that an edge router uses. It does not know the topology, so
+// it drops no message for its hop count.
 const unknownRadius = 1 << 20
 
 // active returns the uplink, or nil if there is none or this is not an edge router.
@@ -86,8 +87,8 @@ func (e *edge) active() *Conn {
 	return e.uplinks[0]
 }
 
-// addUplink registers a new connection to an interior router. It activates the connection if it is the only one, and otherwise may
-// fail over from an active connection that has refused a link.
+// addUplink registers a new connection to an interior router. It activates the connection if it is
+// the only one, and otherwise may fail over from an active connection that has refused a link.
 func (e *edge) addUplink(c *Conn) {
 	if slices.Contains(e.uplinks, c) {
 		return
@@ -198,7 +199,8 @@ func (e *edge) require(p *serviceLink) {
 	e.missingLinks++
 }
 
-// deactivate discards the state of an uplink that has ended. Client attaches that wait for a lookup are resolved now (EDGE 2.4).
+// deactivate discards the state of an uplink that has ended. Client attaches that wait for a lookup
+// are resolved now (EDGE 2.4).
 func (e *edge) deactivate() {
 	e.core.uplink.conn.Store(nil)
 	e.learned.UplinkLost()
@@ -234,8 +236,9 @@ type serviceLink struct {
 	required   bool                             // without this link, local clients are cut off from the network
 }
 
-// attachService attaches a service link between two addresses. An empty address is left unset. ready is called when the interior
-// router has attached its end. If the attach cannot be sent, the result's link is nil.
+// attachService attaches a service link between two addresses. An empty address is left unset.
+// ready is called when the interior router has attached its end. If the attach cannot be sent, the
+// result's link is nil.
 func (e *edge) attachService(class SessionClass, role amqp.Role, source, target string, ready func(*serviceLink, *amqp.Attach)) *serviceLink {
 	s, t := &amqp.Source{}, &amqp.Target{}
 	if source != "" {
@@ -254,8 +257,8 @@ func (e *edge) attachServiceTermini(class SessionClass, role amqp.Role, source *
 	return p
 }
 
-// attachLink attaches a link on the active connection. It returns nil if that fails, usually because the connection is about to
-// end.
+// attachLink attaches a link on the active connection. It returns nil if that fails, usually
+// because the connection is about to end.
 func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Source, target *amqp.Target, owner LinkOwner) *Link {
 	source.Durable, source.Timeout = amqp.Some(uint32(0)), amqp.Some(uint32(0))
 	target.Durable, target.Timeout = source.Durable, source.Timeout
@@ -277,7 +280,8 @@ var trackingCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{capDirec
 // ownLinkPrefix starts the names of the links that a router attaches for itself, as in 1.19.
 const ownLinkPrefix = "qdlink."
 
-// isEdgeProxy reports whether an edge router has attached the link for itself, and not routed it for a client.
+// isEdgeProxy reports whether an edge router has attached the link for itself, and not routed it
+// for a client.
 func (l *link) isEdgeProxy() bool {
 	return l.conn.opts.Role == RoleEdge && strings.HasPrefix(l.amqp.Name, ownLinkPrefix)
 }
@@ -294,8 +298,8 @@ func (p *serviceLink) Attached(a *amqp.Attach) {
 	}
 }
 
-// Detached implements LinkOwner. The refusal of a service link is logged as an error, because the edge router loses a function and
-// an operator can fix the cause (EDGE 5.2).
+// Detached implements LinkOwner. The refusal of a service link is logged as an error, because the
+// edge router loses a function and an operator can fix the cause (EDGE 5.2).
 func (p *serviceLink) Detached(closed bool, err *amqp.Error) {
 	why := "no reason given"
 	if err != nil {
@@ -321,15 +325,16 @@ func (p *serviceLink) Lost(connection bool) {
 	}
 }
 
-// sessionLost closes the uplink after one of its sessions has ended. The edge router needs the links of that session, and a new
-// connection attaches them all again.
+// sessionLost closes the uplink after one of its sessions has ended. The edge router needs the
+// links of that session, and a new connection attaches them all again.
 func (e *edge) sessionLost(l *Link) {
 	if l.conn == e.active() {
 		e.closeUplink(l.conn, "the interior router ended a session that the edge router requires")
 	}
 }
 
-// startSending puts a sending service link into service. credited, if not nil, is called now and whenever credit arrives.
+// startSending puts a sending service link into service. credited, if not nil, is called now and
+// whenever credit arrives.
 func (p *serviceLink) startSending(credited func()) {
 	lc := p.link.conn.lock()
 	out := p.link.out
@@ -343,8 +348,8 @@ func (p *serviceLink) startSending(credited func()) {
 	}
 }
 
-// An edge router fails over to another connection when its interior router is unresponsive, or refuses a link without which local
-// clients are cut off from the network.
+// An edge router fails over to another connection when its interior router is unresponsive, or
+// refuses a link without which local clients are cut off from the network.
 
 // uplinkRefusals records which interior routers have refused a required link.
 type uplinkRefusals struct {
@@ -352,9 +357,10 @@ type uplinkRefusals struct {
 	closing *Conn             // the connection that the edge router is closing because of a refusal
 }
 
-// handleRefusal records that the interior router has refused a required link, marks the edge router as cut off, and fails over if
-// possible. It does nothing unless c is the active uplink and this is its first refusal. Policy is fixed when a connection opens
-// (CFG P4), so a retry on the same connection would fail too.
+// handleRefusal records that the interior router has refused a required link, marks the edge router
+// as cut off, and fails over if possible. It does nothing unless c is the active uplink and this is
+// its first refusal. Policy is fixed when a connection opens (CFG P4), so a retry on the same
+// connection would fail too.
 func (e *edge) handleRefusal(c *Conn, why string) {
 	if c != e.active() || e.core.uplink.cutOff.Load() != nil {
 		return
@@ -366,9 +372,10 @@ func (e *edge) handleRefusal(c *Conn, why string) {
 	e.failOverIfRefused()
 }
 
-// failOverIfRefused closes the uplink if it has refused a required link and another open connection has not. A refusal is
-// remembered until a connection to that router ends for another reason, such as a restart. Otherwise two routers that both refuse
-// would be tried in turn forever, and all links would be reattached each time.
+// failOverIfRefused closes the uplink if it has refused a required link and another open connection
+// has not. A refusal is remembered until a connection to that router ends for another reason, such
+// as a restart. Otherwise two routers that both refuse would be tried in turn forever, and all
+// links would be reattached each time.
 func (e *edge) failOverIfRefused() {
 	c := e.active()
 	if e.core.uplink.cutOff.Load() == nil || e.refusals.closing == c || !slices.ContainsFunc(e.uplinks, e.usable) {
@@ -378,7 +385,8 @@ func (e *edge) failOverIfRefused() {
 	e.closeUplink(c, "the edge router is failing over to another interior router, because this one refused a required link")
 }
 
-// closeUplink closes a connection, and cuts the socket if the interior router does not answer within closeWait.
+// closeUplink closes a connection, and cuts the socket if the interior router does not answer
+// within closeWait.
 func (e *edge) closeUplink(c *Conn, why string) {
 	c.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: why})
 	e.core.after(closeWait, func() {
@@ -388,13 +396,13 @@ func (e *edge) closeUplink(c *Conn, why string) {
 	})
 }
 
-// attachTimeout is how long an interior router may take to attach the required links, however slow the network. It applies only
-// while another connection is available.
+// attachTimeout is how long an interior router may take to attach the required links, however slow
+// the network. It applies only while another connection is available.
 const attachTimeout = 20 * time.Second
 
-// watchRequiredLinks sets a timer that fails over from an interior router that has not attached the required links within
-// attachTimeout. The timer repeats while no other uplink is usable. Such a router may still send frames, so no idle timeout detects
-// it.
+// watchRequiredLinks sets a timer that fails over from an interior router that has not attached the
+// required links within attachTimeout. The timer repeats while no other uplink is usable. Such a
+// router may still send frames, so no idle timeout detects it.
 func (e *edge) watchRequiredLinks(c *Conn) {
 	e.core.after(attachTimeout, func() {
 		if c != e.active() || e.missingLinks == 0 || e.core.uplink.cutOff.Load() != nil {
@@ -413,7 +421,8 @@ func (e *edge) watchRequiredLinks(c *Conn) {
 // usable reports whether no refusal is recorded for the interior router of c.
 func (e *edge) usable(c *Conn) bool { return e.refusals.reasons[c.configuredHostPort()] == "" }
 
-// connEnded forgets the refusal of the interior router of c, unless the edge router itself closed c because of that refusal.
+// connEnded forgets the refusal of the interior router of c, unless the edge router itself closed c
+// because of that refusal.
 func (u *uplinkRefusals) connEnded(c *Conn) {
 	if u.closing == c {
 		u.closing = nil
@@ -422,14 +431,16 @@ func (u *uplinkRefusals) connEnded(c *Conn) {
 	}
 }
 
-// sortUsableFirst moves the usable connections to the front. Each group stays in the order of opening.
+// sortUsableFirst moves the usable connections to the front. Each group stays in the order of
+// opening.
 func (e *edge) sortUsableFirst() {
 	rank := map[bool]int{true: 0, false: 1}
 	slices.SortStableFunc(e.uplinks, func(a, b *Conn) int { return cmp.Compare(rank[e.usable(a)], rank[e.usable(b)]) })
 }
 
-// CutOff returns why an edge router's clients cannot reach the network, or "" if they can. An open connection to an interior router
-// is not enough: that router may close it at once or refuse a required link (EDGE 5.6).
+// CutOff returns why an edge router's clients cannot reach the network, or "" if they can. An open
+// connection to an interior router is not enough: that router may close it at once or refuse a
+// required link (EDGE 5.6).
 func (r *Router) CutOff() string {
 	if why := r.uplink.cutOff.Load(); why != nil {
 		return *why
@@ -440,12 +451,13 @@ func (r *Router) CutOff() string {
 	return ""
 }
 
-// uplinkSilenceLimit is how long an interior router may send nothing, in addition to network delay. It covers two heartbeats, each
-// of which the interior router answers with a flow frame (IR 6.8).
+// uplinkSilenceLimit is how long an interior router may send nothing, in addition to network delay.
+// It covers two heartbeats, each of which the interior router answers with a flow frame (IR 6.8).
 const uplinkSilenceLimit = 5 * time.Second
 
-// uplinkUnresponsive reports whether the active interior router has stopped answering while another connection is open. The limit
-// grows with the round-trip time, because a retransmission on a slow network takes several round trips (EDGE 1.4).
+// uplinkUnresponsive reports whether the active interior router has stopped answering while another
+// connection is open. The limit grows with the round-trip time, because a retransmission on a slow
+// network takes several round trips (EDGE 1.4).
 func (e *edge) uplinkUnresponsive() bool {
 	c := e.active()
 	return len(e.uplinks) > 1 && e.core.now()-max(e.core.heardAt(c), e.core.resumedAt.Load()) > int64(c.withRoundTrips(uplinkSilenceLimit))

@@ -6,10 +6,12 @@ import (
 	"qdrouter/router/internal/catalog"
 )
 
-// An edge router gets the directory's records from its interior router, and reports those of its own brokers (QUEUE 2.3). Both directions
-// use links that every edge router has: changes come down on the address tracking link and go up as requests on the lookup link.
+// An edge router gets the directory's records from its interior router, and reports those of its
+// own brokers (QUEUE 2.3). Both directions use links that every edge router has: changes come down
+// on the address tracking link and go up as requests on the lookup link.
 
-// capDirectory is the link capability with which an edge router asks for the directory, and an interior router offers it.
+// capDirectory is the link capability with which an edge router asks for the directory, and an
+// interior router offers it.
 const capDirectory amqp.Symbol = "qd.queue-directory"
 
 var directoryCapability = amqp.Raw(amqp.AppendSymbol(nil, capDirectory))
@@ -28,8 +30,8 @@ type edgeDirectory struct {
 	searchRefused bool // the interior router's policy has refused a search of all topics
 }
 
-// startDirectory handles the interior router's answer on the tracking link. If it offers the directory, this router's advertised
-// records are scheduled to be sent.
+// startDirectory handles the interior router's answer on the tracking link. If it offers the
+// directory, this router's advertised records are scheduled to be sent.
 func (e *edge) startDirectory(a *amqp.Attach) {
 	e.core.catalog.UplinkTakesExternal(a.OfferedCapabilities.HasSymbol(queuelink.PrivateLinks))
 	due := e.core.catalog.UplinkAnswered(a.OfferedCapabilities.HasSymbol(capDirectory))
@@ -63,8 +65,9 @@ func (e *edge) recordChanged(rec queuelink.Record) {
 	}
 }
 
-// sendRecords sends the pending records, one request at a time so that they take effect in order. The records of a request that
-// gets no reply are sent again. It stops once x is no longer the current directory.
+// sendRecords sends the pending records, one request at a time so that they take effect in order.
+// The records of a request that gets no reply are sent again. It stops once x is no longer the
+// current directory.
 func (e *edge) sendRecords(x *edgeDirectory) {
 	x.sending = e.directory == x && len(x.pending) > 0
 	if !x.sending {

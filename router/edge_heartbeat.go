@@ -7,8 +7,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// edgeHeartbeat is the address of the endpoint to which edge routers send heartbeats (RT X9, X10, EDGE 6). Anonymous links cannot
-// reach it.
+// edgeHeartbeat is the address of the endpoint to which edge routers send heartbeats (RT X9, X10,
+// EDGE 6). Anonymous links cannot reach it.
 const edgeHeartbeat = "_$qd.edge_heartbeat"
 
 const (
@@ -57,11 +57,13 @@ type heartbeatWatch struct {
 	byConn map[uint64]heartbeatState
 }
 
-// heartbeatState is the time of a connection's last heartbeat and the timeout for the next, in nanoseconds.
+// heartbeatState is the time of a connection's last heartbeat and the timeout for the next, in
+// nanoseconds.
 type heartbeatState struct{ at, timeout int64 }
 
-// heartbeatTimeout returns how long the peer may go without a heartbeat, in nanoseconds. A packet that is lost twice can arrive ten
-// seconds late, so an edge router gets the idle timeout of its listener if that is longer (EDGE 6.2).
+// heartbeatTimeout returns how long the peer may go without a heartbeat, in nanoseconds. A packet
+// that is lost twice can arrive ten seconds late, so an edge router gets the idle timeout of its
+// listener if that is longer (EDGE 6.2).
 func (c *Conn) heartbeatTimeout() int64 {
 	if c.opts.Role == RoleEdge {
 		return int64(max(minHeartbeatTimeout, c.opts.IdleTimeout))
@@ -81,8 +83,9 @@ func (w *heartbeatWatch) watch(c *Conn, on bool) {
 	w.mu.Unlock()
 }
 
-// check cuts the connections whose heartbeat has timed out, but restarts the timeout if a heartbeat may still be unread
-// or in transit. It returns the time of the next check, or 0 if none is needed. Times are nanoseconds on the router's clock.
+// check cuts the connections whose heartbeat has timed out, but restarts the timeout if a heartbeat
+// may still be unread or in transit. It returns the time of the next check, or 0 if none is needed.
+// Times are nanoseconds on the router's clock.
 func (w *heartbeatWatch) check(now int64) (next int64) {
 	var silent []uint64
 	awake := w.r.resumedAt.Load()
@@ -116,8 +119,9 @@ func (w *heartbeatWatch) check(now int64) (next int64) {
 // heartbeatInterval is how often an edge router sends a heartbeat (IR 6.8).
 const heartbeatInterval = 2 * time.Second
 
-// scheduleHeartbeat sends a heartbeat on p after d, and then one every heartbeatInterval until p is closed or replaced. It skips a
-// heartbeat if there is no credit, and abandons an uplink that is unresponsive.
+// scheduleHeartbeat sends a heartbeat on p after d, and then one every heartbeatInterval until p is
+// closed or replaced. It skips a heartbeat if there is no credit, and abandons an uplink that is
+// unresponsive.
 func (e *edge) scheduleHeartbeat(p *serviceLink, d time.Duration) {
 	e.heartbeatTimer = e.core.after(d, func() {
 		lc := p.link.conn.lock()

@@ -8,13 +8,15 @@ import (
 
 // The messages between an edge router and an interior router (IR 6.4, 6.6, 6.7).
 
-// encodeTrackingUpdate returns the message that says whether an address has destinations beyond the edge router.
+// encodeTrackingUpdate returns the message that says whether an address has destinations beyond the
+// edge router.
 func encodeTrackingUpdate(key address.Key, reachable bool) []byte {
 	m := amqp.Message{Header: &amqp.Header{}, BodyKind: amqp.BodyValue, Body: amqp.List{string(key), reachable}}
 	return m.Append(nil)
 }
 
-// decodeTrackingUpdate is the inverse of encodeTrackingUpdate. ok is false if msg is not a valid update.
+// decodeTrackingUpdate is the inverse of encodeTrackingUpdate. ok is false if msg is not a valid
+// update.
 func decodeTrackingUpdate(msg []byte) (key address.Key, reachable, ok bool) {
 	m, err := amqp.DecodeMessage(msg)
 	if err != nil {
@@ -72,7 +74,8 @@ func decodeLookupRequest(msg []byte) (x lookupRequest, ok bool) {
 	return x, ok && isBool
 }
 
-// intProperty returns an application property of any integer type, or -1 if it is missing or not an integer (EDGE 2.8).
+// intProperty returns an application property of any integer type, or -1 if it is missing or not an
+// integer (EDGE 2.8).
 func intProperty(m *amqp.Message, name string) int64 {
 	v, _ := m.ApplicationProperties.Get(name)
 	if n, ok := amqp.Int(v); ok {
@@ -81,8 +84,8 @@ func intProperty(m *amqp.Message, name string) int64 {
 	return -1
 }
 
-// encodeReply returns the reply to x. known says that a link route matches the address, and served that the route has a destination
-// now.
+// encodeReply returns the reply to x. known says that a link route matches the address, and served
+// that the route has a destination now.
 func (x *lookupRequest) encodeReply(known, served bool) []byte {
 	status := uint32(lookupOK)
 	if !known {
@@ -97,7 +100,8 @@ func (x *lookupRequest) encodeReply(known, served bool) []byte {
 	return m.Append(nil)
 }
 
-// decodeLookupReply returns the values that were passed to encodeReply. Both are false for an invalid reply.
+// decodeLookupReply returns the values that were passed to encodeReply. Both are false for an
+// invalid reply.
 func decodeLookupReply(m *amqp.Message) (known, served bool) {
 	body, _ := m.Body.(amqp.List)
 	if len(body) < 2 || intProperty(m, "status") != lookupOK {

@@ -8,7 +8,8 @@ import "hash/maphash"
 // it again with a new message. A mark therefore applies only to one address, and only after a
 // change of uplink.
 
-// uplinkBits is the number of low bits of a mark that identify the connection. The others identify the router and the address.
+// uplinkBits is the number of low bits of a mark that identify the connection. The others identify
+// the router and the address.
 const uplinkBits = 24
 
 func (r *Router) uplinkMark(a *addressEntry, uplink *Conn) int64 {

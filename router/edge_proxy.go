@@ -13,9 +13,10 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// An addressProxy represents an edge router's clients of one address at the interior router. It has a receiver while there is a
-// local consumer, and a sender while there is a local producer (IR 6.3). The sender is bound as an ordinary consumer of the address
-// while the interior router reports a destination (IR 6.4).
+// An addressProxy represents an edge router's clients of one address at the interior router. It has
+// a receiver while there is a local consumer, and a sender while there is a local producer
+// (IR 6.3). The sender is bound as an ordinary consumer of the address while the interior router
+// reports a destination (IR 6.4).
 type addressProxy struct {
 	e         *edge
 	a         *addressEntry
@@ -32,7 +33,8 @@ type proxyLink struct {
 	link *Link
 }
 
-// reconcileAddress attaches or detaches the proxy links of a to match its local producers and consumers.
+// reconcileAddress attaches or detaches the proxy links of a to match its local producers and
+// consumers.
 func (e *edge) reconcileAddress(a *addressEntry) {
 	if a.key.Class() != address.Mobile || a.endpoint != nil || len(a.subs) > 0 || isEdgeService(a.key.Text()) {
 		return // only clients' mobile addresses get proxies (IR 6.3, EDGE 3.1)
@@ -78,8 +80,8 @@ func (l *proxyLink) mayServe(needed bool) bool {
 // backlogPollInterval is how often a proxy sender without producers is checked for unsent messages.
 const backlogPollInterval = 100 * time.Millisecond
 
-// awaitBacklog reports whether the proxy's sender has messages of departed producers that can still be delivered (EDGE 3.8). If so, the
-// address is reconciled again later.
+// awaitBacklog reports whether the proxy's sender has messages of departed producers that can still
+// be delivered (EDGE 3.8). If so, the address is reconciled again later.
 func (p *addressProxy) awaitBacklog() bool {
 	if p.sender.boundCount() == 0 {
 		return false
@@ -100,7 +102,8 @@ func (p *addressProxy) awaitBacklog() bool {
 	return queued
 }
 
-// hasProducers reports whether a local sender or an exchange sends to a, or an autolink waits for its consumers.
+// hasProducers reports whether a local sender or an exchange sends to a, or an autolink waits for
+// its consumers.
 func (e *edge) hasProducers(a *addressEntry) bool {
 	others := 0
 	if p := e.proxies[a]; p != nil {
@@ -124,7 +127,8 @@ func (p *addressProxy) reset() {
 	}
 }
 
-// perform carries out the Reconciler's next action: it attaches or detaches the link, or schedules a retry.
+// perform carries out the Reconciler's next action: it attaches or detaches the link, or schedules
+// a retry.
 func (l *proxyLink) perform(s edgeproto.Action) {
 	switch s {
 	case edgeproto.Create:
@@ -173,8 +177,9 @@ func (l *proxyLink) attach() {
 	}
 }
 
-// phaseCapability returns the terminus capability that gives the link the same phase at the interior router as a has here. It
-// assumes that both routers have the same address configuration (IR 6.3, EDGE 3.6).
+// phaseCapability returns the terminus capability that gives the link the same phase at the
+// interior router as a has here. It assumes that both routers have the same address configuration
+// (IR 6.3, EDGE 3.6).
 func (e *edge) phaseCapability(a *addressEntry, receiver bool) amqp.Raw {
 	phase := a.key[1]
 	if phase == address.FallbackPhase {
@@ -240,7 +245,8 @@ func (l *proxyLink) Lost(connection bool) {
 	}
 }
 
-// setReachable handles a tracking update, which says whether an address has destinations beyond this router.
+// setReachable handles a tracking update, which says whether an address has destinations beyond
+// this router.
 func (e *edge) setReachable(key address.Key, reachable bool) {
 	if p := e.proxies[e.core.table[key]]; p != nil {
 		p.reachable = reachable
@@ -251,10 +257,11 @@ func (e *edge) setReachable(key address.Key, reachable bool) {
 	}
 }
 
-// staleReachability lists the addresses whose tracking updates are distrusted after a failover (EDGE 3.9). A 1.19 interior router
-// counts the consumers behind a dead router until it forgets that router. An edge router that fails over from the dead router is
-// therefore told that its own consumers are remote destinations, and messages sent to them are released or lost. So an address that
-// had no remote destination before the failover is assumed to have none for a while.
+// staleReachability lists the addresses whose tracking updates are distrusted after a failover
+// (EDGE 3.9). A 1.19 interior router counts the consumers behind a dead router until it forgets
+// that router. An edge router that fails over from the dead router is therefore told that its own
+// consumers are remote destinations, and messages sent to them are released or lost. So an address
+// that had no remote destination before the failover is assumed to have none for a while.
 type staleReachability struct {
 	addresses  map[*addressEntry]bool
 	lostRouter string // the id of the interior router that was lost
@@ -264,7 +271,8 @@ type staleReachability struct {
 // stalePeriod is a little longer than 1.19 remembers a router by default (remoteLsMaxAgeSeconds).
 const stalePeriod = 65 * time.Second
 
-// markStaleReachability records, when the uplink is lost, the addresses whose only consumers are local.
+// markStaleReachability records, when the uplink is lost, the addresses whose only consumers are
+// local.
 func (e *edge) markStaleReachability(lost *Conn) {
 	of := make(map[*addressEntry]bool)
 	for a, p := range e.proxies {
@@ -286,8 +294,9 @@ func (e *edge) markStaleReachability(lost *Conn) {
 	})}
 }
 
-// updateBinding binds the proxy's sender as a consumer of the address while there is a destination beyond this router, and unbinds
-// it otherwise. It does nothing while the address is listed in staleReachability.
+// updateBinding binds the proxy's sender as a consumer of the address while there is a destination
+// beyond this router, and unbinds it otherwise. It does nothing while the address is listed in
+// staleReachability.
 func (p *addressProxy) updateBinding() {
 	l := p.sender.link
 	isAttached := l != nil && !l.removed && p.sender.Present()
@@ -302,8 +311,8 @@ func (p *addressProxy) updateBinding() {
 	p.e.core.removeConsumer(p.a, l.out)
 }
 
-// redirectToUplink redirects a message from an anonymous link to the interior router, because its address has no local destination
-// (IR 6.5). It does nothing while there is no uplink.
+// redirectToUplink redirects a message from an anonymous link to the interior router, because its
+// address has no local destination (IR 6.5). It does nothing while there is no uplink.
 func (m *message) redirectToUplink() {
 	up := m.in.beyond
 	f := up.fwd.Load()
@@ -318,7 +327,8 @@ func (m *message) redirectToUplink() {
 	m.redirected = true
 }
 
-// addUplinkLeg adds the uplink to the legs of a multicast, legs[start:], unless one of them already uses that connection.
+// addUplinkLeg adds the uplink to the legs of a multicast, legs[start:], unless one of them already
+// uses that connection.
 func (m *message) addUplinkLeg(a *addressEntry, legs []leg, start int) []leg {
 	f := m.in.beyond.fwd.Load()
 	if f.outs.len() == 0 {
@@ -331,11 +341,11 @@ func (m *message) addUplinkLeg(a *addressEntry, legs []leg, start int) []leg {
 	return append(legs, leg{m: m, a: a, out: up})
 }
 
-// Containers at an edge router can serve link routes for the whole network. The edge router creates a matching link route at the
-// interior router (IR 6.7).
+// Containers at an edge router can serve link routes for the whole network. The edge router creates
+// a matching link route at the interior router (IR 6.7).
 
-// A routeProxy represents a local link route at the interior router, as a link route that is scoped to the uplink connection (RT
-// L22).
+// A routeProxy represents a local link route at the interior router, as a link route that is scoped
+// to the uplink connection (RT L22).
 type routeProxy struct {
 	edgeproto.Reconciler
 	e           *edge
@@ -345,7 +355,8 @@ type routeProxy struct {
 	lastFailure string // the failure reason that was logged last
 }
 
-// setRouteServed records whether local containers serve a link route, and creates or deletes its proxy.
+// setRouteServed records whether local containers serve a link route, and creates or deletes its
+// proxy.
 func (e *edge) setRouteServed(key address.Key, on bool) {
 	x := e.routes[key]
 	if x == nil {
@@ -377,8 +388,8 @@ const (
 	operationDelete     = "DELETE"
 )
 
-// perform carries out the Reconciler's next action: it asks the interior router to create or delete the route, or schedules a
-// retry.
+// perform carries out the Reconciler's next action: it asks the interior router to create or delete
+// the route, or schedules a retry.
 func (x *routeProxy) perform(s edgeproto.Action) {
 	switch s {
 	case edgeproto.Create:
@@ -402,8 +413,8 @@ func (x *routeProxy) perform(s edgeproto.Action) {
 
 func (x *routeProxy) name() string { return x.e.core.opts.ID + "/proxyLinkRoute/" + string(x.key) }
 
-// sendRequest sends a management request about the route to the interior router. answer gets the reply, or nil after a timeout or
-// the loss of the connection.
+// sendRequest sends a management request about the route to the interior router. answer gets the
+// reply, or nil after a timeout or the loss of the connection.
 func (x *routeProxy) sendRequest(operation string, body amqp.Map, answer func(*amqp.Message)) {
 	properties := amqp.Map{{Key: "operation", Value: operation}, {Key: "type", Value: connectionLinkRoute}, {Key: "name", Value: x.name()}}
 	if operation == operationDelete {
@@ -418,8 +429,8 @@ func (x *routeProxy) sendRequest(operation string, body amqp.Map, answer func(*a
 	}})
 }
 
-// handleCreateReply records the identity of the new route, or logs the failure, and performs the next action. m is nil if no reply
-// has arrived.
+// handleCreateReply records the identity of the new route, or logs the failure, and performs the
+// next action. m is nil if no reply has arrived.
 func (x *routeProxy) handleCreateReply(m *amqp.Message) {
 	if m == nil || intProperty(m, "statusCode") != 201 {
 		x.logFailure(m, operationCreate)
@@ -434,7 +445,8 @@ func (x *routeProxy) handleCreateReply(m *amqp.Message) {
 	x.dropIfIdle()
 }
 
-// handleDeleteReply treats the route as removed whatever the reply says, because a retry would not help.
+// handleDeleteReply treats the route as removed whatever the reply says, because a retry would not
+// help.
 func (x *routeProxy) handleDeleteReply(m *amqp.Message) {
 	if m != nil && intProperty(m, "statusCode") != 204 && intProperty(m, "statusCode") != 404 {
 		x.logFailure(m, operationDelete)

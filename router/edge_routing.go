@@ -23,7 +23,8 @@ type edgeRouting struct {
 var errRouteCutOff = &amqp.Error{Condition: errNoRoute.Condition,
 	Description: "the address is link-routed, and the edge router cannot reach its destination through an interior router: attach again later"}
 
-// withLearnedRoutes returns the link routing of a router whose own link routes are in l. e is nil unless it is an edge router.
+// withLearnedRoutes returns the link routing of a router whose own link routes are in l. e is nil
+// unless it is an edge router.
 func (e *edge) withLearnedRoutes(l LinkRouting) LinkRouting {
 	if e == nil || l == nil {
 		return l
@@ -31,7 +32,8 @@ func (e *edge) withLearnedRoutes(l LinkRouting) LinkRouting {
 	return edgeRouting{l, e}
 }
 
-// Route implements LinkRouting. It asks for a lookup only if the learned routes do not decide, and q.Uplink is set.
+// Route implements LinkRouting. It asks for a lookup only if the learned routes do not decide, and
+// q.Uplink is set.
 func (x edgeRouting) Route(q *LinkQuery) *RoutedLink {
 	q.EdgeClient = !q.FromRouter
 	d := x.LinkRouting.Route(q)
@@ -74,15 +76,15 @@ func (e *edge) judge(q edgeproto.Question) edgeproto.Verdict {
 	return v
 }
 
-// refusesUnanswered reports whether an attach with the verdict v is refused when no lookup decides it. Transactions on embedded
-// queues need no uplink, so their coordinator stays available.
+// refusesUnanswered reports whether an attach with the verdict v is refused when no lookup decides
+// it. Transactions on embedded queues need no uplink, so their coordinator stays available.
 func (e *edge) refusesUnanswered(v edgeproto.Verdict, a *amqp.Attach) bool {
 	mayBeRouted := v != edgeproto.Unknown && v != edgeproto.Plain && v != edgeproto.WasPlain
 	return mayBeRouted && (a.Coordinator == nil || !e.core.catalog.InUse())
 }
 
-// staleRoutePeriod is how long the routes of an earlier uplink are kept. An interior router that has restarted needs time to learn
-// them from its neighbours and containers.
+// staleRoutePeriod is how long the routes of an earlier uplink are kept. An interior router that
+// has restarted needs time to learn them from its neighbours and containers.
 const staleRoutePeriod = 30 * time.Second
 
 // startLearning handles the interior router's answer on the tracking link.
@@ -119,8 +121,9 @@ func (e *edge) learnRoutes(report routeReport) {
 	e.reviewClients(first || returned)
 }
 
-// A link of a local client may match a link route elsewhere in the network. If the learned routes do not decide that, the edge
-// router asks the interior router before it answers the attach (IR 6.6).
+// A link of a local client may match a link route elsewhere in the network. If the learned routes
+// do not decide that, the edge router asks the interior router before it answers the attach
+// (IR 6.6).
 
 // Timeouts for address lookups and for link route management requests. Conn.withRoundTrips extends
 // them.
@@ -129,8 +132,8 @@ const (
 	routeRequestTimeout = 10 * time.Second
 )
 
-// A pendingAttach is a client's link that waits for the interior router to say whether it is link-routed. Frames that the client
-// sends in the meantime are kept (EDGE 2.2).
+// A pendingAttach is a client's link that waits for the interior router to say whether it is
+// link-routed. Frames that the client sends in the meantime are kept (EDGE 2.2).
 type pendingAttach struct {
 	core      *core
 	l         *link
@@ -140,8 +143,8 @@ type pendingAttach struct {
 	cancelled bool
 }
 
-// lookupUplink returns the connection on which the interior router is asked about the links of c, or nil if it is not asked (EDGE
-// 2.1).
+// lookupUplink returns the connection on which the interior router is asked about the links of c,
+// or nil if it is not asked (EDGE 2.1).
 func (e *edge) lookupUplink(c *Conn) *Conn {
 	if e == nil || c.opts.Role == RoleEdge || !e.lookups.ready() {
 		return nil
@@ -149,7 +152,8 @@ func (e *edge) lookupUplink(c *Conn) *Conn {
 	return e.active()
 }
 
-// startLookup asks the interior router whether a link to address is link-routed. The attach is answered when the reply arrives.
+// startLookup asks the interior router whether a link to address is link-routed. The attach is
+// answered when the reply arrives.
 func (e *edge) startLookup(l *link, a *amqp.Attach, p gate.Permit, address string) {
 	x := &pendingAttach{core: e.core, l: l, attach: a.Clone(), permit: p, question: edgeproto.Question{Address: address, Sends: l.in != nil}}
 	l.own = &Link{core: e.core, owner: x, link: l}
@@ -174,8 +178,8 @@ func (e *edge) newLookup(q edgeproto.Question, timeout time.Duration, onReply fu
 	}}
 }
 
-// resume continues the attach with m, the reply to the lookup. It refuses the link if a link route matches but has no destination.
-// If m is nil, the link is handled as if there were no uplink.
+// resume continues the attach with m, the reply to the lookup. It refuses the link if a link route
+// matches but has no destination. If m is nil, the link is handled as if there were no uplink.
 func (x *pendingAttach) resume(m *amqp.Message) {
 	if x.cancelled {
 		return
@@ -208,7 +212,8 @@ func (x *pendingAttach) resume(m *amqp.Message) {
 // Attached implements LinkOwner.
 func (x *pendingAttach) Attached(*amqp.Attach) {}
 
-// Detached implements LinkOwner. The client has given up, and its attach must be answered before its detach.
+// Detached implements LinkOwner. The client has given up, and its attach must be answered before
+// its detach.
 func (x *pendingAttach) Detached(bool, *amqp.Error) {
 	x.cancelled = true
 	lc := x.l.conn.lock()
@@ -222,9 +227,10 @@ func (x *pendingAttach) Detached(bool, *amqp.Error) {
 // Lost implements LinkOwner.
 func (x *pendingAttach) Lost(bool) { x.cancelled = true }
 
-// Local clients do not wait for an interior router that is absent or silent, so their links may be bound to an address that is
-// link-routed. They get a proxy link only once the address is confirmed as plain, and are detached otherwise (EDGE 2.13). The interior
-// router would link-route the proxy link, without the clients' selectors and subscriptions.
+// Local clients do not wait for an interior router that is absent or silent, so their links may be
+// bound to an address that is link-routed. They get a proxy link only once the address is confirmed
+// as plain, and are detached otherwise (EDGE 2.13). The interior router would link-route the proxy
+// link, without the clients' selectors and subscriptions.
 
 // An addressSide stands for the clients that send to an address, or for those that receive from it.
 type addressSide struct {

@@ -7,8 +7,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// An rpcClient sends requests to a service of the interior router and receives the replies, over one link in each direction (IR
-// 6.2). Requests are sent as far as there is credit; the rest wait in order (EDGE 2.3, 4.6).
+// An rpcClient sends requests to a service of the interior router and receives the replies, over
+// one link in each direction (IR 6.2). Requests are sent as far as there is credit; the rest wait
+// in order (EDGE 2.3, 4.6).
 type rpcClient struct {
 	e       *edge
 	to      string
@@ -35,7 +36,8 @@ type rpcCall struct {
 	finished bool
 }
 
-// start resets all of the client except lastID, including stallTimeout, and attaches its two links to the service at address to.
+// start resets all of the client except lastID, including stallTimeout, and attaches its two links
+// to the service at address to.
 func (x *rpcClient) start(e *edge, to string) {
 	*x = rpcClient{e: e, to: to, lastID: x.lastID, sent: make(map[string]*rpcCall)}
 	e.attachService(CoreSession, amqp.RoleSender, "", to, func(p *serviceLink, _ *amqp.Attach) {
@@ -85,15 +87,17 @@ func (x *rpcClient) failWaiting() {
 	}
 }
 
-// call queues a request, and sends it as soon as the links are attached and have credit. The result goes to c.onReply.
+// call queues a request, and sends it as soon as the links are attached and have credit. The result
+// goes to c.onReply.
 func (x *rpcClient) call(c *rpcCall) {
 	x.waiting = append(x.waiting, c)
 	x.sendWaiting()
 	x.watchForStall()
 }
 
-// watchForStall fails the waiting requests if no reply arrives within stallTimeout. An interior router that has stopped replying
-// gives no credit either, so they would never be sent and never time out.
+// watchForStall fails the waiting requests if no reply arrives within stallTimeout. An interior
+// router that has stopped replying gives no credit either, so they would never be sent and never
+// time out.
 func (x *rpcClient) watchForStall() {
 	if x.stallTimeout == 0 || x.stallTimer != nil || len(x.waiting) == 0 {
 		return
@@ -138,7 +142,8 @@ func (x *rpcClient) sendWaiting() {
 	b.finish()
 }
 
-// handleReply completes the request that msg answers. A reply that arrives after the timeout is ignored.
+// handleReply completes the request that msg answers. A reply that arrives after the timeout is
+// ignored.
 func (x *rpcClient) handleReply(msg []byte) {
 	m, err := amqp.DecodeMessage(msg)
 	if err != nil || m.Properties == nil {
@@ -151,7 +156,8 @@ func (x *rpcClient) handleReply(msg []byte) {
 	}
 }
 
-// finishCall removes c from the sent requests and finishes it with the reply m, which is nil after a timeout.
+// finishCall removes c from the sent requests and finishes it with the reply m, which is nil after
+// a timeout.
 func (x *rpcClient) finishCall(c *rpcCall, m *amqp.Message) {
 	if x.sent[c.id] == c {
 		delete(x.sent, c.id)

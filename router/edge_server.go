@@ -13,8 +13,9 @@ import (
 	"qdrouter/router/internal/edgeproto"
 )
 
-// This file has the services that an interior router provides to its edge routers (IR 6). In other respects an edge router is
-// treated as a client: it has a link for each address that its own clients use.
+// This file has the services that an interior router provides to its edge routers (IR 6). In other
+// respects an edge router is treated as a client: it has a link for each address that its own
+// clients use.
 
 // An edgeServer provides an interior router's services to its edge routers: address tracking,
 // address lookup, and reports of link routes and directory records. The core owns it. Its state per
@@ -24,7 +25,8 @@ type edgeServer struct {
 	routeKeys map[address.Key]struct{} // the link routes that are reported to edge routers
 }
 
-// capDownlink marks the link on which an edge router receives messages that are addressed to the edge router itself (IR 6.2).
+// capDownlink marks the link on which an edge router receives messages that are addressed to the
+// edge router itself (IR 6.2).
 const capDownlink amqp.Symbol = "qd.router-edge-downlink"
 
 // Addresses that edge routers attach to (IR 4.4).
@@ -67,8 +69,8 @@ func (srv *edgeServer) start() {
 	})
 }
 
-// Address tracking: for each address to which an edge router's clients send, the interior router reports whether there is a
-// destination beyond that edge router (IR 6.4).
+// Address tracking: for each address to which an edge router's clients send, the interior router
+// reports whether there is a destination beyond that edge router (IR 6.4).
 
 // addressTracking is the part of an address entry that concerns edge routers. The core owns it.
 type addressTracking struct {
@@ -94,8 +96,8 @@ type trackedAddress struct {
 // update for an earlier link to the address may still be in flight.
 func (f *trackedAddress) needsUpdate() bool { return !f.reported || f.reachable != f.lastReported }
 
-// edgeTracker holds the updates that wait to be sent to one edge router. Several changes of an address become one update, so the
-// edge router's number of links bounds the list.
+// edgeTracker holds the updates that wait to be sent to one edge router. Several changes of an
+// address become one update, so the edge router's number of links bounds the list.
 type edgeTracker struct {
 	out     *outLink // the tracking link; nil until it is attached
 	pending []*trackedAddress
@@ -155,7 +157,8 @@ func (srv *edgeServer) countReceivers(out *outLink, a *addressEntry, n int) {
 	}
 }
 
-// updateTracking recomputes the reachability of a, and queues an update for each edge router that is affected.
+// updateTracking recomputes the reachability of a, and queues an update for each edge router that
+// is affected.
 func (srv *edgeServer) updateTracking(a *addressEntry) {
 	t := &a.tracking
 	f := a.fwd.Load()
@@ -184,8 +187,8 @@ func (srv *edgeServer) updateTracking(a *addressEntry) {
 	}
 }
 
-// queueTrackingUpdate recomputes f.reachable for the edge router at c. If an update is needed, it queues one and sends as far as
-// there is credit.
+// queueTrackingUpdate recomputes f.reachable for the edge router at c. If an update is needed, it
+// queues one and sends as far as there is credit.
 func (srv *edgeServer) queueTrackingUpdate(c *Conn, f *trackedAddress) {
 	was := f.reachable
 	f.reachable = f.a.tracking.hasDestination && f.a.tracking.soleEdge != c
@@ -204,7 +207,8 @@ func (srv *edgeServer) queueTrackingUpdate(c *Conn, f *trackedAddress) {
 	}
 }
 
-// sendTrackingUpdates sends the pending link routes, queue directory records and updates, as far as there is credit.
+// sendTrackingUpdates sends the pending link routes, queue directory records and updates, as far as
+// there is credit.
 func (srv *edgeServer) sendTrackingUpdates(t *edgeTracker) {
 	if t.out == nil || (len(t.pending)+len(t.records) == 0 && !t.routes.due()) {
 		return
@@ -230,13 +234,15 @@ func (srv *edgeServer) sendTrackingUpdates(t *edgeTracker) {
 	b.finish()
 }
 
-// duplicateEdgeDelay is the delay before each of the two checks for a duplicate edge router id. An edge router that fails over
-// appears in two places until its former interior router notices the loss.
+// duplicateEdgeDelay is the delay before each of the two checks for a duplicate edge router id. An
+// edge router that fails over appears in two places until its former interior router notices the
+// loss.
 const duplicateEdgeDelay = 30 * time.Second
 
-// checkDuplicate schedules a check, after duplicateEdgeDelay, that records a failure if the edge router address a has several
-// destinations. Two edge routers then have the same id, as happens when a site's configuration is copied, and replies to the
-// clients of one may go to the other. If again is set, the duplicate must be confirmed by a second check.
+// checkDuplicate schedules a check, after duplicateEdgeDelay, that records a failure if the edge
+// router address a has several destinations. Two edge routers then have the same id, as happens
+// when a site's configuration is copied, and replies to the clients of one may go to the other. If
+// again is set, the duplicate must be confirmed by a second check.
 func (srv *edgeServer) checkDuplicate(a *addressEntry, again bool) {
 	srv.core.after(duplicateEdgeDelay, func() {
 		switch id := a.key.Text(); {
@@ -252,8 +258,8 @@ func (srv *edgeServer) checkDuplicate(a *addressEntry, again bool) {
 
 // Address lookup: an edge router asks whether a client's link is to be link-routed (IR 6.6).
 
-// handleLookup replies to a lookup request and settles it. It also receives queue directory records, which arrive at the same
-// address, and rejects any other message.
+// handleLookup replies to a lookup request and settles it. It also receives queue directory
+// records, which arrive at the same address, and rejects any other message.
 func (srv *edgeServer) handleLookup(q *Request) {
 	x, ok := decodeLookupRequest(q.Message)
 	if !ok && srv.receiveRecords(q) {
@@ -275,11 +281,12 @@ func (srv *edgeServer) handleLookup(q *Request) {
 
 var rejectLookup = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: "the message is not a valid address lookup request"}))
 
-// isEdgeService reports whether an address belongs to a service that interior routers provide to edge routers.
+// isEdgeService reports whether an address belongs to a service that interior routers provide to
+// edge routers.
 func isEdgeService(text string) bool { return strings.HasPrefix(text, queuelink.EdgeServicePrefix) }
 
-// offerDirectory marks all directory records as pending for an edge router that has asked for them, and so subscribes it to
-// changes. It sends nothing itself.
+// offerDirectory marks all directory records as pending for an edge router that has asked for them,
+// and so subscribes it to changes. It sends nothing itself.
 func (srv *edgeServer) offerDirectory(c *Conn) {
 	c.reportedToEdge.records = srv.core.catalog.RecordsFor(catalogConn{c})
 	srv.core.lists.begin(c, directory.Edge)
@@ -300,8 +307,8 @@ func (srv *edgeServer) reportRecord(rec queuelink.Record) {
 	}
 }
 
-// sendRecords sends an edge router its pending records, in at most free messages, and returns how many more messages may be
-// sent.
+// sendRecords sends an edge router its pending records, in at most free messages, and returns how
+// many more messages may be sent.
 func (srv *edgeServer) sendRecords(t *edgeTracker, free int, b *batch) int {
 	for ; free > 0 && len(t.records) > 0; free-- {
 		body := srv.core.catalog.UpdateForEdge(catalogConn{t.out.conn}, t.records)
@@ -313,7 +320,8 @@ func (srv *edgeServer) sendRecords(t *edgeTracker, free int, b *batch) int {
 	return free
 }
 
-// receiveRecords handles a request on the lookup link if it carries an edge router's records, and reports whether it did.
+// receiveRecords handles a request on the lookup link if it carries an edge router's records, and
+// reports whether it did.
 func (srv *edgeServer) receiveRecords(q *Request) bool {
 	m, err := amqp.DecodeMessage(q.Message)
 	if err != nil || m.Properties == nil || intProperty(m, "opcode") != directoryOpcode {
@@ -327,7 +335,8 @@ func (srv *edgeServer) receiveRecords(q *Request) bool {
 	return true
 }
 
-// An interior router reports the link routes that it knows to its edge routers, on their tracking links (EDGE 2.11).
+// An interior router reports the link routes that it knows to its edge routers, on their tracking
+// links (EDGE 2.11).
 
 // Capabilities of the tracking link.
 const (
@@ -369,7 +378,8 @@ func (f *routeFeed) includes(c *Conn, key address.Key) bool {
 	return f.complete || c.principal().MayLearnRoute(key)
 }
 
-// reportRoute schedules a report to the edge routers if the link route with the address a has appeared or disappeared.
+// reportRoute schedules a report to the edge routers if the link route with the address a has
+// appeared or disappeared.
 func (srv *edgeServer) reportRoute(a *addressEntry) {
 	_, existed := srv.routeKeys[a.key]
 	switch exists := a.refs > 0 || len(a.remotes) > 0; {
@@ -396,7 +406,8 @@ func (srv *edgeServer) reportRoute(a *addressEntry) {
 // due reports whether a report waits to be sent. f may be nil.
 func (f *routeFeed) due() bool { return f != nil && f.pending != nil }
 
-// sendRoutes sends the pending routes in at most free messages, and returns how many more messages may be sent.
+// sendRoutes sends the pending routes in at most free messages, and returns how many more messages
+// may be sent.
 func (srv *edgeServer) sendRoutes(t *edgeTracker, free int, b *batch) int {
 	for f := t.routes; free > 0 && f.due(); free-- {
 		report, size := routeReport{states: map[address.Key]edgeproto.RouteState{}, complete: f.complete}, 0

@@ -20,8 +20,9 @@ type Request struct {
 	settle func(amqp.Raw)
 }
 
-// Settle settles the delivery with amqp.StateAccepted or an encoded rejected outcome (RT F77). Only the first call has an effect.
-// Any goroutine may call it, but the subscriber's handler must not do so while it holds locks of its own.
+// Settle settles the delivery with amqp.StateAccepted or an encoded rejected outcome (RT F77). Only
+// the first call has an effect. Any goroutine may call it, but the subscriber's handler must not do
+// so while it holds locks of its own.
 func (q *Request) Settle(state amqp.Raw) {
 	if q.settle != nil {
 		q.settle(state)
@@ -34,9 +35,10 @@ type subscriber struct {
 	handler func(*Request)
 }
 
-// Subscribe makes handler an in-process consumer of an address until cancel is called. If local is set, the address is bound as
-// with the prefix _local/. handler runs in the reader of the incoming connection, so it must not block: it should pass the request
-// to another goroutine, which settles it.
+// Subscribe makes handler an in-process consumer of an address until cancel is called. If local is
+// set, the address is bound as with the prefix _local/. handler runs in the reader of the incoming
+// connection, so it must not block: it should pass the request to another goroutine, which settles
+// it.
 func (r *Router) Subscribe(name string, local bool, handler func(*Request)) (cancel func()) {
 	key := address.MobileKey('0', name)
 	if local {
@@ -61,13 +63,14 @@ func (r *Router) Subscribe(name string, local bool, handler func(*Request)) (can
 	}
 }
 
-// requestReserve is how many bytes of requests a connection may hold even when message memory is exhausted, so that an operator can
-// still ask which connection uses the memory.
+// requestReserve is how many bytes of requests a connection may hold even when message memory is
+// exhausted, so that an operator can still ask which connection uses the memory.
 const requestReserve = 4 << 10
 
-// deliverLocal passes a complete message to an in-process subscriber. A multicast copy is accepted at once. Any other message is
-// charged to the publisher's memory account until the subscriber calls Request.Settle; a presettled one then returns one credit to
-// creditTo, which may be nil. A message that does not fit in the account is refused instead. It reports whether it has taken over
+// deliverLocal passes a complete message to an in-process subscriber. A multicast copy is accepted
+// at once. Any other message is charged to the publisher's memory account until the subscriber
+// calls Request.Settle; a presettled one then returns one credit to creditTo, which may be nil. A
+// message that does not fit in the account is refused instead. It reports whether it has taken over
 // the return of that credit.
 func (cr *connReader) deliverLocal(l *leg, creditTo *inLink) (credited bool) {
 	m := l.m
@@ -118,7 +121,8 @@ func (in *inLink) countOpenRequests(change int32) {
 	}
 }
 
-// ownedPayload returns a payload that stays valid after the read. It copies the payload unless the message already owns it.
+// ownedPayload returns a payload that stays valid after the read. It copies the payload unless the
+// message already owns it.
 func (m *message) ownedPayload() []byte {
 	if m.owned {
 		return m.payload
@@ -126,8 +130,8 @@ func (m *message) ownedPayload() []byte {
 	return appendPieces(make([]byte, 0, len(m.payload)), m.payload)
 }
 
-// Send forwards a presettled message that originates at this router. The message is dropped if the address has no consumer (RT
-// X12).
+// Send forwards a presettled message that originates at this router. The message is dropped if the
+// address has no consumer (RT X12).
 func (r *Router) Send(to string, msg []byte) { r.sendVia(to, address.NameOf(to), msg, nil) }
 
 // entryAt returns the table entry for a network-wide name, or nil.
@@ -188,7 +192,8 @@ func (r *Router) sendToEntry(a *addressEntry, to string, msg []byte, only *Conn)
 	b.finish()
 }
 
-// An endpoint is a service of the router that terminates links at its own address (RT 5.2). Anonymous links cannot reach it.
+// An endpoint is a service of the router that terminates links at its own address (RT 5.2).
+// Anonymous links cannot reach it.
 type endpoint struct {
 	credit uint32             // credit window for the peer's senders
 	admits func(l *link) bool // a link that is not admitted is detached without an error (RT X9)
@@ -197,8 +202,8 @@ type endpoint struct {
 	attached, detached func(r *core, l *link)
 }
 
-// addEndpoint registers an endpoint at the address name, and returns the table entry, which is pinned. take, if not nil, receives
-// the messages that are sent to it.
+// addEndpoint registers an endpoint at the address name, and returns the table entry, which is
+// pinned. take, if not nil, receives the messages that are sent to it.
 func (co *core) addEndpoint(name string, e *endpoint, take func(*Request)) *addressEntry {
 	a := co.ensureAddress(address.MobileKey('0', name), Closest, -1)
 	a.endpoint = e
@@ -210,7 +215,8 @@ func (co *core) addEndpoint(name string, e *endpoint, take func(*Request)) *addr
 	return a
 }
 
-// activateEndpointLink puts an out-link into service at the endpoint's address a, and answers a pending drain.
+// activateEndpointLink puts an out-link into service at the endpoint's address a, and answers a
+// pending drain.
 func (lc *lockedConn) activateEndpointLink(out *outLink, a *addressEntry) {
 	out.addr = a
 	out.up = true
@@ -255,8 +261,8 @@ func (co *core) sendOwn(out *outLink, msg []byte) {
 	b.finish()
 }
 
-// freeCredit returns the link credit of out that is not yet taken by queued or unsettled deliveries. It may be negative, and is 0
-// if the link is closed. It locks the link's connection.
+// freeCredit returns the link credit of out that is not yet taken by queued or unsettled
+// deliveries. It may be negative, and is 0 if the link is closed. It locks the link's connection.
 func (co *core) freeCredit(out *outLink) int {
 	lc := out.conn.lock()
 	defer lc.unlock()

@@ -6,9 +6,9 @@ import (
 	"qdrouter/address"
 )
 
-// An exchange forwards the messages that are sent to its address to other addresses, chosen by the message's subject (RT 5.1). The
-// core owns exchanges and bindings. Readers see them as an immutable part of the address's forwarding set, and share only the
-// counters.
+// An exchange forwards the messages that are sent to its address to other addresses, chosen by the
+// message's subject (RT 5.1). The core owns exchanges and bindings. Readers see them as an
+// immutable part of the address's forwarding set, and share only the counters.
 
 // Exchange is one router.config.exchange (MG 7.8).
 type Exchange struct {
@@ -101,8 +101,9 @@ func (t *exchangeTable) publish(x *exchange) {
 	t.core.publishAddress(x.addr)
 }
 
-// acquireHop returns the next hop for an address as written in the configuration, or false if the address is invalid. It creates
-// the table entry if necessary, keeps it until releaseHop, and updates the edge proxies.
+// acquireHop returns the next hop for an address as written in the configuration, or false if the
+// address is invalid. It creates the table entry if necessary, keeps it until releaseHop, and
+// updates the edge proxies.
 func (t *exchangeTable) acquireHop(written string, phase int) (*hop, bool) {
 	key, ok := t.core.home.Key(written, '0'+byte(phase))
 	if !ok {
@@ -178,7 +179,8 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 	return cfg, err
 }
 
-// DeleteExchange removes an exchange and its bindings, or returns ErrNotFound. Its address becomes an ordinary address (RT X8).
+// DeleteExchange removes an exchange and its bindings, or returns ErrNotFound. Its address becomes
+// an ordinary address (RT X8).
 func (r *Router) DeleteExchange(id uint64) error {
 	err := ErrNotFound
 	r.callCore(func(co *core) {
@@ -303,7 +305,8 @@ func (r *Router) DeleteBinding(id uint64) error {
 	return err
 }
 
-// Bindings returns the bindings, grouped by exchange and in order of creation, or only those with the given identities.
+// Bindings returns the bindings, grouped by exchange and in order of creation, or only those with
+// the given identities.
 func (r *Router) Bindings(only ...uint64) (list []Binding) {
 	add := func(y *binding) {
 		e := y.cfg

@@ -43,8 +43,8 @@ func (v *exchangeView) compile() {
 	}
 }
 
-// match returns the distinct next hops of the bindings that match subject, and increments the counters of those bindings (RT X2,
-// X7).
+// match returns the distinct next hops of the bindings that match subject, and increments the
+// counters of those bindings (RT X2, X7).
 func (v *exchangeView) match(subject []byte) (hops []*hop) {
 	v.compiled.Do(v.compile)
 	var few [16]int32
@@ -60,8 +60,8 @@ func (v *exchangeView) match(subject []byte) (hops []*hop) {
 	return hops
 }
 
-// needsWholeMessage reports whether a message must be complete before it enters the exchange, because a next hop is an in-process
-// subscriber or another exchange (RT F62).
+// needsWholeMessage reports whether a message must be complete before it enters the exchange,
+// because a next hop is an in-process subscriber or another exchange (RT F62).
 func (v *exchangeView) needsWholeMessage() bool {
 	v.compiled.Do(v.compile)
 	return (v.alternate != nil && v.alternate.needsWholeMessage()) || slices.ContainsFunc(v.hops, (*hop).needsWholeMessage)
@@ -72,7 +72,8 @@ func (h *hop) needsWholeMessage() bool {
 	return len(f.subs) > 0 || f.exchange != nil
 }
 
-// An exchangeWalk follows one message through an exchange, and through any further exchanges that its bindings lead to.
+// An exchangeWalk follows one message through an exchange, and through any further exchanges that
+// its bindings lead to.
 type exchangeWalk struct {
 	*connReader
 	subject    []byte
@@ -85,9 +86,9 @@ type exchangeWalk struct {
 	queueDown bool      // one of the destinations is an embedded queue that cannot be reached
 }
 
-// routeThroughExchange appends the legs on which m leaves the exchange at its address. A message that is forwarded counts as
-// accepted (RT X5), unless it goes to embedded queues. If one of those is down, nothing is sent, so that
-// the sender can repeat the message without causing duplicates.
+// routeThroughExchange appends the legs on which m leaves the exchange at its address. A message
+// that is forwarded counts as accepted (RT X5), unless it goes to embedded queues. If one of those
+// is down, nothing is sent, so that the sender can repeat the message without causing duplicates.
 func (cr *connReader) routeThroughExchange(m *message, legs []leg) []leg {
 	p := exchangeWalk{connReader: cr, legs: legs, d: m.d}
 	p.readSubject(m)
@@ -106,8 +107,8 @@ func (cr *connReader) routeThroughExchange(m *message, legs []leg) []leg {
 	return p.legs
 }
 
-// readSubject finds the subject of m. It returns false if more of the message must arrive first. A malformed message has no
-// subject.
+// readSubject finds the subject of m. It returns false if more of the message must arrive first. A
+// malformed message has no subject.
 func (p *exchangeWalk) readSubject(m *message) bool {
 	s, err := amqp.WalkMessage(m.payload, amqp.DepthProperties, false)
 	if err == amqp.ErrNeedMore {
@@ -120,9 +121,10 @@ func (p *exchangeWalk) readSubject(m *message) bool {
 	return true
 }
 
-// enterExchange sends m to the consumers of the exchange's own address and to the next hops of the matching bindings, or else to
-// the alternate (RT X2 to X4). It reports whether any copy was sent. It sends nothing if the exchange is already on the path, or if
-// m has reached annotation.MaxExchanges.
+// enterExchange sends m to the consumers of the exchange's own address and to the next hops of the
+// matching bindings, or else to the alternate (RT X2 to X4). It reports whether any copy was sent.
+// It sends nothing if the exchange is already on the path, or if m has reached
+// annotation.MaxExchanges.
 func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding) bool {
 	v := f.exchange
 	x := v.x
@@ -173,8 +175,9 @@ func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding)
 	return sent
 }
 
-// sendToHop sends a copy to a next hop, as a message that originates at this router (RT X2, X5). It is presettled unless the hop is
-// an embedded queue. sendToHop reports whether the hop has a destination.
+// sendToHop sends a copy to a next hop, as a message that originates at this router (RT X2, X5). It
+// is presettled unless the hop is an embedded queue. sendToHop reports whether the hop has a
+// destination.
 func (p *exchangeWalk) sendToHop(m *message, h *hop) bool {
 	next := *m
 	next.d = nil
@@ -221,11 +224,13 @@ func (v *exchangeView) countDropped() {
 	v.x.dropped.Add(1)
 }
 
-// A sender takes "accepted" to mean that a queue has stored its message. So the copies that an exchange sends to embedded queues are
-// unsettled, and the sender waits for their outcomes (RT X5a).
+// A sender takes "accepted" to mean that a queue has stored its message. So the copies that an
+// exchange sends to embedded queues are unsettled, and the sender waits for their outcomes
+// (RT X5a).
 
-// addQueueLegs appends the destinations of m at a to p.queueLegs, if a is an embedded queue and the sender waits for an outcome.
-// isQueue reports whether both are true, and sent whether a destination was found. It sets p.queueDown if a live queue has none.
+// addQueueLegs appends the destinations of m at a to p.queueLegs, if a is an embedded queue and the
+// sender waits for an outcome. isQueue reports whether both are true, and sent whether a
+// destination was found. It sets p.queueDown if a live queue has none.
 func (p *exchangeWalk) addQueueLegs(m *message, a *addressEntry, f *forwarding) (isQueue, sent bool) {
 	if p.d == nil {
 		return false, false
@@ -247,7 +252,8 @@ func (p *exchangeWalk) addQueueLegs(m *message, a *addressEntry, f *forwarding) 
 	return true, sent
 }
 
-// awaitQueues makes the outcome of the delivery depend on p.queueLegs. others means that it also has other destinations.
+// awaitQueues makes the outcome of the delivery depend on p.queueLegs. others means that it also
+// has other destinations.
 func (p *exchangeWalk) awaitQueues(others bool) {
 	p.d.initMulticast(p.queueLegs)
 	p.d.multicast.queues = &queueOutcomes{delivered: others}
@@ -293,8 +299,9 @@ func (o *queueOutcomes) add(state amqp.Raw) {
 	o.delivered = o.delivered || code != amqp.CodeReleased
 }
 
-// outcome returns the sender's outcome: the first rejection, or else accepted if every queue accepted. Otherwise it is released if
-// no destination can have the message, and modified (delivery-failed) if one may.
+// outcome returns the sender's outcome: the first rejection, or else accepted if every queue
+// accepted. Otherwise it is released if no destination can have the message, and modified
+// (delivery-failed) if one may.
 func (o *queueOutcomes) outcome() amqp.Raw {
 	o.mu.Lock()
 	defer o.mu.Unlock()

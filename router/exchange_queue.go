@@ -46,7 +46,8 @@ func (qb *queueBinding) noteAvailability(available bool) {
 	}
 }
 
-// outageSoFar returns the time since the last of the queue's live brokers went offline, or 0 if none has.
+// outageSoFar returns the time since the last of the queue's live brokers went offline, or 0 if
+// none has.
 func (qb *queueBinding) outageSoFar() (shortest time.Duration) {
 	q, found := qb.core.catalog.Lookup(qb.name), false
 	for i := 0; q != nil && !queuelink.IsTemporary(qb.name) && i < len(q.Holders); i++ {

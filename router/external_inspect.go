@@ -129,7 +129,8 @@ func lacksRight(refusal *amqp.Error) bool {
 	return refusal != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess
 }
 
-// Attached implements LinkOwner for both links of the pair. The credit for the reply precedes the request.
+// Attached implements LinkOwner for both links of the pair. The credit for the reply precedes the
+// request.
 func (x *inspection) Attached(a *amqp.Attach) {
 	requests, replies := x.pair[0], x.pair[1]
 	if a.Role != amqp.RoleSender || replies.isRefusal(a) {

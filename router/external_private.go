@@ -10,7 +10,8 @@ import (
 	"qdrouter/router/internal/external"
 )
 
-// This file has the last hop of a private link, on the connection to its external broker (QUEUE 12.5).
+// This file has the last hop of a private link, on the connection to its external broker
+// (QUEUE 12.5).
 
 // newHost returns an unused queue host name for the shard.
 func (s *ExternalShard) newHost() (host queuelink.Host) {
@@ -22,8 +23,9 @@ func (s *ExternalShard) newHost() (host queuelink.Host) {
 	return host
 }
 
-// brokerEndpoint describes where a connector has reached its broker, or returns "" for an incoming connection. A loopback address, or an
-// address at an edge router's site, may mean another broker on another machine, so the result then names this machine.
+// brokerEndpoint describes where a connector has reached its broker, or returns "" for an incoming
+// connection. A loopback address, or an address at an edge router's site, may mean another broker
+// on another machine, so the result then names this machine.
 func (c *Conn) brokerEndpoint() string {
 	reached, err := netip.ParseAddrPort(c.opts.Endpoint)
 	if err != nil {
@@ -36,8 +38,9 @@ func (c *Conn) brokerEndpoint() string {
 	return fmt.Sprintf("%q %q %q %v", machine, c.opts.Host, c.opts.Hostname, reached)
 }
 
-// privateSession returns the broker session for a private link (QUEUE 12.8). near is the client's session. A broker may refuse a message
-// by ending its session, so senders are kept apart from consumers, unless a transaction may need both beside its coordinator.
+// privateSession returns the broker session for a private link (QUEUE 12.8). near is the client's
+// session. A broker may refuse a message by ending its session, so senders are kept apart from
+// consumers, unless a transaction may need both beside its coordinator.
 func (lc *lockedConn) privateSession(near *session, sends, isolated bool) (*session, error) {
 	switch mayTransact := lc.r.linkRoutes.hadCoordinator.Load() && !lc.product().RefusesBySession; {
 	case mayTransact:
@@ -106,7 +109,8 @@ func (c *Conn) offers(capability amqp.Symbol) bool {
 	return c.lock().eng.Remote.OfferedCapabilities.HasSymbol(capability)
 }
 
-// endedWithSharedSession reports whether the peer has ended the link's session with an error, and other clients have had links there.
+// endedWithSharedSession reports whether the peer has ended the link's session with an error, and
+// other clients have had links there.
 func (l *Link) endedWithSharedSession() bool {
 	defer l.conn.lock().unlock()
 	return l.sess.endError != nil && l.sess.pairing.servesSeveral

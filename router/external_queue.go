@@ -38,7 +38,8 @@ type ExternalOptions struct {
 	Transient     bool // a queue that the autolink creates need not be durable
 }
 
-// An ExternalQueue decides whether the clients of an autolink get private links. Its methods may be called only in the core.
+// An ExternalQueue decides whether the clients of an autolink get private links. Its methods may be
+// called only in the core.
 type ExternalQueue struct {
 	core   *core
 	opts   ExternalOptions
@@ -112,7 +113,8 @@ func (q *ExternalQueue) neededNode() external.Need {
 	return need
 }
 
-// isSingleWaypoint reports whether each message for the address passes one broker, and then goes to one consumer. cfg may be nil.
+// isSingleWaypoint reports whether each message for the address passes one broker, and then goes to
+// one consumer. cfg may be nil.
 func (cfg *AddressConfig) isSingleWaypoint() bool {
 	return cfg != nil && cfg.Waypoint() && !cfg.Fallback && (cfg.Distribution == Balanced || cfg.Distribution == Closest)
 }
@@ -147,8 +149,8 @@ func (q *ExternalQueue) review() {
 	}
 }
 
-// expectsMoves reports whether the consumers of an address may be clients that are about to get private links, because the declaration or
-// their router is new.
+// expectsMoves reports whether the consumers of an address may be clients that are about to get
+// private links, because the declaration or their router is new.
 func (all *externalQueues) expectsMoves(a *addressEntry) bool {
 	co, name := all.core, a.key.Text()
 	isNew := func(q *ExternalQueue) bool { return q.entry == a && co.now()-q.declaredAt < joiningFor }

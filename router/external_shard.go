@@ -10,8 +10,8 @@ import (
 	"qdrouter/router/internal/external"
 )
 
-// An ExternalShard is an autolink on one connection. It decides when the shared link is needed, and attaches the private links. Its methods
-// may be called only in the core.
+// An ExternalShard is an autolink on one connection. It decides when the shared link is needed, and
+// attaches the private links. Its methods may be called only in the core.
 type ExternalShard struct {
 	q    *ExternalQueue
 	conn *Conn
@@ -146,8 +146,8 @@ func (s *ExternalShard) setNode(found finding) {
 	}
 }
 
-// updateSharedLink binds the shared link if the waypoint needs it. Otherwise it detaches the link, unless the queue needs a consumer
-// (QUEUE 12.4).
+// updateSharedLink binds the shared link if the waypoint needs it. Otherwise it detaches the link,
+// unless the queue needs a consumer (QUEUE 12.4).
 func (s *ExternalShard) updateSharedLink() {
 	if !s.isDecided() {
 		return

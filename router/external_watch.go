@@ -45,7 +45,8 @@ func (s *ExternalShard) watchQueue() {
 	})
 }
 
-// knownAbsence returns the error with which the broker is refusing private links to the same node because it is missing, or nil.
+// knownAbsence returns the error with which the broker is refusing private links to the same node
+// because it is missing, or nil.
 func (s *ExternalShard) knownAbsence() *amqp.Error {
 	for _, q := range s.q.core.external.byName[s.q.name()] {
 		for _, other := range q.shards {

@@ -17,7 +17,8 @@ type leg struct {
 	inFlight *remoteLoad   // counts the unsettled deliveries towards the neighbour (RT F25)
 }
 
-// routeMessage forwards a complete message to its destinations. If it has none, the router settles or drops it.
+// routeMessage forwards a complete message to its destinations. If it has none, the router settles
+// or drops it.
 func (cr *connReader) routeMessage(m *message) {
 	if m.held || (m.in.isRouted() && m.in.pair.toCoordinator && cr.holdCommand(m)) {
 		return
@@ -43,9 +44,10 @@ func (cr *connReader) routeMessage(m *message) {
 	}
 }
 
-// planLegs appends the destinations of a message, which may be incomplete: the consumers of its address, the bindings of an
-// exchange, or else the fallback, to which it redirects m (RT F43). It updates the address's counters. A refused message gets no
-// destination, and on a routed link its credit is refunded.
+// planLegs appends the destinations of a message, which may be incomplete: the consumers of its
+// address, the bindings of an exchange, or else the fallback, to which it redirects m (RT F43). It
+// updates the address's counters. A refused message gets no destination, and on a routed link its
+// credit is refunded.
 func (cr *connReader) planLegs(m *message, legs []leg) []leg {
 	a, f := m.to, m.fwd
 	switch {
@@ -89,8 +91,8 @@ func (cr *connReader) planLegs(m *message, legs []leg) []leg {
 	return legs
 }
 
-// distribute appends the destinations that the distribution of a selects: all consumers, or a single one. A destination may be the
-// link to the next hop towards a router with consumers.
+// distribute appends the destinations that the distribution of a selects: all consumers, or a
+// single one. A destination may be the link to the next hop towards a router with consumers.
 func (r *Router) distribute(m *message, a *addressEntry, f *forwarding, legs []leg) []leg {
 	switch {
 	case a.dist == Multicast || a.dist == Flood:
@@ -112,8 +114,8 @@ func (r *Router) distribute(m *message, a *addressEntry, f *forwarding, legs []l
 	return append(legs, leg{m: m, a: a, out: out, inFlight: track})
 }
 
-// sendCopies sends a message to each destination, and arranges the return of a presettled message's credit. p is non-nil for a
-// message of several frames that is streamed.
+// sendCopies sends a message to each destination, and arranges the return of a presettled message's
+// credit. p is non-nil for a message of several frames that is streamed.
 func (cr *connReader) sendCopies(m *message, legs []leg, p *partialDelivery) {
 	var creditTo *inLink // for a presettled message: regains its credit when the first copy has been sent
 	returnsCreditWhenSent := m.d == nil && !m.in.isRouted() && (m.via == nil || m.in.anonymous || m.rationed)
@@ -206,7 +208,8 @@ func (cr *connReader) countFailure(m *message) {
 	}
 }
 
-// routingFailure returns how to dispose of m if it has no destination: with its refusal if it has one, and otherwise as released.
+// routingFailure returns how to dispose of m if it has no destination: with its refusal if it has
+// one, and otherwise as released.
 func (m *message) routingFailure() routingFailure {
 	if m.refusal != nil { // an invalid message: its credit is returned at once (RT E46)
 		return routingFailure{outcome: m.refusal}
@@ -215,8 +218,8 @@ func (m *message) routingFailure() routingFailure {
 	return routingFailure{amqp.StateReleased, !wanted && !m.in.anonymous, wanted}
 }
 
-// settleUnroutable releases, rejects or drops a message that has no destination, and returns or withholds its credit, as l says. d
-// is nil for a presettled message.
+// settleUnroutable releases, rejects or drops a message that has no destination, and returns or
+// withholds its credit, as l says. d is nil for a presettled message.
 func (cr *connReader) settleUnroutable(in *inLink, d *delivery, l routingFailure) {
 	switch {
 	case d != nil:
@@ -228,8 +231,8 @@ func (cr *connReader) settleUnroutable(in *inLink, d *delivery, l routingFailure
 	}
 }
 
-// linkTo returns the link that carries m to a neighbour: the control link, or the data link for its priority. It returns nil if the
-// neighbour has no such link.
+// linkTo returns the link that carries m to a neighbour: the control link, or the data link for its
+// priority. It returns nil if the neighbour has no such link.
 func (m *message) linkTo(via *neighbour, a *addressEntry) *outLink {
 	if m.in.control {
 		return via.control.Load()
@@ -252,13 +255,15 @@ func priorityOf(a *addressEntry, header amqp.Range, payload []byte) int {
 	return defaultPriority
 }
 
-// exceedsHopLimit reports whether a control message has travelled too far to be forwarded. The limit is well above the network
-// radius, because the message may be about to correct that radius. Data has another limit: see Router.hopLimit.
+// exceedsHopLimit reports whether a control message has travelled too far to be forwarded. The
+// limit is well above the network radius, because the message may be about to correct that radius.
+// Data has another limit: see Router.hopLimit.
 func (m *message) exceedsHopLimit(r *Router) bool {
 	return m.in.control && m.notes.Hops > 2*r.radius()+4
 }
 
-// ingressRouter returns the index of the router where m entered the network: 0 for this router or an unknown one (RT F23).
+// ingressRouter returns the index of the router where m entered the network: 0 for this router or
+// an unknown one (RT F23).
 func (m *message) ingressRouter(r *Router) int {
 	if !m.notes.HasIngress {
 		return 0
@@ -267,9 +272,9 @@ func (m *message) ingressRouter(r *Router) int {
 	return i
 }
 
-// sendCopy queues in b a copy of a message for the destination's connection, or the start of the stream s if that is not nil. It
-// adds to the link's load and the address's counters. A presettled copy returns one credit to creditTo, if not nil, when it has
-// been sent.
+// sendCopy queues in b a copy of a message for the destination's connection, or the start of the
+// stream s if that is not nil. It adds to the link's load and the address's counters. A presettled
+// copy returns one credit to creditTo, if not nil, when it has been sent.
 func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 	m, a, out := l.m, l.a, l.out
 	out.load.Add(1)
@@ -341,8 +346,8 @@ func (m *message) hasConsumer() bool {
 	return m.via != nil || m.held || m.fwd.paths() > 0 || m.usableFallback() != nil
 }
 
-// usableFallback returns the address's fallback if it is reachable and the message may use it, otherwise nil. A duplicate multicast
-// may not, because another copy is delivered.
+// usableFallback returns the address's fallback if it is reachable and the message may use it,
+// otherwise nil. A duplicate multicast may not, because another copy is delivered.
 func (m *message) usableFallback() *hop {
 	h := m.fwd.fallback
 	if h == nil || m.in.fallback || !h.addr.reachable() || m.in.conn.r.isDuplicate(m, m.to) {
@@ -354,8 +359,9 @@ func (m *message) usableFallback() *hop {
 // redirectTo makes the annotations of the message's copies name h as their address.
 func (m *message) redirectTo(h *hop) { m.redirected, m.notes.To, m.notes.Phase = true, h.to, h.phase }
 
-// composeCopy fills in o.parts with a copy of m for an outgoing link: either the unchanged message, or the message with a rewritten
-// annotations section. That section is built in b.arena or cached on the incoming link.
+// composeCopy fills in o.parts with a copy of m for an outgoing link: either the unchanged message,
+// or the message with a rewritten annotations section. That section is built in b.arena or cached
+// on the incoming link.
 func (r *Router) composeCopy(m *message, out *outLink, o *outTransfer, b *batch) {
 	strip := out.conn.opts.StripOut
 	alreadyStripped := strip && !m.notes.HasRouterEntries && (m.notes.UserEntries > 0 || !m.sections.Present())

@@ -6,8 +6,8 @@ import (
 	"qdrouter/router/internal/window"
 )
 
-// nextLocalConsumer picks a local consumer round robin, preferring one that is not stalled and skipping m.excludedConn. It returns
-// nil if it finds none.
+// nextLocalConsumer picks a local consumer round robin, preferring one that is not stalled and
+// skipping m.excludedConn. It returns nil if it finds none.
 func (m *message) nextLocalConsumer(a *addressEntry, f *forwarding) (out *outLink) {
 	n := f.outs.len()
 	if n == 0 {
@@ -32,8 +32,8 @@ func (m *message) nextLocalConsumer(a *addressEntry, f *forwarding) (out *outLin
 	return out
 }
 
-// closestRemote returns the link towards one of the cheapest reachable routers that have consumers, rotating among them (RT F28).
-// It returns nil if there is no such link or m exceeds the hop limit.
+// closestRemote returns the link towards one of the cheapest reachable routers that have consumers,
+// rotating among them (RT F28). It returns nil if there is no such link or m exceeds the hop limit.
 func (r *Router) closestRemote(m *message, a *addressEntry, f *forwarding) *outLink {
 	if m.exceedsHopLimit(r) {
 		return nil
@@ -221,8 +221,8 @@ func (in *inLink) lengthenRun(consumers, load int, eligible bool) {
 	}
 }
 
-// For one message, maxComparedLinks consumers are compared. If none of them is eligible, the search continues up to
-// maxSearchedLinks (RT F26b).
+// For one message, maxComparedLinks consumers are compared. If none of them is eligible, the search
+// continues up to maxSearchedLinks (RT F26b).
 const (
 	maxComparedLinks = 128
 	maxSearchedLinks = 1024
@@ -242,7 +242,8 @@ type remoteLoad struct {
 	pace window.Pace
 }
 
-// inFlightTo returns the counter of the address's unsettled deliveries to a neighbour, and creates it if necessary.
+// inFlightTo returns the counter of the address's unsettled deliveries to a neighbour, and creates
+// it if necessary.
 func (a *addressEntry) inFlightTo(via *neighbour) *remoteLoad {
 	index := via.index.Load()
 	if v, ok := a.outstanding.Load(index); ok {

@@ -30,8 +30,9 @@ func (c *Conn) traceFrame(out bool, channel uint16, p amqp.Performative, payload
 // maxTracedPayload is how many bytes of a payload are logged.
 const maxTracedPayload = 1024
 
-// SetTrace turns the frame trace of one connection on or off, regardless of the PROTOCOL log level (CFG G6). It returns ErrNotFound
-// for an unknown id, and refuses to trace a connection on a listener of role broker.
+// SetTrace turns the frame trace of one connection on or off, regardless of the PROTOCOL log level
+// (CFG G6). It returns ErrNotFound for an unknown id, and refuses to trace a connection on a
+// listener of role broker.
 func (r *Router) SetTrace(id uint64, on bool) error {
 	r.connMu.Lock()
 	c := r.conns[id]
@@ -58,7 +59,8 @@ func (r *Router) SetProtocolTrace(on bool) {
 	}
 }
 
-// applyProtocolTrace turns on the frame trace of a new connection if SetProtocolTrace has turned it on for all.
+// applyProtocolTrace turns on the frame trace of a new connection if SetProtocolTrace has turned it
+// on for all.
 func (r *Router) applyProtocolTrace(c *Conn) {
 	if r.traceAll.Load() {
 		c.trace.Store(true)
@@ -66,7 +68,8 @@ func (r *Router) applyProtocolTrace(c *Conn) {
 	}
 }
 
-// UnknownMessageComponents returns the words of a messageLoggingComponents value that name no component.
+// UnknownMessageComponents returns the words of a messageLoggingComponents value that name no
+// component.
 func UnknownMessageComponents(components string) (unknown []string) {
 	for word := range strings.SplitSeq(components, ",") {
 		word = strings.TrimSpace(word)
@@ -77,8 +80,8 @@ func UnknownMessageComponents(components string) (unknown []string) {
 	return unknown
 }
 
-// logMessage logs a received or sent message, if the connection is configured to. payload is the part of the message that has
-// arrived.
+// logMessage logs a received or sent message, if the connection is configured to. payload is the
+// part of the message that has arrived.
 func (c *Conn) logMessage(verb, link, source, target string, payload []byte, complete bool) {
 	if c.messageLog == 0 || !c.r.opts.Log.Enabled("MESSAGE", Trace) {
 		return

@@ -15,8 +15,9 @@ import (
 	"qdrouter/router/internal/incident"
 )
 
-// Rights are the permissions of a connection's peer, from its vhost group or from the service that authenticated it. They are
-// immutable, and many connections may share them. A peer without Rights may do everything (CFG P12).
+// Rights are the permissions of a connection's peer, from its vhost group or from the service that
+// authenticated it. They are immutable, and many connections may share them. A peer without Rights
+// may do everything (CFG P12).
 type Rights struct {
 	Group            string        // names the vhost and group, so that errors can tell an operator what to change
 	Sources, Targets *address.List // the addresses that the peer may receive from and send to; nil = none (CFG P16)
@@ -37,18 +38,20 @@ type Rights struct {
 	DynamicLinkRoutes, AdminStatusUpdate                                      bool // management operations (MG 9)
 	ReadOnly                                                                  bool // management requests may change nothing
 
-	// ManagementScope, if not set, is the peer's own address space for a tenant, and the network for any other peer.
+	// ManagementScope, if not set, is the peer's own address space for a tenant, and the network
+	// for any other peer.
 	ManagementScope amqp.Opt[access.Scope]
 }
 
-// Permissions returns the management rights of a client in an address space. Nil rights are those of a client that is
-// subject to no policy.
+// Permissions returns the management rights of a client in an address space. Nil rights are those
+// of a client that is subject to no policy.
 func (r *Rights) Permissions(space address.Space) access.Permissions {
 	return (*gate.Rights)(r).Permissions(space)
 }
 
-// Grants are the addresses that an authentication service lets a user send to and receive from, in the syntax of a vhost's address
-// lists (CFG V7). A nil *Grants means that the service does not restrict addresses. Empty lists forbid all addresses (SEC 5.3).
+// Grants are the addresses that an authentication service lets a user send to and receive from, in
+// the syntax of a vhost's address lists (CFG V7). A nil *Grants means that the service does not
+// restrict addresses. Empty lists forbid all addresses (SEC 5.3).
 type Grants struct{ Send, Receive []string }
 
 // An Opening describes a peer that has sent its open frame, for the policy decision.
@@ -80,19 +83,21 @@ type Admission struct {
 	Refused string // the reason, naming the limit; "" = admitted. The peer learns only that it was refused.
 	TooFast bool   // the user has exceeded its connection rate, so the peer is asked to retry
 
-	// Vhost is the vhost that the connection belongs to, and with multiTenant also its tenant (CFG U2). It is "" if vhost policy is
-	// off.
+	// Vhost is the vhost that the connection belongs to, and with multiTenant also its tenant
+	// (CFG U2). It is "" if vhost policy is off.
 	Vhost   string
 	Rights  *Rights  // nil = all
 	Denials *Denials // counts the peer's later denials; set only with Rights
 
-	// These override the listener's settings in the router's open frame, unless they are 0. SessionWindow is in bytes.
+	// These override the listener's settings in the router's open frame, unless they are 0.
+	// SessionWindow is in bytes.
 	MaxFrameSize, MaxSessions, SessionWindow uint32
 
 	Rates *ratelimit.Account // the rate limits of the peer's user; nil = no limits, now or later
 	Delay time.Duration      // how long to delay the router's open, to enforce the user's connection rate
 
-	// PermitsToken, if not nil, returns an error if a new token would not give the peer its present group.
+	// PermitsToken, if not nil, returns an error if a new token would not give the peer its present
+	// group.
 	PermitsToken func(*bearer.Identity) error
 
 	// Leave, if not nil, is called once when the connection ends.
@@ -146,9 +151,10 @@ func (d *Disallowed) Error() string { return fmt.Sprintf("%v: %s", d.Told, d.Why
 // Unwrap returns the error that was sent to the peer.
 func (d *Disallowed) Unwrap() error { return d.Told }
 
-// admitConnection applies the decision a about the peer's open, stores it in said, and reports whether the peer is admitted. On an
-// incoming connection it runs before the router's open is sent, and sets the limits in that frame. A refused peer is logged,
-// receives an open and a close, and has closeWait to answer (CFG P11).
+// admitConnection applies the decision a about the peer's open, stores it in said, and reports
+// whether the peer is admitted. On an incoming connection it runs before the router's open is sent,
+// and sets the limits in that frame. A refused peer is logged, receives an open and a close, and
+// has closeWait to answer (CFG P11).
 func (fh frameHandler) admitConnection(o *amqp.Open, a *Admission, said *remotePeer) (ok bool) {
 	c := fh.Conn
 	said.vhost = a.Vhost
@@ -215,8 +221,8 @@ func (fh frameHandler) releaseAdmission() {
 		d.Sessions.Load(), d.Senders.Load(), d.Receivers.Load(), d.Messages.Load())
 }
 
-// noteSessionDenied records that the peer has exceeded channel-max, if its group set that limit. The violation has already closed
-// the connection (CFG R17).
+// noteSessionDenied records that the peer has exceeded channel-max, if its group set that limit.
+// The violation has already closed the connection (CFG R17).
 func (cr *connReader) noteSessionDenied(e *amqp.Error) {
 	if p := cr.remote.Load(); p.maxSessions > 0 && p.rights != nil {
 		cr.disallowed = &Disallowed{e, fmt.Sprintf("maxSessions %d of %s", p.maxSessions, p.rights.Group), p.container}
@@ -226,8 +232,9 @@ func (cr *connReader) noteSessionDenied(e *amqp.Error) {
 	}
 }
 
-// closeAndLinger sends a close frame with e and sets the connection's timer, without blocking. The reader then discards the peer's
-// frames until it answers or wait has passed. This ensures that a peer that is still sending receives the error.
+// closeAndLinger sends a close frame with e and sets the connection's timer, without blocking. The
+// reader then discards the peer's frames until it answers or wait has passed. This ensures that a
+// peer that is still sending receives the error.
 func (lc *lockedConn) closeAndLinger(e *amqp.Error, wait time.Duration) {
 	lc.eng.Close(e)
 	lc.abortReason.Store(e)

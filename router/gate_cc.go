@@ -34,7 +34,8 @@ func (in *inLink) checksCC() bool {
 // quadratic time.
 const shortHead = 2048
 
-// awaitsBody reports whether a message must not be streamed yet, because x-cc could still follow. head is the part that has arrived.
+// awaitsBody reports whether a message must not be streamed yet, because x-cc could still follow.
+// head is the part that has arrived.
 func (p *partialDelivery) awaitsBody(head []byte) bool {
 	if !p.in.checksCC() || p.hasBody || len(head) >= maxMessageHeadSize {
 		return false
@@ -82,7 +83,8 @@ func (cr *connReader) checkCC(m *message) {
 	m.ccRefusal = refusal
 }
 
-// maySendToBroker reports whether an address may lead to an external broker. to is nil if the address table does not decide the destination.
+// maySendToBroker reports whether an address may lead to an external broker. to is nil if the
+// address table does not decide the destination.
 func (co *core) maySendToBroker(to *addressEntry) bool {
 	if to != nil && to.exchange == nil && co.isFinalPhase(to.key) {
 		return slices.ContainsFunc(co.external.byName[to.key.Text()], func(q *ExternalQueue) bool { return q.forSenders() && q.entry == to })
@@ -96,7 +98,8 @@ func (co *core) maySendToBroker(to *addressEntry) bool {
 // messages.
 const capBrokerPath amqp.Symbol = "qd.broker-path"
 
-// withBrokerPath adds capBrokerPath to the capabilities of an edge router's tracking link, if the network has such a path.
+// withBrokerPath adds capBrokerPath to the capabilities of an edge router's tracking link, if the
+// network has such a path.
 func (co *core) withBrokerPath(offered amqp.Raw) amqp.Raw {
 	if !co.catalog.KnowsBrokerPath() {
 		return offered
@@ -128,7 +131,8 @@ func (out *outLink) mayReachCCBroker() bool {
 	return !out.conn.servesClients() || out.conn.product().RoutesByCC
 }
 
-// A ccCheck translates the routing keys of one message to the network's addresses, to which policy applies. It runs in the core.
+// A ccCheck translates the routing keys of one message to the network's addresses, to which policy
+// applies. It runs in the core.
 type ccCheck struct {
 	core *core
 	conn *Conn
@@ -157,8 +161,8 @@ type brokerNode struct {
 	address string
 }
 
-// nodes returns the nodes at which a broker may obey the message's x-cc. If this router has no translation, the message's own address stands
-// for the node.
+// nodes returns the nodes at which a broker may obey the message's x-cc. If this router has no
+// translation, the message's own address stands for the node.
 func (k ccCheck) nodes(far *outLink) (nodes []brokerNode) {
 	if far != nil && far.external {
 		return []brokerNode{{far.conn, far.target}}
@@ -184,7 +188,8 @@ func (k ccCheck) nodes(far *outLink) (nodes []brokerNode) {
 	return nodes
 }
 
-// autoLinkedAt returns the names of the out autolinks on a broker's connection, by the normal form of the broker's address.
+// autoLinkedAt returns the names of the out autolinks on a broker's connection, by the normal form
+// of the broker's address.
 func (k ccCheck) autoLinkedAt(broker *Conn) map[string][]string {
 	names := map[string][]string{}
 	for name, queues := range k.core.external.byName {

@@ -14,10 +14,11 @@ import (
 	"qdrouter/router/internal/incident"
 )
 
-// This file connects package gate, which decides what a peer may do, to the peer's connection and links.
+// This file connects package gate, which decides what a peer may do, to the peer's connection and
+// links.
 
-// DynamicAddress returns the address by which a link with a dynamic terminus asks to be link-routed, or "". The address must be the
-// first of the dynamic node properties (RT E35).
+// DynamicAddress returns the address by which a link with a dynamic terminus asks to be
+// link-routed, or "". The address must be the first of the dynamic node properties (RT E35).
 func DynamicAddress(a *amqp.Attach) string { return gate.DynamicAddress(a) }
 
 // gateHost implements [gate.Host] for one connection.
@@ -97,7 +98,8 @@ func (c *Conn) logDenial(peers amqp.Role, d *gate.Denial) {
 	c.r.logDeniedLink(&c.opts, peer.vhost, peer.denials, peers, d)
 }
 
-// logDeniedLink logs a link that policy has refused, and counts it in denials. peers is the peer's role on the link.
+// logDeniedLink logs a link that policy has refused, and counts it in denials. peers is the peer's
+// role on the link.
 func (r *Router) logDeniedLink(o *ConnOptions, vhost string, denials *Denials, peers amqp.Role, d *gate.Denial) {
 	if peers == amqp.RoleSender {
 		denials.count(deniedSenders)
@@ -118,7 +120,8 @@ func (co *core) checkDeclared(l *link, name string) *gate.Denial {
 	return d
 }
 
-// vouchFor reports whether the peer may state the identities in an attach, which it may rewrite; see [gate.Principal.Vouch].
+// vouchFor reports whether the peer may state the identities in an attach, which it may rewrite;
+// see [gate.Principal.Vouch].
 func (c *Conn) vouchFor(a *amqp.Attach, name address.Name) bool {
 	switch {
 	case c.opts.Role != RoleEdge || c.r.opts.Mode != Interior:
@@ -156,8 +159,8 @@ var (
 	rejectOversized = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: "Message size exceeded"}))
 )
 
-// checkUserID returns the outcome rejected if the message's user-id cannot be decoded, or is set and is not the connection's user.
-// Otherwise it returns nil (CFG U6, RT E55).
+// checkUserID returns the outcome rejected if the message's user-id cannot be decoded, or is set
+// and is not the connection's user. Otherwise it returns nil (CFG U6, RT E55).
 func (cr *connReader) checkUserID(s *amqp.Sections, payload []byte) amqp.Raw {
 	id, _, err := s.UserID(payload)
 	switch {
@@ -169,8 +172,9 @@ func (cr *connReader) checkUserID(s *amqp.Sections, payload []byte) amqp.Raw {
 	return nil
 }
 
-// refuseOversized closes the connection of a peer whose message exceeds maxMessageSize. The message is rejected, receivers that
-// have part of it see it aborted, and no further frames are handled (CFG P22, RT F68).
+// refuseOversized closes the connection of a peer whose message exceeds maxMessageSize. The message
+// is rejected, receivers that have part of it see it aborted, and no further frames are handled
+// (CFG P22, RT F68).
 func (cr *connReader) refuseOversized(in *inLink, t *amqp.Transfer) {
 	cr.routeBuffered() // forward the earlier messages of this read first
 	cr.b.run()

@@ -12,16 +12,18 @@ import (
 	"qdrouter/router/internal/incident"
 )
 
-// This file describes the sender of a management request to the agent, and decides where the reply may go (MG 9).
+// This file describes the sender of a management request to the agent, and decides where the reply
+// may go (MG 9).
 //
-// The rights travel with each request as an [access.Requester], whose zero value permits nothing, so they outlive the connection. A request
-// to another router carries the user's name and the permissions that it lacks.
+// The rights travel with each request as an [access.Requester], whose zero value permits nothing,
+// so they outlive the connection. A request to another router carries the user's name and the
+// permissions that it lacks.
 
 // noRights are the rights of a connection that has ended.
 var noRights = &Rights{Group: "a closed connection", ReadOnly: true, ManagementScope: amqp.Some(access.None)}
 
-// RightsOf returns what the peer of a connection may do (MG 9). Nil means that no policy applies to it. A connection
-// that does not exist may do nothing; number 0 is the router itself.
+// RightsOf returns what the peer of a connection may do (MG 9). Nil means that no policy applies to
+// it. A connection that does not exist may do nothing; number 0 is the router itself.
 func (r *Router) RightsOf(connection uint64) *Rights {
 	if connection == 0 {
 		return nil
@@ -76,11 +78,13 @@ var errReplyTo = &amqp.Error{
 	Description: "the reply-to address is not among your targets, and this connection has no receiver for it",
 }
 
-// ReplyPath returns the function that sends the reply to a request, or an error if the requester may not use the
-// address. The function is nil for a requester without restrictions, whose reply may be sent with [Router.Send].
+// ReplyPath returns the function that sends the reply to a request, or an error if the requester
+// may not use the address. The function is nil for a requester without restrictions, whose reply
+// may be sent with [Router.Send].
 //
-// A reply is a message that the requester causes and partly writes. It is routed like the requester's own messages if
-// the address is among its targets. Otherwise it goes to the requester's own receiver and to no other consumer.
+// A reply is a message that the requester causes and partly writes. It is routed like the
+// requester's own messages if the address is among its targets. Otherwise it goes to the
+// requester's own receiver and to no other consumer.
 func (q *Request) ReplyPath(to string) (send func(reply []byte), refusal *amqp.Error) {
 	c := q.conn
 	if err := address.CheckSize(to); err != nil {
@@ -144,7 +148,8 @@ func (q *Request) HasTarget(to string) bool {
 	return err == nil
 }
 
-// isDirected reports whether a message for an agent names that agent's router, or comes from another router.
+// isDirected reports whether a message for an agent names that agent's router, or comes from
+// another router.
 func (c *Conn) isDirected(m *message) bool {
 	return c.opts.Role.OfRouters() || access.NamesRouter(address.NameOf(string(m.in.targetAddress)))
 }

@@ -10,8 +10,8 @@ import (
 	"qdrouter/internal/base/tuning"
 )
 
-// Memory would stay allocated after many clients have left: an idle Go program does not collect garbage for minutes, and maps never
-// shrink. Trimming returns it to the operating system (FC U30).
+// Memory would stay allocated after many clients have left: an idle Go program does not collect
+// garbage for minutes, and maps never shrink. Trimming returns it to the operating system (FC U30).
 
 const (
 	trimInterval   = 10 * time.Second
@@ -31,10 +31,12 @@ type heapTrimmer struct {
 	lastTrim        int64
 }
 
-// due reports whether much of the heap may be garbage and the router is idle enough to collect it. Garbage is likely after many
-// allocations, after queued messages have left, or after links have detached. took is the duration of the last trim; the next one
-// waits 50 times as long, up to three trim intervals. heap and allocated come from heapSize, kept is the bytes of buffered
-// messages, and gone counts the links that have ended. Each call starts a new interval for measuring the allocation rate.
+// due reports whether much of the heap may be garbage and the router is idle enough to collect it.
+// Garbage is likely after many allocations, after queued messages have left, or after links have
+// detached. took is the duration of the last trim; the next one waits 50 times as long, up to three
+// trim intervals. heap and allocated come from heapSize, kept is the bytes of buffered messages,
+// and gone counts the links that have ended. Each call starts a new interval for measuring the
+// allocation rate.
 func (t *heapTrimmer) due(now, took int64, heap, allocated uint64, kept, gone int64) bool {
 	since, news := now-t.lastCheck, allocated-t.allocated
 	t.lastCheck = now
@@ -49,7 +51,8 @@ func (t *heapTrimmer) due(now, took int64, heap, allocated uint64, kept, gone in
 	return allocated-t.allocatedAtTrim > much || t.retainedAtTrim-kept > int64(heap/4) || gone != t.detachedAtTrim
 }
 
-// heapSize returns the memory that the heap has obtained from the operating system, and the total bytes ever allocated.
+// heapSize returns the memory that the heap has obtained from the operating system, and the total
+// bytes ever allocated.
 func heapSize() (heap, allocated uint64) {
 	s := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/unused:bytes"},
 		{Name: "/memory/classes/heap/free:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
@@ -82,7 +85,8 @@ func (r *Router) trimHeap(now int64) {
 	})
 }
 
-// freeCachedMemory drops the free lists and pools, and returns their memory to the operating system.
+// freeCachedMemory drops the free lists and pools, and returns their memory to the operating
+// system.
 func (r *Router) freeCachedMemory() {
 	for _, c := range r.allConns() {
 		lc := c.lock()
@@ -113,7 +117,8 @@ func (r *Router) shrinkMaps() {
 	})
 }
 
-// compactCopy returns a copy of m without spare capacity. maps.Clone would keep the largest capacity that m ever had.
+// compactCopy returns a copy of m without spare capacity. maps.Clone would keep the largest
+// capacity that m ever had.
 func compactCopy[K comparable, V any](m map[K]V) map[K]V {
 	small := make(map[K]V, len(m))
 	maps.Copy(small, m)

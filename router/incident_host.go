@@ -44,7 +44,8 @@ const (
 	ProfileWarning    = incident.ProfileWarning  // a problem with the certificates or other files of an sslProfile
 )
 
-// A Failure describes a refusal or failure and its reason. A field that is unknown or does not apply is empty.
+// A Failure describes a refusal or failure and its reason. A field that is unknown or does not
+// apply is empty.
 type Failure struct {
 	What         string
 	Time         time.Time // the time of the latest occurrence
@@ -66,7 +67,8 @@ type Failures struct {
 	Recent                                              []Failure
 }
 
-// An Event is an entry of the router's event history, which includes failures. A field that is unknown or does not apply is empty.
+// An Event is an entry of the router's event history, which includes failures. A field that is
+// unknown or does not apply is empty.
 type Event struct {
 	ID      uint64 // increases with each event; a repeated event gets a new ID
 	Failure        // the kind of event and the peer involved
@@ -80,8 +82,8 @@ type incidents struct {
 	nextUnroutable atomic.Int64 // the earliest time at which noteUnroutable records another message
 }
 
-// NoteFailure records a failure that happens now in the event history, the counters and the recent failures. A Count above 1 stands
-// for that many occurrences, but adds only 1 to a counter.
+// NoteFailure records a failure that happens now in the event history, the counters and the recent
+// failures. A Count above 1 stands for that many occurrences, but adds only 1 to a counter.
 func (r *Router) NoteFailure(f Failure) { r.noteFailureOf("", f) }
 
 // noteFailureOf is NoteFailure for a failure of a tenant's client. The resulting problem is visible
@@ -102,7 +104,8 @@ func (r *Router) recordFailure(f Failure) *incident.Failure {
 	return &entry
 }
 
-// NoteEvent records an event that happens now. Repeats of an event are merged into one entry with a count.
+// NoteEvent records an event that happens now. Repeats of an event are merged into one entry with a
+// count.
 func (r *Router) NoteEvent(f Failure) {
 	entry := incident.Occurred(incident.Failure(f), time.Now())
 	r.incidents.mu.Lock()
@@ -138,7 +141,8 @@ func (c *Conn) peerEvent(what, reason string) Failure {
 	return Failure{What: what, Reason: reason, Where: c.configuredHostPort(), ConnectionID: c.opts.ID, Host: c.opts.Host, Container: c.ContainerID(), User: c.opts.User}
 }
 
-// configuredHostPort returns the host:port of the connection's listener or connector, as configured.
+// configuredHostPort returns the host:port of the connection's listener or connector, as
+// configured.
 func (c *Conn) configuredHostPort() string {
 	if c.opts.Incoming {
 		return c.opts.Listener
@@ -174,7 +178,8 @@ func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting str
 		f.Container, r.opts.ID, f.Where, c.opts.Role)
 }
 
-// closeReason returns why the connection ended, or "" after an orderly close by the peer. Only the reader may call it.
+// closeReason returns why the connection ended, or "" after an orderly close by the peer. Only the
+// reader may call it.
 func (c *Conn) closeReason() string {
 	switch e := c.Error(); {
 	case e != nil:

@@ -16,7 +16,8 @@ import (
 // helloName is the local address to which neighbours send HELLO.
 const helloName = "qdhello"
 
-// startRouting starts the routing protocol of an interior router, or the uplink logic of an edge router.
+// startRouting starts the routing protocol of an interior router, or the uplink logic of an edge
+// router.
 func (co *core) startRouting() {
 	empty := knownNodes{}
 	co.nodesView.Store(&empty)
@@ -30,8 +31,9 @@ func (co *core) startRouting() {
 	}
 	co.edges.start()
 	cfg := co.opts.Net
-	// The instance number is the next full second (IR 2.3), and no HELLO is sent before it. If the router starts twice within one
-	// second, only the later process is therefore ever known by that number (IR 2.11).
+	// The instance number is the next full second (IR 2.3), and no HELLO is sent before it. If the
+	// router starts twice within one second, only the later process is therefore ever known by that
+	// number (IR 2.11).
 	cfg.Start = co.start.Add(time.Second - time.Duration(co.start.Nanosecond()))
 	cfg.ID, cfg.Instance, cfg.Process = co.opts.ID, cfg.Start.Unix(), uint64(co.start.UnixNano())
 	cfg.Enabled = func(m linkstate.Module, l linkstate.Level) bool {
@@ -56,8 +58,9 @@ func (co *core) startRouting() {
 	local("qdrouter.ma", address.Topological, Multicast)
 }
 
-// receiveControl decodes a control message for address a in the reader, and posts it to the core, which passes it to the link-state
-// engine and relays a multicast address update. A malformed message is dropped.
+// receiveControl decodes a control message for address a in the reader, and posts it to the core,
+// which passes it to the link-state engine and relays a multicast address update. A malformed
+// message is dropped.
 func (r *Router) receiveControl(q *Request, a *addressEntry) {
 	m, err := control.Decode(q.Message)
 	if err != nil {
@@ -84,15 +87,17 @@ func (r *Router) receiveControl(q *Request, a *addressEntry) {
 	})
 }
 
-// receivedControl is the control message that the link-state engine is handling. It is kept so that it can be relayed.
+// receivedControl is the control message that the link-state engine is handling. It is kept so that
+// it can be relayed.
 type receivedControl struct {
 	msg     []byte
 	section amqp.Range
 	notes   annotation.Section
 }
 
-// relayAdvertisement floods the router advertisement that was just received to the neighbours that are next hops and are not in its
-// trace (IR 2.14). An advertisement without message annotations is not relayed.
+// relayAdvertisement floods the router advertisement that was just received to the neighbours that
+// are next hops and are not in its trace (IR 2.14). An advertisement without message annotations is
+// not relayed.
 func (co *core) relayAdvertisement() {
 	in := co.currentControl
 	if in == nil || !in.section.Present() {
@@ -111,9 +116,9 @@ func (in *receivedControl) reannotated(node string) []byte {
 	return append(msg, in.msg[in.section.End:]...)
 }
 
-// relayAddressUpdate multicasts the mobile address update (MAU) that was just received to the next hops. The core does this after
-// it has applied the update: a router that learns of a consumer may send to it at once, and this router must know the consumer by
-// then (IR 2.13).
+// relayAddressUpdate multicasts the mobile address update (MAU) that was just received to the next
+// hops. The core does this after it has applied the update: a router that learns of a consumer may
+// send to it at once, and this router must know the consumer by then (IR 2.13).
 func (co *core) relayAddressUpdate(a *addressEntry) {
 	in := co.currentControl
 	m := &message{in: &inLink{control: true}, notes: in.notes}
@@ -129,8 +134,8 @@ func (co *core) relayAddressUpdate(a *addressEntry) {
 	b.finish()
 }
 
-// floodControl sends a control message for address a once to each neighbour that is a next hop. to, if not nil, filters the
-// neighbours.
+// floodControl sends a control message for address a once to each neighbour that is a next hop. to,
+// if not nil, filters the neighbours.
 func (co *core) floodControl(a *addressEntry, msg []byte, to func(*neighbour) bool) {
 	b := co.newBatch()
 	seen := make(map[*neighbour]bool)
@@ -148,7 +153,8 @@ func (co *core) floodControl(a *addressEntry, msg []byte, to func(*neighbour) bo
 	b.finish()
 }
 
-// addControl adds to the batch a control message for the neighbour via. The message is dropped if via has no control link.
+// addControl adds to the batch a control message for the neighbour via. The message is dropped if
+// via has no control link.
 func (b *batch) addControl(via *neighbour, msg []byte) {
 	out := via.control.Load()
 	if out == nil {
@@ -242,8 +248,9 @@ func (co *core) describeSource(id linkstate.LinkID) string {
 	}
 }
 
-// applyRoute stores a route that the link-state engine has computed, and ignores one to an unknown router. If the router is a
-// neighbour, it also records its id and index with the direct connection.
+// applyRoute stores a route that the link-state engine has computed, and ignores one to an unknown
+// router. If the router is a neighbour, it also records its id and index with the direct
+// connection.
 func (co *core) applyRoute(info *linkstate.Node) {
 	n := co.nodes[info.ID]
 	if n == nil {
@@ -311,7 +318,8 @@ func treatmentOf(d Distribution) linkstate.Treatment {
 	return linkstate.TreatBalanced
 }
 
-// distributionFrom returns the distribution of a treatment, or Balanced and false for an unknown one.
+// distributionFrom returns the distribution of a treatment, or Balanced and false for an unknown
+// one.
 func distributionFrom(t linkstate.Treatment) (Distribution, bool) {
 	switch t {
 	case linkstate.TreatFlood:
@@ -339,12 +347,13 @@ const (
 // capStreaming is offered by a peer that accepts new streaming links at any time (IR 1.3).
 const capStreaming amqp.Symbol = "qd.streaming-links"
 
-// routerCapacity is the credit window of each link from another router if linkCapacity is not configured (IR 1.7 has 250). Such a
-// link carries the messages of many clients, and its credit is replenished on receipt.
+// routerCapacity is the credit window of each link from another router if linkCapacity is not
+// configured (IR 1.7 has 250). Such a link carries the messages of many clients, and its credit is
+// replenished on receipt.
 const routerCapacity = window.MaxMessages
 
-// openNeighbour registers a new inter-router connection. The end that opened the connection attaches the links: control first, then
-// data by priority, each pair in its own session (IR 1.5).
+// openNeighbour registers a new inter-router connection. The end that opened the connection
+// attaches the links: control first, then data by priority, each pair in its own session (IR 1.5).
 func (co *core) openNeighbour(c *Conn) {
 	near := co.neighbourOf(c)
 	if !c.opts.Incoming {
@@ -376,8 +385,9 @@ func (co *core) neighbourOf(c *Conn) *neighbour {
 	return c.neighbour
 }
 
-// attachRouterLink attaches one link to another router. It returns the out-link if role is sender, and otherwise nil. near is nil
-// on an edge connection, which gets only outgoing streaming links this way.
+// attachRouterLink attaches one link to another router. It returns the out-link if role is sender,
+// and otherwise nil. near is nil on an edge connection, which gets only outgoing streaming links
+// this way.
 func (lc *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp.Role, kind linkKind) *outLink {
 	capability := capRouterData
 	if kind == linkControl {
@@ -444,7 +454,8 @@ func (lc *lockedConn) initRouterInLink(n *neighbour, in *inLink, capability amqp
 	}
 }
 
-// initRouterOutLink is initRouterLink for an out-link. Any link after the ten data links is a streaming link.
+// initRouterOutLink is initRouterLink for an out-link. Any link after the ten data links is a
+// streaming link.
 func (lc *lockedConn) initRouterOutLink(n *neighbour, out *outLink, capability amqp.Symbol) {
 	out.neighbour = n
 	out.sess.s.Express = true
@@ -513,7 +524,8 @@ func (co *core) activateRouterOutLink(out *outLink) {
 	co.scheduleFlush(c)
 }
 
-// removeRouterLink removes an out-link from its neighbour. The loss of the control link is reported to the link-state engine.
+// removeRouterLink removes an out-link from its neighbour. The loss of the control link is reported
+// to the link-state engine.
 func (co *core) removeRouterLink(out *outLink) {
 	near := out.neighbour
 	switch out.kind {

@@ -15,34 +15,42 @@ import (
 // package's tests use a fake router, and so cannot notice a call that the real router omits. This
 // file and invariants_*.go therefore check the following contracts.
 //
-//   - binding_host.go: a binding and its links refer to each other, and an address counts exactly its consumers that use broker links.
-//     An external shard is marked as full only for a pause after its latest rejection, and a consumer that polls shards has a timer.
-//   - catalog_host.go: the catalog counts exactly the address configurations with Brokered. Its other calls are notices, which leave
-//     nothing to recount.
-//   - clientid_host.go: a client's claim for an id is in the table, and ends with its connection. The connections of a broker's own
-//     listener are not visible to the check.
-//   - credit.go: a sender's unused credit, its messages in flight and its account add up to its window.
+//   - binding_host.go: a binding and its links refer to each other, and an address counts exactly
+//     its consumers that use broker links. An external shard is marked as full only for a pause
+//     after its latest rejection, and a consumer that polls shards has a timer.
+//   - catalog_host.go: the catalog counts exactly the address configurations with Brokered. Its
+//     other calls are notices, which leave nothing to recount.
+//   - clientid_host.go: a client's claim for an id is in the table, and ends with its connection.
+//     The connections of a broker's own listener are not visible to the check.
+//   - credit.go: a sender's unused credit, its messages in flight and its account add up to its
+//     window.
 //   - deflate_host.go: a connection compresses only if both routers have agreed to that.
-//   - fair_host.go: every delivery that waits for another router has an arrival time in the fair queue, and an empty link refers to no
-//     flow. The scheduler's counts equal the links that wait. Every sender that has left is counted as a departure.
+//   - fair_host.go: every delivery that waits for another router has an arrival time in the fair
+//     queue, and an empty link refers to no flow. The scheduler's counts equal the links that wait.
+//     Every sender that has left is counted as a departure.
 //   - gate_host.go: the counts that policy limits equal the peer's open links.
 //   - incident_host.go: nothing to conserve. It only adds to a history that bounds itself.
-//   - merge_host.go: nothing to conserve. Each request ends by itself, and package merge owns the rest.
+//   - merge_host.go: nothing to conserve. Each request ends by itself, and package merge owns the
+//     rest.
 //   - meter_host.go: the meter is busy exactly while a link waits for a fair turn.
-//   - outbox_host.go: a connection has one buffer for each open binding of its senders. A buffer's counts equal its messages, and those
-//     are charged to their session and connection.
-//   - shardturn_host.go: a shard turn lists exactly the consumers and open transactions that refer to it.
-//   - txn_host.go: a transaction ends with its coordinator, has at most one discharge, and is charged for its deferred messages.
+//   - outbox_host.go: a connection has one buffer for each open binding of its senders. A buffer's
+//     counts equal its messages, and those are charged to their session and connection.
+//   - shardturn_host.go: a shard turn lists exactly the consumers and open transactions that refer
+//     to it.
+//   - txn_host.go: a transaction ends with its coordinator, has at most one discharge, and is
+//     charged for its deferred messages.
 //   - window_host.go: the use of the pool equals the sum of the enlargements of the open senders.
 
-// CheckInvariants returns an error that lists every broken invariant of the router's state, or nil. It is meant for tests: it
-// changes nothing, but holds up the core while it visits every address, link and unsettled delivery.
+// CheckInvariants returns an error that lists every broken invariant of the router's state, or nil.
+// It is meant for tests: it changes nothing, but holds up the core while it visits every address,
+// link and unsettled delivery.
 //
-// Deliveries may be in flight and peers may be failing, but the router's goroutines must be idle, as they are after synctest.Wait.
-// It must not be called from the core.
+// Deliveries may be in flight and peers may be failing, but the router's goroutines must be idle,
+// as they are after synctest.Wait. It must not be called from the core.
 func (r *Router) CheckInvariants() error { return r.checkInvariants(true) }
 
-// checkInvariants is CheckInvariants. Unless idle is set, it leaves out the invariants that a running goroutine breaks for a moment.
+// checkInvariants is CheckInvariants. Unless idle is set, it leaves out the invariants that a
+// running goroutine breaks for a moment.
 func (r *Router) checkInvariants(idle bool) error {
 	k := &invariantCheck{core: r.enterCore(true), idle: idle, endedFlows: map[any]bool{}}
 	defer k.leaveCore()
@@ -338,7 +346,8 @@ func (k *invariantCheck) checkBudgets(conns []*Conn) {
 		links += c.linkAccount.Used.Load()
 	}
 	k.requireCount("memory", "the charge for links", int(k.linkBudget.Used.Load()), int(links))
-	// A connection that has ended stays charged until its requests are answered and its transactions are discharged.
+	// A connection that has ended stays charged until its requests are answered and its
+	// transactions are discharged.
 	if used := k.budget.Used.Load(); used < messages {
 		k.failf("memory", "the charge for messages is %d, but the connections hold %d", used, messages)
 	}

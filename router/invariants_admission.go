@@ -9,9 +9,9 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// checkLinkCounts recounts the links that count towards a peer's limits. The connection's reader must be idle.
-// The recount visits the sessions, because an incoming link that the router has detached leaves the registry at once, but counts until the
-// peer answers the detach.
+// checkLinkCounts recounts the links that count towards a peer's limits. The connection's reader
+// must be idle. The recount visits the sessions, because an incoming link that the router has
+// detached leaves the registry at once, but counts until the peer answers the detach.
 func (k *invariantCheck) checkLinkCounts(lc *lockedConn) {
 	var open gate.Links
 	lc.forEachLink(func(l *link) {
@@ -24,7 +24,8 @@ func (k *invariantCheck) checkLinkCounts(lc *lockedConn) {
 	}
 }
 
-// checkClientIDs compares the claims of the router's clients with its connections. A broker's connections are not visible here.
+// checkClientIDs compares the claims of the router's clients with its connections. A broker's
+// connections are not visible here.
 func (k *invariantCheck) checkClientIDs(conns []*Conn) {
 	k.clientIDs.Check(k.requirer("client ids"))
 	for peer := range k.clientIDs.Peers {

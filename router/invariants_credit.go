@@ -25,7 +25,8 @@ func (k *invariantCheck) checkWindowSum(in *inLink, presettled int) {
 	missing := int(in.capacity) - sum
 	// A message that is still arriving has used its credit, but may not be registered yet.
 	isLost := missing > oneIf(in.partial != nil)
-	// A sender without unused credit may have overdrawn it, as the commit gate lets a transaction do.
+	// A sender without unused credit may have overdrawn it, as the commit gate lets a transaction
+	// do.
 	isDuplicated := missing < 0 && unused > 0
 	if isLost || isDuplicated {
 		k.failf(&in.link, "the window must be conserved: %d unused, %d unsettled, %d presettled and a balance of %d make %d, want %d",

@@ -1,6 +1,7 @@
 package router
 
-// This file checks the state for long and slow links between routers. invariants.go lists the contracts.
+// This file checks the state for long and slow links between routers. invariants.go lists the
+// contracts.
 
 // checkWindows checks the credit windows of a connection's senders, and adds the bytes that they
 // have reserved from the window pool to k.enlargedBytes.

@@ -25,7 +25,8 @@ import (
 // directory lists with the neighbour.
 const propDirectorySize amqp.Symbol = "qd.queue-directory-size"
 
-// sizeAwaited is the value of propDirectorySize from a router that expects queues and knows none yet.
+// sizeAwaited is the value of propDirectorySize from a router that expects queues and knows none
+// yet.
 const sizeAwaited = -1
 
 const (
@@ -35,7 +36,8 @@ const (
 	heldMessageInterval = 250 * time.Millisecond
 )
 
-// joinState decides whether new clients must wait for the queue directory. The core owns it, except for the atomic fields.
+// joinState decides whether new clients must wait for the queue directory. The core owns it, except
+// for the atomic fields.
 type joinState struct {
 	core *core
 
@@ -57,18 +59,20 @@ type joinState struct {
 	holdsSubscribers bool                   // receivers that look like subscribers of an unknown topic are held
 	held             map[*queueBinding]bool // receivers whose attach is left unanswered; true = looks like a subscriber
 
-	// pendingSize is what this router waits for: a directory size, sizeAwaited, or 0 for nothing. It is announced to neighbours,
-	// which may be starting too.
+	// pendingSize is what this router waits for: a directory size, sizeAwaited, or 0 for nothing.
+	// It is announced to neighbours, which may be starting too.
 	pendingSize atomic.Int32
-	// holdsMessages is set while an address without a consumer may be an unknown queue; see ExpectQueues.
+	// holdsMessages is set while an address without a consumer may be an unknown queue; see
+	// ExpectQueues.
 	holdsMessages atomic.Bool
 	// gate is non-nil while clients must wait, and is closed when they may continue.
 	gate atomic.Pointer[chan struct{}]
 }
 
-// StartJoin starts the period in which [Router.AwaitJoin] may block. It must be called before the listeners are bound. connectors
-// has the ConnOptions.Host of each connector to another router. If wait is positive, clients wait up to that long for the first
-// neighbour that knows a queue. Otherwise they wait for a first neighbour only if the router remembers another router's broker.
+// StartJoin starts the period in which [Router.AwaitJoin] may block. It must be called before the
+// listeners are bound. connectors has the ConnOptions.Host of each connector to another router. If
+// wait is positive, clients wait up to that long for the first neighbour that knows a queue.
+// Otherwise they wait for a first neighbour only if the router remembers another router's broker.
 func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Duration) {
 	r.callCore(func(co *core) {
 		j := &co.join
@@ -99,7 +103,8 @@ func (r *Router) StartJoin(connectors []string, hasBroker bool, wait time.Durati
 	})
 }
 
-// ConnectorAttemptEnded reports that a connector that was passed to [Router.StartJoin] has failed or lost its connection.
+// ConnectorAttemptEnded reports that a connector that was passed to [Router.StartJoin] has failed
+// or lost its connection.
 func (r *Router) ConnectorAttemptEnded(connector string) {
 	if r.joining() {
 		r.postCall(func(co *core) {
@@ -112,11 +117,12 @@ func (r *Router) ConnectorAttemptEnded(connector string) {
 // joining reports whether new clients must wait.
 func (r *Router) joining() bool { return r.core.join.gate.Load() != nil }
 
-// AwaitsDirectory reports whether new clients wait because the router expects queues that it does not know yet. The short wait for
-// a connector's first attempt does not count.
+// AwaitsDirectory reports whether new clients wait because the router expects queues that it does
+// not know yet. The short wait for a connector's first attempt does not count.
 func (r *Router) AwaitsDirectory() bool { return r.core.join.pendingSize.Load() != 0 }
 
-// AwaitJoin blocks while new clients must wait for the queue directory, and at most until the router is closed.
+// AwaitJoin blocks while new clients must wait for the queue directory, and at most until the
+// router is closed.
 func (r *Router) AwaitJoin() {
 	if opened := r.core.join.gate.Load(); opened != nil {
 		select {
@@ -157,7 +163,8 @@ func (j *joinState) noteNeighbour(c *Conn) {
 	j.update()
 }
 
-// update makes new clients wait or lets them continue, after a change of the connections, the routes or the directory.
+// update makes new clients wait or lets them continue, after a change of the connections, the
+// routes or the directory.
 func (j *joinState) update() {
 	if !j.active {
 		return
@@ -204,7 +211,8 @@ func (j *joinState) setPending(size int32) {
 	j.updateEagerness()
 }
 
-// updateEagerness speeds up the exchange of addresses while new clients wait for the directory, or a broker for its replicas.
+// updateEagerness speeds up the exchange of addresses while new clients wait for the directory, or
+// a broker for its replicas.
 func (j *joinState) updateEagerness() {
 	eager := j.pendingSize.Load() != 0 || j.core.catalog.AwaitsReplicas()
 	if j.core.linkState != nil {
@@ -244,11 +252,13 @@ func (j *joinState) setGate(wait bool) {
 	}
 }
 
-// A router without a state file cannot know whether its network has topics, as at its first start after an upgrade. It must not delay all
-// clients for that, because the network may have no broker. It delays only the receivers that look like subscribers, which would
-// otherwise take a topic's messages as the consumers of an ordinary address (QUEUE 2.11).
+// A router without a state file cannot know whether its network has topics, as at its first start
+// after an upgrade. It must not delay all clients for that, because the network may have no broker.
+// It delays only the receivers that look like subscribers, which would otherwise take a topic's
+// messages as the consumers of an ordinary address (QUEUE 2.11).
 
-// ExpectNeighbours tells the router that it has a listener for other routers. It must follow [Router.StartJoin].
+// ExpectNeighbours tells the router that it has a listener for other routers. It must follow
+// [Router.StartJoin].
 func (r *Router) ExpectNeighbours() {
 	r.callCore(func(co *core) {
 		j := &co.join
@@ -262,8 +272,9 @@ func (r *Router) ExpectNeighbours() {
 	})
 }
 
-// ExpectQueues tells a router with neighbours that its network has embedded queues. If it has no state file, anonymous messages without a
-// destination then wait for a broker at first, instead of being released (QUEUE 2.11). It must follow [Router.StartJoin].
+// ExpectQueues tells a router with neighbours that its network has embedded queues. If it has no
+// state file, anonymous messages without a destination then wait for a broker at first, instead of
+// being released (QUEUE 2.11). It must follow [Router.StartJoin].
 func (r *Router) ExpectQueues() {
 	r.callCore(func(co *core) {
 		if !co.join.hasFile {
@@ -297,8 +308,9 @@ func (j *joinState) mayBeQueue(name string) bool {
 	return j.holdsMessages.Load() && j.core.configFor(name) == nil && j.core.opts.DefaultDistribution != Multicast
 }
 
-// holdUnroutable gives a client's anonymous message without a destination a route on which it waits, if mayBeQueue says so. The route is
-// not cached, so the next message reaches a consumer that has attached meanwhile.
+// holdUnroutable gives a client's anonymous message without a destination a route on which it
+// waits, if mayBeQueue says so. The route is not cached, so the next message reaches a consumer
+// that has attached meanwhile.
 func (cr *connReader) holdUnroutable(m *message, s *amqp.Sections) {
 	isDecided := m.route != nil || m.routed != nil || m.refusal != nil
 	if isDecided || (m.to != nil && m.to.deliverable()) {
@@ -339,7 +351,8 @@ func (j *joinState) holds(subscriber bool) bool {
 	return (subscriber && j.holdsSubscribers) || j.emptyMembers > 0
 }
 
-// holdReceiver leaves the attach of a receiver unanswered if its address may be an unknown topic, and reports whether it has.
+// holdReceiver leaves the attach of a receiver unanswered if its address may be an unknown topic,
+// and reports whether it has.
 func (j *joinState) holdReceiver(l *link, a *amqp.Attach, p gate.Permit) bool {
 	subscriber := queuelink.SuggestsTopic(a.Source) && j.core.configFor(p.Name().String()) == nil && j.core.opts.DefaultDistribution == Balanced
 	if !j.holds(subscriber) {

@@ -41,10 +41,12 @@ func (lc *lockedConn) isDismissed() bool {
 	return lc.leaving || lc.cause != clientrule.Failed || lc.r.stopping.Load()
 }
 
-// leftInOrder reports whether a client has closed the link without an error, and so will not send its messages again.
+// leftInOrder reports whether a client has closed the link without an error, and so will not send
+// its messages again.
 func (in *inLink) leftInOrder() bool { return in.cause == clientrule.Closed && !in.isFromBroker() }
 
-// abandonedOutcome returns the outcome of a queue's message that is unsettled when its consumer's link ends, or nil if its transaction or broker decides.
+// abandonedOutcome returns the outcome of a queue's message that is unsettled when its consumer's
+// link ends, or nil if its transaction or broker decides.
 func (dc *deliveryCopy) abandonedOutcome() amqp.Raw {
 	if isTransactional(dc.state) {
 		return nil

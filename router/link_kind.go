@@ -19,7 +19,8 @@ package router
 // Conn.anonymous. At an edge router, a client's link has an owner while its address is looked up.
 // Every kind but inter-router can be on an edge connection.
 
-// isInterRouter reports whether the link is a control, data or stream link between interior routers.
+// isInterRouter reports whether the link is a control, data or stream link between interior
+// routers.
 func (l *link) isInterRouter() bool { return l.neighbour != nil }
 
 // hasOwner reports whether a LinkOwner inside the router handles the link's attach and detach.
@@ -29,16 +30,16 @@ func (l *link) hasOwner() bool { return l.own != nil }
 // transfers, dispositions and credit unchanged.
 func (l *link) isRouted() bool { return l.pair != nil }
 
-// hasBinding reports whether a queueBinding manages the link on behalf of a queue's client. Only the
-// core may call it.
+// hasBinding reports whether a queueBinding manages the link on behalf of a queue's client. Only
+// the core may call it.
 func (l *link) hasBinding() bool { return l.binding != nil }
 
-// usesQueue reports whether the link is on a path between a client and a queue, so that its messages
-// and credit bypass the address table. The link's connection must be locked.
+// usesQueue reports whether the link is on a path between a client and a queue, so that its
+// messages and credit bypass the address table. The link's connection must be locked.
 func (l *link) usesQueue() bool { return l.queueEnd != nil }
 
-// leadsToBroker reports whether this router has attached the link towards a queue's broker, on behalf
-// of one client's link.
+// leadsToBroker reports whether this router has attached the link towards a queue's broker, on
+// behalf of one client's link.
 func (l *link) leadsToBroker() bool { return l.brokerLink != nil }
 
 // isOnEdgeConn reports whether the link's connection joins an edge router and its interior router.

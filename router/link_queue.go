@@ -25,7 +25,8 @@ func (it *queuedDelivery) copyToPooled(parts ...[]byte) {
 // size returns the memory that the entry uses. It is valid only until part of data has been sent.
 func (it *queuedDelivery) size() int { return cap(it.data) + len(it.tag) + queuedOverhead }
 
-// queuedOverhead approximates the bytes that a queuedDelivery and its delivery use besides the message.
+// queuedOverhead approximates the bytes that a queuedDelivery and its delivery use besides the
+// message.
 const queuedOverhead = 256
 
 // A queuedDelivery is one delivery in the queue of an outgoing link.
@@ -57,7 +58,8 @@ type queuedDelivery struct {
 	gap       bool // removed from the queue; all other fields are zero
 }
 
-// holdsCredit reports whether the sender's credit limits the delivery: it is unsettled, or returns its credit when it is sent.
+// holdsCredit reports whether the sender's credit limits the delivery: it is unsettled, or returns
+// its credit when it is sent.
 func (it *queuedDelivery) holdsCredit() bool {
 	return !it.settled || it.copy != nil || it.creditTo != nil
 }
@@ -107,8 +109,8 @@ func (q *linkQueue) all() iter.Seq[*queuedDelivery] {
 	}
 }
 
-// markOld marks the entries that arrived before the given second. It checks a bounded number, and reports whether it stopped at
-// that bound.
+// markOld marks the entries that arrived before the given second. It checks a bounded number, and
+// reports whether it stopped at that bound.
 func (q *linkQueue) markOld(before uint32) (more bool) {
 	for range scanBatchSize {
 		if q.ageChecked == q.n {
@@ -126,8 +128,8 @@ func (q *linkQueue) markOld(before uint32) (more bool) {
 	return true
 }
 
-// push appends an entry, growing the ring if necessary, and stores its position in its copy and stream. It invalidates pointers to
-// entries.
+// push appends an entry, growing the ring if necessary, and stores its position in its copy and
+// stream. It invalidates pointers to entries.
 func (q *linkQueue) push(it queuedDelivery) {
 	if q.n == len(q.ring) {
 		q.resize(max(4, 2*len(q.ring)))
@@ -164,7 +166,8 @@ func (q *linkQueue) bringForward() {
 	}
 }
 
-// moveToHead puts an entry before the head, which must not have started. It invalidates pointers to entries.
+// moveToHead puts an entry before the head, which must not have started. It invalidates pointers to
+// entries.
 func (q *linkQueue) moveToHead(it *queuedDelivery) {
 	moved := *it
 	*it = queuedDelivery{gap: true}
@@ -186,7 +189,8 @@ func (q *linkQueue) pushFront(it queuedDelivery) {
 	q.ring[q.head] = it
 }
 
-// resize moves the entries to a ring of another size, which is a power of two. They keep their positions.
+// resize moves the entries to a ring of another size, which is a power of two. They keep their
+// positions.
 func (q *linkQueue) resize(size int) {
 	ring := make([]queuedDelivery, size)
 	for i := range q.n {
@@ -216,7 +220,8 @@ func (q *linkQueue) find(place uint32) *queuedDelivery {
 	return nil
 }
 
-// pop removes the head entry and any gaps that follow it. The queue must not be empty. It may compact the ring.
+// pop removes the head entry and any gaps that follow it. The queue must not be empty. It may
+// compact the ring.
 func (q *linkQueue) pop() {
 	q.advanceHead()
 	for q.n > 0 && q.at(0).gap {
@@ -264,7 +269,8 @@ func (q *linkQueue) remove(it *queuedDelivery) {
 	q.compact()
 }
 
-// compact rebuilds the ring if it has too many gaps. That changes the positions of the entries and invalidates pointers to them.
+// compact rebuilds the ring if it has too many gaps. That changes the positions of the entries and
+// invalidates pointers to them.
 func (q *linkQueue) compact() {
 	if q.gaps <= 32 || q.gaps <= q.n/2 {
 		return

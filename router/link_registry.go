@@ -6,8 +6,9 @@ import (
 	"sync"
 )
 
-// linkRegistry holds all live links and the total counts of those that have ended. It is sharded so that listing 100,000 links
-// blocks few concurrent attaches and detaches. A shard's lock may be taken while a connection is locked, never the reverse.
+// linkRegistry holds all live links and the total counts of those that have ended. It is sharded so
+// that listing 100,000 links blocks few concurrent attaches and detaches. A shard's lock may be
+// taken while a connection is locked, never the reverse.
 type linkRegistry [64]linkShard
 
 type linkShard struct {

@@ -46,7 +46,8 @@ func (s *settleRate) add(n, now uint32) {
 	s.buckets[now%uint32(len(s.buckets))] += n
 }
 
-// perSecond returns the average over the five whole seconds before now, which is in seconds. It also advances the window.
+// perSecond returns the average over the five whole seconds before now, which is in seconds. It
+// also advances the window.
 func (s *settleRate) perSecond(now uint32) uint32 {
 	s.advance(now)
 	var sum uint32
@@ -58,8 +59,8 @@ func (s *settleRate) perSecond(now uint32) uint32 {
 	return sum / uint32(len(s.buckets)-1)
 }
 
-// countOutcome counts n deliveries that were settled with the outcome code. Only accepted and rejected ones count towards the
-// settle rate. now is in seconds.
+// countOutcome counts n deliveries that were settled with the outcome code. Only accepted and
+// rejected ones count towards the settle rate. now is in seconds.
 func (k *linkCounts) countOutcome(code uint64, n, now uint32) {
 	switch code {
 	case amqp.CodeAccepted:
@@ -94,7 +95,8 @@ func (k *linkCounts) countDelay(waited uint32) {
 	}
 }
 
-// stuckAfter returns the age in seconds at which a delivery counts as stuck, and a link without credit as blocked (RT S4, S5).
+// stuckAfter returns the age in seconds at which a delivery counts as stuck, and a link without
+// credit as blocked (RT S4, S5).
 func (r *Router) stuckAfter() uint32 {
 	if r.opts.TestHooks {
 		return 3
@@ -111,9 +113,9 @@ func (r *Router) scanStuckDeliveries(now int64) {
 	}
 }
 
-// scanLink updates the link's count of stuck deliveries and its blocked state, and logs when it becomes stuck or blocked. A
-// delivery is stuck if it arrived earlier than before. before is in seconds and now in nanoseconds, both on the router's clock. It
-// takes the connection's lock.
+// scanLink updates the link's count of stuck deliveries and its blocked state, and logs when it
+// becomes stuck or blocked. A delivery is stuck if it arrived earlier than before. before is in
+// seconds and now in nanoseconds, both on the router's clock. It takes the connection's lock.
 func (r *Router) scanLink(l *link, before uint32, now int64) {
 	c := l.conn
 	lc := c.lock()
@@ -142,8 +144,8 @@ func (r *Router) scanLink(l *link, before uint32, now int64) {
 	}
 }
 
-// describeLink identifies a link and its peer for a log line. It uses the address of the attach, because the core may not have
-// resolved the link yet.
+// describeLink identifies a link and its peer for a log line. It uses the address of the attach,
+// because the core may not have resolved the link yet.
 func (lc *lockedConn) describeLink(l *link) string {
 	var address string
 	if l.in != nil {
@@ -154,8 +156,8 @@ func (lc *lockedConn) describeLink(l *link) string {
 	return fmt.Sprintf(": address=%s container=%s host=%s", address, lc.ContainerID(), lc.opts.Host)
 }
 
-// updateBlocked sets whether the link counts as blocked, which it does after stuckAfter seconds without credit, and logs when it
-// becomes so. without is true if it has no credit now.
+// updateBlocked sets whether the link counts as blocked, which it does after stuckAfter seconds
+// without credit, and logs when it becomes so. without is true if it has no credit now.
 func (lc *lockedConn) updateBlocked(l *link, without bool, now int64) {
 	// A waypoint link is often idle, and a broker link only mirrors the credit of its client's
 	// link, so neither counts as blocked.
@@ -171,14 +173,14 @@ func (lc *lockedConn) updateBlocked(l *link, without bool, now int64) {
 	}
 }
 
-// Deliveries are listed in order of arrival, so the old ones come first. A scan marks and counts them, and the next scan continues
-// after the last marked one.
+// Deliveries are listed in order of arrival, so the old ones come first. A scan marks and counts
+// them, and the next scan continues after the last marked one.
 
 // scanBatchSize is how many deliveries a scan visits before it releases the connection's lock.
 const scanBatchSize = 500
 
-// markOld marks and counts a batch of the deliveries that arrived earlier than before, in seconds on the router's clock. If more is
-// true, the caller must call it again.
+// markOld marks and counts a batch of the deliveries that arrived earlier than before, in seconds
+// on the router's clock. If more is true, the caller must call it again.
 func (l *link) markOld(before uint32) (more bool) {
 	if l.in != nil {
 		return l.in.markOld(before)

@@ -10,8 +10,8 @@ import (
 	"qdrouter/router/internal/budget"
 )
 
-// partialLimit returns how many bytes of partial messages a connection may hold if p is one of them. A request to the router may
-// have its full size, up to half of the budget.
+// partialLimit returns how many bytes of partial messages a connection may hold if p is one of
+// them. A request to the router may have its full size, up to half of the budget.
 func (r *Router) partialLimit(p *partialDelivery) int64 {
 	if p.sizeLimit == maxRequestSize {
 		return max(r.budget.IncompleteLimit(), min(maxRequestSize, r.budget.Limit.Load()/2))
@@ -25,8 +25,8 @@ const defaultMessageMemory = 512 << 20
 // minLinkMemory is the memory that clients' links may use even if messageMemory is smaller.
 const minLinkMemory = 64 << 20
 
-// SetMessageMemory sets how many bytes of messages the router may retain (0 = 512 MiB), and reports whether the limit changed.
-// Clients' links may use the same amount again.
+// SetMessageMemory sets how many bytes of messages the router may retain (0 = 512 MiB), and reports
+// whether the limit changed. Clients' links may use the same amount again.
 func (r *Router) SetMessageMemory(bytes int64) bool {
 	if bytes <= 0 {
 		bytes = defaultMessageMemory
@@ -57,8 +57,8 @@ func (in *inLink) isFromBroker() bool {
 	return in.fromRouter || in.hasOwner() || in.conn.opts.Role == RoleRouteContainer
 }
 
-// memoryRefusal returns the outcome of one copy for which there is no memory. A copy of a multicast gets the weakest outcome,
-// because other consumers may receive theirs (RT F36).
+// memoryRefusal returns the outcome of one copy for which there is no memory. A copy of a multicast
+// gets the weakest outcome, because other consumers may receive theirs (RT F36).
 func (o *outTransfer) memoryRefusal() amqp.Raw {
 	if dc := o.copy; dc != nil && dc.isUnicast() && dc.d.in != nil {
 		return memoryRefusal(dc.d.in)
@@ -66,9 +66,9 @@ func (o *outTransfer) memoryRefusal() amqp.Raw {
 	return amqp.StateReleased
 }
 
-// canQueue reports whether there is memory to queue a message for the peer, and counts a refusal if not. While memory is tight, it
-// also records the link's backlog in the sender's lastQueuedOn. Control messages are always queued: they are few, and routing depends
-// on them.
+// canQueue reports whether there is memory to queue a message for the peer, and counts a refusal if
+// not. While memory is tight, it also records the link's backlog in the sender's lastQueuedOn.
+// Control messages are always queued: they are few, and routing depends on them.
 func (lc *lockedConn) canQueue(o *outTransfer) bool {
 	if !lc.r.budget.Tight() || o.out.kind == linkControl || o.fromOutbox {
 		return true
@@ -121,14 +121,16 @@ func (r *Router) requestMemoryCheck() {
 	}
 }
 
-// countMemoryRefusal records that a message was refused for lack of memory, and requests a memory check.
+// countMemoryRefusal records that a message was refused for lack of memory, and requests a memory
+// check.
 func (r *Router) countMemoryRefusal() {
 	r.memory.refused.Add(1)
 	r.requestMemoryCheck()
 }
 
-// handleMemoryPressure grants withheld credit and reclaims memory. It runs on the timer goroutine, and returns the time of its next
-// call, or 0 if it waits for requestMemoryCheck. Times are nanoseconds on the router's clock.
+// handleMemoryPressure grants withheld credit and reclaims memory. It runs on the timer goroutine,
+// and returns the time of its next call, or 0 if it waits for requestMemoryCheck. Times are
+// nanoseconds on the router's clock.
 func (r *Router) handleMemoryPressure(now int64) (next int64) {
 	m := &r.memory
 	if !m.due.Load() {
@@ -161,7 +163,8 @@ func (r *Router) handleMemoryPressure(now int64) (next int64) {
 	return next
 }
 
-// checkMemoryHolders reports refused messages, and reclaims memory from connections that hold too much and make no progress.
+// checkMemoryHolders reports refused messages, and reclaims memory from connections that hold too
+// much and make no progress.
 func (r *Router) checkMemoryHolders(now int64) {
 	m := &r.memory
 	refused := m.refused.Load()
@@ -196,8 +199,8 @@ func (r *Router) checkMemoryHolders(now int64) {
 	}
 }
 
-// reportMemoryRefusals records n refusals as a failure, and logs at most one line per refusalLogInterval. most is the connection
-// that holds the most memory, kept bytes, or nil.
+// reportMemoryRefusals records n refusals as a failure, and logs at most one line per
+// refusalLogInterval. most is the connection that holds the most memory, kept bytes, or nil.
 func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 	m := &r.memory
 	m.unlogged += n
@@ -266,9 +269,10 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 	}
 }
 
-// chargeLinks charges the connection for its sessions and links. When the budget for links is exhausted, it returns an error that
-// closes a client above its share. Refusing the link would not help, because it stays in memory until the client detaches it.
-// A restricted edge router has many clients, so it is closed only if it holds most of the budget, and leaves none for the others.
+// chargeLinks charges the connection for its sessions and links. When the budget for links is
+// exhausted, it returns an error that closes a client above its share. Refusing the link would not
+// help, because it stays in memory until the client detaches it. A restricted edge router has many
+// clients, so it is closed only if it holds most of the budget, and leaves none for the others.
 func (lc *lockedConn) chargeLinks() *amqp.Error {
 	more := lc.eng.Kept - int(lc.linkAccount.Used.Load())
 	lc.linkAccount.Charge(more)
@@ -288,9 +292,10 @@ var errEdgeLinkMemory = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded
 var errLinkMemory = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: "the router's memory limit for links is reached, and this client has too many links"}
 
-// Charge adds bytes to the memory account of the requester's connection, for decoding or answering the request. It charges nothing
-// and returns false if messageMemory has no space for them. A negative number refunds an earlier charge. A request without a
-// connection is not charged, and always succeeds.
+// Charge adds bytes to the memory account of the requester's connection, for decoding or answering
+// the request. It charges nothing and returns false if messageMemory has no space for them. A
+// negative number refunds an earlier charge. A request without a connection is not charged, and
+// always succeeds.
 func (q *Request) Charge(bytes int64) bool {
 	if q.conn == nil {
 		return true

@@ -11,9 +11,10 @@ import (
 	"qdrouter/router/internal/outbox"
 )
 
-// A message is a received delivery that has not been routed yet. It may be incomplete, if enough has arrived to route it.
-// parseMessage fills it in on arrival, and lookUpForwarding and recordArrival complete it under the lock at the end of the read. It
-// is invalid after routeMessage.
+// A message is a received delivery that has not been routed yet. It may be incomplete, if enough
+// has arrived to route it. parseMessage fills it in on arrival, and lookUpForwarding and
+// recordArrival complete it under the lock at the end of the read. It is invalid after
+// routeMessage.
 type message struct {
 	in          *inLink
 	id          amqp.Serial
@@ -44,8 +45,9 @@ type message struct {
 	enlisted *transaction    // the transaction that counts the message as work, or nil
 	group    uint64          // the hash of the group-id of a client's message to a sharded queue; 0 = none
 
-	// excludedConn is the connection on which the message must not be sent, or nil. A message never returns over the edge
-	// connection on which it arrived (RT F50). The copies that an exchange makes are new messages in this respect.
+	// excludedConn is the connection on which the message must not be sent, or nil. A message never
+	// returns over the edge connection on which it arrived (RT F50). The copies that an exchange
+	// makes are new messages in this respect.
 	excludedConn *Conn
 
 	// Results of parseMessage; not set on routed links.
@@ -55,9 +57,9 @@ type message struct {
 	notes    annotation.Section // the parsed message annotations
 }
 
-// lookUpForwarding sets the message's address, forwarding set and excluded connection. On an anonymous link m.to is already set. It
-// refuses a delayed message that is not bound for a broker, and on an edge router may redirect a message without a destination to
-// the uplink.
+// lookUpForwarding sets the message's address, forwarding set and excluded connection. On an
+// anonymous link m.to is already set. It refuses a delayed message that is not bound for a broker,
+// and on an edge router may redirect a message without a destination to the uplink.
 func (m *message) lookUpForwarding() {
 	if !m.in.anonymous {
 		m.to = m.in.addr.Load()
@@ -79,9 +81,9 @@ func (m *message) lookUpForwarding() {
 	}
 }
 
-// parseMessage extracts the routing information of a complete message, or sets m.refusal, and traces and logs the message if that
-// is enabled. The message is routed with the rest of the read; if the batch is full, parseMessage routes and runs the batch at
-// once.
+// parseMessage extracts the routing information of a complete message, or sets m.refusal, and
+// traces and logs the message if that is enabled. The message is routed with the rest of the read;
+// if the batch is full, parseMessage routes and runs the batch at once.
 func (cr *connReader) parseMessage(m *message) {
 	if m.in.isRouted() {
 		m.refusal = validateRouted(m.tag, m.payload)
@@ -106,9 +108,9 @@ func (cr *connReader) parseMessage(m *message) {
 	}
 }
 
-// reuseParse copies the parse results of the previous message, if both have the same prefix and that prefix determines the route,
-// and reports whether it did. Between routers most messages qualify, and parsing their annotations would be a fifth of a router's
-// work.
+// reuseParse copies the parse results of the previous message, if both have the same prefix and
+// that prefix determines the route, and reports whether it did. Between routers most messages
+// qualify, and parsing their annotations would be a fifth of a router's work.
 func (m *message) reuseParse(before *message) bool {
 	in := m.in
 	isReusable := before.sections.Present() && before.in == in && before.refusal == nil
@@ -140,9 +142,10 @@ func validateRouted(tag, payload []byte) amqp.Raw {
 	return nil
 }
 
-// parseSections parses the sections that routing needs into m, and resolves the address of an anonymous message. complete says that
-// the whole message has arrived. It reports false if more must arrive first. It sets m.refusal if the message is invalid, is not
-// permitted, or has travelled too many hops.
+// parseSections parses the sections that routing needs into m, and resolves the address of an
+// anonymous message. complete says that the whole message has arrived. It reports false if more
+// must arrive first. It sets m.refusal if the message is invalid, is not permitted, or has
+// travelled too many hops.
 func (cr *connReader) parseSections(m *message, complete bool) bool {
 	if !m.in.anonymous && amqp.BeginsBehind(m.payload, m.in.depth) {
 		return true
@@ -203,9 +206,9 @@ func (cr *connReader) parseSections(m *message, complete bool) bool {
 	return true
 }
 
-// resolveAnonymous sets m.to, and m.route for a queue, for a message on an anonymous link, and caches the result on the link (RT
-// F2, E58, E60). It sets m.refusal if the address is missing, invalid, forbidden or unavailable. For an unknown address m.to stays
-// nil.
+// resolveAnonymous sets m.to, and m.route for a queue, for a message on an anonymous link, and
+// caches the result on the link (RT F2, E58, E60). It sets m.refusal if the address is missing,
+// invalid, forbidden or unavailable. For an unknown address m.to stays nil.
 func (cr *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 	to, phase := m.notes.To, m.notes.Phase
 	if to == nil {

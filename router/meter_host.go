@@ -1,6 +1,7 @@
 package router
 
-// This file connects package meter to a connection between routers, and to the diagnosis of addresses (MG 7.10).
+// This file connects package meter to a connection between routers, and to the diagnosis of
+// addresses (MG 7.10).
 
 import (
 	"cmp"

@@ -6,9 +6,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// multicast combines the outcomes of the copies of one delivery, because the sender gets only one outcome (RT F36). initMulticast
-// fixes the number of copies before the first is sent, addOutcome records the outcome of each, and the last copy to be settled
-// settles the delivery.
+// multicast combines the outcomes of the copies of one delivery, because the sender gets only one
+// outcome (RT F36). initMulticast fixes the number of copies before the first is sent, addOutcome
+// records the outcome of each, and the last copy to be settled settles the delivery.
 type multicast struct {
 	copies []deliveryCopy
 	// undecided counts the copies without an outcome, and unsettled the copies that are not
@@ -95,9 +95,9 @@ func (m *multicast) addOutcome(state amqp.Raw) bool {
 	}
 }
 
-// appendMulticastLegs appends a destination for every consumer of a multicast address, and gives an unsettled delivery one copy for
-// each (see initMulticast). Their number is fixed before the first copy is handed over, so an early outcome cannot be mistaken for
-// the last.
+// appendMulticastLegs appends a destination for every consumer of a multicast address, and gives an
+// unsettled delivery one copy for each (see initMulticast). Their number is fixed before the first
+// copy is handed over, so an early outcome cannot be mistaken for the last.
 func (r *Router) appendMulticastLegs(m *message, a *addressEntry, f *forwarding, legs []leg) []leg {
 	start := len(legs)
 	for _, chunk := range f.outs.chunks {
@@ -124,7 +124,8 @@ func (r *Router) appendMulticastLegs(m *message, a *addressEntry, f *forwarding,
 	return legs
 }
 
-// appendNextHops appends one destination for each next hop towards the routers that have consumers of a multicast (RT F31 to F34).
+// appendNextHops appends one destination for each next hop towards the routers that have consumers
+// of a multicast (RT F31 to F34).
 func (r *Router) appendNextHops(m *message, a *addressEntry, f *forwarding, legs []leg, start int) []leg {
 	first := len(legs)
 	origin := 0

@@ -32,8 +32,8 @@ type nodeRoute struct {
 
 var noRoute = &nodeRoute{}
 
-// neighbour is the router at the other end of an inter-router connection, with the links to it. A priority that has no data link
-// uses the next lower one (IR 1.5).
+// neighbour is the router at the other end of an inter-router connection, with the links to it. A
+// priority that has no data link uses the next lower one (IR 1.5).
 type neighbour struct {
 	c       *Conn
 	link    linkstate.LinkID
@@ -53,8 +53,8 @@ const (
 	defaultPriority = 4
 )
 
-// dataLink returns the link for messages of that priority or, failing that, of the next lower priority that has one. It returns nil
-// if there is none.
+// dataLink returns the link for messages of that priority or, failing that, of the next lower
+// priority that has one. It returns nil if there is none.
 func (n *neighbour) dataLink(priority int) *outLink {
 	for p := priority; p >= 0; p-- {
 		if out := n.data[p].Load(); out != nil {
@@ -75,8 +75,8 @@ func routerID(entry []byte) []byte {
 // knownNodes is the immutable snapshot of the other routers, by id, that readers use.
 type knownNodes map[string]*node
 
-// routerIndex returns the index of the router that an ingress or trace entry names; this router is 0. ok is false for an unknown
-// router.
+// routerIndex returns the index of the router that an ingress or trace entry names; this router
+// is 0. ok is false for an unknown router.
 func (r *Router) routerIndex(entry []byte) (index int, ok bool) {
 	id := routerID(entry)
 	if string(id) == r.opts.ID {
@@ -91,8 +91,8 @@ func (r *Router) routerIndex(entry []byte) (index int, ok bool) {
 // unreachable reports whether there is currently no route to the node.
 func (n *node) unreachable() bool { return n.route.Load().via == nil }
 
-// setNodeRoute stores the route to n. If n becomes reachable or unreachable, it reports the change, also to the queue directory,
-// and publishes again every address for which n is a destination.
+// setNodeRoute stores the route to n. If n becomes reachable or unreachable, it reports the change,
+// also to the queue directory, and publishes again every address for which n is a destination.
 func (co *core) setNodeRoute(n *node, rt *nodeRoute) {
 	was := n.unreachable()
 	n.route.Store(rt)
@@ -113,7 +113,8 @@ func (co *core) setNodeRoute(n *node, rt *nodeRoute) {
 	}
 }
 
-// addNode adds another router, with no route yet, and its R address. It also makes the router a destination of the flood addresses.
+// addNode adds another router, with no route yet, and its R address. It also makes the router a
+// destination of the flood addresses.
 func (co *core) addNode(id string, index int) {
 	n := &node{id: id, index: index, mapped: make(map[address.Key]struct{})}
 	n.route.Store(noRoute)
@@ -129,8 +130,9 @@ func (co *core) addNode(id string, index int) {
 	}
 }
 
-// removeNode removes a router, if it is known, with its queue directory records and its place among the destinations of its R
-// address and the flood addresses. Its other addresses must have been unmapped.
+// removeNode removes a router, if it is known, with its queue directory records and its place among
+// the destinations of its R address and the flood addresses. Its other addresses must have been
+// unmapped.
 func (co *core) removeNode(id string) {
 	n := co.nodes[id]
 	if n == nil {
@@ -157,8 +159,8 @@ func (co *core) publishNodes() {
 	co.nodesView.Store(&k)
 }
 
-// removeRemote removes n from the remote destinations of a, and reports whether it was one. It copies the slice, which readers
-// share.
+// removeRemote removes n from the remote destinations of a, and reports whether it was one. It
+// copies the slice, which readers share.
 func (co *core) removeRemote(a *addressEntry, n *node) bool {
 	for i, x := range a.remotes {
 		if x == n {
@@ -171,9 +173,9 @@ func (co *core) removeRemote(a *addressEntry, n *node) bool {
 	return false
 }
 
-// mapAddress records that router n has consumers of an address (IR 2.13), creates the entry if necessary, and notifies link
-// routing. hint is the distribution that n announced; a local configuration overrides it. An address that is configured as
-// unavailable is ignored.
+// mapAddress records that router n has consumers of an address (IR 2.13), creates the entry if
+// necessary, and notifies link routing. hint is the distribution that n announced; a local
+// configuration overrides it. An address that is configured as unavailable is ignored.
 func (co *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	dist, hinted := distributionFrom(hint)
 	if !hinted {
@@ -206,8 +208,8 @@ func (co *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	co.routed.notifyLinkRouting(a, n, true)
 }
 
-// unmapAddress records that router n no longer has consumers of an address, notifies link routing, and drops the entry if it is now
-// unused.
+// unmapAddress records that router n no longer has consumers of an address, notifies link routing,
+// and drops the entry if it is now unused.
 func (co *core) unmapAddress(key address.Key, n *node) {
 	delete(n.mapped, key)
 	a := co.table[key]

@@ -71,7 +71,8 @@ var distributionNames = [...]string{"balanced", "closest", "multicast", "unavail
 
 func (d Distribution) String() string { return distributionNames[d] }
 
-// ParseDistribution returns the distribution that the configuration spells s, or false if s is not one that can be configured.
+// ParseDistribution returns the distribution that the configuration spells s, or false if s is not
+// one that can be configured.
 func ParseDistribution(s string) (Distribution, bool) {
 	for i, n := range distributionNames[:Flood] {
 		if n == s {
@@ -95,7 +96,8 @@ const (
 	Critical = linkstate.Critical
 )
 
-// Logger receives the router's log events. It must be safe for concurrent use. Enabled is called on hot paths and must be fast.
+// Logger receives the router's log events. It must be safe for concurrent use. Enabled is called on
+// hot paths and must be fast.
 type Logger interface {
 	Enabled(module string, level Level) bool
 	Log(module string, level Level, text string)
@@ -116,15 +118,18 @@ type Options struct {
 	Log                 Logger
 	Net                 linkstate.Config // timers of the router protocol; interior routers only
 
-	// Admit applies policy to each peer that opens a connection. If it is nil, every peer is admitted with all rights. The
-	// connection's reader calls it with the connection locked, so it must not block or call the router.
+	// Admit applies policy to each peer that opens a connection. If it is nil, every peer is
+	// admitted with all rights. The connection's reader calls it with the connection locked, so it
+	// must not block or call the router.
 	Admit func(*Opening) Admission
 
-	// Outages, if not nil, returns the reason for each address, by key, whose broker is unavailable. It is called only to diagnose
-	// blocked messages, outside the core and with no connection locked.
+	// Outages, if not nil, returns the reason for each address, by key, whose broker is
+	// unavailable. It is called only to diagnose blocked messages, outside the core and with no
+	// connection locked.
 	Outages func() map[string]*Blocked
 
-	// Problems, if not nil, gets the router's incidents. Its detector should call [Router.DetectProblems].
+	// Problems, if not nil, gets the router's incidents. Its detector should call
+	// [Router.DetectProblems].
 	Problems *problem.List
 
 	// DirectoryChanged, if not nil, is called when the result of [Router.SaveDirectory] has
@@ -133,12 +138,14 @@ type Options struct {
 	DirectoryChanged func()
 	StandingChanged  func(broker string, key directory.Key)
 
-	// Subscriptions, if not nil, returns the durable subscriptions that one of this router's brokers has for a topic, or for the topics of
-	// a template. ok is false if the broker cannot tell now. It is called outside the core.
+	// Subscriptions, if not nil, returns the durable subscriptions that one of this router's
+	// brokers has for a topic, or for the topics of a template. ok is false if the broker cannot
+	// tell now. It is called outside the core.
 	Subscriptions func(broker string, key directory.Key) (all []queuelink.Subscription, ok bool)
 }
 
-// ConnOptions describe one connection to the router. They do not change after the connection is created.
+// ConnOptions describe one connection to the router. They do not change after the connection is
+// created.
 type ConnOptions struct {
 	ID       uint64 // the n of [Cn], from NextConnectionID
 	Incoming bool
@@ -198,13 +205,15 @@ type Security struct {
 
 // Wire is the socket of a connection. Package transport implements it.
 type Wire interface {
-	// TryWrite writes as much as the socket accepts without blocking. n < len(p) with a nil error means that the socket is full.
+	// TryWrite writes as much as the socket accepts without blocking. n < len(p) with a nil error
+	// means that the socket is full.
 	TryWrite(p []byte) (n int, err error)
 	// Write blocks until all of p is written.
 	Write(p []byte) (n int, err error)
 	// Unread reports whether the socket holds data that has not been read yet.
 	Unread() bool
-	// Untaken returns how many written bytes the peer's system has not acknowledged yet, or 0 if that is unknown.
+	// Untaken returns how many written bytes the peer's system has not acknowledged yet, or 0 if
+	// that is unknown.
 	Untaken() int
 	// Cut closes the transport without writing anything more. The reader then exits.
 	Cut()

@@ -7,12 +7,13 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A copy is an orphan when the link on which it arrived has ended: no sender will ever settle it, and its outcome goes nowhere (RT
-// F56).
+// A copy is an orphan when the link on which it arrived has ended: no sender will ever settle it,
+// and its outcome goes nowhere (RT F56).
 //
-// If that link came from another router or from a queue, the sender has been notified and may deliver the message again, so the
-// router settles the copy at once and forgets it. Any other orphan is settled when its receiver gives an outcome. The settlement
-// never repeats that outcome, because a receiver that settles second would take it for the sender's confirmation.
+// If that link came from another router or from a queue, the sender has been notified and may
+// deliver the message again, so the router settles the copy at once and forgets it. Any other
+// orphan is settled when its receiver gives an outcome. The settlement never repeats that outcome,
+// because a receiver that settles second would take it for the sender's confirmation.
 
 func (dc *deliveryCopy) isOrphan() bool { return dc.silence == copyOrphaned }
 
@@ -43,8 +44,9 @@ func (out *outLink) hasTooManyOrphans() bool {
 	return count > maxOrphans
 }
 
-// orphanDeliveries removes the unsettled deliveries of an in-link and queues the orphaning of their copies; multicast copies are
-// settled as modified instead. If the deliveries have copies, only the reader may call it.
+// orphanDeliveries removes the unsettled deliveries of an in-link and queues the orphaning of their
+// copies; multicast copies are settled as modified instead. If the deliveries have copies, only the
+// reader may call it.
 func (lc *lockedConn) orphanDeliveries(in *inLink, b *batch) {
 	for in.first != nil {
 		d := in.first
@@ -86,15 +88,17 @@ func (lc *lockedConn) markOrphan(dc *deliveryCopy, b *batch) bool {
 	case out.usesQueue() && out.queueEnd.relay: // the client's router decides, when the link is detached
 		return false
 	case lc.transactions != nil && !dc.terminal:
-		// Qpid JMS does not acknowledge a delivery that is settled, so its transaction would commit without it.
+		// Qpid JMS does not acknowledge a delivery that is settled, so its transaction would commit
+		// without it.
 		return false
 	}
 	out.sess.abandoned.Add(dc.id, nil)
 	return true
 }
 
-// dropUnsent removes a copy from its link's queue, if it is there, and releases its memory and load. It reports no outcome. A
-// delivery to a presettling consumer that has begun stays, because nothing else can follow its first frames.
+// dropUnsent removes a copy from its link's queue, if it is there, and releases its memory and
+// load. It reports no outcome. A delivery to a presettling consumer that has begun stays, because
+// nothing else can follow its first frames.
 func (lc *lockedConn) dropUnsent(dc *deliveryCopy, b *batch) {
 	out := dc.out
 	it := out.queue.find(uint32(dc.id))

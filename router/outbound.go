@@ -8,8 +8,8 @@ import (
 	"qdrouter/router/internal/slowconsumer"
 )
 
-// transmit sends as much of a copy as flow control allows and queues the rest. On a routed link it preserves the order of the
-// session.
+// transmit sends as much of a copy as flow control allows and queues the rest. On a routed link it
+// preserves the order of the session.
 func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 	if o.ingressRouter != 0 {
 		o.out.countIngressRouter(int(o.ingressRouter))
@@ -47,7 +47,8 @@ func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 	}
 }
 
-// transmitWhole is transmit for a complete message. It abandons the copy if the link has closed or there is no memory to queue it.
+// transmitWhole is transmit for a complete message. It abandons the copy if the link has closed or
+// there is no memory to queue it.
 func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	out := o.out
 	linkIsEnding := out.closed || (out.isRouted() && out.pair.pendingDetach != nil)
@@ -123,7 +124,8 @@ func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	lc.sendQueued(out, b)
 }
 
-// awaitsAnswer reports whether a routed link or a broker link must not send yet, because its far end has not attached (RT L7).
+// awaitsAnswer reports whether a routed link or a broker link must not send yet, because its far
+// end has not attached (RT L7).
 func (out *outLink) awaitsAnswer() bool { return !out.up && (out.isRouted() || out.leadsToBroker()) }
 
 // isHalted reports whether the link must send nothing, whatever its credit.
@@ -153,7 +155,8 @@ func (lc *lockedConn) sendThenEnqueue(out *outLink, it queuedDelivery, b *batch)
 	rest.charged = rest.size()
 }
 
-// canTransfer reports whether a link can send a transfer now: the peer's session window is open and the output has space for it.
+// canTransfer reports whether a link can send a transfer now: the peer's session window is open and
+// the output has space for it.
 func (lc *lockedConn) canTransfer(out *outLink) bool {
 	return out.sess.s.OutWindow() > 0 && lc.outputSpace(out) > 0
 }
@@ -190,9 +193,9 @@ func (lc *lockedConn) finishSend(out *outLink, dc *deliveryCopy, settled bool, c
 	}
 }
 
-// abandonCopy ends a copy that cannot be sent, for example because its link has closed (RT 2.9) or there is no memory to queue it.
-// It returns credit to creditTo. A presettled copy (settled) is counted as dropped; otherwise dc is settled with outcome. dc and
-// creditTo may be nil.
+// abandonCopy ends a copy that cannot be sent, for example because its link has closed (RT 2.9) or
+// there is no memory to queue it. It returns credit to creditTo. A presettled copy (settled) is
+// counted as dropped; otherwise dc is settled with outcome. dc and creditTo may be nil.
 func (lc *lockedConn) abandonCopy(dc *deliveryCopy, creditTo *inLink, settled bool, out *outLink, outcome amqp.Raw, b *batch) {
 	out.releaseLoad(dc)
 	if creditTo != nil {
@@ -269,7 +272,8 @@ func (lc *lockedConn) chargeQueued(out *outLink, n int) {
 	lc.account.Charge(n)
 }
 
-// releaseQueued frees the memory charge, buffer and span of a delivery that leaves the queue for any reason.
+// releaseQueued frees the memory charge, buffer and span of a delivery that leaves the queue for
+// any reason.
 func (lc *lockedConn) releaseQueued(out *outLink, it *queuedDelivery) {
 	lc.chargeQueued(out, -it.charged)
 	it.pooled.Release()
@@ -279,7 +283,8 @@ func (lc *lockedConn) releaseQueued(out *outLink, it *queuedDelivery) {
 	}
 }
 
-// popQueue removes the delivery at the head of a link's queue and frees its resources. A streaming link may become idle.
+// popQueue removes the delivery at the head of a link's queue and frees its resources. A streaming
+// link may become idle.
 func (lc *lockedConn) popQueue(out *outLink) {
 	it := out.queue.at(0)
 	lc.releaseQueued(out, it)
@@ -292,8 +297,9 @@ func (lc *lockedConn) popQueue(out *outLink) {
 	lc.markIfIdle(out)
 }
 
-// dropOverload drops the queued deliveries that hold no credit, except the one at the head. Multicast copies that were settled on the
-// consumer's behalf are dropped only once the link is abandoned.
+// dropOverload drops the queued deliveries that hold no credit, except the one at the head.
+// Multicast copies that were settled on the consumer's behalf are dropped only once the link is
+// abandoned.
 func (lc *lockedConn) dropOverload(out *outLink, b *batch) {
 	head := true
 	dropped := lc.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
@@ -307,8 +313,9 @@ func (lc *lockedConn) dropOverload(out *outLink, b *batch) {
 	out.postponeOverloadScan()
 }
 
-// removeQueuedIf removes the queued deliveries for which unwanted returns true, and returns their number. unwanted must not select
-// a delivery that has started. Presettled deliveries are dropped; the others are released.
+// removeQueuedIf removes the queued deliveries for which unwanted returns true, and returns their
+// number. unwanted must not select a delivery that has started. Presettled deliveries are dropped;
+// the others are released.
 func (lc *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queuedDelivery) bool) (n int) {
 	old := out.queue
 	out.queue = linkQueue{}
@@ -332,8 +339,9 @@ func (lc *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queu
 	return n
 }
 
-// sendQueued sends from the head of a link's queue as far as credit, session window and output space allow. It then answers a
-// pending drain, and registers the link as blocked if it has to wait for window or space.
+// sendQueued sends from the head of a link's queue as far as credit, session window and output
+// space allow. It then answers a pending drain, and registers the link as blocked if it has to wait
+// for window or space.
 func (lc *lockedConn) sendQueued(out *outLink, b *batch) {
 	if out.isHalted() {
 		return
@@ -451,8 +459,9 @@ func (lc *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool 
 	return true
 }
 
-// startDelivery fills in od and, unless the delivery has started already, starts it and tracks it as unsettled if necessary. It
-// reports whether it started the delivery; the first frame must then follow at once.
+// startDelivery fills in od and, unless the delivery has started already, starts it and tracks it
+// as unsettled if necessary. It reports whether it started the delivery; the first frame must then
+// follow at once.
 func (lc *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.OutDelivery, b *batch) (first bool) {
 	*od = amqp.OutDelivery{Format: it.format, Settled: it.settled || out.presettles, State: lc.boundary.TransferState(it.state)}
 	if it.started {

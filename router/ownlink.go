@@ -11,14 +11,15 @@ import (
 
 // A LinkOwner is notified, in the core, of the peer's actions on a link that the router attached.
 type LinkOwner interface {
-	// Attached receives the peer's attach, which the owner may keep. A refusal is an attach without the requested terminus,
-	// followed by Detached.
+	// Attached receives the peer's attach, which the owner may keep. A refusal is an attach without
+	// the requested terminus, followed by Detached.
 	Attached(a *amqp.Attach)
-	// Detached is called when the peer detaches the link or violates the protocol on it. err is nil if the peer gave no error. The
-	// link is out of service, and the owner must answer with Link.Detach. Detached is not called if Link.Detach came first.
+	// Detached is called when the peer detaches the link or violates the protocol on it. err is nil
+	// if the peer gave no error. The link is out of service, and the owner must answer with
+	// Link.Detach. Detached is not called if Link.Detach came first.
 	Detached(closed bool, err *amqp.Error)
-	// Lost is called when the link ends without a detach. connection is true if the connection ended, and false if only the session
-	// did.
+	// Lost is called when the link ends without a detach. connection is true if the connection
+	// ended, and false if only the session did.
 	Lost(connection bool)
 }
 
@@ -35,9 +36,10 @@ var (
 	errAttachSize = errors.New("the attach does not fit into a frame of the peer")
 )
 
-// Attach attaches a link on c, in the session for class, with the name, role and termini of a. It fills in the handle, the settle
-// modes and the initial delivery count (RT L10), and adds a random suffix to a.Name if the name is in use. The link is not in
-// service until the owner binds it. After an error there is no link and no attach has been sent.
+// Attach attaches a link on c, in the session for class, with the name, role and termini of a. It
+// fills in the handle, the settle modes and the initial delivery count (RT L10), and adds a random
+// suffix to a.Name if the name is in use. The link is not in service until the owner binds it.
+// After an error there is no link and no attach has been sent.
 func (k *Core) Attach(c *Conn, class SessionClass, a *amqp.Attach, owner LinkOwner) (*Link, error) {
 	return k.attachInSession(c, func(lc *lockedConn) (*session, error) { return lc.classSession(class) }, a, owner)
 }
@@ -73,9 +75,9 @@ func (co *core) prepareLink(lc *lockedConn, choose func(*lockedConn) (*session, 
 		return nil, err
 	}
 	for name := a.Name; lc.hasOwnLink(a.Name, a.Role); {
-		// The name can be in use if two peers have the same container id, or if a peer reconnects before its old connection is seen
-		// to be lost. A second link with that name would end the connection (RT E8) or steal the first link, in any session (AMQP
-		// part 2 §2.6.1).
+		// The name can be in use if two peers have the same container id, or if a peer reconnects
+		// before its old connection is seen to be lost. A second link with that name would end the
+		// connection (RT E8) or steal the first link, in any session (AMQP part 2 §2.6.1).
 		a.Name = name + "@" + RandomName()
 	}
 	if !lc.eng.TakesAttach(a) { // an oversized attach would end the connection, or lose part of the request
@@ -104,14 +106,16 @@ func (l *Link) EndError() *amqp.Error {
 // Conn returns the connection that the link is on.
 func (l *Link) Conn() *Conn { return l.conn }
 
-// Detach sends the router's detach, either first or in answer to the peer's. The owner gets no further callbacks.
+// Detach sends the router's detach, either first or in answer to the peer's. The owner gets no
+// further callbacks.
 func (l *Link) Detach(closed bool, err *amqp.Error) {
 	l.owner = nil
 	c := l.conn
 	b := l.core.newBatch()
 	lc := c.lock()
 	if l.in != nil {
-		// The reader owns any partly received message, and aborts it when the peer's detach arrives.
+		// The reader owns any partly received message, and aborts it when the peer's detach
+		// arrives.
 		l.in.amqp.TellAnswer = true
 	} else {
 		lc.closeOut(l.out, b)
@@ -142,9 +146,10 @@ type AddressHold struct {
 	addr *addressEntry
 }
 
-// HoldAddress keeps the entry of a mobile address in the table until Release. The entry is that of the given phase, 0 to 9, or of
-// the address's fallback. It is balanced if no configuration matches or the configuration says unavailable (RT A2). The result is
-// nil if written is not a mobile address.
+// HoldAddress keeps the entry of a mobile address in the table until Release. The entry is that of
+// the given phase, 0 to 9, or of the address's fallback. It is balanced if no configuration matches
+// or the configuration says unavailable (RT A2). The result is nil if written is not a mobile
+// address.
 func (k *Core) HoldAddress(written string, phase int, fallback bool) *AddressHold {
 	digit := byte('0' + phase)
 	if fallback {
@@ -175,13 +180,14 @@ func (h *AddressHold) Release() {
 	h.core.dropIfUnused(h.addr)
 }
 
-// Bind puts an attached link into service as an ordinary producer or consumer of an address (RT A11, A12), or of its fallback (RT
-// A16). a is the peer's attach.
+// Bind puts an attached link into service as an ordinary producer or consumer of an address
+// (RT A11, A12), or of its fallback (RT A16). a is the peer's attach.
 func (l *Link) Bind(h *AddressHold, a *amqp.Attach, fallback bool) {
 	l.bindEntry(h.addr, h.Text(), a, fallback)
 }
 
-// bindEntry is Bind for a table entry. Messages that arrive on the link are addressed to text. A link that has closed is not bound.
+// bindEntry is Bind for a table entry. Messages that arrive on the link are addressed to text. A
+// link that has closed is not bound.
 func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback bool) {
 	c := l.conn
 	lc := c.lock()
@@ -210,7 +216,8 @@ func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback
 	}
 }
 
-// addAsConsumer makes an out-link a consumer of an address. It returns false if the link has closed.
+// addAsConsumer makes an out-link a consumer of an address. It returns false if the link has
+// closed.
 func (l *Link) addAsConsumer(to *addressEntry) bool {
 	lc := l.conn.lock()
 	if l.out.closed {
@@ -242,9 +249,10 @@ func attachedEvent(own *Link, a *amqp.Attach) event {
 	return event{kind: eventCall, call: func(*core) { own.notifyOwner(func(o LinkOwner) { o.Attached(a) }) }}
 }
 
-// A SessionClass selects the session for a link that the router attaches. Each class has one session on a connection. It is begun
-// with the first link, and again if the peer ends it (RT E12, L35). A class gets further sessions when the peer's handle-max is
-// reached. A link of LoneSession has a session to itself. For routed links, see routedSession.
+// A SessionClass selects the session for a link that the router attaches. Each class has one
+// session on a connection. It is begun with the first link, and again if the peer ends it (RT E12,
+// L35). A class gets further sessions when the peer's handle-max is reached. A link of LoneSession
+// has a session to itself. For routed links, see routedSession.
 type SessionClass uint8
 
 // The session classes.
@@ -258,8 +266,8 @@ const (
 	LoneSession SessionClass = 255
 )
 
-// hasOwnLink reports whether one of the router's own sessions has a link with this name and role, including one that is still
-// detaching.
+// hasOwnLink reports whether one of the router's own sessions has a link with this name and role,
+// including one that is still detaching.
 func (lc *lockedConn) hasOwnLink(name string, role amqp.Role) bool {
 	has := func(s *session) bool { return !s.s.Ended() && s.s.HasLink(name, role) }
 	for _, list := range lc.ownSessions {
@@ -296,8 +304,9 @@ func (lc *lockedConn) classSession(class SessionClass) (*session, error) {
 	return nil, err
 }
 
-// loneSession returns a session without links: an earlier lone session whose link has ended, or a new one. If the only free
-// channels are those reserved for the session classes, it returns the shared client session.
+// loneSession returns a session without links: an earlier lone session whose link has ended, or a
+// new one. If the only free channels are those reserved for the session classes, it returns the
+// shared client session.
 func (lc *lockedConn) loneSession() (*session, error) {
 	lc.dedicatedSessions = slices.DeleteFunc(lc.dedicatedSessions, func(s *session) bool { return s.s.Ended() })
 	for _, s := range lc.dedicatedSessions {
@@ -341,7 +350,8 @@ func (c *Conn) hasOwnReceiver(name string) bool {
 	return c.lock().hasOwnLink(name, amqp.RoleReceiver)
 }
 
-// isRefusal reports whether the peer's attach lacks the terminus that was requested, which refuses the link (RT E18).
+// isRefusal reports whether the peer's attach lacks the terminus that was requested, which refuses
+// the link (RT E18).
 func (l *Link) isRefusal(a *amqp.Attach) bool {
 	return (l.out != nil && a.Target == nil) || (l.in != nil && a.Source == nil)
 }
@@ -363,7 +373,8 @@ func (l *Link) putInService() {
 	l.core.scheduleFlush(c)
 }
 
-// showAsUp makes management show a link that carries nothing as up, and not as blocked for its lack of credit.
+// showAsUp makes management show a link that carries nothing as up, and not as blocked for its lack
+// of credit.
 func (l *Link) showAsUp() {
 	l.conn.lock()
 	defer l.conn.unlock()

@@ -14,8 +14,9 @@ import (
 // a client that attaches links faster than they are answered (QUEUE 3.9).
 
 const (
-	// attachWindow is the cost, in bytes, of a user's unanswered attaches at which its next attaches wait. It keeps the work that the
-	// user has queued at a broker, ahead of other users' messages, to a few milliseconds.
+	// attachWindow is the cost, in bytes, of a user's unanswered attaches at which its next
+	// attaches wait. It keeps the work that the user has queued at a broker, ahead of other users'
+	// messages, to a few milliseconds.
 	attachWindow = 128 << 10
 	// attachOverhead is the cost of an attach in bytes, in addition to its variable-length fields.
 	attachOverhead = 512
@@ -23,7 +24,8 @@ const (
 	// attaches need not wait. A waiting reader holds its read buffer, and a user may have thousands
 	// of connections that attach one link each.
 	smallTurn = 4 << 10
-	// attachPeriod bounds how long an unanswered attach counts: for the rest of its period, and the next.
+	// attachPeriod bounds how long an unanswered attach counts: for the rest of its period, and the
+	// next.
 	attachPeriod = 250 * time.Millisecond
 )
 
@@ -35,8 +37,8 @@ type attachWindows struct {
 	sweepAt int // the size of byUser at which idle windows are removed
 }
 
-// A userWindow counts the cost of one user's unanswered attaches, on all its connections. An attach that its client has detached again
-// still counts, because the broker has to handle it.
+// A userWindow counts the cost of one user's unanswered attaches, on all its connections. An attach
+// that its client has detached again still counts, because the broker has to handle it.
 type userWindow struct {
 	period  int64
 	cost    [2]int        // the cost of unanswered attaches from this period and the previous period
@@ -63,12 +65,14 @@ func (t *attachTurn) counts(now int64) bool {
 // applies to clients and restricted edge routers. Other routers slow their own clients.
 func (c *Conn) isPaced() bool { return c.servesClients() || c.sponsor() != "" }
 
-// isEnding reports whether the router has begun to close the connection, so that its reader must not wait.
+// isEnding reports whether the router has begun to close the connection, so that its reader must
+// not wait.
 func (c *Conn) isEnding() bool {
 	return c.r.stopping.Load() || c.killed.Load() || c.locked.eng.CloseSent()
 }
 
-// paceAttaches waits until the client may attach the links among the batch's events, and charges them to its user.
+// paceAttaches waits until the client may attach the links among the batch's events, and charges
+// them to its user.
 func (cr *connReader) paceAttaches() {
 	if !cr.isPaced() {
 		return
@@ -90,8 +94,8 @@ func (cr *connReader) paceAttaches() {
 	}
 }
 
-// takeAttachTurn waits until the user's window has space, and charges count attaches to it. A user's readers are served in order. No connection
-// may be locked.
+// takeAttachTurn waits until the user's window has space, and charges count attaches to it. A
+// user's readers are served in order. No connection may be locked.
 func (cr *connReader) takeAttachTurn(each, count int) *attachTurn {
 	all := &cr.r.attachWindows
 	user := cr.quotaUser()
@@ -196,14 +200,15 @@ func (r *Router) endAttachTurn(turn **attachTurn) {
 	}
 }
 
-// Dispositions, flows and detaches need no credit, so a peer can pile them up on a connection that many clients share. The router then
-// reads that peer more slowly (QUEUE 3.9).
+// Dispositions, flows and detaches need no credit, so a peer can pile them up on a connection that
+// many clients share. The router then reads that peer more slowly (QUEUE 3.9).
 
 const (
-	// congestedOutput is the unwritten output at which a shared connection is congested. Transfers stop well before that, at
-	// outputHighWater.
+	// congestedOutput is the unwritten output at which a shared connection is congested. Transfers
+	// stop well before that, at outputHighWater.
 	congestedOutput = 4 << 20
-	// congestionQuantum is how many bytes a reader may add to congested connections between two waits.
+	// congestionQuantum is how many bytes a reader may add to congested connections between two
+	// waits.
 	congestionQuantum = 64 << 10
 	// congestionPause is the length of one wait.
 	congestionPause = 100 * time.Millisecond
@@ -220,7 +225,8 @@ func (lc *lockedConn) isCongested() bool {
 	return lc.writing && lc.eng.Pending() > congestedOutput && !lc.dead && lc.opts.Role != RoleNormal
 }
 
-// noteCongestion attributes to a batch the output that was added since the last call, if the connection is congested.
+// noteCongestion attributes to a batch the output that was added since the last call, if the
+// connection is congested.
 func (lc *lockedConn) noteCongestion(b *batch) {
 	added := lc.eng.Pending() - lc.pendingSeen
 	lc.pendingSeen += added
@@ -229,7 +235,8 @@ func (lc *lockedConn) noteCongestion(b *batch) {
 	}
 }
 
-// isTrusted reports whether the peer is an embedded broker or an interior router. Unlike other peers, it does not stop reading on purpose.
+// isTrusted reports whether the peer is an embedded broker or an interior router. Unlike other
+// peers, it does not stop reading on purpose.
 func (c *Conn) isTrusted() bool {
 	return c.opts.Broker != "" || c.opts.Role == RoleInterRouter || c.isUplink()
 }
@@ -257,7 +264,8 @@ func (cr *connReader) awaitCongested() {
 	})
 }
 
-// awaitWrite waits, for at most limit, until a congested connection has ended its current write. It reports whether it was congested.
+// awaitWrite waits, for at most limit, until a congested connection has ended its current write. It
+// reports whether it was congested.
 func (c *Conn) awaitWrite(limit time.Duration) bool {
 	lc := c.lock()
 	if !lc.isCongested() {

@@ -15,8 +15,8 @@ type partialDelivery struct {
 	in      *inLink
 	id      amqp.Serial
 	settled bool
-	// settledEarly is set if the sender settles with a disposition before the last frame. It takes effect when the message is
-	// complete (RT F67).
+	// settledEarly is set if the sender settles with a disposition before the last frame. It takes
+	// effect when the message is complete (RT F67).
 	settledEarly bool
 
 	startedAt int64 // arrival of the first frame, on the router's clock
@@ -49,11 +49,13 @@ func (p *partialDelivery) message(in *inLink) message {
 	return message{in: in, id: p.id, settled: p.settled, format: p.format, state: p.state, payload: p.buf, tag: p.tag, startedAt: p.startedAt}
 }
 
-// maxParseWork is how many bytes the router parses of one message, over all attempts, before it stops trying at every frame.
+// maxParseWork is how many bytes the router parses of one message, over all attempts, before it
+// stops trying at every frame.
 const maxParseWork = 1 << 20
 
-// isDueForParsing reports whether the message's first sections must be parsed again. Any frame may complete the sections of a stream, whose
-// sender may then pause. After maxParseWork the buffer must double first, or tiny frames would cost quadratic time.
+// isDueForParsing reports whether the message's first sections must be parsed again. Any frame may
+// complete the sections of a stream, whose sender may then pause. After maxParseWork the buffer
+// must double first, or tiny frames would cost quadratic time.
 func (p *partialDelivery) isDueForParsing() bool {
 	return p.parseWork < maxParseWork || len(p.buf) >= min(2*p.parsedLen, streamThreshold)
 }
@@ -70,8 +72,9 @@ func (in *inLink) endPartial() {
 	in.partial = nil
 }
 
-// handlePartialFrame handles one frame of a delivery that has several: it forwards, buffers or discards the payload according to
-// the state of p, or ends an aborted delivery. It lifts the session's window for a long message.
+// handlePartialFrame handles one frame of a delivery that has several: it forwards, buffers or
+// discards the payload according to the state of p, or ends an aborted delivery. It lifts the
+// session's window for a long message.
 func (cr *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp.Transfer, payload []byte) {
 	p.settled = p.settledEarly || t.Settled.V
 	p.size += len(payload)
@@ -102,8 +105,9 @@ func (cr *connReader) handlePartialFrame(in *inLink, p *partialDelivery, t *amqp
 	}
 }
 
-// bufferFrame buffers one frame of a message. It adds a complete message to the batch, and starts to stream one that is long enough
-// (RT F59). It refuses a message that exceeds the available memory or its bufferedSizeLimit. more is the frame's more flag.
+// bufferFrame buffers one frame of a message. It adds a complete message to the batch, and starts
+// to stream one that is long enough (RT F59). It refuses a message that exceeds the available
+// memory or its bufferedSizeLimit. more is the frame's more flag.
 func (cr *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte, more bool) {
 	staysWhole := (in.prefersWhole || p.forQueues) && (len(p.buf) < streamThreshold || cr.growLarge(p, len(payload)))
 	if !cr.appendPart(in, p, payload, more) {
@@ -169,8 +173,9 @@ func (cr *connReader) bufferFrame(in *inLink, p *partialDelivery, payload []byte
 	cr.freePartial(p)
 }
 
-// startRoutedStream buffers the frames of a message on a routed link until its header has arrived, and then starts to forward it
-// (RT F59). It refuses a message that is malformed or whose delivery tag is too long.
+// startRoutedStream buffers the frames of a message on a routed link until its header has arrived,
+// and then starts to forward it (RT F59). It refuses a message that is malformed or whose delivery
+// tag is too long.
 func (cr *connReader) startRoutedStream(in *inLink, p *partialDelivery, payload []byte, more bool) {
 	if p.buf != nil {
 		p.buf = append(p.buf, payload...)
@@ -201,8 +206,9 @@ func (cr *connReader) startRoutedStream(in *inLink, p *partialDelivery, payload 
 	p.tag = nil
 }
 
-// noMemoryOutcome returns the outcome for a message that has no space for n more bytes. If even an idle router would refuse the
-// message, the outcome says so, because resending cannot help. Otherwise it counts a memory refusal.
+// noMemoryOutcome returns the outcome for a message that has no space for n more bytes. If even an
+// idle router would refuse the message, the outcome says so, because resending cannot help.
+// Otherwise it counts a memory refusal.
 func (cr *connReader) noMemoryOutcome(in *inLink, p *partialDelivery, n int) amqp.Raw {
 	outcome, size, limit := memoryRefusal(in), len(p.buf)+n, cr.r.partialLimit(p)
 	switch {
@@ -217,8 +223,8 @@ func (cr *connReader) noMemoryOutcome(in *inLink, p *partialDelivery, n int) amq
 	return outcome
 }
 
-// bufferedSizeLimit returns the size limit of a message that must be complete before it is forwarded (RT F62), or 0 if it may be
-// streamed.
+// bufferedSizeLimit returns the size limit of a message that must be complete before it is
+// forwarded (RT F62), or 0 if it may be streamed.
 func (m *message) bufferedSizeLimit() int {
 	switch f := m.fwd; {
 	case f.exchange != nil && f.exchange.needsWholeMessage():
@@ -243,7 +249,8 @@ func rejectTooLong(limit int) amqp.Raw {
 		Description: fmt.Sprintf("Message size exceeded: this address accepts at most %d bytes", limit)})
 }
 
-// refusePartial refuses a message that would take too much memory, and discards its remaining frames.
+// refusePartial refuses a message that would take too much memory, and discards its remaining
+// frames.
 func (cr *connReader) refusePartial(in *inLink, p *partialDelivery, outcome amqp.Raw, more bool) {
 	cr.routeBuffered() // earlier messages of this link go first
 	m := p.message(in)
@@ -254,8 +261,9 @@ func (cr *connReader) refusePartial(in *inLink, p *partialDelivery, outcome amqp
 	cr.freePartial(p)
 }
 
-// routePartial registers a message of several frames, chooses its destinations, and sends them m, the part received so far. If it
-// is refused or has no destination, its remaining frames are discarded and it is settled after the last.
+// routePartial registers a message of several frames, chooses its destinations, and sends them m,
+// the part received so far. If it is refused or has no destination, its remaining frames are
+// discarded and it is settled after the last.
 func (cr *connReader) routePartial(p *partialDelivery, m *message) {
 	b, in := cr.b, m.in
 	cr.checkCC(m)
@@ -304,8 +312,9 @@ func (cr *connReader) routePartial(p *partialDelivery, m *message) {
 	cr.sendCopies(m, legs, p)
 }
 
-// newStream creates the stream for one destination and adds it to p.copies. A stream to another router gets a dedicated link if
-// possible, which replaces l.out, so that it blocks no other message (RT F60).
+// newStream creates the stream for one destination and adds it to p.copies. A stream to another
+// router gets a dedicated link if possible, which replaces l.out, so that it blocks no other
+// message (RT F60).
 func (cr *connReader) newStream(l *leg, p *partialDelivery) *stream {
 	if l.out.needsStreamLink(l.a) {
 		if own := l.out.conn.acquireStreamLink(l.out.neighbour); own != nil {
@@ -317,7 +326,8 @@ func (cr *connReader) newStream(l *leg, p *partialDelivery) *stream {
 	return s
 }
 
-// needsStreamLink reports whether a stream to address a gets a dedicated link instead of out (IR 1.8).
+// needsStreamLink reports whether a stream to address a gets a dedicated link instead of out
+// (IR 1.8).
 func (out *outLink) needsStreamLink(a *addressEntry) bool {
 	offered := out.conn.remote.Load().offersStreamLinks
 	if out.isInterRouter() {
@@ -326,8 +336,8 @@ func (out *outLink) needsStreamLink(a *addressEntry) bool {
 	return offered && a != nil && out.conn.opts.Role == RoleEdge
 }
 
-// continueStream forwards one more frame to each copy, or aborts the copies if t is aborted. The last frame ends the partial
-// delivery and applies any deferred settlement.
+// continueStream forwards one more frame to each copy, or aborts the copies if t is aborted. The
+// last frame ends the partial delivery and applies any deferred settlement.
 func (cr *connReader) continueStream(in *inLink, p *partialDelivery, t *amqp.Transfer, payload []byte) {
 	b := cr.b
 	if t.Aborted {
@@ -382,9 +392,9 @@ func (cr *connReader) forgetAborted(in *inLink, p *partialDelivery) {
 	cr.b.returnCredit(in, false)
 }
 
-// applyDeferredSettlement acts on a settlement that occurred while the message was still arriving (RT F57, F67). The sender's
-// settlement unregisters the delivery, returns its credit and is passed on to the receivers. A receiver's is passed on to the
-// sender.
+// applyDeferredSettlement acts on a settlement that occurred while the message was still arriving
+// (RT F57, F67). The sender's settlement unregisters the delivery, returns its credit and is passed
+// on to the receivers. A receiver's is passed on to the sender.
 func (cr *connReader) applyDeferredSettlement(p *partialDelivery) {
 	d := p.d
 	if d == nil {
@@ -413,8 +423,8 @@ func (cr *connReader) applyDeferredSettlement(p *partialDelivery) {
 	}
 }
 
-// finishDiscard settles a discarded message after its last frame, according to p.failure. An aborted one is only unregistered, and
-// its credit returned.
+// finishDiscard settles a discarded message after its last frame, according to p.failure. An
+// aborted one is only unregistered, and its credit returned.
 func (cr *connReader) finishDiscard(in *inLink, p *partialDelivery, aborted bool) {
 	if aborted {
 		cr.forgetAborted(in, p)

@@ -8,19 +8,22 @@ import (
 	"qdrouter/internal/base/bufpool"
 )
 
-// This file holds the frames of a message until it is routed. They are in one of three places, tried in this order:
+// This file holds the frames of a message until it is routed. They are in one of three places,
+// tried in this order:
 //
 //   - the read buffer, while they follow each other there and the read lasts. Nothing is charged.
-//   - a pooled buffer, for a message that starts with a large frame. Its capacity is charged to the sender's account.
+//   - a pooled buffer, for a message that starts with a large frame. Its capacity is charged to the
+//     sender's account.
 //   - an allocated buffer that grows by doubling. Its capacity is charged in the same way.
 //
 // A large message to a queue's consumer then moves to a buffer that growLarge allocates.
 
-// pooledPartialSize is the size of a pooled buffer. It fits a message at the streaming threshold plus the frame that crosses it.
+// pooledPartialSize is the size of a pooled buffer. It fits a message at the streaming threshold
+// plus the frame that crosses it.
 const pooledPartialSize = streamThreshold + 65536
 
-// pooledPartialLimit is the size of incomplete messages up to which a connection still takes pooled buffers, which are larger than
-// their contents.
+// pooledPartialLimit is the size of incomplete messages up to which a connection still takes pooled
+// buffers, which are larger than their contents.
 const pooledPartialLimit = 1 << 20
 
 // An inPlaceMessage locates a message whose frames are being joined inside the read buffer, which
@@ -31,13 +34,15 @@ type inPlaceMessage struct {
 	frameEnd   int     // offset at which the message's latest frame ended, before its payload was moved
 }
 
-// A retainedBuffer is the pooled buffer of a complete message, which is in use until the batch has run.
+// A retainedBuffer is the pooled buffer of a complete message, which is in use until the batch has
+// run.
 type retainedBuffer struct {
 	buffer  *bufpool.Buffer
 	charged int
 }
 
-// appendPart adds a frame's payload to a message, and reports false if there is no memory for it. more is the transfer's more flag.
+// appendPart adds a frame's payload to a message, and reports false if there is no memory for it.
+// more is the transfer's more flag.
 func (cr *connReader) appendPart(in *inLink, p *partialDelivery, payload []byte, more bool) bool {
 	if cr.joinInPlace(in, p, payload, more) {
 		return true
@@ -62,7 +67,8 @@ func (cr *connReader) joinInPlace(in *inLink, p *partialDelivery, payload []byte
 		*j = inPlaceMessage{in: in, start: from, end: from + len(payload), frameEnd: from + len(payload)}
 	case j.in == in && j.frameEnd+amqp.FrameHeaderSize <= from &&
 		j.frameEnd+int(binary.BigEndian.Uint32(cr.borrowed[j.frameEnd:])) == from+len(payload):
-		// This is the very next frame. Any frame in between may still be referred to, and must not be overwritten.
+		// This is the very next frame. Any frame in between may still be referred to, and must not
+		// be overwritten.
 		j.end += copy(cr.borrowed[j.end:], payload)
 		j.frameEnd = from + len(payload)
 	default:
@@ -81,17 +87,17 @@ func (cr *connReader) offsetOf(payload []byte) (offset int, ok bool) {
 	return int(at), at < readBufferSize
 }
 
-// leaveReadBuffer copies an incomplete message out of the read buffer, at the end of a read. It refuses the message if there is no
-// memory.
+// leaveReadBuffer copies an incomplete message out of the read buffer, at the end of a read. It
+// refuses the message if there is no memory.
 func (cr *connReader) leaveReadBuffer() {
 	if in := cr.joining.in; in != nil && !cr.growBuffer(in, in.partial, 0, true) {
 		cr.refusePartial(in, in.partial, cr.noMemoryOutcome(in, in.partial, 0), true)
 	}
 }
 
-// growBuffer moves a message to a buffer with space for n more bytes and charges it to the peer, or reports false if there is no
-// memory. more says that further frames follow. It doubles the capacity, within the message's limits, because append grows a long
-// slice by only a quarter.
+// growBuffer moves a message to a buffer with space for n more bytes and charges it to the peer, or
+// reports false if there is no memory. more says that further frames follow. It doubles the
+// capacity, within the message's limits, because append grows a long slice by only a quarter.
 func (cr *connReader) growBuffer(in *inLink, p *partialDelivery, n int, more bool) bool {
 	need := len(p.buf) + n
 	first := p.buf == nil || cr.joining.in == in
@@ -145,8 +151,9 @@ func (cr *connReader) growLarge(p *partialDelivery, n int) (stays bool) {
 	return stays
 }
 
-// appendPieces is append in 64 KiB steps. Copying megabytes into untouched memory takes tens of milliseconds, during which the
-// goroutine cannot be preempted. The garbage collector would wait for it, and so would the other connections.
+// appendPieces is append in 64 KiB steps. Copying megabytes into untouched memory takes tens of
+// milliseconds, during which the goroutine cannot be preempted. The garbage collector would wait
+// for it, and so would the other connections.
 func appendPieces(b, p []byte) []byte {
 	for len(p) > 0 {
 		n := min(len(p), 64<<10)
@@ -196,7 +203,8 @@ func (cr *connReader) freePartial(p *partialDelivery) {
 	cr.chargeBuffer(p)
 }
 
-// dropBuffer releases p's buffer, or ends its joining in the read buffer. It leaves the charge unchanged.
+// dropBuffer releases p's buffer, or ends its joining in the read buffer. It leaves the charge
+// unchanged.
 func (cr *connReader) dropBuffer(p *partialDelivery) {
 	if p.in == cr.joining.in {
 		cr.joining.in = nil
@@ -206,8 +214,9 @@ func (cr *connReader) dropBuffer(p *partialDelivery) {
 	p.pooled = nil
 }
 
-// moveToMessage overwrites m with the complete message in p, then clears p and keeps it for reuse, so the caller must not use p
-// again. Unless m owns the bytes, they stay valid only until releaseRetained or the end of the read.
+// moveToMessage overwrites m with the complete message in p, then clears p and keeps it for reuse,
+// so the caller must not use p again. Unless m owns the bytes, they stay valid only until
+// releaseRetained or the end of the read.
 func (cr *connReader) moveToMessage(p *partialDelivery, m *message) {
 	*m = p.message(p.in)
 	switch {
@@ -223,7 +232,8 @@ func (cr *connReader) moveToMessage(p *partialDelivery, m *message) {
 	cr.sparePartial = p
 }
 
-// releaseRetained frees the buffers of complete messages. They must have been routed, and the batch run.
+// releaseRetained frees the buffers of complete messages. They must have been routed, and the batch
+// run.
 func (cr *connReader) releaseRetained() {
 	for _, g := range cr.b.retained {
 		cr.chargePartialBytes(-g.charged)

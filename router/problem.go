@@ -14,7 +14,8 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// This file finds the problems of the router and its neighbours, and problem_link.go those of its clients (MG 18).
+// This file finds the problems of the router and its neighbours, and problem_link.go those of its
+// clients (MG 18).
 
 // DetectProblems calls raise for each of the router's current problems. It must not be called from
 // the core, or concurrently.

@@ -9,7 +9,8 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// minRejections is the number of rejections below which a consumer does not count as rejecting everything.
+// minRejections is the number of rejections below which a consumer does not count as rejecting
+// everything.
 const minRejections = 5
 
 // stuckLimit is how long a blocked link must settle nothing to count as stuck, and not as busy.
@@ -87,12 +88,14 @@ func (s *suspectLink) mayHaveConsumerProblem() bool {
 // embedded broker detects the problems of its own consumers.
 func (s *suspectLink) isConsumer() bool { return s.l.out != nil && !s.embedded }
 
-// omitsShards reports whether the link is a transacted consumer that cannot use all the shards of its external queue.
+// omitsShards reports whether the link is a transacted consumer that cannot use all the shards of
+// its external queue.
 func (s *suspectLink) omitsShards() bool {
 	return s.external && s.l.out != nil && s.l.out.omitsShards.Load()
 }
 
-// causedBy returns a problem of the link's address that the peer of c causes. Only operators may read it.
+// causedBy returns a problem of the link's address that the peer of c causes. Only operators may
+// read it.
 func (s *suspectLink) causedBy(c *Conn, kind problem.Kind, severity problem.Severity, format string, args ...any) problem.Problem {
 	p := kind.New(severity, fmt.Sprintf("%s, connection %d", s.key.Text(), c.opts.ID), format, args...)
 	p.Address, p.Connection = s.key.Text(), c.opts.ID

@@ -60,8 +60,9 @@ func (cr *connReader) noteUnroutable(m *message, rejected bool) {
 	cr.r.opts.Problems.Note(p.Advising(incident.RemedyFor(why)))
 }
 
-// isAddressedBySender reports whether m is here because its sender chose the address name, and not because a router expected a receiver or
-// made a copy. An edge router annotates a tenant's message with its full address (EDGE 2.7).
+// isAddressedBySender reports whether m is here because its sender chose the address name, and not
+// because a router expected a receiver or made a copy. An edge router annotates a tenant's message
+// with its full address (EDGE 2.7).
 func (cr *connReader) isAddressedBySender(m *message, name string) bool {
 	switch {
 	case m.in.isInterRouter():

@@ -74,7 +74,8 @@ type brokerFlow struct {
 	private    bool // the link leads to an external broker
 	revocation revocation
 
-	// Both ends count deliveries from zero. offer holds the count up to which out has credit, and the offerDrain flag.
+	// Both ends count deliveries from zero. offer holds the count up to which out has credit, and
+	// the offerDrain flag.
 	offer   atomic.Uint64
 	paused  atomic.Bool // a consumer is offered no credit; see PauseQueues
 	arrived uint32      // deliveries that have reached out; guarded by out's connection
@@ -114,7 +115,8 @@ type brokerFlow struct {
 const (
 	offerDrain = 1 << 32
 	maxOffer   = 1 << 30
-	// brokerWindow is the most credit that an embedded broker gives a sender, unless it is asked for more.
+	// brokerWindow is the most credit that an embedded broker gives a sender, unless it is asked
+	// for more.
 	brokerWindow = 250
 	// scarceCredit identifies a shard that is near its size limit: the shard's link has never had
 	// more than this credit.
@@ -226,9 +228,9 @@ func (qe *queueEnd) browsesPausedShard(bl *brokerLink) bool {
 	return qe.browser != nil && (qe.paused || bl.paused.Load())
 }
 
-// updateCredit sets the credit of an incoming link to the credit on offer, reduced by a producer pause or the listener's
-// linkCapacity. It also passes on the drain flag and records since when the link has had no credit. It skips a link that is closed
-// or whose credit is withheld.
+// updateCredit sets the credit of an incoming link to the credit on offer, reduced by a producer
+// pause or the listener's linkCapacity. It also passes on the drain flag and records since when the
+// link has had no credit. It skips a link that is closed or whose credit is withheld.
 func (lc *lockedConn) updateCredit(in *inLink) {
 	if in.closed || in.credit.IsWithheld() {
 		return
@@ -268,7 +270,8 @@ func (in *inLink) usedCredit() amqp.Serial {
 // isPaused reports whether a router on the path of a sender's link has paused its producer.
 func (x *brokerFlow) isPaused() bool { return x.offer.Load()&offerDrain != 0 }
 
-// senderDrained reports to the outgoing link that a broker has drained n credit, and updates the credit of in.
+// senderDrained reports to the outgoing link that a broker has drained n credit, and updates the
+// credit of in.
 func (lc *lockedConn) senderDrained(in *inLink, n uint32, b *batch) {
 	if bl := in.brokerLink; bl != nil {
 		bl.routed += n
@@ -291,7 +294,8 @@ func (b *batch) flushDrained() {
 	b.drained = b.drained[:0]
 }
 
-// applyOfferEvent handles an event from the other end of a broker link: a new offer, or drained credit.
+// applyOfferEvent handles an event from the other end of a broker link: a new offer, or drained
+// credit.
 func (lc *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 	if w.kind == linkEventOffer {
 		w.via.binding.kept.NoteCredit()
@@ -316,8 +320,8 @@ func (lc *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 	}
 }
 
-// afterQueueTransmit calls sendQueued to update the offers after a delivery has come through a broker link. That is needed only
-// with several shards or a pending drain.
+// afterQueueTransmit calls sendQueued to update the offers after a delivery has come through a
+// broker link. That is needed only with several shards or a pending drain.
 func (lc *lockedConn) afterQueueTransmit(out *outLink, b *batch) {
 	qe := out.queueEnd
 	if qe == nil || !out.up || out.closed {
@@ -342,9 +346,9 @@ func (m *message) queueEnd() *queueEnd {
 // nil.
 func (qe *queueEnd) leadsToEmbedded() bool { return qe != nil && !qe.external }
 
-// assignBrokerLink enlists a message in its transaction, if any. On a path to a queue it also disables normal forwarding, sets
-// m.via to the chosen broker link (nil if m is refused or held), and uses one credit of that link. It returns the buffer that must keep
-// the message, or nil.
+// assignBrokerLink enlists a message in its transaction, if any. On a path to a queue it also
+// disables normal forwarding, sets m.via to the chosen broker link (nil if m is refused or held),
+// and uses one credit of that link. It returns the buffer that must keep the message, or nil.
 func (lc *lockedConn) assignBrokerLink(m *message, b *batch) *outbox.Buffer {
 	qe := m.queueEnd()
 	var t *transaction
@@ -429,8 +433,8 @@ func (qe *queueEnd) chooseLink(bound queuelink.Host) (best *brokerLink) {
 	return best
 }
 
-// composeForQueue fills in o, the copy of a message that passes through a broker link, and counts it for the address. It strips the
-// router's annotations, which a queue does not store.
+// composeForQueue fills in o, the copy of a message that passes through a broker link, and counts
+// it for the address. It strips the router's annotations, which a queue does not store.
 func (r *Router) composeForQueue(m *message, o *outTransfer, b *batch) {
 	o.via = m.via
 	o.tag = m.tag
@@ -445,7 +449,8 @@ func (r *Router) composeForQueue(m *message, o *outTransfer, b *batch) {
 	}
 }
 
-// strippedParts returns the message without the router's annotations. The middle part is in b.arena.
+// strippedParts returns the message without the router's annotations. The middle part is in
+// b.arena.
 func (m *message) strippedParts(b *batch) [3][]byte {
 	start := len(b.arena)
 	b.arena = m.notes.AppendStripped(b.arena)
@@ -510,7 +515,8 @@ func (it *queuedDelivery) mayBeOvertaken() bool {
 	return bl == nil || amqp.Serial(bl.arrived).Before(amqp.Serial(bl.mostOffered))
 }
 
-// fromQueue reports whether a copy comes straight from an embedded queue: through a broker link or a link route.
+// fromQueue reports whether a copy comes straight from an embedded queue: through a broker link or
+// a link route.
 func (dc *deliveryCopy) fromQueue() bool {
 	return dc.out.queueHost != "" || (dc.d.in != nil && dc.d.in.leadsToBroker())
 }

@@ -9,7 +9,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file tells a queue what only the client's router can know about a consumer's outcomes (QUEUE 3.11, 3.12).
+// This file tells a queue what only the client's router can know about a consumer's outcomes
+// (QUEUE 3.11, 3.12).
 
 // releaseForQueue returns the state that tells a queue that the client itself has released a
 // message in sess, or nil if a plain release is to be passed on. Releases in a transacted session
@@ -40,7 +41,8 @@ func (dc *deliveryCopy) mayReturnBatch() bool {
 	return !alone
 }
 
-// progressInterval is the least time between two reports of the progress of a consumer, or of a session.
+// progressInterval is the least time between two reports of the progress of a consumer, or of a
+// session.
 const progressInterval = int64(250 * time.Millisecond)
 
 // reportProgress shows brokers that a consumer is still working, although their own messages are

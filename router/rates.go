@@ -102,7 +102,8 @@ func (fh frameHandler) postAttach(ev event) {
 	limiter.DelayAttach(ev.link.amqp, func() { fh.r.postCall(arrive) })
 }
 
-// propRateLimited is a flow property with which an interior router tells an edge router that more credit will follow (SEC 9.5).
+// propRateLimited is a flow property with which an interior router tells an edge router that more
+// credit will follow (SEC 9.5).
 const propRateLimited amqp.Symbol = "qd.rate-limited"
 
 var rateLimitedProperties amqp.Raw = amqp.AppendValue(nil, amqp.Map{{Key: propRateLimited, Value: true}})
@@ -138,19 +139,22 @@ func (r *Router) endLinkLimit() {
 // being limited. It exceeds the time for which a message may wait for its queue.
 const limitedFor = 2 * timing.SendPatience
 
-// uplinkWasLimited reports whether this edge router has a rate-limited link, or has recently had one.
+// uplinkWasLimited reports whether this edge router has a rate-limited link, or has recently had
+// one.
 func (r *Router) uplinkWasLimited() bool {
 	return r.limitedLinks.Load() > 0 || r.now() < r.limitedUntil.Load()
 }
 
-// reportBacklog puts the length of the link's queue into any answer to an interior router's flow, for [Router.LiftEdgeLimits].
+// reportBacklog puts the length of the link's queue into any answer to an interior router's flow,
+// for [Router.LiftEdgeLimits].
 func (out *outLink) reportBacklog() {
 	if out.conn.isUplink() {
 		out.amqp.Available = amqp.Some(uint32(out.queue.len()))
 	}
 }
 
-// rateLimitedFirst moves the copy for a rate-limited uplink to the front, where it holds the credit of a presettled multicast.
+// rateLimitedFirst moves the copy for a rate-limited uplink to the front, where it holds the credit
+// of a presettled multicast.
 func rateLimitedFirst(legs []leg) {
 	if i := slices.IndexFunc(legs, func(l leg) bool { return l.out != nil && l.out.rateLimited.Load() }); i > 0 {
 		legs[0], legs[i] = legs[i], legs[0]

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Readers are divided into shards, one for every few CPUs, so that no lock or counter is shared by all of them. Each
-// shard bounds its read buffers (this file) and coalesces writes while it is busy (coalesce.go).
+// Readers are divided into shards, one for every few CPUs, so that no lock or counter is shared by
+// all of them. Each shard bounds its read buffers (this file) and coalesces writes while it is busy
+// (coalesce.go).
 const (
 	cpusPerShard  = 4
 	readersPerCPU = 4
@@ -35,9 +36,10 @@ func newShards(r *Router) []shard {
 	return shards
 }
 
-// BorrowBuffer returns the buffer to read the connection's socket into, and waits if too many are in use. The router
-// may rearrange the part of it that Input consumes, and may delay the writes that Input causes until other ready
-// connections have been read. ReturnBuffer must follow before the caller waits for the socket.
+// BorrowBuffer returns the buffer to read the connection's socket into, and waits if too many are
+// in use. The router may rearrange the part of it that Input consumes, and may delay the writes
+// that Input causes until other ready connections have been read. ReturnBuffer must follow before
+// the caller waits for the socket.
 func (c *Conn) BorrowBuffer() []byte {
 	// Routers and embedded brokers never wait: a router's HELLOs must be read in time, and one read
 	// from a broker serves many clients. There are few such connections.
@@ -55,8 +57,8 @@ func (c *Conn) ReturnBuffer() {
 	c.shard.gate.leave(&c.reader.slot, c.r.now())
 }
 
-// BufferWanted reports whether another connection is waiting for a buffer. A reader whose socket never runs dry then returns its
-// buffer and borrows again, which puts it at the end of the queue.
+// BufferWanted reports whether another connection is waiting for a buffer. A reader whose socket
+// never runs dry then returns its buffer and borrows again, which puts it at the end of the queue.
 func (c *Conn) BufferWanted() bool {
 	g := &c.shard.gate
 	g.mu.Lock()
@@ -64,11 +66,12 @@ func (c *Conn) BufferWanted() bool {
 	return g.first != nil
 }
 
-// A readGate bounds the readers that hold a buffer and a batch. Without it, hundreds of readers wait for one connection's
-// lock, each with both.
+// A readGate bounds the readers that hold a buffer and a batch. Without it, hundreds of readers
+// wait for one connection's lock, each with both.
 //
-// A reader may block on something else, such as the core or a log. So that it cannot stop all reading, a slot that has
-// been held for two periods of slotLease while others wait no longer counts.
+// A reader may block on something else, such as the core or a log. So that it cannot stop all
+// reading, a slot that has been held for two periods of slotLease while others wait no longer
+// counts.
 type readGate struct {
 	mu          sync.Mutex
 	limit       int
@@ -92,8 +95,8 @@ type readSlot struct {
 	burst   uint64 // the loadMeter burst in which the reader was last seen
 }
 
-// enter takes a slot, waiting until one is free, and reports whether the shard is busy. An urgent reader neither waits nor counts.
-// now and flushing are as for loadMeter.begin.
+// enter takes a slot, waiting until one is free, and reports whether the shard is busy. An urgent
+// reader neither waits nor counts. now and flushing are as for loadMeter.begin.
 func (g *readGate) enter(s *readSlot, urgent bool, now int64, flushing bool) (busy bool) {
 	g.mu.Lock()
 	busy = g.load.begin(s, now, flushing)
@@ -135,7 +138,8 @@ func (g *readGate) take(s *readSlot) {
 	g.held[0]++
 }
 
-// release frees the slot of s, if it still counts, and admits waiting readers. The caller holds g.mu.
+// release frees the slot of s, if it still counts, and admits waiting readers. The caller holds
+// g.mu.
 func (g *readGate) release(s *readSlot) {
 	if age := g.period - s.period; s.counted && age < 2 {
 		g.held[age]--
@@ -144,7 +148,8 @@ func (g *readGate) release(s *readSlot) {
 	g.admit()
 }
 
-// enqueue appends s to the waiting readers, and starts the lease timer unless it is running. The caller holds g.mu.
+// enqueue appends s to the waiting readers, and starts the lease timer unless it is running. The
+// caller holds g.mu.
 func (g *readGate) enqueue(s *readSlot) {
 	if s.granted == nil {
 		s.granted = make(chan struct{}, 1)
@@ -180,8 +185,8 @@ func (g *readGate) admit() {
 	}
 }
 
-// nextPeriod starts a new lease period: it forgets the slots of the period before the last, and admits waiting readers. It rearms
-// its timer while readers still wait.
+// nextPeriod starts a new lease period: it forgets the slots of the period before the last, and
+// admits waiting readers. It rearms its timer while readers still wait.
 func (g *readGate) nextPeriod() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

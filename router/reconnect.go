@@ -7,9 +7,10 @@ import (
 	"qdrouter/internal/departure"
 )
 
-// A Reconnect makes clients reconnect, so that a changed certificate, password or policy applies to them too. It covers the
-// connections that exist when it is created, and closes them gracefully at a limited rate. Client libraries then reconnect by
-// themselves, to the same router or to another one from the failover list in its open frame.
+// A Reconnect makes clients reconnect, so that a changed certificate, password or policy applies to
+// them too. It covers the connections that exist when it is created, and closes them gracefully at
+// a limited rate. Client libraries then reconnect by themselves, to the same router or to another
+// one from the failover list in its open frame.
 type Reconnect struct {
 	ID   uint64 // identity; assigned by AddReconnect
 	Name string
@@ -18,8 +19,9 @@ type Reconnect struct {
 	Listener, User, Vhost string
 
 	PerSecond int // connections closed per second, 1..1000
-	// Reason is sent to the clients with amqp:connection:forced. If it is empty, Proton and rhea get no close frame, and other libraries get
-	// a standard text. Proton for Python stops reading after a close frame, and notices only when it has written two heartbeats.
+	// Reason is sent to the clients with amqp:connection:forced. If it is empty, Proton and rhea
+	// get no close frame, and other libraries get a standard text. Proton for Python stops reading
+	// after a close frame, and notices only when it has written two heartbeats.
 	Reason string
 
 	// Read only.
@@ -48,8 +50,8 @@ type reconnect struct {
 	timer     *Timer
 }
 
-// AddReconnect starts closing the selected client connections. The requester's connection, by, stays open. So do connections to
-// routers, which carry the traffic of other clients.
+// AddReconnect starts closing the selected client connections. The requester's connection, by,
+// stays open. So do connections to routers, which carry the traffic of other clients.
 func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 	if cfg.PerSecond < 1 || cfg.PerSecond > 1000 {
 		return cfg, ErrPerSecond
@@ -90,7 +92,8 @@ func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 	return cfg, err
 }
 
-// makeSpaceForReconnect evicts the oldest finished reconnect if maxReconnects is reached. It reports whether another can be added.
+// makeSpaceForReconnect evicts the oldest finished reconnect if maxReconnects is reached. It
+// reports whether another can be added.
 func (co *core) makeSpaceForReconnect() bool {
 	if co.reconnects.Len() < maxReconnects {
 		return true
@@ -104,7 +107,8 @@ func (co *core) makeSpaceForReconnect() bool {
 	return false
 }
 
-// DeleteReconnect cancels and removes a reconnect. Clients that it has not reached yet stay connected.
+// DeleteReconnect cancels and removes a reconnect. Clients that it has not reached yet stay
+// connected.
 func (r *Router) DeleteReconnect(id uint64) error {
 	err := ErrNotFound
 	r.callCore(func(co *core) {
@@ -142,7 +146,8 @@ func (x *reconnect) selects(o *ConnOptions, vhost string) bool {
 	return isClient && matchesListener && matchesUser && matchesVhost
 }
 
-// connEnded counts a selected connection that has ended, and logs the end of the reconnect after the last one.
+// connEnded counts a selected connection that has ended, and logs the end of the reconnect after
+// the last one.
 func (x *reconnect) connEnded(*Conn) {
 	x.Gone++
 	if x.Gone == x.Connections {
@@ -151,7 +156,8 @@ func (x *reconnect) connEnded(*Conn) {
 	}
 }
 
-// closeDue starts closing the connections that the rate allows by now, and schedules itself for the next.
+// closeDue starts closing the connections that the rate allows by now, and schedules itself for the
+// next.
 func (x *reconnect) closeDue() {
 	every := int64(time.Second) / int64(x.PerSecond)
 	for due := 1 + int((x.core.now()-x.startedAt)/every); len(x.conns) > 0; x.conns = x.conns[1:] {

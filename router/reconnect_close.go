@@ -192,12 +192,14 @@ func (out *outLink) takesFromQueue() bool {
 	return out.hasBinding() && out.usesQueue() && !out.queueEnd.paused
 }
 
-// sharesAddress reports whether other consumers can take the link's messages. At a dynamic source, the client may be waiting for replies.
+// sharesAddress reports whether other consumers can take the link's messages. At a dynamic source,
+// the client may be waiting for replies.
 func (out *outLink) sharesAddress() bool {
 	return out.bound && !out.removed && !out.addr.isDynamicSource()
 }
 
-// stopReceivers pauses receivers or removes them from their addresses, linksPerStep at a time, because there may be a hundred thousand.
+// stopReceivers pauses receivers or removes them from their addresses, linksPerStep at a time,
+// because there may be a hundred thousand.
 func (h *departingConn) stopReceivers(co *core) {
 	n := min(len(h.receivers), linksPerStep)
 	for _, out := range h.receivers[:n] {

@@ -6,8 +6,9 @@ import (
 	"slices"
 )
 
-// A Roster holds configured entities in order of creation, each with an identity and an optional name. Lookup, addition and removal
-// take at most logarithmic time, amortized, because a configuration may have many thousands. The zero value is empty.
+// A Roster holds configured entities in order of creation, each with an identity and an optional
+// name. Lookup, addition and removal take at most logarithmic time, amortized, because a
+// configuration may have many thousands. The zero value is empty.
 type Roster[T any] struct {
 	rows  []rosterRow[T] // sorted by identity; a removed row stays as a gap until more than half are gaps
 	gaps  int
@@ -30,7 +31,8 @@ func (s *Roster[T]) Has(name string) bool {
 	return ok
 }
 
-// Add adds an entity. id must be greater than all earlier identities, and name must be unique or "".
+// Add adds an entity. id must be greater than all earlier identities, and name must be unique or
+// "".
 func (s *Roster[T]) Add(id uint64, name string, value T) {
 	s.rows = append(s.rows, rosterRow[T]{id: id, name: name, value: value})
 	if name != "" {

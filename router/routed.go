@@ -39,7 +39,8 @@ type linkRouteStatus struct {
 
 func (s *linkRouteStatus) noteDestination() { s.hadDestination.Store(true) }
 
-// routedConn is the part of a connection that concerns routed links. The core owns it, except for the atomic fields.
+// routedConn is the part of a connection that concerns routed links. The core owns it, except for
+// the atomic fields.
 type routedConn struct {
 	openTargets    int                   // routedTargets of this connection's senders that have not ended
 	closingTargets int                   // closing routedTargets that lead to this connection
@@ -75,11 +76,12 @@ type linkPair struct {
 
 	heldCommands []*heldCommand // guarded by the in-link's connection
 
-	// The out-link's side sets these and signals the in-link's side with a routedLinkEvent. One event may overtake another, so the
-	// handler reads the current value here.
+	// The out-link's side sets these and signals the in-link's side with a routedLinkEvent. One
+	// event may overtake another, so the handler reads the current value here.
 	drain  atomic.Bool // the receiver has set the drain flag
 	choked atomic.Bool // the backlog has passed routedHighWater
-	// acquisition has the properties of the receiver's latest flow if that names a transaction, and is nil otherwise.
+	// acquisition has the properties of the receiver's latest flow if that names a transaction, and
+	// is nil otherwise.
 	acquisition atomic.Pointer[amqp.Raw]
 
 	// Guarded by the out-link's connection.
@@ -93,18 +95,19 @@ type linkPair struct {
 	lostWork         *lostWork    // transactions that must not commit; set at a coordinator link's first message
 	waitingTransfers []*laneEntry // the link's transfers that wait in the session's lane
 
-	// excessCredit is the receiver's credit beyond the 2^31-1 that a sender can have. The lock of the
-	// sender's connection guards it.
+	// excessCredit is the receiver's credit beyond the 2^31-1 that a sender can have. The lock of
+	// the sender's connection guards it.
 	excessCredit uint32
 }
 
 // passesCredit reports whether the link is routed, and its sender has the receiver's credit.
 func (out *outLink) passesCredit() bool { return out.isRouted() && !out.pair.anonymous }
 
-// Limits on the backlog of a routed link, in bytes. The receiver's credit limits the number of messages but not their size. Above
-// routedHighWater the sender's credit is suspended, and at routedLowWater it is restored. Bytes beyond the high-water mark were in
-// flight or are the rest of a message, and count against the incoming session. Other routed links may share that session, so its
-// window is closed only at routedSessionLimit, far above what can be in flight.
+// Limits on the backlog of a routed link, in bytes. The receiver's credit limits the number of
+// messages but not their size. Above routedHighWater the sender's credit is suspended, and at
+// routedLowWater it is restored. Bytes beyond the high-water mark were in flight or are the rest of
+// a message, and count against the incoming session. Other routed links may share that session, so
+// its window is closed only at routedSessionLimit, far above what can be in flight.
 const (
 	routedHighWater    = 1 << 19
 	routedLowWater     = 1 << 18
@@ -145,8 +148,8 @@ func (b *batch) addLinkEvent(c *Conn, w routedLinkEvent) {
 	k.linkEvents = append(k.linkEvents, w)
 }
 
-// postOutLinkEnd adds the core event for an out-link that has ended. For a routed link or a link to a queue, the event is posted
-// only after the outcomes of the link's deliveries have been returned.
+// postOutLinkEnd adds the core event for an out-link that has ended. For a routed link or a link to
+// a queue, the event is posted only after the outcomes of the link's deliveries have been returned.
 func (b *batch) postOutLinkEnd(ev event) {
 	if p := ev.link.pair; p != nil {
 		b.addLinkEvent(p.in.conn, routedLinkEvent{kind: linkEventCore, ev: new(ev)})
@@ -159,13 +162,14 @@ func (b *batch) postOutLinkEnd(ev event) {
 	b.post(ev)
 }
 
-// refundRoutedCredit returns one credit to the sender of a routed link, for a delivery that the receiver will never see.
+// refundRoutedCredit returns one credit to the sender of a routed link, for a delivery that the
+// receiver will never see.
 func (b *batch) refundRoutedCredit(in *inLink) {
 	b.addLinkEvent(in.conn, routedLinkEvent{kind: linkEventRefund, in: in, n: 1})
 }
 
-// refundAborted returns the credit of a delivery that the sender aborted before any of it was forwarded, and counts it in
-// in.skipped.
+// refundAborted returns the credit of a delivery that the sender aborted before any of it was
+// forwarded, and counts it in in.skipped.
 func (b *batch) refundAborted(in *inLink) {
 	in.skipped.Add(1)
 	if in.isRouted() {
@@ -175,7 +179,8 @@ func (b *batch) refundAborted(in *inLink) {
 	}
 }
 
-// addRoutedBacklog adds n bytes, which may be negative, to the backlog of a routed link, and applies or releases backpressure.
+// addRoutedBacklog adds n bytes, which may be negative, to the backlog of a routed link, and
+// applies or releases backpressure.
 func (lc *lockedConn) addRoutedBacklog(out *outLink, n int, b *batch) {
 	if n == 0 {
 		return
@@ -197,8 +202,8 @@ func (lc *lockedConn) addRoutedBacklog(out *outLink, n int, b *batch) {
 	}
 }
 
-// passCredit forwards a receiver's flow frame to the sender: the credit that the sender does not have yet, and the drain flag (RT
-// L26, L27). A decrease of credit is not forwarded (RT E53).
+// passCredit forwards a receiver's flow frame to the sender: the credit that the sender does not
+// have yet, and the drain flag (RT L26, L27). A decrease of credit is not forwarded (RT E53).
 func (lc *lockedConn) passCredit(out *outLink, b *batch) {
 	in := out.pair.in
 	passed := uint32(out.pair.creditLimit - out.amqp.DeliveryCount()) // credit that was passed on and is still unused
@@ -211,7 +216,8 @@ func (lc *lockedConn) passCredit(out *outLink, b *batch) {
 	}
 }
 
-// passAcquisition forwards the properties of a receiver's flow that starts, changes or ends transactional acquisition (RT L26).
+// passAcquisition forwards the properties of a receiver's flow that starts, changes or ends
+// transactional acquisition (RT L26).
 func (lc *lockedConn) passAcquisition(out *outLink, f *amqp.Flow, b *batch) {
 	var properties *amqp.Raw
 	if queuelink.Acquires(f) {
@@ -225,8 +231,9 @@ func (lc *lockedConn) passAcquisition(out *outLink, f *amqp.Flow, b *batch) {
 	}
 }
 
-// ordering returns the session in whose frame order the event must stay, or nil. passes reports whether it may overtake transfers
-// that are blocked. Drained credit must not overtake the earlier deliveries of its link.
+// ordering returns the session in whose frame order the event must stay, or nil. passes reports
+// whether it may overtake transfers that are blocked. Drained credit must not overtake the earlier
+// deliveries of its link.
 func (w *routedLinkEvent) ordering() (s *session, passes bool) {
 	switch w.kind {
 	case linkEventFlow:
@@ -237,8 +244,8 @@ func (w *routedLinkEvent) ordering() (s *session, passes bool) {
 	return nil, false
 }
 
-// handleLinkEvent handles an event from the other half of a routed link or from a broker link. An event that must not overtake
-// blocked transfers is queued in its session's lane instead.
+// handleLinkEvent handles an event from the other half of a routed link or from a broker link. An
+// event that must not overtake blocked transfers is queued in its session's lane instead.
 func (lc *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
 	if s, passes := w.ordering(); s != nil && lc.mustWaitInLane(s, passes) {
 		w := *w
@@ -274,8 +281,9 @@ func (lc *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
 	}
 }
 
-// grantRoutedCredit gives the sender n credit from its receiver, and schedules a flow frame even if n is 0. Outstanding credit is
-// kept below 2^31, so that serial number comparison stays valid; the rest is held in linkPair.excessCredit.
+// grantRoutedCredit gives the sender n credit from its receiver, and schedules a flow frame even if
+// n is 0. Outstanding credit is kept below 2^31, so that serial number comparison stays valid; the
+// rest is held in linkPair.excessCredit.
 func (lc *lockedConn) grantRoutedCredit(in *inLink, n uint32) {
 	all := uint64(in.pair.excessCredit) + uint64(n)
 	now := min(all, math.MaxInt32-uint64(in.amqp.CreditOut()))
@@ -287,8 +295,8 @@ func (lc *lockedConn) grantRoutedCredit(in *inLink, n uint32) {
 	}
 }
 
-// routedQueueEmptied sends the drain reply and the detach that were waiting for the queue of a routed link to empty. The detach
-// also takes the link out of service.
+// routedQueueEmptied sends the drain reply and the detach that were waiting for the queue of a
+// routed link to empty. The detach also takes the link out of service.
 func (lc *lockedConn) routedQueueEmptied(out *outLink, b *batch) {
 	if out.pair.drainedCredit > 0 {
 		n := min(out.pair.drainedCredit, out.amqp.Credit())
@@ -349,7 +357,8 @@ const infoOrderly amqp.Symbol = "qd.orderly"
 var errLeftInOrder = &amqp.Error{Condition: errLinkLost.Condition, Description: errLinkLost.Description,
 	Info: amqp.AppendValue(nil, amqp.Map{{Key: infoOrderly, Value: true}})}
 
-// errorOfLoss returns the error to pass on for a near half that has ended with its session or connection.
+// errorOfLoss returns the error to pass on for a near half that has ended with its session or
+// connection.
 func (l *Link) errorOfLoss() *amqp.Error {
 	defer l.conn.lock().unlock()
 	if l.isRouted() && l.pair.toConsumer && l.cause != clientrule.Failed {

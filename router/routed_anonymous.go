@@ -11,8 +11,8 @@ import (
 	"qdrouter/router/internal/edgeproto"
 )
 
-// An anonymous sender gets the far half of a routed link for each link-routed address that it sends to (RT L41). Its messages then keep
-// their order with the session's routed links and commits.
+// An anonymous sender gets the far half of a routed link for each link-routed address that it sends
+// to (RT L41). Its messages then keep their order with the session's routed links and commits.
 
 // A routedTarget carries one anonymous sender's messages to one link-routed address. It is the far
 // half of a routed link whose near half is the anonymous link. The core owns it.
@@ -42,7 +42,8 @@ const (
 var errTooManyTargets = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: fmt.Sprintf("the connection's anonymous messages are waiting for %d link-routed addresses", maxRoutedTargets)}
 
-// mayTakeLinkRoute reports whether message routing has no destination for a client's anonymous message, and there may be a link route.
+// mayTakeLinkRoute reports whether message routing has no destination for a client's anonymous
+// message, and there may be a link route.
 func (m *message) mayTakeLinkRoute() bool {
 	r := m.in.conn.r
 	isUndecided := m.in.toQueues && m.route == nil && (m.refusal == nil || sameRaw(m.refusal, rejectUnavailable))
@@ -50,7 +51,8 @@ func (m *message) mayTakeLinkRoute() bool {
 	return lacksDestination && (r.linkRoutes.hadDestination.Load() || r.linkRoutes.configured.Load() > 0)
 }
 
-// routeAnonymous sets m.routed or m.refusal if a link route matches the message's address. It may wait for the core, and for a lookup.
+// routeAnonymous sets m.routed or m.refusal if a link route matches the message's address. It may
+// wait for the core, and for a lookup.
 func (cr *connReader) routeAnonymous(m *message, s *amqp.Sections) {
 	in := m.in
 	to, _, _ := s.To(m.payload)
@@ -221,7 +223,8 @@ func (t *routedTarget) open(co *core, to *Conn, a *amqp.Attach) *amqp.Error {
 	return nil
 }
 
-// isMessageRouted reports whether anonymous messages to a name stay in the address table although a link route may match it.
+// isMessageRouted reports whether anonymous messages to a name stay in the address table although a
+// link route may match it.
 func (rl *routedLinks) isMessageRouted(name address.Name) bool {
 	key, ok := rl.core.home.KeyOf(name, '0')
 	return !ok || isDynamic(key) || rl.core.isWaypoint(key.Text()) || rl.core.catalog.Lookup(name.String()) != nil
@@ -234,7 +237,8 @@ func (rl *routedLinks) closeTargetsOf(l *link) {
 	}
 }
 
-// closeTargets detaches the selected targets of a connection's senders, after their waiting messages.
+// closeTargets detaches the selected targets of a connection's senders, after their waiting
+// messages.
 func (rl *routedLinks) closeTargets(c *Conn, selected func(*routedTarget) bool) {
 	var closing []*routedTarget
 	lc := c.lock()
@@ -275,7 +279,8 @@ func (t *routedTarget) Detached(closed bool, err *amqp.Error) {
 // Lost implements LinkOwner.
 func (t *routedTarget) Lost(bool) { t.end(t.link.noteLoss(t.link.up)) }
 
-// end forgets the target, so that the next message attaches another. If presettled messages are lost, it detaches their sender.
+// end forgets the target, so that the next message attaches another. If presettled messages are
+// lost, it detaches their sender.
 func (t *routedTarget) end(err *amqp.Error) {
 	co, in, out := t.link.core, t.key.in, t.link.out
 	if t.ended {

@@ -5,17 +5,19 @@ import (
 	"qdrouter/amqp"
 )
 
-// LinkRouting decides which links are link-routed, and where to (RT 3). Package linkroute implements it. The core calls the methods
-// one at a time, and they must not block.
+// LinkRouting decides which links are link-routed, and where to (RT 3). Package linkroute
+// implements it. The core calls the methods one at a time, and they must not block.
 type LinkRouting interface {
-	// Route decides how to handle a link that a peer attaches. A nil result leaves the link to message routing. Route must not
-	// retain q. To keep the attach, it replaces q.Attach with a copy.
+	// Route decides how to handle a link that a peer attaches. A nil result leaves the link to
+	// message routing. Route must not retain q. To keep the attach, it replaces q.Attach with a
+	// copy.
 	Route(q *LinkQuery) *RoutedLink
-	// Serves reports whether a link route matches an address (known), and whether that route has a destination (now). sends is true
-	// if the peer is a sender. The address includes the tenant prefix. Serves retains none of its arguments.
+	// Serves reports whether a link route matches an address (known), and whether that route has a
+	// destination (now). sends is true if the peer is a sender. The address includes the tenant
+	// prefix. Serves retains none of its arguments.
 	Serves(sends bool, address string, reachable func(router string) bool) (known, now bool)
-	// Learned reports that another router has started or stopped serving a link route (IR 2.13). key is the route's address key,
-	// and index is the router's index, from 1.
+	// Learned reports that another router has started or stopped serving a link route (IR 2.13).
+	// key is the route's address key, and index is the router's index, from 1.
 	Learned(key address.Key, router string, index int, serves bool)
 	// CostsChanged reports that the paths through the network have changed (RT L17).
 	CostsChanged()
@@ -34,15 +36,18 @@ type LinkQuery struct {
 	// Reachable reports whether there is a route to a router.
 	Reachable func(router string) bool
 
-	// Uplink is the connection on which an edge router can ask its interior router about link routes, or nil.
+	// Uplink is the connection on which an edge router can ask its interior router about link
+	// routes, or nil.
 	Uplink *Conn
 	Said   Said // the interior router's answer
 
-	// EdgeClient says that the peer is a client of an edge router, which can answer RoutedLink.Ask even without an Uplink.
+	// EdgeClient says that the peer is a client of an edge router, which can answer RoutedLink.Ask
+	// even without an Uplink.
 	EdgeClient bool
 }
 
-// Said is an interior router's answer to the address lookup for a link that was attached at an edge router (IR 6.6).
+// Said is an interior router's answer to the address lookup for a link that was attached at an edge
+// router (IR 6.6).
 type Said uint8
 
 // The answers to an address lookup.
@@ -61,13 +66,15 @@ type RoutedLink struct {
 	Conn   *Conn
 	Router string
 
-	// Attach has the name, termini, capabilities and properties of the link to attach towards the destination.
+	// Attach has the name, termini, capabilities and properties of the link to attach towards the
+	// destination.
 	Attach *amqp.Attach
 	// Answer builds the attach for the peer from the attach of the far end, which it may modify.
 	Answer func(far *amqp.Attach) *amqp.Attach
 	// Survives says that the peer's terminus outlives its connection (RT L33).
 	Survives bool
-	// NamesByClient says that a new durable subscription's name does not depend on its client's edge router (RT L40).
+	// NamesByClient says that a new durable subscription's name does not depend on its client's
+	// edge router (RT L40).
 	NamesByClient bool
 }
 
@@ -103,8 +110,8 @@ func (k *Core) HoldRoute(key address.Key) *RouteHold {
 	return h
 }
 
-// Serve sets how many local connections lead to containers that serve the route. The route is advertised to the network while there
-// is at least one (RT L2).
+// Serve sets how many local connections lead to containers that serve the route. The route is
+// advertised to the network while there is at least one (RT L2).
 func (h *RouteHold) Serve(connections int) {
 	was := h.addr.containers.Swap(int32(connections))
 	if (was > 0) != (connections > 0) {
@@ -123,7 +130,8 @@ func (h *RouteHold) Release() {
 	h.core.dropIfUnused(h.addr)
 }
 
-// notifyLinkRouting tells link routing that router n has started or stopped serving a, if a is a link route's address.
+// notifyLinkRouting tells link routing that router n has started or stopped serving a, if a is a
+// link route's address.
 func (rl *routedLinks) notifyLinkRouting(a *addressEntry, n *node, serves bool) {
 	if a.key.Class().LinkRoute() && rl.routing != nil {
 		rl.routing.Learned(a.key, n.id, n.index, serves)

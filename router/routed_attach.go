@@ -9,11 +9,12 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// linkChain is the control-plane state of a routed link. The near half is the link that a peer attached. The far half is the link
-// that this router attached for it, to a container or to the next router (RT L7, L8). The core owns the chain.
+// linkChain is the control-plane state of a routed link. The near half is the link that a peer
+// attached. The far half is the link that this router attached for it, to a container or to the
+// next router (RT L7, L8). The core owns the chain.
 //
-// The router detaches each half once, with the closed flag and error of the other half's peer (RT L31): the first detach is passed
-// on, and its answer is passed back.
+// The router detaches each half once, with the closed flag and error of the other half's peer
+// (RT L31): the first detach is passed on, and its answer is passed back.
 type linkChain struct {
 	core         *core
 	near, far    chainHalf
@@ -41,9 +42,9 @@ var errAnswerTooLong = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Des
 
 var errLinkLost = queuelink.ErrLinkLost
 
-// attach handles an attach that matches a link route: it attaches the far half, refuses the link, or starts a lookup at the
-// interior router. It returns false if the link is not routed, which the caller must then handle. said is the interior router's
-// answer to a lookup.
+// attach handles an attach that matches a link route: it attaches the far half, refuses the link,
+// or starts a lookup at the interior router. It returns false if the link is not routed, which the
+// caller must then handle. said is the interior router's answer to a lookup.
 func (rl *routedLinks) attach(l *link, a *amqp.Attach, p gate.Permit, said Said) (done bool) {
 	c := l.conn
 	if rl.routing == nil || !p.IsRoutable() || rl.skipsTemplateRoute(l, a, p) {
@@ -102,7 +103,8 @@ func (rl *routedLinks) queryPreferredRoute(l *link, a *amqp.Attach, name address
 	return rl.queryRoute(l.conn, a, name, said)
 }
 
-// queryRoute returns the decision about an attach on c, and an attach that the caller may keep if it is routed.
+// queryRoute returns the decision about an attach on c, and an attach that the caller may keep if
+// it is routed.
 func (rl *routedLinks) queryRoute(c *Conn, a *amqp.Attach, name address.Name, said Said) (*RoutedLink, *amqp.Attach) {
 	q := &rl.query // reused, so that attaches that are not routed allocate nothing
 	q.Attach, q.Name, q.Container, q.Tenant, q.InterRouter = a, name, c.ContainerID(), c.remote.Load().tenant, c.opts.Role == RoleInterRouter
@@ -159,8 +161,8 @@ func (x *linkChain) farSession(lc *lockedConn) (*session, error) {
 	return lc.routedSession(x.near.link.sess)
 }
 
-// routedCopies is the memory that a routed link needs in addition to its near half, counted in links: the far half, and the
-// attaches that the chain keeps.
+// routedCopies is the memory that a routed link needs in addition to its near half, counted in
+// links: the far half, and the attaches that the chain keeps.
 const routedCopies = 2
 
 // attachFar attaches the far half and pairs it with the near one, or refuses the link.
@@ -205,8 +207,8 @@ func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 	}
 }
 
-// pairLink makes l one half of p, and passes on any credit that its peer has already given (RT L13). far is true for the half that
-// this router attached.
+// pairLink makes l one half of p, and passes on any credit that its peer has already given
+// (RT L13). far is true for the half that this router attached.
 func (rl *routedLinks) pairLink(l *Link, p *linkPair, far bool) {
 	b := rl.core.newBatch()
 	c := l.conn
@@ -231,8 +233,8 @@ func (rl *routedLinks) pairLink(l *Link, p *linkPair, far bool) {
 	b.finish()
 }
 
-// refuse closes the near half: it answers the peer with an attach that lacks the requested terminus, and then detaches with closed
-// and err (RT E18).
+// refuse closes the near half: it answers the peer with an attach that lacks the requested
+// terminus, and then detaches with closed and err (RT E18).
 func (x *linkChain) refuse(closed bool, err *amqp.Error) {
 	own := *x.attach
 	near := x.near.link
@@ -257,9 +259,10 @@ func (x *linkChain) refuse(closed bool, err *amqp.Error) {
 	x.core.scheduleFlush(c)
 }
 
-// Attached implements LinkOwner. The far end has answered, so the near peer is answered and the link enters service (RT L8). If the
-// answer does not fit the near peer's frame size, both halves are detached. A client's link to an embedded broker's coordinator is
-// taken over by the router instead.
+// Attached implements LinkOwner. The far end has answered, so the near peer is answered and the
+// link enters service (RT L8). If the answer does not fit the near peer's frame size, both halves
+// are detached. A client's link to an embedded broker's coordinator is taken over by the router
+// instead.
 func (h *chainHalf) Attached(a *amqp.Attach) {
 	x := h.chain
 	x.trial.end()
@@ -319,7 +322,8 @@ func (h *chainHalf) Attached(a *amqp.Attach) {
 	}
 }
 
-// Detached implements LinkOwner. It passes a detach on to the other half, or the answer to a detach back.
+// Detached implements LinkOwner. It passes a detach on to the other half, or the answer to a detach
+// back.
 func (h *chainHalf) Detached(closed bool, err *amqp.Error) {
 	h.peerDetached = true
 	defer h.chain.noteEnd()
@@ -403,7 +407,8 @@ func (h *chainHalf) other() *chainHalf {
 	return &h.chain.near
 }
 
-// sendDetach sends the router's detach on this half. A near half that has not been answered is refused.
+// sendDetach sends the router's detach on this half. A near half that has not been answered is
+// refused.
 func (h *chainHalf) sendDetach(closed bool, err *amqp.Error) {
 	h.detachSent = true
 	switch x := h.chain; {
@@ -417,7 +422,8 @@ func (h *chainHalf) sendDetach(closed bool, err *amqp.Error) {
 	}
 }
 
-// detachAfterQueue sends a detach after the queued transfers. The owner is notified of the peer's answer.
+// detachAfterQueue sends a detach after the queued transfers. The owner is notified of the peer's
+// answer.
 func (l *Link) detachAfterQueue(closed bool, err *amqp.Error) {
 	c := l.conn
 	b := l.core.newBatch()
@@ -457,12 +463,14 @@ func (l *Link) sendPendingDetach() {
 	l.core.scheduleFlush(l.conn)
 }
 
-// markOrigin tells an embedded broker which client attached a routed link (QUEUE 6). a is the attach of the peer of c.
-// markOrigin modifies d.Attach, the attach for the next hop: its properties and, between routers, its name.
+// markOrigin tells an embedded broker which client attached a routed link (QUEUE 6). a is the
+// attach of the peer of c. markOrigin modifies d.Attach, the attach for the next hop: its
+// properties and, between routers, its name.
 //
-// The first router writes the origin into the link's properties, replacing any origin that the peer wrote there. Between routers,
-// only the links of bridges carry one. An older router would pass on a client's forgery, but it also appends "@" to the name of
-// every link that it takes from a client. So an origin counts only on a link whose name has no "@".
+// The first router writes the origin into the link's properties, replacing any origin that the peer
+// wrote there. Between routers, only the links of bridges carry one. An older router would pass on
+// a client's forgery, but it also appends "@" to the name of every link that it takes from a
+// client. So an origin counts only on a link whose name has no "@".
 func (rl *routedLinks) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 	next := d.Attach
 	origin, rest := queuelink.CutOrigin(next.Properties)
@@ -487,7 +495,8 @@ func (rl *routedLinks) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 	next.Properties = origin.AddTo(rest)
 }
 
-// clientOrigin returns the origin that identifies the peer of a connection. The peer must not be a router.
+// clientOrigin returns the origin that identifies the peer of a connection. The peer must not be a
+// router.
 func (r *Router) clientOrigin(o *ConnOptions) queuelink.Origin {
 	origin := queuelink.Origin{Router: r.opts.ID, Connection: o.ID, Broker: o.Broker, Host: o.Host}
 	if o.Incoming { // the user of a connector is this router's own

@@ -10,8 +10,9 @@ import (
 	"qdrouter/router/internal/txn"
 )
 
-// A transactional delivery that waits for link credit may be overtaken by other deliveries, but not by the discharge of its transaction. A
-// message to a coordinator that the router cannot parse waits until no such delivery from the same session is queued.
+// A transactional delivery that waits for link credit may be overtaken by other deliveries, but not
+// by the discharge of its transaction. A message to a coordinator that the router cannot parse
+// waits until no such delivery from the same session is queued.
 
 // An enlistmentKey selects transactional deliveries: either all from one incoming session, or those
 // of one transaction on an incoming connection.
@@ -81,8 +82,9 @@ func (lc *lockedConn) delist(out *outLink, enlisted *enlistment) {
 	}
 }
 
-// mustDeferCommit reports whether the routed link out leads to a coordinator, and its next message must wait for transactional deliveries
-// on other links. It then registers the link, until delist makes it ready.
+// mustDeferCommit reports whether the routed link out leads to a coordinator, and its next message
+// must wait for transactional deliveries on other links. It then registers the link, until delist
+// makes it ready.
 func (lc *lockedConn) mustDeferCommit(out *outLink, command *queuelink.Request) bool {
 	if !out.pair.toCoordinator {
 		return false
@@ -120,7 +122,8 @@ type lostWork struct {
 	links int
 }
 
-// noteLateWork records the transaction, if any, of a delivery that a routed link will not send. It ignores other links.
+// noteLateWork records the transaction, if any, of a delivery that a routed link will not send. It
+// ignores other links.
 func (lc *lockedConn) noteLateWork(out *outLink, state amqp.Raw) {
 	if !out.isRouted() {
 		return
@@ -165,7 +168,8 @@ func (lc *lockedConn) noteLostWork(out *outLink) {
 	}
 }
 
-// refuseCommit ends a link to a coordinator instead of sending a commit whose work is lost, so that the broker rolls back.
+// refuseCommit ends a link to a coordinator instead of sending a commit whose work is lost, so that
+// the broker rolls back.
 func (co *core) refuseCommit(out *outLink, id string) {
 	co.withConnLocked(out.conn, func(lc *lockedConn, b *batch) {
 		out.pair.lostWork.Remove(id)
@@ -208,7 +212,8 @@ func (lc *lockedConn) forgetCommit(out *outLink) {
 	}
 }
 
-// The outcomes of a declare or discharge whose routed link has ended. Proton takes released and modified for success.
+// The outcomes of a declare or discharge whose routed link has ended. Proton takes released and
+// modified for success.
 var (
 	stateCommandUnsent  = rejection(queuelink.Rollback, "the link to the coordinator was lost before this request was sent")
 	stateCommandInDoubt = rejection(queuelink.InDoubt, "the link to the coordinator was lost before its answer, so a commit may have taken effect")

@@ -6,12 +6,14 @@ import (
 	"qdrouter/amqp"
 )
 
-// A lane preserves the order of the frames that a session with routed links sends, while the next transfer is blocked by the peer's
-// window or a full socket. Every later frame waits in the lane. A delivery that only lacks link credit waits in its link's queue
-// instead, and does not block the session.
+// A lane preserves the order of the frames that a session with routed links sends, while the next
+// transfer is blocked by the peer's window or a full socket. Every later frame waits in the lane. A
+// delivery that only lacks link credit waits in its link's queue instead, and does not block the
+// session.
 //
-// Dispositions and flows need no window. A peer may not open its window until it gets one of them, so they eventually bypass the
-// blocked transfers: after laneWait without progress, or when more than laneMax of them wait.
+// Dispositions and flows need no window. A peer may not open its window until it gets one of them,
+// so they eventually bypass the blocked transfers: after laneWait without progress, or when more
+// than laneMax of them wait.
 type lane struct {
 	blockers   int // outgoing links whose next transfer waits for window or output space
 	entries    []*laneEntry
@@ -52,7 +54,8 @@ func (lc *lockedConn) unblockLane(out *outLink) {
 // dropLanes frees the lanes of a connection that has ended.
 func (o *routedOutput) dropLanes() { o.lanes = nil }
 
-// mustWaitInLane reports whether the session's next frame has to wait in the lane. passes is true for a frame that needs no window.
+// mustWaitInLane reports whether the session's next frame has to wait in the lane. passes is true
+// for a frame that needs no window.
 func (lc *lockedConn) mustWaitInLane(s *session, passes bool) bool {
 	l := &s.lane
 	isBlocked := l.blockers > 0 || len(l.entries) > 0 || s.s.AbortWaits()
@@ -60,8 +63,8 @@ func (lc *lockedConn) mustWaitInLane(s *session, passes bool) bool {
 	return blocksFrame && !lc.dead && !s.s.Ended()
 }
 
-// appendToLane adds an entry at the end of the session's lane, and starts the laneWait timer if the lane was idle. If more than
-// laneMax dispositions and flows then wait, it sends them at once.
+// appendToLane adds an entry at the end of the session's lane, and starts the laneWait timer if the
+// lane was idle. If more than laneMax dispositions and flows then wait, it sends them at once.
 func (lc *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
 	l := &s.lane
 	if !l.listed {
@@ -81,8 +84,8 @@ func (lc *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
 	}
 }
 
-// deferTransfer puts a message on a routed link, or a part of one, into the lane. It copies bytes that o does not own, takes over
-// o's span, and charges the transfer as queued until it is sent.
+// deferTransfer puts a message on a routed link, or a part of one, into the lane. It copies bytes
+// that o does not own, takes over o's span, and charges the transfer as queued until it is sent.
 func (lc *lockedConn) deferTransfer(o *outTransfer, b *batch) {
 	lc.fair.stamp(o, b.now)
 	cp, out, n := *o, o.out, len(o.parts[0])
@@ -125,7 +128,8 @@ func (lc *lockedConn) deferTransfer(o *outTransfer, b *batch) {
 	lc.appendToLane(out.sess, b, t)
 }
 
-// findInLane returns the first transfer of a delivery that waits in the lane, or nil. It relies on ids ascending within a link.
+// findInLane returns the first transfer of a delivery that waits in the lane, or nil. It relies on
+// ids ascending within a link.
 func (lc *lockedConn) findInLane(out *outLink, dc *deliveryCopy) *outTransfer {
 	if !out.isRouted() {
 		return nil
@@ -139,7 +143,8 @@ func (lc *lockedConn) findInLane(out *outLink, dc *deliveryCopy) *outTransfer {
 	return nil
 }
 
-// releaseLaneEntries runs the lane entries of a closed link at once, which releases their deliveries.
+// releaseLaneEntries runs the lane entries of a closed link at once, which releases their
+// deliveries.
 func (lc *lockedConn) releaseLaneEntries(out *outLink, b *batch) {
 	for _, t := range out.pair.waitingTransfers {
 		do := t.do
@@ -149,8 +154,8 @@ func (lc *lockedConn) releaseLaneEntries(out *outLink, b *batch) {
 	out.pair.waitingTransfers = nil
 }
 
-// bypassLane sends the lane's dispositions and flows ahead of its blocked transfers. Later ones also bypass the lane until
-// transfers move again.
+// bypassLane sends the lane's dispositions and flows ahead of its blocked transfers. Later ones
+// also bypass the lane until transfers move again.
 func (lc *lockedConn) bypassLane(s *session, b *batch) {
 	l := &s.lane
 	l.bypassing = true
@@ -169,8 +174,8 @@ func (lc *lockedConn) bypassLane(s *session, b *batch) {
 	l.running = false
 }
 
-// expireLaneWaits calls bypassLane for each lane that has made no progress for laneWait, and flushes the output. The caller must
-// hold no connection's lock.
+// expireLaneWaits calls bypassLane for each lane that has made no progress for laneWait, and
+// flushes the output. The caller must hold no connection's lock.
 func (c *Conn) expireLaneWaits(now int64) {
 	if due := c.routed.laneDue.Load(); due == 0 || now < due {
 		return
@@ -193,8 +198,8 @@ func (c *Conn) expireLaneWaits(now int64) {
 	b.finish()
 }
 
-// advanceLanes sends the commits that no longer have to wait, then runs the entries of each lane in order until the lane blocks
-// again.
+// advanceLanes sends the commits that no longer have to wait, then runs the entries of each lane in
+// order until the lane blocks again.
 func (lc *lockedConn) advanceLanes(b *batch) {
 	lc.sendReadyCommits(b)
 	if len(lc.routes.lanes) == 0 {

@@ -11,14 +11,15 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A stray is a link that was bound to an ordinary address because no link route was known at the time (the broker or its router was
-// down), and that has no counterpart there. Once a link route covers the address, new links are routed but the stray would wait
-// forever. So it is detached with an error that tells its client to reattach (RT L37).
+// A stray is a link that was bound to an ordinary address because no link route was known at the
+// time (the broker or its router was down), and that has no counterpart there. Once a link route
+// covers the address, new links are routed but the stray would wait forever. So it is detached with
+// an error that tells its client to reattach (RT L37).
 
 var errStray = &amqp.Error{Condition: amqp.ErrCondDetachForced, Description: "A link route now matches the address: attach again"}
 
-// strayDelay is the delay between a change and the scan for strays. It gathers the many changes that occur when a router or broker
-// returns.
+// strayDelay is the delay between a change and the scan for strays. It gathers the many changes
+// that occur when a router or broker returns.
 const strayDelay = time.Second
 
 // strayScan is the work for the next scan. The core owns it.
@@ -69,8 +70,9 @@ func (rl *routedLinks) scanForStrays() {
 	}
 }
 
-// detachStraysOf detaches the strays of the addresses in list. After linksPerStep steps it posts the rest to the core and returns.
-// links are the remaining links of list[0], or nil if that address has not been started.
+// detachStraysOf detaches the strays of the addresses in list. After linksPerStep steps it posts
+// the rest to the core and returns. links are the remaining links of list[0], or nil if that
+// address has not been started.
 func (rl *routedLinks) detachStraysOf(list []*addressEntry, links []*link) {
 	for range linksPerStep {
 		if len(list) == 0 {
@@ -92,7 +94,8 @@ func (rl *routedLinks) detachStraysOf(list []*addressEntry, links []*link) {
 	rl.core.postCall(func(*core) { rl.detachStraysOf(list, links) })
 }
 
-// hasStrays reports whether a has senders but no consumer, or consumers but no sender, and such links would now be link-routed.
+// hasStrays reports whether a has senders but no consumer, or consumers but no sender, and such
+// links would now be link-routed.
 func (rl *routedLinks) hasStrays(a *addressEntry) bool {
 	if a.key.Class() != address.Mobile || a.exchange != nil {
 		return false
@@ -107,7 +110,8 @@ func (rl *routedLinks) hasStrays(a *addressEntry) bool {
 	return a.outs.len() > 0 && rl.routeServes(false, text)
 }
 
-// routeServes reports whether a link to the address text would now be routed to a destination. sends is true for a client's sender.
+// routeServes reports whether a link to the address text would now be routed to a destination.
+// sends is true for a client's sender.
 func (rl *routedLinks) routeServes(sends bool, text string) bool {
 	_, now := rl.routing.Serves(sends, text, rl.core.reachableRouter)
 	return now
@@ -127,8 +131,8 @@ func (a *addressEntry) strayCandidates() []*link {
 	return list
 }
 
-// detachStray detaches l with errStray. It spares a link that the router attached, a link that is about to move to a queue, a
-// fallback receiver, and a receiver that has had deliveries.
+// detachStray detaches l with errStray. It spares a link that the router attached, a link that is
+// about to move to a queue, a fallback receiver, and a receiver that has had deliveries.
 func (rl *routedLinks) detachStray(l *link) {
 	rl.tellToReattach(l, func() bool {
 		isDetachable := !rl.movesToQueue(l) && !l.hasOwner() && !l.closed
@@ -158,8 +162,8 @@ func (rl *routedLinks) tellToReattach(l *link, applies func() bool) {
 	b.finish()
 }
 
-// movesToQueue reports whether a link waits at an address that has a queue, to which this router or its edge router is
-// about to move it.
+// movesToQueue reports whether a link waits at an address that has a queue, to which this router or
+// its edge router is about to move it.
 func (rl *routedLinks) movesToQueue(l *link) bool {
 	var a *addressEntry
 	if l.in != nil {
@@ -170,8 +174,9 @@ func (rl *routedLinks) movesToQueue(l *link) bool {
 	return a != nil && (l.adoptable || l.conn.reportedToEdge.records != nil) && rl.onlyTemplateRoute(l.in != nil, a.key.Text())
 }
 
-// detachStrayLinks detaches client links that have no counterpart, after the interior router has found that a link route now covers
-// their address. It yields the core after every linksPerStep links.
+// detachStrayLinks detaches client links that have no counterpart, after the interior router has
+// found that a link route now covers their address. It yields the core after every linksPerStep
+// links.
 func (rl *routedLinks) detachStrayLinks(links []*link) {
 	for _, l := range links[:min(len(links), linksPerStep)] {
 		rl.detachStray(l)

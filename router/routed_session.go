@@ -16,7 +16,8 @@ type sessionPairing struct {
 	shares []sessionKey
 }
 
-// A sessionUse says which links may share a far session. Links of different uses share one only if the connection has no free channel.
+// A sessionUse says which links may share a far session. Links of different uses share one only if
+// the connection has no free channel.
 type sessionUse uint8
 
 const (
@@ -34,7 +35,8 @@ type sessionKey struct {
 
 func (s *session) key() sessionKey { return sessionKey{s.conn.opts.ID, s.s.Channel()} }
 
-// A connection to a container has at most routedSessions sessions for routed links, and leaves spareChannels channels for other sessions.
+// A connection to a container has at most routedSessions sessions for routed links, and leaves
+// spareChannels channels for other sessions.
 const (
 	routedSessions = 64
 	spareChannels  = 8
@@ -50,9 +52,10 @@ func (lc *lockedConn) maxRoutedSessions() int {
 	return routedSessions
 }
 
-// routedSession returns a session for the far half of a routed link whose near half is in the session near. Links of the same near
-// session share a far session, which transactions may require. Links of different near sessions are kept apart: a receiver that
-// does not read a large message eventually blocks the session that delivers it, and should block only its own links. Far sessions
+// routedSession returns a session for the far half of a routed link whose near half is in the
+// session near. Links of the same near session share a far session, which transactions may require.
+// Links of different near sessions are kept apart: a receiver that does not read a large message
+// eventually blocks the session that delivers it, and should block only its own links. Far sessions
 // are shared when there would be too many. 1.19 uses a single session (RT E12).
 func (lc *lockedConn) routedSession(near *session) (*session, error) {
 	return lc.pairedSession(near, forRouted)
@@ -114,7 +117,8 @@ func (lc *lockedConn) pairedSession(near *session, use sessionUse) (*session, er
 	return lc.classSession(RoutedSession)
 }
 
-// sharesRoutedSessions reports whether some routed links of different near sessions share a session, or the next would.
+// sharesRoutedSessions reports whether some routed links of different near sessions share a
+// session, or the next would.
 func (lc *lockedConn) sharesRoutedSessions() bool {
 	used := 0
 	for _, s := range lc.ownSessions[RoutedSession] {

@@ -29,7 +29,8 @@ func (l *Link) noteTerms(a *amqp.Attach) {
 	}
 }
 
-// hasTerms reports whether refusalOf can refuse a message. The callers of both methods must hold the lock of the link's connection.
+// hasTerms reports whether refusalOf can refuse a message. The callers of both methods must hold
+// the lock of the link's connection.
 func (out *outLink) hasTerms() bool { return out.external || out.conn.locked.boundary.IsEnforced() }
 
 // refusalOf returns the rejection for a message that violates the peer's terms, or nil. For a
@@ -54,7 +55,8 @@ func isSizeRefusal(outcome amqp.Raw) bool {
 	return e != nil && e.Condition == amqp.ErrCondMessageSizeExceeded && e.Description != errOversized.Description
 }
 
-// lacksCoordinator reports whether a state names a transaction that the link's external broker cannot have declared.
+// lacksCoordinator reports whether a state names a transaction that the link's external broker
+// cannot have declared.
 func (l *link) lacksCoordinator(state amqp.Raw) bool {
 	if !l.external || l.conn.routed.coordinates.Load() || !l.conn.r.linkRoutes.hadCoordinator.Load() || !isTransactional(state) {
 		return false
@@ -120,7 +122,8 @@ func (rl *routedLinks) detachSender(in *inLink, err *amqp.Error) {
 	}
 }
 
-// passTerms gives the onward attach of a routed link the settle modes and size limit of the peer's attach (RT L10).
+// passTerms gives the onward attach of a routed link the settle modes and size limit of the peer's
+// attach (RT L10).
 func passTerms(to *Conn, onward, a *amqp.Attach) {
 	onward.SndSettleMode = amqp.Some(a.SndSettleMode.Or(amqp.SndSettleModeMixed))
 	if to.remote.Load().dispatch { // Qpid Dispatch would settle messages that may have to be released
@@ -149,8 +152,8 @@ func (c *Conn) checkFilters(a *amqp.Attach) *amqp.Error {
 	return nil
 }
 
-// answerTerms sets the terms of the reply to the peer's attach a: the settle modes on which the far end agrees with the peer, and the lower of
-// the far end's size limit and the router's own.
+// answerTerms sets the terms of the reply to the peer's attach a: the settle modes on which the far
+// end agrees with the peer, and the lower of the far end's size limit and the router's own.
 func answerTerms(reply, a, far *amqp.Attach, ownLimit uint64) {
 	reply.SndSettleMode, reply.RcvSettleMode = settleModeFor(a), amqp.Some(amqp.RcvSettleModeFirst)
 	if a.SndSettleMode.Set && far.SndSettleMode == a.SndSettleMode {

@@ -95,8 +95,8 @@ type Router struct {
 	core   core
 }
 
-// core is the control-plane state. Only the goroutine that holds coreMu may use it. Functions receive it through callCore or
-// through an event.
+// core is the control-plane state. Only the goroutine that holds coreMu may use it. Functions
+// receive it through callCore or through an event.
 type core struct {
 	*Router
 	spareEvents     []event           // spare storage for the event queue
@@ -191,11 +191,13 @@ func (r *Router) logf(module string, level Level, format string, args ...any) {
 // radius is how many hops the farthest router of the network is away (RT F52).
 func (r *Router) radius() int { return int(r.maxHops.Load()) }
 
-// hopLimit is the longest trace of a message that is not in a loop: it may name each known router once (RT F52). The radius is too low a
-// limit, because a new link lowers it while messages are in flight on the longer path.
+// hopLimit is the longest trace of a message that is not in a loop: it may name each known router
+// once (RT F52). The radius is too low a limit, because a new link lowers it while messages are in
+// flight on the longer path.
 func (r *Router) hopLimit() int { return max(r.radius(), len(*r.nodesView.Load())) + 1 }
 
-// NextIdentity returns the next value of the counter that links and configured entities share (MG 5).
+// NextIdentity returns the next value of the counter that links and configured entities share
+// (MG 5).
 func (r *Router) NextIdentity() uint64 { return r.identity.Add(1) }
 
 // NextConnectionID returns the identity for a new connection or connection attempt.
@@ -214,8 +216,9 @@ func (r *Router) addConn(c *Conn) {
 	}
 }
 
-// removeConn unregisters a connection that has ended. If it had opened, removeConn logs the close, records the events and notifies
-// the core. Removing the last connection lets a waiting Close continue.
+// removeConn unregisters a connection that has ended. If it had opened, removeConn logs the close,
+// records the events and notifies the core. Removing the last connection lets a waiting Close
+// continue.
 func (r *Router) removeConn(c *Conn, opened bool) {
 	if opened {
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection Closed", c.opts.ID)
@@ -260,8 +263,8 @@ const ShuttingDown = "router is shutting down"
 // closeWait is how long a peer has to answer a close frame (CFG A28).
 const closeWait = time.Second
 
-// Close closes every connection, and then stops all goroutines. Connections that do not answer within a second are
-// cut.
+// Close closes every connection, and then stops all goroutines. Connections that do not answer
+// within a second are cut.
 func (r *Router) Close() {
 	r.connMu.Lock()
 	if r.closed {
@@ -307,15 +310,17 @@ func (r *Router) dropLink(l *link) {
 	r.links.discard(l)
 }
 
-// retireLink removes a link that has ended, and adds its counters k to the router's totals. It first zeroes k.Stuck.
+// retireLink removes a link that has ended, and adds its counters k to the router's totals. It
+// first zeroes k.Stuck.
 func (r *Router) retireLink(l *link, k *linkCounts) {
 	k.Stuck = 0
 	r.endedLinks.Add(1)
 	r.links.retire(l, k)
 }
 
-// KillConnection cuts a connection without a close frame (RT E6, MG 7.10). by is the connection that made the request, for the log.
-// It returns ErrNotFound for an unknown id, and ErrForbidden for an inter-router connection.
+// KillConnection cuts a connection without a close frame (RT E6, MG 7.10). by is the connection
+// that made the request, for the log. It returns ErrNotFound for an unknown id, and ErrForbidden
+// for an inter-router connection.
 func (r *Router) KillConnection(id, by uint64) error {
 	r.connMu.Lock()
 	c := r.conns[id]

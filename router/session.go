@@ -60,7 +60,8 @@ type session struct {
 	abandoned   queuelink.Abandoned // sent deliveries that ended before their consumer settled them
 }
 
-// newSession creates the router's half of a session. liftWindow explains the window that it gets if none is configured (RT E9).
+// newSession creates the router's half of a session. liftWindow explains the window that it gets if
+// none is configured (RT E9).
 func (lc *lockedConn) newSession(s *amqp.Session) *session {
 	sess := &session{conn: lc.Conn, s: s, beganAt: lc.r.now(), frameSize: 256, unlimitedWindow: lc.opts.Role.OfRouters()} // routers may be far apart
 	s.Owner = sess
@@ -75,8 +76,9 @@ func (lc *lockedConn) newSession(s *amqp.Session) *session {
 	return sess
 }
 
-// RemoteBegin creates the router's half of a session that the peer begins, and charges its memory. It returns an error, which
-// closes the connection, if a client exceeds its share of the memory for links.
+// RemoteBegin creates the router's half of a session that the peer begins, and charges its memory.
+// It returns an error, which closes the connection, if a client exceeds its share of the memory for
+// links.
 func (fh frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 	if s.Owner == nil { // otherwise the router began it
 		fh.locked.newSession(s)
@@ -97,8 +99,9 @@ func (fh frameHandler) SessionFlow(*amqp.Session) {
 	fh.reader.b.scheduleFlush(fh.Conn)
 }
 
-// RemoteEnd records the peer's error and takes the session's links out of service. If the peer ends with an error while a withheld
-// link still has credit, the connection is marked as one that rejects drain requests.
+// RemoteEnd records the peer's error and takes the session's links out of service. If the peer ends
+// with an error while a withheld link still has credit, the connection is marked as one that
+// rejects drain requests.
 func (fh frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	if sess, ok := s.Owner.(*session); ok {
 		sess.endError = end.Error.Clone()

@@ -43,7 +43,8 @@ type shardWork struct {
 // shard identifies the link's broker, also after a change of leader.
 func (bl *brokerLink) shard() string { return cmp.Or(bl.store.ID, string(bl.queueHost)) }
 
-// takesShardTurns reports whether a link with a queueEnd is a transacted consumer of several shards.
+// takesShardTurns reports whether a link with a queueEnd is a transacted consumer of several
+// shards.
 func (out *outLink) takesShardTurns() bool {
 	qe := out.queueEnd
 	if qe.shards.turn != nil || len(qe.links) < 2 {

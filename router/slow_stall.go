@@ -8,15 +8,17 @@ import (
 	"qdrouter/router/internal/slowconsumer"
 )
 
-// A link stalls when the head of its queue cannot leave: the consumer grants no credit, does not renew the session window, or does
-// not read. The queued deliveries would eventually hold all the credit of their publishers, which also have messages for other
-// consumers. Package slowconsumer decides the link's state, and this file acts on it (RT F36a, F93).
+// A link stalls when the head of its queue cannot leave: the consumer grants no credit, does not
+// renew the session window, or does not read. The queued deliveries would eventually hold all the
+// credit of their publishers, which also have messages for other consumers. Package slowconsumer
+// decides the link's state, and this file acts on it (RT F36a, F93).
 //
 // Deliveries that have been sent stay with the consumer. Of the queued ones:
 //
 //   - presettled deliveries return their publisher's credit, and are dropped on overload;
 //   - unsettled copies of a multicast are settled for their publisher once the link is unwritable;
-//   - streamed messages no longer close their publisher's session window, and a copy that grows too large is aborted;
+//   - streamed messages no longer close their publisher's session window, and a copy that grows too
+//     large is aborted;
 //   - other unsettled deliveries are released in the end, if their publisher can send nothing else.
 
 // Times in nanoseconds.
@@ -26,13 +28,15 @@ const (
 	abandonAfter     = slowconsumer.AbandonAfter
 	slowPollInterval = slowconsumer.PollInterval
 
-	// releaseInterval is the pause between scans of a queue that keeps receiving deliveries to release. scanCostPerDelivery is
-	// added for each queued delivery, so that the scans take a bounded share of the CPU.
+	// releaseInterval is the pause between scans of a queue that keeps receiving deliveries to
+	// release. scanCostPerDelivery is added for each queued delivery, so that the scans take a
+	// bounded share of the CPU.
 	releaseInterval     = int64(20 * time.Millisecond)
 	scanCostPerDelivery = int64(20 * time.Microsecond)
 )
 
-// slowWatch is the part of a connection that watches for slow consumers. The connection's mutex guards it.
+// slowWatch is the part of a connection that watches for slow consumers. The connection's mutex
+// guards it.
 type slowWatch struct {
 	stalls           []*outLink // links to check for a stall
 	suspects         []*outLink // links to check for an unresponsive consumer
@@ -63,8 +67,9 @@ func (out *outLink) slowState() slowconsumer.State { return slowconsumer.State(o
 // isStalled reports whether distribution should avoid the link. It needs no lock.
 func (out *outLink) isStalled() bool { return out.slowState() != slowconsumer.Flowing }
 
-// resume records that the session window and the socket accept data again. If canSend is set, because the link also has or had
-// credit, the link is flowing again. Otherwise a slow link remains stalled.
+// resume records that the session window and the socket accept data again. If canSend is set,
+// because the link also has or had credit, the link is flowing again. Otherwise a slow link remains
+// stalled.
 func (s *stallTracker) resume(canSend bool) {
 	s.blockedAt = 0
 	if state := slowconsumer.State(s.state.Load()); state != slowconsumer.Flowing {
@@ -77,16 +82,18 @@ func (s *stallTracker) noteDequeued(queuedBytes int) {
 	s.undroppable, s.scannedBytes = max(0, s.undroppable-1), min(s.scannedBytes, queuedBytes)
 }
 
-// Limits on the queued presettled deliveries that hold no publisher's credit, in addition to the link's capacity (RT F93). More may
-// come from another router: its link has that much credit, and a consumer several hops away must survive a burst. As many
-// may come from this router: a request's credit returns before its reply is sent, so no credit limits the replies that wait.
+// Limits on the queued presettled deliveries that hold no publisher's credit, in addition to the
+// link's capacity (RT F93). More may come from another router: its link has that much credit, and a
+// consumer several hops away must survive a burst. As many may come from this router: a request's
+// credit returns before its reply is sent, so no credit limits the replies that wait.
 const (
 	overloadBytes       = 8 << 20
 	overloadFromRouters = 128_000 // eight times routerCapacity
 )
 
-// overloadByteLimit returns how many bytes of presettled deliveries may be queued. A link that is still flowing gets more, because
-// it will catch up with a burst. So does the only consumer of an address during a short pause, unless memory is tight.
+// overloadByteLimit returns how many bytes of presettled deliveries may be queued. A link that is
+// still flowing gets more, because it will catch up with a burst. So does the only consumer of an
+// address during a short pause, unless memory is tight.
 func (lc *lockedConn) overloadByteLimit(out *outLink) int {
 	pauses := out.slowState() == slowconsumer.Unwritable && !out.stall.othersFlowing && !lc.r.budget.Tight()
 	if out.isStalled() && !pauses {
@@ -157,7 +164,8 @@ func (lc *lockedConn) scheduleSlowCheck(at int64) {
 	}
 }
 
-// checkSlowConsumers checks the connection's links that may be stalled or unresponsive, if a check is due.
+// checkSlowConsumers checks the connection's links that may be stalled or unresponsive, if a check
+// is due.
 func (c *Conn) checkSlowConsumers(now int64) {
 	if at := c.slowCheckDue.Load(); at == 0 || now < at {
 		return
@@ -186,7 +194,8 @@ func (c *Conn) checkSlowConsumers(now int64) {
 	b.finish()
 }
 
-// checkStall advances the state of one link and acts on it. It returns the time of the next check, or 0 if none is needed.
+// checkStall advances the state of one link and acts on it. It returns the time of the next check,
+// or 0 if none is needed.
 func (lc *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) {
 	if out.closed || out.queue.n == 0 {
 		return 0
@@ -222,8 +231,8 @@ func (lc *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64)
 	return roundUpToPoll(out.stall.nextQueueScan)
 }
 
-// enterStalled returns the credit of the queued presettled deliveries of a link that has just stalled, and drops those that exceed the
-// limits.
+// enterStalled returns the credit of the queued presettled deliveries of a link that has just
+// stalled, and drops those that exceed the limits.
 func (lc *lockedConn) enterStalled(out *outLink, b *batch) {
 	out.stall.undroppable = 0
 	for it := range out.queue.all() {
@@ -237,13 +246,15 @@ func (lc *lockedConn) enterStalled(out *outLink, b *batch) {
 	}
 }
 
-// SlowConsumerSettlements returns how many deliveries the router has settled on behalf of slow consumers.
+// SlowConsumerSettlements returns how many deliveries the router has settled on behalf of slow
+// consumers.
 func (r *Router) SlowConsumerSettlements() uint64 { return r.slowSettlements.Load() }
 
 // slowEventInterval is the shortest time between two SlowConsumer events of one link.
 const slowEventInterval = int64(10 * time.Second)
 
-// noteSlowSettlements records that the router has settled n deliveries on behalf of the link's consumer.
+// noteSlowSettlements records that the router has settled n deliveries on behalf of the link's
+// consumer.
 func (lc *lockedConn) noteSlowSettlements(out *outLink, n int, now int64) {
 	lc.r.slowSettlements.Add(uint64(n))
 	lc.noteSlowConsumer(out, "the consumer does not read or settle, so the router settles its deliveries to unblock the senders", now)
@@ -265,21 +276,24 @@ func (lc *lockedConn) noteSlowConsumer(out *outLink, reason string, now int64) {
 	lc.r.opts.Problems.Note((*incident.Failure)(&f).Problem(lc.remote.Load().tenant))
 }
 
-// canSkipCopy reports whether a multicast may be settled without this consumer's outcome (RT F36a). The link must be unwritable and
-// must not lead to a broker, and another consumer must be receiving. Until the link is abandoned there must also be space to queue
-// the copy, so that a short pause loses nothing.
+// canSkipCopy reports whether a multicast may be settled without this consumer's outcome (RT F36a).
+// The link must be unwritable and must not lead to a broker, and another consumer must be
+// receiving. Until the link is abandoned there must also be space to queue the copy, so that a
+// short pause loses nothing.
 func (lc *lockedConn) canSkipCopy(out *outLink) bool {
 	state := out.slowState()
 	blocksOthers := state >= slowconsumer.Unwritable && out.stall.othersFlowing
 	return blocksOthers && !out.peerIsRouteContainer() && (state == slowconsumer.Abandoned || lc.canQueueMore(out))
 }
 
-// canQueueMore reports whether the link can queue deliveries beyond its publishers' credit without dropping any.
+// canQueueMore reports whether the link can queue deliveries beyond its publishers' credit without
+// dropping any.
 func (lc *lockedConn) canQueueMore(out *outLink) bool {
 	return out.queuedBytes < overloadBytes && !lc.r.budget.Tight()
 }
 
-// exemptsStream reports whether the queued part of a streamed message no longer counts against its publisher's session window.
+// exemptsStream reports whether the queued part of a streamed message no longer counts against its
+// publisher's session window.
 func (lc *lockedConn) exemptsStream(out *outLink, s *stream) bool {
 	return (out.slowState() >= slowconsumer.Unwritable && s.settled) || (s.multicast && lc.canSkipCopy(out))
 }
@@ -301,12 +315,14 @@ func (lc *lockedConn) unblockPublishers(out *outLink, b *batch) {
 	}
 }
 
-// skippable reports whether the delivery is an unsent copy of a multicast whose publisher waits for the outcome.
+// skippable reports whether the delivery is an unsent copy of a multicast whose publisher waits for
+// the outcome.
 func (it *queuedDelivery) skippable() bool {
 	return !it.started && it.copy != nil && !it.copy.isUnicast() && it.copy.d.in != nil
 }
 
-// skipCopy settles a queued copy for its publisher (RT F36a). The copy stays in the queue as a presettled delivery.
+// skipCopy settles a queued copy for its publisher (RT F36a). The copy stays in the queue as a
+// presettled delivery.
 func (lc *lockedConn) skipCopy(out *outLink, it *queuedDelivery, b *batch) {
 	lc.noteSlowSettlements(out, 1, b.now)
 	dc := it.copy
@@ -317,7 +333,8 @@ func (lc *lockedConn) skipCopy(out *outLink, it *queuedDelivery, b *batch) {
 	b.reportOutcome(dc, stateModifiedFailed, true)
 }
 
-// hasFlowingConsumer reports whether a consumer of the address is receiving. It samples only the first few local links.
+// hasFlowingConsumer reports whether a consumer of the address is receiving. It samples only the
+// first few local links.
 func (f *forwarding) hasFlowingConsumer() bool {
 	for i := range min(f.outs.len(), maxComparedLinks) {
 		if !f.outs.at(i).isStalled() {
@@ -332,9 +349,10 @@ func (lc *lockedConn) exceedsStreamLimit(out *outLink, n int) bool {
 	return out.queuedBytes+n > max(maxStreamBacklog, lc.overloadByteLimit(out)) || !lc.account.Fits(n)
 }
 
-// isOverloaded reports whether the queue has most deliveries or more, or exceeds overloadByteLimit without its head, and may
-// contain deliveries to drop. After a scan that could not shorten the queue, it must grow by a quarter or by half of
-// overloadBytes before the next, which keeps the cost per delivery low.
+// isOverloaded reports whether the queue has most deliveries or more, or exceeds overloadByteLimit
+// without its head, and may contain deliveries to drop. After a scan that could not shorten the
+// queue, it must grow by a quarter or by half of overloadBytes before the next, which keeps the
+// cost per delivery low.
 func (lc *lockedConn) isOverloaded(out *outLink, most int) bool {
 	n := out.queue.len()
 	if n-out.stall.undroppable < max(1, out.stall.undroppable/4) && out.queuedBytes-out.stall.scannedBytes < overloadBytes/2 {
@@ -347,8 +365,9 @@ func (lc *lockedConn) isOverloaded(out *outLink, most int) bool {
 	return out.queuedBytes > bound && out.queuedBytes-out.queue.at(0).bytes() > bound
 }
 
-// releaseUnsent releases the unsent deliveries of a blocked link whose publishers cannot continue, and returns their number.
-// Deliveries from another router wait twice as long, because the state of their publisher is unknown here.
+// releaseUnsent releases the unsent deliveries of a blocked link whose publishers cannot continue,
+// and returns their number. Deliveries from another router wait twice as long, because the state of
+// their publisher is unknown here.
 func (lc *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
 	return lc.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
 		if it.started || it.settled || it.copy == nil || it.copy.d.in == nil {

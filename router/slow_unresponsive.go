@@ -6,18 +6,20 @@ import (
 	"qdrouter/amqp"
 )
 
-// Small messages never stall the link of a frozen consumer, because all unsettled deliveries fit into the socket buffer. Such a
-// consumer is unresponsive: it has credit left, its last flow does not cover all that was sent, and its session has received no
-// frame for half a second. It may only be busy, so it keeps its deliveries and gets more until its credit ends or its link stalls.
-// But it no longer blocks a publisher that also has other consumers (RT F36b):
+// Small messages never stall the link of a frozen consumer, because all unsettled deliveries fit
+// into the socket buffer. Such a consumer is unresponsive: it has credit left, its last flow does
+// not cover all that was sent, and its session has received no frame for half a second. It may only
+// be busy, so it keeps its deliveries and gets more until its credit ends or its link stalls. But
+// it no longer blocks a publisher that also has other consumers (RT F36b):
 //
 //   - a copy of a multicast that another consumer has accepted is settled;
 //   - any other delivery stays unsettled, and its publisher gets the credit for it in advance.
 //
-// Only a router nearer to the publisher may know of other consumers. It is notified by an unsettled disposition without a state,
-// which Qpid Dispatch 1.19 ignores.
+// Only a router nearer to the publisher may know of other consumers. It is notified by an unsettled
+// disposition without a state, which Qpid Dispatch 1.19 ignores.
 
-// responsiveness is the part of an outgoing link that detects an unresponsive consumer. The connection's mutex guards it.
+// responsiveness is the part of an outgoing link that detects an unresponsive consumer. The
+// connection's mutex guards it.
 type responsiveness struct {
 	suspectSince   int64       // when the link was added to the connection's suspects; 0 = it is not one
 	nextCheck      int64       // time of the next check
@@ -42,16 +44,19 @@ const (
 )
 
 const (
-	// minBypassInterval is the shortest pause between two checks of an unresponsive link, in nanoseconds. bypassCostPerDelivery is
-	// added for each of its deliveries, so that the checks take a bounded share of the CPU.
+	// minBypassInterval is the shortest pause between two checks of an unresponsive link, in
+	// nanoseconds. bypassCostPerDelivery is added for each of its deliveries, so that the checks
+	// take a bounded share of the CPU.
 	minBypassInterval     = int64(2 * time.Millisecond)
 	bypassCostPerDelivery = int64(500 * time.Nanosecond)
-	// advancedDeliveryBytes is the memory charged for a delivery whose credit was returned in advance.
+	// advancedDeliveryBytes is the memory charged for a delivery whose credit was returned in
+	// advance.
 	advancedDeliveryBytes = 128
 )
 
-// canBlockOtherConsumers reports whether waiting for this copy can keep its publisher from sending to other consumers. A balanced
-// address cannot, because it prefers less loaded consumers; but the address of a publisher on another router is unknown.
+// canBlockOtherConsumers reports whether waiting for this copy can keep its publisher from sending
+// to other consumers. A balanced address cannot, because it prefers less loaded consumers; but the
+// address of a publisher on another router is unknown.
 func (dc *deliveryCopy) canBlockOtherConsumers() bool {
 	in := dc.d.in
 	if in == nil {
@@ -65,15 +70,16 @@ func (dc *deliveryCopy) canBlockOtherConsumers() bool {
 	return a == nil || a.dist != Balanced || in.isOnEdgeConn() || !dc.isUnicast()
 }
 
-// peerIsRouteContainer reports whether the link's peer is a broker. Its copy of a multicast is always awaited, because the publisher takes
-// "accepted" to mean "stored".
+// peerIsRouteContainer reports whether the link's peer is a broker. Its copy of a multicast is
+// always awaited, because the publisher takes "accepted" to mean "stored".
 func (out *outLink) peerIsRouteContainer() bool { return out.conn.opts.Role == RoleRouteContainer }
 
 // fewUnsettled is the number of unsettled deliveries that are assumed not to block a publisher on
 // another router, whose credit is unknown here.
 const fewUnsettled = linkCapacity / 16
 
-// watchUnresponsive starts checking the link if the copy that was just sent can block its publisher.
+// watchUnresponsive starts checking the link if the copy that was just sent can block its
+// publisher.
 func (lc *lockedConn) watchUnresponsive(out *outLink, dc *deliveryCopy, now int64) {
 	if dc.canBlockOtherConsumers() && (!dc.d.in.conn.opts.Role.OfRouters() || out.sess.out.Len() > fewUnsettled) {
 		lc.addSuspect(out, now, roundUpToPoll(now+unwritableAfter))
@@ -93,7 +99,8 @@ func (lc *lockedConn) addSuspect(out *outLink, now, due int64) {
 // roundUpToPoll rounds a time up to the poll interval, so that many links are checked together.
 func roundUpToPoll(at int64) int64 { return at + slowPollInterval - at%slowPollInterval }
 
-// noteRemoteUnresponsive handles another router's notice that the consumer of a copy is unresponsive.
+// noteRemoteUnresponsive handles another router's notice that the consumer of a copy is
+// unresponsive.
 func (lc *lockedConn) noteRemoteUnresponsive(dc *deliveryCopy, now int64) {
 	if dc.markUnresponsive() {
 		dc.out.response.bypassedAt = now
@@ -101,7 +108,8 @@ func (lc *lockedConn) noteRemoteUnresponsive(dc *deliveryCopy, now int64) {
 	}
 }
 
-// markUnresponsive records that the copy's consumer is unresponsive. It reports whether that is new and can affect a publisher.
+// markUnresponsive records that the copy's consumer is unresponsive. It reports whether that is new
+// and can affect a publisher.
 func (dc *deliveryCopy) markUnresponsive() bool {
 	if dc.silence != copyAwaited || !dc.canBlockOtherConsumers() {
 		return false
@@ -113,8 +121,8 @@ func (dc *deliveryCopy) markUnresponsive() bool {
 	return true
 }
 
-// clearUnresponsive undoes the accounting of markUnresponsive and reportUnresponsive. It does not reset dc.silence, and must be
-// called only for a copy that was marked.
+// clearUnresponsive undoes the accounting of markUnresponsive and reportUnresponsive. It does not
+// reset dc.silence, and must be called only for a copy that was marked.
 func (dc *deliveryCopy) clearUnresponsive() {
 	if dc.silence == copyReported {
 		dc.out.conn.account.Charge(-advancedDeliveryBytes)
@@ -124,7 +132,8 @@ func (dc *deliveryCopy) clearUnresponsive() {
 	}
 }
 
-// checkSuspects checks the suspect links that are due, and returns the time of the next check, or 0 if there is none.
+// checkSuspects checks the suspect links that are due, and returns the time of the next check, or 0
+// if there is none.
 func (lc *lockedConn) checkSuspects(now int64, b *batch) (next int64) {
 	kept := lc.slow.suspects[:0]
 	for _, out := range lc.slow.suspects {
@@ -142,8 +151,8 @@ func (lc *lockedConn) checkSuspects(now int64, b *batch) (next int64) {
 	return next
 }
 
-// checkResponsiveness checks one link and returns the time of its next check, or 0 if it is no longer a suspect. The link is
-// checked more often while publishers are bypassing it.
+// checkResponsiveness checks one link and returns the time of its next check, or 0 if it is no
+// longer a suspect. The link is checked more often while publishers are bypassing it.
 func (lc *lockedConn) checkResponsiveness(out *outLink, now int64, b *batch) (next int64) {
 	since, passed := max(out.response.suspectSince, out.sess.lastResponseAt), false
 	switch {
@@ -171,8 +180,8 @@ func (lc *lockedConn) checkResponsiveness(out *outLink, now int64, b *batch) (ne
 	return roundUpToPoll(next + unwritableAfter)
 }
 
-// bypassUnresponsive unblocks the publishers of the deliveries sent on a link that has been unresponsive for length nanoseconds. It
-// reports whether it unblocked any.
+// bypassUnresponsive unblocks the publishers of the deliveries sent on a link that has been
+// unresponsive for length nanoseconds. It reports whether it unblocked any.
 func (lc *lockedConn) bypassUnresponsive(out *outLink, length int64, b *batch) (some bool) {
 	unsettled := out.counts.Unsettled
 	heldAfar := (length >= abandonAfter && unsettled > fewUnsettled) || unsettled >= uint64(min(out.capacity, linkCapacity))
@@ -209,8 +218,9 @@ func (lc *lockedConn) bypassUnresponsive(out *outLink, length int64, b *batch) (
 	return some
 }
 
-// bypassQueued settles the queued copies of multicasts that another consumer has accepted or rejected, and reports whether there
-// were any. It does nothing if the link may queue no more (see canQueueMore).
+// bypassQueued settles the queued copies of multicasts that another consumer has accepted or
+// rejected, and reports whether there were any. It does nothing if the link may queue no more (see
+// canQueueMore).
 func (lc *lockedConn) bypassQueued(out *outLink, b *batch) (some bool) {
 	if !lc.canQueueMore(out) {
 		return false
@@ -233,8 +243,9 @@ func (d *delivery) laterOneIsSettled() bool {
 	return to != 0 && d.id.Before(amqp.Serial(to-1))
 }
 
-// reportUnresponsive notifies the incoming link that a delivery waits only for unresponsive consumers, and reports whether it did.
-// It does so once, and not while memory is scarce or this connection holds more than its share.
+// reportUnresponsive notifies the incoming link that a delivery waits only for unresponsive
+// consumers, and reports whether it did. It does so once, and not while memory is scarce or this
+// connection holds more than its share.
 func (lc *lockedConn) reportUnresponsive(dc *deliveryCopy, b *batch) bool {
 	if dc.silence == copyReported || lc.r.budget.Tight() || lc.account.Used.Load() >= lc.r.budget.Share() {
 		return false
@@ -246,9 +257,9 @@ func (lc *lockedConn) reportUnresponsive(dc *deliveryCopy, b *batch) bool {
 	return true
 }
 
-// advanceCredit handles the notice from reportUnresponsive on the incoming connection. It forwards the notice if the peer is a
-// router, and returns the credit of delivery id early unless that is a multicast. It does nothing if the delivery has ended
-// meanwhile.
+// advanceCredit handles the notice from reportUnresponsive on the incoming connection. It forwards
+// the notice if the peer is a router, and returns the credit of delivery id early unless that is a
+// multicast. It does nothing if the delivery has ended meanwhile.
 func (lc *lockedConn) advanceCredit(in *inLink, id amqp.Serial) {
 	d := in.sess.in.Get(id)
 	if d == nil {

@@ -14,11 +14,11 @@ import (
 	"qdrouter/router/internal/frametext"
 )
 
-// Tracing makes a router report spans for messages that carry a sampled trace context (W3C Trace Context). The router starts no
-// traces and does not modify the messages.
+// Tracing makes a router report spans for messages that carry a sampled trace context (W3C Trace
+// Context). The router starts no traces and does not modify the messages.
 type Tracing struct {
-	// Share is the fraction of traces to report, up to 1. The trace id decides, so that routers with the same Share report the same
-	// traces.
+	// Share is the fraction of traces to report, up to 1. The trace id decides, so that routers
+	// with the same Share report the same traces.
 	Share float64
 	// Done receives each span when it ends. A connection may be locked, so it must not block.
 	Done func(*Span)
@@ -30,8 +30,8 @@ type Tracing struct {
 // maxOpenSpans limits how many messages have a span at a time.
 const maxOpenSpans = 50_000
 
-// A Span describes one message at this router, from its first frame until it was settled or, if it was presettled, sent. It does
-// not change after it is passed to Done.
+// A Span describes one message at this router, from its first frame until it was settled or, if it
+// was presettled, sent. It does not change after it is passed to Done.
 type Span struct {
 	TraceContext
 	Start   time.Time
@@ -61,7 +61,8 @@ type Wait struct {
 	ended bool
 }
 
-// minWait is the shortest wait that is reported. A large message passes through the queue even when nothing blocks it.
+// minWait is the shortest wait that is reported. A large message passes through the queue even when
+// nothing blocks it.
 const minWait = 100 * time.Microsecond
 
 // maxSpanDetails limits how many receivers and how many waits a span lists.
@@ -76,8 +77,8 @@ func (t *Tracing) samples(trace [16]byte) bool {
 // SetTracing starts reporting spans to t, or stops if t is nil.
 func (r *Router) SetTracing(t *Tracing) { r.tracing.Store(t) }
 
-// beginSpan gives m a span if it has a sampled trace context. At maxOpenSpans it only counts the message as missed. The reader
-// holds the first reference, and must unref it.
+// beginSpan gives m a span if it has a sampled trace context. At maxOpenSpans it only counts the
+// message as missed. The reader holds the first reference, and must unref it.
 func (cr *connReader) beginSpan(m *message) {
 	if m.in.seenUnsampled(m.payload) || amqp.BeginsBehind(m.payload, amqp.DepthApplicationProperties) {
 		return
@@ -110,7 +111,8 @@ func (cr *connReader) beginSpan(m *message) {
 // spanPool holds unused spans, which would be the only allocation in forwarding (BenchmarkTraced).
 var spanPool = sync.Pool{New: func() any { return new(Span) }}
 
-// Release returns the span for reuse. The receiver of Done may call it once, and must not use any part of the span afterwards.
+// Release returns the span for reuse. The receiver of Done may call it once, and must not use any
+// part of the span afterwards.
 func (s *Span) Release() { spanPool.Put(s) }
 
 func (s *Span) ref() {
@@ -139,7 +141,8 @@ func (s *Span) unref() {
 	}
 }
 
-// recordLegs records the destinations of the message. A presettled message without any gets the outcome "released".
+// recordLegs records the destinations of the message. A presettled message without any gets the
+// outcome "released".
 func (s *Span) recordLegs(m *message, legs []leg) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -159,8 +162,8 @@ func (s *Span) recordLegs(m *message, legs []leg) {
 	}
 }
 
-// beginWait records that a copy has been queued at out, unless the span has maxSpanDetails waits already. now is on the router's
-// clock.
+// beginWait records that a copy has been queued at out, unless the span has maxSpanDetails waits
+// already. now is on the router's clock.
 func (s *Span) beginWait(out *outLink, why string, now int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -207,7 +210,8 @@ func (lc *lockedConn) attachSpan(d *delivery, s *Span) {
 	d.traced, lc.spans[d] = true, s
 }
 
-// endSpan records the outcome of d and drops its reference to the span. state is nil if there is no outcome.
+// endSpan records the outcome of d and drops its reference to the span. state is nil if there is no
+// outcome.
 func (lc *lockedConn) endSpan(d *delivery, state amqp.Raw) {
 	s := lc.spans[d]
 	delete(lc.spans, d)

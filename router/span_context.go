@@ -16,8 +16,9 @@ type TraceContext struct {
 	State  string  // tracestate, passed on unchanged
 }
 
-// findTraceContext returns the context of a sampled trace in the encoded message b, or false if there is none. It looks in the
-// application properties, as W3C specifies, and then in the message annotations that Proton and Hono use.
+// findTraceContext returns the context of a sampled trace in the encoded message b, or false if
+// there is none. It looks in the application properties, as W3C specifies, and then in the message
+// annotations that Proton and Hono use.
 func findTraceContext(b []byte, s *amqp.Sections) (c TraceContext, ok bool) {
 	if c, ok = contextFromMap(s.ApplicationProperties.Value(b)); ok {
 		return c, true
@@ -39,11 +40,12 @@ func findTraceContext(b []byte, s *amqp.Sections) (c TraceContext, ok bool) {
 	}
 }
 
-// The messages of one link usually have the same layout, and most are not sampled. So an in-link remembers the offset of the
-// traceparent key in its last message, and checks that offset first.
+// The messages of one link usually have the same layout, and most are not sampled. So an in-link
+// remembers the offset of the traceparent key in its last message, and checks that offset first.
 const traceparent = "traceparent"
 
-// seenUnsampled reports whether b has an unsampled traceparent, in the usual encoding, at the remembered offset.
+// seenUnsampled reports whether b has an unsampled traceparent, in the usual encoding, at the
+// remembered offset.
 func (in *inLink) seenUnsampled(b []byte) bool {
 	at := int(in.traceparentAt)
 	const head = traceparent + "\xa1\x37" // a str8 of parentLength follows
@@ -51,8 +53,9 @@ func (in *inLink) seenUnsampled(b []byte) bool {
 	return at > 0 && last < len(b) && b[last] == '0' && string(b[at:at+len(head)]) == head
 }
 
-// mayBeSampled reports whether the application properties of message b may have a sampled traceparent. It uses a byte search, which
-// is faster than decoding them, and remembers the key's offset for seenUnsampled.
+// mayBeSampled reports whether the application properties of message b may have a sampled
+// traceparent. It uses a byte search, which is faster than decoding them, and remembers the key's
+// offset for seenUnsampled.
 func (in *inLink) mayBeSampled(b []byte, properties amqp.Range) bool {
 	if !properties.Present() {
 		return false
@@ -118,7 +121,8 @@ func truncateTraceState(state []byte) []byte {
 // parentLength is the length of a version 00 traceparent.
 const parentLength = len("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")
 
-// parseTraceparent reads version-trace-parent-flags, in hexadecimal. It returns false if s is invalid or not sampled.
+// parseTraceparent reads version-trace-parent-flags, in hexadecimal. It returns false if s is
+// invalid or not sampled.
 func (c *TraceContext) parseTraceparent(s []byte) bool {
 	const n = parentLength
 	if len(s) < n || s[2] != '-' || s[35] != '-' || s[52] != '-' {
@@ -136,8 +140,8 @@ func isSampled(digit byte) bool {
 	return (digit >= '0' && digit <= '9' && digit&1 != 0) || (digit >= 'a' && digit <= 'f' && digit&1 == 0)
 }
 
-// parseJaeger reads Jaeger's trace:parent:grandparent:flags, whose ids have no leading zeros, into c. It returns false if s is
-// invalid or not sampled.
+// parseJaeger reads Jaeger's trace:parent:grandparent:flags, whose ids have no leading zeros, into
+// c. It returns false if s is invalid or not sampled.
 func (c *TraceContext) parseJaeger(s string) bool {
 	part := strings.Split(s, ":")
 	if len(part) != 4 || len(part[0]) > 32 || len(part[1]) > 16 || part[3] == "" || !isSampled(part[3][len(part[3])-1]) {

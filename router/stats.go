@@ -15,7 +15,8 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// RouterStats has the counters of the router entity (RT 6.3). The delivery counts are sums over all links, past and present.
+// RouterStats has the counters of the router entity (RT 6.3). The delivery counts are sums over all
+// links, past and present.
 type RouterStats struct {
 	AddrCount, LinkCount, NodeCount, LinkRouteCount, AutoLinkCount, ConnectionCount uint64
 
@@ -41,8 +42,9 @@ func (s *RouterStats) addLink(l *link, k *linkCounts) {
 	}
 }
 
-// addIn adds the counters k of an incoming link. Deliveries from another router count neither as ingress nor as presettled. A
-// message on an internal link is counted, with its outcome, on its sender's link; see also consumerOutcomes.
+// addIn adds the counters k of an incoming link. Deliveries from another router count neither as
+// ingress nor as presettled. A message on an internal link is counted, with its outcome, on its
+// sender's link; see also consumerOutcomes.
 func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 	s.DroppedPresettled += k.DroppedPresettled
 	s.Delayed1Sec += k.Delayed1Sec
@@ -67,8 +69,8 @@ func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 	}
 }
 
-// addOut adds the counters k of an outgoing link. Its deliveries count as transit towards another router, not at all on a control
-// link or towards an embedded broker, and otherwise as egress.
+// addOut adds the counters k of an outgoing link. Its deliveries count as transit towards another
+// router, not at all on a control link or towards an embedded broker, and otherwise as egress.
 func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	role := out.conn.opts.Role
 	s.Stuck += k.Stuck
@@ -155,8 +157,8 @@ func (r *Router) Stats() RouterStats {
 	return s
 }
 
-// memoryUsage returns the virtual and resident size of the process in bytes, or 0 if the system does not report them. The virtual
-// size excludes sharedMappings.
+// memoryUsage returns the virtual and resident size of the process in bytes, or 0 if the system
+// does not report them. The virtual size excludes sharedMappings.
 func memoryUsage() (virtual, resident uint64) {
 	b, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
@@ -171,8 +173,8 @@ func memoryUsage() (virtual, resident uint64) {
 	return virtual - min(virtual, sharedMappings()), pages[1] * size
 }
 
-// sharedMappings returns the size, in bytes, of the process's read-only shared mappings. A broker's store maps far more than its
-// file has, which would hide the size of everything else.
+// sharedMappings returns the size, in bytes, of the process's read-only shared mappings. A broker's
+// store maps far more than its file has, which would hide the size of everything else.
 func sharedMappings() (size uint64) {
 	maps, _ := os.ReadFile("/proc/self/maps") // without it nothing is subtracted
 	for line := range strings.Lines(string(maps)) {
@@ -301,7 +303,8 @@ func (k *linkCounts) fillInfo(i *LinkInfo, now int64) {
 	i.SettleRate = k.rate.perSecond(uint32(now / 1e9))
 }
 
-// info returns the link's management row at now, in nanoseconds on the router's clock. It locks the link's connection.
+// info returns the link's management row at now, in nanoseconds on the router's clock. It locks the
+// link's connection.
 func (l *link) info(now int64) LinkInfo {
 	lc := l.conn.lock()
 	defer lc.unlock()
@@ -340,8 +343,8 @@ func (lc *lockedConn) fillInLinkInfo(in *inLink, i *LinkInfo) {
 	}
 }
 
-// fillOutLinkInfo sets the fields of i that are specific to an outgoing link. The counters must be set already: entry 0 of the
-// ingress histogram is derived from them.
+// fillOutLinkInfo sets the fields of i that are specific to an outgoing link. The counters must be
+// set already: entry 0 of the ingress histogram is derived from them.
 func (lc *lockedConn) fillOutLinkInfo(out *outLink, i *LinkInfo) {
 	i.Capacity, i.CreditAvailable = uint32(out.capacity), out.amqp.Credit()
 	if out.addr != nil {
@@ -388,8 +391,8 @@ type AddressCounts struct {
 	IngressRouteContainer, EgressRouteContainer          atomic.Uint64
 	RedirectedToFallback                                 atomic.Uint64 // deliveries sent to the address's fallback (RT F43)
 
-	// Outcomes counts accepted, rejected, released and modified. It includes the outcomes that local clients gave, and those that
-	// this router gave to messages that reached no consumer.
+	// Outcomes counts accepted, rejected, released and modified. It includes the outcomes that
+	// local clients gave, and those that this router gave to messages that reached no consumer.
 	Outcomes [4]atomic.Uint64
 
 	EdgeIngress atomic.Uint64 // the part of Ingress from connections of role edge, which another router has counted too
@@ -400,7 +403,8 @@ type AddressCounts struct {
 	SenderOutcomes      [4]atomic.Uint64 // outcomes of the other offered messages, indexed like Outcomes
 }
 
-// Addresses returns the address table in order of creation, or only the entries with the given keys.
+// Addresses returns the address table in order of creation, or only the entries with the given
+// keys.
 func (r *Router) Addresses(only ...string) []AddressInfo {
 	var entries []*addressEntry
 	r.tableMu.RLock()
@@ -437,8 +441,8 @@ func (r *Router) Addresses(only ...string) []AddressInfo {
 	return list
 }
 
-// transitOutstanding returns the address's unsettled deliveries to other routers, by the index of the next hop, and their sum. The
-// slice is nil if there are none.
+// transitOutstanding returns the address's unsettled deliveries to other routers, by the index of
+// the next hop, and their sum. The slice is nil if there are none.
 func (a *addressEntry) transitOutstanding() (byRouter []int64, sum int64) {
 	a.outstanding.Range(func(index, count any) bool {
 		if n := count.(*remoteLoad).Load(); n > 0 {

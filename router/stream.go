@@ -7,8 +7,8 @@ import (
 	"qdrouter/internal/base/bufpool"
 )
 
-// A stream is one copy of a message that is forwarded while it is still arriving (RT 2.10). The connection of its outgoing link
-// guards it.
+// A stream is one copy of a message that is forwarded while it is still arriving (RT 2.10). The
+// connection of its outgoing link guards it.
 type stream struct {
 	out       *outLink
 	source    *session // the session whose incoming window the buffered bytes count against
@@ -38,7 +38,8 @@ type chunk struct {
 // chunkSize is the size of a pooled chunk, in bytes.
 const chunkSize = 16384
 
-// appendCopy buffers a copy of p. It extends the last chunk if possible, so that tiny frames do not take a buffer each.
+// appendCopy buffers a copy of p. It extends the last chunk if possible, so that tiny frames do not
+// take a buffer each.
 func (s *stream) appendCopy(p []byte) {
 	if n := len(s.chunks); n > 0 {
 		if k := &s.chunks[n-1]; k.pooled != nil && len(p) <= cap(k.data)-len(k.data) {
@@ -64,8 +65,8 @@ func (k *chunk) free() {
 	*k = chunk{}
 }
 
-// releaseStreamBytes subtracts the first n buffered bytes of a stream, which were sent or dropped, from the memory charge and the
-// backlog. That may reopen the sender's session window.
+// releaseStreamBytes subtracts the first n buffered bytes of a stream, which were sent or dropped,
+// from the memory charge and the backlog. That may reopen the sender's session window.
 func (lc *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
 	s.buffered -= n
 	lc.chargeQueued(s.out, -n)
@@ -97,8 +98,9 @@ func (lc *lockedConn) dropChunks(s *stream, b *batch) {
 	s.chunks = nil
 }
 
-// transmitStream sends or buffers one piece of a stream. The first piece queues the delivery on its link, and an aborted piece
-// aborts it. The copy is abandoned if the link has closed, or if it is exempt from backpressure and exceeds the stream limit.
+// transmitStream sends or buffers one piece of a stream. The first piece queues the delivery on its
+// link, and an aborted piece aborts it. The copy is abandoned if the link has closed, or if it is
+// exempt from backpressure and exceeds the stream limit.
 func (lc *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	out, s := o.out, o.stream
 	if o.last || o.aborted {
@@ -179,7 +181,8 @@ func (lc *lockedConn) countStreamBytes(s *stream, n int, b *batch) {
 	s.source.streams.backlog.Add(int64(n))
 }
 
-// endBackpressure stops counting the buffered bytes of a stream against its sender's session window.
+// endBackpressure stops counting the buffered bytes of a stream against its sender's session
+// window.
 func (s *stream) endBackpressure(b *batch) {
 	s.source.reduceBacklog(s.counted, b)
 	s.counted = 0
@@ -190,9 +193,10 @@ func (s *stream) awaitsChunks() bool {
 	return (s.hold != notHeld || len(s.chunks) == 0) && !s.ended && !s.aborted
 }
 
-// sendUnbuffered encodes a piece of a stream straight from the read buffer, if the stream is at the head of the queue and has
-// nothing buffered. It removes the sent bytes from o.parts and reports whether all were sent. After the last piece it completes the
-// delivery and sends those queued behind it.
+// sendUnbuffered encodes a piece of a stream straight from the read buffer, if the stream is at the
+// head of the queue and has nothing buffered. It removes the sent bytes from o.parts and reports
+// whether all were sent. After the last piece it completes the delivery and sends those queued
+// behind it.
 func (lc *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool {
 	s := o.stream
 	if out.queue.n == 0 || out.isHalted() {
@@ -234,8 +238,9 @@ func (lc *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) boo
 	return true
 }
 
-// sendChunks sends as many buffered chunks of a stream as it can, frees them, and reports whether the stream's last frame has been
-// sent. first says that no frame of the delivery has been sent yet.
+// sendChunks sends as many buffered chunks of a stream as it can, frees them, and reports whether
+// the stream's last frame has been sent. first says that no frame of the delivery has been sent
+// yet.
 func (lc *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutDelivery, first bool, b *batch) bool {
 	s := it.stream
 	for len(s.chunks) > 0 {
@@ -261,8 +266,9 @@ func (lc *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutD
 	return began
 }
 
-// abortQueued ends a stream that its sender aborted: it drops the chunks, and releases the load and the credit. If the stream had
-// not started, the receiver sees nothing of it (RT F66). The caller removes it from the queue.
+// abortQueued ends a stream that its sender aborted: it drops the chunks, and releases the load and
+// the credit. If the stream had not started, the receiver sees nothing of it (RT F66). The caller
+// removes it from the queue.
 func (lc *lockedConn) abortQueued(out *outLink, it *queuedDelivery, b *batch) {
 	if it.copy != nil || it.settled { // otherwise the load was released when the receiver settled
 		out.releaseLoad(it.copy)
@@ -294,8 +300,9 @@ func (lc *lockedConn) dropAborted(out *outLink, s *stream, b *batch) {
 	out.counts.Undelivered--
 }
 
-// abandonStream ends one queued copy of a message that is still arriving, as released, and sends the deliveries behind it. If the
-// copy has started, its delivery is interrupted. The other copies continue.
+// abandonStream ends one queued copy of a message that is still arriving, as released, and sends
+// the deliveries behind it. If the copy has started, its delivery is interrupted. The other copies
+// continue.
 func (lc *lockedConn) abandonStream(out *outLink, s *stream, b *batch) {
 	s.dead = true // later chunks are dropped
 	lc.dropChunks(s, b)

@@ -6,8 +6,9 @@ import (
 	"qdrouter/router/internal/slowconsumer"
 )
 
-// A stream is aborted when its sender or its path fails, and many receivers mishandle that. Qpid JMS and go-amqp never get another message,
-// and RabbitMQ stores the fragment. So the last router holds such a receiver's copy until it is complete (RT F66a, L38).
+// A stream is aborted when its sender or its path fails, and many receivers mishandle that. Qpid
+// JMS and go-amqp never get another message, and RabbitMQ stores the fragment. So the last router
+// holds such a receiver's copy until it is complete (RT F66a, L38).
 
 // A streamHold says why a stream waits for its last chunk.
 type streamHold uint8
@@ -23,10 +24,12 @@ const (
 	heldForConsumer
 )
 
-// maxHeldStream is the size in bytes beyond which a stream is no longer held. It is twice RabbitMQ's default size limit.
+// maxHeldStream is the size in bytes beyond which a stream is no longer held. It is twice
+// RabbitMQ's default size limit.
 const maxHeldStream = 32 << 20
 
-// holdFor returns how a new stream on the link is held. marked says that its sender has asked for streaming.
+// holdFor returns how a new stream on the link is held. marked says that its sender has asked for
+// streaming.
 func (out *outLink) holdFor(marked bool) streamHold {
 	switch {
 	case out.external && out.conn.product().StoresAborted:
@@ -69,7 +72,8 @@ func (lc *lockedConn) mayHold(s *stream, n int) bool {
 	return s.size <= maxHeldStream && lc.r.budget.HalfFree(n)
 }
 
-// reviewHold ends the hold of a stream that is complete after the piece o, or has become too large. All its bytes then cause backpressure.
+// reviewHold ends the hold of a stream that is complete after the piece o, or has become too large.
+// All its bytes then cause backpressure.
 func (lc *lockedConn) reviewHold(o *outTransfer, b *batch) {
 	s := o.stream
 	s.stalled = false
@@ -94,11 +98,13 @@ func (it *queuedDelivery) isArriving() bool {
 	return s != nil && !s.ended && !s.aborted
 }
 
-// passHeld deals with the held streams at the head of a consumer's queue. It lets their senders continue, and moves the first delivery that may
-// pass them to the head. It reports whether the queue has only streams that may be passed, so that a drain need not wait for them.
+// passHeld deals with the held streams at the head of a consumer's queue. It lets their senders
+// continue, and moves the first delivery that may pass them to the head. It reports whether the
+// queue has only streams that may be passed, so that a drain need not wait for them.
 //
-// A client's next message on a link starts only after its stream has ended, so passing that stream reorders no sender. Between routers, the
-// next message takes another link and may arrive first. Such a stream is therefore passed only once it has stalled.
+// A client's next message on a link starts only after its stream has ended, so passing that stream
+// reorders no sender. Between routers, the next message takes another link and may arrive first.
+// Such a stream is therefore passed only once it has stalled.
 func (lc *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 	for i := range out.queue.n {
 		it := out.queue.at(i)
@@ -121,7 +127,8 @@ func (lc *lockedConn) passHeld(out *outLink, b *batch) (onlyPassable bool) {
 	return true
 }
 
-// watchHeld marks a stream as stalled unless more of it arrives within the time for which a network may pause.
+// watchHeld marks a stream as stalled unless more of it arrives within the time for which a network
+// may pause.
 func (lc *lockedConn) watchHeld(s *stream) {
 	if s.watched {
 		return
@@ -148,8 +155,8 @@ var (
 		"because it was too large (32 MiB, or messageMemory), or because of x-opt-qd.stream or streamMessages"}
 )
 
-// interrupt ends the delivery that the link has started to send. A consumer that may not survive an abort is detached instead, and gets no
-// further frame until then.
+// interrupt ends the delivery that the link has started to send. A consumer that may not survive an
+// abort is detached instead, and gets no further frame until then.
 func (out *outLink) interrupt() {
 	if !out.endsOnAbort() {
 		out.amqp.Abort(&amqp.OutDelivery{})

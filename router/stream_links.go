@@ -6,9 +6,10 @@ import (
 	"qdrouter/amqp"
 )
 
-// streamLinks is the pool of links to another router that this router attaches for streamed messages (RT F60, IR 1.8). Each link
-// has its own session, because the other router closes a session's window when a message from it is blocked. If the peer allows
-// only a few sessions, some links share one. The connection's mutex guards the pool.
+// streamLinks is the pool of links to another router that this router attaches for streamed
+// messages (RT F60, IR 1.8). Each link has its own session, because the other router closes a
+// session's window when a message from it is blocked. If the peer allows only a few sessions, some
+// links share one. The connection's mutex guards the pool.
 type streamLinks struct {
 	idle   []*outLink // links with nothing queued or unsettled, longest idle first
 	shared *session
@@ -28,8 +29,8 @@ func (l *streamLinks) remove(out *outLink) {
 	}
 }
 
-// take returns an idle link, or nil. It skips links whose session window the peer has closed: presettled messages from them may
-// still be blocked at the peer.
+// take returns an idle link, or nil. It skips links whose session window the peer has closed:
+// presettled messages from them may still be blocked at the peer.
 func (l *streamLinks) take() *outLink {
 	for range min(len(l.idle), 8) {
 		out := l.idle[0]
@@ -45,16 +46,18 @@ func (l *streamLinks) take() *outLink {
 	return nil
 }
 
-// acquireStreamLink reserves a link to another router for one streamed message: an idle one, or else a new one. It returns nil if
-// the connection has ended or no session can be begun. near is nil on an edge connection. No connection may be locked.
+// acquireStreamLink reserves a link to another router for one streamed message: an idle one, or
+// else a new one. It returns nil if the connection has ended or no session can be begun. near is
+// nil on an edge connection. No connection may be locked.
 func (c *Conn) acquireStreamLink(near *neighbour) *outLink {
 	lc := c.lock()
 	defer lc.unlock()
 	return lc.reserveStreamLink(near)
 }
 
-// ownStreamLink is acquireStreamLink for this router's own large messages, which the next router streams too (RT F60). No credit
-// limits them, so they all use one link: its session window holds them back, and overload drops the excess.
+// ownStreamLink is acquireStreamLink for this router's own large messages, which the next router
+// streams too (RT F60). No credit limits them, so they all use one link: its session window holds
+// them back, and overload drops the excess.
 func (c *Conn) ownStreamLink(near *neighbour) *outLink {
 	lc := c.lock()
 	defer lc.unlock()
@@ -81,8 +84,8 @@ func (lc *lockedConn) reserveStreamLink(near *neighbour) *outLink {
 	return out
 }
 
-// streamSession returns the session for a new streaming link, or nil if none can be begun. Half of the connection's channels are
-// left to the peer, which attaches such links too.
+// streamSession returns the session for a new streaming link, or nil if none can be begun. Half of
+// the connection's channels are left to the peer, which attaches such links too.
 func (lc *lockedConn) streamSession() *session {
 	own := lc.eng.FreeChannels() > lc.eng.Channels()/2
 	if l := &lc.streams; !own && l.shared != nil && !l.shared.s.Ended() {
@@ -98,11 +101,12 @@ func (lc *lockedConn) streamSession() *session {
 	return sess
 }
 
-// maxIdleStreamLinks is the number of idle streaming links that a connection keeps. Each sweep closes at most ten of the excess (IR
-// 1.8).
+// maxIdleStreamLinks is the number of idle streaming links that a connection keeps. Each sweep
+// closes at most ten of the excess (IR 1.8).
 const maxIdleStreamLinks = 128
 
-// closeIdleStreamLinks closes up to ten idle links beyond maxIdleStreamLinks on each connection to a router, longest idle first.
+// closeIdleStreamLinks closes up to ten idle links beyond maxIdleStreamLinks on each connection to
+// a router, longest idle first.
 func (co *core) closeIdleStreamLinks() {
 	keep := maxIdleStreamLinks
 	if co.opts.TestHooks {
@@ -127,7 +131,8 @@ func (co *core) closeIdleStreamLinks() {
 	}
 }
 
-// markIfIdle makes a streaming link available for reuse if it has nothing arriving, queued or unsettled.
+// markIfIdle makes a streaming link available for reuse if it has nothing arriving, queued or
+// unsettled.
 func (lc *lockedConn) markIfIdle(out *outLink) {
 	if out.kind != linkStream || out.pooled.streaming || out.pooled.idle || out.closed || out.queue.n > 0 || out.counts.Unsettled > 0 {
 		return

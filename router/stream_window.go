@@ -8,10 +8,11 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// streamWindow is the part of a session that slows the sender of streams whose receivers do not keep up (RT F63).
+// streamWindow is the part of a session that slows the sender of streams whose receivers do not
+// keep up (RT F63).
 type streamWindow struct {
-	// backlog is the number of bytes of this session's incoming streams that are buffered in outgoing links. Above
-	// backlogLimit the incoming window is closed; at half of that it reopens.
+	// backlog is the number of bytes of this session's incoming streams that are buffered in
+	// outgoing links. Above backlogLimit the incoming window is closed; at half of that it reopens.
 	backlog atomic.Int64
 	longest atomic.Int64 // bytes received of the longest stream since the backlog was last empty
 	closed  atomic.Bool  // the window is closed; written with the connection locked, together with s.Hold
@@ -35,9 +36,9 @@ func (w *streamWindow) noteLength(size int) {
 	}
 }
 
-// backlogLimit returns the stream backlog, in bytes, above which the session's window is closed. It grows with the longest stream,
-// so that a sender is paused a few times per message rather than per megabyte, and one blocked message does not stop the session's
-// other links.
+// backlogLimit returns the stream backlog, in bytes, above which the session's window is closed. It
+// grows with the longest stream, so that a sender is paused a few times per message rather than per
+// megabyte, and one blocked message does not stop the session's other links.
 func (s *session) backlogLimit() int64 {
 	switch {
 	case s.routed.Load():
@@ -50,7 +51,8 @@ func (s *session) backlogLimit() int64 {
 	return min(max(minStreamBacklog, s.streams.longest.Load()), maxStreamBacklog)
 }
 
-// reduceBacklog subtracts n bytes from the session's stream backlog, and reopens its window at half the limit.
+// reduceBacklog subtracts n bytes from the session's stream backlog, and reopens its window at half
+// the limit.
 func (s *session) reduceBacklog(n int, b *batch) {
 	if n > 0 && s.streams.backlog.Add(int64(-n)) <= s.backlogLimit()/2 && s.streams.closed.Load() {
 		b.resumeSession(s)
@@ -65,7 +67,8 @@ func (s *session) addRoutedExcess(n int, b *batch) {
 	}
 }
 
-// closeWindow lets the peer send only what may be in flight. The session's connection must be locked.
+// closeWindow lets the peer send only what may be in flight. The session's connection must be
+// locked.
 func (s *session) closeWindow() {
 	s.streams.closed.Store(true)
 	s.s.Hold = true
@@ -73,7 +76,8 @@ func (s *session) closeWindow() {
 	s.s.FlowDue()
 }
 
-// checkOutboxes closes the window of a session whose senders have more credit than there is memory for (QUEUE 3.3).
+// checkOutboxes closes the window of a session whose senders have more credit than there is memory
+// for (QUEUE 3.3).
 func (cr *connReader) checkOutboxes(s *session) {
 	defer cr.lock().unlock()
 	if s.resume != nil && !s.streams.keepsTooMuch && s.resume.outboxes.KeepsTooMuch(&cr.r.budget) {
@@ -110,9 +114,9 @@ func (s *session) reopenWindow() {
 	}
 }
 
-// renewWindows checks the sessions of the links in cr.b.links. It sends a flow for each whose window is half used, and closes the
-// window of those with too large a stream backlog (RT F63). It also returns credit to other routers. It then empties the list and
-// runs the batch.
+// renewWindows checks the sessions of the links in cr.b.links. It sends a flow for each whose
+// window is half used, and closes the window of those with too large a stream backlog (RT F63). It
+// also returns credit to other routers. It then empties the list and runs the batch.
 func (cr *connReader) renewWindows() {
 	for i, in := range cr.b.links {
 		s := in.sess
@@ -151,9 +155,10 @@ func (cr *connReader) renewWindows() {
 
 // liftWindow gives an unlimited window to a session that carries a long message.
 //
-// A window of a few megabytes keeps in-flight data in the CPU caches: 1 MB messages cost a third more without it. But Proton
-// clients move the whole unsent rest of a message each time the window opens. So the first window fits most messages, though no
-// more, because a burst has to be buffered. A session that has sent a long message is no longer limited.
+// A window of a few megabytes keeps in-flight data in the CPU caches: 1 MB messages cost a third
+// more without it. But Proton clients move the whole unsent rest of a message each time the window
+// opens. So the first window fits most messages, though no more, because a burst has to be
+// buffered. A session that has sent a long message is no longer limited.
 func (cr *connReader) liftWindow(s *session) {
 	s.unlimitedWindow = true
 	if cr.fixedWindow {
@@ -166,9 +171,10 @@ func (cr *connReader) liftWindow(s *session) {
 	cr.b.scheduleFlush(cr.Conn)
 }
 
-// enforceClosedWindow handles transfers on a session whose window is closed. They were either in flight already or come from a peer
-// that ignores the window. The session is ended if held, its stream backlog in bytes, is excessive and memory is exhausted.
-// Otherwise a peer that has passed the window gets another flow.
+// enforceClosedWindow handles transfers on a session whose window is closed. They were either in
+// flight already or come from a peer that ignores the window. The session is ended if held, its
+// stream backlog in bytes, is excessive and memory is exhausted. Otherwise a peer that has passed
+// the window gets another flow.
 func (cr *connReader) enforceClosedWindow(s *session, held int64) {
 	cr.lock()
 	if held > maxStreamBacklog && cr.r.budget.Full() && !s.s.Ended() {

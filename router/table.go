@@ -76,7 +76,8 @@ func (f *forwarding) paths() int {
 	return f.outs.len() + len(f.subs) + len(f.remotes) + f.exchangePaths
 }
 
-// reachable reports whether the address has a destination, not counting its fallback. Any goroutine may call it.
+// reachable reports whether the address has a destination, not counting its fallback. Any goroutine
+// may call it.
 func (a *addressEntry) reachable() bool { return a.fwd.Load().paths() > 0 }
 
 // deliverable reports whether the address or its fallback has a destination (RT E44).
@@ -93,8 +94,9 @@ func (r *Router) lookup(key address.Key) *addressEntry {
 	return a
 }
 
-// fixedDistribution returns the distribution of the addresses that cannot be configured: those of interior routers (RT F30), of
-// edge routers, and an edge router's address for everything beyond it (IR 6.2).
+// fixedDistribution returns the distribution of the addresses that cannot be configured: those of
+// interior routers (RT F30), of edge routers, and an edge router's address for everything beyond it
+// (IR 6.2).
 func fixedDistribution(key address.Key) (Distribution, bool) {
 	switch {
 	case key.Class() == address.Router, key == address.Beyond:
@@ -105,8 +107,9 @@ func fixedDistribution(key address.Key) (Distribution, bool) {
 	return 0, false
 }
 
-// ensureAddress returns the table entry of key. If there is none, it creates one with the given distribution and priority (-1 =
-// none), and its fallback entry if one is configured. A fixedDistribution overrides dist.
+// ensureAddress returns the table entry of key. If there is none, it creates one with the given
+// distribution and priority (-1 = none), and its fallback entry if one is configured. A
+// fixedDistribution overrides dist.
 func (co *core) ensureAddress(key address.Key, dist Distribution, priority int32) *addressEntry {
 	if a := co.table[key]; a != nil {
 		return a
@@ -124,10 +127,11 @@ func (co *core) ensureAddress(key address.Key, dist Distribution, priority int32
 	return a
 }
 
-// A fallback destination takes the messages of an address that has no consumer (RT 2.7). It is a separate entry in the address
-// table, to which the address's forwarding set points.
+// A fallback destination takes the messages of an address that has no consumer (RT 2.7). It is a
+// separate entry in the address table, to which the address's forwarding set points.
 
-// createFallback creates the fallback entry of a new address that is configured to have one (RT F42).
+// createFallback creates the fallback entry of a new address that is configured to have one
+// (RT F42).
 func (co *core) createFallback(a *addressEntry) {
 	if a.key.Class() != address.Mobile || a.key[1] != '0' {
 		return
@@ -148,7 +152,8 @@ func (a *addressEntry) inUse() bool {
 	return hasDestination || held || len(a.ins) != 0
 }
 
-// dropIfUnused removes an entry that nothing refers to any more, and then its fallback entry if that is unused too (RT F7).
+// dropIfUnused removes an entry that nothing refers to any more, and then its fallback entry if
+// that is unused too (RT F7).
 func (co *core) dropIfUnused(a *addressEntry) {
 	if a.inUse() || a.removed.Load() || co.waypoints.keepsCounters(a) {
 		return
@@ -196,8 +201,9 @@ func (co *core) storeForwarding(a *addressEntry) {
 	}
 }
 
-// publishAddress calls storeForwarding and updates the edge routers that track a. If a has become reachable, it resumes its senders
-// and, for a link route, calls routeAppeared. If it has become unreachable, it calls consumersGone.
+// publishAddress calls storeForwarding and updates the edge routers that track a. If a has become
+// reachable, it resumes its senders and, for a link route, calls routeAppeared. If it has become
+// unreachable, it calls consumersGone.
 func (co *core) publishAddress(a *addressEntry) {
 	was := a.reachable()
 	co.storeForwarding(a)
@@ -231,8 +237,9 @@ func (co *core) resumeIfReachable(a *addressEntry, was bool) {
 	}
 }
 
-// resumeSenders gives the senders of a their withheld credit, if a is deliverable. It resumes sendersPerStep links and posts a call
-// for the rest, because there may be a hundred thousand. It postpones all of them while a queue of that name has a pending change.
+// resumeSenders gives the senders of a their withheld credit, if a is deliverable. It resumes
+// sendersPerStep links and posts a call for the rest, because there may be a hundred thousand. It
+// postpones all of them while a queue of that name has a pending change.
 func (co *core) resumeSenders(a *addressEntry) {
 	if !a.deliverable() {
 		return
@@ -256,7 +263,8 @@ func (co *core) resumeSenders(a *addressEntry) {
 
 const sendersPerStep = 1000
 
-// bindProducer binds an in-link to its address. The sender gets credit once the address has a destination (RT E44).
+// bindProducer binds an in-link to its address. The sender gets credit once the address has a
+// destination (RT E44).
 func (co *core) bindProducer(lc *lockedConn, in *inLink, a *addressEntry) {
 	in.up = true
 	in.bound = true
@@ -273,7 +281,8 @@ func (co *core) bindProducer(lc *lockedConn, in *inLink, a *addressEntry) {
 	}
 }
 
-// bindConsumer binds an out-link to its address and unlocks lc. It then resumes the address's senders and notifies the network.
+// bindConsumer binds an out-link to its address and unlocks lc. It then resumes the address's
+// senders and notifies the network.
 func (co *core) bindConsumer(lc *lockedConn, out *outLink, a *addressEntry) {
 	out.addr = a
 	out.up = true
@@ -316,7 +325,8 @@ func (co *core) addProducer(a *addressEntry, in *inLink) {
 	co.external.linkChanged(a, &in.link)
 }
 
-// removeProducer unbinds an in-link from a, updates the edge proxies, and drops the entry if it is now unused.
+// removeProducer unbinds an in-link from a, updates the edge proxies, and drops the entry if it is
+// now unused.
 func (co *core) removeProducer(a *addressEntry, in *inLink) {
 	delete(a.ins, in)
 	co.external.linkChanged(a, &in.link)
@@ -326,8 +336,9 @@ func (co *core) removeProducer(a *addressEntry, in *inLink) {
 	co.dropIfUnused(a)
 }
 
-// removeConsumer unbinds an out-link from a and publishes the change. It notifies the network if that was the last local consumer,
-// updates the edge proxies, and drops the entry if it is now unused.
+// removeConsumer unbinds an out-link from a and publishes the change. It notifies the network if
+// that was the last local consumer, updates the edge proxies, and drops the entry if it is now
+// unused.
 func (co *core) removeConsumer(a *addressEntry, out *outLink) {
 	a.outs = a.outs.without(out)
 	co.external.linkChanged(a, &out.link)
@@ -342,8 +353,9 @@ func (co *core) removeConsumer(a *addressEntry, out *outLink) {
 	co.dropIfUnused(a)
 }
 
-// setLocalDestination tells the network that an address has gained its first local consumer (has is true) or lost its last (IR
-// 2.12). An exchange counts as a consumer. Endpoints, and addresses that routers do not synchronize, are not advertised.
+// setLocalDestination tells the network that an address has gained its first local consumer (has is
+// true) or lost its last (IR 2.12). An exchange counts as a consumer. Endpoints, and addresses that
+// routers do not synchronize, are not advertised.
 func (co *core) setLocalDestination(a *addressEntry, has bool) {
 	has = has || a.exchange != nil // an exchange counts as a consumer (RT X6)
 	if !a.key.Synced() || a.endpoint != nil {
@@ -364,7 +376,8 @@ func (co *core) setLocalDestination(a *addressEntry, has bool) {
 	}
 }
 
-// updateEdgeProxies makes an edge router reconcile its proxy links after the producers or consumers of a have changed.
+// updateEdgeProxies makes an edge router reconcile its proxy links after the producers or consumers
+// of a have changed.
 func (co *core) updateEdgeProxies(a *addressEntry) {
 	if co.edge == nil || co.edge.active() == nil {
 		return
@@ -375,8 +388,8 @@ func (co *core) updateEdgeProxies(a *addressEntry) {
 	}
 }
 
-// configuredEntry returns the table entry for an address that the configuration refers to, and creates it if necessary. An address
-// that would be unavailable becomes balanced (RT A2).
+// configuredEntry returns the table entry for an address that the configuration refers to, and
+// creates it if necessary. An address that would be unavailable becomes balanced (RT A2).
 func (co *core) configuredEntry(key address.Key) *addressEntry {
 	dist, priority := co.opts.DefaultDistribution, int32(-1)
 	if key.Class() == address.Mobile {
@@ -390,8 +403,9 @@ func (co *core) configuredEntry(key address.Key) *addressEntry {
 	return co.ensureAddress(key, dist, priority)
 }
 
-// consumerSet holds the out-links of an address, in chunks. It is immutable for readers. The core derives new sets by with and
-// without, which copy only the affected chunks and the chunk list, because 50,000 consumers may leave one after another.
+// consumerSet holds the out-links of an address, in chunks. It is immutable for readers. The core
+// derives new sets by with and without, which copy only the affected chunks and the chunk list,
+// because 50,000 consumers may leave one after another.
 type consumerSet struct {
 	chunks [][]*outLink // all but the last are full
 	n      int
@@ -414,7 +428,8 @@ func (s *consumerSet) appendTo(links []*outLink) []*outLink {
 	return links
 }
 
-// with returns the set with out added, and sets out.consumerIndex. It appends in place, beyond the length that readers of s see.
+// with returns the set with out added, and sets out.consumerIndex. It appends in place, beyond the
+// length that readers of s see.
 func (s consumerSet) with(out *outLink) consumerSet {
 	out.consumerIndex = s.n
 	last := s.n / chunkLinks
@@ -424,7 +439,8 @@ func (s consumerSet) with(out *outLink) consumerSet {
 	return consumerSet{chunks, s.n + 1}
 }
 
-// without returns the set with out removed, which must be a member. The last link takes its position.
+// without returns the set with out removed, which must be a member. The last link takes its
+// position.
 func (s consumerSet) without(out *outLink) consumerSet {
 	s.n--
 	moved := s.at(s.n)

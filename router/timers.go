@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// timers is the router's only timer goroutine. It wakes connections for idle timeouts, heartbeats and slow-consumer checks, posts
-// the core's timers, and runs the periodic housekeeping. Activity on a connection does not touch the heap: the connection computes
-// its next deadline when it is woken.
+// timers is the router's only timer goroutine. It wakes connections for idle timeouts, heartbeats
+// and slow-consumer checks, posts the core's timers, and runs the periodic housekeeping. Activity
+// on a connection does not touch the heap: the connection computes its next deadline when it is
+// woken.
 type timers struct {
 	r            *Router
 	mu           sync.Mutex
@@ -22,7 +23,8 @@ type timers struct {
 	done         chan struct{}
 }
 
-// A Timer runs a function on the core, once, at a later time. Its methods must be called on the core.
+// A Timer runs a function on the core, once, at a later time. Its methods must be called on the
+// core.
 type Timer struct {
 	r *Router
 	timerEntry
@@ -56,7 +58,8 @@ func (x *Timer) Stop() {
 	t.mu.Unlock()
 }
 
-// postDueTimers posts the core's timers that are due, and returns the time of the next one, or 0 if there is none.
+// postDueTimers posts the core's timers that are due, and returns the time of the next one, or 0 if
+// there is none.
 func (t *timers) postDueTimers(now int64) (next int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -79,7 +82,8 @@ func (t *timers) init(r *Router) {
 	t.done = make(chan struct{})
 }
 
-// set schedules the connection's wake-up for at, in nanoseconds on the router's clock; 0 cancels it.
+// set schedules the connection's wake-up for at, in nanoseconds on the router's clock; 0 cancels
+// it.
 func (t *timers) set(c *Conn, at int64) {
 	t.mu.Lock()
 	t.setLocked(c, at)
@@ -128,7 +132,8 @@ func (t *timers) close() {
 	<-t.done
 }
 
-// A duty does its work if that is due, and returns when it wants to be called again, or 0 if it waits for wakeLoop. It may be called earlier.
+// A duty does its work if that is due, and returns when it wants to be called again, or 0 if it
+// waits for wakeLoop. It may be called earlier.
 type duty func(now int64) (next int64)
 
 // every returns a duty that calls f at that interval.
@@ -169,8 +174,8 @@ func (t *timers) duties() []duty {
 	}
 }
 
-// run is the timer goroutine. It calls the duties and sleeps until the earliest deadline, until close. If it wakes more than
-// pauseThreshold late, it sets Router.resumedAt.
+// run is the timer goroutine. It calls the duties and sleeps until the earliest deadline, until
+// close. If it wakes more than pauseThreshold late, it sets Router.resumedAt.
 func (t *timers) run() {
 	defer close(t.done)
 	timer := time.NewTimer(time.Hour)
@@ -195,8 +200,8 @@ func (t *timers) run() {
 	}
 }
 
-// tickLinkState posts the tick that the link-state protocol has asked for, if it is due. It returns the time of a tick that is not
-// due yet, or 0.
+// tickLinkState posts the tick that the link-state protocol has asked for, if it is due. It returns
+// the time of a tick that is not due yet, or 0.
 func (t *timers) tickLinkState(now int64) (next int64) {
 	if due := t.linkStateDue.Load(); due == 0 || now < due {
 		return due
@@ -206,8 +211,8 @@ func (t *timers) tickLinkState(now int64) (next int64) {
 	return 0
 }
 
-// tickConnections wakes the connections that are due, and returns the next deadline, or 0 if there is none. It does not hold mu
-// meanwhile, because a tick takes the connection's mutex.
+// tickConnections wakes the connections that are due, and returns the next deadline, or 0 if there
+// is none. It does not hold mu meanwhile, because a tick takes the connection's mutex.
 func (t *timers) tickConnections(now int64) (next int64) {
 	parked := now + int64(parkedFor)
 	t.mu.Lock()
@@ -226,14 +231,16 @@ func (t *timers) tickConnections(now int64) (next int64) {
 	return t.conns.next()
 }
 
-// pauseThreshold is how late the timer goroutine must wake to conclude that the process was suspended or starved of CPU.
+// pauseThreshold is how late the timer goroutine must wake to conclude that the process was
+// suspended or starved of CPU.
 const pauseThreshold = time.Second
 
 // parkedFor is the provisional deadline of a connection while its tick runs.
 const parkedFor = time.Hour
 
-// reschedule replaces the provisional deadline until by at, the result of the connection's tick. A connection that was removed
-// meanwhile stays removed, and an earlier deadline that was set meanwhile is kept.
+// reschedule replaces the provisional deadline until by at, the result of the connection's tick. A
+// connection that was removed meanwhile stays removed, and an earlier deadline that was set
+// meanwhile is kept.
 func (t *timers) reschedule(c *Conn, at, until int64) {
 	t.mu.Lock()
 	if c.timer.index != 0 && (c.timer.at == until || (at != 0 && at < c.timer.at)) {

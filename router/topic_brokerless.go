@@ -34,8 +34,8 @@ func ignoredRequests(s *amqp.Source) (list []string) {
 	return list
 }
 
-// refusalWithoutTopic returns why a source that needs a topic cannot attach to an ordinary address, or nil (QUEUE 7.9). A network
-// without brokers refuses none.
+// refusalWithoutTopic returns why a source that needs a topic cannot attach to an ordinary address,
+// or nil (QUEUE 7.9). A network without brokers refuses none.
 func (co *core) refusalWithoutTopic(s *amqp.Source, key address.Key) *amqp.Error {
 	if !co.catalog.InUse() {
 		return nil
@@ -65,7 +65,8 @@ func (co *core) refusalWithoutTopic(s *amqp.Source, key address.Key) *amqp.Error
 		"there is no topic %q, and a %s subscription needs one: check the name, or create the topic", key.Text(), kind)}
 }
 
-// mayHaveUnknownTopic reports whether an address is a waypoint at a router that has yet to connect to its network for the first time.
+// mayHaveUnknownTopic reports whether an address is a waypoint at a router that has yet to connect
+// to its network for the first time.
 func (co *core) mayHaveUnknownTopic(at *addressEntry) bool {
 	if !co.join.isolated || co.catalog.InUse() || at.key.Class() != address.Mobile {
 		return false
@@ -135,8 +136,9 @@ func withoutSymbols(list amqp.Raw, unwanted ...amqp.Symbol) amqp.Raw {
 var brokerCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{
 	"ANONYMOUS-RELAY", capStreaming, queuelink.SharedSubscriptions, queuelink.DelayedDelivery}))
 
-// offerBrokerCapabilities adds the capabilities of embedded brokers to the router's open, if the network has one and the client asks
-// for them. It reports whether the client may now expect delayed delivery.
+// offerBrokerCapabilities adds the capabilities of embedded brokers to the router's open, if the
+// network has one and the client asks for them. It reports whether the client may now expect
+// delayed delivery.
 func (lc *lockedConn) offerBrokerCapabilities(o *amqp.Open) (delays bool) {
 	delays = o.DesiredCapabilities.HasSymbol(queuelink.DelayedDelivery)
 	if lc.opts.Role != RoleNormal || !lc.r.core.catalog.InUse() || !(delays || o.DesiredCapabilities.HasSymbol(queuelink.SharedSubscriptions)) {
@@ -167,12 +169,14 @@ func asksForDelay(annotations amqp.Raw) bool {
 
 var rejectDelayed = rejection(amqp.ErrCondNotImplemented, "delayed delivery needs an embedded queue or topic, and the message's address is neither")
 
-// namesSubscription reports whether an address has the form TOPIC::NAME for a known topic, and is not configured as anything else.
+// namesSubscription reports whether an address has the form TOPIC::NAME for a known topic, and is
+// not configured as anything else.
 func (co *core) namesSubscription(name string) bool {
 	return co.catalog.HasTopicOf(name) && co.configFor(name) == nil
 }
 
-// reportBypass logs and records the messages that links received from an ordinary address before it was known as a topic (QUEUE 2.11).
+// reportBypass logs and records the messages that links received from an ordinary address before it
+// was known as a topic (QUEUE 2.11).
 func (co *core) reportBypass(name string, links []*link) {
 	var delivered uint64
 	for _, l := range links {

@@ -19,8 +19,8 @@ type coordinator struct {
 	closed       bool
 }
 
-// A coordinatorRequest is a declare or a discharge. Requests are answered in order: Qpid JMS sends the next declare right
-// behind a discharge, and relies on that.
+// A coordinatorRequest is a declare or a discharge. Requests are answered in order: Qpid JMS sends
+// the next declare right behind a discharge, and relies on that.
 type coordinatorRequest struct {
 	*Request
 	answer  amqp.Raw    // nil until it is known
@@ -29,7 +29,8 @@ type coordinatorRequest struct {
 
 var coordinatorKey = address.NewKey(address.Local, queuelink.Coordinator)
 
-// attachCoordinator creates a coordinator for the client's link l, routes the link's messages to it, and answers the attach a.
+// attachCoordinator creates a coordinator for the client's link l, routes the link's messages to
+// it, and answers the attach a.
 func (co *core) attachCoordinator(l *link, a *amqp.Attach) {
 	x := &coordinator{core: co, conn: l.conn, link: l}
 	l.in.toCoordinator = true
@@ -56,8 +57,8 @@ func (co *core) attachCoordinator(l *link, a *amqp.Attach) {
 	co.answerAttach(l, &own, inbox, nil)
 }
 
-// takeOverCoordinator replaces a routed link to an embedded broker's coordinator with the router's own coordinator, which alone
-// sees all the work of a transaction.
+// takeOverCoordinator replaces a routed link to an embedded broker's coordinator with the router's
+// own coordinator, which alone sees all the work of a transaction.
 func (x *linkChain) takeOverCoordinator() {
 	near := x.near.link.link
 	x.far.link.Detach(true, nil)
@@ -106,8 +107,9 @@ func (x *coordinator) handleRequest(q *Request) {
 	t.Discharge(t.checkDeferred())
 }
 
-// answerRequest records the answer to a request, and sends all answers that no earlier request holds back. A failed commit
-// detaches the link instead if the client expects that, and so does any error if its source does not support rejections.
+// answerRequest records the answer to a request, and sends all answers that no earlier request
+// holds back. A failed commit detaches the link instead if the client expects that, and so does any
+// error if its source does not support rejections.
 func (x *coordinator) answerRequest(req *coordinatorRequest, state amqp.Raw) {
 	req.answer = state
 	for len(x.requests) > 0 && x.requests[0].answer != nil {
@@ -139,8 +141,8 @@ func (x *coordinator) detach(err *amqp.Error) {
 	x.core.unbindLink(l, "Link detached", nil)
 }
 
-// close marks the coordinator as closed and rolls back the transactions that the client has left open. It closes the connection's
-// control links if they are now unused.
+// close marks the coordinator as closed and rolls back the transactions that the client has left
+// open. It closes the connection's control links if they are now unused.
 func (x *coordinator) close() {
 	x.closed = true
 	var abandoned []*transaction

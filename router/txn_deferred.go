@@ -6,8 +6,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A deferredMessage was sent in a transaction to a multicast or dynamic address. No broker stores such a message, so the
-// router holds it and forwards it after the commit (QUEUE 5.4).
+// A deferredMessage was sent in a transaction to a multicast or dynamic address. No broker stores
+// such a message, so the router holds it and forwards it after the commit (QUEUE 5.4).
 type deferredMessage struct {
 	in           *inLink       // a stand-in for the client's link, which may end before the commit
 	dynamicEntry *addressEntry // the entry of a dynamic address, which must still have its consumer at the commit
@@ -16,7 +16,8 @@ type deferredMessage struct {
 	payload      []byte
 }
 
-// mustBeWhole reports whether a message of several frames is to be deferred, and so cannot be streamed.
+// mustBeWhole reports whether a message of several frames is to be deferred, and so cannot be
+// streamed.
 func (m *message) mustBeWhole() bool {
 	if m.route != nil || !m.in.conn.servesClients() || !isTransactional(m.state) {
 		return false
@@ -26,8 +27,8 @@ func (m *message) mustBeWhole() bool {
 	return ofRouter && m.isVolatile()
 }
 
-// deferMessage keeps a copy of m for the commit, and charges it to the connection. It fails the transaction instead if a dynamic
-// address has no consumer, m is incomplete, or memory is short.
+// deferMessage keeps a copy of m for the commit, and charges it to the connection. It fails the
+// transaction instead if a dynamic address has no consumer, m is incomplete, or memory is short.
 func (lc *lockedConn) deferMessage(t *transaction, m *message) {
 	x := &deferredMessage{address: m.address(), format: m.format}
 	size := len(m.payload) + 4*queuedOverhead
@@ -52,7 +53,8 @@ func (lc *lockedConn) deferMessage(t *transaction, m *message) {
 	t.deferred = append(t.deferred, x)
 }
 
-// checkDeferred returns the reason why the deferred messages of a transaction cannot be delivered, or "".
+// checkDeferred returns the reason why the deferred messages of a transaction cannot be delivered,
+// or "".
 func (t *transaction) checkDeferred() string {
 	for _, x := range t.deferred {
 		if x.dynamicEntry != nil && !x.dynamicEntry.deliverable() {
@@ -62,8 +64,8 @@ func (t *transaction) checkDeferred() string {
 	return ""
 }
 
-// endDeferred forwards the deferred messages of a transaction if it has committed, and otherwise drops them. Either way it refunds
-// their memory to c.
+// endDeferred forwards the deferred messages of a transaction if it has committed, and otherwise
+// drops them. Either way it refunds their memory to c.
 func (co *core) endDeferred(c *Conn, t *transaction, committed bool) {
 	deferred := t.deferred
 	c.account.Charge(-t.charged)

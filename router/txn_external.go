@@ -47,7 +47,8 @@ func (lc *lockedConn) failExternal(id, reason string) {
 	lc.ensureTransactions().external.Fail(id, reason)
 }
 
-// forgetDeclared forgets the transactions and held commands of a link that has ended. Its coordinator rolls them back.
+// forgetDeclared forgets the transactions and held commands of a link that has ended. Its
+// coordinator rolls them back.
 func (lc *lockedConn) forgetDeclared(in *inLink) {
 	if !in.isRouted() || !in.pair.toCoordinator || lc.transactions == nil {
 		return
@@ -100,7 +101,8 @@ func (t externalTransaction) excludes(far *link) bool {
 	return t.sole && far.conn != t.coordinator.out.conn && (far.external || t.coordinator.out.external)
 }
 
-// excludesHostOf reports whether a private link is known to end at another connection than the coordinator's. bl may be nil.
+// excludesHostOf reports whether a private link is known to end at another connection than the
+// coordinator's. bl may be nil.
 func (t externalTransaction) excludesHostOf(bl *brokerLink) bool {
 	return t.sole && bl.isPrivate() && t.coordinator.broker != "" && !bl.queueHost.IsOn(t.coordinator.broker)
 }
@@ -113,8 +115,8 @@ func (m *message) routedLink() *outLink {
 	return m.routed
 }
 
-// admitExternalWork refuses transactional work on a routed link that leads away from its coordinator. Work whose outcome the commit awaits
-// travels unsettled.
+// admitExternalWork refuses transactional work on a routed link that leads away from its
+// coordinator. Work whose outcome the commit awaits travels unsettled.
 func (lc *lockedConn) admitExternalWork(m *message) {
 	switch t, out := lc.externalOf(m.state), m.routedLink(); {
 	case t.coordinator == nil || m.refusal != nil || m.isWatchedElsewhere():
@@ -145,13 +147,15 @@ func (m *message) orderIn(t externalTransaction) txn.Order {
 	return txn.InOrder
 }
 
-// isAwaited reports whether a discharge needs a delivery's outcome. Its sender's settlement is then ignored.
+// isAwaited reports whether a discharge needs a delivery's outcome. Its sender's settlement is then
+// ignored.
 func (lc *lockedConn) isAwaited(d *delivery) bool {
 	return lc.transactions != nil && lc.transactions.external.IsAwaited(sendID{d.in.sess, d.id})
 }
 
-// refusesAcknowledgement reports whether a transactional state would go to a second broker. It then fails the transaction, or detaches the
-// consumer if the coordinator's link does not pass this router.
+// refusesAcknowledgement reports whether a transactional state would go to a second broker. It then
+// fails the transaction, or detaches the consumer if the coordinator's link does not pass this
+// router.
 func (lc *lockedConn) refusesAcknowledgement(dc *deliveryCopy, state amqp.Raw, b *batch) bool {
 	in, out := dc.d.in, dc.out
 	if in == nil || dc.terminal {
@@ -177,8 +181,8 @@ func (lc *lockedConn) refusesAcknowledgement(dc *deliveryCopy, state amqp.Raw, b
 	return true
 }
 
-// trackExternalWork fails the external transaction, if any, of a message without a destination, and otherwise watches for its outcome.
-// A multicast needs no subscriber.
+// trackExternalWork fails the external transaction, if any, of a message without a destination, and
+// otherwise watches for its outcome. A multicast needs no subscriber.
 func (cr *connReader) trackExternalWork(m *message, legs []leg) {
 	if !cr.routed.routesCoordinator.Load() || m.isWatchedElsewhere() {
 		return
@@ -199,7 +203,8 @@ func (cr *connReader) trackExternalWork(m *message, legs []leg) {
 	}
 }
 
-// goesToWaypointOrAutoLink reports whether a message that is not link-routed goes to a waypoint or to an autolink.
+// goesToWaypointOrAutoLink reports whether a message that is not link-routed goes to a waypoint or
+// to an autolink.
 func (m *message) goesToWaypointOrAutoLink() bool {
 	c := m.in.conn
 	name := address.NameOf(m.address())
@@ -262,8 +267,9 @@ func (cr *connReader) holdCommand(m *message) bool {
 	return true
 }
 
-// vetoCommit ends the router's part in a transaction, whose discharge m is about to be forwarded. If that is a commit and failExternal has
-// marked the transaction, it rewrites m as a rollback and rejects the client's delivery.
+// vetoCommit ends the router's part in a transaction, whose discharge m is about to be forwarded.
+// If that is a commit and failExternal has marked the transaction, it rewrites m as a rollback and
+// rejects the client's delivery.
 func (lc *lockedConn) vetoCommit(m *message, request *queuelink.Request, b *batch) {
 	if request == nil || request.Declare || lc.transactions == nil {
 		return

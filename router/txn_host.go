@@ -49,8 +49,8 @@ func (t *transaction) decider() *txn.Transaction {
 	return t.Transaction
 }
 
-// findTransaction returns the connection's transaction with an id, or nil. ofRouter reports whether the id is of the
-// kind that routers declare.
+// findTransaction returns the connection's transaction with an id, or nil. ofRouter reports whether
+// the id is of the kind that routers declare.
 func (lc *lockedConn) findTransaction(id string) (t *transaction, ofRouter bool) {
 	_, ofRouter = queuelink.ClientOf(id)
 	if lc.transactions != nil {
@@ -83,7 +83,8 @@ func (lc *lockedConn) applyWork(t *txn.Transaction, host queuelink.Host, w txn.W
 	return w.Send
 }
 
-// resumeCommits continues the discharges of a connection after one of its links has attached or failed.
+// resumeCommits continues the discharges of a connection after one of its links has attached or
+// failed.
 func (co *core) resumeCommits(c *Conn) {
 	lc := c.lock()
 	all := lc.transactions

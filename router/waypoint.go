@@ -43,8 +43,8 @@ func (w *waypoints) removeNextHop(a *addressEntry) {
 	w.core.external.entryChanged(a)
 }
 
-// phases returns the phases of a queue's waypoint as ASCII digits: those of its address configuration if they differ, or
-// else '0' and '1'.
+// phases returns the phases of a queue's waypoint as ASCII digits: those of its address
+// configuration if they differ, or else '0' and '1'.
 func (w *waypoints) phases(name string) (ingress, egress byte) {
 	if cfg := w.core.configFor(name); cfg != nil && cfg.IngressPhase != cfg.EgressPhase {
 		return '0' + byte(cfg.IngressPhase), '0' + byte(cfg.EgressPhase)
@@ -52,15 +52,17 @@ func (w *waypoints) phases(name string) (ingress, egress byte) {
 	return '0', '1'
 }
 
-// A router counts as joining for joiningFor, and may need joinDelay to learn the directory and move its clients.
+// A router counts as joining for joiningFor, and may need joinDelay to learn the directory and move
+// its clients.
 const (
 	joiningFor = int64(5 * time.Second)
 	joinDelay  = 2 * time.Second
 )
 
-// delays reports whether a queue's waypoint must wait before it feeds an egress address that has just gained its first
-// consumer. A router that is joining may offer a browser there, or a consumer with a selector, which it is about to move to the
-// queue. The waypoint would consume messages for them.
+// delays reports whether a queue's waypoint must wait before it feeds an egress address that has
+// just gained its first consumer. A router that is joining may offer a browser there, or a consumer
+// with a selector, which it is about to move to the queue. The waypoint would consume messages for
+// them.
 func (w *waypoints) delays(a *addressEntry) bool {
 	if !w.core.catalog.IsNamed(a.key) {
 		return false
@@ -77,7 +79,8 @@ func (w *waypoints) hasJoiningConsumer(a *addressEntry) bool {
 		slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return out.conn.opts.Role == RoleEdge && out.conn.createdAt > since })
 }
 
-// destinationsChanged marks a queue as changed and schedules a reconciliation, if a is the queue's ingress address.
+// destinationsChanged marks a queue as changed and schedules a reconciliation, if a is the queue's
+// ingress address.
 func (w *waypoints) destinationsChanged(a *addressEntry) {
 	if !w.core.catalog.IsNamed(a.key) {
 		return
@@ -87,7 +90,8 @@ func (w *waypoints) destinationsChanged(a *addressEntry) {
 	}
 }
 
-// keepsCounters reports whether an unused entry stays in the table, because it has counted the clients' messages of a listed queue or topic.
+// keepsCounters reports whether an unused entry stays in the table, because it has counted the
+// clients' messages of a listed queue or topic.
 func (w *waypoints) keepsCounters(a *addressEntry) bool {
 	return (a.Ingress.Load() > 0 || a.Egress.Load() > 0) && w.core.catalog.IsNamed(a.key)
 }
@@ -159,7 +163,8 @@ func (r *Router) PrepareNextHops(bindings []Binding) (reached func() bool, relea
 	}
 }
 
-// awaitsNextHop reports whether an exchange of this router forwards to an online queue that it cannot reach yet.
+// awaitsNextHop reports whether an exchange of this router forwards to an online queue that it
+// cannot reach yet.
 func (w *waypoints) awaitsNextHop() bool {
 	for a := range w.nextHops {
 		if !a.reachable() && w.core.catalog.IsNamed(a.key) && w.core.catalog.AsksForWaypoint(a.key.Text()) && w.isMissing(a) {
@@ -169,7 +174,8 @@ func (w *waypoints) awaitsNextHop() bool {
 	return false
 }
 
-// isMissing reports whether an address is that of an online queue, and has no destination although the waypoint may give it one.
+// isMissing reports whether an address is that of an online queue, and has no destination although
+// the waypoint may give it one.
 func (w *waypoints) isMissing(a *addressEntry) bool {
 	if _, egress := w.phases(a.key.Text()); a.reachable() || a.key[1] == egress {
 		return false
@@ -219,8 +225,9 @@ func (w *waypoints) hasUser(name string) bool {
 	return false
 }
 
-// awaitWaypoint takes over a message of the router itself, such as a management reply, if its address is a queue's. It sends the message
-// behind the earlier ones, once the queue has a waypoint. It reports false if it has not taken the message.
+// awaitWaypoint takes over a message of the router itself, such as a management reply, if its
+// address is a queue's. It sends the message behind the earlier ones, once the queue has a
+// waypoint. It reports false if it has not taken the message.
 func (r *Router) awaitWaypoint(to string, name address.Name, msg []byte) bool {
 	w, size := &r.core.waypoints, int64(len(msg)+queuedOverhead)
 	if _, live := w.core.catalog.QueueAt(address.MobileKey('0', name.String())); !live {
@@ -243,7 +250,8 @@ func (r *Router) awaitWaypoint(to string, name address.Name, msg []byte) bool {
 	return true
 }
 
-// sendWaiting sends the messages that wait for a queue as soon as it can be reached, or at the deadline.
+// sendWaiting sends the messages that wait for a queue as soon as it can be reached, or at the
+// deadline.
 func (w *waypoints) sendWaiting(name address.Name, deadline int64) {
 	if a := w.core.entryAt(name); (a == nil || !a.reachable()) && w.core.now() < deadline {
 		w.core.after(waypointPollInterval, func() { w.sendWaiting(name, deadline) })
@@ -256,9 +264,9 @@ func (w *waypoints) sendWaiting(name address.Name, deadline int64) {
 	}
 }
 
-// refusalOfSource returns why a client cannot receive with the source s from an address that no embedded broker has, or nil (RT A24).
-// The receivers of a waypoint share one link to the broker, so a selector would take the others' messages, and a browser would delete
-// what it reads.
+// refusalOfSource returns why a client cannot receive with the source s from an address that no
+// embedded broker has, or nil (RT A24). The receivers of a waypoint share one link to the broker,
+// so a selector would take the others' messages, and a browser would delete what it reads.
 func (w *waypoints) refusalOfSource(s *amqp.Source, key address.Key) *amqp.Error {
 	request := external.Request(s)
 	if request == "" {

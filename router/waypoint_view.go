@@ -11,7 +11,8 @@ import (
 // Management shows a waypoint for every queue, although few queues really have a waypoint. This
 // file derives the management rows from the queue directory (QUEUE 4.4).
 
-// namesPerStep is the number of names that one call of the core describes, so that other events pass between the calls.
+// namesPerStep is the number of names that one call of the core describes, so that other events
+// pass between the calls.
 const namesPerStep = 500
 
 // HostedWaypoints describes the waypoints of this router's queues and topics with the given names.
@@ -26,7 +27,8 @@ func (r *Router) HostedWaypoints(space string, names ...string) (all []directory
 	return all
 }
 
-// AddressesWithWaypoints returns what [Router.Addresses] would if every queue and topic in an address space had its waypoint.
+// AddressesWithWaypoints returns what [Router.Addresses] would if every queue and topic in an
+// address space had its waypoint.
 func (r *Router) AddressesWithWaypoints(space string, only ...string) []AddressInfo {
 	var names []string
 	for _, key := range only {
@@ -115,7 +117,8 @@ func (r *Router) forEachName(names []string, f func(w *waypoints, name string)) 
 	}
 }
 
-// appendAddresses appends the entries that the waypoints of a name would create in the address table, without deliveries.
+// appendAddresses appends the entries that the waypoints of a name would create in the address
+// table, without deliveries.
 func (w *waypoints) appendAddresses(list []AddressInfo, name string, none *AddressCounts) []AddressInfo {
 	ingress := AddressInfo{Distribution: Balanced, Priority: -1, AddressCounts: none}
 	egress := ingress

@@ -48,7 +48,8 @@ func (m *message) mayHaveLargeWindow() bool {
 	return m.d != nil && (m.in.conn.opts.Role.OfRouters() || m.in.window.size.Load() != 0)
 }
 
-// pending returns the number of the link's messages that lack an outcome, and whose credit has not been returned early.
+// pending returns the number of the link's messages that lack an outcome, and whose credit has not
+// been returned early.
 func (in *inLink) pending() int {
 	n := int(in.counts.Unsettled) - int(in.advancedUnsettled.Load())
 	if in.usesQueue() && in.queueEnd.kept != nil {
@@ -122,7 +123,8 @@ func (co *core) watchEnlargement(in *inLink, lentAt int64) {
 	})
 }
 
-// hasUnsettledFrom reports whether at least count of the link's unsettled messages have arrived before a time.
+// hasUnsettledFrom reports whether at least count of the link's unsettled messages have arrived
+// before a time.
 func (in *inLink) hasUnsettledFrom(before int64, count uint32) bool {
 	for d := in.first; d != nil && count > 0 && int64(d.arrivedAt) < before/1e9; d = d.next {
 		count--
@@ -130,7 +132,8 @@ func (in *inLink) hasUnsettledFrom(before int64, count uint32) bool {
 	return count == 0
 }
 
-// endEnlargement gives the sender a new window of the ordinary size. The messages in flight return no credit.
+// endEnlargement gives the sender a new window of the ordinary size. The messages in flight return
+// no credit.
 func (lc *lockedConn) endEnlargement(in *inLink) {
 	count := in.pending()
 	for d := in.first; d != nil; d = d.next {
@@ -161,7 +164,8 @@ func (in *inLink) resetWindow() {
 	in.credit.ClearBalance()
 }
 
-// brokerRenewal is the factor by which a broker's window must exceed the sender's, because it renews credit when half is used.
+// brokerRenewal is the factor by which a broker's window must exceed the sender's, because it
+// renews credit when half is used.
 const brokerRenewal = 2
 
 // maxQueueWindow is the most messages that a sender has in flight to a queue.

@@ -15,9 +15,10 @@ func (e unlistedError) Error() string {
 	return fmt.Sprintf("member %s does not know a member %.64q; to admit it, run qdcluster --add ID=HOST:PORT at the router of a member", e.self, e.caller)
 }
 
-// authorize checks that the caller on a connection is the member that its hello names. Without Options.Authorize it admits every
-// caller. A caller with an unknown id may only ask for the status, ask to join and take part in the log, and only if its
-// certificate is valid for some member. Such a shared certificate could pass for that member anyway. Any other new member must be
+// authorize checks that the caller on a connection is the member that its hello names. Without
+// Options.Authorize it admits every caller. A caller with an unknown id may only ask for the
+// status, ask to join and take part in the log, and only if its certificate is valid for some
+// member. Such a shared certificate could pass for that member anyway. Any other new member must be
 // invited by [Operator.Add].
 func (m *Member) authorize(c net.Conn, h *hello) error {
 	if m.opt.Authorize == nil {
@@ -41,10 +42,12 @@ func (m *Member) authorize(c net.Conn, h *hello) error {
 	return unlistedError{h.Member, m.opt.Member}
 }
 
-// memberAddresses returns the address of each id that may make this request as a member. Later sources override earlier ones.
+// memberAddresses returns the address of each id that may make this request as a member. Later
+// sources override earlier ones.
 //
-// An invitation counts only for the join that answers it, which has the cluster id that the invitation brought. If the router could
-// join by itself before the invitation reaches it, [Operator.Add] would fail because it is a member already.
+// An invitation counts only for the join that answers it, which has the cluster id that the
+// invitation brought. If the router could join by itself before the invitation reaches it,
+// [Operator.Add] would fail because it is a member already.
 func (m *Member) memberAddresses(h *hello) map[string]string {
 	addresses := map[string]string{}
 	m.mu.Lock()

@@ -16,9 +16,10 @@ import (
 // backupTimeout is how long a backup waits for a leader, and for this member to catch up with it.
 const backupTimeout = 20 * time.Second
 
-// Backup writes a backup of this member's store, after the store has applied every entry that the cluster committed before the
-// call. It fails if that cannot be confirmed within backupTimeout. It sets the cluster's name in h. The member need not be the
-// leader, but its store must not lack messages that others may have.
+// Backup writes a backup of this member's store, after the store has applied every entry that the
+// cluster committed before the call. It fails if that cannot be confirmed within backupTimeout. It
+// sets the cluster's name in h. The member need not be the leader, but its store must not lack
+// messages that others may have.
 func (m *Member) Backup(ctx context.Context, h backupfile.Header, out io.Writer) error {
 	s, err := m.awaitCurrentStore(ctx)
 	if err != nil {
@@ -28,8 +29,8 @@ func (m *Member) Backup(ctx context.Context, h backupfile.Header, out io.Writer)
 	return s.Backup(ctx, h, completeWriter{m, out})
 }
 
-// A completeWriter fails if the member's store is incomplete, which the backup would not show. An earlier check would miss a message that
-// the backup's own checkpoint quarantines.
+// A completeWriter fails if the member's store is incomplete, which the backup would not show. An
+// earlier check would miss a message that the backup's own checkpoint quarantines.
 type completeWriter struct {
 	m   *Member
 	out io.Writer
@@ -42,9 +43,9 @@ func (w completeWriter) Write(p []byte) (int, error) {
 	return w.out.Write(p)
 }
 
-// awaitCurrentStore returns the store once it has applied every entry that was committed before the call. It polls the other
-// members to find the leader. It fails if the store or Raft is not running, after backupTimeout, or when ctx ends or the member
-// closes.
+// awaitCurrentStore returns the store once it has applied every entry that was committed before the
+// call. It polls the other members to find the leader. It fails if the store or Raft is not
+// running, after backupTimeout, or when ctx ends or the member closes.
 func (m *Member) awaitCurrentStore(ctx context.Context) (*store.Store, error) {
 	deadline := time.After(backupTimeout)
 	var leader *Status
@@ -78,8 +79,9 @@ func (m *Member) awaitCurrentStore(ctx context.Context) (*store.Store, error) {
 	}
 }
 
-// confirmedLeader returns the status of a leader whose log has every entry that was committed before the members were
-// asked, or nil. A majority stored each such entry, so one of any majority reports at least that entry's term.
+// confirmedLeader returns the status of a leader whose log has every entry that was committed
+// before the members were asked, or nil. A majority stored each such entry, so one of any majority
+// reports at least that entry's term.
 func confirmedLeader(answers []*Status, members []raft.Server) (leader *Status) {
 	voters, heard, term := 0, 0, uint64(0)
 	for _, member := range members {
@@ -102,8 +104,8 @@ func confirmedLeader(answers []*Status, members []raft.Server) (leader *Status) 
 	return leader
 }
 
-// hasApplied reports whether the store has all entries up to index. Raft counts an entry as applied once it is queued
-// for the store, and the store's mark does not move for every entry.
+// hasApplied reports whether the store has all entries up to index. Raft counts an entry as applied
+// once it is queued for the store, and the store's mark does not move for every entry.
 func (m *Member) hasApplied(node *raft.Raft, index uint64) bool {
 	if node.AppliedIndex() < index {
 		return false

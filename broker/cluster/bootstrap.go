@@ -21,16 +21,19 @@ const (
 	actionRefuse                         // fail: the member's data conflicts with the cluster
 )
 
-// decideStartup chooses the next step for a member without a Raft log. others are the statuses of the peers that answered, and size
-// is the number of members that must be up before a cluster is bootstrapped.
+// decideStartup chooses the next step for a member without a Raft log. others are the statuses of
+// the peers that answered, and size is the number of members that must be up before a cluster is
+// bootstrapped.
 //
 //   - A member with data of another cluster is refused.
-//   - If a cluster exists, the member joins it as a non-voter. It may have voted or acknowledged entries before it lost its
-//     log, so it must not vote until it has caught up. It may vote at once only if it cannot have done either: no leader has
-//     been elected yet, or its incarnation is older than the cluster.
-//   - A former member of a cluster never bootstraps another one, because members that it cannot reach may still be running.
-//   - Otherwise, once enough members are up, the member that has queues bootstraps, or the lowest id if none has. Two members
-//     with queues are refused, because the queues of one would be lost.
+//   - If a cluster exists, the member joins it as a non-voter. It may have voted or acknowledged
+//     entries before it lost its log, so it must not vote until it has caught up. It may vote at
+//     once only if it cannot have done either: no leader has been elected yet, or its incarnation
+//     is older than the cluster.
+//   - A former member of a cluster never bootstraps another one, because members that it cannot
+//     reach may still be running.
+//   - Otherwise, once enough members are up, the member that has queues bootstraps, or the lowest
+//     id if none has. Two members with queues are refused, because the queues of one would be lost.
 func decideStartup(self *Status, others []*Status, size int) (d startupAction, why string) {
 	all := append([]*Status{self}, others...)
 	slices.SortFunc(all, func(a, b *Status) int { return strings.Compare(a.Member, b.Member) })
@@ -89,8 +92,9 @@ func recoveryAdvice(id string) string {
 	return "it resyncs when it finds a working cluster, or after " + addCommand(id) + " at the router of a working member; if there is none, run qdcluster store --mark-clean"
 }
 
-// bootstrapOrJoin polls the peers and carries out the decision of [decideStartup], which may start Raft. It also returns nil
-// without starting Raft if the member has to wait, cannot join yet, or is out of service.
+// bootstrapOrJoin polls the peers and carries out the decision of [decideStartup], which may start
+// Raft. It also returns nil without starting Raft if the member has to wait, cannot join yet, or is
+// out of service.
 func (m *Member) bootstrapOrJoin() error {
 	if m.failure() != nil {
 		return nil
@@ -121,11 +125,12 @@ func (m *Member) bootstrapOrJoin() error {
 	return nil
 }
 
-// bootstrapSnapshotID is the ID of the initial snapshot, on the member that bootstrapped the cluster.
+// bootstrapSnapshotID is the ID of the initial snapshot, on the member that bootstrapped the
+// cluster.
 const bootstrapSnapshotID = "founding"
 
-// bootstrap creates a cluster by writing an initial snapshot, as if all members had agreed on this member's store. The other
-// members then receive that snapshot.
+// bootstrap creates a cluster by writing an initial snapshot, as if all members had agreed on this
+// member's store. The other members then receive that snapshot.
 func (m *Member) bootstrap(members []Peer) error {
 	var c raft.Configuration
 	founders := map[string]string{}

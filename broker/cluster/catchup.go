@@ -7,15 +7,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft's heartbeats do not carry the leader's commit index, so a follower that receives nothing else cannot tell that it is behind.
-// It therefore samples that index from the leader's status.
+// Raft's heartbeats do not carry the leader's commit index, so a follower that receives nothing
+// else cannot tell that it is behind. It therefore samples that index from the leader's status.
 const (
 	sampleEvery    = time.Second
 	sampleLifetime = 5 * time.Second
 )
 
-// catchUp decides whether a follower has caught up. A follower must first reach the latest sample. From then on it may lag by one
-// sample, because under load it is never exactly level with the leader.
+// catchUp decides whether a follower has caught up. A follower must first reach the latest sample.
+// From then on it may lag by one sample, because under load it is never exactly level with the
+// leader.
 type catchUp struct {
 	mu      sync.Mutex
 	goal    uint64    // the index that the follower must have applied
@@ -53,8 +54,8 @@ func (c *catchUp) reset() {
 	c.sampled = time.Time{}
 }
 
-// reached reports whether a follower that has applied this index has caught up. It is false without a sample newer than
-// sampleLifetime.
+// reached reports whether a follower that has applied this index has caught up. It is false without
+// a sample newer than sampleLifetime.
 func (c *catchUp) reached(applied uint64, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,7 +66,8 @@ func (c *catchUp) reachedLocked(applied uint64, now time.Time) bool {
 	return now.Sub(c.sampled) < sampleLifetime && applied >= c.goal
 }
 
-// trackLeader samples the leader's commit index: as soon as this member has a leader, and then every sampleEvery.
+// trackLeader samples the leader's commit index: as soon as this member has a leader, and then
+// every sampleEvery.
 func (m *Member) trackLeader() {
 	tick := time.NewTicker(m.opt.ElectionTimeout / 4)
 	defer tick.Stop()

@@ -23,5 +23,6 @@ func (m *Member) reviewClock() {
 	}
 }
 
-// TimeAt converts a result of time.Now to the cluster's time, which does not depend on who leads (QUEUE 13.6).
+// TimeAt converts a result of time.Now to the cluster's time, which does not depend on who leads
+// (QUEUE 13.6).
 func (t *Term) TimeAt(now time.Time) time.Time { return t.member.clock.At(now) }

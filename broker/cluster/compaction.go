@@ -37,7 +37,8 @@ func (t *compactionTurn) isClaimed() bool {
 	return t.claimed
 }
 
-// update applies the statuses of one poll. claimedBefore is the result of isClaimed from before that poll.
+// update applies the statuses of one poll. claimedBefore is the result of isClaimed from before
+// that poll.
 func (t *compactionTurn) update(self string, claimedBefore bool, others []*Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -22,7 +22,8 @@ const Version = 3
 
 // The rest of this file converts the Raft log of release 0.1.0.
 
-// A boltLog reads version 1 of the Raft log: a bbolt file with MessagePack entries, whose Extensions are a checksum.
+// A boltLog reads version 1 of the Raft log: a bbolt file with MessagePack entries, whose
+// Extensions are a checksum.
 type boltLog struct{ db *bbolt.DB }
 
 var (
@@ -30,7 +31,8 @@ var (
 	bucketVotes   = []byte("conf")
 )
 
-// openBoltLog opens the version 1 log in dir read-only. The error wraps errLogDamaged if the file fails its check.
+// openBoltLog opens the version 1 log in dir read-only. The error wraps errLogDamaged if the file
+// fails its check.
 func openBoltLog(dir string) (b boltLog, err error) {
 	path := filepath.Join(dir, raftlog.HeaderFile)
 	if err := store.Probe(path); err != nil {
@@ -42,7 +44,8 @@ func openBoltLog(dir string) (b boltLog, err error) {
 
 func (b boltLog) Close() error { return b.db.Close() }
 
-// view calls read with the named bucket in a read transaction. It returns nil without calling read if the bucket does not exist.
+// view calls read with the named bucket in a read transaction. It returns nil without calling read
+// if the bucket does not exist.
 func (b boltLog) view(name []byte, read func(*bbolt.Bucket) error) error {
 	return store.Guarded(func() error {
 		return b.db.View(func(tx *bbolt.Tx) error {
@@ -65,8 +68,8 @@ func (b boltLog) LastIndex() (index uint64, err error) {
 	return index, err
 }
 
-// GetLog reads the entry at index into l, and verifies and removes its checksum. It returns raft.ErrLogNotFound if there is no such
-// entry, and errLogDamaged for any other failure.
+// GetLog reads the entry at index into l, and verifies and removes its checksum. It returns
+// raft.ErrLogNotFound if there is no such entry, and errLogDamaged for any other failure.
 func (b boltLog) GetLog(index uint64, l *raft.Log) error {
 	*l = raft.Log{}
 	found := false
@@ -87,15 +90,17 @@ func (b boltLog) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// boltChecksum returns the CRC-32C of an entry's index, term, type and data, as version 1 stores it.
+// boltChecksum returns the CRC-32C of an entry's index, term, type and data, as version 1 stores
+// it.
 func boltChecksum(l *raft.Log) []byte {
 	castagnoli := crc32.MakeTable(crc32.Castagnoli)
 	b := append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, l.Index), l.Term), byte(l.Type))
 	return binary.BigEndian.AppendUint32(nil, crc32.Update(crc32.Checksum(b, castagnoli), castagnoli, l.Data))
 }
 
-// migrateLog converts a version 1 log, which stays valid until the new one replaces it. The old file may have filled the disk, so
-// it first advances snapshot.json, and copies only about one segment of the entries that the snapshot covers.
+// migrateLog converts a version 1 log, which stays valid until the new one replaces it. The old
+// file may have filled the disk, so it first advances snapshot.json, and copies only about one
+// segment of the entries that the snapshot covers.
 func (m *Member) migrateLog() error {
 	old, err := openBoltLog(m.opt.Dir)
 	if err != nil {
@@ -127,8 +132,9 @@ func (m *Member) migrateLog() error {
 	return nil
 }
 
-// snapshotAtMark checkpoints the store and advances snapshot.json to the last entry that the store has applied, if the log has all
-// entries in between. It returns the index of the snapshot, or 0 if there is none.
+// snapshotAtMark checkpoints the store and advances snapshot.json to the last entry that the store
+// has applied, if the log has all entries in between. It returns the index of the snapshot, or 0 if
+// there is none.
 func (m *Member) snapshotAtMark(log logReader) (uint64, error) {
 	file, mark := snapshotStore{m.fsm}, m.fsm.mark
 	at, err := file.read()
@@ -154,7 +160,8 @@ func (m *Member) snapshotAtMark(log logReader) (uint64, error) {
 	return mark.Index, to.Close()
 }
 
-// copyEntries copies the entries first to last, inclusive, in batches of about 1 MiB. A missing entry gives errInconsistentFiles.
+// copyEntries copies the entries first to last, inclusive, in batches of about 1 MiB. A missing
+// entry gives errInconsistentFiles.
 func copyEntries(to *raftlog.Log, from logReader, first, last uint64) error {
 	var batch []*raft.Log
 	for index, size := first, 0; index <= last; index++ {

@@ -17,8 +17,9 @@ const (
 	damagedBeyondUse damageLevel = 3 // no broker can load the store
 )
 
-// damageLevel returns the store's level of damage. A store that has quarantined a message passes every check, but must not count as
-// intact: it could then replace the stores that still have the message.
+// damageLevel returns the store's level of damage. A store that has quarantined a message passes
+// every check, but must not count as intact: it could then replace the stores that still have the
+// message.
 func (s *fsm) damageLevel() damageLevel {
 	level := damageLevel(s.damage.Load())
 	// The order of the checks matters: quarantining a message sets Incomplete before it clears
@@ -93,8 +94,8 @@ func (m *Member) yieldToBetterStore(self *Status, others []*Status) {
 	}
 }
 
-// mayReplaceRecords reports whether self is a follower that should resync now: the leader is intact and has disk
-// space, the others are a majority, and no other follower comes first.
+// mayReplaceRecords reports whether self is a follower that should resync now: the leader is intact
+// and has disk space, the others are a majority, and no other follower comes first.
 func mayReplaceRecords(self *Status, others []*Status, members int) bool {
 	inSync, intactLeader := 0, false
 	for _, s := range others {

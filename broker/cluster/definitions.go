@@ -19,14 +19,16 @@ func (m *Member) HasRole(f func(queue.Role) bool) bool {
 	return opened != nil && opened.HasRole(f)
 }
 
-// A ChangeCursor is a reader's position among the changes to a member's definitions. The zero value has read nothing.
+// A ChangeCursor is a reader's position among the changes to a member's definitions. The zero value
+// has read nothing.
 type ChangeCursor struct {
 	store    *store.Store
 	declared uint64
 }
 
-// ReadChanges returns the names whose definitions have changed since the last call with c. If complete is false, any definition may have
-// changed: c is new, has fallen behind, or a snapshot has replaced the store.
+// ReadChanges returns the names whose definitions have changed since the last call with c. If
+// complete is false, any definition may have changed: c is new, has fallen behind, or a snapshot
+// has replaced the store.
 func (m *Member) ReadChanges(c *ChangeCursor) (names []string, complete bool) {
 	opened := m.fsm.store.Load()
 	if opened == nil {

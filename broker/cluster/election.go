@@ -20,7 +20,8 @@ const (
 	depositionMemory = 5 * time.Minute
 	maxBackoff       = 4
 
-	// electionSyncs is how many syncs in a row an election can take: the candidate and then a voter store three values each.
+	// electionSyncs is how many syncs in a row an election can take: the candidate and then a voter
+	// store three values each.
 	electionSyncs = 6 * raftlog.SyncsPerValue
 )
 
@@ -101,7 +102,8 @@ func (w *ballotWatch) allowance(o observation) time.Duration {
 		w.leaderAt = o.at
 		w.ballotAt = time.Time{}
 	}
-	// Every follower notices the loss of the leader within three timeouts, and the next poll shows the ballot that one of them starts.
+	// Every follower notices the loss of the leader within three timeouts, and the next poll shows
+	// the ballot that one of them starts.
 	mayBeUnseen := o.at.Sub(w.leaderAt) <= 3*o.silence+pollInterval
 	mayStillRun := o.at.Sub(w.ballotAt) <= 2*o.ballot // Raft waits for up to twice its timeout
 	if mayBeUnseen || mayStillRun {
@@ -116,7 +118,8 @@ type electionTimer struct {
 	node *raft.Raft
 	stop func() // ends the goroutine and waits for it
 
-	// lease is how long the node leads without hearing from a majority. Raft cannot change it, and refuses shorter timeouts.
+	// lease is how long the node leads without hearing from a majority. Raft cannot change it, and
+	// refuses shorter timeouts.
 	lease time.Duration
 
 	termsAtLeader uint64 // Member.termsEntered when the node last knew a leader
@@ -169,7 +172,8 @@ func (e *electionTimer) set(silence, election time.Duration) {
 	}
 }
 
-// noteDeposition records that this member has lost the leadership, and reports whether it needs a Raft node with a longer lease.
+// noteDeposition records that this member has lost the leadership, and reports whether it needs a
+// Raft node with a longer lease.
 func (m *Member) noteDeposition() (needsNode bool) {
 	m.depositions.add()
 	timeout := m.leaderTimeout()

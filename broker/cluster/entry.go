@@ -9,15 +9,16 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// Format versions of what members store and exchange. Call [Member.RequireVersion] before writing a later one.
+// Format versions of what members store and exchange. Call [Member.RequireVersion] before writing a
+// later one.
 const (
 	entryVersion    = 1
 	markVersion     = 1
 	snapshotVersion = 1
 )
 
-// maxEntrySize is the size at which an entry is closed. A larger batch is split into parts, so that neither the timeout of a
-// request nor a member's memory has to cover all of it.
+// maxEntrySize is the size at which an entry is closed. A larger batch is split into parts, so that
+// neither the timeout of a request nor a member's memory has to cover all of it.
 const maxEntrySize = 256 << 10
 
 // An entry is the data of a command in the Raft log:
@@ -25,7 +26,8 @@ const maxEntrySize = 256 << 10
 //	kind 1, epoch 8, sequence number in the epoch 8   bytes, big-endian
 //	operations                                        see store.AppendOps
 //
-// This is version 1. An entry of a later version starts with entryVersioned and one byte of version.
+// This is version 1. An entry of a later version starts with entryVersioned and one byte of
+// version.
 type entry []byte
 
 // Kinds of entries.
@@ -40,8 +42,8 @@ const (
 
 const entryHeader = 17
 
-// newEntry returns an entry that has only its header, with space for capacity more bytes. number is its sequence number in the
-// epoch.
+// newEntry returns an entry that has only its header, with space for capacity more bytes. number is
+// its sequence number in the epoch.
 func newEntry(kind byte, epoch, number uint64, capacity int) entry {
 	b := append(make(entry, 0, entryHeader+capacity), kind)
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, epoch), number)
@@ -73,9 +75,11 @@ func (e entry) check() error {
 	return nil
 }
 
-// A mark is the position of a member's store in the Raft log. It is committed atomically with the operations up to that position.
+// A mark is the position of a member's store in the Raft log. It is committed atomically with the
+// operations up to that position.
 //
-// Version 1 starts with the big-endian index, and so with a zero byte. A later version starts with its number.
+// Version 1 starts with the big-endian index, and so with a zero byte. A later version starts with
+// its number.
 type mark struct {
 	Cluster string // random id of the cluster
 	Index   uint64 // index of the last entry that took effect
@@ -92,7 +96,8 @@ func (m *mark) encode() []byte {
 	return append(b, m.Cluster...)
 }
 
-// parseMark decodes a stored mark. A nil b gives the zero mark. It fails if b is damaged or of a newer version.
+// parseMark decodes a stored mark. A nil b gives the zero mark. It fails if b is damaged or of a
+// newer version.
 func parseMark(b []byte) (m mark, err error) {
 	if b == nil {
 		return m, nil // the store was last used by a standalone broker
@@ -112,9 +117,9 @@ func parseMark(b []byte) (m mark, err error) {
 	return m, nil
 }
 
-// checkDivergence returns an error that wraps errDiverged if a log that has an entry with this index and term cannot also have the
-// entry at the mark. Raft never replaces a committed entry, so a majority has lost its data, or one of its members was restored
-// from a backup.
+// checkDivergence returns an error that wraps errDiverged if a log that has an entry with this
+// index and term cannot also have the entry at the mark. Raft never replaces a committed entry, so
+// a majority has lost its data, or one of its members was restored from a backup.
 func (m *mark) checkDivergence(index, term uint64) error {
 	if (index < m.Index && term > m.Term) || (index == m.Index && term != m.Term) {
 		return fmt.Errorf("%w: the store has applied entry %d of term %d, but the log has entry %d of term %d", errDiverged, m.Index, m.Term, index, term)

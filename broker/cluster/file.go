@@ -17,7 +17,8 @@ func createFile(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 }
 
-// replaceFile atomically and durably replaces the content of a file. After a temporary error the file is unchanged.
+// replaceFile atomically and durably replaces the content of a file. After a temporary error the
+// file is unchanged.
 func replaceFile(path string, content []byte) error {
 	f, err := createFile(path + ".new")
 	if err != nil {
@@ -30,8 +31,8 @@ func replaceFile(path string, content []byte) error {
 	return renameDurably(path+".new", path)
 }
 
-// renameDurably renames a file within its directory. It opens the directory first, so that only a failed sync can leave the new name
-// in doubt.
+// renameDurably renames a file within its directory. It opens the directory first, so that only a
+// failed sync can leave the new name in doubt.
 func renameDurably(from, to string) error {
 	dir, err := os.Open(filepath.Dir(to))
 	if err != nil {
@@ -44,8 +45,8 @@ func renameDurably(from, to string) error {
 	return diskio.Sync(dir)
 }
 
-// A checksumKey is the key of a number in a JSON file that holds the file's checksum: 2^32 plus the CRC-32 of the text with 0 in its
-// place. Earlier releases write 0 or no such key.
+// A checksumKey is the key of a number in a JSON file that holds the file's checksum: 2^32 plus the
+// CRC-32 of the text with 0 in its place. Earlier releases write 0 or no such key.
 type checksumKey string
 
 // cut splits the JSON text around the number that follows the key k.

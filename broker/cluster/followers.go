@@ -27,7 +27,8 @@ type follower struct {
 	size      int64  // size in bytes of the last snapshot sent to the follower
 }
 
-// noteStored records that a follower has accepted a request. It has caught up when it has all committed entries.
+// noteStored records that a follower has accepted a request. It has caught up when it has all
+// committed entries.
 func (f *follower) noteStored(req *raft.AppendEntriesRequest) {
 	last := raftrpc.LastIndex(req)
 	if len(req.Entries) > 0 {
@@ -78,8 +79,8 @@ func (all *followers) forget(id raft.ServerID) {
 	delete(all.byID, id)
 }
 
-// mayStillStore reports whether a follower that lacks entries up to last is, or may be, in the middle of receiving them. since is when
-// the wait for them began.
+// mayStillStore reports whether a follower that lacks entries up to last is, or may be, in the
+// middle of receiving them. since is when the wait for them began.
 func (f follower) mayStillStore(last uint64, since time.Time) bool {
 	patience := rpcTimeout + time.Second
 	return f.receiving || (!f.answered.IsZero() && !f.refusing && f.stored < last && min(time.Since(since), time.Since(f.storedAt)) < patience)

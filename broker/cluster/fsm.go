@@ -16,11 +16,12 @@ import (
 	"qdrouter/broker/store"
 )
 
-// errSuperseded is the result of an entry that belongs to an earlier epoch, or follows a lost entry.
+// errSuperseded is the result of an entry that belongs to an earlier epoch, or follows a lost
+// entry.
 var errSuperseded = errors.New("another member is the leader now")
 
-// An fsm is Raft's state machine: it applies committed entries to the member's store. Raft's FSM goroutine owns the fields that are
-// not atomic.
+// An fsm is Raft's state machine: it applies committed entries to the member's store. Raft's FSM
+// goroutine owns the fields that are not atomic.
 type fsm struct {
 	dir             string
 	open            func() (*store.Store, error)
@@ -52,13 +53,15 @@ type fsm struct {
 	digests       atomic.Pointer[[]storeDigest] // the last few digests, oldest first
 	applyErr      error                         // the first error in applying an entry; no later entry may be applied
 
-	// A batch that spans several entries is not kept in memory. It is read from the log when its last entry is committed.
+	// A batch that spans several entries is not kept in memory. It is read from the log when its
+	// last entry is committed.
 	parts     []uint64 // indexes of the batch's entries so far
 	partBytes int64
 }
 
-// openStore opens the store, resets the fsm to the store's mark, and calls onQueuesChanged. It first deletes a partly received
-// snapshot, and installs a complete one if it is waiting, as it may after a crash.
+// openStore opens the store, resets the fsm to the store's mark, and calls onQueuesChanged. It
+// first deletes a partly received snapshot, and installs a complete one if it is waiting, as it may
+// after a crash.
 func (s *fsm) openStore() error {
 	os.Remove(s.partialPath())
 	if _, err := os.Stat(s.incomingPath()); err == nil {
@@ -88,7 +91,8 @@ func (s *fsm) openStore() error {
 	return nil
 }
 
-// stopWaiting keeps a store that waits for disk space from blocking Raft's shutdown. The entries stay in the log.
+// stopWaiting keeps a store that waits for disk space from blocking Raft's shutdown. The entries
+// stay in the log.
 func (s *fsm) stopWaiting() {
 	if opened := s.store.Load(); opened != nil {
 		opened.StopWaiting()
@@ -116,8 +120,9 @@ func (s *fsm) partialPath() string  { return s.incomingPath() + ".part" }
 // Apply implements raft.FSM.
 func (s *fsm) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch implements raft.BatchingFSM. It applies the entries to the store and waits for the commit. The result of each entry is
-// an error, nil, or a mark (see applyEntry). Once an entry has failed to apply, every result is that error.
+// ApplyBatch implements raft.BatchingFSM. It applies the entries to the store and waits for the
+// commit. The result of each entry is an error, nil, or a mark (see applyEntry). Once an entry has
+// failed to apply, every result is that error.
 func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	answers := make([]any, len(logs))
 	var ops [][]byte // operations of accepted entries that are not in the store yet
@@ -143,8 +148,8 @@ func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	return answers
 }
 
-// failOn records and reports err, unless it is nil, so that no more entries are applied. The store stays at the last entry that it
-// has applied completely.
+// failOn records and reports err, unless it is nil, so that no more entries are applied. The store
+// stays at the last entry that it has applied completely.
 func (s *fsm) failOn(err error) {
 	if err != nil {
 		s.applyErr = fmt.Errorf("cannot apply the Raft log after entry %d: %w", s.index.Load(), err)
@@ -152,7 +157,8 @@ func (s *fsm) failOn(err error) {
 	}
 }
 
-// A storeDigest is the digest of a store at a log index. Members exchange it as JSON, in Status.Notes.
+// A storeDigest is the digest of a store at a log index. Members exchange it as JSON, in
+// Status.Notes.
 type storeDigest struct{ Index, Digest uint64 }
 
 func (s *fsm) recentDigests() []storeDigest {
@@ -179,9 +185,11 @@ func (s *fsm) recordDigest(index uint64) (err error) {
 	return err
 }
 
-// applyEntry moves the mark past an entry and appends its operations to ops, which the caller flushes. For an entry that needs the
-// store to be current, applyEntry flushes them itself. A part of an unfinished batch is only noted. answer is the entry's result
-// for Raft: fsm.used for a new epoch, errSuperseded if the entry is ignored, or nil. err means that the store cannot follow the log.
+// applyEntry moves the mark past an entry and appends its operations to ops, which the caller
+// flushes. For an entry that needs the store to be current, applyEntry flushes them itself. A part
+// of an unfinished batch is only noted. answer is the entry's result for Raft: fsm.used for a new
+// epoch, errSuperseded if the entry is ignored, or nil. err means that the store cannot follow the
+// log.
 func (s *fsm) applyEntry(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err error) {
 	e := entry(l.Data)
 	if err := e.check(); err != nil {
@@ -221,8 +229,9 @@ func (s *fsm) applyEntry(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err
 	return nil, nil, s.writeToStore(s.readParts(parts))
 }
 
-// readParts reads the log entries at indexes, which form one batch, and yields their operations in chunks of whole frames. The
-// entries may end in the middle of a frame. A read error ends the sequence.
+// readParts reads the log entries at indexes, which form one batch, and yields their operations in
+// chunks of whole frames. The entries may end in the middle of a frame. A read error ends the
+// sequence.
 func (s *fsm) readParts(indexes []uint64) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		var rest []byte
@@ -247,7 +256,8 @@ func (s *fsm) readParts(indexes []uint64) iter.Seq2[[]byte, error] {
 	}
 }
 
-// flush commits ops and the mark to the store, and waits for the result. It does nothing if the mark has not moved.
+// flush commits ops and the mark to the store, and waits for the result. It does nothing if the
+// mark has not moved.
 func (s *fsm) flush(ops [][]byte) error {
 	if s.mark == *s.applied.Load() {
 		return nil
@@ -261,8 +271,8 @@ func (s *fsm) flush(ops [][]byte) error {
 	})
 }
 
-// writeToStore commits encoded operations together with the current mark, and waits for the result. It publishes the mark on
-// success, and calls onQueuesChanged if the set of queues has changed.
+// writeToStore commits encoded operations together with the current mark, and waits for the result.
+// It publishes the mark on success, and calls onQueuesChanged if the set of queues has changed.
 func (s *fsm) writeToStore(chunks iter.Seq2[[]byte, error]) error {
 	opened, done := s.store.Load(), make(chan error, 1)
 	declared := opened.Declared()
@@ -279,8 +289,8 @@ func (s *fsm) writeToStore(chunks iter.Seq2[[]byte, error]) error {
 	return err
 }
 
-// Snapshot implements raft.FSM. It copies nothing, because the store's file is the snapshot. It fails once an entry has failed to
-// apply.
+// Snapshot implements raft.FSM. It copies nothing, because the store's file is the snapshot. It
+// fails once an entry has failed to apply.
 func (s *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	p := &fsmSnapshot{store: s.store.Load(), stored: s.mark.Index}
 	if len(s.parts) > 0 { // the parts of an unfinished batch exist only in the log, which must keep them
@@ -289,8 +299,8 @@ func (s *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	return p, s.applyErr
 }
 
-// Restore implements raft.FSM. It ignores the reader, and replaces the store with the snapshot that was received into incoming.db,
-// if there is one. After an error no more entries are applied.
+// Restore implements raft.FSM. It ignores the reader, and replaces the store with the snapshot that
+// was received into incoming.db, if there is one. After an error no more entries are applied.
 func (s *fsm) Restore(io.ReadCloser) error {
 	if _, err := os.Stat(s.incomingPath()); err != nil {
 		return nil // the snapshot is this member's own store
@@ -311,8 +321,8 @@ type fsmSnapshot struct {
 	index, term uint64 // override the position that Raft chose for the snapshot; 0 = no override
 }
 
-// Persist implements raft.FSMSnapshot. It checkpoints the store and records its position in to, which must be a *snapshotSink. It
-// writes no data to the sink and does not close it.
+// Persist implements raft.FSMSnapshot. It checkpoints the store and records its position in to,
+// which must be a *snapshotSink. It writes no data to the sink and does not close it.
 func (p *fsmSnapshot) Persist(to raft.SnapshotSink) error {
 	if err := p.store.Checkpoint(); err != nil {
 		return err
@@ -328,7 +338,8 @@ func (p *fsmSnapshot) Persist(to raft.SnapshotSink) error {
 // Release implements raft.FSMSnapshot.
 func (p *fsmSnapshot) Release() {}
 
-// setMark durably sets the store's cluster id and log position, and so makes it the reference of a new cluster. Raft must not be running.
+// setMark durably sets the store's cluster id and log position, and so makes it the reference of a
+// new cluster. Raft must not be running.
 func (s *fsm) setMark(m mark) error {
 	s.acceptLosses()
 	s.mark = m

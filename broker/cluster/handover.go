@@ -10,13 +10,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft refuses all entries during a transfer of the leadership, and cannot cancel one whose target it is not replicating to. It may
-// also go on refusing them after the leadership was lost and regained (hashicorp/raft issue 696). So all transfers go through
-// handOver, only to members that answer, and a leader that still refuses entries restarts its Raft node.
+// Raft refuses all entries during a transfer of the leadership, and cannot cancel one whose target
+// it is not replicating to. It may also go on refusing them after the leadership was lost and
+// regained (hashicorp/raft issue 696). So all transfers go through handOver, only to members that
+// answer, and a leader that still refuses entries restarts its Raft node.
 
 var errNoSuccessor = errors.New("no other member can become the leader")
 
-// handOver transfers the leadership to a member, or to the most advanced voter if id is "". It waits for at most commitTimeout.
+// handOver transfers the leadership to a member, or to the most advanced voter if id is "". It
+// waits for at most commitTimeout.
 func (m *Member) handOver(node *raft.Raft, id raft.ServerID) error {
 	if !m.successor.CompareAndSwap(nil, &id) {
 		return raft.ErrLeadershipTransferInProgress
@@ -59,7 +61,8 @@ func (m *Member) handOverToAny(node *raft.Raft, leaving bool) error {
 	return m.handOver(node, raft.ServerID(slices.MaxFunc(fit, func(a, b Status) int { return cmp.Compare(a.Last, b.Last) }).Member))
 }
 
-// isReplicatingTo reports whether a member answers this leader, and takes entries rather than a snapshot.
+// isReplicatingTo reports whether a member answers this leader, and takes entries rather than a
+// snapshot.
 func (m *Member) isReplicatingTo(id raft.ServerID) bool {
 	f := m.followers.get(id)
 	return time.Since(f.answered) < m.opt.ElectionTimeout && !f.receiving
@@ -89,8 +92,8 @@ func (m *Member) checkSuccessor(node *raft.Raft, id raft.ServerID) error {
 	return nil
 }
 
-// noteRefusedEpoch steps down if Raft has refused to open an epoch for too long, although this member is the leader. err is the result
-// of the latest attempt.
+// noteRefusedEpoch steps down if Raft has refused to open an epoch for too long, although this
+// member is the leader. err is the result of the latest attempt.
 func (m *Member) noteRefusedEpoch(node *raft.Raft, err error) {
 	switch {
 	case !errors.Is(err, raft.ErrLeadershipTransferInProgress):
@@ -103,8 +106,8 @@ func (m *Member) noteRefusedEpoch(node *raft.Raft, err error) {
 	}
 }
 
-// stepDown ends this member's leadership in the background, without a successor. Raft cannot be told to step down, so its node is
-// restarted.
+// stepDown ends this member's leadership in the background, without a successor. Raft cannot be
+// told to step down, so its node is restarted.
 func (m *Member) stepDown(why string) {
 	if m.steppingDown.Swap(true) {
 		return

@@ -12,8 +12,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// superviseLeadership runs an epoch whenever this member is the leader, and does the periodic Raft upkeep. It returns the next
-// offline operation, or false when the member is closing. The epoch has ended by then.
+// superviseLeadership runs an epoch whenever this member is the leader, and does the periodic Raft
+// upkeep. It returns the next offline operation, or false when the member is closing. The epoch has
+// ended by then.
 func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) {
 	end := func() {}
 	defer func() { end() }()
@@ -61,7 +62,8 @@ func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) 
 	}
 }
 
-// startEpoch opens a new epoch and calls Options.Lead in a goroutine. The returned function ends the epoch and waits for it.
+// startEpoch opens a new epoch and calls Options.Lead in a goroutine. The returned function ends
+// the epoch and waits for it.
 func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 	ctx, cancel := context.WithCancel(m.ctx)
 	done := make(chan struct{})
@@ -109,8 +111,9 @@ func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 	}
 }
 
-// awaitEpochEnd waits for done. Followers that answer heartbeats but store nothing would keep this member the leader, with its
-// entries pending forever. Raft cannot be told to step down, so the member mutes its connections if commits stall.
+// awaitEpochEnd waits for done. Followers that answer heartbeats but store nothing would keep this
+// member the leader, with its entries pending forever. Raft cannot be told to step down, so the
+// member mutes its connections if commits stall.
 func (m *Member) awaitEpochEnd(node *raft.Raft, done <-chan struct{}) {
 	defer m.muted.Store(false)
 	var commits commitProgress
@@ -124,12 +127,14 @@ func (m *Member) awaitEpochEnd(node *raft.Raft, done <-chan struct{}) {
 	}
 }
 
-// recheckLeadership makes superviseLeadership end the current epoch, and start a new one if this member is still the leader.
+// recheckLeadership makes superviseLeadership end the current epoch, and start a new one if this
+// member is still the leader.
 func (m *Member) recheckLeadership() { signal(m.epochEnded) }
 
-// stepDownDamaged gives up leadership in the background if err is [store.ErrDamaged] and there are other members, and reports whether it
-// does. It resyncs the member if the others form a quorum without it and have an intact store. Otherwise it only hands
-// over, and opens its broker again if that fails.
+// stepDownDamaged gives up leadership in the background if err is [store.ErrDamaged] and there are
+// other members, and reports whether it does. It resyncs the member if the others form a quorum
+// without it and have an intact store. Otherwise it only hands over, and opens its broker again if
+// that fails.
 func (m *Member) stepDownDamaged(node *raft.Raft, err error, level damageLevel) bool {
 	if !errors.Is(err, store.ErrDamaged) || len(m.peers()) == 1 {
 		return false

@@ -11,8 +11,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// askLeader sends a request to each member in turn, starting with the presumed leader, until the leader has answered. It returns
-// nil if the request succeeded, and otherwise the leader's refusal or, without one, the last refusal by another member.
+// askLeader sends a request to each member in turn, starting with the presumed leader, until the
+// leader has answered. It returns nil if the request succeeded, and otherwise the leader's refusal
+// or, without one, the last refusal by another member.
 func (m *Member) askLeader(h hello) error {
 	err := errors.New("no member answers")
 	leader, peers := m.Status().Leader, slices.Clone(m.peers())
@@ -43,7 +44,8 @@ func (m *Member) askLeader(h hello) error {
 
 var errUnfinished = fmt.Errorf("has not finished within %v, and continues: its log has the result", handshakeTimeout)
 
-// isStillWorking reports whether a request has failed only because a member that is alive needs more time for it.
+// isStillWorking reports whether a request has failed only because a member that is alive needs
+// more time for it.
 func (m *Member) isStillWorking(p Peer, failure error) bool {
 	if !errors.Is(failure, os.ErrDeadlineExceeded) {
 		return false
@@ -169,8 +171,9 @@ func (m *Member) prepareTransfer() (finish func(leads bool), err error) {
 	return m.opt.BeforeTransfer()
 }
 
-// staysLeader reports whether this member is still the leader after a transfer. A slow target starts its election after Raft has given up,
-// so a leader waits for a commit, which takes as long as the followers' disks do, and then for an election timeout.
+// staysLeader reports whether this member is still the leader after a transfer. A slow target
+// starts its election after Raft has given up, so a leader waits for a commit, which takes as long
+// as the followers' disks do, and then for an election timeout.
 func (m *Member) staysLeader(node *raft.Raft) bool {
 	leadsUntil := func(limit time.Duration, done func() bool) {
 		for end := time.Now().Add(limit); node.State() == raft.Leader && time.Now().Before(end) && !done(); {
@@ -193,14 +196,15 @@ func (m *Member) prepareStop() {
 	finish(false)
 }
 
-// Timeouts for a command to enter the Raft log, and then to commit. The requester waits for handshakeTimeout.
+// Timeouts for a command to enter the Raft log, and then to commit. The requester waits for
+// handshakeTimeout.
 const (
 	enqueueTimeout = 2 * time.Second
 	commitTimeout  = 4 * time.Second
 )
 
-// awaitCommit waits for a Raft future, for at most commitTimeout. Raft alone would wait as long as followers answer without storing
-// anything, and forever if it is shut down meanwhile.
+// awaitCommit waits for a Raft future, for at most commitTimeout. Raft alone would wait as long as
+// followers answer without storing anything, and forever if it is shut down meanwhile.
 func (m *Member) awaitCommit(f raft.Future) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()

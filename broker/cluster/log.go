@@ -24,8 +24,8 @@ func (noLog) GetLog(uint64, *raft.Log) error { return raft.ErrLogNotFound }
 func (noLog) LastIndex() (uint64, error)     { return 0, nil }
 func (noLog) Close() error                   { return nil }
 
-// openLog opens the member's log, after creating or migrating it if necessary. If the log is missing, it also deletes
-// snapshot.json. The store must be open.
+// openLog opens the member's log, after creating or migrating it if necessary. If the log is
+// missing, it also deletes snapshot.json. The store must be open.
 func (m *Member) openLog() (*raftlog.Log, error) {
 	log, err := raftlog.Open(m.opt.Dir)
 	switch {
@@ -44,7 +44,8 @@ func (m *Member) openLog() (*raftlog.Log, error) {
 	return raftlog.Open(m.opt.Dir)
 }
 
-// openLogReadOnly opens the log in dir without creating, changing or migrating a file. A missing log yields noLog.
+// openLogReadOnly opens the log in dir without creating, changing or migrating a file. A missing
+// log yields noLog.
 func openLogReadOnly(dir string) (logReader, error) {
 	log, err := raftlog.OpenReadOnly(dir)
 	switch {
@@ -59,8 +60,8 @@ func openLogReadOnly(dir string) (logReader, error) {
 // keyCurrentTerm is where Raft stores its term.
 const keyCurrentTerm = "CurrentTerm"
 
-// checkConsistency returns an error if the member's files contradict each other. Its log could otherwise win an election while its
-// store lacks messages, and Raft panics at a gap.
+// checkConsistency returns an error if the member's files contradict each other. Its log could
+// otherwise win an election while its store lacks messages, and Raft panics at a gap.
 func (m *Member) checkConsistency() error {
 	at, err := snapshotStore{m.fsm}.read()
 	if err != nil {
@@ -83,8 +84,9 @@ func (m *Member) checkConsistency() error {
 	return nil
 }
 
-// dropStaleEntries deletes the entries up to the snapshot, unless the log has the snapshot's last entry. They may be uncommitted
-// entries of a former leader, which Raft would keep and later send to other members.
+// dropStaleEntries deletes the entries up to the snapshot, unless the log has the snapshot's last
+// entry. They may be uncommitted entries of a former leader, which Raft would keep and later send
+// to other members.
 func (m *Member) dropStaleEntries(log raft.LogStore) error {
 	at, err := snapshotStore{m.fsm}.read()
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// A guardedLog wraps the Raft log and vote storage. It validates appended entries, times writes for the watchdog, and turns disk
-// errors into a failure of the member instead of a panic in Raft.
+// A guardedLog wraps the Raft log and vote storage. It validates appended entries, times writes for
+// the watchdog, and turns disk errors into a failure of the member instead of a panic in Raft.
 type guardedLog struct {
 	*raftlog.Log
 	syncer   *logSyncer
@@ -39,8 +39,9 @@ func (w *guardedLog) StoreLogs(list []*raft.Log) error {
 	return err
 }
 
-// append appends entries to the Raft log, after waiting for a slow store. It refuses a placeholder, and fails the member if an
-// entry has an unknown type or contradicts the store. On a full disk it releases the log's reserve and retries once.
+// append appends entries to the Raft log, after waiting for a slow store. It refuses a placeholder,
+// and fails the member if an entry has an unknown type or contradicts the store. On a full disk it
+// releases the log's reserve and retries once.
 func (w *guardedLog) append(list []*raft.Log) error {
 	size := 0
 	for _, l := range list {
@@ -75,7 +76,8 @@ func (w *guardedLog) append(list []*raft.Log) error {
 	return err
 }
 
-// failIfTruncated fails the member if err leaves Raft with a last entry that the log no longer has. It returns err.
+// failIfTruncated fails the member if err leaves Raft with a last entry that the log no longer has.
+// It returns err.
 func (w *guardedLog) failIfTruncated(err error) error {
 	if err != nil && w.truncated.Load() {
 		w.m.logDamaged.Store(true)
@@ -87,8 +89,9 @@ func (w *guardedLog) failIfTruncated(err error) error {
 // maxUnapplied is how many bytes of entries may wait for a busy store. Raft holds them in memory.
 const maxUnapplied = 32 << 20
 
-// awaitStore blocks while the store is writing and more than maxUnapplied bytes of entries wait for it. This applies backpressure
-// to the leader. Raft cannot vote meanwhile, so the wait ends with an error when the store's write is overdue.
+// awaitStore blocks while the store is writing and more than maxUnapplied bytes of entries wait for
+// it. This applies backpressure to the leader. Raft cannot vote meanwhile, so the wait ends with an
+// error when the store's write is overdue.
 func (w *guardedLog) awaitStore() error {
 	m := w.m
 	for !w.truncated.Load() && m.storeWrite.since.Load() != nil && m.segments.Load().Excess(maxUnapplied) > m.fsm.lastReceived.Load() {
@@ -109,7 +112,8 @@ func (w *guardedLog) DeleteRange(first, last uint64) error {
 	return w.failIfTruncated(w.write(func() error { return w.Log.DeleteRange(first, last) }))
 }
 
-// Set implements raft.StableStore. Raft uses it only for its vote, which a joining member must not give itself either.
+// Set implements raft.StableStore. Raft uses it only for its vote, which a joining member must not
+// give itself either.
 func (w *guardedLog) Set(key, value []byte) error {
 	if err := w.m.checkMayVote(); err != nil {
 		return err
@@ -117,9 +121,9 @@ func (w *guardedLog) Set(key, value []byte) error {
 	return w.setValue(key, value)
 }
 
-// SetUint64 implements raft.StableStore. It hides errors, because Raft panics if it cannot store its term, which would crash the
-// router. This is safe: the member fails, and a failed member stores neither entries nor votes, so it promises nothing in that
-// term.
+// SetUint64 implements raft.StableStore. It hides errors, because Raft panics if it cannot store
+// its term, which would crash the router. This is safe: the member fails, and a failed member
+// stores neither entries nor votes, so it promises nothing in that term.
 func (w *guardedLog) SetUint64(key []byte, value uint64) error {
 	if err := w.setValue(key, binary.BigEndian.AppendUint64(nil, value)); err != nil {
 		w.m.fail(err)
@@ -127,7 +131,8 @@ func (w *guardedLog) SetUint64(key []byte, value uint64) error {
 	return nil
 }
 
-// setValue stores a term or a vote, after the entries of the previous term. Raft stores its term again at each start, which needs no write.
+// setValue stores a term or a vote, after the entries of the previous term. Raft stores its term
+// again at each start, which needs no write.
 func (w *guardedLog) setValue(key, value []byte) error {
 	if err := w.syncer.awaitAll(); err != nil {
 		return err
@@ -143,9 +148,9 @@ func (w *guardedLog) setValue(key, value []byte) error {
 	})
 }
 
-// write calls do and returns its error, or returns the member's failure without calling do. Any disk error that is not
-// temporary fails the member. Raft would retry, but a successful fsync does not prove that the data of an earlier, failed one is on
-// disk.
+// write calls do and returns its error, or returns the member's failure without calling do. Any
+// disk error that is not temporary fails the member. Raft would retry, but a successful fsync does
+// not prove that the data of an earlier, failed one is on disk.
 func (w *guardedLog) write(do func() error) error {
 	err := w.m.failure()
 	if err == nil && w.m.opt.Fault != nil {
@@ -160,9 +165,10 @@ func (w *guardedLog) write(do func() error) error {
 	return err
 }
 
-// GetLog implements raft.LogStore. A damaged entry that is already applied is reported as trimmed, so a follower that needs it gets
-// a snapshot. Any other damaged entry fails the member. Raft would panic on an error then, so it gets an empty placeholder entry,
-// which the store rejects and which is never replicated.
+// GetLog implements raft.LogStore. A damaged entry that is already applied is reported as trimmed,
+// so a follower that needs it gets a snapshot. Any other damaged entry fails the member. Raft would
+// panic on an error then, so it gets an empty placeholder entry, which the store rejects and which
+// is never replicated.
 func (w *guardedLog) GetLog(index uint64, l *raft.Log) error {
 	err := w.Log.GetLog(index, l)
 	if err == raft.ErrLogNotFound && w.m.logDamaged.Load() { // the entry may have been deleted and never replaced; see truncated
@@ -185,12 +191,14 @@ func (w *guardedLog) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// isPlaceholder reports whether an entry is one that GetLog has returned in place of a damaged or deleted one.
+// isPlaceholder reports whether an entry is one that GetLog has returned in place of a damaged or
+// deleted one.
 func isPlaceholder(l *raft.Log) bool { return l.Type == raft.LogCommand && len(l.Data) == 0 }
 
-// snapshotEntry sets l to a placeholder with the term of the snapshot's last entry, if this member is a follower and index is that
-// entry. Otherwise it returns raft.ErrLogNotFound. Once the log has later entries, Raft looks for that term only in the log.
-// Without the placeholder it would reject the entries after the snapshot, and be sent the same snapshot forever.
+// snapshotEntry sets l to a placeholder with the term of the snapshot's last entry, if this member
+// is a follower and index is that entry. Otherwise it returns raft.ErrLogNotFound. Once the log has
+// later entries, Raft looks for that term only in the log. Without the placeholder it would reject
+// the entries after the snapshot, and be sent the same snapshot forever.
 func (m *Member) snapshotEntry(index uint64, l *raft.Log) error {
 	if node := m.raft.Load(); node == nil || node.State() != raft.Follower {
 		return raft.ErrLogNotFound
@@ -203,8 +211,8 @@ func (m *Member) snapshotEntry(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// snapshotPastDamage takes a snapshot if GetLog has found a damaged, applied entry since the last call, so that no follower needs
-// the entry any more.
+// snapshotPastDamage takes a snapshot if GetLog has found a damaged, applied entry since the last
+// call, so that no follower needs the entry any more.
 func (m *Member) snapshotPastDamage(node *raft.Raft) {
 	index := m.damagedApplied.Swap(0)
 	if index == 0 {

@@ -33,20 +33,21 @@ type Options struct {
 	Size    int    // members that must be up before the cluster is bootstrapped; 0 = all
 	Dir     string
 
-	// Listener accepts connections from other members, and is closed with the member. Dial connects to a member. With TLS, both
-	// return a *tls.Conn.
+	// Listener accepts connections from other members, and is closed with the member. Dial connects
+	// to a member. With TLS, both return a *tls.Conn.
 	Listener net.Listener
 	Dial     func(ctx context.Context, address string) (net.Conn, error)
 
-	// Authorize returns an error unless the caller on an accepted connection is the member at that address; nil = all callers are trusted.
+	// Authorize returns an error unless the caller on an accepted connection is the member at that
+	// address; nil = all callers are trusted.
 	Authorize func(ctx context.Context, c net.Conn, address string) error
 
-	// ElectionTimeout is how long followers go without hearing from the leader before they start an election; 0 = 500 ms. It grows
-	// while elections fail or recur.
+	// ElectionTimeout is how long followers go without hearing from the leader before they start an
+	// election; 0 = 500 ms. It grows while elections fail or recur.
 	ElectionTimeout time.Duration
 
-	// Watchdog is how long one disk write may take before the member stops communicating, so that another member can become the
-	// leader although this process still runs; 0 = 5 s.
+	// Watchdog is how long one disk write may take before the member stops communicating, so that
+	// another member can become the leader although this process still runs; 0 = 5 s.
 	Watchdog time.Duration
 
 	// Compare is the interval at which members compare the digests of their stores; 0 = 1 minute.
@@ -56,17 +57,21 @@ type Options struct {
 	Announced   string // host:port that the other members advertise to their clients for failover; "" = none
 	Queues      string // host:port of the listener that serves only the queues; "" = none
 
-	// Lead is called when this member becomes the leader. It must return when ctx ends; operations applied after that may fail.
+	// Lead is called when this member becomes the leader. It must return when ctx ends; operations
+	// applied after that may fail.
 	Lead func(ctx context.Context, t *Term)
 
-	// BeforeTransfer, if not nil, is called before a requested transfer of the leadership, and before the member stops or removes
-	// itself. Its result is then called with whether this member continues as the leader. An error cancels a transfer or a removal.
+	// BeforeTransfer, if not nil, is called before a requested transfer of the leadership, and
+	// before the member stops or removes itself. Its result is then called with whether this member
+	// continues as the leader. An error cancels a transfer or a removal.
 	BeforeTransfer func() (finish func(leads bool), err error)
 
-	// Fault, if not nil, is called before each write to the Raft log. If it returns an error, the write fails with that error.
+	// Fault, if not nil, is called before each write to the Raft log. If it returns an error, the
+	// write fails with that error.
 	Fault func() error
 
-	// SyncFault is Fault for each sync of the Raft log, and Clock replaces the machine's wall clock. Both are for tests, and may be nil.
+	// SyncFault is Fault for each sync of the Raft log, and Clock replaces the machine's wall
+	// clock. Both are for tests, and may be nil.
 	SyncFault func() error
 	Clock     func() time.Time
 
@@ -147,8 +152,8 @@ type Member struct {
 	peerStatuses   []*Status         // the last status that each peer reported
 }
 
-// New starts a member. If its data is damaged or of a newer release, or its disk is full, New still succeeds and the member is in
-// the state Failed.
+// New starts a member. If its data is damaged or of a newer release, or its disk is full, New still
+// succeeds and the member is in the state Failed.
 func New(o Options) (*Member, error) {
 	if o.ElectionTimeout == 0 {
 		o.ElectionTimeout = 500 * time.Millisecond
@@ -213,8 +218,8 @@ func (m *Member) newFSM(open func() (*store.Store, error)) *fsm {
 		takeSnapshot:    m.takeSnapshot}
 }
 
-// openData opens the member's store and Raft log, and starts a new incarnation without any earlier failure. The caller must call
-// closeData even if it fails.
+// openData opens the member's store and Raft log, and starts a new incarnation without any earlier
+// failure. The caller must call closeData even if it fails.
 func (m *Member) openData() error {
 	m.logs = noLog{}
 	m.logDamaged.Store(false)
@@ -286,7 +291,8 @@ func signal(c chan struct{}) {
 	}
 }
 
-// Changed returns a channel that is signalled when the set of durable queues may have changed. Close closes it.
+// Changed returns a channel that is signalled when the set of durable queues may have changed.
+// Close closes it.
 func (m *Member) Changed() <-chan struct{} { return m.queuesChanged }
 
 // Definitions returns the durable queues in this member's store.
@@ -297,8 +303,9 @@ func (m *Member) Definitions() []queue.Definition {
 	return nil
 }
 
-// fail takes this member out of service because its data can no longer follow the Raft log, or it was removed. Only the first error is
-// kept. Some failures end by themselves; see mayResume and needsResync.
+// fail takes this member out of service because its data can no longer follow the Raft log, or it
+// was removed. Only the first error is kept. Some failures end by themselves; see mayResume and
+// needsResync.
 func (m *Member) fail(err error) {
 	m.mu.Lock()
 	first := m.failed == nil
@@ -311,7 +318,8 @@ func (m *Member) fail(err error) {
 	}
 	m.fsm.stopWaiting()
 	m.opt.Logf("member %s has left the cluster: %v", m.opt.Member, err)
-	// The empty operation ends the epoch and then stops Raft. The order matters: a stopped Raft node never answers a proposal.
+	// The empty operation ends the epoch and then stops Raft. The order matters: a stopped Raft
+	// node never answers a proposal.
 	go m.runOffline(func() error { return nil })
 }
 
@@ -342,8 +350,9 @@ func (m *Member) Close() error {
 // Name returns the name of the cluster.
 func (m *Member) Name() string { return m.opt.Name }
 
-// StoreStats returns the statistics of the member's own store, whether or not it is the leader.
-// The latencies are those of the commits that it has led, if any. If the store could not be opened, only Failed is set.
+// StoreStats returns the statistics of the member's own store, whether or not it is the leader. The
+// latencies are those of the commits that it has led, if any. If the store could not be opened,
+// only Failed is set.
 func (m *Member) StoreStats() store.Stats {
 	if opened := m.fsm.store.Load(); opened != nil {
 		stats := opened.Stats()
@@ -358,5 +367,6 @@ func (m *Member) StoreStats() store.Stats {
 // SyncTotals returns how many syncs of its Raft log the member has timed, and their total duration.
 func (m *Member) SyncTotals() (count uint64, total time.Duration) { return m.syncTimes.Totals() }
 
-// CommitTotals returns how many commits clients have waited for at this member, and the total of those waits.
+// CommitTotals returns how many commits clients have waited for at this member, and the total of
+// those waits.
 func (m *Member) CommitTotals() (count uint64, total time.Duration) { return m.commitTimes.Totals() }

@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// inviteMember is the leader's side of [Operator.Add]: it tells the router at address to quarantine its data and join as member id,
-// and waits for the answer. user is the operator who asked.
+// inviteMember is the leader's side of [Operator.Add]: it tells the router at address to quarantine
+// its data and join as member id, and waits for the answer. user is the operator who asked.
 func (m *Member) inviteMember(node *raft.Raft, id, address, user string) error {
 	p := Peer{id, address}
 	s, err := m.statusOf(p)
@@ -29,8 +29,9 @@ func (m *Member) inviteMember(node *raft.Raft, id, address, user string) error {
 	return err
 }
 
-// checkAddress returns an error if a joining member's address contradicts this member's configuration. The configuration takes
-// precedence: if any caller could set the address of an id, two machines could vote under that id.
+// checkAddress returns an error if a joining member's address contradicts this member's
+// configuration. The configuration takes precedence: if any caller could set the address of an id,
+// two machines could vote under that id.
 func (m *Member) checkAddress(id raft.ServerID, address raft.ServerAddress) error {
 	known, err := m.ServerAddr(id)
 	if err != nil || known == address {
@@ -54,7 +55,8 @@ func (s *Status) checkAddable(id string) error {
 	return nil
 }
 
-// acceptInvitation is the added member's side of [Operator.Add]: it quarantines its data and joins the inviting leader.
+// acceptInvitation is the added member's side of [Operator.Add]: it quarantines its data and joins
+// the inviting leader.
 func (m *Member) acceptInvitation(h *hello, requestedBy string) error {
 	self := m.Status()
 	if err := self.checkAddable(h.About); err != nil {
@@ -72,8 +74,8 @@ func (m *Member) acceptInvitation(h *hello, requestedBy string) error {
 	})
 }
 
-// checkQuorumWithout polls the other members, and returns an error if removing the member id would leave no majority of voters that
-// are in sync and have disk space.
+// checkQuorumWithout polls the other members, and returns an error if removing the member id would
+// leave no majority of voters that are in sync and have disk space.
 func (m *Member) checkQuorumWithout(node *raft.Raft, id raft.ServerID) error {
 	others, voters, healthy := m.pollPeers(), 0, 0
 	for _, s := range raftServers(node) {

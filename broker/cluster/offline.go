@@ -55,13 +55,15 @@ func (r Report) String() string {
 	return b.String()
 }
 
-// HasLog reports whether dir belongs to a cluster member. If so, its store alone may lack accepted messages.
+// HasLog reports whether dir belongs to a cluster member. If so, its store alone may lack accepted
+// messages.
 func HasLog(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, "snapshot.json"))
 	return err == nil
 }
 
-// Inspect verifies the store and the log in a directory. It creates and changes nothing, so dir may be read-only.
+// Inspect verifies the store and the log in a directory. It creates and changes nothing, so dir may
+// be read-only.
 func Inspect(dir string) (r Report, err error) {
 	contents, stored, err := store.Inspect(dir)
 	if err != nil {
@@ -79,8 +81,9 @@ func Inspect(dir string) (r Report, err error) {
 	return r, errors.Join(err, m.logs.Close())
 }
 
-// MarkClean prepares a directory for bootstrapping a new cluster: it applies the whole log to the store, and then removes the log
-// and the cluster id. The report describes the state between these two steps. MarkClean can be repeated after a crash.
+// MarkClean prepares a directory for bootstrapping a new cluster: it applies the whole log to the
+// store, and then removes the log and the cluster id. The report describes the state between these
+// two steps. MarkClean can be repeated after a crash.
 func MarkClean(dir string) (r Report, err error) {
 	err = withOfflineMember(dir, func(m *Member) error {
 		first, err := m.firstUnapplied()
@@ -118,8 +121,8 @@ func MarkClean(dir string) (r Report, err error) {
 	return r, err
 }
 
-// withOfflineMember opens dir as a member without goroutines, network or Raft, calls do with it, and closes it. It fails if the
-// store is missing or belongs to another user.
+// withOfflineMember opens dir as a member without goroutines, network or Raft, calls do with it,
+// and closes it. It fails if the store is missing or belongs to another user.
 func withOfflineMember(dir string, do func(*Member) error) error {
 	info, err := os.Stat(filepath.Join(dir, "queues.db"))
 	if err != nil {
@@ -141,7 +144,8 @@ func withOfflineMember(dir string, do func(*Member) error) error {
 	return errors.Join(do(m), m.closeData())
 }
 
-// report builds the member's Report from the contents of its store. Unapplied log entries that are unreadable count as damaged.
+// report builds the member's Report from the contents of its store. Unapplied log entries that are
+// unreadable count as damaged.
 func (m *Member) report(contents store.Contents) (r Report, err error) {
 	at, last := m.fsm.mark, m.lastEntry()
 	r = Report{Cluster: at.Cluster, Shutdown: m.shutdownID(), Applied: at.Index, Last: max(last.Index, at.Index), Term: max(last.Term, at.Term)}
@@ -158,7 +162,8 @@ func (m *Member) report(contents store.Contents) (r Report, err error) {
 	return r, nil
 }
 
-// firstUnapplied returns the index of the first entry that the store lacks. The log may have gaps before its snapshot.
+// firstUnapplied returns the index of the first entry that the store lacks. The log may have gaps
+// before its snapshot.
 func (m *Member) firstUnapplied() (uint64, error) {
 	at, err := snapshotStore{m.fsm}.read()
 	if m.fsm.mark.Index < at.Stored { // queues.db is from an earlier moment than the other files
@@ -167,7 +172,8 @@ func (m *Member) firstUnapplied() (uint64, error) {
 	return max(at.Index, m.fsm.mark.Index) + 1, err
 }
 
-// lastEntry returns the last entry of the log. Only Index is set if the entry is unreadable, and nothing if the log is empty.
+// lastEntry returns the last entry of the log. Only Index is set if the entry is unreadable, and
+// nothing if the log is empty.
 func (m *Member) lastEntry() (l raft.Log) {
 	index, err := m.logs.LastIndex()
 	if err != nil || m.logs.GetLog(index, &l) != nil {
@@ -176,8 +182,9 @@ func (m *Member) lastEntry() (l raft.Log) {
 	return l
 }
 
-// shutdownID returns the id of a stop of all members, if that is the last entry of the log and the store has applied it, and
-// otherwise "". Such a store is clean. There is no flag to reset: the next entry makes the store dirty.
+// shutdownID returns the id of a stop of all members, if that is the last entry of the log and the
+// store has applied it, and otherwise "". Such a store is clean. There is no flag to reset: the
+// next entry makes the store dirty.
 func (m *Member) shutdownID() string {
 	l := m.lastEntry()
 	e := entry(l.Data)

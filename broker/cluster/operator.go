@@ -11,8 +11,8 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// An Operator changes a cluster on behalf of a user, whom the members name in their logs. Each method returns nil only when the change
-// has taken effect.
+// An Operator changes a cluster on behalf of a user, whom the members name in their logs. Each
+// method returns nil only when the change has taken effect.
 type Operator struct {
 	m    *Member
 	user string
@@ -56,7 +56,8 @@ func (o Operator) findPeer(id string) (Peer, error) {
 	return Peer{}, fmt.Errorf("there is no member %s", id)
 }
 
-// Transfer makes the member id the leader, and waits up to commitTimeout for it to win the election. See also [Member.IsChosen].
+// Transfer makes the member id the leader, and waits up to commitTimeout for it to win the
+// election. See also [Member.IsChosen].
 func (o Operator) Transfer(id string) error {
 	if err := o.transfer(id); err != nil {
 		return err
@@ -93,9 +94,10 @@ func (o Operator) transfer(id string) error {
 	return fmt.Errorf("the leader stepped down, but member %s did not win the election", id)
 }
 
-// Add admits a running router that cannot join by itself: it is not listed, was removed, is stopped, has failed, or has other data. Its
-// data is moved to a backup directory. The address may be "" if the cluster or the configuration knows it. The member still has to
-// catch up when Add returns.
+// Add admits a running router that cannot join by itself: it is not listed, was removed, is
+// stopped, has failed, or has other data. Its data is moved to a backup directory. The address may
+// be "" if the cluster or the configuration knows it. The member still has to catch up when Add
+// returns.
 func (o Operator) Add(id, address string) error {
 	for _, p := range slices.Concat(o.m.peers(), o.m.Listed()) {
 		if p.ID == id && address == "" {
@@ -108,8 +110,9 @@ func (o Operator) Add(id, address string) error {
 	return o.m.askLeader(hello{Want: wantAdd, About: id, Address: address, User: o.user})
 }
 
-// Remove takes a member out of the cluster. It stays out until it is added or its directory is empty. The request is refused if the
-// remaining members that have caught up would not be a majority.
+// Remove takes a member out of the cluster. It stays out until it is added or its directory is
+// empty. The request is refused if the remaining members that have caught up would not be a
+// majority.
 func (o Operator) Remove(id string) error {
 	if self := o.m.opt.Member; id != self && o.m.Status().State == Removed { // a removed member would never learn the result
 		return fmt.Errorf("member %s was itself removed from the cluster: send the request to the router of a current member", self)
@@ -135,8 +138,8 @@ func (o Operator) Stop(id string) error {
 	return err
 }
 
-// StopAll stops all members that answer, and returns an error if one of them still runs. The leader closes its broker while it has a
-// majority, so that its followers stop with the same store.
+// StopAll stops all members that answer, and returns an error if one of them still runs. The leader
+// closes its broker while it has a majority, so that its followers stop with the same store.
 func (o Operator) StopAll() error {
 	peers := o.m.peers()
 	err := o.m.askLeader(hello{Want: wantStopAll, User: o.user})
@@ -175,7 +178,8 @@ func (m *Member) awaitNoLeader() {
 	}
 }
 
-// stopOthers asks all peers except this member to stop, in parallel, and waits for their answers. Failures are only logged.
+// stopOthers asks all peers except this member to stop, in parallel, and waits for their answers.
+// Failures are only logged.
 func (o Operator) stopOthers(peers []Peer) {
 	var asking sync.WaitGroup
 	for _, p := range peers {

@@ -12,9 +12,10 @@ import (
 	"time"
 )
 
-// dialPeer connects to the member p, sends h with this member's identity and versions filled in, and returns the connection and the
-// reply. An error reply, another member's reply or a version mismatch is returned as a refusal. It fails at once while the disk is hung.
-// Unless it returns an error, the caller must close the connection.
+// dialPeer connects to the member p, sends h with this member's identity and versions filled in,
+// and returns the connection and the reply. An error reply, another member's reply or a version
+// mismatch is returned as a refusal. It fails at once while the disk is hung. Unless it returns an
+// error, the caller must close the connection.
 func (m *Member) dialPeer(ctx context.Context, p Peer, h hello) (net.Conn, *reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -102,8 +103,8 @@ func (m *Member) callPeer(ctx context.Context, p Peer, h hello) (*reply, error) 
 	return r, err
 }
 
-// statusOf requests the status of the member p. Its timeout is well below handshakeTimeout, so that it can be used while
-// another member waits for this one's reply.
+// statusOf requests the status of the member p. Its timeout is well below handshakeTimeout, so that
+// it can be used while another member waits for this one's reply.
 func (m *Member) statusOf(p Peer) (*Status, error) { return m.statusWithin(time.Second, p) }
 
 func (m *Member) statusWithin(limit time.Duration, p Peer) (*Status, error) {

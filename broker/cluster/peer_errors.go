@@ -11,11 +11,13 @@ import (
 	"sync"
 )
 
-// ErrTLS matches failures of TLS between members. Options.Dial wraps it when its own TLS settings are unusable.
+// ErrTLS matches failures of TLS between members. Options.Dial wraps it when its own TLS settings
+// are unusable.
 var ErrTLS = errors.New("TLS failure")
 
-// asTLSError marks an error of a handshake or of the first read as a TLS failure, unless the network caused it. In TLS 1.3 a client
-// learns only at its first read that its certificate was rejected.
+// asTLSError marks an error of a handshake or of the first read as a TLS failure, unless the
+// network caused it. In TLS 1.3 a client learns only at its first read that its certificate was
+// rejected.
 func asTLSError(err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return fmt.Errorf("%w: the peer rejected this member's certificate or TLS settings: %w", ErrTLS, op.Err)
@@ -26,14 +28,16 @@ func asTLSError(err error) error {
 	return fmt.Errorf("%w: %w", ErrTLS, err)
 }
 
-// peerErrors holds, by member id, why this member cannot talk to members that are running: a refusal or a TLS failure.
+// peerErrors holds, by member id, why this member cannot talk to members that are running: a
+// refusal or a TLS failure.
 type peerErrors struct {
 	mu       sync.Mutex
 	byMember map[string]error
 }
 
-// recordPeerErrors replaces m.peerErrors with the refusals and TLS failures of one round of status requests, and logs them. It
-// keeps failures, which is keyed by member id, and deletes the other errors from it.
+// recordPeerErrors replaces m.peerErrors with the refusals and TLS failures of one round of status
+// requests, and logs them. It keeps failures, which is keyed by member id, and deletes the other
+// errors from it.
 func (m *Member) recordPeerErrors(failures map[string]error) {
 	maps.DeleteFunc(failures, func(_ string, err error) bool {
 		return !errors.As(err, new(refusal)) && !errors.Is(err, ErrTLS)
@@ -82,8 +86,8 @@ func (p *peerErrors) findRemoval() (r removal, found bool) {
 	return r, r.committed > 0
 }
 
-// addToStatus appends the errors to s.Why, for a member that has no leader. If s is Stalled and a peer does not list this member,
-// it sets s to Removed instead, with that peer's reason.
+// addToStatus appends the errors to s.Why, for a member that has no leader. If s is Stalled and a
+// peer does not list this member, it sets s to Removed instead, with that peer's reason.
 func (p *peerErrors) addToStatus(s *Status) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -12,7 +12,8 @@ import (
 // count twice. Both the hello and its reply therefore name the called member. Releases up to 0.3.0
 // name themselves only in their status and in the headers of Raft's answers, which are checked too.
 
-// checkIs returns a refusal if the member that was reached is not p. An empty id on either side is unknown, and passes.
+// checkIs returns a refusal if the member that was reached is not p. An empty id on either side is
+// unknown, and passes.
 func (p Peer) checkIs(reached string) error {
 	if p.ID == "" || reached == "" || reached == p.ID {
 		return nil
@@ -28,8 +29,8 @@ func (r *reply) author() string {
 	return r.Member
 }
 
-// raftTarget returns the address of p for Raft's network transport. It includes the id, because the transport dials and pools its
-// connections by address alone.
+// raftTarget returns the address of p for Raft's network transport. It includes the id, because the
+// transport dials and pools its connections by address alone.
 func (p Peer) raftTarget() raft.ServerAddress { return raft.ServerAddress(p.Address + " " + p.ID) }
 
 // parseRaftTarget reads the result of [Peer.raftTarget].

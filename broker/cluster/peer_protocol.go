@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// A hello is the request that opens each connection between members, as one line of JSON. It is answered by one [reply]. If Want is
-// wantRaft, the connection then carries Raft's RPCs. The field names are part of the protocol.
+// A hello is the request that opens each connection between members, as one line of JSON. It is
+// answered by one [reply]. If Want is wantRaft, the connection then carries Raft's RPCs. The field
+// names are part of the protocol.
 type hello struct {
 	Name    string // configured cluster name
 	Cluster string // cluster id; "" = the caller has never been in a cluster
@@ -66,8 +67,9 @@ const tlsHandshakeRecord = 0x16
 // expiredDeadline interrupts all I/O on a connection at once.
 var expiredDeadline = time.Unix(1, 0)
 
-// readJSONLine decodes one line into v. It reads byte by byte, because the bytes after the line may belong to Raft. It returns
-// errUsesTLS if the peer starts a TLS handshake, and errNotAMember if the line exceeds maxLineSize.
+// readJSONLine decodes one line into v. It reads byte by byte, because the bytes after the line may
+// belong to Raft. It returns errUsesTLS if the peer starts a TLS handshake, and errNotAMember if
+// the line exceeds maxLineSize.
 func readJSONLine(c io.Reader, v any) error {
 	var line []byte
 	for b := []byte{0}; ; line = append(line, b[0]) {

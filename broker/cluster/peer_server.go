@@ -31,8 +31,9 @@ func (m *Member) acceptPeers() {
 	}
 }
 
-// readHello completes the TLS handshake, if there is one, reads the hello into h, and removes c from the pending handshakes. It
-// logs TLS failures, and sends an error to a peer that disagrees about the use of TLS.
+// readHello completes the TLS handshake, if there is one, reads the hello into h, and removes c
+// from the pending handshakes. It logs TLS failures, and sends an error to a peer that disagrees
+// about the use of TLS.
 func (m *Member) readHello(c net.Conn, h *hello) error {
 	defer m.handshakes.remove(c)
 	var err error
@@ -63,7 +64,8 @@ func (m *Member) logRefusal(c net.Conn, why error) {
 	m.logThrottled(fmt.Sprint("from ", host, errors.Is(why, ErrTLS)), "refused a connection from %s: %v", c.RemoteAddr(), why)
 }
 
-// servePeer reads, authorizes and answers a hello. It then passes a Raft connection to the transport, and closes any other.
+// servePeer reads, authorizes and answers a hello. It then passes a Raft connection to the
+// transport, and closes any other.
 func (m *Member) servePeer(c net.Conn) {
 	defer context.AfterFunc(m.netCtx, func() { c.SetDeadline(expiredDeadline) })()
 	var h hello
@@ -104,8 +106,8 @@ func (m *Member) servePeer(c net.Conn) {
 	}
 }
 
-// handleHello records another member's protocol version and executes its request, or returns why it is refused. With an error, the
-// reply may be nil.
+// handleHello records another member's protocol version and executes its request, or returns why it
+// is refused. With an error, the reply may be nil.
 func (m *Member) handleHello(h *hello, from net.Addr) (*reply, error) {
 	if h.Name != m.opt.Name {
 		return nil, fmt.Errorf("member %s belongs to the cluster %q, not to %q", m.opt.Member, m.opt.Name, h.Name)
@@ -152,12 +154,12 @@ func (m *Member) handleHello(h *hello, from net.Addr) (*reply, error) {
 	return &reply{Leads: node.State() == raft.Leader}, err
 }
 
-// maxHandshakes limits the incoming connections that have not sent their hello yet. It leaves the store most of the file descriptors that
-// the router keeps for it.
+// maxHandshakes limits the incoming connections that have not sent their hello yet. It leaves the
+// store most of the file descriptors that the router keeps for it.
 const maxHandshakes = 64
 
-// pendingHandshakes holds the incoming connections that have not sent their hello yet, oldest first. The oldest is closed at the
-// limit, so idle connections cannot lock members out.
+// pendingHandshakes holds the incoming connections that have not sent their hello yet, oldest
+// first. The oldest is closed at the limit, so idle connections cannot lock members out.
 type pendingHandshakes struct {
 	mu    sync.Mutex
 	conns []net.Conn

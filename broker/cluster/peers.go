@@ -16,8 +16,8 @@ func (m *Member) ofOwnCluster(all []*Status) []*Status {
 	return slices.DeleteFunc(slices.Clone(all), func(s *Status) bool { return !s.sameCluster(self) })
 }
 
-// pollAddresses requests the status at the addresses of all other members in parallel, whatever cluster's data is there. It omits the
-// members that do not answer, and records their errors.
+// pollAddresses requests the status at the addresses of all other members in parallel, whatever
+// cluster's data is there. It omits the members that do not answer, and records their errors.
 func (m *Member) pollAddresses() (list []*Status) {
 	var mu sync.Mutex
 	var asking sync.WaitGroup
@@ -52,8 +52,9 @@ func (m *Member) Probe(address string) error {
 // pollInterval is how often a member requests the status of its peers.
 const pollInterval = time.Second
 
-// monitorPeers polls the peers until the member closes. It keeps their last statuses, tracks protocol versions, disk capacity and
-// membership, and starts a resync when this member's data has diverged, is damaged or has filled its disk.
+// monitorPeers polls the peers until the member closes. It keeps their last statuses, tracks
+// protocol versions, disk capacity and membership, and starts a resync when this member's data has
+// diverged, is damaged or has filled its disk.
 func (m *Member) monitorPeers() {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
@@ -90,7 +91,8 @@ func (m *Member) monitorPeers() {
 	}
 }
 
-// rememberStatuses keeps the answers of a poll. A member that has not answered keeps its previous status, in the state Silent.
+// rememberStatuses keeps the answers of a poll. A member that has not answered keeps its previous
+// status, in the state Silent.
 func (m *Member) rememberStatuses(answers []*Status) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -111,8 +113,8 @@ func (m *Member) answeringPeers() []*Status {
 	return slices.DeleteFunc(m.ofOwnCluster(m.peerStatuses), func(s *Status) bool { return s.State == Silent })
 }
 
-// divergesFromMajority reports whether a majority of all members agree on a digest that differs from this member's digest at the
-// same log index.
+// divergesFromMajority reports whether a majority of all members agree on a digest that differs
+// from this member's digest at the same log index.
 func divergesFromMajority(own []storeDigest, others []*Status, members int) bool {
 	for _, n := range own {
 		count := map[uint64]int{}

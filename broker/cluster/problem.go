@@ -10,14 +10,16 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// DetectProblems raises the problems of the cluster as this member sees it. servedElsewhere says that its router reaches another
-// member's broker, which shows that there is a leader although this member hears from none.
+// DetectProblems raises the problems of the cluster as this member sees it. servedElsewhere says
+// that its router reaches another member's broker, which shows that there is a leader although this
+// member hears from none.
 func (m *Member) DetectProblems(servedElsewhere bool, raise problem.Raise) {
 	judge(m.Name(), m.Status(), m.Others(), servedElsewhere || m.peerErrors.isUnlisted(), raise)
 }
 
-// judge raises the problems of a cluster. worksElsewhere says that the cluster has a leader, whether or not this member hears from it.
-// A member outside such a cluster reports only its own state, because the others' silence says nothing about them (QUEUE 13.8).
+// judge raises the problems of a cluster. worksElsewhere says that the cluster has a leader,
+// whether or not this member hears from it. A member outside such a cluster reports only its own
+// state, because the others' silence says nothing about them (QUEUE 13.8).
 func judge(name string, self Status, others []Status, worksElsewhere bool, raise problem.Raise) {
 	subject := fmt.Sprintf("%s %.8s", name, self.Cluster) // two sites may give their clusters one name
 	switch {

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// resumeRaft starts Raft if the member has Raft state on disk, has not failed and is not running it yet. Inconsistent data files
-// fail the member, but the result is still nil.
+// resumeRaft starts Raft if the member has Raft state on disk, has not failed and is not running it
+// yet. Inconsistent data files fail the member, but the result is still nil.
 func (m *Member) resumeRaft() error {
 	if m.failure() != nil || m.raft.Load() != nil {
 		return nil
@@ -105,13 +105,15 @@ func (m *Member) startRaft() error {
 	return nil
 }
 
-// A raftLogWriter forwards Raft's error lines to the member's logger. Raft retries often, so each error is logged once a minute.
+// A raftLogWriter forwards Raft's error lines to the member's logger. Raft retries often, so each
+// error is logged once a minute.
 type raftLogWriter struct {
 	m        *Member
 	throttle logThrottle
 }
 
-// Write logs one line of Raft's, unless it is throttled, reports a harmless retry, or comes while Raft or the member is stopping.
+// Write logs one line of Raft's, unless it is throttled, reports a harmless retry, or comes while
+// Raft or the member is stopping.
 func (w *raftLogWriter) Write(b []byte) (int, error) {
 	line := strings.TrimSpace(strings.TrimPrefix(string(b), "[ERROR] "))
 	about, _, _ := strings.Cut(line, " backoff time=")

@@ -14,10 +14,12 @@ type offlineOp struct {
 	done       chan error
 }
 
-// runOffline shuts this member's Raft node down, calls do, and restarts the node. It returns the errors of those steps.
+// runOffline shuts this member's Raft node down, calls do, and restarts the node. It returns the
+// errors of those steps.
 func (m *Member) runOffline(do func() error) error { return m.submitOffline(offlineOp{do: do}) }
 
-// submitOffline passes op to the main loop and waits for the result. It returns context.Canceled if the member is closed first.
+// submitOffline passes op to the main loop and waits for the result. It returns context.Canceled if
+// the member is closed first.
 func (m *Member) submitOffline(op offlineOp) error {
 	op.done = make(chan error, 1)
 	select {
@@ -33,8 +35,9 @@ func (m *Member) submitOffline(op offlineOp) error {
 	}
 }
 
-// executeOffline shuts Raft down, runs op, and restarts Raft unless the member has failed or was stopped. A leader first tries to
-// transfer leadership, unless op has a beforeStop. The result is sent to op.done.
+// executeOffline shuts Raft down, runs op, and restarts Raft unless the member has failed or was
+// stopped. A leader first tries to transfer leadership, unless op has a beforeStop. The result is
+// sent to op.done.
 func (m *Member) executeOffline(op offlineOp) {
 	if node := m.raft.Load(); node != nil {
 		if op.beforeStop != nil {
@@ -54,7 +57,8 @@ func (m *Member) executeOffline(op offlineOp) {
 	op.done <- err
 }
 
-// restartNode returns the operation that only replaces the Raft node, without a transfer of the leadership.
+// restartNode returns the operation that only replaces the Raft node, without a transfer of the
+// leadership.
 func restartNode() offlineOp {
 	return offlineOp{beforeStop: func(*raft.Raft) {}, do: func() error { return nil }, done: make(chan error, 1)}
 }

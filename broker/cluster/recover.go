@@ -9,9 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Recover makes this member a cluster of one, with a new cluster id, after the quorum was lost permanently. It returns the index of
-// the member's last entry; later entries are lost. The other members must resync, because their data may conflict with this
-// member's. It changes nothing if checkRecoverable refuses.
+// Recover makes this member a cluster of one, with a new cluster id, after the quorum was lost
+// permanently. It returns the index of the member's last entry; later entries are lost. The other
+// members must resync, because their data may conflict with this member's. It changes nothing if
+// checkRecoverable refuses.
 func (m *Member) Recover() (index uint64, err error) {
 	s := m.Status()
 	if err := checkRecoverable(&s, m.pollAddresses()); err != nil {
@@ -47,7 +48,8 @@ func (m *Member) Recover() (index uint64, err error) {
 	return index, err
 }
 
-// An ownSnapshot is a snapshotStore for a recovery, which restores the member from its own store and so needs no copy of it.
+// An ownSnapshot is a snapshotStore for a recovery, which restores the member from its own store
+// and so needs no copy of it.
 type ownSnapshot struct{ snapshotStore }
 
 // Open implements raft.SnapshotStore. The reader is empty.
@@ -56,7 +58,8 @@ func (s ownSnapshot) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return meta, io.NopCloser(emptyReader{}), err
 }
 
-// checkRecoverable returns an error if [Member.Recover] would split the cluster in two, or lose more entries than necessary.
+// checkRecoverable returns an error if [Member.Recover] would split the cluster in two, or lose
+// more entries than necessary.
 func checkRecoverable(self *Status, others []*Status) error {
 	if self.State != Stalled {
 		return fmt.Errorf("member %s is %s: only a STALLED member can be recovered", self.Member, self.State)

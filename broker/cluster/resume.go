@@ -9,8 +9,8 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// A removal is the failure of a member that the cluster no longer lists. Raft does not tell a member that was removed while it was
-// down, and such a member would stand for election forever.
+// A removal is the failure of a member that the cluster no longer lists. Raft does not tell a
+// member that was removed while it was down, and such a member would stand for election forever.
 type removal struct {
 	why       string
 	committed uint64 // commit index of the member that reported the removal; 0 = not known
@@ -18,8 +18,8 @@ type removal struct {
 
 func (r removal) Error() string { return r.why }
 
-// findRemoval returns the evidence, if there is any, that self is no longer a member. A peer that follows the same leader may just be
-// behind.
+// findRemoval returns the evidence, if there is any, that self is no longer a member. A peer that
+// follows the same leader may just be behind.
 func findRemoval(self *Status, others []*Status) (r removal, found bool) {
 	for _, s := range others {
 		if s.inService() && s.Votes && s.sameCluster(self) && (self.Leader == "" || s.Leader != self.Leader) && s.Leader != self.Member &&
@@ -30,7 +30,8 @@ func findRemoval(self *Status, others []*Status) (r removal, found bool) {
 	return r, false
 }
 
-// isStillMember reports whether a voter is in service, and no peer has evidence of self's removal. Silent peers prove nothing.
+// isStillMember reports whether a voter is in service, and no peer has evidence of self's removal.
+// Silent peers prove nothing.
 func isStillMember(self *Status, others []*Status) bool {
 	_, removed := findRemoval(self, others)
 	return !removed && slices.ContainsFunc(others, func(s *Status) bool { return s.inService() && s.Votes })
@@ -49,15 +50,18 @@ func (s *Status) sameCluster(other *Status) bool {
 	return s.Cluster == other.Cluster || s.Cluster == "" || other.Cluster == ""
 }
 
-// mayResume reports whether a member with this failure may return to service by itself with the data that it has.
+// mayResume reports whether a member with this failure may return to service by itself with the
+// data that it has.
 func mayResume(failure error) bool {
 	return diskio.IsTemporary(failure) || errors.As(failure, new(removal))
 }
 
-// maxResumePause is the longest pause between two attempts to resume after a temporary error. Each reads the whole store.
+// maxResumePause is the longest pause between two attempts to resume after a temporary error. Each
+// reads the whole store.
 const maxResumePause = 15 * time.Second
 
-// A serviceMonitor takes a removed member out of service, and resumes a member whose failure has passed. Only monitorPeers uses it.
+// A serviceMonitor takes a removed member out of service, and resumes a member whose failure has
+// passed. Only monitorPeers uses it.
 type serviceMonitor struct {
 	m          *Member
 	wasRemoved bool // the previous poll found evidence that the member was removed

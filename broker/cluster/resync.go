@@ -19,7 +19,8 @@ var (
 	errNoSpaceForSnapshot = errors.New("its outdated store leaves no disk space for a snapshot")
 )
 
-// needsResync reports whether a resync from the other members repairs a failure. Data of a newer release is not such a failure.
+// needsResync reports whether a resync from the other members repairs a failure. Data of a newer
+// release is not such a failure.
 func needsResync(err error) bool {
 	for _, cause := range []error{errLogDamaged, store.ErrDamaged, errInconsistentFiles, errDiverged, errStoreDiffers, errNoSpaceForSnapshot} {
 		if errors.Is(err, cause) {
@@ -29,8 +30,9 @@ func needsResync(err error) bool {
 	return false
 }
 
-// discardData is replaceData for a member that is told to discard its data. If the member has a failure that needs a resync, that
-// failure replaces reason and the old data is expendable. Raft must not be running.
+// discardData is replaceData for a member that is told to discard its data. If the member has a
+// failure that needs a resync, that failure replaces reason and the old data is expendable. Raft
+// must not be running.
 func (m *Member) discardData(reason string) error {
 	if failed := m.failure(); needsResync(failed) {
 		return m.replaceData(failed.Error(), true)
@@ -38,8 +40,9 @@ func (m *Member) discardData(reason string) error {
 	return m.replaceData(reason, false)
 }
 
-// replaceData quarantines the member's data and opens an empty store and log. An error also fails the member. If expendable is set,
-// the quarantined data may be deleted to free space; set it only for a faulty replica of this cluster's queues.
+// replaceData quarantines the member's data and opens an empty store and log. An error also fails
+// the member. If expendable is set, the quarantined data may be deleted to free space; set it only
+// for a faulty replica of this cluster's queues.
 func (m *Member) replaceData(reason string, expendable bool) error {
 	if err := m.closeData(); err != nil {
 		m.opt.Logf("member %s: %v", m.opt.Member, err)
@@ -67,7 +70,8 @@ const (
 	maxExpendable    = 3
 )
 
-// quarantine moves a member's data to a new folder, whose number is higher than those of the others.
+// quarantine moves a member's data to a new folder, whose number is higher than those of the
+// others.
 func quarantine(dir string) (string, error) {
 	n := 0
 	for _, folder := range quarantines(dir) {
@@ -107,7 +111,8 @@ func expendableQuarantines(dir string) (folders []string) {
 	return folders
 }
 
-// markExpendable marks a quarantine folder as safe to delete, and deletes the oldest such folders beyond maxExpendable.
+// markExpendable marks a quarantine folder as safe to delete, and deletes the oldest such folders
+// beyond maxExpendable.
 func (m *Member) markExpendable(folder string) {
 	if err := os.WriteFile(filepath.Join(folder, expendableFile), nil, 0o600); err != nil {
 		m.opt.Logf("member %s: %v", m.opt.Member, err)
@@ -126,8 +131,9 @@ func (m *Member) deleteQuarantine() bool {
 	return true
 }
 
-// freeSpaceForSnapshot deletes an expendable quarantine folder to make space for an incoming snapshot, and reports whether it did.
-// If there is none and the member's own store is large, it fails the member with an error that needs a resync.
+// freeSpaceForSnapshot deletes an expendable quarantine folder to make space for an incoming
+// snapshot, and reports whether it did. If there is none and the member's own store is large, it
+// fails the member with an error that needs a resync.
 func (m *Member) freeSpaceForSnapshot() bool {
 	if m.deleteQuarantine() {
 		return true

@@ -9,8 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file says who the members are (QUEUE 13.7). Raft's configuration decides that. The configured list supplies their addresses,
-// and stands in for Raft's configuration only until the member has one.
+// This file says who the members are (QUEUE 13.7). Raft's configuration decides that. The
+// configured list supplies their addresses, and stands in for Raft's configuration only until the
+// member has one.
 
 // A memberList is the configured list of members. It is never modified; a reload replaces it.
 type memberList struct {
@@ -22,7 +23,8 @@ func newMemberList(peers []Peer, size int) *memberList {
 	return &memberList{slices.Clone(peers), cmp.Or(size, len(peers))}
 }
 
-// addressOf returns a member's address, or "" if the list lacks the member. A member that is opened offline has a nil list.
+// addressOf returns a member's address, or "" if the list lacks the member. A member that is opened
+// offline has a nil list.
 func (l *memberList) addressOf(id string) string {
 	if l == nil {
 		return ""
@@ -33,11 +35,12 @@ func (l *memberList) addressOf(id string) string {
 	return ""
 }
 
-// PrepareListed checks a new [Options.Members] and [Options.Size], and returns the function that applies them. Applying them neither adds
-// a member to a running cluster nor removes one.
+// PrepareListed checks a new [Options.Members] and [Options.Size], and returns the function that
+// applies them. Applying them neither adds a member to a running cluster nor removes one.
 //
-// One wrong file may reach all members at once, so PrepareListed refuses what could break the cluster: another address for a member that
-// answers, and any list while the list may still bootstrap a cluster. A restart applies those, one member at a time.
+// One wrong file may reach all members at once, so PrepareListed refuses what could break the
+// cluster: another address for a member that answers, and any list while the list may still
+// bootstrap a cluster. A restart applies those, one member at a time.
 func (m *Member) PrepareListed(members []Peer, size int) (commit func(), _ error) {
 	servers := m.servers()
 	if len(servers) == 0 {
@@ -54,7 +57,8 @@ func (m *Member) PrepareListed(members []Peer, size int) (commit func(), _ error
 	return func() { m.listed.Store(next) }, nil
 }
 
-// checkAddresses returns an error if the next list would give a running member another address. servers is Raft's configuration.
+// checkAddresses returns an error if the next list would give a running member another address.
+// servers is Raft's configuration.
 func (l *memberList) checkAddresses(next *memberList, servers []raft.Server, running []string) error {
 	for _, id := range running {
 		logged := ""
@@ -75,8 +79,8 @@ func (m *Member) Listed() []Peer { return slices.Clone(m.listed.Load().peers) }
 // address returns this member's configured address, or "" if it has none.
 func (m *Member) address() string { return m.listed.Load().addressOf(m.opt.Member) }
 
-// ServerAddr implements raft.ServerAddressProvider. It returns a member's configured address, which may have changed since the
-// member joined.
+// ServerAddr implements raft.ServerAddressProvider. It returns a member's configured address, which
+// may have changed since the member joined.
 func (m *Member) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	if address := m.listed.Load().addressOf(string(id)); address != "" {
 		return raft.ServerAddress(address), nil
@@ -84,7 +88,8 @@ func (m *Member) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	return "", fmt.Errorf("%s is not in the configuration", id)
 }
 
-// servers returns the latest Raft configuration that this member has had. It is empty until the member has joined a cluster.
+// servers returns the latest Raft configuration that this member has had. It is empty until the
+// member has joined a cluster.
 func (m *Member) servers() []raft.Server {
 	if node := m.raft.Load(); node != nil {
 		return raftServers(node)
@@ -95,7 +100,8 @@ func (m *Member) servers() []raft.Server {
 	return nil
 }
 
-// peers returns all members, including this one: from Raft's configuration, or else from the configured list.
+// peers returns all members, including this one: from Raft's configuration, or else from the
+// configured list.
 func (m *Member) peers() []Peer {
 	servers := m.servers()
 	if len(servers) == 0 {
@@ -108,7 +114,8 @@ func (m *Member) peers() []Peer {
 	return list
 }
 
-// peerOf returns a member with its configured address or, if it has none, with logged, its address in the Raft log.
+// peerOf returns a member with its configured address or, if it has none, with logged, its address
+// in the Raft log.
 func (m *Member) peerOf(id raft.ServerID, logged raft.ServerAddress) Peer {
 	return Peer{string(id), cmp.Or(m.listed.Load().addressOf(string(id)), string(logged))}
 }

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// A disk is slow if its syncs take slowFactor times as long as those of a majority, and at least slowMargin longer (QUEUE 13.3).
+// A disk is slow if its syncs take slowFactor times as long as those of a majority, and at least
+// slowMargin longer (QUEUE 13.3).
 const (
 	slowFactor = 3
 	slowMargin = 20 * time.Millisecond

@@ -15,13 +15,14 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// A snapshotStore implements raft.SnapshotStore. Its only snapshot is the live store, which is never older than the position in
-// snapshot.json.
+// A snapshotStore implements raft.SnapshotStore. Its only snapshot is the live store, which is
+// never older than the position in snapshot.json.
 type snapshotStore struct{ *fsm }
 
 func (s snapshotStore) path() string { return filepath.Join(s.dir, "snapshot.json") }
 
-// Create implements raft.SnapshotStore. The snapshot is of this member's own store, unless Raft writes the leader's to the sink.
+// Create implements raft.SnapshotStore. The snapshot is of this member's own store, unless Raft
+// writes the leader's to the sink.
 func (s snapshotStore) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	return &snapshotSink{owner: s, meta: raft.SnapshotMeta{Version: v, ID: fmt.Sprintf("%d-%d", term, index), Index: index, Term: term, Configuration: c, ConfigurationIndex: at}}, nil
 }
@@ -40,8 +41,8 @@ func (s snapshotStore) write(at snapshotRecord) error {
 	return replaceFile(s.path(), snapshotChecksum.fill(mustMarshal(at)))
 }
 
-// read returns the content of snapshot.json. The index is 0 if the file does not exist. A malformed file gives
-// errInconsistentFiles, and one of a newer release format.ErrNewer.
+// read returns the content of snapshot.json. The index is 0 if the file does not exist. A malformed
+// file gives errInconsistentFiles, and one of a newer release format.ErrNewer.
 func (s snapshotStore) read() (at snapshotRecord, err error) {
 	b, err := os.ReadFile(s.path())
 	if errors.Is(err, os.ErrNotExist) {
@@ -85,8 +86,9 @@ func (s snapshotStore) latest() (*raft.SnapshotMeta, error) {
 	return list[0], nil
 }
 
-// Open implements raft.SnapshotStore. It returns a temporary copy of the store, so that a slow follower does not block the store.
-// While a received snapshot waits for Restore, the reader is empty. Open fails if there is no snapshot, or no disk space for the copy.
+// Open implements raft.SnapshotStore. It returns a temporary copy of the store, so that a slow
+// follower does not block the store. While a received snapshot waits for Restore, the reader is
+// empty. Open fails if there is no snapshot, or no disk space for the copy.
 func (s snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if _, err := os.Stat(s.incomingPath()); err == nil {
 		return ownSnapshot{s}.Open(id) // Restore installs the file itself
@@ -117,7 +119,8 @@ func (s snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error
 	return meta, f, nil
 }
 
-// copyChecked copies the store to f, rewinds f and returns its size. It checks the copy, so that damage does not spread unnoticed.
+// copyChecked copies the store to f, rewinds f and returns its size. It checks the copy, so that
+// damage does not spread unnoticed.
 func (s snapshotStore) copyChecked(f *os.File) (int64, error) {
 	size, err := s.store.Load().Copy(f)
 	if err != nil {
@@ -162,8 +165,8 @@ type snapshotSink struct {
 // ID implements raft.SnapshotSink.
 func (k *snapshotSink) ID() string { return k.meta.ID }
 
-// Write appends a part of the leader's store to a temporary file, and tries to free space if the disk is full. The first call fails
-// the member if its own store has diverged from the leader's.
+// Write appends a part of the leader's store to a temporary file, and tries to free space if the
+// disk is full. The first call fails the member if its own store has diverged from the leader's.
 func (k *snapshotSink) Write(b []byte) (n int, err error) {
 	if k.file == nil {
 		if err := k.owner.applied.Load().checkDivergence(k.meta.Index, k.meta.Term); err != nil {
@@ -182,12 +185,13 @@ func (k *snapshotSink) Write(b []byte) (n int, err error) {
 	}
 }
 
-// errOldSnapshot refuses a local snapshot that would move snapshot.json back, to entries that may be deleted.
+// errOldSnapshot refuses a local snapshot that would move snapshot.json back, to entries that may
+// be deleted.
 var errOldSnapshot = errors.New("a later snapshot exists")
 
-// Close commits the snapshot: it stages a received store as incoming.db, and writes snapshot.json. It returns errOldSnapshot for a
-// local snapshot that is older than the current one. If that write fails for a received store, or a sync fails, it fails
-// the member.
+// Close commits the snapshot: it stages a received store as incoming.db, and writes snapshot.json.
+// It returns errOldSnapshot for a local snapshot that is older than the current one. If that write
+// fails for a received store, or a sync fails, it fails the member.
 func (k *snapshotSink) Close() error {
 	k.owner.snapshotMu.Lock()
 	defer k.owner.snapshotMu.Unlock()
@@ -208,7 +212,8 @@ func (k *snapshotSink) Close() error {
 	return err
 }
 
-// stageReceived syncs and checks a received store, notes its position, and renames it to incoming.db.
+// stageReceived syncs and checks a received store, notes its position, and renames it to
+// incoming.db.
 func (k *snapshotSink) stageReceived() error {
 	stored, _, unusable := store.CheckCopy(k.file)
 	if err := errors.Join(diskio.Sync(k.file), k.file.Close()); err != nil {

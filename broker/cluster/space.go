@@ -15,10 +15,12 @@ import (
 	"qdrouter/internal/files/diskio"
 )
 
-// A quorumSpace limits the messages that a leader admits to those that a majority of the members can store. The leader's own
-// disk is not a sufficient limit: if the followers fill up first, no entry commits, not even the dequeues that would free space.
+// A quorumSpace limits the messages that a leader admits to those that a majority of the members
+// can store. The leader's own disk is not a sufficient limit: if the followers fill up first, no
+// entry commits, not even the dequeues that would free space.
 //
-// Members report their capacity only once a second, so the limit is a position in the stream of appended bytes rather than a flag.
+// Members report their capacity only once a second, so the limit is a position in the stream of
+// appended bytes rather than a flag.
 type quorumSpace struct {
 	appended atomic.Int64 // bytes that this process has appended to its Raft log
 	pending  atomic.Int64 // message bytes that the leader has admitted and not committed yet
@@ -29,11 +31,13 @@ type quorumSpace struct {
 // remaining returns how many more bytes of messages a majority can store.
 func (q *quorumSpace) remaining() int64 { return q.limit.Load() - q.appended.Load() - q.pending.Load() }
 
-// unlimited is the capacity of a member whose release does not report one. Sums with it do not overflow.
+// unlimited is the capacity of a member whose release does not report one. Sums with it do not
+// overflow.
 const unlimited = math.MaxInt64 / 2
 
-// update sets limit and full from the statuses of the other members; both stay unchanged if no working voter has answered. members
-// is the number of voters, including this one. unapplied returns the bytes in the log after an index.
+// update sets limit and full from the statuses of the other members; both stay unchanged if no
+// working voter has answered. members is the number of voters, including this one. unapplied
+// returns the bytes in the log after an index.
 func (q *quorumSpace) update(others []*Status, members int, unapplied func(index uint64) int64) {
 	needed := members / 2 // followers that make a majority with the leader
 	if needed == 0 {
@@ -70,7 +74,8 @@ func (q *quorumSpace) update(others []*Status, members int, unapplied func(index
 
 const whyFollowersFull = "senders are paused because too few members have disk space: consume messages or free disk space on the full members"
 
-// updateQuorumSpace applies the statuses that the other members have just reported. Followers do so too, because they may be elected.
+// updateQuorumSpace applies the statuses that the other members have just reported. Followers do so
+// too, because they may be elected.
 func (m *Member) updateQuorumSpace(others []*Status) {
 	node, segments := m.raft.Load(), m.segments.Load()
 	if node == nil || segments == nil {
@@ -83,8 +88,8 @@ func (m *Member) updateQuorumSpace(others []*Status) {
 	}
 }
 
-// transferIfDiskFull hands leadership to a member with free space when this leader's disk is nearly full. It waits for the transfer
-// and ignores a failure.
+// transferIfDiskFull hands leadership to a member with free space when this leader's disk is nearly
+// full. It waits for the transfer and ignores a failure.
 func (m *Member) transferIfDiskFull(node *raft.Raft) {
 	if node.State() != raft.Leader || !m.fsm.store.Load().Full() {
 		return
@@ -101,9 +106,10 @@ func (m *Member) transferIfDiskFull(node *raft.Raft) {
 // outOfSpaceLimit is how long a follower may be unable to write before it considers a resync.
 const outOfSpaceLimit = 5 * time.Second
 
-// resyncFreesSpace reports whether a follower that cannot write should replace its data by a snapshot. The dequeues that would
-// free its disk are behind the entries that it cannot store, so it would otherwise wait until the leader has trimmed its log.
-// The other members must be a healthy majority, and a copy of the leader's store must fit comfortably.
+// resyncFreesSpace reports whether a follower that cannot write should replace its data by a
+// snapshot. The dequeues that would free its disk are behind the entries that it cannot store, so
+// it would otherwise wait until the leader has trimmed its log. The other members must be a healthy
+// majority, and a copy of the leader's store must fit comfortably.
 func resyncFreesSpace(own store.Stats, others []*Status, members int) bool {
 	healthy, fits := 0, false
 	for _, s := range others {
@@ -117,8 +123,9 @@ func resyncFreesSpace(own store.Stats, others []*Status, members int) bool {
 	return fits && healthy > members/2
 }
 
-// logReserveFile occupies disk space that the Raft log takes over when another program has filled the disk, so that the log can
-// still record dequeues. The file has no content, and exists only while the member takes part in the cluster.
+// logReserveFile occupies disk space that the Raft log takes over when another program has filled
+// the disk, so that the log can still record dequeues. The file has no content, and exists only
+// while the member takes part in the cluster.
 const logReserveFile = "log.reserve"
 
 const maxLogReserve = 16 << 20
@@ -145,14 +152,16 @@ func (m *Member) restoreLogReserve(disk store.Stats) {
 	}
 }
 
-// cannotWrite reports whether the disk is so full that the Raft log or the store could not take the last entries.
+// cannotWrite reports whether the disk is so full that the Raft log or the store could not take the
+// last entries.
 func (m *Member) cannotWrite() bool {
 	opened := m.fsm.store.Load()
 	return m.logOutOfSpace.Load() || (opened != nil && opened.WaitsForSpace())
 }
 
-// followerWaitsForSpace reports whether this member is a follower whose store lacks disk space. Unlike a member with a hanging
-// disk it stays in contact with the others, which it needs for a resync.
+// followerWaitsForSpace reports whether this member is a follower whose store lacks disk space.
+// Unlike a member with a hanging disk it stays in contact with the others, which it needs for a
+// resync.
 func (m *Member) followerWaitsForSpace() bool {
 	node, opened := m.raft.Load(), m.fsm.store.Load()
 	return node != nil && node.State() == raft.Follower && opened != nil && opened.WaitsForSpace()

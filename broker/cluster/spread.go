@@ -2,8 +2,8 @@ package cluster
 
 import "github.com/hashicorp/raft"
 
-// A Spread is what a router with several clusters reports in each of them, so that the routers can spread the leaders among themselves. The
-// field names are part of the protocol.
+// A Spread is what a router with several clusters reports in each of them, so that the routers can
+// spread the leaders among themselves. The field names are part of the protocol.
 type Spread struct {
 	Leads  int  // the number of clusters that the router leads
 	Takes  bool `json:",omitempty"` // the router is willing to lead this cluster
@@ -13,7 +13,8 @@ type Spread struct {
 // ReportSpread sets [Status.Spread].
 func (m *Member) ReportSpread(s Spread) { m.spread.Store(&s) }
 
-// IsChosen reports whether an operator has made this member the leader, and there has been no election since.
+// IsChosen reports whether an operator has made this member the leader, and there has been no
+// election since.
 func (m *Member) IsChosen() bool {
 	node := m.raft.Load()
 	return node != nil && node.State() == raft.Leader && node.CurrentTerm() == m.chosenTerm.Load()

@@ -14,7 +14,8 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// A Status is a member's report about itself. Members exchange it as JSON, so the field names are part of the protocol.
+// A Status is a member's report about itself. Members exchange it as JSON, so the field names are
+// part of the protocol.
 type Status struct {
 	Member, Address string
 	URL, Router     string            // where clients find the member
@@ -188,7 +189,8 @@ func (m *Member) Members() []Status {
 	return append(list, m.Status()) // this member was removed, or has not joined yet
 }
 
-// lastKnownStatuses returns the last status that each member reported. This member's own entry is only a placeholder.
+// lastKnownStatuses returns the last status that each member reported. This member's own entry is
+// only a placeholder.
 func (m *Member) lastKnownStatuses() []Status {
 	m.mu.Lock()
 	seen := m.peerStatuses
@@ -226,9 +228,9 @@ func addCommand(id string) string {
 	return safetext.NewCommand("qdcluster").Option("--add", id).String()
 }
 
-// diagnoseLeaderless returns the state and reason of a member whose Raft node knows no leader, judging by its peers' statuses.
-// refused, if not nil, is added to the reason when no majority is reachable. It suggests --recover only if no peer is known to be
-// in service.
+// diagnoseLeaderless returns the state and reason of a member whose Raft node knows no leader,
+// judging by its peers' statuses. refused, if not nil, is added to the reason when no majority is
+// reachable. It suggests --recover only if no peer is known to be in service.
 func diagnoseLeaderless(self *Status, others []*Status, refused error) (state, why string) {
 	if r, removed := findRemoval(self, others); removed {
 		return Removed, r.why

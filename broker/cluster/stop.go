@@ -40,8 +40,9 @@ func (m *Member) markStopped() error {
 // stopAllTimeout is how long a leader that stops the cluster waits for lagging followers.
 const stopAllTimeout = 3 * time.Second
 
-// stopFollowers commits a final entry with a new shutdown id, and waits up to stopAllTimeout for the followers to apply it. It then
-// asks them to stop on behalf of user, even if the commit failed.
+// stopFollowers commits a final entry with a new shutdown id, and waits up to stopAllTimeout for
+// the followers to apply it. It then asks them to stop on behalf of user, even if the commit
+// failed.
 func (m *Member) stopFollowers(node *raft.Raft, user string) {
 	if f := node.Apply(append(newEntry(entryDigest, 0, 0, 0), rand.Text()...), enqueueTimeout); m.awaitCommit(f) == nil {
 		behind := func(s *Status) bool {
@@ -57,8 +58,8 @@ func (m *Member) stopFollowers(node *raft.Raft, user string) {
 // errStopped is the failure of a member that an operator has stopped.
 var errStopped = errors.New("it was stopped")
 
-// stopSelf shuts Raft down and marks this member as stopped (see markStopped). A leader whose handover fails stays in service.
-// requestedBy is only logged.
+// stopSelf shuts Raft down and marks this member as stopped (see markStopped). A leader whose
+// handover fails stays in service. requestedBy is only logged.
 func (m *Member) stopSelf(requestedBy string) error {
 	if m.failure() == nil {
 		m.opt.Logf("member %s: stopping, requested by %s", m.opt.Member, requestedBy)

@@ -13,16 +13,19 @@ import (
 )
 
 const (
-	// maxAppend is how many entries Raft puts into one request to a follower; see also [transport.fill].
+	// maxAppend is how many entries Raft puts into one request to a follower; see also
+	// [transport.fill].
 	maxAppend = 16
 
-	// maxInFlight is how many entries wait for a quorum at once; operations that arrive meanwhile share the next entry. It is below
-	// maxAppend, because a pipeline sends the entries that do not fit into one request only after Raft's CommitTimeout.
+	// maxInFlight is how many entries wait for a quorum at once; operations that arrive meanwhile
+	// share the next entry. It is below maxAppend, because a pipeline sends the entries that do not
+	// fit into one request only after Raft's CommitTimeout.
 	maxInFlight = 12
 )
 
-// A Term is the replicated store that the leader's broker uses for one epoch. It has the methods of [store.Store], but an operation
-// is done only when a quorum has it on disk. After the first error all operations fail, and the broker must be closed.
+// A Term is the replicated store that the leader's broker uses for one epoch. It has the methods of
+// [store.Store], but an operation is done only when a quorum has it on disk. After the first error
+// all operations fail, and the broker must be closed.
 type Term struct {
 	*store.Store // this member's store
 	member       *Member
@@ -62,8 +65,8 @@ type proposal struct {
 	at      time.Time
 }
 
-// newTerm creates the Term of an epoch and starts its two goroutines, which run until Close. ended is called when the first entry
-// fails.
+// newTerm creates the Term of an epoch and starts its two goroutines, which run until Close. ended
+// is called when the first entry fails.
 func newTerm(m *Member, s *store.Store, node *raft.Raft, epoch uint64, ended func()) *Term {
 	t := &Term{Store: s, member: m, raft: node, epoch: epoch, onFailure: ended, wake: make(chan struct{}, 1), inFlight: make(chan proposal, maxInFlight), drained: make(chan struct{})}
 	go t.proposeLoop()
@@ -74,8 +77,8 @@ func newTerm(m *Member, s *store.Store, node *raft.Raft, epoch uint64, ended fun
 // Apply is like [store.Store.Apply], but replicates ops through the Raft log.
 func (t *Term) Apply(ops []queue.Op, done func(error)) { t.add(ops, done, false) }
 
-// ApplyLazily is Apply for operations whose durability is not promised to a client. They go into the entry of the next Apply, or get
-// their own after a delay; see [pacer].
+// ApplyLazily is Apply for operations whose durability is not promised to a client. They go into
+// the entry of the next Apply, or get their own after a delay; see [pacer].
 func (t *Term) ApplyLazily(ops []queue.Op, done func(error)) { t.add(ops, done, true) }
 
 // add queues a change for proposeLoop.
@@ -102,8 +105,8 @@ func (t *Term) add(ops []queue.Op, done func(error), lazy bool) {
 	}
 }
 
-// Close waits until all operations passed to Apply have completed; later ones fail with [store.ErrClosed]. The member's store stays
-// open. It always returns nil.
+// Close waits until all operations passed to Apply have completed; later ones fail with
+// [store.ErrClosed]. The member's store stays open. It always returns nil.
 func (t *Term) Close() error {
 	t.mu.Lock()
 	t.closing = true
@@ -116,8 +119,8 @@ func (t *Term) Close() error {
 // errDamaged ends the epoch of a leader whose store is damaged.
 var errDamaged = errors.New("this member's store is damaged; another member takes over with its own replica")
 
-// Load is like [store.Store.Load]. If it finds damage and the cluster has other members, the leader steps down and Load returns
-// errDamaged.
+// Load is like [store.Store.Load]. If it finds damage and the cluster has other members, the leader
+// steps down and Load returns errDamaged.
 func (t *Term) Load(apply func([]queue.Op) error) error {
 	err := t.Store.Load(apply)
 	damage, level := err, damagedBeyondUse
@@ -132,8 +135,9 @@ func (t *Term) Load(apply func([]queue.Op) error) error {
 	return err
 }
 
-// Read is like [store.Store.Read]. If it finds damage and the cluster has other members, Read stops calling f and returns
-// errDamaged, and the leader steps down so that an intact replica serves the message.
+// Read is like [store.Store.Read]. If it finds damage and the cluster has other members, Read stops
+// calling f and returns errDamaged, and the leader steps down so that an intact replica serves the
+// message.
 func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) error {
 	var damage error
 	alone := len(t.member.peers()) == 1
@@ -153,20 +157,22 @@ func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) err
 // MayLackMessages reports whether another member may have messages that this store has quarantined.
 func (t *Term) MayLackMessages() bool { return t.member.mayLackMessages() }
 
-// StepDownDamaged makes the leader step down because a page of its store is unreadable or lacks a message. It returns false if damage is
-// not [store.ErrDamaged], or there is no other member.
+// StepDownDamaged makes the leader step down because a page of its store is unreadable or lacks a
+// message. It returns false if damage is not [store.ErrDamaged], or there is no other member.
 func (t *Term) StepDownDamaged(damage error) bool {
 	return t.member.stepDownDamaged(t.raft, damage, damagedStructure)
 }
 
-// Fits reports whether the leader and a majority have disk space for size more bytes of messages, in the store and in the log.
+// Fits reports whether the leader and a majority have disk space for size more bytes of messages,
+// in the store and in the log.
 func (t *Term) Fits(size int64) bool {
 	space := &t.member.space
 	size += size / 2
 	return t.Store.Fits(size+space.pending.Load()) && size <= space.remaining()
 }
 
-// Full reports whether the leader or a majority is short of disk space. The margin is for messages that senders already have credit for.
+// Full reports whether the leader or a majority is short of disk space. The margin is for messages
+// that senders already have credit for.
 func (t *Term) Full() bool {
 	space := &t.member.space
 	return t.Store.Full() || space.full.Load() || space.remaining() < t.Reserve()/8
@@ -252,8 +258,9 @@ func (t *Term) proposeLarge(one []change) {
 	t.proposeEntry(entryWhole, nil, one)
 }
 
-// proposeEntry submits encoded ops to Raft as the next entry, of kind entryPart or entryWhole, and queues it for completeLoop,
-// which completes changes. It blocks while maxInFlight entries are queued.
+// proposeEntry submits encoded ops to Raft as the next entry, of kind entryPart or entryWhole, and
+// queues it for completeLoop, which completes changes. It blocks while maxInFlight entries are
+// queued.
 func (t *Term) proposeEntry(kind byte, ops []byte, changes []change) {
 	t.number++
 	now := time.Now()
@@ -263,8 +270,9 @@ func (t *Term) proposeEntry(kind byte, ops []byte, changes []change) {
 	t.inFlight <- proposal{t.raft.Apply(append(newEntry(kind, t.epoch, t.number, len(ops)), ops...), 0), changes, t.number, now}
 }
 
-// completeLoop waits for each proposal in order, and calls the done functions of its changes. At the first error it calls
-// onFailure, and all changes from then on get that error. It closes drained when it ends.
+// completeLoop waits for each proposal in order, and calls the done functions of its changes. At
+// the first error it calls onFailure, and all changes from then on get that error. It closes
+// drained when it ends.
 func (t *Term) completeLoop() {
 	defer close(t.drained)
 	var failed error
@@ -292,7 +300,8 @@ func (t *Term) completeLoop() {
 	}
 }
 
-// noteResult tells the pacer that an entry has its result, and records how long clients have waited for a commit.
+// noteResult tells the pacer that an entry has its result, and records how long clients have waited
+// for a commit.
 func (t *Term) noteResult(p *proposal, committed bool) {
 	now, messages := time.Now(), 0
 	for _, c := range p.changes {
@@ -312,7 +321,8 @@ func (t *Term) noteResult(p *proposal, committed bool) {
 // RequiredVersion returns the lowest protocol version that the cluster accepts.
 func (t *Term) RequiredVersion() int { return t.member.versionRange().MinVersion }
 
-// RequireVersion is [Member.RequireVersion]. It waits for neither the disk nor Raft, so the broker may call it under its lock.
+// RequireVersion is [Member.RequireVersion]. It waits for neither the disk nor Raft, so the broker
+// may call it under its lock.
 func (t *Term) RequireVersion(version int, feature string) error {
 	return t.member.RequireVersion(version, feature)
 }

@@ -19,8 +19,8 @@ type raftConns struct {
 	open map[net.Conn]struct{} // incoming and outgoing
 }
 
-// A streamLayer implements raft.StreamLayer for one transport. Each restart of Raft gets a new one, so that the previous transport
-// stops accepting and making connections.
+// A streamLayer implements raft.StreamLayer for one transport. Each restart of Raft gets a new one,
+// so that the previous transport stops accepting and making connections.
 type streamLayer struct {
 	*raftConns
 	ctx    context.Context
@@ -47,7 +47,8 @@ func (s streamLayer) Close() error {
 // Addr implements net.Listener. It returns the member's configured address.
 func (s *raftConns) Addr() net.Addr { return hostPort(s.m.address()) }
 
-// Dial implements raft.StreamLayer. It also records whether the peer refused this member, for [Member.Status].
+// Dial implements raft.StreamLayer. It also records whether the peer refused this member, for
+// [Member.Status].
 func (s streamLayer) Dial(a raft.ServerAddress, limit time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(s.ctx, limit)
 	defer cancel()
@@ -87,8 +88,8 @@ type raftConn struct {
 	owner *raftConns
 }
 
-// Write implements net.Conn. It fails while the member is muted, and once the log is damaged, so that a placeholder entry is never
-// replicated; see [guardedLog.GetLog].
+// Write implements net.Conn. It fails while the member is muted, and once the log is damaged, so
+// that a placeholder entry is never replicated; see [guardedLog.GetLog].
 func (c *raftConn) Write(b []byte) (int, error) {
 	if c.owner.m.logDamaged.Load() {
 		return 0, errLogDamaged

@@ -75,9 +75,9 @@ func (in *inbox) askRaft(rpc raft.RPC) raft.RPCResponse {
 	}
 }
 
-// answerHeartbeat returns the answer to a heartbeat of the current term, and nil for any other request. The leader's lease then does
-// not depend on this member's disk, which Raft's main goroutine may be waiting for. Raft gets the heartbeat afterwards, to restart its
-// election timer.
+// answerHeartbeat returns the answer to a heartbeat of the current term, and nil for any other
+// request. The leader's lease then does not depend on this member's disk, which Raft's main
+// goroutine may be waiting for. Raft gets the heartbeat afterwards, to restart its election timer.
 func (in *inbox) answerHeartbeat(rpc raft.RPC) *raft.AppendEntriesResponse {
 	req, _ := rpc.Command.(*raft.AppendEntriesRequest)
 	node := in.m.raft.Load()
@@ -114,8 +114,9 @@ func (m *Member) checkRequest(log logReader, rpc raft.RPC) error {
 	return err
 }
 
-// checkOverlap returns an error if a request has an entry with the index and term of a stored one, but other contents. A member
-// that was restored from a backup has forgotten its vote, so a term can have had two leaders. Raft would take both entries as equal.
+// checkOverlap returns an error if a request has an entry with the index and term of a stored one,
+// but other contents. A member that was restored from a backup has forgotten its vote, so a term
+// can have had two leaders. Raft would take both entries as equal.
 func checkOverlap(log logReader, rpc raft.RPC) error {
 	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
 	if !ok {

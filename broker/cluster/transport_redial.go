@@ -18,8 +18,10 @@ const maxPool = 3
 
 // A redialer is raft's transport, with two corrections for members that restart:
 //
-//   - Pooled connections to the former process are dead. Raft would count each as a failed call, and so lose elections.
-//   - Raft doubles its pause after each failed replication, up to 10 s, and does not shorten it when the member is back.
+//   - Pooled connections to the former process are dead. Raft would count each as a failed call,
+//     and so lose elections.
+//   - Raft doubles its pause after each failed replication, up to 10 s, and does not shorten it
+//     when the member is back.
 type redialer struct {
 	*raft.NetworkTransport
 	m *Member
@@ -36,8 +38,8 @@ func isDisconnect(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// retryOnDisconnect runs call, and repeats it up to maxPool times while it fails with a disconnect. That uses up the dead pooled
-// connections. Raft's calls are idempotent.
+// retryOnDisconnect runs call, and repeats it up to maxPool times while it fails with a disconnect.
+// That uses up the dead pooled connections. Raft's calls are idempotent.
 func retryOnDisconnect(call func() error) error {
 	err := call()
 	for i := 0; i < maxPool && isDisconnect(err); i++ {
@@ -46,7 +48,8 @@ func retryOnDisconnect(call func() error) error {
 	return err
 }
 
-// callMember makes one of Raft's calls, and returns an error if another member than id has answered.
+// callMember makes one of Raft's calls, and returns an error if another member than id has
+// answered.
 func callMember[Request any, Response raft.WithRPCHeader](t *redialer, call func(raft.ServerID, raft.ServerAddress, Request, Response) error,
 	id raft.ServerID, to raft.ServerAddress, req Request, resp Response) error {
 	p := t.m.peerOf(id, to)
@@ -75,8 +78,8 @@ func (t *redialer) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft
 	return callMember(t, t.NetworkTransport.TimeoutNow, id, to, req, resp)
 }
 
-// AppendEntries implements raft.Transport. A failed replication returns only when the member answers heartbeats again, so raft counts
-// one failure for the whole absence.
+// AppendEntries implements raft.Transport. A failed replication returns only when the member
+// answers heartbeats again, so raft counts one failure for the whole absence.
 func (t *redialer) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	err := callMember(t, t.NetworkTransport.AppendEntries, id, to, req, resp)
 	t.m.followers.update(id, func(f *follower) {
@@ -92,7 +95,8 @@ func (t *redialer) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *r
 	return err
 }
 
-// InstallSnapshot implements raft.Transport. It cannot be repeated here, because it consumes the snapshot.
+// InstallSnapshot implements raft.Transport. It cannot be repeated here, because it consumes the
+// snapshot.
 func (t *redialer) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	t.m.logThrottled(fmt.Sprint("snapshot ", id, req.LastLogIndex), "sending a snapshot of %d MiB to member %s", req.Size>>20, id)
 	t.m.followers.update(id, func(f *follower) { f.receiving, f.position, f.size = true, req.LastLogIndex, req.Size })
@@ -113,8 +117,9 @@ func (t *redialer) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req 
 	return err
 }
 
-// awaitHeartbeat returns when a member has answered a heartbeat, or when this one no longer replicates to it in that term. Apart from
-// replication, Raft needs the calling goroutine only to transfer the leadership to that member, so such a transfer ends the wait too.
+// awaitHeartbeat returns when a member has answered a heartbeat, or when this one no longer
+// replicates to it in that term. Apart from replication, Raft needs the calling goroutine only to
+// transfer the leadership to that member, so such a transfer ends the wait too.
 func (t *redialer) awaitHeartbeat(id raft.ServerID, term uint64) {
 	for failed := time.Now(); ; time.Sleep(t.m.opt.ElectionTimeout / 10) {
 		node := t.m.raft.Load()

@@ -11,17 +11,20 @@ import (
 	"qdrouter/internal/files/diskio"
 )
 
-// maxLogSize limits the bytes of applied entries that a member keeps. They let a member that was down catch up without a snapshot.
+// maxLogSize limits the bytes of applied entries that a member keeps. They let a member that was
+// down catch up without a snapshot.
 const maxLogSize = 256 << 20
 
-// logBudget returns how many bytes of applied entries to keep: a quarter of the space that the queues could otherwise use, at least
-// reserve/16 and at most maxLogSize. The log therefore shrinks as the disk fills, before the broker has to refuse messages. size is
-// the log's current size, free the free disk space, and reserve the store's reserve, all in bytes.
+// logBudget returns how many bytes of applied entries to keep: a quarter of the space that the
+// queues could otherwise use, at least reserve/16 and at most maxLogSize. The log therefore shrinks
+// as the disk fills, before the broker has to refuse messages. size is the log's current size, free
+// the free disk space, and reserve the store's reserve, all in bytes.
 func logBudget(size, free, reserve int64) int64 {
 	return min(max((size+free-reserve)/4, reserve/16), maxLogSize)
 }
 
-// A trimmer keeps the log within its budget. Raft's own compaction is turned off, because it counts entries instead of bytes.
+// A trimmer keeps the log within its budget. Raft's own compaction is turned off, because it counts
+// entries instead of bytes.
 type trimmer struct {
 	m        *Member
 	segments *raftlog.Log
@@ -42,8 +45,8 @@ func (t *trimmer) onAppend(bytes int) {
 	}
 }
 
-// start runs a goroutine, until t.stop is called, that trims the log every second and when it is woken. Any error that is not
-// temporary fails the member.
+// start runs a goroutine, until t.stop is called, that trims the log every second and when it is
+// woken. Any error that is not temporary fails the member.
 func (t *trimmer) start(node *raft.Raft) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -71,8 +74,9 @@ func (t *trimmer) start(node *raft.Raft) {
 	}()
 }
 
-// trim deletes the oldest segments that exceed the budget and that no follower needs after its snapshot, and takes a snapshot if none
-// covers them. It also deletes quarantined data if disk space is low, and restores the log's reserve.
+// trim deletes the oldest segments that exceed the budget and that no follower needs after its
+// snapshot, and takes a snapshot if none covers them. It also deletes quarantined data if disk
+// space is low, and restores the log's reserve.
 func (t *trimmer) trim(node *raft.Raft) error {
 	t.grown.Store(0)
 	disk := t.m.fsm.store.Load().Stats()
@@ -98,9 +102,10 @@ func (t *trimmer) trim(node *raft.Raft) error {
 	return err
 }
 
-// spareFollowers lowers excess, the last entry to delete, so that the followers that got a snapshot can continue from it. They would
-// otherwise need one snapshot after another. A follower that is faster than the traffic falls behind by less than the size of its
-// snapshot, so the log may exceed its budget by twice that, up to limit bytes in all.
+// spareFollowers lowers excess, the last entry to delete, so that the followers that got a snapshot
+// can continue from it. They would otherwise need one snapshot after another. A follower that is
+// faster than the traffic falls behind by less than the size of its snapshot, so the log may exceed
+// its budget by twice that, up to limit bytes in all.
 func (t *trimmer) spareFollowers(node *raft.Raft, excess uint64, budget, limit int64) uint64 {
 	m := t.m
 	if m.fsm.copying.Load() > 0 {
@@ -124,7 +129,8 @@ func (t *trimmer) spareFollowers(node *raft.Raft, excess uint64, budget, limit i
 	return excess
 }
 
-// deleteCovered deletes the entries up to last that the snapshot covers, and returns the index of the snapshot.
+// deleteCovered deletes the entries up to last that the snapshot covers, and returns the index of
+// the snapshot.
 func (t *trimmer) deleteCovered(last uint64) (uint64, error) {
 	at, err := snapshotStore{t.m.fsm}.read()
 	if err != nil {

@@ -16,7 +16,8 @@ import (
 // oldestVersion is the oldest protocol version that this program can share a cluster with.
 const oldestVersion = 1
 
-// A versionRange is the part of a hello or reply that says which protocol versions the sender accepts. Version 1 sends neither field.
+// A versionRange is the part of a hello or reply that says which protocol versions the sender
+// accepts. Version 1 sends neither field.
 type versionRange struct {
 	Version    int `json:",omitempty"`
 	MinVersion int `json:",omitempty"`
@@ -25,7 +26,8 @@ type versionRange struct {
 // newest returns the highest version that the sender speaks, which is 1 if it sent none.
 func (r versionRange) newest() int { return max(r.Version, 1) }
 
-// checkPeer returns an error if two members have no version in common. self and peerName name them in the error.
+// checkPeer returns an error if two members have no version in common. self and peerName name them
+// in the error.
 func (r versionRange) checkPeer(self string, peer versionRange, peerName string) error {
 	const text = "incompatible cluster protocol: %s speaks version %d at most, but %s requires version %d or later; upgrade %[1]s"
 	switch {
@@ -64,8 +66,9 @@ type versions struct {
 	dirty  bool
 }
 
-// load reads the record from path. A missing file is an empty record. A damaged file is logged and ignored, because the other
-// members supply its contents again. A file that needs a newer release is an error.
+// load reads the record from path. A missing file is an empty record. A damaged file is logged and
+// ignored, because the other members supply its contents again. A file that needs a newer release
+// is an error.
 func (v *versions) load(path string, logf func(string, ...any)) error {
 	v.path, v.record = path, versionRecord{Format: versionsFormat, Members: map[string]int{}}
 	data, err := os.ReadFile(path)
@@ -160,7 +163,8 @@ func (v *versions) required(cluster string) int {
 	return v.record.Required
 }
 
-// require raises the required version of a cluster, in memory until save. It replaces the requirement of any other cluster.
+// require raises the required version of a cluster, in memory until save. It replaces the
+// requirement of any other cluster.
 func (v *versions) require(cluster string, version int) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -174,8 +178,8 @@ func (m *Member) versionRange() versionRange {
 	return versionRange{format.Cluster, max(oldestVersion, m.versions.required(m.clusterID()))}
 }
 
-// versionOf returns the protocol version to assume for a member: its last known one, but at least the oldest that the cluster
-// accepts.
+// versionOf returns the protocol version to assume for a member: its last known one, but at least
+// the oldest that the cluster accepts.
 func (m *Member) versionOf(id string) int {
 	if id == m.opt.Member {
 		return format.Cluster
@@ -183,8 +187,9 @@ func (m *Member) versionOf(id string) int {
 	return max(m.versions.of(id), m.versionRange().MinVersion) // a member below the minimum takes no part
 }
 
-// CommonVersion returns the highest protocol version that all members speak. An absent member counts at its last known version, and
-// one that was never heard of at the oldest version that the cluster accepts.
+// CommonVersion returns the highest protocol version that all members speak. An absent member
+// counts at its last known version, and one that was never heard of at the oldest version that the
+// cluster accepts.
 func (m *Member) CommonVersion() int {
 	common := format.Cluster
 	for _, p := range m.peers() {
@@ -193,9 +198,10 @@ func (m *Member) CommonVersion() int {
 	return common
 }
 
-// RequireVersion raises the cluster's minimum protocol version, and must be called before a feature that needs that version is
-// used. While an older member remains, it returns an error that names the feature and the members to upgrade. After it has
-// succeeded, the cluster permanently refuses older members, and further calls are cheap.
+// RequireVersion raises the cluster's minimum protocol version, and must be called before a feature
+// that needs that version is used. While an older member remains, it returns an error that names
+// the feature and the members to upgrade. After it has succeeded, the cluster permanently refuses
+// older members, and further calls are cheap.
 func (m *Member) RequireVersion(version int, feature string) error {
 	if version <= m.versionRange().MinVersion {
 		return nil

@@ -6,14 +6,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A member that joins may have voted and stored entries before it lost its data. Until it has caught up, its vote could elect a member
-// that lacks committed entries, such as one that was removed long ago. Raft does not prevent that: it never looks at the suffrage of
-// the voter, and with an empty log it votes for anyone. So the transport neither answers nor sends requests for votes meanwhile.
+// A member that joins may have voted and stored entries before it lost its data. Until it has
+// caught up, its vote could elect a member that lacks committed entries, such as one that was
+// removed long ago. Raft does not prevent that: it never looks at the suffrage of the voter, and
+// with an empty log it votes for anyone. So the transport neither answers nor sends requests for
+// votes meanwhile.
 
 // keyJoining is stored beside Raft's term, and is 1 until a member that has joined has caught up.
 const keyJoining = "Joining"
 
-// maxPromotionLag is how many entries a non-voter may be behind the leader when it asks to become a voter.
+// maxPromotionLag is how many entries a non-voter may be behind the leader when it asks to become a
+// voter.
 const maxPromotionLag = 64
 
 // A logPosition is the index of a leader's last entry in its term.
@@ -35,7 +38,8 @@ func (m *Member) setJoining(joining bool) error {
 	return nil
 }
 
-// startVoting starts Raft for a member that has no log. It votes at once, or when it has caught up if it is joining.
+// startVoting starts Raft for a member that has no log. It votes at once, or when it has caught up
+// if it is joining.
 func (m *Member) startVoting(joining bool) error {
 	if err := m.setJoining(joining); err != nil {
 		return err
@@ -67,8 +71,9 @@ func (t transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *
 	return t.redialer.RequestPreVote(id, to, req, resp)
 }
 
-// requestPromotion ends the joining of a member that has caught up, and then asks the leader to make it a voter. In the other order, a
-// leader that fails in between would leave a voter that refuses to elect a successor. A failure of the request is only logged.
+// requestPromotion ends the joining of a member that has caught up, and then asks the leader to
+// make it a voter. In the other order, a leader that fails in between would leave a voter that
+// refuses to elect a successor. A failure of the request is only logged.
 func (m *Member) requestPromotion(node *raft.Raft) {
 	id := raft.ServerID(m.opt.Member)
 	logged, leader := node.LeaderWithID()
@@ -90,8 +95,8 @@ func (m *Member) requestPromotion(node *raft.Raft) {
 	}
 }
 
-// hasCaughtUp reports whether a joining member has all entries that its leader had when it first asked that leader. They include
-// every entry that was committed before it joined.
+// hasCaughtUp reports whether a joining member has all entries that its leader had when it first
+// asked that leader. They include every entry that was committed before it joined.
 func (m *Member) hasCaughtUp(node *raft.Raft, leader *Status) bool {
 	if leader.Leader != leader.Member || leader.Term != node.CurrentTerm() {
 		return false

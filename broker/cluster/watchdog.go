@@ -18,7 +18,8 @@ const whyDiskHung = "its disk is not responding"
 
 const whyCommitsStalled = "no majority stores the leader's entries, so no messages are accepted: check the other members and their disks"
 
-// A writeTimer tracks how long a disk write has been in progress. The zero value means that none is.
+// A writeTimer tracks how long a disk write has been in progress. The zero value means that none
+// is.
 type writeTimer struct {
 	since      atomic.Pointer[time.Time]
 	graceUntil atomic.Pointer[time.Time] // the watchdog's limit counts from this time at the earliest
@@ -31,11 +32,12 @@ func (t *writeTimer) begin() {
 
 func (t *writeTimer) end() { t.since.Store(nil) }
 
-// minDiskRate is the rate, in bytes per second, below which a disk that stores a large batch counts as hanging.
+// minDiskRate is the rate, in bytes per second, below which a disk that stores a large batch counts
+// as hanging.
 const minDiskRate = 2 << 20
 
-// extendFor starts a grace period for the time that writing bytes takes at minDiskRate, unless a longer one is running. It also
-// covers the writes that follow.
+// extendFor starts a grace period for the time that writing bytes takes at minDiskRate, unless a
+// longer one is running. It also covers the writes that follow.
 func (t *writeTimer) extendFor(bytes int64) {
 	until := time.Now().Add(time.Duration(bytes/minDiskRate) * time.Second)
 	if before := t.graceUntil.Load(); before == nil || until.After(*before) {
@@ -43,8 +45,8 @@ func (t *writeTimer) extendFor(bytes int64) {
 	}
 }
 
-// overdue reports whether a write is in progress, and more than limit has passed since both its start and the end of the grace
-// period.
+// overdue reports whether a write is in progress, and more than limit has passed since both its
+// start and the end of the grace period.
 func (t *writeTimer) overdue(limit time.Duration) bool {
 	since := t.since.Load()
 	return since != nil && time.Since(*since) > limit && !t.inGrace(limit)
@@ -62,8 +64,8 @@ type commitProgress struct {
 	since     time.Time // zero = no entry is waiting to commit
 }
 
-// stalledFor samples a Raft node and updates p. It returns how long the node has been the leader with pending entries and no new
-// commit, or 0 if it is nil or not in that state.
+// stalledFor samples a Raft node and updates p. It returns how long the node has been the leader
+// with pending entries and no new commit, or 0 if it is nil or not in that state.
 func (p *commitProgress) stalledFor(node *raft.Raft) time.Duration {
 	if node == nil || node.State() != raft.Leader || node.CommitIndex() == node.LastIndex() {
 		*p = commitProgress{}
@@ -75,8 +77,9 @@ func (p *commitProgress) stalledFor(node *raft.Raft) time.Duration {
 	return time.Since(p.since)
 }
 
-// runWatchdog cuts this member off from its peers while its disk hangs. Heartbeats need no disk, so a hung leader would otherwise
-// prevent the election of a working one. It also makes a leader that cannot commit step down.
+// runWatchdog cuts this member off from its peers while its disk hangs. Heartbeats need no disk, so
+// a hung leader would otherwise prevent the election of a working one. It also makes a leader that
+// cannot commit step down.
 func (m *Member) runWatchdog() {
 	tick := time.NewTicker(m.opt.Watchdog / 4)
 	defer tick.Stop()

@@ -1,7 +1,8 @@
 package queue
 
-// Acquire hides a message from consumers, for a caller that moves it elsewhere. It fails if the message is not available. The
-// caller must remove or release the message later, as a consumer does.
+// Acquire hides a message from consumers, for a caller that moves it elsewhere. It fails if the
+// message is not available. The caller must remove or release the message later, as a consumer
+// does.
 func (q *Queue) Acquire(s Seq) (Message, bool) {
 	b, i := q.index.find(s)
 	if b == nil || q.gone || !b.entries[i].available() {
@@ -10,8 +11,8 @@ func (q *Queue) Acquire(s Seq) (Message, bool) {
 	return q.acquire(b, i, s), true
 }
 
-// acquire marks the available message s, which is entry i of b, as acquired, counts it and returns it. The queue may evict its
-// payload from memory.
+// acquire marks the available message s, which is entry i of b, as acquired, counts it and returns
+// it. The queue may evict its payload from memory.
 func (q *Queue) acquire(b *block, i int, s Seq) Message {
 	m := q.messageAt(b, i, s)
 	q.makeUnavailable(b, i, s, acquired)
@@ -44,7 +45,8 @@ func (q *Queue) endAside(s Seq) {
 	}
 }
 
-// CountAside returns the number of messages that were set aside, and are neither released nor removed.
+// CountAside returns the number of messages that were set aside, and are neither released nor
+// removed.
 func (q *Queue) CountAside() int {
 	if q.extras == nil {
 		return 0
@@ -52,8 +54,8 @@ func (q *Queue) CountAside() int {
 	return len(q.extras.aside)
 }
 
-// Release makes an acquired message available again at its original position, and ignores any other message. c is the consumer that
-// returns it, or nil. With notHere, c does not get it again.
+// Release makes an acquired message available again at its original position, and ignores any other
+// message. c is the consumer that returns it, or nil. With notHere, c does not get it again.
 func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 	b, i := q.index.find(s)
 	if b == nil || b.entries[i].state&acquired == 0 {
@@ -78,11 +80,12 @@ func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 	q.maybeEvict(b, i)
 }
 
-// Hold withholds message s, and the messages after it in delivery order, from consumers while s is being requeued. Hold(0) lifts
-// the hold.
+// Hold withholds message s, and the messages after it in delivery order, from consumers while s is
+// being requeued. Hold(0) lifts the hold.
 func (q *Queue) Hold(s Seq) { q.heldFrom, q.heldLevel = s, int8(q.levelOf(s)) }
 
-// Precedes reports whether message a is delivered before message b: by priority level, then by arrival.
+// Precedes reports whether message a is delivered before message b: by priority level, then by
+// arrival.
 func (q *Queue) Precedes(a, b Seq) bool {
 	if x, y := q.levelOf(a), q.levelOf(b); x != y {
 		return x > y
@@ -99,7 +102,8 @@ func (q *Queue) isHeld(s Seq, priority int) bool {
 	return level < q.heldLevel || (level == q.heldLevel && s >= q.heldFrom)
 }
 
-// levelOf returns the priority level of a message. One that is gone has the level of the default priority.
+// levelOf returns the priority level of a message. One that is gone has the level of the default
+// priority.
 func (q *Queue) levelOf(s Seq) int {
 	if b, i := q.index.find(s); b != nil {
 		return q.Definition.level(b.entries[i].priority())

@@ -1,7 +1,8 @@
 package queue
 
-// Standby reports whether the consumer gets nothing because the queue has a single active consumer. Another consumer is active, or
-// the previous one still has unsettled messages, which the next must get first if they return. Browsers are never on standby.
+// Standby reports whether the consumer gets nothing because the queue has a single active consumer.
+// Another consumer is active, or the previous one still has unsettled messages, which the next must
+// get first if they return. Browsers are never on standby.
 func (c *Consumer) Standby() bool {
 	q := c.queue
 	if q == nil || !q.Definition.SingleActiveConsumer || c.Browse || c.watches || q.active == c {
@@ -13,7 +14,8 @@ func (c *Consumer) Standby() bool {
 // Active returns the single active consumer, or nil if the queue has none.
 func (q *Queue) Active() *Consumer { return q.active }
 
-// activate makes c the active consumer unless it is on standby or a browser, and reports whether it may get messages.
+// activate makes c the active consumer unless it is on standby or a browser, and reports whether it
+// may get messages.
 func (c *Consumer) activate() bool {
 	if c.Standby() {
 		return false
@@ -27,8 +29,8 @@ func (c *Consumer) activate() bool {
 	return true
 }
 
-// inheritGroups gives the new active consumer the groups whose unsettled messages are still being dequeued. It would otherwise skip those
-// groups, and so get the queue's messages out of order.
+// inheritGroups gives the new active consumer the groups whose unsettled messages are still being
+// dequeued. It would otherwise skip those groups, and so get the queue's messages out of order.
 func (q *Queue) inheritGroups(c *Consumer) {
 	for _, g := range q.groups.byID {
 		if g.owner == nil && g.unsettled > 0 {

@@ -19,8 +19,8 @@ func (q *Queue) withdrawFlow(stopped bool) {
 	}
 }
 
-// applySet applies a new definition and resizes the duplicate window. A definition that this queue proposed is in effect already,
-// and is not set again.
+// applySet applies a new definition and resizes the duplicate window. A definition that this queue
+// proposed is in effect already, and is not set again.
 func (q *Queue) applySet(d *Definition) {
 	q.duplicates = q.duplicates.resized(d.DuplicateWindow)
 	if q.pendingSetOps > 0 {
@@ -30,8 +30,8 @@ func (q *Queue) applySet(d *Definition) {
 	q.define(d)
 }
 
-// applyRedeliver sets the counts and annotations of a message, if it exists, and clears its offered state. The annotations may include
-// a [Delay].
+// applyRedeliver sets the counts and annotations of a message, if it exists, and clears its offered
+// state. The annotations may include a [Delay].
 func (q *Queue) applyRedeliver(op *Op) {
 	b, i := q.index.find(op.Seq)
 	if b == nil {
@@ -46,8 +46,8 @@ func (q *Queue) applyRedeliver(op *Op) {
 	q.annotate(b, i, op.Seq, op.Annotations)
 }
 
-// applyEnqueue applies an Enqueue: it inserts the message unless this queue proposed it, records its duplicate id and makes it
-// available. It may evict the payload from memory.
+// applyEnqueue applies an Enqueue: it inserts the message unless this queue proposed it, records
+// its duplicate id and makes it available. It may evict the payload from memory.
 func (q *Queue) applyEnqueue(s Seq, m *Message) {
 	b, i := q.index.find(s)
 	if b == nil {

@@ -5,7 +5,8 @@ import (
 	"math"
 )
 
-// Backoff says how long a message waits after a failed delivery. With the zero value it does not wait.
+// Backoff says how long a message waits after a failed delivery. With the zero value it does not
+// wait.
 type Backoff struct {
 	Delay      uint32 // milliseconds after the first failure
 	Multiplier uint32 `json:",omitzero"` // the whole part of [Definition.BackoffFactor]; 0 = 1
@@ -28,7 +29,8 @@ func (d *Definition) SetBackoffFactor(f float64) {
 	}
 }
 
-// delayAfter returns the delay in milliseconds after that many failed deliveries. failures must be at least 1.
+// delayAfter returns the delay in milliseconds after that many failed deliveries. failures must be
+// at least 1.
 func (d *Definition) delayAfter(failures uint32) int64 {
 	most := cmp.Or(d.Backoff.Max, math.MaxUint32)
 	return int64(min(math.Round(float64(d.Backoff.Delay)*math.Pow(d.BackoffFactor(), float64(failures-1))), float64(most)))

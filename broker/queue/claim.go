@@ -103,7 +103,8 @@ func (q *Queue) claimedGroup(b *block, i int, claim Claim) uint64 {
 	return b.knownGroup(i)
 }
 
-// contest gives c the active role, if the queue has one, and the group g, unless a claim of a higher rank has them. g may be nil.
+// contest gives c the active role, if the queue has one, and the group g, unless a claim of a
+// higher rank has them. g may be nil.
 func (c *Consumer) contest(g *group, r rank) {
 	q := c.queue
 	if q.Definition.SingleActiveConsumer {
@@ -132,9 +133,10 @@ func (c *Consumer) ClaimActiveRole() {
 	}
 }
 
-// ClaimGroup makes c the owner of a group, unless another consumer has unsettled messages of it or a higher [rank]. arrived is the arrival
-// time of the latest message that c has had of it. A queue with a single active consumer ignores the claim, because a consumer on standby
-// would block the group.
+// ClaimGroup makes c the owner of a group, unless another consumer has unsettled messages of it or
+// a higher [rank]. arrived is the arrival time of the latest message that c has had of it. A queue
+// with a single active consumer ignores the claim, because a consumer on standby would block the
+// group.
 func (c *Consumer) ClaimGroup(id uint64, arrived int64) {
 	q := c.queue
 	if q == nil || q.gone || c.Browse || id == 0 || q.Definition.SingleActiveConsumer {

@@ -6,11 +6,13 @@ import (
 	"unicode/utf8"
 )
 
-// FormatVersion is the highest version of the stored formats that release 0.2.0 reads. This release reads that and later ones.
+// FormatVersion is the highest version of the stored formats that release 0.2.0 reads. This release
+// reads that and later ones.
 const FormatVersion = 3
 
-// RenameHidden appends "~" and the ID to the name of each loaded queue that another queue of the same name hides, and returns those queues.
-// Releases up to 0.2.0 accepted names that are not UTF-8, and stored U+FFFD for each invalid byte.
+// RenameHidden appends "~" and the ID to the name of each loaded queue that another queue of the
+// same name hides, and returns those queues. Releases up to 0.2.0 accepted names that are not
+// UTF-8, and stored U+FFFD for each invalid byte.
 func (s *State) RenameHidden() (renamed []*Queue) {
 	for id, q := range s.queues {
 		if d := *q.Definition; !q.gone && s.names[d.Name] != q && strings.ContainsRune(d.Name, utf8.RuneError) {

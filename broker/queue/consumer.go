@@ -2,24 +2,27 @@ package queue
 
 import "math"
 
-// A Consumer takes or browses the messages of a queue. It gets the available messages by priority level, then in arrival order.
+// A Consumer takes or browses the messages of a queue. It gets the available messages by priority
+// level, then in arrival order.
 //
-// A consumer with Match tests each message once, and again if another consumer has released it since.
+// A consumer with Match tests each message once, and again if another consumer has released it
+// since.
 type Consumer struct {
 	Browse bool                // the consumer sees each message once, and leaves it in the queue
 	Match  func(*Message) bool // nil matches all messages; the message is only valid during the call
 
-	// Masks, unless nil, let the consumer skip messages by their signatures: Match accepts a message only if its signature has all the
-	// bits of one mask. They need [Queue.SetSigner].
+	// Masks, unless nil, let the consumer skip messages by their signatures: Match accepts a
+	// message only if its signature has all the bits of one mask. They need [Queue.SetSigner].
 	Masks []uint64
 
 	Owner any // for the caller
 
-	// Relay marks a consumer that stays attached while the clients behind it come and go. It keeps a message group, or the role of
-	// the active consumer, only while it has unsettled messages.
+	// Relay marks a consumer that stays attached while the clients behind it come and go. It keeps
+	// a message group, or the role of the active consumer, only while it has unsettled messages.
 	Relay bool
 
-	// Reach, unless nil, is the highest sequence number of a durable message that the consumer may get. See [Consumer.Beyond].
+	// Reach, unless nil, is the highest sequence number of a durable message that the consumer may
+	// get. See [Consumer.Beyond].
 	Reach *Seq
 
 	queue       *Queue
@@ -48,7 +51,8 @@ func (q *Queue) Attach(c *Consumer) {
 	}
 }
 
-// Detach removes a consumer. The caller must still release or remove the messages that it has acquired.
+// Detach removes a consumer. The caller must still release or remove the messages that it has
+// acquired.
 func (q *Queue) Detach(c *Consumer) {
 	if c.queue != q {
 		return
@@ -89,7 +93,8 @@ func (c *Consumer) exclude(s Seq) {
 	c.notHere[s], c.excluded = struct{}{}, s
 }
 
-// HasExclusions reports whether c has returned a message as undeliverable-here that is still in the queue.
+// HasExclusions reports whether c has returned a message as undeliverable-here that is still in the
+// queue.
 func (c *Consumer) HasExclusions() bool {
 	if c.notHere == nil {
 		return false
@@ -108,12 +113,14 @@ func (c *Consumer) HasExclusions() bool {
 	return false
 }
 
-// Exhausted reports whether the last Next has found no message for c, as opposed to one that it could not acquire yet.
+// Exhausted reports whether the last Next has found no message for c, as opposed to one that it
+// could not acquire yet.
 func (c *Consumer) Exhausted() bool { return c.exhausted }
 
-// Next acquires the next message for c; a browser only sees it. It returns false if no message is available to c, and in four
-// cases in which the caller must act and try again: the payload is not in memory (see Missing), the message must be offered first
-// (see Awaits) or is beyond Reach (see Beyond), or the work budget is used up (see [State.Tired]).
+// Next acquires the next message for c; a browser only sees it. It returns false if no message is
+// available to c, and in four cases in which the caller must act and try again: the payload is not
+// in memory (see Missing), the message must be offered first (see Awaits) or is beyond Reach (see
+// Beyond), or the work budget is used up (see [State.Tired]).
 func (c *Consumer) Next() (Seq, Message, bool) {
 	q := c.queue
 	c.exhausted, c.awaited, c.beyond = false, 0, 0
@@ -166,7 +173,8 @@ func (c *Consumer) Next() (Seq, Message, bool) {
 	return 0, Message{}, false
 }
 
-// refusingGroup returns the group of that id if it does not admit c, and otherwise nil. Groups do not apply to browsers.
+// refusingGroup returns the group of that id if it does not admit c, and otherwise nil. Groups do
+// not apply to browsers.
 func (c *Consumer) refusingGroup(id uint64) *group {
 	if g := c.queue.groups.find(id); !c.Browse && !g.admits(c) {
 		return g
@@ -174,8 +182,8 @@ func (c *Consumer) refusingGroup(id uint64) *group {
 	return nil
 }
 
-// matches reports whether c wants message s, which is entry i of b: Match accepts it, and c has not returned it as
-// undeliverable-here.
+// matches reports whether c wants message s, which is entry i of b: Match accepts it, and c has not
+// returned it as undeliverable-here.
 func (c *Consumer) matches(b *block, i int, s Seq) bool {
 	if _, excluded := c.notHere[s]; excluded {
 		return false
@@ -193,8 +201,8 @@ func (c *Consumer) matches(b *block, i int, s Seq) bool {
 	return ok
 }
 
-// priorityRange returns the range of distinct priorities. Priorities below low are treated as low, and those above high as high
-// (AMQP 1.0 part 3 §3.2.1).
+// priorityRange returns the range of distinct priorities. Priorities below low are treated as low,
+// and those above high as high (AMQP 1.0 part 3 §3.2.1).
 func (d *Definition) priorityRange() (low, high int) {
 	n := min(max(1, d.Priorities), priorities)
 	return 5 - (n+1)/2, 4 + n/2
@@ -222,8 +230,9 @@ func (q *Queue) Overtaken() bool {
 	return level < highest
 }
 
-// Missing appends to b the messages whose payloads are only in the store, out of the next most messages of the same priority that c may
-// want. Once the caller has passed the payloads to [Queue.Load], Next can continue. Missing may be called in advance, to prefetch.
+// Missing appends to b the messages whose payloads are only in the store, out of the next most
+// messages of the same priority that c may want. Once the caller has passed the payloads to
+// [Queue.Load], Next can continue. Missing may be called in advance, to prefetch.
 func (c *Consumer) Missing(b []Seq, most int) []Seq {
 	q := c.queue
 	if q == nil || q.gone || c.Standby() {

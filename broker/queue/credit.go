@@ -2,20 +2,25 @@ package queue
 
 import "slices"
 
-// A Budget divides the free space of a queue among its senders as link credit. Without Overcommit, a message within credit always
-// fits, so none is refused for MaxCount. The zero value has no senders.
+// A Budget divides the free space of a queue among its senders as link credit. Without Overcommit,
+// a message within credit always fits, so none is refused for MaxCount. The zero value has no
+// senders.
 //
-// A receiver may revoke credit (AMQP 1.0 part 2 §2.6.7), but messages in flight may already have used it. The space of revoked
-// credit therefore stays reserved until the peer confirms the revocation, or for ten seconds, because not every client replies.
+// A receiver may revoke credit (AMQP 1.0 part 2 §2.6.7), but messages in flight may already have
+// used it. The space of revoked credit therefore stays reserved until the peer confirms the
+// revocation, or for ten seconds, because not every client replies.
 //
-// Some clients compute credit without a sign, so revoking it while messages are in flight gives them endless credit. A stopped
-// queue therefore revokes a sender's credit only after that sender has been quiet for a while. Until then, the caller must withhold
-// the outcomes of its messages, which makes the sender pause by itself.
+// Some clients compute credit without a sign, so revoking it while messages are in flight gives
+// them endless credit. A stopped queue therefore revokes a sender's credit only after that sender
+// has been quiet for a while. Until then, the caller must withhold the outcomes of its messages,
+// which makes the sender pause by itself.
 type Budget struct {
-	// Overcommit gives every sender credit while the queue has space, however much credit the other senders hold. A message within
-	// credit may then find the queue full, and the caller has to keep it until there is space.
+	// Overcommit gives every sender credit while the queue has space, however much credit the other
+	// senders hold. A message within credit may then find the queue full, and the caller has to
+	// keep it until there is space.
 	Overcommit bool
-	// HardLimit, with Overcommit, gives refusable senders credit even without space. The caller refuses their messages at the limit.
+	// HardLimit, with Overcommit, gives refusable senders credit even without space. The caller
+	// refuses their messages at the limit.
 	HardLimit bool
 
 	full          bool // the last Balance found no space
@@ -31,8 +36,8 @@ type Budget struct {
 	lastIdleCheck int64       // when the senders were last checked for idleness
 }
 
-// A Sender is the credit state of one link that sends to the queue. Its counts follow the link's delivery-count, which is a serial
-// number.
+// A Sender is the credit state of one link that sends to the queue. Its counts follow the link's
+// delivery-count, which is a serial number.
 type Sender struct {
 	Capacity  int64 // bounds the sum of its credit and its unsettled messages
 	Refusable bool  // the sender is anonymous, and no other shard has space; see Budget.HardLimit
@@ -69,8 +74,8 @@ func (s *Sender) credit() int64 { return int64(max(0, int32(s.limit-s.deliveryCo
 // creditWanted returns how much more credit the sender could use.
 func (s *Sender) creditWanted() int64 { return min(s.window, s.Capacity-s.unsettled) - s.credit() }
 
-// Attach adds a sender, without credit, at the initial delivery-count of its link. It resets all of s except Capacity and Refusable.
-// now is in milliseconds, as in all methods of Budget.
+// Attach adds a sender, without credit, at the initial delivery-count of its link. It resets all of
+// s except Capacity and Refusable. now is in milliseconds, as in all methods of Budget.
 func (g *Budget) Attach(s *Sender, deliveryCount uint32, now int64) {
 	*s = Sender{Capacity: s.Capacity, Refusable: s.Refusable, window: s.Capacity, deliveryCount: deliveryCount, limit: deliveryCount,
 		lastChange: now, position: len(g.senders), attached: true}
@@ -96,7 +101,8 @@ func (g *Budget) Detach(s *Sender) {
 	s.attached = false
 }
 
-// Received records that a message has arrived from s. Its space is no longer reserved: the queue counts it from now on.
+// Received records that a message has arrived from s. Its space is no longer reserved: the queue
+// counts it from now on.
 func (g *Budget) Received(s *Sender, now int64) {
 	s.unsettled++
 	s.lastChange = now
@@ -118,8 +124,9 @@ func (g *Budget) Settled(s *Sender, n int64) {
 	g.addToWaitList(s)
 }
 
-// Heard handles a flow frame from the sender, with its delivery-count and link-credit. The frame confirms one revocation. Once all
-// are confirmed and both ends agree on the credit, the space of the revoked credit is freed.
+// Heard handles a flow frame from the sender, with its delivery-count and link-credit. The frame
+// confirms one revocation. Once all are confirmed and both ends agree on the credit, the space of
+// the revoked credit is freed.
 func (g *Budget) Heard(s *Sender, deliveryCount, linkCredit uint32) {
 	if n := int32(deliveryCount - s.deliveryCount); n > 0 { // the sender has drained credit
 		g.advanceDeliveryCount(s, n)
@@ -135,7 +142,8 @@ func (g *Budget) Heard(s *Sender, deliveryCount, linkCredit uint32) {
 // Reserved returns how many messages may still arrive under the credit that was issued.
 func (g *Budget) Reserved() int64 { return g.reserved }
 
-// Waits reports whether a sender waits for credit, or is due to lose some. Balance must then also be called periodically.
+// Waits reports whether a sender waits for credit, or is due to lose some. Balance must then also
+// be called periodically.
 func (g *Budget) Waits() bool {
 	if g.stopped {
 		return g.reserved > g.revoked
@@ -143,10 +151,11 @@ func (g *Budget) Waits() bool {
 	return g.waiting.len()+g.idlers.len() > 0 || (g.full && g.issued() > 0)
 }
 
-// Balance issues and revokes credit, and appends to b the senders whose credit has changed. The caller must send each a flow with
-// its Credit, with echo set if that is 0. Call Balance after messages have arrived, left or been settled; it is cheap when there is
-// nothing to do. room is the queue's free space in messages, stopped says whether flow control has stopped its senders, and now is
-// in milliseconds.
+// Balance issues and revokes credit, and appends to b the senders whose credit has changed. The
+// caller must send each a flow with its Credit, with echo set if that is 0. Call Balance after
+// messages have arrived, left or been settled; it is cheap when there is nothing to do. room is the
+// queue's free space in messages, stopped says whether flow control has stopped its senders, and
+// now is in milliseconds.
 func (g *Budget) Balance(b []*Sender, room int64, stopped bool, now int64) []*Sender {
 	if stopped {
 		if !g.stopped || now-g.lastIdleCheck >= quietTimeout {
@@ -171,8 +180,9 @@ func (g *Budget) Balance(b []*Sender, room int64, stopped bool, now int64) []*Se
 	return b
 }
 
-// shareFreeSpace gives each waiting sender its share of the unreserved space. Idle senders get one credit each, and together no
-// more than half of the space. It appends the senders that got credit to b.
+// shareFreeSpace gives each waiting sender its share of the unreserved space. Idle senders get one
+// credit each, and together no more than half of the space. It appends the senders that got credit
+// to b.
 func (g *Budget) shareFreeSpace(b []*Sender, room, now int64) []*Sender {
 	for n := g.waiting.len(); n > 0 && (room > g.reserved || g.revoked > 0); n-- {
 		s := g.waiting.pop()
@@ -195,8 +205,8 @@ func (g *Budget) shareFreeSpace(b []*Sender, room, now int64) []*Sender {
 	return b
 }
 
-// addCredit gives more credits to s, which the caller has taken off its wait list, and appends s to b if more is positive. It puts
-// s back on a wait list if it still needs credit.
+// addCredit gives more credits to s, which the caller has taken off its wait list, and appends s to
+// b if more is positive. It puts s back on a wait list if it still needs credit.
 func (g *Budget) addCredit(b []*Sender, s *Sender, more, now int64) []*Sender {
 	s.waiting = false
 	if more > 0 {
@@ -209,8 +219,8 @@ func (g *Budget) addCredit(b []*Sender, s *Sender, more, now int64) []*Sender {
 	return b
 }
 
-// reclaimIdle revokes the credit of idle senders if another sender has none, and appends them to b. It then also frees the space of
-// revocations that have been unconfirmed for revokeTimeout.
+// reclaimIdle revokes the credit of idle senders if another sender has none, and appends them to b.
+// It then also frees the space of revocations that have been unconfirmed for revokeTimeout.
 func (g *Budget) reclaimIdle(b []*Sender, now int64) []*Sender {
 	waiting := g.waiting.senders[g.waiting.first:]
 	if g.idlers.len() == 0 && !slices.ContainsFunc(waiting, func(s *Sender) bool { return s.credit() == 0 }) {
@@ -229,10 +239,12 @@ func (g *Budget) reclaimIdle(b []*Sender, now int64) []*Sender {
 	return b
 }
 
-// Revoke takes all credit from s although messages may be in flight, and reports whether it had any. The caller must then send a flow.
+// Revoke takes all credit from s although messages may be in flight, and reports whether it had
+// any. The caller must then send a flow.
 func (g *Budget) Revoke(s *Sender, now int64) bool { return len(g.revoke(nil, s, now)) > 0 }
 
-// revoke takes all credit from s, which then waits for new credit, and appends s to b if it had any. The space stays reserved.
+// revoke takes all credit from s, which then waits for new credit, and appends s to b if it had
+// any. The space stays reserved.
 func (g *Budget) revoke(b []*Sender, s *Sender, now int64) []*Sender {
 	if s.credit() > 0 {
 		g.setLimit(s, s.deliveryCount, s.reserved)
@@ -270,7 +282,8 @@ func (g *Budget) setIdle(s *Sender, idle bool) {
 	}
 }
 
-// advanceDeliveryCount records that s has used n credits, frees their reserved space, and puts s on a wait list if it needs more.
+// advanceDeliveryCount records that s has used n credits, frees their reserved space, and puts s on
+// a wait list if it needs more.
 func (g *Budget) advanceDeliveryCount(s *Sender, n int32) {
 	g.addToTotals(s, -1)
 	s.deliveryCount += uint32(n)
@@ -279,8 +292,8 @@ func (g *Budget) advanceDeliveryCount(s *Sender, n int32) {
 	g.addToWaitList(s)
 }
 
-// setLimit sets the delivery-count up to which s has credit, and how many messages may still arrive from it under this or earlier
-// credit.
+// setLimit sets the delivery-count up to which s has credit, and how many messages may still arrive
+// from it under this or earlier credit.
 func (g *Budget) setLimit(s *Sender, limit uint32, reserved int64) {
 	g.addToTotals(s, -1)
 	s.limit, s.reserved = limit, reserved

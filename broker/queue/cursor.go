@@ -7,8 +7,8 @@ import (
 	"sort"
 )
 
-// A cursor is a consumer's position among the messages of one priority. The consumer has seen all messages before next, except
-// those in revisit.
+// A cursor is a consumer's position among the messages of one priority. The consumer has seen all
+// messages before next, except those in revisit.
 type cursor struct {
 	next    Seq
 	revisit []visit // a min-heap by seq
@@ -22,7 +22,8 @@ const maxGroupVisits = 128
 // cursors has a cursor for each priority.
 type cursors [priorities]cursor
 
-// A visit names messages that consumers must see again: the message seq or, with a group, its messages from seq to last.
+// A visit names messages that consumers must see again: the message seq or, with a group, its
+// messages from seq to last.
 type visit struct {
 	seq, last Seq
 	group     uint64
@@ -40,8 +41,8 @@ func (c *Consumer) resetCursors() {
 	c.returnsRead = c.queue.returnLog.end()
 }
 
-// SkipTo moves a new browser past the messages of one priority up to last. It does not pass those that have arrived after the given time,
-// because a restart may have reused their numbers.
+// SkipTo moves a new browser past the messages of one priority up to last. It does not pass those
+// that have arrived after the given time, because a restart may have reused their numbers.
 func (c *Consumer) SkipTo(priority uint8, last Seq, arrived int64) {
 	q := c.queue
 	first := sort.Search(int(min(last, q.Last()))+1, func(from int) bool {
@@ -52,8 +53,8 @@ func (c *Consumer) SkipTo(priority uint8, last Seq, arrived int64) {
 	c.cursors[priority%priorities].next = Seq(first)
 }
 
-// candidate returns the first available message, in delivery order, that the cursors have not seen. It moves them past the messages whose
-// labels show that c cannot have them. at may be nil.
+// candidate returns the first available message, in delivery order, that the cursors have not seen.
+// It moves them past the messages whose labels show that c cannot have them. at may be nil.
 func (c *Consumer) candidate(at *cursors) (s Seq, priority int, result searchResult) {
 	root := c.queue.index.root
 	if root == nil {
@@ -131,8 +132,9 @@ func (k *cursor) firstRevisit(q *Queue, priority int) (Seq, searchResult) {
 	return 0, notFound
 }
 
-// markSeen moves the cursor past s, which firstUnseen has returned. refusing is the group that keeps the message from the consumer, or nil.
-// The rest of a visit to that group is left until it opens again.
+// markSeen moves the cursor past s, which firstUnseen has returned. refusing is the group that
+// keeps the message from the consumer, or nil. The rest of a visit to that group is left until it
+// opens again.
 func (k *cursor) markSeen(s Seq, refusing *group) {
 	if refusing != nil {
 		refusing.noteSkipped(s, s)
@@ -160,7 +162,8 @@ func (k *cursor) markSeen(s Seq, refusing *group) {
 	}
 }
 
-// A returnLog lists the messages that became available again, for the consumers whose cursors have passed them.
+// A returnLog lists the messages that became available again, for the consumers whose cursors have
+// passed them.
 type returnLog struct {
 	readers int       // the number of consumers that read the log, including watcher
 	watcher *Consumer // the consumer of the queue's Watcher; nil = none
@@ -170,8 +173,8 @@ type returnLog struct {
 
 func (r *returnLog) end() uint64 { return r.from + uint64(len(r.visits)) }
 
-// add records that messages are available again. The log is trimmed to about twice the queue's depth; a consumer that falls further
-// behind restarts from the head of the queue.
+// add records that messages are available again. The log is trimmed to about twice the queue's
+// depth; a consumer that falls further behind restarts from the head of the queue.
 func (r *returnLog) add(q *Queue, v visit) {
 	if r == nil || r.readers == 0 {
 		return
@@ -197,7 +200,8 @@ func (r *returnLog) add(q *Queue, v visit) {
 	r.visits = append(r.visits, v)
 }
 
-// catchUp reads the return log, and queues the returned messages that c has passed for another visit.
+// catchUp reads the return log, and queues the returned messages that c has passed for another
+// visit.
 func (c *Consumer) catchUp() {
 	q, r := c.queue, c.queue.returnLog
 	if c.cursors == nil || c.Browse || c.returnsRead == r.end() {

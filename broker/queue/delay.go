@@ -5,10 +5,12 @@ import (
 	"slices"
 )
 
-// A delayed message has its place in the index like any other, and counts towards the limits. Its leaf keeps the due time, and every
-// block the earliest time below it, so a message that waits takes 8 bytes more and no work.
+// A delayed message has its place in the index like any other, and counts towards the limits. Its
+// leaf keeps the due time, and every block the earliest time below it, so a message that waits
+// takes 8 bytes more and no work.
 
-// NextWake returns when to call Wake next, in Unix milliseconds. It returns 0 if no message is delayed.
+// NextWake returns when to call Wake next, in Unix milliseconds. It returns 0 if no message is
+// delayed.
 func (q *Queue) NextWake() int64 {
 	if q.stats.Scheduled == 0 {
 		return 0
@@ -16,8 +18,9 @@ func (q *Queue) NextWake() int64 {
 	return q.index.root.nextWake
 }
 
-// Wake ends the delay of up to most messages, in arrival order, and returns their number. now is in Unix milliseconds. A delay ends
-// when the message is due, or when it expires, so that [Queue.Expired] finds it.
+// Wake ends the delay of up to most messages, in arrival order, and returns their number. now is in
+// Unix milliseconds. A delay ends when the message is due, or when it expires, so that
+// [Queue.Expired] finds it.
 func (q *Queue) Wake(now int64, most int) int {
 	if q.stats.Scheduled == 0 {
 		return 0
@@ -25,7 +28,8 @@ func (q *Queue) Wake(now int64, most int) int {
 	return q.wake(q.index.root, now, most)
 }
 
-// wake is Wake for one block. It makes nextWake exact again, since removing a message does not update it.
+// wake is Wake for one block. It makes nextWake exact again, since removing a message does not
+// update it.
 func (q *Queue) wake(b *block, now int64, most int) (woken int) {
 	if b.nextWake > now {
 		return 0
@@ -64,7 +68,8 @@ func (e *entry) wakeTime(due int64) int64 {
 // dueIndex returns the index in a leaf's due of message s.
 func (b *block) dueIndex(s Seq) int { return bits.OnesCount64(b.has[delayedSet] & (1<<b.slot(s) - 1)) }
 
-// startDelay hides message s, entry i of leaf b, from consumers until d.Due, and blocks its group if d names one.
+// startDelay hides message s, entry i of leaf b, from consumers until d.Due, and blocks its group
+// if d names one.
 func (q *Queue) startDelay(b *block, i int, s Seq, d Delay) {
 	q.makeUnavailable(b, i, s, delayed)
 	b.due = slices.Insert(b.due, b.dueIndex(s), d.Due)
@@ -79,7 +84,8 @@ func (q *Queue) startDelay(b *block, i int, s Seq, d Delay) {
 	}
 }
 
-// endDelay shows a delayed message to consumers, including those that have passed its position, and unblocks its group.
+// endDelay shows a delayed message to consumers, including those that have passed its position, and
+// unblocks its group.
 func (q *Queue) endDelay(b *block, i int, s Seq) {
 	q.forgetDelay(b, s)
 	b.entries[i].state &^= delayed
@@ -90,7 +96,8 @@ func (q *Queue) endDelay(b *block, i int, s Seq) {
 	}
 }
 
-// forgetDelay removes a message's due time from its leaf and stops counting it as scheduled. It leaves the delayed flag set.
+// forgetDelay removes a message's due time from its leaf and stops counting it as scheduled. It
+// leaves the delayed flag set.
 func (q *Queue) forgetDelay(b *block, s Seq) {
 	at := b.dueIndex(s)
 	b.due = slices.Delete(b.due, at, at+1)

@@ -2,8 +2,9 @@ package queue
 
 import "encoding/binary"
 
-// A Delay keeps a message from consumers until a time. Stores, cluster members and replicas get it as the first entry of the
-// message's Annotations, which they all keep apart from the payload. A queue takes that entry out, so consumers never see it.
+// A Delay keeps a message from consumers until a time. Stores, cluster members and replicas get it
+// as the first entry of the message's Annotations, which they all keep apart from the payload. A
+// queue takes that entry out, so consumers never see it.
 type Delay struct {
 	Due   int64  // Unix milliseconds; 0 = no delay
 	Group uint64 // the message group that waits for the message; 0 = none
@@ -12,8 +13,8 @@ type Delay struct {
 // DelayAnnotation is the key of a stored [Delay].
 const DelayAnnotation = "x-opt-qd-due"
 
-// The encoding of annotations with a delay (AMQP 1.0 part 1 §1.6): a map32 whose first key is a sym8, and whose first value is a
-// vbin8 with the two numbers.
+// The encoding of annotations with a delay (AMQP 1.0 part 1 §1.6): a map32 whose first key is a
+// sym8, and whose first value is a vbin8 with the two numbers.
 const (
 	codeMap8, codeMap32 = 0xc1, 0xd1
 	map8Head, map32Head = 3, 9 // bytes of code, size and count
@@ -21,8 +22,8 @@ const (
 	delayEntrySize      = len(delayKey) + 16
 )
 
-// Annotate returns annotations, an encoded map or nil, with the delay added as the first entry. If Due is 0, it returns them
-// unchanged.
+// Annotate returns annotations, an encoded map or nil, with the delay added as the first entry. If
+// Due is 0, it returns them unchanged.
 func (d Delay) Annotate(annotations []byte) []byte {
 	if d.Due == 0 {
 		return annotations
@@ -40,8 +41,8 @@ func (d Delay) Annotate(annotations []byte) []byte {
 	return append(b, entries...)
 }
 
-// SplitDelay is the inverse of [Delay.Annotate]. d is zero if the annotations have no delay, and rest is nil if they have nothing
-// else.
+// SplitDelay is the inverse of [Delay.Annotate]. d is zero if the annotations have no delay, and
+// rest is nil if they have nothing else.
 func SplitDelay(annotations []byte) (d Delay, rest []byte) {
 	if d = parseDelay(annotations); d.Due == 0 {
 		return Delay{}, annotations
@@ -56,7 +57,8 @@ func SplitDelay(annotations []byte) (d Delay, rest []byte) {
 // Due returns the time until which the message is delayed, in Unix milliseconds, or 0.
 func (m *Message) Due() int64 { return parseDelay(m.Annotations).Due }
 
-// parseDelay returns the delay at the start of encoded annotations, or the zero Delay if there is none.
+// parseDelay returns the delay at the start of encoded annotations, or the zero Delay if there is
+// none.
 func parseDelay(b []byte) Delay {
 	if len(b) < map32Head+delayEntrySize || b[0] != codeMap32 || string(b[map32Head:][:len(delayKey)]) != delayKey {
 		return Delay{}
@@ -65,7 +67,8 @@ func parseDelay(b []byte) Delay {
 	return Delay{int64(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:])}
 }
 
-// beginMap returns the head of a map32, with capacity for its count keys and values of size bytes in total.
+// beginMap returns the head of a map32, with capacity for its count keys and values of size bytes
+// in total.
 func beginMap(count uint32, size int) []byte {
 	b := append(make([]byte, 0, map32Head+size), codeMap32)
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, uint32(4+size)), count)

@@ -18,7 +18,8 @@ func (w *duplicateWindow) has(id uint64) bool {
 	return ok
 }
 
-// add remembers an id as the newest one, and forgets the oldest if the window is full. It ignores the id 0.
+// add remembers an id as the newest one, and forgets the oldest if the window is full. It ignores
+// the id 0.
 func (w *duplicateWindow) add(id uint64) {
 	if id == 0 || w == nil {
 		return

@@ -44,7 +44,8 @@ func (q *Queue) setAnnotations(s Seq, annotations []byte) {
 	}
 }
 
-// AnnotationFootprint returns how much the annotations of one message add to [Queue.AnnotationSize].
+// AnnotationFootprint returns how much the annotations of one message add to
+// [Queue.AnnotationSize].
 func AnnotationFootprint(annotations []byte) int64 {
 	if annotations == nil {
 		return 0
@@ -52,8 +53,8 @@ func AnnotationFootprint(annotations []byte) int64 {
 	return annotationOverhead + int64(len(annotations))
 }
 
-// AnnotationSize returns how many bytes of memory the annotations that outcomes have added take, including proposed ones. They are
-// part of [Queue.Resident], but not of the queue's size.
+// AnnotationSize returns how many bytes of memory the annotations that outcomes have added take,
+// including proposed ones. They are part of [Queue.Resident], but not of the queue's size.
 func (q *Queue) AnnotationSize() int64 {
 	if q.extras == nil {
 		return 0
@@ -61,7 +62,8 @@ func (q *Queue) AnnotationSize() int64 {
 	return q.extras.annotationSize
 }
 
-// CountDroppedAnnotations counts a message that has not got or kept the annotations of an outcome, and returns the new count.
+// CountDroppedAnnotations counts a message that has not got or kept the annotations of an outcome,
+// and returns the new count.
 func (q *Queue) CountDroppedAnnotations() uint64 {
 	q.ensureExtras().annotationsDropped++
 	return q.extras.annotationsDropped

@@ -14,12 +14,14 @@ type definitionFields Definition
 // Version returns the lowest format version that can express the definition.
 func (d Definition) Version() int { return format.Lowest(d) }
 
-// MarshalJSON encodes the definition for stores, the Raft log and replication events, in its lowest version.
+// MarshalJSON encodes the definition for stores, the Raft log and replication events, in its lowest
+// version.
 func (d Definition) MarshalJSON() ([]byte, error) {
 	return format.MarshalJSON(definitionFields(d), d.Version())
 }
 
-// UnmarshalJSON decodes a definition. It refuses a version, field or enumeration value of a newer release, instead of dropping it.
+// UnmarshalJSON decodes a definition. It refuses a version, field or enumeration value of a newer
+// release, instead of dropping it.
 func (d *Definition) UnmarshalJSON(text []byte) error {
 	const what = "a queue definition"
 	if err := format.UnmarshalJSON(what, text, (*definitionFields)(d), format.Queues); err != nil {
@@ -49,11 +51,12 @@ func (d *Definition) UnmarshalJSON(text []byte) error {
 // recordPrefix starts the names of the broker's own records, and of the anchors of templates.
 const recordPrefix = "$qd."
 
-// RecordVersion returns the version of the contents of one of the broker's records. It is [format.First] for a record without a
-// number, and for any other queue.
+// RecordVersion returns the version of the contents of one of the broker's records. It is
+// [format.First] for a record without a number, and for any other queue.
 //
-// A record has its version in Feed.Queue, which releases up to 0.4.0 preserve and ignore there. An anchor needs its Feed for
-// replication, so it has the key Version in the JSON text of its template.
+// A record has its version in Feed.Queue, which releases up to 0.4.0 preserve and ignore there. An
+// anchor needs its Feed for replication, so it has the key Version in the JSON text of its
+// template.
 func (d *Definition) RecordVersion() uint64 {
 	var content struct{ Version uint64 }
 	switch {

@@ -1,11 +1,13 @@
 package queue
 
-// A message's group is read from its payload when a consumer first reaches it, or when the payload leaves memory, so groups need no stored
-// state, and a message that is known to have none costs nothing. A consumer skips the messages of a group that does not admit it, as if
-// its selector did not match. The group keeps only the range of those messages. When it opens again, the range goes into the return log,
-// so its messages are seen before the later ones.
+// A message's group is read from its payload when a consumer first reaches it, or when the payload
+// leaves memory, so groups need no stored state, and a message that is known to have none costs
+// nothing. A consumer skips the messages of a group that does not admit it, as if its selector did
+// not match. The group keeps only the range of those messages. When it opens again, the range goes
+// into the return log, so its messages are seen before the later ones.
 
-// MaxIdleGroups is how many groups without unsettled messages keep their consumer. Beyond that, the least recently used is forgotten.
+// MaxIdleGroups is how many groups without unsettled messages keep their consumer. Beyond that, the
+// least recently used is forgotten.
 const MaxIdleGroups = 10_000
 
 // A group keeps the messages with one group-id at one consumer, and in order. It exists only while
@@ -40,7 +42,8 @@ type groupTable struct {
 // HasGroups reports whether message groups currently restrict which consumer gets a message.
 func (q *Queue) HasGroups() bool { return q.groups != nil }
 
-// WithholdsGroup reports whether another consumer has skipped a waiting message because c owns its group.
+// WithholdsGroup reports whether another consumer has skipped a waiting message because c owns its
+// group.
 func (c *Consumer) WithholdsGroup() bool {
 	for g := range c.groups {
 		if _, waits := c.queue.GetWaiting(g.lastSkipped); waits && g.blocking == 0 {
@@ -50,8 +53,8 @@ func (c *Consumer) WithholdsGroup() bool {
 	return false
 }
 
-// admits reports whether c may get the group's next message. A group has no new owner until the previous one's unsettled messages
-// have returned or are dequeued. g may be nil.
+// admits reports whether c may get the group's next message. A group has no new owner until the
+// previous one's unsettled messages have returned or are dequeued. g may be nil.
 func (g *group) admits(c *Consumer) bool {
 	return g == nil || (g.blocking == 0 && (g.owner == c || (g.owner == nil && g.unsettled == 0)))
 }
@@ -82,7 +85,8 @@ func (t *groupTable) blockedBy(s Seq) uint64 {
 	return t.members[s].group.id
 }
 
-// ensureGroup returns a group, which it creates if needed. The caller must give a new one a member or an owner.
+// ensureGroup returns a group, which it creates if needed. The caller must give a new one a member
+// or an owner.
 func (q *Queue) ensureGroup(id uint64) *group {
 	if q.groups == nil {
 		q.groups = &groupTable{byID: map[uint64]*group{}, members: map[Seq]member{}}
@@ -97,7 +101,8 @@ func (q *Queue) ensureGroup(id uint64) *group {
 	return g
 }
 
-// memberOf returns the state of a message of the group id, which the caller is about to make a member.
+// memberOf returns the state of a message of the group id, which the caller is about to make a
+// member.
 func (q *Queue) memberOf(s Seq, id uint64) member {
 	if q.groups != nil {
 		if m, ok := q.groups.members[s]; ok {
@@ -160,8 +165,9 @@ func (q *Queue) own(c *Consumer, g *group) {
 	q.stats.Groups++
 }
 
-// returnToGroup updates the group of a message that its consumer has released. If refused is set, the message leaves its group
-// permanently: the group's owner will not take it again, and no other consumer could get it. q.groups must not be nil.
+// returnToGroup updates the group of a message that its consumer has released. If refused is set,
+// the message leaves its group permanently: the group's owner will not take it again, and no other
+// consumer could get it. q.groups must not be nil.
 func (q *Queue) returnToGroup(e *entry, s Seq, refused bool) {
 	if _, ok := q.groups.members[s]; ok && refused {
 		e.state |= noGroup
@@ -217,7 +223,8 @@ func (q *Queue) uncountMember(s Seq, settled, unblocked bool) {
 	}
 }
 
-// makeIdle keeps a group that has an owner and no members, and forgets the least recently used one beyond MaxIdleGroups.
+// makeIdle keeps a group that has an owner and no members, and forgets the least recently used one
+// beyond MaxIdleGroups.
 func (q *Queue) makeIdle(g *group) {
 	t := q.groups
 	t.addIdle(g)
@@ -226,8 +233,8 @@ func (q *Queue) makeIdle(g *group) {
 	}
 }
 
-// reopen puts the skipped messages of g into the return log, so that consumers see them again. It does nothing while g admits no
-// consumer.
+// reopen puts the skipped messages of g into the return log, so that consumers see them again. It
+// does nothing while g admits no consumer.
 func (q *Queue) reopen(g *group) {
 	if g.firstSkipped != 0 && g.admits(g.owner) {
 		q.returnLog.add(q, visit{seq: g.firstSkipped, last: g.lastSkipped, group: g.id})
@@ -264,7 +271,8 @@ func (q *Queue) disown(g *group) {
 	q.reopenToAll(g)
 }
 
-// addIdle adds g to the ring as the most recently used group. The least recently used is idle.newer.
+// addIdle adds g to the ring as the most recently used group. The least recently used is
+// idle.newer.
 func (t *groupTable) addIdle(g *group) {
 	g.older, g.newer = t.idle.older, &t.idle
 	g.older.newer, g.newer.older = g, g

@@ -6,11 +6,13 @@ import (
 	"slices"
 )
 
-// An index holds the messages of a queue by sequence number. It is a radix tree of blocks with 64 slots each: the slots of a leaf
-// are messages, and those of an inner block are its children. Each block has a bitmap, for each priority, of the slots that lead to
-// an available message. Finding the next message after any position thus takes one step per level: three for 262,144 messages.
+// An index holds the messages of a queue by sequence number. It is a radix tree of blocks with 64
+// slots each: the slots of a leaf are messages, and those of an inner block are its children. Each
+// block has a bitmap, for each priority, of the slots that lead to an available message. Finding
+// the next message after any position thus takes one step per level: three for 262,144 messages.
 //
-// Old messages may stay while millions of newer ones pass through, so empty blocks are freed and sparse leaves are compacted.
+// Old messages may stay while millions of newer ones pass through, so empty blocks are freed and
+// sparse leaves are compacted.
 type index struct {
 	root        *block
 	recent      *block // the leaf of the last insertion, which usually takes the next one too; may be nil
@@ -30,8 +32,8 @@ type entry struct {
 	state         entryState
 }
 
-// entryState is a set of flags, with the priority in its top bits. A message is available unless enqueuing, acquired, dequeuing or
-// delayed is set.
+// entryState is a set of flags, with the priority in its top bits. A message is available unless
+// enqueuing, acquired, dequeuing or delayed is set.
 type entryState uint16
 
 const (
@@ -112,7 +114,8 @@ func (b *block) add(set int, s Seq) {
 	}
 }
 
-// remove removes message s from one of the sets in has, in its leaf and in each ancestor whose child's set becomes empty.
+// remove removes message s from one of the sets in has, in its leaf and in each ancestor whose
+// child's set becomes empty.
 func (b *block) remove(set int, s Seq) {
 	for ; b != nil; b = b.parent {
 		b.has[set] &^= 1 << b.slot(s)
@@ -122,15 +125,16 @@ func (b *block) remove(set int, s Seq) {
 	}
 }
 
-// noteExpiry lowers soonest, from b up to the root, for an available message that expires at the given time.
+// noteExpiry lowers soonest, from b up to the root, for an available message that expires at the
+// given time.
 func (b *block) noteExpiry(at int64) {
 	for ; b != nil && at < b.soonest; b = b.parent {
 		b.soonest = at
 	}
 }
 
-// next returns the first message of a set whose sequence number is at least from, or false if there is none. set is an index in
-// has: a priority, anyState or delayedSet.
+// next returns the first message of a set whose sequence number is at least from, or false if there
+// is none. set is an index in has: a priority, anyState or delayedSet.
 func (b *block) next(set int, from Seq) (Seq, bool) {
 	there := b.has[set]
 	if from > b.first {
@@ -155,8 +159,8 @@ func (b *block) next(set int, from Seq) (Seq, bool) {
 // passed over, in milliseconds.
 const sparedFor = 100
 
-// findExpired returns an available message that has expired. If there is none, it makes soonest exact again, since removing a
-// message does not update it.
+// findExpired returns an available message that has expired. If there is none, it makes soonest
+// exact again, since removing a message does not update it.
 func (b *block) findExpired(now int64, sparesSuspects bool) (Seq, bool) {
 	if b.soonest > now {
 		return 0, false
@@ -192,7 +196,8 @@ func (x *index) next(set int, from Seq) (Seq, bool) {
 	return x.root.next(set, from)
 }
 
-// nextWaiting returns the first delayed or available message, of any priority, whose sequence number is at least from.
+// nextWaiting returns the first delayed or available message, of any priority, whose sequence
+// number is at least from.
 func (x *index) nextWaiting(from Seq) (first Seq, ok bool) {
 	first, ok = x.next(delayedSet, from)
 	for p := range priorities {
@@ -214,7 +219,8 @@ func (x *index) searchRoot(s Seq) *block {
 	return x.root
 }
 
-// find returns the leaf of a message and its index in the leaf's entries. The leaf is nil if there is no such message.
+// find returns the leaf of a message and its index in the leaf's entries. The leaf is nil if there
+// is no such message.
 func (x *index) find(s Seq) (b *block, place int) {
 	b = x.searchRoot(s)
 	if b == nil || !b.covers(s) {
@@ -232,8 +238,8 @@ func (x *index) find(s Seq) (b *block, place int) {
 	return b, b.entryIndex(slot)
 }
 
-// insert adds a message that is not in the index yet, and returns its leaf and its index in the leaf's entries. The common case is
-// the highest sequence number so far.
+// insert adds a message that is not in the index yet, and returns its leaf and its index in the
+// leaf's entries. The common case is the highest sequence number so far.
 func (x *index) insert(s Seq, e entry) (*block, int) {
 	b := x.searchRoot(s)
 	if b == nil || b != x.recent || !b.covers(s) {
@@ -313,7 +319,8 @@ func (b *block) payload(i int) []byte {
 // lacksPayload reports whether the payload of a leaf's entry i has to be read from the store.
 func (b *block) lacksPayload(i int) bool { return b.payload(i) == nil && b.entries[i].size > 0 }
 
-// delete removes a message, and the blocks that become empty. The message must be unavailable and have no payload.
+// delete removes a message, and the blocks that become empty. The message must be unavailable and
+// have no payload.
 func (x *index) delete(b *block, s Seq) {
 	b.remove(anyState, s)
 	if b.has[anyState] != 0 {
@@ -343,7 +350,8 @@ func (x *index) delete(b *block, s Seq) {
 	}
 }
 
-// leafFor returns the leaf for a message, and creates it if needed. That may compact another leaf, which changes its entry indexes.
+// leafFor returns the leaf for a message, and creates it if needed. That may compact another leaf,
+// which changes its entry indexes.
 func (x *index) leafFor(s Seq) *block {
 	if x.root == nil {
 		x.leaves++
@@ -391,8 +399,9 @@ func (b *block) adoptChild(below *block) {
 // it would keep following the new leaves, which are still dense, and never return to the old ones.
 const compactionsPerLeaf = 4
 
-// compactNextLeaf shrinks the next leaf, in rotation, if it is sparse. It runs whenever a leaf is created, so the entries of
-// deleted messages never take much more memory than those of the remaining ones.
+// compactNextLeaf shrinks the next leaf, in rotation, if it is sparse. It runs whenever a leaf is
+// created, so the entries of deleted messages never take much more memory than those of the
+// remaining ones.
 func (x *index) compactNextLeaf() {
 	if x.leaves < 16 {
 		return
@@ -428,7 +437,8 @@ func (x *index) compactNextLeaf() {
 	b.allocated, b.entries, b.payloads, b.labels = b.has[anyState], entries, payloads, labels
 }
 
-// A blockPool holds freed blocks for reuse by all queues, so that a queue with a steady depth allocates nothing.
+// A blockPool holds freed blocks for reuse by all queues, so that a queue with a steady depth
+// allocates nothing.
 type blockPool struct {
 	leaves, inner []*block
 	payloads      [][][]byte

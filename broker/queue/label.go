@@ -2,15 +2,17 @@ package queue
 
 import "math/bits"
 
-// A label is what has been read from a message's payload, so that consumers can skip the message without reading it again. A leaf has labels
-// only once one of its messages has a group, or was skipped by a consumer with masks. The zero value says that nothing is known.
+// A label is what has been read from a message's payload, so that consumers can skip the message
+// without reading it again. A leaf has labels only once one of its messages has a group, or was
+// skipped by a consumer with masks. The zero value says that nothing is known.
 type label struct {
 	group uint64 // the result of State.GroupOf; ignored once the entry has the flag noGroup
 	lacks uint64 // the complement of the signature; see [Queue.SetSigner]
 }
 
-// SetSigner discards the signatures of the queue's messages, and sets the function that computes new ones. A signature summarizes a
-// payload for [Consumer.Masks]. The message is only valid during the call.
+// SetSigner discards the signatures of the queue's messages, and sets the function that computes
+// new ones. A signature summarizes a payload for [Consumer.Masks]. The message is only valid during
+// the call.
 func (q *Queue) SetSigner(sign func(*Message) uint64) {
 	q.ensureExtras().sign = sign
 	q.extras.signers++
@@ -44,7 +46,8 @@ func (b *block) knownGroup(i int) uint64 {
 	return b.label(i).group
 }
 
-// readGroup returns the group of a leaf's entry i, or 0 if it has none, or if that is not known and the payload is not in memory.
+// readGroup returns the group of a leaf's entry i, or 0 if it has none, or if that is not known and
+// the payload is not in memory.
 func (q *Queue) readGroup(b *block, i int) uint64 {
 	e := &b.entries[i]
 	if e.state&noGroup != 0 || b.label(i).group != 0 || b.payload(i) == nil || q.state.GroupOf == nil {
@@ -59,7 +62,8 @@ func (q *Queue) readGroup(b *block, i int) uint64 {
 	return id
 }
 
-// sign gives a signature to message s, which is entry i of b and has its payload, unless it has a valid one.
+// sign gives a signature to message s, which is entry i of b and has its payload, unless it has a
+// valid one.
 func (q *Queue) sign(b *block, i int, s Seq) {
 	if b.signed != q.extras.signers {
 		b.signed = q.extras.signers
@@ -98,8 +102,9 @@ const (
 	paused // the work budget is used up; see State.Tired
 )
 
-// search returns the first available message of a priority, from s to last, for which stop is true. Without one, it returns the position
-// behind the last message that it has tested. stop must need only labels, because a whole leaf counts as one skipped message.
+// search returns the first available message of a priority, from s to last, for which stop is true.
+// Without one, it returns the position behind the last message that it has tested. stop must need
+// only labels, because a whole leaf counts as one skipped message.
 func (q *Queue) search(priority int, s, last Seq, stop func(b *block, i int, s Seq) bool) (Seq, searchResult) {
 	for {
 		first, ok := q.index.next(priority, s)

@@ -1,10 +1,12 @@
 package queue
 
-// A last-value queue dequeues a message in the batch that enqueues a newer one with the same value. It does so even if a consumer has the
-// older one, whose outcome then has no effect. Values are read from the payloads and not stored, so the queue scans the messages that it
-// has not proposed under its present key. A replica keeps no values: it follows the dequeues of its source.
+// A last-value queue dequeues a message in the batch that enqueues a newer one with the same value.
+// It does so even if a consumer has the older one, whose outcome then has no effect. Values are
+// read from the payloads and not stored, so the queue scans the messages that it has not proposed
+// under its present key. A replica keeps no values: it follows the dequeues of its source.
 
-// A Value is the hash of the value that a message has for [Definition.LastValueKey]. The zero value means that it has none.
+// A Value is the hash of the value that a message has for [Definition.LastValueKey]. The zero value
+// means that it has none.
 type Value [16]byte
 
 // lastValues is the index of a last-value queue.
@@ -42,8 +44,8 @@ type sharedKey struct {
 
 const maxSharedValues = 1024
 
-// ValueOfNew returns the value of a message that is about to be proposed, which is zero unless the queue keeps last values. It reads a
-// payload once for all its copies, because that may be costly.
+// ValueOfNew returns the value of a message that is about to be proposed, which is zero unless the
+// queue keeps last values. It reads a payload once for all its copies, because that may be costly.
 func (q *Queue) ValueOfNew(m *Message) Value {
 	if m.Shared == 0 || !q.KeepsLastValues() {
 		return q.valueOf(m.Payload)
@@ -74,7 +76,8 @@ func (q *Queue) ensureValues() *lastValues {
 	return q.extras.lastValues
 }
 
-// newestOf returns the message that has a value, and its size. It returns 0 if there is none, or its Dequeue is proposed.
+// newestOf returns the message that has a value, and its size. It returns 0 if there is none, or
+// its Dequeue is proposed.
 func (q *Queue) newestOf(v Value) (Seq, uint32) {
 	if x := q.values(); x != nil {
 		if s, ok := x.newest[v]; ok && !q.Leaving(s) {
@@ -101,7 +104,8 @@ func (q *Queue) checkLimitsFor(v Value, size uint32) Verdict {
 	return q.Definition.checkLimits(q.count, q.size, size)
 }
 
-// FitsValue returns whether a last-value queue has space for a message, in place of the one that it replaces.
+// FitsValue returns whether a last-value queue has space for a message, in place of the one that it
+// replaces.
 func (q *Queue) FitsValue(m *Message) Verdict {
 	if q.Definition.Ring || q.Definition.checkLimits(q.count, q.size, m.Size) == OK {
 		return OK
@@ -115,8 +119,8 @@ func (q *Queue) Replaces(m *Message) (Message, bool) {
 	return q.Get(old)
 }
 
-// addValue records that message s has the value v. If another has it too, it returns the older one, which the caller must remove.
-// Otherwise it returns 0.
+// addValue records that message s has the value v. If another has it too, it returns the older one,
+// which the caller must remove. Otherwise it returns 0.
 func (q *Queue) addValue(s Seq, v Value) (older Seq) {
 	x := q.ensureValues()
 	other := x.newest[v]
@@ -127,7 +131,8 @@ func (q *Queue) addValue(s Seq, v Value) (older Seq) {
 	return other
 }
 
-// forgetValue removes message s from the index. If it is withdrawn, the one that it has replaced is the newest again.
+// forgetValue removes message s from the index. If it is withdrawn, the one that it has replaced is
+// the newest again.
 func (x *lastValues) forgetValue(s Seq, withdrawn bool) {
 	m, ok := x.messages[s]
 	if delete(x.messages, s); !ok || x.newest[m.value] != s {
@@ -160,14 +165,16 @@ func (q *Queue) resetValues() {
 	}
 }
 
-// HasUnscanned reports whether [Queue.Scan] has work to do. Until it is done, consumers might get a message that a newer one replaces.
+// HasUnscanned reports whether [Queue.Scan] has work to do. Until it is done, consumers might get a
+// message that a newer one replaces.
 func (q *Queue) HasUnscanned() bool {
 	x := q.values()
 	return x != nil && x.unscanned != 0
 }
 
-// Scan reads the values of up to most messages, and calls remove for each message that a newer one replaces. It stops early at a payload
-// that is not in memory, and then reports that it is missing; see [Queue.MissingForScan]. HasUnscanned must be true.
+// Scan reads the values of up to most messages, and calls remove for each message that a newer one
+// replaces. It stops early at a payload that is not in memory, and then reports that it is missing;
+// see [Queue.MissingForScan]. HasUnscanned must be true.
 func (q *Queue) Scan(most int, remove func(Seq)) (scanned int, missing bool) {
 	x := q.values()
 	for ; scanned < most; scanned++ {

@@ -31,10 +31,11 @@ type Limits struct {
 	MaxSize, FlowStopSize, FlowResumeSize    *int64 // bytes
 }
 
-// Resolve writes the limits into d, whose Ring and LastValueKey must already be set. Limits that are not set come from the defaults. A ring queue
-// never fills up, so it has flow thresholds only if they are set explicitly. Nor has a last-value queue, whose senders replace messages.
-// Contradictory limits are an error that names the
-// attribute. ignored lists the resume thresholds that have no effect because there is no stop threshold.
+// Resolve writes the limits into d, whose Ring and LastValueKey must already be set. Limits that
+// are not set come from the defaults. A ring queue never fills up, so it has flow thresholds only
+// if they are set explicitly. Nor has a last-value queue, whose senders replace messages.
+// Contradictory limits are an error that names the attribute. ignored lists the resume thresholds
+// that have no effect because there is no stop threshold.
 func (l Limits) Resolve(d *Definition, def Defaults) (ignored []string, err error) {
 	if d.Ring || d.LastValueKey != "" {
 		def.FlowStop = 0
@@ -85,5 +86,6 @@ func valueOr(v *int64, otherwise int64) int64 {
 	return *v
 }
 
-// percent returns p percent of n without overflow. With more = 50 it rounds half up, and with 0 it rounds down.
+// percent returns p percent of n without overflow. With more = 50 it rounds half up, and with 0 it
+// rounds down.
 func percent(n, p, more int64) int64 { return n/100*p + (n%100*p+more)/100 }

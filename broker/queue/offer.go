@@ -8,14 +8,15 @@ import (
 // MostOffered bounds how many messages are examined for offers at once.
 const MostOffered = 2048
 
-// Offers reports whether a consumer gets a message only after its [Offer] is applied. From then on, the store records the message
-// as suspect, which is the correct state if another cluster member has to take over (AMQP 1.0 part 3 §3.2.1). A [Redeliver]
-// withdraws the offer.
+// Offers reports whether a consumer gets a message only after its [Offer] is applied. From then on,
+// the store records the message as suspect, which is the correct state if another cluster member
+// has to take over (AMQP 1.0 part 3 §3.2.1). A [Redeliver] withdraws the offer.
 func (q *Queue) Offers() bool {
 	return q.state.Offers && q.Definition.Durable && q.Definition.Role == Live && !q.gone && q.Definition.Forward.To == ""
 }
 
-// offer appends the Offer of message s to b and marks its entry e as offered, unless an offer was already proposed.
+// offer appends the Offer of message s to b and marks its entry e as offered, unless an offer was
+// already proposed.
 func (q *Queue) offer(b []Op, e *entry, s Seq) []Op {
 	if e.state&offering != 0 {
 		return b
@@ -40,8 +41,9 @@ func (q *Queue) pruneOffers() {
 	q.offers = slices.Compact(q.offers)
 }
 
-// Unclaimed returns the messages that were offered and that no consumer has acquired, and forgets them. It returns nil if the queue
-// no longer uses offers. It omits suspect messages: they stay marked in any case, and must remain available for a [Claim].
+// Unclaimed returns the messages that were offered and that no consumer has acquired, and forgets
+// them. It returns nil if the queue no longer uses offers. It omits suspect messages: they stay
+// marked in any case, and must remain available for a [Claim].
 func (q *Queue) Unclaimed() []Seq {
 	q.pruneOffers()
 	seqs := q.offers
@@ -55,9 +57,10 @@ func (q *Queue) Unclaimed() []Seq {
 	})
 }
 
-// OfferComing appends offers for messages whose Enqueue is not applied yet, as far as credit remains after the older messages.
-// While consumers keep up, one commit thus covers both the enqueue and the offer. It offers nothing while there are message
-// groups, because the credit may be that of a consumer which cannot have the message.
+// OfferComing appends offers for messages whose Enqueue is not applied yet, as far as credit
+// remains after the older messages. While consumers keep up, one commit thus covers both the
+// enqueue and the offer. It offers nothing while there are message groups, because the credit may
+// be that of a consumer which cannot have the message.
 func (q *Queue) OfferComing(b []Op, credit int) []Op {
 	if q.HasGroups() {
 		return b
@@ -75,12 +78,13 @@ func (q *Queue) OfferComing(b []Op, credit int) []Op {
 	return b
 }
 
-// Awaits reports whether the last Next found a message that must be offered first, and whether that offer is already proposed.
+// Awaits reports whether the last Next found a message that must be offered first, and whether that
+// offer is already proposed.
 func (c *Consumer) Awaits() (awaits, proposed bool) { return c.awaited != 0, c.proposed }
 
-// Offer appends to b the offers of the next count messages that c may take, without advancing c. It may stop early: after examining
-// MostOffered messages, at a payload that it needs and that is not in memory, or when the state is Tired. It always offers the
-// message that the last Next has found.
+// Offer appends to b the offers of the next count messages that c may take, without advancing c. It
+// may stop early: after examining MostOffered messages, at a payload that it needs and that is not
+// in memory, or when the state is Tired. It always offers the message that the last Next has found.
 func (c *Consumer) Offer(b []Op, count int) []Op {
 	q, ahead := c.queue, &cursors{}
 	if c.cursors != nil {

@@ -2,11 +2,12 @@ package queue
 
 import "math"
 
-// ID identifies a queue within its broker. It is not 0. A later queue may get the id of a deleted one.
+// ID identifies a queue within its broker. It is not 0. A later queue may get the id of a deleted
+// one.
 type ID uint32
 
-// Seq is the sequence number of a message in its queue, starting at 1. It is never reused, so a released message returns to its
-// original position.
+// Seq is the sequence number of a message in its queue, starting at 1. It is never reused, so a
+// released message returns to its original position.
 type Seq uint64
 
 // Kind says what an operation does.
@@ -57,8 +58,8 @@ type Op struct {
 
 // A Message is a queued message with its metadata.
 type Message struct {
-	// Payload is the encoded message as it arrived, without its delivery annotations. It is nil if it has to be read from the
-	// store.
+	// Payload is the encoded message as it arrived, without its delivery annotations. It is nil if
+	// it has to be read from the store.
 	Payload       []byte
 	Size          uint32 // length of the payload in bytes
 	DeliveryCount uint32 // failed deliveries, including those before the message arrived here
@@ -75,16 +76,18 @@ type Message struct {
 	Duplicate   uint64 // hash of the id for duplicate detection; 0 = none
 	Annotations []byte // encoded map of the message annotations that outcomes have added or changed, and of its [Delay]; nil = none
 
-	// Shared, unless 0, marks the copies of one published message, which have the same Payload. They are enqueued by one batch, and
-	// a store may keep their payload once. The value is unique within the broker. It has no meaning after the batch is applied.
+	// Shared, unless 0, marks the copies of one published message, which have the same Payload.
+	// They are enqueued by one batch, and a store may keep their payload once. The value is unique
+	// within the broker. It has no meaning after the batch is applied.
 	Shared uint64
 }
 
 // MaxSuspect is the highest value of [Message.Suspect].
 const MaxSuspect = 3
 
-// Counts returns what a store or a replica keeps of the counts in a Redeliver or Offer. The low 32 bits, which are all that older
-// releases read, have the delivery-count that consumers see. The higher bits say how much of it is [Message.Suspect].
+// Counts returns what a store or a replica keeps of the counts in a Redeliver or Offer. The low 32
+// bits, which are all that older releases read, have the delivery-count that consumers see. The
+// higher bits say how much of it is [Message.Suspect].
 func (op *Op) Counts() uint64 {
 	failed, suspect := op.DeliveryCount, op.Suspect
 	if op.Kind == Offer {
@@ -99,7 +102,8 @@ func SplitCounts(counts uint64) (failed uint32, suspect uint8) {
 	return uint32(counts) - uint32(suspect), suspect
 }
 
-// Fields is a set of optional parts of a payload. Knowing that one is absent saves parsing the payload at each delivery.
+// Fields is a set of optional parts of a payload. Knowing that one is absent saves parsing the
+// payload at each delivery.
 type Fields uint8
 
 // The fields.
@@ -108,7 +112,8 @@ const (
 	GroupField                      // group-id
 )
 
-// A ReleaseRule says whether it is a failed delivery when a consumer releases a message that it has released before.
+// A ReleaseRule says whether it is a failed delivery when a consumer releases a message that it has
+// released before.
 type ReleaseRule uint8
 
 // The rules.
@@ -118,15 +123,17 @@ const (
 	CountAlways                            // always counts, even if the message is then dropped
 )
 
-// A Definition is the configuration of a queue. All its numbers are absolute: percentage defaults are already resolved.
-// Small fields are next to each other because an idle queue may take 2 KB in all. Their order is that of the JSON text, whose digest
-// tells whether a section was edited, so a field that a section can set must keep its place.
+// A Definition is the configuration of a queue. All its numbers are absolute: percentage defaults
+// are already resolved. Small fields are next to each other because an idle queue may take 2 KB in
+// all. Their order is that of the JSON text, whose digest tells whether a section was edited, so a
+// field that a section can set must keep its place.
 type Definition struct {
 	Name    string
 	Durable bool // the queue's messages survive a restart; a crash may lose the latest transient ones
 
-	// Claims, in a Copy, means that the replica has requested the handover of its queue. In a Live queue, it means that the queue
-	// became live through such a handover, and so has all the source's messages.
+	// Claims, in a Copy, means that the replica has requested the handover of its queue. In a Live
+	// queue, it means that the queue became live through such a handover, and so has all the
+	// source's messages.
 	Claims bool `json:",omitempty"`
 
 	AckTimeout           uint32 `json:",omitzero" since:"4"` // milliseconds that a consumer may take for a message; 0 = no limit
@@ -167,9 +174,10 @@ type Definition struct {
 	Bridge Bridge `json:",omitzero"`           // only for the role Bridging
 	Access Access `json:",omitzero" since:"2"` // only for the role Log
 
-	// Missing and Until bound the sequence numbers [Missing, Until) that a sync has yet to bring from the source; both 0 = none.
-	// A replica that was promoted without a handover keeps in Missing where a sync that it has not heard of must start.
-	// In a Log, Until is 1 while a sync is being written.
+	// Missing and Until bound the sequence numbers [Missing, Until) that a sync has yet to bring
+	// from the source; both 0 = none. A replica that was promoted without a handover keeps in
+	// Missing where a sync that it has not heard of must start. In a Log, Until is 1 while a sync
+	// is being written.
 	Missing, Until Seq `json:",omitempty"`
 	// Came lists the ranges within [Missing, Until) that a sync must skip. For a Counting queue,
 	// these are the messages that have already arrived between two gaps. For a promoted queue, they
@@ -178,7 +186,8 @@ type Definition struct {
 	Came *[][2]Seq `json:",omitempty"`
 }
 
-// Forward is the part of a definition that makes a queue move its messages to another queue or topic.
+// Forward is the part of a definition that makes a queue move its messages to another queue or
+// topic.
 type Forward struct {
 	To   string // the address; "" = the queue does not forward
 	User string `json:",omitempty"` // the user who set To, whose quotas apply at the target; "" = the configuration

@@ -1,7 +1,7 @@
 package queue
 
-// InCredit reports whether the sender's next message is covered by credit, including revoked credit that the peer may
-// not know about yet.
+// InCredit reports whether the sender's next message is covered by credit, including revoked credit
+// that the peer may not know about yet.
 func (s *Sender) InCredit() bool { return s.reserved > 0 }
 
 // issued returns the credit that all senders currently hold.
@@ -10,9 +10,10 @@ func (g *Budget) issued() int64 { return g.reserved - g.revoked }
 // HasIssued reports whether a sender holds credit.
 func (g *Budget) HasIssued() bool { return g.issued() > 0 }
 
-// balanceOvercommitted is Balance for a budget with Overcommit whose queue is not stopped. Active senders share the free space
-// equally, regardless of the credit that other senders hold. Any other sender gets a share of the space that no credit covers yet.
-// Each gets at least one credit while the queue has space.
+// balanceOvercommitted is Balance for a budget with Overcommit whose queue is not stopped. Active
+// senders share the free space equally, regardless of the credit that other senders hold. Any other
+// sender gets a share of the space that no credit covers yet. Each gets at least one credit while
+// the queue has space.
 func (g *Budget) balanceOvercommitted(b []*Sender, room, now int64) []*Sender {
 	g.full = room <= 0
 	if now-g.lastIdleCheck >= idleCreditTimeout {
@@ -40,9 +41,9 @@ func (g *Budget) balanceOvercommitted(b []*Sender, room, now int64) []*Sender {
 // ignoresSpace reports whether the credit of s is independent of the queue's free space.
 func (g *Budget) ignoresSpace(s *Sender) bool { return g.HardLimit && s.Refusable }
 
-// trimIdle reduces the credit of idle senders: to none at a full queue, or to one if the credit issued exceeds room by more than
-// one per sender. It appends those senders to b. It also marks idle senders inactive, and frees their revoked credit after
-// revokeTimeout.
+// trimIdle reduces the credit of idle senders: to none at a full queue, or to one if the credit
+// issued exceeds room by more than one per sender. It appends those senders to b. It also marks
+// idle senders inactive, and frees their revoked credit after revokeTimeout.
 func (g *Budget) trimIdle(b []*Sender, room, now int64) []*Sender {
 	excess := g.issued()-int64(len(g.senders)) > room
 	for _, s := range g.senders {

@@ -6,8 +6,8 @@ import (
 	"math"
 )
 
-// A Queue holds messages in arrival order, and the consumers that take them. Its depth and flow state already include the effect of
-// proposed operations that are not applied yet.
+// A Queue holds messages in arrival order, and the consumers that take them. Its depth and flow
+// state already include the effect of proposed operations that are not applied yet.
 type Queue struct {
 	Definition *Definition // never modified in place; [Queue.Set] replaces it
 	ID         ID
@@ -28,8 +28,9 @@ type Queue struct {
 	leaving     int64 // messages whose Dequeue is proposed and not applied yet
 	stats       counters
 
-	// Changes to flow and Definition take effect when they are proposed. The counters below are the numbers of proposed SetFlow and
-	// Set operations, so that applying those does not undo a later proposal.
+	// Changes to flow and Definition take effect when they are proposed. The counters below are the
+	// numbers of proposed SetFlow and Set operations, so that applying those does not undo a later
+	// proposal.
 	flow           flowState
 	pendingFlowOps int32
 	pendingSetOps  int32
@@ -46,8 +47,8 @@ type Queue struct {
 	offers    []Seq       // offered messages that may not have been acquired; see Unclaimed
 }
 
-// Stats is the depth of a queue and its counters. The counters start at 0 when the process starts, except FlowStoppedCount, which
-// is stored.
+// Stats is the depth of a queue and its counters. The counters start at 0 when the process starts,
+// except FlowStoppedCount, which is stored.
 type Stats struct {
 	Count, Size      int64 // messages, bytes
 	Acquired         int64 // messages that consumers have acquired
@@ -100,7 +101,8 @@ func (q *Queue) Stats() Stats {
 // Available returns how many messages are neither acquired by a consumer nor delayed.
 func (q *Queue) Available() int64 { return max(0, q.count-q.stats.Acquired-q.stats.Scheduled) }
 
-// Turnover returns how many messages have entered the queue, including proposed ones, and how many have a Dequeue that is not applied yet.
+// Turnover returns how many messages have entered the queue, including proposed ones, and how many
+// have a Dequeue that is not applied yet.
 func (q *Queue) Turnover() (inserted, leaving int64) { return q.inserted, q.leaving }
 
 // Unsettled returns how many of the acquired messages are neither leaving nor set aside.
@@ -124,8 +126,8 @@ func (q *Queue) Gone() bool { return q.gone }
 // Last returns the highest sequence number used so far.
 func (q *Queue) Last() Seq { return q.nextSeq - 1 }
 
-// Room returns how many more messages MaxCount allows, or math.MaxInt64 for a ring queue, a last-value queue or one without
-// MaxCount. Proposed messages count as enqueued.
+// Room returns how many more messages MaxCount allows, or math.MaxInt64 for a ring queue, a
+// last-value queue or one without MaxCount. Proposed messages count as enqueued.
 func (q *Queue) Room() int64 {
 	if q.Definition.MaxCount == 0 || q.Definition.Ring || q.KeepsLastValues() {
 		return math.MaxInt64
@@ -153,12 +155,14 @@ const (
 	Gone              // the queue was deleted
 )
 
-// Propose appends the operations that enqueue a message at the end of the queue; a full ring queue first drops its oldest messages.
-// Unless the verdict is OK, it appends nothing. The message must not change until the operations are applied; after that, only its
-// Payload and Annotations are still referenced.
+// Propose appends the operations that enqueue a message at the end of the queue; a full ring queue
+// first drops its oldest messages. Unless the verdict is OK, it appends nothing. The message must
+// not change until the operations are applied; after that, only its Payload and Annotations are
+// still referenced.
 func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) { return q.ProposeBeyond(b, m, false) }
 
-// ProposeBeyond is Propose. With overfill, a full queue refuses only a message that it would also refuse when empty.
+// ProposeBeyond is Propose. With overfill, a full queue refuses only a message that it would also
+// refuse when empty.
 func (q *Queue) ProposeBeyond(b []Op, m *Message, overfill bool) ([]Op, Verdict) {
 	d := q.Definition
 	if q.gone {
@@ -192,8 +196,8 @@ func (q *Queue) ProposeBeyond(b []Op, m *Message, overfill bool) ([]Op, Verdict)
 	return q.enqueue(b, s, m, value), OK
 }
 
-// enqueue inserts a proposed message and appends its operations. The one that it replaces is dequeued afterwards, so a replica that has
-// only a part of the batch never lacks both.
+// enqueue inserts a proposed message and appends its operations. The one that it replaces is
+// dequeued afterwards, so a replica that has only a part of the batch never lacks both.
 func (q *Queue) enqueue(b []Op, s Seq, m *Message, v Value) []Op {
 	q.insert(s, m, enqueuing)
 	b = append(b, Op{Kind: Enqueue, Queue: q.ID, Seq: s, Message: m})
@@ -212,8 +216,9 @@ func (q *Queue) Remembers(id uint64) bool {
 	return proposed || q.duplicates.has(id)
 }
 
-// Fits checks whether the queue has space for count more messages of size bytes in total. longest is the size of the largest.
-// For a last-value queue, that also depends on their values; see [Queue.FitsValue].
+// Fits checks whether the queue has space for count more messages of size bytes in total. longest
+// is the size of the largest. For a last-value queue, that also depends on their values; see
+// [Queue.FitsValue].
 func (q *Queue) Fits(count, size int64, longest uint32) Verdict {
 	switch d := q.Definition; {
 	case q.gone:
@@ -225,15 +230,15 @@ func (q *Queue) Fits(count, size int64, longest uint32) Verdict {
 	}
 }
 
-// Reserve sets space aside for messages that will be proposed later, so that other messages cannot take it. Before proposing each
-// of them, the caller returns its space by passing negative numbers.
+// Reserve sets space aside for messages that will be proposed later, so that other messages cannot
+// take it. Before proposing each of them, the caller returns its space by passing negative numbers.
 func (q *Queue) Reserve(count, size int64) {
 	q.count += count
 	q.size += size
 }
 
-// displace makes space for size bytes in a ring queue by dropping the oldest messages. That includes acquired messages, because a
-// stalled consumer would otherwise keep new messages out.
+// displace makes space for size bytes in a ring queue by dropping the oldest messages. That
+// includes acquired messages, because a stalled consumer would otherwise keep new messages out.
 func (q *Queue) displace(b []Op, size uint32) []Op {
 	for s, ok := q.index.next(anyState, 0); ok && q.Definition.checkLimits(q.count, q.size, size) != OK; s, ok = q.index.next(anyState, s+1) {
 		b = q.Remove(b, s, Displaced)
@@ -241,8 +246,8 @@ func (q *Queue) displace(b []Op, size uint32) []Op {
 	return b
 }
 
-// Trim appends operations that drop the oldest messages of a ring queue until it fits its new definition d. It drops no more than
-// most messages; done reports that the queue fits.
+// Trim appends operations that drop the oldest messages of a ring queue until it fits its new
+// definition d. It drops no more than most messages; done reports that the queue fits.
 func (q *Queue) Trim(b []Op, d *Definition, most int) (_ []Op, done bool) {
 	if !d.Ring || q.gone {
 		return b, true
@@ -256,8 +261,8 @@ func (q *Queue) Trim(b []Op, d *Definition, most int) (_ []Op, done bool) {
 	return b, true
 }
 
-// Set appends the operations that replace the queue's definition. The new definition takes effect at once. Set fails if the queue
-// is deleted, or if d changes its name or durability.
+// Set appends the operations that replace the queue's definition. The new definition takes effect
+// at once. Set fails if the queue is deleted, or if d changes its name or durability.
 func (q *Queue) Set(b []Op, d *Definition) ([]Op, error) {
 	if q.gone {
 		return b, errors.New("the queue is deleted")
@@ -284,8 +289,8 @@ func (q *Queue) define(d *Definition) {
 	}
 }
 
-// Remove appends the operations that dequeue a message permanently. It appends nothing if the message is already gone, as when a
-// ring queue has dropped a message that a consumer had acquired.
+// Remove appends the operations that dequeue a message permanently. It appends nothing if the
+// message is already gone, as when a ring queue has dropped a message that a consumer had acquired.
 func (q *Queue) Remove(b []Op, s Seq, r Reason) []Op {
 	blk, i := q.index.find(s)
 	if blk == nil || q.gone || blk.entries[i].state&dequeuing != 0 {
@@ -302,16 +307,17 @@ func (q *Queue) Remove(b []Op, s Seq, r Reason) []Op {
 	return q.Flow(append(b, Op{Kind: Dequeue, Queue: q.ID, Seq: s, Reason: r}))
 }
 
-// Modify appends the operation that updates a message after a delivery: failed increments its delivery count, and annotations,
-// unless nil, replace its Annotations. The message stays acquired; the caller releases it when the operation is applied. If a
-// failed message reaches MaxDeliveryAttempts, Modify appends nothing and reports exhausted: the caller must dead-letter it. It also
-// appends nothing if the message is gone.
+// Modify appends the operation that updates a message after a delivery: failed increments its
+// delivery count, and annotations, unless nil, replace its Annotations. The message stays acquired;
+// the caller releases it when the operation is applied. If a failed message reaches
+// MaxDeliveryAttempts, Modify appends nothing and reports exhausted: the caller must dead-letter
+// it. It also appends nothing if the message is gone.
 func (q *Queue) Modify(b []Op, s Seq, failed bool, annotations []byte) (_ []Op, exhausted bool) {
 	return q.ModifyAt(b, s, failed, annotations, 0)
 }
 
-// ModifyAt is Modify, but also delays a failed message by the queue's Backoff, counted from now in Unix milliseconds. If now is 0,
-// there is no delay.
+// ModifyAt is Modify, but also delays a failed message by the queue's Backoff, counted from now in
+// Unix milliseconds. If now is 0, there is no delay.
 func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int64) (_ []Op, exhausted bool) {
 	blk, i := q.index.find(s)
 	if blk == nil || q.gone || blk.entries[i].state&dequeuing != 0 {
@@ -337,8 +343,9 @@ func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int
 	return append(b, op), false
 }
 
-// Postpone appends the operation that delays an acquired message as after the given number of failed deliveries. If failed is set,
-// it counts one, even beyond the delivery limit. now is in Unix milliseconds. It appends nothing if the message is gone.
+// Postpone appends the operation that delays an acquired message as after the given number of
+// failed deliveries. If failed is set, it counts one, even beyond the delivery limit. now is in
+// Unix milliseconds. It appends nothing if the message is gone.
 func (q *Queue) Postpone(b []Op, s Seq, failed bool, failures uint32, now int64) []Op {
 	ops, _ := q.Modify(b, s, false, nil)
 	if len(ops) == len(b) {
@@ -355,7 +362,8 @@ func (q *Queue) Postpone(b []Op, s Seq, failed bool, failures uint32, now int64)
 	return ops
 }
 
-// annotate gives a message its stored annotations. It ends any current delay, and starts the one that they include, if any.
+// annotate gives a message its stored annotations. It ends any current delay, and starts the one
+// that they include, if any.
 func (q *Queue) annotate(b *block, i int, s Seq, stored []byte) {
 	d, annotations := SplitDelay(stored)
 	q.setAnnotations(s, annotations)
@@ -367,7 +375,8 @@ func (q *Queue) annotate(b *block, i int, s Seq, stored []byte) {
 	}
 }
 
-// Get returns a message in any state, or false if the queue does not have it. Its Payload is nil if only the store has it.
+// Get returns a message in any state, or false if the queue does not have it. Its Payload is nil if
+// only the store has it.
 func (q *Queue) Get(s Seq) (Message, bool) {
 	b, i := q.index.find(s)
 	if b == nil {
@@ -385,8 +394,8 @@ func (q *Queue) GetWaiting(s Seq) (Message, bool) {
 	return q.messageAt(b, i, s), true
 }
 
-// Waiting yields the available and the delayed messages in arrival order, starting at from. The caller may change the queue during
-// the iteration.
+// Waiting yields the available and the delayed messages in arrival order, starting at from. The
+// caller may change the queue during the iteration.
 func (q *Queue) Waiting(from Seq) iter.Seq2[Seq, Message] {
 	return func(yield func(Seq, Message) bool) {
 		for s, ok := q.index.nextWaiting(from); ok; s, ok = q.index.nextWaiting(s + 1) {
@@ -398,8 +407,8 @@ func (q *Queue) Waiting(from Seq) iter.Seq2[Seq, Message] {
 	}
 }
 
-// Transient yields the messages that are not durable, in arrival order, as if all proposed operations were applied. The caller may change
-// the queue during the iteration.
+// Transient yields the messages that are not durable, in arrival order, as if all proposed
+// operations were applied. The caller may change the queue during the iteration.
 func (q *Queue) Transient() iter.Seq2[Seq, Message] { return q.TransientFrom(0) }
 
 // TransientFrom is [Queue.Transient], starting at from.
@@ -414,8 +423,8 @@ func (q *Queue) TransientFrom(from Seq) iter.Seq2[Seq, Message] {
 	}
 }
 
-// Expired returns an available message whose TTL has passed at now, in Unix milliseconds, for the caller to remove. It returns
-// false if there is none.
+// Expired returns an available message whose TTL has passed at now, in Unix milliseconds, for the
+// caller to remove. It returns false if there is none.
 func (q *Queue) Expired(now int64) (Seq, bool) {
 	return q.findExpired(now, false)
 }
@@ -433,8 +442,8 @@ func (q *Queue) findExpired(now int64, unlessSuspect bool) (Seq, bool) {
 	return q.index.root.findExpired(now, unlessSuspect)
 }
 
-// NextExpiry returns when to call Expired next, in Unix milliseconds: no available message expires earlier. It returns 0 if none of
-// them expires.
+// NextExpiry returns when to call Expired next, in Unix milliseconds: no available message expires
+// earlier. It returns 0 if none of them expires.
 func (q *Queue) NextExpiry() int64 {
 	if q.index.root == nil || q.index.root.soonest == never {
 		return 0
@@ -442,8 +451,9 @@ func (q *Queue) NextExpiry() int64 {
 	return q.index.root.soonest
 }
 
-// insert adds a message to the index in state st, counts it, and starts the delay in its annotations, if any. It returns the leaf
-// and the index in its entries. It does not make the message available.
+// insert adds a message to the index in state st, counts it, and starts the delay in its
+// annotations, if any. It returns the leaf and the index in its entries. It does not make the
+// message available.
 func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	if m.Durable {
 		st |= durable
@@ -469,15 +479,16 @@ func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	return b, i
 }
 
-// uncountSettling decrements q.settling if e is both acquired and being dequeued. Call it before either flag is cleared.
+// uncountSettling decrements q.settling if e is both acquired and being dequeued. Call it before
+// either flag is cleared.
 func (q *Queue) uncountSettling(e *entry) {
 	if e.state&(acquired|dequeuing) == acquired|dequeuing {
 		q.settling--
 	}
 }
 
-// deleteEntry removes an unavailable message from the index, with its delay, group membership, payload and annotations. It does not
-// change count or size.
+// deleteEntry removes an unavailable message from the index, with its delay, group membership,
+// payload and annotations. It does not change count or size.
 func (q *Queue) deleteEntry(b *block, i int, s Seq) {
 	if b.entries[i].state&delayed != 0 {
 		q.forgetDelay(b, s)
@@ -518,7 +529,8 @@ func (q *Queue) makeAvailable(b *block, i int, s Seq) {
 	}
 }
 
-// messageAt returns message s, entry i of leaf b. The annotations of a delayed message include its delay.
+// messageAt returns message s, entry i of leaf b. The annotations of a delayed message include its
+// delay.
 func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 	e := &b.entries[i]
 	m := Message{

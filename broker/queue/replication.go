@@ -26,15 +26,17 @@ const (
 	AllEvents        // all changes: the replica mirrors the queue
 )
 
-// A Feed identifies the source queue, and its log, whose sequence numbers a replicated queue uses. In a Log, Origin is the log's
-// own random id. For one of the broker's records, see [Definition.RecordVersion].
+// A Feed identifies the source queue, and its log, whose sequence numbers a replicated queue uses.
+// In a Log, Origin is the log's own random id. For one of the broker's records, see
+// [Definition.RecordVersion].
 type Feed struct {
 	Bridge string // name of the Bridging queue; it is kept when a replica becomes Live
 	Origin string
 	Queue  ID
 }
 
-// A Bridge is the configuration and position of a bridge, which fetches the events of a log at another site.
+// A Bridge is the configuration and position of a bridge, which fetches the events of a log at
+// another site.
 type Bridge struct {
 	Source    string // address of the log
 	Connector string // the connector that leads to the log; "" = the log is in this router network
@@ -61,26 +63,30 @@ const (
 	GapResynced              // fetch the contents of the queues again
 )
 
-// promotionGap is how far a replica's sequence number jumps when it is promoted. Messages still in flight from its source then sort
-// before the new ones.
+// promotionGap is how far a replica's sequence number jumps when it is promoted. Messages still in
+// flight from its source then sort before the new ones.
 const promotionGap = 1 << 40
 
 // EpochLength is the number of sequence numbers in one epoch.
 const EpochLength Seq = promotionGap
 
-// Epoch returns a number that each promotion raises. Of two copies of a queue, the one that was promoted last has the higher.
+// Epoch returns a number that each promotion raises. Of two copies of a queue, the one that was
+// promoted last has the higher.
 func (q *Queue) Epoch() uint32 { return uint32(q.nextSeq / EpochLength) }
 
-// Succeeds reports whether the queue was promoted later than a queue at another site whose next sequence number is next.
+// Succeeds reports whether the queue was promoted later than a queue at another site whose next
+// sequence number is next.
 func (q *Queue) Succeeds(next Seq) bool { return q.nextSeq > next+promotionGap/2 }
 
 // Next returns the sequence number that the next message gets.
 func (q *Queue) Next() Seq { return q.nextSeq }
 
-// From returns the lowest sequence number, at least s, of a message in any state, or false if there is none.
+// From returns the lowest sequence number, at least s, of a message in any state, or false if there
+// is none.
 func (q *Queue) From(s Seq) (Seq, bool) { return q.index.next(anyState, s) }
 
-// Ranges returns the first ranges of consecutive messages in [from, until), up to most of them, and never nil.
+// Ranges returns the first ranges of consecutive messages in [from, until), up to most of them, and
+// never nil.
 func (q *Queue) Ranges(from, until Seq, most int) [][2]Seq {
 	all := [][2]Seq{}
 	for s, ok := q.From(from); ok && s < until; s, ok = q.From(s + 1) {
@@ -101,7 +107,8 @@ func (q *Queue) Leaving(s Seq) bool {
 	return b == nil || b.entries[i].state&dequeuing != 0
 }
 
-// HasProposals reports whether the Enqueue or Dequeue of a message is proposed and not applied yet. It visits every message.
+// HasProposals reports whether the Enqueue or Dequeue of a message is proposed and not applied yet.
+// It visits every message.
 func (q *Queue) HasProposals() bool {
 	for s, ok := q.From(0); ok; s, ok = q.From(s + 1) {
 		if b, i := q.index.find(s); b.entries[i].state&(enqueuing|dequeuing) != 0 {
@@ -111,8 +118,9 @@ func (q *Queue) HasProposals() bool {
 	return false
 }
 
-// Place inserts a message at sequence number s, ignoring the limits, and appends the operations that make it available. It does
-// nothing if s is in use or the queue is deleted. A last-value queue keeps the message with the higher number.
+// Place inserts a message at sequence number s, ignoring the limits, and appends the operations
+// that make it available. It does nothing if s is in use or the queue is deleted. A last-value
+// queue keeps the message with the higher number.
 func (q *Queue) Place(b []Op, s Seq, m *Message) []Op {
 	if there, _ := q.index.find(s); there != nil || q.gone {
 		return b
@@ -121,15 +129,17 @@ func (q *Queue) Place(b []Op, s Seq, m *Message) []Op {
 	return q.enqueue(b, s, m, q.valueOf(m.Payload))
 }
 
-// Advance makes later messages get sequence numbers above s, and appends the operation that records this.
+// Advance makes later messages get sequence numbers above s, and appends the operation that records
+// this.
 func (q *Queue) Advance(b []Op, s Seq) []Op {
 	q.nextSeq = max(q.nextSeq, s+1)
 	return append(b, Op{Kind: Advance, Queue: q.ID, Seq: s})
 }
 
-// SetRole changes the queue's role and appends the operations that record this. A replica that becomes Live skips a range of
-// sequence numbers, to leave space for the messages still in flight from its source. A former queue skips two, to get ahead
-// of the replica that had replaced it. The position within the epoch stays the same.
+// SetRole changes the queue's role and appends the operations that record this. A replica that
+// becomes Live skips a range of sequence numbers, to leave space for the messages still in flight
+// from its source. A former queue skips two, to get ahead of the replica that had replaced it. The
+// position within the epoch stays the same.
 func (q *Queue) SetRole(b []Op, r Role) []Op {
 	d := *q.Definition
 	if d.Role == Copy && r == Live {
@@ -142,8 +152,9 @@ func (q *Queue) SetRole(b []Op, r Role) []Op {
 	return b
 }
 
-// RecordSuspects appends the operations that record which messages a consumer may have had: the suspect and the acquired ones. No other
-// Redeliver may be pending, because these operations would undo it.
+// RecordSuspects appends the operations that record which messages a consumer may have had: the
+// suspect and the acquired ones. No other Redeliver may be pending, because these operations would
+// undo it.
 func (q *Queue) RecordSuspects(b []Op) []Op {
 	for s, ok := q.From(0); ok; s, ok = q.From(s + 1) {
 		blk, i := q.index.find(s)
@@ -169,7 +180,8 @@ func (q *Queue) Claim(b []Op, claims bool) []Op {
 	return b
 }
 
-// Full reports whether one more message of size bytes would exceed a limit. A ring queue is never full.
+// Full reports whether one more message of size bytes would exceed a limit. A ring queue is never
+// full.
 func (q *Queue) Full(size uint32) bool {
 	return !q.Definition.Ring && q.Definition.checkLimits(q.count, q.size, size) != OK
 }

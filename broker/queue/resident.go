@@ -14,11 +14,12 @@ const (
 	annotationOverhead = 64 // for each message with added annotations
 )
 
-// storedOverhead is the disk space that a stored message is counted with besides its payload, in bytes.
+// storedOverhead is the disk space that a stored message is counted with besides its payload, in
+// bytes.
 const storedOverhead = 64
 
-// Resident returns roughly how many bytes of memory the queue's contents take. It excludes stored payloads, which [State.Memory]
-// bounds.
+// Resident returns roughly how many bytes of memory the queue's contents take. It excludes stored
+// payloads, which [State.Memory] bounds.
 func (q *Queue) Resident() int64 {
 	n := q.resident + q.AnnotationSize() + idOverhead*int64(len(q.duplicates.all())) + delayOverhead*q.stats.Scheduled + labelOverhead*int64(q.index.labels)
 	if t := q.groups; t != nil {
@@ -40,7 +41,8 @@ func (q *Queue) footprint(durable bool, size uint32) int64 {
 	return entryOverhead + payloadOverhead + int64(size)
 }
 
-// Stored returns roughly how many bytes of disk space the queue's messages take. A payload that queues share counts in each of them.
+// Stored returns roughly how many bytes of disk space the queue's messages take. A payload that
+// queues share counts in each of them.
 func (q *Queue) Stored() int64 { return q.stored }
 
 // StoredFootprint returns how much a message would add to [Queue.Stored].

@@ -2,14 +2,16 @@ package queue
 
 import "slices"
 
-// Consumers with the same Match skip the same messages, unless they own groups or have exclusions. So each can start where the furthest of
-// them, their scout, has stopped, and a message is skipped once for all of them.
+// Consumers with the same Match skip the same messages, unless they own groups or have exclusions.
+// So each can start where the furthest of them, their scout, has stopped, and a message is skipped
+// once for all of them.
 
 // maxCopiedVisits bounds the cost of taking over a scout's cursors.
 const maxCopiedVisits = 128
 
-// Follow moves c to the position of scout, if that is further and passes no message that c may take. scout must have the same Match, and
-// may be nil or detached. Follow returns the scout for the next call.
+// Follow moves c to the position of scout, if that is further and passes no message that c may
+// take. scout must have the same Match, and may be nil or detached. Follow returns the scout for
+// the next call.
 func (c *Consumer) Follow(scout *Consumer) *Consumer {
 	switch {
 	case scout == nil || scout == c || scout.cursors == nil || scout.HasExclusions():
@@ -36,7 +38,8 @@ func (c *Consumer) Follow(scout *Consumer) *Consumer {
 	return c
 }
 
-// progress returns a measure of how far the cursors are, and the number of their visits. at may be nil.
+// progress returns a measure of how far the cursors are, and the number of their visits. at may be
+// nil.
 func (at *cursors) progress() (sum Seq, visits int) {
 	for p := 0; at != nil && p < len(at); p++ {
 		sum, visits = sum+at[p].next, visits+len(at[p].revisit)

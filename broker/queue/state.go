@@ -6,27 +6,32 @@ import (
 	"slices"
 )
 
-// A State holds all queues of one broker. [State.Apply] changes it. The methods that propose operations, here and on a [Queue],
-// only mark them as pending, so that limits are enforced while earlier operations are being stored. Operations must be applied once
-// each, in the order in which they were proposed, or else withdrawn at once.
+// A State holds all queues of one broker. [State.Apply] changes it. The methods that propose
+// operations, here and on a [Queue], only mark them as pending, so that limits are enforced while
+// earlier operations are being stored. Operations must be applied once each, in the order in which
+// they were proposed, or else withdrawn at once.
 //
 // The zero value has no queues.
 type State struct {
-	// Memory is roughly how many bytes of stored payloads are cached in memory; 0 = all of them. Beyond that, only payloads that
-	// consumers are about to get are loaded. It must be set before there are queues.
+	// Memory is roughly how many bytes of stored payloads are cached in memory; 0 = all of them.
+	// Beyond that, only payloads that consumers are about to get are loaded. It must be set before
+	// there are queues.
 	Memory int64
 
 	// Patience is a work budget: how many messages consumers may skip between two calls of Refresh;
 	// 0 = no limit. See Tired.
 	Patience int
 
-	// Offers makes durable queues record each delivery before the consumer gets it. See [Queue.Offers].
+	// Offers makes durable queues record each delivery before the consumer gets it. See
+	// [Queue.Offers].
 	Offers bool
 
-	// GroupOf returns a hash of a payload's group-id, or 0 if it has none. The result is stored. With nil there are no groups.
+	// GroupOf returns a hash of a payload's group-id, or 0 if it has none. The result is stored.
+	// With nil there are no groups.
 	GroupOf func(payload []byte) uint64
 
-	// ValueOf returns the value that a payload has in a queue with that definition. With nil there are no last-value queues.
+	// ValueOf returns the value that a payload has in a queue with that definition. With nil there
+	// are no last-value queues.
 	ValueOf func(payload []byte, d *Definition) Value
 
 	sharedValues map[sharedKey]Value // caches the results of Queue.ValueOfNew for the copies of a published message
@@ -47,7 +52,8 @@ func (s *State) Refresh() { s.skipped = 0 }
 // Spend counts the work of a [Consumer.Match] as if consumers had skipped that many messages.
 func (s *State) Spend(messages int) { s.skipped += messages }
 
-// Tired reports whether consumers have skipped Patience messages. [Consumer.Next] then finds nothing until the next Refresh.
+// Tired reports whether consumers have skipped Patience messages. [Consumer.Next] then finds
+// nothing until the next Refresh.
 func (s *State) Tired() bool { return s.Patience > 0 && s.skipped >= s.Patience }
 
 // Queue returns the queue of that name, or nil.
@@ -67,8 +73,9 @@ func (s *State) All() []*Queue {
 	return s.sorted
 }
 
-// Declare proposes a new queue: it appends the operation to b and returns the queue, which keeps d. It fails if the name is in use.
-// The queue takes messages at once, but its creation should be confirmed only once the operation is applied.
+// Declare proposes a new queue: it appends the operation to b and returns the queue, which keeps d.
+// It fails if the name is in use. The queue takes messages at once, but its creation should be
+// confirmed only once the operation is applied.
 func (s *State) Declare(b []Op, d *Definition) ([]Op, *Queue, error) {
 	if s.names[d.Name] != nil {
 		return b, nil, fmt.Errorf("the queue %q already exists", d.Name)
@@ -77,7 +84,8 @@ func (s *State) Declare(b []Op, d *Definition) ([]Op, *Queue, error) {
 	return append(b, Op{Kind: Declare, Queue: q.ID, Seq: 1, Definition: d}), q, nil
 }
 
-// nextID returns the next id that no queue has. After the highest id it starts again at 1, because the store uses 0 for shared payloads.
+// nextID returns the next id that no queue has. After the highest id it starts again at 1, because
+// the store uses 0 for shared payloads.
 func (s *State) nextID() ID {
 	s.lastID++
 	for s.lastID == 0 || s.queues[s.lastID] != nil {
@@ -86,8 +94,8 @@ func (s *State) nextID() ID {
 	return s.lastID
 }
 
-// Delete proposes to delete the queue with its messages, and appends the operation to b unless the queue is already deleted. Its
-// name is free at once, and it accepts no more proposals.
+// Delete proposes to delete the queue with its messages, and appends the operation to b unless the
+// queue is already deleted. Its name is free at once, and it accepts no more proposals.
 func (s *State) Delete(b []Op, q *Queue) []Op {
 	if q.gone {
 		return b
@@ -108,7 +116,8 @@ func (s *State) add(id ID, d *Definition) *Queue {
 	return q
 }
 
-// markDeleted marks q as deleted and frees its name. It stays registered by id until the Delete is applied.
+// markDeleted marks q as deleted and frees its name. It stays registered by id until the Delete is
+// applied.
 func (s *State) markDeleted(q *Queue) {
 	q.gone = true
 	if s.names[q.Definition.Name] == q {
@@ -117,8 +126,9 @@ func (s *State) markDeleted(q *Queue) {
 	}
 }
 
-// Apply applies operations to the state. They need not have been proposed here: operations from another cluster member or from a
-// store give the same state. Apply retains the payloads and definitions in ops, and nothing else.
+// Apply applies operations to the state. They need not have been proposed here: operations from
+// another cluster member or from a store give the same state. Apply retains the payloads and
+// definitions in ops, and nothing else.
 func (s *State) Apply(ops []Op) {
 	var q *Queue
 	for i := range ops {
@@ -163,8 +173,9 @@ func (s *State) Apply(ops []Op) {
 	}
 }
 
-// Abandon handles proposed operations that the store has failed to commit. It undoes enqueues and dequeues, ignores redeliveries,
-// and applies the rest. Unlike with Withdraw, other operations may have been proposed since.
+// Abandon handles proposed operations that the store has failed to commit. It undoes enqueues and
+// dequeues, ignores redeliveries, and applies the rest. Unlike with Withdraw, other operations may
+// have been proposed since.
 func (s *State) Abandon(ops []Op) {
 	for i := range ops {
 		op := &ops[i]
@@ -183,8 +194,8 @@ func (s *State) Abandon(ops []Op) {
 	}
 }
 
-// Withdraw undoes the enqueues, dequeues and flow changes in ops, which must be the most recently proposed operations. It ignores
-// other kinds.
+// Withdraw undoes the enqueues, dequeues and flow changes in ops, which must be the most recently
+// proposed operations. It ignores other kinds.
 func (s *State) Withdraw(ops []Op) {
 	for i := len(ops) - 1; i >= 0; i-- {
 		op := &ops[i]

@@ -1,7 +1,7 @@
 package queue
 
-// Topic is the part of a definition that makes it a topic. A topic holds no messages: it copies them to its subscriptions, which
-// have the other settings of its definition.
+// Topic is the part of a definition that makes it a topic. A topic holds no messages: it copies
+// them to its subscriptions, which have the other settings of its definition.
 type Topic struct {
 	Enabled       bool
 	Drop          bool  `json:",omitempty"` // a full subscription loses messages instead of blocking publishers

@@ -1,10 +1,12 @@
 package queue
 
-// A Watcher sees each message that becomes available, on behalf of consumers that are [Consumer.Exhausted] and are not asked again until
-// there may be a message for them. A queue has at most one.
+// A Watcher sees each message that becomes available, on behalf of consumers that are
+// [Consumer.Exhausted] and are not asked again until there may be a message for them. A queue has
+// at most one.
 type Watcher struct{ c Consumer }
 
-// Watch returns a watcher for the messages that become available from now on. The caller must close it.
+// Watch returns a watcher for the messages that become available from now on. The caller must close
+// it.
 func (q *Queue) Watch() *Watcher {
 	w := &Watcher{Consumer{queue: q, watches: true}}
 	w.c.resetCursors()

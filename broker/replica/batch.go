@@ -10,7 +10,8 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// A reader decodes values from the front of b. After a truncated value, bad is true and all further values are zero.
+// A reader decodes values from the front of b. After a truncated value, bad is true and all further
+// values are zero.
 type reader struct {
 	b            []byte
 	bad          bool
@@ -47,7 +48,8 @@ func (r *reader) readBytes(n uint64) []byte {
 	return v
 }
 
-// optional returns a copy of a byte string that is encoded with its length plus one, or nil if that number is 0.
+// optional returns a copy of a byte string that is encoded with its length plus one, or nil if that
+// number is 0.
 func (r *reader) optional() []byte {
 	n := r.uvarint()
 	if n == 0 {
@@ -56,7 +58,8 @@ func (r *reader) optional() []byte {
 	return append([]byte{}, r.readBytes(n-1)...)
 }
 
-// message decodes a message into m, and returns its sequence number. Its payload and annotations are copied.
+// message decodes a message into m, and returns its sequence number. Its payload and annotations
+// are copied.
 func (r *reader) message(m *queue.Message) queue.Seq {
 	seq := queue.Seq(r.uvarint())
 	r.bad = r.bad || seq == 0 || seq > maxSeq

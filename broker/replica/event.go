@@ -11,7 +11,8 @@ import (
 
 const version = 2
 
-// A recordKind is the first byte of a record. A kindQueue record names the queue that the following records apply to.
+// A recordKind is the first byte of a record. A kindQueue record names the queue that the following
+// records apply to.
 type recordKind byte
 
 const (
@@ -34,7 +35,8 @@ const (
 	recordFlags        = 1<<iota - 1
 )
 
-// An Event describes the changes that a batch of operations has made to replicated queues, or a part of them.
+// An Event describes the changes that a batch of operations has made to replicated queues, or a
+// part of them.
 type Event struct {
 	Seq    queue.Seq // its sequence number in the log
 	Made   int64     // creation time, in Unix milliseconds
@@ -60,7 +62,8 @@ func (e *Event) Append(b []byte) []byte {
 // errMalformed is the error for bytes that are not a valid event.
 var errMalformed = errors.New("not a valid replication event")
 
-// Parse reads an event, which shares the memory of b. The error for an event of a newer release matches [format.ErrNewer].
+// Parse reads an event, which shares the memory of b. The error for an event of a newer release
+// matches [format.ErrNewer].
 func Parse(b []byte) (e Event, err error) {
 	r := reader{b: b}
 	v := r.readByte()

@@ -28,8 +28,9 @@ type Follower struct {
 
 	// Needs reports that a queue needs a sync, and the source has not announced one.
 	Needs bool
-	// Lacks reports that the bridge must ask the source for its definitions. Either messages have arrived for an unknown queue, or
-	// a replica has finished its sync and its queue may have been handed over meanwhile.
+	// Lacks reports that the bridge must ask the source for its definitions. Either messages have
+	// arrived for an unknown queue, or a replica has finished its sync and its queue may have been
+	// handed over meanwhile.
 	Lacks bool
 	// Synced reports that the source has started to send the contents of a queue.
 	Synced              bool
@@ -42,8 +43,8 @@ type Follower struct {
 	Unknown uint64 // dequeues of messages that were not in the replica, and records for unknown queues
 }
 
-// Families tells a [Follower] about the queues that move between sites together: a topic with its subscriptions, and the anchor of a
-// template with its queues.
+// Families tells a [Follower] about the queues that move between sites together: a topic with its
+// subscriptions, and the anchor of a template with its queues.
 type Families interface {
 	// HasParent reports whether a queue moves between sites with a parent: a topic or a template's
 	// anchor queue. Inherits reports whether the parent is live at this site because it was
@@ -57,7 +58,8 @@ type Families interface {
 	Yields(ours *queue.Queue, theirs queue.Seq, origin string) bool
 }
 
-// isRival reports whether q is an anchor that is live at both sites, because both have the template in their configuration.
+// isRival reports whether q is an anchor that is live at both sites, because both have the template
+// in their configuration.
 func (f *Follower) isRival(q *queue.Queue) bool {
 	d := q.Definition
 	return f.Families != nil && f.Families.IsAnchor(d) && d.Role == queue.Live && d.Feed.Bridge != f.bridgeName()
@@ -75,7 +77,8 @@ func (f *Follower) isLatecomer(q *queue.Queue, r *record) bool {
 
 func (f *Follower) bridgeName() string { return f.Bridge.Definition.Name }
 
-// counterName returns the name of the Counting queue that tracks the messages that the bridge has brought for a queue.
+// counterName returns the name of the Counting queue that tracks the messages that the bridge has
+// brought for a queue.
 func (f *Follower) counterName(name string) string { return "\x00" + f.bridgeName() + "/" + name }
 
 // FeedsEnqueues reports whether the bridge has been told to replicate only the enqueues of a queue.
@@ -105,9 +108,9 @@ func (f *Follower) Fits(b *Batch) error {
 	return nil
 }
 
-// anyDequeuing reports whether one of seqs belongs to a message whose Dequeue is not applied yet, so that its sequence number
-// cannot be reused. This happens after a handover: a sync removes the messages that the other site has not received yet, and that
-// site later replicates them back.
+// anyDequeuing reports whether one of seqs belongs to a message whose Dequeue is not applied yet,
+// so that its sequence number cannot be reused. This happens after a handover: a sync removes the
+// messages that the other site has not received yet, and that site later replicates them back.
 func anyDequeuing(q *queue.Queue, seqs []queue.Seq) bool {
 	for _, s := range seqs {
 		if s >= q.Next() {
@@ -120,7 +123,8 @@ func anyDequeuing(q *queue.Queue, seqs []queue.Seq) bool {
 	return false
 }
 
-// checkCanFollow returns why the local queue q cannot be fed from the source's queue of the same name, or nil.
+// checkCanFollow returns why the local queue q cannot be fed from the source's queue of the same
+// name, or nil.
 func (f *Follower) checkCanFollow(q *queue.Queue, r *record) error {
 	d, theirs := q.Definition, r.definition
 	if theirs.Events == queue.NoEvents || f.isEnqueueOnlyPredecessor(q, r) {
@@ -170,14 +174,15 @@ func (f *Follower) checkCanFollow(q *queue.Queue, r *record) error {
 	return nil
 }
 
-// wasReplicaOf reports whether the remote queue theirs was a replica of q. If so, sequence numbers identify the same messages in
-// both.
+// wasReplicaOf reports whether the remote queue theirs was a replica of q. If so, sequence numbers
+// identify the same messages in both.
 func (f *Follower) wasReplicaOf(q *queue.Queue, theirs *queue.Definition) bool {
 	return theirs.Feed.Queue == q.ID && f.Ours(theirs.Feed.Origin)
 }
 
-// Apply appends the operations for a batch that [Follower.Fits] has accepted. origin is the id of the replication log that the
-// batch comes from. Apply may modify the batch's messages, and updates Needs, Lacks, Synced, Reintroduced and Unknown.
+// Apply appends the operations for a batch that [Follower.Fits] has accepted. origin is the id of
+// the replication log that the batch comes from. Apply may modify the batch's messages, and updates
+// Needs, Lacks, Synced, Reintroduced and Unknown.
 func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 	if f.Bridge.Definition.Durable { // the bridge's position survives a restart, so the source will not send these messages again
 		for i := range b.messages {
@@ -220,7 +225,8 @@ type target struct {
 	counter *queue.Queue // q's Counting queue if only enqueues are replicated to q; otherwise nil
 }
 
-// findTarget returns the target of the records about a queue. Its q is nil if the bridge does not feed that queue from this log.
+// findTarget returns the target of the records about a queue. Its q is nil if the bridge does not
+// feed that queue from this log.
 func (f *Follower) findTarget(name, origin string) target {
 	q := f.State.Queue(name)
 	if q == nil {
@@ -236,7 +242,8 @@ func (f *Follower) findTarget(name, origin string) target {
 	return target{}
 }
 
-// applyRecord appends the operations that apply one record of b to its target. For a definition, applyDefine must have run first.
+// applyRecord appends the operations that apply one record of b to its target. For a definition,
+// applyDefine must have run first.
 func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) []queue.Op {
 	q := to.q
 	if to.counter != nil {
@@ -295,8 +302,9 @@ func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) [
 	return ops
 }
 
-// markStale detaches a replica from a source queue that was deleted or is no longer replicated, and sets its Events to events. The
-// next definition of that name recreates the replica. It does nothing if q is not a replica.
+// markStale detaches a replica from a source queue that was deleted or is no longer replicated, and
+// sets its Events to events. The next definition of that name recreates the replica. It does
+// nothing if q is not a replica.
 func (f *Follower) markStale(ops []queue.Op, q *queue.Queue, events queue.Events) []queue.Op {
 	d := *q.Definition
 	if d.Role != queue.Copy {
@@ -308,7 +316,8 @@ func (f *Follower) markStale(ops []queue.Op, q *queue.Queue, events queue.Events
 	return ops
 }
 
-// applyEnqueueOnly applies a record to a queue that receives only enqueues. Its Counting queue filters out duplicates.
+// applyEnqueueOnly applies a record to a queue that receives only enqueues. Its Counting queue
+// filters out duplicates.
 func (f *Follower) applyEnqueueOnly(ops []queue.Op, to target, r *record, b *Batch) []queue.Op {
 	had := to.counter.Definition
 	if r.kind == kindContents && r.seq > had.Missing {
@@ -341,9 +350,9 @@ func (f *Follower) applyEnqueueOnly(ops []queue.Op, to target, r *record, b *Bat
 	return ops
 }
 
-// countArrival advances the Counting queue to seq, the message that an event has just brought, and adjusts the range that a sync
-// has yet to bring. The range ends at seq, because events bring all later messages. It grows to cover the messages lost in a gap,
-// unless the bridge skips gaps.
+// countArrival advances the Counting queue to seq, the message that an event has just brought, and
+// adjusts the range that a sync has yet to bring. The range ends at seq, because events bring all
+// later messages. It grows to cover the messages lost in a gap, unless the bridge skips gaps.
 func (f *Follower) countArrival(ops []queue.Op, count *queue.Queue, seq queue.Seq) []queue.Op {
 	had, next, b := count.Definition, count.Next(), &f.Bridge.Definition.Bridge
 	switch {
@@ -366,7 +375,8 @@ func setMissing(ops []queue.Op, q *queue.Queue, from, until queue.Seq) []queue.O
 	return ops
 }
 
-// extendMissing adds the messages from the last counted one up to until to the range that a sync has yet to bring.
+// extendMissing adds the messages from the last counted one up to until to the range that a sync
+// has yet to bring.
 func extendMissing(ops []queue.Op, count *queue.Queue, until queue.Seq) []queue.Op {
 	d, next := *count.Definition, count.Next()
 	switch {
@@ -400,7 +410,8 @@ func purgeRange(ops []queue.Op, q *queue.Queue, from, to queue.Seq) []queue.Op {
 	return ops
 }
 
-// applyDefine creates or updates the local queue so that it can follow the source's queue, or completes its promotion.
+// applyDefine creates or updates the local queue so that it can follow the source's queue, or
+// completes its promotion.
 func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue.Op {
 	theirs, feed := r.definition, queue.Feed{Bridge: f.bridgeName(), Origin: origin, Queue: r.id}
 	q := f.State.Queue(r.queue)
@@ -503,7 +514,8 @@ func (f *Follower) localDefinition(theirs *queue.Definition) *queue.Definition {
 	return &d
 }
 
-// withSourceSettings returns d with the settings of the source's queue, except for those that each site sets itself.
+// withSourceSettings returns d with the settings of the source's queue, except for those that each
+// site sets itself.
 func withSourceSettings(d queue.Definition, theirs *queue.Definition) queue.Definition {
 	n := *theirs
 	n.Durable, n.Lifetime, n.Waypoint = d.Durable, d.Lifetime, d.Waypoint
@@ -511,8 +523,8 @@ func withSourceSettings(d queue.Definition, theirs *queue.Definition) queue.Defi
 	return n
 }
 
-// missingRange returns the range, starting at from, that a sync has to bring for the queue that r defines; 0, 0 if there is none.
-// It sets Needs if the source has not announced that sync.
+// missingRange returns the range, starting at from, that a sync has to bring for the queue that r
+// defines; 0, 0 if there is none. It sets Needs if the source has not announced that sync.
 func (f *Follower) missingRange(r *record, from queue.Seq) (queue.Seq, queue.Seq) {
 	if r.flags&flagEmpty != 0 || (!f.Bridge.Definition.Bridge.Sync && r.flags&flagContentsFollow == 0) || from >= r.seq {
 		return 0, 0
@@ -521,7 +533,8 @@ func (f *Follower) missingRange(r *record, from queue.Seq) (queue.Seq, queue.Seq
 	return from, r.seq
 }
 
-// ensureCounter creates the Counting queue for an enqueue-only queue. It recreates it if the source's queue is a different one now.
+// ensureCounter creates the Counting queue for an enqueue-only queue. It recreates it if the
+// source's queue is a different one now.
 func (f *Follower) ensureCounter(ops []queue.Op, r *record, feed queue.Feed) []queue.Op {
 	name := f.counterName(r.queue)
 	was := f.State.Queue(name)

@@ -2,7 +2,8 @@ package replica
 
 import "qdrouter/broker/queue"
 
-// A queue that was promoted without a handover still takes the messages that its source sends afterwards (QUEUE 2.12).
+// A queue that was promoted without a handover still takes the messages that its source sends
+// afterwards (QUEUE 2.12).
 
 // isEnqueueOnlyPredecessor reports whether r defines the source queue of q, where q has been
 // promoted and the source, unaware of the promotion, has switched to replicating only enqueues. q

@@ -8,8 +8,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// maxEventBytes is roughly the largest size of an event; one long message may exceed it. Routers forward a message of that size in
-// one piece.
+// maxEventBytes is roughly the largest size of an event; one long message may exceed it. Routers
+// forward a message of that size in one piece.
 const maxEventBytes = 96 << 10
 
 // A Recorder encodes operations as the records of events.
@@ -73,8 +73,9 @@ func (r *Recorder) add(q *queue.Queue, op *queue.Op) {
 	}
 }
 
-// beginRecord prepares for a record about q. It ends an open dequeue record, starts a new event if the current one is full, and
-// writes the queue's name if the previous record was about another queue.
+// beginRecord prepares for a record about q. It ends an open dequeue record, starts a new event if
+// the current one is full, and writes the queue's name if the previous record was about another
+// queue.
 func (r *Recorder) beginRecord(q *queue.Queue) {
 	r.endRun()
 	if len(r.b) >= maxEventBytes {
@@ -114,8 +115,8 @@ func (r *Recorder) finishEvent() {
 	r.b, r.queueID = nil, 0
 }
 
-// Define records the definition of a queue. With contents, it announces that [Recorder.Contents] will follow. A definition with
-// NoEvents marks the replicas as no longer updated.
+// Define records the definition of a queue. With contents, it announces that [Recorder.Contents]
+// will follow. A definition with NoEvents marks the replicas as no longer updated.
 func (r *Recorder) Define(q *queue.Queue, contents bool) {
 	r.beginRecord(q)
 	if contents {
@@ -147,8 +148,8 @@ func (r *Recorder) NotReplicated(name string) {
 	r.addDefinition(none, none.Definition, 0)
 }
 
-// addDefinition appends a record with the id and next sequence number of q, and d. It adds flagEmpty to flags if q has no
-// messages. Call beginRecord first.
+// addDefinition appends a record with the id and next sequence number of q, and d. It adds
+// flagEmpty to flags if q has no messages. Call beginRecord first.
 func (r *Recorder) addDefinition(q *queue.Queue, d *queue.Definition, flags byte) {
 	if _, some := q.From(0); !some {
 		flags |= flagEmpty
@@ -157,8 +158,9 @@ func (r *Recorder) addDefinition(q *queue.Queue, d *queue.Definition, flags byte
 	if err != nil {
 		panic(err) // a definition has only strings and numbers
 	}
-	// Release 7557758 drops the fields of a definition that it does not know, and rejects an event of a later version, which deletes
-	// it at the source. An unknown kind of record is the one thing at which it stops and leaves the event there.
+	// Release 0.1.0 drops the fields of a definition that it does not know, and rejects an event of
+	// a later version, which deletes it at the source. An unknown kind of record is the one thing
+	// at which it stops and leaves the event there.
 	kind := kindDefine
 	if d.Version() >= 3 {
 		kind = kindDefine3
@@ -168,8 +170,8 @@ func (r *Recorder) addDefinition(q *queue.Queue, d *queue.Definition, flags byte
 	r.b = append(binary.AppendUvarint(r.b, uint64(len(text))), text...)
 }
 
-// Contents records all messages of a queue in the range [from, to); messages[i] has the sequence number seqs[i]. Call it for
-// consecutive ranges, up to the end of the queue.
+// Contents records all messages of a queue in the range [from, to); messages[i] has the sequence
+// number seqs[i]. Call it for consecutive ranges, up to the end of the queue.
 func (r *Recorder) Contents(q *queue.Queue, from, to queue.Seq, seqs []queue.Seq, messages []queue.Message) {
 	r.beginRecord(q)
 	flags := byte(0)
@@ -183,7 +185,8 @@ func (r *Recorder) Contents(q *queue.Queue, from, to queue.Seq, seqs []queue.Seq
 	}
 }
 
-// Take removes and returns the records so far, as one slice for each event of the batch. They are valid until more is recorded.
+// Take removes and returns the records so far, as one slice for each event of the batch. They are
+// valid until more is recorded.
 func (r *Recorder) Take() [][]byte {
 	r.endRun()
 	if len(r.b) > 0 {
@@ -217,7 +220,8 @@ func appendMessage(b []byte, seq queue.Seq, m *queue.Message) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(m.Payload))), m.Payload...)
 }
 
-// appendOptional appends 0 for a nil value, and otherwise its length plus one as a uvarint, followed by the value.
+// appendOptional appends 0 for a nil value, and otherwise its length plus one as a uvarint,
+// followed by the value.
 func appendOptional(b, value []byte) []byte {
 	if value == nil {
 		return append(b, 0)

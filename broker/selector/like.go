@@ -11,7 +11,8 @@ type patternToken struct {
 	literal  []byte
 }
 
-// appendPattern adds one character to a pattern. An escaped % or _ is a literal, and consecutive % wildcards are merged.
+// appendPattern adds one character to a pattern. An escaped % or _ is a literal, and consecutive %
+// wildcards are merged.
 func appendPattern(pattern []patternToken, r rune, escaped bool) []patternToken {
 	last := len(pattern) - 1
 	switch {
@@ -26,9 +27,9 @@ func appendPattern(pattern []patternToken, r rune, escaped bool) []patternToken 
 	return pattern
 }
 
-// like reports whether all of text matches the pattern. Only the latest % is retried, and a literal after it is found by a
-// substring search, so a pattern without _ passes over the text once. The step budget bounds the other patterns: like returns false
-// when it runs out.
+// like reports whether all of text matches the pattern. Only the latest % is retried, and a literal
+// after it is found by a substring search, so a pattern without _ passes over the text once. The
+// step budget bounds the other patterns: like returns false when it runs out.
 func (s *Selector) like(text []byte, pattern []patternToken) bool {
 	retry, mark := -1, 0 // the token after the latest %, and the offset at which it was last tried
 	for p, i := 0, 0; s.spend(1); {
@@ -65,8 +66,8 @@ func (s *Selector) like(text []byte, pattern []patternToken) bool {
 	return false
 }
 
-// matchToken reports whether text starts with the token, and how many bytes that takes. % matches zero bytes. A literal is charged
-// to the step budget.
+// matchToken reports whether text starts with the token, and how many bytes that takes. % matches
+// zero bytes. A literal is charged to the step budget.
 func (s *Selector) matchToken(text []byte, t *patternToken) (n int, ok bool) {
 	if t.wildcard == '_' {
 		_, n = utf8.DecodeRune(text)
@@ -76,8 +77,8 @@ func (s *Selector) matchToken(text []byte, t *patternToken) (n int, ok bool) {
 	return len(t.literal), bytes.HasPrefix(text, t.literal)
 }
 
-// indexWithinBudget is bytes.Index, charged to the step budget. It also returns -1 if the budget does not reach the match. A long
-// literal costs more for each byte, as it does in the worst case.
+// indexWithinBudget is bytes.Index, charged to the step budget. It also returns -1 if the budget
+// does not reach the match. A long literal costs more for each byte, as it does in the worst case.
 func (s *Selector) indexWithinBudget(text, literal []byte) int {
 	weight := 1 + len(literal)/256
 	affordable := (s.budget - s.steps + 1) / weight * bytesPerStep

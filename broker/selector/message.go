@@ -2,7 +2,8 @@ package selector
 
 import "qdrouter/amqp"
 
-// A Message is what selectors need of an encoded message. [Index.Read] reads it once for all the selectors of an index.
+// A Message is what selectors need of an encoded message. [Index.Read] reads it once for all the
+// selectors of an index.
 type Message struct {
 	deliveryCount uint32
 	expires       amqp.Opt[int64] // the queued message's expiry in Unix milliseconds; see MatchQueued
@@ -35,8 +36,8 @@ const (
 // Cost returns the number of budget steps that reading the message took.
 func (m *Message) Cost() int { return m.steps }
 
-// read reads the sections up to a depth, or as many of them as are well-formed. It keeps the application properties that are keys of wanted,
-// and stops once it has taken more than maxSteps.
+// read reads the sections up to a depth, or as many of them as are well-formed. It keeps the
+// application properties that are keys of wanted, and stops once it has taken more than maxSteps.
 func (m *Message) read(payload []byte, depth amqp.Depth, wanted map[string]int, maxSteps int) {
 	s, err := amqp.WalkMessage(payload, depth, true)
 	for ; err != nil; s, err = amqp.WalkMessage(payload, depth, true) {
@@ -138,8 +139,8 @@ func (m *Message) valueOf(n *identifier) (v value, steps int) {
 	return m.withExpiry(n, v), len(raw) / bytesPerStep
 }
 
-// withExpiry adjusts the value of a field to the expiry of a queued message. It clears the expiry fields of one that does not expire, and
-// otherwise only fills in a missing JMSExpiration.
+// withExpiry adjusts the value of a field to the expiry of a queued message. It clears the expiry
+// fields of one that does not expire, and otherwise only fills in a missing JMSExpiration.
 func (m *Message) withExpiry(n *identifier, v value) value {
 	if !m.expires.Set {
 		return v

@@ -16,7 +16,8 @@ const (
 	tokenSize = 256      // bytes of memory that a parsed token takes, roughly
 )
 
-// A node is an operator with its operands in the syntax tree. With op "" it is a literal, and with "name" an identifier.
+// A node is an operator with its operands in the syntax tree. With op "" it is a literal, and with
+// "name" an identifier.
 type node struct {
 	op      string
 	args    []*node
@@ -131,8 +132,9 @@ func continuesName(r rune) bool {
 	return r == '.' || startsName(r) || unicode.In(r, unicode.Nd, unicode.Mn, unicode.Mc, unicode.Cf)
 }
 
-// quotedLength returns the length of the quoted text at the start of s, in which a doubled quote stands for one. The length
-// includes both quotes. It fails without a closing quote; at and what are for that error.
+// quotedLength returns the length of the quoted text at the start of s, in which a doubled quote
+// stands for one. The length includes both quotes. It fails without a closing quote; at and what
+// are for that error.
 func (p *parser) quotedLength(s string, at int, what string) int {
 	for n := 1; ; n++ {
 		i := strings.IndexByte(s[n:], s[0])
@@ -231,7 +233,8 @@ func (p *parser) parseComparison() *node {
 		p.expect("NULL")
 		return negateIf(not, &node{op: "IS NULL", args: []*node{l}})
 	}
-	// These are operators of their own, not negations: with a value of another type, both forms are false (JMS 2.0 §3.8.1.1).
+	// These are operators of their own, not negations: with a value of another type, both forms are
+	// false (JMS 2.0 §3.8.1.1).
 	not, prefix := p.accept("NOT"), ""
 	if not {
 		prefix = "NOT "
@@ -374,7 +377,8 @@ func (p *parser) parsePrimary() *node {
 	return nil
 }
 
-// parseNumber parses a numeric literal in Java's syntax, except that underscores are refused. sign is "-" or "".
+// parseNumber parses a numeric literal in Java's syntax, except that underscores are refused. sign
+// is "-" or "".
 func (p *parser) parseNumber(sign string) *node {
 	s := p.tok.text
 	at := p.tok.at
@@ -397,9 +401,10 @@ func (p *parser) parseNumber(sign string) *node {
 	return nil
 }
 
-// resolveIdentifier returns the index of the current token's name in the selector's identifiers, and adds the name if it is new. A
-// name that is not a message field is an application property. Parsing fails if such a name is unquoted and has a reserved prefix:
-// "amqp.", or "JMS" other than "JMS_" and "JMSX".
+// resolveIdentifier returns the index of the current token's name in the selector's identifiers,
+// and adds the name if it is new. A name that is not a message field is an application property.
+// Parsing fails if such a name is unquoted and has a reserved prefix: "amqp.", or "JMS" other than
+// "JMS_" and "JMSX".
 func (p *parser) resolveIdentifier() int {
 	text, quoted := p.tok.text, p.tok.kind == 'q'
 	if quoted {

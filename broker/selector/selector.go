@@ -1,10 +1,11 @@
-// Package selector implements the message selectors of Jakarta Messaging (JMS 2.0 §3.8.1), which AMQP clients send in the filter
-// apache.org:selector-filter:string.
+// Package selector implements the message selectors of Jakarta Messaging (JMS 2.0 §3.8.1), which
+// AMQP clients send in the filter apache.org:selector-filter:string.
 //
-// An identifier names an application property or a field of the message. Fields have their JMS names (JMSPriority), and their AMQP
-// names with the prefix "amqp." and underscores for hyphens (amqp.reply_to). A missing value is unknown, which propagates by the
-// three-valued logic of SQL; a message matches only if the result is true. Beyond the standard, strings are ordered by their bytes,
-// and an identifier in double quotes may contain any character.
+// An identifier names an application property or a field of the message. Fields have their JMS
+// names (JMSPriority), and their AMQP names with the prefix "amqp." and underscores for hyphens
+// (amqp.reply_to). A missing value is unknown, which propagates by the three-valued logic of SQL; a
+// message matches only if the result is true. Beyond the standard, strings are ordered by their
+// bytes, and an identifier in double quotes may contain any character.
 package selector
 
 import (
@@ -82,14 +83,16 @@ var fields = map[string]identifier{
 	"amqp.group_sequence": {section: properties, field: 11}, "amqp.reply_to_group_id": {section: properties, field: 12},
 }
 
-// Match reports whether an encoded message with the given delivery count matches the selector. It reads each section that it needs
-// once. A malformed message does not match, nor does one whose evaluation exceeds the step budget.
+// Match reports whether an encoded message with the given delivery count matches the selector. It
+// reads each section that it needs once. A malformed message does not match, nor does one whose
+// evaluation exceeds the step budget.
 func (s *Selector) Match(message []byte, deliveryCount uint32) bool {
 	return s.match(message, deliveryCount, amqp.Opt[int64]{}, math.MaxInt)
 }
 
-// MatchQueued is Match for a queued message that expires at the given time, in Unix milliseconds. With 0 it does not expire, and
-// the selector does not see the ttl or the absolute-expiry-time that it arrived with.
+// MatchQueued is Match for a queued message that expires at the given time, in Unix milliseconds.
+// With 0 it does not expire, and the selector does not see the ttl or the absolute-expiry-time that
+// it arrived with.
 func (s *Selector) MatchQueued(message []byte, deliveryCount uint32, expires int64) bool {
 	return s.MatchQueuedWithin(message, deliveryCount, expires, math.MaxInt)
 }
@@ -106,7 +109,8 @@ func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[
 	return s.test(&m, m.steps, maxSteps)
 }
 
-// MatchRead is MatchQueuedWithin for a message that [Index.Read] has read while the index had the selector.
+// MatchRead is MatchQueuedWithin for a message that [Index.Read] has read while the index had the
+// selector.
 func (s *Selector) MatchRead(m *Message, maxSteps int) bool { return s.test(m, 0, maxSteps) }
 
 // test reports whether m matches the selector, within a budget of at most maxSteps. spent is the

@@ -17,8 +17,9 @@ const (
 	maxSignedName = 256
 )
 
-// A Signer summarizes a message in 64 bits, a Bloom filter of its values for a few identifiers. A queue keeps this signature, so that a
-// selector that requires other values can skip the message without reading it again. The zero value has no identifiers.
+// A Signer summarizes a message in 64 bits, a Bloom filter of its values for a few identifiers. A
+// queue keeps this signature, so that a selector that requires other values can skip the message
+// without reading it again. The zero value has no identifiers.
 type Signer struct {
 	names  vocabulary
 	signed []signedIdentifier // least recently requested first
@@ -29,7 +30,8 @@ type signedIdentifier struct {
 	users int // number of selectors whose masks rely on the identifier
 }
 
-// Sign returns the signature of a queued message, and the steps that this has taken. The arguments are as for [Selector.MatchQueued].
+// Sign returns the signature of a queued message, and the steps that this has taken. The arguments
+// are as for [Selector.MatchQueued].
 func (g *Signer) Sign(payload []byte, expires int64) (signature uint64, steps int) {
 	var m Message
 	var terms [maxSigned]termindex.Term

@@ -56,7 +56,8 @@ func eitherOf(left, right [][]equality) [][]equality {
 	return result
 }
 
-// fromEnd returns the nth clause from the end. With fewer clauses it returns the first, without its spare capacity.
+// fromEnd returns the nth clause from the end. With fewer clauses it returns the first, without its
+// spare capacity.
 func fromEnd(clauses [][]equality, n int) []equality {
 	if n > len(clauses) {
 		return slices.Clip(clauses[0])
@@ -64,8 +65,8 @@ func fromEnd(clauses [][]equality, n int) []equality {
 	return clauses[len(clauses)-n]
 }
 
-// equalities returns the clause for "name equals one of the literals". It returns none if the operands are of another kind, or if the
-// identifier's value changes while the message is queued.
+// equalities returns the clause for "name equals one of the literals". It returns none if the
+// operands are of another kind, or if the identifier's value changes while the message is queued.
 func (s *Selector) equalities(name *node, literals ...*node) [][]equality {
 	if name.op != "name" || s.identifiers[name.name].section == delivery {
 		return nil
@@ -81,7 +82,8 @@ func (s *Selector) equalities(name *node, literals ...*node) [][]equality {
 	return [][]equality{clause}
 }
 
-// termOf returns the term of an identifier's value. Values that compare as equal have the same term.
+// termOf returns the term of an identifier's value. Values that compare as equal have the same
+// term.
 func termOf(a termindex.Attribute, v value) termindex.Term {
 	var b [8]byte
 	switch v.kind {
@@ -139,7 +141,8 @@ func (w *vocabulary) count(id *identifier, n int) {
 	}
 }
 
-// read reads a queued message into m, and appends the terms that it has for the vocabulary's identifiers.
+// read reads a queued message into m, and appends the terms that it has for the vocabulary's
+// identifiers.
 func (w *vocabulary) read(terms []termindex.Term, m *Message, payload []byte, deliveryCount uint32, expires int64, maxSteps int) []termindex.Term {
 	*m = Message{deliveryCount: deliveryCount, expires: amqp.Some(expires)}
 	depth := amqp.DepthProperties

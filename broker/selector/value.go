@@ -42,7 +42,8 @@ func (v value) float() float64 {
 	return v.real
 }
 
-// decode converts an AMQP value to a selector value. A type that selectors do not support is unknown.
+// decode converts an AMQP value to a selector value. A type that selectors do not support is
+// unknown.
 func decode(r amqp.Raw) value {
 	if t, ok := r.Text(); ok {
 		return value{kind: kindText, text: t}
@@ -69,8 +70,9 @@ func decode(r amqp.Raw) value {
 	return value{}
 }
 
-// scalar decodes a value, or returns nil for a list, map, array or described value. Selectors cannot use those, and
-// decoding one can take many times its size. The first byte tells the category (AMQP 1.0 part 1 §1.2).
+// scalar decodes a value, or returns nil for a list, map, array or described value. Selectors
+// cannot use those, and decoding one can take many times its size. The first byte tells the
+// category (AMQP 1.0 part 1 §1.2).
 func scalar(r amqp.Raw) any {
 	if len(r) == 0 || r[0] == 0 || r[0] >= 0xc0 {
 		return nil
@@ -79,8 +81,8 @@ func scalar(r amqp.Raw) any {
 	return v
 }
 
-// apply converts a field's value to the form that Jakarta Messaging defines for it. Message ids and correlation ids are left to
-// decodeField.
+// apply converts a field's value to the form that Jakarta Messaging defines for it. Message ids and
+// correlation ids are left to decodeField.
 func (a conversion) apply(v value) value {
 	switch {
 	case a == asDeliveryMode && v.truth:
@@ -99,8 +101,8 @@ func (a conversion) apply(v value) value {
 	return v
 }
 
-// decodeField decodes and converts a field. Ids that are not strings, and message ids without the prefix that Jakarta Messaging
-// requires, are written as Qpid JMS shows them.
+// decodeField decodes and converts a field. Ids that are not strings, and message ids without the
+// prefix that Jakarta Messaging requires, are written as Qpid JMS shows them.
 func (a conversion) decodeField(r amqp.Raw) value {
 	v := decode(r)
 	if a != asMessageID && a != asCorrelationID {
@@ -143,7 +145,8 @@ func wireID(id []byte) []byte {
 	return bytes.TrimPrefix(id, []byte(noPrefix))
 }
 
-// spelledAs reports whether v is a string id and other is the same id, as it is on the wire or as a JMS application sets it.
+// spelledAs reports whether v is a string id and other is the same id, as it is on the wire or as a
+// JMS application sets it.
 func (v value) spelledAs(other value) bool {
 	if !v.isID {
 		return false
@@ -152,8 +155,8 @@ func (v value) spelledAs(other value) bool {
 	return bytes.Equal(wire, other.text) || bytes.Equal(wire, wireID(other.text))
 }
 
-// eval evaluates a node with the current values of the identifiers. It spends steps of the budget, and returns unknown once that is
-// exhausted.
+// eval evaluates a node with the current values of the identifiers. It spends steps of the budget,
+// and returns unknown once that is exhausted.
 func (s *Selector) eval(n *node) value {
 	if !s.spend(1) {
 		return value{}
@@ -164,7 +167,8 @@ func (s *Selector) eval(n *node) value {
 	case "name":
 		return s.values[n.name]
 	case "AND", "OR":
-		// A false operand decides AND, and a true one decides OR. Otherwise, an unknown operand makes the result unknown.
+		// A false operand decides AND, and a true one decides OR. Otherwise, an unknown operand
+		// makes the result unknown.
 		l := s.eval(n.args[0])
 		if l.kind == kindBool && l.truth == (n.op == "OR") {
 			return l
@@ -255,8 +259,8 @@ func (s *Selector) compare(op string, a, b value) value {
 	return boolean(c >= 0)
 }
 
-// arithmetic evaluates a binary operator, in integers if both operands are integers. The result is unknown if an operand is not a
-// number, and for an integer division by 0.
+// arithmetic evaluates a binary operator, in integers if both operands are integers. The result is
+// unknown if an operand is not a number, and for an integer division by 0.
 func arithmetic(op string, a, b value) value {
 	if !a.isNum() || !b.isNum() {
 		return value{}

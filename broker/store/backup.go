@@ -15,9 +15,10 @@ import (
 	"qdrouter/internal/backupfile"
 )
 
-// A backup reads one bbolt transaction, however slow its client is, so it needs no copy on disk. Meanwhile the pages
-// that the store frees cannot be reused, and the file cannot be remapped or replaced. The store has priority: it cancels
-// its backups before they would make it wait or fill the disk.
+// A backup reads one bbolt transaction, however slow its client is, so it needs no copy on disk.
+// Meanwhile the pages that the store frees cannot be reused, and the file cannot be remapped or
+// replaced. The store has priority: it cancels its backups before they would make it wait or fill
+// the disk.
 type backup struct {
 	out       io.Writer
 	startSize int64 // size of queues.db in bytes when the backup began
@@ -38,8 +39,9 @@ type backups struct {
 	refusal error
 }
 
-// Backup writes a backup of everything that was applied before the call. The store continues to work meanwhile, and cancels the
-// backup with an error if it would block the store or fill the disk. ctx limits only the initial checkpoint.
+// Backup writes a backup of everything that was applied before the call. The store continues to
+// work meanwhile, and cancels the backup with an error if it would block the store or fill the
+// disk. ctx limits only the initial checkpoint.
 func (s *Store) Backup(ctx context.Context, h backupfile.Header, out io.Writer) error {
 	h.Created = time.Now()
 	if err := s.checkpointForBackup(ctx); err != nil {
@@ -59,7 +61,8 @@ func (s *Store) Backup(ctx context.Context, h backupfile.Header, out io.Writer) 
 	return Guarded(func() error { return b.copy(h, s.file) })
 }
 
-// checkpointForBackup is Checkpoint, but returns errBackupSpace instead of waiting for disk space, and stops waiting when ctx ends.
+// checkpointForBackup is Checkpoint, but returns errBackupSpace instead of waiting for disk space,
+// and stops waiting when ctx ends.
 func (s *Store) checkpointForBackup(ctx context.Context) error {
 	done := make(chan error, 1)
 	s.enqueue(batch{checkpoint: true, done: func(err error) { done <- err }})
@@ -77,11 +80,12 @@ func (s *Store) checkpointForBackup(ctx context.Context) error {
 	}
 }
 
-// backupReleaseEvery is how many bytes a backup reads before it releases the mapped pages, which count as resident memory.
+// backupReleaseEvery is how many bytes a backup reads before it releases the mapped pages, which
+// count as resident memory.
 const backupReleaseEvery = 64 << 20
 
-// copy writes the header, the records of b's transaction and a summary to b.out. It omits summary buckets and all meta keys except
-// the format. The caller holds b.mu.
+// copy writes the header, the records of b's transaction and a summary to b.out. It omits summary
+// buckets and all meta keys except the format. The caller holds b.mu.
 func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 	if h.StoreVersion, err = fileVersion(b.tx.Bucket(bucketMeta).Get(keyFormat)); err != nil {
 		return err
@@ -112,8 +116,8 @@ func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 	return w.Finish(counter.Summary)
 }
 
-// Write writes a chunk to b.out, releasing b.mu meanwhile. It also fails if the backup was cancelled. After an error the caller
-// must not touch the transaction's pages.
+// Write writes a chunk to b.out, releasing b.mu meanwhile. It also fails if the backup was
+// cancelled. After an error the caller must not touch the transaction's pages.
 func (b *backup) Write(chunk []byte) (int, error) {
 	b.mu.Unlock()
 	n, err := b.out.Write(chunk)
@@ -121,13 +125,15 @@ func (b *backup) Write(chunk []byte) (int, error) {
 	return n, errors.Join(err, b.cancelled)
 }
 
-// A recordCounter builds the summary of a backup. It relies on the order of the buckets, in which pieces precede messages.
+// A recordCounter builds the summary of a backup. It relies on the order of the buckets, in which
+// pieces precede messages.
 type recordCounter struct {
 	backupfile.Summary
 	pieces pieceBalance
 }
 
-// count verifies a record and adds it to the summary. The messages of an internal bucket do not count.
+// count verifies a record and adds it to the summary. The messages of an internal bucket do not
+// count.
 func (c *recordCounter) count(bucket, key, record []byte, internal bool) {
 	if bytes.Equal(bucket, bucketQueues) {
 		if _, q, err := parseQueueRecord(key, record); err != nil {
@@ -148,7 +154,8 @@ func (c *recordCounter) count(bucket, key, record []byte, internal bool) {
 	}
 }
 
-// isBookkeeping reports whether a queue is hidden from operators, like the commit journal and the state of a bridge.
+// isBookkeeping reports whether a queue is hidden from operators, like the commit journal and the
+// state of a bridge.
 func isBookkeeping(d *queue.Definition) bool {
 	return d.Role == queue.Bridging || d.Role == queue.Counting
 }
@@ -164,7 +171,8 @@ func isBookkeepingBucket(tx *bbolt.Tx, name []byte) bool {
 	return err == nil && isBookkeeping(q.Definition)
 }
 
-// parseBucketName is the inverse of bucketNameOf. ok is false for any other name, or a kind that the queue cannot have.
+// parseBucketName is the inverse of bucketNameOf. ok is false for any other name, or a kind that
+// the queue cannot have.
 func parseBucketName(name []byte) (k kind, id queue.ID, ok bool) {
 	if len(name) != len(bucketName{}) {
 		return 0, 0, false
@@ -197,8 +205,8 @@ type recordKey struct {
 	kind  kind
 }
 
-// verifyRecord returns the decoded key, and reports whether the record is intact and belongs under that key in the bucket of that
-// kind and queue.
+// verifyRecord returns the decoded key, and reports whether the record is intact and belongs under
+// that key in the bucket of that kind and queue.
 func verifyRecord(k kind, id queue.ID, key, record []byte) (r recordKey, ok bool) {
 	size := 8
 	if k == framePiece {
@@ -216,7 +224,8 @@ func verifyRecord(k kind, id queue.ID, key, record []byte) (r recordKey, ok bool
 	return r, err == nil
 }
 
-// begin opens b's read transaction and registers b, which prevents compaction until it ends. It fails while backups are refused.
+// begin opens b's read transaction and registers b, which prevents compaction until it ends. It
+// fails while backups are refused.
 func (all *backups) begin(b *backup, f *dbFile) (err error) {
 	all.pinned.RLock()
 	all.mu.Lock()
@@ -245,7 +254,8 @@ func (all *backups) end(b *backup) {
 	})
 }
 
-// cancel ends the backups for which reason returns an error. It waits at most for one chunk to be read from the file.
+// cancel ends the backups for which reason returns an error. It waits at most for one chunk to be
+// read from the file.
 func (all *backups) cancel(reason func(*backup) error) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -279,11 +289,13 @@ func (all *backups) active() bool {
 const (
 	// backupGrowth is how much the file may grow during a backup while the disk is nearly full.
 	backupGrowth = 4 << 20
-	// flushGrowth is far more than one flush adds to the file, apart from the messages in its journal.
+	// flushGrowth is far more than one flush adds to the file, apart from the messages in its
+	// journal.
 	flushGrowth = 1 << 30
 )
 
-// cancelHarmfulBackups cancels the backups that could block a flush that adds incoming bytes to the file, or make it fill the disk.
+// cancelHarmfulBackups cancels the backups that could block a flush that adds incoming bytes to the
+// file, or make it fill the disk.
 func (s *Store) cancelHarmfulBackups(incoming int64) {
 	s.backups.cancel(func(b *backup) error {
 		size, _ := s.file.usage()

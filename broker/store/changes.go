@@ -7,7 +7,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// journalChanges is the net effect of a journal, which a flush writes to the file. It holds journal offsets instead of messages.
+// journalChanges is the net effect of a journal, which a flush writes to the file. It holds journal
+// offsets instead of messages.
 type journalChanges map[queue.ID]*queueChanges
 
 // queueChanges is the net effect of a journal on one queue.
@@ -47,7 +48,8 @@ func (c journalChanges) forQueue(q queue.ID) *queueChanges {
 	return qc
 }
 
-// add records an enqueue whose frame is at journal offset at. It replaces an earlier record of the same message.
+// add records an enqueue whose frame is at journal offset at. It replaces an earlier record of the
+// same message.
 func (c *queueChanges) add(seq queue.Seq, at int64) {
 	c.last = max(c.last, seq)
 	if n := len(c.added); n > c.first && c.added[n-1].seq >= seq {
@@ -88,8 +90,8 @@ func (c *queueChanges) setChange(seq queue.Seq, at int64) {
 	c.changed[seq] = at
 }
 
-// find returns the index at which a message is, or would be, in c.added, and whether it is there. It searches from c.first; the
-// entry may be one that was dequeued.
+// find returns the index at which a message is, or would be, in c.added, and whether it is there.
+// It searches from c.first; the entry may be one that was dequeued.
 func (c *queueChanges) find(seq queue.Seq) (int, bool) {
 	if c.first < len(c.added) && c.added[c.first].seq == seq {
 		return c.first, true
@@ -98,7 +100,8 @@ func (c *queueChanges) find(seq queue.Seq) (int, bool) {
 	return i, i < len(c.added) && c.added[i].seq == seq
 }
 
-// offsetOf returns the journal offset of a message that was enqueued in this journal and not dequeued.
+// offsetOf returns the journal offset of a message that was enqueued in this journal and not
+// dequeued.
 func (c journalChanges) offsetOf(q queue.ID, seq queue.Seq) (int64, bool) {
 	qc := c[q]
 	if qc == nil {

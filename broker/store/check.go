@@ -10,12 +10,15 @@ import (
 	"qdrouter/internal/files/diskio"
 )
 
-// bbolt has no checksums and trusts its pages. So before it opens a file, the store reads all of it:
+// bbolt has no checksums and trusts its pages. So before it opens a file, the store reads all of
+// it:
 //
-//   - boltpage checks the structure. bbolt would crash the process on some damage, and skip records on other.
+//   - boltpage checks the structure. bbolt would crash the process on some damage, and skip records
+//     on other.
 //   - Each record has its own checksum. A damaged message costs only that message.
 //   - The digest of a bucket of messages proves that none is missing.
-//   - The seal covers the bucket "meta", and proves that no other record is missing or outdated; see seal.go.
+//   - The seal covers the bucket "meta", and proves that no other record is missing or outdated;
+//     see seal.go.
 
 // A fileCheck is the result of reading a whole file.
 type fileCheck struct {
@@ -41,7 +44,8 @@ type pieceBalance map[pieceRef]int
 
 func (b pieceBalance) found(m messageRef, number uint32) { b[pieceRef{m, number}]-- }
 
-// need counts the pieces of an intact message record, and reports whether one of them has not been found yet.
+// need counts the pieces of an intact message record, and reports whether one of them has not been
+// found yet.
 func (b pieceBalance) need(m messageRef, record []byte) (missing bool) {
 	for i := range piecesNeeded(record, m.queue, m.seq) {
 		b[pieceRef{m, i}]++
@@ -56,15 +60,17 @@ type bucketCheck struct {
 	sequence, digest uint64
 }
 
-// Probe checks the structure of a bbolt file. A missing or empty file passes. Call it before opening the file, because bbolt reads
-// the pages in a goroutine of its own, whose panic would crash the process.
+// Probe checks the structure of a bbolt file. A missing or empty file passes. Call it before
+// opening the file, because bbolt reads the pages in a goroutine of its own, whose panic would
+// crash the process.
 func Probe(path string) error {
 	_, err := verifyPages(path, func([]byte, uint64) func(_, _ []byte) { return func(_, _ []byte) {} })
 	return err
 }
 
-// CheckCopy reads a whole file that [Store.Copy] has written. It returns the file's mark, and the number of records whose checksum is
-// wrong. Any other damage gives an error that matches [ErrDamaged].
+// CheckCopy reads a whole file that [Store.Copy] has written. It returns the file's mark, and the
+// number of records whose checksum is wrong. Any other damage gives an error that matches
+// [ErrDamaged].
 func CheckCopy(f *os.File) (mark []byte, damaged int, err error) {
 	c := newFileCheck()
 	if c.Meta, err = verifyOpen(f, c.visitBucket); err == nil {
@@ -163,7 +169,8 @@ func (c *fileCheck) visitQueue(key, record []byte) {
 	c.sum += recordSum(record)
 }
 
-// finish compares the parts of the file with each other, and returns the first damage that is not confined to one record.
+// finish compares the parts of the file with each other, and returns the first damage that is not
+// confined to one record.
 func (c *fileCheck) finish() error {
 	if c.Fallback && c.values[string(keySalt)] == nil { // no journal can show whether the lost transaction mattered
 		return damagedErrorf("the file is damaged: one of its two meta pages has a wrong checksum")

@@ -9,7 +9,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A committer is the state of the goroutine that writes the journals. No other goroutine uses its fields.
+// A committer is the state of the goroutine that writes the journals. No other goroutine uses its
+// fields.
 type committer struct {
 	store  *Store
 	queues map[queue.ID]*queueRecord // the same map as Store.queues
@@ -100,7 +101,8 @@ func (c *committer) fail(err error) {
 	}
 }
 
-// takeBatches removes the batches of the next commit from the queue. ended means that the store is closing and none are left.
+// takeBatches removes the batches of the next commit from the queue. ended means that the store is
+// closing and none are left.
 func (s *Store) takeBatches() (taken []batch, ended bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,8 +135,9 @@ func (s *Store) recordCommit(batches []batch, replicated uint64, err error, took
 	}
 }
 
-// commit writes batches to the journal, with one write unless they are large. It syncs once before it returns, unless all batches
-// are lazy or Options.Interval is set; then it only schedules the sync. It does not call the batches' done functions.
+// commit writes batches to the journal, with one write unless they are large. It syncs once before
+// it returns, unless all batches are lazy or Options.Interval is set; then it only schedules the
+// sync. It does not call the batches' done functions.
 func (c *committer) commit(batches []batch) error {
 	s := c.store
 	c.spilled, c.spilledSum = 0, 0
@@ -198,11 +201,12 @@ func (c *committer) commit(batches []batch) error {
 	return s.opt.Fault(StepDone)
 }
 
-// spillSize is how much of a commit is buffered, so that a large message or transaction is not copied whole.
+// spillSize is how much of a commit is buffered, so that a large message or transaction is not
+// copied whole.
 const spillSize = 1 << 20
 
-// spill writes b to the journal if it is large, and returns the buffer for what follows. The caller holds the journals'
-// lock, which is released during the write.
+// spill writes b to the journal if it is large, and returns the buffer for what follows. The caller
+// holds the journals' lock, which is released during the write.
 func (c *committer) spill(b []byte) []byte {
 	if len(b) < spillSize {
 		return b
@@ -253,8 +257,8 @@ func (c *committer) writeRest(b []byte) error {
 	return j.advance(c.spilled + int64(len(padding)))
 }
 
-// write writes b at offset within the commit in progress. If the disk is full, it retries until there is space; that happens only
-// on a file system that does not honour preallocation.
+// write writes b at offset within the commit in progress. If the disk is full, it retries until
+// there is space; that happens only on a file system that does not honour preallocation.
 func (c *committer) write(b []byte, offset int64) error {
 	s := c.store
 	return s.retryTemporary(func() error {
@@ -278,7 +282,8 @@ func (c *committer) sync() error {
 	return nil
 }
 
-// appendTracked appends the frames of op to b and tracks their effect. It skips operations on queues that are not durable.
+// appendTracked appends the frames of op to b and tracks their effect. It skips operations on
+// queues that are not durable.
 func (c *committer) appendTracked(b []byte, op *queue.Op) []byte {
 	q := c.queues[op.Queue]
 	if q == nil && op.Queue != payloadQueue && (op.Kind != queue.Declare || !op.Definition.Durable) {
@@ -329,7 +334,8 @@ func (c *committer) trackAppended(b, longer []byte) []byte {
 	return longer
 }
 
-// trackFrame records the effect of the frame at offset at of a journal, in the journal's changes and in the state of the queues.
+// trackFrame records the effect of the frame at offset at of a journal, in the journal's changes
+// and in the state of the queues.
 func (c *committer) trackFrame(f frame, j *journal, at int64) error {
 	id, seq := f.queue(), f.seq()
 	if f.kind() == frameVersion {

@@ -9,8 +9,8 @@ const (
 	flushAfter     = time.Second // age of its oldest change
 )
 
-// runTimers does the sync, disk check and rotation that are due; an error in them fails the store. It returns the time until the
-// next one, or 0 if the store had already failed.
+// runTimers does the sync, disk check and rotation that are due; an error in them fails the store.
+// It returns the time until the next one, or 0 if the store had already failed.
 func (c *committer) runTimers(now time.Time) time.Duration {
 	if c.failed != nil {
 		return 0
@@ -40,8 +40,8 @@ func (c *committer) runTimers(now time.Time) time.Duration {
 	return max(due.Sub(now), time.Microsecond)
 }
 
-// rotateJournals waits for background work, syncs the unsynced commits, swaps the journals, and starts to flush the previous one in
-// the background.
+// rotateJournals waits for background work, syncs the unsynced commits, swaps the journals, and
+// starts to flush the previous one in the background.
 func (c *committer) rotateJournals() error {
 	s := c.store
 	if err := c.awaitBackground(); err != nil {
@@ -66,8 +66,8 @@ func (c *committer) rotateJournals() error {
 	return nil
 }
 
-// awaitBackground waits for a running flush, and passes its result through finishBackground. It returns nil if none
-// is running.
+// awaitBackground waits for a running flush, and passes its result through finishBackground. It
+// returns nil if none is running.
 func (c *committer) awaitBackground() error {
 	if !c.backgroundRunning {
 		return nil
@@ -75,8 +75,8 @@ func (c *committer) awaitBackground() error {
 	return c.finishBackground(<-c.backgroundDone)
 }
 
-// finishBackground records that a flush has ended with err, rechecks the disk space, and passes err to the waiting
-// checkpoints. It returns err.
+// finishBackground records that a flush has ended with err, rechecks the disk space, and passes err
+// to the waiting checkpoints. It returns err.
 func (c *committer) finishBackground(err error) error {
 	awaiting := c.checkpoints
 	c.backgroundRunning, c.checkpoints = false, nil
@@ -87,8 +87,8 @@ func (c *committer) finishBackground(err error) error {
 	return err
 }
 
-// checkpoint starts a flush if one is needed. It calls done, possibly at once, when everything committed is in the file, or with
-// the error if the store fails.
+// checkpoint starts a flush if one is needed. It calls done, possibly at once, when everything
+// committed is in the file, or with the error if the store fails.
 func (c *committer) checkpoint(done func(error)) {
 	if c.failed == nil && !c.dirtySince.IsZero() {
 		c.fail(c.rotateJournals())
@@ -100,8 +100,8 @@ func (c *committer) checkpoint(done func(error)) {
 	c.checkpoints = append(c.checkpoints, done)
 }
 
-// captureQueues adds the current record of each changed queue to a journal's changes, before they are flushed. It also updates the
-// record's last sequence number in c.queues.
+// captureQueues adds the current record of each changed queue to a journal's changes, before they
+// are flushed. It also updates the record's last sequence number in c.queues.
 func (c *committer) captureQueues(all journalChanges) {
 	for id, qc := range all {
 		if before := c.queues[id]; before != nil {

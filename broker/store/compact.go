@@ -11,8 +11,9 @@ import (
 	"qdrouter/internal/files/diskio"
 )
 
-// bbolt never shrinks a file, so the store replaces it by a copy without free pages. The copy is written in steps, in a goroutine of
-// its own, while flushes continue; see compact_copy.go. No commit or flush waits for the copy's disk writes.
+// bbolt never shrinks a file, so the store replaces it by a copy without free pages. The copy is
+// written in steps, in a goroutine of its own, while flushes continue; see compact_copy.go. No
+// commit or flush waits for the copy's disk writes.
 
 const (
 	compactAbove = 32 << 20         // a smaller file is compacted only when the disk has less than the reserve
@@ -47,8 +48,8 @@ type compactions struct {
 	yieldingSince atomic.Pointer[time.Time]
 }
 
-// compactionDue reports whether a compaction would return enough space, and the disk has the space for it. It is false during a
-// backup, and while the compaction yields.
+// compactionDue reports whether a compaction would return enough space, and the disk has the space
+// for it. It is false during a backup, and while the compaction yields.
 func (s *Store) compactionDue() bool {
 	end, live := s.file.usage()
 	worthwhile := (end >= compactAbove && live <= end/4) || (s.available.Load() < s.opt.Reserve && end-live >= 1<<20 && live <= end/2)
@@ -85,13 +86,16 @@ func (s *Store) yields(available int64) bool {
 	return true
 }
 
-// copyIsSmall reports whether a compacted copy fits into a part of the space that the file has reserved.
+// copyIsSmall reports whether a compacted copy fits into a part of the space that the file has
+// reserved.
 func (s *Store) copyIsSmall() bool { return s.file.live.Load() <= s.fileReserve()/4 }
 
-// compactedSize is an upper estimate of the space that a copy of live bytes needs while it is written.
+// compactedSize is an upper estimate of the space that a copy of live bytes needs while it is
+// written.
 func compactedSize(live int64) int64 { return live + live/8 + 256<<10 }
 
-// compactIfDue starts a compaction if one is due and Options.CompactionTurn allows it. Only the committer calls it.
+// compactIfDue starts a compaction if one is due and Options.CompactionTurn allows it. Only the
+// committer calls it.
 func (s *Store) compactIfDue() {
 	all := &s.compactions
 	if all.running.Load() || time.Now().Before(all.after) || !s.compactionDue() {
@@ -112,7 +116,8 @@ func (s *Store) compactIfDue() {
 	})
 }
 
-// compact replaces the file with a copy that has no free pages. After an error the file is unchanged and the copy is gone.
+// compact replaces the file with a copy that has no free pages. After an error the file is
+// unchanged and the copy is gone.
 func (s *Store) compact() error {
 	f, before := s.file, s.file.end.Load()
 	if available, _ := s.opt.Free(s.dir); available < compactedSize(f.live.Load()) {
@@ -176,10 +181,12 @@ func (s *Store) isPinned() bool {
 	return false
 }
 
-// flushPause returns how long a flush waits for the next attempt to replace the file. It doubles with every second attempt.
+// flushPause returns how long a flush waits for the next attempt to replace the file. It doubles
+// with every second attempt.
 func (c *compactedCopy) flushPause() time.Duration { return finishPause << (c.overtaken / 2) }
 
-// finishCopy brings a complete copy up to date, and makes it the file unless a flush or a long read has intervened.
+// finishCopy brings a complete copy up to date, and makes it the file unless a flush or a long read
+// has intervened.
 func (s *Store) finishCopy(c *compactedCopy) error {
 	f, attempt := s.file, &finishAttempt{c.flushPause(), make(chan struct{})}
 	f.finishing.Store(attempt)
@@ -202,14 +209,16 @@ func (s *Store) finishCopy(c *compactedCopy) error {
 		return err
 	}
 	c.boltFile, c.replaced, f.changes = f.swap(c.boltFile), true, nil
-	// Until the rename is durable, a power failure would bring back the old file, without the flushes that follow.
+	// Until the rename is durable, a power failure would bring back the old file, without the
+	// flushes that follow.
 	if err := diskio.Sync(s.dirFile); err != nil {
 		f.failed = fmt.Errorf("after compaction: %w", err)
 	}
 	return nil
 }
 
-// swap makes next the file, which has no reserved space yet, and returns the previous one. The caller holds f.writing.
+// swap makes next the file, which has no reserved space yet, and returns the previous one. The
+// caller holds f.writing.
 func (f *dbFile) swap(next boltFile) (previous boltFile) {
 	f.mu.Lock()
 	f.reserving.Lock()

@@ -22,8 +22,8 @@ const (
 	maxChanges     = 64 << 20 // the weight of the changes that may wait for a step, which holds them in memory
 )
 
-// A changeSet lists what the transactions on the file have changed since the last step of a compaction. All methods that record a
-// change accept a nil receiver.
+// A changeSet lists what the transactions on the file have changed since the last step of a
+// compaction. All methods that record a change accept a nil receiver.
 type changeSet struct {
 	buckets map[string]*changedBucket
 	weight  int
@@ -88,7 +88,8 @@ type compactedCopy struct {
 	overtaken   int    // attempts to replace the file that came too late
 }
 
-// beginCopy creates an empty copy, and starts to record the changes of the file. The caller must call end.
+// beginCopy creates an empty copy, and starts to record the changes of the file. The caller must
+// call end.
 func (f *dbFile) beginCopy() (*compactedCopy, error) {
 	path := f.path + copySuffix
 	if err := os.RemoveAll(path); err != nil {
@@ -121,7 +122,8 @@ func (c *compactedCopy) end() {
 	f.unlinked.Store(0)
 }
 
-// step repeats the latest changes of the file in the copy, and copies some more records. It returns when they are durable.
+// step repeats the latest changes of the file in the copy, and copies some more records. It returns
+// when they are durable.
 func (c *compactedCopy) step() error {
 	f := c.source
 	return Guarded(func() error {
@@ -170,7 +172,8 @@ func (c *compactedCopy) copied(bucket, key []byte) bool {
 	return c.complete || order < 0 || (order == 0 && bytes.Compare(key, c.key) < 0)
 }
 
-// repeat makes the changed records of a bucket equal in both files, as far as they are before the position.
+// repeat makes the changed records of a bucket equal in both files, as far as they are before the
+// position.
 func (c *compactedCopy) repeat(from, to *bbolt.Tx, name []byte, change *changedBucket) error {
 	source := from.Bucket(name)
 	if (source == nil || change.dropped) && to.Bucket(name) != nil {
@@ -245,7 +248,8 @@ func copyBucket(source *bbolt.Bucket, to *bbolt.Tx, name []byte) (*bbolt.Bucket,
 	return target, target.SetSequence(source.Sequence())
 }
 
-// copyMeta copies the bucket "meta", whose changes no changeSet lists. No key is deleted from it while the store is open.
+// copyMeta copies the bucket "meta", whose changes no changeSet lists. No key is deleted from it
+// while the store is open.
 func copyMeta(from, to *bbolt.Tx) error {
 	source := from.Bucket(bucketMeta)
 	target, err := copyBucket(source, to, bucketMeta)

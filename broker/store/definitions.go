@@ -6,15 +6,17 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A definitionIndex lets a cluster's follower read single definitions, and learn which ones have changed. Store.journalMu guards it.
+// A definitionIndex lets a cluster's follower read single definitions, and learn which ones have
+// changed. Store.journalMu guards it.
 type definitionIndex struct {
 	byName map[string]queue.ID // nil without Options.Indexed
 	roles  map[queue.Role]int  // number of queues
 	recent []string            // the name for each of the latest increments of Store.declared, oldest first
 }
 
-// minRecentChanges is how many changes a store without queues remembers. The limit grows with the number of queues, so that a reader who
-// falls behind and reads all definitions still pays a constant amount for each change.
+// minRecentChanges is how many changes a store without queues remembers. The limit grows with the
+// number of queues, so that a reader who falls behind and reads all definitions still pays a
+// constant amount for each change.
 const minRecentChanges = 1024
 
 func newDefinitionIndex(indexed bool) definitionIndex {
@@ -52,7 +54,8 @@ func (s *Store) noteChange(name string) {
 	x.recent = append(x.recent, name)
 }
 
-// Definition returns the current definition of the durable queue with that name. It needs Options.Indexed.
+// Definition returns the current definition of the durable queue with that name. It needs
+// Options.Indexed.
 func (s *Store) Definition(name string) (d queue.Definition, ok bool) {
 	s.journalMu.RLock()
 	defer s.journalMu.RUnlock()
@@ -74,8 +77,9 @@ func (s *Store) HasRole(f func(queue.Role) bool) bool {
 	return false
 }
 
-// ChangedSince returns the names whose definitions have changed since [Store.Declared] had the value since, and its value now. A name may
-// be repeated. complete is false if the store does not remember that far back.
+// ChangedSince returns the names whose definitions have changed since [Store.Declared] had the
+// value since, and its value now. A name may be repeated. complete is false if the store does not
+// remember that far back.
 func (s *Store) ChangedSince(since uint64) (names []string, now uint64, complete bool) {
 	s.journalMu.RLock()
 	defer s.journalMu.RUnlock()

@@ -21,8 +21,8 @@ const (
 
 var journalNames = [2]string{"journal.0", "journal.1"}
 
-// keyState in the meta bucket holds the salt and then one of the states below. Release 7557758 neither writes nor removes
-// it, so it counts only while the salt is the same.
+// keyState in the meta bucket holds the salt and then one of the states below. Release 0.1.0
+// neither writes nor removes it, so it counts only while the salt is the same.
 var keyState = []byte("state")
 
 // A runState says whether the journals may hold commits that the file lacks.
@@ -34,7 +34,8 @@ const (
 	stateClosed  runState = 'c'
 )
 
-// Exists reports whether dir holds a store or a part of one. [Open] creates a new store if it does not.
+// Exists reports whether dir holds a store or a part of one. [Open] creates a new store if it does
+// not.
 func Exists(dir string) bool {
 	return fileLength(filepath.Join(dir, fileName)) > 0 || len(missingJournals(dir)) < len(journalNames)
 }
@@ -72,7 +73,8 @@ func makeDir(dir string) error {
 	return diskio.SyncDir(parent)
 }
 
-// refuseVanishedFile returns an error if dir has journals but no file. The file is always created first.
+// refuseVanishedFile returns an error if dir has journals but no file. The file is always created
+// first.
 func refuseVanishedFile(dir string) error {
 	n := fileLength(filepath.Join(dir, fileName))
 	if n > 0 || !Exists(dir) {
@@ -99,8 +101,8 @@ func (c *committer) readIdentity(meta *bbolt.Bucket) {
 	}
 }
 
-// openJournals opens the journals, and refuses those that do not belong to the file. A file without a salt is new or an installed
-// copy, so the contents of the journals are discarded.
+// openJournals opens the journals, and refuses those that do not belong to the file. A file without
+// a salt is new or an installed copy, so the contents of the journals are discarded.
 func (c *committer) openJournals() (err error) {
 	s := c.store
 	missing := missingJournals(s.dir)
@@ -130,7 +132,8 @@ func (c *committer) openJournals() (err error) {
 	return nil
 }
 
-// checkJournal returns an error if j belongs to another store. If the file has no salt, it instead discards the contents of j.
+// checkJournal returns an error if j belongs to another store. If the file has no salt, it instead
+// discards the contents of j.
 func (c *committer) checkJournal(j *journal) error {
 	s := c.store
 	if !c.salted {
@@ -139,7 +142,8 @@ func (c *committer) checkJournal(j *journal) error {
 	if j.size == 0 && c.state == stateOpen {
 		s.logIncident("%s is empty although the store was not closed cleanly; the last accepted messages may be lost", j.file.Name())
 	}
-	// Release 7557758 leaves old commits in the journals of a cluster member that has installed a copy.
+	// Release 0.1.0 leaves old commits in the journals of a cluster member that has installed a
+	// copy.
 	if salt, ok := j.firstSalt(); ok && salt != c.salt && (c.state != stateUnknown || s.mark == nil) {
 		return damagedErrorf("%s belongs to another store than queues.db. Use the files of one store and one moment, or restore a backup; "+
 			"to continue with queues.db alone, replace journal.0 and journal.1 with empty files", j.file.Name())
@@ -147,7 +151,8 @@ func (c *committer) checkJournal(j *journal) error {
 	return nil
 }
 
-// refuseOutdatedFile returns an error if the journals begin later than the file ends. commits are those of one journal.
+// refuseOutdatedFile returns an error if the journals begin later than the file ends. commits are
+// those of one journal.
 func (c *committer) refuseOutdatedFile(commits []commit) error {
 	if len(commits) == 0 || commits[0].at != commitHeaderSize || commits[0].number == c.number+1 {
 		return nil
@@ -156,8 +161,9 @@ func (c *committer) refuseOutdatedFile(commits []commit) error {
 		"to continue with queues.db alone, replace journal.0 and journal.1 with empty files", c.store.dir, c.number, commits[0].number)
 }
 
-// markOpen records that commits may follow. It also clears journals of another store, gives an empty journal one byte, and chooses
-// a salt if the file has none. It must come after the replay, when the journals hold nothing that is needed.
+// markOpen records that commits may follow. It also clears journals of another store, gives an
+// empty journal one byte, and chooses a salt if the file has none. It must come after the replay,
+// when the journals hold nothing that is needed.
 func (c *committer) markOpen() error {
 	for _, j := range []*journal{c.store.current, c.store.other} {
 		if salt, ok := j.firstSalt(); ok && salt != c.salt {

@@ -19,7 +19,8 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// A dbFile is queues.db, the bbolt database of a store. Its locks are taken in the order of the fields.
+// A dbFile is queues.db, the bbolt database of a store. Its locks are taken in the order of the
+// fields.
 type dbFile struct {
 	path string
 
@@ -59,7 +60,8 @@ var (
 // saysIncomplete decodes the value of keyIncomplete, which may be missing.
 func saysIncomplete(value []byte) bool { return len(value) == 1 && value[0] == 1 }
 
-// openFile checks and opens the file at path, or creates it. It deletes the leftover of an interrupted compaction.
+// openFile checks and opens the file at path, or creates it. It deletes the leftover of an
+// interrupted compaction.
 func openFile(path string) (*dbFile, *fileCheck, error) {
 	if err := os.RemoveAll(path + copySuffix); err != nil {
 		return nil, nil, err
@@ -84,7 +86,8 @@ func openFile(path string) (*dbFile, *fileCheck, error) {
 	return f, check, nil
 }
 
-// prepare lays out a new file. It checks an existing one without writing to it, since Open may yet refuse the directory.
+// prepare lays out a new file. It checks an existing one without writing to it, since Open may yet
+// refuse the directory.
 func (f *dbFile) prepare() error {
 	isNew := false
 	err := f.view(func(tx *bbolt.Tx) error {
@@ -115,8 +118,9 @@ func openBolt(path string) (*bbolt.DB, error) { return bbolt.Open(path, 0o600, b
 // mapHeadroom is the address space reserved beyond the end of a store's file. It takes no memory.
 const mapHeadroom = min(256<<30, math.MaxInt/8)
 
-// openMapped opens a store's file with a mapping that is much longer than the file. bbolt waits for all read transactions before it
-// extends a mapping, so without headroom a backup would stall the store.
+// openMapped opens a store's file with a mapping that is much longer than the file. bbolt waits for
+// all read transactions before it extends a mapping, so without headroom a backup would stall the
+// store.
 func openMapped(path string) (f boltFile, err error) {
 	defer keepReadAhead(path)()
 	headroom := int64(mapHeadroom)
@@ -141,7 +145,8 @@ func openMapped(path string) (f boltFile, err error) {
 	}
 }
 
-// initOrCheckLayout creates the buckets of a new file, or checks the format version of an existing one.
+// initOrCheckLayout creates the buckets of a new file, or checks the format version of an existing
+// one.
 func initOrCheckLayout(tx *bbolt.Tx) error {
 	if name, _ := tx.Cursor().First(); name != nil {
 		var version []byte
@@ -159,8 +164,8 @@ func initOrCheckLayout(tx *bbolt.Tx) error {
 	return putVersion(tx, format.First)
 }
 
-// Guarded calls f, and returns [ErrDamaged] if f panics. bbolt panics on a damaged page, and an unreadable disk causes a fault in
-// memory-mapped data.
+// Guarded calls f, and returns [ErrDamaged] if f panics. bbolt panics on a damaged page, and an
+// unreadable disk causes a fault in memory-mapped data.
 func Guarded(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -209,8 +214,8 @@ func (f *dbFile) usage() (size, live int64) { return f.end.Load(), f.live.Load()
 // its copy, and after the replacement for the former file.
 func (f *dbFile) borrowed() int64 { return diskio.AllocatedAt(f.path+copySuffix) + f.unlinked.Load() }
 
-// reserve allocates space for the file to take pending more bytes and still have margin behind its last page. Only half
-// of the free pages count, because a large record needs adjacent ones.
+// reserve allocates space for the file to take pending more bytes and still have margin behind its
+// last page. Only half of the free pages count, because a large record needs adjacent ones.
 func (f *dbFile) reserve(pending, margin int64) error {
 	f.reserving.Lock()
 	defer f.reserving.Unlock()
@@ -227,8 +232,8 @@ func (f *dbFile) reserve(pending, margin int64) error {
 	return err
 }
 
-// trim frees the space that is more than margin bytes behind the last page. Unless margin is 0, it leaves an excess of up to two
-// growth steps.
+// trim frees the space that is more than margin bytes behind the last page. Unless margin is 0, it
+// leaves an excess of up to two growth steps.
 func (f *dbFile) trim(margin int64) error {
 	f.writing.Lock()
 	defer f.writing.Unlock()

@@ -12,9 +12,10 @@ import (
 	"qdrouter/internal/files/diskio"
 )
 
-// flushJournal writes the net changes of a journal to the file, and resets the journal for reuse. last is the number of its last
-// commit. It first cancels backups that could block the flush or make it fill the disk. On a full disk it flushes the removals
-// separately and tries again, and backups are refused until a flush succeeds.
+// flushJournal writes the net changes of a journal to the file, and resets the journal for reuse.
+// last is the number of its last commit. It first cancels backups that could block the flush or
+// make it fill the disk. On a full disk it flushes the removals separately and tries again, and
+// backups are refused until a flush succeeds.
 func (s *Store) flushJournal(j *journal, last uint64) error {
 	if err := s.opt.Fault(StepCarry); err != nil {
 		return err
@@ -38,7 +39,8 @@ func (s *Store) flushJournal(j *journal, last uint64) error {
 	return nil
 }
 
-// flushAtomically writes all changes of a journal in one transaction, with its mark and last, the number of its last commit.
+// flushAtomically writes all changes of a journal in one transaction, with its mark and last, the
+// number of its last commit.
 func (s *Store) flushAtomically(j *journal, last uint64) error {
 	return j.viewWritten(func(data []byte) error {
 		return s.file.update(func(tx *writeTx) error {
@@ -73,8 +75,9 @@ func (s *Store) flushAtomically(j *journal, last uint64) error {
 	})
 }
 
-// flushRemovals removes the journal's dequeued messages from the file in transactions that are small enough for a full disk: each
-// reuses the pages that the previous one freed. After a crash the replay repeats them without effect.
+// flushRemovals removes the journal's dequeued messages from the file in transactions that are
+// small enough for a full disk: each reuses the pages that the previous one freed. After a crash
+// the replay repeats them without effect.
 func (s *Store) flushRemovals(j *journal) error {
 	s.spaceWaiters.Add(1)
 	defer s.spaceWaiters.Add(-1)
@@ -125,7 +128,8 @@ type queueFlusher struct {
 	summary summary     // scratch buffer
 }
 
-// payloadFlusher returns the flusher of payloadQueue, from which the other flushers of a transaction are derived.
+// payloadFlusher returns the flusher of payloadQueue, from which the other flushers of a
+// transaction are derived.
 func (s *Store) payloadFlusher(tx *writeTx, data []byte) queueFlusher {
 	return queueFlusher{store: s, tx: tx, queue: payloadQueue, data: data, copies: copyChanges{}}
 }
@@ -177,7 +181,8 @@ func (c *queueFlusher) makeBucket(k kind) (*trackedBucket, error) {
 	return c.tx.create(name[:])
 }
 
-// deleteQueue deletes the queue's record and buckets, and releases its references to shared payloads.
+// deleteQueue deletes the queue's record and buckets, and releases its references to shared
+// payloads.
 func (c *queueFlusher) deleteQueue() error {
 	forEachCopy(c.tx.Tx, c.queue, func(_, id queue.Seq) { c.copies[id]-- })
 	for _, k := range []kind{frameMessage, framePiece, frameChange, recordID, recordSummary} {
@@ -253,8 +258,8 @@ func (c *queueFlusher) addPieces(seq queue.Seq, data []byte) error {
 	}
 }
 
-// removeMessages deletes messages from the file, with their changes and pieces, and releases their references to shared payloads.
-// It sorts gone in place.
+// removeMessages deletes messages from the file, with their changes and pieces, and releases their
+// references to shared payloads. It sorts gone in place.
 func (c *queueFlusher) removeMessages(gone []queue.Seq) error {
 	messages, changes, pieces := c.bucket(frameMessage), c.bucket(frameChange), c.bucket(framePiece)
 	if messages == nil {
@@ -286,8 +291,9 @@ func (c *queueFlusher) removeMessages(gone []queue.Seq) error {
 	return messages.setSequence(sum)
 }
 
-// putChanges stores the new delivery-counts and annotations of messages that are in the file. all has the journal offset of each
-// change. It writes them in key order, because each insert makes bbolt move all later keys of the same transaction.
+// putChanges stores the new delivery-counts and annotations of messages that are in the file. all
+// has the journal offset of each change. It writes them in key order, because each insert makes
+// bbolt move all later keys of the same transaction.
 func (c *queueFlusher) putChanges(all map[queue.Seq]int64) error {
 	messages := c.bucket(frameMessage)
 	if len(all) == 0 || messages == nil {
@@ -309,7 +315,8 @@ func (c *queueFlusher) putChanges(all map[queue.Seq]int64) error {
 	return nil
 }
 
-// putDuplicateIDs stores duplicate-detection ids, and deletes the oldest so that at most window remain.
+// putDuplicateIDs stores duplicate-detection ids, and deletes the oldest so that at most window
+// remain.
 func (c *queueFlusher) putDuplicateIDs(ids []duplicateID, window int) error {
 	if window == 0 {
 		return c.deleteBucket(recordID)
@@ -342,8 +349,8 @@ func (c *queueFlusher) putDuplicateIDs(ids []duplicateID, window int) error {
 	return remembered.setSequence(n)
 }
 
-// quarantineStored moves a damaged message of the file to the bucket "damaged", where it can be inspected, and deletes its
-// other records.
+// quarantineStored moves a damaged message of the file to the bucket "damaged", where it can be
+// inspected, and deletes its other records.
 func (c *queueFlusher) quarantineStored(seq queue.Seq) error {
 	messages := c.bucket(frameMessage)
 	if messages == nil {
@@ -375,7 +382,8 @@ func (s *Store) reportDamage(format string, args ...any) {
 	s.opt.Logf("%s: "+format, append([]any{s.dir}, args...)...)
 }
 
-// digest hashes a queue id and a sequence number. A bucket of messages keeps the sum of their digests in its sequence counter.
+// digest hashes a queue id and a sequence number. A bucket of messages keeps the sum of their
+// digests in its sequence counter.
 func digest(q queue.ID, seq queue.Seq) uint64 { return mix(uint64(seq) + uint64(q)<<40) }
 
 // mix is splitmix64.

@@ -14,7 +14,8 @@ import (
 
 // A journal is one of the two write-ahead files that commits are appended to.
 //
-// Each commit starts on a new page, so a synced page is never rewritten, and commits can be found after a damaged one:
+// Each commit starts on a new page, so a synced page is never rewritten, and commits can be found
+// after a damaged one:
 //
 //	salt 8, number 8   bytes, big-endian
 //	synced 8           number of the last commit that was known to be synced
@@ -53,14 +54,15 @@ func openJournal(path string) (*journal, error) {
 	return &journal{file: f, size: info.Size()}, nil
 }
 
-// sealCommit fills in the header at the start of b, which is followed by the frames, and pads b to whole pages.
+// sealCommit fills in the header at the start of b, which is followed by the frames, and pads b to
+// whole pages.
 func sealCommit(b []byte, salt, number, synced uint64) []byte {
 	putHeader(b, salt, number, synced, int64(len(b)-commitHeaderSize), crc32.Checksum(b[commitHeaderSize:], castagnoli))
 	return append(b, zeros[:-len(b)&(pageSize-1)]...)
 }
 
-// putHeader writes a commit header (see journal) to the start of b. length and sum are the size in bytes and the checksum of the
-// frames.
+// putHeader writes a commit header (see journal) to the start of b. length and sum are the size in
+// bytes and the checksum of the frames.
 func putHeader(b []byte, salt, number, synced uint64, length int64, sum uint32) {
 	binary.BigEndian.PutUint64(b, salt)
 	binary.BigEndian.PutUint64(b[8:], number)
@@ -85,8 +87,9 @@ func (j *journal) writeAt(part []byte, offset int64) error {
 	return err
 }
 
-// advance moves the journal's end past a written commit. length is in bytes, and a multiple of pageSize. If the commit has grown
-// the file, advance appends up to growthStep zeros within the reserved space.
+// advance moves the journal's end past a written commit. length is in bytes, and a multiple of
+// pageSize. If the commit has grown the file, advance appends up to growthStep zeros within the
+// reserved space.
 func (j *journal) advance(length int64) error {
 	end := j.end.Add(length)
 	if end <= j.size {
@@ -113,7 +116,8 @@ func (j *journal) reserve(end int64) error {
 	return err
 }
 
-// trim frees the space beyond the first keep bytes, rounded up to growthStep. It does nothing if the journal holds commits.
+// trim frees the space beyond the first keep bytes, rounded up to growthStep. It does nothing if
+// the journal holds commits.
 func (j *journal) trim(keep int64) error {
 	if keep += -keep & (growthStep - 1); j.end.Load() > 0 || max(j.size, j.reserved) <= keep {
 		return nil
@@ -134,7 +138,8 @@ func (j *journal) clear() error {
 // sync makes all writes durable.
 func (j *journal) sync() error { return diskio.SyncData(j.file) }
 
-// reset forgets the journal's changes and mark, and makes the next commit start at offset 0. The file is not changed.
+// reset forgets the journal's changes and mark, and makes the next commit start at offset 0. The
+// file is not changed.
 func (j *journal) reset() {
 	j.changes, j.load, j.mark = journalChanges{}, 0, nil
 	j.end.Store(0)
@@ -147,7 +152,8 @@ func (j *journal) viewWritten(f func(data []byte) error) error { return j.view(j
 // viewAll calls f with the whole file. The bytes are valid until f returns.
 func (j *journal) viewAll(f func(data []byte) error) error { return j.view(j.size, f) }
 
-// view maps the first length bytes of the file read-only, calls f with them, and unmaps them. For length 0, f gets nil.
+// view maps the first length bytes of the file read-only, calls f with them, and unmaps them. For
+// length 0, f gets nil.
 func (j *journal) view(length int64, f func(data []byte) error) error {
 	if length == 0 {
 		return f(nil)
@@ -159,7 +165,8 @@ func (j *journal) view(length int64, f func(data []byte) error) error {
 	return errors.Join(Guarded(func() error { return f(data) }), syscall.Munmap(data))
 }
 
-// readPayload reads the payload of the message whose frame is at that offset. The caller holds the journals' lock.
+// readPayload reads the payload of the message whose frame is at that offset. The caller holds the
+// journals' lock.
 func (j *journal) readPayload(at int64, q queue.ID, seq queue.Seq) ([]byte, error) {
 	f, err := j.readFrame(at)
 	if err != nil {
@@ -187,8 +194,8 @@ func (j *journal) readPayload(at int64, q queue.ID, seq queue.Seq) ([]byte, erro
 	}, q, seq)
 }
 
-// readFrame reads the frame at that offset. It returns ErrDamaged if the frame fails verification or extends beyond the journal's
-// end.
+// readFrame reads the frame at that offset. It returns ErrDamaged if the frame fails verification
+// or extends beyond the journal's end.
 func (j *journal) readFrame(at int64) (frame, error) {
 	var header [headerSize]byte
 	if _, err := j.file.ReadAt(header[:], at); err != nil {
@@ -217,8 +224,9 @@ type commit struct {
 	intact         bool // the checksum of its frames is correct
 }
 
-// scanCommits returns a journal's commits with that salt and a number above last, in order. It includes those whose header is valid
-// and whose frames are damaged. The frames share the memory of data.
+// scanCommits returns a journal's commits with that salt and a number above last, in order. It
+// includes those whose header is valid and whose frames are damaged. The frames share the memory of
+// data.
 func scanCommits(data []byte, salt, last uint64) (found []commit) {
 	for at := 0; at+commitHeaderSize <= len(data); at += pageSize {
 		header := data[at : at+commitHeaderSize]

@@ -9,7 +9,8 @@ import (
 // A recordRef identifies a record of the file.
 type recordRef struct{ bucket, key string }
 
-// latentDamage tracks the records whose checksum was wrong when the store was opened, until they no longer matter.
+// latentDamage tracks the records whose checksum was wrong when the store was opened, until they no
+// longer matter.
 type latentDamage struct {
 	records []recordRef // after Open, only a flush changes the list
 	remains atomic.Bool
@@ -54,6 +55,6 @@ func (r recordRef) matters(tx *bbolt.Tx) bool {
 	return k != frameMessage && newCursor(messages).key != nil
 }
 
-// HasDamagedRecords reports whether a record that was damaged when the store was opened may still be needed. A damaged message is
-// quarantined only when it is read.
+// HasDamagedRecords reports whether a record that was damaged when the store was opened may still
+// be needed. A damaged message is quarantined only when it is read.
 func (s *Store) HasDamagedRecords() bool { return s.latent.remains.Load() }

@@ -19,11 +19,13 @@ const (
 	loadHead    = 1 << 16 // at most this many messages of a queue get their payloads; a queue keeps no more in memory
 )
 
-// Load passes apply, in batches, the operations that rebuild the state in the file. Call it before the first Apply, or after a
-// [Store.Checkpoint]. apply may keep payloads, annotations and definitions; all other memory is reused.
+// Load passes apply, in batches, the operations that rebuild the state in the file. Call it before
+// the first Apply, or after a [Store.Checkpoint]. apply may keep payloads, annotations and
+// definitions; all other memory is reused.
 //
-// Payloads are omitted once [Options.Memory] is used up, and are then available from Read. Damaged messages are quarantined.
-// Copies of a shared payload get the same slice. Each counts against the limit, as it does in the cache of its queue.
+// Payloads are omitted once [Options.Memory] is used up, and are then available from Read. Damaged
+// messages are quarantined. Copies of a shared payload get the same slice. Each counts against the
+// limit, as it does in the cache of its queue.
 func (s *Store) Load(apply func([]queue.Op) error) error {
 	l := loader{store: s, apply: apply, memory: s.opt.Memory, batchSize: loadBatch, headOnly: true, shared: map[uint64][]byte{}}
 	err := l.loadAhead()
@@ -88,8 +90,8 @@ func (l *loader) loadAhead() error {
 	return <-read
 }
 
-// load passes the operations of all queues in the file to l.apply, within one read transaction. It collects damaged messages in
-// l.damaged.
+// load passes the operations of all queues in the file to l.apply, within one read transaction. It
+// collects damaged messages in l.damaged.
 func (l *loader) load() error {
 	return l.store.viewPinned(func(tx *bbolt.Tx) error {
 		err := tx.Bucket(bucketQueues).ForEach(func(key, record []byte) error {
@@ -100,8 +102,8 @@ func (l *loader) load() error {
 	})
 }
 
-// add adds an operation to the batch, and flushes the batch if it is full. The operation's message, if it has one, is
-// l.messages[l.n].
+// add adds an operation to the batch, and flushes the batch if it is full. The operation's message,
+// if it has one, is l.messages[l.n].
 func (l *loader) add(op queue.Op) error {
 	l.ops[l.n] = op
 	l.n++
@@ -111,7 +113,8 @@ func (l *loader) add(op queue.Op) error {
 	return l.flush()
 }
 
-// flush passes the current batch, unless it is empty, to l.apply, and moves to the next buffer of the ring.
+// flush passes the current batch, unless it is empty, to l.apply, and moves to the next buffer of
+// the ring.
 func (l *loader) flush() error {
 	ops := l.ops[l.start:l.n]
 	if len(ops) == 0 {
@@ -151,7 +154,8 @@ type queueReader struct {
 	digest                            uint64 // sum of the digests of the messages loaded so far
 }
 
-// loadMessages loads the messages of a queue, interleaved with the duplicate-detection ids of dequeued messages.
+// loadMessages loads the messages of a queue, interleaved with the duplicate-detection ids of
+// dequeued messages.
 func (l *loader) loadMessages(tx *bbolt.Tx, id queue.ID) error {
 	r := &queueReader{tx: tx, id: id,
 		messages: newCursor(bucketOf(tx, frameMessage, id)), summaries: newCursor(summariesOf(tx, id)),
@@ -181,8 +185,8 @@ func (l *loader) loadMessages(tx *bbolt.Tx, id queue.ID) error {
 	return l.loadIDsBefore(r, math.MaxUint64)
 }
 
-// wantsPayload reports whether the queue's next message should get its payload: the memory budget is not exceeded, and with
-// headOnly, the message is among the first loadHead.
+// wantsPayload reports whether the queue's next message should get its payload: the memory budget
+// is not exceeded, and with headOnly, the message is among the first loadHead.
 func (l *loader) wantsPayload(r *queueReader) bool {
 	return l.memory >= 0 && (r.count < loadHead || !l.headOnly)
 }
@@ -203,7 +207,8 @@ func newCursor(b *bbolt.Bucket) (c cursor) {
 
 func (c *cursor) next() { c.key, c.record = c.c.Next() }
 
-// advancePast moves the cursor past seq, and returns the record of seq, or nil if it did not pass one.
+// advancePast moves the cursor past seq, and returns the record of seq, or nil if it did not pass
+// one.
 func (c *cursor) advancePast(seq queue.Seq) (record []byte) {
 	for ; c.key != nil && seqOf(c.key) <= seq; c.next() {
 		if seqOf(c.key) == seq {
@@ -213,8 +218,8 @@ func (c *cursor) advancePast(seq queue.Seq) (record []byte) {
 	return record
 }
 
-// loadIDsBefore loads the duplicate-detection ids that precede seq. The id of seq itself is in its message. Damaged ids are
-// reported and skipped.
+// loadIDsBefore loads the duplicate-detection ids that precede seq. The id of seq itself is in its
+// message. Damaged ids are reported and skipped.
 func (l *loader) loadIDsBefore(r *queueReader, seq queue.Seq) error {
 	for ; r.ids.key != nil && seqOf(r.ids.key) <= seq; r.ids.next() {
 		if seqOf(r.ids.key) == seq {
@@ -234,8 +239,8 @@ func (l *loader) loadIDsBefore(r *queueReader, seq queue.Seq) error {
 	return nil
 }
 
-// loadSummaryBlock loads the messages that l.summary lists, without their payloads, and the duplicate-detection ids that precede
-// them.
+// loadSummaryBlock loads the messages that l.summary lists, without their payloads, and the
+// duplicate-detection ids that precede them.
 func (l *loader) loadSummaryBlock(r *queueReader) error {
 	for i := range l.summary {
 		e := &l.summary[i]
@@ -250,8 +255,8 @@ func (l *loader) loadSummaryBlock(r *queueReader) error {
 	return nil
 }
 
-// loadRecord loads the message at the cursor, after the duplicate-detection ids that precede it. It includes the payload if that is
-// wanted and fits in l.memory, from which it subtracts the size.
+// loadRecord loads the message at the cursor, after the duplicate-detection ids that precede it. It
+// includes the payload if that is wanted and fits in l.memory, from which it subtracts the size.
 func (l *loader) loadRecord(r *queueReader, seq queue.Seq) error {
 	if err := l.loadIDsBefore(r, seq); err != nil {
 		return err
@@ -289,8 +294,9 @@ func (l *loader) readPayload(r *queueReader, seq queue.Seq, m *queue.Message) ([
 	return payload, err
 }
 
-// finishMessage applies the last change to l.messages[l.n] and adds its Enqueue. err is the error, if any, from reading the
-// message. A damaged message is added to l.damaged instead, without an error; a record in a newer format fails the load.
+// finishMessage applies the last change to l.messages[l.n] and adds its Enqueue. err is the error,
+// if any, from reading the message. A damaged message is added to l.damaged instead, without an
+// error; a record in a newer format fails the load.
 func (l *loader) finishMessage(r *queueReader, seq queue.Seq, err error) error {
 	m := &l.messages[l.n]
 	r.count++

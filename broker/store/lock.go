@@ -16,8 +16,8 @@ import (
 // lockWait is how long to wait for an exiting process to unlock the directory, as in a restart.
 const lockWait = 2 * time.Second
 
-// lockDir locks dir until unlockDir, and writes this process's id to the lock file. If another process holds the
-// lock for longer than lockWait, it returns an error that names that process.
+// lockDir locks dir until unlockDir, and writes this process's id to the lock file. If another
+// process holds the lock for longer than lockWait, it returns an error that names that process.
 func lockDir(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -44,7 +44,8 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// unlockDir unlocks and closes a lock file. Closing alone would keep the lock while a child process that is starting shares the descriptor.
+// unlockDir unlocks and closes a lock file. Closing alone would keep the lock while a child process
+// that is starting shares the descriptor.
 func unlockDir(f *os.File) error {
 	_ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // if this fails, closing unlocks
 	return f.Close()
@@ -59,7 +60,8 @@ func writeLockHolder(f *os.File) error {
 	return err
 }
 
-// readLockHolder returns the text that writeLockHolder wrote, or "another process" if there is none.
+// readLockHolder returns the text that writeLockHolder wrote, or "another process" if there is
+// none.
 func readLockHolder(f *os.File) string {
 	text, _ := io.ReadAll(io.LimitReader(f, 200))
 	if who := strings.TrimSpace(string(text)); who != "" {

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// adviseMapping calls madvise for this process's mappings of a file. It is only an optimization, and does nothing without /proc.
+// adviseMapping calls madvise for this process's mappings of a file. It is only an optimization,
+// and does nothing without /proc.
 func adviseMapping(path string, advice uintptr) {
 	maps, _ := os.ReadFile("/proc/self/maps")
 	path, _ = filepath.Abs(path)
@@ -29,8 +30,9 @@ func adviseMapping(path string, advice uintptr) {
 	}
 }
 
-// releaseMappedPages frees the resident memory that reading the memory-mapped file has filled, which the kernel counts against the
-// process. The caller must be in a read transaction, which keeps bbolt from remapping the file.
+// releaseMappedPages frees the resident memory that reading the memory-mapped file has filled,
+// which the kernel counts against the process. The caller must be in a read transaction, which
+// keeps bbolt from remapping the file.
 func (f *dbFile) releaseMappedPages() { adviseMapping(f.path, syscall.MADV_DONTNEED) }
 
 // keepReadAhead keeps the kernel's read-ahead on for the mapping of path that bbolt is about to

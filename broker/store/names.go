@@ -13,13 +13,15 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// namesFile lists the queues and topics that have an address, apart from queues.db. A router whose store is damaged needs them: it would
-// otherwise take their names for ordinary addresses, and accept messages that no queue gets. The file holds
+// namesFile lists the queues and topics that have an address, apart from queues.db. A router whose
+// store is damaged needs them: it would otherwise take their names for ordinary addresses, and
+// accept messages that no queue gets. The file holds
 //
 //	for each name: 1 for a topic or else 0, role, length as a varint, name
 //	CRC-32C of the above 4   bytes, big-endian
 //
-// It is derived from the definitions, and is not synced. A commit adds the names of new queues, and a flush rewrites it.
+// It is derived from the definitions, and is not synced. A commit adds the names of new queues, and
+// a flush rewrites it.
 const namesFile = "names"
 
 // hasAddress reports whether clients may address a queue by its name. It relies on the definition
@@ -36,8 +38,8 @@ type nameList struct {
 	sum     uint32
 }
 
-// updateNames replaces the file if the definitions have changed. After an error, the next call tries again. It runs during Open and
-// before a flush.
+// updateNames replaces the file if the definitions have changed. After an error, the next call
+// tries again. It runs during Open and before a flush.
 func (s *Store) updateNames() {
 	l := &s.names
 	l.mu.Lock()
@@ -59,7 +61,8 @@ func (s *Store) updateNames() {
 	}
 }
 
-// addNames appends the entries of new queues to the file, because until a flush only one journal frame has their definitions.
+// addNames appends the entries of new queues to the file, because until a flush only one journal
+// frame has their definitions.
 func (s *Store) addNames(entries []byte) {
 	if s.opt.Replica || len(entries) == 0 {
 		return

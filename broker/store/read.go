@@ -38,7 +38,8 @@ func pieceOf(tx *bbolt.Tx, q queue.ID, seq queue.Seq, i uint32) []byte {
 	return nil
 }
 
-// filePayload returns a copy of the payload of a message of the file, which parseMessage has decoded into m.
+// filePayload returns a copy of the payload of a message of the file, which parseMessage has
+// decoded into m.
 func filePayload(tx *bbolt.Tx, m *queue.Message, q queue.ID, seq queue.Seq) ([]byte, error) {
 	if !isReference(m) || q == payloadQueue {
 		return payloadOf(m, func(i uint32) []byte { return pieceOf(tx, q, seq, i) }, q, seq)
@@ -56,8 +57,8 @@ func filePayload(tx *bbolt.Tx, m *queue.Message, q queue.ID, seq queue.Seq) ([]b
 	})
 }
 
-// payloadOf returns a copy of the payload of m, which parseMessage has decoded. piece returns the record of a piece. A missing or
-// damaged piece yields ErrDamaged.
+// payloadOf returns a copy of the payload of m, which parseMessage has decoded. piece returns the
+// record of a piece. A missing or damaged piece yields ErrDamaged.
 func payloadOf(m *queue.Message, piece func(uint32) []byte, q queue.ID, seq queue.Seq) ([]byte, error) {
 	if m.Payload != nil {
 		return append(make([]byte, 0, m.Size), m.Payload...), nil
@@ -76,8 +77,9 @@ func payloadOf(m *queue.Message, piece func(uint32) []byte, q queue.ID, seq queu
 	return payload, nil
 }
 
-// Read calls f with the payload of each message in seqs, in that order, and skips messages that the store does not have. f may keep
-// the payload. A nil payload means that the record is damaged: the store quarantines it, and the caller must dequeue it.
+// Read calls f with the payload of each message in seqs, in that order, and skips messages that the
+// store does not have. f may keep the payload. A nil payload means that the record is damaged: the
+// store quarantines it, and the caller must dequeue it.
 func (s *Store) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) error {
 	payloads := make([][]byte, len(seqs))
 	found := make([]bool, len(seqs))
@@ -122,8 +124,8 @@ func (s *Store) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) er
 	return nil
 }
 
-// readJournals calls keep for each payload that is in a journal, with its index in seqs. Damage is passed to keep; any other error
-// is returned.
+// readJournals calls keep for each payload that is in a journal, with its index in seqs. Damage is
+// passed to keep; any other error is returned.
 func (s *Store) readJournals(q queue.ID, seqs []queue.Seq, keep func(int, []byte, error)) error {
 	s.journalMu.RLock()
 	defer s.journalMu.RUnlock()

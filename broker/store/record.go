@@ -16,8 +16,8 @@ import (
 //	kind 1, queue 4, sequence 8, length 4   bytes, big-endian
 //	checksum 4, content                     the record, of that length
 //
-// The file stores the same record, under its sequence in the bucket of that kind and queue. The checksum also covers kind, queue
-// and sequence, so a misplaced record counts as damaged.
+// The file stores the same record, under its sequence in the bucket of that kind and queue. The
+// checksum also covers kind, queue and sequence, so a misplaced record counts as damaged.
 type frame []byte
 
 // A kind is the type of a frame or record.
@@ -36,7 +36,8 @@ const (
 	recordID     kind = 'r' // in the file only: the duplicate-detection id of a message
 )
 
-// Kinds of frames that occur only in replicated operations. The journal gets a frameQueue with the resulting state instead.
+// Kinds of frames that occur only in replicated operations. The journal gets a frameQueue with the
+// resulting state instead.
 const (
 	frameDeclare kind = 'D' // declares a queue; the sequence is that of the queue's next message
 	frameSet     kind = 'S'
@@ -49,7 +50,8 @@ const (
 	checksumSize = 4
 )
 
-// pieceSize is the largest payload that is stored in its message's record. A larger one is split into pieces of this size.
+// pieceSize is the largest payload that is stored in its message's record. A larger one is split
+// into pieces of this size.
 const pieceSize = 256 << 10
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -88,7 +90,8 @@ func finishFrame(b []byte, at int) []byte {
 	return b
 }
 
-// cutFrame splits the first frame off b. It fails if b does not start with a whole frame. It does not verify the checksum.
+// cutFrame splits the first frame off b. It fails if b does not start with a whole frame. It does
+// not verify the checksum.
 func cutFrame(b []byte) (f frame, rest []byte, ok bool) {
 	if len(b) < headerSize+checksumSize {
 		return nil, nil, false
@@ -101,7 +104,8 @@ func cutFrame(b []byte) (f frame, rest []byte, ok bool) {
 	return frame(b[:end:end]), b[end:], true
 }
 
-// contentOf verifies the checksum of a record of the file, and returns the record's content or ErrDamaged.
+// contentOf verifies the checksum of a record of the file, and returns the record's content or
+// ErrDamaged.
 func contentOf(record []byte, k kind, q queue.ID, seq queue.Seq) ([]byte, error) {
 	var prefix [prefixSize]byte
 	if len(record) < checksumSize ||
@@ -135,8 +139,9 @@ func isPieced(op *queue.Op) bool {
 	return op.Kind == queue.Enqueue && op.Message.Durable && len(op.Message.Payload) > pieceSize
 }
 
-// appendHead appends the first frame of a message. Its content is flags and priority; delivery-count, arrival time and size as
-// varints; the optional fields; and the payload, unless that is in pieces or shared.
+// appendHead appends the first frame of a message. Its content is flags and priority;
+// delivery-count, arrival time and size as varints; the optional fields; and the payload, unless
+// that is in pieces or shared.
 func appendHead(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte {
 	at := len(b)
 	b = beginFrame(b, frameMessage, q, seq)
@@ -186,7 +191,8 @@ func appendHead(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte {
 	return finishFrame(b, at)
 }
 
-// appendPieces appends the frames with the pieces of a payload. After each, spill may write the buffer and empty it.
+// appendPieces appends the frames with the pieces of a payload. After each, spill may write the
+// buffer and empty it.
 func appendPieces(b []byte, q queue.ID, seq queue.Seq, payload []byte, spill func([]byte) []byte) []byte {
 	for i := 0; i*pieceSize < len(payload); i++ {
 		at := len(b)
@@ -196,8 +202,9 @@ func appendPieces(b []byte, q queue.ID, seq queue.Seq, payload []byte, spill fun
 	return b
 }
 
-// parseMessage decodes the content of a message record into m. Payload and Annotations alias b; Payload is nil if it is in pieces,
-// or if it is shared; Shared is then its id. It fails for malformed content or an unknown flag.
+// parseMessage decodes the content of a message record into m. Payload and Annotations alias b;
+// Payload is nil if it is in pieces, or if it is shared; Shared is then its id. It fails for
+// malformed content or an unknown flag.
 func parseMessage(b []byte, m *queue.Message) error {
 	r := fieldReader{b: b}
 	flags := r.readByte()
@@ -234,7 +241,8 @@ func parseMessage(b []byte, m *queue.Message) error {
 // inPieces reports whether the payload of a message is in the next frames.
 func (f frame) inPieces() bool { return f.content()[0]&inPieces != 0 }
 
-// appendChange appends the frame of a Redeliver or Offer: the counts, followed by 1 and the annotations if there are any.
+// appendChange appends the frame of a Redeliver or Offer: the counts, followed by 1 and the
+// annotations if there are any.
 func appendChange(b []byte, op *queue.Op) []byte {
 	at := len(b)
 	b = binary.AppendUvarint(beginFrame(b, frameChange, op.Queue, op.Seq), op.Counts())
@@ -244,7 +252,8 @@ func appendChange(b []byte, op *queue.Op) []byte {
 	return finishFrame(b, at)
 }
 
-// parseChange sets the DeliveryCount, Suspect and Annotations of m from the content of a change record. Annotations alias b.
+// parseChange sets the DeliveryCount, Suspect and Annotations of m from the content of a change
+// record. Annotations alias b.
 func parseChange(b []byte, m *queue.Message) error {
 	r := fieldReader{b: b}
 	m.DeliveryCount, m.Suspect = queue.SplitCounts(r.uvarint())
@@ -255,8 +264,8 @@ func parseChange(b []byte, m *queue.Message) error {
 	return r.end()
 }
 
-// A queueRecord is the stored state of a queue, apart from its messages. It is never modified in place. The field names are stored
-// as JSON.
+// A queueRecord is the stored state of a queue, apart from its messages. It is never modified in
+// place. The field names are stored as JSON.
 type queueRecord struct {
 	Definition   *queue.Definition // may be shared with the broker's queue
 	Last         queue.Seq         // highest sequence number that was used
@@ -268,8 +277,8 @@ type queueRecord struct {
 	textHash uint64
 }
 
-// appendQueue appends the frame with a queue's state. Its content is JSON, because definitions gain and lose attributes from
-// version to version, and change rarely.
+// appendQueue appends the frame with a queue's state. Its content is JSON, because definitions gain
+// and lose attributes from version to version, and change rarely.
 func appendQueue(b []byte, q queue.ID, s *queueRecord) []byte {
 	at := len(b)
 	text, err := json.Marshal(s)
@@ -291,8 +300,8 @@ func parseQueue(b []byte) (*queueRecord, error) {
 
 var textSeed = maphash.MakeSeed()
 
-// parseStoredQueue is parseQueue for a record of the file. Decoding is most of the cost of loading an empty queue, so it uses the result of
-// Open if the text is the same.
+// parseStoredQueue is parseQueue for a record of the file. Decoding is most of the cost of loading
+// an empty queue, so it uses the result of Open if the text is the same.
 func (s *Store) parseStoredQueue(id queue.ID, b []byte) (*queueRecord, error) {
 	s.journalMu.RLock()
 	known := s.queues[id]
@@ -314,14 +323,15 @@ func appendEmptyFrame(b []byte, k kind, q queue.ID, seq queue.Seq) []byte {
 	return finishFrame(beginFrame(b, k, q, seq), len(b))
 }
 
-// A fieldReader takes values from the front of b. A missing value reads as zero, and makes end return an error.
+// A fieldReader takes values from the front of b. A missing value reads as zero, and makes end
+// return an error.
 type fieldReader struct {
 	b   []byte
 	bad bool
 }
 
-// readBytes takes the next n bytes, without copying them. If fewer remain, it marks the reader as bad and returns up to 8 zero
-// bytes.
+// readBytes takes the next n bytes, without copying them. If fewer remain, it marks the reader as
+// bad and returns up to 8 zero bytes.
 func (r *fieldReader) readBytes(n uint64) []byte {
 	if n > uint64(len(r.b)) {
 		r.bad = true
@@ -362,7 +372,8 @@ func (r *fieldReader) end() error {
 	return nil
 }
 
-// WholeFrames returns the length of the longest prefix of encoded operations that ends with a complete frame.
+// WholeFrames returns the length of the longest prefix of encoded operations that ends with a
+// complete frame.
 func WholeFrames(b []byte) (n int) {
 	for f, rest, ok := cutFrame(b); ok; f, rest, ok = cutFrame(rest) {
 		n += len(f)

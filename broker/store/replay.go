@@ -30,9 +30,9 @@ func (c *committer) recoverJournals() error {
 	})
 }
 
-// replay flushes the commits of the two journals, the older journal first, and advances the commit number. confirmed is the last
-// commit that the watermark knows to be synced. It fails if a newer release wrote the commits, or if the file ends before the
-// journals begin.
+// replay flushes the commits of the two journals, the older journal first, and advances the commit
+// number. confirmed is the last commit that the watermark knows to be synced. It fails if a newer
+// release wrote the commits, or if the file ends before the journals begin.
 func (c *committer) replay(current, other []commit, confirmed uint64) error {
 	s := c.store
 	if err := refuseNewer(slices.Concat(current, other)); err != nil {
@@ -101,7 +101,8 @@ func (c *committer) replayJournal(j *journal, commits []commit, synced, newest u
 	return nil
 }
 
-// reportLostCommits reports that the commits after the current one, up to last, were synced and cannot be read.
+// reportLostCommits reports that the commits after the current one, up to last, were synced and
+// cannot be read.
 func (c *committer) reportLostCommits(last uint64) {
 	if !c.store.opt.Replica {
 		c.store.reportDamage("commits %d to %d of the journals are damaged or missing: the messages that they added are lost, "+
@@ -133,8 +134,8 @@ func (c *committer) replayCommit(j *journal, cm commit) error {
 	return nil
 }
 
-// readFile loads from the file the queue records, the format version, the mark, whether the store is incomplete, its identity and the
-// number of the last flushed commit.
+// readFile loads from the file the queue records, the format version, the mark, whether the store
+// is incomplete, its identity and the number of the last flushed commit.
 func (c *committer) readFile() error {
 	c.queues = map[queue.ID]*queueRecord{}
 	c.store.queues = c.queues

@@ -18,8 +18,9 @@ import (
 	"qdrouter/internal/files/diskio"
 )
 
-// AppendOps appends the durable part of ops in the encoding that [Store.Replicate] takes. Most frames go to the receiving store's
-// journal unchanged. The encoding has the lowest version that can express ops.
+// AppendOps appends the durable part of ops in the encoding that [Store.Replicate] takes. Most
+// frames go to the receiving store's journal unchanged. The encoding has the lowest version that
+// can express ops.
 func AppendOps(b []byte, ops []queue.Op) []byte {
 	ops = SharePayloads(ops)
 	b = appendVersion(slices.Grow(b, int(demandOf(ops).journal)), versionOf(ops))
@@ -29,8 +30,8 @@ func AppendOps(b []byte, ops []queue.Op) []byte {
 	return b
 }
 
-// EncodeOps yields what [AppendOps] would append, in chunks of whole frames of about 256 to 512 KiB. A chunk is valid
-// until the next one is requested.
+// EncodeOps yields what [AppendOps] would append, in chunks of whole frames of about 256 to 512
+// KiB. A chunk is valid until the next one is requested.
 func EncodeOps(ops []queue.Op) iter.Seq[[]byte] {
 	ops = SharePayloads(ops)
 	return func(yield func([]byte) bool) {
@@ -56,7 +57,8 @@ func EncodeOps(ops []queue.Op) iter.Seq[[]byte] {
 	}
 }
 
-// appendPortable appends an operation for another store, which derives the state of the queue from it.
+// appendPortable appends an operation for another store, which derives the state of the queue from
+// it.
 func appendPortable(b []byte, op *queue.Op) []byte {
 	at := len(b)
 	switch op.Kind {
@@ -80,8 +82,8 @@ func appendPortable(b []byte, op *queue.Op) []byte {
 	return appendOp(b, op)
 }
 
-// appendOp appends an operation whose frames do not depend on the state of its queue. It appends nothing for a transient message or
-// a Remember, and panics on a Declare, Set or SetFlow.
+// appendOp appends an operation whose frames do not depend on the state of its queue. It appends
+// nothing for a transient message or a Remember, and panics on a Declare, Set or SetFlow.
 func appendOp(b []byte, op *queue.Op) []byte {
 	switch op.Kind {
 	case queue.Delete:
@@ -122,8 +124,9 @@ func (f frame) op() (op queue.Op, err error) {
 	return op, err
 }
 
-// appendFrames appends and tracks operations that AppendOps has encoded, and skips those of unknown queues. Their checksums were
-// verified by Check. A malformed frame fails the store. It may spill b to the journal, which releases the journals' lock.
+// appendFrames appends and tracks operations that AppendOps has encoded, and skips those of unknown
+// queues. Their checksums were verified by Check. A malformed frame fails the store. It may spill b
+// to the journal, which releases the journals' lock.
 func (c *committer) appendFrames(b, frames []byte) []byte {
 	for ; len(frames) > 0; c.replicated++ {
 		f, rest, ok := cutFrame(frames)
@@ -149,17 +152,18 @@ func appendMark(b, mark []byte) []byte {
 	return finishFrame(append(beginFrame(b, frameMark, 0, 0), mark...), len(b))
 }
 
-// Replicate is Apply for operations that [AppendOps] has encoded. mark replaces the previous mark atomically with the operations:
-// after a crash, the store has both or neither.
+// Replicate is Apply for operations that [AppendOps] has encoded. mark replaces the previous mark
+// atomically with the operations: after a crash, the store has both or neither.
 func (s *Store) Replicate(frames, mark []byte, done func(error)) {
 	b := batch{frames: func(yield func([]byte, error) bool) { yield(frames, nil) }, mark: mark, done: done}
 	b.demand.addFrames(frames)
 	s.enqueue(b)
 }
 
-// ReplicateChunks is [Store.Replicate] for operations that are too large to hold in memory. Each chunk consists of whole
-// frames and may be overwritten by the next. chunks is read twice: once now, for [Check], and once during the commit. An
-// error of the first reading goes to done at once and leaves the store unchanged; one of the second fails the store.
+// ReplicateChunks is [Store.Replicate] for operations that are too large to hold in memory. Each
+// chunk consists of whole frames and may be overwritten by the next. chunks is read twice: once
+// now, for [Check], and once during the commit. An error of the first reading goes to done at once
+// and leaves the store unchanged; one of the second fails the store.
 func (s *Store) ReplicateChunks(chunks iter.Seq2[[]byte, error], mark []byte, done func(error)) {
 	b := batch{frames: chunks, mark: mark, done: done}
 	for frames, err := range chunks {
@@ -182,8 +186,9 @@ func (s *Store) Mark() []byte {
 	return s.mark
 }
 
-// Incomplete reports whether the store has quarantined a message since the last [Store.MarkComplete]. The file records that in the same
-// transaction, so it also holds after a restart and for a [Store.Copy].
+// Incomplete reports whether the store has quarantined a message since the last
+// [Store.MarkComplete]. The file records that in the same transaction, so it also holds after a
+// restart and for a [Store.Copy].
 func (s *Store) Incomplete() bool { return s.incomplete.Load() }
 
 // MarkComplete resets [Store.Incomplete]. It does not block; a later Checkpoint waits for it.
@@ -205,15 +210,16 @@ func (s *Store) Definitions() []queue.Definition {
 // Declared returns a counter that increases whenever the result of Definitions changes.
 func (s *Store) Declared() uint64 { return s.declared.Load() }
 
-// Checkpoint waits until all operations applied so far are flushed to the file. They are then durable, and visible to [Store.Load]
-// and [Store.Copy].
+// Checkpoint waits until all operations applied so far are flushed to the file. They are then
+// durable, and visible to [Store.Load] and [Store.Copy].
 func (s *Store) Checkpoint() error {
 	done := make(chan error, 1)
 	s.enqueue(batch{checkpoint: true, done: func(err error) { done <- err }})
 	return <-done
 }
 
-// Digest returns a hash of the queue ids and message sequence numbers in the file. Call Checkpoint first to compare replicas.
+// Digest returns a hash of the queue ids and message sequence numbers in the file. Call Checkpoint
+// first to compare replicas.
 func (s *Store) Digest() (sum uint64, err error) {
 	err = s.file.view(func(tx *bbolt.Tx) error {
 		return tx.Bucket(bucketQueues).ForEach(func(key, _ []byte) error {
@@ -236,7 +242,8 @@ type Contents struct {
 	Incomplete       bool   // a message was quarantined; see [Store.Incomplete]
 }
 
-// Verify reads and checks every record in the file. Unlike Load, it does not quarantine damaged messages.
+// Verify reads and checks every record in the file. Unlike Load, it does not quarantine damaged
+// messages.
 func (s *Store) Verify() (c Contents, err error) {
 	internal := false // the current queue is broker bookkeeping, such as the commit journal
 	l := loader{store: s, memory: math.MaxInt64, apply: func(ops []queue.Op) error {
@@ -262,8 +269,8 @@ func (s *Store) Verify() (c Contents, err error) {
 	return c, err
 }
 
-// RoomForCopy returns an error if the store's disk lacks space for a Copy in addition to ongoing writes. It returns nil if the free
-// space cannot be determined.
+// RoomForCopy returns an error if the store's disk lacks space for a Copy in addition to ongoing
+// writes. It returns nil if the free space cannot be determined.
 func (s *Store) RoomForCopy() error {
 	return s.file.view(func(tx *bbolt.Tx) error {
 		need := tx.Size() + s.opt.Reserve/8
@@ -274,7 +281,8 @@ func (s *Store) RoomForCopy() error {
 	})
 }
 
-// Copy writes a consistent snapshot of the file, which includes at least everything up to the last Checkpoint.
+// Copy writes a consistent snapshot of the file, which includes at least everything up to the last
+// Checkpoint.
 func (s *Store) Copy(w io.Writer) (n int64, err error) {
 	err = s.viewPinned(func(tx *bbolt.Tx) error {
 		n, err = tx.WriteTo(w)
@@ -283,8 +291,9 @@ func (s *Store) Copy(w io.Writer) (n int64, err error) {
 	return n, err
 }
 
-// Install replaces the store in dir with the file at path, which Copy has written; the file is modified and moved. The store must
-// not be open. After a crash, dir has either the old or the new store.
+// Install replaces the store in dir with the file at path, which Copy has written; the file is
+// modified and moved. The store must not be open. After a crash, dir has either the old or the new
+// store.
 func Install(dir, path string) error {
 	if fileLength(path) <= 0 {
 		return damagedErrorf("%s: the copy is missing or empty", path)

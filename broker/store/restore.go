@@ -20,8 +20,9 @@ import (
 	"qdrouter/internal/files/storeid"
 )
 
-// Restore creates a store in dir, which must be empty or missing, from the backup file at path, and returns the backup's header and
-// summary. It verifies the whole backup before it writes. The new store belongs to no cluster.
+// Restore creates a store in dir, which must be empty or missing, from the backup file at path, and
+// returns the backup's header and summary. It verifies the whole backup before it writes. The new
+// store belongs to no cluster.
 func Restore(path, dir string) (h backupfile.Header, s backupfile.Summary, err error) {
 	if err := checkVacant(dir); err != nil {
 		return h, s, err
@@ -56,7 +57,8 @@ func Restore(path, dir string) (h backupfile.Header, s backupfile.Summary, err e
 // unfinishedName is the file of a store that is being restored or salvaged.
 const unfinishedName = fileName + ".unfinished"
 
-// checkFinished refuses a directory in which a restore or salvage was interrupted. It would start as an empty store.
+// checkFinished refuses a directory in which a restore or salvage was interrupted. It would start
+// as an empty store.
 func checkFinished(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, unfinishedName)); err == nil {
 		return fmt.Errorf("a restore or salvage into %s was interrupted: repeat it, or empty the directory", dir)
@@ -77,7 +79,8 @@ func checkUnused(dir string) error {
 	return nil
 }
 
-// checkVacant returns an error if dir is in use or not empty, so that no new store may be built in it.
+// checkVacant returns an error if dir is in use or not empty, so that no new store may be built in
+// it.
 func checkVacant(dir string) error {
 	if err := checkUnused(dir); err != nil {
 		return err
@@ -85,8 +88,8 @@ func checkVacant(dir string) error {
 	return checkEmpty(dir)
 }
 
-// checkEmpty returns an error if dir contains anything but the lock file, lost+found and an unfinished store. A missing directory
-// counts as empty.
+// checkEmpty returns an error if dir contains anything but the lock file, lost+found and an
+// unfinished store. A missing directory counts as empty.
 func checkEmpty(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -108,8 +111,9 @@ type builder struct {
 	pending int    // bytes of memory that tx holds, roughly
 }
 
-// buildStore creates a store with the contents that fill provides. It creates dir if necessary, locks it meanwhile, and fails
-// unless it is empty. The store's file gets its final name only when it is complete.
+// buildStore creates a store with the contents that fill provides. It creates dir if necessary,
+// locks it meanwhile, and fails unless it is empty. The store's file gets its final name only when
+// it is complete.
 func buildStore(dir string, fill func(*builder) error) (err error) {
 	if err := makeDir(dir); err != nil {
 		return err
@@ -144,7 +148,8 @@ func buildStore(dir string, fill func(*builder) error) (err error) {
 	return diskio.SyncDir(dir)
 }
 
-// writeFile opens the bbolt file at path, initializes its layout, lets fill write the contents, and syncs and closes it.
+// writeFile opens the bbolt file at path, initializes its layout, lets fill write the contents, and
+// syncs and closes it.
 func writeFile(path string, fill func(*builder) error) (err error) {
 	b := new(builder)
 	if b.db, err = openBolt(path); err != nil {
@@ -164,8 +169,8 @@ func writeFile(path string, fill func(*builder) error) (err error) {
 	return errors.Join(b.tx.Commit(), b.db.Sync(), b.db.Close())
 }
 
-// inheritOwner changes the owner of paths to that of dir, who runs the router. It does nothing unless this process runs as root and
-// another user owns dir.
+// inheritOwner changes the owner of paths to that of dir, who runs the router. It does nothing
+// unless this process runs as root and another user owns dir.
 func inheritOwner(dir string, paths ...string) error {
 	info, err := os.Stat(dir)
 	if err != nil || os.Geteuid() != 0 {
@@ -179,7 +184,8 @@ func inheritOwner(dir string, paths ...string) error {
 	return err
 }
 
-// startBucket makes name the current bucket, creates it if necessary, and sets its sequence counter.
+// startBucket makes name the current bucket, creates it if necessary, and sets its sequence
+// counter.
 func (b *builder) startBucket(name []byte, sequence uint64) error {
 	b.name = bytes.Clone(name)
 	bucket, err := b.tx.CreateBucketIfNotExists(b.name)
@@ -189,7 +195,8 @@ func (b *builder) startBucket(name []byte, sequence uint64) error {
 	return bucket.SetSequence(sequence)
 }
 
-// put adds a copy of a record to the current bucket. Once the transaction holds maxCommitBytes, it commits it and begins another.
+// put adds a copy of a record to the current bucket. Once the transaction holds maxCommitBytes, it
+// commits it and begins another.
 func (b *builder) put(key, record []byte) error {
 	bucket := b.tx.Bucket(b.name)
 	bucket.FillPercent = fillPercent
@@ -211,9 +218,9 @@ func (b *builder) put(key, record []byte) error {
 	return err
 }
 
-// putQueue adds a queue to the bucket "queues". A replication source gets a new origin: the store has been set back and
-// will use sequence numbers again, so the other site must resync instead of continuing. The store gets a new id, because its
-// original may still exist.
+// putQueue adds a queue to the bucket "queues". A replication source gets a new origin: the store
+// has been set back and will use sequence numbers again, so the other site must resync instead of
+// continuing. The store gets a new id, because its original may still exist.
 func (b *builder) putQueue(id queue.ID, q queueRecord) error {
 	q.Definition = new(*q.Definition)
 	if q.Definition.Role == queue.Log {

@@ -35,15 +35,16 @@ type SalvagedQueue struct {
 	MoreLost      bool // an unknown number of further messages may be lost
 }
 
-// Complete reports whether the new store has exactly the contents that the old one had before the damage.
+// Complete reports whether the new store has exactly the contents that the old one had before the
+// damage.
 func (r *SalvageReport) Complete() bool {
 	return len(r.Losses) == 0 && !slices.ContainsFunc(r.Queues, func(q SalvagedQueue) bool {
 		return q.Lost > 0 || q.MoreLost || q.MaybeConsumed > 0
 	})
 }
 
-// Salvage copies what is readable of the store in from to a new store in dir, which must be empty or missing. It changes
-// nothing in from. The new store belongs to no cluster.
+// Salvage copies what is readable of the store in from to a new store in dir, which must be empty
+// or missing. It changes nothing in from. The new store belongs to no cluster.
 func Salvage(from, dir string) (r SalvageReport, err error) {
 	if err := checkOutside(dir, from); err != nil {
 		return r, err
@@ -60,9 +61,9 @@ func Salvage(from, dir string) (r SalvageReport, err error) {
 	return r, err
 }
 
-// Inspect verifies every record of the store in dir, and returns its contents and its mark as they would be after
-// [Open]. It changes nothing, so dir may be read-only. Where the number of damaged records is unknown, each damaged
-// place counts once.
+// Inspect verifies every record of the store in dir, and returns its contents and its mark as they
+// would be after [Open]. It changes nothing, so dir may be read-only. Where the number of damaged
+// records is unknown, each damaged place counts once.
 func Inspect(dir string) (c Contents, mark []byte, err error) {
 	err = scanStore(dir, new(scanner), func(s *scanner) error {
 		s.finish()
@@ -154,8 +155,8 @@ type location struct {
 	uncertain bool // the message may have been consumed
 }
 
-// scanStore reads the store in dir with s, of which only the options are set, and calls use while its files are open. It fails if the store
-// is missing, in use, unfinished or of a newer format.
+// scanStore reads the store in dir with s, of which only the options are set, and calls use while
+// its files are open. It fails if the store is missing, in use, unfinished or of a newer format.
 func scanStore(dir string, s *scanner, use func(*scanner) error) error {
 	if err := cmp.Or(checkUnused(dir), checkFinished(dir)); err != nil {
 		return err
@@ -225,8 +226,8 @@ func (s *scanner) usable(err error) bool {
 	return err == nil
 }
 
-// recordLostChanges notes that unknown changes are missing at this point: messages may be lost, and those present may have been
-// consumed.
+// recordLostChanges notes that unknown changes are missing at this point: messages may be lost, and
+// those present may have been consumed.
 func (s *scanner) recordLostChanges(format string, args ...any) {
 	s.damage++
 	s.incomplete = true
@@ -244,8 +245,8 @@ func (q *scannedQueue) markAllUncertain() {
 	}
 }
 
-// read returns the record at l and its content. It verifies the record again, because a failing disk may not return the same bytes
-// twice.
+// read returns the record at l and its content. It verifies the record again, because a failing
+// disk may not return the same bytes twice.
 func (s *scanner) read(l location, k kind, id queue.ID, seq queue.Seq) (record, content []byte, err error) {
 	record = make([]byte, l.size)
 	s.sources[l.source].ReadAt(record, l.at)
@@ -264,7 +265,8 @@ func (s *scanner) pieceCount(l location, id queue.ID, seq queue.Seq) uint32 {
 	return uint32((uint64(m.Size) + pieceSize - 1) / pieceSize)
 }
 
-// finish drops incomplete messages, gives every queue a definition with a name of its own, and returns the report.
+// finish drops incomplete messages, gives every queue a definition with a name of its own, and
+// returns the report.
 func (s *scanner) finish() SalvageReport {
 	r := &s.report
 	s.resolvePayloads()
@@ -366,7 +368,8 @@ func (s *scanner) write(b *builder) error {
 	return nil
 }
 
-// writeRecords copies a queue's messages, pieces and changes into the new store, one bucket for each kind.
+// writeRecords copies a queue's messages, pieces and changes into the new store, one bucket for
+// each kind.
 func (s *scanner) writeRecords(b *builder, id queue.ID, q *scannedQueue) error {
 	var sum uint64
 	keys := slices.AppendSeq(make([]recordKey, 0, len(q.others)+len(q.messages)), maps.Keys(q.others))
@@ -420,8 +423,8 @@ func writeIDs(b *builder, queueID queue.ID, q *scannedQueue) error {
 	return nil
 }
 
-// locate returns the location of an intact record, and for a message also its decoded form. ok is false for a message that this
-// release cannot use; a newer format is remembered in s.newer.
+// locate returns the location of an intact record, and for a message also its decoded form. ok is
+// false for a message that this release cannot use; a newer format is remembered in s.newer.
 func (s *scanner) locate(k kind, record []byte, source uint8, at int64) (l location, m queue.Message, ok bool) {
 	l = location{at: at, size: uint32(len(record)), checksum: binary.BigEndian.Uint32(record), source: source}
 	if k != frameMessage {

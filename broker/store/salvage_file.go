@@ -41,8 +41,9 @@ func (r *rootBucket) lastFlushed() uint64 { return lastFlushed(r.meta) }
 
 func (r *rootBucket) hasMeta() bool { return len(r.meta[string(keyFormat)]) == 4 }
 
-// chooseRoot returns the root that the newest meta page names. If a meta page or that root is damaged, it sets s.rootUnproven. When
-// repairing, it then returns the most recent root among all pages, which may be an old one.
+// chooseRoot returns the root that the newest meta page names. If a meta page or that root is
+// damaged, it sets s.rootUnproven. When repairing, it then returns the most recent root among all
+// pages, which may be an old one.
 func (s *scanner) chooseRoot() (best rootBucket) {
 	named := s.file.Roots()
 	if len(named) > 0 {
@@ -110,8 +111,8 @@ func (s *scanner) readFile() {
 	}
 }
 
-// readBucket records the intact records of one bucket of queue id, and counts the damaged ones. For a bucket of messages, it also
-// records the ranges of sequence numbers that may be lost.
+// readBucket records the intact records of one bucket of queue id, and counts the damaged ones. For
+// a bucket of messages, it also records the ranges of sequence numbers that may be lost.
 func (s *scanner) readBucket(k kind, id queue.ID, b boltpage.Bucket) {
 	q := s.queue(id)
 	damageBefore, previous, open := s.damage, queue.Seq(0), false

@@ -18,9 +18,10 @@ type journalCommit struct {
 	source uint8 // index of scanner.sources
 }
 
-// readJournals returns the commits that the file lacks (recent) and those that it contains (old), each in order. missing names the
-// journals that were not found. It records lost journal data in s.journalLoss and an unclean stop in the report. It takes the salt
-// from the journals if the file's root is missing, and clears rootUnproven if the commits continue from the root.
+// readJournals returns the commits that the file lacks (recent) and those that it contains (old),
+// each in order. missing names the journals that were not found. It records lost journal data in
+// s.journalLoss and an unclean stop in the report. It takes the salt from the journals if the
+// file's root is missing, and clears rootUnproven if the commits continue from the root.
 func (s *scanner) readJournals(journals []boltpage.File, missing []string) (recent, old []journalCommit) {
 	var all []journalCommit
 	var foreign, truncated, trimmed bool
@@ -66,8 +67,8 @@ func (s *scanner) readJournals(journals []boltpage.File, missing []string) (rece
 	return recent, old
 }
 
-// commitHeaders iterates over the intact commit headers of a journal, whatever their salt, with the offset at which each commit
-// claims to end.
+// commitHeaders iterates over the intact commit headers of a journal, whatever their salt, with the
+// offset at which each commit claims to end.
 func commitHeaders(data []byte) iter.Seq2[[]byte, uint64] {
 	return func(yield func([]byte, uint64) bool) {
 		for at := 0; at+commitHeaderSize <= len(data); at += pageSize {
@@ -79,9 +80,9 @@ func commitHeaders(data []byte) iter.Seq2[[]byte, uint64] {
 	}
 }
 
-// commitsWithRemains returns the commits of a journal that have the given salt. source is the journal's index in scanner.sources.
-// The pages between two commits with a gap in their numbers are the remains of those whose headers were destroyed, and count as one
-// damaged commit.
+// commitsWithRemains returns the commits of a journal that have the given salt. source is the
+// journal's index in scanner.sources. The pages between two commits with a gap in their numbers are
+// the remains of those whose headers were destroyed, and count as one damaged commit.
 func commitsWithRemains(data []byte, salt uint64, source uint8) (all []journalCommit) {
 	for _, cm := range scanCommits(data, salt, 0) {
 		if len(all) > 0 {
@@ -95,7 +96,8 @@ func commitsWithRemains(data []byte, salt uint64, source uint8) (all []journalCo
 	return all
 }
 
-// intactFrames iterates over the frames of a commit that have the right checksum, with their offsets in the journal.
+// intactFrames iterates over the frames of a commit that have the right checksum, with their
+// offsets in the journal.
 func (cm *journalCommit) intactFrames() iter.Seq2[frame, int64] {
 	return func(yield func(frame, int64) bool) {
 		for i := 0; i < len(cm.frames); {
@@ -112,8 +114,9 @@ func (cm *journalCommit) intactFrames() iter.Seq2[frame, int64] {
 	}
 }
 
-// replay applies the intact frames of the commits that the file lacks, and records the changes that are lost. Unless s.repair is
-// set, it stops at a missing or damaged commit that may never have been synced.
+// replay applies the intact frames of the commits that the file lacks, and records the changes that
+// are lost. Unless s.repair is set, it stops at a missing or damaged commit that may never have
+// been synced.
 func (s *scanner) replay(recent []journalCommit) {
 	if s.rootUnproven {
 		s.recordLostChanges("The meta pages or the root of queues.db are damaged, so the recovered state may not be the latest.")
@@ -148,8 +151,8 @@ func (s *scanner) replay(recent []journalCommit) {
 	}
 }
 
-// applyFrame applies a journal frame to the scanned state, and skips an invalid one. The frame is at offset at of
-// s.sources[source].
+// applyFrame applies a journal frame to the scanned state, and skips an invalid one. The frame is
+// at offset at of s.sources[source].
 func (s *scanner) applyFrame(f frame, source uint8, at int64) {
 	if !s.usable(f.validate()) {
 		return

@@ -12,9 +12,10 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// Where the tree has a gap, its messages often still exist: in leaves below a destroyed branch, in freed pages or in old
-// commits. These are spares. Consumed messages linger in the same places, so a spare is certain only if the bucket's
-// digest, a sum over the sequence numbers of all its messages, proves which messages the gaps contained.
+// Where the tree has a gap, its messages often still exist: in leaves below a destroyed branch, in
+// freed pages or in old commits. These are spares. Consumed messages linger in the same places, so
+// a spare is certain only if the bucket's digest, a sum over the sequence numbers of all its
+// messages, proves which messages the gaps contained.
 
 // repairState describes the damage to a queue's bucket of messages.
 type repairState struct {
@@ -36,8 +37,8 @@ const (
 	maxGapSearch = 1 << 26
 )
 
-// repairFile fills the gaps of the tree with spares from the file and from the old journal commits, and determines what is lost. It
-// changes only the scanner's state and report, not the file.
+// repairFile fills the gaps of the tree with spares from the file and from the old journal commits,
+// and determines what is lost. It changes only the scanner's state and report, not the file.
 func (s *scanner) repairFile(old []journalCommit) {
 	if s.damage == 0 && !s.rootUnproven {
 		return
@@ -69,8 +70,8 @@ func (s *scanner) repairFile(old []journalCommit) {
 	}
 }
 
-// findDefinitions searches the whole file and the old commits for the latest definitions of queues that have none. It records them,
-// marked as outdated.
+// findDefinitions searches the whole file and the old commits for the latest definitions of queues
+// that have none. It records them, marked as outdated.
 func (s *scanner) findDefinitions(old []journalCommit) {
 	offer := func(key, record []byte) {
 		id, found, err := parseQueueRecord(key, record)
@@ -91,7 +92,8 @@ func (s *scanner) findDefinitions(old []journalCommit) {
 	}
 }
 
-// findSpares collects the messages and pieces that exist anywhere and are not in the intact part of the tree.
+// findSpares collects the messages and pieces that exist anywhere and are not in the intact part of
+// the tree.
 func (s *scanner) findSpares(old []journalCommit) {
 	ids := slices.Sorted(maps.Keys(s.queues))
 	s.file.Scan(func(item boltpage.Item) {
@@ -118,9 +120,9 @@ func (s *scanner) findSpares(old []journalCommit) {
 	}
 }
 
-// addSpare records the record at offset at of the given source as a spare of queue id, unless it is unusable or the intact tree has
-// its key. A different record with the same key marks the queue's id as reused. Of two such spare messages, the later arrival is
-// kept.
+// addSpare records the record at offset at of the given source as a spare of queue id, unless it is
+// unusable or the intact tree has its key. A different record with the same key marks the queue's
+// id as reused. Of two such spare messages, the later arrival is kept.
 func (s *scanner) addSpare(id queue.ID, key recordKey, record []byte, source uint8, at int64) {
 	q := s.queues[id]
 	l, m, ok := s.locate(key.kind, record, source, at)
@@ -148,8 +150,9 @@ func (s *scanner) addSpare(id queue.ID, key recordKey, record []byte, source uin
 	q.spares[key] = l
 }
 
-// fillGaps adds to q's messages the spares that belong in its gaps, and marks the missing messages without a spare as lost. If the
-// digest does not prove which messages are missing, the spares are marked uncertain and q.moreLost is set.
+// fillGaps adds to q's messages the spares that belong in its gaps, and marks the missing messages
+// without a spare as lost. If the digest does not prove which messages are missing, the spares are
+// marked uncertain and q.moreLost is set.
 func (s *scanner) fillGaps(id queue.ID, q *scannedQueue) {
 	last := queue.Seq(math.MaxUint64)
 	if q.record != nil && !q.outdated {

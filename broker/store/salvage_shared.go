@@ -7,8 +7,9 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// resolvePayloads moves payloadQueue from s.queues to s.payloads, with only the complete payloads that a message refers to, and
-// counts those references in s.copies. A message whose shared payload is missing is removed and recorded as lost.
+// resolvePayloads moves payloadQueue from s.queues to s.payloads, with only the complete payloads
+// that a message refers to, and counts those references in s.copies. A message whose shared payload
+// is missing is removed and recorded as lost.
 func (s *scanner) resolvePayloads() {
 	p := s.queue(payloadQueue)
 	delete(s.queues, payloadQueue)
@@ -18,7 +19,8 @@ func (s *scanner) resolvePayloads() {
 			if l.payload == 0 {
 				continue
 			}
-			// A payload never changes and its id is never reused, so a spare is as good as the original.
+			// A payload never changes and its id is never reused, so a spare is as good as the
+			// original.
 			if found, ok := p.messages[l.payload]; ok {
 				wanted[l.payload] = found
 			} else if found, ok := p.spares[recordKey{seq: l.payload, kind: frameMessage}]; ok {
@@ -44,7 +46,8 @@ func (s *scanner) resolvePayloads() {
 	}
 }
 
-// writePayloads writes the shared payloads and the reference counts that resolvePayloads has computed.
+// writePayloads writes the shared payloads and the reference counts that resolvePayloads has
+// computed.
 func (s *scanner) writePayloads(b *builder) error {
 	if len(s.copies) == 0 {
 		return nil

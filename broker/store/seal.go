@@ -12,16 +12,19 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// A seal covers what the checksums of the records do not. Each transaction stores one under keySeal:
+// A seal covers what the checksums of the records do not. Each transaction stores one under
+// keySeal:
 //
 //	transaction id 8, last flushed commit 8, sum 8                                  bytes, big-endian
 //	checksum of the other keys and values of the bucket "meta" 4, checksum of the above 4
 //
-// Earlier releases do not maintain it, so it counts only while its transaction is the last one. Their compaction starts the ids again,
-// so a commit number that differs in more than one bit invalidates it too.
+// Earlier releases do not maintain it, so it counts only while its transaction is the last one.
+// Their compaction starts the ids again, so a commit number that differs in more than one bit
+// invalidates it too.
 type seal struct {
-	// sum adds up the sequence counters of all buckets, and recordSum of all records except messages, which their bucket's counter
-	// covers. A wrong page number can lead to a freed page, whose records are intact but outdated.
+	// sum adds up the sequence counters of all buckets, and recordSum of all records except
+	// messages, which their bucket's counter covers. A wrong page number can lead to a freed page,
+	// whose records are intact but outdated.
 	sum  uint64
 	meta uint32
 }
@@ -30,7 +33,8 @@ var keySeal = []byte("seal")
 
 const sealSize = 32
 
-// recordSum returns the share of a record in seal.sum, which is derived from its checksum. It is 0 for nil.
+// recordSum returns the share of a record in seal.sum, which is derived from its checksum. It is 0
+// for nil.
 func recordSum(record []byte) uint64 {
 	if len(record) < checksumSize {
 		return 0
@@ -38,7 +42,8 @@ func recordSum(record []byte) uint64 {
 	return mix(uint64(binary.BigEndian.Uint32(record)))
 }
 
-// parseSeal decodes the seal among the contents of the bucket "meta". ok is false if it is missing, damaged or of another transaction.
+// parseSeal decodes the seal among the contents of the bucket "meta". ok is false if it is missing,
+// damaged or of another transaction.
 func parseSeal(meta map[string][]byte, txid uint64) (s seal, ok bool) {
 	b := meta[string(keySeal)]
 	if len(b) != sealSize || binary.BigEndian.Uint32(b[28:]) != crc32.Checksum(b[:28], castagnoli) {
@@ -65,7 +70,8 @@ func sealedVersion(meta map[string][]byte) int {
 	return 0
 }
 
-// lastFlushed returns the number of the last commit in a file, from the contents of its bucket "meta".
+// lastFlushed returns the number of the last commit in a file, from the contents of its bucket
+// "meta".
 func lastFlushed(meta map[string][]byte) uint64 {
 	if b := meta[string(keyJournal)]; len(b) == 8 {
 		return binary.BigEndian.Uint64(b)

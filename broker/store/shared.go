@@ -8,11 +8,13 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// The copies of a published message share one stored payload. That payload is a message of payloadQueue, and its sequence number is
-// its id. Each copy is a message of its own queue that has the id instead of a payload.
+// The copies of a published message share one stored payload. That payload is a message of
+// payloadQueue, and its sequence number is its id. Each copy is a message of its own queue that has
+// the id instead of a payload.
 //
-// A payload precedes its copies in the same batch, so they are always in the same journal, and no later batch refers to it. Nothing
-// dequeues a payload: the file counts its copies, and a flush deletes it with the last one; see shared_flush.go.
+// A payload precedes its copies in the same batch, so they are always in the same journal, and no
+// later batch refers to it. Nothing dequeues a payload: the file counts its copies, and a flush
+// deletes it with the last one; see shared_flush.go.
 const (
 	payloadQueue queue.ID = 0 // no queue has this id, and it has no record in the bucket "queues"
 
@@ -20,8 +22,9 @@ const (
 	minSharedSize = 512 // a shorter payload costs less to repeat than to count and look up
 )
 
-// Payload ids are consecutive, because bbolt is fastest with keys in order. They start at a random number, so that they differ from
-// those of earlier runs and of other cluster members without any stored counter.
+// Payload ids are consecutive, because bbolt is fastest with keys in order. They start at a random
+// number, so that they differ from those of earlier runs and of other cluster members without any
+// stored counter.
 var (
 	firstPayloadID = rand.Uint64N(1 << 63)
 	payloadIDs     atomic.Uint64
@@ -31,13 +34,15 @@ var (
 // holding one. m.Shared is then the payload's id.
 func isReference(m *queue.Message) bool { return m.Shared != 0 && m.Payload == nil && m.Size > 0 }
 
-// mayShare reports whether op enqueues a durable copy of a published message whose payload is long enough to be shared.
+// mayShare reports whether op enqueues a durable copy of a published message whose payload is long
+// enough to be shared.
 func mayShare(op *queue.Op) bool {
 	return op.Kind == queue.Enqueue && op.Message.Shared != 0 && op.Message.Durable && len(op.Message.Payload) >= minSharedSize
 }
 
-// SharePayloads returns ops in the form in which they are stored, with each shared payload only once. It does not change ops. Apply,
-// AppendOps and EncodeOps call it themselves; a second call has no effect.
+// SharePayloads returns ops in the form in which they are stored, with each shared payload only
+// once. It does not change ops. Apply, AppendOps and EncodeOps call it themselves; a second call
+// has no effect.
 func SharePayloads(ops []queue.Op) []queue.Op {
 	type publish struct {
 		payload []byte
@@ -92,7 +97,8 @@ func SharePayloads(ops []queue.Op) []queue.Op {
 	return stored
 }
 
-// FanOutSize returns the bytes to ask [Store.Fits] for, before a message of payload bytes is published to copies durable queues.
+// FanOutSize returns the bytes to ask [Store.Fits] for, before a message of payload bytes is
+// published to copies durable queues.
 func FanOutSize(payload, copies int) int64 {
 	if payload < minSharedSize || copies < 2 {
 		return int64(payload) * int64(copies)
@@ -111,8 +117,8 @@ func versionOf(ops []queue.Op) int {
 	return version
 }
 
-// sharedPayloadOf returns the payload of a copy, or ErrDamaged if its length is not m.Size. read returns the message of
-// payloadQueue with that id, or ErrDamaged.
+// sharedPayloadOf returns the payload of a copy, or ErrDamaged if its length is not m.Size. read
+// returns the message of payloadQueue with that id, or ErrDamaged.
 func sharedPayloadOf(m *queue.Message, read func(id queue.Seq) ([]byte, error)) ([]byte, error) {
 	payload, err := read(queue.Seq(m.Shared))
 	if err == nil && len(payload) != int(m.Size) {

@@ -19,22 +19,24 @@ func copiesRecord(id queue.Seq, n int) []byte {
 	return frame(finishFrame(binary.AppendUvarint(beginFrame(nil, recordCopies, payloadQueue, id), uint64(n)), 0)).record()
 }
 
-// copyChanges holds, for each shared payload, the copies that one transaction adds to the file minus those that it removes.
+// copyChanges holds, for each shared payload, the copies that one transaction adds to the file
+// minus those that it removes.
 //
-// Damage can only leave a count too high, which keeps a payload that is no longer needed until a salvage. It never frees the payload
-// of an intact copy.
+// Damage can only leave a count too high, which keeps a payload that is no longer needed until a
+// salvage. It never frees the payload of an intact copy.
 type copyChanges map[queue.Seq]int
 
-// count adds n to the change in the reference count of the shared payload that record refers to. It ignores a record that is
-// damaged or has its own payload.
+// count adds n to the change in the reference count of the shared payload that record refers to. It
+// ignores a record that is damaged or has its own payload.
 func (c copyChanges) count(record []byte, q queue.ID, seq queue.Seq, n int) {
 	if id := referenceIn(record, q, seq); id != 0 {
 		c[id] += n
 	}
 }
 
-// referenceIn returns the id of the shared payload that the record of a message refers to, or 0 if there is none or the record is
-// damaged. For a message with its own payload, it reads only the flags byte.
+// referenceIn returns the id of the shared payload that the record of a message refers to, or 0 if
+// there is none or the record is damaged. For a message with its own payload, it reads only the
+// flags byte.
 func referenceIn(record []byte, q queue.ID, seq queue.Seq) queue.Seq {
 	if len(record) <= checksumSize || record[checksumSize]&hasSharedPayload == 0 {
 		return 0
@@ -46,7 +48,8 @@ func referenceIn(record []byte, q queue.ID, seq queue.Seq) queue.Seq {
 	return queue.Seq(m.Shared)
 }
 
-// forEachCopy calls f with each message of a queue that refers to a shared payload, and the id of that payload.
+// forEachCopy calls f with each message of a queue that refers to a shared payload, and the id of
+// that payload.
 func forEachCopy(tx *bbolt.Tx, q queue.ID, f func(seq, id queue.Seq)) {
 	if newCursor(bucketOf(tx, recordCopies, payloadQueue)).key == nil {
 		return
@@ -61,8 +64,9 @@ func forEachCopy(tx *bbolt.Tx, q queue.ID, f func(seq, id queue.Seq)) {
 	}
 }
 
-// flushPayloads ends a transaction: it stores the new counts, deletes the payloads without copies, and adds those payloads of the
-// journal that still have copies. c is the flusher of payloadQueue; journal is nil if the journal has no payloads.
+// flushPayloads ends a transaction: it stores the new counts, deletes the payloads without copies,
+// and adds those payloads of the journal that still have copies. c is the flusher of payloadQueue;
+// journal is nil if the journal has no payloads.
 func (c *queueFlusher) flushPayloads(journal *queueChanges) error {
 	if len(c.copies) == 0 {
 		return nil

@@ -13,11 +13,15 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// The store allocates disk space before it needs it, so that another program that fills the disk cannot take it:
+// The store allocates disk space before it needs it, so that another program that fills the disk
+// cannot take it:
 //
-//   - Each journal owns journalReserve bytes, which it reuses. They are enough to keep recording acknowledgements.
-//   - The file owns fileReserve bytes behind its last page, for the pages that bbolt rewrites when messages are removed.
-//   - A commit is written only when its journal has space for it and the file has space for its messages.
+//   - Each journal owns journalReserve bytes, which it reuses. They are enough to keep recording
+//     acknowledgements.
+//   - The file owns fileReserve bytes behind its last page, for the pages that bbolt rewrites when
+//     messages are removed.
+//   - A commit is written only when its journal has space for it and the file has space for its
+//     messages.
 func (s *Store) journalReserve() int64 { return s.fileReserve() / 4 }
 func (s *Store) fileReserve() int64    { return max(min(s.opt.Reserve, defaultReserve)/8, 2<<20) }
 
@@ -27,8 +31,8 @@ const (
 	trimAfter  = 5 * time.Second        // how long the store is idle before it returns surplus space
 )
 
-// shrink sets a file's length and frees the disk space beyond it. It truncates twice, because a truncation that extends the file
-// keeps preallocated space.
+// shrink sets a file's length and frees the disk space beyond it. It truncates twice, because a
+// truncation that extends the file keeps preallocated space.
 func shrink(f *os.File, length int64) error {
 	return errors.Join(f.Truncate(length), f.Truncate(length))
 }
@@ -36,8 +40,8 @@ func shrink(f *os.File, length int64) error {
 // A spaceDemand is an upper estimate of the bytes that operations add to a journal and to the file.
 type spaceDemand struct{ journal, file int64 }
 
-// add counts a frame of size bytes. The estimate for the file is higher, because bbolt may leave part of a page unused after each
-// record.
+// add counts a frame of size bytes. The estimate for the file is higher, because bbolt may leave
+// part of a page unused after each record.
 func (d *spaceDemand) add(k kind, size int) {
 	d.journal += int64(size)
 	if k != frameDequeue && k != frameDelete && k != frameFlow && k != frameAdvance {
@@ -51,7 +55,8 @@ func (d *spaceDemand) addFrames(frames []byte) {
 	}
 }
 
-// messageOverhead is the size of a message's frame with all optional fields, apart from its payload and annotations.
+// messageOverhead is the size of a message's frame with all optional fields, apart from its payload
+// and annotations.
 const messageOverhead = 80
 
 // demandOf estimates the disk space that committing ops needs. Non-durable messages need none.
@@ -76,12 +81,14 @@ func demandOf(ops []queue.Op) (d spaceDemand) {
 	return d
 }
 
-// Full reports whether the disk is short of space, or a file of the store has been deleted. The caller must accept no more durable
-// messages then; there is still space to remove messages, and for those in flight.
+// Full reports whether the disk is short of space, or a file of the store has been deleted. The
+// caller must accept no more durable messages then; there is still space to remove messages, and
+// for those in flight.
 func (s *Store) Full() bool { return s.full.Load() || s.deleted.Load() || s.spaceWaiters.Load() > 0 }
 
-// Fits reports whether the disk has space for size more bytes of messages, besides those that wait to be committed. A
-// store that is not [Store.Full] may still lack the space for a large message or transaction.
+// Fits reports whether the disk has space for size more bytes of messages, besides those that wait
+// to be committed. A store that is not [Store.Full] may still lack the space for a large message or
+// transaction.
 func (s *Store) Fits(size int64) bool { return size <= s.Capacity() }
 
 // Capacity returns the largest size that [Store.Fits]. It is negative if the disk is nearly full.
@@ -96,9 +103,9 @@ func (s *Store) Reserve() int64 { return s.opt.Reserve }
 // WaitsForSpace reports whether a write is blocked because the disk is completely full.
 func (s *Store) WaitsForSpace() bool { return s.spaceWaiters.Load() > 0 }
 
-// checkPresence sets s.deleted, and logs once, while a file that the store has open is deleted or moved. Messages accepted after
-// that would be gone after a restart. The store counts as full rather than failed, so that consumers and a backup can still read
-// the messages.
+// checkPresence sets s.deleted, and logs once, while a file that the store has open is deleted or
+// moved. Messages accepted after that would be gone after a restart. The store counts as full
+// rather than failed, so that consumers and a backup can still read the messages.
 func (s *Store) checkPresence() {
 	for _, name := range [...]string{fileName, journalNames[0], journalNames[1]} {
 		path := filepath.Join(s.dir, name)
@@ -113,8 +120,9 @@ func (s *Store) checkPresence() {
 	s.deleted.Store(false)
 }
 
-// checkSpace calls checkPresence, measures the disk, and updates the store's free space, capacity and full flag. It logs a change
-// of the flag. Space that the store's own files can reuse counts as free, as long as the disk itself has a quarter of the reserve.
+// checkSpace calls checkPresence, measures the disk, and updates the store's free space, capacity
+// and full flag. It logs a change of the flag. Space that the store's own files can reuse counts as
+// free, as long as the disk itself has a quarter of the reserve.
 func (s *Store) checkSpace() {
 	s.checkPresence()
 	// The measurements are taken in this order so that, if a compaction ends meanwhile, its bytes
@@ -130,7 +138,8 @@ func (s *Store) checkSpace() {
 	usable := available + max(0, owned+borrowed-live-s.fileReserve()-2*s.journalReserve())
 	reserve := s.opt.Reserve
 	s.available.Store(available)
-	// For a moment a message is in a Raft log, in a journal and in the file. Only the file can use its free pages.
+	// For a moment a message is in a Raft log, in a journal and in the file. Only the file can use
+	// its free pages.
 	s.capacity.Store(min((usable-reserve/2)/3, (available-reserve/8)/2))
 	full := usable < reserve || available < reserve/4
 	if s.full.Swap(full) == full {
@@ -144,8 +153,9 @@ func (s *Store) checkSpace() {
 	}
 }
 
-// reserve preallocates the space for a commit of batches in the current journal and in the file. If the disk lacks it, the error
-// satisfies diskio.IsNoSpace. Batches that add nothing to the file need only journal space.
+// reserve preallocates the space for a commit of batches in the current journal and in the file. If
+// the disk lacks it, the error satisfies diskio.IsNoSpace. Batches that add nothing to the file
+// need only journal space.
 func (c *committer) reserve(batches []batch) error {
 	s := c.store
 	var d spaceDemand
@@ -178,7 +188,8 @@ func (c *committer) reserve(batches []batch) error {
 	return err
 }
 
-// replenishReserves allocates the reserves of the journals and the file, as far as the disk allows, and measures it.
+// replenishReserves allocates the reserves of the journals and the file, as far as the disk allows,
+// and measures it.
 func (s *Store) replenishReserves() {
 	_ = s.current.reserve(s.journalReserve()) // a shortage shows in checkSpace
 	_ = s.other.reserve(s.journalReserve())
@@ -186,9 +197,10 @@ func (s *Store) replenishReserves() {
 	s.checkSpace()
 }
 
-// makeSpace reserves disk space for a commit, rotating the journals if necessary, and returns the batches to commit. If only the
-// first ones fit, it puts the others back in s.waiting. If none fits, it waits for space, and meanwhile commits waiting dequeues
-// and runs timers. It returns an error if the store has failed, or closes during the wait.
+// makeSpace reserves disk space for a commit, rotating the journals if necessary, and returns the
+// batches to commit. If only the first ones fit, it puts the others back in s.waiting. If none
+// fits, it waits for space, and meanwhile commits waiting dequeues and runs timers. It returns an
+// error if the store has failed, or closes during the wait.
 func (c *committer) makeSpace(batches []batch) ([]batch, error) {
 	s := c.store
 	var stalled func()
@@ -226,8 +238,9 @@ func (c *committer) makeSpace(batches []batch) ([]batch, error) {
 	return batches, c.failed
 }
 
-// commitAcknowledgements writes the dequeues that wait behind a commit without space, because they may free the space
-// that it needs. Their batches keep their place in the order; a repeated dequeue has no effect.
+// commitAcknowledgements writes the dequeues that wait behind a commit without space, because they
+// may free the space that it needs. Their batches keep their place in the order; a repeated dequeue
+// has no effect.
 func (c *committer) commitAcknowledgements() {
 	s := c.store
 	var ops []queue.Op
@@ -250,8 +263,8 @@ func (c *committer) commitAcknowledgements() {
 	}
 }
 
-// retryTemporary calls write until it no longer fails for lack of space or memory, or the store is closing, and returns its last
-// error. The store reports Full while it waits.
+// retryTemporary calls write until it no longer fails for lack of space or memory, or the store is
+// closing, and returns its last error. The store reports Full while it waits.
 func (s *Store) retryTemporary(write func() error) error {
 	err := write()
 	if !diskio.IsTemporary(err) {
@@ -265,7 +278,8 @@ func (s *Store) retryTemporary(write func() error) error {
 	return err
 }
 
-// beginSpaceWait logs cause, and makes the store report Full and WaitsForSpace until resume is called.
+// beginSpaceWait logs cause, and makes the store report Full and WaitsForSpace until resume is
+// called.
 func (s *Store) beginSpaceWait(cause error) (resume func()) {
 	s.spaceWaiters.Add(1)
 	lacking := "resources"
@@ -276,8 +290,8 @@ func (s *Store) beginSpaceWait(cause error) (resume func()) {
 	return func() { s.spaceWaiters.Add(-1) }
 }
 
-// StopWaiting makes writes that lack disk space fail the store instead of waiting. [Store.Close] does so too; an owner that
-// must first wait for its own operations calls this earlier.
+// StopWaiting makes writes that lack disk space fail the store instead of waiting. [Store.Close]
+// does so too; an owner that must first wait for its own operations calls this earlier.
 func (s *Store) StopWaiting() { s.quitOnce.Do(func() { close(s.quit) }) }
 
 // sleepUnlessClosing waits for d, and returns false if the store is closing.
@@ -290,7 +304,8 @@ func (s *Store) sleepUnlessClosing(d time.Duration) bool {
 	}
 }
 
-// maintainSpace frees surplus preallocated space and restores the reserves. No flush may be running.
+// maintainSpace frees surplus preallocated space and restores the reserves. No flush may be
+// running.
 func (c *committer) maintainSpace(now time.Time) {
 	s := c.store
 	idle := now.Sub(c.lastCommit) >= trimAfter

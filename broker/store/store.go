@@ -18,13 +18,15 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// Options configure a [Store]. With the zero value, every operation is synced to disk before it is reported as done.
+// Options configure a [Store]. With the zero value, every operation is synced to disk before it is
+// reported as done.
 type Options struct {
-	// Interval, if not 0, is how long the fsync of completed operations may be delayed. A power failure can lose that much; a crash
-	// of the process loses nothing.
+	// Interval, if not 0, is how long the fsync of completed operations may be delayed. A power
+	// failure can lose that much; a crash of the process loses nothing.
 	Interval time.Duration
 
-	// Memory is how many bytes of payloads Load returns with their messages. The remaining payloads are available from Read.
+	// Memory is how many bytes of payloads Load returns with their messages. The remaining payloads
+	// are available from Read.
 	Memory int64
 
 	// Reserve is how many bytes should stay free on the disk; 0 = 128 MiB. See [Store.Full].
@@ -33,11 +35,13 @@ type Options struct {
 	// Free, if not nil, replaces statfs as the source of the free bytes on a directory's disk.
 	Free func(dir string) (int64, error)
 
-	// Replica means that the owner repeats the operations after the store's mark when it has opened the store. The recovery of the
-	// journals then ends before a damaged commit, instead of skipping its damaged operations.
+	// Replica means that the owner repeats the operations after the store's mark when it has opened
+	// the store. The recovery of the journals then ends before a damaged commit, instead of
+	// skipping its damaged operations.
 	Replica bool
 
-	// Indexed enables [Store.Definition] and [Store.ChangedSince], which take memory for each queue.
+	// Indexed enables [Store.Definition] and [Store.ChangedSince], which take memory for each
+	// queue.
 	Indexed bool
 
 	// CompactionTurn, if not nil, grants permission to compact the file, so that a cluster can let
@@ -50,8 +54,8 @@ type Options struct {
 	// Problems, if not nil, gets the store's incidents.
 	Problems *problem.List
 
-	// Fault, if not nil, is called before each [Step]. If it returns an error, the step fails with that error. Tests use it to
-	// simulate failing disks, stalls and crashes.
+	// Fault, if not nil, is called before each [Step]. If it returns an error, the step fails with
+	// that error. Tests use it to simulate failing disks, stalls and crashes.
 	Fault func(Step) error
 }
 
@@ -143,8 +147,8 @@ type Store struct {
 	latency latency.Histogram
 }
 
-// A batch is one atomic unit of work for the committer: a call of Apply, Replicate, Checkpoint or MarkComplete, or damaged
-// messages to quarantine.
+// A batch is one atomic unit of work for the committer: a call of Apply, Replicate, Checkpoint or
+// MarkComplete, or damaged messages to quarantine.
 type batch struct {
 	ops             []queue.Op
 	frames          iter.Seq2[[]byte, error] // chunks of whole frames; nil = none
@@ -184,8 +188,8 @@ func Open(dir string, o Options) (*Store, error) {
 	return s, nil
 }
 
-// open locks the directory, opens the file and the journals, and recovers the journals' commits. It returns the committer, not yet
-// running. After an error, the caller must call closeFiles.
+// open locks the directory, opens the file and the journals, and recovers the journals' commits. It
+// returns the committer, not yet running. After an error, the caller must call closeFiles.
 func (s *Store) open() (c *committer, err error) {
 	if s.lock, err = lockDir(s.dir); err != nil {
 		return nil, err
@@ -228,7 +232,8 @@ func (s *Store) open() (c *committer, err error) {
 	return c, nil
 }
 
-// closeFiles closes the files that are open, and so unlocks the directory. Backups are refused from then on.
+// closeFiles closes the files that are open, and so unlocks the directory. Backups are refused from
+// then on.
 func (s *Store) closeFiles() error {
 	s.backups.refuse(ErrClosed)
 	errs := []error{s.watermark.Close()}
@@ -249,30 +254,34 @@ func (s *Store) closeFiles() error {
 	return errors.Join(errs...)
 }
 
-// Apply commits ops atomically, after those of earlier calls, and then calls done with the result. Apply does not block. The done
-// functions are called from one goroutine, in the order of the calls of Apply; until then, ops and the data that they point to must
-// not change. After Close, done gets [ErrClosed].
+// Apply commits ops atomically, after those of earlier calls, and then calls done with the result.
+// Apply does not block. The done functions are called from one goroutine, in the order of the calls
+// of Apply; until then, ops and the data that they point to must not change. After Close, done gets
+// [ErrClosed].
 func (s *Store) Apply(ops []queue.Op, done func(error)) {
 	ops = SharePayloads(ops)
 	s.enqueue(batch{ops: ops, demand: demandOf(ops), done: done})
 }
 
-// ApplyLazily is Apply for operations whose durability is not promised to a client. done is called after the write, so they survive
-// a crash of the process. They are synced with the next commit, or after lazySyncDelay.
+// ApplyLazily is Apply for operations whose durability is not promised to a client. done is called
+// after the write, so they survive a crash of the process. They are synced with the next commit, or
+// after lazySyncDelay.
 func (s *Store) ApplyLazily(ops []queue.Op, done func(error)) {
 	ops = SharePayloads(ops)
 	s.enqueue(batch{ops: ops, demand: demandOf(ops), lazy: true, done: done})
 }
 
-// AfterFlush calls done when the earlier operations are committed, and the flush that then runs has ended. Commits stall
-// while the journal is full and a flush is running, so a caller that fills the journal quickly should wait for this.
+// AfterFlush calls done when the earlier operations are committed, and the flush that then runs has
+// ended. Commits stall while the journal is full and a flush is running, so a caller that fills the
+// journal quickly should wait for this.
 func (s *Store) AfterFlush(done func(error)) {
 	s.enqueue(batch{awaitsFlush: true, lazy: true, done: done})
 }
 
 const lazySyncDelay = 10 * time.Millisecond
 
-// enqueue passes b to the committer. If the store has closed, b.done gets ErrClosed on a new goroutine.
+// enqueue passes b to the committer. If the store has closed, b.done gets ErrClosed on a new
+// goroutine.
 func (s *Store) enqueue(b batch) {
 	s.mu.Lock()
 	ended := s.ended

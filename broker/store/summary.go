@@ -10,13 +10,15 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A summary lists the messages of one block of sequence numbers without their payloads, in about 8 bytes each. With summaries, Load
-// need not read the records of a deep backlog, however large the messages are.
+// A summary lists the messages of one block of sequence numbers without their payloads, in about 8
+// bytes each. With summaries, Load need not read the records of a deep backlog, however large the
+// messages are.
 //
-// Summaries are optional and derived from the records, so they have no format version. A summary that exists lists exactly the
-// messages of its block; a block without one is read record by record. Release 7557758 does not maintain them, so they are valid
-// only while two stamps match: keySummarized equals keyJournal, and the sequence counter of their bucket equals that of the bucket
-// of messages.
+// Summaries are optional and derived from the records, so they have no format version. A summary
+// that exists lists exactly the messages of its block; a block without one is read record by
+// record. Release 0.1.0 does not maintain them, so they are valid only while two stamps match:
+// keySummarized equals keyJournal, and the sequence counter of their bucket equals that of the
+// bucket of messages.
 type summary []summaryEntry
 
 type summaryEntry struct {
@@ -49,7 +51,8 @@ func (e *summaryEntry) fill(m *queue.Message) {
 		Arrived: e.arrived, Expires: e.expires, Duplicate: e.duplicate}
 }
 
-// encode encodes the summary. Each entry is seven varints; sequence and times are relative to the previous entry.
+// encode encodes the summary. Each entry is seven varints; sequence and times are relative to the
+// previous entry.
 func (s summary) encode(q queue.ID, block queue.Seq) []byte {
 	b := beginFrame(make([]byte, 0, 64+8*len(s)), recordSummary, q, block)
 	previous := &summaryEntry{seq: block}
@@ -64,7 +67,8 @@ func (s summary) encode(q queue.ID, block queue.Seq) []byte {
 	return frame(finishFrame(b, 0)).record()
 }
 
-// parse decodes a record into the memory of s. The result is empty if the record is missing or damaged.
+// parse decodes a record into the memory of s. The result is empty if the record is missing or
+// damaged.
 func (s summary) parse(record []byte, q queue.ID, block queue.Seq) summary {
 	s = s[:0]
 	b, err := contentOf(record, recordSummary, q, block)
@@ -117,8 +121,9 @@ func dropStaleSummaries(tx *writeTx) error {
 	return nil
 }
 
-// withSummaries runs change, which must change the queue's messages and call editSummary for them. It first deletes the queue's
-// summaries if they are out of date, and afterwards stamps them as current.
+// withSummaries runs change, which must change the queue's messages and call editSummary for them.
+// It first deletes the queue's summaries if they are out of date, and afterwards stamps them as
+// current.
 func (c *queueFlusher) withSummaries(change func() error) error {
 	if summariesOf(c.tx.Tx, c.queue) == nil {
 		if err := c.deleteBucket(recordSummary); err != nil {
@@ -134,7 +139,8 @@ func (c *queueFlusher) withSummaries(change func() error) error {
 	return nil
 }
 
-// editSummary replaces the summary of a block with the result of edit. An empty summary stands for none.
+// editSummary replaces the summary of a block with the result of edit. An empty summary stands for
+// none.
 func (c *queueFlusher) editSummary(block queue.Seq, edit func(summary) summary) error {
 	var record []byte
 	summaries := c.bucket(recordSummary)
@@ -175,9 +181,10 @@ func (c *queueFlusher) summarizeRemovals(seqs []queue.Seq) error {
 	return nil
 }
 
-// summarizeAdditions adds messages of the journal to the summaries of their blocks. It starts a summary only for a block that has
-// no message in the file yet and is at least summarizeAfter past the queue's first message. It must be called before the messages
-// are written to the file. all is sorted and not empty.
+// summarizeAdditions adds messages of the journal to the summaries of their blocks. It starts a
+// summary only for a block that has no message in the file yet and is at least summarizeAfter past
+// the queue's first message. It must be called before the messages are written to the file. all is
+// sorted and not empty.
 func (c *queueFlusher) summarizeAdditions(messages *trackedBucket, all []addedMessage) error {
 	if c.queue == payloadQueue {
 		return nil // Load does not list payloadQueue, so it needs no summaries
@@ -211,8 +218,8 @@ func (c *queueFlusher) summarizeAdditions(messages *trackedBucket, all []addedMe
 	return nil
 }
 
-// extendSummary appends messages to a summary. It returns an empty summary if one of them is damaged or out of order, or has
-// annotations or a message format, which a summary cannot hold.
+// extendSummary appends messages to a summary. It returns an empty summary if one of them is
+// damaged or out of order, or has annotations or a message format, which a summary cannot hold.
 func (c *queueFlusher) extendSummary(s summary, all []addedMessage) summary {
 	for _, a := range all {
 		if a.at == offsetDequeued {

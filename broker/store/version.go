@@ -11,14 +11,15 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// FormatVersion is the highest version of the stored formats that release 0.2.0 reads. This release reads that and later ones.
+// FormatVersion is the highest version of the stored formats that release 0.2.0 reads. This release
+// reads that and later ones.
 const FormatVersion = 3
 
 var (
 	// ErrNewer matches errors about intact data that only a newer release can read.
 	ErrNewer = format.ErrNewer
-	// ErrDamaged matches errors about data with a wrong checksum or structure, and about files that are missing or
-	// contradict each other.
+	// ErrDamaged matches errors about data with a wrong checksum or structure, and about files that
+	// are missing or contradict each other.
 	ErrDamaged = errors.New("damaged record")
 )
 
@@ -37,8 +38,8 @@ func appendVersion(b []byte, version int) []byte {
 	return appendEmptyFrame(b, frameVersion, 0, queue.Seq(version))
 }
 
-// Check returns an error unless b holds operations that [AppendOps] encoded and this release can apply. The error matches either
-// [ErrNewer] or [ErrDamaged].
+// Check returns an error unless b holds operations that [AppendOps] encoded and this release can
+// apply. The error matches either [ErrNewer] or [ErrDamaged].
 func Check(b []byte) error {
 	for len(b) > 0 {
 		f, rest, ok := cutFrame(b)
@@ -80,7 +81,8 @@ func (f frame) validate() (err error) {
 	return err
 }
 
-// refuseNewer returns an error if commits contain an intact frame of a newer release. Damage is left to the replay.
+// refuseNewer returns an error if commits contain an intact frame of a newer release. Damage is
+// left to the replay.
 func refuseNewer(commits []commit) error {
 	for _, cm := range commits {
 		for f, rest, ok := cutFrame(cm.frames); ok; f, rest, ok = cutFrame(rest) {
@@ -105,8 +107,8 @@ func putVersion(tx *bbolt.Tx, version int) error {
 	return tx.Bucket(bucketMeta).Put(keyFormat, binary.BigEndian.AppendUint32(nil, uint32(version)))
 }
 
-// raiseVersion records a version in the file before the first commit of that version reaches a journal. An older
-// release then refuses the directory before it reads a journal.
+// raiseVersion records a version in the file before the first commit of that version reaches a
+// journal. An older release then refuses the directory before it reads a journal.
 func (c *committer) raiseVersion() error {
 	if c.neededVersion <= c.fileVersion {
 		return nil

@@ -11,16 +11,16 @@ import (
 	"qdrouter/internal/files/diskio"
 )
 
-// A writeTx is a write transaction on the file. The buckets of queues change only through its methods, which maintain the seal and
-// tell a compaction what has changed.
+// A writeTx is a write transaction on the file. The buckets of queues change only through its
+// methods, which maintain the seal and tell a compaction what has changed.
 type writeTx struct {
 	*bbolt.Tx
 	sum     uint64     // the record sum including this transaction's changes; see seal.sum
 	changes *changeSet // nil unless a compaction is running
 }
 
-// update runs a write transaction, seals it, and then measures the file. Only a temporary error (see diskio.IsTemporary) leaves the
-// file as it was.
+// update runs a write transaction, seals it, and then measures the file. Only a temporary error
+// (see diskio.IsTemporary) leaves the file as it was.
 func (f *dbFile) update(write func(*writeTx) error) error {
 	if attempt := f.finishing.Load(); attempt != nil {
 		select {
@@ -82,7 +82,8 @@ type trackedBucket struct {
 	change *changedBucket // nil unless a compaction is running
 }
 
-// fillPercent is how full bbolt makes its pages. Messages arrive in key order, so pages need no space for later inserts.
+// fillPercent is how full bbolt makes its pages. Messages arrive in key order, so pages need no
+// space for later inserts.
 const fillPercent = 0.95
 
 // open returns a bucket, or nil if it does not exist.

@@ -1,6 +1,6 @@
-// Package access describes who makes a management request and what that client may do. The router determines both when
-// a connection opens, and they travel with each request, so they outlive the connection. The zero value of each type
-// permits nothing.
+// Package access describes who makes a management request and what that client may do. The router
+// determines both when a connection opens, and they travel with each request, so they outlive the
+// connection. The zero value of each type permits nothing.
 package access
 
 import (
@@ -39,8 +39,8 @@ type Permissions struct {
 // All are the permissions of a client that is subject to no policy and is not a tenant.
 var All = Permissions{Scope: Network, Change: true, CloseConnections: true, RouteLinks: true}
 
-// Withheld is a set of permissions that a requester lacks. It travels with a request to another router, so its values are part of the
-// protocol (MG 9).
+// Withheld is a set of permissions that a requester lacks. It travels with a request to another
+// router, so its values are part of the protocol (MG 9).
 type Withheld uint8
 
 const (
@@ -100,11 +100,13 @@ type Requester struct {
 	QuotaUser string // the name under which quotas are charged (queuelink.User); "" for the router itself
 	Host      string
 	Container string
-	// Forwarded is set for a request from a client of another router. Host and Container are then those of the
-	// neighbour that delivered it, and User is the name that the client's router reported.
+	// Forwarded is set for a request from a client of another router. Host and Container are then
+	// those of the neighbour that delivered it, and User is the name that the client's router
+	// reported.
 	Forwarded bool
 
-	// Directed is set if the client has chosen this router, whose agent then leaves other routers' queues alone.
+	// Directed is set if the client has chosen this router, whose agent then leaves other routers'
+	// queues alone.
 	Directed bool
 }
 
@@ -116,8 +118,8 @@ const (
 	LocalAgent = "_local/" + Agent
 )
 
-// NamesAgent reports whether an address may lead to a management agent. It looks only at the end, because a link route
-// can remove any prefix.
+// NamesAgent reports whether an address may lead to a management agent. It looks only at the end,
+// because a link route can remove any prefix.
 func NamesAgent(to string) bool {
 	to = strings.TrimRight(to, "./")
 	return strings.HasSuffix(to, Agent) || strings.HasSuffix(to, InternalAgent)
@@ -146,7 +148,8 @@ func Changes(operation string) bool {
 	return operation != "BROWSE" && !Looks(operation)
 }
 
-// ReplyPrefix starts the name of the local address at which an agent takes the replies to forwarded requests. The rest is random.
+// ReplyPrefix starts the name of the local address at which an agent takes the replies to forwarded
+// requests. The rest is random.
 const ReplyPrefix = "$_forwarded."
 
 // NamesReplies reports whether to is an address at which a router's agent receives the replies to

@@ -1,5 +1,6 @@
-// Package brokerconn is the contract between a router and its embedded broker for clients that connect to the broker
-// directly, on a listener of role broker. The broker serves such a connection; the router configures and manages it.
+// Package brokerconn is the contract between a router and its embedded broker for clients that
+// connect to the broker directly, on a listener of role broker. The broker serves such a
+// connection; the router configures and manages it.
 package brokerconn
 
 import (
@@ -35,7 +36,8 @@ type Supervisor interface {
 	// theirs. It may change the broker's settings in ours. It waits until the client may use its
 	// client id, unless ending returns true. An error refuses the client.
 	Establish(c Conn, theirs *amqp.Open, ours *amqp.ConnConfig, ending func() bool) *amqp.Error
-	// Intercept is called when Establish has accepted the client. It returns the connection's rate limiter, or nil.
+	// Intercept is called when Establish has accepted the client. It returns the connection's rate
+	// limiter, or nil.
 	Intercept(*amqp.Conn, intercept.Host) *ratelimit.Limiter
 	// Admitted is called after Intercept. It returns the address space of the client's tenant.
 	Admitted(Conn) address.Space
@@ -46,7 +48,8 @@ type Supervisor interface {
 	// WildcardGrant returns what the policy of an admitted client permits for a wildcard
 	// subscription. name includes the tenant's prefix.
 	WildcardGrant(name string) queuelink.Grant
-	// AttachDeclared applies policy to a link that the guard has allowed, and whose address is a declared subscription.
+	// AttachDeclared applies policy to a link that the guard has allowed, and whose address is a
+	// declared subscription.
 	AttachDeclared(*amqp.Attach) *amqp.Error
 	// NextLinkID returns the management identity of a new link.
 	NextLinkID() uint64
@@ -54,8 +57,8 @@ type Supervisor interface {
 	IsStopping() bool
 }
 
-// Conn is a client's connection at the broker. Its methods take the broker's lock, and remain safe after the connection
-// has ended.
+// Conn is a client's connection at the broker. Its methods take the broker's lock, and remain safe
+// after the connection has ended.
 type Conn interface {
 	// Links returns the attached links.
 	Links() []Link
@@ -63,7 +66,8 @@ type Conn interface {
 	LastDelivery() time.Time
 	// SlowedBy describes the rate limit for which the client is waiting, or returns "".
 	SlowedBy() string
-	// Silence returns the time since the client was last heard. It is 0 while the broker is busy with the client's frames.
+	// Silence returns the time since the client was last heard. It is 0 while the broker is busy
+	// with the client's frames.
 	Silence() time.Duration
 	// Departure returns the means to close the connection gracefully.
 	Departure() departure.Host

@@ -89,7 +89,8 @@ func (c Cause) Abandon(s Stage, defaultOutcome amqp.Raw) Verdict {
 	return Default
 }
 
-// RollBack returns the verdict on a delivery whose acknowledgement rolls back, and which its consumer no longer holds.
+// RollBack returns the verdict on a delivery whose acknowledgement rolls back, and which its
+// consumer no longer holds.
 func (c Cause) RollBack(s Stage) Verdict {
 	switch {
 	case s == Interrupted, c == Dismissed, c == CutOff, c == Unexplained:

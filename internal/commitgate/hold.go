@@ -63,7 +63,8 @@ func (h *hold) noteWork(s *sender) {
 	}
 }
 
-// continueHold sends the round's barrier once all suspects can send. They may wait for an attach, a rate limit or the session window.
+// continueHold sends the round's barrier once all suspects can send. They may wait for an attach, a
+// rate limit or the session window.
 func (g *Gate) continueHold(h *hold) {
 	if g.hold != h {
 		return
@@ -105,7 +106,8 @@ func (g *Gate) noteAnswer(h *hold) *amqp.Error {
 	return g.endRound(h)
 }
 
-// noteIdle handles a heartbeat, or a close, which Proton sends without an error only when its buffers are empty.
+// noteIdle handles a heartbeat, or a close, which Proton sends without an error only when its
+// buffers are empty.
 func (g *Gate) noteIdle(cl *amqp.Close) *amqp.Error {
 	if err := g.passParked(); err != nil {
 		return err

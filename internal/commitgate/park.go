@@ -14,15 +14,16 @@ import (
 
 // A Parker is a [Sender] whose credit can be [Probe]. It is called with the connection's lock held.
 type Parker interface {
-	// ChargeParked charges the bytes of a parked frame, or reports false if there is no memory for them. At the link's end, the owner
-	// refunds them and reports the messages as dropped.
+	// ChargeParked charges the bytes of a parked frame, or reports false if there is no memory for
+	// them. At the link's end, the owner refunds them and reports the messages as dropped.
 	ChargeParked(bytes int, startsMessage bool) bool
 	// RefundParked refunds everything that ChargeParked has charged.
 	RefundParked()
 }
 
 const (
-	// A sender with maxParked messages or maxParkedBytes gets no further credit, and commits ignore it.
+	// A sender with maxParked messages or maxParkedBytes gets no further credit, and commits ignore
+	// it.
 	maxParked      = 250
 	maxParkedBytes = 1 << 20
 	// parkPoll is how often the gate asks whether the address of parked messages has a consumer.
@@ -41,7 +42,8 @@ type parkedMessage struct {
 	presettled bool
 }
 
-// isFull reports whether the sender gets no further credit. One presettled message is enough, because it cannot be returned to the client.
+// isFull reports whether the sender gets no further credit. One presettled message is enough,
+// because it cannot be returned to the client.
 func (p *parking) isFull() bool {
 	return len(p.messages) >= maxParked || p.bytes >= maxParkedBytes || p.hasPresettled()
 }
@@ -62,8 +64,9 @@ func (p *parking) isInMessage() bool {
 var errParkedDropped = &amqp.Error{Condition: amqp.ErrCondNotFound,
 	Description: "messages of this sender were not delivered: its link has ended before its address had a consumer"}
 
-// park keeps a sender's frame if the message must wait for a consumer. first says that the frame starts a message. If the frame need not
-// wait, park returns the parked frames that must precede it.
+// park keeps a sender's frame if the message must wait for a consumer. first says that the frame
+// starts a message. If the frame need not wait, park returns the parked frames that must precede
+// it.
 func (g *Gate) park(s *sender, f frame, first bool) (parked bool, earlier []frame) {
 	p := &s.parked
 	if !s.beyond && len(p.frames) == 0 {
@@ -100,8 +103,8 @@ func (g *Gate) unpark(s *sender) []frame {
 	return frames
 }
 
-// ReturnParked releases the parked messages of a client that the router sends away. It detaches no sender, because Proton would then close its
-// connection instead of reconnecting. g may be nil.
+// ReturnParked releases the parked messages of a client that the router sends away. It detaches no
+// sender, because Proton would then close its connection instead of reconnecting. g may be nil.
 func (g *Gate) ReturnParked() {
 	if g == nil {
 		return
@@ -111,7 +114,8 @@ func (g *Gate) ReturnParked() {
 	}
 }
 
-// answerClosing reports the parked messages to a client that closes their sender: by their outcomes, or else by an error in the detach.
+// answerClosing reports the parked messages to a client that closes their sender: by their
+// outcomes, or else by an error in the detach.
 func (g *Gate) answerClosing(s *sender) {
 	if !g.releaseParked(s) {
 		s.link.BeginDetach(errParkedDropped)
@@ -167,7 +171,8 @@ func (g *Gate) noteWaking() *amqp.Error {
 	return g.passParked()
 }
 
-// passParked gives the owner the parked messages that have a consumer now. The reader calls it without the lock.
+// passParked gives the owner the parked messages that have a consumer now. The reader calls it
+// without the lock.
 func (g *Gate) passParked() *amqp.Error {
 	var frames []frame
 	g.Lock()

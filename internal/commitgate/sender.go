@@ -18,7 +18,8 @@ const (
 	Probe                 // the sender's address has no consumer, so the sender gets credit only at a barrier; see Parker
 )
 
-// A Sender is the Owner of a link on which the peer sends. It is asked with the connection's lock held.
+// A Sender is the Owner of a link on which the peer sends. It is asked with the connection's lock
+// held.
 type Sender interface{ TransactionCredit() Credit }
 
 // advance is the credit that a sender gets for a transaction. It is a prime, so that no usual batch
@@ -155,7 +156,8 @@ func (s *sender) stop(answered int) (limit, bool) {
 	return earlier, ok && earlier.declares > answered
 }
 
-// prepareBarrier lends the sender a credit if it has none, and reports whether it could then send a buffered message.
+// prepareBarrier lends the sender a credit if it has none, and reports whether it could then send a
+// buffered message.
 func (s *sender) prepareBarrier(size amqp.Serial) bool {
 	l := s.link
 	s.renew(advance/4, size)
@@ -171,8 +173,9 @@ func (s *sender) prepareBarrier(size amqp.Serial) bool {
 	return l.Attached() && l.Announced() > 0 && !l.Choked && !l.Session.Hold
 }
 
-// mayHaveMore reports whether the sender may still have buffered messages after a barrier. A sender without a consumer may have been asked to
-// drain, and then gives up all credit that it does not need.
+// mayHaveMore reports whether the sender may still have buffered messages after a barrier. A sender
+// without a consumer may have been asked to drain, and then gives up all credit that it does not
+// need.
 func (s *sender) mayHaveMore() bool {
 	hasDrained := s.credit() == Probe && !s.usedProbe
 	return s.arriving || (!s.link.Received().Before(s.atBarrier) && !hasDrained)

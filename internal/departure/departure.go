@@ -1,5 +1,6 @@
-// Package departure closes a client's connection without interrupting its work (CFG A28a). A stop, a drain, a reconnect and the expiry of a
-// token differ only in their [Plan]. The router and the broker each provide a [Host].
+// Package departure closes a client's connection without interrupting its work (CFG A28a). A stop,
+// a drain, a reconnect and the expiry of a token differ only in their [Plan]. The router and the
+// broker each provide a [Host].
 package departure
 
 import (
@@ -23,7 +24,8 @@ type Host interface {
 	// StopDeliveries gives the client's receivers no new messages. It reports whether earlier
 	// messages may still be in flight.
 	StopDeliveries() (inFlight bool)
-	// StopCredit gives the client's senders no more credit, except towards a coordinator, and asks them to drain.
+	// StopCredit gives the client's senders no more credit, except towards a coordinator, and asks
+	// them to drain.
 	StopCredit()
 	// IsBusy reports whether a link has a delivery that is not settled, or not sent yet.
 	IsBusy(*amqp.Link) bool
@@ -32,7 +34,8 @@ type Host interface {
 
 	// CloseWrite and Cut are called without the connection's lock.
 
-	// CloseWrite half-closes the socket. It returns false instead while output remains to be written.
+	// CloseWrite half-closes the socket. It returns false instead while output remains to be
+	// written.
 	CloseWrite() bool
 	Cut()
 }
@@ -56,7 +59,8 @@ type Plan struct {
 	Reason   string        // the description in the close frame; with "", Proton and rhea get no frame, and a half-close follows
 }
 
-// Within returns the plan of a departure that must end after limit. It leaves the last quarter to the steps that follow the close.
+// Within returns the plan of a departure that must end after limit. It leaves the last quarter to
+// the steps that follow the close.
 func Within(limit time.Duration) Plan {
 	settle := min(settleTime, max(limit/2, time.Second))
 	return Plan{Settle: settle, Transact: min(settle/2+transactionTime, limit*3/4), Limit: limit}
@@ -83,7 +87,8 @@ const (
 	lingerTime  = time.Second            // a client that has not closed is disconnected after this long without a transfer frame
 )
 
-// ReplyWait is how long after its latest delivery a client with a dynamic or temporary address may be waiting for a reply.
+// ReplyWait is how long after its latest delivery a client with a dynamic or temporary address may
+// be waiting for a reply.
 const ReplyWait = time.Second
 
 type phase uint8
@@ -131,7 +136,8 @@ func (d *Departure) Shorten(p Plan, now time.Duration) {
 // GivesCredit reports whether the client's senders still get credit.
 func (d *Departure) GivesCredit() bool { return d.phase == finishing }
 
-// Step advances the departure at the time now since its start, and reports whether it needs another call.
+// Step advances the departure at the time now since its start, and reports whether it needs another
+// call.
 func (d *Departure) Step(now time.Duration) (again bool) {
 	d.Host.Do(func() {
 		p := d.Host.Peer()
@@ -152,7 +158,8 @@ func (d *Departure) Step(now time.Duration) (again bool) {
 	return again
 }
 
-// observe applies the restrictions of the phase, also to links that are new, and returns what the connection is doing.
+// observe applies the restrictions of the phase, also to links that are new, and returns what the
+// connection is doing.
 func (d *Departure) observe(p Peer, now time.Duration) (a activity) {
 	a.working = d.Host.StopDeliveries()
 	if d.phase >= draining {

@@ -126,7 +126,8 @@ func (x *Transactions) holdCommits() {
 	}
 }
 
-// observe adds the transactions to a, and returns for each session with a coordinator whether it waits in a held commit.
+// observe adds the transactions to a, and returns for each session with a coordinator whether it
+// waits in a held commit.
 func (x *Transactions) observe(a *activity, h Host) (waiting map[*amqp.Session]bool) {
 	if x == nil {
 		return nil

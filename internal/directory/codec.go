@@ -9,8 +9,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Messages and the state file are sequences of items. An item is its kind in one byte, the length of its fields, and the fields. Numbers
-// and lengths are unsigned varints, and a text is its length and its bytes. A reader skips unknown kinds and surplus fields.
+// Messages and the state file are sequences of items. An item is its kind in one byte, the length
+// of its fields, and the fields. Numbers and lengths are unsigned varints, and a text is its length
+// and its bytes. A reader skips unknown kinds and surplus fields.
 
 type itemKind byte
 
@@ -133,7 +134,8 @@ func encodeEntries[V any](l *list, keys map[Key]V) (pieces [][]byte) {
 	return append(pieces, piece)
 }
 
-// encode returns the items of all entries. All peers and the file share the result, which must not be changed.
+// encode returns the items of all entries. All peers and the file share the result, which must not
+// be changed.
 func (l *list) encode() [][]byte {
 	if l.encoded == nil {
 		l.encoded = encodeEntries(l, l.entries)

@@ -207,7 +207,8 @@ func (d *Directory) indexByRouter(l *list, add bool) {
 	}
 }
 
-// set stores an entry in a list, or removes it if e is nil, and updates the indexes. It reports whether that changed the list.
+// set stores an entry in a list, or removes it if e is nil, and updates the indexes. It reports
+// whether that changed the list.
 func (d *Directory) set(l *list, key Key, e *Entry) bool {
 	if e != nil && e.Topic {
 		if old := l.entries[key]; old.Topic && (old.Role == Standby) != (e.Role == Standby) {
@@ -273,7 +274,8 @@ func (d *Directory) set(l *list, key Key, e *Entry) bool {
 	return true
 }
 
-// raise gives a list that this router has changed a new version. The clock keeps it above the versions that a restart has lost.
+// raise gives a list that this router has changed a new version. The clock keeps it above the
+// versions that a restart has lost.
 func (d *Directory) raise(l *list) {
 	l.version = max(l.version+1, l.shown+1, uint64(d.Now()))
 	l.forgotten, l.expired, l.forgottenAt, l.restateAt = false, false, 0, 0

@@ -9,7 +9,8 @@ import (
 	"qdrouter/internal/files/format"
 )
 
-// The state file is fileMagic, the format's version in one byte, the items of the lists, and a CRC-32 of all that in 4 bytes.
+// The state file is fileMagic, the format's version in one byte, the items of the lists, and a
+// CRC-32 of all that in 4 bytes.
 const (
 	fileMagic   = "qdrouter directory\n"
 	fileVersion = 1
@@ -52,7 +53,8 @@ func (s Snapshot) Bytes() []byte {
 // MinFileSize is the length in bytes of a state file without lists.
 const MinFileSize = len(fileMagic) + 1 + crc32.Size
 
-// CheckFileStart returns an error if a file's first [MinFileSize] bytes show that it is not a state file.
+// CheckFileStart returns an error if a file's first [MinFileSize] bytes show that it is not a state
+// file.
 func CheckFileStart(start []byte) error {
 	if len(start) < MinFileSize || !bytes.HasPrefix(start, []byte(fileMagic)) {
 		return errors.New("it is not a state file of a router")
@@ -60,7 +62,8 @@ func CheckFileStart(start []byte) error {
 	return nil
 }
 
-// Load adds the lists of a state file to an empty directory. The error for the file of a later release matches [format.ErrNewer].
+// Load adds the lists of a state file to an empty directory. The error for the file of a later
+// release matches [format.ErrNewer].
 func (d *Directory) Load(file []byte) error {
 	end := len(file) - crc32.Size
 	if err := CheckFileStart(file); err != nil {

@@ -9,13 +9,15 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file has the only ways in which the names of an offline broker leave the directory (QUEUE 2.5).
+// This file has the only ways in which the names of an offline broker leave the directory
+// (QUEUE 2.5).
 
 const (
 	sweepInterval = 60_000
 	day           = 24 * 3600 * 1000
 
-	// memoryLifetime is how long the list of an in-memory broker stays while it is offline and has no clients.
+	// memoryLifetime is how long the list of an in-memory broker stays while it is offline and has
+	// no clients.
 	memoryLifetime = day
 	// forgottenLifetime is how long routers keep the tombstone of a forgotten list, in
 	// milliseconds. A router that is disconnected for longer reintroduces the list.
@@ -107,7 +109,8 @@ func (d *Directory) expire(l *list) {
 	l.expired = true
 }
 
-// dropFences removes the entries of deleted queues from an owned list, once the queues that they replaced are no longer live.
+// dropFences removes the entries of deleted queues from an owned list, once the queues that they
+// replaced are no longer live.
 func (d *Directory) dropFences(l *list) {
 	changed := false
 	for key, e := range l.entries {
@@ -143,8 +146,8 @@ func (d *Directory) succeeds(next, l *list) bool {
 	return true
 }
 
-// expirePredecessors expires the lists that an online list succeeds. Left until the next sweep, they would keep a name that
-// the successor deletes in the meantime.
+// expirePredecessors expires the lists that an online list succeeds. Left until the next sweep,
+// they would keep a name that the successor deletes in the meantime.
 func (d *Directory) expirePredecessors(next *list) {
 	for _, l := range d.lists {
 		if l.Author == ByBroker && !l.owned && !l.forgotten && !d.isOnline(l.ID) && d.succeeds(next, l) {
@@ -168,7 +171,8 @@ type Broker struct {
 	Version      uint64
 }
 
-// FindBroker describes a list without counting its names. A forgotten list is not known, nor is an empty observed one that is offline.
+// FindBroker describes a list without counting its names. A forgotten list is not known, nor is an
+// empty observed one that is offline.
 func (d *Directory) FindBroker(id ID) (b Broker, known bool) {
 	l := d.lists[id]
 	if l == nil || l.forgotten || (l.Author == ByObserver && len(l.entries) == 0 && !d.isOnline(id)) {

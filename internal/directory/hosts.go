@@ -90,7 +90,8 @@ func (l *list) noteMember(name queuelink.Host) {
 	}
 }
 
-// FellowMembers returns the other hosts that this router has seen in the cluster of a host, whether or not they are online.
+// FellowMembers returns the other hosts that this router has seen in the cluster of a host, whether
+// or not they are online.
 func (d *Directory) FellowMembers(name queuelink.Host) (others []queuelink.Host) {
 	for _, l := range d.lists {
 		if l.Term == 0 || (d.ListAt(name) != l.ID && !slices.Contains(l.members, name)) {
@@ -208,8 +209,9 @@ func (d *Directory) updateHost(name queuelink.Host) {
 	}
 }
 
-// supersede removes an observed list, which may be nil, in favour of the list that its host announces. A sponsored list replaces only the
-// names that it has, because the others may be those of an older router with the same id.
+// supersede removes an observed list, which may be nil, in favour of the list that its host
+// announces. A sponsored list replaces only the names that it has, because the others may be those
+// of an older router with the same id.
 func (d *Directory) supersede(observed, l *list) {
 	if observed == nil {
 		return

@@ -11,8 +11,8 @@ import (
 // An ID identifies a list.
 type ID string
 
-// BrokerID returns the ID of the list of a broker that is not clustered. store is the id of its store, or "" if it has none. A copy of
-// a store at another host is another broker.
+// BrokerID returns the ID of the list of a broker that is not clustered. store is the id of its
+// store, or "" if it has none. A copy of a store at another host is another broker.
 func BrokerID(host queuelink.Host, store string) ID { return ID(store + "@" + string(host)) }
 
 // ClusterID returns the ID of the list of a cluster.
@@ -52,7 +52,8 @@ type Entry struct {
 	Lineage
 }
 
-// A Lineage relates the copies of a queue that is replicated between sites. It is zero for any other queue.
+// A Lineage relates the copies of a queue that is replicated between sites. It is zero for any
+// other queue.
 type Lineage struct {
 	Queue     uint32 // the queue's number in its store
 	Epoch     uint32 // increases with each promotion
@@ -160,7 +161,8 @@ type change struct {
 	key    Key
 }
 
-// minHistory is the number of changes that even a short list remembers. A longer one remembers an eighth of its length.
+// minHistory is the number of changes that even a short list remembers. A longer one remembers an
+// eighth of its length.
 const minHistory = 256
 
 func hashOf(key Key, e *Entry) uint64 {
@@ -214,7 +216,8 @@ func (l *list) count(key Key, e *Entry, n int) {
 	}
 }
 
-// templateOf returns the entry of the list's longest template that matches a name, or the zero value.
+// templateOf returns the entry of the list's longest template that matches a name, or the zero
+// value.
 func (l *list) templateOf(name string) Entry {
 	if key, ok := l.templates.Match(name); ok {
 		return l.entries[key]
@@ -222,7 +225,8 @@ func (l *list) templateOf(name string) Entry {
 	return Entry{}
 }
 
-// changedSince returns the keys that have changed since the list had a digest. ok is false if the history does not go back that far.
+// changedSince returns the keys that have changed since the list had a digest. ok is false if the
+// history does not go back that far.
 func (l *list) changedSince(digest uint64) (keys map[Key]struct{}, ok bool) {
 	keys = map[Key]struct{}{}
 	if digest == l.digest {
@@ -237,7 +241,8 @@ func (l *list) changedSince(digest uint64) (keys map[Key]struct{}, ok bool) {
 	return nil, false
 }
 
-// digestAfter returns the digest that the list would have after the changes, in which nil is a removal. l may be nil.
+// digestAfter returns the digest that the list would have after the changes, in which nil is a
+// removal. l may be nil.
 func (l *list) digestAfter(changes map[Key]*Entry) (digest uint64) {
 	if l == nil {
 		l = &list{}

@@ -47,7 +47,8 @@ func (d *Directory) locationOf(l *list) Location {
 	return at
 }
 
-// Locate returns the brokers that serve a name, by itself or by a template. If there are none, it returns those with a replica.
+// Locate returns the brokers that serve a name, by itself or by a template. If there are none, it
+// returns those with a replica.
 func (d *Directory) Locate(name string) (all []Location) {
 	n := d.Resolve(name)
 	if n == nil {
@@ -67,7 +68,8 @@ func (d *Directory) Locate(name string) (all []Location) {
 	return distinctLocations(all)
 }
 
-// Locations returns the brokers that are online or have names. With a prefix, it returns only those that may have a name with that prefix.
+// Locations returns the brokers that are online or have names. With a prefix, it returns only those
+// that may have a name with that prefix.
 func (d *Directory) Locations(prefix string) (all []Location) {
 	for _, l := range d.lists {
 		relevant := prefix == "" && d.isOnline(l.ID)
@@ -84,7 +86,8 @@ func (d *Directory) Locations(prefix string) (all []Location) {
 	return distinctLocations(all)
 }
 
-// mayStartWith reports whether a name, or one that a template matches, may start with a prefix that ends in a separator.
+// mayStartWith reports whether a name, or one that a template matches, may start with a prefix that
+// ends in a separator.
 func mayStartWith(key Key, prefix string) bool {
 	if !key.Template {
 		return strings.HasPrefix(key.Name, prefix)
@@ -94,7 +97,8 @@ func mayStartWith(key Key, prefix string) bool {
 	return strings.HasPrefix(literal, words) || strings.HasPrefix(words, literal)
 }
 
-// distinctLocations sorts locations by host, and keeps one for each: a host may have had several stores.
+// distinctLocations sorts locations by host, and keeps one for each: a host may have had several
+// stores.
 func distinctLocations(all []Location) []Location {
 	slices.SortFunc(all, func(a, b Location) int {
 		return cmp.Or(cmp.Compare(a.Host, b.Host), compareBool(b.Online, a.Online), compareBool(b.Stores, a.Stores))
@@ -102,5 +106,6 @@ func distinctLocations(all []Location) []Location {
 	return slices.CompactFunc(all, func(a, b Location) bool { return a.Host == b.Host })
 }
 
-// IsRestricted reports whether this is an edge router that its interior router's policy restricts (QUEUE 2.10).
+// IsRestricted reports whether this is an edge router that its interior router's policy restricts
+// (QUEUE 2.10).
 func (d *Directory) IsRestricted() bool { return d.restricted }

@@ -86,7 +86,8 @@ type ownLineage struct {
 // request from the fenced site may still be in flight.
 const fenceGrace = 10_000
 
-// restoreLineages gives the queues that were created again their own lineage, once their predecessors' fences are no longer needed.
+// restoreLineages gives the queues that were created again their own lineage, once their
+// predecessors' fences are no longer needed.
 func (d *Directory) restoreLineages() {
 	for at, own := range d.ownLineages {
 		if at.owned && d.fencesAnother(at.list, at.Key) {
@@ -107,7 +108,8 @@ func (d *Directory) restoreLineages() {
 	}
 }
 
-// Release ends this router's authorship of a list, which stays as it is. A cluster's next leader continues it.
+// Release ends this router's authorship of a list, which stays as it is. A cluster's next leader
+// continues it.
 func (d *Directory) Release(id ID) {
 	l := d.lists[id]
 	l.owned, l.restateAt = false, 0

@@ -10,7 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file exchanges lists with one neighbouring router (QUEUE 2.4). Each direction is an ordered stream of items.
+// This file exchanges lists with one neighbouring router (QUEUE 2.4). Each direction is an ordered
+// stream of items.
 
 // A Relation is what a peer is to this router.
 type Relation uint8
@@ -85,7 +86,8 @@ func (p *Peer) Speaks() bool { return p.opened || p.summarized || !p.d.IsEmpty()
 // Synchronized reports whether the peer has finished sending its initial lists.
 func (p *Peer) Synchronized() bool { return p.ended }
 
-// Informed reports whether the peer knew a broker when the exchange began, and has passed on what it knows.
+// Informed reports whether the peer knew a broker when the exchange began, and has passed on what
+// it knows.
 func (p *Peer) Informed() bool { return p.informed && !p.Withholds() }
 
 // Withholds reports whether the peer is an edge router whose summary names a list that this router
@@ -119,7 +121,8 @@ func (d *Directory) misses(id ID) bool {
 	return true
 }
 
-// AwaitsRoutes reports whether a broker that was online for the peer has not been online for this router yet.
+// AwaitsRoutes reports whether a broker that was online for the peer has not been online for this
+// router yet.
 func (p *Peer) AwaitsRoutes() bool {
 	p.online = slices.DeleteFunc(p.online, func(id ID) bool {
 		l := p.d.lists[id]
@@ -201,7 +204,8 @@ func (p *Peer) lacks(l *list) bool {
 	return has.less(l.stamp)
 }
 
-// queueUpdate adds a list to p.out: only its changes, if its history goes back to what the peer has.
+// queueUpdate adds a list to p.out: only its changes, if its history goes back to what the peer
+// has.
 func (p *Peer) queueUpdate(l *list) {
 	has, known := p.has[l.ID]
 	var keys map[Key]struct{}
@@ -220,7 +224,8 @@ func (p *Peer) queueUpdate(l *list) {
 
 var errOrder = errors.New("an item is out of order")
 
-// Receive handles the body of a message from the peer. After an error the connection must be closed.
+// Receive handles the body of a message from the peer. After an error the connection must be
+// closed.
 func (p *Peer) Receive(message []byte) error {
 	return eachItem(message, func(kind itemKind, r *reader) (err error) {
 		switch kind {
@@ -337,8 +342,9 @@ func (p *Peer) confine(u *update) {
 	}
 }
 
-// highestVersion returns the limit for the versions that peers send. It rises with the clock and stays far below the limit of the encoding, so
-// a list's author can always overtake a version that was accepted.
+// highestVersion returns the limit for the versions that peers send. It rises with the clock and
+// stays far below the limit of the encoding, so a list's author can always overtake a version that
+// was accepted.
 func (d *Directory) highestVersion() uint64 { return 1<<62 + uint64(d.Now())<<10 }
 
 // accepts reports whether an update replaces the list l, which is nil if this router has none.

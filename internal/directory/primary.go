@@ -69,7 +69,8 @@ func (h *Holder) follows(o *Holder, holders []Holder) bool {
 	return o.statesClaim() && (o.is(h.CopiedTo) || (len(h.Online) == 0 && !h.list.owned && slices.ContainsFunc(holders, isPredecessor)))
 }
 
-// succession is -1 if the holder was promoted in place of a primary, 1 in place of a secondary, and otherwise 0.
+// succession is -1 if the holder was promoted in place of a primary, 1 in place of a secondary, and
+// otherwise 0.
 func (h *Holder) succession(holders []Holder) (order int) {
 	for _, p := range holders {
 		switch {
@@ -119,8 +120,9 @@ func (d *Directory) awaitSwitchover(holders []Holder, key Key) {
 	}
 }
 
-// switchoverLimit is the time in milliseconds after a site's handover in which another site is expected to take over. The lists do not
-// tell a switchover from replicas whose live site was deleted or forgotten.
+// switchoverLimit is the time in milliseconds after a site's handover in which another site is
+// expected to take over. The lists do not tell a switchover from replicas whose live site was
+// deleted or forgotten.
 const switchoverLimit = 60_000
 
 // IsSwitchingOver reports whether a site has handed over a topic or its template within
@@ -150,8 +152,8 @@ func (d *Directory) hasJustMoved(l *list) bool {
 	return l.movedAt != 0 && d.Now()-l.movedAt < switchoverLimit
 }
 
-// IsMergingPromotedSite reports whether a topic has rivals just after a promotion. A merge that lasts longer may be waiting for a client
-// to end one of two subscriptions.
+// IsMergingPromotedSite reports whether a topic has rivals just after a promotion. A merge that
+// lasts longer may be waiting for a client to end one of two subscriptions.
 func (d *Directory) IsMergingPromotedSite(n *Name) bool {
 	return len(n.Rivals()) > 0 && slices.ContainsFunc(n.Holders, func(h Holder) bool { return d.hasJustMoved(h.list) })
 }
@@ -198,7 +200,8 @@ func (d *Directory) rankClaims(holders []Holder) {
 	})
 }
 
-// Rivals returns the brokers that must copy their subscriptions to the topic's first broker before it gets publishes.
+// Rivals returns the brokers that must copy their subscriptions to the topic's first broker before
+// it gets publishes.
 func (n *Name) Rivals() (rivals []*Holder) {
 	for i := 1; i < len(n.Holders) && n.Holders[i].claims; i++ {
 		if n.Holders[i].Topic && !n.Holders[i].older {
@@ -208,7 +211,8 @@ func (n *Name) Rivals() (rivals []*Holder) {
 	return rivals
 }
 
-// OfflineClaimant returns the first broker that claims the topic's publishes and is offline, or nil.
+// OfflineClaimant returns the first broker that claims the topic's publishes and is offline, or
+// nil.
 func (n *Name) OfflineClaimant() *Holder {
 	if i := slices.IndexFunc(n.Holders, func(h Holder) bool { return h.claims && len(h.Online) == 0 }); i >= 0 {
 		return &n.Holders[i]
@@ -331,7 +335,8 @@ func (d *Directory) ConfirmMerge(id string, m Merge) {
 	}
 }
 
-// Claims reports whether a list states a claim to the publishes of a topic, or of a template's topics.
+// Claims reports whether a list states a claim to the publishes of a topic, or of a template's
+// topics.
 func (d *Directory) Claims(id ID, key Key) bool {
 	l := d.lists[id]
 	if l == nil {

@@ -8,7 +8,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file writes lists for brokers that cannot state their own, from their records about names (QUEUE 2.9, 2.10).
+// This file writes lists for brokers that cannot state their own, from their records about names
+// (QUEUE 2.9, 2.10).
 
 // A Source identifies the records from which one list is derived: the records of one host, under
 // one sponsor or none.
@@ -84,7 +85,8 @@ func KeyOf(rec queuelink.Record) (_ Key, ok bool) {
 	return key, kindsOfRecords[rec.Kind] != 0
 }
 
-// Records returns the records by which a host tells older routers of an entry, in the order in which they must learn them.
+// Records returns the records by which a host tells older routers of an entry, in the order in
+// which they must learn them.
 func Records(host queuelink.Host, key Key, e *Entry) (records []queuelink.Record) {
 	topic, role := queuelink.Topic, map[Role]queuelink.Kind{Live: queuelink.Live, Draining: queuelink.Draining, Standby: queuelink.Standby}[e.Role]
 	if key.Template {
@@ -141,7 +143,8 @@ type source struct {
 	trusted    bool // completeAt has passed, so a name without a topic record is a queue
 }
 
-// Hear records what has happened to a record about a name or, for a sponsored source, to the record that its host is online.
+// Hear records what has happened to a record about a name or, for a sponsored source, to the record
+// that its host is online.
 func (d *Directory) Hear(from Source, rec queuelink.Record, p Presence) {
 	s := d.source(from)
 	key, named := KeyOf(rec)
@@ -286,7 +289,8 @@ func (d *Directory) entryToList(s *source, h *host, key Key, removed bool) *Entr
 	return &e
 }
 
-// SinceOf converts Unix milliseconds to the unit of [Entry.Since], hundredths of a second since 2000.
+// SinceOf converts Unix milliseconds to the unit of [Entry.Since], hundredths of a second since
+// 2000.
 func SinceOf(milliseconds int64) int64 { return max(1, (milliseconds-946_684_800_000)/10) }
 
 // write applies entries, in which nil is a removal, to the list of a source. It creates the list if

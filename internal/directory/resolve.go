@@ -29,7 +29,8 @@ type Holder struct {
 // OfflineSince returns the time since which this router has not reached a holder that is offline.
 func (h *Holder) OfflineSince() int64 { return h.list.offlineSince }
 
-// IsFollower reports whether a holder is the follower of an online cluster whose leader lacks the name.
+// IsFollower reports whether a holder is the follower of an online cluster whose leader lacks the
+// name.
 func (d *Directory) IsFollower(h *Holder) bool { return d.isOfFollower(h.list) }
 
 // A Name is the result of resolving a queue, topic or template: the brokers that host it, in order
@@ -44,8 +45,8 @@ type Name struct {
 	Stray  *Stray // a wildcard subscription at the wrong broker; publishers wait until it is copied
 }
 
-// Covers reports whether a name is that of a queue or topic, or matches a template. live means that a broker lists the name itself
-// as taking messages. It allocates nothing.
+// Covers reports whether a name is that of a queue or topic, or matches a template. live means that
+// a broker lists the name itself as taking messages. It allocates nothing.
 func (d *Directory) Covers(name string) (covered, live bool) {
 	key := Key{Name: name}
 	for _, l := range d.holders[key] {
@@ -188,7 +189,8 @@ func (e *Entry) wasReplicaOf(source *Entry, in *list) bool {
 	return e.FromQueue != 0 && e.FromQueue == source.Queue && slices.Contains(in.Logs, e.From)
 }
 
-// fencesAnother reports whether l's entry fences another queue, or relates a fenced queue to its successor.
+// fencesAnother reports whether l's entry fences another queue, or relates a fenced queue to its
+// successor.
 func (d *Directory) fencesAnother(l *list, key Key) bool {
 	if l.entries[key].Epoch == 0 {
 		return false
@@ -199,8 +201,9 @@ func (d *Directory) fencesAnother(l *list, key Key) bool {
 	})
 }
 
-// outranks reports whether l's template is used instead of o's. Two sites that both have a replicated template in their files are both
-// live until a bridge has connected, and would each create its queues.
+// outranks reports whether l's template is used instead of o's. Two sites that both have a
+// replicated template in their files are both live until a bridge has connected, and would each
+// create its queues.
 func (l *list) outranks(o *list, key Key) bool {
 	if l == o || !key.Template {
 		return false
@@ -216,12 +219,14 @@ func (l *list) follows(o *list) bool {
 	return slices.ContainsFunc(l.Follows, func(address string) bool { return slices.Contains(o.Logs, address) })
 }
 
-// Temporary returns the Name of a temporary node, which no list has. online are the reachable hosts that may have it.
+// Temporary returns the Name of a temporary node, which no list has. online are the reachable hosts
+// that may have it.
 func Temporary(name string, topic bool, online []queuelink.Host) *Name {
 	return &Name{Key: Key{Name: name}, Holders: []Holder{{Entry: Entry{Topic: topic}, Online: online, list: &list{}}}}
 }
 
-// External returns the Name of a queue at external brokers, which no list has. online are its reachable shards.
+// External returns the Name of a queue at external brokers, which no list has. online are its
+// reachable shards.
 func External(name string, online []queuelink.Host) *Name {
 	n := Temporary(name, false, online)
 	n.Holders[0].external = true
@@ -231,7 +236,8 @@ func External(name string, online []queuelink.Host) *Name {
 // IsExternal reports whether the name is a result of [External]. n may be nil.
 func (n *Name) IsExternal() bool { return n != nil && len(n.Holders) > 0 && n.Holders[0].external }
 
-// IsTopic reports whether the name is that of a topic, or of a template for topics. See also [Name.OtherKind].
+// IsTopic reports whether the name is that of a topic, or of a template for topics. See also
+// [Name.OtherKind].
 func (n *Name) IsTopic() bool { return len(n.Holders) > 0 && n.Holders[0].Topic }
 
 // IsExclusive reports whether a broker gives the queue's messages to a single active consumer.
@@ -239,7 +245,8 @@ func (n *Name) IsExclusive() bool {
 	return slices.ContainsFunc(n.Holders, func(h Holder) bool { return h.Exclusive })
 }
 
-// OtherKind returns a broker that serves the name as a queue while the first serves it as a topic, or the reverse. Otherwise it returns nil.
+// OtherKind returns a broker that serves the name as a queue while the first serves it as a topic,
+// or the reverse. Otherwise it returns nil.
 func (n *Name) OtherKind() *Holder {
 	for i := range n.Holders {
 		if h := &n.Holders[i]; h.serves() && h.Topic != n.IsTopic() {
@@ -255,8 +262,9 @@ func (n *Name) AsKind(topic bool) *Name {
 	return &Name{n.Key, slices.DeleteFunc(slices.Clone(n.Holders), func(h Holder) bool { return h.Topic != topic }), n.Hidden, n.Stray}
 }
 
-// Used returns the brokers that a sender or a receiver uses, whether or not they are online. A topic's publishers all use its primary,
-// because only that one is sure to have every subscription. Several older brokers share the publishes, as their routers expect.
+// Used returns the brokers that a sender or a receiver uses, whether or not they are online. A
+// topic's publishers all use its primary, because only that one is sure to have every subscription.
+// Several older brokers share the publishes, as their routers expect.
 func (n *Name) Used(sender bool) (used []*Holder) {
 	for i := range n.Holders {
 		if h := &n.Holders[i]; h.Topic == n.IsTopic() && (h.Role == Live || (h.Role == Draining && !sender)) {
@@ -285,7 +293,8 @@ func (n *Name) Hosts(sender bool) (hosts []queuelink.Host) {
 	return hosts
 }
 
-// isDeposed reports whether an online host is a former leader of the holder's cluster, which has not noticed that yet or is silent.
+// isDeposed reports whether an online host is a former leader of the holder's cluster, which has
+// not noticed that yet or is silent.
 func (h *Holder) isDeposed(host queuelink.Host) bool {
 	l := h.list
 	return l.Term != 0 && host != l.Host && slices.Contains(h.Online, l.Host)
@@ -306,7 +315,8 @@ func AllOnlineAt(brokers []*Holder, selected func(queuelink.Host) bool) bool {
 	return !slices.ContainsFunc(brokers, func(h *Holder) bool { return !slices.ContainsFunc(h.Online, selected) })
 }
 
-// IsIncomplete reports whether a broker that may have subscriptions to the topic is offline or hidden.
+// IsIncomplete reports whether a broker that may have subscriptions to the topic is offline or
+// hidden.
 func (n *Name) IsIncomplete() bool { return n.Hidden != nil || n.Offline(false) != nil }
 
 // awaits reports whether clients of the name wait for the broker of a list, which is offline.
@@ -325,8 +335,8 @@ func (d *Directory) TopicHosts() (hosts []queuelink.Host) {
 	return hosts
 }
 
-// AwaitsTopic reports whether there may be subscriptions that [Directory.TopicHosts] lack: a broker of a topic is offline, or a topic has
-// only replicas, as during a switchover.
+// AwaitsTopic reports whether there may be subscriptions that [Directory.TopicHosts] lack: a broker
+// of a topic is offline, or a topic has only replicas, as during a switchover.
 func (d *Directory) AwaitsTopic() bool {
 	if d.awaitsTopic == nil || d.changes.AffectNames() { // any client can ask, and the scan may visit every entry
 		d.awaitsTopic = new(d.scanForAwaitedTopic())

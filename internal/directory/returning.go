@@ -8,7 +8,8 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// This file decides whether a broker that starts may have been replaced while it was offline (QUEUE 2.7).
+// This file decides whether a broker that starts may have been replaced while it was offline
+// (QUEUE 2.7).
 
 // listDelay is how long, in milliseconds, a starting broker keeps waiting after it has made contact
 // with a replica's broker. When the route to a router returns, that router's old records become
@@ -45,8 +46,8 @@ func (d *Directory) AwaitReplicas(id ID) *ReplicaWait {
 	return w
 }
 
-// Awaited returns a broker that is still waited for, or "" if the wait is over. It must be called after each [Directory.Update], and
-// before [Directory.Due].
+// Awaited returns a broker that is still waited for, or "" if the wait is over. It must be called
+// after each [Directory.Update], and before [Directory.Due].
 func (w *ReplicaWait) Awaited() queuelink.Host {
 	d, now := w.d, w.d.Now()
 	w.replicas = slices.DeleteFunc(w.replicas, func(o awaitedReplica) bool {

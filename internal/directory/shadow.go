@@ -27,7 +27,8 @@ func (k Key) subject() Key { return Key{k.Name[2:], k.Name[1] == 't'} }
 
 func (k Key) isReceipt() bool { return len(k.Name) > 1 && k.Name[:1] == receiptMark }
 
-// lacksReceipt reports whether a list has a topic template that may cover names of a key, and has neither the key nor a receipt for it.
+// lacksReceipt reports whether a list has a topic template that may cover names of a key, and has
+// neither the key nor a receipt for it.
 func (l *list) lacksReceipt(key Key) bool {
 	mayOverlap := key.Template && l.topics > 0 && (l.patterns > 0 || !queuelink.IsLiteralPrefix(key.Name))
 	if !mayOverlap && !l.templateOf(key.Name).Topic {
@@ -107,7 +108,8 @@ func (d *Directory) AddReceipts(id ID, keys []Key) {
 	}
 }
 
-// dropReceipts removes this router's receipts for the keys that no longer cast a shadow. Its brokers then stop listing those topics.
+// dropReceipts removes this router's receipts for the keys that no longer cast a shadow. Its
+// brokers then stop listing those topics.
 func (d *Directory) dropReceipts() {
 	for key := range d.doubtfulReceipts {
 		delete(d.doubtfulReceipts, key)

@@ -10,16 +10,18 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file assigns the message groups of a sharded queue to its brokers (QUEUE 3.10). Routers of all releases must agree on the result, so
-// the keys and hashes must never change.
+// This file assigns the message groups of a sharded queue to its brokers (QUEUE 3.10). Routers of
+// all releases must agree on the result, so the keys and hashes must never change.
 
-// A Shard is a broker that takes the messages of a queue, together with its replicas at other sites.
+// A Shard is a broker that takes the messages of a queue, together with its replicas at other
+// sites.
 type Shard struct {
 	Key  uint64         // identifies the shard at every router, and across a restart, failover or switchover
 	Host queuelink.Host // where the shard is reachable; "" = offline
 }
 
-// Shards returns the shards of a queue, online or not, sorted by key. It returns nil unless there are several.
+// Shards returns the shards of a queue, online or not, sorted by key. It returns nil unless there
+// are several.
 func (d *Directory) Shards(n *Name) []Shard {
 	if len(n.Holders) < 2 || n.IsTopic() {
 		return nil
@@ -55,7 +57,8 @@ func (d *Directory) Shards(n *Name) []Shard {
 	return shards
 }
 
-// shardName returns the id of the cluster that a list is about, or else its host. A router may have only an observer's list of a member.
+// shardName returns the id of the cluster that a list is about, or else its host. A router may have
+// only an observer's list of a member.
 func (d *Directory) shardName(l *list) string {
 	id := l.ID
 	if l.Author != ByBroker {
@@ -72,8 +75,9 @@ func (d *Directory) shardName(l *list) string {
 	return string(l.Host)
 }
 
-// ShardOf returns the index of the shard of a group, by rendezvous hashing: a new shard takes its share of the groups from each of the others,
-// and no other group moves. The queue's name has no part in it, so queues with the same brokers keep a group at the same broker.
+// ShardOf returns the index of the shard of a group, by rendezvous hashing: a new shard takes its
+// share of the groups from each of the others, and no other group moves. The queue's name has no
+// part in it, so queues with the same brokers keep a group at the same broker.
 func ShardOf(shards []Shard, group uint64) (index int) {
 	var highest uint64
 	for i, s := range shards {

@@ -65,7 +65,8 @@ func (id ID) sponsorPart() string {
 	return part
 }
 
-// account adds a list to the usage of its sponsor, if it has one. With sign -1 it subtracts the list.
+// account adds a list to the usage of its sponsor, if it has one. With sign -1 it subtracts the
+// list.
 func (d *Directory) account(l *list, sign int) {
 	if !l.ID.isSponsored() {
 		return

@@ -7,8 +7,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file tells a store that has moved from one that was copied (QUEUE 2.14). Their files are the same, but only a copy can be online
-// together with its original.
+// This file tells a store that has moved from one that was copied (QUEUE 2.14). Their files are the
+// same, but only a copy can be online together with its original.
 
 // noteCopies records the other online lists whose stores are related to that of the online list l.
 func (d *Directory) noteCopies(l *list) {
@@ -27,13 +27,15 @@ func (l *list) isCopyOf(o *list) bool {
 	return slices.Contains(l.copies, o.ID) || slices.Contains(o.copies, l.ID)
 }
 
-// AreCopies reports whether the brokers of two lists have related stores, and have been online together.
+// AreCopies reports whether the brokers of two lists have related stores, and have been online
+// together.
 func (d *Directory) AreCopies(a, b ID) bool {
 	l, o := d.lists[a], d.lists[b]
 	return l != nil && o != nil && l.isCopyOf(o)
 }
 
-// isRelatedTo reports whether two lists are about one host or one store, as after a change of the disk or of the router's id.
+// isRelatedTo reports whether two lists are about one host or one store, as after a change of the
+// disk or of the router's id.
 func (l *list) isRelatedTo(o *list) bool {
 	return l.Host == o.Host || (storeid.Related(l.Store, o.Store) && !l.isCopyOf(o))
 }

@@ -94,7 +94,8 @@ func (d *Directory) TopicsBeyond() map[string][]Key {
 	return beyond
 }
 
-// reaches reports whether a topic or topic template may take publishes from the template's wildcards.
+// reaches reports whether a topic or topic template may take publishes from the template's
+// wildcards.
 func (t *surveyedTemplate) reaches(key Key) bool {
 	if key.Template {
 		return t.scope.YieldsTo(key.Name)
@@ -129,7 +130,8 @@ func (d *Directory) BypassedSubscriptions() (keys []Key) {
 	return keys
 }
 
-// leftWildcards returns the wildcards that an owned list has by name, and that no other broker's template takes over.
+// leftWildcards returns the wildcards that an owned list has by name, and that no other broker's
+// template takes over.
 func (d *Directory) leftWildcards(own *list) (keys []Key) {
 	for name, strayOf := range d.strays.wildcards {
 		key := Key{Name: name}

@@ -12,7 +12,8 @@ import (
 // HasTemplates reports whether any broker has a template.
 func (d *Directory) HasTemplates() bool { return d.templates.Len() > 0 }
 
-// routeGrace is how long a removed template's link routes may remain, because the routing protocol is slower than the lists.
+// routeGrace is how long a removed template's link routes may remain, because the routing protocol
+// is slower than the lists.
 const routeGrace = 30_000
 
 func (d *Directory) matchTemplate(name string) (Key, bool) {
@@ -44,7 +45,8 @@ func (d *Directory) resolveWithTemplate(key Key) *Name {
 		d.awaitSwitchover(templates, match)
 		atPrimary := false
 		if primary := &templates[0]; primary.Topic && primary.Role == Live && queuelink.IsWildcard(key.Name) {
-			// A wildcard must be where its template's publishes go, even if that broker lists it by name too.
+			// A wildcard must be where its template's publishes go, even if that broker lists it by
+			// name too.
 			if i := slices.IndexFunc(all, func(h Holder) bool { return h.list == primary.list && h.Role == Live }); i >= 0 {
 				all[i], all[i].byPrefix, atPrimary = *primary, true, true
 			}
@@ -99,9 +101,10 @@ func (d *Directory) isLeftBehind(l *list, key Key) bool {
 	})
 }
 
-// Shadows reports whether routers would overlook a queue or topic that the template with a prefix has created, unless its broker lists it by
-// name. That is so if another broker has declared the name or has a better template for it, or if the topic claims the publishes
-// here and its template does not.
+// Shadows reports whether routers would overlook a queue or topic that the template with a prefix
+// has created, unless its broker lists it by name. That is so if another broker has declared the
+// name or has a better template for it, or if the topic claims the publishes here and its template
+// does not.
 func (d *Directory) Shadows(name, prefix string) bool {
 	key := Key{Name: name}
 	match, _ := d.matchTemplate(name)
@@ -118,7 +121,8 @@ func (d *Directory) Shadows(name, prefix string) bool {
 	})
 }
 
-// MayShadow reports whether a change to a name can concern a queue or topic that one of a list's templates has created.
+// MayShadow reports whether a change to a name can concern a queue or topic that one of a list's
+// templates has created.
 func (d *Directory) MayShadow(name string, id ID) bool {
 	l := d.lists[id]
 	if l == nil || l.templates.Len() == 0 {

@@ -2,8 +2,9 @@ package directory
 
 import "qdrouter/internal/queuelink"
 
-// A wave finds out when all reachable routers can use a version of a list (QUEUE 2.8). A router passes the first probe of a wave on to
-// its other peers. It answers that probe when they have answered and it can use the list itself. It answers any later probe at once.
+// A wave finds out when all reachable routers can use a version of a list (QUEUE 2.8). A router
+// passes the first probe of a wave on to its other peers. It answers that probe when they have
+// answered and it can use the list itself. It answers any later probe at once.
 type wave struct {
 	Announcement
 	parent  *Peer // nil at the router that has started the wave
@@ -15,7 +16,8 @@ type wave struct {
 // A Confirmation is the result of a wave that this router has started.
 type Confirmation struct {
 	Wave string
-	// Older means that the network also has routers that exchange no lists. They, and the routers behind them, may not have the names yet.
+	// Older means that the network also has routers that exchange no lists. They, and the routers
+	// behind them, may not have the names yet.
 	Older bool
 }
 
@@ -25,7 +27,8 @@ const (
 	// a probe is overdue. It is shorter than the time for which a management CREATE waits for the
 	// wave.
 	answerPatience = 2500
-	// maxWaves bounds the unanswered waves of a restricted edge router, and maxBacklog the items that wait for a peer.
+	// maxWaves bounds the unanswered waves of a restricted edge router, and maxBacklog the items
+	// that wait for a peer.
 	maxWaves   = 16
 	maxBacklog = 1 << 14
 )
@@ -55,7 +58,8 @@ func (d *Directory) startWave(id string, a Announcement, host queuelink.Host, pa
 	}
 }
 
-// timeProbe notes a probe to a restricted edge router. After an overdue answer, waves do not wait for that router until it answers in time.
+// timeProbe notes a probe to a restricted edge router. After an overdue answer, waves do not wait
+// for that router until it answers in time.
 func (p *Peer) timeProbe(wave string) {
 	if p.sponsor == "" || (p.probe != "" && !p.isOverdue()) {
 		return

@@ -23,7 +23,8 @@ const (
 	InRow
 )
 
-// AutoLinks reports which autolinks belong to the waypoint of an entry: out leads to the broker, and in comes from it. e may be nil.
+// AutoLinks reports which autolinks belong to the waypoint of an entry: out leads to the broker,
+// and in comes from it. e may be nil.
 func (e *Entry) AutoLinks(key Key, secondary bool) (out, in bool) {
 	if e == nil || key.Template || e.OfTemplate || !e.serves() {
 		return false, false
@@ -31,7 +32,8 @@ func (e *Entry) AutoLinks(key Key, secondary bool) (out, in bool) {
 	return e.Role == Live && !secondary, !e.Topic
 }
 
-// NamesWithPrefix returns the queues and topics of all lists whose names start with prefix, in no order.
+// NamesWithPrefix returns the queues and topics of all lists whose names start with prefix, in no
+// order.
 func (d *Directory) NamesWithPrefix(prefix string) (names []string) {
 	for key := range d.holders {
 		if !key.Template && !key.isReceipt() && strings.HasPrefix(key.Name, prefix) {
@@ -41,7 +43,8 @@ func (d *Directory) NamesWithPrefix(prefix string) (names []string) {
 	return names
 }
 
-// IsSecondary reports whether a holder of a topic has no autolink for publishes, because they go to another broker.
+// IsSecondary reports whether a holder of a topic has no autolink for publishes, because they go to
+// another broker.
 func (d *Directory) IsSecondary(h *Holder, key Key) bool {
 	return h.Topic && !h.older && d.StandingOf(h.list.ID, key).Secondary
 }

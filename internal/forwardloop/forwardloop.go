@@ -1,5 +1,5 @@
-// Package forwardloop finds the loops that forwardTo forms among the queues and subscriptions of one router (QUEUE 14.6).
-// It ignores selectors.
+// Package forwardloop finds the loops that forwardTo forms among the queues and subscriptions of
+// one router (QUEUE 14.6). It ignores selectors.
 package forwardloop
 
 import (

@@ -1,6 +1,7 @@
-// Package intercept is the contract for an amqp.Handler that stands between a connection's engine and its owner. The router and the
-// broker own connections in different ways, so a feature that both need is written once, as such a handler. A connection without the
-// feature pays nothing for it.
+// Package intercept is the contract for an amqp.Handler that stands between a connection's engine
+// and its owner. The router and the broker own connections in different ways, so a feature that
+// both need is written once, as such a handler. A connection without the feature pays nothing for
+// it.
 package intercept
 
 import "qdrouter/amqp"
@@ -8,10 +9,11 @@ import "qdrouter/amqp"
 // A Host gives an interceptor access to its connection. The connection's owner, a router or a
 // broker, implements it.
 type Host interface {
-	// Do calls f with the connection's lock held, and then writes its output. It does nothing if the connection has ended. The caller
-	// must hold no lock.
+	// Do calls f with the connection's lock held, and then writes its output. It does nothing if
+	// the connection has ended. The caller must hold no lock.
 	Do(f func())
-	// Closing reports whether the owner has begun to close the connection. The caller holds the lock.
+	// Closing reports whether the owner has begun to close the connection. The caller holds the
+	// lock.
 	Closing() bool
 	// FailTransaction makes the commit of the peer's transaction id fail with the given reason.
 	// Only the connection's reader goroutine may call it, with the connection's lock held.
@@ -28,6 +30,6 @@ func (n Next) Discarded(state amqp.Raw) {
 	}
 }
 
-// WriteLater makes the owner write the output of a session when the current read has been handled. Only the reader may call it, with
-// the lock held.
+// WriteLater makes the owner write the output of a session when the current read has been handled.
+// Only the reader may call it, with the lock held.
 func (n Next) WriteLater(s *amqp.Session) { n.SessionFlow(s) }

@@ -49,7 +49,8 @@ func NewList(detect func(Raise)) *List {
 	return &List{detect: detect, reading: make(chan struct{}, 1), incidents: map[Kind][]Problem{}, held: map[string][]Problem{}}
 }
 
-// Note records that an incident has occurred now, p.Count times or once. It may be called with any lock held.
+// Note records that an incident has occurred now, p.Count times or once. It may be called with any
+// lock held.
 func (l *List) Note(p Problem) {
 	if l == nil || p.Severity == Normal {
 		return
@@ -76,7 +77,8 @@ func unexpired(incidents []Problem, now time.Time) []Problem {
 	return slices.DeleteFunc(incidents, func(p Problem) bool { return now.Sub(p.Last) >= Window })
 }
 
-// Hold lists conditions until the next call for the same source. It is for a state that a detector cannot read, such as the result of a reload.
+// Hold lists conditions until the next call for the same source. It is for a state that a detector
+// cannot read, such as the result of a reload.
 func (l *List) Hold(source string, problems ...Problem) {
 	if l == nil {
 		return
@@ -90,7 +92,8 @@ func (l *List) Hold(source string, problems ...Problem) {
 	}
 }
 
-// Current returns the problems in the order of [Compare]. The caller must hold no lock that a detector takes.
+// Current returns the problems in the order of [Compare]. The caller must hold no lock that a
+// detector takes.
 func (l *List) Current() []Problem {
 	if l == nil {
 		return nil
@@ -113,7 +116,8 @@ func (l *List) Current() []Problem {
 	return bound(all)
 }
 
-// Watch runs the detectors at intervals until stop is closed, so that the start of a condition is known although nobody reads the list.
+// Watch runs the detectors at intervals until stop is closed, so that the start of a condition is
+// known although nobody reads the list.
 func (l *List) Watch(stop <-chan struct{}) {
 	for took := time.Duration(0); ; {
 		select {

@@ -1,7 +1,9 @@
-// Package problem holds a router's list of current problems, which qdstat --doctor, the console and the metric qdr_problems read (MG 18).
+// Package problem holds a router's list of current problems, which qdstat --doctor, the console and
+// the metric qdr_problems read (MG 18).
 //
-// The code that owns a state also judges it. A condition is raised by a detector, which the list calls again and again, so it is cleared
-// as soon as the state has changed. An incident, such as a loss, leaves no state: it is noted when it happens, and stays for [Window].
+// The code that owns a state also judges it. A condition is raised by a detector, which the list
+// calls again and again, so it is cleared as soon as the state has changed. An incident, such as a
+// loss, leaves no state: it is noted when it happens, and stays for [Window].
 package problem
 
 import (

@@ -92,7 +92,8 @@ func LongAge(d time.Duration) string {
 	return inLargestUnit(int64(max(d, 0)/time.Second), [...]string{" s", " min", " h", " days"})
 }
 
-// inLargestUnit formats seconds in the largest of seconds, minutes, hours and days that gives at least 2.
+// inLargestUnit formats seconds in the largest of seconds, minutes, hours and days that gives at
+// least 2.
 func inLargestUnit(seconds int64, names [4]string) string {
 	units, i := [...]int64{1, 60, 3600, 24 * 3600}, len(names)-1
 	for i > 0 && seconds < 2*units[i] {

@@ -82,7 +82,8 @@ func DiscardText(setting, to string, someLost bool) string {
 	return "they were moved to " + to
 }
 
-// LooksLikeWildcard reports whether a topic's name has a word that some broker takes for a wildcard.
+// LooksLikeWildcard reports whether a topic's name has a word that some broker takes for a
+// wildcard.
 func LooksLikeWildcard(name string) bool {
 	words := strings.FieldsFunc(name, func(r rune) bool { return r == '.' || r == '/' })
 	return slices.ContainsFunc(words, func(word string) bool { return word == "*" || word == "#" || word == ">" || word == "+" })

@@ -2,7 +2,8 @@ package problem
 
 import "time"
 
-// A Watch lets a detector tell when a counter has last changed, at no cost to the code that counts. The zero value has seen nothing.
+// A Watch lets a detector tell when a counter has last changed, at no cost to the code that counts.
+// The zero value has seen nothing.
 type Watch struct{ count, second uint32 }
 
 // Unchanged records the count, and returns for how long it has been the same, in whole seconds.

@@ -7,9 +7,10 @@ import (
 	"qdrouter/amqp"
 )
 
-// Abandoned records the deliveries of a session that have ended without their consumer's settlement, because a link was detached or
-// lost. A later acknowledgement of one has no effect, so it must fail its transaction, unless it repeats the state that the delivery
-// had (QUEUE 5.2). The zero value is empty.
+// Abandoned records the deliveries of a session that have ended without their consumer's
+// settlement, because a link was detached or lost. A later acknowledgement of one has no effect, so
+// it must fail its transaction, unless it repeats the state that the delivery had (QUEUE 5.2). The
+// zero value is empty.
 type Abandoned struct {
 	runs []abandonedRun // in the order of Add; at most maxAbandonedRuns
 }
@@ -39,8 +40,8 @@ func (r *Abandoned) Add(id amqp.Serial, state amqp.Raw) {
 	r.runs = append(r.runs, abandonedRun{id, id, hash})
 }
 
-// mergeOldest replaces the n oldest runs with one that covers them and has no state. Hit may then fail a transaction needlessly, but
-// misses no lost acknowledgement.
+// mergeOldest replaces the n oldest runs with one that covers them and has no state. Hit may then
+// fail a transaction needlessly, but misses no lost acknowledgement.
 func (r *Abandoned) mergeOldest(n int) {
 	merged := abandonedRun{r.runs[0].first, r.runs[0].last, hashState(nil)}
 	for _, run := range r.runs[1:n] {

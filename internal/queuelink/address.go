@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// A Host identifies one embedded broker in the network, or a queue of an external one. It is a single address token without wildcards, so routers
-// that do not know this protocol can match it as a link route prefix.
+// A Host identifies one embedded broker in the network, or a queue of an external one. It is a
+// single address token without wildcards, so routers that do not know this protocol can match it as
+// a link route prefix.
 type Host string
 
 // NewHost returns the Host that identifies a router's embedded broker.
@@ -34,7 +35,8 @@ const addressPrefix = "$broker/"
 // Prefix returns the link route prefix that covers every link to the host.
 func (h Host) Prefix() string { return addressPrefix + string(h) }
 
-// An Address is the terminus address of a broker link. Exactly one of Queue, Client and Claimant is set.
+// An Address is the terminus address of a broker link. Exactly one of Queue, Client and Claimant is
+// set.
 type Address struct {
 	Host     Host
 	Queue    string // the link sends to this queue or receives from it

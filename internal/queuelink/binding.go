@@ -2,15 +2,17 @@ package queuelink
 
 import "qdrouter/amqp"
 
-// Resume is the capability that a broker link desires if its router can resume it after a loss (QUEUE 9.1). Older routers do not pass
-// on desired capabilities, so a broker sees it only if the whole path supports it.
+// Resume is the capability that a broker link desires if its router can resume it after a loss
+// (QUEUE 9.1). Older routers do not pass on desired capabilities, so a broker sees it only if the
+// whole path supports it.
 const Resume amqp.Symbol = "qd.resume"
 
 // ResumeCapabilities is the encoded desired-capabilities field of a broker link that desires
 // [Resume].
 var ResumeCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{Resume}))
 
-// The conditions with which a router detaches a broker link whose client may still be attached (QUEUE 9.2).
+// The conditions with which a router detaches a broker link whose client may still be attached
+// (QUEUE 9.2).
 const (
 	PathLost   amqp.Symbol = "qd:path-lost"   // the next router may wait for the link's successor
 	ClientLost amqp.Symbol = "qd:client-lost" // a router has already waited in vain for the link's successor
@@ -133,7 +135,8 @@ func ParseStore(properties amqp.Raw) (s Store) {
 	return s
 }
 
-// SharesLineage reports whether two queues are related by replication, and so have their messages under the same numbers.
+// SharesLineage reports whether two queues are related by replication, and so have their messages
+// under the same numbers.
 func (s Store) SharesLineage(other Store) bool {
 	for _, name := range s.Lineages {
 		for _, otherName := range other.Lineages {

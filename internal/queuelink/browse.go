@@ -6,10 +6,12 @@ import (
 	"qdrouter/amqp"
 )
 
-// propertyPlaces is the link property by which a browser's broker link continues where the earlier ones have ended (QUEUE 3.17).
+// propertyPlaces is the link property by which a browser's broker link continues where the earlier
+// ones have ended (QUEUE 3.17).
 const propertyPlaces amqp.Symbol = "qd.browsed"
 
-// A Place is a browser's latest message among those of one shard and priority. It is encoded as a [Mark].
+// A Place is a browser's latest message among those of one shard and priority. It is encoded as a
+// [Mark].
 type Place struct {
 	Shard    uint64 // the result of ShardID
 	Priority uint8

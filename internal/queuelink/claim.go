@@ -6,10 +6,12 @@ import (
 	"qdrouter/amqp"
 )
 
-// The delivery tags of a consumer's broker link identify the messages. After the link's loss, the router claims those that its client
-// has had, and the broker answers each claim with a delivery that has no content (QUEUE 9.4).
+// The delivery tags of a consumer's broker link identify the messages. After the link's loss, the
+// router claims those that its client has had, and the broker answers each claim with a delivery
+// that has no content (QUEUE 9.4).
 
-// A Mark identifies a message in its queue. The sequence number alone does not, because a restart or a restore may reuse it.
+// A Mark identifies a message in its queue. The sequence number alone does not, because a restart
+// or a restore may reuse it.
 type Mark struct {
 	Seq   uint64
 	Stamp uint64 // packs the results of Arrived and Suspect, and the flags below
@@ -23,8 +25,8 @@ const (
 	Enlisted uint64 = 1 << 61 // the client has given the claimed message an outcome in a transaction
 )
 
-// StateSuspect is the outcome of a delivery that a client held when its router closed its connection. The broker marks the message as
-// redelivered, and counts no failure.
+// StateSuspect is the outcome of a delivery that a client held when its router closed its
+// connection. The broker marks the message as redelivered, and counts no failure.
 var StateSuspect = amqp.Raw(amqp.AppendModified(nil, false, false, amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x-opt-qd-suspect"), Value: true}})))
 
 const arrivedBits = 48
@@ -47,8 +49,8 @@ const (
 	MaxMarkTag = markTagMin + 8
 )
 
-// AppendTag appends the delivery tag of a message. behind is how many of the link's deliveries, including this one, have no stored
-// outcome yet.
+// AppendTag appends the delivery tag of a message. behind is how many of the link's deliveries,
+// including this one, have no stored outcome yet.
 func (m Mark) AppendTag(b []byte, behind uint32) []byte {
 	b = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, m.Seq), m.Stamp)
 	b = binary.LittleEndian.AppendUint32(b, behind)
@@ -73,8 +75,9 @@ func ParseTag(tag []byte) (m Mark, behind uint32) {
 // EmptyMessage is the content of a delivery that answers a claim.
 var EmptyMessage = []byte{0, 0x53, amqp.CodeValue, 0x40}
 
-// Claims is the encoding of the marks that a consumer claims. A mark without a sequence number claims only its group, and gets no
-// answer. Its arrival time is that of the consumer's latest message of the group.
+// Claims is the encoding of the marks that a consumer claims. A mark without a sequence number
+// claims only its group, and gets no answer. Its arrival time is that of the consumer's latest
+// message of the group.
 type Claims []byte
 
 // Add appends a claim.

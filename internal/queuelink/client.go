@@ -22,7 +22,8 @@ func (c Client) Shortened() Client {
 	return c
 }
 
-// AddTo returns link properties with the client added. The router is left out, because the [Binding] has it.
+// AddTo returns link properties with the client added. The router is left out, because the
+// [Binding] has it.
 func (c Client) AddTo(properties amqp.Raw) amqp.Raw {
 	c = c.Shortened()
 	return withProperty(properties, propertyClient, amqp.List{c.Connection, c.Container, c.Link, c.Host})

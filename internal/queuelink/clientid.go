@@ -2,18 +2,20 @@ package queuelink
 
 import "qdrouter/amqp"
 
-// ClientIDs is offered in the open of a router that takes claims for client ids, and desired by the link of a claim (QUEUE 10.3). It is
-// also the link property that holds the claim.
+// ClientIDs is offered in the open of a router that takes claims for client ids, and desired by the
+// link of a claim (QUEUE 10.3). It is also the link property that holds the claim.
 const ClientIDs amqp.Symbol = "qd.client-ids"
 
-// SoleConnection is the capability with which a client asks to be the only connection with its id, and is promised that.
+// SoleConnection is the capability with which a client asks to be the only connection with its id,
+// and is promised that.
 const SoleConnection amqp.Symbol = "sole-connection-for-container"
 
 // The errors with which a claim's link is refused or detached.
 var (
 	// ErrIDInUse means that another connection has the id.
 	ErrIDInUse = &amqp.Error{Condition: "qd:client-id-in-use", Description: "another connection has the client id"}
-	// ErrIDContested asks the client's router to claim the id again once it has heard from the client.
+	// ErrIDContested asks the client's router to claim the id again once it has heard from the
+	// client.
 	ErrIDContested = &amqp.Error{Condition: "qd:client-id-contested", Description: "another connection asks for the client id"}
 	// ErrIDWanted replaces ErrIDContested when the challenger is another user, who gets the id only
 	// if the holder's connection has ended.
@@ -32,7 +34,8 @@ type IDClaim struct {
 	Heard         bool // the claim answers ErrIDContested: the client is alive
 }
 
-// Outranks reports whether the claim gets the id instead of its holder, if both clients are alive (QUEUE 10.4).
+// Outranks reports whether the claim gets the id instead of its holder, if both clients are alive
+// (QUEUE 10.4).
 func (c *IDClaim) Outranks(holder *IDClaim) bool {
 	if c.Opening || c.Since >= holder.Since {
 		return holder.CloseExisting && c.User == holder.User
@@ -47,7 +50,8 @@ func (c *IDClaim) Properties(to Host) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Map{{Key: ClientIDs, Value: fields}})
 }
 
-// ParseIDClaim reads the result of [IDClaim.Properties]. ok is false if the properties have no claim.
+// ParseIDClaim reads the result of [IDClaim.Properties]. ok is false if the properties have no
+// claim.
 func ParseIDClaim(properties amqp.Raw) (c IDClaim, to Host, ok bool) {
 	f := propertyFields(properties, ClientIDs)
 	to = Host(field[string](f, 0))

@@ -9,7 +9,8 @@ import (
 	"qdrouter/broker/selector"
 )
 
-// DeclaredMark separates the topic from the name in the address of a subscription that an operator has declared (QUEUE 7.13).
+// DeclaredMark separates the topic from the name in the address of a subscription that an operator
+// has declared (QUEUE 7.13).
 const DeclaredMark = "::"
 
 // SplitDeclared returns the parts of an address of the form TOPIC::NAME.
@@ -21,8 +22,8 @@ func SplitDeclared(address string) (topic, name string, ok bool) {
 	return address[:i], address[i+len(DeclaredMark):], true
 }
 
-// WantsDeclared reports whether a receiver means a declared subscription, although a template would create a topic of that name. The source
-// may be nil.
+// WantsDeclared reports whether a receiver means a declared subscription, although a template would
+// create a topic of that name. The source may be nil.
 func WantsDeclared(address string, s *amqp.Source) bool {
 	_, _, ok := SplitDeclared(address)
 	return ok && s != nil && s.Capabilities.HasSymbol("queue")

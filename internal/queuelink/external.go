@@ -15,8 +15,10 @@ import (
 // private links.
 const PrivateLinks amqp.Symbol = "qd.private-links"
 
-// ExternalHost returns the host for one autolink on one connection, as ROUTER:CONNECTION:DIRECTION:NODE:NUMBER. node names the
-// broker's queue, and number tells hosts apart that would be equal. Unless endpoint is "", NUMBER ends with a hyphen and the digest of endpoint.
+// ExternalHost returns the host for one autolink on one connection, as
+// ROUTER:CONNECTION:DIRECTION:NODE:NUMBER. node names the broker's queue, and number tells hosts
+// apart that would be equal. Unless endpoint is "", NUMBER ends with a hyphen and the digest of
+// endpoint.
 func ExternalHost(router, connection string, forSenders bool, node, endpoint string, number int) Host {
 	direction := "in"
 	if forSenders {
@@ -34,8 +36,9 @@ func shortDigest(text string) string {
 	return fmt.Sprintf("%x", digest[:8])
 }
 
-// ExternalQueue returns a text that two external hosts share only if they are known to lead to the same queue. The node alone does not
-// show that, because separate brokers often have their product's default container id.
+// ExternalQueue returns a text that two external hosts share only if they are known to lead to the
+// same queue. The node alone does not show that, because separate brokers often have their
+// product's default container id.
 func (h Host) ExternalQueue() string {
 	parts := strings.Split(string(h), ":")
 	if _, endpoint, known := strings.Cut(parts[4], "-"); known {
@@ -63,7 +66,8 @@ const (
 	QueueNode amqp.Symbol = "qd.queue"
 	// ExclusiveNode accompanies QueueNode if the queue has a single active consumer.
 	ExclusiveNode amqp.Symbol = "qd.single-active-consumer"
-	// LastingNode accompanies QueueNode if the queue has no lifetime policy, and so needs no link to keep it.
+	// LastingNode accompanies QueueNode if the queue has no lifetime policy, and so needs no link
+	// to keep it.
 	LastingNode amqp.Symbol = "qd.lasting"
 )
 
@@ -111,7 +115,8 @@ type PrivateTerms struct {
 
 const propertyIsolated amqp.Symbol = "qd.isolated"
 
-// ParsePrivateTerms reads link properties. Of the priorities, it keeps the integers under the keys of Artemis and RabbitMQ.
+// ParsePrivateTerms reads link properties. Of the priorities, it keeps the integers under the keys
+// of Artemis and RabbitMQ.
 func ParsePrivateTerms(properties amqp.Raw) (terms PrivateTerms) {
 	terms.Isolated = !Lookup(properties, propertyIsolated).IsNull()
 	for _, key := range []amqp.Symbol{"priority", "rabbitmq:priority"} {
@@ -134,5 +139,6 @@ func (terms PrivateTerms) AddTo(properties amqp.Raw) amqp.Raw {
 	return properties
 }
 
-// DurableConfiguration is the terminus durability that keeps no state of deliveries (AMQP 1.0 part 3 §3.5.5).
+// DurableConfiguration is the terminus durability that keeps no state of deliveries (AMQP 1.0 part
+// 3 §3.5.5).
 const DurableConfiguration = 1

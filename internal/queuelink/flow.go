@@ -6,8 +6,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// propertyFull is a flow property of an anonymous sender's broker link (QUEUE 3.5). From the broker, it means that the shard is at its
-// hard limit. From the client's router, it means that every other online shard is.
+// propertyFull is a flow property of an anonymous sender's broker link (QUEUE 3.5). From the
+// broker, it means that the shard is at its hard limit. From the client's router, it means that
+// every other online shard is.
 const propertyFull amqp.Symbol = "qd.full"
 
 // propertyStopping is a flow property of a sender's broker link. It means that the client's router
@@ -15,8 +16,9 @@ const propertyFull amqp.Symbol = "qd.full"
 // queue's limits (CFG A28c).
 const propertyStopping amqp.Symbol = "qd.stopping"
 
-// ReleasedAtLimit is the outcome of limitPolicy release on a link that can be resumed. Its one field tells it from the release of a router
-// that lacks memory (QUEUE 9.3). Clients do not get the field.
+// ReleasedAtLimit is the outcome of limitPolicy release on a link that can be resumed. Its one
+// field tells it from the release of a router that lacks memory (QUEUE 9.3). Clients do not get the
+// field.
 var ReleasedAtLimit = amqp.Raw{0, 0x53, amqp.CodeReleased, 0xc0, 2, 1, 0x41}
 
 // More flow properties of a sender's broker link.
@@ -25,7 +27,8 @@ const (
 	propertyLeft   amqp.Symbol = "qd.left"   // the sender has closed, and may continue on another connection (RT F90)
 )
 
-// MaxWindow bounds the property qd.window, so that the [Numbers] of a window fit into half a default frame.
+// MaxWindow bounds the property qd.window, so that the [Numbers] of a window fit into half a
+// default frame.
 const MaxWindow = 1 << 13
 
 // setProperty gives the link's flows a property, or with nil removes it, and schedules a flow.
@@ -70,7 +73,8 @@ func SetLeft(l *amqp.Link) { setFlag(l, propertyLeft, true) }
 // HasLeft reports whether a flow has the property qd.left.
 func HasLeft(f *amqp.Flow) bool { return Lookup(f.Properties, propertyLeft) != nil }
 
-// SetFull adds the property qd.full to the link's flows, or removes it. If that is a change, it schedules a flow and reports true.
+// SetFull adds the property qd.full to the link's flows, or removes it. If that is a change, it
+// schedules a flow and reports true.
 func SetFull(l *amqp.Link, full bool) (changed bool) { return setFlag(l, propertyFull, full) }
 
 // SetStopping adds the property qd.stopping to the link's flows.

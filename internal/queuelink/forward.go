@@ -9,7 +9,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// A queue with forwardTo attaches a broker link itself, and numbers its messages by their sequence numbers (QUEUE 14).
+// A queue with forwardTo attaches a broker link itself, and numbers its messages by their sequence
+// numbers (QUEUE 14).
 
 const propertyForward amqp.Symbol = "qd.forward"
 
@@ -40,7 +41,8 @@ func HopOf(address string) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// AppendForwardTag appends the delivery tag of a forwarded message. position counts the link's deliveries, so that a gap shows.
+// AppendForwardTag appends the delivery tag of a forwarded message. position counts the link's
+// deliveries, so that a gap shows.
 func AppendForwardTag(b []byte, position uint16, number uint64) []byte {
 	return binary.AppendUvarint(binary.BigEndian.AppendUint16(b, position), number)
 }
@@ -54,8 +56,8 @@ func ParseForwardTag(tag []byte) (position uint16, number uint64) {
 	return binary.BigEndian.Uint16(tag), number
 }
 
-// RefusesForNow reports whether the rejection of a forwarded message is due to the state of its target or path, and not to the message.
-// err may be nil.
+// RefusesForNow reports whether the rejection of a forwarded message is due to the state of its
+// target or path, and not to the message. err may be nil.
 func RefusesForNow(err *amqp.Error) bool {
 	return err != nil && slices.Contains([]amqp.Symbol{
 		amqp.ErrCondResourceLimitExceeded, amqp.ErrCondInternalError, amqp.ErrCondNotFound, amqp.ErrCondResourceDeleted,

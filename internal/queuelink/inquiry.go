@@ -8,15 +8,16 @@ import (
 	"qdrouter/amqp"
 )
 
-// The router numbers the unsettled messages of a sender's broker link from 1, in their delivery tags. After the link's loss it asks the
-// broker which of the numbers it has enqueued (QUEUE 9.3).
+// The router numbers the unsettled messages of a sender's broker link from 1, in their delivery
+// tags. After the link's loss it asks the broker which of the numbers it has enqueued (QUEUE 9.3).
 
 // numberTagSize is the size of a delivery tag with a number. Other tags of a router have 8 bytes.
 const numberTagSize = 7
 
 const resentFlag = 1 << (8*numberTagSize - 1)
 
-// AppendNumber appends the delivery tag of a numbered message. resent says that a broker may have had it in memory before.
+// AppendNumber appends the delivery tag of a numbered message. resent says that a broker may have
+// had it in memory before.
 func AppendNumber(b []byte, number uint64, resent bool) []byte {
 	if resent {
 		number |= resentFlag
@@ -33,7 +34,8 @@ func ParseNumber(tag []byte) (number uint64, resent bool) {
 	return number &^ resentFlag, number&resentFlag != 0
 }
 
-// Numbers is a set of message numbers. It keeps a bounded number of ranges, and says which lower numbers it no longer knows about.
+// Numbers is a set of message numbers. It keeps a bounded number of ranges, and says which lower
+// numbers it no longer knows about.
 type Numbers struct {
 	known  uint64 // the set says nothing about this number and lower ones
 	ranges []numberRange
@@ -178,7 +180,8 @@ func WithEnqueued(properties amqp.Raw, s *Numbers) amqp.Raw {
 	return withProperty(properties, propertyEnqueued, s.Append(nil))
 }
 
-// ParseEnqueued reads the result of [WithEnqueued]. ok is false if the peer has not answered the inquiry.
+// ParseEnqueued reads the result of [WithEnqueued]. ok is false if the peer has not answered the
+// inquiry.
 func ParseEnqueued(properties amqp.Raw) (s Numbers, ok bool) {
 	encoded, ok := property(properties, propertyEnqueued).([]byte)
 	return ParseNumbers(encoded), ok

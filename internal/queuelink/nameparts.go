@@ -4,7 +4,8 @@ import "qdrouter/amqp"
 
 const propertyNameParts amqp.Symbol = "qd.name-parts"
 
-// NameParts divide the name LINK@CLIENT@EDGE that the routed link of an edge router's client gets. Each part may contain "@".
+// NameParts divide the name LINK@CLIENT@EDGE that the routed link of an edge router's client gets.
+// Each part may contain "@".
 type NameParts struct {
 	Link, Client int // the lengths of LINK and of LINK@CLIENT, in bytes
 }

@@ -7,7 +7,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// BridgeLinkName returns the name of both links of a replication bridge. started and n make it unique.
+// BridgeLinkName returns the name of both links of a replication bridge. started and n make it
+// unique.
 func BridgeLinkName(bridge string, started int64, n uint64) string {
 	return fmt.Sprintf("%s-%011x-%d", bridge, started, n)
 }
@@ -15,8 +16,8 @@ func BridgeLinkName(bridge string, started int64, n uint64) string {
 // Routers append "@" or "|" and a container id to the name of a routed link.
 var bridgeLinkName = regexp.MustCompile(`^(.*?)-([0-9a-f]{11}-[0-9]+)(?:[@|]|$)`)
 
-// ParseBridgeLinkName returns the bridge in a link name, and the id that its two links share. Both are empty for other
-// names. Any client can choose such a name, so it grants nothing.
+// ParseBridgeLinkName returns the bridge in a link name, and the id that its two links share. Both
+// are empty for other names. Any client can choose such a name, so it grants nothing.
 func ParseBridgeLinkName(name string) (bridge, id string) {
 	if m := bridgeLinkName.FindStringSubmatch(name); m != nil {
 		return m[1], m[2]
@@ -24,8 +25,8 @@ func ParseBridgeLinkName(name string) (bridge, id string) {
 	return "", ""
 }
 
-// An Origin says who attached a link. Routers write it, and a replicationSource decides by it. The zero value is an
-// unknown peer.
+// An Origin says who attached a link. Routers write it, and a replicationSource decides by it. The
+// zero value is an unknown peer.
 type Origin struct {
 	Router     string // where the peer is connected; with Relayed, the router that passed the link on
 	Relayed    bool   // Router did not identify the peer

@@ -24,7 +24,8 @@ const (
 	Capable  Kind = 'r' // the interior router exchanges lists; the host has no broker, and the record no name
 	Starting Kind = 'a' // the host has started, and waits for the sites with its replicas; the record has no name
 
-	// NeedsWaypoint means that a router uses the queue's waypoint, or without a name that of every queue. The record has no host.
+	// NeedsWaypoint means that a router uses the queue's waypoint, or without a name that of every
+	// queue. The record has no host.
 	NeedsWaypoint Kind = 'n'
 
 	TopicClaim    Kind = 'u' // the host claims the messages published to its topic of this name

@@ -5,7 +5,8 @@ import "qdrouter/amqp"
 // Rejections is what a sender's source says about the outcome rejected.
 type Rejections uint8
 
-// A source that lists no outcomes gets rejections, because most libraries list none and handle them all.
+// A source that lists no outcomes gets rejections, because most libraries list none and handle them
+// all.
 const (
 	RejectionsAssumed Rejections = iota
 	RejectionsListed
@@ -31,8 +32,9 @@ type AnonymousMessage struct {
 	Reply      bool // the message is for a dynamic node, whose owner may leave at any time
 }
 
-// RoutingError returns the error that the sender of m gets for a refusal, and whether it must come in a detach instead of a rejection (AMQP
-// Anonymous Terminus 1.0 §2.2.2). A settled reply is dropped, so that a requester who has left does not end the link of its service.
+// RoutingError returns the error that the sender of m gets for a refusal, and whether it must come
+// in a detach instead of a rejection (AMQP Anonymous Terminus 1.0 §2.2.2). A settled reply is
+// dropped, so that a requester who has left does not end the link of its service.
 func (r Rejections) RoutingError(refusal *amqp.Error, m AnonymousMessage) (err *amqp.Error, detach bool) {
 	switch refusal.Condition {
 	case amqp.ErrCondNotFound, amqp.ErrCondUnauthorizedAccess, amqp.ErrCondPreconditionFailed, ErrNoRoute.Condition:

@@ -7,7 +7,8 @@ import "qdrouter/amqp"
 // router's own. A router or broker that does not know the field reads it as a plain release.
 var StateClientReleased = amqp.Raw{0, 0x53, amqp.CodeReleased, 0xc0, 2, 1, 0x41}
 
-// IsRouter reports whether the properties of an open are those of a router, of this product or of Qpid Dispatch.
+// IsRouter reports whether the properties of an open are those of a router, of this product or of
+// Qpid Dispatch.
 func IsRouter(open amqp.Map) bool {
 	product, _ := open.Get(amqp.Symbol("product"))
 	return product == "qpid-dispatch-router"

@@ -26,10 +26,12 @@ func ReservedPrefix(name string) string {
 // Coordinator is the address under which link routes match a transaction coordinator (RT E36).
 const Coordinator = "$coordinator"
 
-// EdgeServicePrefix starts the addresses of the services that interior routers provide to edge routers.
+// EdgeServicePrefix starts the addresses of the services that interior routers provide to edge
+// routers.
 const EdgeServicePrefix = "_$qd."
 
-// IsRouterName reports whether routers give a name a meaning of their own. No template covers such a name.
+// IsRouterName reports whether routers give a name a meaning of their own. No template covers such
+// a name.
 func IsRouterName(name string) bool {
 	if name == "" || (name[0] != '$' && name[0] != '_') {
 		return false

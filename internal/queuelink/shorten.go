@@ -2,11 +2,12 @@ package queuelink
 
 import "qdrouter/amqp"
 
-// MaxShortState is the size in bytes up to which a router passes on a delivery state whatever memory it has.
+// MaxShortState is the size in bytes up to which a router passes on a delivery state whatever
+// memory it has.
 const MaxShortState = 512
 
-// Shortened returns a state without its error or annotations. The result is short. It takes constant time, because one frame can give a
-// long state to thousands of deliveries.
+// Shortened returns a state without its error or annotations. The result is short. It takes
+// constant time, because one frame can give a long state to thousands of deliveries.
 func Shortened(state amqp.Raw) amqp.Raw {
 	first, second := amqp.StateFields(state)
 	switch code, _ := amqp.StateCode(state); code {
@@ -26,7 +27,8 @@ func Shortened(state amqp.Raw) amqp.Raw {
 	return amqp.StateReleased
 }
 
-// shortValue decodes a field. The result is the zero value if the field is long or has another type.
+// shortValue decodes a field. The result is the zero value if the field is long or has another
+// type.
 func shortValue[T any](field amqp.Raw) (value T) {
 	if len(field) > 0 && len(field) <= MaxShortState/2 {
 		v, _ := field.Value()

@@ -4,7 +4,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// A Subscriber is the link property with what a broker cannot know about the client of a subscription (QUEUE 7.11, 7.12).
+// A Subscriber is the link property with what a broker cannot know about the client of a
+// subscription (QUEUE 7.11, 7.12).
 type Subscriber struct {
 	Since   int64 // when the client attached, in Unix nanoseconds; 0 = the link takes no subscription over
 	Grant   Grant
@@ -28,7 +29,8 @@ func WithoutSubscriber(properties amqp.Raw) amqp.Raw {
 	return withoutProperty(properties, propertySubscriber)
 }
 
-// ParseSubscriber reads the result of [Subscriber.AddTo]. Without the property, the grant is [NoGrant].
+// ParseSubscriber reads the result of [Subscriber.AddTo]. Without the property, the grant is
+// [NoGrant].
 func ParseSubscriber(properties amqp.Raw) Subscriber {
 	f := propertyFields(properties, propertySubscriber)
 	s := Subscriber{Since: field[int64](f, 0), Grant: NoGrant, Sponsor: Identifier(field[string](f, 2)),
@@ -41,7 +43,8 @@ func ParseSubscriber(properties amqp.Raw) Subscriber {
 	return s
 }
 
-// ErrTakenOver ends the link of a durable subscriber whose client has attached again. Its text is part of the protocol (QUEUE 7.12).
+// ErrTakenOver ends the link of a durable subscriber whose client has attached again. Its text is
+// part of the protocol (QUEUE 7.12).
 var ErrTakenOver = &amqp.Error{Condition: amqp.ErrCondStolen,
 	Description: "a later link with the same client id and subscription name has taken the subscription over"}
 

@@ -15,7 +15,8 @@ const (
 	SharedSubscriptions amqp.Symbol = "SHARED-SUBS"      // offered on a connection or a link
 	DelayedDelivery     amqp.Symbol = "DELAYED_DELIVERY" // offered on a connection or a link
 
-	// Inspect is a capability of a source with the action [Find]. The broker then answers without checking a replacement.
+	// Inspect is a capability of a source with the action [Find]. The broker then answers without
+	// checking a replacement.
 	Inspect amqp.Symbol = "qd.inspect"
 
 	capTopic  amqp.Symbol = "topic"
@@ -41,40 +42,46 @@ const (
 	Unsubscribe Action = "unsubscribe" // delete a durable subscription; the answer is always a refusal, not-found on success
 	Create      Action = "create"      // create the temporary node, which ends with the link
 
-	// Withdraw is Unsubscribe for a subscription that only links with the same Attempt have used. It is sent as Find with an Attempt,
-	// because a broker of an earlier release subscribes a link whose action it does not know.
+	// Withdraw is Unsubscribe for a subscription that only links with the same Attempt have used.
+	// It is sent as Find with an Attempt, because a broker of an earlier release subscribes a link
+	// whose action it does not know.
 	Withdraw Action = "withdraw"
 )
 
-// AnyTopic is the name in the address of a link with the action [Find], unless the client asks for a particular topic.
+// AnyTopic is the name in the address of a link with the action [Find], unless the client asks for
+// a particular topic.
 const AnyTopic = "$subscription"
 
 const replacementDenied = " is to another topic, and this link may not replace it"
 
-// DenyReplacement returns the error for a link that is valid, but would replace a subscription to another topic and may not.
+// DenyReplacement returns the error for a link that is valid, but would replace a subscription to
+// another topic and may not.
 func DenyReplacement(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf("the durable subscription %q%s", name, replacementDenied)}
 }
 
-// IsReplacementDenied recognizes the result of [DenyReplacement], whose text is part of the protocol (QUEUE 7.6).
+// IsReplacementDenied recognizes the result of [DenyReplacement], whose text is part of the
+// protocol (QUEUE 7.6).
 func IsReplacementDenied(e *amqp.Error) bool {
 	return e.Condition == amqp.ErrCondUnauthorizedAccess && strings.HasSuffix(e.Description, replacementDenied)
 }
 
 const consumerExpected = " waits for its consumer to return from an outage; try again later"
 
-// ConsumerExpected returns the error for a link that would take over or end a subscription whose consumer's link is lost.
+// ConsumerExpected returns the error for a link that would take over or end a subscription whose
+// consumer's link is lost.
 func ConsumerExpected(name string) *amqp.Error {
 	return &amqp.Error{Condition: Unavailable, Description: fmt.Sprintf("the subscription %q%s", name, consumerExpected)}
 }
 
-// IsInUse reports whether an error says that a subscription has a consumer, or expects one. The text of [ConsumerExpected] is part of the
-// protocol (QUEUE 9.2).
+// IsInUse reports whether an error says that a subscription has a consumer, or expects one. The
+// text of [ConsumerExpected] is part of the protocol (QUEUE 9.2).
 func IsInUse(e *amqp.Error) bool {
 	return e.Condition == amqp.ErrCondResourceLocked || (e.Condition == Unavailable && strings.HasSuffix(e.Description, consumerExpected))
 }
 
-// ErrOvertaken refuses an attach whose [Binding.Abandoned] is out of date. Its text is part of the protocol (QUEUE 9.2).
+// ErrOvertaken refuses an attach whose [Binding.Abandoned] is out of date. Its text is part of the
+// protocol (QUEUE 9.2).
 var ErrOvertaken = &amqp.Error{Condition: Unavailable, Description: "a later request of the same router has overtaken this one"}
 
 // IsOvertaken reports whether a peer has sent [ErrOvertaken].
@@ -84,7 +91,8 @@ func IsOvertaken(e *amqp.Error) bool {
 
 const propertyTopicClient amqp.Symbol = "qd.topic-client"
 
-// Properties returns the properties of a broker link's attach. They include those of [UserProperties].
+// Properties returns the properties of a broker link's attach. They include those of
+// [UserProperties].
 func (c TopicClient) Properties(user string) amqp.Raw {
 	if c.Action == Withdraw {
 		c.Action = Find
@@ -119,8 +127,8 @@ func ParseTopicClient(properties amqp.Raw) TopicClient {
 // maxIdentifier bounds the container ids and subscription names that brokers keep, in bytes.
 const maxIdentifier = 256
 
-// Identifier returns a client's container id or subscription name as brokers keep it. One that is too long, or is not UTF-8, ends in
-// a hash instead.
+// Identifier returns a client's container id or subscription name as brokers keep it. One that is
+// too long, or is not UTF-8, ends in a hash instead.
 func Identifier(text string) string {
 	if len(text) <= maxIdentifier && utf8.ValidString(text) {
 		return text
@@ -129,10 +137,12 @@ func Identifier(text string) string {
 	return fmt.Sprintf("%s...%x", strings.ToValidUTF8(text[:min(len(text), maxIdentifier-35)], ""), sum[:16])
 }
 
-// SubscriptionMark follows the topic in the name of a subscription's queue. Clients cannot create a queue with such a name.
+// SubscriptionMark follows the topic in the name of a subscription's queue. Clients cannot create a
+// queue with such a name.
 const SubscriptionMark = "/$sub/"
 
-// SubscriptionName returns the name of the subscription that a link asks for. The links of a shared subscription differ after a '|'.
+// SubscriptionName returns the name of the subscription that a link asks for. The links of a shared
+// subscription differ after a '|'.
 func SubscriptionName(linkName string, s *amqp.Source) string {
 	if IsShared(s) {
 		linkName, _, _ = strings.Cut(linkName, "|")
@@ -149,8 +159,8 @@ func IsShared(s *amqp.Source) bool { return s.Capabilities.HasSymbol(capShared) 
 // NamesTopic reports whether a source says that its address is a topic, as JMS does.
 func NamesTopic(s *amqp.Source) bool { return s.Capabilities.HasSymbol(capTopic) }
 
-// NeedsTopic reports whether a source asks for a subscription that only a topic can give: a shared one, or a durable one as JMS asks
-// for it. Other clients also attach durable sources to queues.
+// NeedsTopic reports whether a source asks for a subscription that only a topic can give: a shared
+// one, or a durable one as JMS asks for it. Other clients also attach durable sources to queues.
 func NeedsTopic(s *amqp.Source) bool {
 	return IsShared(s) || (IsDurable(s) && NamesTopic(s))
 }
@@ -169,8 +179,8 @@ func NotATopic(name string) *amqp.Error {
 // IsGlobal reports whether a source asks for a shared subscription that belongs to no container.
 func IsGlobal(s *amqp.Source) bool { return IsShared(s) && s.Capabilities.HasSymbol(capGlobal) }
 
-// ResumingSource returns the source by which to find the durable subscription of an attach without a source. Such an attach has
-// the capabilities shared and global on the link.
+// ResumingSource returns the source by which to find the durable subscription of an attach without
+// a source. Such an attach has the capabilities shared and global on the link.
 func ResumingSource(a *amqp.Attach) *amqp.Source {
 	return &amqp.Source{Durable: amqp.Some(durableUnsettledState), Capabilities: keepSymbols(a.DesiredCapabilities, capShared, capGlobal)}
 }
@@ -183,8 +193,9 @@ const (
 	noLocalFilterCode uint64      = 0x468C00000003
 )
 
-// TopicFilters returns the filters that a subscription applies from a source's filter set, as a set of their own: one selector,
-// and no-local. others reports whether the set had more. A blank selector has the text "".
+// TopicFilters returns the filters that a subscription applies from a source's filter set, as a set
+// of their own: one selector, and no-local. others reports whether the set had more. A blank
+// selector has the text "".
 func TopicFilters(set amqp.Raw) (applied amqp.Raw, text string, noLocal, others bool) {
 	if set.IsNull() {
 		return nil, "", false, false
@@ -256,7 +267,8 @@ func DurableSource(selectorText string, noLocal, shared, global bool) *amqp.Sour
 	return s
 }
 
-// A Subscription is what a router needs to create a broker's durable subscription at another broker.
+// A Subscription is what a router needs to create a broker's durable subscription at another
+// broker.
 type Subscription struct {
 	Client          TopicClient // without an action
 	Topic, Selector string
@@ -272,8 +284,8 @@ func (s *Subscription) Source() *amqp.Source {
 	return DurableSource(s.Selector, s.NoLocal, s.Shared, s.Shared && s.Client.Container == "")
 }
 
-// OfferedOnLink returns the capabilities that an attach desires and that queues and topics have, or nil. A client asks on the link
-// if the connection has not offered them.
+// OfferedOnLink returns the capabilities that an attach desires and that queues and topics have, or
+// nil. A client asks on the link if the connection has not offered them.
 func OfferedOnLink(a *amqp.Attach) amqp.Raw {
 	return keepSymbols(a.DesiredCapabilities, SharedSubscriptions, DelayedDelivery)
 }

@@ -11,20 +11,22 @@ import (
 
 // Templates finds the template for a queue name. The zero value is empty.
 //
-// A prefix matches whole words, as the prefix of an address or a link route does: "orders" matches "orders",
-// "orders.eu" and "orders/eu", but not "orders-eu". A prefix that ends in '-', '_' or ':' marks its own word boundary
-// and matches every name that starts with it. The longest match wins. The routers' own names match nothing; see [IsRouterName].
+// A prefix matches whole words, as the prefix of an address or a link route does: "orders" matches
+// "orders", "orders.eu" and "orders/eu", but not "orders-eu". A prefix that ends in '-', '_' or ':'
+// marks its own word boundary and matches every name that starts with it. The longest match wins.
+// The routers' own names match nothing; see [IsRouterName].
 type Templates[T any] struct {
 	values map[string]T // by prefix in normal form
-	// words has the prefixes of each pattern, sorted. "orders" and "orders.#" are one pattern, and so are "a.b" and "a..b".
+	// words has the prefixes of each pattern, sorted. "orders" and "orders.#" are one pattern, and
+	// so are "a.b" and "a..b".
 	words       address.Patterns[[]string]
 	openLengths map[int]int // the number of prefixes of each length that end inside a word
 }
 
 const openEnds = "-_:"
 
-// TemplatePrefix returns the normal form of a configured prefix. Prefixes with the same normal form match the same
-// names.
+// TemplatePrefix returns the normal form of a configured prefix. Prefixes with the same normal form
+// match the same names.
 func TemplatePrefix(prefix string) string { return slashesToDots(address.Trim(address.Plain(prefix))) }
 
 func slashesToDots(s string) string { return strings.ReplaceAll(s, "/", ".") }
@@ -34,7 +36,8 @@ func IsOpenPrefix(prefix string) bool {
 	return prefix != "" && strings.IndexByte(openEnds, prefix[len(prefix)-1]) >= 0
 }
 
-// IsLiteralPrefix reports whether a prefix in normal form has no empty word, and no word "*" or "#", which matches as in an address pattern.
+// IsLiteralPrefix reports whether a prefix in normal form has no empty word, and no word "*" or
+// "#", which matches as in an address pattern.
 func IsLiteralPrefix(prefix string) bool {
 	for word := range strings.SplitSeq(prefix, ".") {
 		if word == "" || word == "*" || word == "#" {
@@ -46,7 +49,8 @@ func IsLiteralPrefix(prefix string) bool {
 
 func wordPattern(prefix string) address.Pattern { return address.Pattern(prefix + "/#") }
 
-// CoversAll reports whether a prefix in normal form that matches the text of a wildcard matches all its topics too.
+// CoversAll reports whether a prefix in normal form that matches the text of a wildcard matches all
+// its topics too.
 func CoversAll(prefix, wildcard string) bool {
 	if IsLiteralPrefix(prefix) {
 		return true
@@ -149,7 +153,8 @@ func (t *Templates[T]) Any(name string, f func(T) bool) bool {
 	return ok || t.matchOpen(name, accept) != ""
 }
 
-// matchOpen returns the longest open prefix of a name for which accept is nil or returns true, or "".
+// matchOpen returns the longest open prefix of a name for which accept is nil or returns true, or
+// "".
 func (t *Templates[T]) matchOpen(name string, accept func(prefix string) bool) string {
 	if len(t.openLengths) == 0 {
 		return ""
@@ -165,7 +170,8 @@ func (t *Templates[T]) matchOpen(name string, accept func(prefix string) bool) s
 	return ""
 }
 
-// PrefixOf returns the prefix that a link route's pattern stands for. It reports false for any other pattern.
+// PrefixOf returns the prefix that a link route's pattern stands for. It reports false for any
+// other pattern.
 func PrefixOf(p address.Pattern) (prefix string, ok bool) {
 	return strings.CutSuffix(slashesToDots(string(p)), ".#")
 }

@@ -42,13 +42,14 @@ func ParseTemporaryName(name string) (host Host, topic, ok bool) {
 // BrokerlessName returns the address of a temporary queue or topic that no broker keeps.
 func BrokerlessName(unique string) string { return address.Temporary + unique + "~" }
 
-// IsOwned reports whether a name is a result of [TemporaryName] or [BrokerlessName]. Only the connection that has created such a node may
-// receive from it.
+// IsOwned reports whether a name is a result of [TemporaryName] or [BrokerlessName]. Only the
+// connection that has created such a node may receive from it.
 func IsOwned(name string) bool {
 	return strings.HasPrefix(name, address.Temporary) && strings.Contains(name, "~")
 }
 
-// NotOwner returns the error for a receiver at a temporary node that its connection has not created.
+// NotOwner returns the error for a receiver at a temporary node that its connection has not
+// created.
 func NotOwner(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf(
 		"this connection has no temporary queue or topic %q: only the connection that has created one may receive from it", name)}

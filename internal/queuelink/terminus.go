@@ -5,8 +5,9 @@ import (
 	"qdrouter/broker/selector"
 )
 
-// SplitFilters returns the filter that a queue applies from a source's filter set, as a set of its own, and the text of
-// that selector. A queue applies one selector and nothing else; others reports whether the set had more.
+// SplitFilters returns the filter that a queue applies from a source's filter set, as a set of its
+// own, and the text of that selector. A queue applies one selector and nothing else; others reports
+// whether the set had more.
 func SplitFilters(set amqp.Raw) (applied amqp.Raw, text string, others bool) {
 	if set.IsNull() {
 		return nil, "", false
@@ -31,8 +32,8 @@ func SelectorFilter(text string) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("jms-selector"), Value: amqp.Described{Descriptor: selector.FilterCode, Value: text}}})
 }
 
-// SourceInForce returns the parts of a requested source that a queue honours (AMQP 1.0 part 3 §3.5.3). The terminus ends with its
-// link, whatever the durability of the queue and its messages.
+// SourceInForce returns the parts of a requested source that a queue honours (AMQP 1.0 part 3
+// §3.5.3). The terminus ends with its link, whatever the durability of the queue and its messages.
 func SourceInForce(asked *amqp.Source) *amqp.Source {
 	s := &amqp.Source{
 		Address: asked.Address, ExpiryPolicy: amqp.ExpiryLinkDetach, Dynamic: asked.Dynamic,
@@ -50,7 +51,8 @@ func SourceInForce(asked *amqp.Source) *amqp.Source {
 	return s
 }
 
-// TargetInForce returns the parts of a requested target that a queue honours (AMQP 1.0 part 3 §3.5.4).
+// TargetInForce returns the parts of a requested target that a queue honours (AMQP 1.0 part 3
+// §3.5.4).
 func TargetInForce(asked *amqp.Target) *amqp.Target {
 	t := &amqp.Target{
 		Address: asked.Address, ExpiryPolicy: amqp.ExpiryLinkDetach, Dynamic: asked.Dynamic,
@@ -92,12 +94,13 @@ func keepSymbols(asked amqp.Raw, supported ...amqp.Symbol) amqp.Raw {
 	return amqp.AppendValue(nil, kept)
 }
 
-// Unavailable is the condition with which a broker refuses or ends a broker link for a temporary reason: the queue is not declared
-// yet, is live at another site, or has lost its store. The client's router keeps its link and tries again.
+// Unavailable is the condition with which a broker refuses or ends a broker link for a temporary
+// reason: the queue is not declared yet, is live at another site, or has lost its store. The
+// client's router keeps its link and tries again.
 const Unavailable amqp.Symbol = "qd:queue-unavailable"
 
-// Waypoint is the link capability of the autolinks that a router attaches to its own broker for message-routed traffic.
-// They do not count as producers or consumers.
+// Waypoint is the link capability of the autolinks that a router attaches to its own broker for
+// message-routed traffic. They do not count as producers or consumers.
 const Waypoint amqp.Symbol = "qd.queue-waypoint"
 
 // The link properties of a broker's attach.
@@ -106,8 +109,8 @@ const (
 	propertyPosition amqp.Symbol = "qd.journal"
 )
 
-// Properties returns the properties of an attach that a broker sends to its router. position is nil except on a control
-// link.
+// Properties returns the properties of an attach that a broker sends to its router. position is nil
+// except on a control link.
 func Properties(host Host, position Position) amqp.Raw {
 	m := amqp.Map{{Key: propertyHost, Value: string(host)}}
 	if position != nil {
@@ -116,7 +119,8 @@ func Properties(host Host, position Position) amqp.Raw {
 	return amqp.AppendValue(nil, m)
 }
 
-// ParseProperties reads the result of [Properties]. The host is empty when the peer is not an embedded broker.
+// ParseProperties reads the result of [Properties]. The host is empty when the peer is not an
+// embedded broker.
 func ParseProperties(properties amqp.Raw) (Host, Position) {
 	if properties.IsNull() {
 		return "", nil

@@ -6,7 +6,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// AckTimeout is the condition with which a broker detaches a consumer that has exceeded its queue's ackTimeout (QUEUE 3.12).
+// AckTimeout is the condition with which a broker detaches a consumer that has exceeded its queue's
+// ackTimeout (QUEUE 3.12).
 const AckTimeout amqp.Symbol = "qd:ack-timeout"
 
 // StateWaiting returns the state received, with which a router restarts a broker's ackTimeout. It

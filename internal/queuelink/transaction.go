@@ -10,7 +10,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// Conditions of transactions (AMQP 1.0 part 4 §4.5.8). InDoubt is this product's: the commit may have taken effect.
+// Conditions of transactions (AMQP 1.0 part 4 §4.5.8). InDoubt is this product's: the commit may
+// have taken effect.
 const (
 	UnknownID amqp.Symbol = "amqp:transaction:unknown-id"
 	Rollback  amqp.Symbol = "amqp:transaction:rollback"
@@ -20,8 +21,8 @@ const (
 // MaxTransactions is how many transactions one client may have open.
 const MaxTransactions = 1000
 
-// The id of a transaction that a router declares has a marker, the key of the client, and a random part that makes it
-// impossible to guess. AMQP allows 32 bytes.
+// The id of a transaction that a router declares has a marker, the key of the client, and a random
+// part that makes it impossible to guess. AMQP allows 32 bytes.
 const (
 	idMarker   = "qdtx"
 	keyLength  = 12
@@ -29,7 +30,8 @@ const (
 	randomSize = idLength - len(idMarker) - keyLength
 )
 
-// NewClient returns the key under which brokers account for the transactions of one client connection.
+// NewClient returns the key under which brokers account for the transactions of one client
+// connection.
 func NewClient() string { return randomHex(keyLength) }
 
 // NewID returns the id of a new transaction of a client.
@@ -45,7 +47,8 @@ func randomHex(length int) string {
 	return hex.EncodeToString(b)
 }
 
-// ClientOf returns the client key in a transaction id. It reports false for an id that no router has declared.
+// ClientOf returns the client key in a transaction id. It reports false for an id that no router
+// has declared.
 func ClientOf(id string) (client string, ok bool) {
 	if len(id) != idLength || !strings.HasPrefix(id, idMarker) {
 		return "", false
@@ -53,7 +56,8 @@ func ClientOf(id string) (client string, ok bool) {
 	return id[len(idMarker):][:keyLength], true
 }
 
-// ParseState returns the transaction id and the outcome of a transactional state. The outcome may be nil.
+// ParseState returns the transaction id and the outcome of a transactional state. The outcome may
+// be nil.
 func ParseState(state amqp.Raw) (id string, outcome amqp.Raw) {
 	fields := describedFields(state)
 	if len(fields) > 0 {
@@ -71,10 +75,11 @@ func State(id string, outcome amqp.Raw) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeTransactionalState), Value: amqp.List{[]byte(id), outcome}})
 }
 
-// IsWork reports whether giving a delivery a transactional state is a piece of work, which the router and the broker both count for
-// [Command.Work]. previous is the delivery's last transactional state, or nil. Every change counts, so that a commit cannot overtake
-// the delivery's last outcome. A router on the path may shorten a state or its repetition, which is no change. The only other kind of
-// work is a message, which counts once it is complete.
+// IsWork reports whether giving a delivery a transactional state is a piece of work, which the
+// router and the broker both count for [Command.Work]. previous is the delivery's last
+// transactional state, or nil. Every change counts, so that a commit cannot overtake the delivery's
+// last outcome. A router on the path may shorten a state or its repetition, which is no change. The
+// only other kind of work is a message, which counts once it is complete.
 func IsWork(previous, state amqp.Raw) bool {
 	return !bytes.Equal(previous, state) && !isShortened(previous, state) && !isShortened(state, previous)
 }
@@ -103,7 +108,8 @@ func describedFields(r amqp.Raw) amqp.List {
 // CoordinatorCapabilities are those of the router's and the broker's coordinator.
 var CoordinatorCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"amqp:local-transactions", "amqp:multi-txns-per-ssn"}))
 
-// ErrAcquisition ends a link whose flow asks for transactional acquisition (AMQP 1.0 part 4 §4.4.3).
+// ErrAcquisition ends a link whose flow asks for transactional acquisition (AMQP 1.0 part 4
+// §4.4.3).
 var ErrAcquisition = &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: "transactional acquisition (txn-id in a flow) is not " +
 	"supported on this link: receive without it, and acknowledge the messages in the transaction"}
 
@@ -120,7 +126,8 @@ type Request struct {
 	Fail    bool
 }
 
-// maxRequest bounds the size of a message to a coordinator, in bytes, and so the cost of decoding it.
+// maxRequest bounds the size of a message to a coordinator, in bytes, and so the cost of decoding
+// it.
 const maxRequest = 4 << 10
 
 // ParseRequest decodes a message to a coordinator.
@@ -169,8 +176,9 @@ func bodyOf(message []byte) (any, *amqp.Error) {
 // An Op is a router's request to a broker on a control link.
 type Op string
 
-// The operations. A broker answers a committed transaction with the outcome declared, which carries its [Position], and
-// any other with rejected. It accepts a Prepare if the transaction can still commit, and releases a Resolve that it cannot answer yet.
+// The operations. A broker answers a committed transaction with the outcome declared, which carries
+// its [Position], and any other with rejected. It accepts a Prepare if the transaction can still
+// commit, and releases a Resolve that it cannot answer yet.
 const (
 	Prepare Op = "prepare" // waits for the work as Commit does, and leaves the transaction open
 	Commit  Op = "commit"
@@ -182,15 +190,16 @@ const (
 type Command struct {
 	Op Op
 	ID string
-	// Work is how many pieces of work the router has forwarded in the transaction; see [IsWork]. They travel on other
-	// links, so a broker commits only when it has that many.
+	// Work is how many pieces of work the router has forwarded in the transaction; see [IsWork].
+	// They travel on other links, so a broker commits only when it has that many.
 	Work uint64
 	// Since is, for Resolve, a position of the broker's journal from before the commit.
 	Since Position
-	// Interrupted says, for Abort, that an outage has ended the transaction, so that its acknowledged messages have not failed.
+	// Interrupted says, for Abort, that an outage has ended the transaction, so that its
+	// acknowledged messages have not failed.
 	Interrupted bool
-	// Early says, for Commit and Prepare, that the work may still be in transit. If it is late, the broker answers with [TooEarly] and keeps
-	// the transaction open.
+	// Early says, for Commit and Prepare, that the work may still be in transit. If it is late, the
+	// broker answers with [TooEarly] and keeps the transaction open.
 	Early bool
 }
 
@@ -232,7 +241,8 @@ func NewPosition(journal string, entry uint64) Position {
 	return append(binary.BigEndian.AppendUint64(nil, entry), journal...)
 }
 
-// Split returns the arguments of [NewPosition]. The journal is empty when the position is not known.
+// Split returns the arguments of [NewPosition]. The journal is empty when the position is not
+// known.
 func (p Position) Split() (journal string, entry uint64) {
 	if len(p) < 8 {
 		return "", 0
@@ -243,8 +253,9 @@ func (p Position) Split() (journal string, entry uint64) {
 // OwnedByCommit is why a transaction fails that competes with a commit for a delivery.
 const OwnedByCommit = "it has acknowledged a message that belongs to a commit in progress"
 
-// LateState returns the state that carries an outcome which has followed the commit of its delivery's transaction (QUEUE 5.5). It is the
-// state received with a third field, so older brokers ignore it.
+// LateState returns the state that carries an outcome which has followed the commit of its
+// delivery's transaction (QUEUE 5.5). It is the state received with a third field, so older brokers
+// ignore it.
 func LateState(outcome amqp.Raw) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeReceived), Value: amqp.List{uint32(0), uint64(0), outcome}})
 }
@@ -260,7 +271,8 @@ func LateOutcome(state amqp.Raw) amqp.Raw {
 	return nil
 }
 
-// MaxRoutedRequest bounds a message of several frames to an external coordinator, which the router reads whole.
+// MaxRoutedRequest bounds a message of several frames to an external coordinator, which the router
+// reads whole.
 const MaxRoutedRequest = 64 << 10
 
 // RequestIn returns the declare or discharge in a message to a coordinator, or nil.

@@ -26,7 +26,8 @@ func User(name, scope, host string) string {
 	return InTenant(user, scope)
 }
 
-// PersonOf returns the part of a result of [User] that stays the same when a client connects elsewhere: no vhost, and no host.
+// PersonOf returns the part of a result of [User] that stays the same when a client connects
+// elsewhere: no vhost, and no host.
 func PersonOf(user string) string {
 	if strings.HasPrefix(user, anonymousUsers) {
 		return anonymousUsers
@@ -37,8 +38,9 @@ func PersonOf(user string) string {
 	return user
 }
 
-// InTenant returns the name of a user or pseudo-user within a scope, which may be "". The scope of a tenant is its address.Space, and so
-// ends with a slash. It stays recognizable if the name has to be shortened.
+// InTenant returns the name of a user or pseudo-user within a scope, which may be "". The scope of
+// a tenant is its address.Space, and so ends with a slash. It stays recognizable if the name has to
+// be shortened.
 func InTenant(user, scope string) string {
 	if scope != "" {
 		user += fmt.Sprintf(" of %q", scope)
@@ -52,8 +54,9 @@ func InTenant(user, scope string) string {
 // maxTenant bounds the length of the result of TenantOf, in bytes.
 const maxTenant = 72
 
-// TenantOf returns the name under which brokers keep the quotas of a user's tenant: its quoted address space. It returns "" for a user
-// without a tenant, and for one whose name an earlier release has shortened. A client cannot forge it, because its own text is quoted.
+// TenantOf returns the name under which brokers keep the quotas of a user's tenant: its quoted
+// address space. It returns "" for a user without a tenant, and for one whose name an earlier
+// release has shortened. A client cannot forge it, because its own text is quoted.
 func TenantOf(user string) string {
 	if !strings.HasSuffix(user, `/"`) {
 		return ""
@@ -81,8 +84,9 @@ func shorten(text string, most int) string {
 	return fmt.Sprintf("%s...%x", strings.ToValidUTF8(text[:most-35], ""), sum[:16])
 }
 
-// AnonymousSender is the source capability of a broker link for one address of an anonymous sender. A detach would not
-// reach that client, so a broker that cannot create the queue accepts the link and rejects its messages (QUEUE 3.5).
+// AnonymousSender is the source capability of a broker link for one address of an anonymous sender.
+// A detach would not reach that client, so a broker that cannot create the queue accepts the link
+// and rejects its messages (QUEUE 3.5).
 const AnonymousSender amqp.Symbol = "qd.anonymous-sender"
 
 // propertyUser is the link property with which a router names the client of a broker link.
@@ -99,8 +103,8 @@ func ParseUser(properties amqp.Raw) string {
 	return string(user[:min(len(user), maxUser)])
 }
 
-// propertyTenant is the link property with which a router names the tenant of a routed link to a coordinator, which has no address that
-// could carry it (RT E36).
+// propertyTenant is the link property with which a router names the tenant of a routed link to a
+// coordinator, which has no address that could carry it (RT E36).
 const propertyTenant amqp.Symbol = "qd.tenant"
 
 // Sponsored rewrites the user in the properties of a restricted edge router's broker link, so that
@@ -143,7 +147,8 @@ func isInTenant(name, quoted string) bool {
 	return false
 }
 
-// WithTenant returns the properties of a link to a coordinator with a tenant, or without any if that is "".
+// WithTenant returns the properties of a link to a coordinator with a tenant, or without any if
+// that is "".
 func WithTenant(properties amqp.Raw, tenant string) amqp.Raw {
 	if tenant == "" {
 		_, rest := cutProperty(properties, propertyTenant)

@@ -92,7 +92,8 @@ func (words Words) overlaps(fixed Words) bool {
 	return true
 }
 
-// A WildcardScope has the names that the wildcards of one template may match. Prefixes are in normal form.
+// A WildcardScope has the names that the wildcards of one template may match. Prefixes are in
+// normal form.
 type WildcardScope struct {
 	prefix   string
 	literal  bool
@@ -119,10 +120,12 @@ func (s *WildcardScope) YieldsTo(prefix string) bool {
 	return s.Has(prefix) || (IsOpenPrefix(s.prefix) && !IsLiteralPrefix(prefix) && len(prefix) >= len(s.prefix))
 }
 
-// TenantPart returns a name up to and including its first slash, or "". That may be the address space of a tenant.
+// TenantPart returns a name up to and including its first slash, or "". That may be the address
+// space of a tenant.
 func TenantPart(name string) string { return name[:strings.IndexByte(name, '/')+1] }
 
-// CheckDeclaredWildcard returns why no subscription to a wildcard can be declared in an address space, or nil. space may be empty.
+// CheckDeclaredWildcard returns why no subscription to a wildcard can be declared in an address
+// space, or nil. space may be empty.
 func CheckDeclaredWildcard(name, space string) error {
 	if IsWildcard(TenantPart(name)) || IsWildcard(space) {
 		return fmt.Errorf("the wildcard %q would match the topics of several tenants: no wildcard may precede its first slash", name)
@@ -142,15 +145,17 @@ const (
 	Literal                   // the link is for the one topic that has this name
 )
 
-// ExactBytes returns how many bytes of a wildcard's text the topics of a subscription with this grant start with. That includes the first word,
-// so that more grants give the same subscription. It also includes the [TenantPart], because that tenant can read the subscription
-// through management.
+// ExactBytes returns how many bytes of a wildcard's text the topics of a subscription with this
+// grant start with. That includes the first word, so that more grants give the same subscription.
+// It also includes the [TenantPart], because that tenant can read the subscription through
+// management.
 func (g Grant) ExactBytes(wildcard string) uint16 {
 	head, _ := address.Pattern(wildcard).Head()
 	return uint16(max(min(int(g), len(head)), strings.IndexAny(head, "./"), len(TenantPart(head))))
 }
 
-// GrantOf returns the grant for a client's wildcard. sources are those of its policy, unless unrestricted is set. name includes the tenant.
+// GrantOf returns the grant for a client's wildcard. sources are those of its policy, unless
+// unrestricted is set. name includes the tenant.
 func GrantOf(name string, tenant address.Space, sources *address.List, unrestricted bool, user string) Grant {
 	own, inTenant := strings.CutPrefix(name, string(tenant))
 	if !inTenant || IsWildcard(string(tenant)) {
@@ -172,7 +177,8 @@ func ErrWildcardDenied(name string) *amqp.Error {
 		"link disallowed by local policy: the wildcard %q matches topics that are not among this user's sources", name)}
 }
 
-// WildcardNeedsUpgrade returns the error for a wildcard whose template is at a broker that states no list.
+// WildcardNeedsUpgrade returns the error for a wildcard whose template is at a broker that states
+// no list.
 func WildcardNeedsUpgrade(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
 		"the topicTemplate of the wildcard %q is at or behind a router of an earlier release: upgrade that router", name)}

@@ -50,11 +50,13 @@ const (
 	// burst bounds an idle user's savings: the user accumulates at most this time's worth of each
 	// rate.
 	burst = time.Second
-	// recheckInterval is the longest single wait, after which a changed limit or a closing connection is noticed.
+	// recheckInterval is the longest single wait, after which a changed limit or a closing
+	// connection is noticed.
 	recheckInterval = 250 * time.Millisecond
 	// slowedFor is how long after a wait a user or link still counts as slowed.
 	slowedFor = 2 * time.Second
-	// maxConnectionDelay is the wait above which a connection is refused. Clients time out soon after.
+	// maxConnectionDelay is the wait above which a connection is refused. Clients time out soon
+	// after.
 	maxConnectionDelay = 3 * time.Second
 )
 
@@ -220,7 +222,8 @@ func (a *Account) IsIdle() bool {
 	return true
 }
 
-// Connect counts a new connection, and returns how long it must wait. If that would be too long, it counts nothing and returns false.
+// Connect counts a new connection, and returns how long it must wait. If that would be too long, it
+// counts nothing and returns false.
 func (a *Account) Connect() (wait time.Duration, ok bool) {
 	l := a.lock()
 	if owed := a.used[Connections] + 1 - a.paid[Connections]; owed > 0 && l.PerSecond[Connections] > 0 {

@@ -70,7 +70,8 @@ func (m *Limiter) giveFirstCredit(l *amqp.Link) {
 	}
 }
 
-// awaitsAdmission reports whether the sender's attach waits. It gets no credit meanwhile, because maxSenders does not count it yet.
+// awaitsAdmission reports whether the sender's attach waits. It gets no credit meanwhile, because
+// maxSenders does not count it yet.
 func (m *Limiter) awaitsAdmission(s *sender) bool { return m.attaches.byLink[s.link] != nil }
 
 // DelayAttach queues an attach that AdmitAttach has not admitted. When the attach rate allows it,

@@ -6,8 +6,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// A receiver's drain lasts until its credit is used or returned, which a limit can stretch to hours. Qpid JMS drains its prefetch whenever a
-// receive finds no message, and closes the consumer if that takes a minute. So a long drain is ended early (SEC 9.2).
+// A receiver's drain lasts until its credit is used or returned, which a limit can stretch to
+// hours. Qpid JMS drains its prefetch whenever a receive finds no message, and closes the consumer
+// if that takes a minute. So a long drain is ended early (SEC 9.2).
 
 // drainPatience is how long a rate limit may prolong a drain. The drain also continues until the
 // peer has used or returned some credit, so that the receiver does not mistake a limited source for
@@ -31,8 +32,8 @@ type drainProgress struct {
 	since        time.Time
 }
 
-// limitDrain is called before a grant, and ends a drain that has waited long enough. It reports false if the grant must be omitted, because
-// the peer must first use or return its credit.
+// limitDrain is called before a grant, and ends a drain that has waited long enough. It reports
+// false if the grant must be omitted, because the peer must first use or return its credit.
 func (s *sender) limitDrain() bool {
 	l := s.link
 	owner, ok := l.Owner.(DrainOwner)

@@ -9,9 +9,10 @@ import (
 	"qdrouter/internal/intercept"
 )
 
-// A Limiter applies the limits of an account to one connection. It puts a ceiling on the credit that the connection's owner grants, so to
-// the owner a limited sender is only a slow one. It never stops the reader, because acknowledgements, renewals and the end of the
-// connection would wait too. The connection's lock guards it.
+// A Limiter applies the limits of an account to one connection. It puts a ceiling on the credit
+// that the connection's owner grants, so to the owner a limited sender is only a slow one. It never
+// stops the reader, because acknowledgements, renewals and the end of the connection would wait
+// too. The connection's lock guards it.
 type Limiter struct {
 	intercept.Next
 	account *Account
@@ -146,8 +147,8 @@ func (m *Limiter) releaseShare(s *sender) {
 	}
 }
 
-// sweep forgets the links that have ended, whenever their number may have doubled. The engine does not report the end of a link or session
-// that the owner has ended.
+// sweep forgets the links that have ended, whenever their number may have doubled. The engine does
+// not report the end of a link or session that the owner has ended.
 func (m *Limiter) sweep() {
 	if len(m.senders)+len(m.classes) < m.sweepAt {
 		return

@@ -70,7 +70,8 @@ type slowdown struct {
 	by Kind
 }
 
-// credit returns how many messages the ceiling still allows. It is negative if the peer has exceeded it.
+// credit returns how many messages the ceiling still allows. It is negative if the peer has
+// exceeded it.
 func (s *sender) credit() int32 { return s.ceiling.Diff(s.link.Received()) }
 
 func (s *sender) needsCredit() bool { return !s.arriving && s.credit() <= s.window/2 }
@@ -83,7 +84,8 @@ func (s *sender) allow(credit int32) {
 	}
 }
 
-// trim takes back the credit that the peer does not know of, because the owner has not granted it yet.
+// trim takes back the credit that the peer does not know of, because the owner has not granted it
+// yet.
 func (s *sender) trim() {
 	count, limit := s.link.Received(), s.link.Limit()
 	if credit := s.link.Announced(); credit > 0 {
@@ -135,7 +137,8 @@ func (s *sender) nextWindow(savings, share time.Duration) int32 {
 	return s.window
 }
 
-// countFrame adds a frame to the current message, and returns what to charge for it. more says that it is not the last.
+// countFrame adds a frame to the current message, and returns what to charge for it. more says that
+// it is not the last.
 func (s *sender) countFrame(size int, more bool) (messages, bytes int) {
 	if s.free == 0 {
 		if bytes = size; !s.arriving {

@@ -89,7 +89,8 @@ func (m *Limiter) allow(s *sender, credit int32) {
 	}
 }
 
-// advance gives a sender its usual credit, unless it is in debt and its connection too far ahead. It reports whether it has done so.
+// advance gives a sender its usual credit, unless it is in debt and its connection too far ahead.
+// It reports whether it has done so.
 func (m *Limiter) advance(s *sender) bool {
 	x, allowed := m.txns, advanceOfMessages
 	if s.wasAdvanced {
@@ -104,7 +105,8 @@ func (m *Limiter) advance(s *sender) bool {
 	return true
 }
 
-// joinCommand returns the frames so far of a command on the coordinator link l. more says that this one is not the last.
+// joinCommand returns the frames so far of a command on the coordinator link l. more says that this
+// one is not the last.
 func (x *transactions) joinCommand(l *amqp.Link, frame []byte, more bool) []byte {
 	whole := x.commands[l]
 	if whole == nil && !more {

@@ -8,7 +8,8 @@ import (
 
 // This file decides when the senders of a Limiter get credit, and reports those that wait.
 
-// requestCredit gives a sender more credit if it needs some, now or when its ticket is paid for. It reports whether it has given some.
+// requestCredit gives a sender more credit if it needs some, now or when its ticket is paid for. It
+// reports whether it has given some.
 func (m *Limiter) requestCredit(s *sender) (granted bool) {
 	if !s.needsCredit() || s.waiting != nil || m.awaitsAdmission(s) {
 		return false
@@ -49,7 +50,8 @@ func (m *Limiter) grant(s *sender) {
 	}
 }
 
-// await records that the connection has to wait for a limit, and sets the timer. first is false if that wait has been counted.
+// await records that the connection has to wait for a limit, and sets the timer. first is false if
+// that wait has been counted.
 func (m *Limiter) await(d time.Duration, by Kind, first bool) {
 	m.slowed = slowdown{time.Now(), by}
 	m.account.noteWait(by, first)
@@ -94,7 +96,8 @@ func (m *Limiter) grantWaiting() {
 	}
 }
 
-// topUp gives idle links their share as the user's savings grow again, so that a user below its limits finds credit for a burst.
+// topUp gives idle links their share as the user's savings grow again, so that a user below its
+// limits finds credit for a burst.
 func (m *Limiter) topUp() {
 	if savings, share := m.account.savings(); savings > quantum && time.Since(m.toppedUpAt) >= recheckInterval {
 		m.toppedUpAt = time.Now()
@@ -115,7 +118,8 @@ func (m *Limiter) topUp() {
 	}
 }
 
-// SlowedBy describes the limit for which the connection is waiting, or just was. It returns "" if there is none, or m is nil.
+// SlowedBy describes the limit for which the connection is waiting, or just was. It returns "" if
+// there is none, or m is nil.
 func (m *Limiter) SlowedBy() string {
 	if m == nil {
 		return ""
@@ -123,7 +127,8 @@ func (m *Limiter) SlowedBy() string {
 	return m.describe(m.slowed, false)
 }
 
-// LimitOf returns the setting that has last slowed a link, or "" if the link has no ceiling. m may be nil.
+// LimitOf returns the setting that has last slowed a link, or "" if the link has no ceiling. m may
+// be nil.
 func (m *Limiter) LimitOf(l *amqp.Link) string {
 	if !m.HasCeiling(l) {
 		return ""

@@ -11,8 +11,9 @@ const (
 	// same limit for an edge router's connector.
 	ConnectorDelay     = 5 * time.Second
 	EdgeConnectorDelay = 8 * time.Second
-	// RedialInterval is the longest time without a new connection request to a host that does not answer. The kernel's own retries become
-	// half a minute apart, and a router that starts does not wait that long for its neighbours (QUEUE 2.7, 2.11).
+	// RedialInterval is the longest time without a new connection request to a host that does not
+	// answer. The kernel's own retries become half a minute apart, and a router that starts does
+	// not wait that long for its neighbours (QUEUE 2.7, 2.11).
 	RedialInterval = 4 * time.Second
 	// RedialLimit is the time after a router's start by which the connectors of all other interior
 	// routers have retried it.
@@ -34,18 +35,22 @@ const (
 	// becomes reachable, up to MaxReconnectGrace.
 	ReconnectGrace    = 10 * time.Second
 	MaxReconnectGrace = 30 * time.Second
-	// NodeGrace is how long a temporary node or a non-durable subscription outlives the loss of its last broker link.
+	// NodeGrace is how long a temporary node or a non-durable subscription outlives the loss of its
+	// last broker link.
 	NodeGrace = time.Minute
-	// HostPatience is how long a temporary node waits for its broker, or for a new leader, before it moves to another broker.
+	// HostPatience is how long a temporary node waits for its broker, or for a new leader, before
+	// it moves to another broker.
 	HostPatience = 45 * time.Second
 	// SendPatience is how long a router holds a client's message while no broker accepts it or
 	// reports its outcome.
 	SendPatience = time.Minute
 	// BrowsePatience is how long a browser's drain waits for an unavailable shard of its queue.
 	BrowsePatience = SendPatience
-	// LeavePatience limits how long a router keeps the broker links of a client's link that has closed.
+	// LeavePatience limits how long a router keeps the broker links of a client's link that has
+	// closed.
 	LeavePatience = SendPatience
-	// AbsentBrokerPatience is how long a router that has returned may take to reach its external broker.
+	// AbsentBrokerPatience is how long a router that has returned may take to reach its external
+	// broker.
 	AbsentBrokerPatience = SendPatience
 	// OlderInteriorMemory is how long a router remembers an interior neighbour that does not
 	// support private links, after that neighbour has disconnected.
@@ -56,7 +61,8 @@ const (
 	// SendMemory is the least time for which a broker remembers which message numbers it has
 	// received on a sender's lost link.
 	SendMemory = 10 * time.Minute
-	// ClosePatience is how long the answer to a consumer's close waits for a broker to confirm its acknowledgements.
+	// ClosePatience is how long the answer to a consumer's close waits for a broker to confirm its
+	// acknowledgements.
 	ClosePatience = 2 * time.Second
 	// RetryPatience is the time within which a router attaches a broker link again (QUEUE 3.4).
 	RetryPatience = 2 * maxBrokerRetry
@@ -71,20 +77,24 @@ var BrokerRetry = Backoff{First: FirstBrokerRetry, Max: maxBrokerRetry}
 
 // Timeouts for deciding which of two connections keeps a unique client id (QUEUE 10).
 const (
-	// IDHeartbeat is the longest idle timeout that a router announces to a client with a unique id. Heartbeats are the only sign of life
-	// that every library gives: Qpid JMS answers neither a flow with echo nor a begin, and go-amqp ends the connection at a begin.
+	// IDHeartbeat is the longest idle timeout that a router announces to a client with a unique id.
+	// Heartbeats are the only sign of life that every library gives: Qpid JMS answers neither a
+	// flow with echo nor a begin, and go-amqp ends the connection at a begin.
 	IDHeartbeat = 2 * time.Second
 	// IDSilence is how long a client may be silent after another connection has claimed its id.
 	IDSilence = IDHeartbeat + 500*time.Millisecond
-	// IDDefence is how long the registrar keeps an id for a holder whose link it has detached with a challenge.
+	// IDDefence is how long the registrar keeps an id for a holder whose link it has detached with
+	// a challenge.
 	IDDefence = IDSilence + time.Second
 	// IDPatience is how long a new connection waits for the registrar.
 	IDPatience = 5 * time.Second
-	// IDContest is how long a broker gives the routers to close one of two connections with the same id.
+	// IDContest is how long a broker gives the routers to close one of two connections with the
+	// same id.
 	IDContest = 2 * IDDefence
 )
 
-// ClockTolerance is the error of a cluster member's clock beyond which the log and the tools report it.
+// ClockTolerance is the error of a cluster member's clock beyond which the log and the tools report
+// it.
 const ClockTolerance = 2 * time.Second
 
 // CloseLinger is the delay between sending a close frame and closing the socket. Some client

@@ -24,7 +24,8 @@ const (
 // ErrProbe means that a connection has ended without data from a client, as a health check does.
 var ErrProbe = errors.New("the connection has no data")
 
-// AcceptBalanced reads the PROXY protocol header of a trusted load balancer, and returns nc with the client as its remote address (CFG L15e).
+// AcceptBalanced reads the PROXY protocol header of a trusted load balancer, and returns nc with
+// the client as its remote address (CFG L15e).
 func AcceptBalanced(nc net.Conn) (net.Conn, error) {
 	first := make([]byte, len(proxyproto.SIGV1))
 	n, _ := io.ReadFull(nc, first)

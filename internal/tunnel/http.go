@@ -43,7 +43,8 @@ func readUntil(r io.Reader, b []byte, limit int, ends ...string) ([]byte, error)
 	return b, nil
 }
 
-// ask sends a request and reads the header of the answer. Its errors never quote the answer, which could repeat a password.
+// ask sends a request and reads the header of the answer. Its errors never quote the answer, which
+// could repeat a password.
 func ask(nc net.Conn, method, target, host, headers string) (*http.Response, error) {
 	if strings.ContainsFunc(target+host, func(r rune) bool { return r <= ' ' || r > '~' }) || strings.ContainsAny(host, "/@?#") {
 		return nil, fmt.Errorf("%q is not a valid host", host) // the host name may come from a peer's failover list
@@ -73,7 +74,8 @@ func statusOf(r *http.Response) string {
 	return strings.TrimSpace(fmt.Sprint("status ", r.StatusCode, " ", http.StatusText(r.StatusCode)))
 }
 
-// Connect asks the HTTP proxy at the other end of nc for a tunnel to target, which is host:port. user may be "" (CFG L15d).
+// Connect asks the HTTP proxy at the other end of nc for a tunnel to target, which is host:port.
+// user may be "" (CFG L15d).
 func Connect(nc net.Conn, target, user, password string) error {
 	login := ""
 	if user != "" {

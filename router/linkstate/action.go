@@ -1,10 +1,11 @@
 package linkstate
 
-// A LinkID identifies an outgoing control link, that is, a connection to another router. The owner chooses the numbers and never
-// reuses one. 0 means no link.
+// A LinkID identifies an outgoing control link, that is, a connection to another router. The owner
+// chooses the numbers and never reuses one. 0 means no link.
 type LinkID uint64
 
-// An Event is an input of the engine: Tick, LinkUp, LinkDown, Received, LocalAdded, LocalRemoved or AvoidTransit.
+// An Event is an input of the engine: Tick, LinkUp, LinkDown, Received, LocalAdded, LocalRemoved or
+// AvoidTransit.
 type Event interface{ event() }
 
 // Tick runs the engine's timers. The owner passes it at the time that Engine.Due returns.
@@ -20,16 +21,17 @@ type LinkUp struct {
 // LinkDown says that an outgoing control link was detached or its connection lost (IR 1.11).
 type LinkDown struct{ Link LinkID }
 
-// Received is an incoming control message. Link is the connection on which it arrived. Only a HELLO is certain to come from the
-// router at the other end of that connection.
+// Received is an incoming control message. Link is the connection on which it arrived. Only a HELLO
+// is certain to come from the router at the other end of that connection.
 type Received struct {
 	Link    LinkID
 	Message Message
 	Trace   int // number of routers in the trace, including the sender; used only for an RA
 }
 
-// LocalAdded says that an address has gained its first local destination (IR 2.12), or that its treatment has changed. Key is the
-// address key, such as M0q1 (IR 2.17). Keys of classes that are not synchronised are ignored.
+// LocalAdded says that an address has gained its first local destination (IR 2.12), or that its
+// treatment has changed. Key is the address key, such as M0q1 (IR 2.17). Keys of classes that are
+// not synchronised are ignored.
 type LocalAdded struct {
 	Key       string
 	Treatment Treatment
@@ -38,7 +40,8 @@ type LocalAdded struct {
 // LocalRemoved says that an address lost its last local destination.
 type LocalRemoved struct{ Key string }
 
-// AvoidTransit says that this router is about to stop, so other routers should prefer any path that does not cross it.
+// AvoidTransit says that this router is about to stop, so other routers should prefer any path that
+// does not cross it.
 type AvoidTransit struct{}
 
 func (AvoidTransit) event() {}
@@ -65,11 +68,13 @@ const (
 	ToRouterMobile              // one router, over next hops: MAR, absolute MAU
 )
 
-// Send asks for a control message to be sent to other routers. Its ingress and trace annotations must name this router (IR 2.14).
+// Send asks for a control message to be sent to other routers. Its ingress and trace annotations
+// must name this router (IR 2.14).
 //
-// The radius must not limit control messages strictly (IR 5.6): a router with an outdated topology may
-// underestimate the radius, and would drop the messages that correct it. So a control message is never dropped at its destination,
-// and one that is in transit to a single router may have crossed 2 * radius + 4 links.
+// The radius must not limit control messages strictly (IR 5.6): a router with an outdated topology
+// may underestimate the radius, and would drop the messages that correct it. So a control message
+// is never dropped at its destination, and one that is in transit to a single router may have
+// crossed 2 * radius + 4 links.
 type Send struct {
 	Scope   Scope
 	Router  string // the addressee when the scope is one router
@@ -77,9 +82,10 @@ type Send struct {
 	Message Message
 }
 
-// Relay asks for the RA just received to be flooded over the connections to all reachable routers, except those in its trace. The
-// owner must relay no other RA, or every simple path through the network would carry a copy. It must not apply the radius limit,
-// because the RA may be about to correct the radius.
+// Relay asks for the RA just received to be flooded over the connections to all reachable routers,
+// except those in its trace. The owner must relay no other RA, or every simple path through the
+// network would carry a copy. It must not apply the radius limit, because the RA may be about to
+// correct the radius.
 type Relay struct{}
 
 // Address returns the message's to property, as 1.19 spells it (IR 2.2).
@@ -105,14 +111,15 @@ type RouterAdded struct {
 	Index int // the router's number in a Set; see Node.Index
 }
 
-// RouterRemoved undoes RouterAdded. No route leads to or through the router any more, and no address is mapped to it.
+// RouterRemoved undoes RouterAdded. No route leads to or through the router any more, and no
+// address is mapped to it.
 type RouterRemoved struct {
 	ID    string
 	Index int
 }
 
-// RoutesChanged lists the routes that have changed, and gives the radius of the topology: the hops to the most distant router, or 0
-// if there is none (IR 3.2).
+// RoutesChanged lists the routes that have changed, and gives the radius of the topology: the hops
+// to the most distant router, or 0 if there is none (IR 3.2).
 type RoutesChanged struct {
 	Routes []Node
 	Radius int
@@ -123,8 +130,8 @@ type Node struct {
 	ID    string
 	Index int // the lowest number from 1 that was free when it became known; this router is 0
 
-	// Out is the connection towards the router: that of NextHop, or the direct one. 0 means that the router is unreachable and is
-	// not a destination of any address.
+	// Out is the connection towards the router: that of NextHop, or the direct one. 0 means that
+	// the router is unreachable and is not a destination of any address.
 	Out     LinkID
 	Link    LinkID // the direct connection; 0 unless it is a neighbour
 	NextHop string // "" if the router is reached directly or is unreachable
@@ -142,8 +149,8 @@ type Node struct {
 // Reachable reports whether there is a route to the router.
 func (n *Node) Reachable() bool { return n.Out != 0 }
 
-// RemoteAdded says that a router has a consumer of an address. Hint is the treatment to use if the address is new here and has no
-// local configuration (IR 2.13).
+// RemoteAdded says that a router has a consumer of an address. Hint is the treatment to use if the
+// address is new here and has no local configuration (IR 2.13).
 type RemoteAdded struct {
 	Router string
 	Key    string
@@ -156,11 +163,12 @@ type RemoteRemoved struct {
 	Key    string
 }
 
-// RemotesFlushed says that a router has restarted or been removed, so all addresses that were added for it are withdrawn.
+// RemotesFlushed says that a router has restarted or been removed, so all addresses that were added
+// for it are withdrawn.
 type RemotesFlushed struct{ Router string }
 
-// Duplicate reports, once for each id, that two routers have the same id, which leaves neither working. One and Other are the
-// connections on which they were heard; 0 is this router itself.
+// Duplicate reports, once for each id, that two routers have the same id, which leaves neither
+// working. One and Other are the connections on which they were heard; 0 is this router itself.
 type Duplicate struct {
 	ID         string
 	One, Other LinkID

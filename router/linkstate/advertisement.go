@@ -5,20 +5,21 @@ import (
 	"time"
 )
 
-// An RA is flooded, so its copies arrive over several paths, with any delay, and among the copies of earlier and later RAs. It has
-// no serial number: a router that has nothing new repeats the same values. Every copy that is mistaken for a new RA is flooded
-// again, which adds to the delay that caused the mistake. The rules here tell the two apart (IR 2.8).
+// An RA is flooded, so its copies arrive over several paths, with any delay, and among the copies
+// of earlier and later RAs. It has no serial number: a router that has nothing new repeats the same
+// values. Every copy that is mistaken for a new RA is flooded again, which adds to the delay that
+// caused the mistake. The rules here tell the two apart (IR 2.8).
 
 const (
 	// A router does not repeat an RA sooner than this.
 	raRepeat = 1 * time.Second
-	// maxProcesses is how many processes of one router are remembered. A router that restarts every second has fewer within the
-	// default RemoteLSMaxAge.
+	// maxProcesses is how many processes of one router are remembered. A router that restarts every
+	// second has fewer within the default RemoteLSMaxAge.
 	maxProcesses = 64
 )
 
-// An acceptedRA is the last RA that was accepted from one process of a router. The RA's Instance and Process identify the process.
-// They are not ordered, because a clock can be set back.
+// An acceptedRA is the last RA that was accepted from one process of a router. The RA's Instance
+// and Process identify the process. They are not ordered, because a clock can be set back.
 type acceptedRA struct {
 	RA
 	at       time.Time
@@ -52,8 +53,9 @@ func (n *node) currentRA() *acceptedRA {
 	return nil
 }
 
-// canRememberProcess reports whether n has space for another process. A process is forgotten only after RemoteLSMaxAge of silence,
-// because copies of its RAs that are still in flight would be flooded again.
+// canRememberProcess reports whether n has space for another process. A process is forgotten only
+// after RemoteLSMaxAge of silence, because copies of its RAs that are still in flight would be
+// flooded again.
 func (e *Engine) canRememberProcess(n *node) bool {
 	return len(n.ras) < maxProcesses || e.now.Sub(n.ras[maxProcesses-1].at) > e.cfg.RemoteLSMaxAge
 }
@@ -65,7 +67,8 @@ func (n *node) acceptRA(a acceptedRA, last *acceptedRA) {
 	n.ras = n.ras[:min(len(n.ras), maxProcesses)]
 }
 
-// isLateCopy reports whether the RA that has arrived is a copy of last, or of an earlier RA of the same process of n.
+// isLateCopy reports whether the RA that has arrived is a copy of last, or of an earlier RA of the
+// same process of n.
 func (e *Engine) isLateCopy(n *node, arrived, last *acceptedRA) bool {
 	lower := arrived.LSSeq < last.LSSeq || arrived.MobileSeq < last.MobileSeq
 	higher := arrived.LSSeq > last.LSSeq || arrived.MobileSeq > last.MobileSeq

@@ -8,8 +8,8 @@ import (
 
 const (
 	tickInterval = time.Second // the period of the protocol's regular work (IR 2.6)
-	// Paths are computed this long after another router's link state has changed, so that related changes are computed together.
-	// The delay grows with the size of the network, up to a tick.
+	// Paths are computed this long after another router's link state has changed, so that related
+	// changes are computed together. The delay grows with the size of the network, up to a tick.
 	computeDelay = 50 * time.Millisecond
 	computeSize  = 50 // the delay grows by computeDelay for every computeSize routers
 )
@@ -20,8 +20,9 @@ type Config struct {
 	Instance int64  // differs at every start and is never 0, such as the start time (IR 2.11)
 	Process  uint64 // distinguishes the router from a clone with the same id and instance (IR 1.11); 0 = unset
 
-	// Start is the earliest time for the first HELLO; the zero time means at once. If Instance is the second that begins at Start,
-	// it is unique: a process that exited earlier never announced it.
+	// Start is the earliest time for the first HELLO; the zero time means at once. If Instance is
+	// the second that begins at Start, it is unique: a process that exited earlier never announced
+	// it.
 	Start time.Time
 
 	// The timers of the configuration (IR 2.6); 0 means the default.
@@ -31,8 +32,8 @@ type Config struct {
 	RAIntervalFlux time.Duration // 4 s
 	RemoteLSMaxAge time.Duration // 60 s
 
-	// Enabled selects the log lines to produce; nil means all. Other lines are not formatted, because they are long in a large
-	// network.
+	// Enabled selects the log lines to produce; nil means all. Other lines are not formatted,
+	// because they are long in a large network.
 	Enabled func(Module, Level) bool
 }
 
@@ -120,7 +121,8 @@ func (e *Engine) Due() time.Time {
 	return due
 }
 
-// Step handles one event at time now, which must never decrease, and appends the resulting actions to actions.
+// Step handles one event at time now, which must never decrease, and appends the resulting actions
+// to actions.
 func (e *Engine) Step(now time.Time, ev Event, actions []Action) []Action {
 	e.now, e.actions = now, actions
 	switch ev := ev.(type) {
@@ -145,8 +147,9 @@ func (e *Engine) Step(now time.Time, ev Event, actions []Action) []Action {
 	return actions
 }
 
-// tick does the periodic work in the order of IR 2.6: HELLO, RA, topology, then mobile addresses. At most one RA is sent, and it is
-// sent last. The address updates that it announces then precede it, so that no router requests them needlessly (IR 2.8).
+// tick does the periodic work in the order of IR 2.6: HELLO, RA, topology, then mobile addresses.
+// At most one RA is sent, and it is sent last. The address updates that it announces then precede
+// it, so that no router requests them needlessly (IR 2.8).
 //
 // A tick before the regular time only computes paths or announces addresses.
 func (e *Engine) tick() {
@@ -177,14 +180,16 @@ func (e *Engine) tick() {
 	}
 }
 
-// announceIfDue announces address changes if their delay has passed, and reports whether it sent any.
+// announceIfDue announces address changes if their delay has passed, and reports whether it sent
+// any.
 func (e *Engine) announceIfDue() bool {
 	at := e.local.flushAt(len(e.nodes), e.announceDelay())
 	return !at.IsZero() && !e.now.Before(at) && e.local.flush(e)
 }
 
-// tickEarly computes paths and announces addresses between regular ticks. It also advertises a change of this router's link state,
-// but only once between two ticks. Links that come up one after another, as when a host starts, wait for the next tick.
+// tickEarly computes paths and announces addresses between regular ticks. It also advertises a
+// change of this router's link state, but only once between two ticks. Links that come up one after
+// another, as when a host starts, wait for the next tick.
 func (e *Engine) tickEarly() {
 	advertise := false
 	if !e.computeAt.IsZero() && !e.now.Before(e.computeAt) {
@@ -202,7 +207,8 @@ func (e *Engine) tickEarly() {
 	}
 }
 
-// receive passes a control message to the handler for its type. It ignores a message whose protocol version is not supported.
+// receive passes a control message to the handler for its type. It ignores a message whose protocol
+// version is not supported.
 func (e *Engine) receive(ev Received) {
 	switch m := ev.Message.(type) {
 	case *Hello:
@@ -234,8 +240,8 @@ func (e *Engine) receive(ev Received) {
 	}
 }
 
-// compatible reports whether the protocol version of m is supported (IR 2.5), and warns once for each router if not. MAR and MAU
-// use mobileCompatible.
+// compatible reports whether the protocol version of m is supported (IR 2.5), and warns once for
+// each router if not. MAR and MAU use mobileCompatible.
 func (e *Engine) compatible(m Message, id string, version int64) bool {
 	if version <= ProtocolVersion {
 		return true
@@ -274,7 +280,8 @@ func (e *Engine) sendLSR(n *node) {
 	e.logf(ModuleLS, Trace, "SENT: %s to: %s", m, n.id)
 }
 
-// sendMAR requests the mobile address updates of n after n.mobileSeq, and records the request for retries.
+// sendMAR requests the mobile address updates of n after n.mobileSeq, and records the request for
+// retries.
 func (e *Engine) sendMAR(n *node) {
 	n.mar = n.mar.sent(n.mobileSeq, n.raMobileSeq, e.now, marRetry)
 	m := &MAR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, HaveSeq: n.mobileSeq}

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// ProtocolVersion is the version that this router speaks. Messages of later versions are ignored (IR 2.5).
+// ProtocolVersion is the version that this router speaks. Messages of later versions are ignored
+// (IR 2.5).
 const ProtocolVersion = 1
 
 // Area is the only area (IR 2.2).
@@ -22,9 +23,10 @@ const (
 	OpcodeMAR   = "MAR"
 )
 
-// The keys of message bodies (IR 2.3). In HELLO, RA, LSU and LSR the keys are AMQP strings, and integers are int, or long if they
-// need more than 32 bits. In MAR and MAU the keys are symbols, and integers are long, except that hints are int. The key opcode is
-// a string or a symbol by the same rule.
+// The keys of message bodies (IR 2.3). In HELLO, RA, LSU and LSR the keys are AMQP strings, and
+// integers are int, or long if they need more than 32 bits. In MAR and MAU the keys are symbols,
+// and integers are long, except that hints are int. The key opcode is a string or a symbol by the
+// same rule.
 const (
 	KeyOpcode     = "opcode"
 	KeyID         = "id"
@@ -43,15 +45,16 @@ const (
 	KeyExist      = "exist"
 )
 
-// A Message is one of *Hello, *RA, *LSU, *LSR, *MAU and *MAR. Their fields are in the order in which the keys are sent.
+// A Message is one of *Hello, *RA, *LSU, *LSR, *MAU and *MAR. Their fields are in the order in
+// which the keys are sent.
 type Message interface {
 	Opcode() string
 	// String is the message as 1.19 logs it.
 	String() string
 }
 
-// Hello tells a neighbour which routers the sender can hear (IR 2.7). id and seen are required. In all messages, pv and instance
-// default to 0.
+// Hello tells a neighbour which routers the sender can hear (IR 2.7). id and seen are required. In
+// all messages, pv and instance default to 0.
 type Hello struct {
 	ID       string   // id: string
 	Version  int64    // pv: int
@@ -60,7 +63,8 @@ type Hello struct {
 	Seen     []string // seen: list of string
 }
 
-// RA is a router advertisement: its sender's sequence numbers (IR 2.8). id, ls_seq and mobile_seq are required.
+// RA is a router advertisement: its sender's sequence numbers (IR 2.8). id, ls_seq and mobile_seq
+// are required.
 type RA struct {
 	ID        string // id: string
 	Version   int64  // pv: int
@@ -72,8 +76,8 @@ type RA struct {
 	Process uint64 // the correlation-id of the message: see Config.Process; 0 = none
 }
 
-// LSU is a link-state update: its sender's neighbours (IR 2.9). id, ls_seq and ls are required, as are id, ls_seq and peers within
-// ls. Receivers use the inner ls_seq.
+// LSU is a link-state update: its sender's neighbours (IR 2.9). id, ls_seq and ls are required, as
+// are id, ls_seq and peers within ls. Receivers use the inner ls_seq.
 type LSU struct {
 	ID        string    // id: string
 	Version   int64     // pv: int
@@ -105,9 +109,9 @@ type LSR struct {
 	Area    string // area: string
 }
 
-// MAU is a mobile address update: the addresses for which its sender has consumers (IR 2.12, 2.13). The differential form has Add
-// and Delete and goes to all routers. The absolute form has Exist and answers a MAR. An absent list is nil, and an empty list is
-// not. id and mobile_seq are required.
+// MAU is a mobile address update: the addresses for which its sender has consumers (IR 2.12, 2.13).
+// The differential form has Add and Delete and goes to all routers. The absolute form has Exist and
+// answers a MAR. An absent list is nil, and an empty list is not. id and mobile_seq are required.
 type MAU struct {
 	ID         string      // id: symbol key, string
 	Version    int64       // pv: long
@@ -124,7 +128,8 @@ type MAU struct {
 	Process uint64 // the sender's Config.Process, carried as the correlation-id; 0 = none
 }
 
-// MAR asks a router for an absolute MAU if its sequence number is above HaveSeq (IR 2.13). id and have_seq are required.
+// MAR asks a router for an absolute MAU if its sequence number is above HaveSeq (IR 2.13). id and
+// have_seq are required.
 type MAR struct {
 	ID      string // id: symbol key, string
 	Version int64  // pv: long
@@ -209,7 +214,8 @@ func (m *MAR) String() string {
 	return fmt.Sprintf("MAR(id=%s pv=%d area=%s have_seq=%d)", m.ID, m.Version, m.Area, m.HaveSeq)
 }
 
-// The log lines of 1.19 show lists and maps as Python prints them, and its log scraper expects that format.
+// The log lines of 1.19 show lists and maps as Python prints them, and its log scraper expects that
+// format.
 
 // quote quotes s as Python prints a string.
 func quote(s string) string {

@@ -13,23 +13,25 @@ type localAddresses struct {
 	lastNumber int   // the last value of nextNumber
 	entries    map[string]*localAddr
 
-	// The changes to announce, in order. An entry is valid only while its number equals the address's pending field.
+	// The changes to announce, in order. An entry is valid only while its number equals the
+	// address's pending field.
 	added, deleted []pendingChange
 
 	since   time.Time // time of the oldest unannounced change
 	flushed time.Time // when the last differential MAU was sent
 }
 
-// flushDelay is how long an address change waits, so that it can be batched with others or cancelled. 1.19 waits for its next tick,
-// up to a second (IR 2.6, 2.12).
+// flushDelay is how long an address change waits, so that it can be batched with others or
+// cancelled. 1.19 waits for its next tick, up to a second (IR 2.6, 2.12).
 const flushDelay = 100 * time.Millisecond
 
-// flushGap, multiplied by the number of other routers, is the minimum time between two differential MAUs. A large network gets one
-// update per tick, as with 1.19, and a small one gets them sooner.
+// flushGap, multiplied by the number of other routers, is the minimum time between two differential
+// MAUs. A large network gets one update per tick, as with 1.19, and a small one gets them sooner.
 const flushGap = 20 * time.Millisecond
 
-// moveDelay replaces flushDelay while a router is about to stop. The addresses of its clients and edge routers then move, and their
-// messages take the old route until both routers have announced that.
+// moveDelay replaces flushDelay while a router is about to stop. The addresses of its clients and
+// edge routers then move, and their messages take the old route until both routers have announced
+// that.
 const moveDelay = 2 * time.Millisecond
 
 // announceDelay returns how long the oldest address change waits to be announced. A large network
@@ -43,8 +45,8 @@ func (e *Engine) announceDelay() time.Duration {
 	return flushDelay
 }
 
-// flushAt returns when the next differential MAU is due, or the zero time if nothing has changed. others is the number of routers
-// that receive it.
+// flushAt returns when the next differential MAU is due, or the zero time if nothing has changed.
+// others is the number of routers that receive it.
 func (l *localAddresses) flushAt(others int, delay time.Duration) time.Time {
 	if len(l.added)+len(l.deleted) == 0 {
 		return time.Time{}
@@ -70,8 +72,8 @@ type pendingChange struct {
 	number int
 }
 
-// maxMAU is the size in bytes above which a differential MAU is split. 1.19 handles control messages of up to 128 KiB well (IR
-// 2.4).
+// maxMAU is the size in bytes above which a differential MAU is split. 1.19 handles control
+// messages of up to 128 KiB well (IR 2.4).
 const maxMAU = 64 << 10
 
 func (l *localAddresses) nextNumber() int {
@@ -79,8 +81,8 @@ func (l *localAddresses) nextNumber() int {
 	return l.lastNumber
 }
 
-// add records that an address has a local destination, and queues its announcement or cancels its pending deletion. It ignores keys
-// that routers do not synchronize.
+// add records that an address has a local destination, and queues its announcement or cancels its
+// pending deletion. It ignores keys that routers do not synchronize.
 func (l *localAddresses) add(key string, t Treatment, e *Engine) {
 	if !address.Key(key).Synced() {
 		return
@@ -101,7 +103,8 @@ func (l *localAddresses) add(key string, t Treatment, e *Engine) {
 	a.treatment, a.present = t, true
 }
 
-// remove records that an address has no local destination any more, and queues its deletion or cancels its pending announcement.
+// remove records that an address has no local destination any more, and queues its deletion or
+// cancels its pending announcement.
 func (l *localAddresses) remove(key string, e *Engine) {
 	a := l.entries[key]
 	if a == nil || !a.present {
@@ -126,8 +129,8 @@ func (l *localAddresses) noteFirstChange(e *Engine) {
 	}
 }
 
-// flush announces the pending changes to all routers in differential MAUs, each with a new sequence number, and reports whether
-// there were any.
+// flush announces the pending changes to all routers in differential MAUs, each with a new sequence
+// number, and reports whether there were any.
 func (l *localAddresses) flush(e *Engine) bool {
 	live := func(p pendingChange) bool { return p.addr.pending == p.number }
 	first := l.seq
@@ -193,9 +196,10 @@ func (e *Engine) fanout() int {
 	return len(outs)
 }
 
-// marReceived answers a mobile address request (MAR) with an absolute MAU of the addresses as of the current sequence number.
-// Pending deletions are still included and pending additions are not, because the next differential MAU announces both. A requester
-// that is unknown, incompatible or up to date gets no answer.
+// marReceived answers a mobile address request (MAR) with an absolute MAU of the addresses as of
+// the current sequence number. Pending deletions are still included and pending additions are not,
+// because the next differential MAU announces both. A requester that is unknown, incompatible or up
+// to date gets no answer.
 func (e *Engine) marReceived(m *MAR) {
 	n := e.byID[m.ID]
 	if n == nil {
@@ -225,8 +229,8 @@ func (e *Engine) marReceived(m *MAR) {
 	e.logf(ModuleMA, Debug, "Sent MAU to requestor: mobile_seq=%d", e.local.seq)
 }
 
-// mobileCompatible reports whether this router supports the protocol version of the message m from n. It logs a warning the first
-// time that n uses a newer one.
+// mobileCompatible reports whether this router supports the protocol version of the message m from
+// n. It logs a warning the first time that n uses a newer one.
 func (e *Engine) mobileCompatible(n *node, m Message, version int64) bool {
 	if version <= ProtocolVersion {
 		return true
@@ -321,9 +325,10 @@ func (e *Engine) mauReceived(m *MAU) {
 	}
 }
 
-// trackOrigin records whether the addresses of n are known to come from its current process, once m is applied. If m does not
-// identify its process, it may be a late MAU of the process that n has recently replaced. The sequence numbers would then agree while
-// the addresses differ, so the addresses are in doubt until an absolute MAU confirms them.
+// trackOrigin records whether the addresses of n are known to come from its current process, once m
+// is applied. If m does not identify its process, it may be a late MAU of the process that n has
+// recently replaced. The sequence numbers would then agree while the addresses differ, so the
+// addresses are in doubt until an absolute MAU confirms them.
 func (e *Engine) trackOrigin(n *node, m *MAU, identified bool) {
 	absolute := m.Exist != nil
 	if absolute {
@@ -345,7 +350,8 @@ func (e *Engine) trackOrigin(n *node, m *MAU, identified bool) {
 	}
 }
 
-// doubtAddresses schedules a request for all addresses of n, at the given time or before. The delay limits the rate of such requests.
+// doubtAddresses schedules a request for all addresses of n, at the given time or before. The delay
+// limits the rate of such requests.
 func (n *node) doubtAddresses(at time.Time) {
 	if !n.mobileInDoubt() || at.Before(n.confirmAt) {
 		n.confirmAt = at
@@ -354,7 +360,8 @@ func (n *node) doubtAddresses(at time.Time) {
 
 func (n *node) mobileInDoubt() bool { return !n.confirmAt.IsZero() }
 
-// agreesWith reports whether applying m, whose keys are distinct, would leave the stored addresses of n as they are.
+// agreesWith reports whether applying m, whose keys are distinct, would leave the stored addresses
+// of n as they are.
 func (n *node) agreesWith(m *MAU) bool {
 	stored := func(key string) bool { _, ok := n.mobile[key]; return ok }
 	missing := func(key string) bool { return address.Key(key).Synced() && !stored(key) }
@@ -364,7 +371,8 @@ func (n *node) agreesWith(m *MAU) bool {
 	return !slices.ContainsFunc(m.Add, missing) && !slices.ContainsFunc(m.Delete, stored)
 }
 
-// flushMobile forgets all addresses of a router and their sequence number, and emits RemotesFlushed if there were any.
+// flushMobile forgets all addresses of a router and their sequence number, and emits RemotesFlushed
+// if there were any.
 func (e *Engine) flushMobile(n *node) {
 	n.mobileSeq, n.mar = 0, backoff{}
 	n.confirmed = false

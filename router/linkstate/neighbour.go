@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// A link is an outgoing control link. HELLO is sent on all links, and incoming HELLOs reveal the router at the other end of each.
+// A link is an outgoing control link. HELLO is sent on all links, and incoming HELLOs reveal the
+// router at the other end of each.
 type link struct {
 	id           LinkID
 	cost         int64
@@ -31,9 +32,9 @@ func (e *Engine) nextAge() int {
 	return e.linkCount
 }
 
-// linkDown forgets a control link, and drops its neighbour if that was its last link (IR 1.11). The first loss after a tick is
-// advertised at once, and later ones wait for the next tick. Several losses in a row, as when a host dies, therefore cause only two
-// computations.
+// linkDown forgets a control link, and drops its neighbour if that was its last link (IR 1.11). The
+// first loss after a tick is advertised at once, and later ones wait for the next tick. Several
+// losses in a row, as when a host dies, therefore cause only two computations.
 func (e *Engine) linkDown(id LinkID) {
 	l := e.links[id]
 	if l == nil {
@@ -55,8 +56,8 @@ func (e *Engine) linkDown(id LinkID) {
 	}
 }
 
-// discountPause subtracts a period in which this router was paused from the ages of other routers' messages. The messages that they
-// sent during the pause have not been read yet.
+// discountPause subtracts a period in which this router was paused from the ages of other routers'
+// messages. The messages that they sent during the pause have not been read yet.
 func (e *Engine) discountPause(late time.Duration) {
 	younger := func(at *time.Time) {
 		*at = at.Add(late)
@@ -80,7 +81,8 @@ func (e *Engine) discountPause(late time.Duration) {
 	}
 }
 
-// tickHello expires the routers that are no longer heard, and sends a HELLO on all links if one is due.
+// tickHello expires the routers that are no longer heard, and sends a HELLO on all links if one is
+// due.
 func (e *Engine) tickHello() {
 	e.heard = slices.DeleteFunc(e.heard, func(h heardRouter) bool {
 		old := e.now.Sub(h.at) > e.cfg.HelloMaxAge
@@ -102,7 +104,8 @@ func (e *Engine) tickHello() {
 	e.sendHelloOn(0)
 }
 
-// sendHelloOn sends a HELLO on one link, or on all links if on is 0. It sends nothing before cfg.Start.
+// sendHelloOn sends a HELLO on one link, or on all links if on is 0. It sends nothing before
+// cfg.Start.
 func (e *Engine) sendHelloOn(on LinkID) {
 	if e.now.Before(e.cfg.Start) {
 		return
@@ -116,8 +119,9 @@ func (e *Engine) sendHelloOn(on LinkID) {
 	e.logf(ModuleHello, Trace, "SENT: %s", m)
 }
 
-// detectClone counts a HELLO with this router's own id and instance, and reports whether it comes from another router that started
-// in the same second. A router that is connected to itself hears itself on two links, and is not a clone.
+// detectClone counts a HELLO with this router's own id and instance, and reports whether it comes
+// from another router that started in the same second. A router that is connected to itself hears
+// itself on two links, and is not a clone.
 func (e *Engine) detectClone(id LinkID) bool {
 	l := e.links[id]
 	if l == nil {
@@ -132,9 +136,10 @@ func (e *Engine) detectClone(id LinkID) bool {
 	return l.echoes > 2
 }
 
-// helloReceived records that the sender was heard, and answers its first HELLO on the link (IR 2.7). If the HELLO lists this
-// router, the sender becomes or stays a neighbour. Another router with this router's id is reported once as a Duplicate. A HELLO on
-// a connection that has no outgoing control link yet is ignored, because it could not be answered.
+// helloReceived records that the sender was heard, and answers its first HELLO on the link
+// (IR 2.7). If the HELLO lists this router, the sender becomes or stays a neighbour. Another router
+// with this router's id is reported once as a Duplicate. A HELLO on a connection that has no
+// outgoing control link yet is ignored, because it could not be answered.
 func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	if m.ID == e.cfg.ID {
 		if !e.dupReported && (m.Instance != e.cfg.Instance || e.detectClone(id)) {
@@ -163,8 +168,8 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 		return
 	}
 	if o := e.byID[m.ID]; (o == nil || o.link == nil) && e.local.flush(e) {
-		// Announce pending address changes before the new neighbour is added. It will request the full list, and a differential MAU
-		// would leave it with a sequence gap.
+		// Announce pending address changes before the new neighbour is added. It will request the
+		// full list, and a differential MAU would leave it with a sequence gap.
 		e.owedRA = true
 	}
 	n := e.learnNode(m.ID, m.Version, m.Instance)
@@ -177,7 +182,8 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	}
 	l.refreshed = e.now
 	e.chooseLink(n)
-	// After a pause, the HELLOs of an exited process may be read after an RA of its successor, which arrived on another link.
+	// After a pause, the HELLOs of an exited process may be read after an RA of its successor,
+	// which arrived on another link.
 	late := m.Instance == n.formerInstance && e.now.Sub(n.restartedAt) < tickInterval
 	if !late {
 		e.checkInstance(n, m.Instance, m.Version, id)
@@ -210,9 +216,9 @@ func (e *Engine) unlink(l *link) {
 	e.chooseLink(n)
 }
 
-// chooseLink sets n.link to the cheapest of a neighbour's links, and among equals the oldest (IR 1.11). Without links, n ceases to
-// be a neighbour. After a change it updates this router's link state and reports the routes. 1.19 uses the link with the latest
-// HELLO.
+// chooseLink sets n.link to the cheapest of a neighbour's links, and among equals the oldest
+// (IR 1.11). Without links, n ceases to be a neighbour. After a change it updates this router's
+// link state and reports the routes. 1.19 uses the link with the latest HELLO.
 func (e *Engine) chooseLink(n *node) {
 	var best *link
 	for _, l := range n.links {
@@ -245,7 +251,8 @@ func (e *Engine) chooseLink(n *node) {
 	e.reportRoutes()
 }
 
-// setOwnPeers replaces this router's link state, marks it as changed, and schedules a route computation.
+// setOwnPeers replaces this router's link state, marks it as changed, and schedules a route
+// computation.
 func (e *Engine) setOwnPeers(peers []Peer) {
 	e.peers = peers
 	e.ownChanged, e.recompute = true, true
@@ -253,8 +260,8 @@ func (e *Engine) setOwnPeers(peers []Peer) {
 	e.paths.setPeers(0, e.toEdges(0, peers))
 }
 
-// expireLinks drops the links of a neighbour that have been silent for strictly longer than HelloMaxAge. By default that happens
-// after 3 to 4 seconds.
+// expireLinks drops the links of a neighbour that have been silent for strictly longer than
+// HelloMaxAge. By default that happens after 3 to 4 seconds.
 func (e *Engine) expireLinks(n *node) {
 	for i := len(n.links) - 1; i >= 0; i-- {
 		if l := n.links[i]; e.now.Sub(l.refreshed) > e.cfg.HelloMaxAge {

@@ -63,7 +63,8 @@ type node struct {
 	route Node // as last reported to the owner
 }
 
-// outLink returns the connection towards n, or 0. If the next hop has just lost its link, the direct link to n is used.
+// outLink returns the connection towards n, or 0. If the next hop has just lost its link, the
+// direct link to n is used.
 func (n *node) outLink() LinkID {
 	if n.nextHop != nil && n.nextHop.link != nil {
 		return n.nextHop.link.id
@@ -86,7 +87,8 @@ func (e *Engine) learnNode(id string, version, instance int64) *node {
 	return n
 }
 
-// ensureNode returns the record of a router. If there is none, it creates one with unknown version and instance.
+// ensureNode returns the record of a router. If there is none, it creates one with unknown version
+// and instance.
 func (e *Engine) ensureNode(id string) *node {
 	if n := e.byID[id]; n != nil {
 		return n
@@ -125,12 +127,13 @@ func (e *Engine) removeNode(n *node) {
 	e.logf(ModuleRouter, Trace, "Node %s deleted", n.id)
 }
 
-// duplicateReturns is how often a previous instance must reappear to count as a second router. A single reappearance may be a
-// delayed message.
+// duplicateReturns is how often a previous instance must reappear to count as a second router. A
+// single reappearance may be a delayed message.
 const duplicateReturns = 2
 
-// checkInstance discards the state of n if instance differs from the stored one, because that router has restarted (IR 2.11). If
-// two instances keep alternating, it reports a duplicate id. via is the link on which the message arrived.
+// checkInstance discards the state of n if instance differs from the stored one, because that
+// router has restarted (IR 2.11). If two instances keep alternating, it reports a duplicate id. via
+// is the link on which the message arrived.
 func (e *Engine) checkInstance(n *node, instance, version int64, via LinkID) {
 	if n.instance == instance {
 		n.via = via
@@ -194,7 +197,8 @@ func (e *Engine) checkRival(n *node, m *LSU) {
 	e.logf(ModuleRouter, Info, "Router Node %s answers with instance %d, not %d", n.id, n.instance, n.formerInstance)
 }
 
-// reportDuplicate reports, once, that two routers have the id of n, and the links on which they were heard.
+// reportDuplicate reports, once, that two routers have the id of n, and the links on which they
+// were heard.
 func (e *Engine) reportDuplicate(n *node, one, other LinkID) {
 	if n.formerReturns <= duplicateReturns {
 		n.formerReturns = duplicateReturns + 1
@@ -214,8 +218,8 @@ func (e *Engine) setPeers(n *node, peers []Peer, seq int64) {
 	e.paths.setPeers(n.index, e.toEdges(n.index, peers))
 }
 
-// toEdges converts a link state to graph edges. Costs are clamped to the range that can be configured, so that sums neither
-// decrease nor overflow.
+// toEdges converts a link state to graph edges. Costs are clamped to the range that can be
+// configured, so that sums neither decrease nor overflow.
 func (e *Engine) toEdges(from int, peers []Peer) []edge {
 	edges := make([]edge, 0, len(peers))
 	for _, p := range peers {
@@ -234,9 +238,10 @@ func (e *Engine) toEdges(from int, peers []Peer) []edge {
 	return edges
 }
 
-// raReceived handles a router advertisement (IR 2.8): it relays it, detects a restart, and requests the link state or addresses if
-// the stored ones are behind. trace is the length of the message's trace. A late copy at most causes a request. It is relayed
-// only if its trace is shorter than that of the copies before it, because 1.19 drops an RA whose trace exceeds its radius.
+// raReceived handles a router advertisement (IR 2.8): it relays it, detects a restart, and requests
+// the link state or addresses if the stored ones are behind. trace is the length of the message's
+// trace. A late copy at most causes a request. It is relayed only if its trace is shorter than that
+// of the copies before it, because 1.19 drops an RA whose trace exceeds its radius.
 func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	if m.ID == e.cfg.ID {
 		return
@@ -293,10 +298,11 @@ func (e *Engine) noteRegression(n *node) {
 	}
 }
 
-// checkRegression resynchronises with a router that advertises lower sequence numbers than those stored. It has restarted within
-// one second, or a message of its previous instance arrived late. An update can also overtake any number of advertisements, so the
-// numbers must stay lower for HelloMaxAge, the longest pause of a router on the path. 1.19 keeps the old state until the numbers have
-// caught up.
+// checkRegression resynchronises with a router that advertises lower sequence numbers than those
+// stored. It has restarted within one second, or a message of its previous instance arrived late.
+// An update can also overtake any number of advertisements, so the numbers must stay lower for
+// HelloMaxAge, the longest pause of a router on the path. 1.19 keeps the old state until the
+// numbers have caught up.
 func (e *Engine) checkRegression(n *node) {
 	if n.regressedAt.IsZero() || e.now.Sub(n.regressedAt) < e.cfg.HelloMaxAge {
 		return
@@ -313,8 +319,9 @@ func (e *Engine) checkRegression(n *node) {
 	}
 }
 
-// lsrReceived answers a link-state request with an LSU (IR 2.9). An LSR gives the requester's version but not its instance. If
-// there is no route to the requester yet, the answer waits for one.
+// lsrReceived answers a link-state request with an LSU (IR 2.9). An LSR gives the requester's
+// version but not its instance. If there is no route to the requester yet, the answer waits for
+// one.
 func (e *Engine) lsrReceived(m *LSR) {
 	if m.ID == e.cfg.ID {
 		return

@@ -18,17 +18,20 @@ type edge struct {
 
 type edgeKey struct{ from, to int32 }
 
-// An edgeChange is an edge whose cost differs from the one that the trees were computed with. Cost 0 means no edge.
+// An edgeChange is an edge whose cost differs from the one that the trees were computed with. Cost
+// 0 means no edge.
 type edgeChange struct {
 	edgeKey
 	old, now int64
 }
 
-// paths keeps the shortest-path tree of every origin. Router 0 is this router. IR 3.2 defines the tree: among the predecessors of a
-// router on its cheapest paths, the one nearest to the origin is chosen, and then the one with the smallest id. Other routers
-// compute the same trees, and valid origins agree only if all routers break ties in this way.
+// paths keeps the shortest-path tree of every origin. Router 0 is this router. IR 3.2 defines the
+// tree: among the predecessors of a router on its cheapest paths, the one nearest to the origin is
+// chosen, and then the one with the smallest id. Other routers compute the same trees, and valid
+// origins agree only if all routers break ties in this way.
 //
-// After a change, only the subtrees below the changed edges are recomputed. The trees take 12 bytes for each pair of routers.
+// After a change, only the subtrees below the changed edges are recomputed. The trees take 12 bytes
+// for each pair of routers.
 type paths struct {
 	ids     []string // router ids by index; "" = the index is not in use
 	out, in [][]edge
@@ -138,7 +141,8 @@ func (p *paths) setPeers(from int, peers []edge) {
 	p.out[from] = kept
 }
 
-// recordChange remembers the cost that the trees used for an edge, at its first change since the last update.
+// recordChange remembers the cost that the trees used for an edge, at its first change since the
+// last update.
 func (p *paths) recordChange(k edgeKey, old int64) {
 	if _, ok := p.changes[k]; !ok {
 		p.changes[k] = old
@@ -172,8 +176,8 @@ func (p *paths) listedByOthers(index int) bool {
 	return false
 }
 
-// update brings the trees, hops, radius and valid origins up to date with the edges. A changed origin set is replaced by a new one,
-// so that sets already handed out stay unchanged.
+// update brings the trees, hops, radius and valid origins up to date with the edges. A changed
+// origin set is replaced by a new one, so that sets already handed out stay unchanged.
 func (p *paths) update() {
 	p.pending = p.pending[:0]
 	routers := 0
@@ -239,9 +243,10 @@ func (p *paths) buildTree(o int) {
 	p.runDijkstra(t)
 }
 
-// repairTree applies the pending changes to the tree of origin o, and reports whether the tree changed. It first detaches the
-// subtrees below edges that were removed or became more expensive. It then runs Dijkstra's algorithm from those routers and from
-// the targets of new or cheaper edges. Any other router can only gain a better predecessor among the routers that moved, so the
+// repairTree applies the pending changes to the tree of origin o, and reports whether the tree
+// changed. It first detaches the subtrees below edges that were removed or became more expensive.
+// It then runs Dijkstra's algorithm from those routers and from the targets of new or cheaper
+// edges. Any other router can only gain a better predecessor among the routers that moved, so the
 // rest of the tree stays valid.
 func (p *paths) repairTree(o int) (moved bool) {
 	t := &p.trees[o]
@@ -285,9 +290,9 @@ func (p *paths) detachSubtree(t *tree, v int32) {
 	}
 }
 
-// relax makes u the predecessor of v, over an edge of that cost, if that is cheaper, or as cheap and u comes first in the order of
-// IR 3.2. It reports whether it did, and pushes v on the heap if its distance has decreased. Costs are at least 1, so nothing ties
-// with the origin.
+// relax makes u the predecessor of v, over an edge of that cost, if that is cheaper, or as cheap
+// and u comes first in the order of IR 3.2. It reports whether it did, and pushes v on the heap if
+// its distance has decreased. Costs are at least 1, so nothing ties with the origin.
 func (p *paths) relax(t *tree, u, v int32, cost int64) bool {
 	d := t.dist[u] + cost
 	if d > t.dist[v] {
@@ -334,7 +339,8 @@ func (p *paths) push(it heapItem) {
 	p.heap = h
 }
 
-// pop removes and returns the item of p.heap with the smallest distance. The heap must not be empty.
+// pop removes and returns the item of p.heap with the smallest distance. The heap must not be
+// empty.
 func (p *paths) pop() heapItem {
 	h := p.heap
 	top, last := h[0], h[len(h)-1]
@@ -360,8 +366,8 @@ func (p *paths) pop() heapItem {
 	return top
 }
 
-// updateOwnPaths sets hops, firstHop and radius from this router's own tree. It marks in moved the routers that became reachable or
-// unreachable, because only a reachable router is a valid origin.
+// updateOwnPaths sets hops, firstHop and radius from this router's own tree. It marks in moved the
+// routers that became reachable or unreachable, because only a reachable router is a valid origin.
 func (p *paths) updateOwnPaths(moved []bool) {
 	t := &p.trees[0]
 	had := p.firstHop
@@ -392,8 +398,8 @@ func (p *paths) updateOwnPaths(moved []bool) {
 	}
 }
 
-// updateTransit finds the destinations that origin o reaches through this router, and makes o a valid origin of exactly those. See
-// flipOrigin for owned.
+// updateTransit finds the destinations that origin o reaches through this router, and makes o a
+// valid origin of exactly those. See flipOrigin for owned.
 func (p *paths) updateTransit(o int, owned []bool) {
 	t := &p.trees[o]
 	var row Set
@@ -423,8 +429,8 @@ func (p *paths) updateTransit(o int, owned []bool) {
 	}
 }
 
-// flipOrigin toggles o in the valid origins of d. Unless owned[d] is set, it first copies the set, which may have been handed out,
-// and sets owned[d].
+// flipOrigin toggles o in the valid origins of d. Unless owned[d] is set, it first copies the set,
+// which may have been handed out, and sets owned[d].
 func (p *paths) flipOrigin(d, o int, owned []bool) {
 	if !owned[d] {
 		owned[d] = true

@@ -13,9 +13,11 @@ const (
 	maxRetry = 30 * time.Second
 )
 
-// A backoff records the last request for a router's state. Until that is answered, each further request waits twice as long as the
-// previous one, even if the router has advertised newer state since. Every router asks every other router, so when replies are late
-// because routers are busy, requests at a fixed rate would arrive faster than they are answered, and the network would never recover.
+// A backoff records the last request for a router's state. Until that is answered, each further
+// request waits twice as long as the previous one, even if the router has advertised newer state
+// since. Every router asks every other router, so when replies are late because routers are busy,
+// requests at a fixed rate would arrive faster than they are answered, and the network would never
+// recover.
 type backoff struct {
 	seq   int64 // the sequence number that was advertised at the time of the request
 	at    time.Time
@@ -34,15 +36,17 @@ func (r backoff) sent(have, want int64, now time.Time, first time.Duration) back
 	return backoff{want, now, r.since, timing.Backoff{First: first, Max: maxRetry}.Next(r.wait)}
 }
 
-// shorten limits the delay to first, unless the request has been unanswered for so long that the reply is probably late.
+// shorten limits the delay to first, unless the request has been unanswered for so long that the
+// reply is probably late.
 func (r *backoff) shorten(now time.Time, first time.Duration) {
 	if now.Sub(r.since) < quickRetryTime {
 		r.wait = min(r.wait, first)
 	}
 }
 
-// While at most fewAwaited routers owe a reply, the reply is probably lost rather than late, and a quick retry adds little load.
-// Quick retries end after quickRetryTime, which is longer than routes take to converge.
+// While at most fewAwaited routers owe a reply, the reply is probably lost rather than late, and a
+// quick retry adds little load. Quick retries end after quickRetryTime, which is longer than routes
+// take to converge.
 const (
 	fewAwaited     = 8
 	quickRetryTime = 10 * time.Second

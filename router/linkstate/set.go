@@ -2,8 +2,8 @@ package linkstate
 
 import "math/bits"
 
-// A Set is a bit set of router indexes (Node.Index). The engine never modifies a set that it has handed out, so any goroutine may
-// keep and read it.
+// A Set is a bit set of router indexes (Node.Index). The engine never modifies a set that it has
+// handed out, so any goroutine may keep and read it.
 type Set []uint64
 
 // Has reports whether index i is in s.

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// expireNodes is the first step of the topology tick (IR 2.10). It drops silent neighbours, aged or regressed state, and the
-// records of routers that no link state mentions.
+// expireNodes is the first step of the topology tick (IR 2.10). It drops silent neighbours, aged or
+// regressed state, and the records of routers that no link state mentions.
 func (e *Engine) expireNodes() {
 	var gone []*node
 	for _, n := range e.nodes {
@@ -40,8 +40,9 @@ func (e *Engine) scheduleCompute() {
 	}
 }
 
-// commitChanges gives this router's link state a new sequence number if it has changed, and recomputes the paths (IR 2.10 steps 2
-// to 4). It reports whether the link state changed and must be advertised.
+// commitChanges gives this router's link state a new sequence number if it has changed, and
+// recomputes the paths (IR 2.10 steps 2 to 4). It reports whether the link state changed and must
+// be advertised.
 func (e *Engine) commitChanges() (advertise bool) {
 	if e.ownChanged {
 		e.ownChanged, advertise = false, true
@@ -54,8 +55,9 @@ func (e *Engine) commitChanges() (advertise bool) {
 	return advertise
 }
 
-// computePaths recomputes the paths if any link state has changed, and reports whether it did. It then also enters flux mode and
-// reports the changed routes. 1.19 computes only at a tick, so each hop of a new topology costs it a second or two.
+// computePaths recomputes the paths if any link state has changed, and reports whether it did. It
+// then also enters flux mode and reports the changed routes. 1.19 computes only at a tick, so each
+// hop of a new topology costs it a second or two.
 func (e *Engine) computePaths() bool {
 	e.computeAt = time.Time{}
 	if !e.recompute {
@@ -73,8 +75,8 @@ func (e *Engine) computePaths() bool {
 	return true
 }
 
-// copyPathsToNodes stores the computed paths in the node records and logs them. An unreachable router is withdrawn. 1.19 keeps its
-// old path, which can only cause loops (IR 9.3).
+// copyPathsToNodes stores the computed paths in the node records and logs them. An unreachable
+// router is withdrawn. 1.19 keeps its old path, which can only cause loops (IR 9.3).
 func (e *Engine) copyPathsToNodes() {
 	e.radius = e.paths.radius
 	for _, n := range e.nodes {
@@ -111,8 +113,9 @@ func (e *Engine) copyPathsToNodes() {
 	e.logPaths()
 }
 
-// logPaths writes the four lines in which 1.19 logs its computation. They are abbreviated in networks larger than 1.19 supports.
-// The line with the reachable routers and their costs, which log readers look for, is at level info when it has changed (CFG G15).
+// logPaths writes the four lines in which 1.19 logs its computation. They are abbreviated in
+// networks larger than 1.19 supports. The line with the reachable routers and their costs, which
+// log readers look for, is at level info when it has changed (CFG G15).
 func (e *Engine) logPaths() {
 	if !e.enabled(ModuleLS, Info) {
 		return
@@ -148,8 +151,8 @@ func (e *Engine) logPaths() {
 	e.logf(ModuleLS, Debug, "Computed radius: %d", e.radius)
 }
 
-// reportRoutes emits RoutesChanged if the radius or any routes differ from those last reported. It resets the request backoff of a
-// router whose outgoing link or cost has changed.
+// reportRoutes emits RoutesChanged if the radius or any routes differ from those last reported. It
+// resets the request backoff of a router whose outgoing link or cost has changed.
 func (e *Engine) reportRoutes() {
 	var changed []Node
 	for _, n := range e.nodes {
@@ -186,9 +189,10 @@ func sameSet(a, b Set) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
 }
 
-// sendRequests asks the reachable routers for the state that this router lacks (IR 2.10 step 5), and answers their deferred
-// requests. If an advertised sequence number is still missing, the request or its reply was lost on a path that was being replaced,
-// so it is repeated. 1.19 notices only at the next advertisement.
+// sendRequests asks the reachable routers for the state that this router lacks (IR 2.10 step 5),
+// and answers their deferred requests. If an advertised sequence number is still missing, the
+// request or its reply was lost on a path that was being replaced, so it is repeated. 1.19 notices
+// only at the next advertisement.
 func (e *Engine) sendRequests() {
 	few := e.countAwaited() <= fewAwaited
 	for _, n := range e.nodes {
@@ -217,8 +221,8 @@ func (e *Engine) sendRequests() {
 	}
 }
 
-// inFlux reports whether the topology has changed recently, in which case advertisements are more frequent. Otherwise it ends flux
-// mode, and logs that once.
+// inFlux reports whether the topology has changed recently, in which case advertisements are more
+// frequent. Otherwise it ends flux mode, and logs that once.
 func (e *Engine) inFlux() bool {
 	if !e.lastChange.IsZero() && e.now.Sub(e.lastChange) <= 2*e.cfg.RAIntervalFlux {
 		return true
@@ -230,15 +234,17 @@ func (e *Engine) inFlux() bool {
 	return false
 }
 
-// SetEager makes the engine request a router's addresses as soon as it has that router's link state. Otherwise it waits for the
-// router's next advertisement, which can take several seconds.
+// SetEager makes the engine request a router's addresses as soon as it has that router's link
+// state. Otherwise it waits for the router's next advertisement, which can take several seconds.
 func (e *Engine) SetEager(eager bool) { e.eager = eager }
 
-// maxEagerRequests bounds the requests to a router that has no addresses, and therefore never answers a MAR.
+// maxEagerRequests bounds the requests to a router that has no addresses, and therefore never
+// answers a MAR.
 const maxEagerRequests = 4
 
-// requestEagerly marks the state that n has not sent yet as needed, about once a tick. A request or its answer is often lost while
-// the routers between still compute their paths. The addresses are requested only after an LSU has shown that n knows this router.
+// requestEagerly marks the state that n has not sent yet as needed, about once a tick. A request or
+// its answer is often lost while the routers between still compute their paths. The addresses are
+// requested only after an LSU has shown that n knows this router.
 func (e *Engine) requestEagerly(n *node) {
 	switch {
 	case n.eagerRequests == maxEagerRequests || n.mobileSeq > 0:
@@ -251,8 +257,8 @@ func (e *Engine) requestEagerly(n *node) {
 	}
 }
 
-// Synchronized reports whether the paths are up to date, and every reachable router has advertised itself and has sent the link
-// state and the addresses that it advertised.
+// Synchronized reports whether the paths are up to date, and every reachable router has advertised
+// itself and has sent the link state and the addresses that it advertised.
 func (e *Engine) Synchronized() bool {
 	return !e.recompute && !slices.ContainsFunc(e.nodes, func(n *node) bool {
 		return n.outLink() != 0 && (len(n.ras) == 0 || n.lsSeq < max(1, n.raLSSeq) || n.mobileSeq < n.raMobileSeq)

@@ -5,12 +5,14 @@ import (
 	"slices"
 )
 
-// transitPenalty is added to the advertised cost of each link of a router that is about to stop. Costs are directional, so paths
-// that end at the router keep their cost, and a path through it is still used if there is no other. OSPF's stub routers do the same.
+// transitPenalty is added to the advertised cost of each link of a router that is about to stop.
+// Costs are directional, so paths that end at the router keep their cost, and a path through it is
+// still used if there is no other. OSPF's stub routers do the same.
 const transitPenalty = 1 << 20
 
-// avoidTransit raises the advertised link costs by transitPenalty and announces them at once. The router's own paths keep the real
-// costs, so it still forwards the messages of routers that have not received the change.
+// avoidTransit raises the advertised link costs by transitPenalty and announces them at once. The
+// router's own paths keep the real costs, so it still forwards the messages of routers that have
+// not received the change.
 func (e *Engine) avoidTransit() {
 	e.noTransit, e.ownChanged = true, true
 	e.commitChanges()

@@ -1,5 +1,6 @@
-// Package boltpage verifies a bbolt file, and reads the pages of a damaged one. bbolt itself trusts its pages and panics or loops on bad
-// ones. This reader checks every offset, reports what it has to skip, and never writes.
+// Package boltpage verifies a bbolt file, and reads the pages of a damaged one. bbolt itself trusts
+// its pages and panics or loops on bad ones. This reader checks every offset, reports what it has
+// to skip, and never writes.
 package boltpage
 
 import (
@@ -60,7 +61,8 @@ type Bucket struct {
 	inline *node
 }
 
-// Roots returns the root buckets of the intact meta pages, the newest first. An undamaged file has two.
+// Roots returns the root buckets of the intact meta pages, the newest first. An undamaged file has
+// two.
 func (f File) Roots() (roots []Bucket) {
 	var metas [][]byte
 	for id := range int64(2) {
@@ -157,8 +159,8 @@ func (f File) readNode(id uint64) *node {
 	return n
 }
 
-// Walk passes the items of a bucket to visit, in order. It calls hole in place of each part that it cannot read, with the
-// first key of that part, or nil if that is unknown.
+// Walk passes the items of a bucket to visit, in order. It calls hole in place of each part that it
+// cannot read, with the first key of that part, or nil if that is unknown.
 func (f File) Walk(b Bucket, visit func(Item), hole func(first []byte)) {
 	w := walker{f, visit, hole, map[uint64]bool{}}
 	if b.inline != nil {
@@ -231,7 +233,8 @@ func (w *walker) walkLeaf(n *node) {
 	}
 }
 
-// Scan passes the items of every leaf in the file to visit, including those of inline buckets and of freed pages.
+// Scan passes the items of every leaf in the file to visit, including those of inline buckets and
+// of freed pages.
 func (f File) Scan(visit func(Item)) {
 	w := walker{hole: func([]byte) {}}
 	w.visit = func(item Item) {
@@ -248,7 +251,8 @@ func (f File) Scan(visit func(Item)) {
 	}
 }
 
-// FindRoots returns every page, freed or not, that is the root of a tree with a bucket of that name.
+// FindRoots returns every page, freed or not, that is the root of a tree with a bucket of that
+// name.
 func (f File) FindRoots(name []byte) (roots []Bucket) {
 	for id := range uint64(f.Size/pageSize + 1) {
 		if f.hasBucket(id, name) {

@@ -18,14 +18,15 @@ type Meta struct {
 	pageSize, root, pages uint64
 }
 
-// A Visitor is called with the name and sequence counter of each bucket. Its result is called with each item of that bucket, in no
-// particular order. The slices are valid only during the calls.
+// A Visitor is called with the name and sequence counter of each bucket. Its result is called with
+// each item of that bucket, in no particular order. The slices are valid only during the calls.
 type Visitor func(name []byte, sequence uint64) func(key, value []byte)
 
-// Verify checks everything about the file's structure that bbolt relies on, and passes its contents to visit. The error describes the
-// first damage. Buckets must not be nested.
+// Verify checks everything about the file's structure that bbolt relies on, and passes its contents
+// to visit. The error describes the first damage. Buckets must not be nested.
 //
-// It reads the trees level by level, and each level in the order of the file, so that the disk sees sequential reads.
+// It reads the trees level by level, and each level in the order of the file, so that the disk sees
+// sequential reads.
 func (f File) Verify(visit Visitor) (Meta, error) {
 	meta, err := f.newestMeta()
 	if err != nil {
@@ -45,7 +46,8 @@ func (f File) Verify(visit Visitor) (Meta, error) {
 	return meta, nil
 }
 
-// newestMeta returns the intact meta page with the highest transaction id. It fails if there is none, or if the file is too short for it.
+// newestMeta returns the intact meta page with the highest transaction id. It fails if there is
+// none, or if the file is too short for it.
 func (f File) newestMeta() (newest Meta, err error) {
 	intact := 0
 	for _, first := range []bool{true, false} {
@@ -87,7 +89,8 @@ type reference struct {
 	index  int // the page's position among the children of parent
 }
 
-// bounds returns the key that the page must start with, and the limit of its keys. Both are nil for a root.
+// bounds returns the key that the page must start with, and the limit of its keys. Both are nil for
+// a root.
 func (r reference) bounds() (first, limit []byte) {
 	n := r.parent.node
 	if n == nil {
@@ -112,7 +115,8 @@ type verifier struct {
 	windowAt int64
 }
 
-// windowSize is the length of a read. Gaps up to this size are read too, so that the kernel recognizes sequential access.
+// windowSize is the length of a read. Gaps up to this size are read too, so that the kernel
+// recognizes sequential access.
 const windowSize = 1 << 20
 
 // read returns size bytes of the file. They are valid until the next call.
@@ -172,8 +176,9 @@ func (v *verifier) checkPage(r reference) error {
 	return nil
 }
 
-// checkElements checks that the keys and values follow each other without a gap, and that the keys ascend from first to below limit.
-// bbolt finds a node in its parent by its first key, so the two must be equal.
+// checkElements checks that the keys and values follow each other without a gap, and that the keys
+// ascend from first to below limit. bbolt finds a node in its parent by its first key, so the two
+// must be equal.
 func (n *node) checkElements(first, limit []byte) error {
 	count, ok := n.count()
 	isLeaf := n.flags() == leafPage
@@ -204,7 +209,8 @@ func (n *node) checkElements(first, limit []byte) error {
 	return nil
 }
 
-// visitLeaf passes the items of a checked leaf to visit. If that is nil, the items are buckets, which it opens.
+// visitLeaf passes the items of a checked leaf to visit. If that is nil, the items are buckets,
+// which it opens.
 func (v *verifier) visitLeaf(n *node, visit func(key, value []byte)) error {
 	count, _ := n.count()
 	for i := range count {

@@ -1,4 +1,5 @@
-// Package clock gives the members of a cluster a common time: the median of their wall clocks (QUEUE 13.6).
+// Package clock gives the members of a cluster a common time: the median of their wall clocks
+// (QUEUE 13.6).
 package clock
 
 import (
@@ -10,8 +11,8 @@ import (
 	"time"
 )
 
-// A reading bounds what a member's clock showed at Median.start, in Unix nanoseconds. It advances with the monotonic clock, so a step of
-// the local wall clock does not move it.
+// A reading bounds what a member's clock showed at Median.start, in Unix nanoseconds. It advances
+// with the monotonic clock, so a step of the local wall clock does not move it.
 type reading struct{ low, high int64 }
 
 // unbounded agrees with any local time. Sums with it do not overflow.
@@ -40,7 +41,8 @@ func New(self string, wall func() time.Time) *Median {
 	return m
 }
 
-// At converts a result of time.Now to the common time. That is exactly the local time while no measurement contradicts it.
+// At converts a result of time.Now to the common time. That is exactly the local time while no
+// measurement contradicts it.
 func (m *Median) At(now time.Time) time.Time { return m.clamp(now, m.bounds.Load()) }
 
 func (m *Median) clamp(now time.Time, bounds *reading) time.Time {
@@ -55,7 +57,8 @@ func (m *Median) Skew() time.Duration {
 	return m.wall(now).Sub(m.clamp(now, m.agreed.Load()))
 }
 
-// Report returns the present time of each known clock in Unix nanoseconds, for another member's [Median.Learn].
+// Report returns the present time of each known clock in Unix nanoseconds, for another member's
+// [Median.Learn].
 func (m *Median) Report() map[string]int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()

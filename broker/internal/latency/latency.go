@@ -18,7 +18,8 @@ func (l *Histogram) Add(d time.Duration) {
 	l[min(4*log+int(us>>(log-2)&3), len(l)-1)]++
 }
 
-// Quantile returns the upper bound of the bucket that contains the quantile q (0 to 1), or 0 if the histogram is empty.
+// Quantile returns the upper bound of the bucket that contains the quantile q (0 to 1), or 0 if the
+// histogram is empty.
 func (l *Histogram) Quantile(q float64) time.Duration {
 	var total, sum uint64
 	for _, n := range l {
@@ -51,7 +52,8 @@ func (m *Meter) Add(d time.Duration) {
 	m.total += d
 }
 
-// Recent returns the median of the last five durations, which ignores a single stall. It is 0 before the first.
+// Recent returns the median of the last five durations, which ignores a single stall. It is 0
+// before the first.
 func (m *Meter) Recent() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -18,7 +18,8 @@ func isBrokerAnnotation(key []byte) bool {
 
 func isDeadLetterAnnotation(key []byte) bool { return strings.HasPrefix(string(key), deadLetterPrefix) }
 
-// An annotationWriter builds a map from encoded entries. It decodes no value, so its memory is proportional to their length.
+// An annotationWriter builds a map from encoded entries. It decodes no value, so its memory is
+// proportional to their length.
 type annotationWriter struct {
 	b     []byte
 	count uint32 // keys and values
@@ -62,7 +63,8 @@ func dropKeys(annotations amqp.Raw, drop func(name []byte) bool) amqp.Raw {
 	return w.finish()
 }
 
-// MergeAnnotations encodes the message annotations old, with those of an outcome added or replacing them (AMQP 1.0 part 3 §3.4.5).
+// MergeAnnotations encodes the message annotations old, with those of an outcome added or replacing
+// them (AMQP 1.0 part 3 §3.4.5).
 func MergeAnnotations(old, added amqp.Raw) []byte {
 	replaced := map[annotationKey]bool{} // clients control the size of both maps, so avoid a quadratic search
 	it, _ := amqp.IterMap(added)
@@ -78,7 +80,8 @@ func MergeAnnotations(old, added amqp.Raw) []byte {
 	return w.finish()
 }
 
-// An annotationKey is the same for equal keys, however they are encoded. Some clients send strings in place of symbols.
+// An annotationKey is the same for equal keys, however they are encoded. Some clients send strings
+// in place of symbols.
 type annotationKey struct {
 	name, encoded string
 	number        int64
@@ -96,8 +99,8 @@ func newAnnotationKey(key amqp.Raw) annotationKey {
 	return annotationKey{encoded: string(key)}
 }
 
-// withoutAnnotations returns a copy of a payload without its delivery annotations, and without the message annotations that drop
-// selects. The payload must have message annotations.
+// withoutAnnotations returns a copy of a payload without its delivery annotations, and without the
+// message annotations that drop selects. The payload must have message annotations.
 func withoutAnnotations(payload []byte, s *amqp.Sections, drop func(key []byte) bool) []byte {
 	var section []byte
 	if kept := dropKeys(s.MessageAnnotations.Value(payload), drop); kept != nil {
@@ -106,7 +109,8 @@ func withoutAnnotations(payload []byte, s *amqp.Sections, drop func(key []byte) 
 	return slices.Concat(payload[:s.Header.End], section, payload[max(s.Header.End, s.DeliveryAnnotations.End, s.MessageAnnotations.End):])
 }
 
-// ConsumerAnnotations returns those annotations of an outcome that a consumer may add, or nil if there are none.
+// ConsumerAnnotations returns those annotations of an outcome that a consumer may add, or nil if
+// there are none.
 func ConsumerAnnotations(given amqp.Raw) amqp.Raw { return dropKeys(given, isBrokerAnnotation) }
 
 // Annotations returns the encoded message annotations of a queued payload, or nil.
@@ -121,9 +125,10 @@ func annotationText(payload []byte, key amqp.Symbol) string {
 	return string(text)
 }
 
-// By default, releases can take a message to its dead-letter address, but only real failures can drop it (QUEUE 3.11). So a message records
-// how many of its failed deliveries were releases. The record is an added annotation, which every release of the broker stores and
-// replicates with the delivery count. Consumers do not get it.
+// By default, releases can take a message to its dead-letter address, but only real failures can
+// drop it (QUEUE 3.11). So a message records how many of its failed deliveries were releases. The
+// record is an added annotation, which every release of the broker stores and replicates with the
+// delivery count. Consumers do not get it.
 const releaseCountAnnotation = "x-opt-qd.releases"
 
 func isReleaseCount(key []byte) bool { return string(key) == releaseCountAnnotation }

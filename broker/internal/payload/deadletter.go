@@ -31,8 +31,8 @@ type DeadLetter struct {
 	Attempts            int64
 }
 
-// MarkDeadLetter turns a message into its dead letter. The annotations go into the payload, where they count towards maxSize and take
-// no memory once the message is on disk.
+// MarkDeadLetter turns a message into its dead letter. The annotations go into the payload, where
+// they count towards maxSize and take no memory once the message is on disk.
 func MarkDeadLetter(m *queue.Message, d DeadLetter) {
 	marks := amqp.Map{
 		{Key: amqp.Symbol(DeadLetterQueue), Value: d.From.Name},
@@ -56,7 +56,8 @@ func MarkDeadLetter(m *queue.Message, d DeadLetter) {
 	m.Annotations, m.Expires = nil, 0
 }
 
-// UnmarkDeadLetter is MarkDeadLetter for a message that must not grow. It removes the annotations of an earlier move, which are now wrong.
+// UnmarkDeadLetter is MarkDeadLetter for a message that must not grow. It removes the annotations
+// of an earlier move, which are now wrong.
 func UnmarkDeadLetter(m *queue.Message) {
 	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
 	m.Payload = withoutAnnotations(m.Payload, &s, isDeadLetterAnnotation)
@@ -64,7 +65,8 @@ func UnmarkDeadLetter(m *queue.Message) {
 	m.Annotations, m.Expires = nil, 0
 }
 
-// OriginOf returns the name of the queue that a dead letter has come from, or "" for any other payload.
+// OriginOf returns the name of the queue that a dead letter has come from, or "" for any other
+// payload.
 func OriginOf(payload []byte) string { return annotationText(payload, DeadLetterQueue) }
 
 // Replay turns a dead letter back into the original message, as if it were sent again: without
@@ -88,8 +90,9 @@ func Replay(m *queue.Message, toWildcard bool) {
 // left before may continue the loop. The copies in the other subscriptions are "repeats"
 // (QUEUE 7.14).
 
-// deadLetterPath is the message annotation with the topics that a dead letter has passed, each followed by the subscription that it has left.
-// After a return, it ends with returnMark and that subscription.
+// deadLetterPath is the message annotation with the topics that a dead letter has passed, each
+// followed by the subscription that it has left. After a return, it ends with returnMark and that
+// subscription.
 const deadLetterPath = deadLetterPrefix + "path"
 
 const (
@@ -144,7 +147,8 @@ func extendPath(m *queue.Message, from string) []string {
 	return path
 }
 
-// EnterTopic adds a topic to the path of a dead letter. takers has the subscriptions that want it, and name returns the name of one.
+// EnterTopic adds a topic to the path of a dead letter. takers has the subscriptions that want it,
+// and name returns the name of one.
 func EnterTopic[S any](letter *queue.Message, topic string, takers []S, name func(S) string) {
 	path, step := pathOf(letter.Payload), pathStep(topic)
 	for i := 0; i+1 < len(path); i += 2 {

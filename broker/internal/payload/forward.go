@@ -10,7 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// forwardPath is the message annotation with the addresses that a message has been forwarded from and to, 8 bytes each (QUEUE 14.6).
+// forwardPath is the message annotation with the addresses that a message has been forwarded from
+// and to, 8 bytes each (QUEUE 14.6).
 const forwardPath = "x-opt-qd.forwarded"
 
 const (
@@ -57,7 +58,8 @@ func ExtendForwardPath(m *queue.Message, path []byte, hops ...uint64) {
 	m.Size = uint32(len(m.Payload))
 }
 
-// CheckForwardPath returns why a queued payload must not be forwarded to the address of a hop, or nil.
+// CheckForwardPath returns why a queued payload must not be forwarded to the address of a hop, or
+// nil.
 func CheckForwardPath(payload []byte, hop uint64) *amqp.Error {
 	switch path := ForwardPath(payload); {
 	case hasHop(path, hop):

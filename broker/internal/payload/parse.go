@@ -12,9 +12,10 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Parse overwrites m from an encoded message that arrives at now, in Unix milliseconds. It drops the delivery annotations,
-// which are meant for this hop only, and the annotations of its origin. If own is set, it may keep and modify payload; otherwise it
-// copies it. With duplicates, it also computes the id for duplicate detection.
+// Parse overwrites m from an encoded message that arrives at now, in Unix milliseconds. It drops
+// the delivery annotations, which are meant for this hop only, and the annotations of its origin.
+// If own is set, it may keep and modify payload; otherwise it copies it. With duplicates, it also
+// computes the id for duplicate detection.
 func Parse(m *queue.Message, payload []byte, own bool, now int64, duplicates bool) error {
 	depth := amqp.DepthProperties
 	if duplicates {
@@ -73,8 +74,8 @@ func Parse(m *queue.Message, payload []byte, own bool, now int64, duplicates boo
 	return nil
 }
 
-// parseProperties updates m from an encoded properties list: Expires if absolute-expiry-time is earlier, Lacks if there is a
-// group-id, and, with duplicates, Duplicate from message-id.
+// parseProperties updates m from an encoded properties list: Expires if absolute-expiry-time is
+// earlier, Lacks if there is a group-id, and, with duplicates, Duplicate from message-id.
 func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) error {
 	it, err := amqp.IterList(properties)
 	if err != nil {
@@ -99,7 +100,8 @@ func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) err
 	return nil
 }
 
-// GroupOf returns the hash of the payload's group-id, or 0 if it has none or is malformed. It is the [queue.State.GroupOf] of brokers.
+// GroupOf returns the hash of the payload's group-id, or 0 if it has none or is malformed. It is
+// the [queue.State.GroupOf] of brokers.
 func GroupOf(payload []byte) uint64 {
 	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 	if err != nil {
@@ -108,7 +110,8 @@ func GroupOf(payload []byte) uint64 {
 	return queuelink.HashGroup(s.GroupID(payload))
 }
 
-// ClosesGroup reports whether a payload has the highest group-sequence, which is how JMS sends a JMSXGroupSeq of -1.
+// ClosesGroup reports whether a payload has the highest group-sequence, which is how JMS sends a
+// JMSXGroupSeq of -1.
 func ClosesGroup(payload []byte) bool {
 	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 	if err != nil {
@@ -129,20 +132,22 @@ func ClosesGroup(payload []byte) bool {
 // duplicateProperty is the application property that overrides message-id for duplicate detection.
 const duplicateProperty = "x-opt-qd-duplicate-id"
 
-// DuplicateID hashes a message id. The result is stored, so it must not change between releases, and the hash is cryptographic so
-// that clients cannot easily construct collisions. It is never 0.
+// DuplicateID hashes a message id. The result is stored, so it must not change between releases,
+// and the hash is cryptographic so that clients cannot easily construct collisions. It is never 0.
 func DuplicateID(id amqp.Raw) uint64 {
 	sum := sha256.Sum256(id)
 	return max(1, binary.BigEndian.Uint64(sum[:]))
 }
 
-// The message annotations by which a sender delays a message. If both are present, the time applies.
+// The message annotations by which a sender delays a message. If both are present, the time
+// applies.
 const (
 	DeliveryTime  = "x-opt-delivery-time"  // Unix milliseconds
 	DeliveryDelay = "x-opt-delivery-delay" // milliseconds after its arrival
 )
 
-// maxNumberSize is the length of the longest encoded integer, timestamp or double. A longer value may be costly to decode.
+// maxNumberSize is the length of the longest encoded integer, timestamp or double. A longer value
+// may be costly to decode.
 const maxNumberSize = 9
 
 // senderAnnotations is what the broker reads from the message annotations of a new message.
@@ -151,8 +156,9 @@ type senderAnnotations struct {
 	origin bool  // the annotations include DeadLetterQueue or forwardPath
 }
 
-// parseAnnotations reads the delivery time or delay, and the dead-letter origin, from a sender's message annotations. A delay
-// counts from now, in Unix milliseconds. It fails if the time or delay is not a number.
+// parseAnnotations reads the delivery time or delay, and the dead-letter origin, from a sender's
+// message annotations. A delay counts from now, in Unix milliseconds. It fails if the time or delay
+// is not a number.
 func parseAnnotations(annotations amqp.Raw, now int64) (a senderAnnotations, err error) {
 	if annotations == nil {
 		return a, nil
@@ -179,8 +185,8 @@ func parseAnnotations(annotations amqp.Raw, now int64) (a senderAnnotations, err
 	return a, err
 }
 
-// parseMilliseconds reads a timestamp, or a number of any type, since JavaScript clients cannot easily choose one. A negative number
-// counts as 0.
+// parseMilliseconds reads a timestamp, or a number of any type, since JavaScript clients cannot
+// easily choose one. A negative number counts as 0.
 func parseMilliseconds(name string, value amqp.Raw) (int64, error) {
 	const latest = 1 << 52 // a float64 holds this exactly, and adding a TTL cannot overflow
 	var v any
@@ -218,8 +224,8 @@ const (
 	fieldTo            = 2
 )
 
-// expiryTime returns an absolute-expiry-time in Unix milliseconds, or 0 for none. Clients write 0 (Proton before 0.21) or a
-// negative time (.NET's unset date) for a message that does not expire.
+// expiryTime returns an absolute-expiry-time in Unix milliseconds, or 0 for none. Clients write 0
+// (Proton before 0.21) or a negative time (.NET's unset date) for a message that does not expire.
 func expiryTime(field amqp.Raw) int64 {
 	if field.IsNull() {
 		return 0
@@ -229,8 +235,9 @@ func expiryTime(field amqp.Raw) int64 {
 	return max(0, int64(t))
 }
 
-// ValueOf is the [queue.State.ValueOf] of brokers. Clients choose different encodings for one value, so a string equals a symbol, and
-// integers are equal whatever their types. The hash is cryptographic, because a collision would lose a message.
+// ValueOf is the [queue.State.ValueOf] of brokers. Clients choose different encodings for one
+// value, so a string equals a symbol, and integers are equal whatever their types. The hash is
+// cryptographic, because a collision would lose a message.
 func ValueOf(payload []byte, d *queue.Definition) queue.Value {
 	s, err := amqp.WalkMessage(payload, amqp.DepthApplicationProperties, true)
 	if err != nil {

@@ -8,14 +8,16 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// ShownDeliveryCount returns the delivery-count that a consumer sees. It is the only mark of a redelivery that all libraries show.
+// ShownDeliveryCount returns the delivery-count that a consumer sees. It is the only mark of a
+// redelivery that all libraries show.
 func ShownDeliveryCount(m *queue.Message) uint32 {
 	return uint32(min(uint64(m.DeliveryCount)+uint64(m.Suspect), math.MaxUint32))
 }
 
-// DeliveryParts returns the bytes of a message to deliver, in three consecutive parts, which may be empty or share m.Payload. They
-// are the bytes that arrived, except for a header, annotations or expiry time that have changed since. The ttl is reduced to the
-// time left at now, in Unix milliseconds.
+// DeliveryParts returns the bytes of a message to deliver, in three consecutive parts, which may be
+// empty or share m.Payload. They are the bytes that arrived, except for a header, annotations or
+// expiry time that have changed since. The ttl is reduced to the time left at now, in Unix
+// milliseconds.
 func DeliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	p[0] = m.Payload
 	count := ShownDeliveryCount(m)
@@ -64,8 +66,9 @@ func DeliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	return p
 }
 
-// Rewrite replaces m.Payload with the bytes that a consumer would get: with the given annotations added, with the delivery
-// count in the header, and without an expiry time. It is only for a message that does not expire.
+// Rewrite replaces m.Payload with the bytes that a consumer would get: with the given annotations
+// added, with the delivery count in the header, and without an expiry time. It is only for a
+// message that does not expire.
 func Rewrite(m *queue.Message, annotations []byte) {
 	p := DeliveryParts(&queue.Message{Payload: m.Payload, DeliveryCount: m.DeliveryCount, Returned: true, Annotations: annotations}, 0)
 	m.Payload = slices.Concat(p[:]...)
@@ -73,11 +76,12 @@ func Rewrite(m *queue.Message, annotations []byte) {
 	m.Lacks |= queue.ExpiryFields
 }
 
-// topicAnnotation is the message annotation that tells a wildcard subscriber the topic of a message.
+// topicAnnotation is the message annotation that tells a wildcard subscriber the topic of a
+// message.
 const topicAnnotation amqp.Symbol = "x-opt-topic"
 
-// WithTopic returns a copy of a queued payload with topicAnnotation. It also sets the property to if that is missing, because JMS shows
-// no annotations.
+// WithTopic returns a copy of a queued payload with topicAnnotation. It also sets the property to
+// if that is missing, because JMS shows no annotations.
 func WithTopic(payload []byte, topic string) []byte {
 	s, _ := amqp.WalkMessage(payload, amqp.DepthProperties, true) // Parse has checked it
 	b, rest := startWithAnnotation(payload, &s, topicAnnotation, topic, len(topic))
@@ -118,14 +122,16 @@ func listField(payload []byte, section amqp.Range, index int) amqp.Raw {
 	return v
 }
 
-// statesExpiry reports whether a payload has a ttl, and whether it has an absolute-expiry-time. If its message does not
-// expire, it was dead-lettered or has expired in another queue. Those fields are then left out on delivery, because
-// clients such as Qpid JMS discard a message that looks expired.
+// statesExpiry reports whether a payload has a ttl, and whether it has an absolute-expiry-time. If
+// its message does not expire, it was dead-lettered or has expired in another queue. Those fields
+// are then left out on delivery, because clients such as Qpid JMS discard a message that looks
+// expired.
 func statesExpiry(payload []byte, s *amqp.Sections) (ttl, absolute bool) {
 	return !listField(payload, s.Header, fieldTTL).IsNull(), expiryTime(listField(payload, s.Properties, fieldExpiryTime)) != 0
 }
 
-// appendWithField appends a properties section in which one field has a new value. The others keep their encoding. properties may be nil.
+// appendWithField appends a properties section in which one field has a new value. The others keep
+// their encoding. properties may be nil.
 func appendWithField(b []byte, properties amqp.Raw, field int, value any) []byte {
 	var fields amqp.List
 	it, _ := amqp.IterList(properties)

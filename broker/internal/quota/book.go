@@ -31,7 +31,8 @@ func (u Usage) plus(v Usage) Usage {
 // Negated returns the usage that undoes u.
 func (u Usage) Negated() Usage { return Usage{-u.Memory, -u.Disk, -u.Queues} }
 
-// A Book holds a broker's limits and the usage that counts against them. The zero value has no usage, and needs [Book.SetLimits].
+// A Book holds a broker's limits and the usage that counts against them. The zero value has no
+// usage, and needs [Book.SetLimits].
 type Book struct {
 	limits         Limits
 	total          Usage
@@ -94,7 +95,8 @@ func (b *Book) All() iter.Seq2[string, Usage] {
 	}
 }
 
-// Add adds usage that has no account to the user, its tenant and the broker. The caller must undo it.
+// Add adds usage that has no account to the user, its tenant and the broker. The caller must undo
+// it.
 func (b *Book) Add(user string, more Usage) {
 	b.total = b.total.plus(more)
 	b.users.add(user, more)
@@ -108,8 +110,9 @@ func (b *Book) tenantOf(user string) (string, Usage) {
 	return tenant, b.tenants.of(tenant)
 }
 
-// An Account is the memory, in bytes, of one client. A direct connection has one. The router's connection carries many clients, so each
-// of its links and each client with transactions has its own. The zero value has no user yet.
+// An Account is the memory, in bytes, of one client. A direct connection has one. The router's
+// connection carries many clients, so each of its links and each client with transactions has its
+// own. The zero value has no user yet.
 type Account struct {
 	user    string
 	charged int64 // never negative
@@ -168,7 +171,8 @@ func (q *QueueAccount) Memory() Account { return q.memory }
 // Usage returns what the queue is charged.
 func (q *QueueAccount) Usage() Usage { return Usage{q.memory.charged, q.disk, 1} }
 
-// OpenQueue counts one more queue for a user, and returns its account. It checks no limit; see [Book.CheckQueue].
+// OpenQueue counts one more queue for a user, and returns its account. It checks no limit; see
+// [Book.CheckQueue].
 func (b *Book) OpenQueue(user string) QueueAccount {
 	b.Add(user, Usage{Queues: 1})
 	return QueueAccount{memory: NewAccount(user)}
@@ -189,7 +193,8 @@ func (b *Book) CloseQueue(q *QueueAccount) {
 	b.Add(q.User(), Usage{Queues: -1})
 }
 
-// A templateShare names the queues of a template that one tenant has, or with the tenant "" all of them.
+// A templateShare names the queues of a template that one tenant has, or with the tenant "" all of
+// them.
 type templateShare struct{ prefix, tenant string }
 
 // CountInTemplate adds delta queues of a user to those of the template with that prefix.

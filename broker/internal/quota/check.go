@@ -13,8 +13,9 @@ func refusal(format string, args ...any) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(format, args...)}
 }
 
-// A Headroom is how far a request may go beyond the point at which large accounts are refused. It keeps the other clients
-// of the same user working, and lets consumers attach and acknowledge when queues have taken all that they may.
+// A Headroom is how far a request may go beyond the point at which large accounts are refused. It
+// keeps the other clients of the same user working, and lets consumers attach and acknowledge when
+// queues have taken all that they may.
 type Headroom int64
 
 // The headrooms.
@@ -24,9 +25,10 @@ const (
 	ClientHeadroom                 // for a client with at most 1/32 of the limit
 )
 
-// CheckMemory returns why an account cannot have n more bytes, or nil. It has the headroom h while it is small.
-// Each step of headroom adds 1/8 to the quotas of the user and its tenant, and 1/16 of the limit to the 3/4 that large accounts may
-// fill. The last 1/8 is for users that use little, unless their tenant uses much.
+// CheckMemory returns why an account cannot have n more bytes, or nil. It has the headroom h while
+// it is small. Each step of headroom adds 1/8 to the quotas of the user and its tenant, and 1/16 of
+// the limit to the 3/4 that large accounts may fill. The last 1/8 is for users that use little,
+// unless their tenant uses much.
 func (b *Book) CheckMemory(h Headroom, a Account, n int64) *amqp.Error {
 	switch limit := b.limits.Memory; b.exceeded(h, a, n, 0) {
 	case userQuota:
@@ -84,7 +86,8 @@ func (b *Book) Usable(user string) int64 {
 	return min(cmp.Or(b.limits.UserMemory, limit/2), limit/4*3)
 }
 
-// HasSpareMemory reports whether an account can have n more bytes within half of what its user can have.
+// HasSpareMemory reports whether an account can have n more bytes within half of what its user can
+// have.
 func (b *Book) HasSpareMemory(a Account, n int64) bool {
 	return b.exceeded(NoHeadroom, a, n, b.Usable(a.user)/2) == withinLimits
 }
@@ -100,7 +103,8 @@ type diskQuota struct {
 // LimitsDisk reports whether there is a disk quota.
 func (b *Book) LimitsDisk() bool { return b.limits.UserDisk > 0 || b.limits.TenantDisk > 0 }
 
-// exceededDisk returns the quota of which a user would have less than reserve percent left with n more bytes.
+// exceededDisk returns the quota of which a user would have less than reserve percent left with n
+// more bytes.
 func (b *Book) exceededDisk(user string, n, reserve int64) (_ diskQuota, exceeded bool) {
 	if user == "" || !b.LimitsDisk() {
 		return diskQuota{}, false
@@ -124,7 +128,8 @@ func (d diskQuota) exceeded(n, reserve int64) bool {
 	return d.limit > 0 && d.used+n-d.limit > -(d.limit/100*reserve)
 }
 
-// CheckDisk returns why a user's queues cannot store n more bytes, or nil. holder says whose quota that is: "user" or "tenant".
+// CheckDisk returns why a user's queues cannot store n more bytes, or nil. holder says whose quota
+// that is: "user" or "tenant".
 func (b *Book) CheckDisk(user string, n int64) (holder string, _ *amqp.Error) {
 	d, exceeded := b.exceededDisk(user, n, 0)
 	if !exceeded || n == 0 {
@@ -137,7 +142,8 @@ func (b *Book) CheckDisk(user string, n int64) (holder string, _ *amqp.Error) {
 	return holder, refusal("the %s's quota of disk space is used up (%s: %d bytes); consume or purge stored messages", holder, d.setting(), d.limit)
 }
 
-// fitsDisk reports whether a user stores nothing more, or keeps reserve percent of its disk quotas with n more bytes.
+// fitsDisk reports whether a user stores nothing more, or keeps reserve percent of its disk quotas
+// with n more bytes.
 func (b *Book) fitsDisk(user string, n, reserve int64) bool {
 	_, exceeded := b.exceededDisk(user, n, reserve)
 	return !exceeded || n == 0
@@ -151,8 +157,8 @@ func (b *Book) HasSpareDisk(user string, n int64) bool { return b.fitsDisk(user,
 // Subscriptions that are at the quota before the commit get no copies.
 const commitExcess = 100
 
-// FitsCommit reports whether a commit may store n more bytes for a user. mayMiss says that they are for a subscription that misses
-// messages when it is full.
+// FitsCommit reports whether a commit may store n more bytes for a user. mayMiss says that they are
+// for a subscription that misses messages when it is full.
 func (b *Book) FitsCommit(user string, n int64, mayMiss bool) bool {
 	if mayMiss {
 		return b.fitsDisk(user, n, -commitExcess)
@@ -197,8 +203,9 @@ func (b *Book) CheckQueue(name, user string, t Template) *amqp.Error {
 	return b.CheckMemory(NoHeadroom, NewAccount(user), EmptyQueueSize(name))
 }
 
-// The users of a tenant share a second set of quotas. By default these follow the broker's limits: a tenant gets half once the broker has
-// served two tenants at a time. Until then it gets all but the last eighth, which lets another tenant start.
+// The users of a tenant share a second set of quotas. By default these follow the broker's limits:
+// a tenant gets half once the broker has served two tenants at a time. Until then it gets all but
+// the last eighth, which lets another tenant start.
 
 // tenantMemory returns a tenant's quota of memory. It does not subtract the last eighth of the
 // broker's memory, which Book.exceeded reserves.
@@ -212,7 +219,8 @@ func (b *Book) tenantMemory() int64 {
 	return math.MaxInt64
 }
 
-// tenantShareOf returns how many queues a tenant may have of a limit that all tenants share; 0 = no limit.
+// tenantShareOf returns how many queues a tenant may have of a limit that all tenants share; 0 = no
+// limit.
 func (b *Book) tenantShareOf(limit int) int {
 	if b.severalTenants {
 		return cmp.Or(b.limits.TenantQueues, limit-limit/2)
@@ -227,7 +235,8 @@ type queueBound struct {
 	setting    string
 }
 
-// queueBounds returns a tenant's share of the broker's queues, and of those of t if that is a catch-all template.
+// queueBounds returns a tenant's share of the broker's queues, and of those of t if that is a
+// catch-all template.
 func (b *Book) queueBounds(user string, t Template) (bounds [2]queueBound) {
 	tenant, used := b.tenantOf(user)
 	if tenant == "" {

@@ -6,8 +6,9 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// This file keeps all queues together within maxMemory by pausing senders (QUEUE 11). The memory of declared queues is in no account, so
-// it never makes the broker refuse a consumer, a commit or a dead letter.
+// This file keeps all queues together within maxMemory by pausing senders (QUEUE 11). The memory of
+// declared queues is in no account, so it never makes the broker refuse a consumer, a commit or a
+// dead letter.
 
 // Common is a snapshot of the memory that all queues and clients use together, in bytes. It decides
 // which queues pause their senders to stay within maxMemory.
@@ -32,11 +33,13 @@ func (c Common) IsScarce() bool { return c.declared > c.limit/8 && c.used > c.li
 // for each queue's minimum allowance.
 func (c Common) IsCritical() bool { return c.used > c.limit/8*7 }
 
-// allowance returns what each queue may always hold, so that messages keep flowing to consumers that keep up.
+// allowance returns what each queue may always hold, so that messages keep flowing to consumers
+// that keep up.
 func (c Common) allowance() int64 { return c.limit / 8 / int64(max(c.queues, 32)) }
 
-// Pauses reports whether a queue that holds size bytes must pause its senders. paused is its current state. midWork says that a client may
-// have to send in order to finish a transaction, or its work on a message.
+// Pauses reports whether a queue that holds size bytes must pause its senders. paused is its
+// current state. midWork says that a client may have to send in order to finish a transaction, or
+// its work on a message.
 func (c Common) Pauses(size int64, paused, midWork bool) bool {
 	if !c.IsScarce() || size <= c.allowance() {
 		return false
@@ -60,7 +63,8 @@ func (c Common) WithoutClients() Common {
 	return c
 }
 
-// Room returns the credit for messages of that size while memory is scarce: about a quarter of what is free.
+// Room returns the credit for messages of that size while memory is scarce: about a quarter of what
+// is free.
 func (c Common) Room(size int64) int64 { return max(1, max((c.limit-c.used)/4, c.allowance())/size) }
 
 // A Share is the memory of one declared queue.
@@ -72,7 +76,8 @@ func (b *Book) ResizeShare(s *Share, size int64) {
 	s.size = size
 }
 
-// Subscriptions to one topic with one selector share their payloads, so only the largest backlog among them takes memory (QUEUE 11.1).
+// Subscriptions to one topic with one selector share their payloads, so only the largest backlog
+// among them takes memory (QUEUE 11.1).
 
 const (
 	minSharedBacklog = 16 << 10 // bytes that count for each subscription, so that one which keeps up needs no bookkeeping

@@ -5,11 +5,13 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// deadLetterExcess is how far dead letters may take a tenant beyond a quota, in percent. It could otherwise have any amount of short
-// messages grow by long annotations, or of stored messages expire into memory.
+// deadLetterExcess is how far dead letters may take a tenant beyond a quota, in percent. It could
+// otherwise have any amount of short messages grow by long annotations, or of stored messages
+// expire into memory.
 const deadLetterExcess = 25
 
-// CheckExtraQueue returns an error if one more queue, with the given usage, would take a user's tenant too far beyond a quota.
+// CheckExtraQueue returns an error if one more queue, with the given usage, would take a user's
+// tenant too far beyond a quota.
 func (b *Book) CheckExtraQueue(user string, t Template, more Usage) *amqp.Error {
 	for _, bound := range b.queueBounds(user, t) {
 		leavesNone := bound.shared > 0 && bound.used >= max(bound.most, bound.shared-bound.shared/16) // too few queues would be left for another tenant to start
@@ -63,7 +65,8 @@ func (b *Book) CheckDeadLetter(q *QueueAccount, m Usage) *amqp.Error {
 	return nil
 }
 
-// CheckScarcity returns an error if large queues would be refused for the broker's limit with n more bytes of memory in use.
+// CheckScarcity returns an error if large queues would be refused for the broker's limit with n
+// more bytes of memory in use.
 func (b *Book) CheckScarcity(n int64) *amqp.Error {
 	if b.total.Memory+n <= b.limits.Memory/4*3 {
 		return nil
@@ -71,7 +74,8 @@ func (b *Book) CheckScarcity(n int64) *amqp.Error {
 	return refusal("three quarters of the broker's memory are in use (maxMemory: %d bytes)", b.limits.Memory)
 }
 
-// FitsDeadLetter is [Book.Fits] for a subscription's copy of a dead letter, which may exceed each limit by deadLetterExcess.
+// FitsDeadLetter is [Book.Fits] for a subscription's copy of a dead letter, which may exceed each
+// limit by deadLetterExcess.
 func (b *Book) FitsDeadLetter(q *QueueAccount, m Usage) bool {
 	excess := b.Usable(q.User()) / 100 * deadLetterExcess
 	return b.fitsDisk(q.User(), m.Disk, -deadLetterExcess) && b.exceeded(QueueHeadroom, q.memory, m.Memory, -excess) == withinLimits

@@ -1,8 +1,10 @@
-// Package quota counts the memory, disk space and queues that a broker's clients use, and decides what they may add.
+// Package quota counts the memory, disk space and queues that a broker's clients use, and decides
+// what they may add.
 //
-// A [Book] has the sums for each user, each tenant and the broker. They change through an [Account], which has the memory of one client or
-// link, and through a [QueueAccount], which has a queue that a client has created. Checking and charging are separate, because some
-// memory must be kept even beyond a limit.
+// A [Book] has the sums for each user, each tenant and the broker. They change through an
+// [Account], which has the memory of one client or link, and through a [QueueAccount], which has a
+// queue that a client has created. Checking and charging are separate, because some memory must be
+// kept even beyond a limit.
 //
 // The limits are graded, so that a client which has reached one can still do what frees memory:
 //

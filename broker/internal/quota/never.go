@@ -5,8 +5,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// The code that applies a limit to a message says in its refusal whether the message would exceed it with nothing else charged. A queue
-// that forwards waits after any other refusal (QUEUE 14.5).
+// The code that applies a limit to a message says in its refusal whether the message would exceed
+// it with nothing else charged. A queue that forwards waits after any other refusal (QUEUE 14.5).
 
 const infoTooLarge amqp.Symbol = "too-large"
 

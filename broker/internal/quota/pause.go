@@ -48,8 +48,9 @@ type Publish struct {
 	Backlog   bool   // one of the user's matching subscriptions has messages
 }
 
-// MayWait reports whether a message should wait for a subscription that has no space to spare for it. The message is refused instead if
-// it could wait forever: because its copies alone exceed the limit, or because parked messages may be what takes the memory.
+// MayWait reports whether a message should wait for a subscription that has no space to spare for
+// it. The message is refused instead if it could wait forever: because its copies alone exceed the
+// limit, or because parked messages may be what takes the memory.
 func (b *Book) MayWait(q *QueueAccount, p Publish) bool {
 	user := q.User()
 	usable := b.Usable(user)

@@ -16,7 +16,8 @@ import (
 // formatVersion covers the header and the segments. Version 1 was a bbolt file.
 const formatVersion = 2
 
-// The header file holds two copies of the header, each in a slot of its own. All versions keep this layout:
+// The header file holds two copies of the header, each in a slot of its own. All versions keep this
+// layout:
 //
 //	magic 8, checksum of the rest of the slot 4, version 4   bytes, big-endian
 //	JSON, padded with zeros
@@ -44,7 +45,8 @@ type header struct {
 	Watermark uint64 `json:",omitempty"`
 }
 
-// write replaces both copies, one after the other. A crash can tear only one, and damage to either loses no vote.
+// write replaces both copies, one after the other. A crash can tear only one, and damage to either
+// loses no vote.
 func (h header) write(f *os.File) error {
 	text, err := json.Marshal(h)
 	if err != nil {

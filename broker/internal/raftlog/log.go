@@ -19,8 +19,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A Log is an open Raft log. It is safe for concurrent use, and reads do not wait for the disk writes of appends.
-// It does not store the Extensions and AppendedAt of entries.
+// A Log is an open Raft log. It is safe for concurrent use, and reads do not wait for the disk
+// writes of appends. It does not store the Extensions and AppendedAt of entries.
 type Log struct {
 	dir       string   // the directory of the segments
 	dirFile   *os.File // open, so that a sync needs no descriptor; nil if readOnly
@@ -97,7 +97,8 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	return l.Sync()
 }
 
-// Sync makes the entries durable that were appended before the call. Appends continue meanwhile. Once it has failed, it always fails.
+// Sync makes the entries durable that were appended before the call. Appends continue meanwhile.
+// Once it has failed, it always fails.
 func (l *Log) Sync() error {
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
@@ -119,7 +120,8 @@ func (l *Log) syncLocked() error {
 	return l.syncErr
 }
 
-// whileSynced calls change when all entries are durable, and no sync is running. The caller holds writing.
+// whileSynced calls change when all entries are durable, and no sync is running. The caller holds
+// writing.
 func (l *Log) whileSynced(change func() error) error {
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
@@ -129,8 +131,8 @@ func (l *Log) whileSynced(change func() error) error {
 	return change()
 }
 
-// Append writes entries, which can be read at once and are durable after the next [Log.Sync]. Entries that leave a gap follow a
-// snapshot, and replace the whole log.
+// Append writes entries, which can be read at once and are durable after the next [Log.Sync].
+// Entries that leave a gap follow a snapshot, and replace the whole log.
 func (l *Log) Append(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
@@ -155,7 +157,8 @@ func (l *Log) Append(entries []*raft.Log) error {
 	return l.append(s, entries)
 }
 
-// append writes entries to the last segment s, or to a new one if s is nil or full. Without a free file descriptor, s grows instead.
+// append writes entries to the last segment s, or to a new one if s is nil or full. Without a free
+// file descriptor, s grows instead.
 func (l *Log) append(s *segment, entries []*raft.Log) error {
 	if s == nil || s.end() >= SegmentSize {
 		err := l.whileSynced(func() error { return l.appendSegment(entries) }) // only the last segment may end in a torn write
@@ -189,7 +192,8 @@ func (l *Log) restartAt(index uint64) error {
 	return l.moveEnd(index, 0)
 }
 
-// moveEnd sets the range of entries that must exist, and invalidates the watermark. The caller holds writing, syncing and headerMu.
+// moveEnd sets the range of entries that must exist, and invalidates the watermark. The caller
+// holds writing, syncing and headerMu.
 func (l *Log) moveEnd(first, durable uint64) error {
 	err := l.setHeader(header{First: first, Durable: durable, Values: l.header.Values, Watermark: rand.Uint64() | 1})
 	l.id = l.header.Watermark
@@ -253,7 +257,8 @@ func (l *Log) deletePrefix(to uint64) error {
 	}
 	h := l.header
 	h.First = to + 1
-	// A full copy-on-write file system refuses even the header. Deleting segments is then the way to get space.
+	// A full copy-on-write file system refuses even the header. Deleting segments is then the way
+	// to get space.
 	if err := l.setHeader(h); err != nil && !diskio.IsNoSpace(err) {
 		return err
 	}
@@ -325,8 +330,8 @@ func (l *Log) SizeAfter(index uint64) (size int64) {
 	return size
 }
 
-// Excess returns the last entry of the segments that can be deleted while at least keep bytes and the last segment remain.
-// It returns 0 if there are none.
+// Excess returns the last entry of the segments that can be deleted while at least keep bytes and
+// the last segment remain. It returns 0 if there are none.
 func (l *Log) Excess(keep int64) uint64 {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -338,7 +343,8 @@ func (l *Log) Excess(keep int64) uint64 {
 	return 0
 }
 
-// Confirm records in the header which entries are durable. Unlike the watermark, that survives a power failure.
+// Confirm records in the header which entries are durable. Unlike the watermark, that survives a
+// power failure.
 func (l *Log) Confirm() error {
 	l.headerMu.Lock()
 	defer l.headerMu.Unlock()

@@ -32,8 +32,8 @@ func newLog(dir string, headerFile *os.File) *Log {
 	return &Log{dir: filepath.Join(dir, SegmentDir), headerFile: headerFile, out: bufio.NewWriterSize(nil, 64<<10)}
 }
 
-// Create replaces the log in dir by one that fill, if not nil, has written. Until Create has succeeded, log.db is unchanged,
-// even after a crash. The previous segments are deleted first.
+// Create replaces the log in dir by one that fill, if not nil, has written. Until Create has
+// succeeded, log.db is unchanged, even after a crash. The previous segments are deleted first.
 func Create(dir string, fill func(*Log) error) (err error) {
 	segments, temporary := filepath.Join(dir, SegmentDir), filepath.Join(dir, HeaderFile+".new")
 	if err := os.RemoveAll(segments); err != nil {
@@ -60,7 +60,8 @@ func Create(dir string, fill func(*Log) error) (err error) {
 	return diskio.SyncDir(dir)
 }
 
-// Open opens the log in dir and discards an interrupted write. The error is [os.ErrNotExist] if there is no log.
+// Open opens the log in dir and discards an interrupted write. The error is [os.ErrNotExist] if
+// there is no log.
 func Open(dir string) (*Log, error) { return open(dir, os.O_RDWR) }
 
 // OpenReadOnly is Open without creating or changing a file.

@@ -16,7 +16,8 @@ import (
 	"qdrouter/internal/files/diskio"
 )
 
-// SegmentSize is the length at which a segment is closed. An append is never split, so a segment can exceed it by one append.
+// SegmentSize is the length at which a segment is closed. An append is never split, so a segment
+// can exceed it by one append.
 const SegmentSize = 4 << 20
 
 // A record is an entry in a segment:
@@ -63,8 +64,8 @@ func segmentName(first uint64) string { return fmt.Sprintf("%020d.seg", first) }
 func (s *segment) next() uint64 { return s.first + uint64(len(s.bounds)) - 1 }
 func (s *segment) end() int64   { return s.bounds[len(s.bounds)-1] }
 
-// scan locates the entries, the first time that it is called. It stops at an invalid record, and at an entry after durable
-// whose data is invalid.
+// scan locates the entries, the first time that it is called. It stops at an invalid record, and at
+// an entry after durable whose data is invalid.
 func (s *segment) scan(durable uint64) {
 	s.scanned.Do(func() {
 		s.bounds = []int64{0}
@@ -120,10 +121,12 @@ func (s *segment) read(index uint64, l *raft.Log) error {
 
 func damagedAt(index uint64) error { return fmt.Errorf("%w at entry %d", ErrDamaged, index) }
 
-// padding is written ahead of small appends. The fdatasync of the following ones then has no file length to update.
+// padding is written ahead of small appends. The fdatasync of the following ones then has no file
+// length to update.
 var padding [256 << 10]byte
 
-// write puts entries behind the last one. It returns where each ends, and the new length of the file.
+// write puts entries behind the last one. It returns where each ends, and the new length of the
+// file.
 func (s *segment) write(out *bufio.Writer, entries []*raft.Log) (bounds []int64, size int64, err error) {
 	end := s.end()
 	out.Reset(io.NewOffsetWriter(s.file, end))

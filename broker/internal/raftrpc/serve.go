@@ -1,8 +1,9 @@
-// Package raftrpc answers the requests of a [raft.NetworkTransport]. That transport's own server reads a request only when it has
-// answered the previous one, so each costs a follower a sync. This one reads ahead, and merges the appends that wait (QUEUE 13.1).
+// Package raftrpc answers the requests of a [raft.NetworkTransport]. That transport's own server
+// reads a request only when it has answered the previous one, so each costs a follower a sync. This
+// one reads ahead, and merges the appends that wait (QUEUE 13.1).
 //
-// A request is one byte for its type and a MessagePack value, which the bytes of a snapshot may follow. An answer is two values: the
-// text of an error or "", and the response.
+// A request is one byte for its type and a MessagePack value, which the bytes of a snapshot may
+// follow. An answer is two values: the text of an error or "", and the response.
 package raftrpc
 
 import (
@@ -37,10 +38,12 @@ type call struct {
 	size     int
 }
 
-// Serve passes the requests of a connection to handle, one at a time and without a RespChan, until the connection ends. It closes c.
+// Serve passes the requests of a connection to handle, one at a time and without a RespChan, until
+// the connection ends. It closes c.
 //
-// The connection may be idle between requests, but a pause within one may last only for timeout. Raft does nothing else while it
-// reads a snapshot, so it would never vote to replace a leader that stalls while sending one.
+// The connection may be idle between requests, but a pause within one may last only for timeout.
+// Raft does nothing else while it reads a snapshot, so it would never vote to replace a leader that
+// stalls while sending one.
 func Serve(c net.Conn, timeout time.Duration, handle func(raft.RPC) raft.RPCResponse) (readErr error) {
 	waiting := make(chan *call, 1)
 	go func() {
@@ -73,8 +76,8 @@ func writeAnswers(encoder *codec.Encoder, answer raft.RPCResponse, count int) er
 	return nil
 }
 
-// readCalls is the only sender on waiting. It returns nil if the connection ends between two requests, or after the start of a
-// snapshot, which is the last request of its connection.
+// readCalls is the only sender on waiting. It returns nil if the connection ends between two
+// requests, or after the start of a snapshot, which is the last request of its connection.
 func readCalls(source *timedReader, waiting chan *call) error {
 	in := bufio.NewReaderSize(source, 256<<10)
 	decoder := codec.NewDecoder(in, new(codec.MsgpackHandle))
@@ -113,7 +116,8 @@ func readCalls(source *timedReader, waiting chan *call) error {
 	}
 }
 
-// merge adds next to c if their leader could have sent both as one request, and reports whether it did.
+// merge adds next to c if their leader could have sent both as one request, and reports whether it
+// did.
 func (c *call) merge(next *call) bool {
 	a, _ := c.rpc.Command.(*raft.AppendEntriesRequest)
 	b, _ := next.rpc.Command.(*raft.AppendEntriesRequest)

@@ -1,9 +1,10 @@
 // Package termindex finds the items that may want a message, without visiting the others.
 //
-// A term states that an attribute has a value, and a message has one term for each of its attributes. An item requires one term from each
-// of its clauses. The package knows nothing about attributes: the selector "a = 1 AND b IN (2, 3)" has the clauses {a=1} and {b=2, b=3},
-// and the pattern "events.*.eu" would have one for its first word and one for its third. The index may find too many items, so the
-// caller tests each.
+// A term states that an attribute has a value, and a message has one term for each of its
+// attributes. An item requires one term from each of its clauses. The package knows nothing about
+// attributes: the selector "a = 1 AND b IN (2, 3)" has the clauses {a=1} and {b=2, b=3}, and the
+// pattern "events.*.eu" would have one for its first word and one for its third. The index may find
+// too many items, so the caller tests each.
 package termindex
 
 import (
@@ -66,8 +67,8 @@ type listing[T any] struct {
 	position int
 }
 
-// Add adds an item. It uses the clause that the fewest items share so far, so "region = 'eu' AND device = 'd7'" is listed under its
-// device. An item without clauses is found for every message.
+// Add adds an item. It uses the clause that the fewest items share so far, so "region = 'eu' AND
+// device = 'd7'" is listed under its device. An item without clauses is found for every message.
 func (x *Index[T]) Add(item T, clauses []Clause) *Entry[T] {
 	best := Clause{always}
 	if len(clauses) > 0 {

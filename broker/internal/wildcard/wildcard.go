@@ -1,7 +1,9 @@
-// Package wildcard finds all the patterns that match a name. Patterns have the syntax of [address.Pattern].
+// Package wildcard finds all the patterns that match a name. Patterns have the syntax of
+// [address.Pattern].
 //
-// Clients choose the patterns, so the cost of one must not depend on its wildcards. A name has few words, and a set of positions in it
-// fits an integer. Testing a pattern therefore takes one step for each of its words, and never backtracks.
+// Clients choose the patterns, so the cost of one must not depend on its wildcards. A name has few
+// words, and a set of positions in it fits an integer. Testing a pattern therefore takes one step
+// for each of its words, and never backtracks.
 package wildcard
 
 import (
@@ -73,8 +75,8 @@ func (x *Index[T]) Add(p address.Pattern, item T) (remove func()) {
 	}
 }
 
-// Find appends to found the items whose patterns match a name of at most [MaxWords], once each. tested is the number of patterns that it
-// has compared.
+// Find appends to found the items whose patterns match a name of at most [MaxWords], once each.
+// tested is the number of patterns that it has compared.
 func (x *Index[T]) Find(found []T, name string) (_ []T, tested int) {
 	texts := address.Pattern(name).Tokens()
 	for i, text := range texts {
@@ -94,7 +96,8 @@ func (x *Index[T]) Find(found []T, name string) (_ []T, tested int) {
 	return found, len(candidates)
 }
 
-// Count returns the number of patterns that Find would compare with a name. Its cost does not depend on that number.
+// Count returns the number of patterns that Find would compare with a name. Its cost does not
+// depend on that number.
 func (x *Index[T]) Count(name string) int {
 	return x.entries.Count(x.termsOf(address.Pattern(name).Tokens()))
 }

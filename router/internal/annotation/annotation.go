@@ -1,4 +1,5 @@
-// Package annotation reads and writes the message annotations that routers add to a message (RT F80).
+// Package annotation reads and writes the message annotations that routers add to a message
+// (RT F80).
 package annotation
 
 import (
@@ -24,8 +25,8 @@ const (
 	KeyUplink    = "x-opt-qd.uplink"    // the mark by which an edge router recognizes its own multicast (EDGE 3.11)
 )
 
-// A Section is the parsed message-annotations section of a message: the user's entries and the routers'. Its slices alias the
-// message.
+// A Section is the parsed message-annotations section of a message: the user's entries and the
+// routers'. Its slices alias the message.
 type Section struct {
 	encoded          amqp.Raw // the encoded map; nil if the message has no such section
 	UserEntries      int      // number of the user's entries
@@ -48,8 +49,9 @@ func invalidAnnotations(text string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: text}
 }
 
-// Parse reads an annotations map into n, which must be zero. It returns an amqp:invalid-field error if the map, or its to, ingress
-// or trace entry, is malformed. With strip, it only notes that router entries are present, without reading them (RT F81).
+// Parse reads an annotations map into n, which must be zero. It returns an amqp:invalid-field error
+// if the map, or its to, ingress or trace entry, is malformed. With strip, it only notes that
+// router entries are present, without reading them (RT F81).
 func (n *Section) Parse(section amqp.Raw, strip bool) *amqp.Error {
 	n.encoded = section
 	it, err := amqp.IterMap(section)
@@ -120,8 +122,8 @@ func (n *Section) Parse(section amqp.Raw, strip bool) *amqp.Error {
 	}
 }
 
-// isRouterKey reports whether an entry belongs to the routers. Other keys with the prefix are the user's. The class key and the
-// bare prefix are obsolete (RT F82).
+// isRouterKey reports whether an entry belongs to the routers. Other keys with the prefix are the
+// user's. The class key and the bare prefix are obsolete (RT F82).
 func isRouterKey(key []byte) bool {
 	if len(key) < len(keyPrefix) || string(key[:len(keyPrefix)]) != keyPrefix {
 		return false
@@ -134,7 +136,8 @@ func isRouterKey(key []byte) bool {
 	return false
 }
 
-// SymbolText returns the bytes of an encoded symbol, or nil for any other type. A key of type string is always the user's (IR 5.3).
+// SymbolText returns the bytes of an encoded symbol, or nil for any other type. A key of type
+// string is always the user's (IR 5.3).
 func SymbolText(v amqp.Raw) []byte {
 	switch {
 	case len(v) >= 2 && v[0] == 0xa3:
@@ -178,7 +181,8 @@ func (n *Section) appendUser(b []byte) ([]byte, int) {
 	}
 }
 
-// AppendStripped appends the section without router entries. It appends nothing if there are no user entries (RT F81).
+// AppendStripped appends the section without router entries. It appends nothing if there are no
+// user entries (RT F81).
 func (n *Section) AppendStripped(b []byte) []byte {
 	if n.UserEntries == 0 {
 		return b
@@ -189,9 +193,10 @@ func (n *Section) AppendStripped(b []byte) []byte {
 	return amqp.EndMap(b, mark, count)
 }
 
-// AppendAnnotated appends the section with this router's entries (RT F80). to is the message's address and phase its phase number;
-// each is omitted if it is empty or 0. node is the router's "area/id", which is added to the trace and is the ingress unless there
-// is one. An empty node leaves ingress and trace to the next router (RT F84).
+// AppendAnnotated appends the section with this router's entries (RT F80). to is the message's
+// address and phase its phase number; each is omitted if it is empty or 0. node is the router's
+// "area/id", which is added to the trace and is the ingress unless there is one. An empty node
+// leaves ingress and trace to the next router (RT F84).
 func (n *Section) AppendAnnotated(b, to []byte, phase byte, node string) []byte {
 	b = append(b, 0, 0x53, amqp.CodeMessageAnnotations)
 	b, mark := amqp.BeginCompound(b)
@@ -271,9 +276,11 @@ func (n *Section) TraceContains(entry []byte) bool {
 	}
 }
 
-// MaxExchanges is how many exchanges on different routers may forward one message. Each exchange restarts the trace annotation, so
-// exchanges that lead to each other would otherwise loop the message forever (RT X2).
+// MaxExchanges is how many exchanges on different routers may forward one message. Each exchange
+// restarts the trace annotation, so exchanges that lead to each other would otherwise loop the
+// message forever (RT X2).
 const MaxExchanges = 8
 
-// Evaluated, as [Section.Exchanges], marks a copy for the consumers of an exchange's own address, to which bindings have been applied (RT X3).
+// Evaluated, as [Section.Exchanges], marks a copy for the consumers of an exchange's own address,
+// to which bindings have been applied (RT X3).
 const Evaluated = 127

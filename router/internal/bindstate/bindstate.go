@@ -1,5 +1,6 @@
-// Package bindstate decides how a link is bound to an embedded queue or topic (QUEUE 3). It has no clock and no locks: the router
-// describes what it knows about the link's name in [Facts], calls [Machine.Decide], and carries out the [Action].
+// Package bindstate decides how a link is bound to an embedded queue or topic (QUEUE 3). It has no
+// clock and no locks: the router describes what it knows about the link's name in [Facts], calls
+// [Machine.Decide], and carries out the [Action].
 package bindstate
 
 // A Kind is the purpose of a binding. It never changes.
@@ -34,8 +35,8 @@ const (
 	Closed
 )
 
-// A Search is how far a subscriber has got in asking the brokers about its durable subscription. It is independent of the [State],
-// because broker links may be attached between two requests.
+// A Search is how far a subscriber has got in asking the brokers about its durable subscription. It
+// is independent of the [State], because broker links may be attached between two requests.
 //
 //	NotSearched -> Searching <-> Searched -> SearchBlocked -> NotSearched
 type Search uint8
@@ -142,7 +143,8 @@ func (m Machine) Decide(f Facts) Action {
 	return FailTwoKinds
 }
 
-// KeepsKind reports whether the binding stays with its queue or topic while the name has [TwoKinds].
+// KeepsKind reports whether the binding stays with its queue or topic while the name has
+// [TwoKinds].
 func (m Machine) KeepsKind() bool { return m.Served || m.Kind == Resumer }
 
 func (m Machine) decideListed(topic bool, f Facts) Action {

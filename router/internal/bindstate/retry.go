@@ -9,7 +9,8 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// This file decides whether a client's link outlives the end of a broker link, and when the router attaches again (QUEUE 3.4).
+// This file decides whether a client's link outlives the end of a broker link, and when the router
+// attaches again (QUEUE 3.4).
 
 // LockedPatience limits the retries at a subscription that is in use: they continue until the retry
 // delay has grown to this value. The detach of the subscription's last consumer may still be in

@@ -1,15 +1,18 @@
-// Package budget accounts for the memory of the messages that the router retains, in total and for each connection.
+// Package budget accounts for the memory of the messages that the router retains, in total and for
+// each connection.
 package budget
 
 import "sync/atomic"
 
-// A Budget limits the memory of the messages that the router retains: those queued for consumers, and those that have arrived only
-// in part. Messages that are forwarded at once are not charged.
+// A Budget limits the memory of the messages that the router retains: those queued for consumers,
+// and those that have arrived only in part. Messages that are forwarded at once are not charged.
 //
-// Above a quarter of the limit the budget is tight: publishers get no credit towards consumers that hold more than their share, and
-// streams are paused sooner. Above three quarters, messages that would have to be queued are refused. The last quarter is reserved
-// for accounts within their share, so that a few heavy connections cannot stop the rest. Its second half is closed to a tenant that holds
-// over a quarter of the limit, so that many light connections cannot stop the other tenants.
+// Above a quarter of the limit the budget is tight: publishers get no credit towards consumers that
+// hold more than their share, and streams are paused sooner. Above three quarters, messages that
+// would have to be queued are refused. The last quarter is reserved for accounts within their
+// share, so that a few heavy connections cannot stop the rest. Its second half is closed to a
+// tenant that holds over a quarter of the limit, so that many light connections cannot stop the
+// other tenants.
 type Budget struct {
 	Limit atomic.Int64 // bytes
 	Used  atomic.Int64 // bytes charged to all accounts
@@ -17,8 +20,8 @@ type Budget struct {
 	tenants tenants
 }
 
-// An Account is one connection's part of a budget. Memory is charged to the connection that can free it, by receiving queued
-// messages or by completing a partial one.
+// An Account is one connection's part of a budget. Memory is charged to the connection that can
+// free it, by receiving queued messages or by completing a partial one.
 type Account struct {
 	Budget *Budget
 	Used   atomic.Int64
@@ -37,8 +40,8 @@ func (b *Budget) Share() int64 { return b.Limit.Load() / 32 }
 // Full reports whether little remains except the reserve for accounts within their share.
 func (b *Budget) Full() bool { return b.Used.Load() > b.Limit.Load()/16*11 }
 
-// ReclaimThreshold returns how many bytes one of n accounts may hold without making progress. That is its share, or half of the
-// mean if many small accounts have exhausted the budget.
+// ReclaimThreshold returns how many bytes one of n accounts may hold without making progress. That
+// is its share, or half of the mean if many small accounts have exhausted the budget.
 func (b *Budget) ReclaimThreshold(n int) int64 {
 	if kept := b.Used.Load(); kept > b.Limit.Load()-b.Share() {
 		return min(b.Share(), kept/int64(2*max(n, 1)))
@@ -93,7 +96,8 @@ func (a *Account) FitsPart(used int64, n int) bool {
 // OverShare reports whether the budget is tight and the account holds more than its share.
 func (a *Account) OverShare() bool { return a.Budget.Tight() && a.Used.Load() > a.Budget.Share() }
 
-// IncompleteLimit returns how many bytes of ordinary messages that have not arrived whole a connection may hold.
+// IncompleteLimit returns how many bytes of ordinary messages that have not arrived whole a
+// connection may hold.
 func (b *Budget) IncompleteLimit() int64 { return b.Limit.Load() / 8 }
 
 // Exhausted describes the refusal of a message that does not fit.

@@ -19,7 +19,8 @@ type tenants struct {
 	byName map[string]*tenant
 }
 
-// Join makes an account that has no charges count towards a tenant. It must not run at the same time as the account's other methods.
+// Join makes an account that has no charges count towards a tenant. It must not run at the same
+// time as the account's other methods.
 func (a *Account) Join(name string) {
 	all := &a.Budget.tenants
 	all.mu.Lock()

@@ -20,13 +20,15 @@ type Host interface {
 	Runtime
 	Surroundings
 
-	// Advertise tells the other interior routers, or an edge router's interior router, that this router has or no longer has a record.
+	// Advertise tells the other interior routers, or an edge router's interior router, that this
+	// router has or no longer has a record.
 	Advertise(rec queuelink.Record, has bool)
 	// RecordChanged reports a record that may have changed for this router's edge routers.
 	RecordChanged(queuelink.Record)
 	// ListsChanged reports that the state file is out of date.
 	ListsChanged()
-	// StandingChanged tells a local broker to review a name. A key without a name stands for all names, or for all templates.
+	// StandingChanged tells a local broker to review a name. A key without a name stands for all
+	// names, or for all templates.
 	StandingChanged(broker string, key directory.Key)
 	// ReplicaWaitChanged reports that the result of [Catalog.AwaitsReplicas] may have changed.
 	ReplicaWaitChanged()
@@ -52,15 +54,18 @@ type Surroundings interface {
 	Node(id string) Node
 	// Uplink returns an edge router's active connection, or nil.
 	Uplink() Conn
-	// Configured returns what the address configuration says about a name. Any goroutine may call it.
+	// Configured returns what the address configuration says about a name. Any goroutine may call
+	// it.
 	Configured(name string) (brokered, unavailable bool)
 	// BoundNames returns the names that have clients at this router.
 	BoundNames() iter.Seq[string]
 	// Destinations returns the destinations of a queue's ingress address.
 	Destinations(name string) Destinations
-	// UsesWaypoint reports whether something at this router reaches a queue through the address table.
+	// UsesWaypoint reports whether something at this router reaches a queue through the address
+	// table.
 	UsesWaypoint(name string) bool
-	// AllowsPrivateLinks reports whether the address configuration lets the clients of a name have private links to external brokers.
+	// AllowsPrivateLinks reports whether the address configuration lets the clients of a name have
+	// private links to external brokers.
 	AllowsPrivateLinks(name string) bool
 	// WaypointUse describes the waypoint of an external queue.
 	WaypointUse(name string) WaypointUse
@@ -70,7 +75,8 @@ type Surroundings interface {
 type Change struct {
 	Names map[string]struct{} // the changed names; the router may keep and modify the map
 	All   bool                // any name with a binding may have changed, and any broker may have become unreachable
-	// MayCover, unless nil, selects the ordinary addresses that may now belong to a broker, although they are not in Names.
+	// MayCover, unless nil, selects the ordinary addresses that may now belong to a broker,
+	// although they are not in Names.
 	MayCover func(name string) bool
 }
 
@@ -81,7 +87,8 @@ type Config struct {
 	Started  time.Time
 	// IsService reports whether the router itself serves a name, whatever a template says.
 	IsService func(name string) bool
-	// Lock is read-locked by the methods that any goroutine may call, and locked while their data changes. The host must not hold it.
+	// Lock is read-locked by the methods that any goroutine may call, and locked while their data
+	// changes. The host must not hold it.
 	Lock *sync.RWMutex
 }
 
@@ -106,9 +113,11 @@ type Catalog struct {
 	hasLists atomic.Bool
 	brokered atomic.Int32 // the number of address configurations with Brokered
 
-	// waypointsOnly is set at an edge router whose interior router has no directory, and so offers only the queues' waypoints.
+	// waypointsOnly is set at an edge router whose interior router has no directory, and so offers
+	// only the queues' waypoints.
 	waypointsOnly bool
-	// mayHaveUnbound is set while links to the catalog's names may be attached to ordinary addresses, although no name has changed.
+	// mayHaveUnbound is set while links to the catalog's names may be attached to ordinary
+	// addresses, although no name has changed.
 	mayHaveUnbound bool
 
 	recordSet
@@ -218,7 +227,8 @@ func (c *Catalog) Reconcile() {
 	c.host.Changed(result)
 }
 
-// update calls [directory.Directory.Update] until the records that announce lists agree with it, and adds the affected names to c.changed.
+// update calls [directory.Directory.Update] until the records that announce lists agree with it,
+// and adds the affected names to c.changed.
 func (c *Catalog) update() {
 	for again := true; again; {
 		for host := range c.changedHosts {
@@ -284,7 +294,8 @@ func (c *Catalog) updateInUse() {
 // [Catalog.CountBrokered].
 func (c *Catalog) Brokered() int { return int(c.brokered.Load()) }
 
-// CountBrokered handles an address configuration with Brokered that was added, with n 1, or removed, with n -1.
+// CountBrokered handles an address configuration with Brokered that was added, with n 1, or
+// removed, with n -1.
 func (c *Catalog) CountBrokered(n int32) {
 	c.brokered.Add(n)
 	c.updateInUse()

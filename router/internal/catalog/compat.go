@@ -9,13 +9,14 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file has what only older routers need: those of release 0.2.0, which have records but exchange no lists, and those of release
-// 0.1.0 and of Qpid Dispatch, which have no directory.
+// This file has what only older routers need: those of release 0.2.0, which have records but
+// exchange no lists, and those of release 0.1.0 and of Qpid Dispatch, which have no directory.
 
 // hasOlderNeighbour reports whether a router that exchanges no lists is connected.
 func (c *Catalog) hasOlderNeighbour() bool { return c.olderNeighbours > 0 }
 
-// checkOlderNeighbours asks for all waypoints while a neighbour exchanges no lists: it cannot say which ones it and the routers behind it need.
+// checkOlderNeighbours asks for all waypoints while a neighbour exchanges no lists: it cannot say
+// which ones it and the routers behind it need.
 func (c *Catalog) checkOlderNeighbours() {
 	c.setOrigin(waypointRecord(""), origin{}, c.inUse.Load() && c.hasOlderNeighbour())
 }
@@ -45,7 +46,8 @@ func (c *Catalog) IsTemplateRoute(key address.Key) bool {
 	return ok && c.names.IsTemplateRoute(prefix)
 }
 
-// SetOlderMembers names the routers without a directory that are members of a local broker's cluster.
+// SetOlderMembers names the routers without a directory that are members of a local broker's
+// cluster.
 func (c *Catalog) SetOlderMembers(broker string, routers []string) {
 	b := c.hostedBroker(broker)
 	b.olderMembers = routers
@@ -74,7 +76,8 @@ func (c *Catalog) MayBeOlderLeader(host queuelink.Host) bool {
 	return c.names.IsOfEarlierRelease(host) && c.host.Now()-c.changedAt[host] < olderElectionTime
 }
 
-// Size returns the number of names that have live records, for which an older neighbour waits at its start. Any goroutine may call it.
+// Size returns the number of names that have live records, for which an older neighbour waits at
+// its start. Any goroutine may call it.
 func (c *Catalog) Size() int32 { return c.size.Load() }
 
 func (s *recordSet) countLiveName(key directory.Key, live bool) {

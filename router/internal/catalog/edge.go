@@ -8,13 +8,14 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// An edge router gets the records from its interior router, and reports those of its own brokers (QUEUE 2.3).
+// An edge router gets the records from its interior router, and reports those of its own brokers
+// (QUEUE 2.3).
 
 // UpdateSize is the approximate bytes of records in one message.
 const UpdateSize = 48 << 10
 
-// Pending is the set of records whose state has not yet been sent to a peer. A record that changes twice is sent once, so
-// the set is bounded by the directory.
+// Pending is the set of records whose state has not yet been sent to a peer. A record that changes
+// twice is sent once, so the set is bounded by the directory.
 type Pending map[queuelink.Record]struct{}
 
 // sendingOrder returns the rank, from 0 (first) to 2, in which the addition or removal of a record
@@ -31,8 +32,9 @@ func sendingOrder(rec queuelink.Record, added bool) int {
 	return 1
 }
 
-// takeUpdate removes up to one message's worth of records, and returns them with the message body that reports their state: a list
-// of those for which has is true (added), and a list of the others (removed).
+// takeUpdate removes up to one message's worth of records, and returns them with the message body
+// that reports their state: a list of those for which has is true (added), and a list of the others
+// (removed).
 func (due Pending) takeUpdate(has func(queuelink.Record) bool) (taken []queuelink.Record, body amqp.List) {
 	added, removed, size := amqp.List{}, amqp.List{}, 0
 	for rank := range 3 {
@@ -61,8 +63,8 @@ func (due Pending) takeUpdate(has func(queuelink.Record) bool) (taken []queuelin
 	return taken, amqp.List{added, removed}
 }
 
-// eachRecord calls f for the records in the body of a message, as takeUpdate builds it. It ignores any other body, and the records of this
-// router's own brokers.
+// eachRecord calls f for the records in the body of a message, as takeUpdate builds it. It ignores
+// any other body, and the records of this router's own brokers.
 func (c *Catalog) eachRecord(body any, f func(rec queuelink.Record, added bool)) {
 	lists, _ := body.(amqp.List)
 	for i, list := range lists[:min(len(lists), 2)] {
@@ -101,7 +103,8 @@ func (c *Catalog) RecordsFor(edge Conn) Pending {
 	return due
 }
 
-// UpdateForEdge removes one message's worth of records from due, and returns the body that reports them to an edge router.
+// UpdateForEdge removes one message's worth of records from due, and returns the body that reports
+// them to an edge router.
 func (c *Catalog) UpdateForEdge(edge Conn, due Pending) amqp.List {
 	visible := func(rec queuelink.Record) bool {
 		s := c.records[rec]
@@ -134,7 +137,8 @@ func (c *Catalog) UplinkAnswered(hasDirectory bool) Pending {
 	return due
 }
 
-// UpdateForUplink removes one message's worth of records from due, and returns them with the body that reports them to the interior router.
+// UpdateForUplink removes one message's worth of records from due, and returns them with the body
+// that reports them to the interior router.
 func (c *Catalog) UpdateForUplink(due Pending) (taken []queuelink.Record, body amqp.List) {
 	return due.takeUpdate(func(rec queuelink.Record) bool {
 		s := c.records[rec]

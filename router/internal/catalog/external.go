@@ -11,8 +11,9 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// The queues of external brokers are in no list. Records say which names they have, which shards are online, and whether private links would
-// miss something that only the waypoint reaches (QUEUE 12.2, 12.3).
+// The queues of external brokers are in no list. Records say which names they have, which shards
+// are online, and whether private links would miss something that only the waypoint reaches
+// (QUEUE 12.2, 12.3).
 
 type externalQueues struct {
 	external    map[string]*externalName // changed with the catalog's lock held
@@ -43,7 +44,8 @@ type absence struct {
 // because the interior router cannot see whether the name has got a new source.
 const absenceLimit = 15 * time.Minute
 
-// WaypointUse says what is bound to the waypoint of an external queue, besides clients and the autolinks that have private links.
+// WaypointUse says what is bound to the waypoint of an external queue, besides clients and the
+// autolinks that have private links.
 type WaypointUse struct {
 	Destination, Source bool
 	Routers             []Node // the other routers that advertise a destination for the name
@@ -83,7 +85,8 @@ func (c *Catalog) IsExternal(name string) bool {
 	return c.external[name] != nil
 }
 
-// DeclareExternal says whether one of this router's autolinks gives the senders, or the receivers, of a name private links.
+// DeclareExternal says whether one of this router's autolinks gives the senders, or the receivers,
+// of a name private links.
 func (c *Catalog) DeclareExternal(name string, forSenders, has bool) {
 	rec := queuelink.Record{Kind: queuelink.ExternalIn, Name: name}
 	if forSenders {
@@ -116,7 +119,8 @@ func (c *Catalog) ShareAtEdge(name string) {
 	}
 }
 
-// UplinkTakesExternal says whether the new uplink uses this edge router's records of external queues.
+// UplinkTakesExternal says whether the new uplink uses this edge router's records of external
+// queues.
 func (c *Catalog) UplinkTakesExternal(takes bool) {
 	c.uplinkIgnores = !takes
 	for _, x := range c.external {
@@ -200,8 +204,9 @@ func (c *Catalog) keepExternal(rec queuelink.Record, from origin) {
 	}
 }
 
-// watchAbsence drops a retained record once its router has been back for timing.AbsentBrokerPatience, which
-// gives the router time to reach its broker. An interior router also drops it after absenceLimit.
+// watchAbsence drops a retained record once its router has been back for
+// timing.AbsentBrokerPatience, which gives the router time to reach its broker. An interior router
+// also drops it after absenceLimit.
 func (c *Catalog) watchAbsence(x *externalName, rec queuelink.Record, a *absence) {
 	now, n := c.host.Now(), c.host.Node(a.router)
 	if (n == nil || !isReachable(n)) && len(c.neighbours[a.router]) == 0 && c.host.Uplink() == nil {
@@ -236,12 +241,13 @@ func (c *Catalog) checkOlderInterior() {
 	c.setOrigin(queuelink.Record{Kind: queuelink.OlderRouter}, origin{}, (c.olderInteriors > 0 || c.host.Now() < c.olderUntil) && c.HasExternal())
 }
 
-// HasOlderInterior reports whether the network is known to have an interior router that passes no private links.
+// HasOlderInterior reports whether the network is known to have an interior router that passes no
+// private links.
 func (c *Catalog) HasOlderInterior() bool { return c.has(queuelink.OlderRouter, "") }
 
 // olderInteriorLeft handles the loss of an interior neighbour that passes no private links. The
-// neighbour still counts for timing.OlderInteriorMemory, so that clients need not move twice if it is only
-// restarting.
+// neighbour still counts for timing.OlderInteriorMemory, so that clients need not move twice if it
+// is only restarting.
 func (c *Catalog) olderInteriorLeft() {
 	c.olderInteriors--
 	c.olderUntil = c.host.Now() + timing.OlderInteriorMemory

@@ -44,7 +44,8 @@ func (c *Catalog) FindDestination(d *queuelink.Destination, routed bool) {
 	}
 }
 
-// brokersOfTopic returns the brokers at which q is a live topic, whether or not they are online. q may be nil.
+// brokersOfTopic returns the brokers at which q is a live topic, whether or not they are online. q
+// may be nil.
 func (c *Catalog) brokersOfTopic(q *directory.Name) []*directory.Holder {
 	if q == nil || !q.IsTopic() {
 		return nil

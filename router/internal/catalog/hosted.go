@@ -60,7 +60,8 @@ func (c *Catalog) IsDescribed(broker string) bool {
 	return c.hosted[broker] != nil && c.hosted[broker].described
 }
 
-// Describe sets the header of a local broker, and advertises all its names in one step. With states false, it is a cluster's follower.
+// Describe sets the header of a local broker, and advertises all its names in one step. With states
+// false, it is a cluster's follower.
 func (c *Catalog) Describe(broker string, h directory.Header, states bool) {
 	b := c.hostedBroker(broker)
 	h.Host = b.Host
@@ -98,7 +99,8 @@ func (c *Catalog) announceHosted() {
 	}
 }
 
-// ListName enters a queue, topic or template of one of this router's brokers in the directory, or withdraws it if e is nil.
+// ListName enters a queue, topic or template of one of this router's brokers in the directory, or
+// withdraws it if e is nil.
 func (c *Catalog) ListName(broker string, key directory.Key, e *directory.Entry) {
 	if e != nil || c.hosted[broker] != nil {
 		c.listNames(c.hostedBroker(broker), map[directory.Key]*directory.Entry{key: e})
@@ -186,7 +188,8 @@ func (c *Catalog) replaceRecords(host queuelink.Host, key directory.Key, was, is
 	}
 }
 
-// HoldRemovals delays the withdrawal of this router's names until each call has had its [Catalog.ReleaseRemovals].
+// HoldRemovals delays the withdrawal of this router's names until each call has had its
+// [Catalog.ReleaseRemovals].
 func (c *Catalog) HoldRemovals() { c.holds++ }
 
 // ReleaseRemovals undoes one call of [Catalog.HoldRemovals]. The last release withdraws the delayed
@@ -220,8 +223,8 @@ func (c *Catalog) RemoveBroker(broker string) {
 	}
 }
 
-// BrokersLoaded reports that the brokers of the configuration have been described. The router forgets its other in-memory brokers, and
-// warns about durable ones that it had before.
+// BrokersLoaded reports that the brokers of the configuration have been described. The router
+// forgets its other in-memory brokers, and warns about durable ones that it had before.
 func (c *Catalog) BrokersLoaded() {
 	c.change(c.names.Start)
 	c.Reconcile()
@@ -236,8 +239,8 @@ func (c *Catalog) BrokersLoaded() {
 	}
 }
 
-// AnnounceStop tells the network that this router's in-memory brokers are about to lose their contents, so that no client waits for one
-// while another broker has its topic.
+// AnnounceStop tells the network that this router's in-memory brokers are about to lose their
+// contents, so that no client waits for one while another broker has its topic.
 func (c *Catalog) AnnounceStop() {
 	for _, b := range c.hosted {
 		if h := b.Header; b.states && h.Store == "" {
@@ -258,7 +261,8 @@ func (c *Catalog) BrokerOf(name string) string {
 	return ""
 }
 
-// HostedNames returns at least the queues and topics of this router's brokers that are in an address space.
+// HostedNames returns at least the queues and topics of this router's brokers that are in an
+// address space.
 func (c *Catalog) HostedNames(space string) (names []string) {
 	for _, b := range c.hosted {
 		for item := range b.sorted.WithPrefix(address.Pattern(space).KeyPrefix()) {

@@ -11,8 +11,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Lookup returns the queue, topic or template that serves a name, or nil. The result has no holders if the configuration says to wait
-// for one. A router whose configuration makes the address unavailable keeps its clients from another router's queue.
+// Lookup returns the queue, topic or template that serves a name, or nil. The result has no holders
+// if the configuration says to wait for one. A router whose configuration makes the address
+// unavailable keeps its clients from another router's queue.
 func (c *Catalog) Lookup(name string) *directory.Name {
 	if name == "" || name == "$management" || c.isService(name) {
 		return nil
@@ -134,7 +135,8 @@ func (c *Catalog) InUse() bool { return c.inUse.Load() }
 // Version changes whenever a name may resolve differently. Any goroutine may call it.
 func (c *Catalog) Version() uint32 { return c.version.Load() }
 
-// MayServe is [Catalog.Lookup] for any goroutine. It may report true for a name that the core then does not serve.
+// MayServe is [Catalog.Lookup] for any goroutine. It may report true for a name that the core then
+// does not serve.
 func (c *Catalog) MayServe(name string) bool {
 	if c.brokered.Load() > 0 {
 		if brokered, _ := c.host.Configured(name); brokered {
@@ -147,8 +149,8 @@ func (c *Catalog) MayServe(name string) bool {
 	return covered || queuelink.IsTemporary(name)
 }
 
-// QueueAt reports whether an address belongs to an embedded queue or template, and whether it is a queue that should be taking
-// messages now. Any goroutine may call it.
+// QueueAt reports whether an address belongs to an embedded queue or template, and whether it is a
+// queue that should be taking messages now. Any goroutine may call it.
 func (c *Catalog) QueueAt(key address.Key) (embedded, live bool) {
 	if !c.inUse.Load() || key.Class() != address.Mobile {
 		return false, false
@@ -163,7 +165,8 @@ func (c *Catalog) IsNamed(key address.Key) bool {
 	return c.InUse() && key.Class() == address.Mobile && c.names.Lists(directory.Key{Name: key.Text()})
 }
 
-// IsListed reports whether a name is in a broker's list, or is about to be in that of a local broker.
+// IsListed reports whether a name is in a broker's list, or is about to be in that of a local
+// broker.
 func (c *Catalog) IsListed(name string) bool {
 	return c.names.Lists(directory.Key{Name: name}) || c.BrokerOf(name) != ""
 }
@@ -193,7 +196,8 @@ func (c *Catalog) MayUndoUnsubscribe(topic string) bool {
 	return c.HidesSubscriptions(topic) || c.names.IsMergingPromotedSite(c.LookupTopic(topic))
 }
 
-// A declared subscription is a queue named TOPIC::NAME. The following rules relate it to its topic (QUEUE 7.13).
+// A declared subscription is a queue named TOPIC::NAME. The following rules relate it to its topic
+// (QUEUE 7.13).
 
 // HasTopicOf reports whether an address has the form TOPIC::NAME for a known topic.
 func (c *Catalog) HasTopicOf(name string) bool {
@@ -201,7 +205,8 @@ func (c *Catalog) HasTopicOf(name string) bool {
 	return ok && len(c.LookupTopic(topic).Holders) > 0
 }
 
-// IsDeclaredBeyond reports whether a name is a declared subscription at a broker that is not the peer's own.
+// IsDeclaredBeyond reports whether a name is a declared subscription at a broker that is not the
+// peer's own.
 func (c *Catalog) IsDeclaredBeyond(peer Conn, name string) bool {
 	topic, _, _ := queuelink.SplitDeclared(name)
 	q, t := c.names.Resolve(name), c.names.Resolve(topic)
@@ -246,10 +251,12 @@ func (c *Catalog) BypassedWithout(broker, subscription string) (other queuelink.
 	return other
 }
 
-// Lists returns the brokers' lists, for questions to which this router's routes and configuration add nothing.
+// Lists returns the brokers' lists, for questions to which this router's routes and configuration
+// add nothing.
 func (c *Catalog) Lists() Lists { return c.names }
 
-// Lists has methods of [directory.Directory] that only read, so that every change passes through the catalog.
+// Lists has methods of [directory.Directory] that only read, so that every change passes through
+// the catalog.
 type Lists interface {
 	// Names.
 	Resolve(name string) *directory.Name

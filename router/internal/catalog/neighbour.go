@@ -7,7 +7,8 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// A Conn is a connection to another router or to a local broker. Values for one connection are equal.
+// A Conn is a connection to another router or to a local broker. Values for one connection are
+// equal.
 type Conn interface {
 	// Principal returns the peer, whose container id is its router id.
 	Principal() gate.Principal

@@ -75,8 +75,8 @@ const (
 	originNode
 	originEdge
 	originUplink
-	// originStale replaces an origin that was lost rather than withdrawn. The record is still passed on, because an older router takes
-	// its removal for the deletion of the queue.
+	// originStale replaces an origin that was lost rather than withdrawn. The record is still
+	// passed on, because an older router takes its removal for the deletion of the queue.
 	originStale
 	originAbsent // retains an external queue's record after its origin is lost; see keepExternal
 )
@@ -100,8 +100,8 @@ func (c *Catalog) BrokerChanged(broker string, conn Conn, open bool) {
 // NodeLost handles the loss of another interior router's records.
 func (c *Catalog) NodeLost(n Node) { c.originLost(origin{kind: originNode, peer: n}) }
 
-// LearnAddress handles an address that another router advertises or withdraws, and reports whether it belongs to the directory.
-// Such an address stays out of the address table.
+// LearnAddress handles an address that another router advertises or withdraws, and reports whether
+// it belongs to the directory. Such an address stays out of the address table.
 func (c *Catalog) LearnAddress(key address.Key, n Node, has bool) bool {
 	if key.Class().LinkRoute() {
 		return queuelink.Reserved(key.Text()) // link routes to brokers are advertised only for routers without a directory
@@ -127,8 +127,9 @@ func (c *Catalog) setOrigin(rec queuelink.Record, from origin, has bool) {
 	c.changeOrigin(rec, from, p)
 }
 
-// changeOrigin adds or removes one origin of a record. A record exists as long as it has an origin, and a new origin may replace a stale
-// one. A change is advertised, and the affected links are scheduled for reconciliation.
+// changeOrigin adds or removes one origin of a record. A record exists as long as it has an origin,
+// and a new origin may replace a stale one. A change is advertised, and the affected links are
+// scheduled for reconciliation.
 func (c *Catalog) changeOrigin(rec queuelink.Record, from origin, p directory.Presence) {
 	s, has := c.records[rec], p == directory.Present
 	if known := s != nil && slices.Contains(s.origins, from); known == has {
@@ -259,7 +260,8 @@ func (c *Catalog) advertise(rec queuelink.Record, s *recordState) {
 	c.host.Advertise(rec, own)
 }
 
-// recordChanged notifies the edge routers of a changed record and schedules the reconciliation of the affected links.
+// recordChanged notifies the edge routers of a changed record and schedules the reconciliation of
+// the affected links.
 func (c *Catalog) recordChanged(rec queuelink.Record) {
 	c.host.RecordChanged(rec)
 	switch {

@@ -8,8 +8,9 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// A broker that starts may have been replaced by a replica at another site, and its router may be the only path to that site. It therefore
-// stays offline until that site has been heard from, for a limited time (QUEUE 2.7). No other router takes part in that decision.
+// A broker that starts may have been replaced by a replica at another site, and its router may be
+// the only path to that site. It therefore stays offline until that site has been heard from, for a
+// limited time (QUEUE 2.7). No other router takes part in that decision.
 
 // A replicaWait keeps a local broker offline after its start, until it is known whether its
 // replicas at other sites were promoted.

@@ -8,10 +8,12 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A queue's name may also lead to a destination that has no broker links: autolinks to an external broker, an exchange, or a shard
-// at a router without a directory. Clients of such a name use the waypoint, which reaches all of them (QUEUE 4).
+// A queue's name may also lead to a destination that has no broker links: autolinks to an external
+// broker, an exchange, or a shard at a router without a directory. Clients of such a name use the
+// waypoint, which reaches all of them (QUEUE 4).
 
-// Destinations are the consumers of a queue's ingress address, besides its waypoint here and the clients that are about to move to the queue.
+// Destinations are the consumers of a queue's ingress address, besides its waypoint here and the
+// clients that are about to move to the queue.
 type Destinations struct {
 	Configured bool // an autolink or exchange, or a configuration that gives each consumer every message
 	Clients    bool // a client's link with the waypoint capability
@@ -19,25 +21,27 @@ type Destinations struct {
 	Routers    []Node
 }
 
-// externalGrace is how long an unexplained consumer of a queue's ingress address must stay before it counts as external. Clients
-// that attached before the queue existed look the same until their routers have moved them.
+// externalGrace is how long an unexplained consumer of a queue's ingress address must stay before
+// it counts as external. Clients that attached before the queue existed look the same until their
+// routers have moved them.
 const externalGrace = 2 * time.Second
 
-// IsShared reports whether something other than embedded queues serves the name too. A topic's waypoint cannot keep subscriptions, so a
-// topic never counts as shared.
+// IsShared reports whether something other than embedded queues serves the name too. A topic's
+// waypoint cannot keep subscriptions, so a topic never counts as shared.
 func (c *Catalog) IsShared(q *directory.Name) bool {
 	s := c.records[queuelink.Record{Kind: queuelink.External, Name: q.Name}]
 	return s != nil && !q.IsExternal() && !q.Template && !q.IsTopic() && len(q.Holders) > 0 && slices.ContainsFunc(s.origins, c.decidesSharing)
 }
 
-// An inference is the state of a queue whose ingress address has a destination that nothing explains.
+// An inference is the state of a queue whose ingress address has a destination that nothing
+// explains.
 type inference struct {
 	stop   stopFunc // cancels the timer that runs for externalGrace before the queue counts as shared
 	proven bool     // the unexplained destination has lasted for externalGrace
 }
 
-// checkExternal adds or withdraws this router's External record of a queue, according to whether its ingress address has destinations
-// other than its shards (QUEUE 4.2).
+// checkExternal adds or withdraws this router's External record of a queue, according to whether
+// its ingress address has destinations other than its shards (QUEUE 4.2).
 func (c *Catalog) checkExternal(name string) {
 	var certain, local, remote bool
 	q := c.names.Resolve(name)
@@ -78,9 +82,9 @@ func (x *inference) reset() {
 	*x = inference{}
 }
 
-// otherDestinations looks for destinations of a queue's ingress address that are not its embedded shards: configured ones, which are
-// certain, and unexplained ones here and at older routers. A router of this release moves its clients to the queue, and states its other
-// destinations itself.
+// otherDestinations looks for destinations of a queue's ingress address that are not its embedded
+// shards: configured ones, which are certain, and unexplained ones here and at older routers. A
+// router of this release moves its clients to the queue, and states its other destinations itself.
 func (c *Catalog) otherDestinations(q *directory.Name) (certain, local, remote bool) {
 	if s := c.records[queuelink.Record{Kind: queuelink.External, Name: q.Name}]; s != nil {
 		remote = slices.ContainsFunc(s.origins, func(o origin) bool { return !c.decidesSharing(o) })

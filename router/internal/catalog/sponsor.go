@@ -15,8 +15,8 @@ import (
 
 // This file decides which of an edge router's records its interior router uses (QUEUE 2.10).
 
-// isBareWildcard reports whether a name is a wildcard, and not a declared subscription to one. A broker that lists it gets the wildcard's
-// subscribers, but not its publishes.
+// isBareWildcard reports whether a name is a wildcard, and not a declared subscription to one. A
+// broker that lists it gets the wildcard's subscribers, but not its publishes.
 func isBareWildcard(name string) bool {
 	if _, subscription, declared := queuelink.SplitDeclared(name); declared {
 		name = subscription
@@ -30,7 +30,8 @@ func (c *Catalog) ApplyEdgeUpdate(body any, conn Conn) {
 	c.eachRecord(body, c.edgeRecordHandler(conn))
 }
 
-// edgeRecordHandler returns a function that applies records of an edge router, as far as it may state them. It notes a refusal as a failure.
+// edgeRecordHandler returns a function that applies records of an edge router, as far as it may
+// state them. It notes a refusal as a failure.
 func (c *Catalog) edgeRecordHandler(conn Conn) func(rec queuelink.Record, added bool) {
 	who, held := conn.Principal(), c.namesakes[conn]
 	sponsor, id, rights := who.Trust.Sponsor(), who.Container, who.Rights
@@ -92,7 +93,8 @@ func (c *Catalog) edgeRecordHandler(conn Conn) func(rec queuelink.Record, added 
 	}
 }
 
-// A sponsoredHost is a broker of a restricted edge router. This router writes and announces its list.
+// A sponsoredHost is a broker of a restricted edge router. This router writes and announces its
+// list.
 type sponsoredHost struct {
 	conn Conn
 	host queuelink.Host
@@ -114,7 +116,8 @@ func (c *Catalog) announceSponsoredHost(key sponsoredHost) bool {
 	return exists
 }
 
-// announceSponsored updates the records that announce the lists of restricted edge routers, after the lists have changed.
+// announceSponsored updates the records that announce the lists of restricted edge routers, after
+// the lists have changed.
 func (c *Catalog) announceSponsored() {
 	for key := range c.sponsored {
 		c.checkNamesake(key.conn)
@@ -135,7 +138,8 @@ func (c *Catalog) edgeLost(conn Conn) {
 	c.originLost(origin{kind: originEdge, peer: conn})
 }
 
-// A namesake is an edge router whose id belongs to another router. Its records are held back until that is no longer so.
+// A namesake is an edge router whose id belongs to another router. Its records are held back until
+// that is no longer so.
 type namesake struct {
 	records map[queuelink.Record]struct{}
 	space   int // the bytes that further records may take
@@ -145,7 +149,8 @@ type namesake struct {
 const (
 	// namesakeInterval is how often a namesake is checked again.
 	namesakeInterval = time.Second
-	// namesakeSpace is the bytes that a namesake's records may take. Each one counts as its host, its name and heldRecordOverhead.
+	// namesakeSpace is the bytes that a namesake's records may take. Each one counts as its host,
+	// its name and heldRecordOverhead.
 	namesakeSpace      = 8 * directory.MaxSponsoredNameBytes
 	heldRecordOverhead = 64
 )

@@ -8,8 +8,8 @@ import (
 	"qdrouter/internal/directory"
 )
 
-// A wildcard or declared subscription is not copied to every broker that gets its publishes. This file tells the brokers which ones miss
-// messages for that reason (QUEUE 7.11, 7.13).
+// A wildcard or declared subscription is not copied to every broker that gets its publishes. This
+// file tells the brokers which ones miss messages for that reason (QUEUE 7.11, 7.13).
 
 // A topicSurvey finds the subscriptions of local brokers that miss messages published at other
 // brokers, and ignores short-lived results. Its maps hold the results of
@@ -23,7 +23,8 @@ type topicSurvey struct {
 
 const bypassedKey = "" // no template has this prefix
 
-// surveyInterval is long enough for a promotion or a merge to move a template and its topics, which they do one after the other.
+// surveyInterval is long enough for a promotion or a merge to move a template and its topics, which
+// they do one after the other.
 const surveyInterval = time.Second
 
 // scheduleSurvey has the survey repeated, and the brokers notified if its result has changed.
@@ -75,5 +76,6 @@ func (c *Catalog) TopicsBeyond(prefix string) []directory.Key {
 	return c.survey.settled[prefix]
 }
 
-// BypassedSubscriptions is [Catalog.TopicsBeyond] for the declared subscriptions whose topic's publishes go to a broker that lacks them.
+// BypassedSubscriptions is [Catalog.TopicsBeyond] for the declared subscriptions whose topic's
+// publishes go to a broker that lacks them.
 func (c *Catalog) BypassedSubscriptions() []directory.Key { return c.TopicsBeyond(bypassedKey) }

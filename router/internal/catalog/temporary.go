@@ -68,7 +68,8 @@ func (c *Catalog) NearestHost() (best queuelink.Host) {
 	return best
 }
 
-// HostsInPlaceOf returns host if it is online, and otherwise the leader of its cluster, if there is one.
+// HostsInPlaceOf returns host if it is online, and otherwise the leader of its cluster, if there is
+// one.
 func (c *Catalog) HostsInPlaceOf(host queuelink.Host) []queuelink.Host {
 	if c.IsOnline(host) {
 		return []queuelink.Host{host}
@@ -104,8 +105,8 @@ func (c *Catalog) SetMoved(name string, host queuelink.Host, has bool) {
 	c.setOrigin(queuelink.Record{Kind: queuelink.Live, Host: host, Name: name}, origin{}, has)
 }
 
-// ExpectsTemporaryHost reports whether a broker that creates temporary nodes may yet come online. Another router's broker shows only while
-// it is online whether it creates them.
+// ExpectsTemporaryHost reports whether a broker that creates temporary nodes may yet come online.
+// Another router's broker shows only while it is online whether it creates them.
 func (c *Catalog) ExpectsTemporaryHost() bool {
 	online, offline := c.names.CountRemoteBrokers()
 	remote := offline > 0 || (online == 0 && c.brokered.Load() > 0)

@@ -10,8 +10,9 @@ import (
 	"qdrouter/router/internal/incident"
 )
 
-// Clients reach a queue through broker links, so it gets a waypoint only when a router says that something else uses its name (QUEUE 4.1).
-// A queue keeps its waypoint afterwards, so that a restart of that router does not interrupt the path.
+// Clients reach a queue through broker links, so it gets a waypoint only when a router says that
+// something else uses its name (QUEUE 4.1). A queue keeps its waypoint afterwards, so that a
+// restart of that router does not interrupt the path.
 
 // waypointNeeds are the names whose waypoints an edge router has asked for.
 type waypointNeeds struct {
@@ -37,7 +38,8 @@ func (c *Catalog) NeedsWaypoint(name string) bool {
 		c.records[queuelink.Record{Kind: queuelink.External, Name: name}] != nil
 }
 
-// noteWaypointUse tells this router's brokers that a queue's waypoint is needed, or without a name that of every queue.
+// noteWaypointUse tells this router's brokers that a queue's waypoint is needed, or without a name
+// that of every queue.
 func (c *Catalog) noteWaypointUse(name string) {
 	key := directory.Key{Name: name}
 	for broker, b := range c.hosted {
@@ -61,8 +63,8 @@ func (c *Catalog) RequestWaypoint(name string) {
 	}
 }
 
-// RequestWaypointsUnder asks for the waypoints of this router's queues that match a pattern, and returns the names of those that had not
-// been asked for, by broker.
+// RequestWaypointsUnder asks for the waypoints of this router's queues that match a pattern, and
+// returns the names of those that had not been asked for, by broker.
 func (c *Catalog) RequestWaypointsUnder(pattern address.Pattern) map[string][]string {
 	var under address.Patterns[bool]
 	under.Add(pattern, true)
@@ -83,8 +85,9 @@ func (c *Catalog) RequestWaypointsUnder(pattern address.Pattern) map[string][]st
 	return names
 }
 
-// checkWaypointUse asks for a queue's waypoint if an address configuration, an exchange, an autolink, a link with a waypoint capability or
-// a restricted edge router uses its name. It withdraws the requests for a name that is no longer listed.
+// checkWaypointUse asks for a queue's waypoint if an address configuration, an exchange, an
+// autolink, a link with a waypoint capability or a restricted edge router uses its name. It
+// withdraws the requests for a name that is no longer listed.
 func (c *Catalog) checkWaypointUse(name string) {
 	if name == "" {
 		return
@@ -129,7 +132,8 @@ func (c *Catalog) noteRestrictedNeed(conn Conn, name string, added bool) {
 	c.setOrigin(waypointRecord(name), origin{kind: originEdge, peer: conn}, added && c.IsListed(name))
 }
 
-// HostedWaypoints describes the waypoint of a name at each of this router's brokers that serves it, without its configuration.
+// HostedWaypoints describes the waypoint of a name at each of this router's brokers that serves it,
+// without its configuration.
 func (c *Catalog) HostedWaypoints(name string) (all []directory.Waypoint) {
 	key := directory.Key{Name: name}
 	for _, broker := range slices.Sorted(maps.Keys(c.hosted)) {
@@ -146,7 +150,8 @@ func (c *Catalog) HostedWaypoints(name string) (all []directory.Waypoint) {
 	return all
 }
 
-// DeleteWaypointRow makes [Catalog.HostedWaypoints] report a row as deleted, for as long as the broker lists the name.
+// DeleteWaypointRow makes [Catalog.HostedWaypoints] report a row as deleted, for as long as the
+// broker lists the name.
 func (c *Catalog) DeleteWaypointRow(broker, name string, row directory.WaypointRows) {
 	if b, key := c.hosted[broker], (directory.Key{Name: name}); b != nil {
 		if _, listed := b.names[key]; listed {
@@ -155,10 +160,12 @@ func (c *Catalog) DeleteWaypointRow(broker, name string, row directory.WaypointR
 	}
 }
 
-// AutoLinks returns the number of autolinks of this router's queues, whether or not their waypoints exist. Any goroutine may call it.
+// AutoLinks returns the number of autolinks of this router's queues, whether or not their waypoints
+// exist. Any goroutine may call it.
 func (c *Catalog) AutoLinks() int64 { return c.autoLinks.Load() }
 
-// countAutoLinks returns the number of autolinks that management shows for an entry, which may be nil.
+// countAutoLinks returns the number of autolinks that management shows for an entry, which may be
+// nil.
 func countAutoLinks(key directory.Key, e *directory.Entry, s directory.Standing) (n int64) {
 	out, in := e.AutoLinks(key, s.Secondary)
 	if out {

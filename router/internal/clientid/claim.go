@@ -9,13 +9,16 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// This file keeps the ids of the router's own clients: in its table, and at the registrar (QUEUE 10.2, 10.3).
+// This file keeps the ids of the router's own clients: in its table, and at the registrar
+// (QUEUE 10.2, 10.3).
 
 // A Peer is the connection of a client with a unique id.
 type Peer interface {
-	// Silence returns the time since the client was last heard. It is 0 while the router is behind with reading.
+	// Silence returns the time since the client was last heard. It is 0 while the router is behind
+	// with reading.
 	Silence() time.Duration
-	// Close ends the connection. silent says that the client has failed, and has not merely lost to another.
+	// Close ends the connection. silent says that the client has failed, and has not merely lost to
+	// another.
 	Close(e *amqp.Error, silent bool)
 }
 
@@ -39,8 +42,9 @@ type Claim struct {
 	backoff      time.Duration
 }
 
-// NewClaim returns the claim of a connection that waits for the router's open. Any goroutine may call it. After [Claim.Start], verdict
-// gets nil or the refusal, once, unless the claim is released first.
+// NewClaim returns the claim of a connection that waits for the router's open. Any goroutine may
+// call it. After [Claim.Start], verdict gets nil or the refusal, once, unless the claim is released
+// first.
 func (r *Registry) NewClaim(who gate.Principal, closeExisting bool, peer Peer, verdict func(*amqp.Error)) *Claim {
 	x := &Claim{r: r, peer: peer, verdict: verdict}
 	x.claim = tableClaim{answer: x.answerFromTable, IDClaim: queuelink.IDClaim{
@@ -149,7 +153,8 @@ func (x *Claim) unregister() {
 	x.detach, x.stopRetry = nil, nil
 }
 
-// answerFromRegistrar gets nil when the registrar has granted the claim, and an error when its link has ended.
+// answerFromRegistrar gets nil when the registrar has granted the claim, and an error when its link
+// has ended.
 func (x *Claim) answerFromRegistrar(err *amqp.Error) {
 	if err == nil {
 		x.backoff = 0

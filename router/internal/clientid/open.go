@@ -11,7 +11,8 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// This file has the client's side of unique client ids: the OASIS extension "Enforcing Connection Uniqueness" (QUEUE 10.1).
+// This file has the client's side of unique client ids: the OASIS extension "Enforcing Connection
+// Uniqueness" (QUEUE 10.1).
 
 const (
 	propEnforcementPolicy   amqp.Symbol = "sole-connection-enforcement-policy"
@@ -38,7 +39,8 @@ func IsDesired(o *amqp.Open) bool {
 	return o.DesiredCapabilities.HasSymbol(queuelink.SoleConnection) || slices.Contains(list, any(amqp.Symbol(queuelink.SoleConnection)))
 }
 
-// ParsePolicy reads the properties of a client's open. It takes any type of integer, because some libraries cannot choose one.
+// ParsePolicy reads the properties of a client's open. It takes any type of integer, because some
+// libraries cannot choose one.
 func ParsePolicy(properties amqp.Map) (closeExisting bool, err *amqp.Error) {
 	v, _ := properties.Get(propEnforcementPolicy)
 	switch v {
@@ -50,7 +52,8 @@ func ParsePolicy(properties amqp.Map) (closeExisting bool, err *amqp.Error) {
 	return false, errEnforcementPolicy
 }
 
-// StateInOpen adds the capability and the policies in force to the router's open, and asks for frequent heartbeats.
+// StateInOpen adds the capability and the policies in force to the router's open, and asks for
+// frequent heartbeats.
 func StateInOpen(ours *amqp.ConnConfig, closeExisting, refused bool) {
 	v, _ := ours.Properties.Value()
 	properties, _ := v.(amqp.Map)
@@ -66,7 +69,8 @@ func StateInOpen(ours *amqp.ConnConfig, closeExisting, refused bool) {
 	ours.IdleTimeout = min(cmp.Or(ours.IdleTimeout, math.MaxUint32), uint32(timing.IDHeartbeat.Milliseconds()))
 }
 
-// errorForClient returns the error with which a connection loses its id, or is refused if it is opening. why completes the description.
+// errorForClient returns the error with which a connection loses its id, or is refused if it is
+// opening. why completes the description.
 func errorForClient(c *queuelink.IDClaim, why string) *amqp.Error {
 	e := &amqp.Error{Condition: amqp.ErrCondResourceLocked, Info: infoEnforcement,
 		Description: fmt.Sprintf("the client id %q %s", queuelink.Identifier(c.ID), why)}

@@ -1,11 +1,12 @@
 // Package clientid decides which connection has a client id (QUEUE 10).
 //
-// One router with topics, the registrar, decides for the network. A client's router first enters the [Claim] in its own table, and then
-// takes it to the registrar as a chain of links. A claim therefore ends with its path, and nothing is stored. A client is admitted if the
-// registrar cannot be reached, so two connections may have one id until [Recovery] after an outage.
+// One router with topics, the registrar, decides for the network. A client's router first enters
+// the [Claim] in its own table, and then takes it to the registrar as a chain of links. A claim
+// therefore ends with its path, and nothing is stored. A client is admitted if the registrar cannot
+// be reached, so two connections may have one id until [Recovery] after an outage.
 //
-// A newcomer may be the holder itself, whose former connection has failed unnoticed. So the holder is challenged before the newcomer is
-// refused, and loses the id if it stays silent.
+// A newcomer may be the holder itself, whose former connection has failed unnoticed. So the holder
+// is challenged before the newcomer is refused, and loses the id if it stays silent.
 package clientid
 
 import (
@@ -19,9 +20,11 @@ import (
 )
 
 const (
-	// grace is how long the last frames of a client, or its router's detach, may take after it has connected again.
+	// grace is how long the last frames of a client, or its router's detach, may take after it has
+	// connected again.
 	grace = 250 * time.Millisecond
-	// Recovery is how long two connections may have one id after an outage: both claim it again, and each may be challenged.
+	// Recovery is how long two connections may have one id after an outage: both claim it again,
+	// and each may be challenged.
 	Recovery = timing.IDPatience + 2*timing.IDDefence
 
 	// MaxLength is the longest id with its tenant, in bytes. A claim must fit into a frame.
@@ -35,8 +38,8 @@ const (
 	claimsPerTurn = 200
 )
 
-// A Host is the router. It calls the package, and runs the package's functions, from one goroutine at a time. UnixMilli and NewName
-// must be safe for any goroutine.
+// A Host is the router. It calls the package, and runs the package's functions, from one goroutine
+// at a time. UnixMilli and NewName must be safe for any goroutine.
 type Host interface {
 	Forwarder
 	// Now returns the time on a clock that does not jump.
@@ -50,8 +53,9 @@ type Host interface {
 
 // A Forwarder takes claims one hop towards the registrar.
 type Forwarder interface {
-	// Forward attaches the link of a claim, or returns nil if there is no path. answer later gets nil if the claim is granted, and an error
-	// when the link ends. The caller must call detach in any case, and gets no answer after that.
+	// Forward attaches the link of a claim, or returns nil if there is no path. answer later gets
+	// nil if the claim is granted, and an error when the link ends. The caller must call detach in
+	// any case, and gets no answer after that.
 	Forward(to queuelink.Host, claim *queuelink.IDClaim, answer func(*amqp.Error)) (detach func())
 }
 

@@ -10,7 +10,8 @@ import (
 // maxToken bounds the token of a claim, in bytes, because every router on its way keeps it.
 const maxToken = 128
 
-// A Link is the link on which another router has brought a claim. It forwards no claim back to that router.
+// A Link is the link on which another router has brought a claim. It forwards no claim back to that
+// router.
 type Link interface {
 	Forwarder
 	// Grant answers the attach.
@@ -29,8 +30,8 @@ type Remote struct {
 	answered, ended bool
 }
 
-// Accept submits the claim in the properties of a link to the table, or passes it on towards the registrar. vouched says whether the gate
-// lets the other router state it.
+// Accept submits the claim in the properties of a link to the table, or passes it on towards the
+// registrar. vouched says whether the gate lets the other router state it.
 func (r *Registry) Accept(l Link, properties amqp.Raw, vouched bool) *Remote {
 	x := &Remote{r: r, link: l}
 	switch claim, host, ok := queuelink.ParseIDClaim(properties); {

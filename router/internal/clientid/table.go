@@ -7,8 +7,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A table decides which connection has each client id (QUEUE 10.4). It has the claims of the router's own clients and, at the
-// registrar, those of all other routers. It has no clock: a holder that is challenged is either submitted again or released.
+// A table decides which connection has each client id (QUEUE 10.4). It has the claims of the
+// router's own clients and, at the registrar, those of all other routers. It has no clock: a holder
+// that is challenged is either submitted again or released.
 type table map[key]*entry
 
 type key struct{ tenant, id string }
@@ -17,8 +18,9 @@ type key struct{ tenant, id string }
 type tableClaim struct {
 	queuelink.IDClaim
 
-	// answer gets nil when the claim holds the id. queuelink.ErrIDContested and ErrIDWanted challenge it. After any other error, and after a challenge
-	// of a claim that is not the holder, it has left the table. answer must not submit a claim.
+	// answer gets nil when the claim holds the id. queuelink.ErrIDContested and ErrIDWanted
+	// challenge it. After any other error, and after a challenge of a claim that is not the holder,
+	// it has left the table. answer must not submit a claim.
 	answer func(*amqp.Error)
 
 	challenger bool // the claim was waiting when the holder was challenged

@@ -9,8 +9,9 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// Decode parses a message of the router control protocol (IR 2.3). Keys may be strings or symbols, and integers may have any width.
-// Unknown keys are ignored (IR 2.4). An error wraps [ErrIgnored] if the message is to be dropped silently.
+// Decode parses a message of the router control protocol (IR 2.3). Keys may be strings or symbols,
+// and integers may have any width. Unknown keys are ignored (IR 2.4). An error wraps [ErrIgnored]
+// if the message is to be dropped silently.
 func Decode(msg []byte) (linkstate.Message, error) {
 	m, err := amqp.DecodeMessage(msg)
 	if err != nil {
@@ -84,8 +85,8 @@ func Decode(msg []byte) (linkstate.Message, error) {
 	return out, d.err
 }
 
-// ErrIgnored marks messages that are dropped silently: those with an unknown opcode (IR 2.3), and mobile-address messages that lack
-// a mandatory field (IR 2.4).
+// ErrIgnored marks messages that are dropped silently: those with an unknown opcode (IR 2.3), and
+// mobile-address messages that lack a mandatory field (IR 2.4).
 var ErrIgnored = errors.New("ignored")
 
 // isMobileAddressMessage reports whether m is a MAR or MAU. These use symbols as keys.
@@ -97,7 +98,8 @@ func isMobileAddressMessage(m linkstate.Message) bool {
 	return false
 }
 
-// A bodyReader reads the fields of a message body, and records the first mandatory field that is missing.
+// A bodyReader reads the fields of a message body, and records the first mandatory field that is
+// missing.
 type bodyReader struct {
 	body      amqp.Map
 	malformed bool
@@ -132,7 +134,8 @@ func (d *bodyReader) requiredInt(key string) int64 {
 	return n
 }
 
-// list returns a list of strings, or nil if the field is absent. If the field is not a list, it returns nil and sets d.malformed.
+// list returns a list of strings, or nil if the field is absent. If the field is not a list, it
+// returns nil and sets d.malformed.
 func (d *bodyReader) list(key string) []string {
 	v := d.value(key)
 	if v == nil {

@@ -6,7 +6,8 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// Encode returns a control message exactly as Qpid Dispatch 1.19 encodes it (IR 2.1, 2.3, 2.16). node is this router's "area/id".
+// Encode returns a control message exactly as Qpid Dispatch 1.19 encodes it (IR 2.1, 2.3, 2.16).
+// node is this router's "area/id".
 func Encode(to string, m linkstate.Message, node string) []byte {
 	w := compoundWriter{symbols: isMobileAddressMessage(m)}
 	b := &w.b
@@ -146,7 +147,8 @@ func (w *compoundWriter) begin(code byte) {
 	w.open = append(w.open, openCompound{at: len(w.b) - 8})
 }
 
-// list starts a section that is a list of a fixed number of items. The caller appends the items directly and calls end.
+// list starts a section that is a list of a fixed number of items. The caller appends the items
+// directly and calls end.
 func (w *compoundWriter) list(section byte, items uint32) {
 	w.section(section)
 	w.begin(0xd0)

@@ -1,7 +1,8 @@
 // Package deflate compresses the bytes between two routers (RT F90b).
 //
-// Each direction starts with plain AMQP frames, and continues with blocks. A block is a complete DEFLATE stream whose dictionary is the
-// data before it. So a connection keeps only that history, and borrows the large state of a compressor for one block at a time.
+// Each direction starts with plain AMQP frames, and continues with blocks. A block is a complete
+// DEFLATE stream whose dictionary is the data before it. So a connection keeps only that history,
+// and borrows the large state of a compressor for one block at a time.
 package deflate
 
 import (
@@ -15,7 +16,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// Capability is offered by every router that knows this format, and desired by a connector that wants it.
+// Capability is offered by every router that knows this format, and desired by a connector that
+// wants it.
 const Capability amqp.Symbol = "qd.deflate"
 
 // The format. A block's header has the two flags, and the length of its body minus one.
@@ -64,7 +66,8 @@ type Writer struct {
 // NewWriter returns a Writer that writes to the Sink to. Its input must consist of whole frames.
 func NewWriter(to Sink) *Writer { return &Writer{to: to} }
 
-// TakeSaved returns by how many bytes the output has been shorter than the input since the previous call.
+// TakeSaved returns by how many bytes the output has been shorter than the input since the previous
+// call.
 func (w *Writer) TakeSaved() (n int) {
 	n, w.saved = w.saved, 0
 	return n
@@ -97,10 +100,12 @@ func (w *Writer) encode(c *compressor, data []byte) []byte {
 	return block
 }
 
-// sharedBlock bounds the frames that share a block, in bytes, because the first cannot be read until the last has arrived.
+// sharedBlock bounds the frames that share a block, in bytes, because the first cannot be read
+// until the last has arrived.
 const sharedBlock = 4 << 10
 
-// nextData returns the start of p that forms the next block: some small frames, or a part of one large frame.
+// nextData returns the start of p that forms the next block: some small frames, or a part of one
+// large frame.
 func (w *Writer) nextData(p []byte) []byte {
 	for atFrame := w.left == 0; atFrame && w.left < len(p); {
 		size := int(binary.BigEndian.Uint32(p[w.left:]))
@@ -114,7 +119,8 @@ func (w *Writer) nextData(p []byte) []byte {
 	return p[:n]
 }
 
-// TryWrite implements Sink. If a block is written in part, the last byte of its data counts as unwritten, and Write skips it.
+// TryWrite implements Sink. If a block is written in part, the last byte of its data counts as
+// unwritten, and Write skips it.
 func (w *Writer) TryWrite(p []byte) (n int, err error) {
 	c := compressors.Get().(*compressor)
 	defer compressors.Put(c)
@@ -149,7 +155,8 @@ func (w *Writer) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// PlainPrefix returns the number of bytes before the first block in b, which starts with a frame or a block.
+// PlainPrefix returns the number of bytes before the first block in b, which starts with a frame or
+// a block.
 func PlainPrefix(b []byte) (n int) {
 	for n < len(b) && b[n] < isBlock>>8 {
 		h, ok, _ := amqp.ParseFrameHeader(b[n:], uint32(len(b)-n))
@@ -195,8 +202,9 @@ func (d *decompressor) inflate(body []byte, h history) ([]byte, error) {
 // Held returns the number of decoded bytes that have not been consumed.
 func (r *Reader) Held() int { return len(r.rest) }
 
-// Input decodes the complete blocks at the start of b, and returns their size. After each it calls consume, which returns how many bytes it has
-// used. The others are passed again, so consume must fail at the header of a frame that is too large.
+// Input decodes the complete blocks at the start of b, and returns their size. After each it calls
+// consume, which returns how many bytes it has used. The others are passed again, so consume must
+// fail at the header of a frame that is too large.
 func (r *Reader) Input(b []byte, consume func([]byte) (int, error)) (n int, err error) {
 	d := decompressors.Get().(*decompressor)
 	defer decompressors.Put(d)

@@ -1,4 +1,5 @@
-// Package edgeproto holds the decisions of an edge router that need no socket, clock or goroutine (IR 6).
+// Package edgeproto holds the decisions of an edge router that need no socket, clock or goroutine
+// (IR 6).
 package edgeproto
 
 import (
@@ -7,9 +8,10 @@ import (
 	"qdrouter/internal/timing"
 )
 
-// A Reconciler keeps one object at the interior router, a link or a link route, in the state that the edge router wants: present or
-// absent. Each method takes an event and returns the action to perform. Only one operation is in flight at a time, so an object
-// that is wanted only briefly leaves nothing behind (EDGE 3.8, 4.2). The zero value is absent and not wanted.
+// A Reconciler keeps one object at the interior router, a link or a link route, in the state that
+// the edge router wants: present or absent. Each method takes an event and returns the action to
+// perform. Only one operation is in flight at a time, so an object that is wanted only briefly
+// leaves nothing behind (EDGE 3.8, 4.2). The zero value is absent and not wanted.
 type Reconciler struct {
 	wanted   bool
 	state    state
@@ -71,7 +73,8 @@ func (m *Reconciler) Removed() Action {
 	return m.Want(m.wanted)
 }
 
-// Refused records that the interior router has refused to create the object, or has removed it unasked.
+// Refused records that the interior router has refused to create the object, or has removed it
+// unasked.
 func (m *Reconciler) Refused() Action {
 	if !m.wanted {
 		m.state, m.refusals = absent, 0
@@ -88,8 +91,8 @@ const (
 	maxBackoff   = 5 * time.Minute
 )
 
-// Backoff returns the delay before the next attempt. It doubles with each consecutive refusal, up to maxBackoff. Call it only for a
-// Wait action: it panics if no refusal is recorded.
+// Backoff returns the delay before the next attempt. It doubles with each consecutive refusal, up
+// to maxBackoff. Call it only for a Wait action: it panics if no refusal is recorded.
 func (m *Reconciler) Backoff() time.Duration {
 	return timing.Backoff{First: firstBackoff, Max: maxBackoff}.After(m.refusals)
 }
@@ -103,7 +106,8 @@ func (m *Reconciler) Retry() Action {
 	return Create
 }
 
-// Idle reports whether the object is absent and not wanted, so that the Reconciler can be discarded.
+// Idle reports whether the object is absent and not wanted, so that the Reconciler can be
+// discarded.
 func (m *Reconciler) Idle() bool { return !m.wanted && m.state == absent }
 
 // Wanted returns the value that was last passed to Want.

@@ -25,7 +25,8 @@ const (
 	Missing           // an earlier uplink had a link route, which the active one may not have learned yet
 )
 
-// RouteState is what an interior router reports about a link route. The values are sent on the wire.
+// RouteState is what an interior router reports about a link route. The values are sent on the
+// wire.
 type RouteState uint32
 
 // The states of a link route. An unknown value counts as RouteOfTemplate.
@@ -35,8 +36,8 @@ const (
 	RouteOfTemplate            // the route applies only to some matching links, so a lookup must decide
 )
 
-// maxAnswerBytes bounds the memory of remembered answers, each of which counts as its address and answerOverhead. Beyond it, new
-// answers are not remembered.
+// maxAnswerBytes bounds the memory of remembered answers, each of which counts as its address and
+// answerOverhead. Beyond it, new answers are not remembered.
 const (
 	maxAnswerBytes = 4 << 20
 	answerOverhead = 64
@@ -68,7 +69,8 @@ func (t *Routes) tree(sends bool) *address.Patterns[[]address.Key] {
 	return &t.out
 }
 
-// Set records a report from the active uplink. It ignores a key that is not a link route's. It reports whether a removed route has returned.
+// Set records a report from the active uplink. It ignores a key that is not a link route's. It
+// reports whether a removed route has returned.
 func (t *Routes) Set(key address.Key, state RouteState) (returned bool) {
 	sends, pattern, ok := key.Route()
 	if !ok {
@@ -97,7 +99,8 @@ func (t *Routes) Set(key address.Key, state RouteState) (returned bool) {
 	return returned
 }
 
-// Listed records that the active uplink has reported all the routes that it will. complete is false if it withholds any.
+// Listed records that the active uplink has reported all the routes that it will. complete is false
+// if it withholds any.
 func (t *Routes) Listed(complete bool) {
 	t.current, t.complete = true, complete
 	if complete {
@@ -120,7 +123,8 @@ func (t *Routes) UplinkLost() {
 	}
 }
 
-// DropStale removes the routes that the active uplink has not reported, and believes its answers from now on.
+// DropStale removes the routes that the active uplink has not reported, and believes its answers
+// from now on.
 func (t *Routes) DropStale() {
 	t.markAnswers(false)
 	for key, r := range t.routes {
@@ -130,7 +134,8 @@ func (t *Routes) DropStale() {
 	}
 }
 
-// Doubts reports whether only an earlier uplink has found a route for q, which the active one may not have learned yet.
+// Doubts reports whether only an earlier uplink has found a route for q, which the active one may
+// not have learned yet.
 func (t *Routes) Doubts(q Question) bool { return t.answers[q] }
 
 func (t *Routes) markAnswers(stale bool) {

@@ -88,7 +88,8 @@ func (h *HeldAcks[D]) Rollback(txn string) {
 	}
 }
 
-// take forgets a transaction, and returns the deliveries whose acknowledgements are still held in it.
+// take forgets a transaction, and returns the deliveries whose acknowledgements are still held in
+// it.
 func (h *HeldAcks[D]) take(txn string) []D {
 	deliveries := h.byTxn[txn]
 	delete(h.byTxn, txn)

@@ -10,10 +10,12 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A Boundary decides which delivery states are written to one connection of an external broker (SEC 12.1 to 12.4). A broker answers a
-// state that it does not expect by ending the session or connection, which other clients share.
+// A Boundary decides which delivery states are written to one connection of an external broker
+// (SEC 12.1 to 12.4). A broker answers a state that it does not expect by ending the session or
+// connection, which other clients share.
 //
-// A Boundary that is nil or not enforced passes every state unchanged, because other peers may agree on states of their own.
+// A Boundary that is nil or not enforced passes every state unchanged, because other peers may
+// agree on states of their own.
 type Boundary struct {
 	product  Product
 	enforced bool
@@ -31,7 +33,8 @@ type decodedState struct {
 	transfer   amqp.Raw // the state to write in a transfer
 }
 
-// NewBoundary returns the boundary of a route-container connection, or nil for a qdrouter broker, which checks every state itself.
+// NewBoundary returns the boundary of a route-container connection, or nil for a qdrouter broker,
+// which checks every state itself.
 func NewBoundary(p Product) *Boundary {
 	if p.Inspection == ByAnswer {
 		return nil
@@ -50,7 +53,8 @@ func (b *Boundary) Enforce() {
 // IsEnforced reports whether the peer is known to be an external broker.
 func (b *Boundary) IsEnforced() bool { return b != nil && b.enforced }
 
-// NoteDeclared records the transaction in the outcome declared, which the broker has sent on a coordinator link.
+// NoteDeclared records the transaction in the outcome declared, which the broker has sent on a
+// coordinator link.
 func (b *Boundary) NoteDeclared(outcome amqp.Raw, link any) {
 	if b != nil {
 		b.open[string(queuelink.ParseDeclared(outcome))] = link
@@ -60,7 +64,8 @@ func (b *Boundary) NoteDeclared(outcome amqp.Raw, link any) {
 // NoteDischarge forgets a transaction whose commit or rollback is being written.
 func (b *Boundary) NoteDischarge(txn string) { delete(b.open, txn) }
 
-// NoteCoordinatorEnd forgets the open transactions of a coordinator link that has ended, and returns them.
+// NoteCoordinatorEnd forgets the open transactions of a coordinator link that has ended, and
+// returns them.
 func (b *Boundary) NoteCoordinatorEnd(link any) (abandoned []string) {
 	if b == nil {
 		return nil
@@ -94,7 +99,8 @@ func (b *Boundary) LacksTransaction(state amqp.Raw) bool {
 	return !open
 }
 
-// TransferState returns the state of a message's transfer. The caller has refused the message if the broker lacks its transaction.
+// TransferState returns the state of a message's transfer. The caller has refused the message if
+// the broker lacks its transaction.
 func (b *Boundary) TransferState(state amqp.Raw) amqp.Raw {
 	if !b.IsEnforced() || state == nil {
 		return state
@@ -104,7 +110,8 @@ func (b *Boundary) TransferState(state amqp.Raw) amqp.Raw {
 
 var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 
-// Disposition returns the state of a disposition that the router sends in a role, and reports whether to send the frame at all.
+// Disposition returns the state of a disposition that the router sends in a role, and reports
+// whether to send the frame at all.
 func (b *Boundary) Disposition(role amqp.Role, state amqp.Raw, settled bool) (_ amqp.Raw, send bool) {
 	switch {
 	case !b.IsEnforced():
@@ -121,8 +128,9 @@ func (b *Boundary) Disposition(role amqp.Role, state amqp.Raw, settled bool) (_ 
 	return stateFailed, true
 }
 
-// Concludes reports whether the broker applies a receiver's state, and then settles the delivery itself. The delivery must get no further
-// disposition, because Artemis would apply the outcome twice and close the connection.
+// Concludes reports whether the broker applies a receiver's state, and then settles the delivery
+// itself. The delivery must get no further disposition, because Artemis would apply the outcome
+// twice and close the connection.
 func (b *Boundary) Concludes(state amqp.Raw) bool {
 	if b == nil || !b.product.IsBroker {
 		return false
@@ -161,7 +169,8 @@ func (b *Boundary) decode(state amqp.Raw) *decodedState {
 	return d
 }
 
-// encodeOutcome decodes one of the four outcomes, and encodes the parts that the broker can read. It returns nil for any other state.
+// encodeOutcome decodes one of the four outcomes, and encodes the parts that the broker can read.
+// It returns nil for any other state.
 func (p Product) encodeOutcome(state amqp.Raw) amqp.Raw {
 	switch code, _ := amqp.StateCode(state); code {
 	case amqp.CodeAccepted:
@@ -219,7 +228,8 @@ func encodeFields(fields amqp.Raw, wanted func(key string, value any) bool) amqp
 	return amqp.AppendValue(nil, kept)
 }
 
-// isPlain reports whether a value has only valid text, and no described value, which a broker would decode by its descriptor.
+// isPlain reports whether a value has only valid text, and no described value, which a broker would
+// decode by its descriptor.
 func isPlain(value any) bool {
 	isOdd := func(item any) bool { return !isPlain(item) }
 	switch v := value.(type) {

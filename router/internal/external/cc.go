@@ -7,7 +7,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// KeyCC is the message annotation with further routing keys, to which RabbitMQ sends copies (SEC 12.5).
+// KeyCC is the message annotation with further routing keys, to which RabbitMQ sends copies
+// (SEC 12.5).
 const KeyCC = "x-cc"
 
 // MaxCC is how many routing keys of one message the router checks.
@@ -20,8 +21,8 @@ type CC struct {
 	HasBody    bool // the body has started, so more bytes cannot change the result
 }
 
-// ReadCC finds the routing keys of a message, or of its first part. It reads every section before the body, because RabbitMQ also obeys
-// annotations that are out of order or repeated.
+// ReadCC finds the routing keys of a message, or of its first part. It reads every section before
+// the body, because RabbitMQ also obeys annotations that are out of order or repeated.
 func ReadCC(message []byte) (cc CC) {
 	if len(message) > 0 && message[0] != 0 { // the payload has no sections
 		return CC{HasBody: true}
@@ -44,7 +45,8 @@ func ReadCC(message []byte) (cc CC) {
 	return cc
 }
 
-// addKeys adds the routing keys in a map of annotations, and reports whether it could read them all.
+// addKeys adds the routing keys in a map of annotations, and reports whether it could read them
+// all.
 func (cc *CC) addKeys(annotations amqp.Raw) bool {
 	entries, err := amqp.IterMap(annotations)
 	for key, value, ok := entries.Next(); ok; key, value, ok = entries.Next() {
@@ -66,8 +68,9 @@ func (cc *CC) addKeys(annotations amqp.Raw) bool {
 	return err == nil
 }
 
-// AddressOfCC returns RabbitMQ's address for the copy that a routing key adds to a message for a target. The key applies to the
-// target's exchange. For a queue that is the default exchange, whose keys are the names of queues.
+// AddressOfCC returns RabbitMQ's address for the copy that a routing key adds to a message for a
+// target. The key applies to the target's exchange. For a queue that is the default exchange, whose
+// keys are the names of queues.
 func AddressOfCC(target, key string) string {
 	key = url.PathEscape(key)
 	for _, prefix := range []string{"/exchanges/", "/exchange/"} {
@@ -84,7 +87,8 @@ func AddressOfCC(target, key string) string {
 	return "/queues/" + key
 }
 
-// NormalAddress returns the same address for all of RabbitMQ's ways to write one queue. Other addresses stay as they are.
+// NormalAddress returns the same address for all of RabbitMQ's ways to write one queue. Other
+// addresses stay as they are.
 func NormalAddress(address string) string {
 	if name, err := url.PathUnescape(queueName(address)); err == nil && name != "" {
 		return "/queues/" + url.PathEscape(name)
@@ -92,8 +96,8 @@ func NormalAddress(address string) string {
 	return address
 }
 
-// RoutedName returns the name that a link route would translate to the broker's address other, given that it translates name to target.
-// It reports false if other lacks the route's prefix.
+// RoutedName returns the name that a link route would translate to the broker's address other,
+// given that it translates name to target. It reports false if other lacks the route's prefix.
 func RoutedName(name, target, other string) (string, bool) {
 	for name != "" && target != "" && name[len(name)-1] == target[len(target)-1] {
 		name, target = name[:len(name)-1], target[:len(target)-1]

@@ -104,8 +104,9 @@ const (
 	maxPollPause = 3 * time.Second
 )
 
-// PollPause returns the time until a consumer tries its empty shards again. Each attempt can cost a broker a write to disk, so the pause
-// grows while the consumer is idle, and with the number of the router's polling consumers.
+// PollPause returns the time until a consumer tries its empty shards again. Each attempt can cost a
+// broker a write to disk, so the pause grows while the consumer is idle, and with the number of the
+// router's polling consumers.
 func PollPause(idle time.Duration, consumers int) time.Duration {
 	return max(minPollPause, min(idle/5, maxPollPause), min(time.Duration(consumers)*time.Millisecond, time.Second))
 }

@@ -98,8 +98,9 @@ func (p Product) NodeOfProbe(refusal *amqp.Error) Node {
 	return Unknown
 }
 
-// NodeOfTopicProbe returns Queue if the refusal of a probe with the capability topic shows that a queue's address is not also a topic.
-// At an address of both kinds, a sender with the capability queue would miss the subscribers. refusal may be nil.
+// NodeOfTopicProbe returns Queue if the refusal of a probe with the capability topic shows that a
+// queue's address is not also a topic. At an address of both kinds, a sender with the capability
+// queue would miss the subscribers. refusal may be nil.
 func NodeOfTopicProbe(refusal *amqp.Error) Node {
 	if refusal != nil && refusal.Condition == amqp.ErrCondIllegalState {
 		return Queue
@@ -107,7 +108,8 @@ func NodeOfTopicProbe(refusal *amqp.Error) Node {
 	return Unknown
 }
 
-// queueName returns the percent-encoded name of the queue in an address of RabbitMQ, or "" for an exchange.
+// queueName returns the percent-encoded name of the queue in an address of RabbitMQ, or "" for an
+// exchange.
 func queueName(address string) string {
 	if name, ok := strings.CutPrefix(address, "/queues/"); ok {
 		return name

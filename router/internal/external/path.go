@@ -41,8 +41,8 @@ func ChoosePaths(paths []Path, transactedConsumer bool) (hosts []queuelink.Host,
 	return hosts, len(best) - len(hosts)
 }
 
-// comparePaths orders the paths to one queue, the best first. The coordinator's path stays first after a failure, because no commit could
-// succeed on another.
+// comparePaths orders the paths to one queue, the best first. The coordinator's path stays first
+// after a failure, because no commit could succeed on another.
 func comparePaths(a, b Path) int {
 	return cmp.Or(trueFirst(a.Coordinated, b.Coordinated), trueFirst(!a.Failed, !b.Failed), cmp.Compare(a.Cost, b.Cost), trueFirst(a.InUse, b.InUse))
 }

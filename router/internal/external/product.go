@@ -55,7 +55,8 @@ const (
 	ByPrefix                // only an address with topic:// is a topic
 )
 
-// brokerJ is the product of Qpid Broker-J. A build can change that name, so the property qpid.instance_name identifies it too.
+// brokerJ is the product of Qpid Broker-J. A build can change that name, so the property
+// qpid.instance_name identifies it too.
 const brokerJ = "qpid"
 
 var products = map[string]Product{

@@ -12,12 +12,13 @@ const (
 	infoDescription amqp.Symbol = "qd.refusal-text"
 )
 
-// ErrSharedSession replaces the broker's error when it ends a session of several clients. That error may be about another client's
-// message, so it stays hidden and blames no message.
+// ErrSharedSession replaces the broker's error when it ends a session of several clients. That
+// error may be about another client's message, so it stays hidden and blames no message.
 var ErrSharedSession = &amqp.Error{Condition: queuelink.SendInDoubt, Description: "the broker has ended a session that several clients share"}
 
-// EndOfSender is [Outage] for a sender whose link or session the broker has ended. The result carries the cause for [RefusalIn] if a
-// message may have provoked that end (QUEUE 12.8). Older routers see only the outage.
+// EndOfSender is [Outage] for a sender whose link or session the broker has ended. The result
+// carries the cause for [RefusalIn] if a message may have provoked that end (QUEUE 12.8). Older
+// routers see only the outage.
 func EndOfSender(cause *amqp.Error) *amqp.Error {
 	end := Outage(cause)
 	switch cause.Condition {
@@ -28,7 +29,8 @@ func EndOfSender(cause *amqp.Error) *amqp.Error {
 	return end
 }
 
-// RefusalIn returns the error with which the broker may have refused a message, or nil after an outage. end may be nil.
+// RefusalIn returns the error with which the broker may have refused a message, or nil after an
+// outage. end may be nil.
 func RefusalIn(end *amqp.Error) *amqp.Error {
 	if end == nil {
 		return nil

@@ -62,8 +62,9 @@ var (
 	allOutcomes     = amqp.AppendValue(nil, []amqp.Symbol{"amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"})
 )
 
-// ProbesFirst reports whether a probe must precede an autolink that has no capability. A plain attach would create a topic, and a sender
-// with the capability queue would add a queue to an existing topic. ADDRESS::QUEUE may name a subscription, and is left alone.
+// ProbesFirst reports whether a probe must precede an autolink that has no capability. A plain
+// attach would create a topic, and a sender with the capability queue would add a queue to an
+// existing topic. ADDRESS::QUEUE may name a subscription, and is left alone.
 func (p Product) ProbesFirst(need Need, address string) bool {
 	return p.Inspection == ByProbe && need != AsConfigured && !strings.Contains(address, "::")
 }
@@ -132,7 +133,8 @@ func plainOutcome(outcome amqp.Raw) amqp.Raw {
 	return nil
 }
 
-// CheckAnswer returns why the source in a broker's answer does not serve the client, or nil. asked may be nil.
+// CheckAnswer returns why the source in a broker's answer does not serve the client, or nil. asked
+// may be nil.
 func CheckAnswer(asked, answer *amqp.Source) *amqp.Error {
 	switch {
 	case asked == nil:

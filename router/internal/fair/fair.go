@@ -38,7 +38,8 @@ type scanTrigger struct {
 	newest  int64 // the latest Began so far
 }
 
-// noteFlow reports whether to search now: the flow is new, and another has ended since the latest search.
+// noteFlow reports whether to search now: the flow is new, and another has ended since the latest
+// search.
 func (t *scanTrigger) noteFlow(began int64) (scan bool) {
 	if began > t.newest {
 		scan = t.scanned != t.Departures
@@ -47,11 +48,13 @@ func (t *scanTrigger) noteFlow(began int64) (scan bool) {
 	return scan
 }
 
-// Cost returns the virtual time that bytes take at a priority from 0 to 9. Each level doubles the weight.
+// Cost returns the virtual time that bytes take at a priority from 0 to 9. Each level doubles the
+// weight.
 func Cost(bytes int, priority uint8) int64 { return int64(bytes) << (9 - priority) }
 
 const (
-	// headStart is how far a quiet flow starts ahead of the busy ones: 2 KiB at the default priority.
+	// headStart is how far a quiet flow starts ahead of the busy ones: 2 KiB at the default
+	// priority.
 	headStart = 2 << 10 << 5
 	// creep is how far the start of a quiet flow advances the clock, so that an endless series of
 	// new flows cannot stop it.

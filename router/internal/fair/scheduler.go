@@ -168,7 +168,8 @@ func (s *Scheduler[F, L]) Remove(e *Entry[F, L]) {
 	}
 }
 
-// BeginTurn ends the wait of the link whose turn has come, and returns it. The scheduler must be busy.
+// BeginTurn ends the wait of the link whose turn has come, and returns it. The scheduler must be
+// busy.
 func (s *Scheduler[F, L]) BeginTurn() L {
 	f := s.ready[0]
 	e := f.links[0]
@@ -206,7 +207,8 @@ func (s *Scheduler[F, L]) EndTurn(cost int64) {
 	s.shares, s.sweepAt = emptied(s.shares), 0
 }
 
-// Check recounts the links that wait, and passes each invariant to require. No turn may be in progress.
+// Check recounts the links that wait, and passes each invariant to require. No turn may be in
+// progress.
 func (s *Scheduler[F, L]) Check(require func(holds bool, rule string)) {
 	require(s.serving == nil, "a turn must be charged to its flow")
 	for i, f := range s.ready {

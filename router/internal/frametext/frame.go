@@ -1,4 +1,5 @@
-// Package frametext formats frames and messages for the PROTOCOL and MESSAGE logs, with secrets masked.
+// Package frametext formats frames and messages for the PROTOCOL and MESSAGE logs, with secrets
+// masked.
 package frametext
 
 import (

@@ -8,7 +8,8 @@ import (
 	"qdrouter/internal/base/safetext"
 )
 
-// MaskSecret returns the value of a map entry for the log, or safetext.Mask if its key is the name of a secret.
+// MaskSecret returns the value of a map entry for the log, or safetext.Mask if its key is the name
+// of a secret.
 func MaskSecret(e amqp.MapEntry) any {
 	name, _ := e.Key.(string)
 	if symbol, ok := e.Key.(amqp.Symbol); ok {
@@ -20,10 +21,10 @@ func MaskSecret(e amqp.MapEntry) any {
 	return e.Value
 }
 
-// MaskPasswords returns a payload with a mask in place of each value that follows the name of a secret, and of the
-// password in a value that follows the name of a URL. Management requests carry such values, also on their way to other
-// routers, and clients may read the log (CFG G12). The payload can be any fragment of a message, so it is scanned and
-// not decoded.
+// MaskPasswords returns a payload with a mask in place of each value that follows the name of a
+// secret, and of the password in a value that follows the name of a URL. Management requests carry
+// such values, also on their way to other routers, and clients may read the log (CFG G12). The
+// payload can be any fragment of a message, so it is scanned and not decoded.
 func MaskPasswords(b []byte) []byte {
 	var out []byte
 	copied := 0
@@ -60,8 +61,9 @@ func MaskPasswords(b []byte) []byte {
 // isText reports whether a constructor is that of a string or symbol.
 func isText(code byte) bool { return code == 0xa1 || code == 0xa3 || code == 0xb1 || code == 0xb3 }
 
-// nameAt returns the printable string or symbol that is encoded at b[i], and the offset of the value that follows it. It returns ""
-// if there is none. It also recognizes the bare text "assword", the end of a name that may have started in the previous frame.
+// nameAt returns the printable string or symbol that is encoded at b[i], and the offset of the
+// value that follows it. It returns "" if there is none. It also recognizes the bare text
+// "assword", the end of a name that may have started in the previous frame.
 func nameAt(b []byte, i int) (name string, next int) {
 	const tail = "assword" // recognized without its constructor, which may be in the previous frame
 	if next = i + len(tail); next < len(b) && b[next] >= 0xa0 && string(b[i:next]) == tail {
@@ -78,8 +80,9 @@ func nameAt(b []byte, i int) (name string, next int) {
 	return name, next
 }
 
-// encodedSize returns the length of the constructor and size field at the start of b, and of the data that follows them
-// (AMQP 1.0 part 1 §1.2). The data may extend beyond b. A described value counts as the rest of b.
+// encodedSize returns the length of the constructor and size field at the start of b, and of the
+// data that follows them (AMQP 1.0 part 1 §1.2). The data may extend beyond b. A described value
+// counts as the rest of b.
 func encodedSize(b []byte) (head, size int) {
 	switch category := b[0] >> 4; {
 	case category == 0x4:

@@ -18,8 +18,8 @@ var fieldNames = [...]string{
 	"reply-to-group-id", "app-properties",
 }
 
-// ParseMessageFields parses messageLoggingComponents, a comma-separated list of field names, and ignores unknown words. The first
-// "all" or "none" overrides the rest of the list.
+// ParseMessageFields parses messageLoggingComponents, a comma-separated list of field names, and
+// ignores unknown words. The first "all" or "none" overrides the rest of the list.
 func ParseMessageFields(s string) MessageFields {
 	var set MessageFields
 	for _, word := range strings.Split(s, ",") {

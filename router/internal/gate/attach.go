@@ -18,9 +18,11 @@ type Host interface {
 	Home() *address.Home
 	// IsRoutingAddress reports whether a name belongs to the routing protocol.
 	IsRoutingAddress(address.Name) bool
-	// IsForeignSource reports whether a name is a dynamic source whose consumers are all on other connections.
+	// IsForeignSource reports whether a name is a dynamic source whose consumers are all on other
+	// connections.
 	IsForeignSource(address.Name) bool
-	// ResumesSubscription reports whether the router answers an attach by a search at the embedded brokers.
+	// ResumesSubscription reports whether the router answers an attach by a search at the embedded
+	// brokers.
 	ResumesSubscription(*amqp.Attach) bool
 }
 
@@ -60,7 +62,8 @@ func (who Principal) tallyOf(a *amqp.Attach) Tally {
 	return tallySenders
 }
 
-// Admit decides about a link that the peer attaches. The caller must pass the tally to [Links.Release] when the link ends.
+// Admit decides about a link that the peer attaches. The caller must pass the tally to
+// [Links.Release] when the link ends.
 func (n *Links) Admit(h Host, who Principal, a *amqp.Attach) (Permit, Tally) {
 	tally := tallyNone
 	if who.IsRestricted() {
@@ -92,7 +95,8 @@ func (n *Links) Admit(h Host, who Principal, a *amqp.Attach) (Permit, Tally) {
 // maxEdgeClientIDs bounds the client ids that one restricted edge router may claim.
 const maxEdgeClientIDs = 10_000
 
-// AdmitClaim is [Links.Admit] for the link of a claim for a client id, which has a limit of its own.
+// AdmitClaim is [Links.Admit] for the link of a claim for a client id, which has a limit of its
+// own.
 func (n *Links) AdmitClaim(who Principal) (Permit, Tally) {
 	switch {
 	case who.Trust.sponsor == "":
@@ -126,8 +130,8 @@ func (n *Links) Counts() (senders, receivers int) {
 	return n.counts[tallySenders], n.counts[tallyReceivers]
 }
 
-// CheckAttach parses the address of an attach and applies the principal's rights. links is how many the peer already has in that
-// direction.
+// CheckAttach parses the address of an attach and applies the principal's rights. links is how many
+// the peer already has in that direction.
 func (who Principal) CheckAttach(a *amqp.Attach, links int) Permit {
 	written := RequestedAddress(a)
 	name, full, err := who.Tenant.Parse(written)
@@ -175,8 +179,9 @@ func (who Principal) checkLinkLimit(a *amqp.Attach, links int) *Denial {
 	return nil
 }
 
-// checkTerminus returns nil if the principal may attach a link to the requested address, given in both its forms (CFG 7.3, RT E26, E27).
-// A control link of an edge router counts as an anonymous sender.
+// checkTerminus returns nil if the principal may attach a link to the requested address, given in
+// both its forms (CFG 7.3, RT E26, E27). A control link of an edge router counts as an anonymous
+// sender.
 func (who Principal) checkTerminus(a *amqp.Attach, written string, name address.Name) *Denial {
 	r, t, receives := who.Rights, TerminusOf(a), a.Role == amqp.RoleReceiver
 	s := r.sideOf(a)
@@ -209,7 +214,8 @@ func (who Principal) checkTerminus(a *amqp.Attach, written string, name address.
 	return nil
 }
 
-// checkRoutedCoordinator keeps the rule of 1.19 for an external broker's coordinator, which counts as an anonymous sender (CFG P13).
+// checkRoutedCoordinator keeps the rule of 1.19 for an external broker's coordinator, which counts
+// as an anonymous sender (CFG P13).
 func (who Principal) checkRoutedCoordinator(a *amqp.Attach) *Denial {
 	if a.Coordinator == nil || who.Rights.AnonymousSender {
 		return nil
@@ -217,8 +223,9 @@ func (who Principal) checkRoutedCoordinator(a *amqp.Attach) *Denial {
 	return &Denial{ErrUnauthorized, "allowAnonymousSender", "anonymous sender", ""}
 }
 
-// checkRoutedWildcard returns nil unless a receiver's address is a wildcard that matches more than the principal's sources. The broker behind a
-// link route would apply only the policy of this router's connection to it.
+// checkRoutedWildcard returns nil unless a receiver's address is a wildcard that matches more than
+// the principal's sources. The broker behind a link route would apply only the policy of this
+// router's connection to it.
 func (who Principal) checkRoutedWildcard(a *amqp.Attach, name address.Name) *Denial {
 	if a.Role != amqp.RoleReceiver || !who.Rights.Sources.IsExceededBy(name.String(), who.User) {
 		return nil
@@ -226,13 +233,14 @@ func (who Principal) checkRoutedWildcard(a *amqp.Attach, name address.Name) *Den
 	return &Denial{queuelink.ErrWildcardDenied(name.String()), "sources", "receiver link '" + name.String() + "'", " based on link source name"}
 }
 
-// mayUse reports whether the principal's sources or targets allow an address, given in both its forms.
+// mayUse reports whether the principal's sources or targets allow an address, given in both its
+// forms.
 func (who Principal) mayUse(list *address.List, written string, name address.Name) bool {
 	return list.Allows(written, name, who.User) && who.allowsDeclaredWildcard(list, name.String())
 }
 
-// CheckReserved refuses a restricted peer's link to an agent that it may not use, or from the routing protocol, whose messages list
-// the addresses of all users.
+// CheckReserved refuses a restricted peer's link to an agent that it may not use, or from the
+// routing protocol, whose messages list the addresses of all users.
 func (who Principal) CheckReserved(h Host, a *amqp.Attach, name address.Name) *Denial {
 	written := TerminusOf(a).Address
 	if !who.IsRestricted() {
@@ -261,8 +269,9 @@ type OwnerMark [9]byte
 // String returns the mark as it appears in names.
 func (m OwnerMark) String() string { return string(m[:]) }
 
-// checkOwnership refuses a client's receiver at another connection's temporary queue or topic. A restricted client may not share another
-// connection's dynamic source either. The error is that of a node that does not exist, which JMS reports as an invalid destination.
+// checkOwnership refuses a client's receiver at another connection's temporary queue or topic. A
+// restricted client may not share another connection's dynamic source either. The error is that of
+// a node that does not exist, which JMS reports as an invalid destination.
 func (who Principal) checkOwnership(h Host, a *amqp.Attach, name address.Name) *Denial {
 	if a.Role != amqp.RoleReceiver || who.Role != Client {
 		return nil

@@ -42,7 +42,8 @@ func TrustOf(who Principal) Trust {
 // IsConfined reports whether the edge router's links and lists must be checked.
 func (t Trust) IsConfined() bool { return t.confinement != "" }
 
-// Sponsor returns the value of [directory.Source.Sponsor] for the edge router's records: "" if it states its own lists.
+// Sponsor returns the value of [directory.Source.Sponsor] for the edge router's records: "" if it
+// states its own lists.
 func (t Trust) Sponsor() string { return t.sponsor }
 
 // anyWord is a word that no policy spells out, so that only a wildcard matches it.
@@ -56,8 +57,9 @@ func hasAllAfter(list *address.List, text, user string) bool {
 	})
 }
 
-// hasTemplate reports whether the list has the names that a template's prefix matches. The prefix is in normal form, which does
-// not say how its words were separated: it is enough that the list has them with dots, or with slashes.
+// hasTemplate reports whether the list has the names that a template's prefix matches. The prefix
+// is in normal form, which does not say how its words were separated: it is enough that the list
+// has them with dots, or with slashes.
 func hasTemplate(list *address.List, prefix, user string) bool {
 	words := strings.Split(prefix, ".")
 	if i := slices.Index(words, "#"); i >= 0 {
@@ -131,7 +133,8 @@ func (who Principal) MayHaveLinks(host queuelink.Host, name string) bool {
 	return name == "" || name == queuelink.AnyTopic || creator == host || who.MayHost(queuelink.Record{Kind: queuelink.Live, Name: name})
 }
 
-// MayServeRoute reports whether the link route of a restricted edge router may take a client's link.
+// MayServeRoute reports whether the link route of a restricted edge router may take a client's
+// link.
 func (who Principal) MayServeRoute(a *amqp.Attach, name address.Name) bool {
 	if !who.Trust.IsConfined() {
 		return true
@@ -170,7 +173,8 @@ func (who Principal) MayUseWaypoint(home *address.Home, name string) bool {
 	return refusal == nil || who.Rights.Sources.Has(name, who.User)
 }
 
-// MayLearnRoute reports whether the policy of an edge router allows the prefix or pattern of a link route, taken as an address.
+// MayLearnRoute reports whether the policy of an edge router allows the prefix or pattern of a link
+// route, taken as an address.
 func (who Principal) MayLearnRoute(key address.Key) bool {
 	rights := who.Rights
 	if rights == nil {

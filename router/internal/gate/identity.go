@@ -10,7 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// An edge router states who its clients are, in the properties of its links. Its interior router checks all of that here (QUEUE 2.10).
+// An edge router states who its clients are, in the properties of its links. Its interior router
+// checks all of that here (QUEUE 2.10).
 
 // ErrForeignIdentity refuses an attach for which [Principal.Vouch] reports false.
 var ErrForeignIdentity = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess,
@@ -33,8 +34,8 @@ func (who Principal) statementOf(a *amqp.Attach, name address.Name, now time.Tim
 	return s
 }
 
-// Vouch reports whether an edge router may state the identities in an attach. It rewrites those of a restricted one, which cannot be
-// verified, so that they belong to no other peer.
+// Vouch reports whether an edge router may state the identities in an attach. It rewrites those of
+// a restricted one, which cannot be verified, so that they belong to no other peer.
 func (who Principal) Vouch(a *amqp.Attach, name address.Name, now time.Time) bool {
 	s := who.statementOf(a, name, now)
 	switch _, isBrokerLink := queuelink.ParseAddress(TerminusOf(a).Address); {
@@ -78,7 +79,8 @@ func (s *statement) checkRouter() bool {
 	return true
 }
 
-// checkUser keeps a restricted edge router from the quotas of other users and tenants, and from the subscriptions of other tenants.
+// checkUser keeps a restricted edge router from the quotas of other users and tenants, and from the
+// subscriptions of other tenants.
 func (s *statement) checkUser() bool {
 	if !s.Trust.IsConfined() {
 		return true
@@ -123,7 +125,8 @@ func (s *statement) checkClaim() bool {
 	return s.MayHoldClientID(claim.ID)
 }
 
-// confineRoutedLink keeps a restricted edge router from other tenants' coordinators, and from posing as another's replication bridge.
+// confineRoutedLink keeps a restricted edge router from other tenants' coordinators, and from
+// posing as another's replication bridge.
 func (s *statement) confineRoutedLink() {
 	if tenant := queuelink.ParseTenant(s.attach.Properties); tenant != "" && !s.actsFor(tenant) {
 		s.attach.Properties = queuelink.WithTenant(s.attach.Properties, "")

@@ -19,26 +19,30 @@ func (p Permit) Denied() *Denial { return p.denied }
 // Name returns the network-wide form of the address that was checked; see [RequestedAddress].
 func (p Permit) Name() address.Name { return p.name }
 
-// IsTooLong reports whether the name is past the limits, so that only a queue that already has it may take the link.
+// IsTooLong reports whether the name is past the limits, so that only a queue that already has it
+// may take the link.
 func (p Permit) IsTooLong() bool { return p.tooLong }
 
-// IsRoutable reports false if no link route may take the link. A receiver without a source may then look only at embedded brokers, where
-// [Principal.MayReceiveFrom] checks the topic that it finds.
+// IsRoutable reports false if no link route may take the link. A receiver without a source may then
+// look only at embedded brokers, where [Principal.MayReceiveFrom] checks the topic that it finds.
 func (p Permit) IsRoutable() bool { return p.routable }
 
 // DeniedIfRouted returns the denial that applies if a link route takes the link, or nil.
 func (p Permit) DeniedIfRouted() *Denial { return p.deniedIfRouted }
 
-// LacksDeclared reports whether the link must be refused once its name is known as a declared subscription.
+// LacksDeclared reports whether the link must be refused once its name is known as a declared
+// subscription.
 func (p Permit) LacksDeclared() bool { return p.lacksDeclared }
 
-// AfterSearch returns the permit of a receiver without a source, for which the brokers have no subscription.
+// AfterSearch returns the permit of a receiver without a source, for which the brokers have no
+// subscription.
 func (p Permit) AfterSearch(refusal *amqp.Error) Permit {
 	p.notFound = refusal
 	return p
 }
 
-// NotFound returns the refusal from [Permit.AfterSearch], which applies unless a link route takes the link, or nil.
+// NotFound returns the refusal from [Permit.AfterSearch], which applies unless a link route takes
+// the link, or nil.
 func (p Permit) NotFound() *amqp.Error { return p.notFound }
 
 // ForNode returns the permit of a dynamic terminus, for which the router has named a node.

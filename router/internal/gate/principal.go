@@ -1,12 +1,14 @@
 // Package gate decides who may attach, send, host or manage.
 //
-// Policy is consulted once for each connection, between the peer's open and the router's. It returns the [Rights] that all members of a
-// user group share. With the peer's identity they make a [Principal], whose methods answer every later question.
+// Policy is consulted once for each connection, between the peer's open and the router's. It
+// returns the [Rights] that all members of a user group share. With the peer's identity they make a
+// [Principal], whose methods answer every later question.
 //
-// The gate is also where a peer's text becomes an [address.Name]. A name is final: parsing it again, at another router or at the broker,
-// gives the same name. For an attach the result is a [Permit]. The code that binds or routes a link takes that as an argument, and has no
-// other source of the address, so it cannot use one that was not checked. An anonymous sender's address is checked at its first use.
-// A listener of role broker uses the same rules.
+// The gate is also where a peer's text becomes an [address.Name]. A name is final: parsing it
+// again, at another router or at the broker, gives the same name. For an attach the result is a
+// [Permit]. The code that binds or routes a link takes that as an argument, and has no other source
+// of the address, so it cannot use one that was not checked. An anonymous sender's address is
+// checked at its first use. A listener of role broker uses the same rules.
 //
 //   - attach.go and subscription.go: which links a peer may have
 //   - send.go: where its messages and management requests may go
@@ -19,8 +21,8 @@ import (
 	"qdrouter/internal/access"
 )
 
-// Rights are the immutable permissions of a peer. They have the fields of the released type router.Rights, which documents them and
-// converts to them.
+// Rights are the immutable permissions of a peer. They have the fields of the released type
+// router.Rights, which documents them and converts to them.
 type Rights struct {
 	Group                    string
 	Sources, Targets         *address.List // nil = none
@@ -35,8 +37,8 @@ type Rights struct {
 	ManagementScope amqp.Opt[access.Scope]
 }
 
-// Permissions returns the management rights of a client in an address space. Nil rights are those of a client that is
-// subject to no policy.
+// Permissions returns the management rights of a client in an address space. Nil rights are those
+// of a client that is subject to no policy.
 func (r *Rights) Permissions(space address.Space) access.Permissions {
 	p := access.All
 	p.Space = space
@@ -69,7 +71,8 @@ const (
 
 func (r Role) ofRouters() bool { return r == Edge || r == InterRouter }
 
-// A Principal is the peer on whose behalf the gate decides. The zero value is a client without a policy.
+// A Principal is the peer on whose behalf the gate decides. The zero value is a client without a
+// policy.
 type Principal struct {
 	Rights          *Rights // nil = all
 	Tenant          address.Space
@@ -80,7 +83,8 @@ type Principal struct {
 	Renewal         *Renewal // nil unless the peer has logged in with a token
 }
 
-// A Renewal is the address to which a peer sends new tokens. No message may be routed there, because a consumer would get the token.
+// A Renewal is the address to which a peer sends new tokens. No message may be routed there,
+// because a consumer would get the token.
 type Renewal struct {
 	Address string
 	Refusal *amqp.Error

@@ -10,8 +10,9 @@ import (
 
 var errTarget = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "policy violation on target"}
 
-// CheckTarget returns the network-wide name of the address to which the peer sends an anonymous message or asks for a reply, or the
-// reason why it may not (CFG P21). A tenant's targets may list the address with the tenant prefix.
+// CheckTarget returns the network-wide name of the address to which the peer sends an anonymous
+// message or asks for a reply, or the reason why it may not (CFG P21). A tenant's targets may list
+// the address with the tenant prefix.
 func (who Principal) CheckTarget(written string) (address.Name, *amqp.Error) {
 	name, full, err := who.Tenant.Parse(written)
 	if err != nil {
@@ -26,8 +27,8 @@ func (who Principal) CheckTarget(written string) (address.Name, *amqp.Error) {
 	return full, nil
 }
 
-// CheckSend is [Principal.CheckTarget] for a message that the router at home forwards. It also keeps the peer from the agents that it may
-// not use.
+// CheckSend is [Principal.CheckTarget] for a message that the router at home forwards. It also
+// keeps the peer from the agents that it may not use.
 func (who Principal) CheckSend(home *address.Home, written string) (address.Name, *amqp.Error) {
 	name, err := who.CheckTarget(written)
 	if err == errTarget && who.Role == Edge && access.NamesReplies(name) { // whatever its targets, an edge router can answer

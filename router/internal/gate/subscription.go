@@ -9,7 +9,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file has the rules about subscriptions: whose they are, and which topics they may get (QUEUE 7.10, 7.11, 7.13).
+// This file has the rules about subscriptions: whose they are, and which topics they may get
+// (QUEUE 7.10, 7.11, 7.13).
 
 // MayHoldClientID reports whether the peer may hold a client id.
 func (who Principal) MayHoldClientID(id string) bool {
@@ -49,7 +50,8 @@ func (who Principal) checkClientID(a *amqp.Attach, routed bool) *Denial {
 	}
 }
 
-// OwnsNames reports whether the parts fit a name, and none of the names that they yield can belong to a client id that policy denies the peer.
+// OwnsNames reports whether the parts fit a name, and none of the names that they yield can belong
+// to a client id that policy denies the peer.
 func (who Principal) OwnsNames(parts queuelink.NameParts, name string) bool {
 	if _, _, ok := parts.Names(name); !ok {
 		return false
@@ -59,7 +61,8 @@ func (who Principal) OwnsNames(parts queuelink.NameParts, name string) bool {
 		(!strings.Contains(name[:parts.Link], "@") && who.MayHoldClientID(name[parts.Link+1:parts.Client]))
 }
 
-// MayReceiveFrom reports whether policy lets the client receive from the topic of a subscription that a broker has found.
+// MayReceiveFrom reports whether policy lets the client receive from the topic of a subscription
+// that a broker has found.
 func (who Principal) MayReceiveFrom(found *amqp.Source) bool {
 	return who.Rights == nil || who.Rights.Sources.Has(strings.TrimPrefix(found.Address.V, string(who.Tenant)), who.User)
 }
@@ -72,8 +75,9 @@ func (who Principal) Grant(name string) queuelink.Grant {
 	return queuelink.GrantOf(name, who.Tenant, who.Rights.Sources, false, who.User)
 }
 
-// A wildcard among the sources does not open a topic's declared subscriptions (QUEUE 7.13). Other addresses may have the form TOPIC::NAME
-// too, so the gate only marks the link. It is refused when the name is known as a subscription, which may be after the attach.
+// A wildcard among the sources does not open a topic's declared subscriptions (QUEUE 7.13). Other
+// addresses may have the form TOPIC::NAME too, so the gate only marks the link. It is refused when
+// the name is known as a subscription, which may be after the attach.
 
 // LacksDeclared reports whether policy refuses an attach if its address is a declared subscription.
 func (who Principal) LacksDeclared(a *amqp.Attach) bool {
@@ -86,8 +90,9 @@ func DenyDeclared(name string) *Denial {
 	return &Denial{ErrUnauthorized, "a declared subscription needs an item with '::' among the sources", "receiver link '" + name + "'", ".  A declared subscription needs an item with '::'"}
 }
 
-// allowsDeclaredWildcard reports false if an address is that of a declared wildcard subscription, and the sources or targets neither list it
-// nor allow all its topics. A message that is sent there may name any topic as its own.
+// allowsDeclaredWildcard reports false if an address is that of a declared wildcard subscription,
+// and the sources or targets neither list it nor allow all its topics. A message that is sent there
+// may name any topic as its own.
 func (who Principal) allowsDeclaredWildcard(list *address.List, name string) bool {
 	topic, _, ok := queuelink.SplitDeclared(name)
 	if !ok || !queuelink.IsWildcard(topic) || list.HasExactly(name) {

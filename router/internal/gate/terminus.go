@@ -5,15 +5,16 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A Terminus is the end of a link that is at the router: the target of a peer's sender, the source of
-// its receiver.
+// A Terminus is the end of a link that is at the router: the target of a peer's sender, the source
+// of its receiver.
 type Terminus struct {
 	Address      string
 	Dynamic      bool
 	Capabilities []amqp.Symbol
 }
 
-// TerminusOf returns the router's terminus in a peer's attach, or the zero value if the attach has none.
+// TerminusOf returns the router's terminus in a peer's attach, or the zero value if the attach has
+// none.
 func TerminusOf(a *amqp.Attach) (t Terminus) {
 	switch {
 	case a.Role == amqp.RoleReceiver && a.Source != nil:
@@ -27,12 +28,12 @@ func TerminusOf(a *amqp.Attach) (t Terminus) {
 // CapWaypoint is the capability of a waypoint's links. It may have a phase as a suffix (RT E37).
 const CapWaypoint = "qd.waypoint"
 
-// CapFallback marks a link as a fallback link (RT E38). Such a receiver takes the messages that have no consumer, and such a sender
-// returns them to the address later.
+// CapFallback marks a link as a fallback link (RT E38). Such a receiver takes the messages that
+// have no consumer, and such a sender returns them to the address later.
 const CapFallback amqp.Symbol = "qd.fallback"
 
-// DynamicAddress returns the address by which a link with a dynamic terminus asks to be link-routed, or "". The address must be the
-// first of the dynamic node properties (RT E35).
+// DynamicAddress returns the address by which a link with a dynamic terminus asks to be
+// link-routed, or "". The address must be the first of the dynamic node properties (RT E35).
 func DynamicAddress(a *amqp.Attach) string {
 	var properties amqp.Raw
 	if s := a.Source; a.Role == amqp.RoleReceiver && s != nil && s.Dynamic {
@@ -52,8 +53,9 @@ func DynamicAddress(a *amqp.Attach) string {
 	return string(address)
 }
 
-// RequestedAddress returns the address that an attach asks for, as the peer wrote it. That is the queue of a broker link, the address
-// by which a dynamic terminus asks to be link-routed, and [queuelink.AnyTopic] for a receiver without a source.
+// RequestedAddress returns the address that an attach asks for, as the peer wrote it. That is the
+// queue of a broker link, the address by which a dynamic terminus asks to be link-routed, and
+// [queuelink.AnyTopic] for a receiver without a source.
 func RequestedAddress(a *amqp.Attach) string {
 	t := TerminusOf(a)
 	switch to, isBrokerLink := queuelink.ParseAddress(t.Address); {
@@ -72,7 +74,8 @@ func InvalidAddress(err error) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 }
 
-// isDirectoryAddress reports whether an address is that of a broker link or of a record of the queue directory.
+// isDirectoryAddress reports whether an address is that of a broker link or of a record of the
+// queue directory.
 func isDirectoryAddress(text string) bool {
 	return queuelink.Reserved(text) || queuelink.IsRecord(text)
 }

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A Core has a virtual clock, and runs posted functions and timers in order when the test calls [Core.Run].
+// A Core has a virtual clock, and runs posted functions and timers in order when the test calls
+// [Core.Run].
 type Core struct {
 	now   time.Duration
 	due   []*call

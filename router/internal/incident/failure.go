@@ -1,7 +1,8 @@
 // Package incident keeps a router's recent failures and events, for its operator.
 //
-// Peers cause most entries and choose some of their texts. So the package decides which occurrences count as one entry, which entry a new
-// one evicts, and how much of a text is kept. The router describes the peer, and supplies the time and the lock.
+// Peers cause most entries and choose some of their texts. So the package decides which occurrences
+// count as one entry, which entry a new one evicts, and how much of a text is kept. The router
+// describes the peer, and supplies the time and the lock.
 package incident
 
 import (
@@ -42,7 +43,8 @@ const (
 	ProfileWarning    = "profile warning"
 )
 
-// A Failure is one entry. It has the fields of the released type router.Failure, which documents them and converts to it.
+// A Failure is one entry. It has the fields of the released type router.Failure, which documents
+// them and converts to it.
 type Failure struct {
 	What                     string
 	Time                     time.Time
@@ -59,10 +61,12 @@ func (f *Failure) repeats(g *Failure) bool {
 		HostOnly(f.Host) == HostOnly(g.Host) && f.User == g.User && f.Direction == g.Direction && f.Address == g.Address
 }
 
-// sameClient reports whether two container ids may belong to one client. Many libraries generate a new id for each connection.
+// sameClient reports whether two container ids may belong to one client. Many libraries generate a
+// new id for each connection.
 func sameClient(a, b string) bool { return a == b || (looksGenerated(a) && looksGenerated(b)) }
 
-// looksGenerated reports whether a name looks random: a UUID, or at least 32 characters that mix digits with letters of both cases.
+// looksGenerated reports whether a name looks random: a UUID, or at least 32 characters that mix
+// digits with letters of both cases.
 func looksGenerated(name string) bool {
 	if len(name) < 32 {
 		return false

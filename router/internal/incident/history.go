@@ -23,14 +23,15 @@ type Failures struct {
 // maxFailures is how many distinct failures are kept. A new one evicts the oldest.
 const maxFailures = 50
 
-// An Event is an entry of the router's event history, which includes failures. A field that is unknown or does not apply is empty.
+// An Event is an entry of the router's event history, which includes failures. A field that is
+// unknown or does not apply is empty.
 type Event struct {
 	ID      uint64 // increases with each event; a repeated event gets a new ID
 	Failure        // the kind of event and the peer involved
 }
 
-// eventGroupOf assigns each kind of event to a group. An event evicts only events of its own group, so that clients that connect a
-// thousand times a second do not hide the loss of a router.
+// eventGroupOf assigns each kind of event to a group. An event evicts only events of its own group,
+// so that clients that connect a thousand times a second do not hide the loss of a router.
 var eventGroupOf = map[string]int{
 	ConnectionOpened: 0, ConnectionClosed: 0,
 	LinkRefused: 1, ConnectionRefused: 1, MessagesRefused: 1, MessagesDropped: 1,
@@ -80,8 +81,9 @@ func (h *History) Failures() Failures {
 	return f
 }
 
-// NoteEvent appends f, a result of [Occurred], as the newest event of its group. It merges f with an earlier event that it repeats,
-// or else evicts the oldest if the group is full. A connection's failure replaces its ConnectionClosed event.
+// NoteEvent appends f, a result of [Occurred], as the newest event of its group. It merges f with
+// an earlier event that it repeats, or else evicts the oldest if the group is full. A connection's
+// failure replaces its ConnectionClosed event.
 func (h *History) NoteEvent(f Failure) {
 	if f.ConnectionID > 0 && (f.What == ConnectionFailed || f.What == ConnectorFailed) {
 		h.retractClosed(f.ConnectionID)
@@ -102,7 +104,8 @@ func (h *History) NoteEvent(f Failure) {
 	*group = append(*group, Event{h.lastID, f})
 }
 
-// retractClosed removes the ConnectionClosed event of a connection, because a more detailed failure replaces it.
+// retractClosed removes the ConnectionClosed event of a connection, because a more detailed failure
+// replaces it.
 func (h *History) retractClosed(connection uint64) {
 	group := &h.groups[eventGroupOf[ConnectionClosed]]
 	i := slices.IndexFunc(*group, func(e Event) bool { return e.What == ConnectionClosed && e.ConnectionID == connection })

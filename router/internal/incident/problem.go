@@ -10,8 +10,8 @@ import (
 	"qdrouter/internal/problem"
 )
 
-// Problem returns a result of [Occurred] as an entry of the list of problems. tenant is that of the peer. The severity is Normal if a
-// detector reports the condition instead.
+// Problem returns a result of [Occurred] as an entry of the list of problems. tenant is that of the
+// peer. The severity is Normal if a detector reports the condition instead.
 func (f *Failure) Problem(tenant address.Space) problem.Problem {
 	kind, severity := f.classify()
 	who := problem.Peer{Host: f.Host, Container: f.Container, User: f.User}
@@ -68,8 +68,9 @@ func explain(p *problem.Problem, reason string) {
 	}
 }
 
-// RemedyFor returns the remedy for a link or message that is refused for a reason, which starts with the error condition. It returns "" where
-// the address or the policy may be at fault, as the remedy of the kind assumes.
+// RemedyFor returns the remedy for a link or message that is refused for a reason, which starts
+// with the error condition. It returns "" where the address or the policy may be at fault, as the
+// remedy of the kind assumes.
 func RemedyFor(reason string) string {
 	switch condition, _, _ := strings.Cut(reason, ": "); amqp.Symbol(condition) {
 	case amqp.ErrCondDecodeError:

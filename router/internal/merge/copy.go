@@ -10,7 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// This file has the steps of one try: compare, withdraw, search and subscribe. They repeat until a comparison finds no difference.
+// This file has the steps of one try: compare, withdraw, search and subscribe. They repeat until a
+// comparison finds no difference.
 
 // A difference lists the changes that the other broker needs in order to have the same
 // subscriptions as the local broker.
@@ -75,7 +76,8 @@ func takeBatch(from *[]queuelink.Subscription) []queuelink.Subscription {
 	return batch
 }
 
-// copyBatch creates the subscriptions that the other broker lacks. It replaces none, because that would delete messages.
+// copyBatch creates the subscriptions that the other broker lacks. It replaces none, because that
+// would delete messages.
 func (m *merge) copyBatch(batch []queuelink.Subscription, done func(error)) {
 	m.ask(batch, queuelink.Find, func(answers []Answer) {
 		var absent []queuelink.Subscription
@@ -117,7 +119,8 @@ func (m *merge) cannotCopy(s *queuelink.Subscription, why string) error {
 	return fmt.Errorf("the subscription %q of client %q to %q cannot be copied to %v: %s", s.Client.Name, s.Client.Container, s.Topic, m.To, why)
 }
 
-// withdrawBatch ends the copies that this merge has created and no client has used, and removes the subscriptions from m.copied.
+// withdrawBatch ends the copies that this merge has created and no client has used, and removes the
+// subscriptions from m.copied.
 func (m *merge) withdrawBatch(batch []queuelink.Subscription, done func(error)) {
 	m.ask(batch, queuelink.Withdraw, func(answers []Answer) {
 		for i, a := range answers {
@@ -131,7 +134,8 @@ func (m *merge) withdrawBatch(batch []queuelink.Subscription, done func(error)) 
 	})
 }
 
-// ask sends an action for each subscription to the other broker, and posts done when all are answered.
+// ask sends an action for each subscription to the other broker, and posts done when all are
+// answered.
 func (m *merge) ask(batch []queuelink.Subscription, action queuelink.Action, done func([]Answer)) {
 	answers, left := make([]Answer, len(batch)), len(batch)
 	if left == 0 {
@@ -153,7 +157,8 @@ func (m *merge) ask(batch []queuelink.Subscription, action queuelink.Action, don
 	}
 }
 
-// answerDeclared stands in for the other broker's answer about a declared subscription, which only an operator can create there.
+// answerDeclared stands in for the other broker's answer about a declared subscription, which only
+// an operator can create there.
 func (m *merge) answerDeclared(s *queuelink.Subscription, action queuelink.Action) Answer {
 	if action != queuelink.Find || m.set.catalog.IsListedAt(s.Client.Name, m.To) {
 		return Answer{}

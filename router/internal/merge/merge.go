@@ -21,14 +21,16 @@ import (
 )
 
 const (
-	// maxMerges limits the merges that run at a time and have not failed, and batchSize the links of each.
+	// maxMerges limits the merges that run at a time and have not failed, and batchSize the links
+	// of each.
 	maxMerges = 32
 	batchSize = 64
 	// patience is how long a merge waits for all routers to reach the other broker.
 	patience = 3 * time.Second
 )
 
-// A Host is the router. It calls the package, and runs the package's functions, from one goroutine at a time.
+// A Host is the router. It calls the package, and runs the package's functions, from one goroutine
+// at a time.
 type Host interface {
 	After(d time.Duration, f func()) (stop func())
 	Post(f func())
@@ -43,7 +45,8 @@ type Host interface {
 
 // A Broker is the broker that gets the copies of one merge.
 type Broker interface {
-	// Ask sends an action for a subscription. Without an action, it subscribes. It calls done once, which may be before it returns.
+	// Ask sends an action for a subscription. Without an action, it subscribes. It calls done once,
+	// which may be before it returns.
 	Ask(s *queuelink.Subscription, action queuelink.Action, done func(Answer))
 }
 
@@ -120,7 +123,8 @@ func (s *Set) Failure(key directory.Key) string {
 	return ""
 }
 
-// start makes the first try once all routers can reach the other broker, so that subscribers attach there before publishers do.
+// start makes the first try once all routers can reach the other broker, so that subscribers attach
+// there before publishers do.
 func (s *Set) start(broker string, key directory.Merge) {
 	m := &merge{Merge: key, set: s, broker: broker, other: s.host.Dial(key.To), copied: map[queuelink.Subscription]struct{}{}}
 	s.running[key] = m

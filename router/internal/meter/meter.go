@@ -1,5 +1,6 @@
-// Package meter measures the use of a connection between routers, and decides whether it is the limit for its users (MG 7.10).
-// The connection is busy while a message waits only for the network. Times are in nanoseconds.
+// Package meter measures the use of a connection between routers, and decides whether it is the
+// limit for its users (MG 7.10). The connection is busy while a message waits only for the network.
+// Times are in nanoseconds.
 package meter
 
 import "time"

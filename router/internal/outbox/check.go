@@ -1,9 +1,10 @@
 package outbox
 
-// Check recounts the client's messages, and passes each invariant to require. open lists the buffers that the router still uses. It returns
-// the bytes that the messages are charged.
+// Check recounts the client's messages, and passes each invariant to require. open lists the
+// buffers that the router still uses. It returns the bytes that the messages are charged.
 //
-// The sums of a session and of the client may be higher than the recount, because a closed buffer keeps its messages that are in flight.
+// The sums of a session and of the client may be higher than the recount, because a closed buffer
+// keeps its messages that are in flight.
 func (c *Client) Check(open []*Buffer, require func(holds bool, rule string)) (charged int) {
 	require(len(c.buffers) == len(open), "a buffer must be closed with its binding")
 	sessions, incomplete := map[*Session]Session{}, 0

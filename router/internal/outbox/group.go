@@ -9,9 +9,11 @@ import (
 	"qdrouter/router/internal/txn"
 )
 
-// Each message group of a sharded queue stays on one shard (QUEUE 3.10), which rendezvous hashing chooses. Reachability and credit differ
-// between routers, so they have no part in that. While the shard is full, the group's messages wait in its link. While it is offline they
-// wait in the Buffer, and the messages for other shards pass them. Both kinds count against the sender's credit.
+// Each message group of a sharded queue stays on one shard (QUEUE 3.10), which rendezvous hashing
+// chooses. Reachability and credit differ between routers, so they have no part in that. While the
+// shard is full, the group's messages wait in its link. While it is offline they wait in the
+// Buffer, and the messages for other shards pass them. Both kinds count against the sender's
+// credit.
 
 type groupRouting struct {
 	shards   []directory.Shard // nil unless the queue has several shards
@@ -40,7 +42,8 @@ func (s *Buffer) UseShards(shards []directory.Shard) {
 // IsSharded reports whether the queue has several shards. s may be nil.
 func (s *Buffer) IsSharded() bool { return s != nil && s.groups.shards != nil }
 
-// NeedsSpecificShards reports whether the sender of a sharded queue uses groups, or has messages that wait for their shards. s may be nil.
+// NeedsSpecificShards reports whether the sender of a sharded queue uses groups, or has messages
+// that wait for their shards. s may be nil.
 func (s *Buffer) NeedsSpecificShards() bool {
 	return s.IsSharded() && (s.groups.used || s.groups.passed > 0)
 }
@@ -48,7 +51,8 @@ func (s *Buffer) NeedsSpecificShards() bool {
 // Passed returns the number of messages that wait for their shards.
 func (s *Buffer) Passed() int { return s.groups.passed }
 
-// GroupOf returns the hash of a message's group-id, or 0 if it has none. It reads the message only if the queue is sharded.
+// GroupOf returns the hash of a message's group-id, or 0 if it has none. It reads the message only
+// if the queue is sharded.
 func (s *Buffer) GroupOf(payload []byte, complete bool) uint64 {
 	if s.groups.shards == nil {
 		return unknownGroup
@@ -106,7 +110,8 @@ func (s *Buffer) awaitsShard(t *txn.Transaction, hasLink func(queuelink.Host) bo
 	return !hasLink(bound) && slices.ContainsFunc(s.groups.shards, func(shard directory.Shard) bool { return shard.Host == bound })
 }
 
-// HoldsWorkOf reports whether a new message of a transaction must wait for Resend: for its shard, or because it could overtake an earlier one.
+// HoldsWorkOf reports whether a new message of a transaction must wait for Resend: for its shard,
+// or because it could overtake an earlier one.
 func (s *Buffer) HoldsWorkOf(t *txn.Transaction, hasLink func(queuelink.Host) bool) bool {
 	return s.awaitsShard(t, hasLink) || (t.Awaits() && s.groups.passed > 0)
 }
@@ -132,7 +137,8 @@ func (k *Message) isGrouped() bool {
 	return k.group != 0 && k.group != unknownGroup
 }
 
-// stallShard makes the later messages for the shard of a grouped message wait, until the next Resend.
+// stallShard makes the later messages for the shard of a grouped message wait, until the next
+// Resend.
 func (k *Message) stallShard() {
 	g := &k.buffer.groups
 	g.stalled[directory.ShardOf(g.shards, k.group)] = true

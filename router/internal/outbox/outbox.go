@@ -73,7 +73,8 @@ type Sender struct {
 	IsBroker bool
 }
 
-// ErrNotAQueue is the refusal for a name that has turned out to be an ordinary address. Its messages are released.
+// ErrNotAQueue is the refusal for a name that has turned out to be an ordinary address. Its
+// messages are released.
 var ErrNotAQueue = &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "the address had no consumer, and no broker has reported such a queue or topic"}
 
 // refusal returns the outcome of a message that cannot wait for its queue.
@@ -296,7 +297,8 @@ func (s *Buffer) wake() {
 	}
 }
 
-// flushOverhead approximates the bytes that the binding, link and connection of a closed sender use while its messages wait.
+// flushOverhead approximates the bytes that the binding, link and connection of a closed sender use
+// while its messages wait.
 const flushOverhead = 8 << 10
 
 // Outlast is called when the sender's link has ended. It reports whether the buffer must stay,

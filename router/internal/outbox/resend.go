@@ -52,7 +52,8 @@ type Sink interface {
 	Enlist(*txn.Transaction, Link) bool
 	// Send sends a message, and calls [Message.Sent] if it stays in the buffer.
 	Send(*Message, Transfer)
-	// Settle gives a message its outcome, or returns the credit of one that the router owns. The message is forgotten afterwards.
+	// Settle gives a message its outcome, or returns the credit of one that the router owns. The
+	// message is forgotten afterwards.
 	Settle(k *Message, outcome amqp.Raw)
 }
 
@@ -198,7 +199,8 @@ func (p *pass) hasExpired(k *Message) bool {
 // reviewBy requests a call of Resend that visits all messages, no later than the time at.
 func (p *pass) reviewBy(at int64) { p.Expiry = min(at, cmp.Or(p.Expiry, at)) }
 
-// maxRepeats bounds how often a message in doubt is sent again, because it may be what ends the link.
+// maxRepeats bounds how often a message in doubt is sent again, because it may be what ends the
+// link.
 const maxRepeats = 3
 
 // resolve decides from loss whether a message in doubt is accepted, resent or failed, or continues
@@ -276,10 +278,12 @@ func (p *pass) checkWaiting(k *Message) {
 	}
 }
 
-// memoryInterval is how often the memory is checked for a paused sender. Any connection may free some, and none reports that.
+// memoryInterval is how often the memory is checked for a paused sender. Any connection may free
+// some, and none reports that.
 const memoryInterval = time.Second
 
-// freeCredit returns the credit of a message that waits in an outage, if the memory allows that (QUEUE 12.5).
+// freeCredit returns the credit of a message that waits in an outage, if the memory allows that
+// (QUEUE 12.5).
 func (p *pass) freeCredit(k *Message) {
 	switch {
 	case p.hasMemoryForOutage():
@@ -361,7 +365,8 @@ func (p *pass) send() {
 	for k := p.after(p.seen.sent); k != nil && k.state == sent; k = k.next {
 		p.seen.sent = k
 	}
-	// A message that stays in the buffer is in memory twice until it is written. If memory is short, the next outcome continues the work.
+	// A message that stays in the buffer is in memory twice until it is written. If memory is
+	// short, the next outcome continues the work.
 	memory := p.account.Budget
 	room, inFlight := memory.Limit.Load()/2-memory.Used.Load(), p.seen.sent != nil
 	// passedTxns are the transactions with a message that this pass has skipped. Once such a

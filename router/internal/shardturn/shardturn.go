@@ -1,5 +1,6 @@
-// Package shardturn decides which shard of a queue may deliver to a transacted consumer (QUEUE 5.11). A transaction has one broker, so the
-// shard changes only when the consumer has no message pending: queued for it, unsettled, or acknowledged in an open transaction.
+// Package shardturn decides which shard of a queue may deliver to a transacted consumer
+// (QUEUE 5.11). A transaction has one broker, so the shard changes only when the consumer has no
+// message pending: queued for it, unsettled, or acknowledged in an open transaction.
 package shardturn
 
 import (
@@ -9,11 +10,13 @@ import (
 )
 
 const (
-	// MinRun is the number of messages that a shard may deliver to a busy consumer although another shard waits.
+	// MinRun is the number of messages that a shard may deliver to a busy consumer although another
+	// shard waits.
 	MinRun = 100
 	// Unlimited is the allowance of a shard that may use all the consumer's credit.
 	Unlimited = math.MaxUint32
-	// FirstAcknowledgementWait is how long other shards wait for a consumer that may not be transacted at all.
+	// FirstAcknowledgementWait is how long other shards wait for a consumer that may not be
+	// transacted at all.
 	FirstAcknowledgementWait = 3 * time.Second
 
 	maxSplits = 3

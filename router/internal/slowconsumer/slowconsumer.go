@@ -1,12 +1,14 @@
-// Package slowconsumer decides when the consumer of an outgoing link counts as slow (RT F36a, F93). It has no clock and no locks:
-// the router observes a link whose queue is not empty, calls [State.Step], and acts on the result.
+// Package slowconsumer decides when the consumer of an outgoing link counts as slow (RT F36a, F93).
+// It has no clock and no locks: the router observes a link whose queue is not empty, calls
+// [State.Step], and acts on the result.
 //
 // All times are nanoseconds on the router's clock.
 package slowconsumer
 
 import "time"
 
-// A State says how long the head of a link's queue has been unable to leave. Each state implies the previous one.
+// A State says how long the head of a link's queue has been unable to leave. Each state implies the
+// previous one.
 //
 //	Flowing    -> Stalled     no link credit for StallAfter, or no window or socket space for UnwritableAfter
 //	Stalled    -> Unwritable  no window or socket space for UnwritableAfter; not for links to other routers
@@ -18,12 +20,14 @@ type State uint32
 const (
 	// Flowing is the normal state.
 	Flowing State = iota
-	// Stalled links are avoided by balanced and closest distribution. Their presettled deliveries no longer hold the
-	// publishers' credit, and are dropped on overload.
+	// Stalled links are avoided by balanced and closest distribution. Their presettled deliveries
+	// no longer hold the publishers' credit, and are dropped on overload.
 	Stalled
-	// Unwritable links no longer delay a multicast that other consumers receive, as long as their copies fit into memory.
+	// Unwritable links no longer delay a multicast that other consumers receive, as long as their
+	// copies fit into memory.
 	Unwritable
-	// Abandoned links lose their copies of a multicast on overload, and their unsent deliveries are released.
+	// Abandoned links lose their copies of a multicast on overload, and their unsent deliveries are
+	// released.
 	Abandoned
 )
 
@@ -42,7 +46,8 @@ const (
 	// NetworkPause is the extra time for which a link to another router may be blocked, in addition
 	// to four round trips.
 	NetworkPause = 3 * time.Second
-	// PollInterval is how often a blocked link is observed before its state changes, because its socket may make progress.
+	// PollInterval is how often a blocked link is observed before its state changes, because its
+	// socket may make progress.
 	PollInterval = int64(100 * time.Millisecond)
 )
 
@@ -61,7 +66,8 @@ type Decision struct {
 	NextStep  int64 // unless ScanQueue is set; 0 = only after the peer has sent a flow
 }
 
-// Step returns the state of a link at the time now, and what the router is to do next. It never returns an earlier state than s.
+// Step returns the state of a link at the time now, and what the router is to do next. It never
+// returns an earlier state than s.
 func (s State) Step(now int64, o Observation) Decision {
 	var stallsAt int64
 	switch {
@@ -92,8 +98,8 @@ func (s State) Step(now int64, o Observation) Decision {
 	return Decision{State: s, ScanQueue: true}
 }
 
-// Resume returns the state of a link whose session window and socket accept data again. Unless canSend is set, as when it has no
-// credit, a stalled link remains stalled.
+// Resume returns the state of a link whose session window and socket accept data again. Unless
+// canSend is set, as when it has no credit, a stalled link remains stalled.
 func (s State) Resume(canSend bool) State {
 	if canSend {
 		return Flowing

@@ -15,8 +15,9 @@ type Link interface {
 	Close()
 }
 
-// A Control is the state of the link that carries one client's commits and aborts to one broker. When that link is lost, the broker rolls
-// back every transaction that it has not been asked to commit (QUEUE 5.3). Its methods run in the core.
+// A Control is the state of the link that carries one client's commits and aborts to one broker.
+// When that link is lost, the broker rolls back every transaction that it has not been asked to
+// commit (QUEUE 5.3). Its methods run in the core.
 type Control struct {
 	client   *Client
 	host     queuelink.Host
@@ -28,7 +29,8 @@ type Control struct {
 	pending map[amqp.Serial]*discharge // commands without an answer
 }
 
-// Reach attaches the control link to a broker that has work, or fails the transaction. It runs in the core.
+// Reach attaches the control link to a broker that has work, or fails the transaction. It runs in
+// the core.
 func (t *Transaction) Reach(host queuelink.Host) {
 	mu := t.client.mu
 	mu.Lock()
@@ -79,8 +81,8 @@ func (c *Control) Answer(id amqp.Serial, state amqp.Raw) {
 	}
 }
 
-// Fail handles the link's loss. It fails the transactions at that broker that have not sent a commit, and gives the commands in flight a nil
-// answer.
+// Fail handles the link's loss. It fails the transactions at that broker that have not sent a
+// commit, and gives the commands in flight a nil answer.
 func (c *Control) Fail(err *amqp.Error) {
 	c.close()
 	reason := fmt.Sprintf("the link to %v was lost during the transaction: %s", c.host, err.Description)

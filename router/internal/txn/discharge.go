@@ -10,8 +10,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A discharge ends a transaction at its brokers (QUEUE 5.5). The core owns it. The primary branch decides the result. Any other
-// branch has only temporary nodes: it is prepared first, and then follows that result (QUEUE 8.4).
+// A discharge ends a transaction at its brokers (QUEUE 5.5). The core owns it. The primary branch
+// decides the result. Any other branch has only temporary nodes: it is prepared first, and then
+// follows that result (QUEUE 8.4).
 type discharge struct {
 	t          *Transaction
 	state      dischargeState
@@ -48,7 +49,8 @@ const (
 	resolveRetry   = 50 * time.Millisecond
 )
 
-// Discharge commits or rolls back a sealed transaction, and ends with Host.Done. A veto other than "" fails it. It runs in the core.
+// Discharge commits or rolls back a sealed transaction, and ends with Host.Done. A veto other than
+// "" fails it. It runs in the core.
 func (t *Transaction) Discharge(veto string) {
 	d := &discharge{t: t}
 	t.client.discharges[d] = struct{}{}
@@ -64,7 +66,8 @@ func (d *discharge) reportWait() {
 	d.t.router.Waiting(func() bool { return d.state == state })
 }
 
-// isDelayed reports whether work still waits in the router. The broker would give up a commit whose work is late.
+// isDelayed reports whether work still waits in the router. The broker would give up a commit whose
+// work is late.
 func (d *discharge) isDelayed() bool {
 	if !d.t.router.Delay(d.advance) {
 		return false
@@ -76,7 +79,8 @@ func (d *discharge) isDelayed() bool {
 	return true
 }
 
-// collect waits for the work that an outage has delayed, for at most resolveTimeout, and then chooses the primary branch.
+// collect waits for the work that an outage has delayed, for at most resolveTimeout, and then
+// chooses the primary branch.
 func (d *discharge) collect() {
 	t := d.t
 	t.client.mu.Lock()
@@ -106,8 +110,9 @@ func (d *discharge) collect() {
 	}
 }
 
-// advance sends the next command: an abort, a prepare or the commit once the transaction's links are attached, or a query after a
-// lost answer. It finishes the discharge at once if the transaction has no broker or its primary broker is unreachable.
+// advance sends the next command: an abort, a prepare or the commit once the transaction's links
+// are attached, or a query after a lost answer. It finishes the discharge at once if the
+// transaction has no broker or its primary broker is unreachable.
 func (d *discharge) advance() {
 	if d.state == dischargeCollecting {
 		d.collect()
@@ -141,8 +146,9 @@ func (d *discharge) advance() {
 	}
 }
 
-// checkLinks attaches the control links of all branches, and reports whether one of them, or a link that carried work, is still
-// attaching. It marks the transaction as rolled back if a broker is unreachable or such a link has failed.
+// checkLinks attaches the control links of all branches, and reports whether one of them, or a link
+// that carried work, is still attaching. It marks the transaction as rolled back if a broker is
+// unreachable or such a link has failed.
 func (d *discharge) checkLinks() (attaching bool) {
 	for _, branch := range d.t.branches {
 		control := d.t.control(branch.host)
@@ -183,8 +189,9 @@ func (d *discharge) fail(outage bool, format string, args ...any) {
 	d.t.fail(format, args...)
 }
 
-// handleAnswer finishes the discharge if the broker's answer decides it. Otherwise it schedules a query for the result of the
-// commit, which is reported as in doubt after resolveTimeout. state is nil if the control link was lost.
+// handleAnswer finishes the discharge if the broker's answer decides it. Otherwise it schedules a
+// query for the result of the commit, which is reported as in doubt after resolveTimeout. state is
+// nil if the control link was lost.
 func (d *discharge) handleAnswer(from *Control, state amqp.Raw) {
 	if d.control != from { // the answer has arrived after resolveTimeout
 		return
@@ -246,8 +253,9 @@ func (d *discharge) resolveLater() {
 	})
 }
 
-// resolve asks the broker, or one that has taken over its queue, whether the commit has taken effect. If none can be asked, it
-// tries again later. It does nothing while an answer or a retry is pending.
+// resolve asks the broker, or one that has taken over its queue, whether the commit has taken
+// effect. If none can be asked, it tries again later. It does nothing while an answer or a retry is
+// pending.
 func (d *discharge) resolve() {
 	if d.control != nil || d.stopRetry != nil {
 		return
@@ -264,8 +272,8 @@ func (d *discharge) resolve() {
 	d.resolveLater()
 }
 
-// finish records the result of the primary branch, stops the timers, and has the other branches follow. err is why the transaction
-// did not commit, or nil.
+// finish records the result of the primary branch, stops the timers, and has the other branches
+// follow. err is why the transaction did not commit, or nil.
 func (d *discharge) finish(err *amqp.Error) {
 	d.state, d.result, d.control = dischargeFollowing, err, nil
 	for _, stop := range []func(){d.stopRetry, d.stopExpiry} {
@@ -279,8 +287,8 @@ func (d *discharge) finish(err *amqp.Error) {
 // committed reports whether the primary branch has committed. Its result must be known.
 func (d *discharge) committed() bool { return d.result == nil && !d.t.RollingBack() }
 
-// endOthers commits or aborts the next of the other branches, or completes the discharge if none is left. A broker that is
-// unreachable rolls back by itself.
+// endOthers commits or aborts the next of the other branches, or completes the discharge if none is
+// left. A broker that is unreachable rolls back by itself.
 func (d *discharge) endOthers() {
 	op := queuelink.Abort
 	if d.committed() {
@@ -296,8 +304,8 @@ func (d *discharge) endOthers() {
 	d.complete()
 }
 
-// logLostBranch logs why others[0] has not committed, if the primary branch has. The client is not told: it would repeat work that
-// has taken effect.
+// logLostBranch logs why others[0] has not committed, if the primary branch has. The client is not
+// told: it would repeat work that has taken effect.
 func (d *discharge) logLostBranch(why *amqp.Error) {
 	if branch := d.others[0]; d.committed() {
 		d.t.router.Warnf("A transaction has committed at %v, but its work on the temporary queue or topic %q may be lost: %s",

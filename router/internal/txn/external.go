@@ -51,7 +51,8 @@ const (
 // maxExternal bounds the open transactions of a connection, which may be a router's.
 const maxExternal = 1 << 16
 
-// Declare records a coordinator's new transaction. sameBroker reports whether another link leads to its broker.
+// Declare records a coordinator's new transaction. sameBroker reports whether another link leads to
+// its broker.
 func (all *External[C, S]) Declare(id string, coordinator C, sameBroker func(C) bool) {
 	if t := all.open[hashID(id)]; t != nil && !sameBroker(t.coordinator) {
 		t.ambiguous = true
@@ -71,7 +72,8 @@ func (all *External[C, S]) Declare(id string, coordinator C, sameBroker func(C) 
 // IsEmpty reports whether no transaction is open.
 func (all *External[C, S]) IsEmpty() bool { return len(all.open) == 0 }
 
-// Coordinator returns the link that has declared an open transaction, or the zero value. sole is false if another broker has the id too.
+// Coordinator returns the link that has declared an open transaction, or the zero value. sole is
+// false if another broker has the id too.
 func (all *External[C, S]) Coordinator(id string) (c C, sole bool) {
 	if t := all.open[hashID(id)]; t != nil {
 		return t.coordinator, !t.ambiguous
@@ -173,8 +175,8 @@ func (all *External[C, S]) End(send S) (coordinator C) {
 	return t.coordinator
 }
 
-// Awaits reports whether a transaction's discharge must wait for outcomes. A rollback waits too, because a broker may store a message whose
-// transaction has ended.
+// Awaits reports whether a transaction's discharge must wait for outcomes. A rollback waits too,
+// because a broker may store a message whose transaction has ended.
 func (all *External[C, S]) Awaits(id string) bool {
 	t := all.open[hashID(id)]
 	return t != nil && t.awaited > 0

@@ -1,19 +1,24 @@
 // Package txn decides whether a client's transaction may commit.
 //
-// For embedded queues the client's router is the coordinator, because only it sees all the work, including what it refuses itself (QUEUE 5).
-// Such a [Transaction] commits if:
+// For embedded queues the client's router is the coordinator, because only it sees all the work,
+// including what it refuses itself (QUEUE 5). Such a [Transaction] commits if:
 //
-//   - the router has reported no piece of its work as refused, lost or possibly overtaken ([Transaction.Fail], [Transaction.Interrupt]);
+//   - the router has reported no piece of its work as refused, lost or possibly overtaken
+//     ([Transaction.Fail], [Transaction.Interrupt]);
 //   - all its work is for one broker, apart from that on temporary nodes ([Transaction.AddWork]);
 //   - the work that an outage has delayed finds a path in time ([Transaction.Await]);
-//   - no link that has carried work, and no control link, has ended (discharge.checkLinks, [Control.Fail]);
-//   - the broker has as many pieces as the commit states. They travel on other links, and may be reordered or lost.
+//   - no link that has carried work, and no control link, has ended (discharge.checkLinks,
+//     [Control.Fail]);
+//   - the broker has as many pieces as the commit states. They travel on other links, and may be
+//     reordered or lost.
 //
-// From its commit until its result, nothing takes an acknowledgement out of it ([Transaction.OwnsAcknowledgements]).
+// From its commit until its result, nothing takes an acknowledgement out of it
+// ([Transaction.OwnsAcknowledgements]).
 //
 // For an external broker the router can only veto the commit; see [External].
 //
-// The lock of the client's connection must be held for every method, except those that say that they run in the core.
+// The lock of the client's connection must be held for every method, except those that say that
+// they run in the core.
 package txn
 
 import (
@@ -43,8 +48,8 @@ type Host interface {
 	InTransit() bool
 	// Waiting says that the discharge is held up for as long as still returns true.
 	Waiting(still func() bool)
-	// Unblock has the core review the messages that wait for the transaction's broker. The caller holds the connection's lock,
-	// and may be outside the core.
+	// Unblock has the core review the messages that wait for the transaction's broker. The caller
+	// holds the connection's lock, and may be outside the core.
 	Unblock()
 	// Warnf logs a warning.
 	Warnf(format string, args ...any)
@@ -105,7 +110,8 @@ func (c *Client) All(yield func(Host) bool) {
 	}
 }
 
-// AddCoordinators counts links to the coordinator that attach or, with a negative n, end. It runs in the core.
+// AddCoordinators counts links to the coordinator that attach or, with a negative n, end. It runs
+// in the core.
 func (c *Client) AddCoordinators(n int) {
 	c.coordinators += n
 	c.closeControlsIfUnused()
@@ -159,7 +165,8 @@ type Transaction struct {
 	host     queuelink.Host // the broker that it is bound to; empty until it touches a node that is not temporary
 	branches []*branch
 	awaited  int // pieces of work that wait for a path
-	// acknowledgementWaited is set once an acknowledgement that will bind the transaction has had to wait; see AwaitsBroker.
+	// acknowledgementWaited is set once an acknowledgement that will bind the transaction has had
+	// to wait; see AwaitsBroker.
 	acknowledgementWaited bool
 }
 
@@ -226,8 +233,9 @@ func (t *Transaction) Paths() (all []Path) {
 // Seal is called once the earlier messages are counted.
 func (t *Transaction) NoteCommit() { t.phase = max(t.phase, commitRead) }
 
-// OwnsAcknowledgements reports whether a new disposition for a delivery that is acknowledged in t must wait for the result. It could reach the
-// broker before the commit, which would then take effect without that delivery (QUEUE 5.5).
+// OwnsAcknowledgements reports whether a new disposition for a delivery that is acknowledged in t
+// must wait for the result. It could reach the broker before the commit, which would then take
+// effect without that delivery (QUEUE 5.5).
 func (t *Transaction) OwnsAcknowledgements() bool {
 	return t.phase == commitRead || t.phase == committing
 }
@@ -264,7 +272,8 @@ func (t *Transaction) unblock() {
 	}
 }
 
-// Excuse records that a rollback is not the client's fault, so that it uses up no delivery attempts.
+// Excuse records that a rollback is not the client's fault, so that it uses up no delivery
+// attempts.
 func (t *Transaction) Excuse() { t.interrupted = true }
 
 // Interrupt fails the transaction through no fault of its client, as Excuse and Fail do. It does
@@ -286,7 +295,8 @@ func (t *Transaction) AwaitAcknowledgement(queue string) {
 	t.acknowledgementWaited = t.acknowledgementWaited || !queuelink.IsTemporary(queue)
 }
 
-// AwaitsBroker reports whether an acknowledgement that waits for its path has yet to bind the transaction.
+// AwaitsBroker reports whether an acknowledgement that waits for its path has yet to bind the
+// transaction.
 func (t *Transaction) AwaitsBroker() bool { return t.acknowledgementWaited && t.host == "" }
 
 // AddAwaited is AddWork for a message or acknowledgement that Await has counted. It may be called
@@ -316,14 +326,16 @@ func (t *Transaction) endWait(reason string) {
 	t.client.Resume()
 }
 
-// Work says what the router must do with a piece of work. The zero value means that it must not be sent.
+// Work says what the router must do with a piece of work. The zero value means that it must not be
+// sent.
 type Work struct {
 	Send  bool
 	Reach bool // this is the first work for its broker, so the caller must call [Transaction.Reach]
 }
 
-// AddWork counts one transfer or acknowledgement for a broker. The first work on a node that is not temporary binds t to that broker, and such
-// work for a second one fails t. A client cannot choose the broker of a temporary node (QUEUE 8.4). via is nil for a link route.
+// AddWork counts one transfer or acknowledgement for a broker. The first work on a node that is not
+// temporary binds t to that broker, and such work for a second one fails t. A client cannot choose
+// the broker of a temporary node (QUEUE 8.4). via is nil for a link route.
 func (t *Transaction) AddWork(host queuelink.Host, queue string, via Path) Work {
 	binds := t.host != host && (via == nil || !queuelink.IsTemporary(queue))
 	if binds && t.host != "" {
@@ -349,7 +361,8 @@ func (t *Transaction) AddWork(host queuelink.Host, queue string, via Path) Work 
 	return w
 }
 
-// Withdraw undoes AddWork for a message that its sender has aborted, unless the transaction is sealed.
+// Withdraw undoes AddWork for a message that its sender has aborted, unless the transaction is
+// sealed.
 func (t *Transaction) Withdraw(host queuelink.Host) {
 	if !t.Sealed() {
 		t.branchAt(host).work--

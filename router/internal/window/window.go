@@ -1,7 +1,8 @@
 // Package window decides how many messages a sender may have in flight on a long path (RT E46a).
 //
-// The window is twice the sender's rate times the shortest time that a message has taken. While the window limits the rate, that doubles it.
-// A full link or a slow consumer does not raise the rate, so growth stops. All times are nanoseconds.
+// The window is twice the sender's rate times the shortest time that a message has taken. While the
+// window limits the rate, that doubles it. A full link or a slow consumer does not raise the rate,
+// so growth stops. All times are nanoseconds.
 package window
 
 import (
@@ -128,7 +129,8 @@ func (w *Window) Resize(p Path, pending int, now int64) {
 	w.approach(w.atPresentSize(min(wanted, MaxMessages)), p)
 }
 
-// approach grows the window at once, or shrinks it by a quarter of the excess, within the limits of memory.
+// approach grows the window at once, or shrinks it by a quarter of the excess, within the limits of
+// memory.
 func (w *Window) approach(wanted int64, p Path) {
 	base, each := int64(p.Base), w.presentSize()
 	extra := max(wanted-base, 0)
