@@ -187,7 +187,7 @@ func (n *node) countReturn(k *core, seq queue.Seq, from *outLink) {
 	if dequeued := inserted - n.q.Stats().Count; f.loop.returns == 0 || dequeued != f.loop.dequeued || k.since(f.loop.last) > time.Second {
 		f.loop = returnLoop{first: k.elapsed, dequeued: dequeued}
 	}
-	f.loop.returns = f.loop.returns + 1
+	f.loop.returns++
 	f.loop.last = k.elapsed
 }
 
@@ -210,7 +210,7 @@ func (s *subscription) countUnsubscribe(k *core) {
 	switch u := h.unsubscribed; {
 	case u != nil && u.key == key:
 		u.missed += s.publishedBefore - min(u.published, s.publishedBefore)
-		u.count = u.count + 1
+		u.count++
 		u.last = k.elapsed
 		u.published = s.topic.published
 	case u == nil || k.since(u.last) >= patience:

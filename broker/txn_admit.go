@@ -197,7 +197,7 @@ func (t *txn) applyDiskQuotas(k *core) *amqp.Error {
 			return false
 		}
 		s := t.queues[p.n]
-		s.count = s.count - 1
+		s.count--
 		s.size = s.size - int64(p.m.Size)
 		p.n.countMiss()
 		return true

@@ -132,7 +132,7 @@ func (t *txn) addMessage(k *core, n *node, from *inLink, encoded []byte, own boo
 	t.messages = append(t.messages, &txnMessage{n: n, m: m, from: from})
 	s := t.useQueue(n, m.Durable)
 	s.countUncommitted(k, n, from)
-	s.count = s.count + 1
+	s.count++
 	s.size = s.size + int64(m.Size)
 	s.longest = max(s.longest, m.Size)
 	return nil

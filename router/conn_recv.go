@@ -315,7 +315,7 @@ func (cr *connReader) routeBuffered() {
 	if len(b.messages) == 0 {
 		return
 	}
-	lc, direct := cr.lock(), false
+	lc, usesQueues := cr.lock(), false
 	for i := range b.messages {
 		m := &b.messages[i]
 		m.lookUpForwarding()

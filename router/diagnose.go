@@ -171,10 +171,10 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	}
 	lc := in.conn.lock()
 	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.amqp.CreditOut(), in.noCreditSince, in.credit.WaitsForMemory(), in.counts.Unsettled, in.oldCount > 0
-	direct, unavailable := in.usesQueue(), in.usesQueue() && len(in.queueEnd.links) == 0
-	toExternal := direct && in.queueEnd.external
+	usesQueue, unavailable := in.usesQueue(), in.usesQueue() && len(in.queueEnd.links) == 0
+	toExternal := usesQueue && in.queueEnd.external
 	var host string // the router of the queue
-	if direct && !unavailable {
+	if usesQueue && !unavailable {
 		host, _ = in.queueEnd.links[0].queueHost.Names()
 	}
 	limit := lc.interceptors.limiter.LinkSlowedBy(in.amqp)
@@ -183,7 +183,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 		return q.r.blockedByRate(&in.conn.opts, limit)
 	}
 	a := in.addr.Load()
-	if !up || (a != nil && a.endpoint != nil) || (direct && (a == nil || in.hasOwner())) { // a broker link is diagnosed through its client's link
+	if !up || (a != nil && a.endpoint != nil) || (usesQueue && (a == nil || in.hasOwner())) { // a broker link is diagnosed through its client's link
 		return nil
 	}
 	awaitsCredit := credit == 0 && zeroAt != 0 && q.since(zeroAt) >= minBlockedTime
@@ -193,10 +193,10 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	case toExternal && awaitsCredit && !stuck:
 		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
 			"The external broker of %s has given its sender no credit for %s", a.key.Text(), problem.LongAge(q.since(zeroAt)))}
-	case direct && !toExternal && awaitsCredit:
+	case usesQueue && !toExternal && awaitsCredit:
 		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
 			"The %s %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", q.noun(a), a.key.Text(), problem.LongAge(q.since(zeroAt)))}
-	case direct && stuck:
+	case usesQueue && stuck:
 		return &Blocked{Code: BlockedUnsettled, Router: host, Text: fmt.Sprintf(
 			"%s sent to the %s %s and not accepted yet", countMessages(unsettled, "was", "were"), q.noun(a), a.key.Text())}
 	case direct:

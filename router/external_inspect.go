@@ -64,7 +64,7 @@ func (all *inspections) startWaiting() {
 	for all.running < maxInspections && len(all.waiting) > 0 {
 		x := &inspection{inspections: all, question: all.waiting[0]}
 		all.waiting = all.waiting[1:]
-		all.running = all.running + 1
+		all.running++
 		all.core.postCall(func(*core) { x.start() })
 	}
 	if all.running == 0 {
