@@ -128,9 +128,9 @@ func (lc *lockedConn) releaseWithheldCredit(in *inLink) {
 		return
 	}
 	in.endWithholding()
-	if in.credit.Pending() > 0 {
-		lc.returnCredit(in, 0)
-	}
+	withheld := in.credit.Pending()
+	in.credit.Remove(withheld)
+	lc.returnCredit(in, withheld) // also for 0, because an enlarged window may now lend credit again
 }
 
 // endWithholding ends the drain of a link that has a new destination, and releases the holds that

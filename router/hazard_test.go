@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/credit"
 )
 
 // These tests force the races between the control plane and the data plane that the architecture lists as hazards. TestStress looks
@@ -82,6 +83,20 @@ func TestConsumerArrivesWhileWithholding(t *testing.T) {
 	if in.credit.IsWithheld() || in.credit.Pending() != 0 || in.amqp.Draining || in.amqp.CreditOut() != out+1 {
 		t.Errorf("withheld %v, pending %d, draining %v, credit %d, had %d", in.credit.IsWithheld(), in.credit.Pending(), in.amqp.Draining, in.amqp.CreditOut(), out)
 	}
+}
+
+// A consumer attaches while the sender still waits for memory that is no longer scarce.
+func TestConsumerArrivesBeforeTheMemoryCheck(t *testing.T) {
+	g := newRig(t, nil)
+	a, b := g.peer(nil), g.peer(nil)
+	s := a.sender("q")
+	in := s.in()
+	a.c.lock()
+	in.credit.Hold(credit.Memory)
+	a.c.unlock()
+	b.receiver("q", 1)
+	g.run()
+	s.wantCredit(t, in.capacity, false)
 }
 
 // A delivery's credit is about to be withheld while the core, having published the first consumer, waits for the lock to release

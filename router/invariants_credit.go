@@ -46,6 +46,11 @@ func (k *invariantCheck) presettledInFlight(links []*link) map[*inLink]int {
 				counts[it.creditTo]++
 			}
 		}
+		if l.out != nil && l.isRouted() {
+			for _, waiting := range l.pair.waitingTransfers {
+				counts[waiting.transfer.creditTo]++
+			}
+		}
 		lc.unlock()
 	}
 	for _, bindings := range k.queueBindings.byName {
