@@ -33,11 +33,11 @@ const (
 type attempts struct {
 	failedOnce bool
 	alone      bool   // attach in a session that no other link shares
-	lastError  string // kept after a later success (RT A6)
+	lastError  string // the error text of the latest failure; kept after a later success (RT A6)
 	conns      []attempt
 }
 
-// attempt is the link on one connection.
+// An attempt is the state of an autolink's link on one connection.
 type attempt struct {
 	conn  uint64
 	state linkState
@@ -78,7 +78,8 @@ func (a *attempts) state() (s linkState) {
 	return s
 }
 
-// opened handles a matching connection that has opened.
+// opened adds a matching connection that has opened, and returns the step that attaches the
+// autolink on it. It returns nil for a known connection.
 func (a *attempts) opened(conn uint64) []step {
 	if a.find(conn) != nil {
 		return nil
@@ -87,7 +88,8 @@ func (a *attempts) opened(conn uint64) []step {
 	return []step{{kind: stepAttach, conn: conn, alone: a.alone}}
 }
 
-// closed handles the end of a connection and of its link (RT A7).
+// closed forgets a connection that has ended, and its link (RT A7). If a retry was pending there,
+// it returns the step that cancels the timer.
 func (a *attempts) closed(conn uint64) []step {
 	x := a.find(conn)
 	if x == nil {
@@ -101,8 +103,9 @@ func (a *attempts) closed(conn uint64) []step {
 	return nil
 }
 
-// attached handles the container's attach. named is true if the requested terminus has an address,
-// which a refusal lacks.
+// attached marks a link as active after the container's attach, and returns the step that puts it
+// into service. named is true if the requested terminus has an address. A refusal lacks that
+// address, and changes nothing.
 func (a *attempts) attached(conn uint64, named bool) []step {
 	x := a.find(conn)
 	if x == nil || x.state != attaching || !named {
@@ -112,8 +115,9 @@ func (a *attempts) attached(conn uint64, named bool) []step {
 	return []step{{kind: stepBind, conn: conn}}
 }
 
-// detached handles a link that the container has detached or refused. text is the error
-// description, or "" (RT A4, A5).
+// detached marks a link that the container has detached or refused as failed, and returns the step
+// that retries the attach after a delay. It returns nil if the link was neither attaching nor
+// active. text is the error description, or "" (RT A4, A5).
 func (a *attempts) detached(conn uint64, text string) []step {
 	x := a.find(conn)
 	if x == nil || (x.state != attaching && x.state != active) {
@@ -128,9 +132,10 @@ func (a *attempts) detached(conn uint64, text string) []step {
 	return []step{{kind: stepRetry, conn: conn, after: after}}
 }
 
-// sessionEnded handles the end of the link's session; text is as for detached. Some brokers refuse
-// an attach by ending the session, with all its other links. A link that had not been answered may
-// be the cause, so it gets its own session from now on.
+// sessionEnded marks a link whose session has ended as failed, and returns the step that retries it
+// after a delay. text is the error description, or "". Some brokers refuse an attach by ending the
+// session, with all its other links. A link that had not been answered may be the cause, so it gets
+// its own session from now on.
 func (a *attempts) sessionEnded(conn uint64, text string) []step {
 	if x := a.find(conn); x != nil && x.state == attaching {
 		a.alone = true
@@ -138,7 +143,8 @@ func (a *attempts) sessionEnded(conn uint64, text string) []step {
 	return a.detached(conn, text)
 }
 
-// retryDue handles the expiry of the retry timer.
+// retryDue returns the step that attaches a failed link again, once its retry timer has expired. It
+// returns nil if the connection has no failed link.
 func (a *attempts) retryDue(conn uint64) []step {
 	x := a.find(conn)
 	if x == nil || x.state != failed {
@@ -147,7 +153,7 @@ func (a *attempts) retryDue(conn uint64) []step {
 	return a.needed(conn)
 }
 
-// needed attaches again on a connection that has no link.
+// needed returns the step that attaches the autolink again on a connection that has no link.
 func (a *attempts) needed(conn uint64) []step {
 	a.find(conn).state = attaching
 	return []step{{kind: stepAttach, conn: conn, alone: a.alone}}

@@ -18,15 +18,15 @@ type AutoLink struct {
 	Name            string
 	Address         string
 	Direction       string // "in" or "out", as this router sees it
-	Phase           int    // 0..9; -1 = the default for Direction and Fallback
-	Connection      string // at most one of Connection and ContainerID may be set
+	Phase           int    // the address phase, 0..9; -1 = the default for Direction and Fallback
+	Connection      string // the name of the listener or connector to attach on; excludes ContainerID
 	ContainerID     string
 	ExternalAddress string // the container's name for the address; "" = Address
 	Capability      string // the capability to request for the container's terminus; "" = none
 	Durable         bool   // the container's terminus is to be durable
 	Transient       bool   // a queue that the autolink creates at the broker need not be durable
-	Mode            string // "auto", "queue" or "shared"; "" = "auto"
-	InDoubt         string // "resend" or "reject"; "" = "resend"
+	Mode            string // whether clients share one link: "auto", "queue" or "shared"; "" = "auto"
+	InDoubt         string // the action for a message whose outcome was lost: "resend" or "reject"; "" = "resend"
 	Fallback        bool
 	Waypoint        bool // the autolink serves an embedded queue, and ignores external containers of the same id
 
@@ -77,10 +77,10 @@ type autoLink struct {
 	AutoLink
 	core     *router.Core
 	hold     *router.AddressHold
-	queue    *router.ExternalQueue // nil for the autolink of an embedded queue
+	queue    *router.ExternalQueue // decides whether each client gets its own link; nil for an embedded queue
 	watch    *router.Watch
 	attempts attempts
-	conns    map[uint64]*autoConn // by connection number; nil until the first opens
+	conns    map[uint64]*autoConn // the matching open connections, by number; nil until the first opens
 }
 
 // autoConn is one connection of an autolink. It owns at most one link, because an attempt starts
@@ -91,7 +91,7 @@ type autoConn struct {
 	link  *router.Link
 	timer *router.Timer
 	reply *amqp.Attach
-	shard *router.ExternalShard // nil if the broker is embedded
+	shard *router.ExternalShard // attaches the per-client links on this connection; nil if the broker is embedded
 	idle  uint64                // the identity of a link that was detached because nothing used it; 0 = none
 }
 
@@ -345,8 +345,9 @@ func (x *autoConn) Detached(closed bool, e *amqp.Error) {
 	x.logFailure(text)
 }
 
-// Lost implements router.LinkOwner. The loss of the connection is handled by autoLink.closed, which
-// is called next.
+// Lost implements router.LinkOwner. If only the session has ended, it logs the failure and
+// schedules a retry. The loss of the connection is handled by autoLink.closed, which is called
+// next.
 func (x *autoConn) Lost(connection bool) {
 	text := description(x.link.EndError())
 	x.link = nil

@@ -17,11 +17,11 @@ import (
 type LinkRoute struct {
 	ID        uint64 // identity; assigned by Add
 	Name      string
-	Prefix    string // exactly one of Prefix and Pattern must be set
+	Prefix    string // the address prefix to match; exactly one of Prefix and Pattern must be set
 	Pattern   string
 	Direction string // "in" matches the links of senders, "out" those of receivers
 
-	Connection  string // at most one of Connection and ContainerID may be set
+	Connection  string // the name of the listener or connector to route to; excludes ContainerID
 	ContainerID string
 
 	AddExternalPrefix string // prepended to the address that the container sees (RT L14)
@@ -282,7 +282,8 @@ func (lr *linkRoute) row() LinkRoute {
 	return row
 }
 
-// opened and closed are the callbacks of the route's watch.
+// opened makes a matching connection a destination of the link route, and advertises the route. A
+// route to an embedded broker ignores other peers.
 func (lr *linkRoute) opened(c *router.Conn) {
 	if lr.Embedded && !c.Embedded() {
 		return

@@ -39,8 +39,8 @@ func (d direction) String() string {
 // that serve the key.
 type routeTarget struct {
 	key         address.Key
-	conns       []servingConn  // in round-robin order, the next one first (RT L16)
-	remotes     []remoteRouter // sorted by index
+	conns       []servingConn  // the local destinations in round-robin order, the next one first (RT L16)
+	remotes     []remoteRouter // the other routers that serve the key, sorted by index
 	lastRemote  int            // index of the router used last; 0 = none since the costs changed (RT L17)
 	localRoutes int            // number of local link routes with this key
 
@@ -49,7 +49,7 @@ type routeTarget struct {
 	// The prefixes to add and to remove on the way to a local container. They come from the first
 	// link route with the pattern (RT L6, L14).
 	addPrefix, delPrefix string
-	table                *router.RouteHold // nil while there is no local link route
+	table                *router.RouteHold // pins the key in the address table; nil while there is no local link route
 }
 
 // servingConn is a connection that serves a routeTarget.
@@ -117,8 +117,9 @@ func (s *routeTarget) choose(reachable func(router string) bool) (c *router.Conn
 	return nil, ""
 }
 
-// chooseAmong is choose for targets that have the same pattern in different spellings. It prefers
-// local connections. sp is nil if there is no destination.
+// chooseAmong picks a link's destination, a local connection or a router id, from targets that have
+// the same pattern in different spellings. It prefers local connections. sp is nil if there is no
+// destination.
 func chooseAmong(spaces []*routeTarget, reachable func(router string) bool) (sp *routeTarget, c *router.Conn, id string) {
 	for _, local := range []bool{true, false} {
 		for _, sp := range spaces {

@@ -7,12 +7,12 @@ import "qdrouter/address"
 type AddressConfig struct {
 	ID           uint64 // identity; assigned by AddAddressConfig
 	Name         string
-	Prefix       string // exactly one of Prefix and Pattern is set
+	Prefix       string // the address prefix to match; exactly one of Prefix and Pattern is set
 	Pattern      string
 	Distribution Distribution
-	IngressPhase int // 0..9
+	IngressPhase int // the address phase that senders use, 0..9
 	EgressPhase  int
-	Priority     int // 0..9, -1 = none
+	Priority     int // the priority of the messages between routers, 0..9; -1 = none
 	Fallback     bool
 	Brokered     bool // clients wait for an embedded queue or topic, instead of using an ordinary address
 }

@@ -123,7 +123,8 @@ func (c *Conn) attachPeer() attachPeer {
 	return attachPeer{role: c.opts.Role, controlLinkUp: c.neighbour != nil && c.neighbour.control.Load() != nil, ownerMark: c.ownerMark}
 }
 
-// attachEndpoint handles the attach of a link that is neither routed nor between routers.
+// attachEndpoint resolves the address of, and then accepts or refuses, a link that is neither
+// routed nor between routers.
 func (co *core) attachEndpoint(l *link, a *amqp.Attach, p gate.Permit) {
 	peer := l.conn.attachPeer()
 	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && co.catalog.InUse() {

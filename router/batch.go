@@ -146,8 +146,8 @@ type outTransfer struct {
 	aborted       bool
 	out           *outLink
 	from          *session      // the session in which the message arrived; nil for the router's own
-	address       *addressEntry // nil on a routed link or a path to a queue
-	copy          *deliveryCopy // nil when settled
+	address       *addressEntry // the destination address; nil on a routed link or a path to a queue
+	copy          *deliveryCopy // tracks the unsettled delivery on the outgoing link; nil when settled
 	creditTo      *inLink       // regains one credit when this presettled copy has been sent
 	arrival       int64         // when the copy first had to wait, for fair queueing between routers
 	format        uint32
@@ -157,8 +157,8 @@ type outTransfer struct {
 	parts         [3][]byte // the message's bytes, in order; on a routed link, the last part is the delivery tag
 	tag           []byte    // the delivery tag that identifies a message to or from a queue
 	stream        *stream
-	via           *brokerLink // the broker link that counts this transfer
-	span          *Span       // nil if the message is not traced
+	via           *brokerLink // the link to or from a queue's broker whose credit this transfer uses
+	span          *Span       // the tracing span; nil if the message is not traced
 }
 
 func (o *outTransfer) size() int { return len(o.parts[0]) + len(o.parts[1]) + len(o.parts[2]) }
@@ -179,7 +179,7 @@ type inCredit struct {
 	noPath  bool
 	dropped bool // count the deliveries as dropped
 	// unresponsive, if set, replaces n. It is the id of a delivery that waits only for unresponsive
-	// consumers, to be passed to advanceCredit.
+	// consumers, and whose credit advanceCredit is to return before the settlement.
 	unresponsive amqp.Opt[amqp.Serial]
 }
 

@@ -38,7 +38,7 @@ type queueBinding struct {
 	entry  *addressEntry // held for the statistics of the address; nil for a relay of a control link
 
 	pendingAttach *amqp.Attach // the client's attach; nil once it has been answered
-	permit        *gate.Permit // policy's decision on pendingAttach, in the state Held
+	permit        *gate.Permit // policy's decision on pendingAttach, saved while the attach is postponed (state Held)
 	requested     *amqp.Source // the options of the client's source that a queue or topic may apply, or nil
 
 	links           []*brokerLink
@@ -53,26 +53,26 @@ type queueBinding struct {
 	lapsed       bool             // the latest broker link that came up does not support resumption
 	hadSeveral   bool             // links to several brokers have been up at once, so lapsed describes no single broker
 	queueHosts   []queuelink.Host // the queue hosts in the latest call of attachTo
-	lost         []*brokerLink    // links that have ended, and whose deliveries await an inquiry or claims
+	lost         []*brokerLink    // ended broker links whose unsettled deliveries are not resolved with the broker yet
 	retiring     []*brokerLink    // a consumer's latest link to each queue host, while it is retired and awaits outcomes
 
 	// The remaining fields apply only to some kinds of binding.
-	kept      *outbox.Buffer // the outbox of a client's sender
+	kept      *outbox.Buffer // retains a client sender's messages until the queue has settled them
 	expiry    *Timer         // expires the messages that wait in the outbox
 	expiryAt  int64          // when expiry fires, on the router's clock
 	idleCheck *Timer         // revokes an idle sender's credit while its queue is unavailable
-	recheck   *Timer         // runs while the broker of a temporary node is offline
+	recheck   *Timer         // ends the wait for a temporary node's offline broker
 	outcomes  outcomeMemory  // the memory charged for a consumer's remembered outcomes
-	places    linePlaces     // a sender's positions in senderLines
+	places    linePlaces     // a sender's positions in the order of its client's lost and reconnected senders
 	leavingState
 	subscriberState
 	pathState
-	terms         queuelink.PrivateTerms // the terms with which the next private link is attached
+	terms         queuelink.PrivateTerms // the options for the client's next link to an external broker
 	queueHost     queuelink.Host         // the broker to which a relay leads, or which hosts a creator's temporary node
 	moved         bool                   // the creator's temporary node has been at another broker
 	relaysCreator bool                   // the relayed link keeps a temporary node in existence
-	browser       *browser               // nil unless the link browses the queue
-	anonymous     *anonymousRoute        // nil unless the client's link is an anonymous sender
+	browser       *browser               // the position reached in the queue; nil unless the link browses the queue
+	anonymous     *anonymousRoute        // an anonymous sender's forwarding state for this queue; nil for other links
 }
 
 // isClosed reports whether the client no longer uses the binding.
@@ -123,7 +123,8 @@ func (co *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p
 	return qb
 }
 
-// hold leaves the client's attach unanswered until attachAgain.
+// hold postpones the client's attach until attachAgain is called, and saves policy's decision p for
+// then.
 func (qb *queueBinding) hold(p gate.Permit) { qb.State, qb.permit = bindstate.Held, &p }
 
 // attachAgain ends a binding in the state Held, and handles the client's attach again from the

@@ -24,7 +24,7 @@ type anonymousRoute struct {
 	// downAt is when an exchange stops waiting for the unavailable queue, on the router's clock. It
 	// is 0 if there is no outage.
 	downAt     atomic.Int64
-	swept      uint32      // used plus one, as of the last sweep; owned by the core
+	swept      uint32      // used plus one at the last idle check, to detect use since; owned by the core
 	attachTurn *attachTurn // paces the route's creation until a broker has answered; owned by the core
 }
 

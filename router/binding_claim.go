@@ -14,7 +14,7 @@ import (
 type claimLink struct {
 	x        *brokerLink // the consumer's new broker link, on which the broker answers each claim
 	lost     []*brokerLink
-	call     brokerCall // ends when the broker has accepted the claims
+	call     brokerCall // the request that lists the messages; ends when the broker has accepted it
 	timeout  *Timer     // limits the wait for both the acceptance and the answers
 	answered bool
 }
@@ -37,8 +37,9 @@ func (qb *queueBinding) vacate(host queuelink.Host) bool {
 	return true
 }
 
-// startClaims claims the messages of the lost links that led to the same queue as the new link bl.
-// bl gets no other messages until the claims are answered.
+// startClaims asks the broker to let the consumer keep ("claim") the messages of the lost links
+// that led to the same queue as the new link bl. bl gets no other messages until the claims are
+// answered.
 func (bl *brokerLink) startClaims() {
 	qb, co := bl.binding, bl.binding.core
 	k := &claimLink{x: bl}
@@ -62,9 +63,10 @@ func (bl *brokerLink) startClaims() {
 	k.call.Send(1, claims.Message())
 }
 
-// limitSilence starts the timeout of the claims. Once the broker has accepted them, the timeout
-// restarts as long as transfers arrive in the consumer's session, because the answers may be queued
-// behind the messages for other consumers.
+// limitSilence starts the timeout for the broker's answers to the claims, a consumer's requests to
+// keep the messages of a lost link. Once the broker has accepted them, the timeout restarts as long
+// as transfers arrive in the consumer's session, because the answers may be queued behind the
+// messages for other consumers.
 func (k *claimLink) limitSilence() {
 	l := k.x.link
 	received := l.sess.s.NextIncomingID()
@@ -98,8 +100,8 @@ func (k *claimLink) close() {
 	k.call.Close()
 }
 
-// fail abandons the consumer's broker link, so that the binding attaches a new link. It also drops
-// the claims, unless err may be temporary.
+// fail abandons the consumer's broker link, so that the binding attaches a new link. It also gives
+// up the messages that the consumer asked to keep, unless err may be temporary.
 func (k *claimLink) fail(err *amqp.Error) {
 	if !bindstate.MayPass(err) {
 		for _, lost := range k.lost {
@@ -109,7 +111,8 @@ func (k *claimLink) fail(err *amqp.Error) {
 	k.x.abandon(errLinkLost)
 }
 
-// completeClaims records that the broker has answered the last claim on bl.
+// completeClaims records that the broker has answered the consumer's last request to keep a message
+// of a lost link. The deliveries move to bl once the broker has also accepted the list of requests.
 func (bl *brokerLink) completeClaims() {
 	if k := bl.claiming; k != nil {
 		k.answered = true
@@ -118,7 +121,7 @@ func (bl *brokerLink) completeClaims() {
 }
 
 // complete moves the client's deliveries to the new link and passes on their outcomes, once the
-// claims are accepted and answered.
+// broker has accepted and answered the consumer's requests to keep them.
 func (k *claimLink) complete() {
 	bl := k.x
 	qb := bl.binding
@@ -135,8 +138,8 @@ func (k *claimLink) complete() {
 	bl.enterService()
 }
 
-// dropClaims abandons the claims of the lost link bl, and warns of possible duplicates with the
-// reason why.
+// dropClaims stops trying to keep the consumer's messages from the lost link bl, and warns of
+// possible duplicates with the reason why.
 func (bl *brokerLink) dropClaims(why string) {
 	qb := bl.binding
 	missing := qb.near().dropClaims(bl)
@@ -144,9 +147,9 @@ func (bl *brokerLink) dropClaims(why string) {
 	qb.warnOfMissing(missing, why)
 }
 
-// reviewClaims handles the lost links whose messages are not being claimed. It replaces a broker
-// link that could claim them but came up before the loss, and drops the claims that no broker will
-// answer.
+// reviewClaims checks the lost links for which no claim, a request to let the consumer keep their
+// messages, is in progress. It replaces a broker link that could claim them but came up before the
+// loss, and drops the claims that no broker will answer.
 func (qb *queueBinding) reviewClaims() {
 	if len(qb.lost) == 0 || qb.isClosed() {
 		return
@@ -172,8 +175,8 @@ func (qb *queueBinding) mayReachMoreBrokers() bool {
 	return len(qb.links) == 0 || qb.awaitsHost() || slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return !bl.up })
 }
 
-// warnOfMissing reports to the operator that a consumer could not claim count messages, which may
-// therefore be processed twice.
+// warnOfMissing reports to the operator that a consumer could not keep count messages through the
+// loss of a broker link. They may therefore be processed twice.
 func (qb *queueBinding) warnOfMissing(count int, why string) {
 	if c := qb.client.conn; count > 0 && !qb.core.stopping.Load() {
 		qb.noteFailure(ConsumerNotResumed, count, why)

@@ -39,7 +39,8 @@ func (k *closingLink) holdAnswers() {
 	addToSet(c.closes, qb.client.amqp.Name, k, nil)
 }
 
-// releaseAnswers sends the answers that wait only for k. No later answer waits for it.
+// releaseAnswers sends the delayed replies to the client's detach, end or close that wait only for
+// the broker to confirm k. No later reply waits for k.
 func (k *closingLink) releaseAnswers() {
 	l := k.x.binding.client
 	answers := l.conn.closes[l.amqp.Name][k]
@@ -95,8 +96,9 @@ func releaseAnswers(links []*closingLink) {
 	}
 }
 
-// closeConsumer handles the clean detach of a link if that is a client's consumer of a queue, and
-// reports whether it did.
+// closeConsumer unbinds a client's queue consumer after its clean detach, and answers the detach
+// once the brokers have confirmed its acknowledgements. For any other link it does nothing and
+// returns false.
 func (co *core) closeConsumer(l *link, closed bool) bool {
 	if qb := l.binding; qb == nil || qb.isSender() || qb.pendingAttach != nil || !l.conn.servesClients() {
 		return false

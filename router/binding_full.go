@@ -17,8 +17,8 @@ import (
 // every router on the path knows the property. A 1.19 router aborts when the sender on a routed
 // link sends it a flow (IR 9.10).
 
-// passFull updates the property qd.full on the links of an anonymous sender's binding. A relay
-// passes it on in both directions.
+// passFull updates the property qd.full, which reports a queue shard at its size limit, on the
+// links of an anonymous sender's binding. A relay passes it on in both directions.
 func (qb *queueBinding) passFull() {
 	links := qb.links
 	for _, bl := range links { // before full is read, so that either this call or noteFull passes on a concurrent change
@@ -64,9 +64,10 @@ func (bl *brokerLink) passOthersFull(links []*brokerLink) {
 	qb.core.setFull(&bl.out.link, bl.spaceAt == "" && bl.hasReported.Load())
 }
 
-// shardGrace is how long the shard that had space still counts after it has gone offline, if
-// presettled messages wait that a refusal would drop. It is bounded because the shard may never
-// return: it may be the former leader of a cluster.
+// shardGrace is how long a queue's full shards must still not refuse an anonymous sender's messages
+// after the last shard with space has gone offline. It applies if presettled messages wait, which a
+// refusal would drop. It is bounded because the offline shard may never return: it may be the
+// former leader of a cluster.
 const shardGrace = 30 * time.Second
 
 func (bl *brokerLink) setSpaceAt(host queuelink.Host) {

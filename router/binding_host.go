@@ -36,7 +36,8 @@ func (ce clientEnd) prepare(a *amqp.Attach, name string) {
 	}
 }
 
-// prepareRelay readies the incoming link of a relay.
+// prepareRelay sets up an incoming link from another router that this router extends towards a
+// broker. It turns off the per-message policy checks, which the client's router has made.
 func (ce clientEnd) prepareRelay(a *amqp.Attach, to queuelink.Address) {
 	ce.in.depth, ce.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
 	if to.Claimant != "" {                            // the clients' size limit does not apply to claims; the broker's memory limits them
@@ -231,8 +232,9 @@ func (ce clientEnd) cutOff(bl *brokerLink) {
 	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) { lc.cutOff(bl, work) })
 }
 
-// collectClaims copies the claims of the lost links in from to bl, and gives bl one credit for each
-// answer. It returns the encoded claims and the number of claimed messages.
+// collectClaims copies the claims (requests to let the consumer keep a message) of the lost links
+// in from to their successor bl, and gives bl one credit for each answer. It returns the encoded
+// claims and the number of claimed messages.
 func (ce clientEnd) collectClaims(bl *brokerLink, from []*brokerLink) (claims queuelink.Claims, messages int) {
 	ce.core.withConnLocked(ce.conn, func(_ *lockedConn, work *batch) {
 		for _, lost := range from {
@@ -261,8 +263,9 @@ func (ce clientEnd) collectClaims(bl *brokerLink, from []*brokerLink) (claims qu
 	return claims, messages
 }
 
-// resumeClaims resumes the deliveries whose claims the broker has granted on bl, and drops the
-// other claims. missing is the number of messages that may now be processed twice.
+// resumeClaims resumes the deliveries of lost links that the broker has reassigned to the consumer
+// on bl, and gives up the others. missing is the number of messages that may now be processed
+// twice.
 func (ce clientEnd) resumeClaims(bl *brokerLink) (missing int) {
 	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) {
 		for _, c := range bl.claimed {

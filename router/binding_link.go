@@ -27,15 +27,15 @@ type brokerLink struct {
 	retired bool            // the link gets no new deliveries, and is detached when it is idle
 	ended   bool            // the link is detached or lost
 	creates bool            // the link keeps a temporary node of this router's broker in existence
-	inlet   *temporaryInlet // set while the temporary node that the link has created exists
+	inlet   *temporaryInlet // lets older routers send to the temporary node that this link created, or nil
 	failure *amqp.Error     // why the link was abandoned; nil after a clean end
 	spaceAt queuelink.Host  // another shard that has space for an anonymous sender's messages; "" = none
-	grace   *Timer          // runs while spaceAt is offline; see shardGrace
+	grace   *Timer          // limits how long the shard spaceAt is awaited while it is offline
 
 	forwards bool // the link's shard has forwardTo, and so delivers nothing to consumers
 
 	// For a private link.
-	lastHop        *ExternalShard // set if the link is on the external broker's own connection
+	lastHop        *ExternalShard // the autolink's state, if the link is on the external broker's own connection
 	rejectsInDoubt bool
 	delays         bool // the broker offers delayed delivery
 
@@ -44,10 +44,10 @@ type brokerLink struct {
 	generation   uint64
 	store        queuelink.Store // the broker's store; its ID is "" unless the link can be resumed; constant once up
 	list         directory.ID    // the queue host's list in the directory when the link came up
-	announced    bool            // the link's attach has announced that claims will follow
+	announced    bool            // the attach has announced that the consumer will ask to keep earlier messages
 	leaving      bool            // the link was attached after the client had left
 	answer       *amqp.Attach    // the broker's attach, until the link is in service
-	claiming     *claimLink      // set until the broker has answered the link's claims
+	claiming     *claimLink      // the request to keep the messages of lost links; nil once it is answered
 	inquiry      *inquiry        // asks which messages were enqueued, after a sender's link was lost
 	clientRouter string          // the id of the client's router
 	moved        bool            // the temporary node that the link creates has been at another broker
@@ -112,7 +112,7 @@ func (bl *brokerLink) attach(to *Conn, a *amqp.Attach) (*Link, *amqp.Error) {
 }
 
 // publishLinks gives the data plane the binding's current list of usable broker links, and updates
-// their property qd.full.
+// their flow property qd.full, which reports full shards.
 func (qb *queueBinding) publishLinks() {
 	var usable []*brokerLink
 	for _, bl := range qb.links {
@@ -185,7 +185,8 @@ func (bl *brokerLink) Attached(a *amqp.Attach) {
 	}
 }
 
-// enterService lets a link that is up, and has no claims left, carry the client's messages.
+// enterService lets a link that is up, and has finished recovering the deliveries of lost links,
+// carry the client's messages.
 func (bl *brokerLink) enterService() {
 	qb, a := bl.binding, bl.answer
 	bl.answer = nil
@@ -317,10 +318,10 @@ func (bl *brokerLink) detachWhenIdle(pause time.Duration) {
 	}
 }
 
-// detach sends the router's detach, closes the link's inlet and releases its session, unless it has
-// ended already. Unless it reports a loss, the detach carries no error: the deliveries that a
-// client has seen already have their outcomes, and the broker must not count the unseen ones as
-// failed.
+// detach sends the router's detach, closes the link's temporaryInlet, if any, and releases its
+// session, unless it has ended already. Unless it reports a loss, the detach carries no error: the
+// deliveries that a client has seen already have their outcomes, and the broker must not count the
+// unseen ones as failed.
 func (bl *brokerLink) detach() {
 	if bl.ended {
 		return

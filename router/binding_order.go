@@ -21,7 +21,7 @@ type lineKey struct{ queue, user, container string }
 // in the line twice.
 type linePlaces struct {
 	asLost *list.Element
-	asNew  atomic.Pointer[list.Element] // the forwarding path reads it
+	asNew  atomic.Pointer[list.Element] // a new sender's place behind lost senders, or nil; read by the forwarding path
 }
 
 func (qb *queueBinding) lineKey() lineKey {
@@ -35,7 +35,8 @@ func (qb *queueBinding) awaitsLostSender() bool {
 	return qb.places.asNew.Load() != nil && !qb.kept.IsSharded()
 }
 
-// addLost makes the client's later senders wait for qb.
+// addLost registers qb, a sender whose link was lost with messages pending, so that its client's
+// later senders to the queue wait for those messages.
 func (all senderLines) addLost(qb *queueBinding) {
 	key := qb.lineKey()
 	if all[key] == nil {

@@ -208,7 +208,9 @@ func (qb *queueBinding) hasLinkTo(host queuelink.Host) bool {
 	return slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.queueHost == host })
 }
 
-// linkFailed handles the end of a broker link that the binding did not ask for.
+// linkFailed reacts to the unrequested end of a broker link. As package bindstate decides, it
+// schedules another attach, fails the client's link with err, or closes a binding whose client has
+// left.
 func (qb *queueBinding) linkFailed(err *amqp.Error) {
 	if qb.External && qb.Kind != bindstate.Relay && bindstate.IsLinkLimit(err) {
 		qb.core.catalog.ShareAtEdge(qb.name)

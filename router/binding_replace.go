@@ -28,7 +28,7 @@ type pendingSubscription struct {
 	// outsiders are the brokers at restricted edge routers that do not host the topic. They are
 	// searched last, and cannot refuse the attach.
 	outsiders []queuelink.Host
-	awaited   int // the number of outsiders for which the reply still waits
+	awaited   int // the number of brokers in the field outsiders for which the reply still waits
 }
 
 // defers reports whether the broker link to a queue host must wait for a later step. p may be nil.
@@ -190,9 +190,10 @@ func (qb *queueBinding) confirmSubscription(far *amqp.Attach) {
 // routers that do not host its topic.
 const outsiderPatience = time.Second
 
-// endAtOutsiders ends the subscriptions of the link's name to other topics at p.outsiders. The
-// attach continues when that is done, or after outsiderPatience. A subscription that is found after
-// the link has ended stays, because the client may have moved back to it.
+// endAtOutsiders ends the subscriptions of the link's name to other topics at p.outsiders, the
+// brokers at restricted edge routers that do not host the topic. The attach continues when that is
+// done, or after outsiderPatience. A subscription that is found after the link has ended stays,
+// because the client may have moved back to it.
 func (qb *queueBinding) endAtOutsiders(p *pendingSubscription) {
 	hosts, src := p.outsiders, &amqp.Source{Durable: qb.requested.Durable, Capabilities: qb.requested.Capabilities}
 	p.outsiders = nil
@@ -230,7 +231,8 @@ func (qb *queueBinding) endAtOutsiders(p *pendingSubscription) {
 	}
 }
 
-// warnOfFailedSearch logs why a broker was not searched. err may be nil.
+// warnOfFailedSearch logs why a broker could not be searched for the client's durable
+// subscriptions. err may be nil.
 func (qb *queueBinding) warnOfFailedSearch(err *amqp.Error) {
 	if err != nil {
 		qb.core.warnOfIrregularity("[C%d] Cannot check whether the durable subscription %q to %q replaces one to another topic, "+

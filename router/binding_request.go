@@ -26,7 +26,7 @@ type brokerRequest struct {
 	topic          string
 	attach         amqp.Attach
 	binding        string   // the binding id in the request's attach; "" = none
-	search         amqp.Raw // the link properties of the search that fence sends; nil if the request is a search
+	search         amqp.Raw // link properties of the search that cancels this request if lost; nil for a search
 	call           brokerCall
 	backoff        time.Duration
 	lockedPatience time.Duration // the backoff at which retries stop while the subscription is in use
@@ -220,7 +220,8 @@ func (x *brokerRequest) send() {
 
 // finish detaches the request's link and passes the result to x.done. If the subscription is in use
 // or the request was overtaken, it sends the request again instead, with a delay that doubles up to
-// x.lockedPatience. A lost request that may end a subscription goes to fence.
+// x.lockedPatience. A lost request that may end a subscription is invalidated at the broker by the
+// method fence.
 func (x *brokerRequest) finish(found *amqp.Source, err *amqp.Error) {
 	x.call.Close()
 	x.core.queueBindings.noteFailedAttach(err)

@@ -23,7 +23,7 @@ type subscriberState struct {
 	searchStale  bool                      // the directory has changed since the search began, or a broker has not answered
 	subscribed   bool                      // all online brokers have confirmed the subscription
 	subscribedAt []queuelink.Host          // every queue host that has confirmed the subscription
-	requests     int                       // counts the calls of askAndWait
+	requests     int                       // numbers the requests to brokers, so that answers to an earlier one are ignored
 	subscribing  *pendingSubscription      // a durable subscriber's progress, from the search until it is subscribed
 	foundAt      map[queuelink.Host]string // for an attach without a source, the subscription's topic at each broker
 }

@@ -15,7 +15,7 @@ import (
 type bindingTable struct {
 	core        *core
 	byName      map[string]map[*queueBinding]struct{}
-	graces      map[*brokerLink]*Timer               // the links of relays that wait for a successor; see endRelay
+	graces      map[*brokerLink]*Timer               // the timers that keep a lost consumer's relayed link open for it to resume
 	created     map[string]*queueBinding             // the temporary nodes that links at this router keep in existence
 	closing     map[queuelink.Address][]*closingLink // the latest links whose end new consumers must not overtake
 	lines       senderLines

@@ -103,9 +103,9 @@ func (qb *queueBinding) awaitsLocalCreator() bool {
 // waypoint.
 type temporaryInlet struct {
 	core   *core
-	record queuelink.Record // advertised if the node has moved
+	record queuelink.Record // the node's directory record; advertised if the node has moved to another broker
 	hold   *AddressHold
-	link   *Link // nil once it has ended
+	link   *Link // the router's sender to the temporary node; nil once it has ended
 }
 
 // openInlet holds the address of a temporary node that was created through bl, and attaches the
@@ -213,7 +213,8 @@ func (t *bindingTable) reviewCreators() {
 	}
 }
 
-// releaseCreators handles the held attaches again, and reports whether there were any.
+// releaseCreators retries the attaches that waited for a broker to create their temporary nodes,
+// and reports whether there were any.
 func (t *bindingTable) releaseCreators() (released bool) {
 	for qb := range t.byName[""] {
 		if qb.State == bindstate.Held && qb.isSender() {

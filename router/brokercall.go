@@ -16,7 +16,7 @@ type brokerCall struct {
 	failed    func(*amqp.Error)           // the call has ended by a refusal, a loss or a time-out
 	confirmed func()                      // the broker has answered the detach; see awaitDetach
 
-	link  *Link    // nil unless the call is in progress
+	link  *Link    // the link to the broker; nil unless the call is in progress
 	near  *session // the session of the client on whose behalf the router asks, or nil
 	timer *Timer
 }

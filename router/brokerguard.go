@@ -28,14 +28,14 @@ type Visitor struct {
 
 	container  string
 	disallowed *Disallowed
-	clientID   *clientid.Claim // set if the peer has a unique client id
+	clientID   *clientid.Claim // reserves the peer's unique client id; nil if it has none
 
 	// These fields do not change once management can see the connection.
 	interceptors interceptors
 	properties   amqp.Map
 	vhost        string
 	tenant       address.Space
-	conn         brokerconn.Conn // nil until the peer is admitted
+	conn         brokerconn.Conn // the broker's side of the connection; nil until the peer is admitted
 	openedAt     int64           // nanoseconds on the router's clock
 
 	killed, leaving atomic.Bool // closed by adminStatus; being closed by a reconnect
@@ -79,7 +79,8 @@ func (v *Visitor) Refused() error {
 	return v.disallowed
 }
 
-// Leave records the end of the connection.
+// Leave releases the client id, the management entry and the policy counts of a connection that has
+// ended.
 func (v *Visitor) Leave() {
 	v.r.releaseClientID(v.clientID)
 	v.interceptors.stop()

@@ -79,15 +79,16 @@ func (r *Router) StandingOf(broker string, key directory.Key) (s directory.Stand
 // given prefix has created; see [directory.Directory.Shadows]. It does not wait for the core.
 func (r *Router) Shadows(name, prefix string) bool { return r.core.catalog.Shadows(name, prefix) }
 
-// Shadowing returns the keys that may hide topics of a local broker's templates, and for which
-// [Router.AddReceipts] must be called; see [directory.Directory.Shadowing].
+// Shadowing returns other brokers' names that may take precedence over topics that a local broker's
+// templates have created. The broker must list those topics by name, and then call
+// [Router.AddReceipts]; see [directory.Directory.Shadowing].
 func (r *Router) Shadowing(broker string) (keys []directory.Key) {
 	r.callCore(func(co *core) { keys = co.catalog.Shadowing(broker) })
 	return keys
 }
 
-// AddReceipts records that a local broker has listed by name the topics that keys hide; see
-// [directory.Directory.AddReceipts].
+// AddReceipts records that a local broker has listed by name its template-created topics over which
+// keys, the names of other brokers, take precedence; see [directory.Directory.AddReceipts].
 func (r *Router) AddReceipts(broker string, keys []directory.Key) {
 	r.callCore(func(co *core) { co.catalog.AddReceipts(broker, keys) })
 }

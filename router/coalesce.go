@@ -30,8 +30,9 @@ type loadMeter struct {
 	connections int // the number of different connections read in this burst
 }
 
-// begin notes the start of a read by s and reports whether the shard is busy. now is in
-// nanoseconds. flushing says that the flusher is at work, which does not count as a pause.
+// begin counts the start of a read by s, and reports whether its group of connections is busy
+// enough for small writes to be combined. now is in nanoseconds. flushing says that the flusher is
+// at work, which does not count as a pause.
 func (m *loadMeter) begin(s *readSlot, now int64, flushing bool) (busy bool) {
 	if m.reading == 0 && !flushing && now-m.lastEnd > burstGap {
 		m.burst++
@@ -144,7 +145,8 @@ func (cr *connReader) writePolicy() writePolicy {
 	return coalesceAll
 }
 
-// flushSoonAndUnlock is flushAndUnlock, unless the batch may leave the write to the flusher.
+// flushSoonAndUnlock unlocks the connection, and either writes its output now or, if the batch
+// allows that, leaves it to the flusher goroutine, which combines small writes.
 func (lc *lockedConn) flushSoonAndUnlock(b *batch) {
 	mayWait := b.writes == coalesceAll || (b.writes == coalesceClients && !lc.opts.Role.OfRouters())
 	if !mayWait || lc.bypassesFlusher() {

@@ -37,7 +37,7 @@ type Conn struct {
 	wire           Wire
 	shard          *shard
 	createdAt      int64          // nanoseconds on the router's clock
-	ownerMark      gate.OwnerMark // starts the names of the connection's temporary nodes
+	ownerMark      gate.OwnerMark // random text that starts the names of the connection's temporary nodes
 
 	messageLog  frametext.MessageFields
 	linkAccount budget.Account // charged for the connection's sessions and links
@@ -63,26 +63,26 @@ type Conn struct {
 	departure          *runningDeparture               // the router's graceful close, nil until it starts; owned by the core
 	slowCheckDue       atomic.Int64                    // when checkSlowConsumers must run next; 0 = never
 
-	remote atomic.Pointer[remotePeer] // peerBeforeOpen until the peer's open is accepted
+	remote atomic.Pointer[remotePeer] // the peer's open frame and policy; peerBeforeOpen until the peer's open is accepted
 
 	// fixedWindow reports that sessions have an incoming window of a configured size. It is set
 	// before the first session begins.
 	fixedWindow bool
 
-	reader connReader // owned by the goroutine that reads the connection
+	reader connReader // the input state; owned by the goroutine that reads the connection
 
 	mu     sync.Mutex
-	locked lockedConn // guarded by mu; obtained through lock
+	locked lockedConn // the output and protocol state; guarded by mu; obtained through lock
 
 	neighbour      *neighbour  // the peer of an inter-router connection, or nil; owned by the core
 	reportedToEdge edgeTracker // the addresses reported to an edge router; owned by the core
 
-	packets   packetSample      // owned by the core
-	anonymous anonymousBindings // owned by the core
-	closes    pendingCloses     // owned by the core
+	packets   packetSample      // the latest count of received packets, a sign of life; owned by the core
+	anonymous anonymousBindings // the queues to which anonymous senders are bound; owned by the core
+	closes    pendingCloses     // closed consumers with unconfirmed acknowledgements; owned by the core
 	routed    routedConn
 
-	timer timerEntry // owned by Router.timers
+	timer timerEntry // the connection's next wake-up; owned by Router.timers
 
 	// Owned by the timer goroutine.
 	chargedAtLastCheck    int64 // the account's balance when the memory budget was last found full
@@ -96,7 +96,7 @@ type remotePeer struct {
 	properties        amqp.Map
 	vhost             string
 	policyVhost       string   // vhost if a policy admitted the peer, otherwise ""; the peer cannot forge it
-	rights            *Rights  // nil = unrestricted
+	rights            *Rights  // the peer's permissions; nil = unrestricted
 	denials           *Denials // counts the refusals by policy; set together with rights
 	maxSessions       uint32   // limit from policy; 0 = the listener's limit
 	tenant            address.Space

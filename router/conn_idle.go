@@ -24,8 +24,9 @@ func (r *Router) nextTick(c *Conn) int64 {
 }
 
 // tick handles the connection's deadlines: it closes a connection that has timed out, sends a
-// heartbeat if one is due, checks for slow consumers and expires lane waits. It returns the next
-// deadline, or 0 for none. Times are nanoseconds on the router's clock.
+// heartbeat if one is due, checks for slow consumers and sends the dispositions and flows that have
+// waited too long behind blocked transfers. It returns the next deadline, or 0 for none. Times are
+// nanoseconds on the router's clock.
 func (c *Conn) tick(now int64) (next int64) {
 	if c.abortReason.Load() != nil { // the close frame was not written in time
 		c.wire.Cut()

@@ -37,9 +37,9 @@ func expiryPlan(role Role) departure.Plan {
 // interceptors see the frames of a connection before its owner does. Each is nil if the connection
 // does not need it.
 type interceptors struct {
-	limiter      *ratelimit.Limiter      // guarded by the connection's lock
-	commits      *commitgate.Gate        // guarded by the connection's lock
-	followed     *departure.Transactions // guarded by the connection's lock
+	limiter      *ratelimit.Limiter      // enforces the user's rate limits; guarded by the connection's lock
+	commits      *commitgate.Gate        // keeps commits from overtaking messages; guarded by the connection's lock
+	followed     *departure.Transactions // tracks transactions for a graceful close; guarded by the connection's lock
 	lease        *bearer.Lease
 	stopRenewing context.CancelFunc
 }

@@ -32,15 +32,15 @@ type connReader struct {
 	coalesce     bool                  // the shard was busy at BorrowBuffer, so small writes may be combined
 	joining      inPlaceMessage
 	sparePartial *partialDelivery
-	inflater     *deflate.Reader // nil until the peer sends a compressed block
+	inflater     *deflate.Reader // decompresses the input; nil until the peer sends a compressed block
 
 	lastAttachTurn *attachTurn
 	congestedBytes int // output that this reader has added to congested connections since it last waited
 
-	tracing     *Tracing        // snapshot for the current read; nil = tracing is off
-	disallowed  *Disallowed     // policy has ended the connection
+	tracing     *Tracing        // the tracing settings for the current read; nil = tracing is off
+	disallowed  *Disallowed     // why policy has ended the connection, or nil
 	leavePolicy func()          // removes the connection from the policy's counts
-	clientID    *clientid.Claim // set while the connection has a unique client id
+	clientID    *clientid.Claim // reserves the connection's unique client id; nil if it has none
 }
 
 // Begin prepares the connection for a burst of Input calls: it records the time of the read and
@@ -94,7 +94,8 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 	return n, err
 }
 
-// inputFrames is Input for bytes that are not compressed.
+// inputFrames processes the complete, uncompressed frames at the start of buf, and returns their
+// total size. Its errors are those of Input.
 func (c *Conn) inputFrames(buf []byte) (n int, err error) {
 	c.reader.b.writes = c.reader.writePolicy()
 	c.parsing.Store(true)

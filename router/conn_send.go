@@ -26,7 +26,7 @@ type lockedConn struct {
 	eng               *amqp.Conn // the AMQP engine
 	counts            ConnectionCounts
 	spare             []byte                     // the output buffer not in use
-	boxes             []*[]byte                  // empty pointers for putBuffer; see outputBuffers
+	boxes             []*[]byte                  // spare slice pointers, so that returning a buffer to the pool allocates nothing
 	writing           bool                       // a goroutine is writing a buffer taken from eng.Out
 	flushDue          bool                       // the connection is in its flusher's list
 	writingBytes      int                        // size of the buffer being written
@@ -55,12 +55,12 @@ type lockedConn struct {
 	peerStopped       bool                          // the peer is a router, and has closed the connection because it shuts down
 	rejectsDrain      bool                          // the peer ended a session when asked to drain a link
 	slow              slowWatch
-	cause             clientrule.Cause // CutOff once another connection has taken over the client id of this live client
+	cause             clientrule.Cause // why the links end: CutOff once another connection took this live client's id
 	edgeSettlesFirst  bool             // the peer is an edge router that settles before it closes a proxy link (EDGE 3.10)
 	writeDone         chan struct{}    // closed when the current write ends; nil if no goroutine waits
 
 	interceptors interceptors
-	deflater     *deflate.Writer // nil without compression; used by the goroutine that is writing
+	deflater     *deflate.Writer // compresses output; nil without compression; used by the goroutine that is writing
 
 	// Fair queueing, round-trip timing and usage metering. All are nil unless the peer is a router.
 	fair  *fairOutput
@@ -70,7 +70,7 @@ type lockedConn struct {
 	brokerSessions map[*session]*session // the sessions of broker links, by the client session that each serves
 	backlogs       map[string]*backlog   // the memory queued on senders' broker links, by tenant or user
 	outboxes       outbox.Client
-	transactions   *connTransactions // nil until the peer uses a transaction
+	transactions   *connTransactions // the peer's open transactions; nil until the peer uses a transaction
 }
 
 // lock locks the connection and returns the guarded state. A goroutine holds at most one
@@ -365,7 +365,7 @@ func (lc *lockedConn) ensureOutputBuffer() {
 }
 
 // resumeBlockedLinks sends the deliveries that were waiting for output space or session window, and
-// then advances the lanes.
+// then the frames of routed links that waited behind them.
 func (lc *lockedConn) resumeBlockedLinks(b *batch) {
 	list := lc.blockedLinks
 	lc.blockedLinks = lc.blockedSpare

@@ -25,7 +25,8 @@ import (
 // floor, so that a transaction can send all its messages (package commitgate). A rate limit sets a
 // ceiling, which takes precedence (package ratelimit).
 
-// usesAccount reports whether the link is open and gets its credit from its own account.
+// usesAccount reports whether the link is open and gets its credit back as its own messages end,
+// through its credit.Account, instead of from a queue or a remote receiver.
 func (in *inLink) usesAccount() bool {
 	return in.isPacedHere() && !in.usesQueue()
 }
@@ -55,7 +56,8 @@ func (lc *lockedConn) returnCredit(in *inLink, n uint32) {
 	}
 }
 
-// payCredit grants n credit from the sender's account.
+// payCredit grants the sender n credit, and deducts it from the credit that the router owes the
+// link.
 func (lc *lockedConn) payCredit(in *inLink, n uint32) {
 	in.credit.Remove(n)
 	lc.grantCredit(in, n)
@@ -133,8 +135,8 @@ func (lc *lockedConn) releaseWithheldCredit(in *inLink) {
 	lc.returnCredit(in, withheld) // also for 0, because an enlarged window may now lend credit again
 }
 
-// endWithholding ends the drain of a link that has a new destination, and releases the holds that
-// concerned the previous destination.
+// endWithholding ends the drain of a link that has a new destination, and stops withholding its
+// credit for lack of a consumer or because the router stops.
 func (in *inLink) endWithholding() {
 	in.credit.Release(credit.NoConsumer | credit.Stopping)
 	in.amqp.Draining = false

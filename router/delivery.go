@@ -14,14 +14,14 @@ import (
 //
 // A delivery with a single copy fills two cache lines, which move between CPUs as it is handled.
 type delivery struct {
-	in *inLink // nil if this router created the message
+	in *inLink // the link on which it arrived; nil if this router created the message
 
 	// Guarded by the in-link's connection.
 	prev, next     *delivery // list of the link's unsettled deliveries
 	id             amqp.Serial
 	arrivedAt      uint32 // second of arrival, on the router's clock
 	senderUpdated  bool   // a sender's disposition may be in flight to the receivers, so never recycle
-	old            bool   // counted in inLink.oldCount
+	old            bool   // unsettled for long enough to count as stuck; counted in inLink.oldCount
 	traced         bool   // the delivery has a span in lockedConn.spans
 	isMulticast    bool   // the copies are in multicast, not in single
 	creditAdvanced bool   // the sender has regained this delivery's credit before its settlement
@@ -30,7 +30,7 @@ type delivery struct {
 	arriving       bool   // the message's last frame has yet to be handled
 
 	account   *outcomeCounts // the address's counters for the sender's outcome, or nil; set by countOffered
-	multicast *multicast     // retained when the delivery is recycled
+	multicast *multicast     // combines the outcomes of several copies; retained when the delivery is recycled
 	single    [1]deliveryCopy
 }
 
@@ -50,7 +50,8 @@ func (d *delivery) deferSettlement(by amqp.Role, state amqp.Raw) {
 	d.in.deferred[d] = deferredSettlement{was.receiverSettled || by == amqp.RoleReceiver, was.senderSettled || by == amqp.RoleSender, state}
 }
 
-// takeDeferred returns and forgets what deferSettlement has recorded.
+// takeDeferred returns and forgets a settlement that occurred while the delivery was still
+// arriving.
 func (d *delivery) takeDeferred() deferredSettlement {
 	was := d.in.deferred[d]
 	delete(d.in.deferred, d)
@@ -69,7 +70,7 @@ type deliveryCopy struct {
 	id         amqp.Serial // delivery id on the outgoing session; until started, the position in the link's queue
 	started    bool
 	terminal   bool // the receiver has sent an outcome
-	old        bool // counted in outLink.oldCount
+	old        bool // unsettled for long enough to count as stuck; counted in outLink.oldCount
 	silence    copyResponse
 }
 
@@ -164,7 +165,8 @@ func (in *inLink) removeUnsettled(d *delivery, state amqp.Raw) {
 	in.unregister(d, state)
 }
 
-// unregister does the work of removeUnsettled, but leaves the message in the sender's outbox.
+// unregister removes an unsettled delivery from its link and session. Unlike removeUnsettled, it
+// leaves the message in the sender's outbox.
 func (in *inLink) unregister(d *delivery, state amqp.Raw) {
 	if d.traced {
 		in.conn.locked.endSpan(d, state)

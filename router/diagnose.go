@@ -61,9 +61,9 @@ type diagnosis struct {
 
 	mu        sync.Mutex // guards the fields below; taken by the two Blocked methods
 	senders   map[*addressEntry]*inLink
-	byAddress map[*addressEntry]*Blocked // results of diagnoseConsumers
-	names     map[string]nameStatus      // results of describe
-	limits    map[string]*Conn           // result of limitsByAddress
+	byAddress map[*addressEntry]*Blocked // caches why each address's local consumers block messages
+	names     map[string]nameStatus      // caches what the queue directory says about each name
+	limits    map[string]*Conn           // caches the saturated router connection that slows each address
 
 	refusals    map[addressEnd]*Blocked
 	inUse       map[addressEnd]bool // the address ends to which a client of this router is attached

@@ -51,10 +51,10 @@ type edge struct {
 	stale   staleReachability
 
 	learned       edgeproto.Routes         // the network's link routes; they outlast the uplink
-	checks        map[addressSide]*rpcCall // the running lookups of confirm; a nil value while the clients are being detached
+	checks        map[addressSide]*rpcCall // running link-route lookups for attached clients; a nil value while they are being detached
 	answeredPlain edgeproto.Question       // the lookup that has just found no link route, while its link is being bound
 
-	directory *edgeDirectory // nil unless the active interior router has a queue directory
+	directory *edgeDirectory // reports local queues on the uplink; nil if the interior router has no directory
 }
 
 // uplinkStatus is the part of an edge router's state that any goroutine may read.
@@ -63,7 +63,7 @@ type uplinkStatus struct {
 	joined  atomic.Bool            // the uplink has all required links
 	cutOff  atomic.Pointer[string] // why the uplink is unusable; nil if no link was refused
 	address *addressEntry          // the address that stands for all destinations beyond this router; set once
-	seed    maphash.Seed           // the hash seed of uplinkMark; set once
+	seed    maphash.Seed           // seeds the hash by which the router recognizes its own multicasts; set once
 }
 
 // startEdge creates the state of an edge router.
@@ -232,7 +232,7 @@ type serviceLink struct {
 	name       string
 	link       *Link
 	onAttached func(*serviceLink, *amqp.Attach) // called when the interior router has attached its end
-	onDetached func()                           // may be nil
+	onDetached func()                           // called when the interior router detaches the link; may be nil
 	required   bool                             // without this link, local clients are cut off from the network
 }
 
@@ -250,7 +250,8 @@ func (e *edge) attachService(class SessionClass, role amqp.Role, source, target 
 	return e.attachServiceTermini(class, role, s, t, ready)
 }
 
-// attachServiceTermini is attachService with complete termini.
+// attachServiceTermini attaches a link for the edge router's own use on the uplink, with the given
+// source and target. ready is called when the interior router has attached its end.
 func (e *edge) attachServiceTermini(class SessionClass, role amqp.Role, source *amqp.Source, target *amqp.Target, ready func(*serviceLink, *amqp.Attach)) *serviceLink {
 	p := &serviceLink{e: e, onAttached: ready, name: source.Address.V + target.Address.V}
 	p.link = e.attachLink(class, role, source, target, p)

@@ -8,15 +8,17 @@ import "hash/maphash"
 // it again with a new message. A mark therefore applies only to one address, and only after a
 // change of uplink.
 
-// uplinkBits is the number of low bits of a mark that identify the connection. The others identify
-// the router and the address.
+// uplinkBits is the number of low bits of the annotation x-opt-qd.uplink, by which an edge router
+// recognizes its own multicasts, that identify the connection. The others identify the router and
+// the address.
 const uplinkBits = 24
 
 func (r *Router) uplinkMark(a *addressEntry, uplink *Conn) int64 {
 	return int64(maphash.String(r.uplink.seed, string(a.key))<<uplinkBits | uplink.opts.ID%(1<<uplinkBits))
 }
 
-// markForUplink marks a multicast whose legs are the uplink and a local consumer.
+// markForUplink annotates a multicast that goes both to the uplink and to a local consumer, so that
+// the edge router can drop it as a duplicate if it returns on another uplink.
 func (r *Router) markForUplink(m *message, a *addressEntry, legs []leg) {
 	if r.opts.Mode != Edge || len(legs) < 2 {
 		return

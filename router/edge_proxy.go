@@ -245,8 +245,8 @@ func (l *proxyLink) Lost(connection bool) {
 	}
 }
 
-// setReachable handles a tracking update, which says whether an address has destinations beyond
-// this router.
+// setReachable records the interior router's report of whether an address has destinations beyond
+// this edge router, and starts or stops forwarding its messages to the uplink.
 func (e *edge) setReachable(key address.Key, reachable bool) {
 	if p := e.proxies[e.core.table[key]]; p != nil {
 		p.reachable = reachable
@@ -327,8 +327,8 @@ func (m *message) redirectToUplink() {
 	m.redirected = true
 }
 
-// addUplinkLeg adds the uplink to the legs of a multicast, legs[start:], unless one of them already
-// uses that connection.
+// addUplinkLeg adds the uplink to the destinations of a multicast, legs[start:], unless one of them
+// already uses that connection.
 func (m *message) addUplinkLeg(a *addressEntry, legs []leg, start int) []leg {
 	f := m.in.beyond.fwd.Load()
 	if f.outs.len() == 0 {

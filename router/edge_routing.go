@@ -87,7 +87,8 @@ func (e *edge) refusesUnanswered(v edgeproto.Verdict, a *amqp.Attach) bool {
 // has restarted needs time to learn them from its neighbours and containers.
 const staleRoutePeriod = 30 * time.Second
 
-// startLearning handles the interior router's answer on the tracking link.
+// startLearning checks whether the interior router's attach of the tracking link offers reports of
+// link routes. If not, it lets the routes learned from earlier uplinks expire.
 func (e *edge) startLearning(a *amqp.Attach) {
 	if !a.OfferedCapabilities.HasSymbol(capLinkRoutes) {
 		e.learned.Unlisted()
@@ -104,7 +105,7 @@ func (e *edge) expireStaleRoutes() {
 	})
 }
 
-// learnRoutes applies a report from the active interior router.
+// learnRoutes applies a report of the network's link routes from the active interior router.
 func (e *edge) learnRoutes(report routeReport) {
 	returned := false
 	for key, state := range report.states {
@@ -318,8 +319,8 @@ func (e *edge) confirm(s addressSide) bool {
 	return false
 }
 
-// endCheck ends the check of s, and reconciles its address in a later core event, because the
-// uplink may be in the middle of a failover.
+// endCheck ends the check of whether the address of s is link-routed. It updates the address's
+// proxy links in a later core event, because the uplink may be in the middle of a failover.
 func (e *edge) endCheck(s addressSide) {
 	delete(e.checks, s)
 	e.core.postCall(func(co *core) { co.updateEdgeProxies(s.a) })

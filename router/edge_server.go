@@ -102,8 +102,8 @@ type edgeTracker struct {
 	out     *outLink // the tracking link; nil until it is attached
 	pending []*trackedAddress
 
-	records catalog.Pending // nil unless the edge router has asked for the queue directory
-	routes  *routeFeed      // nil unless the edge router receives reports of link routes
+	records catalog.Pending // directory records to send; nil unless the edge router has asked for them
+	routes  *routeFeed      // link routes to report; nil unless the edge router receives such reports
 }
 
 // startTracking starts to report the reachability of a, if in is a sender of an edge router.
@@ -142,7 +142,8 @@ func (srv *edgeServer) stopTracking(in *inLink, a *addressEntry) {
 	}
 }
 
-// countReceivers adds n to the number of receivers of a that the edge router at out has.
+// countReceivers adds n to an edge router's number of receivers for the address a. out is a link to
+// that edge router.
 func (srv *edgeServer) countReceivers(out *outLink, a *addressEntry, n int) {
 	if srv.core.edge != nil {
 		return // this router is the edge router
@@ -403,7 +404,7 @@ func (srv *edgeServer) reportRoute(a *addressEntry) {
 	}
 }
 
-// due reports whether a report waits to be sent. f may be nil.
+// due reports whether a report of link routes waits to be sent to the edge router. f may be nil.
 func (f *routeFeed) due() bool { return f != nil && f.pending != nil }
 
 // sendRoutes sends the pending routes in at most free messages, and returns how many more messages

@@ -15,9 +15,9 @@ type Exchange struct {
 	ID             uint64 // identity; assigned by AddExchange
 	Name           string
 	Address        string
-	Phase          int // 0..9
+	Phase          int // the phase of the exchange's address, 0..9
 	Alternate      string
-	AlternatePhase int // 0..9; ignored if there is no alternate
+	AlternatePhase int // the phase of the alternate address, 0..9; ignored if there is no alternate
 	Method         address.MatchMethod
 
 	// Read only.
@@ -33,9 +33,9 @@ type Binding struct {
 	ID           uint64 // identity; assigned by AddBinding
 	Name         string
 	Exchange     string
-	Key          string // "" is "#"
+	Key          string // the pattern that a message's subject must match; "" means "#"
 	NextHop      string
-	NextHopPhase int // 0..9
+	NextHopPhase int // the phase of the next hop's address, 0..9
 
 	Matched uint64 // read only: subjects that matched the key
 }
@@ -69,7 +69,7 @@ type exchangeTable struct {
 type exchange struct {
 	cfg       Exchange
 	addr      *addressEntry
-	alternate *hop // nil if there is no alternate
+	alternate *hop // the address for messages that match no binding, or nil
 	bindings  []*binding
 	deleted   int // deleted bindings that are still in the slice
 	names     map[string]struct{}

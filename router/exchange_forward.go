@@ -13,7 +13,7 @@ import (
 
 // exchangeView is the snapshot of an exchange that readers use. Only its counters change.
 type exchangeView struct {
-	x         *exchange // for its counters
+	x         *exchange // the live exchange, used for its counters
 	bindings  []*binding
 	alternate *hop
 
@@ -86,9 +86,10 @@ type exchangeWalk struct {
 	queueDown bool      // one of the destinations is an embedded queue that cannot be reached
 }
 
-// routeThroughExchange appends the legs on which m leaves the exchange at its address. A message
-// that is forwarded counts as accepted (RT X5), unless it goes to embedded queues. If one of those
-// is down, nothing is sent, so that the sender can repeat the message without causing duplicates.
+// routeThroughExchange appends the destinations that the exchange at m's address selects for m. A
+// message that is forwarded counts as accepted (RT X5), unless it goes to embedded queues. If one
+// of those is down, nothing is sent, so that the sender can repeat the message without causing
+// duplicates.
 func (cr *connReader) routeThroughExchange(m *message, legs []leg) []leg {
 	p := exchangeWalk{connReader: cr, legs: legs, d: m.d}
 	p.readSubject(m)
@@ -211,7 +212,8 @@ func (p *exchangeWalk) sendToHop(m *message, h *hop) bool {
 	return f.paths() > 0 && p.addLegs(&next, h.addr, f)
 }
 
-// addLegs adds the legs to the destinations of a, and reports whether there are any.
+// addLegs adds the destinations of the address a to the copies to send, and reports whether there
+// are any.
 func (p *exchangeWalk) addLegs(m *message, a *addressEntry, f *forwarding) bool {
 	n := len(p.legs)
 	p.legs = p.r.distribute(m, a, f, p.legs)
@@ -252,8 +254,8 @@ func (p *exchangeWalk) addQueueLegs(m *message, a *addressEntry, f *forwarding) 
 	return true, sent
 }
 
-// awaitQueues makes the outcome of the delivery depend on p.queueLegs. others means that it also
-// has other destinations.
+// awaitQueues makes the outcome of the delivery depend on the outcomes of its copies for embedded
+// queues, p.queueLegs. others means that it also has other destinations.
 func (p *exchangeWalk) awaitQueues(others bool) {
 	p.d.initMulticast(p.queueLegs)
 	p.d.multicast.queues = &queueOutcomes{delivered: others}

@@ -31,7 +31,7 @@ type queueCopies struct {
 type queueCopy struct {
 	d        *delivery
 	of       *deliveryCopy // the matching copy of the sender's delivery; nil if the message is presettled
-	creditTo *inLink       // set if the copy is presettled, and so holds its sender's credit
+	creditTo *inLink       // the sender whose credit a presettled copy holds; otherwise nil
 }
 
 // noteAvailability records for exchanges whether the binding's queue has an online broker. The

@@ -16,7 +16,8 @@ type inspections struct {
 	askers  map[question]map[*ExternalShard]func(finding)
 }
 
-// A question is the subject of one inspection.
+// A question is what the router wants to learn about an address at an external broker, such as
+// whether it is a queue or a topic.
 type question struct {
 	address   string
 	bothKinds bool           // the inspection also asks whether a queue's address is a topic too
@@ -24,7 +25,7 @@ type question struct {
 	watcher   *ExternalShard // if set, the question is only whether the queue of this shard still exists
 }
 
-// A finding is the result of an inspection.
+// A finding is what the router has learned about an address at an external broker.
 type finding struct {
 	node      external.Node
 	onlyQueue bool // the address is not also a topic

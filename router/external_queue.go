@@ -32,7 +32,7 @@ func newExternalQueues(co *core) externalQueues {
 // ExternalOptions describe an autolink.
 type ExternalOptions struct {
 	Attach        amqp.Attach // the attach frame of the shared link, without a name
-	Mode          string      // "auto", "queue" or "shared"
+	Mode          string      // whether clients share one link to the broker: "auto", "queue" or "shared"
 	RejectInDoubt bool
 	Fallback      bool
 	Transient     bool // a queue that the autolink creates need not be durable
@@ -177,7 +177,8 @@ func (all *externalQueues) declares(a *addressEntry, forSenders bool) bool {
 	})
 }
 
-// linkChanged handles a link that was bound to an address, or removed from it.
+// linkChanged makes the catalog review whether an external queue's clients must share its autolink,
+// if binding l to the address a, or removing it, may have changed that.
 func (all *externalQueues) linkChanged(a *addressEntry, l *link) {
 	if all.core.catalog.HasExternal() && (all.staysAtWaypoint(l, a.key.Text()) || (l.out != nil && a.outs.len() <= 1)) {
 		all.entryChanged(a)

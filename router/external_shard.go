@@ -22,8 +22,8 @@ type ExternalShard struct {
 	node      external.Node
 	probed    finding        // the result of the probe that preceded the shared link
 	browses   bool           // the shared link is a browser, and must not be bound
-	queueHost queuelink.Host // set while the shard accepts private links
-	links     int            // the number of private links
+	queueHost queuelink.Host // the name by which per-client links reach this shard; "" while it accepts none
+	links     int            // the number of per-client links to the broker
 	closed    bool
 
 	refusal *amqp.Error // the broker's refusal of a private link; none is attached until a probe succeeds
@@ -250,7 +250,8 @@ const (
 	inspectionPause = time.Minute // the delay before an inconclusive inspection is repeated
 )
 
-// liftLimit allows private links again once all consumers have left.
+// liftLimit ends the fallback to one shared link that the broker's link limit has caused, once all
+// consumers have left.
 func (q *ExternalQueue) liftLimit() {
 	if q.entry.reachable() && len(q.shards) > 0 {
 		q.core.after(limitInterval, q.liftLimit)

@@ -10,10 +10,10 @@ import (
 // that an exchange has selected. For such a queue, out and sub are nil and m.route is set.
 type leg struct {
 	m        *message      // the message to send; after an exchange, not the message that was received
-	a        *addressEntry // nil on a routed link or a path to a queue
+	a        *addressEntry // the destination address; nil on a routed link or a path to a queue
 	out      *outLink
 	sub      *subscriber   // set instead of out for an in-process subscriber
-	copy     *deliveryCopy // set for an unsettled multicast
+	copy     *deliveryCopy // tracks this destination's copy of an unsettled multicast; otherwise nil
 	inFlight *remoteLoad   // counts the unsettled deliveries towards the neighbour (RT F25)
 }
 

@@ -63,7 +63,7 @@ type Opening struct {
 	Host     string // the peer's host and port
 	User     string
 	Grants   *Grants
-	Token    *bearer.Identity // nil unless the peer has logged in with a token
+	Token    *bearer.Identity // the identity in the peer's login token; nil without a token
 }
 
 // admit applies policy to the open of a connection's peer.
@@ -86,7 +86,7 @@ type Admission struct {
 	// Vhost is the vhost that the connection belongs to, and with multiTenant also its tenant
 	// (CFG U2). It is "" if vhost policy is off.
 	Vhost   string
-	Rights  *Rights  // nil = all
+	Rights  *Rights  // the peer's permissions; nil = unrestricted
 	Denials *Denials // counts the peer's later denials; set only with Rights
 
 	// These override the listener's settings in the router's open frame, unless they are 0.

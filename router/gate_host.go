@@ -44,7 +44,8 @@ func (h gateHost) ResumesSubscription(a *amqp.Attach) bool { return h.c.resumesS
 
 func (c *Conn) principal() gate.Principal { return c.principalOf(c.remote.Load()) }
 
-// principalOf is principal for a peer whose open may not have been accepted yet.
+// principalOf returns the peer's identity, role and rights for policy decisions. They come from p,
+// because the peer's open may not have been accepted yet.
 func (c *Conn) principalOf(p *remotePeer) gate.Principal {
 	who := gate.Principal{
 		Rights: (*gate.Rights)(p.rights), Tenant: p.tenant, User: c.opts.User, Container: p.container,
@@ -70,8 +71,8 @@ func (o *ConnOptions) renewal() *gate.Renewal {
 	return tokenRenewal
 }
 
-// sponsor returns [gate.Trust.Sponsor] for the peer, which is "" unless the peer is an edge router
-// that policy restricts.
+// sponsor returns "USER in GROUP" if the peer is an edge router that policy keeps from publishing
+// its brokers' lists itself, and otherwise ""; see [gate.Trust.Sponsor].
 func (c *Conn) sponsor() string { return c.remote.Load().trust.Sponsor() }
 
 // admitLink decides whether the peer may attach a link. It counts an allowed link towards a
@@ -142,7 +143,8 @@ func (c *Conn) quotaUser() string {
 	return queuelink.User(c.opts.User, cmp.Or(string(p.tenant), p.policyVhost), incident.HostOnly(c.opts.Host))
 }
 
-// applyRights makes the in-link check each message against r.
+// applyRights makes the in-link check each message against the peer's policy rights r, such as its
+// size limit.
 func (in *inLink) applyRights(r *Rights) {
 	if r.MaxMessageSize > 0 {
 		in.sizeLimit = int(min(r.MaxMessageSize, math.MaxInt))

@@ -52,7 +52,7 @@ type Failure struct {
 	Count        uint64    // occurrences; those that differ only in the client's port or link name are merged
 	Reason       string    // the error condition and description that were sent or received
 	Where        string    // host:port of the listener or connector as configured
-	ConnectionID uint64    // 0 if the connection never got an identity
+	ConnectionID uint64    // the connection's number; 0 if the connection never got an identity
 	Host         string    // the peer's host and port
 	Container    string
 	User         string
@@ -86,8 +86,8 @@ type incidents struct {
 // failures. A Count above 1 stands for that many occurrences, but adds only 1 to a counter.
 func (r *Router) NoteFailure(f Failure) { r.noteFailureOf("", f) }
 
-// noteFailureOf is NoteFailure for a failure of a tenant's client. The resulting problem is visible
-// to that tenant.
+// noteFailureOf records a failure of a tenant's client in the history and counters, as NoteFailure
+// does. The resulting problem is visible to that tenant.
 func (r *Router) noteFailureOf(tenant address.Space, f Failure) {
 	r.opts.Problems.Note(r.recordFailure(f).Problem(tenant))
 }

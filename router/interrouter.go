@@ -454,8 +454,8 @@ func (lc *lockedConn) initRouterInLink(n *neighbour, in *inLink, capability amqp
 	}
 }
 
-// initRouterOutLink is initRouterLink for an out-link. Any link after the ten data links is a
-// streaming link.
+// initRouterOutLink marks an outgoing link as leading to the neighbour n, and assigns its kind and
+// priority. Any link after the ten data links is a streaming link.
 func (lc *lockedConn) initRouterOutLink(n *neighbour, out *outLink, capability amqp.Symbol) {
 	out.neighbour = n
 	out.sess.s.Express = true

@@ -49,8 +49,8 @@ import (
 // as they are after synctest.Wait. It must not be called from the core.
 func (r *Router) CheckInvariants() error { return r.checkInvariants(true) }
 
-// checkInvariants is CheckInvariants. Unless idle is set, it leaves out the invariants that a
-// running goroutine breaks for a moment.
+// checkInvariants returns an error that lists every broken invariant, or nil. Unless idle is set,
+// it leaves out the invariants that a running goroutine breaks for a moment.
 func (r *Router) checkInvariants(idle bool) error {
 	k := &invariantCheck{core: r.enterCore(true), idle: idle, endedFlows: map[any]bool{}}
 	defer k.leaveCore()

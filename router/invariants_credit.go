@@ -18,7 +18,8 @@ func (k *invariantCheck) checkCredit(links []*link) {
 // attach has none.
 func (in *inLink) hasWindow() bool { return in.usesAccount() && (in.bound || in.anonymous) }
 
-// checkWindowSum is checkCredit for one sender, whose connection is locked.
+// checkWindowSum checks that one sender's unused, in-flight and withheld credit add up to its
+// window. The sender's connection must be locked.
 func (k *invariantCheck) checkWindowSum(in *inLink, presettled int) {
 	unused := int(in.amqp.CreditOut())
 	sum := unused + in.pending() + presettled + int(in.credit.Balance())

@@ -48,7 +48,7 @@ type joinState struct {
 	remembers bool            // the state file names another router's broker, and no neighbour has answered yet
 	ignorant  bool            // the router started less than timing.JoinLimit ago, knowing no other router's broker
 	upgraded  bool            // a router of an older version with queues has connected, so more may follow
-	patient   bool            // joinWaitSeconds is set
+	patient   bool            // clients wait for the first neighbour that knows a queue (joinWaitSeconds is set)
 	required  bool            // the configuration or a neighbour says to expect queues, and none has been reported yet
 	expected  int32           // the largest directory size that an older neighbour has announced
 	reached   int32           // the value of expected when the directory was last found complete
@@ -205,7 +205,8 @@ func (j *joinState) update() {
 	j.releaseReceivers()
 }
 
-// setPending sets pendingSize, and adjusts the pace of the address exchange to it.
+// setPending records the directory size for which this starting router waits, and adjusts the pace
+// of the address exchange to it.
 func (j *joinState) setPending(size int32) {
 	j.pendingSize.Store(size)
 	j.updateEagerness()
@@ -403,5 +404,5 @@ func (j *joinState) noteStateFile(loaded, empty bool) {
 	j.hasLists = loaded && !empty
 }
 
-// forget drops a binding that has closed.
+// forget removes a binding that has closed from the receivers whose attach is postponed.
 func (j *joinState) forget(qb *queueBinding) { delete(j.held, qb) }

@@ -31,13 +31,13 @@ const queuedOverhead = 256
 
 // A queuedDelivery is one delivery in the queue of an outgoing link.
 type queuedDelivery struct {
-	copy     *deliveryCopy // nil if settled
+	copy     *deliveryCopy // tracks the unsettled delivery; nil if settled
 	state    amqp.Raw
 	data     []byte          // the unsent rest of a complete message
 	pooled   *bufpool.Buffer // holds data, or nil
-	tag      []byte          // nil = generate one
+	tag      []byte          // the delivery tag; nil = generate one
 	stream   *stream
-	span     *Span              // nil if the message is not traced
+	span     *Span              // the tracing span; nil if the message is not traced
 	creditTo *inLink            // regains one credit when this delivery leaves the queue
 	enlisted *enlistment        // the transaction in which the delivery is enlisted, on a routed link
 	command  *queuelink.Request // a declare or discharge on a routed link to a coordinator; otherwise nil
@@ -54,7 +54,7 @@ type queuedDelivery struct {
 	relayed   bool // the delivery is presettled and has come from another router
 	own       bool // the message originates at this router
 	started   bool
-	old       bool // counted in linkQueue.oldCount
+	old       bool // queued for long enough to count as stuck; counted in linkQueue.oldCount
 	gap       bool // removed from the queue; all other fields are zero
 }
 

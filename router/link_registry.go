@@ -13,7 +13,7 @@ type linkRegistry [64]linkShard
 
 type linkShard struct {
 	mu      sync.Mutex
-	live    map[uint64]*link // by id
+	live    map[uint64]*link // the links that have not ended, by id
 	retired RouterStats
 }
 

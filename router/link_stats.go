@@ -188,7 +188,8 @@ func (l *link) markOld(before uint32) (more bool) {
 	return l.out.markOld(before)
 }
 
-// markOld is [link.markOld] for the queued copies, and then for the sent ones.
+// markOld marks a batch of the copies that arrived earlier than before as stuck: first queued
+// copies, then sent ones. If more is true, the caller must call it again.
 func (out *outLink) markOld(before uint32) (more bool) {
 	if out.queue.markOld(before) {
 		return true
@@ -209,7 +210,8 @@ func (out *outLink) markOld(before uint32) (more bool) {
 	return true
 }
 
-// markOld is [link.markOld] for the unsettled deliveries.
+// markOld marks a batch of the unsettled deliveries that arrived earlier than before as stuck. If
+// more is true, the caller must call it again.
 func (in *inLink) markOld(before uint32) (more bool) {
 	d := in.first
 	if in.lastOld != nil {

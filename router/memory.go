@@ -19,7 +19,8 @@ func (r *Router) partialLimit(p *partialDelivery) int64 {
 	return r.budget.IncompleteLimit()
 }
 
-// defaultMessageMemory is the default of messageMemory.
+// defaultMessageMemory is how many bytes of messages the router may retain if messageMemory is not
+// configured.
 const defaultMessageMemory = 512 << 20
 
 // minLinkMemory is the memory that clients' links may use even if messageMemory is smaller.

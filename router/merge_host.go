@@ -28,7 +28,7 @@ func (h mergeHost) Dial(to queuelink.Host) merge.Broker {
 type mergeTarget struct {
 	core      *core
 	queueHost queuelink.Host
-	attempt   string   // a random id, sent with the requests as queuelink.TopicClient.Attempt
+	attempt   string   // a random id by which the merge can withdraw the subscriptions that it has created
 	near      *session // a placeholder for a client's session, by which brokerSession groups the links
 }
 

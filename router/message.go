@@ -24,19 +24,19 @@ type message struct {
 	owned       bool // payload is not in a read buffer
 	redirected  bool // the message goes to another address than it was sent to, which is in notes.To
 	delayed     bool // the message asks for delayed delivery, and so needs a broker
-	held        bool // the message waits in the outbox kept, and is not routed now
+	held        bool // the message waits for its queue in the sender's outbox, and is not routed now
 	rationed    bool // the sender has less credit than its queue offers, so credit must be returned here
 	viaExchange bool // the message went through an exchange, so the router accepts it (RT X5)
 	state       amqp.Raw
 	payload     []byte
 	startedAt   int64          // arrival of the first frame, on the router's clock; 0 = now
-	span        *Span          // nil if the message is not traced
+	span        *Span          // the tracing span; nil if the message is not traced
 	tag         []byte         // the delivery tag to forward, on a routed link or a path to a queue
 	refusal     amqp.Raw       // if set, the outcome of a message that is refused without being routed
 	ccRefusal   amqp.Raw       // becomes the refusal if a broker might obey its annotation x-cc
-	d           *delivery      // nil if the message is presettled
+	d           *delivery      // the unsettled delivery; nil if the message is presettled
 	kept        *outbox.Buffer // the sender's outbox, if it retains a copy of the message
-	to          *addressEntry  // nil = unknown address
+	to          *addressEntry  // the destination's entry in the address table; nil = unknown address
 	fwd         *forwarding
 
 	route    *anonymousRoute // the route of an anonymous message to a queue, or nil

@@ -15,7 +15,7 @@ import (
 
 // ConnectionTraffic describes a connection between routers during the last few seconds.
 type ConnectionTraffic struct {
-	RoundTrip             time.Duration  // 0 = unknown
+	RoundTrip             time.Duration  // the round-trip time to the other router; 0 = unknown
 	QueueingDelay         time.Duration  // the longest wait of a message for the network
 	Sent, Received        int64          // bytes since the connection opened
 	SendRate, ReceiveRate int64          // bytes a second
@@ -27,8 +27,8 @@ type ConnectionTraffic struct {
 
 // A TrafficShare is what one client sends to one address over a saturated connection.
 type TrafficShare struct {
-	Address               string // "" = unknown
-	Container, User, Host string // "" unless the client is at this router
+	Address               string // the destination address or queue; "" = unknown
+	Container, User, Host string // the sending client; "" unless the client is at this router
 	Rate                  int64  // bytes a second
 	Limited               bool   // the connection's bandwidth slows this traffic
 }

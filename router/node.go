@@ -11,7 +11,7 @@ import (
 // node is another router of the network (IR 2.9).
 type node struct {
 	id    string
-	index int           // 1 and up; this router is 0
+	index int           // the router's number in sets of routers, from 1; the local router is 0
 	addr  *addressEntry // the address of class R, by which messages reach this router
 	route atomic.Pointer[nodeRoute]
 
@@ -22,7 +22,7 @@ type node struct {
 
 // nodeRoute is the current route to a node. It is immutable.
 type nodeRoute struct {
-	via  *neighbour // nil = not reachable
+	via  *neighbour // the next hop; nil = not reachable
 	cost int32
 	// origins are the indexes of the routers whose messages to this node come through here,
 	// this router's own index 0 among them (IR 3.3).

@@ -161,8 +161,8 @@ type ConnOptions struct {
 
 	ContainerID string // sent in our open instead of the router's id; not between routers
 
-	MaxFrameSize      uint32 // bytes, at least 512
-	MaxSessions       uint32 // 1..32768
+	MaxFrameSize      uint32 // the size of the largest frame to accept, in bytes; at least 512
+	MaxSessions       uint32 // the most sessions on the connection, 1..32768
 	MaxSessionFrames  uint32 // incoming window of each session in frames; 0 = unlimited (RT E9)
 	IdleTimeout       time.Duration
 	LinkCapacity      uint32 // credit window of each in-link; 0 = 250, but more between routers
@@ -181,8 +181,8 @@ type ConnOptions struct {
 	MoreFailover      func() amqp.List // if not nil, called for each connection; its entries precede Failover
 	MessageLog        string           // the message fields to log: the setting messageLoggingComponents
 
-	Token    *bearer.Login  // set if the peer has logged in with a token
-	OwnToken *bearer.Source // set if the router has logged in to the peer with a token
+	Token    *bearer.Login  // the token with which the peer has logged in, or nil
+	OwnToken *bearer.Source // supplies the token with which the router has logged in to the peer, or nil
 
 	Protocol string // "amqp"
 	Security
@@ -195,7 +195,7 @@ type ConnOptions struct {
 // Security describes the authentication and encryption of a connection.
 type Security struct {
 	SASL          string // mechanism used; "" without SASL
-	User          string // "" when unknown
+	User          string // the peer's user name; "" when unknown
 	Authenticated bool
 	Encrypted     bool
 	SSLProto      string

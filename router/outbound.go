@@ -47,8 +47,8 @@ func (lc *lockedConn) transmit(o *outTransfer, b *batch) {
 	}
 }
 
-// transmitWhole is transmit for a complete message. It abandons the copy if the link has closed or
-// there is no memory to queue it.
+// transmitWhole sends a copy of a complete message as far as flow control allows, and queues the
+// rest. It abandons the copy if the link has closed or there is no memory to queue it.
 func (lc *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	out := o.out
 	linkIsEnding := out.closed || (out.isRouted() && out.pair.pendingDetach != nil)

@@ -26,7 +26,7 @@ type LinkOwner interface {
 // Link is a link that the router attached. Its methods may be called only in the core.
 type Link struct {
 	core  *core
-	owner LinkOwner // nil once no more callbacks are to be made
+	owner LinkOwner // is notified of the peer's attach and detach; nil once no more callbacks are to be made
 	*link
 }
 
@@ -44,14 +44,16 @@ func (k *Core) Attach(c *Conn, class SessionClass, a *amqp.Attach, owner LinkOwn
 	return k.attachInSession(c, func(lc *lockedConn) (*session, error) { return lc.classSession(class) }, a, owner)
 }
 
-// attachInSession is Attach in the session that choose returns.
+// attachInSession attaches a link on c in the session that choose returns, with the default settle
+// modes and no size limit.
 func (k *Core) attachInSession(c *Conn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
 	a.SndSettleMode, a.RcvSettleMode = amqp.Some(amqp.SndSettleModeMixed), amqp.Some(amqp.RcvSettleModeFirst)
 	a.MaxMessageSize = amqp.Some(uint64(0))
 	return k.core.attachAsGiven(c, choose, a, owner)
 }
 
-// attachAsGiven is attachInSession with the settle modes and size limit of a.
+// attachAsGiven attaches a link on c in the session that choose returns, and keeps the settle modes
+// and size limit of a.
 func (co *core) attachAsGiven(c *Conn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
 	lc := c.lock()
 	defer lc.unlock()
@@ -186,8 +188,8 @@ func (l *Link) Bind(h *AddressHold, a *amqp.Attach, fallback bool) {
 	l.bindEntry(h.addr, h.Text(), a, fallback)
 }
 
-// bindEntry is Bind for a table entry. Messages that arrive on the link are addressed to text. A
-// link that has closed is not bound.
+// bindEntry puts an attached link into service as a producer or consumer of an address table entry.
+// Messages that arrive on the link are addressed to text. A link that has closed is not bound.
 func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback bool) {
 	c := l.conn
 	lc := c.lock()

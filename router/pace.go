@@ -94,8 +94,8 @@ func (cr *connReader) paceAttaches() {
 	}
 }
 
-// takeAttachTurn waits until the user's window has space, and charges count attaches to it. A
-// user's readers are served in order. No connection may be locked.
+// takeAttachTurn waits until the user is below its limit on unanswered attaches, and charges count
+// attaches to that limit. A user's readers are served in order. No connection may be locked.
 func (cr *connReader) takeAttachTurn(each, count int) *attachTurn {
 	all := &cr.r.attachWindows
 	user := cr.quotaUser()
@@ -142,7 +142,7 @@ func (cr *connReader) pause(wait func()) {
 	cr.paused.Store(false)
 }
 
-// windowOf returns the window of a user, and creates it if necessary.
+// windowOf returns the record of a user's unanswered attaches, and creates it if necessary.
 func (all *attachWindows) windowOf(user string, now int64) *userWindow {
 	if w := all.byUser[user]; w != nil {
 		return w

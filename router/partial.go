@@ -26,7 +26,7 @@ type partialDelivery struct {
 	buf       []byte          // the payload so far, until the message is routed
 	pooled    *bufpool.Buffer // holds buf, or nil
 	d         *delivery
-	copies    []*stream      // set once the message is streamed
+	copies    []*stream      // the outgoing stream for each destination; set once the message is streamed
 	kept      *outbox.Buffer // the outbox that retains a copy of the frames, or nil
 	discard   bool           // the message has no destination; drop its remaining frames
 	failure   routingFailure // why the message is discarded; set with discard

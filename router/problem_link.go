@@ -146,7 +146,8 @@ func (s *suspectLink) judgeAwaitedSender(raise problem.Raise) {
 		"A message of %s for %s has stopped arriving halfway, and %s", s.awaited.describeSender(), s.key.Text(), effect))
 }
 
-// judgeBlockage turns the link's blockedReason into a problem.
+// judgeBlockage raises the operator's problem that corresponds to s.blocked, the reason why the
+// link's messages wait.
 func (s *suspectLink) judgeBlockage(raise problem.Raise) {
 	l, i, name := s.l, &s.info, s.key.Text()
 	if s.blocked == nil {

@@ -36,10 +36,10 @@ type queueEnd struct {
 	external bool // the queue is an external broker's
 	polling  shardPolling
 
-	browser *browser // nil unless the link browses the queue
+	browser *browser // the position reached in the queue; nil unless the link browses the queue
 	shards  shardState
 
-	renew  bool // the receiver has made a new request, so the next offer may rise during a drain
+	renew  bool // the receiver has made a new request, so its credit limit may rise during a drain
 	choked bool // too many bytes are queued in the link, so no credit is offered
 	paused bool // the router is about to close the connection, or to hand over the queue
 
@@ -52,11 +52,11 @@ type queueEnd struct {
 	heldAtRelease uint64
 
 	defaultOutcome amqp.Raw       // the default-outcome in a consumer's source
-	control        *brokerCall    // set if the router sends its own messages on the link
+	control        *brokerCall    // receives the outcomes of the router's own requests to a broker, such as commits; or nil
 	kept           *outbox.Buffer // retains a client sender's messages until they have an outcome
 
-	// rationed is set while an incoming link has less credit than is on offer. The link cannot then
-	// rely on a new offer to replenish its credit.
+	// rationed is set while an incoming link has less credit than the receiving side allows. The
+	// link cannot then rely on a new credit limit to replenish its credit.
 	rationed bool
 }
 
@@ -86,12 +86,13 @@ type brokerFlow struct {
 	hadAmple   bool  // out's credit has exceeded scarceCredit at some time
 	creditWait creditWait
 
-	// carriesClaims is set if the link's attach has announced claims, made by this router or by a
-	// router whose link it relays.
+	// carriesClaims is set if the link's attach has announced claims, a consumer's requests to keep
+	// the messages of a lost link. They are made by this router or by a router whose link it
+	// relays.
 	carriesClaims bool
 
 	// Guarded by out's connection.
-	mostOffered uint32 // the highest count in offer so far
+	mostOffered uint32 // the highest credit limit published so far, as a delivery count
 	askedWindow uint32 // the largest credit window that askForWindow has requested from the broker
 	share       creditShare
 
@@ -294,8 +295,9 @@ func (b *batch) flushDrained() {
 	b.drained = b.drained[:0]
 }
 
-// applyOfferEvent handles an event from the other end of a broker link: a new offer, or drained
-// credit.
+// applyOfferEvent applies a credit change from the other end of a broker link. A new credit limit
+// updates the incoming link's credit. Drained credit counts as used, which may complete the
+// consumer's drain.
 func (lc *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 	if w.kind == linkEventOffer {
 		w.via.binding.kept.NoteCredit()
@@ -320,8 +322,8 @@ func (lc *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
 	}
 }
 
-// afterQueueTransmit calls sendQueued to update the offers after a delivery has come through a
-// broker link. That is needed only with several shards or a pending drain.
+// afterQueueTransmit calls sendQueued to update the shards' credit limits after a delivery has come
+// through a broker link. That is needed only with several shards or a pending drain.
 func (lc *lockedConn) afterQueueTransmit(out *outLink, b *batch) {
 	qe := out.queueEnd
 	if qe == nil || !out.up || out.closed {
@@ -521,8 +523,9 @@ func (dc *deliveryCopy) fromQueue() bool {
 	return dc.out.queueHost != "" || (dc.d.in != nil && dc.d.in.leadsToBroker())
 }
 
-// noteFull records the property qd.full of a flow frame on a link that uses a queue. If the value
-// has changed and another link needs it, the core is asked to pass it on.
+// noteFull records the property qd.full, which reports shards at their size limit, of a flow frame
+// on a link that uses a queue. If the value has changed and another link needs it, the core is
+// asked to pass it on.
 func (l *link) noteFull(f *amqp.Flow, b *batch) {
 	var bl *brokerLink
 	var flag *atomic.Bool

@@ -84,7 +84,8 @@ func (b *batch) reportInTransit(out *outLink) (next int64) {
 	return qe.reportedAt + progressInterval
 }
 
-// reportAllWaiting is reportWaiting for all consumers of a session.
+// reportAllWaiting notifies the brokers of all consumers in a session that their next deliveries
+// wait behind done, which the client has just processed. done may be nil.
 func (b *batch) reportAllWaiting(sess *session, done *deliveryCopy) {
 	sess.resume.reportedAt = b.now
 	sess.s.Links(func(l *amqp.Link) {

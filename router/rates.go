@@ -48,7 +48,7 @@ func (c *Conn) rateClass(a *amqp.Attach) ratelimit.Class {
 }
 
 // ClaimWindow returns the link's capacity if it is a broker link that carries a resuming consumer's
-// claims, and otherwise 0. It implements ratelimit.ClaimReceiver.
+// requests to keep its messages, and otherwise 0. It implements ratelimit.ClaimReceiver.
 func (in *inLink) ClaimWindow() uint32 {
 	if bl := in.brokerLink; bl != nil && bl.carriesClaims {
 		return in.capacity

@@ -92,7 +92,7 @@ type readSlot struct {
 	period  uint64
 	next    *readSlot
 	granted chan struct{}
-	burst   uint64 // the loadMeter burst in which the reader was last seen
+	burst   uint64 // numbers the latest period of continuous reading in which this reader took part
 }
 
 // enter takes a slot, waiting until one is free, and reports whether the shard is busy. An urgent
@@ -131,7 +131,8 @@ func (g *readGate) yield(s *readSlot) {
 
 func (g *readGate) hasFreeSlot() bool { return g.held[0]+g.held[1] < g.limit }
 
-// take gives s a slot of the current period. The caller holds g.mu.
+// take gives s a slot, the right to hold a read buffer, and counts it in the current lease period.
+// The caller holds g.mu.
 func (g *readGate) take(s *readSlot) {
 	s.counted = true
 	s.period = g.period

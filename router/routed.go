@@ -25,7 +25,7 @@ import (
 // routedLinks attaches and detaches routed links. The core owns it.
 type routedLinks struct {
 	core    *core
-	routing LinkRouting // nil without link routes
+	routing LinkRouting // decides which links are routed, and where to; nil without link routes
 	query   LinkQuery
 	strays  strayScan
 }
@@ -50,13 +50,13 @@ type routedConn struct {
 
 	coordinates       atomic.Bool  // the router has attached a link to the peer's coordinator
 	routesCoordinator atomic.Bool  // the peer has attached a routed link to a coordinator, whose transactions the router does not know
-	laneDue           atomic.Int64 // when expireLaneWaits must run next; 0 = never
+	laneDue           atomic.Int64 // when frames behind a blocked transfer are next checked for a timeout; 0 = never
 }
 
 // routedOutput is a connection's data-plane state for routed links. The connection's lock guards
 // it.
 type routedOutput struct {
-	lanes   []*session                  // sessions whose lane has waiting entries
+	lanes   []*session                  // sessions with frames that wait behind a blocked transfer
 	targets map[targetKey]*routedTarget // the far halves that carry the peer's anonymous messages
 }
 
@@ -74,12 +74,12 @@ type linkPair struct {
 	// own pair field is nil and whose credit comes from the router.
 	anonymous bool
 
-	heldCommands []*heldCommand // guarded by the in-link's connection
+	heldCommands []*heldCommand // commits that wait for outcomes, and later commands; guarded by the in-link's connection
 
 	// The out-link's side sets these and signals the in-link's side with a routedLinkEvent. One
 	// event may overtake another, so the handler reads the current value here.
 	drain  atomic.Bool // the receiver has set the drain flag
-	choked atomic.Bool // the backlog has passed routedHighWater
+	choked atomic.Bool // the sender's credit is suspended, because the backlog has passed routedHighWater
 	// acquisition has the properties of the receiver's latest flow if that names a transaction, and
 	// is nil otherwise.
 	acquisition atomic.Pointer[amqp.Raw]
@@ -93,7 +93,7 @@ type linkPair struct {
 	pendingDetach    *amqp.Detach // the detach to send once the queue is empty
 	awaited          *enlistment  // the queued work that the latest message to a coordinator had to wait for
 	lostWork         *lostWork    // transactions that must not commit; set at a coordinator link's first message
-	waitingTransfers []*laneEntry // the link's transfers that wait in the session's lane
+	waitingTransfers []*laneEntry // the link's transfers that wait behind a blocked transfer of the session
 
 	// excessCredit is the receiver's credit beyond the 2^31-1 that a sender can have. The lock of
 	// the sender's connection guards it.
@@ -121,11 +121,11 @@ var rejectTag = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 // half, which is on another connection and under another lock.
 type routedLinkEvent struct {
 	kind linkEventKind
-	in   *inLink  // for linkEventFlow, linkEventRefund, linkEventChoke and linkEventOffer
-	out  *outLink // for linkEventDrained
+	in   *inLink  // the link to update, for linkEventFlow, linkEventRefund, linkEventChoke, linkEventOffer
+	out  *outLink // the link whose sender has drained credit, for linkEventDrained
 	n    uint32
-	ev   *event      // for linkEventCore
-	via  *brokerLink // for linkEventOffer and linkEventOfferDrained
+	ev   *event      // the event to pass to the core, for linkEventCore
+	via  *brokerLink // the broker link whose credit has changed, for linkEventOffer and linkEventOfferDrained
 }
 
 type linkEventKind uint8
@@ -133,7 +133,7 @@ type linkEventKind uint8
 const (
 	linkEventFlow    linkEventKind = iota // the receiver has given n credit or changed the drain flag
 	linkEventRefund                       // n deliveries did not use their credit
-	linkEventChoke                        // linkPair.choked has changed
+	linkEventChoke                        // the backlog has suspended or restored the sender's credit (linkPair.choked)
 	linkEventDrained                      // the sender has drained n credit (RT L27)
 	linkEventCore                         // pass an event to the core, now that the sender has received the outcomes
 
@@ -244,8 +244,9 @@ func (w *routedLinkEvent) ordering() (s *session, passes bool) {
 	return nil, false
 }
 
-// handleLinkEvent handles an event from the other half of a routed link or from a broker link. An
-// event that must not overtake blocked transfers is queued in its session's lane instead.
+// handleLinkEvent applies an event, such as new or drained credit, from the other half of a routed
+// link or from a broker link. An event that must not overtake blocked transfers is queued behind
+// them instead.
 func (lc *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
 	if s, passes := w.ordering(); s != nil && lc.mustWaitInLane(s, passes) {
 		w := *w

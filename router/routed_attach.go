@@ -23,7 +23,7 @@ type linkChain struct {
 	answered     bool // the router's attach has been sent to the near peer
 	refused      bool // the router's attach had no terminus, so the far end's detach will follow
 	survives     bool
-	trial        *trial            // the trial attach that preceded the far half, or nil
+	trial        *trial            // a test attach, in a separate session, that preceded the onward link; or nil
 	subscription *subscriptionHold // reserves the link name of a durable subscriber; otherwise nil
 }
 
@@ -132,12 +132,13 @@ func (rl *routedLinks) destinationOf(d *RoutedLink) (*Conn, *amqp.Error) {
 	return nil, errNoRoute
 }
 
-// hasPeerLeft reports whether the near half has ended, or is about to.
+// hasPeerLeft reports whether the link that the peer has attached has ended, or is about to.
 func (x *linkChain) hasPeerLeft() bool {
 	return x.near.lost || x.near.peerDetached || x.near.detachSent
 }
 
-// giveUp ends a chain that has no far half. It refuses the link, unless the peer has left.
+// giveUp ends a routed link for which no onward link was attached. It refuses the link, unless the
+// peer has left.
 func (x *linkChain) giveUp(refusal *amqp.Error) {
 	if l := x.near.link.link; !x.hasPeerLeft() {
 		l.own = nil
@@ -149,7 +150,8 @@ func (x *linkChain) giveUp(refusal *amqp.Error) {
 	x.releaseSubscription()
 }
 
-// refusalOfAttach returns the refusal of a link whose far half cannot be attached.
+// refusalOfAttach returns the refusal of a link whose onward link to the destination cannot be
+// attached.
 func refusalOfAttach(err error) *amqp.Error {
 	if err == errAttachSize {
 		return errAttachTooLong
@@ -165,7 +167,8 @@ func (x *linkChain) farSession(lc *lockedConn) (*session, error) {
 // links: the far half, and the attaches that the chain keeps.
 const routedCopies = 2
 
-// attachFar attaches the far half and pairs it with the near one, or refuses the link.
+// attachFar attaches the onward link to the destination and pairs it with the peer's link, or
+// refuses the peer's link.
 func (x *linkChain) attachFar(to *Conn, onward *amqp.Attach) {
 	near := x.near.link
 	sess := near.sess
@@ -393,7 +396,8 @@ func (s *session) reasonOfLoss(answered bool) *amqp.Error {
 	return s.endError
 }
 
-// noteEnd releases the chain's subscription once its far half has ended.
+// noteEnd frees the link name that a durable subscriber has reserved at its broker, once the onward
+// link has ended.
 func (x *linkChain) noteEnd() {
 	if far := &x.far; far.link != nil && (far.lost || (far.peerDetached && far.detachSent)) {
 		x.releaseSubscription()

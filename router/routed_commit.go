@@ -30,7 +30,8 @@ type enlistment struct {
 	commits map[*outLink]struct{} // coordinator links that wait until queued is 0
 }
 
-// mustDeferMessage is mustDeferCommit for a message that has not been queued.
+// mustDeferMessage reports whether a new message to a coordinator must wait for transactional
+// deliveries on other links; see mustDeferCommit.
 func (lc *lockedConn) mustDeferMessage(out *outLink, message []byte) bool {
 	return out.pair.toCoordinator && (!lc.lostWorkOf(out).IsEmpty() || len(lc.enlisted) > 0) && lc.mustDeferCommit(out, queuelink.RequestIn(message))
 }
@@ -68,8 +69,8 @@ func (lc *lockedConn) enlist(key enlistmentKey) *enlistment {
 	return e
 }
 
-// delist undoes enlistDelivery, given its result. When an enlistment has no deliveries left, its
-// waiting commits become ready to send.
+// delist stops counting a queued transactional delivery, given the result of enlistDelivery. When
+// its transaction has no deliveries left, its waiting commits become ready to send.
 func (lc *lockedConn) delist(out *outLink, enlisted *enlistment) {
 	if enlisted == nil {
 		return
@@ -122,8 +123,8 @@ type lostWork struct {
 	links int
 }
 
-// noteLateWork records the transaction, if any, of a delivery that a routed link will not send. It
-// ignores other links.
+// noteLateWork prevents the commit of the transaction, if any, of a delivery that a routed link
+// will not send. It ignores other links.
 func (lc *lockedConn) noteLateWork(out *outLink, state amqp.Raw) {
 	if !out.isRouted() {
 		return
@@ -134,8 +135,9 @@ func (lc *lockedConn) noteLateWork(out *outLink, state amqp.Raw) {
 	}
 }
 
-// lostWorkOf returns the lostWork record of a link to a coordinator. The first call for a link
-// creates the record if necessary, and counts the link in it.
+// lostWorkOf returns the record of the transactions that a coordinator link must not commit,
+// because their deliveries were dropped. The first call for a link creates the record if necessary,
+// and counts the link in it.
 func (lc *lockedConn) lostWorkOf(out *outLink) *lostWork {
 	p := out.pair
 	if p.lostWork == nil {
@@ -149,7 +151,8 @@ func (lc *lockedConn) lostWorkOf(out *outLink) *lostWork {
 	return p.lostWork
 }
 
-// noteLostWork records the transactions of the deliveries that a closing routed link has not sent.
+// noteLostWork prevents the commit of the transactions whose deliveries a closing routed link has
+// not sent.
 func (lc *lockedConn) noteLostWork(out *outLink) {
 	p := out.pair
 	w := lc.lostWork[p.in.conn]
@@ -204,8 +207,8 @@ func (lc *lockedConn) sendReadyCommits(b *batch) {
 	}
 }
 
-// forgetCommit removes a coordinator link from the enlistment in which mustDeferCommit has
-// registered it.
+// forgetCommit cancels the wait of a coordinator link for queued transactional deliveries, which
+// mustDeferCommit has started.
 func (lc *lockedConn) forgetCommit(out *outLink) {
 	if e := out.pair.awaited; e != nil {
 		delete(e.commits, out)

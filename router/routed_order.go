@@ -24,11 +24,11 @@ type lane struct {
 	progressAt int64 // time of the last progress, in nanoseconds on the router's clock
 }
 
-// A laneEntry is one deferred action in a lane.
+// A laneEntry is one deferred action that waits, in order, behind a session's blocked transfer.
 type laneEntry struct {
-	do        func(b *batch) // nil = already done
+	do        func(b *batch) // performs the deferred action; nil = already done
 	canBypass bool           // a disposition or flow, which needs no window
-	transfer  *outTransfer   // set if the entry is a message or part of one
+	transfer  *outTransfer   // the message, or part of a message, that the entry sends; otherwise nil
 	id        amqp.Serial    // incoming id of the delivery; if presettled, that of an earlier delivery on the link
 }
 
@@ -43,7 +43,7 @@ func (lc *lockedConn) blockLane(out *outLink) {
 	out.sess.lane.blockers++
 }
 
-// unblockLane records that the link no longer blocks its session's lane.
+// unblockLane records that the link no longer blocks the later frames of its session.
 func (lc *lockedConn) unblockLane(out *outLink) {
 	if out.blocksLane {
 		out.blocksLane = false
@@ -51,11 +51,11 @@ func (lc *lockedConn) unblockLane(out *outLink) {
 	}
 }
 
-// dropLanes frees the lanes of a connection that has ended.
+// dropLanes frees the frames that wait behind blocked transfers on a connection that has ended.
 func (o *routedOutput) dropLanes() { o.lanes = nil }
 
-// mustWaitInLane reports whether the session's next frame has to wait in the lane. passes is true
-// for a frame that needs no window.
+// mustWaitInLane reports whether the session's next frame has to wait behind a blocked transfer.
+// passes is true for a frame that needs no window.
 func (lc *lockedConn) mustWaitInLane(s *session, passes bool) bool {
 	l := &s.lane
 	isBlocked := l.blockers > 0 || len(l.entries) > 0 || s.s.AbortWaits()
@@ -63,8 +63,9 @@ func (lc *lockedConn) mustWaitInLane(s *session, passes bool) bool {
 	return blocksFrame && !lc.dead && !s.s.Ended()
 }
 
-// appendToLane adds an entry at the end of the session's lane, and starts the laneWait timer if the
-// lane was idle. If more than laneMax dispositions and flows then wait, it sends them at once.
+// appendToLane adds an entry at the end of the session's lane, the frames that wait behind a
+// blocked transfer, and starts the laneWait timer if the lane was idle. If more than laneMax
+// dispositions and flows then wait, it sends them at once.
 func (lc *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
 	l := &s.lane
 	if !l.listed {
@@ -84,8 +85,9 @@ func (lc *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
 	}
 }
 
-// deferTransfer puts a message on a routed link, or a part of one, into the lane. It copies bytes
-// that o does not own, takes over o's span, and charges the transfer as queued until it is sent.
+// deferTransfer puts a message on a routed link, or a part of one, in line behind the session's
+// blocked transfer. It copies bytes that o does not own, takes over o's span, and charges the
+// transfer as queued until it is sent.
 func (lc *lockedConn) deferTransfer(o *outTransfer, b *batch) {
 	lc.fair.stamp(o, b.now)
 	cp, out, n := *o, o.out, len(o.parts[0])
@@ -128,8 +130,8 @@ func (lc *lockedConn) deferTransfer(o *outTransfer, b *batch) {
 	lc.appendToLane(out.sess, b, t)
 }
 
-// findInLane returns the first transfer of a delivery that waits in the lane, or nil. It relies on
-// ids ascending within a link.
+// findInLane returns the first transfer of a delivery that waits behind its session's blocked
+// transfer, or nil. It relies on ids ascending within a link.
 func (lc *lockedConn) findInLane(out *outLink, dc *deliveryCopy) *outTransfer {
 	if !out.isRouted() {
 		return nil
@@ -143,8 +145,8 @@ func (lc *lockedConn) findInLane(out *outLink, dc *deliveryCopy) *outTransfer {
 	return nil
 }
 
-// releaseLaneEntries runs the lane entries of a closed link at once, which releases their
-// deliveries.
+// releaseLaneEntries runs at once a closed link's transfers that wait behind a blocked transfer,
+// which releases their deliveries.
 func (lc *lockedConn) releaseLaneEntries(out *outLink, b *batch) {
 	for _, t := range out.pair.waitingTransfers {
 		do := t.do
@@ -174,8 +176,9 @@ func (lc *lockedConn) bypassLane(s *session, b *batch) {
 	l.running = false
 }
 
-// expireLaneWaits calls bypassLane for each lane that has made no progress for laneWait, and
-// flushes the output. The caller must hold no connection's lock.
+// expireLaneWaits sends dispositions and flows ahead of the blocked transfers in each session that
+// has made no progress for laneWait, and flushes the output. The caller must hold no connection's
+// lock.
 func (c *Conn) expireLaneWaits(now int64) {
 	if due := c.routed.laneDue.Load(); due == 0 || now < due {
 		return
@@ -198,8 +201,8 @@ func (c *Conn) expireLaneWaits(now int64) {
 	b.finish()
 }
 
-// advanceLanes sends the commits that no longer have to wait, then runs the entries of each lane in
-// order until the lane blocks again.
+// advanceLanes sends the commits that no longer have to wait, then each session's frames that
+// waited behind a blocked transfer, in order, until it blocks again.
 func (lc *lockedConn) advanceLanes(b *batch) {
 	lc.sendReadyCommits(b)
 	if len(lc.routes.lanes) == 0 {
@@ -224,8 +227,8 @@ func (lc *lockedConn) advanceLanes(b *batch) {
 	}
 }
 
-// advanceLane runs the entries of a session's lane until the lane is empty or blocked. The session
-// stays in routedOutput.lanes.
+// advanceLane sends a session's frames that waited behind a blocked transfer, until none is left or
+// a transfer blocks again. The session stays in routedOutput.lanes.
 func (lc *lockedConn) advanceLane(s *session, b *batch) {
 	l := &s.lane
 	l.running = true
@@ -249,8 +252,8 @@ func (lc *lockedConn) advanceLane(s *session, b *batch) {
 	l.entries = l.entries[n:]
 }
 
-// mayRunLaneEntry reports whether the next entry of a session's lane may run: nothing blocks the
-// lane, or the session or its connection has ended.
+// mayRunLaneEntry reports whether the next deferred frame of a session may be handled: no transfer
+// is blocked, or the session or its connection has ended.
 func (lc *lockedConn) mayRunLaneEntry(s *session) bool {
 	return (s.lane.blockers == 0 && !s.s.AbortWaits()) || lc.dead || s.s.Ended()
 }

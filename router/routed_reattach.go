@@ -18,18 +18,21 @@ import (
 
 var errStray = &amqp.Error{Condition: amqp.ErrCondDetachForced, Description: "A link route now matches the address: attach again"}
 
-// strayDelay is the delay between a change and the scan for strays. It gathers the many changes
-// that occur when a router or broker returns.
+// strayDelay is the delay between a change and the scan for strays, the links at ordinary addresses
+// that a link route now covers. It gathers the many changes that occur when a router or broker
+// returns.
 const strayDelay = time.Second
 
-// strayScan is the work for the next scan. The core owns it.
+// strayScan lists the addresses to scan for links that must reattach because a link route now
+// covers them. The core owns it.
 type strayScan struct {
 	all       bool // scan every address, because a link route has become reachable
 	addresses map[*addressEntry]struct{}
-	timer     *Timer // nil if no scan is scheduled
+	timer     *Timer // starts the next scan; nil if no scan is scheduled
 }
 
-// routeAppeared schedules a full scan, because a link route has gained its first destination.
+// routeAppeared schedules a scan of all addresses for links that must reattach, because a link
+// route has gained its first destination.
 func (rl *routedLinks) routeAppeared() {
 	rl.core.linkRoutes.noteDestination()
 	rl.core.postCall(func(*core) { // deferred until link routing knows the route too
@@ -41,7 +44,8 @@ func (rl *routedLinks) routeAppeared() {
 	rl.scheduleStrayScan()
 }
 
-// consumersGone schedules a scan of an address that has senders and has lost its last consumer.
+// consumersGone schedules a scan of an address that has senders and has lost its last consumer. If
+// a link route now covers the address, the scan makes the senders reattach.
 func (rl *routedLinks) consumersGone(a *addressEntry) {
 	if rl.routing == nil || len(a.ins) == 0 || a.key.Class() != address.Mobile {
 		return
@@ -59,7 +63,8 @@ func (rl *routedLinks) scheduleStrayScan() {
 	}
 }
 
-// scanForStrays starts to detach the strays of the addresses in rl.strays, and resets it.
+// scanForStrays starts to detach the links at the addresses in rl.strays that a link route now
+// covers, and resets rl.strays.
 func (rl *routedLinks) scanForStrays() {
 	look := rl.strays
 	rl.strays = strayScan{}
@@ -70,9 +75,9 @@ func (rl *routedLinks) scanForStrays() {
 	}
 }
 
-// detachStraysOf detaches the strays of the addresses in list. After linksPerStep steps it posts
-// the rest to the core and returns. links are the remaining links of list[0], or nil if that
-// address has not been started.
+// detachStraysOf detaches the links at the addresses in list that have no counterpart and would now
+// be link-routed. After linksPerStep steps it posts the rest to the core and returns. links are the
+// remaining links of list[0], or nil if that address has not been started.
 func (rl *routedLinks) detachStraysOf(list []*addressEntry, links []*link) {
 	for range linksPerStep {
 		if len(list) == 0 {
@@ -131,8 +136,9 @@ func (a *addressEntry) strayCandidates() []*link {
 	return list
 }
 
-// detachStray detaches l with errStray. It spares a link that the router attached, a link that is
-// about to move to a queue, a fallback receiver, and a receiver that has had deliveries.
+// detachStray detaches l with errStray, which tells its client to reattach through a link route. It
+// spares a link that the router attached, a link that is about to move to a queue, a fallback
+// receiver, and a receiver that has had deliveries.
 func (rl *routedLinks) detachStray(l *link) {
 	rl.tellToReattach(l, func() bool {
 		isDetachable := !rl.movesToQueue(l) && !l.hasOwner() && !l.closed

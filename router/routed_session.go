@@ -61,7 +61,8 @@ func (lc *lockedConn) routedSession(near *session) (*session, error) {
 	return lc.pairedSession(near, forRouted)
 }
 
-// pairedSession is routedSession among the sessions of one use.
+// pairedSession returns the session for an onward link of the client's session near, chosen among
+// the sessions for the same use; see routedSession.
 func (lc *lockedConn) pairedSession(near *session, use sessionUse) (*session, error) {
 	list := slices.DeleteFunc(lc.ownSessions[RoutedSession], func(s *session) bool { return s.s.Ended() })
 	lc.ownSessions[RoutedSession] = list

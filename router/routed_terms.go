@@ -29,12 +29,13 @@ func (l *Link) noteTerms(a *amqp.Attach) {
 	}
 }
 
-// hasTerms reports whether refusalOf can refuse a message. The callers of both methods must hold
-// the lock of the link's connection.
+// hasTerms reports whether the link's external peer has limits, such as a message size, for which
+// refusalOf may reject a message. The callers of both methods must hold the lock of the link's
+// connection.
 func (out *outLink) hasTerms() bool { return out.external || out.conn.locked.boundary.IsEnforced() }
 
-// refusalOf returns the rejection for a message that violates the peer's terms, or nil. For a
-// streamed message, size is the number of bytes received so far.
+// refusalOf returns the rejection for a message that violates an external peer's limits, such as
+// its message size, or nil. For a streamed message, size is the number of bytes received so far.
 func (out *outLink) refusalOf(size int, state amqp.Raw) amqp.Raw {
 	switch {
 	case out.sizeLimit > 0 && uint64(size) > out.sizeLimit:
@@ -66,8 +67,9 @@ func (l *link) lacksCoordinator(state amqp.Raw) bool {
 	return !ofRouter
 }
 
-// refuseHead rejects the delivery at the head of a link's queue if it violates the peer's terms,
-// and reports whether it did. The caller must then remove the delivery from the queue.
+// refuseHead rejects the delivery at the head of a link's queue if it violates an external peer's
+// limits, such as its message size, and reports whether it did. The caller must then remove the
+// delivery from the queue.
 func (lc *lockedConn) refuseHead(out *outLink, it *queuedDelivery, b *batch) bool {
 	size := len(it.data)
 	if it.stream != nil {

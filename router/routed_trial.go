@@ -110,7 +110,7 @@ func (t *trial) end() {
 	}
 }
 
-// yield lets the next trial start, unless t has done so before.
+// yield lets the connection's next test attach start, unless t has done so before.
 func (t *trial) yield() {
 	all := &t.to.routed.trials
 	if len(all.waiting) == 0 || all.waiting[0] != t {

@@ -38,11 +38,11 @@ type Router struct {
 	autoLinks        atomic.Uint64 // number of autolinks, except those of queues
 	consumerOutcomes consumerOutcomes
 	traceAll         atomic.Bool
-	limitedLinks     atomic.Int32            // open links with rateLimited
+	limitedLinks     atomic.Int32            // the number of open links that an interior router's rate limit slows
 	limitedUntil     atomic.Int64            // until when an edge router still counts as rate-limited; see limitedFor
 	stopping         atomic.Bool             // Close has been called
-	shardPolls       atomic.Int32            // the running timers of pollShards
-	tracing          atomic.Pointer[Tracing] // nil = no spans
+	shardPolls       atomic.Int32            // the number of running timers that poll the shards of external queues
+	tracing          atomic.Pointer[Tracing] // the tracing settings; nil = no spans
 
 	tableMu sync.RWMutex // guards table; the core alone writes
 	table   map[address.Key]*addressEntry
@@ -87,7 +87,7 @@ type Router struct {
 	nodesView atomic.Pointer[knownNodes]
 	maxHops   atomic.Int32 // the topology radius
 
-	uplink uplinkStatus // set on edge routers only
+	uplink uplinkStatus // the state of the connection to the interior router; set on edge routers only
 
 	neighbours atomic.Int32 // connections with a control link, which are the consumers of qdhello
 
@@ -100,7 +100,7 @@ type Router struct {
 type core struct {
 	*Router
 	spareEvents     []event           // spare storage for the event queue
-	linkState       *linkstate.Engine // nil unless interior
+	linkState       *linkstate.Engine // runs the routing protocol; nil unless interior
 	nodes           map[string]*node
 	currentControl  *receivedControl
 	floodAddresses  []*addressEntry // the T addresses of the control protocol; the first is that of the link-state messages
@@ -114,7 +114,7 @@ type core struct {
 	droppedEntries int // entries removed since the table's map was allocated
 	routed         routedLinks
 	edges          edgeServer
-	edge           *edge            // nil unless this is an edge router
+	edge           *edge            // the uplinks and proxy links; nil unless this is an edge router
 	catalog        *catalog.Catalog // the queue directory; set once; only methods documented so are safe outside the core
 	lists          listExchanges
 	waypoints      waypoints

@@ -10,14 +10,14 @@ import (
 
 // session is the router's half of an AMQP session. Guarded by the connection's mutex.
 type session struct {
-	resume *sessionResumption // nil until the session has a delivery to or from a queue
+	resume *sessionResumption // the state that survives a lost broker link; nil until a delivery involves a queue
 	conn   *Conn
 	s      *amqp.Session
-	in     amqp.Unsettled[*delivery]     // received, by incoming delivery id
-	out    amqp.Unsettled[*deliveryCopy] // sent, by outgoing delivery id
+	in     amqp.Unsettled[*delivery]     // the unsettled received deliveries, by incoming delivery id
+	out    amqp.Unsettled[*deliveryCopy] // the unsettled sent deliveries, by outgoing delivery id
 
-	inDispositionCache                      dispositionCache // for received deliveries
-	outDispositionCache                     dispositionCache // for sent deliveries
+	inDispositionCache                      dispositionCache // skips the peer's repeated dispositions of received deliveries
+	outDispositionCache                     dispositionCache // skips the peer's repeated dispositions of sent deliveries
 	inDispositionLimit, outDispositionLimit dispositionLimit // limit the peer's unsettled dispositions
 	lastResponseAt                          int64            // when the peer last gave credit or sent a disposition as receiver
 
@@ -40,7 +40,7 @@ type session struct {
 	sendersLeft  atomic.Int32 // relayed broker links whose sender has closed
 	senderLeftAt atomic.Int64 // when sendersLeft last rose from 0
 
-	queueCopies *queueCopies // set if this is the internal session for an exchange's copies to queues
+	queueCopies *queueCopies // an exchange's copies to queues, if this is their internal session; otherwise nil
 
 	// frameSize is a running mean of the payload of incoming transfers, kept by the reader.
 	frameSize       int

@@ -23,18 +23,19 @@ type shardTurn struct {
 	reviewDue bool
 }
 
-// shardState is a consumer's state for shard turns.
+// shardState is the state with which a transacted consumer receives from one shard of its queue at
+// a time.
 type shardState struct {
-	turn    *shardTurn // nil = all shards deliver at once
+	turn    *shardTurn // selects the shard that may deliver; nil = all shards deliver at once
 	offered bool       // the current shard has been offered all the consumer's credit in this turn
 	// inside and outside record whether the consumer's latest acknowledgement was in a transaction.
 	// Before the first acknowledgement both are false, and session.transacted decides.
 	inside, outside bool
-	timed           bool // the timer of limitPresumedTurn is running
+	timed           bool // a timer limits the wait for the first transacted acknowledgement (limitPresumedTurn)
 }
 
-// shardWork records the shard turn that a transaction holds, and counts the transaction's
-// acknowledgements.
+// shardWork records which consumers a transaction keeps at their current shard, and counts the
+// transaction's acknowledgements.
 type shardWork struct {
 	turn                  *shardTurn
 	acknowledged, settled int
@@ -76,8 +77,8 @@ func (out *outLink) leaveShardTurn() {
 	}
 }
 
-// consumeOutsideTransactions exempts a consumer from shard turns, because it uses no transactions
-// although its session does.
+// consumeOutsideTransactions lets all shards deliver to a consumer at once, because it uses no
+// transactions although its session does.
 func (out *outLink) consumeOutsideTransactions() {
 	if qe := out.queueEnd; qe != nil {
 		out.leaveShardTurn()
@@ -93,8 +94,9 @@ func (out *outLink) blocksOnPresumption() bool {
 	return qe != nil && !qe.shards.inside && qe.shards.turn != nil && qe.shards.turn.IsAwaited() && qe.shards.turn.pending() > 0
 }
 
-// limitPresumedTurn exempts a consumer from shard turns if blocksOnPresumption still holds after
-// shardturn.FirstAcknowledgementWait. The consumer may want more messages before it accepts any.
+// limitPresumedTurn lets all shards deliver to a consumer at once if it keeps a shard waiting and
+// has still not acknowledged in a transaction after shardturn.FirstAcknowledgementWait. The
+// consumer may want more messages before it accepts any.
 func (out *outLink) limitPresumedTurn() {
 	state := &out.queueEnd.shards
 	if state.timed || !out.blocksOnPresumption() {
@@ -124,15 +126,16 @@ func (bl *brokerLink) awaitShardTurn() {
 	t.review()
 }
 
-// countInShardTurn counts a delivered message towards the consumer's current shard turn, if any. qe
-// may be nil.
+// countInShardTurn counts a delivered message towards the number after which a transacted consumer
+// may switch shards. qe may be nil.
 func (qe *queueEnd) countInShardTurn() {
 	if qe != nil && qe.shards.turn != nil {
 		qe.shards.turn.Count()
 	}
 }
 
-// pending returns the number of messages that keep the turn at its shard.
+// pending returns the number of queued, unsettled or uncommitted messages that keep the consumers
+// from switching to another shard. It is at least the number of their open transactions.
 func (t *shardTurn) pending() (n int) {
 	for _, out := range t.consumers {
 		n += out.queue.len() + int(out.counts.Unsettled)
@@ -169,9 +172,10 @@ func (x *brokerFlow) unusedOffer() uint32 {
 	return uint32(max(int32(uint32(x.offer.Load())-x.arrived), 0))
 }
 
-// offerInShardTurn completes offerCredit for a consumer that uses shard turns. room is the credit
-// to offer. Credit beyond a shard's allowance is drained instead of revoked, so that no message is
-// in flight when the turn ends.
+// offerInShardTurn publishes the shards' credit limits for a transacted consumer, which receives
+// from one shard at a time, and switches shards if that is due. room is the credit to offer. Credit
+// beyond a shard's allowance is drained instead of revoked, so that no message is in flight when
+// the turn ends.
 func (out *outLink) offerInShardTurn(room uint32, drain bool, b *batch) {
 	qe, t := out.queueEnd, out.ensureShardTurn()
 	for t.isChanging() && t.isUsedUp() {
@@ -202,8 +206,8 @@ func (out *outLink) offerInShardTurn(room uint32, drain bool, b *batch) {
 	qe.renew = false
 }
 
-// reviewIfAwaited calls review if another shard waits for the turn. It is used after the number of
-// pending messages has fallen. t may be nil.
+// reviewIfAwaited has the consumers' credit redistributed if another shard waits to deliver. It is
+// used after the number of pending messages has fallen. t may be nil.
 func (t *shardTurn) reviewIfAwaited() {
 	if t != nil && t.IsAwaited() {
 		t.review()
@@ -262,9 +266,9 @@ func (t *shardTurn) absorb(other *shardTurn) {
 	t.review()
 }
 
-// endShardWork releases the shard turn of a transaction that has ended. It detaches consumers whose
-// transactions keep failing because they span several brokers. It runs in the core, and locks the
-// client's connection.
+// endShardWork lets the consumers of an ended transaction switch to another shard. It detaches
+// consumers whose transactions keep failing because they span several brokers. It runs in the core,
+// and locks the client's connection.
 func (t *transaction) endShardWork(committed bool) {
 	var hopeless []*outLink
 	t.coordinator.conn.lock()

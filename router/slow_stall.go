@@ -137,7 +137,8 @@ func (lc *lockedConn) networkPatience() int64 {
 	return int64(lc.withRoundTrips(slowconsumer.NetworkPause))
 }
 
-// noteBlocked records that the session window or the socket blocks the link's queue.
+// noteBlocked records that the session window or the socket blocks the link's queue, and schedules
+// a check for a slow consumer.
 func (lc *lockedConn) noteBlocked(out *outLink, now int64) {
 	if out.stall.blockedAt == 0 {
 		out.stall.blockedAt = now
@@ -344,7 +345,8 @@ func (f *forwarding) hasFlowingConsumer() bool {
 	return len(f.remotes)+len(f.subs) > 0
 }
 
-// exceedsStreamLimit reports whether n more bytes of an exempt stream are too much to queue.
+// exceedsStreamLimit reports whether n more bytes of a streamed message that no longer slows its
+// publisher are too much to queue.
 func (lc *lockedConn) exceedsStreamLimit(out *outLink, n int) bool {
 	return out.queuedBytes+n > max(maxStreamBacklog, lc.overloadByteLimit(out)) || !lc.account.Fits(n)
 }

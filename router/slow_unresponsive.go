@@ -21,13 +21,14 @@ import (
 // responsiveness is the part of an outgoing link that detects an unresponsive consumer. The
 // connection's mutex guards it.
 type responsiveness struct {
-	suspectSince   int64       // when the link was added to the connection's suspects; 0 = it is not one
+	suspectSince   int64       // when the checks for an unresponsive consumer began; 0 = the link is not checked
 	nextCheck      int64       // time of the next check
 	bypassedAt     int64       // when a publisher last continued without this consumer
 	confirmedCount amqp.Serial // the delivery-count in the peer's latest flow
 }
 
-// noteResponse records a flow of the link's consumer.
+// noteResponse records the time and delivery-count of a consumer's flow frame, which show that the
+// consumer is responsive.
 func (out *outLink) noteResponse(f *amqp.Flow, now int64) {
 	out.response.confirmedCount = amqp.Serial(f.DeliveryCount.V)
 	out.sess.lastResponseAt = now
@@ -99,8 +100,8 @@ func (lc *lockedConn) addSuspect(out *outLink, now, due int64) {
 // roundUpToPoll rounds a time up to the poll interval, so that many links are checked together.
 func roundUpToPoll(at int64) int64 { return at + slowPollInterval - at%slowPollInterval }
 
-// noteRemoteUnresponsive handles another router's notice that the consumer of a copy is
-// unresponsive.
+// noteRemoteUnresponsive marks a copy whose consumer another router has reported as unresponsive,
+// and schedules the check that unblocks its publisher.
 func (lc *lockedConn) noteRemoteUnresponsive(dc *deliveryCopy, now int64) {
 	if dc.markUnresponsive() {
 		dc.out.response.bypassedAt = now
@@ -132,8 +133,8 @@ func (dc *deliveryCopy) clearUnresponsive() {
 	}
 }
 
-// checkSuspects checks the suspect links that are due, and returns the time of the next check, or 0
-// if there is none.
+// checkSuspects checks for an unresponsive consumer on the watched links that are due, and returns
+// the time of the next check, or 0 if there is none.
 func (lc *lockedConn) checkSuspects(now int64, b *batch) (next int64) {
 	kept := lc.slow.suspects[:0]
 	for _, out := range lc.slow.suspects {
@@ -151,8 +152,9 @@ func (lc *lockedConn) checkSuspects(now int64, b *batch) (next int64) {
 	return next
 }
 
-// checkResponsiveness checks one link and returns the time of its next check, or 0 if it is no
-// longer a suspect. The link is checked more often while publishers are bypassing it.
+// checkResponsiveness checks whether a link's consumer is unresponsive, and returns the time of its
+// next check, or 0 if it needs no more checks. The link is checked more often while publishers are
+// bypassing it.
 func (lc *lockedConn) checkResponsiveness(out *outLink, now int64, b *batch) (next int64) {
 	since, passed := max(out.response.suspectSince, out.sess.lastResponseAt), false
 	switch {
@@ -257,9 +259,10 @@ func (lc *lockedConn) reportUnresponsive(dc *deliveryCopy, b *batch) bool {
 	return true
 }
 
-// advanceCredit handles the notice from reportUnresponsive on the incoming connection. It forwards
-// the notice if the peer is a router, and returns the credit of delivery id early unless that is a
-// multicast. It does nothing if the delivery has ended meanwhile.
+// advanceCredit handles the notice, on the incoming connection, that a delivery waits only for
+// unresponsive consumers. It forwards the notice if the peer is a router, and returns the credit of
+// delivery id early unless that is a multicast. It does nothing if the delivery has ended
+// meanwhile.
 func (lc *lockedConn) advanceCredit(in *inLink, id amqp.Serial) {
 	d := in.sess.in.Get(id)
 	if d == nil {

@@ -46,7 +46,7 @@ type Span struct {
 
 	router  *Router
 	tracing *Tracing
-	began   int64      // on the router's clock
+	began   int64      // the span's start, on the router's clock
 	mu      sync.Mutex // guards refs and, until the span ends, the exported fields
 	refs    int        // one each for the reader, the unsettled delivery, and every copy that has not been sent
 }
@@ -68,7 +68,7 @@ const minWait = 100 * time.Microsecond
 // maxSpanDetails limits how many receivers and how many waits a span lists.
 const maxSpanDetails = 8
 
-// samples reports whether the trace is within Share.
+// samples reports whether the trace is in the fraction of traces to report, Tracing.Share.
 func (t *Tracing) samples(trace [16]byte) bool {
 	random := binary.BigEndian.Uint64(trace[8:]) & (1<<56 - 1) // W3C Trace Context 2: the last seven bytes are random
 	return t.Share >= 1 || float64(random) < t.Share*math.Exp2(56)

@@ -197,15 +197,15 @@ type ConnectionInfo struct {
 	Container string
 	Security
 	Properties    amqp.Map // from the peer's open frame
-	Tenant        string   // with its trailing slash
+	Tenant        string   // the connection's tenant, with its trailing slash
 	Opened        bool
 	Active        bool
 	Closing       bool // deletion was requested
 	Trace         bool
 	UptimeSeconds uint32
 	SlowedBy      string             // the rate limit for which the peer is waiting, or ""
-	TokenExpires  time.Time          // zero unless the peer has logged in with a token
-	Traffic       *ConnectionTraffic // nil unless the peer is a router
+	TokenExpires  time.Time          // when the peer's login token expires; zero without a token
+	Traffic       *ConnectionTraffic // recent throughput and delays; nil unless the peer is a router
 	ConnectionCounts
 	Now int64 // when the row was read, in nanoseconds on the router's clock
 }
@@ -253,9 +253,9 @@ type LinkInfo struct {
 	Peer         uint64 // the id of a routed link's other half; 0 = none
 
 	LinkCounts
-	IngressHistogram  []uint64 // by router index, without trailing zeros; nil = null
+	IngressHistogram  []uint64 // delivery counts by index of the ingress router, without trailing zeros; nil = null
 	Priority          uint32
-	SettleRate        uint32 // per second over the last 5 s
+	SettleRate        uint32 // settlements per second over the last 5 s
 	CreditAvailable   uint32
 	ZeroCreditSeconds uint32
 	Up                bool
@@ -270,7 +270,7 @@ type LinkInfo struct {
 
 // LinkCounts are the counters that a link keeps and management shows unchanged.
 type LinkCounts struct {
-	Undelivered, Unsettled                                                            uint64 // current values
+	Undelivered, Unsettled                                                            uint64 // the current numbers of queued and of unsettled deliveries
 	Deliveries, Presettled, DroppedPresettled, Accepted, Rejected, Released, Modified uint64
 	Delayed1Sec, Delayed10Sec                                                         uint64
 	Stuck                                                                             uint64 // stuck deliveries at the last periodic scan
@@ -377,9 +377,9 @@ type AddressInfo struct {
 	Containers        uint32
 	RemoteHostRouters []string
 	*AddressCounts
-	TransitOutstanding []int64 // by router index, without trailing zeros; nil = null
+	TransitOutstanding []int64 // unsettled deliveries by index of the next hop, without trailing zeros; nil = null
 	Tracked            int64
-	Priority           int32 // -1 = none
+	Priority           int32 // the priority of the address's messages between routers; -1 = none
 
 	diagnosis *diagnosis // computes the result of Blocked
 	entry     *addressEntry
@@ -463,12 +463,12 @@ type NodeInfo struct {
 	Instance        int64
 	Process         uint64 // another router's start, in Unix nanoseconds; 0 = not known
 	LinkState       []string
-	NextHop         string        // "(self)" for this router, "" for neighbours
+	NextHop         string        // the id of the next router on the path; "(self)" for this router, "" for neighbours
 	Origins         linkstate.Set // the valid origins, by Index
 	Address         string
-	RouterLink      int64 // -1 = null
-	Cost            int64 // -1 = absent
-	LastTopoChange  int64 // 0 = absent
+	RouterLink      int64 // identifies the direct connection to a neighbour; -1 = null
+	Cost            int64 // the cost of the path to the router; -1 = absent
+	LastTopoChange  int64 // when the topology last changed; 0 = absent
 	Index           int64
 }
 

@@ -25,7 +25,7 @@ type stream struct {
 
 	marked  bool // the message has the annotation x-opt-qd.stream
 	hold    streamHold
-	watched bool // the timer of watchHeld runs
+	watched bool // a timer checks whether the rest of the message has stalled; see watchHeld
 	stalled bool // no chunk has arrived since watchHeld's timer started, and the timer has expired
 }
 

@@ -28,8 +28,8 @@ const (
 // RabbitMQ's default size limit.
 const maxHeldStream = 32 << 20
 
-// holdFor returns how a new stream on the link is held. marked says that its sender has asked for
-// streaming.
+// holdFor returns whether, and why, a new streamed message must be complete before it is sent on
+// the link. marked says that its sender has asked for streaming.
 func (out *outLink) holdFor(marked bool) streamHold {
 	switch {
 	case out.external && out.conn.product().StoresAborted:
@@ -72,8 +72,8 @@ func (lc *lockedConn) mayHold(s *stream, n int) bool {
 	return s.size <= maxHeldStream && lc.r.budget.HalfFree(n)
 }
 
-// reviewHold ends the hold of a stream that is complete after the piece o, or has become too large.
-// All its bytes then cause backpressure.
+// reviewHold lets a buffered stream be sent if it is complete after the piece o, or has become too
+// large. All its bytes then cause backpressure.
 func (lc *lockedConn) reviewHold(o *outTransfer, b *batch) {
 	s := o.stream
 	s.stalled = false
@@ -98,9 +98,10 @@ func (it *queuedDelivery) isArriving() bool {
 	return s != nil && !s.ended && !s.aborted
 }
 
-// passHeld deals with the held streams at the head of a consumer's queue. It lets their senders
-// continue, and moves the first delivery that may pass them to the head. It reports whether the
-// queue has only streams that may be passed, so that a drain need not wait for them.
+// passHeld deals with the streams that wait for their last chunk at the head of a consumer's queue.
+// It lets their senders continue, and moves the first delivery that may pass them to the head. It
+// reports whether the queue has only streams that may be passed, so that a drain need not wait for
+// them.
 //
 // A client's next message on a link starts only after its stream has ended, so passing that stream
 // reorders no sender. Between routers, the next message takes another link and may arrive first.

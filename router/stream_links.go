@@ -55,9 +55,9 @@ func (c *Conn) acquireStreamLink(near *neighbour) *outLink {
 	return lc.reserveStreamLink(near)
 }
 
-// ownStreamLink is acquireStreamLink for this router's own large messages, which the next router
-// streams too (RT F60). No credit limits them, so they all use one link: its session window holds
-// them back, and overload drops the excess.
+// ownStreamLink returns the link to another router for this router's own large messages, which the
+// next router streams too (RT F60). No credit limits them, so they all use one link: its session
+// window holds them back, and overload drops the excess.
 func (c *Conn) ownStreamLink(near *neighbour) *outLink {
 	lc := c.lock()
 	defer lc.unlock()

@@ -22,7 +22,8 @@ type streamWindow struct {
 	keepsTooMuch bool
 }
 
-// noteStart records that a stream begins to arrive.
+// noteStart resets the recorded length of the longest stream when a new stream begins and the
+// session has no backlog.
 func (w *streamWindow) noteStart() {
 	if w.backlog.Load() == 0 {
 		w.longest.Store(0)

@@ -15,7 +15,7 @@ import (
 type addressEntry struct {
 	key      address.Key
 	dist     Distribution
-	priority int32     // 0..9, -1 = none
+	priority int32     // the priority of the messages between routers, 0..9; -1 = none
 	order    uint64    // rises with each new entry; management lists entries in this order
 	endpoint *endpoint // the router service at this address, or nil
 
@@ -407,7 +407,7 @@ func (co *core) configuredEntry(key address.Key) *addressEntry {
 // derives new sets by with and without, which copy only the affected chunks and the chunk list,
 // because 50,000 consumers may leave one after another.
 type consumerSet struct {
-	chunks [][]*outLink // all but the last are full
+	chunks [][]*outLink // the links, in fixed-size groups; all but the last are full
 	n      int
 }
 

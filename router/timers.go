@@ -259,7 +259,7 @@ func earlierDeadline(a, b int64) int64 {
 
 // A timerEntry is the deadline of an object and its position in a timerHeap.
 type timerEntry struct {
-	at    int64 // nanoseconds on the router's clock
+	at    int64 // the deadline, in nanoseconds on the router's clock
 	index int   // position in the heap plus one; 0 = not scheduled
 }
 

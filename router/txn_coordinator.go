@@ -15,7 +15,7 @@ type coordinator struct {
 	conn         *Conn
 	link         *link
 	transactions *txn.Client
-	requests     []*coordinatorRequest // not answered yet, oldest first
+	requests     []*coordinatorRequest // the declares and discharges that are not answered yet, oldest first
 	closed       bool
 }
 
@@ -23,7 +23,7 @@ type coordinator struct {
 // the next declare right behind a discharge, and relies on that.
 type coordinatorRequest struct {
 	*Request
-	answer  amqp.Raw    // nil until it is known
+	answer  amqp.Raw    // the outcome to send to the client; nil until it is known
 	failure *amqp.Error // why a commit has failed, or nil
 }
 

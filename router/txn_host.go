@@ -36,9 +36,13 @@ type transaction struct {
 	charged     int                 // bytes charged to the connection for the deferred messages
 	request     *coordinatorRequest // the client's discharge; nil if the client has detached instead
 	workWait    workWait
-	late        map[sendID]lateDisposition // guarded by the connection's lock, also after the seal
+	// late holds the dispositions that the client has sent after its commit. The connection's lock
+	// guards it, also during the discharge.
+	late map[sendID]lateDisposition
 
-	shards shardWork // guarded by the connection's lock, also after the seal
+	// shards keeps the transaction's consumers at one shard of their queue. The connection's lock
+	// guards it, also during the discharge.
+	shards shardWork
 }
 
 // decider returns the txn.Transaction of t, which may be nil.
@@ -65,13 +69,14 @@ func (lc *lockedConn) addWork(t *transaction, via *brokerLink, b *batch) bool {
 	return lc.applyWork(t.Transaction, via.queueHost, t.AddWork(via.queueHost, via.queue, via), b)
 }
 
-// addRoutedWork is addWork for a link route to an embedded queue.
+// addRoutedWork adds to t a message or acknowledgement that reaches an embedded queue through a
+// link route, and reports whether it may be sent.
 func (lc *lockedConn) addRoutedWork(t *transaction, host queuelink.Host, queue string, b *batch) bool {
 	return lc.applyWork(t.Transaction, host, t.AddWork(host, address.Plain(queue), nil), b)
 }
 
-// addAwaitedWork is addWork for a message or acknowledgement that has waited for a broker link. It
-// runs in the core.
+// addAwaitedWork adds to t a message or acknowledgement that has waited for a broker link, and
+// reports whether it may be sent. It runs in the core.
 func (lc *lockedConn) addAwaitedWork(t *txn.Transaction, via *brokerLink, b *batch) bool {
 	return lc.applyWork(t, via.queueHost, t.AddAwaited(via.queueHost, via), b)
 }

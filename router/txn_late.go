@@ -17,7 +17,7 @@ import (
 // A lateDisposition is a client's disposition for a delivery that it has acknowledged in a
 // transaction whose commit is in progress. It takes effect only if the commit fails.
 type lateDisposition struct {
-	outcome amqp.Raw // may be nil
+	outcome amqp.Raw // the outcome in the client's disposition, or nil
 	settled bool
 }
 
@@ -52,8 +52,8 @@ func (lc *lockedConn) commitOf(dc *deliveryCopy) *transaction {
 	return nil
 }
 
-// leaveToCommit records d as a late disposition if a committing transaction has acknowledged the
-// copy. It reports whether it has handled d.
+// leaveToCommit saves the disposition d until the commit has a result, if a committing transaction
+// has acknowledged the copy. It reports whether it has handled d.
 func (lc *lockedConn) leaveToCommit(dc *deliveryCopy, d *amqp.Disposition, b *batch) bool {
 	t := lc.commitOf(dc)
 	if t == nil || bytes.Equal(d.State, dc.state) {
@@ -86,8 +86,9 @@ func (lc *lockedConn) leaveToCommit(dc *deliveryCopy, d *amqp.Disposition, b *ba
 	return true
 }
 
-// applyLateDispositions applies the transaction's late dispositions in delivery order. It is called
-// when the transaction has its result and findTransaction no longer returns it.
+// applyLateDispositions applies the dispositions that the client has sent after its commit, in
+// delivery order. It is called when the transaction has its result and findTransaction no longer
+// returns it.
 func (t *transaction) applyLateDispositions() {
 	if len(t.late) == 0 {
 		return

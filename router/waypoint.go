@@ -31,7 +31,8 @@ func newWaypoints(co *core) waypoints {
 	return waypoints{core: co, nextHops: map[*addressEntry]struct{}{}, waiting: map[string][]func(){}}
 }
 
-// addNextHop notes that an exchange forwards to an address, until removeNextHop.
+// addNextHop records that an exchange forwards to an address, until removeNextHop. If the address
+// is a queue's, it requests the queue's waypoint.
 func (w *waypoints) addNextHop(a *addressEntry) {
 	w.nextHops[a] = struct{}{}
 	w.core.external.entryChanged(a)

@@ -14,8 +14,8 @@ import (
 
 // senderWindow is the part of an incoming link that sizes its credit.
 type senderWindow struct {
-	window.Window      // guarded by the connection's lock
-	onward        bool // a copy of sentOnward; guarded by the connection's lock
+	window.Window      // enlarges the credit for a long round trip; guarded by the connection's lock
+	onward        bool // a message has gone to another router (sentOnward); guarded by the connection's lock
 	watched       bool // the timer of watchEnlargement is running; guarded by the connection's lock
 
 	// size is the whole window in messages, published for the connections of the sender's broker
@@ -67,7 +67,8 @@ func (in *inLink) held() int {
 	return max(in.pending(), int(in.capacity)-int(in.amqp.CreditOut())-int(in.credit.Balance()))
 }
 
-// noteArrivals tells a link's window about the messages of one read.
+// noteArrivals counts the messages of one read towards the sender's measured rate, resizes its
+// credit window if that is due, and grants any extra credit.
 func (lc *lockedConn) noteArrivals(in *inLink, b *batch) {
 	w := &in.window
 	bytes := int(w.bytesInRead)

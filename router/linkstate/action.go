@@ -134,7 +134,7 @@ type Node struct {
 	// the router is unreachable and is not a destination of any address.
 	Out     LinkID
 	Link    LinkID // the direct connection; 0 unless it is a neighbour
-	NextHop string // "" if the router is reached directly or is unreachable
+	NextHop string // the id of the next router on the path; "" if reached directly or unreachable
 	Cost    int64  // the sum of the link costs on the path
 	Hops    int    // links on the path; 0 until the path has been computed
 	// Origins are the valid origins of the router ID: the indexes of the routers whose messages to

@@ -26,11 +26,11 @@ type Config struct {
 	Start time.Time
 
 	// The timers of the configuration (IR 2.6); 0 means the default.
-	HelloInterval  time.Duration // 1 s; whole ticks
-	HelloMaxAge    time.Duration // 3 s
-	RAInterval     time.Duration // 30 s
-	RAIntervalFlux time.Duration // 4 s
-	RemoteLSMaxAge time.Duration // 60 s
+	HelloInterval  time.Duration // the time between HELLOs, in whole ticks; default 1 s
+	HelloMaxAge    time.Duration // the silence after which a neighbour is lost; default 3 s
+	RAInterval     time.Duration // the time between router advertisements; default 30 s
+	RAIntervalFlux time.Duration // the time between advertisements after a topology change; default 4 s
+	RemoteLSMaxAge time.Duration // the silence after which another router's link state expires; default 60 s
 
 	// Enabled selects the log lines to produce; nil means all. Other lines are not formatted,
 	// because they are long in a large network.
@@ -53,9 +53,9 @@ type Engine struct {
 	linkCount int           // number of links that have ever come up
 	heard     []heardRouter // routers whose HELLO arrived recently, in order of first arrival
 
-	nodes   []*node // in order of discovery
+	nodes   []*node // the other routers, in order of discovery
 	byID    map[string]*node
-	byIndex []*node // 0 is this router, always nil
+	byIndex []*node // the other routers by index; entry 0 is this router, always nil
 	peers   []Peer  // this router's link state; replaced, never modified
 	lsSeq   int64
 	paths   paths
@@ -298,16 +298,16 @@ func (e *Engine) sendMAR(n *node) {
 type NodeInfo struct {
 	ID              string
 	Index           int
-	ProtocolVersion int64 // -1 = not known yet
-	Instance        int64 // 0 = not known yet
+	ProtocolVersion int64 // the router's routing protocol version; -1 = not known yet
+	Instance        int64 // a number that differs at each start of the router; 0 = not known yet
 	LinkState       []string
-	NextHop         string // "(self)" for this router, "" when reached over its own link
+	NextHop         string // the next router's id; "(self)" for this router, "" when reached over its own link
 	Process         uint64 // another router's Config.Process; 0 for this router, or if unknown
 	Origins         Set    // the valid origins, by Index
 	Address         string
-	RouterLink      LinkID    // 0 = not a neighbour
-	Cost            int64     // -1 = not known
-	LastTopoChange  time.Time // set only in this router's own entry; zero = no change yet
+	RouterLink      LinkID    // the direct connection to the router; 0 = not a neighbour
+	Cost            int64     // the cost of the path to the router; -1 = not known
+	LastTopoChange  time.Time // when the topology last changed; only in this router's own entry; zero = never
 }
 
 // Nodes returns this router and the others in the order they became known.

@@ -40,7 +40,7 @@ type node struct {
 	needLSR, needMAR     bool
 	owedLSU              bool // the router's LSR arrived before there was a route for the answer
 	lsr, mar             backoff
-	eagerRequests        int       // requests that requestEagerly has caused
+	eagerRequests        int       // the number of requests sent without waiting for an advertisement; see SetEager
 	eagerAt              time.Time // when requestEagerly last caused a MAR
 	marOutstanding       bool      // a MAR that an out-of-sequence MAU caused is unanswered
 
@@ -54,13 +54,13 @@ type node struct {
 	orphanTicks int // ticks without any evidence that the router exists; never reset (IR 9.9)
 
 	// The path as last computed. Without a path, inbound is -1 and the other fields are zero.
-	nextHop *node // nil if it is reached directly or is unreachable
+	nextHop *node // the next router on the path; nil if it is reached directly or is unreachable
 	cost    int64
 	hops    int
 	origins Set
 	inbound int
 
-	route Node // as last reported to the owner
+	route Node // the route to the router, as last reported to the engine's owner
 }
 
 // outLink returns the connection towards n, or 0. If the next hop has just lost its link, the
@@ -75,7 +75,8 @@ func (n *node) outLink() LinkID {
 	return 0
 }
 
-// learnNode is ensureNode, and also fills in the version and instance if they are unknown.
+// learnNode returns the record of a router, which it creates if necessary, and fills in the version
+// and instance if they are unknown.
 func (e *Engine) learnNode(id string, version, instance int64) *node {
 	n := e.ensureNode(id)
 	if n.version < 0 {

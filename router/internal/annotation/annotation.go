@@ -19,7 +19,7 @@ const (
 	KeyTrace   = "x-opt-qd.trace"
 	KeyClass   = "x-opt-qd.class"
 
-	KeyExchanges = "x-opt-qd.exchanges" // These are unknown to Qpid Dispatch 1.19, which forwards them as the user's.
+	KeyExchanges = "x-opt-qd.exchanges" // the number of exchanges passed; Qpid Dispatch 1.19 forwards these keys as the user's
 	KeyRequester = "x-opt-qd.requester" // the user who sent a management request (MG 9)
 	KeyWithheld  = "x-opt-qd.withheld"  // the permissions that the requester lacks
 	KeyUplink    = "x-opt-qd.uplink"    // the mark by which an edge router recognizes its own multicast (EDGE 3.11)
@@ -41,7 +41,7 @@ type Section struct {
 	Hops        int // length of the trace
 	Phase       byte
 	Withheld    uint8
-	Uplink      int64 // 0 = none
+	Uplink      int64 // the value by which an edge router recognizes its own multicast; 0 = none
 	Exchanges   int   // number of exchanges that have forwarded the message, not counting the first (RT X2)
 }
 

@@ -77,7 +77,8 @@ const (
 	TwoKinds // a queue at one broker and a topic at another
 )
 
-// Facts are what a decision depends on besides the [Machine].
+// Facts describe the directory and a client's link to a queue. [Machine.Decide] chooses the link's
+// next action from them.
 type Facts struct {
 	Listing     Listing
 	Shared      bool // a waypoint serves the name (QUEUE 4.2)
@@ -90,7 +91,7 @@ type Facts struct {
 	Selective   bool // the link browses or has a selector, which only a broker link supports
 }
 
-// An Action is the result of a decision.
+// An Action is what the router must do next with a client's link to a queue or topic.
 type Action uint8
 
 // The actions. Those whose names start with Fail refuse or detach the link.
@@ -102,7 +103,7 @@ const (
 	AwaitBroker                   // no broker link until a broker lists the name
 	AwaitOneKind                  // no broker link until the name is only a queue or only a topic
 	UseWaypoint                   // the link moves to the address table
-	Leave                         // the work of the state Leaving continues
+	Leave                         // continue to pass a departed client's last messages or outcomes to the brokers
 	Close                         // the binding ends, and the link's next message is routed like any other
 
 	FailLinkLost
@@ -143,8 +144,8 @@ func (m Machine) Decide(f Facts) Action {
 	return FailTwoKinds
 }
 
-// KeepsKind reports whether the binding stays with its queue or topic while the name has
-// [TwoKinds].
+// KeepsKind reports whether the binding stays with its queue or topic while the name is a queue at
+// one broker and a topic at another ([TwoKinds]).
 func (m Machine) KeepsKind() bool { return m.Served || m.Kind == Resumer }
 
 func (m Machine) decideListed(topic bool, f Facts) Action {

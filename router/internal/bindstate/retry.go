@@ -50,7 +50,7 @@ type Reaction uint8
 const (
 	Ignore Reaction = iota
 	Retry           // attach again after [Attempts.NextDelay]
-	GiveUp          // end the state Leaving
+	GiveUp          // stop finishing the work of a client that has left
 	PassOn          // refuse or detach the client's link with the error
 )
 
@@ -76,7 +76,8 @@ func (a *Attempts) NextDelay() time.Duration {
 // messages that the binding has left unsettled.
 func (a *Attempts) Stolen() bool { return a.stolen }
 
-// Ended records an End, and returns the reaction of a binding in the state m.
+// Ended records the unrequested end of a broker link, and returns the reaction of a binding in the
+// state m, such as to retry or to fail the client's link.
 func (a *Attempts) Ended(m Machine, e End) Reaction {
 	takenOver := queuelink.IsTakenOver(e.Err)
 	a.stolen = a.stolen || takenOver

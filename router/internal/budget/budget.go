@@ -14,7 +14,7 @@ import "sync/atomic"
 // tenant that holds over a quarter of the limit, so that many light connections cannot stop the
 // other tenants.
 type Budget struct {
-	Limit atomic.Int64 // bytes
+	Limit atomic.Int64 // the most bytes that all accounts together may hold
 	Used  atomic.Int64 // bytes charged to all accounts
 
 	tenants tenants
@@ -25,10 +25,11 @@ type Budget struct {
 type Account struct {
 	Budget *Budget
 	Used   atomic.Int64
-	tenant *tenant // nil = none
+	tenant *tenant // the totals of the connection's tenant; nil = none
 }
 
-// Tight reports whether accounts above their share should be slowed down.
+// Tight reports whether memory is scarce enough that connections holding more than [Budget.Share]
+// bytes should be slowed down.
 func (b *Budget) Tight() bool { return b.Used.Load() > b.Limit.Load()/4 }
 
 // HalfFree reports whether half of the budget would be free after n more bytes.
@@ -58,7 +59,8 @@ func (a *Account) Charge(n int) {
 	}
 }
 
-// ChargeKept is Charge for a message that an outbox keeps.
+// ChargeKept adds n bytes to the account for a message that is retained until its queue settles it.
+// The bytes also count towards the tenant's total of such messages.
 func (a *Account) ChargeKept(n int) {
 	a.Charge(n)
 	if a.tenant != nil {
@@ -83,7 +85,8 @@ func (a *Account) MayOwnMore() bool {
 // Fits reports whether n more bytes may be charged to the account.
 func (a *Account) Fits(n int) bool { return a.FitsPart(a.Used.Load(), n) }
 
-// FitsPart is Fits for a part of the account that has a share of its own, and now holds used bytes.
+// FitsPart reports whether n more bytes may be charged for a part of the account that now holds
+// used bytes. Only that part, not the whole account, is compared with [Budget.Share].
 func (a *Account) FitsPart(used int64, n int) bool {
 	limit := a.Budget.Limit.Load()
 	all := a.Budget.Used.Load() + int64(n)

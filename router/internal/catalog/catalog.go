@@ -101,7 +101,7 @@ type Catalog struct {
 	home      address.Home
 	interior  bool
 	isService func(string) bool
-	started   int64 // in Unix milliseconds
+	started   int64 // the router's start time, in Unix milliseconds
 
 	mu    *sync.RWMutex
 	names *directory.Directory
@@ -128,7 +128,7 @@ type Catalog struct {
 	olderNeighbours int                                     // the number of neighbour connections that exchange no lists
 	olderInteriors  int                                     // the number of connections to interior routers that pass no private links
 	confirmations   map[string]func(directory.Confirmation) // the callbacks of pending confirmations, by id; see newWave
-	inferences      map[string]*inference                   // by queue name
+	inferences      map[string]*inference                   // the queues whose addresses have a consumer that is no known shard, by name
 	requested       map[string]struct{}                     // the queues whose waypoints this router asks for
 	restricted      map[Conn]*waypointNeeds                 // the waypoints that each restricted edge router asks for
 	changedAt       map[queuelink.Host]time.Duration        // when each broker last went offline or came online
@@ -187,7 +187,8 @@ func (c *Catalog) ScheduleReconcile() {
 	}
 }
 
-// Touch has a name reconciled, because something that the [Surroundings] say about it has changed.
+// Touch schedules a review of how a name is served, because the router's routes, links or
+// configuration for it have changed.
 func (c *Catalog) Touch(name string) {
 	c.changed[name] = struct{}{}
 	c.ScheduleReconcile()
@@ -294,8 +295,8 @@ func (c *Catalog) updateInUse() {
 // [Catalog.CountBrokered].
 func (c *Catalog) Brokered() int { return int(c.brokered.Load()) }
 
-// CountBrokered handles an address configuration with Brokered that was added, with n 1, or
-// removed, with n -1.
+// CountBrokered counts an added (n is 1) or removed (n is -1) address configuration that makes
+// clients wait for a broker, and schedules a review of all names.
 func (c *Catalog) CountBrokered(n int32) {
 	c.brokered.Add(n)
 	c.updateInUse()

@@ -152,7 +152,8 @@ func (c *Catalog) ApplyUplinkUpdate(body any) {
 	c.ScheduleReconcile()
 }
 
-// UplinkLost handles the loss of the interior router's records.
+// UplinkLost drops the directory records learned from the interior router, so that the brokers
+// behind it go offline.
 func (c *Catalog) UplinkLost() {
 	c.waypointsOnly = false
 	c.originLost(origin{kind: originUplink})

@@ -16,7 +16,7 @@ import (
 // (QUEUE 12.2, 12.3).
 
 type externalQueues struct {
-	external    map[string]*externalName // changed with the catalog's lock held
+	external    map[string]*externalName // the queues of external brokers, by name; changed with the catalog's lock held
 	hasExternal atomic.Bool
 	shardNames  map[queuelink.Host]string
 	olderUntil  time.Duration // until this time, an older interior neighbour that has disconnected still counts
@@ -28,7 +28,7 @@ type externalQueues struct {
 type externalName struct {
 	records    int // the number of records that declare the name or advertise one of its shards
 	shards     []queuelink.Host
-	doubtUntil time.Duration // when an unexplained destination starts to count; 0 = there is none
+	doubtUntil time.Duration // when a destination that no record explains forces clients onto the waypoint; 0 = none
 	limited    bool          // this edge router's policy allows no more private links; see ShareAtEdge
 	absences   map[queuelink.Kind]*absence
 }
@@ -36,7 +36,7 @@ type externalName struct {
 // An absence retains an external queue's record after the router that sent it is lost, so that
 // clients wait for that router to return.
 type absence struct {
-	router         string        // "" = any uplink
+	router         string        // the id of the lost router; "" = any uplink
 	since, missing time.Duration // when the router was lost, and when it was last seen to be unreachable
 }
 
@@ -51,8 +51,9 @@ type WaypointUse struct {
 	Routers             []Node // the other routers that advertise a destination for the name
 }
 
-// Serving is [Catalog.Lookup] for a client's sender or receiver. It also returns an external
-// broker's queue if the client gets private links to it.
+// Serving returns the queue, topic or template that serves a name for a client's sender or
+// receiver, or nil. Unlike [Catalog.Lookup], it also returns an external broker's queue if the
+// client gets private links to it.
 func (c *Catalog) Serving(name string, sender bool) *directory.Name {
 	q, x := c.Lookup(name), c.external[name]
 	declared, shared := queuelink.ExternalIn, queuelink.SharedIn
@@ -129,7 +130,7 @@ func (c *Catalog) UplinkTakesExternal(takes bool) {
 	c.TouchExternal()
 }
 
-// TouchExternal is [Catalog.Touch] for all external queues.
+// TouchExternal schedules a review of how each external broker's queue is served.
 func (c *Catalog) TouchExternal() {
 	for name := range c.external {
 		c.version.Add(1)
@@ -137,7 +138,8 @@ func (c *Catalog) TouchExternal() {
 	}
 }
 
-// StatesExternal reports whether an edge router's records of external queues count.
+// StatesExternal reports whether this router accepts an edge router's records of external queues.
+// The edge router must support per-client links, be unrestricted, and belong to no tenant.
 func StatesExternal(edge Conn) bool {
 	who := edge.Principal()
 	return edge.PassesPrivateLinks() && !who.Trust.IsConfined() && who.Tenant == ""

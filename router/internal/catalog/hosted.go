@@ -15,8 +15,8 @@ import (
 
 // hostedBrokers holds what this router's own brokers tell the network (QUEUE 2.2).
 type hostedBrokers struct {
-	hosted    map[string]*hostedBroker          // by name
-	standings map[hostedName]directory.Standing // the results of StandingOf that are not the zero value
+	hosted    map[string]*hostedBroker          // this router's brokers, by name
+	standings map[hostedName]directory.Standing // the local names that another broker has replaced or outranks; see StandingOf
 	holds     int                               // the calls of HoldRemovals that are not released yet
 	autoLinks atomic.Int64
 }
@@ -39,7 +39,7 @@ type hostedBroker struct {
 	claims    map[directory.Key]struct{}               // the topics and templates for which a record claims the published messages
 	deleted   map[directory.Key]directory.WaypointRows // waypoint rows that management reports as deleted; see DeleteWaypointRow
 	announced queuelink.Record
-	wait      *replicaWait // nil = none
+	wait      *replicaWait // keeps the broker offline until its replicas' sites are heard from, or nil
 
 	olderMembers []string // the cluster members whose routers have no queue directory; see SetOlderMembers
 }
@@ -286,8 +286,9 @@ func (c *Catalog) Shadows(name, prefix string) bool {
 	return c.names.Shadows(name, prefix)
 }
 
-// Shadowing returns the keys that may hide topics of a local broker's templates, and for which
-// [Catalog.AddReceipts] must be called; see [directory.Directory.Shadowing].
+// Shadowing returns other brokers' names that may take precedence over topics that a local broker's
+// templates have created. The broker must list those topics by name, and then call
+// [Catalog.AddReceipts]; see [directory.Directory.Shadowing].
 func (c *Catalog) Shadowing(broker string) (keys []directory.Key) {
 	if b := c.hosted[broker]; b != nil && b.states {
 		keys = c.names.Shadowing(b.ID)
@@ -295,8 +296,8 @@ func (c *Catalog) Shadowing(broker string) (keys []directory.Key) {
 	return keys
 }
 
-// AddReceipts records that a local broker has listed by name the topics that keys hide; see
-// [directory.Directory.AddReceipts].
+// AddReceipts records that a local broker has listed by name its template-created topics over which
+// keys, the names of other brokers, take precedence; see [directory.Directory.AddReceipts].
 func (c *Catalog) AddReceipts(broker string, keys []directory.Key) {
 	if b := c.hosted[broker]; b != nil && b.states {
 		c.change(func() { c.names.AddReceipts(b.ID, keys) })
@@ -369,7 +370,8 @@ func (c *Catalog) updateStandings(changes *directory.Changes) {
 	}
 }
 
-// announceClaim updates the record of a local broker's claim to a topic's publishes.
+// announceClaim advertises or withdraws the record by which a local broker asks to receive the
+// messages that are published to a topic.
 func (c *Catalog) announceClaim(b *hostedBroker, key directory.Key) {
 	_, announced := b.claims[key]
 	claims := b.states && c.names.Claims(b.ID, key)
@@ -384,7 +386,8 @@ func (c *Catalog) announceClaim(b *hostedBroker, key directory.Key) {
 	c.setOrigin(directory.ClaimRecord(b.Host, key), origin{}, claims)
 }
 
-// announceClaims calls announceClaim for all names of a broker.
+// announceClaims updates, for all topics of a local broker, the records by which it asks to receive
+// their published messages.
 func (c *Catalog) announceClaims(b *hostedBroker) {
 	for key := range b.claims {
 		c.announceClaim(b, key)
@@ -413,7 +416,8 @@ func (c *Catalog) Merges() iter.Seq2[string, directory.Merge] {
 	}
 }
 
-// IsDue reports whether a merge is still among Merges.
+// IsDue reports whether m, the copying of a topic's subscriptions to another broker, is still among
+// the results of [Catalog.Merges].
 func (c *Catalog) IsDue(m directory.Merge) bool { return c.names.IsDue(m) }
 
 // Yield withdraws the local broker's claim to a topic's published messages, after the merge m has

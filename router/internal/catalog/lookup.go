@@ -135,8 +135,8 @@ func (c *Catalog) InUse() bool { return c.inUse.Load() }
 // Version changes whenever a name may resolve differently. Any goroutine may call it.
 func (c *Catalog) Version() uint32 { return c.version.Load() }
 
-// MayServe is [Catalog.Lookup] for any goroutine. It may report true for a name that the core then
-// does not serve.
+// MayServe reports whether a name may belong to a broker's queue, topic or template. Any goroutine
+// may call it. It may report true for a name that the core then does not serve.
 func (c *Catalog) MayServe(name string) bool {
 	if c.brokered.Load() > 0 {
 		if brokered, _ := c.host.Configured(name); brokered {

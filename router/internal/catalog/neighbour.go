@@ -80,8 +80,8 @@ func (c *Catalog) BeginExchange(conn Conn, relation directory.Relation) *directo
 	return p
 }
 
-// Receive handles the body of a neighbour's message in the exchange of lists. After an error the
-// connection must be closed.
+// Receive applies a neighbour's message about the brokers' lists of names to the directory. After
+// an error the connection must be closed.
 func (c *Catalog) Receive(from *directory.Peer, body []byte) (err error) {
 	c.change(func() { err = from.Receive(body) })
 	return err

@@ -97,7 +97,8 @@ func (c *Catalog) BrokerChanged(broker string, conn Conn, open bool) {
 	}
 }
 
-// NodeLost handles the loss of another interior router's records.
+// NodeLost takes the brokers behind a lost interior router offline, and marks that router's records
+// about names as stale.
 func (c *Catalog) NodeLost(n Node) { c.originLost(origin{kind: originNode, peer: n}) }
 
 // LearnAddress handles an address that another router advertises or withdraws, and reports whether

@@ -15,7 +15,7 @@ import (
 // A replicaWait keeps a local broker offline after its start, until it is known whether its
 // replicas at other sites were promoted.
 type replicaWait struct {
-	replicas *directory.ReplicaWait // nil until the broker is described
+	replicas *directory.ReplicaWait // tracks the sites that have yet to be heard from; nil until the broker is described
 	awaited  queuelink.Host         // a broker with replicas that has not been heard from; "" = none is known
 	stop     stopFunc
 	ended    func()

@@ -127,7 +127,8 @@ func (c *Catalog) announceSponsored() {
 	}
 }
 
-// edgeLost handles the loss of an edge router's records.
+// edgeLost forgets the state of an edge router whose connection has ended, and takes its brokers
+// offline.
 func (c *Catalog) edgeLost(conn Conn) {
 	if held := c.namesakes[conn]; held != nil {
 		held.stop()
@@ -147,10 +148,10 @@ type namesake struct {
 }
 
 const (
-	// namesakeInterval is how often a namesake is checked again.
+	// namesakeInterval is how often an edge router with another router's id is checked again.
 	namesakeInterval = time.Second
-	// namesakeSpace is the bytes that a namesake's records may take. Each one counts as its host,
-	// its name and heldRecordOverhead.
+	// namesakeSpace is the bytes allowed for the held-back records of an edge router that has
+	// another router's id. Each record counts as its host, its name and heldRecordOverhead.
 	namesakeSpace      = 8 * directory.MaxSponsoredNameBytes
 	heldRecordOverhead = 64
 )
@@ -201,8 +202,8 @@ func (c *Catalog) isOnlineUnsponsored(host queuelink.Host) bool {
 	})
 }
 
-// checkSponsorsOf calls checkNamesake for the restricted edge routers that have sent the Online
-// record online.
+// checkSponsorsOf checks for a duplicate router id at the restricted edge routers that have sent
+// the Online record online.
 func (c *Catalog) checkSponsorsOf(online queuelink.Record) {
 	if s := c.records[online]; s != nil {
 		for _, o := range slices.Clone(s.origins) {
@@ -238,7 +239,7 @@ func (c *Catalog) checkNamesake(conn Conn) {
 	c.watchNamesake(conn, held)
 }
 
-// watchNamesake applies a namesake's records once no other router has its id.
+// watchNamesake applies an edge router's held-back records once no other router has its id.
 func (c *Catalog) watchNamesake(conn Conn, held *namesake) {
 	held.stop = c.host.After(namesakeInterval, func() {
 		if c.idConflict(conn) != "" {

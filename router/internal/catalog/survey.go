@@ -23,11 +23,13 @@ type topicSurvey struct {
 
 const bypassedKey = "" // no template has this prefix
 
-// surveyInterval is long enough for a promotion or a merge to move a template and its topics, which
-// they do one after the other.
+// surveyInterval is the time between two searches for subscriptions that miss messages. It is long
+// enough for a promotion or a merge to move a template and its topics, which they do one after the
+// other.
 const surveyInterval = time.Second
 
-// scheduleSurvey has the survey repeated, and the brokers notified if its result has changed.
+// scheduleSurvey schedules a search for local subscriptions that miss messages published at other
+// brokers. The brokers are notified if the result has changed.
 func (c *Catalog) scheduleSurvey() {
 	w := &c.survey
 	if w.due || len(c.hosted) == 0 {
@@ -76,6 +78,7 @@ func (c *Catalog) TopicsBeyond(prefix string) []directory.Key {
 	return c.survey.settled[prefix]
 }
 
-// BypassedSubscriptions is [Catalog.TopicsBeyond] for the declared subscriptions whose topic's
-// publishes go to a broker that lacks them.
+// BypassedSubscriptions returns the declared subscriptions whose topic's messages have for some
+// seconds gone to a broker that lacks them. Any goroutine may call it. The caller must not modify
+// the result.
 func (c *Catalog) BypassedSubscriptions() []directory.Key { return c.TopicsBeyond(bypassedKey) }

@@ -17,7 +17,7 @@ import (
 // waypointNeeds are the names whose waypoints an edge router has asked for.
 type waypointNeeds struct {
 	names map[string]bool
-	bytes int // at most maxNeededBytes
+	bytes int // the memory counted for names; at most maxNeededBytes
 }
 
 // An edge router's needs may take maxNeededBytes. Each counts as its name and neededOverhead.
@@ -107,9 +107,9 @@ func (c *Catalog) checkWaypointUse(name string) {
 	}
 }
 
-// noteRestrictedNeed handles a NeedsWaypoint record of a restricted edge router, if the name is
-// among its sources or targets. The record is passed on only while the name is listed, which here
-// may begin later than at the edge router.
+// noteRestrictedNeed records a restricted edge router's request for a queue's waypoint (a
+// NeedsWaypoint record), if the name is among its sources or targets. The record is passed on only
+// while the name is listed, which here may begin later than at the edge router.
 func (c *Catalog) noteRestrictedNeed(conn Conn, name string, added bool) {
 	if name == "" || (added && !conn.Principal().MayUseWaypoint(&c.home, name)) {
 		return

@@ -29,7 +29,7 @@ type Claim struct {
 	claim   tableClaim
 	verdict func(*amqp.Error) // admits or refuses the connection; called while it waits for the router's open
 
-	holds    bool // the table has granted the claim
+	holds    bool // this router's table has granted the client id to the connection
 	checking bool // check is finding out whether the client is alive
 	strict   bool // the challenger is the same user, so the client must send a frame to count as alive
 	ended    bool
@@ -55,7 +55,8 @@ func (r *Registry) NewClaim(who gate.Principal, closeExisting bool, peer Peer, v
 	return x
 }
 
-// Start submits the claim.
+// Start requests the client id from this router's table. The callback of [Registry.NewClaim] gets
+// the result.
 func (x *Claim) Start() {
 	x.r.own[x] = struct{}{}
 	x.r.table.submit(&x.claim)
@@ -118,9 +119,10 @@ func (x *Claim) answerFromTable(err *amqp.Error) {
 	}
 }
 
-// register sends the claim to the registrar, unless it is already there or is not ready. A new
-// connection is admitted at once if there is no registrar, or this router is the registrar. heard
-// means that the client has just passed a liveness check.
+// register sends the claim for a client id to the registrar, the router that decides for the
+// network, unless it is already there or is not ready. A new connection is admitted at once if
+// there is no registrar, or this router is the registrar. heard means that the client has just
+// passed a liveness check.
 func (x *Claim) register(heard bool) {
 	r, host := x.r, x.r.registrar
 	awaitsCheck := x.checking && !x.claim.Opening
@@ -153,8 +155,9 @@ func (x *Claim) unregister() {
 	x.detach, x.stopRetry = nil, nil
 }
 
-// answerFromRegistrar gets nil when the registrar has granted the claim, and an error when its link
-// has ended.
+// answerFromRegistrar acts on the answer of the router that assigns client ids. nil admits the
+// connection, "in use" ends it, and a challenge checks that the client is alive. Any other error
+// admits it too, and the claim is retried unless policy has refused it.
 func (x *Claim) answerFromRegistrar(err *amqp.Error) {
 	if err == nil {
 		x.backoff = 0

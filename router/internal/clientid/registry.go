@@ -30,7 +30,8 @@ const (
 	// MaxLength is the longest id with its tenant, in bytes. A claim must fit into a frame.
 	MaxLength = 4096
 
-	// PollInterval is how often a connection is inspected during a contest.
+	// PollInterval is how often a connection is inspected for signs of life while another
+	// connection wants its client id.
 	PollInterval = 50 * time.Millisecond
 	maxBackoff   = 30 * time.Second
 	// claimsPerTurn is how many claims move to a new registrar before the router handles other
@@ -102,7 +103,7 @@ func (r *Registry) isOwnHost(host queuelink.Host) bool {
 	return router == r.router
 }
 
-// moveClaims takes claims to the present registrar, claimsPerTurn at a time.
+// moveClaims registers client ids with the router that now assigns them, claimsPerTurn at a time.
 func (r *Registry) moveClaims(all []*Claim) {
 	n := min(len(all), claimsPerTurn)
 	for _, x := range all[:n] {
@@ -117,7 +118,7 @@ func (r *Registry) moveClaims(all []*Claim) {
 	}
 }
 
-// Peers iterates over the router's clients that have a claim.
+// Peers iterates over the router's clients that hold or have requested a unique client id.
 func (r *Registry) Peers(yield func(Peer) bool) {
 	for x := range r.own {
 		if !yield(x.peer) {

@@ -20,7 +20,7 @@ type Link interface {
 	End(err *amqp.Error)
 }
 
-// A Remote is the claim of another router's client.
+// A Remote is a request for a unique client id from another router's client.
 type Remote struct {
 	r      *Registry
 	link   Link
@@ -72,7 +72,7 @@ func (x *Remote) answerFromTable(err *amqp.Error) {
 	})
 }
 
-// answer grants the claim, or ends its link with err.
+// answer grants the client id to the other router's client, or ends the request's link with err.
 func (x *Remote) answer(err *amqp.Error) {
 	if err != nil {
 		x.end(err)

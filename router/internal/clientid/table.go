@@ -14,7 +14,8 @@ type table map[key]*entry
 
 type key struct{ tenant, id string }
 
-// A tableClaim is a claim in a table.
+// A tableClaim is one connection's request for a client id, which either holds the id or waits for
+// it.
 type tableClaim struct {
 	queuelink.IDClaim
 
@@ -30,8 +31,8 @@ func (c *tableClaim) key() key { return key{c.Tenant, c.ID} }
 
 type entry struct {
 	holder     *tableClaim
-	waiting    []*tableClaim // in order of arrival
-	challenged bool          // the holder has yet to answer
+	waiting    []*tableClaim // the other requests for the id, in order of arrival
+	challenged bool          // the id's holder was asked to prove that it is alive, and has yet to answer
 }
 
 // submit adds a claim. A claim with the holder's token comes from the same connection, and replaces

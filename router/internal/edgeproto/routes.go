@@ -134,8 +134,8 @@ func (t *Routes) DropStale() {
 	}
 }
 
-// Doubts reports whether only an earlier uplink has found a route for q, which the active one may
-// not have learned yet.
+// Doubts reports whether only an earlier interior router has found a link route for the link that q
+// describes, which the active one may not have learned yet.
 func (t *Routes) Doubts(q Question) bool { return t.answers[q] }
 
 func (t *Routes) markAnswers(stale bool) {
@@ -163,7 +163,8 @@ func (t *Routes) Answered(q Question, routed bool) {
 	}
 }
 
-// Judge returns the verdict on q, and the key of the best matching route, if any.
+// Judge returns whether the link that q describes is known to be link-routed, and the key of the
+// best matching route, if any.
 func (t *Routes) Judge(q Question) (Verdict, address.Key) {
 	var key address.Key
 	if keys, ok := t.tree(q.Sends).MatchBounded(q.Address, nil); ok {

@@ -25,7 +25,7 @@ const (
 // Facts describe an autolink on one connection. They decide whether each client gets a private link
 // to the broker, or all clients share the autolink.
 type Facts struct {
-	Mode     string // "auto", "queue" or "shared"
+	Mode     string // the autolink's setting for sharing its link: "auto", "queue" or "shared"
 	Waypoint bool   // the autolink is one side of a single waypoint, without multicast or fallback
 	Product  Product
 	Node     Node
@@ -80,7 +80,8 @@ func (p Product) NodeOf(source *amqp.Source, answer *amqp.Attach) Node {
 	return Unknown
 }
 
-// ProbeAttach returns the attach for [ByProbe].
+// ProbeAttach returns the attach of a receiver that tests whether an address is a queue or a topic;
+// see [ByProbe].
 func ProbeAttach(name, address string, capability amqp.Symbol) amqp.Attach {
 	source := &amqp.Source{Address: amqp.Some(address), Capabilities: amqp.AppendValue(nil, []amqp.Symbol{capability})}
 	return amqp.Attach{Name: name, Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}}

@@ -69,7 +69,8 @@ var products = map[string]Product{
 	"qdrouter-broker": {Inspection: ByAnswer},
 }
 
-// ProductOf returns the product that the properties of an open name.
+// ProductOf identifies a broker's product from the properties of its open frame, and returns its
+// known behaviour. The result is zero for an unknown peer.
 func ProductOf(open amqp.Map) Product {
 	p := products[get[string](open, "product")]
 	if get[string](open, "qpid.instance_name") != "" {

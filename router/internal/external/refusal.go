@@ -16,9 +16,9 @@ const (
 // error may be about another client's message, so it stays hidden and blames no message.
 var ErrSharedSession = &amqp.Error{Condition: queuelink.SendInDoubt, Description: "the broker has ended a session that several clients share"}
 
-// EndOfSender is [Outage] for a sender whose link or session the broker has ended. The result
-// carries the cause for [RefusalIn] if a message may have provoked that end (QUEUE 12.8). Older
-// routers see only the outage.
+// EndOfSender returns the error that makes the client's router reattach a sender whose link or
+// session the broker has ended. The result carries the cause for [RefusalIn] if a message may have
+// provoked that end (QUEUE 12.8). Older routers see only the outage.
 func EndOfSender(cause *amqp.Error) *amqp.Error {
 	end := Outage(cause)
 	switch cause.Condition {

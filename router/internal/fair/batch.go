@@ -36,7 +36,8 @@ func (b *Batch) Age(now int64) {
 // Size returns the current limit, in bytes.
 func (b *Batch) Size() int { return max(b.size, MinBatch) }
 
-// Wrote records a write, and for how long it has waited for the socket.
+// Wrote adapts the size limit to a finished write. The limit shrinks if the write has waited long
+// for the socket, and otherwise doubles if the write has used at least half of it.
 func (b *Batch) Wrote(bytes int, waited time.Duration) {
 	b.used = 2*bytes >= b.Size()
 	switch {

@@ -35,11 +35,11 @@ type scanTrigger struct {
 	Departures int64
 
 	scanned int64 // Departures at the latest search
-	newest  int64 // the latest Began so far
+	newest  int64 // the latest time at which the sender of a flow has connected
 }
 
-// noteFlow reports whether to search now: the flow is new, and another has ended since the latest
-// search.
+// noteFlow reports whether to search for ended traffic sources now: this source is new, and another
+// has ended since the latest search.
 func (t *scanTrigger) noteFlow(began int64) (scan bool) {
 	if began > t.newest {
 		scan = t.scanned != t.Departures

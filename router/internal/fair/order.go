@@ -38,10 +38,11 @@ func (o *Order[F]) Reset() {
 	o.run, o.runEnd, o.sweepAt, o.mixed = route[F]{}, 0, 0, false
 }
 
-// IsMixed reports whether several flows have booked since the latest Reset. o may be nil.
+// IsMixed reports whether several flows have queued deliveries with [Order.Book] since the latest
+// Reset. o may be nil.
 func (o *Order[F]) IsMixed() bool { return o != nil && o.mixed }
 
-// IsEmpty reports whether no flow has booked since the latest Reset.
+// IsEmpty reports whether no flow has queued a delivery with [Order.Book] since the latest Reset.
 func (o *Order[F]) IsEmpty() bool { return o.runEnd == 0 }
 
 func (o *Order[F]) emptyMaps() {
@@ -77,7 +78,8 @@ func (o *Order[F]) endRun() {
 	}
 }
 
-// leave adds the route of an ended flow to the remainder for its destination.
+// leave records that an ended flow has deliveries waiting for a destination until the virtual time
+// end, so that its sender cannot overtake them after reconnecting.
 func (o *Order[F]) leave(r route[F], end int64) {
 	after := successorsAfter(r.flow)
 	if left := o.left[r.destination]; left.end > int64(o.clock) {
@@ -101,7 +103,8 @@ func (o *Order[F]) endBefore(r route[F]) int64 {
 	return o.ends[r.flow]
 }
 
-// sweep removes what the clock has passed, and finds the flows that have ended.
+// sweep forgets the flows whose virtual finish time has passed, and records the waiting deliveries
+// of ended flows by destination.
 func (o *Order[F]) sweep() {
 	now := int64(o.clock)
 	maps.DeleteFunc(o.ends, func(_ F, end int64) bool { return end <= now })
@@ -120,7 +123,7 @@ func (o *Order[F]) sweep() {
 // A Place is the rank of a delivery in its link.
 type Place struct {
 	Turn    int64
-	Arrival int64 // unique, and rising
+	Arrival int64 // the arrival time, which is unique and rises with each delivery
 }
 
 // An Overtaker is a queued delivery that must be sent before one that arrived earlier. Position is

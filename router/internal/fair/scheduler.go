@@ -16,8 +16,8 @@ type Scheduler[F Flow, L any] struct {
 	scanTrigger
 
 	clock   clock
-	shares  map[route[F]]*share[F, L] // by flow, or by destination for what ended flows have left
-	ready   minHeap[*share[F, L]]     // the shares that have waiting links
+	shares  map[route[F]]*share[F, L] // the groups of waiting links: by flow, or by destination for ended flows
+	ready   minHeap[*share[F, L]]     // the groups that have waiting links, earliest virtual start time first
 	serving *share[F, L]
 	free    []*share[F, L]
 	sweepAt int
@@ -26,7 +26,7 @@ type Scheduler[F Flow, L any] struct {
 // A Head describes the next delivery of a link.
 type Head[F Flow] struct {
 	Flow        F
-	Destination string // "" if the link has an Order
+	Destination string // the delivery's address or queue; "" if the link has an Order
 	Arrival     int64
 	Mixed       bool // deliveries of other flows may wait behind this delivery
 }
@@ -36,7 +36,7 @@ type Entry[F Flow, L any] struct {
 	Link L
 
 	head  Head[F]
-	share *share[F, L] // nil unless the link waits
+	share *share[F, L] // the group of links, usually of one flow, in which the link waits to send; or nil
 	index int
 	left  bool // the flow of the link's next delivery has ended
 }
@@ -47,16 +47,18 @@ func (e *Entry[F, L]) setIndex(i int)                 { e.index = i }
 // Waits reports whether the link waits for its turn.
 func (e *Entry[F, L]) Waits() bool { return e.share != nil }
 
+// A share is a group of waiting links that together get one fair part of the bandwidth: the links
+// of one flow, or those with deliveries that ended flows have left for one destination.
 type share[F Flow, L any] struct {
 	turn  int64
 	links minHeap[*Entry[F, L]]
 	index int
 
-	mixed     []*Entry[F, L] // the links whose head is Mixed, longest wait first
+	mixed     []*Entry[F, L] // the links in which other flows' deliveries may wait too, longest wait first
 	mixedTurn bool           // the share's latest turn went to a link in mixed
 
 	left            int   // the number of links whose flows have ended
-	successorsAfter int64 // the earliest result of the function successorsAfter for the ended flows
+	successorsAfter int64 // the earliest time from which a new flow may be an ended flow's reconnected sender
 }
 
 func (s *share[F, L]) before(other *share[F, L]) bool { return s.turn < other.turn }
@@ -96,7 +98,8 @@ func (s *Scheduler[F, L]) Wait(e *Entry[F, L], head Head[F]) {
 
 func (h *Head[F]) isLeft() bool { return h.Destination != "" && h.Flow.Ended() != 0 }
 
-// place moves a link to the share of its head.
+// place moves a link into the group of waiting links for the flow of its next delivery. An ended
+// flow and its possible successors are grouped by destination instead, which keeps their order.
 func (s *Scheduler[F, L]) place(e *Entry[F, L]) {
 	s.Remove(e)
 	key, began := route[F]{flow: e.head.Flow}, e.head.Flow.Began()

@@ -41,7 +41,7 @@ const (
 	// up the limits for its clients' links.
 	tallyLeavingSenders // for clients that have left; the same limits apply to them separately
 	tallyLeavingReceivers
-	tallyResuming // claims and inquiries
+	tallyResuming // links that recover the messages of a lost broker link
 	tallyClientIDs
 	tallies
 )
@@ -62,8 +62,8 @@ func (who Principal) tallyOf(a *amqp.Attach) Tally {
 	return tallySenders
 }
 
-// Admit decides about a link that the peer attaches. The caller must pass the tally to
-// [Links.Release] when the link ends.
+// Admit applies policy to a link that the peer attaches, and counts it if it is allowed. The caller
+// must pass the returned Tally, which names the counter, to [Links.Release] when the link ends.
 func (n *Links) Admit(h Host, who Principal, a *amqp.Attach) (Permit, Tally) {
 	tally := tallyNone
 	if who.IsRestricted() {
@@ -95,8 +95,8 @@ func (n *Links) Admit(h Host, who Principal, a *amqp.Attach) (Permit, Tally) {
 // maxEdgeClientIDs bounds the client ids that one restricted edge router may claim.
 const maxEdgeClientIDs = 10_000
 
-// AdmitClaim is [Links.Admit] for the link of a claim for a client id, which has a limit of its
-// own.
+// AdmitClaim admits and counts a link on which another router reserves a client id. It refuses a
+// restricted edge router that already has maxEdgeClientIDs of them.
 func (n *Links) AdmitClaim(who Principal) (Permit, Tally) {
 	switch {
 	case who.Trust.sponsor == "":
@@ -266,7 +266,7 @@ func (who Principal) CheckReserved(h Host, a *amqp.Attach, name address.Name) *D
 // An OwnerMark is the random text that starts the names of all temporary nodes of one connection.
 type OwnerMark [9]byte
 
-// String returns the mark as it appears in names.
+// String returns the random prefix as it appears in the names of the connection's temporary nodes.
 func (m OwnerMark) String() string { return string(m[:]) }
 
 // checkOwnership refuses a client's receiver at another connection's temporary queue or topic. A

@@ -42,8 +42,8 @@ func TrustOf(who Principal) Trust {
 // IsConfined reports whether the edge router's links and lists must be checked.
 func (t Trust) IsConfined() bool { return t.confinement != "" }
 
-// Sponsor returns the value of [directory.Source.Sponsor] for the edge router's records: "" if it
-// states its own lists.
+// Sponsor returns "USER in GROUP" for an edge router whose brokers' lists the interior router must
+// write, and "" if it publishes them itself. This is its [directory.Source.Sponsor].
 func (t Trust) Sponsor() string { return t.sponsor }
 
 // anyWord is a word that no policy spells out, so that only a wildcard matches it.
@@ -116,7 +116,8 @@ func (who Principal) MayHost(rec queuelink.Record) bool {
 	return hasQueue(receives, rec.Name, user) && (delivers.Has(rec.Name, user) || (declared && delivers.Has(topic, user)))
 }
 
-// MayList is MayHost for an entry of the edge router's own list.
+// MayList reports whether policy lets an edge router have an entry in its broker's list of queues
+// and topics.
 func (who Principal) MayList(key directory.Key) bool {
 	rec := queuelink.Record{Kind: queuelink.Live, Name: key.Name}
 	if key.Template {

@@ -23,7 +23,7 @@ type statement struct {
 	attach  *amqp.Attach
 	address address.Name
 	now     time.Time
-	mark    string // a hash of the confinement, in hexadecimal
+	mark    string // a hexadecimal hash of a restricted edge router's user and group
 }
 
 func (who Principal) statementOf(a *amqp.Attach, name address.Name, now time.Time) statement {
@@ -48,7 +48,8 @@ func (who Principal) Vouch(a *amqp.Attach, name address.Name, now time.Time) boo
 	return true
 }
 
-// VouchForClaim is [Principal.Vouch] for the link of a claim for a client id.
+// VouchForClaim reports whether an edge router may reserve the client id that an attach names. Like
+// [Principal.Vouch], it rewrites the identities that a restricted edge router states.
 func (who Principal) VouchForClaim(a *amqp.Attach, now time.Time) bool {
 	s := who.statementOf(a, address.Name{}, now)
 	return s.checkClaim()

@@ -25,10 +25,10 @@ import (
 // router.Rights, which documents them and converts to them.
 type Rights struct {
 	Group                    string
-	Sources, Targets         *address.List // nil = none
-	ClientIDs                *address.List // nil = any
+	Sources, Targets         *address.List // the addresses that the peer may receive from and send to; nil = none
+	ClientIDs                *address.List // the container ids allowed for subscriptions; nil = any
 	Hosted                   *address.List // the addresses that an edge router may host; nil = those in both Sources and Targets
-	MaxSenders, MaxReceivers int           // 0 = no limit
+	MaxSenders, MaxReceivers int           // the most concurrent links in each direction; 0 = no limit
 	MaxMessageSize           uint64
 
 	DynamicSource, AnonymousSender, UserIDProxy, WaypointLinks, FallbackLinks bool
@@ -74,13 +74,13 @@ func (r Role) ofRouters() bool { return r == Edge || r == InterRouter }
 // A Principal is the peer on whose behalf the gate decides. The zero value is a client without a
 // policy.
 type Principal struct {
-	Rights          *Rights // nil = all
+	Rights          *Rights // the peer's permissions; nil = unrestricted
 	Tenant          address.Space
 	User, Container string
 	Role            Role
 	Mark            OwnerMark
-	Trust           Trust    // the result of [TrustOf], for an edge router that has connected to this router
-	Renewal         *Renewal // nil unless the peer has logged in with a token
+	Trust           Trust    // how far policy limits an edge router that has connected to this router
+	Renewal         *Renewal // the address for new tokens; nil unless the peer has logged in with a token
 }
 
 // A Renewal is the address to which a peer sends new tokens. No message may be routed there,

@@ -27,8 +27,9 @@ func (who Principal) CheckTarget(written string) (address.Name, *amqp.Error) {
 	return full, nil
 }
 
-// CheckSend is [Principal.CheckTarget] for a message that the router at home forwards. It also
-// keeps the peer from the agents that it may not use.
+// CheckSend returns the network-wide name of an anonymous message's address, or the reason why the
+// peer may not send there. home is the forwarding router. Unlike [Principal.CheckTarget], it also
+// keeps the peer from the management agents that it may not use.
 func (who Principal) CheckSend(home *address.Home, written string) (address.Name, *amqp.Error) {
 	name, err := who.CheckTarget(written)
 	if err == errTarget && who.Role == Edge && access.NamesReplies(name) { // whatever its targets, an edge router can answer

@@ -50,8 +50,8 @@ func (who Principal) checkClientID(a *amqp.Attach, routed bool) *Denial {
 	}
 }
 
-// OwnsNames reports whether the parts fit a name, and none of the names that they yield can belong
-// to a client id that policy denies the peer.
+// OwnsNames reports whether parts validly divides a routed subscriber's link name, and none of the
+// subscription names that they yield can belong to a client id that policy denies the peer.
 func (who Principal) OwnsNames(parts queuelink.NameParts, name string) bool {
 	if _, _, ok := parts.Names(name); !ok {
 		return false
@@ -67,7 +67,8 @@ func (who Principal) MayReceiveFrom(found *amqp.Source) bool {
 	return who.Rights == nil || who.Rights.Sources.Has(strings.TrimPrefix(found.Address.V, string(who.Tenant)), who.User)
 }
 
-// Grant returns what the principal's policy says about a wildcard, which includes its tenant.
+// Grant returns which of the topics that match the wildcard name the peer may receive from. name
+// includes the tenant prefix.
 func (who Principal) Grant(name string) queuelink.Grant {
 	if who.Rights == nil {
 		return queuelink.GrantOf(name, who.Tenant, nil, true, who.User)

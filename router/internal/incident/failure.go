@@ -43,8 +43,8 @@ const (
 	ProfileWarning    = "profile warning"
 )
 
-// A Failure is one entry. It has the fields of the released type router.Failure, which documents
-// them and converts to it.
+// A Failure describes a refusal or failure in the router's history. It has the fields of the
+// released type router.Failure, which documents them and converts to it.
 type Failure struct {
 	What                     string
 	Time                     time.Time

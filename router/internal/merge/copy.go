@@ -16,7 +16,7 @@ import (
 // A difference lists the changes that the other broker needs in order to have the same
 // subscriptions as the local broker.
 type difference struct {
-	missing []queuelink.Subscription // not copied yet
+	missing []queuelink.Subscription // the local subscriptions that are not copied to the other broker yet
 	ended   []queuelink.Subscription // copied, but no longer at the local broker
 }
 

@@ -65,7 +65,8 @@ type Catalog interface {
 	IsListedAt(name string, host queuelink.Host) bool
 }
 
-// A Set has the merges of one router's brokers.
+// A Set runs the merges of one router's brokers. A merge copies a topic's subscriptions to the
+// broker that is to receive its messages.
 type Set struct {
 	host    Host
 	catalog Catalog
@@ -82,7 +83,7 @@ type merge struct {
 	other  Broker
 	copied map[queuelink.Subscription]struct{}
 
-	before  int // len(copied) at the start of this try
+	before  int // the number of subscriptions copied before this try, to detect progress
 	backoff time.Duration
 	failure string // why the last attempt failed; "" = none has
 }
@@ -147,7 +148,7 @@ func (m *merge) try() {
 	m.compare()
 }
 
-// finish ends the merge, and withdraws the local broker's claim to the published messages.
+// finish ends the merge, and lets the other broker receive the topic's published messages.
 func (m *merge) finish() {
 	delete(m.set.running, m.Merge)
 	m.set.catalog.Yield(m.Merge)

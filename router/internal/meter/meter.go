@@ -71,7 +71,7 @@ func (m *Meter[U]) SetBusy(busy bool) {
 	m.busy = busy
 }
 
-// IsBusy returns the latest value of SetBusy.
+// IsBusy reports whether a message waits for the network, as last set by SetBusy.
 func (m *Meter[U]) IsBusy() bool { return m.busy }
 
 // Waited records that bytes of a user are sent after waiting since arrival. Only the time since the
@@ -93,7 +93,7 @@ type Reading[U comparable] struct {
 	SendRate, ReceiveRate int64
 	Wait                  time.Duration // the longest time that a message has waited for the network
 	Saturated             bool          // the connection sends, and has been busy for most of the time
-	Users                 map[U]Share   // nil unless Saturated is set
+	Users                 map[U]Share   // each user's part of the traffic; nil unless Saturated is set
 }
 
 // A Share is one user's part of a saturated connection.

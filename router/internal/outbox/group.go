@@ -16,7 +16,7 @@ import (
 // credit.
 
 type groupRouting struct {
-	shards   []directory.Shard // nil unless the queue has several shards
+	shards   []directory.Shard // the shards over which message groups are spread; nil unless there are several
 	stalled  []bool            // for each shard: earlier messages of its groups wait or are in doubt, so new ones must wait too
 	passed   int               // the number of messages that wait for a stalled shard, and that others may overtake
 	used     bool              // the sender has sent a message with a group

@@ -159,7 +159,7 @@ func (k *Message) IsOwned() bool { return k.owned }
 // content was dropped.
 func (k *Message) IsDurable() bool { return k.dropped || amqp.IsDurable(k.content) }
 
-// End removes a message that has got its outcome, as Forget does. If the router owns the message
+// End removes a message that has got its outcome, as Forget does. If its sender awaits no outcome
 // and it was not accepted, the next Resend reports it in [Result.Drops].
 func (k *Message) End(outcome amqp.Raw) {
 	if code, _ := amqp.StateCode(outcome); k.owned && code != amqp.CodeAccepted && code != amqp.CodeTransactionalState {

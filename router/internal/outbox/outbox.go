@@ -94,10 +94,10 @@ type Buffer struct {
 	sender  Sender
 
 	first, last *Message
-	onTrial     *Message // the latest message that was sent alone because of Message.suspect, or nil
+	onTrial     *Message // the latest message sent alone to test whether it caused a broker's refusal, or nil
 	count       int
 	owned       int
-	drops       Drops // the owned messages that were refused since the last Resend
+	drops       Drops // the messages refused since the last Resend whose senders await no outcome
 	seen        progress
 
 	holding     bool // new messages wait behind earlier ones
@@ -128,7 +128,7 @@ func (s *Buffer) Close() {
 
 // DropCopies frees memory by dropping the content of the messages that are incomplete or whose
 // senders await an outcome. Any of these that wait to be sent are then refused. It returns the
-// bytes of the remaining messages, which the router owns.
+// bytes of the remaining messages, whose senders await no outcome.
 func (c *Client) DropCopies() (spared int64) {
 	for s := range c.buffers {
 		s.review()
@@ -166,7 +166,8 @@ func (s *Buffer) SetOutage(outage bool) {
 	}
 }
 
-// Owned returns how many of the messages the router owns.
+// Owned returns the number of messages whose sender awaits no outcome, so that the router is
+// responsible for them.
 func (s *Buffer) Owned() int { return s.owned }
 
 // Len returns the number of messages.
@@ -201,7 +202,7 @@ func (s *Buffer) RefusalOutcome() amqp.Raw {
 type Arrival struct {
 	Parts      [3][]byte
 	Format     uint32
-	Group      uint64 // the result of [Buffer.GroupOf]
+	Group      uint64 // the hash of the message's group-id, or 0; see [Buffer.GroupOf]
 	Incomplete bool
 	Waits      bool // the caller will call [Message.Wait], and not [Message.Sent]
 	Owned      bool

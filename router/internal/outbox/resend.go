@@ -48,21 +48,22 @@ type Sink interface {
 	// Takes reports whether a message can be sent on x now, without waiting for credit. t is the
 	// message's transaction, or nil.
 	Takes(x Link, t *txn.Transaction, grouped bool) bool
-	// Enlist calls [txn.Transaction.AddAwaited], and reports whether the message may be sent.
+	// Enlist adds a message that has waited for a link to its transaction
+	// ([txn.Transaction.AddAwaited]), and reports whether the message may be sent.
 	Enlist(*txn.Transaction, Link) bool
 	// Send sends a message, and calls [Message.Sent] if it stays in the buffer.
 	Send(*Message, Transfer)
-	// Settle gives a message its outcome, or returns the credit of one that the router owns. The
-	// message is forgotten afterwards.
+	// Settle gives a message its outcome, or returns the credit of a message whose sender awaits no
+	// outcome. The message is forgotten afterwards.
 	Settle(k *Message, outcome amqp.Raw)
 }
 
-// A Transfer is what Sink.Send sends.
+// A Transfer describes how a buffered message is sent to its broker.
 type Transfer struct {
 	Link    Link
 	Content []byte
 	Format  uint32
-	Txn     *txn.Transaction // may be nil
+	Txn     *txn.Transaction // the message's transaction, or nil
 	State   amqp.Raw
 	Stays   bool // the message stays in the buffer until its outcome; false in a transaction
 }
@@ -119,7 +120,7 @@ func Expired(queue string) *amqp.Error {
 		"the message was not stored: the queue or topic %q has been unavailable for %v", queue, timing.SendPatience)}
 }
 
-// A pass is one call of Resend.
+// A pass is the state of one call of Resend, which settles and sends a buffer's messages.
 type pass struct {
 	*Buffer
 	Result
@@ -248,9 +249,9 @@ func (p *pass) resolve(k *Message, loss Loss) {
 }
 
 // takesBlame reports whether a message in doubt is rejected with refusal, the error that ended its
-// link (QUEUE 12.8). A suspect message is, because it was alone in flight. A presettled message is
-// too, because it is never resent. But its rejection detaches a sender with a target address, so a
-// temporary fault of the broker is not blamed on it.
+// link (QUEUE 12.8). A message that was resent alone after an earlier refusal is, because no other
+// can be the cause. A presettled message is too, because it is never resent. But its rejection
+// detaches a sender with a target address, so a temporary fault of the broker is not blamed on it.
 func (k *Message) takesBlame(refusal *amqp.Error) bool {
 	if refusal == nil || refusal.Condition == queuelink.SendInDoubt {
 		return false
@@ -323,9 +324,9 @@ func (p *pass) hasNoDeadline(k *Message) bool {
 	return k.txn == nil && (reachable || pausesSender || k.outlastsOutage())
 }
 
-// outlastsOutage reports whether a message is retained through an outage of any length: the router
-// owns it, and its queue is not temporary. An exchange's copy is excluded, because it would hold
-// memory that its sender needs for the other destinations.
+// outlastsOutage reports whether a message is retained through an outage of any length: its sender
+// awaits no outcome, and its queue is not temporary. An exchange's copy is excluded, because it
+// would hold memory that its sender needs for the other destinations.
 func (k *Message) outlastsOutage() bool {
 	return k.owned && !k.isCopy && !queuelink.IsTemporary(k.buffer.sender.Queue)
 }

@@ -32,7 +32,7 @@ type Turn struct {
 	splits  int      // the transactions since the latest commit that have needed two brokers
 }
 
-// New returns a turn that belongs to a shard.
+// New returns a Turn in which the given shard is the first to deliver to the consumer.
 func New(shard string) Turn { return Turn{current: shard} }
 
 // BelongsTo reports whether a shard's messages may go to the consumer.
@@ -75,7 +75,8 @@ func (t *Turn) Allowance(shard string, pending int) uint32 {
 	return uint32((t.batch - pending%t.batch) % t.batch)
 }
 
-// NoteCommit records a commit that contained batch acknowledgements.
+// NoteCommit records a commit that contained batch acknowledgements. [Turn.Allowance] then changes
+// shards at multiples of that size.
 func (t *Turn) NoteCommit(batch int) { t.batch, t.splits = batch, 0 }
 
 // NoteSplit records a transaction that has needed two brokers.

@@ -59,11 +59,11 @@ type Observation struct {
 	ToRouter      bool  // the peer is a router, which may have other consumers behind it
 }
 
-// A Decision is the result of a step.
+// A Decision is a link's new slow-consumer state, and what the router is to do next.
 type Decision struct {
 	State     State
 	ScanQueue bool  // settle or release the queued deliveries as State allows, and choose the time of the next step
-	NextStep  int64 // unless ScanQueue is set; 0 = only after the peer has sent a flow
+	NextStep  int64 // when to check again, unless ScanQueue is set; 0 = only after the peer's next flow
 }
 
 // Step returns the state of a link at the time now, and what the router is to do next. It never

@@ -72,8 +72,8 @@ func (c *Control) Attached(a *amqp.Attach) {
 	c.client.Resume()
 }
 
-// Answer handles the broker's outcome for the command with the delivery id. state is nil if the
-// link was lost.
+// Answer passes the broker's outcome for the command with the delivery id to the commit or rollback
+// that waits for it. state is nil if the link was lost.
 func (c *Control) Answer(id amqp.Serial, state amqp.Raw) {
 	if d := c.pending[id]; d != nil {
 		delete(c.pending, id)

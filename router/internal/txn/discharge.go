@@ -17,10 +17,10 @@ type discharge struct {
 	t          *Transaction
 	state      dischargeState
 	wasDelayed bool
-	lastTry    bool // no work is in transit, so the next commit is sent without Command.Early
+	lastTry    bool // no work is in transit, so the broker may not postpone the next commit as too early
 
-	primary  *branch     // nil if the transaction has touched no broker
-	others   []*branch   // the other branches that have not ended yet
+	primary  *branch     // the work at the broker whose commit decides the result; nil if no broker has work
+	others   []*branch   // the unfinished work at other brokers, which follows the primary broker's result
 	prepared int         // how many branches in others are prepared
 	result   *amqp.Error // from dischargeFollowing on, why the primary branch did not commit, or nil
 
@@ -49,8 +49,8 @@ const (
 	resolveRetry   = 50 * time.Millisecond
 )
 
-// Discharge commits or rolls back a sealed transaction, and ends with Host.Done. A veto other than
-// "" fails it. It runs in the core.
+// Discharge commits or rolls back a transaction that Seal has closed to new work, and ends with
+// Host.Done. A veto other than "" fails it. It runs in the core.
 func (t *Transaction) Discharge(veto string) {
 	d := &discharge{t: t}
 	t.client.discharges[d] = struct{}{}
@@ -80,7 +80,7 @@ func (d *discharge) isDelayed() bool {
 }
 
 // collect waits for the work that an outage has delayed, for at most resolveTimeout, and then
-// chooses the primary branch.
+// chooses the broker whose commit decides the result (the primary branch).
 func (d *discharge) collect() {
 	t := d.t
 	t.client.mu.Lock()
@@ -168,7 +168,7 @@ func (d *discharge) checkLinks() (attaching bool) {
 	return attaching
 }
 
-// send sends a command for a branch, whose control link must exist.
+// send sends a command to one of the transaction's brokers, whose control link must exist.
 func (d *discharge) send(op queuelink.Op, branch *branch) {
 	command := queuelink.Command{Op: op, ID: d.t.id, Work: branch.work, Early: !d.lastTry}
 	if op == queuelink.Abort {
@@ -272,8 +272,8 @@ func (d *discharge) resolve() {
 	d.resolveLater()
 }
 
-// finish records the result of the primary branch, stops the timers, and has the other branches
-// follow. err is why the transaction did not commit, or nil.
+// finish records the result at the deciding broker, stops the timers, and ends the transaction
+// alike at the other brokers. err is why the transaction did not commit, or nil.
 func (d *discharge) finish(err *amqp.Error) {
 	d.state, d.result, d.control = dischargeFollowing, err, nil
 	for _, stop := range []func(){d.stopRetry, d.stopExpiry} {
@@ -284,11 +284,13 @@ func (d *discharge) finish(err *amqp.Error) {
 	d.endOthers()
 }
 
-// committed reports whether the primary branch has committed. Its result must be known.
+// committed reports whether the broker that decides the transaction has committed. Its result must
+// be known.
 func (d *discharge) committed() bool { return d.result == nil && !d.t.RollingBack() }
 
-// endOthers commits or aborts the next of the other branches, or completes the discharge if none is
-// left. A broker that is unreachable rolls back by itself.
+// endOthers commits or aborts the transaction at the next broker that follows the deciding broker's
+// result, or completes the discharge if none is left. A broker that is unreachable rolls back by
+// itself.
 func (d *discharge) endOthers() {
 	op := queuelink.Abort
 	if d.committed() {
@@ -304,8 +306,8 @@ func (d *discharge) endOthers() {
 	d.complete()
 }
 
-// logLostBranch logs why others[0] has not committed, if the primary branch has. The client is not
-// told: it would repeat work that has taken effect.
+// logLostBranch logs why the broker of others[0] has not committed, if the deciding broker has. The
+// client is not told: it would repeat work that has taken effect.
 func (d *discharge) logLostBranch(why *amqp.Error) {
 	if branch := d.others[0]; d.committed() {
 		d.t.router.Warnf("A transaction has committed at %v, but its work on the temporary queue or topic %q may be lost: %s",

@@ -20,7 +20,7 @@ const (
 // on the path watches the outcomes of all work, and vetoes a commit that would be incomplete
 // (RT L42). C identifies a link to a coordinator, and S a message. The zero value is empty.
 type External[C, S comparable] struct {
-	open map[uint64]*external[C, S] // by the hashID of the transaction id
+	open map[uint64]*external[C, S] // the open transactions, by the hashID of their id
 	work map[S]*external[C, S]
 
 	failed      Failures
@@ -33,7 +33,7 @@ type external[C, S comparable] struct {
 	coordinator C
 	ambiguous   bool        // the broker of another tenant has declared the same id
 	sends       map[S]Order // the transaction's messages that have no outcome yet
-	awaited     int         // how many messages in sends are not InOrder
+	awaited     int         // how many messages in sends need an outcome before the commit or rollback
 }
 
 // An Order says how a message relates to its transaction's discharge.
@@ -113,7 +113,8 @@ func (all *External[C, S]) Fail(id, reason string) {
 	}
 }
 
-// Refuse is Fail for a message that has an outcome other than accepted.
+// Refuse marks a transaction for rollback, because one of its messages has got an outcome other
+// than accepted.
 func (all *External[C, S]) Refuse(id string, outcome amqp.Raw) {
 	reason := "a message of the transaction has not reached its destination"
 	if e, _ := amqp.DecodeRejected(outcome); e != nil {

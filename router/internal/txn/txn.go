@@ -164,7 +164,7 @@ type Transaction struct {
 
 	host     queuelink.Host // the broker that it is bound to; empty until it touches a node that is not temporary
 	branches []*branch
-	awaited  int // pieces of work that wait for a path
+	awaited  int // the number of messages and acknowledgements that wait for a link to their broker
 	// acknowledgementWaited is set once an acknowledgement that will bind the transaction has had
 	// to wait; see AwaitsBroker.
 	acknowledgementWaited bool
@@ -174,7 +174,7 @@ type Transaction struct {
 type branch struct {
 	host  queuelink.Host
 	queue string // the first queue that it touched, if possible not a temporary one; used to find the broker's successor
-	work  uint64 // transfers and acknowledgements
+	work  uint64 // the number of transfers and acknowledgements sent to the broker
 	paths []Path
 }
 
@@ -202,7 +202,7 @@ func (t *Transaction) MayCommit() bool { return t.failure == nil && !t.RollingBa
 // Sealed reports whether the transaction takes no new work.
 func (t *Transaction) Sealed() bool { return t.phase >= committing }
 
-// RollingBack reports whether the transaction was sealed for a rollback.
+// RollingBack reports whether the transaction has been closed to new work for a rollback.
 func (t *Transaction) RollingBack() bool { return t.phase == rollingBack }
 
 // Interrupted reports whether a rollback is not the client's fault.
@@ -240,7 +240,7 @@ func (t *Transaction) OwnsAcknowledgements() bool {
 	return t.phase == commitRead || t.phase == committing
 }
 
-// Seal ends the transaction's work. Discharge must follow.
+// Seal closes the transaction to new messages and acknowledgements. Discharge must follow.
 func (t *Transaction) Seal(rollback bool) {
 	t.phase = committing
 	if rollback {
@@ -289,18 +289,20 @@ func (t *Transaction) Interrupt(reason string) {
 // AddAwaited, CancelAwaited or FailAwaited has been called for it.
 func (t *Transaction) Await() { t.awaited++ }
 
-// AwaitAcknowledgement is Await for an acknowledgement of a message from a queue.
+// AwaitAcknowledgement makes the commit wait for an acknowledgement of a queue's message that has
+// no broker link yet; see [Transaction.Await].
 func (t *Transaction) AwaitAcknowledgement(queue string) {
 	t.Await()
 	t.acknowledgementWaited = t.acknowledgementWaited || !queuelink.IsTemporary(queue)
 }
 
-// AwaitsBroker reports whether an acknowledgement that waits for its path has yet to bind the
-// transaction.
+// AwaitsBroker reports whether an acknowledgement that waits for its broker link has yet to
+// determine the transaction's broker.
 func (t *Transaction) AwaitsBroker() bool { return t.acknowledgementWaited && t.host == "" }
 
-// AddAwaited is AddWork for a message or acknowledgement that Await has counted. It may be called
-// after Seal. It runs in the core, with the connection locked.
+// AddAwaited counts a message or acknowledgement that has waited for a broker link as work for that
+// broker, and returns whether to send it. It may be called after Seal. It runs in the core, with
+// the connection locked.
 func (t *Transaction) AddAwaited(host queuelink.Host, via Path) Work {
 	t.awaited--
 	if !t.MayCommit() {

@@ -32,7 +32,7 @@ func (p *Pool) Used() int64 { return p.used.Load() }
 // A Window enlarges one sender's credit so that a long round trip does not limit its rate. The zero
 // value is not enlarged.
 type Window struct {
-	extra    uint32 // messages beyond the base
+	extra    uint32 // the credit beyond the sender's ordinary window, in messages
 	each     int32  // the memory of one message when extra was set; the pool is charged their product
 	meanSize float32
 	far      bool
@@ -143,7 +143,8 @@ func (w *Window) approach(wanted int64, p Path) {
 	w.extra, w.each = uint32(extra), int32(each)
 }
 
-// Reset returns the window's part of the pool, and forgets its path.
+// Reset ends the enlargement, gives its memory back to the pool, and forgets the measured round
+// trip.
 func (w *Window) Reset(pool *Pool) {
 	if w.extra != 0 {
 		pool.used.Add(-w.Reserved())
