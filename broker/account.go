@@ -12,8 +12,8 @@ import (
 // A history records what happened to the messages offered to a node, where the queue's own counters
 // do not show it. It is used for diagnosis, and allocated on first use.
 type history struct {
-	// Each message that was sent is parked, is in an open transaction, or is in one of the next
-	// four counts.
+	// sent counts the messages that senders have sent to the node. Each of them is waiting for
+	// space, is in an open transaction, or is in one of the next four counts.
 	sent                                  int64
 	admitted, refused, resent, rolledBack int64
 	open                                  map[*txnQueue]struct{}
@@ -195,7 +195,7 @@ func (n *node) countReturn(k *core, seq queue.Seq, from *outLink) {
 // so misses messages.
 type unsubscribes struct {
 	key         subscriptionKey
-	count, last int64  // last is a value of core.elapsed
+	count, last int64  // the number of deletions, and core.elapsed at the latest
 	published   uint64 // topic.published at the latest deletion
 	missed      uint64 // publishes between a deletion and the next creation
 }

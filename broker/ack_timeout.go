@@ -23,7 +23,7 @@ type ackClock struct {
 	since, atTick int64  // core.elapsed and core.ticks when the consumer was first seen at position
 	enlisted      int32  // the link's acknowledgements in open transactions
 	enlistments   uint32 // incremented whenever acknowledgements enter or leave a transaction
-	delivered     uint64 // the link's count of deliveries when position was found
+	delivered     uint64 // the link's count of deliveries when the consumer's progress was last sampled
 	// overdueMessage is the message that the consumer was processing when it timed out. It is 0 if
 	// the consumer was held up by a transaction or by another link's message.
 	overdueMessage queue.Seq
@@ -82,8 +82,8 @@ func (n *node) checkAcks(k *core) {
 	}
 }
 
-// ackPosition returns the consumer's present position. It may advance oldestUnsettled, and adds the
-// deliveries that it visits to walked.
+// ackPosition returns the consumer's ackPosition, a snapshot that changes when the consumer makes
+// progress. It may advance oldestUnsettled, and adds the deliveries that it visits to walked.
 func (l *outLink) ackPosition(walked *int) ackPosition {
 	if l.unsettled == 0 && l.acks.enlisted == 0 {
 		return ackPosition{}
@@ -146,8 +146,8 @@ func (s *session) progress(unsettled amqp.Serial) amqp.Serial {
 	return id
 }
 
-// noteTimeOut updates s.overdue after a consumer has timed out. before is the result of progress
-// before the time-out.
+// noteTimeOut records a consumer's time-out in s.overdue, so that consecutive time-outs do not look
+// like progress of the session. before is the result of progress before the time-out.
 func (s *session) noteTimeOut(before amqp.Serial) {
 	switch next, ok := s.oldest(before); {
 	case s.overdue.valid:

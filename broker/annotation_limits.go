@@ -14,8 +14,9 @@ import (
 // refuse its senders. Beyond it, the rest of the outcome still applies.
 
 const (
-	maxAddedAnnotations = 64 << 10 // bytes, for one message
-	// The bounds of a queue's allowance, which is a quarter of its maxSize, in bytes.
+	maxAddedAnnotations = 64 << 10 // bytes of annotations that consumers may add to one message
+	// The bounds of a queue's memory allowance for the annotations that consumers add, which is a
+	// quarter of its maxSize, in bytes.
 	minAnnotationAllowance, maxAnnotationAllowance = 4 << 10, 32 << 20
 	// maxDeadLetterAnnotations bounds the total annotations of a dead letter that includes
 	// annotations from consumers, in bytes. These become part of the payload, which could otherwise
@@ -23,7 +24,8 @@ const (
 	maxDeadLetterAnnotations = 2 * maxAddedAnnotations
 )
 
-// annotationAllowance returns the limit for the queue's AnnotationSize.
+// annotationAllowance returns how many bytes the annotations that consumers add may take in the
+// whole queue.
 func (n *node) annotationAllowance() int64 {
 	if size := n.q.Definition.MaxSize; size > 0 {
 		return min(max(size/4, minAnnotationAllowance), maxAnnotationAllowance)

@@ -14,7 +14,7 @@ import (
 type batch struct {
 	ops       []queue.Op
 	withheld  map[messageKey]bool // the messages whose removal in ops reaches the store through writeBehind instead
-	copies    []queue.Op          // the operations of writeBehind, which only the store gets, after ops
+	copies    []queue.Op          // background writes of transient messages, which only the store gets, after ops
 	nodes     []*node             // the queues that ops affect; only set for a store batch
 	messages  []queue.Message
 	accepts   []pendingAccept
@@ -24,7 +24,9 @@ type batch struct {
 	callbacks []func(error) // called with nil once the batch is applied, or with the store's error
 	urgent    bool          // something waits for earlier, lazy batches, so this one is submitted and synced even if it has nothing else
 
-	confirmations []pendingConfirmation // only in a store batch; they may be added after it is submitted
+	// confirmations holds the counts of consumers' outcomes that are stored once the batch is
+	// applied. Only a store batch has them, and they may be added after it is submitted.
+	confirmations []pendingConfirmation
 }
 
 // A pendingAccept is an outcome that the broker has yet to send for a sender's deliveries first to
@@ -33,7 +35,7 @@ type pendingAccept struct {
 	l           *inLink
 	n           *node // the queue whose flow control may delay the outcome; nil = none
 	first, last amqp.Serial
-	state       amqp.Raw // nil for presettled deliveries, which only return credit
+	state       amqp.Raw // the outcome; nil for presettled deliveries, which only return credit
 }
 
 // A pendingSettle is a settlement that the broker has yet to send to a consumer, which has sent an
@@ -173,7 +175,8 @@ func (k *core) recycleBatch(b *batch) {
 	}
 }
 
-// batchForMove is batchFor for an atomic change to two queues.
+// batchForMove returns the batch for an atomic change to two queues: the store batch if the change
+// must be stored, be replicated or follow a pending batch, and otherwise the memory batch.
 func (k *core) batchForMove(a, b *node, durable bool) *batch {
 	durable = durable || b.mayReplaceStored()
 	if k.store == nil || (!(durable && (a.q.Definition.Durable || b.q.Definition.Durable)) && a.pendingBatches == 0 && b.pendingBatches == 0 && !k.replication.covers(a.q) && !k.replication.covers(b.q)) {
@@ -184,7 +187,8 @@ func (k *core) batchForMove(a, b *node, durable bool) *batch {
 	return k.storeBatch
 }
 
-// batchForAll is batchFor for an atomic change to several queues.
+// batchForAll returns the batch for an atomic change to several queues: the store batch if any of
+// them needs it, and otherwise the memory batch.
 func (k *core) batchForAll(nodes []*node, durable bool) *batch {
 	for _, n := range nodes {
 		if k.batchFor(n, durable) == k.storeBatch {

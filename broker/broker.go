@@ -23,7 +23,7 @@ type Broker struct {
 	unavailableQueues []queue.Definition
 
 	mu   sync.Mutex
-	core core // access it through lock
+	core core // the state that the broker's lock guards; access it through lock
 
 	turn      chan struct{} // a semaphore that lets one background goroutine run at a time; see lockInTurn
 	contended atomic.Bool   // a goroutine has waited for mu since lockInTurn last took it
@@ -37,7 +37,9 @@ type Broker struct {
 	serving        sync.WaitGroup // connections and their writers
 	closeOnce      sync.Once
 
-	excessUnsettled int // maxExcessUnsettled, unless a test has lowered it; guarded by the lock
+	// excessUnsettled is the number by which a consumer's unsettled deliveries may exceed its
+	// queue's depth: maxExcessUnsettled, unless a test has lowered it. The broker's lock guards it.
+	excessUnsettled int
 }
 
 // New starts a broker and recovers the queues in its store.
@@ -154,9 +156,9 @@ func (b *Broker) Where() error {
 	return why
 }
 
-// redirectError returns the error for a peer that connects to a placeholder. It repeats the
-// hostname of the peer's open, which selects its vhost and tenant: without it, a client would send
-// the leader's name (AMQP 1.0 part 2 §2.8.16).
+// redirectError returns the error for a peer that connects to a broker that only stands in for an
+// unavailable or remote one. It repeats the hostname of the peer's open, which selects its vhost
+// and tenant: without it, a client would send the leader's name (AMQP 1.0 part 2 §2.8.16).
 func (b *Broker) redirectError(hostname string) *amqp.Error {
 	host, port, why := b.elsewhere()
 	if host == "" {

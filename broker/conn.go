@@ -32,12 +32,12 @@ const (
 type conn struct {
 	b      *Broker
 	wire   wire
-	guard  Guard // nil if the peer is unrestricted
+	guard  Guard // enforces policy; nil if the peer is unrestricted
 	uplink bool  // the peer is the router that embeds this broker
 
-	supervisor   brokerconn.Supervisor // the guard, if it implements Supervisor
+	supervisor   brokerconn.Supervisor // lets the router manage the connection: the guard, if it implements Supervisor
 	id           uint64                // the connection's management identity; see brokerconn.Settings.ID
-	idleTimeout  time.Duration         // 0 = none
+	idleTimeout  time.Duration         // how long the peer may be silent; 0 = none
 	linkCapacity uint32                // the credit of each link on which the peer sends
 
 	writeState      atomic.Uint32 // writerIdle, writerActive or writerPending; at most one goroutine writes
@@ -49,7 +49,7 @@ type conn struct {
 	account       quota.Account
 	linkBytes     int             // bytes charged to the account for sessions and links
 	txns          map[string]*txn // open transactions
-	dirty         bool            // the connection is in core.dirty
+	dirty         bool            // the connection may have output to write, and is in core.dirty
 	ended         bool
 	writeFailed   bool       // a write has failed, so no more output is possible
 	reading       bool       // the connection's reader is handling frames, and may have yielded the lock
@@ -58,17 +58,19 @@ type conn struct {
 	lastWriteTick int64      // the tick of the last write
 	blockedLinks  []*outLink // links that wait for space in the output buffer
 
-	tenant             address.Space
-	limiter            *ratelimit.Limiter      // nil without policy
-	commits            *commitgate.Gate        // nil before the first link to the coordinator
-	followed           *departure.Transactions // tracks the client's transactions; nil before the first link to the coordinator
-	instance           string                  // a random id for a direct client's sole connection; see queuelink.Subscriber
-	delivered          int64                   // core.elapsed+1 at the last delivery; 0 = none yet
-	repliesDue         int64                   // core.elapsed until which a quiesced connection gets replies; see awaitsReplies
-	quiesced           bool                    // the broker has stopped delivering to the connection's consumers
-	closedBySupervisor bool                    // the supervisor has closed the connection or is about to; senders get no more credit
-	cause              clientrule.Cause        // CutOff if a live client is closed because another connection has taken its client id
-	hasDeadline        bool                    // close has set the socket's deadline
+	tenant    address.Space
+	limiter   *ratelimit.Limiter      // applies the user's rate limits; nil without policy
+	commits   *commitgate.Gate        // keeps commits behind their messages; nil before the first link to the coordinator
+	followed  *departure.Transactions // tracks the client's transactions; nil before the first link to the coordinator
+	instance  string                  // a random id for a direct client's sole connection; see queuelink.Subscriber
+	delivered int64                   // core.elapsed+1 at the last delivery; 0 = none yet
+	// repliesDue is the value of core.elapsed until which a departing client still gets messages
+	// from dynamic and temporary queues; see awaitsReplies.
+	repliesDue         int64
+	quiesced           bool             // the broker has stopped delivering to the connection's consumers
+	closedBySupervisor bool             // the supervisor has closed the connection or is about to; senders get no more credit
+	cause              clientrule.Cause // CutOff if a live client is closed because another connection has taken its client id
+	hasDeadline        bool             // close has set the socket's deadline
 	timedOut           bool
 	peerIsRouter       bool // the peer is a router, so an outcome released may not come from an application
 	traits             clientrule.Traits

@@ -47,7 +47,7 @@ type seat struct {
 	position int       // the link's index in place
 	turn     uint64    // the link's rank in the round-robin order; the lowest is served first
 	pool     *pool     // the pool in which the link was last idle; nil once it has woken the next member
-	watched  bool      // the link is asleep, and counted in watch.sleepers
+	watched  bool      // the link is idle until the queue's watch finds it a message; counted in watch.sleepers
 }
 
 // withoutSleepingSelectors yields the ready consumers, except those that are asleep with a selector
@@ -225,11 +225,13 @@ func (h *turnHeap) Pop() any {
 // A watch wakes the sleeping consumers that have a selector or own message groups. It looks at each
 // new message once, for all of them.
 type watch struct {
-	watcher   *queue.Watcher // nil unless sleepers is above 0, or was since the last dispatch
+	// watcher is the source of the queue's new messages. It is nil unless sleepers is above 0, or
+	// was since the last dispatch.
+	watcher   *queue.Watcher
 	sleepers  int            // the number of sleeping consumers that have a selector or own message groups
-	selecting int            // sleepers with a selector
+	selecting int            // the number of idle consumers that have a selector
 	loading   bool           // payloads are being read for the watcher
-	selectors *selectorPools // nil until a consumer has a selector
+	selectors *selectorPools // the consumers grouped by selector; nil until a consumer has a selector
 }
 
 // selectorPools are the pools of the consumers with selectors.
@@ -251,7 +253,8 @@ type selectorPool struct {
 	declined bool   // the selector has failed a test against a message since the last wakeLaggards
 }
 
-// laggardInterval is the number of messages between two calls of wakeLaggards.
+// laggardInterval is the number of messages between two calls of wakeLaggards, which lets idle
+// consumers skip the messages that their selectors reject.
 const laggardInterval = 1024
 
 // wakeLaggards wakes the pools that may have to read unwanted messages in order to skip them. The
@@ -281,7 +284,7 @@ func (w *watch) join(f *filter, hasMasks bool) {
 	f.pool.hasMasks = hasMasks
 }
 
-// leave undoes join.
+// leave removes a consumer's filter from the pool of the consumers with its selector.
 func (w *watch) leave(f *filter) {
 	f.pool.members--
 	if f.pool.members == 0 {
@@ -290,7 +293,8 @@ func (w *watch) leave(f *filter) {
 	}
 }
 
-// setWatched records whether a link is a sleeper that the watch has to wake.
+// setWatched records whether a link is an idle consumer that must be woken when a message for it
+// arrives.
 func (w *watch) setWatched(l *outLink, watched bool) {
 	if l.watched == watched {
 		return
@@ -309,7 +313,7 @@ func (w *watch) setWatched(l *outLink, watched bool) {
 	}
 }
 
-// endIfUnused stops watching if no consumer depends on it.
+// endIfUnused stops watching the queue for new messages if no consumer depends on it.
 func (w *watch) endIfUnused() {
 	if w.sleepers > 0 || w.watcher == nil {
 		return

@@ -13,7 +13,7 @@ import (
 type core struct {
 	*Broker
 	state    queue.State
-	store    Store // nil = memory only
+	store    Store // persists the durable queues; nil = memory only
 	storeErr error // the store's first error; once it is set, durable queues are unusable
 	diskFull bool  // senders to durable queues get no credit until the disk has space
 	closed   bool
@@ -28,7 +28,7 @@ type core struct {
 
 	nodes           map[string]*node // by name; with records, exactly the queues of state that are not deleted
 	records         map[string]*node // the internal queues that store the broker's own records, by name; see isRecord
-	appliedInMemory string           // the argument of Broker.SetAppliedSections, if the broker has no store
+	appliedInMemory string           // the record of the applied configuration sections, if the broker has no store
 	uplink          *conn            // the connection to the hosting router; nil = none
 	aliases         map[string]*node // queues by address.Plain(name), where that differs from the name
 	index           nodeIndex

@@ -32,21 +32,21 @@ type discardedMessage struct {
 // discardTotals is the part of core that bounds the discarding of all queues.
 type discardTotals struct {
 	reads            discardReads
-	heldDescriptions int   // bytes in the causes of all heldMessages
-	nextHoldLog      int64 // core.elapsed from which discardState.hold may log again
-	keptLoggedAt     int64 // elapsed when logKept last logged; 0 = never
+	heldDescriptions int   // bytes of error descriptions in all dead letters that wait for their destination
+	nextHoldLog      int64 // core.elapsed from which a waiting dead letter may be logged again
+	keptLoggedAt     int64 // core.elapsed when a message kept beyond its delivery limit was last logged; 0 = never
 }
 
 // discardReads bounds the memory that all queues use to read the payloads of discarded messages
 // from the store.
 type discardReads struct {
 	waiting  []*node
-	inFlight int // bytes, from the start of a read until its messages are stored in their new queues
+	inFlight int // payload bytes, from the start of a read until its messages are stored in their new queues
 }
 
 const (
 	maxExpiring     = 16       // pending batches of expired messages, for one queue
-	maxDiscardReads = 16 << 20 // bytes
+	maxDiscardReads = 16 << 20 // bytes that reads of expired and dead-lettered messages may hold at once
 	// The memory that a read, and each of its messages, takes besides payloads, in bytes.
 	readOverhead, readMessageOverhead = 32 << 10, 512
 )
@@ -66,7 +66,7 @@ func (b *Broker) MarkConfigured() {
 
 // expire discards messages whose TTL has passed, until the store is backlogged or a work quantum is
 // used up. A replica expires nothing: its source site does. While the queue waits for a consumer,
-// suspect messages do not expire.
+// messages that may already have been delivered do not expire.
 func (d *discardState) expire(k *core, n *node) {
 	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
 		return
@@ -244,7 +244,8 @@ func (d *discardState) move(k *core, n *node, seq queue.Seq, m *queue.Message, c
 	}
 }
 
-// sendToQueue moves or holds an acquired message, or returns why target can never take it.
+// sendToQueue moves an acquired message to the dead-letter or expiry queue target. If target lacks
+// space or quota, the message stays in n for now. The error says why target can never take it.
 func (d *discardState) sendToQueue(k *core, n, target *node, seq queue.Seq, m *queue.Message, c *cause) *amqp.Error {
 	original, to := *m, n.discardAddress(c)
 	n.prepareDeadLetter(k, target, m, c)

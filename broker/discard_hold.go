@@ -11,8 +11,8 @@ import (
 )
 
 // A dead letter stays in its queue until its destination can take it (QUEUE 3.16). The store
-// records only that it is suspect, so after a restart or a handover it expires, or is delivered
-// again and marked as redelivered.
+// records only that it may have been delivered, so after a restart or a handover it expires, or is
+// delivered again and marked as redelivered.
 
 // heldMessages are the dead letters of one queue that wait until their destination can accept them.
 // The dead-letter and expiry addresses have separate lines, so that neither blocks the other.
@@ -155,7 +155,8 @@ func (t *topic) arrivingWildcard(k *core, n *node) *node {
 	return nil
 }
 
-// lineFor returns the line for the messages with a cause, or nil if h is nil.
+// lineFor returns the waiting list for the dead-letter or the expiry address, whichever the cause
+// selects, or nil if h is nil.
 func (h *heldMessages) lineFor(c *cause) *heldLine {
 	switch {
 	case h == nil:
@@ -166,7 +167,8 @@ func (h *heldMessages) lineFor(c *cause) *heldLine {
 	return &h.lines[0]
 }
 
-// waiting yields the lines that have messages. h may be nil.
+// waiting yields the non-empty lists of messages that wait for the dead-letter or expiry address. h
+// may be nil.
 func (h *heldMessages) waiting(yield func(*heldLine) bool) {
 	for i := 0; h != nil && i < len(h.lines); i++ {
 		if len(h.lines[i].messages) > 0 && !yield(&h.lines[i]) {
@@ -175,7 +177,8 @@ func (h *heldMessages) waiting(yield func(*heldLine) bool) {
 	}
 }
 
-// describe returns the number of messages, and why some of them wait. h may be nil.
+// describe returns the number of dead letters that wait for their destination, and why some of them
+// wait. h may be nil.
 func (h *heldMessages) describe() (count int, why string) {
 	for line := range h.waiting {
 		count, why = count+len(line.messages), line.why
@@ -183,13 +186,15 @@ func (h *heldMessages) describe() (count int, why string) {
 	return count, why
 }
 
-// maxHeldDescriptions bounds core.discards.heldDescriptions, which no quota counts.
+// maxHeldDescriptions bounds the bytes of error descriptions in all waiting dead letters, which no
+// quota counts.
 const maxHeldDescriptions = 4 << 20
 
 var errRemovedWhileHeld = &amqp.Error{Description: "it was replaced, displaced or deleted while it waited for its destination"}
 
-// holdOrKeep calls hold, unless c.neverWaits is set and no handover is in progress. In that case
-// c.ifRefused makes the message available to consumers again.
+// holdOrKeep makes a dead letter wait for its destination, unless c.neverWaits is set and no
+// handover to another site is in progress. In that case c.ifRefused makes the message available to
+// consumers again.
 func (d *discardState) holdOrKeep(k *core, n *node, seq queue.Seq, c *cause, o obstacle) {
 	if c.neverWaits && n.handoverDeadline == 0 {
 		c.ifRefused(k, c, &amqp.Error{Description: o.why})
@@ -199,7 +204,7 @@ func (d *discardState) holdOrKeep(k *core, n *node, seq queue.Seq, c *cause, o o
 }
 
 // hold sets an acquired message aside until the obstacle o is gone and retryHeld moves the message.
-// During the handover of n, it releases the message instead.
+// During the handover of n to another site, it releases the message instead.
 func (d *discardState) hold(k *core, n *node, seq queue.Seq, c *cause, o obstacle) {
 	k.work++
 	if n.handoverDeadline != 0 {
@@ -241,7 +246,8 @@ func (n *node) markDelivered(k *core, seq queue.Seq, c *cause) {
 	}
 }
 
-// endHold ends the wait of a held message. If it has left the queue, it counts as undeliverable.
+// endHold ends the wait of a dead letter for its destination. If it has left the queue, it counts
+// as undeliverable.
 func (d *discardState) endHold(k *core, n *node, to string, h discardedMessage) {
 	k.discards.heldDescriptions -= len(h.cause.description)
 	if h.hasLeft(n) {
@@ -257,8 +263,8 @@ func (d *discardState) holdsExpiry() bool {
 	return d.held != nil && len(d.held.lineFor(causeExpired).messages) > 0
 }
 
-// retryHeld moves the held messages whose obstacle is gone, oldest first. Like expire, it stops
-// when the store is backlogged or a work quantum is used up.
+// retryHeld moves the waiting dead letters whose destination can now accept them, oldest first.
+// Like expire, it stops when the store is backlogged or a work quantum is used up.
 func (d *discardState) retryHeld(k *core, n *node) {
 	held := d.held
 	if held == nil || n.storeFailed(k) {

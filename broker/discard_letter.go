@@ -18,7 +18,7 @@ const (
 	DeadLetterQueue       = payload.DeadLetterQueue       // name of the queue that it came from
 	DeadLetterReason      = payload.DeadLetterReason      // rejected, delivery-limit or expired
 	DeadLetterDescription = payload.DeadLetterDescription // the consumer's error, or the broker's explanation
-	DeadLetterTime        = payload.DeadLetterTime        // timestamp
+	DeadLetterTime        = payload.DeadLetterTime        // when the message was discarded, as a timestamp
 	DeadLetterAttempts    = payload.DeadLetterAttempts    // deliveries that failed or were rejected
 )
 
@@ -235,8 +235,8 @@ func (s *subscription) hasSpaceFor(m *queue.Message) bool {
 	return s.n.q.Fits(1, int64(m.Size), m.Size) == queue.OK && (!s.n.q.KeepsLastValues() || s.n.q.FitsValue(m) == queue.OK)
 }
 
-// errNoSpaceForDeadLetter is errNoSpace for a dead letter, which may take the subscription's user
-// beyond a quota.
+// errNoSpaceForDeadLetter returns why the subscription cannot take the dead letter m, or nil.
+// Unlike other messages, a dead letter may take the subscription's user beyond a quota.
 func (s *subscription) errNoSpaceForDeadLetter(k *core, m *queue.Message) *amqp.Error {
 	if d := s.n.onDemand; d != nil && s.hasSpaceFor(m) {
 		s.n.updateCharge(k)

@@ -11,17 +11,18 @@ import (
 
 // A delivery is a message that was sent to a consumer and has no final outcome yet.
 type delivery struct {
-	l                *outLink // nil = none
+	l                *outLink // the consumer's link; nil = none
 	seq              queue.Seq
 	durable          bool
-	stage            clientrule.Stage // Held, unless its outcome was part of a transaction that rolled back
+	stage            clientrule.Stage // how far the consumer got: Held, unless its outcome was in a rolled-back transaction
 	repeatedReleases uint16           // not 0 if its outcome is a repeated release; see failsByRelease
 	txn              *txn             // the transaction that its outcome belongs to, and that has it in acks; nil = none
 }
 
-// Disposition handles the outcomes that a consumer sends, and on a bridge's session the outcome of
-// its request. It may yield the lock. A sender's dispositions are ignored, because the broker
-// settles each incoming message when it sends the outcome.
+// Disposition applies a consumer's outcomes to its messages, or adds them to their transaction. On
+// the session of a replication bridge or a forwarding link, it passes the outcome to that owner. It
+// may yield the lock. A sender's dispositions are ignored, because the broker settles each incoming
+// message when it sends the outcome.
 func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 	if d.Role == amqp.RoleSender {
 		return

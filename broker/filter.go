@@ -15,8 +15,8 @@ import (
 type filter struct {
 	text     string
 	selector *selector.Selector
-	pool     *selectorPool // nil until it is attached, and for a browser
-	detach   func()        // undoes attach
+	pool     *selectorPool // the consumers with the same selector; nil until it is attached, and for a browser
+	detach   func()        // unregisters the filter from its queue
 	state    *queue.State
 	failure  *amqp.Error // set once a message has exceeded the selector's step budget; it ends the link
 	costly   bool        // one test has cost a work quantum, so the selector runs only in background work (turns.go)

@@ -37,8 +37,8 @@ type forwarder struct {
 	sent  queuelink.Numbers // sequence numbers sent on the last link; empty if an earlier process attached it
 	entry ledgerEntry
 
-	link    *forwardLink // nil = none
-	storing int          // changes of last that are not committed yet; nothing is attached or sent meanwhile
+	link    *forwardLink // the current link to the target; nil = none
+	storing int          // uncommitted writes of the record in last; nothing is attached or sent meanwhile
 	pause   pauseState   // the backoff before the next attach, after a link has failed
 	why     string       // why the last link failed, or why no destination is available
 	nextLog int64        // core.elapsed from which a new value of why may be logged
@@ -303,9 +303,9 @@ func (f *forwarder) hasMessageInDoubt() bool {
 	return false
 }
 
-// resolve ends the doubt about the last link by dequeuing the messages in arrived, which the target
-// has enqueued. arrived is nil if that information is unavailable. Every message that the link may
-// have carried is then marked as redelivered.
+// resolve settles which messages the forwarder's last link has delivered, by dequeuing the messages
+// in arrived, which the target has enqueued. arrived is nil if that information is unavailable.
+// Every message that the link may have carried is then marked as redelivered.
 func (f *forwarder) resolve(k *core, arrived *queuelink.Numbers) {
 	n, marked := f.n, 0
 	for seq, m := range f.inDoubt(arrived) {
@@ -328,9 +328,9 @@ func (f *forwarder) resolve(k *core, arrived *queuelink.Numbers) {
 	f.store(k)
 }
 
-// store writes f.last to the ledger, after the dequeues proposed so far. The forwarder attaches and
-// sends nothing until the write is committed, which also stops a deposed cluster leader. Nothing is
-// written for a transient queue.
+// store writes f.last, the record of the latest forwarding link, to the store, after the dequeues
+// proposed so far. The forwarder attaches and sends nothing until the write is committed, which
+// also stops a deposed cluster leader. Nothing is written for a transient queue.
 func (f *forwarder) store(k *core) {
 	f.n.schedule(k)
 	if !k.hasLedger() || !f.n.q.Definition.Durable {

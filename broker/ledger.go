@@ -36,7 +36,7 @@ const (
 type ledgerEntry struct {
 	kind  entryKind
 	value interface{ appendEntry([]byte) []byte }
-	page  *ledgerPage // nil while it is not in the ledger
+	page  *ledgerPage // the page that stores the entry; nil while it is not in the ledger
 }
 
 type ledgerPage struct {
@@ -52,7 +52,7 @@ type ledger struct {
 	scratch []byte
 }
 
-// put adds an entry, or notes that its value has changed.
+// put schedules a new or changed entry to be stored by the ledger's next write.
 func (g *ledger) put(e *ledgerEntry) {
 	if e.page == nil {
 		p := g.filling[e.kind]

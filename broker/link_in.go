@@ -18,33 +18,37 @@ import (
 type inLink struct {
 	s            *session
 	e            *amqp.Link
-	n            *node        // nil for an anonymous link and for a coordinator link
+	n            *node        // the target queue or topic; nil for an anonymous link and for a coordinator link
 	control      bool         // a link to the coordinator, or a router's control link
 	sender       queue.Sender // the link's credit, within the budget that the budget method returns
 	detached     bool
 	createdQueue bool // the link created its dynamic queue
 	ownsQueue    bool // the link asked for a temporary queue or topic; see checkOwner
 
-	forClient      bool          // a router attached the link for one of its clients
-	reportsFull    bool          // it is the broker link of an anonymous sender, whose flows may have the property qd.full
+	forClient bool // a router attached the link for one of its clients
+	// reportsFull means that the link carries an anonymous sender's messages from a router to one
+	// queue, so its flows may report a full queue with the property qd.full.
+	reportsFull    bool
 	overfills      bool          // the client's router is stopping, so messages may exceed limits; see node_overfill.go
 	uncreatedQueue address.Name  // the queue that a limit prevented the attach from creating; n is then nil
 	waypoint       bool          // the router's own link for message-routed traffic
-	client         *txnClient    // nil unless this is a router's control link
+	client         *txnClient    // the client whose transactions the link ends; nil unless this is a router's control link
 	declared       int           // open transactions that were declared on this link
 	ownAccount     quota.Account // the account of the link's user; see payer for what is charged to it
 	linkAccount    quota.Account // is charged for the memory of the link itself; see chargeLink
 	container      string        // the client's container id, for the no-local filter of subscriptions
-	logPeer        *logPeer      // nil unless the link leads to a replicationSource
+	logPeer        *logPeer      // the peer's identity; nil unless the link leads to a replicationSource
 
 	anonymous  bool // its target has no address
 	rejections queuelink.Rejections
 	tag        []byte // the tag of an anonymous link's latest delivery
 
-	binding  *binding       // nil unless the attach names a binding
-	record   *senderRecord  // nil unless its router numbers the messages
-	claimant string         // the binding whose claims the link carries
-	forward  *forwardSource // nil unless its sender is a queue with forwardTo
+	// binding is the state that lets the client's link outlive this link; nil unless the attach
+	// names a binding.
+	binding  *binding
+	record   *senderRecord  // which messages were enqueued; nil unless its router numbers the messages
+	claimant string         // the binding id of the resuming consumer whose already received messages this link reports
+	forward  *forwardSource // detects gaps and loops; nil unless its sender is a queue with forwardTo
 	end      linkEnd
 
 	id     uint64 // management identity; 0 = not listed
@@ -55,7 +59,7 @@ type inLink struct {
 
 	watcherPosition int // its index in n.limitWatchers plus one; 0 = not listed
 
-	partial *partialMessage // nil between deliveries
+	partial *partialMessage // the multi-frame message that is arriving; nil between deliveries
 	state   amqp.Raw        // delivery state of the message that is arriving
 
 	// The following fields are set from the first frame of the latest delivery.

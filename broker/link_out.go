@@ -18,7 +18,7 @@ type outLink struct {
 	e               *amqp.Link
 	n               *node
 	consumer        queue.Consumer
-	filter          *filter       // nil without a selector
+	filter          *filter       // applies the consumer's selector; nil without a selector
 	linkAccount     quota.Account // is charged for the memory of the link itself; see chargeLink
 	defaultOutcome  amqp.Raw      // applies if the peer settles without an outcome, or the link ends first
 	presettled      bool          // deliveries are sent settled
@@ -26,13 +26,13 @@ type outLink struct {
 	oldestUnsettled amqp.Serial   // no unsettled delivery of the link has a lower id
 	outputBlocked   bool          // waits for space in the connection's output or the session's window
 	newCredit       bool          // a flow has arrived since messages were last offered to the link
-	pauseLogged     bool          // the broker has logged that mustSettle pauses the consumer
+	pauseLogged     bool          // the broker has logged that the consumer is paused for too many unsettled deliveries
 	detached        bool
 	cause           clientrule.Cause // why the link ended; final once it is detached
 	end             linkEnd
 	createdQueue    bool         // the link created its dynamic queue
-	logPeer         *logPeer     // nil unless the link comes from a replicationSource
-	forward         *forwardLink // nil unless the queue has attached it for its forwardTo
+	logPeer         *logPeer     // the peer's identity; nil unless the link comes from a replicationSource
+	forward         *forwardLink // the forwarding state; nil unless the queue has attached it for its forwardTo
 	forClient       bool         // a router attached the link for one of its clients
 	waypoint        bool         // the router's own link for message-routed traffic
 	resumeQueue     func()       // after the link has ended, ends the suspension of n; nil = there is none
@@ -43,11 +43,15 @@ type outLink struct {
 	acks     ackClock
 	client   queuelink.Client // the client behind a broker link or a link route, as far as its router has stated it
 
-	since    int64    // when the subscriber attached, in Unix nanoseconds; see claimant
-	sponsor  string   // distinguishes a restricted edge router's subscribers; see claimant
+	since int64 // when the subscriber attached, in Unix nanoseconds; see claimant
+	// sponsor is the identity that distinguishes a restricted edge router's subscribers from all
+	// others when a subscription is taken over.
+	sponsor  string
 	instance string   // identifies the subscriber's connection; see claimant.instance
 	contest  *contest // another client's attempt to take over the subscription; nil = none
-	reach    *reach   // the stored bound on what n may have delivered; nil if n has none, or the link browses
+	// reach is the stored upper bound on the sequence numbers that n may have delivered; nil if n
+	// has none, or the link browses.
+	reach *reach
 	consumerResumption
 	seat
 
@@ -315,7 +319,8 @@ func (l *outLink) removePresettled(k *core, d delivery) {
 	}
 }
 
-// LinkFlow handles a flow frame: a consumer's new credit, or a sender's report of its own state.
+// LinkFlow applies a flow frame. For a consumer, it schedules deliveries under the new credit. For
+// a sender, it updates the credit accounting from the reported state.
 func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 	k := e.core()
 	e.markDirty(k)

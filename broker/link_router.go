@@ -57,9 +57,10 @@ func isAnonymousSender(a *amqp.Attach) bool {
 	return a.Source != nil && a.Source.Capabilities.HasSymbol(queuelink.AnonymousSender)
 }
 
-// findForClient is findOrCreate for a router's client, which reaches only the queues and templates
-// that the router advertises. Any other name gives queuelink.Unavailable. A temporary queue is
-// never created: a missing one gives amqp:not-found.
+// findForClient returns the named queue or topic for a router's client, and creates it if a
+// template matches. Such a client reaches only the queues and templates that the router advertises.
+// Any other name gives queuelink.Unavailable. A temporary queue is never created: a missing one
+// gives amqp:not-found.
 func (k *core) findForClient(name address.Name, creator *quota.Account) (*node, *amqp.Error) {
 	if _, _, temporary := queuelink.ParseTemporaryName(name.String()); temporary {
 		if n := k.lookup(name); n != nil {

@@ -182,7 +182,9 @@ func (b *Broker) DurableSubscriptions(key directory.Key) (all []queuelink.Subscr
 // replicates. The high bits are the epoch; see [queue.Queue.Epoch]. In a queue that never has
 // messages, such as a topic or a template's record, the low bits are the creation time.
 
-// firstSequence returns the sequence number that a new queue skips to, or 0.
+// firstSequence returns the sequence number that a new queue skips to, or 0. The number encodes the
+// creation time of a topic or template, and the promotion count (epoch) of the queue's topic or
+// template.
 func (k *core) firstSequence(d *queue.Definition) (s queue.Seq) {
 	if (d.Topic.Enabled && d.Lifetime != queue.WithLink) || isAnchor(d) || strings.HasPrefix(d.Name, topicRecordPrefix) {
 		s = queue.Seq(directory.SinceOf(k.now))
@@ -205,9 +207,10 @@ func (n *node) lineage() directory.Lineage {
 	return directory.Lineage{Queue: uint32(n.q.ID), Epoch: n.q.Epoch(), From: d.Feed.Origin, FromQueue: uint32(d.Feed.Queue)}
 }
 
-// fences reports whether the queue directory prefers n, or the root of its family, to another
-// site's queue whose next sequence number is next. The directory must be asked because a recreated
-// queue has lost its predecessor's epoch, which the directory still lists.
+// fences reports whether the queue directory prefers n, or the topic or template that n moves
+// between sites with, to another site's queue whose next sequence number is next. The directory
+// must be asked because a recreated queue has lost its predecessor's epoch, which the directory
+// still lists.
 func (n *node) fences(k *core, next queue.Seq) bool {
 	d := n.root(k).q.Definition
 	return k.opts.ListedEpoch != nil && d.Role == queue.Live && next >= queue.EpochLength &&
@@ -281,8 +284,8 @@ func (n *node) coveringTemplate(k *core) *Template {
 	return nil
 }
 
-// creatingTemplate is coveringTemplate for a queue or topic that belongs to the template. It
-// returns nil for any other.
+// creatingTemplate returns the advertised template that the queue or topic belongs to, or nil if it
+// belongs to none.
 func (n *node) creatingTemplate(k *core) *Template {
 	if !n.belongsToTemplate(k) {
 		return nil
@@ -338,8 +341,8 @@ func (n *node) checkShadow(k *core) {
 	}
 }
 
-// followContent has the router list or withdraw a shadowed queue or topic that has got its first
-// content or lost its last.
+// followContent has the router list or withdraw a queue or topic that another broker's name hides,
+// when it gets its first message or subscription or loses its last.
 func (n *node) followContent(k *core) {
 	if n.isShadowed() && n.listing != n.shadowByContent() {
 		n.listing = n.shadowByContent()

@@ -62,7 +62,8 @@ func (b *Broker) cancel(err error, revert func(*core) bool) error {
 	return err
 }
 
-// executeOnQueue is execute for one queue, which must exist and be usable.
+// executeOnQueue calls f with the named queue under the broker's lock, and waits until the changes
+// are stored. It fails if the queue does not exist or its store has failed.
 func (b *Broker) executeOnQueue(name string, f func(*core, *node) error) error {
 	return b.execute(func(k *core) error {
 		n := k.nodes[name]
@@ -80,9 +81,9 @@ func (b *Broker) executeOnQueue(name string, f func(*core, *node) error) error {
 // unless clients have already used it.
 func (b *Broker) Create(d queue.Definition) error { return b.CreateFor("", d) }
 
-// CreateFor is [Broker.Create] for the tenant whose addresses start with space, or with "" for the
-// operator. A tenant's queue counts against its quotas. At a limit, the error is an *amqp.Error
-// with the condition amqp:resource-limit-exceeded.
+// CreateFor creates a queue, like [Broker.Create], for the tenant whose addresses start with space,
+// or with "" for the operator. A tenant's queue counts against its quotas. At a limit, the error is
+// an *amqp.Error with the condition amqp:resource-limit-exceeded.
 func (b *Broker) CreateFor(space string, d queue.Definition) error {
 	d.Forward = forwardSetBy(space, d.Forward, queue.Forward{})
 	return b.executeCreation(func(k *core) (*node, error) {
@@ -93,8 +94,8 @@ func (b *Broker) CreateFor(space string, d queue.Definition) error {
 	})
 }
 
-// executeCreation is execute for a request that may create a node, which is deleted again if the
-// request fails.
+// executeCreation runs a management request that may create a node, and waits for the store. The
+// node is deleted again if the request fails.
 func (b *Broker) executeCreation(f func(*core) (made *node, err error)) error {
 	var made *node
 	err := b.execute(func(k *core) (err error) {
@@ -191,7 +192,8 @@ func (b *Broker) UpdateFor(space string, d queue.Definition) error {
 	})
 }
 
-// UpdateInPlace is [Broker.Update] without a change to who is charged for the queue.
+// UpdateInPlace changes a queue's definition, like [Broker.Update], but not which user is charged
+// for the queue.
 func (b *Broker) UpdateInPlace(d queue.Definition) error {
 	return b.update("", d, func(*core, *node) *amqp.Error { return nil })
 }
@@ -237,7 +239,7 @@ func (b *Broker) update(space string, d queue.Definition, recharge func(*core, *
 	return b.cancel(err, revert)
 }
 
-// redefine is update for a queue, or for a topic and its subscriptions.
+// redefine proposes a new definition for a queue, or for a topic and its subscriptions.
 func (n *node) redefine(k *core, d queue.Definition) (done bool, err error) {
 	if done, err = n.update(k, d); !done || err != nil || n.topic == nil {
 		return done, err
@@ -299,7 +301,8 @@ func (n *node) update(k *core, d queue.Definition) (done bool, err error) {
 	return done, err
 }
 
-// executeInChunks is executeOnQueue for a long operation: it calls f until f is done or fails.
+// executeInChunks runs a long management operation on one queue: it calls f under the lock, and
+// waits for the store, until f is done or fails.
 func (b *Broker) executeInChunks(name string, f func(*core, *node) (done bool, err error)) error {
 	for {
 		done := false

@@ -79,7 +79,8 @@ func (b *Broker) Queue(name string) (i QueueInfo, ok bool) {
 	return k.nodes[name].publicInfo(k)
 }
 
-// QueueAt is Queue for an address as clients write it: "/orders" and "orders" name the same queue.
+// QueueAt returns the definition and statistics of the queue at an address as clients write it:
+// "/orders" and "orders" name the same queue.
 func (b *Broker) QueueAt(address string) (i QueueInfo, ok bool) {
 	k := b.lock()
 	defer k.unlock()
@@ -141,7 +142,7 @@ type ConsumerInfo struct {
 	Connection      uint64 // the identity of its connection at that router
 	Container, Link string
 	User            string // the user as named in quotas, including the tenant
-	Waypoint        bool   // the link is the queue's waypoint, which serves many clients
+	Waypoint        bool   // the link is the router's own for message-routed traffic, which serves many clients
 	Host            string // the client's network address
 }
 

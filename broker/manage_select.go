@@ -59,8 +59,9 @@ func (b *Broker) BrowseSelected(name string, s Selection, f func(*Browsed) (more
 // A taker removes a message from n, and reports whether it has.
 type taker func(k *core, n *node, seq queue.Seq, m *queue.Message) (taken bool, err error)
 
-// takeSelected is moveEach for a selection. It leaves out damaged messages, and those that
-// consumers have acquired since the scan.
+// takeSelected passes the selected messages of a queue, oldest first, to a function that removes
+// them, and returns how many were removed. It leaves out damaged messages, and those that consumers
+// have acquired since the scan.
 func (b *Broker) takeSelected(name string, s Selection, most int, take taker) (count int, err error) {
 	offered := false
 	err = b.scan(name, s, func(scanned *node, found []Browsed) (bool, error) {
@@ -170,8 +171,8 @@ func (b *Broker) readChunk(n *node, next, last queue.Seq) (chunk []Browsed, err 
 // A selectionTest is a Selection with its parsed selector.
 type selectionTest struct {
 	Selection
-	selector *selector.Selector // nil = none
-	steps    int                // spent so far
+	selector *selector.Selector // the parsed JMS selector; nil = none
+	steps    int                // the selector evaluation steps spent so far
 }
 
 func (s Selection) compile() (t *selectionTest, err error) {

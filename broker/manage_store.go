@@ -42,8 +42,8 @@ func (b *Broker) AppliedSections() string {
 	return k.appliedInMemory
 }
 
-// AppliedSectionsIn is [Broker.AppliedSections] for the definitions in the store of a cluster's
-// follower.
+// AppliedSectionsIn returns the record of the applied configuration (see [Broker.AppliedSections])
+// from the definitions in the store of a cluster's follower.
 func AppliedSectionsIn(stored []queue.Definition) string {
 	for i := range stored {
 		if d := &stored[i]; d.Name == appliedName && isRecord(d) {

@@ -18,9 +18,9 @@ type node struct {
 	suspended      int32      // operations in progress whose partial effect consumers must not see
 	nextLossLog    int32      // the second of core.elapsed from which a lost message is logged again
 	role           queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
-	scheduled      bool       // in core.scheduledNodes
-	timed          bool       // in core.timedNodes
-	deferred       bool       // in core.deferredNodes
+	scheduled      bool       // the node is serviced before the lock is released; it is in core.scheduledNodes
+	timed          bool       // the ticker checks the node; it is in core.timedNodes
+	deferred       bool       // the node has work left for a background goroutine; it is in core.deferredNodes
 	postponed      bool       // a background job will service the node; see postponeService
 	loading        bool       // payloads are being read for consumers
 	// unclassified is set for a recovered or replicated queue until classifyQueues has determined
@@ -28,15 +28,17 @@ type node struct {
 	unclassified        bool
 	updatedFromTemplate bool // a template created the queue, and an operator has updated it since
 	isAnchor            bool // the node represents a replicated template, and has no links or messages
-	forwards            bool // the node has an entry in core.forwarders
+	forwards            bool // the node forwards its messages, and has an entry in core.forwarders
 	listing             listingState
 	atHardLimit         bool // the queue is full at a hard limit, as last reported to limitWatchers
 	isOverfilled        bool // a sender may be allowed to exceed the queue's limits; see inLink.overfills
 	flowStopped         bool // flow control has stopped the senders
 	// atCommonLimit is set while the queue pauses its senders, or its topic, because all queues
 	// together are near the broker's maxMemory.
-	atCommonLimit      bool
-	hasUnclaimedOffers bool // a consumer has detached or was paused, so offered messages may have no consumer
+	atCommonLimit bool
+	// hasUnclaimedOffers means that a consumer has detached or was paused, so messages that are
+	// stored as about to be delivered may have no consumer.
+	hasUnclaimedOffers bool
 
 	gone chan struct{} // closed when the queue is deleted; nil until Broker.Gone is called
 
@@ -44,15 +46,15 @@ type node struct {
 
 	uncommitted uncommittedBytes
 
-	onDemand *onDemand   // nil unless a client has created the queue
+	onDemand *onDemand   // the queue's quota accounting; nil unless a client has created the queue
 	share    quota.Share // a declared queue's part of the broker's memory usage; see countDeclared
 
-	topic        *topic        // nil unless the node is a topic
-	subscription *subscription // nil unless the queue is a subscription
+	topic        *topic        // the topic's subscriptions; nil unless the node is a topic
+	subscription *subscription // the queue's topic and selector; nil unless the queue is a subscription
 
-	absent int32 // bindings without a broker link; they count as links for the lifetime policy
-	// awaited counts the bindings that must reattach, or claim the messages that their clients
-	// hold, before the queue delivers again.
+	absent int32 // lost links that a router may resume; they count as links for the lifetime policy
+	// awaited counts the consumers with lost links that must reattach, or report the messages that
+	// their clients hold, before the queue delivers again.
 	awaited int32
 
 	budget        queue.Budget
@@ -67,15 +69,15 @@ type node struct {
 
 	receivers map[*outLink]struct{} // exactly the attached links that receive; without any, only a transaction or the store holds acquired messages
 	ready     *readyConsumers       // the consumers that have credit; allocated on first use, and nil without receivers
-	signer    *selector.Signer      // nil until a consumer has a selector
+	signer    *selector.Signer      // summarizes messages for fast skipping; nil until a consumer has a selector
 
-	wake *wakeTimer // nil until a message is delayed
+	wake *wakeTimer // fires when the next delayed message is due; nil until a message is delayed
 
 	returns returningMessages
 
 	handoverDeadline int64           // core.elapsed by which the queue is handed over to its replica; 0 = no handover
-	log              *replicationLog // nil unless the role is queue.Log
-	bridge           *bridge         // nil unless the role is queue.Bridging
+	log              *replicationLog // the state of a replication source; nil unless the role is queue.Log
+	bridge           *bridge         // fetches another site's replication events; nil unless the role is queue.Bridging
 }
 
 // schedule has the node serviced before the lock is released.

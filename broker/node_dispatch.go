@@ -117,8 +117,9 @@ func (n *node) consumers() *readyConsumers {
 	return n.ready
 }
 
-// yieldSuspended is yieldIfDue for use while a run of messages is requeued. Dispatch is suspended
-// meanwhile, because newer messages would overtake the rest of the run.
+// yieldSuspended briefly releases the broker's lock, if the work quantum is used up, while a run of
+// messages is requeued. Dispatch is suspended meanwhile, because newer messages would overtake the
+// rest of the run.
 func (n *node) yieldSuspended(k *core, y yielder) {
 	if y.due() {
 		defer n.suspend(k)()

@@ -9,8 +9,8 @@ import (
 )
 
 // mustStopSenders reports whether senders have to wait: the queue is above its flow threshold,
-// memory is short, a replication log is backlogged, or a handover is in progress. A topic follows
-// its subscriptions.
+// memory is short, a replication log is backlogged, or a handover to another site is in progress. A
+// topic follows its subscriptions.
 func (n *node) mustStopSenders(k *core) bool {
 	return n.q.Stopped() || n.parked.awaitsBytes(n) || n.lacksResources(k) || n.topic.isStoppedBySubscription(k, n)
 }
@@ -114,7 +114,8 @@ func (l *inLink) watchLimit(k *core) {
 	}
 }
 
-// unwatchLimit undoes watchLimit. The last of the queue's limitWatchers takes the link's position.
+// unwatchLimit stops notifying the link about its queue's hard limit. The last of the queue's
+// limitWatchers takes the link's position.
 func (l *inLink) unwatchLimit() {
 	if l.watcherPosition == 0 {
 		return
@@ -152,8 +153,8 @@ func (l *inLink) reportFull(k *core) {
 }
 
 // setRefusable records the router's report of whether every other shard of the queue is full. If
-// so, and this shard is at its hard limit, the link's parked messages get the outcome of the limit
-// policy.
+// so, and this shard is at its hard limit, the link's messages that wait for space get the outcome
+// of the limit policy.
 func (l *inLink) setRefusable(k *core, refusable bool) {
 	n := l.n
 	if refusable && !l.sender.Refusable { // messages may wait at the other shards until this one is known to be full

@@ -42,8 +42,8 @@ func (b *Broker) Parked() (waiting int) {
 	return waiting
 }
 
-// overfill lets the parked messages exceed the queue's limits. It applies to all of them, to
-// preserve their order.
+// overfill lets the messages that wait for space exceed the queue's limits. It applies to all of
+// them, to preserve their order.
 func (p *parkedMessages) overfill() {
 	for i := len(p.messages) - 1; i >= 0 && !p.messages[i].overfills; i-- {
 		p.messages[i].overfills = true

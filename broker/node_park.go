@@ -24,7 +24,7 @@ type incomingMessage struct {
 	l         *inLink
 	id        amqp.Serial
 	settled   bool
-	mayWait   bool   // the message may be parked at a full queue; see inLink.mayWait
+	mayWait   bool   // the message may wait for space at a full queue; see inLink.mayWait
 	overfills bool   // the message may exceed the queue's limits; see node_overfill.go
 	resent    bool   // an earlier process or leader may have delivered it from memory
 	number    uint64 // the number that the sending router or forwarder gave the message; 0 = none
@@ -32,14 +32,15 @@ type incomingMessage struct {
 	pendingPublish
 }
 
-// parkedMessages holds the parked messages of a queue, oldest first. They outlive their links, as
-// enqueued messages do.
+// parkedMessages holds the messages that have arrived but must wait to enter a queue, usually for
+// space, oldest first. They outlive their links, as enqueued messages do.
 type parkedMessages struct {
-	size     int64 // bytes; each message is charged to the user who sent it
+	size     int64 // the messages' memory in bytes; each message is charged to the user who sent it
 	messages []incomingMessage
 }
 
-// parkOverhead is the memory that a parked message takes besides its payload, in bytes.
+// parkOverhead is the memory that a message that waits for queue space takes besides its payload,
+// in bytes.
 const parkOverhead = 256
 
 // mustPark reports whether a message within credit has to wait for space.
@@ -102,7 +103,7 @@ func (p *parkedMessages) presettled() (count int) {
 	return count
 }
 
-// refuse gives some of the parked messages of a full queue the outcome of its limit policy.
+// refuse gives some of the messages that wait at a full queue the outcome of its limit policy.
 func (p *parkedMessages) refuse(k *core, n *node, selects func(*incomingMessage) bool) {
 	p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {
 		if !selects(&a) {
@@ -194,7 +195,7 @@ func (p *parkedMessages) unparkOldest(k *core, n *node) (done bool, wait *amqp.E
 	return true, nil
 }
 
-// dropWithdrawn frees the messages that their routers will send again.
+// dropWithdrawn frees the waiting messages of lost links, which their routers will send again.
 func (p *parkedMessages) dropWithdrawn(k *core, n *node) {
 	p.messages = slices.DeleteFunc(p.messages, func(a incomingMessage) bool {
 		if a.isWithdrawn() {

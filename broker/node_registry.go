@@ -67,8 +67,8 @@ func (k *core) lookup(name address.Name) *node {
 	return cmp.Or(k.nodes[name.String()], k.aliases[name.String()])
 }
 
-// lookupConfigured is lookup for the text of a definition or a management request. Stored queues
-// can differ only in their spelling, so the exact text comes first.
+// lookupConfigured returns the queue or topic that a definition or a management request names, or
+// nil. Stored queues can differ only in their spelling, so the exact text comes first.
 func (k *core) lookupConfigured(text string) *node {
 	if n := k.nodes[text]; n != nil {
 		return n
@@ -240,7 +240,7 @@ func (k *core) uniqueName(prefix string) string {
 }
 
 // createTemporary creates a temporary queue or topic under the name that the client's router has
-// chosen, unless the link's binding has kept it (QUEUE 8).
+// chosen, unless the node still exists from the client's lost link (QUEUE 8).
 func (k *core) createTemporary(chosen address.Name, creator *quota.Account, r *bindingRequest) (*node, *amqp.Error) {
 	name := chosen.String()
 	_, topic, ok := queuelink.ParseTemporaryName(name)

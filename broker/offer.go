@@ -16,10 +16,12 @@ func (n *node) offerCredit(most int) (sum int) {
 	return min(sum, most)
 }
 
-// mostOffers returns how many of the queue's messages can be offered at once.
+// mostOffers returns how many of the queue's messages can be offered (stored as about to be
+// delivered) at once.
 func (n *node) mostOffers() int { return int(min(n.q.Stats().Count, queue.MostOffered)) }
 
-// offerCredit returns the link's credit, up to queue.MostOffered.
+// offerCredit returns the link's credit, up to the number of deliveries that can be recorded in
+// advance (queue.MostOffered).
 func (l *outLink) offerCredit() int { return int(min(l.e.Credit(), queue.MostOffered)) }
 
 // proposeOffers records in the store which messages the consumer is about to get; see
@@ -42,8 +44,8 @@ func (l *outLink) proposeOffers(k *core) bool {
 	return awaits
 }
 
-// offerNewMessages adds offers for the batch's own new messages if consumers have credit for them,
-// which saves a commit.
+// offerNewMessages records the batch's own new messages as about to be delivered if consumers have
+// credit for them, which saves a commit.
 func (b *batch) offerNewMessages() {
 	for _, n := range b.nodes {
 		if n.q.Offers() {
@@ -69,8 +71,9 @@ func (k *core) retractAllOffers() {
 	}
 }
 
-// retractOffers withdraws the offers of messages that were never sent, once no consumer has credit
-// and no batch of the queue is pending. A new leader would mark them as redelivered.
+// retractOffers withdraws the offers (stored notices of an imminent delivery) of messages that were
+// never sent, once no consumer has credit and no batch of the queue is pending. A new leader would
+// mark them as redelivered.
 func (n *node) retractOffers(k *core) {
 	if !n.hasUnclaimedOffers || n.pendingBatches > 0 || k.closed {
 		return

@@ -30,7 +30,7 @@ func (l *outLink) holds() int { return max(l.unsettled, int(l.acks.enlisted)) }
 
 func (l *outLink) wantsMore() bool { return l.e.Credit() > 0 && !l.outputBlocked && !l.mustSettle() }
 
-// consumers finds out why the messages of a queue are not consumed.
+// consumers adds findings that explain why the messages of a queue are not consumed.
 func (j *judgement) consumers() {
 	k, q := j.k, j.n.q
 	ready, waited := q.Available(), time.Duration(0)

@@ -37,7 +37,7 @@ type judgement struct {
 	recent recentTraffic
 	least  problem.Severity
 	found  []problem.Finding
-	kept   bool // the latest finding was severe enough for found
+	kept   bool // the latest finding was severe enough to be included in the result
 }
 
 // judge returns the findings about a queue or topic whose severity is least or higher.
@@ -386,8 +386,8 @@ func (j *judgement) topic() {
 	}
 }
 
-// unsubscribes finds a durable subscription that misses messages because its client keeps deleting
-// it.
+// unsubscribes adds a finding for a durable subscription that misses messages because its client
+// keeps deleting it.
 func (j *judgement) unsubscribes() {
 	switch u := j.n.past.unsubscribed; {
 	case u == nil:

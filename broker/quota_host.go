@@ -42,7 +42,7 @@ var initialLimits = Limits{UserMemory: math.MaxInt64, Queues: 100_000}
 
 // Usage is how much of its [Limits] a broker uses.
 type Usage struct {
-	Memory, MemoryLimit int64 // bytes
+	Memory, MemoryLimit int64 // the bytes of memory in use, and their limit
 	Queues              int   // on-demand queues
 	Refusals            uint64
 }
@@ -118,7 +118,8 @@ func (k *core) checkMemory(a *quota.Account, n int64) *amqp.Error {
 	return k.checkMemoryWith(quota.ClientHeadroom, *a, n)
 }
 
-// checkMemoryWith is checkMemory for an account that has the given headroom.
+// checkMemoryWith returns why an account cannot have n more bytes, or nil, and counts a refusal. h
+// says how far the account may go into the memory reserved for small accounts.
 func (k *core) checkMemoryWith(h quota.Headroom, a quota.Account, n int64) *amqp.Error {
 	return k.countRefusal(a.User(), k.quotas.CheckMemory(h, a, n))
 }
@@ -174,7 +175,7 @@ func (c *conn) chargeLink(k *core, record *quota.Account, a *amqp.Attach, f *fil
 // A QuotaUsage is what one user or tenant uses of its quotas.
 type QuotaUsage struct {
 	Name         string // the user or tenant, as the log names it
-	Memory, Disk int64  // bytes
+	Memory, Disk int64  // bytes in use
 	Queues       int
 }
 

@@ -36,8 +36,8 @@ func (n *node) admitMove(k *core, target *node, m *queue.Message, space string) 
 	return target.admitFrom(k, n, m)
 }
 
-// admitFrom is admitMessage for a message that leaves the queue source, which is nil for a new
-// message.
+// admitFrom returns why the quotas of n cannot take m, or nil. m leaves the queue source, whose
+// share of a common quota it may reuse. source is nil for a new message.
 func (n *node) admitFrom(k *core, source *node, m *queue.Message) *amqp.Error {
 	if source == nil {
 		return n.admitMessage(k, m)

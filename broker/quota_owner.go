@@ -17,8 +17,8 @@ import (
 // users has created through a link. space is the prefix of the tenant's addresses.
 func tenantUser(space string) string { return queuelink.InTenant("the queues", space) }
 
-// tenantUserFor returns the tenantUser of a user's tenant if name is in that tenant's address
-// space, and otherwise "".
+// tenantUserFor returns the pseudo-user that is charged for a user's tenant if name is in that
+// tenant's address space, and otherwise "".
 func tenantUserFor(user, name string) string {
 	tenant := queuelink.TenantOf(user)
 	for i := 0; tenant != "" && i < min(len(name), maxSpaceLength); i++ {
@@ -50,7 +50,8 @@ func (n *node) tenantUserFor(k *core, name string) string {
 	return user
 }
 
-// lacksTenant reports whether n is an on-demand queue that adopt may still connect with a tenant.
+// lacksTenant reports whether n is a client-created queue whose creator is unknown, or that is not
+// yet attributed to any tenant.
 func (n *node) lacksTenant(k *core) bool {
 	k.classifyQueues()
 	d := n.onDemand
@@ -73,7 +74,8 @@ func (n *node) adopt(k *core, user string) {
 	}
 }
 
-// adoptFrom is adopt for a queue that gets a message from source.
+// adoptFrom attributes a client-created queue that has no tenant to the tenant of source, from
+// which it gets a message; see adopt.
 func (n *node) adoptFrom(k *core, source *node) {
 	if n.lacksTenant(k) {
 		n.adopt(k, source.tenantUserFor(k, n.q.Definition.Name))
@@ -146,7 +148,7 @@ const (
 	ownerHasUpdated      = 'u' // as ownerIsOperator, for a template's queue that the operator has updated
 )
 
-// ownerKeySize is the length of the result of ownerKey.
+// ownerKeySize is the length of the result of ownerKey, which identifies a queue in stored records.
 const ownerKeySize = 8
 
 func ownerKey(q *queue.Queue) []byte {

@@ -76,7 +76,8 @@ func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 	return k.countRefusal(user, k.quotas.CheckQueue(name, user, t.limit()))
 }
 
-// meterForTemplate is startMetering for a queue of t whose creator is unknown.
+// meterForTemplate charges a queue of the template t, whose creator is unknown, to the quotas of a
+// pseudo-user for that template.
 func (n *node) meterForTemplate(k *core, t *Template) {
 	n.meter(k, fmt.Sprintf("the queues of template %q", t.Prefix), &onDemand{template: t, creatorUnknown: true})
 }
@@ -289,7 +290,8 @@ func (n *node) roomInMemory(k *core) int64 {
 	return c.Room(size)
 }
 
-// chargeFor is footprint, without disk space if the broker has no store.
+// chargeFor returns the memory and disk space that a message is charged in the queue, without disk
+// space if the broker has no store.
 func (n *node) chargeFor(k *core, m *queue.Message) quota.Usage {
 	if k.store == nil {
 		return quota.Usage{Memory: n.q.Footprint(m)}
@@ -322,7 +324,8 @@ func (n *node) copiesExceedQuota(k *core, m *queue.Message, earlier []*node) boo
 	return alone.Exceeds(quota.QueueHeadroom, n.onDemand.User(), n.chargeFor(k, m))
 }
 
-// updateCharges undoes precharge for a message that is refused after all.
+// updateCharges takes back the quota that subscriptions were charged in advance for a message that
+// is refused after all.
 func (k *core) updateCharges(subscriptions []*node) {
 	for _, s := range subscriptions {
 		s.updateCharge(k)

@@ -42,8 +42,8 @@ func checkName(d *queue.Definition) *amqp.Error {
 	return nil
 }
 
-// declareRecord creates a record. It fails if an earlier release has stored a user's queue under
-// its name.
+// declareRecord creates a record, an internal queue for the broker's own state. It fails if an
+// earlier release has stored a user's queue under its name.
 func (k *core) declareRecord(d queue.Definition) *amqp.Error {
 	if k.nodes[d.Name] != nil {
 		return errNotAllowed("the broker needs the name %q, which a queue has: move its messages and delete it", d.Name)
@@ -53,8 +53,8 @@ func (k *core) declareRecord(d queue.Definition) *amqp.Error {
 	return err
 }
 
-// appendToRecord adds a message to the store batch, for a record whose name no user's queue has. It
-// creates the record if necessary.
+// appendToRecord adds a message to the store batch, for a record (an internal queue) whose name no
+// user's queue has. It creates the record if necessary.
 func (k *core) appendToRecord(name string, content []byte) queue.Seq {
 	if k.records[name] == nil {
 		k.declareRecord(queue.Definition{Name: name, Durable: true})
@@ -67,8 +67,8 @@ func (k *core) appendToRecord(name string, content []byte) queue.Seq {
 	return seq
 }
 
-// readRecord calls f with each message of a record that has just been loaded, in no particular
-// order. A damaged one is empty.
+// readRecord calls f with each message of a record (an internal queue) that has just been loaded,
+// in no particular order. A damaged one is empty.
 func (k *core) readRecord(name string, f func(queue.Seq, []byte)) error {
 	n := k.records[name]
 	if n == nil {
@@ -88,7 +88,7 @@ func (k *core) readRecord(name string, f func(queue.Seq, []byte)) error {
 	return k.store.Read(n.q.ID, missing, f)
 }
 
-// deleteRecord deletes a record, if it exists.
+// deleteRecord deletes a record (an internal queue for the broker's own state), if it exists.
 func (k *core) deleteRecord(name string) {
 	if n := k.records[name]; n != nil {
 		k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return k.state.Delete(ops, n.q) })
@@ -96,8 +96,8 @@ func (k *core) deleteRecord(name string) {
 	}
 }
 
-// hasLedger reports whether entries are stored. An earlier release may have stored a user's queue
-// under the ledger's name.
+// hasLedger reports whether the broker stores its ledger, the state that is needed to resume links
+// after a restart. An earlier release may have stored a user's queue under the ledger's name.
 func (k *core) hasLedger() bool {
 	return k.store != nil && k.storeErr == nil && k.nodes[ledgerName] == nil
 }

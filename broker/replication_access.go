@@ -60,9 +60,9 @@ func (p *logPeer) authorize(n *node) *amqp.Error {
 	return errNotTheBridge(n, p.String()+", which its bridgeRouter and bridgeUser do not name")
 }
 
-// authorizeHandover returns an error if the peer, which has passed authorize, may not request the
-// handover of queues. If the source does not name its bridge, only the peer that is receiving its
-// events may. A broker without a router allows any peer.
+// authorizeHandover returns an error if the peer, which has passed authorize, may not request that
+// queues be handed over to their replicas. If the source does not name its bridge, only the peer
+// that is receiving its events may. A broker without a router allows any peer.
 func (p *logPeer) authorizeHandover(k *core, n *node) *amqp.Error {
 	if n.q.Definition.Access != (queue.Access{}) || k.opts.Router == "" {
 		return nil

@@ -14,7 +14,7 @@ type BridgeInfo struct {
 	Definition queue.Definition
 	BridgeStats
 	Copies    int  // replicas that have not been promoted
-	Promoting int  // replicas that wait for the source's handover
+	Promoting int  // replicas that wait for the source to hand over the live role
 	Syncing   bool // the bridge is fetching the contents of queues, or is about to
 }
 
@@ -25,7 +25,7 @@ type ReplicaState string
 const (
 	ReplicaFollowing   ReplicaState = "following"
 	ReplicaSyncing     ReplicaState = "syncing"     // the contents of its queue are still arriving
-	ReplicaPromoting   ReplicaState = "promoting"   // it waits for the source's handover
+	ReplicaPromoting   ReplicaState = "promoting"   // it waits for the source to hand over the live role
 	ReplicaInterrupted ReplicaState = "interrupted" // its bridge is not running
 	ReplicaStale       ReplicaState = "stale"       // its queue is no longer replicated to it
 	ReplicaOrphaned    ReplicaState = "orphaned"    // its queue was deleted, and it is empty
@@ -158,8 +158,8 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 	return begun, err
 }
 
-// toPromote returns the nodes to promote: the family of n if n is a replica, or all its replicas if
-// n is a bridge.
+// toPromote returns the nodes to promote: n and the queues that move between sites with it if n is
+// a replica, or all its replicas if n is a bridge.
 func (n *node) toPromote(k *core, force bool) (copies []*node, err error) {
 	name := n.q.Definition.Name
 	switch root := n.root(k); {
@@ -192,14 +192,15 @@ func (n *node) checkPromotion(k *core) error {
 	return nil
 }
 
-// claim marks the replica n as waiting for a handover, and adds that handover to the next request
-// of its bridge, feed.
+// claim marks the replica n as waiting for its source to hand over the live role, and adds that
+// handover to the next request of its bridge, feed.
 func (n *node) claim(k *core, feed *bridge) {
 	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.Claim(ops, true) })
 	feed.nextRequest.addHandover(n.q.Definition.Name, n.q.Next())
 }
 
-// maxCameRanges bounds [queue.Definition.Came] of a promoted replica.
+// maxCameRanges bounds the ranges of sequence numbers that a promoted replica remembers as
+// received; see [queue.Definition.Came].
 const maxCameRanges = 256
 
 // promote makes a replica live at once. The source is notified when it can be reached. hasAll means

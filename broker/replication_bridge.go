@@ -18,7 +18,7 @@ type bridge struct {
 	n        *node
 	follower replica.Follower
 
-	s       *session   // nil while the bridge has no links
+	s       *session   // the session of the bridge's links; nil while the bridge has no links
 	in      *amqp.Link // receives events
 	out     *amqp.Link // sends requests
 	retryAt int64      // core.elapsed of the next attempt to attach

@@ -15,7 +15,7 @@ import (
 // the promoted site also promotes any member whose replica it creates only later.
 
 // parentOf returns the node with which a replicated queue moves: the topic of a subscription, or
-// the anchor of a template. It returns nil if there is none.
+// the queue that represents a template. It returns nil if there is none.
 func (k *core) parentOf(d *queue.Definition) *node {
 	if d.Events != queue.AllEvents || (d.Waypoint && !d.Subscription.Declared) || isAnchor(d) {
 		return nil
@@ -41,7 +41,8 @@ func (n *node) root(k *core) *node {
 	return n
 }
 
-// children returns the nodes whose parent is n.
+// children returns the nodes that move between sites with n: a topic's subscriptions, or a
+// template's queues.
 func (n *node) children(k *core) (all []*node) {
 	isChild := func(c *node) bool { return k.parentOf(c.q.Definition) == n }
 	if n.topic != nil {
@@ -69,9 +70,9 @@ func (n *node) family(k *core) (all []*node) {
 	return append(all, n)
 }
 
-// followParent starts the promotion of the replica n if its family is already live at this site.
-// Like any other replica, n requests its handover once it and its descendants are complete.
-// Messages for n wait until then; see isArriving.
+// followParent starts the promotion of the replica n if the topic or template that it moves with is
+// already live at this site. Like any other replica, n requests its handover once it and its
+// descendants are complete. Messages for n wait until then; see isArriving.
 func (n *node) followParent(k *core) {
 	d, feed, state := n.q.Definition, k.bridgeOf(n.q), k.replicaState(n.q)
 	if d.Role != queue.Copy || n.storeFailed(k) {
@@ -136,8 +137,8 @@ func (n *node) blocksTemplate(k *core) bool {
 	return ok && !t.Unlisted && k.checkTemplateSite(t) == nil
 }
 
-// inherits reports whether a queue belongs to a family that is live here because it was promoted
-// from a bridge.
+// inherits reports whether a queue belongs to a topic or template that is live here because it was
+// promoted from a bridge.
 func (k *core) inherits(bridge string, d *queue.Definition) bool {
 	parent := k.parentOf(d)
 	if parent == nil || parent.q.Definition.Role != queue.Live {
@@ -156,9 +157,9 @@ func (f families) HasParent(d *queue.Definition) bool { return f.k.parentOf(d) !
 func (f families) Inherits(d *queue.Definition) bool  { return f.k.inherits(f.bridge, d) }
 func (f families) IsAnchor(d *queue.Definition) bool  { return isAnchor(d) }
 
-// Yields reports whether this site's anchor of a template gives way to the other site's, whose next
-// sequence number is theirs. The anchor that was promoted later wins or, failing that, the one
-// created first. A site without a replication log always yields.
+// Yields reports whether this site's anchor (the queue that represents a replicated template) gives
+// way to the other site's, whose next sequence number is theirs. The anchor that was promoted later
+// wins or, failing that, the one created first. A site without a replication log always yields.
 func (f families) Yields(ours *queue.Queue, theirs queue.Seq, origin string) bool {
 	logs := f.k.replication.logs
 	return len(logs) == 0 || cmp.Or(cmp.Compare(ours.Next()/queue.EpochLength, theirs/queue.EpochLength), cmp.Compare(theirs, ours.Next()),
@@ -197,8 +198,8 @@ func (g *replicationLog) serveHandovers(k *core) {
 	}
 }
 
-// checkJoin returns an error if the definition d would add n to a family that has left this site,
-// or is leaving it.
+// checkJoin returns an error if the definition d would add n to a replicated topic or template that
+// has left this site, or is leaving it.
 func (n *node) checkJoin(k *core, d *queue.Definition) error {
 	if parent := k.parentOf(d); parent != nil && k.parentOf(n.q.Definition) == nil && n.role == queue.Live &&
 		(parent.role == queue.Former || parent.handoverDeadline != 0) {
@@ -207,9 +208,9 @@ func (n *node) checkJoin(k *core, d *queue.Definition) error {
 	return nil
 }
 
-// startHandover starts to hand the queue and its family over to their replicas. The handover
-// completes once the deliveries in flight to and from its clients are settled, so that none of them
-// is duplicated.
+// startHandover starts to hand the queue and its dependent subscriptions or queues over to their
+// replicas. The handover completes once the deliveries in flight to and from its clients are
+// settled, so that none of them is duplicated.
 func (n *node) startHandover(k *core, requester string) {
 	if n.q.Definition.Role != queue.Live || n.handoverDeadline != 0 {
 		return
@@ -224,13 +225,13 @@ func (n *node) startHandover(k *core, requester string) {
 	}
 }
 
-// handoverTimeout is how many milliseconds clients have to settle their deliveries during a
-// handover.
+// handoverTimeout is how many milliseconds clients have to settle their deliveries while their
+// queue is handed over to its replica at another site.
 const handoverTimeout = 5000
 
-// tryCompleteHandovers completes the handovers once no deliveries are in flight, or their deadlines
-// have passed. They all complete together, because one queue may be the dead-letter queue of
-// another.
+// tryCompleteHandovers completes the handovers of queues to their replicas once no deliveries are
+// in flight, or their deadlines have passed. They all complete together, because one queue may be
+// the dead-letter queue of another.
 func (x *replication) tryCompleteHandovers(k *core) {
 	busy := func(n *node) bool {
 		inFlight := n.q.Stats().Acquired > 0 || n.pendingBatches > 0 || n.budget.Reserved() > 0 ||

@@ -44,8 +44,9 @@ func (r *bridgeRequest) merge(o *bridgeRequest) {
 	}
 }
 
-// addHandover adds the handover of a queue to the request. next, the replica's next sequence
-// number, lets the source ignore a late request for a queue that was promoted since.
+// addHandover makes the request ask the source to hand a queue over to its replica. next, the
+// replica's next sequence number, lets the source ignore a late request for a queue that was
+// promoted since.
 func (r *bridgeRequest) addHandover(name string, next queue.Seq) {
 	if r.Next == nil {
 		r.Next = map[string]queue.Seq{}
@@ -56,7 +57,8 @@ func (r *bridgeRequest) addHandover(name string, next queue.Seq) {
 	r.Next[name] = max(r.Next[name], next)
 }
 
-// dropHandovers removes the handovers of the queues for which obsolete is true.
+// dropHandovers removes the queues for which obsolete is true from those that the request asks the
+// source to hand over to their replicas.
 func (r *bridgeRequest) dropHandovers(obsolete func(name string) bool) {
 	r.Take = slices.DeleteFunc(r.Take, obsolete)
 	maps.DeleteFunc(r.Next, func(name string, _ queue.Seq) bool { return obsolete(name) })

@@ -36,7 +36,7 @@ func (x *replication) add(k *core, n *node) {
 	}
 }
 
-// remove undoes add, and detaches a bridge.
+// remove unregisters a node's replication log or bridge, and detaches a bridge.
 func (x *replication) remove(k *core, n *node) {
 	if i := slices.Index(x.logs, n); i >= 0 {
 		x.logs = slices.Delete(x.logs, i, i+1)
@@ -59,12 +59,12 @@ func (x *replication) remove(k *core, n *node) {
 type replicationLog struct {
 	n          *node
 	scans      []syncScan
-	loading    bool        // payloads are being read for the first scan
-	scanEvents []queue.Seq // events written by scans that the bridge has not settled
+	loading    bool        // payloads are being read for the queue that is being copied into the log
+	scanEvents []queue.Seq // events with copied queue contents that the bridge has not settled
 	lostScans  bool        // a restart has ended scans of which the bridge may not have heard, so its next request starts a sync
 	lingering  bool        // dispatch is delayed; see eventLinger
 
-	handovers bridgeRequest // requested handovers that wait for a scan; see serveHandovers
+	handovers bridgeRequest // requests to hand queues over to replicas, which wait until their contents are copied
 	requester string        // describes the peer that has requested the handovers, for the log
 }
 
@@ -294,8 +294,8 @@ const (
 	scanEventBytes = 64 << 10 // bytes of messages in one event
 )
 
-// recordScans stores whether the log has scans, because a restart ends them; see
-// [queue.Definition.Until].
+// recordScans stores whether queue contents are being copied into the log, because a restart ends
+// the copying; see [queue.Definition.Until].
 func (g *replicationLog) recordScans(k *core) {
 	switch has := len(g.scans) > 0 || g.lostScans; {
 	case has == g.hasScans() || g.n.q.Gone():
@@ -309,9 +309,9 @@ func (g *replicationLog) recordScans(k *core) {
 // hasScans reports whether contents are yet to be written to the log.
 func (g *replicationLog) hasScans() bool { return g.n.q.Definition.Until != 0 }
 
-// advanceScans prevents a deadlock after a forced promotion: b may wait for this site's scans to
-// end, while the other site's bridge waits for b. It lets the scans of all logs continue although
-// their earlier events are unsettled.
+// advanceScans prevents a deadlock after a forced promotion: b may wait for this site's scans
+// (copies of queue contents into a log) to end, while the other site's bridge waits for b. It lets
+// the scans of all logs continue although their earlier events are unsettled.
 func (b *bridge) advanceScans(k *core) {
 	for _, n := range k.replication.logs {
 		if b.stats.State == BridgeWaiting && len(n.log.scans) > 0 && b.hasForcedPromotion(k) {

@@ -24,20 +24,22 @@ type binding struct {
 	router     routerProcess
 	n          *node
 	consumes   bool
-	creates    bool      // the binding's link created n, which is deleted when the binding ends
-	exclusive  bool      // the consumer has owned message groups or has been the single active consumer
-	leaving    bool      // the client has detached, so only links with Binding.Leaving are accepted
-	recovered  bool      // the binding was restored from the ledger, and its router may still be reconnecting
-	handedOver queue.Seq // the last message of n that a handover restored; 0 once the binding has a link
+	creates    bool // the binding's link created n, which is deleted when the binding ends
+	exclusive  bool // the consumer has owned message groups or has been the single active consumer
+	leaving    bool // the client has detached, so only links with Binding.Leaving are accepted
+	recovered  bool // the binding was restored from the ledger, and its router may still be reconnecting
+	// handedOver is the last message of n that was restored from the previous broker; 0 once the
+	// binding has a link.
+	handedOver queue.Seq
 	entry      ledgerEntry
 
 	link    fencedLink    // the current broker link; nil while the binding is absent
-	account quota.Account // is charged for the binding while it is absent
+	account quota.Account // is charged for the binding while it has no link
 
 	// The following fields apply while the binding is in core.resume.waiting. The times are values
 	// of core.ticks, and 0 until the broker's own router has connected.
 	awaited    bool  // n delivers nothing until the consumer resumes; counted in n.awaited
-	awaitUntil int64 // the deadline to reattach and, after that, to claim messages; see expectsOutcomes
+	awaitUntil int64 // the deadline to reattach and, after that, to report received messages; see expectsOutcomes
 	keepUntil  int64
 }
 
@@ -71,17 +73,19 @@ func (e linkEnd) isLoss() bool { return e == pathLost || e == clientLost }
 // resumption is the part of core that lets routers resume their links.
 type resumption struct {
 	bindings     map[string]*binding
-	waiting      map[*binding]struct{} // the bindings that are absent or awaited
+	waiting      map[*binding]struct{} // the bindings that have lost their link, or for which a queue holds back deliveries
 	byRouter     map[routerAtNode]*routerConsumers
 	bursts       map[routerProcess]returnBurst
-	fences       map[string]attachFence // by router
+	fences       map[string]attachFence // the counts that reveal outdated attaches, by router id
 	senders      map[queuelink.LinkID]*senderRecord
 	lostSenders  senderList
 	endedSenders senderList                // the records of links that ended with their temporary nodes; see maxEndedSenders
 	lasting      map[string]lastingRecords // the records of ended forwarding links, by user; see keepLasting
 	parkedLosses map[*node]struct{}        // queues that may have parked messages of lost links
 	reaches      map[*node]*reach
-	promoted     map[*node]*binding // the queues in awaitClaims, each with a placeholder binding for its former consumers
+	// promoted holds the newly promoted queues that wait for the former site's consumers, each with
+	// a placeholder binding for them.
+	promoted map[*node]*binding
 }
 
 func (r *resumption) init() {
@@ -119,7 +123,8 @@ type bindingRequest struct {
 	absent  *binding // the binding whose earlier link has ended, or nil
 }
 
-// requestedBinding reads the binding of a broker link, and ends the link that this one replaces.
+// requestedBinding reads which client link (binding) a router's attach serves, and ends the link
+// that this one replaces.
 func (c *conn) requestedBinding(k *core, a *amqp.Attach) (r bindingRequest, refusal *amqp.Error) {
 	var ok bool
 	if _, forClient := c.brokerAddress(k, a); forClient {
@@ -143,7 +148,8 @@ func (c *conn) requestedBinding(k *core, a *amqp.Attach) (r bindingRequest, refu
 	return r, nil
 }
 
-// keptNode returns the node that the binding has kept alive, or nil.
+// keptNode returns the node that was kept alive while the client's link to this broker was lost, or
+// nil.
 func (r *bindingRequest) keptNode() *node {
 	if b := r.absent; b != nil && !b.n.q.Gone() {
 		return b.n
@@ -196,7 +202,7 @@ func (x *resumption) newBinding(id string, router routerProcess, n *node) *bindi
 }
 
 // keepsNode reports whether the end of the binding's link could delete its node, so that the
-// binding must keep the node alive while it is absent.
+// binding must keep the node alive while it waits for a replacement link.
 func (b *binding) keepsNode() bool {
 	lifetime := b.n.q.Definition.Lifetime
 	return b.creates || (lifetime != queue.Manual && lifetime != queue.WithLink)
@@ -228,7 +234,8 @@ func (b *binding) isWorthAwaiting(hasMessages bool) bool {
 	return b.consumes && (hasMessages || b.exclusive || (b.n.subscription != nil && b.n.isVolatile()))
 }
 
-// setAbsent counts the binding as absent from its node, or undoes that.
+// setAbsent records that the binding has lost its link and waits for a replacement, or undoes that.
+// While it waits, it counts in its node, is charged to its user and can time out.
 func (b *binding) setAbsent(k *core, absent bool) {
 	b.n.schedule(k)
 	if !absent {
@@ -250,7 +257,8 @@ func (b *binding) startTimers(k *core) {
 	b.awaitUntil, b.keepUntil = k.ticks+ticksIn(timing.ConsumerGrace), k.ticks+ticksIn(timing.NodeGrace)
 }
 
-// await holds back the deliveries of the binding's queue until stopAwaiting.
+// await holds back the deliveries of the binding's queue until stopAwaiting, so that a consumer
+// whose link was lost can resume.
 func (b *binding) await() {
 	if !b.awaited {
 		b.awaited = true
@@ -290,7 +298,7 @@ func (b *binding) setExclusive(k *core, exclusive bool) {
 	}
 }
 
-// end forgets an absent binding, and deletes a node that it has created.
+// end forgets a binding whose lost link was not replaced, and deletes a node that it has created.
 func (b *binding) end(k *core) {
 	b.stopAwaiting(k)
 	b.setAbsent(k, false)
@@ -324,8 +332,8 @@ func offerResumption(k *core, el *amqp.Link, reply *amqp.Attach, n *node) bool {
 
 // The rest of this file decides how long the broker waits for absent bindings (QUEUE 9.2, 9.6).
 
-// routerConnected starts the timers of the absent bindings once the broker's own router has
-// connected. They could not reattach earlier.
+// routerConnected starts the timers of the lost links that may be resumed, once the broker's own
+// router has connected. They could not reattach earlier.
 func (x *resumption) routerConnected(k *core) {
 	for b := range x.waiting {
 		if b.awaitUntil == 0 {
@@ -335,7 +343,8 @@ func (x *resumption) routerConnected(k *core) {
 	x.expireBindings(k) // some routers may be known to be gone
 }
 
-// isOverdue reports whether the binding's time to return, or to make its claims, is over.
+// isOverdue reports whether the binding's time to reattach, or to report the messages that its
+// client holds, is over.
 func (b *binding) isOverdue(k *core) bool {
 	if k.resume.isReturning(b.router) && k.ticks < b.awaitUntil+ticksIn(timing.MaxReconnectGrace-timing.ConsumerGrace) {
 		return false
@@ -348,7 +357,7 @@ func (b *binding) isOverdue(k *core) bool {
 	return !b.recovered
 }
 
-// expireBindings ends the waits whose time is over.
+// expireBindings ends the waits for lost links that their routers have not resumed in time.
 func (x *resumption) expireBindings(k *core) {
 	maps.DeleteFunc(x.bursts, func(_ routerProcess, b returnBurst) bool { return k.ticks >= b.endsAt })
 	maps.DeleteFunc(x.fences, func(_ string, f attachFence) bool { return k.ticks >= f.keepUntil })

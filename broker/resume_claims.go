@@ -17,25 +17,26 @@ import (
 // has already received. The broker assigns these messages to the consumer again without resending
 // their content.
 type consumerResumption struct {
-	binding  *binding // nil unless the attach names a binding
+	binding  *binding // lets the client's link outlive this link; nil unless the attach names a binding
 	resumes  bool     // the link can be resumed, so each delivery tag contains a queuelink.Mark
 	leaving  bool     // the client has detached, and the link only brings its last outcomes
 	follows  []string // the bindings whose links must end before this link gets messages
 	inLedger bool
 
-	expectsClaims bool             // the link gets no messages until its claims have arrived and are answered
-	claims        queuelink.Claims // the claims that have arrived and are not answered yet
+	expectsClaims bool             // the link gets no messages until those that its client already has are reassigned
+	claims        queuelink.Claims // the messages that the client already has, and that are yet to be reassigned to it
 	claimsAccount quota.Account
 
 	// outcomes counts the link's outcomes, and storedOutcomes those that are known to be stored.
 	// The router remembers each outcome until it is stored. The counts may wrap around.
 	outcomes, storedOutcomes uint32
-	claimedOutcomes          uint32 // the granted claims for messages that the client has already accepted or rejected
+	claimedOutcomes          uint32 // the reassigned messages that the client has already accepted or rejected
 	confirming               bool   // a store batch will raise storedOutcomes
 	changedCopy              bool   // an unconfirmed outcome is for a transient message that writeBehind has stored
 }
 
-// A pendingConfirmation raises l.storedOutcomes to outcomes once its batch is applied.
+// A pendingConfirmation records how many of a consumer's outcomes are stored, by raising
+// l.storedOutcomes to outcomes once its batch is applied.
 type pendingConfirmation struct {
 	l        *outLink
 	outcomes uint32
@@ -43,7 +44,8 @@ type pendingConfirmation struct {
 
 func (c pendingConfirmation) confirm() { c.l.storedOutcomes, c.l.confirming = c.outcomes, false }
 
-// resume applies the binding of a consumer's broker link, which has attached to its queue.
+// resume makes l, which has attached to its queue, the current link for the router's consumer that
+// r names. It restores the consumer's role as the single active consumer, if possible.
 func (l *outLink) resume(k *core, r *bindingRequest) {
 	r.Claims = r.Claims && r.resumes
 	l.resumes = r.resumes
@@ -67,8 +69,9 @@ func (l *outLink) resume(k *core, r *bindingRequest) {
 	}
 }
 
-// awaitsLedger reports whether the consumer's next message must wait until its binding or the
-// queue's reach is stored in the ledger. If so, it starts that write.
+// awaitsLedger reports whether the consumer's next message must wait until the state needed after a
+// crash is stored: the consumer's identity (binding), or the queue's upper bound on delivered
+// messages (reach). If so, it starts that write.
 func (l *outLink) awaitsLedger(k *core) bool {
 	seq := l.consumer.Beyond()
 	switch {
@@ -150,8 +153,9 @@ func (l *outLink) confirmDetach(k *core) {
 }
 
 // returnAsSuspect requeues the message of a lost link and marks it as suspect, which means possibly
-// delivered. No write is needed: after a restart or a failover, the message's stored offer or the
-// queue's reach marks it again. Another site gets the mark at the handover.
+// delivered. No write is needed: after a restart or a failover, the message's stored notice of
+// delivery, or the queue's stored bound on deliveries, marks it again. Another site gets the mark
+// at the handover.
 func (d *delivery) returnAsSuspect(k *core) {
 	n := d.l.n
 	k.work++
@@ -164,7 +168,7 @@ func (d *delivery) returnAsSuspect(k *core) {
 }
 
 // findClaimant returns the consumer link of the binding id, or an error if no such link is waiting
-// for claims.
+// for its router to report the messages that its client already has.
 func (x *resumption) findClaimant(id string) (*outLink, *amqp.Error) {
 	if b := x.bindings[id]; b != nil {
 		if l, _ := b.link.(*outLink); l != nil && l.expectsClaims && len(l.claims) == 0 {
@@ -174,8 +178,9 @@ func (x *resumption) findClaimant(id string) (*outLink, *amqp.Error) {
 	return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: "no consumer of this binding expects claims"}
 }
 
-// handleClaims parses the claims in a message that a router has sent, and passes them to the
-// consumer named by l.claimant. own means that payload may be retained without a copy.
+// handleClaims parses the claims (the messages that a resuming consumer already has) in a message
+// that a router has sent, and passes them to the consumer named by l.claimant. own means that
+// payload may be retained without a copy.
 func (l *inLink) handleClaims(k *core, id amqp.Serial, settled bool, payload []byte, own bool) {
 	claims, malformed := queuelink.ParseClaims(payload)
 	consumer, refusal := k.resume.findClaimant(l.claimant)
@@ -194,7 +199,8 @@ func (l *inLink) handleClaims(k *core, id amqp.Serial, settled bool, payload []b
 }
 
 // takeClaims applies the claims for message groups, which come first in claims, and saves the
-// claims for messages for answerClaim.
+// claims for messages for answerClaim. A claim names a group or message that the consumer had on
+// its lost link.
 func (l *outLink) takeClaims(k *core, claims queuelink.Claims) {
 	for range queue.MaxIdleGroups {
 		if len(claims) == 0 {

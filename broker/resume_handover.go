@@ -60,7 +60,7 @@ func (b *Broker) commitHandover(began time.Time) error {
 }
 
 // awaitPendingBatches waits until the store batches that were submitted are applied, for at most
-// diskTimeout. They may have messages of volatile nodes too.
+// diskTimeout. They may have messages of temporary nodes and non-durable subscriptions too.
 func (b *Broker) awaitPendingBatches() (complete bool) {
 	applied := make(chan struct{})
 	k := b.lock()
@@ -80,8 +80,8 @@ func (b *Broker) awaitPendingBatches() (complete bool) {
 	}
 }
 
-// DiscardVolatile undoes [Broker.StoreVolatile], so that a later leader does not restore messages
-// that have been consumed since.
+// DiscardVolatile deletes the in-memory messages that [Broker.StoreVolatile] has stored, so that a
+// later leader does not restore messages that have been consumed since.
 func (b *Broker) DiscardVolatile() error {
 	return b.execute(func(k *core) error {
 		k.turns.resumeJobs(k)
@@ -90,8 +90,9 @@ func (b *Broker) DiscardVolatile() error {
 	})
 }
 
-// storeVolatile proposes the record of the handover, and returns about its size in bytes, or 0 if
-// no node needs it.
+// storeVolatile proposes the record that passes the in-memory messages of temporary nodes and
+// non-durable subscriptions to the next broker, and returns about its size in bytes, or 0 if no
+// node needs it.
 func (x *resumption) storeVolatile(k *core) (size int) {
 	if !k.hasLedger() || k.diskFull || k.nodes[handoverName] != nil {
 		return 0
@@ -122,7 +123,8 @@ func (x *resumption) storeVolatile(k *core) (size int) {
 	return size
 }
 
-// volatileBindings yields the bindings that may return to a volatile node at the next broker.
+// volatileBindings yields the client links that may reattach to a temporary node or non-durable
+// subscription after a restart or a change of leader.
 func (x *resumption) volatileBindings() iter.Seq[*binding] {
 	return func(yield func(*binding) bool) {
 		for _, b := range x.bindings {
@@ -133,8 +135,8 @@ func (x *resumption) volatileBindings() iter.Seq[*binding] {
 	}
 }
 
-// declareHandover creates the record handoverName. In a cluster, its definition names the current
-// leader's epoch.
+// declareHandover creates the internal queue that passes in-memory messages to the next leader or
+// process. In a cluster, its definition names the current leader's epoch.
 func (k *core) declareHandover() {
 	d := queue.Definition{Name: handoverName, Durable: true}
 	if k.cluster != nil {
@@ -144,9 +146,9 @@ func (k *core) declareHandover() {
 	k.declareRecord(d)
 }
 
-// isStaleHandover reports whether the handover record is too old to restore, because clients may
-// since have been served without its messages. A leader of release 0.2.0 or earlier neither
-// restores nor deletes the record.
+// isStaleHandover reports whether the record of the previous broker's in-memory messages is too old
+// to restore, because clients may since have been served without its messages. A leader of release
+// 0.2.0 or earlier neither restores nor deletes the record.
 func (k *core) isStaleHandover(record *queue.Queue) bool {
 	if k.cluster != nil {
 		if previous, _ := k.cluster.Epochs(); record.Definition.Feed.Origin == strconv.FormatUint(previous, 10) {
@@ -157,13 +159,14 @@ func (k *core) isStaleHandover(record *queue.Queue) bool {
 }
 
 // handoverKey returns a digest of the node's name, which identifies the node in each message of the
-// handover record. The name itself can be much longer than a message.
+// record that passes in-memory messages to the next broker. The name itself can be much longer than
+// a message.
 func handoverKey(n *node) string {
 	sum := sha256.Sum256([]byte(n.q.Definition.Name))
 	return string(sum[:16])
 }
 
-// The flags of a message that is handed over.
+// The flags of a message that is stored for the next leader or process.
 const (
 	handedDurable = 1 << iota
 	handedReturned

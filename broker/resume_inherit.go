@@ -20,11 +20,12 @@ type clusterStore interface {
 	WasCommitted(result error) bool
 }
 
-// An inheritance carries the volatile nodes from a deposed leader's broker to the next broker in
-// the same process. It contains what a planned handover would have stored.
+// An inheritance carries the temporary nodes and non-durable subscriptions from a deposed leader's
+// broker to the next broker in the same process. It contains what a planned handover would have
+// stored.
 type inheritance struct {
 	entries  map[entryKind][][]byte     // ledger entries that supersede the stored ones
-	messages map[string][]placedMessage // by the name of their node
+	messages map[string][]placedMessage // the in-memory messages, by the name of their node
 }
 
 type placedMessage struct {
@@ -33,8 +34,8 @@ type placedMessage struct {
 }
 
 // bequeath passes a closed broker to its cluster store, so that the next epoch's broker can inherit
-// its volatile nodes, if it has any. Empty nodes count too, because their sender records prevent
-// duplicates.
+// its temporary nodes and non-durable subscriptions, if it has any. Empty nodes count too, because
+// their sender records prevent duplicates.
 func (b *Broker) bequeath() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -44,8 +45,8 @@ func (b *Broker) bequeath() {
 	}
 }
 
-// inherit extracts the volatile nodes' state from the broker that bequeath has left in this
-// process. It returns nil if there is none.
+// inherit extracts the temporary nodes and non-durable subscriptions from the closed broker of this
+// process's previous leadership. It returns nil if there is none.
 func inherit(s clusterStore) *inheritance {
 	closed, _ := s.Inherit().(*Broker)
 	if closed == nil {
@@ -79,7 +80,8 @@ func (left *inheritance) add(e *ledgerEntry) {
 	left.entries[e.kind] = append(left.entries[e.kind], e.value.appendEntry(nil))
 }
 
-// entriesOf returns the entries of a kind. left may be nil.
+// entriesOf returns the previous broker's link-resumption (ledger) entries of a kind. left may be
+// nil.
 func (left *inheritance) entriesOf(kind entryKind) [][]byte {
 	if left == nil {
 		return nil

@@ -127,8 +127,8 @@ func (n *node) markSuspect(k *core, limit queue.Seq) bool {
 	return true
 }
 
-// keepSuspects extends the queue's stored reach to last, so that the messages up to last are marked
-// as possibly delivered after a restart too.
+// keepSuspects extends the queue's stored bound on delivered sequence numbers to last, so that the
+// messages up to last are marked as possibly delivered after a restart too.
 func (n *node) keepSuspects(k *core, last queue.Seq) {
 	if r := k.resume.reachOf(k, n); r != nil {
 		r.allowed, r.proposed, r.suspects = max(r.allowed, last), max(r.proposed, last), max(r.suspects, last)

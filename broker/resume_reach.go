@@ -14,25 +14,26 @@ type reach struct {
 	n        *node
 	allowed  queue.Seq // the highest sequence number that consumers may get
 	proposed queue.Seq // the bound that is written to the ledger, which may not be committed yet
-	suspects queue.Seq // the highest sequence number that may be marked as suspect
+	suspects queue.Seq // the highest sequence number that may be marked as possibly delivered
 	entry    ledgerEntry
 
-	// step is the number of messages by which the reach advances through a backlog. It starts a
-	// little above the consumers' credit, and doubles while the consumers are fast.
+	// step is the number of messages by which the bound on delivered sequence numbers advances
+	// through a backlog. It starts a little above the consumers' credit, and doubles while the
+	// consumers are fast.
 	step       queue.Seq
-	extendedAt int64 // core.elapsed at the latest call of extendFrom
+	extendedAt int64 // core.elapsed when extendFrom last raised the bound
 }
 
 const (
-	reachMargin  = 64 // messages beyond the credit, so that consumers seldom wait for the disk
+	reachMargin  = 64 // messages covered beyond the credit, so that consumers seldom wait for the disk
 	maxReachStep = 1 << 14
-	// fastReachInterval is the time in milliseconds within which consumers must use up a step for
-	// the next one to be larger.
+	// fastReachInterval is the time in milliseconds within which consumers must use up an increase
+	// of the stored delivery bound for the next one to be larger.
 	fastReachInterval = 100
 )
 
-// reachOf returns the reach of a queue, which it creates if necessary. It returns nil if the queue
-// needs none.
+// reachOf returns a queue's stored bound on delivered sequence numbers, which it creates if
+// necessary. It returns nil if the queue needs none.
 func (x *resumption) reachOf(k *core, n *node) *reach {
 	if k.opts.Store != nil || !k.hasLedger() || !n.q.Definition.Durable || n.role != queue.Live {
 		return nil
@@ -46,8 +47,8 @@ func (x *resumption) reachOf(k *core, n *node) *reach {
 	return r
 }
 
-// extendFrom proposes a reach that covers seq and the next step. credit is that of the consumer
-// which needs the message.
+// extendFrom raises the stored bound on delivered sequence numbers to cover r.step messages from
+// seq. credit is that of the consumer which needs the message.
 func (r *reach) extendFrom(k *core, seq queue.Seq, credit int) {
 	if r.step > 0 && k.elapsed-r.extendedAt < fastReachInterval {
 		r.step = min(2*r.step, maxReachStep)
@@ -58,7 +59,8 @@ func (r *reach) extendFrom(k *core, seq queue.Seq, credit int) {
 	r.propose(k, min(seq+r.step-1, r.n.q.Last()))
 }
 
-// extendFor proposes a reach that covers the message seq, for which the consumer l waits.
+// extendFor raises the stored bound on delivered sequence numbers to cover the message seq, for
+// which the consumer l waits.
 func (r *reach) extendFor(k *core, l *outLink, seq queue.Seq) {
 	if seq > r.proposed {
 		r.extendFrom(k, seq, l.offerCredit())
@@ -69,14 +71,16 @@ func (r *reach) extendFor(k *core, l *outLink, seq queue.Seq) {
 	}
 }
 
-// noteDelivery extends the reach in advance while consumers work through a backlog. r may be nil.
+// noteDelivery raises the stored bound on delivered sequence numbers in advance while consumers
+// work through a backlog. r may be nil.
 func (r *reach) noteDelivery(k *core, seq queue.Seq) {
 	if r != nil && seq+max(r.step, reachMargin)/2 > r.proposed && r.proposed < r.n.q.Last() && r.allowed >= r.proposed {
 		r.extendFrom(k, r.proposed+1, 1)
 	}
 }
 
-// cover extends the reach to a message that a consumer already has. r may be nil.
+// cover raises the stored bound on delivered sequence numbers to a message that a consumer already
+// has. r may be nil.
 func (r *reach) cover(k *core, seq queue.Seq) {
 	if r != nil && seq > r.proposed {
 		r.propose(k, seq)
@@ -110,8 +114,8 @@ func (r *reach) propose(k *core, seq queue.Seq) {
 	k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { r.allowed = max(r.allowed, seq) })
 }
 
-// extendReaches covers the new messages of the store batch as far as consumers have credit for
-// them, which saves a commit.
+// extendReaches raises each queue's stored bound on delivered sequence numbers over the new
+// messages of the store batch as far as consumers have credit for them, which saves a commit.
 func (x *resumption) extendReaches(k *core) {
 	for _, n := range k.storeBatch.nodes {
 		r := x.reaches[n]
@@ -130,7 +134,7 @@ func (r *reach) appendEntry(b []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(r.n.q.ID)), uint64(r.proposed))
 }
 
-// forgetReach removes the reach of a deleted queue, if it has one.
+// forgetReach removes the stored delivery bound of a deleted queue, if it has one.
 func (x *resumption) forgetReach(k *core, n *node) {
 	if r := x.reaches[n]; r != nil {
 		k.ledger.remove(&r.entry)
@@ -138,8 +142,9 @@ func (x *resumption) forgetReach(k *core, n *node) {
 	}
 }
 
-// trimReaches lowers each reach to the queue's last suspect message, so that a restart after an
-// orderly stop marks no later message as redelivered. No consumer may be attached.
+// trimReaches lowers each queue's stored delivery bound to its last possibly delivered message, so
+// that a restart after an orderly stop marks no later message as redelivered. No consumer may be
+// attached.
 func (x *resumption) trimReaches(k *core) {
 	for _, r := range x.reaches {
 		r.proposed = min(r.proposed, r.suspects)

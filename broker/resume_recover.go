@@ -10,7 +10,8 @@ import (
 // This file stores bindings, and restores them and their temporary nodes in a new leader or a
 // restarted broker (QUEUE 9.6).
 
-// A storedBinding is the content of a binding's entry in the ledger, as JSON.
+// A storedBinding is the JSON that the broker stores about a client's link, so that its router can
+// resume the link after a restart or failover.
 type storedBinding struct {
 	ID         string
 	Generation uint64
@@ -81,13 +82,14 @@ func (k *core) recoverLedger(suspects map[queue.ID]bool, left *inheritance) erro
 	return nil
 }
 
-// hasOutlived reports whether a stored binding can never reattach: its client was connected to a
-// single broker's own router, which has restarted together with the broker.
+// hasOutlived reports whether a stored client link can never reattach: its client was connected to
+// a single broker's own router, which has restarted together with the broker.
 func (k *core) hasOutlived(s *storedBinding) bool {
 	return k.opts.Store == nil && s.Router == k.opts.Router
 }
 
-// recoverNode creates the volatile node of a binding again, without messages.
+// recoverNode creates the temporary node or non-durable subscription of a stored client link again,
+// without messages.
 func (k *core) recoverNode(s *storedBinding) {
 	if d := s.Definition; d != nil && !d.Durable && k.lookupConfigured(d.Name) == nil {
 		if n, e := k.declare(d); e == nil {
@@ -130,8 +132,9 @@ func (k *core) recoverReach(content []byte, suspects map[queue.ID]bool) {
 	}
 }
 
-// recoverHandover puts the messages of the handover record into the recreated volatile nodes, whose
-// number is created. It adds the queues with possibly delivered messages to suspects.
+// recoverHandover puts the in-memory messages that the previous broker has stored into the
+// recreated temporary nodes and non-durable subscriptions, whose number is created. It adds the
+// queues with possibly delivered messages to suspects.
 func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 	record := k.records[handoverName]
 	if record == nil || k.isStaleHandover(record.q) {
@@ -153,8 +156,8 @@ func (k *core) recoverHandover(suspects map[queue.ID]bool, created int) error {
 	})
 }
 
-// placeVolatile restores the message m to a recreated volatile node, under its former sequence
-// number. n may be nil.
+// placeVolatile restores the message m to a recreated temporary node or non-durable subscription,
+// under its former sequence number. n may be nil.
 func (k *core) placeVolatile(n *node, seq queue.Seq, m *queue.Message, suspects map[queue.ID]bool) {
 	if n != nil && n.isVolatile() && seq != 0 {
 		k.proposeOps(n, false, func(ops []queue.Op) []queue.Op { return n.q.Place(ops, seq, m) })

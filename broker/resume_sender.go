@@ -16,7 +16,7 @@ import (
 // outlives the link, so that the router can ask in an inquiry which messages it must resend.
 type senderRecord struct {
 	id       queuelink.LinkID
-	link     *inLink // nil once the link has ended
+	link     *inLink // the sender's link; nil once the link has ended
 	enqueued queuelink.Numbers
 	stored   queuelink.Numbers // the numbers of the enqueued messages that survive a restart
 	applied  queuelink.Numbers // in a cluster, if volatile is set: the numbers whose batches are applied; see inherit
@@ -45,7 +45,8 @@ func (x *resumption) newSenderRecord(k *core, id queuelink.LinkID) *senderRecord
 	return r
 }
 
-// startRecord creates the senderRecord of a link that can be resumed.
+// startRecord starts to record which messages a resumable link enqueues, so that none is duplicated
+// after its loss.
 func (l *inLink) startRecord(k *core, id queuelink.LinkID) {
 	l.record = k.resume.newSenderRecord(k, id)
 	l.record.link, l.record.volatile = l, l.n != nil && (l.n.topic != nil || l.n.isVolatile())
@@ -86,15 +87,16 @@ func (b *batch) noteApplied() {
 	}
 }
 
-// markAllStored records that a handover or writeBehind has stored the link's transient messages
-// too, so that its router does not resend them.
+// markAllStored records that a planned stop or a background write has stored the link's transient
+// messages too, so that its router does not resend them.
 func (r *senderRecord) markAllStored(k *core) {
 	r.stored = r.enqueued.Clone()
 	k.ledger.put(&r.entry)
 }
 
-// linkEnded forgets the record if the router has closed its link, and otherwise keeps it for an
-// inquiry. The link's parked messages are then dropped, because the router still has them.
+// linkEnded forgets the record if the router has closed its link, and otherwise keeps it so that
+// the router can ask which messages were enqueued. The link's messages that wait for space are then
+// dropped, because the router still has them.
 func (r *senderRecord) linkEnded(k *core) {
 	l := r.link
 	r.link = nil
@@ -125,7 +127,8 @@ func (r *senderRecord) linkEnded(k *core) {
 // numbers have many gaps.
 const maxEndedSenders = 4096
 
-// retain charges the record of a lost link to r.account, and keeps it for an inquiry.
+// retain charges the record of a lost link to r.account, and keeps it so that the router can ask
+// which messages were enqueued.
 func (r *senderRecord) retain(k *core) {
 	k.quotas.Charge(&r.account, int64(senderRecordSize+len(r.id.Binding)+r.enqueued.Size()+r.stored.Size()+r.applied.Size()))
 	if r.isLasting() {
@@ -175,8 +178,8 @@ func (r *senderRecord) forget(k *core) {
 	k.ledger.remove(&r.entry)
 }
 
-// expireSenders forgets the records that no router can ask for any more, and frees the parked
-// messages of lost links.
+// expireSenders forgets the records of enqueued message numbers that no router can ask for any
+// more, and frees the parked messages of lost links.
 func (x *resumption) expireSenders(k *core) {
 	x.lostSenders.expire(k)
 	x.endedSenders.expire(k)
@@ -200,7 +203,8 @@ func (r *senderRecord) appendEntry(b []byte) []byte {
 	return r.stored.Append(binary.AppendUvarint(appendSized(b, r.id.Binding), r.id.Serial))
 }
 
-// recoverSender restores the record of a link that an earlier process or leader has had.
+// recoverSender restores the record of the enqueued message numbers of a link that an earlier
+// process or leader has had.
 func (x *resumption) recoverSender(k *core, kind entryKind, content []byte) {
 	var account quota.Account
 	if kind == entryForwarded {

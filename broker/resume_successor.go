@@ -60,7 +60,8 @@ func (b *binding) joinRouter(k *core) {
 	}
 }
 
-// leaveRouter undoes joinRouter.
+// leaveRouter removes a consumer's binding from resumption.byRouter, the index of each router's
+// consumers at a node.
 func (b *binding) leaveRouter(k *core) {
 	key := routerAtNode{b.router.id, b.n}
 	if r := k.resume.byRouter[key]; r != nil {
@@ -127,16 +128,17 @@ func (l *outLink) awaitsPredecessor(k *core) bool {
 type attachFence struct {
 	process   uint64
 	abandoned uint64
-	keepUntil int64 // core.ticks at which the fence expires
+	keepUntil int64 // core.ticks at which this count expires
 }
 
 const (
-	fenceLifetime = 10 * time.Minute // far longer than a silent connection lasts
+	fenceLifetime = 10 * time.Minute // how long outdated attaches are recognized; far longer than a silent connection lasts
 	maxFences     = 10_000
 )
 
-// passFence raises the router's attachFence to asker.Abandoned. It reports false if the same
-// process has already stated a higher count, which means that this attach is outdated.
+// passFence raises the router's recorded count of abandoned attaches to asker.Abandoned. It reports
+// false if the same process has already stated a higher count, which means that this attach is
+// outdated.
 func (x *resumption) passFence(k *core, asker queuelink.Binding) bool {
 	fence, known := x.fences[asker.Router]
 	if asker.Binding == "" || asker.Process < fence.process {

@@ -105,7 +105,8 @@ func confirmedLeader(answers []*Status, members []raft.Server) (leader *Status) 
 }
 
 // hasApplied reports whether the store has all entries up to index. Raft counts an entry as applied
-// once it is queued for the store, and the store's mark does not move for every entry.
+// once it is queued for the store, and the store's recorded log position does not move for every
+// entry.
 func (m *Member) hasApplied(node *raft.Raft, index uint64) bool {
 	if node.AppliedIndex() < index {
 		return false

@@ -20,7 +20,7 @@ const (
 type catchUp struct {
 	mu      sync.Mutex
 	goal    uint64    // the index that the follower must have applied
-	latest  uint64    // the latest sample
+	latest  uint64    // the leader's commit index at the latest sample
 	sampled time.Time // when latest was sampled; zero = never
 }
 
@@ -47,7 +47,7 @@ func (c *catchUp) sample(committed, applied uint64, now time.Time) {
 	c.latest, c.sampled = committed, now
 }
 
-// reset forgets the samples, after contact with the leader was lost.
+// reset forgets the samples of the leader's commit index, after contact with the leader was lost.
 func (c *catchUp) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,7 +19,8 @@ type compactionTurn struct {
 	running bool
 }
 
-// take implements store.Options.CompactionTurn.
+// take requests permission to compact this member's store, and reports whether it is granted. end
+// gives the permission back. It implements store.Options.CompactionTurn.
 func (t *compactionTurn) take() (end func(), ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -37,8 +38,8 @@ func (t *compactionTurn) isClaimed() bool {
 	return t.claimed
 }
 
-// update applies the statuses of one poll. claimedBefore is the result of isClaimed from before
-// that poll.
+// update decides from the other members' statuses whether this member announces a compaction, and
+// whether it may start it. claimedBefore is the result of isClaimed from before that poll.
 func (t *compactionTurn) update(self string, claimedBefore bool, others []*Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -84,7 +84,7 @@ type mark struct {
 	Cluster string // random id of the cluster
 	Index   uint64 // index of the last entry that took effect
 	Term    uint64 // Raft term of the entry at Index
-	Epoch   uint64 // the current epoch; entries of any other are rejected
+	Epoch   uint64 // the current epoch (run of a leader's broker); entries of any other are rejected
 	Number  uint64 // sequence number of the last applied entry of Epoch
 }
 
@@ -96,8 +96,8 @@ func (m *mark) encode() []byte {
 	return append(b, m.Cluster...)
 }
 
-// parseMark decodes a stored mark. A nil b gives the zero mark. It fails if b is damaged or of a
-// newer version.
+// parseMark decodes a stored mark, the store's position in the Raft log. A nil b gives the zero
+// mark. It fails if b is damaged or of a newer version.
 func parseMark(b []byte) (m mark, err error) {
 	if b == nil {
 		return m, nil // the store was last used by a standalone broker

@@ -16,8 +16,8 @@ import (
 	"qdrouter/broker/store"
 )
 
-// errSuperseded is the result of an entry that belongs to an earlier epoch, or follows a lost
-// entry.
+// errSuperseded is the result of an entry that belongs to an earlier epoch (run of a leader's
+// broker), or follows a lost entry.
 var errSuperseded = errors.New("another member is the leader now")
 
 // An fsm is Raft's state machine: it applies committed entries to the member's store. Raft's FSM
@@ -40,17 +40,18 @@ type fsm struct {
 	unusable     atomic.Pointer[error] // why a copy of the store has failed its check
 	snapshotMu   sync.Mutex            // serializes changes of snapshot.json
 
-	store   atomic.Pointer[store.Store] // nil if it could never be opened
+	store   atomic.Pointer[store.Store] // the member's store; nil if it could never be opened
 	mark    mark
-	applied atomic.Pointer[mark] // the mark that the store has committed
-	// used is the latest mark of the last epoch that had operations. Until there is such an epoch,
-	// it is the mark that the store was opened with or that setMark has set.
+	applied atomic.Pointer[mark] // the Raft log position that the store has committed
+	// used is the latest log position (mark) of the last epoch (run of a leader's broker) that had
+	// operations. Until there is such an epoch, it is the mark that the store was opened with or
+	// that setMark has set.
 	used          atomic.Pointer[mark]
-	index         atomic.Uint64                 // a copy of applied.Index
+	index         atomic.Uint64                 // the index of the last entry that the store has committed; a copy of applied.Index
 	lastReceived  atomic.Uint64                 // the last entry that was passed to ApplyBatch
 	lastCompleted atomic.Uint64                 // the last entry of a batch that ApplyBatch has completed
-	id            atomic.Pointer[string]        // a copy of mark.Cluster, for other goroutines
-	digests       atomic.Pointer[[]storeDigest] // the last few digests, oldest first
+	id            atomic.Pointer[string]        // the cluster's id; a copy of mark.Cluster, for other goroutines
+	digests       atomic.Pointer[[]storeDigest] // the last few hashes of the store's contents, oldest first
 	applyErr      error                         // the first error in applying an entry; no later entry may be applied
 
 	// A batch that spans several entries is not kept in memory. It is read from the log when its
@@ -99,7 +100,7 @@ func (s *fsm) stopWaiting() {
 	}
 }
 
-// publishMark makes the mark visible to other goroutines.
+// publishMark makes s.mark, the store's position in the Raft log, visible to other goroutines.
 func (s *fsm) publishMark() {
 	at := s.mark
 	s.applied.Store(&at)
@@ -107,7 +108,8 @@ func (s *fsm) publishMark() {
 	s.noteUse(&at)
 }
 
-// noteUse sets s.used to at, unless the epoch of at has no operations.
+// noteUse records at as the log position of the latest broker operation, unless its epoch (run of a
+// leader's broker) has had no operations.
 func (s *fsm) noteUse(at *mark) {
 	if at.Number > 0 {
 		s.used.Store(at)
@@ -256,8 +258,8 @@ func (s *fsm) readParts(indexes []uint64) iter.Seq2[[]byte, error] {
 	}
 }
 
-// flush commits ops and the mark to the store, and waits for the result. It does nothing if the
-// mark has not moved.
+// flush commits ops and the current Raft log position to the store, and waits for the result. It
+// does nothing if the position has not moved.
 func (s *fsm) flush(ops [][]byte) error {
 	if s.mark == *s.applied.Load() {
 		return nil
@@ -271,8 +273,9 @@ func (s *fsm) flush(ops [][]byte) error {
 	})
 }
 
-// writeToStore commits encoded operations together with the current mark, and waits for the result.
-// It publishes the mark on success, and calls onQueuesChanged if the set of queues has changed.
+// writeToStore commits encoded operations together with the current Raft log position, and waits
+// for the result. It publishes the position on success, and calls onQueuesChanged if the set of
+// queues has changed.
 func (s *fsm) writeToStore(chunks iter.Seq2[[]byte, error]) error {
 	opened, done := s.store.Load(), make(chan error, 1)
 	declared := opened.Declared()
@@ -317,7 +320,7 @@ func (s *fsm) Restore(io.ReadCloser) error {
 // An fsmSnapshot is the position of the store in the log when Raft asked for a snapshot.
 type fsmSnapshot struct {
 	store       *store.Store
-	stored      uint64 // index of the store's mark
+	stored      uint64 // index of the last entry that the store has applied
 	index, term uint64 // override the position that Raft chose for the snapshot; 0 = no override
 }
 

@@ -92,8 +92,8 @@ func (m *Member) checkSuccessor(node *raft.Raft, id raft.ServerID) error {
 	return nil
 }
 
-// noteRefusedEpoch steps down if Raft has refused to open an epoch for too long, although this
-// member is the leader. err is the result of the latest attempt.
+// noteRefusedEpoch steps down if Raft has refused to open an epoch (a new run of the broker) for
+// too long, although this member is the leader. err is the result of the latest attempt.
 func (m *Member) noteRefusedEpoch(node *raft.Raft, err error) {
 	switch {
 	case !errors.Is(err, raft.ErrLeadershipTransferInProgress):

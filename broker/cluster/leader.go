@@ -12,9 +12,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// superviseLeadership runs an epoch whenever this member is the leader, and does the periodic Raft
-// upkeep. It returns the next offline operation, or false when the member is closing. The epoch has
-// ended by then.
+// superviseLeadership runs an epoch (one run of the broker) whenever this member is the leader, and
+// does the periodic Raft upkeep. It returns the next offline operation, or false when the member is
+// closing. The epoch has ended by then.
 func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) {
 	end := func() {}
 	defer func() { end() }()
@@ -62,8 +62,8 @@ func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) 
 	}
 }
 
-// startEpoch opens a new epoch and calls Options.Lead in a goroutine. The returned function ends
-// the epoch and waits for it.
+// startEpoch opens a new epoch (one run of the leader's broker) and calls Options.Lead in a
+// goroutine. The returned function ends the epoch and waits for it.
 func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 	ctx, cancel := context.WithCancel(m.ctx)
 	done := make(chan struct{})
@@ -127,8 +127,8 @@ func (m *Member) awaitEpochEnd(node *raft.Raft, done <-chan struct{}) {
 	}
 }
 
-// recheckLeadership makes superviseLeadership end the current epoch, and start a new one if this
-// member is still the leader.
+// recheckLeadership makes superviseLeadership end the current epoch (run of the broker), and start
+// a new one if this member is still the leader.
 func (m *Member) recheckLeadership() { signal(m.epochEnded) }
 
 // stepDownDamaged gives up leadership in the background if err is [store.ErrDamaged] and there are

@@ -190,7 +190,7 @@ func (m *Member) staysLeader(node *raft.Raft) bool {
 // default of Options.Watchdog, after which a member treats its disk as hung.
 const lateElectionLimit = 10 * time.Second
 
-// prepareStop is prepareTransfer for a member that stops in any case.
+// prepareStop calls Options.BeforeTransfer for a member that stops whatever the result.
 func (m *Member) prepareStop() {
 	finish, _ := m.prepareTransfer()
 	finish(false)

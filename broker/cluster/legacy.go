@@ -23,9 +23,10 @@ type legacy struct {
 	value       any    // the state passed to Term.Keep; nil while the epoch runs
 }
 
-// begin records the start of a new epoch, and returns the value kept from this process's last
-// epoch. previous is the position of the last committed operation. If it is in a later epoch than
-// the kept value, the value is outdated and begin returns nil.
+// begin records the start of a new epoch (run of the leader's broker), and returns the in-memory
+// state kept from this process's last epoch. previous is the position of the last committed
+// operation. If it is in a later epoch than the kept value, the value is outdated and begin returns
+// nil.
 func (l *legacy) begin(previous *mark, epoch, term uint64) (inherited any) {
 	l.dropIfBefore(previous)
 	l.mu.Lock()
@@ -35,7 +36,8 @@ func (l *legacy) begin(previous *mark, epoch, term uint64) (inherited any) {
 	return inherited
 }
 
-// end stores the value to keep from the epoch that has just ended. value may be nil.
+// end stores the broker's in-memory state from the epoch (run of the broker) that has just ended.
+// value may be nil.
 func (l *legacy) end(value any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -45,7 +47,8 @@ func (l *legacy) end(value any) {
 	}
 }
 
-// dropIfBefore forgets the legacy if a mark is in a later epoch, or of another cluster.
+// dropIfBefore discards the saved in-memory broker state if the log position at belongs to a later
+// epoch (run of a leader's broker), or to another cluster.
 func (l *legacy) dropIfBefore(at *mark) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,8 +107,8 @@ func (t *Term) Inherit() (value any) {
 	return value
 }
 
-// Epochs returns two epoch ids. previous is the last earlier epoch that committed an operation, or
-// 0 if there is none. current is the epoch of t.
+// Epochs returns the ids of two epochs, which are runs of a leader's broker. previous is the last
+// earlier epoch that committed an operation, or 0 if there is none. current is the epoch of t.
 func (t *Term) Epochs() (previous, current uint64) { return t.previous.Epoch, t.epoch }
 
 // An inDoubt is the error of operations that a later leader may still commit.

@@ -39,9 +39,9 @@ func (w *guardedLog) StoreLogs(list []*raft.Log) error {
 	return err
 }
 
-// append appends entries to the Raft log, after waiting for a slow store. It refuses a placeholder,
-// and fails the member if an entry has an unknown type or contradicts the store. On a full disk it
-// releases the log's reserve and retries once.
+// append appends entries to the Raft log, after waiting for a slow store. It refuses a placeholder
+// for an unreadable entry, and fails the member if an entry has an unknown type or contradicts the
+// store. On a full disk it releases the log's reserved disk space and retries once.
 func (w *guardedLog) append(list []*raft.Log) error {
 	size := 0
 	for _, l := range list {

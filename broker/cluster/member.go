@@ -70,8 +70,8 @@ type Options struct {
 	// write fails with that error.
 	Fault func() error
 
-	// SyncFault is Fault for each sync of the Raft log, and Clock replaces the machine's wall
-	// clock. Both are for tests, and may be nil.
+	// SyncFault is called before each sync of the Raft log, which fails with the error that it
+	// returns. Clock replaces the machine's wall clock. Both are for tests, and may be nil.
 	SyncFault func() error
 	Clock     func() time.Time
 
@@ -101,16 +101,16 @@ type Member struct {
 	commitTimes  latency.Meter // durations from Term.Apply to its result
 	logs         logReader
 	segments     atomic.Pointer[raftlog.Log] // the same log as logs, for writing; nil if it is not open
-	trimmer      *trimmer                    // runs while raft is set
-	syncer       *logSyncer                  // in use while raft is set
-	elections    *electionTimer              // runs while raft is set
-	transport    *raft.NetworkTransport      // set before raft is
-	raft         atomic.Pointer[raft.Raft]   // nil while Raft is not running
+	trimmer      *trimmer                    // deletes old log entries; runs while raft is set
+	syncer       *logSyncer                  // syncs the log to disk; in use while raft is set
+	elections    *electionTimer              // adapts the election timeouts; runs while raft is set
+	transport    *raft.NetworkTransport      // carries Raft's RPCs; set before raft is
+	raft         atomic.Pointer[raft.Raft]   // the Raft node; nil while Raft is not running
 	joining      atomic.Bool                 // the member has joined and has not caught up yet; see keyJoining
 	joinGoal     logPosition                 // the entry that a joining member must apply; owned by the main loop
 	bootstrapped atomic.Bool                 // this member bootstrapped the cluster
 
-	listed      atomic.Pointer[memberList]    // replaces opt.Members and opt.Size
+	listed      atomic.Pointer[memberList]    // the configured members; replaces opt.Members and opt.Size
 	lastServers atomic.Pointer[[]raft.Server] // Raft's configuration when Raft last stopped; nil = it has not run on this data
 
 	logWrite, storeWrite writeTimer    // the current write to the Raft log and to the store
@@ -130,7 +130,7 @@ type Member struct {
 	stopNet       context.CancelFunc
 	serving       sync.WaitGroup
 	transferring  atomic.Bool                   // a requested transfer of the leadership is in progress
-	successor     atomic.Pointer[raft.ServerID] // the target of the running handOver; nil = none is running
+	successor     atomic.Pointer[raft.ServerID] // the target of the running leadership transfer; nil = none is running
 	spread        atomic.Pointer[Spread]
 	chosenTerm    atomic.Uint64 // the Raft term in which an operator chose this member as the leader
 	termsEntered  atomic.Uint64 // number of Raft terms entered since the start; see Status.Elections

@@ -25,16 +25,16 @@ func (m *Member) As(user string) Operator { return Operator{m, user} }
 // [Operator.Transfer], [Member.IsChosen] stays false for the new leader.
 func (m *Member) Transfer(id string) error { return m.As("").transfer(id) }
 
-// Add is [Operator.Add] without a user.
+// Add adds a member to the cluster, like [Operator.Add], but names no user in the logs.
 func (m *Member) Add(id, address string) error { return m.As("").Add(id, address) }
 
-// Remove is [Operator.Remove] without a user.
+// Remove takes a member out of the cluster, like [Operator.Remove], but names no user in the logs.
 func (m *Member) Remove(id string) error { return m.As("").Remove(id) }
 
-// Stop is [Operator.Stop] without a user.
+// Stop takes a member out of service, like [Operator.Stop], but names no user in the logs.
 func (m *Member) Stop(id string) error { return m.As("").Stop(id) }
 
-// StopAll is [Operator.StopAll] without a user.
+// StopAll stops all members, like [Operator.StopAll], but names no user in the logs.
 func (m *Member) StopAll() error { return m.As("").StopAll() }
 
 // requester describes the origin of a request, for log lines. user may be "".
@@ -165,7 +165,8 @@ func (o Operator) StopAll() error {
 }
 
 // leaderStopWait is how much longer StopAll waits for a leader that has not answered in time,
-// before it stops the members itself. It covers a handover (QUEUE 9.6).
+// before it stops the members itself. It covers storing the leader's in-memory state for its
+// successor (QUEUE 9.6).
 const leaderStopWait = timing.Handover
 
 // awaitNoLeader waits until no member says that it is the leader, for at most leaderStopWait.

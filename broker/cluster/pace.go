@@ -37,7 +37,7 @@ type pacer struct {
 	syncTime, commitTime time.Duration // the latest measured durations of a sync and of a commit
 }
 
-// add records a change that has begun to wait.
+// add records a change that has begun to wait for the next Raft entry.
 func (p *pacer) add(c *change) {
 	if p.since.IsZero() {
 		p.since = c.added
@@ -60,7 +60,7 @@ func (p *pacer) due() time.Time {
 	return p.deadline
 }
 
-// take records that no change waits any more.
+// take records that all waiting changes have been taken for a Raft entry.
 func (p *pacer) take() { p.since, p.size, p.urgent = time.Time{}, 0, false }
 
 // proposed records that an entry was submitted to Raft, and sets the deadline for the next entry.

@@ -94,7 +94,8 @@ type refusal struct {
 
 func (r refusal) Error() string { return r.why }
 
-// callPeer is dialPeer for a single request: it closes the connection and returns the reply.
+// callPeer sends one request to another member on a new connection, closes the connection and
+// returns the reply.
 func (m *Member) callPeer(ctx context.Context, p Peer, h hello) (*reply, error) {
 	c, r, err := m.dialPeer(ctx, p, h)
 	if err == nil {

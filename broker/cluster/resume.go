@@ -69,7 +69,9 @@ type serviceMonitor struct {
 	resumed    time.Time
 }
 
-// check acts on the statuses of one poll.
+// check takes this member out of service if two consecutive polls of its peers show that it was
+// removed. It resumes the member if the removal proves false or, after a backoff, if its failure is
+// temporary.
 func (v *serviceMonitor) check(answers []*Status) {
 	self, failure := v.m.Status(), v.m.failure()
 	r, removed := findRemoval(&self, answers)

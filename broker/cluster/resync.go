@@ -30,9 +30,9 @@ func needsResync(err error) bool {
 	return false
 }
 
-// discardData is replaceData for a member that is told to discard its data. If the member has a
-// failure that needs a resync, that failure replaces reason and the old data is expendable. Raft
-// must not be running.
+// discardData quarantines the data of a member that is told to discard it, and opens an empty store
+// and log. If the member has a failure that needs a resync, that failure replaces reason and the
+// old data may be deleted to free space. Raft must not be running.
 func (m *Member) discardData(reason string) error {
 	if failed := m.failure(); needsResync(failed) {
 		return m.replaceData(failed.Error(), true)

@@ -47,5 +47,6 @@ func (m *Member) probeSlowDisks(others []*Status, before uint64) (last uint64) {
 	return self.Last
 }
 
-// ReportWilling sets [Status.Willing].
+// ReportWilling tells the other members, through [Status.Willing], whether this router would take
+// over from a slow leader.
 func (m *Member) ReportWilling(willing bool) { m.willing.Store(willing) }

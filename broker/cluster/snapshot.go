@@ -30,7 +30,7 @@ func (s snapshotStore) Create(v raft.SnapshotVersion, index, term uint64, c raft
 // A snapshotRecord is the content of snapshot.json.
 type snapshotRecord struct {
 	raft.SnapshotMeta
-	Stored uint64 // lower bound of the store's mark, which not every entry advances; 0 = unknown
+	Stored uint64 // lower bound of the store's log position, which not every entry advances; 0 = unknown
 }
 
 // snapshotChecksum is the key under which snapshot.json holds its checksum. It reuses a field that
@@ -158,7 +158,7 @@ func (emptyReader) Read([]byte) (int, error) { return 0, io.EOF }
 type snapshotSink struct {
 	owner  snapshotStore
 	meta   raft.SnapshotMeta
-	stored uint64   // index of the store's mark
+	stored uint64   // index of the last entry that the store has applied
 	file   *os.File // receives the leader's store; nil for a snapshot of this member's own
 }
 

@@ -132,13 +132,15 @@ const maxLogReserve = 16 << 20
 
 func (m *Member) logReservePath() string { return filepath.Join(m.opt.Dir, logReserveFile) }
 
-// releaseLogReserve deletes the reserve, and reports whether there was one.
+// releaseLogReserve deletes the file that reserves disk space for the Raft log, and reports whether
+// there was one.
 func (m *Member) releaseLogReserve() bool {
 	defer m.hasLogReserve.Store(false)
 	return os.Remove(m.logReservePath()) == nil
 }
 
-// restoreLogReserve creates the reserve if it is missing and the disk has space to spare.
+// restoreLogReserve creates the file that reserves disk space for the Raft log, if it is missing
+// and the disk has space to spare.
 func (m *Member) restoreLogReserve(disk store.Stats) {
 	if disk.Free < disk.Reserve/2 || m.hasLogReserve.Swap(true) {
 		return

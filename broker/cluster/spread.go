@@ -10,7 +10,8 @@ type Spread struct {
 	Claims bool `json:",omitempty"` // the router is handing over one of its clusters, or is about to
 }
 
-// ReportSpread sets [Status.Spread].
+// ReportSpread sets [Status.Spread], the report by which routers distribute the leaders of several
+// clusters among themselves.
 func (m *Member) ReportSpread(s Spread) { m.spread.Store(&s) }
 
 // IsChosen reports whether an operator has made this member the leader, and there has been no

@@ -28,9 +28,9 @@ type Status struct {
 	Stored          bool              // its store has queues
 	Logged          bool              // its Raft node is running
 	Founding        bool              // it has bootstrapped the cluster, and no leader has been elected yet
-	Founders        map[string]string `json:",omitempty"` // Life, by id, of the peers that were up when it bootstrapped
+	Founders        map[string]string `json:",omitempty"` // incarnation ids (Life), by member id, of the peers that were up when it bootstrapped
 
-	Leader    string `json:",omitempty"` // "" = it knows no leader
+	Leader    string `json:",omitempty"` // id of the leader; "" = it knows no leader
 	LeaderAt  string `json:",omitempty"` // address of the leader
 	Term      uint64
 	Committed uint64            // its commit index
@@ -66,9 +66,11 @@ type Status struct {
 	Deposed    int            `json:",omitempty"` // how often it has lately lost the leadership without handing it over
 	Slow       bool           `json:",omitempty"` // its disk is much slower than those of a majority
 	Willing    bool           `json:",omitempty"` // its router would take over from a slow leader; unlike Spread.Takes, also with only one cluster
-	Holds      uint64         `json:",omitempty"` // the epoch of which it may have messages in memory; see legacy
+	Holds      uint64         `json:",omitempty"` // the broker run (epoch) of which it may have messages in memory; see legacy
 
-	Spread *Spread `json:",omitempty"` // nil = its router has one cluster, or its release does not spread leaders
+	// Spread is the router's report for distributing the leaders of its clusters; nil = it has one
+	// cluster, or its release does not spread leaders.
+	Spread *Spread `json:",omitempty"`
 }
 
 // isUserData reports whether a queue with role r counts as stored data, rather than as the broker's

@@ -34,8 +34,8 @@ type Term struct {
 	onFailure    func() // called at the first error
 	number       uint64 // sequence number of the last entry that proposeLoop has submitted
 
-	previous        mark // where the last epoch with operations has ended
-	inherited, kept any  // the values of Inherit and Keep; owned by Options.Lead
+	previous        mark // the log position at which the last broker run (epoch) with operations ended
+	inherited, kept any  // in-memory broker state from the last run and for the next; owned by Options.Lead
 
 	wake     chan struct{} // signalled when a field under mu has changed
 	inFlight chan proposal
@@ -59,7 +59,7 @@ type change struct {
 
 // A proposal is an entry in flight, with the changes that it completes.
 type proposal struct {
-	entry   raft.ApplyFuture // nil if the changes have nothing to store
+	entry   raft.ApplyFuture // Raft's pending result; nil if the changes have nothing to store
 	changes []change
 	number  uint64 // sequence number of entry or, if entry is nil, of the previous entry
 	at      time.Time
@@ -321,8 +321,9 @@ func (t *Term) noteResult(p *proposal, committed bool) {
 // RequiredVersion returns the lowest protocol version that the cluster accepts.
 func (t *Term) RequiredVersion() int { return t.member.versionRange().MinVersion }
 
-// RequireVersion is [Member.RequireVersion]. It waits for neither the disk nor Raft, so the broker
-// may call it under its lock.
+// RequireVersion raises the lowest protocol version that the cluster accepts; see
+// [Member.RequireVersion]. It waits for neither the disk nor Raft, so the broker may call it under
+// its lock.
 func (t *Term) RequireVersion(version int, feature string) error {
 	return t.member.RequireVersion(version, feature)
 }

@@ -16,7 +16,7 @@ type raftConns struct {
 	accepted chan net.Conn
 
 	mu   sync.Mutex
-	open map[net.Conn]struct{} // incoming and outgoing
+	open map[net.Conn]struct{} // the open connections, incoming and outgoing
 }
 
 // A streamLayer implements raft.StreamLayer for one transport. Each restart of Raft gets a new one,

@@ -55,7 +55,7 @@ func (m *Member) checkMayVote() error {
 	return nil
 }
 
-// RequestVote implements raft.Transport.
+// RequestVote implements raft.Transport. It fails while this member must take no part in elections.
 func (t transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	if err := t.m.checkMayVote(); err != nil {
 		return err
@@ -63,7 +63,8 @@ func (t transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raf
 	return t.redialer.RequestVote(id, to, req, resp)
 }
 
-// RequestPreVote implements raft.WithPreVote.
+// RequestPreVote implements raft.WithPreVote. It fails while this member must take no part in
+// elections.
 func (t transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	if err := t.m.checkMayVote(); err != nil {
 		return err

@@ -38,15 +38,16 @@ func (q *Queue) SetAside(s Seq) {
 	}
 }
 
-// endAside undoes SetAside for message s, if it was set aside.
+// endAside stops counting message s as held by the broker instead of a consumer; see
+// [Queue.SetAside].
 func (q *Queue) endAside(s Seq) {
 	if q.extras != nil {
 		delete(q.extras.aside, s)
 	}
 }
 
-// CountAside returns the number of messages that were set aside, and are neither released nor
-// removed.
+// CountAside returns the number of messages that the broker holds instead of a consumer (see
+// [Queue.SetAside]), and that are neither released nor removed.
 func (q *Queue) CountAside() int {
 	if q.extras == nil {
 		return 0
@@ -93,7 +94,8 @@ func (q *Queue) Precedes(a, b Seq) bool {
 	return a < b
 }
 
-// isHeld reports whether the hold covers a message.
+// isHeld reports whether a message is withheld from consumers because it, or a message before it,
+// is being requeued.
 func (q *Queue) isHeld(s Seq, priority int) bool {
 	if q.heldFrom == 0 {
 		return false
@@ -111,5 +113,6 @@ func (q *Queue) levelOf(s Seq) int {
 	return q.Definition.level(4)
 }
 
-// Held reports whether a hold is in place; see [Queue.Hold].
+// Held reports whether messages are withheld from consumers while an earlier message is being
+// requeued; see [Queue.Hold].
 func (q *Queue) Held() bool { return q.heldFrom > 0 }

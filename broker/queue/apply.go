@@ -30,8 +30,8 @@ func (q *Queue) applySet(d *Definition) {
 	q.define(d)
 }
 
-// applyRedeliver sets the counts and annotations of a message, if it exists, and clears its offered
-// state. The annotations may include a [Delay].
+// applyRedeliver sets the counts and annotations of a message, if it exists, and clears the record
+// that it is about to be delivered. The annotations may include a [Delay].
 func (q *Queue) applyRedeliver(op *Op) {
 	b, i := q.index.find(op.Seq)
 	if b == nil {

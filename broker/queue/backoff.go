@@ -8,9 +8,9 @@ import (
 // Backoff says how long a message waits after a failed delivery. With the zero value it does not
 // wait.
 type Backoff struct {
-	Delay      uint32 // milliseconds after the first failure
+	Delay      uint32 // the delay after the first failure, in milliseconds
 	Multiplier uint32 `json:",omitzero"` // the whole part of [Definition.BackoffFactor]; 0 = 1
-	Max        uint32 `json:",omitzero"` // milliseconds; 0 = as much as this field can hold
+	Max        uint32 `json:",omitzero"` // the longest delay in milliseconds; 0 = as much as this field can hold
 }
 
 const million = 1e6

@@ -2,10 +2,12 @@ package queue
 
 // This file lets a consumer whose link was lost continue on a new link.
 
-// Beyond returns the message that the last Next has not acquired because of Reach, or 0.
+// Beyond returns the message that the last Next has not acquired because its sequence number is
+// above the limit [Consumer.Reach], or 0.
 func (c *Consumer) Beyond() Seq { return c.beyond }
 
-// AddSuspect raises [Message.Suspect] of a message, if the queue has it.
+// AddSuspect counts one more possible delivery of message s on a lost link (see [Message.Suspect]),
+// if the queue has the message.
 func (q *Queue) AddSuspect(s Seq) {
 	if b, i := q.index.find(s); b != nil {
 		b.entries[i].setSuspect(b.entries[i].suspect() + 1)
@@ -40,7 +42,7 @@ type Claim struct {
 	Seq      Seq
 	Arrived  int64  // distinguishes the message from another that has had the same sequence number
 	Group    uint64 // the hash of the message's group; see [Queue.GroupOf]
-	Suspect  uint8  // Message.Suspect at the time of the original delivery
+	Suspect  uint8  // the count of possible earlier deliveries (Message.Suspect) at the original delivery
 	Consumed bool   // the consumer has processed the message, and is about to remove it
 	Leaving  bool   // the consumer takes no further message, and needs neither the group nor the active role
 }
@@ -56,7 +58,8 @@ type rank struct {
 
 func (r rank) isFinal() bool { return r == rank{} }
 
-// yieldsTo reports whether a claim of the rank other replaces one of the rank r.
+// yieldsTo reports whether a resuming consumer of the rank other takes a message group, or the role
+// of active consumer, from a consumer of the rank r.
 func (r rank) yieldsTo(other rank) bool {
 	return !r.isFinal() && (r.seq < other.seq || (r.seq == other.seq && r.arrived < other.arrived))
 }
@@ -90,8 +93,9 @@ func (c *Consumer) Claim(claim Claim) (Message, bool) {
 	return q.acquire(b, i, s), true
 }
 
-// claimedGroup returns the group of a claimed message, which is entry i of b, or 0. A claim without
-// a group shows that the message had left its group, which the store does not record.
+// claimedGroup returns the group of entry i of b, a message that a resuming consumer claims to have
+// received, or 0. A claim without a group shows that the message had left its group, which the
+// store does not record.
 func (q *Queue) claimedGroup(b *block, i int, claim Claim) uint64 {
 	e := &b.entries[i]
 	if claim.Group == 0 && b.knownGroup(i) == 0 {
@@ -103,8 +107,8 @@ func (q *Queue) claimedGroup(b *block, i int, claim Claim) uint64 {
 	return b.knownGroup(i)
 }
 
-// contest gives c the active role, if the queue has one, and the group g, unless a claim of a
-// higher rank has them. g may be nil.
+// contest gives c the role of single active consumer, if the queue has one, and the message group
+// g, unless their present owner outranks r. g may be nil.
 func (c *Consumer) contest(g *group, r rank) {
 	q := c.queue
 	if q.Definition.SingleActiveConsumer {

@@ -15,7 +15,7 @@ type Consumer struct {
 	// message only if its signature has all the bits of one mask. They need [Queue.SetSigner].
 	Masks []uint64
 
-	Owner any // for the caller
+	Owner any // any value that the caller wants to associate with the consumer
 
 	// Relay marks a consumer that stays attached while the clients behind it come and go. It keeps
 	// a message group, or the role of the active consumer, only while it has unsettled messages.
@@ -27,19 +27,19 @@ type Consumer struct {
 
 	queue       *Queue
 	position    int                 // index in queue.consumers
-	cursors     *cursors            // nil for a consumer that never skips a message
+	cursors     *cursors            // its position in each priority; nil for a consumer that never skips a message
 	returnsRead uint64              // how far the consumer has read queue.returnLog
 	notHere     map[Seq]struct{}    // messages that it has returned as undeliverable-here
 	excluded    Seq                 // one message of notHere; while it is in the queue, the map need not be searched
 	pruned      int                 // size of notHere after dequeued messages were last pruned from it
 	groups      map[*group]struct{} // the message groups that it owns
-	roleRank    rank                // the rank of the consumer's claim, while it is the active consumer
+	roleRank    rank                // its precedence over resuming consumers, while it is the active consumer
 
 	watches   bool // the consumer is part of a Watcher
 	exhausted bool // the last Next found no message; see Exhausted
-	proposed  bool // the offer of the message awaited is already proposed; see Awaits
-	awaited   Seq  // the message that must be offered first; 0 = none
-	beyond    Seq  // the message that the last Next did not acquire because of Reach; 0 = none
+	proposed  bool // the operation that records the delivery of awaited is already proposed; see Awaits
+	awaited   Seq  // the message whose delivery must be stored before the consumer gets it; 0 = none
+	beyond    Seq  // the message that the last Next did not acquire because it is above Reach; 0 = none
 }
 
 // Attach adds a consumer to the queue.

@@ -51,7 +51,7 @@ type Sender struct {
 	unconfirmed   int   // revocations that the peer has not confirmed yet
 	lastChange    int64 // when it last got, used or lost credit
 	idle          bool  // it did not use its credit in time, and has sent nothing since
-	waiting       bool  // it is in Budget.waiting or Budget.idlers
+	waiting       bool  // it waits for credit, in Budget.waiting or Budget.idlers
 	position      int   // index in Budget.senders
 	attached      bool
 }

@@ -11,12 +11,12 @@ import (
 // messages before next, except those in revisit.
 type cursor struct {
 	next    Seq
-	revisit []visit // a min-heap by seq
+	revisit []visit // the passed messages that the consumer must see again, as a min-heap by seq
 	groups  int     // the number of visits in revisit that name a group
 }
 
-// maxGroupVisits bounds cursor.groups. Each visit to a group searches its whole range, so with more
-// visits a single pass over all messages is cheaper.
+// maxGroupVisits bounds the message groups that a cursor must search again. Each visit to a group
+// searches its whole range, so with more visits a single pass over all messages is cheaper.
 const maxGroupVisits = 128
 
 // cursors has a cursor for each priority.
@@ -78,7 +78,8 @@ func (c *Consumer) candidate(at *cursors) (s Seq, priority int, result searchRes
 	return s, priority, result
 }
 
-// firstUnseen is candidate for one priority, which has an available message.
+// firstUnseen returns the first available message of one priority that the cursors have not seen
+// and that c may want. The priority must have an available message.
 func (c *Consumer) firstUnseen(at *cursors, priority int) (s Seq, result searchResult) {
 	q := c.queue
 	if at == nil {
@@ -226,7 +227,8 @@ func (c *Consumer) catchUp() {
 	c.returnsRead = r.end()
 }
 
-// prioritiesOf returns a bitmap of the priorities that the messages of a visit may have.
+// prioritiesOf returns a bitmap of the priorities that the messages in a range to be revisited may
+// have.
 func (q *Queue) prioritiesOf(v visit) (set uint16) {
 	if v.group == 0 {
 		if b, i := q.index.find(v.seq); b != nil {

@@ -28,8 +28,8 @@ func (q *Queue) Wake(now int64, most int) int {
 	return q.wake(q.index.root, now, most)
 }
 
-// wake is Wake for one block. It makes nextWake exact again, since removing a message does not
-// update it.
+// wake ends the delay of up to most due messages in block b, and returns their number. It makes
+// nextWake exact again, since removing a message does not update it.
 func (q *Queue) wake(b *block, now int64, most int) (woken int) {
 	if b.nextWake > now {
 		return 0

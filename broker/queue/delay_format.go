@@ -6,7 +6,7 @@ import "encoding/binary"
 // as the first entry of the message's Annotations, which they all keep apart from the payload. A
 // queue takes that entry out, so consumers never see it.
 type Delay struct {
-	Due   int64  // Unix milliseconds; 0 = no delay
+	Due   int64  // when the delay ends, in Unix milliseconds; 0 = no delay
 	Group uint64 // the message group that waits for the message; 0 = none
 }
 

@@ -5,7 +5,7 @@ import "slices"
 // A duplicateWindow remembers the ids of the newest messages. A nil window remembers none.
 type duplicateWindow struct {
 	size  int
-	ids   []uint64       // a ring buffer once it is full
+	ids   []uint64       // the remembered message ids; a ring buffer once it is full
 	index map[uint64]int // index of each id in ids
 	next  int
 }

@@ -9,7 +9,7 @@ type extras struct {
 	formats            map[Seq]uint32 // the message-format of each message for which it is not 0
 	aside              map[Seq]bool   // acquired messages that no consumer holds; see Queue.SetAside
 
-	lastValues *lastValues // nil until a message needs it
+	lastValues *lastValues // the index of a last-value queue; nil until a message needs it
 	replaced   uint64      // the number of messages dequeued with the reason Replaced
 
 	sign    func(*Message) uint64 // computes a message's signature; see Queue.SetSigner

@@ -48,7 +48,8 @@ func (d *Definition) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// recordPrefix starts the names of the broker's own records, and of the anchors of templates.
+// recordPrefix starts the names of the broker's own records, and of the queues that represent
+// replicated templates.
 const recordPrefix = "$qd."
 
 // RecordVersion returns the version of the contents of one of the broker's records. It is

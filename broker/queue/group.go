@@ -14,10 +14,10 @@ const MaxIdleGroups = 10_000
 // it has an owner or members: messages that are unsettled or wait for redelivery.
 type group struct {
 	id        uint64
-	owner     *Consumer // nil = none
-	rank      rank      // the rank of the owner's claim
-	unsettled int       // members that the owner, or a previous one, has acquired
-	blocking  int       // members that wait for redelivery, which the later ones must not overtake
+	owner     *Consumer // the consumer that gets the group's messages; nil = none
+	rank      rank      // the owner's precedence over consumers that resume after a lost link
+	unsettled int       // messages that the owner, or a previous one, has acquired
+	blocking  int       // messages that wait for redelivery, which the later ones must not overtake
 	closedAt  Seq       // the owner's latest message if that has closed the group, or 0
 
 	firstSkipped, lastSkipped Seq // the range of messages that consumers have skipped since the group last opened; 0 = none
@@ -178,7 +178,8 @@ func (q *Queue) returnToGroup(e *entry, s Seq, refused bool) {
 	q.uncountMember(s, true, refused)
 }
 
-// unblockGroup undoes blockGroup for message s. q.groups must not be nil.
+// unblockGroup stops holding back a message group for its delayed message s. q.groups must not be
+// nil.
 func (q *Queue) unblockGroup(s Seq) { q.uncountMember(s, false, true) }
 
 // leaveGroup takes a message out of its group, if it is a member. q.groups must not be nil.
@@ -223,8 +224,8 @@ func (q *Queue) uncountMember(s Seq, settled, unblocked bool) {
 	}
 }
 
-// makeIdle keeps a group that has an owner and no members, and forgets the least recently used one
-// beyond MaxIdleGroups.
+// makeIdle keeps a group that has an owner and no unsettled or delayed messages, and forgets the
+// least recently used one beyond MaxIdleGroups.
 func (q *Queue) makeIdle(g *group) {
 	t := q.groups
 	t.addIdle(g)
@@ -242,7 +243,9 @@ func (q *Queue) reopen(g *group) {
 	}
 }
 
-// reopenToAll reopens and forgets a group without an owner, unless it has members.
+// reopenToAll shows the skipped messages of a group without an owner to all consumers again, and
+// forgets the group. It does neither while the group has messages that are unsettled or wait for
+// redelivery.
 func (q *Queue) reopenToAll(g *group) {
 	if g.hasMembers() {
 		return

@@ -17,7 +17,7 @@ type index struct {
 	root        *block
 	recent      *block // the leaf of the last insertion, which usually takes the next one too; may be nil
 	leaves      int32
-	labels      int32 // the number of labels in all leaves
+	labels      int32 // the number of labels (cached groups and selector signatures) in all leaves
 	compactFrom Seq   // where compactNextLeaf continues
 	pool        *blockPool
 }
@@ -42,8 +42,8 @@ const (
 	dequeuing                        // its Dequeue is proposed and not applied yet
 	durable                          // the message is durable
 	returned                         // a consumer has acquired the message before
-	offering                         // its Offer is proposed or applied
-	offered                          // its Offer is applied
+	offering                         // the Offer, which stores its imminent delivery, is proposed or applied
+	offered                          // the Offer, which stores its imminent delivery, is applied
 	delayed                          // it is not due yet
 
 	lacksShift    = 8  // the position of the bits for Message.Lacks
@@ -79,7 +79,7 @@ type block struct {
 	parent   *block
 	first    Seq                    // the lowest sequence number that the block covers
 	shift    uint8                  // a slot spans 1<<shift sequence numbers; 0 is a leaf
-	signed   uint32                 // extras.signers at the time of the signatures in labels
+	signed   uint32                 // the generation (extras.signers) of the selector signatures in labels
 	has      [priorities + 2]uint64 // bitmaps of the slots with available messages, by priority, with any message, and with delayed ones
 	soonest  int64                  // no available message in the block expires earlier
 	nextWake int64                  // no delayed message in the block needs waking earlier
@@ -89,10 +89,10 @@ type block struct {
 	// Only in a leaf. entries and payloads have one element for each bit that is set in allocated.
 	allocated uint64
 	entries   []entry
-	payloads  [][]byte // nil if no payload is in memory
+	payloads  [][]byte // the payload of each entry; nil if no payload is in memory
 	labels    []label  // the labels of the first entries; the other entries have the zero label
 	loaded    int      // number of payloads that are not nil
-	due       []int64  // one element for each bit that is set in has[delayedSet]
+	due       []int64  // due times, one for each bit that is set in has[delayedSet]
 }
 
 // slot returns the slot of b that leads to message s.
@@ -155,8 +155,8 @@ func (b *block) next(set int, from Seq) (Seq, bool) {
 	return 0, false
 }
 
-// sparedFor is how long searches may skip an expired suspect message that ExpiredUnlessSuspect has
-// passed over, in milliseconds.
+// sparedFor is how long searches may skip an expired, possibly delivered message that
+// ExpiredUnlessSuspect has passed over, in milliseconds.
 const sparedFor = 100
 
 // findExpired returns an available message that has expired. If there is none, it makes soonest
@@ -188,7 +188,8 @@ func (b *block) findExpired(now int64, sparesSuspects bool) (Seq, bool) {
 	return 0, false
 }
 
-// next is block.next for the whole index.
+// next returns the first message of a set whose sequence number is at least from, or false if there
+// is none; see block.next.
 func (x *index) next(set int, from Seq) (Seq, bool) {
 	if x.root == nil {
 		return 0, false

@@ -6,8 +6,8 @@ import "math/bits"
 // without reading it again. A leaf has labels only once one of its messages has a group, or was
 // skipped by a consumer with masks. The zero value says that nothing is known.
 type label struct {
-	group uint64 // the result of State.GroupOf; ignored once the entry has the flag noGroup
-	lacks uint64 // the complement of the signature; see [Queue.SetSigner]
+	group uint64 // the hash of the group-id; ignored once the entry has the flag noGroup
+	lacks uint64 // the complement of the payload's summary for selectors; see [Queue.SetSigner]
 }
 
 // SetSigner discards the signatures of the queue's messages, and sets the function that computes
@@ -18,7 +18,7 @@ func (q *Queue) SetSigner(sign func(*Message) uint64) {
 	q.extras.signers++
 }
 
-// label returns the label of a leaf's entry i.
+// label returns the cached group and selector signature of a leaf's entry i.
 func (b *block) label(i int) label {
 	if i < len(b.labels) {
 		return b.labels[i]
@@ -26,7 +26,8 @@ func (b *block) label(i int) label {
 	return label{}
 }
 
-// ensureLabel returns the label of a leaf's entry i for a change.
+// ensureLabel returns the cached group and selector signature of a leaf's entry i, allocated so
+// that the caller can change them.
 func (x *index) ensureLabel(b *block, i int) *label {
 	if cap(b.labels) <= i {
 		b.labels = append(make([]label, 0, cap(b.entries)), b.labels...)
@@ -62,8 +63,8 @@ func (q *Queue) readGroup(b *block, i int) uint64 {
 	return id
 }
 
-// sign gives a signature to message s, which is entry i of b and has its payload, unless it has a
-// valid one.
+// sign gives a signature (a summary of the payload for selectors) to message s, which is entry i of
+// b and has its payload, unless it has a valid one.
 func (q *Queue) sign(b *block, i int, s Seq) {
 	if b.signed != q.extras.signers {
 		b.signed = q.extras.signers

@@ -61,7 +61,7 @@ func (q *Queue) ValueOfNew(m *Message) Value {
 	return v
 }
 
-// values returns the queue's index, or nil if it has none.
+// values returns the queue's last-value index, or nil if it has none.
 func (q *Queue) values() *lastValues {
 	if q.extras == nil {
 		return nil
@@ -155,7 +155,7 @@ func (q *Queue) scanFrom(s Seq) {
 	}
 }
 
-// resetValues discards the index, and has it built again if it is needed.
+// resetValues discards the last-value index, and has it built again if it is needed.
 func (q *Queue) resetValues() {
 	if q.extras != nil {
 		q.extras.lastValues = nil

@@ -27,8 +27,8 @@ func (d Defaults) Check() error {
 
 // Limits are the limits of a queue as configured. nil means not set, whereas 0 turns a limit off.
 type Limits struct {
-	MaxCount, FlowStopCount, FlowResumeCount *int64 // messages
-	MaxSize, FlowStopSize, FlowResumeSize    *int64 // bytes
+	MaxCount, FlowStopCount, FlowResumeCount *int64 // the capacity and the flow control thresholds, in messages
+	MaxSize, FlowStopSize, FlowResumeSize    *int64 // the capacity and the flow control thresholds, in bytes
 }
 
 // Resolve writes the limits into d, whose Ring and LastValueKey must already be set. Limits that

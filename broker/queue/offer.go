@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// MostOffered bounds how many messages are examined for offers at once.
+// MostOffered bounds how many messages are examined at once for offers, which record in the store
+// that a message is about to be delivered.
 const MostOffered = 2048
 
 // Offers reports whether a consumer gets a message only after its [Offer] is applied. From then on,
@@ -16,7 +17,7 @@ func (q *Queue) Offers() bool {
 }
 
 // offer appends the Offer of message s to b and marks its entry e as offered, unless an offer was
-// already proposed.
+// already proposed. An Offer records in the store that the message is about to be delivered.
 func (q *Queue) offer(b []Op, e *entry, s Seq) []Op {
 	if e.state&offering != 0 {
 		return b
@@ -31,7 +32,8 @@ func (q *Queue) offer(b []Op, e *entry, s Seq) []Op {
 	return append(b, Op{Kind: Offer, Queue: q.ID, Seq: s, DeliveryCount: count, Suspect: e.suspect(), Annotations: q.annotationsOf(s)})
 }
 
-// pruneOffers forgets the offers that a consumer has acquired, or that were withdrawn.
+// pruneOffers removes from q.offers, the messages recorded as about to be delivered, those that a
+// consumer has acquired or that are no longer due for delivery.
 func (q *Queue) pruneOffers() {
 	q.offers = slices.DeleteFunc(q.offers, func(s Seq) bool {
 		b, i := q.index.find(s)
@@ -41,9 +43,10 @@ func (q *Queue) pruneOffers() {
 	q.offers = slices.Compact(q.offers)
 }
 
-// Unclaimed returns the messages that were offered and that no consumer has acquired, and forgets
-// them. It returns nil if the queue no longer uses offers. It omits suspect messages: they stay
-// marked in any case, and must remain available for a [Claim].
+// Unclaimed returns the messages that were offered (recorded as about to be delivered) and that no
+// consumer has acquired, and forgets them. It returns nil if the queue no longer uses offers. It
+// omits messages that may have been delivered earlier: they stay marked in any case, and must
+// remain available for a [Claim].
 func (q *Queue) Unclaimed() []Seq {
 	q.pruneOffers()
 	seqs := q.offers
@@ -78,8 +81,8 @@ func (q *Queue) OfferComing(b []Op, credit int) []Op {
 	return b
 }
 
-// Awaits reports whether the last Next found a message that must be offered first, and whether that
-// offer is already proposed.
+// Awaits reports whether the last Next found a message that must be offered (stored as about to be
+// delivered) first, and whether that offer is already proposed.
 func (c *Consumer) Awaits() (awaits, proposed bool) { return c.awaited != 0, c.proposed }
 
 // Offer appends to b the offers of the next count messages that c may take, without advancing c. It

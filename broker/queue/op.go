@@ -71,8 +71,8 @@ type Message struct {
 	Suspect     uint8
 	Lacks       Fields // what the payload is known not to have; not stored
 	Format      uint32 // message-format of its transfer
-	Expires     int64  // Unix milliseconds; 0 = never
-	Arrived     int64  // Unix milliseconds
+	Expires     int64  // the expiry time in Unix milliseconds; 0 = never
+	Arrived     int64  // the arrival time in Unix milliseconds
 	Duplicate   uint64 // hash of the id for duplicate detection; 0 = none
 	Annotations []byte // encoded map of the message annotations that outcomes have added or changed, and of its [Delay]; nil = none
 
@@ -82,7 +82,8 @@ type Message struct {
 	Shared uint64
 }
 
-// MaxSuspect is the highest value of [Message.Suspect].
+// MaxSuspect is the value at which [Message.Suspect], the number of times that a message may have
+// been delivered on a lost link, stops increasing. Reaching it has no other effect.
 const MaxSuspect = 3
 
 // Counts returns what a store or a replica keeps of the counts in a Redeliver or Offer. The low 32
@@ -96,7 +97,8 @@ func (op *Op) Counts() uint64 {
 	return min(uint64(failed)+uint64(suspect), math.MaxUint32) | uint64(suspect)<<32
 }
 
-// SplitCounts reads the result of [Op.Counts].
+// SplitCounts splits the result of [Op.Counts] into the numbers of failed deliveries and of
+// possible deliveries on lost links.
 func SplitCounts(counts uint64) (failed uint32, suspect uint8) {
 	suspect = uint8(min(counts>>32, MaxSuspect, counts&math.MaxUint32))
 	return uint32(counts) - uint32(suspect), suspect
@@ -137,8 +139,8 @@ type Definition struct {
 	Claims bool `json:",omitempty"`
 
 	AckTimeout           uint32 `json:",omitzero" since:"4"` // milliseconds that a consumer may take for a message; 0 = no limit
-	MaxCount             int64  // messages; 0 = no limit
-	MaxSize              int64  // bytes; 0 = no limit
+	MaxCount             int64  // the most messages that the queue holds; 0 = no limit
+	MaxSize              int64  // the most bytes that the queue holds; 0 = no limit
 	Ring                 bool   // at its limit, the queue drops the oldest message instead of refusing the new one
 	Refusal              Refusal
 	ByOutcome            bool        // flow control stops senders by delaying outcomes instead of revoking credit
@@ -152,14 +154,14 @@ type Definition struct {
 	Priorities           int         // number of priority levels, 1..10
 	DeadLetterAddress    string
 	ExpiryAddress        string
-	MaxDeliveryAttempts  uint32 // 0 = no limit
-	BackoffMillionths    uint32 `json:",omitzero" since:"4"` // the fraction of [Definition.BackoffFactor]
+	MaxDeliveryAttempts  uint32 // failed deliveries after which a message is discarded; 0 = no limit
+	BackoffMillionths    uint32 `json:",omitzero" since:"4"` // the fractional part of the redelivery delay's multiplier, [Definition.BackoffFactor]
 	DuplicateWindow      int    // how many message ids are remembered; 0 = none
 
 	Topic        Topic        `json:",omitzero" since:"3"`
 	Subscription Subscription `json:",omitzero" since:"3"`
-	DefaultTTL   int64        `json:",omitzero" since:"3"` // milliseconds, for a message without an expiry time; 0 = none
-	MaxTTL       int64        `json:",omitzero" since:"3"` // milliseconds; 0 = no limit
+	DefaultTTL   int64        `json:",omitzero" since:"3"` // the TTL in milliseconds of a message without an expiry time; 0 = none
+	MaxTTL       int64        `json:",omitzero" since:"3"` // the longest TTL of a message, in milliseconds; 0 = no limit
 	LastValueKey string       `json:",omitzero" since:"4"` // the application property by whose value messages replace older ones
 	Backoff      Backoff      `json:",omitzero" since:"3"`
 	Forward      Forward      `json:",omitzero" since:"5"`
@@ -171,8 +173,8 @@ type Definition struct {
 	Role   Role   `json:",omitempty"`
 	Events Events `json:",omitempty"` // the changes that are replicated
 	Feed   Feed   `json:",omitzero"`
-	Bridge Bridge `json:",omitzero"`           // only for the role Bridging
-	Access Access `json:",omitzero" since:"2"` // only for the role Log
+	Bridge Bridge `json:",omitzero"`           // a replication bridge's settings; only for the role Bridging
+	Access Access `json:",omitzero" since:"2"` // which bridge may read the replication log; only for the role Log
 
 	// Missing and Until bound the sequence numbers [Missing, Until) that a sync has yet to bring
 	// from the source; both 0 = none. A replica that was promoted without a handover keeps in

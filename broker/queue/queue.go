@@ -35,28 +35,28 @@ type Queue struct {
 	pendingFlowOps int32
 	pendingSetOps  int32
 
-	extras      *extras             // nil until a message needs them
-	duplicates  *duplicateWindow    // nil if the queue has no duplicate window
+	extras      *extras             // rarely used state; nil until a message needs it
+	duplicates  *duplicateWindow    // recent message ids; nil if the queue has no duplicate window
 	proposedIDs map[uint64]struct{} // duplicate ids of proposed messages; nil without a duplicate window
 
 	consumers []*Consumer
 	active    *Consumer   // the single active consumer; nil = none yet
-	groups    *groupTable // nil until a message has a group
-	returnLog *returnLog  // nil until a consumer has cursors
+	groups    *groupTable // the message groups and their consumers; nil until a message has a group
+	returnLog *returnLog  // lists the messages that became available again; nil until a consumer has cursors
 	heldFrom  Seq         // the first message that Hold withholds; 0 = none
-	offers    []Seq       // offered messages that may not have been acquired; see Unclaimed
+	offers    []Seq       // messages stored as about to be delivered, and perhaps not acquired; see Unclaimed
 }
 
 // Stats is the depth of a queue and its counters. The counters start at 0 when the process starts,
 // except FlowStoppedCount, which is stored.
 type Stats struct {
-	Count, Size      int64 // messages, bytes
+	Count, Size      int64 // the queue's depth in messages and in bytes
 	Acquired         int64 // messages that consumers have acquired
 	Scheduled        int64 // messages that are delayed
 	Groups           int   // message groups that belong to a consumer
 	Enqueued         uint64
 	EnqueuedSize     uint64
-	Dequeued         [Moved + 1]uint64 // by reason
+	Dequeued         [Moved + 1]uint64 // the number of dequeued messages, by Reason
 	DequeuedSize     uint64
 	Acquires         uint64
 	Releases         uint64
@@ -105,7 +105,8 @@ func (q *Queue) Available() int64 { return max(0, q.count-q.stats.Acquired-q.sta
 // have a Dequeue that is not applied yet.
 func (q *Queue) Turnover() (inserted, leaving int64) { return q.inserted, q.leaving }
 
-// Unsettled returns how many of the acquired messages are neither leaving nor set aside.
+// Unsettled returns how many of the acquired messages are neither being dequeued nor held by the
+// broker itself.
 func (q *Queue) Unsettled() int64 { return q.stats.Acquired - q.settling - int64(q.CountAside()) }
 
 // OldestAvailable returns the arrival time of the first available message, if there is one.
@@ -135,7 +136,7 @@ func (q *Queue) Room() int64 {
 	return max(0, q.Definition.MaxCount-q.count)
 }
 
-// FreeBytes is [Queue.Room] for MaxSize.
+// FreeBytes returns how many more bytes MaxSize allows, by the same rules as [Queue.Room].
 func (q *Queue) FreeBytes() int64 {
 	if q.Definition.MaxSize == 0 || q.Definition.Ring || q.KeepsLastValues() {
 		return math.MaxInt64
@@ -161,7 +162,8 @@ const (
 // still referenced.
 func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) { return q.ProposeBeyond(b, m, false) }
 
-// ProposeBeyond is Propose. With overfill, a full queue refuses only a message that it would also
+// ProposeBeyond appends to b the operations that enqueue m, or returns why the queue does not take
+// it, like [Queue.Propose]. With overfill, a full queue refuses only a message that it would also
 // refuse when empty.
 func (q *Queue) ProposeBeyond(b []Op, m *Message, overfill bool) ([]Op, Verdict) {
 	d := q.Definition
@@ -316,8 +318,9 @@ func (q *Queue) Modify(b []Op, s Seq, failed bool, annotations []byte) (_ []Op, 
 	return q.ModifyAt(b, s, failed, annotations, 0)
 }
 
-// ModifyAt is Modify, but also delays a failed message by the queue's Backoff, counted from now in
-// Unix milliseconds. If now is 0, there is no delay.
+// ModifyAt appends the operation that updates a returned message's delivery count and annotations,
+// or reports that it has reached MaxDeliveryAttempts. It delays a failed message by the queue's
+// Backoff, counted from now in Unix milliseconds. If now is 0, there is no delay.
 func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int64) (_ []Op, exhausted bool) {
 	blk, i := q.index.find(s)
 	if blk == nil || q.gone || blk.entries[i].state&dequeuing != 0 {
@@ -385,7 +388,7 @@ func (q *Queue) Get(s Seq) (Message, bool) {
 	return q.messageAt(b, i, s), true
 }
 
-// GetWaiting is Get for a message that [Queue.Waiting] would yield.
+// GetWaiting returns a message that is available or delayed, and false for any other.
 func (q *Queue) GetWaiting(s Seq) (Message, bool) {
 	b, i := q.index.find(s)
 	if b == nil || b.entries[i].state&(enqueuing|acquired|dequeuing) != 0 {
@@ -411,7 +414,7 @@ func (q *Queue) Waiting(from Seq) iter.Seq2[Seq, Message] {
 // operations were applied. The caller may change the queue during the iteration.
 func (q *Queue) Transient() iter.Seq2[Seq, Message] { return q.TransientFrom(0) }
 
-// TransientFrom is [Queue.Transient], starting at from.
+// TransientFrom yields the messages that are not durable, starting at from; see [Queue.Transient].
 func (q *Queue) TransientFrom(from Seq) iter.Seq2[Seq, Message] {
 	return func(yield func(Seq, Message) bool) {
 		for s, ok := q.index.next(anyState, from); ok; s, ok = q.index.next(anyState, s+1) {
@@ -429,8 +432,9 @@ func (q *Queue) Expired(now int64) (Seq, bool) {
 	return q.findExpired(now, false)
 }
 
-// ExpiredUnlessSuspect is [Queue.Expired] for the messages whose [Message.Suspect] is 0. An expired
-// suspect message that it skips may be hidden from both methods for a tenth of a second.
+// ExpiredUnlessSuspect returns an expired message, like [Queue.Expired], but skips suspect
+// messages, which may have been delivered on a lost link. An expired suspect message that it skips
+// may be hidden from both methods for a tenth of a second.
 func (q *Queue) ExpiredUnlessSuspect(now int64) (Seq, bool) {
 	return q.findExpired(now, true)
 }

@@ -44,7 +44,7 @@ type Bridge struct {
 	OnGap     OnGap
 	Sync      bool   // also copy the messages that the queues already have when the bridge starts
 	Behind    Seq    // this queue's sequence number minus the log's
-	Run       uint32 // the run id of the last applied event; 0 = unknown
+	Run       uint32 // the id of the source process that wrote the last applied event; 0 = unknown
 }
 
 // Access names the bridge that may use a Log. With the zero value, any peer may.
@@ -67,7 +67,8 @@ const (
 // flight from its source then sort before the new ones.
 const promotionGap = 1 << 40
 
-// EpochLength is the number of sequence numbers in one epoch.
+// EpochLength is the number of sequence numbers in one epoch, the span between two promotions of a
+// replicated queue.
 const EpochLength Seq = promotionGap
 
 // Epoch returns a number that each promotion raises. Of two copies of a queue, the one that was
@@ -152,9 +153,9 @@ func (q *Queue) SetRole(b []Op, r Role) []Op {
 	return b
 }
 
-// RecordSuspects appends the operations that record which messages a consumer may have had: the
-// suspect and the acquired ones. No other Redeliver may be pending, because these operations would
-// undo it.
+// RecordSuspects appends the operations that record which messages a consumer may have had: those
+// possibly delivered on a lost link, and the acquired ones. No other Redeliver may be pending,
+// because these operations would undo it.
 func (q *Queue) RecordSuspects(b []Op) []Op {
 	for s, ok := q.From(0); ok; s, ok = q.From(s + 1) {
 		blk, i := q.index.find(s)
@@ -171,7 +172,8 @@ func (q *Queue) RecordSuspects(b []Op) []Op {
 	return b
 }
 
-// Claim sets [Definition.Claims] and, if that is a change, appends the operations that record it.
+// Claim sets [Definition.Claims], which says that a replica has asked to take over from its source,
+// and, if that is a change, appends the operations that record it.
 func (q *Queue) Claim(b []Op, claims bool) []Op {
 	if d := *q.Definition; d.Claims != claims {
 		d.Claims = claims

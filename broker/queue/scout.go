@@ -6,7 +6,8 @@ import "slices"
 // So each can start where the furthest of them, their scout, has stopped, and a message is skipped
 // once for all of them.
 
-// maxCopiedVisits bounds the cost of taking over a scout's cursors.
+// maxCopiedVisits bounds the cost of copying the position of another consumer with the same
+// selector.
 const maxCopiedVisits = 128
 
 // Follow moves c to the position of scout, if that is further and passes no message that c may
@@ -38,8 +39,8 @@ func (c *Consumer) Follow(scout *Consumer) *Consumer {
 	return c
 }
 
-// progress returns a measure of how far the cursors are, and the number of their visits. at may be
-// nil.
+// progress returns a measure of how far the cursors are, and the number of the messages and ranges
+// that they must see again. at may be nil.
 func (at *cursors) progress() (sum Seq, visits int) {
 	for p := 0; at != nil && p < len(at); p++ {
 		sum, visits = sum+at[p].next, visits+len(at[p].revisit)

@@ -43,7 +43,7 @@ type State struct {
 	cached   int64 // bytes of stored payloads that are cached in memory
 	pool     blockPool
 	matchArg Message  // the argument of Consumer.Match, reused to avoid an allocation
-	sorted   []*Queue // by name; nil if it has to be rebuilt
+	sorted   []*Queue // the queues, sorted by name; nil if it has to be rebuilt
 }
 
 // Refresh resets the count of messages that consumers have skipped.

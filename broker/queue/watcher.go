@@ -61,8 +61,10 @@ func (w *Watcher) Next(needsPayload bool) (m Message, owner *Consumer, ok bool) 
 	return Message{}, nil, false
 }
 
-// Exhausted is [Consumer.Exhausted] for the watcher.
+// Exhausted reports whether the watcher's last search found no new message; see
+// [Consumer.Exhausted].
 func (w *Watcher) Exhausted() bool { return w.c.exhausted }
 
-// Missing is [Consumer.Missing] for the watcher.
+// Missing lists the next messages whose payloads must be read from the store before the watcher can
+// continue; see [Consumer.Missing].
 func (w *Watcher) Missing(b []Seq, most int) []Seq { return w.c.Missing(b, most) }

@@ -85,7 +85,7 @@ type record struct {
 	definition  *queue.Definition
 	seq, to     queue.Seq // kindDequeue: the first and last message; kindDefine: seq is the next message; kindContents: the range
 	reason      queue.Reason
-	counts      uint64 // see [queue.Op.Counts]
+	counts      uint64 // the message's packed delivery counts; see [queue.Op.Counts]
 	annotations []byte
 	first, end  int // its range in Batch.messages
 }

@@ -44,7 +44,7 @@ type Event struct {
 	Run    uint32    // distinguishes it from an event with the same Seq before the source was restored; 0 = unknown
 	More   bool      // the next event is part of the same batch
 
-	Records []byte // from [Recorder.Take]
+	Records []byte // the encoded changes, from [Recorder.Take]
 }
 
 // Append appends the encoded event to b.

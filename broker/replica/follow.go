@@ -26,7 +26,8 @@ type Follower struct {
 	// Touch is called for each queue that the operations affect.
 	Touch func(*queue.Queue)
 
-	// Needs reports that a queue needs a sync, and the source has not announced one.
+	// Needs reports that a queue needs a sync (a copy of its contents from the source), and the
+	// source has not announced one.
 	Needs bool
 	// Lacks reports that the bridge must ask the source for its definitions. Either messages have
 	// arrived for an unknown queue, or a replica has finished its sync and its queue may have been
@@ -52,14 +53,15 @@ type Families interface {
 	HasParent(*queue.Definition) bool
 	Inherits(*queue.Definition) bool
 	IsAnchor(*queue.Definition) bool
-	// Yields reports whether ours, this site's anchor, should become a replica when another site
-	// has created the same anchor. theirs is the next sequence number of the other site's anchor,
-	// and origin is the id of that site's replication log.
+	// Yields reports whether ours, this site's anchor (the queue that represents a replicated
+	// template), should become a replica when another site has created the same anchor. theirs is
+	// the next sequence number of the other site's anchor, and origin is the id of that site's
+	// replication log.
 	Yields(ours *queue.Queue, theirs queue.Seq, origin string) bool
 }
 
-// isRival reports whether q is an anchor that is live at both sites, because both have the template
-// in their configuration.
+// isRival reports whether q represents a replicated template and is live at both sites, because
+// both have the template in their configuration.
 func (f *Follower) isRival(q *queue.Queue) bool {
 	d := q.Definition
 	return f.Families != nil && f.Families.IsAnchor(d) && d.Role == queue.Live && d.Feed.Bridge != f.bridgeName()
@@ -533,8 +535,8 @@ func (f *Follower) missingRange(r *record, from queue.Seq) (queue.Seq, queue.Seq
 	return from, r.seq
 }
 
-// ensureCounter creates the Counting queue for an enqueue-only queue. It recreates it if the
-// source's queue is a different one now.
+// ensureCounter creates the internal queue that counts the messages received for a queue that
+// replicates only enqueues. It recreates it if the source's queue is a different one now.
 func (f *Follower) ensureCounter(ops []queue.Op, r *record, feed queue.Feed) []queue.Op {
 	name := f.counterName(r.queue)
 	was := f.State.Queue(name)

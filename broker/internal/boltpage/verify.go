@@ -108,8 +108,8 @@ type verifier struct {
 	file  File
 	meta  Meta
 	visit Visitor
-	used  []bool      // by page id
-	next  []reference // the next level
+	used  []bool      // whether the check has already reached a page, by page id
+	next  []reference // the pages of the next tree level to check
 
 	window   []byte // the part of the file that was read last
 	windowAt int64
@@ -135,7 +135,7 @@ func (v *verifier) read(at, size int64) ([]byte, error) {
 	return v.window[at-v.windowAt:][:size], nil
 }
 
-// checkPage checks the node that starts at a page, and claims its pages.
+// checkPage checks the node that starts at a page, and marks its pages as used.
 func (v *verifier) checkPage(r reference) error {
 	if r.id < 2 || r.id >= v.meta.pages {
 		return errors.New("it is outside the file")

@@ -62,7 +62,8 @@ func (m *Meter) Recent() time.Duration {
 	return sorted[(n-1)/2]
 }
 
-// Quantile is [Histogram.Quantile] for all durations.
+// Quantile returns an upper bound of the quantile q (0 to 1) of all recorded durations; see
+// [Histogram.Quantile].
 func (m *Meter) Quantile(q float64) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()

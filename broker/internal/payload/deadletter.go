@@ -27,7 +27,7 @@ const (
 type DeadLetter struct {
 	From                *queue.Definition
 	Reason, Description string
-	Time                int64 // Unix milliseconds
+	Time                int64 // when the message was discarded, in Unix milliseconds
 	Attempts            int64
 }
 
@@ -56,8 +56,8 @@ func MarkDeadLetter(m *queue.Message, d DeadLetter) {
 	m.Annotations, m.Expires = nil, 0
 }
 
-// UnmarkDeadLetter is MarkDeadLetter for a message that must not grow. It removes the annotations
-// of an earlier move, which are now wrong.
+// UnmarkDeadLetter prepares a dead letter that must not grow, and so gets no annotations for its
+// origin and reason. It removes the annotations of an earlier move, which are now wrong.
 func UnmarkDeadLetter(m *queue.Message) {
 	s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
 	m.Payload = withoutAnnotations(m.Payload, &s, isDeadLetterAnnotation)

@@ -152,7 +152,7 @@ const maxNumberSize = 9
 
 // senderAnnotations is what the broker reads from the message annotations of a new message.
 type senderAnnotations struct {
-	due    int64 // Unix milliseconds; 0 = no delay
+	due    int64 // when the message may be delivered; Unix milliseconds; 0 = no delay
 	origin bool  // the annotations include DeadLetterQueue or forwardPath
 }
 
@@ -235,9 +235,10 @@ func expiryTime(field amqp.Raw) int64 {
 	return max(0, int64(t))
 }
 
-// ValueOf is the [queue.State.ValueOf] of brokers. Clients choose different encodings for one
-// value, so a string equals a symbol, and integers are equal whatever their types. The hash is
-// cryptographic, because a collision would lose a message.
+// ValueOf returns the hash of a payload's value for the key of a last-value queue; see
+// [queue.State.ValueOf]. Clients choose different encodings for one value, so a string equals a
+// symbol, and integers are equal whatever their types. The hash is cryptographic, because a
+// collision would lose a message.
 func ValueOf(payload []byte, d *queue.Definition) queue.Value {
 	s, err := amqp.WalkMessage(payload, amqp.DepthApplicationProperties, true)
 	if err != nil {

@@ -37,8 +37,8 @@ type Book struct {
 	limits         Limits
 	total          Usage
 	users          sums
-	tenants        sums                  // by queuelink.TenantOf
-	templates      map[templateShare]int // number of queues
+	tenants        sums                  // each tenant's usage, by queuelink.TenantOf
+	templates      map[templateShare]int // the number of queues of each template, for each tenant and in total
 	severalTenants bool                  // two tenants have had some usage at the same time
 
 	declared int64 // bytes of declared queues, not in total: all Shares, and each group's largest Backlog
@@ -115,7 +115,7 @@ func (b *Book) tenantOf(user string) (string, Usage) {
 // own. The zero value has no user yet.
 type Account struct {
 	user    string
-	charged int64 // never negative
+	charged int64 // bytes of memory in use; never negative
 }
 
 // NewAccount returns an empty account of a user; see queuelink.User. The user "" has no quota.
@@ -211,7 +211,7 @@ func (b *Book) CountInTemplate(prefix, user string, delta int) {
 	}
 }
 
-// ForgetTemplates undoes all calls of [Book.CountInTemplate].
+// ForgetTemplates resets the queue counts of all templates.
 func (b *Book) ForgetTemplates() { clear(b.templates) }
 
 // Verify returns an error for each sum in b that differs from recount, a new Book to which the

@@ -169,7 +169,7 @@ func (b *Book) FitsCommit(user string, n int64, mayMiss bool) bool {
 // A Template is the limit of a template on its queues. The zero value stands for no template.
 type Template struct {
 	Prefix    string
-	MaxQueues int  // 0 = no limit
+	MaxQueues int  // how many queues the template may create; 0 = no limit
 	Topics    bool // the template creates topics
 	CatchAll  bool // the template covers the names of all tenants
 }
@@ -230,7 +230,7 @@ func (b *Book) tenantShareOf(limit int) int {
 
 // A queueBound is one limit on a tenant's queues.
 type queueBound struct {
-	used, most int // most 0 = no limit
+	used, most int // the tenant's number of queues, and its limit; most 0 = no limit
 	shared     int // the limit for all tenants together
 	setting    string
 }

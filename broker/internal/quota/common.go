@@ -14,7 +14,7 @@ import (
 // which queues pause their senders to stay within maxMemory.
 type Common struct {
 	limit    int64
-	used     int64 // includes declared
+	used     int64 // bytes in use, including those of declared queues
 	declared int64
 	queues   int
 }
@@ -89,7 +89,7 @@ type backlogGroup struct{ topic, selector string }
 // A Backlog is the memory that one subscription shares with the others that have the same topic and
 // selector.
 type Backlog struct {
-	group *backlogSizes // nil if size is 0
+	group *backlogSizes // the backlogs with the same topic and selector; nil if size is 0
 	size  int64
 }
 

@@ -74,8 +74,8 @@ func (b *Book) CheckScarcity(n int64) *amqp.Error {
 	return refusal("three quarters of the broker's memory are in use (maxMemory: %d bytes)", b.limits.Memory)
 }
 
-// FitsDeadLetter is [Book.Fits] for a subscription's copy of a dead letter, which may exceed each
-// limit by deadLetterExcess.
+// FitsDeadLetter reports whether a subscription's copy of a dead letter fits the quotas, each of
+// which it may exceed by deadLetterExcess percent.
 func (b *Book) FitsDeadLetter(q *QueueAccount, m Usage) bool {
 	excess := b.Usable(q.User()) / 100 * deadLetterExcess
 	return b.fitsDisk(q.User(), m.Disk, -deadLetterExcess) && b.exceeded(QueueHeadroom, q.memory, m.Memory, -excess) == withinLimits

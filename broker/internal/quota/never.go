@@ -23,7 +23,8 @@ func MarkTooLarge(e *amqp.Error, tooLarge bool) *amqp.Error {
 	return &marked
 }
 
-// IsTooLarge reads the result of [MarkTooLarge].
+// IsTooLarge reports whether a refusal says that the message alone exceeds the limit; see
+// [MarkTooLarge].
 func IsTooLarge(e *amqp.Error) bool { return !queuelink.Lookup(e.Info, infoTooLarge).IsNull() }
 
 // Empty returns a book with the same limits and no usage.

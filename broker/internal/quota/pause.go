@@ -7,7 +7,7 @@ import "qdrouter/internal/queuelink"
 // quota is the "reserve". It holds the messages in flight, which are parked because their copies
 // would need several times the memory.
 const (
-	stopReserve   = 20 // percent of the memory that one user can have
+	stopReserve   = 20 // a subscription pauses its topic when less than this percentage of a quota is left
 	resumeReserve = 30
 )
 

@@ -43,7 +43,7 @@ type Log struct {
 
 	mu          sync.RWMutex // a writer of these fields also holds writing
 	segments    []*segment
-	first, last uint64 // both 0 if the log is empty
+	first, last uint64 // the indexes of the oldest and newest entry; both 0 if the log is empty
 }
 
 func (l *Log) tail() *segment {
@@ -192,8 +192,8 @@ func (l *Log) restartAt(index uint64) error {
 	return l.moveEnd(index, 0)
 }
 
-// moveEnd sets the range of entries that must exist, and invalidates the watermark. The caller
-// holds writing, syncing and headerMu.
+// moveEnd sets the range of entries that must exist, and invalidates the watermark, the file that
+// records the last synced entry. The caller holds writing, syncing and headerMu.
 func (l *Log) moveEnd(first, durable uint64) error {
 	err := l.setHeader(header{First: first, Durable: durable, Values: l.header.Values, Watermark: rand.Uint64() | 1})
 	l.id = l.header.Watermark

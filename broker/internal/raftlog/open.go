@@ -18,7 +18,7 @@ const (
 	SegmentDir = "log"
 )
 
-const watermarkFile = "confirmed" // in SegmentDir
+const watermarkFile = "confirmed" // the file in SegmentDir that records the last synced entry
 
 var (
 	// ErrDamaged means that an entry or header that was written is now missing or invalid.
@@ -158,7 +158,8 @@ func (l *Log) recover() error {
 	return tail.truncate(tail.size)
 }
 
-// openWatermark opens the watermark, and gives it an id if the log has none.
+// openWatermark opens the file that records the last synced entry, and gives it an id if the log
+// has none.
 func (l *Log) openWatermark() (err error) {
 	if l.watermark, err = diskio.OpenWatermark(filepath.Join(l.dir, watermarkFile)); err != nil {
 		return err

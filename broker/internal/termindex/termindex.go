@@ -21,7 +21,7 @@ const always Term = 0
 // An Attribute is the hash of an attribute's name.
 type Attribute uint64
 
-const offset, prime = 14695981039346656037, 1099511628211 // of FNV-1a
+const offset, prime = 14695981039346656037, 1099511628211 // the parameters of the FNV-1a hash
 
 // NewAttribute returns the attribute with a name.
 func NewAttribute[T string | []byte](name T) Attribute {

@@ -33,7 +33,7 @@ type word struct {
 	uses      int
 }
 
-// The wildcards. Their fields are not used.
+// oneWord and anyWords stand for the wildcards "*" and "#" in a pattern. Their fields are not used.
 var oneWord, anyWords = new(word), new(word)
 
 var anywhere = termindex.NewAttribute("word")
