@@ -23,7 +23,7 @@ type Guard interface {
 	Attach(*amqp.Attach) *amqp.Error // an error refuses the link
 	Detach(peers amqp.Role)          // a link that Attach admitted has ended; the role is the peer's
 
-	MaxMessageSize() uint64                        // bytes; 0 = no limit
+	MaxMessageSize() uint64                        // the size limit of the peer's messages, in bytes; 0 = no limit
 	Message(payload []byte, to string) *amqp.Error // to is the message's address on an anonymous link, and "" otherwise
 }
 
@@ -36,8 +36,8 @@ func (b *Broker) Serve(ctx context.Context, nc net.Conn, guard Guard) error {
 	return b.serve(ctx, nc, guard, false)
 }
 
-// Join is Serve for the connection to the hosting router. No policy applies to that connection, and
-// bridges use it to reach other sites.
+// Join serves the connection to the hosting router until it ends, like Serve. No policy applies to
+// that connection, and bridges use it to reach other sites.
 func (b *Broker) Join(ctx context.Context, nc net.Conn) error {
 	b.storeJournal()
 	return b.serve(ctx, nc, nil, true)
@@ -86,8 +86,8 @@ func (b *Broker) serve(ctx context.Context, nc net.Conn, guard Guard, uplink boo
 // A wire is the socket of a connection.
 type wire struct {
 	nc     net.Conn
-	polled socket.Socket // nil unless nc is a pipe or an operating system socket
-	writer tryWriter     // nil if every write may block
+	polled socket.Socket // nc as a pollable socket; nil unless nc is a pipe or an operating system socket
+	writer tryWriter     // writes without blocking; nil if every write may block
 
 	// blockingReads selects socket.ReadBlocking even for a polled socket. It is set for guarded
 	// clients, because the broker ends a connection through its deadline, and a polled loop misses

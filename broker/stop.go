@@ -6,8 +6,8 @@ package broker
 // maxLoggedLosses is how many queues the log names at a stop.
 const maxLoggedLosses = 100
 
-// storeForRestart lets the write-behind catch up, and stores what a single broker needs to resume
-// the links that it has just lost.
+// storeForRestart finishes storing the transient messages of durable queues, and stores what a
+// single broker needs to resume the links that it has just lost.
 func (b *Broker) storeForRestart() {
 	if b.opts.Store != nil {
 		return

@@ -20,7 +20,7 @@ type subscription struct {
 	room         int64              // how many more messages fit; the sort key of audience.subscriptions, set by updateRoom
 	serial       uint64             // numbers the broker's subscriptions in the order of their creation
 	unindex      func()             // removes the subscription from audience.index
-	selector     *selector.Selector // nil = every message matches
+	selector     *selector.Selector // filters the published messages; nil = every message matches
 	selectorText string
 	stopped      bool        // the subscription stops publishers, and is counted in audience.stopped
 	storing      bool        // the subscription's creation is not committed yet
@@ -29,11 +29,11 @@ type subscription struct {
 	idleSince    int64       // core.elapsed+1 when it lost its last consumer, or was loaded; 0 while it has or expects one
 	keepUntil    int64       // core.elapsed before which it does not expire, because a client was told to try again
 	resumedBy    *amqp.Link  // the latest direct link that attached without a source, until the subscription is idle
-	createdBy    string      // the Attempt of the attach that created it, until another link attaches; it is not stored
-	expiry       *time.Timer // nil unless it is idle and can expire
+	createdBy    string      // the id of the attach that created it, until another link attaches; it is not stored
+	expiry       *time.Timer // deletes the unused subscription; nil unless it is idle and can expire
 
 	createdAt       int64  // core.elapsed when the subscription was created or loaded
-	publishedBefore uint64 // topic.published at createdAt
+	publishedBefore uint64 // the topic's count of published messages at createdAt
 
 	backlog        quota.Backlog
 	payer          string      // the user whose budget of selector steps the subscription uses
@@ -135,8 +135,9 @@ func (s *subscription) isLeftByTopic() bool {
 	return s != nil && s.topic.node != nil && s.topic.node.role.Elsewhere()
 }
 
-// isAbandoned reports whether s is a non-durable subscription that exists only for an absent
-// binding which is no longer awaited. Such a subscription does not stop publishers. s may be nil.
+// isAbandoned reports whether s is a non-durable subscription that exists only for a consumer whose
+// link was lost, and which is no longer awaited. Such a subscription does not stop publishers. s
+// may be nil.
 func (s *subscription) isAbandoned() bool {
 	if s == nil {
 		return false

@@ -223,7 +223,8 @@ func (s supervisedConn) SlowedBy() string {
 	return s.c.limiter.SlowedBy()
 }
 
-// Do implements intercept.Host.
+// Do calls f under the broker's lock and then writes the connection's output, unless the connection
+// has ended. It implements intercept.Host.
 func (s supervisedConn) Do(f func()) {
 	k := s.c.b.lock()
 	defer k.unlock()
@@ -233,7 +234,7 @@ func (s supervisedConn) Do(f func()) {
 	}
 }
 
-// FailTransaction implements intercept.Host.
+// FailTransaction makes the open transaction id rollback-only. It implements intercept.Host.
 func (s supervisedConn) FailTransaction(id, reason string) {
 	k := frameHandler{s.c}.core()
 	if t := s.c.openTransaction(k, id); t != nil {
@@ -241,7 +242,8 @@ func (s supervisedConn) FailTransaction(id, reason string) {
 	}
 }
 
-// Closing implements intercept.Host.
+// Closing reports whether the connection is being closed, or a write has failed. It implements
+// intercept.Host.
 func (s supervisedConn) Closing() bool {
 	c := s.c
 	return c.closedBySupervisor || c.writeFailed || c.e.CloseSent()

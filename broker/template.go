@@ -17,7 +17,7 @@ import (
 // A Template defines the queues that are created on first use for the addresses that match Prefix.
 type Template struct {
 	Prefix     string
-	Definition queue.Definition // Name is left out
+	Definition queue.Definition // the settings of the created queues, without a Name
 	MaxQueues  int              // how many queues it may create; 0 = no limit
 	Unlisted   bool             // routers do not advertise it
 }
@@ -35,7 +35,7 @@ const (
 	topicRecordPrefix = queuelink.InternalPrefix + "topic-template/"
 
 	// fromSection is the origin in the record of a template that this broker was configured with,
-	// and has not inherited from an anchor.
+	// and has not inherited from another site.
 	fromSection = "section"
 )
 
@@ -44,7 +44,9 @@ type templateSet struct {
 	queuelink.Templates[*Template] // the templates in force: the configured ones, and inherited ones for other prefixes
 
 	configured map[string]*Template // the templates of this broker's configuration, by the normal form of the prefix
-	inherited  map[string]*Template // the templates read from anchors, by the normal form of the prefix
+	// inherited holds the templates read from their replicated queues (anchors), by the normal form
+	// of the prefix.
+	inherited map[string]*Template
 
 	removed        map[bool]*queuelink.Templates[string] // the record names of removed templates; the key is true for topic templates
 	subscribed     map[string]bool                       // by the name of its record, whether a template's topics have had a subscription
@@ -131,8 +133,8 @@ func (x *templateSet) putInForce(k *core, key string) {
 	}
 }
 
-// inheritTemplate reads the template of an anchor that is new, changed or deleted, and has the
-// router list it.
+// inheritTemplate reads the template from an anchor (the queue that replicates it between sites)
+// that is new, changed or deleted, and has the router list it.
 func inheritTemplate(k *core, n *node) {
 	d := n.q.Definition
 	key, t := strings.TrimPrefix(d.Name, anchorPrefix), new(Template)
@@ -153,8 +155,8 @@ func inheritTemplate(k *core, n *node) {
 	k.opts.Moved(d.Name)
 }
 
-// serviceAnchor updates the inherited template from its anchor n. It deletes n if n is a replica
-// whose source anchor was deleted.
+// serviceAnchor updates the inherited template from its anchor n, the queue that replicates it
+// between sites. It deletes n if n is a replica whose source anchor was deleted.
 func serviceAnchor(k *core, n *node) {
 	if k.replicaState(n.q) == ReplicaOrphaned {
 		n.delete(k)
@@ -171,9 +173,9 @@ func AnchorName(prefix string) string { return anchorPrefix + prefix }
 // [Broker.ReviewTemplates] must then be called.
 func IsTemplateAnchor(name string) bool { return strings.HasPrefix(name, anchorPrefix) }
 
-// ReviewTemplates brings the broker's records and anchors up to date with its templates. It returns
-// the directory's entries for the templates, and the queues that templates have created and that
-// must be listed by name. It does not wait for the store.
+// ReviewTemplates brings the broker's internal queues for templates (records and anchors) up to
+// date with its templates. It returns the directory's entries for the templates, and the queues
+// that templates have created and that must be listed by name. It does not wait for the store.
 func (b *Broker) ReviewTemplates() (templates map[directory.Key]directory.Entry, byName []queue.Definition) {
 	k := b.lock()
 	defer k.unlock()
@@ -254,8 +256,8 @@ func (x *templateSet) noteSubscribed(t *Template) (first bool) {
 	return first
 }
 
-// dropAnchorIfUnwanted deletes a live anchor whose template this broker's configuration no longer
-// replicates.
+// dropAnchorIfUnwanted deletes a live anchor (the queue that replicates a template between sites)
+// whose template this broker's configuration no longer replicates.
 func (x *templateSet) dropAnchorIfUnwanted(k *core, key string) {
 	n, t := k.nodes[anchorPrefix+key], x.configured[key]
 	if n.role != queue.Live || n.storeFailed(k) {
@@ -267,8 +269,8 @@ func (x *templateSet) dropAnchorIfUnwanted(k *core, key string) {
 	}
 }
 
-// store creates or updates the record and the anchor of a listed template, and returns its entry in
-// the directory.
+// store creates or updates the internal queues that record an advertised template and replicate it
+// to other sites, and returns its entry in the directory.
 func (x *templateSet) store(k *core, t *Template) directory.Entry {
 	d, origin := &t.Definition, ""
 	if x.configured[t.key()] == t {
@@ -328,7 +330,8 @@ func (x *templateSet) parseRemovedRecord(name string) (key string, topics, gone 
 	return key, topics, !exists || t.Unlisted || t.Definition.Topic.Enabled != topics
 }
 
-// findRemoved computes removed and discardTargets.
+// findRemoved indexes the templates that have a stored record but are no longer advertised. If
+// there are any, it also collects all dead-letter and expiry addresses.
 func (x *templateSet) findRemoved(k *core) {
 	x.removed = nil
 	x.discardTargets = nil

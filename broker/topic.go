@@ -19,22 +19,22 @@ import (
 // node may have been replaced by then. Methods therefore take the caller's node as the parameter n.
 type topic struct {
 	name            string
-	node            *node // nil = none
+	node            *node // the topic's own node; nil = none
 	own             audience
 	onlyOwn         [1]*audience // contains &own, so that topic.audiences can return it without allocating
 	wildcards       []*audience
-	limiter         *audience     // the wildcard audience that the publishers wait for, or nil; see awaitWildcard
+	limiter         *audience     // the wildcard subscriptions that the publishers wait for, or nil; see awaitWildcard
 	place           *list.Element // the topic's element in limiter.wildcard.waiting
-	wokenBy         *audience     // the wildcard audience that has woken the topic, until the topic has tried to publish
-	passes          []*audience   // wildcard audiences whose flow thresholds do not apply until the next publish
+	wokenBy         *audience     // the wildcard subscriptions that have woken the topic, until the topic has tried to publish
+	passes          []*audience   // wildcard subscriptions whose flow thresholds do not apply until the next publish
 	publishedBefore uint64        // the value of published when the node was last serviced
 	published       uint64        // the number of messages published
 	subscribed      bool          // the topic has had a subscription since the broker was opened
-	owesRefusals    bool          // refuseIfFull must check the parked messages; see isKnownToBeFull
+	owesRefusals    bool          // waiting messages may have to be refused if the topic is full; see isKnownToBeFull
 	separated       bool          // the topic is a wildcard whose replication differs from its template's
-	hasJob          bool          // a job publishes the oldest parked message
+	hasJob          bool          // a background job is publishing the oldest waiting message
 	proposing       bool          // a message is neither parked nor in all its subscriptions yet; see proposeCopies
-	retryAt         int64         // in ticks; before then, a message that waits for memory is not tried again
+	retryAt         int64         // the tick before which a message that waits for memory is not tried again
 
 	nextMissLog, nextShortageLog int64 // core.elapsed from which a missed message, or a lack of memory, is logged again
 }
@@ -47,7 +47,7 @@ type topicIndex struct {
 	wildcards  wildcardIndex
 	bypassed   map[*node]bool // declared subscriptions and wildcards that miss publishes routed to another broker
 	lastSerial uint64         // the latest subscription.serial that was assigned
-	lastShared uint64         // the last queue.Message.Shared
+	lastShared uint64         // the last id given to a payload that subscriptions share (queue.Message.Shared)
 	matched    []*node        // reusable buffer for the result of topic.matchQuickly
 }
 
@@ -85,8 +85,9 @@ func (x *topicIndex) add(k *core, n *node) {
 	}
 }
 
-// remove undoes add. For a subscription, it also stops the expiry timer and schedules the topic's
-// node. A topic that is left without node and subscriptions is dropped.
+// remove unregisters the node of a topic or subscription. For a subscription, it also stops the
+// expiry timer and schedules the topic's node. A topic that is left without node and subscriptions
+// is dropped.
 func (x *topicIndex) remove(k *core, n *node) {
 	t := n.topic
 	if t != nil && t.node == n {
@@ -165,7 +166,7 @@ type audience struct {
 	index         selector.Index[*node] // finds the subscriptions whose selectors may match a message
 	stopped       int                   // subscriptions whose flow control has stopped publishers
 
-	wildcard *wildcardState // nil for a topic's own audience
+	wildcard *wildcardState // the state of wildcard subscriptions; nil for a topic's own audience
 }
 
 // add registers a subscription.
@@ -176,7 +177,7 @@ func (a *audience) add(n *node) {
 	s.indexSelector()
 }
 
-// remove undoes add.
+// remove unregisters a subscription.
 func (a *audience) remove(s *subscription) {
 	heap.Remove(&a.subscriptions, s.index)
 	s.unindex()
@@ -259,8 +260,9 @@ func (a *audience) room() int64 {
 	return min(a.owner.node.q.Room(), a.subscriptions[0].subscription.room)
 }
 
-// updateRoom moves the subscription to its place in its audience's heap. Code that adds messages
-// calls it at once, because the next publish may come before s is serviced. s may be nil.
+// updateRoom moves the subscription to its place in the heap that orders its topic's subscriptions
+// by free space. Code that adds messages calls it at once, because the next publish may come before
+// s is serviced. s may be nil.
 func (s *subscription) updateRoom() {
 	room := int64(math.MaxInt64)
 	if s == nil || s.index < 0 {

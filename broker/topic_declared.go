@@ -18,7 +18,8 @@ import (
 // subscription has created.
 const declarer = "the topics of declared subscriptions"
 
-// Subscribe is [Broker.SubscribeAndForward] for a subscription that does not forward.
+// Subscribe declares a subscription that does not forward its messages; see
+// [Broker.SubscribeAndForward].
 func (b *Broker) Subscribe(space, name string, s queue.Subscription) error {
 	return b.SubscribeAndForward(space, name, s, queue.Forward{})
 }

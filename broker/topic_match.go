@@ -24,14 +24,14 @@ type match struct {
 	m          queue.Message
 	publisher  string           // the sender's container id
 	read       selector.Message // m, parsed for the selectors
-	audiences  []*audience      // the audiences that have yet to be searched
+	audiences  []*audience      // the groups of subscriptions that have yet to be searched
 	lastSerial uint64           // subscriptions with a higher serial are newer than the message, and are ignored
 	untested   []*node          // the candidates that are still to be tested
 	spent      map[string]int   // the selector steps used, by subscription.payer
 	matched    []*node
 	missed     []miss
 
-	copies   publication // set once the message is admitted
+	copies   publication // builds each subscription's copy; set once the message is admitted
 	inJob    bool        // the search is complete, and the caller of topic.publish will call proposeCopies
 	admitted bool        // topic.publish has taken the message for the subscriptions in matched
 }
@@ -131,7 +131,8 @@ func (x *match) readFor(k *core, a *audience) {
 	x.untested = a.index.Candidates(nil)
 }
 
-// selects applies the selector of the subscription n, and charges its steps.
+// selects reports whether the selector of the subscription n matches the message, and charges the
+// evaluation steps to its user. A selector that exceeds its budget is recorded in x.missed.
 func (x *match) selects(k *core, n *node) bool {
 	s, limit := n.subscription, math.MaxInt
 	if x.spent[s.payer] >= userSelectorSteps {
@@ -159,8 +160,8 @@ var errSelectorShare = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	"the selectors of this user's subscriptions to the topic exceeded their limit of %d steps on one message: simplify them, or delete some",
 	userSelectorSteps)}
 
-// unknownPayer returns a substitute for subscription.payer, for a subscription whose creator is not
-// known.
+// unknownPayer returns the pseudo-user that is charged for the selector of a subscription whose
+// creator is not known.
 func unknownPayer(s *queue.Subscription) string {
 	if s.Declared && s.Tenant != "" {
 		return tenantUser(s.Tenant)

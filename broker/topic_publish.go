@@ -268,7 +268,8 @@ func (p *publication) copyFor(k *core, s *node) queue.Message {
 	return m
 }
 
-// expiryOf returns when the audience's copies of a published message expire, for their selectors.
+// expiryOf returns when these subscriptions' copies of a published message expire, for their
+// selectors.
 func (a *audience) expiryOf(m *queue.Message) int64 {
 	n := a.owner.node
 	if n == nil || !n.q.Definition.SetsTTL() {

@@ -404,7 +404,7 @@ type claimant struct {
 	sponsor  string        // distinguishes the users of a restricted edge router from all others
 	instance string        // distinguishes connections that have claimed the same client id; "" = no claim
 	since    int64         // when the client attached, in Unix nanoseconds; 0 = it takes nothing over
-	router   routerProcess // zero for a direct client
+	router   routerProcess // the run of the client's router; zero for a direct client
 	resumes  bool          // the link replaces a lost broker link of the same client link
 }
 

@@ -13,7 +13,7 @@ import (
 // A pendingPublish is the progress of a parked message to a topic.
 type pendingPublish struct {
 	awaits *node  // the subscription that lacked memory or space at the latest attempt; nil = none
-	match  *match // nil unless a background job has started to publish the message
+	match  *match // the search for subscriptions; nil until a background job starts to publish the message
 }
 
 // The results of topic.publish for a message that must wait. They are never sent.
@@ -22,7 +22,8 @@ var (
 	errAwaitsMemory = &amqp.Error{Description: "the message waits for memory"}
 )
 
-// isWait reports whether the result of node.enqueue asks for the message to be parked.
+// isWait reports whether the result of node.enqueue asks for the message to wait and be tried
+// again.
 func isWait(e *amqp.Error) bool { return e == errAwaitsTurn || e == errAwaitsMemory }
 
 // isPaused reports whether unpark must skip the topic's messages: a background job is publishing
@@ -157,8 +158,8 @@ func (t *topic) limitingWildcard(k *core, n *node) *audience {
 	return nil
 }
 
-// joinLine moves the topic to the end of the list of topics that wait for the wildcard audience a.
-// If a is nil, the topic only leaves its current list.
+// joinLine moves the topic to the end of the list of topics that wait for the wildcard
+// subscriptions in a. If a is nil, the topic only leaves its current list.
 func (t *topic) joinLine(a *audience) {
 	if t.limiter != nil {
 		t.limiter.wildcard.waiting.Remove(t.place)
@@ -170,7 +171,7 @@ func (t *topic) joinLine(a *audience) {
 	}
 }
 
-// isStoppedBy reports whether the topic's publishers must wait for an audience.
+// isStoppedBy reports whether the topic's publishers must wait for a group of subscriptions.
 func (t *topic) isStoppedBy(a *audience) bool {
 	return a.stopped > 0 && (!slices.Contains(t.passes, a) || slices.ContainsFunc(a.subscriptions, func(s *node) bool { return s.subscription.refusesPasses() }))
 }
@@ -212,8 +213,9 @@ func (t *topic) waitsForWildcard(k *core, s *node, copies *publication) bool {
 	return s.subscription.errNoSpace(k, &m, 1, int64(m.Size), false) != nil
 }
 
-// tightestAudience returns the audience that limits the publishers of the topic n: the one that a
-// parked message waits for, one that stops them, or else the one with the least space.
+// tightestAudience returns the group of subscriptions that limits the publishers of the topic n:
+// the one that a parked message waits for, one that stops them, or else the one with the least
+// space.
 func (t *topic) tightestAudience(k *core, n *node) *audience {
 	if s := n.parked.awaitedSubscription(); s != nil {
 		return s.subscription.audience
@@ -244,7 +246,7 @@ func (a *audience) hasRoom() bool {
 	return a.stopped == 0 && (len(a.subscriptions) == 0 || a.room() > 0)
 }
 
-// wakeNext schedules the first topic that waits for the wildcard audience, if the audience has
+// wakeNext schedules the first topic that waits for these wildcard subscriptions, if they have
 // space. After that topic is serviced, awaitWildcard wakes the next.
 func (a *audience) wakeNext(k *core) {
 	w := a.wildcard

@@ -30,10 +30,12 @@ type wildcardState struct {
 // caches the results.
 type wildcardIndex struct {
 	patterns wildcard.Index[*audience]
-	heads    wildcard.Index[*audience] // by the words before their first wildcard, for topics whose names are too long
-	count    int
-	found    map[*node]foundAudiences // caches the results of findAudiences, by the topic's node
-	size     int                      // the total number of audiences in found
+	// heads indexes the subscriptions by the words before their first wildcard, for topics whose
+	// names are too long.
+	heads wildcard.Index[*audience]
+	count int
+	found map[*node]foundAudiences // caches the results of findAudiences, by the topic's node
+	size  int                      // the total number of audiences in found
 
 	beyond      map[string]*topicsBeyond // the topics that other brokers serve under each template's prefix
 	lastVersion uint64
@@ -46,13 +48,15 @@ type foundAudiences struct {
 	tooLong    bool // a wildcard might match the topic, but its name has too many words to compare
 }
 
-// maxFoundAudiences bounds wildcardIndex.size, because every topic may match every wildcard.
+// maxFoundAudiences bounds the cached matches between topics and wildcards, because every topic may
+// match every wildcard.
 const maxFoundAudiences = 1 << 20
 
 // forget empties the cache.
 func (x *wildcardIndex) forget() { x.found, x.size = nil, 0 }
 
-// audienceFor returns the audience of a subscription to t, and adds it if necessary.
+// audienceFor returns the group (audience) to which a subscription to t belongs, and adds it if
+// necessary.
 func (x *wildcardIndex) audienceFor(t *topic, s *queue.Subscription) *audience {
 	if !s.Wildcard {
 		return &t.own
@@ -85,8 +89,8 @@ func (x *wildcardIndex) dropIfEmpty(a *audience) {
 	x.forget()
 }
 
-// audiences returns the audiences that receive the messages published to the topic n, starting with
-// the topic's own. The caller must not modify the result.
+// audiences returns the groups of subscriptions that receive the messages published to the topic n,
+// starting with the topic's own. The caller must not modify the result.
 func (t *topic) audiences(k *core, n *node) []*audience {
 	if k.topics.wildcards.count == 0 {
 		return t.onlyOwn[:]
@@ -122,9 +126,9 @@ func (t *topic) findAudiences(k *core, n *node) foundAudiences {
 	return f
 }
 
-// matchAudiences returns the audiences in index whose patterns match words, and that may receive
-// the messages of the topic name. A topic that routers do not advertise matches only wildcards that
-// are not advertised either.
+// matchAudiences returns the groups of subscriptions in index whose patterns match words, and that
+// may receive the messages of the topic name. A topic that routers do not advertise matches only
+// wildcards that are not advertised either.
 func matchAudiences(k *core, index *wildcard.Index[*audience], words, name string) []*audience {
 	found, tested := index.Find(nil, words)
 	k.work += tested / 8
@@ -178,7 +182,7 @@ func (c *conn) grantFor(k *core, a *amqp.Attach, name string) queuelink.Grant {
 	return 0
 }
 
-// errGrant returns why a grant allows no wildcard subscription, or nil.
+// errGrant returns why the client's policy grant allows no wildcard subscription, or nil.
 func errGrant(grant queuelink.Grant, name string) *amqp.Error {
 	switch {
 	case grant == queuelink.NoGrant:
@@ -254,9 +258,9 @@ func (n *node) countWildcards(k *core) int {
 	return x.patterns.Count(address.Plain(n.q.Definition.Name))
 }
 
-// audiencesToCheck returns the audiences of the topic n that decide whether a message waits for
-// space. It omits the wildcards if the message must wait for a background job anyway, which then
-// checks them.
+// audiencesToCheck returns the groups of subscriptions of the topic n that decide whether a message
+// waits for space. It omits the wildcards if the message must wait for a background job anyway,
+// which then checks them.
 func (t *topic) audiencesToCheck(k *core, n *node) []*audience {
 	if !k.turns.active && k.inService != n && t.mustWaitForWildcards(k, n) {
 		return t.onlyOwn[:]

@@ -25,7 +25,7 @@ type topicsBeyond struct {
 	keys    []directory.Key
 	words   []queuelink.Words // the name of each key, split into words
 	since   []uint64          // the version in which each key has appeared
-	version uint64            // from wildcardIndex.lastVersion
+	version uint64            // numbers this state of the list, from wildcardIndex.lastVersion
 }
 
 // maxKeysAtAttach bounds the other brokers' topics that a new wildcard subscription is compared

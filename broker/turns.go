@@ -19,17 +19,17 @@ type job func(*core, yielder)
 
 // turns schedules the background jobs, so that one user's costly work does not block other users.
 type turns struct {
-	jobs    map[string][]job // by user, oldest first; a user is listed while its goroutine runs
+	jobs    map[string][]job // pending jobs by user, oldest first; a user is listed while its goroutine runs
 	idle    chan struct{}    // closed when jobs becomes empty
 	stopped bool             // the broker is closing or hands over, so a job does no more than it must
-	began   time.Time        // the start of the current lock turn
+	began   time.Time        // when the current background goroutine took the broker's lock
 	stored  int              // message copies that jobs have proposed to the store since awaitStore last waited
 	active  bool             // the lock's holder is a background goroutine that took it with lockInTurn
 }
 
-// A lock turn that has blocked other goroutines for longTurn is followed by a pause of the same
-// length, up to maxPause. With the mutex alone, a connection's reader could process only one chunk
-// of its input between two lock turns.
+// A lock turn (one hold of the broker's lock by a background goroutine) that has blocked other
+// goroutines for longTurn is followed by a pause of the same length, up to maxPause. With the mutex
+// alone, a connection's reader could process only one chunk of its input between two lock turns.
 const (
 	longTurn = 2 * time.Millisecond
 	maxPause = 50 * time.Millisecond
@@ -66,8 +66,8 @@ func (b *Broker) runJobs(user string) {
 	}
 }
 
-// lockInTurn is lockYielding for a background goroutine. It first waits for the background
-// goroutines that called it earlier. unlockInTurn releases the lock.
+// lockInTurn takes the broker's lock for a background goroutine, with permission to yield it. It
+// first waits for the background goroutines that called it earlier. unlockInTurn releases the lock.
 func (b *Broker) lockInTurn() (*core, yielder) {
 	b.turn <- struct{}{}
 	k := b.lock()
@@ -118,8 +118,8 @@ func awaitOrTimeOut(done <-chan struct{}) {
 	}
 }
 
-// deferSubscriptions leaves the scheduled subscriptions to runDeferred, if more nodes are scheduled
-// than one work quantum covers.
+// deferSubscriptions leaves the servicing of the scheduled subscriptions to a background goroutine,
+// if more nodes are scheduled than one work quantum covers.
 func (k *core) deferSubscriptions() {
 	if len(k.scheduledNodes) <= k.workQuantum {
 		return
@@ -157,7 +157,7 @@ func (b *Broker) stopJobs() {
 	}
 }
 
-// resumeJobs undoes stopJobs.
+// resumeJobs lets background jobs run again after stopJobs.
 func (t *turns) resumeJobs(k *core) {
 	t.stopped = false
 	for _, topic := range k.topics.byName {

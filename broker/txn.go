@@ -28,11 +28,11 @@ type txn struct {
 	lateOutcomes  map[deliveryKey]amqp.Raw // outcomes that apply if the commit fails; see leaveToCommit
 
 	messages  []*txnMessage
-	published []*txnMessage // the messages before fanOut replaced them; nil if none went to a topic
+	published []*txnMessage // the messages before their expansion into subscription copies; nil if none went to a topic
 	missed    []miss        // the subscriptions whose selectors exceeded their budget in fanOut
 	queues    map[*node]*txnQueue
-	acks      map[deliveryKey]txnAck // nil once discharge has taken them
-	size      int64                  // bytes charged to payer
+	acks      map[deliveryKey]txnAck // the consumers' outcomes in the transaction; nil once discharge has taken them
+	size      int64                  // the transaction's memory in bytes, which is charged to payer
 }
 
 // A txnQueue sums up a transaction's work on one queue.
@@ -65,7 +65,7 @@ func (t *txn) useQueue(n *node, durable bool) *txnQueue {
 type txnMessage struct {
 	n    *node
 	m    queue.Message
-	from *inLink // nil for a subscription's copy
+	from *inLink // the link on which it arrived; nil for a subscription's copy
 
 	matched bool // fanOut has found a subscription for it
 }

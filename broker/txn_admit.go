@@ -208,7 +208,7 @@ func (t *txn) applyDiskQuotas(k *core) *amqp.Error {
 
 // A diskReservation counts messages against the disk quotas before they are proposed.
 type diskReservation struct {
-	users  map[string]int64 // bytes
+	users  map[string]int64 // the bytes reserved for each user
 	values valueGrowth
 }
 

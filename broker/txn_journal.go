@@ -23,10 +23,11 @@ const (
 	journalWindow    = 1 << 15
 )
 
-// journal returns the commit journal, which openJournal must have created.
+// journal returns the record of recently committed transaction ids. openJournal must have created
+// it.
 func (k *core) journal() commitJournal { return commitJournal{k.records[journalName]} }
 
-// openJournal creates the journal unless it exists.
+// openJournal creates the journal of committed transaction ids unless it exists.
 func (k *core) openJournal() *amqp.Error {
 	if k.records[journalName] != nil {
 		return nil
@@ -55,8 +56,8 @@ func (k *core) saveJournal() {
 	k.appendToRecord(savedJournalName, content)
 }
 
-// recoverJournal undoes saveJournal. It deletes the record, which would otherwise report later
-// commits as rolled back after a crash.
+// recoverJournal restores the journal of committed transaction ids that was saved at the last stop.
+// It deletes the record, which would otherwise report later commits as rolled back after a crash.
 func (k *core) recoverJournal() error {
 	defer k.deleteRecord(savedJournalName)
 	return k.readRecord(savedJournalName, func(_ queue.Seq, content []byte) {

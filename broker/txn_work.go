@@ -24,8 +24,8 @@ func (c *conn) transactionOf(k *core, state amqp.Raw) (*txn, *amqp.Error) {
 	return nil, unknownTxn(id)
 }
 
-// openTransaction is transactionOf for an id. It returns nil if the transaction is unknown or is
-// being discharged.
+// openTransaction returns the open transaction with an id, and starts it if it is a new one that a
+// router has declared. It returns nil if the transaction is unknown or is being discharged.
 func (c *conn) openTransaction(k *core, id string) *txn {
 	t := c.txns[id]
 	if t == nil && c.uplink {

@@ -17,9 +17,9 @@ import (
 type writeBehind struct {
 	unwritten map[queue.ID]*seqRange     // for each durable queue, the sequence numbers that still need copying
 	changes   map[messageKey]queue.Op    // the latest Dequeue or Redeliver of each copy that is out of date
-	senders   map[*senderRecord]struct{} // the records with hasUnwritten
+	senders   map[*senderRecord]struct{} // the records of the links whose transient messages are not all stored yet
 	failed    map[queue.ID]int64         // the number of copies that the store has failed to commit, or that a stop had no space for
-	due       bool                       // the next store batch carries a write
+	due       bool                       // the next store batch carries the pending copies of transient messages
 	hasMore   bool                       // the bounds of the latest write have left messages out
 	inFlight  int                        // writes that the store has not finished
 
@@ -63,8 +63,8 @@ func (k *core) isDurableQueue(id queue.ID) bool {
 	return q != nil && q.Definition.Durable
 }
 
-// tick asks for a write if the store is out of date, unless it is still busy with the previous
-// write.
+// tick asks for a write of transient messages if the store is out of date, unless it is still busy
+// with the previous write.
 func (w *writeBehind) tick() {
 	w.due = w.due || (w.inFlight == 0 && len(w.unwritten)+len(w.changes)+len(w.confirmations) > 0)
 }
@@ -75,8 +75,8 @@ func (w *writeBehind) hurryChanges(k *core) {
 	w.due = w.due || len(w.changes)+len(k.memoryBatch.ops) > 0
 }
 
-// prepareBatches notes the operations of the batches that are about to be submitted, and adds a
-// write to the store batch if one is due.
+// prepareBatches records which transient messages the batches about to be submitted add or remove.
+// If a write of their on-disk copies is due, it adds that write to the store batch.
 func (w *writeBehind) prepareBatches(k *core) {
 	if !k.writesBehind() {
 		return
@@ -149,9 +149,9 @@ func (w *writeBehind) noteArrivals(k *core, ops []queue.Op) (found bool) {
 	return found
 }
 
-// noteRemovals removes the copies of the messages that the memory batch dequeues. If the batch also
-// has arrivals, it may be a move or a transaction, so the removals wait for the write that has
-// those arrivals.
+// noteRemovals removes the on-disk copies of the transient messages that the memory batch dequeues.
+// If the batch also has arrivals, it may be a move or a transaction, so the removals wait for the
+// write that has those arrivals.
 func (w *writeBehind) noteRemovals(k *core, ops []queue.Op, hasArrivals bool) {
 	var id queue.ID
 	var limit queue.Seq
@@ -177,9 +177,9 @@ func (w *writeBehind) noteRemovals(k *core, ops []queue.Op, hasArrivals bool) {
 	}
 }
 
-// noteRedeliveries records the changes to copies among operations that have just been applied.
-// Those of a store batch count too, because a copy that was written while the batch was pending has
-// the earlier state.
+// noteRedeliveries schedules the redeliveries among ops, which have just been applied, to be
+// written to the on-disk copies of transient messages. Those of a store batch count too, because a
+// copy that was written while the batch was pending has the earlier state.
 func (w *writeBehind) noteRedeliveries(k *core, ops []queue.Op) {
 	if !k.writesBehind() {
 		return
@@ -193,7 +193,8 @@ func (w *writeBehind) noteRedeliveries(k *core, ops []queue.Op) {
 	}
 }
 
-// copiedBelow returns the sequence number below which a queue's transient messages have copies.
+// copiedBelow returns the sequence number below which a queue's transient messages have copies in
+// the store.
 func (w *writeBehind) copiedBelow(k *core, id queue.ID) queue.Seq {
 	if r := w.unwritten[id]; r != nil {
 		return r.first
@@ -217,7 +218,8 @@ func (w *writeBehind) noteSender(k *core, r *senderRecord) {
 	}
 }
 
-// write adds the changes, and the copies that fit, to the store batch.
+// write adds the changes to stored transient messages, and copies of the new ones that fit, to the
+// store batch.
 func (w *writeBehind) write(k *core) {
 	w.due = false
 	c := copier{share: w.share(k), payloads: map[payloadKey]uint64{}}
@@ -321,7 +323,8 @@ func (w *writeBehind) copyQueue(k *core, c *copier, n *node, r *seqRange) (compl
 	return complete
 }
 
-// reportLackOfSpace logs that copying has paused, once until the write-behind has caught up.
+// reportLackOfSpace logs that copying transient messages to disk has paused, once until the
+// write-behind has caught up.
 func (w *writeBehind) reportLackOfSpace(k *core) {
 	if !w.lacksSpace {
 		k.opts.Logf("broker %s: the disk is nearly full, so a crash would lose new messages without the durable flag: free some space", k.opts.Name)
@@ -329,7 +332,7 @@ func (w *writeBehind) reportLackOfSpace(k *core) {
 	w.lacksSpace = true
 }
 
-// A copier collects the operations of one write.
+// A copier collects the operations of one background write of transient messages to the store.
 type copier struct {
 	ops      []queue.Op
 	size     int64                 // the bytes that the copies take on disk
@@ -376,8 +379,9 @@ func (c *copier) add(k *core, n *node, seq queue.Seq, m queue.Message) bool {
 	return true
 }
 
-// hasSpaceForCopies reports whether the disk can take size bytes of copies. Until the broker stops,
-// they leave twice the store's reserve free, because a full disk would pause their senders.
+// hasSpaceForCopies reports whether the disk can take size bytes of transient messages. Until the
+// broker stops, they leave twice the store's reserve free, because a full disk would pause their
+// senders.
 func (k *core) hasSpaceForCopies(size int64) bool {
 	s, ok := k.store.(*store.Store)
 	if ok && !k.closed {
@@ -407,7 +411,8 @@ func (w *writeBehind) noteFailure(ops []queue.Op) {
 	}
 }
 
-// countUnwritten returns how many of a durable queue's messages have no copy.
+// countUnwritten returns how many of a durable queue's transient messages have no copy in the
+// store.
 func (w *writeBehind) countUnwritten(q *queue.Queue) int64 {
 	count := w.failed[q.ID]
 	if r := w.unwritten[q.ID]; r != nil {

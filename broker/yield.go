@@ -7,19 +7,21 @@ package broker
 type yielder struct {
 	k      *core
 	reader *conn // the connection whose frame is being handled; nil = none
-	inTurn bool  // the lock was taken by lockInTurn
+	inTurn bool  // a background goroutine holds the lock, through lockInTurn
 }
 
 // neverYield makes a function that takes a yielder keep the lock.
 var neverYield yielder
 
-// lockYielding is lock for a long operation.
+// lockYielding takes the broker's lock for a long operation, and also returns the permission to
+// release it at intervals.
 func (b *Broker) lockYielding() (*core, yielder) {
 	k := b.lock()
 	return k, yielder{k: k}
 }
 
-// yielder returns the yielder of the connection's reader, which took the lock to call the handler.
+// yielder returns the permission to release the broker's lock. It belongs to the connection's
+// reader, which took the lock to call the handler.
 func (e frameHandler) yielder() yielder { return yielder{k: e.core(), reader: e.conn} }
 
 // due reports whether the lock may be released and the work quantum is used up.

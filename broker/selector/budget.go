@@ -9,7 +9,8 @@ const (
 	bytesPerStep = 16
 )
 
-// spend counts steps, and reports whether the budget covers them.
+// spend adds evaluation steps to the cost of the current match, and reports whether the budget
+// covers them.
 func (s *Selector) spend(steps int) bool {
 	s.steps += steps
 	return s.steps <= s.budget

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	maxLength = 16 << 10 // bytes
+	maxLength = 16 << 10 // the longest selector, in bytes
 	maxDepth  = 100      // nesting of parentheses and unary operators
 	tokenSize = 256      // bytes of memory that a parsed token takes, roughly
 )
@@ -56,7 +56,7 @@ type parser struct {
 	end   int   // the offset after the current token
 	depth int
 	s     *Selector
-	names map[string]int // index in s.identifiers
+	names map[string]int // each identifier's index in s.identifiers
 }
 
 // Parse parses a selector. The error is an *Error.

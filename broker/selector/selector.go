@@ -90,14 +90,15 @@ func (s *Selector) Match(message []byte, deliveryCount uint32) bool {
 	return s.match(message, deliveryCount, amqp.Opt[int64]{}, math.MaxInt)
 }
 
-// MatchQueued is Match for a queued message that expires at the given time, in Unix milliseconds.
-// With 0 it does not expire, and the selector does not see the ttl or the absolute-expiry-time that
-// it arrived with.
+// MatchQueued reports whether a queued message matches the selector. The message expires at the
+// given time, in Unix milliseconds. With 0 it does not expire, and the selector does not see the
+// ttl or the absolute-expiry-time that it arrived with.
 func (s *Selector) MatchQueued(message []byte, deliveryCount uint32, expires int64) bool {
 	return s.MatchQueuedWithin(message, deliveryCount, expires, math.MaxInt)
 }
 
-// MatchQueuedWithin is MatchQueued with a budget of at most maxSteps.
+// MatchQueuedWithin reports whether a queued message matches, like MatchQueued, in at most maxSteps
+// evaluation steps.
 func (s *Selector) MatchQueuedWithin(message []byte, deliveryCount uint32, expires int64, maxSteps int) bool {
 	return s.match(message, deliveryCount, amqp.Some(expires), maxSteps)
 }
@@ -109,8 +110,8 @@ func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[
 	return s.test(&m, m.steps, maxSteps)
 }
 
-// MatchRead is MatchQueuedWithin for a message that [Index.Read] has read while the index had the
-// selector.
+// MatchRead reports whether a parsed message matches, within a limit on the evaluation steps.
+// [Index.Read] must have read the message while the index had the selector.
 func (s *Selector) MatchRead(m *Message, maxSteps int) bool { return s.test(m, 0, maxSteps) }
 
 // test reports whether m matches the selector, within a budget of at most maxSteps. spent is the

@@ -10,7 +10,7 @@ import (
 const (
 	maxSigned   = 4  // identifiers in a signature; with more, too many messages would seem to match
 	bitsPerTerm = 8  // most bits that one value sets in a signature
-	maxMasks    = 16 // most masks that one selector may have
+	maxMasks    = 16 // most alternative bit patterns that one selector may look for in a signature
 
 	// maxSignedName is the longest identifier, in bytes, that a Signer uses. The Signer keeps a
 	// name after its selector is gone, when the name's memory is no longer accounted for.
@@ -22,7 +22,7 @@ const (
 // without reading it again. The zero value has no identifiers.
 type Signer struct {
 	names  vocabulary
-	signed []signedIdentifier // least recently requested first
+	signed []signedIdentifier // the identifiers that signatures cover, least recently requested first
 }
 
 type signedIdentifier struct {
@@ -30,8 +30,8 @@ type signedIdentifier struct {
 	users int // number of selectors whose masks rely on the identifier
 }
 
-// Sign returns the signature of a queued message, and the steps that this has taken. The arguments
-// are as for [Selector.MatchQueued].
+// Sign returns the signature of a queued message, a 64-bit Bloom filter of its values, and the
+// steps that this has taken. The arguments are as for [Selector.MatchQueued].
 func (g *Signer) Sign(payload []byte, expires int64) (signature uint64, steps int) {
 	var m Message
 	var terms [maxSigned]termindex.Term
@@ -93,7 +93,8 @@ func distinct(clause []equality) (result []equality) {
 	return result
 }
 
-// withClause returns the masks for a condition with the given masks and one more clause.
+// withClause returns the masks (bit patterns of which a matching message's signature has one) for a
+// condition with the given masks and one more clause.
 func withClause(masks []uint64, clause []equality) (result []uint64) {
 	if masks == nil {
 		masks = []uint64{0}

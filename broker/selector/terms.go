@@ -82,8 +82,8 @@ func (s *Selector) equalities(name *node, literals ...*node) [][]equality {
 	return [][]equality{clause}
 }
 
-// termOf returns the term of an identifier's value. Values that compare as equal have the same
-// term.
+// termOf returns the index key (a hash) of an identifier's value. Values that compare as equal have
+// the same term.
 func termOf(a termindex.Attribute, v value) termindex.Term {
 	var b [8]byte
 	switch v.kind {
@@ -108,7 +108,7 @@ func termOf(a termindex.Attribute, v value) termindex.Term {
 // A vocabulary counts the uses of identifiers by name, so that only the fields and properties in
 // use are extracted from a message.
 type vocabulary struct {
-	properties map[string]int // application properties
+	properties map[string]int // the number of uses of each application property
 	peak       int            // the largest size of properties since the map was last rebuilt
 	fields     []fieldUses
 }

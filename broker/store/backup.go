@@ -61,8 +61,9 @@ func (s *Store) Backup(ctx context.Context, h backupfile.Header, out io.Writer) 
 	return Guarded(func() error { return b.copy(h, s.file) })
 }
 
-// checkpointForBackup is Checkpoint, but returns errBackupSpace instead of waiting for disk space,
-// and stops waiting when ctx ends.
+// checkpointForBackup waits until all applied operations are flushed to queues.db. Unlike
+// Checkpoint, it returns errBackupSpace instead of waiting for disk space, and stops waiting when
+// ctx ends.
 func (s *Store) checkpointForBackup(ctx context.Context) error {
 	done := make(chan error, 1)
 	s.enqueue(batch{checkpoint: true, done: func(err error) { done <- err }})

@@ -23,11 +23,11 @@ import (
 // A fileCheck is the result of reading a whole file.
 type fileCheck struct {
 	boltpage.Meta
-	values  map[string][]byte // of the bucket "meta"
+	values  map[string][]byte // the contents of the bucket "meta"
 	buckets []*bucketCheck
 	queues  map[queue.ID]bool
 	pieces  pieceBalance
-	sum     uint64      // the record sum found in the file, to be compared with seal.sum
+	sum     uint64      // the whole-file checksum as computed, to be compared with the stored seal.sum
 	damaged []recordRef // records whose checksum is wrong, and missing pieces
 	fault   error       // the first damage that is not confined to one record
 }
@@ -68,9 +68,9 @@ func Probe(path string) error {
 	return err
 }
 
-// CheckCopy reads a whole file that [Store.Copy] has written. It returns the file's mark, and the
-// number of records whose checksum is wrong. Any other damage gives an error that matches
-// [ErrDamaged].
+// CheckCopy reads a whole file that [Store.Copy] has written. It returns the file's mark (its
+// position in the replicated log), and the number of records whose checksum is wrong. Any other
+// damage gives an error that matches [ErrDamaged].
 func CheckCopy(f *os.File) (mark []byte, damaged int, err error) {
 	c := newFileCheck()
 	if c.Meta, err = verifyOpen(f, c.visitBucket); err == nil {

@@ -17,11 +17,11 @@ type committer struct {
 	failed error                     // the first disk error
 
 	salt   uint64   // random; identifies the commits that belong to this file
-	salted bool     // the file had a salt when it was opened
-	state  runState // the state that the file had when it was opened
+	salted bool     // the file had a random id (salt) when it was opened
+	state  runState // whether the store had been closed cleanly, as read when the file was opened
 	number uint64   // number of the last commit
 	synced uint64   // number of the last commit that was synced
-	buffer []byte   // reused for each commit
+	buffer []byte   // holds the encoded commit; reused for each commit
 
 	newNames []byte // entries of namesFile for the queues that this commit declares
 

@@ -5,8 +5,8 @@ import "time"
 // The journals are rotated when the current one reaches any of these limits.
 const (
 	maxJournalLoad = 1 << 14     // messages to add to or remove from the file; bbolt needs several hundred bytes of memory for each
-	maxJournalSize = 16 << 20    // bytes
-	flushAfter     = time.Second // age of its oldest change
+	maxJournalSize = 16 << 20    // the length of a journal, in bytes
+	flushAfter     = time.Second // the age of a journal's oldest change
 )
 
 // runTimers does the sync, disk check and rotation that are due; an error in them fails the store.

@@ -49,7 +49,8 @@ type compactions struct {
 }
 
 // compactionDue reports whether a compaction would return enough space, and the disk has the space
-// for it. It is false during a backup, and while the compaction yields.
+// for it. It is false during a backup, and while the compaction is postponed to leave disk space to
+// senders.
 func (s *Store) compactionDue() bool {
 	end, live := s.file.usage()
 	worthwhile := (end >= compactAbove && live <= end/4) || (s.available.Load() < s.opt.Reserve && end-live >= 1<<20 && live <= end/2)

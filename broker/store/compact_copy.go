@@ -18,8 +18,8 @@ const (
 	// copyStep is how much one step of a compaction copies, as a weight. The weight of a record is
 	// its size in bytes plus recordOverhead.
 	copyStep       = 4 << 20
-	recordOverhead = 128      // what a record weighs besides its bytes
-	maxChanges     = 64 << 20 // the weight of the changes that may wait for a step, which holds them in memory
+	recordOverhead = 128      // bytes added to each record's size when the work of a compaction step is measured
+	maxChanges     = 64 << 20 // bytes of changes that may wait for a compaction step, which holds them in memory
 )
 
 // A changeSet lists what the transactions on the file have changed since the last step of a
@@ -83,7 +83,7 @@ type compactedCopy struct {
 	source *dbFile
 
 	bucket, key []byte // the position: the first record that is not copied; a nil key is the start of the bucket
-	complete    bool   // the position is beyond all records
+	complete    bool   // all records have been copied
 	replaced    bool   // the copy has become the file, and boltFile is the former one
 	overtaken   int    // attempts to replace the file that came too late
 }
@@ -172,8 +172,8 @@ func (c *compactedCopy) copied(bucket, key []byte) bool {
 	return c.complete || order < 0 || (order == 0 && bytes.Compare(key, c.key) < 0)
 }
 
-// repeat makes the changed records of a bucket equal in both files, as far as they are before the
-// position.
+// repeat makes the changed records of a bucket equal in both files, as far as they have been copied
+// already.
 func (c *compactedCopy) repeat(from, to *bbolt.Tx, name []byte, change *changedBucket) error {
 	source := from.Bucket(name)
 	if (source == nil || change.dropped) && to.Bucket(name) != nil {

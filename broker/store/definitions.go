@@ -9,8 +9,8 @@ import (
 // A definitionIndex lets a cluster's follower read single definitions, and learn which ones have
 // changed. Store.journalMu guards it.
 type definitionIndex struct {
-	byName map[string]queue.ID // nil without Options.Indexed
-	roles  map[queue.Role]int  // number of queues
+	byName map[string]queue.ID // the id of each queue; nil without Options.Indexed
+	roles  map[queue.Role]int  // the number of queues with each role
 	recent []string            // the name for each of the latest increments of Store.declared, oldest first
 }
 

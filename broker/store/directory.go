@@ -30,7 +30,7 @@ type runState byte
 
 const (
 	stateUnknown runState = 0
-	stateOpen    runState = 'o' // the journals may hold such commits; neither journal is empty
+	stateOpen    runState = 'o' // the journals may hold commits that the file lacks; neither journal is empty
 	stateClosed  runState = 'c'
 )
 
@@ -88,7 +88,8 @@ func refuseVanishedFile(dir string) error {
 		"to start with empty queues, move journal.0 and journal.1 out of the directory", dir, what)
 }
 
-// readIdentity reads the salt and the state from the meta bucket.
+// readIdentity reads the file's random id (salt), and whether it was closed cleanly, from the meta
+// bucket.
 func (c *committer) readIdentity(meta *bbolt.Bucket) {
 	salt := meta.Get(keySalt)
 	c.salted = len(salt) == 8
@@ -132,8 +133,8 @@ func (c *committer) openJournals() (err error) {
 	return nil
 }
 
-// checkJournal returns an error if j belongs to another store. If the file has no salt, it instead
-// discards the contents of j.
+// checkJournal returns an error if j belongs to another store. If the file has no random id (salt)
+// yet, it instead discards the contents of j.
 func (c *committer) checkJournal(j *journal) error {
 	s := c.store
 	if !c.salted {

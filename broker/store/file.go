@@ -25,14 +25,14 @@ type dbFile struct {
 	path string
 
 	writing   sync.Mutex                    // held during a write transaction; guards sum, changes and failed
-	sum       uint64                        // the record sum to write in the next seal; see seal.sum
+	sum       uint64                        // the whole-file checksum that the next transaction stores; see seal.sum
 	changes   *changeSet                    // changes since the running compaction's last step; nil = no compaction
-	failed    error                         // no more transactions may be written
-	finishing atomic.Pointer[finishAttempt] // nil unless a compaction is about to replace the file
+	failed    error                         // the error after which no more transactions may be written
+	finishing atomic.Pointer[finishAttempt] // a compaction's last step; nil unless a compaction is about to replace the file
 
 	mu        sync.RWMutex // held for reading during a read transaction
 	reserving sync.Mutex   // held while reserved changes
-	boltFile               // a compaction holds all three locks to replace it
+	boltFile               // the open database; a compaction holds all three locks to replace it
 
 	end, live atomic.Int64 // bytes up to the last page, and in pages that are in use
 	reserved  atomic.Int64 // disk space is allocated up to this offset
@@ -197,7 +197,8 @@ func (f *dbFile) close() error {
 	return f.db.Close()
 }
 
-// measure updates end and live. No transaction may be writing.
+// measure updates f.end and f.live, the bytes that the file's pages take and that are in use. No
+// transaction may be writing.
 func (f *dbFile) measure() {
 	_ = f.view(func(tx *bbolt.Tx) error { // cannot meet damage, because no page is read
 		st := f.db.Stats()

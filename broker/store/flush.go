@@ -39,8 +39,8 @@ func (s *Store) flushJournal(j *journal, last uint64) error {
 	return nil
 }
 
-// flushAtomically writes all changes of a journal in one transaction, with its mark and last, the
-// number of its last commit.
+// flushAtomically writes all changes of a journal in one transaction, with its replication position
+// (mark) and last, the number of its last commit.
 func (s *Store) flushAtomically(j *journal, last uint64) error {
 	return j.viewWritten(func(data []byte) error {
 		return s.file.update(func(tx *writeTx) error {
@@ -128,8 +128,8 @@ type queueFlusher struct {
 	summary summary     // scratch buffer
 }
 
-// payloadFlusher returns the flusher of payloadQueue, from which the other flushers of a
-// transaction are derived.
+// payloadFlusher returns the flusher of the pseudo-queue that holds shared payloads, from which the
+// other flushers of a transaction are derived.
 func (s *Store) payloadFlusher(tx *writeTx, data []byte) queueFlusher {
 	return queueFlusher{store: s, tx: tx, queue: payloadQueue, data: data, copies: copyChanges{}}
 }

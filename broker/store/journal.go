@@ -31,7 +31,7 @@ type journal struct {
 	fileGrowth atomic.Int64 // bytes that its commits may add to the file
 	changes    journalChanges
 	load       int    // net number of messages that a flush must add or remove
-	mark       []byte // the last mark in this journal; nil = none
+	mark       []byte // the last replication position passed to Replicate in this journal; nil = none
 }
 
 const (
@@ -72,7 +72,7 @@ func putHeader(b []byte, salt, number, synced uint64, length int64, sum uint32) 
 	binary.BigEndian.PutUint32(b[36:], crc32.Checksum(b[:36], castagnoli))
 }
 
-// firstSalt returns the salt of the commit at the start of the journal, if there is one.
+// firstSalt returns the store id (salt) in the commit at the start of the journal, if there is one.
 func (j *journal) firstSalt() (uint64, bool) {
 	var header [commitHeaderSize]byte
 	_, err := j.file.ReadAt(header[:], 0)
@@ -224,9 +224,9 @@ type commit struct {
 	intact         bool // the checksum of its frames is correct
 }
 
-// scanCommits returns a journal's commits with that salt and a number above last, in order. It
-// includes those whose header is valid and whose frames are damaged. The frames share the memory of
-// data.
+// scanCommits returns a journal's commits with that store id (salt) and a number above last, in
+// order. It includes those whose header is valid and whose frames are damaged. The frames share the
+// memory of data.
 func scanCommits(data []byte, salt, last uint64) (found []commit) {
 	for at := 0; at+commitHeaderSize <= len(data); at += pageSize {
 		header := data[at : at+commitHeaderSize]

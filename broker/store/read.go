@@ -18,7 +18,8 @@ func parseRecord(record []byte, q queue.ID, seq queue.Seq, m *queue.Message) err
 	return parseMessage(b, m)
 }
 
-// piecesNeeded returns the number of pieces that belong to an intact message record.
+// piecesNeeded returns the number of separately stored payload pieces that belong to an intact
+// message record.
 func piecesNeeded(record []byte, q queue.ID, seq queue.Seq) uint32 {
 	if len(record) <= checksumSize || record[checksumSize]&inPieces == 0 {
 		return 0

@@ -31,7 +31,7 @@ const (
 	frameChange  kind = 'd' // new delivery-count and annotations of a message
 	frameDequeue kind = '-'
 	frameAdvance kind = '>' // the next message gets a higher sequence than this one
-	frameMark    kind = '@' // the mark passed to Replicate; queue and sequence 0
+	frameMark    kind = '@' // the replication position passed to Replicate; queue and sequence 0
 	frameVersion kind = 'V' // the following frames have the format version in this frame's sequence; queue 0
 	recordID     kind = 'r' // in the file only: the duplicate-detection id of a message
 )
@@ -300,8 +300,9 @@ func parseQueue(b []byte) (*queueRecord, error) {
 
 var textSeed = maphash.MakeSeed()
 
-// parseStoredQueue is parseQueue for a record of the file. Decoding is most of the cost of loading
-// an empty queue, so it uses the result of Open if the text is the same.
+// parseStoredQueue decodes a queue's definition and state from a record of the file. Decoding is
+// most of the cost of loading an empty queue, so it uses the result of Open if the text is the
+// same.
 func (s *Store) parseStoredQueue(id queue.ID, b []byte) (*queueRecord, error) {
 	s.journalMu.RLock()
 	known := s.queues[id]

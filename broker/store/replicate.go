@@ -152,8 +152,9 @@ func appendMark(b, mark []byte) []byte {
 	return finishFrame(append(beginFrame(b, frameMark, 0, 0), mark...), len(b))
 }
 
-// Replicate is Apply for operations that [AppendOps] has encoded. mark replaces the previous mark
-// atomically with the operations: after a crash, the store has both or neither.
+// Replicate commits operations that [AppendOps] has encoded. mark, the caller's position in its
+// replicated log, replaces the previous mark atomically with the operations: after a crash, the
+// store has both or neither.
 func (s *Store) Replicate(frames, mark []byte, done func(error)) {
 	b := batch{frames: func(yield func([]byte, error) bool) { yield(frames, nil) }, mark: mark, done: done}
 	b.demand.addFrames(frames)
@@ -179,7 +180,8 @@ func (s *Store) ReplicateChunks(chunks iter.Seq2[[]byte, error], mark []byte, do
 	s.enqueue(b)
 }
 
-// Mark returns the mark of the last [Store.Replicate] that was stored, or nil if there is none.
+// Mark returns the caller's log position from the last [Store.Replicate] that was stored, or nil if
+// there is none.
 func (s *Store) Mark() []byte {
 	s.journalMu.RLock()
 	defer s.journalMu.RUnlock()
@@ -191,7 +193,8 @@ func (s *Store) Mark() []byte {
 // restart and for a [Store.Copy].
 func (s *Store) Incomplete() bool { return s.incomplete.Load() }
 
-// MarkComplete resets [Store.Incomplete]. It does not block; a later Checkpoint waits for it.
+// MarkComplete clears [Store.Incomplete], the flag that a message was quarantined. It does not
+// block; a later Checkpoint waits for it.
 func (s *Store) MarkComplete() {
 	s.enqueue(batch{complete: true, checkpoint: true, done: func(error) {}})
 }

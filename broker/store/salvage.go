@@ -21,7 +21,7 @@ import (
 
 // A SalvageReport lists the data that [Salvage] recovered and the data that is lost.
 type SalvageReport struct {
-	Queues []SalvagedQueue // sorted by name
+	Queues []SalvagedQueue // the recovered queues, sorted by name
 	Losses []string        // possible losses, other than the messages that Queues count
 	Notes  []string
 }
@@ -61,9 +61,9 @@ func Salvage(from, dir string) (r SalvageReport, err error) {
 	return r, err
 }
 
-// Inspect verifies every record of the store in dir, and returns its contents and its mark as they
-// would be after [Open]. It changes nothing, so dir may be read-only. Where the number of damaged
-// records is unknown, each damaged place counts once.
+// Inspect verifies every record of the store in dir, and returns its contents and its replication
+// position (mark) as they would be after [Open]. It changes nothing, so dir may be read-only. Where
+// the number of damaged records is unknown, each damaged place counts once.
 func Inspect(dir string) (c Contents, mark []byte, err error) {
 	err = scanStore(dir, new(scanner), func(s *scanner) error {
 		s.finish()
@@ -102,7 +102,7 @@ func checkOutside(dir, from string) error {
 type scanner struct {
 	repair          bool          // also look for records that the tree or a complete commit does not lead to
 	definitionsOnly bool          // skip the messages in the file
-	file            boltpage.File // empty if queues.db is missing
+	file            boltpage.File // the pages of queues.db; empty if queues.db is missing
 	sources         []io.ReaderAt // the file, then the journals
 	queues          map[queue.ID]*scannedQueue
 	report          SalvageReport
@@ -131,11 +131,11 @@ type scanner struct {
 }
 
 type scannedQueue struct {
-	record    *queueRecord // nil if the definition was not found
+	record    *queueRecord // the queue's definition and state; nil if the definition was not found
 	outdated  bool         // record is from a freed page
 	last      queue.Seq
 	messages  map[queue.Seq]location
-	others    map[recordKey]location // pieces and changes
+	others    map[recordKey]location // where the payload pieces and the changes of messages are
 	ids       map[queue.Seq]uint64
 	lost      map[queue.Seq]bool
 	moreLost  bool
@@ -311,8 +311,8 @@ func (s *scanner) finish() SalvageReport {
 }
 
 // dropIncomplete checks that each large message of q has all its pieces. It replaces a missing
-// piece with a spare (see salvage_repair.go) where possible, and otherwise drops the message as
-// lost. It also updates q.last and forgets records that belong to no message.
+// piece with a copy found elsewhere on disk (see salvage_repair.go) where possible, and otherwise
+// drops the message as lost. It also updates q.last and forgets records that belong to no message.
 func (s *scanner) dropIncomplete(id queue.ID, q *scannedQueue) {
 	for seq, l := range q.messages {
 		q.last = max(q.last, seq)

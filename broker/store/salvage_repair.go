@@ -21,10 +21,10 @@ import (
 type repairState struct {
 	hasBucket     bool
 	missingDigest uint64      // the bucket's digest minus those of its intact messages
-	gaps          []gap       // in the order of the tree
+	gaps          []gap       // the ranges in which messages may be missing, in the order of the tree
 	unreadable    []queue.Seq // keys of damaged records
 	spares        map[recordKey]location
-	reused        bool // spares contradict other records: a deleted queue had the same id
+	reused        bool // leftover records contradict other records: a deleted queue had the same id
 }
 
 // A gap is a range of sequence numbers in which messages may be missing.
@@ -37,8 +37,9 @@ const (
 	maxGapSearch = 1 << 26
 )
 
-// repairFile fills the gaps of the tree with spares from the file and from the old journal commits,
-// and determines what is lost. It changes only the scanner's state and report, not the file.
+// repairFile fills the gaps of the tree with spares (leftover copies of records) from the file and
+// from the old journal commits, and determines what is lost. It changes only the scanner's state
+// and report, not the file.
 func (s *scanner) repairFile(old []journalCommit) {
 	if s.damage == 0 && !s.rootUnproven {
 		return
@@ -120,9 +121,10 @@ func (s *scanner) findSpares(old []journalCommit) {
 	}
 }
 
-// addSpare records the record at offset at of the given source as a spare of queue id, unless it is
-// unusable or the intact tree has its key. A different record with the same key marks the queue's
-// id as reused. Of two such spare messages, the later arrival is kept.
+// addSpare records the record at offset at of the given source as a spare (a leftover copy that may
+// replace a lost record) of queue id, unless it is unusable or the intact tree has its key. A
+// different record with the same key marks the queue's id as reused. Of two such spare messages,
+// the later arrival is kept.
 func (s *scanner) addSpare(id queue.ID, key recordKey, record []byte, source uint8, at int64) {
 	q := s.queues[id]
 	l, m, ok := s.locate(key.kind, record, source, at)
@@ -150,9 +152,9 @@ func (s *scanner) addSpare(id queue.ID, key recordKey, record []byte, source uin
 	q.spares[key] = l
 }
 
-// fillGaps adds to q's messages the spares that belong in its gaps, and marks the missing messages
-// without a spare as lost. If the digest does not prove which messages are missing, the spares are
-// marked uncertain and q.moreLost is set.
+// fillGaps adds to q's messages the spares (leftover copies of records) that belong in its gaps,
+// and marks the missing messages without a spare as lost. If the digest does not prove which
+// messages are missing, the spares are marked uncertain and q.moreLost is set.
 func (s *scanner) fillGaps(id queue.ID, q *scannedQueue) {
 	last := queue.Seq(math.MaxUint64)
 	if q.record != nil && !q.outdated {

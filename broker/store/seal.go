@@ -33,8 +33,8 @@ var keySeal = []byte("seal")
 
 const sealSize = 32
 
-// recordSum returns the share of a record in seal.sum, which is derived from its checksum. It is 0
-// for nil.
+// recordSum returns the share of a record in seal.sum, the whole-file checksum. The share is
+// derived from the record's checksum. It is 0 for nil.
 func recordSum(record []byte) uint64 {
 	if len(record) < checksumSize {
 		return 0
@@ -42,8 +42,8 @@ func recordSum(record []byte) uint64 {
 	return mix(uint64(binary.BigEndian.Uint32(record)))
 }
 
-// parseSeal decodes the seal among the contents of the bucket "meta". ok is false if it is missing,
-// damaged or of another transaction.
+// parseSeal decodes the seal, the file's integrity record, among the contents of the bucket "meta".
+// ok is false if it is missing, damaged or of another transaction.
 func parseSeal(meta map[string][]byte, txid uint64) (s seal, ok bool) {
 	b := meta[string(keySeal)]
 	if len(b) != sealSize || binary.BigEndian.Uint32(b[28:]) != crc32.Checksum(b[:28], castagnoli) {
@@ -79,7 +79,7 @@ func lastFlushed(meta map[string][]byte) uint64 {
 	return 0
 }
 
-// putSeal seals a transaction that is complete.
+// putSeal stores the file's integrity record (seal) in a transaction that is complete.
 func putSeal(tx *bbolt.Tx, sum uint64) error {
 	meta, values := tx.Bucket(bucketMeta), map[string][]byte{}
 	for at := newCursor(meta); at.key != nil; at.next() {

@@ -16,10 +16,14 @@ import (
 // later batch refers to it. Nothing dequeues a payload: the file counts its copies, and a flush
 // deletes it with the last one; see shared_flush.go.
 const (
-	payloadQueue queue.ID = 0 // no queue has this id, and it has no record in the bucket "queues"
+	// payloadQueue is the pseudo-queue that holds shared payloads. No queue has this id, and it has
+	// no record in the bucket "queues".
+	payloadQueue queue.ID = 0
 
-	sharedVersion = 3   // the format version that added shared payloads
-	minSharedSize = 512 // a shorter payload costs less to repeat than to count and look up
+	sharedVersion = 3 // the format version that added shared payloads
+	// minSharedSize is the size in bytes from which a payload is stored once for all its copies. A
+	// shorter payload costs less to repeat than to count and look up.
+	minSharedSize = 512
 )
 
 // Payload ids are consecutive, because bbolt is fastest with keys in order. They start at a random

@@ -35,9 +35,9 @@ type Options struct {
 	// Free, if not nil, replaces statfs as the source of the free bytes on a directory's disk.
 	Free func(dir string) (int64, error)
 
-	// Replica means that the owner repeats the operations after the store's mark when it has opened
-	// the store. The recovery of the journals then ends before a damaged commit, instead of
-	// skipping its damaged operations.
+	// Replica means that the owner repeats the operations after the store's recorded log position
+	// ([Store.Mark]) when it has opened the store. The recovery of the journals then ends before a
+	// damaged commit, instead of skipping its damaged operations.
 	Replica bool
 
 	// Indexed enables [Store.Definition] and [Store.ChangedSince], which take memory for each
@@ -119,13 +119,13 @@ type Store struct {
 	skipped     atomic.Int64  // damaged messages that the last Load skipped
 	incomplete  atomic.Bool   // a message was quarantined (see Incomplete); stored by each flush
 	wake        chan struct{} // signalled when the committer has new work
-	quit        chan struct{} // closed by StopWaiting
+	quit        chan struct{} // closed by StopWaiting, to end the waits for disk space
 	quitOnce    sync.Once
 	stopped     chan struct{} // closed when the committer exits
 	closeErr    error         // the result of Close; set before stopped is closed
 
 	deleted      atomic.Bool  // one of its files is no longer in the directory
-	full         atomic.Bool  // set by checkSpace
+	full         atomic.Bool  // the disk is short of space; set by checkSpace
 	spaceWaiters atomic.Int32 // writes that wait for disk space
 	available    atomic.Int64 // free bytes on the disk
 	capacity     atomic.Int64 // bytes of messages that the disk can take; see Fits
@@ -133,9 +133,9 @@ type Store struct {
 
 	journalMu sync.RWMutex              // guards current, other, their changes, queues, definitions and mark against readers
 	current   *journal                  // receives the commits
-	other     *journal                  // is being flushed, or is empty
+	other     *journal                  // the second journal, which is being flushed or is empty
 	queues    map[queue.ID]*queueRecord // current state of the durable queues; only the committer writes it
-	mark      []byte                    // the last mark that was applied
+	mark      []byte                    // the caller's log position from the last Replicate that was applied
 
 	definitions definitionIndex // indexes the definitions in queues
 
@@ -151,7 +151,7 @@ type Store struct {
 // MarkComplete, or damaged messages to quarantine.
 type batch struct {
 	ops             []queue.Op
-	frames          iter.Seq2[[]byte, error] // chunks of whole frames; nil = none
+	frames          iter.Seq2[[]byte, error] // already encoded operations, in chunks of whole frames; nil = none
 	demand          spaceDemand
 	dequeuesWritten bool // commitAcknowledgements has taken the batch's dequeues out of turn
 	mark            []byte
@@ -263,9 +263,9 @@ func (s *Store) Apply(ops []queue.Op, done func(error)) {
 	s.enqueue(batch{ops: ops, demand: demandOf(ops), done: done})
 }
 
-// ApplyLazily is Apply for operations whose durability is not promised to a client. done is called
-// after the write, so they survive a crash of the process. They are synced with the next commit, or
-// after lazySyncDelay.
+// ApplyLazily commits operations whose durability is not promised to a client. done is called after
+// the write, so they survive a crash of the process. They are synced with the next commit, or after
+// lazySyncDelay.
 func (s *Store) ApplyLazily(ops []queue.Op, done func(error)) {
 	ops = SharePayloads(ops)
 	s.enqueue(batch{ops: ops, demand: demandOf(ops), lazy: true, done: done})

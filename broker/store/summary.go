@@ -40,7 +40,8 @@ var keySummarized = []byte("summarized")
 
 func blockOf(seq queue.Seq) queue.Seq { return seq &^ (blockSpan - 1) }
 
-// isSummaryBucket reports whether a bucket holds summaries, which backups and salvage leave out.
+// isSummaryBucket reports whether a bucket holds summaries (compact message lists that speed up
+// Load), which backups and salvage leave out.
 func isSummaryBucket(name []byte) bool {
 	return len(name) == len(bucketName{}) && kind(name[0]) == recordSummary
 }
@@ -92,7 +93,8 @@ func (s summary) parse(record []byte, q queue.ID, block queue.Seq) summary {
 	return s
 }
 
-// summariesOf returns the summaries of a queue, or nil if it has none or they are out of date.
+// summariesOf returns the bucket with a queue's summaries (compact message lists that speed up
+// Load), or nil if it has none or they are out of date.
 func summariesOf(tx *bbolt.Tx, q queue.ID) *bbolt.Bucket {
 	summaries, messages := bucketOf(tx, recordSummary, q), bucketOf(tx, frameMessage, q)
 	if summaries == nil || messages == nil || summaries.Sequence() != messages.Sequence() || !summariesCurrent(tx) {
@@ -107,7 +109,8 @@ func summariesCurrent(tx *bbolt.Tx) bool {
 	return bytes.Equal(meta.Get(keySummarized), meta.Get(keyJournal))
 }
 
-// dropStaleSummaries deletes all summaries if another release has written the file last.
+// dropStaleSummaries deletes all summaries (compact message lists that speed up Load) if another
+// release has written the file last.
 func dropStaleSummaries(tx *writeTx) error {
 	if summariesCurrent(tx.Tx) {
 		return nil
@@ -161,7 +164,8 @@ func (c *queueFlusher) editSummary(block queue.Seq, edit func(summary) summary) 
 	return summaries.put(keyOf(block), c.summary.encode(c.queue, block))
 }
 
-// summarizeRemovals takes messages out of their summaries. seqs is sorted.
+// summarizeRemovals takes messages out of their summaries, the compact message lists that speed up
+// Load. seqs is sorted.
 func (c *queueFlusher) summarizeRemovals(seqs []queue.Seq) error {
 	for len(seqs) > 0 && c.bucket(recordSummary) != nil {
 		block := blockOf(seqs[0])

@@ -15,12 +15,12 @@ import (
 // methods, which maintain the seal and tell a compaction what has changed.
 type writeTx struct {
 	*bbolt.Tx
-	sum     uint64     // the record sum including this transaction's changes; see seal.sum
-	changes *changeSet // nil unless a compaction is running
+	sum     uint64     // the whole-file checksum including this transaction's changes; see seal.sum
+	changes *changeSet // collects the changes for a compaction; nil unless a compaction is running
 }
 
-// update runs a write transaction, seals it, and then measures the file. Only a temporary error
-// (see diskio.IsTemporary) leaves the file as it was.
+// update runs a write transaction, adds the file's integrity record (seal) to it, and then measures
+// the file. Only a temporary error (see diskio.IsTemporary) leaves the file as it was.
 func (f *dbFile) update(write func(*writeTx) error) error {
 	if attempt := f.finishing.Load(); attempt != nil {
 		select {
@@ -78,8 +78,8 @@ func classifyCommitError(err error) error {
 type trackedBucket struct {
 	inner  *bbolt.Bucket
 	tx     *writeTx
-	summed bool           // its records count in the seal
-	change *changedBucket // nil unless a compaction is running
+	summed bool           // its records count in the whole-file checksum
+	change *changedBucket // collects the changed keys for a compaction; nil unless a compaction is running
 }
 
 // fillPercent is how full bbolt makes its pages. Messages arrive in key order, so pages need no
@@ -98,7 +98,7 @@ func (tx *writeTx) open(name []byte) *trackedBucket {
 	return &trackedBucket{b, tx, summed, tx.changes.touchBucket(name)}
 }
 
-// create is open, but creates the bucket if it does not exist.
+// create returns a bucket, and creates it if it does not exist.
 func (tx *writeTx) create(name []byte) (*trackedBucket, error) {
 	if b := tx.open(name); b != nil {
 		return b, nil

@@ -96,7 +96,7 @@ func (p *Permissions) Owns(name string) bool {
 // A Requester is the sender of a management request.
 type Requester struct {
 	Permissions
-	User      string // "" if unknown
+	User      string // the client's user name; "" if unknown
 	QuotaUser string // the name under which quotas are charged (queuelink.User); "" for the router itself
 	Host      string
 	Container string

@@ -17,10 +17,10 @@ import (
 // Settings are the listener's settings for one connection.
 type Settings struct {
 	MaxFrameSize  uint32
-	MaxSessions   uint32        // 1..32768
-	SessionFrames uint32        // 0 = no limit
-	IdleTimeout   time.Duration // 0 = none
-	LinkCapacity  uint32        // 0 = the broker's default
+	MaxSessions   uint32        // the most sessions that the client may begin, 1..32768
+	SessionFrames uint32        // a session's incoming window, in frames; 0 = no limit
+	IdleTimeout   time.Duration // how long the client may be silent; 0 = none
+	LinkCapacity  uint32        // the credit of each of the client's senders; 0 = the broker's default
 	Properties    amqp.Map      // added to the broker's open
 	ID            uint64        // the connection's identity in management
 }
@@ -30,7 +30,7 @@ type Settings struct {
 // client, implements it. Except for Establish, its methods may be called with the broker's lock
 // held, and must not block.
 type Supervisor interface {
-	// Settings is called once, before the client's open.
+	// Settings returns the listener's settings. It is called once, before the client's open.
 	Settings() Settings
 	// Establish is called without the broker's lock when the guard has accepted the client's open,
 	// theirs. It may change the broker's settings in ours. It waits until the client may use its
@@ -83,7 +83,7 @@ type Conn interface {
 type Link struct {
 	ID       uint64
 	Name     string
-	Queue    string // "" for an anonymous sender and for a coordinator
+	Queue    string // the name of the link's queue; "" for an anonymous sender and for a coordinator
 	Incoming bool   // the client sends
 	SlowedBy string // the rate limit for which the link is waiting, or ""
 

@@ -49,7 +49,7 @@ const (
 	Interrupted              // like RolledBack, but an outage has caused the rollback
 )
 
-// AfterRollback returns the stage of a delivery whose transaction has rolled back.
+// AfterRollback returns how far the consumer got with a delivery whose transaction has rolled back.
 func AfterRollback(interrupted bool) Stage {
 	if interrupted {
 		return Interrupted
@@ -89,8 +89,8 @@ func (c Cause) Abandon(s Stage, defaultOutcome amqp.Raw) Verdict {
 	return Default
 }
 
-// RollBack returns the verdict on a delivery whose acknowledgement rolls back, and which its
-// consumer no longer holds.
+// RollBack returns what happens to the message of a delivery whose acknowledgement rolls back, and
+// which its consumer no longer holds.
 func (c Cause) RollBack(s Stage) Verdict {
 	switch {
 	case s == Interrupted, c == Dismissed, c == CutOff, c == Unexplained:

@@ -29,7 +29,8 @@ const (
 	Counted                                 // a delivery attempt, like any failure
 )
 
-// Judge returns the verdict on a release, given the result of [Releases.Note].
+// Judge returns whether a release counts as a delivery attempt, given how often the link has
+// repeated it (see [Releases.Note]).
 func (p ReleasePolicy) Judge(repeats uint16) ReleaseVerdict {
 	switch {
 	case repeats == 0:
@@ -85,7 +86,7 @@ type releaseTable struct {
 	capacity     int               // the most entries that repeats has had, for which the link is charged
 	untilPruning int               // calls of add that remain until dequeued messages are removed from repeats
 	latest       uint64            // the message of the latest release
-	next         uint32            // the Ordinal that follows the latest release
+	next         uint32            // the link's outcome count (Released.Ordinal) after the latest release
 	flowed       bool              // a flow has arrived since the latest release
 }
 

@@ -38,14 +38,16 @@ type Gate struct {
 	coordinators map[*amqp.Link]*coordinator
 	sweepAt      int
 	declares     int
-	open         int  // the number of open transactions
-	onDemand     bool // the open transactions rely on barriers instead of a full advance of credit
+	open         int // the number of open transactions
+	// onDemand means that the open transactions find buffered messages by round trips (barriers),
+	// instead of giving senders extra credit in advance.
+	onDemand bool
 
-	hold *hold // nil unless a commit waits
+	hold *hold // the delayed commit; nil unless a commit waits
 
-	parking       map[*sender]bool // the senders with parked messages
-	watchesParked bool             // the timer of watchParked runs
-	wakesReader   bool             // the client has not answered the barrier of pollParked
+	parking       map[*sender]bool // the senders with messages that wait for a consumer
+	watchesParked bool             // a timer is checking whether waiting messages have a consumer; see watchParked
+	wakesReader   bool             // the client has not answered the round trip by which pollParked wakes the reader
 }
 
 // A manner is what the gate knows about whether a client answers barriers, by which it would show
@@ -54,9 +56,11 @@ type manner uint8
 
 const (
 	unknown   manner = iota // the client's library cannot answer, so a doubtful commit fails
-	untried                 // Proton, whose application may or may not answer a barrier
-	answering               // the client has answered a barrier
-	silent                  // the client has ignored a barrier, so the gate waits for a heartbeat instead
+	untried                 // Proton, whose application may or may not answer a barrier (an empty session)
+	answering               // the client has answered a barrier (an empty session)
+	// silent means that the client has ignored a barrier (an empty session), so the gate waits for
+	// a heartbeat instead.
+	silent
 )
 
 func (g *Gate) mayAsk() bool {
@@ -99,7 +103,7 @@ func Start(first *amqp.Link, host intercept.Host, traits clientrule.Traits, rate
 	return g
 }
 
-// RemoteAttach implements amqp.Handler.
+// RemoteAttach implements amqp.Handler. It starts to track a link on which the client sends.
 func (g *Gate) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if len(g.senders)+len(g.coordinators) >= g.sweepAt {
 		g.sweep()
@@ -114,7 +118,8 @@ func (g *Gate) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	return g.Next.RemoteAttach(l, a)
 }
 
-// RemoteDetach implements amqp.Handler.
+// RemoteDetach implements amqp.Handler. It reports the sender's messages that still wait for a
+// consumer to the client.
 func (g *Gate) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	if s := g.senders[l]; s != nil {
 		s.closed = !l.LocalDetached()
@@ -126,7 +131,8 @@ func (g *Gate) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 }
 
 // Attached notifies the gate that the connection's owner has answered the attach of l. A sender
-// that attaches during a transaction then gets its advance of credit. g may be nil.
+// that attaches during a transaction then gets the extra credit that senders get for a transaction.
+// g may be nil.
 func (g *Gate) Attached(l *amqp.Link) {
 	if g != nil && g.open > 0 && g.senders[l] != nil {
 		s := g.senders[l]
@@ -149,7 +155,8 @@ func (g *Gate) sweep() {
 
 func hasEnded(l *amqp.Link) bool { return l.RemoteDetached() || l.LocalDetached() || l.Session.Ended() }
 
-// Transfer implements amqp.Handler.
+// Transfer implements amqp.Handler. It passes a frame on, unless it belongs to a commit that must
+// be delayed or to a message that must wait for a consumer.
 func (g *Gate) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	if c := g.coordinators[l]; c != nil { // only the reader changes the maps
 		if err := g.passParked(); err != nil {
@@ -198,7 +205,7 @@ func (c *coordinator) request(t *amqp.Transfer, payload []byte) *queuelink.Reque
 	return nil
 }
 
-// A frame is a transfer to a coordinator, or of a parked message.
+// A frame is a transfer to a coordinator, or of a message that waits for a consumer.
 type frame struct {
 	link     *amqp.Link
 	transfer amqp.Transfer

@@ -9,9 +9,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A hold delays a commit while the client sends its buffered messages. In each round, the suspected
-// senders get credit and a barrier follows. The commit is passed on after a round that has brought
-// no message of the transaction.
+// A hold delays a commit while the client sends its buffered messages. In each round, the senders
+// that may have such messages get credit, and a barrier (a round trip to the client) follows. The
+// commit is passed on after a round that has brought no message of the transaction.
 type hold struct {
 	txn      string
 	session  *amqp.Session // the session on which the commit arrived
@@ -19,9 +19,9 @@ type hold struct {
 	frames   []frame // the commit and the later commands
 	size     int
 
-	askedAt time.Time // when the round began; zero while a suspect cannot send
-	barrier bool      // a barrier was sent in this round
-	awaited *sender   // the latest suspect that could not send; named in the error
+	askedAt time.Time // when the round began; zero while a sender with possibly buffered messages is blocked
+	barrier bool      // this round's round trip to the client has started
+	awaited *sender   // the latest sender that blocked the commit because it could not send; named in the error
 	worked  bool      // a message of the transaction has arrived in this round
 	timer   *time.Timer
 	workAt  time.Time
@@ -30,10 +30,10 @@ type hold struct {
 const (
 	// patience is how long a commit is held without a message of its transaction arriving.
 	patience = 30 * time.Second
-	// crossing is how long after the start of a round a heartbeat is ignored, because the client
-	// may have sent it before it received the round's credit.
+	// crossing is how long after a grant of credit for a delayed commit a heartbeat is ignored,
+	// because the client may have sent it before it received that credit.
 	crossing = 2 * time.Second
-	// maxHeld bounds the bytes in hold.frames.
+	// maxHeld bounds the bytes of a delayed commit and the commands behind it.
 	maxHeld       = 4 * queuelink.MaxRoutedRequest
 	frameOverhead = 256
 )
@@ -52,7 +52,9 @@ func (h *hold) add(f frame) bool {
 	return h.size < maxHeld
 }
 
-// noteWork records a sender's frame. h may be nil.
+// noteWork records that a frame of the delayed commit's transaction has arrived, so that the commit
+// keeps waiting. Any other frame counts in s.others if the sender has never worked in a
+// transaction. h may be nil.
 func (h *hold) noteWork(s *sender) {
 	switch {
 	case h == nil:
@@ -63,8 +65,8 @@ func (h *hold) noteWork(s *sender) {
 	}
 }
 
-// continueHold sends the round's barrier once all suspects can send. They may wait for an attach, a
-// rate limit or the session window.
+// continueHold starts the round trip (barrier) for a delayed commit once all senders that may have
+// buffered messages can send. They may wait for an attach, a rate limit or the session window.
 func (g *Gate) continueHold(h *hold) {
 	if g.hold != h {
 		return
@@ -94,7 +96,9 @@ func (g *Gate) startRound(h *hold) (ready bool) {
 	return ready
 }
 
-// noteAnswer handles the answer to a barrier, which may come after a heartbeat has ended its round.
+// noteAnswer records that the client has answered a barrier (a round trip), and then releases the
+// delayed commit or starts another round. It does neither if a heartbeat has already ended the
+// barrier's round.
 func (g *Gate) noteAnswer(h *hold) *amqp.Error {
 	g.Lock()
 	current := g.hold == h && h.barrier
@@ -106,8 +110,9 @@ func (g *Gate) noteAnswer(h *hold) *amqp.Error {
 	return g.endRound(h)
 }
 
-// noteIdle handles a heartbeat, or a close, which Proton sends without an error only when its
-// buffers are empty.
+// noteIdle takes a heartbeat or a close as a sign that the client has nothing more to send, and may
+// then release the delayed commit or start its next round. Proton sends a close without an error
+// only when its buffers are empty.
 func (g *Gate) noteIdle(cl *amqp.Close) *amqp.Error {
 	if err := g.passParked(); err != nil {
 		return err
@@ -143,7 +148,7 @@ func (g *Gate) noteIdle(cl *amqp.Close) *amqp.Error {
 	return nil
 }
 
-// lostSender describes a suspect whose buffered messages cannot arrive any more, or returns "".
+// lostSender describes a sender whose buffered messages cannot arrive any more, or returns "".
 func (h *hold) lostSender() string {
 	if i := slices.IndexFunc(h.suspects, (*sender).isLost); i >= 0 {
 		return fmt.Sprintf("the sender %.100q was refused or detached", h.suspects[i].link.Name)
@@ -172,8 +177,8 @@ func (g *Gate) endHold(h *hold) {
 	}
 }
 
-// endRound starts another round if more messages of the transaction may follow, and otherwise
-// releases the commit.
+// endRound starts another round of credit for the client's senders if more messages of the
+// transaction may follow, and otherwise releases the commit.
 func (g *Gate) endRound(h *hold) *amqp.Error {
 	g.Lock()
 	stopped := func(s *sender) bool { return !g.ignores(s) && s.mayHaveMore() }
@@ -191,8 +196,8 @@ func (g *Gate) endRound(h *hold) *amqp.Error {
 	return g.release(h, failure)
 }
 
-// release ends the hold, and passes the commit and the later commands on. If failure is not "", it
-// first fails the transaction for that reason.
+// release ends the delay of a commit, and passes the commit and the later commands on. If failure
+// is not "", it first fails the transaction for that reason.
 func (g *Gate) release(h *hold, failure string) *amqp.Error {
 	g.Lock()
 	current := g.hold == h

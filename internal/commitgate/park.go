@@ -12,25 +12,27 @@ import (
 // fails the commit. Any other message would have waited in the client, so the gate buffers
 // ("parks") its frames until the address has a consumer.
 
-// A Parker is a [Sender] whose credit can be [Probe]. It is called with the connection's lock held.
+// A Parker is a [Sender] whose messages the gate may park (buffer) while their address has no
+// consumer; see [Probe]. It is called with the connection's lock held.
 type Parker interface {
-	// ChargeParked charges the bytes of a parked frame, or reports false if there is no memory for
-	// them. At the link's end, the owner refunds them and reports the messages as dropped.
+	// ChargeParked charges the bytes of a frame that waits for a consumer, or reports false if
+	// there is no memory for them. At the link's end, the owner refunds them and reports the
+	// messages as dropped.
 	ChargeParked(bytes int, startsMessage bool) bool
 	// RefundParked refunds everything that ChargeParked has charged.
 	RefundParked()
 }
 
 const (
-	// A sender with maxParked messages or maxParkedBytes gets no further credit, and commits ignore
-	// it.
+	// A sender with maxParked messages or maxParkedBytes waiting for a consumer gets no further
+	// credit, and commits ignore it.
 	maxParked      = 250
 	maxParkedBytes = 1 << 20
-	// parkPoll is how often the gate asks whether the address of parked messages has a consumer.
+	// parkPoll is how often the gate asks whether the address of buffered messages has a consumer.
 	parkPoll = 250 * time.Millisecond
 )
 
-// A parking has the frames of one sender's parked messages, in order.
+// A parking has the frames of one sender's messages that wait for a consumer, in order.
 type parking struct {
 	frames   []frame
 	messages []parkedMessage
@@ -91,7 +93,7 @@ func (g *Gate) park(s *sender, f frame, first bool) (parked bool, earlier []fram
 	return true, nil
 }
 
-// unpark removes and returns a sender's parked frames.
+// unpark removes and returns a sender's frames that waited for a consumer.
 func (g *Gate) unpark(s *sender) []frame {
 	frames := s.parked.frames
 	s.parked = parking{}
@@ -103,8 +105,9 @@ func (g *Gate) unpark(s *sender) []frame {
 	return frames
 }
 
-// ReturnParked releases the parked messages of a client that the router sends away. It detaches no
-// sender, because Proton would then close its connection instead of reconnecting. g may be nil.
+// ReturnParked gives the outcome released to the messages that wait for a consumer, for a client
+// that the router sends away. It detaches no sender, because Proton would then close its connection
+// instead of reconnecting. g may be nil.
 func (g *Gate) ReturnParked() {
 	if g == nil {
 		return
@@ -114,16 +117,17 @@ func (g *Gate) ReturnParked() {
 	}
 }
 
-// answerClosing reports the parked messages to a client that closes their sender: by their
-// outcomes, or else by an error in the detach.
+// answerClosing reports the messages that still wait for a consumer to a client that closes their
+// sender: by their outcomes, or else by an error in the detach.
 func (g *Gate) answerClosing(s *sender) {
 	if !g.releaseParked(s) {
 		s.link.BeginDetach(errParkedDropped)
 	}
 }
 
-// releaseParked gives a sender's parked messages the outcome released, and reports whether it did.
-// It cannot if one of them is presettled or incomplete; the owner then reports them as dropped.
+// releaseParked gives a sender's messages that wait for a consumer the outcome released, and
+// reports whether it did. It cannot if one of them is presettled or incomplete; the owner then
+// reports them as dropped.
 func (g *Gate) releaseParked(s *sender) (released bool) {
 	l := s.link
 	owner, isOpen := l.Owner.(Parker)
@@ -163,7 +167,8 @@ func (g *Gate) pollParked() {
 	g.watchParked()
 }
 
-// noteWaking handles the answer to the barrier of pollParked.
+// noteWaking passes on the waiting messages that have a consumer now. It runs when the client
+// answers the round trip by which pollParked wakes the connection's reader.
 func (g *Gate) noteWaking() *amqp.Error {
 	g.Lock()
 	g.wakesReader = false
@@ -171,8 +176,8 @@ func (g *Gate) noteWaking() *amqp.Error {
 	return g.passParked()
 }
 
-// passParked gives the owner the parked messages that have a consumer now. The reader calls it
-// without the lock.
+// passParked gives the connection's owner the buffered messages that have a consumer now. The
+// reader calls it without the lock.
 func (g *Gate) passParked() *amqp.Error {
 	var frames []frame
 	g.Lock()

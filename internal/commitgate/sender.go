@@ -13,8 +13,8 @@ type Credit uint8
 // The kinds of credit.
 const (
 	None    Credit = iota // the link cannot carry messages of a transaction, and is ignored
-	Loan                  // one credit at a time, before a barrier
-	Advance               // a full advance, because the owner buffers what the destination cannot accept yet
+	Loan                  // one credit at a time, before each round trip that checks for buffered messages
+	Advance               // ample credit up front, because the owner buffers what the destination cannot accept yet
 	Probe                 // the sender's address has no consumer, so the sender gets credit only at a barrier; see Parker
 )
 
@@ -31,12 +31,12 @@ const advance = 10_007
 type sender struct {
 	link      *amqp.Link
 	floor     amqp.Serial
-	atBarrier amqp.Serial // the delivery-count limit when the latest barrier was prepared
+	atBarrier amqp.Serial // the delivery-count limit when the latest round trip (barrier) was prepared
 	hasSent   bool        // a message has arrived since the last declare that found no open transaction
 	hasWorked bool        // the link has carried a message of a transaction
 	others    int         // the messages outside transactions for which commits have waited
 	buffers   bool        // a message of a transaction has arrived after its commit
-	advanced  amqp.Serial // the size of the latest advance
+	advanced  amqp.Serial // the credit that the sender last got up front for a transaction
 	closed    bool        // the client detached the link before the owner did
 
 	latest  limit                 // the limit in the latest flow
@@ -47,9 +47,11 @@ type sender struct {
 	beyond   bool     // the latest message exceeded the credit that the owner has granted
 	arriving bool     // the latest message is incomplete
 
-	parked    parking
-	probe     amqp.Serial // the latest credit of the kind Probe in this hold; it doubles in each round
-	usedProbe bool        // a message has arrived since probe was granted
+	parked parking
+	// probe is the latest credit given, during this delayed commit, to a sender whose address has
+	// no consumer; it doubles in each round.
+	probe     amqp.Serial
+	usedProbe bool // a message has arrived since probe was granted
 }
 
 // A limit is a delivery-count at which the peer has been told to stop.
@@ -81,8 +83,9 @@ func (s *sender) isBlocked() bool {
 	return s.overruns() && (s.advanced == advance || s.credit() != Advance)
 }
 
-// advanceFor returns how much credit a sender gets in advance. If a barrier can find buffered
-// messages, the advance is one credit until the sender has shown that it needs more.
+// advanceFor returns how much credit a sender gets in advance of a transaction. If a round trip to
+// the client can find buffered messages, the advance is one credit until the sender has shown that
+// it needs more.
 func (g *Gate) advanceFor(s *sender) amqp.Serial {
 	if g.onDemand && !s.buffers && !s.overruns() {
 		return 1
@@ -90,8 +93,8 @@ func (g *Gate) advanceFor(s *sender) amqp.Serial {
 	return advance
 }
 
-// renew gives the sender an advance of size credits if fewer than min(least, size) are left of the
-// previous advance, and reports whether it did.
+// renew gives the sender size credits beyond its owner's grant if fewer than min(least, size) are
+// left of the previous such grant, and reports whether it did.
 func (s *sender) renew(least int32, size amqp.Serial) (renewed bool) {
 	renewed = s.floor.Diff(s.link.Received()) < min(least, int32(size)) && s.credit() == Advance && !s.isBlocked()
 	if renewed {
@@ -173,9 +176,9 @@ func (s *sender) prepareBarrier(size amqp.Serial) bool {
 	return l.Attached() && l.Announced() > 0 && !l.Choked && !l.Session.Hold
 }
 
-// mayHaveMore reports whether the sender may still have buffered messages after a barrier. A sender
-// without a consumer may have been asked to drain, and then gives up all credit that it does not
-// need.
+// mayHaveMore reports whether the sender may still have buffered messages after a round trip to the
+// client. A sender without a consumer may have been asked to drain, and then gives up all credit
+// that it does not need.
 func (s *sender) mayHaveMore() bool {
 	hasDrained := s.credit() == Probe && !s.usedProbe
 	return s.arriving || (!s.link.Received().Before(s.atBarrier) && !hasDrained)

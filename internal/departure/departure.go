@@ -43,7 +43,7 @@ type Host interface {
 // A Peer is the other end of a Host's connection.
 type Peer struct {
 	Conn         *amqp.Conn
-	Transactions *Transactions // may be nil
+	Transactions *Transactions // the connection's open transactions; may be nil
 	Traits       clientrule.Traits
 	IsRouter     bool
 	// StopRelaying stops new messages on the links to an edge router that have unsettled
@@ -77,7 +77,7 @@ func (p Plan) holdAt(client clientrule.Traits) time.Duration {
 }
 
 const (
-	settleTime      = 5 * time.Second         // the longest Plan.Settle
+	settleTime      = 5 * time.Second         // the longest time that a departing client gets to finish its work (Plan.Settle)
 	transactionTime = 5250 * time.Millisecond // from one commit to the next: 5 s of work, and the commit itself
 	commitGrace     = 500 * time.Millisecond  // commits pass for this long, even if the plan has no time for another transaction
 

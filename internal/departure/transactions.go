@@ -56,7 +56,7 @@ func (c *coordinator) hasEnded() bool {
 	return c.link.RemoteDetached() || c.link.LocalDetached() || c.link.Session.Ended()
 }
 
-// RemoteAttach implements amqp.Handler.
+// RemoteAttach implements amqp.Handler. It starts to track a link to a coordinator.
 func (x *Transactions) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if a.Coordinator != nil {
 		x.add(l)
@@ -64,7 +64,8 @@ func (x *Transactions) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	return x.Next.RemoteAttach(l, a)
 }
 
-// Disposition implements amqp.Handler.
+// Disposition implements amqp.Handler. It records a transactional acknowledgement as work in
+// progress.
 func (x *Transactions) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	if d.Role == amqp.RoleReceiver {
 		x.noteWork(s, d.State)
@@ -72,7 +73,8 @@ func (x *Transactions) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	x.Next.Disposition(s, d)
 }
 
-// Transfer implements amqp.Handler.
+// Transfer implements amqp.Handler. It tracks transactional messages and commands, and discards a
+// commit that is held back and the commands after it.
 func (x *Transactions) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	c := x.byLink[l]
 	if c == nil {

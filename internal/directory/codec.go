@@ -24,7 +24,7 @@ const (
 	itemCommit                         // the list that itemBegin has started is complete
 	itemOnline                         // list id: the sender can reach the list's broker
 	itemEnd                            // the sender has sent every list that the receiver lacked when they exchanged summaries
-	itemProbe                          // wave id, list id, version, host
+	itemProbe                          // asks whether a list has arrived: wave id, list id, version, host
 	itemAnswer                         // wave id, flag: the wave has met a router that exchanges no lists
 	itemLocal                          // only in the file, after itemCommit: flag expired, the uplinks
 	itemRestricted                     // only in the file: this router is a restricted edge router

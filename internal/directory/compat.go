@@ -10,7 +10,8 @@ import (
 // Qpid Dispatch have no directory. records.go derives lists from the records of older brokers, as
 // it does for restricted edge routers.
 
-// IsOfEarlierRelease reports whether a host is reachable and announces no list.
+// IsOfEarlierRelease reports whether a broker is reachable and announces no list of its queues and
+// topics, as older releases do not.
 func (d *Directory) IsOfEarlierRelease(name queuelink.Host) bool {
 	return d.IsReachable(name) && d.ListAt(name) == ""
 }
@@ -25,7 +26,8 @@ func (n *Name) HasOlderBroker() bool {
 // router, so its records must not change the older router's observed list.
 func observedEdgeID(h queuelink.Host) ID { return ID("records-of-edge@" + h) }
 
-// Supports reports whether a record agrees with an entry of any list.
+// Supports reports whether a flooded record about a queue or topic agrees with an entry in any
+// broker's list.
 func (d *Directory) Supports(rec queuelink.Record) bool {
 	if a, ok := parseAnnouncement(rec); rec.Kind == queuelink.Serves {
 		return ok && d.lists[a.ID] != nil && !d.lists[a.ID].forgotten

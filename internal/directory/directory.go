@@ -21,26 +21,27 @@ type Directory struct {
 	Config
 	lists       map[ID]*list
 	ofRouter    map[string][]*list       // the lists, by the id of their host's router
-	usages      map[string]usage         // each sponsor's use of its limits, by ID.sponsorPart
+	usages      map[string]usage         // what each user's restricted edge routers have added, by ID.sponsorPart
 	holders     map[Key][]*list          // the lists that have an entry for a key
 	templates   queuelink.Templates[Key] // the templates of all lists, except entries of role deleted
-	unsponsored queuelink.Templates[Key] // the subset of templates that is in an unsponsored list
+	unsponsored queuelink.Templates[Key] // the subset of templates that is not from a restricted edge router
 	removedAt   map[string]int64         // when each prefix was removed from templates; kept for routeGrace
 	shardGoneAt map[Key]int64            // when a broker last removed a key that other brokers still list
 	contested   map[Key]struct{}         // the keys that are in several lists, or for which Entry.meetsTemplates is true
 	strays      strayIndex
 
-	// ownLineages stores the real lineage of each recreated local queue whose entry still shows its
-	// predecessor's lineage, so that another site's queue stays fenced.
+	// ownLineages stores the real lineage (replication ancestry) of each recreated local queue
+	// whose entry still shows its predecessor's lineage, so that another site's queue stays marked
+	// as replaced.
 	ownLineages      map[listedKey]*ownLineage
-	doubtfulReceipts map[Key]struct{} // changed keys whose receipts dropReceipts must check
+	doubtfulReceipts map[Key]struct{} // changed keys whose acknowledgements in local lists may be obsolete; see dropReceipts
 
 	hosts      map[queuelink.Host]*host
 	serving    map[ID][]queuelink.Host // the reachable hosts of each list, even if the list itself has not arrived
 	sources    map[Source]*source
 	relayed    bool // the records of other routers' names do not arrive, because the uplink sends lists instead
 	restricted bool // this is an edge router whose latest interior router refused its lists
-	started    bool // this router's brokers have stated their lists
+	started    bool // this router's brokers have published their lists of names
 
 	peers map[*Peer]struct{}
 	waves map[string]*wave
@@ -282,8 +283,8 @@ func (d *Directory) raise(l *list) {
 	d.stamped(l)
 }
 
-// stamped propagates a list's new stamp: it marks the list for saving and for sending to every
-// peer, and marks the list's hosts for updateHost.
+// stamped propagates a list's new stamp (version and digest): it marks the list for saving and for
+// sending to every peer, and marks the list's hosts for updateHost.
 func (d *Directory) stamped(l *list) {
 	d.changes.Lists = true
 	for p := range d.peers {
@@ -308,8 +309,8 @@ func (d *Directory) remove(l *list) {
 	d.changes.Lists = true
 }
 
-// askFor schedules this router's stamp of a list to be sent to every peer, so that a peer with a
-// higher stamp resends the list.
+// askFor schedules this router's stamp (version and digest) of a list to be sent to every peer, so
+// that a peer with a higher stamp resends the list.
 func (d *Directory) askFor(id ID) {
 	for p := range d.peers {
 		p.asking[id] = struct{}{}
@@ -327,7 +328,7 @@ func (d *Directory) isLocal(h queuelink.Host) bool {
 // IsEmpty reports whether the directory has nothing to tell a neighbour or to save.
 func (d *Directory) IsEmpty() bool { return len(d.lists) == 0 }
 
-// KnowsBroker reports whether the directory has a list that is not forgotten.
+// KnowsBroker reports whether the directory has any broker's list of names, other than a tombstone.
 func (d *Directory) KnowsBroker() bool {
 	for _, l := range d.lists {
 		if !l.forgotten {
@@ -337,7 +338,8 @@ func (d *Directory) KnowsBroker() bool {
 	return false
 }
 
-// CountRemoteBrokers counts the lists of other routers' brokers. Sponsored ones do not count.
+// CountRemoteBrokers counts the lists of other routers' brokers. Those of restricted edge routers
+// do not count.
 func (d *Directory) CountRemoteBrokers() (online, offline int) {
 	for _, l := range d.lists {
 		switch {

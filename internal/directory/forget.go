@@ -62,9 +62,10 @@ func (d *Directory) forget(l *list) {
 	d.stamped(l)
 }
 
-// sweep removes old tombstones, old entries of removedAt, and fences that are no longer needed. It
-// expires the offline lists that are empty, have a successor, or belong to an in-memory broker that
-// has been offline for memoryLifetime and has no clients here.
+// sweep removes old tombstones, old entries of removedAt, and entries that are no longer needed to
+// mark another site's queue as replaced. It expires the offline lists that are empty, have a
+// successor, or belong to an in-memory broker that has been offline for memoryLifetime and has no
+// clients here.
 func (d *Directory) sweep(now int64) {
 	maps.DeleteFunc(d.removedAt, func(_ string, at int64) bool { return now-at >= routeGrace })
 	var inUse map[Key]bool
@@ -103,14 +104,14 @@ func (d *Directory) sweep(now int64) {
 	}
 }
 
-// expire forgets a list at this router only.
+// expire forgets a broker's list of names at this router only.
 func (d *Directory) expire(l *list) {
 	d.forget(l)
 	l.expired = true
 }
 
-// dropFences removes the entries of deleted queues from an owned list, once the queues that they
-// replaced are no longer live.
+// dropFences removes the entries of deleted queues from a local broker's list, once the queues that
+// they replaced are no longer live.
 func (d *Directory) dropFences(l *list) {
 	changed := false
 	for key, e := range l.entries {
@@ -146,8 +147,9 @@ func (d *Directory) succeeds(next, l *list) bool {
 	return true
 }
 
-// expirePredecessors expires the lists that an online list succeeds. Left until the next sweep,
-// they would keep a name that the successor deletes in the meantime.
+// expirePredecessors expires the offline lists that an online list with the same host or store
+// makes redundant. Left until the next sweep, they would keep a name that the successor deletes in
+// the meantime.
 func (d *Directory) expirePredecessors(next *list) {
 	for _, l := range d.lists {
 		if l.Author == ByBroker && !l.owned && !l.forgotten && !d.isOnline(l.ID) && d.succeeds(next, l) {
@@ -171,8 +173,8 @@ type Broker struct {
 	Version      uint64
 }
 
-// FindBroker describes a list without counting its names. A forgotten list is not known, nor is an
-// empty observed one that is offline.
+// FindBroker describes the broker of a list without counting its names. A forgotten list is not
+// known, nor is an empty, offline list derived from records.
 func (d *Directory) FindBroker(id ID) (b Broker, known bool) {
 	l := d.lists[id]
 	if l == nil || l.forgotten || (l.Author == ByObserver && len(l.entries) == 0 && !d.isOnline(id)) {

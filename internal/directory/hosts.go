@@ -15,7 +15,7 @@ import (
 // record of kind [queuelink.Serves].
 type Announcement struct {
 	ID      ID
-	Version uint64 // 0 = the host is a cluster's follower
+	Version uint64 // the list's version; 0 = the host is a cluster's follower
 }
 
 // Record returns the record by which a host makes the announcement.
@@ -23,8 +23,8 @@ func (a Announcement) Record(h queuelink.Host) queuelink.Record {
 	return queuelink.Record{Kind: queuelink.Serves, Host: h, Name: strconv.FormatUint(a.Version, 10) + "/" + string(a.ID)}
 }
 
-// outranks reports whether a takes precedence over o, another announcement of the same host. An
-// unsponsored list wins over a sponsored list; otherwise the higher version wins.
+// outranks reports whether a takes precedence over o, another announcement of the same host. A list
+// written for a restricted edge router loses to any other; otherwise the higher version wins.
 func (a Announcement) outranks(o Announcement) bool {
 	return cmp.Or(compareBool(o.ID.isSponsored(), a.ID.isSponsored()), cmp.Compare(a.Version, o.Version)) > 0
 }
@@ -74,7 +74,8 @@ func (d *Directory) SetReachable(name queuelink.Host, reachable bool) {
 	d.touchHost(name).reachable = reachable
 }
 
-// IsReachable returns what [Directory.SetReachable] has recorded.
+// IsReachable reports whether links can be attached to a broker, as recorded by
+// [Directory.SetReachable].
 func (d *Directory) IsReachable(name queuelink.Host) bool {
 	h := d.hosts[name]
 	return h != nil && h.reachable
@@ -106,7 +107,8 @@ func (d *Directory) FellowMembers(name queuelink.Host) (others []queuelink.Host)
 	return others
 }
 
-// SetAnnounced records whether a record of kind [queuelink.Serves] exists.
+// SetAnnounced records whether a broker announces a version of its list of names, in a record of
+// kind [queuelink.Serves].
 func (d *Directory) SetAnnounced(rec queuelink.Record, exists bool) {
 	a, ok := parseAnnouncement(rec)
 	if !ok {
@@ -209,9 +211,9 @@ func (d *Directory) updateHost(name queuelink.Host) {
 	}
 }
 
-// supersede removes an observed list, which may be nil, in favour of the list that its host
-// announces. A sponsored list replaces only the names that it has, because the others may be those
-// of an older router with the same id.
+// supersede removes a list derived from flooded records, which may be nil, in favour of the list
+// that its host announces. A restricted edge router's list replaces only the names that it has,
+// because the others may be those of an older router with the same id.
 func (d *Directory) supersede(observed, l *list) {
 	if observed == nil {
 		return

@@ -8,7 +8,7 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// An ID identifies a list.
+// An ID identifies one broker's list of queues, topics and templates.
 type ID string
 
 // BrokerID returns the ID of the list of a broker that is not clustered. store is the id of its
@@ -32,7 +32,7 @@ const (
 	Live     Role = iota
 	Draining      // the broker serves consumers only
 	Standby       // the queue is a replica, or was handed over to a replica
-	deleted       // no queue exists; the entry is only a fence or a receipt (see shadow.go)
+	deleted       // no queue exists; the entry only proves a promotion or acknowledges a name (see shadow.go)
 )
 
 // An Entry is everything that a broker states about one name.
@@ -44,7 +44,7 @@ type Entry struct {
 	Since     int64 // creation time of a topic or template, in the unit of SinceOf; orders its brokers
 	Use       Use
 	// CopiedTo identifies the primary broker that also has this topic's subscriptions. It is set
-	// only for a subscribed topic that does not claim the publishes.
+	// only for a subscribed topic that does not ask to receive the published messages itself.
 	CopiedTo Ref
 	// OfTemplate means that a template has created the queue or topic. Since is then the template's
 	// creation time.
@@ -143,16 +143,16 @@ type list struct {
 	expired      bool             // the list is forgotten at this router only
 	uplinks      []string         // at an edge router: the interior routers known to have had the list
 	members      []queuelink.Host // the cluster members that have announced the list
-	copies       []ID             // the lists with a related store that were online at the same time as this list
+	copies       []ID             // the lists of brokers on a copy of this store, known from being online at the same time
 	offlineSince int64
 	movedAt      int64 // when a topic in the list was last handed over or promoted; 0 = never
 	wasOnline    bool  // the list has been online, and gone offline, since this router started
 
 	owned     bool          // a broker of this router writes the list
-	shown     uint64        // the highest competing version of an owned list that a peer has sent
-	restateAt int64         // when to raise an owned list's version above shown; 0 = not scheduled
-	restated  int64         // when the restateAt timer last fired
-	merges    map[Key]Merge // the topics of an owned list whose subscriptions must be copied to another broker
+	shown     uint64        // the highest competing version of a local broker's list that a peer has sent
+	restateAt int64         // when to raise a local list's version above the competing one; 0 = not scheduled
+	restated  int64         // when the version was last raised above a competing one
+	merges    map[Key]Merge // the topics of a local list whose subscriptions must be copied to another broker
 }
 
 // A change is one step in the history of a list.

@@ -5,8 +5,9 @@ import "cmp"
 // This file has the lists that this router's brokers state (QUEUE 2.2).
 
 const (
-	// restateInterval is the minimum time, in milliseconds, between two version increases that
-	// defend an owned list. It limits the traffic if two brokers write the same list by mistake.
+	// restateInterval is the minimum time, in milliseconds, between two version increases by which
+	// a local broker's list overrides a competing version. It limits the traffic if two brokers
+	// write the same list by mistake.
 	restateInterval = 1000
 	// deposedPatience is how long, in milliseconds, a cluster's leader waits before it overrides a
 	// list from a later Raft term. A deposed leader has stepped down by then.
@@ -33,7 +34,8 @@ func (d *Directory) State(h Header, entries map[Key]Entry) {
 	d.raise(l)
 }
 
-// Change changes entries of a list that this router states, in one step. nil removes an entry.
+// Change changes entries of a list of one of this router's brokers, in one step. nil removes an
+// entry.
 func (d *Directory) Change(id ID, entries map[Key]*Entry) {
 	l, changed := d.lists[id], false
 	for key, e := range entries {
@@ -45,8 +47,8 @@ func (d *Directory) Change(id ID, entries map[Key]*Entry) {
 }
 
 // setKeepingFence stores or removes an entry like Directory.set, but preserves the old entry's
-// lineage while that fences a queue at another site. The replaced queue thus stays fenced when its
-// successor is deleted or recreated.
+// lineage (replication ancestry) while that marks a queue at another site as replaced. The replaced
+// queue thus stays out of service when its successor is deleted or recreated.
 func (d *Directory) setKeepingFence(l *list, key Key, e *Entry) bool {
 	if e != nil {
 		next := l.inheritUse(key, *e)
@@ -75,19 +77,21 @@ type listedKey struct {
 	Key
 }
 
-// An ownLineage saves the real lineage of a recreated queue while its entry shows the predecessor's
-// lineage as a fence.
+// An ownLineage saves the real lineage (replication ancestry) of a recreated queue while its entry
+// shows the predecessor's lineage to keep a replaced queue at another site out of service.
 type ownLineage struct {
 	Lineage
-	restoreAt int64 // when to put the real lineage back; 0 while the fence is needed
+	restoreAt int64 // when to put the real lineage back; 0 while the predecessor's is needed
 }
 
-// fenceGrace is how long, in milliseconds, a fence is kept after it is no longer needed. A handover
-// request from the fenced site may still be in flight.
+// fenceGrace is how long, in milliseconds, a fence (an entry that marks another site's queue as
+// replaced) is kept after it is no longer needed. A handover request from the fenced site may still
+// be in flight.
 const fenceGrace = 10_000
 
-// restoreLineages gives the queues that were created again their own lineage, once their
-// predecessors' fences are no longer needed.
+// restoreLineages gives the queues that were created again their own lineage (replication
+// ancestry), once their predecessors' lineages are no longer needed to mark other sites' queues as
+// replaced.
 func (d *Directory) restoreLineages() {
 	for at, own := range d.ownLineages {
 		if at.owned && d.fencesAnother(at.list, at.Key) {
@@ -124,8 +128,8 @@ func (d *Directory) Withdraw(id ID) {
 	d.forget(l)
 }
 
-// Start records that all brokers of this router have stated their lists. It forgets the lists of
-// this router's other in-memory brokers, which no longer exist.
+// Start records that all brokers of this router have published their lists of names. It forgets the
+// lists of this router's other in-memory brokers, which no longer exist.
 func (d *Directory) Start() {
 	d.started = true
 	for _, l := range d.lists {
@@ -139,8 +143,8 @@ func (d *Directory) forgetIfFormerlyOwn(l *list) {
 	}
 }
 
-// defend handles a peer's update of a list that this router owns. If the update has a higher stamp,
-// defend schedules a still higher version, so that the owner's content wins.
+// defend handles a peer's update of a list that this router owns. If the update has a higher
+// version stamp, defend schedules a still higher version, so that the owner's content wins.
 func (d *Directory) defend(l *list, u *update) {
 	if !l.less(u.stamp) {
 		return

@@ -39,7 +39,7 @@ type Peer struct {
 	opened   bool     // this router's summary is in out, or sent
 	caughtUp bool     // the lists that the peer lacked, and the end marker, are in out or sent
 	pending  map[ID]struct{}
-	asking   map[ID]struct{} // the lists whose stamps must be sent to the peer again
+	asking   map[ID]struct{} // the lists whose versions and digests must be sent to the peer again
 
 	has          map[ID]stamp // the peer's lists, as far as this router knows
 	summarized   bool         // the peer's summary has arrived
@@ -49,10 +49,12 @@ type Peer struct {
 	ended        bool // the peer's end marker has arrived
 	online       []ID // the lists that the peer reported as online before its end marker
 
-	openWaves int    // the peer's waves that this router has not answered
-	probe     string // the id of the wave for which a restricted peer's answer is being timed, or ""
-	probedAt  int64
-	slow      bool // the last timed answer was overdue
+	openWaves int // the peer's requests to confirm a list's arrival that this router has not answered
+	// probe is the id of the confirmation request for which a restricted peer's answer is being
+	// timed, or "".
+	probe    string
+	probedAt int64
+	slow     bool // the peer's last timed answer to a confirmation request was overdue
 }
 
 // An update is a list, or the changes of one, that is being received.
@@ -61,10 +63,11 @@ type update struct {
 	stamp
 	forgottenAt int64
 	whole       bool
-	entries     map[Key]*Entry // nil = removed
+	entries     map[Key]*Entry // the received entries; nil = removed
 }
 
-// AddPeer starts the exchange with a router. sponsor is "" unless it is a restricted edge router.
+// AddPeer starts exchanging the brokers' lists with a router. sponsor is the user and group of a
+// restricted edge router, and "" for any other.
 func (d *Directory) AddPeer(router string, r Relation, sponsor string) *Peer {
 	p := &Peer{d: d, router: router, relation: r, sponsor: sponsor, pending: map[ID]struct{}{}, asking: map[ID]struct{}{}, has: map[ID]stamp{}}
 	d.peers[p] = struct{}{}
@@ -79,8 +82,8 @@ func (p *Peer) Close() {
 	}
 }
 
-// Speaks reports whether the exchange is needed: either side has started it, or this router has a
-// list. It is always false in a network without brokers.
+// Speaks reports whether the exchange of brokers' lists is needed: either side has started it, or
+// this router has a list. It is always false in a network without brokers.
 func (p *Peer) Speaks() bool { return p.opened || p.summarized || !p.d.IsEmpty() }
 
 // Synchronized reports whether the peer has finished sending its initial lists.
@@ -224,8 +227,8 @@ func (p *Peer) queueUpdate(l *list) {
 
 var errOrder = errors.New("an item is out of order")
 
-// Receive handles the body of a message from the peer. After an error the connection must be
-// closed.
+// Receive applies the list versions, list updates and confirmation probes in a message from the
+// peer. After an error the connection must be closed.
 func (p *Peer) Receive(message []byte) error {
 	return eachItem(message, func(kind itemKind, r *reader) (err error) {
 		switch kind {
@@ -305,7 +308,7 @@ func (p *Peer) noteUplink(l *list) {
 	}
 }
 
-// merge applies a complete update, if it is better than the list that this router has.
+// merge applies a complete update, if it takes precedence over the list that this router has.
 func (p *Peer) merge(u *update) {
 	d, l := p.d, p.d.lists[u.ID]
 	if p.has[u.ID].less(u.stamp) {

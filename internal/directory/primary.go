@@ -18,14 +18,14 @@ import (
 // claimant, and names that broker as its primary.
 
 // A Use says whether a broker has had subscriptions to a topic, or to a template's topics, and
-// whether it claims the publishes.
+// whether it asks to be the broker that receives the published messages.
 type Use uint8
 
 // The values of Use. A broker reports Unused or Subscribed, and its router decides on Primary.
 const (
 	Unused     Use = iota
 	Subscribed     // the topic has had a subscription at this broker
-	Primary        // the broker claims the topic's publishes
+	Primary        // the broker asks to receive all messages published to the topic
 )
 
 // A Ref identifies one broker's topic by checksums. The zero value means none.
@@ -152,8 +152,9 @@ func (d *Directory) hasJustMoved(l *list) bool {
 	return l.movedAt != 0 && d.Now()-l.movedAt < switchoverLimit
 }
 
-// IsMergingPromotedSite reports whether a topic has rivals just after a promotion. A merge that
-// lasts longer may be waiting for a client to end one of two subscriptions.
+// IsMergingPromotedSite reports whether several brokers compete for a topic's published messages
+// just after a promotion. A merge that lasts longer may be waiting for a client to end one of two
+// subscriptions.
 func (d *Directory) IsMergingPromotedSite(n *Name) bool {
 	return len(n.Rivals()) > 0 && slices.ContainsFunc(n.Holders, func(h Holder) bool { return d.hasJustMoved(h.list) })
 }
@@ -162,9 +163,10 @@ func anyServes(holders []Holder) bool {
 	return slices.ContainsFunc(holders, func(h Holder) bool { return h.serves() })
 }
 
-// markClaims sets Holder.claims for each serving holder that lists a claim, or whose named primary
-// no longer claims the topic, even if the holder's list does not show a claim yet. A holder that
-// matches only by its template keeps the value computed among the templates.
+// markClaims marks the brokers that ask to receive a topic's published messages: each serving
+// holder that lists a claim, or whose named primary no longer claims the topic, even if the
+// holder's list does not show a claim yet. A holder that matches only by its template keeps the
+// value computed among the templates.
 func markClaims(holders []Holder) {
 	for i := range holders {
 		h := &holders[i]
@@ -211,8 +213,8 @@ func (n *Name) Rivals() (rivals []*Holder) {
 	return rivals
 }
 
-// OfflineClaimant returns the first broker that claims the topic's publishes and is offline, or
-// nil.
+// OfflineClaimant returns the first broker that asks to receive the topic's published messages and
+// is offline, or nil.
 func (n *Name) OfflineClaimant() *Holder {
 	if i := slices.IndexFunc(n.Holders, func(h Holder) bool { return h.claims && len(h.Online) == 0 }); i >= 0 {
 		return &n.Holders[i]
@@ -220,13 +222,14 @@ func (n *Name) OfflineClaimant() *Holder {
 	return nil
 }
 
-// IsClaimedAt reports whether the topic's primary broker, or one of its [Name.Rivals], is online at
-// host.
+// IsClaimedAt reports whether the topic's primary broker, or a broker that competes for that role
+// (see [Name.Rivals]), is online at host.
 func (n *Name) IsClaimedAt(host queuelink.Host) bool {
 	return slices.ContainsFunc(append(n.Rivals(), n.Used(true)...), func(h *Holder) bool { return slices.Contains(h.Online, host) })
 }
 
-// reviewClaims calls reviewClaim for this router's topics that may resolve differently.
+// reviewClaims decides again, for each local topic that may resolve differently, whether its broker
+// asks to receive the published messages.
 func (d *Directory) reviewClaims() {
 	changed := map[*list]struct{}{}
 	review := func(l *list, key Key) {
@@ -252,9 +255,9 @@ func (d *Directory) reviewClaims() {
 	}
 }
 
-// reviewClaim updates the entry of a subscribed topic in an owned list, so that it either claims
-// the publishes or names its primary. It records in l.merges whether the broker must merge with
-// another claimant, and reports whether the entry has changed.
+// reviewClaim updates the entry of a subscribed topic in a local broker's list, so that it either
+// asks to receive the published messages or names the broker that does. It records in l.merges
+// whether the broker must merge with another claimant, and reports whether the entry has changed.
 func (d *Directory) reviewClaim(l *list, key Key) bool {
 	e := l.entries[key]
 	delete(l.merges, key)
@@ -294,19 +297,20 @@ type Merge struct {
 	topic  Ref
 }
 
-// Merges returns the pending merges of an owned list. For each, the list's broker must copy the
-// topic's durable subscriptions, and then call [Directory.Yield].
+// Merges returns the pending merges of a local broker's list. For each, the list's broker must copy
+// the topic's durable subscriptions, and then call [Directory.Yield].
 func (d *Directory) Merges(id ID) iter.Seq[Merge] { return maps.Values(d.lists[id].merges) }
 
-// IsDue reports whether a merge is still among [Directory.Merges].
+// IsDue reports whether a local broker must still copy a topic's subscriptions to another broker;
+// see [Directory.Merges].
 func (d *Directory) IsDue(m Merge) bool {
 	l := d.lists[m.List]
 	return l != nil && l.owned && l.merges[m.Key] == m
 }
 
-// Yield completes a merge: the local broker withdraws its claim, and names the winning broker as
-// its primary. The claim stays if the merge is outdated, for example because the winner has
-// changed.
+// Yield is called once a topic's subscriptions are copied to another broker. The local broker
+// withdraws its claim to the published messages, and names the winning broker as its primary. The
+// claim stays if the merge is outdated, for example because the winner has changed.
 func (d *Directory) Yield(m Merge) {
 	l := d.lists[m.List]
 	if l == nil || !l.owned {
@@ -335,8 +339,8 @@ func (d *Directory) ConfirmMerge(id string, m Merge) {
 	}
 }
 
-// Claims reports whether a list states a claim to the publishes of a topic, or of a template's
-// topics.
+// Claims reports whether a list's broker asks to receive the messages published to a topic, or to a
+// template's topics.
 func (d *Directory) Claims(id ID, key Key) bool {
 	l := d.lists[id]
 	if l == nil {

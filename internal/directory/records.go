@@ -55,7 +55,8 @@ const (
 	Lost               // the connection or route that delivered the record was lost
 )
 
-// completeAfter is how long a host must be online until its records count as complete.
+// completeAfter is how long, in milliseconds, a host must be online until its records count as
+// complete.
 const completeAfter = 5000
 
 // kinds is a set of the kinds of records about one key.
@@ -101,7 +102,8 @@ func Records(host queuelink.Host, key Key, e *Entry) (records []queuelink.Record
 	return append(records, queuelink.Record{Kind: role, Host: host, Name: key.Name})
 }
 
-// ClaimRecord returns the record by which a host says that [Directory.Claims] is true for a key.
+// ClaimRecord returns the record by which a host says that it asks to receive the messages
+// published under a key; see [Directory.Claims].
 func ClaimRecord(host queuelink.Host, key Key) queuelink.Record {
 	if key.Template {
 		return queuelink.Record{Kind: queuelink.TemplateClaim, Host: host, Name: key.Name}
@@ -128,9 +130,9 @@ func (k kinds) entry() Entry {
 type source struct {
 	Source
 	heard   map[Key]kinds
-	bytes   int              // the sum of Key.charge over the keys in heard
-	changed map[Key]Presence // the keys whose records have changed since the last transcribe
-	all     bool             // transcribe must look at every record
+	bytes   int              // the bytes that the names in heard count towards a restricted edge router's limit
+	changed map[Key]Presence // the keys whose records have changed since they were last applied to the list
+	all     bool             // every record must be applied to the list again, not only the changed ones
 	online  bool             // the restricted edge router reports the host as online; only for a sponsored source
 
 	// follower is set if the host is a follower in a cluster whose list is known. No broker serves
@@ -143,8 +145,8 @@ type source struct {
 	trusted    bool // completeAt has passed, so a name without a topic record is a queue
 }
 
-// Hear records what has happened to a record about a name or, for a sponsored source, to the record
-// that its host is online.
+// Hear records what has happened to a record about a name or, for a restricted edge router's
+// broker, to the record that its host is online.
 func (d *Directory) Hear(from Source, rec queuelink.Record, p Presence) {
 	s := d.source(from)
 	key, named := KeyOf(rec)
@@ -170,7 +172,8 @@ func (s *source) noteChange(key Key, p Presence) {
 	s.changed[key] = max(s.changed[key], p)
 }
 
-// source returns the state of a source, which Update then transcribes.
+// source returns the records collected from one broker, and has Update apply them to the broker's
+// list.
 func (d *Directory) source(from Source) *source {
 	s := d.sources[from]
 	if s == nil {
@@ -181,14 +184,15 @@ func (d *Directory) source(from Source) *source {
 	return s
 }
 
-// review schedules all records of a source for transcribe, and restarts the completeAfter timer.
+// review schedules all records from one broker to be applied to its list, and restarts the
+// completeAfter timer.
 func (d *Directory) review(from Source) {
 	s := d.source(from)
 	s.all, s.complete, s.completeAt = true, false, 0
 }
 
-// reconsider schedules one key of the observed list l for transcribe, because another list has
-// changed its entry for the key.
+// reconsider schedules one key of l to be derived from its broker's records again, because another
+// list has changed its entry for the key.
 func (d *Directory) reconsider(l *list, key Key) {
 	if s := d.sources[Source{Host: l.Host}]; l.Author == ByObserver && s != nil && s.heard[key] != 0 && d.announcedBy(s) != nil {
 		s.noteChange(key, Present)
@@ -196,7 +200,7 @@ func (d *Directory) reconsider(l *list, key Key) {
 	}
 }
 
-// announcedBy returns the list that the host of an observed source announces, or nil.
+// announcedBy returns the list that the broker behind a source's records announces itself, or nil.
 func (d *Directory) announcedBy(s *source) *list {
 	if h := d.hosts[s.Host]; h != nil && s.Sponsor == "" {
 		return d.lists[h.announcement.ID]

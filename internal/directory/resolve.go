@@ -18,8 +18,8 @@ type Holder struct {
 	Host     queuelink.Host
 	Online   []queuelink.Host // the hosts at which the broker is reachable; empty = offline
 	Replaced bool             // the queue is listed as live, but a replica was promoted in its place; Role is Standby
-	older    bool             // the topic is at an online broker that announces no list, and so cannot merge
-	claims   bool             // the broker claims the topic's publishes; set by markClaims
+	older    bool             // the topic is at an online broker that announces no list, and so cannot copy subscriptions
+	claims   bool             // the broker asks to receive the topic's published messages; set by markClaims
 	external bool             // the holder stands for the external brokers of a queue
 	byPrefix bool             // the entry is the broker's template, which matches a name that brokers list
 	list     *list
@@ -89,8 +89,8 @@ func (d *Directory) Resolve(name string) *Name {
 // isOrphaned reports whether the entry is that of a replica whose source no longer has its queue.
 func (e *Entry) isOrphaned() bool { return e.Role == Standby && e.From != "" && e.FromQueue == 0 }
 
-// OwnEpoch returns the highest epoch that this router's brokers list for a name. A recreated queue
-// may still be listed with its predecessor's epoch.
+// OwnEpoch returns the highest epoch (count of promotions) that this router's brokers list for a
+// name. A recreated queue may still be listed with its predecessor's epoch.
 func (d *Directory) OwnEpoch(name string) (epoch uint32) {
 	key := Key{Name: name}
 	for _, l := range d.holders[key] {
@@ -127,8 +127,8 @@ func (d *Directory) resolveKey(key Key) *Name {
 	return &Name{Key: key, Holders: d.rankHolders(holders)}
 }
 
-// rankHolders removes each holder that another holder supersedes (see standsIn), marks the claims,
-// and sorts the remaining holders by preference.
+// rankHolders removes each broker of a name that another supersedes (see standsIn), marks those
+// that ask for a topic's published messages, and sorts the rest by preference.
 func (d *Directory) rankHolders(holders []Holder) []Holder {
 	if len(holders) < 2 {
 		markClaims(holders)
@@ -189,8 +189,8 @@ func (e *Entry) wasReplicaOf(source *Entry, in *list) bool {
 	return e.FromQueue != 0 && e.FromQueue == source.Queue && slices.Contains(in.Logs, e.From)
 }
 
-// fencesAnother reports whether l's entry fences another queue, or relates a fenced queue to its
-// successor.
+// fencesAnother reports whether l's entry proves that another site's queue was replaced by a
+// promotion, or relates such a queue to its successor.
 func (d *Directory) fencesAnother(l *list, key Key) bool {
 	if l.entries[key].Epoch == 0 {
 		return false
@@ -233,7 +233,8 @@ func External(name string, online []queuelink.Host) *Name {
 	return n
 }
 
-// IsExternal reports whether the name is a result of [External]. n may be nil.
+// IsExternal reports whether the name is that of a queue at external brokers; see [External]. n may
+// be nil.
 func (n *Name) IsExternal() bool { return n != nil && len(n.Holders) > 0 && n.Holders[0].external }
 
 // IsTopic reports whether the name is that of a topic, or of a template for topics. See also
@@ -278,7 +279,8 @@ func (n *Name) Used(sender bool) (used []*Holder) {
 }
 
 // Hosts returns the reachable hosts to which a sender or a receiver must be connected. For a
-// publisher it returns nil while the topic has [Name.Rivals], or while Hidden or Stray is set.
+// publisher it returns nil while subscriptions may still have to be copied to the topic's primary
+// broker; see [Name.Rivals], Hidden and Stray.
 func (n *Name) Hosts(sender bool) (hosts []queuelink.Host) {
 	if sender && n.IsTopic() && (len(n.Rivals()) > 0 || n.Hidden != nil || n.Stray != nil) {
 		return nil
@@ -315,8 +317,8 @@ func AllOnlineAt(brokers []*Holder, selected func(queuelink.Host) bool) bool {
 	return !slices.ContainsFunc(brokers, func(h *Holder) bool { return !slices.ContainsFunc(h.Online, selected) })
 }
 
-// IsIncomplete reports whether a broker that may have subscriptions to the topic is offline or
-// hidden.
+// IsIncomplete reports whether a broker that may have subscriptions to the topic is offline or has
+// not listed the topic yet.
 func (n *Name) IsIncomplete() bool { return n.Hidden != nil || n.Offline(false) != nil }
 
 // awaits reports whether clients of the name wait for the broker of a list, which is offline.
@@ -374,11 +376,12 @@ func (d *Directory) isServed(key Key) bool {
 // value means no restriction.
 type Standing struct {
 	Replaced  bool   // a replica at another site was promoted in place of the queue
-	Epoch     uint32 // the epoch of the replaced entry
+	Epoch     uint32 // the promotion count of the replaced entry
 	Secondary bool   // the topic's publishers use another broker, or are waiting for one
 }
 
-// StandingOf returns the standing of a list's entry.
+// StandingOf returns whether a broker's queue was replaced by a promoted replica, or its topic gets
+// no publishes because of another broker.
 func (d *Directory) StandingOf(id ID, key Key) Standing {
 	_, contested := d.contested[key]
 	waits := !key.Template && (d.findHidden(key.Name, key) != nil || d.strayFor(key.Name) != nil)
@@ -410,7 +413,8 @@ type Conflict struct {
 	// OfKind means that the name is a topic at one broker and a queue at the other. If neither
 	// OfKind nor Unmerged is set, the name is durable at First and in memory at Second.
 	OfKind bool
-	// Unmerged means that the name is a topic, and that Second is one of its [Name.Rivals].
+	// Unmerged means that the name is a topic, and that Second must still copy its subscriptions to
+	// First; see [Name.Rivals].
 	Unmerged      bool
 	First, Second Holder
 }

@@ -21,7 +21,7 @@ const listDelay = 1000
 type ReplicaWait struct {
 	d        *Directory
 	own      ID
-	replicas []awaitedReplica // sorted by host
+	replicas []awaitedReplica // the brokers that are still awaited, sorted by host
 }
 
 type awaitedReplica struct {
@@ -70,12 +70,14 @@ func (w *ReplicaWait) Awaited() queuelink.Host {
 	return w.replicas[0].Host
 }
 
-// SetStarting records whether a host's broker is in a [ReplicaWait] while its router is reachable.
+// SetStarting records whether a host's broker is starting and waits for its replicas' sites (see
+// [ReplicaWait]) while its router is reachable.
 func (d *Directory) SetStarting(name queuelink.Host, starting bool) {
 	d.touchHost(name).starting = starting
 }
 
-// IsStarting reports whether a holder is offline only because it is in a [ReplicaWait].
+// IsStarting reports whether a broker is offline only because it waits for its replicas' sites; see
+// [ReplicaWait].
 func (d *Directory) IsStarting(h *Holder) bool { return d.isStarting(h.list) }
 
 func (d *Directory) isStarting(l *list) bool {
@@ -96,7 +98,8 @@ func (d *Directory) hearsFrom(l *list) bool {
 	})
 }
 
-// hasReplicaOf reports whether o has a replica of a queue that l serves, and that is not fenced.
+// hasReplicaOf reports whether o has a replica of a queue that l serves, and that no promotion has
+// replaced.
 func (d *Directory) hasReplicaOf(o, l *list) bool {
 	for key, replica := range o.entries {
 		if e, listed := l.entries[key]; replica.Role != Standby || !listed || !e.serves() {

@@ -12,7 +12,8 @@ import (
 // (QUEUE 2.12). Once it has listed the shadowed topics, the broker adds a receipt for the shadowing
 // key to its list.
 
-// receiptMark starts the name of a receipt. No queue's name can start with a zero byte (QUEUE 2.1).
+// receiptMark starts the name of a receipt, a list entry by which a broker acknowledges another
+// broker's topic or template. No queue's name can start with a zero byte (QUEUE 2.1).
 const receiptMark = "\x00"
 
 func (k Key) receipt() Key {
@@ -22,13 +23,13 @@ func (k Key) receipt() Key {
 	return Key{Name: receiptMark + "n" + k.Name}
 }
 
-// subject returns the key that the receipt k acknowledges.
+// subject returns the key of the topic or template that the receipt entry k acknowledges.
 func (k Key) subject() Key { return Key{k.Name[2:], k.Name[1] == 't'} }
 
 func (k Key) isReceipt() bool { return len(k.Name) > 1 && k.Name[:1] == receiptMark }
 
 // lacksReceipt reports whether a list has a topic template that may cover names of a key, and has
-// neither the key nor a receipt for it.
+// neither the key nor an entry that acknowledges it (a receipt).
 func (l *list) lacksReceipt(key Key) bool {
 	mayOverlap := key.Template && l.topics > 0 && (l.patterns > 0 || !queuelink.IsLiteralPrefix(key.Name))
 	if !mayOverlap && !l.templateOf(key.Name).Topic {
@@ -48,7 +49,8 @@ func (d *Directory) castsShadow(key Key) bool {
 }
 
 // findHidden returns a broker whose template may have created the topic name with subscriptions,
-// and whose list has no receipt yet for the shadowing key. It returns nil if there is none.
+// and whose list does not yet acknowledge the other broker's key that hides the topic. It returns
+// nil if there is none.
 func (d *Directory) findHidden(name string, key Key) (hidden *Holder) {
 	isOthers := func(l *list) bool { return !l.owned }
 	if !d.castsShadow(key) || (d.restricted && !slices.ContainsFunc(d.holders[key], isOthers)) { // policy may keep the key from the network
@@ -68,9 +70,10 @@ func (d *Directory) findHidden(name string, key Key) (hidden *Holder) {
 	return hidden
 }
 
-// expectsReceipts reports whether publishers should wait for a holder's receipts. They do not if
-// its list is derived from records, which carry no receipts, if its list fails to arrive, or if the
-// broker is offline and dispensable.
+// expectsReceipts reports whether publishers should wait for a broker's receipts, the entries that
+// confirm that it has listed its hidden topics. They do not if its list is derived from records,
+// which carry no receipts, if its list fails to arrive, or if the broker is offline and
+// dispensable.
 func (d *Directory) expectsReceipts(h *Holder) bool {
 	if len(h.Online) == 0 {
 		return h.list.Author == ByBroker && !h.list.Dispensable
@@ -78,13 +81,15 @@ func (d *Directory) expectsReceipts(h *Holder) bool {
 	return h.list.Author == ByBroker && !d.hosts[h.Online[0]].stale
 }
 
-// NeedsReceipt reports whether a list must get a receipt for a key.
+// NeedsReceipt reports whether a list's broker has yet to acknowledge a key, another broker's topic
+// or template that may hide its own templates' topics.
 func (d *Directory) NeedsReceipt(id ID, key Key) bool {
 	l := d.lists[id]
 	return l != nil && l.templates.Len() > 0 && d.castsShadow(key) && l.lacksReceipt(key)
 }
 
-// Shadowing returns the keys for which a list needs a receipt.
+// Shadowing returns the other brokers' topics and templates that may hide topics of a list's
+// templates, and that the list does not acknowledge yet.
 func (d *Directory) Shadowing(id ID) (keys []Key) {
 	if l := d.lists[id]; l == nil || l.templates.Len() == 0 {
 		return nil
@@ -97,7 +102,8 @@ func (d *Directory) Shadowing(id ID) (keys []Key) {
 	return keys
 }
 
-// AddReceipts records that the broker of an owned list has listed the topics that the keys shadow.
+// AddReceipts records that a local broker has listed those of its templates' topics that the keys,
+// other brokers' topics and templates, hide.
 func (d *Directory) AddReceipts(id ID, keys []Key) {
 	l, changed := d.lists[id], false
 	for _, key := range keys {
@@ -108,8 +114,8 @@ func (d *Directory) AddReceipts(id ID, keys []Key) {
 	}
 }
 
-// dropReceipts removes this router's receipts for the keys that no longer cast a shadow. Its
-// brokers then stop listing those topics.
+// dropReceipts removes this router's acknowledgements of topics and templates that no broker
+// declares any more. Its brokers then stop listing the topics that these had hidden.
 func (d *Directory) dropReceipts() {
 	for key := range d.doubtfulReceipts {
 		delete(d.doubtfulReceipts, key)

@@ -10,8 +10,9 @@ import (
 // This file limits what restricted edge routers may add to the directory (QUEUE 2.10).
 
 // Rival checks whether a restricted edge router uses the id of another router. It returns the host
-// of a list that has this router id but not this sponsor, or "". Observed lists are ignored: they
-// may describe the edge router itself, from an uplink to an older router.
+// of a list that has this router id but not this sponsor (the edge router's user and group), or "".
+// Lists derived only from flooded records are ignored: they may describe the edge router itself,
+// from an uplink to an older router.
 func (d *Directory) Rival(sponsor, router string) (rival queuelink.Host) {
 	for _, l := range d.ofRouter[router] {
 		if !l.forgotten && l.Author != ByObserver && l.ID != (Source{l.Host, sponsor}).ID() {
@@ -24,7 +25,8 @@ func (d *Directory) Rival(sponsor, router string) (rival queuelink.Host) {
 // IsSponsored reports whether a host is a broker of a restricted edge router.
 func (d *Directory) IsSponsored(name queuelink.Host) bool { return d.ListAt(name).isSponsored() }
 
-// SponsoredRecords returns the existing records by which a host announces sponsored lists.
+// SponsoredRecords returns the existing records by which a host announces lists that were written
+// for a restricted edge router.
 func (d *Directory) SponsoredRecords(name queuelink.Host) (records []queuelink.Record) {
 	if h := d.hosts[name]; h != nil {
 		for _, a := range h.announced {
@@ -42,8 +44,8 @@ const (
 	MaxSponsoredBrokers = 64
 	MaxSponsoredNames   = 100_000
 
-	// These limits apply to all edge routers of one sponsor together. A forgotten broker counts for
-	// as long as routers keep its tombstone.
+	// These limits apply to all edge routers of one sponsor (user and group) together. A forgotten
+	// broker counts for as long as routers keep its tombstone.
 	MaxBrokersOfSponsor   = 20_000
 	MaxNamesOfSponsor     = 250_000
 	MaxSponsoredNameBytes = 8 << 20
@@ -52,21 +54,23 @@ const (
 	MaxSponsoredHostBytes = 512
 )
 
-// A usage counts the brokers, names and bytes that lists contribute towards a sponsor's limits.
+// A usage counts the brokers, names and bytes that lists contribute towards the limits of one
+// user's restricted edge routers.
 type usage struct{ brokers, names, bytes int }
 
 func (u *usage) add(more usage) {
 	u.brokers, u.names, u.bytes = u.brokers+more.brokers, u.names+more.names, u.bytes+more.bytes
 }
 
-// sponsorPart returns the start of a sponsored list's ID, which all lists of its sponsor share.
+// sponsorPart returns the start of the ID of a restricted edge router's list, which all lists of
+// the same user and group share.
 func (id ID) sponsorPart() string {
 	part, _, _ := strings.Cut(string(id), "@")
 	return part
 }
 
-// account adds a list to the usage of its sponsor, if it has one. With sign -1 it subtracts the
-// list.
+// account adds a list to the usage of its sponsor (the user and group of a restricted edge router),
+// if it has one. With sign -1 it subtracts the list.
 func (d *Directory) account(l *list, sign int) {
 	if !l.ID.isSponsored() {
 		return
@@ -86,10 +90,10 @@ type Allowance struct {
 	sponsor string
 	active  map[queuelink.Host]bool // the router's brokers, other than forgotten ones
 	names   int                     // the number of names at the active brokers
-	all     usage                   // the usage of all edge routers of the sponsor
+	all     usage                   // the usage of all edge routers with the same user and group
 }
 
-// AllowanceOf returns the present allowance of an edge router.
+// AllowanceOf returns how much a restricted edge router may still add to the directory.
 func (d *Directory) AllowanceOf(sponsor, router string) *Allowance {
 	a := &Allowance{d: d, sponsor: sponsor, active: map[queuelink.Host]bool{}, all: d.usages[Source{Sponsor: sponsor}.ID().sponsorPart()]}
 	for _, l := range d.ofRouter[router] {

@@ -18,15 +18,17 @@ type Stray struct {
 	At       *Holder
 }
 
-// A strayIndex finds the strays of a template without a scan of the lists. It is valid after each
-// [Directory.Update].
+// A strayIndex finds a template's strays (wildcards subscribed at a broker other than its primary)
+// without a scan of the lists. It is valid after each [Directory.Update].
 type strayIndex struct {
-	wildcards  map[string]Key              // maps each listed wildcard to its template if it is a stray, and else to the zero Key
-	byTemplate map[Key]map[string]struct{} // the strays of each template; no set is empty
+	// wildcards holds each listed wildcard's template if the wildcard is at the wrong broker, and
+	// else the zero Key.
+	wildcards  map[string]Key
+	byTemplate map[Key]map[string]struct{} // each template's wildcards that are at the wrong broker; no set is empty
 }
 
-// noteWildcard adds the key of a new wildcard entry to d.strays.wildcards. findStrays removes
-// obsolete keys.
+// noteWildcard registers a new wildcard entry, to be checked for subscriptions at the wrong broker.
+// findStrays removes obsolete keys.
 func (d *Directory) noteWildcard(key Key, e *Entry) {
 	if _, known := d.strays.wildcards[key.Name]; !known && e != nil && e.isWildcard(key) {
 		d.strays.wildcards[key.Name] = Key{}
@@ -60,8 +62,9 @@ func (d *Directory) strayHolder(wildcard string) *Holder {
 }
 
 // findStrays checks the wildcards that may resolve differently. If a local template is the primary
-// for a stray, findStrays makes the template claim the publishes, so that the stray's broker merges
-// with it. It reports whether a list has changed.
+// for a stray (a wildcard subscribed at another broker), findStrays makes the template claim the
+// publishes, so that the stray's broker copies its subscriptions here. It reports whether a list
+// has changed.
 func (d *Directory) findStrays() (claimed bool) {
 	if d.changes.All {
 		for name := range d.strays.wildcards {
@@ -114,7 +117,8 @@ func (d *Directory) reviewStray(name string) {
 	x.byTemplate[template][name] = struct{}{}
 }
 
-// strayFor returns a stray of a template that matches a topic, or nil.
+// strayFor returns a wildcard whose subscriptions must still be copied to the primary broker of a
+// template that matches a topic, or nil.
 func (d *Directory) strayFor(topic string) (stray *Stray) {
 	if len(d.strays.byTemplate) == 0 {
 		return nil

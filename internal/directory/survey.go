@@ -103,7 +103,8 @@ func (t *surveyedTemplate) reaches(key Key) bool {
 	return t.scope.Has(key.Name)
 }
 
-// takesPublishes reports whether a list's topic or topic template is the primary.
+// takesPublishes reports whether the broker of l receives the messages published to a topic, or to
+// a template's topics.
 func (d *Directory) takesPublishes(l *list, key Key) bool {
 	if key.Template {
 		return d.resolveKey(key).primaryList() == l
@@ -130,7 +131,7 @@ func (d *Directory) BypassedSubscriptions() (keys []Key) {
 	return keys
 }
 
-// leftWildcards returns the wildcards that an owned list has by name, and that no other broker's
+// leftWildcards returns the wildcards that a local broker lists by name, and that no other broker's
 // template takes over.
 func (d *Directory) leftWildcards(own *list) (keys []Key) {
 	for name, strayOf := range d.strays.wildcards {

@@ -7,13 +7,14 @@ import "qdrouter/internal/queuelink"
 // answered and it can use the list itself. It answers any later probe at once.
 type wave struct {
 	Announcement
-	parent  *Peer // nil at the router that has started the wave
+	parent  *Peer // the peer that sent the first probe; nil at the router that has started the wave
 	waiting map[*Peer]struct{}
 	older   bool // a router that the wave has reached has a neighbour that exchanges no lists
 	endsAt  int64
 }
 
-// A Confirmation is the result of a wave that this router has started.
+// A Confirmation reports that all reachable routers can use a version of a broker's list; see
+// [Directory.Confirm].
 type Confirmation struct {
 	Wave string
 	// Older means that the network also has routers that exchange no lists. They, and the routers
@@ -24,11 +25,11 @@ type Confirmation struct {
 const (
 	waveLifetime = 5000
 	// answerPatience is the time, in milliseconds, after which a restricted edge router's answer to
-	// a probe is overdue. It is shorter than the time for which a management CREATE waits for the
-	// wave.
+	// a probe, which asks whether a list has arrived, is overdue. It is shorter than the time for
+	// which a management CREATE waits for all answers.
 	answerPatience = 2500
-	// maxWaves bounds the unanswered waves of a restricted edge router, and maxBacklog the items
-	// that wait for a peer.
+	// maxWaves bounds the unanswered waves (requests to confirm that a list has arrived) of a
+	// restricted edge router, and maxBacklog the items that wait for a peer.
 	maxWaves   = 16
 	maxBacklog = 1 << 14
 )
@@ -58,8 +59,9 @@ func (d *Directory) startWave(id string, a Announcement, host queuelink.Host, pa
 	}
 }
 
-// timeProbe notes a probe to a restricted edge router. After an overdue answer, waves do not wait
-// for that router until it answers in time.
+// timeProbe starts to time a restricted edge router's answer to a probe, which asks whether a list
+// has arrived. After an overdue answer, such confirmations do not wait for that router until it
+// answers in time.
 func (p *Peer) timeProbe(wave string) {
 	if p.sponsor == "" || (p.probe != "" && !p.isOverdue()) {
 		return
@@ -70,7 +72,8 @@ func (p *Peer) timeProbe(wave string) {
 
 func (p *Peer) isOverdue() bool { return p.d.Now()-p.probedAt >= answerPatience }
 
-// queueItem adds an item of a wave to p.out. It drops the item if the peer has stopped reading.
+// queueItem adds a confirmation probe or its answer to the peer's output. It drops the item if the
+// peer has stopped reading.
 func (p *Peer) queueItem(item []byte) {
 	if !p.opened {
 		p.refill()
@@ -115,7 +118,9 @@ func (d *Directory) endWave(id string) {
 	delete(d.waves, id)
 }
 
-// advanceWaves answers the waves that are complete.
+// advanceWaves answers each request to confirm a list's arrival (wave) for which all peers have
+// answered and this router can use the list. The result of a local request goes to
+// [Changes.Confirmed].
 func (d *Directory) advanceWaves() {
 	for id, w := range d.waves {
 		if l := d.lists[w.ID]; len(w.waiting) > 0 || l == nil || l.version < w.Version || !d.isOnline(w.ID) {

@@ -23,7 +23,8 @@ type Host interface {
 // Next is the handler to which an interceptor passes the frames. An interceptor embeds it.
 type Next struct{ amqp.Handler }
 
-// Discarded implements amqp.DiscardHandler.
+// Discarded implements amqp.DiscardHandler. It passes the call on if the next handler implements
+// that interface too.
 func (n Next) Discarded(state amqp.Raw) {
 	if h, ok := n.Handler.(amqp.DiscardHandler); ok {
 		h.Discarded(state)

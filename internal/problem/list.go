@@ -15,8 +15,8 @@ import (
 
 // Limits of a list, because clients choose many of its subjects.
 const (
-	MaxOfKind  = 100 // problems of one kind
-	maxSubject = 512 // bytes
+	MaxOfKind  = 100 // the most problems of one kind that are listed
+	maxSubject = 512 // the longest subject of a problem, in bytes
 	maxText    = 2000
 )
 

@@ -13,7 +13,7 @@ type Saturation struct {
 	From, To string
 	Rate     int64
 	Delay    time.Duration
-	Shares   []Share // largest first
+	Shares   []Share // the users' parts of the traffic, largest first
 }
 
 // A Share is one user's part of a saturated connection.

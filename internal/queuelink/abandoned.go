@@ -12,13 +12,13 @@ import (
 // it must fail its transaction, unless it repeats the state that the delivery had (QUEUE 5.2). The
 // zero value is empty.
 type Abandoned struct {
-	runs []abandonedRun // in the order of Add; at most maxAbandonedRuns
+	runs []abandonedRun // the ranges of delivery ids, in the order of Add; at most maxAbandonedRuns
 }
 
 // An abandonedRun is a range of delivery ids with the same state.
 type abandonedRun struct {
 	first, last amqp.Serial
-	state       uint64 // a hash, because the peer chooses the size of a state
+	state       uint64 // a hash of the delivery state, because the peer chooses the size of a state
 }
 
 const maxAbandonedRuns = 1024

@@ -41,7 +41,7 @@ type Address struct {
 	Host     Host
 	Queue    string // the link sends to this queue or receives from it
 	Client   string // the link is the control link for this client's transactions
-	Claimant string // the link carries the claims of the consumer with this binding
+	Claimant string // the link reports which messages the resuming consumer with this binding id already has
 }
 
 // String returns the address as it appears in a terminus.

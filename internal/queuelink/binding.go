@@ -29,8 +29,8 @@ const SendInDoubt amqp.Symbol = "qd:send-in-doubt"
 
 // A LinkID identifies one broker link in the network.
 type LinkID struct {
-	Binding string // random; the same for all broker links of one client link and queue
-	Serial  uint64 // counts the binding's broker links
+	Binding string // a random id, the same for all broker links of one client link and queue
+	Serial  uint64 // numbers the successive broker links of the same Binding
 }
 
 // A Binding is the link property by which a broker link names the client link that it serves.
@@ -40,7 +40,7 @@ type Binding struct {
 	Router     string // the id of the client's router
 	Process    uint64 // differs for each start of the client's router
 	Abandoned  uint64 // how many attaches for durable subscriptions that process had abandoned without an answer
-	Claims     bool   // the consumer gets no messages until its claims have arrived
+	Claims     bool   // the consumer gets no messages until the router has reported those that it already has
 	Leaving    bool   // the client has detached; the link only brings its last outcomes or messages, or ends its node
 	Moved      bool   // the temporary node that the link creates has been at another broker
 	Lapsed     bool   // the previous link could not be resumed, so a broker of an earlier release may have served the client
@@ -51,7 +51,7 @@ type Binding struct {
 	Follows []string
 }
 
-// MaxFollowed bounds [Binding.Follows].
+// MaxFollowed bounds [Binding.Follows], the detached consumers that a new link waits for.
 const MaxFollowed = 4
 
 const (
@@ -68,13 +68,13 @@ func (b *Binding) AddTo(properties amqp.Raw) amqp.Raw {
 	return withProperty(properties, propertyBinding, fields)
 }
 
-// WithoutBinding undoes [Binding.AddTo].
+// WithoutBinding returns link properties without the [Binding], which names the client's link.
 func WithoutBinding(properties amqp.Raw) amqp.Raw {
 	return withoutProperty(properties, propertyBinding)
 }
 
-// WithoutFollows returns the link properties with [Binding.Follows] cleared, if they contain a
-// binding.
+// WithoutFollows returns the link properties with [Binding.Follows], the detached consumers to wait
+// for, cleared, if they contain a binding.
 func WithoutFollows(properties amqp.Raw) amqp.Raw {
 	b, ok := ParseBinding(properties)
 	if !ok {
@@ -87,7 +87,8 @@ func WithoutFollows(properties amqp.Raw) amqp.Raw {
 // maxBindingText bounds the length of a binding's id and of its router's id, in bytes.
 const maxBindingText = 256
 
-// ParseBinding reads the result of [Binding.AddTo]. ok is false if the link names no valid binding.
+// ParseBinding reads from link properties which client link a broker link serves. ok is false if
+// the link names no valid binding.
 func ParseBinding(properties amqp.Raw) (b Binding, ok bool) {
 	f := propertyFields(properties, propertyBinding)
 	b.Binding, b.Serial, b.Generation = field[string](f, 0), field[uint64](f, 1), field[uint64](f, 2)
@@ -122,10 +123,11 @@ func (s Store) AddTo(properties amqp.Raw) amqp.Raw {
 	return withProperty(properties, propertyStore, fields)
 }
 
-// maxLineages bounds the work of [Store.SharesLineage].
+// maxLineages bounds the replication names in a [Store], and so the work of [Store.SharesLineage].
 const maxLineages = 64
 
-// ParseStore reads the result of [Store.AddTo]. The id is "" if the link cannot be resumed.
+// ParseStore reads the identity of the broker's store from link properties. The id is "" if the
+// link cannot be resumed.
 func ParseStore(properties amqp.Raw) (s Store) {
 	f := propertyFields(properties, propertyStore)
 	s.ID = field[string](f, 0)
@@ -148,7 +150,8 @@ func (s Store) SharesLineage(other Store) bool {
 	return false
 }
 
-// ResumesAnother reports whether a sender's attach is that of an inquiry or of a link for claims.
+// ResumesAnother reports whether a sender's attach only serves to resume a lost link: it asks which
+// messages were enqueued, or reports which messages a consumer already has.
 func ResumesAnother(a *amqp.Attach) bool {
 	if a.Target == nil || a.Target.Dynamic { // a broker ignores the address of a dynamic target
 		return false

@@ -13,7 +13,7 @@ const propertyPlaces amqp.Symbol = "qd.browsed"
 // A Place is a browser's latest message among those of one shard and priority. It is encoded as a
 // [Mark].
 type Place struct {
-	Shard    uint64 // the result of ShardID
+	Shard    uint64 // identifies the broker's part of the queue; see ShardID
 	Priority uint8
 	Seq      uint64
 	Arrived  int64
@@ -41,7 +41,7 @@ func (p Place) AppendTag(b []byte) []byte { return p.mark().AppendTag(b, 0) }
 // can continue there.
 type Places []Place
 
-// maxPlaces keeps an attach within a frame.
+// maxPlaces bounds a browser's saved positions, so that an attach fits in a frame.
 const maxPlaces = 320
 
 // Note advances the browser's place to the message with the given delivery tag.
@@ -63,7 +63,7 @@ func (all *Places) Note(tag []byte) {
 	}
 }
 
-// AddTo returns link properties with the places.
+// AddTo returns link properties with the browser's positions.
 func (all Places) AddTo(properties amqp.Raw) amqp.Raw {
 	encoded := Claims{}
 	for _, p := range all {
@@ -72,7 +72,8 @@ func (all Places) AddTo(properties amqp.Raw) amqp.Raw {
 	return withProperty(properties, propertyPlaces, []byte(encoded))
 }
 
-// ParsePlaces reads the result of [Places.AddTo]. stated is false for any other link.
+// ParsePlaces reads a resuming browser's positions from link properties. stated is false for any
+// other link.
 func ParsePlaces(properties amqp.Raw) (all Places, stated bool) {
 	encoded, stated := property(properties, propertyPlaces).([]byte)
 	for rest := Claims(encoded); len(rest) >= markSize && len(all) < maxPlaces; {

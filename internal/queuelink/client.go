@@ -29,7 +29,7 @@ func (c Client) AddTo(properties amqp.Raw) amqp.Raw {
 	return withProperty(properties, propertyClient, amqp.List{c.Connection, c.Container, c.Link, c.Host})
 }
 
-// WithoutClient undoes [Client.AddTo].
+// WithoutClient returns link properties without the description of the client.
 func WithoutClient(properties amqp.Raw) amqp.Raw { return withoutProperty(properties, propertyClient) }
 
 // ParseClient returns what the properties of a broker link say about its client.

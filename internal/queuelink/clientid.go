@@ -2,15 +2,17 @@ package queuelink
 
 import "qdrouter/amqp"
 
-// ClientIDs is offered in the open of a router that takes claims for client ids, and desired by the
-// link of a claim (QUEUE 10.3). It is also the link property that holds the claim.
+// ClientIDs is offered in the open of a router that takes claims (requests for the exclusive use of
+// a client id), and desired by the link of a claim (QUEUE 10.3). It is also the link property that
+// holds the claim.
 const ClientIDs amqp.Symbol = "qd.client-ids"
 
 // SoleConnection is the capability with which a client asks to be the only connection with its id,
 // and is promised that.
 const SoleConnection amqp.Symbol = "sole-connection-for-container"
 
-// The errors with which a claim's link is refused or detached.
+// The errors with which a link that requests the exclusive use of a client id is refused or
+// detached.
 var (
 	// ErrIDInUse means that another connection has the id.
 	ErrIDInUse = &amqp.Error{Condition: "qd:client-id-in-use", Description: "another connection has the client id"}
@@ -50,8 +52,8 @@ func (c *IDClaim) Properties(to Host) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Map{{Key: ClientIDs, Value: fields}})
 }
 
-// ParseIDClaim reads the result of [IDClaim.Properties]. ok is false if the properties have no
-// claim.
+// ParseIDClaim reads a request for the exclusive use of a client id from link properties. ok is
+// false if the properties have no claim.
 func ParseIDClaim(properties amqp.Raw) (c IDClaim, to Host, ok bool) {
 	f := propertyFields(properties, ClientIDs)
 	to = Host(field[string](f, 0))

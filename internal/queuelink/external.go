@@ -10,9 +10,9 @@ import (
 
 // This file has the protocol of private links to the queues of external brokers (QUEUE 12).
 
-// PrivateLinks is the capability that a router offers in its open if it relays private links. An
-// interior router also offers it on the tracking link of an edge router whose autolinks may have
-// private links.
+// PrivateLinks is the capability that a router offers in its open if it relays private links, which
+// connect a single client to an external broker's queue. An interior router also offers it on the
+// tracking link of an edge router whose autolinks may have private links.
 const PrivateLinks amqp.Symbol = "qd.private-links"
 
 // ExternalHost returns the host for one autolink on one connection, as
@@ -47,7 +47,7 @@ func (h Host) ExternalQueue() string {
 	return string(h)
 }
 
-// IsExternal reports whether the host is a result of [ExternalHost].
+// IsExternal reports whether the host stands for a queue of an external broker; see [ExternalHost].
 func (h Host) IsExternal() bool { return strings.Count(string(h), ":") == 4 }
 
 // ExternalNode returns the direction of an external host, and the digest of its node.
@@ -107,7 +107,8 @@ func CutConnection(properties amqp.Raw) (Host, amqp.Raw) {
 	return Host(field[string](fields, 0)), rest
 }
 
-// PrivateTerms are what the client's router asks of the last hop of a private link.
+// PrivateTerms are what the client's router asks of the last hop of a private link, which connects
+// a single client to an external broker's queue.
 type PrivateTerms struct {
 	Isolated   bool     // the sender needs a session of its own, because one of its messages may end that session (QUEUE 12.8)
 	Priorities amqp.Map // the consumer's link properties that state its priority

@@ -27,8 +27,8 @@ const (
 	propertyLeft   amqp.Symbol = "qd.left"   // the sender has closed, and may continue on another connection (RT F90)
 )
 
-// MaxWindow bounds the property qd.window, so that the [Numbers] of a window fit into half a
-// default frame.
+// MaxWindow bounds the credit that a sender may request with qd.window, so that the [Numbers] of a
+// window fit into half a default frame.
 const MaxWindow = 1 << 13
 
 // setProperty gives the link's flows a property, or with nil removes it, and schedules a flow.
@@ -58,30 +58,32 @@ func setFlag(l *amqp.Link, name amqp.Symbol, on bool) (changed bool) {
 	return changed
 }
 
-// SetWindow gives the link's flows the property qd.window.
+// SetWindow gives the link's flows the property qd.window, the credit that the sender needs to fill
+// its path.
 func SetWindow(l *amqp.Link, credit uint32) { setProperty(l, propertyWindow, int32(credit)) }
 
-// WindowOf returns the property qd.window of a flow, or 0.
+// WindowOf returns the credit that a sender requests in the flow property qd.window, or 0.
 func WindowOf(f *amqp.Flow) uint32 {
 	n, _ := Lookup(f.Properties, propertyWindow).Int()
 	return uint32(min(max(n, 0), MaxWindow))
 }
 
-// SetLeft adds the property qd.left to the link's flows.
+// SetLeft adds the property qd.left to the link's flows, which says that the sender has closed.
 func SetLeft(l *amqp.Link) { setFlag(l, propertyLeft, true) }
 
-// HasLeft reports whether a flow has the property qd.left.
+// HasLeft reports whether a flow says that the sender has closed (qd.left).
 func HasLeft(f *amqp.Flow) bool { return Lookup(f.Properties, propertyLeft) != nil }
 
-// SetFull adds the property qd.full to the link's flows, or removes it. If that is a change, it
-// schedules a flow and reports true.
+// SetFull adds the property qd.full, which reports a queue at its hard limit, to the link's flows,
+// or removes it. If that is a change, it schedules a flow and reports true.
 func SetFull(l *amqp.Link, full bool) (changed bool) { return setFlag(l, propertyFull, full) }
 
-// SetStopping adds the property qd.stopping to the link's flows.
+// SetStopping adds the property qd.stopping to the link's flows, which says that the client's
+// router is stopping.
 func SetStopping(l *amqp.Link) { setFlag(l, propertyStopping, true) }
 
-// IsStopping reports whether a flow has the property qd.stopping.
+// IsStopping reports whether a flow says that the client's router is stopping (qd.stopping).
 func IsStopping(f *amqp.Flow) bool { return Lookup(f.Properties, propertyStopping) != nil }
 
-// IsFull reports whether a flow has the property qd.full.
+// IsFull reports whether a flow has the property qd.full, which reports a queue at its hard limit.
 func IsFull(f *amqp.Flow) bool { return Lookup(f.Properties, propertyFull) != nil }

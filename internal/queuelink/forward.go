@@ -22,7 +22,8 @@ func WithForward(properties amqp.Raw, origin uint64) amqp.Raw {
 	return withProperty(properties, propertyForward, origin)
 }
 
-// ParseForward reads the result of [WithForward].
+// ParseForward reads the link property that marks the link of a queue with forwardTo; see
+// [WithForward].
 func ParseForward(properties amqp.Raw) (origin uint64, ok bool) {
 	origin, ok = property(properties, propertyForward).(uint64)
 	return origin, ok
@@ -47,7 +48,8 @@ func AppendForwardTag(b []byte, position uint16, number uint64) []byte {
 	return binary.AppendUvarint(binary.BigEndian.AppendUint16(b, position), number)
 }
 
-// ParseForwardTag reads the result of [AppendForwardTag]. The number is 0 if the tag is malformed.
+// ParseForwardTag reads a forwarded message's sequence number and position on its link from its
+// delivery tag. The number is 0 if the tag is malformed.
 func ParseForwardTag(tag []byte) (position uint16, number uint64) {
 	if len(tag) < 3 {
 		return 0, 0
@@ -74,6 +76,6 @@ type Destination struct {
 	Hosts    []Host // the embedded brokers that take messages for the name now
 	External bool   // the name leads to an external broker instead
 	Witness  Host   // the broker that can say which messages have arrived at Last; "" = none yet
-	Why      string // the reason to report if there is no destination or no witness
+	Why      string // the reason to report if there is no destination, or Witness is missing
 	Unknown  bool   // no embedded broker has the name
 }

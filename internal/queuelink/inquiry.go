@@ -25,7 +25,8 @@ func AppendNumber(b []byte, number uint64, resent bool) []byte {
 	return binary.LittleEndian.AppendUint64(b, number)[:len(b)+numberTagSize]
 }
 
-// ParseNumber reads the result of [AppendNumber]. The number is 0 if the tag has none.
+// ParseNumber reads a message's number, and whether it is resent, from its delivery tag. The number
+// is 0 if the tag has none.
 func ParseNumber(tag []byte) (number uint64, resent bool) {
 	if len(tag) != numberTagSize {
 		return 0, false
@@ -169,19 +170,21 @@ func (q Inquiry) AddTo(properties amqp.Raw) amqp.Raw {
 	return withProperty(properties, propertyInquiry, amqp.List{q.Binding, q.Serial, q.Store})
 }
 
-// ParseInquiry reads the result of [Inquiry.AddTo]. ok is false if the link is no inquiry.
+// ParseInquiry reads from link properties a router's question which messages of a lost link were
+// enqueued. ok is false if the link is no inquiry.
 func ParseInquiry(properties amqp.Raw) (q Inquiry, ok bool) {
 	f := propertyFields(properties, propertyInquiry)
 	return Inquiry{LinkID{field[string](f, 0), field[uint64](f, 1)}, field[string](f, 2)}, f != nil
 }
 
-// WithEnqueued returns the link properties of a broker's answer to an inquiry.
+// WithEnqueued returns the link properties by which a broker reports which messages of a lost link
+// it has enqueued.
 func WithEnqueued(properties amqp.Raw, s *Numbers) amqp.Raw {
 	return withProperty(properties, propertyEnqueued, s.Append(nil))
 }
 
-// ParseEnqueued reads the result of [WithEnqueued]. ok is false if the peer has not answered the
-// inquiry.
+// ParseEnqueued reads from link properties which messages of a lost link the broker has enqueued.
+// ok is false if the peer has not answered the inquiry.
 func ParseEnqueued(properties amqp.Raw) (s Numbers, ok bool) {
 	encoded, ok := property(properties, propertyEnqueued).([]byte)
 	return ParseNumbers(encoded), ok

@@ -12,8 +12,8 @@ func WithExpectedKind(properties amqp.Raw, topic bool) amqp.Raw {
 	return withProperty(properties, propertyTopic, topic)
 }
 
-// ParseExpectedKind reads the result of [WithExpectedKind]. stated is false if the property is
-// missing.
+// ParseExpectedKind reads from link properties whether the router expects a topic or a queue.
+// stated is false if the property is missing.
 func ParseExpectedKind(properties amqp.Raw) (topic, stated bool) {
 	topic, stated = property(properties, propertyTopic).(bool)
 	return topic, stated

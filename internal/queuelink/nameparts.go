@@ -23,7 +23,8 @@ func (p NameParts) AddTo(properties amqp.Raw) amqp.Raw {
 	return withProperty(properties, propertyNameParts, amqp.List{uint32(p.Link), uint32(p.Client)})
 }
 
-// CutNameParts is the inverse of [NameParts.AddTo].
+// CutNameParts returns the division of a link's name that [NameParts.AddTo] has added to link
+// properties, and the other properties.
 func CutNameParts(properties amqp.Raw) (p NameParts, rest amqp.Raw) {
 	fields, rest := cutProperty(properties, propertyNameParts)
 	if len(fields) >= 2 {

@@ -35,10 +35,10 @@ const (
 	// has a host.
 	ExternalOut   Kind = 'b' // an autolink gives the name's senders private links, whenever its broker is connected
 	ExternalIn    Kind = 'c' // as ExternalOut, for the name's receivers
-	ExternalShard Kind = 'f' // the host accepts private links for the name now
+	ExternalShard Kind = 'f' // the host accepts per-client links for the name now
 	SharedOut     Kind = 'j' // the senders have another destination too, and so must use the waypoint
 	SharedIn      Kind = 'e' // the receivers have another source too
-	OlderRouter   Kind = 'k' // an interior router passes no private links; the record has no name
+	OlderRouter   Kind = 'k' // an interior router passes no per-client links; the record has no name
 	BrokerPath    Kind = 'g' // a router may pass sends to an external broker (SEC 12.7); the record has no name
 )
 

@@ -24,13 +24,13 @@ func (s Subscriber) AddTo(properties amqp.Raw) amqp.Raw {
 	return withProperty(properties, propertySubscriber, amqp.List{s.Since, int64(s.Grant), s.Sponsor, s.Copy, s.Resumes, s.Stolen, s.Instance})
 }
 
-// WithoutSubscriber undoes [Subscriber.AddTo].
+// WithoutSubscriber returns link properties without the [Subscriber] property.
 func WithoutSubscriber(properties amqp.Raw) amqp.Raw {
 	return withoutProperty(properties, propertySubscriber)
 }
 
-// ParseSubscriber reads the result of [Subscriber.AddTo]. Without the property, the grant is
-// [NoGrant].
+// ParseSubscriber reads the description of a subscription's client from link properties. Without
+// the property, the grant is [NoGrant], which allows no wildcard.
 func ParseSubscriber(properties amqp.Raw) Subscriber {
 	f := propertyFields(properties, propertySubscriber)
 	s := Subscriber{Since: field[int64](f, 0), Grant: NoGrant, Sponsor: Identifier(field[string](f, 2)),
@@ -48,7 +48,8 @@ func ParseSubscriber(properties amqp.Raw) Subscriber {
 var ErrTakenOver = &amqp.Error{Condition: amqp.ErrCondStolen,
 	Description: "a later link with the same client id and subscription name has taken the subscription over"}
 
-// IsTakenOver reports whether a peer has sent [ErrTakenOver].
+// IsTakenOver reports whether a peer's error says that a durable subscriber has attached again; see
+// [ErrTakenOver].
 func IsTakenOver(e *amqp.Error) bool {
 	return e.Condition == ErrTakenOver.Condition && e.Description == ErrTakenOver.Description
 }

@@ -42,9 +42,9 @@ const (
 	Unsubscribe Action = "unsubscribe" // delete a durable subscription; the answer is always a refusal, not-found on success
 	Create      Action = "create"      // create the temporary node, which ends with the link
 
-	// Withdraw is Unsubscribe for a subscription that only links with the same Attempt have used.
-	// It is sent as Find with an Attempt, because a broker of an earlier release subscribes a link
-	// whose action it does not know.
+	// Withdraw deletes a durable subscription if only links of the same attach
+	// ([TopicClient.Attempt]) have used it. It is sent as Find with an Attempt, because a broker of
+	// an earlier release subscribes a link whose action it does not know.
 	Withdraw Action = "withdraw"
 )
 
@@ -60,8 +60,8 @@ func DenyReplacement(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf("the durable subscription %q%s", name, replacementDenied)}
 }
 
-// IsReplacementDenied recognizes the result of [DenyReplacement], whose text is part of the
-// protocol (QUEUE 7.6).
+// IsReplacementDenied reports whether an error refuses to replace a subscription to another topic.
+// The text of [DenyReplacement] is part of the protocol (QUEUE 7.6).
 func IsReplacementDenied(e *amqp.Error) bool {
 	return e.Condition == amqp.ErrCondUnauthorizedAccess && strings.HasSuffix(e.Description, replacementDenied)
 }
@@ -80,11 +80,11 @@ func IsInUse(e *amqp.Error) bool {
 	return e.Condition == amqp.ErrCondResourceLocked || (e.Condition == Unavailable && strings.HasSuffix(e.Description, consumerExpected))
 }
 
-// ErrOvertaken refuses an attach whose [Binding.Abandoned] is out of date. Its text is part of the
-// protocol (QUEUE 9.2).
+// ErrOvertaken refuses an attach that arrives after a later one from the same router, as
+// [Binding.Abandoned] shows. Its text is part of the protocol (QUEUE 9.2).
 var ErrOvertaken = &amqp.Error{Condition: Unavailable, Description: "a later request of the same router has overtaken this one"}
 
-// IsOvertaken reports whether a peer has sent [ErrOvertaken].
+// IsOvertaken reports whether a peer's error refuses an attach as outdated; see [ErrOvertaken].
 func IsOvertaken(e *amqp.Error) bool {
 	return e.Condition == ErrOvertaken.Condition && e.Description == ErrOvertaken.Description
 }
@@ -107,7 +107,8 @@ func (c TopicClient) Properties(user string) amqp.Raw {
 	})
 }
 
-// ParseTopicClient reads the result of [TopicClient.Properties]. Missing fields are empty.
+// ParseTopicClient reads the client of a topic or temporary node from link properties. Missing
+// fields are empty.
 func ParseTopicClient(properties amqp.Raw) TopicClient {
 	v, _ := properties.Value()
 	m, _ := v.(amqp.Map)
@@ -270,7 +271,7 @@ func DurableSource(selectorText string, noLocal, shared, global bool) *amqp.Sour
 // A Subscription is what a router needs to create a broker's durable subscription at another
 // broker.
 type Subscription struct {
-	Client          TopicClient // without an action
+	Client          TopicClient // the subscriber's identity, without an action
 	Topic, Selector string
 	NoLocal, Shared bool
 	User            string // the user whose quotas the subscription counts against

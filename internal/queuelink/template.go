@@ -16,7 +16,7 @@ import (
 // marks its own word boundary and matches every name that starts with it. The longest match wins.
 // The routers' own names match nothing; see [IsRouterName].
 type Templates[T any] struct {
-	values map[string]T // by prefix in normal form
+	values map[string]T // the templates' values, by prefix in normal form
 	// words has the prefixes of each pattern, sorted. "orders" and "orders.#" are one pattern, and
 	// so are "a.b" and "a..b".
 	words       address.Patterns[[]string]
@@ -153,8 +153,8 @@ func (t *Templates[T]) Any(name string, f func(T) bool) bool {
 	return ok || t.matchOpen(name, accept) != ""
 }
 
-// matchOpen returns the longest open prefix of a name for which accept is nil or returns true, or
-// "".
+// matchOpen returns the longest open prefix (one that may end inside a word) of a name for which
+// accept is nil or returns true, or "".
 func (t *Templates[T]) matchOpen(name string, accept func(prefix string) bool) string {
 	if len(t.openLengths) == 0 {
 		return ""

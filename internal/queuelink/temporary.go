@@ -25,7 +25,8 @@ func TemporaryName(unique string, topic bool, host Host) string {
 	return address.Temporary + unique + kind + string(host)
 }
 
-// ParseTemporaryName reads the result of [TemporaryName].
+// ParseTemporaryName parses the address of a temporary queue or topic, which names its broker; see
+// [TemporaryName].
 func ParseTemporaryName(name string) (host Host, topic, ok bool) {
 	rest, ok := strings.CutPrefix(name, address.Temporary)
 	if !ok {

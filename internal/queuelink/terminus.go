@@ -119,8 +119,8 @@ func Properties(host Host, position Position) amqp.Raw {
 	return amqp.AppendValue(nil, m)
 }
 
-// ParseProperties reads the result of [Properties]. The host is empty when the peer is not an
-// embedded broker.
+// ParseProperties reads a broker's identity and its position in its commit journal from the
+// properties of its attach. The host is empty when the peer is not an embedded broker.
 func ParseProperties(properties amqp.Raw) (Host, Position) {
 	if properties.IsNull() {
 		return "", nil

@@ -180,7 +180,7 @@ type Op string
 // its [Position], and any other with rejected. It accepts a Prepare if the transaction can still
 // commit, and releases a Resolve that it cannot answer yet.
 const (
-	Prepare Op = "prepare" // waits for the work as Commit does, and leaves the transaction open
+	Prepare Op = "prepare" // waits until all transfers and acknowledgements have arrived, but does not commit
 	Commit  Op = "commit"
 	Abort   Op = "abort"
 	Resolve Op = "resolve" // asks whether a commit whose answer was lost has taken effect
@@ -190,16 +190,17 @@ const (
 type Command struct {
 	Op Op
 	ID string
-	// Work is how many pieces of work the router has forwarded in the transaction; see [IsWork].
-	// They travel on other links, so a broker commits only when it has that many.
+	// Work is how many transfers and acknowledgements the router has forwarded in the transaction;
+	// see [IsWork]. They travel on other links, so a broker commits only when it has that many.
 	Work uint64
 	// Since is, for Resolve, a position of the broker's journal from before the commit.
 	Since Position
 	// Interrupted says, for Abort, that an outage has ended the transaction, so that its
 	// acknowledged messages have not failed.
 	Interrupted bool
-	// Early says, for Commit and Prepare, that the work may still be in transit. If it is late, the
-	// broker answers with [TooEarly] and keeps the transaction open.
+	// Early says, for Commit and Prepare, that the transaction's transfers and acknowledgements may
+	// still be in transit. If they are late, the broker answers with [TooEarly] and keeps the
+	// transaction open.
 	Early bool
 }
 
@@ -241,8 +242,8 @@ func NewPosition(journal string, entry uint64) Position {
 	return append(binary.BigEndian.AppendUint64(nil, entry), journal...)
 }
 
-// Split returns the arguments of [NewPosition]. The journal is empty when the position is not
-// known.
+// Split returns the id of the commit journal and the number of the entry in it. The journal is
+// empty when the position is not known.
 func (p Position) Split() (journal string, entry uint64) {
 	if len(p) < 8 {
 		return "", 0

@@ -97,7 +97,8 @@ func UserProperties(user string) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Map{{Key: propertyUser, Value: user}})
 }
 
-// ParseUser reads the result of [UserProperties]. It returns "" when there is no user.
+// ParseUser reads from link properties the user whose quotas apply. It returns "" when there is no
+// user.
 func ParseUser(properties amqp.Raw) string {
 	user, _ := Lookup(properties, propertyUser).Text()
 	return string(user[:min(len(user), maxUser)])
@@ -157,7 +158,7 @@ func WithTenant(properties amqp.Raw, tenant string) amqp.Raw {
 	return withProperty(properties, propertyTenant, tenant)
 }
 
-// ParseTenant reads the result of [WithTenant].
+// ParseTenant reads the tenant from the properties of a link to a coordinator.
 func ParseTenant(properties amqp.Raw) string {
 	v, _ := propertyMap(properties).Get(propertyTenant)
 	tenant, _ := v.(string)

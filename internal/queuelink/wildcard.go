@@ -154,8 +154,8 @@ func (g Grant) ExactBytes(wildcard string) uint16 {
 	return uint16(max(min(int(g), len(head)), strings.IndexAny(head, "./"), len(TenantPart(head))))
 }
 
-// GrantOf returns the grant for a client's wildcard. sources are those of its policy, unless
-// unrestricted is set. name includes the tenant.
+// GrantOf returns which topics a client's wildcard subscription may match. sources are those of its
+// policy, unless unrestricted is set. name includes the tenant.
 func GrantOf(name string, tenant address.Space, sources *address.List, unrestricted bool, user string) Grant {
 	own, inTenant := strings.CutPrefix(name, string(tenant))
 	if !inTenant || IsWildcard(string(tenant)) {
@@ -171,14 +171,15 @@ func GrantOf(name string, tenant address.Space, sources *address.List, unrestric
 	return Grant(len(tenant) + exact)
 }
 
-// ErrWildcardDenied returns the refusal for the grant [Denied].
+// ErrWildcardDenied returns the refusal for a wildcard that matches topics which the client's
+// policy does not allow.
 func ErrWildcardDenied(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: fmt.Sprintf(
 		"link disallowed by local policy: the wildcard %q matches topics that are not among this user's sources", name)}
 }
 
-// WildcardNeedsUpgrade returns the error for a wildcard whose template is at a broker that states
-// no list.
+// WildcardNeedsUpgrade returns the error for a wildcard whose template is at a broker of an older
+// release, which publishes no list of its names.
 func WildcardNeedsUpgrade(name string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
 		"the topicTemplate of the wildcard %q is at or behind a router of an earlier release: upgrade that router", name)}

@@ -35,7 +35,7 @@ func (k Kind) String() string {
 // Limits are the rates that a user group allows each user.
 type Limits struct {
 	Group     string       // names the group and its vhost
-	PerSecond [Kinds]int64 // 0 = no limit
+	PerSecond [Kinds]int64 // the allowed rate of each Kind; 0 = no limit
 }
 
 // Describe names a limit, its value and its group.
@@ -77,14 +77,14 @@ func (t *ticket) include(other ticket) {
 // An Account holds one user's usage, on all its connections. It is safe for concurrent use.
 type Account struct {
 	limits  atomic.Pointer[Limits]
-	senders atomic.Int64 // the number of the user's limited links, which share the savings
+	senders atomic.Int64 // the number of the user's limited links, which share its unused allowance
 
 	mu         sync.Mutex
 	delays     *Delays
 	used, paid ticket    // running totals of usage and of allowance; paid grows at the configured rates
-	at         time.Time // when paid was last updated
+	at         time.Time // when the allowance in paid was last updated
 	slowedAt   [Kinds]time.Time
-	loansDue   ticket // must be paid for before lendFirstAnswer lends credit again
+	loansDue   ticket // the usage that the rates must cover before lendFirstAnswer lends credit again
 }
 
 // NewAccount returns the account of a user who has been idle.
@@ -94,7 +94,8 @@ func NewAccount(l *Limits, d *Delays) *Account {
 	return a
 }
 
-// SetLimits changes the limits, also for open connections. A debt is paid off at the new rate.
+// SetLimits changes the limits, also for open connections. Usage beyond the allowance so far is
+// worked off at the new rate.
 func (a *Account) SetLimits(l *Limits, d *Delays) {
 	before := a.lock()
 	defer a.mu.Unlock()
@@ -126,7 +127,8 @@ func (a *Account) lock() *Limits {
 	return l
 }
 
-// chargeSent adds to the usage of senders, and returns the ticket for all of it.
+// chargeSent adds messages and bytes to the user's usage, and returns the new totals, which the
+// rates must cover before the sender gets more credit.
 func (a *Account) chargeSent(messages, bytes int) ticket {
 	a.lock()
 	defer a.mu.Unlock()
@@ -135,7 +137,8 @@ func (a *Account) chargeSent(messages, bytes int) ticket {
 	return ticket{Messages: a.used[Messages], Bytes: a.used[Bytes]}
 }
 
-// chargeAttach adds an attach, and returns its ticket.
+// chargeAttach adds an attach to the user's usage, and returns the new total, which the rate must
+// cover before the attach is answered.
 func (a *Account) chargeAttach() ticket {
 	a.lock()
 	defer a.mu.Unlock()
@@ -150,7 +153,8 @@ func (a *Account) refundAttach() {
 	a.used[Attaches]--
 }
 
-// delay returns the time until a ticket is paid for, up to an hour, and the limit that decides it.
+// delay returns the time until the user's rates cover the usage totals in a ticket, up to an hour,
+// and the limit that decides it.
 func (a *Account) delay(t ticket) (d time.Duration, by Kind) {
 	l := a.lock()
 	defer a.mu.Unlock()

@@ -20,7 +20,7 @@ type attachQueue struct {
 	order   list.List // the delayedAttach values, in order of arrival
 	byLink  map[*amqp.Link]*list.Element
 	ticket  ticket
-	charged bool // an attach has been charged with ticket, and is not admitted yet
+	charged bool // an attach has been added to the user's usage, and is not admitted yet
 }
 
 type delayedAttach struct {

@@ -12,10 +12,12 @@ import (
 // answers reach no client, so they are exempt from the rate limits of the broker's edge router
 // (SEC 9.5).
 
-// A ClaimReceiver is the owner of a link whose first transfers may be a broker's answers to claims.
+// A ClaimReceiver is the owner of a link whose first transfers may be a broker's answers to claims:
+// empty deliveries that reassign the messages which a resuming consumer already has.
 type ClaimReceiver interface {
-	// ClaimWindow returns how many answers may be in flight, or 0 if the link has made no claims.
-	// The peer could use that credit for ordinary messages instead.
+	// ClaimWindow returns how many empty deliveries that reassign a resuming consumer's messages
+	// may be in flight, or 0 if the link expects none. The peer could use that credit for ordinary
+	// messages instead.
 	ClaimWindow() uint32
 }
 
@@ -34,15 +36,15 @@ func (s *sender) isClaimAnswer(t *amqp.Transfer, payload []byte) bool {
 	return mark.Stamp&queuelink.Claimed != 0 && bytes.Equal(payload, queuelink.EmptyMessage)
 }
 
-// allowAnswers raises the ceiling after an answer to a claim has arrived, so that further answers
-// can follow.
+// allowAnswers raises the link's credit limit after an answer to a claim (an empty delivery that
+// reassigns a message to a resuming consumer) has arrived, so that further answers can follow.
 func (s *sender) allowAnswers() {
 	s.allow(int32(min(s.claimWindow(), s.link.CreditOut(), maxCredit)))
 }
 
-// lendFirstAnswer gives a new link with claims the credit for one answer, although its user is in
-// debt. If the peer uses the credit for an ordinary message, the user gets no further loan until
-// that message is paid for.
+// lendFirstAnswer gives a resuming consumer's new link the credit for one empty delivery that
+// reassigns a message, although its user is over the rate limit. If the peer uses the credit for an
+// ordinary message, the user gets no further loan until the rate covers that message.
 func (m *Limiter) lendFirstAnswer(s *sender) {
 	if s.credit() <= 0 && s.claimWindow() > 0 && m.account.mayLend() {
 		s.hasLoan = true
@@ -57,7 +59,8 @@ func (a *Account) mayLend() bool {
 	return a.isPaid(due)
 }
 
-// suspendLoans makes mayLend false until a ticket is paid for.
+// suspendLoans stops lending credit beyond the rate limit until the user's rates cover the usage
+// totals in a ticket.
 func (a *Account) suspendLoans(until ticket) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

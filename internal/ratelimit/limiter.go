@@ -24,10 +24,10 @@ type Limiter struct {
 	senders map[*amqp.Link]*sender
 	classes map[*amqp.Link]Class // the class of each link that is not Ordinary
 	sweepAt int
-	txns    *transactions // nil until the peer attaches a coordinator link
+	txns    *transactions // the state for limiting transactions; nil until the peer attaches a coordinator link
 
-	waiting  list.List            // the senders that wait for credit, in the order of their tickets
-	depleted map[*sender]struct{} // recently used senders, whose credit topUp restores to an idle user's share
+	waiting  list.List            // the senders that wait for credit, in the order in which their usage was charged
+	depleted map[*sender]struct{} // recently used senders, whose credit topUp refills as the user's allowance recovers
 	attaches attachQueue
 
 	// After Lift, backlogs tracks the links with waiting messages, and arrived counts the messages
@@ -49,7 +49,7 @@ const (
 	Ordinary Class = iota
 	Exempt         // the link is not limited, because it carries commands that reach no consumer
 	// Coordinator is a link to a transaction coordinator. Its commands are not charged, but a new
-	// transaction waits until the previous transaction's messages are paid for.
+	// transaction waits until the user's rates cover the previous transaction's messages.
 	Coordinator
 )
 
@@ -73,7 +73,8 @@ func put[K comparable, V any](m *map[K]V, key K, value V) {
 	(*m)[key] = value
 }
 
-// rates returns the limits on sending, and whether the connection's links need ceilings.
+// rates returns the limits on sending, and whether the connection's links need caps on their
+// credit.
 func (m *Limiter) rates() (r sendingRates, limited bool) {
 	r = m.account.sendingRates()
 	return r, (r != sendingRates{} || (m.txns != nil && m.account.limitsAttaches())) && !m.lifted.Load()
@@ -82,7 +83,8 @@ func (m *Limiter) rates() (r sendingRates, limited bool) {
 // HasCeiling reports whether the limits apply to a link. m may be nil.
 func (m *Limiter) HasCeiling(l *amqp.Link) bool { return m != nil && m.senders[l] != nil }
 
-// RemoteAttach implements amqp.Handler.
+// RemoteAttach implements amqp.Handler. It starts to limit a link on which the peer sends, unless
+// the link is exempt.
 func (m *Limiter) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if l.Role == amqp.RoleReceiver {
 		m.sweep()
@@ -121,7 +123,7 @@ func (m *Limiter) addSender(l *amqp.Link) *sender {
 	return s
 }
 
-// noteUse records that a link is new or has sent a frame.
+// noteUse records that a link is new or has sent a frame, and schedules a refill of its credit.
 func (m *Limiter) noteUse(s *sender) {
 	put(&m.depleted, s, struct{}{})
 	m.txns.noteUse(s)
@@ -168,7 +170,8 @@ func (m *Limiter) sweep() {
 
 func hasEnded(l *amqp.Link) bool { return l.RemoteDetached() || l.LocalDetached() || l.Session.Ended() }
 
-// RemoteDetach implements amqp.Handler.
+// RemoteDetach implements amqp.Handler. It forgets the link, and refuses its attach if the answer
+// was still delayed.
 func (m *Limiter) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	if m.attaches.byLink[l] != nil {
 		m.WriteLater(l.Session)
@@ -179,13 +182,13 @@ func (m *Limiter) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	m.Next.RemoteDetach(l, d)
 }
 
-// LinkFailed implements amqp.Handler.
+// LinkFailed implements amqp.Handler. It forgets the link.
 func (m *Limiter) LinkFailed(l *amqp.Link, e *amqp.Error) {
 	m.forget(l)
 	m.Next.LinkFailed(l, e)
 }
 
-// RemoteEnd implements amqp.Handler.
+// RemoteEnd implements amqp.Handler. It forgets the session's links.
 func (m *Limiter) RemoteEnd(s *amqp.Session, e *amqp.End) {
 	s.Links(m.forget)
 	m.Next.RemoteEnd(s, e)
@@ -202,7 +205,8 @@ func (m *Limiter) forget(l *amqp.Link) {
 	}
 }
 
-// Transfer implements amqp.Handler.
+// Transfer implements amqp.Handler. It charges a limited link's frame to the user, and passes every
+// frame on.
 func (m *Limiter) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	if rates, limited := m.rates(); limited || len(m.senders) > 0 || m.txns != nil {
 		if class := m.classes[l]; class == Coordinator || (class == Ordinary && (limited || len(m.senders) > 0)) {
@@ -275,7 +279,8 @@ func (m *Limiter) charge(s *sender, size int, more bool, rates sendingRates) {
 	m.noteUse(s)
 }
 
-// LinkFlow implements amqp.Handler.
+// LinkFlow implements amqp.Handler. It hides the cap on a limited link's credit from the next
+// handler, and requests new credit after a drain.
 func (m *Limiter) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	if s := m.senders[l]; s != nil {
 		f.LinkCredit.V += l.CreditOut() - l.Announced() // hide the ceiling: the owner compares link-credit with the credit that it granted

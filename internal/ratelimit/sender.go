@@ -50,8 +50,8 @@ type sender struct {
 	size     int  // bytes received of the incomplete message
 
 	hasSent     bool
-	hasShare    bool // the link is counted in Account.senders
-	hasLoan     bool // the link's credit is a loan from lendFirstAnswer
+	hasShare    bool // the link shares the user's unused allowance, and is counted in Account.senders
+	hasLoan     bool // the link's credit was lent beyond the rate limit by lendFirstAnswer
 	coordinator bool // the link carries the commands of transactions
 	declared    bool // the latest transaction command on the link was a declare
 
@@ -70,13 +70,13 @@ type slowdown struct {
 	by Kind
 }
 
-// credit returns how many messages the ceiling still allows. It is negative if the peer has
-// exceeded it.
+// credit returns how many messages the cap on the link's credit still allows. It is negative if the
+// peer has exceeded it.
 func (s *sender) credit() int32 { return s.ceiling.Diff(s.link.Received()) }
 
 func (s *sender) needsCredit() bool { return !s.arriving && s.credit() <= s.window/2 }
 
-// allow raises the ceiling, if necessary, so that it permits credit more messages.
+// allow raises the cap on the link's credit, if necessary, so that it permits credit more messages.
 func (s *sender) allow(credit int32) {
 	if to := s.link.Received() + amqp.Serial(credit); s.ceiling.Before(to) {
 		s.ceiling = to
@@ -125,7 +125,8 @@ func (s *sender) affordable(d time.Duration) int32 {
 }
 
 // nextWindow returns the credit for the link's next grant, and restarts the measurement of its
-// pace. savings and share are the results of Account.savings.
+// pace. savings is the user's unused allowance, and share the link's part of it; see
+// Account.savings.
 func (s *sender) nextWindow(savings, share time.Duration) int32 {
 	now := time.Now()
 	recent := float64(s.messages) * min(growth, horizon.Seconds()/max(now.Sub(s.grantedAt), 1).Seconds())

@@ -18,16 +18,16 @@ type transactions struct {
 	coordinator *sender               // the coordinator link that most recently had to wait, or nil
 
 	start  ticket // the user's usage before the first coordinator link
-	ticket ticket // covers all messages and attaches of the connection so far
-	// sent counts the connection's messages, plus the advances that Limiter.allow gave to new
-	// senders. paid is how many of these are known to be paid for.
+	ticket ticket // the user's usage totals that include all messages and attaches of the connection so far
+	// sent counts the connection's messages, plus the credit that Limiter.allow gave up front to
+	// new senders. paid is how many of these the user's rates are known to cover.
 	sent, paid int
-	used       map[*sender]struct{} // the senders that have been attached or have sent since their latest advance
+	used       map[*sender]struct{} // the senders that have attached or sent since they last got credit for a transaction
 }
 
 // transactedSender is the part of a sender for transactions.
 type transactedSender struct {
-	sentBefore int // the value of transactions.sent when the sender got its ticket
+	sentBefore int // the connection's message count (transactions.sent) when the sender was last charged
 
 	wasAdvanced bool
 }
@@ -39,7 +39,8 @@ const (
 	advanceOfMessages = 4000
 )
 
-// ceilingSpread is the range of the random part of a ceiling.
+// ceilingSpread is the range of the random amount added to a sender's credit, so that a transaction
+// seldom ends exactly at the credit limit.
 const ceilingSpread = 25
 
 func (m *Limiter) startTransactions() {
@@ -50,10 +51,12 @@ func (m *Limiter) startTransactions() {
 	}
 }
 
-// hasDeclared reports whether the rules for transactions apply. x may be nil.
+// hasDeclared reports whether the connection has declared a transaction, and is thus slowed between
+// transactions. x may be nil.
 func (x *transactions) hasDeclared() bool { return x != nil && x.hasDeclares }
 
-// noteUse records that a sender is new or has sent a frame. x may be nil.
+// noteUse records that a sender is new or has sent a frame, so that the next declare renews its
+// credit. x may be nil.
 func (x *transactions) noteUse(s *sender) {
 	if x != nil {
 		put(&x.used, s, struct{}{})
@@ -62,16 +65,17 @@ func (x *transactions) noteUse(s *sender) {
 	}
 }
 
-// noteMessage records the first frame of a message. x may be nil.
+// noteMessage counts one more message of the connection, at its first frame. x may be nil.
 func (x *transactions) noteMessage() {
 	if x != nil {
 		x.sent++
 	}
 }
 
-// allow raises a sender's ceiling to permit at least credit messages. Once the connection has
-// declared a transaction, the sender gets at least usualCredit, unless it has had no advance yet
-// and advanceOfMessages messages are unpaid.
+// allow raises the cap on a sender's credit to permit at least credit messages. Once the connection
+// has declared a transaction, the sender gets at least usualCredit, so that it need not wait within
+// a transaction. A sender does not get this extra credit for the first time while the connection is
+// advanceOfMessages or more messages ahead of its rate limit.
 func (m *Limiter) allow(s *sender, credit int32) {
 	if !m.txns.hasDeclared() {
 		s.allow(credit)
@@ -89,8 +93,9 @@ func (m *Limiter) allow(s *sender, credit int32) {
 	}
 }
 
-// advance gives a sender its usual credit, unless it is in debt and its connection too far ahead.
-// It reports whether it has done so.
+// advance gives a sender usualCredit before a transaction starts. It does not if the sender's
+// attach still waits, or if the rate limit does not cover its earlier messages yet and its
+// connection is too far ahead of that limit. It reports whether it has given the credit.
 func (m *Limiter) advance(s *sender) bool {
 	x, allowed := m.txns, advanceOfMessages
 	if s.wasAdvanced {
@@ -121,7 +126,8 @@ func (x *transactions) joinCommand(l *amqp.Link, frame []byte, more bool) []byte
 	return whole
 }
 
-// noteCommand handles a command on the coordinator link l.
+// noteCommand inspects a command on the coordinator link l. At a declare, it gives the senders
+// their credit for the transaction, and l the credit for the discharge.
 func (m *Limiter) noteCommand(l *amqp.Link, payload []byte) {
 	request, c := queuelink.RequestIn(payload), m.senders[l]
 	declares := request != nil && request.Declare
@@ -140,8 +146,9 @@ func (m *Limiter) noteCommand(l *amqp.Link, payload []byte) {
 	}
 }
 
-// maxRefusals is how many senders advanceAll refuses before it stops. It bounds the cost of a
-// declare, because every declare visits the refused senders again.
+// maxRefusals is how many senders may be refused their credit for a new transaction before
+// advanceAll stops. It bounds the cost of a declare, because every declare visits the refused
+// senders again.
 const maxRefusals = 32
 
 func (m *Limiter) advanceAll() {

@@ -8,8 +8,8 @@ import (
 
 // This file decides when the senders of a Limiter get credit, and reports those that wait.
 
-// requestCredit gives a sender more credit if it needs some, now or when its ticket is paid for. It
-// reports whether it has given some.
+// requestCredit gives a sender more credit if it needs some, now or when the user's rates cover its
+// earlier messages. It reports whether it has given some.
 func (m *Limiter) requestCredit(s *sender) (granted bool) {
 	if !s.needsCredit() || s.waiting != nil || m.awaitsAdmission(s) {
 		return false
@@ -34,7 +34,7 @@ func (m *Limiter) stopWaiting(s *sender) {
 	}
 }
 
-// grant raises the ceiling of a sender whose wait is over. On a closing connection only a
+// grant raises the credit limit of a sender whose wait is over. On a closing connection only a
 // coordinator link gets credit, so that no message is in flight when the connection ends.
 func (m *Limiter) grant(s *sender) {
 	if x := m.txns; x != nil && !hasEnded(s.link) { // an ended link stops waiting before it has paid
@@ -58,7 +58,8 @@ func (m *Limiter) await(d time.Duration, by Kind, first bool) {
 	m.wakeAfter(d)
 }
 
-// wakeAfter makes wake run after d at the latest.
+// wakeAfter sets the timer that serves the waiting senders and attaches to fire after d at the
+// latest.
 func (m *Limiter) wakeAfter(d time.Duration) {
 	d = min(max(d, time.Millisecond), recheckInterval)
 	at := time.Now().Add(d)
@@ -82,7 +83,8 @@ func (m *Limiter) wake() {
 	}
 }
 
-// grantWaiting gives credit to the senders whose tickets are paid for.
+// grantWaiting gives credit to the waiting senders whose earlier messages the user's rates now
+// cover.
 func (m *Limiter) grantWaiting() {
 	for m.waiting.Len() > 0 {
 		s := m.waiting.Front().Value.(*sender)
@@ -96,8 +98,8 @@ func (m *Limiter) grantWaiting() {
 	}
 }
 
-// topUp gives idle links their share as the user's savings grow again, so that a user below its
-// limits finds credit for a burst.
+// topUp gives idle links more credit as the user's unused allowance grows again, so that a user
+// below its limits finds credit for a burst.
 func (m *Limiter) topUp() {
 	if savings, share := m.account.savings(); savings > quantum && time.Since(m.toppedUpAt) >= recheckInterval {
 		m.toppedUpAt = time.Now()
@@ -127,7 +129,7 @@ func (m *Limiter) SlowedBy() string {
 	return m.describe(m.slowed, false)
 }
 
-// LimitOf returns the setting that has last slowed a link, or "" if the link has no ceiling. m may
+// LimitOf returns the setting that has last slowed a link, or "" if the link is not limited. m may
 // be nil.
 func (m *Limiter) LimitOf(l *amqp.Link) string {
 	if !m.HasCeiling(l) {
@@ -136,7 +138,8 @@ func (m *Limiter) LimitOf(l *amqp.Link) string {
 	return m.senders[l].slowed.by.String()
 }
 
-// LinkSlowedBy is SlowedBy for one link.
+// LinkSlowedBy describes the rate limit for which a link is waiting, or just was. It returns "" if
+// there is none.
 func (m *Limiter) LinkSlowedBy(l *amqp.Link) string {
 	if !m.HasCeiling(l) {
 		return ""

@@ -53,7 +53,7 @@ const (
 	// broker.
 	AbsentBrokerPatience = SendPatience
 	// OlderInteriorMemory is how long a router remembers an interior neighbour that does not
-	// support private links, after that neighbour has disconnected.
+	// support per-client links to external brokers, after that neighbour has disconnected.
 	OlderInteriorMemory = SendPatience
 	// Handover is how long a leader that steps down may take to store its in-memory state. The next
 	// leader must open before routers abandon their held messages, after SendPatience.
@@ -67,7 +67,7 @@ const (
 	// RetryPatience is the time within which a router attaches a broker link again (QUEUE 3.4).
 	RetryPatience = 2 * maxBrokerRetry
 
-	// FirstBrokerRetry is the first delay of BrokerRetry.
+	// FirstBrokerRetry is a router's delay before its first retry to reach a broker.
 	FirstBrokerRetry = 20 * time.Millisecond
 	maxBrokerRetry   = 2 * time.Second
 )
@@ -83,10 +83,10 @@ const (
 	IDHeartbeat = 2 * time.Second
 	// IDSilence is how long a client may be silent after another connection has claimed its id.
 	IDSilence = IDHeartbeat + 500*time.Millisecond
-	// IDDefence is how long the registrar keeps an id for a holder whose link it has detached with
-	// a challenge.
+	// IDDefence is how long the router that assigns client ids reserves an id for its current
+	// holder, after asking the holder's router to confirm that the client is alive.
 	IDDefence = IDSilence + time.Second
-	// IDPatience is how long a new connection waits for the registrar.
+	// IDPatience is how long a new connection waits for the router that assigns unique client ids.
 	IDPatience = 5 * time.Second
 	// IDContest is how long a broker gives the routers to close one of two connections with the
 	// same id.
