@@ -303,9 +303,10 @@ func (f *forwarder) hasMessageInDoubt() bool {
 	return false
 }
 
-// resolve settles which messages the forwarder's last link has delivered, by dequeuing the messages
-// in arrived, which the target has enqueued. arrived is nil if that information is unavailable.
-// Every message that the link may have carried is then marked as redelivered.
+// resolve ends the uncertainty about which messages the forwarder's last link has delivered, by
+// dequeuing the messages in arrived, which the target has enqueued. arrived is nil if that
+// information is unavailable. Every message that the link may have carried is then marked as
+// redelivered.
 func (f *forwarder) resolve(k *core, arrived *queuelink.Numbers) {
 	n, marked := f.n, 0
 	for seq, m := range f.inDoubt(arrived) {

@@ -260,8 +260,9 @@ func (n *node) mayBeOfTemplate() bool {
 	return n.lacksWaypoint() && (n.unclassified || (n.onDemand != nil && !n.onDemand.dynamic))
 }
 
-// belongsToTemplate is like mayBeOfTemplate, but also includes a template's queues and topics that
-// an operator has updated, and any other topic that clients reach through a template. An operator's
+// belongsToTemplate reports whether the node's messages are routed as those of a template's queue
+// or topic. Unlike mayBeOfTemplate, it also includes a template's queues and topics that an
+// operator has updated, and any other topic that clients reach through a template. An operator's
 // definition changes who is charged for a node, but must not change how its messages are routed.
 func (n *node) belongsToTemplate(k *core) bool {
 	switch {

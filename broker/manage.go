@@ -175,10 +175,10 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 // messages were dropped.
 func (b *Broker) Update(d queue.Definition) error { return b.UpdateFor("", d) }
 
-// UpdateFor is [Broker.Update] for the tenant whose addresses start with space, or with "" for the
-// operator. The operator's update takes a queue out of the quotas. After a tenant's, an on-demand
-// queue counts against that tenant. If it does not fit there, the error is as for
-// [Broker.CreateFor].
+// UpdateFor changes a definition, like [Broker.Update], for the tenant whose addresses start with
+// space, or with "" for the operator. The operator's update takes a queue out of the quotas. After
+// a tenant's, an on-demand queue counts against that tenant. If it does not fit there, the error is
+// as for [Broker.CreateFor].
 func (b *Broker) UpdateFor(space string, d queue.Definition) error {
 	return b.update(space, d, func(k *core, n *node) *amqp.Error {
 		if space != "" {

@@ -35,10 +35,10 @@ func tenantUserFor(user, name string) string {
 // maxSpaceLength is the length of the longest address.Space.
 const maxSpaceLength = 256
 
-// tenantUserFor returns the tenantUser of the tenant that uses n, if name is in that tenant's
-// address space, and otherwise "". It considers the tenant in quotas.usedBy, and then the user who
-// is charged for n. A subscription has the dead-letter addresses of its topic, so the topic's users
-// count too.
+// tenantUserFor returns the pseudo-user that is charged for the tenant that uses n, if name is in
+// that tenant's address space, and otherwise "". It considers the tenant in quotas.usedBy, and then
+// the user who is charged for n. A subscription has the dead-letter addresses of its topic, so the
+// topic's users count too.
 func (n *node) tenantUserFor(k *core, name string) string {
 	user := tenantUserFor(k.quotas.usedBy[n], name)
 	if user == "" && n.onDemand != nil {

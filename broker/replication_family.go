@@ -166,10 +166,10 @@ func (f families) Yields(ours *queue.Queue, theirs queue.Seq, origin string) boo
 		cmp.Compare(origin, logs[0].q.Definition.Feed.Origin)) < 0
 }
 
-// serveHandovers starts the handovers that the log's bridge has requested. While a sync is still
-// sending the contents of any queue in the requested families, all these handovers wait and the
-// queues serve their clients, so that they are not divided between the sites. A queue whose replica
-// is already promoted does not wait.
+// serveHandovers starts to hand queues over to their replicas, as the log's bridge has requested.
+// While a sync is still sending the contents of any queue in the requested families, all these
+// handovers wait and the queues serve their clients, so that they are not divided between the
+// sites. A queue whose replica is already promoted does not wait.
 func (g *replicationLog) serveHandovers(k *core) {
 	r := &g.handovers
 	if len(r.Take) == 0 {

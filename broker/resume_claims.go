@@ -223,10 +223,10 @@ func (l *outLink) takeClaims(k *core, claims queuelink.Claims) {
 	l.markReady(k)
 }
 
-// answerClaim answers the next claim with a delivery that has no content. The delivery is unsettled
-// if the consumer has acquired the message again. It is settled if the message is gone or another
-// consumer has acquired it. The tag of a settled answer names the message's group only if another
-// consumer now owns the group.
+// answerClaim answers the next claim, a message that a resuming consumer already has, with a
+// delivery that has no content. The delivery is unsettled if the consumer has acquired the message
+// again. It is settled if the message is gone or another consumer has acquired it. The tag of a
+// settled answer names the message's group only if another consumer now owns the group.
 func (l *outLink) answerClaim(k *core) deliverResult {
 	if len(l.claims) == 0 {
 		return deliverLater

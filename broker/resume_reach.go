@@ -87,10 +87,11 @@ func (r *reach) cover(k *core, seq queue.Seq) {
 	}
 }
 
-// coverCopies extends the reach to last, the last transient message that writeBehind adds to the
-// store batch, because consumers get transient messages without waiting for the reach. The queue
-// does not join the batch, which would delay its transient messages. suspect is the last copied
-// message that is already suspect, or 0. r may be nil.
+// coverCopies raises the reach, the stored bound on delivered sequence numbers, to last, the last
+// transient message that writeBehind adds to the store batch, because consumers get transient
+// messages without waiting for the reach. The queue does not join the batch, which would delay its
+// transient messages. suspect is the last copied message that may already have been delivered, or
+// 0. r may be nil.
 func (r *reach) coverCopies(k *core, last, suspect queue.Seq) {
 	if r == nil {
 		return

@@ -87,8 +87,8 @@ func (b *batch) noteApplied() {
 	}
 }
 
-// markAllStored records that a planned stop or a background write has stored the link's transient
-// messages too, so that its router does not resend them.
+// markAllStored records that a planned stop, a change of leader or a background write has stored
+// the link's transient messages too, so that its router does not resend them.
 func (r *senderRecord) markAllStored(k *core) {
 	r.stored = r.enqueued.Clone()
 	k.ledger.put(&r.entry)

@@ -476,9 +476,10 @@ func (s *subscription) wasTakenFrom(asked *queue.Subscription, who claimant) boo
 	return false
 }
 
-// mayBeOutdated reports whether the subscription was promoted without a handover. Its client may
-// then have replaced it at the former site, without that change being replicated. Otherwise, if a
-// resuming link asks for other settings under the same name, it is the link that is outdated.
+// mayBeOutdated reports whether the subscription was promoted from a replica without its source's
+// cooperation. Its client may then have replaced it at the former site, without that change being
+// replicated. Otherwise, if a resuming link asks for other settings under the same name, it is the
+// link that is outdated.
 func (s *subscription) mayBeOutdated() bool {
 	return s.n.q.Definition.Feed.Bridge != "" && !s.n.q.Definition.Claims
 }

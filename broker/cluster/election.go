@@ -77,7 +77,7 @@ func (m *Member) ballotDuration(node *raft.Raft, peers []*Status) time.Duration 
 type ballotWatch struct {
 	leaderAt time.Time         // when the member last knew a leader
 	ballotAt time.Time         // when any member was last seen to enter a term; zero while a leader is known
-	entered  map[string]uint64 // how many terms each member had started to take part in at the last observation
+	entered  map[string]uint64 // how many Raft terms each member had entered at the last observation
 }
 
 // An observation is what a member knows of its cluster's elections at one time.

@@ -187,11 +187,11 @@ func (s *fsm) recordDigest(index uint64) (err error) {
 	return err
 }
 
-// applyEntry moves the mark past an entry and appends its operations to ops, which the caller
-// flushes. For an entry that needs the store to be current, applyEntry flushes them itself. A part
-// of an unfinished batch is only noted. answer is the entry's result for Raft: fsm.used for a new
-// epoch, errSuperseded if the entry is ignored, or nil. err means that the store cannot follow the
-// log.
+// applyEntry moves the store's log position (mark) past an entry and appends its operations to ops,
+// which the caller flushes. For an entry that needs the store to be current, applyEntry flushes
+// them itself. A part of an unfinished batch is only noted. answer is the entry's result for Raft:
+// fsm.used for a new epoch, errSuperseded if the entry is ignored, or nil. err means that the store
+// cannot follow the log.
 func (s *fsm) applyEntry(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err error) {
 	e := entry(l.Data)
 	if err := e.check(); err != nil {

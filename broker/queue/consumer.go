@@ -119,8 +119,8 @@ func (c *Consumer) Exhausted() bool { return c.exhausted }
 
 // Next acquires the next message for c; a browser only sees it. It returns false if no message is
 // available to c, and in four cases in which the caller must act and try again: the payload is not
-// in memory (see Missing), the message must be offered first (see Awaits) or is beyond Reach (see
-// Beyond), or the work budget is used up (see [State.Tired]).
+// in memory (see Missing), the message must first be stored as about to be delivered (see Awaits)
+// or is beyond Reach (see Beyond), or the work budget is used up (see [State.Tired]).
 func (c *Consumer) Next() (Seq, Message, bool) {
 	q := c.queue
 	c.exhausted, c.awaited, c.beyond = false, 0, 0

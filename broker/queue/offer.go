@@ -10,8 +10,8 @@ import (
 const MostOffered = 2048
 
 // Offers reports whether a consumer gets a message only after its [Offer] is applied. From then on,
-// the store records the message as suspect, which is the correct state if another cluster member
-// has to take over (AMQP 1.0 part 3 §3.2.1). A [Redeliver] withdraws the offer.
+// the store records the message as possibly delivered, which is the correct state if another
+// cluster member has to take over (AMQP 1.0 part 3 §3.2.1). A [Redeliver] withdraws the offer.
 func (q *Queue) Offers() bool {
 	return q.state.Offers && q.Definition.Durable && q.Definition.Role == Live && !q.gone && q.Definition.Forward.To == ""
 }
@@ -60,10 +60,11 @@ func (q *Queue) Unclaimed() []Seq {
 	})
 }
 
-// OfferComing appends offers for messages whose Enqueue is not applied yet, as far as credit
-// remains after the older messages. While consumers keep up, one commit thus covers both the
-// enqueue and the offer. It offers nothing while there are message groups, because the credit may
-// be that of a consumer which cannot have the message.
+// OfferComing appends offers, which store that a message is about to be delivered, for messages
+// whose Enqueue is not applied yet, as far as credit remains after the older messages. While
+// consumers keep up, one commit thus covers both the enqueue and the offer. It offers nothing while
+// there are message groups, because the credit may be that of a consumer which cannot have the
+// message.
 func (q *Queue) OfferComing(b []Op, credit int) []Op {
 	if q.HasGroups() {
 		return b
@@ -85,9 +86,10 @@ func (q *Queue) OfferComing(b []Op, credit int) []Op {
 // delivered) first, and whether that offer is already proposed.
 func (c *Consumer) Awaits() (awaits, proposed bool) { return c.awaited != 0, c.proposed }
 
-// Offer appends to b the offers of the next count messages that c may take, without advancing c. It
-// may stop early: after examining MostOffered messages, at a payload that it needs and that is not
-// in memory, or when the state is Tired. It always offers the message that the last Next has found.
+// Offer appends to b the offers (stored notices of an imminent delivery) of the next count messages
+// that c may take, without advancing c. It may stop early: after examining MostOffered messages, at
+// a payload that it needs and that is not in memory, or when the state is Tired. It always offers
+// the message that the last Next has found.
 func (c *Consumer) Offer(b []Op, count int) []Op {
 	q, ahead := c.queue, &cursors{}
 	if c.cursors != nil {

@@ -10,10 +10,10 @@ func (g *Budget) issued() int64 { return g.reserved - g.revoked }
 // HasIssued reports whether a sender holds credit.
 func (g *Budget) HasIssued() bool { return g.issued() > 0 }
 
-// balanceOvercommitted is Balance for a budget with Overcommit whose queue is not stopped. Active
-// senders share the free space equally, regardless of the credit that other senders hold. Any other
-// sender gets a share of the space that no credit covers yet. Each gets at least one credit while
-// the queue has space.
+// balanceOvercommitted issues and revokes credit for a budget with Overcommit whose queue is not
+// stopped. Active senders share the free space equally, regardless of the credit that other senders
+// hold. Any other sender gets a share of the space that no credit covers yet. Each gets at least
+// one credit while the queue has space.
 func (g *Budget) balanceOvercommitted(b []*Sender, room, now int64) []*Sender {
 	g.full = room <= 0
 	if now-g.lastIdleCheck >= idleCreditTimeout {

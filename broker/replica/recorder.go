@@ -126,9 +126,9 @@ func (r *Recorder) Define(q *queue.Queue, contents bool) {
 	}
 }
 
-// Introduce is [Recorder.Define] with contents, for a queue whose replication has just been turned
-// on. It marks the queue as new to the other sites, so that a site that was promoted meanwhile does
-// not mistake it for a queue which that site has deleted.
+// Introduce records the definition, and announces the contents, of a queue whose replication has
+// just been turned on. It marks the queue as new to the other sites, so that a site that was
+// promoted meanwhile does not mistake it for a queue which that site has deleted.
 //
 // The marker is a definition that lists all messages as missing. Earlier releases ignore this
 // marker, whereas they would take flagNew to mean an unrelated queue.

@@ -72,7 +72,8 @@ func putHeader(b []byte, salt, number, synced uint64, length int64, sum uint32) 
 	binary.BigEndian.PutUint32(b[36:], crc32.Checksum(b[:36], castagnoli))
 }
 
-// firstSalt returns the store id (salt) in the commit at the start of the journal, if there is one.
+// firstSalt returns the salt (the random id of queues.db) in the commit at the start of the
+// journal, if there is one.
 func (j *journal) firstSalt() (uint64, bool) {
 	var header [commitHeaderSize]byte
 	_, err := j.file.ReadAt(header[:], 0)
@@ -224,9 +225,9 @@ type commit struct {
 	intact         bool // the checksum of its frames is correct
 }
 
-// scanCommits returns a journal's commits with that store id (salt) and a number above last, in
-// order. It includes those whose header is valid and whose frames are damaged. The frames share the
-// memory of data.
+// scanCommits returns a journal's commits with that salt (the random id of queues.db) and a number
+// above last, in order. It includes those whose header is valid and whose frames are damaged. The
+// frames share the memory of data.
 func scanCommits(data []byte, salt, last uint64) (found []commit) {
 	for at := 0; at+commitHeaderSize <= len(data); at += pageSize {
 		header := data[at : at+commitHeaderSize]

@@ -11,7 +11,7 @@ import (
 // it does for restricted edge routers.
 
 // IsOfEarlierRelease reports whether a broker is reachable and announces no list of its queues and
-// topics, as older releases do not.
+// topics, which indicates an older release.
 func (d *Directory) IsOfEarlierRelease(name queuelink.Host) bool {
 	return d.IsReachable(name) && d.ListAt(name) == ""
 }

@@ -24,7 +24,7 @@ func (a Announcement) Record(h queuelink.Host) queuelink.Record {
 }
 
 // outranks reports whether a takes precedence over o, another announcement of the same host. A list
-// written for a restricted edge router loses to any other; otherwise the higher version wins.
+// written for a restricted edge router loses to one that is not; otherwise the higher version wins.
 func (a Announcement) outranks(o Announcement) bool {
 	return cmp.Or(compareBool(o.ID.isSponsored(), a.ID.isSponsored()), cmp.Compare(a.Version, o.Version)) > 0
 }

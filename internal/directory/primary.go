@@ -177,10 +177,10 @@ func markClaims(holders []Holder) {
 	}
 }
 
-// rankClaims sorts the claimants at the start of holders, in an order on which all their routers
-// agree. Brokers of an older release come first. A template precedes a topic listed by name,
-// because its claim covers all its topics. Records carry no lineage, age or durability, so these
-// criteria apply only if every claimant wrote its own list.
+// rankClaims sorts the brokers that ask for a topic's published messages, which are at the start of
+// holders, in an order on which all their routers agree. Brokers of an older release come first. A
+// template precedes a topic listed by name, because its claim covers all its topics. Records carry
+// no lineage, age or durability, so these criteria apply only if every claimant wrote its own list.
 func (d *Directory) rankClaims(holders []Holder) {
 	n := 0
 	for n < len(holders) && holders[n].claims {

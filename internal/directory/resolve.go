@@ -128,7 +128,7 @@ func (d *Directory) resolveKey(key Key) *Name {
 }
 
 // rankHolders removes each broker of a name that another supersedes (see standsIn), marks those
-// that ask for a topic's published messages, and sorts the rest by preference.
+// that ask for a topic's published messages, and sorts all remaining brokers by preference.
 func (d *Directory) rankHolders(holders []Holder) []Holder {
 	if len(holders) < 2 {
 		markClaims(holders)

@@ -83,10 +83,11 @@ const (
 	IDHeartbeat = 2 * time.Second
 	// IDSilence is how long a client may be silent after another connection has claimed its id.
 	IDSilence = IDHeartbeat + 500*time.Millisecond
-	// IDDefence is how long the router that assigns client ids reserves an id for its current
+	// IDDefence is how long the router that arbitrates client ids reserves an id for its current
 	// holder, after asking the holder's router to confirm that the client is alive.
 	IDDefence = IDSilence + time.Second
-	// IDPatience is how long a new connection waits for the router that assigns unique client ids.
+	// IDPatience is how long a new connection waits for the router that arbitrates unique client
+	// ids.
 	IDPatience = 5 * time.Second
 	// IDContest is how long a broker gives the routers to close one of two connections with the
 	// same id.
