@@ -325,10 +325,10 @@ func (cr *connReader) routeBuffered() {
 		lc.recordArrival(m, b)
 		if m.via != nil {
 			m.via.inBatch++
-			direct = true
+			usesQueues = true
 		}
 	}
-	for i := 0; direct && i < len(b.messages); i++ {
+	for i := 0; usesQueues && i < len(b.messages); i++ {
 		if bl := b.messages[i].via; bl != nil {
 			bl.inBatch = 0
 		}

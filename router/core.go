@@ -162,8 +162,8 @@ func (b *batch) hasLostManyLinks() bool {
 // core can serve other connections in between. The reader waits for each portion, so its own later
 // events stay in order.
 func (r *Router) submitInPortions(b *batch) {
-	for turn := range slices.Chunk(b.events, linksPerStep) {
-		r.callCore(func(co *core) { co.handleReaderEvents(turn) })
+	for portion := range slices.Chunk(b.events, linksPerStep) {
+		r.callCore(func(co *core) { co.handleReaderEvents(portion) })
 	}
 	clear(b.events)
 	b.events = b.events[:0]

@@ -199,7 +199,7 @@ func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
 	case usesQueue && stuck:
 		return &Blocked{Code: BlockedUnsettled, Router: host, Text: fmt.Sprintf(
 			"%s sent to the %s %s and not accepted yet", countMessages(unsettled, "was", "were"), q.noun(a), a.key.Text())}
-	case direct:
+	case usesQueue:
 		return nil
 	}
 	if !in.isRouted() && a != nil && a.exchange == nil && !a.deliverable() {
@@ -365,13 +365,13 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 		sentAt = out.sess.out.Get(out.first.id).d.arrivedAt
 	}
 	windowClosed := queued > 0 && out.sess.s.OutWindow() == 0
-	a, direct := out.addr, out.queueEnd
-	unavailable := direct != nil && a != nil && len(direct.links) == 0 && !direct.attaching
+	a, qe := out.addr, out.queueEnd
+	unavailable := qe != nil && a != nil && len(direct.links) == 0 && !direct.attaching
 	lc.unlock()
 	if unavailable {
 		return q.queueUnavailable(a), 0
 	}
-	if direct != nil && a == nil { // a broker link is diagnosed through its client's link
+	if qe != nil && a == nil { // a broker link is diagnosed through its client's link
 		return nil, 0
 	}
 
