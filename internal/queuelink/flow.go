@@ -18,7 +18,7 @@ const propertyStopping amqp.Symbol = "qd.stopping"
 
 // ReleasedAtLimit is the outcome of limitPolicy release on a link that can be resumed. Its one
 // field tells it from the release of a router that lacks memory (QUEUE 9.3). Clients do not get the
-// field.
+// field. The encoding equals [StateClientReleased], which occurs only on consumers' links.
 var ReleasedAtLimit = amqp.Raw{0, 0x53, amqp.CodeReleased, 0xc0, 2, 1, 0x41}
 
 // More flow properties of a sender's broker link.
