@@ -366,7 +366,7 @@ func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	}
 	windowClosed := queued > 0 && out.sess.s.OutWindow() == 0
 	a, qe := out.addr, out.queueEnd
-	unavailable := qe != nil && a != nil && len(direct.links) == 0 && !direct.attaching
+	unavailable := qe != nil && a != nil && len(qe.links) == 0 && !qe.attaching
 	lc.unlock()
 	if unavailable {
 		return q.queueUnavailable(a), 0
