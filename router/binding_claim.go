@@ -100,8 +100,8 @@ func (k *claimLink) close() {
 	k.call.Close()
 }
 
-// fail abandons the consumer's broker link, so that the binding attaches a new link. It also gives
-// up the messages that the consumer asked to keep, unless err may be temporary.
+// fail abandons the consumer's broker link, so that the binding attaches a new link. It also drops
+// the consumer's requests to keep its messages, unless err may be temporary.
 func (k *claimLink) fail(err *amqp.Error) {
 	if !bindstate.MayPass(err) {
 		for _, lost := range k.lost {

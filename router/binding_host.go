@@ -264,7 +264,7 @@ func (ce clientEnd) collectClaims(bl *brokerLink, from []*brokerLink) (claims qu
 }
 
 // resumeClaims resumes the deliveries of lost links that the broker has reassigned to the consumer
-// on bl, and gives up the others. missing is the number of messages that may now be processed
+// on bl, and abandons the others. missing is the number of messages that may now be processed
 // twice.
 func (ce clientEnd) resumeClaims(bl *brokerLink) (missing int) {
 	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) {

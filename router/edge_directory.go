@@ -21,7 +21,7 @@ const directoryOpcode = 2
 
 // edgeDirectory is an edge router's state for reporting its records on its active connection.
 type edgeDirectory struct {
-	pending  catalog.Pending // the records still to send; nil when the interior router has no directory
+	pending  catalog.Pending // the records still to send
 	sending  bool
 	whenSent []func() // called when no record is pending or in flight
 	received bool     // an update has arrived from the interior router

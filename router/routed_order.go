@@ -253,7 +253,7 @@ func (lc *lockedConn) advanceLane(s *session, b *batch) {
 }
 
 // mayRunLaneEntry reports whether the next deferred frame of a session may be handled: no transfer
-// is blocked, or the session or its connection has ended.
+// or abort is blocked, or the session or its connection has ended.
 func (lc *lockedConn) mayRunLaneEntry(s *session) bool {
 	return (s.lane.blockers == 0 && !s.s.AbortWaits()) || lc.dead || s.s.Ended()
 }

@@ -29,13 +29,13 @@ func (l *Link) noteTerms(a *amqp.Attach) {
 	}
 }
 
-// hasTerms reports whether the link's external peer has limits, such as a message size, for which
-// refusalOf may reject a message. The callers of both methods must hold the lock of the link's
-// connection.
+// hasTerms reports whether the link leads to an external peer, so that refusalOf may reject a
+// message. The callers of both methods must hold the lock of the link's connection.
 func (out *outLink) hasTerms() bool { return out.external || out.conn.locked.boundary.IsEnforced() }
 
-// refusalOf returns the rejection for a message that violates an external peer's limits, such as
-// its message size, or nil. For a streamed message, size is the number of bytes received so far.
+// refusalOf returns the rejection for a message that is too large for an external peer, or that
+// names a transaction unknown to it, and otherwise nil. For a streamed message, size is the number
+// of bytes received so far.
 func (out *outLink) refusalOf(size int, state amqp.Raw) amqp.Raw {
 	switch {
 	case out.sizeLimit > 0 && uint64(size) > out.sizeLimit:

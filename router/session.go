@@ -99,9 +99,11 @@ func (fh frameHandler) SessionFlow(*amqp.Session) {
 	fh.reader.b.scheduleFlush(fh.Conn)
 }
 
-// RemoteEnd records the peer's error and takes the session's links out of service. If the peer ends
-// with an error while a withheld link still has credit, the connection is marked as one that
-// rejects drain requests.
+// RemoteEnd records the peer's error and takes the session's links out of service.
+//
+// Some clients end their session when they are asked to drain. If the peer ends with an error while
+// a sender that gets no new credit still has some left, the connection is therefore marked as one
+// that rejects drain requests; see withholdCredit.
 func (fh frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	if sess, ok := s.Owner.(*session); ok {
 		sess.endError = end.Error.Clone()

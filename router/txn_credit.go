@@ -44,16 +44,16 @@ func (in *inLink) ChargeParked(bytes int, startsMessage bool) bool {
 	return true
 }
 
-// RefundParked refunds the memory charged for transactional messages that were held until the
-// address had a consumer. It implements commitgate.Parker.
+// RefundParked refunds the memory charged for the non-transactional messages that the commit gate
+// has held until the address had a consumer. It implements commitgate.Parker.
 func (in *inLink) RefundParked() {
 	in.conn.account.Charge(-in.parkedBytes)
 	in.parkedBytes = 0
 	in.parkedMessages = 0
 }
 
-// dropParked reports the loss of an ended link's transactional messages that were waiting for a
-// consumer, and refunds their memory.
+// dropParked reports the loss of an ended link's non-transactional messages that the commit gate
+// was holding for lack of a consumer, and refunds their memory.
 func (in *inLink) dropParked() {
 	if in.parkedBytes == 0 {
 		return

@@ -18,17 +18,19 @@ import (
 // part of the protocol.
 type Status struct {
 	Member, Address string
-	URL, Router     string            // where clients find the member
-	Queues          string            `json:",omitempty"` // host:port of the listener that serves only the queues
-	Announced       string            `json:",omitempty"` // host:port to advertise to clients for failover
-	Cluster         string            // id of the cluster that its data belongs to; "" = none
-	Life            string            // random id of the incarnation: changes each time the member opens its data
-	State           string            // one of the constants below
-	Why             string            `json:",omitempty"` // what it waits for, or why it has failed
-	Stored          bool              // its store has queues
-	Logged          bool              // its Raft node is running
-	Founding        bool              // it has bootstrapped the cluster, and no leader has been elected yet
-	Founders        map[string]string `json:",omitempty"` // incarnation ids (Life), by member id, of the peers that were up when it bootstrapped
+	URL, Router     string // where clients find the member
+	Queues          string `json:",omitempty"` // host:port of the listener that serves only the queues
+	Announced       string `json:",omitempty"` // host:port to advertise to clients for failover
+	Cluster         string // id of the cluster that its data belongs to; "" = none
+	Life            string // random id of the incarnation: changes each time the member opens its data
+	State           string // one of the constants below
+	Why             string `json:",omitempty"` // what it waits for, or why it has failed
+	Stored          bool   // its store has queues
+	Logged          bool   // its Raft node is running
+	Founding        bool   // it has bootstrapped the cluster, and no leader has been elected yet
+	// Founders lists the peers that were up when this member bootstrapped the cluster. It maps each
+	// member id to that peer's Life, a random id that changes whenever it opens its data.
+	Founders map[string]string `json:",omitempty"`
 
 	Leader    string `json:",omitempty"` // id of the leader; "" = it knows no leader
 	LeaderAt  string `json:",omitempty"` // address of the leader

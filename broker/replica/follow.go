@@ -227,8 +227,9 @@ type target struct {
 	counter *queue.Queue // q's Counting queue if only enqueues are replicated to q; otherwise nil
 }
 
-// findTarget returns the target of the records about a queue. Its q is nil if the bridge does not
-// feed that queue from this log.
+// findTarget returns the local queue to which replicated changes of the named queue apply. origin
+// is the id of the other site's replication log. The result's q is nil unless f replicates that
+// queue from that log.
 func (f *Follower) findTarget(name, origin string) target {
 	q := f.State.Queue(name)
 	if q == nil {
@@ -535,8 +536,9 @@ func (f *Follower) missingRange(r *record, from queue.Seq) (queue.Seq, queue.Seq
 	return from, r.seq
 }
 
-// ensureCounter creates the internal queue that counts the messages received for a queue that
-// replicates only enqueues. It recreates it if the source's queue is a different one now.
+// ensureCounter creates the internal queue that records the sequence number of the last message
+// received for a queue that replicates only enqueues. It recreates it if the source's queue is a
+// different one now.
 func (f *Follower) ensureCounter(ops []queue.Op, r *record, feed queue.Feed) []queue.Op {
 	name := f.counterName(r.queue)
 	was := f.State.Queue(name)

@@ -93,8 +93,9 @@ func (g *Gate) advanceFor(s *sender) amqp.Serial {
 	return advance
 }
 
-// renew gives the sender size credits beyond its owner's grant if fewer than min(least, size) are
-// left of the previous such grant, and reports whether it did.
+// renew raises the sender's credit to at least size, whatever the connection's owner has granted,
+// if fewer than min(least, size) credits are left of the previous such raise. It reports whether it
+// did.
 func (s *sender) renew(least int32, size amqp.Serial) (renewed bool) {
 	renewed = s.floor.Diff(s.link.Received()) < min(least, int32(size)) && s.credit() == Advance && !s.isBlocked()
 	if renewed {

@@ -76,6 +76,8 @@ type Destination struct {
 	Hosts    []Host // the embedded brokers that take messages for the name now
 	External bool   // the name leads to an external broker instead
 	Witness  Host   // the broker that can say which messages have arrived at Last; "" = none yet
-	Why      string // the reason to report if there is no destination, or Witness is missing
-	Unknown  bool   // no embedded broker has the name
+	// Why is the reason to report if there is no destination, or if no broker can say which
+	// messages have arrived at Last.
+	Why     string
+	Unknown bool // no embedded broker has the name
 }

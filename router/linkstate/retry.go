@@ -25,7 +25,8 @@ type backoff struct {
 	wait  time.Duration
 }
 
-// due reports whether it is time for a request. have is the stored sequence number.
+// due reports whether another router's state may be requested again: the last request was answered,
+// or its wait is over. have is the sequence number of the state that this router has.
 func (r backoff) due(have int64, now time.Time) bool { return have >= r.seq || now.Sub(r.at) >= r.wait }
 
 // sent returns the state after a request for the sequence number want. first is the initial delay.

@@ -19,7 +19,8 @@ const (
 	KeyTrace   = "x-opt-qd.trace"
 	KeyClass   = "x-opt-qd.class"
 
-	KeyExchanges = "x-opt-qd.exchanges" // the number of exchanges passed; Qpid Dispatch 1.19 forwards these keys as the user's
+	// Qpid Dispatch 1.19 does not know the following keys, and forwards them as user annotations.
+	KeyExchanges = "x-opt-qd.exchanges" // the number of exchanges passed
 	KeyRequester = "x-opt-qd.requester" // the user who sent a management request (MG 9)
 	KeyWithheld  = "x-opt-qd.withheld"  // the permissions that the requester lacks
 	KeyUplink    = "x-opt-qd.uplink"    // the mark by which an edge router recognizes its own multicast (EDGE 3.11)

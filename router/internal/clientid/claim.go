@@ -155,7 +155,7 @@ func (x *Claim) unregister() {
 	x.detach, x.stopRetry = nil, nil
 }
 
-// answerFromRegistrar acts on the answer of the router that assigns client ids. nil admits the
+// answerFromRegistrar acts on the answer of the router that arbitrates client ids. nil admits the
 // connection, "in use" ends it, and a challenge checks that the client is alive. Any other error
 // admits it too, and the claim is retried unless policy has refused it.
 func (x *Claim) answerFromRegistrar(err *amqp.Error) {

@@ -103,7 +103,8 @@ func (r *Registry) isOwnHost(host queuelink.Host) bool {
 	return router == r.router
 }
 
-// moveClaims registers client ids with the router that now assigns them, claimsPerTurn at a time.
+// moveClaims registers client ids with the router that now arbitrates them, claimsPerTurn at a
+// time.
 func (r *Registry) moveClaims(all []*Claim) {
 	n := min(len(all), claimsPerTurn)
 	for _, x := range all[:n] {

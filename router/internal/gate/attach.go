@@ -95,8 +95,8 @@ func (n *Links) Admit(h Host, who Principal, a *amqp.Attach) (Permit, Tally) {
 // maxEdgeClientIDs bounds the client ids that one restricted edge router may claim.
 const maxEdgeClientIDs = 10_000
 
-// AdmitClaim admits and counts a link on which another router reserves a client id. It refuses a
-// restricted edge router that already has maxEdgeClientIDs of them.
+// AdmitClaim admits a link on which another router reserves a client id. Only a restricted edge
+// router's links are counted, and it is refused if it already has maxEdgeClientIDs of them.
 func (n *Links) AdmitClaim(who Principal) (Permit, Tally) {
 	switch {
 	case who.Trust.sponsor == "":

@@ -75,8 +75,8 @@ func (t *Turn) Allowance(shard string, pending int) uint32 {
 	return uint32((t.batch - pending%t.batch) % t.batch)
 }
 
-// NoteCommit records a commit that contained batch acknowledgements. [Turn.Allowance] then changes
-// shards at multiples of that size.
+// NoteCommit records batch, the number of acknowledgements in a committed transaction.
+// [Turn.Allowance] then changes shards at multiples of that number.
 func (t *Turn) NoteCommit(batch int) { t.batch, t.splits = batch, 0 }
 
 // NoteSplit records a transaction that has needed two brokers.
