@@ -8,7 +8,8 @@ func (k *invariantCheck) checkCredit(links []*link) {
 	for _, l := range links {
 		lc := l.conn.lock()
 		if in := l.in; in != nil && in.hasWindow() {
-			k.checkWindowSum(in, presettled[in]+int(in.openRequests.Load()))
+			atGate := lc.interceptors.commits.Withheld(in.amqp)
+			k.checkWindowSum(in, presettled[in]+int(in.openRequests.Load()), atGate)
 		}
 		lc.unlock()
 	}
@@ -19,10 +20,11 @@ func (k *invariantCheck) checkCredit(links []*link) {
 func (in *inLink) hasWindow() bool { return in.usesAccount() && (in.bound || in.anonymous) }
 
 // checkWindowSum checks that one sender's unused, in-flight and withheld credit add up to its
-// window. The sender's connection must be locked.
-func (k *invariantCheck) checkWindowSum(in *inLink, presettled int) {
+// window. atGate counts the deliveries that have used credit, but still wait in the commit gate.
+// The sender's connection must be locked.
+func (k *invariantCheck) checkWindowSum(in *inLink, presettled, atGate int) {
 	unused := int(in.amqp.CreditOut())
-	sum := unused + in.pending() + presettled + int(in.credit.Balance())
+	sum := unused + atGate + in.pending() + presettled + int(in.credit.Balance())
 	missing := int(in.capacity) - sum
 	// A message that is still arriving has used its credit, but may not be registered yet.
 	isLost := missing > oneIf(in.partial != nil)
@@ -30,8 +32,8 @@ func (k *invariantCheck) checkWindowSum(in *inLink, presettled int) {
 	// do.
 	isDuplicated := missing < 0 && unused > 0
 	if isLost || isDuplicated {
-		k.failf(&in.link, "the window must be conserved: %d unused, %d unsettled, %d presettled and a balance of %d make %d, want %d",
-			unused, in.pending(), presettled, in.credit.Balance(), sum, in.capacity)
+		k.failf(&in.link, "the window must be conserved: %d unused, %d at the commit gate, %d unsettled, %d presettled and a balance of %d make %d, want %d",
+			unused, atGate, in.pending(), presettled, in.credit.Balance(), sum, in.capacity)
 	}
 }
 
