@@ -173,11 +173,12 @@ func (ce clientEnd) useTable(a *addressEntry) {
 	case l.closed || lc.creditStopped:
 		lc.unlock()
 	case in != nil:
+		inFlight := in.unrouted() + in.pending() + owned // counted first, because later arrivals use the new credit
 		in.amqp.Allow(0, false)
 		in.amqp.SetFloor(amqp.Opt[amqp.Serial]{})
 		in.resetWindow()
 		co.bindProducer(lc, in, a)
-		in.credit.Remove(uint32(in.pending() + owned)) // the messages in flight count towards the new window
+		in.credit.Remove(uint32(inFlight)) // the messages in flight count towards the new window
 		lc.unlock()
 		co.updateEdgeProxies(a)
 	default:

@@ -8,8 +8,7 @@ func (k *invariantCheck) checkCredit(links []*link) {
 	for _, l := range links {
 		lc := l.conn.lock()
 		if in := l.in; in != nil && in.hasWindow() {
-			atGate := lc.interceptors.commits.Withheld(in.amqp)
-			k.checkWindowSum(in, presettled[in]+int(in.openRequests.Load()), atGate)
+			k.checkWindowSum(in, presettled[in]+int(in.openRequests.Load()))
 		}
 		lc.unlock()
 	}
@@ -20,20 +19,19 @@ func (k *invariantCheck) checkCredit(links []*link) {
 func (in *inLink) hasWindow() bool { return in.usesAccount() && (in.bound || in.anonymous) }
 
 // checkWindowSum checks that one sender's unused, in-flight and withheld credit add up to its
-// window. atGate counts the deliveries that have used credit, but still wait in the commit gate.
-// The sender's connection must be locked.
-func (k *invariantCheck) checkWindowSum(in *inLink, presettled, atGate int) {
+// window. The sender's connection must be locked.
+func (k *invariantCheck) checkWindowSum(in *inLink, presettled int) {
 	unused := int(in.amqp.CreditOut())
-	sum := unused + atGate + in.pending() + presettled + int(in.credit.Balance())
+	sum := unused + in.unrouted() + in.pending() + presettled + int(in.credit.Balance())
 	missing := int(in.capacity) - sum
-	// A message that is still arriving has used its credit, but may not be registered yet.
+	// A presettled message that is still arriving holds its credit even if it has no receiver.
 	isLost := missing > oneIf(in.partial != nil)
 	// A sender without unused credit may have overdrawn it, as the commit gate lets a transaction
 	// do.
 	isDuplicated := missing < 0 && unused > 0
 	if isLost || isDuplicated {
-		k.failf(&in.link, "the window must be conserved: %d unused, %d at the commit gate, %d unsettled, %d presettled and a balance of %d make %d, want %d",
-			unused, atGate, in.pending(), presettled, in.credit.Balance(), sum, in.capacity)
+		k.failf(&in.link, "the window must be conserved: %d unused, %d not routed yet, %d unsettled, %d presettled and a balance of %d make %d, want %d",
+			unused, in.unrouted(), in.pending(), presettled, in.credit.Balance(), sum, in.capacity)
 	}
 }
 

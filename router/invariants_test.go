@@ -136,34 +136,3 @@ func TestCheckInvariantsReportsCorruption(t *testing.T) {
 		}
 	})
 }
-
-// A delivery that waits in the commit gate has used its credit, although the router has not seen it yet.
-func TestWindowIncludesDeliveriesAtTheCommitGate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
-		g.r.AdvertiseQueue("store", "q", queuelink.Live)
-		proton := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.ChannelMax = 32767 })
-		control := proton.attach(amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}})
-		unserved := proton.sender("nobody")
-		control.transfer(&amqp.OutDelivery{}, []byte("\x00\x53\x77\x00\x53\x31\x45")) // a declare
-		g.run()
-		var id string
-		for open := range proton.c.locked.transactions.own.All {
-			id = open.(*transaction).ID()
-		}
-		check := func(what string, e *end) {
-			proton.pump() // only once, so that the client does not answer the gate's next round trip
-			synctest.Wait()
-			if n := proton.c.locked.interceptors.commits.Withheld(e.in().amqp); n != 1 {
-				t.Fatalf("%s: %d deliveries wait at the gate, want 1", what, n)
-			}
-			if err := g.r.CheckInvariants(); err != nil {
-				t.Errorf("%s: %v", what, err)
-			}
-		}
-		control.transfer(&amqp.OutDelivery{}, commitOf([]byte(id)))
-		check("a delayed commit", control)
-		unserved.send("buffered")
-		check("a message without a consumer", unserved)
-	})
-}

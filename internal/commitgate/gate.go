@@ -141,26 +141,6 @@ func (g *Gate) Attached(l *amqp.Link) {
 	}
 }
 
-// Withheld returns how many deliveries of the link l the gate has not passed to the connection's
-// owner yet: commands behind a delayed commit, or messages that wait for a consumer. g may be nil.
-func (g *Gate) Withheld(l *amqp.Link) (deliveries int) {
-	if g == nil {
-		return 0
-	}
-	if s := g.senders[l]; s != nil {
-		return len(s.parked.messages)
-	}
-	if g.hold == nil {
-		return 0
-	}
-	for _, f := range g.hold.frames {
-		if f.link == l && !f.transfer.More {
-			deliveries++
-		}
-	}
-	return deliveries
-}
-
 // sweep removes the links that have ended. The AMQP engine does not report the end of every link.
 func (g *Gate) sweep() {
 	maps.DeleteFunc(g.senders, func(l *amqp.Link, _ *sender) bool { return l.RemoteDetached() || l.Session.Ended() })
