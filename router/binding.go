@@ -41,10 +41,12 @@ type queueBinding struct {
 	permit        *gate.Permit // policy's decision on pendingAttach, saved while the attach is postponed (state Held)
 	requested     *amqp.Source // the options of the client's source that a queue or topic may apply, or nil
 
-	links           []*brokerLink
-	retry           *Timer
-	attempts        bindstate.Attempts
-	wasSubscription bool // name has referred to a declared subscription
+	links    []*brokerLink
+	retry    *Timer
+	attempts bindstate.Attempts
+	// wasSubscription records that name has been a topic's declared subscription, so that the link
+	// fails when that is deleted, instead of falling back to a template or an ordinary address.
+	wasSubscription bool
 
 	id           string // identifies the binding to brokers, across all its broker links
 	serial       uint64
@@ -52,46 +54,49 @@ type queueBinding struct {
 	wasResumable bool             // the latest broker link that came up supports resumption
 	lapsed       bool             // the latest broker link that came up does not support resumption
 	hadSeveral   bool             // links to several brokers have been up at once, so lapsed describes no single broker
-	queueHosts   []queuelink.Host // the queue hosts in the latest call of attachTo
+	queueHosts   []queuelink.Host // the brokers to which the binding last tried to attach links
 	lost         []*brokerLink    // ended broker links whose unsettled deliveries are not resolved with the broker yet
-	retiring     []*brokerLink    // a consumer's latest link to each queue host, while it is retired and awaits outcomes
+	// retiring has a consumer's latest link to each broker, while that link gets no new deliveries
+	// and only waits for outcomes before its detach.
+	retiring []*brokerLink
 
 	// The remaining fields apply only to some kinds of binding.
 	kept      *outbox.Buffer // retains a client sender's messages until the queue has settled them
-	expiry    *Timer         // expires the messages that wait in the outbox
+	expiry    *Timer         // expires a sender's messages that wait for their queue
 	expiryAt  int64          // when expiry fires, on the router's clock
 	idleCheck *Timer         // revokes an idle sender's credit while its queue is unavailable
 	recheck   *Timer         // ends the wait for a temporary node's offline broker
 	outcomes  outcomeMemory  // the memory charged for a consumer's remembered outcomes
-	places    linePlaces     // a sender's positions in the order of its client's lost and reconnected senders
+	places    linePlaces     // keeps a reconnected sender behind the messages of its lost predecessor
 	leavingState
 	subscriberState
 	pathState
 	terms         queuelink.PrivateTerms // the options for the client's next link to an external broker
 	queueHost     queuelink.Host         // the broker to which a relay leads, or which hosts a creator's temporary node
-	moved         bool                   // the creator's temporary node has been at another broker
+	moved         bool                   // the temporary node that this link created has been at another broker
 	relaysCreator bool                   // the relayed link keeps a temporary node in existence
 	browser       *browser               // the position reached in the queue; nil unless the link browses the queue
 	anonymous     *anonymousRoute        // an anonymous sender's forwarding state for this queue; nil for other links
 }
 
-// isClosed reports whether the client no longer uses the binding.
+// isClosed reports whether the client's link has stopped using the queue. The binding may still be
+// finishing its work, such as delivering a closed sender's last messages.
 func (qb *queueBinding) isClosed() bool {
 	return qb.State == bindstate.Closed || qb.State == bindstate.Leaving
 }
 
-// isQueueClient reports whether a link may be bound to a queue; it does not check that the queue
-// exists. Links of routers and embedded brokers may not, nor may anonymous and dynamic links. A
-// client that asks for a waypoint phase or for the fallback acts as a broker itself, and is
-// excluded too.
+// isQueueClient reports whether a link is an ordinary client link that the router may connect to a
+// queue; it does not check that the queue exists. Links of routers and embedded brokers are not,
+// nor are anonymous and dynamic links. A client that asks for a waypoint phase or for the fallback
+// acts as a broker itself, and is excluded too.
 func isQueueClient(l *link, a *amqp.Attach) bool {
 	t := gate.TerminusOf(a)
 	_, phased := waypointPhase(t.Capabilities, l.out != nil)
 	return l.conn.servesClients() && t.Address != "" && !t.Dynamic && !phased && !l.fallback
 }
 
-// newBinding creates a binding for the link near and registers it under the queue's name. It does
-// not set near.binding.
+// newBinding creates the state that connects the link near to a queue or topic, and registers it
+// under the queue's name. It does not set near.binding.
 func (co *core) newBinding(kind bindstate.Kind, near *link, name address.Name) *queueBinding {
 	qb := &queueBinding{Machine: bindstate.Machine{Kind: kind}, core: co, client: near, name: name.String()}
 	if near.in != nil && kind != bindstate.Relay {
@@ -102,7 +107,8 @@ func (co *core) newBinding(kind bindstate.Kind, near *link, name address.Name) *
 	return qb
 }
 
-// plainKind returns the kind of binding for a client's link with an ordinary target or source.
+// plainKind returns bindstate.Sender if the client sends on the link, and otherwise
+// bindstate.Receiver. These are the kinds of queueBinding for an ordinary target or source.
 func (l *link) plainKind() bindstate.Kind {
 	if l.in != nil {
 		return bindstate.Sender
@@ -110,8 +116,8 @@ func (l *link) plainKind() bindstate.Kind {
 	return bindstate.Receiver
 }
 
-// newClientBinding creates the binding of a client's link, and keeps a copy of the attach to answer
-// later. It attaches no broker link; reconcile does.
+// newClientBinding creates the state that connects a client's link to a queue or topic, and keeps a
+// copy of the attach to answer later. It attaches no link to a broker; reconcile does.
 func (co *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p gate.Permit) *queueBinding {
 	qb := co.newBinding(kind, l, p.Name())
 	l.binding, qb.pendingAttach = qb, a.Clone()
@@ -127,8 +133,8 @@ func (co *core) newClientBinding(kind bindstate.Kind, l *link, a *amqp.Attach, p
 // then.
 func (qb *queueBinding) hold(p gate.Permit) { qb.State, qb.permit = bindstate.Held, &p }
 
-// attachAgain ends a binding in the state Held, and handles the client's attach again from the
-// start.
+// attachAgain resumes a client's attach that hold has postponed: it discards the binding, and
+// handles the attach again from the start.
 func (qb *queueBinding) attachAgain() {
 	qb.finishClose()
 	qb.client.binding = nil
@@ -139,8 +145,8 @@ func (qb *queueBinding) attachAgain() {
 // isSender reports whether the client sends to the queue.
 func (qb *queueBinding) isSender() bool { return qb.client.in != nil }
 
-// isSelective reports whether the link browses or has a selector, which the waypoint does not
-// support.
+// isSelective reports whether the receiver browses or has a selector. Such a receiver needs its own
+// link to the broker, and cannot use one that all the queue's clients share.
 func (qb *queueBinding) isSelective() bool {
 	if qb.requested == nil {
 		return false
@@ -215,7 +221,7 @@ func (qb *queueBinding) close() {
 	}
 }
 
-// stopSending refuses the messages that wait in a sender's outbox.
+// stopSending refuses the sender's messages that still wait in the router for their queue.
 func (qb *queueBinding) stopSending() {
 	qb.flushing = false
 	if qb.kept != nil && qb.kept.Refusal() == nil {
@@ -223,8 +229,9 @@ func (qb *queueBinding) stopSending() {
 	}
 }
 
-// finishClose moves the binding to the state Closed. It unregisters the binding, retires its broker
-// links, and releases its outbox, timers, claims and address entry. A second call does nothing.
+// finishClose moves the binding to the state Closed. It unregisters the binding, detaches its links
+// to brokers once they are idle, and releases its retained messages, remembered outcomes, timers
+// and address entry. A second call does nothing.
 func (qb *queueBinding) finishClose() {
 	if qb.State == bindstate.Closed {
 		return

@@ -34,8 +34,8 @@ func (route *anonymousRoute) isAttaching() bool {
 	return len(route.links) > 0 && !slices.ContainsFunc(route.links, func(bl *brokerLink) bool { return bl.up })
 }
 
-// anonymousBindings holds the queue bindings of one connection's anonymous senders. The core owns
-// it.
+// anonymousBindings holds one queueBinding for each queue to which each anonymous sender of a
+// connection has recently sent, and closes the idle ones. The core owns it.
 type anonymousBindings struct {
 	byLink map[*link]map[string]*queueBinding
 	count  int
@@ -43,9 +43,11 @@ type anonymousBindings struct {
 }
 
 const (
-	// anonymousIdle is the minimum time for which an unused binding is kept.
+	// anonymousIdle is the minimum time for which the router keeps an anonymous sender's unused
+	// links to a queue.
 	anonymousIdle = 5 * time.Second
-	// maxAnonymous is the number of bindings of a connection at which idle ones are closed early.
+	// maxAnonymous is the number of pairs of anonymous sender and queue on one connection at which
+	// the router closes the idle ones early.
 	maxAnonymous = 1024
 )
 
@@ -94,7 +96,8 @@ func (cr *connReader) findRoute(in *inLink, to []byte, name address.Name) (route
 
 // bindAnonymous returns the route of an anonymous link to a queue, and creates its binding if
 // necessary. round is the current round of the link's reader, which waits for the result. It
-// returns nil if there is no such queue, if a waypoint serves the queue, or if the link has ended.
+// returns nil if there is no such queue, if the queue is reached through the address table instead
+// of a link for each client, or if the link has ended.
 func (co *core) bindAnonymous(l *link, name address.Name, round uint32) *anonymousRoute {
 	q := co.catalog.Serving(name.String(), true)
 	isNotQueue := q == nil && !co.join.mayBeQueue(name.String())

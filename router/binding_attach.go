@@ -38,8 +38,9 @@ func (qb *queueBinding) sourceInForce(asked *amqp.Source) *amqp.Source {
 	return queuelink.SourceInForce(asked)
 }
 
-// nameInAttach adds the binding's identity to the attach of its new link bl, and asks for
-// resumption (QUEUE 9.1).
+// nameInAttach adds the binding's id and the link's serial number to the attach of the new link bl,
+// and asks the broker for resumption. The broker can then recognise bl as the successor of a lost
+// link of the same client (QUEUE 9.1).
 func (qb *queueBinding) nameInAttach(bl *brokerLink, a *amqp.Attach) {
 	if qb.id == "" {
 		qb.id = RandomName()
@@ -191,10 +192,10 @@ func (qb *queueBinding) replyAfterNearShards(bl *brokerLink, far *amqp.Attach) {
 	qb.replyToAttach(far)
 }
 
-// replyIfUnavailable answers the pending attach if no broker link may carry messages: the client
-// need not wait for a queue that is unavailable. A receiver does wait for a topic, and for a name
-// that may turn out to be a topic. A receiver fails if every shard forwards its messages elsewhere
-// (QUEUE 14.10).
+// replyIfUnavailable answers the client's pending attach if the router has no link to a broker that
+// could carry its messages: the client need not wait for a queue that is unavailable. A receiver
+// does wait for a topic, and for a name that may turn out to be a topic. A receiver fails if every
+// shard forwards its messages elsewhere (QUEUE 14.10).
 func (qb *queueBinding) replyIfUnavailable() {
 	switch {
 	case qb.isSubscriber():

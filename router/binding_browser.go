@@ -27,7 +27,8 @@ func (qb *queueBinding) withPlaces(properties amqp.Raw) amqp.Raw {
 	return qb.browser.places.AddTo(properties)
 }
 
-// lacksShard reports whether qb is a browser that cannot see its whole queue.
+// lacksShard reports whether the client is browsing a queue, and cannot see all of it because one
+// of the queue's brokers has no attached link.
 func (qb *queueBinding) lacksShard() bool {
 	return qb.browser != nil && (len(qb.links) == 0 || (qb.Kind != bindstate.Relay && qb.awaitsHost()))
 }

@@ -9,8 +9,9 @@ import (
 	"qdrouter/router/internal/bindstate"
 )
 
-// A claimLink lets a consumer keep the messages that it received on lost broker links. It sends the
-// broker one message that lists them as claims (QUEUE 9.4). The core owns it.
+// A claimLink lets a consumer keep the unsettled messages that it received before the router's link
+// to the broker was lost. It sends the broker one message that lists them, so that they are not
+// delivered again (QUEUE 9.4). The core owns it.
 type claimLink struct {
 	x        *brokerLink // the consumer's new broker link, on which the broker answers each claim
 	lost     []*brokerLink
@@ -19,10 +20,11 @@ type claimLink struct {
 	answered bool
 }
 
-// vacate prepares for a new broker link to host, and reports whether it may be attached now. The
-// broker will end a retiring link of an earlier generation when the new link arrives (QUEUE 9.2),
-// so vacate abandons the retiring link in order to claim its deliveries. The result is false while
-// a detach at host is unconfirmed; the confirmation triggers another attempt.
+// vacate prepares for a new link to the broker host, and reports whether it may be attached now. An
+// old link to host may still be waiting for outcomes. If a link has been lost since that one was
+// attached, the broker will end it when the new link arrives (QUEUE 9.2), so vacate abandons it in
+// order to recover its deliveries on the new link. The result is false while a detach at host is
+// unconfirmed; the confirmation triggers another attempt.
 func (qb *queueBinding) vacate(host queuelink.Host) bool {
 	if slices.ContainsFunc(qb.unconfirmed, func(k *closingLink) bool { return k.x.queueHost == host }) {
 		return false
@@ -170,7 +172,8 @@ func (qb *queueBinding) reviewClaims() {
 	}
 }
 
-// mayReachMoreBrokers reports whether a broker link may still come up.
+// mayReachMoreBrokers reports whether another link to a broker may still come up: the binding has
+// none, one is still attaching, or one of the queue's brokers has no link yet.
 func (qb *queueBinding) mayReachMoreBrokers() bool {
 	return len(qb.links) == 0 || qb.awaitsHost() || slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return !bl.up })
 }

@@ -24,9 +24,9 @@ type heldAnswer struct {
 	send    func()
 }
 
-// holdAnswers delays the answer to the client's close until the broker has confirmed the
-// acknowledgements of k. A temporary node is exempt, because no other connection can consume from
-// it.
+// holdAnswers delays the reply to the client's detach, end or close until the broker has confirmed
+// that it has stored the acknowledgements sent on k's link. A temporary node is exempt, because no
+// other connection can consume from it.
 func (k *closingLink) holdAnswers() {
 	qb := k.x.binding
 	if queuelink.IsTemporary(qb.name) || !slices.ContainsFunc(k.x.claims, func(c *claim) bool { return c.settled && consumes(c.state) }) {
@@ -53,7 +53,8 @@ func (k *closingLink) releaseAnswers() {
 	}
 }
 
-// named returns the closing links of the client's links that have the name and session of l.
+// named returns the links to brokers that still await confirmation of their acknowledgements, for
+// the closed consumers that had the name and session of l.
 func (p pendingCloses) named(l *link) (links []*closingLink) {
 	for k := range p[l.amqp.Name] {
 		if k.x.binding.client.sess == l.sess {
@@ -63,7 +64,8 @@ func (p pendingCloses) named(l *link) (links []*closingLink) {
 	return links
 }
 
-// inSession returns the closing links of a session, or with nil those of all sessions.
+// inSession returns the links to brokers that still await confirmation of their acknowledgements,
+// for the closed consumers of the session s, or of all sessions if s is nil.
 func (p pendingCloses) inSession(s *session) (links []*closingLink) {
 	for _, named := range p {
 		for k := range named {
@@ -75,7 +77,8 @@ func (p pendingCloses) inSession(s *session) (links []*closingLink) {
 	return links
 }
 
-// answerAfter calls send when each of the links is confirmed or lost, and at the latest after
+// answerAfter calls send, which replies to a client's detach, end or close, when each of the links
+// is lost or its broker has confirmed the client's acknowledgements, and at the latest after
 // timing.ClosePatience.
 func (co *core) answerAfter(links []*closingLink, send func()) {
 	if len(links) == 0 || co.stopping.Load() {

@@ -15,7 +15,8 @@ import (
 // This file handles the special cases of a binding to the queue of an external broker, which cannot
 // resume a link (QUEUE 12.5).
 
-// setExternal tells the forwarding path which kind of broker serves the binding.
+// setExternal tells the forwarding path whether the queue is at an external broker or an embedded
+// one.
 func (qb *queueBinding) setExternal() {
 	defer qb.client.conn.lock().unlock()
 	if qb.anonymous != nil {
@@ -28,7 +29,7 @@ func (qb *queueBinding) setExternal() {
 	}
 }
 
-// browses reports whether the client's link is a browser.
+// browses reports whether the client's link reads a queue without consuming its messages.
 func (qb *queueBinding) browses() bool {
 	if qb.requested != nil && qb.External {
 		return external.Browses(qb.requested)
@@ -36,9 +37,10 @@ func (qb *queueBinding) browses() bool {
 	return qb.requested != nil && qb.requested.DistributionMode == "copy" && !qb.Topic
 }
 
-// withoutRepeats filters the queue hosts of an external browser, so that it sees no message twice.
-// If several routers reach the same container id and address, only one router's queue hosts remain,
-// preferably those in use. The brokers' network endpoints are not compared.
+// withoutRepeats filters hosts, the paths to external brokers' queues, so that a client that
+// browses sees no message twice. If several routers reach the same container id and address, only
+// one router's paths remain, preferably those in use. The brokers' network endpoints are not
+// compared.
 func (qb *queueBinding) withoutRepeats(hosts []queuelink.Host) []queuelink.Host {
 	if !qb.External || !qb.browses() {
 		return hosts
@@ -56,8 +58,9 @@ func (qb *queueBinding) withoutRepeats(hosts []queuelink.Host) []queuelink.Host 
 	return slices.DeleteFunc(hosts, isRepeat)
 }
 
-// inTurn rotates the external queue hosts of a sender by a random amount. This spreads short-lived
-// senders over the brokers, because a sender's first message uses the first link with credit.
+// inTurn rotates hosts, the external brokers' queues to which a sender may send, by a random
+// amount. This spreads short-lived senders over the brokers, because a sender's first message uses
+// the first link with credit.
 func (qb *queueBinding) inTurn(hosts []queuelink.Host) []queuelink.Host {
 	if !qb.External || !qb.isSender() || len(hosts) < 2 {
 		return hosts
@@ -82,9 +85,9 @@ func (qb *queueBinding) externalCapabilities(far *amqp.Attach) amqp.Raw {
 	return nil
 }
 
-// notePrivateEnd handles the unexpected end of a private link. If the attach has failed, it marks
-// the path as failed. After a refused message, it requests a separate session for the sender's next
-// link.
+// notePrivateEnd handles the unexpected end of a link that leads to an external broker for one
+// client. If the attach has failed, it marks the path as failed. After a refused message, it
+// requests a separate session for the sender's next link.
 func (bl *brokerLink) notePrivateEnd(err *amqp.Error) {
 	switch qb := bl.binding; {
 	case !bl.private || bl.retired || qb.Kind == bindstate.Relay:
@@ -96,8 +99,8 @@ func (bl *brokerLink) notePrivateEnd(err *amqp.Error) {
 	}
 }
 
-// errBrowseEnded returns the error that detaches a browser whose private link has ended. A new
-// private link would start again at the head of the queue.
+// errBrowseEnded returns the error that detaches a browser whose link to an external broker has
+// ended. A new link would start again at the head of the queue.
 func (qb *queueBinding) errBrowseEnded() *amqp.Error {
 	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("the browse is incomplete: the link to a broker of %q has ended", qb.name)}
 }

@@ -82,8 +82,8 @@ func (bl *brokerLink) setSpaceAt(host queuelink.Host) {
 // full, because the sender's router is stopping (CFG A28c).
 func (qb *queueBinding) askToOverfill() { qb.setOnFlows(queuelink.SetStopping) }
 
-// passLeaving notifies the routers on the path if the binding's sender has closed, so that the
-// client's later messages do not overtake this sender's remaining messages.
+// passLeaving notifies the routers on the path to the broker if the client's sender has closed, so
+// that the client's later messages do not overtake this sender's remaining messages.
 func (qb *queueBinding) passLeaving() {
 	if qb.flushing || (qb.Kind == bindstate.Relay && qb.isSender() && qb.client.in.senderLeft.Load()) {
 		qb.setOnFlows(queuelink.SetLeft)

@@ -125,7 +125,8 @@ func (ce clientEnd) setCause(cause clientrule.Cause) {
 	}
 }
 
-// useQueue takes the link out of the address table, so that its credit comes from broker links.
+// useQueue switches a client's link from ordinary routing to its own links to the queue's brokers.
+// It takes the link out of the address table, so that its credit comes from the brokers.
 func (ce clientEnd) useQueue(end *queueEnd) {
 	co, l, a := ce.core, ce.link, end.entry
 	var was *addressEntry
@@ -159,8 +160,8 @@ func (ce clientEnd) useQueue(end *queueEnd) {
 	}
 }
 
-// useTable binds the link to the address entry a, so that it no longer uses broker links. It is the
-// reverse of useQueue.
+// useTable returns a client's link to ordinary routing at the address entry a, so that it no longer
+// has its own links to brokers. It is the reverse of useQueue.
 func (ce clientEnd) useTable(a *addressEntry) {
 	co, l := ce.core, ce.link
 	lc := l.conn.lock()
@@ -198,9 +199,9 @@ func (lc *lockedConn) clearQueueEnd(l *link) {
 	l.queueEnd = nil
 }
 
-// useLinks publishes the usable broker links to the forwarding path: in route for an anonymous
-// sender, and otherwise in the link's queueEnd. attaching says that more links are expected. kept
-// and route may be nil.
+// useLinks tells the forwarding path which links to brokers may carry the client's messages. It
+// stores them in route for an anonymous sender, and otherwise in the link's queueEnd. attaching
+// says that more links are expected. kept and route may be nil.
 func (ce clientEnd) useLinks(kept *outbox.Buffer, route *anonymousRoute, usable []*brokerLink, attaching bool) {
 	ce.core.withConnLocked(ce.conn, func(lc *lockedConn, work *batch) {
 		if kept != nil {
@@ -306,7 +307,8 @@ func (ce clientEnd) describeEnd() linkEnd {
 	return linkEnd{ce.peerDetached, ce.peerError, lc.leaving, (lc.dead || lc.peerStopped) && !lc.leaving}
 }
 
-// A brokerEnd provides a binding's operations on one of its broker links.
+// A brokerEnd provides the operations that the core performs, under the connection's lock, on a
+// link that the router has attached to a broker for one client.
 type brokerEnd struct {
 	core *core
 	*brokerLink
@@ -348,8 +350,9 @@ func (l *link) showAt(a *addressEntry) {
 	}
 }
 
-// leaveLossToEnds keeps a relay from settling the unsettled deliveries when its outgoing link ends.
-// On a private or resumable path, the client's router and the broker resolve them.
+// leaveLossToEnds keeps an intermediate router from settling the unsettled deliveries when its
+// outgoing link ends. If the path leads to an external broker or can be resumed, the client's
+// router and the broker resolve them.
 func (be brokerEnd) leaveLossToEnds() {
 	be.core.withConnLocked(be.out.conn, func(*lockedConn, *batch) {
 		if !be.out.closed {

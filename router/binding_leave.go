@@ -13,7 +13,8 @@ import (
 // messages, makes sure that a consumer's outcomes are stored, and ends a temporary node
 // (QUEUE 9.2).
 
-// leavingState is the part of a queueBinding for the state [bindstate.Leaving].
+// leavingState is the part of a queueBinding that tracks the work which remains after the client's
+// link has ended, such as delivering its last messages or outcomes; see [bindstate.Leaving].
 type leavingState struct {
 	unconfirmed []*closingLink   // detached links whose broker may not have seen the detach or stored the outcomes
 	visited     []queuelink.Host // the queue hosts that have answered a new link since the client left
@@ -22,8 +23,8 @@ type leavingState struct {
 	trimmed     bool // trimLinks has ended the idle broker links, which are not to be attached again
 }
 
-// limitLeaving starts or stops the timer that closes the binding after timing.LeavePatience. It
-// does not restart a running timer.
+// limitLeaving starts or stops the timer that abandons the remaining work of a client's ended link,
+// and closes the binding, after timing.LeavePatience. It does not restart a running timer.
 func (qb *queueBinding) limitLeaving(limited bool) {
 	switch {
 	case limited && qb.departure == nil:
@@ -35,7 +36,7 @@ func (qb *queueBinding) limitLeaving(limited bool) {
 }
 
 // mayFlush reports whether the binding belongs to a sender whose link has ended, and may still
-// deliver the messages in its outbox.
+// deliver the messages that wait in the router for their queue.
 func (qb *queueBinding) mayFlush() bool {
 	return qb.kept != nil && qb.Kind != bindstate.Creator && qb.client.removed && !qb.core.stopping.Load()
 }
@@ -128,14 +129,16 @@ type closingLink struct {
 // stored. This is the case for a consumer's link that can be resumed.
 func (bl *brokerLink) isConfirmed() bool { return !bl.binding.isSender() && bl.store.ID != "" }
 
-// answersDetachLater reports whether a closingLink will answer the previous router's orderly
-// detach. qb may be nil.
+// answersDetachLater reports whether this router, as an intermediate hop of a consumer's link, must
+// delay its reply to the previous router's clean detach until the broker has confirmed the
+// outcomes. qb may be nil.
 func (qb *queueBinding) answersDetachLater() bool {
 	return qb != nil && qb.Kind == bindstate.Relay && len(qb.links) == 1 && qb.links[0].isConfirmed()
 }
 
-// awaitConfirmation is called after the clean detach of bl. If the broker's reply is needed, it
-// creates a closingLink, which takes over the release of the session, and returns true.
+// awaitConfirmation starts to wait for the broker's reply to the clean detach of bl, if that reply
+// is needed to confirm that a consumer's outcomes are stored. It reports whether it waits; a
+// closingLink then takes over the release of the session.
 func (bl *brokerLink) awaitConfirmation() bool {
 	qb := bl.binding
 	if !bl.isConfirmed() {
@@ -169,8 +172,8 @@ func (k *closingLink) finish(err *amqp.Error) {
 }
 
 // end stops waiting for the broker's confirmation. A relay passes err to the previous router. At
-// the client's router, an error marks the link as lost, so that its outcomes are sent again with
-// claims.
+// the client's router, an error marks the link as lost, so that its outcomes are sent again on a
+// new link.
 func (k *closingLink) end(err *amqp.Error) {
 	bl, qb := k.x, k.x.binding
 	k.call.Close()

@@ -32,9 +32,9 @@ type brokerLink struct {
 	spaceAt queuelink.Host  // another shard that has space for an anonymous sender's messages; "" = none
 	grace   *Timer          // limits how long the shard spaceAt is awaited while it is offline
 
-	forwards bool // the link's shard has forwardTo, and so delivers nothing to consumers
+	forwards bool // the queue at this broker has forwardTo, and so delivers nothing to consumers
 
-	// For a private link.
+	// For a link that leads to an external broker.
 	lastHop        *ExternalShard // the autolink's state, if the link is on the external broker's own connection
 	rejectsInDoubt bool
 	delays         bool // the broker offers delayed delivery
@@ -43,7 +43,7 @@ type brokerLink struct {
 	serial       uint64 // numbers the links of one binding
 	generation   uint64
 	store        queuelink.Store // the broker's store; its ID is "" unless the link can be resumed; constant once up
-	list         directory.ID    // the queue host's list in the directory when the link came up
+	list         directory.ID    // identifies the broker's list of queue names when the link came up
 	announced    bool            // the attach has announced that the consumer will ask to keep earlier messages
 	leaving      bool            // the link was attached after the client had left
 	answer       *amqp.Attach    // the broker's attach, until the link is in service
@@ -58,7 +58,8 @@ func (bl *brokerLink) address() queuelink.Address {
 	return queuelink.Address{Host: bl.queueHost, Queue: bl.queue}
 }
 
-// brokerLinkPrefix starts the names of broker links and control links.
+// brokerLinkPrefix starts the names of the links that the router attaches towards a broker, for a
+// client or for a request of its own.
 const brokerLinkPrefix = "qdqueue."
 
 // privateLinkPrefix starts the names of the broker links that lead to an external broker.

@@ -25,13 +25,14 @@ type lossPolicy uint8
 
 const (
 	settleOnLoss lossPolicy = iota // this router gives the deliveries an outcome
-	returnOnLoss                   // the deliveries return to their sender's outbox
+	returnOnLoss                   // the router retains the messages, to send them again
 	ignoreOnLoss                   // the client's router and the broker resolve the deliveries
 )
 
-// takesLateMessages reports whether the link stays on the forwarding path after its end, so that
-// ignoreOnLoss also covers the messages that arrive before the relay's own detach. Without a link
-// the relay would release them, and the client's router would not send them again.
+// takesLateMessages reports whether the link stays on the forwarding path after its end, which is
+// so at an intermediate router on a sender's path to an external broker. Messages that arrive
+// before this router detaches the incoming link then stay unsettled (ignoreOnLoss). Without a link
+// they would be released, and the client's router would not send them again.
 func (bl *brokerLink) takesLateMessages() bool {
 	qb := bl.binding
 	return qb.Kind == bindstate.Relay && qb.External && qb.isSender()
@@ -57,8 +58,8 @@ func (b *batch) reportLoss(dc *deliveryCopy, outcome amqp.Raw, sent bool) {
 	b.reportOutcome(dc, outcome, true)
 }
 
-// usesBrokerLinks reports whether the client's link is attached, and not bound to the address
-// table.
+// usesBrokerLinks reports whether the client's link is served by its own links to the queue's
+// brokers, rather than routed through the address table, postponed or closed.
 func (qb *queueBinding) usesBrokerLinks() bool { return qb.State == bindstate.Direct }
 
 // awaitsHost reports whether one of the queue's brokers has no broker link that is up. It does not
@@ -70,8 +71,8 @@ func (qb *queueBinding) awaitsHost() bool {
 	})
 }
 
-// hasBrokerBesides reports whether the binding needs a broker that is not online at any queue host
-// for which selected returns true.
+// hasBrokerBesides reports whether the client's queue or topic needs a broker other than the online
+// brokers for which selected returns true.
 func (qb *queueBinding) hasBrokerBesides(selected func(queuelink.Host) bool) bool {
 	q := qb.core.catalog.Lookup(qb.name)
 	return q != nil && !directory.AllOnlineAt(q.AsKind(qb.Topic).Used(qb.isSender()), selected)
@@ -109,8 +110,9 @@ func (qb *queueBinding) noteFailure(what string, count int, why string) {
 	})
 }
 
-// reviewLosses tries again to claim or resend the deliveries of lost links, after the binding's
-// links or queue hosts have changed.
+// reviewLosses tries again to recover the unsettled deliveries of lost links to brokers, after the
+// binding's links or brokers have changed. A consumer asks to keep its messages, and a sender's
+// messages are sent again.
 func (qb *queueBinding) reviewLosses() {
 	switch {
 	case qb.Kind == bindstate.Relay:

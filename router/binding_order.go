@@ -17,8 +17,9 @@ type senderLines map[lineKey]*list.List
 
 type lineKey struct{ queue, user, container string }
 
-// linePlaces holds a binding's elements in senderLines. A new sender that is lost while it waits is
-// in the line twice.
+// linePlaces holds a sender's positions in senderLines, the lists that keep a reconnected sender
+// from overtaking the messages of its lost link. A new sender that is lost while it waits is listed
+// twice.
 type linePlaces struct {
 	asLost *list.Element
 	asNew  atomic.Pointer[list.Element] // a new sender's place behind lost senders, or nil; read by the forwarding path
@@ -28,9 +29,9 @@ func (qb *queueBinding) lineKey() lineKey {
 	return lineKey{qb.name, qb.client.conn.opts.User, qb.client.conn.remote.Load().container}
 }
 
-// awaitsLostSender reports whether a sender's messages must wait in its outbox for a lost sender's
-// messages. They never wait at a sharded queue, where one shard would block the others. The lock of
-// the client's connection must be held.
+// awaitsLostSender reports whether a sender's messages must wait in the router, so that they do not
+// overtake those of the same client's lost link to the queue. They never wait at a sharded queue,
+// where one shard would block the others. The lock of the client's connection must be held.
 func (qb *queueBinding) awaitsLostSender() bool {
 	return qb.places.asNew.Load() != nil && !qb.kept.IsSharded()
 }

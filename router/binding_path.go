@@ -15,12 +15,13 @@ import (
 
 // pathState is the part of a queueBinding that chooses among the paths to external queues.
 type pathState struct {
-	failedPaths      map[queuelink.Host]bool // the online queue hosts at which an attach has failed
+	failedPaths      map[queuelink.Host]bool // the online paths to a broker on which an attach has failed
 	hasTransactedAck bool                    // the consumer has acknowledged a message in a transaction
 }
 
-// choosePaths returns the online queue hosts to which the binding needs a link. For embedded
-// brokers, these are all of them.
+// choosePaths selects, from the online paths to a queue's brokers, those on which the client needs
+// a link. For embedded brokers, these are all of them. For an external queue it selects one, by
+// cost, earlier failures and the client's transactions.
 func (qb *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
 	if !qb.External {
 		return online
@@ -47,9 +48,9 @@ func (qb *queueBinding) choosePaths(online []queuelink.Host) []queuelink.Host {
 	return hosts
 }
 
-// costOfPath returns the routing cost to an external queue host, which must be online. An edge
-// router knows no costs beyond its uplink, and adds one for a queue host that is not at its own
-// interior router.
+// costOfPath returns the routing cost to host, an external broker's queue, which must be online. An
+// edge router knows no costs beyond its uplink, and adds one for a queue host that is not at its
+// own interior router.
 func (qb *queueBinding) costOfPath(host queuelink.Host) int32 {
 	next, cost := qb.core.routeAndCost(host, qb.name)
 	router, _ := host.Names()
@@ -92,9 +93,9 @@ func (l *link) coordinatorConnections() []queuelink.Host {
 }
 
 // preferredRouter returns the router through which a client's new coordinator should reach its
-// broker, so that no private link has to move. It picks the router that an earlier coordinator
-// uses, or else the router that a consumer in the same session uses. It returns "" if there is
-// none.
+// broker, so that none of the client's links to that broker has to move. It picks the router that
+// an earlier coordinator uses, or else the router that a consumer in the same session uses. It
+// returns "" if there is none.
 func (l *link) preferredRouter() (router string) {
 	if earlier := l.coordinatorConnections(); len(earlier) > 0 {
 		router, _ = earlier[0].Names()
@@ -109,8 +110,8 @@ func (l *link) preferredRouter() (router string) {
 	return router
 }
 
-// followCoordinator moves a client's private links to the broker connection of its new coordinator
-// p, before the client can declare a transaction.
+// followCoordinator moves a client's links to external queues onto the broker connection that its
+// new transaction coordinator p uses, before the client can declare a transaction.
 func (co *core) followCoordinator(p *linkPair) {
 	c := p.in.conn
 	if p.broker == "" || !c.servesClients() {
@@ -138,8 +139,9 @@ func (co *core) followCoordinator(p *linkPair) {
 	}
 }
 
-// noteTransactedAck reports a private link's first acknowledgement in a transaction to the core.
-// The client's connection must be locked.
+// noteTransactedAck notifies the core when a consumer of an external queue first acknowledges a
+// message in a transaction, so that it is restricted to its coordinator's broker connection. The
+// client's connection must be locked.
 func (bl *brokerLink) noteTransactedAck(coordinator *linkPair, work *batch) {
 	if !bl.feedsClient || bl.share.transacted || coordinator.broker == "" {
 		return
@@ -163,9 +165,9 @@ func (qb *queueBinding) confineTo(coordinator *linkPair) {
 	}
 }
 
-// yieldTo retires the link unless hosts contains its queue host. A consumer's private link is
-// drained first, and pollShards retires it, because the broker counts a message in flight at the
-// detach as a delivery attempt.
+// yieldTo ends the link, once it is idle, unless its broker is among hosts. A consumer's link to an
+// external broker is drained first, and pollShards ends it, because the broker counts a message in
+// flight at the detach as a delivery attempt.
 func (bl *brokerLink) yieldTo(hosts []queuelink.Host) {
 	qb := bl.binding
 	yields := !slices.Contains(hosts, bl.queueHost)

@@ -14,7 +14,9 @@ import (
 	"qdrouter/router/internal/clientid"
 )
 
-// reconcile updates the binding to match the directory. Package bindstate decides how.
+// reconcile brings a client's link up to date with the network's record of which brokers host its
+// queue or topic. It attaches or ends links to brokers, returns the link to ordinary routing, or
+// fails it. Package bindstate decides which.
 func (qb *queueBinding) reconcile() {
 	if !qb.isClosed() {
 		if d := qb.core.checkDeclared(qb.client, qb.name); d != nil {

@@ -45,8 +45,9 @@ func (co *core) relayToBroker(l *link, a *amqp.Attach, p gate.Permit, to queueli
 	qb.attachBrokerLink(to.Host, next)
 }
 
-// hasCreatorBeside reports whether the relay's connection also has the link that has created its
-// temporary node (QUEUE 8.6).
+// hasCreatorBeside reports whether the connection of a relayed link to a temporary queue or topic
+// also carries the link that created that node. Only then may a restricted peer consume from a node
+// that has an owner (QUEUE 8.6).
 func (qb *queueBinding) hasCreatorBeside() bool {
 	for other := range qb.core.queueBindings.byName[qb.name] {
 		if other.relaysCreator && other.client.conn == qb.client.conn && other.queueHost == qb.queueHost && other.pendingAttach == nil {
@@ -93,8 +94,8 @@ func (bl *brokerLink) endRelay() {
 	}
 }
 
-// checkGrace ends the grace period that endRelay has started, if the client's router is
-// unreachable.
+// checkGrace stops keeping a lost consumer's link to the broker open for resumption, if the
+// consumer's router has become unreachable.
 func (bl *brokerLink) checkGrace() {
 	if n := bl.binding.core.nodes[bl.clientRouter]; n != nil && n.unreachable() {
 		bl.endGrace()

@@ -17,8 +17,10 @@ import (
 // subscriptions of its name until the reply. The steps that can be undone come before the steps
 // that delete messages, so that a refused attach changes nothing (QUEUE 7.6).
 type pendingSubscription struct {
-	attempt  string                    // identifies this attach to brokers, so that it can be withdrawn
-	existed  bool                      // the topic's primary, or a broker that is merging with it, has the subscription as it is requested
+	attempt string // identifies this attach to brokers, so that it can be withdrawn
+	// existed is true if the subscription exists, as it is requested, at the broker that receives
+	// the topic's messages, or at a broker that is copying its subscriptions there.
+	existed  bool
 	absent   []queuelink.Host          // brokers that have no subscription of this name to the topic
 	present  []queuelink.Host          // brokers whose subscription the attach may replace; attached after the others answer
 	denied   []queuelink.Host          // brokers at which policy may hide a subscription of this name
@@ -31,7 +33,8 @@ type pendingSubscription struct {
 	awaited   int // the number of brokers in the field outsiders for which the reply still waits
 }
 
-// defers reports whether the broker link to a queue host must wait for a later step. p may be nil.
+// defers reports whether a durable subscriber's link to the broker host must wait for a later step
+// of the attach, because it may replace a subscription there. p may be nil.
 func (p *pendingSubscription) defers(host queuelink.Host) bool {
 	return p != nil && (slices.Contains(p.present, host) || slices.Contains(p.prepared, host))
 }
@@ -250,8 +253,8 @@ func (qb *queueBinding) warnOfRemainder(err *amqp.Error) {
 
 // endReplaced ends the subscriptions to other topics in p.replaced, and then continues to attach.
 // The binding fails if a broker refuses, or if a subscription may remain at a broker in p.prepared.
-// The topics' primaries are asked last, because a copy of a subscription that outlasted the
-// primary's could keep its broker from merging.
+// The broker that receives a topic's published messages is asked last, because a copy that
+// outlasted its subscription could keep the copy's broker from handing the topic over to it.
 func (qb *queueBinding) endReplaced(p *pendingSubscription) {
 	next := maps.Clone(p.replaced)
 	maps.DeleteFunc(next, func(host queuelink.Host, topic string) bool {
@@ -282,7 +285,7 @@ func (qb *queueBinding) endReplaced(p *pendingSubscription) {
 
 // withdrawSubscription asks the brokers to end the subscriptions that a failing attach has created
 // and no other link has used. It then fails the binding with err. Copies of a subscription that
-// existed stay, because a merge may have counted on them.
+// existed stay, because a handover of the topic to another broker may have relied on them.
 func (qb *queueBinding) withdrawSubscription(err *amqp.Error) {
 	created := map[queuelink.Host]string{}
 	for _, bl := range slices.Clone(qb.links) {

@@ -20,13 +20,15 @@ import (
 // A brokerRequest asks one broker to find, end or withdraw a durable subscription. The request is
 // an attach. The broker answers it, and the link is then detached.
 type brokerRequest struct {
-	core           *core
-	near           *session // the client's session, which selects the session towards the broker
-	queueHost      queuelink.Host
-	topic          string
-	attach         amqp.Attach
-	binding        string   // the binding id in the request's attach; "" = none
-	search         amqp.Raw // link properties of the search that cancels this request if lost; nil for a search
+	core      *core
+	near      *session // the client's session, which selects the session towards the broker
+	queueHost queuelink.Host
+	topic     string
+	attach    amqp.Attach
+	binding   string // the binding id in the request's attach; "" = none
+	// search has the link properties of a search that is sent if this request is lost, so that the
+	// broker refuses the request if it arrives late. It is nil if the request is itself a search.
+	search         amqp.Raw
 	call           brokerCall
 	backoff        time.Duration
 	lockedPatience time.Duration // the backoff at which retries stop while the subscription is in use
@@ -53,8 +55,9 @@ type brokerAnswers map[queuelink.Host]brokerAnswer
 func topicOf(found *amqp.Source) string { return address.Plain(found.Address.V) }
 
 // source returns the source of a subscription that a broker has found, or nil. It prefers the
-// answer of a topic's primary, which has decided which messages the subscription gets. Among
-// primaries, it prefers a broker that is not at a restricted edge router.
+// answer of the broker that receives the topic's published messages, which has decided which of
+// them the subscription gets. Among such brokers, it prefers one that is not at a restricted edge
+// router.
 func (answers brokerAnswers) source(d *catalog.Catalog) (found *amqp.Source) {
 	best := -1
 	for _, host := range slices.Sorted(maps.Keys(answers)) {
@@ -75,9 +78,9 @@ func (answers brokerAnswers) source(d *catalog.Catalog) (found *amqp.Source) {
 }
 
 // checkResume returns an error if attaching with the source found could replace a more
-// authoritative subscription of the same name. The topic's primary must have answered. If the
-// primary lacks the subscription, all the topic's brokers must have answered, and their
-// subscriptions' filters must agree.
+// authoritative subscription of the same name. The broker that receives the topic's published
+// messages must have answered. If it lacks the subscription, all the topic's brokers must have
+// answered, and their subscriptions' filters must agree.
 func (answers brokerAnswers) checkResume(d *catalog.Catalog, found *amqp.Source) *amqp.Error {
 	for _, primary := range d.LookupTopic(topicOf(found)).Used(true) {
 		if !answers.cover([]*directory.Holder{primary}) {
@@ -101,7 +104,7 @@ func (answers brokerAnswers) checkResume(d *catalog.Catalog, found *amqp.Source)
 	return nil
 }
 
-// lacks reports whether a queue host was not asked, or could not be reached.
+// lacks reports whether the broker host was not asked, or could not be reached.
 func (answers brokerAnswers) lacks(host queuelink.Host) bool {
 	answer, asked := answers[host]
 	return !asked || queuelink.IsOutage(answer.err)
@@ -192,7 +195,8 @@ func (co *core) askBrokers(client *link, src *amqp.Source, asker queuelink.Topic
 	}
 }
 
-// markAsInspection adds [queuelink.Inspect] to the source of a search.
+// markAsInspection adds [queuelink.Inspect] to the source of a search for a durable subscription,
+// so that the broker answers without checking whether this source could replace the subscription.
 func markAsInspection(s *amqp.Source) {
 	s.Capabilities = amqp.AppendValue(nil, append(s.Capabilities.Symbols(), queuelink.Inspect))
 }

@@ -12,8 +12,9 @@ import (
 	"qdrouter/router/internal/outbox"
 )
 
-// resend sends or settles the messages in a sender's outbox, and asks the brokers whether they have
-// enqueued the messages of lost links (QUEUE 9.3).
+// resend sends or settles the messages that the router retains for a sender until their queue has
+// settled them, and asks the brokers whether they have enqueued the messages of lost links (QUEUE
+// 9.3).
 func (qb *queueBinding) resend() {
 	result, empty := qb.resendBuffer()
 	if result.Drops.Count > 0 {
@@ -83,7 +84,9 @@ func (qb *queueBinding) errRebound() *amqp.Error {
 		"the message was not stored: the queue or topic %q was deleted, or has become a waypoint", qb.name)}
 }
 
-// hasOlderLink reports whether one of the broker links leads to or through an older release.
+// hasOlderLink reports whether an attached link to a broker has no store id, as when an older
+// release is on its path. Such a link cannot be used to ask which messages of a lost link were
+// enqueued.
 func (qb *queueBinding) hasOlderLink() bool {
 	return slices.ContainsFunc(qb.links, func(bl *brokerLink) bool { return bl.up && bl.store.ID == "" })
 }
@@ -93,11 +96,11 @@ func (qb *queueBinding) hasOlderLink() bool {
 type inquiry struct {
 	lost    *brokerLink
 	call    brokerCall
-	beside  *brokerLink // the successor link whose queue host is asked; nil = the lost link's is asked
+	beside  *brokerLink // a new link to the same store, whose broker is asked; nil = ask the lost link's
 	timer   *Timer      // ends the attempt, or the pause after it
 	backoff time.Duration
 	answer  *queuelink.Numbers
-	refused bool // the lost link's queue host has another store now
+	refused bool // the lost link's broker has another message store now, and cannot answer
 }
 
 // successor returns the binding's link to the store that the lost link bl has led to, or nil.
@@ -108,8 +111,9 @@ func (bl *brokerLink) successor() *brokerLink {
 	return nil
 }
 
-// isAnotherShard reports whether the broker of the lost link bl cannot be asked, while the binding
-// has links to other brokers and all of them are up.
+// isAnotherShard reports whether the sender now reaches only other shards of the queue than the
+// lost link bl did: bl's broker cannot be asked what it has enqueued, while the binding has links
+// to other brokers and all of them are up.
 func (bl *brokerLink) isAnotherShard() bool {
 	qb := bl.binding
 	mayAsk := bl.successor() != nil || (qb.core.catalog.IsOnline(bl.queueHost) && (bl.inquiry == nil || !bl.inquiry.refused))
@@ -143,7 +147,8 @@ func (bl *brokerLink) inquire() {
 	q.timer = qb.core.after(to.withRoundTrips(brokerRequestTimeout), q.pause)
 }
 
-// endInquiry cancels the current attempt and the timer of the link's inquiry, if it has any.
+// endInquiry stops asking the broker which messages of the lost link bl it has enqueued. It cancels
+// the current attempt and the timer, if there are any.
 func (bl *brokerLink) endInquiry() {
 	q := bl.inquiry
 	if q == nil {

@@ -56,7 +56,8 @@ func (qb *queueBinding) hasSubscribedAt(host queuelink.Host) bool {
 }
 
 // reconcileSubscriber binds a receiver to the online brokers of its topic q. The attach waits for
-// the topic's primary. For a durable subscriber, findExisting runs first.
+// the broker that receives the topic's published messages. For a durable subscriber, findExisting
+// runs first.
 func (qb *queueBinding) reconcileSubscriber(q *directory.Name) {
 	hosts := qb.core.catalog.OnlineHosts(q, qb.name, false)
 	// Keep the links to the hidden broker. It is about to list the topic, and a non-durable
@@ -84,14 +85,16 @@ func (qb *queueBinding) reconcileSubscriber(q *directory.Name) {
 }
 
 // lacksBroker reports whether a subscriber's attach must wait for a broker to which it has no link:
-// the topic's primary or, for a new durable subscription, any broker of the topic (QUEUE 7.3).
+// the one that receives the topic's published messages or, for a new durable subscription, any
+// broker of the topic (QUEUE 7.3).
 func (qb *queueBinding) lacksBroker() bool {
 	needsAll := qb.subscribing != nil && !qb.subscribing.existed
 	return qb.pendingAttach != nil && !directory.AllOnlineAt(qb.core.catalog.LookupTopic(qb.name).Used(!needsAll), qb.hasLinkTo)
 }
 
-// hasPrimaryBesides reports whether the link subscribes to a declared topic whose primary is not at
-// host. The subscriber then survives the deletion of the topic at host.
+// hasPrimaryBesides reports whether the link subscribes to a declared topic whose published
+// messages go to a broker other than host. The subscriber then survives the deletion of the topic
+// at host.
 func (qb *queueBinding) hasPrimaryBesides(host queuelink.Host) bool {
 	if !qb.isSubscriber() || qb.Template || queuelink.IsTemporary(qb.name) {
 		return false
@@ -208,8 +211,9 @@ var errNeverConnected = &amqp.Error{Condition: queuelink.Unavailable, Descriptio
 // The broker matches a wildcard against its topics, and knows no policy. So the client's router
 // states what the policy allows (QUEUE 7.11).
 
-// withSubscriber adds the [queuelink.Subscriber] of a client's link to the properties of a broker
-// link to a topic, if that needs it.
+// withSubscriber adds a [queuelink.Subscriber] to the properties of a link to a topic's broker. It
+// states which topics policy allows for a wildcard, and when a durable subscriber attached and
+// whether it resumes. The properties are unchanged if there is nothing to state.
 func (l *link) withSubscriber(properties amqp.Raw, topic string, host queuelink.Host) amqp.Raw {
 	s := queuelink.Subscriber{Grant: queuelink.NoGrant}
 	if qb := l.binding; qb != nil && !qb.isClosed() && qb.isDurableSubscriber() {

@@ -10,8 +10,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A bindingTable indexes the router's queue bindings, so that a change in the directory reaches the
-// affected links. The core owns it.
+// A bindingTable indexes the clients' links to queues and topics by name, so that a change in the
+// brokers that host a name reaches the affected links. The core owns it.
 type bindingTable struct {
 	core        *core
 	byName      map[string]map[*queueBinding]struct{}
@@ -29,9 +29,10 @@ func newBindingTable(co *core) bindingTable {
 		created: map[string]*queueBinding{}, closing: map[queuelink.Address][]*closingLink{}}
 }
 
-// reconcileNames reconciles the given queue bindings and those of each name, and adopts the names'
-// links. After about linksPerStep steps it posts the rest as a new event, so that it does not block
-// the core.
+// reconcileNames updates the given bindings, and those of each name, to match the brokers that now
+// host their queues. It also binds the links that attached before a name was known as a queue.
+// After about linksPerStep steps it posts the rest as a new event, so that it does not block the
+// core.
 func (t *bindingTable) reconcileNames(names []string, bindings ...*queueBinding) {
 	for work := 0; len(names)+len(bindings) > 0; work++ {
 		switch {

@@ -92,15 +92,16 @@ func (qb *queueBinding) hasLocalCreator() bool {
 	return qb.core.queueBindings.created[qb.name] != nil && qb.Kind != bindstate.Creator
 }
 
-// awaitsLocalCreator reports whether the creator of the binding's temporary node is at this router,
-// and is about to create the node again.
+// awaitsLocalCreator reports whether the link that created the binding's temporary queue or topic
+// is at this router and has no attached link to a broker, so that it is about to create the node
+// again.
 func (qb *queueBinding) awaitsLocalCreator() bool {
 	return qb.hasLocalCreator() && !slices.ContainsFunc(qb.core.queueBindings.created[qb.name].links, func(bl *brokerLink) bool { return bl.up })
 }
 
-// A temporaryInlet lets routers without a directory send to a temporary node. It is a link from the
-// hosting router to the node, bound as a consumer of the node's address like the autolink of a
-// waypoint.
+// A temporaryInlet lets older routers, which cannot look up queues, send to a temporary queue or
+// topic. It is a link from the broker's router to the node, bound as an ordinary consumer of the
+// node's address.
 type temporaryInlet struct {
 	core   *core
 	record queuelink.Record // the node's directory record; advertised if the node has moved to another broker
@@ -173,7 +174,8 @@ func (h *creatorWait) restart() {
 	h.timeout = nil
 }
 
-// expectsHost reports whether a broker that creates temporary nodes is worth waiting for.
+// expectsHost reports whether an attach for a temporary node should wait for a broker: one has been
+// online before or is expected, and the wait has not timed out.
 func (t *bindingTable) expectsHost() bool {
 	if t.creators.expired {
 		return false

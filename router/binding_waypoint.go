@@ -23,8 +23,8 @@ func (qb *queueBinding) ordinaryAddress() (v attachDecision, ok bool) {
 	return v, isAvailable && v.key.Text() == qb.name && !cfg.changesPhase()
 }
 
-// entryKey returns the address key for the client's link: its side of the queue's waypoint, or the
-// ordinary address once the queue is gone.
+// entryKey returns the key of the address table's entry for the client's link: the queue's entry
+// for senders or for receivers, or the ordinary address once the queue is gone.
 func (qb *queueBinding) entryKey() address.Key {
 	if v, ok := qb.ordinaryAddress(); ok {
 		return v.key
@@ -61,8 +61,8 @@ func (qb *queueBinding) releaseEntry() {
 	}
 }
 
-// leaveWaypoint removes the link from the address table, so that its credit comes from broker
-// links.
+// leaveWaypoint switches the client's link from ordinary routing to its own links to the queue's
+// brokers. It removes the link from the address table, so that its credit comes from the brokers.
 func (qb *queueBinding) leaveWaypoint() {
 	var a *addressEntry // the address that management shows for the link
 	if qb.name != "" {
@@ -85,7 +85,8 @@ func (qb *queueBinding) leaveWaypoint() {
 	qb.near().useQueue(end)
 }
 
-// useWaypoint binds the link to the address table, on its side of the queue's waypoint.
+// useWaypoint ends the client's own links to brokers, and binds its link to the address table. Its
+// messages are then routed one by one, through links to the queue that all clients share.
 func (qb *queueBinding) useWaypoint() {
 	if qb.State == bindstate.Waypoint && qb.entry.key == qb.entryKey() {
 		return
