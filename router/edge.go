@@ -129,8 +129,10 @@ func (e *edge) removeUplink(c *Conn) {
 	e.core.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior lost, no alternate connection available", c.opts.ID)
 }
 
-// activate attaches the service links (IR 6.2) and the proxy links on the active connection, and
-// requests the proxy link routes. The tracking link is attached before the proxy links (EDGE 1.6).
+// activate starts to use a connection to an interior router. It attaches the edge router's own
+// service links (IR 6.2) and the links that represent its clients' addresses, and asks the interior
+// router to create its link routes. The tracking link is attached before the links for addresses
+// (EDGE 1.6).
 func (e *edge) activate() {
 	co := e.core
 	co.uplink.conn.Store(e.active())
@@ -275,7 +277,8 @@ func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Sourc
 	return link
 }
 
-// trackingCapabilities name what an edge router asks for on its tracking link.
+// trackingCapabilities are the capabilities with which an edge router asks its interior router for
+// reports of the network's queues and link routes, on the address tracking link.
 var trackingCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{capDirectory, capLinkRoutes}))
 
 // ownLinkPrefix starts the names of the links that a router attaches for itself, as in 1.19.

@@ -16,10 +16,12 @@ const capDirectory amqp.Symbol = "qd.queue-directory"
 
 var directoryCapability = amqp.Raw(amqp.AppendSymbol(nil, capDirectory))
 
-// directoryOpcode marks a request on the lookup link that carries records.
+// directoryOpcode marks a request on an edge router's address lookup link that is not a lookup, but
+// reports the edge router's brokers and queues.
 const directoryOpcode = 2
 
-// edgeDirectory is an edge router's state for reporting its records on its active connection.
+// edgeDirectory is an edge router's state for reporting its own brokers and queues to the active
+// interior router.
 type edgeDirectory struct {
 	pending  catalog.Pending // the records still to send
 	sending  bool
@@ -30,8 +32,9 @@ type edgeDirectory struct {
 	searchRefused bool // the interior router's policy has refused a search of all topics
 }
 
-// startDirectory handles the interior router's answer on the tracking link. If it offers the
-// directory, this router's advertised records are scheduled to be sent.
+// startDirectory handles the interior router's reply to the attach of the address tracking link. If
+// that router offers a queue directory, the records of this router's brokers and queues are
+// scheduled to be sent to it.
 func (e *edge) startDirectory(a *amqp.Attach) {
 	e.core.catalog.UplinkTakesExternal(a.OfferedCapabilities.HasSymbol(queuelink.PrivateLinks))
 	due := e.core.catalog.UplinkAnswered(a.OfferedCapabilities.HasSymbol(capDirectory))
@@ -52,7 +55,8 @@ func (e *edge) receiveUpdate(body any) {
 	}
 }
 
-// recordChanged schedules one of this router's records to be sent to the interior router.
+// recordChanged schedules a changed record about one of this edge router's brokers or queues to be
+// sent to the interior router.
 func (e *edge) recordChanged(rec queuelink.Record) {
 	x := e.directory
 	if x == nil {

@@ -26,15 +26,16 @@ type addressProxy struct {
 	flushing  bool // a timer checks whether the sender still has a backlog
 }
 
-// proxyLink is the receiver or the sender of an addressProxy.
+// A proxyLink is a link that an edge router attaches to its interior router on behalf of all its
+// local consumers, or all its local producers, of one address.
 type proxyLink struct {
 	edgeproto.Reconciler
 	p    *addressProxy
 	link *Link
 }
 
-// reconcileAddress attaches or detaches the proxy links of a to match its local producers and
-// consumers.
+// reconcileAddress attaches or detaches the links that represent the address a at the interior
+// router: a receiver while a has local consumers, and a sender while it has local producers.
 func (e *edge) reconcileAddress(a *addressEntry) {
 	if a.key.Class() != address.Mobile || a.endpoint != nil || len(a.subs) > 0 || isEdgeService(a.key.Text()) {
 		return // only clients' mobile addresses get proxies (IR 6.3, EDGE 3.1)
@@ -65,9 +66,9 @@ func (e *edge) reconcileAddress(a *addressEntry) {
 	}
 }
 
-// mayServe reports whether the proxy link is needed and may be attached. A new link needs
-// confirmation that its address is not link-routed (EDGE 2.13). The confirmation is discarded when
-// the link is no longer needed.
+// mayServe reports whether the link that represents an address's local clients at the interior
+// router is needed and may be attached. A new link needs confirmation that its address is not
+// link-routed (EDGE 2.13). The confirmation is discarded when the link is no longer needed.
 func (l *proxyLink) mayServe(needed bool) bool {
 	s := addressSide{l.p.a, l == &l.p.sender}
 	if !needed {
@@ -77,11 +78,13 @@ func (l *proxyLink) mayServe(needed bool) bool {
 	return l.p.e.confirm(s) || l.Wanted()
 }
 
-// backlogPollInterval is how often a proxy sender without producers is checked for unsent messages.
+// backlogPollInterval is how often an edge router checks whether its sender to the interior router
+// still has unsent messages, after the address's local producers have left.
 const backlogPollInterval = 100 * time.Millisecond
 
-// awaitBacklog reports whether the proxy's sender has messages of departed producers that can still
-// be delivered (EDGE 3.8). If so, the address is reconciled again later.
+// awaitBacklog reports whether the address's sender to the interior router must stay attached,
+// because it has messages of departed producers that can still be delivered (EDGE 3.8). If so, it
+// schedules another check.
 func (p *addressProxy) awaitBacklog() bool {
 	if p.sender.boundCount() == 0 {
 		return false
@@ -150,8 +153,8 @@ func (l *proxyLink) perform(s edgeproto.Action) {
 	}
 }
 
-// leavesSeenMessages reports whether the proxy receiver l has unsettled deliveries that may be at
-// consumers which have since moved to a queue.
+// leavesSeenMessages reports whether l, the edge router's receiver for an address, has unsettled
+// deliveries that may be at consumers which have since moved to a queue.
 func (p *addressProxy) leavesSeenMessages(l *Link) bool {
 	if l.in == nil || p.e.directory == nil || p.e.core.catalog.Serving(p.a.key.Text(), false) == nil {
 		return false
@@ -294,9 +297,9 @@ func (e *edge) markStaleReachability(lost *Conn) {
 	})}
 }
 
-// updateBinding binds the proxy's sender as a consumer of the address while there is a destination
-// beyond this router, and unbinds it otherwise. It does nothing while the address is listed in
-// staleReachability.
+// updateBinding binds the edge router's sender to the interior router as a consumer of the address
+// while there is a destination beyond this router, and unbinds it otherwise. It does nothing while
+// the address is listed in staleReachability.
 func (p *addressProxy) updateBinding() {
 	l := p.sender.link
 	isAttached := l != nil && !l.removed && p.sender.Present()
@@ -355,8 +358,8 @@ type routeProxy struct {
 	lastFailure string // the failure reason that was logged last
 }
 
-// setRouteServed records whether local containers serve a link route, and creates or deletes its
-// proxy.
+// setRouteServed records whether local containers serve a link route, and creates or deletes the
+// matching link route at the interior router.
 func (e *edge) setRouteServed(key address.Key, on bool) {
 	x := e.routes[key]
 	if x == nil {

@@ -62,9 +62,9 @@ func (x edgeRouting) Matches(sends bool, name string) (address.Key, bool) {
 	return "", false
 }
 
-// judge returns whether the learned routes make an address link-routed. It ignores a template's
-// route for a name that the directory serves, and distrusts a route that this router itself has
-// proxied.
+// judge returns whether an address is link-routed, according to the routes that interior routers
+// have reported. It ignores a queue template's route for a name that the directory serves, and
+// distrusts a route that this edge router itself has created at the interior router.
 func (e *edge) judge(q edgeproto.Question) edgeproto.Verdict {
 	v, key := e.learned.Judge(q)
 	switch d := e.core.catalog; {
@@ -76,8 +76,9 @@ func (e *edge) judge(q edgeproto.Question) edgeproto.Verdict {
 	return v
 }
 
-// refusesUnanswered reports whether an attach with the verdict v is refused when no lookup decides
-// it. Transactions on embedded queues need no uplink, so their coordinator stays available.
+// refusesUnanswered reports whether an attach is refused when the interior router cannot say
+// whether it is link-routed. It is refused if v, the verdict of the known routes, says that it may
+// be. Transactions on embedded queues need no uplink, so their coordinator stays available.
 func (e *edge) refusesUnanswered(v edgeproto.Verdict, a *amqp.Attach) bool {
 	mayBeRouted := v != edgeproto.Unknown && v != edgeproto.Plain && v != edgeproto.WasPlain
 	return mayBeRouted && (a.Coordinator == nil || !e.core.catalog.InUse())
@@ -288,8 +289,9 @@ func (e *edge) needsConfirmation(s addressSide) bool {
 // is long, because a late answer is still needed.
 const confirmTimeout = time.Minute
 
-// confirm reports whether s may have a proxy link, which requires that its address is not
-// link-routed. After a false result a check is in progress, which ends by reconciling the address.
+// confirm reports whether the edge router may attach a link to the interior router for the clients
+// s, which requires that their address is not link-routed. After a false result a check is in
+// progress, at whose end the address's links are updated.
 func (e *edge) confirm(s addressSide) bool {
 	if *s.confirmed() || !e.needsConfirmation(s) {
 		return true

@@ -35,7 +35,8 @@ const (
 	edgeLookup   = "_$qd.addr_lookup"
 )
 
-// lookupCredit is the credit window of the tracking link and of the lookup link (IR 6.2).
+// lookupCredit is the credit window of an edge router's links for address tracking and address
+// lookup (IR 6.2).
 const lookupCredit = 32
 
 // start registers the endpoints for address tracking and address lookup.
@@ -286,14 +287,15 @@ var rejectLookup = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp
 // edge routers.
 func isEdgeService(text string) bool { return strings.HasPrefix(text, queuelink.EdgeServicePrefix) }
 
-// offerDirectory marks all directory records as pending for an edge router that has asked for them,
-// and so subscribes it to changes. It sends nothing itself.
+// offerDirectory subscribes an edge router to the records of the network's brokers and queues, and
+// marks all of them as still to be sent. It sends nothing itself.
 func (srv *edgeServer) offerDirectory(c *Conn) {
 	c.reportedToEdge.records = srv.core.catalog.RecordsFor(catalogConn{c})
 	srv.core.lists.begin(c, directory.Edge)
 }
 
-// reportRecord schedules a record to be sent to the edge routers of this interior router.
+// reportRecord schedules a changed record about a broker or queue to be sent to the edge routers of
+// this interior router.
 func (srv *edgeServer) reportRecord(rec queuelink.Record) {
 	if srv.core.edge != nil {
 		return
@@ -308,8 +310,8 @@ func (srv *edgeServer) reportRecord(rec queuelink.Record) {
 	}
 }
 
-// sendRecords sends an edge router its pending records, in at most free messages, and returns how
-// many more messages may be sent.
+// sendRecords sends an edge router the pending records about brokers and queues, in at most free
+// messages, and returns how many more messages may be sent.
 func (srv *edgeServer) sendRecords(t *edgeTracker, free int, b *batch) int {
 	for ; free > 0 && len(t.records) > 0; free-- {
 		body := srv.core.catalog.UpdateForEdge(catalogConn{t.out.conn}, t.records)
@@ -321,8 +323,8 @@ func (srv *edgeServer) sendRecords(t *edgeTracker, free int, b *batch) int {
 	return free
 }
 
-// receiveRecords handles a request on the lookup link if it carries an edge router's records, and
-// reports whether it did.
+// receiveRecords handles a request on the lookup link if it reports an edge router's brokers and
+// queues, and reports whether it did.
 func (srv *edgeServer) receiveRecords(q *Request) bool {
 	m, err := amqp.DecodeMessage(q.Message)
 	if err != nil || m.Properties == nil || intProperty(m, "opcode") != directoryOpcode {

@@ -6,7 +6,7 @@ import (
 )
 
 // inspections schedules the questions to the external broker on one connection about what kind of
-// node an address is (QUEUE 12.1). Shards with the same question share one inspection. The core
+// node an address is (QUEUE 12.1). Autolinks with the same question share one inspection. The core
 // owns it.
 type inspections struct {
 	core    *core
@@ -21,8 +21,8 @@ type inspections struct {
 type question struct {
 	address   string
 	bothKinds bool           // the inspection also asks whether a queue's address is a topic too
-	consumes  bool           // the probe is a consumer, which is harmless only while the shared link is attached
-	watcher   *ExternalShard // if set, the question is only whether the queue of this shard still exists
+	consumes  bool           // the probe is a consumer, which is harmless only while the autolink is attached
+	watcher   *ExternalShard // if set, the question is only whether this autolink's queue still exists
 }
 
 // A finding is what the router has learned about an address at an external broker.
@@ -41,8 +41,8 @@ const probePrefix = "probe."
 // maxInspections limits the concurrent inspections on one connection, because each needs a session.
 const maxInspections = 8
 
-// inspect asks the broker what kind of node the shard's address is. It calls done later with the
-// result, unless the shard has closed or has asked again.
+// inspect asks the broker what kind of node the autolink's address is, such as a queue or a topic.
+// It calls done later with the result, unless s has closed or has asked again.
 func (s *ExternalShard) inspect(done func(finding)) {
 	s.ask(question{address: s.q.address(), consumes: s.probed.forbidden}, done)
 }
@@ -73,8 +73,8 @@ func (all *inspections) startWaiting() {
 	}
 }
 
-// An inspection answers one question, with probe links or a request to the broker's management
-// node.
+// An inspection finds out what kind of node an address at an external broker is, or whether it
+// still exists, with probe links or a request to the broker's management node.
 type inspection struct {
 	*inspections
 	question

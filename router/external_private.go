@@ -13,7 +13,8 @@ import (
 // This file has the last hop of a private link, on the connection to its external broker
 // (QUEUE 12.5).
 
-// newHost returns an unused queue host name for the shard.
+// newHost returns an unused name by which other routers can route clients' links to this autolink's
+// queue on this broker connection.
 func (s *ExternalShard) newHost() (host queuelink.Host) {
 	q := s.q
 	node := fmt.Sprintf("%q %q %q", s.conn.ContainerID(), q.address(), q.name())
@@ -38,9 +39,10 @@ func (c *Conn) brokerEndpoint() string {
 	return fmt.Sprintf("%q %q %q %v", machine, c.opts.Host, c.opts.Hostname, reached)
 }
 
-// privateSession returns the broker session for a private link (QUEUE 12.8). near is the client's
-// session. A broker may refuse a message by ending its session, so senders are kept apart from
-// consumers, unless a transaction may need both beside its coordinator.
+// privateSession returns the session in which to attach one client's link to an external broker
+// (QUEUE 12.8). near is the client's session. A broker may refuse a message by ending its session,
+// so senders are kept apart from consumers, unless a transaction may need both beside its
+// coordinator.
 func (lc *lockedConn) privateSession(near *session, sends, isolated bool) (*session, error) {
 	switch mayTransact := lc.r.linkRoutes.hadCoordinator.Load() && !lc.product().RefusesBySession; {
 	case mayTransact:
@@ -53,7 +55,8 @@ func (lc *lockedConn) privateSession(near *session, sends, isolated bool) (*sess
 	return lc.pairedSession(near, forConsumers)
 }
 
-// attachPrivate attaches a private link for the attach a of a broker link.
+// attachPrivate attaches one client's own link to the external broker's queue. It translates a, the
+// attach that routers pass on, into the form that this broker needs.
 func (s *ExternalShard) attachPrivate(bl *brokerLink, a *amqp.Attach) (*Link, *amqp.Error) {
 	if bl.queue != s.q.name() || a.Role != s.q.opts.Attach.Role { // policy has checked the link only against bl.queue
 		return nil, errNoRoute
@@ -85,8 +88,8 @@ func (s *ExternalShard) attachPrivate(bl *brokerLink, a *amqp.Attach) (*Link, *a
 	return nil, s.noteLimit(&amqp.Error{Description: err.Error()})
 }
 
-// readAnswer converts the external broker's reply to a private link's attach into the form that
-// routers pass on. It also returns an error if the reply does not honour the requested source.
+// readAnswer converts the external broker's reply to the attach of one client's link into the form
+// that routers pass on. It also returns an error if the reply does not honour the requested source.
 func (s *ExternalShard) readAnswer(bl *brokerLink, a *amqp.Attach) (*amqp.Attach, *amqp.Error) {
 	bl.link.noteTerms(a)
 	answer := &amqp.Attach{Source: a.Source, Target: a.Target, MaxMessageSize: a.MaxMessageSize}
@@ -116,9 +119,10 @@ func (l *Link) endedWithSharedSession() bool {
 	return l.sess.endError != nil && l.sess.pairing.servesSeveral
 }
 
-// readEnd translates err, with which the broker has refused or ended a private link, into the error
-// for the link's binding (QUEUE 12.5). A refusal that concerns the queue itself also suspends new
-// private links until probeQueue succeeds.
+// readEnd translates err, with which the external broker has refused or ended one client's link,
+// into the error that decides whether the router retries or fails the client (QUEUE 12.5). A
+// refusal that concerns the queue itself also suspends new links for clients until probeQueue
+// succeeds.
 func (s *ExternalShard) readEnd(bl *brokerLink, err *amqp.Error) *amqp.Error {
 	if bl.up && s.q.forSenders() {
 		if bl.link.endedWithSharedSession() {

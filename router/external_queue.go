@@ -31,25 +31,26 @@ func newExternalQueues(co *core) externalQueues {
 
 // ExternalOptions describe an autolink.
 type ExternalOptions struct {
-	Attach        amqp.Attach // the attach frame of the shared link, without a name
+	Attach        amqp.Attach // the attach frame of the autolink's own link, without a name
 	Mode          string      // whether clients share one link to the broker: "auto", "queue" or "shared"
 	RejectInDoubt bool
 	Fallback      bool
 	Transient     bool // a queue that the autolink creates need not be durable
 }
 
-// An ExternalQueue decides whether the clients of an autolink get private links. Its methods may be
-// called only in the core.
+// An ExternalQueue represents an autolink to an external broker. It decides whether each client
+// gets its own link to the broker (a private link), or all share the autolink's link. Its methods
+// may be called only in the core.
 type ExternalQueue struct {
 	core   *core
 	opts   ExternalOptions
 	entry  *addressEntry
 	shards []*ExternalShard
 
-	declared   bool // the directory lists the name as offering private links, even during an outage
+	declared   bool // the network is told that clients get their own links, even during an outage
 	declaredAt int64
 	contacted  bool // a broker has answered the autolink, so its configuration alone no longer declares the name
-	limited    bool // the broker has refused a private link because of its limit on links or consumers
+	limited    bool // the broker has refused a client's link at its limit on links or consumers
 }
 
 // AddExternalQueue adds an autolink for an address.
@@ -63,10 +64,11 @@ func (k *Core) AddExternalQueue(h *AddressHold, opts ExternalOptions) *ExternalQ
 	return q
 }
 
-// replacementWait is how long a removed autolink stays declared in the directory.
+// replacementWait is how long a removed autolink stays advertised to the network, because a reload
+// may be about to add it again.
 const replacementWait = 2 * time.Second
 
-// Remove ends the autolink's private links.
+// Remove removes the autolink, and ends the links that its clients have to the broker.
 func (q *ExternalQueue) Remove() {
 	for len(q.shards) > 0 {
 		q.shards[0].Close()
@@ -119,7 +121,8 @@ func (cfg *AddressConfig) isSingleWaypoint() bool {
 	return cfg != nil && cfg.Waypoint() && !cfg.Fallback && (cfg.Distribution == Balanced || cfg.Distribution == Closest)
 }
 
-// waypointKey returns the key for the senders or the receivers of a single waypoint.
+// waypointKey returns the address table's key for the senders (phase 0) or the receivers (phase 1)
+// of an address whose messages pass through one broker.
 func waypointKey(name string, forSenders bool) address.Key {
 	if forSenders {
 		return address.MobileKey('0', name)
@@ -127,13 +130,15 @@ func waypointKey(name string, forSenders bool) address.Key {
 	return address.MobileKey('1', name)
 }
 
-// servesWaypoint reports whether the autolink is one side of a single waypoint.
+// servesWaypoint reports whether the autolink carries an address's messages to or from the one
+// broker that they pass on their way to one consumer. Only then can its clients get their own links
+// to the broker.
 func (q *ExternalQueue) servesWaypoint() bool {
 	return !q.opts.Fallback && q.entry.key == waypointKey(q.name(), q.forSenders()) && q.core.configFor(q.name()).isSingleWaypoint()
 }
 
-// review decides again whether the autolink offers private links, and updates the directory and the
-// shared links to match.
+// review decides again whether each client of the autolink gets its own link to the broker. It
+// advertises the result, and attaches or detaches the autolink's own links to match.
 func (q *ExternalQueue) review() {
 	decided, private := false, false
 	for _, s := range q.shards {
@@ -149,8 +154,9 @@ func (q *ExternalQueue) review() {
 	}
 }
 
-// expectsMoves reports whether the consumers of an address may be clients that are about to get
-// private links, because the declaration or their router is new.
+// expectsMoves reports whether the consumers of an address may be about to switch to their own
+// links to an external broker, because that option was only just advertised or their router has
+// just joined.
 func (all *externalQueues) expectsMoves(a *addressEntry) bool {
 	co, name := all.core, a.key.Text()
 	isNew := func(q *ExternalQueue) bool { return q.entry == a && co.now()-q.declaredAt < joiningFor }
@@ -170,7 +176,8 @@ func (q *ExternalQueue) declare(declared bool) {
 	}
 }
 
-// declares reports whether an autolink of one direction has private links for an address.
+// declares reports whether an autolink of this router advertises that the senders of a, or with
+// forSenders false its receivers, get their own links to an external broker.
 func (all *externalQueues) declares(a *addressEntry, forSenders bool) bool {
 	return slices.ContainsFunc(all.byName[a.key.Text()], func(q *ExternalQueue) bool {
 		return q.declared && q.entry.key == a.key && q.forSenders() == forSenders
@@ -185,9 +192,10 @@ func (all *externalQueues) linkChanged(a *addressEntry, l *link) {
 	}
 }
 
-// staysAtWaypoint reports whether a link counts as a user of the waypoint of name. A client that
-// can get private links does not. Nor does an uplink's link at an edge router, or the link of an
-// edge router that reports its own use of external queues.
+// staysAtWaypoint reports whether a link reaches the external queue name by ordinary message
+// routing, and so needs the autolink's own link. A client that can get its own link to the broker
+// does not count. Nor does an uplink's link at an edge router, or the link of an edge router that
+// reports its own use of external queues.
 func (all *externalQueues) staysAtWaypoint(l *link, name string) bool {
 	if l.conn.opts.Role == RoleEdge {
 		return all.core.edge == nil && !catalog.StatesExternal(catalogConn{l.conn})
@@ -225,9 +233,10 @@ func (all *externalQueues) configChanged() {
 	})
 }
 
-// allowsPrivateLinks reports whether the address configuration permits private links for name,
-// which must be a single waypoint. An edge router without a configuration for name permits them if
-// its default distribution is balanced, because it leaves the phases to its interior router.
+// allowsPrivateLinks reports whether the address configuration lets each client of name have its
+// own link to an external broker. Each message must pass one broker, and then go to one consumer.
+// An edge router without a configuration for name permits them if its default distribution is
+// balanced, because it leaves the phases to its interior router.
 func (all *externalQueues) allowsPrivateLinks(name string) bool {
 	cfg := all.core.configFor(name)
 	return cfg.isSingleWaypoint() || (cfg == nil && all.core.edge != nil && all.core.opts.DefaultDistribution == Balanced)
@@ -264,7 +273,8 @@ func (h catalogHost) WaypointUse(name string) (use catalog.WaypointUse) {
 	return use
 }
 
-// replaces reports whether l is the shared link of one of q's shards that offers private links.
+// replaces reports whether l is the autolink's own link on a connection on which clients can have
+// their own links to the broker instead.
 func (q *ExternalQueue) replaces(l *link) bool {
 	return slices.ContainsFunc(q.shards, func(s *ExternalShard) bool { return s.queueHost != "" && s.shared != nil && s.shared.link == l })
 }

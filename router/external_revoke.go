@@ -10,10 +10,11 @@ import (
 // credit is revoked.
 const revocationPatience = time.Second
 
-// A revocation delays the released and modified outcomes on a private link until the broker has
-// confirmed that the link's credit is revoked (QUEUE 12.5). A broker that applies the revocation
-// late would otherwise send a returned message again to the consumer that has just left, and count
-// a second delivery attempt at the detach. The lock of the broker's connection guards it.
+// A revocation delays the released and modified outcomes on a consumer's link to an external broker
+// until the broker has confirmed that the link's credit is revoked (QUEUE 12.5). A broker that
+// applies the revocation late would otherwise send a returned message again to the consumer that
+// has just left, and count a second delivery attempt at the detach. The lock of the broker's
+// connection guards it.
 type revocation struct {
 	unconfirmed bool
 	returns     []inDisposition // the outcomes that wait for the confirmation
@@ -64,8 +65,8 @@ func (x *brokerFlow) endRevocation(lc *lockedConn, b *batch) {
 	}
 }
 
-// holdsReturns reports whether a revocation is deferring outcomes on the link, which must be sent
-// before its detach.
+// holdsReturns reports whether released or modified outcomes on the link wait for an external
+// broker to confirm that its credit is revoked. They must be sent before the link's detach.
 func (be brokerEnd) holdsReturns() bool {
 	if !be.private {
 		return false

@@ -10,36 +10,38 @@ import (
 	"qdrouter/router/internal/external"
 )
 
-// An ExternalShard is an autolink on one connection. It decides when the shared link is needed, and
-// attaches the private links. Its methods may be called only in the core.
+// An ExternalShard is an autolink on one connection to an external broker. It attaches a link to
+// the broker's queue for each client (a private link), and decides when the autolink's own link
+// (the shared link) is needed. Its methods may be called only in the core.
 type ExternalShard struct {
 	q    *ExternalQueue
 	conn *Conn
 	need func(attached bool)
 
-	shared    *Link        // the latest shared link that the broker has accepted
+	shared    *Link        // the autolink's own link; the latest that the broker has accepted
 	answer    *amqp.Attach // the broker's reply to the attach of shared
 	node      external.Node
-	probed    finding        // the result of the probe that preceded the shared link
-	browses   bool           // the shared link is a browser, and must not be bound
+	probed    finding        // what a probe found out about the node before the autolink was attached
+	browses   bool           // the autolink's own link only browses, and must not be bound to the address
 	queueHost queuelink.Host // the name by which per-client links reach this shard; "" while it accepts none
 	links     int            // the number of per-client links to the broker
 	closed    bool
 
-	refusal *amqp.Error // the broker's refusal of a private link; none is attached until a probe succeeds
+	refusal *amqp.Error // the broker's refusal of a client's link; none is attached until a probe succeeds
 	recheck *Timer
 	watch   queueWatch
 }
 
-// Open adds a connection to the autolink, and returns its shard. Once the broker has accepted a
-// shared link, need is called, perhaps repeatedly, with whether the shared link is to be attached.
+// Open adds a broker connection to the autolink, and returns the autolink's state on it. Once the
+// broker has accepted the autolink's own link, need is called, perhaps repeatedly, with whether
+// that link is to be attached.
 func (q *ExternalQueue) Open(c *Conn, need func(attached bool)) *ExternalShard {
 	s := &ExternalShard{q: q, conn: c, need: need}
 	q.shards = append(q.shards, s)
 	return s
 }
 
-// Close removes the shard from its autolink, and withdraws it from the directory.
+// Close removes this broker connection from its autolink, and stops advertising it to the network.
 func (s *ExternalShard) Close() {
 	s.closed = true
 	s.q.shards = slices.DeleteFunc(s.q.shards, func(other *ExternalShard) bool { return other == s })
@@ -50,7 +52,8 @@ func (s *ExternalShard) facts() external.Facts {
 	return external.Facts{Mode: s.q.opts.Mode, Waypoint: s.q.servesWaypoint(), Product: s.conn.product(), Node: s.node}
 }
 
-// terms returns the attach that all links of the shard start from.
+// terms returns the attach frame on which the autolink's own link and its clients' links to this
+// broker are based.
 func (s *ExternalShard) terms() amqp.Attach {
 	probed := external.Unknown
 	if s.probed.onlyQueue {
@@ -59,7 +62,8 @@ func (s *ExternalShard) terms() amqp.Attach {
 	return s.conn.product().Terms(s.q.opts.Attach, s.q.neededNode(), probed)
 }
 
-// Prepare calls attach with the frame for a shared link, unless the shard is closed first.
+// Prepare calls attach with the frame for the autolink's own link, after probing the broker's node
+// if that is necessary. It does not call attach if s is closed first.
 func (s *ExternalShard) Prepare(attach func(amqp.Attach)) {
 	q, product := s.q, s.conn.product()
 	proceed := func(found finding) {
@@ -78,9 +82,9 @@ func (s *ExternalShard) Prepare(attach func(amqp.Attach)) {
 	}
 }
 
-// prefersBrowser reports whether the shared link to an Artemis queue should be a browser, because
-// it may be detached unused. The detach of a consumer could make the broker delete or purge the
-// queue.
+// prefersBrowser reports whether the autolink's own link to an Artemis queue should be a browser,
+// because it may be detached unused. The detach of a consumer could make the broker delete or purge
+// the queue.
 func (s *ExternalShard) prefersBrowser() bool {
 	f := s.facts()
 	f.Node = external.Queue
@@ -88,8 +92,8 @@ func (s *ExternalShard) prefersBrowser() bool {
 	return f.Product.Inspection == external.ByProbe && !s.q.forSenders() && f.WhyShared() == "" && mayStayUnused
 }
 
-// Accepted records that the broker has accepted the shared link l with answer. The shard binds the
-// link to its address when the waypoint needs it.
+// Accepted records that the broker has accepted l, the autolink's own link, with answer. The link
+// is bound to its address only when messages need to be routed through it.
 func (s *ExternalShard) Accepted(l *Link, answer *amqp.Attach) {
 	s.shared = l
 	s.answer = answer
@@ -104,8 +108,8 @@ func (s *ExternalShard) isDecided() bool {
 	return s.shared != nil && (s.q.forSenders() || s.node != external.Uninspected || s.facts().WhyShared() != "")
 }
 
-// updateHost inspects the node if necessary, and advertises the shard as a queue host while it
-// accepts private links.
+// updateHost finds out the kind of the broker's node if necessary, and advertises this broker
+// connection to the network while clients can have their own links on it.
 func (s *ExternalShard) updateHost() {
 	q, all := s.q, &s.q.core.external
 	if s.shared != nil && s.shared.owner != nil && !s.closed && !s.isDecided() {
@@ -146,8 +150,8 @@ func (s *ExternalShard) setNode(found finding) {
 	}
 }
 
-// updateSharedLink binds the shared link if the waypoint needs it. Otherwise it detaches the link,
-// unless the queue needs a consumer (QUEUE 12.4).
+// updateSharedLink binds the autolink's own link to its address if messages need to be routed
+// through it. Otherwise it detaches the link, unless the queue needs a consumer (QUEUE 12.4).
 func (s *ExternalShard) updateSharedLink() {
 	if !s.isDecided() {
 		return
@@ -193,16 +197,18 @@ func (s *ExternalShard) recheckLater() {
 	}
 }
 
-// An ExternalStatus describes a shard.
+// An ExternalStatus is the management status of an autolink on one connection to an external
+// broker: whether each client gets its own link to the broker, why they share one instead, and any
+// errors.
 type ExternalStatus struct {
 	Decided      bool
-	SharedReason string // why clients use the shared link; "" = they get private links
+	SharedReason string // why clients share one link to the broker; "" = each gets its own
 	PrivateLinks int
-	Refusal      *amqp.Error // the broker's refusal that keeps new private links waiting, or nil
+	Refusal      *amqp.Error // the broker's refusal that keeps new clients' links waiting, or nil
 	LastError    string      // the latest reason why the queue was missing (RT A6)
 }
 
-// Status returns the shard's status.
+// Status returns the autolink's management status on this broker connection.
 func (s *ExternalShard) Status() ExternalStatus {
 	q, status := s.q, ExternalStatus{Decided: s.isDecided(), SharedReason: s.facts().WhyShared(), PrivateLinks: s.links, Refusal: s.refusal}
 	status.LastError = s.watch.lastError
@@ -221,9 +227,9 @@ func (s *ExternalShard) Status() ExternalStatus {
 	return status
 }
 
-// noteLimit handles a private link that has failed at the broker's limit on links or consumers, and
-// returns the error for its binding. If the mode allows it, the clients fall back to the shared
-// link.
+// noteLimit handles a client's link that has failed at the broker's limit on links or consumers,
+// and returns the error to report for it. If the autolink's mode allows it, the clients fall back
+// to sharing one link.
 func (s *ExternalShard) noteLimit(err *amqp.Error) *amqp.Error {
 	switch q := s.q; {
 	case q.opts.Mode != "queue" && !q.limited:

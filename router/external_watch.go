@@ -26,7 +26,8 @@ func (s *ExternalShard) isWatched() bool {
 	return s.queueHost != "" && s.node == external.Queue && s.shared.owner == nil && !s.watch.forbidden
 }
 
-// watchQueue checks the queue at intervals, for as long as the shared link is detached.
+// watchQueue checks the queue at intervals, for as long as the autolink's own link is detached and
+// so would not show that the queue was deleted.
 func (s *ExternalShard) watchQueue() {
 	if s.watch.timer != nil || !s.isWatched() {
 		return
@@ -45,7 +46,7 @@ func (s *ExternalShard) watchQueue() {
 	})
 }
 
-// knownAbsence returns the error with which the broker is refusing private links to the same node
+// knownAbsence returns the error with which the broker is refusing clients' links to the same node
 // because it is missing, or nil.
 func (s *ExternalShard) knownAbsence() *amqp.Error {
 	for _, q := range s.q.core.external.byName[s.q.name()] {
