@@ -3,7 +3,8 @@
 // [Machine.Decide], and carries out the [Action].
 package bindstate
 
-// A Kind is the purpose of a binding. It never changes.
+// A Kind is the role of a link that is bound to a queue or topic, such as sender or receiver. It
+// never changes.
 type Kind uint8
 
 // The kinds.
@@ -13,7 +14,7 @@ const (
 	Resumer               // a receiver without a source, which resumes a durable subscription
 	Anonymous             // one address of a client's anonymous sender
 	Creator               // the sender that keeps a temporary node in existence
-	Relay                 // another router's broker link, which this router extends by one hop
+	Relay                 // another router's link towards a broker, which this router extends by one hop
 )
 
 // A State says where a link's messages go.
@@ -29,9 +30,9 @@ type State uint8
 const (
 	New      State = iota // no decision has been made
 	Held                  // the attach waits, and is later handled from the start by another binding or none
-	Direct                // the link uses broker links, or waits for a broker to come online
-	Waypoint              // the link is bound to the address table
-	Leaving               // broker links are attached only to complete the end of the link
+	Direct                // the link has its own links to the brokers, or waits for one to come online
+	Waypoint              // the link's messages are routed one by one, through the address table
+	Leaving               // the link has ended, and its last messages or outcomes go to the brokers
 	Closed
 )
 
@@ -57,7 +58,8 @@ type Node struct {
 	Served   bool // the node still serves the name, so the kind of the name is known
 }
 
-// A Machine is the part of a binding that decides its next action.
+// A Machine is the state of a link that is bound to a queue or topic, from which [Machine.Decide]
+// chooses the router's next action.
 type Machine struct {
 	Kind   Kind
 	State  State
@@ -65,7 +67,7 @@ type Machine struct {
 	Node
 }
 
-// A Listing is what the queue directory says about a name.
+// A Listing says whether the network's brokers list a name as a queue, a topic, both or neither.
 type Listing uint8
 
 // The listings.
@@ -80,15 +82,17 @@ const (
 // Facts describe the directory and a client's link to a queue. [Machine.Decide] chooses the link's
 // next action from them.
 type Facts struct {
-	Listing     Listing
-	Shared      bool // a waypoint serves the name (QUEUE 4.2)
+	Listing Listing
+	// Shared is set if the name's messages must be routed one by one through links that all clients
+	// share, as when an external broker also serves the name (QUEUE 4.2).
+	Shared      bool
 	Unbalanced  bool // the name is an ordinary address again, whose distribution is not balanced
 	Vanished    bool // the name is that of a temporary node that was not recreated in time
 	Unreachable bool // there is no route to the broker of a relayed link
-	HasLinks    bool // the binding has broker links
+	HasLinks    bool // the router has links to brokers for this client
 	NeedsTopic  bool // the link's source asks for a subscription, which a queue cannot provide
 	Fed         bool // the name was that of a declared subscription, which no ordinary address can replace
-	Selective   bool // the link browses or has a selector, which only a broker link supports
+	Selective   bool // the link browses or has a selector, so it needs its own link to the broker
 }
 
 // An Action is what the router must do next with a client's link to a queue or topic.
@@ -97,12 +101,12 @@ type Action uint8
 // The actions. Those whose names start with Fail refuse or detach the link.
 const (
 	Keep            Action = iota // nothing changes
-	KeepLinks                     // the broker links stay and no others are attached, as with a removed link route (RT L4)
+	KeepLinks                     // keep the links to brokers and attach no others, as with a removed link route (RT L4)
 	UseHosts                      // attach one broker link to each online broker that hosts the name
 	UseCreatingHost               // attach one broker link to the temporary node's broker, or to its replacement
 	AwaitBroker                   // no broker link until a broker lists the name
 	AwaitOneKind                  // no broker link until the name is only a queue or only a topic
-	UseWaypoint                   // the link moves to the address table
+	UseWaypoint                   // route the link's messages through the address table
 	Leave                         // continue to pass a departed client's last messages or outcomes to the brokers
 	Close                         // the binding ends, and the link's next message is routed like any other
 
@@ -117,7 +121,8 @@ const (
 	FailVanished
 )
 
-// Decide returns what the router must do with the binding.
+// Decide returns what the router must do next with a link to a queue or topic, given the facts f:
+// for example attach links to brokers, wait, return to ordinary routing, or fail the link.
 func (m Machine) Decide(f Facts) Action {
 	switch {
 	case m.State == Leaving:
@@ -175,10 +180,10 @@ func (m Machine) decideUnlisted(f Facts) Action {
 	return m.withoutBrokerLinks(f, FailQueueDeleted)
 }
 
-// withoutBrokerLinks returns the action that moves a link to the address table. It returns failure
-// instead if the link browses, has a selector or used a declared subscription. It also does so if
-// the address that replaces the queue is not balanced, because the queue's entry in the table would
-// keep it balanced.
+// withoutBrokerLinks returns the action that moves a queue's client to ordinary routing through the
+// address table. It returns failure instead if the link browses, has a selector or used a declared
+// subscription. It also does so if the address that replaces the queue is not balanced, because the
+// queue's entry in the table would keep it balanced.
 func (m Machine) withoutBrokerLinks(f Facts, failure Action) Action {
 	switch {
 	case m.Kind == Anonymous:

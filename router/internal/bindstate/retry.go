@@ -17,8 +17,8 @@ import (
 // flight to the broker.
 const LockedPatience = 8 * timing.FirstBrokerRetry
 
-// Attempts records the failures of a binding's broker links, to decide whether and when to attach
-// again. The zero value is ready to use.
+// Attempts records the failures of the links that the router attaches to brokers for one client, to
+// decide whether and when to attach again. The zero value is ready to use.
 type Attempts struct {
 	delay        time.Duration // the latest result of NextDelay
 	refusedSince time.Time     // since when every link ends as not found or taken over, without an outage; zero = not so
@@ -26,7 +26,8 @@ type Attempts struct {
 	stolen       bool          // the subscription was taken over, and no link has come up since
 }
 
-// An End describes the end of a broker link that its binding has not asked for.
+// An End describes the unexpected end of a link that the router has attached to a broker for a
+// client. [Attempts.Ended] decides from it whether to retry.
 type End struct {
 	Err *amqp.Error
 	Now time.Time
@@ -43,7 +44,8 @@ type End struct {
 	Contest time.Duration
 }
 
-// A Reaction is what the router does after a broker link has ended.
+// A Reaction is what the router does after its link to a broker for a client has ended
+// unexpectedly.
 type Reaction uint8
 
 // The reactions.
@@ -114,9 +116,9 @@ func (a *Attempts) survives(m Machine, e End) bool {
 	return queuelink.IsOutage(e.Err)
 }
 
-// MayPass reports whether err may be temporary, so that the router retries a link that carries
-// claims or serves a client that has left. That applies to outages, and to the limit on an edge
-// router's links.
+// MayPass reports whether err may be temporary, so that the router retries a link that recovers a
+// consumer's unsettled messages or serves a client that has left. That applies to outages, and to
+// the limit on an edge router's links.
 func MayPass(err *amqp.Error) bool { return queuelink.IsOutage(err) || IsLinkLimit(err) }
 
 // IsLinkLimit reports whether policy has refused a link because an edge router has too many links.

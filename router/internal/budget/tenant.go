@@ -7,13 +7,15 @@ import (
 
 // A tenant is the sum of the accounts of one tenant's connections.
 type tenant struct {
-	name    string
-	used    atomic.Int64
-	kept    atomic.Int64 // the part of used that is in outboxes
-	holders int          // the number of the tenant's connections and outboxes; guarded by tenants.mu
+	name string
+	used atomic.Int64
+	// kept is the part of used for messages that the router retains until their queue settles them.
+	kept    atomic.Int64
+	holders int // references from connections and buffers of retained messages; guarded by tenants.mu
 }
 
-// tenants indexes the tenants that have a connection or an outbox.
+// tenants indexes the tenants that have a connection, or a buffer of messages that wait for their
+// queue.
 type tenants struct {
 	mu     sync.Mutex
 	byName map[string]*tenant
@@ -35,7 +37,8 @@ func (a *Account) Join(name string) {
 	a.tenant.holders++
 }
 
-// Retain adds a reference to the account's tenant for an outbox, which may outlive the connection.
+// Retain adds a reference to the account's tenant for a buffer of messages that wait for their
+// queue, which may outlive the connection.
 func (a *Account) Retain() { a.addHolders(1) }
 
 // Leave releases the reference of one Join or Retain. The tenant is removed with its last

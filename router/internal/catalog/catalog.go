@@ -21,7 +21,7 @@ type Host interface {
 	Surroundings
 
 	// Advertise tells the other interior routers, or an edge router's interior router, that this
-	// router has or no longer has a record.
+	// router has or no longer has a record, a fact about a broker or queue.
 	Advertise(rec queuelink.Record, has bool)
 	// RecordChanged reports a record that may have changed for this router's edge routers.
 	RecordChanged(queuelink.Record)
@@ -32,7 +32,8 @@ type Host interface {
 	StandingChanged(broker string, key directory.Key)
 	// ReplicaWaitChanged reports that the result of [Catalog.AwaitsReplicas] may have changed.
 	ReplicaWaitChanged()
-	// Changed applies the result of a reconciliation to the router's links.
+	// Changed tells the router which names may now be served by different brokers, so that it
+	// updates their clients' links.
 	Changed(Change)
 }
 
@@ -67,20 +68,22 @@ type Surroundings interface {
 	// AllowsPrivateLinks reports whether the address configuration lets the clients of a name have
 	// private links to external brokers.
 	AllowsPrivateLinks(name string) bool
-	// WaypointUse describes the waypoint of an external queue.
+	// WaypointUse describes the senders and receivers that reach an external queue by ordinary
+	// message routing, instead of by their own links to the broker.
 	WaypointUse(name string) WaypointUse
 }
 
-// A Change says which names may be served differently.
+// A Change lists the queue and topic names whose brokers or routes may have changed, so that the
+// router must check their clients' links.
 type Change struct {
 	Names map[string]struct{} // the changed names; the router may keep and modify the map
-	All   bool                // any name with a binding may have changed, and any broker may have become unreachable
+	All   bool                // any name that has clients may have changed, and any broker may have become unreachable
 	// MayCover, unless nil, selects the ordinary addresses that may now belong to a broker,
 	// although they are not in Names.
 	MayCover func(name string) bool
 }
 
-// Config describes the router.
+// Config holds the settings that a Catalog needs from the router that owns it.
 type Config struct {
 	Home     address.Home
 	Interior bool
@@ -129,8 +132,8 @@ type Catalog struct {
 	olderInteriors  int                                     // the number of connections to interior routers that pass no private links
 	confirmations   map[string]func(directory.Confirmation) // the callbacks of pending confirmations, by id; see newWave
 	inferences      map[string]*inference                   // the queues whose addresses have a consumer that is no known shard, by name
-	requested       map[string]struct{}                     // the queues whose waypoints this router asks for
-	restricted      map[Conn]*waypointNeeds                 // the waypoints that each restricted edge router asks for
+	requested       map[string]struct{}                     // the queues that this router needs to reach by ordinary message routing
+	restricted      map[Conn]*waypointNeeds                 // the queues that each restricted edge router needs to reach that way
 	changedAt       map[queuelink.Host]time.Duration        // when each broker last went offline or came online
 
 	// Pending work for the next call of Reconcile.
@@ -194,17 +197,19 @@ func (c *Catalog) Touch(name string) {
 	c.ScheduleReconcile()
 }
 
-// IsTouched reports whether a name waits for the next reconciliation.
+// IsTouched reports whether a name is marked as changed, so that the next [Catalog.Reconcile] will
+// review how it is served.
 func (c *Catalog) IsTouched(name string) bool {
 	_, touched := c.changed[name]
 	return touched
 }
 
-// IsSettled reports whether no reconciliation is pending.
+// IsSettled reports whether all changes have been processed, so that no call of [Catalog.Reconcile]
+// is pending.
 func (c *Catalog) IsSettled() bool { return !c.reconcileDue }
 
-// Reconcile processes all inputs since its last call, and reports the affected names to
-// [Host.Changed].
+// Reconcile processes all changes to brokers, routes and configuration since its last call, and
+// reports the affected names to [Host.Changed].
 func (c *Catalog) Reconcile() {
 	c.update()
 	c.checkOlderInterior()

@@ -15,20 +15,22 @@ import (
 // hasOlderNeighbour reports whether a router that exchanges no lists is connected.
 func (c *Catalog) hasOlderNeighbour() bool { return c.olderNeighbours > 0 }
 
-// checkOlderNeighbours asks for all waypoints while a neighbour exchanges no lists: it cannot say
-// which ones it and the routers behind it need.
+// checkOlderNeighbours asks the network to make all queues reachable by ordinary message routing
+// while a neighbour is of an older release that exchanges no lists of names. Such a router cannot
+// say which queues it and the routers behind it need.
 func (c *Catalog) checkOlderNeighbours() {
 	c.setOrigin(waypointRecord(""), origin{}, c.inUse.Load() && c.hasOlderNeighbour())
 }
 
-// capableRecord returns the record by which an interior router says that it exchanges lists.
+// capableRecord returns the record by which an interior router says that it exchanges the brokers'
+// lists of names, as older releases do not.
 func capableRecord(router string) queuelink.Record {
 	return queuelink.Record{Kind: queuelink.Capable, Host: queuelink.NewHost(router, "")}
 }
 
-// decidesSharing reports whether an External record from the origin o is authoritative. An older
-// router may have inferred the record from a stray consumer, so checkExternal treats its record
-// like an unexplained consumer.
+// decidesSharing reports whether the origin o is trusted when it says, by an External record, that
+// a queue's address also has another destination. An older router may have inferred the record from
+// a stray consumer, so checkExternal treats its record like an unexplained consumer.
 func (c *Catalog) decidesSharing(o origin) bool {
 	switch o.kind {
 	case originNode:

@@ -11,7 +11,8 @@ import (
 // An edge router gets the records from its interior router, and reports those of its own brokers
 // (QUEUE 2.3).
 
-// UpdateSize is the approximate bytes of records in one message.
+// UpdateSize is the approximate limit, in bytes, on the records in one message between an edge
+// router and its interior router.
 const UpdateSize = 48 << 10
 
 // Pending is the set of records whose state has not yet been sent to a peer. A record that changes
@@ -92,7 +93,8 @@ func NeedsRecord(conn Conn, rec queuelink.Record) bool {
 	return rec.Kind != queuelink.Capable && (!named || queuelink.IsTemporary(rec.Name))
 }
 
-// RecordsFor returns the records that an edge router must be sent first.
+// RecordsFor returns all current records about brokers and queues that a newly connected edge
+// router must be sent.
 func (c *Catalog) RecordsFor(edge Conn) Pending {
 	due := Pending{}
 	for rec := range c.records {

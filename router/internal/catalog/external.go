@@ -11,9 +11,10 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// The queues of external brokers are in no list. Records say which names they have, which shards
-// are online, and whether private links would miss something that only the waypoint reaches
-// (QUEUE 12.2, 12.3).
+// externalQueues is what the catalog knows about the queues of external brokers, which are in no
+// broker's list. Records say which names they have, which brokers are online, and whether a client
+// with its own link to a broker would miss a source or destination that only ordinary message
+// routing reaches (QUEUE 12.2, 12.3).
 
 type externalQueues struct {
 	external    map[string]*externalName // the queues of external brokers, by name; changed with the catalog's lock held
@@ -28,8 +29,8 @@ type externalQueues struct {
 type externalName struct {
 	records    int // the number of records that declare the name or advertise one of its shards
 	shards     []queuelink.Host
-	doubtUntil time.Duration // when a destination that no record explains forces clients onto the waypoint; 0 = none
-	limited    bool          // this edge router's policy allows no more private links; see ShareAtEdge
+	doubtUntil time.Duration // when an unexplained destination makes clients share one link; 0 = none
+	limited    bool          // this edge router's policy allows no more per-client links; see ShareAtEdge
 	absences   map[queuelink.Kind]*absence
 }
 
@@ -44,8 +45,9 @@ type absence struct {
 // because the interior router cannot see whether the name has got a new source.
 const absenceLimit = 15 * time.Minute
 
-// WaypointUse says what is bound to the waypoint of an external queue, besides clients and the
-// autolinks that have private links.
+// WaypointUse says whether an external queue's address has other destinations or sources than its
+// clients and the autolinks that give each client its own link. Only ordinary message routing
+// reaches those.
 type WaypointUse struct {
 	Destination, Source bool
 	Routers             []Node // the other routers that advertise a destination for the name
@@ -53,7 +55,7 @@ type WaypointUse struct {
 
 // Serving returns the queue, topic or template that serves a name for a client's sender or
 // receiver, or nil. Unlike [Catalog.Lookup], it also returns an external broker's queue if the
-// client gets private links to it.
+// client gets its own links to that broker.
 func (c *Catalog) Serving(name string, sender bool) *directory.Name {
 	q, x := c.Lookup(name), c.external[name]
 	declared, shared := queuelink.ExternalIn, queuelink.SharedIn
@@ -86,8 +88,8 @@ func (c *Catalog) IsExternal(name string) bool {
 	return c.external[name] != nil
 }
 
-// DeclareExternal says whether one of this router's autolinks gives the senders, or the receivers,
-// of a name private links.
+// DeclareExternal advertises, or with has false withdraws, that one of this router's autolinks
+// gives each sender, or each receiver, of a name its own link to an external broker.
 func (c *Catalog) DeclareExternal(name string, forSenders, has bool) {
 	rec := queuelink.Record{Kind: queuelink.ExternalIn, Name: name}
 	if forSenders {
@@ -101,18 +103,19 @@ func (c *Catalog) DeclareBrokerPath() {
 	c.setOrigin(queuelink.Record{Kind: queuelink.BrokerPath}, origin{}, true)
 }
 
-// KnowsBrokerPath reports whether any router has called [Catalog.DeclareBrokerPath], or has
-// declared an external queue.
+// KnowsBrokerPath reports whether messages in the network may reach an external broker: a router
+// has called [Catalog.DeclareBrokerPath], or has declared an external queue.
 func (c *Catalog) KnowsBrokerPath() bool { return c.hadBrokerPath || c.HasExternal() }
 
-// SetShard advertises or withdraws host, a shard of the external queue name, which is reached
-// through conn.
+// SetShard advertises or withdraws host, a connection to an external broker on which clients can
+// have their own links to the queue name. conn is that connection.
 func (c *Catalog) SetShard(name string, host queuelink.Host, conn Conn, online bool) {
 	c.setOrigin(queuelink.Record{Kind: queuelink.ExternalShard, Host: host, Name: name}, origin{peer: conn}, online)
 }
 
-// ShareAtEdge moves this edge router's clients of a name to the waypoint, until it gets a new
-// uplink. Call it when the uplink's policy allows no more links.
+// ShareAtEdge makes this edge router's clients of an external queue share one link instead of
+// having one each, until the router gets a new uplink. Call it when the uplink's policy allows no
+// more links.
 func (c *Catalog) ShareAtEdge(name string) {
 	if x := c.external[name]; x != nil {
 		x.limited = true
@@ -229,7 +232,8 @@ func (c *Catalog) endAbsence(x *externalName, rec queuelink.Record) {
 }
 
 // reviewAbsences stops retaining the records of name that have another origin again. It stops
-// retaining all of them if the configuration no longer allows private links for the name.
+// retaining all of them if the configuration no longer allows per-client links to the broker for
+// the name.
 func (c *Catalog) reviewAbsences(x *externalName, name string) {
 	for kind := range x.absences {
 		if len(c.originsOf(name, kind)) > 1 || !c.host.AllowsPrivateLinks(name) {
@@ -238,18 +242,19 @@ func (c *Catalog) reviewAbsences(x *externalName, name string) {
 	}
 }
 
-// checkOlderInterior tells the network whether an interior neighbour passes no private links.
+// checkOlderInterior tells the network whether an interior neighbour is too old to relay per-client
+// links to external brokers.
 func (c *Catalog) checkOlderInterior() {
 	c.setOrigin(queuelink.Record{Kind: queuelink.OlderRouter}, origin{}, (c.olderInteriors > 0 || c.host.Now() < c.olderUntil) && c.HasExternal())
 }
 
-// HasOlderInterior reports whether the network is known to have an interior router that passes no
-// private links.
+// HasOlderInterior reports whether the network is known to have an interior router that is too old
+// to relay per-client links to external brokers.
 func (c *Catalog) HasOlderInterior() bool { return c.has(queuelink.OlderRouter, "") }
 
-// olderInteriorLeft handles the loss of an interior neighbour that passes no private links. The
-// neighbour still counts for timing.OlderInteriorMemory, so that clients need not move twice if it
-// is only restarting.
+// olderInteriorLeft handles the loss of an interior neighbour that is too old to relay per-client
+// links to external brokers. The neighbour still counts for timing.OlderInteriorMemory, so that
+// clients need not move twice if it is only restarting.
 func (c *Catalog) olderInteriorLeft() {
 	c.olderInteriors--
 	c.olderUntil = c.host.Now() + timing.OlderInteriorMemory
@@ -261,9 +266,9 @@ func isOlderInterior(conn Conn) bool {
 }
 
 // checkSharing updates the SharedOut and SharedIn records, which make the clients of an external
-// queue use its waypoint instead of private links. Records caused by this router's own use of the
-// waypoint are advertised to the network. Inferred records apply only to this router and its edge
-// routers.
+// queue share the autolinks instead of having their own links to the broker. Records caused by this
+// router's own sources and destinations are advertised to the network. Inferred records apply only
+// to this router and its edge routers.
 func (c *Catalog) checkSharing(name string) {
 	var use WaypointUse
 	var both bool

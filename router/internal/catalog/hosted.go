@@ -32,12 +32,12 @@ type hostedBroker struct {
 	directory.Header
 	broker    string // the broker's name
 	described bool
-	states    bool // the broker publishes its list; a cluster's follower only advertises records
+	states    bool // the broker publishes its list of names; false for a cluster's follower
 	names     map[directory.Key]directory.Entry
 	sorted    ordered.Set[ordered.Pair]                // the names that are not templates, by address.SortKey
 	removals  map[directory.Key]struct{}               // the names whose withdrawal HoldRemovals has delayed
-	claims    map[directory.Key]struct{}               // the topics and templates for which a record claims the published messages
-	deleted   map[directory.Key]directory.WaypointRows // waypoint rows that management reports as deleted; see DeleteWaypointRow
+	claims    map[directory.Key]struct{}               // the topics and templates whose published messages the broker asks to receive
+	deleted   map[directory.Key]directory.WaypointRows // address and autolink entities that management shows as deleted
 	announced queuelink.Record
 	wait      *replicaWait // keeps the broker offline until its replicas' sites are heard from, or nil
 
@@ -60,8 +60,9 @@ func (c *Catalog) IsDescribed(broker string) bool {
 	return c.hosted[broker] != nil && c.hosted[broker].described
 }
 
-// Describe sets the header of a local broker, and advertises all its names in one step. With states
-// false, it is a cluster's follower.
+// Describe announces a local broker to the network with the description h, and advertises all its
+// queue and topic names in one step. With states false, the broker is a cluster's follower, and
+// leaves publishing the list of names to the leader.
 func (c *Catalog) Describe(broker string, h directory.Header, states bool) {
 	b := c.hostedBroker(broker)
 	h.Host = b.Host
@@ -88,7 +89,8 @@ func (c *Catalog) Describe(broker string, h directory.Header, states bool) {
 	c.updateInUse()
 }
 
-// announceHosted updates the records that name the lists of this router's brokers.
+// announceHosted updates the records that tell the network which list of queue and topic names each
+// of this router's brokers serves.
 func (c *Catalog) announceHosted() {
 	for _, b := range c.hosted {
 		a := directory.Announcement{ID: b.ID}
@@ -272,8 +274,8 @@ func (c *Catalog) HostedNames(space string) (names []string) {
 	return names
 }
 
-// StandingOf returns whether a local broker's queue or topic is replaced by another broker's, or is
-// secondary to it.
+// StandingOf returns whether a local broker's queue or topic was replaced by a promoted replica, or
+// gets no published messages because they go to another broker.
 func (c *Catalog) StandingOf(broker string, key directory.Key) (s directory.Standing) {
 	return c.standings[hostedName{broker, key}]
 }
@@ -420,8 +422,8 @@ func (c *Catalog) Merges() iter.Seq2[string, directory.Merge] {
 // the results of [Catalog.Merges].
 func (c *Catalog) IsDue(m directory.Merge) bool { return c.names.IsDue(m) }
 
-// Yield withdraws the local broker's claim to a topic's published messages, after the merge m has
-// copied the subscriptions.
+// Yield withdraws the local broker's request to receive a topic's published messages, after m has
+// copied its subscriptions to the broker that is to receive them.
 func (c *Catalog) Yield(m directory.Merge) {
 	c.change(func() { c.names.Yield(m) })
 	c.changed[m.Name] = struct{}{} // so that the next merge starts, whatever the directory has done

@@ -11,8 +11,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Lookup returns the queue, topic or template that serves a name, or nil. The result has no holders
-// if the configuration says to wait for one. A router whose configuration makes the address
+// Lookup returns the queue, topic or template that serves a name, or nil. The result lists no
+// broker if the configuration says to wait for one. A router whose configuration makes the address
 // unavailable keeps its clients from another router's queue.
 func (c *Catalog) Lookup(name string) *directory.Name {
 	if name == "" || name == "$management" || c.isService(name) {
@@ -191,7 +191,9 @@ func (c *Catalog) HidesSubscriptions(topic string) bool {
 	return c.LookupTopic(topic).IsIncomplete() || c.names.IsSwitchingOver(topic)
 }
 
-// MayUndoUnsubscribe reports whether a subscription to a topic could return if it were ended now.
+// MayUndoUnsubscribe reports whether a subscription to a topic could return if it were ended now,
+// because a copy of it cannot be reached, or several brokers compete for the topic's messages just
+// after a promotion.
 func (c *Catalog) MayUndoUnsubscribe(topic string) bool {
 	return c.HidesSubscriptions(topic) || c.names.IsMergingPromotedSite(c.LookupTopic(topic))
 }
@@ -251,12 +253,12 @@ func (c *Catalog) BypassedWithout(broker, subscription string) (other queuelink.
 	return other
 }
 
-// Lists returns the brokers' lists, for questions to which this router's routes and configuration
-// add nothing.
+// Lists returns read-only access to the brokers' lists of queue and topic names, for questions to
+// which this router's routes and configuration add nothing.
 func (c *Catalog) Lists() Lists { return c.names }
 
-// Lists has methods of [directory.Directory] that only read, so that every change passes through
-// the catalog.
+// Lists answers queries about the network's brokers and their queue and topic names. It has only
+// the methods of [directory.Directory] that read, so that every change passes through the catalog.
 type Lists interface {
 	// Names.
 	Resolve(name string) *directory.Name

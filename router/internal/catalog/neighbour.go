@@ -65,7 +65,8 @@ func (c *Catalog) isOwnEdge(conn Conn) bool {
 	return !c.home.Edge && conn.Principal().Role == gate.Edge
 }
 
-// HasLists reports whether this router has lists to send. Any goroutine may call it.
+// HasLists reports whether this router knows any broker's list of queue and topic names, to send to
+// its neighbours. Any goroutine may call it.
 func (c *Catalog) HasLists() bool { return c.hasLists.Load() }
 
 // BeginExchange starts the exchange of the brokers' lists with a neighbour (QUEUE 2.4). After each
@@ -108,8 +109,8 @@ func (c *Catalog) ConfirmNames(broker string, limit time.Duration, done func(dir
 	}
 }
 
-// ConfirmMerge calls done once all routers can reach the broker that the merge copies subscriptions
-// to, unless that takes longer than limit.
+// ConfirmMerge calls done once all routers can reach the broker to which m is to copy a topic's
+// subscriptions, unless that takes longer than limit.
 func (c *Catalog) ConfirmMerge(m directory.Merge, limit time.Duration, done func()) {
 	wave := c.newWave(limit, func(directory.Confirmation) { done() })
 	c.names.ConfirmMerge(wave, m)

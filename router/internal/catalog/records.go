@@ -44,13 +44,15 @@ func newRecordSet() recordSet {
 	}
 }
 
-// A recordState holds the origins from which the directory has a record.
+// A recordState holds the sources, such as this router or its neighbours, that currently assert one
+// record about a broker or queue.
 type recordState struct {
 	origins    []origin
 	advertised bool // this router advertises the record; see Host.Advertise
 }
 
-// An origin is one source of a record. Every queue has one, so it is kept small.
+// An origin is one source, such as this router or a neighbour, that asserts a record about a broker
+// or queue. Every queue has one, so it is kept small.
 type origin struct {
 	kind originKind
 	peer any // a Node, a Conn to an edge router or to the local broker that is online, or nil
@@ -116,7 +118,8 @@ func (c *Catalog) LearnAddress(key address.Key, n Node, has bool) bool {
 	return true
 }
 
-// setOrigin adds one origin of a record if has is set, and withdraws it otherwise.
+// setOrigin notes that the source from asserts a record about a broker or queue if has is set, and
+// otherwise that it has withdrawn the record.
 func (c *Catalog) setOrigin(rec queuelink.Record, from origin, has bool) {
 	p := directory.Present
 	if !has {

@@ -48,7 +48,8 @@ func (c *Catalog) AwaitReplicas(broker string, ended func()) (finish func() map[
 	}
 }
 
-// AwaitsReplicas reports whether a local broker is known to wait for another site.
+// AwaitsReplicas reports whether a local broker that has just started is kept offline until it
+// hears from another site, whose replicas may have been promoted in its place.
 func (c *Catalog) AwaitsReplicas() bool {
 	for _, b := range c.hosted {
 		if b.wait != nil && b.wait.awaited != "" {
@@ -58,7 +59,8 @@ func (c *Catalog) AwaitsReplicas() bool {
 	return false
 }
 
-// updateReplicaWait ends a broker's wait, if it has one, once the directory no longer needs it.
+// updateReplicaWait lets a starting local broker serve clients once it no longer needs to hear from
+// the sites whose replicas may have been promoted in its place.
 func (c *Catalog) updateReplicaWait(b *hostedBroker) {
 	w := b.wait
 	if w == nil || !b.described {

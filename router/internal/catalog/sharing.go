@@ -12,8 +12,8 @@ import (
 // broker, an exchange, or a shard at a router without a directory. Clients of such a name use the
 // waypoint, which reaches all of them (QUEUE 4).
 
-// Destinations are the consumers of a queue's ingress address, besides its waypoint here and the
-// clients that are about to move to the queue.
+// Destinations describes the other consumers of the address to which a queue's senders send. It
+// omits this router's own link to the queue, and the clients that are about to move to the queue.
 type Destinations struct {
 	Configured bool // an autolink or exchange, or a configuration that gives each consumer every message
 	Clients    bool // a client's link with the waypoint capability
@@ -26,22 +26,25 @@ type Destinations struct {
 // routers have moved them.
 const externalGrace = 2 * time.Second
 
-// IsShared reports whether something other than embedded queues serves the name too. A topic's
-// waypoint cannot keep subscriptions, so a topic never counts as shared.
+// IsShared reports whether something other than embedded queues serves the name too. Its messages
+// must then be routed one by one, through links that all clients share. Such links cannot keep
+// subscriptions, so a topic never counts as shared.
 func (c *Catalog) IsShared(q *directory.Name) bool {
 	s := c.records[queuelink.Record{Kind: queuelink.External, Name: q.Name}]
 	return s != nil && !q.IsExternal() && !q.Template && !q.IsTopic() && len(q.Holders) > 0 && slices.ContainsFunc(s.origins, c.decidesSharing)
 }
 
-// An inference is the state of a queue whose ingress address has a destination that nothing
-// explains.
+// An inference times an unexplained consumer of the address to which a queue's senders send. If the
+// consumer stays for externalGrace, the name counts as also served by something other than the
+// queue.
 type inference struct {
 	stop   stopFunc // cancels the timer that runs for externalGrace before the queue counts as shared
 	proven bool     // the unexplained destination has lasted for externalGrace
 }
 
-// checkExternal adds or withdraws this router's External record of a queue, according to whether
-// its ingress address has destinations other than its shards (QUEUE 4.2).
+// checkExternal adds or withdraws this router's External record, which says that something else
+// also serves a queue's name. The record exists while the senders' address has destinations other
+// than the queue's own brokers (QUEUE 4.2).
 func (c *Catalog) checkExternal(name string) {
 	var certain, local, remote bool
 	q := c.names.Resolve(name)

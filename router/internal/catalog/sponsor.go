@@ -93,8 +93,8 @@ func (c *Catalog) edgeRecordHandler(conn Conn) func(rec queuelink.Record, added 
 	}
 }
 
-// A sponsoredHost is a broker of a restricted edge router. This router writes and announces its
-// list.
+// A sponsoredHost is a broker of an edge router that policy does not trust to publish its own list
+// of queue and topic names. This router writes and announces the list for it.
 type sponsoredHost struct {
 	conn Conn
 	host queuelink.Host
@@ -188,8 +188,8 @@ func (c *Catalog) idConflict(conn Conn) string {
 	return ""
 }
 
-// isOnlineUnsponsored reports whether a broker is online through a router that is not a restricted
-// edge router.
+// isOnlineUnsponsored reports whether a broker is online through a router other than an edge router
+// that policy restricts.
 func (c *Catalog) isOnlineUnsponsored(host queuelink.Host) bool {
 	return slices.ContainsFunc(c.records[queuelink.Record{Kind: queuelink.Online, Host: host}].origins, func(o origin) bool {
 		if o.kind != originNode {

@@ -24,7 +24,7 @@ type topicSurvey struct {
 const bypassedKey = "" // no template has this prefix
 
 // surveyInterval is the time between two searches for subscriptions that miss messages. It is long
-// enough for a promotion or a merge to move a template and its topics, which they do one after the
+// enough for a template and its topics to move to another broker, which they do one after the
 // other.
 const surveyInterval = time.Second
 

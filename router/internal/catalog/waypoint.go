@@ -14,13 +14,15 @@ import (
 // something else uses its name (QUEUE 4.1). A queue keeps its waypoint afterwards, so that a
 // restart of that router does not interrupt the path.
 
-// waypointNeeds are the names whose waypoints an edge router has asked for.
+// waypointNeeds lists the queues that a restricted edge router has asked to reach by ordinary
+// message routing, instead of by a link for each client.
 type waypointNeeds struct {
 	names map[string]bool
 	bytes int // the memory counted for names; at most maxNeededBytes
 }
 
-// An edge router's needs may take maxNeededBytes. Each counts as its name and neededOverhead.
+// The queue names that one edge router asks to reach by ordinary message routing may take
+// maxNeededBytes of memory. Each counts as its length and neededOverhead.
 const (
 	maxNeededBytes = 4 << 20
 	neededOverhead = 256
@@ -30,7 +32,9 @@ func waypointRecord(name string) queuelink.Record {
 	return queuelink.Record{Kind: queuelink.NeedsWaypoint, Name: name}
 }
 
-// NeedsWaypoint reports whether a router of the network uses the waypoint of a queue, or may do so.
+// NeedsWaypoint reports whether a router of the network reaches a queue, or may do so, by ordinary
+// message routing instead of a link for each client. The queue then needs a waypoint: links that
+// connect it to its address.
 func (c *Catalog) NeedsWaypoint(name string) bool {
 	c.checkOlderNeighbours()
 	c.checkWaypointUse(name)
@@ -38,8 +42,8 @@ func (c *Catalog) NeedsWaypoint(name string) bool {
 		c.records[queuelink.Record{Kind: queuelink.External, Name: name}] != nil
 }
 
-// noteWaypointUse tells this router's brokers that a queue's waypoint is needed, or without a name
-// that of every queue.
+// noteWaypointUse tells this router's brokers that a queue must be reachable by ordinary message
+// routing. An empty name stands for every queue.
 func (c *Catalog) noteWaypointUse(name string) {
 	key := directory.Key{Name: name}
 	for broker, b := range c.hosted {
@@ -49,13 +53,15 @@ func (c *Catalog) noteWaypointUse(name string) {
 	}
 }
 
-// AsksForWaypoint reports whether this router has requested a queue's waypoint.
+// AsksForWaypoint reports whether this router has asked for a queue to be reachable by ordinary
+// message routing.
 func (c *Catalog) AsksForWaypoint(name string) bool {
 	_, asks := c.requested[name]
 	return asks
 }
 
-// RequestWaypoint asks for a queue's waypoint, for as long as the name is listed.
+// RequestWaypoint asks the brokers of a queue to connect it to its address, so that ordinary
+// message routing reaches it. The request lasts for as long as a broker lists the name.
 func (c *Catalog) RequestWaypoint(name string) {
 	if c.IsListed(name) {
 		c.requested[name] = struct{}{}
@@ -63,8 +69,8 @@ func (c *Catalog) RequestWaypoint(name string) {
 	}
 }
 
-// RequestWaypointsUnder asks for the waypoints of this router's queues that match a pattern, and
-// returns the names of those that had not been asked for, by broker.
+// RequestWaypointsUnder makes this router's queues that match a pattern reachable by ordinary
+// message routing. It returns the names for which that had not been requested yet, by broker.
 func (c *Catalog) RequestWaypointsUnder(pattern address.Pattern) map[string][]string {
 	var under address.Patterns[bool]
 	under.Add(pattern, true)
@@ -85,9 +91,9 @@ func (c *Catalog) RequestWaypointsUnder(pattern address.Pattern) map[string][]st
 	return names
 }
 
-// checkWaypointUse asks for a queue's waypoint if an address configuration, an exchange, an
-// autolink, a link with a waypoint capability or a restricted edge router uses its name. It
-// withdraws the requests for a name that is no longer listed.
+// checkWaypointUse asks for a queue to be reachable by ordinary message routing if an address
+// configuration, an exchange, an autolink, a link with a waypoint capability or a restricted edge
+// router uses its name. It withdraws the requests for a name that is no longer listed.
 func (c *Catalog) checkWaypointUse(name string) {
 	if name == "" {
 		return
@@ -107,9 +113,9 @@ func (c *Catalog) checkWaypointUse(name string) {
 	}
 }
 
-// noteRestrictedNeed records a restricted edge router's request for a queue's waypoint (a
-// NeedsWaypoint record), if the name is among its sources or targets. The record is passed on only
-// while the name is listed, which here may begin later than at the edge router.
+// noteRestrictedNeed records a restricted edge router's request to reach a queue by ordinary
+// message routing (a NeedsWaypoint record), if the name is among its sources or targets. The record
+// is passed on only while the name is listed, which here may begin later than at the edge router.
 func (c *Catalog) noteRestrictedNeed(conn Conn, name string, added bool) {
 	if name == "" || (added && !conn.Principal().MayUseWaypoint(&c.home, name)) {
 		return
@@ -132,8 +138,8 @@ func (c *Catalog) noteRestrictedNeed(conn Conn, name string, added bool) {
 	c.setOrigin(waypointRecord(name), origin{kind: originEdge, peer: conn}, added && c.IsListed(name))
 }
 
-// HostedWaypoints describes the waypoint of a name at each of this router's brokers that serves it,
-// without its configuration.
+// HostedWaypoints describes, for each of this router's brokers that serves a name, the autolinks
+// that connect the queue or topic to its address. The result omits the address configuration.
 func (c *Catalog) HostedWaypoints(name string) (all []directory.Waypoint) {
 	key := directory.Key{Name: name}
 	for _, broker := range slices.Sorted(maps.Keys(c.hosted)) {
@@ -150,8 +156,9 @@ func (c *Catalog) HostedWaypoints(name string) (all []directory.Waypoint) {
 	return all
 }
 
-// DeleteWaypointRow makes [Catalog.HostedWaypoints] report a row as deleted, for as long as the
-// broker lists the name.
+// DeleteWaypointRow hides one of the management entities that stand for a queue's address and
+// autolinks: [Catalog.HostedWaypoints] reports it as deleted, for as long as the broker lists the
+// name.
 func (c *Catalog) DeleteWaypointRow(broker, name string, row directory.WaypointRows) {
 	if b, key := c.hosted[broker], (directory.Key{Name: name}); b != nil {
 		if _, listed := b.names[key]; listed {
@@ -160,8 +167,8 @@ func (c *Catalog) DeleteWaypointRow(broker, name string, row directory.WaypointR
 	}
 }
 
-// AutoLinks returns the number of autolinks of this router's queues, whether or not their waypoints
-// exist. Any goroutine may call it.
+// AutoLinks returns the number of autolinks that management shows for this router's queues, whether
+// or not the links have been created. Any goroutine may call it.
 func (c *Catalog) AutoLinks() int64 { return c.autoLinks.Load() }
 
 // countAutoLinks returns the number of autolinks that management shows for an entry, which may be

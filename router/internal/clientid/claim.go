@@ -31,20 +31,20 @@ type Claim struct {
 
 	holds    bool // this router's table has granted the client id to the connection
 	checking bool // check is finding out whether the client is alive
-	strict   bool // the challenger is the same user, so the client must send a frame to count as alive
+	strict   bool // the same user wants the id, so the client must send a frame to count as alive
 	ended    bool
 
-	detach       func() // ends the link to the registrar; nil = there is none
+	detach       func() // ends the link to the router that decides on client ids; nil = there is none
 	linkedTo     queuelink.Host
-	linkedAt     int64  // when the link to the registrar was attached, in Unix milliseconds
-	stopPatience func() // cancels the timer that admits a new connection if the registrar does not answer
+	linkedAt     int64  // when the id was requested from the deciding router, in Unix milliseconds
+	stopPatience func() // cancels the timer that admits a new connection if its request gets no answer
 	stopRetry    func()
 	backoff      time.Duration
 }
 
-// NewClaim returns the claim of a connection that waits for the router's open. Any goroutine may
-// call it. After [Claim.Start], verdict gets nil or the refusal, once, unless the claim is released
-// first.
+// NewClaim returns the request for exclusive use of a client id, for a connection that waits for
+// the router's open. Any goroutine may call it. After [Claim.Start], verdict gets nil or the
+// refusal, once, unless the claim is released first.
 func (r *Registry) NewClaim(who gate.Principal, closeExisting bool, peer Peer, verdict func(*amqp.Error)) *Claim {
 	x := &Claim{r: r, peer: peer, verdict: verdict}
 	x.claim = tableClaim{answer: x.answerFromTable, IDClaim: queuelink.IDClaim{
@@ -88,7 +88,8 @@ func (x *Claim) admit() {
 	x.verdict(nil)
 }
 
-// lose refuses or closes the connection. why completes the error's description.
+// lose refuses or closes a connection whose client id has gone to another connection. why completes
+// the error's description.
 func (x *Claim) lose(why string) {
 	if e := errorForClient(&x.claim.IDClaim, why); x.claim.Opening {
 		x.verdict(e)
@@ -185,10 +186,10 @@ func (x *Claim) answerFromRegistrar(err *amqp.Error) {
 	}
 }
 
-// check finds out whether a challenged client is alive, and then claims its id again or closes its
-// connection. It counts polls instead of reading the clock, so that a pause of the router does not
-// count as silence of the client. With strict, the client must send a frame; otherwise it is enough
-// that its connection stays open.
+// check finds out whether a client is alive when another connection wants its id, and then claims
+// its id again or closes its connection. It counts polls instead of reading the clock, so that a
+// pause of the router does not count as silence of the client. With strict, the client must send a
+// frame; otherwise it is enough that its connection stays open.
 func (x *Claim) check(strict bool) {
 	x.strict = x.strict || strict
 	if x.checking {

@@ -34,8 +34,8 @@ const (
 	// connection wants its client id.
 	PollInterval = 50 * time.Millisecond
 	maxBackoff   = 30 * time.Second
-	// claimsPerTurn is how many claims move to a new registrar before the router handles other
-	// events.
+	// claimsPerTurn is how many client ids are registered again, after the router that decides on
+	// them has changed, before this router handles other events.
 	claimsPerTurn = 200
 )
 
@@ -45,18 +45,20 @@ type Host interface {
 	Forwarder
 	// Now returns the time on a clock that does not jump.
 	Now() time.Duration
-	// UnixMilli returns the time by which routers compare claims.
+	// UnixMilli returns the wall-clock time, by which routers compare competing requests for a
+	// client id.
 	UnixMilli() int64
 	After(d time.Duration, f func()) (stop func())
 	Post(f func())
 	NewName() string
 }
 
-// A Forwarder takes claims one hop towards the registrar.
+// A Forwarder passes requests for a unique client id one hop towards the router that decides on
+// them.
 type Forwarder interface {
-	// Forward attaches the link of a claim, or returns nil if there is no path. answer later gets
-	// nil if the claim is granted, and an error when the link ends. The caller must call detach in
-	// any case, and gets no answer after that.
+	// Forward attaches the link that carries claim, a request for a unique client id, or returns
+	// nil if there is no path. answer later gets nil if the claim is granted, and an error when the
+	// link ends. The caller must call detach in any case, and gets no answer after that.
 	Forward(to queuelink.Host, claim *queuelink.IDClaim, answer func(*amqp.Error)) (detach func())
 }
 
@@ -81,9 +83,9 @@ func New(router string, h Host) *Registry {
 	return &Registry{host: h, router: router, table: table{}, own: map[*Claim]struct{}{}}
 }
 
-// ChooseRegistrar makes the router of the online broker with topics that sorts first the registrar.
-// It skips the brokers of restricted edge routers. If the choice has changed, this router's claims
-// move to the new registrar.
+// ChooseRegistrar selects the router that decides on unique client ids for the network: that of the
+// online broker with topics that sorts first. It skips the brokers of restricted edge routers. If
+// the choice has changed, this router's client ids are registered again.
 func (r *Registry) ChooseRegistrar(names Directory) {
 	var lowest queuelink.Host
 	for _, host := range names.TopicHosts() {

@@ -7,14 +7,15 @@ import (
 	"qdrouter/router/internal/gate"
 )
 
-// maxToken bounds the token of a claim, in bytes, because every router on its way keeps it.
+// maxToken bounds the token that identifies the connection in a request for a client id, in bytes,
+// because every router on the request's path keeps it.
 const maxToken = 128
 
-// A Link is the link on which another router has brought a claim. It forwards no claim back to that
-// router.
+// A Link is the link on which another router has sent a request for a unique client id. It forwards
+// no request back to that router.
 type Link interface {
 	Forwarder
-	// Grant answers the attach.
+	// Grant grants the client id, by answering the attach.
 	Grant()
 	// End detaches the link. err may be nil.
 	End(err *amqp.Error)
@@ -24,14 +25,15 @@ type Link interface {
 type Remote struct {
 	r      *Registry
 	link   Link
-	claim  tableClaim // the entry in the table, if this router is the registrar
-	detach func()     // ends the link towards the registrar, if this router only relays the claim
+	claim  tableClaim // the entry in the table, if this router decides on client ids
+	detach func()     // ends the link to the next router, if this router only relays the request
 
 	answered, ended bool
 }
 
-// Accept submits the claim in the properties of a link to the table, or passes it on towards the
-// registrar. vouched says whether the gate lets the other router state it.
+// Accept handles another router's request for a unique client id, which is in the properties of the
+// link l. It decides the request if that is this router's task, and otherwise passes it on. vouched
+// says whether policy lets the other router make the request.
 func (r *Registry) Accept(l Link, properties amqp.Raw, vouched bool) *Remote {
 	x := &Remote{r: r, link: l}
 	switch claim, host, ok := queuelink.ParseIDClaim(properties); {
@@ -51,7 +53,8 @@ func (r *Registry) Accept(l Link, properties amqp.Raw, vouched bool) *Remote {
 	return x
 }
 
-// Release ends a claim whose link the other router has detached or lost.
+// Release ends a request for a client id, and frees the id, after the other router has detached or
+// lost the link that carried the request.
 func (x *Remote) Release() {
 	x.end(nil)
 	x.r.table.release(&x.claim)

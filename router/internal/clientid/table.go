@@ -24,7 +24,7 @@ type tableClaim struct {
 	// it has left the table. answer must not submit a claim.
 	answer func(*amqp.Error)
 
-	challenger bool // the claim was waiting when the holder was challenged
+	challenger bool // the request was waiting when the id's holder was asked to prove that it is alive
 }
 
 func (c *tableClaim) key() key { return key{c.Tenant, c.ID} }
@@ -35,8 +35,9 @@ type entry struct {
 	challenged bool          // the id's holder was asked to prove that it is alive, and has yet to answer
 }
 
-// submit adds a claim. A claim with the holder's token comes from the same connection, and replaces
-// the holder's claim. If its client was heard, the challengers that do not outrank it are refused.
+// submit adds a claim, a connection's request for a client id. A claim with the holder's token
+// comes from the same connection, and replaces the holder's claim. If its client was heard, the
+// challengers that do not outrank it are refused.
 func (t table) submit(c *tableClaim) {
 	e := t[c.key()]
 	switch {
@@ -55,7 +56,8 @@ func (t table) submit(c *tableClaim) {
 	e.advance()
 }
 
-// release removes a claim, if it is in the table, and passes its id on.
+// release removes a request for a client id, if it is in the table. If the request held the id, the
+// first waiting request gets it.
 func (t table) release(c *tableClaim) {
 	switch e := t[c.key()]; {
 	case e == nil:
@@ -103,9 +105,9 @@ func (e *entry) replaceHolder(c *tableClaim, reason *amqp.Error) {
 	c.answer(nil)
 }
 
-// advance answers the waiting claims until the result depends on whether the holder is alive, and
-// then challenges the holder. A claim displaces another only if its own client has been heard,
-// because it may belong to a dead connection that the same client has already replaced.
+// advance answers the waiting claims for a client id until the result depends on whether the holder
+// is alive, and then challenges the holder. A claim displaces another only if its own client has
+// been heard, because it may belong to a dead connection that the same client has already replaced.
 func (e *entry) advance() {
 	for len(e.waiting) > 0 && !e.challenged {
 		switch c := e.waiting[0]; {

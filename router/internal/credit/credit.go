@@ -7,8 +7,8 @@
 // again.
 package credit
 
-// An Account holds the units of a window that are at the router, and the reasons for not granting
-// them. The zero value is empty. An Account is not safe for concurrent use.
+// An Account holds the link credit that the router owes a sender, and the reasons for not granting
+// it yet. The zero value is empty. An Account is not safe for concurrent use.
 type Account struct {
 	balance int64
 	holds   Reasons
@@ -33,21 +33,22 @@ type Window struct {
 	IsEdge bool   // the sender is a distant edge router, which needs the enlargement as unused credit
 }
 
-// Add deposits n units, whose messages have ended or no longer count towards the window.
+// Add adds n to the credit that the router owes the sender, for messages that have ended or no
+// longer count towards its window.
 func (a *Account) Add(n uint32) { a.balance += int64(n) }
 
-// Remove withdraws n units. The caller grants them, or uses them to cancel a later Add whose credit
-// the sender has received early.
+// Remove deducts n from the credit that the router owes the sender. The caller grants that credit,
+// or uses it to cancel a later Add whose credit the sender has received early.
 func (a *Account) Remove(n uint32) { a.balance -= int64(n) }
 
 // ClearBalance empties the account for a new window. The reasons for holding credit back remain.
 func (a *Account) ClearBalance() { a.balance = 0 }
 
-// Balance returns the number of units in the account. It is negative while the sender has more than
-// its ordinary window.
+// Balance returns the credit that the router owes the sender. It is negative while the sender has
+// more than its ordinary window.
 func (a *Account) Balance() int64 { return a.balance }
 
-// Pending returns the number of units that wait to be granted, which is the balance or else 0.
+// Pending returns the credit that waits to be granted, which is the balance or else 0.
 func (a *Account) Pending() uint32 { return uint32(max(a.balance, 0)) }
 
 // Hold adds reasons for holding credit back.

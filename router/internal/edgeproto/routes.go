@@ -12,7 +12,8 @@ type Question struct {
 	Sends   bool // the client is a sender
 }
 
-// A Verdict is what an edge router can say about a Question without a lookup (EDGE 2.12).
+// A Verdict says whether a client's link is link-routed, as far as an edge router knows without
+// asking its interior router (EDGE 2.12).
 type Verdict uint8
 
 // The verdicts.
@@ -99,8 +100,8 @@ func (t *Routes) Set(key address.Key, state RouteState) (returned bool) {
 	return returned
 }
 
-// Listed records that the active uplink has reported all the routes that it will. complete is false
-// if it withholds any.
+// Listed records that the active interior router has finished its first report of link routes.
+// complete is false if it withholds any.
 func (t *Routes) Listed(complete bool) {
 	t.current, t.complete = true, complete
 	if complete {
@@ -108,10 +109,12 @@ func (t *Routes) Listed(complete bool) {
 	}
 }
 
-// Unlisted records that the active uplink reports no routes.
+// Unlisted records that the active interior router does not report its link routes, so an address
+// that matches no known route may still be link-routed.
 func (t *Routes) Unlisted() { t.complete = false }
 
-// Current reports whether Listed has been called for the active uplink.
+// Current reports whether the active interior router has finished its first report of link routes;
+// see [Routes.Listed].
 func (t *Routes) Current() bool { return t.current }
 
 // UplinkLost marks all routes as stale.

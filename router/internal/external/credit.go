@@ -96,7 +96,8 @@ func (s *Share) rank() uint64 {
 	return s.turn
 }
 
-// HasYielded reports whether the link can end, because no more messages are expected from it.
+// HasYielded reports whether a link that another path replaces can end: its credit is drained, or
+// its drain is overdue, so no more messages are expected from it.
 func (s *Share) HasYielded() bool { return s.Yielding && (s.Unused == 0 || s.Overdue) }
 
 const (

@@ -26,13 +26,13 @@ const (
 // to the broker, or all clients share the autolink.
 type Facts struct {
 	Mode     string // the autolink's setting for sharing its link: "auto", "queue" or "shared"
-	Waypoint bool   // the autolink is one side of a single waypoint, without multicast or fallback
+	Waypoint bool   // the address's messages pass through one broker, without multicast or fallback
 	Product  Product
 	Node     Node
 }
 
-// WhyShared returns the reason why the autolink's clients must share it, or "" if they get private
-// links. Management shows the result verbatim.
+// WhyShared returns the reason why the autolink's clients must share it, or "" if each gets its own
+// link to the broker. Management shows the result verbatim.
 func (f Facts) WhyShared() string {
 	switch {
 	case f.Mode == "shared":

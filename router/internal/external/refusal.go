@@ -5,8 +5,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// The keys in an error's info map under which the detach of a private link carries the broker's own
-// error.
+// The keys in an error's info map under which the detach of a client's link to an external broker
+// carries the broker's own error.
 const (
 	infoCondition   amqp.Symbol = "qd.refusal"
 	infoDescription amqp.Symbol = "qd.refusal-text"

@@ -90,9 +90,9 @@ func (p Product) Terms(a amqp.Attach, need Need, probed Node) amqp.Attach {
 	return a
 }
 
-// Translate returns the attach of a private link: the autolink's attach, with the selector,
-// distribution mode and default outcome of the receiver's source asked. It returns an error if the
-// broker cannot serve that source.
+// Translate returns the attach of one client's own link to the external broker: the autolink's
+// attach, with the selector, distribution mode and default outcome of the receiver's source asked.
+// It returns an error if the broker cannot serve that source.
 //
 // The attach contains nothing of the protocol between routers, and no bytes that the client has
 // encoded: a broker closes the whole connection if it cannot decode an attach.
@@ -150,7 +150,7 @@ func unsupported(request string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: request + " is not supported by the external broker of this queue"}
 }
 
-// A Blame says which clients are affected when a broker refuses a private link.
+// A Blame says which clients are affected when an external broker refuses the link of one client.
 type Blame uint8
 
 // The scopes of a refusal.
@@ -172,8 +172,8 @@ func (p Product) BlameOf(err *amqp.Error, receives bool, asked *amqp.Source) Bla
 	return OfQueue
 }
 
-// Outage wraps the cause of a private link's end in an error that makes the client's router
-// reattach the link.
+// Outage wraps the reason why a client's link to an external broker has ended in an error that
+// makes the client's router reattach the link.
 func Outage(cause *amqp.Error) *amqp.Error {
 	return &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprint("the link to the external broker has ended: ", cause)}
 }

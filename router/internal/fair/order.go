@@ -30,7 +30,8 @@ type route[F Flow] struct {
 // that began after successorsAfter must not start before the virtual time end.
 type remainder struct{ end, successorsAfter int64 }
 
-// Reset forgets all flows. Any deliveries that still wait must be booked again.
+// Reset forgets all traffic sources and their virtual times. Any deliveries that still wait must be
+// passed to [Order.Book] again.
 func (o *Order[F]) Reset() {
 	if len(o.ends)+len(o.tails)+len(o.left) > 0 {
 		o.emptyMaps()
@@ -120,7 +121,8 @@ func (o *Order[F]) sweep() {
 	o.sweepAt = 2 * (len(o.ends) + len(o.tails))
 }
 
-// A Place is the rank of a delivery in its link.
+// A Place is a queued delivery's rank in the fair sending order of its link: by Turn, its virtual
+// start time, and then by arrival.
 type Place struct {
 	Turn    int64
 	Arrival int64 // the arrival time, which is unique and rises with each delivery
@@ -143,7 +145,7 @@ func (Overtaker) setIndex(int) {}
 // the queue's head or the first Overtaker.
 type Overtakers struct{ all minHeap[Overtaker] }
 
-// Add lists a delivery.
+// Add records a queued delivery that must be sent before one that arrived earlier.
 func (s *Overtakers) Add(o Overtaker) { s.all.push(o) }
 
 // TakeBefore removes and returns the first Overtaker if it ranks before the queue's head. Its

@@ -44,7 +44,7 @@ type Entry[F Flow, L any] struct {
 func (e *Entry[F, L]) before(other *Entry[F, L]) bool { return e.head.Arrival < other.head.Arrival }
 func (e *Entry[F, L]) setIndex(i int)                 { e.index = i }
 
-// Waits reports whether the link waits for its turn.
+// Waits reports whether the link is queued in the scheduler for its share of the connection.
 func (e *Entry[F, L]) Waits() bool { return e.share != nil }
 
 // A share is a group of waiting links that together get one fair part of the bandwidth: the links
@@ -55,7 +55,7 @@ type share[F Flow, L any] struct {
 	index int
 
 	mixed     []*Entry[F, L] // the links in which other flows' deliveries may wait too, longest wait first
-	mixedTurn bool           // the share's latest turn went to a link in mixed
+	mixedTurn bool           // the group last sent on a link in mixed, and so does not prefer one next time
 
 	left            int   // the number of links whose flows have ended
 	successorsAfter int64 // the earliest time from which a new flow may be an ended flow's reconnected sender
@@ -78,7 +78,8 @@ func (s *Scheduler[F, L]) All(yield func(*Entry[F, L]) bool) {
 	}
 }
 
-// Wait makes a link wait for its turn, or updates the head of one that waits.
+// Wait queues a link for its share of the connection. head describes its next delivery. If the link
+// is queued already, its head is updated.
 func (s *Scheduler[F, L]) Wait(e *Entry[F, L], head Head[F]) {
 	if e.Waits() && e.head.Arrival == head.Arrival && e.head.Mixed == head.Mixed {
 		return
@@ -171,8 +172,8 @@ func (s *Scheduler[F, L]) Remove(e *Entry[F, L]) {
 	}
 }
 
-// BeginTurn ends the wait of the link whose turn has come, and returns it. The scheduler must be
-// busy.
+// BeginTurn dequeues and returns the link that may send next, from the flow with the earliest
+// virtual start time. At least one link must be waiting.
 func (s *Scheduler[F, L]) BeginTurn() L {
 	f := s.ready[0]
 	e := f.links[0]

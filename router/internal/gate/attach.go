@@ -12,7 +12,7 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A Host is the router, as the connection of one peer sees it.
+// A Host answers the questions about the router that policy checks on one peer's links depend on.
 type Host interface {
 	// Home returns the router's place in the network.
 	Home() *address.Home
@@ -180,8 +180,8 @@ func (who Principal) checkLinkLimit(a *amqp.Attach, links int) *Denial {
 }
 
 // checkTerminus returns nil if the principal may attach a link to the requested address, given in
-// both its forms (CFG 7.3, RT E26, E27). A control link of an edge router counts as an anonymous
-// sender.
+// both its forms (CFG 7.3, RT E26, E27). An edge router's link for a transaction's commands counts
+// as an anonymous sender.
 func (who Principal) checkTerminus(a *amqp.Attach, written string, name address.Name) *Denial {
 	r, t, receives := who.Rights, TerminusOf(a), a.Role == amqp.RoleReceiver
 	s := r.sideOf(a)

@@ -39,11 +39,13 @@ func TrustOf(who Principal) Trust {
 	return Trust{}
 }
 
-// IsConfined reports whether the edge router's links and lists must be checked.
+// IsConfined reports whether policy limits the edge router in any way, so that its links and the
+// queue names that it advertises must be checked.
 func (t Trust) IsConfined() bool { return t.confinement != "" }
 
-// Sponsor returns "USER in GROUP" for an edge router whose brokers' lists the interior router must
-// write, and "" if it publishes them itself. This is its [directory.Source.Sponsor].
+// Sponsor returns "USER in GROUP" for an edge router that is not trusted to publish its brokers'
+// lists of queue names, so that the interior router writes them, and otherwise "". This is its
+// [directory.Source.Sponsor].
 func (t Trust) Sponsor() string { return t.sponsor }
 
 // anyWord is a word that no policy spells out, so that only a wildcard matches it.
@@ -99,7 +101,8 @@ func (r *Rights) hostingLists() (receives, delivers *address.List) {
 	return cmp.Or(r.Hosted, r.Sources), cmp.Or(r.Hosted, r.Targets)
 }
 
-// MayHost reports whether policy lets an edge router announce a record.
+// MayHost reports whether policy lets an edge router advertise rec, a record about one of its
+// brokers, queues, topics or templates.
 func (who Principal) MayHost(rec queuelink.Record) bool {
 	rights, user := who.Rights, who.User
 	switch {
@@ -168,7 +171,8 @@ func (who Principal) MayRoute(key address.Key) bool {
 	})
 }
 
-// MayUseWaypoint reports whether a restricted edge router may ask for the waypoint of a queue.
+// MayUseWaypoint reports whether a restricted edge router may ask to reach a queue by ordinary
+// message routing: it must be allowed to send to the name or to receive from it.
 func (who Principal) MayUseWaypoint(home *address.Home, name string) bool {
 	_, refusal := who.CheckSend(home, name)
 	return refusal == nil || who.Rights.Sources.Has(name, who.User)

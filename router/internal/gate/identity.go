@@ -17,7 +17,8 @@ import (
 var ErrForeignIdentity = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess,
 	Description: "link disallowed by local policy: the edge router may not act for that router or tenant"}
 
-// A statement is the attach of an edge router, while its identities are checked.
+// A statement is an edge router's attach, while the identities that it states for its client, such
+// as the user, tenant and router, are checked against policy.
 type statement struct {
 	Principal
 	attach  *amqp.Attach
@@ -65,9 +66,9 @@ func (s *statement) actsFor(tenant string) bool {
 	return s.Rights.Sources.Enters(space, s.User) || s.Rights.Targets.Enters(space, s.User)
 }
 
-// checkRouter refuses a binding that names another router, because a broker would displace that
-// router's consumers. A restricted edge router can choose its own id freely, so the id gets a
-// suffix derived from its user and group.
+// checkRouter refuses a link to a queue whose properties name another router as the client's
+// router, because a broker would displace that router's consumers. A restricted edge router can
+// choose its own id freely, so the id gets a suffix derived from its user and group.
 func (s *statement) checkRouter() bool {
 	named, ok := queuelink.ParseBinding(s.attach.Properties)
 	if ok && named.Router != s.Container {

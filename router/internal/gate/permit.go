@@ -5,7 +5,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// A Permit is the gate's decision about an attach. The zero value allows a link without an address.
+// A Permit is the result of checking an attach against policy: a denial, or the checked address
+// that the link may use. The zero value allows a link without an address.
 type Permit struct {
 	denied, deniedIfRouted           *Denial
 	name                             address.Name
@@ -36,8 +37,8 @@ func (p Permit) DeniedIfRouted() *Denial { return p.deniedIfRouted }
 // subscription.
 func (p Permit) LacksDeclared() bool { return p.lacksDeclared }
 
-// AfterSearch returns the permit of a receiver without a source, for which the brokers have no
-// subscription.
+// AfterSearch returns the permit of a receiver without a source, after the embedded brokers have
+// found no durable subscription for it. refusal applies unless a link route takes the link.
 func (p Permit) AfterSearch(refusal *amqp.Error) Permit {
 	p.notFound = refusal
 	return p
@@ -53,7 +54,8 @@ func (p Permit) ForNode(name string) Permit {
 	return p
 }
 
-// A Denial describes an attach that the gate refuses, for the peer and for the operator.
+// A Denial describes why an attach is refused, usually by policy, for the peer and for the
+// operator.
 type Denial struct {
 	Err                   *amqp.Error // the error sent to the peer
 	Setting               string      // the setting that refused the link, with its value if that is a number; "" = it is not policy

@@ -71,8 +71,8 @@ const (
 
 func (r Role) ofRouters() bool { return r == Edge || r == InterRouter }
 
-// A Principal is the peer on whose behalf the gate decides. The zero value is a client without a
-// policy.
+// A Principal is a peer's identity and permissions, against which its links and messages are
+// checked. The zero value is a client without a policy.
 type Principal struct {
 	Rights          *Rights // the peer's permissions; nil = unrestricted
 	Tenant          address.Space

@@ -25,7 +25,8 @@ func TerminusOf(a *amqp.Attach) (t Terminus) {
 	return t
 }
 
-// CapWaypoint is the capability of a waypoint's links. It may have a phase as a suffix (RT E37).
+// CapWaypoint is the capability of the links of a waypoint, an intermediate node such as a broker
+// through which an address's messages pass. It may have a phase as a suffix (RT E37).
 const CapWaypoint = "qd.waypoint"
 
 // CapFallback marks a link as a fallback link (RT E38). Such a receiver takes the messages that
@@ -74,8 +75,8 @@ func InvalidAddress(err error) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 }
 
-// isDirectoryAddress reports whether an address is that of a broker link or of a record of the
-// queue directory.
+// isDirectoryAddress reports whether an address is reserved for routers' own use: for their links
+// to brokers, or for advertising brokers and queues.
 func isDirectoryAddress(text string) bool {
 	return queuelink.Reserved(text) || queuelink.IsRecord(text)
 }

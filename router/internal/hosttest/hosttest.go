@@ -36,7 +36,7 @@ func (c *Core) After(d time.Duration, f func()) (stop func()) {
 	return func() { x.f = func() {} }
 }
 
-// Run lets d pass.
+// Run advances the virtual clock by d, and runs the posted functions and timers that become due.
 func (c *Core) Run(d time.Duration) {
 	end := c.now + d
 	for len(c.due) > 0 && c.due[0].at <= end {

@@ -51,7 +51,8 @@ func differenceOf(all []queuelink.Subscription, copied map[queuelink.Subscriptio
 	return difference{missing, slices.Collect(maps.Keys(ended))}
 }
 
-// resolve applies a difference to the other broker, one batch at a time, and then compares again.
+// resolve deletes the copies of ended subscriptions at the other broker and creates the missing
+// ones, one batch at a time, and then compares again.
 func (m *merge) resolve(d difference) {
 	next := func(err error) {
 		if err != nil {
@@ -119,8 +120,8 @@ func (m *merge) cannotCopy(s *queuelink.Subscription, why string) error {
 	return fmt.Errorf("the subscription %q of client %q to %q cannot be copied to %v: %s", s.Client.Name, s.Client.Container, s.Topic, m.To, why)
 }
 
-// withdrawBatch ends the copies that this merge has created and no client has used, and removes the
-// subscriptions from m.copied.
+// withdrawBatch deletes the copies of the given subscriptions at the other broker, if m has created
+// them and no client has used them, and removes the subscriptions from m.copied.
 func (m *merge) withdrawBatch(batch []queuelink.Subscription, done func(error)) {
 	m.ask(batch, queuelink.Withdraw, func(answers []Answer) {
 		for i, a := range answers {

@@ -21,11 +21,13 @@ import (
 )
 
 const (
-	// maxMerges limits the merges that run at a time and have not failed, and batchSize the links
-	// of each.
+	// A merge copies a topic's durable subscriptions to the broker that is to receive its published
+	// messages. maxMerges limits the merges that run at a time and have not failed, and batchSize
+	// the subscriptions, each with its own link, that one merge handles at a time.
 	maxMerges = 32
 	batchSize = 64
-	// patience is how long a merge waits for all routers to reach the other broker.
+	// patience is how long the copying of a topic's subscriptions waits for all routers to confirm
+	// that they can reach the destination broker, before it starts anyway.
 	patience = 3 * time.Second
 )
 
@@ -39,24 +41,25 @@ type Host interface {
 	// broker cannot list them now. Both the listing and read may take long, so they run on another
 	// goroutine. done runs afterwards, like a posted function.
 	Subscriptions(broker string, key directory.Key, read func(all []queuelink.Subscription, ok bool), done func())
-	// Dial returns the other broker of a new merge.
+	// Dial returns a handle for the broker to which a topic's subscriptions are to be copied.
 	Dial(queuelink.Host) Broker
 }
 
-// A Broker is the broker that gets the copies of one merge.
+// A Broker is the destination to which a topic's durable subscriptions are copied.
 type Broker interface {
 	// Ask sends an action for a subscription. Without an action, it subscribes. It calls done once,
 	// which may be before it returns.
 	Ask(s *queuelink.Subscription, action queuelink.Action, done func(Answer))
 }
 
-// An Answer is a broker's answer to an action.
+// An Answer is a broker's reply to a request to find, create or withdraw a durable subscription.
 type Answer struct {
 	Err     *amqp.Error
 	Differs bool // a search has found a subscription of that name that gets other messages, or has other consumers
 }
 
-// A Catalog says which merges are due. The methods are those of package catalog.
+// A Catalog says which topics' subscriptions must be copied to another broker, and is notified when
+// that is done. The methods are those of package catalog.
 type Catalog interface {
 	Merges() iter.Seq2[string, directory.Merge]
 	IsDue(directory.Merge) bool
@@ -74,8 +77,8 @@ type Set struct {
 }
 
 // A merge copies the subscriptions of one topic or template to another broker. It runs until the
-// local broker has withdrawn its claim, or the catalog no longer lists the merge as due. One step
-// is in progress at a time.
+// local broker has stopped asking for the topic's published messages, or the catalog no longer
+// lists the merge as due. One step is in progress at a time.
 type merge struct {
 	directory.Merge
 	set    *Set
@@ -88,12 +91,13 @@ type merge struct {
 	failure string // why the last attempt failed; "" = none has
 }
 
-// New returns an empty set.
+// New returns a Set that copies no subscriptions until [Set.Update] is called.
 func New(h Host, c Catalog) *Set {
 	return &Set{host: h, catalog: c, running: map[directory.Merge]*merge{}}
 }
 
-// Update starts and stops merges to match the catalog.
+// Update starts copying subscriptions for the topics that the catalog lists as due, up to maxMerges
+// at a time, and stops it for those that are no longer due.
 func (s *Set) Update() {
 	free := maxMerges
 	for key, m := range s.running {
@@ -114,7 +118,8 @@ func (s *Set) Update() {
 	}
 }
 
-// Failure returns why the last try to merge a topic or template has failed, or "".
+// Failure returns why the last attempt to copy the subscriptions of a topic or template to another
+// broker has failed, or "".
 func (s *Set) Failure(key directory.Key) string {
 	for _, m := range s.running {
 		if m.Key == key && m.failure != "" {
@@ -124,8 +129,8 @@ func (s *Set) Failure(key directory.Key) string {
 	return ""
 }
 
-// start makes the first try once all routers can reach the other broker, so that subscribers attach
-// there before publishers do.
+// start starts to copy a local broker's subscriptions once all routers can reach the other broker,
+// or after patience, so that subscribers attach there before publishers do.
 func (s *Set) start(broker string, key directory.Merge) {
 	m := &merge{Merge: key, set: s, broker: broker, other: s.host.Dial(key.To), copied: map[queuelink.Subscription]struct{}{}}
 	s.running[key] = m
@@ -134,7 +139,8 @@ func (s *Set) start(broker string, key directory.Merge) {
 	s.host.After(patience, begin)
 }
 
-// step returns a function that calls f unless the merge has stopped.
+// step returns a function that calls f unless the copying of subscriptions has finished or been
+// cancelled in the meantime.
 func (m *merge) step(f func()) func() {
 	return func() {
 		if m.set.running[m.Merge] == m {
@@ -148,7 +154,8 @@ func (m *merge) try() {
 	m.compare()
 }
 
-// finish ends the merge, and lets the other broker receive the topic's published messages.
+// finish ends the copying of subscriptions, and lets the other broker receive the topic's published
+// messages.
 func (m *merge) finish() {
 	delete(m.set.running, m.Merge)
 	m.set.catalog.Yield(m.Merge)

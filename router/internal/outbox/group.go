@@ -48,7 +48,8 @@ func (s *Buffer) NeedsSpecificShards() bool {
 	return s.IsSharded() && (s.groups.used || s.groups.passed > 0)
 }
 
-// Passed returns the number of messages that wait for their shards.
+// Passed returns the number of messages that wait for one particular shard of the queue, while
+// messages for other shards may overtake them.
 func (s *Buffer) Passed() int { return s.groups.passed }
 
 // GroupOf returns the hash of a message's group-id, or 0 if it has none. It reads the message only
@@ -110,8 +111,8 @@ func (s *Buffer) awaitsShard(t *txn.Transaction, hasLink func(queuelink.Host) bo
 	return !hasLink(bound) && slices.ContainsFunc(s.groups.shards, func(shard directory.Shard) bool { return shard.Host == bound })
 }
 
-// HoldsWorkOf reports whether a new message of a transaction must wait for Resend: for its shard,
-// or because it could overtake an earlier one.
+// HoldsWorkOf reports whether a new message of a transaction must wait in the buffer instead of
+// being sent at once: for its shard, or because it could overtake an earlier one.
 func (s *Buffer) HoldsWorkOf(t *txn.Transaction, hasLink func(queuelink.Host) bool) bool {
 	return s.awaitsShard(t, hasLink) || (t.Awaits() && s.groups.passed > 0)
 }

@@ -137,7 +137,8 @@ func (k *Message) PassOver(shards int) bool {
 	return int(k.passed) < min(shards, math.MaxUint8) && !k.dropped
 }
 
-// Own records that the message's sender awaits no outcome.
+// Own makes the router responsible for delivering the message, because its sender awaits no outcome
+// any more.
 func (k *Message) Own() {
 	k.own()
 	if !k.outlastsOutage() && !k.buffer.seen.online { // the message may have a deadline now

@@ -266,9 +266,9 @@ func (s *Buffer) Arriving() *Message {
 	return s.last
 }
 
-// HoldForRetired makes new messages wait if an earlier message is in flight on a retired link,
-// because that message may have to be resent first. The router's core calls it after each change of
-// the links.
+// HoldForRetired makes new messages wait if an earlier message is in flight on a link that is no
+// longer used for new ones, because that message may have to be resent first. The router's core
+// calls it after each change of the links.
 func (s *Buffer) HoldForRetired() {
 	s.review()
 	for k := s.first; k != nil; k = k.next {

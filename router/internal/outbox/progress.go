@@ -21,8 +21,9 @@ func (s *Buffer) after(k *Message) *Message {
 	return k.next
 }
 
-// isSteady reports whether later calls of Resend need not check the message again, until review is
-// called or a deadline passes.
+// isSteady reports whether the message is complete, and either waits or is in flight on a link that
+// is still in use. Later calls of Resend then need not check it again, until review is called or a
+// deadline passes.
 func (k *Message) isSteady() bool {
 	return !k.incomplete && (k.state == waiting || (k.state == sent && !k.via.Retired()))
 }

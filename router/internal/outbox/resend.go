@@ -19,7 +19,7 @@ type Link interface {
 	Retired() bool
 	// Ended reports whether the link is detached or lost.
 	Ended() bool
-	// Loss describes a link that has ended.
+	// Loss returns what is known about which of the ended link's messages the broker has enqueued.
 	Loss() Loss
 }
 
@@ -38,7 +38,8 @@ type Loss struct {
 	Deleted *amqp.Error
 }
 
-// A Sink carries out the decisions of one Resend.
+// A Sink carries out the decisions of one call of [Buffer.Resend]: it finds links to brokers, and
+// sends or settles the buffered messages.
 type Sink interface {
 	// LinkTo returns the link to a broker, or nil if that link is not up.
 	LinkTo(queuelink.Host) Link

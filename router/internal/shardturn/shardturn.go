@@ -49,7 +49,8 @@ func (t *Turn) Await(shard string) {
 	}
 }
 
-// IsAwaited reports whether another shard has messages.
+// IsAwaited reports whether another shard of the queue has offered a message, and waits to become
+// the one that delivers to the consumer.
 func (t *Turn) IsAwaited() bool { return len(t.waiting) > 0 }
 
 // Advance makes the shard that has waited longest the current one. [Turn.IsAwaited] must be true.
@@ -79,7 +80,8 @@ func (t *Turn) Allowance(shard string, pending int) uint32 {
 // [Turn.Allowance] then changes shards at multiples of that number.
 func (t *Turn) NoteCommit(batch int) { t.batch, t.splits = batch, 0 }
 
-// NoteSplit records a transaction that has needed two brokers.
+// NoteSplit records a transaction that has failed because it needed two brokers; see
+// [Turn.IsHopeless].
 func (t *Turn) NoteSplit() { t.splits++ }
 
 // IsHopeless reports whether maxSplits transactions since the last commit have needed two brokers.

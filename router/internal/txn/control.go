@@ -29,8 +29,8 @@ type Control struct {
 	pending map[amqp.Serial]*discharge // commands without an answer
 }
 
-// Reach attaches the control link to a broker that has work, or fails the transaction. It runs in
-// the core.
+// Reach attaches the link on which commits and aborts go to host, a broker that has got work of the
+// transaction. It fails the transaction if there is no route. It runs in the core.
 func (t *Transaction) Reach(host queuelink.Host) {
 	mu := t.client.mu
 	mu.Lock()

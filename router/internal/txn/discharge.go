@@ -33,7 +33,7 @@ type discharge struct {
 type dischargeState uint8
 
 const (
-	dischargeCollecting dischargeState = iota // waits for work that has no broker link yet
+	dischargeCollecting dischargeState = iota // waits for work that has no link to its broker yet
 	dischargeWaiting                          // waits for its links to attach; no answer is awaited
 	dischargePreparing                        // a prepare is sent for others[prepared]
 	dischargeAborting                         // the abort is sent
@@ -60,7 +60,7 @@ func (t *Transaction) Discharge(veto string) {
 	d.advance()
 }
 
-// reportWait tells the router that the discharge is held up in its present state.
+// reportWait tells the router that the commit or rollback is blocked in its present state.
 func (d *discharge) reportWait() {
 	state := d.state
 	d.t.router.Waiting(func() bool { return d.state == state })
@@ -146,9 +146,9 @@ func (d *discharge) advance() {
 	}
 }
 
-// checkLinks attaches the control links of all branches, and reports whether one of them, or a link
-// that carried work, is still attaching. It marks the transaction as rolled back if a broker is
-// unreachable or such a link has failed.
+// checkLinks attaches the link for commands to each of the transaction's brokers, and reports
+// whether one of them, or a link that carried work, is still attaching. It marks the transaction as
+// rolled back if a broker is unreachable or such a link has failed.
 func (d *discharge) checkLinks() (attaching bool) {
 	for _, branch := range d.t.branches {
 		control := d.t.control(branch.host)

@@ -36,7 +36,8 @@ type external[C, S comparable] struct {
 	awaited     int         // how many messages in sends need an outcome before the commit or rollback
 }
 
-// An Order says how a message relates to its transaction's discharge.
+// An Order says whether the commit or rollback of a transaction at an external broker must wait for
+// the outcome of one of its messages.
 type Order uint8
 
 // The orders.

@@ -32,11 +32,13 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A Host is the router's side of one transaction. Its methods are called in the core.
+// A Host gives one transaction access to the router: its timers, its links to brokers, and the
+// callback for the result. Its methods are called in the core.
 type Host interface {
 	// After runs f in the core when d has passed, unless stop is called first.
 	After(d time.Duration, f func()) (stop func())
-	// Dial attaches the link for c, or returns nil if there is no route.
+	// Dial attaches the link on which c sends commits and aborts to a broker, or returns nil if
+	// there is no route.
 	Dial(to queuelink.Address, c *Control) Link
 	// HostsOf returns the online brokers of a queue.
 	HostsOf(queue string) []queuelink.Host
@@ -117,7 +119,8 @@ func (c *Client) AddCoordinators(n int) {
 	c.closeControlsIfUnused()
 }
 
-// Resume continues the discharges after a path has attached or failed. It runs in the core.
+// Resume continues the pending commits and rollbacks after a link to a queue has attached or
+// failed. It runs in the core.
 func (c *Client) Resume() {
 	for _, d := range slices.Collect(maps.Keys(c.discharges)) {
 		d.advance()
@@ -205,10 +208,12 @@ func (t *Transaction) Sealed() bool { return t.phase >= committing }
 // RollingBack reports whether the transaction has been closed to new work for a rollback.
 func (t *Transaction) RollingBack() bool { return t.phase == rollingBack }
 
-// Interrupted reports whether a rollback is not the client's fault.
+// Interrupted reports whether a rollback is not the client's fault, as after an outage, so that it
+// must not count as a failed delivery attempt.
 func (t *Transaction) Interrupted() bool { return t.interrupted || t.IsSplitByShards() }
 
-// NoteShards records that the router has chosen the broker of an acknowledged message.
+// NoteShards records that an acknowledged message came from a shard that the router chose. A
+// failure due to work at two brokers is then not the client's fault.
 func (t *Transaction) NoteShards() { t.sharded = true }
 
 // IsSplitByShards reports whether the transaction has failed because of work for a second broker,
@@ -328,8 +333,8 @@ func (t *Transaction) endWait(reason string) {
 	t.client.Resume()
 }
 
-// Work says what the router must do with a piece of work. The zero value means that it must not be
-// sent.
+// Work says what the router must do with a message or acknowledgement of a transaction. The zero
+// value means that it must not be sent.
 type Work struct {
 	Send  bool
 	Reach bool // this is the first work for its broker, so the caller must call [Transaction.Reach]
